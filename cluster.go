@@ -16,6 +16,7 @@ type ClusterStatus struct {
 	CommitIndex       uint64   `json:"commit_index"`
 	AppliedIndex      uint64   `json:"applied_index"`
 	LastSnapshotIndex uint64   `json:"last_snapshot_index"`
+	FeatureLevel      uint32   `json:"feature_level,omitempty"` // rises when all members support a higher one
 
 	// Assess sets these fields.
 	Health   Health   `json:"health"`
@@ -62,13 +63,14 @@ type Member struct {
 // MemberInfo is what a member reports about its process and its machine. Fields are zero if the member does not respond,
 // or if its release does not report them.
 type MemberInfo struct {
-	Version       string        `json:"version,omitempty"`
-	API           string        `json:"api,omitempty"` // the base URL of its HTTP API, or "" if other machines cannot reach it
-	StartedAt     Instant       `json:"started_at,omitempty"`
-	DiskFreeBytes uint64        `json:"disk_free_bytes,omitempty"`
-	DiskMinBytes  uint64        `json:"disk_min_bytes,omitempty"` // with less free space, the member is not ready
-	Certificates  []Certificate `json:"certificates,omitempty"`
-	Traffic       *Traffic      `json:"traffic,omitempty"`
+	Version         string        `json:"version,omitempty"`
+	MaxFeatureLevel uint32        `json:"max_feature_level,omitempty"` // the highest one that its release supports
+	API             string        `json:"api,omitempty"`               // the base URL of its HTTP API, or "" if other machines cannot reach it
+	StartedAt       Instant       `json:"started_at,omitempty"`
+	DiskFreeBytes   uint64        `json:"disk_free_bytes,omitempty"`
+	DiskMinBytes    uint64        `json:"disk_min_bytes,omitempty"` // with less free space, the member is not ready
+	Certificates    []Certificate `json:"certificates,omitempty"`
+	Traffic         *Traffic      `json:"traffic,omitempty"`
 }
 
 // Certificate describes a TLS certificate that the operator must renew.
@@ -105,7 +107,7 @@ type Backup struct {
 
 // MembershipError means that the cluster rejected a membership change. Its members stay the same.
 type MembershipError struct {
-	Status int    // 400: invalid, 404: no such member, 409: the change would harm the cluster
+	Status int    // 400: invalid, 404: no such member, 409: the change would harm the cluster, 425: not possible yet
 	Detail string // a human-readable explanation
 }
 

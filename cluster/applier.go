@@ -173,6 +173,9 @@ func (a *applier) Restore(r io.ReadCloser) error {
 	defer r.Close()
 	before := a.table.Applied()
 	if err := a.dir.Restore(r); err != nil {
+		if errors.As(err, new(fsm.LevelError)) { // The leader would send it again and again.
+			a.fatal(err)
+		}
 		return fmt.Errorf("restoring a snapshot: %w", err)
 	}
 	if err := a.leases.load(a.table); err != nil {

@@ -12,6 +12,7 @@ import (
 	"github.com/onced/onced"
 	"github.com/onced/onced/cluster/bootstrap"
 	"github.com/onced/onced/cluster/peer"
+	"github.com/onced/onced/fsm"
 	"github.com/onced/onced/internal/notices"
 )
 
@@ -26,6 +27,8 @@ type Config struct {
 	ClusterAdvertise string // the address at which other nodes reach the cluster port; defaults to ClusterAddr
 	Peers            []Peer // the first members, including this node; empty for a cluster of one
 	Join             string // the address of a member of the cluster to join; replaces Peers
+	Replace          string // the name of a dead member whose place this node takes if its data directory is empty
+	ClusterID        string // if set, the node belongs to no other cluster and never creates one
 
 	Secret []byte    // the cluster secret, for mutual TLS
 	TLS    *peer.TLS // replaces Secret; without either, the cluster port uses cleartext on loopback
@@ -56,6 +59,8 @@ type Config struct {
 	// Listen opens the connection to the other nodes; it defaults to a peer.Port at ClusterAddr.
 	Listen func(serverID string) (peer.Link, error)
 	FS     vfs.FS // see store.Options
+
+	maxLevel uint32 // the highest feature level that the node supports; tests lower it
 }
 
 func (c Config) withDefaults() Config {
@@ -65,6 +70,7 @@ func (c Config) withDefaults() Config {
 	c.StallLimit = cmp.Or(c.StallLimit, 10*time.Second)
 	c.SnapshotBytes = cmp.Or(c.SnapshotBytes, 64<<20)
 	c.TrailingBytes = cmp.Or(c.TrailingBytes, 128<<20)
+	c.maxLevel = cmp.Or(c.maxLevel, fsm.Version)
 	c.Logger = cmp.Or(c.Logger, slog.New(slog.DiscardHandler))
 	if c.Notices == nil {
 		c.Notices = notices.New()
@@ -79,5 +85,5 @@ func (c Config) withDefaults() Config {
 // directory, or the cluster. Restarting the process does not help then.
 func Refused(err error) bool {
 	var refused *bootstrap.RefusedError
-	return errors.As(err, &refused)
+	return errors.As(err, &refused) || errors.As(err, new(fsm.LevelError))
 }

@@ -2,8 +2,12 @@ package cluster
 
 import (
 	"context"
+	"strings"
+
+	"github.com/hashicorp/raft"
 
 	"github.com/onced/onced"
+	"github.com/onced/onced/cluster/peer"
 	"github.com/onced/onced/fsm"
 )
 
@@ -29,4 +33,33 @@ func SnapshotDue(size, limit int64, sending bool) bool { return snapshotDue(size
 func (n *Node) IndexConfirmedBy(caller *Node, term uint64) bool {
 	_, ok := n.indexConfirmedBy(append(appendVarints(nil, term), caller.serverID...))
 	return ok
+}
+
+// SetMaxLevel makes the node report the feature level of an older release.
+func (c *Config) SetMaxLevel(level uint32) { c.maxLevel = level }
+
+// AgreeOnLevel makes the leader write entries of the given version.
+func (n *Node) AgreeOnLevel(level uint32) { n.agreedLevel.Store(level) }
+
+// RequireLevel calls requireLevel.
+func (n *Node) RequireLevel(level uint32) error { return n.requireLevel(level, "this feature") }
+
+// Memberships returns the names of the members after each change in the log. Learners are in parentheses.
+func (n *Node) Memberships() (all []string) {
+	var entry raft.Log
+	for i := uint64(1); n.dir.Logs().GetLog(i, &entry) == nil; i++ {
+		if entry.Type != raft.LogConfiguration {
+			continue
+		}
+		var names []string
+		for _, m := range raft.DecodeConfiguration(entry.Data).Servers {
+			name := peer.NodeName(m.ID)
+			if m.Suffrage != raft.Voter {
+				name = "(" + name + ")"
+			}
+			names = append(names, name)
+		}
+		all = append(all, strings.Join(names, " "))
+	}
+	return all
 }

@@ -12,7 +12,6 @@ import (
 	"github.com/onced/onced/cluster/clock"
 	"github.com/onced/onced/cluster/peer"
 	"github.com/onced/onced/cluster/propose"
-	"github.com/onced/onced/fsm"
 	"github.com/onced/onced/fsm/command"
 )
 
@@ -58,6 +57,7 @@ func (n *Node) runTerms(r *raft.Raft) {
 func (n *Node) lead(ctx context.Context, r *raft.Raft) {
 	term := r.CurrentTerm()
 	defer n.clock.Resign(term)
+	n.agreedLevel.Store(0) // Members may have been downgraded since an earlier term.
 	for {
 		err := n.becomeLeader(ctx, r, term)
 		if err == nil {
@@ -75,7 +75,7 @@ func (n *Node) lead(ctx context.Context, r *raft.Raft) {
 	now, _ := n.clock.Now()
 	n.log.Info("leading", "term", term, "cluster_time", time.UnixMilli(now).UTC())
 	var tasks sync.WaitGroup
-	for _, task := range []func(context.Context){n.removeExpired, n.compareChecksums, n.promoteLearners, n.updateAddress} {
+	for _, task := range []func(context.Context){n.removeExpired, n.compareChecksums, n.promoteLearners, n.updateAddress, n.raiseLevel} {
 		tasks.Go(func() { task(ctx) })
 	}
 	tasks.Go(func() { n.checkClock(ctx, term) })
@@ -107,20 +107,22 @@ func (n *Node) becomeLeader(ctx context.Context, r *raft.Raft, term uint64) erro
 		}
 	}
 	if n.table.Meta().ClusterID == "" {
-		if err := n.initCluster(r); err != nil {
+		if err := n.initCluster(ctx, r); err != nil {
 			return fmt.Errorf("writing the cluster's first entry: %w", err)
 		}
 	}
 	return nil
 }
 
-// initCluster writes the cluster's ID, before any other command.
-func (n *Node) initCluster(r *raft.Raft) error {
+// initCluster writes the cluster's ID and its first feature level, before any other command.
+func (n *Node) initCluster(ctx context.Context, r *raft.Raft) error {
+	n.updateMembers(r)
+	level := n.commonLevel(ctx)
 	identity, _ := n.dir.Identity()
 	now, _ := n.clock.Now()
 	init := &command.InitCluster{ClusterId: identity.ClusterID}
 	entry, err := proto.Marshal(&command.Entry{
-		Version: fsm.Version, StampMs: now, LagMs: n.clock.Lag(),
+		Version: level, StampMs: now, LagMs: n.clock.Lag(),
 		Commands: []*command.Command{{Kind: &command.Command_InitCluster{InitCluster: init}}},
 	})
 	if err != nil {
@@ -159,6 +161,7 @@ func (n *Node) trackLeader(r *raft.Raft) {
 		n.updateMembers(r)
 		select {
 		case o := <-observations:
+			n.silences.observe(o.Data)
 			n.recordContact(o.Data, silent)
 		case <-ticker.C:
 		case <-n.ctx.Done():

@@ -13,8 +13,10 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/onced/onced"
+	"github.com/onced/onced/cluster/bootstrap"
 	"github.com/onced/onced/cluster/peer"
 	"github.com/onced/onced/cluster/propose"
+	"github.com/onced/onced/fsm"
 )
 
 const (
@@ -28,6 +30,10 @@ type memberRequest struct {
 	Address   string `json:"address,omitempty"`
 	Force     bool   `json:"force,omitempty"`
 	Forwarded bool   `json:"forwarded,omitempty"` // another node has forwarded the call
+
+	// A node that joins sets these fields, see bootstrap.JoinRequest.
+	Replace  string `json:"replace,omitempty"`
+	MaxLevel uint32 `json:"max_level,omitempty"`
 }
 
 // memberHandler adapts a function with a decoded request.
@@ -104,8 +110,9 @@ func (n *Node) RemoveMember(ctx context.Context, id string, force bool) error {
 }
 
 // admit has the leader add a node that wants to join the cluster.
-func (n *Node) admit(ctx context.Context, serverID, addr string) error {
-	_, _, err := n.callLeaderForMember(ctx, pathAddMember, memberRequest{ID: serverID, Address: addr})
+func (n *Node) admit(ctx context.Context, r bootstrap.JoinRequest) error {
+	request := memberRequest{ID: r.ServerID, Address: r.Address, Replace: r.Replace, MaxLevel: r.MaxLevel}
+	_, _, err := n.callLeaderForMember(ctx, pathAddMember, request)
 	return err
 }
 
@@ -142,31 +149,48 @@ func (n *Node) changeMembers(ctx context.Context, f func(r *raft.Raft) error) er
 
 // handleAddMember adds a learner. The request's ID is a name if it comes from an operator, possibly
 // before that node has started, or a server ID if it comes from the node itself.
-func (n *Node) handleAddMember(ctx context.Context, r memberRequest) (any, error) {
-	id, addr, name := raft.ServerID(r.ID), raft.ServerAddress(r.Address), peer.NodeName(r.ID)
-	fromNode := r.ID != name
-	added := onced.Member{ID: name, Address: r.Address, Role: "learner"}
+//
+// If the node replaces a member, the removal of that member is committed first. A request that is repeated after
+// a failure between the two steps only adds the node.
+func (n *Node) handleAddMember(ctx context.Context, req memberRequest) (any, error) {
+	id, addr, name := raft.ServerID(req.ID), raft.ServerAddress(req.Address), peer.NodeName(req.ID)
+	fromNode := req.ID != name
+	added := onced.Member{ID: name, Address: req.Address, Role: "learner"}
 	err := n.changeMembers(ctx, func(r *raft.Raft) error {
+		if supported, level := max(req.MaxLevel, fsm.BaseLevel), n.entryVersion(); fromNode && supported < level {
+			return onced.MembershipErrorf(http.StatusConflict, "the cluster has feature level %d, but node %s supports "+
+				"only levels up to %d: install a newer release", level, name, supported)
+		}
+		var replaced, placeholder *raft.Server
 		for _, m := range n.memberList() {
 			sameName, sameAddr := peer.NodeName(m.ID) == name, m.Address == addr
-			voter := m.Suffrage == raft.Voter
+			learner := m.Suffrage != raft.Voter
 			switch {
-			case !sameName && !sameAddr:
-			case !sameName:
-				return onced.MembershipErrorf(http.StatusConflict, "member %s already has the address %s: remove it first",
-					peer.NodeName(m.ID), addr)
-			case !sameAddr, voter && fromNode: // a voter that asks to join has lost its data directory
-				return onced.MembershipErrorf(http.StatusConflict, "node %s is already a member, at %s: remove it first",
-					name, m.Address)
-			case m.ID == id, !fromNode:
+			case sameName && sameAddr && (!fromNode || learner && m.ID == id):
 				added = describeMember(m, n.serverID)
 				return nil
-			default:
+			case sameName && sameAddr && learner:
 				// An operator has added the node before it started, or the node has lost its data
 				// directory as a learner. A learner has no votes to lose.
-				if err := r.RemoveServer(m.ID, 0, memberChangeTimeout).Error(); err != nil {
-					return fmt.Errorf("replacing %s: %w", m.ID, err)
-				}
+				placeholder = &m
+			case peer.NodeName(m.ID) == req.Replace && m.ID != id:
+				replaced = &m
+			case sameName: // A voter that asks to join has lost its data directory.
+				return onced.MembershipErrorf(http.StatusConflict, "node %s is already a member, at %s: remove it first",
+					name, m.Address)
+			case sameAddr:
+				return onced.MembershipErrorf(http.StatusConflict, "member %s already has the address %s: remove it first",
+					peer.NodeName(m.ID), addr)
+			}
+		}
+		if replaced != nil {
+			if err := n.removeReplaced(ctx, r, *replaced, addr); err != nil {
+				return err
+			}
+		}
+		if placeholder != nil {
+			if err := r.RemoveServer(placeholder.ID, 0, memberChangeTimeout).Error(); err != nil {
+				return fmt.Errorf("replacing %s: %w", placeholder.ID, err)
 			}
 		}
 		if err := r.AddNonvoter(id, addr, 0, memberChangeTimeout).Error(); err != nil {
@@ -248,8 +272,7 @@ const (
 func (n *Node) promoteLearners(ctx context.Context) {
 	every(ctx, promoteInterval, func() {
 		for _, m := range n.memberList() {
-			joined := peer.NodeName(m.ID) != string(m.ID) // see peer.NodeName
-			if m.Suffrage == raft.Voter || !joined || !n.hasCaughtUp(ctx, m) {
+			if !isCatchingUp(m) || !n.hasCaughtUp(ctx, m) {
 				continue
 			}
 			err := n.changeMembers(ctx, func(r *raft.Raft) error {
@@ -269,11 +292,14 @@ func (n *Node) promoteLearners(ctx context.Context) {
 	})
 }
 
+// isCatchingUp reports whether a member is a learner whose node has joined (see peer.NodeName).
+func isCatchingUp(m raft.Server) bool {
+	return m.Suffrage != raft.Voter && peer.NodeName(m.ID) != string(m.ID)
+}
+
 func (n *Node) hasCaughtUp(ctx context.Context, m raft.Server) bool {
-	ctx, cancel := context.WithTimeout(ctx, responseTimeout)
-	defer cancel()
 	s, err := n.stateOf(ctx, m)
-	return err == nil && s.AppliedIndex+maxLearnerLag >= n.applier.index.load()
+	return err == nil && !s.CatchingUp && s.AppliedIndex+maxLearnerLag >= n.applier.index.load()
 }
 
 // updateAddress updates the leader's own address in the membership. It differs if the data

@@ -198,21 +198,13 @@ func TestReplaceLostNode(t *testing.T) {
 	if err := os.Rename(c.dirs[lost], backup); err != nil {
 		t.Fatal(err)
 	}
-	refused := func() {
-		t.Helper()
-		c.start(lost)
-		if err := c.waitStopped(lost); !cluster.Refused(err) || !strings.Contains(err.Error(), "was wiped") {
-			t.Errorf("got the error %v, want a refusal because the directory was wiped", err)
-		}
-		c.stop(lost)
-	}
-	refused()
+	c.wantRefusal(lost, "was wiped")
 	c.alsoAdjust(func(i int, cfg *cluster.Config) {
 		if i == lost {
 			cfg.Peers, cfg.Join = nil, c.peers[leader].Address
 		}
 	})
-	refused()
+	c.wantRefusal(lost, "was wiped")
 	if err := c.nodes[leader].RemoveMember(t.Context(), c.peers[lost].ID, false); err != nil {
 		t.Fatal(err)
 	}

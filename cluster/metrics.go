@@ -27,6 +27,8 @@ func (n *Node) registerMetrics(registry prometheus.Registerer) error {
 		gauge("onced_pending_cancels", "Owners that are waiting to be canceled.", c.CancelsPending.Load),
 		gauge("onced_leader", "1 if this node is the leader.", func() int { return toInt(n.servingTerm.Load() != 0) }),
 		gauge("onced_ready", "1 if this node is ready.", func() int { return toInt(n.Ready() == nil) }),
+		gauge("onced_feature_level", "The cluster's feature level.", func() int { return int(n.featureLevel()) }),
+		gauge("onced_feature_level_supported", "The highest feature level that this node supports.", func() int { return int(n.cfg.maxLevel) }),
 		gauge("onced_term", "Raft's current term.", func() uint64 { return n.localStatus().Term }),
 		gauge("onced_applied_index", "Index of the last log entry in this node's table.", n.applier.index.load),
 		gauge("onced_commit_index", "Index of the last log entry that this node knows to be committed.",

@@ -56,6 +56,8 @@ type Node struct {
 	members       atomic.Pointer[[]raft.Server]
 	membersUpdate sync.Mutex    // held while members is replaced
 	memberChange  chan struct{} // holds a value while the leader changes the membership
+	silences      silences
+	agreedLevel   atomic.Uint32 // the feature level that all members have reported to this leader, or 0
 	raftConfig    sync.Mutex    // held while Raft's settings are changed
 
 	notices   memberNotices

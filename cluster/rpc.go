@@ -120,7 +120,7 @@ func (n *Node) callLeader(
 }
 
 // refusalStatus are the statuses of a *onced.MembershipError.
-var refusalStatus = []int{http.StatusBadRequest, http.StatusNotFound, http.StatusConflict}
+var refusalStatus = []int{http.StatusBadRequest, http.StatusNotFound, http.StatusConflict, http.StatusTooEarly}
 
 // callPause is the pause before a call to the leader is repeated, unless the leader changes.
 const callPause = 25 * time.Millisecond

@@ -116,6 +116,7 @@ func (n *Node) assemble() error {
 	}
 	n.bootstrapper, err = bootstrap.New(bootstrap.Config{
 		ServerID: string(n.serverID), Addr: n.link.Addr(), Peers: n.cfg.Peers, Join: n.cfg.Join, Link: n.link, Storage: n.dir,
+		Replace: n.cfg.Replace, ClusterID: n.cfg.ClusterID, MaxLevel: n.cfg.maxLevel,
 		Logger: n.log, HasState: n.hasRaftState, Members: n.memberList, Admit: n.admit,
 	})
 	if err != nil {
@@ -127,7 +128,7 @@ func (n *Node) assemble() error {
 		}
 	}
 	n.proposer = propose.New(propose.Config{
-		Log: raftLog{n}, Forwarder: forwarder{n.link}, Clock: n.clock, Leader: &n.leader,
+		Log: raftLog{n}, Forwarder: forwarder{n.link}, Clock: n.clock, Leader: &n.leader, Version: n.entryVersion,
 		MaxBatchBytes: maxEntryBytes, RequestTimeout: n.cfg.RequestTimeout, Counters: n.counters, Logger: n.log,
 	})
 	n.retrier = propose.NewRetrier(propose.RetrierConfig{
@@ -216,7 +217,7 @@ func (n *Node) hasRaftState() bool {
 	return err != nil || last > 0 || n.dir.Snapshots().LastIndex() > 0
 }
 
-// catchUpOnce waits until this node has all entries of the leader. From then on, the node is ready.
+// catchUpOnce waits until this node has all entries of the leader. From then on, a voter is ready.
 func (n *Node) catchUpOnce() {
 	for n.ctx.Err() == nil {
 		ctx, cancel := context.WithTimeout(n.ctx, n.cfg.RequestTimeout)
@@ -230,6 +231,7 @@ func (n *Node) catchUpOnce() {
 			n.fail(err)
 			return
 		}
+		n.updateMembers(n.raft.Load())
 		n.caughtUp.Store(true)
 		n.log.Info("ready", "index", n.applier.index.load())
 		return

@@ -52,6 +52,11 @@ func (n *Node) otherVoters() []raft.Server {
 	return slices.DeleteFunc(n.otherMembers(), func(m raft.Server) bool { return m.Suffrage != raft.Voter })
 }
 
+// isVoter reports whether this node is a voter.
+func (n *Node) isVoter() bool {
+	return slices.ContainsFunc(n.memberList(), func(m raft.Server) bool { return m.ID == n.serverID && m.Suffrage == raft.Voter })
+}
+
 // voterCount returns the number of voters, including this node.
 func (n *Node) voterCount() int {
 	count := 0
@@ -80,17 +85,19 @@ func describeMember(m raft.Server, leader raft.ServerID) onced.Member {
 // memberState is what a node knows about itself.
 type memberState struct {
 	AppliedIndex uint64 `json:"applied_index"`
-	NotReady     string `json:"not_ready,omitempty"` // the error of Ready
+	NotReady     string `json:"not_ready,omitempty"`   // the error of Ready
+	CatchingUp   bool   `json:"catching_up,omitempty"` // it has not had all entries of the leader since it started
 	onced.MemberInfo
 	Notices *noticeList `json:"notices,omitempty"` // nil if the caller already has them
 	down    bool        // the member does not respond
 }
 
 func (n *Node) state() memberState {
-	s := memberState{AppliedIndex: n.applier.index.load()}
+	s := memberState{AppliedIndex: n.applier.index.load(), CatchingUp: !n.caughtUp.Load()}
 	if n.cfg.Describe != nil {
 		s.MemberInfo = n.cfg.Describe()
 	}
+	s.MaxFeatureLevel = n.cfg.maxLevel
 	space := n.diskSpace()
 	s.StartedAt, s.DiskFreeBytes, s.DiskMinBytes = n.startedAt, space.Free, space.Min
 	if err := n.Ready(); err != nil {
@@ -101,6 +108,8 @@ func (n *Node) state() memberState {
 
 // stateOf returns the state of another member.
 func (n *Node) stateOf(ctx context.Context, m raft.Server) (s memberState, err error) {
+	ctx, cancel := context.WithTimeout(ctx, responseTimeout)
+	defer cancel()
 	body, err := n.link.Call(ctx, string(m.Address), pathState, nil)
 	if err == nil {
 		err = json.Unmarshal(body, &s)
@@ -160,7 +169,7 @@ func (n *Node) localStatus() onced.ClusterStatus {
 	identity, _ := n.dir.Identity()
 	s := onced.ClusterStatus{
 		ClusterID: identity.ClusterID, NodeID: n.cfg.NodeID, Role: "starting", Members: []onced.Member{},
-		AppliedIndex: n.applier.index.load(), LastSnapshotIndex: n.dir.Snapshots().LastIndex(),
+		AppliedIndex: n.applier.index.load(), LastSnapshotIndex: n.dir.Snapshots().LastIndex(), FeatureLevel: n.featureLevel(),
 	}
 	if unknown := n.unknown.Load(); unknown != nil {
 		s.UnknownKeys = *unknown
@@ -215,6 +224,8 @@ func (n *Node) Ready() error {
 		return errors.New("no leader is known")
 	case !n.caughtUp.Load():
 		return errors.New("this node is catching up with the leader")
+	case !n.isVoter():
+		return errors.New("this node is not a voter yet")
 	case low != nil:
 		return fmt.Errorf("the disk of %s is nearly full: free some space; %d bytes are free, but the node needs at least %d",
 			n.cfg.DataDir, low.Free, low.Min)

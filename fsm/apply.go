@@ -9,8 +9,30 @@ import (
 	"github.com/onced/onced/fsm/command"
 )
 
-// Version is the version of the log's commands. A node can read entries up to this version.
-const Version = 2
+// The feature levels of a cluster. The leader writes the cluster's level into each entry as its version.
+const (
+	BaseLevel = 2 // every release supports this level
+	Version   = 3 // the highest level that this release supports
+)
+
+// LevelError means that a table or a log has a feature level that this release does not support. Its value is that level.
+type LevelError uint32
+
+func (e LevelError) Error() string {
+	return fmt.Sprintf("cannot downgrade: the cluster has feature level %d, but this release supports only levels up to %d; "+
+		"install a newer release", uint32(e), Version)
+}
+
+// Unwrap returns ErrUnknownCommand.
+func (LevelError) Unwrap() error { return ErrUnknownCommand }
+
+// CheckLevel returns a LevelError unless this release supports a feature level.
+func CheckLevel(level uint32) error {
+	if level > Version {
+		return LevelError(level)
+	}
+	return nil
+}
 
 // These errors mean that the node must stop.
 var (
@@ -27,8 +49,11 @@ func DecodeEntry(data []byte) (*command.Entry, error) {
 	if err := proto.Unmarshal(data, e); err != nil {
 		return nil, fmt.Errorf("decoding log entry: %w: %w", err, ErrCorrupt)
 	}
-	if e.Version > Version || len(e.ProtoReflect().GetUnknown()) > 0 {
-		return nil, fmt.Errorf("decoding log entry of version %d (supported: %d): %w", e.Version, Version, ErrUnknownCommand)
+	if err := CheckLevel(e.Version); err != nil {
+		return nil, err
+	}
+	if len(e.ProtoReflect().GetUnknown()) > 0 {
+		return nil, fmt.Errorf("decoding log entry: %w", ErrUnknownCommand)
 	}
 	for i, c := range e.Commands {
 		if c.Kind == nil || len(c.ProtoReflect().GetUnknown()) > 0 {
@@ -60,6 +85,9 @@ func Apply(tx Tx, index uint64, e *command.Entry) ([]Result, error) {
 	sum.addEntry(meta.History, index, e)
 	if e.StampMs >= meta.Clock {
 		meta.Clock, meta.Lag = e.StampMs, e.LagMs
+	}
+	if e.Version > meta.FeatureLevel() {
+		meta.RaisedLevel = e.Version
 	}
 	tx.PutMeta(meta)
 	results := make([]Result, len(e.Commands))

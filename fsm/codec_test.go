@@ -108,7 +108,7 @@ func allCommands() []*command.Command {
 
 // TestEntryEncoding fails if this release cannot read the log of an older one.
 func TestEntryEncoding(t *testing.T) {
-	entry := &command.Entry{Version: fsm.Version, StampMs: 1_800_000_000_000, LagMs: -70, Commands: allCommands()}
+	entry := &command.Entry{Version: fsm.BaseLevel, StampMs: 1_800_000_000_000, LagMs: -70, Commands: allCommands()}
 	data, err := proto.MarshalOptions{Deterministic: true}.Marshal(entry)
 	if err != nil {
 		t.Fatal(err)

@@ -21,10 +21,13 @@
 //     differ from the others.
 //
 // During an upgrade, nodes of two releases apply the same entries. Each release must therefore apply an
-// entry of a given version in the same way. A change of what a command does, such as a new field in a
-// Row, increases [Version] and takes effect only in entries of the new version. Nodes that do not know
-// the version stop before they apply the entry. A new kind of Command, or a new field of Command itself,
-// needs no new version, because older nodes stop when they read it.
+// entry of a given version in the same way. The version is the cluster's feature level, which the leader
+// raises when all members support a higher one. Every change to the log or the table increases [Version]:
+//
+//   - A change of what a command does, such as a new field in a Row, takes effect only in entries of the
+//     new version.
+//   - Nodes do not propose a new kind of Command, or set a new field of Command itself, before the
+//     cluster has the new level. Older nodes would stop when they read it.
 //
 // Rows without the new field keep their encoding, and DecodeRow continues to read it: the field is
 // encoded only if a flag is set, as for ReportedUnknownAt.

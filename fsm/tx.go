@@ -11,7 +11,11 @@ type Meta struct {
 	History     uint64 // the checksum of all writes so far
 	MarkIndex   uint64 // the log index of the last ChecksumMark
 	MarkHistory uint64 // History before that entry
+	RaisedLevel uint32 // the feature level if it is above BaseLevel, or 0
 }
+
+// FeatureLevel returns the cluster's feature level, which is the highest version of all entries so far.
+func (m Meta) FeatureLevel() uint32 { return max(m.RaisedLevel, BaseLevel) }
 
 // Counts contains the number of a tenant's records.
 type Counts struct {

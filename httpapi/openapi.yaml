@@ -908,6 +908,7 @@ components:
         commit_index: {type: integer}
         applied_index: {type: integer}
         last_snapshot_index: {type: integer}
+        feature_level: {type: integer, description: It rises when all members support a higher level. Releases that do not support it cannot run in the cluster.}
         health: {type: string, enum: [healthy, degraded, no_majority], description: '`degraded` means that there are problems. With `no_majority`, protected requests are refused.'}
         problems: {type: array, items: {type: string}, description: Each problem and how to fix it. Empty if the cluster is healthy.}
         unknown_keys:
@@ -935,6 +936,7 @@ components:
         version: {type: string, description: The version of onced that it runs. This field and the following ones are absent if the member is down or its release does not report them.}
         api: {type: string, description: The base URL of its API. Absent if other machines cannot reach it.}
         started_at: {$ref: '#/components/schemas/Time'}
+        max_feature_level: {type: integer, description: The highest feature level that the member supports.}
         disk_free_bytes: {type: integer, minimum: 0}
         disk_min_bytes: {type: integer, minimum: 0, description: The free disk space below which the member is not ready.}
         certificates: {type: array, items: {$ref: '#/components/schemas/Certificate'}, description: The certificates that the operator must renew. Absent if there are none.}

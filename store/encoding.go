@@ -156,7 +156,8 @@ func checkID(id onced.ID) error {
 	return nil
 }
 
-// stateVersion is the first byte of an encoded tableState.
+// stateVersion is the first byte of an encoded tableState at the base feature level. At higher levels, the first byte is
+// the level, so that older releases refuse the table.
 const stateVersion = 1
 
 // tableState is the value of metaKey.
@@ -167,7 +168,7 @@ type tableState struct {
 }
 
 func (s tableState) append(b []byte) []byte {
-	b = append(b, stateVersion)
+	b = append(b, byte(max(stateVersion, s.meta.RaisedLevel)))
 	b = binary.AppendUvarint(b, s.applied)
 	b = binary.AppendUvarint(b, s.term)
 	b = binary.AppendVarint(b, s.meta.Clock)
@@ -180,11 +181,16 @@ func (s tableState) append(b []byte) []byte {
 }
 
 func decodeState(b []byte) (s tableState, err error) {
-	if len(b) > 0 && b[0] != stateVersion {
-		return s, fmt.Errorf("the table has format version %d; this release reads version %d", b[0], stateVersion)
-	}
 	d := fields{b: b}
-	d.take(1)
+	switch version := uint32(d.take(1)[0]); {
+	case version > fsm.BaseLevel:
+		s.meta.RaisedLevel = version
+	case version != stateVersion:
+		d.invalid = true
+	}
+	if err := fsm.CheckLevel(s.meta.FeatureLevel()); err != nil {
+		return s, err
+	}
 	s.applied, s.term = d.uvarint(), d.uvarint()
 	s.meta.Clock, s.meta.LastToken = d.varint(), d.uvarint()
 	s.meta.History, s.meta.MarkIndex, s.meta.MarkHistory = d.uint64(), d.uvarint(), d.uint64()

@@ -30,19 +30,22 @@ type Storage interface {
 
 // Config contains the settings and dependencies of a Bootstrapper.
 type Config struct {
-	ServerID string // this node's Raft server ID, see peer.NewServerID
-	Addr     string // the advertised address of this node's cluster port
-	Peers    []Peer // the first members, including this node; empty for a cluster of one
-	Join     string // the address of a member of the cluster to join, or ""
-	Link     Link
-	Storage  Storage
-	Logger   *slog.Logger
+	ServerID  string // this node's Raft server ID, see peer.NewServerID
+	Addr      string // the advertised address of this node's cluster port
+	Peers     []Peer // the first members, including this node; empty for a cluster of one
+	Join      string // the address of a member of the cluster to join, or ""
+	Replace   string // the name of the member that this node replaces if its data directory is new, or ""
+	ClusterID string // the only cluster that this node can belong to, or "" for any
+	MaxLevel  uint32 // the highest feature level that this node supports
+	Link      Link
+	Storage   Storage
+	Logger    *slog.Logger
 
 	HasState func() bool          // reports whether the directory contains a Raft log entry or a snapshot
 	Members  func() []raft.Server // returns the cluster's members, or none before Raft runs
-	// Admit has the leader add a learner. A *onced.MembershipError is final; after other errors,
-	// the node asks again.
-	Admit func(ctx context.Context, serverID, addr string) error
+	// Admit has the leader add a learner. A *onced.MembershipError is final unless its status is 425.
+	// After other errors, the node asks again.
+	Admit func(context.Context, JoinRequest) error
 }
 
 // Decision says how to start Raft.
@@ -110,10 +113,12 @@ func (b *Bootstrapper) Run(ctx context.Context) (Decision, error) {
 	case ok:
 		return b.resume(ctx, id)
 	case b.cfg.HasState():
-		return Decision{}, Refusef("the data directory is damaged: it contains a Raft log but no identity; " +
-			"remove this member from the cluster, then start it on an empty data directory with --join")
+		return Decision{}, Refusef("the data directory is damaged: it contains a Raft log but no identity; "+
+			"start this node on an empty data directory with --replace %s", b.nodeID)
 	case b.cfg.Join != "":
 		return b.join(ctx)
+	case len(b.cfg.Peers) <= 1 && b.cfg.ClusterID != "":
+		return Decision{}, refuseCreate(b.cfg.ClusterID)
 	case len(b.cfg.Peers) <= 1:
 		return b.create(ctx)
 	}
@@ -127,6 +132,9 @@ func (b *Bootstrapper) resume(ctx context.Context, id store.Identity) (Decision,
 	case id.NodeID != b.nodeID:
 		return Decision{}, Refusef("the data directory belongs to node %s of cluster %s, but --node-id is %s",
 			id.NodeID, id.ClusterID, b.nodeID)
+	case b.isOtherCluster(id.ClusterID):
+		return Decision{}, Refusef("the data directory belongs to cluster %s, but --cluster-id is %s: "+
+			"check --data-dir; after a restore or a recovery, set the new ID", id.ClusterID, b.cfg.ClusterID)
 	case id.Phase == store.PhaseRemoved:
 		return Decision{}, refuseRemoved(id)
 	case hasState:
@@ -135,16 +143,21 @@ func (b *Bootstrapper) resume(ctx context.Context, id store.Identity) (Decision,
 		return b.inviteAll(ctx, id.ClusterID)
 	case id.Phase == store.PhaseInvited:
 		return Decision{ClusterID: id.ClusterID}, nil
-	case id.Phase == store.PhaseJoining && b.cfg.Join != "":
+	case id.Phase == store.PhaseJoining && len(b.contacts()) > 0:
 		return b.requestAdmission(ctx, id.ClusterID)
 	case id.Phase == store.PhaseJoining:
-		return Decision{}, Refusef("this node has not finished joining cluster %s; start it with --join again", id.ClusterID)
+		return Decision{}, Refusef("this node has not finished joining cluster %s; start it with --join or --replace again", id.ClusterID)
 	case id.Phase == store.PhaseMember:
 		return Decision{}, Refusef("the data directory belongs to node %s of cluster %s, but its Raft log is gone. "+
-			"A node that has lost its votes must not vote again. To replace it, run `onced members remove %s`, "+
-			"then start it on an empty data directory with --join", id.NodeID, id.ClusterID, id.NodeID)
+			"A node that has lost its votes must not vote again. Start it on an empty data directory with --replace %s",
+			id.NodeID, id.ClusterID, id.NodeID)
 	}
 	return Decision{}, Refusef("the data directory has the phase %q, which this release does not know", id.Phase)
+}
+
+// isOtherCluster reports whether --cluster-id is set and differs from id.
+func (b *Bootstrapper) isOtherCluster(id string) bool {
+	return b.cfg.ClusterID != "" && id != b.cfg.ClusterID
 }
 
 // Settle records that this node has Raft state. Call it after bootstrapping Raft, and once Raft has

@@ -51,11 +51,13 @@ type invitation struct {
 	Peers     []Peer `json:"peers"`
 }
 
-// joinRequest is the request to add a node to the cluster.
-type joinRequest struct {
+// JoinRequest is the request to add a node to the cluster.
+type JoinRequest struct {
 	ServerID  string `json:"server_id"`
 	Address   string `json:"address"`
 	ClusterID string `json:"cluster_id"`
+	Replace   string `json:"replace,omitempty"`   // the name of the member that the node replaces
+	MaxLevel  uint32 `json:"max_level,omitempty"` // the highest feature level that the node supports
 }
 
 // hello returns the description of this node.

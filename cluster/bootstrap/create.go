@@ -10,10 +10,13 @@ import (
 	"github.com/onced/onced/store"
 )
 
-// waitForPeers contacts the peers until this node creates the cluster, is invited to it, or is
-// refused.
+// waitForPeers contacts the peers until this node creates the cluster, is invited to it, replaces
+// one of its members, or is refused.
 func (b *Bootstrapper) waitForPeers(ctx context.Context) (Decision, error) {
 	pause := b.newPause("waiting for the peers to create a cluster")
+	if b.cfg.ClusterID != "" {
+		pause.step = "the data directory is empty; looking for cluster " + b.cfg.ClusterID
+	}
 	for {
 		replies := b.sendHellos(ctx, b.otherPeers())
 		// Look at the identity after the replies have arrived. If this node was invited in the
@@ -24,7 +27,17 @@ func (b *Bootstrapper) waitForPeers(ctx context.Context) (Decision, error) {
 		b.mu.Lock()
 		seen := maps.Clone(b.seenHellos)
 		b.mu.Unlock()
-		create, missing, refused := decideNew(b.hello(), replies, seen)
+		member, missing, refused := findCluster(b.cfg.ClusterID, b.otherPeers(), replies)
+		create := false
+		switch {
+		case refused != nil:
+		case member != nil && b.cfg.Replace != "":
+			if len(member.Members) > 0 {
+				return b.joinCluster(ctx, *member)
+			}
+		case member != nil || b.cfg.ClusterID == "":
+			create, missing, refused = decideNew(b.hello(), replies, seen)
+		}
 		switch {
 		case refused != nil:
 			return Decision{}, refused

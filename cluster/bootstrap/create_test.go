@@ -177,7 +177,7 @@ func TestWipedNodeIsRefused(t *testing.T) {
 				n.start()
 				time.Sleep(5 * time.Second)
 				got := n.refusal()
-				for _, want := range []string{w.clusterID(), "already has a member " + name, "onced members remove " + name, "--join"} {
+				for _, want := range []string{w.clusterID(), "already has a member " + name, "--replace " + name} {
 					if !strings.Contains(got, want) {
 						t.Errorf("got the refusal %q, want %q in it", got, want)
 					}

@@ -45,8 +45,7 @@ func decideNew(self Hello, replies map[string]reply, seenHellos map[string]Hello
 		case h.isNew():
 			continue
 		case member != nil && h.ClusterID != member.ClusterID:
-			return false, nil, Refusef("the peers belong to different clusters: %s at %s to %s, %s at %s to %s",
-				member.NodeID, member.Address, member.ClusterID, h.NodeID, h.Address, h.ClusterID)
+			return false, nil, refuseSplit(*member, h)
 		}
 		member, create = &h, false
 		starting, refused := decideAboutMember(self, h, creator)
@@ -58,6 +57,34 @@ func decideNew(self Hello, replies map[string]reply, seenHellos map[string]Hello
 		}
 	}
 	return create, missing, nil
+}
+
+// findCluster returns a peer whose cluster has been bootstrapped, preferably one that knows the members. It also
+// describes the peers that do not know them. If clusterID is not "", it ignores other clusters, and refuses to wait
+// if every peer has replied that it does not belong to this one.
+func findCluster(clusterID string, peers []Peer, replies map[string]reply) (member *Hello, missing []string, refused *RefusedError) {
+	outside := 0 // the peers that do not belong to the cluster
+	for _, p := range peers {
+		h, err := replies[p.ID].hello, replies[p.ID].err
+		switch {
+		case err != nil:
+		case clusterID != "" && h.ClusterID != clusterID:
+			outside++
+			err = errors.New("does not belong to the cluster")
+		case !h.HasState && h.Phase != store.PhaseJoining:
+		case member != nil && h.ClusterID != member.ClusterID:
+			return nil, nil, refuseSplit(*member, h)
+		case member == nil || len(member.Members) == 0:
+			member = &h
+		}
+		if err != nil || len(h.Members) == 0 {
+			missing = append(missing, describe(p, err))
+		}
+	}
+	if outside == len(peers) {
+		return nil, nil, refuseCreate(clusterID)
+	}
+	return member, missing, nil
 }
 
 // decideAboutMember decides whether a node with a new data directory can continue although the peer

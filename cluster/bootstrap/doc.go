@@ -18,13 +18,17 @@
 // A node that joins stores the ID of the cluster (phase "joining") and asks a member to add it. The
 // leader adds it as a learner.
 //
+// A node with Config.Replace also joins if its peers already run a cluster. It repeats its request
+// until the leader agrees that the old member is dead and has removed it.
+//
 // # Invariants
 //
 //   - A list of peers creates at most one cluster.
+//   - A node with Config.ClusterID never creates a cluster, and takes part in no other one.
 //   - A data directory's identity is durable before another node relies on it.
 //   - A node that has lost its data directory does not return as the same member, because it has
 //     forgotten its votes. It has a new server ID (see peer.NewServerID), and the members refuse it
-//     until an operator removes the old one. An invitation names a server ID too, so that a late
+//     until the old one has been removed. An invitation names a server ID too, so that a late
 //     one has no effect on a new directory.
 //   - A node whose directory has an identity starts without waiting for other nodes.
 //   - A [RefusedError] ends the node. Its message is one line that says what to do.

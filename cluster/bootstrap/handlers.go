@@ -79,6 +79,8 @@ func (b *Bootstrapper) declineReason(inv invitation) string {
 		return fmt.Sprintf("this node is %s, not %s", b.cfg.ServerID, inv.To)
 	case inv.ClusterID == "":
 		return "the invitation has no cluster ID"
+	case b.isOtherCluster(inv.ClusterID):
+		return fmt.Sprintf("--cluster-id of node %s is %s", b.nodeID, b.cfg.ClusterID)
 	case !samePeers(inv.Peers, b.cfg.Peers):
 		return fmt.Sprintf("--peers of node %s is %s", b.nodeID, formatPeers(b.cfg.Peers))
 	case inv.From == b.nodeID || inv.From != creatorOf(b.cfg.Peers):
@@ -91,7 +93,7 @@ func (b *Bootstrapper) declineReason(inv invitation) string {
 
 // handleJoin has the leader add a node, after this node has reached it at the address that it
 // advertises.
-func (b *Bootstrapper) handleJoin(ctx context.Context, r joinRequest) ([]byte, error) {
+func (b *Bootstrapper) handleJoin(ctx context.Context, r JoinRequest) ([]byte, error) {
 	if own := b.hello().ClusterID; r.ClusterID != own {
 		return nil, conflict("node %s belongs to cluster %q, not to %s", b.nodeID, own, r.ClusterID)
 	}
@@ -102,9 +104,9 @@ func (b *Bootstrapper) handleJoin(ctx context.Context, r joinRequest) ([]byte, e
 	if h.ServerID != r.ServerID || h.ClusterID != r.ClusterID || h.Phase != store.PhaseJoining || h.HasState {
 		return nil, conflict("the node at %s is %s of cluster %q, in phase %q", r.Address, h.ServerID, h.ClusterID, h.Phase)
 	}
-	err = b.cfg.Admit(ctx, r.ServerID, r.Address)
+	err = b.cfg.Admit(ctx, r)
 	var refused *onced.MembershipError
-	if errors.As(err, &refused) {
+	if errors.As(err, &refused) && refused.Status != http.StatusTooEarly {
 		return nil, conflict("%s", refused.Detail)
 	}
 	return nil, err

@@ -24,7 +24,7 @@ type leader struct {
 	added    []string // guarded by w.mu, like failures
 }
 
-func (l *leader) admit(_ context.Context, serverID, addr string) error {
+func (l *leader) admit(_ context.Context, r JoinRequest) error {
 	l.w.mu.Lock()
 	defer l.w.mu.Unlock()
 	if l.err != nil {
@@ -34,10 +34,10 @@ func (l *leader) admit(_ context.Context, serverID, addr string) error {
 		l.failures--
 		return errors.New("no majority")
 	}
-	if id := l.w.nodes[peer.NodeName(serverID)].identity; id == nil || id.Phase != store.PhaseJoining || id.ServerID != serverID {
-		l.w.t.Errorf("added %s, whose identity is %+v", serverID, id)
+	if id := l.w.nodes[peer.NodeName(r.ServerID)].identity; id == nil || id.Phase != store.PhaseJoining || id.ServerID != r.ServerID {
+		l.w.t.Errorf("added %s, whose identity is %+v", r.ServerID, id)
 	}
-	l.added = append(l.added, peer.NodeName(serverID)+"="+addr)
+	l.added = append(l.added, peer.NodeName(r.ServerID)+"="+r.Address)
 	return nil
 }
 
@@ -166,11 +166,11 @@ func TestJoinRequestIsVerified(t *testing.T) {
 		n4.start()
 		time.Sleep(time.Second)
 		id, _ := n4.Identity()
-		for _, request := range []joinRequest{
-			{"n5/1", "n5:1", w.clusterID()},
-			{"n5/1", "n3:1", w.clusterID()},
-			{"n4/1", "n4:1", w.clusterID()},
-			{id.ServerID, "n4:1", "another cluster"},
+		for _, request := range []JoinRequest{
+			{ServerID: "n5/1", Address: "n5:1", ClusterID: w.clusterID()},
+			{ServerID: "n5/1", Address: "n3:1", ClusterID: w.clusterID()},
+			{ServerID: "n4/1", Address: "n4:1", ClusterID: w.clusterID()},
+			{ServerID: id.ServerID, Address: "n4:1", ClusterID: "another cluster"},
 		} {
 			if err := n4.b.call(t.Context(), "n1:1", pathJoin, request, nil); err == nil {
 				t.Errorf("%+v was accepted", request)

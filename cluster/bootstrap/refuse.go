@@ -21,8 +21,19 @@ func Refusef(format string, args ...any) *RefusedError {
 // refuseWiped refuses a new data directory if the cluster has a member with the node's name.
 func refuseWiped(self string, h Hello) *RefusedError {
 	return Refusef("cluster %s already has a member %s, but this node's data directory is empty. "+
-		"If it was wiped, replace the member: run `onced members remove %s` on a running node, "+
-		"then start this node with --join %s", h.ClusterID, self, self, h.Address)
+		"Check --data-dir. If it was wiped, start this node with --replace %s", h.ClusterID, self, self)
+}
+
+// refuseCreate refuses to create a cluster, because --cluster-id says that one exists.
+func refuseCreate(clusterID string) *RefusedError {
+	return Refusef("the data directory is empty, and no peer belongs to cluster %s (--cluster-id): "+
+		"check --data-dir, its mount, and the ID; to create a new cluster without any keys, remove --cluster-id", clusterID)
+}
+
+// refuseSplit refuses a new data directory if two peers belong to different clusters.
+func refuseSplit(a, b Hello) *RefusedError {
+	return Refusef("the peers belong to different clusters: %s at %s to %s, %s at %s to %s",
+		a.NodeID, a.Address, a.ClusterID, b.NodeID, b.Address, b.ClusterID)
 }
 
 // refuseInvited refuses to create a cluster if a peer has already accepted an invitation to another
@@ -64,6 +75,6 @@ func refuseCluster(own string, h Hello) *RefusedError {
 }
 
 func refuseRemoved(id store.Identity) *RefusedError {
-	return Refusef("node %s was removed from cluster %s. To add it again, start it on an empty data directory with --join",
-		id.NodeID, id.ClusterID)
+	return Refusef("node %s was removed from cluster %s. Unless another node has replaced it, "+
+		"you can add it again: start it on an empty data directory with --join", id.NodeID, id.ClusterID)
 }

@@ -105,7 +105,7 @@ func TestResume(t *testing.T) {
 		{"creating with log", store.PhaseCreating, true, Config{Peers: threePeers}, "", false, store.PhaseMember},
 		{"creating alone", store.PhaseCreating, false, Config{}, "", true, store.PhaseCreating},
 		{"joining with log", store.PhaseJoining, true, Config{}, "", false, store.PhaseMember},
-		{"joining without --join", store.PhaseJoining, false, Config{}, "start it with --join again", false, store.PhaseJoining},
+		{"joining without --join", store.PhaseJoining, false, Config{}, "start it with --join or --replace again", false, store.PhaseJoining},
 		{"removed", store.PhaseRemoved, true, Config{}, "was removed from cluster c", false, store.PhaseRemoved},
 		{"unknown phase", "dreaming", false, Config{}, `the phase "dreaming"`, false, "dreaming"},
 	} {

@@ -159,10 +159,10 @@ func (n *simNode) bootstrap(link *memnet.Node, d Decision) error {
 
 // start starts the node's process, which refuses to add members.
 func (n *simNode) start() {
-	n.startWith(func(context.Context, string, string) error { return errors.New("not the leader") })
+	n.startWith(func(context.Context, JoinRequest) error { return errors.New("not the leader") })
 }
 
-func (n *simNode) startWith(admit func(context.Context, string, string) error) {
+func (n *simNode) startWith(admit func(context.Context, JoinRequest) error) {
 	w := n.w
 	serverID := peer.NewServerID(n.name)
 	if id, ok := n.Identity(); ok {

@@ -7,6 +7,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/onced/onced/fsm"
 	"github.com/onced/onced/fsm/command"
 	"github.com/onced/onced/internal/watchable"
 )
@@ -64,6 +65,7 @@ type Config struct {
 	Forwarder Forwarder
 	Clock     Clock
 	Leader    *watchable.Value[Leader]
+	Version   func() uint32 // returns the version of the next entry; defaults to fsm.BaseLevel
 
 	MaxEntries     int           // the number of entries in flight on the leader; defaults to 4
 	MaxFrames      int           // the number of frames in flight on a follower; defaults to 4
@@ -88,6 +90,9 @@ func (c Config) withDefaults() Config {
 	c.RequestTimeout = cmp.Or(c.RequestTimeout, 10*time.Second)
 	c.Logger = cmp.Or(c.Logger, slog.New(slog.DiscardHandler))
 	c.Counters = cmp.Or(c.Counters, &Counters{})
+	if c.Version == nil {
+		c.Version = func() uint32 { return fsm.BaseLevel }
+	}
 	return c
 }
 

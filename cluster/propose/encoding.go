@@ -29,9 +29,9 @@ const (
 // encodeEntry encodes a batch as a log entry with the cluster's time now, in milliseconds. It
 // returns the proposals in the entry, and finishes those whose deadline has passed or whose frame
 // is of another term. local is this node's time at now.
-func encodeEntry(term uint64, now, lag int64, local time.Time, batch []*proposal) ([]byte, []*proposal) {
+func encodeEntry(version uint32, term uint64, now, lag int64, local time.Time, batch []*proposal) ([]byte, []*proposal) {
 	data := make([]byte, 0, encodedSize(batch))
-	data = appendVarint(data, entryVersion, fsm.Version)
+	data = appendVarint(data, entryVersion, uint64(version))
 	data = appendVarint(data, entryStamp, uint64(now))
 	kept := batch[:0]
 	for _, c := range batch {

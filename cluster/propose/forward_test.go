@@ -69,7 +69,7 @@ func TestEncoding(t *testing.T) {
 	}
 	otherTerm := &proposal{group: newGroup(1), frameTerm: 6, encoded: forwarded[0].encoded}
 	own, _ := newProposal(complete("b", 3, 5), now.Add(time.Second))
-	entry, kept := encodeEntry(7, 6500, -3, now, []*proposal{forwarded[0], otherTerm, own})
+	entry, kept := encodeEntry(fsm.Version, 7, 6500, -3, now, []*proposal{forwarded[0], otherTerm, own})
 	ownSent := complete("b", 3, 5)
 	ownSent.NotAfterMs = 7500
 	want := &command.Entry{Version: fsm.Version, StampMs: 6500, LagMs: -3, Commands: []*command.Command{sent, ownSent}}
@@ -85,7 +85,7 @@ func TestEncoding(t *testing.T) {
 	}
 	_, forwarded, _ = decodeFrame(frame)
 	late, _ = newProposal(reserve("late", "o"), now.Add(-time.Second))
-	if _, kept := encodeEntry(7, 7001, 0, now, []*proposal{forwarded[0], late}); len(kept) != 0 || !errors.Is(forwarded[0].err, ErrTooLate) || !errors.Is(late.err, ErrTooLate) {
+	if _, kept := encodeEntry(fsm.Version, 7, 7001, 0, now, []*proposal{forwarded[0], late}); len(kept) != 0 || !errors.Is(forwarded[0].err, ErrTooLate) || !errors.Is(late.err, ErrTooLate) {
 		t.Errorf("got %d late commands in the entry, with the errors %v and %v", len(kept), forwarded[0].err, late.err)
 	}
 }

@@ -235,7 +235,7 @@ func (p *Proposer) appendEntry(batch []*proposal) {
 		finishAll(batch, ErrNoLeader)
 		return
 	}
-	entry, batch := encodeEntry(p.leader.Term, now, p.cfg.Clock.Lag(), time.Now(), batch)
+	entry, batch := encodeEntry(p.cfg.Version(), p.leader.Term, now, p.cfg.Clock.Lag(), time.Now(), batch)
 	if len(batch) == 0 {
 		return
 	}

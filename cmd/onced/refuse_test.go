@@ -115,7 +115,7 @@ func TestVersion(t *testing.T) {
 	if code != exitDone || stderr != "" {
 		t.Fatalf("exit code %d, stderr %q", code, stderr)
 	}
-	for i, want := range []string{"onced ", "commit ", "go go1.", "log format "} {
+	for i, want := range []string{"onced ", "commit ", "go go1.", "feature level "} {
 		if lines := strings.Split(stdout, "\n"); len(lines) != 5 || !strings.HasPrefix(lines[i], want) {
 			t.Errorf("line %d of %q does not begin with %q", i+1, stdout, want)
 		}

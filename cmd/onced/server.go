@@ -143,6 +143,8 @@ func openNode(ctx context.Context, s *server) (node, error) {
 		ClusterAddr:      s.settings.ClusterAddr,
 		ClusterAdvertise: s.settings.ClusterAdvertise,
 		Join:             s.settings.Join,
+		Replace:          s.settings.Replace,
+		ClusterID:        s.settings.ClusterID,
 		Secret:           s.settings.Secret,
 		ElectionTimeout:  s.settings.ElectionTimeout,
 		RequestTimeout:   s.settings.RequestTimeout,

@@ -35,7 +35,7 @@ type versionCommand struct{}
 // Run prints the version.
 func (*versionCommand) Run(a *app) error {
 	version, commit := build()
-	_, err := fmt.Fprintf(a.stdout, "onced %s\ncommit %s\ngo %s %s/%s\nlog format %d\n",
+	_, err := fmt.Fprintf(a.stdout, "onced %s\ncommit %s\ngo %s %s/%s\nfeature level %d\n",
 		version, commit, runtime.Version(), runtime.GOOS, runtime.GOARCH, fsm.Version)
 	return err
 }

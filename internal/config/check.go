@@ -97,6 +97,12 @@ func (s *Serve) checkCluster(c *checker) {
 	host, _, _ := net.SplitHostPort(s.ClusterAdvertise)
 	ip := net.ParseIP(host)
 	c.require(host != "" && !ip.IsUnspecified(), "cluster_advertise: set it to an address that other nodes can reach, because %s is not one", s.ClusterAdvertise)
+	if s.Replace != "" {
+		c.valid("replace", peer.CheckNodeID(s.Replace))
+		c.require(s.Join != "" || len(s.Peers) > 1, "replace: the node cannot find the other members; set peers or join")
+	}
+	c.require(s.ClusterID == "" || len(s.ClusterID) == 32 && strings.Trim(s.ClusterID, "0123456789abcdef") == "",
+		"cluster_id: %q is invalid; use the 32 hexadecimal digits that onced status shows", s.ClusterID)
 	if s.Join != "" {
 		c.require(len(s.Peers) == 0, "join: peers is set too; set only join to add a node to a running cluster, or only peers to create one")
 		c.valid("join", peer.CheckAddr(s.Join))

@@ -266,6 +266,8 @@ func TestInvalidSettings(t *testing.T) {
 		{"request bytes", func(s *Serve) { s.MaxRequestBytes = 0 }, "max_request_bytes"},
 		{"response bytes", func(s *Serve) { s.MaxResponseBytes = MaxBodyBytes + 1 }, "max_response_bytes"},
 		{"log level", func(s *Serve) { s.LogLevel = "loud" }, "log_level"},
+		{"replace without other members", func(s *Serve) { s.Replace = "n1" }, "set peers or join"},
+		{"cluster ID", func(s *Serve) { s.ClusterID = "production" }, "32 hexadecimal digits"},
 		{"log format", func(s *Serve) { s.LogFormat = "xml" }, "log_format"},
 		{"gateway without routes", func(s *Serve) { s.GatewayAddr = "127.0.0.1:1" }, "gateway_addr"},
 		{"open gateway", func(s *Serve) {

@@ -38,6 +38,8 @@ type Serve struct {
 	ClusterAdvertise  string        `group:"Cluster" name:"cluster-advertise" yaml:"cluster_advertise" placeholder:"HOST:PORT" help:"Address at which other nodes reach this one (its entry in --peers, or --cluster-addr)."`
 	Peers             Peers         `group:"Cluster" name:"peers" yaml:"peers" placeholder:"ID=HOST:PORT,..." help:"Initial members, the same list on every node. Without it, the node forms a cluster of its own."`
 	Join              string        `group:"Cluster" name:"join" yaml:"join" placeholder:"HOST:PORT" help:"Join the cluster of the member at this cluster address, instead of --peers."`
+	Replace           string        `group:"Cluster" name:"replace" yaml:"replace" placeholder:"NAME" help:"If the data directory is empty, take the place of this member after it has been silent for a minute."`
+	ClusterID         string        `group:"Cluster" name:"cluster-id" yaml:"cluster_id" placeholder:"ID" help:"The cluster's ID, from onced status. With it, the node never creates a cluster or joins another one."`
 	ClusterSecretFile string        `group:"Cluster" name:"cluster-secret-file" yaml:"cluster_secret_file" placeholder:"FILE" help:"Secret that all nodes share, from onced secret. It secures their connections with mutual TLS."`
 	ClusterTLSCert    string        `group:"Cluster" name:"cluster-tls-cert" yaml:"cluster_tls_cert" placeholder:"FILE" help:"This node's certificate for mutual TLS, in PEM, instead of a secret."`
 	ClusterTLSKey     string        `group:"Cluster" name:"cluster-tls-key" yaml:"cluster_tls_key" placeholder:"FILE" help:"Private key of the certificate."`
