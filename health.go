@@ -113,6 +113,37 @@ func (s *ClusterStatus) hasMajority() bool {
 	return voters == 0 || 2*available > voters
 }
 
+// StopProblems returns the reasons why the member with the given name should not be stopped now. If name is "", it returns
+// the reasons for any member.
+func (s *ClusterStatus) StopProblems(name string) []string {
+	problems := []string{}
+	if s.Leader == "" {
+		problems = append(problems, "there is no leader")
+	}
+	voters, stopsVoter := 0, false
+	for _, m := range s.Members {
+		if m.Voter {
+			voters++
+			stopsVoter = stopsVoter || name == "" || m.ID == name
+		}
+		switch {
+		case m.ID == name:
+		case m.Down():
+			problems = append(problems, m.ID+" is down")
+		case !m.Voter:
+			problems = append(problems, m.ID+" is not a voter yet")
+		case m.NotReady != "":
+			problems = append(problems, m.ID+" is not ready: "+m.NotReady)
+		case s.Lag(m) > maxLag:
+			problems = append(problems, m.ID+" is behind the leader")
+		}
+	}
+	if stopsVoter && voters < 3 {
+		problems = append(problems, "the cluster has fewer than three voters, so protected requests fail while one of them is stopped")
+	}
+	return problems
+}
+
 // Lag returns the number of committed log entries that a member has not applied, or 0 if it is unknown.
 func (s *ClusterStatus) Lag(m Member) uint64 {
 	if m.AppliedIndex == 0 {

@@ -55,6 +55,7 @@ type commands struct {
 	Status  statusCommand  `cmd:"" group:"Operate a cluster" help:"Show the health of the cluster and the state of its nodes."`
 	Keys    keysCommand    `cmd:"" group:"Operate a cluster" help:"Inspect records, settle unknown outcomes, and delete records."`
 	Members membersCommand `cmd:"" group:"Operate a cluster" help:"List, add, and remove nodes."`
+	Upgrade upgradeCommand `cmd:"" group:"Operate a cluster" help:"Prepare a rolling upgrade."`
 	Backup  backupCommand  `cmd:"" group:"Operate a cluster" help:"Save all records to a file."`
 	Restore restoreCommand `cmd:"" group:"Operate a cluster" help:"Create a new cluster from a backup."`
 	Recover recoverCommand `cmd:"" group:"Operate a cluster" help:"Create a new cluster from one node, after a majority is lost for good."`

@@ -35,17 +35,9 @@ func (c *statusCommand) Run(a *app) error {
 	if c.Ready {
 		return c.printReadiness(a, nodes)
 	}
-	ctx, cancel := context.WithTimeout(a.ctx, statusTimeout)
-	defer cancel()
-	statuses, errs := getAll[onced.ClusterStatus](ctx, nodes, "/v1/cluster")
-	r, ok := newStatusReport(nodes, statuses, errs)
-	if !ok {
-		for _, err := range errs {
-			if errors.As(err, new(finalError)) {
-				return a.callError(err)
-			}
-		}
-		return fmt.Errorf("NO NODE RESPONDS\n%w", errors.Join(errs...))
+	r, err := fetchStatus(a, nodes)
+	if err != nil {
+		return err
 	}
 	if c.json() {
 		err = json.NewEncoder(a.stdout).Encode(r)
@@ -56,6 +48,23 @@ func (c *statusCommand) Run(a *app) error {
 		return err
 	}
 	return healthExit[r.Health]
+}
+
+// fetchStatus returns the status according to the node that knows most.
+func fetchStatus(a *app, nodes []nodeAPI) (statusReport, error) {
+	ctx, cancel := context.WithTimeout(a.ctx, statusTimeout)
+	defer cancel()
+	statuses, errs := getAll[onced.ClusterStatus](ctx, nodes, "/v1/cluster")
+	r, ok := newStatusReport(nodes, statuses, errs)
+	if !ok {
+		for _, err := range errs {
+			if errors.As(err, new(finalError)) {
+				return r, a.callError(err)
+			}
+		}
+		return r, fmt.Errorf("NO NODE RESPONDS\n%w", errors.Join(errs...))
+	}
+	return r, nil
 }
 
 // statusTimeout is longer than the time that a node waits for the other nodes.

@@ -1,0 +1,146 @@
+package main
+
+import (
+	"cmp"
+	"encoding/json"
+	"fmt"
+	"io"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/onced/onced"
+	"github.com/onced/onced/fsm"
+)
+
+type upgradeCommand struct {
+	Check upgradeCheckCommand `cmd:"" help:"Check whether it is safe to upgrade a node now."`
+}
+
+type upgradeCheckCommand struct {
+	Node string        `arg:"" optional:"" help:"The node that you want to stop. It does not have to be healthy."`
+	Wait time.Duration `placeholder:"DURATION" help:"Wait up to this long until it is safe."`
+	clusterFlags
+}
+
+// Help returns the details for --help.
+func (*upgradeCheckCommand) Help() string {
+	return "Run this command with the binary that you want to install. The exit code is 0 if this binary can run in the " +
+		"cluster and the cluster keeps working while one node is stopped. Otherwise, it is 1."
+}
+
+// Run prints whether a node can be upgraded to the release of this binary.
+func (c *upgradeCheckCommand) Run(a *app) error {
+	r, err := c.waitUntilSafe(a)
+	if err != nil {
+		return err
+	}
+	if c.json() {
+		err = json.NewEncoder(a.stdout).Encode(r)
+	} else {
+		err = r.print(a.stdout, c.Node)
+	}
+	if err == nil && !r.Safe {
+		return exitCode(exitFailed)
+	}
+	return err
+}
+
+// waitUntilSafe repeats the check until it passes or the time in --wait is over, and returns the last result.
+func (c *upgradeCheckCommand) waitUntilSafe(a *app) (upgradeReport, error) {
+	nodes, err := c.nodes()
+	if err != nil {
+		return upgradeReport{}, err
+	}
+	deadline, shown := time.Now().Add(c.Wait), ""
+	for {
+		status, err := fetchStatus(a, nodes)
+		if err != nil {
+			return upgradeReport{}, err
+		}
+		if c.Node != "" && !slices.ContainsFunc(status.Members, func(m onced.Member) bool { return m.ID == c.Node }) {
+			return upgradeReport{}, refusal{fmt.Errorf("the cluster has no member %q; onced members list shows their names", c.Node)}
+		}
+		r := checkUpgrade(status.ClusterStatus, c.Node)
+		if r.Safe || time.Now().After(deadline) {
+			return r, nil
+		}
+		if problems := strings.Join(r.Problems, "; "); problems != shown {
+			fmt.Fprintln(a.stderr, "waiting:", problems)
+			shown = problems
+		}
+		select {
+		case <-time.After(250 * time.Millisecond):
+		case <-a.ctx.Done():
+			return r, nil
+		}
+	}
+}
+
+// upgradeReport is the output of onced upgrade check.
+type upgradeReport struct {
+	Safe            bool     `json:"safe"`
+	Problems        []string `json:"problems"`
+	Version         string   `json:"version"`           // of this binary
+	MaxFeatureLevel uint32   `json:"max_feature_level"` // of this binary
+	FeatureLevel    uint32   `json:"feature_level"`     // of the cluster
+	Remaining       []string `json:"remaining"`         // the members that run another version or are down, the leader last
+
+	members []onced.Member
+}
+
+// checkUpgrade determines whether a node can be stopped and started with this binary. If node is "", that must be true
+// for every node.
+func checkUpgrade(s onced.ClusterStatus, node string) upgradeReport {
+	version, _ := build()
+	r := upgradeReport{
+		Problems: s.StopProblems(node), Version: version, MaxFeatureLevel: fsm.Version,
+		FeatureLevel: max(s.FeatureLevel, fsm.BaseLevel), Remaining: []string{}, members: s.Members,
+	}
+	if err := fsm.CheckLevel(r.FeatureLevel); err != nil {
+		r.Problems = append(r.Problems, err.Error())
+	}
+	r.Safe = len(r.Problems) == 0
+	var leader []string
+	for _, m := range s.Members {
+		switch {
+		case m.Version == version && m.MaxFeatureLevel == fsm.Version:
+		case m.ID == s.Leader:
+			leader = append(leader, m.ID)
+		default:
+			r.Remaining = append(r.Remaining, m.ID)
+		}
+	}
+	r.Remaining = append(r.Remaining, leader...)
+	return r
+}
+
+// print prints the report for people.
+func (r *upgradeReport) print(w io.Writer, node string) error {
+	if r.Safe {
+		fmt.Fprintf(w, "safe: you can stop %s now, and start it with onced %s\n", cmp.Or(node, "one node"), r.Version)
+	} else {
+		fmt.Fprintf(w, "NOT SAFE: %s\n", strings.Join(r.Problems, "; "))
+	}
+	t := newTable(w)
+	fmt.Fprintln(t, "\nNODE\tROLE\tVERSION\tSUPPORTS LEVEL")
+	for _, m := range r.members {
+		level := "-"
+		if m.Version != "" {
+			level = fmt.Sprint(max(m.MaxFeatureLevel, fsm.BaseLevel))
+		}
+		fmt.Fprintf(t, "%s\t%s\t%s\t%s\n", m.ID, m.Role, cmp.Or(m.Version, "-"), level)
+	}
+	err := t.Flush()
+	fmt.Fprintf(w, "\nThe cluster has feature level %d.\n", r.FeatureLevel)
+	if r.MaxFeatureLevel > r.FeatureLevel {
+		fmt.Fprintf(w, "It rises to %d when all nodes run this version. After that, you cannot downgrade.\n", r.MaxFeatureLevel)
+	}
+	switch {
+	case len(r.Remaining) == 0:
+		fmt.Fprintln(w, "All nodes run this version.")
+	case r.Safe:
+		fmt.Fprintf(w, "Upgrade in this order, and repeat the check before each node: %s\n", strings.Join(r.Remaining, ", "))
+	}
+	return err
+}

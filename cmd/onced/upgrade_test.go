@@ -1,0 +1,44 @@
+package main
+
+import (
+	"strings"
+	"testing"
+
+	"github.com/onced/onced"
+	"github.com/onced/onced/fsm"
+)
+
+func TestCheckUpgrade(t *testing.T) {
+	version, _ := build()
+	upgraded := onced.MemberInfo{Version: version, MaxFeatureLevel: fsm.Version}
+	type status = onced.ClusterStatus
+	for _, tc := range []struct {
+		node   string
+		change func(*status)
+		safe   bool
+		want   string
+	}{
+		{"", func(*status) {}, true, "each node: n2, n3, n1\n"},
+		{"", func(s *status) { s.FeatureLevel = 0 }, true, "level 2.\nIt rises to"},
+		{"", func(s *status) { s.Members[1].MemberInfo = upgraded }, true, "each node: n3, n1\n"},
+		{"n2", func(s *status) { s.Members[1].Role = "down" }, true, "you can stop n2 now"},
+		{"n3", func(s *status) { s.Members[1].Role = "down" }, false, "n2 is down"},
+		{"", func(s *status) { s.Members[1].Voter = false }, false, "n2 is not a voter yet"},
+		{"", func(s *status) { s.Members[1].NotReady = "disk" }, false, "n2 is not ready: disk"},
+		{"", func(s *status) { s.Members[1].AppliedIndex = 1 }, false, "n2 is behind"},
+		{"", func(s *status) { s.Leader = "" }, false, "no leader"},
+		{"n1", func(s *status) { s.Members = s.Members[:2] }, false, "fewer than three voters"},
+		{"", func(s *status) { s.FeatureLevel = fsm.Version + 1 }, false, "cannot downgrade"},
+	} {
+		s := status{Leader: "n1", CommitIndex: 5000, FeatureLevel: fsm.BaseLevel}
+		for _, name := range []string{"n1", "n2", "n3"} {
+			s.Members = append(s.Members, onced.Member{ID: name, Voter: true, AppliedIndex: 5000, MemberInfo: onced.MemberInfo{Version: "old"}})
+		}
+		tc.change(&s)
+		r := checkUpgrade(s, tc.node)
+		var out strings.Builder
+		if err := r.print(&out, tc.node); err != nil || r.Safe != tc.safe || !strings.Contains(out.String(), tc.want) {
+			t.Errorf("want safe = %t and %q, got the error %v and:\n%s", tc.safe, tc.want, err, &out)
+		}
+	}
+}
