@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/onced/onced"
+	"github.com/onced/onced/internal/tracehook"
 	"github.com/onced/onced/internal/wire"
 )
 
@@ -110,6 +111,9 @@ func (c *Client) newHTTPRequest(ctx context.Context, node string, r *request, pa
 	}
 	if r.tenant != "" {
 		hr.Header.Set("Onced-Tenant", r.tenant)
+	}
+	if trace := tracehook.From(ctx); trace != nil {
+		trace.CallNode(hr.Header)
 	}
 	return hr, nil
 }

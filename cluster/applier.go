@@ -6,6 +6,7 @@ import (
 	"io"
 	"log/slog"
 	"sync/atomic"
+	"time"
 
 	"github.com/hashicorp/raft"
 
@@ -54,11 +55,18 @@ func newApplier(
 	return a, a.leases.load(a.table)
 }
 
+// appliedEntry is the result of an entry. Its times are those of the write that contained it.
+type appliedEntry struct {
+	results []fsm.Result
+	started time.Time
+	took    time.Duration
+}
+
 // Apply implements raft.FSM.
 func (a *applier) Apply(l *raft.Log) any { return a.ApplyBatch([]*raft.Log{l})[0] }
 
 // ApplyBatch implements raft.BatchingFSM. It applies the entries in as few writes as possible. The
-// response for an entry with commands is a []fsm.Result.
+// response for an entry with commands is an *appliedEntry.
 func (a *applier) ApplyBatch(logs []*raft.Log) []any {
 	responses := make([]any, len(logs))
 	if !a.stopped {
@@ -130,6 +138,7 @@ func isExclusive(l *raft.Log) bool {
 
 // apply applies entries in one write.
 func (a *applier) apply(logs []*raft.Log, responses []any) error {
+	started := time.Now()
 	tx := a.table.Begin()
 	defer tx.Close()
 	recorder := leaseRecorder{Tx: tx}
@@ -146,7 +155,7 @@ func (a *applier) apply(logs []*raft.Log, responses []any) error {
 		if err != nil {
 			return err
 		}
-		responses[i] = results
+		responses[i] = &appliedEntry{results: results, started: started}
 		stamp = max(stamp, entry.StampMs)
 		a.entries.Add(1)
 		a.commands.Add(uint64(len(entry.Commands)))
@@ -162,6 +171,12 @@ func (a *applier) apply(logs []*raft.Log, responses []any) error {
 	}
 	a.index.store(last.Index)
 	a.watchers.Wake(tx.Touched())
+	took := time.Since(started)
+	for _, response := range responses {
+		if entry, ok := response.(*appliedEntry); ok {
+			entry.took = took
+		}
+	}
 	return nil
 }
 

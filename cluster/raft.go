@@ -23,24 +23,30 @@ func (l raftLog) Append(entry []byte) propose.Future {
 	if r == nil {
 		return failedFuture{propose.ErrNoLeader}
 	}
-	return applyFuture{r.Apply(entry, enqueueTimeout)}
+	return applyFuture{appended: time.Now(), ApplyFuture: r.Apply(entry, enqueueTimeout)}
 }
 
 type failedFuture struct{ err error }
 
 func (f failedFuture) Wait() (*command.Results, error) { return nil, f.err }
 
-type applyFuture struct{ raft.ApplyFuture }
+type applyFuture struct {
+	raft.ApplyFuture
+	appended time.Time
+}
 
 func (f applyFuture) Wait() (*command.Results, error) {
 	if err := f.Error(); err != nil {
 		return nil, classifyRaftError(err)
 	}
 	switch r := f.Response().(type) {
-	case []fsm.Result:
-		results := &command.Results{Index: f.Index(), Results: make([]*command.Result, len(r))}
-		for i := range r {
-			results.Results[i] = fsm.EncodeResult(r[i])
+	case *appliedEntry:
+		results := &command.Results{
+			Index: f.Index(), Results: make([]*command.Result, len(r.results)),
+			CommitNs: int64(r.started.Sub(f.appended)), ApplyNs: int64(r.took),
+		}
+		for i := range r.results {
+			results.Results[i] = fsm.EncodeResult(r.results[i])
 		}
 		return results, nil
 	case error:

@@ -24,6 +24,7 @@ import (
 	"github.com/onced/onced/gateway/contract"
 	"github.com/onced/onced/gateway/routes"
 	"github.com/onced/onced/gateway/upstream"
+	"github.com/onced/onced/internal/tracehook"
 )
 
 // The configuration is defined in package routes.
@@ -56,6 +57,8 @@ type Deps struct {
 	// Observe is called for each request when its result is known. It must not block.
 	Observe func(Event)
 	Meter   Meter
+	// Tracer traces protected requests. nil means none.
+	Tracer tracehook.Tracer
 	// Console is the URL of the web console, such as http://127.0.0.1:8480/ui/. Warnings in the log link to it. "" means
 	// no links.
 	Console string
@@ -111,6 +114,9 @@ func New(c Config, d Deps) (*Gateway, error) {
 	}
 	if d.Observe == nil {
 		d.Observe = func(Event) {}
+	}
+	if d.Tracer != nil {
+		d.Observe = endTraces(d.Observe)
 	}
 	if d.Meter == nil {
 		d.Meter = noMeter{}

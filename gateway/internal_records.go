@@ -87,7 +87,7 @@ func (o *operation) storeReleased(response *onced.Response) {
 	id := o.internalID("released")
 	id.Key += onced.Key(fmt.Sprintf(".%016d", uint64(o.token))) // sorted by attempt
 	for {
-		ctx, cancel := context.WithTimeout(o.g.background, o.g.RequestTimeout)
+		ctx, cancel := context.WithTimeout(o.background(), o.g.RequestTimeout)
 		err := protect.StoreInternal(ctx, o.g.Internal, id, releasedRetention, response)
 		cancel()
 		if onced.CodeOf(err) != onced.CodeUnavailable {

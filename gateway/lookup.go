@@ -110,11 +110,14 @@ func (o *operation) sendLookup(ctx context.Context, rec onced.Record) (*onced.Re
 	if err != nil {
 		return nil, err
 	}
+	trace := traceUpstream(out, true)
+	defer trace.end()
 	resp, err := o.g.upstream.Send(out, false, nil)
 	if err != nil {
 		return nil, err
 	}
 	defer resp.Body.Close()
+	trace.status = resp.StatusCode
 	if err := checkLookup(resp); err != nil {
 		return nil, err
 	}

@@ -10,6 +10,7 @@ import (
 	"github.com/onced/onced/fingerprint"
 	"github.com/onced/onced/gateway/contract"
 	"github.com/onced/onced/gateway/routes"
+	"github.com/onced/onced/internal/tracehook"
 	"github.com/onced/onced/protect"
 )
 
@@ -42,10 +43,17 @@ type operation struct {
 
 	admitted  bool  // the operation counts toward max_concurrent
 	bodyBytes int64 // what the operation has added to Gateway.bodies
+
+	upstreamTrace upstreamTrace // settle ends it, so that it includes the body of the response
 }
 
 // protect reserves the key of a request, runs the operation or replays it, and responds.
 func (g *Gateway) protect(w http.ResponseWriter, r *http.Request, cfg *activeConfig, match routes.Match) {
+	if g.Tracer != nil {
+		trace := g.Tracer.Start(r.Header)
+		r = r.WithContext(tracehook.With(r.Context(), trace))
+		defer trace.End(tracehook.Result{Route: match.Policy.Match, Outcome: "aborted"}) // unless an Event has ended it
+	}
 	o := &operation{
 		g: g, cfg: cfg, policy: match.Policy, match: match, req: r, client: newResponder(w, r, cfg, match.Contract()),
 		log: g.Logger.With("request_id", requestIDOf(r)), started: time.Now(),

@@ -24,7 +24,7 @@ import (
 
 // run sends a reserved operation to the upstream once, records how it ended, and responds to the client.
 func (o *operation) run() {
-	o.reservation.StartRenewing(o.g.background)
+	o.reservation.StartRenewing(o.background())
 	defer func() {
 		if !o.settled { // after a panic, the renewals must end
 			o.reservation.StopRenewing()
@@ -41,6 +41,7 @@ func (o *operation) run() {
 		o.finishUnknown(err)
 	default:
 		defer resp.Body.Close()
+		o.upstreamTrace.status = resp.StatusCode
 		o.receive(ctx, resp, timeout)
 	}
 }
@@ -87,7 +88,9 @@ func (o *operation) forward(ctx context.Context) (*http.Response, error) {
 		},
 	})
 	ready := func() error { return o.reservation.Ready(ctx) } // connecting may have taken longer than the lease
-	resp, err := o.g.upstream.Send(o.upstreamRequest(ctx), o.policy.ReuseConnections, ready)
+	out := o.upstreamRequest(ctx)
+	o.upstreamTrace = traceUpstream(out, false)
+	resp, err := o.g.upstream.Send(out, o.policy.ReuseConnections, ready)
 	if notSent := (*upstream.NotSentError)(nil); err != nil && !errors.As(err, &notSent) {
 		return nil, brokenBy(ctx, err)
 	}
@@ -343,11 +346,12 @@ func (o *operation) sendUnknown(settles bool) {
 // (see storeReleased).
 func (o *operation) settle(e protect.Ending, released *onced.Response) protect.Result {
 	o.settled, o.reason = true, e.Reason
+	o.upstreamTrace.end()
 	o.reservation.End(e)
 	if e.Outcome == protect.Unknown && o.policy.CanProbe() {
 		o.g.resolver.add(o)
 	}
-	recorded := make(chan protect.Result, 1)
+	ctx, recorded := o.background(), make(chan protect.Result, 1)
 	o.g.running.add()
 	go func() {
 		defer o.g.running.done()
@@ -355,7 +359,7 @@ func (o *operation) settle(e protect.Ending, released *onced.Response) protect.R
 		if released != nil {
 			o.storeReleased(released)
 		}
-		result, ok := o.reservation.Record(o.g.background)
+		result, ok := o.reservation.Record(ctx)
 		if !ok {
 			o.log.Error("gateway: shutting down before the outcome of an operation was recorded", "outcome", string(endOutcome(e.Outcome)), o.consoleLink())
 		}

@@ -10,6 +10,7 @@ import (
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/internal/tokens"
+	"github.com/onced/onced/internal/tracehook"
 	"github.com/onced/onced/metrics"
 )
 
@@ -30,6 +31,7 @@ type Config struct {
 	Markers       onced.Markers    // nil = no endpoints for them
 	History       onced.History    // nil = no endpoints for it
 	Metrics       *metrics.Metrics // nil = none
+	Tracer        tracehook.Tracer // nil = none
 	Logger        *slog.Logger     // nil = none
 
 	// MaxRequestBytes limits the body of a call that does not store a response.

@@ -13,6 +13,7 @@ import (
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/internal/tokens"
+	"github.com/onced/onced/internal/tracehook"
 	"github.com/onced/onced/internal/wire"
 )
 
@@ -24,6 +25,9 @@ type endpoint struct {
 	params []string     // the allowed query parameters
 	serve  func(c *call) error
 }
+
+// traced reports whether calls have traces. Most other calls come from programs that poll.
+func (e endpoint) traced() bool { return e.keyed || e.name == "batch" }
 
 // methods contains the endpoints of a path by their HTTP method.
 type methods map[string]endpoint
@@ -53,6 +57,10 @@ func (a *api) route(m methods) http.Handler {
 		}
 		c := &call{api: a, w: w, r: r, info: infoOf(w)}
 		c.info.call = e.name
+		if a.Tracer != nil && e.traced() {
+			c.info.trace = a.Tracer.Start(r.Header)
+			c.r = r.WithContext(tracehook.With(r.Context(), c.info.trace))
+		}
 		if err := c.run(e); err != nil {
 			c.fail(err)
 		}

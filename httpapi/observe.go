@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/onced/onced"
+	"github.com/onced/onced/internal/tracehook"
 	"github.com/onced/onced/internal/wire"
 )
 
@@ -26,6 +27,8 @@ type requestInfo struct {
 	tenant    string
 	id        onced.ID // only its digest is logged, because keys can be confidential
 	status    int      // 0 = no response yet
+
+	trace tracehook.Request // nil if the request is not traced
 }
 
 // infoOf returns the requestInfo that observe created.
@@ -74,7 +77,7 @@ func (i *requestInfo) attrs(r *http.Request) []slog.Attr {
 	return attrs
 }
 
-// observe assigns a request ID, recovers from panics, and records metrics and logs.
+// observe assigns a request ID, recovers from panics, and records metrics, traces, and logs.
 func (a *api) observe(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		start := time.Now()
@@ -86,8 +89,11 @@ func (a *api) observe(next http.Handler) http.Handler {
 				a.recovered(i, r, reason)
 			}
 			duration := time.Since(start)
+			if i.trace != nil {
+				i.trace.End(tracehook.Result{Call: i.call, Outcome: i.outcome, Status: i.status})
+			}
 			if a.Metrics != nil && i.call != "" {
-				a.Metrics.Request(i.call, i.outcome, duration)
+				a.Metrics.Request(tracehook.With(r.Context(), i.trace), i.call, i.outcome, duration)
 			}
 			if a.Logger.Enabled(r.Context(), slog.LevelDebug) {
 				a.Logger.LogAttrs(r.Context(), slog.LevelDebug, "request", append(i.attrs(r),

@@ -12,6 +12,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus/promhttp"
 
 	"github.com/onced/onced"
+	"github.com/onced/onced/internal/tracehook"
 )
 
 // Options configure New.
@@ -28,6 +29,7 @@ type Metrics struct {
 	reserves   map[onced.Code]*tenantCounter // by the problem's code
 	executed   *tenantCounter
 	replayed   *tenantCounter
+	failed     prometheus.Counter
 	writes     prometheus.Histogram
 	requests   *prometheus.HistogramVec
 	operations *prometheus.CounterVec
@@ -83,6 +85,9 @@ func New(o Options) *Metrics {
 			onced.CodeRateLimited:       byTenant("onced_rate_limited_total", "Reserves that were refused because the tenant exceeded its rate."),
 			onced.CodeQuotaExceeded:     byTenant("onced_quota_exceeded_total", "Reserves that were refused because the tenant has its maximum number of records."),
 		},
+		failed: register.NewCounter(prometheus.CounterOpts{
+			Name: "onced_unavailable_total", Help: "Reserves that failed because the cluster was unreachable or overloaded, or did not decide in time.",
+		}),
 		writes: register.NewHistogram(prometheus.HistogramOpts{
 			Name: "onced_write_duration_seconds", Help: "Time to store the outcome of an operation on a majority of the nodes.", Buckets: writeBuckets,
 		}),
@@ -112,20 +117,31 @@ func (m *Metrics) ByTenant() bool { return m.byTenant }
 
 // Handler returns the handler of /metrics.
 func (m *Metrics) Handler() http.Handler {
-	return promhttp.HandlerFor(m.registry, promhttp.HandlerOpts{})
+	return promhttp.HandlerFor(m.registry, promhttp.HandlerOpts{EnableOpenMetrics: true}) // The older text format has no exemplars.
+}
+
+// observe adds a duration to a histogram. If ctx contains a sampled trace, it becomes the exemplar of the bucket.
+func observe(ctx context.Context, histogram prometheus.Observer, took time.Duration) {
+	if trace := tracehook.From(ctx); trace != nil {
+		if id := trace.TraceID(); id != "" {
+			histogram.(prometheus.ExemplarObserver).ObserveWithExemplar(took.Seconds(), prometheus.Labels{"trace_id": id})
+			return
+		}
+	}
+	histogram.Observe(took.Seconds())
 }
 
 // Request counts a call of the HTTP API. Both labels must come from fixed sets.
-func (m *Metrics) Request(call, outcome string, took time.Duration) {
-	m.requests.WithLabelValues(call, outcome).Observe(took.Seconds())
+func (m *Metrics) Request(ctx context.Context, call, outcome string, took time.Duration) {
+	observe(ctx, m.requests.WithLabelValues(call, outcome), took)
 }
 
 // Operation counts an operation in a batch. Both labels must come from fixed sets.
 func (m *Metrics) Operation(call, outcome string) { m.operations.WithLabelValues(call, outcome).Inc() }
 
 // Gateway counts a request at the gateway. A *Metrics also implements gateway.Meter.
-func (m *Metrics) Gateway(route, outcome string, took time.Duration) {
-	m.gateway.WithLabelValues(route, outcome).Observe(took.Seconds())
+func (m *Metrics) Gateway(ctx context.Context, route, outcome string, took time.Duration) {
+	observe(ctx, m.gateway.WithLabelValues(route, outcome), took)
 }
 
 // Probe counts a lookup at the upstream.
@@ -185,6 +201,8 @@ func (k *countingKeeper) Reserve(ctx context.Context, r onced.ReserveRequest) (o
 	result, err := k.Keeper.Reserve(ctx, r)
 	counter := k.metrics.reserves[onced.CodeOf(err)]
 	switch {
+	case onced.CodeOf(err) == onced.CodeUnavailable && ctx.Err() != context.Canceled:
+		k.metrics.failed.Inc()
 	case err != nil:
 	case result.Replayed:
 		counter = k.metrics.replayed
@@ -203,7 +221,7 @@ func (k *countingKeeper) Complete(ctx context.Context, r onced.CompleteRequest) 
 	start := time.Now()
 	record, err := k.Keeper.Complete(ctx, r)
 	if onced.CodeOf(err) != onced.CodeInvalidRequest {
-		k.metrics.writes.Observe(time.Since(start).Seconds())
+		observe(ctx, k.metrics.writes, time.Since(start))
 	}
 	return record, err
 }

@@ -37,9 +37,9 @@ func TestReserves(t *testing.T) {
 		complete("b", "k", 2, nil)
 		reserve("b", "k", "o2", "f") // unknown
 		reserve("b", "", "o2", "f")  // invalid: no counter
-		m.Request("reserve", "reserved", time.Second)
+		m.Request(t.Context(), "reserve", "reserved", time.Second)
 		m.Operation("renew", "ok")
-		m.Gateway("POST /charge", "executed", time.Second)
+		m.Gateway(t.Context(), "POST /charge", "executed", time.Second)
 		m.RedisCommand("set", "ok")
 		m.RedisConnections(2)
 		m.RedisConnections(-1)
@@ -71,9 +71,9 @@ func TestReserves(t *testing.T) {
 func TestNames(t *testing.T) {
 	registry := prometheus.NewRegistry()
 	m := New(Options{Registry: registry})
-	m.Request("c", "o", 1)
+	m.Request(t.Context(), "c", "o", 1)
 	m.Operation("c", "o")
-	m.Gateway("r", "o", 1)
+	m.Gateway(t.Context(), "r", "o", 1)
 	m.Probe("r", "found")
 	m.RedisCommand("set", "ok")
 	families, err := registry.Gather()

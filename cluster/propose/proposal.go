@@ -3,6 +3,7 @@ package propose
 import (
 	"fmt"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"google.golang.org/protobuf/proto"
@@ -14,6 +15,8 @@ import (
 type Result struct {
 	*command.Result
 	Index uint64 // the log entry that contains the command or, for a forwarded one, the last entry of its frame
+
+	batch *command.Results // of the entry or frame, for its durations
 }
 
 // proposal is a command on its way to the log.
@@ -28,6 +31,10 @@ type proposal struct {
 
 	next, prev *proposal // in the queue; guarded by queue.mu, like queued
 	queued     bool
+
+	// These fields are for traces. They are atomic because a caller can give up at any time.
+	forwarded atomic.Bool
+	sent      atomic.Int64 // when it left the queue, in nanoseconds since Proposer.started, or 0
 
 	finished bool // guarded by group.mu, like result and err
 	result   Result

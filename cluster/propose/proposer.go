@@ -9,12 +9,14 @@ import (
 	"time"
 
 	"github.com/onced/onced/fsm/command"
+	"github.com/onced/onced/internal/tracehook"
 )
 
 // Proposer gets commands into the log, either directly or through the leader. It is safe for
 // concurrent use.
 type Proposer struct {
 	cfg        Config
+	started    time.Time
 	queue      queue
 	leaderTime leaderTime
 	gatherer   gatherer
@@ -53,7 +55,7 @@ func (f *inFlight) remove(commands int) {
 // New returns a running Proposer.
 func New(cfg Config) *Proposer {
 	cfg = cfg.withDefaults()
-	p := &Proposer{cfg: cfg, wake: make(chan struct{}, 1)}
+	p := &Proposer{cfg: cfg, started: time.Now(), wake: make(chan struct{}, 1)}
 	p.queue.reserves.limit, p.queue.holders.limit = cfg.ReserveLimit, cfg.HolderLimit
 	p.ctx, p.cancel = context.WithCancel(context.Background())
 	p.leaderCtx, p.cancelLeader = context.WithCancel(p.ctx)
@@ -81,7 +83,8 @@ func (p *Proposer) Do(ctx context.Context, cmd *command.Command) (Result, error)
 	if err := ctx.Err(); err != nil {
 		return Result{}, fmt.Errorf("proposing: %w: %w", ErrNotApplied, err)
 	}
-	deadline := time.Now().Add(p.cfg.RequestTimeout)
+	start := time.Now()
+	deadline := start.Add(p.cfg.RequestTimeout)
 	if d, ok := ctx.Deadline(); ok && d.Before(deadline) {
 		deadline = d
 	}
@@ -92,6 +95,9 @@ func (p *Proposer) Do(ctx context.Context, cmd *command.Command) (Result, error)
 	proposals := []*proposal{c}
 	p.enqueue(proposals)
 	p.await(ctx, proposals)
+	if trace := tracehook.From(ctx); trace != nil {
+		trace.Proposed(p.describe(c, cmd, start))
+	}
 	if errors.Is(c.err, ErrUnknown) {
 		p.cfg.Counters.Unknown.Add(1)
 	}
@@ -188,6 +194,7 @@ func (p *Proposer) sendBatches() {
 		if batch == nil {
 			return
 		}
+		p.markSent(batch)
 		send(batch)
 	}
 }
@@ -277,7 +284,7 @@ func (p *Proposer) finishBatch(batch []*proposal, results *command.Results, err 
 		if err := resultError(r); err != nil {
 			c.finish(Result{}, err)
 		} else {
-			c.finish(Result{Result: r, Index: results.Index}, nil)
+			c.finish(Result{Result: r, Index: results.Index, batch: results}, nil)
 		}
 	}
 }

@@ -3,6 +3,7 @@ package propose
 import (
 	"context"
 	"fmt"
+	"time"
 
 	"google.golang.org/protobuf/proto"
 
@@ -13,6 +14,7 @@ import (
 // other node disconnects. An error means that no command was accepted. It is ErrBadCommand if a
 // part of the frame is invalid.
 func (p *Proposer) Receive(ctx context.Context, frame []byte) ([]byte, error) {
+	arrived := time.Now()
 	term, proposals, err := decodeFrame(frame)
 	if err != nil {
 		return nil, fmt.Errorf("decoding a frame: %w", err)
@@ -35,7 +37,7 @@ func (p *Proposer) Receive(ctx context.Context, frame []byte) ([]byte, error) {
 	}
 	p.enqueue(inTime)
 	p.await(ctx, proposals)
-	reply, err := proto.Marshal(p.reply(proposals))
+	reply, err := proto.Marshal(p.reply(proposals, arrived))
 	if err != nil {
 		// An error would mean that no command was accepted. An invalid reply means that the outcome
 		// is unknown.
@@ -51,7 +53,7 @@ var invalidReply = []byte{0x08}
 // reply returns the reply to a frame whose proposals are finished. If it would exceed
 // MaxReplyBytes, it reports the remaining results as unknown. When the commands are repeated, fewer
 // results have to be sent at a time.
-func (p *Proposer) reply(proposals []*proposal) *command.Results {
+func (p *Proposer) reply(proposals []*proposal, arrived time.Time) *command.Results {
 	reply := &command.Results{Results: make([]*command.Result, len(proposals))}
 	if now, leading := p.cfg.Clock.Now(); leading {
 		reply.NowMs = now
@@ -68,7 +70,10 @@ func (p *Proposer) reply(proposals []*proposal) *command.Results {
 		default:
 			total += size
 			reply.Results[i] = r
-			reply.Index = max(reply.Index, c.result.Index)
+			if c.result.Index > reply.Index {
+				reply.Index, reply.QueueNs = c.result.Index, int64(p.sentAt(c).Sub(arrived))
+				reply.CommitNs, reply.ApplyNs = c.result.batch.GetCommitNs(), c.result.batch.GetApplyNs()
+			}
 		}
 	}
 	return reply

@@ -19,23 +19,33 @@ func (s *server) describe() onced.MemberInfo {
 	if !config.IsLoopback(s.settings.HTTPAddr) || config.IsLoopback(s.settings.ClusterAdvertise) { // Otherwise, other machines cannot reach it.
 		info.API = s.publicURL()
 	}
-	add := func(setting string, c *x509.Certificate) {
-		info.Certificates = append(info.Certificates, onced.Certificate{
-			Name: setting, IssuedAt: onced.InstantOf(c.NotBefore), ExpiresAt: onced.InstantOf(c.NotAfter),
-		})
-	}
+	info.Certificates = s.certificates()
+	return info
+}
+
+// certificates returns the certificates that the node uses.
+func (s *server) certificates() (list []onced.Certificate) {
 	if s.certificate != nil {
-		add("http_tls_cert", s.certificate.Leaf())
+		list = append(list, describeCertificate("http_tls_cert", s.certificate.Leaf()))
 	}
 	if s.clusterTLS != nil {
-		add("cluster_tls_cert", s.clusterTLS.Leaf())
+		list = append(list, describeCertificate("cluster_tls_cert", s.clusterTLS.Leaf()))
 	}
-	if s.gateway != nil {
-		if c := s.gateway.Certificate(); c != nil {
-			add("gateway.tls_cert", c)
+	return append(list, s.gatewayCertificates()...)
+}
+
+// gatewayCertificates returns the certificate of the gateway, if it has one.
+func (l *listeners) gatewayCertificates() []onced.Certificate {
+	if l.gateway != nil {
+		if c := l.gateway.Certificate(); c != nil {
+			return []onced.Certificate{describeCertificate("gateway.tls_cert", c)}
 		}
 	}
-	return info
+	return nil
+}
+
+func describeCertificate(setting string, c *x509.Certificate) onced.Certificate {
+	return onced.Certificate{Name: setting, IssuedAt: onced.InstantOf(c.NotBefore), ExpiresAt: onced.InstantOf(c.NotAfter)}
 }
 
 // publicURL returns the base URL of the API. If the API listens on all addresses, the URL contains the

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"os"
 	"runtime"
 	"sync"
 	"time"
@@ -17,6 +18,7 @@ import (
 	"github.com/onced/onced/internal/certificate"
 	"github.com/onced/onced/internal/config"
 	"github.com/onced/onced/metrics"
+	"github.com/onced/onced/tracing"
 )
 
 type gatewayCommand struct {
@@ -49,6 +51,14 @@ func (c *gatewayCommand) Run(a *app, parsed *kong.Context) error {
 		return refusal{err}
 	}
 	g := &standaloneGateway{settings: settings, load: load, cluster: cluster, listeners: listeners{log: log, hangups: hangups}}
+	machine, _ := os.Hostname() // Traces are also useful without it.
+	stopTracing, err := g.startTracing(a.ctx, tracing.Config{
+		Endpoint: settings.TraceEndpoint, Ratio: settings.TraceRatio, Service: "onced-gateway", Instance: machine,
+	})
+	if err != nil {
+		return refusal{err}
+	}
+	defer stopTracing()
 	defer runtime.KeepAlive(heapBallast())
 	return g.run(a.ctx)
 }
@@ -100,7 +110,7 @@ func (g *standaloneGateway) start() error {
 	if err := g.listen(g.settings.HTTPAddr, g.settings.GatewayAddr, ""); err != nil {
 		return err
 	}
-	m := metrics.New(metrics.Options{Registry: newRegistry(), ByTenant: g.settings.MetricsByTenant})
+	m := metrics.New(metrics.Options{Registry: newRegistry(g.gatewayCertificates), ByTenant: g.settings.MetricsByTenant})
 	g.api.name = "health endpoints"
 	g.api.server = httpapi.NewServer(httpapi.ServerConfig{
 		Addr: g.settings.HTTPAddr, RequestTimeout: g.settings.RequestTimeout, Logger: g.log,

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/onced/onced/gateway"
+	"github.com/onced/onced/internal/tracehook"
 	"github.com/onced/onced/redisapi"
 )
 
@@ -21,6 +22,7 @@ import (
 type listeners struct {
 	log     *slog.Logger
 	hangups <-chan os.Signal // SIGHUP
+	tracer  tracehook.Tracer // nil if tracing is off
 
 	api           endpoint
 	gateway       *gateway.Gateway // nil without routes
@@ -69,6 +71,7 @@ func (l *listeners) close() {
 }
 
 func (l *listeners) openGateway(c gateway.Config, d gateway.Deps) (err error) {
+	d.Tracer = l.tracer
 	if l.gateway, err = gateway.New(c, d); err != nil {
 		return err
 	}

@@ -15,6 +15,7 @@ import (
 	"github.com/onced/onced/internal/certificate"
 	"github.com/onced/onced/internal/config"
 	"github.com/onced/onced/internal/tokens"
+	"github.com/onced/onced/tracing"
 )
 
 type serveCommand struct {
@@ -51,6 +52,13 @@ func (c *serveCommand) Run(a *app, parsed *kong.Context) error {
 			return refusal{fmt.Errorf("http_tls_cert, http_tls_key: %w", err)}
 		}
 	}
+	stopTracing, err := s.startTracing(a.ctx, tracing.Config{
+		Endpoint: settings.TraceEndpoint, Ratio: settings.TraceRatio, Service: "onced", Instance: settings.NodeID,
+	})
+	if err != nil {
+		return refusal{err}
+	}
+	defer stopTracing()
 	defer runtime.KeepAlive(heapBallast())
 	return s.run(a.ctx)
 }

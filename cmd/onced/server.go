@@ -112,7 +112,7 @@ func (s *server) start(ctx context.Context) error {
 	if err := checkFree(s.settings.ClusterAddr); err != nil {
 		return refusal{fmt.Errorf("cluster_addr: %w", err)}
 	}
-	s.registry, s.notices = newRegistry(), notices.New()
+	s.registry, s.notices = newRegistry(s.certificates), notices.New()
 	s.log = slog.New(s.notices.Handler(s.log.Handler()))
 	var err error
 	if s.node, err = s.open(ctx, s); err != nil {
@@ -205,6 +205,7 @@ func (s *server) openHandlers() error {
 			Markers:          s.node,
 			History:          s.node,
 			Metrics:          m,
+			Tracer:           s.tracer,
 			Logger:           s.log,
 			MaxRequestBytes:  int64(s.settings.MaxRequestBytes),
 			MaxResponseBytes: int64(s.settings.MaxResponseBytes),
@@ -249,7 +250,7 @@ func gatewayDeps(m *metrics.Metrics, keeper onced.Keeper, log *slog.Logger) gate
 		Meter:    m,
 		Observe: func(e gateway.Event) {
 			if e.Outcome != "" {
-				m.Gateway(e.Route, string(e.Outcome), e.Duration)
+				m.Gateway(e.Request.Context(), e.Route, string(e.Outcome), e.Duration)
 			}
 			if e.Probe != "" {
 				m.Probe(e.Route, string(e.Probe))
@@ -258,9 +259,10 @@ func gatewayDeps(m *metrics.Metrics, keeper onced.Keeper, log *slog.Logger) gate
 	}
 }
 
-func newRegistry() *prometheus.Registry {
+func newRegistry(certificates metrics.Certificates) *prometheus.Registry {
 	r := prometheus.NewRegistry()
 	r.MustRegister(collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
+	r.MustRegister(metrics.BuildInfo(build()), certificates)
 	return r
 }
 

@@ -1752,11 +1752,15 @@ func (x *Frame) GetCommands() []*Command {
 
 // Results is the leader's reply to a Frame. It has one Result per command, in the same order.
 type Results struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Results       []*Result              `protobuf:"bytes,1,rep,name=results,proto3" json:"results,omitempty"`
-	Index         uint64                 `protobuf:"varint,2,opt,name=index,proto3" json:"index,omitempty"`              // the last log entry that decided one of the commands
-	NowMs         int64                  `protobuf:"varint,3,opt,name=now_ms,json=nowMs,proto3" json:"now_ms,omitempty"` // the cluster's time at the leader; 0 if the node does not lead
-	Refused       bool                   `protobuf:"varint,4,opt,name=refused,proto3" json:"refused,omitempty"`          // the node does not lead in the frame's term, and ignored the frame
+	state   protoimpl.MessageState `protogen:"open.v1"`
+	Results []*Result              `protobuf:"bytes,1,rep,name=results,proto3" json:"results,omitempty"`
+	Index   uint64                 `protobuf:"varint,2,opt,name=index,proto3" json:"index,omitempty"`              // the last log entry that decided one of the commands
+	NowMs   int64                  `protobuf:"varint,3,opt,name=now_ms,json=nowMs,proto3" json:"now_ms,omitempty"` // the cluster's time at the leader; 0 if the node does not lead
+	Refused bool                   `protobuf:"varint,4,opt,name=refused,proto3" json:"refused,omitempty"`          // the node does not lead in the frame's term, and ignored the frame
+	// How long the leader took for the entry at index. Only traces use these fields.
+	QueueNs       int64 `protobuf:"varint,5,opt,name=queue_ns,json=queueNs,proto3" json:"queue_ns,omitempty"`    // from the arrival of the frame until the entry was appended
+	CommitNs      int64 `protobuf:"varint,6,opt,name=commit_ns,json=commitNs,proto3" json:"commit_ns,omitempty"` // from then until the leader began to apply it
+	ApplyNs       int64 `protobuf:"varint,7,opt,name=apply_ns,json=applyNs,proto3" json:"apply_ns,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1817,6 +1821,27 @@ func (x *Results) GetRefused() bool {
 		return x.Refused
 	}
 	return false
+}
+
+func (x *Results) GetQueueNs() int64 {
+	if x != nil {
+		return x.QueueNs
+	}
+	return 0
+}
+
+func (x *Results) GetCommitNs() int64 {
+	if x != nil {
+		return x.CommitNs
+	}
+	return 0
+}
+
+func (x *Results) GetApplyNs() int64 {
+	if x != nil {
+		return x.ApplyNs
+	}
+	return 0
 }
 
 // Result is the result of one command.
@@ -2036,12 +2061,15 @@ const file_fsm_command_command_proto_rawDesc = "" +
 	"\x05value\x18\x02 \x01(\fR\x05value\"R\n" +
 	"\x05Frame\x12\x12\n" +
 	"\x04term\x18\x01 \x01(\x04R\x04term\x125\n" +
-	"\bcommands\x18\x02 \x03(\v2\x19.onced.command.v1.CommandR\bcommands\"\x84\x01\n" +
+	"\bcommands\x18\x02 \x03(\v2\x19.onced.command.v1.CommandR\bcommands\"\xd7\x01\n" +
 	"\aResults\x122\n" +
 	"\aresults\x18\x01 \x03(\v2\x18.onced.command.v1.ResultR\aresults\x12\x14\n" +
 	"\x05index\x18\x02 \x01(\x04R\x05index\x12\x15\n" +
 	"\x06now_ms\x18\x03 \x01(\x03R\x05nowMs\x12\x18\n" +
-	"\arefused\x18\x04 \x01(\bR\arefused\"\x9d\x01\n" +
+	"\arefused\x18\x04 \x01(\bR\arefused\x12\x19\n" +
+	"\bqueue_ns\x18\x05 \x01(\x03R\aqueueNs\x12\x1b\n" +
+	"\tcommit_ns\x18\x06 \x01(\x03R\bcommitNs\x12\x19\n" +
+	"\bapply_ns\x18\a \x01(\x03R\aapplyNs\"\x9d\x01\n" +
 	"\x06Result\x12\x18\n" +
 	"\aoutcome\x18\x01 \x01(\rR\aoutcome\x12\x10\n" +
 	"\x03row\x18\x02 \x01(\fR\x03row\x12\x15\n" +

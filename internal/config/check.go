@@ -52,6 +52,10 @@ func (c *checker) logging(level, format string) {
 	c.valid("log_format", oneOf(format, "text", "json"))
 }
 
+func (c *checker) traceRatio(ratio float64) {
+	c.require(ratio >= 0 && ratio <= 1, "trace_ratio: %g is out of range; use 0 to 1, such as 0.01 for one request in 100", ratio)
+}
+
 func (s *Serve) check() error {
 	var c checker
 	c.valid("node_id", peer.CheckNodeID(s.NodeID))
@@ -75,6 +79,7 @@ func (s *Serve) check() error {
 	for name, size := range map[string]Bytes{"max_request_bytes": s.MaxRequestBytes, "max_response_bytes": s.MaxResponseBytes} {
 		c.require(size > 0 && size <= MaxBodyBytes, "%s: %s is out of range; use 1 to %s", name, size, MaxBodyBytes)
 	}
+	c.traceRatio(s.TraceRatio)
 	c.logging(s.LogLevel, s.LogFormat)
 	return c.err
 }
@@ -164,6 +169,7 @@ func (g *Gateway) check() error {
 	c.require(g.Token == "" || g.TokenFile == "" || g.Token == os.Getenv(EnvName("token")), "token: token_file is set too; set only one of them")
 	c.between("request_timeout", g.RequestTimeout, MinRequestTimeout, MaxRequestTimeout)
 	c.between("drain_timeout", g.DrainTimeout, MinDrainTimeout, MaxDrainTimeout)
+	c.traceRatio(g.TraceRatio)
 	c.logging(g.LogLevel, g.LogFormat)
 	return c.err
 }
