@@ -19,6 +19,7 @@ type Record struct {
 	Route       string // the kind of operation, such as "POST /accounts/{account}/charge"; can be ""
 	Request     string // the method and URL of the request, without its query; can be ""
 	Service     string // identifies the service that runs the operation; can be ""
+	Imported    bool   // the outcome, or that it is unknown, comes from an import
 
 	OnLapse OnLapse
 	Lease   time.Duration // the duration of the last lease

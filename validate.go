@@ -63,13 +63,8 @@ func (r ReleaseRequest) Validate() error {
 
 // Validate returns a problem if an argument is invalid.
 func (r RenewRequest) Validate() error {
-	if len(r.Checkpoint) > MaxCheckpoint {
-		return Problemf(CodeInvalidRequest, "checkpoint is %d bytes long; the maximum is %d", len(r.Checkpoint), MaxCheckpoint)
-	}
-	if r.Checkpoint != nil && !json.Valid(r.Checkpoint) {
-		return Problemf(CodeInvalidRequest, "checkpoint is not valid JSON")
-	}
 	return firstError(
+		checkCheckpoint(r.Checkpoint),
 		checkID(r.ID),
 		checkToken("token", r.Token, false),
 		checkOptional("lease", r.Lease, MinLease, MaxLease),
@@ -99,6 +94,16 @@ func (r *Response) validate() error {
 		return Problemf(CodeInvalidRequest, `the response has both a body and "body_omitted":true`)
 	case r.Reference != "" && !r.BodyOmitted:
 		return Problemf(CodeInvalidRequest, `the response has a "reference" without "body_omitted":true`)
+	}
+	return nil
+}
+
+func checkCheckpoint(checkpoint []byte) error {
+	if len(checkpoint) > MaxCheckpoint {
+		return Problemf(CodeInvalidRequest, "checkpoint is %d bytes long; the maximum is %d", len(checkpoint), MaxCheckpoint)
+	}
+	if checkpoint != nil && !json.Valid(checkpoint) {
+		return Problemf(CodeInvalidRequest, "checkpoint is not valid JSON")
 	}
 	return nil
 }

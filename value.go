@@ -18,6 +18,7 @@ type Values interface {
 
 // Limits of values.
 const (
+	Databases        = 16 // numbered from 0
 	MaxValueKeyBytes = 16 << 10
 	MaxValueWrites   = 1000    // in one request
 	MaxReadBytes     = 8 << 20 // the size of all values in a response to ReadValues

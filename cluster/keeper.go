@@ -115,7 +115,8 @@ func (n *Node) reserveOnce(ctx context.Context, r onced.ReserveRequest) (onced.R
 }
 
 // replay returns the response of a completed record in this node's table, until the table's clock
-// or this node's clock says that its retention is over (spec §3.4).
+// or this node's clock says that its retention is over (spec §3.4). The first retry of an imported record
+// uses the log, because it sets the fingerprint.
 func (n *Node) replay(r onced.ReserveRequest) (result onced.ReserveResult, ok bool, err error) {
 	row, err := n.table.Row(r.ID)
 	if err != nil {
@@ -123,7 +124,7 @@ func (n *Node) replay(r onced.ReserveRequest) (result onced.ReserveResult, ok bo
 		return onced.ReserveResult{}, false, unavailable(err)
 	}
 	now := n.table.Meta().Clock
-	if row == nil || row.Fingerprint != r.Fingerprint || row.StateAt(max(now, n.clock.Wall())) != onced.StateCompleted {
+	if row == nil || row.AnyFingerprint || row.Fingerprint != r.Fingerprint || row.StateAt(max(now, n.clock.Wall())) != onced.StateCompleted {
 		return onced.ReserveResult{}, false, nil
 	}
 	result, err = fsm.ReserveResult(r.ID, fsm.Result{Outcome: fsm.OutcomeReplayed, Row: row, Now: now})

@@ -114,6 +114,10 @@ func Step(tx Tx, index uint64, c *command.Command) (Result, error) {
 		values, outcome, err := x.writeValues(w)
 		return Result{Outcome: outcome, Values: values, Now: x.now}, err
 	}
+	if i := c.GetImport(); i != nil {
+		outcomes, err := x.importItems(i)
+		return Result{Outcome: OutcomeDone, Values: outcomes, Now: x.now}, err
+	}
 	row, outcome, err := x.run(c)
 	return Result{Outcome: outcome, Row: row, Now: x.now}, err
 }

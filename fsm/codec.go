@@ -22,7 +22,9 @@ const (
 	flagReportedUnknown
 	flagEarlierMayHaveRun
 	flagDescribed // the row has a route or any other field that describes its operation
-	allRowFlags   = flagRetry | flagReportedUnknown | flagEarlierMayHaveRun | flagDescribed
+	flagImported
+	flagAnyFingerprint
+	allRowFlags = flagRetry | flagReportedUnknown | flagEarlierMayHaveRun | flagDescribed | flagImported | flagAnyFingerprint
 )
 
 // Append appends the encoding of r to b. To save space, times are stored relative to CreatedAt.
@@ -39,6 +41,12 @@ func (r *Row) Append(b []byte) []byte {
 	}
 	if r.Route != "" || r.Request != "" || r.Service != "" || r.UnknownReason != "" || r.Timeout != 0 || r.ProbeAfter != 0 {
 		flags |= flagDescribed
+	}
+	if r.Imported {
+		flags |= flagImported
+	}
+	if r.AnyFingerprint {
+		flags |= flagAnyFingerprint
 	}
 	b = append(b, rowVersion, byte(r.Phase), flags)
 	b = binary.AppendUvarint(b, uint64(r.Attempt))
@@ -73,6 +81,7 @@ func DecodeRow(b []byte) (*Row, error) {
 	r := &Row{Phase: Phase(d.byte())}
 	flags := d.byte()
 	r.Retry, r.EarlierMayHaveRun = flags&flagRetry != 0, flags&flagEarlierMayHaveRun != 0
+	r.Imported, r.AnyFingerprint = flags&flagImported != 0, flags&flagAnyFingerprint != 0
 	attempt := d.uvarint()
 	r.Attempt, r.Token = uint32(attempt), d.uvarint()
 	r.CreatedAt = d.varint()

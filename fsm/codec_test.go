@@ -24,7 +24,7 @@ var fullRow = fsm.Row{
 	Phase: fsm.PhaseCompleted, Fingerprint: "f1:abc", Attempt: 2, Token: 1 << 50, Owner: "owner-1", Route: "POST /{id}", Request: "POST /7", Service: "s1", UnknownReason: "timeout", Timeout: 7, ProbeAfter: 8,
 	Retry: true, Lease: 30_000, Retention: 86_400_000, Tombstone: 5, CreatedAt: 1_800_000_000_000,
 	LeaseUntil: 1_800_000_030_000, ReportedUnknownAt: 1_800_000_000_030, EarlierMayHaveRun: true, CompletedAt: 1_800_000_000_031,
-	Checkpoint: []byte(`{"a":1}`), Response: []byte("response"),
+	Checkpoint: []byte(`{"a":1}`), Response: []byte("response"), Imported: true, AnyFingerprint: true,
 }
 
 func TestRowCodec(t *testing.T) {
@@ -47,7 +47,10 @@ func TestRowCodec(t *testing.T) {
 // TestRowEncoding fails if the encoding changes. Existing data directories contain the old encoding, so
 // DecodeRow must continue to read it. The package comment explains how to add a field.
 func TestRowEncoding(t *testing.T) {
-	compareGolden(t, "row.golden", fullRow.Append(nil))
+	row := fullRow
+	row.Imported, row.AnyFingerprint = false, false
+	compareGolden(t, "row.golden", row.Append(nil))
+	compareGolden(t, "imported_row.golden", fullRow.Append(nil))
 }
 
 func TestDecisionCodec(t *testing.T) {
@@ -103,6 +106,9 @@ func allCommands() []*command.Command {
 		{Kind: &command.Command_WriteValues{WriteValues: &command.WriteValues{Session: "s", Lane: 3, Sequence: 1, Tenant: "t", Scope: "0", MaxKeys: 2,
 			Writes: []*command.ValueWrite{{Key: []byte("k"), Action: 1, Data: []byte("d"), Conditions: 2, EqualKey: []byte("e"), EqualData: []byte("f"),
 				WrittenAtMs: 3, KeepExpiry: true, ExpireAfterMs: 4, ExpireAtMs: 5, ReturnOld: true, LeaseMs: 6, ExtendExpiry: true}}}}},
+		{Kind: &command.Command_Import{Import: &command.Import{MaxKeys: 1, Items: []*command.Item{{Id: id, Unknown: true, Response: response,
+			IsValue: true, Value: []byte("v"), AnyFingerprint: true, Fingerprint: []byte("f"), CreatedAtMs: 1, CompletedAtMs: 2, ExpiresAtMs: 3,
+			RetentionMs: 4, TombstoneMs: 5, Attempt: 6, Route: "r", Request: "q", UnknownReason: "u", Checkpoint: []byte("7")}}}}},
 	}
 }
 
@@ -156,7 +162,7 @@ func TestEntryFromOlderLeader(t *testing.T) {
 
 // TestPurity verifies that the state machine cannot read a clock, do I/O, or use random numbers.
 func TestPurity(t *testing.T) {
-	allowedImports := map[string]bool{"encoding/binary": true, "errors": true, "fmt": true, "slices": true, "time": true,
+	allowedImports := map[string]bool{"cmp": true, "encoding/binary": true, "errors": true, "fmt": true, "slices": true, "time": true,
 		"github.com/onced/onced": true, "github.com/onced/onced/fsm/command": true,
 		"github.com/cespare/xxhash/v2": true, "google.golang.org/protobuf/proto": true}
 	allowedFromTime := map[string]bool{"Duration": true, "Millisecond": true, "Second": true}

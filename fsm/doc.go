@@ -16,7 +16,8 @@
 //   - The time is the largest stamp of all entries so far. Nothing else determines whether a lease,
 //     a retention period, or a tombstone has ended.
 //   - Encodings are canonical: equal rows have equal bytes.
-//   - A command that is refused does not change the table.
+//   - A command that is refused does not change the table, except that a reserve sets the missing
+//     fingerprint of an imported record.
 //   - An error, as opposed to a refusal, means that the node must stop, because its table could
 //     differ from the others.
 //

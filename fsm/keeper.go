@@ -150,7 +150,7 @@ func RecordOf(id onced.ID, r *Row, now int64) onced.Record {
 	record.CreatedAt = onced.Instant(r.CreatedAt)
 	record.Route, record.Request, record.Service = r.Route, r.Request, r.Service
 	record.Timeout, record.ProbeAfter = duration(r.Timeout), duration(r.ProbeAfter)
-	record.Checkpoint = r.Checkpoint
+	record.Checkpoint, record.Imported = r.Checkpoint, r.Imported
 	if r.Settled() {
 		record.CompletedAt, record.ExpiresAt = onced.Instant(r.CompletedAt), onced.Instant(r.ExpiresAt())
 	} else {
@@ -167,6 +167,8 @@ func unknownReason(r *Row) string {
 	switch {
 	case r.UnknownReason != "":
 		return r.UnknownReason
+	case r.Imported:
+		return "the operation was in progress when its key was imported"
 	case r.ReportedUnknownAt != 0:
 		return "the caller gave no reason"
 	}

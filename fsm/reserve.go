@@ -16,6 +16,11 @@ func (x executor) reserve(c *command.Reserve) (*Row, Outcome, error) {
 		return nil, 0, err
 	}
 	state := row.StateAt(x.now)
+	if (state == onced.StateCompleted || state == onced.StateUnknown) && row.AnyFingerprint {
+		if row, err = x.adoptFingerprint(id, row, c); err != nil {
+			return nil, 0, err
+		}
+	}
 	switch {
 	case state == onced.StateAbsent && c.Takeover != 0:
 		return nil, OutcomeStaleToken, nil
@@ -36,6 +41,8 @@ func (x executor) reserve(c *command.Reserve) (*Row, Outcome, error) {
 	case state == onced.StateInProgress && !row.LeaseExpired(x.now):
 		return row, OutcomeInProgress, nil
 	case state == onced.StateUnknown && c.Takeover == 0:
+		return row, OutcomeUnknown, nil
+	case row.Imported: // A lookup may not find operations from before the import, so it cannot justify a takeover.
 		return row, OutcomeUnknown, nil
 	}
 	next := *row // Later attempts keep the policies of the first reserve.

@@ -11,7 +11,7 @@ type Result struct {
 	Outcome Outcome
 	Row     *Row   // the record after the command; nil = there is none
 	Now     int64  // the time at which the command ran
-	Values  []byte // the results of a WriteValues; see ValueResults
+	Values  []byte // the results of a WriteValues or an Import; see ValueResults and ImportResult
 }
 
 // Outcome says whether a command succeeded, or why it was refused. Nodes send each other these

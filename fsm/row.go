@@ -41,6 +41,11 @@ type Row struct {
 	// outcome. A release then does not make the key unused.
 	EarlierMayHaveRun bool
 
+	// Imported means that the outcome, or that it is unknown, comes from an import. Later imports change only such rows.
+	Imported bool
+	// AnyFingerprint means that the source of the import had no fingerprint. The next reserve sets it.
+	AnyFingerprint bool
+
 	Checkpoint []byte // JSON, or nil
 	Response   []byte // the encoded response; in a tombstone, its checksum
 }
@@ -109,7 +114,7 @@ func (r *Row) Due() int64 {
 // settle returns a copy of r that is completed with response.
 func (r *Row) settle(response *command.Response, now int64) *Row {
 	next := *r
-	next.Phase = PhaseCompleted
+	next.Phase, next.Imported = PhaseCompleted, false
 	next.CompletedAt = now
 	next.Response = appendResponse(nil, response)
 	next.Checkpoint, next.ReportedUnknownAt, next.UnknownReason, next.EarlierMayHaveRun = nil, 0, "", false

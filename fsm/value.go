@@ -16,6 +16,7 @@ type Value struct {
 	WrittenAt int64 // when Data was set
 	ExpiresAt int64 // 0 = never
 	Lease     int64 // for a value that marks an operation in progress: how long that can take; otherwise 0
+	Imported  bool  // the last write was an import; later imports change only such values
 
 	// DueAt is the value's time in the index of due items, or 0. It can be earlier than ExpiresAt, because a write that
 	// postpones the expiration does not change the index.
@@ -121,7 +122,7 @@ func (x executor) writeValue(c *command.WriteValues, w *command.ValueWrite) (onc
 			return result, nil
 		}
 		changed := *old
-		changed.ExpiresAt = expiresAt
+		changed.ExpiresAt, changed.Imported = expiresAt, false
 		next = &changed
 	case onced.DeleteValue:
 	default:
@@ -243,11 +244,18 @@ func (x executor) expireSession(item DueItem) error {
 	return nil
 }
 
-const valueVersion = 1
+const (
+	valueVersion  = 1
+	valueImported = 0x80 // a flag in the same byte as the version
+)
 
 // Append appends the encoding of v to b.
 func (v *Value) Append(b []byte) []byte {
-	b = binary.AppendVarint(append(b, valueVersion), v.WrittenAt)
+	version := byte(valueVersion)
+	if v.Imported {
+		version |= valueImported
+	}
+	b = binary.AppendVarint(append(b, version), v.WrittenAt)
 	b = binary.AppendVarint(b, v.ExpiresAt)
 	b = binary.AppendVarint(b, v.ExpiresAt-v.DueAt)
 	b = binary.AppendVarint(b, v.Lease)
@@ -258,10 +266,10 @@ func (v *Value) Append(b []byte) []byte {
 func DecodeValue(b []byte) (*Value, error) {
 	d := decoder{b: b}
 	version := d.byte()
-	v := &Value{WrittenAt: d.varint(), ExpiresAt: d.varint()}
+	v := &Value{Imported: version&valueImported != 0, WrittenAt: d.varint(), ExpiresAt: d.varint()}
 	v.DueAt, v.Lease = v.ExpiresAt-d.varint(), d.varint()
 	v.Data, d.b = slices.Clone(d.b), nil
-	if err := d.finish("value", version, valueVersion); err != nil {
+	if err := d.finish("value", version&^valueImported, valueVersion); err != nil {
 		return nil, err
 	}
 	return v, nil

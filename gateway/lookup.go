@@ -91,6 +91,9 @@ func (o *operation) findOutcome(ctx context.Context, rec onced.Record, now onced
 	case response != nil:
 		log.Info("gateway: the lookup found that the operation happened", "status", response.Status)
 		return response, ProbeFound
+	case rec.Imported:
+		log.Warn("gateway: the lookup did not settle the outcome", "reason", "the service may not find operations from before the import", o.consoleLink())
+		return nil, ProbeFailed
 	case now < o.policy.AttemptWindow(rec).Ends(rec):
 		return nil, ProbeTooEarly
 	}

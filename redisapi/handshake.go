@@ -11,7 +11,7 @@ import (
 // redisVersion is the version whose behavior this package follows. Some clients use it to decide what to send.
 const redisVersion = "7.0.15"
 
-const databases = 16
+const databases = onced.Databases
 
 const purpose = "This port of onced stores idempotency keys and locks, with commands such as SET, GET, and DEL. " +
 	"Use a Redis server for caches and queues."

@@ -97,7 +97,7 @@ func newProposal(cmd *command.Command, deadline time.Time) (*proposal, error) {
 
 func (p *proposal) classify(cmd *command.Command) {
 	switch cmd.Kind.(type) {
-	case *command.Command_Reserve, *command.Command_WriteValues:
+	case *command.Command_Reserve, *command.Command_WriteValues, *command.Command_Import:
 		p.isReserve = true
 	case *command.Command_Expire:
 		p.exclusive = true

@@ -173,6 +173,7 @@ type Command struct {
 	//	*Command_InitCluster
 	//	*Command_Tick
 	//	*Command_WriteValues
+	//	*Command_Import
 	Kind          isCommand_Kind `protobuf_oneof:"kind"`
 	Decision      *Decision      `protobuf:"bytes,15,opt,name=decision,proto3" json:"decision,omitempty"` // set if an operator sent the command
 	unknownFields protoimpl.UnknownFields
@@ -340,6 +341,15 @@ func (x *Command) GetWriteValues() *WriteValues {
 	return nil
 }
 
+func (x *Command) GetImport() *Import {
+	if x != nil {
+		if x, ok := x.Kind.(*Command_Import); ok {
+			return x.Import
+		}
+	}
+	return nil
+}
+
 func (x *Command) GetDecision() *Decision {
 	if x != nil {
 		return x.Decision
@@ -403,6 +413,10 @@ type Command_WriteValues struct {
 	WriteValues *WriteValues `protobuf:"bytes,14,opt,name=write_values,json=writeValues,proto3,oneof"`
 }
 
+type Command_Import struct {
+	Import *Import `protobuf:"bytes,16,opt,name=import,proto3,oneof"`
+}
+
 func (*Command_Reserve) isCommand_Kind() {}
 
 func (*Command_Complete) isCommand_Kind() {}
@@ -428,6 +442,8 @@ func (*Command_InitCluster) isCommand_Kind() {}
 func (*Command_Tick) isCommand_Kind() {}
 
 func (*Command_WriteValues) isCommand_Kind() {}
+
+func (*Command_Import) isCommand_Kind() {}
 
 // Decision says why an operator settles or deletes a record. The table keeps it if the command
 // changes the record.
@@ -1567,6 +1583,232 @@ func (x *ValueWrite) GetExtendExpiry() bool {
 	return false
 }
 
+// Import stores records and values from another system (spec §5.16). It needs feature level 3.
+type Import struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Items         []*Item                `protobuf:"bytes,1,rep,name=items,proto3" json:"items,omitempty"`
+	MaxKeys       int64                  `protobuf:"varint,2,opt,name=max_keys,json=maxKeys,proto3" json:"max_keys,omitempty"` // each tenant's quota; 0 = no limit
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Import) Reset() {
+	*x = Import{}
+	mi := &file_fsm_command_command_proto_msgTypes[18]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Import) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Import) ProtoMessage() {}
+
+func (x *Import) ProtoReflect() protoreflect.Message {
+	mi := &file_fsm_command_command_proto_msgTypes[18]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Import.ProtoReflect.Descriptor instead.
+func (*Import) Descriptor() ([]byte, []int) {
+	return file_fsm_command_command_proto_rawDescGZIP(), []int{18}
+}
+
+func (x *Import) GetItems() []*Item {
+	if x != nil {
+		return x.Items
+	}
+	return nil
+}
+
+func (x *Import) GetMaxKeys() int64 {
+	if x != nil {
+		return x.MaxKeys
+	}
+	return 0
+}
+
+// Item is a onced.Item.
+type Item struct {
+	state          protoimpl.MessageState `protogen:"open.v1"`
+	Id             *ID                    `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
+	Unknown        bool                   `protobuf:"varint,2,opt,name=unknown,proto3" json:"unknown,omitempty"`  // an unknown record, or a marker
+	Response       *Response              `protobuf:"bytes,3,opt,name=response,proto3" json:"response,omitempty"` // absent unless the item is a completed record
+	IsValue        bool                   `protobuf:"varint,4,opt,name=is_value,json=isValue,proto3" json:"is_value,omitempty"`
+	Value          []byte                 `protobuf:"bytes,5,opt,name=value,proto3" json:"value,omitempty"`
+	AnyFingerprint bool                   `protobuf:"varint,6,opt,name=any_fingerprint,json=anyFingerprint,proto3" json:"any_fingerprint,omitempty"`
+	Fingerprint    []byte                 `protobuf:"bytes,7,opt,name=fingerprint,proto3" json:"fingerprint,omitempty"`
+	CreatedAtMs    int64                  `protobuf:"varint,8,opt,name=created_at_ms,json=createdAtMs,proto3" json:"created_at_ms,omitempty"`
+	CompletedAtMs  int64                  `protobuf:"varint,9,opt,name=completed_at_ms,json=completedAtMs,proto3" json:"completed_at_ms,omitempty"`
+	ExpiresAtMs    int64                  `protobuf:"varint,10,opt,name=expires_at_ms,json=expiresAtMs,proto3" json:"expires_at_ms,omitempty"`
+	RetentionMs    int64                  `protobuf:"varint,11,opt,name=retention_ms,json=retentionMs,proto3" json:"retention_ms,omitempty"`
+	TombstoneMs    int64                  `protobuf:"varint,12,opt,name=tombstone_ms,json=tombstoneMs,proto3" json:"tombstone_ms,omitempty"`
+	Attempt        uint32                 `protobuf:"varint,13,opt,name=attempt,proto3" json:"attempt,omitempty"`
+	Route          string                 `protobuf:"bytes,14,opt,name=route,proto3" json:"route,omitempty"`
+	Request        string                 `protobuf:"bytes,15,opt,name=request,proto3" json:"request,omitempty"`
+	UnknownReason  string                 `protobuf:"bytes,16,opt,name=unknown_reason,json=unknownReason,proto3" json:"unknown_reason,omitempty"`
+	Checkpoint     []byte                 `protobuf:"bytes,17,opt,name=checkpoint,proto3" json:"checkpoint,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
+}
+
+func (x *Item) Reset() {
+	*x = Item{}
+	mi := &file_fsm_command_command_proto_msgTypes[19]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Item) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Item) ProtoMessage() {}
+
+func (x *Item) ProtoReflect() protoreflect.Message {
+	mi := &file_fsm_command_command_proto_msgTypes[19]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Item.ProtoReflect.Descriptor instead.
+func (*Item) Descriptor() ([]byte, []int) {
+	return file_fsm_command_command_proto_rawDescGZIP(), []int{19}
+}
+
+func (x *Item) GetId() *ID {
+	if x != nil {
+		return x.Id
+	}
+	return nil
+}
+
+func (x *Item) GetUnknown() bool {
+	if x != nil {
+		return x.Unknown
+	}
+	return false
+}
+
+func (x *Item) GetResponse() *Response {
+	if x != nil {
+		return x.Response
+	}
+	return nil
+}
+
+func (x *Item) GetIsValue() bool {
+	if x != nil {
+		return x.IsValue
+	}
+	return false
+}
+
+func (x *Item) GetValue() []byte {
+	if x != nil {
+		return x.Value
+	}
+	return nil
+}
+
+func (x *Item) GetAnyFingerprint() bool {
+	if x != nil {
+		return x.AnyFingerprint
+	}
+	return false
+}
+
+func (x *Item) GetFingerprint() []byte {
+	if x != nil {
+		return x.Fingerprint
+	}
+	return nil
+}
+
+func (x *Item) GetCreatedAtMs() int64 {
+	if x != nil {
+		return x.CreatedAtMs
+	}
+	return 0
+}
+
+func (x *Item) GetCompletedAtMs() int64 {
+	if x != nil {
+		return x.CompletedAtMs
+	}
+	return 0
+}
+
+func (x *Item) GetExpiresAtMs() int64 {
+	if x != nil {
+		return x.ExpiresAtMs
+	}
+	return 0
+}
+
+func (x *Item) GetRetentionMs() int64 {
+	if x != nil {
+		return x.RetentionMs
+	}
+	return 0
+}
+
+func (x *Item) GetTombstoneMs() int64 {
+	if x != nil {
+		return x.TombstoneMs
+	}
+	return 0
+}
+
+func (x *Item) GetAttempt() uint32 {
+	if x != nil {
+		return x.Attempt
+	}
+	return 0
+}
+
+func (x *Item) GetRoute() string {
+	if x != nil {
+		return x.Route
+	}
+	return ""
+}
+
+func (x *Item) GetRequest() string {
+	if x != nil {
+		return x.Request
+	}
+	return ""
+}
+
+func (x *Item) GetUnknownReason() string {
+	if x != nil {
+		return x.UnknownReason
+	}
+	return ""
+}
+
+func (x *Item) GetCheckpoint() []byte {
+	if x != nil {
+		return x.Checkpoint
+	}
+	return nil
+}
+
 // Response is the stored response of an operation.
 type Response struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -1581,7 +1823,7 @@ type Response struct {
 
 func (x *Response) Reset() {
 	*x = Response{}
-	mi := &file_fsm_command_command_proto_msgTypes[18]
+	mi := &file_fsm_command_command_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1593,7 +1835,7 @@ func (x *Response) String() string {
 func (*Response) ProtoMessage() {}
 
 func (x *Response) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_command_command_proto_msgTypes[18]
+	mi := &file_fsm_command_command_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1606,7 +1848,7 @@ func (x *Response) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Response.ProtoReflect.Descriptor instead.
 func (*Response) Descriptor() ([]byte, []int) {
-	return file_fsm_command_command_proto_rawDescGZIP(), []int{18}
+	return file_fsm_command_command_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *Response) GetStatus() int32 {
@@ -1655,7 +1897,7 @@ type Header struct {
 
 func (x *Header) Reset() {
 	*x = Header{}
-	mi := &file_fsm_command_command_proto_msgTypes[19]
+	mi := &file_fsm_command_command_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1667,7 +1909,7 @@ func (x *Header) String() string {
 func (*Header) ProtoMessage() {}
 
 func (x *Header) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_command_command_proto_msgTypes[19]
+	mi := &file_fsm_command_command_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1680,7 +1922,7 @@ func (x *Header) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Header.ProtoReflect.Descriptor instead.
 func (*Header) Descriptor() ([]byte, []int) {
-	return file_fsm_command_command_proto_rawDescGZIP(), []int{19}
+	return file_fsm_command_command_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *Header) GetName() []byte {
@@ -1708,7 +1950,7 @@ type Frame struct {
 
 func (x *Frame) Reset() {
 	*x = Frame{}
-	mi := &file_fsm_command_command_proto_msgTypes[20]
+	mi := &file_fsm_command_command_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1720,7 +1962,7 @@ func (x *Frame) String() string {
 func (*Frame) ProtoMessage() {}
 
 func (x *Frame) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_command_command_proto_msgTypes[20]
+	mi := &file_fsm_command_command_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1733,7 +1975,7 @@ func (x *Frame) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Frame.ProtoReflect.Descriptor instead.
 func (*Frame) Descriptor() ([]byte, []int) {
-	return file_fsm_command_command_proto_rawDescGZIP(), []int{20}
+	return file_fsm_command_command_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *Frame) GetTerm() uint64 {
@@ -1767,7 +2009,7 @@ type Results struct {
 
 func (x *Results) Reset() {
 	*x = Results{}
-	mi := &file_fsm_command_command_proto_msgTypes[21]
+	mi := &file_fsm_command_command_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1779,7 +2021,7 @@ func (x *Results) String() string {
 func (*Results) ProtoMessage() {}
 
 func (x *Results) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_command_command_proto_msgTypes[21]
+	mi := &file_fsm_command_command_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1792,7 +2034,7 @@ func (x *Results) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Results.ProtoReflect.Descriptor instead.
 func (*Results) Descriptor() ([]byte, []int) {
-	return file_fsm_command_command_proto_rawDescGZIP(), []int{21}
+	return file_fsm_command_command_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *Results) GetResults() []*Result {
@@ -1851,14 +2093,14 @@ type Result struct {
 	Row           []byte                 `protobuf:"bytes,2,opt,name=row,proto3" json:"row,omitempty"`                                             // the record after the command, an encoded fsm.Row
 	NowMs         int64                  `protobuf:"varint,3,opt,name=now_ms,json=nowMs,proto3" json:"now_ms,omitempty"`                           // the cluster's time at which the command was decided
 	Status        ProposalStatus         `protobuf:"varint,4,opt,name=status,proto3,enum=onced.command.v1.ProposalStatus" json:"status,omitempty"` // the other fields are set only if the command was applied
-	Values        []byte                 `protobuf:"bytes,5,opt,name=values,proto3" json:"values,omitempty"`                                       // the results of a WriteValues
+	Values        []byte                 `protobuf:"bytes,5,opt,name=values,proto3" json:"values,omitempty"`                                       // the results of a WriteValues or an Import
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Result) Reset() {
 	*x = Result{}
-	mi := &file_fsm_command_command_proto_msgTypes[22]
+	mi := &file_fsm_command_command_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1870,7 +2112,7 @@ func (x *Result) String() string {
 func (*Result) ProtoMessage() {}
 
 func (x *Result) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_command_command_proto_msgTypes[22]
+	mi := &file_fsm_command_command_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1883,7 +2125,7 @@ func (x *Result) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Result.ProtoReflect.Descriptor instead.
 func (*Result) Descriptor() ([]byte, []int) {
-	return file_fsm_command_command_proto_rawDescGZIP(), []int{22}
+	return file_fsm_command_command_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *Result) GetOutcome() uint32 {
@@ -1930,7 +2172,7 @@ const file_fsm_command_command_proto_rawDesc = "" +
 	"\aversion\x18\x01 \x01(\rR\aversion\x12\x19\n" +
 	"\bstamp_ms\x18\x02 \x01(\x03R\astampMs\x125\n" +
 	"\bcommands\x18\x03 \x03(\v2\x19.onced.command.v1.CommandR\bcommands\x12\x15\n" +
-	"\x06lag_ms\x18\x04 \x01(\x12R\x05lagMs\"\xe4\x06\n" +
+	"\x06lag_ms\x18\x04 \x01(\x12R\x05lagMs\"\x98\a\n" +
 	"\aCommand\x12 \n" +
 	"\fnot_after_ms\x18\x01 \x01(\x03R\n" +
 	"notAfterMs\x125\n" +
@@ -1947,7 +2189,8 @@ const file_fsm_command_command_proto_rawDesc = "" +
 	"\x10checksum_verdict\x18\v \x01(\v2!.onced.command.v1.ChecksumVerdictH\x00R\x0fchecksumVerdict\x12B\n" +
 	"\finit_cluster\x18\f \x01(\v2\x1d.onced.command.v1.InitClusterH\x00R\vinitCluster\x12,\n" +
 	"\x04tick\x18\r \x01(\v2\x16.onced.command.v1.TickH\x00R\x04tick\x12B\n" +
-	"\fwrite_values\x18\x0e \x01(\v2\x1d.onced.command.v1.WriteValuesH\x00R\vwriteValues\x126\n" +
+	"\fwrite_values\x18\x0e \x01(\v2\x1d.onced.command.v1.WriteValuesH\x00R\vwriteValues\x122\n" +
+	"\x06import\x18\x10 \x01(\v2\x18.onced.command.v1.ImportH\x00R\x06import\x126\n" +
 	"\bdecision\x18\x0f \x01(\v2\x1a.onced.command.v1.DecisionR\bdecisionB\x06\n" +
 	"\x04kind\"r\n" +
 	"\bDecision\x12$\n" +
@@ -2049,7 +2292,31 @@ const file_fsm_command_command_proto_rawDesc = "" +
 	"\n" +
 	"return_old\x18\v \x01(\bR\treturnOld\x12\x19\n" +
 	"\blease_ms\x18\f \x01(\x03R\aleaseMs\x12#\n" +
-	"\rextend_expiry\x18\r \x01(\bR\fextendExpiry\"\xab\x01\n" +
+	"\rextend_expiry\x18\r \x01(\bR\fextendExpiry\"Q\n" +
+	"\x06Import\x12,\n" +
+	"\x05items\x18\x01 \x03(\v2\x16.onced.command.v1.ItemR\x05items\x12\x19\n" +
+	"\bmax_keys\x18\x02 \x01(\x03R\amaxKeys\"\xc1\x04\n" +
+	"\x04Item\x12$\n" +
+	"\x02id\x18\x01 \x01(\v2\x14.onced.command.v1.IDR\x02id\x12\x18\n" +
+	"\aunknown\x18\x02 \x01(\bR\aunknown\x126\n" +
+	"\bresponse\x18\x03 \x01(\v2\x1a.onced.command.v1.ResponseR\bresponse\x12\x19\n" +
+	"\bis_value\x18\x04 \x01(\bR\aisValue\x12\x14\n" +
+	"\x05value\x18\x05 \x01(\fR\x05value\x12'\n" +
+	"\x0fany_fingerprint\x18\x06 \x01(\bR\x0eanyFingerprint\x12 \n" +
+	"\vfingerprint\x18\a \x01(\fR\vfingerprint\x12\"\n" +
+	"\rcreated_at_ms\x18\b \x01(\x03R\vcreatedAtMs\x12&\n" +
+	"\x0fcompleted_at_ms\x18\t \x01(\x03R\rcompletedAtMs\x12\"\n" +
+	"\rexpires_at_ms\x18\n" +
+	" \x01(\x03R\vexpiresAtMs\x12!\n" +
+	"\fretention_ms\x18\v \x01(\x03R\vretentionMs\x12!\n" +
+	"\ftombstone_ms\x18\f \x01(\x03R\vtombstoneMs\x12\x18\n" +
+	"\aattempt\x18\r \x01(\rR\aattempt\x12\x14\n" +
+	"\x05route\x18\x0e \x01(\tR\x05route\x12\x18\n" +
+	"\arequest\x18\x0f \x01(\tR\arequest\x12%\n" +
+	"\x0eunknown_reason\x18\x10 \x01(\tR\runknownReason\x12\x1e\n" +
+	"\n" +
+	"checkpoint\x18\x11 \x01(\fR\n" +
+	"checkpoint\"\xab\x01\n" +
 	"\bResponse\x12\x16\n" +
 	"\x06status\x18\x01 \x01(\x05R\x06status\x122\n" +
 	"\aheaders\x18\x02 \x03(\v2\x18.onced.command.v1.HeaderR\aheaders\x12\x12\n" +
@@ -2097,7 +2364,7 @@ func file_fsm_command_command_proto_rawDescGZIP() []byte {
 }
 
 var file_fsm_command_command_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_fsm_command_command_proto_msgTypes = make([]protoimpl.MessageInfo, 23)
+var file_fsm_command_command_proto_msgTypes = make([]protoimpl.MessageInfo, 25)
 var file_fsm_command_command_proto_goTypes = []any{
 	(ProposalStatus)(0),     // 0: onced.command.v1.ProposalStatus
 	(*Entry)(nil),           // 1: onced.command.v1.Entry
@@ -2118,11 +2385,13 @@ var file_fsm_command_command_proto_goTypes = []any{
 	(*Tick)(nil),            // 16: onced.command.v1.Tick
 	(*WriteValues)(nil),     // 17: onced.command.v1.WriteValues
 	(*ValueWrite)(nil),      // 18: onced.command.v1.ValueWrite
-	(*Response)(nil),        // 19: onced.command.v1.Response
-	(*Header)(nil),          // 20: onced.command.v1.Header
-	(*Frame)(nil),           // 21: onced.command.v1.Frame
-	(*Results)(nil),         // 22: onced.command.v1.Results
-	(*Result)(nil),          // 23: onced.command.v1.Result
+	(*Import)(nil),          // 19: onced.command.v1.Import
+	(*Item)(nil),            // 20: onced.command.v1.Item
+	(*Response)(nil),        // 21: onced.command.v1.Response
+	(*Header)(nil),          // 22: onced.command.v1.Header
+	(*Frame)(nil),           // 23: onced.command.v1.Frame
+	(*Results)(nil),         // 24: onced.command.v1.Results
+	(*Result)(nil),          // 25: onced.command.v1.Result
 }
 var file_fsm_command_command_proto_depIdxs = []int32{
 	2,  // 0: onced.command.v1.Entry.commands:type_name -> onced.command.v1.Command
@@ -2139,27 +2408,31 @@ var file_fsm_command_command_proto_depIdxs = []int32{
 	15, // 11: onced.command.v1.Command.init_cluster:type_name -> onced.command.v1.InitCluster
 	16, // 12: onced.command.v1.Command.tick:type_name -> onced.command.v1.Tick
 	17, // 13: onced.command.v1.Command.write_values:type_name -> onced.command.v1.WriteValues
-	3,  // 14: onced.command.v1.Command.decision:type_name -> onced.command.v1.Decision
-	4,  // 15: onced.command.v1.Decision.id:type_name -> onced.command.v1.ID
-	4,  // 16: onced.command.v1.Reserve.id:type_name -> onced.command.v1.ID
-	4,  // 17: onced.command.v1.Complete.id:type_name -> onced.command.v1.ID
-	19, // 18: onced.command.v1.Complete.response:type_name -> onced.command.v1.Response
-	4,  // 19: onced.command.v1.Release.id:type_name -> onced.command.v1.ID
-	4,  // 20: onced.command.v1.Cancel.id:type_name -> onced.command.v1.ID
-	4,  // 21: onced.command.v1.Renew.id:type_name -> onced.command.v1.ID
-	4,  // 22: onced.command.v1.Resolve.id:type_name -> onced.command.v1.ID
-	19, // 23: onced.command.v1.Resolve.response:type_name -> onced.command.v1.Response
-	4,  // 24: onced.command.v1.Forget.id:type_name -> onced.command.v1.ID
-	18, // 25: onced.command.v1.WriteValues.writes:type_name -> onced.command.v1.ValueWrite
-	20, // 26: onced.command.v1.Response.headers:type_name -> onced.command.v1.Header
-	2,  // 27: onced.command.v1.Frame.commands:type_name -> onced.command.v1.Command
-	23, // 28: onced.command.v1.Results.results:type_name -> onced.command.v1.Result
-	0,  // 29: onced.command.v1.Result.status:type_name -> onced.command.v1.ProposalStatus
-	30, // [30:30] is the sub-list for method output_type
-	30, // [30:30] is the sub-list for method input_type
-	30, // [30:30] is the sub-list for extension type_name
-	30, // [30:30] is the sub-list for extension extendee
-	0,  // [0:30] is the sub-list for field type_name
+	19, // 14: onced.command.v1.Command.import:type_name -> onced.command.v1.Import
+	3,  // 15: onced.command.v1.Command.decision:type_name -> onced.command.v1.Decision
+	4,  // 16: onced.command.v1.Decision.id:type_name -> onced.command.v1.ID
+	4,  // 17: onced.command.v1.Reserve.id:type_name -> onced.command.v1.ID
+	4,  // 18: onced.command.v1.Complete.id:type_name -> onced.command.v1.ID
+	21, // 19: onced.command.v1.Complete.response:type_name -> onced.command.v1.Response
+	4,  // 20: onced.command.v1.Release.id:type_name -> onced.command.v1.ID
+	4,  // 21: onced.command.v1.Cancel.id:type_name -> onced.command.v1.ID
+	4,  // 22: onced.command.v1.Renew.id:type_name -> onced.command.v1.ID
+	4,  // 23: onced.command.v1.Resolve.id:type_name -> onced.command.v1.ID
+	21, // 24: onced.command.v1.Resolve.response:type_name -> onced.command.v1.Response
+	4,  // 25: onced.command.v1.Forget.id:type_name -> onced.command.v1.ID
+	18, // 26: onced.command.v1.WriteValues.writes:type_name -> onced.command.v1.ValueWrite
+	20, // 27: onced.command.v1.Import.items:type_name -> onced.command.v1.Item
+	4,  // 28: onced.command.v1.Item.id:type_name -> onced.command.v1.ID
+	21, // 29: onced.command.v1.Item.response:type_name -> onced.command.v1.Response
+	22, // 30: onced.command.v1.Response.headers:type_name -> onced.command.v1.Header
+	2,  // 31: onced.command.v1.Frame.commands:type_name -> onced.command.v1.Command
+	25, // 32: onced.command.v1.Results.results:type_name -> onced.command.v1.Result
+	0,  // 33: onced.command.v1.Result.status:type_name -> onced.command.v1.ProposalStatus
+	34, // [34:34] is the sub-list for method output_type
+	34, // [34:34] is the sub-list for method input_type
+	34, // [34:34] is the sub-list for extension type_name
+	34, // [34:34] is the sub-list for extension extendee
+	0,  // [0:34] is the sub-list for field type_name
 }
 
 func init() { file_fsm_command_command_proto_init() }
@@ -2181,6 +2454,7 @@ func file_fsm_command_command_proto_init() {
 		(*Command_InitCluster)(nil),
 		(*Command_Tick)(nil),
 		(*Command_WriteValues)(nil),
+		(*Command_Import)(nil),
 	}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
@@ -2188,7 +2462,7 @@ func file_fsm_command_command_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_fsm_command_command_proto_rawDesc), len(file_fsm_command_command_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   23,
+			NumMessages:   25,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -249,3 +249,15 @@ func (k *Keeper) ReadValues(_ context.Context, r onced.ReadValuesRequest) (onced
 	now := max(int64(k.now()), k.table.meta.Clock)
 	return fsm.ReadValues(k.table, r, now)
 }
+
+// Import is like onced.Transfer's.
+func (k *Keeper) Import(ctx context.Context, r onced.ImportRequest) ([]onced.ImportOutcome, error) {
+	if err := r.Validate(); err != nil {
+		return nil, err
+	}
+	result, _, err := k.apply(ctx, fsm.ImportCommand(r))
+	if err != nil {
+		return nil, err
+	}
+	return fsm.ImportResult(result)
+}

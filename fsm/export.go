@@ -1,0 +1,40 @@
+package fsm
+
+import "github.com/onced/onced"
+
+// ExportRow returns a record as an item. Its state is StateAbsent if the record has ended. A running operation is
+// unknown, because its holder reports the outcome only to this cluster.
+func ExportRow(id onced.ID, r *Row, now int64) (item onced.Item, err error) {
+	item = onced.Item{
+		ID: id, State: r.StateAt(now), Attempt: r.Attempt, CreatedAt: onced.Instant(r.CreatedAt), Tombstone: duration(r.Tombstone),
+		Route: r.Route, Request: r.Request, UnknownReason: r.UnknownReason, Checkpoint: r.Checkpoint,
+	}
+	if !r.AnyFingerprint {
+		item.Fingerprint = new(r.Fingerprint)
+	}
+	if r.Settled() {
+		item.CompletedAt, item.ExpiresAt = onced.Instant(r.CompletedAt), onced.Instant(r.ExpiresAt())
+	}
+	switch item.State {
+	case onced.StateInProgress, onced.StateUnknown:
+		item.State, item.Retention = onced.StateUnknown, duration(r.Retention)
+	case onced.StateCompleted:
+		item.Response, err = DecodeResponse(r.Response)
+	}
+	return item, err
+}
+
+// ExportValue returns a value as an item. Its state is StateAbsent if the value has expired.
+func ExportValue(id onced.ID, v *Value, now int64) onced.Item {
+	item := onced.Item{
+		ID: id, State: onced.StateCompleted, Value: new(string(v.Data)),
+		CreatedAt: onced.Instant(v.WrittenAt), ExpiresAt: min(onced.Instant(v.ExpiresAt), onced.MaxInstant),
+	}
+	switch {
+	case v.At(now) == nil:
+		item.State = onced.StateAbsent
+	case v.Lease != 0:
+		item.State = onced.StateUnknown
+	}
+	return item
+}

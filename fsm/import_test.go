@@ -1,0 +1,196 @@
+package fsm_test
+
+import (
+	"testing"
+	"time"
+
+	"github.com/onced/onced"
+	"github.com/onced/onced/fsm"
+	"github.com/onced/onced/fsm/fsmtest"
+)
+
+// importTest is a table with a clock that the test sets. Its methods use the key importID.
+type importTest struct {
+	*testing.T
+	keeper  *fsmtest.Keeper
+	now     onced.Instant
+	maxKeys int64
+}
+
+var (
+	importID      = onced.ID{Tenant: "t", Scope: "0", Key: "k"}
+	unknownItem   = onced.Item{ID: importID, State: onced.StateUnknown}
+	inFlightValue = onced.Item{ID: importID, State: onced.StateUnknown, Value: new("in flight")}
+)
+
+func completedItem(status int) onced.Item {
+	return onced.Item{ID: importID, State: onced.StateCompleted, Response: &onced.Response{Status: status}, Retention: time.Hour}
+}
+
+func valueItem(data string) onced.Item {
+	return onced.Item{ID: importID, State: onced.StateCompleted, Value: &data, Retention: time.Hour}
+}
+
+func (t *importTest) store(item onced.Item, want onced.ImportOutcome) {
+	t.Helper()
+	got, err := t.keeper.Import(t.Context(), onced.ImportRequest{Items: []onced.Item{item}, MaxKeys: t.maxKeys})
+	if err != nil || got[0] != want {
+		t.Fatalf("got the outcome %v, %v, want %d", got, err, want)
+	}
+}
+
+// reserve expects a replay with this status, a problem with this code, or "reserved".
+func (t *importTest) reserve(fingerprint string, want any) {
+	t.Helper()
+	r, err := t.keeper.Reserve(t.Context(), onced.ReserveRequest{ID: importID, Fingerprint: fingerprint, OnLapse: onced.Retry})
+	var got any = "reserved"
+	if err != nil {
+		got = onced.CodeOf(err)
+	} else if r.Replayed {
+		got = r.Record.Response.Status
+	}
+	if got != want {
+		t.Fatalf("reserving: got %v, want %v", got, want)
+	}
+}
+
+func (t *importTest) wantValue(want string) {
+	t.Helper()
+	r, err := t.keeper.ReadValues(t.Context(), onced.ReadValuesRequest{Tenant: "t", Scope: "0", Keys: []string{"k"}})
+	t.must(nil, err)
+	got := ""
+	if r.Values[0] != nil {
+		got = string(r.Values[0].Data)
+	}
+	if got != want {
+		t.Fatalf("the value is %q, want %q", got, want)
+	}
+}
+
+func (t *importTest) must(_ any, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
+func (t *importTest) wait(d time.Duration) { t.now = t.now.Add(d) }
+
+func TestImport(t *testing.T) {
+	for name, test := range map[string]func(t *importTest){
+		"the first retry sets the fingerprint": func(t *importTest) {
+			t.store(completedItem(201), onced.ImportAdded)
+			t.reserve("a", 201)
+			t.wait(time.Second)
+			t.store(completedItem(201), onced.ImportPresent)
+			t.reserve("b", onced.CodeConflict)
+			t.reserve("a", 201)
+		},
+		"an item can have a fingerprint": func(t *importTest) {
+			item := completedItem(201)
+			item.Fingerprint = new("")
+			t.store(item, onced.ImportAdded)
+			t.reserve("a", onced.CodeConflict)
+			item.Fingerprint = new("a")
+			t.store(item, onced.ImportConflict)
+		},
+		"a second import completes an unknown record": func(t *importTest) {
+			t.store(unknownItem, onced.ImportAdded)
+			t.wait(2 * onced.MaxRetention)
+			t.reserve("a", onced.CodeOutcomeUnknown)
+			t.store(completedItem(201), onced.ImportUpdated)
+			t.store(unknownItem, onced.ImportPresent)
+			t.store(completedItem(402), onced.ImportConflict)
+			t.reserve("b", onced.CodeConflict)
+			t.reserve("a", 201)
+		},
+		"another request with the same key does not complete it": func(t *importTest) {
+			t.store(unknownItem, onced.ImportAdded)
+			other := completedItem(201)
+			other.Request = "POST /refund"
+			t.store(other, onced.ImportConflict)
+			t.reserve("a", onced.CodeOutcomeUnknown)
+		},
+		"nobody takes over": func(t *importTest) {
+			t.store(unknownItem, onced.ImportAdded)
+			_, err := t.keeper.Reserve(t.Context(), onced.ReserveRequest{ID: importID, Takeover: 1})
+			if onced.CodeOf(err) != onced.CodeOutcomeUnknown {
+				t.Errorf("got %v, want outcome_unknown", err)
+			}
+		},
+		"a reservation is kept": func(t *importTest) {
+			t.reserve("a", "reserved")
+			t.store(completedItem(201), onced.ImportConflict)
+			t.reserve("a", onced.CodeRequestInProgress)
+		},
+		"the response of an operator is kept": func(t *importTest) {
+			t.store(unknownItem, onced.ImportAdded)
+			t.must(t.keeper.Resolve(t.Context(), onced.ResolveRequest{ID: importID, Response: &onced.Response{Status: 200}}))
+			t.store(completedItem(201), onced.ImportConflict)
+			t.reserve("a", 200)
+		},
+		"retention counts from the last import and never shrinks": func(t *importTest) {
+			for _, step := range []struct {
+				retention time.Duration
+				want      onced.ImportOutcome
+			}{{time.Hour, onced.ImportAdded}, {time.Hour, onced.ImportPresent}, {time.Second, onced.ImportPresent}} {
+				for _, item := range []onced.Item{completedItem(201), valueItem("done")} {
+					item.CreatedAt, item.Retention = 1, step.retention
+					t.store(item, step.want)
+				}
+				t.wait(25 * time.Minute)
+			}
+			t.reserve("a", 201)
+			t.wantValue("done")
+			t.wait(10 * time.Minute)
+			t.reserve("a", "reserved")
+			t.wantValue("")
+		},
+		"an expired item is stored only as a tombstone": func(t *importTest) {
+			item := completedItem(201)
+			item.ExpiresAt = t.now
+			t.store(item, onced.ImportExpired)
+			item.Tombstone = time.Hour
+			t.store(item, onced.ImportAdded)
+			t.reserve("a", onced.CodeKeyExpired)
+		},
+		"the quota refuses only new keys": func(t *importTest) {
+			t.maxKeys = 1
+			t.store(unknownItem, onced.ImportAdded)
+			other := unknownItem
+			other.Key = "other"
+			t.store(other, onced.ImportOverQuota)
+			t.store(valueItem("done"), onced.ImportOverQuota)
+			t.store(completedItem(201), onced.ImportUpdated)
+		},
+		"a result replaces a marker": func(t *importTest) {
+			t.store(inFlightValue, onced.ImportAdded)
+			t.store(valueItem("done"), onced.ImportUpdated)
+			t.store(inFlightValue, onced.ImportPresent)
+			t.wantValue("done")
+		},
+		"the value of an application is kept": func(t *importTest) {
+			t.store(inFlightValue, onced.ImportAdded)
+			set := onced.ValueWrite{Key: "k", Action: onced.SetValue, Data: []byte("new")}
+			t.must(t.keeper.WriteValues(t.Context(), onced.WriteValuesRequest{Tenant: "t", Scope: "0", Writes: []onced.ValueWrite{set}}))
+			t.store(valueItem("old"), onced.ImportConflict)
+			t.wantValue("new")
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			it := &importTest{T: t, now: 1_800_000_000_000}
+			it.keeper = fsmtest.NewKeeper(func() onced.Instant { return it.now })
+			test(it)
+		})
+	}
+}
+
+// TestValueEncoding verifies that only an imported value has an encoding that older releases do not know.
+func TestValueEncoding(t *testing.T) {
+	for imported, want := range map[bool]string{false: "\x01\x02\x00\x00\x00x", true: "\x81\x02\x00\x00\x00x"} {
+		encoded := (&fsm.Value{Data: []byte("x"), WrittenAt: 1, Imported: imported}).Append(nil)
+		if v, err := fsm.DecodeValue(encoded); string(encoded) != want || err != nil || v.Imported != imported {
+			t.Errorf("got %q, which decodes to %+v, %v; want %q", encoded, v, err, want)
+		}
+	}
+}

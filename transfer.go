@@ -1,0 +1,160 @@
+package onced
+
+import (
+	"context"
+	"strconv"
+	"time"
+)
+
+// Transfer copies records, and values of the Redis port, into and out of a cluster (spec §5.16). Every error is a
+// *[Problem].
+type Transfer interface {
+	// Import stores items and returns an outcome for each. It never changes what the cluster has recorded itself, and
+	// it is safe to repeat.
+	Import(ctx context.Context, r ImportRequest) ([]ImportOutcome, error)
+
+	// Export returns a page of the items of all tenants: first the records, then the values, each ordered by tenant,
+	// scope, and key. cursor is the previous page's NextCursor, or "".
+	Export(ctx context.Context, cursor string) (ExportResult, error)
+}
+
+// Limits of imports.
+const (
+	MaxImportItems         = 1000                // in one request
+	MaxInstant     Instant = 253_402_300_799_999 // the end of the year 9999, the last one in RFC 3339
+)
+
+// Item is a record or a value in a form that does not depend on a cluster. It has no token, owner, or lease.
+type Item struct {
+	ID
+	// State is StateCompleted, StateUnknown, or StateExpired. A value is StateUnknown if it is a marker, and otherwise
+	// StateCompleted.
+	State State
+	Value *string // nil if the item is a record
+
+	CreatedAt Instant // 0 = the time of the import
+	ExpiresAt Instant // 0 = Retention decides
+	// Retention counts from the import or, for an unknown record, from its completion. 0 means DefaultRetention for a
+	// record, and forever for a value.
+	Retention time.Duration
+
+	// The other fields are only for records. See Record.
+	Fingerprint   *string // nil = that of the first retry
+	Attempt       uint32  // 0 = 1
+	CompletedAt   Instant // 0 = CreatedAt
+	Tombstone     time.Duration
+	Route         string
+	Request       string
+	UnknownReason string
+	Checkpoint    []byte
+	Response      *Response
+}
+
+// ImportRequest contains the arguments of Transfer.Import.
+type ImportRequest struct {
+	Items   []Item
+	MaxKeys int64 // each tenant's quota; 0 = no limit
+}
+
+// ImportOutcome is what an import did with an item.
+type ImportOutcome uint8
+
+// Nodes send each other these values, so they must not change.
+const (
+	ImportAdded     ImportOutcome = 1 // the key was unused
+	ImportUpdated   ImportOutcome = 2 // the item replaced an unknown record or a value from an earlier import
+	ImportPresent   ImportOutcome = 3 // the cluster already has the item
+	ImportExpired   ImportOutcome = 4 // the item has expired
+	ImportConflict  ImportOutcome = 5 // the cluster has something else for the key, and keeps it
+	ImportOverQuota ImportOutcome = 6 // the tenant cannot have more keys
+)
+
+// ExportResult is one page of items. It can be empty even if more pages follow.
+type ExportResult struct {
+	Items      []Item
+	NextCursor string // "" on the last page
+}
+
+// Size returns about how many bytes the item needs in the log.
+func (i *Item) Size() int {
+	const otherFields = 64
+	size := otherFields + len(i.Tenant) + len(i.Scope) + len(i.Key) + len(i.Request) + len(i.UnknownReason) + len(i.Checkpoint) + i.BodySize()
+	if i.Response != nil {
+		for _, h := range i.Response.Headers {
+			size += len(h.Name) + len(h.Value)
+		}
+	}
+	return size
+}
+
+// BodySize returns the length of the value or of the response's body.
+func (i *Item) BodySize() int {
+	switch {
+	case i.Value != nil:
+		return len(*i.Value)
+	case i.Response != nil:
+		return len(i.Response.Body)
+	}
+	return 0
+}
+
+// Validate returns a problem if the request is invalid.
+func (r ImportRequest) Validate() error {
+	if len(r.Items) > MaxImportItems {
+		return Problemf(CodeInvalidRequest, "the request has %d items; expected at most %d", len(r.Items), MaxImportItems)
+	}
+	for i := range r.Items {
+		if err := r.Items[i].Validate(); err != nil {
+			return Problemf(CodeInvalidRequest, "item %d: %s", i, AsProblem(err).Detail)
+		}
+	}
+	return nil
+}
+
+// Validate returns a problem if the item is invalid.
+func (i *Item) Validate() error {
+	switch {
+	case i.State != StateCompleted && i.State != StateUnknown && i.State != StateExpired:
+		return Problemf(CodeInvalidRequest, "the state is %s; expected completed, unknown, or expired", i.State)
+	case min(i.CreatedAt, i.CompletedAt, i.ExpiresAt) < 0 || max(i.CreatedAt, i.CompletedAt, i.ExpiresAt) > MaxInstant:
+		return Problemf(CodeInvalidRequest, "a time is out of range; expected a year from 1970 to 9999")
+	case i.Retention != 0 && i.Retention < time.Millisecond:
+		return Problemf(CodeInvalidRequest, "retention is %s; expected at least 1ms", i.Retention)
+	case i.Value == nil:
+		return i.validateRecord()
+	case i.Response != nil || i.State == StateExpired:
+		return Problemf(CodeInvalidRequest, `a value cannot have a "response" or the state expired`)
+	}
+	return firstError(CheckTenant(i.Tenant), checkDatabase(i.Scope), checkValueKey(string(i.Key)))
+}
+
+func (i *Item) validateRecord() error {
+	switch {
+	case (i.State == StateCompleted) != (i.Response != nil):
+		return Problemf(CodeInvalidRequest, `a completed record requires a "response", and other records cannot have one`)
+	case i.State == StateExpired && (i.ExpiresAt == 0 || i.Tombstone == 0):
+		return Problemf(CodeInvalidRequest, `an expired record requires "expires_at" and "tombstone"`)
+	}
+	if i.Fingerprint != nil {
+		if err := checkText("fingerprint", *i.Fingerprint, MaxFingerprint); err != nil {
+			return err
+		}
+	}
+	return firstError(
+		checkID(i.ID),
+		checkText("route", i.Route, MaxRoute),
+		checkText("request", i.Request, MaxRequestLine),
+		checkText("unknown_reason", i.UnknownReason, MaxReason),
+		checkDuration("tombstone", i.Tombstone, 0, MaxTombstone),
+		checkCheckpoint(i.Checkpoint),
+		i.Response.validate(),
+	)
+}
+
+// checkDatabase returns a problem unless Redis clients can select the scope.
+func checkDatabase(scope string) error {
+	if n, _ := strconv.Atoi(scope); n < 0 || n >= Databases || strconv.Itoa(n) != scope {
+		return Problemf(CodeInvalidRequest, "the scope of the value is %.40q; expected the number of a database, from 0 to %d", scope, Databases-1)
+	}
+	return nil
+}
