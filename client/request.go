@@ -123,7 +123,7 @@ func decodeFailure(node string, response *http.Response, data []byte) *failure {
 	if p.RetryAfter == 0 {
 		p.RetryAfter = retryAfter(response.Header, time.Hour)
 	}
-	if p.Code != onced.CodeUnavailable {
+	if p.Code != onced.CodeUnavailable || p.Advice() == onced.RetryStop {
 		return &failure{problem: p, final: true}
 	}
 	// A 4xx problem with an unknown code is a refusal by a newer release. Any other 4xx response

@@ -30,6 +30,7 @@ type Config struct {
 	Admin         Admin            // nil = no endpoints to change or back up the cluster
 	Markers       onced.Markers    // nil = no endpoints for them
 	History       onced.History    // nil = no endpoints for it
+	Transfer      onced.Transfer   // nil = no endpoints for imports and exports
 	Metrics       *metrics.Metrics // nil = none
 	Tracer        tracehook.Tracer // nil = none
 	Logger        *slog.Logger     // nil = none
@@ -38,6 +39,8 @@ type Config struct {
 	MaxRequestBytes int64
 	// MaxResponseBytes limits the body of a stored response.
 	MaxResponseBytes int64
+	// ImportMaxKeys is each tenant's quota in an import; 0 = no limit.
+	ImportMaxKeys int64
 	// RequestTimeout limits the duration of a call, not counting the wait that the call requests.
 	RequestTimeout time.Duration
 }
@@ -114,6 +117,10 @@ func (a *api) routes() map[string]methods {
 			"GET":  {name: "marker_list", right: use, params: listParams, serve: (*call).listMarkers},
 			"POST": {name: "marker_resolve", right: settle, serve: (*call).resolveMarker},
 		}
+	}
+	if a.Transfer != nil {
+		routes["/v1/import"] = methods{"POST": {name: "import", right: tokens.MayImport, serve: (*call).importItems}}
+		routes["/v1/export"] = methods{"GET": {name: "export", right: tokens.MayExport, params: []string{"cursor"}, serve: (*call).export}}
 	}
 	if a.History != nil {
 		routes[keyPath+"/history"] = methods{"GET": {name: "history", keyed: true, right: use, params: scope, serve: (*call).history}}

@@ -73,6 +73,14 @@ func (s *scripted) ResolveMarker(ctx context.Context, r onced.ResolveMarkerReque
 	return s.ask(ctx, r)
 }
 
+func (s *scripted) Import(ctx context.Context, r onced.ImportRequest) ([]onced.ImportOutcome, error) {
+	return []onced.ImportOutcome{onced.ImportAdded}, s.ask(ctx, r)
+}
+func (s *scripted) Export(ctx context.Context, cursor string) (onced.ExportResult, error) {
+	item := onced.Item{ID: plainID, State: onced.StateCompleted, Fingerprint: new("f"), CreatedAt: at, Response: completed.Response}
+	return onced.ExportResult{Items: []onced.Item{item}}, s.ask(ctx, cursor)
+}
+
 func (s *scripted) KeyHistory(ctx context.Context, id onced.ID) (onced.KeyHistory, error) {
 	history := onced.KeyHistory{Replays: onced.Replays{Count: 3, LastAt: at + 1, Since: at, Complete: true}, Decisions: []onced.Decision{decision}}
 	return history, s.ask(ctx, id)
@@ -110,8 +118,9 @@ func do(cfg Config, method, target, body string, headers ...string) *httptest.Re
 func config(k onced.Keeper) Config {
 	markers, _ := k.(onced.Markers)
 	history, _ := k.(onced.History)
+	transfer, _ := k.(onced.Transfer)
 	isHost := func(name string) bool { return strings.EqualFold(name, "example.com") } // the host of requests from httptest.NewRequest
-	return Config{Keeper: k, Cluster: fixed{}, Authenticator: NoAuth{isHost}, Markers: markers, History: history}
+	return Config{Keeper: k, Cluster: fixed{}, Authenticator: NoAuth{isHost}, Markers: markers, History: history, Transfer: transfer}
 }
 
 var (

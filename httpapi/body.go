@@ -18,12 +18,14 @@ func (c *call) requestBody() ([]byte, error) {
 	return c.body(c.MaxRequestBytes, onced.Problemf(onced.CodeRequestTooLarge, "the body exceeds %d bytes", c.MaxRequestBytes))
 }
 
-// responseBody reads the body of a call that stores a response. The limit allows for a response body of
-// MaxResponseBytes in base64.
+// responseBody reads the body of a call that stores a response.
 func (c *call) responseBody() ([]byte, error) {
-	limit := c.MaxResponseBytes/3*4 + 4 + wire.MaxResponseOverhead
+	limit := c.responseLimit()
 	return c.body(limit, onced.Problemf(onced.CodeResponseTooLarge, "the body exceeds %d bytes; "+tooLargeAdvice, limit, c.MaxResponseBytes))
 }
+
+// responseLimit returns the length of a request that has a response body of MaxResponseBytes in base64.
+func (c *call) responseLimit() int64 { return c.MaxResponseBytes/3*4 + 4 + wire.MaxResponseOverhead }
 
 const tooLargeAdvice = `a response body can have up to %d bytes; leave out a longer one with "body_omitted": true`
 

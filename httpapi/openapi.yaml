@@ -311,6 +311,67 @@ paths:
         '409': {$ref: '#/components/responses/MarkerChanged'}
         '413': {$ref: '#/components/responses/RequestTooLarge'}
         '503': {$ref: '#/components/responses/Unavailable'}
+  /v1/import:
+    parameters: [{$ref: '#/components/parameters/requestID'}]
+    post:
+      operationId: import
+      tags: [operator]
+      summary: Store up to 1,000 records or values from another system.
+      description: The call never changes what the cluster has recorded itself, and it is safe to repeat. It needs feature level 3.
+      requestBody:
+        required: true
+        content:
+          application/json:
+            schema:
+              type: object
+              additionalProperties: false
+              properties:
+                items: {type: array, items: {$ref: '#/components/schemas/Item'}}
+            examples:
+              completed: {value: {items: [{tenant: acme, key: order-42, response: {status: 201, body: charged}}]}}
+              unknown: {value: {items: [{tenant: acme, key: order-43, state: unknown}]}}
+              value: {value: {items: [{tenant: acme, scope: '0', key: 'idem:order-44', value: charged, retention: 24h}]}}
+      responses:
+        '200':
+          description: The outcomes, in the order of the items.
+          content:
+            application/json:
+              schema:
+                type: object
+                required: [outcomes]
+                properties:
+                  outcomes: {type: array, items: {type: string, enum: [added, updated, present, expired, conflict, quota_exceeded]}}
+        '400': {$ref: '#/components/responses/BadCall'}
+        '401': {$ref: '#/components/responses/Unauthenticated'}
+        '403': {$ref: '#/components/responses/Forbidden'}
+        '413':
+          description: The body or an item is too large. Nothing was changed.
+          content: {application/problem+json: {schema: {allOf: [{$ref: '#/components/schemas/Problem'}, {properties: {code: {enum: [request_too_large, response_too_large]}}}]}}}
+        '503': {$ref: '#/components/responses/Unavailable'}
+  /v1/export:
+    parameters: [{$ref: '#/components/parameters/requestID'}]
+    get:
+      operationId: export
+      tags: [operator]
+      summary: List the records and values of all tenants in the form that an import accepts.
+      description: The role `backup` can also use this call.
+      parameters:
+        - {name: cursor, in: query, description: The `next_cursor` of the previous page., schema: {type: string}}
+      responses:
+        '200':
+          description: A page of items. It can be empty even if more pages follow.
+          content:
+            application/json:
+              schema:
+                type: object
+                required: [items, next_cursor]
+                properties:
+                  items: {type: array, items: {$ref: '#/components/schemas/Item'}}
+                  next_cursor: {type: string, description: '"" on the last page.'}
+        '400': {$ref: '#/components/responses/BadCall'}
+        '401': {$ref: '#/components/responses/Unauthenticated'}
+        '403': {$ref: '#/components/responses/Forbidden'}
+        '503': {$ref: '#/components/responses/Unavailable'}
   /v1/batch:
     parameters: [{$ref: '#/components/parameters/tenant'}, {$ref: '#/components/parameters/requestID'}]
     post:
@@ -818,6 +879,7 @@ components:
         reported_unknown_at:
           $ref: '#/components/schemas/Time'
           description: When the holder reported the outcome as unknown. Missing if the lease expired without a report.
+        imported: {type: boolean, description: 'The outcome, or that it is unknown, comes from an import.'}
         unknown_reason: {type: string, description: Why the outcome is unknown.}
         may_run_until:
           $ref: '#/components/schemas/Time'
@@ -831,6 +893,31 @@ components:
       properties:
         records: {type: array, items: {$ref: '#/components/schemas/Record'}}
         next_cursor: {type: string, description: '"" on the last page.'}
+    Item:
+      description: A record or, with `value` or `value_base64`, a value of the Redis port, whose `scope` is the number of its database.
+      type: object
+      additionalProperties: false
+      required: [tenant]
+      properties:
+        tenant: {type: string}
+        scope: {$ref: '#/components/schemas/Scope'}
+        key: {type: string}
+        key_base64: {type: string, contentEncoding: base64}
+        state: {type: string, enum: [completed, unknown, expired], default: completed}
+        fingerprint: {type: string, description: The default is the fingerprint of the first retry.}
+        attempt: {type: integer}
+        route: {type: string}
+        request: {type: string}
+        created_at: {$ref: '#/components/schemas/Time'}
+        completed_at: {$ref: '#/components/schemas/Time'}
+        expires_at: {$ref: '#/components/schemas/Time'}
+        retention: {$ref: '#/components/schemas/Duration'}
+        tombstone: {$ref: '#/components/schemas/Duration'}
+        unknown_reason: {type: string}
+        checkpoint: {$ref: '#/components/schemas/Checkpoint'}
+        response: {$ref: '#/components/schemas/Response'}
+        value: {type: string}
+        value_base64: {type: string, contentEncoding: base64}
     History:
       type: object
       required: [replays]

@@ -48,6 +48,9 @@ func (c *clusterFlags) printRecord(a *app, r onced.Record, h onced.KeyHistory) e
 		row("route", printable(r.Route))
 		row("request", printable(r.Request))
 		row("fingerprint", printable(r.Fingerprint))
+		if r.Imported {
+			row("imported", "yes")
+		}
 		date("created", r.CreatedAt)
 		if r.State == onced.StateUnknown {
 			date("unknown since", r.UnknownSince())

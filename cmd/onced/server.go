@@ -36,6 +36,7 @@ type node interface {
 	onced.Values
 	onced.Markers
 	onced.History
+	onced.Transfer
 	httpapi.Admin
 	Status(context.Context) onced.ClusterStatus
 	Names() []string       // returns the names and the addresses of the cluster's nodes
@@ -203,6 +204,8 @@ func (s *server) openHandlers() error {
 			Authenticator:    authority,
 			Admin:            s.node,
 			Markers:          s.node,
+			Transfer:         s.node,
+			ImportMaxKeys:    int64(s.settings.TenantMaxKeys),
 			History:          s.node,
 			Metrics:          m,
 			Tracer:           s.tracer,

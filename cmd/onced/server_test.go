@@ -140,3 +140,8 @@ func TestListenerFails(t *testing.T) {
 		t.Errorf("got error %v", err)
 	}
 }
+
+// Export implements onced.Transfer.
+func (*fakeNode) Export(context.Context, string) (onced.ExportResult, error) {
+	return onced.ExportResult{}, onced.Problemf(onced.CodeUnavailable, "this node cannot export")
+}

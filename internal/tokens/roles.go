@@ -28,6 +28,8 @@ const (
 	MayReadTenantMetrics = RoleGateway | RoleOperator | RoleAdmin  // read metrics that name all tenants
 	MayChangeMembers     = RoleAdmin
 	MayBackUp            = RoleBackup
+	MayImport            = RoleOperator
+	MayExport            = RoleOperator | RoleBackup
 )
 
 var roleNames = []string{"client", "gateway", "operator", "admin", "backup"} // in the order of their bits

@@ -27,6 +27,7 @@ type recordDetails struct {
 	Route             string        `json:"route,omitzero"`
 	Request           string        `json:"request,omitzero"`
 	Service           string        `json:"service,omitzero"`
+	Imported          bool          `json:"imported,omitzero"`
 	Timeout           duration      `json:"timeout,omitzero"`
 	ProbeAfter        duration      `json:"probe_after,omitzero"`
 	OnLapse           onLapse       `json:"on_lapse,omitzero"`
@@ -48,7 +49,7 @@ func newRecord(r onced.Record) *recordBody {
 		if r.LeaseExpiresAt == 0 { // the operation has been settled
 			lease = 0
 		}
-		b.Details = &recordDetails{r.Fingerprint, r.Attempt, uint64(r.Token), r.Owner, r.Route, r.Request, r.Service,
+		b.Details = &recordDetails{r.Fingerprint, r.Attempt, uint64(r.Token), r.Owner, r.Route, r.Request, r.Service, r.Imported,
 			duration(r.Timeout), duration(r.ProbeAfter), onLapse(r.OnLapse), r.CreatedAt,
 			lease, r.LeaseExpiresAt, r.ReportedUnknownAt, r.UnknownReason, protect.MayRunUntil(r), r.CompletedAt, r.ExpiresAt, newResponse(r.Response)}
 	}
@@ -68,7 +69,7 @@ func (b *recordBody) record() (onced.Record, error) {
 	r.Route, r.Request, r.Service, r.UnknownReason = d.Route, d.Request, d.Service, d.UnknownReason
 	r.Timeout, r.ProbeAfter, r.OnLapse = time.Duration(d.Timeout), time.Duration(d.ProbeAfter), onced.OnLapse(d.OnLapse)
 	r.CreatedAt, r.Lease, r.LeaseExpiresAt = d.CreatedAt, time.Duration(d.Lease), d.LeaseExpiresAt
-	r.ReportedUnknownAt = d.ReportedUnknownAt
+	r.ReportedUnknownAt, r.Imported = d.ReportedUnknownAt, d.Imported
 	r.CompletedAt, r.ExpiresAt = d.CompletedAt, d.ExpiresAt
 	var err error
 	r.Response, err = d.Response.response()

@@ -1,0 +1,100 @@
+package main
+
+import (
+	"encoding/json"
+	"fmt"
+	"io"
+	"net/http"
+	"os"
+	"path/filepath"
+	"time"
+
+	"github.com/onced/onced"
+	"github.com/onced/onced/client"
+	"github.com/onced/onced/internal/progress"
+	"github.com/onced/onced/internal/wire"
+)
+
+type exportCommand struct {
+	clusterFlags
+	File string `arg:"" help:"File to create. It contains the keys of all tenants, unless --tenant is set."`
+}
+
+// Run writes the export to a temporary file and renames it when it is complete.
+func (c *exportCommand) Run(a *app) error {
+	if _, err := os.Lstat(c.File); err == nil {
+		return refusal{fmt.Errorf("%s already exists; choose another file name", c.File)}
+	}
+	file, err := os.CreateTemp(filepath.Dir(c.File), filepath.Base(c.File)+".*.tmp") // only the owner can read it
+	if err != nil {
+		return refusal{err}
+	}
+	defer os.Remove(file.Name())
+	defer file.Close()
+	cluster, _, err := c.transferClient(a)
+	if err != nil {
+		return err
+	}
+	defer cluster.Close(a.ctx)
+	keys, err := c.write(a, cluster, file)
+	if err != nil {
+		return fmt.Errorf("%s was not created: %w", c.File, err)
+	}
+	if err := publish(file, c.File); err != nil {
+		return err
+	}
+	if c.json() {
+		return json.NewEncoder(a.stdout).Encode(map[string]any{"file": c.File, "keys": keys})
+	}
+	owner := "all tenants"
+	if c.Tenant != "" {
+		owner = "the tenant " + c.Tenant
+	}
+	fmt.Fprintf(a.stdout, "%s: the keys of %s, %s in total\n", c.File, owner, progress.Thousands(keys))
+	return nil
+}
+
+// write writes one line for each key, and returns their number.
+func (c *exportCommand) write(a *app, from onced.Transfer, to io.Writer) (keys int, err error) {
+	bar := progress.New(a.stderr)
+	bar.Begin("export", "keys")
+	defer bar.Finish()
+	var page onced.ExportResult
+	for more := true; more; more = page.NextCursor != "" {
+		if page, err = from.Export(a.ctx, page.NextCursor); err != nil {
+			return 0, err
+		}
+		var lines []byte
+		for _, item := range page.Items {
+			if c.Tenant == "" || item.Tenant == c.Tenant {
+				lines = append(append(lines, wire.EncodeItem(item)...), '\n')
+				keys++
+			}
+		}
+		if _, err := to.Write(lines); err != nil {
+			return 0, err
+		}
+		bar.Show(0, progress.Thousands(keys)+" keys") // The total is not known.
+	}
+	return keys, nil
+}
+
+// transferClient returns a client that repeats its calls during an election, and the ID of the cluster. It fails
+// immediately if no node responds.
+func (c clusterFlags) transferClient(a *app) (_ *client.Client, clusterID string, _ error) {
+	c.Tenant = "" // Each item names its tenant.
+	var status onced.ClusterStatus
+	if err := c.tryNodes(a, func(n nodeAPI) error { return n.call(a.ctx, http.MethodGet, "/v1/cluster", nil, &status) }); err != nil {
+		return nil, "", err
+	}
+	cfg, err := c.clientConfig()
+	if err != nil {
+		return nil, "", err
+	}
+	cfg.Rounds, cfg.Timeout, cfg.TryTimeout = 0, time.Minute, keyTimeout
+	k, err := client.New(cfg)
+	if err != nil {
+		return nil, "", refusal{err}
+	}
+	return k, status.ClusterID, nil
+}

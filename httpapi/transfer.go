@@ -1,0 +1,51 @@
+package httpapi
+
+import (
+	"log/slog"
+	"net/http"
+
+	"github.com/onced/onced"
+	"github.com/onced/onced/internal/wire"
+)
+
+func (c *call) importItems() error {
+	limit := max(maxBatchBytes, c.responseLimit())
+	data, err := c.body(limit, onced.Problemf(onced.CodeRequestTooLarge, "the import exceeds %d bytes", limit))
+	if err != nil {
+		return err
+	}
+	items, err := wire.DecodeImport(data)
+	if err != nil {
+		return err
+	}
+	for i := range items {
+		if size := items[i].BodySize(); int64(size) > c.MaxResponseBytes {
+			return onced.Problemf(onced.CodeResponseTooLarge, "a response or value has %d bytes, but max_response_bytes is %d", size, c.MaxResponseBytes)
+		}
+	}
+	ctx, cancel := c.context(0, true)
+	defer cancel()
+	outcomes, err := c.Transfer.Import(ctx, onced.ImportRequest{Items: items, MaxKeys: c.ImportMaxKeys})
+	counts := map[onced.ImportOutcome]int{}
+	for _, outcome := range outcomes {
+		counts[outcome]++
+	}
+	c.audit("import", err, slog.Int("items", len(items)), slog.Int("added", counts[onced.ImportAdded]), slog.Int("updated", counts[onced.ImportUpdated]))
+	if err != nil {
+		return err
+	}
+	c.reply(http.StatusOK, "ok", wire.EncodeImported(outcomes))
+	return nil
+}
+
+func (c *call) export() error {
+	ctx, cancel := c.context(0, false)
+	defer cancel()
+	page, err := c.Transfer.Export(ctx, c.params["cursor"])
+	c.audit("export", err, slog.Int("items", len(page.Items)))
+	if err != nil {
+		return err
+	}
+	c.reply(http.StatusOK, "ok", wire.EncodeExport(page))
+	return nil
+}

@@ -1,0 +1,189 @@
+package wire
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"time"
+	"unicode/utf8"
+
+	"github.com/go-json-experiment/json/jsontext"
+
+	"github.com/onced/onced"
+)
+
+// itemBody is an item of an import or an export (spec §5.16).
+type itemBody struct {
+	Tenant        string           `json:"tenant"`
+	Scope         string           `json:"scope"`
+	Key           *string          `json:"key,omitzero"`
+	KeyBase64     []byte           `json:"key_base64,omitzero"`
+	State         *state           `json:"state"`
+	Fingerprint   *string          `json:"fingerprint,omitzero"`
+	Attempt       uint32           `json:"attempt,omitzero"`
+	Route         string           `json:"route,omitzero"`
+	Request       string           `json:"request,omitzero"`
+	CreatedAt     onced.Instant    `json:"created_at,omitzero"`
+	CompletedAt   onced.Instant    `json:"completed_at,omitzero"`
+	ExpiresAt     onced.Instant    `json:"expires_at,omitzero"`
+	Retention     positiveDuration `json:"retention,omitzero"`
+	Tombstone     duration         `json:"tombstone,omitzero"`
+	UnknownReason string           `json:"unknown_reason,omitzero"`
+	Checkpoint    jsontext.Value   `json:"checkpoint,omitzero"`
+	Response      *responseBody    `json:"response,omitzero"`
+	Value         *string          `json:"value,omitzero"`
+	ValueBase64   []byte           `json:"value_base64,omitzero"`
+}
+
+func newItem(i onced.Item) itemBody {
+	b := itemBody{
+		Tenant: i.Tenant, Scope: i.Scope, State: new(state(i.State)), Fingerprint: i.Fingerprint, Attempt: i.Attempt,
+		Route: i.Route, Request: i.Request, CreatedAt: i.CreatedAt, CompletedAt: i.CompletedAt, ExpiresAt: i.ExpiresAt,
+		Retention: positiveDuration(i.Retention), Tombstone: duration(i.Tombstone),
+		UnknownReason: i.UnknownReason, Checkpoint: i.Checkpoint, Response: newResponse(i.Response),
+	}
+	b.Key, b.KeyBase64 = textOrBytes(string(i.Key))
+	if i.Value != nil {
+		b.Value, b.ValueBase64 = textOrBytes(*i.Value)
+	}
+	return b
+}
+
+// textOrBytes returns s as text or, if it is not valid UTF-8, as bytes.
+func textOrBytes(s string) (*string, []byte) {
+	if utf8.ValidString(s) {
+		return &s, nil
+	}
+	return nil, []byte(s)
+}
+
+// textOf is the inverse of textOrBytes.
+func textOf(text *string, bytes []byte) *string {
+	if bytes != nil {
+		return new(string(bytes))
+	}
+	return text
+}
+
+func (b *itemBody) item() (onced.Item, error) {
+	switch {
+	case (b.Key == nil) == (b.KeyBase64 == nil):
+		return onced.Item{}, invalid(`expected either "key" or "key_base64"`)
+	case b.Value != nil && b.ValueBase64 != nil:
+		return onced.Item{}, invalid(`expected only one of "value" and "value_base64"`)
+	}
+	response, err := b.Response.response()
+	return onced.Item{
+		ID:    onced.ID{Tenant: b.Tenant, Scope: b.Scope, Key: onced.Key(*textOf(b.Key, b.KeyBase64))},
+		State: onced.State(*cmp.Or(b.State, new(state(onced.StateCompleted)))), Value: textOf(b.Value, b.ValueBase64),
+		CreatedAt: b.CreatedAt, CompletedAt: b.CompletedAt, ExpiresAt: b.ExpiresAt,
+		Retention: time.Duration(b.Retention), Tombstone: time.Duration(b.Tombstone),
+		Fingerprint: b.Fingerprint, Attempt: b.Attempt, Route: b.Route, Request: b.Request,
+		UnknownReason: b.UnknownReason, Checkpoint: b.Checkpoint, Response: response,
+	}, err
+}
+
+// EncodeItem returns an item as JSON in a single line.
+func EncodeItem(i onced.Item) []byte { return encode(newItem(i)) }
+
+// DecodeItem is the inverse of EncodeItem. It does not validate the item.
+func DecodeItem(data []byte) (onced.Item, error) {
+	var b itemBody
+	if err := decodeRequest(data, &b); err != nil {
+		return onced.Item{}, err
+	}
+	return b.item()
+}
+
+func newItems(items []onced.Item) []itemBody {
+	bodies := make([]itemBody, len(items))
+	for i, item := range items {
+		bodies[i] = newItem(item)
+	}
+	return bodies
+}
+
+func itemsOf(bodies []itemBody) (items []onced.Item, err error) {
+	items = make([]onced.Item, len(bodies))
+	for i := range bodies {
+		if items[i], err = bodies[i].item(); err != nil {
+			p := onced.AsProblem(err)
+			return nil, onced.Problemf(p.Code, "item %d: %s", i, p.Detail)
+		}
+	}
+	return items, nil
+}
+
+type importBody struct {
+	Items []itemBody `json:"items"`
+}
+
+// EncodeImport returns the body of an import.
+func EncodeImport(items []onced.Item) []byte { return encode(importBody{newItems(items)}) }
+
+// DecodeImport decodes the body of an import. It does not validate the items.
+func DecodeImport(data []byte) ([]onced.Item, error) {
+	var b importBody
+	if err := decodeRequest(data, &b); err != nil {
+		return nil, err
+	}
+	return itemsOf(b.Items)
+}
+
+type importedBody struct {
+	Outcomes []string `json:"outcomes"`
+}
+
+var importOutcomes = []string{
+	onced.ImportAdded: "added", onced.ImportUpdated: "updated", onced.ImportPresent: "present",
+	onced.ImportExpired: "expired", onced.ImportConflict: "conflict", onced.ImportOverQuota: "quota_exceeded",
+}
+
+// EncodeImported returns the response to an import.
+func EncodeImported(outcomes []onced.ImportOutcome) []byte {
+	var b importedBody
+	for _, outcome := range outcomes {
+		b.Outcomes = append(b.Outcomes, importOutcomes[outcome])
+	}
+	return encode(b)
+}
+
+// DecodeImported decodes the response to an import of n items.
+func DecodeImported(data []byte, n int) ([]onced.ImportOutcome, error) {
+	var b importedBody
+	if err := decodeResponse(data, &b); err != nil {
+		return nil, err
+	}
+	if len(b.Outcomes) != n {
+		return nil, fmt.Errorf("the response has %d outcomes for %d items", len(b.Outcomes), n)
+	}
+	outcomes := make([]onced.ImportOutcome, n)
+	for i, name := range b.Outcomes {
+		index := slices.Index(importOutcomes, name)
+		if index <= 0 {
+			return nil, fmt.Errorf("the response has the unknown outcome %.40q", name)
+		}
+		outcomes[i] = onced.ImportOutcome(index)
+	}
+	return outcomes, nil
+}
+
+type exportBody struct {
+	Items      []itemBody `json:"items"`
+	NextCursor string     `json:"next_cursor"`
+}
+
+// EncodeExport returns a page of an export.
+func EncodeExport(r onced.ExportResult) []byte {
+	return encode(exportBody{newItems(r.Items), r.NextCursor})
+}
+
+// DecodeExport decodes a page of an export.
+func DecodeExport(data []byte) (onced.ExportResult, error) {
+	var b exportBody
+	if err := decodeResponse(data, &b); err != nil {
+		return onced.ExportResult{}, err
+	}
+	items, err := itemsOf(b.Items)
+	return onced.ExportResult{Items: items, NextCursor: b.NextCursor}, err
+}
