@@ -1,0 +1,27 @@
+package main
+
+import "testing"
+
+// The tests of the finished files are in e2e/install.
+
+func TestVersions(t *testing.T) {
+	for text, want := range map[string]string{"v1.20.0": "1.20.0", "0.1.0-alpha.2": "0.1.0a2", "1.0.0-beta.1": "1.0.0b1", "1.0.0-rc.10": "1.0.0rc10"} {
+		if v, err := parseVersion(text); err != nil || v.python() != want {
+			t.Errorf("%s: got %q, %v, want %q", text, v.python(), err, want)
+		}
+	}
+	for _, text := range []string{"", "1.2", "01.2.3", "1.2.3-dev", "1.2.3-rc1", "1.2.3+build", "../1.2.3"} {
+		if _, err := parseVersion(text); err == nil {
+			t.Errorf("%q was accepted", text)
+		}
+	}
+}
+
+func TestChangesOf(t *testing.T) {
+	const changelog = "# Changelog\n\n## Unreleased\n\n- new\n\n## [1.0.10] - 2026-12-01\n\n### Fixed\n- ten\n\n## 1.0.1\n\n- one\n\n## 1.0.0\n"
+	for v, want := range map[version]string{"1.1.0": "- new", "1.0.10": "### Fixed\n- ten", "1.0.1": "- one", "1.0.0": ""} {
+		if got, err := changesOf(changelog, v); got != want || (err != nil) != (want == "") {
+			t.Errorf("%s: got %q, %v, want %q", v, got, err, want)
+		}
+	}
+}
