@@ -1,0 +1,102 @@
+// Package install tests the files of a release in the way that users install them. The checks systemd, release, and
+// install of scripts/test run these tests.
+package install
+
+import (
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"runtime"
+	"strings"
+	"testing"
+	"time"
+)
+
+const arch = runtime.GOARCH
+
+func requireOptIn(t *testing.T) {
+	if os.Getenv("ONCED_INSTALL_TEST") == "" {
+		t.Skip("run this test with scripts/test release install")
+	}
+}
+
+// root returns the repository's root directory.
+func root(t *testing.T) string {
+	dir, err := filepath.Abs("../..")
+	if err != nil {
+		t.Fatal(err)
+	}
+	return dir
+}
+
+// shell runs bash scripts on this machine or in a container.
+type shell struct {
+	t      *testing.T
+	name   string
+	prefix []string // the command that starts bash in the right place
+}
+
+func host(t *testing.T, dir string) shell { return shell{t, "host", []string{"env", "--chdir", dir}} }
+
+// try returns the standard output of the script.
+func (s shell) try(script string) (string, error) {
+	cmd := exec.Command(s.prefix[0], s.prefix[1:]...)
+	cmd.Args = append(cmd.Args, "bash", "-euo", "pipefail", "-c", script)
+	var stderr strings.Builder
+	cmd.Stderr = &stderr
+	out, err := cmd.Output()
+	if err != nil {
+		err = fmt.Errorf("%s: %s\n%w\n%s%s", s.name, script, err, out, &stderr)
+	}
+	return strings.TrimSpace(string(out)), err
+}
+
+// run returns the standard output of a script that must succeed.
+func (s shell) run(format string, args ...any) string {
+	s.t.Helper()
+	out, err := s.try(fmt.Sprintf(format, args...))
+	if err != nil {
+		s.t.Fatal(err)
+	}
+	return out
+}
+
+// expect checks the output of a script. In want, ... stands for any text.
+func (s shell) expect(want, format string, args ...any) {
+	s.t.Helper()
+	pattern := "(?s)^" + strings.ReplaceAll(regexp.QuoteMeta(want), `\.\.\.`, ".*") + "$"
+	if got := s.run(format, args...); !regexp.MustCompile(pattern).MatchString(got) {
+		s.t.Fatalf("%s: %s\ngot  %q\nwant %q", s.name, fmt.Sprintf(format, args...), got, want)
+	}
+}
+
+// await repeats a script until it succeeds.
+func (s shell) await(format string, args ...any) {
+	s.t.Helper()
+	for end := time.Now().Add(3 * time.Minute); ; time.Sleep(500 * time.Millisecond) {
+		_, err := s.try(fmt.Sprintf(format, args...))
+		if err == nil {
+			return
+		}
+		if time.Now().After(end) {
+			s.t.Fatal(err)
+		}
+	}
+}
+
+// commitCopy commits a copy of the working tree to a new repository, so that uncommitted changes are tested too.
+func commitCopy(t *testing.T) (dir string) {
+	dir = t.TempDir()
+	host(t, root(t)).run("git ls-files -z --cached --others --exclude-standard | tar -c --null --ignore-failed-read -T - | tar -x -C %q", dir)
+	host(t, dir).run("git init && git add . && git -c user.name=test -c user.email=test@example.com commit --no-gpg-sign -m test")
+	return dir
+}
+
+// buildRelease builds a release for this machine's platform and returns its directory.
+func buildRelease(t *testing.T, repository, version string) string {
+	t.Log("building release", version)
+	host(t, repository).run("scripts/release --platforms linux/%s %s", arch, version)
+	return filepath.Join(repository, "dist", version)
+}
