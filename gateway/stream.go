@@ -2,14 +2,10 @@ package gateway
 
 import (
 	"context"
-	"fmt"
 	"io"
 	"math/rand/v2"
 	"net/http"
-	"net/url"
-	"os"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/onced/onced/gateway/blob"
@@ -114,36 +110,8 @@ func openBlobs(c *routes.BlobSettings) (*blob.Client, error) {
 		dir, err := blob.OpenDir(c.Dir)
 		return blob.NewClient(dir, c.MaxSize, c.Timeout), err
 	}
-	u, err := url.Parse(c.S3.Endpoint)
-	if err != nil {
-		return nil, err
-	}
-	accessKey, err := readKey(c.S3.AccessKeyFile)
-	if err != nil {
-		return nil, fmt.Errorf("access_key_file: %w", err)
-	}
-	secretKey, err := readKey(c.S3.SecretKeyFile)
-	if err != nil {
-		return nil, fmt.Errorf("secret_key_file: %w", err)
-	}
-	bucket, err := blob.OpenS3(blob.S3Config{
-		Endpoint: u.Host, Secure: u.Scheme == "https", Region: c.S3.Region, Bucket: c.S3.Bucket, Prefix: c.S3.Prefix,
-		PathStyle: c.S3.PathStyle, AccessKey: accessKey, SecretKey: secretKey,
-	})
+	bucket, err := blob.OpenS3(*c.S3)
 	return blob.NewClient(bucket, c.MaxSize, c.Timeout), err
-}
-
-// readKey reads a file that contains only a key.
-func readKey(path string) (string, error) {
-	raw, err := os.ReadFile(path)
-	if err != nil {
-		return "", err
-	}
-	fields := strings.Fields(string(raw))
-	if len(fields) != 1 {
-		return "", fmt.Errorf("%s must contain only the key", path)
-	}
-	return fields[0], nil
 }
 
 // commit completes a blob and returns its reference for the record, or "" if the response is not kept.

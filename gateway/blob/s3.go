@@ -5,27 +5,14 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"net/http"
 	"os"
 	"strings"
 	"time"
 
 	"github.com/minio/minio-go/v7"
-	"github.com/minio/minio-go/v7/pkg/credentials"
-)
 
-// S3Config identifies a bucket and the credentials for it.
-type S3Config struct {
-	Endpoint  string // host:port
-	Secure    bool   // use https
-	Region    string // "" means that the library detects it
-	Bucket    string
-	Prefix    string // of the object names: "" or a path with a trailing slash
-	PathStyle bool   // the bucket is in the path instead of the host name
-	AccessKey string
-	SecretKey string
-	Transport http.RoundTripper // nil means the library's default
-}
+	"github.com/onced/onced/internal/s3"
+)
 
 // partSize is the size of the parts in which a large object is uploaded.
 const partSize = 16 << 20
@@ -37,21 +24,14 @@ const partSize = 16 << 20
 // folder for each hour. Nothing outside the prefix is read or deleted.
 type S3 struct {
 	client *minio.Client
-	cfg    S3Config
+	cfg    s3.Config
 }
 
 // OpenS3 returns the Store in a bucket. It does not connect to the bucket.
-func OpenS3(cfg S3Config) (*S3, error) {
-	lookup := minio.BucketLookupAuto
-	if cfg.PathStyle {
-		lookup = minio.BucketLookupPath
-	}
-	client, err := minio.New(cfg.Endpoint, &minio.Options{
-		Creds: credentials.NewStaticV4(cfg.AccessKey, cfg.SecretKey, ""), Secure: cfg.Secure, Region: cfg.Region,
-		BucketLookup: lookup, Transport: cfg.Transport,
-	})
+func OpenS3(cfg s3.Config) (*S3, error) {
+	client, err := cfg.NewClient()
 	if err != nil {
-		return nil, fmt.Errorf("configuring the S3 client: %w", err)
+		return nil, err
 	}
 	return &S3{client: client, cfg: cfg}, nil
 }
@@ -115,7 +95,7 @@ func (s *S3) Open(ctx context.Context, n Name) (io.ReadSeekCloser, error) {
 		}
 	}
 	switch {
-	case isNotFound(err):
+	case s3.IsNotFound(err):
 		return nil, ErrNotFound
 	case err != nil:
 		return nil, fmt.Errorf("opening a blob: %w", err)
@@ -123,13 +103,9 @@ func (s *S3) Open(ctx context.Context, n Name) (io.ReadSeekCloser, error) {
 	return object, nil
 }
 
-func isNotFound(err error) bool {
-	return err != nil && minio.ToErrorResponse(err).Code == minio.NoSuchKey
-}
-
 func (s *S3) remove(ctx context.Context, object string) error {
 	err := s.client.RemoveObject(ctx, s.cfg.Bucket, object, minio.RemoveObjectOptions{})
-	if err != nil && !isNotFound(err) {
+	if err != nil && !s3.IsNotFound(err) {
 		return fmt.Errorf("deleting a blob: %w", err)
 	}
 	return nil

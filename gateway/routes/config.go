@@ -4,6 +4,7 @@ import (
 	"time"
 
 	"github.com/onced/onced/fingerprint"
+	"github.com/onced/onced/internal/s3"
 )
 
 // Config is the gateway block of the configuration file, as written. The file is decoded strictly, so that an
@@ -71,21 +72,10 @@ type Fingerprint struct {
 
 // Blobs configures where responses larger than max_response are stored. Exactly one of Dir and S3 is required.
 type Blobs struct {
-	Dir     string   `yaml:"dir"`      // a directory that all gateways share
-	S3      *S3      `yaml:"s3"`       // a bucket
-	MaxBlob Size     `yaml:"max_blob"` // 256MiB
-	Timeout Duration `yaml:"timeout"`  // 30s, for storing and for opening a response
-}
-
-// S3 configures a bucket of an S3-compatible store.
-type S3 struct {
-	Endpoint      string `yaml:"endpoint"`        // https://host[:port]
-	Region        string `yaml:"region"`          // "" means that the client detects it
-	Bucket        string `yaml:"bucket"`          // must exist
-	Prefix        string `yaml:"prefix"`          // of the object names, for example onced/
-	AccessKeyFile string `yaml:"access_key_file"` // contains only the ID of the access key
-	SecretKeyFile string `yaml:"secret_key_file"` // contains only its secret
-	PathStyle     bool   `yaml:"path_style"`      // https://host/bucket instead of https://bucket.host
+	Dir     string     `yaml:"dir"`      // a directory that all gateways share
+	S3      *s3.Config `yaml:"s3"`       // a bucket
+	MaxBlob Size       `yaml:"max_blob"` // 256MiB
+	Timeout Duration   `yaml:"timeout"`  // 30s, for storing and for opening a response
 }
 
 // Validate returns an error for the first option that is invalid. See [ErrorPath].

@@ -9,13 +9,13 @@ import (
 	"net/http"
 	"net/url"
 	"os"
-	"regexp"
 	"slices"
 	"strings"
 	"time"
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/gateway/upstream"
+	"github.com/onced/onced/internal/s3"
 )
 
 const (
@@ -48,7 +48,7 @@ type Settings struct {
 // BlobSettings is the valid blobs option with its defaults.
 type BlobSettings struct {
 	Dir     string // "" means S3
-	S3      *S3
+	S3      *s3.Config
 	MaxSize int64
 	Timeout time.Duration
 }
@@ -172,7 +172,7 @@ func compileBlobs(b *Blobs) (*BlobSettings, error) {
 	}
 	var c checker
 	if b.S3 != nil {
-		c.check("s3", b.S3.validate())
+		c.check("s3", optionErr(b.S3.Check()))
 	}
 	s := &BlobSettings{
 		Dir: b.Dir, S3: b.S3,
@@ -180,27 +180,4 @@ func compileBlobs(b *Blobs) (*BlobSettings, error) {
 		Timeout: c.duration("timeout", b.Timeout, 30*time.Second, 100*time.Millisecond, time.Hour),
 	}
 	return s, c.err
-}
-
-var bucketName = regexp.MustCompile(`^[a-z0-9][a-z0-9.-]{1,61}[a-z0-9]$`)
-
-func (s *S3) validate() error {
-	var c checker
-	u, err := url.Parse(s.Endpoint)
-	if err != nil || u.Scheme != "http" && u.Scheme != "https" || u.Hostname() == "" || strings.Trim(u.Path, "/") != "" || u.RawQuery != "" || u.User != nil {
-		c.check("endpoint", fmt.Errorf("invalid endpoint %q: expected https://host or https://host:port without the bucket", s.Endpoint))
-	}
-	if !bucketName.MatchString(s.Bucket) {
-		c.check("bucket", fmt.Errorf("invalid name %q: expected 3 to 63 characters from a-z 0-9 . -", s.Bucket))
-	}
-	if strings.HasPrefix(s.Prefix, "/") || strings.Contains(s.Prefix, "//") || s.Prefix != "" && !strings.HasSuffix(s.Prefix, "/") {
-		c.check("prefix", fmt.Errorf("invalid prefix %q: expected a folder with a trailing slash, such as onced/", s.Prefix))
-	}
-	if s.AccessKeyFile == "" {
-		c.check("access_key_file", errors.New("required: expected a file that contains only the key"))
-	}
-	if s.SecretKeyFile == "" {
-		c.check("secret_key_file", errors.New("required: expected a file that contains only the key"))
-	}
-	return c.err
 }

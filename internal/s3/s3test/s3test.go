@@ -1,4 +1,5 @@
-package blob
+// Package s3test provides an S3 server for tests.
+package s3test
 
 import (
 	"bufio"
@@ -13,12 +14,16 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"net/url"
+	"os"
+	"path/filepath"
 	"sort"
 	"strconv"
 	"strings"
 	"sync"
 	"testing"
 	"time"
+
+	"github.com/onced/onced/internal/s3"
 )
 
 const (
@@ -27,42 +32,62 @@ const (
 	testRegion = "eu-test-1"
 )
 
-// fakeS3 is an S3 server with one bucket. It verifies the signature of every request, and of every chunk of a
-// streamed body.
-type fakeS3 struct {
-	t *testing.T
-	*httptest.Server
+// Server is an S3 server with one bucket. It verifies the signature of every request, and of every chunk of a
+// streamed body. Tests can use its fields in Fail, and while no request is in flight.
+type Server struct {
+	T      testing.TB // fails if a signature is invalid
+	Config s3.Config  // for the folder onced/ in the bucket
 
 	mu      sync.Mutex
-	objects map[string][]byte
-	parts   map[string]map[int][]byte // by upload
-	verbs   map[string]int            // number of requests by kind
-	fail    func(r *http.Request) int // returns a status to respond with, or 0
+	Objects map[string][]byte
+	Parts   map[string]map[int][]byte // by upload
+	Verbs   map[string]int            // number of requests by kind
+	Fail    func(r *http.Request) int // returns a status to respond with, or 0
 }
 
-func newFakeS3(t *testing.T) *fakeS3 {
-	s := &fakeS3{t: t, objects: map[string][]byte{}, parts: map[string]map[int][]byte{}, verbs: map[string]int{}}
-	s.Server = httptest.NewServer(http.HandlerFunc(s.serve))
-	t.Cleanup(s.Close)
+// New starts a server that runs until the end of the test.
+func New(t testing.TB) *Server {
+	t.Helper()
+	s := &Server{T: t, Objects: map[string][]byte{}, Parts: map[string]map[int][]byte{}, Verbs: map[string]int{}}
+	server := httptest.NewServer(http.HandlerFunc(s.serve))
+	t.Cleanup(server.Close)
+	s.Config = s3.Config{
+		Endpoint: server.URL, Region: testRegion, Bucket: "example", Prefix: "onced/", PathStyle: true,
+		AccessKeyFile: keyFile(t, testAccess), SecretKeyFile: keyFile(t, testSecret),
+	}
 	return s
 }
 
-func (s *fakeS3) serve(w http.ResponseWriter, r *http.Request) {
-	body, err := checkSigned(r, testSecret)
+func keyFile(t testing.TB, key string) string {
+	t.Helper()
+	path := filepath.Join(t.TempDir(), "key")
+	if err := os.WriteFile(path, []byte(key+"\n"), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	return path
+}
+
+func (s *Server) serve(w http.ResponseWriter, r *http.Request) {
+	raw, err := io.ReadAll(r.Body)
 	if err != nil {
-		s.t.Errorf("%s %s: %v", r.Method, r.URL, err)
+		reject(w, http.StatusBadRequest, "IncompleteBody")
+		return
+	}
+	body, err := checkSigned(r, raw, testSecret)
+	if err != nil {
+		s.T.Errorf("%s %s: %v", r.Method, r.URL, err)
 		reject(w, http.StatusForbidden, "SignatureDoesNotMatch")
 		return
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.fail != nil {
-		if status := s.fail(r); status != 0 {
+	if s.Fail != nil {
+		if status := s.Fail(r); status != 0 {
 			reject(w, status, "Scripted")
 			return
 		}
 	}
-	name, ok := strings.CutPrefix(r.URL.Path, "/responses")
+	name, ok := strings.CutPrefix(r.URL.Path, "/example")
 	if !ok {
 		reject(w, http.StatusNotFound, "NoSuchBucket")
 		return
@@ -75,21 +100,21 @@ func (s *fakeS3) serve(w http.ResponseWriter, r *http.Request) {
 	case r.Method == "PUT" && q.Has("uploadId"):
 		s.part(w, q, body)
 	case r.Method == "PUT":
-		s.objects[name] = body
+		s.Objects[name] = body
 		w.Header().Set("ETag", etag(body))
-		s.verbs["put"]++
+		s.Verbs["put"]++
 	case r.Method == "POST" && q.Has("uploads"):
-		id := strconv.Itoa(len(s.parts) + 1)
-		s.parts[id] = map[int][]byte{}
-		fmt.Fprintf(w, "<InitiateMultipartUploadResult><Bucket>responses</Bucket><Key>%s</Key><UploadId>%s</UploadId></InitiateMultipartUploadResult>", name, id)
+		id := strconv.Itoa(len(s.Parts) + 1)
+		s.Parts[id] = map[int][]byte{}
+		fmt.Fprintf(w, "<InitiateMultipartUploadResult><Bucket>example</Bucket><Key>%s</Key><UploadId>%s</UploadId></InitiateMultipartUploadResult>", name, id)
 	case r.Method == "POST" && q.Has("uploadId"):
 		s.join(w, name, q.Get("uploadId"))
 	case r.Method == "DELETE" && q.Has("uploadId"):
-		delete(s.parts, q.Get("uploadId"))
+		delete(s.Parts, q.Get("uploadId"))
 		w.WriteHeader(http.StatusNoContent)
 	case r.Method == "DELETE":
-		delete(s.objects, name)
-		s.verbs["delete"]++
+		delete(s.Objects, name)
+		s.Verbs["delete"]++
 		w.WriteHeader(http.StatusNoContent)
 	default:
 		s.get(w, r, name)
@@ -107,40 +132,40 @@ func etag(b []byte) string {
 	return `"` + hex.EncodeToString(sum[:]) + `"`
 }
 
-func (s *fakeS3) part(w http.ResponseWriter, q url.Values, body []byte) {
+func (s *Server) part(w http.ResponseWriter, q url.Values, body []byte) {
 	n, err := strconv.Atoi(q.Get("partNumber"))
-	if err != nil || s.parts[q.Get("uploadId")] == nil {
+	if err != nil || s.Parts[q.Get("uploadId")] == nil {
 		reject(w, http.StatusNotFound, "NoSuchUpload")
 		return
 	}
-	s.parts[q.Get("uploadId")][n] = body
+	s.Parts[q.Get("uploadId")][n] = body
 	w.Header().Set("ETag", etag(body))
-	s.verbs["part"]++
+	s.Verbs["part"]++
 }
 
-func (s *fakeS3) join(w http.ResponseWriter, name, id string) {
+func (s *Server) join(w http.ResponseWriter, name, id string) {
 	var body []byte
-	for n := 1; n <= len(s.parts[id]); n++ {
-		body = append(body, s.parts[id][n]...)
+	for n := 1; n <= len(s.Parts[id]); n++ {
+		body = append(body, s.Parts[id][n]...)
 	}
-	delete(s.parts, id)
-	s.objects[name] = body
-	fmt.Fprintf(w, "<CompleteMultipartUploadResult><Bucket>responses</Bucket><Key>%s</Key><ETag>%s</ETag></CompleteMultipartUploadResult>", name, etag(body))
+	delete(s.Parts, id)
+	s.Objects[name] = body
+	fmt.Fprintf(w, "<CompleteMultipartUploadResult><Bucket>example</Bucket><Key>%s</Key><ETag>%s</ETag></CompleteMultipartUploadResult>", name, etag(body))
 }
 
-func (s *fakeS3) get(w http.ResponseWriter, r *http.Request, name string) {
-	body, ok := s.objects[name]
+func (s *Server) get(w http.ResponseWriter, r *http.Request, name string) {
+	body, ok := s.Objects[name]
 	if !ok {
 		reject(w, http.StatusNotFound, "NoSuchKey")
 		return
 	}
-	s.verbs["get"]++
+	s.Verbs["get"]++
 	w.Header().Set("ETag", etag(body))
 	http.ServeContent(w, r, "", time.Unix(1_000_000_000, 0), bytes.NewReader(body))
 }
 
 // list returns pages with two entries, so that clients have to send several requests.
-func (s *fakeS3) list(w http.ResponseWriter, q url.Values) {
+func (s *Server) list(w http.ResponseWriter, q url.Values) {
 	type entry struct{ Key string }
 	type common struct{ Prefix string }
 	var result struct {
@@ -152,7 +177,7 @@ func (s *fakeS3) list(w http.ResponseWriter, q url.Values) {
 	}
 	seen := map[string]bool{}
 	var names []string
-	for name := range s.objects {
+	for name := range s.Objects {
 		if rest, ok := strings.CutPrefix(name, q.Get("prefix")); ok {
 			if head, _, cut := strings.Cut(rest, "/"); cut && q.Get("delimiter") == "/" {
 				name = q.Get("prefix") + head + "/"
@@ -174,7 +199,7 @@ func (s *fakeS3) list(w http.ResponseWriter, q url.Values) {
 			result.Contents = append(result.Contents, entry{name})
 		}
 	}
-	s.verbs["list"]++
+	s.Verbs["list"]++
 	xml.NewEncoder(w).Encode(result)
 }
 
@@ -197,11 +222,7 @@ type signed struct {
 }
 
 // checkSigned verifies the signature of a request and returns its body. It decodes a chunked body.
-func checkSigned(r *http.Request, secret string) ([]byte, error) {
-	raw, err := io.ReadAll(r.Body)
-	if err != nil {
-		return nil, err
-	}
+func checkSigned(r *http.Request, raw []byte, secret string) ([]byte, error) {
 	s, err := parseSigned(r.Header, secret)
 	if err != nil {
 		return nil, err
