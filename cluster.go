@@ -71,6 +71,7 @@ type MemberInfo struct {
 	DiskMinBytes    uint64        `json:"disk_min_bytes,omitempty"` // with less free space, the member is not ready
 	Certificates    []Certificate `json:"certificates,omitempty"`
 	Traffic         *Traffic      `json:"traffic,omitempty"`
+	Backup          *BackupStatus `json:"backup,omitempty"` // nil unless it schedules backups
 }
 
 // Certificate describes a TLS certificate that the operator must renew.

@@ -37,6 +37,7 @@ func (s *ClusterStatus) Assess(now time.Time) {
 			s.addProblem("%s is down: start it again, or replace it if its disk is lost", m.ID)
 		}
 	}
+	s.checkBackups(now)
 	switch {
 	case !majority:
 		s.Health = NoMajority

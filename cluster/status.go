@@ -166,9 +166,8 @@ func (n *Node) memberStates(ctx context.Context) map[string]memberState {
 
 // localStatus is like Status, but does not call the other members.
 func (n *Node) localStatus() onced.ClusterStatus {
-	identity, _ := n.dir.Identity()
 	s := onced.ClusterStatus{
-		ClusterID: identity.ClusterID, NodeID: n.cfg.NodeID, Role: "starting", Members: []onced.Member{},
+		ClusterID: n.ClusterID(), NodeID: n.cfg.NodeID, Role: "starting", Members: []onced.Member{},
 		AppliedIndex: n.applier.index.load(), LastSnapshotIndex: n.dir.Snapshots().LastIndex(), FeatureLevel: n.featureLevel(),
 	}
 	if unknown := n.unknown.Load(); unknown != nil {
@@ -191,6 +190,12 @@ func (n *Node) localStatus() onced.ClusterStatus {
 		s.Role = "candidate"
 	}
 	return s
+}
+
+// ClusterID returns the ID of this node's cluster, or "" if it has not found one yet.
+func (n *Node) ClusterID() string {
+	identity, _ := n.dir.Identity()
+	return identity.ClusterID
 }
 
 // Role returns "leader" if this node serves as the leader, and "follower" if another node does. It

@@ -1028,6 +1028,15 @@ components:
         disk_min_bytes: {type: integer, minimum: 0, description: The free disk space below which the member is not ready.}
         certificates: {type: array, items: {$ref: '#/components/schemas/Certificate'}, description: The certificates that the operator must renew. Absent if there are none.}
         traffic: {$ref: '#/components/schemas/Traffic'}
+        backup:
+          type: object
+          description: Absent unless it schedules backups.
+          required: [interval_ms]
+          properties:
+            interval_ms: {type: integer}
+            newest_at: {$ref: '#/components/schemas/Time'}
+            running_since: {$ref: '#/components/schemas/Time'}
+            error: {type: string, description: Why its last attempt failed.}
     Certificate:
       type: object
       required: [name, issued_at, expires_at]

@@ -16,6 +16,9 @@ func (s *server) describe() onced.MemberInfo {
 		return info
 	}
 	info.Traffic = s.metrics.Traffic()
+	if s.backups != nil {
+		info.Backup = new(s.backups.Status())
+	}
 	if !config.IsLoopback(s.settings.HTTPAddr) || config.IsLoopback(s.settings.ClusterAdvertise) { // Otherwise, other machines cannot reach it.
 		info.API = s.publicURL()
 	}

@@ -8,10 +8,13 @@ import (
 	"io"
 	"log/slog"
 	"os"
+	"path/filepath"
 	"strings"
 	"time"
 
+	"github.com/onced/onced/backup"
 	"github.com/onced/onced/cluster"
+	"github.com/onced/onced/internal/config"
 	"github.com/onced/onced/store"
 )
 
@@ -39,29 +42,50 @@ func offlineError(err error) error {
 
 type restoreCommand struct {
 	offlineFlags
-	File string `arg:"" help:"Backup to restore."`
+	File string `arg:"" optional:"" help:"Backup to restore, or a directory to restore its newest scheduled backup."`
+	From string `placeholder:"CONFIG" help:"Take the backup from backup_s3 or backup_dir in this configuration file. Without <file>, take the newest one."`
+}
+
+// find returns the location and the name of the backup.
+func (c *restoreCommand) find(ctx context.Context) (source backup.Destination, name string, err error) {
+	switch info, statErr := os.Stat(c.File); {
+	case c.From != "":
+		name = c.File
+		source, err = config.LoadBackupDestination(c.From)
+	case c.File == "":
+		err = errors.New("the backup is missing: name a file or a directory, or set --from")
+	case statErr == nil && info.IsDir():
+		source = backup.Dir(c.File)
+	default:
+		source, name, err = backup.Dir(filepath.Dir(c.File)), filepath.Base(c.File), statErr
+	}
+	if err == nil && name == "" {
+		name, err = backup.Newest(ctx, source)
+	}
+	return source, name, err
 }
 
 // Run creates the data directory of a new cluster's first node.
 func (c *restoreCommand) Run(a *app) error {
-	file, err := os.Open(c.File)
+	source, name, err := c.find(a.ctx)
+	if err != nil {
+		return refusal{err}
+	}
+	file, size, err := source.Open(a.ctx, name)
 	if err != nil {
 		return refusal{err}
 	}
 	defer file.Close()
-	info, err := file.Stat()
-	if err != nil {
-		return refusal{err}
-	}
-	bar := newByteProgress(a.stderr, "restore", info.Size())
+	bar := newByteProgress(a.stderr, "restore", size)
 	id, origin, err := cluster.Restore(c.config(a), io.TeeReader(contextReader{a.ctx, file}, bar))
 	bar.Finish()
 	if errors.Is(err, store.ErrDamaged) {
-		return fmt.Errorf("%s is not a complete backup: %w", c.File, err)
+		return fmt.Errorf("%s is not a complete backup: %w", name, err)
 	}
 	if err != nil {
 		return offlineError(err)
 	}
+	fmt.Fprintf(a.stdout, "Restored %s.\n", name)
 	fmt.Fprintf(a.stdout, `Created the new cluster %s with node %s in %s.
 
 It has the records of cluster %s up to log entry %d, written at %s.

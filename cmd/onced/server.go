@@ -18,6 +18,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus/collectors"
 
 	"github.com/onced/onced"
+	"github.com/onced/onced/backup"
 	"github.com/onced/onced/cluster"
 	"github.com/onced/onced/cluster/peer"
 	"github.com/onced/onced/console"
@@ -39,6 +40,7 @@ type node interface {
 	onced.Transfer
 	httpapi.Admin
 	Status(context.Context) onced.ClusterStatus
+	ClusterID() string     // returns "" until the node has found its cluster
 	Names() []string       // returns the names and the addresses of the cluster's nodes
 	Ready() error          // returns why the node cannot accept requests, or nil
 	Role() string          // returns leader, follower, or "" if it is unknown or the node is not ready
@@ -63,7 +65,8 @@ type server struct {
 	notices    *notices.Log
 	clusterTLS *peer.TLS // nil unless the cluster port uses certificate files
 	node       node
-	serving    atomic.Bool // set when start has set all fields
+	backups    *backup.Scheduler // nil unless backups are scheduled
+	serving    atomic.Bool       // set when start has set all fields
 	listeners
 }
 
@@ -75,6 +78,8 @@ func (s *server) run(ctx context.Context) error {
 	}
 	stopReloads := reloadOnHangup(s.hangups, s.reloadTokens, s.reloadCertificates, s.reloadRoutes)
 	defer stopReloads()
+	stopBackups := s.runBackups(ctx)
+	defer stopBackups()
 	s.logStart()
 	return s.wait(ctx)
 }
@@ -119,7 +124,7 @@ func (s *server) start(ctx context.Context) error {
 	if s.node, err = s.open(ctx, s); err != nil {
 		return err
 	}
-	if err := s.openHandlers(); err != nil {
+	if err := errors.Join(s.openBackups(), s.openHandlers()); err != nil {
 		return errors.Join(refusal{err}, s.node.Shutdown(context.WithoutCancel(ctx)))
 	}
 	s.serve()

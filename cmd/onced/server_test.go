@@ -31,6 +31,7 @@ func (n *fakeNode) Status(context.Context) onced.ClusterStatus {
 	return onced.ClusterStatus{NodeID: "n1"}
 }
 func (n *fakeNode) Names() []string       { return []string{"n4", "n4.example.com:8481"} }
+func (n *fakeNode) ClusterID() string     { return "" }
 func (n *fakeNode) Ready() error          { return nil }
 func (n *fakeNode) Role() string          { return "leader" }
 func (n *fakeNode) Done() <-chan struct{} { return n.done }

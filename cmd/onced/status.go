@@ -11,6 +11,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/dustin/go-humanize"
 	"github.com/dustin/go-humanize/english"
 
 	"github.com/onced/onced"
@@ -142,6 +143,9 @@ func (r *statusReport) print(w io.Writer) error {
 	switch r.Health {
 	case onced.NoMajority:
 		fmt.Fprintln(w, "NO MAJORITY: protected requests are refused")
+		for _, problem := range r.Problems {
+			fmt.Fprintln(w, problem)
+		}
 	case onced.Degraded:
 		fmt.Fprintf(w, "degraded: %s\n", strings.Join(r.Problems, "; "))
 	default:
@@ -154,15 +158,17 @@ func (r *statusReport) print(w io.Writer) error {
 	fmt.Fprintf(w, "\ncluster %s · leader %s · term %d · seen by %s\n\n",
 		cmp.Or(r.ClusterID, "not created yet"), cmp.Or(r.Leader, "none"), r.Term, r.NodeID)
 	t := newTable(w)
-	fmt.Fprintln(t, "NODE\tROLE\tVOTER\tADDRESS\tAPPLIED\tLAG")
+	fmt.Fprintln(t, "NODE\tROLE\tVOTER\tADDRESS\tAPPLIED\tLAG\tDISK FREE\tVERSION")
 	for _, m := range r.Members {
 		applied, lag := "-", "-"
 		if m.AppliedIndex > 0 {
 			applied, lag = fmt.Sprint(m.AppliedIndex), fmt.Sprint(r.Lag(m))
 		}
-		fmt.Fprintf(t, "%s\t%s\t%s\t%s\t%s\t%s\n", m.ID, m.Role, yesNo(m.Voter), cmp.Or(m.Address, "-"), applied, lag)
+		fmt.Fprintf(t, "%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\n",
+			m.ID, m.Role, yesNo(m.Voter), cmp.Or(m.Address, "-"), applied, lag, formatSize(m.DiskFreeBytes), cmp.Or(m.Version, "-"))
 	}
 	err := t.Flush()
+	r.printBackup(w)
 	r.printUnknownKeys(w)
 	if len(r.Hints)+len(r.notes) > 0 {
 		fmt.Fprintln(w)
@@ -174,6 +180,24 @@ func (r *statusReport) print(w io.Writer) error {
 		fmt.Fprintln(w, note)
 	}
 	return err
+}
+
+// formatSize returns a number of bytes with its unit, or "-" for 0, which means that it is unknown.
+func formatSize(bytes uint64) string {
+	if bytes == 0 {
+		return "-"
+	}
+	return humanize.IBytes(bytes)
+}
+
+// printBackup prints the age of the newest backup if backups are scheduled.
+func (r *statusReport) printBackup(w io.Writer) {
+	switch at, interval := r.NewestBackup(); {
+	case at != 0:
+		fmt.Fprintf(w, "\nnewest backup: %s ago\n", formatDuration(max(0, time.Since(at.Time()))))
+	case interval != 0:
+		fmt.Fprintln(w, "\nnewest backup: none yet")
+	}
 }
 
 // printUnknownKeys prints the number of unknown keys by route, and the command that lists them.

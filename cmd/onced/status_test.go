@@ -21,7 +21,7 @@ func TestStatus(t *testing.T) {
 	if code != exitDone || stderr != "" || !strings.HasPrefix(stdout, "healthy\n") {
 		t.Errorf("exit code %d, stderr %q, stdout\n%s", code, stderr, stdout)
 	}
-	wantFields(t, stdout, "NODE ROLE VOTER ADDRESS APPLIED LAG\nn1 leader yes")
+	wantFields(t, stdout, "NODE ROLE VOTER ADDRESS APPLIED LAG DISK FREE VERSION\nn1 leader yes")
 
 	stdout, stderr, code = invoke(t, nil, "status", "--nodes", unused+","+r.api)
 	if code != exitDegraded || stderr != "" || !strings.HasPrefix(stdout, "degraded: "+unused+" does not respond\n") {

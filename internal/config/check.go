@@ -65,6 +65,7 @@ func (s *Serve) check() error {
 	s.checkRedis(&c)
 	s.checkCluster(&c)
 	s.checkExposure(&c)
+	s.checkBackups(&c)
 
 	c.require(s.TenantRate == 0 || s.TenantRate >= MinTenantRate && s.TenantRate <= MaxTenantRate, // also refuses NaN
 		"tenant_rate: %g is out of range; use %g to %g reserves per second, or 0 for no limit", s.TenantRate, MinTenantRate, MaxTenantRate)

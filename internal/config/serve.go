@@ -14,6 +14,7 @@ import (
 
 	"github.com/onced/onced/cluster/peer"
 	"github.com/onced/onced/gateway"
+	"github.com/onced/onced/internal/s3"
 	"github.com/onced/onced/redisapi"
 )
 
@@ -52,6 +53,12 @@ type Serve struct {
 	TenantRate    float64 `group:"Limits for each tenant" name:"tenant-rate" yaml:"tenant_rate" placeholder:"N" help:"Reserves per second on this node (unlimited)."`
 	TenantBurst   Count   `group:"Limits for each tenant" name:"tenant-burst" yaml:"tenant_burst" placeholder:"N" help:"Reserves at once after a pause (one second's worth)."`
 	TenantMaxKeys Count   `group:"Limits for each tenant" name:"tenant-max-keys" yaml:"tenant_max_keys" placeholder:"N" help:"Records in the table. Set the same value on every node (unlimited)."`
+
+	BackupDir      string        `group:"Backups" name:"backup-dir" yaml:"backup_dir" placeholder:"DIR" help:"Directory for scheduled backups. For a bucket, set backup_s3 in the file instead (off)."`
+	BackupInterval time.Duration `group:"Backups" name:"backup-interval" yaml:"backup_interval" placeholder:"DURATION" default:"1h" help:"Time between backups (${default})."`
+	BackupKeep     Count         `group:"Backups" name:"backup-keep" yaml:"backup_keep" placeholder:"N" default:"24" help:"Number of backups to keep (${default})."`
+	// BackupS3 is the backup_s3 block of the file, or nil.
+	BackupS3 *s3.Config `kong:"-" name:"backup-s3" yaml:"backup_s3"`
 
 	DrainTimeout    time.Duration `group:"Operations" name:"drain-timeout" yaml:"drain_timeout" placeholder:"DURATION" help:"How long SIGTERM waits for requests in flight (the longest route timeout, at least 10s)."`
 	MetricsByTenant bool          `group:"Operations" name:"metrics-by-tenant" yaml:"metrics_by_tenant" help:"Add the tenant to the counters of /metrics. Avoid it with many tenants."`
