@@ -83,7 +83,7 @@ func (s *ClusterStatus) checkMember(m Member, now time.Time) {
 		s.addProblem("%s is %d log entries behind: if the number grows, check its disk and network", m.ID, s.Lag(m))
 	}
 	for _, c := range m.Certificates {
-		if now.After(c.renewalTime()) {
+		if now.After(c.RenewalTime()) {
 			expires := "expires"
 			if now.After(c.ExpiresAt.Time()) {
 				expires = "expired"
@@ -94,9 +94,9 @@ func (s *ClusterStatus) checkMember(m Member, now time.Time) {
 	}
 }
 
-// renewalTime returns when the certificate should have been replaced: 14 days before it expires. A certificate that is
+// RenewalTime returns when the certificate should have been replaced: 14 days before it expires. A certificate that is
 // valid for less than 8 weeks can be used for three quarters of that time.
-func (c Certificate) renewalTime() time.Time {
+func (c Certificate) RenewalTime() time.Time {
 	return c.ExpiresAt.Add(-min(14*24*time.Hour, c.ExpiresAt.Sub(c.IssuedAt)/4)).Time()
 }
 

@@ -45,6 +45,8 @@ type Config struct {
 	// Describe returns this node's version, API address, certificates, and traffic for the status of the cluster. It
 	// must not block. The node adds its start time and disk space. nil = nothing.
 	Describe func() onced.MemberInfo
+	// Inspect returns this node's settings and resources for Diagnose. nil = nothing.
+	Inspect func() (map[string]string, onced.Resources)
 	// Notices receives events such as elections. Each member shows the notices of all members. The default is
 	// a new Log.
 	Notices *notices.Log

@@ -44,6 +44,7 @@ type Node struct {
 	largeLanes    *lanes                  // for those that return the old value, which can be large
 	readIndex     sharedCall[leaderIndex] // asks the leader for its index
 	verifiedIndex sharedCall[uint64]      // on the leader, returns the index after it has verified its leadership
+	diskSpeed     sharedCall[onced.DiskDiagnosis]
 	replays       *replayCounter
 
 	raft          atomic.Pointer[raft.Raft]       // nil until the node has found its cluster

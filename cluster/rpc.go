@@ -27,6 +27,10 @@ const (
 	pathState     = "/cluster/state"      // returns a memberState in JSON; see memberNotices.revisions for the request
 	pathReplays   = "/cluster/replays"    // returns the onced.Replays of an onced.ID, both in JSON
 
+	// These calls also work before the nodes have formed a cluster.
+	pathDiagnose  = "/cluster/diagnose"   // returns an onced.NodeDiagnosis in JSON
+	pathWallClock = "/cluster/wall-clock" // returns the node's wall clock, in milliseconds
+
 	// The bodies of these calls are JSON, see memberRequest.
 	pathAddMember    = "/cluster/add-member"
 	pathRemoveMember = "/cluster/remove-member"
@@ -53,6 +57,10 @@ func (n *Node) registerHandlers() {
 	n.handle(pathAddMember, memberHandler(n.handleAddMember))
 	n.handle(pathRemoveMember, memberHandler(n.handleRemoveMember))
 	n.handle(pathIsMember, memberHandler(n.handleIsMember))
+	n.link.HandleAny(pathDiagnose, func(ctx context.Context, _ []byte) ([]byte, error) { return json.Marshal(n.diagnoseSelf(ctx)) })
+	n.link.HandleAny(pathWallClock, func(context.Context, []byte) ([]byte, error) {
+		return appendVarints(nil, uint64(n.clock.Wall())), nil
+	})
 }
 
 // handle registers a handler for the calls of other nodes and for callLeader.

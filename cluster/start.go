@@ -40,6 +40,7 @@ func Open(ctx context.Context, cfg Config) (*Node, error) {
 	}
 	n.replays = newReplayCounter(onced.Instant(n.clock.Wall()))
 	n.readIndex.run, n.verifiedIndex.run = n.callReadIndex, n.verifyLeadership
+	n.diskSpeed.run = n.measureDisk
 	n.ctx, n.cancel = context.WithCancel(context.WithoutCancel(ctx))
 	if err := n.open(); err != nil {
 		n.cancel()

@@ -99,6 +99,7 @@ type Gateway struct {
 // activeConfig is a configuration and its state. It is immutable. Each request uses the one with which it started.
 type activeConfig struct {
 	*routes.Settings
+	source   Config                 // as written
 	blobs    *blob.Client           // nil if large responses are not stored
 	proxy    *httputil.ReverseProxy // for requests that are not protected
 	limiters map[string]*limiter    // limit concurrent requests, by the route's match
@@ -135,6 +136,9 @@ func New(c Config, d Deps) (*Gateway, error) {
 	return g, nil
 }
 
+// Config returns the configuration in use. The caller must not modify it.
+func (g *Gateway) Config() *Config { return &g.config.Load().source }
+
 // Reload activates a new configuration, except for Addr and HeaderTimeout. Running requests continue with the old
 // one. After an error, the old configuration remains active. See [routes.ErrorPath] for the errors.
 func (g *Gateway) Reload(c Config) error {
@@ -142,7 +146,7 @@ func (g *Gateway) Reload(c Config) error {
 	if err != nil {
 		return err
 	}
-	cfg := &activeConfig{Settings: settings, limiters: map[string]*limiter{}}
+	cfg := &activeConfig{Settings: settings, source: c, limiters: map[string]*limiter{}}
 	if cfg.blobs, err = openBlobs(settings.Blobs); err != nil {
 		return fmt.Errorf("gateway: blobs: %w", err)
 	}

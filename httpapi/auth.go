@@ -89,6 +89,9 @@ func NewTokenAuth(table *tokens.Table) *TokenAuth {
 // Use replaces the tokens.
 func (a *TokenAuth) Use(table *tokens.Table) { a.table.Store(table) }
 
+// Table returns the tokens in use.
+func (a *TokenAuth) Table() *tokens.Table { return a.table.Load() }
+
 // Len returns the number of tokens.
 func (a *TokenAuth) Len() int { return a.table.Load().Len() }
 

@@ -35,6 +35,8 @@ type Admin interface {
 	AddMember(ctx context.Context, id, address string) (onced.Member, error)
 	// RemoveMember removes a node. Unless force is set, it fails if the remaining nodes have no majority.
 	RemoveMember(ctx context.Context, id string, force bool) error
+	// Diagnose measures all members that respond. It returns within 5 seconds.
+	Diagnose(context.Context) onced.Diagnosis
 	// Backup returns a copy of the table. If stale is set, it copies the node's own table, which can be out of date.
 	Backup(ctx context.Context, stale bool) (*onced.Backup, error)
 }
@@ -49,6 +51,8 @@ func (a *api) clusterStatus(ctx context.Context) onced.ClusterStatus {
 	status.Assess(time.Now())
 	return status
 }
+
+func (c *call) diagnosis() error { return c.replyJSON(c.Admin.Diagnose(c.r.Context())) }
 
 func (c *call) whoami() error {
 	return c.replyJSON(struct {

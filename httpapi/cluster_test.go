@@ -23,6 +23,14 @@ type admin struct {
 	err    error
 }
 
+func (a *admin) Diagnose(context.Context) onced.Diagnosis {
+	a.asked = "diagnose"
+	return onced.Diagnosis{Nodes: []onced.NodeDiagnosis{{
+		NodeID: "n1", Disk: onced.DiskDiagnosis{Error: "full"}, Peers: []onced.PeerProbe{{ID: "n2", Error: "refused"}},
+		Certificates: []onced.Certificate{{IssuedAt: at, ExpiresAt: at}}, Settings: map[string]string{"request_timeout": "10s"},
+	}}}
+}
+
 func (a *admin) AddMember(_ context.Context, id, addr string) (onced.Member, error) {
 	a.asked = fmt.Sprintf("add %s %s", id, addr)
 	return a.member, a.err

@@ -429,6 +429,26 @@ paths:
         '400': {$ref: '#/components/responses/BadCall'}
         '401': {$ref: '#/components/responses/Unauthenticated'}
         '403': {$ref: '#/components/responses/Forbidden'}
+  /v1/cluster/diagnosis:
+    parameters: [{$ref: '#/components/parameters/tenant'}, {$ref: '#/components/parameters/requestID'}]
+    get:
+      operationId: diagnosis
+      tags: [admin]
+      summary: Measure the disks, clocks, and connections of the members, for `onced doctor`.
+      description: It takes up to 5 seconds, and also works without a leader and before the cluster has formed.
+      responses:
+        '200':
+          description: This node, followed by the others that respond to it and whose release has this call.
+          content:
+            application/json:
+              schema:
+                type: object
+                required: [nodes]
+                properties:
+                  nodes: {type: array, items: {$ref: '#/components/schemas/NodeDiagnosis'}}
+        '400': {$ref: '#/components/responses/BadCall'}
+        '401': {$ref: '#/components/responses/Unauthenticated'}
+        '403': {$ref: '#/components/responses/Forbidden'}
   /v1/events:
     parameters: [{$ref: '#/components/parameters/tenant'}, {$ref: '#/components/parameters/requestID'}]
     get:
@@ -1037,11 +1057,51 @@ components:
             newest_at: {$ref: '#/components/schemas/Time'}
             running_since: {$ref: '#/components/schemas/Time'}
             error: {type: string, description: Why its last attempt failed.}
+    NodeDiagnosis:
+      type: object
+      required: [node_id, cluster_id, version, disk, resources]
+      properties:
+        node_id: {type: string}
+        cluster_id: {type: string, description: Empty if the node has not found its cluster yet.}
+        version: {type: string}
+        certificates: {type: array, items: {$ref: '#/components/schemas/Certificate'}}
+        disk:
+          type: object
+          properties:
+            sync_median_ms: {type: number}
+            sync_max_ms: {type: number}
+            error: {type: string, description: Why the syncs could not be measured.}
+            free_bytes: {type: integer}
+            min_bytes: {type: integer, description: The free space below which the node is not ready.}
+            table_bytes: {type: integer}
+        peers:
+          type: array
+          description: The results of calling the cluster ports of the other nodes.
+          items:
+            type: object
+            properties:
+              id: {type: string}
+              address: {type: string}
+              error: {type: string}
+              round_trip_ms: {type: number}
+              clock_offset_ms: {type: number, description: How far the clock of the other node is ahead.}
+        resources:
+          type: object
+          description: A value is 0 if it is unknown.
+          properties:
+            open_files: {type: integer}
+            max_open_files: {type: integer}
+            memory_bytes: {type: integer}
+            max_memory_bytes: {type: integer}
+        settings:
+          type: object
+          additionalProperties: {type: string}
+          description: The settings that should be equal on all members. Secrets, tokens, and routes are replaced with short digests.
     Certificate:
       type: object
       required: [name, issued_at, expires_at]
       properties:
-        name: {type: string, description: 'The setting that names the file: `http_tls_cert`, `cluster_tls_cert`, or `gateway.tls_cert`.'}
+        name: {type: string, description: 'The setting that names the file: `http_tls_cert`, `cluster_tls_cert`, `cluster_tls_ca`, or `gateway.tls_cert`.'}
         issued_at: {$ref: '#/components/schemas/Time'}
         expires_at: {$ref: '#/components/schemas/Time'}
     Traffic:

@@ -9,6 +9,16 @@ import (
 	"time"
 )
 
+// CheckDial opens a new connection to the node at addr, and closes it. Calls can succeed although this fails, because
+// their connections outlast a new firewall rule or an expired certificate.
+func (p *Port) CheckDial(ctx context.Context, addr string) error {
+	c, err := p.dial(ctx, kindCalls, addr, (*p.members.Load())[addr])
+	if err == nil {
+		c.Close()
+	}
+	return err
+}
+
 // dial opens a connection to the node at addr. It returns after the other node has accepted the
 // connection. The server ID or name to is the expected node, or "" for any.
 func (p *Port) dial(ctx context.Context, kind byte, addr, to string) (*conn, error) {

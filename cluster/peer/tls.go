@@ -25,8 +25,9 @@ type TLS struct {
 
 // credentials are what a single handshake uses.
 type credentials struct {
-	cert  tls.Certificate
-	roots *x509.CertPool
+	cert      tls.Certificate
+	roots     *x509.CertPool
+	authority *x509.Certificate // the root that cert leads to; nil without files
 }
 
 // FileTLS returns the settings for mutual TLS with PEM files: this node's certificate, including
@@ -57,35 +58,45 @@ func loadFiles(certFile, keyFile, caFile string) (*credentials, error) {
 	if !roots.AppendCertsFromPEM(pem) {
 		return nil, fmt.Errorf("reading the cluster's certificate authority: %s contains no PEM certificate", caFile)
 	}
-	if err := checkCertificate(cert, roots); err != nil {
+	authority, err := checkCertificate(cert, roots)
+	if err != nil {
 		return nil, fmt.Errorf("checking the cluster certificate %s against %s: %w", certFile, caFile, err)
 	}
-	return &credentials{cert: cert, roots: roots}, nil
+	return &credentials{cert: cert, roots: roots, authority: authority}, nil
 }
 
-// checkCertificate verifies a certificate the way the other nodes do.
-func checkCertificate(cert tls.Certificate, roots *x509.CertPool) error {
+// checkCertificate verifies a certificate the way the other nodes do. It returns its root authority, or the one
+// that expires last if there are several.
+func checkCertificate(cert tls.Certificate, roots *x509.CertPool) (authority *x509.Certificate, _ error) {
 	var chain []*x509.Certificate
 	intermediates := x509.NewCertPool()
 	for _, der := range cert.Certificate {
 		c, err := x509.ParseCertificate(der)
 		if err != nil {
-			return err
+			return nil, err
 		}
 		chain = append(chain, c)
 		intermediates.AddCert(c)
 	}
 	for usage, name := range map[x509.ExtKeyUsage]string{x509.ExtKeyUsageServerAuth: "server", x509.ExtKeyUsageClientAuth: "client"} {
-		_, err := chain[0].Verify(x509.VerifyOptions{Roots: roots, Intermediates: intermediates, KeyUsages: []x509.ExtKeyUsage{usage}})
+		paths, err := chain[0].Verify(x509.VerifyOptions{Roots: roots, Intermediates: intermediates, KeyUsages: []x509.ExtKeyUsage{usage}})
 		if err != nil {
-			return fmt.Errorf("as a %s certificate: %w", name, err)
+			return nil, fmt.Errorf("as a %s certificate: %w", name, err)
+		}
+		for _, path := range paths {
+			if root := path[len(path)-1]; authority == nil || root.NotAfter.After(authority.NotAfter) {
+				authority = root
+			}
 		}
 	}
 	if len(chain[0].DNSNames)+len(chain[0].IPAddresses) == 0 {
-		return errors.New("it contains no host name (subject alternative name)")
+		return nil, errors.New("it contains no host name (subject alternative name)")
 	}
-	return nil
+	return authority, nil
 }
+
+// Authority returns the root authority of this node's certificate, or nil if t is not from FileTLS.
+func (t *TLS) Authority() *x509.Certificate { return t.creds.Load().authority }
 
 // Leaf returns this node's certificate.
 func (t *TLS) Leaf() *x509.Certificate { return t.creds.Load().cert.Leaf }

@@ -134,7 +134,10 @@ func TestFileTLS(t *testing.T) {
 			if tc.prepare != nil {
 				tc.prepare(f)
 			}
-			_, err := FileTLS(f.cert, f.key, f.ca)
+			s, err := FileTLS(f.cert, f.key, f.ca)
+			if err == nil && !s.Authority().Equal(ca.cert) {
+				t.Error("got another authority")
+			}
 			if tc.want == "" && err != nil || tc.want != "" && (err == nil || !strings.Contains(err.Error(), tc.want)) {
 				t.Errorf("got the error %v, want %q", err, tc.want)
 			}

@@ -5,7 +5,10 @@ import (
 	"net"
 
 	"github.com/onced/onced"
+	"github.com/onced/onced/gateway"
 	"github.com/onced/onced/internal/config"
+	"github.com/onced/onced/internal/resources"
+	"github.com/onced/onced/internal/tokens"
 )
 
 // describe returns what the status of the cluster shows about this node. The node can call it before start returns.
@@ -33,6 +36,7 @@ func (s *server) certificates() (list []onced.Certificate) {
 	}
 	if s.clusterTLS != nil {
 		list = append(list, describeCertificate("cluster_tls_cert", s.clusterTLS.Leaf()))
+		list = append(list, describeCertificate("cluster_tls_ca", s.clusterTLS.Authority()))
 	}
 	return append(list, s.gatewayCertificates()...)
 }
@@ -49,6 +53,22 @@ func (l *listeners) gatewayCertificates() []onced.Certificate {
 
 func describeCertificate(setting string, c *x509.Certificate) onced.Certificate {
 	return onced.Certificate{Name: setting, IssuedAt: onced.InstantOf(c.NotBefore), ExpiresAt: onced.InstantOf(c.NotAfter)}
+}
+
+// inspect returns the settings and resources for onced doctor. The node can call it before start returns.
+func (s *server) inspect() (map[string]string, onced.Resources) {
+	if !s.serving.Load() {
+		return nil, resources.Read()
+	}
+	var routes *gateway.Config
+	if s.gateway != nil {
+		routes = s.gateway.Config()
+	}
+	var table *tokens.Table
+	if s.credentials != nil {
+		table = s.credentials.Table()
+	}
+	return s.settings.Shared(routes, table), resources.Read()
 }
 
 // publicURL returns the base URL of the API. If the API listens on all addresses, the URL contains the

@@ -2,7 +2,7 @@
 //
 // Its exit code is 0 for success, 1 for a failure, and 2 if the command refused to start because of invalid settings
 // or an unsafe state. A refused command prints one line and has changed nothing. onced status exits with 3 if the
-// cluster is degraded.
+// cluster is degraded, and onced doctor if it has only warnings.
 package main
 
 import (
@@ -25,7 +25,7 @@ const (
 	exitDone     = 0
 	exitFailed   = 1
 	exitRefused  = 2
-	exitDegraded = 3 // from onced status
+	exitDegraded = 3 // from onced status and onced doctor
 )
 
 // exitCode is the error of a command that has already printed its output.
@@ -53,6 +53,7 @@ type commands struct {
 	Token   tokenCommand   `cmd:"" group:"Run onced" help:"Create a token for the API."`
 
 	Status  statusCommand  `cmd:"" group:"Operate a cluster" help:"Show the health of the cluster and the state of its nodes."`
+	Doctor  doctorCommand  `cmd:"" group:"Operate a cluster" help:"Check the machines and settings of the nodes, and say what to change."`
 	Keys    keysCommand    `cmd:"" group:"Operate a cluster" help:"Inspect records, settle unknown outcomes, and delete records."`
 	Members membersCommand `cmd:"" group:"Operate a cluster" help:"List, add, and remove nodes."`
 	Upgrade upgradeCommand `cmd:"" group:"Operate a cluster" help:"Prepare a rolling upgrade."`

@@ -155,6 +155,7 @@ func openNode(ctx context.Context, s *server) (node, error) {
 		ElectionTimeout:  s.settings.ElectionTimeout,
 		RequestTimeout:   s.settings.RequestTimeout,
 		Describe:         s.describe,
+		Inspect:          s.inspect,
 		Notices:          s.notices,
 		Logger:           s.log,
 		Registry:         s.registry,

@@ -27,6 +27,7 @@ const (
 	MaySettleKeys        = RoleOperator                            // resolve and delete keys
 	MayReadTenantMetrics = RoleGateway | RoleOperator | RoleAdmin  // read metrics that name all tenants
 	MayChangeMembers     = RoleAdmin
+	MayDiagnose          = RoleAdmin
 	MayBackUp            = RoleBackup
 	MayImport            = RoleOperator
 	MayExport            = RoleOperator | RoleBackup

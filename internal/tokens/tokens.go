@@ -15,6 +15,7 @@ import (
 	"io"
 	"os"
 	"regexp"
+	"slices"
 	"strings"
 
 	"github.com/onced/onced"
@@ -68,6 +69,15 @@ type Table struct {
 
 // Len returns the number of credentials.
 func (t *Table) Len() int { return len(t.credentials) }
+
+// Grants returns the digest, tenant, and roles of each token, sorted. Tables with equal grants allow the same calls.
+func (t *Table) Grants() (grants []string) {
+	for digest, c := range t.credentials {
+		grants = append(grants, fmt.Sprintf("%x %s %s", digest, c.Tenant, c.Roles))
+	}
+	slices.Sort(grants)
+	return grants
+}
 
 // Lookup returns the credential of a token. Its duration can depend on the token's digest, but that does not help an
 // attacker guess a token.

@@ -1,0 +1,132 @@
+package main
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"net/url"
+	"slices"
+	"time"
+
+	"github.com/dustin/go-humanize/english"
+
+	"github.com/onced/onced"
+	"github.com/onced/onced/internal/doctor"
+)
+
+type doctorCommand struct {
+	clusterFlags
+}
+
+// Help returns the details for --help.
+func (*doctorCommand) Help() string {
+	return "The token needs the role admin. List all nodes in --nodes, so that they are checked even if they cannot reach each other.\n\n" +
+		"The exit code is 0 if there is nothing to change, 3 if there are only warnings, and 1 if there are errors."
+}
+
+// Run prints the result of each check, followed by what to change.
+func (c *doctorCommand) Run(a *app) error {
+	nodes, err := c.nodes()
+	if err != nil {
+		return err
+	}
+	report := doctor.Examine(collectFacts(a.ctx, nodes))
+	switch {
+	case a.ctx.Err() != nil:
+		return errors.New("interrupted")
+	case c.json():
+		err = json.NewEncoder(a.stdout).Encode(report)
+	default:
+		err = printDoctorReport(a.stdout, report)
+	}
+	return cmp.Or(err, doctorExit[report.Level])
+}
+
+// doctorExit contains the errors with which onced doctor ends.
+var doctorExit = map[doctor.Level]error{doctor.Warning: exitCode(exitDegraded), doctor.Error: exitCode(exitFailed)}
+
+// collectFacts requests a diagnosis from each node that no earlier one has reached. Usually, the first reaches all.
+func collectFacts(ctx context.Context, nodes []nodeAPI) doctor.Facts {
+	statuses, errs := getAll[onced.ClusterStatus](ctx, nodes, "/v1/cluster")
+	status, _ := newStatusReport(nodes, statuses, errs)
+	f := doctor.Facts{Now: time.Now(), Status: status.ClusterStatus}
+	for i, node := range nodes {
+		var d onced.Diagnosis
+		if errs[i] == nil && !f.HasNode(statuses[i].ClusterID, statuses[i].NodeID) {
+			d, errs[i] = node.diagnose(ctx)
+		}
+		for _, n := range d.Nodes {
+			if !f.HasNode(n.ClusterID, n.NodeID) {
+				f.Nodes = append(f.Nodes, n)
+			}
+		}
+		f.APIs = append(f.APIs, doctor.API{URL: node.url, Err: withoutURL(errs[i])})
+	}
+	slices.SortStableFunc(f.Nodes, func(a, b onced.NodeDiagnosis) int { return cmp.Compare(a.NodeID, b.NodeID) })
+
+	var others []nodeAPI
+	for _, m := range f.Status.Members {
+		listed := slices.ContainsFunc(statuses, func(s onced.ClusterStatus) bool { return s.NodeID == m.ID }) ||
+			slices.ContainsFunc(nodes, func(n nodeAPI) bool { return n.url == m.API })
+		if m.API != "" && !listed {
+			others = append(others, nodeAPI{m.API, &clusterFlags{}, nodes[0].client}) // The token goes only to --nodes.
+		}
+	}
+	_, errs = getAll[struct{}](ctx, others, "/healthz")
+	for i, node := range others {
+		f.APIs = append(f.APIs, doctor.API{URL: node.url, Err: withoutURL(errs[i]), Discovered: true})
+	}
+	return f
+}
+
+// diagnose returns an empty diagnosis if the node's release does not have the call.
+func (n nodeAPI) diagnose(ctx context.Context) (d onced.Diagnosis, err error) {
+	ctx, cancel := context.WithTimeout(ctx, 10*time.Second) // twice the node's own limit
+	defer cancel()
+	response, err := n.open(ctx, http.MethodGet, "/v1/cluster/diagnosis", nil)
+	if final := (finalError{}); errors.As(err, &final) && final.status == http.StatusNotFound {
+		return d, nil
+	}
+	if err != nil {
+		return d, err
+	}
+	defer response.Body.Close()
+	err = json.NewDecoder(response.Body).Decode(&d)
+	return d, err
+}
+
+// withoutURL returns the cause of an error of the HTTP client.
+func withoutURL(err error) error {
+	if errors.Is(err, context.DeadlineExceeded) {
+		return errors.New("it does not respond in time")
+	}
+	if request := (*url.Error)(nil); errors.As(err, &request) {
+		return request.Err
+	}
+	return err
+}
+
+func printDoctorReport(w io.Writer, r doctor.Report) error {
+	t := newTable(w)
+	findings := map[doctor.Level][]doctor.Finding{}
+	for _, c := range r.Checks {
+		fmt.Fprintf(t, "%s\t%s\t%s\n", c.Name, c.Level, printable(c.Summary))
+		for _, f := range c.Findings {
+			findings[f.Level] = append(findings[f.Level], f)
+		}
+	}
+	t.Flush()
+	errs, warnings := findings[doctor.Error], findings[doctor.Warning]
+	for _, f := range slices.Concat(errs, warnings) {
+		fmt.Fprintf(w, "\n%s: %s\n", f.Level, printable(oneLine(f.Problem)))
+		if f.Fix != "" {
+			fmt.Fprintf(w, "  fix: %s\n", f.Fix)
+		}
+	}
+	_, err := fmt.Fprintf(w, "\n%s, %s\n", english.Plural(len(errs), "error", ""), english.Plural(len(warnings), "warning", ""))
+	return err
+}

@@ -1,0 +1,109 @@
+package doctor
+
+import (
+	"errors"
+	"fmt"
+	"regexp"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/onced/onced"
+)
+
+// healthy returns the facts of three nodes without a problem.
+func healthy() Facts {
+	f := Facts{Now: time.Now(), Status: onced.ClusterStatus{ClusterID: "a", NodeID: "n1", Leader: "n1"}}
+	names := []string{"n1", "n2", "n3"}
+	for _, name := range names {
+		n := onced.NodeDiagnosis{
+			NodeID: name, ClusterID: "a", Version: "v2",
+			Certificates: []onced.Certificate{{Name: "http_tls_cert", ExpiresAt: inDays(30)}},
+			Disk:         onced.DiskDiagnosis{SyncMedianMs: 5, SyncMaxMs: 500, FreeBytes: 10 << 30, MinBytes: 1 << 20},
+			Resources:    onced.Resources{OpenFiles: 50, MaxOpenFiles: 65536, MemoryBytes: 200 << 20, MaxMemoryBytes: 1 << 30},
+			Settings:     map[string]string{"election_timeout": "1s", "gateway_secret_file": "x"},
+		}
+		for _, other := range names {
+			if other != name {
+				n.Peers = append(n.Peers, onced.PeerProbe{ID: other, Address: other + ":1", RoundTripMs: 1})
+			}
+		}
+		f.Nodes, f.APIs = append(f.Nodes, n), append(f.APIs, API{URL: "http://" + name})
+		info := onced.MemberInfo{Version: n.Version, Certificates: n.Certificates}
+		f.Status.Members = append(f.Status.Members, onced.Member{ID: name, Voter: true, MemberInfo: info})
+	}
+	return f
+}
+
+func inDays(n int) onced.Instant { return onced.InstantOf(time.Now().AddDate(0, 0, n)) }
+
+// TestFindings verifies that each mistake causes one finding and no other.
+func TestFindings(t *testing.T) {
+	var f Facts
+	var n1 *onced.NodeDiagnosis
+	for i, tc := range []struct {
+		change func()
+		want   string // a regular expression for the level, the check, the problem, and the fix
+	}{
+		{func() {}, "ok$"},
+		{func() { f.Status.Members[2].Role, f.Nodes = "down", f.Nodes[:2] }, "warning cluster: n3 is down"},
+		{func() { f.Status.Leader = "" }, "error cluster: there is no leader"},
+		{func() { f.Status.Members[2].Voter = false }, "warning cluster: .*add nodes"},
+		{func() { f.Nodes = append(f.Nodes, onced.NodeDiagnosis{NodeID: "n4"}) }, "warning cluster: n4 has not joined"},
+		{func() { f.Nodes = append(f.Nodes, onced.NodeDiagnosis{NodeID: "n4", ClusterID: "b"}) }, "error cluster: .*a on n1, n2, and n3; b on n4"},
+
+		{func() { n1.Peers[0].Error = "no response" }, "error ports: n1 cannot reach n2 at n2:1.*firewalls"},
+		{func() { n1.Peers[0].RoundTripMs = 300 }, "warning ports: a round trip from n1 to n2"},
+		{func() { f.APIs[0].Err = errors.New("bad certificate") }, "error ports: .*set --ca"},
+		{func() { f.APIs[0].Err = errors.New("forbidden") }, "error ports: .*role admin"},
+		{func() { f.APIs[0].Err, f.APIs[0].Discovered = errors.New("refused"), true }, "warning ports: .*add that to --nodes"},
+
+		{func() { n1.Peers[0].ClockOffsetMs = 150 }, "warning clocks: the clock of n2 is 150.0ms ahead"},
+		{func() { n1.Peers[0].ClockOffsetMs, n1.Peers[1].ClockOffsetMs = 2000, 2000 }, "warning clocks: the clock of n1 is 2s behind"},
+		{func() { n1.Peers[0].ClockOffsetMs, n1.Peers[0].RoundTripMs = 150, 200 }, "ok$"},
+
+		{func() { n1.Disk.Error = "read-only" }, "error disks: n1 .*read-only"},
+		{func() { n1.Disk.SyncMedianMs = 25 }, "warning disks: a sync takes 25.0ms on n1"},
+		{func() { n1.Disk.SyncMaxMs = 1500 }, "warning disks: the slowest sync took 1.5s"},
+
+		{func() { n1.Resources.MaxOpenFiles = 1024 }, "warning limits: .*only 1024 files.*to 65536"},
+		{func() { n1.Resources.OpenFiles = 60000 }, "warning limits: .*uses 60000.*to 131072"},
+		{func() { n1.Resources.MaxMemoryBytes = 300 << 20 }, "warning limits: .*at least 512 MiB"},
+		{func() { n1.Resources.MemoryBytes = 1 << 30 }, "warning limits: .*at least 2.0 GiB"},
+		{func() { n1.Disk.TableBytes = 5 << 30 }, "warning limits: .*can need 11 GiB"},
+		{func() { n1.Resources = onced.Resources{} }, "ok$"},
+
+		{func() { n1.Certificates[0].ExpiresAt = inDays(3) }, "warning certificates: .*n1 in http_tls_cert expires"},
+		{func() { n1.Certificates[0].ExpiresAt = inDays(-1) }, "error certificates: .*expired"},
+		{func() { n1.Certificates[0].IssuedAt = inDays(1) }, "error certificates: .*not valid before"},
+
+		{func() { n1.Version = "v3" }, "warning versions: .*different versions"},
+		{func() { f.Nodes = f.Nodes[:2] }, "warning versions: .*of n3 were not checked"},
+
+		{func() { n1.Settings["election_timeout"] = "2s" }, "warning settings: election_timeout differs: 2s on n1; 1s on n2 and n3"},
+		{func() { n1.Settings["gateway_secret_file"] = "y" }, "error settings: .*RUNS AGAIN"},
+		{func() { delete(n1.Settings, "gateway_secret_file") }, "ok$"},
+	} {
+		f = healthy()
+		n1 = &f.Nodes[0]
+		tc.change()
+		r := Examine(f)
+		got := string(r.Level)
+		for _, c := range r.Checks {
+			for _, finding := range c.Findings {
+				got += fmt.Sprintf(" %s: %s: %s\n", c.Name, finding.Problem, finding.Fix)
+			}
+		}
+		if !regexp.MustCompile("^"+tc.want).MatchString(got) || strings.Count(got, "\n") > 1 {
+			t.Errorf("case %d: got %q, want %q", i, got, tc.want)
+		}
+	}
+}
+
+func TestNothingPassesWithoutFacts(t *testing.T) {
+	for _, c := range Examine(Facts{APIs: []API{{Err: errors.New("refused")}}}).Checks {
+		if c.Level == OK {
+			t.Errorf("the check of the %s passes: %s", c.Name, c.Summary)
+		}
+	}
+}

@@ -1,0 +1,172 @@
+package doctor
+
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/onced/onced"
+)
+
+// checkCluster reports the problems of onced status, except for those that have their own check.
+func (f *Facts) checkCluster(c *Check) {
+	s := f.Status
+	if s.NodeID == "" {
+		return
+	}
+	s.Members = slices.Clone(s.Members)
+	voters := 0
+	for i, m := range s.Members {
+		s.Members[i].Certificates = nil
+		if m.Voter {
+			voters++
+		}
+	}
+	s.Assess(f.Now)
+	backups := "no scheduled backups"
+	if _, interval := s.NewestBackup(); interval > 0 {
+		backups = "backups are scheduled"
+	}
+	c.summarize("%s, leader %s, %s", count(voters, "voter"), cmp.Or(s.Leader, "unknown"), backups)
+	if voters == 0 {
+		c.Summary = "the members are not known yet"
+	}
+	level := Warning
+	if s.Leader == "" || s.Health == onced.NoMajority {
+		level = Error
+	}
+	for _, problem := range s.Problems {
+		c.add(level, problem, "")
+	}
+	if voters == 1 || voters == 2 {
+		c.add(Warning, "the cluster stops if a single node fails", "add nodes until there are three")
+	}
+	clusters := groups{}
+	for _, n := range f.Nodes {
+		clusters.add(n.ClusterID, n.NodeID)
+		if n.ClusterID == "" && s.ClusterID != "" {
+			c.add(Warning, n.NodeID+" has not joined the cluster", "its log says what it is waiting for")
+		}
+	}
+	if len(clusters) > 1 {
+		c.add(Error, fmt.Sprintf("the nodes belong to different clusters: %s", clusters),
+			"check --nodes, and the data_dir and peers of the nodes; if one service uses both clusters, operations can run twice")
+	}
+}
+
+// members returns the version and the certificates of every node that has reported them, in the status or a diagnosis.
+func (f *Facts) members() (all []onced.NodeDiagnosis) {
+	for _, m := range f.Status.Members {
+		if m.Version != "" && !f.HasNode(f.Status.ClusterID, m.ID) {
+			all = append(all, onced.NodeDiagnosis{NodeID: m.ID, Version: m.Version, Certificates: m.Certificates})
+		}
+	}
+	return append(all, f.Nodes...)
+}
+
+func (f *Facts) checkVersions(c *Check) {
+	versions := groups{}
+	for _, n := range f.members() {
+		versions.add(n.Version, n.NodeID)
+	}
+	if len(versions) > 0 {
+		c.summarize("%s", versions)
+	}
+	if len(versions) > 1 {
+		c.add(Warning, "the nodes run different versions", "finish the upgrade; onced upgrade check says when you can restart the next node")
+	}
+	for _, m := range f.Status.Members {
+		if !m.Down() && !f.HasNode(f.Status.ClusterID, m.ID) {
+			c.add(Warning, fmt.Sprintf("the disk, limits, settings, and outgoing connections of %s were not checked, because it does not report them", m.ID),
+				"upgrade it if it runs an older release; otherwise, add its API to --nodes")
+		}
+	}
+}
+
+func (f *Facts) checkCertificates(c *Check) {
+	var expiries []onced.Instant
+	for _, n := range f.members() {
+		c.summarize("no certificate files are in use")
+		for _, cert := range n.Certificates {
+			expiries = append(expiries, cert.ExpiresAt)
+			subject := fmt.Sprintf("the certificate of %s in %s", n.NodeID, cert.Name)
+			const renew = "replace the file, and send SIGHUP to the node"
+			switch {
+			case f.Now.After(cert.ExpiresAt.Time()):
+				c.add(Error, subject+" expired at "+formatTime(cert.ExpiresAt), renew)
+			case f.Now.Before(cert.IssuedAt.Time()):
+				c.add(Error, subject+" is not valid before "+formatTime(cert.IssuedAt), "check the clocks, or "+renew)
+			case f.Now.After(cert.RenewalTime()):
+				c.add(Warning, subject+" expires at "+formatTime(cert.ExpiresAt), renew)
+			}
+		}
+	}
+	if len(expiries) > 0 {
+		c.summarize("%s, valid until %s or later", count(len(expiries), "certificate"), formatTime(slices.Min(expiries)))
+	}
+}
+
+func formatTime(t onced.Instant) string { return t.Time().Format(time.RFC3339) }
+
+// differences contains the findings for settings that need more than the usual warning.
+var differences = map[string]Finding{
+	"gateway_secret_file": {Level: Error, Fix: "give all gateways of a service the secret that most requests have used, and restart them; " +
+		"until then, a retry at another gateway fails or RUNS AGAIN"},
+	"gateway.tenant":      {Level: Error, Fix: "set the same value on all nodes, and send SIGHUP; until then, a retry at another gateway RUNS AGAIN"},
+	"gateway.routes":      {Level: Error, Fix: "copy the same routes to all nodes, and send SIGHUP; until then, a retry at another gateway can RUN AGAIN"},
+	"tokens_file":         {Level: Error, Fix: "copy the same file to all nodes, and send SIGHUP; until then, a revoked token can work, and a new one can fail"},
+	"cluster_secret_file": {Level: Error, Fix: "copy the same file to all nodes, and restart those whose file has changed"},
+	"redis_in_flight":     {Level: Error, Fix: "set the same value on all nodes, and restart them one at a time; until then, unknown outcomes can be missed"},
+	"backup destination":  {Level: Warning, Fix: "set the same backup_dir or backup_s3 on all nodes, because only the leader makes backups"},
+}
+
+func (f *Facts) checkSettings(c *Check) {
+	if len(f.Nodes) < 2 {
+		c.Summary = "a comparison needs two nodes"
+		return
+	}
+	settings := map[string]groups{}
+	for _, n := range f.Nodes {
+		for name, value := range n.Settings {
+			if settings[name] == nil {
+				settings[name] = groups{}
+			}
+			settings[name].add(value, n.NodeID)
+		}
+	}
+	for _, name := range slices.Sorted(maps.Keys(settings)) {
+		if len(settings[name]) > 1 {
+			d := cmp.Or(differences[name], Finding{Level: Warning, Fix: "set the same value on all nodes, and restart them one at a time"})
+			c.add(d.Level, fmt.Sprintf("%s differs: %s", name, settings[name]), d.Fix)
+		}
+	}
+	c.summarize("%d of %d are equal on %d nodes", len(settings)-len(c.Findings), len(settings), len(f.Nodes))
+}
+
+// groups contains the names of the nodes that have each value.
+type groups map[string][]string
+
+// add ignores a value that is unknown.
+func (g groups) add(value, node string) {
+	if value != "" {
+		g[value] = append(g[value], node)
+		slices.Sort(g[value])
+	}
+}
+
+// values returns the values in the order of their nodes.
+func (g groups) values() []string {
+	return slices.SortedFunc(maps.Keys(g), func(a, b string) int { return cmp.Or(slices.Compare(g[a], g[b]), cmp.Compare(a, b)) })
+}
+
+// String returns a text such as "1s on n1 and n2; 2s on n3".
+func (g groups) String() string {
+	var parts []string
+	for _, value := range g.values() {
+		parts = append(parts, value+" on "+series(g[value]))
+	}
+	return strings.Join(parts, "; ")
+}

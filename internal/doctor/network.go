@@ -1,0 +1,102 @@
+package doctor
+
+import (
+	"cmp"
+	"fmt"
+	"math"
+	"slices"
+	"strings"
+
+	"github.com/onced/onced"
+)
+
+func (f *Facts) checkPorts(c *Check) {
+	probes, working := 0, 0
+	failures := groups{}
+	for _, n := range f.Nodes {
+		for _, p := range n.Peers {
+			probes++
+			if p.Error != "" {
+				reason, _, _ := strings.Cut(p.Error, ": tls: failed to verify certificate: x509: certificate signed by unknown") // already explained
+				failures.add(p.ID+" at "+p.Address+": "+strings.TrimPrefix(reason, "dialing "+p.Address+": "), n.NodeID)
+				continue
+			}
+			working++
+			if p.RoundTripMs > electionMs(n)/4 {
+				c.add(Warning, fmt.Sprintf("a round trip from %s to %s takes %s, which delays writes and can cause elections", n.NodeID, p.ID, formatMs(p.RoundTripMs)),
+					"move the nodes closer together, or raise election_timeout on all nodes to ten times the round trip")
+			}
+		}
+	}
+	for _, failure := range failures.values() {
+		c.add(Error, series(failures[failure])+" cannot reach "+failure, peerFix(failure))
+	}
+	responding := 0
+	for _, api := range f.APIs {
+		if api.Err == nil {
+			responding++
+			continue
+		}
+		level, fix := Error, apiFix(api.Err.Error())
+		if api.Discovered {
+			level, fix = Warning, fix+"; if this machine uses another address for it, add that to --nodes"
+		}
+		c.add(level, fmt.Sprintf("this machine cannot use the API at %s: %v", api.URL, api.Err), fix)
+	}
+	c.summarize("%d of %d APIs respond", responding, len(f.APIs))
+	if probes > 0 {
+		c.Summary += fmt.Sprintf(", %d of %d connections between nodes work", working, probes)
+	}
+}
+
+// peerFix returns the advice for an error of a cluster port. Errors of other nodes arrive as text.
+func peerFix(failure string) string {
+	switch {
+	case strings.Contains(failure, "certificate"), strings.Contains(failure, "TLS"):
+		return "give all nodes the same cluster_secret_file, or valid certificates for their addresses from the same cluster_tls_ca"
+	case strings.Contains(failure, "connection refused"):
+		return "start the node; if it is running, check that its cluster_addr listens on this address"
+	}
+	return "check that the node is running at this address, and that firewalls let the other nodes reach the port"
+}
+
+func apiFix(failure string) string {
+	switch {
+	case strings.Contains(failure, "certificate"):
+		return "set --ca to the authority of the node's http_tls_cert, which must be valid and contain this host"
+	case strings.Contains(failure, "unauthenticated"), strings.Contains(failure, "forbidden"):
+		return "set ONCED_TOKEN to a token with the role admin that is in the tokens_file of every node"
+	}
+	return "check that the node is running, that the URL matches its http_addr and TLS settings, and that no firewall blocks the port"
+}
+
+// maxOffsetMs is the difference between clocks that package clock allows for.
+const maxOffsetMs = 100
+
+// checkClocks compares each clock with the median, as measured by the node that reaches the most others.
+func (f *Facts) checkClocks(c *Check) {
+	var clocks []onced.PeerProbe
+	for _, n := range f.Nodes {
+		reached := slices.DeleteFunc(slices.Clone(n.Peers), func(p onced.PeerProbe) bool { return p.Error != "" })
+		if len(reached) >= len(clocks) {
+			clocks = append(reached, onced.PeerProbe{ID: n.NodeID})
+		}
+	}
+	if len(clocks) < 2 {
+		c.Summary = "a comparison needs two connected nodes"
+		return
+	}
+	slices.SortFunc(clocks, func(a, b onced.PeerProbe) int { return cmp.Compare(a.ClockOffsetMs, b.ClockOffsetMs) })
+	c.summarize("%d clocks are within %s", len(clocks), formatMs(clocks[len(clocks)-1].ClockOffsetMs-clocks[0].ClockOffsetMs))
+	median := clocks[len(clocks)/2]
+	for _, clock := range clocks {
+		offset, direction := clock.ClockOffsetMs-median.ClockOffsetMs, "ahead of"
+		if offset < 0 {
+			direction = "behind"
+		}
+		if uncertainty := (clock.RoundTripMs + median.RoundTripMs) / 2; math.Abs(offset)-uncertainty > maxOffsetMs {
+			c.add(Warning, fmt.Sprintf("the clock of %s is %s %s that of %s", clock.ID, formatMs(math.Abs(offset)), direction, median.ID),
+				"synchronize the clocks with NTP; leases can end early if most of them are wrong")
+		}
+	}
+}
