@@ -30,6 +30,7 @@ func TestOneBackupPerInterval(t *testing.T) {
 				time.Sleep(20 * time.Minute)
 				c.wantAttempts(t, 1)
 				stop()
+				synctest.Wait()
 				start(t.Context())
 				time.Sleep(20 * time.Minute)
 				c.wantAttempts(t, 1)
