@@ -3,6 +3,7 @@ package onced
 import (
 	"context"
 	"strconv"
+	"strings"
 	"time"
 )
 
@@ -157,4 +158,12 @@ func checkDatabase(scope string) error {
 		return Problemf(CodeInvalidRequest, "the scope of the value is %.40q; expected the number of a database, from 0 to %d", scope, Databases-1)
 	}
 	return nil
+}
+
+// StoredKey returns the key for the value of a header that another system has stored, with or without its quotes.
+func StoredKey(value string) (Key, error) {
+	if value = strings.Trim(value, " \t"); strings.HasPrefix(value, `"`) {
+		return parseQuoted(value, MaxKeyBytes)
+	}
+	return checkKey(value, MaxKeyBytes)
 }

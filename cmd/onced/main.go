@@ -58,6 +58,7 @@ type commands struct {
 	Members membersCommand `cmd:"" group:"Operate a cluster" help:"List, add, and remove nodes."`
 	Upgrade upgradeCommand `cmd:"" group:"Operate a cluster" help:"Prepare a rolling upgrade."`
 	Backup  backupCommand  `cmd:"" group:"Operate a cluster" help:"Save all records to a file."`
+	Import  importCommand  `cmd:"" group:"Operate a cluster" help:"Copy idempotency keys from Redis, PostgreSQL, or a file."`
 	Export  exportCommand  `cmd:"" group:"Operate a cluster" help:"Write all keys to a file as JSON lines."`
 	Restore restoreCommand `cmd:"" group:"Operate a cluster" help:"Create a new cluster from a backup."`
 	Recover recoverCommand `cmd:"" group:"Operate a cluster" help:"Create a new cluster from one node, after a majority is lost for good."`

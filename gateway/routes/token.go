@@ -210,8 +210,12 @@ func (v *tokenVerifier) account(authorization string) (string, error) {
 	if value == "" {
 		return refuse("the bearer token does not identify an account: expected text or a whole number in the claim %s", v.claim)
 	}
-	// The same value from another issuer is another account.
-	return onced.HashedTenant(value, fmt.Sprintf("onced gateway token v1 %q %q %q", claims.Issuer, v.claim, value)), nil
+	return v.tenant(claims.Issuer, value), nil
+}
+
+// tenant returns the tenant for the value of the claim. The same value from another issuer is another account.
+func (v *tokenVerifier) tenant(issuer, value string) string {
+	return onced.HashedTenant(value, fmt.Sprintf("onced gateway token v1 %q %q %q", issuer, v.claim, value))
 }
 
 var wholeNumber = regexp.MustCompile(`^-?[0-9]+$`)

@@ -1,0 +1,45 @@
+package main
+
+import (
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/onced/onced/internal/tokens"
+)
+
+// TestImportLimits verifies the roles, and that each line that a limit refuses is reported without affecting the others.
+func TestImportLimits(t *testing.T) {
+	operator, operatorLine := newToken(t, "ops", tokens.RoleOperator)
+	backup, backupLine := newToken(t, "ops", tokens.RoleBackup)
+	others, othersLine := newToken(t, "acme", tokens.RoleClient|tokens.RoleGateway|tokens.RoleAdmin)
+	n := startNode(t, nil, "--tokens-file", writeFile(t, operatorLine+backupLine+othersLine), "--tenant-max-keys", "2", "--max-response-bytes", "4")
+	want := func(token string, args []string, wantCode int, texts ...string) {
+		t.Helper()
+		stdout, stderr, code := invoke(t, nil, append(args, "--nodes", n.api, "--token", token, "--tenant", "acme")...)
+		for _, text := range texts {
+			if code != wantCode || !strings.Contains(stdout+stderr, text) {
+				t.Errorf("got exit code %d, want %d and %q:\n%s%s", code, wantCode, text, stdout, stderr)
+			}
+		}
+	}
+	importFile := []string{"import", "jsonl", "--state-file", filepath.Join(t.TempDir(), "state"), writeFile(t, `{"key":"a","response":{"status":201}}
+		{"key":"a","response":{"status":402}}
+		{"key":"b","response":{"status":201,"body":"too long"}}
+		{"key":"c"}
+
+		{"key":"d","state":"unknown"}
+		{"key":"e","state":"unknown"}
+		{"key":"f","state":"unknown","tenant":"globex"}
+		{"key":"g","sta`)}
+	want(others, importFile, exitRefused, "requires the role operator")
+	want(backup, importFile, exitRefused, "requires the role operator")
+	want(operator, importFile, exitFailed, "8 read: 3 added", "5 failed", "line 2: onced already has another", "line 3: a response or value has 8 bytes",
+		`line 4: a completed record requires a "response"`, "line 7: the tenant has reached its quota", "line 9: ")
+	export := []string{"export", filepath.Join(t.TempDir(), "export")}
+	want(others, export, exitFailed, "requires the role operator or backup")
+	want(backup, export, exitDone, "the tenant acme, 2 in total")
+	want(backup, export, exitRefused, "already exists")
+	n.waitLine(t, "verb=import")
+	n.waitLine(t, "verb=export")
+}

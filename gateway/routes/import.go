@@ -1,0 +1,84 @@
+package routes
+
+import (
+	"encoding/json"
+	"errors"
+	"fmt"
+	"net/http"
+	"net/url"
+	"slices"
+	"strings"
+
+	"github.com/onced/onced"
+	"github.com/onced/onced/fingerprint"
+)
+
+// This file determines where the gateway will look for a key that another system has stored. If that is not certain,
+// the result is an error, because a retry that does not find its key runs again.
+
+// TenantOf returns the tenant of the requests of an account. name is the value of the account's header or claim.
+func (a Account) TenantOf(name string) (string, error) {
+	switch {
+	case a.tokens != nil && a.tokens.expected.Issuer == "":
+		return "", errors.New("the tenant depends on the issuer of the tokens: set jwt_issuer in the gateway's configuration")
+	case a.tokens != nil:
+		return a.tokens.tenant(a.tokens.expected.Issuer, name), nil
+	case a.key != nil && !strings.Contains(name, " "):
+		return "", errors.New("with tenant: authorization, the account must be the whole value of the header, such as Bearer TOKEN")
+	}
+	return a.Tenant(http.Header{a.Header: {name}})
+}
+
+// ErrNoRequest means that the scope of a key depends on the method and the path of its request.
+var ErrNoRequest = errors.New("the gateway needs the method and the path of the request to find the key")
+
+// Locate returns the scope and the key of a request whose header or JSON field contains value. method and path can be
+// empty if they make no difference.
+func (s *Settings) Locate(method, path, value string) (scope string, key onced.Key, err error) {
+	if method == "" || path == "" {
+		if slices.ContainsFunc(s.Policies, func(p *Policy) bool { return p.Protected() && (p.scopeRoute || p.derivesKeys()) }) {
+			return "", "", ErrNoRequest
+		}
+		key, err = onced.StoredKey(value)
+		return "", key, err
+	}
+	u, err := url.ParseRequestURI(path)
+	if err != nil {
+		return "", "", fmt.Errorf("%.80q is not the path of a request", path)
+	}
+	m, err := s.Match(&http.Request{Method: method, URL: u})
+	switch {
+	case err != nil:
+		return "", "", err
+	case !m.Policy.Protected():
+		return "", "", fmt.Errorf("no route of the gateway protects %.100q", method+" "+u.EscapedPath())
+	case m.Policy.derivesKeys():
+		key, err = m.Policy.keyOfField(value)
+		return m.scope(m.Policy.keySources[0].scope), key, err
+	}
+	key, err = onced.StoredKey(value)
+	return m.scope(""), key, err
+}
+
+// derivesKeys reports whether a key can come from anything other than a single header.
+func (p *Policy) derivesKeys() bool {
+	return slices.ContainsFunc(p.keySources, func(s keySource) bool { return s.scope != "" })
+}
+
+// keyOfField returns the key of a request whose JSON field is the given string.
+func (p *Policy) keyOfField(value string) (onced.Key, error) {
+	const advice = "derive the key yourself, and use onced import jsonl"
+	switch {
+	case len(p.keySources) > 1 || len(p.keySources[0].parts) > 1:
+		return "", fmt.Errorf("the route %q takes its keys from several places: %s", p.Match, advice)
+	case json.Valid([]byte(value)):
+		return "", fmt.Errorf("the key of the route %q depends on whether the field is a JSON string, which is not known: %s", p.Match, advice)
+	}
+	body, _ := json.Marshal(map[string]string{"key": value}) // never fails for strings
+	fields, err := fingerprint.ParseFields([]string{"/key"})
+	if err != nil {
+		return "", err
+	}
+	literals, _ := fields.Literals(body) // The body is valid.
+	return p.deriveKey(p.keySources[0], nil, literals)
+}

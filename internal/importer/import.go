@@ -1,0 +1,148 @@
+package importer
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+
+	"github.com/onced/onced"
+	"github.com/onced/onced/internal/config"
+)
+
+// Cluster is the part of onced.Transfer that an import needs.
+type Cluster interface {
+	Import(ctx context.Context, r onced.ImportRequest) ([]onced.ImportOutcome, error)
+}
+
+// Counts contains the number of entries by their result.
+type Counts struct {
+	Read    int `json:"read"`
+	Added   int `json:"added"`
+	Updated int `json:"updated"`
+	Present int `json:"present"`
+	Expired int `json:"expired"`
+	Failed  int `json:"failed"`
+	Unknown int `json:"unknown"` // were in progress in the source; the other numbers include them
+}
+
+// Import is a run of onced import.
+type Import struct {
+	Source  Source
+	Cluster Cluster // nil for a dry run, which does not save its state either
+	State   *State  // must have been saved
+
+	Understood func(Entry)        // is called for each valid entry
+	Failed     func(Entry, error) // is called for each entry that is not imported
+	Progress   func(done float64) // is called after each page
+}
+
+var (
+	errConflict = errors.New("onced already has another operation or result for this key, and keeps it; compare them with onced keys get or redis-cli")
+	errQuota    = errors.New("the tenant has reached its quota; increase tenant_max_keys")
+)
+
+// Run imports all entries after the position of the state. If it reaches the end, it deletes the file of the state and
+// returns nil, even if entries have failed.
+func (i *Import) Run(ctx context.Context) error {
+	err := i.Source.Read(ctx, i.State.Position, func(page Page) error {
+		if err := i.importPage(ctx, page); err != nil {
+			return err
+		}
+		i.Progress(page.Done)
+		if i.Cluster == nil || page.Next == "" {
+			return ctx.Err()
+		}
+		i.State.Position = page.Next
+		return i.State.Save()
+	})
+	if i.Cluster != nil && (err == nil || i.State.Position == "") { // There is nothing to resume.
+		err = cmp.Or(err, i.State.remove())
+	}
+	return err
+}
+
+func (i *Import) importPage(ctx context.Context, page Page) error {
+	var batch Page
+	for _, e := range page.Entries {
+		i.State.Read++
+		if e.Err == nil {
+			e.Err = validate(e.Item)
+		}
+		if e.Err != nil {
+			i.fail(e, e.Err)
+			continue
+		}
+		if e.Item.State == onced.StateUnknown {
+			i.State.Unknown++
+		}
+		i.Understood(e)
+		if batch.add(e); batch.full() {
+			if err := i.send(ctx, batch.Entries); err != nil {
+				return err
+			}
+			batch = Page{}
+		}
+	}
+	return i.send(ctx, batch.Entries)
+}
+
+func validate(item onced.Item) error {
+	if size := config.Bytes(item.BodySize()); size > config.MaxBodyBytes {
+		return fmt.Errorf("it has %d bytes; no node accepts more than %s", item.BodySize(), config.MaxBodyBytes)
+	}
+	return item.Validate()
+}
+
+// send imports entries in one call. If the cluster refuses its size, send divides it to find the entries that are too large.
+func (i *Import) send(ctx context.Context, entries []Entry) error {
+	if i.Cluster == nil || len(entries) == 0 {
+		return nil
+	}
+	items := make([]onced.Item, len(entries))
+	for n, e := range entries {
+		items[n] = e.Item
+	}
+	outcomes, err := i.Cluster.Import(ctx, onced.ImportRequest{Items: items})
+	switch code := onced.CodeOf(err); {
+	case err == nil:
+		for n, outcome := range outcomes {
+			i.count(entries[n], outcome)
+		}
+		return nil
+	case code != onced.CodeResponseTooLarge && code != onced.CodeRequestTooLarge:
+		return err
+	case len(entries) == 1:
+		i.fail(entries[0], err)
+		return nil
+	}
+	if err := i.send(ctx, entries[:len(entries)/2]); err != nil {
+		return err
+	}
+	return i.send(ctx, entries[len(entries)/2:])
+}
+
+func (i *Import) count(e Entry, outcome onced.ImportOutcome) {
+	switch outcome {
+	case onced.ImportAdded:
+		i.State.Added++
+	case onced.ImportUpdated:
+		i.State.Updated++
+	case onced.ImportPresent:
+		i.State.Present++
+	case onced.ImportExpired:
+		i.State.Expired++
+	case onced.ImportConflict:
+		i.fail(e, errConflict)
+	case onced.ImportOverQuota:
+		i.fail(e, errQuota)
+	}
+}
+
+func (i *Import) fail(e Entry, err error) {
+	if p, ok := errors.AsType[*onced.Problem](err); ok {
+		err = errors.New(p.Detail) // Codes describe requests, not entries.
+	}
+	i.State.Failed++
+	i.Failed(e, err)
+}

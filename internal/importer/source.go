@@ -1,0 +1,57 @@
+package importer
+
+import (
+	"context"
+	"fmt"
+	"net/url"
+	"slices"
+	"strings"
+
+	"github.com/onced/onced"
+)
+
+// Source contains the entries to import.
+type Source interface {
+	// Version returns a text that changes when earlier positions become invalid.
+	Version() string
+	// Read calls handle with each page after a position, which is "" at the start. It stops at the first error.
+	Read(ctx context.Context, position string, handle func(Page) error) error
+	Close() error
+}
+
+// Page is a part of a source. It can be empty.
+type Page struct {
+	Entries []Entry
+	Next    string  // the position after the page; "" on the last page
+	Done    float64 // the part of the source that has been read, from 0 to 1
+
+	size int // of the items, in bytes
+}
+
+// Entry is a Redis key, a row, or a line.
+type Entry struct {
+	Name string // identifies the entry in messages
+	Item onced.Item
+	Err  error // why the entry has no item
+}
+
+// batchBytes limits the items in a page and in a call, so that other writes do not wait long behind an import.
+const batchBytes = 256 << 10
+
+func (p *Page) add(e Entry) {
+	p.Entries = append(p.Entries, e)
+	p.size += e.Item.Size()
+}
+
+func (p *Page) full() bool { return len(p.Entries) >= onced.MaxImportItems || p.size >= batchBytes }
+
+// parseURL parses the URL of a source. Its error does not contain the URL, because that can contain a password.
+func parseURL(text string, schemes ...string) (*url.URL, error) {
+	u, err := url.Parse(text)
+	// After a / in a password, the parts of the password would be the port and the path, which errors contain.
+	if err != nil || !slices.Contains(schemes, u.Scheme) || u.Opaque != "" || strings.Contains(u.EscapedPath()+u.RawQuery+u.Fragment, "@") {
+		return nil, fmt.Errorf("the URL of the source is missing or invalid: expected %s://USER:PASSWORD@HOST:PORT/DATABASE, "+
+			"with special characters percent-encoded", schemes[0])
+	}
+	return u, nil
+}

@@ -1,0 +1,56 @@
+package importer
+
+import (
+	"crypto/sha256"
+	"encoding/json"
+	"fmt"
+	"os"
+	"time"
+)
+
+// State is how far an import has come.
+type State struct {
+	Digest    string    `json:"digest"` // of everything that must be the same to resume
+	StartedAt time.Time `json:"started_at"`
+	Position  string    `json:"position"`
+	Counts
+
+	file string
+}
+
+// NewState returns the state of an import that starts at the beginning. identity contains everything that determines
+// what is imported, and where to.
+func NewState(file string, identity ...string) *State {
+	return &State{file: file, StartedAt: time.Now(), Digest: fmt.Sprintf("%x", sha256.Sum256(fmt.Appendf(nil, "%q", identity)))}
+}
+
+// Load replaces s with the state in its file. It returns an error if that belongs to another import.
+func (s *State) Load() error {
+	data, err := os.ReadFile(s.file)
+	if err != nil {
+		return err
+	}
+	saved := State{file: s.file}
+	if err := json.Unmarshal(data, &saved); err != nil {
+		return fmt.Errorf("reading %s: %w", s.file, err)
+	}
+	if saved.Digest != s.Digest {
+		return fmt.Errorf("%s belongs to other options, another cluster, or a source that was restarted or replaced", s.file)
+	}
+	*s = saved
+	return nil
+}
+
+// Save replaces the file. It does not wait for the disk, because a lost state only repeats work.
+func (s *State) Save() error {
+	data, err := json.Marshal(s)
+	if err != nil {
+		return err
+	}
+	if err := os.WriteFile(s.file+".tmp", data, 0o600); err != nil { // The position can be a key.
+		return err
+	}
+	return os.Rename(s.file+".tmp", s.file)
+}
+
+func (s *State) remove() error { return os.Remove(s.file) }
