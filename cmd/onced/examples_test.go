@@ -20,6 +20,7 @@ import (
 //	<!-- test: service -->      starts the protected service in the background
 //	<!-- test: background -->   starts onced in the background and waits until it is ready
 //	<!-- test: proxy -->        starts a proxy in the background that listens on 127.0.0.1:8888
+//	<!-- test: redis -->        starts Redis in the background
 //	<!-- test: new -->          the following blocks do not use anything from the blocks above
 //
 // Examples that use Express need a node_modules directory that contains it: ONCED_NODE_MODULES=/path/to/node_modules.
@@ -49,7 +50,7 @@ func requireFramework(t *testing.T, examples string) {
 	if strings.Contains(examples, "\nnode ") && os.Getenv("ONCED_NODE_MODULES") == "" {
 		t.Skip("ONCED_NODE_MODULES is not set")
 	}
-	for _, program := range []string{"nginx", "redis-cli"} {
+	for _, program := range []string{"nginx", "redis-cli", "redis-server"} {
 		if _, err := exec.LookPath(program); err != nil && strings.Contains(examples, "\n"+program+" ") {
 			t.Skip(err)
 		}
@@ -66,8 +67,10 @@ func requireFramework(t *testing.T, examples string) {
 
 func runExamples(t *testing.T, page string) {
 	api, cluster, gateway, service, proxy := freeAddr(t), freeAddr(t), freeAddr(t), freeAddr(t), freeAddr(t)
+	redis := freeAddr(t)
+	_, redisPort, _ := strings.Cut(redis, ":")
 	ports := strings.NewReplacer("127.0.0.1:8480", api, "127.0.0.1:8080", gateway, "127.0.0.1:6380", freeAddr(t),
-		"127.0.0.1:3000", service, "127.0.0.1:8000", service, "127.0.0.1:8888", proxy)
+		"127.0.0.1:3000", service, "127.0.0.1:8000", service, "127.0.0.1:8888", proxy, "127.0.0.1:6379", redis, "--port 6379", "--port "+redisPort)
 	dir := t.TempDir()
 	if err := os.Symlink(binary, filepath.Join(dir, "onced")); err != nil {
 		t.Fatal(err)
@@ -147,6 +150,11 @@ func runExamples(t *testing.T, page string) {
 		case "background":
 			startInBackground(t, command("exec "+text))
 			waitReady(t, "http://"+api)
+		case "redis":
+			startInBackground(t, command("exec "+text))
+			if err := command("until redis-cli -p " + redisPort + " ping; do ((SECONDS < 20)); sleep 0.02; done").Run(); err != nil {
+				t.Fatalf("Redis does not respond: %v", err)
+			}
 		case "proxy":
 			startInBackground(t, command("exec "+text))
 			waitResponse(t, "http://"+proxy+"/")
