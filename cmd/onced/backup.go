@@ -142,6 +142,10 @@ func newByteProgress(w io.Writer, name string, total int64) *byteProgress {
 // Write implements io.Writer. It never fails.
 func (b *byteProgress) Write(p []byte) (int, error) {
 	b.done += int64(len(p))
-	b.Show(float64(b.done)/float64(max(b.total, 1)), humanize.IBytes(uint64(b.done))+" of "+humanize.IBytes(uint64(b.total)))
+	if b.total <= 0 { // the size of a pipe is unknown
+		b.Show(0, humanize.IBytes(uint64(b.done)))
+		return len(p), nil
+	}
+	b.Show(float64(b.done)/float64(b.total), humanize.IBytes(uint64(b.done))+" of "+humanize.IBytes(uint64(b.total)))
 	return len(p), nil
 }

@@ -42,7 +42,7 @@ func offlineError(err error) error {
 
 type restoreCommand struct {
 	offlineFlags
-	File string `arg:"" optional:"" help:"Backup to restore, or a directory to restore its newest scheduled backup."`
+	File string `arg:"" optional:"" help:"Backup to restore, - for the standard input, or a directory to restore its newest scheduled backup."`
 	From string `placeholder:"CONFIG" help:"Take the backup from backup_s3 or backup_dir in this configuration file. Without <file>, take the newest one."`
 }
 
@@ -67,6 +67,9 @@ func (c *restoreCommand) find(ctx context.Context) (source backup.Destination, n
 
 // Run creates the data directory of a new cluster's first node.
 func (c *restoreCommand) Run(a *app) error {
+	if c.File == "-" && c.From == "" {
+		return c.restore(a, "the standard input", a.stdin, 0)
+	}
 	source, name, err := c.find(a.ctx)
 	if err != nil {
 		return refusal{err}
@@ -76,6 +79,11 @@ func (c *restoreCommand) Run(a *app) error {
 		return refusal{err}
 	}
 	defer file.Close()
+	return c.restore(a, name, file, size)
+}
+
+// restore reads a backup of size bytes. The size is 0 if it is unknown.
+func (c *restoreCommand) restore(a *app, name string, file io.Reader, size int64) error {
 	bar := newByteProgress(a.stderr, "restore", size)
 	id, origin, err := cluster.Restore(c.config(a), io.TeeReader(contextReader{a.ctx, file}, bar))
 	bar.Finish()
