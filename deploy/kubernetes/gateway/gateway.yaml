@@ -1,0 +1,18 @@
+# Settings of the gateway. See docs/gateway.md.
+nodes: http://onced-0.onced.onced.svc:8480,http://onced-1.onced.onced.svc:8480,http://onced-2.onced.onced.svc:8480
+token_file: /etc/onced-secrets/gateway-token
+gateway_secret_file: /etc/onced-secrets/gateway-secret
+http_addr: :8482
+log_format: json
+
+gateway:
+  addr: :8080
+  upstream: http://127.0.0.1:3000
+  tenant: header:X-Account   # set by your ingress or authentication proxy, never by clients
+  probe_headers: {}          # lets the other pods settle the operations of a pod that has failed
+  routes:
+    - match: POST /charge
+      key: required
+      timeout: 30s   # If you raise it, also raise terminationGracePeriodSeconds in deployment.yaml.
+      on_unknown: probe
+      probe: GET /charges/{key}

@@ -1,0 +1,9 @@
+apiVersion: v1
+kind: Service
+metadata:
+  name: payments
+  labels: {app.kubernetes.io/name: payments}
+spec:
+  selector: {app.kubernetes.io/name: payments}
+  ports:
+    - {name: http, port: 80, targetPort: http}

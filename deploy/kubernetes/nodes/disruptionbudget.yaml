@@ -1,0 +1,10 @@
+# Keeps a majority of the nodes running while machines are drained.
+apiVersion: policy/v1
+kind: PodDisruptionBudget
+metadata:
+  name: onced
+  labels: {app.kubernetes.io/name: onced}
+spec:
+  maxUnavailable: 1
+  selector:
+    matchLabels: {app.kubernetes.io/name: onced}
