@@ -25,8 +25,9 @@ func (s *ClusterStatus) NewestBackup() (at Instant, interval time.Duration) {
 	return at, interval
 }
 
-// checkBackups reports a problem if there was no backup for two intervals. Until then, failures are only hints.
-func (s *ClusterStatus) checkBackups(now time.Time) {
+// AssessBackups reports a problem if there was no backup for two intervals. Until then, failures are only hints.
+// Assess calls it.
+func (s *ClusterStatus) AssessBackups(now time.Time) {
 	var failures []string
 	started := InstantOf(now)
 	for _, m := range s.Members {

@@ -37,7 +37,7 @@ func (s *ClusterStatus) Assess(now time.Time) {
 			s.addProblem("%s is down: start it again, or replace it if its disk is lost", m.ID)
 		}
 	}
-	s.checkBackups(now)
+	s.AssessBackups(now)
 	switch {
 	case !majority:
 		s.Health = NoMajority

@@ -108,10 +108,28 @@ func newStatusReport(nodes []nodeAPI, statuses []onced.ClusterStatus, errs []err
 			r.Problems = append(r.Problems, s.NodeID+" belongs to another cluster, or to none yet")
 		}
 	}
+	r.addBackups(statuses)
 	if len(r.Problems) > 0 && r.Health == onced.Healthy {
 		r.Health = onced.Degraded
 	}
 	return r, true
+}
+
+// addBackups takes the state of the backups from other nodes if the report has none. A leader of an older release
+// neither makes backups nor reports them.
+func (r *statusReport) addBackups(statuses []onced.ClusterStatus) {
+	if _, interval := r.NewestBackup(); interval > 0 {
+		return
+	}
+	for _, s := range statuses {
+		for _, m := range s.Members {
+			i := slices.IndexFunc(r.Members, func(own onced.Member) bool { return own.ID == m.ID && !own.Down() })
+			if i >= 0 && m.Backup != nil && s.ClusterID == r.ClusterID {
+				r.Members[i].Backup = m.Backup
+			}
+		}
+	}
+	r.AssessBackups(time.Now())
 }
 
 // knowledge rates how much a node knows about the cluster. The leader knows most. A node that cannot reach the others
