@@ -1,50 +1,114 @@
 # Alerts for an onced cluster. docs/operations.md#alerts says what to do about each.
-# The scrape job of the nodes is called "onced" here, and that of the gateways "onced-gateway".
+# The scrape job of the nodes must be called "onced", and that of the gateways "onced-gateway".
+# If there are several clusters, their targets must differ in the label "namespace".
 groups:
   - name: onced
     rules:
       - alert: OncedNoLeader
-        expr: sum(onced_leader) < 1 or absent(onced_leader)
+        expr: |
+          max by (namespace, job) (onced_leader or 0 * up{job="onced"}) == 0
+          or absent(onced_leader or up{job="onced"})
         for: 15s
         labels: {severity: critical}
         annotations: {summary: "The cluster has no leader, and protected requests fail."}
       - alert: OncedCallsUndecided
-        expr: sum(increase(onced_undecided_calls_total[5m])) > 0
-        for: 2m
+        expr: sum by (namespace, job) (rate(onced_undecided_calls_total[2m])) > 0
+        for: 3m
         labels: {severity: critical}
         annotations: {summary: "The cluster does not decide on calls in time."}
+      - alert: OncedGatewayCannotReserve
+        expr: rate(onced_unavailable_total{job="onced-gateway"}[2m]) > 0
+        for: 3m
+        labels: {severity: critical}
+        annotations: {summary: "{{ $labels.instance }} cannot use the cluster, and protected requests fail."}
+      - alert: OncedDiskAlmostFull
+        expr: onced_disk_free_bytes < 2 * onced_disk_floor_bytes
+        for: 5m
+        labels: {severity: critical}
+        annotations: {summary: "The disk of {{ $labels.instance }} is almost full."}
       - alert: OncedNodeDown
         expr: up{job="onced"} == 0
         for: 1m
         labels: {severity: warning}
         annotations: {summary: "{{ $labels.instance }} does not respond."}
+      - alert: OncedNodeMissing
+        expr: count by (namespace, job) (up{job="onced"}) < max by (namespace, job) (onced_voters)
+        for: 5m
+        labels: {severity: warning}
+        annotations: {summary: "The cluster has more members than Prometheus knows."}
+      - alert: OncedTooFewVoters
+        expr: max by (namespace, job) (onced_voters) == 2
+        for: 30m
+        labels: {severity: warning}
+        annotations: {summary: "The cluster has only two voters, and stops if either of them fails."}
       - alert: OncedNodeNotReady
         expr: onced_ready == 0
         for: 2m
         labels: {severity: warning}
         annotations: {summary: "{{ $labels.instance }} is not ready."}
+      - alert: OncedGatewayDown
+        expr: up{job="onced-gateway"} == 0
+        for: 1m
+        labels: {severity: warning}
+        annotations: {summary: "The gateway {{ $labels.instance }} does not respond."}
+      - alert: OncedGatewayOverloaded
+        expr: rate(onced_gateway_overloaded_total{reason!="slow_body"}[2m]) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations: {summary: "{{ $labels.instance }} refuses requests because of {{ $labels.reason }}."}
       - alert: OncedOutcomesUnknown
-        expr: max by (route) (onced_unknown_oldest_seconds) > 300
+        expr: max by (namespace, job, route) (onced_unknown_oldest_seconds) > 300
         labels: {severity: warning}
         annotations: {summary: "Operations of {{ $labels.route }} may have happened, and someone must check."}
       - alert: OncedLookupsFail
+        # The second line finds the first event, which creates the time series.
         expr: |
-          increase(onced_gateway_probes_total{result="failed"}[10m]) > 0 or
-          (onced_gateway_probes_total{result="failed"} unless onced_gateway_probes_total offset 10m)
+          increase(onced_gateway_probes_total{result="failed"}[10m]) > 0
+          or (onced_gateway_probes_total{result="failed"} unless onced_gateway_probes_total offset 10m)
         labels: {severity: warning}
         annotations: {summary: "Lookups of {{ $labels.route }} do not settle outcomes."}
-      - alert: OncedDiskAlmostFull
-        expr: onced_disk_free_bytes < 2 * onced_disk_floor_bytes
-        for: 5m
-        labels: {severity: warning}
-        annotations: {summary: "The disk of {{ $labels.instance }} is almost full."}
-      - alert: OncedElectionsRepeat
-        expr: max(changes(onced_term[15m])) > 3
-        labels: {severity: warning}
-        annotations: {summary: "The cluster elects new leaders repeatedly."}
       - alert: OncedResponsesLost
+        # The second line finds the first event, which creates the time series.
         expr: |
-          increase(onced_gateway_blobs_total{event=~"not_kept|missing|damaged|unreadable"}[10m]) > 0 or
-          (onced_gateway_blobs_total{event=~"not_kept|missing|damaged|unreadable"} unless onced_gateway_blobs_total offset 10m)
+          increase(onced_gateway_blobs_total{event=~"not_kept|missing|damaged|unreadable"}[10m]) > 0
+          or (onced_gateway_blobs_total{event=~"not_kept|missing|damaged|unreadable"} unless onced_gateway_blobs_total offset 10m)
         labels: {severity: warning}
         annotations: {summary: "Large responses cannot be stored or replayed."}
+      - alert: OncedWritesSlow
+        expr: histogram_quantile(0.9, sum by (namespace, job, le) (rate(onced_write_duration_seconds_bucket[5m]))) > 0.2
+        for: 10m
+        labels: {severity: warning}
+        annotations: {summary: "One write in ten takes longer than 200 ms."}
+      - alert: OncedElectionsRepeat
+        # A node reports term 0 while it starts.
+        expr: max by (namespace, job) (changes((onced_term > 0)[15m:15s])) > 3
+        labels: {severity: warning}
+        annotations: {summary: "The cluster elects new leaders repeatedly."}
+      - alert: OncedDiskFillsUp
+        expr: predict_linear(onced_disk_free_bytes[6h], 24 * 3600) < onced_disk_floor_bytes
+        for: 1h
+        labels: {severity: warning}
+        annotations: {summary: "The disk of {{ $labels.instance }} will be full within a day."}
+      - alert: OncedBackupOld
+        expr: min by (namespace, job) (onced_backup_age_seconds) > 2 * max by (namespace, job) (onced_backup_interval_seconds)
+        for: 10m
+        labels: {severity: warning}
+        annotations: {summary: "The newest backup is more than twice as old as the schedule allows."}
+      - alert: OncedBackupsFail
+        expr: increase(onced_backup_failures_total[1h]) > 0
+        labels: {severity: warning}
+        annotations: {summary: "A scheduled backup failed on {{ $labels.instance }}."}
+      - alert: OncedCertificateExpires
+        # onced status has the same rule.
+        expr: |
+          onced_certificate_expiry_timestamp_seconds - time()
+          < clamp_max((onced_certificate_expiry_timestamp_seconds - onced_certificate_issue_timestamp_seconds) / 4, 14 * 86400)
+        labels: {severity: warning}
+        annotations: {summary: "The certificate in {{ $labels.setting }} of {{ $labels.instance }} expires soon or has expired."}
+      - alert: OncedUpgradeUnfinished
+        expr: |
+          max by (namespace, job) (onced_feature_level_supported) > max by (namespace, job) (onced_feature_level)
+          or count by (namespace, job) (count by (namespace, job, version) (onced_build_info)) > 1
+        for: 1d
+        labels: {severity: warning}
+        annotations: {summary: "An upgrade began more than a day ago and is not finished."}

@@ -63,8 +63,13 @@ func (u *upstream) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	fmt.Fprintf(w, "charge %d for %s", n, path)
 }
 
-// lookUp tells a gateway whether a charge happened. Charges for /slow/lost never did.
+// lookUp tells a gateway whether a charge happened. Charges for /slow/lost never did, and lookups
+// for paths that begin with /slow/unclear fail.
 func (u *upstream) lookUp(w http.ResponseWriter, path string) {
+	if strings.HasPrefix(path, "/slow/unclear") {
+		w.WriteHeader(http.StatusInternalServerError)
+		return
+	}
 	if u.count(path) == 0 || path == "/slow/lost" && u.count(path) == 1 {
 		w.Header().Set("Onced-Outcome", "not-executed")
 		w.WriteHeader(http.StatusNotFound)

@@ -88,3 +88,23 @@ func TestNames(t *testing.T) {
 		}
 	}
 }
+
+type unreachable struct{ onced.Keeper }
+
+func (unreachable) Reserve(context.Context, onced.ReserveRequest) (onced.ReserveResult, error) {
+	return onced.ReserveResult{}, onced.Problemf(onced.CodeUnavailable, "no node responds")
+}
+
+// TestUnavailable checks that a failed reserve counts, unless its caller has canceled it.
+func TestUnavailable(t *testing.T) {
+	m := New(Options{Registry: prometheus.NewRegistry()})
+	ctx, cancel := context.WithCancel(t.Context())
+	m.Keeper(unreachable{}).Reserve(ctx, onced.ReserveRequest{})
+	cancel()
+	m.Keeper(unreachable{}).Reserve(ctx, onced.ReserveRequest{})
+	w := httptest.NewRecorder()
+	m.Handler().ServeHTTP(w, httptest.NewRequest("GET", "/metrics", nil))
+	if !strings.Contains(w.Body.String(), "\nonced_unavailable_total 1\n") {
+		t.Errorf("want 1 unavailable reserve in\n%s", w.Body)
+	}
+}

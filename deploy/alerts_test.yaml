@@ -1,0 +1,339 @@
+# Each alert has a case in which it fires and one in which it does not. Samples are one minute apart.
+# Run the cases with: promtool test rules deploy/alerts_test.yaml
+rule_files: [alerts.yaml]
+tests:
+  - name: an election, then a lost majority
+    interval: 1m
+    input_series:
+      - {series: 'onced_leader{job="onced", instance="n1"}', values: 1 0 1 0 0}
+    alert_rule_test:
+      - {alertname: OncedNoLeader, eval_time: 1m, exp_alerts: []}
+      - {alertname: OncedNoLeader, eval_time: 2m, exp_alerts: []}
+      - alertname: OncedNoLeader
+        eval_time: 4m
+        exp_alerts:
+          - exp_labels: {severity: critical, job: onced}
+            exp_annotations: {summary: "The cluster has no leader, and protected requests fail."}
+
+  - name: a healthy cluster does not hide one that is down
+    interval: 1m
+    input_series:
+      - {series: 'onced_leader{job="onced", instance="n1", namespace="a"}', values: 1 1}
+      - {series: 'up{job="onced", instance="n1", namespace="a"}', values: 1 1}
+      - {series: 'up{job="onced", instance="n1", namespace="b"}', values: 0 0}
+    alert_rule_test:
+      - alertname: OncedNoLeader
+        eval_time: 1m
+        exp_alerts:
+          - exp_labels: {severity: critical, job: onced, namespace: b}
+            exp_annotations: {summary: "The cluster has no leader, and protected requests fail."}
+
+  - name: there are no nodes
+    interval: 1m
+    alert_rule_test:
+      - alertname: OncedNoLeader
+        eval_time: 1m
+        exp_alerts:
+          - exp_labels: {severity: critical}
+            exp_annotations: {summary: "The cluster has no leader, and protected requests fail."}
+
+  - name: one failover, then lasting failures
+    interval: 1m
+    input_series:
+      - {series: 'onced_undecided_calls_total{job="onced", instance="n1"}', values: 0 9x9 10+5x9}
+    alert_rule_test:
+      - {alertname: OncedCallsUndecided, eval_time: 4m, exp_alerts: []}
+      - alertname: OncedCallsUndecided
+        eval_time: 15m
+        exp_alerts:
+          - exp_labels: {severity: critical, job: onced}
+            exp_annotations: {summary: "The cluster does not decide on calls in time."}
+
+  - name: one failed request, then a revoked token
+    interval: 1m
+    input_series:
+      - {series: 'onced_unavailable_total{job="onced-gateway", instance="g1"}', values: 0 1x9 10+5x9}
+    alert_rule_test:
+      - {alertname: OncedGatewayCannotReserve, eval_time: 4m, exp_alerts: []}
+      - alertname: OncedGatewayCannotReserve
+        eval_time: 15m
+        exp_alerts:
+          - exp_labels: {severity: critical, job: onced-gateway, instance: g1}
+            exp_annotations: {summary: "g1 cannot use the cluster, and protected requests fail."}
+
+  - name: the free space falls below twice the minimum
+    interval: 1m
+    input_series:
+      - {series: 'onced_disk_free_bytes{job="onced", instance="n1"}', values: 200x9 199x9}
+      - {series: 'onced_disk_floor_bytes{job="onced", instance="n1"}', values: 100x19}
+    alert_rule_test:
+      - {alertname: OncedDiskAlmostFull, eval_time: 14m, exp_alerts: []}
+      - alertname: OncedDiskAlmostFull
+        eval_time: 15m
+        exp_alerts:
+          - exp_labels: {severity: critical, job: onced, instance: n1}
+            exp_annotations: {summary: "The disk of n1 is almost full."}
+
+  - name: a restart of a node, then a crash
+    interval: 1m
+    input_series:
+      - {series: 'up{job="onced", instance="n1"}', values: 1 0 1 0 0}
+      - {series: 'up{job="other", instance="n1"}', values: 0x4}
+    alert_rule_test:
+      - {alertname: OncedNodeDown, eval_time: 1m, exp_alerts: []}
+      - alertname: OncedNodeDown
+        eval_time: 4m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: onced, instance: n1}
+            exp_annotations: {summary: "n1 does not respond."}
+
+  - name: a pod disappears
+    interval: 1m
+    input_series:
+      - {series: 'onced_voters{job="onced", instance="n1"}', values: 3x20}
+      - {series: 'up{job="onced", instance="n1"}', values: 1x20}
+      - {series: 'up{job="onced", instance="n2"}', values: 1x20}
+      - {series: 'up{job="onced", instance="n3"}', values: 1x9 stale}
+    alert_rule_test:
+      - {alertname: OncedNodeMissing, eval_time: 14m, exp_alerts: []}
+      - alertname: OncedNodeMissing
+        eval_time: 15m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: onced}
+            exp_annotations: {summary: "The cluster has more members than Prometheus knows."}
+
+  - name: a member is removed and not replaced
+    interval: 1m
+    input_series:
+      - {series: 'onced_voters{job="onced", instance="n1"}', values: 3x39 2x40}
+    alert_rule_test:
+      - {alertname: OncedTooFewVoters, eval_time: 60m, exp_alerts: []}
+      - alertname: OncedTooFewVoters
+        eval_time: 70m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: onced}
+            exp_annotations: {summary: "The cluster has only two voters, and stops if either of them fails."}
+
+  - name: a single node is intended
+    interval: 1m
+    input_series:
+      - {series: 'onced_voters{job="onced", instance="n1"}', values: 1x40}
+    alert_rule_test:
+      - {alertname: OncedTooFewVoters, eval_time: 40m, exp_alerts: []}
+
+  - name: a node starts, and later falls behind
+    interval: 1m
+    input_series:
+      - {series: 'onced_ready{job="onced", instance="n1"}', values: 0 0 1 1 1 0 0 0}
+    alert_rule_test:
+      - {alertname: OncedNodeNotReady, eval_time: 1m, exp_alerts: []}
+      - {alertname: OncedNodeNotReady, eval_time: 4m, exp_alerts: []}
+      - alertname: OncedNodeNotReady
+        eval_time: 7m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: onced, instance: n1}
+            exp_annotations: {summary: "n1 is not ready."}
+
+  - name: a restart of a gateway, then a crash
+    interval: 1m
+    input_series:
+      - {series: 'up{job="onced-gateway", instance="g1"}', values: 1 0 1 0 0}
+      - {series: 'up{job="onced", instance="n1"}', values: 0x4}
+    alert_rule_test:
+      - {alertname: OncedGatewayDown, eval_time: 1m, exp_alerts: []}
+      - alertname: OncedGatewayDown
+        eval_time: 4m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: onced-gateway, instance: g1}
+            exp_annotations: {summary: "The gateway g1 does not respond."}
+
+  - name: slow clients, then a slow service
+    interval: 1m
+    input_series:
+      - {series: 'onced_gateway_overloaded_total{job="onced", instance="n1", reason="slow_body"}', values: 0+1x20}
+      - {series: 'onced_gateway_overloaded_total{job="onced", instance="n1", reason="max_concurrent"}', values: 1x10 2+1x9}
+    alert_rule_test:
+      - {alertname: OncedGatewayOverloaded, eval_time: 10m, exp_alerts: []}
+      - alertname: OncedGatewayOverloaded
+        eval_time: 17m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: onced, instance: n1, reason: max_concurrent}
+            exp_annotations: {summary: "n1 refuses requests because of max_concurrent."}
+
+  - name: two nodes report a key until it is settled
+    interval: 1m
+    input_series:
+      - {series: 'onced_unknown_oldest_seconds{job="onced", instance="n1", route="POST /charge"}', values: 0+60x6 stale}
+      - {series: 'onced_unknown_oldest_seconds{job="onced", instance="n2", route="POST /charge"}', values: 0+60x6 stale}
+    alert_rule_test:
+      - {alertname: OncedOutcomesUnknown, eval_time: 5m, exp_alerts: []}
+      - alertname: OncedOutcomesUnknown
+        eval_time: 6m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: onced, route: POST /charge}
+            exp_annotations: {summary: "Operations of POST /charge may have happened, and someone must check."}
+      - {alertname: OncedOutcomesUnknown, eval_time: 7m, exp_alerts: []}
+
+  - name: the first and the second failed lookup
+    interval: 1m
+    input_series:
+      - {series: 'onced_gateway_probes_total{job="onced", instance="n1", route="POST /charge", result="found"}', values: 1+1x30}
+      - {series: 'onced_gateway_probes_total{job="onced", instance="n1", route="POST /charge", result="failed"}', values: _ _ 1x20 2}
+    alert_rule_test:
+      - {alertname: OncedLookupsFail, eval_time: 1m, exp_alerts: []}
+      - alertname: OncedLookupsFail
+        eval_time: 2m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: onced, instance: n1, route: POST /charge, result: failed}
+            exp_annotations: {summary: "Lookups of POST /charge do not settle outcomes."}
+      - {alertname: OncedLookupsFail, eval_time: 20m, exp_alerts: []}
+      - alertname: OncedLookupsFail
+        eval_time: 23m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: onced, instance: n1, route: POST /charge, result: failed}
+            exp_annotations: {summary: "Lookups of POST /charge do not settle outcomes."}
+
+  - name: the first and the second lost response
+    interval: 1m
+    input_series:
+      - {series: 'onced_gateway_blobs_total{job="onced", instance="n1", event="kept"}', values: 1+1x30}
+      - {series: 'onced_gateway_blobs_total{job="onced", instance="n1", event="not_kept"}', values: _ _ 1x20 2}
+    alert_rule_test:
+      - {alertname: OncedResponsesLost, eval_time: 1m, exp_alerts: []}
+      - alertname: OncedResponsesLost
+        eval_time: 2m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: onced, instance: n1, event: not_kept}
+            exp_annotations: {summary: "Large responses cannot be stored or replayed."}
+      - {alertname: OncedResponsesLost, eval_time: 20m, exp_alerts: []}
+      - alertname: OncedResponsesLost
+        eval_time: 23m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: onced, instance: n1, event: not_kept}
+            exp_annotations: {summary: "Large responses cannot be stored or replayed."}
+
+  - name: 5 percent of the writes are slow, then half of them
+    interval: 1m
+    input_series:
+      - {series: 'onced_write_duration_seconds_bucket{job="onced", instance="n1", le="0.2"}', values: 0+95x20 1950+50x19}
+      - {series: 'onced_write_duration_seconds_bucket{job="onced", instance="n1", le="0.4"}', values: 0+100x40}
+      - {series: 'onced_write_duration_seconds_bucket{job="onced", instance="n1", le="+Inf"}', values: 0+100x40}
+    alert_rule_test:
+      - {alertname: OncedWritesSlow, eval_time: 20m, exp_alerts: []}
+      - alertname: OncedWritesSlow
+        eval_time: 35m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: onced}
+            exp_annotations: {summary: "One write in ten takes longer than 200 ms."}
+
+  - name: a rolling restart, then another election
+    interval: 1m
+    input_series:
+      - {series: 'onced_term{job="onced", instance="n1"}', values: 2 3 0 3 4 5 5 6}
+    alert_rule_test:
+      - {alertname: OncedElectionsRepeat, eval_time: 6m, exp_alerts: []}
+      - alertname: OncedElectionsRepeat
+        eval_time: 7m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: onced}
+            exp_annotations: {summary: "The cluster elects new leaders repeatedly."}
+
+  - name: a disk that is full after 40 hours
+    interval: 1m
+    input_series:
+      - {series: 'onced_disk_free_bytes{job="onced", instance="n1"}', values: 2500-1x1100}
+      - {series: 'onced_disk_floor_bytes{job="onced", instance="n1"}', values: 100x1100}
+    alert_rule_test:
+      - {alertname: OncedDiskFillsUp, eval_time: 15h, exp_alerts: []}
+      - alertname: OncedDiskFillsUp
+        eval_time: 18h
+        exp_alerts:
+          - exp_labels: {severity: warning, job: onced, instance: n1}
+            exp_annotations: {summary: "The disk of n1 will be full within a day."}
+
+  - name: one node has a recent backup, until that is old too
+    interval: 1m
+    input_series:
+      - {series: 'onced_backup_age_seconds{job="onced", instance="n1"}', values: 0+60x140}
+      - {series: 'onced_backup_age_seconds{job="onced", instance="n2"}', values: 90000+60x140}
+      - {series: 'onced_backup_interval_seconds{job="onced", instance="n1"}', values: 3600x140}
+    alert_rule_test:
+      - {alertname: OncedBackupOld, eval_time: 125m, exp_alerts: []}
+      - alertname: OncedBackupOld
+        eval_time: 135m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: onced}
+            exp_annotations: {summary: "The newest backup is more than twice as old as the schedule allows."}
+
+  - name: one backup fails
+    interval: 1m
+    input_series:
+      - {series: 'onced_backup_failures_total{job="onced", instance="n1"}', values: 0x4 1x70}
+    alert_rule_test:
+      - {alertname: OncedBackupsFail, eval_time: 4m, exp_alerts: []}
+      - alertname: OncedBackupsFail
+        eval_time: 5m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: onced, instance: n1}
+            exp_annotations: {summary: "A scheduled backup failed on n1."}
+      - {alertname: OncedBackupsFail, eval_time: 70m, exp_alerts: []}
+
+  - name: a certificate for a year has 14 days left after 10 minutes
+    interval: 1m
+    input_series:
+      - {series: 'onced_certificate_expiry_timestamp_seconds{job="onced", instance="n1", setting="http_tls_cert"}', values: 1210200x20}
+      - {series: 'onced_certificate_issue_timestamp_seconds{job="onced", instance="n1", setting="http_tls_cert"}', values: -30000000x20}
+    alert_rule_test:
+      - {alertname: OncedCertificateExpires, eval_time: 10m, exp_alerts: []}
+      - alertname: OncedCertificateExpires
+        eval_time: 11m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: onced, instance: n1, setting: http_tls_cert}
+            exp_annotations: {summary: "The certificate in http_tls_cert of n1 expires soon or has expired."}
+
+  - name: a certificate for an hour
+    interval: 1m
+    input_series:
+      - {series: 'onced_certificate_expiry_timestamp_seconds{job="onced", instance="n1", setting="http_tls_cert"}', values: 3600x70}
+      - {series: 'onced_certificate_issue_timestamp_seconds{job="onced", instance="n1", setting="http_tls_cert"}', values: 0x70}
+    alert_rule_test:
+      - {alertname: OncedCertificateExpires, eval_time: 45m, exp_alerts: []}
+      - alertname: OncedCertificateExpires
+        eval_time: 46m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: onced, instance: n1, setting: http_tls_cert}
+            exp_annotations: {summary: "The certificate in http_tls_cert of n1 expires soon or has expired."}
+      - alertname: OncedCertificateExpires
+        eval_time: 70m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: onced, instance: n1, setting: http_tls_cert}
+            exp_annotations: {summary: "The certificate in http_tls_cert of n1 expires soon or has expired."}
+
+  - name: the feature level rises after 25 hours
+    interval: 1m
+    input_series:
+      - {series: 'onced_feature_level_supported{job="onced", instance="n1"}', values: 3x1510}
+      - {series: 'onced_feature_level{job="onced", instance="n1"}', values: 2x1500 3x9}
+    alert_rule_test:
+      - {alertname: OncedUpgradeUnfinished, eval_time: 23h, exp_alerts: []}
+      - alertname: OncedUpgradeUnfinished
+        eval_time: 25h
+        exp_alerts:
+          - exp_labels: {severity: warning, job: onced}
+            exp_annotations: {summary: "An upgrade began more than a day ago and is not finished."}
+      - {alertname: OncedUpgradeUnfinished, eval_time: 25h5m, exp_alerts: []}
+
+  - name: the last node is upgraded after 25 hours
+    interval: 1m
+    input_series:
+      - {series: 'onced_build_info{job="onced", instance="n1", version="v1.1.0"}', values: 1x1510}
+      - {series: 'onced_build_info{job="onced", instance="n2", version="v1.0.0"}', values: 1x1500 stale}
+      - {series: 'onced_build_info{job="onced", instance="n2", version="v1.1.0"}', values: _x1501 1x9}
+    alert_rule_test:
+      - {alertname: OncedUpgradeUnfinished, eval_time: 23h, exp_alerts: []}
+      - alertname: OncedUpgradeUnfinished
+        eval_time: 25h
+        exp_alerts:
+          - exp_labels: {severity: warning, job: onced}
+            exp_annotations: {summary: "An upgrade began more than a day ago and is not finished."}
+      - {alertname: OncedUpgradeUnfinished, eval_time: 25h5m, exp_alerts: []}
