@@ -112,7 +112,7 @@ func (a *applier) countApplied(logs []*raft.Log) (int, error) {
 	for n < len(logs) && logs[n].Index <= applied {
 		if logs[n].Term > term {
 			return 0, fmt.Errorf("%w: Raft's log has lost entries that are in the table, which ends at entry %d of term %d, "+
-				"while entry %d has term %d; remove this data directory and join the cluster again as a new node",
+				"while entry %d has term %d; empty this data directory, and start the node with --replace and its name",
 				store.ErrDamaged, applied, term, logs[n].Index, logs[n].Term)
 		}
 		n++

@@ -37,7 +37,7 @@ var (
 )
 
 // rejoinAdvice tells an operator how to repair a node whose data directory is unusable.
-const rejoinAdvice = "remove this data directory and join the cluster again as a new node"
+const rejoinAdvice = "empty this data directory, and start the node with --replace and its name"
 
 // Options are the settings of Open.
 type Options struct {

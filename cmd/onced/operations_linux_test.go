@@ -1,0 +1,261 @@
+package main
+
+import (
+	"fmt"
+	"math/rand/v2"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+	"syscall"
+	"testing"
+)
+
+// TestOperationsGuide follows docs/operations.md from the setup of a cluster to its recovery. It takes all commands and
+// settings from that page, and fails if the page has a command that it did not run.
+func TestOperationsGuide(t *testing.T) {
+	g := newGuide(t)
+	g.setUp()
+	g.inspect()
+	g.upgrade()
+	g.changeMembers()
+	g.restore()
+	g.recover()
+	g.checkCoverage()
+}
+
+func (g *guide) setUp() {
+	g.run(1, "onced secret /etc/onced/secret", "")
+	g.run(1, "onced secret /etc/onced/gateway-secret", "")
+	token, operator, _ := strings.Cut(g.run(1, "onced token new --tenant ops", "onced_"), "\n")
+	gatewayToken, gateway, _ := strings.Cut(g.run(1, "onced token new --tenant edge", "onced_"), "\n")
+	g.write(1, "/etc/onced/tokens", operator+gateway)
+	g.write(1, "/etc/onced/gateway-token", gatewayToken)
+	g.exports = g.command("export ONCED_NODES") + "\n" + strings.Replace(g.command("export ONCED_TOKEN"), "onced_whn5…", token, 1)
+	g.startAll()
+	g.clusterID = hexID.FindString(g.run(1, "onced status", "healthy"))
+
+	service := newUpstream(g.t)
+	close(service.release)
+	g.write(1, "/etc/onced/gateway.yaml", strings.Replace(g.settings("nodes:"), "http://127.0.0.1:3000", service.URL, 1))
+	g.gateway = g.start(1, "onced gateway --config").gateway
+	g.charge("false")
+}
+
+func (g *guide) inspect() {
+	g.run(1, "onced serve --help", "--replace")
+	g.run(1, "onced status --ready", "ready")
+	g.run(1, "curl http://NODE", "", "NODE", "10.0.0.1")
+	digest := strings.TrimSpace(g.run(1, "printf", ""))
+	g.run(1, "onced keys list --all-tenants --digest", "order-42", "DIGEST", digest)
+	g.run(1, "onced keys get", "completed", "get", "get --tenant acme order-42")
+}
+
+func (g *guide) upgrade() {
+	g.run(2, "onced version", "feature level")
+	g.stop(3)
+	if out, err := g.shell(2, "onced upgrade check n2"); err == nil || !strings.Contains(out, "NOT SAFE") {
+		g.t.Errorf("the check must fail while n3 is down, but got the error %v:\n%s", err, out)
+	}
+	g.serve(3, serveNode)
+	g.run(2, "onced upgrade check n2", "safe: you can stop n2 now")
+	g.stop(2)
+	g.charge("true")
+	waitReady(g.t, g.serve(2, serveNode).api)
+}
+
+func (g *guide) changeMembers() {
+	waitReady(g.t, g.serve(4, serveNode).api)
+	g.run(1, "onced members list", "n4")
+	g.run(1, "onced members remove --reason", "n4")
+	if code := g.nodes[4].exit(g.t); code != exitRefused {
+		g.t.Errorf("the removed node has the exit code %d", code)
+	}
+
+	g.loseDisks(3)
+	g.serve(3, serveNode+" --replace n3").waitLine(g.t, "member n3 has been silent for")
+	g.stop(3)
+	g.run(1, "onced members remove n3", "n3") // The tests of package cluster wait for the whole minute.
+	waitReady(g.t, g.serve(3, serveNode+" --replace n3").api)
+	g.run(1, "onced status", "healthy")
+}
+
+func (g *guide) restore() {
+	g.run(1, "onced backup /backups", "")
+	g.loseDisks(1, 2, 3)
+	g.clusterID = hexID.FindString(g.run(1, "onced restore --data-dir /var/lib/onced --node-id n1 /backups", "Created"))
+	g.rebuildFrom(1)
+}
+
+func (g *guide) recover() {
+	g.loseDisks(1, 3)
+	g.stop(2)
+	_, created, _ := strings.Cut(g.run(2, "onced recover", "Created", "--node-id n2", "--node-id n2 <<<"+g.clusterID), "Created")
+	g.clusterID = hexID.FindString(created)
+	g.rebuildFrom(2)
+}
+
+// guide runs the commands of docs/operations.md. Machine i has a loopback address instead of 10.0.0.i, and its own data
+// directory and onced.yaml. The machines share all other files.
+type guide struct {
+	t        *testing.T
+	page     string
+	commands []string // on the page, sorted
+	used     []string
+	dir      string
+	network  string // the prefix of the machines' addresses
+
+	exports   string // runs before each command
+	clusterID string
+	nodes     map[int]*process
+	gateway   string // URL
+}
+
+const serveNode = "onced serve --config /etc/onced/onced.yaml"
+
+var hexID = regexp.MustCompile(`[0-9a-f]{32}`)
+
+func newGuide(t *testing.T) *guide {
+	if _, err := exec.LookPath("curl"); err != nil {
+		t.Skip(err)
+	}
+	g := &guide{
+		t: t, page: readFile(t, root+"/docs/operations.md"), dir: t.TempDir(), nodes: map[int]*process{},
+		network: fmt.Sprintf("127.%d.%d.", 1+rand.N(250), rand.N(250)),
+	}
+	for _, block := range g.blocks("sh") {
+		g.commands = append(g.commands, strings.Split(strings.ReplaceAll(strings.TrimSpace(block), "\\\n", ""), "\n")...)
+	}
+	for _, m := range regexp.MustCompile("`((?:onced|curl)\\s[^`]+)`").FindAllStringSubmatch(g.page, -1) {
+		g.commands = append(g.commands, oneLine(m[1]))
+	}
+	slices.Sort(g.commands)
+	return g
+}
+
+// blocks returns the code blocks in a language, without their indentation.
+func (g *guide) blocks(language string) (blocks []string) {
+	for _, m := range regexp.MustCompile("(?s)( *)```"+language+"(\n.*?)```").FindAllStringSubmatch(g.page, -1) {
+		blocks = append(blocks, strings.ReplaceAll(m[2], "\n"+m[1], "\n")[1:])
+	}
+	return blocks
+}
+
+// find returns the first text that begins with prefix.
+func (g *guide) find(texts []string, prefix string) string {
+	g.t.Helper()
+	i := slices.IndexFunc(texts, func(text string) bool { return strings.HasPrefix(text, prefix) })
+	if i < 0 {
+		g.t.Fatalf("the page does not contain %q", prefix)
+	}
+	g.used = append(g.used, texts[i])
+	return texts[i]
+}
+
+func (g *guide) command(prefix string) string  { return g.find(g.commands, prefix) }
+func (g *guide) settings(prefix string) string { return g.find(g.blocks("yaml"), prefix) }
+
+// checkCoverage reports the commands that have not run. The text can also name a command without its arguments.
+func (g *guide) checkCoverage() {
+	for _, c := range g.commands {
+		if !slices.ContainsFunc(g.used, func(used string) bool { return strings.HasPrefix(used+" ", c+" ") }) {
+			g.t.Errorf("this test does not run the command %q", c)
+		}
+	}
+}
+
+// on replaces the addresses and paths in text with those of a machine.
+func (g *guide) on(machine int, text string) string {
+	own := fmt.Sprint(g.dir, "/n", machine)
+	return strings.NewReplacer("10.0.0.", g.network, "0.0.0.0", fmt.Sprint(g.network, machine),
+		"/etc/onced/onced.yaml", own+".yaml", "/var/lib/onced", own, "/etc/onced", g.dir, " /backups", " "+g.dir).Replace(text)
+}
+
+func (g *guide) write(machine int, path, content string) {
+	if err := os.WriteFile(g.on(machine, path), []byte(g.on(machine, content)), 0o600); err != nil {
+		g.t.Fatal(err)
+	}
+}
+
+func (g *guide) shell(machine int, script string) (string, error) {
+	cmd := exec.CommandContext(g.t.Context(), "bash", "-euo", "pipefail", "-c", g.on(machine, g.exports+"\n"+script))
+	cmd.Dir, cmd.Env = g.dir, append(plainEnv(), "PATH="+filepath.Dir(binary)+":"+os.Getenv("PATH"), "no_proxy=*")
+	out, err := cmd.CombinedOutput()
+	return string(out), err
+}
+
+// run runs the command that begins with prefix, and returns its output, which must contain want. The pairs in
+// replacements fill in placeholders.
+func (g *guide) run(machine int, prefix, want string, replacements ...string) string {
+	g.t.Helper()
+	command := strings.NewReplacer(replacements...).Replace(g.command(prefix))
+	out, err := g.shell(machine, command)
+	g.t.Logf("$ %s\n%.2000s", command, out)
+	if err != nil || !strings.Contains(out, want) {
+		g.t.Fatalf("got the error %v, want success and %q in the output", err, want)
+	}
+	return out
+}
+
+// start runs a command in the background.
+func (g *guide) start(machine int, prefix string, args ...string) *process {
+	g.t.Helper()
+	args = append(strings.Fields(g.on(machine, g.command(prefix)))[1:], args...)
+	return startProcess(g.t, []string{fmt.Sprint("ONCED_NODE_ID=n", machine)}, args...)
+}
+
+// serve writes the settings of a node, and starts it.
+func (g *guide) serve(machine int, prefix string, args ...string) *process {
+	g.t.Helper()
+	settings := g.settings("data_dir:")
+	if machine == 4 {
+		settings = regexp.MustCompile(`peers:.*\n`).ReplaceAllString(settings, g.settings("node_id: n4"))
+	}
+	if g.clusterID != "" {
+		settings += hexID.ReplaceAllString(g.settings("cluster_id:"), g.clusterID)
+	}
+	g.write(machine, "/etc/onced/onced.yaml", settings)
+	g.nodes[machine] = g.start(machine, prefix, args...)
+	return g.nodes[machine]
+}
+
+func (g *guide) startAll() {
+	for _, node := range []*process{g.serve(1, serveNode), g.serve(2, serveNode), g.serve(3, serveNode)} {
+		waitReady(g.t, node.api)
+	}
+}
+
+// rebuildFrom starts the only member of a new cluster, and adds the other nodes to it.
+func (g *guide) rebuildFrom(first int) {
+	waitReady(g.t, g.serve(first, serveNode).api)
+	for _, machine := range []int{first%3 + 1, (first+1)%3 + 1} {
+		waitReady(g.t, g.serve(machine, serveNode, "--replace", fmt.Sprint("n", machine)).api)
+	}
+	g.run(1, "onced status", "healthy")
+	g.charge("true")
+}
+
+func (g *guide) stop(machine int) {
+	g.nodes[machine].signal(g.t, syscall.SIGTERM)
+	g.nodes[machine].exit(g.t)
+}
+
+func (g *guide) loseDisks(machines ...int) {
+	for _, machine := range machines {
+		g.stop(machine)
+		if err := os.RemoveAll(g.on(machine, "/var/lib/onced")); err != nil {
+			g.t.Fatal(err)
+		}
+	}
+}
+
+// charge always sends the same request to the gateway, and checks whether the response is a replay.
+func (g *guide) charge(replayed string) {
+	g.t.Helper()
+	out, err := g.shell(1, "curl -fi -d 1 -H 'X-Account: acme' -H 'Idempotency-Key: order-42' "+g.gateway+"/charge")
+	if err != nil || !strings.Contains(out, "Idempotency-Replayed: "+replayed) {
+		g.t.Fatalf("got the error %v, want a response with Idempotency-Replayed: %s\n%s", err, replayed, out)
+	}
+}
