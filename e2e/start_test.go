@@ -42,7 +42,7 @@ func TestRefusedStart(t *testing.T) {
 	data := n.Data
 	n.Data += "-wiped"
 	c.must(n.Start())
-	wantExit(t, &n.Process, 2, "wiped", "--join")
+	wantExit(t, &n.Process, 2, "wiped", "--replace")
 	n.Data = data
 
 	secret(n, wrong)

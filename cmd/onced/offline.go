@@ -40,6 +40,15 @@ func offlineError(err error) error {
 	return err
 }
 
+// nextSteps is printed after a command has created a new cluster.
+const nextSteps = `
+Next steps:
+  1. If the nodes have the setting cluster_id, change it to the new ID.
+  2. Start this node as usual.
+  3. Start each other node with an empty data directory, and with --replace and
+     its own name.
+`
+
 type restoreCommand struct {
 	offlineFlags
 	File string `arg:"" optional:"" help:"Backup to restore, - for the standard input, or a directory to restore its newest scheduled backup."`
@@ -99,11 +108,7 @@ func (c *restoreCommand) restore(a *app, name string, file io.Reader, size int64
 It has the records of cluster %s up to log entry %d, written at %s.
 Records written after the backup are missing. If clients retry those requests,
 the operations run again.
-
-Start this node first:      onced serve --node-id %s --data-dir %s ...
-Then start the other nodes
-with empty directories:     onced serve --node-id NAME --join HOST:PORT ...
-`, id, c.NodeID, c.DataDir, origin.ClusterID, origin.Index, time.UnixMilli(origin.Clock).UTC().Format(time.RFC3339), c.NodeID, c.DataDir)
+`+nextSteps, id, c.NodeID, c.DataDir, origin.ClusterID, origin.Index, time.UnixMilli(origin.Clock).UTC().Format(time.RFC3339))
 	return nil
 }
 
@@ -146,9 +151,8 @@ func (c *recoverCommand) Run(a *app) (err error) {
 		return err
 	}
 	fmt.Fprintf(a.stdout, `
-Created the new cluster %s with node %s as its only member. Start the node as
-before. Then add every other node with an empty data directory and --join.
-`, id, c.NodeID)
+Created the new cluster %s with node %s as its only member.
+`+nextSteps, id, c.NodeID)
 	return nil
 }
 

@@ -45,9 +45,11 @@ func (g *guide) setUp() {
 }
 
 func (g *guide) inspect() {
+	g.run(1, "onced doctor", "0 errors", "doctor", "doctor || [ $? = 3 ]") // A busy disk causes a warning.
 	g.run(1, "onced serve --help", "--replace")
 	g.run(1, "onced status --ready", "ready")
-	g.run(1, "curl http://NODE", "", "NODE", "10.0.0.1")
+	g.run(1, "curl http://NODE", `"ready"`, "NODE", "10.0.0.1")
+	g.run(1, "curl http://GATEWAY", `"ready"`, "GATEWAY", "10.0.0.1")
 	digest := strings.TrimSpace(g.run(1, "printf", ""))
 	g.run(1, "onced keys list --all-tenants --digest", "order-42", "DIGEST", digest)
 	g.run(1, "onced keys get", "completed", "get", "get --tenant acme order-42")
