@@ -64,11 +64,13 @@ func (s *site) installRPM(m machine) {
 	// On Debian, rpm does not know the installed packages.
 	install := strings.Replace(s.documented("Fedora and Red Hat"), "rpm ", "rpm --nodeps ", 1)
 	m.run("%s", install)
-	m.write("/etc/onced/onced.yaml", "data_dir: /var/lib/onced")
+	m.write("/etc/onced/onced.yaml", "data_dir: /var/lib/onced\nbackup_dir: /var/backups/onced")
 	m.run("systemctl enable --now onced")
 	m.await("onced status --ready")
+	m.await("ls /var/backups/onced/*.backup") // the unit allows scheduled backups
 	m.upgradePackage("onced", install)
 	m.removePackage("rpm --erase onced")
+	m.run("ls /var/backups/onced/*.backup")
 	s.t.Log("rpm installed, upgraded, and removed the package")
 }
 
