@@ -153,8 +153,11 @@ func TestImportRedis(t *testing.T) {
 	cli("del", prefix+"vanishes", prefix+"hash")
 	leader := c.leader()
 	leader.Kill()
+	c.must(leader.Start()) // The import begins during the election.
 	command.run("--unreadable-as-unknown").want(t, 0, "2 added, 1 updated", "0 failed")
-	c.start(leader)
+	ctx, cancel := context.WithTimeout(t.Context(), timeout)
+	defer cancel()
+	c.must(c.WaitReady(ctx, leader))
 
 	wantReplays(t, keys, func(i int) reply { return post(gateway, "/charge", fmt.Sprint("order-", i), "{}") })
 	for key, want := range map[string]string{
