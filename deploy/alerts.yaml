@@ -37,10 +37,10 @@ groups:
         labels: {severity: warning}
         annotations: {summary: "The cluster has more members than Prometheus knows."}
       - alert: OncedTooFewVoters
-        expr: max by (namespace, job) (onced_voters) == 2
+        expr: max by (namespace, job) (onced_voters > 0) < 3
         for: 30m
         labels: {severity: warning}
-        annotations: {summary: "The cluster has only two voters, and stops if either of them fails."}
+        annotations: {summary: "The cluster has fewer than three voters, and stops if one of them fails."}
       - alert: OncedNodeNotReady
         expr: onced_ready == 0
         for: 2m

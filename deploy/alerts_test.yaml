@@ -112,14 +112,18 @@ tests:
         eval_time: 70m
         exp_alerts:
           - exp_labels: {severity: warning, job: onced}
-            exp_annotations: {summary: "The cluster has only two voters, and stops if either of them fails."}
+            exp_annotations: {summary: "The cluster has fewer than three voters, and stops if one of them fails."}
 
-  - name: a single node is intended
+  - name: nobody joins the first node after a restore
     interval: 1m
     input_series:
       - {series: 'onced_voters{job="onced", instance="n1"}', values: 1x40}
     alert_rule_test:
-      - {alertname: OncedTooFewVoters, eval_time: 40m, exp_alerts: []}
+      - alertname: OncedTooFewVoters
+        eval_time: 40m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: onced}
+            exp_annotations: {summary: "The cluster has fewer than three voters, and stops if one of them fails."}
 
   - name: a node starts, and later falls behind
     interval: 1m
