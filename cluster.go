@@ -56,7 +56,7 @@ type Member struct {
 	Role    string `json:"role"` // leader, follower, learner, or down if it does not respond
 
 	AppliedIndex uint64 `json:"applied_index,omitempty"` // 0 if it is unknown
-	NotReady     string `json:"not_ready,omitempty"`     // why the node is not ready, or "" if it is ready or down
+	NotReady     string `json:"not_ready,omitempty"`     // why the node is not ready, or "" if it is ready or nothing responds
 	MemberInfo
 }
 

@@ -8,7 +8,8 @@ type Diagnosis struct {
 // NodeDiagnosis contains what a node has measured for onced doctor. It contains no secrets.
 type NodeDiagnosis struct {
 	NodeID       string        `json:"node_id"`
-	ClusterID    string        `json:"cluster_id"` // "" if the node has not found its cluster yet
+	ClusterID    string        `json:"cluster_id"`           // "" if the node has not found its cluster yet
+	CanCreate    bool          `json:"can_create,omitempty"` // without its data, the node could take part in creating another cluster
 	Version      string        `json:"version"`
 	Certificates []Certificate `json:"certificates,omitempty"`
 	Disk         DiskDiagnosis `json:"disk"`

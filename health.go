@@ -33,7 +33,11 @@ func (s *ClusterStatus) Assess(now time.Time) {
 		switch {
 		case !m.Down():
 			s.checkMember(m, now)
-		case majority: // Otherwise, checkCluster has already reported it.
+		case !majority: // checkCluster has already reported it.
+		case m.NotReady != "":
+			s.addProblem("%s is down, and a node without its data runs at its address: a replacement takes a minute; "+
+				"if this lasts, check the log of that node", m.ID)
+		default:
 			s.addProblem("%s is down: start it again, or replace it if its disk is lost", m.ID)
 		}
 	}
@@ -57,7 +61,8 @@ func (s *ClusterStatus) addProblem(format string, args ...any) {
 func (s *ClusterStatus) checkCluster(majority bool) {
 	switch {
 	case s.Role == "starting":
-		s.addProblem("%s has not found its cluster yet: check that the other nodes are running and that it can reach their cluster ports", s.NodeID)
+		s.addProblem("%s has not found its cluster yet: its log says what it is waiting for; "+
+			"if it was a member before, check the mount of its data directory", s.NodeID)
 	case !majority:
 		var down []string
 		for _, m := range s.Members {
@@ -100,7 +105,7 @@ func (c Certificate) RenewalTime() time.Time {
 	return c.ExpiresAt.Add(-min(14*24*time.Hour, c.ExpiresAt.Sub(c.IssuedAt)/4)).Time()
 }
 
-// hasMajority reports whether a majority of the voters responds. A node that is starting knows no voters.
+// hasMajority reports whether a majority of the voters responds. A node that is starting has not found any.
 func (s *ClusterStatus) hasMajority() bool {
 	voters, available := 0, 0
 	for _, m := range s.Members {
@@ -111,7 +116,7 @@ func (s *ClusterStatus) hasMajority() bool {
 			}
 		}
 	}
-	return voters == 0 || 2*available > voters
+	return s.Role != "starting" && (voters == 0 || 2*available > voters)
 }
 
 // StopProblems returns the reasons why the member with the given name should not be stopped now. If name is "", it returns

@@ -59,7 +59,7 @@ func (n *Node) diagnoseSelf(ctx context.Context) onced.NodeDiagnosis {
 	state, peers := n.state(), n.expectedPeers()
 	d := onced.NodeDiagnosis{
 		NodeID: n.cfg.NodeID, ClusterID: n.ClusterID(), Version: state.Version, Certificates: state.Certificates,
-		Peers: make([]onced.PeerProbe, len(peers)),
+		Peers: make([]onced.PeerProbe, len(peers)), CanCreate: n.cfg.ClusterID == "" && n.cfg.Join == "",
 	}
 	if n.cfg.Inspect != nil {
 		d.Settings, d.Resources = n.cfg.Inspect()

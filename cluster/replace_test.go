@@ -127,6 +127,10 @@ func TestReplaceWithoutMajority(t *testing.T) {
 		if c.nodes[0].Ready() == nil || c.nodes[2].Ready() == nil {
 			c.t.Fatal("the nodes without the record are serving")
 		}
+		status := c.nodes[2].Status(c.t.Context())
+		if status.Assess(time.Now()); status.Health != onced.NoMajority {
+			c.t.Errorf("the status counts the empty node as a voter: %+v", status)
+		}
 		c.start(1)
 		time.Sleep(70 * time.Second)
 		c.waitReady()

@@ -153,12 +153,10 @@ func (n *Node) memberStates(ctx context.Context) map[string]memberState {
 			r.err = json.Unmarshal(r.body, &s)
 		}
 		var refused *peer.StatusError
-		switch {
-		case errors.As(r.err, &refused):
+		if errors.As(r.err, &refused) { // The node at this address is not in the cluster.
 			s.NotReady = refused.Text
-		case r.err != nil:
-			s.down = true
 		}
+		s.down = r.err != nil
 		states[peer.NodeName(r.from.ID)] = s
 	}
 	return states

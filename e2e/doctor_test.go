@@ -53,6 +53,7 @@ func TestDoctor(t *testing.T) {
 	}
 	o := doctor().want(t, 1, "3 of 3 APIs respond, 6 of 6 connections", "the clock of n3 is 1h0m", "s ahead of", "n3 can open only 500 files",
 		"n3 cannot write to its disk", "error: gateway_secret_file", "error: gateway.routes", "not set on n1 and n2; a directory on n3")
+	o.want(t, 1, "cluster_id is not set on n1, n2, and n3")
 	for name := range wrong {
 		o.want(t, 1, name+" differs: ")
 	}

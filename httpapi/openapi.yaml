@@ -1063,6 +1063,7 @@ components:
       properties:
         node_id: {type: string}
         cluster_id: {type: string, description: Empty if the node has not found its cluster yet.}
+        can_create: {type: boolean, description: 'Without its data, the node could take part in creating another cluster, because it has neither `cluster_id` nor `join`.'}
         version: {type: string}
         certificates: {type: array, items: {$ref: '#/components/schemas/Certificate'}}
         disk:

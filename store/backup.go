@@ -176,7 +176,7 @@ func checkEmpty(path string) (missing bool, err error) {
 	}
 	for _, entry := range entries {
 		if name := entry.Name(); name != "LOCK" && name != "lost+found" && !strings.HasSuffix(name, tmpSuffix) {
-			return false, fmt.Errorf("%s %w: it contains %.80q", path, ErrNotEmpty, name)
+			return false, fmt.Errorf("%s %w: it contains %.80q; move the directory aside, or use another one", path, ErrNotEmpty, name)
 		}
 	}
 	return false, nil

@@ -27,7 +27,7 @@ func refuseWiped(self string, h Hello) *RefusedError {
 // refuseCreate refuses to create a cluster, because --cluster-id says that one exists.
 func refuseCreate(clusterID string) *RefusedError {
 	return Refusef("the data directory is empty, and no peer belongs to cluster %s (--cluster-id): "+
-		"check --data-dir, its mount, and the ID; to create a new cluster without any keys, remove --cluster-id", clusterID)
+		"check --data-dir, its mount, and the ID; if the data of all nodes is lost, restore a backup", clusterID)
 }
 
 // refuseSplit refuses a new data directory if two peers belong to different clusters.

@@ -45,7 +45,7 @@ func (g *guide) setUp() {
 }
 
 func (g *guide) inspect() {
-	g.run(1, "onced doctor", "0 errors", "doctor", "doctor || [ $? = 3 ]") // A busy disk causes a warning.
+	g.run(1, "onced doctor", "0 errors", "doctor", "doctor || [ $? = 3 ]") // It warns that cluster_id is not set yet.
 	g.run(1, "onced serve --help", "--replace")
 	g.run(1, "onced status --ready", "ready")
 	g.run(1, "curl http://NODE", `"ready"`, "NODE", "10.0.0.1")

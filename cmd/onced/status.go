@@ -108,24 +108,25 @@ func newStatusReport(nodes []nodeAPI, statuses []onced.ClusterStatus, errs []err
 			r.Problems = append(r.Problems, s.NodeID+" belongs to another cluster, or to none yet")
 		}
 	}
-	r.addBackups(statuses)
+	r.addNewerFields(statuses)
+	slices.SortFunc(r.Members, func(a, b onced.Member) int { return cmp.Compare(a.ID, b.ID) })
 	if len(r.Problems) > 0 && r.Health == onced.Healthy {
 		r.Health = onced.Degraded
 	}
 	return r, true
 }
 
-// addBackups takes the state of the backups from other nodes if the report has none. A leader of an older release
-// neither makes backups nor reports them.
-func (r *statusReport) addBackups(statuses []onced.ClusterStatus) {
-	if _, interval := r.NewestBackup(); interval > 0 {
+// addNewerFields takes the backups and feature levels of the members from other nodes, because a leader of an older
+// release does not report them.
+func (r *statusReport) addNewerFields(statuses []onced.ClusterStatus) {
+	if r.FeatureLevel > 0 {
 		return
 	}
 	for _, s := range statuses {
 		for _, m := range s.Members {
 			i := slices.IndexFunc(r.Members, func(own onced.Member) bool { return own.ID == m.ID && !own.Down() })
-			if i >= 0 && m.Backup != nil && s.ClusterID == r.ClusterID {
-				r.Members[i].Backup = m.Backup
+			if i >= 0 && m.MaxFeatureLevel > 0 && s.ClusterID == r.ClusterID {
+				r.Members[i].MemberInfo = m.MemberInfo
 			}
 		}
 	}
@@ -174,7 +175,7 @@ func (r *statusReport) print(w io.Writer) error {
 		fmt.Fprintln(w)
 	}
 	fmt.Fprintf(w, "\ncluster %s · leader %s · term %d · seen by %s\n\n",
-		cmp.Or(r.ClusterID, "not created yet"), cmp.Or(r.Leader, "none"), r.Term, r.NodeID)
+		cmp.Or(r.ClusterID, "unknown"), cmp.Or(r.Leader, "none"), r.Term, r.NodeID)
 	t := newTable(w)
 	fmt.Fprintln(t, "NODE\tROLE\tVOTER\tADDRESS\tAPPLIED\tLAG\tDISK FREE\tVERSION")
 	for _, m := range r.Members {

@@ -104,7 +104,7 @@ func checkUpgrade(s onced.ClusterStatus, node string) upgradeReport {
 	var leader []string
 	for _, m := range s.Members {
 		switch {
-		case m.Version == version && m.MaxFeatureLevel == fsm.Version:
+		case m.Version == version && m.MaxFeatureLevel == fsm.Version: // Builds from source can have equal versions.
 		case m.ID == s.Leader:
 			leader = append(leader, m.ID)
 		default:
@@ -139,6 +139,8 @@ func (r *upgradeReport) print(w io.Writer, node string) error {
 	switch {
 	case len(r.Remaining) == 0:
 		fmt.Fprintln(w, "All nodes run this version.")
+	case r.Safe && len(r.Remaining) == 1:
+		fmt.Fprintf(w, "%s is the last node to upgrade.\n", r.Remaining[0])
 	case r.Safe:
 		fmt.Fprintf(w, "Upgrade in this order, and repeat the check before each node: %s\n", strings.Join(r.Remaining, ", "))
 	}

@@ -21,6 +21,7 @@ func TestCheckUpgrade(t *testing.T) {
 		{"", func(*status) {}, true, "each node: n2, n3, n1\n"},
 		{"", func(s *status) { s.FeatureLevel = 0 }, true, "level 2.\nIt rises to"},
 		{"", func(s *status) { s.Members[1].MemberInfo = upgraded }, true, "each node: n3, n1\n"},
+		{"", func(s *status) { s.Members[1].MemberInfo, s.Members[2].MemberInfo = upgraded, upgraded }, true, "n1 is the last node"},
 		{"n2", func(s *status) { s.Members[1].Role = "down" }, true, "you can stop n2 now"},
 		{"n3", func(s *status) { s.Members[1].Role = "down" }, false, "n2 is down"},
 		{"", func(s *status) { s.Members[1].Voter = false }, false, "n2 is not a voter yet"},

@@ -47,6 +47,8 @@ func TestFindings(t *testing.T) {
 	}{
 		{func() {}, "ok$"},
 		{func() { f.Status.Members[2].Role, f.Nodes = "down", f.Nodes[:2] }, "warning cluster: n3 is down"},
+		{func() { n1.CanCreate = true }, "warning cluster: cluster_id is not set on n1.*set cluster_id to a"},
+		{func() { f.Status.Members[0].Backup = &onced.BackupStatus{Error: "denied"} }, "warning cluster: backups fail on n1: denied"},
 		{func() { f.Status.Leader = "" }, "error cluster: there is no leader"},
 		{func() { f.Status.Members[2].Voter = false }, "warning cluster: .*add nodes"},
 		{func() { f.Nodes = append(f.Nodes, onced.NodeDiagnosis{NodeID: "n4"}) }, "warning cluster: n4 has not joined"},

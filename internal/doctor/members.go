@@ -44,12 +44,29 @@ func (f *Facts) checkCluster(c *Check) {
 	if voters == 1 || voters == 2 {
 		c.add(Warning, "the cluster stops if a single node fails", "add nodes until there are three")
 	}
-	clusters := groups{}
+	for _, m := range s.Members {
+		if m.Backup != nil && m.Backup.Error != "" {
+			c.add(Warning, fmt.Sprintf("backups fail on %s: %s", m.ID, m.Backup.Error), "check backup_dir or backup_s3, and its permissions")
+		}
+	}
+	f.checkClusterIDs(c)
+}
+
+// checkClusterIDs finds nodes that belong to another cluster or could create one.
+func (f *Facts) checkClusterIDs(c *Check) {
+	clusters, unprotected := groups{}, groups{}
 	for _, n := range f.Nodes {
+		if n.CanCreate {
+			unprotected.add(n.ClusterID, n.NodeID)
+		}
 		clusters.add(n.ClusterID, n.NodeID)
-		if n.ClusterID == "" && s.ClusterID != "" {
+		if n.ClusterID == "" && f.Status.ClusterID != "" {
 			c.add(Warning, n.NodeID+" has not joined the cluster", "its log says what it is waiting for")
 		}
+	}
+	if nodes := unprotected[f.Status.ClusterID]; len(nodes) > 0 && len(clusters) == 1 {
+		c.add(Warning, "cluster_id is not set on "+series(nodes)+", so a wrong mount path could start an empty cluster",
+			"set cluster_id to "+f.Status.ClusterID+", and restart the nodes one at a time")
 	}
 	if len(clusters) > 1 {
 		c.add(Error, fmt.Sprintf("the nodes belong to different clusters: %s", clusters),
