@@ -13,7 +13,7 @@ func TestUnits(t *testing.T) {
 		h := host(t, t.TempDir())
 		// The program of a unit must exist.
 		h.run("sed 's|^ExecStart=/usr/bin/onced |ExecStart=/bin/true |' %q >%s", root(t)+"/deploy/"+unit, unit)
-		// A misspelled setting is only a warning, which does not change the exit code.
+		// Any output is a failure, because some mistakes cause only a warning.
 		h.expect("", "systemd-analyze verify --recursive-errors=no ./%s 2>&1", unit)
 		// The exposure ranges from 0 to 100. A service cannot get much lower if it uses the network.
 		t.Log(h.run("systemd-analyze security --offline=true --threshold=16 ./%s | tail -n 1", unit))
