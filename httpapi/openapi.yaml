@@ -435,10 +435,10 @@ paths:
       operationId: diagnosis
       tags: [admin]
       summary: Measure the disks, clocks, and connections of the members, for `onced doctor`.
-      description: It takes up to 5 seconds, and also works without a leader and before the cluster has formed.
+      description: The call takes up to 5 seconds, and also works without a leader and before the cluster has formed.
       responses:
         '200':
-          description: This node, followed by the others that respond to it and whose release has this call.
+          description: This node, followed by the others that respond to it and support this call.
           content:
             application/json:
               schema:
@@ -569,7 +569,7 @@ paths:
     get:
       operationId: readyz
       tags: [node]
-      summary: Check that the node has a leader, is caught up, and has disk space.
+      summary: Check that the node is a voter, has a leader, is caught up, and has disk space.
       security: []
       responses:
         '200':
@@ -1050,7 +1050,7 @@ components:
         traffic: {$ref: '#/components/schemas/Traffic'}
         backup:
           type: object
-          description: Absent unless it schedules backups.
+          description: Absent unless the member schedules backups.
           required: [interval_ms]
           properties:
             interval_ms: {type: integer}
