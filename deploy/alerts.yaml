@@ -1,6 +1,6 @@
 # Alerts for an onced cluster. docs/operations.md#alerts says what to do about each.
-# The scrape job of the nodes must be called "onced", and that of the gateways "onced-gateway".
-# If there are several clusters, their targets must differ in the label "namespace".
+# The scrape jobs must be named "onced" for the nodes and "onced-gateway" for the gateways.
+# If there are several clusters, give the targets of each one a different "namespace" label.
 groups:
   - name: onced
     rules:
@@ -35,7 +35,7 @@ groups:
         expr: count by (namespace, job) (up{job="onced"}) < max by (namespace, job) (onced_voters)
         for: 5m
         labels: {severity: warning}
-        annotations: {summary: "The cluster has more members than Prometheus knows."}
+        annotations: {summary: "The cluster has more voters than Prometheus has targets."}
       - alert: OncedTooFewVoters
         expr: max by (namespace, job) (onced_voters > 0) < 3
         for: 30m
@@ -93,7 +93,7 @@ groups:
         expr: min by (namespace, job) (onced_backup_age_seconds) > 2 * max by (namespace, job) (onced_backup_interval_seconds)
         for: 10m
         labels: {severity: warning}
-        annotations: {summary: "The newest backup is more than twice as old as the schedule allows."}
+        annotations: {summary: "The newest backup is older than twice the backup interval."}
       - alert: OncedBackupsFail
         expr: increase(onced_backup_failures_total[1h]) > 0
         labels: {severity: warning}

@@ -100,7 +100,7 @@ tests:
         eval_time: 15m
         exp_alerts:
           - exp_labels: {severity: warning, job: onced}
-            exp_annotations: {summary: "The cluster has more members than Prometheus knows."}
+            exp_annotations: {summary: "The cluster has more voters than Prometheus has targets."}
 
   - name: a member is removed and not replaced
     interval: 1m
@@ -267,7 +267,7 @@ tests:
         eval_time: 135m
         exp_alerts:
           - exp_labels: {severity: warning, job: onced}
-            exp_annotations: {summary: "The newest backup is more than twice as old as the schedule allows."}
+            exp_annotations: {summary: "The newest backup is older than twice the backup interval."}
 
   - name: one backup fails
     interval: 1m
