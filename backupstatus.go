@@ -14,7 +14,7 @@ type BackupStatus struct {
 	Error        string  `json:"error,omitempty"`         // why its last attempt failed
 }
 
-// NewestBackup returns when the newest backup that a member knows started, or 0 if there is none. The interval is 0 if
+// NewestBackup returns the start time of the newest backup on any member, or 0 if there is none. The interval is 0 if
 // no member schedules backups.
 func (s *ClusterStatus) NewestBackup() (at Instant, interval time.Duration) {
 	for _, m := range s.Members {
@@ -36,10 +36,10 @@ func (s *ClusterStatus) AssessBackups(now time.Time) {
 		}
 		started = min(started, m.StartedAt)
 		if m.Backup.Error != "" {
-			failures = append(failures, fmt.Sprintf("backups fail on %s: %s", m.ID, m.Backup.Error))
+			failures = append(failures, fmt.Sprintf("backups are failing on %s: %s", m.ID, m.Backup.Error))
 		}
 	}
-	advice := "check the leader's log, and that it has backup_dir or backup_s3"
+	advice := "check the leader's log, and make sure that backup_dir or backup_s3 is set on the leader"
 	if len(failures) > 0 {
 		advice = strings.Join(failures, "; ")
 	}

@@ -21,9 +21,9 @@ func TestOverdueBackups(t *testing.T) {
 		{"not scheduled", "healthy [] []", []Member{{ID: "n1"}}},
 		{"just started", "healthy [] []", []Member{member(ago(1), 0, "")}},
 		{"in another directory", "healthy [] []", []Member{member(ago(9), ago(2), ""), member(ago(9), ago(8), "")}},
-		{"failing", "healthy [] [backups fail on n1: full]", []Member{member(ago(9), ago(1), "full")}},
+		{"failing", "healthy [] [backups are failing on n1: full]", []Member{member(ago(9), ago(1), "full")}},
 		{"never", "degraded [the first backup is overdue: check", []Member{member(ago(3), 0, ""), member(ago(0), 0, "")}},
-		{"overdue after a restart", "degraded [a backup is overdue, because the newest one is from 2026-01-01T09:00:00Z: backups fail on n1: full] []",
+		{"overdue after a restart", "degraded [a backup is overdue, because the newest one is from 2026-01-01T09:00:00Z: backups are failing on n1: full] []",
 			[]Member{member(ago(0), ago(3), "full")}},
 	} {
 		s := ClusterStatus{Leader: "n1", Members: tc.members}

@@ -36,7 +36,7 @@ type PeerProbe struct {
 	Address     string  `json:"address"`
 	Error       string  `json:"error,omitempty"`
 	RoundTripMs float64 `json:"round_trip_ms"`
-	// ClockOffsetMs is how far the other node's clock is ahead. It can be wrong by half of the round trip.
+	// ClockOffsetMs is how far the other node's clock is ahead. It can be off by half the round trip.
 	ClockOffsetMs float64 `json:"clock_offset_ms"`
 }
 

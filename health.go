@@ -35,8 +35,8 @@ func (s *ClusterStatus) Assess(now time.Time) {
 			s.checkMember(m, now)
 		case !majority: // checkCluster has already reported it.
 		case m.NotReady != "":
-			s.addProblem("%s is down, and a node without its data runs at its address: a replacement takes a minute; "+
-				"if this lasts, check the log of that node", m.ID)
+			s.addProblem("%s is down, and a node without its data is running at its address: a replacement takes a minute; "+
+				"if this persists, check that node's log", m.ID)
 		default:
 			s.addProblem("%s is down: start it again, or replace it if its disk is lost", m.ID)
 		}

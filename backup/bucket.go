@@ -48,7 +48,7 @@ func (b *Bucket) list(ctx context.Context) (files []string, err error) {
 	return files, ctx.Err() // The list may have been cut short.
 }
 
-// write uploads the backup under its final name, because S3 cannot rename objects, and shows only complete ones. The
+// write uploads the backup under its final name, because S3 cannot rename objects, and lists only complete ones. The
 // partial file is just a marker.
 func (b *Bucket) write(ctx context.Context, file string, content io.Reader, size int64, verify func(io.Reader) error) error {
 	marker := strings.NewReader(file + " has not been verified.\n")

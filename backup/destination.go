@@ -9,7 +9,7 @@ import (
 type Destination interface {
 	// String returns the location, for messages.
 	String() string
-	// Open returns the content of a file and its size in bytes. ctx must last until the reader is closed.
+	// Open returns the content of a file and its size in bytes. ctx must not end until the reader is closed.
 	Open(ctx context.Context, file string) (io.ReadCloser, int64, error)
 
 	// list returns the names of all files.
@@ -21,7 +21,7 @@ type Destination interface {
 	remove(ctx context.Context, file string) error
 }
 
-// discard deletes a backup that is not verified. It deletes the partial file last, so that the backup never counts.
+// discard deletes an unverified backup. It deletes the partial file last, so that the backup never looks verified.
 func discard(ctx context.Context, d Destination, n name) error {
 	if err := d.remove(ctx, n.String()); err != nil {
 		return err

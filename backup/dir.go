@@ -66,7 +66,7 @@ func (d Dir) write(_ context.Context, file string, content io.Reader, size int64
 	return errors.Join(dir.Sync(), dir.Close())
 }
 
-// copySynced syncs often, because one large sync would delay Raft's log if that is on the same disk.
+// copySynced syncs often, because one large sync would delay writes to a Raft log on the same disk.
 func copySynced(f *os.File, content io.Reader, size int64) error {
 	const step = 8 << 20
 	for left := size; left > 0; left -= step {

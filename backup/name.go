@@ -46,7 +46,7 @@ func parseName(file string) (n name, ok bool) {
 	return n, n.String() == file
 }
 
-// inventory lists what a destination has from one cluster.
+// inventory lists one cluster's backups at a destination.
 type inventory struct {
 	verified   []name // oldest first
 	unverified []name // have both a file and a partial file

@@ -14,7 +14,7 @@ import (
 )
 
 const (
-	stallTimeout   = 5 * time.Minute // A backup can take any time as long as it makes progress.
+	stallTimeout   = 5 * time.Minute // A backup has no time limit as long as it makes progress.
 	discardTimeout = 3 * time.Second // can delay a shutdown
 )
 

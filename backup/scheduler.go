@@ -137,7 +137,7 @@ func (s *Scheduler) check(ctx context.Context) error {
 	if !s.due() {
 		return nil
 	}
-	// This precedes the call to the other members, so that an old and a new leader cannot miss each other.
+	// Set this before calling the other members, so that an old and a new leader cannot miss each other.
 	s.update(func(b *onced.BackupStatus) { b.RunningSince = onced.InstantOf(time.Now()) })
 	defer s.update(func(b *onced.BackupStatus) { b.RunningSince = 0 })
 	if s.madeElsewhere(ctx) {

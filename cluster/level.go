@@ -52,7 +52,7 @@ func (n *Node) raiseLevel(ctx context.Context) {
 }
 
 // commonLevel returns the highest feature level that all members support. A member that does not respond may run any
-// release, so it counts with the lowest level.
+// release, so it is assumed to support only the lowest level.
 func (n *Node) commonLevel(ctx context.Context) uint32 {
 	ctx, cancel := context.WithTimeout(ctx, responseTimeout)
 	defer cancel()

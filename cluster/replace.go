@@ -39,7 +39,7 @@ func (n *Node) removeReplaced(ctx context.Context, r *raft.Raft, old raft.Server
 	if err := r.RemoveServer(old.ID, 0, memberChangeTimeout).Error(); err != nil {
 		return fmt.Errorf("removing %s: %w", old.ID, err)
 	}
-	n.log.Warn("removed a silent member, because a new node replaces it", "member", old.ID, "new_address", addr)
+	n.log.Warn("removed a silent member because a new node is replacing it", "member", old.ID, "new_address", addr)
 	return nil
 }
 
@@ -59,7 +59,7 @@ type silences struct {
 
 type failedHeartbeat struct{ at, lastContact time.Time }
 
-// observe processes an observation of Raft.
+// observe processes a Raft observation.
 func (s *silences) observe(observation any) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -218,7 +218,7 @@ func (n *Node) hasRaftState() bool {
 	return err != nil || last > 0 || n.dir.Snapshots().LastIndex() > 0
 }
 
-// catchUpOnce waits until this node has all entries of the leader. From then on, a voter is ready.
+// catchUpOnce waits until this node has all of the leader's entries. From then on, a voter is ready.
 func (n *Node) catchUpOnce() {
 	for n.ctx.Err() == nil {
 		ctx, cancel := context.WithTimeout(n.ctx, n.cfg.RequestTimeout)

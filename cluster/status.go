@@ -86,7 +86,7 @@ func describeMember(m raft.Server, leader raft.ServerID) onced.Member {
 type memberState struct {
 	AppliedIndex uint64 `json:"applied_index"`
 	NotReady     string `json:"not_ready,omitempty"`   // the error of Ready
-	CatchingUp   bool   `json:"catching_up,omitempty"` // it has not had all entries of the leader since it started
+	CatchingUp   bool   `json:"catching_up,omitempty"` // it has not caught up with the leader since it started
 	onced.MemberInfo
 	Notices *noticeList `json:"notices,omitempty"` // nil if the caller already has them
 	down    bool        // the member does not respond

@@ -79,7 +79,7 @@ func TestOverdueBackup(t *testing.T) {
 	c.start()
 	eventually(t, func() error {
 		o := run(t, "status", "--nodes", c.URLs()[0])
-		if o.code != 3 || !strings.Contains(o.text, "the first backup is overdue: backups fail on n1: listing "+os.DevNull) {
+		if o.code != 3 || !strings.Contains(o.text, "the first backup is overdue: backups are failing on n1: listing "+os.DevNull) {
 			return fmt.Errorf("exit code %d: %s", o.code, o.text)
 		}
 		return nil

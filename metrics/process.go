@@ -14,7 +14,7 @@ func BuildInfo(version, commit string) prometheus.Collector {
 	}, func() float64 { return 1 })
 }
 
-// Certificates is a collector that exports when the certificates in use are valid. The function is called for each
+// Certificates is a collector that exports the validity periods of the certificates. The function is called for each
 // scrape, because certificates can be reloaded.
 type Certificates func() []onced.Certificate
 

@@ -16,7 +16,7 @@ import (
 type file struct {
 	name    string // ends with a slash for a directory
 	content []byte
-	mode    int64 // 0 stands for 0644
+	mode    int64 // 0 means 0644
 	owner   int   // ID of the user and the group
 }
 

@@ -29,7 +29,7 @@ func (r *release) compile(ctx context.Context, platform string) (binary, error) 
 	runGo := func(args ...string) (string, error) {
 		cmd := exec.CommandContext(ctx, "go", args...)
 		cmd.Dir = r.source
-		// These variables override the settings of the machine that would change the binary.
+		// These variables override any local settings that would change the binary.
 		cmd.Env = append(cmd.Environ(), "GOOS="+b.os, "GOARCH="+b.arch, "CGO_ENABLED=0", "GOFLAGS=-buildvcs=false",
 			"GOAMD64=v1", "GOARM64=v8.0", "GOEXPERIMENT=", "GOFIPS140=off", "GOWORK=off")
 		return output(cmd)

@@ -25,7 +25,7 @@ const (
 	maxResponse     = 64 << 10 // bytes
 )
 
-// client sends spans with OTLP over HTTP. It implements otlptrace.Client. OpenTelemetry's own client for HTTP would
+// client sends spans with OTLP over HTTP. It implements otlptrace.Client. OpenTelemetry's own HTTP client would
 // add gRPC to the binary.
 type client struct {
 	url    string
@@ -40,7 +40,7 @@ func newClient(endpoint, headers string, log *slog.Logger) (*client, error) {
 	u, err := url.Parse(endpoint)
 	if err != nil || u.Scheme != "http" && u.Scheme != "https" || u.Host == "" {
 		// The message does not repeat the URL, which can contain a password.
-		return nil, errors.New("trace_endpoint: invalid URL; expected that of an OTLP/HTTP receiver, such as http://127.0.0.1:4318")
+		return nil, errors.New("trace_endpoint: invalid URL; expected the URL of an OTLP/HTTP receiver, such as http://127.0.0.1:4318")
 	}
 	if !strings.HasSuffix(u.Path, tracesPath) {
 		u = u.JoinPath(tracesPath)

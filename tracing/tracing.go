@@ -39,7 +39,7 @@ import (
 // Config configures a Tracer. All fields are required.
 type Config struct {
 	Endpoint string  // the URL of a receiver for OTLP over HTTP; /v1/traces is added unless the path ends with it
-	Ratio    float64 // the share of requests without a traceparent header that are sampled
+	Ratio    float64 // the sampling ratio for requests without a traceparent header
 	Service  string  // OTEL_SERVICE_NAME overrides it
 	Instance string
 	Version  string
@@ -68,7 +68,7 @@ func New(ctx context.Context, c Config) (*Tracer, error) {
 	}
 	exporter, err := otlptrace.New(ctx, client)
 	if err != nil {
-		return nil, fmt.Errorf("starting the export of traces: %w", err)
+		return nil, fmt.Errorf("starting the trace exporter: %w", err)
 	}
 	provider := sdk.NewTracerProvider(sdk.WithBatcher(exporter), sdk.WithResource(process),
 		sdk.WithSampler(sdk.ParentBased(sdk.TraceIDRatioBased(c.Ratio))))

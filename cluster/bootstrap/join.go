@@ -66,7 +66,7 @@ func (b *Bootstrapper) joinCluster(ctx context.Context, h Hello) (Decision, erro
 	return b.requestAdmission(ctx, h.ClusterID)
 }
 
-// contacts returns the addresses of the nodes that this one can ask to be added.
+// contacts returns the addresses of the nodes through which this node can join.
 func (b *Bootstrapper) contacts() (addrs []string) {
 	if b.cfg.Join != "" {
 		return []string{b.cfg.Join}
@@ -107,7 +107,7 @@ func (b *Bootstrapper) sendJoin(ctx context.Context, addr, clusterID string) err
 			return err
 		}
 		if h.ClusterID != clusterID || len(h.Members) == 0 {
-			return fmt.Errorf("node %s does not run in the cluster", h.NodeID)
+			return fmt.Errorf("node %s is not running in the cluster", h.NodeID)
 		}
 	}
 	ctx, cancel := context.WithTimeout(ctx, joinTimeout)

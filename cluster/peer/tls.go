@@ -27,7 +27,7 @@ type TLS struct {
 type credentials struct {
 	cert      tls.Certificate
 	roots     *x509.CertPool
-	authority *x509.Certificate // the root that cert leads to; nil without files
+	authority *x509.Certificate // the root that cert chains to; nil without files
 }
 
 // FileTLS returns the settings for mutual TLS with PEM files: this node's certificate, including

@@ -115,7 +115,7 @@ func publish(file *os.File, name string) error {
 		return err
 	}
 	if _, err := os.Lstat(name); err == nil {
-		return fmt.Errorf("%s was created in the meantime and is not replaced", name)
+		return fmt.Errorf("%s was created in the meantime and was not overwritten", name)
 	}
 	if err := os.Rename(file.Name(), name); err != nil {
 		return err

@@ -24,7 +24,7 @@ type doctorCommand struct {
 
 // Help returns the details for --help.
 func (*doctorCommand) Help() string {
-	return "The token needs the role admin. List all nodes in --nodes, so that they are checked even if they cannot reach each other.\n\n" +
+	return "The token needs the admin role. List all nodes in --nodes, so that they are checked even if they cannot reach each other.\n\n" +
 		"The exit code is 0 if there is nothing to change, 3 if there are only warnings, and 1 if there are errors."
 }
 
@@ -46,10 +46,10 @@ func (c *doctorCommand) Run(a *app) error {
 	return cmp.Or(err, doctorExit[report.Level])
 }
 
-// doctorExit contains the errors with which onced doctor ends.
+// doctorExit contains the errors that set the exit code of onced doctor.
 var doctorExit = map[doctor.Level]error{doctor.Warning: exitCode(exitDegraded), doctor.Error: exitCode(exitFailed)}
 
-// collectFacts requests a diagnosis from each node that no earlier one has reached. Usually, the first reaches all.
+// collectFacts requests a diagnosis from each node that is not covered yet. The first one usually covers all nodes.
 func collectFacts(ctx context.Context, nodes []nodeAPI) doctor.Facts {
 	statuses, errs := getAll[onced.ClusterStatus](ctx, nodes, "/v1/cluster")
 	status, _ := newStatusReport(nodes, statuses, errs)
@@ -102,7 +102,7 @@ func (n nodeAPI) diagnose(ctx context.Context) (d onced.Diagnosis, err error) {
 // withoutURL returns the cause of an error of the HTTP client.
 func withoutURL(err error) error {
 	if errors.Is(err, context.DeadlineExceeded) {
-		return errors.New("it does not respond in time")
+		return errors.New("it did not respond in time")
 	}
 	if request := (*url.Error)(nil); errors.As(err, &request) {
 		return request.Err

@@ -43,7 +43,7 @@ func offlineError(err error) error {
 // nextSteps is printed after a command has created a new cluster.
 const nextSteps = `
 Next steps:
-  1. If the nodes have the setting cluster_id, change it to the new ID.
+  1. If the nodes have a cluster_id setting, change it to the new ID.
   2. Start this node as usual.
   3. Start each other node with an empty data directory, and with --replace and
      its own name.
@@ -51,7 +51,7 @@ Next steps:
 
 type restoreCommand struct {
 	offlineFlags
-	File string `arg:"" optional:"" help:"Backup to restore, - for the standard input, or a directory to restore its newest scheduled backup."`
+	File string `arg:"" optional:"" help:"Backup file to restore, or - for standard input. For a directory, restore its newest scheduled backup."`
 	From string `placeholder:"CONFIG" help:"Take the backup from backup_s3 or backup_dir in this configuration file. Without <file>, take the newest one."`
 }
 
@@ -62,7 +62,7 @@ func (c *restoreCommand) find(ctx context.Context) (source backup.Destination, n
 		name = c.File
 		source, err = config.LoadBackupDestination(c.From)
 	case c.File == "":
-		err = errors.New("the backup is missing: name a file or a directory, or set --from")
+		err = errors.New("no backup specified: name a file or a directory, or set --from")
 	case statErr == nil && info.IsDir():
 		source = backup.Dir(c.File)
 	default:

@@ -36,7 +36,7 @@ func (s *server) runBackups(ctx context.Context) (stop func()) {
 		select {
 		case <-done:
 		case <-time.After(4 * time.Second): // A call to a hanging file system cannot be interrupted.
-			s.log.Warn("the destination of the backups does not respond; stopping anyway")
+			s.log.Warn("the backup destination is not responding; stopping anyway")
 		}
 	}
 }

@@ -51,7 +51,7 @@ func (c *statusCommand) Run(a *app) error {
 	return healthExit[r.Health]
 }
 
-// fetchStatus returns the status according to the node that knows most.
+// fetchStatus returns the status according to the best-informed node.
 func fetchStatus(a *app, nodes []nodeAPI) (statusReport, error) {
 	ctx, cancel := context.WithTimeout(a.ctx, statusTimeout)
 	defer cancel()

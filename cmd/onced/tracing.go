@@ -7,7 +7,7 @@ import (
 	"github.com/onced/onced/tracing"
 )
 
-// traceFlushTimeout limits how long a collector can delay the end of the process.
+// traceFlushTimeout limits how long a collector can delay shutdown.
 const traceFlushTimeout = 2 * time.Second
 
 // startTracing sets l.tracer, unless c has no endpoint. stop exports the remaining spans.

@@ -19,7 +19,7 @@ type upgradeCommand struct {
 
 type upgradeCheckCommand struct {
 	Node string        `arg:"" optional:"" help:"The node that you want to stop. It does not have to be healthy."`
-	Wait time.Duration `placeholder:"DURATION" help:"Wait up to this long until it is safe."`
+	Wait time.Duration `placeholder:"DURATION" help:"How long to wait for the check to pass."`
 	clusterFlags
 }
 
@@ -46,7 +46,7 @@ func (c *upgradeCheckCommand) Run(a *app) error {
 	return err
 }
 
-// waitUntilSafe repeats the check until it passes or the time in --wait is over, and returns the last result.
+// waitUntilSafe repeats the check until it passes or --wait has elapsed, and returns the last result.
 func (c *upgradeCheckCommand) waitUntilSafe(a *app) (upgradeReport, error) {
 	nodes, err := c.nodes()
 	if err != nil {
@@ -115,7 +115,7 @@ func checkUpgrade(s onced.ClusterStatus, node string) upgradeReport {
 	return r
 }
 
-// print prints the report for people.
+// print prints the report as text.
 func (r *upgradeReport) print(w io.Writer, node string) error {
 	if r.Safe {
 		fmt.Fprintf(w, "safe: you can stop %s now, and start it with onced %s\n", cmp.Or(node, "one node"), r.Version)

@@ -31,7 +31,7 @@ type Gateway struct {
 	DrainTimeout    time.Duration `group:"Operations" name:"drain-timeout" yaml:"drain_timeout" placeholder:"DURATION" help:"How long SIGTERM waits for requests in flight (the longest route timeout, at least 10s)."`
 	MetricsByTenant bool          `group:"Operations" name:"metrics-by-tenant" yaml:"metrics_by_tenant" help:"Add the tenant to the counters of /metrics. Avoid it with many tenants."`
 	TraceEndpoint   string        `group:"Operations" name:"trace-endpoint" yaml:"trace_endpoint" placeholder:"URL" help:"Send OpenTelemetry traces to this OTLP/HTTP receiver, such as http://127.0.0.1:4318 (off)."`
-	TraceRatio      float64       `group:"Operations" name:"trace-ratio" yaml:"trace_ratio" placeholder:"RATIO" default:"0.01" help:"Share of the requests without a traceparent header that are traced, from 0 to 1 (${default})."`
+	TraceRatio      float64       `group:"Operations" name:"trace-ratio" yaml:"trace_ratio" placeholder:"RATIO" default:"0.01" help:"Sampling ratio for requests without a traceparent header, from 0 to 1 (${default})."`
 	LogLevel        string        `group:"Operations" name:"log-level" yaml:"log_level" placeholder:"LEVEL" default:"info" help:"debug, info, warn, or error (${default})."`
 	LogFormat       string        `group:"Operations" name:"log-format" yaml:"log_format" placeholder:"FORMAT" default:"text" help:"text or json (${default})."`
 

@@ -53,7 +53,7 @@ func (s *Serve) Shared(g *gateway.Config, table *tokens.Table) map[string]string
 
 const notSet = "not set"
 
-// secretDigest does not help to guess a secret, because readSecret refuses weak ones.
+// secretDigest returns a digest that is safe to share, because readSecret refuses weak secrets.
 func secretDigest(secret []byte) string {
 	if secret == nil {
 		return notSet

@@ -17,7 +17,7 @@ import (
 // Facts is what is known about a cluster.
 type Facts struct {
 	Now    time.Time
-	Status onced.ClusterStatus // from the node that knows most; zero if none responds
+	Status onced.ClusterStatus // from the best-informed node; zero if none responds
 	Nodes  []onced.NodeDiagnosis
 	APIs   []API
 }
@@ -102,7 +102,7 @@ func count(n int, noun string) string { return english.Plural(n, noun, "") }
 
 func series(words []string) string { return english.OxfordWordSeries(words, "and") }
 
-// formatMs returns a duration with as many digits as a person needs.
+// formatMs formats a duration, rounded for readability.
 func formatMs(ms float64) string {
 	if ms < 1000 {
 		return fmt.Sprintf("%.1fms", ms)

@@ -48,7 +48,7 @@ func TestFindings(t *testing.T) {
 		{func() {}, "ok$"},
 		{func() { f.Status.Members[2].Role, f.Nodes = "down", f.Nodes[:2] }, "warning cluster: n3 is down"},
 		{func() { n1.CanCreate = true }, "warning cluster: cluster_id is not set on n1.*set cluster_id to a"},
-		{func() { f.Status.Members[0].Backup = &onced.BackupStatus{Error: "denied"} }, "warning cluster: backups fail on n1: denied"},
+		{func() { f.Status.Members[0].Backup = &onced.BackupStatus{Error: "denied"} }, "warning cluster: backups are failing on n1: denied"},
 		{func() { f.Status.Leader = "" }, "error cluster: there is no leader"},
 		{func() { f.Status.Members[2].Voter = false }, "warning cluster: .*add nodes"},
 		{func() { f.Nodes = append(f.Nodes, onced.NodeDiagnosis{NodeID: "n4"}) }, "warning cluster: n4 has not joined"},
@@ -72,7 +72,7 @@ func TestFindings(t *testing.T) {
 		{func() { n1.Resources.OpenFiles = 60000 }, "warning limits: .*uses 60000.*to 131072"},
 		{func() { n1.Resources.MaxMemoryBytes = 300 << 20 }, "warning limits: .*at least 512 MiB"},
 		{func() { n1.Resources.MemoryBytes = 1 << 30 }, "warning limits: .*at least 2.0 GiB"},
-		{func() { n1.Disk.TableBytes = 5 << 30 }, "warning limits: .*can need 11 GiB"},
+		{func() { n1.Disk.TableBytes = 5 << 30 }, "warning limits: .*may need 11 GiB"},
 		{func() { n1.Resources = onced.Resources{} }, "ok$"},
 
 		{func() { n1.Certificates[0].ExpiresAt = inDays(3) }, "warning certificates: .*n1 in http_tls_cert expires"},

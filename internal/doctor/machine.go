@@ -48,7 +48,7 @@ func (f *Facts) checkLimits(c *Check) {
 		}
 		// A node that receives a snapshot stores two more copies of the table.
 		if need := d.MinBytes + 2*d.TableBytes + maxLogBytes; d.MinBytes > 0 && d.FreeBytes < need {
-			c.add(Warning, fmt.Sprintf("%s has only %s of free disk space, but can need %s for its log and a snapshot", n.NodeID, humanize.IBytes(d.FreeBytes), humanize.IBytes(need)),
+			c.add(Warning, fmt.Sprintf("%s has only %s of free disk space, but may need %s for its log and a snapshot", n.NodeID, humanize.IBytes(d.FreeBytes), humanize.IBytes(need)),
 				"enlarge the disk of data_dir, or shorten the retention")
 		}
 		files, memory, space = lowest(files, r.MaxOpenFiles), lowest(memory, r.MaxMemoryBytes), lowest(space, d.FreeBytes)

@@ -46,7 +46,7 @@ func (f *Facts) checkCluster(c *Check) {
 	}
 	for _, m := range s.Members {
 		if m.Backup != nil && m.Backup.Error != "" {
-			c.add(Warning, fmt.Sprintf("backups fail on %s: %s", m.ID, m.Backup.Error), "check backup_dir or backup_s3, and its permissions")
+			c.add(Warning, fmt.Sprintf("backups are failing on %s: %s", m.ID, m.Backup.Error), "check backup_dir or backup_s3, and its permissions")
 		}
 	}
 	f.checkClusterIDs(c)
@@ -179,7 +179,7 @@ func (g groups) values() []string {
 	return slices.SortedFunc(maps.Keys(g), func(a, b string) int { return cmp.Or(slices.Compare(g[a], g[b]), cmp.Compare(a, b)) })
 }
 
-// String returns a text such as "1s on n1 and n2; 2s on n3".
+// String returns a string such as "1s on n1 and n2; 2s on n3".
 func (g groups) String() string {
 	var parts []string
 	for _, value := range g.values() {

@@ -43,7 +43,7 @@ type Result struct {
 	Status  int // of the response; 0 if there is none
 }
 
-// Proposal describes how a command got into the log, or how far it came.
+// Proposal describes how a command reached the log, or how far it got.
 type Proposal struct {
 	Command   string // its kind, such as reserve
 	Forwarded bool   // this node sent it to the leader
