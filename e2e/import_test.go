@@ -142,19 +142,20 @@ func TestImportRedis(t *testing.T) {
 	command := c.importer("redis", source, "--for", "gateway", "--config", config, "--account", "acme")
 
 	command.run("--dry-run").want(t, 1, `tenant acme, scope "POST /charge", key "order-`, "WRONGTYPE", `garbled": the value is not JSON`,
-		n(keys)+" with a result, 2 unknown, 2 failed")
+		n(keys)+" with a result, 2 unknown, 0 expired, 2 failed")
 	command.kill()
 	command.run("--resume", "--retention", "1h").want(t, 2, "cannot resume")
 	command.run("--resume").want(t, 1, n(keys+2)+" added, 0 updated, 0 already present, 0 expired, 2 failed")
 
 	// The old service ends its last requests and stops.
 	const result = `{"status":202,"body":"late"}`
-	cli("mset", prefix+"finishes", result, prefix+"new", result)
+	cli("mset", prefix+"finishes", result, prefix+"new", result, "idem:POST:/search:1", "?")
 	cli("del", prefix+"vanishes", prefix+"hash")
 	leader := c.leader()
 	leader.Kill()
 	c.must(leader.Start()) // The import begins during the election.
-	command.run("--unreadable-as-unknown").want(t, 0, "2 added, 1 updated", "0 failed")
+	command.run("--unreadable-as-unknown", "--skip-unprotected").want(t, 0, "2 added, 1 updated", "0 failed", "Skipped 1 of")
+	command.run("--match", "*search*", "--skip-unprotected").want(t, 1, "protects any of the entries")
 	ctx, cancel := context.WithTimeout(t.Context(), timeout)
 	defer cancel()
 	c.must(c.WaitReady(ctx, leader))
@@ -189,9 +190,13 @@ func TestImportRedisPort(t *testing.T) {
 	c.importer("redis", strings.Replace(source, "@", "x@", 1), "--for", "middleware").run().want(t, 2, "WRONGPASS")
 	command := c.importer("redis", source, "--for", "redis-port", "--tenant", "default")
 	command.run("--match", "typo:*").want(t, 1, "no key matches typo:*")
-	command.run().want(t, 0, "5 added")
+	c.importer("redis", source+"?db=3", "--for", "middleware").run().want(t, 2, "put the database in the path")
+	cli("set", "lock:1", "other")
+	command.run().want(t, 0, "5 added", "1 of the 6 keys did not match idem:*")
 	cli("set", "idem:running", "late")
 	command.run().want(t, 0, "0 added, 1 updated, 4 already present")
+	cli("set", "idem:done", "__in_flight__")
+	command.run().want(t, 1, "delete it there with DEL")
 	for args, want := range map[string]string{
 		"get idem:done": "result", "get idem:running": "late", "get idem:stuck": "__in_flight__", "get idem:\xff": "\xfe",
 		"setnx idem:empty x": "0", "ttl idem:done": "99", "ttl idem:running": "-1",

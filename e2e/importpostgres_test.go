@@ -10,6 +10,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"strings"
 	"syscall"
 	"testing"
 
@@ -79,6 +80,7 @@ func TestImportPostgres(t *testing.T) {
 		CREATE TABLE idempotency_keys (account text, key text, response json, status int, created_at timestamptz DEFAULT '2020-01-02 12:00+01');
 		INSERT INTO idempotency_keys SELECT 'ann+' || i %% 7, 'order-' || i / 7, ('{"charge":' || i || '}')::json, 201 FROM generate_series(0, %d) i;
 		INSERT INTO idempotency_keys VALUES ('acme', 'finishes', NULL, NULL), ('acme', 'stuck', NULL, 0), ('acme', NULL, '{}', 200);
+		CREATE EXTENSION citext;
 		CREATE USER reader;
 		GRANT SELECT ON idempotency_keys TO reader;
 		ALTER TABLE idempotency_keys ENABLE ROW LEVEL SECURITY`, rows-1))
@@ -96,8 +98,25 @@ func TestImportPostgres(t *testing.T) {
 	command.run("--resume").want(t, 1, progress.Thousands(rows+2)+" added, 0 updated, 0 already present, 0 expired, 1 failed")
 	execute(`UPDATE idempotency_keys SET response = '{}', status = 402 WHERE key = 'finishes'; DELETE FROM idempotency_keys WHERE key IS NULL`)
 	command.run().want(t, 0, "0 added, 1 updated")
-	as("shop", "--account", "acme", "--query", "SELECT gen_random_uuid() AS key, ''::bytea AS response, 200 AS status, now() - interval '1 day' AS expires_at;").
-		run().want(t, 0, "1 expired")
+	query := func(columns string) importCommand {
+		return as("shop", "--account", "acme", "--query", "SELECT ''::bytea AS response, 200 AS status, "+columns)
+	}
+	for columns, want := range map[string]string{
+		"gen_random_uuid() AS key":                 "ignores case",
+		"'K'::citext AS key":                       "ignores case",
+		"'k' AS key, localtimestamp AS expires_at": "no time zone",
+		"'k' AS key, 7 AS account_id":              `"account_id" is unknown`,
+		"'k' AS key WHERE false":                   "--allow-empty",
+	} {
+		query(columns).run().want(t, 1, want)
+	}
+	query("'k' AS key WHERE false").run("--allow-empty").want(t, 0, "0 read")
+	expired := query("gen_random_uuid()::text AS key, '2020-01-02'::timestamp AT TIME ZONE 'America/New_York' AS expires_at;")
+	expired.run("--dry-run").want(t, 0, "0 with a result, 0 unknown, 1 expired")
+	o := expired.run()
+	if o.want(t, 0, "1 expired"); strings.Contains(o.text, "had no result") {
+		t.Error("the output mentions unknown keys, but there are none")
+	}
 
 	service := client.Middleware(c.Keeper, client.Options{Tenant: client.HeaderTenant("X-Account")})(
 		http.HandlerFunc(func(http.ResponseWriter, *http.Request) { t.Error("an operation ran again") }))

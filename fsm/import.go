@@ -3,6 +3,9 @@ package fsm
 import (
 	"cmp"
 	"fmt"
+	"net/url"
+	"regexp"
+	"strings"
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/fsm/command"
@@ -38,6 +41,8 @@ func (x executor) importRow(id onced.ID, item *command.Item, maxKeys int64) (onc
 	switch {
 	case row.StateAt(x.now) == onced.StateAbsent:
 		return onced.ImportExpired, nil
+	case old.StateAt(x.now) == onced.StateExpired && old.Imported && row.StateAt(x.now) != onced.StateExpired:
+		// The source has no tombstones, so it has used the key again.
 	case old.StateAt(x.now) != onced.StateAbsent:
 		return x.mergeRow(id, old, row)
 	}
@@ -74,29 +79,71 @@ func importedRow(item *command.Item, now int64) *Row {
 	return row
 }
 
-// mergeRow imports a row for a key that is in use. It never replaces a response, because nodes replay it without the log.
+// mergeRow imports a row for a key that is in use. It never replaces a response that nodes can replay without the log.
+//
+// A running operation conflicts with a result. Either the application has started the key again, and the result expires
+// too early, or the item is a delayed copy, and the result must stay. The table cannot tell which.
 func (x executor) mergeRow(id onced.ID, old, row *Row) (onced.ImportOutcome, error) {
 	bothCompleted := old.Phase == PhaseCompleted && row.Phase == PhaseCompleted
 	switch {
 	case !old.AnyFingerprint && !row.AnyFingerprint && old.Fingerprint != row.Fingerprint,
-		old.Imported && old.Request != row.Request, // The source has used the key for two operations.
+		old.Imported && requestsDiffer(old.Request, row.Request), // The source has used the key for two operations.
 		bothCompleted && string(old.Response) != string(row.Response),
-		!old.Imported && old.Settled() != row.Settled():
+		old.Settled() && !row.Settled(),
+		!old.Imported && !old.Settled() && (row.Settled() || row.AnyFingerprint): // Both systems have started the operation.
 		return onced.ImportConflict, nil
-	case !old.Imported || !row.Settled():
+	case !old.Imported:
 		return onced.ImportPresent, nil
-	case !old.Settled(): // The operation has ended since the earlier import.
-		row.Token = old.Token
-		if !old.AnyFingerprint {
-			row.Fingerprint, row.AnyFingerprint = old.Fingerprint, false
-		}
-		return onced.ImportUpdated, x.put(id, old, row)
-	case row.ExpiresAt() > old.ExpiresAt():
-		next := *old
-		next.Retention = row.ExpiresAt() - old.CompletedAt
-		return onced.ImportPresent, x.put(id, old, &next)
 	}
-	return onced.ImportPresent, nil
+	next, outcome := *old, onced.ImportPresent
+	switch {
+	case old.Settled():
+		next.Retention = max(old.ExpiresAt(), row.ExpiresAt()) - old.CompletedAt
+	case row.Settled(): // The operation has ended since the earlier import.
+		next, outcome = *row, onced.ImportUpdated
+		next.Token = old.Token
+		// The item can be a delayed copy of an earlier result that expires soon.
+		next.Retention = max(row.ExpiresAt(), x.now+old.Retention) - row.CompletedAt
+		if !old.AnyFingerprint {
+			next.Fingerprint, next.AnyFingerprint = old.Fingerprint, false
+		}
+	default:
+		next.Retention = max(old.Retention, row.Retention)
+	}
+	next.Request, next.Tombstone = old.Request, max(old.Tombstone, row.Tombstone)
+	if len(row.Request) > len(old.Request) { // The item adds the method or the path.
+		next.Request = row.Request
+	}
+	if outcome == onced.ImportPresent && next.Retention == old.Retention && next.Tombstone == old.Tombstone && next.Request == old.Request {
+		return outcome, nil
+	}
+	return outcome, x.put(id, old, &next)
+}
+
+// requestsDiffer reports whether two values of Row.Request are known to have different methods or paths. It ignores
+// case, escapes, and a trailing slash, because applications often normalize a path before they store it.
+func requestsDiffer(a, b string) bool {
+	differ := func(a, b string) bool { return a != "" && b != "" && !strings.EqualFold(a, b) }
+	methodA, pathA := splitRequest(a)
+	methodB, pathB := splitRequest(b)
+	return differ(methodA, methodB) || differ(pathA, pathB)
+}
+
+// requestLine matches "POST /charge", either part alone, and the gateway's "POST https://host/charge (comment)".
+var requestLine = regexp.MustCompile(`^(?i:(GET|POST|PUT|PATCH|DELETE)(?: |$))?(?:https?://[^/ ]*)?(/[^ ?]*)?`)
+
+// splitRequest returns the method and the normalized path of a request. Each is "" if it is not known.
+func splitRequest(request string) (method, path string) {
+	m := requestLine.FindStringSubmatch(request)
+	method, path = m[1], m[2]
+	if path == "" || strings.HasSuffix(path, "…") { // The path was too long for the record.
+		return method, ""
+	}
+	if decoded, err := url.PathUnescape(path); err == nil {
+		path = decoded
+	}
+	// The result is ASCII, because the case of other letters can depend on the version of Go.
+	return method, url.PathEscape(strings.TrimSuffix(path, "/") + "/")
 }
 
 // adoptFingerprint gives an imported record the fingerprint of its first retry.
@@ -119,15 +166,17 @@ func (x executor) importValue(id onced.ID, item *command.Item, maxKeys int64) (o
 		return onced.ImportExpired, nil
 	case old == nil:
 		outcome = onced.ImportAdded
-	case !old.Imported && !same:
+	case !same && (!old.Imported || item.Unknown && old.Lease == 0): // A marker conflicts with a result, as in mergeRow.
 		return onced.ImportConflict, nil
-	case !old.Imported, item.Unknown && old.Lease == 0 && !same: // A marker never replaces a result.
+	case !old.Imported:
 		return onced.ImportPresent, nil
 	case same:
 		outcome, v.WrittenAt = onced.ImportPresent, old.WrittenAt
 		if old.ExpiresAt == 0 || v.ExpiresAt != 0 && v.ExpiresAt < old.ExpiresAt {
 			v.ExpiresAt = old.ExpiresAt
 		}
+	case v.ExpiresAt != 0: // The item can be a delayed copy of an earlier value that expires soon.
+		v.ExpiresAt = max(v.ExpiresAt, old.ExpiresAt)
 	}
 	_, overQuota, err := x.putValue(id, stored, v, maxKeys)
 	if overQuota {

@@ -15,6 +15,7 @@ type importTest struct {
 	keeper  *fsmtest.Keeper
 	now     onced.Instant
 	maxKeys int64
+	request string // of the reserves
 }
 
 var (
@@ -25,6 +26,11 @@ var (
 
 func completedItem(status int) onced.Item {
 	return onced.Item{ID: importID, State: onced.StateCompleted, Response: &onced.Response{Status: status}, Retention: time.Hour}
+}
+
+func withRequest(item onced.Item, request string) onced.Item {
+	item.Request = request
+	return item
 }
 
 func valueItem(data string) onced.Item {
@@ -42,7 +48,7 @@ func (t *importTest) store(item onced.Item, want onced.ImportOutcome) {
 // reserve expects a replay with this status, a problem with this code, or "reserved".
 func (t *importTest) reserve(fingerprint string, want any) {
 	t.Helper()
-	r, err := t.keeper.Reserve(t.Context(), onced.ReserveRequest{ID: importID, Fingerprint: fingerprint, OnLapse: onced.Retry})
+	r, err := t.keeper.Reserve(t.Context(), onced.ReserveRequest{ID: importID, Fingerprint: fingerprint, Request: t.request, OnLapse: onced.Retry})
 	var got any = "reserved"
 	if err != nil {
 		got = onced.CodeOf(err)
@@ -99,17 +105,54 @@ func TestImport(t *testing.T) {
 			t.wait(2 * onced.MaxRetention)
 			t.reserve("a", onced.CodeOutcomeUnknown)
 			t.store(completedItem(201), onced.ImportUpdated)
-			t.store(unknownItem, onced.ImportPresent)
+			t.store(unknownItem, onced.ImportConflict)
 			t.store(completedItem(402), onced.ImportConflict)
 			t.reserve("b", onced.CodeConflict)
 			t.reserve("a", 201)
 		},
 		"another request with the same key does not complete it": func(t *importTest) {
-			t.store(unknownItem, onced.ImportAdded)
-			other := completedItem(201)
-			other.Request = "POST /refund"
-			t.store(other, onced.ImportConflict)
+			t.store(withRequest(unknownItem, "POST /charge"), onced.ImportAdded)
+			t.store(withRequest(completedItem(201), "POST /refund"), onced.ImportConflict)
 			t.reserve("a", onced.CodeOutcomeUnknown)
+		},
+		"only the same request sets the fingerprint": func(t *importTest) {
+			t.store(withRequest(completedItem(201), "post /charge/a,b"), onced.ImportAdded)
+			for _, t.request = range []string{"POST /refund", "PUT /charge/a,b", "POST http://shop/charge/c"} {
+				t.reserve("", onced.CodeConflict)
+			}
+			t.request = "POST https://shop:8443/charge/a%2Cb/ (X-Forwarded-Host: example.com)"
+			t.reserve("a", 201)
+		},
+		"a later import adds the request and the tombstone": func(t *importTest) {
+			t.store(completedItem(201), onced.ImportAdded)
+			item := withRequest(completedItem(201), "POST /charge")
+			item.Tombstone = time.Hour
+			t.store(item, onced.ImportPresent)
+			t.store(completedItem(201), onced.ImportPresent)
+			t.request = "POST /refund"
+			t.reserve("a", onced.CodeConflict)
+			t.request = "the caller's own description"
+			t.reserve("a", 201)
+			t.wait(time.Hour)
+			t.reserve("a", onced.CodeKeyExpired)
+		},
+		"the application starts a key again": func(t *importTest) {
+			result, marker := completedItem(201), inFlightValue
+			result.Tombstone, marker.Retention = time.Hour, 24*time.Hour
+			t.store(result, onced.ImportAdded)
+			t.store(valueItem("done"), onced.ImportAdded)
+			for _, want := range []onced.ImportOutcome{onced.ImportConflict, onced.ImportAdded} {
+				t.store(unknownItem, want)
+				t.store(marker, want)
+				t.wait(time.Hour)
+			}
+			t.reserve("a", onced.CodeOutcomeUnknown)
+			// A delayed copy of the first import does not release the key early.
+			t.store(result, onced.ImportUpdated)
+			t.store(valueItem("done"), onced.ImportUpdated)
+			t.wait(20 * time.Hour)
+			t.reserve("a", 201)
+			t.wantValue("done")
 		},
 		"nobody takes over": func(t *importTest) {
 			t.store(unknownItem, onced.ImportAdded)
@@ -121,12 +164,14 @@ func TestImport(t *testing.T) {
 		"a reservation is kept": func(t *importTest) {
 			t.reserve("a", "reserved")
 			t.store(completedItem(201), onced.ImportConflict)
+			t.store(unknownItem, onced.ImportConflict)
 			t.reserve("a", onced.CodeRequestInProgress)
 		},
 		"the response of an operator is kept": func(t *importTest) {
 			t.store(unknownItem, onced.ImportAdded)
 			t.must(t.keeper.Resolve(t.Context(), onced.ResolveRequest{ID: importID, Response: &onced.Response{Status: 200}}))
 			t.store(completedItem(201), onced.ImportConflict)
+			t.store(unknownItem, onced.ImportConflict)
 			t.reserve("a", 200)
 		},
 		"retention counts from the last import and never shrinks": func(t *importTest) {
@@ -166,7 +211,7 @@ func TestImport(t *testing.T) {
 		"a result replaces a marker": func(t *importTest) {
 			t.store(inFlightValue, onced.ImportAdded)
 			t.store(valueItem("done"), onced.ImportUpdated)
-			t.store(inFlightValue, onced.ImportPresent)
+			t.store(inFlightValue, onced.ImportConflict)
 			t.wantValue("done")
 		},
 		"the value of an application is kept": func(t *importTest) {

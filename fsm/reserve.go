@@ -17,6 +17,9 @@ func (x executor) reserve(c *command.Reserve) (*Row, Outcome, error) {
 	}
 	state := row.StateAt(x.now)
 	if (state == onced.StateCompleted || state == onced.StateUnknown) && row.AnyFingerprint {
+		if requestsDiffer(row.Request, c.Request) {
+			return row, OutcomeConflict, nil
+		}
 		if row, err = x.adoptFingerprint(id, row, c); err != nil {
 			return nil, 0, err
 		}

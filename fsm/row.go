@@ -43,7 +43,7 @@ type Row struct {
 
 	// Imported means that the outcome, or that it is unknown, comes from an import. Later imports change only such rows.
 	Imported bool
-	// AnyFingerprint means that the source of the import had no fingerprint. The next reserve sets it.
+	// AnyFingerprint means that the source of the import had no fingerprint. The next reserve for Request sets it.
 	AnyFingerprint bool
 
 	Checkpoint []byte // JSON, or nil

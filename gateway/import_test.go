@@ -1,6 +1,7 @@
 package gateway
 
 import (
+	"strings"
 	"testing"
 	"time"
 
@@ -9,7 +10,7 @@ import (
 
 func (gw *testGateway) importKey(t *testing.T, state onced.State, response *onced.Response) {
 	t.Helper()
-	item := onced.Item{ID: onced.ID{Tenant: "acme", Key: "old"}, State: state, Response: response}
+	item := onced.Item{ID: onced.ID{Tenant: "acme", Key: "old"}, State: state, Response: response, Request: "POST /charge"}
 	if _, err := gw.keeper.Import(t.Context(), onced.ImportRequest{Items: []onced.Item{item}}); err != nil {
 		t.Fatal(err)
 	}
@@ -38,5 +39,13 @@ func TestImportedKeyOnBusyRoute(t *testing.T) {
 	gw.send(charge("old", "x")).expect(t, 503, onced.CodeUnavailable)
 	u.responses["slow"] <- created
 	gw.read(slow).expect(t, 201, "")
+	gw.send(charge("old", "x")).expect(t, 201, "").replayed(t, "true")
+}
+
+func TestImportedKeyOnAnotherRoute(t *testing.T) {
+	u := startBlockingUpstream(t)
+	gw := startGateway(t, u.upstream, Deps{}, Route{Match: "POST /charge"}, Route{Match: "POST /refund"})
+	gw.importKey(t, onced.StateCompleted, &onced.Response{Status: 201})
+	gw.send(strings.Replace(charge("old", "x"), "/charge", "/refund", 1)).expect(t, 409, onced.CodeConflict)
 	gw.send(charge("old", "x")).expect(t, 201, "").replayed(t, "true")
 }

@@ -2,11 +2,13 @@ package main
 
 import (
 	"encoding/json"
+	"errors"
 	"fmt"
 	"io"
 	"net/http"
 	"os"
 	"path/filepath"
+	"strings"
 	"time"
 
 	"github.com/onced/onced"
@@ -17,11 +19,15 @@ import (
 
 type exportCommand struct {
 	clusterFlags
-	File string `arg:"" help:"File to create. It contains the keys of all tenants, unless --tenant is set."`
+	File string `arg:"" help:"File to create, or - for standard output. It contains the keys of all tenants, unless --tenant is set."`
 }
 
-// Run writes the export to a temporary file and renames it when it is complete.
+// Run writes the export. A file gets its name only when it is complete.
 func (c *exportCommand) Run(a *app) error {
+	if c.File == "-" {
+		_, err := c.write(a, a.stdout)
+		return err
+	}
 	if _, err := os.Lstat(c.File); err == nil {
 		return refusal{fmt.Errorf("%s already exists; choose another file name", c.File)}
 	}
@@ -31,12 +37,7 @@ func (c *exportCommand) Run(a *app) error {
 	}
 	defer os.Remove(file.Name())
 	defer file.Close()
-	cluster, _, err := c.transferClient(a)
-	if err != nil {
-		return err
-	}
-	defer cluster.Close(a.ctx)
-	keys, err := c.write(a, cluster, file)
+	keys, err := c.write(a, file)
 	if err != nil {
 		return fmt.Errorf("%s was not created: %w", c.File, err)
 	}
@@ -55,14 +56,19 @@ func (c *exportCommand) Run(a *app) error {
 }
 
 // write writes one line for each key, and returns their number.
-func (c *exportCommand) write(a *app, from onced.Transfer, to io.Writer) (keys int, err error) {
+func (c *exportCommand) write(a *app, to io.Writer) (keys int, err error) {
+	cluster, _, err := c.transferClient(a)
+	if err != nil {
+		return 0, err
+	}
+	defer cluster.Close(a.ctx)
 	bar := progress.New(a.stderr)
 	bar.Begin("export", "keys")
 	defer bar.Finish()
 	var page onced.ExportResult
 	for more := true; more; more = page.NextCursor != "" {
-		if page, err = from.Export(a.ctx, page.NextCursor); err != nil {
-			return 0, err
+		if page, err = cluster.Export(a.ctx, page.NextCursor); err != nil {
+			return 0, explainOldNode(err)
 		}
 		var lines []byte
 		for _, item := range page.Items {
@@ -77,6 +83,14 @@ func (c *exportCommand) write(a *app, from onced.Transfer, to io.Writer) (keys i
 		bar.Show(0, progress.Thousands(keys)+" keys") // The total is not known.
 	}
 	return keys, nil
+}
+
+// explainOldNode replaces the error of a node that does not have the endpoints for imports and exports.
+func explainOldNode(err error) error {
+	if onced.CodeOf(err) == onced.CodeInvalidRequest && strings.Contains(err.Error(), "does not exist") {
+		return errors.New("the node runs a release without imports and exports; upgrade all nodes, starting with onced upgrade check")
+	}
+	return err
 }
 
 // transferClient returns a client that repeats its calls during an election, and the ID of the cluster. It fails

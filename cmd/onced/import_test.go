@@ -1,6 +1,9 @@
 package main
 
 import (
+	"io"
+	"net/http"
+	"net/http/httptest"
 	"path/filepath"
 	"strings"
 	"testing"
@@ -40,6 +43,25 @@ func TestImportLimits(t *testing.T) {
 	want(others, export, exitFailed, "requires the role operator or backup")
 	want(backup, export, exitDone, "the tenant acme, 2 in total")
 	want(backup, export, exitRefused, "already exists")
+	want(backup, []string{"export", "-"}, exitDone, `"key":"d"`)
 	n.waitLine(t, "verb=import")
 	n.waitLine(t, "verb=export")
+}
+
+func TestImportAndExportWithOldNode(t *testing.T) {
+	node := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if r.URL.Path == "/v1/cluster" {
+			io.WriteString(w, "{}")
+			return
+		}
+		w.Header().Set("Content-Type", "application/problem+json")
+		w.WriteHeader(http.StatusNotFound)
+		io.WriteString(w, `{"status":404,"code":"invalid_request","detail":"the path does not exist"}`)
+	}))
+	defer node.Close()
+	for _, args := range [][]string{{"export", "-"}, {"import", "jsonl", writeFile(t, "")}} {
+		if _, stderr, code := invoke(t, nil, append(args, "--nodes", node.URL)...); code == exitDone || !strings.Contains(stderr, "upgrade all nodes") {
+			t.Errorf("%s: got exit code %d and %s", args[0], code, stderr)
+		}
+	}
 }

@@ -20,7 +20,7 @@ type importFlags struct {
 	DryRun      bool   `xor:"mode" help:"Read all entries and show how some of them are understood. It does not use the cluster."`
 	Resume      bool   `xor:"mode" help:"Continue an interrupted import instead of starting at the beginning."`
 	StateFile   string `default:"onced-import.json" placeholder:"FILE" help:"Where the import saves its position until it has ended (${default})."`
-	AllFailures bool   `help:"Show every entry that is not imported, instead of the first 20."`
+	AllFailures bool   `help:"Show every entry that fails, instead of the first 20."`
 	clusterFlags
 }
 
@@ -55,6 +55,11 @@ func (c *importFlags) run(a *app, source importer.Source, errEmpty error, option
 		return err
 	case job.State.Read == 0 && errEmpty != nil:
 		return errEmpty
+	case job.State.Read == job.State.Skipped && errEmpty != nil:
+		return errors.New("no route of the gateway protects any of the entries; check the routes in --config; if you expect this, set --allow-empty")
+	}
+	if redis, ok := source.(*importer.Redis); ok {
+		warnOfOtherKeys(a.stderr, redis, job.State.Read)
 	}
 	if err := c.report(a.stdout, job.State, samples); err != nil || job.State.Failed == 0 {
 		return err
@@ -63,13 +68,21 @@ func (c *importFlags) run(a *app, source importer.Source, errEmpty error, option
 		progress.Thousands(job.State.Failed))
 }
 
+// warnOfOtherKeys reports the keys that the import did not read. The number is an estimate, because keys are added and
+// expire during the import.
+func warnOfOtherKeys(w io.Writer, source *importer.Redis, read int) {
+	const advice = "if any of them are idempotency keys, import them with --match or --pattern"
+	if size, err := source.Size(); err != nil {
+		fmt.Fprintf(w, "warning: keys that do not match %s were not read; %s\n", source.Match, advice)
+	} else if size > read {
+		fmt.Fprintf(w, "warning: about %s of the %s keys did not match %s; %s\n", progress.Thousands(size-read), progress.Thousands(size), source.Match, advice)
+	}
+}
+
 // prepare verifies that the cluster accepts imports, and loads or creates the file of the state.
 func (c *importFlags) prepare(a *app, job *importer.Import) error {
-	switch _, err := job.Cluster.Import(a.ctx, onced.ImportRequest{}); {
-	case onced.CodeOf(err) == onced.CodeInvalidRequest:
-		return fmt.Errorf("the node does not support imports; upgrade all nodes: %w", err)
-	case err != nil:
-		return err
+	if _, err := job.Cluster.Import(a.ctx, onced.ImportRequest{}); err != nil {
+		return explainOldNode(err)
 	}
 	if c.Resume {
 		if err := job.State.Load(); err != nil {
@@ -124,21 +137,26 @@ func (c *importFlags) report(w io.Writer, s *importer.State, samples []importer.
 		fmt.Fprintf(w, "%s\n  tenant %s, scope %q, key %q\n  %s\n", e.Name, e.Item.Tenant, e.Item.Scope, e.Item.Key, describeItem(e.Item))
 	}
 	n := progress.Thousands
+	if s.Skipped > 0 {
+		fmt.Fprintf(w, "Skipped %s of the entries, because no route protects their requests.\n", n(s.Skipped))
+	}
 	if c.DryRun {
-		fmt.Fprintf(w, "%s read: %s with a result, %s unknown, %s failed. This dry run changed nothing.\n",
-			n(s.Read), n(s.Read-s.Unknown-s.Failed), n(s.Unknown), n(s.Failed))
+		fmt.Fprintf(w, "%s read: %s with a result, %s unknown, %s expired, %s failed. This dry run changed nothing.\n",
+			n(s.Read), n(s.Read-s.Unknown-s.Expired-s.Skipped-s.Failed), n(s.Unknown), n(s.Expired), n(s.Failed))
 		return nil
 	}
 	fmt.Fprintf(w, "%s read: %s added, %s updated, %s already present, %s expired, %s failed.\n",
 		n(s.Read), n(s.Added), n(s.Updated), n(s.Present), n(s.Expired), n(s.Failed))
-	fmt.Fprintf(w, "%s had no result. To list the unknown keys of all imports: onced keys list --all-tenants --state unknown\n", n(s.Unknown))
+	if s.Unknown > 0 {
+		fmt.Fprintf(w, "%s had no result. To list the unknown keys of all imports: onced keys list --all-tenants --state unknown\n", n(s.Unknown))
+	}
 	if c.Resume {
 		fmt.Fprintf(w, "If the source has changed since %s, import it again without --resume.\n", s.StartedAt.UTC().Format(time.RFC3339))
 	}
 	return nil
 }
 
-// describeItem says what a retry will receive, and for how long.
+// describeItem describes what a retry will receive, and for how long.
 func describeItem(item onced.Item) string {
 	kept := "for " + wire.FormatDuration(cmp.Or(item.Retention, onced.DefaultRetention).Round(time.Second))
 	if item.ExpiresAt != 0 {

@@ -32,32 +32,43 @@ func (a Account) TenantOf(name string) (string, error) {
 // ErrNoRequest means that the scope of a key depends on the method and the path of its request.
 var ErrNoRequest = errors.New("the gateway needs the method and the path of the request to find the key")
 
-// Locate returns the scope and the key of a request whose header or JSON field contains value. method and path can be
-// empty if they make no difference.
-func (s *Settings) Locate(method, path, value string) (scope string, key onced.Key, err error) {
+// ErrUnprotected means that the gateway forwards a request without looking for its key.
+var ErrUnprotected = errors.New("no route of the gateway protects the request")
+
+// Location is where the gateway looks for a key.
+type Location struct {
+	Scope    string
+	Key      onced.Key
+	Policies []*Policy // of the routes that can receive the retry
+}
+
+// Locate returns the location for a request whose header or JSON field contains value. method and path can be empty if
+// the scope and the key do not depend on them.
+func (s *Settings) Locate(method, path, value string) (Location, error) {
 	if method == "" || path == "" {
-		if slices.ContainsFunc(s.Policies, func(p *Policy) bool { return p.Protected() && (p.scopeRoute || p.derivesKeys()) }) {
-			return "", "", ErrNoRequest
+		protected := slices.DeleteFunc(slices.Clone(s.Policies), func(p *Policy) bool { return !p.Protected() })
+		if slices.ContainsFunc(protected, func(p *Policy) bool { return p.scopeRoute || p.derivesKeys() }) {
+			return Location{}, ErrNoRequest
 		}
-		key, err = onced.StoredKey(value)
-		return "", key, err
+		key, err := onced.StoredKey(value)
+		return Location{"", key, protected}, err
 	}
 	u, err := url.ParseRequestURI(path)
 	if err != nil {
-		return "", "", fmt.Errorf("%.80q is not the path of a request", path)
+		return Location{}, fmt.Errorf("%.80q is not the path of a request", path)
 	}
 	m, err := s.Match(&http.Request{Method: method, URL: u})
 	switch {
 	case err != nil:
-		return "", "", err
+		return Location{}, err
 	case !m.Policy.Protected():
-		return "", "", fmt.Errorf("no route of the gateway protects %.100q", method+" "+u.EscapedPath())
+		return Location{}, fmt.Errorf("%w %.100q", ErrUnprotected, method+" "+u.EscapedPath())
 	case m.Policy.derivesKeys():
-		key, err = m.Policy.keyOfField(value)
-		return m.scope(m.Policy.keySources[0].scope), key, err
+		key, err := m.Policy.keyOfField(value)
+		return Location{m.scope(m.Policy.keySources[0].scope), key, []*Policy{m.Policy}}, err
 	}
-	key, err = onced.StoredKey(value)
-	return m.scope(""), key, err
+	key, err := onced.StoredKey(value)
+	return Location{m.scope(""), key, []*Policy{m.Policy}}, err
 }
 
 // derivesKeys reports whether a key can come from anything other than a single header.

@@ -54,12 +54,12 @@ func TestLocate(t *testing.T) {
 	for path, value := range map[string]string{"/charge": `"a b"`, "/orders/a%2cb?x=1": "k", "/hook": "evt<1>"} {
 		m, _ := s.Match(httptest.NewRequest("POST", path, nil))
 		wantScope, wantKey, _ := m.Key(http.Header{"Idempotency-Key": {value}}, []byte(`{"event":{"id":"`+value+`"}}`), "")
-		if scope, key, err := s.Locate("post", path, value); err != nil || scope != wantScope || key != wantKey {
-			t.Errorf("%s: got %q, %q, %v, want %q, %q", path, scope, key, err, wantScope, wantKey)
+		if l, err := s.Locate("post", path, value); err != nil || l.Scope != wantScope || l.Key != wantKey {
+			t.Errorf("%s: got %q, %q, %v, want %q, %q", path, l.Scope, l.Key, err, wantScope, wantKey)
 		}
 	}
 	for path, want := range map[string]string{"": "needs the method", "/other": "no route", "/hook": "JSON string", "/pair": "several places"} {
-		if _, _, err := s.Locate("POST", path, "42"); err == nil || !strings.Contains(err.Error(), want) {
+		if _, err := s.Locate("POST", path, "42"); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%s: got %v, want an error with %q", path, err, want)
 		}
 	}

@@ -7,7 +7,7 @@
 // A retry whose key is missing runs again. The package therefore follows these rules:
 //
 //   - An entry that has several possible meanings is an error.
-//   - Every entry is counted. One that is not imported is also reported.
+//   - Every entry is counted. One that fails is also reported.
 //   - The state advances only after the cluster has acknowledged the whole page.
 //   - An import resumes only if the source, the cluster, and the options are the same.
 package importer

@@ -1,6 +1,7 @@
 package importer
 
 import (
+	"encoding/base64"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -9,7 +10,6 @@ import (
 	"slices"
 	"strconv"
 	"strings"
-	"time"
 	"unicode/utf8"
 
 	"golang.org/x/net/http/httpguts"
@@ -19,15 +19,15 @@ import (
 
 // Format describes what an application stores for a key.
 type Format struct {
-	InFlight            []string      // values and statuses of running operations, in addition to commonMarkers
-	Status              int           // if not 0, a value is only the body of a response with this status
-	UnreadableAsUnknown bool          // a value that cannot be read results in an unknown record instead of an error
-	Retention           time.Duration // of entries that do not expire, and of unknown ones once they are completed
+	InFlight            []string // values and statuses of running operations, in addition to commonMarkers
+	Status              int      // if not 0, a value is only the body of a response with this status
+	UnreadableAsUnknown bool     // a value that cannot be read results in an unknown record instead of an error
 }
 
 var (
-	commonMarkers     = []string{"__in_flight__", "in_flight", "in-flight", "in_progress", "in-progress", "processing", "pending", "started"}
+	commonMarkers     = []string{"__in_flight__", "in_flight", "in-flight", "in_progress", "in-progress", "processing", "pending", "started", "running", "locked"}
 	completedStatuses = []string{"completed", "complete", "done", "finished", "succeeded", "success"}
+	failedStatuses    = []string{"failed", "failure", "error", "declined"}
 )
 
 func containsFold(list []string, text string) bool {
@@ -38,45 +38,68 @@ func (f Format) isMarker(text string) bool {
 	return containsFold(commonMarkers, text) || containsFold(f.InFlight, text)
 }
 
-// setOutcome sets the state and the response of an item. status and value are nil if the source has none.
-func (f Format) setOutcome(item *onced.Item, status, value []byte) error {
-	response, err := f.response(strings.TrimSpace(string(status)), value)
-	item.State, item.Retention = onced.StateUnknown, f.Retention
-	switch {
-	case err != nil && !f.UnreadableAsUnknown:
-		return err
-	case err != nil:
-		item.UnknownReason = "the import could not read the stored response"
-	case response != nil:
-		item.State, item.Response = onced.StateCompleted, response
+// item returns an item with only a state and a response. status and value are nil if the source has none.
+func (f Format) item(status, value []byte) (onced.Item, error) {
+	switch response, err := f.response(strings.TrimSpace(string(status)), value); {
+	case err != nil && f.UnreadableAsUnknown:
+		return onced.Item{State: onced.StateUnknown, UnknownReason: "the import could not read the stored response"}, nil
+	case err != nil || response == nil:
+		return onced.Item{State: onced.StateUnknown}, err
+	default:
+		return onced.Item{State: onced.StateCompleted, Response: response}, nil
 	}
-	return nil
 }
 
 // response returns nil if the operation has no result yet.
 func (f Format) response(status string, value []byte) (*onced.Response, error) {
-	code := httpStatus(status)
+	code, object := httpStatus(status), objectOf(value)
 	switch {
-	case status != "" && f.isMarker(status), f.isMarker(string(value)), value == nil && code != http.StatusNoContent:
+	case status != "" && f.isMarker(status), f.isMarker(string(value)), f.isMarker(textOf(value)), statusIn(object, f.InFlight),
+		(value == nil || string(value) == "null") && code != http.StatusNoContent:
 		return nil, nil
 	case code != 0:
 		return newResponse(code, nil, value), nil
 	case status != "" && !containsFold(completedStatuses, status):
 		return nil, fmt.Errorf("the status is %.40q; expected 200 to 599, completed, or one of --in-flight", status)
-	case f.Status != 0 && hasStatus(value, f.InFlight): // not commonMarkers, because a real response can be "pending"
+	case status == "" && statusIn(object, commonMarkers): // The body of a completed operation can be "pending".
 		return nil, nil
 	case f.Status != 0:
-		return newResponse(f.Status, nil, value), nil
+		return newResponse(f.Status, nil, value), f.checkBody(object)
 	}
-	return f.decode(value)
+	return decode(object)
 }
 
-// hasStatus reports whether the value is a JSON object whose status or state is in the list.
-func hasStatus(value []byte, list []string) bool {
-	var object map[string]json.RawMessage
-	return len(list) > 0 && json.Unmarshal(value, &object) == nil && statusIn(object, list)
+// objectOf returns the members of a JSON object, or nil. It converts the array [body, status] to an object.
+func objectOf(value []byte) (object map[string]json.RawMessage) {
+	var pair []json.RawMessage
+	if json.Unmarshal(value, &object) != nil && json.Unmarshal(value, &pair) == nil && len(pair) == 2 && httpStatus(textOf(pair[1])) != 0 {
+		return map[string]json.RawMessage{"body": pair[0], "status": pair[1]}
+	}
+	return object
 }
 
+// checkBody returns an error if a value could be something other than the body of a response with f.Status.
+func (f Format) checkBody(object map[string]json.RawMessage) error {
+	const advice = "provide the status of each response in the column status or in a file"
+	onlyStatus := len(object) == 1 && firstOf(object, "status", "state") != nil && !statusIn(object, completedStatuses)
+	hasError := !slices.Contains([]string{"", "null", "false", "[]", "{}"}, textOf(firstOf(object, "error", "errors")))
+	switch code, body := statusAndBody(object); {
+	case len(object) == 0 || onlyStatus:
+		return errors.New("--status requires a JSON object with a result; if the value marks a running operation, set --in-flight, and otherwise " + advice)
+	case code != 0 && body != nil:
+		return fmt.Errorf("the value is a whole response with the status %d; remove --status", code)
+	case code != 0 && code != f.Status, f.Status < 400 && (hasError || statusIn(object, failedStatuses)):
+		return fmt.Errorf("the value contains an error or another status, so --status %d may be wrong; %s", f.Status, advice)
+	}
+	return nil
+}
+
+// statusAndBody returns the parts of a response in a JSON object. They are 0 and nil if they are missing.
+func statusAndBody(object map[string]json.RawMessage) (int, json.RawMessage) {
+	return httpStatus(textOf(firstOf(object, "statusCode", "status_code", "status"))), firstOf(object, "body", "response")
+}
+
+// statusIn reports whether the status or the state of an object is in the list.
 func statusIn(object map[string]json.RawMessage, list []string) bool {
 	return slices.ContainsFunc([]string{"status", "state"}, func(name string) bool {
 		return object[name] != nil && containsFold(list, textOf(object[name]))
@@ -91,28 +114,29 @@ func httpStatus(text string) int {
 	return 0
 }
 
-var errFormat = errors.New(`the value is not JSON with a "status" and a "body"; if it is only the body, set --status, and if it marks a running operation, set --in-flight`)
+var errFormat = errors.New(`the value is not JSON with a "status" and a "body"; if it marks a running operation, set --in-flight; ` +
+	"if the values are only bodies and all responses had the same status, set --status")
 
-// decode decodes a response in a JSON object, or in the array [body, status].
-func (f Format) decode(value []byte) (*onced.Response, error) {
-	var object map[string]json.RawMessage
-	if json.Unmarshal(value, &object) != nil {
-		var pair []json.RawMessage
-		if json.Unmarshal(value, &pair) != nil || len(pair) != 2 {
-			return nil, errFormat
-		}
-		object = map[string]json.RawMessage{"body": pair[0], "status": pair[1]}
-	}
-	if statusIn(object, commonMarkers) || statusIn(object, f.InFlight) {
-		return nil, nil
-	}
-	code := httpStatus(textOf(firstOf(object, "statusCode", "status_code", "status")))
-	body := firstOf(object, "body", "response")
-	if code == 0 || body == nil && code != http.StatusNoContent {
+// decode returns the response in a JSON object.
+func decode(object map[string]json.RawMessage) (*onced.Response, error) {
+	code, field := statusAndBody(object)
+	if code == 0 || field == nil && code != http.StatusNoContent {
 		return nil, errFormat
 	}
 	headers, err := decodeHeaders(object["headers"])
-	return newResponse(code, headers, []byte(textOf(body))), err
+	if err != nil {
+		return nil, err
+	}
+	body := []byte(textOf(field))
+	if textOf(object["isBase64Encoded"]) == "true" {
+		if containsFold(slices.Collect(maps.Keys(objectOf(object["headers"]))), "Content-Encoding") {
+			return nil, errors.New("the body is compressed; decompress it, and use onced import jsonl")
+		}
+		if body, err = base64.StdEncoding.DecodeString(string(body)); err != nil {
+			return nil, fmt.Errorf("decoding the body for isBase64Encoded: %w", err)
+		}
+	}
+	return newResponse(code, headers, body), nil
 }
 
 func firstOf(object map[string]json.RawMessage, names ...string) json.RawMessage {

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"time"
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/internal/config"
@@ -22,6 +23,7 @@ type Counts struct {
 	Updated int `json:"updated"`
 	Present int `json:"present"`
 	Expired int `json:"expired"`
+	Skipped int `json:"skipped"`
 	Failed  int `json:"failed"`
 	Unknown int `json:"unknown"` // were in progress in the source; the other numbers include them
 }
@@ -33,13 +35,16 @@ type Import struct {
 	State   *State  // must have been saved
 
 	Understood func(Entry)        // is called for each valid entry
-	Failed     func(Entry, error) // is called for each entry that is not imported
+	Failed     func(Entry, error) // is called for each entry that fails
 	Progress   func(done float64) // is called after each page
 }
 
 var (
-	errConflict = errors.New("onced already has another operation or result for this key, and keeps it; compare them with onced keys get or redis-cli")
-	errQuota    = errors.New("the tenant has reached its quota; increase tenant_max_keys")
+	errConflict = errors.New("onced already has another operation or result for this key; " +
+		"check it with onced keys get, and if the source is right, delete it with onced keys forget")
+	errValueConflict = errors.New("onced already has another value for this key; " +
+		"check it with GET at the Redis port, and if the source is right, delete it there with DEL")
+	errQuota = errors.New("the tenant has reached its quota; increase tenant_max_keys")
 )
 
 // Run imports all entries after the position of the state. If it reaches the end, it deletes the file of the state and
@@ -66,11 +71,19 @@ func (i *Import) importPage(ctx context.Context, page Page) error {
 	var batch Page
 	for _, e := range page.Entries {
 		i.State.Read++
+		if errors.Is(e.Err, errSkipped) {
+			i.State.Skipped++
+			continue
+		}
 		if e.Err == nil {
 			e.Err = validate(e.Item)
 		}
 		if e.Err != nil {
 			i.fail(e, e.Err)
+			continue
+		}
+		if i.Cluster == nil && expired(e.Item) {
+			i.State.Expired++
 			continue
 		}
 		if e.Item.State == onced.StateUnknown {
@@ -85,6 +98,12 @@ func (i *Import) importPage(ctx context.Context, page Page) error {
 		}
 	}
 	return i.send(ctx, batch.Entries)
+}
+
+// expired reports whether a cluster would find that the item has expired. Unknown records never expire.
+func expired(item onced.Item) bool {
+	canExpire := item.ExpiresAt != 0 && (item.State != onced.StateUnknown || item.Value != nil)
+	return canExpire && time.Since(item.ExpiresAt.Time()) >= item.Tombstone
 }
 
 func validate(item onced.Item) error {
@@ -133,7 +152,11 @@ func (i *Import) count(e Entry, outcome onced.ImportOutcome) {
 	case onced.ImportExpired:
 		i.State.Expired++
 	case onced.ImportConflict:
-		i.fail(e, errConflict)
+		if e.Item.Value != nil {
+			i.fail(e, errValueConflict)
+		} else {
+			i.fail(e, errConflict)
+		}
 	case onced.ImportOverQuota:
 		i.fail(e, errQuota)
 	}

@@ -4,7 +4,9 @@ import (
 	"fmt"
 	"strings"
 	"testing"
+	"time"
 
+	"github.com/onced/onced"
 	"github.com/onced/onced/gateway/routes"
 )
 
@@ -57,6 +59,28 @@ func TestFormat(t *testing.T) {
 		{Format{InFlight: []string{""}}, "", `[{"id":1.0}, 201]`, charged},
 		{Format{Status: 201}, "completed", `{"id":1.0}`, charged},
 		{Format{Status: 201}, "failed", `{}`, "error"},
+		{Format{Status: 201}, "", `{"status":402,"body":{}}`, "error"},
+		{Format{Status: 201}, "", `{"status":201,"body":{}}`, "error"},
+		{Format{Status: 201}, "", `[{}, 402]`, "error"},
+		{Format{Status: 201}, "", `{"status":402,"title":"declined"}`, "error"},
+		{Format{Status: 201}, "", `{"error":"declined"}`, "error"},
+		{Format{Status: 201}, "", `{"id":1,"status":"failed"}`, "error"},
+		{Format{Status: 201}, "", `{"state":"busy"}`, "error"},
+		{Format{Status: 201}, "", ``, "error"},
+		{Format{Status: 201}, "", `1`, "error"},
+		{Format{Status: 201}, "", `BUSY`, "error"},
+		{Format{Status: 201}, "", `{}`, "error"},
+		{Format{Status: 201}, "", `LOCKED`, "unknown"},
+		{Format{Status: 201}, "", `"processing"`, "unknown"},
+		{Format{Status: 201}, "", `"pending"`, "unknown"},
+		{Format{Status: 201}, "", `null`, "unknown"},
+		{Format{Status: 201}, "", `{"status":"__in_flight__"}`, "unknown"},
+		{Format{Status: 201}, "", `{"state":"in_progress"}`, "unknown"},
+		{Format{Status: 201}, "done", `{"id":1,"status":"pending"}`, `201 [{Content-Type application/json}] {"id":1,"status":"pending"}`},
+		{value: `{"statusCode":201,"body":"eyJpZCI6MS4wfQ==","isBase64Encoded":true}`, want: charged},
+		{value: `{"statusCode":201,"body":"?","isBase64Encoded":true}`, want: "error"},
+		{value: `{"statusCode":201,"body":"H4sI","isBase64Encoded":true,"headers":{"content-encoding":"gzip"}}`, want: "error"},
+		{status: "201", value: "null", want: "unknown"},
 		{status: "201", value: `{"id":1.0}`, want: charged},
 		{status: "pending", value: `{}`, want: "unknown"},
 	} {
@@ -72,9 +96,31 @@ func TestFormat(t *testing.T) {
 	}
 }
 
-func TestAccountIsRequired(t *testing.T) {
-	if _, err := (Target{}).item(Request{Key: "k"}); err != errNoAccount {
-		t.Errorf("got %v, want %v", err, errNoAccount)
+func TestTarget(t *testing.T) {
+	gateway, err := routes.Compile(routes.Config{Upstream: "http://payments:3000", Tenant: "single", Routes: []routes.Route{
+		{Match: "POST /charge", Retention: "720h", Tombstone: "48h"},
+		{Match: "POST /orders/{id}", RetentionByStatus: map[string]routes.Duration{"201": "30h"}},
+	}}, nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, c := range []struct {
+		target     Target
+		path, want string
+	}{
+		{Target{}, "", "the account is not known"},
+		{Target{Gateway: gateway}, "/charge", "720h0m0s 48h0m0s <nil>"},
+		{Target{Gateway: gateway}, "", "720h0m0s 48h0m0s <nil>"},
+		{Target{Gateway: gateway}, "/orders/1", "30h0m0s 0s <nil>"},
+		{Target{Gateway: gateway, Retention: time.Hour}, "/charge", "1h0m0s 48h0m0s <nil>"},
+		{Target{Gateway: gateway}, "/orders/:id", "has a placeholder"},
+		{Target{Gateway: gateway}, "/search", "--skip-unprotected"},
+	} {
+		item := onced.Item{Response: &onced.Response{Status: 201}}
+		err := c.target.place(&item, Request{Method: "POST", Path: c.path, Key: "k"})
+		if got := fmt.Sprint(item.Retention, item.Tombstone, err); !strings.Contains(got, c.want) {
+			t.Errorf("%q: got %s, want %s", c.path, got, c.want)
+		}
 	}
 }
 

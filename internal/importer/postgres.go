@@ -1,10 +1,12 @@
 package importer
 
 import (
+	"cmp"
 	"context"
 	"database/sql"
 	"errors"
 	"fmt"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -82,14 +84,18 @@ func (p *Postgres) Read(ctx context.Context, position string, handle func(Page) 
 	if err != nil {
 		return postgresError(err)
 	}
-	columns, err := rows.Columns()
+	columns, err := rows.ColumnTypes()
 	if err != nil {
 		return postgresError(err)
 	}
 	values, targets := row{}, make([]any, len(columns))
 	var key []byte
 	targets[0] = &key
-	for i, name := range columns[1:] {
+	for i, column := range columns[1:] {
+		name := column.Name()
+		if err := checkColumn(name, column.DatabaseTypeName()); err != nil {
+			return err
+		}
 		if values[name] != nil {
 			return fmt.Errorf("the query has two columns with the name %s; select only one of them", name)
 		}
@@ -120,6 +126,24 @@ func (p *Postgres) Read(ctx context.Context, position string, handle func(Page) 
 	return handle(page)
 }
 
+var knownColumns = []string{"key", "response", "status", "created_at", "expires_at", "account", "method", "path", "scope"}
+
+// checkColumn returns an error if the import could misread a column. The types of extensions have no typeName.
+func checkColumn(name, typeName string) error {
+	switch {
+	case !slices.Contains(knownColumns, name):
+		return fmt.Errorf("the column %q is unknown and could contain the account or the status; use --query to rename it with AS or to leave it out; "+
+			"the known columns are %s", name, strings.Join(knownColumns, ", "))
+	case (name == "key" || name == "account") && (typeName == "UUID" || typeName == ""):
+		return fmt.Errorf("the column %[1]s has a type such as uuid or citext that ignores case, but onced does not; "+
+			"use --query to select the text that clients send, such as %[1]s::text or upper(%[1]s::text) AS %[1]s", name)
+	case name == "expires_at" && (typeName == "TIMESTAMP" || typeName == "DATE"):
+		return errors.New("the column expires_at has no time zone; use --query to add the one that the application uses, " +
+			"as in expires_at::timestamp AT TIME ZONE 'America/New_York' AS expires_at")
+	}
+	return nil
+}
+
 // query returns the rows after a position, and their number. It adds the position of each row as the first column.
 func (p *Postgres) query(ctx context.Context, position string) (rows *sql.Rows, total int, err error) {
 	tx, err := p.db.BeginTx(ctx, &sql.TxOptions{Isolation: sql.LevelRepeatableRead, ReadOnly: true})
@@ -141,19 +165,15 @@ func (p *Postgres) query(ctx context.Context, position string) (rows *sql.Rows, 
 }
 
 func (p *Postgres) item(r row) (onced.Item, error) {
-	item, err := p.Target.item(Request{
-		Account: r.text("account"), Method: r.text("method"), Path: r.text("path"), Scope: r.text("scope"), Key: r.text("key"),
-	})
-	if err != nil {
+	request := Request{Account: r.text("account"), Method: r.text("method"), Path: r.text("path"), Scope: r.text("scope"), Key: r.text("key")}
+	item, err := p.Format.item(r.bytes("status"), r.bytes("response"))
+	if err = cmp.Or(p.Target.place(&item, request), err); err != nil { // A skipped entry does not have to be readable.
 		return item, err
 	}
 	if item.CreatedAt, err = r.instant("created_at"); err != nil {
 		return item, err
 	}
-	if item.ExpiresAt, err = r.instant("expires_at"); err != nil {
-		return item, err
-	}
-	err = p.Format.setOutcome(&item, r.bytes("status"), r.bytes("response"))
+	item.ExpiresAt, err = r.instant("expires_at")
 	return item, err
 }
 

@@ -41,6 +41,9 @@ func (r *Redis) Open(ctx context.Context, url string) error {
 	if err != nil {
 		return err
 	}
+	if u.RawQuery != "" || u.Fragment != "" { // The client would ignore them.
+		return errors.New("the URL of the source cannot have parameters; put the database in the path, as in redis://HOST:6379/3, and use rediss:// for TLS")
+	}
 	r.database = cmp.Or(strings.TrimLeft(u.Path, "/0"), "0")
 	r.conn, err = redis.DialURLContext(ctx, url, redis.DialReadTimeout(sourceTimeout), redis.DialWriteTimeout(sourceTimeout))
 	if err != nil {
@@ -60,6 +63,9 @@ func (r *Redis) Warning() string {
 	}
 	return ""
 }
+
+// Size returns the number of keys in the database, including those that do not match.
+func (r *Redis) Size() (int, error) { return redis.Int(r.conn.Do("DBSIZE")) }
 
 var runID = regexp.MustCompile(`\nrun_id:\w+`)
 
@@ -169,11 +175,8 @@ func (r *Redis) item(key string, value []byte, ttl time.Duration) (onced.Item, e
 	if err != nil {
 		return onced.Item{}, err
 	}
-	item, err := r.Target.item(request)
-	if err != nil {
-		return onced.Item{}, err
-	}
-	err = r.Format.setOutcome(&item, nil, value)
+	item, err := r.Format.item(nil, value)
+	err = cmp.Or(r.Target.place(&item, request), err) // A skipped entry does not have to be readable.
 	if item.State == onced.StateCompleted && ttl != 0 {
 		item.Retention = ttl
 	}

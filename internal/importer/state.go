@@ -8,7 +8,7 @@ import (
 	"time"
 )
 
-// State is how far an import has come.
+// State is the progress of an import.
 type State struct {
 	Digest    string    `json:"digest"` // of everything that must be the same to resume
 	StartedAt time.Time `json:"started_at"`
