@@ -3,8 +3,6 @@ package fsm
 import (
 	"cmp"
 	"fmt"
-	"net/url"
-	"regexp"
 	"strings"
 
 	"github.com/onced/onced"
@@ -123,27 +121,53 @@ func (x executor) mergeRow(id onced.ID, old, row *Row) (onced.ImportOutcome, err
 // requestsDiffer reports whether two values of Row.Request are known to have different methods or paths. It ignores
 // case, escapes, and a trailing slash, because applications often normalize a path before they store it.
 func requestsDiffer(a, b string) bool {
-	differ := func(a, b string) bool { return a != "" && b != "" && !strings.EqualFold(a, b) }
+	differ := func(a, b string) bool { return a != "" && b != "" && a != b }
 	methodA, pathA := splitRequest(a)
 	methodB, pathB := splitRequest(b)
 	return differ(methodA, methodB) || differ(pathA, pathB)
 }
 
-// requestLine matches "POST /charge", either part alone, and the gateway's "POST https://host/charge (comment)".
-var requestLine = regexp.MustCompile(`^(?i:(GET|POST|PUT|PATCH|DELETE)(?: |$))?(?:https?://[^/ ]*)?(/[^ ?]*)?`)
-
-// splitRequest returns the method and the normalized path of a request. Each is "" if it is not known.
+// splitRequest returns the normalized method and path of "POST /charge", of either part alone, or of the gateway's
+// "POST https://host/charge (comment)". Each is "" if it is not known.
 func splitRequest(request string) (method, path string) {
-	m := requestLine.FindStringSubmatch(request)
-	method, path = m[1], m[2]
-	if path == "" || strings.HasSuffix(path, "…") { // The path was too long for the record.
+	first, rest, _ := strings.Cut(request, " ")
+	switch method = normalize(first); method {
+	case "get", "post", "put", "patch", "delete":
+		path, _, _ = strings.Cut(rest, " ")
+	default:
+		method, path = "", first
+	}
+	path, _, _ = strings.Cut(path, "?")
+	if scheme, rest, _ := strings.Cut(path, "://"); scheme == "http" || scheme == "https" {
+		host, _, _ := strings.Cut(rest, "/")
+		path = rest[len(host):]
+	}
+	if !strings.HasPrefix(path, "/") || strings.HasSuffix(path, "…") { // The ellipsis marks a truncated path.
 		return method, ""
 	}
-	if decoded, err := url.PathUnescape(path); err == nil {
-		path = decoded
+	return method, strings.TrimSuffix(normalize(path), "/") + "/"
+}
+
+// normalize decodes percent escapes and converts ASCII letters to lowercase. It avoids net/url and the Unicode tables,
+// because nodes that were built with different versions of Go must get the same result.
+func normalize(s string) string {
+	lower := func(c byte) byte {
+		if 'A' <= c && c <= 'Z' {
+			return c - 'A' + 'a'
+		}
+		return c
 	}
-	// The result is ASCII, because the case of other letters can depend on the version of Go.
-	return method, url.PathEscape(strings.TrimSuffix(path, "/") + "/")
+	digit := func(c byte) int { return strings.IndexByte("0123456789abcdef", lower(c)) }
+	var normalized []byte
+	for i := 0; i < len(s); i++ {
+		c := s[i]
+		if c == '%' && i+2 < len(s) && digit(s[i+1]) >= 0 && digit(s[i+2]) >= 0 {
+			c = byte(digit(s[i+1])<<4 | digit(s[i+2]))
+			i += 2
+		}
+		normalized = append(normalized, lower(c))
+	}
+	return string(normalized)
 }
 
 // adoptFingerprint gives an imported record the fingerprint of its first retry.

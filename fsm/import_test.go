@@ -117,10 +117,10 @@ func TestImport(t *testing.T) {
 		},
 		"only the same request sets the fingerprint": func(t *importTest) {
 			t.store(withRequest(completedItem(201), "post /charge/a,b"), onced.ImportAdded)
-			for _, t.request = range []string{"POST /refund", "PUT /charge/a,b", "POST http://shop/charge/c"} {
+			for _, t.request = range []string{"POST /refund", "PUT /charge/a,b", "POST http://shop/charge/c", "/charge/a%2", "/%zz", "put"} {
 				t.reserve("", onced.CodeConflict)
 			}
-			t.request = "POST https://shop:8443/charge/a%2Cb/ (X-Forwarded-Host: example.com)"
+			t.request = "POST https://shop:8443/Charge/a%2C%42/?c (X-Forwarded-Host: example.com)"
 			t.reserve("a", 201)
 		},
 		"a later import adds the request and the tombstone": func(t *importTest) {
