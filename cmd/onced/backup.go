@@ -35,10 +35,7 @@ type backupInfo struct {
 
 // Run writes the backup to a temporary file and renames it after it has been verified and synced.
 func (c *backupCommand) Run(a *app) error {
-	if _, err := os.Lstat(c.File); err == nil {
-		return refusal{fmt.Errorf("%s already exists; choose another file name", c.File)}
-	}
-	file, err := os.CreateTemp(filepath.Dir(c.File), filepath.Base(c.File)+".*.tmp") // only the owner can read it
+	file, err := createDraft(c.File)
 	if err != nil {
 		return refusal{err}
 	}
@@ -108,6 +105,14 @@ func (c *backupCommand) download(a *app, n nodeAPI, file *os.File, info *backupI
 type writerFunc func(p []byte) (int, error)
 
 func (f writerFunc) Write(p []byte) (int, error) { return f(p) }
+
+// createDraft creates a temporary file that publish later renames to name. Only the owner can read it.
+func createDraft(name string) (*os.File, error) {
+	if _, err := os.Lstat(name); err == nil {
+		return nil, fmt.Errorf("%s already exists; choose another file name", name)
+	}
+	return os.CreateTemp(filepath.Dir(name), filepath.Base(name)+".*.tmp")
+}
 
 // publish durably renames a file. It does not replace an existing one.
 func publish(file *os.File, name string) error {

@@ -7,7 +7,6 @@ import (
 	"io"
 	"net/http"
 	"os"
-	"path/filepath"
 	"strings"
 	"time"
 
@@ -28,10 +27,7 @@ func (c *exportCommand) Run(a *app) error {
 		_, err := c.write(a, a.stdout)
 		return err
 	}
-	if _, err := os.Lstat(c.File); err == nil {
-		return refusal{fmt.Errorf("%s already exists; choose another file name", c.File)}
-	}
-	file, err := os.CreateTemp(filepath.Dir(c.File), filepath.Base(c.File)+".*.tmp") // only the owner can read it
+	file, err := createDraft(c.File)
 	if err != nil {
 		return refusal{err}
 	}
