@@ -8,6 +8,8 @@
 FROM scratch AS base
 # A new volume takes its owner from the directory that it is mounted on.
 COPY --chown=65532:65532 deploy/data /var/lib/onced
+# Large responses pass through /tmp on their way to a bucket.
+COPY --chown=65532:65532 deploy/data /tmp
 WORKDIR /var/lib/onced
 # A numeric user lets Kubernetes verify that the container does not run as root.
 USER 65532:65532
