@@ -294,7 +294,7 @@ func (c *conn) failure(err error) string {
 	case onced.CodeInvalidRequest:
 		return "ERR " + onced.AsProblem(err).Detail
 	}
-	c.server.Logger.Warn("closing a Redis connection: the outcome of a command is unknown", "tenant", c.tenant, "err", err)
+	c.server.Logger.Warn("closing a Redis connection: the outcome of a command is unknown", "tenant", c.tenant, "error", err)
 	c.end(err)
 	for _, command := range c.commands {
 		c.count(command.command, "unknown")

@@ -97,7 +97,7 @@ func (s *Server) Serve(l net.Listener) error {
 		case errors.Is(err, net.ErrClosed):
 			return err
 		default: // Usually, the process has no file descriptors left.
-			s.Logger.Error("accepting a Redis client", "err", err)
+			s.Logger.Error("accepting a Redis client", "error", err)
 			time.Sleep(100 * time.Millisecond)
 		}
 	}

@@ -80,7 +80,7 @@ func (*client) Stop(context.Context) error  { return nil }
 func (c *client) UploadTraces(ctx context.Context, spans []*otlp.ResourceSpans) error {
 	if err := c.send(ctx, spans); err != nil && time.Since(c.warned) >= warningInterval {
 		c.warned = time.Now()
-		c.log.Warn("traces are being dropped: check trace_endpoint and the collector", "err", err)
+		c.log.Warn("traces are being dropped: check trace_endpoint and the collector", "error", err)
 	}
 	return nil
 }

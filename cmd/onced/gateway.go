@@ -101,7 +101,7 @@ func (g *standaloneGateway) run(ctx context.Context) error {
 	case <-ctx.Done():
 		g.log.Info("stopping", "drain_timeout", g.settings.DrainTimeout)
 	case failure = <-g.failed:
-		g.log.Error("stopping after a failure", "err", failure)
+		g.log.Error("stopping after a failure", "error", failure)
 	}
 	return errors.Join(failure, g.stop(ctx))
 }
@@ -131,7 +131,7 @@ func (g *standaloneGateway) stop(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), 10*time.Second)
 	defer cancel()
 	if closeErr := g.cluster.Close(ctx); closeErr != nil {
-		g.log.Warn("some reservations could not be canceled and will expire", "err", closeErr)
+		g.log.Warn("some reservations could not be canceled and will expire", "error", closeErr)
 	}
 	if err == nil {
 		g.log.Info("stopped")
@@ -162,9 +162,9 @@ func (g *standaloneGateway) logReadiness() {
 	case "":
 		g.log.Info("connected to the cluster")
 	case onced.CodeUnavailable:
-		g.log.Warn("no node is ready: protected requests fail until one is", "err", err)
+		g.log.Warn("no node is ready: protected requests fail until one is", "error", err)
 	default:
-		g.log.Error(credentialsRefused, "err", err)
+		g.log.Error(credentialsRefused, "error", err)
 	}
 }
 
@@ -178,7 +178,7 @@ func (g *standaloneGateway) reloadToken() {
 		err = g.cluster.UseToken(token)
 	}
 	if err != nil {
-		g.log.Error("reload failed: keeping the old token", "err", err)
+		g.log.Error("reload failed: keeping the old token", "error", err)
 		return
 	}
 	g.log.Info("reloaded the token")

@@ -45,7 +45,7 @@ func (s *server) reloadTokens() {
 	}
 	table, err := tokens.Load(s.settings.TokensFile)
 	if err != nil {
-		s.log.Error("reload failed: keeping the old tokens", "err", err)
+		s.log.Error("reload failed: keeping the old tokens", "error", err)
 		return
 	}
 	s.credentials.Use(table)
@@ -66,13 +66,13 @@ func (s *server) warnNoTokens(tokens int) {
 // nodes if its certificate has changed.
 func (s *server) reloadCertificates() {
 	if err := s.node.ReloadTLS(); err != nil {
-		s.log.Error("reload failed: keeping the old cluster certificates", "err", err)
+		s.log.Error("reload failed: keeping the old cluster certificates", "error", err)
 	}
 	if s.certificate == nil {
 		return
 	}
 	if err := s.certificate.Reload(); err != nil {
-		s.log.Error("reload failed: keeping the old API certificate", "err", err)
+		s.log.Error("reload failed: keeping the old API certificate", "error", err)
 		return
 	}
 	s.log.Info("reloaded the API certificate")
@@ -84,7 +84,7 @@ func (s *server) warnCertificate() {
 		return
 	}
 	if err := s.certificate.Check(time.Now()); err != nil {
-		s.log.Warn("http_tls_cert: clients will reject the certificate", "err", err)
+		s.log.Warn("http_tls_cert: clients will reject the certificate", "error", err)
 	}
 }
 
@@ -97,7 +97,7 @@ func (s *server) reloadRoutes() {
 // restart.
 func (l *listeners) useRoutes(routes *gateway.Config, current, next any, err error) {
 	if err != nil {
-		l.log.Error("reload failed: keeping the old settings", "err", err)
+		l.log.Error("reload failed: keeping the old settings", "error", err)
 		return
 	}
 	if changed := changedSettings(current, next); len(changed) > 0 {
@@ -111,7 +111,7 @@ func (l *listeners) useRoutes(routes *gateway.Config, current, next any, err err
 		return
 	}
 	if err := l.gateway.Reload(*routes); err != nil {
-		l.log.Error("reload failed: keeping the old routes", "err", err)
+		l.log.Error("reload failed: keeping the old routes", "error", err)
 		return
 	}
 	l.log.Info("reloaded the routes", "routes", len(routes.Routes))

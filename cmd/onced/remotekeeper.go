@@ -65,6 +65,6 @@ func (k *remoteKeeper) hide(ctx context.Context, err error) error {
 func (k *remoteKeeper) logSometimes(level slog.Level, message string, err error) {
 	now, next := time.Now().UnixNano(), k.nextLog.Load()
 	if now >= next && k.nextLog.CompareAndSwap(next, now+int64(time.Second)) {
-		k.log.Log(context.Background(), level, message, "err", err)
+		k.log.Log(context.Background(), level, message, "error", err)
 	}
 }

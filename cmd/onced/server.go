@@ -100,7 +100,7 @@ func (s *server) wait(ctx context.Context) error {
 	case failure = <-s.failed:
 	}
 	if failure != nil && !errors.As(failure, new(refusal)) {
-		s.log.Error("stopping after a failure", "err", failure)
+		s.log.Error("stopping after a failure", "error", failure)
 	}
 	return errors.Join(failure, s.stop(ctx))
 }

@@ -26,7 +26,7 @@ func (l *listeners) startTracing(ctx context.Context, c tracing.Config) (stop fu
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), traceFlushTimeout)
 		defer cancel()
 		if err := tracer.Close(ctx); err != nil {
-			l.log.Warn("the last traces were not exported", "err", err)
+			l.log.Warn("the last traces were not exported", "error", err)
 		}
 	}, nil
 }
