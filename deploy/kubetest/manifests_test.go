@@ -102,6 +102,7 @@ func TestNodes(t *testing.T) {
 func TestGateway(t *testing.T) {
 	nodes, o := render(t, manifests+"nodes"), render(t, manifests+"gateway")
 	wantMatch(t, "the Deployment", o.deployment.Spec.Selector, o.template().Labels)
+	want(t, "the source of temporary files", o.source("/tmp/blob"), "emptyDir")
 	want(t, "the source of token_file", o.source(o.setting(t, "token_file")), "Secret onced-gateway")
 	want(t, "the source of gateway_secret_file", o.source(o.setting(t, "gateway_secret_file")), "Secret onced-gateway")
 	want(t, "the readiness port", o.template().Spec.Containers[0].ReadinessProbe.HTTPGet.Port, o.service.Spec.Ports[0].TargetPort)
@@ -175,6 +176,8 @@ func (o objects) source(file string) string {
 		switch {
 		case v.ConfigMap != nil:
 			sources[v.Name] = "ConfigMap " + v.ConfigMap.Name
+		case v.EmptyDir != nil:
+			sources[v.Name] = "emptyDir"
 		case v.Secret != nil:
 			sources[v.Name] = "Secret " + v.Secret.SecretName
 		}

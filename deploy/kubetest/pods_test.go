@@ -149,6 +149,10 @@ func (c *cluster) volume(podName string, o objects, name string) string {
 		return c.claim(name+"-"+podName, *spec.SecurityContext.FSGroup)
 	}
 	dir := c.t.TempDir()
+	if spec.Volumes[i].EmptyDir != nil {
+		must(c.t, os.Chmod(dir, 0o777))
+		return dir
+	}
 	if secret := spec.Volumes[i].Secret; secret != nil {
 		for file, content := range c.secret(o.service.Namespace, secret.SecretName) {
 			must(c.t, os.WriteFile(filepath.Join(dir, file), content, 0o644))

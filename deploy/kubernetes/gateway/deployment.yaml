@@ -68,7 +68,10 @@ spec:
           volumeMounts:
             - {name: onced-config, mountPath: /etc/onced, readOnly: true}
             - {name: onced-secrets, mountPath: /etc/onced-secrets, readOnly: true}
+            - {name: onced-tmp, mountPath: /tmp}
       volumes:
+        - name: onced-tmp   # for large responses on their way to a bucket
+          emptyDir: {}
         - name: onced-config
           configMap: {name: onced-gateway}
         - name: onced-secrets
