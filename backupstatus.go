@@ -14,7 +14,7 @@ type BackupStatus struct {
 	Error        string  `json:"error,omitempty"`         // why its last attempt failed
 }
 
-// NewestBackup returns the start time of the newest backup on any member, or 0 if there is none. The interval is 0 if
+// NewestBackup returns the start time of the newest backup on any member, or 0 before the first one. The interval is 0 if
 // no member schedules backups.
 func (s *ClusterStatus) NewestBackup() (at Instant, interval time.Duration) {
 	for _, m := range s.Members {

@@ -20,7 +20,7 @@ func (r *release) writeNotes() error {
 		r.version, changes, r.commit, runtime.Version()))
 }
 
-// changesOf returns the version's section of the changelog or, if there is none, the unreleased changes.
+// changesOf returns the version's section of the changelog. It falls back to the unreleased changes.
 func changesOf(changelog string, v version) (string, error) {
 	sections := map[string]string{}
 	for _, section := range strings.Split(changelog, "\n## ")[1:] {

@@ -32,7 +32,7 @@ func isWithin(path, dir string) bool {
 	return err == nil && filepath.IsLocal(relative)
 }
 
-// BackupDestination returns where scheduled backups are saved, or nil if there are none.
+// BackupDestination returns where scheduled backups are saved, or nil if they are off.
 func (s *Serve) BackupDestination() (backup.Destination, error) {
 	switch {
 	case s.BackupDir != "" && s.BackupS3 != nil:

@@ -47,7 +47,7 @@ func maxMemory(root fs.FS) uint64 {
 	return lowest
 }
 
-// number returns the number that follows a label in a file, or 0 if there is none.
+// number returns the number that follows a label in a file, or 0 if the label is missing.
 func number(root fs.FS, file, label string) uint64 {
 	content, _ := fs.ReadFile(root, file)
 	_, rest, _ := strings.Cut(string(content), label)

@@ -27,7 +27,7 @@ type Request interface {
 	// CallNode adds the trace to the headers of a call to a node.
 	CallNode(h http.Header)
 	// CallUpstream adds the trace to the headers of an operation or a lookup that the gateway is about to send. The
-	// caller must call done with the status of the response, or with 0 if there is none.
+	// caller must call done with the status of the response, or with 0 if no response arrived.
 	CallUpstream(h http.Header, lookup bool) (done func(status int))
 	// Proposed reports an attempt to get a command into the log.
 	Proposed(Proposal)
