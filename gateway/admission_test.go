@@ -118,6 +118,7 @@ func TestMaxConcurrentUnprotected(t *testing.T) {
 	gw.send(post("/nowhere", "", "x")).expect(t, 201, "")
 	u.responses["slow"] <- created
 	gw.read(slow).expect(t, 201, "")
+	m.waitIdle("POST /off") // A streamed response can arrive before its slot is free.
 	gw.send(post("/off", "k", "x")).expect(t, 201, "")
 	if m.count("max_concurrent POST /off") != 1 {
 		t.Fatalf("the meter says %v", m)

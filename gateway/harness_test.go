@@ -408,9 +408,18 @@ func (m *countingMeter) count(what string) int64 {
 
 // waitFor waits until a value is at least n.
 func (m *countingMeter) waitFor(what string, n int64) {
+	m.waitUntil(what, func(value int64) bool { return value >= n })
+}
+
+// waitIdle waits until all of a route's slots are free.
+func (m *countingMeter) waitIdle(route string) {
+	m.waitUntil("in flight "+route, func(value int64) bool { return value == 0 })
+}
+
+func (m *countingMeter) waitUntil(what string, reached func(value int64) bool) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	for m.changed.L = &m.mu; m.counts[what] < n; {
+	for m.changed.L = &m.mu; !reached(m.counts[what]); {
 		m.changed.Wait()
 	}
 }
