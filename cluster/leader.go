@@ -118,9 +118,8 @@ func (n *Node) becomeLeader(ctx context.Context, r *raft.Raft, term uint64) erro
 func (n *Node) initCluster(ctx context.Context, r *raft.Raft) error {
 	n.updateMembers(r)
 	level := n.commonLevel(ctx)
-	identity, _ := n.dir.Identity()
 	now, _ := n.clock.Now()
-	init := &command.InitCluster{ClusterId: identity.ClusterID}
+	init := &command.InitCluster{ClusterId: n.ClusterID()}
 	entry, err := proto.Marshal(&command.Entry{
 		Version: level, StampMs: now, LagMs: n.clock.Lag(),
 		Commands: []*command.Command{{Kind: &command.Command_InitCluster{InitCluster: init}}},

@@ -29,7 +29,7 @@ func (n *Node) registerMetrics(registry prometheus.Registerer) error {
 		gauge("onced_ready", "1 if this node is ready.", func() int { return toInt(n.Ready() == nil) }),
 		gauge("onced_feature_level", "The cluster's feature level.", func() int { return int(n.featureLevel()) }),
 		gauge("onced_feature_level_supported", "The highest feature level that this node supports.", func() int { return int(n.cfg.maxLevel) }),
-		gauge("onced_voters", "Members that can vote, whether they are running or not.", n.countVoters),
+		gauge("onced_voters", "Members that can vote, whether they are running or not.", n.voterCount),
 		gauge("onced_term", "Raft's current term.", func() uint64 { return n.localStatus().Term }),
 		gauge("onced_applied_index", "Index of the last log entry in this node's table.", n.applier.index.load),
 		gauge("onced_commit_index", "Index of the last log entry that this node knows to be committed.",
@@ -54,13 +54,6 @@ func (n *Node) registerMetrics(registry prometheus.Registerer) error {
 		}
 	}
 	return nil
-}
-
-func (n *Node) countVoters() (voters int) {
-	for _, m := range n.localStatus().Members {
-		voters += toInt(m.Voter)
-	}
-	return voters
 }
 
 func counter(name, help string, v interface{ Load() uint64 }) prometheus.Collector {

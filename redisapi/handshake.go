@@ -11,8 +11,6 @@ import (
 // redisVersion is the version whose behavior this package follows. Some clients use it to decide what to send.
 const redisVersion = "7.0.15"
 
-const databases = onced.Databases
-
 const purpose = "This port of onced stores idempotency keys and locks, with commands such as SET, GET, and DEL. " +
 	"Use a Redis server for caches and queues."
 
@@ -256,7 +254,7 @@ func selectDatabase(c *conn, args [][]byte) error {
 	if !ok {
 		return errNotInteger
 	}
-	if n < 0 || n >= databases {
+	if n < 0 || n >= onced.Databases {
 		return replyError("ERR DB index is out of range")
 	}
 	c.reply().status("OK") // runs the batch for the previous database
