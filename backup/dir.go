@@ -6,6 +6,8 @@ import (
 	"io"
 	"os"
 	"path/filepath"
+
+	"github.com/onced/onced/store"
 )
 
 // Dir is the path of a directory with backups. The first backup creates it.
@@ -59,11 +61,7 @@ func (d Dir) write(_ context.Context, file string, content io.Reader, size int64
 	if err := os.Rename(f.Name(), d.path(file)); err != nil {
 		return err
 	}
-	dir, err := os.Open(string(d))
-	if err != nil {
-		return err
-	}
-	return errors.Join(dir.Sync(), dir.Close())
+	return store.SyncDir(string(d))
 }
 
 // copySynced syncs often, because one large sync would delay writes to a Raft log on the same disk.

@@ -253,7 +253,12 @@ func mkdirAll(path string) error {
 	if err := os.Mkdir(path, 0o700); err != nil && !errors.Is(err, os.ErrExist) {
 		return err
 	}
-	dir, err := os.Open(parent)
+	return SyncDir(parent)
+}
+
+// SyncDir makes the names in a directory durable. Unlike a Dir, it always uses the real file system.
+func SyncDir(path string) error {
+	dir, err := os.Open(path)
 	if err != nil {
 		return err
 	}
