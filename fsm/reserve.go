@@ -82,7 +82,7 @@ func (x executor) grant(id onced.ID, old *Row, next Row, c *command.Reserve) (*R
 	if err != nil {
 		return nil, 0, err
 	}
-	if old == nil && c.MaxKeys > 0 && counts.Keys >= c.MaxKeys {
+	if old == nil && counts.atQuota(c.MaxKeys) {
 		return nil, OutcomeQuota, nil
 	}
 	token, err := x.nextToken()

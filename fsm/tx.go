@@ -23,6 +23,9 @@ type Counts struct {
 	Open int64 // records that are not settled
 }
 
+// atQuota reports whether the tenant cannot have more keys. maxKeys is 0 if there is no limit.
+func (c Counts) atQuota(maxKeys int64) bool { return maxKeys > 0 && c.Keys >= maxKeys }
+
 // DueItem is something that has expired: a record, a canceled owner, a value, a session, or a decision.
 type DueItem struct {
 	At       int64

@@ -194,7 +194,7 @@ func (x executor) putValue(id onced.ID, old, v *Value, maxKeys int64) (applied, 
 			return false, false, err
 		case v == nil:
 			counts.Keys--
-		case maxKeys > 0 && counts.Keys >= maxKeys:
+		case counts.atQuota(maxKeys):
 			return false, true, nil
 		default:
 			counts.Keys++
