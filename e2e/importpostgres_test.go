@@ -115,7 +115,7 @@ func TestImportPostgres(t *testing.T) {
 	expired.run("--dry-run").want(t, 0, "0 with a result, 0 unknown, 1 expired")
 	o := expired.run()
 	if o.want(t, 0, "1 expired"); strings.Contains(o.text, "had no result") {
-		t.Error("the output mentions unknown keys, but there are none")
+		t.Error("the output mentions unknown keys, although the only key has expired")
 	}
 
 	service := client.Middleware(c.Keeper, client.Options{Tenant: client.HeaderTenant("X-Account")})(

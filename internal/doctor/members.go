@@ -174,7 +174,7 @@ func (g groups) add(value, node string) {
 	}
 }
 
-// values returns the values in the order of their nodes.
+// values returns the values, sorted by the names of the nodes that have them.
 func (g groups) values() []string {
 	return slices.SortedFunc(maps.Keys(g), func(a, b string) int { return cmp.Or(slices.Compare(g[a], g[b]), cmp.Compare(a, b)) })
 }

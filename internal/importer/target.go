@@ -15,7 +15,7 @@ import (
 // Route is the route of all records from Redis and PostgreSQL, so that operators can select them.
 const Route = "import"
 
-// Request is what a source knows about the request of an entry. Only the key is required.
+// Request describes the HTTP request that created an entry. Only the key is required.
 type Request struct{ Account, Method, Path, Scope, Key string }
 
 // Target is the gateway or the middleware that will receive the retries.
