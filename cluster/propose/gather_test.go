@@ -129,6 +129,7 @@ func TestGatherHarmless(t *testing.T) {
 }
 
 // TestGatherAcrossNodes checks that the callers of all nodes share entries, and those of a follower also share frames.
+// It counts only after the gatherers have settled. How soon they do depends on the order in which goroutines run.
 func TestGatherAcrossNodes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		counters := &Counters{}
@@ -136,12 +137,14 @@ func TestGatherAcrossNodes(t *testing.T) {
 		defer s.close()
 		s.commitDelay = 2 * time.Millisecond
 		s.elect(0)
-		const callers = 20 // on each node
+		const callers = 20              // on each node
+		const warmup = decisionTime / 2 // ends between the first two comparisons
+		end := time.Now().Add(warmup + 100*time.Millisecond)
 		var running sync.WaitGroup
 		for _, n := range s.nodes {
 			for i := range callers {
 				running.Go(func() {
-					for range 200 {
+					for time.Now().Before(end) {
 						if _, err := n.Do(t.Context(), reserve("k", "o")); err != nil {
 							t.Error(err)
 						}
@@ -150,11 +153,17 @@ func TestGatherAcrossNodes(t *testing.T) {
 				})
 			}
 		}
+		time.Sleep(warmup)
+		synctest.Wait()
+		counters.Frames.Store(0)
+		counters.FrameCommands.Store(0)
+		counters.Entries.Store(0)
+		counters.EntryCommands.Store(0)
 		running.Wait()
 		perFrame := float64(counters.FrameCommands.Load()) / float64(counters.Frames.Load())
 		perEntry := float64(counters.EntryCommands.Load()) / float64(counters.Entries.Load())
 		t.Logf("%.1f commands for each frame, %.1f for each entry", perFrame, perEntry)
-		if perFrame < 0.6*callers || perEntry < 0.6*2*callers {
+		if perFrame < 0.9*callers || perEntry < 0.9*2*callers {
 			t.Errorf("got %.1f commands for each frame and %.1f for each entry, with %d callers on each node", perFrame, perEntry, callers)
 		}
 	})
