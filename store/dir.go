@@ -16,6 +16,8 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"golang.org/x/sys/unix"
+
+	"github.com/onced/onced/internal/durable"
 )
 
 // Errors that Open and other functions return. Their messages say what to do.
@@ -223,7 +225,7 @@ func (d *Dir) close() error {
 
 // lockDir creates the data directory if it is missing, and locks it until the returned file is closed.
 func lockDir(path string) (*os.File, error) {
-	if err := mkdirAll(path); err != nil {
+	if err := durable.MkdirAll(path); err != nil {
 		return nil, fmt.Errorf("creating data directory %s: %w", path, err)
 	}
 	name := filepath.Join(path, "LOCK")
@@ -239,30 +241,6 @@ func lockDir(path string) (*os.File, error) {
 		return nil, errors.Join(fmt.Errorf("locking %s: %w", name, err), file.Close())
 	}
 	return file, nil
-}
-
-// mkdirAll is a durable os.MkdirAll.
-func mkdirAll(path string) error {
-	if _, err := os.Stat(path); !errors.Is(err, os.ErrNotExist) {
-		return err
-	}
-	parent := filepath.Dir(path)
-	if err := mkdirAll(parent); err != nil {
-		return err
-	}
-	if err := os.Mkdir(path, 0o700); err != nil && !errors.Is(err, os.ErrExist) {
-		return err
-	}
-	return SyncDir(parent)
-}
-
-// SyncDir makes the names in a directory durable. Unlike a Dir, it always uses the real file system.
-func SyncDir(path string) error {
-	dir, err := os.Open(path)
-	if err != nil {
-		return err
-	}
-	return errors.Join(dir.Sync(), dir.Close())
 }
 
 // checkWritable writes a test file. Permissions and free space do not reliably predict whether a write succeeds.

@@ -13,6 +13,7 @@ import (
 	"github.com/dustin/go-humanize"
 
 	"github.com/onced/onced/httpapi"
+	"github.com/onced/onced/internal/durable"
 	"github.com/onced/onced/internal/progress"
 	"github.com/onced/onced/store"
 )
@@ -124,7 +125,7 @@ func publish(file *os.File, name string) error {
 	if err := os.Rename(file.Name(), name); err != nil {
 		return err
 	}
-	return store.SyncDir(filepath.Dir(name))
+	return durable.SyncDir(filepath.Dir(name))
 }
 
 // byteProgress shows how many bytes were written to it.

@@ -9,6 +9,8 @@ import (
 	"os"
 	"path/filepath"
 	"time"
+
+	"github.com/onced/onced/internal/durable"
 )
 
 // Dir is a Store in a directory, which several gateways can share. It has a folder for each hour, and a
@@ -25,7 +27,7 @@ const (
 // the directory can be used.
 func OpenDir(path string) (*Dir, error) {
 	d := &Dir{path: path}
-	if err := os.MkdirAll(filepath.Join(path, tmpFolder), 0o700); err != nil {
+	if err := durable.MkdirAll(filepath.Join(path, tmpFolder)); err != nil {
 		return nil, fmt.Errorf("creating the blob directory: %w", err)
 	}
 	w, err := d.create("")
@@ -127,11 +129,7 @@ func (w *dirWriter) Abort() {
 }
 
 func syncFolder(path string) error {
-	f, err := os.Open(path)
-	if err == nil {
-		err = errors.Join(f.Sync(), f.Close())
-	}
-	if err != nil {
+	if err := durable.SyncDir(path); err != nil {
 		return fmt.Errorf("syncing a folder for blobs: %w", err)
 	}
 	return nil
