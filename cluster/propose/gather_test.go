@@ -56,12 +56,9 @@ func (c traffic) run(t *testing.T, gather bool) (latency time.Duration, perEntry
 		if !gather {
 			p.gatherer.skip = 1 << 30
 		}
-		var mu sync.Mutex // guards the variables below
-		rng := rand.New(rand.NewPCG(1, 1))
+		var mu sync.Mutex // guards total
 		var total time.Duration
-		random := func(mean time.Duration) time.Duration {
-			mu.Lock()
-			defer mu.Unlock()
+		random := func(rng *rand.Rand, mean time.Duration) time.Duration {
 			return time.Duration(rng.ExpFloat64() * float64(mean))
 		}
 		call := func() {
@@ -75,16 +72,19 @@ func (c traffic) run(t *testing.T, gather bool) (latency time.Duration, perEntry
 		}
 		var running sync.WaitGroup
 		end := time.Now().Add(time.Second)
-		for range c.callers {
+		for i := range c.callers {
 			running.Go(func() {
+				// Each caller has its own pauses and starts with one, so the order of goroutines does not matter.
+				rng := rand.New(rand.NewPCG(2, uint64(i)))
 				for time.Now().Before(end) {
+					time.Sleep(random(rng, c.pause))
 					call()
-					time.Sleep(random(c.pause))
 				}
 			})
 		}
+		rng := rand.New(rand.NewPCG(1, 1))
 		for c.rate > 0 && time.Now().Before(end) {
-			time.Sleep(random(time.Duration(float64(time.Second) / c.rate)))
+			time.Sleep(random(rng, time.Duration(float64(time.Second)/c.rate)))
 			running.Go(call)
 		}
 		running.Wait()
