@@ -74,7 +74,7 @@ func (c traffic) run(t *testing.T, gather bool) (latency time.Duration, perEntry
 		end := time.Now().Add(time.Second)
 		for i := range c.callers {
 			running.Go(func() {
-				// Each caller has its own pauses and starts with one, so the order of goroutines does not matter.
+				// Each caller has its own random source and start time, so the order of goroutines does not matter.
 				rng := rand.New(rand.NewPCG(2, uint64(i)))
 				for time.Now().Before(end) {
 					time.Sleep(random(rng, c.pause))
@@ -129,7 +129,7 @@ func TestGatherHarmless(t *testing.T) {
 }
 
 // TestGatherAcrossNodes checks that the callers of all nodes share entries, and those of a follower also share frames.
-// It counts only after the gatherers have settled. How soon they do depends on the order in which goroutines run.
+// It ignores the warmup, because the time that the gatherers need to settle varies from run to run.
 func TestGatherAcrossNodes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		counters := &Counters{}
