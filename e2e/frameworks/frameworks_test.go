@@ -1,0 +1,87 @@
+//go:build linux
+
+package frameworks
+
+import (
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strconv"
+	"strings"
+	"testing"
+)
+
+// framework says how to start the service of a framework.
+type framework struct {
+	name    string
+	runtime string   // "node", "python3", or "go"
+	program string   // replaces the runtime in PATH
+	args    []string // of the runtime
+	minNode int      // the oldest Node.js that the framework supports
+}
+
+var frameworks = []framework{
+	{name: "express4", runtime: "node", args: []string{"services/node/express.cjs", "express4"}},
+	{name: "express5", runtime: "node", args: []string{"services/node/express.cjs", "express"}},
+	{name: "fastify", runtime: "node", args: []string{"services/node/fastify.cjs"}, minNode: 20},
+	{name: "koa", runtime: "node", args: []string{"services/node/koa.cjs"}},
+	{name: "nest", runtime: "node", args: []string{"services/node/nest.cjs"}, minNode: 20},
+	{name: "fastapi", runtime: "python3", args: []string{"services/python/fastapi_service.py"}},
+	{name: "django", runtime: "python3", args: []string{"services/python/django_service.py"}},
+	{name: "flask", runtime: "python3", args: []string{"services/python/flask_service.py"}},
+	{name: "nethttp", runtime: "go"},
+}
+
+// TestScenarios runs every scenario against every framework.
+func TestScenarios(t *testing.T) {
+	for _, f := range frameworks {
+		t.Run(f.name, f.runScenarios)
+	}
+}
+
+// TestNodeVersions runs the scenarios with each program in ONCED_NODE_VERSIONS, a list like PATH.
+func TestNodeVersions(t *testing.T) {
+	programs := filepath.SplitList(os.Getenv("ONCED_NODE_VERSIONS"))
+	if len(programs) == 0 {
+		t.Skip("ONCED_NODE_VERSIONS does not name the oldest and the newest Node.js (conda-forge package nodejs)")
+	}
+	for _, program := range programs {
+		out, err := exec.Command(program, "--print", "process.versions.node.split('.')[0]").Output()
+		must(t, err)
+		major, err := strconv.Atoi(strings.TrimSpace(string(out)))
+		must(t, err)
+		for _, f := range frameworks {
+			if f.runtime == "node" && major >= f.minNode {
+				f.program = program
+				t.Run(f.name+"-node"+strconv.Itoa(major), f.runScenarios)
+			}
+		}
+	}
+}
+
+// runScenarios starts the framework's service, and runs the scenarios against it.
+func (f framework) runScenarios(t *testing.T) {
+	f.require(t)
+	t.Parallel()
+	p := newProvider(t, sharedNode(t))
+	shared := f.start(t, p, options{})
+	for _, s := range scenarios() {
+		t.Run(s.name, func(t *testing.T) { s.run(newOrder(t, shared)) })
+	}
+}
+
+// require skips the test if the framework is not installed.
+func (f framework) require(t *testing.T) {
+	t.Helper()
+	switch f.runtime {
+	case "node":
+		if _, err := exec.LookPath("node"); err != nil || os.Getenv("ONCED_NODE_MODULES") == "" {
+			t.Skip("needs Node.js (packages nodejs and npm), and the ONCED_NODE_MODULES that scripts/test sets")
+		}
+	case "python3":
+		const find = "import importlib.util, sys; sys.exit(not importlib.util.find_spec(sys.argv[1]))"
+		if exec.Command("python3", "-c", find, f.name).Run() != nil {
+			t.Skip("needs Python (packages python3 and python3-venv), and the packages that scripts/test installs")
+		}
+	}
+}
