@@ -1,0 +1,104 @@
+"""What the Python services have in common. ../../README.md describes their routes."""
+
+from __future__ import annotations
+
+import os
+import secrets
+import sys
+import urllib.parse
+import urllib.request
+from collections.abc import Callable, Iterator
+from typing import Any
+
+import jwt
+
+sys.path.insert(0, os.path.join(os.environ["CLIENTS"], "python"))
+
+import onced  # noqa: F401 (the services import it from here)
+
+PORT = int(os.environ["PORT"])
+JWT_SECRET = os.environ["JWT_SECRET"]
+LEASE = float(os.environ.get("LEASE") or 30)
+
+# With this variable, the services use only account functions that all releases of onced.py support.
+SYNC_ACCOUNT = os.environ.get("SYNC_ACCOUNT") == "1"
+
+STRIPE_ERRORS = {401: "AuthenticationError", 409: "IdempotencyError", 429: "RateLimitError"}
+
+_direct = urllib.request.build_opener(urllib.request.ProxyHandler({}))
+
+
+def account_of(authorization: str | None) -> str | None:
+    """Returns the account in an Authorization header, or None if the token is missing or invalid."""
+    try:
+        return jwt.decode((authorization or "").removeprefix("Bearer "), JWT_SECRET, ["HS256"])["sub"]
+    except jwt.InvalidTokenError:
+        return None
+
+
+def call_provider(call: str, key: str) -> str:
+    """Calls /charge or /step of the payment provider, and returns its response."""
+    url = f"{os.environ['PROVIDER']}/{call}?{urllib.parse.urlencode({'key': key})}"
+    with _direct.open(url, b"") as response:
+        return response.read().decode()
+
+
+def receipt(charge: str, size: int | None) -> dict[str, Any]:
+    """Returns the body of the usual response. size is that of the uploaded file."""
+    return {"charge": charge, "terms": "x" * 2000, **({} if size is None else {"size": size})}
+
+
+def stream(then: str, charge: str, key: str) -> Iterator[str]:
+    """Yields the parts of the response for "stream" or "large"."""
+    if then == "stream":
+        yield f"{charge}\n"
+        call_provider("step", key)
+        yield "end\n"
+        return
+    for number in range(1, 49):
+        yield secrets.token_hex(32 * 1024)
+        if number == 24:
+            call_provider("step", key)
+
+
+def failing_task(key: str) -> None:
+    call_provider("step", key)
+    raise RuntimeError("the background task fails")
+
+
+def raise_if_asked(then: str, http_error: Callable[[int], Exception]) -> None:
+    """Raises the error that the query parameter asks for. http_error returns the framework's error for a status."""
+    kind, _, status = then.partition("-")
+    if kind == "throw":
+        raise RuntimeError("the handler fails after the charge")
+    if kind == "abort":
+        raise http_error(int(status))
+    if kind == "stripe":
+        raise getattr(stripe(), STRIPE_ERRORS[int(status)])("Stripe refuses the call", http_status=int(status))
+
+
+def stripe() -> Any:
+    """Returns Stripe's library. It is slow to import, and few requests need it."""
+    import stripe
+
+    return stripe
+
+
+def stripe_status(error: BaseException) -> int | None:
+    """Returns the status of an error of Stripe's library, or None for other errors."""
+    return getattr(error, "http_status", None) if isinstance(error, stripe().StripeError) else None
+
+
+def run_gunicorn(application: Any) -> None:
+    from gunicorn.app.base import BaseApplication
+
+    class Server(BaseApplication):
+        def load_config(self) -> None:
+            self.cfg.set("bind", f"127.0.0.1:{PORT}")
+            self.cfg.set("threads", 32)
+            self.cfg.set("control_socket_disable", True)  # All services would use the same path.
+
+        def load(self) -> Any:
+            return application
+
+    Server().run()
