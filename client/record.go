@@ -42,6 +42,9 @@ func (o *operation) finish(r *recorder) {
 	if !reported {
 		outcome = o.Outcome(r.status)
 	}
+	if r.interrupted || r.recovered && !reported && (outcome == NotExecuted || r.status == http.StatusConflict) {
+		outcome, reason = Unknown, fmt.Sprintf("the handler panicked, and the response had status %d", r.status)
+	}
 	if announced := r.sent.Get("Content-Length"); r.truncated(announced) {
 		outcome, reason = Unknown, fmt.Sprintf("the handler wrote %d of %s bytes", r.body.Len(), announced)
 	}

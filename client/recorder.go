@@ -5,6 +5,7 @@ import (
 	"maps"
 	"net/http"
 	"net/textproto"
+	"runtime"
 	"slices"
 	"strconv"
 	"strings"
@@ -21,6 +22,9 @@ type recorder struct {
 	status int         // 0 = not set yet
 	sent   http.Header // the headers at the time of WriteHeader
 	body   bytes.Buffer
+
+	recovered   bool // middleware that recovers from a panic has set the status
+	interrupted bool // such middleware tried to, but the handler had already begun its response
 }
 
 // Header implements http.ResponseWriter.
@@ -31,9 +35,26 @@ func (r *recorder) WriteHeader(status int) {
 	if status < 100 || status > 999 {
 		panic("client: invalid status " + strconv.Itoa(status))
 	}
+	if status >= 300 && panicking() {
+		r.recovered, r.interrupted = true, r.interrupted || r.status != 0 && !r.recovered
+	}
 	if r.status == 0 && status >= 200 {
 		r.status, r.sent = status, r.header.Clone()
 	}
+}
+
+// panicking reports whether the caller runs in a function that was deferred, and that a panic has started. This
+// remains true after the function has called recover.
+func panicking() bool {
+	callers := make([]uintptr, 64)
+	frames := runtime.CallersFrames(callers[:runtime.Callers(0, callers)])
+	for more := true; more; {
+		var frame runtime.Frame
+		if frame, more = frames.Next(); frame.Function == "runtime.gopanic" {
+			return true
+		}
+	}
+	return false
 }
 
 // Write implements http.ResponseWriter.
