@@ -67,6 +67,7 @@ const (
 	MaxWait          = 60 * time.Second
 	MaxFingerprint   = 256     // bytes
 	MaxOwner         = 64      // bytes
+	MaxOwnerSuffix   = 32      // bytes
 	MaxCheckpoint    = 4 << 10 // bytes
 	MaxReason        = 1 << 10 // bytes
 	MaxRoute         = 256     // bytes
@@ -93,6 +94,7 @@ type ReserveRequest struct {
 	Service     string        // identifies the service that runs the operation; see Record
 	Timeout     time.Duration // how long the holder waits for the operation; see Record
 	ProbeAfter  time.Duration // how long the service can continue after that; see Record
+	OwnerSuffix string        // is appended to an owner that the Keeper generates
 }
 
 // ReserveResult is a reservation or a replay.

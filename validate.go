@@ -23,6 +23,7 @@ func (r ReserveRequest) Validate() error {
 		checkID(r.ID),
 		checkText("fingerprint", r.Fingerprint, MaxFingerprint),
 		checkText("owner", r.Owner, MaxOwner),
+		checkText("the suffix of the owner", r.OwnerSuffix, MaxOwnerSuffix),
 		checkText("route", r.Route, MaxRoute),
 		checkText("request", r.Request, MaxRequestLine),
 		checkText("service", r.Service, MaxService),

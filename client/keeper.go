@@ -24,7 +24,7 @@ func (c *Client) Reserve(ctx context.Context, r onced.ReserveRequest) (onced.Res
 	}
 	generated := r.Owner == ""
 	if generated {
-		r.Owner = rand.Text()
+		r.Owner = rand.Text() + r.OwnerSuffix
 	}
 	q := newPost(id, "reserve", nil)
 	q.waitUntil = time.Now().Add(r.Wait)

@@ -24,6 +24,10 @@ import (
 // ReservationOf, and should pass the token on to other services as a fencing token. Its response is
 // kept in memory until it is stored, so it cannot be streamed.
 //
+// After a panic, the outcome is unknown, even if middleware inside this one recovers and responds with a status that
+// would free the key. An error that a handler returns to a router looks like any other response. If such an error can
+// follow the operation, respond with a 5xx, or set the header Onced-Outcome to unknown.
+//
 // If the handler forwards the request, for example with httputil.ReverseProxy, its http.Transport must have
 // DisableKeepAlives set. Otherwise, net/http repeats a request with an Idempotency-Key if a reused connection
 // breaks, and the operation can run twice.
@@ -52,6 +56,7 @@ type operation struct {
 	r           *http.Request
 	id          onced.ID
 	fingerprint string
+	tag         string // see protect.Tag
 	attempt     uint32
 
 	reservation *protect.Operation
@@ -80,7 +85,7 @@ func (m *middleware) protect(w http.ResponseWriter, r *http.Request, next http.H
 		Keeper: o.keeper, Timeout: o.CallTimeout, Log: o.Logger, LeaseEnds: o.leaseEnds,
 		Request: onced.ReserveRequest{
 			ID: o.id, Fingerprint: o.fingerprint, Lease: o.Lease, Retention: o.Retention, Tombstone: o.Tombstone, OnLapse: o.OnLapse, Timeout: o.Timeout,
-			Route: routeOf(r, next), Request: r.Method + " " + r.URL.EscapedPath(),
+			Route: routeOf(r, next), Request: r.Method + " " + mountedPath(r), OwnerSuffix: o.tag,
 		},
 	}
 	result, err := o.reservation.Reserve(r.Context(), o.Wait)
@@ -136,8 +141,12 @@ func (o *operation) prepare() ([]byte, error) {
 	case err != nil:
 		return nil, protect.BrokenBody("reading the request body: %v", err)
 	}
-	o.fingerprint = o.Fingerprint(o.r, body)
-	return body, nil
+	if o.Fingerprint != nil {
+		o.fingerprint = o.Fingerprint(o.r, body)
+		return body, nil
+	}
+	o.fingerprint, o.tag, err = identify(o.r, body)
+	return body, err
 }
 
 // run runs the handler and records the outcome.

@@ -6,7 +6,6 @@ import (
 	"time"
 
 	"github.com/onced/onced"
-	"github.com/onced/onced/fingerprint"
 	"github.com/onced/onced/protect"
 )
 
@@ -34,7 +33,7 @@ type Options struct {
 	// Optional passes requests without a key to the handler, without protection.
 	Optional bool
 	// Fingerprint identifies the content of a request. nil means the default of the gateway: method, path,
-	// query, and body, with JSON compared by meaning.
+	// query, and body, with JSON compared by meaning. The path includes a prefix that http.StripPrefix has removed.
 	Fingerprint func(r *http.Request, body []byte) string
 	// Outcome determines how the operation ended from the status of the handler's response. nil means
 	// DefaultOutcome. A handler can override it by setting the Onced-Outcome header to executed, not-executed,
@@ -75,9 +74,6 @@ func (o Options) withDefaults() Options {
 	}
 	if o.Methods == nil {
 		o.Methods = []string{http.MethodPost, http.MethodPatch}
-	}
-	if o.Fingerprint == nil {
-		o.Fingerprint = defaultFingerprint()
 	}
 	if o.Outcome == nil {
 		o.Outcome = DefaultOutcome
@@ -122,20 +118,4 @@ func HeaderTenant(name string) func(*http.Request) (string, error) {
 // SingleTenant uses the same tenant for all requests.
 func SingleTenant(name string) func(*http.Request) (string, error) {
 	return func(*http.Request) (string, error) { return name, nil }
-}
-
-func defaultFingerprint() func(*http.Request, []byte) string {
-	digester, err := fingerprint.New(nil, fingerprint.Options{})
-	if err != nil {
-		panic(err)
-	}
-	return func(r *http.Request, body []byte) string {
-		if len(body) == 0 && r.PostForm != nil { // an outer handler has read the body
-			body = []byte(r.PostForm.Encode())
-		}
-		return digester.Sum(fingerprint.Request{
-			Method: r.Method, Path: r.URL.EscapedPath(), RawQuery: r.URL.RawQuery, Header: r.Header,
-			Body: body, Coding: r.Header.Get("Content-Encoding"), Raw: body,
-		})
-	}
 }

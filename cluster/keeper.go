@@ -105,7 +105,7 @@ func (n *Node) reserveOnce(ctx context.Context, r onced.ReserveRequest) (onced.R
 	}
 	source := propose.CallerOwner
 	if r.Owner == "" {
-		r.Owner, source = rand.Text(), propose.GeneratedOwner
+		r.Owner, source = rand.Text()+r.OwnerSuffix, propose.GeneratedOwner
 	}
 	result, err := n.submit(ctx, fsm.ReserveCommand(r), source)
 	if err != nil {

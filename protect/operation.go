@@ -70,7 +70,7 @@ func (o *Operation) reserve(ctx context.Context, wait time.Duration) (onced.Rese
 	r.Wait, r.Takeover = wait, o.State.Takeover
 	r.Route, r.Request = shorten(r.Route, onced.MaxRoute), shorten(r.Request, onced.MaxRequestLine)
 	sent := time.Now()
-	granted, err := o.Keeper.Reserve(ctx, r)
+	granted, err := reserveTagged(ctx, o.Keeper, r)
 	if err == nil && !granted.Replayed {
 		o.renewed.Store(sent.UnixNano())
 		o.until.Store(int64(granted.Record.LeaseExpiresAt))

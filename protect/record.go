@@ -179,7 +179,7 @@ func (o *Operation) currentAttempt(ctx context.Context) (Result, bool) {
 	switch {
 	case err != nil:
 		return Result{}, onced.CodeOf(err) == onced.CodeKeyNotFound
-	case rec.Fingerprint != o.Request.Fingerprint:
+	case !isSameRequest(rec, o.Request):
 		return Result{}, true
 	case rec.State == onced.StateCompleted && rec.Response != nil:
 		return Result{Other: &rec}, true

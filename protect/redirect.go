@@ -51,6 +51,7 @@ func StoreInternal(ctx context.Context, k onced.Keeper, id onced.ID, retention t
 func (o *Operation) storeRedirect(ctx context.Context) error {
 	id := o.redirectID()
 	id.Key += onced.Key(fmt.Sprintf("%016d", uint64(maxToken-o.State.Token))) // sorts the latest redirect first
+	id.Key += onced.Key(o.Request.OwnerSuffix)
 	retention := cmp.Or(o.Request.Retention, onced.DefaultRetention) + redirectSlack
 	redirect := *o.ending.Redirect
 	redirect.BodyOmitted = false // clients need only the headers
@@ -74,7 +75,7 @@ func (o *Operation) ReplayRedirect(ctx context.Context, conflict error) (onced.R
 	if err != nil {
 		return onced.ReserveResult{}, err
 	}
-	if len(page.Records) == 0 {
+	if len(page.Records) == 0 || tagsDiffer(string(page.Records[0].Key), o.Request.OwnerSuffix) {
 		return onced.ReserveResult{}, conflict
 	}
 	rec, err := o.internal().Get(ctx, onced.GetRequest{ID: page.Records[0].ID})

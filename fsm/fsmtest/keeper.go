@@ -81,7 +81,7 @@ func (k *Keeper) Reserve(ctx context.Context, r onced.ReserveRequest) (onced.Res
 	if r.Owner == "" {
 		k.mu.Lock()
 		k.owners++
-		r.Owner = fmt.Sprintf("owner-%d", k.owners)
+		r.Owner = fmt.Sprintf("owner-%d%s", k.owners, r.OwnerSuffix)
 		k.mu.Unlock()
 	}
 	deadline := k.now().Add(r.Wait)
