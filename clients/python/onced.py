@@ -19,9 +19,12 @@ Clients send an Idempotency-Key header, and the same key with every retry. For e
  5. sends the response.
 
 The status of the response determines the outcome. A handler that knows better sets the response header
-Onced-Outcome to executed, not-executed, or unknown. After an exception, the outcome is unknown. Background tasks
-of Starlette, and functions that run when a response is closed, are a part of the operation: the client gets the
-response after them.
+Onced-Outcome to executed, not-executed, or unknown. After an exception, the outcome is unknown. If the framework
+turns the exception into a response, such as 402, this response can be stored, but it never releases the key. To notice
+these exceptions, the middleware wraps a few functions of the framework (see _HOOKS).
+
+The operation ends with its response. Background tasks, and functions that run when a response is closed, run after
+the client has it, and their errors do not change the outcome.
 
 Middleware that authenticates clients or adds CORS headers must run before this one. In FastAPI and Starlette, add it
 later. In Django, put it earlier in the list. CORS middleware should expose the headers Idempotency-Replayed and
@@ -38,11 +41,15 @@ import base64
 import collections
 import contextlib
 import contextvars
+import copy
+import dataclasses
+import enum
 import functools
 import hashlib
 import heapq
 import hmac
 import http.client
+import inspect
 import io
 import itertools
 import json
@@ -53,15 +60,23 @@ import re
 import secrets
 import socket
 import ssl
+import sys
 import threading
 import time
+import traceback
 import urllib.error
 import urllib.request
 import weakref
+import zlib
+from collections.abc import AsyncGenerator, Awaitable, Callable, Generator, Iterator, Mapping
 from concurrent.futures import Future, ThreadPoolExecutor
 from dataclasses import dataclass
-from datetime import datetime
+from datetime import date, datetime, timedelta
+from datetime import time as time_of_day
+from decimal import Decimal
+from typing import Any
 from urllib.parse import quote, unquote, unquote_to_bytes, urlencode, urlsplit
+from uuid import UUID
 
 __all__ = ["ASGIMiddleware", "WSGIMiddleware", "DjangoMiddleware", "current_operation", "Client", "AsyncClient",
            "NotExecuted", "OncedError", "new_key", "send_once", "advise"]
@@ -70,6 +85,7 @@ CALL_TIMEOUT = 10  # seconds for reserving a key, and for storing a response bef
 RECORD_TIMEOUT = 300  # seconds for which the middleware keeps trying to store the response after that
 MAX_IDLE = 60  # seconds after which an idle connection to a node is closed
 CANCEL_TIMEOUT = 60  # seconds for which a client keeps trying to cancel a reserve whose result is not known
+MAX_DECOMPRESSED = 32 << 20  # bytes to which stored data is decompressed at most
 
 # ----------------------------------------------------------------------------------------------------------------
 # Middleware
@@ -98,6 +114,7 @@ class Request:
     raw_path: str  # the whole path as the client sent it, or "" if the server does not say it
     query: str
     body: bytes = b""
+    repeated: tuple = ()  # headers that the server has passed a second time
 
     def header(self, name: str) -> str | None:
         """Returns the value of a header, or None. Several lines are joined with a comma."""
@@ -112,7 +129,8 @@ class _Middleware:
     nodes: the URLs of the cluster's nodes. The default is ONCED_NODES, separated by commas, or http://127.0.0.1:8480.
     token: authenticates this service at the cluster. The default is ONCED_TOKEN.
     account: a function that returns the account of a Request, such as lambda request: request.header("X-Account"), or
-        None if the client is not logged in. It must not trust the client. By default, all clients share one account.
+        None if the client is not logged in. It can be asynchronous, and must not trust the client. An account is a
+        string, a number, a UUID, or another value whose text identifies it. By default, all clients share one account.
         Everybody who knows a key and sends the same request then gets its response, because the middleware runs before
         the handler checks who the client is. With accounts, the token needs the role "gateway".
     scope: a name that separates the keys of this service from those of others that use the same cluster.
@@ -158,28 +176,47 @@ class _Middleware:
         matches = (r for r in self.routes if not methods.isdisjoint(r.methods) and any(map(r.matches, paths)))
         return next(matches, None)
 
-    def begin(self, route: _Route, request: Request) -> Operation | _Reply:
+    def identify(self, request: Request) -> Any:
+        """Returns the result of the account function, which can be awaitable."""
+        if len(request.body) > self.max_request:
+            raise _too_large(self.max_request)
+        return self.account(request) if self.account else None
+
+    def check_account(self, account: Any) -> str:
+        """Returns the name of the account that the account function has returned."""
+        try:
+            if not _is_nobody(account):
+                return _account_name(account)
+        except TypeError as error:
+            self.log.error("a request was refused, because the account function is wrong: %s", error)
+            raise OncedError("unavailable", "the account could not be determined, so nothing was started",
+                             retry_after=1) from error
+        if _is_anonymous(account):
+            self.log.error("a request was refused, because the account function returned an anonymous user (%s); "
+                           "return the user's ID, or None", account.__class__.__name__)
+        raise OncedError("unauthenticated", "the request does not belong to an account")
+
+    def begin(self, route: _Route, request: Request, account: Any) -> Operation | _Reply:
         """Performs steps 1 and 2. Returns the operation if its handler must run now, else the reply to the client."""
         try:
-            if len(request.body) > self.max_request:
-                raise OncedError("request_too_large", f"the request body exceeds {self.max_request} bytes")
-            account = self.account(request) if self.account else None
-            if self.account and (account is False or account in (None, "")):  # such as "is_authenticated and id"
-                raise OncedError("unauthenticated", "the request does not belong to an account")
+            account = self.check_account(account) if self.account else None
             key = parse_key(_values(request.headers, "idempotency-key"))
         except OncedError as error:
             return self.refuse(error)
         path = request.root + request.path
         path = request.raw_path if unquote(request.raw_path) == path else quote(path, safe="/$&+,:;=@!'()*[]")
+        digest = functools.partial(fingerprint, request.method, path, request.query, body=request.body)
+        corrected = digest(request.headers)
         operation = Operation(self.client, key, self.scope, account, self.timeout, {
             **self.options, "route": _shorten(f"{request.method} {route.path}", 256),
             "request": _shorten(f"{request.method} {path}", 1024),
-            "fingerprint": fingerprint(request.method, path, request.query, request.headers, request.body)})
+            "fingerprint": digest([*request.headers, *request.repeated]) if request.repeated else corrected}, corrected)
         try:
             stored = operation.reserve(self.wait)
         except OncedError as error:
             return self.refuse_reserve(error)
-        return self.replay(stored) if stored else self.confirm(operation)
+        _install_hooks()
+        return self.replay(stored, request) if stored else self.confirm(operation)
 
     def confirm(self, operation: Operation) -> Operation | _Reply:
         """Makes sure that the reservation is recent enough to start the handler."""
@@ -197,8 +234,8 @@ class _Middleware:
                                retry_after=error.retry_after or 1)
         return self.refuse(error)
 
-    def end(self, operation: Operation, recorder: _Recorder) -> _Reply:
-        """Performs step 4 after the handler has returned. Returns the reply, or the rest of one that is streamed."""
+    def end(self, operation: Operation, recorder: _Recorder, request: Request) -> _Reply:
+        """Performs step 4 after the response has ended. Returns the reply, or the rest of one that is streamed."""
         outcome, reason = recorder.outcome()
         status, headers = recorder.status, _end_to_end(recorder.headers)
         stored = None
@@ -208,7 +245,7 @@ class _Middleware:
         operation.end(outcome, stored, reason)
         operation.record_or_continue()
         if operation.other:
-            reply = self.replay(operation.other)
+            reply = self.replay(operation.other, request)
         elif (outcome != "unknown" and not operation.recorded
               or _misleads(status, outcome, operation.follows_another())):
             reply = self.outcome_unknown(can_change=not operation.recorded or self.options["on_lapse"] == "retry")
@@ -229,7 +266,7 @@ class _Middleware:
         error.status = 504
         return self.refuse(error, _markers(False))
 
-    def replay(self, stored: dict) -> _Reply:
+    def replay(self, stored: dict, request: Request) -> _Reply:
         """Returns the reply for an operation that is done, given the node's response to the reserve."""
         status, headers, body = _decode_response(stored["response"])
         markers = _markers(True, stored.get("expires_at"))
@@ -238,6 +275,11 @@ class _Middleware:
                                "too large to keep; do not send the request again")
             return self.refuse(error, markers)
         headers = [header for header in _end_to_end(headers) if header[0].lower() not in self.not_replayed]
+        try:
+            headers, body = _readable(headers, body, request.header("Accept-Encoding"))
+        except ValueError as cause:
+            error = OncedError("response_not_kept", f"the operation is done (status {status}), but {cause}")
+            return self.refuse(error, markers)
         return _Reply(status, headers + markers, body)
 
     def refuse(self, error: OncedError, markers=()) -> _Reply:
@@ -263,14 +305,20 @@ class WSGIMiddleware(_Middleware):
                       for name in ("SCRIPT_NAME", "PATH_INFO"))
         request = _request_of_environ(environ, environ, root, path)
         route = self.route(request)
-        return self.protect(route, request, start_response) if route else self.app(environ, start_response)
+        if route is None:
+            return self.app(environ, start_response)
+        cleanup = contextlib.ExitStack()
+        return _WSGIResponse(self.protect(route, request, start_response, cleanup), cleanup)
 
-    def protect(self, route, request, start_response):
+    def protect(self, route, request, start_response, cleanup):
         """Handles a protected request. This is a generator, so that it can send a large response in parts."""
         environ = request.context
         try:
             request.body = self.read_body(environ)
-            operation = self.begin(route, request)
+            account = self.identify(request)
+            if inspect.isawaitable(account):
+                account = asyncio.run(_awaited(account))
+            operation = self.begin(route, request, account)
         except OncedError as error:
             operation = self.refuse(error)
         if isinstance(operation, _Reply):
@@ -283,29 +331,37 @@ class WSGIMiddleware(_Middleware):
             environ.pop(name, None)
         recorder = _Recorder(self.max_response, operation)
 
-        def start(status, headers, _exc_info=None):
+        def start(status, headers, exc_info=None):
+            if exc_info:
+                operation.watch.note(exc_info[1])
             recorder.start(int(status[:3]), headers)
 
         connected = True
         with _running(operation):
             result = self.app(environ, start)
-            try:
-                for data in itertools.chain(result, [b""]):
-                    streaming = recorder.streaming
-                    data = recorder.write(data)
-                    if recorder.streaming and not streaming:
-                        start_response(_status_line(recorder.status), recorder.head())
-                    if data and connected:
-                        try:
-                            yield data
-                        except GeneratorExit:  # The client has disconnected, but the handler continues.
-                            connected = False
-            finally:
-                if hasattr(result, "close"):
-                    result.close()
-            reply = self.end(operation, recorder)
+            if hasattr(result, "close"):
+                cleanup.callback(self.close, operation, result)
+            for data in itertools.chain(result, [b""]):
+                streaming = recorder.streaming
+                data = recorder.write(data)
+                if recorder.streaming and not streaming:
+                    start_response(_status_line(recorder.status), recorder.head())
+                if data and connected:
+                    try:
+                        yield data
+                    except GeneratorExit:  # The client has disconnected, but the handler continues.
+                        connected = False
+            reply = self.end(operation, recorder, request)
         if connected:
             yield reply.start_wsgi(start_response)
+
+    def close(self, operation: Operation, result: Any) -> None:
+        """Closes the application's response. After an exception, some servers would cut off the client's connection."""
+        try:
+            with _running(operation):
+                result.close()
+        except Exception:
+            self.log.exception("closing a response failed; the outcome of its operation does not change")
 
     def read_body(self, environ) -> bytes:
         length = environ.get("CONTENT_LENGTH")
@@ -326,6 +382,23 @@ class WSGIMiddleware(_Middleware):
         return b"".join(parts)
 
 
+class _WSGIResponse:
+    """The parts of a response, and what has to run after the server has sent them."""
+
+    def __init__(self, parts: Generator[bytes, None, None], cleanup: contextlib.ExitStack) -> None:
+        self.parts, self.cleanup = parts, cleanup
+
+    def __iter__(self) -> Iterator[bytes]:
+        return self
+
+    def __next__(self) -> bytes:
+        return next(self.parts)
+
+    def close(self) -> None:
+        with self.cleanup:
+            self.parts.close()
+
+
 @contextlib.contextmanager
 def _running(operation):
     """Makes an operation available to its handler. If the handler raises an exception, the outcome is recorded."""
@@ -342,10 +415,15 @@ def _running(operation):
 def _request_of_environ(context, environ, root, path) -> Request:
     headers = [(name[5:].replace("_", "-").lower(), value)
                for name, value in environ.items() if name.startswith("HTTP_")]
+    repeated = ()
     if environ.get("CONTENT_TYPE"):
-        headers.append(("content-type", environ["CONTENT_TYPE"]))
+        if "HTTP_CONTENT_TYPE" in environ:  # nginx sets both for uWSGI.
+            repeated = (("content-type", environ["CONTENT_TYPE"]),)
+        else:
+            headers.append(("content-type", environ["CONTENT_TYPE"]))
     raw_path = (environ.get("RAW_URI") or environ.get("REQUEST_URI") or "").partition("?")[0]
-    return Request(context, headers, environ["REQUEST_METHOD"], root, path, raw_path, environ.get("QUERY_STRING", ""))
+    return Request(context, headers, environ["REQUEST_METHOD"], root, path, raw_path, environ.get("QUERY_STRING", ""),
+                   repeated=repeated)
 
 
 class DjangoMiddleware(_Middleware):
@@ -354,12 +432,15 @@ class DjangoMiddleware(_Middleware):
         def run_once(get_response):
             return onced.DjangoMiddleware(get_response, ["POST /charge"], account=lambda request: request.user.pk)
 
-    The options are those of ASGIMiddleware, but account receives Django's request. A streamed response is sent when it
-    is complete. With ASGI, Django 5 cancels the view if the client disconnects, and the outcome is then unknown.
+    The options are those of ASGIMiddleware, but account receives Django's request. If it finds no account for a view of
+    REST framework, it is called again with the user that the view's authentication classes find. A streamed response is
+    sent when it is complete. With ASGI, Django 5 cancels the view if the client disconnects, and the outcome is then
+    unknown.
     """
 
     def __init__(self, get_response, protect, *, account=None, **options):
-        super().__init__(get_response, protect, account=account and (lambda found: account(found.context)), **options)
+        super().__init__(get_response, protect, account=account and functools.partial(_django_account, account),
+                         **options)
 
     def process_view(self, request, *_):
         request.onced_started = True  # Django has accepted the URL and the CSRF token, and now calls the view.
@@ -370,38 +451,142 @@ class DjangoMiddleware(_Middleware):
         route = self.route(found)
         if route is None:
             return self.app(request)
-        found.body = request.body
-        if len(found.body) < int(request.META.get("CONTENT_LENGTH") or 0):
-            return self.respond(self.refuse(_incomplete_body()))
-        operation = self.begin(route, found)
+        try:
+            found.body = self.read_body(request)
+            operation = self.begin(route, found, self.identify(found))
+        except OncedError as error:
+            operation = self.refuse(error)
         if isinstance(operation, _Reply):
             return self.respond(operation)
 
         recorder = _Recorder(self.max_response, operation)
         with _running(operation):
-            response = self.app(request)
-            recorder.start(response.status_code, response.items())
+            response = self.call_view(request)
+            cookies = [("Set-Cookie", cookie.OutputString()) for cookie in response.cookies.values()]
+            recorder.start(response.status_code, [*response.items(), *cookies])
             if 400 <= response.status_code < 500 and not hasattr(request, "onced_started"):
                 recorder.headers.append(("onced-outcome", "not-executed"))
             body = b"".join(response)
             recorder.write_all(body)
-            reply = self.end(operation, recorder)
+            reply = self.end(operation, recorder, found)
         if (reply.status, reply.body) != (response.status_code, body):
-            return self.respond(reply)
+            replacement = self.respond(reply)
+            replacement._resource_closers += response._resource_closers
+            return replacement
         if response.streaming:
             response.streaming_content = [body]
         del response["Onced-Outcome"]
         for name, value in reply.headers:
-            response[name] = value
+            if name.lower() != "set-cookie":  # The response has its cookies.
+                response[name] = value
         return response
+
+    def read_body(self, request: Any) -> bytes:
+        from django.core.exceptions import RequestDataTooBig
+        from django.http.request import RawPostDataException
+        length = int(request.META.get("CONTENT_LENGTH") or 0)
+        if length > self.max_request:
+            raise _too_large(self.max_request)
+        try:
+            body = request.body
+            received = len(body)
+        except (RawPostDataException, RequestDataTooBig):  # Django keeps only the parsed form of such uploads.
+            if request.content_type != "multipart/form-data" or not (request.POST or request.FILES):
+                raise
+            body, received = _django_form(request), getattr(request._stream, "_pos", length)
+        if received < length:
+            raise _incomplete_body()
+        return body
+
+    def call_view(self, request: Any) -> Any:
+        """Hides Accept-Encoding from the view, because a retry may not accept a compressed response. Middleware that
+        comes earlier in the list still compresses each response for its client."""
+        accepted = request.META.pop("HTTP_ACCEPT_ENCODING", None)
+        vars(request).pop("headers", None)  # a cached copy
+        try:
+            return self.app(request)
+        finally:
+            if accepted is not None:
+                request.META["HTTP_ACCEPT_ENCODING"] = accepted
+                vars(request).pop("headers", None)
 
     def respond(self, reply):
         from django.http import HttpResponse
         response = HttpResponse(reply.body, status=reply.status)
         del response["Content-Type"]
-        for name, value in reply.headers:
-            response[name] = value
+        cookies = [("Set-Cookie", value) for value in _values(reply.headers, "set-cookie")]
+        for name, _ in reply.headers:
+            if name.lower() != "set-cookie":
+                response[name] = ", ".join(_values(reply.headers, name.lower()))
+        if cookies:  # Django has one line for each header, and its cookies do not support all attributes.
+            response.items = lambda: [*response.headers.items(), *cookies]
         return response
+
+
+def _django_account(function: Callable, found: Request) -> Any:
+    """Calls the account function for a request of Django.
+
+    REST framework authenticates in the view, so request.user is still anonymous. Its user only counts if the function
+    finds no account otherwise. A request whose account changed with an upgrade would run again.
+    """
+    from asgiref.sync import async_to_sync
+    request = found.context
+
+    def call(request: Any) -> Any:
+        account = function(request)
+        return async_to_sync(_awaited)(account) if inspect.isawaitable(account) else account
+
+    try:
+        account = call(request)
+        if not _is_nobody(account):
+            return account
+    except AttributeError:  # The request has no user, or an anonymous one without the attribute.
+        account = None
+        if _rest_framework_view(request) is None:
+            raise
+    view = _rest_framework_view(request)
+    if view is None:
+        return account
+    from rest_framework.exceptions import APIException
+    try:
+        user = view.initialize_request(view.request, *view.args, **view.kwargs).user  # sets view.request.user
+    except APIException:
+        return None
+    return None if _is_nobody(user) else call(view.request)
+
+
+def _rest_framework_view(request: Any) -> Any:
+    """Returns a view of REST framework for a copy of the request, or None if the URL has no such view."""
+    from django.urls import Resolver404, resolve
+    try:
+        function, args, kwargs = resolve(request.path_info, getattr(request, "urlconf", None))
+    except Resolver404:
+        return None
+    if not _is_rest_framework(function):
+        return None
+    view = function.cls(**function.initkwargs)
+    view.action_map = getattr(function, "actions", {})
+    view.setup(copy.copy(request), *args, **kwargs)
+    return view
+
+
+def _is_rest_framework(view: Callable) -> bool:
+    return hasattr(getattr(view, "cls", None), "initialize_request")
+
+
+def _django_form(request: Any) -> bytes:
+    """Returns a multipart body with the fields and files of a form that Django has parsed."""
+    parts = []
+    for name, values in request.POST.lists():
+        parts += [f"name={json.dumps(name)}\r\n\r\n{value}".encode() for value in values]
+    for name, files in request.FILES.lists():
+        for file in files:
+            head = f"name={json.dumps(name)}; filename={json.dumps(file.name)}\r\nContent-Type: {file.content_type}"
+            position = file.tell()
+            parts.append(f"{head}\r\n\r\n".encode() + b"".join(file.chunks()))
+            file.seek(position)
+    start = f"--{request.content_params['boundary']}".encode()
+    return b"".join(b"%s\r\nContent-Disposition: form-data; %s\r\n" % (start, part) for part in parts) + start + b"--"
 
 
 class ASGIMiddleware(_Middleware):
@@ -439,32 +624,39 @@ class ASGIMiddleware(_Middleware):
         task = asyncio.ensure_future(self.protect(route, request, channel))
         self.running.add(task)
         task.add_done_callback(self.running.discard)
+        task.add_done_callback(lambda _: channel.queue.put_nowait(None))
         try:
-            while True:
-                message = await channel.queue.get()
-                if message is None:
-                    break
-                await send(message)
-        finally:
-            channel.close()
+            await channel.forward(send)
+        except (Exception, asyncio.CancelledError):
+            await _outlast(task)  # A server that shuts down waits only for its own tasks.
+            raise
         await task
 
     async def protect(self, route, request, channel):
         """Handles a protected request, and sends the response to the channel."""
+        threads = []
+        _threads.set(threads)
         try:
-            operation = await _in_thread(self.begin, route, request, if_canceled=_abandon)
+            try:
+                found = await _in_thread(self.identify, request) if self.account else self.identify(request)
+                account = await _awaited(found)
+                operation = await _in_thread(self.begin, route, request, account, if_canceled=_abandon)
+            except OncedError as error:
+                operation = self.refuse(error)
             while isinstance(operation, Operation) and not operation.is_fresh():
                 operation = await _in_thread(self.confirm, operation, if_canceled=_abandon)
-            reply = operation if isinstance(operation, _Reply) else await self.run(operation, request, channel)
-            if not reply.streamed:
-                await channel.send_start(reply.status, reply.all_headers())
-            await channel.send_body(reply.body, more=False)
+            if isinstance(operation, _Reply):
+                await channel.send_reply(operation)
+            else:
+                await self.run(operation, request, channel)
         finally:
-            await channel.put(None)
+            if channel.replied:  # After its last request, uvicorn ends the process without waiting for threads.
+                await _join(threads)
 
-    async def run(self, operation, request, channel) -> _Reply:
-        """Performs steps 3 and 4. Returns the reply, or the rest of a reply that is streamed."""
+    async def run(self, operation, request, channel) -> None:
+        """Performs steps 3 to 5, and waits for what the application does after its response."""
         recorder, ended = _Recorder(self.max_response, operation), asyncio.Event()
+        finishing = None  # the task of steps 4 and 5, if they start before the application returns
         messages = [{"type": "http.request", "body": request.body, "more_body": False}]
 
         async def receive():
@@ -473,7 +665,13 @@ class ASGIMiddleware(_Middleware):
             await ended.wait()  # The handler does not learn that its client has disconnected, so that it continues.
             return {"type": "http.disconnect"}
 
+        async def finish() -> None:
+            await channel.send_reply(await _in_thread(self.end, operation, recorder, request))
+
         async def send(message):
+            nonlocal finishing
+            if finishing:
+                return
             if message["type"] == "http.response.start":
                 recorder.start(message["status"], [(bytes(name).decode("latin-1"), bytes(value).decode("latin-1"))
                                                    for name, value in message.get("headers", ())])
@@ -484,7 +682,10 @@ class ASGIMiddleware(_Middleware):
                     await channel.send_start(recorder.status, recorder.head())
                 if data:
                     await channel.send_body(data)
-                if not message.get("more_body"):
+                if not message.get("more_body") and not ended.is_set():
+                    if operation.watch.is_final(recorder.status, recorder.headers):
+                        finishing = asyncio.ensure_future(finish())
+                        await asyncio.wait([finishing])
                     ended.set()
 
         scope = request.context
@@ -496,12 +697,17 @@ class ASGIMiddleware(_Middleware):
         scope["extensions"] = {name: value for name, value in (scope.get("extensions") or {}).items()
                                if not name.startswith("http.response.")}
         _current.set(operation)
+        handler = asyncio.ensure_future(self.app(scope, receive, send))
         try:
-            await asyncio.wait_for(self.app(scope, receive, send), self.timeout)
+            await asyncio.wait([handler], timeout=self.timeout)
+            await asyncio.wait_for(handler, None if finishing else 0)  # The timeout ends with the response.
         except BaseException as error:  # A server that shuts down can cancel the task.
-            await _in_thread(operation.fail, error)
+            handler.cancel()
+            ended.set()
+            await (finishing or _in_thread(operation.fail, error))
             raise
-        return await _in_thread(self.end, operation, recorder)
+        recorder.cut_short = not ended.is_set()
+        await (finishing or finish())
 
     async def lifespan(self, scope, receive, send):
         """Passes the events of the server on. The server shuts down after the outcomes of all operations are recorded.
@@ -514,12 +720,8 @@ class ASGIMiddleware(_Middleware):
             nonlocal supported
             supported = True
             message = await receive()
-            if message["type"] == "lifespan.shutdown" and self.running:
-                _, late = await asyncio.wait(self.running, timeout=CALL_TIMEOUT)
-                for task in late:
-                    task.cancel()
-                if late:
-                    await asyncio.wait(late, timeout=CALL_TIMEOUT)
+            if message["type"] == "lifespan.shutdown":
+                await self.shut_down()
             return message
 
         try:
@@ -532,21 +734,46 @@ class ASGIMiddleware(_Middleware):
                 await receive_event()
                 await send({"type": f"lifespan.{event}.complete"})
 
+    async def shut_down(self) -> None:
+        """Ends the operations that are still running after the grace period of the server."""
+        if self.running:
+            await asyncio.wait(self.running, timeout=CALL_TIMEOUT)
+        for task in self.running:
+            task.cancel()
+        threads = [thread for thread in threading.enumerate() if thread.name == "onced-background"]
+        joining = asyncio.ensure_future(_join(threads))
+        await asyncio.wait([joining, *self.running], timeout=CALL_TIMEOUT)
+        joining.cancel()
+
 
 class _Channel:
     """Passes the response of an operation to the task of its client, as long as the client is connected."""
 
     def __init__(self):
-        self.queue, self.connected = asyncio.Queue(1), True
+        self.queue, self.sent = asyncio.Queue(), asyncio.Event()
+        self.connected, self.replied = True, False
 
     async def put(self, message):
         if self.connected:
-            await self.queue.put(message)
+            self.sent.clear()
+            self.queue.put_nowait(message)
+            await self.sent.wait()
 
-    def close(self):
-        self.connected = False
-        if not self.queue.empty():
-            self.queue.get_nowait()  # The operation may be waiting for space in the queue.
+    async def forward(self, send: Callable) -> None:
+        """Sends the messages to the client, until the queue contains None."""
+        try:
+            while (message := await self.queue.get()) is not None:
+                await send(message)
+                self.sent.set()
+        finally:
+            self.connected = False
+            self.sent.set()
+
+    async def send_reply(self, reply: _Reply) -> None:
+        if not reply.streamed:
+            await self.send_start(reply.status, reply.all_headers())
+        await self.send_body(reply.body, more=False)
+        self.replied = True
 
     async def send_start(self, status, headers):
         headers = [(name.lower().encode("latin-1"), value.encode("latin-1")) for name, value in headers]
@@ -554,6 +781,251 @@ class _Channel:
 
     async def send_body(self, data, more=True):
         await self.put({"type": "http.response.body", "body": data, "more_body": more})
+
+
+# ----------------------------------------------------------------------------------------------------------------
+# Exceptions that a framework turns into responses
+
+# The errors with which a handler chooses its response.
+_HTTP_ERRORS = {"starlette.exceptions.HTTPException", "fastapi.exceptions.RequestValidationError",
+                "werkzeug.exceptions.HTTPException", "rest_framework.exceptions.APIException",
+                "django.http.response.Http404", "django.core.exceptions.PermissionDenied"}
+
+
+class _Watch:
+    """What has happened inside the framework during an operation. The hooks below report it."""
+
+    def __init__(self) -> None:
+        self.started: bool | None = None  # whether the handler has started, or None if no hook can tell
+        self.code: Any = None  # of a handler whose decorators run before it starts
+        self.errors: list[tuple[str, bool, bool, bool]] = []  # (name, started, foreign, remote)
+        self.answered: int | None = None  # the status of a complete response of Starlette's router, or 0 before that
+
+    def prepare(self, /, *_: Any, **__: Any) -> None:
+        """Notes that the framework checks the request, and that another hook will report the start of the handler."""
+        self.started = bool(self.started)
+
+    def start(self, /, *_: Any, **__: Any) -> None:
+        self.started = True
+
+    def enter(self, view: Any, method: str = "") -> None:
+        """Notes that the framework calls a view. If the view has decorators, the handler starts after them."""
+        view_class = getattr(view, "view_class", view)
+        self.code = _report_start(getattr(view_class, method.lower(), None)) or _report_start(view)
+        self.started = bool(self.started or not self.code)
+
+    def note(self, error: BaseException) -> None:
+        """Notes an exception."""
+        if isinstance(error, NotExecuted):
+            return
+        causes = _causes(error)
+        frames = (frame for cause in causes for frame, _ in traceback.walk_tb(cause.__traceback__))
+        started = self.started is not False or any(frame.f_code is self.code for frame in frames)
+        foreign = _HTTP_ERRORS.isdisjoint(f"{kind.__module__}.{kind.__name__}" for kind in type(error).__mro__)
+        self.errors.append((type(error).__name__, started, foreign, foreign and any(map(_is_failed_call, causes))))
+
+    def doubt(self, status: int, releases: bool) -> str | None:
+        """Returns the name of an exception because of which a status does not tell the outcome, or None."""
+        for name, started, foreign, remote in self.errors:
+            if started and (releases or foreign and status == 409) or remote and (started or status != 401):
+                return name
+        return None
+
+    def is_final(self, status: int, headers: list) -> bool:
+        """Reports whether a response that has ended counts, even if the ASGI application raises an exception later.
+
+        Starlette's middleware ends a response that was cut short, or sends an error page, before it raises the cause.
+        """
+        if status >= 400 and _values(headers, "onced-outcome"):
+            return True
+        return not self.errors and (status < 400 if self.answered is None else status == self.answered)
+
+
+def _causes(error: BaseException) -> list[BaseException]:
+    """Returns an exception and all that led to it."""
+    found = [error]
+    for known in found:
+        found += [cause for cause in (known.__cause__, known.__context__)
+                  if cause is not None and not any(cause is other for other in found)]
+    return found
+
+
+def _is_failed_call(error: BaseException) -> bool:
+    """Reports whether an exception is from a call to another service that has not given a final result."""
+    if isinstance(error, (ConnectionError, TimeoutError, socket.timeout, asyncio.TimeoutError)):
+        return True
+    fields = vars(error)  # Stripe's errors have http_status. Those of requests and httpx have a response.
+    status = fields.get("http_status") or getattr(fields.get("response"), "status_code", None)
+    return isinstance(status, int) and (status in (401, 408, 409, 429) or status >= 500)
+
+
+def _observed(function: Callable, on_call: Callable) -> Callable:
+    """Wraps a function. During an operation, on_call first receives the _Watch and the arguments, and an exception of
+    the function is noted. At other times, the wrapper only calls the function."""
+
+    def begin(args: tuple, kwargs: dict) -> Callable:
+        operation = _current.get()
+        if operation is None:
+            return lambda error: None
+        on_call(operation.watch, *args, **kwargs)
+        return operation.watch.note
+
+    def wrapper(*args: Any, **kwargs: Any) -> Any:
+        note = begin(args, kwargs)
+        try:
+            return function(*args, **kwargs)
+        except Exception as error:
+            note(error)
+            raise
+
+    async def async_wrapper(*args: Any, **kwargs: Any) -> Any:
+        note = begin(args, kwargs)
+        try:
+            return await function(*args, **kwargs)
+        except Exception as error:
+            note(error)
+            raise
+
+    return functools.wraps(function)(async_wrapper if inspect.iscoroutinefunction(function) else wrapper)
+
+
+def _report_start(view: Any) -> Any:
+    """Makes the function inside the decorators of a view report its start. Returns its code, or None if that fails.
+
+    A decorator such as login_required raises its 401 before the function, but another one can raise an error after it.
+    To tell them apart, the innermost decorator gets a wrapper in place of the function in its closure.
+    """
+    decorator = None
+    while hasattr(view, "__wrapped__"):
+        decorator, view = view, view.__wrapped__
+    if not inspect.isfunction(view) or inspect.isgeneratorfunction(view) or inspect.isasyncgenfunction(view):
+        return None
+    found = None
+    for cell in getattr(decorator, "__closure__", None) or ():
+        with contextlib.suppress(ValueError):  # The cell is empty.
+            if cell.cell_contents is view:
+                reporter = _observed(view, _Watch.start)
+                vars(reporter)["onced_reports"] = view
+                cell.cell_contents = reporter
+            if inspect.isfunction(cell.cell_contents) and vars(cell.cell_contents).get("onced_reports") is view:
+                found = view.__code__
+    return found
+
+
+def _watch_router(call: Callable) -> Callable:
+    """Wraps the entry to Starlette's router. Each route looks up an exception handler for every exception."""
+
+    @functools.wraps(call)
+    async def wrapper(router: Any, scope: dict, receive: Callable, send: Callable) -> None:
+        operation = _current.get()
+        if operation is None:
+            return await call(router, scope, receive, send)
+        watch, status, answered = operation.watch, 0, False
+        watch.answered = 0
+
+        async def send_and_watch(message: dict) -> None:
+            nonlocal status, answered
+            status = message.get("status", status)
+            if message["type"] == "http.response.body" and not message.get("more_body"):
+                watch.answered, answered = status, True
+            await send(message)
+
+        def note() -> None:
+            error = sys.exc_info()[1]
+            if error is not None and not answered:
+                watch.note(error)
+
+        if "starlette.exception_handlers" in scope:
+            tables = scope["starlette.exception_handlers"]
+            scope["starlette.exception_handlers"] = tuple(_WatchedTable(table, note) for table in tables)
+        try:
+            await call(router, scope, receive, send_and_watch)
+        except Exception:
+            note()
+            raise
+
+    return wrapper
+
+
+class _WatchedTable(dict):
+    """A dictionary that calls a function at each lookup."""
+
+    def __init__(self, table: dict, on_lookup: Callable[[], None]) -> None:
+        super().__init__(table)
+        self.on_lookup = on_lookup
+
+    def __contains__(self, key: object) -> bool:
+        self.on_lookup()
+        return super().__contains__(key)
+
+    def get(self, key: Any, default: Any = None) -> Any:
+        self.on_lookup()
+        return super().get(key, default)
+
+
+def _on_starlette_route(watch: _Watch, route: Any, scope: dict, *_: Any) -> None:
+    if not hasattr(route, "dependant"):  # FastAPI has its own hooks.
+        watch.enter(route.endpoint, scope.get("method", ""))
+
+
+def _on_fastapi_dependencies(watch: _Watch, *_: Any, **__: Any) -> None:
+    if ("fastapi.routing", "run_endpoint_function") in _installed:  # Otherwise, nothing would report the start.
+        watch.prepare()
+
+
+def _on_flask_view(watch: _Watch, app: Any, *_: Any) -> None:
+    request = sys.modules["flask"].request
+    if request.routing_exception is None:
+        watch.enter(app.view_functions.get(request.endpoint), request.method)
+
+
+def _on_django_view(watch: _Watch, _handler: Any, view: Callable) -> None:
+    _install_hooks()  # Django imports the views during the first request.
+    if not _is_rest_framework(view):
+        watch.enter(view)
+
+
+def _on_rest_framework_view(watch: _Watch, view: Any, request: Any, /, *_: Any, **__: Any) -> None:
+    """Wraps two methods of the view, which exists only for this request."""
+    method = request.method.lower()
+    handler = getattr(view, method, None)
+    if method in view.http_method_names and handler:
+        watch.prepare()
+        setattr(view, method, _observed(handler, lambda *_, **__: watch.enter(handler)))
+    view.handle_exception = _observed(view.handle_exception, _Watch.note)
+
+
+def _hook(on_call: Callable) -> Callable:
+    return functools.partial(_observed, on_call=on_call)
+
+
+# Exception handlers run inside the middleware, and frameworks have no common way to report them. So these functions
+# are wrapped when an operation first needs them: the module, the function, and what returns the wrapper.
+_HOOKS = [
+    ("starlette.routing", "Router.__call__", _watch_router),
+    ("starlette.routing", "Route.handle", _hook(_on_starlette_route)),
+    ("fastapi.routing", "solve_dependencies", _hook(_on_fastapi_dependencies)),
+    ("fastapi.routing", "run_endpoint_function", _hook(lambda watch, dependant, **_: watch.enter(dependant.call))),
+    ("flask.app", "Flask.preprocess_request", _hook(_Watch.prepare)),
+    ("flask.app", "Flask.dispatch_request", _hook(_on_flask_view)),
+    ("flask.app", "Flask.handle_exception", _hook(lambda watch, *args: watch.note(args[-1]))),
+    ("django.core.handlers.base", "BaseHandler.make_view_atomic", _hook(_on_django_view)),
+    ("django.core.handlers.base", "BaseHandler.process_exception_by_middleware",
+     _hook(lambda watch, _handler, error, _request: watch.note(error))),
+    ("rest_framework.views", "APIView.initialize_request", _hook(_on_rest_framework_view)),
+]
+_installed: set[tuple[str, str]] = set()
+
+
+def _install_hooks() -> None:
+    """Installs the hooks for the frameworks that the process has imported. Installing one twice is harmless."""
+    for module, path, wrap in _HOOKS:
+        if module in sys.modules and (module, path) not in _installed:
+            class_name, _, name = path.rpartition(".")
+            owner = getattr(sys.modules[module], class_name, None) if class_name else sys.modules[module]
+            if hasattr(owner, name):
+                setattr(owner, name, wrap(getattr(owner, name)))
+                _installed.add((module, path))
 
 
 # ----------------------------------------------------------------------------------------------------------------
@@ -585,26 +1057,34 @@ class Client:
         self._down_until = 0.0  # 0 if a node processed the last call
 
     def once(self, key, function, request=None, *, scope="", account=None, wait=0, **options):
-        """Runs function once for a key, and returns its result, which must be JSON. A repeated call returns the same.
+        """Runs function once for a key, and returns its result. A repeated call returns the same.
 
-        request is JSON that describes the operation. The same key with another request is an error. After an exception,
-        the operation may have happened, so it does not run again until someone has settled the key. If nothing
-        happened, the function raises NotExecuted. The options are those of reserve.
+        The result can contain JSON's types, Decimal, datetime, date, time, timedelta, UUID, bytes, and sets. Even in
+        the first call, tuples become lists, enums their values, and dataclasses and objects with model_dump or to_dict
+        become dictionaries. Any other result is only returned by the first call. A repeated one raises the error
+        response_not_kept.
+
+        request describes the operation, with the same types. The same key with another request is an error. After an
+        exception, the operation may have happened, so it does not run again until someone has settled the key. If
+        nothing happened, the function raises NotExecuted. The options are those of reserve.
         """
-        operation = self._begin(key, request, scope, account, wait, options)
-        if isinstance(operation, Operation):
-            try:
-                result = json.dumps(function())
-            except BaseException as error:
-                operation.fail(error)
-                raise
-            operation = operation.succeed(result)
-        return json.loads(operation)
+        if inspect.iscoroutinefunction(function):
+            raise TypeError("Client.once cannot run an asynchronous function; use AsyncClient")
+        operation = self._begin(key, function, request, scope, account, wait, options)
+        if not isinstance(operation, Operation):
+            return _stored_result(operation)
+        try:
+            result = _store_result(function(), self.log)
+        except BaseException as error:
+            operation.fail(error)
+            raise
+        return operation.succeed(*result)
 
-    def reserve(self, key, fingerprint="", *, lease=30, wait=0, scope="", account=None, timeout=30, **options):
+    def reserve(self, key, fingerprint="", *, lease=30, wait=0, scope="", account=None, timeout=30, _tag="",
+                **options):
         """Requests the right to run an operation. If "replayed" is true in the result, the operation is done.
         Otherwise, run it, and then call complete with the token. Section 5.3 of the specification lists the options."""
-        fields = {"owner": secrets.token_hex(16), "fingerprint": fingerprint, "lease": lease, **options}
+        fields = {"owner": secrets.token_hex(16) + _tag, "fingerprint": fingerprint, "lease": lease, **options}
         sent = time.monotonic()
         target = {"scope": scope, "account": account}
         try:
@@ -649,13 +1129,16 @@ class Client:
             self._down_until = now + CALL_TIMEOUT
         return CALL_TIMEOUT
 
-    def _begin(self, key, request, scope, account, wait, options) -> Operation | str:
-        """Performs the first steps of once. Returns the operation if it must run now, else its result as JSON."""
-        digest = fingerprint("", "", "", [("content-type", "application/json")], json.dumps(request).encode())
+    def _begin(self, key, function, request, scope, account, wait, options) -> Operation | dict:
+        """Performs the first steps of once. Returns the operation if it must run now, else the replay."""
+        if not callable(function) or inspect.isgeneratorfunction(function) or inspect.isasyncgenfunction(function):
+            raise TypeError(f"once requires a function that does its work when it is called, not {function!r}")
+        digest = fingerprint("", "", "", [("content-type", "application/json")], _to_json(request)[0].encode())
+        account = None if account is None else _account_name(account)
         operation = Operation(self, key, scope, account, None, {"fingerprint": digest, **options})
         stored = operation.reserve(wait)
         if stored:
-            return _stored_result(stored)
+            return stored
         operation.confirm()
         return operation
 
@@ -674,7 +1157,7 @@ class Client:
         if self.token:
             headers["Authorization"] = f"Bearer {self.token}"
         if account is not None:
-            headers["Onced-Tenant"] = tenant_of(str(account))
+            headers["Onced-Tenant"] = tenant_of(_account_name(account))
         wait_until = time.monotonic() + wait
         deadline = wait_until + timeout
         count, problems, pause_until = len(self.nodes), {}, {}  # of the nodes that have failed
@@ -702,7 +1185,7 @@ class Client:
                 self._down_until = 0.0
                 if reply_headers.get("Onced-Role") == "follower" and time.monotonic() > self._next_search:
                     self._next_search = time.monotonic() + 10
-                    _in_background(self._find_leader)
+                    _in_background(self._find_leader, daemon=True)
                 return result
             except OncedError as reply:
                 error = reply
@@ -740,7 +1223,7 @@ class Client:
 
 
 class AsyncClient:
-    """The same as Client for asyncio. All methods are asynchronous, and so is the function that once runs."""
+    """The same as Client for asyncio. All methods are asynchronous, and once awaits the result of its function."""
 
     def __init__(self, nodes=None, token=None, *, log=None):
         self._client = Client(nodes, token, log=log)
@@ -759,15 +1242,143 @@ class AsyncClient:
 
     async def once(self, key, function, request=None, *, scope="", account=None, wait=0, **options):
         begin = self._client._begin
-        operation = await _in_thread(begin, key, request, scope, account, wait, options, if_canceled=_abandon)
-        if isinstance(operation, Operation):
-            try:
-                result = json.dumps(await function())
-            except BaseException as error:
-                await _in_thread(operation.fail, error)
-                raise
-            operation = await _in_thread(operation.succeed, result)
-        return json.loads(operation)
+        operation = await _in_thread(begin, key, function, request, scope, account, wait, options, if_canceled=_abandon)
+        if not isinstance(operation, Operation):
+            return _stored_result(operation)
+        try:
+            result = _store_result(await _awaited(function()), self._client.log)
+        except BaseException as error:
+            await _in_thread(operation.fail, error)
+            raise
+        return await _in_thread(operation.succeed, *result)
+
+
+# ----------------------------------------------------------------------------------------------------------------
+# Results of once
+#
+# A result is stored as plain JSON, which every client can read. If it has other types, the header Onced-Types has their
+# shape: the name of a type, or a list with the name of a container and the shape of each element. A dictionary has two
+# elements for each member: the key and the value. The shape of plain JSON is null.
+
+_SCALARS: dict[str, tuple[Any, Callable, Callable]] = {  # the type, and the conversions to and from JSON
+    "decimal": (Decimal, str, Decimal),
+    "datetime": (datetime, datetime.isoformat, datetime.fromisoformat),  # before date, which is its base class
+    "date": (date, date.isoformat, date.fromisoformat),
+    "time": (time_of_day, time_of_day.isoformat, time_of_day.fromisoformat),
+    "timedelta": (timedelta, timedelta.total_seconds, lambda seconds: timedelta(seconds=seconds)),
+    "uuid": (UUID, str, UUID),
+    "bytes": ((bytes, bytearray), lambda data: base64.b64encode(data).decode(), base64.b64decode),
+}
+_CONTAINERS = {"list": list, "tuple": tuple, "set": set, "frozenset": frozenset}
+
+
+class _NotRun(TypeError):
+    """Says that a result contains work that has not run, or not ended."""
+
+
+def _store_result(result: Any, log: logging.Logger) -> tuple[dict, Any]:
+    """Returns the response that stores the result of a function, and what the first call of once returns."""
+    try:
+        text, shape = _to_json(result)
+        headers = [("content-type", "application/json")]
+        if shape:
+            types = json.dumps(shape, separators=(",", ":"))
+            if len(types) > 1024:  # The shape of a long list repeats itself.
+                types = base64.b64encode(zlib.compress(types.encode())).decode()
+            headers.append(("Onced-Types", f"python {types}"))
+        response = _encode_response(200, headers, text.encode())
+        return response, _stored_result({"response": response})
+    except _NotRun:
+        raise
+    except Exception as error:  # noqa: BLE001 (The operation has happened, whatever is wrong with its result.)
+        log.warning("the result of an operation cannot be stored, so a repeated call gets an error: %s", error)
+        return _encode_response(200, [], None), result
+
+
+def _stored_result(stored: dict) -> Any:
+    """Returns the result of once in a replay."""
+    _, headers, body = _decode_response(stored["response"])
+    if body is None:
+        raise OncedError("response_not_kept", "the operation is done, but its result was not kept, because it was too "
+                         "large or had a type that cannot be stored")
+    language, _, types = "".join(_values(headers, "onced-types")).partition(" ")
+    shape = None
+    if language == "python":
+        with contextlib.suppress(ValueError):
+            shape = json.loads(types if types.startswith(("[", '"')) else _decompress(base64.b64decode(types)))
+    return _restore(json.loads(body.decode()), shape)
+
+
+def _to_json(value: Any) -> tuple[str, Any]:
+    """Returns a value as JSON, and its shape."""
+    with contextlib.suppress(TypeError):
+        return json.dumps(value), None
+    unsupported: list[str] = []
+    plain, shape = _flatten(value, unsupported)
+    if unsupported:
+        raise TypeError(f"{unsupported[0]} cannot be stored as JSON")
+    return json.dumps(plain), shape
+
+
+def _flatten(value: Any, unsupported: list[str], hashable: bool = False) -> tuple[Any, Any]:
+    """Returns a value in JSON's types, and its shape. It continues after an unsupported part, to find any _NotRun."""
+    if value is None or isinstance(value, (str, int, float)):
+        return value, None
+    for name, (kind, encode, _) in _SCALARS.items():
+        if isinstance(value, kind):
+            return encode(value), name
+    if isinstance(value, Mapping):
+        members, shapes = {}, []
+        for key, member in value.items():
+            key, key_shape = _flatten(key, unsupported, True)
+            key = key if isinstance(key, str) else json.dumps(key)
+            if key in members:
+                unsupported.append(f"the repeated key {key!r}")
+            members[key], shape = _flatten(member, unsupported)
+            shapes += [key_shape, shape]
+        return members, ["dict", *shapes] if any(shapes) else None
+    if isinstance(value, (list, tuple, set, frozenset)):
+        unordered = isinstance(value, (set, frozenset))
+        name = "frozenset" if isinstance(value, frozenset) else "set" if unordered else "tuple" if hashable else "list"
+        pairs = [_flatten(element, unsupported, name != "list") for element in value]
+        if unordered:  # The fingerprint of a request must be the same in every process.
+            pairs.sort(key=json.dumps)
+        shapes = [shape for _, shape in pairs]
+        return [plain for plain, _ in pairs], [name, *shapes] if name != "list" or any(shapes) else None
+    if isinstance(value, enum.Enum):
+        return _flatten(value.value, unsupported, hashable)
+    lazy = Awaitable, Generator, AsyncGenerator, Future, map, filter, functools.partial
+    if isinstance(value, lazy) or inspect.isroutine(value):
+        raise _NotRun(f"the function returned a {type(value).__name__} instead of a result, so its work may not have "
+                      "run; for asynchronous work, use AsyncClient")
+    if not hashable:
+        if dataclasses.is_dataclass(type(value)):
+            fields = {field.name: getattr(value, field.name) for field in dataclasses.fields(value)}
+            return _flatten(fields, unsupported)
+        for method in "model_dump", "to_dict":  # of pydantic, and of Stripe and other libraries
+            if hasattr(type(value), method):
+                return _flatten(getattr(value, method)(), unsupported)
+    unsupported.append(f"a value of type {type(value).__name__}")
+    return None, None
+
+
+def _restore(plain: Any, shape: Any) -> Any:
+    """Reverses _flatten. A part whose shape is unknown or does not fit stays plain JSON."""
+    with contextlib.suppress(TypeError, ValueError, LookupError, ArithmeticError, AttributeError):
+        if isinstance(shape, str):
+            return _SCALARS[shape][2](plain)
+        if shape and shape[0] == "dict" and len(shape) == 1 + 2 * len(plain):
+            members = zip(plain.items(), shape[1::2], shape[2::2])
+            return {_restore_key(key, key_shape): _restore(value, value_shape)
+                    for (key, value), key_shape, value_shape in members}
+        if shape and isinstance(plain, list) and len(shape) == 1 + len(plain):
+            return _CONTAINERS[shape[0]](map(_restore, plain, shape[1:]))
+    return plain
+
+
+def _restore_key(key: str, shape: Any) -> Any:
+    """Restores the key of a dictionary. One that is not a string in JSON has been converted to JSON text."""
+    return _restore(json.loads(key) if shape == "timedelta" or isinstance(shape, list) else key, shape)
 
 
 # ----------------------------------------------------------------------------------------------------------------
@@ -911,6 +1522,10 @@ class OncedError(Exception):
         self.record = record or {}  # the record that caused the error, without its response
 
 
+def _too_large(limit: int) -> OncedError:
+    return OncedError("request_too_large", f"the request body exceeds {limit} bytes")
+
+
 def _incomplete_body() -> OncedError:
     # An earlier request with the same key may have been executed, so the client must not use a new one.
     return OncedError("invalid_request", "the request body is incomplete", retry="same_key", retry_after=1)
@@ -933,9 +1548,12 @@ class Operation:
     The methods are for the rest of this file. They wait for the cluster.
     """
 
-    def __init__(self, client, key, scope, account, timeout, options):
+    def __init__(self, client, key, scope, account, timeout, options, corrected=""):
         self.key, self.token, self.attempt, self.lost = key, 0, 0, False
-        self.client, self.options = client, options
+        self.client, self.options, self.watch = client, options, _Watch()
+        self.corrected = corrected  # the fingerprint by the current rule; see same_request
+        self.tag = corrected and "~" + corrected.removeprefix("f1:")[:22]
+        self.fingerprints = list(dict.fromkeys(filter(None, [options.get("fingerprint"), corrected])))
         self.target = {"scope": scope, "account": account}
         self.lease = options.get("lease") or 30
         self.renewed = 0.0  # when the last successful reserve or renew was sent
@@ -952,8 +1570,12 @@ class Operation:
         """Returns None if this process has the reservation, or the replay of a completed operation."""
         sent, timeout = time.monotonic(), self.client._reserve_timeout()
         try:
-            reserved = self.client.reserve(self.key, **self.options, **self.target, wait=wait, timeout=timeout)
+            reserved = self.client.reserve(self.key, **self.options, **self.target, wait=wait, timeout=timeout,
+                                           _tag=self.tag)
         except OncedError as error:
+            if error.code == "idempotency_conflict" and self.same_request(error.record):
+                self.options["fingerprint"] = error.record["fingerprint"]
+                return self.reserve(wait)
             redirect = self.find_redirect() if error.code == "idempotency_conflict" else None
             if redirect:
                 return redirect
@@ -965,6 +1587,17 @@ class Operation:
         self.token, self.attempt = reserved["token"], reserved["attempt"]
         self.renewed, self.lease_ends = sent, _parse_time(reserved["lease_expires_at"])
         return None
+
+    def same_request(self, record: dict) -> bool:
+        """Reports whether a record with another fingerprint is for the same request.
+
+        All releases must replay each other's records, so they all send the fingerprint of the first release. Behind
+        nginx and uWSGI, it differs for requests with the same meaning. The owner of a record therefore ends with a tag,
+        which is the start of the corrected fingerprint.
+        """
+        if not self.tag or record.get("fingerprint") in (None, self.options["fingerprint"]):
+            return False
+        return record.get("owner", "").endswith(self.tag) or record["fingerprint"] == self.corrected
 
     def is_fresh(self) -> bool:
         """Reports whether the lease was renewed less than a second ago. The operation can only start then, so that
@@ -1009,9 +1642,9 @@ class Operation:
         """Reports whether an earlier attempt may have happened."""
         return self.attempt > 1 and self.options.get("on_lapse") == "retry"
 
-    def succeed(self, result: str) -> str:
+    def succeed(self, response: dict, result: Any) -> Any:
         """Stores the result of Client.once. Returns the result that counts."""
-        self.end("executed", _encode_response(200, [("content-type", "application/json")], result.encode()))
+        self.end("executed", response)
         self.record_or_continue()
         return _stored_result(self.other) if self.other else result
 
@@ -1067,7 +1700,9 @@ class Operation:
                     else:
                         self.response = {"status": self.response["status"], "headers": [], "body_omitted": True}
         if self.response:
-            self.store_redirect()
+            for digest in self.fingerprints:
+                self.store_redirect(digest)
+            self.response = None
         try:
             if self.outcome == "not-executed":
                 self.client.release(self.key, self.token, **target)
@@ -1098,12 +1733,12 @@ class Operation:
     # URL again, it conflicts with the record of the second one. It then gets the redirect again, which is stored in the
     # scope onced:gateway.
 
-    def redirect_key(self) -> str:
-        text = " ".join(json.dumps(part) for part in (self.target["scope"], self.key, self.options["fingerprint"]))
+    def redirect_key(self, digest) -> str:
+        text = " ".join(json.dumps(part) for part in (self.target["scope"], self.key, digest))
         return f"redirect.{_base64url(hashlib.sha256(text.encode()).digest())}."
 
-    def store_redirect(self):
-        key = self.redirect_key() + f"{2 ** 53 - self.token:016d}"  # sorts the latest redirect first
+    def store_redirect(self, digest):
+        key = self.redirect_key(digest) + f"{2 ** 53 - self.token:016d}"  # sorts the latest redirect first
         target = {"scope": "onced:gateway", "account": self.target["account"], "timeout": CALL_TIMEOUT}
         retention = min((self.options.get("retention") or 24 * 3600) + 3600, 400 * 24 * 3600)
         try:
@@ -1114,23 +1749,15 @@ class Operation:
             if error.code not in ("response_too_large", "invalid_request", "quota_exceeded"):
                 raise
             self.client.log.error("a redirect cannot be stored, so a later retry at its URL gets a conflict: %s", error)
-        self.response = None
 
     def find_redirect(self) -> dict | None:
-        account = self.target["account"]
-        query = urlencode({"scope": "onced:gateway", "state": "completed", "prefix": self.redirect_key(), "limit": 1})
-        page = self.client._call("GET", f"/v1/keys?{query}", None, "records", account=account, timeout=CALL_TIMEOUT)
-        if not page["records"]:
-            return None
-        return self.client.get(page["records"][0]["key"], scope="onced:gateway", account=account, timeout=CALL_TIMEOUT)
-
-
-def _stored_result(stored: dict) -> str:
-    """Returns the result of Client.once in a replay."""
-    _, _, body = _decode_response(stored["response"])
-    if body is None:
-        raise OncedError("response_not_kept", "the operation is done, but its result was too large to keep")
-    return body.decode()
+        target = {"account": self.target["account"], "timeout": CALL_TIMEOUT}
+        for prefix in map(self.redirect_key, self.fingerprints):
+            query = urlencode({"scope": "onced:gateway", "state": "completed", "prefix": prefix, "limit": 1})
+            page = self.client._call("GET", f"/v1/keys?{query}", None, "records", **target)
+            if page["records"]:
+                return self.client.get(page["records"][0]["key"], scope="onced:gateway", **target)
+        return None
 
 
 # ----------------------------------------------------------------------------------------------------------------
@@ -1240,6 +1867,27 @@ async def _in_thread(function, *args, if_canceled=None, **options):
         raise
 
 
+async def _awaited(value: Any) -> Any:
+    """Returns a value, or its result if it is awaitable."""
+    while inspect.isawaitable(value):
+        value = await value
+    return value
+
+
+async def _outlast(task: asyncio.Future) -> None:
+    """Waits for the end of a task, even if the caller is canceled."""
+    anyio = sys.modules.get("anyio")  # Without a shield, anyio cancels the caller again and again.
+    with anyio.CancelScope(shield=True) if anyio else contextlib.nullcontext():
+        while not task.done():
+            with contextlib.suppress(asyncio.CancelledError):
+                await asyncio.wait([task])
+
+
+async def _join(threads: list[threading.Thread]) -> None:
+    while any(thread.is_alive() for thread in threads):
+        await asyncio.sleep(0.05)
+
+
 def _abandon(operation):
     """Releases the key of an operation that does not start."""
     if isinstance(operation, Operation):
@@ -1247,12 +1895,19 @@ def _abandon(operation):
         operation.record_or_continue()
 
 
+# The threads that _in_background has started for the current ASGI request.
+_threads: contextvars.ContextVar = contextvars.ContextVar("onced_threads", default=None)
+
+
 def _in_background(function, *args, daemon=False):
     """Runs a function in a thread. Unless it is a daemon, the process does not end before it."""
+    thread = threading.Thread(target=function, args=args, name="onced-background", daemon=daemon)
     try:
-        threading.Thread(target=function, args=args, name="onced-background", daemon=daemon).start()
+        thread.start()
     except RuntimeError:  # The process is ending, or has too many threads.
         function(*args)
+    if not daemon and _threads.get() is not None:
+        _threads.get().append(thread)
 
 
 # ----------------------------------------------------------------------------------------------------------------
@@ -1430,7 +2085,7 @@ class _Recorder:
         self.limit, self.operation = limit, operation
         self.status, self.headers = 0, []
         self.body, self.size = bytearray(), 0  # the part that is not sent yet, and the size of the whole body
-        self.streaming = self.omitted = False
+        self.streaming = self.omitted = self.cut_short = False
 
     def start(self, status, headers):
         if self.size:
@@ -1468,12 +2123,18 @@ class _Recorder:
         length = "".join(_values(self.headers, "content-length"))
         if complete and length.isdigit() and self.size < int(length) and self.status not in (204, 304):
             return "unknown", f"the handler wrote {self.size} of {length} bytes"
+        if self.cut_short:
+            return "unknown", "the handler did not end its response"
         reported, reason = _values(self.headers, "onced-outcome"), f"the handler responded with status {self.status}"
         if reported in (["executed"], ["not-executed"]):
             return reported[0], ""
         if reported:
             return "unknown", f"{reason} and Onced-Outcome: {', '.join(reported)}"
-        if self.status in (307, 308, 401, 421, 425, 429):
+        releases = self.status in (307, 308, 401, 421, 425, 429)
+        raised = self.operation.watch.doubt(self.status, releases)
+        if raised:
+            return "unknown", f"{reason} after the exception {raised}"
+        if releases:
             return "not-executed", ""
         return "executed" if 200 <= self.status < 500 and self.status != 408 else "unknown", reason
 
@@ -1495,6 +2156,39 @@ def _end_to_end(headers) -> list:
                 "proxy-authenticate", "proxy-authorization", "content-length", "onced-outcome"}
     left_out.update(name.strip().lower() for line in _values(headers, "connection") for name in line.split(","))
     return [header for header in headers if header[0].lower() not in left_out]
+
+
+def _readable(headers: list, body: bytes, accepted: str | None) -> tuple[list, bytes]:
+    """Returns a stored response in a coding that the given Accept-Encoding allows, or raises ValueError."""
+    codings = re.findall(r"[^\s,]+", ",".join(_values(headers, "content-encoding")).lower())
+    weights = {name: weight or "1" for name, weight in
+               re.findall(r"([^\s,;]+)(?:\s*;\s*q=([0-9.]+))?", (accepted or "").lower())}
+    codings = [coding for coding in codings if coding != "identity"]
+    if not body or all(weights.get(coding, weights.get("*", "0")).strip("0.") for coding in codings):
+        return headers, body
+    if set(codings) <= {"gzip", "x-gzip", "deflate"}:
+        with contextlib.suppress(ValueError):
+            plain = functools.reduce(lambda data, _: _decompress(data), codings, body)
+            return [header for header in headers if header[0].lower() != "content-encoding"], plain
+    if accepted is None:  # Such a client accepts any coding (RFC 9110), although many cannot read them.
+        return headers, body
+    raise ValueError(f"its response can only be replayed with Accept-Encoding: {', '.join(codings)}")
+
+
+def _decompress(data: bytes) -> bytes:
+    """Decompresses gzip, zlib, or raw deflate data. Raises ValueError if it is invalid or exceeds MAX_DECOMPRESSED."""
+    for bits in zlib.MAX_WBITS + 32, -zlib.MAX_WBITS:  # with and without a header
+        rest, plain = data, bytearray()
+        with contextlib.suppress(zlib.error):
+            while len(plain) < MAX_DECOMPRESSED:  # gzip can have several members.
+                stream = zlib.decompressobj(bits)
+                plain += stream.decompress(rest, MAX_DECOMPRESSED - len(plain))
+                rest = stream.unused_data
+                if not stream.eof:
+                    break
+                if not rest:
+                    return bytes(plain)
+    raise ValueError("the compressed data is invalid or too large")
 
 
 def _markers(replayed, expires=None) -> list:
@@ -1531,6 +2225,28 @@ def _decode_response(response) -> tuple:
 
 # ----------------------------------------------------------------------------------------------------------------
 # Keys and fingerprints
+
+
+def _is_anonymous(account: Any) -> bool:
+    """Reports whether a value is a framework's user for clients that are not logged in."""
+    return getattr(account, "is_anonymous", None) is True or getattr(account, "is_authenticated", None) is False
+
+
+def _is_nobody(account: Any) -> bool:
+    """Reports whether the result of an account function, such as "is_authenticated and id", means no account."""
+    return account is False or account in (None, "") or _is_anonymous(account)
+
+
+def _account_name(account: Any) -> str:
+    """Returns the text of an account. Raises TypeError if different clients could share it, or if it could change."""
+    name = str(account)
+    vague = re.search(" at 0x[0-9a-fA-F]+[>;]", name) or name in ("", "None", "nan") and not isinstance(account, str)
+    kinds = bool, Mapping, set, frozenset, type, BaseException, Awaitable, Iterator, Future, functools.partial
+    if vague or isinstance(account, kinds) or inspect.isroutine(account) or _is_anonymous(account):
+        kind = account.__class__.__name__  # of the object behind a lazy proxy
+        what = "text with the address of an object" if isinstance(account, str) else f"a value of type {kind}"
+        raise TypeError(f"{what} cannot identify an account; expected an ID, such as a string, a number, or a UUID")
+    return name
 
 
 def tenant_of(account: str) -> str:

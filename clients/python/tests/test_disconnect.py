@@ -69,9 +69,9 @@ class Disconnect(unittest.TestCase):
             request = asyncio.ensure_future(middleware(scope, body.get, None))
             await started.wait()
             request.cancel()
-            await asyncio.wait([request])
             go_on.set()
-            await asyncio.wait_for(asyncio.gather(*middleware.running), support.TIMEOUT)
+            await asyncio.wait([request], timeout=support.TIMEOUT)
+            self.assertTrue(request.cancelled())
 
         asyncio.run(run())
         self.assertEqual(state("asgi"), "completed")

@@ -153,14 +153,11 @@ class FastAPI(Framework, unittest.TestCase):
             self.assertIn("token", self.charge({}, headers=headers).json())
 
     def test_background_task(self):
-        """A background task is a part of the operation, so the client gets the response after it."""
+        """The response is stored and sent before a background task ends."""
         gate = self.gate()
-        client = open_request(self.server, "/charge", {"task": gate.number}, self.key)
+        first = self.charge({"task": gate.number})
         gate.wait()
-        self.assertEqual(self.charge({"task": gate.number}).json()["code"], "request_in_progress")
-        gate.open()
-        self.assertEqual(support.Reply(client.getresponse()).status, 201)
-        client.close()
+        self.assertEqual((first.status, self.charge({"task": gate.number}).replayed), (201, "true"))
 
     def test_handler_in_thread(self):
         first, second = (self.charge({}, path="/accounts/7/charge-in-thread") for _ in range(2))
