@@ -1275,9 +1275,15 @@ _CONTAINERS = {"list": list, "tuple": tuple, "set": set, "frozenset": frozenset}
 class _NotRun(TypeError):
     """Says that a result contains work that has not run, or not ended."""
 
+    def __str__(self) -> str:
+        return (f"got a {self.args[0]} instead of a value, so its work may not have run; return the result of the "
+                "work, and use AsyncClient if it is asynchronous")
+
 
 def _store_result(result: Any, log: logging.Logger) -> tuple[dict, Any]:
     """Returns the response that stores the result of a function, and what the first call of once returns."""
+    if inspect.isroutine(result) or isinstance(result, functools.partial):  # such as "lambda: charge"
+        raise _NotRun(type(result).__name__)
     try:
         text, shape = _to_json(result)
         headers = [("content-type", "application/json")]
@@ -1324,6 +1330,8 @@ def _flatten(value: Any, unsupported: list[str], hashable: bool = False) -> tupl
     """Returns a value in JSON's types, and its shape. It continues after an unsupported part, to find any _NotRun."""
     if value is None or isinstance(value, (str, int, float)):
         return value, None
+    if isinstance(value, timedelta) and abs(value.days) > 90_000:  # As a float, it would lose its microseconds.
+        unsupported.append("a timedelta of centuries")
     for name, (kind, encode, _) in _SCALARS.items():
         if isinstance(value, kind):
             return encode(value), name
@@ -1347,10 +1355,8 @@ def _flatten(value: Any, unsupported: list[str], hashable: bool = False) -> tupl
         return [plain for plain, _ in pairs], [name, *shapes] if name != "list" or any(shapes) else None
     if isinstance(value, enum.Enum):
         return _flatten(value.value, unsupported, hashable)
-    lazy = Awaitable, Generator, AsyncGenerator, Future, map, filter, functools.partial
-    if isinstance(value, lazy) or inspect.isroutine(value):
-        raise _NotRun(f"the function returned a {type(value).__name__} instead of a result, so its work may not have "
-                      "run; for asynchronous work, use AsyncClient")
+    if isinstance(value, (Awaitable, Generator, AsyncGenerator, Future, map, filter)):
+        raise _NotRun(type(value).__name__)
     if not hashable:
         if dataclasses.is_dataclass(type(value)):
             fields = {field.name: getattr(value, field.name) for field in dataclasses.fields(value)}

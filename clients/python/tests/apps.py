@@ -1,4 +1,7 @@
-"""The same service for several frameworks. A charge does what the order says. GET /runs returns how many ran."""
+"""The same service for several frameworks. A charge does what the order says. GET /runs returns how many ran.
+
+The member "patience" of an order shortens the time for which the middleware waits, after the key is reserved.
+"""
 
 import asyncio
 import os
@@ -34,15 +37,35 @@ def pass_gate(order, name="gate"):
     if name in order:
         with socket.create_connection(("127.0.0.1", order[name])) as gate:
             gate.recv(1)
+    onced.CALL_TIMEOUT = order.get("patience", onced.CALL_TIMEOUT)
 
 
 async def pass_gate_async(order, name="gate"):
     if name in order:
+        onced.CALL_TIMEOUT = order.get("patience", onced.CALL_TIMEOUT)
         reader, writer = await asyncio.open_connection("127.0.0.1", order[name])
         try:
             await reader.read()
         finally:
             writer.close()
+
+
+def cancel_on_disconnect(app):
+    """ASGI middleware that cancels a request when its client leaves, as services do to save work."""
+    import anyio
+
+    async def call(scope, receive, send):
+        if scope["type"] != "http":
+            return await app(scope, receive, send)
+        messages = asyncio.Queue()
+        async with anyio.create_task_group() as group:
+            group.start_soon(app, scope, messages.get, send)
+            while (message := await receive())["type"] != "http.disconnect":
+                messages.put_nowait(message)
+            group.cancel_scope.cancel()
+            print("the client has left", flush=True)
+
+    return call
 
 
 def create_fastapi():
@@ -56,6 +79,9 @@ def create_fastapi():
     app.add_middleware(onced.ASGIMiddleware, **OPTIONS)
     if "BASE" in os.environ:  # middleware that cancels the application when the client disconnects
         app.add_middleware(BaseHTTPMiddleware, dispatch=lambda request, call_next: call_next(request))
+
+    if "CANCEL" in os.environ:
+        app.add_middleware(cancel_on_disconnect)
 
     def respond(order):
         status, headers, parts = charge(order)

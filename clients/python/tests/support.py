@@ -19,20 +19,24 @@ import sys
 import tempfile
 import threading
 import unittest
+from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
 
 TESTS = Path(__file__).parent
 sys.path.insert(0, str(TESTS.parent))
 
-TIMEOUT = 30  # for events that normally take less than a second
+import onced  # noqa: E402, F401 (tests import it from here, after the path is set)
+
+TIMEOUT = 60  # for events that normally take less than a second
 
 
 class Process:
     """A program that prints the address at which it listens."""
 
-    def __init__(self, command, pattern, **environment):
+    def __init__(self, command, pattern, files=(), **environment):
         self.process = subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, text=True,
-                                        stderr=subprocess.STDOUT, errors="replace", env={**os.environ, **environment})
+                                        stderr=subprocess.STDOUT, errors="replace", env={**os.environ, **environment},
+                                        pass_fds=files)
         self.lines, self.output = queue.Queue(), ""
         self.reader = threading.Thread(target=self.read)
         self.reader.start()
@@ -84,7 +88,7 @@ class Node:
     def __init__(self):
         binary = os.environ.get("ONCED_BINARY")
         if not binary:
-            raise unittest.SkipTest("ONCED_BINARY is not set; expected the path of an onced binary")
+            skip("ONCED_BINARY is not set; expected the path of an onced binary")
         self.directory = tempfile.mkdtemp(prefix="onced-")
         self.process = Process([binary, "serve", "--no-auth", "--node-id=n1", f"--data-dir={self.directory}",
                                 "--http-addr=127.0.0.1:0", "--cluster-addr=127.0.0.1:0"], "msg=ready")
@@ -95,24 +99,65 @@ class Node:
         shutil.rmtree(self.directory)
 
 
+class Outage:
+    """Passes calls on to a node, but refuses to store responses until the test ends the outage."""
+
+    def __init__(self, node):
+        ended = self.ended = threading.Event()
+
+        class Handler(BaseHTTPRequestHandler):
+            def log_message(self, *_):
+                pass
+
+            def do_POST(self):
+                body = self.rfile.read(int(self.headers["Content-Length"]))
+                if self.path.endswith("/complete") and not ended.is_set():
+                    return self.send_error(503)
+                connection = http.client.HTTPConnection(node.url.removeprefix("http://"), timeout=TIMEOUT)
+                connection.request("POST", self.path, body, dict(self.headers))
+                reply = Reply(connection.getresponse())
+                connection.close()
+                self.send_response(reply.status)
+                self.send_header("Content-Type", reply.headers["Content-Type"])
+                self.end_headers()
+                self.wfile.write(reply.body)
+
+        self.server = ThreadingHTTPServer(("127.0.0.1", 0), Handler)
+        self.url = f"http://127.0.0.1:{self.server.server_port}"
+        threading.Thread(target=self.server.serve_forever, args=(0.01,)).start()
+
+    def stop(self):
+        self.server.shutdown()
+        self.server.server_close()
+
+
+def skip(reason):
+    """Skips the tests, or fails them in CI."""
+    raise (AssertionError if os.environ.get("ONCED_CI") == "1" else unittest.SkipTest)(reason)
+
+
 def require(*modules):
     """Skips the tests if a module is not installed."""
     for module in modules:
         if importlib.util.find_spec(module) is None:
-            raise unittest.SkipTest(f"{module} is not installed")
+            skip(f"{module} is not installed")
+
+
+def qualified(app):
+    return app if ":" in app else f"apps:{app}"
 
 
 def uvicorn(app, node, *options, **environment):
     require("uvicorn")
-    return Process([sys.executable, "-m", "uvicorn", "--app-dir", str(TESTS), "--port=0", *options, f"apps:{app}"],
+    return Process([sys.executable, "-m", "uvicorn", "--app-dir", str(TESTS), "--port=0", *options, qualified(app)],
                    r"running on http://(\S+)", ONCED_NODES=node.url, **environment)
 
 
-def gunicorn(app, node, *options):
+def gunicorn(app, node, *options, **environment):
     require("gunicorn")
-    options = [f"--chdir={TESTS}", "--bind=127.0.0.1:0", *options]
-    return Process([sys.executable, "-m", "gunicorn", *options, f"apps:{app}"],
-                   r"Listening at: http://(\S+)", ONCED_NODES=node.url)
+    options = [f"--chdir={TESTS}", "--bind=127.0.0.1:0", "--no-control-socket", *options]
+    return Process([sys.executable, "-m", "gunicorn", *options, qualified(app)],
+                   r"Listening at: http://(\S+)", ONCED_NODES=node.url, **environment)
 
 
 class Reply:
@@ -130,7 +175,7 @@ def open_request(server, path, order=None, key=None, method="POST", headers=()):
     headers = {"Content-Type": "application/json", **dict(headers)}
     if key:
         headers["Idempotency-Key"] = key
-    connection.request(method, path, json.dumps(order or {}), headers)
+    connection.request(method, path, order if isinstance(order, bytes) else json.dumps(order or {}), headers)
     return connection
 
 

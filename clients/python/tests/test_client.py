@@ -66,9 +66,10 @@ class Once(unittest.TestCase):
 
     def test_no_json(self):
         """The result cannot be stored, but the operation has happened."""
-        with self.assertRaises(TypeError):
-            self.once(object())
-        self.check_error("outcome_unknown", 1)
+        result = object()
+        with self.assertLogs("onced"):
+            self.assertIs(self.once(result), result)
+        self.check_error("response_not_kept", 1)
 
 
 class AsyncOnce(Once):

@@ -48,6 +48,20 @@ class Disconnect(unittest.TestCase):
         parts.close()
         self.assertEqual(state("wsgi"), "completed")
 
+    def test_response_without_an_end(self):
+        async def app(_scope, _receive, send):
+            await send({"type": "http.response.start", "status": 201})
+            await send({"type": "http.response.body", "body": b"{", "more_body": True})
+
+        async def run():
+            scope = {"type": "http", "method": "POST", "path": "/charge", "headers": [(b"idempotency-key", b"no-end")]}
+            body, sent = asyncio.Queue(), asyncio.Queue()
+            await body.put({"type": "http.request"})
+            await onced.ASGIMiddleware(app, ["POST /charge"], nodes=[node.url])(scope, body.get, sent.put)
+            return (await sent.get())["status"]
+
+        self.assertEqual((asyncio.run(run()), state("no-end")), (504, "unknown"))
+
     def test_asgi(self):
         """The handler continues if the task of the request is canceled, even if nobody reads the response."""
         async def run():

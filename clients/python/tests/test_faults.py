@@ -168,11 +168,12 @@ class Faults(unittest.TestCase):
             releases.append(call)
             return accept(call)
 
-        client = onced.Client([self.start_node(reply)])
+        client, earlier = onced.Client([self.start_node(reply)]), threading.enumerate()
         for _ in range(20):
             with self.assertRaises(onced.OncedError):
                 client.reserve("k", timeout=0.01)
-        threads = [thread for thread in threading.enumerate() if thread.name == "onced-background"]
+        threads = [thread for thread in threading.enumerate() if thread.name == "onced-background"
+                   and thread not in earlier]
         outage = False
         for thread in threads:
             thread.join()

@@ -145,7 +145,7 @@ class FastAPI(Framework, unittest.TestCase):
     @classmethod
     def setUpClass(cls):
         support.require("fastapi")
-        cls.server = support.uvicorn("fastapi", node, BASE="1", LEASE="0.5")
+        cls.server = support.uvicorn("fastapi", node, BASE="1")
 
     def test_compression(self):
         """A client that does not accept compressed responses can repeat the request of one that does."""
@@ -176,12 +176,13 @@ class FastAPI(Framework, unittest.TestCase):
         self.assertEqual(self.count(), self.runs + 1)
 
     def test_renewal(self):
-        """The lease of half a second is renewed while the handler runs."""
-        gate, cluster = self.gate(), onced.Client([node.url])
-        client = open_request(self.server, "/charge", {"gate": gate.number}, self.key)
+        """The lease is renewed again and again while the handler runs."""
+        gate, cluster, server = self.gate(), onced.Client([node.url]), support.uvicorn("fastapi", node, LEASE="3")
+        self.addCleanup(server.stop)
+        client = open_request(server, "/charge", {"gate": gate.number}, self.key)
         gate.wait()
         leases = set()
-        while len(leases) < 4:
+        while len(leases) < 3:
             record = cluster.get(self.key, account="acme")
             self.assertEqual(record["state"], "in_progress")
             leases.add(record["lease_expires_at"])

@@ -3,13 +3,14 @@
 import asyncio
 import os
 import signal
+import sys
 import threading
 import unittest
 import unittest.mock
 import uuid
 
 import support
-from support import Gate, open_request, send
+from support import Gate, open_request
 
 import onced
 
@@ -28,12 +29,12 @@ def request_scope(key):
 
 
 class Shutdown(unittest.TestCase):
-    def start(self, server):
+    def start(self, server, **order):
         """Starts a charge. Returns its connection and its gate."""
         self.addCleanup(server.stop)
         self.key, gate = uuid.uuid4().hex, Gate()
         self.addCleanup(gate.close)
-        self.order = {"gate": gate.number}
+        self.order = {"gate": gate.number, **order}
         client = open_request(server, "/charge", self.order, self.key)
         self.addCleanup(client.close)
         gate.wait()
@@ -42,15 +43,24 @@ class Shutdown(unittest.TestCase):
     def record(self):
         return onced.Client([node.url]).get(self.key, account="acme")
 
-    def check_finished(self, server, again):
+    def check_stored(self, server):
+        """The process ends by itself, after it has stored the response. uvicorn ends by repeating the signal."""
+        self.assertIn(server.wait(), (0, -signal.SIGTERM))
+        self.assertEqual(self.record()["state"], "completed")
+
+    def outage(self):
+        outage = support.Outage(node)
+        self.addCleanup(outage.stop)
+        return outage
+
+    def check_finished(self, server):
         """A handler that runs when the server gets SIGTERM can finish, and its response is stored."""
         client, gate = self.start(server)
         server.send(signal.SIGTERM)
         gate.open()
         self.assertEqual(support.Reply(client.getresponse()).status, 201)
-        self.assertEqual(server.wait(), 0)
-        self.addCleanup(again.stop)
-        self.assertEqual(send(again, "/charge", self.order, self.key).replayed, "true")
+        client.close()
+        self.check_stored(server)
 
     def check_unknown(self, server, number):
         """The outcome of a handler that is cut off is reported as unknown. The lease does not end during the test."""
@@ -66,11 +76,94 @@ class Shutdown(unittest.TestCase):
 
     def test_uvicorn(self):
         support.require("fastapi")
-        self.check_finished(support.uvicorn("fastapi", node), support.uvicorn("fastapi", node))
+        self.check_finished(support.uvicorn("fastapi", node))
 
     def test_gunicorn(self):
         support.require("flask")
-        self.check_finished(support.gunicorn("flask", node, "--threads=4"), support.gunicorn("flask", node))
+        self.check_finished(support.gunicorn("flask", node, "--threads=4"))
+
+    def test_uvicorn_without_the_client(self):
+        """The server waits for a charge whose request was canceled, for longer than the middleware itself would."""
+        support.require("fastapi")
+        for lifespan in "on", "off":
+            with self.subTest(lifespan):
+                server = support.uvicorn("fastapi", node, f"--lifespan={lifespan}", CANCEL="1")
+                client, gate = self.start(server, patience=0.01)
+                client.close()
+                server.expect("the client has left")
+                server.send()
+                server.expect("Waiting for background tasks")
+                gate.open()
+                self.check_stored(server)
+
+    def test_uvicorn_grace_period(self):
+        """The process ends although a handler never does."""
+        support.require("fastapi")
+        server = support.uvicorn("fastapi", node, "--timeout-graceful-shutdown=1", "--lifespan=off", CANCEL="1")
+        self.start(server)[0].close()
+        server.send()
+        self.assertEqual(server.wait(), -signal.SIGTERM)
+
+    def test_uvicorn_background_task(self):
+        support.require("fastapi")
+        server, gate, self.key = support.uvicorn("fastapi", node, "--lifespan=off"), Gate(), uuid.uuid4().hex
+        self.addCleanup(server.stop)
+        self.addCleanup(gate.close)
+        self.assertEqual(support.send(server, "/charge", {"task": gate.number}, self.key).status, 201)
+        gate.wait()
+        server.send()
+        server.expect("Waiting for background tasks")
+        gate.open()
+        self.check_stored(server)
+
+    def test_gunicorn_without_the_client(self):
+        support.require("flask")
+        for options in ["--workers=2"], ["--workers=2", "--threads=4"]:
+            with self.subTest(options):
+                server = support.gunicorn("flask", node, "--preload", *options)
+                client, gate = self.start(server)
+                client.close()
+                support.send(server, "/runs", method="GET")  # The server has time to notice the disconnect.
+                server.send()
+                server.expect("Handling signal: term")
+                gate.open()
+                self.check_stored(server)
+
+    def check_outage(self, outage, server, waiting):
+        """The process stores a response after its client got an error, although it is shutting down."""
+        client, gate = self.start(server, patience=0.2)
+        gate.open()
+        self.assertEqual(support.Reply(client.getresponse()).status, 504)
+        client.close()
+        server.send()
+        server.expect(waiting)
+        outage.ended.set()
+        self.check_stored(server)
+
+    def test_uvicorn_in_an_outage(self):
+        support.require("fastapi")
+        outage = self.outage()
+        self.check_outage(outage, support.uvicorn("fastapi", outage, "--lifespan=off"), "Waiting for background tasks")
+
+    def test_gunicorn_in_an_outage(self):
+        support.require("flask")
+        outage = self.outage()
+        self.check_outage(outage, support.gunicorn("flask", outage, "--threads=4"), "Worker exiting")
+
+    def test_worker(self):
+        """A worker finishes its message. It ends after the result is stored, even if once has already returned."""
+        outage, gate, self.key = self.outage(), Gate(), uuid.uuid4().hex
+        self.addCleanup(gate.close)
+        worker = support.Process([sys.executable, str(support.TESTS / "worker.py"), self.key, str(gate.number)],
+                                 "started", ONCED_NODES=outage.url)
+        self.addCleanup(worker.stop)
+        gate.wait()
+        worker.send()
+        worker.expect("stopping")
+        gate.open()
+        worker.expect("stopped")
+        outage.ended.set()
+        self.check_stored(worker)
 
     def test_uvicorn_cuts_off(self):
         support.require("fastapi")
@@ -129,6 +222,28 @@ class Shutdown(unittest.TestCase):
 
         asyncio.run(run())
         self.assertEqual(onced.Client([node.url]).get("timeout")["state"], "unknown")
+
+    def test_timeout_ends_with_the_response(self):
+        """The timeout does not cancel what the application does after its response."""
+        steps = []
+
+        async def app(_scope, _receive, send):
+            await send({"type": "http.response.start", "status": 201})
+            await send({"type": "http.response.body"})
+            await asyncio.sleep(0.02)
+            steps.append("task")
+
+        async def send_message(message):
+            steps.append(message["type"])
+
+        async def run():
+            middleware = onced.ASGIMiddleware(app, ["POST /charge"], nodes=[node.url], timeout=0.01)
+            body = asyncio.Queue()
+            await body.put({"type": "http.request"})
+            await middleware(request_scope(b"after-timeout"), body.get, send_message)
+
+        asyncio.run(run())
+        self.assertEqual(steps, ["http.response.start", "http.response.body", "task"])
 
     def test_not_started(self):
         """If the server shuts down while the key is being reserved, the key is released."""

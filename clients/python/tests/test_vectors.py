@@ -334,7 +334,8 @@ class Vectors(unittest.TestCase):
                 self.assertEqual(source.count(text), 1, f"update the text of this fault: {text}")
                 onced = load(source.replace(text, broken))
                 file = json.loads((VECTORS / f"{name}.json").read_text())
-                self.assertTrue(any(fails(CHECKS[name], onced, case, file) for case in file["cases"]), "no case fails")
+                cases = sorted(file["cases"], key=lambda case: '"delay"' in json.dumps(case))  # the quick ones first
+                self.assertTrue(any(fails(CHECKS[name], onced, case, file) for case in cases), "no case fails")
 
 
 def fails(check, *arguments):
