@@ -1,12 +1,15 @@
 package client
 
 import (
+	"cmp"
 	"context"
 	"crypto/x509"
 	"errors"
 	"fmt"
 	"log/slog"
 	"net/http"
+	"os"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -16,17 +19,22 @@ import (
 
 // Defaults of Config.
 const (
+	DefaultNode             = "http://127.0.0.1:8480"
 	DefaultTimeout          = 30 * time.Second
 	DefaultTryTimeout       = 5 * time.Second
 	DefaultMaxResponseBytes = 64 << 20
 )
 
-// Config configures a Client. Only Nodes is required.
+// Config configures a Client. With the zero value, the nodes and the token come from the environment.
 type Config struct {
 	// Nodes are the base URLs of the cluster's nodes, such as http://HOST:PORT. The Client prefers the
 	// leader, so the list should contain all nodes. Until the Client knows the leader, it uses the first one.
+	// If Nodes is nil, the Client uses the environment variable ONCED_NODES, a comma-separated list, or else
+	// DefaultNode.
 	Nodes []string
-	// Token authenticates the client. UseToken can replace it.
+	// Token authenticates the client. UseToken can replace it. If Nodes is nil, the default is the environment
+	// variable ONCED_TOKEN. A Client with its own Nodes ignores that variable, because the token may belong to
+	// another cluster.
 	Token string
 	// RootCAs are the certificate authorities for https URLs. The default is the system's pool. It cannot
 	// be combined with Transport.
@@ -50,6 +58,24 @@ type Config struct {
 	// Client does not check the nodes. The default keeps connections open and does not use a proxy.
 	Transport http.RoundTripper
 	Logger    *slog.Logger // nil = none
+}
+
+// withEnvironment fills in Nodes and Token from the environment, unless Nodes is set. An empty variable counts as unset.
+func (c Config) withEnvironment() (Config, error) {
+	if c.Nodes != nil {
+		return c, nil
+	}
+	var err error
+	if c.Nodes, err = checkNodes(strings.Split(cmp.Or(os.Getenv("ONCED_NODES"), DefaultNode), ",")); err != nil {
+		return c, fmt.Errorf("ONCED_NODES: %w", err)
+	}
+	if c.Token == "" {
+		c.Token = strings.TrimSpace(os.Getenv("ONCED_TOKEN")) // A value from a file often ends with a newline.
+		if err := checkToken(c.Token); err != nil {
+			return c, fmt.Errorf("ONCED_TOKEN: %w", err)
+		}
+	}
+	return c, nil
 }
 
 func (c Config) withDefaults() Config {
@@ -127,6 +153,10 @@ var _ onced.Keeper = (*Client)(nil)
 
 // New returns a Client. It does not connect to the cluster yet.
 func New(cfg Config) (*Client, error) {
+	cfg, err := cfg.withEnvironment()
+	if err != nil {
+		return nil, err
+	}
 	nodes, err := checkNodes(cfg.Nodes)
 	if err != nil {
 		return nil, err

@@ -402,7 +402,7 @@ func TestInvalidConfig(t *testing.T) {
 		cfg  client.Config
 		want string
 	}{
-		{client.Config{}, "the list of nodes is empty"},
+		{client.Config{Nodes: []string{}}, "the list of nodes is empty"},
 		{client.Config{Nodes: []string{"n1:8480"}}, "not the URL of a node"},
 		{client.Config{Nodes: []string{"http://n1:8480/v1"}}, "not the URL of a node"},
 		{client.Config{Nodes: []string{"http://n1:1", "http://n1:1/"}}, "twice"},
