@@ -11,7 +11,8 @@ import (
 	"github.com/BurntSushi/toml"
 )
 
-// writeNodePackage writes the package for npm, with the files that package.json lists.
+// writeNodePackage writes the package for npm, with the same files as npm pack: those that package.json lists, the
+// license, and the README.
 func (r *release) writeNodePackage() error {
 	manifest, err := r.read("clients/node/package.json")
 	if err != nil {
@@ -27,12 +28,8 @@ func (r *release) writeNodePackage() error {
 	if manifest, err = json.MarshalIndent(fields, "", "  "); err != nil {
 		return err
 	}
-	licenseText, err := r.read("LICENSE")
-	if err != nil {
-		return err
-	}
-	files := []file{{name: "package/package.json", content: manifest}, {name: "package/LICENSE", content: licenseText}}
-	for _, name := range listed.Files {
+	files := []file{{name: "package/package.json", content: manifest}}
+	for _, name := range append(listed.Files, "LICENSE", "README.md") {
 		content, err := r.read(path.Join("clients/node", name))
 		if err != nil {
 			return err
@@ -44,7 +41,17 @@ func (r *release) writeNodePackage() error {
 
 const (
 	wheelFormat   = "Wheel-Version: 1.0\nGenerator: onced-release\nRoot-Is-Purelib: true\nTag: py3-none-any\n"
-	wheelMetadata = "Metadata-Version: 2.1\nName: onced\nVersion: %s\nSummary: %s\nHome-page: %s\nLicense: %s\nRequires-Python: %s\n"
+	wheelMetadata = `Metadata-Version: 2.4
+Name: onced
+Version: %s
+Summary: %s
+Project-URL: Homepage, %s
+License-Expression: %s
+License-File: LICENSE
+Requires-Python: %s
+Description-Content-Type: text/markdown
+
+%s`
 )
 
 // writeWheel writes the package for pip. The client is a single file without dependencies.
@@ -62,15 +69,19 @@ func (r *release) writeWheel() error {
 	if err != nil {
 		return err
 	}
-	licenseText, err := r.read("LICENSE")
+	licenseText, err := r.read("clients/python/LICENSE")
+	if err != nil {
+		return err
+	}
+	readme, err := r.read("clients/python/README.md")
 	if err != nil {
 		return err
 	}
 	name := "onced-" + r.version.python()
-	metadata := fmt.Appendf(nil, wheelMetadata, r.version.python(), config.Project.Description, homepage, license, config.Project.Python)
+	metadata := fmt.Appendf(nil, wheelMetadata, r.version.python(), config.Project.Description, homepage, license, config.Project.Python, readme)
 	files := []file{
 		{name: "onced.py", content: client},
-		{name: name + ".dist-info/LICENSE", content: licenseText},
+		{name: name + ".dist-info/licenses/LICENSE", content: licenseText},
 		{name: name + ".dist-info/METADATA", content: metadata},
 		{name: name + ".dist-info/WHEEL", content: []byte(wheelFormat)},
 	}

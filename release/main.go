@@ -43,8 +43,9 @@ type release struct {
 func main() {
 	log.SetFlags(0)
 	platforms := flag.String("platforms", strings.Join(allPlatforms, ","), "the platforms to build, separated by commas")
+	clientsOnly := flag.Bool("clients-only", false, "build only the packages for npm and pip")
 	flag.Usage = func() {
-		log.Print("Usage: scripts/release [--platforms LIST] VERSION")
+		log.Print("Usage: scripts/release [--platforms LIST | --clients-only] VERSION")
 		flag.PrintDefaults()
 	}
 	flag.Parse()
@@ -52,9 +53,18 @@ func main() {
 		flag.Usage()
 		os.Exit(2)
 	}
+	selected := strings.Split(*platforms, ",")
+	if *clientsOnly {
+		flag.Visit(func(f *flag.Flag) {
+			if f.Name == "platforms" {
+				log.Fatal("release: --clients-only and --platforms cannot be combined")
+			}
+		})
+		selected = nil
+	}
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
-	if err := run(ctx, flag.Arg(0), strings.Split(*platforms, ",")); err != nil {
+	if err := run(ctx, flag.Arg(0), selected); err != nil {
 		log.Fatal("release: ", err)
 	}
 }
