@@ -1,11 +1,13 @@
 package install
 
 import (
+	"slices"
 	"strings"
 	"testing"
 )
 
-// TestInstall runs every command of docs/install.md, and takes a cluster from its installation to its removal.
+// TestInstall runs the commands of docs/install.md that use the files of a release, and takes a cluster from its
+// installation to its removal.
 //
 // The cluster is upgraded from release 1.0.0 to 1.1.0, which are both built from the working tree. To start with a
 // real older release, set ONCED_OLD_BINARY to the absolute path of its static binary.
@@ -31,8 +33,10 @@ func TestInstall(t *testing.T) {
 	c.restore(load)
 	c.checkCharges(load)
 
+	// The tests in e2e/packaging run these commands.
+	fromSource := []string{"Install with Go", "Node.js from Git", "Python from Git", "Go", "Go from a clone"}
 	for heading := range s.commands {
-		if !s.used[heading] {
+		if !s.used[heading] && !slices.Contains(fromSource, heading) {
 			t.Errorf("the commands under %q in docs/install.md were not run", heading)
 		}
 	}

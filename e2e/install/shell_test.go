@@ -16,9 +16,13 @@ import (
 
 const arch = runtime.GOARCH
 
+// requireOptIn skips the test unless it was requested and a Docker engine is running.
 func requireOptIn(t *testing.T) {
-	if os.Getenv("ONCED_INSTALL_TEST") == "" {
-		t.Skip("run this test with scripts/test release install")
+	if os.Getenv("ONCED_INSTALL_TEST") == "" || testing.Short() {
+		t.Skip("not in this run: scripts/test release install runs this test")
+	}
+	if err := exec.Command("docker", "info").Run(); err != nil {
+		t.Skipf("needs Docker: docker info: %v", err)
 	}
 }
 

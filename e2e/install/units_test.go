@@ -6,8 +6,11 @@ import (
 )
 
 func TestUnits(t *testing.T) {
+	if testing.Short() {
+		t.Skip("not in this run: -short is set")
+	}
 	if _, err := exec.LookPath("systemd-analyze"); err != nil {
-		t.Skip(err)
+		t.Skip("systemd-analyze is missing; install the Debian package systemd")
 	}
 	for _, unit := range []string{"onced.service", "onced-gateway.service"} {
 		h := host(t, t.TempDir())
