@@ -140,6 +140,7 @@ type Client struct {
 
 	checks     []*nodeCheck // one for each node; nil = the nodes are not checked
 	background background   // the search for the leader and the checks
+	requests   running      // of the middleware
 
 	mu         sync.Mutex
 	closed     bool
@@ -191,9 +192,13 @@ func (c *Client) UseToken(token string) error {
 	return nil
 }
 
-// Close waits until the Client has canceled all reserves whose outcome is unknown, or until ctx ends. It
-// then closes idle connections. It does not wait for calls that are in progress.
+// Close waits until the requests of a Middleware with this Client have ended, and the Client has canceled all
+// reserves whose outcome is unknown, or until ctx ends. It then closes idle connections. It does not wait for other
+// calls that are in progress.
+//
+// Call Close after http.Server.Shutdown, which does not wait for a handler whose HTTP/2 connection is closed.
 func (c *Client) Close(ctx context.Context) error {
+	err := c.requests.wait(ctx)
 	c.background.close()
 	c.mu.Lock()
 	if !c.closed {
@@ -204,11 +209,10 @@ func (c *Client) Close(ctx context.Context) error {
 	}
 	done := c.done
 	c.mu.Unlock()
-	var err error
 	select {
 	case <-done:
 	case <-ctx.Done():
-		err = fmt.Errorf("canceling reserves: %w", ctx.Err())
+		err = cmp.Or(err, fmt.Errorf("canceling reserves: %w", ctx.Err()))
 	}
 	c.stop()
 	<-done

@@ -3,7 +3,7 @@
 //
 // To protect the POST and PATCH requests of a handler, wrap it in [Middleware]:
 //
-//	cluster, err := client.New(client.Config{Nodes: []string{"http://onced-1:8480", "http://onced-2:8480"}})
+//	cluster, err := client.New(client.Config{}) // reads ONCED_NODES and ONCED_TOKEN
 //	if err != nil {
 //		log.Fatal(err)
 //	}

@@ -75,6 +75,10 @@ func ReservationOf(ctx context.Context) (onced.Record, bool) {
 }
 
 func (m *middleware) protect(w http.ResponseWriter, r *http.Request, next http.Handler) {
+	if c, ok := m.keeper.(*Client); ok {
+		c.requests.begin()
+		defer c.requests.end()
+	}
 	o := &operation{middleware: m, w: w, r: r}
 	body, err := o.prepare()
 	if err != nil {

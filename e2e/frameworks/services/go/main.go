@@ -21,7 +21,7 @@ import (
 )
 
 func main() {
-	cluster, err := client.New(client.Config{Nodes: strings.Split(os.Getenv("ONCED_NODES"), ",")})
+	cluster, err := client.New(client.Config{Nodes: strings.Split(os.Getenv("ONCED_NODES"), ",")}) // also for the released client
 	if err != nil {
 		log.Fatal(err)
 	}
