@@ -1,12 +1,15 @@
 package client
 
 import (
+	"cmp"
 	"context"
 	"crypto/x509"
 	"errors"
 	"fmt"
 	"log/slog"
 	"net/http"
+	"os"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -16,17 +19,22 @@ import (
 
 // Defaults of Config.
 const (
+	DefaultNode             = "http://127.0.0.1:8480"
 	DefaultTimeout          = 30 * time.Second
 	DefaultTryTimeout       = 5 * time.Second
 	DefaultMaxResponseBytes = 64 << 20
 )
 
-// Config configures a Client. Only Nodes is required.
+// Config configures a Client. With the zero value, the nodes and the token come from the environment.
 type Config struct {
 	// Nodes are the base URLs of the cluster's nodes, such as http://HOST:PORT. The Client prefers the
 	// leader, so the list should contain all nodes. Until the Client knows the leader, it uses the first one.
+	// If Nodes is nil, the Client uses the environment variable ONCED_NODES, a comma-separated list, or else
+	// DefaultNode.
 	Nodes []string
-	// Token authenticates the client. UseToken can replace it.
+	// Token authenticates the client. UseToken can replace it. If Nodes is nil, the default is the environment
+	// variable ONCED_TOKEN. A Client with its own Nodes ignores that variable, because the token may belong to
+	// another cluster.
 	Token string
 	// RootCAs are the certificate authorities for https URLs. The default is the system's pool. It cannot
 	// be combined with Transport.
@@ -50,6 +58,24 @@ type Config struct {
 	// Client does not check the nodes. The default keeps connections open and does not use a proxy.
 	Transport http.RoundTripper
 	Logger    *slog.Logger // nil = none
+}
+
+// withEnvironment fills in Nodes and Token from the environment, unless Nodes is set. An empty variable counts as unset.
+func (c Config) withEnvironment() (Config, error) {
+	if c.Nodes != nil {
+		return c, nil
+	}
+	var err error
+	if c.Nodes, err = checkNodes(strings.Split(cmp.Or(os.Getenv("ONCED_NODES"), DefaultNode), ",")); err != nil {
+		return c, fmt.Errorf("ONCED_NODES: %w", err)
+	}
+	if c.Token == "" {
+		c.Token = strings.TrimSpace(os.Getenv("ONCED_TOKEN")) // A value from a file often ends with a newline.
+		if err := checkToken(c.Token); err != nil {
+			return c, fmt.Errorf("ONCED_TOKEN: %w", err)
+		}
+	}
+	return c, nil
 }
 
 func (c Config) withDefaults() Config {
@@ -114,6 +140,7 @@ type Client struct {
 
 	checks     []*nodeCheck // one for each node; nil = the nodes are not checked
 	background background   // the search for the leader and the checks
+	requests   running      // of the middleware
 
 	mu         sync.Mutex
 	closed     bool
@@ -127,6 +154,10 @@ var _ onced.Keeper = (*Client)(nil)
 
 // New returns a Client. It does not connect to the cluster yet.
 func New(cfg Config) (*Client, error) {
+	cfg, err := cfg.withEnvironment()
+	if err != nil {
+		return nil, err
+	}
 	nodes, err := checkNodes(cfg.Nodes)
 	if err != nil {
 		return nil, err
@@ -161,9 +192,13 @@ func (c *Client) UseToken(token string) error {
 	return nil
 }
 
-// Close waits until the Client has canceled all reserves whose outcome is unknown, or until ctx ends. It
-// then closes idle connections. It does not wait for calls that are in progress.
+// Close waits until the requests of a Middleware with this Client have ended, and the Client has canceled all
+// reserves whose outcome is unknown, or until ctx ends. It then closes idle connections. It does not wait for other
+// calls that are in progress.
+//
+// Call Close after http.Server.Shutdown, which does not wait for a handler whose HTTP/2 connection is closed.
 func (c *Client) Close(ctx context.Context) error {
+	err := c.requests.wait(ctx)
 	c.background.close()
 	c.mu.Lock()
 	if !c.closed {
@@ -174,11 +209,10 @@ func (c *Client) Close(ctx context.Context) error {
 	}
 	done := c.done
 	c.mu.Unlock()
-	var err error
 	select {
 	case <-done:
 	case <-ctx.Done():
-		err = fmt.Errorf("canceling reserves: %w", ctx.Err())
+		err = cmp.Or(err, fmt.Errorf("canceling reserves: %w", ctx.Err()))
 	}
 	c.stop()
 	<-done
