@@ -415,7 +415,7 @@ def _running(operation):
 def _request_of_environ(context, environ, root, path) -> Request:
     headers = [(name[5:].replace("_", "-").lower(), value)
                for name, value in environ.items() if name.startswith("HTTP_")]
-    repeated = ()
+    repeated: tuple = ()
     if environ.get("CONTENT_TYPE"):
         if "HTTP_CONTENT_TYPE" in environ:  # nginx sets both for uWSGI.
             repeated = (("content-type", environ["CONTENT_TYPE"]),)
@@ -900,7 +900,7 @@ def _report_start(view: Any) -> Any:
         decorator, view = view, view.__wrapped__
     if not inspect.isfunction(view) or inspect.isgeneratorfunction(view) or inspect.isasyncgenfunction(view):
         return None
-    found = None
+    code, found = view.__code__, False
     for cell in getattr(decorator, "__closure__", None) or ():
         with contextlib.suppress(ValueError):  # The cell is empty.
             if cell.cell_contents is view:
@@ -908,8 +908,8 @@ def _report_start(view: Any) -> Any:
                 vars(reporter)["onced_reports"] = view
                 cell.cell_contents = reporter
             if inspect.isfunction(cell.cell_contents) and vars(cell.cell_contents).get("onced_reports") is view:
-                found = view.__code__
-    return found
+                found = True
+    return code if found else None
 
 
 def _watch_router(call: Callable) -> Callable:

@@ -64,11 +64,12 @@ class Shutdown(unittest.TestCase):
 
     def check_unknown(self, server, number):
         """The outcome of a handler that is cut off is reported as unknown. The lease does not end during the test."""
-        self.start(server)
+        client, _ = self.start(server)
         server.send(number)
         if number == signal.SIGINT:  # uvicorn stops without waiting for the handler after a second signal.
             server.expect("Waiting for connections to close")
             server.send(number)
+            client.close()  # Since Python 3.12, asyncio waits for its connections.
         server.wait()
         record = self.record()
         self.assertEqual(record["state"], "unknown")
