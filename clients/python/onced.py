@@ -24,7 +24,8 @@ turns the exception into a response, such as 402, this response can be stored, b
 these exceptions, the middleware wraps a few functions of the framework (see _HOOKS).
 
 The operation ends with its response. Background tasks, and functions that run when a response is closed, run after
-the client has it, and their errors do not change the outcome.
+the client has it, and their errors do not change the outcome. The code after yield in a dependency of FastAPI often
+commits a transaction, so it is a part of the operation, unless the response has background tasks, which run before it.
 
 Middleware that authenticates clients or adds CORS headers must run before this one. In FastAPI and Starlette, add it
 later. In Django, put it earlier in the list. CORS middleware should expose the headers Idempotency-Replayed and
@@ -657,6 +658,7 @@ class ASGIMiddleware(_Middleware):
         """Performs steps 3 to 5, and waits for what the application does after its response."""
         recorder, ended = _Recorder(self.max_response, operation), asyncio.Event()
         finishing = None  # the task of steps 4 and 5, if they start before the application returns
+        complete = False  # The application has ended its response.
         messages = [{"type": "http.request", "body": request.body, "more_body": False}]
 
         async def receive():
@@ -668,8 +670,14 @@ class ASGIMiddleware(_Middleware):
         async def finish() -> None:
             await channel.send_reply(await _in_thread(self.end, operation, recorder, request))
 
-        async def send(message):
+        async def finish_if_final() -> None:
             nonlocal finishing
+            if not finishing and complete and operation.watch.is_final(recorder.status, recorder.headers):
+                finishing = asyncio.ensure_future(finish())
+                await asyncio.wait([finishing])
+
+        async def send(message):
+            nonlocal complete
             if finishing:
                 return
             if message["type"] == "http.response.start":
@@ -682,10 +690,9 @@ class ASGIMiddleware(_Middleware):
                     await channel.send_start(recorder.status, recorder.head())
                 if data:
                     await channel.send_body(data)
-                if not message.get("more_body") and not ended.is_set():
-                    if operation.watch.is_final(recorder.status, recorder.headers):
-                        finishing = asyncio.ensure_future(finish())
-                        await asyncio.wait([finishing])
+                if not message.get("more_body") and not complete:
+                    complete = True
+                    await finish_if_final()
                     ended.set()
 
         scope = request.context
@@ -697,6 +704,7 @@ class ASGIMiddleware(_Middleware):
         scope["extensions"] = {name: value for name, value in (scope.get("extensions") or {}).items()
                                if not name.startswith("http.response.")}
         _current.set(operation)
+        operation.watch.before_background = finish_if_final
         handler = asyncio.ensure_future(self.app(scope, receive, send))
         try:
             await asyncio.wait([handler], timeout=self.timeout)
@@ -800,6 +808,8 @@ class _Watch:
         self.code: Any = None  # of a handler whose decorators run before it starts
         self.errors: list[tuple[str, bool, bool, bool]] = []  # (name, started, foreign, remote)
         self.answered: int | None = None  # the status of a complete response of Starlette's router, or 0 before that
+        self.may_commit = False  # The response is complete, and the next code to run is that of FastAPI's dependencies.
+        self.before_background: Callable[[], Awaitable[None]] | None = None  # is awaited before a background task
 
     def prepare(self, /, *_: Any, **__: Any) -> None:
         """Notes that the framework checks the request, and that another hook will report the start of the handler."""
@@ -838,7 +848,9 @@ class _Watch:
         """
         if status >= 400 and _values(headers, "onced-outcome"):
             return True
-        return not self.errors and (status < 400 if self.answered is None else status == self.answered)
+        if self.errors or self.may_commit:
+            return False
+        return status < 400 if self.answered is None else status == self.answered
 
 
 def _causes(error: BaseException) -> list[BaseException]:
@@ -928,6 +940,8 @@ def _watch_router(call: Callable) -> Callable:
             status = message.get("status", status)
             if message["type"] == "http.response.body" and not message.get("more_body"):
                 watch.answered, answered = status, True
+                dependencies = scope.get("fastapi_inner_astack") or scope.get("fastapi_astack")
+                watch.may_commit = bool(getattr(dependencies, "_exit_callbacks", None))
             await send(message)
 
         def note() -> None:
@@ -943,6 +957,20 @@ def _watch_router(call: Callable) -> Callable:
         except Exception:
             note()
             raise
+
+    return wrapper
+
+
+def _watch_background(call: Callable) -> Callable:
+    """Wraps a background task of Starlette, so that the response does not wait for it."""
+
+    @functools.wraps(call)
+    async def wrapper(task: Any) -> None:
+        operation = _current.get()
+        if operation is not None and operation.watch.before_background:
+            operation.watch.may_commit = False
+            await operation.watch.before_background()
+        await call(task)
 
     return wrapper
 
@@ -1004,6 +1032,7 @@ def _hook(on_call: Callable) -> Callable:
 _HOOKS = [
     ("starlette.routing", "Router.__call__", _watch_router),
     ("starlette.routing", "Route.handle", _hook(_on_starlette_route)),
+    ("starlette.background", "BackgroundTask.__call__", _watch_background),
     ("fastapi.routing", "solve_dependencies", _hook(_on_fastapi_dependencies)),
     ("fastapi.routing", "run_endpoint_function", _hook(lambda watch, dependant, **_: watch.enter(dependant.call))),
     ("flask.app", "Flask.preprocess_request", _hook(_Watch.prepare)),

@@ -104,9 +104,8 @@ def create_fastapi():
         order = await request.json()
         raise_error(order.get("before"), HTTPException)
         yield order
-        await apps.pass_gate_async(order, "cleanup")
-        if "cleanup" in order:
-            raise RuntimeError("the cleanup fails")
+        if "commit" in order:
+            raise RuntimeError("the commit fails")
 
     @guard(lambda request, **_: request.json(), HTTPException)
     async def charge_order(request: Request, order: Annotated[dict, Depends(check)]):
@@ -147,6 +146,7 @@ def create_fastapi():
         return StreamingResponse(parts(), 201)
 
     @app.post("/task")
+    @app.post("/task-and-dependency", dependencies=[Depends(check)])
     def task(order: dict, tasks: BackgroundTasks):
         tasks.add_task(apps.pass_gate, order, "cleanup")
         tasks.add_task(raise_error, "own-429", HTTPException)

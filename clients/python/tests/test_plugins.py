@@ -162,10 +162,15 @@ class FastAPI(Common, Accounts, Service):
         self.assertIs(send(self.server, "/same-loop", method="GET").json(), True)
 
     def test_dependency_with_yield(self):
-        self.check_cleanup("/charge")
-        self.check_cleanup("/mounted/charge")
+        """The code after yield can be a commit. If it fails, the 201 is not true."""
+        for path in "/charge", "/mounted/charge":
+            self.key, before = uuid.uuid4().hex, self.count()
+            self.assertEqual(self.charge({"commit": "fails"}, path).status, 500)
+            self.assertEqual(self.charge({"commit": "fails"}, path).json()["code"], "outcome_unknown")
+            self.assertEqual(self.count() - before, 1)
 
     def test_background_task(self):
+        self.check_cleanup("/task-and-dependency")
         self.check_cleanup("/task")
         self.check_cleanup("/task", 402)
 
