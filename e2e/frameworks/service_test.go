@@ -57,7 +57,7 @@ func (f framework) start(t *testing.T, p *provider, o options) *service {
 		s.Env = append(s.Env, "SHUTDOWN=close")
 	}
 	if o.clients == released {
-		s.Env = append(s.Env, "OLD_CLIENT=1", "SYNC_ACCOUNT=1")
+		s.Env = append(s.Env, "OLD_CLIENT=1")
 	}
 	must(t, s.Start())
 	t.Cleanup(func() {

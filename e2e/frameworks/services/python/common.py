@@ -21,7 +21,7 @@ JWT_SECRET = os.environ["JWT_SECRET"]
 LEASE = float(os.environ.get("LEASE") or 30)
 
 # With this variable, the services use only account functions that all releases of onced.py support.
-SYNC_ACCOUNT = os.environ.get("SYNC_ACCOUNT") == "1"
+OLD_CLIENT = os.environ.get("OLD_CLIENT") == "1"
 
 STRIPE_ERRORS = {401: "AuthenticationError", 409: "IdempotencyError", 429: "RateLimitError"}
 

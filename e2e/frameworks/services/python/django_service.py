@@ -52,7 +52,7 @@ HTTP_ERRORS = {401: exceptions.AuthenticationFailed, 402: PaymentRequired, 429: 
 
 
 def account(request: Any) -> Any:
-    return common.account_of(request.headers.get("Authorization")) if common.SYNC_ACCOUNT else request.user.pk
+    return common.account_of(request.headers.get("Authorization")) if common.OLD_CLIENT else request.user.pk
 
 
 def run_once(get_response: Any) -> Any:

@@ -59,7 +59,7 @@ def create_app(*protect: str) -> FastAPI:
     app = FastAPI(dependencies=[Depends(authenticate)])
     app.add_middleware(GZipMiddleware)
     app.add_middleware(onced.ASGIMiddleware, protect=protect, lease=common.LEASE,
-                       account=account if common.SYNC_ACCOUNT else async_account)
+                       account=account if common.OLD_CLIENT else async_account)
     app.post("/json")(charge_order)
     return app
 
