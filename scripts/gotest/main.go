@@ -1,0 +1,125 @@
+// Command gotest reads the output of go test -json for scripts/test. It prints what go test prints
+// without -json, and records the skipped tests, which go test does not mention.
+//
+//	go test -json ./... | go run ./scripts/gotest -skips FILE
+//
+// It appends a line to FILE for each skip: the test, a tab, and the reason. It fails if a package
+// has no tests to run, because that happens when a test is renamed. The exit code of go test
+// reports all other failures.
+package main
+
+import (
+	"bufio"
+	"encoding/json"
+	"errors"
+	"flag"
+	"fmt"
+	"io"
+	"maps"
+	"os"
+	"path"
+	"regexp"
+	"slices"
+	"strings"
+)
+
+func main() {
+	verbose := flag.Bool("v", false, "print the output of all tests as it arrives")
+	name := flag.String("skips", "", "the `file` that receives the skipped tests")
+	flag.Parse()
+	skips, err := os.OpenFile(*name, os.O_WRONLY|os.O_APPEND|os.O_CREATE, 0o600)
+	if err == nil {
+		err = errors.Join(filter(os.Stdin, os.Stdout, skips, *verbose), skips.Close())
+	}
+	if err != nil {
+		fmt.Fprintln(os.Stderr, err)
+		os.Exit(1)
+	}
+}
+
+// event is a line of go test -json. Test is empty in the events of a package.
+type event struct{ Action, Package, Test, Output string }
+
+// filter reads events from in, writes the text for the reader to out, and writes the skipped tests
+// to skips.
+func filter(in io.Reader, out, skips io.Writer, verbose bool) error {
+	show := out // receives output that was held back until its test had ended
+	if verbose {
+		show = io.Discard
+	}
+	var problems error
+	held := map[string]map[string][]string{} // output by package and test
+	for reader := bufio.NewReader(in); ; {
+		line, err := reader.ReadBytes('\n')
+		if len(line) == 0 {
+			if err != io.EOF {
+				return err
+			}
+			for _, tests := range held { // go test was killed
+				printAll(show, tests)
+			}
+			return problems
+		}
+		var e event
+		if json.Unmarshal(line, &e) != nil {
+			e = event{Action: "build-output", Output: string(line)}
+		}
+		if held[e.Package] == nil {
+			held[e.Package] = map[string][]string{}
+		}
+		tests := held[e.Package]
+		switch e.Action {
+		case "build-output":
+			fmt.Fprint(out, e.Output)
+		case "output":
+			tests[e.Test] = append(tests[e.Test], e.Output)
+			if verbose {
+				fmt.Fprint(out, e.Output)
+			}
+		case "pass", "fail", "skip":
+			output := strings.Join(tests[e.Test], "")
+			switch {
+			case e.Test == "" && e.Action == "fail":
+				printAll(show, tests) // After a panic or a timeout, some tests have not ended.
+				clear(tests)
+			case e.Test == "":
+				summary := lastLine(output)
+				fmt.Fprintln(show, summary)
+				if strings.Contains(summary, "[no tests to run]") {
+					problems = errors.Join(problems, fmt.Errorf("%s has no tests to run; was a test renamed?", e.Package))
+				}
+				clear(tests)
+			case e.Action == "fail":
+				fmt.Fprint(show, output)
+			case e.Action == "skip":
+				_, err := fmt.Fprintf(skips, "%s.%s\t%s\n", path.Base(e.Package), e.Test, skipReason(output))
+				problems = errors.Join(problems, err)
+			}
+			delete(tests, e.Test)
+		}
+	}
+}
+
+// printAll prints the output of the tests, and then that of their package.
+func printAll(out io.Writer, tests map[string][]string) {
+	for _, name := range slices.Backward(slices.Sorted(maps.Keys(tests))) {
+		fmt.Fprint(out, strings.Join(tests[name], ""))
+	}
+}
+
+func lastLine(text string) string {
+	text = strings.TrimSuffix(text, "\n")
+	return text[strings.LastIndexByte(text, '\n')+1:]
+}
+
+// logMessage matches a message of t.Log or t.Skip. Its further lines are indented more deeply.
+var logMessage = regexp.MustCompile(`(?m)^ {4}\S+\.go:\d+: (.*(?:\n {8}.*)*)`)
+
+// skipReason returns the last message in the output of a skipped test, on one line.
+func skipReason(output string) string {
+	messages := logMessage.FindAllStringSubmatch(output, -1)
+	if len(messages) == 0 {
+		return ""
+	}
+	return strings.Join(strings.Fields(messages[len(messages)-1][1]), " ")
+}

@@ -1,0 +1,228 @@
+# shellcheck shell=bash
+# Defines a function for each check that plan.sh lists. Each runs in a process of its own.
+
+: "${scratch:?}"
+
+readonly staticcheck=honnef.co/go/tools/cmd/staticcheck@v0.8.2
+readonly virtual='^(TestLongLeases|TestLongRetention|TestRenewals|TestTimeAfterRestart|TestTimeOfIdleCluster|TestRandom)$'
+
+check_format() {
+	local file list files=() unformatted
+	list=$(list_files '*.go') || return
+	while IFS= read -r file; do files+=("$file"); done <<<"$list"
+	unformatted=$("$(go env GOROOT)/bin/gofmt" -l "${files[@]}") || return
+	[[ -z $unformatted ]] || { printf 'Run gofmt -w on these files:\n%s\n' "$unformatted"; return 1; }
+}
+
+check_vet() { go vet ./...; }
+
+check_staticcheck() {
+	GOBIN=$scratch go install "$staticcheck" || skip_check "$staticcheck cannot be downloaded or built"
+	"$scratch/staticcheck" ./...
+}
+
+# Tests that have a check of their own are left out.
+check_unit() {
+	local all package selected=()
+	want redis-server redis-server
+	all=$(go list ./...) || return
+	for package in $all; do
+		case $package in
+		*/e2e | */e2e/* | */cmd/onced | */lab/explore | */internal/coding) ;;
+		*) selected+=("$package") ;;
+		esac
+	done
+	go_test_race -skip "$virtual" -timeout 15m "${selected[@]}"
+}
+
+# These tests run without the race detector. It would only slow down those without goroutines, and it does not allow the
+# way in which bbolt reads damaged pages. The timeouts of background checks include the time spent waiting for a core.
+check_pure() {
+	go_test -timeout 30m ./lab/explore ./internal/coding && go_test -timeout 30m -run TestChangedVoteIsRefused ./store
+}
+
+# Hours of leases pass in virtual time, and random calls meet random faults.
+check_virtual() { ONCED_SEEDS=${SEEDS:-40} go_test -timeout 30m -run "$virtual" ./cluster; }
+
+# Checks that start onced use -count=1, because Go's test cache does not know the binary.
+check_e2e() {
+	want_npm_packages
+	want_pip_packages
+	want curl curl
+	want nginx nginx-light
+	want prometheus prometheus
+	want redis-server redis-server
+	want_postgres
+	go_test_race -count=1 -p 1 -timeout 15m ./e2e ./cmd/onced
+}
+
+# want_frameworks names what the tests in e2e/frameworks miss.
+want_frameworks() {
+	want_npm_packages
+	want_pip_packages
+	want nginx nginx-light
+}
+
+check_frameworks() {
+	want_frameworks
+	go_test -count=1 -timeout 20m ./e2e/frameworks
+}
+
+check_orders() {
+	want_frameworks
+	ONCED_LONG=1 go_test -count=1 -v -timeout 45m -run '^TestOrders$' ./e2e/frameworks
+}
+
+check_packages() {
+	want_npm_packages
+	want_pip_packages
+	go_test -count=1 -timeout 20m ./e2e/packaging
+}
+
+test_node_client() {
+	local node extra=() code=0
+	want_setup npm 'the Node.js client' || return 0
+	[[ -n ${ONCED_NODE_VERSIONS:-} ]] || skip_part 'other versions of Node.js' 'ONCED_NODE_VERSIONS is not set'
+	IFS=: read -ra extra <<<"node:${ONCED_NODE_VERSIONS:-}"
+	for node in "${extra[@]}"; do
+		node_test "$node" clients/node/test/*.test.*js || code=1
+	done
+	return $code
+}
+
+test_python_client() {
+	want_setup pip 'the Python client' || return 0
+	python_test clients/python/tests
+}
+
+# The clients for Node.js and Python run the test vectors and talk to a real node. They run at the same time, because
+# both wait most of the time.
+check_clients() {
+	local code=0
+	is_ready npm || is_ready pip || skip_check "$(why_not_ready npm); $(why_not_ready pip)"
+	(
+		trap - INT QUIT # A background process ignores these signals, and the tests would inherit that.
+		test_node_client
+	) >"$scratch/node" 2>&1 &
+	test_python_client || code=1
+	wait $! || code=1
+	cat "$scratch/node"
+	return $code
+}
+
+check_stripe() {
+	enter_module gateway/stripetest
+	go vet ./... && go_test_race -timeout 10m ./...
+}
+
+check_redis() {
+	want_npm_packages
+	want_pip_packages
+	want redis-cli redis-tools
+	enter_module redisapi/clienttest
+	go vet ./... && go_test_race -timeout 10m ./...
+}
+
+# Chromium writes to the home directory, so the tests get their own.
+check_console() {
+	need chromium chromium
+	enter_module console/browsertest
+	go vet ./... &&
+		go_test -count=1 -timeout 10m -exec "env -u XDG_CACHE_HOME -u XDG_CONFIG_HOME -u XDG_DATA_HOME 'HOME=$scratch'" ./...
+}
+
+check_bench() {
+	local -r selected=(. ./frontend/... ./report ./system ./clients)
+	cd lab/bench || return
+	go list -deps "${selected[@]}" >/dev/null || skip_check 'the Go modules of lab/bench cannot be downloaded'
+	go vet "${selected[@]}" && go_test "${selected[@]}" || return
+	./run --systems onced,raft,memory --workloads pairs,charge --runs 1 --keys 100 --duration 300ms --out "$scratch/bench"
+}
+
+check_systemd() {
+	need systemd-analyze systemd
+	go_test -count=1 -run '^TestUnits$' ./e2e/install
+}
+
+# install_test NAME runs a test of a release.
+install_test() { ONCED_INSTALL_TEST=1 go_test -count=1 -v -timeout 30m -run "^$1\$" ./e2e/install; }
+
+check_release() {
+	(cd release && go vet . && go_test .) || return
+	need_docker
+	need_debian jq python3-wheel rpm skopeo
+	install_test TestRelease
+}
+
+check_install() {
+	need_docker
+	need_root 'to create a Debian system in a temporary directory'
+	need npm npm
+	need_debian debootstrap python3-venv
+	install_test TestInstall
+}
+
+check_demo() { "$ONCED_BINARY" demo --keys 1000 --repeats 500 --concurrency 32 --kill; }
+
+# Go's test cache does not know the files that kubectl reads. The check kubernetes runs TestGuide.
+check_manifests() {
+	need kubectl kubernetes-client
+	enter_module deploy/kubetest
+	go_test -count=1 -timeout 30m -skip '^TestGuide$' ./...
+}
+
+check_kubernetes() {
+	need_docker
+	need_root 'to set the owner of volumes'
+	need kubectl kubernetes-client
+	enter_module deploy/kubetest
+	go vet ./... && ONCED_KUBERNETES_TEST=1 go_test -count=1 -v -timeout 30m -run TestGuide
+}
+
+check_compose() {
+	need_docker
+	docker compose version >/dev/null 2>&1 || need docker-compose docker-compose
+	need curl curl
+	scripts/compose-test
+}
+
+check_services() { go_test -count=1 -timeout 10m -skip '^TestContainers$' ./e2e/compose; }
+
+# campaign OPTION... injects faults into a cluster in its own network namespaces.
+campaign() {
+	need ip iproute2
+	need unshare util-linux
+	need_root 'to create network namespaces'
+	scripts/chaos --isolated "$@"
+	case $? in
+	0) ;;
+	77) skip_check 'this machine does not allow network namespaces' ;;
+	*) return 1 ;;
+	esac
+}
+
+check_chaos() { campaign --duration 45s --round 22s --seed 20; }
+
+check_planted() { campaign --prove --seed 12; }
+
+check_campaign() { campaign --duration 20m; }
+
+# Each fuzz target gets a number of inputs instead of a time limit, because Go sometimes reports a run
+# that reaches its time limit as failed (golang/go#75804).
+check_fuzz() {
+	local targets file target code=0
+	targets=$(git grep -o '^func Fuzz[A-Za-z0-9_]*' -- '*_test.go') || return
+	while IFS=: read -r file target; do
+		target=${target#func }
+		printf '%s %s\n' "$file" "$target"
+		go_test -run '^$' -fuzz "^$target\$" -fuzztime 500000x -timeout 20m "./$(dirname "$file")" </dev/null || code=1
+	done <<<"$targets"
+	return $code
+}
+
+# Imports a million keys from Redis and 100,000 rows from PostgreSQL, and sends a retry for each of them.
+check_import() {
+	want redis-server redis-server
+	want_postgres
+	ONCED_LONG=1 go_test -count=1 -v -timeout 45m -run '^TestImport' ./e2e
+}

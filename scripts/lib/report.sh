@@ -1,0 +1,90 @@
+# shellcheck shell=bash
+# Decides the result of each check from its exit code and its skips, and prints the progress and the summary.
+
+readonly skipped_code=77 # exit code of a job that cannot run on this machine
+
+total=0 finished=0 passed=0 failed=0 skipped=0 failed_names='' skip_list=''
+
+# start_report COUNT starts the report for this number of checks.
+start_report() { total=$1; }
+
+clear_progress() { [[ ! -t 1 ]] || printf '\r\033[K'; }
+
+# show_progress TEXT FILE redraws the last line of a terminal with the text and the last line of the file.
+show_progress() {
+	[[ -t 1 ]] || return 0
+	printf '\r\033[K        %.70s' "$1$(tail -n 1 "$2" | LC_ALL=C tr -cd '[:print:]')"
+}
+
+# read_skips NAME prints the skips of a check, without the tests that belong to another check.
+read_skips() {
+	local part reason
+	while IFS=$'\t' read -r part reason; do
+		[[ $reason == 'not in this run:'* ]] || printf '%s: %s\n' "$part" "${reason:-no reason given}"
+	done <"$ONCED_TEST_DIR/$1/skips"
+}
+
+# has_forbidden_skip NAME reports whether the check has a skip that CI does not allow.
+has_forbidden_skip() {
+	local reason
+	[[ ${ONCED_CI:-} == 1 ]] || return 1
+	while IFS=$'\t' read -r _ reason; do
+		[[ $reason == 'not in this run:'* || $reason == 'needs Docker:'* ]] || return 0
+	done <"$ONCED_TEST_DIR/$1/skips"
+	return 1
+}
+
+# report_setup NAME CODE SECONDS prints the result of a setup job. The checks that need the job fail or skip by
+# themselves.
+report_setup() {
+	local result=ok
+	(($2 == 0)) || result=FAILED
+	(($2 != skipped_code)) || result=skipped
+	printf '[setup] %-12s %-8s %4ds\n' "$1" "$result" "$3"
+	[[ $result != FAILED ]] || cat "$ONCED_TEST_DIR/$1/output"
+}
+
+# report_check NAME CODE SECONDS prints and counts the result of a check.
+report_check() {
+	local -r name=$1 code=$2 output=$ONCED_TEST_DIR/$1/output
+	local result=ok note='' line skips=0
+	while IFS= read -r line; do
+		skip_list+="  $name: $line"$'\n'
+		((skips += 1))
+	done < <(read_skips "$name")
+	((skips == 0)) || note="  $skips skipped"
+
+	if ((code != 0 && (code != skipped_code || skips == 0))); then
+		result=FAILED
+	elif has_forbidden_skip "$name"; then
+		result=FAILED note='  a skip is a failure in CI'
+		read_skips "$name" >"$output"
+	elif ((code == skipped_code)); then
+		result=skipped note="  $(read_skips "$name" | tail -n 1)"
+	fi
+
+	((finished += 1, skipped += skips))
+	printf '[%2d/%-2d] %-12s %-8s %4ds%s\n' "$finished" "$total" "$name" "$result" "$3" "$note"
+	case $result in
+	ok) ((passed += 1)) ;;
+	FAILED)
+		((failed += 1))
+		failed_names+=" $name"
+		cat "$output"
+		;;
+	esac
+}
+
+# report_job NAME KIND CODE SECONDS reports a job that has ended.
+report_job() {
+	clear_progress
+	if [[ $2 == setup ]]; then report_setup "$1" "$3" "$4"; else report_check "$1" "$3" "$4"; fi
+}
+
+# finish_report prints the summary, and fails if a check has failed.
+finish_report() {
+	[[ -z $skip_list ]] || printf '\nSkipped:\n%s' "$skip_list"
+	printf '\n%d checks in %dm%02ds%s\n' "$total" $((SECONDS / 60)) $((SECONDS % 60)) "${failed_names:+, FAILED:$failed_names}"
+	printf '%d passed, %d failed, %d skipped\n' "$passed" "$failed" "$skipped"
+	((failed == 0))
+}

@@ -1,0 +1,92 @@
+# shellcheck shell=bash
+# Defines the setup jobs, which build onced and install the locked npm and Python packages, and passes their results
+# to the checks.
+
+: "${root:?}" "${scratch:?}"
+
+readonly packages=$root/.packages
+readonly binary=$ONCED_TEST_DIR/binary/onced
+
+setup_binary() { go build -o "$binary" ./cmd/onced; }
+
+setup_npm() { install_npm e2e/packages node; }
+
+setup_pip() { install_pip e2e/packages python; }
+
+setup_npm_lint() { install_npm scripts/lint lint-node; }
+
+setup_pip_lint() { install_pip scripts/lint lint-python; }
+
+# install_once DIR INPUTS COMMAND... runs the command in an empty DIR, unless DIR was installed from the same inputs.
+# The inputs are recorded last and removed first, so an interrupted installation starts over.
+install_once() (
+	local -r dir=$1 inputs=$1$'\n'$2 # A virtual environment cannot be moved, so its path is an input.
+	mkdir -p "$packages" && exec 9>"$dir.lock" || exit
+	! has flock || flock 9 # Another run may be installing into the same directory.
+	[[ ! -f $dir/.inputs || $(<"$dir/.inputs") != "$inputs" ]] || exit 0
+	rm -f "$dir/.inputs" && rm -rf "$dir" && mkdir "$dir" && cd "$dir" && "${@:3}" && printf '%s' "$inputs" >.inputs
+)
+
+# install_npm SOURCE NAME installs SOURCE/package-lock.json into .packages/NAME.
+install_npm() {
+	local -r source=$root/$1
+	local inputs
+	need node nodejs
+	need npm npm
+	node -e 'const [major, minor] = process.versions.node.split("."); process.exit(major * 1000 + +minor < 20019 ? 1 : 0)' ||
+		skip_check "Node.js $(node --version) is too old for the locked packages; install nodejs 20.19 or later"
+	inputs=$(node -p '[process.version, process.platform, process.arch].join()' && cat "$source"/package{,-lock}.json) &&
+		install_once "$packages/$2" "$inputs" npm_ci "$source"
+}
+
+npm_ci() { cp "$1"/package{,-lock}.json . && npm ci --ignore-scripts --no-audit --no-fund; }
+
+# install_pip SOURCE NAME installs SOURCE/requirements.txt into the virtual environment .packages/NAME.
+install_pip() {
+	local -r requirements=$root/$1/requirements.txt
+	local python inputs
+	need python3 python3
+	# If python3 belongs to the environment that is about to be replaced, only the target of its link remains.
+	python=$(python3 -c 'import os, sys; print(os.path.realpath(sys.executable))') || skip_check "$(absent python3 python3)"
+	"$python" -c 'import sys; sys.exit(sys.version_info < (3, 11))' ||
+		skip_check "$("$python" --version) is too old for the locked packages; install python3 3.11 or later"
+	"$python" -c 'import ensurepip, venv' || skip_check "$(absent "Python's module venv" python3-venv)"
+	inputs=$(echo "$python" && "$python" -VV && cat "$requirements") &&
+		install_once "$packages/$2" "$inputs" pip_install "$python" "$requirements"
+}
+
+# pip_install PYTHON REQUIREMENTS installs only what is locked, and verifies that the lock is complete.
+pip_install() {
+	"$1" -m venv . && bin/python3 -m pip install --no-deps --only-binary :all: --requirement "$2" && bin/python3 -m pip check
+}
+
+# is_ready JOB reports whether the setup job has succeeded.
+is_ready() { [[ -e $ONCED_TEST_DIR/$1/ready ]]; }
+
+# why_not_ready JOB prints the reason for skipping what needs the setup job.
+why_not_ready() {
+	local reason
+	IFS=$'\t' read -r _ reason <"$ONCED_TEST_DIR/$1/skips" || reason="the setup job $1 failed; its output is above"
+	echo "$reason"
+}
+
+# want_setup JOB PART reports whether the setup job has succeeded, and otherwise records that the part is skipped.
+want_setup() {
+	is_ready "$1" && return
+	skip_part "$2" "$(why_not_ready "$1")"
+	return 1
+}
+
+want_npm_packages() { want_setup npm 'tests with npm packages'; }
+
+want_pip_packages() { want_setup pip 'tests with Python packages'; }
+
+# use_setup exports the results of the setup jobs. It fails if onced does not compile.
+use_setup() {
+	unset ONCED_BINARY ONCED_NODE_MODULES
+	! is_ready npm || export ONCED_NODE_MODULES=$packages/node/node_modules
+	! is_ready pip || export PATH=$packages/python/bin:$PATH
+	[[ -d $ONCED_TEST_DIR/binary ]] || return 0
+	is_ready binary || { why_not_ready binary; return 1; }
+	export ONCED_BINARY=$binary
+}

@@ -1,0 +1,95 @@
+# shellcheck shell=bash
+# Provides what checks are made of: looking for programs, recording skips, and running tests so that their skips are
+# recorded too.
+
+: "${root:?}" "${scratch:?}"
+
+# skip_part PART REASON records that a part of the check does not run.
+skip_part() { printf '%s\t%s\n' "$1" "$2" >>"$scratch/skips"; }
+
+# skip_check REASON ends the job as skipped.
+skip_check() {
+	skip_part all "$1"
+	exit 77
+}
+
+has() { command -v "$1" >/dev/null; }
+
+# absent PROGRAM PACKAGE prints the reason for a skip.
+absent() { printf '%s is missing; install the package %s' "$1" "$2"; }
+
+# need PROGRAM PACKAGE skips the check if the program is missing.
+need() { has "$1" || skip_check "$(absent "$@")"; }
+
+# want PROGRAM PACKAGE names the package if the program is missing. The tests that use the program skip themselves.
+want() { has "$1" || skip_part "tests with $1" "$(absent "$@")"; }
+
+want_postgres() {
+	compgen -G '/usr/lib/postgresql/*/bin/initdb' >/dev/null || skip_part 'tests with PostgreSQL' "$(absent initdb postgresql)"
+}
+
+need_docker() { docker info >/dev/null 2>&1 || skip_check 'needs Docker: no engine is running'; }
+
+need_root() { ((EUID == 0)) || skip_check "needs root $1"; }
+
+# need_debian PACKAGE... skips the check if one of the Debian packages is missing.
+need_debian() {
+	local package
+	for package; do
+		[[ $(dpkg-query -W -f '${db:Status-Status}' "$package" 2>/dev/null) == installed ]] ||
+			skip_check "$(absent "$package" "$package")"
+	done
+}
+
+# enter_module DIR changes to the directory of a Go module, and skips the check if its dependencies are not available.
+enter_module() {
+	cd "$1" || exit
+	go mod download || skip_check "the Go modules of $1 cannot be downloaded"
+}
+
+# list_files PATTERN... prints the files that match, including new files that Git does not ignore.
+list_files() {
+	local file files
+	files=$(git -c core.quotePath=false ls-files --cached --others --exclude-standard -- "$@") || return
+	while IFS= read -r file; do
+		[[ ! -f $file ]] || printf '%s\n' "$file"
+	done <<<"$files"
+}
+
+# go_test ARGUMENT... runs go test. It leaves out go vet, which would analyze all dependencies again for each set of
+# flags; the checks run go vet themselves.
+go_test() {
+	local verbose=false
+	[[ " $* " != *' -v '* ]] || verbose=true
+	go test -json -vet=off "$@" | CGO_ENABLED=0 go run -C "$root" ./scripts/gotest -v="$verbose" -skips "$scratch/skips"
+}
+
+# go_test_race ARGUMENT... runs go test with the race detector if the machine can compile C.
+go_test_race() {
+	if ! $(go env CC) -E - <<<'#include <stdlib.h>' >/dev/null 2>&1; then
+		skip_part 'the race detector' 'a C compiler is missing; install the packages gcc and libc6-dev'
+		go_test "$@"
+	elif [[ -n ${ONCED_E2E_RACE:-} ]]; then # The tests build onced with the race detector, which needs cgo.
+		CGO_ENABLED=1 go_test -race "$@"
+	else # A test that builds a program reuses the packages that were compiled without cgo.
+		CGO_ENABLED=1 go_test -race -exec 'env CGO_ENABLED=0' "$@"
+	fi
+}
+
+# node_test NODE FILE... runs tests with this binary of Node.js.
+node_test() {
+	local version report line code
+	version=$("$1" --version) && report=$(mktemp "$scratch/tap.XXXXXX") || return
+	echo "Node.js $version"
+	"$1" --test --test-reporter spec --test-reporter-destination stdout \
+		--test-reporter tap --test-reporter-destination "$report" "${@:2}"
+	code=$?
+	local -r pattern='^ *(not )?ok [0-9]+ - (.*) # (SKIP|TODO) ?(.*)$'
+	while IFS= read -r line; do
+		[[ ! $line =~ $pattern ]] || skip_part "${BASH_REMATCH[2]} (Node.js $version)" "${BASH_REMATCH[4]}"
+	done <"$report"
+	return $code
+}
+
+# python_test DIR runs the tests that unittest finds in the directory.
+python_test() { python3 "$root/scripts/lib/run_unittest.py" "$1" "$scratch/skips"; }
