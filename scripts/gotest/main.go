@@ -83,9 +83,8 @@ func filter(in io.Reader, out, skips io.Writer, verbose bool) error {
 				printAll(show, tests) // After a panic or a timeout, some tests have not ended.
 				clear(tests)
 			case e.Test == "":
-				summary := lastLine(output)
-				fmt.Fprintln(show, summary)
-				if strings.Contains(summary, "[no tests to run]") {
+				fmt.Fprintln(show, lastLine(output))
+				if strings.Contains(output, "no tests to run") {
 					problems = errors.Join(problems, fmt.Errorf("%s has no tests to run; was a test renamed?", e.Package))
 				}
 				clear(tests)

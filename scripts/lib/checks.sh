@@ -164,11 +164,11 @@ check_install() {
 
 check_demo() { "$ONCED_BINARY" demo --keys 1000 --repeats 500 --concurrency 32 --kill; }
 
-# Go's test cache does not know the files that kubectl reads. The check kubernetes runs TestGuide.
+# Go's test cache does not know the files that kubectl reads.
 check_manifests() {
 	need kubectl kubernetes-client
 	enter_module deploy/kubetest
-	go_test -count=1 -timeout 30m -skip '^TestGuide$' ./...
+	go_test -count=1 -timeout 30m ./...
 }
 
 check_kubernetes() {
@@ -186,7 +186,7 @@ check_compose() {
 	scripts/compose-test
 }
 
-check_services() { go_test -count=1 -timeout 10m -skip '^TestContainers$' ./e2e/compose; }
+check_services() { go_test -count=1 -timeout 10m ./e2e/compose; }
 
 # campaign OPTION... injects faults into a cluster in its own network namespaces.
 campaign() {

@@ -1,0 +1,83 @@
+//go:build unix
+
+// Package scripts tests scripts/test, in a copy whose checks are replaced.
+package scripts
+
+import (
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"testing"
+)
+
+// checkout copies the scripts into a new directory.
+func checkout(t *testing.T) string {
+	t.Helper()
+	if testing.Short() {
+		t.Skip("not in this run: starts processes")
+	}
+	dir := t.TempDir()
+	if err := os.CopyFS(filepath.Join(dir, "scripts"), os.DirFS(".")); err != nil {
+		t.Fatal(err)
+	}
+	return dir
+}
+
+// run runs scripts/test with one check, which has the given body.
+func run(t *testing.T, dir, ci, body string) (output string, ok bool) {
+	t.Helper()
+	if err := os.WriteFile(filepath.Join(dir, "scripts/lib/checks.sh"), []byte("check_vet() {\n"+body+"\n}\n"), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	cmd := exec.Command("bash", filepath.Join(dir, "scripts/test"), "vet")
+	cmd.Env = append(os.Environ(), "ONCED_CI="+ci)
+	out, err := cmd.CombinedOutput()
+	return string(out), err == nil
+}
+
+func TestResults(t *testing.T) {
+	const (
+		passed   = "1 passed, 0 failed, 0 skipped"
+		failed   = "0 passed, 1 failed, 0 skipped"
+		skipped  = "0 passed, 0 failed, 1 skipped"
+		partial  = "1 passed, 0 failed, 1 skipped"
+		rejected = "0 passed, 1 failed, 1 skipped"
+	)
+	for _, c := range []struct{ name, body, shown, local, ci string }{
+		{"success", "true", "ok", passed, passed},
+		{"failure", "echo broken; false", "broken", failed, failed},
+		{"exit code of a skip without a reason", "return 77", "FAILED", failed, failed},
+		{"missing program", "need no-such-program its-package", "install the package its-package", skipped, rejected},
+		{"skipped test", "skip_part TestA 'no disk'", "TestA: no disk", partial, rejected},
+		{"failure beside a skip", "skip_part TestA 'needs Docker: engine'; false", "FAILED", rejected, rejected},
+		{"Docker", "skip_check 'needs Docker: no engine'", "no engine", skipped, skipped},
+		{"test of another check", "skip_part TestA 'not in this run: long'", "ok", passed, passed},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			dir := checkout(t)
+			for ci, want := range map[string]string{"": c.local, "1": c.ci} {
+				output, ok := run(t, dir, ci, c.body)
+				if !strings.HasSuffix(output, "\n"+want+"\n") || !strings.Contains(output, c.shown) || ok != strings.Contains(want, "0 failed") {
+					t.Errorf("ONCED_CI=%s: want %q and %q; success is %t, and the output is:\n%s", ci, c.shown, want, ok, output)
+				}
+			}
+		})
+	}
+}
+
+// TestInstallOnce verifies that packages are installed again only after a change or an interruption.
+func TestInstallOnce(t *testing.T) {
+	output, ok := run(t, checkout(t), "", `
+		install() { printf '%s ' "$1" >>"$root/log"; [[ ! -e leftover ]] && : >leftover; }
+		interrupted() { install "$1"; exit 1; }
+		install_once "$packages/a" old install first &&
+			install_once "$packages/a" old install unchanged &&
+			install_once "$packages/a" new install changed &&
+			! install_once "$packages/a" old interrupted interrupted &&
+			install_once "$packages/a" old install resumed &&
+			cat log && [[ $(<log) == 'first changed interrupted resumed ' ]]`)
+	if !ok {
+		t.Error(output)
+	}
+}
