@@ -20,7 +20,9 @@ show_progress() {
 read_skips() {
 	local part reason
 	while IFS=$'\t' read -r part reason; do
-		[[ $reason == 'not in this run:'* ]] || printf '%s: %s\n' "$part" "${reason:-no reason given}"
+		[[ $reason != 'not in this run:'* ]] || continue
+		[[ $part == all ]] || printf '%s: ' "$part"
+		printf '%s\n' "${reason:-no reason given}"
 	done <"$ONCED_TEST_DIR/$1/skips"
 }
 

@@ -3,7 +3,7 @@
 # $ONCED_TEST_DIR with these files:
 #
 #   output   its standard output and standard error
-#   skips    a line for each skip: the skipped part, a tab, and the reason
+#   skips    a line for each skip: the skipped part or "all", a tab, and the reason
 
 names=() kinds=() pids=() starts=() # indexed by job; pids has the running jobs, and starts has all that have started
 

@@ -93,6 +93,8 @@ lint_shellcheck() {
 check_lint() {
 	local files code=0
 	verify_exemptions || code=1
+	((code != 0)) || is_ready npm-lint || is_ready pip-lint || has shellcheck ||
+		skip_check "$(why_not_ready npm-lint); $(why_not_ready pip-lint); $(absent shellcheck shellcheck)"
 	files=$(new_files) || return
 	run_linter lint_eslint javascript all "$files" || code=1
 	run_linter lint_tsc javascript source "$files" || code=1
