@@ -47,6 +47,7 @@ func TestResults(t *testing.T) {
 	for _, c := range []struct{ name, body, shown, local, ci string }{
 		{"success", "true", "ok", passed, passed},
 		{"failure", "echo broken; false", "broken", failed, failed},
+		{"failure of a part", "start_part ls nothing; start_part true; wait_parts", "nothing", failed, failed},
 		{"exit code of a skip without a reason", "return 77", "FAILED", failed, failed},
 		{"missing program", "need no-such-program its-package", "install the package its-package", skipped, rejected},
 		{"skipped test", "skip_part TestA 'no disk'", "TestA: no disk", partial, rejected},

@@ -79,35 +79,18 @@ check_packages() {
 	go_test -count=1 -timeout 20m ./e2e/packaging
 }
 
-test_node_client() {
-	local node extra=() code=0
-	want_setup npm 'the Node.js client' || return 0
-	[[ -n ${ONCED_NODE_VERSIONS:-} ]] || skip_part 'other versions of Node.js' 'ONCED_NODE_VERSIONS is not set'
-	IFS=: read -ra extra <<<"node:${ONCED_NODE_VERSIONS:-}"
-	for node in "${extra[@]}"; do
-		node_test "$node" clients/node/test/*.test.*js || code=1
-	done
-	return $code
-}
-
-test_python_client() {
-	want_setup pip 'the Python client' || return 0
-	python_test clients/python/tests
-}
-
-# The clients for Node.js and Python run the test vectors and talk to a real node. They run at the same time, because
-# both wait most of the time.
+# The clients for Node.js and Python run the test vectors and talk to a real node. All runs happen at the same time,
+# because they wait most of the time.
 check_clients() {
-	local code=0
+	local node nodes=()
 	is_ready npm || is_ready pip || skip_check "$(why_not_ready npm); $(why_not_ready pip)"
-	(
-		trap - INT QUIT # A background process ignores these signals, and the tests would inherit that.
-		test_node_client
-	) >"$scratch/node" 2>&1 &
-	test_python_client || code=1
-	wait $! || code=1
-	cat "$scratch/node"
-	return $code
+	if want_setup npm 'the Node.js client'; then
+		[[ -n ${ONCED_NODE_VERSIONS:-} ]] || skip_part 'other versions of Node.js' 'ONCED_NODE_VERSIONS is not set'
+		IFS=: read -ra nodes <<<"node:${ONCED_NODE_VERSIONS:-}"
+		for node in "${nodes[@]}"; do start_part node_test "$node" clients/node/test/*.test.*js; done
+	fi
+	if want_setup pip 'the Python client'; then start_part python_test clients/python/tests; fi
+	wait_parts
 }
 
 check_stripe() {

@@ -56,6 +56,26 @@ list_files() {
 	done <<<"$files"
 }
 
+parts=() # the processes that start_part has started
+
+# start_part COMMAND... runs a part of the check in the background.
+start_part() {
+	(
+		trap - INT QUIT # A background process ignores these signals, and the tests would inherit that.
+		"$@"
+	) >"$scratch/part${#parts[@]}" 2>&1 &
+	parts+=($!)
+}
+
+# wait_parts waits for all parts. It prints the output of those that have failed, and then fails too.
+wait_parts() {
+	local part code=0
+	for part in "${!parts[@]}"; do
+		wait "${parts[part]}" || { cat "$scratch/part$part"; code=1; }
+	done
+	return $code
+}
+
 # go_test ARGUMENT... runs go test. It leaves out go vet, which would analyze all dependencies again for each set of
 # flags; the checks run go vet themselves.
 go_test() {
