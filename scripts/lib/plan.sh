@@ -4,7 +4,7 @@
 # Each row has the name of a check, its kind, and the setup jobs that it needs. Checks start in this order, as soon as
 # their kind allows:
 #
-#   background  does not depend on time, so it runs at the lowest priority beside the others, one at a time
+#   background  does not depend on time, so it runs at a low priority beside the others, one at a time
 #   busy        depends on time and uses all cores, so only a background check runs beside it
 #   waiting     depends on time but mostly waits, so two run at a time; the longest come first
 #   long        runs alone, and only with --long or by name

@@ -31,7 +31,8 @@ can_start() {
 start_job() {
 	local -r job=$1 dir=$ONCED_TEST_DIR/${names[$1]}
 	local niceness=0
-	[[ ${kinds[job]} != background ]] || niceness=19
+	# A background check yields to checks that depend on time, but not so much that a busy machine starves it.
+	if [[ ${kinds[job]} == background && " ${kinds[*]} " =~ \ (busy|waiting)\  ]]; then niceness=10; fi
 	mkdir "$dir"
 	: >"$dir/output"
 	: >"$dir/skips"
