@@ -76,7 +76,7 @@ func (s shell) with(env ...string) shell { return shell{s.dir, slices.Concat(s.e
 
 // try returns the standard output of a script, which gets args as $1, $2, and so on.
 func (s shell) try(script string, args ...string) (string, error) {
-	cmd := exec.Command("sh", append([]string{"-ec", script, "sh"}, args...)...)
+	cmd := exec.Command("bash", append([]string{"-ec", script, "bash"}, args...)...)
 	cmd.Dir = s.dir
 	// The developer's settings must not select another cluster, repository, or copy of a client.
 	inherited := slices.DeleteFunc(cmd.Environ(), ignoredVariable.MatchString)

@@ -35,9 +35,9 @@ settings.configure(
 django.setup()
 
 # REST framework reads the settings when it is imported.
-from rest_framework import exceptions, serializers, views
-from rest_framework.decorators import api_view
-from rest_framework.response import Response
+from rest_framework import exceptions, serializers, views  # noqa: E402
+from rest_framework.decorators import api_view  # noqa: E402
+from rest_framework.response import Response  # noqa: E402
 
 
 class PaymentRequired(exceptions.APIException):
