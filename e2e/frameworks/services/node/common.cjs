@@ -1,0 +1,87 @@
+// What the services for Node.js share. e2e/frameworks/README.md describes their routes.
+'use strict'
+
+const { randomBytes } = require('node:crypto')
+const { once } = require('node:events')
+const http = require('node:http')
+const path = require('node:path')
+const { Readable } = require('node:stream')
+const { text } = require('node:stream/consumers')
+
+const { CLIENTS, JWT_SECRET: secret, LEASE, PORT, PROVIDER, SHUTDOWN } = process.env
+const { onced } = require(path.resolve(CLIENTS, 'node/onced.cjs'))
+
+const address = { host: '127.0.0.1', port: Number(PORT) }
+
+/** Returns the middleware. account is undefined for the route /late. */
+const protect = account => onced({ account, lease: LEASE ? `${LEASE}s` : undefined })
+
+/** Calls the payment provider, and returns the body of its response. */
+async function callProvider(name, key) {
+  const request = http.request(`${PROVIDER}/${name}?key=${encodeURIComponent(key)}`, { method: 'POST' })
+  const [response] = await once(request.end(), 'response')
+  if (response.statusCode >= 300) throw new Error(`the provider responded with status ${response.statusCode}`)
+  return text(response)
+}
+
+/** Returns the error that Stripe's library throws for a status. The library is large, so it is loaded on demand. */
+function stripeError(statusCode) {
+  const { errors } = require('stripe')
+  const Class = { 401: errors.StripeAuthenticationError, 429: errors.StripeRateLimitError }[statusCode]
+  return new (Class ?? errors.StripeAPIError)({ message: 'the second call failed', statusCode })
+}
+
+async function* shortParts(id, key) {
+  yield `${id}\n`
+  await callProvider('step', key)
+  yield 'end\n'
+}
+
+async function* largeParts(key) {
+  for (let part = 1; part <= 48; part++) {
+    yield randomBytes(32 << 10).toString('hex')
+    if (part === 24) await callProvider('step', key)
+  }
+}
+
+/**
+ * Charges, and then continues as the query parameter "then" says. Returns the response that the handler must send:
+ * its status, its headers, a body that is an object or a stream, and a task to run after the response.
+ * abort throws the framework's own error for a status.
+ */
+async function charge({ headers: { 'idempotency-key': key }, query: { then = '' } }, abort, size) {
+  const id = await callProvider('charge', key)
+  const [action, status] = then.split('-')
+  const stream = parts => ({ status: 201, headers: { 'Content-Type': 'text/plain' }, body: Readable.from(parts) })
+  const created = {
+    status: 201,
+    headers: { 'X-Charge': id, 'Set-Cookie': `last=${id}` },
+    body: { charge: id, terms: 'x'.repeat(2000), size },
+  }
+  const background = async () => {
+    await callProvider('step', key)
+    throw new Error('the background task failed')
+  }
+  switch (action) {
+    case '': return created
+    case 'empty': return { status: 204, headers: {} }
+    case 'stream': return stream(shortParts(id, key))
+    case 'large': return stream(largeParts(key))
+    case 'background': return { ...created, background }
+    case 'stripe': throw stripeError(Number(status))
+    case 'abort': return abort(Number(status))
+    case 'return': return { status: Number(status), headers: {}, body: { error: 'try again later' } }
+    case 'decline': return { status: 402, headers: { 'Onced-Outcome': 'not-executed' }, body: { error: 'declined' } }
+    default: throw new Error('the handler failed')
+  }
+}
+
+/** Reports whether a body has an amount. The fields of a form are strings. */
+const hasAmount = (body, isForm) => isForm ? /^\d+$/.test(body?.amount) : typeof body?.amount === 'number'
+
+/** Handles SIGTERM as the recipe does, if SHUTDOWN says so. close calls its argument when the server is closed. */
+function closeOnSignal(close) {
+  if (SHUTDOWN === 'close') process.on('SIGTERM', () => close(() => process.exit()))
+}
+
+module.exports = { address, charge, closeOnSignal, hasAmount, protect, secret }
