@@ -13,7 +13,8 @@
 //
 //   1. identify   determines the account, the key, and the fingerprint of the request.
 //   2. reserve    reserves the key. A duplicate gets the stored response or an error, and ends here.
-//   3. run        runs the handler. HeldResponse keeps what it writes, and Operation renews the lease.
+//   3. run        runs the handler. HeldResponse keeps what it writes, Watch sees what it throws, and Operation renews
+//                 the lease.
 //   4. record     stores the outcome in the cluster.
 //   5. respond    sends the response to the client.
 //
@@ -22,15 +23,19 @@
 'use strict'
 
 const { createHash, createHmac, randomUUID } = require('node:crypto')
+const diagnostics = require('node:diagnostics_channel')
 const { readFile } = require('node:fs/promises')
 const http = require('node:http')
 const https = require('node:https')
+const { promisify, types: is } = require('node:util')
 const { Worker } = require('node:worker_threads')
+const zlib = require('node:zlib')
 
 const callTimeout = 10_000 // for reserving a key, and for storing a response before the client gets an error
 const recordTimeout = 300_000 // for storing the outcome in the background
 const cancelTimeout = 60_000 // for canceling a reserve that failed
 const maxGrantAge = 1000 // of the last reserve or renew when the operation starts
+const maxDecoded = 64 << 20 // bytes that stored data can have after decompression
 
 const operationOptions = { scope: '', lease: '30s', retention: '24h', tombstone: '0s', wait: '0s', onLapse: 'hold' }
 const clientOptions = { nodes: undefined, token: undefined, log: console, timeout: '30s' }
@@ -45,22 +50,30 @@ const middlewareOptions = {
 function onced(options) {
   const settings = readOptions(options, middlewareOptions)
   const client = new Client({ nodes: settings.nodes, token: settings.token, log: settings.log, timeout: callTimeout })
+  noteArrivals()
   return function oncedMiddleware(request, response, next) {
-    const call = adapt(request, response, next)
+    const call = { ...adapt(request, response, next), middleware: oncedMiddleware }
     const done = protect(call, client, settings)
-    if (call.isKoa) return done // Other frameworks would take the end of a promise for a call of next.
+    if (call.framework === 'koa') return done // Other frameworks would take the end of a promise for a call of next.
   }
 }
 
 /** Returns the parts of a request that differ between the frameworks. headers are those of earlier middleware. */
 function adapt(request, response, next) {
   if (typeof response === 'function') { // Koa: (ctx, next)
-    const { req, res, request: parsed, _matchedRoute: route } = request
-    return { request, req, res, parsed, route, headers: res.getHeaders(), next: response, isKoa: true }
+    const { req, res, request: parsed, _matchedRoute: route, path, originalUrl: url } = request
+    const [wholePath] = splitURL(url)
+    const prefix = wholePath.endsWith(path) ? wholePath.slice(0, -path.length) : request.mountPath
+    return { framework: 'koa', request, req, res, parsed, url, prefix, route, headers: res.getHeaders(), next: response }
   }
   const call = { request, parsed: request, headers: response.getHeaders(), next }
-  if (!response.raw) return { ...call, req: request, res: response, route: request.route?.path }
-  return { ...call, req: request.raw, res: response.raw, route: request.routeOptions?.url } // Fastify
+  if (response.raw) {
+    const { raw: req, routeOptions, server: fastify } = request
+    const parts = { req, res: response.raw, reply: response, route: routeOptions?.url, server: fastify?.server }
+    return { ...call, ...parts, framework: 'fastify' }
+  }
+  const parts = { req: request, res: response, prefix: request.baseUrl, route: request.route?.path }
+  return { ...call, ...parts, framework: request.originalUrl ? 'express' : 'none' }
 }
 
 async function protect(call, client, settings) {
@@ -70,43 +83,78 @@ async function protect(call, client, settings) {
   const needsKey = (method === 'POST' || method === 'PATCH') && !settings.optional
   if (['GET', 'HEAD', 'OPTIONS', 'TRACE'].includes(method) || !hasKey && !needsKey) return call.next()
   if (call.request.onced) return call.next() // The middleware is used twice.
-  let operation, stored
+  let operation
   try {
     operation = new Operation(client, settings, await identify(call, settings))
-    stored = await operation.reserve()
+    delayClose(call.server ?? call.req.socket?.server, operation)
+    const stored = await operation.reserve()
+    if (stored) return answer(call, await replay(stored, call.req, settings))
   } catch (error) {
     return answer(call, refusal(error, settings.log))
   }
-  if (stored) return answer(call, replay(stored, settings))
   // In the meantime, other middleware, such as a timeout, may have responded, or the client may have disconnected.
-  if (call.res.headersSent || call.req.socket?.destroyed) return operation.record({ outcome: 'not-executed' })
+  if (call.res.headersSent || hasLeft(call.req)) return operation.record({ outcome: 'not-executed' })
   return run(call, operation, settings)
 }
 
-/** Step 1: determines the account, the key, and the fingerprint. */
+/**
+ * Reports whether the client has disconnected.
+ * @param {http.IncomingMessage} req
+ * @returns {boolean}
+ */
+const hasLeft = ({ socket, aborted }) => Boolean(aborted || socket?.destroyed || socket?.writableEnded)
+
+/** Step 1: determines the account, the key, and the fingerprint. "Tags" below explains why there are two. */
 async function identify(call, settings) {
-  const { req } = call
-  const account = settings.account && await settings.account(call.request)
+  const { req, req: { method } } = call
+  const account = settings.account && accountOf(await settings.account(call.request))
   if (settings.account && !account) throw new OncedError('unauthenticated', 'the request does not belong to an account')
   const key = parseKey(headerLines(req, 'idempotency-key'))
-  const [, path, query] = /^(?:https?:\/\/[^/?]*)?([^?]*)\??(.*)$/s.exec(req.originalUrl || req.url)
+  const isConsumed = req.readableDidRead || req.readableEnded
+  const { body, wholeBody = body } = isConsumed ? await parsedBody(call) : await readBody(req, settings.maxRequest)
+  const url = req.originalUrl || req.url
+  const wholeURL = arrivals.get(req)?.url ?? call.url ?? url
+  const content = fingerprintOf(req, url, body)
+  const isComplete = wholeURL === url && wholeBody === body
+  // In these cases, the fingerprint of this request, or of another one that has the same, can lack something.
+  const mayRewrite = ['koa', 'none'].includes(call.framework)
+  const isParsedUpload = isConsumed && boundaryOf(req) !== undefined
+  return {
+    key, account, fingerprint: content,
+    tag: tagOf(isComplete ? content : fingerprintOf(req, wholeURL, wholeBody)),
+    needsTag: !isComplete || mayRewrite || isParsedUpload,
+    route: typeof call.route === 'string' ? `${method} ${call.prefix ?? ''}${call.route}`.slice(0, 200) : undefined,
+    request: `${method} ${splitURL(wholeURL)[0]}`.slice(0, 1000),
+  }
+}
+
+/**
+ * Returns the fingerprint of a request.
+ * @param {http.IncomingMessage} req
+ * @param {string} url
+ * @param {unknown} body the bytes, or what a parser has made of them
+ * @returns {string}
+ */
+function fingerprintOf(req, url, body) {
+  const [path, query] = splitURL(url)
   let types = headerLines(req, 'content-type')
   const coding = headerLines(req, 'content-encoding')[0]
-  const isConsumed = req.readableDidRead || req.readableEnded
-  let body = isConsumed ? await parsedBody(call) : await readBody(req, settings.maxRequest)
   if (!(body instanceof Uint8Array)) { // The boundary of an upload is different in each retry.
     types = types.map(type => type.replace(/;\s*boundary=("[^"]*"|[^;]*)/i, ''))
     body = Buffer.from(typeof body === 'string' ? body : JSON.stringify(body) ?? '')
   }
-  return {
-    key, account, fingerprint: fingerprint({ method: req.method, path, query, types, coding, body }),
-    route: typeof call.route === 'string' ? `${req.method} ${call.route}`.slice(0, 200) : undefined,
-    request: `${req.method} ${path}`.slice(0, 1000),
-  }
+  return fingerprint({ method: req.method, path, query, types, coding, body })
 }
 
+/**
+ * Returns the path and the query of a URL.
+ * @param {string} url
+ * @returns {string[]}
+ */
+const splitURL = url => /^(?:https?:\/\/[^/?]*)?([^?]*)\??(.*)$/s.exec(url).slice(1)
+
 /** Step 3: runs the handler. When the handler ends its response, finish takes over. */
-function run(call, operation, settings) {
+async function run(call, operation, settings) {
   const { req, request } = call
   const { log, timeout } = settings
   const giveUp = reason => { // If the handler ends its response after all, that counts.
@@ -125,7 +173,13 @@ function run(call, operation, settings) {
   }
   req.headers['idempotency-key'] = operation.id.key // without quotes, so that handlers see one form of the key
   request.onced = operation.reservation()
-  return call.next()
+  try {
+    return await held.watch.run()
+  } catch (error) {
+    // Only Koa responds to an error that arrives here.
+    if (call.framework !== 'koa' && !held.isComplete) giveUp('the handler threw an error')
+    throw error
+  }
 }
 
 /** Steps 4 and 5: stores the outcome, and then sends the response. */
@@ -135,14 +189,14 @@ async function finish(call, held, operation, settings) {
   const result = await within(callTimeout, operation.record({ outcome, reason, response: held.stored(settings) }))
   const mayHaveRunBefore = settings.onLapse === 'retry' && operation.attempt > 1
   if (result?.other) {
-    held.replace(replay(result.other, settings))
+    held.replace(await replay(result.other, call.req, settings))
   } else if (misleads(status, outcome, mayHaveRunBefore) || outcome === 'executed' && !result?.recorded) {
     const canChange = !result || settings.onLapse === 'retry' || result.refusal?.retry === 'same_key'
     held.replace(problem(outcomeUnknown(canChange), markers(false)))
   } else {
     held.send(markers(false, result?.expires_at))
   }
-  await held.sent()
+  await within(settings.timeout, held.sent()) // A client that does not read must not prevent a shutdown.
 }
 
 // ---- Responses ------------------------------------------------------------------------------------------------------
@@ -176,15 +230,50 @@ function markers(replayed, expires) {
 }
 
 /** Returns the response to a duplicate of a completed operation. */
-function replay({ response, expires_at: expires }, settings) {
+async function replay({ response, expires_at: expires }, req, settings) {
   const { status } = response
   if (response.body_omitted) {
     const detail = `the operation is done (status ${status}), but its response was too large to keep`
     return problem(new OncedError('response_not_kept', detail), markers(true, expires))
   }
   const headers = {}
-  for (const [name, value] of response.headers ?? []) (headers[name.toLowerCase()] ??= []).push(value)
-  return { status, headers: { ...replayable(headers, settings), ...markers(true, expires) }, body: bytesOf(response) }
+  for (const [name, value] of response.headers ?? []) { // Earlier middleware expects a single value to be a string.
+    const lower = name.toLowerCase()
+    headers[lower] = Object.hasOwn(headers, lower) ? [headers[lower], value].flat() : value
+  }
+  const all = { ...replayable(headers, settings), ...markers(true, expires) }
+  const body = bytesOf(response)
+  const decoded = await decodeFor(req, headers['content-encoding'], body)
+  if (!decoded) return { status, headers: all, body }
+  return { status, headers: omit(all, ['content-encoding', 'content-digest', 'repr-digest']), body: decoded }
+}
+
+/** The function of zlib that removes each content coding. Older versions of Node.js lack the one for zstd. */
+const decoders = { gzip: 'gunzip', 'x-gzip': 'gunzip', deflate: 'inflate', br: 'brotliDecompress', zstd: 'zstdDecompress' }
+
+/**
+ * Decompresses a stored body if the retry does not accept its codings. Returns undefined if the body must be sent as
+ * it is: if the retry accepts it, or if it is invalid or too large. The status still says what happened.
+ * @param {http.IncomingMessage} req
+ * @param {string | string[] | undefined} lines of the header Content-Encoding
+ * @param {Buffer} body
+ * @returns {Promise<Buffer | undefined>}
+ */
+async function decodeFor(req, lines, body) {
+  const listOf = (values = '') => String(values).toLowerCase().match(/[^,]+/g)?.map(item => item.trim()) ?? []
+  const accepted = new Map(listOf(headerLines(req, 'accept-encoding')).map(item => {
+    return [item.split(';')[0].trim(), !/;\s*q=0(\.0*)?$/.test(item)]
+  }))
+  const codings = listOf(lines).filter(coding => coding !== 'identity')
+  if (codings.every(coding => accepted.get(coding) ?? accepted.get('*'))) return
+  try {
+    for (const coding of codings.reverse()) {
+      body = await promisify(zlib[decoders[coding]])(body, { maxOutputLength: maxDecoded })
+    }
+    return body
+  } catch {
+    return undefined
+  }
 }
 
 /** Returns the headers that a replay includes. */
@@ -269,33 +358,57 @@ class HeldResponse {
   #released = false // The original methods are in use again.
   #hidden = false // The client has disconnected, but the handler does not know.
   #destroyed = false // by the handler
+  #endCalled = false // The handler has called res.end, but middleware after onced can still be compressing.
+  #drainListeners = [] // that middleware before onced has moved to its own stream
+  #revealToRequest // see hideDisconnect
 
   constructor(call, maxBody) {
-    const { res } = call
+    const { req, res } = call
     this.#call = call
+    this.watch = new Watch(call, this)
     this.#maxBody = maxBody
     const replacements = {
       writeHead: this.#start, flushHeaders: this.#startNow, write: this.#write, end: this.#end, emit: this.#emit,
-      destroy: this.#destroy,
+      destroy: this.#destroy, on: this.#on,
     }
     for (const [name, replacement] of Object.entries(replacements)) {
       const original = this.#original[name] = res[name]
       res[name] = (...args) => this.#released ? original.apply(res, args) : replacement.apply(this, args)
     }
+    let { end } = res
+    const noteCall = outer => (...args) => {
+      const result = outer.apply(res, args)
+      this.#endCalled = this.status > 0
+      return result
+    }
+    Object.defineProperty(res, 'end', { configurable: true, get: () => end, set: outer => { end = noteCall(outer) } })
+    this.#revealToRequest = hideDisconnect(req, res, () => this.hidesDisconnect)
     // When the handler has ended a response, headersSent is false until it is sent. Otherwise, Express closes the
     // connection if the handler fails after that, and the client does not get the response.
     const properties = {
-      headersSent: () => this.status > 0 && (this.#streaming || !this.#ended), writableEnded: () => this.#ended,
+      headersSent: () => this.status > 0 && (this.#streaming || !this.isComplete),
+      writableEnded: () => this.#ended,
+      writableNeedDrain: original => !this.#hidden && original(),
     }
     for (const [name, value] of Object.entries(properties)) {
       const original = () => Reflect.get(Object.getPrototypeOf(res), name, res)
-      Object.defineProperty(res, name, { configurable: true, get: () => this.#released ? original() : value() })
+      Object.defineProperty(res, name, { configurable: true, get: () => this.#released ? original() : value(original) })
     }
   }
 
   get outcome() {
     const isTruncated = this.#ended && this.#size < this.#announced && ![204, 304].includes(this.status)
-    return isTruncated ? 'unknown' : outcomeOf(this.status, this.#headers['onced-outcome'])
+    return isTruncated ? 'unknown' : this.watch.outcome(this.status, this.#headers['onced-outcome'])
+  }
+
+  /** @returns {boolean} whether the handler has written its whole response, so that later errors do not matter */
+  get isComplete() {
+    return this.#ended || this.#endCalled
+  }
+
+  /** @returns {boolean} whether the handler must continue as if its client were still there */
+  get hidesDisconnect() {
+    return !this.#released && !this.#destroyed && !this.#isEventStream
   }
 
   get #announced() {
@@ -353,6 +466,7 @@ class HeldResponse {
   /** Tells the handler that the client has disconnected. */
   #reveal() {
     const { res } = this.#call
+    this.#revealToRequest()
     if (!this.#hidden) return
     this.#hidden = false
     for (const name of ['destroyed', '_closed']) Reflect.set(res, name, true)
@@ -364,6 +478,18 @@ class HeldResponse {
     this.#destroyed = true
     this.#reveal()
     return this.#original.destroy.call(this.#call.res, error)
+  }
+
+  /**
+   * Replaces res.on. The package compression takes the listeners for 'drain', where res.emit does not reach them.
+   * @param {string} event
+   * @param {Function} listener
+   */
+  #on(event, listener) {
+    const { res } = this.#call
+    const result = this.#original.on.call(res, event, listener)
+    if (event === 'drain' && !res.rawListeners(event).includes(listener)) this.#drainListeners.push(listener)
+    return result
   }
 
   /** Replaces res.writeHead. A second call has no effect. */
@@ -385,7 +511,11 @@ class HeldResponse {
     this.status = Number(status)
     this.#reason = reason
     this.#headers = { ...res.getHeaders() }
-    if (this.#isEventStream) this.#stream()
+    if (!this.#isEventStream) return res
+    this.#stream()
+    setImmediate(() => { // The client can have left before the stream began.
+      if (this.#hidden && !this.#ended) this.#reveal()
+    })
     return res
   }
 
@@ -454,17 +584,464 @@ class HeldResponse {
    */
   #emit(event, ...args) {
     const { req, res } = this.#call
+    const isHTTP2 = req.httpVersionMajor === 2
+    if (isHTTP2 && event === 'finish' && !this.#ended && this.hidesDisconnect) return true // It precedes 'close'.
     if (event !== 'close' || this.#ended) return this.#original.emit.call(res, event, ...args)
     const { readableEnded, errored } = req.socket ?? {} // If neither is set, the service has closed the connection.
-    const isAborted = this.#destroyed || !readableEnded && !errored
-    if (isAborted || this.#isEventStream) this.onAbort()
-    if (this.#destroyed || this.#isEventStream) return this.#original.emit.call(res, event, ...args)
+    const isClosedByService = !isHTTP2 && !readableEnded && !errored
+    if (isClosedByService || !this.hidesDisconnect) this.onAbort()
+    if (!this.hidesDisconnect) return this.#original.emit.call(res, event, ...args)
     this.#hidden = true
     Reflect.set(res, 'socket', null)
     for (const name of ['destroyed', '_closed']) Reflect.set(res, name, false)
-    process.nextTick(() => res.emit('drain'))
+    process.nextTick(() => {
+      res.emit('drain')
+      for (const listener of this.#drainListeners.splice(0)) listener.call(res)
+    })
     return true
   }
+}
+
+/**
+ * Hides a disconnect from code that watches the request or its connection, as frameworks do to cancel a handler or its
+ * stream. Returns a function that delivers what was hidden.
+ * @param {any} req
+ * @param {any} res
+ * @param {() => boolean} isHidden
+ * @returns {() => void}
+ */
+function hideDisconnect(req, res, isHidden) {
+  const { socket, destroy, stream: connection = socket } = req // In HTTP/2, each request has its own stream.
+  const { emit } = connection
+  const postponed = []
+  const events = ['close', 'error']
+  const earlier = new Set(events.flatMap(event => connection.rawListeners(event))) // Node.js's own are among them.
+  res.once('socket', () => earlier.add(connection.rawListeners('close').at(-1))) // after waiting for another response
+  res.__onFinished = null // Otherwise, the package on-finished serves later callers with its earlier listener.
+  const emitToEarlier = connection.emit = (event, ...args) => {
+    for (const listener of events.includes(event) && isHidden() ? connection.rawListeners(event) : []) {
+      if (earlier.has(listener)) continue
+      connection.off(event, listener)
+      postponed.push(() => listener.apply(connection, args))
+    }
+    return emit.call(connection, event, ...args)
+  }
+
+  req.destroy = (...args) => { // would discard the part of the body that the handler has not read yet
+    if (args[0]?.code !== 'ECONNRESET' || !isHidden()) return destroy.apply(req, args)
+    postponed.push(() => destroy.apply(req, args))
+    return req
+  }
+
+  const state = { destroyed: false, readable: true, writable: true }
+  const get = (_, name) => state[name] ?? (typeof socket[name] === 'function' ? socket[name].bind(socket) : socket[name])
+  const openSocket = new Proxy(socket, { get })
+  let current = socket
+  Object.defineProperty(req, 'socket', {
+    configurable: true,
+    get: () => current && isHidden() && !connection.writable ? openSocket : current,
+    set: value => { current = value },
+  })
+  if (connection !== socket) {
+    const isAborted = () => !isHidden() && Reflect.get(Object.getPrototypeOf(req), 'aborted', req)
+    Object.defineProperty(req, 'aborted', { configurable: true, get: isAborted })
+  }
+
+  return () => {
+    if (connection.emit === emitToEarlier) connection.emit = emit
+    for (const deliver of postponed.splice(0)) process.nextTick(deliver)
+  }
+}
+
+// ---- Thrown errors --------------------------------------------------------------------------------------------------
+//
+// Frameworks turn a thrown error into a response, often with the error's own status. The 429 of a payment provider's
+// second call would then free the key of a charge that has happened. So the middleware watches each error on its way
+// to the error handler. No framework tells a middleware about the errors after it, so the functions below wrap the
+// place in each framework that calls the handlers. The wrappers do nothing for requests that are not protected.
+
+/** @type {WeakMap<http.IncomingMessage, Watch>} */
+const watches = new WeakMap()
+
+/** @type {WeakSet<object>} the objects that are already wrapped, and the wrappers */
+const wrapped = new WeakSet()
+
+/**
+ * Reports whether an object is not in wrapped yet, and adds it.
+ * @param {object} object
+ * @returns {boolean}
+ */
+const isFirstVisit = object => !wrapped.has(object) && Boolean(wrapped.add(object))
+
+/** Watch sees the errors that are thrown after the middleware, and decides what they mean for the key. */
+class Watch {
+  hasStarted = false // The route's handler has been called.
+  mayFree = true // A status such as 429 means that nothing happened.
+  #mayStore = true // A status such as 404 is the result.
+  #isCutOff = false // An error has interrupted the response.
+  #report // the header Onced-Outcome at the time of an error, because Koa then removes all headers
+  #errors = new Set()
+  #call
+  #held
+
+  /**
+   * @param {object} call the result of adapt
+   * @param {HeldResponse} held
+   */
+  constructor(call, held) {
+    this.#call = call
+    this.#held = held
+  }
+
+  /** @returns {Promise<unknown>} the result of the middleware's next function */
+  async run() {
+    const call = this.#call
+    watches.set(call.req, this)
+    try {
+      if (call.framework === 'koa') return await runKoa(call, this, this.#held)
+      if (call.framework === 'fastify') watchFastify(call, this)
+      else watchExpress(call.req)
+      watchNest(call.middleware)
+      return await call.next()
+    } catch (error) {
+      this.fail(error)
+      throw error
+    }
+  }
+
+  /** @returns {boolean} whether an error has been thrown */
+  get hasFailed() {
+    return this.#errors.size > 0
+  }
+
+  /** Notes that the route's handler is called. Its response is the result, even if an earlier error was ignored. */
+  start() {
+    this.hasStarted = this.#mayStore = true
+  }
+
+  /**
+   * Notes an error. Only the first place that sees it knows where it comes from.
+   * @param {any} error
+   * @param {() => boolean} [precedesHandler] reports whether that place is certainly not the route's handler
+   */
+  fail(error, precedesHandler = () => false) {
+    if (this.#held.isComplete || this.#errors.has(error)) return
+    this.#errors.add(error)
+    const { res, reply } = this.#call
+    this.#report = (reply ?? res).getHeader('onced-outcome')
+    this.#isCutOff ||= this.#held.status > 0
+    const isRefusal = !this.hasStarted && isRefusalError(error) && precedesHandler()
+    this.mayFree &&= isRefusal
+    this.#mayStore &&= isRefusal || isHTTPError(error)
+  }
+
+  /**
+   * Returns the outcome of a response.
+   * @param {number} status
+   * @param {unknown} report the header Onced-Outcome
+   * @returns {string}
+   */
+  outcome(status, report = this.#report) {
+    const outcome = outcomeOf(status, report)
+    if (report !== undefined) return outcome
+    // An error handler that responds with 402 has recognized a declined payment. That is a result, and frees nothing.
+    const isTrusted = outcome === 'executed' ? this.#mayStore || status === 402 : this.mayFree
+    return isTrusted && !this.#isCutOff ? outcome : 'unknown'
+  }
+}
+
+/**
+ * Reports whether an error was made to become a response: by http-errors, which Express, Koa, and @fastify/sensible
+ * use, by Fastify, or by Nest. The status of any other error describes another service's response.
+ * @param {any} error
+ * @returns {boolean}
+ */
+function isHTTPError(error) {
+  return typeof error?.expose === 'boolean' && typeof error.status === 'number' ||
+    error?.name === 'FastifyError' || /^FST_/.test(error?.code) ||
+    typeof error?.getStatus === 'function' && typeof error.getResponse === 'function'
+}
+
+/** The errors of common packages for authentication, uploads, and validation. */
+const refusalNames = [
+  'UnauthorizedError', 'AuthenticationError', 'InvalidTokenError', 'JsonWebTokenError', 'TokenExpiredError',
+  'NotBeforeError', 'MulterError', 'ValidationError', 'ZodError',
+]
+
+/**
+ * Reports whether an error is of a kind with which middleware refuses requests.
+ * @param {any} error
+ * @returns {boolean}
+ */
+function isRefusalError(error) {
+  if (refusalNames.includes(error?.name) || /^FAST_JWT_/.test(error?.code)) return true
+  // ctx.throw(error) only adds properties to a foreign error. Body parsers do the same, with statuses that are stored.
+  return isHTTPError(error) && !(Object.hasOwn(error, 'expose') && outcomeOf(error.status) === 'not-executed')
+}
+
+/**
+ * Wraps the methods with which the layers of Express 4 and 5 call their functions.
+ * @param {any} req
+ */
+function watchExpress(req) {
+  const first = (req.route ?? routerOf(req))?.stack?.[0]
+  const layer = first && Object.getPrototypeOf(first)
+  const names = layer?.handleRequest ? ['handleRequest', 'handleError'] : ['handle_request', 'handle_error']
+  if (!layer?.[names[0]] || !isFirstVisit(layer)) return
+  const [handleRequest, handleError] = names.map(name => layer[name])
+  layer[names[0]] = function (req, res, next) {
+    const watch = watches.get(req)
+    return handleRequest.call(this, req, res, watch && this.handle.length < 4 ? enterLayer(this, req, watch, next) : next)
+  }
+  layer[names[1]] = function (error, req, res, next) { // also gets the errors of res.render and res.sendFile
+    watches.get(req)?.fail(error)
+    return handleError.call(this, error, req, res, next)
+  }
+}
+
+/**
+ * Returns the router of a request's application. In Express 4, reading app.router is an error.
+ * @param {any} req
+ * @returns {any}
+ */
+const routerOf = ({ app }) => app?._router ?? app?.router
+
+/**
+ * Notes that Express calls the function of a layer. Returns the function that the layer gets as next.
+ * @param {any} layer
+ * @param {any} req
+ * @param {Watch} watch
+ * @param {Function} next
+ * @returns {(error?: unknown) => void}
+ */
+function enterLayer(layer, req, watch, next) {
+  const steps = req.route?.stack?.filter(({ method, handle }) => {
+    return handle.length < 4 && (!method || method === req.method.toLowerCase())
+  }) ?? []
+  const isOfNest = isNestFunction(layer.handle)
+  if (isOfNest && !isNestWatched) guessNestErrors(req.res, watch)
+  if (!isOfNest && layer === steps.at(-1)) watch.start()
+  return error => {
+    const precedesHandler = () => isOfNest || steps.includes(layer) || precedesRoute(routerOf(req), layer, req)
+    if (error && error !== 'route' && error !== 'router') watch.fail(error, precedesHandler)
+    return next(error)
+  }
+}
+
+/**
+ * Reports whether a layer of app.use is followed by a route or a router for the path. If not, it can be the handler.
+ * @param {any} router
+ * @param {any} layer
+ * @param {any} req
+ * @returns {boolean}
+ */
+function precedesRoute(router, layer, req) {
+  const stack = router?.stack ?? []
+  if (!stack.includes(layer)) return stack.some(({ handle }) => precedesRoute(handle, layer, req))
+  const matches = (one, path) => Object.create(one).match(path) // In Express 4, match writes to its layer.
+  // The router has moved the part of the path that the layer matches to the end of baseUrl.
+  const segments = req.baseUrl.match(/\/[^/]*/g) ?? []
+  let { path } = req
+  while (segments.length > 0 && !matches(layer, path)) path = segments.pop() + path
+  const hasRoutes = ({ route, handle, name }) => route || handle.stack || name === 'mounted_app'
+  try {
+    return stack.slice(stack.indexOf(layer) + 1).some(later => hasRoutes(later) && matches(later, path))
+  } catch {
+    return false // A parameter in the path is malformed.
+  }
+}
+
+let isNestWatched = false
+
+/**
+ * Wraps two methods of Nest, if the process has loaded it. Nest catches errors before Express or Fastify see them.
+ * @param {Function} middleware Each one searches for Nest at its first request.
+ */
+function watchNest(middleware) {
+  if (!isFirstVisit(middleware)) return
+  const watchOf = ({ raw, req }) => watches.get(raw?.req ?? req) // of a response
+  for (const file of Object.keys(require.cache ?? {})) {
+    if (!/[\\/](exceptions-handler|router-response-controller)\.js$/.test(file)) continue
+    const { ExceptionsHandler, RouterResponseController } = require.cache[file].exports
+    const methods = (ExceptionsHandler ?? RouterResponseController)?.prototype
+    if (!methods || !isFirstVisit(methods)) continue
+    const { next, setStatus } = methods
+    if (ExceptionsHandler) {
+      isNestWatched = true
+      methods.next = function (error, host) {
+        const [request, response] = host.getArgs()
+        const watch = watchOf(response ?? {})
+        // Pipes run after the guards, but before the handler.
+        if (watch && request[Symbol.for('nestjs:rejected-by-pipes')]) watch.hasStarted = false
+        watch?.fail(error, () => true)
+        return next.call(this, error, host)
+      }
+    } else {
+      methods.setStatus = function (response, status) { // is called between the guards and the interceptors
+        watchOf(response)?.start()
+        return setStatus.call(this, response, status)
+      }
+    }
+  }
+}
+
+/**
+ * Reports whether a function is the one in which Nest runs a middleware, or the guards and the handler of a route.
+ * @param {Function} handle
+ * @returns {boolean}
+ */
+const isNestFunction = handle => /ExecutionContextHost|exceptionsHandler\.next\(/.test(handle)
+
+/**
+ * If Nest is part of a bundle, its errors are invisible. An error status after the guards then never frees the key.
+ * @param {any} res
+ * @param {Watch} watch
+ */
+function guessNestErrors(res, watch) {
+  const { status } = res
+  res.status = code => {
+    if (code < 400) watch.start()
+    else if (watch.hasStarted) watch.mayFree = false
+    return status.call(res, code)
+  }
+}
+
+/**
+ * Wraps the handler of a Fastify route, and reply.send, through which Fastify passes errors.
+ * @param {object} call the result of adapt
+ * @param {Watch} watch
+ */
+function watchFastify({ request, reply }, watch) {
+  const symbol = (object, name) => Object.getOwnPropertySymbols(object).find(({ description }) => description === name)
+  const route = request[symbol(request, 'fastify.context')]
+  if (route && isFirstVisit(route)) {
+    const { handler } = route
+    route.handler = function (request, reply) {
+      watches.get(request.raw)?.start()
+      return handler.call(this, request, reply)
+    }
+  }
+  const isError = symbol(reply, 'fastify.reply.isError') // set if the payload was thrown
+  const { send } = reply
+  let isSending = false
+  reply.send = payload => {
+    const isHandlingError = reply[symbol(reply, 'fastify.reply.nextErrorHandler')] !== undefined
+    const isThrown = reply[isError] || payload instanceof Error
+    if (isSending && !isHandlingError && !reply.sent) { // The response is still in a hook, such as compression.
+      if (isThrown) request.log.error({ err: payload }, 'the handler failed after its response')
+      if (isError) reply[isError] = false
+      return reply
+    }
+    if (isThrown) watch.fail(payload, () => Boolean(route))
+    else if (isHandlingError && !watch.hasFailed) watch.fail() // in a stream or a hook of the response
+    isSending = !isThrown
+    try {
+      return send.call(reply, payload)
+    } catch (error) {
+      isSending = false
+      throw error
+    }
+  }
+}
+
+/**
+ * Runs the middleware after onced in Koa.
+ * @param {object} call the result of adapt
+ * @param {Watch} watch
+ * @param {HeldResponse} held
+ * @returns {Promise<void>}
+ */
+async function runKoa({ request: ctx, req, res, next, middleware }, watch, held) {
+  // Koa omits the body, or the response to an error, if the connection is not writable.
+  const isWritable = () => Reflect.get(Object.getPrototypeOf(ctx.response), 'writable', ctx.response)
+  const writable = () => held.hidesDisconnect ? !res.writableEnded : isWritable()
+  Object.defineProperty(ctx.response, 'writable', { configurable: true, get: writable })
+  const { onerror } = ctx
+  ctx.onerror = error => {
+    if (error === undefined || error === null) return
+    if (error === (req.stream ?? req.socket)?.errored) return ctx.app.emit('error', error, ctx) // The handler continues.
+    watch.fail(error)
+    return onerror.call(ctx, error)
+  }
+
+  const steps = ctx.matched?.findLast(({ stack }) => stack.includes(middleware))?.stack.slice() ?? []
+  watchKoaSteps(ctx.app.middleware, koaPrecedesRoute)
+  let router = watchKoaRouter(ctx.router)
+  const set = value => { router = watchKoaRouter(value) } // A router sets ctx.router before it lists its functions.
+  Object.defineProperty(ctx, 'router', { configurable: true, enumerable: true, get: () => router, set })
+
+  // At a router's first request, it has already listed the functions that were not wrapped yet. If the handler does
+  // not take next, nothing can follow it, so the wrapped ones can be called from here instead.
+  const rest = steps.slice(steps.indexOf(middleware) + 1)
+  const dispatch = async i => watchedKoaStep(rest[i], () => true, i === rest.length - 1)(ctx, () => dispatch(i + 1))
+  await (rest.length > 1 && rest.at(-1).length === 1 ? dispatch(0) : next())
+  if (ctx.status < 400) watch.mayFree = false // Only an error of earlier middleware can still change the status.
+}
+
+/**
+ * Wraps the functions of all routes of @koa/router. Returns the router.
+ * @param {any} router
+ * @returns {any}
+ */
+function watchKoaRouter(router) {
+  if (!Array.isArray(router?.stack) || !isFirstVisit(router)) return router
+  for (const { stack, methods } of router.stack) watchKoaSteps(stack, () => true, methods.length > 0)
+  return router
+}
+
+/**
+ * Reports whether a function of app.use is koa-jwt, or is followed by a route for the request. If not, it can be the
+ * handler.
+ * @param {any} ctx
+ * @param {Function} step
+ * @returns {boolean}
+ */
+function koaPrecedesRoute(ctx, step) {
+  const steps = ctx.app.middleware
+  const later = steps.slice(steps.indexOf(step) + 1)
+  return step.name === 'jwt' || later.some(({ router }) => router?.match?.(ctx.path, ctx.method).route)
+}
+
+/**
+ * Wraps the functions in a list of Koa middleware.
+ * @param {Function[]} steps
+ * @param {(ctx: any, step: Function) => boolean} precedesHandler
+ * @param {boolean} [isRoute] whether the last function is a handler
+ */
+function watchKoaSteps(steps, precedesHandler, isRoute = false) {
+  steps.forEach((step, i) => { steps[i] = watchedKoaStep(step, precedesHandler, isRoute && i === steps.length - 1) })
+}
+
+/**
+ * Returns a replacement for a Koa middleware. It is a proxy, because routers read the function's properties.
+ * @param {Function} step
+ * @param {(ctx: any, step: Function) => boolean} precedesHandler
+ * @param {boolean} isHandler
+ * @returns {Function}
+ */
+function watchedKoaStep(step, precedesHandler, isHandler) {
+  if (wrapped.has(step)) return step
+  const observe = async (watch, ctx, next) => {
+    if (isHandler) watch.start()
+    try {
+      return await step(ctx, async () => {
+        const result = await next()
+        watch.hasStarted = true
+        return result
+      })
+    } catch (error) {
+      watch.fail(error, () => precedesHandler(ctx, proxy))
+      throw error
+    }
+  }
+  const proxy = new Proxy(step, {
+    apply: (_, self, args) => {
+      const watch = watches.get(args[0]?.req)
+      return watch ? observe(watch, ...args) : step.apply(self, args)
+    },
+  })
+  wrapped.add(proxy)
+  return proxy
 }
 
 // ---- Operations: steps 2 and 4 --------------------------------------------------------------------------------------
@@ -476,7 +1053,9 @@ const lostCodes = ['stale_token', 'already_completed', 'outcome_unknown']
 class Operation {
   token = 0 // 0 while there is no reservation
   attempt = 0
-  #owner = randomUUID()
+  #owner // of the reservation
+  #onStop
+  stopped = new Promise(resolve => { this.#onStop = resolve }) // when nothing is left to record
   #leaseEnds = 0 // in the cluster's time
   #granted = 0 // when the last successful reserve or renew was sent, in this process's time
   #expired = false // The lease had ended before it was renewed.
@@ -488,6 +1067,7 @@ class Operation {
   constructor(client, settings, id) {
     Object.assign(this, { client, settings, id })
     this.options = { account: id.account, scope: settings.scope } // of all calls
+    this.#owner = randomUUID() + id.tag
   }
 
   /** Step 2. Returns the stored response of a duplicate, or undefined if the operation can start now. */
@@ -497,12 +1077,12 @@ class Operation {
       if (!shutdown.isStopping()) return
       throw new OncedError('unavailable', 'the service is shutting down; nothing was started')
     }
-    refuseIfStopping()
-    shutdown.begin(this)
     try {
+      refuseIfStopping()
+      shutdown.begin(this)
       const granted = await this.#reserve(wait)
       if (granted.replayed) {
-        shutdown.end(this)
+        this.#stop()
         return granted
       }
       // Others may conclude that an operation never happened if it does not start soon after its last renewal.
@@ -512,7 +1092,7 @@ class Operation {
       refuseIfStopping()
     } catch (error) {
       if (!this.token) {
-        shutdown.end(this)
+        this.#stop()
         throw error
       }
       this.record({ outcome: 'not-executed' })
@@ -543,6 +1123,7 @@ class Operation {
   #stop() {
     this.#ending = undefined
     clearTimeout(this.#timer)
+    this.#onStop()
     shutdown.end(this)
   }
 
@@ -552,7 +1133,7 @@ class Operation {
     for (let delay = 20; performance.now() < deadline; delay = Math.min(2 * delay, 2000)) {
       try {
         if (!this.token) { // The reservation was lost. Reserve the key again, only to store the response.
-          this.#owner = randomUUID()
+          this.#owner = randomUUID() + this.id.tag
           const granted = await this.#reserve(0)
           if (granted.replayed) return { other: granted }
         }
@@ -594,13 +1175,29 @@ class Operation {
     const granted = await client.reserve(key, {
       ...this.options, owner: this.#owner, fingerprint, route, request,
       lease, retention, tombstone, onLapse, timeout, wait,
+    }).catch(error => {
+      if (['request_in_progress', 'outcome_unknown'].includes(error.code)) this.#compareTags(error.record)
+      throw error
     })
     if (!granted.replayed) {
       this.token = granted.token
       this.attempt = granted.attempt
       this.#extended(sent, granted)
+    } else if (id.needsTag) { // A replay does not contain the owner.
+      this.#compareTags(await client.get(key, this.options).catch(error => {
+        if (error.code !== 'key_not_found') throw error // Otherwise, the record has just expired.
+      }))
     }
     return granted
+  }
+
+  /**
+   * Throws a conflict if a record with this operation's fingerprint belongs to a different request.
+   * @param {{ owner?: string }} [record]
+   */
+  #compareTags({ owner = '' } = {}) {
+    if (!this.id.needsTag || !/~[\w-]{22}$/.test(owner) || owner.endsWith(this.id.tag)) return
+    throw new OncedError('idempotency_conflict', 'the key was first used for a different request')
   }
 
   async #renew(timeout) {
@@ -633,7 +1230,7 @@ class Operation {
         next = lease / 12
       }
       if (this.#ending) this.#renewAfter(next)
-    }, delay).unref()
+    }, Math.max(delay, 0)).unref()
   }
 
   /** Returns the requests that tell the cluster how the operation ended if the process exits now. */
@@ -712,23 +1309,22 @@ class Client {
   /** Runs fn once for each key, and returns its result. Later calls return the stored result. */
   async once(key, fn, { request = null, account, ...options } = {}) {
     const settings = readOptions(options, operationOptions)
-    const body = Buffer.from(JSON.stringify(request))
-    const content = fingerprint({ method: '', path: '', query: '', types: ['application/json'], body })
-    const operation = new Operation(this, settings, { key, account, fingerprint: content })
+    const operation = new Operation(this, settings, { key, account: accountOf(account), ...identifyValue(request) })
     const stored = await operation.reserve()
     if (stored) return resultOf(stored.response)
-    let response
+    let value
     try {
-      const result = JSON.stringify(await fn(operation.reservation())) ?? ''
-      response = { status: 200, headers: { 'content-type': 'application/json' }, body: result }
+      value = await fn(operation.reservation())
     } catch (error) {
       const outcome = error instanceof NotExecuted ? 'not-executed' : 'unknown'
       await within(callTimeout, operation.record({ outcome, reason: String(error).slice(0, 200) }))
       throw error
     }
+    const response = responseOf(value)
     const result = await within(callTimeout, operation.record({ outcome: 'executed', response }))
-    if (!result?.recorded && !result?.other) throw outcomeUnknown(!result)
-    return resultOf(result.other?.response ?? response)
+    if (result?.other) return resultOf(result.other.response)
+    if (!result?.recorded) throw outcomeUnknown(!result)
+    return response.body_omitted ? value : resultOf(completion(response).response)
   }
 
   /** Waits for calls in the background, and closes the connections. */
@@ -747,7 +1343,8 @@ class Client {
     const path = `/v1/keys/${name}${call && '/' + call}${scope ? '?scope=' + encodeURIComponent(scope) : ''}`
     const headers = { 'content-type': 'application/json' }
     if (this.token) headers.authorization = `Bearer ${this.token}`
-    if (account) headers['onced-tenant'] = tenantOf(String(account))
+    const tenant = accountOf(account)
+    if (tenant) headers['onced-tenant'] = tenantOf(tenant)
     const request = { method: body ? 'POST' : 'GET', path, headers, body: body && JSON.stringify(body) }
     return this.nodes.map(node => ({ ...node, ...request }))
   }
@@ -764,7 +1361,7 @@ class Client {
       const now = performance.now()
       const node = nodes.find(node => node.notBefore <= now) ?? [...nodes].sort((a, b) => a.notBefore - b.notBefore)[0]
       if (Math.max(node.notBefore, now) >= deadline) break
-      await sleep(node.notBefore - now)
+      if (node.notBefore > now) await sleep(node.notBefore - now)
       const waitLeft = Math.max(0, Math.floor(waitUntil - performance.now()))
       const left = deadline - waitLeft - performance.now()
       // Leave time for the nodes that have not been tried.
@@ -850,6 +1447,40 @@ function errorOf({ status, type = '', json }) {
   return Object.assign(error, { record: json.record, fromNode: true })
 }
 
+/**
+ * Returns the text that identifies an account, or undefined if there is no account. Throws a TypeError if different
+ * accounts would get the same text, because they would then get each other's responses.
+ * @param {any} value
+ * @returns {string | undefined}
+ */
+function accountOf(value) {
+  if (!value && !Number.isNaN(value)) return undefined
+  const flaw = flawOf(value)
+  if (!flaw) return String(value)
+  throw new TypeError(`onced: the account is ${flaw}; expected an ID, such as a string or a number`)
+}
+
+/**
+ * Returns why a value cannot identify an account, or undefined if it can.
+ * @param {any} value
+ * @returns {string | undefined}
+ */
+function flawOf(value) {
+  if (['function', 'symbol'].includes(typeof value)) return `a ${typeof value}`
+  if (value === undefined || value === null || typeof value === 'boolean') return String(value)
+  if (typeof value === 'number') return Number.isFinite(value) ? undefined : String(value)
+  if (typeof value.then === 'function') return 'a promise that was not awaited'
+  if (value instanceof Error) return 'an error'
+  if (Array.isArray(value)) {
+    const flaw = value.length === 0 ? 'no items' : Array.from(value, flawOf).find(Boolean)
+    return flaw && `an array with ${flaw}`
+  }
+  const text = typeof value.toString === 'function' ? String(value) : ''
+  if (/\[object [\w ]+\]/.test(text) || typeof value === 'object' && ['', 'Invalid Date'].includes(text)) {
+    return `an object whose text is ${JSON.stringify(text.slice(0, 100))}`
+  }
+}
+
 /** Returns the name of an account as the API accepts it. If its characters or its length must change, a hash is added. */
 function tenantOf(account) {
   if (/^[\w.:@-]{1,128}$/.test(account) && !/@[\w-]{22}$/.test(account)) return account
@@ -882,23 +1513,117 @@ function bytesOf({ body = '', body_base64: base64 }) {
   return base64 === undefined ? Buffer.from(body) : Buffer.from(base64, 'base64')
 }
 
-function resultOf(response) {
-  if (response.body_omitted) throw new OncedError('response_not_kept', 'the result was too large to keep')
-  const text = bytesOf(response).toString()
-  return text ? JSON.parse(text) : undefined
-}
-
 function parseObject(bytes) {
   try {
     return Object(JSON.parse(bytes))
   } catch {}
 }
 
+// ---- The results of Client.once -------------------------------------------------------------------------------------
+//
+// The body is plain JSON, which every client can read. The header Onced-Types says which of its values stand for other
+// types. It is "js1:" and compressed JSON: a list of [distance, type, names], where distance counts the values since the
+// previous entry, in the order of the body, and names are the members of an object that are undefined.
+
+const typesPrefix = 'js1:'
+const maxTypes = 128 << 10 // The cluster accepts 320 KiB of headers.
+
+/** @type {Record<string, { has(value: any): boolean, toJSON(value: any): unknown, from(json: any): unknown }>} */
+const extraTypes = {
+  undefined: { has: value => value === undefined, toJSON: () => null, from: () => undefined },
+  ...Object.fromEntries(['NaN', 'Infinity', '-Infinity', '-0'].map(name => {
+    const number = Number(name)
+    return [name, { has: value => Object.is(value, number), toJSON: () => number, from: () => number }]
+  })),
+  BigInt: { has: value => typeof value === 'bigint', toJSON: String, from: BigInt },
+  Date: { has: is.isDate, toJSON: date => date.toJSON(), from: text => new Date(text ?? NaN) },
+  Buffer: { has: Buffer.isBuffer, toJSON: bytes => bytes.toJSON(), from: ({ data }) => Buffer.from(data) },
+  Uint8Array: { has: is.isUint8Array, toJSON: Array.from, from: items => Uint8Array.from(items) },
+  Map: { has: is.isMap, toJSON: Array.from, from: entries => new Map(entries) },
+  Set: { has: is.isSet, toJSON: Array.from, from: items => new Set(items) },
+}
+
+/**
+ * Returns the name of a value's type in extraTypes, or undefined.
+ * @param {unknown} value
+ * @returns {string | undefined}
+ */
+function extraTypeOf(value) {
+  const isPlain = typeof value === 'string' || typeof value === 'number' && value !== 0 && Number.isFinite(value)
+  return isPlain ? undefined : Object.keys(extraTypes).find(name => extraTypes[name].has(value))
+}
+
+/**
+ * Returns the response that stores a result. If that is impossible, the response has no body.
+ * @param {unknown} result
+ * @returns {{ status: number, headers: Record<string, string>, body?: string, body_omitted?: boolean }}
+ */
+function responseOf(result) {
+  const headers = { 'content-type': 'application/json' }
+  const entries = []
+  let distance = 0
+  const note = (...entry) => {
+    entries.push([distance, ...entry])
+    distance = 0
+  }
+  function replace(name, json) { // json is the result of toJSON, if the value has this method.
+    const original = extraTypeOf(this[name]) ? this[name] : json
+    const type = extraTypeOf(original)
+    const isDropped = json === undefined || ['function', 'symbol'].includes(typeof json)
+    if (isDropped && !Array.isArray(this)) return undefined
+    if (type) note(type)
+    const value = type ? extraTypes[type].toJSON(original) : json
+    const isObject = typeof value === 'object' && value !== null && !Array.isArray(value)
+    const names = isObject ? Object.keys(value).filter(member => value[member] === undefined) : []
+    if (names.length > 0) note('Object', names)
+    distance++
+    return value
+  }
+  try {
+    const body = JSON.stringify(result, replace) ?? ''
+    if (entries.length === 0) return { status: 200, headers, body }
+    const list = Buffer.from(JSON.stringify(entries))
+    const types = typesPrefix + zlib.deflateRawSync(list).toString('base64')
+    if (types.length > maxTypes || list.length > maxDecoded) throw new RangeError('too many types')
+    return { status: 200, headers: { ...headers, 'onced-types': types }, body }
+  } catch {
+    return { status: 200, headers: { ...headers, 'onced-types': 'none' }, body_omitted: true }
+  }
+}
+
+/**
+ * Returns the result that a response stores.
+ * @param {{ headers?: string[][], body?: string, body_base64?: string, body_omitted?: boolean }} response
+ * @returns {unknown}
+ */
+function resultOf(response) {
+  const types = response.headers?.find(([name]) => name.toLowerCase() === 'onced-types')?.[1]
+  if (response.body_omitted) {
+    const reason = types === 'none' ? 'could not be encoded, for example because it has a cycle' : 'was too large to keep'
+    throw new OncedError('response_not_kept', `the operation is done, but its result ${reason}`)
+  }
+  const text = bytesOf(response).toString()
+  const json = text ? JSON.parse(text) : undefined
+  if (!types?.startsWith(typesPrefix)) return json // The types of another language do not apply.
+  const list = zlib.inflateRawSync(Buffer.from(types.slice(typesPrefix.length), 'base64'), { maxOutputLength: maxDecoded })
+  const entries = JSON.parse(list).reverse()
+  let distance = 0
+  const restore = value => {
+    const [, type, names] = entries.at(-1)?.[0] === distance ? entries.pop() : []
+    distance = type ? 1 : distance + 1
+    if (typeof value === 'object' && value !== null) for (const name of Object.keys(value)) value[name] = restore(value[name])
+    if (names) return { ...value, ...Object.fromEntries(names.map(name => [name, undefined])) }
+    return type ? extraTypes[type].from(value) : value
+  }
+  return restore(json)
+}
+
 // ---- Shutdown -------------------------------------------------------------------------------------------------------
 //
 // - If the service does not handle SIGTERM or SIGINT, the signal ends the process when the running operations have
 //   ended and their responses are sent. New operations are refused. A second signal ends the process immediately.
-// - If the service handles the signal, it decides when to exit. server.close() waits for the running operations.
+// - If the service handles the signal, it decides when to exit. server.close() waits for the running operations,
+//   even for those whose client has left.
 // - When the process exits, or fails with an uncaught exception, the responses that are not stored yet are stored, the
 //   outcome of running operations becomes unknown, and keys whose operation has not started are released.
 
@@ -913,6 +1638,7 @@ const shutdown = process[Symbol.for('onced.shutdown')] ??= { begin, end, isStopp
 function begin(task) {
   if (unfinished.size === 0) {
     process.on('exit', sendLastCalls)
+    // These listeners stay when the tasks end. Node.js drops a signal that has arrived if its last listener is removed.
     for (const signal of signals) if (process.listenerCount(signal) === 0) process.on(signal, stop)
   }
   unfinished.add(task)
@@ -921,18 +1647,49 @@ function begin(task) {
 function end(task) {
   if (!unfinished.delete(task) || unfinished.size > 0) return
   process.off('exit', sendLastCalls)
-  for (const signal of signals) process.off(signal, stop)
-  if (!stopSignal) return
-  process.kill(process.pid, stopSignal)
-  process.exit(stopStatus) // The first process of a container ignores the signal.
+  if (stopSignal) exitBySignal()
 }
 
 function stop(signal, number) {
   if (stopSignal) process.exit(128 + number)
-  if (process.listenerCount(signal) > 1) return // The service handles the signal.
+  // The service handles the signal. Some packages do so only if they have the only listener.
+  if (process.listenerCount(signal) > 1) return process.off(signal, stop)
   stopSignal = signal
   stopStatus = 128 + number
+  if (unfinished.size === 0) exitBySignal()
   console.warn(`onced: ${signal}: waiting for running operations. Repeat the signal to end the process immediately.`)
+}
+
+/** Ends the process as the signal would have done without a listener. */
+function exitBySignal() {
+  process.off(stopSignal, stop)
+  process.kill(process.pid, stopSignal)
+  process.exit(stopStatus) // The first process of a container ignores the signal.
+}
+
+/** @type {WeakMap<object, Set<Operation>>} */
+const operationsOf = new WeakMap() // by server
+
+/**
+ * Delays the 'close' event of a server, and thus the callback of server.close(), until an operation has stopped or its
+ * timeout has passed. Node.js waits only for connections, and an operation continues without one.
+ * @param {import('node:net').Server | undefined} server
+ * @param {Operation} operation
+ */
+function delayClose(server, operation) {
+  if (!server) return
+  const operations = operationsOf.get(server) ?? new Set()
+  operation.stopped.then(() => operations.delete(operation))
+  operations.add(operation)
+  if (operationsOf.has(server)) return
+  operationsOf.set(server, operations)
+  const { emit } = server
+  server.emit = function (event, ...args) {
+    if (event !== 'close' || operations.size === 0) return emit.call(this, event, ...args)
+    const ends = [...operations].map(({ settings, stopped }) => within(settings.timeout, stopped))
+    Promise.all(ends).then(() => process.nextTick(() => emit.call(this, event, ...args)))
+    return true
+  }
 }
 
 /** Only synchronous code can run when the process exits, so this function waits for a thread that sends the calls. */
@@ -987,33 +1744,116 @@ function parseKey(lines) {
   return key
 }
 
-/** Returns what a body parser has made of the body. The parser has limited its size. */
+/**
+ * Returns what a body parser has made of the body. The parser has limited its size. wholeBody is set if the parser's
+ * result lacks the files of an upload.
+ */
 async function parsedBody({ req, parsed }) {
   const body = parsed.rawBody ?? req.rawBody ?? parsed.body
-  const files = [parsed.file ?? Object.values(parsed.files ?? {})].flat(2)
-  if (files.length > 0) return [body, await Promise.all(files.map(describeFile))]
+  const parts = arrivals.get(req)?.parts
+  const unavailable = what => new Error(`the content of an uploaded file is not available; use onced() before ${what}`)
+  if (parsed.isMultipart?.() && typeof parsed.file === 'function') { // @fastify/multipart can pass files elsewhere.
+    if (!parts) throw unavailable('the upload, as an onRequest hook')
+    return { body: parts }
+  }
+  const files = [parsed.file ?? Object.values(parsed.files ?? {})].flat(2).filter(file => typeof file !== 'function')
+  if (files.length > 0) {
+    const described = await Promise.all(files.map(describeFile))
+    if (described.includes(undefined) && !parts) throw unavailable('the upload')
+    return { body: described.includes(undefined) ? parts : [body, described] }
+  }
   if (body === undefined && (req.headers['content-length'] > 0 || req.headers['transfer-encoding'])) {
     throw new Error('the request body was consumed, but req.body does not contain it; use onced() before the parser')
   }
-  return body
+  const lacksFiles = !(body instanceof Uint8Array) && parts?.some(part => part.isFile)
+  return { body, wholeBody: lacksFiles ? parts : undefined }
 }
 
 /**
  * Describes a file from multer, formidable, or express-fileupload by its content, because each upload has another name
- * on the disk.
+ * on the disk. Returns undefined if the content has been sent elsewhere.
  */
 async function describeFile(file) {
   const path = file.path || file.filepath || file.tempFilePath
   const content = path ? await readFile(path) : file.buffer ?? file.data
-  if (!content) throw new Error('the content of an uploaded file is not available; use onced() before the upload')
+  if (!content) return undefined
   const digest = createHash('sha256').update(content).digest('hex')
   return [file.fieldname, file.originalname ?? file.originalFilename ?? file.name, digest]
+}
+
+/** @typedef {{ name: string, isFile: boolean, digest: string }} Part */
+
+/** @type {WeakMap<http.IncomingMessage, { url: string, parts?: Part[] }>} */
+const arrivals = new WeakMap() // requests with a key, as their clients sent them
+const requestStarts = diagnostics.channel('http.server.request.start')
+
+/** Looks at requests before any middleware can rewrite their URL or consume their upload. HTTP/2 does not allow that. */
+function noteArrivals() {
+  if (!isFirstVisit(requestStarts)) return
+  requestStarts.subscribe(({ request: req }) => {
+    if (req.headers['idempotency-key'] === undefined) return
+    const arrival = { url: req.url }
+    arrivals.set(req, arrival)
+    const boundary = boundaryOf(req)
+    if (boundary) digestParts(req, boundary, parts => { arrival.parts = parts })
+  })
+}
+
+/**
+ * Returns the boundary of a multipart request, or undefined.
+ * @param {http.IncomingMessage} req
+ * @returns {string | undefined}
+ */
+function boundaryOf({ headers: { 'content-type': type = '' } }) {
+  return /^\s*multipart\//i.test(type) ? parseMediaType(type)?.params.boundary : undefined
+}
+
+/**
+ * Computes a digest of each part of a multipart body while it arrives, without keeping it. Calls done with the parts,
+ * sorted by name, when the last one has ended, unless there are too many.
+ * @param {http.IncomingMessage} req
+ * @param {string} boundary
+ * @param {(parts: Part[]) => void} done
+ */
+function digestParts(req, boundary, done) {
+  const delimiter = `\r\n--${boundary}`
+  const parts = []
+  let hash = createHash('sha256')
+  let head = '' // the beginning of the current part
+  let rest = '\r\n' // what can be the beginning of a delimiter
+  const add = text => {
+    hash.update(text, 'latin1')
+    head += text.slice(0, 4096 - head.length)
+  }
+  const read = chunk => {
+    const sections = (rest + chunk.toString('latin1')).split(delimiter)
+    const last = sections.pop()
+    for (const section of sections) {
+      add(section)
+      const [headers] = head.split('\r\n\r\n', 1)
+      const name = /;\s?name=("[^"]*"|[^;\r]*)/i.exec(headers)?.[1] ?? ''
+      parts.push({ name, isFile: /;\s?filename/i.test(headers), digest: hash.digest('hex') })
+      hash = createHash('sha256')
+      head = ''
+    }
+    rest = last.slice(-delimiter.length)
+    add(last.slice(0, last.length - rest.length))
+    const isLast = parts.length > 0 && /^--(\s|$)/.test(head + rest)
+    if (isLast) done(parts.sort((a, b) => byName([a.name], [b.name])))
+    return isLast || parts.length > 10_000
+  }
+  const { push } = req
+  let hasEnded = false
+  req.push = chunk => {
+    if (chunk && !hasEnded) hasEnded = read(chunk)
+    return push.call(req, chunk)
+  }
 }
 
 /** Returns the body, which remains available to later parsers. */
 async function readBody(req, max) {
   const bytes = req.headers['content-length'] > max ? undefined : await readAhead(req, max)
-  if (bytes?.length <= max) return bytes
+  if (bytes?.length <= max) return { body: bytes }
   throw new OncedError('request_too_large', `the request body exceeds ${max} bytes`)
 }
 
@@ -1162,6 +2002,40 @@ function encodeValue(read, depth, token = read()) {
   }
   if (token[0] === '"') return 's' + withLength(string())
   return { true: 't', false: 'f', null: 'z' }[token] ?? 'n' + withLength(token)
+}
+
+// ---- Tags -----------------------------------------------------------------------------------------------------------
+//
+// The rule for a fingerprint cannot change, because services of two releases must replay each other's records. Where it
+// misses a difference, such as the prefix of a mounted Koa application, a second fingerprint covers the whole request.
+// Its beginning is the tag, which is stored at the end of the record's owner. If a record has another tag than the
+// request, that is a conflict (spec §3.6).
+
+/**
+ * Returns the tag of a fingerprint.
+ * @param {string} content
+ * @returns {string}
+ */
+const tagOf = content => '~' + content.slice('f1:'.length).slice(0, 22)
+
+/**
+ * Returns the fingerprint and the tag for the request of Client.once.
+ * @param {unknown} request
+ * @returns {{ fingerprint: string, tag: string, needsTag: boolean }}
+ */
+function identifyValue(request) {
+  const digest = text => fingerprint({ method: '', path: '', query: '', types: ['application/json'], body: Buffer.from(text) })
+  const encode = types => JSON.stringify(request, (_, value) => {
+    const type = extraTypeOf(value)
+    if (!types.includes(type)) return value
+    const items = ['Map', 'Set'].includes(type) && Array.from(value, item => identifyValue([item]).tag).sort()
+    return { ['\0' + type]: items || String(value) }
+  })
+  const text = encode(['BigInt'])
+  const wholeText = encode(['BigInt', 'Map', 'Set', 'NaN', 'Infinity', '-Infinity'])
+  const content = digest(text)
+  const tag = tagOf(wholeText === text ? content : digest(wholeText))
+  return { fingerprint: content, tag, needsTag: request !== null && /\{\}|null/.test(text) } // what JSON makes of them
 }
 
 // ---- Errors and options ---------------------------------------------------------------------------------------------

@@ -1,6 +1,12 @@
 /** A duration such as `"30s"` or `"1m30s"`, or a number of milliseconds. */
 export type Duration = string | number
 
+/**
+ * What identifies an account. An object needs its own `toString`, as an `ObjectId` has. A value such as a plain object,
+ * `true`, or `NaN` is an error, because different accounts would share it.
+ */
+export type Account = string | number | bigint | (object & { toString(): string; then?: never })
+
 /** How an operation is protected. */
 export interface OperationOptions {
   /** A named part of the keys. Services that share a cluster and an account each need their own. Default: `""`. */
@@ -38,7 +44,7 @@ export interface MiddlewareOptions<Request = any> extends OperationOptions, Omit
    * function, all clients share one account: a client that knows the key of another one, and sends the same request,
    * gets its response. The token needs the role `gateway`. If the function returns nothing, the request gets a 401.
    */
-  account?: (request: Request) => string | number | undefined | Promise<string | number | undefined>
+  account?: (request: Request) => Account | null | undefined | Promise<Account | null | undefined>
   /** Whether POST and PATCH requests without a key run, without protection. Default: `false`. */
   optional?: boolean
   /** After this time without a response, the outcome is unknown until the handler responds. Default: `"10m"`. */
@@ -57,6 +63,8 @@ export type Middleware = (request: any, response: any, next?: any) => any
 /**
  * Returns a middleware that runs the next handler once for each `Idempotency-Key`, and returns the same response to
  * every retry. The handler can set the response header `Onced-Outcome` to `executed`, `not-executed`, or `unknown`.
+ * Without it, the outcome of a thrown error is unknown, unless it is the framework's own error with a status that is
+ * stored, such as 404, or middleware has refused the request before the handler, or the response has the status 402.
  */
 export function onced<Request = any>(options?: MiddlewareOptions<Request>): Middleware
 
@@ -97,6 +105,8 @@ export interface KeyRecord {
   attempt: number
   token: number
   owner: string
+  route?: string
+  request?: string
   created_at: string
   lease_expires_at?: string
   unknown_reason?: string
@@ -109,7 +119,7 @@ export interface KeyRecord {
 export interface KeyOptions {
   scope?: string
   /** Requires a token with the role `gateway`. */
-  account?: string
+  account?: Account
 }
 
 /**
@@ -120,15 +130,19 @@ export class Client {
   constructor(options?: ClientOptions)
 
   /**
-   * Runs `fn` once for each key, and returns its result, which must be JSON. Later calls return the stored result. If
-   * `fn` throws, the outcome is unknown, and `fn` does not run again, unless it throws `NotExecuted`.
+   * Runs `fn` once for each key, and returns its result. Later calls return the stored result. If `fn` throws, the
+   * outcome is unknown, and `fn` does not run again, unless it throws `NotExecuted`.
+   *
+   * Besides JSON, a result can contain `Date`, `BigInt`, `Buffer`, `Uint8Array`, `Map`, `Set`, `undefined`, `NaN`, and
+   * `Infinity`. Other objects become what `JSON.stringify` makes of them. If a result cannot be stored, for example
+   * because it has a cycle, the first call returns it, and later calls fail with `response_not_kept`.
    */
   once<Result>(
     key: string,
     fn: (reservation: Reservation) => Result | Promise<Result>,
     options?: OperationOptions & {
-      account?: string
-      /** What the operation is about, as JSON. The same key with another value is an error. */
+      account?: Account
+      /** What the operation is about. The same key with another value is an error, so omit what changes in a retry. */
       request?: unknown
     },
   ): Promise<Result>

@@ -64,9 +64,9 @@ test('once: the function learns that it has lost its reservation', { timeout }, 
   await client.once('lost', async ({ token, signal }) => {
     await client.release('lost', token) // like an operator
     const { token: other } = await client.reserve('lost', { fingerprint: 'other' })
-    await new Promise(resolve => { signal.onabort = resolve })
+    if (!signal.aborted) await new Promise(resolve => { signal.onabort = resolve })
     await client.release('lost', other)
-  }, { lease: '300ms' })
+  }, { lease: '2s' })
   assert.equal((await client.get('lost')).state, 'completed') // Its result is stored nevertheless.
 })
 
@@ -94,4 +94,10 @@ test('the log says at once that no node is running', { timeout }, async () => {
     idle.get('k').catch(() => resolve('the call failed without a warning'))
   })
   assert.match(await warned, /127\.0\.0\.1:1: .*ECONNREFUSED.* Start it with "onced serve"/)
+})
+
+test('a call does not wait for a timer', { timeout }, async t => {
+  const timers = t.mock.method(globalThis, 'setTimeout')
+  await assert.rejects(client.get('no-timer'), { code: 'key_not_found' })
+  assert.deepEqual(timers.mock.calls.map(call => call.arguments[1]).filter(delay => delay <= 0), [])
 })

@@ -1,18 +1,15 @@
-// Tests the middleware with Express, and with imitations of Koa, Fastify, and the package compression. The imitations
-// call the middleware and write responses like the originals, but do nothing else. Express is loaded from the directory
-// ONCED_NODE_MODULES.
+// Tests the middleware with Express, which is loaded from the directory ONCED_NODE_MODULES.
 'use strict'
 
 const assert = require('node:assert/strict')
 const fs = require('node:fs')
-const http = require('node:http')
 const os = require('node:os')
 const path = require('node:path')
-const { Readable } = require('node:stream')
 const { after, before, test } = require('node:test')
-const zlib = require('node:zlib')
 const { Client, onced } = require('../onced.cjs')
-const { charge, delayNode, header, listen, optional, readState, send, startNode } = require('./helper.cjs')
+const {
+  charge, deferred, delayNode, header, listen, optional, readState, send, sendAndLeave, startNode,
+} = require('./helper.cjs')
 
 const express = optional('express')
 const withExpress = { skip: !express && 'set ONCED_NODE_MODULES to a directory that contains express', timeout: 30_000 }
@@ -99,6 +96,7 @@ test('uploaded files are compared by content', { timeout }, async t => {
     for (const request of [upload('a', '1'), upload('a', '2'), upload('b', '2')]) {
       statuses.push((await send(url, request)).status)
     }
+    // These bodies are not valid forms, so a file that has been sent elsewhere cannot be compared.
     assert.deepEqual(statuses, parser === 'multer-s3' ? [503, 503, 503] : [200, 200, 409], parser)
   }
   assert.match(errors[0], /use onced\(\) before the upload/)
@@ -174,153 +172,14 @@ test('Express: the handler does not run if a timeout has already responded', wit
 
 test('Express: sendFile continues after the client has disconnected', withExpress, async t => {
   const app = express()
-  app.post('/charge', protect(), (req, res) => req.socket.on('close', () => res.sendFile(__filename)))
-  const { url } = await listen(app, t)
-  const request = http.request(url + '/charge', { method: 'POST', headers: { 'Idempotency-Key': 'left' } })
-  request.on('error', () => {}).end()
-  while (await stateOf('left') !== 'in_progress');
-  request.destroy()
+  const started = deferred()
+  app.post('/charge', protect(), (req, res) => started.resolve(res))
+  const service = await listen(app, t)
+  const { url } = service
+  await sendAndLeave(service, { headers: [['Idempotency-Key', 'left']] }, started)
+  const res = await started
+  res.sendFile(__filename)
   while (await stateOf('left') === 'in_progress');
   const retry = await send(url, { headers: [['Idempotency-Key', 'left']] })
   assert.deepEqual([retry.status, header(retry, 'Idempotency-Replayed')], [200, 'true'])
-})
-
-/** Compresses responses by replacing the methods of res, like the package compression. */
-function compression(req, res, next) {
-  const { writeHead, write, end } = res
-  let gzip
-  res.writeHead = (...args) => {
-    if (!gzip) {
-      gzip = zlib.createGzip()
-      gzip.on('data', chunk => write.call(res, chunk)).on('end', () => end.call(res))
-      res.setHeader('Content-Encoding', 'gzip')
-      res.removeHeader('Content-Length')
-    }
-    return writeHead.apply(res, args)
-  }
-  const start = () => res._header || res._implicitHeader()
-  res.write = (...args) => { start(); return gzip.write(...args) }
-  res.end = chunk => { start(); gzip.end(chunk) }
-  next()
-}
-
-test('compression before and after onced()', { timeout }, async t => {
-  const middleware = protect()
-  const handler = (req, res) => Readable.from(['charged ', 'once']).pipe(res)
-  const orders = {
-    '/before': (req, res) => compression(req, res, () => middleware(req, res, () => handler(req, res))),
-    '/after': (req, res) => middleware(req, res, () => compression(req, res, () => handler(req, res))),
-  }
-  const { url } = await listen((req, res) => orders[req.url](req, res), t)
-  for (const path of Object.keys(orders)) {
-    for (const replayed of ['false', 'true']) {
-      const response = await send(url, { ...charge(path), path })
-      assert.equal(header(response, 'Content-Encoding'), 'gzip')
-      assert.equal(header(response, 'Idempotency-Replayed'), replayed)
-      assert.equal(String(zlib.gunzipSync(response.body)), 'charged once')
-    }
-  }
-})
-
-/** Runs Koa middleware, and then writes ctx.body. */
-function koa(...middleware) {
-  return async (req, res) => {
-    res.statusCode = 404
-    const ctx = { req, res, request: { req }, set: (name, value) => res.headersSent || res.setHeader(name, value) }
-    const dispatch = async i => middleware[i]?.(ctx, () => dispatch(i + 1))
-    try {
-      await dispatch(0)
-      if (res.writableEnded) return
-      res.statusCode = ctx.status ?? 200
-      if (ctx.body.pipe) return ctx.body.pipe(res)
-      res.end(ctx.body)
-    } catch (error) {
-      if (res.headersSent) return
-      for (const name of res.getHeaderNames()) res.removeHeader(name)
-      for (const [name, value] of Object.entries(error.headers ?? {})) res.setHeader(name, value)
-      res.statusCode = 500
-      res.end('Internal Server Error')
-    }
-  }
-}
-
-test('Koa', { timeout }, async t => {
-  let runs = 0
-  const parser = async (ctx, next) => {
-    ctx.request.body = JSON.parse(Buffer.concat(await ctx.req.toArray()))
-    await next()
-  }
-  const timing = async (ctx, next) => {
-    await next()
-    ctx.set('X-Response-Time', '1ms')
-  }
-  const handler = async ctx => {
-    runs++
-    if (ctx.onced.key === 'koa-throws') throw new Error('declined')
-    const headers = { 'Onced-Outcome': 'not-executed' }
-    if (ctx.onced.key === 'koa-free') throw Object.assign(new Error('no card'), { headers })
-    ctx.status = 201
-    const text = JSON.stringify(ctx.request.body)
-    ctx.body = ctx.onced.key === 'koa-stream' ? Readable.from([text]) : text
-  }
-  for (const order of [[timing, parser, protect(), handler], [timing, protect(), parser, handler]]) {
-    const { url } = await listen(koa(...order), t)
-    for (const key of ['koa', 'koa-stream']) {
-      const response = await send(url, charge(key))
-      assert.deepEqual([response.status, String(response.body)], [201, '{"amount":1}'])
-    }
-    assert.equal((await send(url, charge('koa', '{"amount":2}'))).status, 409)
-    assert.equal((await send(url, charge('koa-free'))).status, 500)
-    assert.equal(await stateOf('koa-free'), 'key_not_found')
-  }
-  const { url } = await listen(koa(protect(), handler), t)
-  assert.equal((await send(url, charge('koa-throws'))).status, 500)
-  assert.equal(await stateOf('koa-throws'), 'unknown')
-  assert.equal(runs, 5)
-})
-
-/** Parses the body, runs one preHandler hook, and sends the result of the handler, like Fastify. */
-function fastify(hook, handler) {
-  return async (req, res) => {
-    const headers = { 'x-cors': '1' } // Fastify keeps headers until it sends the response.
-    const request = { raw: req, body: JSON.parse(Buffer.concat(await req.toArray())), routeOptions: { url: '/charge' } }
-    const reply = { raw: res, getHeaders: () => ({ ...res.getHeaders(), ...headers }) }
-    const result = hook(request, reply, async error => {
-      assert.ok(!error && !res.writableEnded)
-      const payload = await handler(request, reply).catch(error => {
-        res.statusCode = 500
-        return error.message
-      })
-      if (payload.pipe) {
-        for (const [name, value] of Object.entries(headers)) res.setHeader(name, value)
-        return payload.pipe(res)
-      }
-      headers['content-length'] = String(Buffer.byteLength(payload))
-      res.writeHead(res.statusCode, headers)
-      res.write(payload)
-      res.end(null, null, null)
-    })
-    assert.equal(result, undefined) // Fastify would call the next hook again after a promise.
-  }
-}
-
-test('Fastify', { timeout }, async t => {
-  let runs = 0
-  const { url } = await listen(fastify(protect(), async request => {
-    runs++
-    if (request.onced.key === 'fastify-throws') throw new Error('declined')
-    return request.onced.key === 'fastify-stream' ? Readable.from(['ok']) : JSON.stringify(request.body)
-  }), t)
-  for (const key of ['fastify', 'fastify-stream']) {
-    for (const replayed of ['false', 'true']) {
-      const response = await send(url, charge(key))
-      assert.deepEqual([response.status, header(response, 'X-Cors')], [200, '1'])
-      assert.equal(header(response, 'Idempotency-Replayed'), replayed)
-    }
-  }
-  assert.equal((await send(url, charge('fastify', '{"amount":2}'))).status, 409)
-  assert.equal(String((await send(url, charge('fastify-throws'))).body), 'declined')
-  assert.equal(await stateOf('fastify-throws'), 'unknown')
-  assert.equal(runs, 3)
-  assert.equal((await client.get('fastify')).route, 'POST /charge')
 })

@@ -2,14 +2,18 @@
 'use strict'
 
 const { spawn } = require('node:child_process')
+const { once } = require('node:events')
 const fs = require('node:fs')
 const http = require('node:http')
 const os = require('node:os')
 const path = require('node:path')
 
-/** Starts an HTTP server on a free port. It is closed at the end of the test t, if there is one. */
+/**
+ * Starts an HTTP server on a free port. It is closed at the end of the test t, if there is one, which waits until its
+ * operations are recorded.
+ */
 async function listen(listener, t) {
-  const server = http.createServer(listener)
+  const server = listener instanceof http.Server ? listener : http.createServer(listener)
   await new Promise(resolve => server.listen(0, '127.0.0.1', resolve))
   const close = () => new Promise(resolve => {
     server.close(resolve)
@@ -49,7 +53,9 @@ async function startNode() {
   const options = ['--no-auth', '--data-dir', directory, '--http-addr', free, '--cluster-addr', free]
   const child = spawn(binary, ['serve', ...options])
   const ended = new Promise(resolve => child.on('close', resolve))
+  const proxies = []
   const stop = async () => {
+    await Promise.all(proxies.map(proxy => proxy.close()))
     child.kill()
     await ended
     fs.rmSync(directory, { recursive: true })
@@ -59,21 +65,23 @@ async function startNode() {
     child.on('error', reject).on('close', code => reject(new Error(`onced exited with code ${code}: ${log}`)))
     child.stderr.on('data', text => {
       log += text
-      if (log.includes('msg=ready')) resolve({ url: /api=(\S+)/.exec(log)[1], stop })
+      if (log.includes('msg=ready')) resolve({ url: /api=(\S+)/.exec(log)[1], stop, proxies })
     })
   })
 }
 
 /**
  * Starts a proxy before a node. It delays the first call with this name until proceed is called: a reserve after the
- * node has processed it, and any other call before that.
+ * node has processed it, and any other call before that. The proxy stays until the node stops: a middleware that
+ * lost it before a call's response would repeat the call for five minutes, and keep the process alive.
  */
 async function delayNode(t, node, name) {
   let notify, proceed
   const delayed = new Promise(resolve => { notify = resolve })
   const permission = new Promise(resolve => { proceed = resolve })
   let count = 0
-  const { url } = await listen(async (req, res) => {
+  t.after(() => proceed())
+  const proxy = await listen(async (req, res) => {
     const isDelayed = req.url.endsWith(name) && count++ === 0
     const wait = () => {
       notify()
@@ -85,8 +93,9 @@ async function delayNode(t, node, name) {
       res.writeHead(response.statusCode, response.headers)
       response.pipe(res)
     }))
-  }, t)
-  return { url, delayed, proceed }
+  })
+  node.proxies.push(proxy)
+  return { url: proxy.url, delayed, proceed }
 }
 
 /** Returns a charge with an idempotency key, for send. */
@@ -106,7 +115,48 @@ async function readState(client, key) {
 /** Returns a package from ONCED_NODE_MODULES, or undefined. */
 function optional(name) {
   const directory = process.env.ONCED_NODE_MODULES
-  if (directory && fs.existsSync(path.join(directory, name))) return require(path.join(directory, name))
+  if (directory) return require(require.resolve(name, { paths: [path.dirname(directory)] }))
 }
 
-module.exports = { charge, delayNode, header, listen, optional, readState, send, startNode }
+/** The options of a test that needs packages. */
+const withPackages = {
+  skip: !process.env.ONCED_NODE_MODULES && 'needs the ONCED_NODE_MODULES that scripts/test sets', timeout: 60_000,
+}
+
+/** Whether Fastify and Nest support this version of Node.js. */
+const isRecentNode = parseInt(process.versions.node) >= 20
+
+/** Returns a promise with its function resolve. */
+function deferred() {
+  let resolve
+  const promise = new Promise(settle => { resolve = settle })
+  return Object.assign(promise, { resolve })
+}
+
+/**
+ * Sends a request, and disconnects when started resolves. Returns when the server has noticed that. how is the method
+ * of the socket that disconnects.
+ */
+async function sendAndLeave({ url, server }, { path = '/charge', headers, body }, started, how = 'destroy') {
+  const connected = once(server, 'connection')
+  const request = http.request(url + path, { method: 'POST', agent: false, headers: Object.fromEntries(headers) })
+  request.on('error', () => {}).on('response', response => response.on('error', () => {})).end(body)
+  const [socket] = await connected
+  const closed = new Promise(resolve => socket.on('close', resolve))
+  await started
+  request.socket[how]()
+  await closed
+}
+
+/** Waits until a key is no longer in progress, and returns its state. */
+async function finalState(client, key) {
+  for (;;) {
+    const state = await readState(client, key)
+    if (state !== 'in_progress') return state
+  }
+}
+
+module.exports = {
+  charge, deferred, delayNode, finalState, header, isRecentNode, listen, optional, readState, send, sendAndLeave,
+  startNode, withPackages,
+}

@@ -9,9 +9,10 @@ const http2 = require('node:http2')
 const net = require('node:net')
 const { Readable, pipeline } = require('node:stream')
 const { after, before, test } = require('node:test')
+const { setTimeout: sleep } = require('node:timers/promises')
 const zlib = require('node:zlib')
 const { Client, onced } = require('../onced.cjs')
-const { charge, delayNode, header, listen, readState, send, startNode } = require('./helper.cjs')
+const { charge, deferred, delayNode, header, listen, readState, send, sendAndLeave, startNode } = require('./helper.cjs')
 
 const timeout = 30_000
 const log = { warn() {}, error() {} }
@@ -97,7 +98,7 @@ test('responses are replayed byte for byte', { timeout }, async t => {
   const finished = []
   const { url } = await serve(t, (req, res) => handlers[req.onced.key](res))
   for (const name of Object.keys(handlers)) {
-    const response = await sendTwice(url, charge(`"${name}"`))
+    const response = await sendTwice(url, charge(`"${name}"`, undefined, { 'Accept-Encoding': 'gzip' }))
     if (name === 'write and end') assert.equal(response.body.toString('latin1'), 'é' + bytes.toString('latin1') + 'hi')
     if (name === 'a buffer that is reused') assert.equal(String(response.body), 'abc')
   }
@@ -169,10 +170,15 @@ test('the handler decides what happens to the key', { timeout }, async t => {
 })
 
 test('the lease is renewed while the handler runs', { timeout }, async t => {
-  const { url } = await serve(t, (req, res) => setTimeout(() => res.end('done'), 1000), { lease: '300ms' })
+  const started = deferred()
+  const { url } = await serve(t, (req, res) => started.resolve(res), { lease: '2s' })
   const first = send(url, charge('slow'))
-  await new Promise(resolve => setTimeout(resolve, 700))
+  const res = await started
+  const leaseEnd = async () => Date.parse((await client.get('slow')).lease_expires_at)
+  const firstEnd = await leaseEnd()
+  while (await leaseEnd() <= firstEnd + 2000) await sleep(50) // The cluster's time is then after the first lease.
   assert.equal(JSON.parse((await send(url, charge('slow'))).body).code, 'request_in_progress')
+  res.end('done')
   assert.equal(String((await first).body), 'done')
 })
 
@@ -195,15 +201,16 @@ test('the handler continues when the client disconnects', { timeout }, async t =
   }
   const closed = []
   const middleware = protect()
-  const { url } = await listen((req, res) => {
+  let started
+  const service = await listen((req, res) => {
     res.on('close', () => closed.push(req.headers['idempotency-key']))
-    middleware(req, res, () => req.socket.on('close', () => handlers[req.onced.key](res)))
+    middleware(req, res, () => started.resolve(res))
   }, t)
+  const { url } = service
   for (const key of Object.keys(handlers)) {
-    const request = http.request(url, { method: 'POST', headers: { 'Idempotency-Key': key } }).on('error', () => {})
-    request.end()
-    while (await stateOf(key) !== 'in_progress');
-    request.destroy()
+    started = deferred()
+    await sendAndLeave(service, { headers: [['Idempotency-Key', key]], path: '/' }, started)
+    handlers[key](await started)
     while (await stateOf(key) === 'in_progress');
     const retry = await send(url, { headers: [['Idempotency-Key', key]], path: '/' })
     if (key === 'gone-large') assert.equal(JSON.parse(retry.body).code, 'response_not_kept')
@@ -233,17 +240,17 @@ test('the outcome is unknown if the handler cannot complete its response', { tim
     throw new Error('failed')
   }
   const middleware = protect()
-  const { url } = await listen((req, res) => middleware(req, res, () => {
+  const started = deferred()
+  const service = await listen((req, res) => middleware(req, res, () => {
     const respond = () => pipeline(failing, res, () => {})
     if (req.onced.key === 'breaks') respond()
-    else req.socket.on('close', respond)
+    else started.resolve(respond)
   }), t)
-  await assert.rejects(send(url, charge('breaks')))
+  await assert.rejects(send(service.url, charge('breaks')))
   while (await stateOf('breaks') !== 'unknown');
-  const request = http.request(url, { method: 'POST', headers: { 'Idempotency-Key': 'gone-breaks' } })
-  request.on('error', () => {}).end()
-  while (await stateOf('gone-breaks') !== 'in_progress');
-  request.destroy()
+  await sendAndLeave(service, charge('gone-breaks'), started)
+  const respond = await started
+  respond()
   while (await stateOf('gone-breaks') !== 'unknown');
 })
 
@@ -350,4 +357,119 @@ test('HTTP/2', { timeout }, async t => {
     assert.deepEqual([headers[':status'], headers['idempotency-replayed']], [201, replayed])
     assert.equal(Buffer.concat(await request.toArray()).toString(), 'ab')
   }
+})
+
+test('HTTP/2: the handler continues when the client cancels its stream', { timeout }, async t => {
+  const middleware = protect()
+  const [started, closed] = [deferred(), deferred()]
+  const server = http2.createServer((req, res) => {
+    req.stream.on('close', closed.resolve)
+    middleware(req, res, () => {
+      const body = new Readable({ read() {} })
+      body.pipe(res)
+      started.resolve(body)
+    })
+  })
+  await new Promise(resolve => server.listen(0, '127.0.0.1', resolve))
+  const session = http2.connect(`http://127.0.0.1:${server.address().port}`)
+  const request = session.request({ ':method': 'POST', ':path': '/charge', 'idempotency-key': 'h2-gone' })
+  t.after(() => { session.destroy(); server.close() })
+  request.end('b')
+  const body = await started
+  request.close(http2.constants.NGHTTP2_CANCEL)
+  await closed
+  body.push('done')
+  body.push(null)
+  session.close()
+  await new Promise(resolve => server.close(resolve))
+  assert.equal((await client.get('h2-gone')).response?.body, 'done')
+})
+
+test('the handler can read the body after the client has disconnected', { timeout }, async t => {
+  const started = deferred()
+  const service = await serve(t, (req, res) => started.resolve({ req, res }))
+  await sendAndLeave(service, charge('unread'), started)
+  const { req, res } = await started
+  res.end(Buffer.concat(await req.toArray()))
+  await service.close()
+  assert.equal((await client.get('unread')).response.body, '{"amount":1}')
+})
+
+test('an event stream that begins after a disconnect is told about it', { timeout }, async t => {
+  const started = deferred()
+  const service = await serve(t, (req, res) => started.resolve(res))
+  await sendAndLeave(service, charge('late-events'), started)
+  const res = await started
+  await once(res.writeHead(200, { 'Content-Type': 'text/event-stream' }), 'close')
+  await service.close()
+  assert.equal(await stateOf('late-events'), 'unknown')
+})
+
+test('a value that cannot identify an account is an error', { timeout }, async t => {
+  const errors = []
+  const values = [
+    [{ id: 1 }, /an object whose text is "\[object Object\]"/], [`${{}}`, /\[object Object\]/], [() => 1, /a function/],
+    [true, /is true/], [NaN, /is NaN/], [Symbol('a'), /a symbol/], [Object.create(null), /an object/],
+    [[{ id: 1 }], /an array with an object/], [[], /no items/], [new Map(), /object Map/], [new Error('x'), /an error/],
+  ]
+  const { url } = await serve(t, (req, res) => res.end('ran'), {
+    account: req => values[req.headers.index][0], log: { warn() {}, error: (text, error) => errors.push(error.message) },
+  })
+  for (const [index, [account, message]] of [...values, [Promise.resolve('ann'), /a promise/]].entries()) {
+    await assert.rejects(client.once('bad-account', () => assert.fail('the function runs'), { account }), message)
+    await assert.rejects(client.reserve('bad-account', { account }), message)
+    await assert.rejects(client.get('bad-account', { account }), message)
+    if (index === values.length) break // The middleware awaits promises.
+    assert.equal((await send(url, charge('bad-account', '{}', { index }))).status, 503)
+    assert.match(errors.pop(), message)
+  }
+})
+
+test('accounts keep their spelling', { timeout }, async t => {
+  class ObjectId {
+    toString = () => '65f1c0ffee'
+  }
+  const accounts = { ann: 'ann', 42: 42, '9007199254740993': 9007199254740993n, '65f1c0ffee': new ObjectId(), 'a,1': ['a', 1] }
+  const { url } = await serve(t, (req, res) => res.end(req.headers.name), { account: req => accounts[req.headers.name] })
+  for (const name of Object.keys(accounts)) {
+    await send(url, charge('spelling', '{}', { name }))
+    assert.equal((await client.get('spelling', { account: name })).response.body, name)
+  }
+})
+
+test('requests whose URL is rewritten are compared as they were sent', { timeout }, async t => {
+  const middleware = protect()
+  const { url } = await listen((req, res) => {
+    req.url = '/json'
+    middleware(req, res, () => res.end())
+  }, t)
+  const statuses = []
+  for (const path of ['/charges/json', '/refunds/json', '/json', '/charges/json']) {
+    statuses.push((await send(url, { ...charge('rewritten'), path })).status)
+  }
+  assert.deepEqual(statuses, [200, 409, 409, 200])
+  assert.equal((await client.get('rewritten')).request, 'POST /charges/json')
+})
+
+test('a replay is decompressed unless the retry accepts its coding', { timeout }, async t => {
+  const bodies = {
+    gzip: zlib.gzipSync('charged'), br: zlib.brotliCompressSync('charged'), deflate: zlib.deflateSync('charged'),
+    'deflate, gzip': zlib.gzipSync(zlib.deflateSync('charged')),
+  }
+  if (zlib.zstdCompressSync) bodies.zstd = zlib.zstdCompressSync('charged')
+  const { url } = await serve(t, (req, res) => res.setHeader('Content-Encoding', req.onced.key).end(bodies[req.onced.key]))
+  const retry = async (coding, accept) => {
+    const response = await send(url, charge(`"${coding}"`, '{}', accept ? { 'Accept-Encoding': accept } : {}))
+    return [header(response, 'Content-Encoding'), response.body]
+  }
+  for (const [coding, body] of Object.entries(bodies)) {
+    for (const accept of [coding, '*', `${coding.toUpperCase()};q=0.5`]) assert.deepEqual(await retry(coding, accept), [coding, body])
+    for (const accept of [undefined, 'identity', 'compress', `*, ${coding};q=0`]) {
+      assert.deepEqual(await retry(coding, accept), [undefined, Buffer.from('charged')])
+    }
+  }
+  // Decompression stops at a limit. Such a body is sent as it is.
+  bodies['x-gzip'] = Buffer.concat(Array(65).fill(zlib.gzipSync(Buffer.alloc(1 << 20))))
+  await retry('x-gzip')
+  assert.deepEqual(await retry('x-gzip'), ['x-gzip', bodies['x-gzip']])
 })

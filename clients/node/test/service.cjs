@@ -15,12 +15,17 @@ const [protect, protectQuick] = [load(), load()]
 const select = req => req.headers['idempotency-key'] === 'quick' ? protectQuick : protect
 const server = http.createServer((req, res) => select(req)(req, res, () => {
   if (req.onced.key.startsWith('quick')) return res.end()
+  if (req.onced.key.startsWith('signal')) { // The signal arrives just before the last operation ends.
+    res.on('finish', () => process.kill(process.pid, 'SIGTERM'))
+    return res.end()
+  }
   process.on('message', message => {
     if (message === 'finish') res.end('charged')
     if (message === 'throw') throw new Error('failed')
     if (message === 'exit') process.exit(7)
   })
   process.send('started')
+  if (req.onced.key === 'throws') throw new Error('failed')
 }))
 server.listen(0, '127.0.0.1', () => process.send(`http://127.0.0.1:${server.address().port}`))
 
@@ -29,3 +34,10 @@ const action = {
   exit: () => process.exit(7),
 }[process.env.ON_SIGTERM]
 if (action) process.once('SIGTERM', action)
+
+// Like the package signal-exit, this listener ends the process only if it is the only one.
+process.on('message', message => {
+  if (message !== 'listen') return
+  process.on('SIGTERM', () => process.listenerCount('SIGTERM') === 1 && process.exit(8))
+  process.send('listening')
+})

@@ -7,8 +7,10 @@ const { once } = require('node:events')
 const net = require('node:net')
 const path = require('node:path')
 const { after, before, test } = require('node:test')
-const { Client } = require('../onced.cjs')
-const { charge, delayNode, readState, send, startNode } = require('./helper.cjs')
+const { Client, onced } = require('../onced.cjs')
+const {
+  charge, deferred, delayNode, finalState, listen, readState, send, sendAndLeave, startNode,
+} = require('./helper.cjs')
 
 const timeout = 30_000
 let node, client
@@ -47,6 +49,63 @@ test('a signal ends the process after the running charge', { timeout }, async t 
     assert.deepEqual(await exited, [null, signal])
     assert.equal(await stateOf(signal), 'completed')
   }
+})
+
+test('a signal is not lost when it arrives as the last operation ends', { timeout }, async t => {
+  const { url, exited } = await startService(t, {})
+  assert.equal((await send(url, charge('signal-at-end'))).status, 200)
+  assert.deepEqual(await exited, [null, 'SIGTERM'])
+})
+
+test('every signal under traffic ends the process', { timeout: 120_000 }, async t => {
+  const stopOne = async round => {
+    const { service, url, exited } = await startService(t, {})
+    const keys = []
+    const sendAll = async sender => {
+      for (let i = 0; ; i++) {
+        const key = `quick-${round}-${sender}-${i}`
+        keys.push(key)
+        if (!await send(url, charge(key)).catch(() => false)) return
+        if (sender === 0 && i === round % 3) setTimeout(() => service.kill(), round % 5)
+      }
+    }
+    await Promise.all([0, 1].map(sendAll))
+    assert.deepEqual(await exited, [null, 'SIGTERM'])
+    for (const key of keys) assert.match(await stateOf(key), /completed|key_not_found/)
+  }
+  for (let round = 0; round < 40; round += 4) await Promise.all([0, 1, 2, 3].map(i => stopOne(round + i)))
+})
+
+test('a listener that is added after the first charge handles the signal', { timeout }, async t => {
+  const { service, url, exited } = await startService(t, {})
+  await send(url, charge('quick-before-listener'))
+  service.send('listen')
+  await once(service, 'message')
+  service.kill()
+  assert.deepEqual(await exited, [8, null])
+})
+
+test('server.close waits for a charge without a client, but only for its timeout', { timeout }, async t => {
+  const started = deferred()
+  const middleware = onced({ nodes: node.url, timeout: '300ms', log: { warn() {}, error() {} } })
+  const service = await listen((req, res) => middleware(req, res, started.resolve), t)
+  await sendAndLeave(service, charge('never'), started)
+  await new Promise(resolve => service.server.close(resolve))
+  assert.equal(await finalState(client, 'never'), 'unknown')
+})
+
+test('server.close waits until an outcome is recorded', { timeout }, async t => {
+  const { url: nodes, delayed, proceed } = await delayNode(t, node, 'complete')
+  const middleware = onced({ nodes })
+  const service = await listen((req, res) => middleware(req, res, () => res.end()), t)
+  await sendAndLeave(service, charge('recording'), delayed)
+  let isClosed = false
+  const closed = service.close().then(() => { isClosed = true })
+  assert.equal(await stateOf('recording'), 'in_progress')
+  assert.equal(isClosed, false)
+  proceed()
+  await closed
+  assert.equal(await stateOf('recording'), 'completed')
 })
 
 test('a second signal ends the process immediately, and the outcome is unknown', { timeout }, async t => {

@@ -166,7 +166,7 @@ async function cluster(t, accepted, replies, down = 0) {
   const reply = async (req, res) => {
     const chunks = []
     for await (const chunk of req) chunks.push(chunk)
-    if (req.method !== 'POST') return res.end('{}') // a health check
+    if (req.method !== 'POST') return res.end('{"key":"k"}') // a health check, or a record without a tag
     const [, , , key, name] = req.url.split('?')[0].split('/')
     const call = { key: decodeURIComponent(key), name, tenant: req.headers['onced-tenant'], body: JSON.parse(Buffer.concat(chunks)) }
     calls.push(call)

@@ -26,7 +26,10 @@ async function start() {
   const app = require('fastify')({ logger: { level: 'error' } })
   await app.register(require('@fastify/compress'))
   await app.register(require('@fastify/jwt'), { secret })
-  await app.register(require('@fastify/multipart'), { attachFieldsToBody: 'keyValues' })
+  // With this plugin, the released client refuses every request.
+  if (process.env.OLD_CLIENT !== '1') {
+    await app.register(require('@fastify/multipart'), { attachFieldsToBody: 'keyValues' })
+  }
   const options = () => ({ schema, onRequest: authenticate, preHandler: once })
   app.get('/ready', async () => '')
   app.post('/json', options(), handler)

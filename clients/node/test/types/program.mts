@@ -1,0 +1,38 @@
+// A program that uses the published types. types.test.cjs compiles it.
+import { createServer } from 'node:http'
+import express, { type Request } from 'express'
+import Fastify, { type FastifyRequest } from 'fastify'
+import Koa, { type Context } from 'koa'
+import { Client, NotExecuted, OncedError, onced, type Reservation } from 'onced'
+import { OnceError, fetchOnce } from 'onced/fetch-once'
+
+express().post('/charge', onced({ account: (req: Request) => req.get('X-Account'), lease: '10s' }), (req, res) => {
+  const reservation: Reservation | undefined = req.onced
+  res.status(201).json({ key: reservation?.key })
+})
+
+const preHandler = onced<FastifyRequest>({ account: async request => request.id })
+Fastify().addHook('onRequest', onced()).post('/charge', { preHandler }, async request => request.body)
+
+new Koa().use(onced<Context>({ account: ctx => BigInt(ctx.get('X-Account')) }))
+
+const protect = onced({ optional: true })
+createServer((req, res) => protect(req, res, () => res.end(req.onced?.key)))
+
+// @ts-expect-error: The option has two values.
+onced({ onLapse: 'rerun' })
+// @ts-expect-error: A boolean cannot identify an account.
+onced({ account: () => true })
+// @ts-expect-error: The promise must be awaited.
+await new Client().get('order-42', { account: Promise.resolve('ann') })
+
+try {
+  const { paidAt } = await new Client().once('order-42', ({ signal }) => {
+    if (signal.aborted) throw new NotExecuted('the reservation is lost')
+    return { paidAt: new Date() }
+  }, { account: 42, request: { amount: 1299n } })
+  const response: Response = await fetchOnce('http://127.0.0.1:3000/charge', { method: 'POST', key: paidAt.toISOString() })
+  console.log(response.status)
+} catch (error) {
+  if (error instanceof OncedError || error instanceof OnceError) console.log(error.retry satisfies string)
+}
