@@ -612,6 +612,7 @@ class HeldResponse {
  */
 function hideDisconnect(req, res, isHidden) {
   const { socket, destroy, stream: connection = socket } = req // In HTTP/2, each request has its own stream.
+  if (!connection?.rawListeners) return () => {} // Tools that call an application directly have no connection.
   const { emit } = connection
   const postponed = []
   const events = ['close', 'error']
@@ -663,7 +664,7 @@ function hideDisconnect(req, res, isHidden) {
 /** @type {WeakMap<http.IncomingMessage, Watch>} */
 const watches = new WeakMap()
 
-/** @type {WeakSet<object>} the objects that are already wrapped, and the wrappers */
+/** @type {WeakSet<object>} the objects that are already wrapped */
 const wrapped = new WeakSet()
 
 /**
@@ -709,11 +710,6 @@ class Watch {
     }
   }
 
-  /** @returns {boolean} whether an error has been thrown */
-  get hasFailed() {
-    return this.#errors.size > 0
-  }
-
   /** Notes that the route's handler is called. Its response is the result, even if an earlier error was ignored. */
   start() {
     this.hasStarted = this.#mayStore = true
@@ -725,14 +721,24 @@ class Watch {
    * @param {() => boolean} [precedesHandler] reports whether that place is certainly not the route's handler
    */
   fail(error, precedesHandler = () => false) {
-    if (this.#held.isComplete || this.#errors.has(error)) return
-    this.#errors.add(error)
+    if (this.#held.isComplete) return
     const { res, reply } = this.#call
     this.#report = (reply ?? res).getHeader('onced-outcome')
+    if (this.#errors.has(error)) return
+    this.#errors.add(error)
     this.#isCutOff ||= this.#held.status > 0
     const isRefusal = !this.hasStarted && isRefusalError(error) && precedesHandler()
     this.mayFree &&= isRefusal
     this.#mayStore &&= isRefusal || isHTTPError(error)
+  }
+
+  /**
+   * Notes an error that an error handler passes on. If it replaces an earlier one, it means the same.
+   * @param {unknown} error
+   */
+  passOn(error) {
+    if (this.#errors.size > 0) this.#errors.add(error)
+    this.fail(error)
   }
 
   /**
@@ -743,10 +749,9 @@ class Watch {
    */
   outcome(status, report = this.#report) {
     const outcome = outcomeOf(status, report)
-    if (report !== undefined) return outcome
     // An error handler that responds with 402 has recognized a declined payment. That is a result, and frees nothing.
     const isTrusted = outcome === 'executed' ? this.#mayStore || status === 402 : this.mayFree
-    return isTrusted && !this.#isCutOff ? outcome : 'unknown'
+    return report !== undefined || isTrusted && !this.#isCutOff ? outcome : 'unknown'
   }
 }
 
@@ -794,8 +799,12 @@ function watchExpress(req) {
     return handleRequest.call(this, req, res, watch && this.handle.length < 4 ? enterLayer(this, req, watch, next) : next)
   }
   layer[names[1]] = function (error, req, res, next) { // also gets the errors of res.render and res.sendFile
-    watches.get(req)?.fail(error)
-    return handleError.call(this, error, req, res, next)
+    const watch = watches.get(req)
+    watch?.fail(error)
+    return handleError.call(this, error, req, res, !watch ? next : other => {
+      if (other) watch.passOn(other)
+      return next(other)
+    })
   }
 }
 
@@ -932,8 +941,8 @@ function watchFastify({ request, reply }, watch) {
       if (isError) reply[isError] = false
       return reply
     }
-    if (isThrown) watch.fail(payload, () => Boolean(route))
-    else if (isHandlingError && !watch.hasFailed) watch.fail() // in a stream or a hook of the response
+    if (isHandlingError) watch.passOn(payload) // This is the only sign of an error in a stream or a hook of the response.
+    else if (isThrown) watch.fail(payload, () => Boolean(route))
     isSending = !isThrown
     try {
       return send.call(reply, payload)
@@ -960,22 +969,36 @@ async function runKoa({ request: ctx, req, res, next, middleware }, watch, held)
   ctx.onerror = error => {
     if (error === undefined || error === null) return
     if (error === (req.stream ?? req.socket)?.errored) return ctx.app.emit('error', error, ctx) // The handler continues.
-    watch.fail(error)
+    watch.passOn(error)
     return onerror.call(ctx, error)
   }
 
-  const steps = ctx.matched?.findLast(({ stack }) => stack.includes(middleware))?.stack.slice() ?? []
   watchKoaSteps(ctx.app.middleware, koaPrecedesRoute)
   let router = watchKoaRouter(ctx.router)
   const set = value => { router = watchKoaRouter(value) } // A router sets ctx.router before it lists its functions.
   Object.defineProperty(ctx, 'router', { configurable: true, enumerable: true, get: () => router, set })
 
-  // At a router's first request, it has already listed the functions that were not wrapped yet. If the handler does
-  // not take next, nothing can follow it, so the wrapped ones can be called from here instead.
-  const rest = steps.slice(steps.indexOf(middleware) + 1)
-  const dispatch = async i => watchedKoaStep(rest[i], () => true, i === rest.length - 1)(ctx, () => dispatch(i + 1))
+  // For its first requests, a router has already listed functions that were not wrapped yet. If the handler does not
+  // take next, nothing can follow it, so the wrapped ones are called from here instead.
+  const rest = restOfKoaRoute(ctx, middleware)
+  const dispatch = i => rest[i](ctx, async () => dispatch(i + 1))
   await (rest.length > 1 && rest.at(-1).length === 1 ? dispatch(0) : next())
-  if (ctx.status < 400) watch.mayFree = false // Only an error of earlier middleware can still change the status.
+  if (ctx.status < 300) watch.mayFree = false // Only an error of earlier middleware can still change the status.
+}
+
+/**
+ * Returns the functions after the middleware in the current route, or none if its position is not certain.
+ * @param {any} ctx
+ * @param {Function} middleware
+ * @returns {Function[]}
+ */
+function restOfKoaRoute(ctx, middleware) {
+  const isMiddleware = step => (step[unwrapped] ?? step) === middleware
+  const layers = ctx.matched?.filter(({ methods }) => methods.length === 0 || methods.includes(ctx.method)) ?? []
+  const uses = [...ctx.app.middleware, ...layers.flatMap(({ stack }) => stack)].filter(isMiddleware)
+  const route = layers.find(({ stack }) => stack.some(isMiddleware))
+  const isCurrent = route?.methods.length > 0 && route.path === ctx._matchedRoute && ctx.router?.stack.includes(route)
+  return uses.length === 1 && isCurrent ? route.stack.slice(route.stack.findIndex(isMiddleware) + 1) : []
 }
 
 /**
@@ -1012,6 +1035,8 @@ function watchKoaSteps(steps, precedesHandler, isRoute = false) {
   steps.forEach((step, i) => { steps[i] = watchedKoaStep(step, precedesHandler, isRoute && i === steps.length - 1) })
 }
 
+const unwrapped = Symbol('the function that a replacement calls')
+
 /**
  * Returns a replacement for a Koa middleware. It is a proxy, because routers read the function's properties.
  * @param {Function} step
@@ -1020,27 +1045,32 @@ function watchKoaSteps(steps, precedesHandler, isRoute = false) {
  * @returns {Function}
  */
 function watchedKoaStep(step, precedesHandler, isHandler) {
-  if (wrapped.has(step)) return step
+  if (step[unwrapped]) return step
   const observe = async (watch, ctx, next) => {
     if (isHandler) watch.start()
+    let hasCaught = false
+    const rethrow = error => {
+      hasCaught = true
+      throw error
+    }
     try {
-      return await step(ctx, async () => {
-        const result = await next()
+      return await step(ctx, () => Promise.resolve(next()).then(result => {
         watch.hasStarted = true
         return result
-      })
+      }, rethrow))
     } catch (error) {
-      watch.fail(error, () => precedesHandler(ctx, proxy))
+      if (hasCaught) watch.passOn(error)
+      else watch.fail(error, () => precedesHandler(ctx, proxy))
       throw error
     }
   }
   const proxy = new Proxy(step, {
+    get: (_, name) => name === unwrapped ? step : step[name],
     apply: (_, self, args) => {
       const watch = watches.get(args[0]?.req)
       return watch ? observe(watch, ...args) : step.apply(self, args)
     },
   })
-  wrapped.add(proxy)
   return proxy
 }
 

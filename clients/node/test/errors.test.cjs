@@ -102,6 +102,16 @@ for (const name of ['express4', 'express']) {
     for (const [path, outcome] of Object.entries(want)) assert.deepEqual(await outcomeAt(service, `/${path}`), outcome, path)
   })
 
+  test(`${name}: an error that an error handler replaces keeps its meaning`, withPackages, async t => {
+    const express = optional(name)
+    const router = express.Router().use(protect())
+    router.post('/login', optional('express-jwt').expressjwt({ secret: 's', algorithms: ['HS256'] }), succeed)
+    router.post('/charge', fail(new Error('failed')))
+    router.use((error, req, res, next) => next(req.path === '/login' ? foreign(401) : optional('http-errors')(404)))
+    const service = await listen(express().set('env', 'test').use(router), t)
+    assert.deepEqual([await outcomeAt(service, '/login'), await outcomeAt(service)], [freed(401), unknown])
+  })
+
   test(`${name}: an error after the response does not spoil it, with compression after onced`, withPackages, async t => {
     const app = optional(name)().set('env', 'test')
     app.post('/charge', protect(), optional('compression')({ threshold: 0 }), (req, res) => {
@@ -138,6 +148,19 @@ test('Koa: errors that change on their way', withPackages, async t => {
   router.post('/headers', protect(), fail(Object.assign(new Error('no card'), { headers })))
   const service = await listen(newKoa().use(router.routes()).callback(), t)
   const want = { converted: unknown, decorated: unknown, afterwards: unknown, earlier: unknown, headers: freed(500) }
+  for (const [path, outcome] of Object.entries(want)) assert.deepEqual(await outcomeAt(service, `/${path}`), outcome, path)
+})
+
+test('Koa: routes that share the middleware and a path keep their own functions', withPackages, async t => {
+  const middleware = protect()
+  const router = new (optional('@koa/router').Router)()
+  const [pass, login] = [(ctx, next) => next(), ctx => ctx.throw(401)]
+  const respond = status => ctx => { ctx.status = status }
+  router.post('/methods', middleware, pass, respond(201)).put('/methods', middleware, pass, respond(202))
+  router.use('/twice', middleware, login).post('/twice', middleware, pass, respond(201))
+  router.post('/moved', middleware, pass, respond(307))
+  const service = await listen(newKoa().use(router.routes()).callback(), t)
+  const want = { methods: stored(201), twice: freed(401), moved: freed(307) }
   for (const [path, outcome] of Object.entries(want)) assert.deepEqual(await outcomeAt(service, `/${path}`), outcome, path)
 })
 

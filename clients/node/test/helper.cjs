@@ -92,7 +92,7 @@ async function delayNode(t, node, name) {
       if (isDelayed && name === 'reserve') await wait()
       res.writeHead(response.statusCode, response.headers)
       response.pipe(res)
-    }))
+    }).on('error', () => res.destroy()))
   })
   node.proxies.push(proxy)
   return { url: proxy.url, delayed, proceed }

@@ -251,6 +251,14 @@ if (isRecentNode) {
     assert.deepEqual([runs, (await client.get('/json')).route], [2, 'POST /:kind'])
   })
 
+  test('Fastify: inject', withPackages, async () => {
+    const app = optional('fastify')().post('/', { preHandler: protect() }, async ({ body }) => body)
+    for (const replayed of ['false', 'true']) {
+      const { headers, body } = await app.inject({ method: 'POST', url: '/', headers: { 'Idempotency-Key': 'inject' }, body: [1] })
+      assert.deepEqual([headers['idempotency-replayed'], body], [replayed, '[1]'])
+    }
+  })
+
   test('Fastify: uploads and JSON with @fastify/multipart', withPackages, async t => {
     const sizeOfParts = async request => {
       let size

@@ -42,7 +42,7 @@ const rules = [
   ['the handler overrides the status', 'responses', 'if (report !== undefined) return', 'if (false) return'],
   ['an unknown outcome must not look like a result', 'responses', "&& (outcome === 'unknown' ||", '&& ('],
   ['cookies are not replayed', 'responses', "['set-cookie', ", '['],
-  ['a response without its body is not replayed', 'responses', 'if (response.body_omitted) {', 'if (false) {'],
+  ['a response without its body is not replayed', 'responses', 'if (response.body_omitted) {\n    const detail', 'if (false) {\n    const detail'],
   ['problems with the cluster are not problems of the client', 'responses', "['unauthenticated', 'forbidden',", '['],
   ['a lost reservation does not lose the response', 'responses', 'this.token = 0\n    } else', 'return {}\n    } else'],
   ['a response that is not stored is not final', 'responses', " || outcome === 'executed' && !result?.recorded", ''],
