@@ -64,7 +64,8 @@ function adapt(request, response, next) {
     const { req, res, request: parsed, _matchedRoute: route, path, originalUrl: url } = request
     const [wholePath] = splitURL(url)
     const prefix = wholePath.endsWith(path) ? wholePath.slice(0, -path.length) : request.mountPath
-    return { framework: 'koa', request, req, res, parsed, url, prefix, route, headers: res.getHeaders(), next: response }
+    const headers = res.getHeaders()
+    return { framework: 'koa', request, req, res, parsed, url, prefix, route, headers, next: response }
   }
   const call = { request, parsed: request, headers: response.getHeaders(), next }
   if (response.raw) {
@@ -249,7 +250,9 @@ async function replay({ response, expires_at: expires }, req, settings) {
 }
 
 /** The function of zlib that removes each content coding. Older versions of Node.js lack the one for zstd. */
-const decoders = { gzip: 'gunzip', 'x-gzip': 'gunzip', deflate: 'inflate', br: 'brotliDecompress', zstd: 'zstdDecompress' }
+const decoders = {
+  gzip: 'gunzip', 'x-gzip': 'gunzip', deflate: 'inflate', br: 'brotliDecompress', zstd: 'zstdDecompress',
+}
 
 /**
  * Decompresses a stored body if the retry does not accept its codings. Returns undefined if the body must be sent as
@@ -635,8 +638,8 @@ function hideDisconnect(req, res, isHidden) {
   }
 
   const state = { destroyed: false, readable: true, writable: true }
-  const get = (_, name) => state[name] ?? (typeof socket[name] === 'function' ? socket[name].bind(socket) : socket[name])
-  const openSocket = new Proxy(socket, { get })
+  const bind = value => typeof value === 'function' ? value.bind(socket) : value
+  const openSocket = new Proxy(socket, { get: (_, name) => state[name] ?? bind(socket[name]) })
   let current = socket
   Object.defineProperty(req, 'socket', {
     configurable: true,
@@ -796,7 +799,8 @@ function watchExpress(req) {
   const [handleRequest, handleError] = names.map(name => layer[name])
   layer[names[0]] = function (req, res, next) {
     const watch = watches.get(req)
-    return handleRequest.call(this, req, res, watch && this.handle.length < 4 ? enterLayer(this, req, watch, next) : next)
+    const isWatched = watch && this.handle.length < 4 // Error handlers are skipped.
+    return handleRequest.call(this, req, res, isWatched ? enterLayer(this, req, watch, next) : next)
   }
   layer[names[1]] = function (error, req, res, next) { // also gets the errors of res.render and res.sendFile
     const watch = watches.get(req)
@@ -941,7 +945,7 @@ function watchFastify({ request, reply }, watch) {
       if (isError) reply[isError] = false
       return reply
     }
-    if (isHandlingError) watch.passOn(payload) // This is the only sign of an error in a stream or a hook of the response.
+    if (isHandlingError) watch.passOn(payload) // Errors in the response's stream or hooks have no other sign.
     else if (isThrown) watch.fail(payload, () => Boolean(route))
     isSending = !isThrown
     try {
@@ -1198,17 +1202,25 @@ class Operation {
     }
   }
 
-  async #reserve(wait) {
+  async #reserve(wait, fingerprint = this.id.fingerprint) {
     const { client, id, settings: { lease, retention, tombstone, onLapse, timeout } } = this
-    const { key, fingerprint, route, request } = id
+    const { key, route, request } = id
     const sent = performance.now()
-    const granted = await client.reserve(key, {
-      ...this.options, owner: this.#owner, fingerprint, route, request,
-      lease, retention, tombstone, onLapse, timeout, wait,
-    }).catch(error => {
-      if (['request_in_progress', 'outcome_unknown'].includes(error.code)) this.#compareTags(error.record)
-      throw error
-    })
+    let granted
+    try {
+      granted = await client.reserve(key, {
+        ...this.options, owner: this.#owner, fingerprint, route, request,
+        lease, retention, tombstone, onLapse, timeout, wait,
+      })
+    } catch (error) {
+      const { code, record } = error
+      if (['request_in_progress', 'outcome_unknown'].includes(code)) this.#compareTags(record)
+      const isRetry = code === 'idempotency_conflict' && record?.owner?.endsWith(id.tag)
+      if (!isRetry || fingerprint !== id.fingerprint) throw error
+      // The fingerprint covers something that the client has not sent, such as the location of an uploaded file.
+      this.#owner = randomUUID() + id.tag
+      return this.#reserve(wait, record.fingerprint)
+    }
     if (!granted.replayed) {
       this.token = granted.token
       this.attempt = granted.attempt
@@ -1552,8 +1564,9 @@ function parseObject(bytes) {
 // ---- The results of Client.once -------------------------------------------------------------------------------------
 //
 // The body is plain JSON, which every client can read. The header Onced-Types says which of its values stand for other
-// types. It is "js1:" and compressed JSON: a list of [distance, type, names], where distance counts the values since the
-// previous entry, in the order of the body, and names are the members of an object that are undefined.
+// types. It is "js1:" and compressed JSON: a list of [distance, type, names], where distance counts the values since
+// the previous entry, in the order of the body, and names are the members of an object that are undefined. The header
+// is "none" if the result could not be encoded.
 
 const typesPrefix = 'js1:'
 const maxTypes = 128 << 10 // The cluster accepts 320 KiB of headers.
@@ -1629,19 +1642,19 @@ function responseOf(result) {
 function resultOf(response) {
   const types = response.headers?.find(([name]) => name.toLowerCase() === 'onced-types')?.[1]
   if (response.body_omitted) {
-    const reason = types === 'none' ? 'could not be encoded, for example because it has a cycle' : 'was too large to keep'
+    const reason = types === 'none' ? 'could not be encoded; check it for cycles' : 'was too large to keep'
     throw new OncedError('response_not_kept', `the operation is done, but its result ${reason}`)
   }
   const text = bytesOf(response).toString()
   const json = text ? JSON.parse(text) : undefined
   if (!types?.startsWith(typesPrefix)) return json // The types of another language do not apply.
-  const list = zlib.inflateRawSync(Buffer.from(types.slice(typesPrefix.length), 'base64'), { maxOutputLength: maxDecoded })
-  const entries = JSON.parse(list).reverse()
+  const list = Buffer.from(types.slice(typesPrefix.length), 'base64')
+  const entries = JSON.parse(zlib.inflateRawSync(list, { maxOutputLength: maxDecoded })).reverse()
   let distance = 0
   const restore = value => {
     const [, type, names] = entries.at(-1)?.[0] === distance ? entries.pop() : []
     distance = type ? 1 : distance + 1
-    if (typeof value === 'object' && value !== null) for (const name of Object.keys(value)) value[name] = restore(value[name])
+    for (const name of typeof value === 'object' ? Object.keys(value ?? {}) : []) value[name] = restore(value[name])
     if (names) return { ...value, ...Object.fromEntries(names.map(name => [name, undefined])) }
     return type ? extraTypes[type].from(value) : value
   }
@@ -1891,7 +1904,7 @@ async function readBody(req, max) {
 function readAhead(req, max) {
   return new Promise((resolve, reject) => {
     const { length, ended } = req._readableState
-    const chunks = length > 0 ? [req.read()] : []
+    const chunks = length > 0 ? [req.read(length)] : [] // Without a size, newer versions return only the first chunk.
     let size = length
     const finish = () => {
       delete req.push
@@ -2039,7 +2052,7 @@ function encodeValue(read, depth, token = read()) {
 // The rule for a fingerprint cannot change, because services of two releases must replay each other's records. Where it
 // misses a difference, such as the prefix of a mounted Koa application, a second fingerprint covers the whole request.
 // Its beginning is the tag, which is stored at the end of the record's owner. If a record has another tag than the
-// request, that is a conflict (spec §3.6).
+// request, that is a conflict. If it has the same one, the request is a retry (spec §3.6).
 
 /**
  * Returns the tag of a fingerprint.
@@ -2054,7 +2067,8 @@ const tagOf = content => '~' + content.slice('f1:'.length).slice(0, 22)
  * @returns {{ fingerprint: string, tag: string, needsTag: boolean }}
  */
 function identifyValue(request) {
-  const digest = text => fingerprint({ method: '', path: '', query: '', types: ['application/json'], body: Buffer.from(text) })
+  const fields = { method: '', path: '', query: '', types: ['application/json'] }
+  const digest = text => fingerprint({ ...fields, body: Buffer.from(text) })
   const encode = types => JSON.stringify(request, (_, value) => {
     const type = extraTypeOf(value)
     if (!types.includes(type)) return value
@@ -2065,7 +2079,8 @@ function identifyValue(request) {
   const wholeText = encode(['BigInt', 'Map', 'Set', 'NaN', 'Infinity', '-Infinity'])
   const content = digest(text)
   const tag = tagOf(wholeText === text ? content : digest(wholeText))
-  return { fingerprint: content, tag, needsTag: request !== null && /\{\}|null/.test(text) } // what JSON makes of them
+  const needsTag = request !== null && /\{\}|null/.test(text) // JSON turns the other types into these values.
+  return { fingerprint: content, tag, needsTag }
 }
 
 // ---- Errors and options ---------------------------------------------------------------------------------------------

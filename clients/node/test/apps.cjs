@@ -50,6 +50,9 @@ function fastify(t, { protect, isGlobal, before, handler, onError }) {
 /** Returns an application of Koa that does not log errors. */
 const newKoa = () => Object.assign(new (optional('koa'))(), { silent: true })
 
+/** Returns a router for Koa. The current version needs Node.js 20. */
+const newRouter = () => new (isRecentNode ? optional('@koa/router').Router : optional('koa-router13'))()
+
 function koa(t, { protect, isGlobal, before, handler, onError }) {
   const app = newKoa()
   const check = async (ctx, next) => {
@@ -59,7 +62,7 @@ function koa(t, { protect, isGlobal, before, handler, onError }) {
   if (isGlobal) app.use(protect)
   if (onError) app.use((ctx, next) => next().catch(error => { ctx.status = onError(error) }))
   if (isGlobal) app.use(check)
-  const router = new (optional('@koa/router').Router)()
+  const router = newRouter()
   router.post('/charge', ...isGlobal ? [] : [protect, check], async ctx => {
     ctx.body = await handler(ctx, (name, value) => ctx.set(name, value))
     ctx.status = 201
@@ -119,4 +122,4 @@ const frameworks = [
   ] : [],
 ]
 
-module.exports = { frameworks, listenFastify, newKoa }
+module.exports = { frameworks, listenFastify, newKoa, newRouter }

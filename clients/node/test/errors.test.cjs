@@ -10,7 +10,7 @@ const { Readable } = require('node:stream')
 const { after, before, test } = require('node:test')
 const zlib = require('node:zlib')
 const { Client, onced } = require('../onced.cjs')
-const { frameworks, listenFastify, newKoa } = require('./apps.cjs')
+const { frameworks, listenFastify, newKoa, newRouter } = require('./apps.cjs')
 const { charge, finalState, isRecentNode, listen, optional, send, startNode, withPackages } = require('./helper.cjs')
 
 let node, client
@@ -137,7 +137,7 @@ for (const name of ['express4', 'express']) {
 }
 
 test('Koa: errors that change on their way', withPackages, async t => {
-  const router = new (optional('@koa/router').Router)()
+  const router = newRouter()
   const respond = ctx => { ctx.body = 'charged' }
   const login = (ctx, next) => next().catch(() => ctx.throw(401))
   const headers = { 'Onced-Outcome': 'not-executed' }
@@ -153,7 +153,7 @@ test('Koa: errors that change on their way', withPackages, async t => {
 
 test('Koa: routes that share the middleware and a path keep their own functions', withPackages, async t => {
   const middleware = protect()
-  const router = new (optional('@koa/router').Router)()
+  const router = newRouter()
   const [pass, login] = [(ctx, next) => next(), ctx => ctx.throw(401)]
   const respond = status => ctx => { ctx.status = status }
   router.post('/methods', middleware, pass, respond(201)).put('/methods', middleware, pass, respond(202))

@@ -134,6 +134,23 @@ test('the body reaches later parsers', { timeout }, async t => {
   }
 })
 
+test('chunks that arrive before onced() are all compared', { timeout }, async t => {
+  const middleware = protect()
+  const { url } = await listen(async (req, res) => {
+    while (!req.complete) await sleep(1)
+    middleware(req, res, () => req.pipe(res))
+  }, t)
+  const sendChunks = async chunks => {
+    const request = http.request(url, { method: 'POST', agent: false, headers: { 'Idempotency-Key': 'chunks' } })
+    for (const chunk of chunks) request.write(chunk)
+    const [response] = await once(request.end(), 'response')
+    return String(Buffer.concat(await response.toArray()))
+  }
+  assert.equal(await sendChunks(['a', 'b', 'c']), 'abc')
+  assert.equal(await sendChunks(['abc']), 'abc')
+  assert.match(await sendChunks(['a', 'b', 'd']), /idempotency_conflict/)
+})
+
 test('a connection can be reused if the handler does not read the body', { timeout }, async t => {
   const { url } = await serve(t, (req, res) => res.end(req.onced.key))
   const agent = new http.Agent({ keepAlive: true, maxSockets: 1 })

@@ -10,7 +10,7 @@ const { text } = require('node:stream/consumers')
 const { after, before, test } = require('node:test')
 const zlib = require('node:zlib')
 const { Client, onced } = require('../onced.cjs')
-const { frameworks, listenFastify, newKoa } = require('./apps.cjs')
+const { frameworks, listenFastify, newKoa, newRouter } = require('./apps.cjs')
 const {
   charge, deferred, finalState, header, isRecentNode, listen, optional, send, sendAndLeave, startNode, withPackages,
 } = require('./helper.cjs')
@@ -23,7 +23,6 @@ before(async () => {
 after(() => node.stop())
 
 const protect = options => onced({ nodes: node.url, log: { warn() {}, error() {} }, ...options })
-const newRouter = () => new (optional('@koa/router').Router)()
 const summary = response => `${response.status} ${header(response, 'Idempotency-Replayed') ?? JSON.parse(response.body).code}`
 
 /** Returns a request with a form. Its boundary is new, and has another length each time. */
@@ -81,11 +80,16 @@ for (const name of ['express4', 'express']) {
       delete req.file
       next()
     }
+    const addLocation = (req, res, next) => {
+      req.body.location = randomUUID()
+      next()
+    }
     const orders = {
       before: [multer().single('receipt'), protect()],
       after: [protect(), multer().single('receipt')],
       'another storage': [multer({ storage: elsewhere }).single('receipt'), protect()],
       'a hidden file': [multer().single('receipt'), hideFile, protect()],
+      'a location in the body': [multer().single('receipt'), hideFile, addLocation, protect()],
     }
     for (const [title, steps] of Object.entries(orders)) {
       const app = optional(name)().post('/charge', steps, (req, res) => res.json((req.file ?? res.locals.file).size))

@@ -15,10 +15,6 @@ const [protect, protectQuick] = [load(), load()]
 const select = req => req.headers['idempotency-key'] === 'quick' ? protectQuick : protect
 const server = http.createServer((req, res) => select(req)(req, res, () => {
   if (req.onced.key.startsWith('quick')) return res.end()
-  if (req.onced.key.startsWith('signal')) { // The signal arrives just before the last operation ends.
-    res.on('finish', () => process.kill(process.pid, 'SIGTERM'))
-    return res.end()
-  }
   process.on('message', message => {
     if (message === 'finish') res.end('charged')
     if (message === 'throw') throw new Error('failed')
@@ -28,6 +24,12 @@ const server = http.createServer((req, res) => select(req)(req, res, () => {
   if (req.onced.key === 'throws') throw new Error('failed')
 }))
 server.listen(0, '127.0.0.1', () => process.send(`http://127.0.0.1:${server.address().port}`))
+
+// With this header, a signal arrives while the response is sent, just before the last operation ends.
+server.prependListener('request', (req, res) => {
+  const { end } = res
+  if (req.headers.signal) res.end = (...args) => process.kill(process.pid, req.headers.signal) && end.apply(res, args)
+})
 
 const action = {
   close: () => server.close(() => process.exit(7)),

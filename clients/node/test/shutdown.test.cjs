@@ -53,7 +53,7 @@ test('a signal ends the process after the running charge', { timeout }, async t 
 
 test('a signal is not lost when it arrives as the last operation ends', { timeout }, async t => {
   const { url, exited } = await startService(t, {})
-  assert.equal((await send(url, charge('signal-at-end'))).status, 200)
+  assert.equal((await send(url, charge('quick-signal', '{}', { Signal: 'SIGTERM' }))).status, 200)
   assert.deepEqual(await exited, [null, 'SIGTERM'])
 })
 

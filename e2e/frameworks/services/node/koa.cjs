@@ -3,12 +3,14 @@
 
 const { bodyParser } = require('@koa/bodyparser')
 const multer = require('@koa/multer')
-const { Router } = require('@koa/router')
 const Koa = require('koa')
 const compress = require('koa-compress')
 const jwt = require('koa-jwt')
 const mount = require('koa-mount')
 const { address, charge, closeOnSignal, hasAmount, protect, secret } = require('./common.cjs')
+
+// The current router needs Node.js 20.
+const Router = parseInt(process.versions.node) < 20 ? require('koa-router13') : require('@koa/router').Router
 
 const authenticate = jwt({ secret, algorithms: ['HS256'] })
 const once = protect(ctx => ctx.state.user?.sub)
