@@ -145,7 +145,7 @@ class FastAPI(Framework, unittest.TestCase):
     @classmethod
     def setUpClass(cls):
         support.require("fastapi")
-        cls.server = support.uvicorn("fastapi", node, BASE="1", LEASE="0.5")
+        cls.server = support.uvicorn("fastapi", node, BASE="1")
 
     def test_compression(self):
         """A client that does not accept compressed responses can repeat the request of one that does."""
@@ -153,14 +153,11 @@ class FastAPI(Framework, unittest.TestCase):
             self.assertIn("token", self.charge({}, headers=headers).json())
 
     def test_background_task(self):
-        """A background task is a part of the operation, so the client gets the response after it."""
+        """The response is stored and sent before a background task ends."""
         gate = self.gate()
-        client = open_request(self.server, "/charge", {"task": gate.number}, self.key)
+        first = self.charge({"task": gate.number})
         gate.wait()
-        self.assertEqual(self.charge({"task": gate.number}).json()["code"], "request_in_progress")
-        gate.open()
-        self.assertEqual(support.Reply(client.getresponse()).status, 201)
-        client.close()
+        self.assertEqual((first.status, self.charge({"task": gate.number}).replayed), (201, "true"))
 
     def test_handler_in_thread(self):
         first, second = (self.charge({}, path="/accounts/7/charge-in-thread") for _ in range(2))
@@ -179,12 +176,13 @@ class FastAPI(Framework, unittest.TestCase):
         self.assertEqual(self.count(), self.runs + 1)
 
     def test_renewal(self):
-        """The lease of half a second is renewed while the handler runs."""
-        gate, cluster = self.gate(), onced.Client([node.url])
-        client = open_request(self.server, "/charge", {"gate": gate.number}, self.key)
+        """The lease is renewed again and again while the handler runs."""
+        gate, cluster, server = self.gate(), onced.Client([node.url]), support.uvicorn("fastapi", node, LEASE="3")
+        self.addCleanup(server.stop)
+        client = open_request(server, "/charge", {"gate": gate.number}, self.key)
         gate.wait()
         leases = set()
-        while len(leases) < 4:
+        while len(leases) < 3:
             record = cluster.get(self.key, account="acme")
             self.assertEqual(record["state"], "in_progress")
             leases.add(record["lease_expires_at"])
