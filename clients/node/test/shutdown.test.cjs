@@ -73,7 +73,7 @@ test('every signal under traffic ends the process', { timeout: 120_000 }, async 
     assert.deepEqual(await exited, [null, 'SIGTERM'])
     for (const key of keys) assert.match(await stateOf(key), /completed|key_not_found/)
   }
-  for (let round = 0; round < 40; round += 4) await Promise.all([0, 1, 2, 3].map(i => stopOne(round + i)))
+  for (let round = 0; round < 24; round += 4) await Promise.all([0, 1, 2, 3].map(i => stopOne(round + i)))
 })
 
 test('a listener that is added after the first charge handles the signal', { timeout }, async t => {

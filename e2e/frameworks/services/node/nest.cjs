@@ -64,7 +64,8 @@ function controller(name, type, ...decorators) {
   Reflect.defineMetadata('design:paramtypes', [type, Object, Object, Object], prototype, 'create')
   const parameters = [Body(), Req(), Res({ passthrough: true }), UploadedFile()]
   parameters.forEach((decorate, index) => decorate(prototype, 'create', index))
-  Reflect.decorate([Post(name), ...decorators], prototype, 'create', Object.getOwnPropertyDescriptor(prototype, 'create'))
+  const method = Object.getOwnPropertyDescriptor(prototype, 'create')
+  Reflect.decorate([Post(name), ...decorators], prototype, 'create', method)
   return Reflect.decorate([Controller()], Charges)
 }
 
