@@ -21,11 +21,25 @@ const server = http.createServer((req, res) => select(req)(req, res, () => {
     if (message === 'exit') process.exit(7)
   })
   process.send('started')
+  if (req.onced.key === 'throws') throw new Error('failed')
 }))
 server.listen(0, '127.0.0.1', () => process.send(`http://127.0.0.1:${server.address().port}`))
+
+// With this header, a signal arrives while the response is sent, just before the last operation ends.
+server.prependListener('request', (req, res) => {
+  const { end } = res
+  if (req.headers.signal) res.end = (...args) => process.kill(process.pid, req.headers.signal) && end.apply(res, args)
+})
 
 const action = {
   close: () => server.close(() => process.exit(7)),
   exit: () => process.exit(7),
 }[process.env.ON_SIGTERM]
 if (action) process.once('SIGTERM', action)
+
+// Like the package signal-exit, this listener ends the process only if it is the only one.
+process.on('message', message => {
+  if (message !== 'listen') return
+  process.on('SIGTERM', () => process.listenerCount('SIGTERM') === 1 && process.exit(8))
+  process.send('listening')
+})
