@@ -682,6 +682,7 @@ class Watch {
   hasStarted = false // The route's handler has been called.
   mayFree = true // A status such as 429 means that nothing happened.
   #mayStore = true // A status such as 404 is the result.
+  #mayConflict = true // So is 409, with which a provider says that its operation is still running.
   #isCutOff = false // An error has interrupted the response.
   #report // the header Onced-Outcome at the time of an error, because Koa then removes all headers
   #errors = new Set()
@@ -715,7 +716,7 @@ class Watch {
 
   /** Notes that the route's handler is called. Its response is the result, even if an earlier error was ignored. */
   start() {
-    this.hasStarted = this.#mayStore = true
+    this.hasStarted = this.#mayStore = this.#mayConflict = true
   }
 
   /**
@@ -732,7 +733,8 @@ class Watch {
     this.#isCutOff ||= this.#held.status > 0
     const isRefusal = !this.hasStarted && isRefusalError(error) && precedesHandler()
     this.mayFree &&= isRefusal
-    this.#mayStore &&= isRefusal || isHTTPError(error)
+    this.#mayConflict &&= isRefusal || isHTTPError(error)
+    this.#mayStore &&= isRefusal || isHTTPError(error) || !isFailedCall(error)
   }
 
   /**
@@ -752,8 +754,7 @@ class Watch {
    */
   outcome(status, report = this.#report) {
     const outcome = outcomeOf(status, report)
-    // An error handler that responds with 402 has recognized a declined payment. That is a result, and frees nothing.
-    const isTrusted = outcome === 'executed' ? this.#mayStore || status === 402 : this.mayFree
+    const isTrusted = outcome === 'executed' ? this.#mayStore && (status !== 409 || this.#mayConflict) : this.mayFree
     return report !== undefined || isTrusted && !this.#isCutOff ? outcome : 'unknown'
   }
 }
@@ -770,6 +771,25 @@ function isHTTPError(error) {
     typeof error?.getStatus === 'function' && typeof error.getResponse === 'function'
 }
 
+/**
+ * Reports whether an error, or one of its causes, can be from a call to another service that has not given a final
+ * result. Stripe's errors have a statusCode, those of axios and got have a response, and AWS's have $metadata.
+ * @param {any} error
+ * @returns {boolean}
+ */
+function isFailedCall(error) {
+  const causes = new Set([error])
+  for (const one of causes) causes.add(one?.cause)
+  return [...causes].some(one => {
+    const { response, $metadata, headers, name, type, code } = one ?? {}
+    const status = response?.status ?? response?.statusCode ?? $metadata?.httpStatusCode ?? one?.statusCode ??
+      (headers && one.status)
+    const kinds = [name, type, code].filter(kind => typeof kind === 'string')
+    return [401, 408, 409, 429].includes(status) || status >= 500 ||
+      kinds.some(kind => /Timeout|Abort|Connection|^(ECONN|ETIMEDOUT|EPIPE|UND_ERR)/.test(kind))
+  })
+}
+
 /** The errors of common packages for authentication, uploads, and validation. */
 const refusalNames = [
   'UnauthorizedError', 'AuthenticationError', 'InvalidTokenError', 'JsonWebTokenError', 'TokenExpiredError',
@@ -777,14 +797,15 @@ const refusalNames = [
 ]
 
 /**
- * Reports whether an error is of a kind with which middleware refuses requests.
+ * Reports whether an error is of a kind with which middleware refuses requests, rather than one of a failed call.
  * @param {any} error
  * @returns {boolean}
  */
 function isRefusalError(error) {
   if (refusalNames.includes(error?.name) || /^FAST_JWT_/.test(error?.code)) return true
+  if (!isHTTPError(error)) return !isFailedCall(error)
   // ctx.throw(error) only adds properties to a foreign error. Body parsers do the same, with statuses that are stored.
-  return isHTTPError(error) && !(Object.hasOwn(error, 'expose') && outcomeOf(error.status) === 'not-executed')
+  return !(Object.hasOwn(error, 'expose') && outcomeOf(error.status) === 'not-executed')
 }
 
 /**

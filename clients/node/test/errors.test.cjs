@@ -79,10 +79,29 @@ for (const { name, start, ownError } of frameworks) {
     let status, error
     const service = await start(t, { protect: protect(), handler: () => Promise.reject(error), onError: () => status })
     for (error of [new Error('failed'), { message: 'not an Error' }]) {
-      for (status of [200, 400, 401, 429, 402]) {
-        assert.deepEqual(await outcomeAt(service), status === 402 ? stored(402) : unknown, `${error.message}: ${status}`)
+      for (status of [400, 402, 404, 401, 409, 429]) {
+        const want = [400, 402, 404].includes(status) ? stored(status) : unknown
+        assert.deepEqual(await outcomeAt(service), want, `${error.message}: ${status}`)
       }
     }
+  })
+
+  test(`${name}: a call that may have had an effect is no result, whatever the status`, withPackages, async t => {
+    let error
+    const service = await start(t, { protect: protect(), handler: () => Promise.reject(error), onError: () => 402 })
+    const { StripeConnectionError, StripeAPIError } = optional('stripe').errors
+    const closing = await listen(req => req.socket.destroy(), t)
+    const lost = await fetch(closing.url).catch(failure => failure)
+    const errors = [new StripeConnectionError({}), new StripeAPIError({ statusCode: 500 }), lost]
+    for (error of [...errors, new Error('the payment failed', { cause: foreign(429) })]) {
+      assert.deepEqual(await outcomeAt(service), unknown, String(error))
+    }
+  })
+
+  test(`${name}: the service's own error before the handler frees the key`, withPackages, async t => {
+    const before = fail(new Error('the token has expired'))
+    const service = await start(t, { protect: protect(), before, handler: succeed, onError: () => 401 })
+    assert.deepEqual(await outcomeAt(service), freed(401))
   })
 }
 
@@ -106,7 +125,7 @@ for (const name of ['express4', 'express']) {
     const express = optional(name)
     const router = express.Router().use(protect())
     router.post('/login', optional('express-jwt').expressjwt({ secret: 's', algorithms: ['HS256'] }), succeed)
-    router.post('/charge', fail(new Error('failed')))
+    router.post('/charge', fail(foreign(500)))
     router.use((error, req, res, next) => next(req.path === '/login' ? foreign(401) : optional('http-errors')(404)))
     const service = await listen(express().set('env', 'test').use(router), t)
     assert.deepEqual([await outcomeAt(service, '/login'), await outcomeAt(service)], [freed(401), unknown])
