@@ -15,14 +15,18 @@ const refused = { status: 429, body: { code: 'rate_limited', detail: '', retry: 
 
 const read = file => JSON.parse(fs.readFileSync(path.join(directory, file + '.json')))
 
-/** Runs the cases of a file, all at once. Returns a promise for each one: undefined, or { name, error } if it fails. */
-function run(file, client) {
+/**
+ * Runs the cases of a file. Returns a promise for each one: undefined, or { name, error } if it fails. lanes is the
+ * number of cases that run at once, and limit is the time for each in milliseconds.
+ */
+function run(file, client, { lanes = Infinity, limit = 10_000 } = {}) {
   const { cases, accepted } = read(file)
-  return cases.map(async c => {
+  const results = []
+  const runCase = async c => {
     let timer
     const cleanup = []
     const t = { after: step => cleanup.push(step) }
-    const hangs = new Promise((_, reject) => { timer = setTimeout(reject, 10_000, new Error('the case does not end')) })
+    const hangs = new Promise((_, reject) => { timer = setTimeout(reject, limit, new Error('the case does not end')) })
     try {
       await Promise.race([runners[file](client, c, accepted, t), hangs])
     } catch (error) {
@@ -31,7 +35,9 @@ function run(file, client) {
       clearTimeout(timer)
       await Promise.all(cleanup.map(step => step()))
     }
-  })
+  }
+  for (const c of cases) results.push(Promise.resolve(results[results.length - lanes]).then(() => runCase(c)))
+  return results
 }
 
 const runners = {

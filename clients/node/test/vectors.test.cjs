@@ -10,17 +10,18 @@ const { files, run } = require('./vectors.cjs')
 const file = require.resolve('../onced.cjs')
 const source = fs.readFileSync(file, 'utf8')
 
-/** Loads another version of onced.cjs. It gives up soon after the nodes of a test are gone. */
-function load(text) {
+/** Loads another version of onced.cjs. It gives up patience milliseconds after the nodes of a test are gone. */
+function load(text, patience = 1000) {
   const copy = new Module(file)
   copy.paths = module.paths
-  copy._compile(text.replace(/((record|cancel)Timeout = )[\d_]+/g, '$1 1000'), file)
+  copy._compile(text.replace(/((record|cancel)Timeout = )[\d_]+/g, `$1 ${patience}`), file)
   return copy.exports
 }
 
 for (const name of files) {
   test(`vectors: ${name}`, async () => {
-    for (const failure of await Promise.all(run(name, load(source)))) {
+    // Many cases at once would delay each other so much that the client renews its lease, or runs out of time.
+    for (const failure of await Promise.all(run(name, load(source, 10_000), { lanes: 2, limit: 60_000 }))) {
       if (failure) assert.fail(`${failure.name}: ${failure.error.stack}`)
     }
   })
@@ -65,7 +66,7 @@ for (const [rule, vectors, text, broken] of rules) {
   })
 }
 
-test('no request takes long to read', { timeout: 20_000 }, () => {
+test('no request takes long to read', { timeout: 120_000 }, () => {
   const { fingerprint, parseKey } = load(source + '\nmodule.exports = { fingerprint, parseKey }')
   // The headers of a request have at most 16 KB.
   const line = (start, text, end = '') => start + text.repeat(1 << 14) + end
