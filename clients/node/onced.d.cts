@@ -63,8 +63,8 @@ export type Middleware = (request: any, response: any, next?: any) => any
 /**
  * Returns a middleware that runs the next handler once for each `Idempotency-Key`, and returns the same response to
  * every retry. The handler can set the response header `Onced-Outcome` to `executed`, `not-executed`, or `unknown`.
- * Without it, the outcome of a thrown error is unknown, unless it is the framework's own error with a status that is
- * stored, such as 404, or middleware has refused the request before the handler, or the response has the status 402.
+ * Without it, an error that the handler throws never frees the key. It is stored if it becomes a result, such as 402 or
+ * 404, unless it is from a call that may have had an effect. Otherwise, the outcome is unknown.
  */
 export function onced<Request = any>(options?: MiddlewareOptions<Request>): Middleware
 
