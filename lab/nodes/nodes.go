@@ -13,15 +13,12 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"math/rand/v2"
-	"net"
 	"net/url"
 	"os"
 	"path/filepath"
 	"slices"
 	"strings"
 	"sync"
-	"sync/atomic"
 	"time"
 
 	"go.yaml.in/yaml/v3"
@@ -263,26 +260,4 @@ func (c *Cluster) Gateways() (urls []string) {
 		urls = append(urls, "http://"+n.Gateway)
 	}
 	return urls
-}
-
-// Ports from 10000 to 30000 are outside the range from which operating systems pick ports for
-// outgoing connections, so that a port stays free while its node is down. Each process starts at a
-// random port and never uses a port twice.
-const firstPort, ports = 10_000, 20_000
-
-var nextPort = func() *atomic.Uint32 {
-	var n atomic.Uint32
-	n.Store(rand.Uint32N(ports))
-	return &n
-}()
-
-// FreeAddr returns a loopback address, HOST:PORT, with a free port.
-func FreeAddr() (string, error) {
-	for range ports {
-		addr := fmt.Sprintf("127.0.0.1:%d", firstPort+nextPort.Add(1)%ports)
-		if listener, err := net.Listen("tcp", addr); err == nil {
-			return addr, listener.Close()
-		}
-	}
-	return "", errors.New("no free port")
 }

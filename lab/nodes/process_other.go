@@ -5,3 +5,6 @@ package nodes
 import "syscall"
 
 func childAttributes() *syscall.SysProcAttr { return nil }
+
+// delayForks does nothing, because package net takes syscall.ForkLock itself on some systems.
+func delayForks() (resume func()) { return func() {} }
