@@ -10,6 +10,8 @@ import (
 	"testing"
 
 	"go.yaml.in/yaml/v3"
+
+	"github.com/onced/onced/lab/testenv"
 )
 
 const (
@@ -50,16 +52,9 @@ func monitoringDocs(t *testing.T) string {
 	return docs
 }
 
-func requirePrometheus(t *testing.T) {
-	for _, program := range []string{"prometheus", "promtool"} {
-		if _, err := exec.LookPath(program); err != nil {
-			t.Skip(err)
-		}
-	}
-}
-
 func TestAlertsFire(t *testing.T) {
-	requirePrometheus(t)
+	testenv.Programs(t, "promtool")
+	t.Parallel()
 	if out, err := exec.Command("promtool", "test", "rules", alertCasesFile).CombinedOutput(); err != nil {
 		t.Errorf("%v\n%s", err, out)
 	}

@@ -23,6 +23,7 @@ func TestScheduledBackup(t *testing.T) {
 	t.Parallel()
 	for setting, destination := range map[string]any{"backup_dir": t.TempDir(), "backup_s3": s3test.New(t).Config} {
 		t.Run(setting, func(t *testing.T) {
+			t.Parallel()
 			c := startCluster(t, func(n *nodes.Node) {
 				n.Settings = nodes.Settings{setting: destination, "backup_interval": "1s", "backup_keep": 1}
 			})

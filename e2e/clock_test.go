@@ -16,6 +16,7 @@ import (
 // TestWrongClock runs a cluster in which the clock of one node is wrong by an hour. Leases and
 // retention periods last as long as they should, whichever node leads.
 func TestWrongClock(t *testing.T) {
+	t.Parallel()
 	for _, offset := range []time.Duration{time.Hour, -time.Hour} {
 		t.Run(offset.String(), func(t *testing.T) {
 			t.Parallel()

@@ -12,6 +12,7 @@ import (
 
 	"github.com/onced/onced/lab/faults"
 	"github.com/onced/onced/lab/nodes"
+	"github.com/onced/onced/lab/testenv"
 )
 
 // TestBrokenDisk breaks the disk of the leader. The leader ends, because it would otherwise send
@@ -45,9 +46,7 @@ func TestFullDisk(t *testing.T) {
 	c := newCluster(t, 3, nil)
 	full := c.Nodes[0]
 	c.must(os.Mkdir(full.Data, 0o700))
-	if err := unix.Mount("tmpfs", full.Data, "tmpfs", 0, "size=24m,mode=700"); err != nil {
-		t.Skipf("mounting a small file system requires root: %v", err)
-	}
+	testenv.Root(t, "mounting a small file system", unix.Mount("tmpfs", full.Data, "tmpfs", 0, "size=24m,mode=700"))
 	t.Cleanup(func() {
 		full.Kill()
 		if err := unix.Unmount(full.Data, unix.MNT_DETACH); err != nil {

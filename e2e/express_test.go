@@ -19,6 +19,7 @@ import (
 	"github.com/onced/onced"
 	"github.com/onced/onced/lab/load"
 	"github.com/onced/onced/lab/nodes"
+	"github.com/onced/onced/lab/testenv"
 )
 
 // faultyExample lists the changes to examples/express/server.js. The charges survive a crash, every hundredth
@@ -49,9 +50,7 @@ const app =`,
 // TestExpress sends payments through a gateway to the example for Express, which fails before every hundredth charge
 // and is killed twice.
 func TestExpress(t *testing.T) {
-	if os.Getenv("ONCED_NODE_MODULES") == "" {
-		t.Skip("ONCED_NODE_MODULES is not set")
-	}
+	testenv.NodeModules(t, "express")
 	t.Parallel()
 	c := startCluster(t, nil)
 
@@ -107,7 +106,7 @@ func startShop(t *testing.T, c *cluster, name string, route nodes.Settings) *sho
 	server, ledger := filepath.Join(dir, "server.mjs"), filepath.Join(dir, "ledger")
 	c.must(os.WriteFile(server, []byte(faultyExample.Replace(string(source))), 0o600))
 	c.must(os.WriteFile(ledger, nil, 0o600))
-	c.must(os.Symlink(os.Getenv("ONCED_NODE_MODULES"), filepath.Join(dir, "node_modules")))
+	c.must(os.Symlink(testenv.NodeModules(t, "express"), filepath.Join(dir, "node_modules")))
 	addr, err := nodes.FreeAddr()
 	c.must(err)
 	_, port, _ := strings.Cut(addr, ":")

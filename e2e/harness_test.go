@@ -6,6 +6,7 @@ import (
 	"bytes"
 	"context"
 	"errors"
+	"flag"
 	"fmt"
 	"math/rand/v2"
 	"os"
@@ -21,19 +22,23 @@ import (
 	"github.com/onced/onced/lab/faults"
 	"github.com/onced/onced/lab/load"
 	"github.com/onced/onced/lab/nodes"
+	"github.com/onced/onced/lab/testenv"
 )
 
 // timeout limits every wait in a test. It allows for a busy machine.
 const timeout = 60 * time.Second
 
 var (
-	binary string // the onced command, built with faults
+	binary string // the onced command, built with faults; empty with -short
 	long   = os.Getenv("ONCED_LONG") != ""
 )
 
 func TestMain(m *testing.M) { os.Exit(buildAndRun(m)) }
 
 func buildAndRun(m *testing.M) int {
+	if flag.Parse(); testing.Short() {
+		return m.Run()
+	}
 	dir, err := os.MkdirTemp("", "onced-e2e-")
 	if err != nil {
 		panic(err)
@@ -43,6 +48,8 @@ func buildAndRun(m *testing.M) int {
 	args := []string{"-o", binary, faults.Command}
 	if os.Getenv("ONCED_E2E_RACE") != "" {
 		args = append([]string{"-race"}, args...)
+	} else {
+		os.Setenv("CGO_ENABLED", "0") // as in releases; it also shares compiled packages with the plain binary
 	}
 	if err := faults.Build(context.Background(), nil, args...); err != nil {
 		fmt.Fprintln(os.Stderr, err)
@@ -70,6 +77,7 @@ type cluster struct {
 // newCluster creates a cluster without starting it. configure may be nil.
 func newCluster(t *testing.T, count int, configure func(*nodes.Node)) *cluster {
 	t.Helper()
+	testenv.Processes(t)
 	dir, err := os.MkdirTemp("", "onced-"+strings.ReplaceAll(t.Name(), "/", "-")+"-")
 	if err != nil {
 		t.Fatal(err)
@@ -312,6 +320,7 @@ type output struct {
 // run runs an onced command.
 func run(t *testing.T, args ...string) output {
 	t.Helper()
+	testenv.Processes(t)
 	command := exec.CommandContext(t.Context(), binary, args...)
 	text, err := command.CombinedOutput()
 	var exit *exec.ExitError

@@ -24,6 +24,7 @@ import (
 	"github.com/onced/onced/internal/progress"
 	"github.com/onced/onced/lab/load"
 	"github.com/onced/onced/lab/nodes"
+	"github.com/onced/onced/lab/testenv"
 )
 
 // sourcePassword is the password of Redis and PostgreSQL. No output may contain it.
@@ -80,9 +81,7 @@ func (c *cluster) export() (string, []byte) {
 
 // startSourceRedis returns the URL of a new database, and a function that runs a command in it.
 func startSourceRedis(t *testing.T) (url string, cli func(args ...string) string) {
-	if _, err := exec.LookPath("redis-server"); err != nil {
-		t.Skip(err)
-	}
+	testenv.Programs(t, "redis-server", "redis-cli")
 	port := freePort(t)
 	startRedis(t, "127.0.0.1", port, "--requirepass", sourcePassword)
 	cli = func(args ...string) string {

@@ -19,13 +19,15 @@ import (
 	"github.com/onced/onced"
 	"github.com/onced/onced/client"
 	"github.com/onced/onced/internal/progress"
+	"github.com/onced/onced/lab/testenv"
 )
 
 // startPostgres starts a server. It returns a function for the URL of a user, and one that runs statements.
 func startPostgres(t *testing.T) (url func(user string) string, execute func(statements string)) {
+	testenv.Processes(t)
 	programs, _ := filepath.Glob("/usr/lib/postgresql/*/bin/initdb")
 	if len(programs) == 0 {
-		t.Skip("PostgreSQL is not installed")
+		testenv.Missing(t, "initdb", "postgresql")
 	}
 	must := func(err error) {
 		t.Helper()

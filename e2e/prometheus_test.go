@@ -19,6 +19,7 @@ import (
 	"github.com/onced/onced/internal/certificate/certtest"
 	"github.com/onced/onced/lab/collector"
 	"github.com/onced/onced/lab/nodes"
+	"github.com/onced/onced/lab/testenv"
 )
 
 // These expressions find the names in queries, legends, and summaries. Prometheus itself checks the syntax.
@@ -32,7 +33,7 @@ var (
 // TestPrometheus lets Prometheus scrape a cluster under load. Every query of the dashboard must return data, and every
 // metric and label of the dashboard and the alerts must exist.
 func TestPrometheus(t *testing.T) {
-	requirePrometheus(t)
+	testenv.Programs(t, "prometheus")
 	t.Parallel()
 	u, traces, blobs := newUpstream(t), collector.New(t), t.TempDir()
 	cert, key := filepath.Join(t.TempDir(), "cert"), filepath.Join(t.TempDir(), "key")

@@ -8,7 +8,6 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"net/http"
-	"os"
 	"os/exec"
 	"path/filepath"
 	"strings"
@@ -19,16 +18,16 @@ import (
 
 	"github.com/onced/onced/lab/load"
 	"github.com/onced/onced/lab/nodes"
+	"github.com/onced/onced/lab/testenv"
 )
 
 // TestRedisPort runs services that were written for Redis, with onced instead. Halfway, another node becomes the leader
 // while the service still uses the old one, which is then killed.
 func TestRedisPort(t *testing.T) {
+	t.Parallel()
 	t.Run("ioredis", func(t *testing.T) { useRedisPort(t, requireIORedis(t)) })
 	t.Run("redis-py", func(t *testing.T) {
-		if out, err := exec.Command("python3", "-c", "import flask, redis").CombinedOutput(); err != nil {
-			t.Skipf("Flask or redis-py is not installed: %s", out)
-		}
+		testenv.Python(t, "flask", "redis")
 		useRedisPort(t, service{args: []string{"python3", "frameworks/redis_service.py"}})
 	})
 }
@@ -65,11 +64,9 @@ func useRedisPort(t *testing.T, s service) {
 // orders are charged twice.
 func TestRedisFailover(t *testing.T) {
 	if !long {
-		t.Skip("ONCED_LONG is not set")
+		testenv.NotInThisRun(t, "ONCED_LONG is not set")
 	}
-	if _, err := exec.LookPath("redis-server"); err != nil {
-		t.Skip(err)
-	}
+	testenv.Programs(t, "redis-server", "redis-cli")
 	s := requireIORedis(t)
 	const primary, replica = "127.0.0.1", "127.0.0.2"
 	run := func(t *testing.T, steps func(kill, promote func()) []func()) orderResults {
@@ -200,10 +197,7 @@ func placeOrders(t *testing.T, s service, port string, hosts []string, steps ...
 
 // requireIORedis returns a service with Express and ioredis, or skips the test.
 func requireIORedis(t *testing.T) service {
-	modules := os.Getenv("ONCED_NODE_MODULES")
-	if _, err := os.Stat(filepath.Join(modules, "ioredis")); err != nil {
-		t.Skip("ONCED_NODE_MODULES does not contain ioredis")
-	}
+	modules := testenv.NodeModules(t, "express", "ioredis")
 	return service{
 		args: []string{"node", "--require", "./frameworks/dns.cjs", "frameworks/redis_service.cjs"}, env: []string{"MODULES=" + modules},
 	}

@@ -20,6 +20,7 @@ import (
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/internal/tokens"
+	"github.com/onced/onced/lab/testenv"
 	"github.com/onced/onced/metrics"
 )
 
@@ -314,7 +315,7 @@ func (d description) exercise(t *testing.T, o described, status string, code onc
 		})
 	}
 	if o.id == "events" && code == onced.CodeUnavailable {
-		t.Skip("see TestTooManyStreams")
+		testenv.NotInThisRun(t, "TestTooManyStreams covers this case")
 	}
 	body := ""
 	switch code {

@@ -3,7 +3,6 @@ package redisapi
 import (
 	"io"
 	"math/rand/v2"
-	"os"
 	"os/exec"
 	"path/filepath"
 	"regexp"
@@ -14,20 +13,15 @@ import (
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/lab/seeds"
+	"github.com/onced/onced/lab/testenv"
 )
 
 // startRedis starts a Redis server and returns its socket.
 func startRedis(t *testing.T) string {
 	t.Helper()
-	program, err := exec.LookPath("redis-server")
-	if err != nil {
-		if os.Getenv("ONCED_CI") == "1" {
-			t.Fatal(err)
-		}
-		t.Skipf("SKIPPED: %v", err)
-	}
+	testenv.Programs(t, "redis-server")
 	socket := filepath.Join(t.TempDir(), "redis")
-	cmd := exec.Command(program, "--port", "0", "--unixsocket", socket, "--save", "")
+	cmd := exec.Command("redis-server", "--port", "0", "--unixsocket", socket, "--save", "")
 	out, err := cmd.StdoutPipe()
 	if err != nil {
 		t.Fatal(err)

@@ -80,6 +80,7 @@ func checkRestored(t *testing.T, path string, last uint64) {
 }
 
 func TestRestoreBackup(t *testing.T) {
+	t.Parallel()
 	backup := backupOf(t, 50)
 	for name, prepare := range map[string]func(path string) error{
 		"no directory":     func(string) error { return nil },
@@ -102,6 +103,7 @@ func TestRestoreBackup(t *testing.T) {
 
 // TestRestoreRefused verifies that a refused restore leaves the directory as it was.
 func TestRestoreRefused(t *testing.T) {
+	t.Parallel()
 	backup := backupOf(t, 20)
 	snapshot := sourceStream(t)
 	flipped := bytes.Clone(backup)
@@ -171,6 +173,7 @@ func copyLive(t *testing.T, to, from string) {
 // TestRestoreInterrupted makes a restore fail at each of its steps. After the error, the directory must be as before.
 // A crash at the same step must leave a directory that is either empty or refused.
 func TestRestoreInterrupted(t *testing.T) {
+	t.Parallel()
 	backup := backupOf(t, 20)
 	empty, refused := 0, 0
 	for n := 1; ; n++ {
@@ -231,6 +234,7 @@ func isStep(op faultfs.Op) bool {
 }
 
 func TestRestoreTokensExhausted(t *testing.T) {
+	t.Parallel()
 	d := mustOpen(t, t.TempDir())
 	for last, ok := range map[uint64]bool{uint64(onced.MaxToken) - TokenGap - 1: true, uint64(onced.MaxToken) - TokenGap: false} {
 		commit(t, d.Table(), d.Table().Applied()+1, func(tx *Tx) {

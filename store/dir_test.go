@@ -19,6 +19,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/onced/onced/lab/faultfs"
+	"github.com/onced/onced/lab/testenv"
 )
 
 func TestEmpty(t *testing.T) {
@@ -103,6 +104,7 @@ func TestIdentityIsDurable(t *testing.T) {
 }
 
 func TestDamagedDirectoriesAreRefused(t *testing.T) {
+	t.Parallel()
 	later, err := seal(Identity{FormatVersion: 2, ClusterID: "c", NodeID: "n", ServerID: "n/1", Phase: "p"})
 	if err != nil {
 		t.Fatal(err)
@@ -276,6 +278,7 @@ func TestDirectoryHasOneProcess(t *testing.T) {
 		}
 		return
 	}
+	testenv.Processes(t)
 	path = t.TempDir()
 	d := mustOpen(t, path)
 	if _, err := Open(path, Options{Fatal: noFatal(t)}); !errors.Is(err, ErrLocked) {
@@ -297,9 +300,7 @@ func TestDirectoryThatCannotBeWritten(t *testing.T) {
 	}{"full": {0, "no space left on device"}, "read-only": {unix.MS_RDONLY, "read-only file system"}} {
 		t.Run(name, func(t *testing.T) {
 			path := t.TempDir()
-			if err := unix.Mount("tmpfs", path, "tmpfs", tc.flags, "size=32k"); err != nil {
-				t.Skipf("SKIPPED: a small file system cannot be mounted here: %v", err)
-			}
+			testenv.Root(t, "mounting a small file system", unix.Mount("tmpfs", path, "tmpfs", tc.flags, "size=32k"))
 			t.Cleanup(func() {
 				if err := unix.Unmount(path, 0); err != nil {
 					t.Errorf("unmounting: %v", err)

@@ -22,6 +22,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/onced/onced/lab/faultfs"
+	"github.com/onced/onced/lab/testenv"
 )
 
 // testLog is a log without a data directory around it.
@@ -371,6 +372,7 @@ func TestTornAppend(t *testing.T) {
 
 // TestChangedByteIsRefused changes each byte of a segment. Only the last append may be lost.
 func TestChangedByteIsRefused(t *testing.T) {
+	t.Parallel()
 	for name, sizes := range map[string][]int{"one block": {100, 60, 100}, "several blocks": slices.Repeat([]int{150, 200, 250}, 60)} {
 		t.Run(name, func(t *testing.T) {
 			image, ends, entries := makeSegment(t, sizes...)
@@ -648,6 +650,7 @@ func TestAppendsDoNotWaitForRemovals(t *testing.T) {
 
 // TestDiskUseIsBounded appends while a snapshot loop deletes old entries.
 func TestDiskUseIsBounded(t *testing.T) {
+	t.Parallel()
 	path := t.TempDir()
 	d := mustOpen(t, path)
 	const kept = 100
@@ -678,9 +681,7 @@ func TestDiskUseIsBounded(t *testing.T) {
 // entries.
 func TestFullDiskEndsTheLog(t *testing.T) {
 	path := t.TempDir()
-	if err := unix.Mount("tmpfs", path, "tmpfs", 0, "size=30m"); err != nil {
-		t.Skipf("SKIPPED: a small file system cannot be mounted here: %v", err)
-	}
+	testenv.Root(t, "mounting a small file system", unix.Mount("tmpfs", path, "tmpfs", 0, "size=30m"))
 	t.Cleanup(func() {
 		if err := unix.Unmount(path, 0); err != nil {
 			t.Errorf("unmounting: %v", err)

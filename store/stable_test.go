@@ -17,6 +17,8 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 	raftboltdb "github.com/hashicorp/raft-boltdb/v2"
+
+	"github.com/onced/onced/lab/testenv"
 )
 
 // TestVoteIsOneStep covers raft#661: a vote's term and its candidate become durable together.
@@ -103,8 +105,9 @@ var votes = map[string]string{currentTermKey: "\x00\x00\x00\x00\x00\x00\x00\x07"
 // TestChangedVoteIsRefused changes one bit of each byte that is in use. The file must be refused or have the same
 // term and vote.
 func TestChangedVoteIsRefused(t *testing.T) {
+	t.Parallel()
 	if hasRaceDetector() {
-		t.Skip("SKIPPED: the race detector ends the process when bbolt reads a damaged page")
+		testenv.NotInThisRun(t, "the race detector ends the process when bbolt reads a damaged page")
 	}
 	path, raw := newVote(t)
 	refused := 0
@@ -198,6 +201,7 @@ func mustRead(t *testing.T, path string) []byte {
 // TestStablePowerLoss simulates a power loss in each commit of a sequence of terms, votes, and restarts. No
 // acknowledged term or vote may be lost, and no vote may be incomplete.
 func TestStablePowerLoss(t *testing.T) {
+	t.Parallel()
 	for seed := range *seeds {
 		t.Run(fmt.Sprintf("seed=%d", seed), func(t *testing.T) { testStablePowerLoss(t, rand.New(rand.NewPCG(seed, 21))) })
 	}

@@ -13,6 +13,8 @@ import (
 	"unsafe"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/onced/onced/lab/testenv"
 )
 
 // failSyncs makes all further syncs of this process fail, while writes succeed. It cannot be undone.
@@ -93,6 +95,7 @@ func childSyncs(t *testing.T, path string) {
 // TestSyncErrorEndsTheProcess makes syncs fail after successful writes. The process must end with a message, without
 // acknowledging the call. The next process finds everything that was acknowledged before.
 func TestSyncErrorEndsTheProcess(t *testing.T) {
+	testenv.Processes(t)
 	stream := filepath.Join(t.TempDir(), "stream")
 	if err := os.WriteFile(stream, sourceStream(t), 0o600); err != nil {
 		t.Fatal(err)
@@ -115,7 +118,7 @@ func TestSyncErrorEndsTheProcess(t *testing.T) {
 			out, err := c.CombinedOutput()
 			switch code := c.ProcessState.ExitCode(); {
 			case code == noFilter:
-				t.Skipf("SKIPPED: failing syncs cannot be simulated here: %s", out)
+				t.Skipf("needs a kernel with seccomp filters to simulate failing syncs: %s", out)
 			case name == "restore" && code == refused: // it failed before the new table was used
 			case code != endedByFatal || !strings.Contains(string(out), "input/output error") || strings.Contains(string(out), "returned <nil>"):
 				t.Fatalf("%v: exit code %d, expected %d\n%s", err, code, endedByFatal, out)

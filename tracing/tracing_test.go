@@ -12,6 +12,7 @@ import (
 
 	"github.com/onced/onced/internal/tracehook"
 	"github.com/onced/onced/lab/collector"
+	"github.com/onced/onced/lab/testenv"
 )
 
 func newTracer(t *testing.T, endpoint string, ratio float64) *Tracer {
@@ -162,6 +163,7 @@ func TestInvalidSettings(t *testing.T) {
 
 // TestDependencies keeps OpenTelemetry out of the other packages, and gRPC out of the binary.
 func TestDependencies(t *testing.T) {
+	testenv.Processes(t)
 	const module = "github.com/onced/onced"
 	out, err := exec.Command("go", "list", "-deps", "-f", "{{.ImportPath}} {{.Deps}}", module+"/cmd/onced").Output()
 	if err != nil {

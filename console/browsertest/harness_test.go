@@ -5,11 +5,13 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
+	"flag"
 	"fmt"
 	"net/http"
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"strings"
 	"sync"
@@ -26,13 +28,14 @@ import (
 	"github.com/onced/onced/client"
 	"github.com/onced/onced/internal/tokens"
 	"github.com/onced/onced/lab/nodes"
+	"github.com/onced/onced/lab/testenv"
 )
 
 // timeout limits every wait in a test. It allows for a busy machine.
 const timeout = 30 * time.Second
 
 var (
-	binary      = os.Getenv("ONCED_BINARY")      // the path of the onced command
+	binary      string                           // the path of the onced command
 	screenshots = os.Getenv("ONCED_SCREENSHOTS") // a directory, or ""
 )
 
@@ -42,19 +45,17 @@ func TestMain(m *testing.M) { os.Exit(buildAndRun(m)) }
 var chromium context.Context
 
 func buildAndRun(m *testing.M) int {
-	if binary == "" {
-		dir, err := os.MkdirTemp("", "onced-browsertest-")
-		if err != nil {
-			panic(err)
-		}
-		defer os.RemoveAll(dir)
-		binary = filepath.Join(dir, "onced")
-		build := exec.Command("go", "build", "-o", binary, "./cmd/onced")
-		build.Dir = "../.." // Only the module of onced has the dependencies.
-		if out, err := build.CombinedOutput(); err != nil {
-			fmt.Fprintf(os.Stderr, "building the command: %v\n%s", err, out)
-			return 1
-		}
+	if flag.Parse(); testing.Short() || !slices.ContainsFunc(browsers, installed) {
+		return m.Run() // startCluster and startBrowser skip the tests.
+	}
+	dir, err := os.MkdirTemp("", "onced-browsertest-")
+	if err != nil {
+		panic(err)
+	}
+	defer os.RemoveAll(dir)
+	if binary, err = testenv.Binary(dir); err != nil {
+		fmt.Fprintln(os.Stderr, err)
+		return 1
 	}
 	allocator, stop := chromedp.NewExecAllocator(context.Background(), append(chromedp.DefaultExecAllocatorOptions[:], chromedp.NoSandbox)...)
 	defer stop()
@@ -65,6 +66,25 @@ func buildAndRun(m *testing.M) int {
 		return 1
 	}
 	return m.Run()
+}
+
+// browsers lists the usual names and paths under which chromedp finds a browser.
+var browsers = []string{
+	"chromium", "chromium-browser", "google-chrome", "google-chrome-stable", "headless-shell", "chrome",
+	"/Applications/Chromium.app/Contents/MacOS/Chromium", "/Applications/Google Chrome.app/Contents/MacOS/Google Chrome",
+}
+
+func installed(program string) bool {
+	_, err := exec.LookPath(program)
+	return err == nil
+}
+
+func requireChromium(t *testing.T) {
+	t.Helper()
+	testenv.Processes(t)
+	if chromium == nil {
+		testenv.Missing(t, "chromium", "chromium")
+	}
 }
 
 // cluster is a cluster of three nodes. Its tokens belong to the tenant acme.
@@ -81,6 +101,7 @@ type cluster struct {
 // startCluster starts a cluster with a payment service, and waits until it is ready. Both end with the test.
 func startCluster(t *testing.T) *cluster {
 	t.Helper()
+	requireChromium(t)
 	dir := t.TempDir()
 	c := &cluster{t: t, payments: startPayments(t), tokensFile: filepath.Join(dir, "tokens")}
 	operator, operatorLine, err := tokens.New("acme", tokens.RoleOperator, "alice")
@@ -153,6 +174,7 @@ type browser struct {
 // fails if a page had an error.
 func startBrowser(t *testing.T) *browser {
 	t.Helper()
+	requireChromium(t)
 	return openTab(t, chromium, chromedp.WithNewBrowserContext())
 }
 

@@ -22,7 +22,7 @@ var clusterID = regexp.MustCompile(`cluster ([0-9a-f]{32})`)
 // it waits for DNS and probes.
 func TestGuide(t *testing.T) {
 	if os.Getenv("ONCED_KUBERNETES_TEST") == "" {
-		t.Skip("run scripts/test kubernetes")
+		t.Skip("not in this run: scripts/test kubernetes runs this test")
 	}
 	c := newCluster(t)
 	c.follow("Install")

@@ -36,6 +36,9 @@ type objects struct {
 // render returns the objects of the kustomization in dir.
 func render(t *testing.T, dir string) objects {
 	t.Helper()
+	if _, err := exec.LookPath("kubectl"); err != nil {
+		t.Skip("needs kubectl (Debian package kubernetes-client)")
+	}
 	return decode(t, output(t, exec.Command("kubectl", "kustomize", dir)))
 }
 

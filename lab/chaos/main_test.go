@@ -14,10 +14,13 @@ import (
 	"github.com/onced/onced/lab/chaos/history"
 	"github.com/onced/onced/lab/chaos/nemesis"
 	"github.com/onced/onced/lab/faults"
+	"github.com/onced/onced/lab/testenv"
 )
 
 // TestBugs verifies that every known bug still applies to the source and builds.
 func TestBugs(t *testing.T) {
+	testenv.Programs(t, "git")
+	t.Setenv("CGO_ENABLED", "0") // shares compiled packages with the other builds of onced
 	bugs, err := readBugs()
 	if err != nil {
 		t.Fatal(err)

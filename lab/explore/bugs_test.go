@@ -7,6 +7,8 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"github.com/onced/onced/lab/testenv"
 )
 
 // bug is a change to the production code that the search must detect.
@@ -85,9 +87,7 @@ var bugs = []bug{{
 
 // TestSearchFindsBugs plants each bug in the real source and expects the search to find it.
 func TestSearchFindsBugs(t *testing.T) {
-	if testing.Short() {
-		t.Skip("compiles the production code once for each bug")
-	}
+	testenv.Processes(t)
 	for _, b := range bugs {
 		t.Run(b.name, func(t *testing.T) {
 			search := "^TestSearch$/^" + strings.ReplaceAll(b.scenario, " ", "_") + "$"

@@ -6,9 +6,12 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"github.com/onced/onced/lab/testenv"
 )
 
 func TestProcess(t *testing.T) {
+	testenv.Programs(t, "sh", "sleep")
 	t.Setenv("ONCED_NODE_ID", "inherited")
 	p := &Process{
 		Args: []string{"sh", "-c", `echo "$ONCED_NODE_ID$MODE"; [ "$MODE" = exit ] || exec sleep 60`},
@@ -33,7 +36,7 @@ func TestProcess(t *testing.T) {
 	if err := p.Stop(time.Minute); err != nil || p.Running() || p.ExitCode() != -1 {
 		t.Errorf("stopping: %v", err)
 	}
-	p.Args = []string{"sh", "-c", `trap "" TERM; touch "$0"; while :; do sleep 0.01; done`, p.Log + ".ready"}
+	p.Args = []string{"sh", "-c", `trap "" TERM; : >"$0"; while :; do sleep 0.01; done`, p.Log + ".ready"}
 	start()
 	if err := Poll(t.Context(), func() error { _, err := os.Stat(p.Log + ".ready"); return err }); err != nil {
 		t.Fatal(err)

@@ -19,6 +19,7 @@ import (
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/fsm/fsmtest"
+	"github.com/onced/onced/lab/testenv"
 	"github.com/onced/onced/redisapi"
 )
 
@@ -136,35 +137,24 @@ func TestGoRedis(t *testing.T) {
 }
 
 func TestIORedis(t *testing.T) {
-	modules, err := filepath.Abs(os.Getenv("ONCED_NODE_MODULES"))
-	if err != nil {
-		t.Fatal(err)
-	}
-	if _, err := os.Stat(filepath.Join(modules, "ioredis")); err != nil {
-		t.Skip("ONCED_NODE_MODULES does not contain ioredis")
-	}
+	modules := testenv.NodeModules(t, "ioredis")
 	both(t, func(t *testing.T, url, certificate string) {
 		run(t, exec.Command("node", "ioredis.cjs", filepath.Join(modules, "ioredis"), url), "NODE_EXTRA_CA_CERTS="+certificate)
 	})
 }
 
 func TestRedisPy(t *testing.T) {
-	const python = "python3"
-	if out, err := exec.Command(python, "-c", "import redis").CombinedOutput(); err != nil {
-		t.Skipf("redis-py is not installed: %s", out)
-	}
+	testenv.Python(t, "redis")
 	both(t, func(t *testing.T, url, certificate string) {
 		if certificate != "" {
 			url += "?ssl_ca_certs=" + certificate
 		}
-		run(t, exec.Command(python, "redis_py.py", url))
+		run(t, exec.Command("python3", "redis_py.py", url))
 	})
 }
 
 func TestRedisCLI(t *testing.T) {
-	if _, err := exec.LookPath("redis-cli"); err != nil {
-		t.Skip(err)
-	}
+	testenv.Programs(t, "redis-cli")
 	both(t, func(t *testing.T, url, certificate string) {
 		args := []string{"-u", url, "--no-auth-warning"}
 		if certificate != "" {

@@ -7,11 +7,14 @@ import (
 	"slices"
 	"testing"
 	"time"
+
+	"github.com/onced/onced/lab/testenv"
 )
 
 // TestCPU verifies that the CPU time includes children, both running ones and those that have
 // ended.
 func TestCPU(t *testing.T) {
+	testenv.Programs(t, "sh", "cat")
 	self := []int{os.Getpid()}
 	before, err := cpu(self)
 	if err != nil {
