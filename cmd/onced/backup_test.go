@@ -8,6 +8,7 @@ import (
 )
 
 func TestBackup(t *testing.T) {
+	t.Parallel()
 	node := startNode(t, nil)
 	dir := t.TempDir()
 	file := filepath.Join(dir, "backup")

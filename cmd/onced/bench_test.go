@@ -12,6 +12,7 @@ import (
 )
 
 func TestBench(t *testing.T) {
+	t.Parallel()
 	nodes, _ := startThree(t)
 	for _, mode := range load.Modes {
 		stdout, stderr, code := invoke(t, []string{"ONCED_NODES=" + nodes}, "bench", "--mode", mode, "--duration", "500ms", "--concurrency", "8", "--output", "json")
@@ -32,6 +33,7 @@ func TestBench(t *testing.T) {
 }
 
 func TestBenchWithoutCluster(t *testing.T) {
+	t.Parallel()
 	stdout, stderr, code := invoke(t, nil, "bench", "--nodes", "http://"+freeAddr(t))
 	if code != exitFailed || stdout != "" || strings.Count(stderr, "\n") != 1 {
 		t.Errorf("exit code %d, stdout %q, stderr %q", code, stdout, stderr)
@@ -40,6 +42,7 @@ func TestBenchWithoutCluster(t *testing.T) {
 
 // TestBenchInterrupted verifies that an interrupted run prints what it has measured.
 func TestBenchInterrupted(t *testing.T) {
+	t.Parallel()
 	r := startNode(t, nil)
 	cmd := exec.Command(binary, "bench", "--nodes", r.api, "--duration", "1m", "--concurrency", "4")
 	cmd.Env = plainEnv()

@@ -19,6 +19,7 @@ import (
 
 // TestClientFailover kills the leader while callers use the Go client. No call fails, and every key is granted once.
 func TestClientFailover(t *testing.T) {
+	t.Parallel()
 	nodes, running := startThree(t)
 	k, err := client.New(client.Config{Nodes: strings.Split(nodes, ","), TryTimeout: 2 * time.Second})
 	if err != nil {
@@ -58,6 +59,7 @@ func TestClientFailover(t *testing.T) {
 
 // TestClientFindsLeader verifies that the Go client begins with a follower and then calls the leader.
 func TestClientFindsLeader(t *testing.T) {
+	t.Parallel()
 	nodes, running := startThree(t)
 	leader := leaderOf(t, running)
 	others := slices.DeleteFunc(strings.Split(nodes, ","), func(url string) bool { return url == leader.api })
@@ -66,7 +68,7 @@ func TestClientFindsLeader(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer k.Close(context.Background())
-	for deadline := time.Now().Add(20 * time.Second); time.Now().Before(deadline); time.Sleep(5 * time.Millisecond) {
+	for deadline := time.Now().Add(timeout); time.Now().Before(deadline); time.Sleep(5 * time.Millisecond) {
 		reserveAndComplete(t, k, rand.Text())
 		if _, metrics := request(t, "GET", leader.api+"/metrics", "", ""); strings.Contains(metrics, `onced_request_duration_seconds_count{call="reserve"`) {
 			return

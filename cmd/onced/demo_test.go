@@ -8,10 +8,13 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/onced/onced/lab/testenv"
 )
 
 // TestDemo runs a small demo. Without onced, all repeated payments are charged twice.
 func TestDemo(t *testing.T) {
+	t.Parallel()
 	for name, args := range map[string][]string{"plain": nil, "leader killed": {"--kill", "--charge", "10ms"}} {
 		t.Run(name, func(t *testing.T) {
 			args := append([]string{"demo", "--keys", "200", "--repeats", "100", "--concurrency", "16"}, args...)
@@ -31,6 +34,8 @@ func TestDemo(t *testing.T) {
 
 // TestKeptDemo uses the cluster that the demo keeps, kills the leader, and then stops the demo with Ctrl-C.
 func TestKeptDemo(t *testing.T) {
+	t.Parallel()
+	testenv.Programs(t, "sh")
 	cmd := exec.Command(binary, "demo", "--keep", "--keys", "5", "--repeats", "2", "--charge", "1ms")
 	cmd.Env = append(plainEnv(), "TMPDIR="+t.TempDir())
 	stdout, err := cmd.StdoutPipe()
@@ -84,6 +89,8 @@ func TestKeptDemo(t *testing.T) {
 
 // TestInterruptedDemo interrupts the demo. It must not leave anything behind.
 func TestInterruptedDemo(t *testing.T) {
+	t.Parallel()
+	testenv.Processes(t)
 	temp := t.TempDir()
 	cmd := exec.Command(binary, "demo", "--charge", "1s", "--concurrency", "2")
 	cmd.Env = append(plainEnv(), "TMPDIR="+temp)

@@ -19,6 +19,7 @@ import (
 
 // TestEventStream checks what a node reports about itself, and that an open stream does not delay its shutdown.
 func TestEventStream(t *testing.T) {
+	t.Parallel()
 	dir := t.TempDir()
 	cert, key := filepath.Join(dir, "cert.pem"), filepath.Join(dir, "key.pem")
 	expiry := time.Now().Add(time.Hour).Truncate(time.Second)

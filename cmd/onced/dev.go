@@ -44,10 +44,10 @@ func (c *devCommand) Run(a *app) error {
 		return refusal{err}
 	}
 	defer os.RemoveAll(settings.DataDir)
-	requests := &requestLog{w: a.stdout, color: progress.SupportsColor(a.stdout), hints: map[string]bool{}}
+	requests := &requestLog{w: a.ending.guard(a.stdout), color: progress.SupportsColor(a.stdout), hints: map[string]bool{}}
 	s := &server{
 		// Warnings and other messages are for the operator of a cluster.
-		listeners: listeners{log: newLogger(a.stderr, "error", settings.LogFormat)},
+		listeners: listeners{log: a.newLogger("error", settings.LogFormat)},
 		settings:  settings,
 		open:      openNode,
 		observe:   requests.print,
@@ -61,7 +61,7 @@ func (c *devCommand) Run(a *app) error {
 		return err
 	}
 	if s.awaitReady(ctx) {
-		c.welcome(a.stdout, s)
+		c.welcome(a.ending.guard(a.stdout), s)
 	}
 	if err := s.wait(ctx); ctx.Err() == nil {
 		return err
@@ -79,7 +79,7 @@ func (c *devCommand) settings() (config.Serve, error) {
 	if err != nil {
 		return parsed, err
 	}
-	parsed.NodeID, parsed.HTTPAddr, parsed.ClusterAddr, parsed.GatewayAddr = "dev", "127.0.0.1:0", "127.0.0.1:0", freeGatewayAddr(c.Upstream)
+	parsed.NodeID, parsed.HTTPAddr, parsed.ClusterAddr, parsed.GatewayAddr = "dev", "127.0.0.1:0", "127.0.0.1:0", freeGatewayAddr(defaultGatewayPort, c.Upstream)
 	parsed.DrainTimeout = time.Second // Nobody needs the keys afterwards.
 	parsed.Gateway = &gateway.Config{Upstream: c.Upstream, Tenant: "single"}
 	for _, match := range c.Protect {
@@ -98,10 +98,10 @@ func (c *devCommand) settings() (config.Serve, error) {
 
 const defaultGatewayPort = 8080
 
-// freeGatewayAddr returns the gateway's default address, or the same with the next port that no other program uses. The
+// freeGatewayAddr returns a loopback address with the first port, or with the next one that no other program uses. The
 // port of the upstream counts as used, because the upstream may start later.
-func freeGatewayAddr(upstream string) string {
-	for port := defaultGatewayPort; port < defaultGatewayPort+100; port++ {
+func freeGatewayAddr(first int, upstream string) string {
+	for port := first; port < first+100; port++ {
 		suffix := fmt.Sprintf(":%d", port)
 		if !strings.HasSuffix(strings.TrimRight(upstream, "/"), suffix) && !accepts("localhost"+suffix) && checkFree("127.0.0.1"+suffix) == nil {
 			return "127.0.0.1" + suffix

@@ -5,6 +5,7 @@ import (
 	"net"
 	"net/http"
 	"net/http/httptest"
+	"net/netip"
 	"os"
 	"os/exec"
 	"regexp"
@@ -12,13 +13,14 @@ import (
 	"sync/atomic"
 	"syscall"
 	"testing"
+
+	"github.com/onced/onced/lab/nodes"
+	"github.com/onced/onced/lab/testenv"
 )
 
 // TestDev starts onced dev before the service, and runs the command that it prints.
 func TestDev(t *testing.T) {
-	if _, err := exec.LookPath("curl"); err != nil {
-		t.Skip(err)
-	}
+	testenv.Programs(t, "bash", "curl")
 	temp, addr := t.TempDir(), freeAddr(t)
 	_, port, _ := net.SplitHostPort(addr)
 	p := launchProcess(t, []string{"TMPDIR=" + temp}, "dev", "--upstream", "http://localhost:"+port, "--protect", "/charge", "--protect", "PUT /cards/{id}")
@@ -100,17 +102,22 @@ POST /pay  is not protected, because it matches no --protect
 }
 
 func TestFreeGatewayAddr(t *testing.T) {
-	first := freeGatewayAddr("http://localhost:3000")
+	addr, err := nodes.FreeAddr()
+	if err != nil {
+		t.Fatal(err)
+	}
+	port := int(netip.MustParseAddrPort(addr).Port())
+	first := freeGatewayAddr(port, "http://localhost:3000")
 	listener, err := net.Listen("tcp", first)
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer listener.Close()
-	second := freeGatewayAddr("http://localhost:3000")
+	second := freeGatewayAddr(port, "http://localhost:3000")
 	if second == first {
 		t.Errorf("%s is in use", second)
 	}
-	if third := freeGatewayAddr("http://" + second + "/"); third == second {
+	if third := freeGatewayAddr(port, "http://"+second+"/"); third == second {
 		t.Errorf("%s is the address of the upstream", third)
 	}
 }
@@ -119,7 +126,7 @@ func TestFreeGatewayAddr(t *testing.T) {
 func TestUpstreamNotice(t *testing.T) {
 	listener, err := net.Listen("tcp", "[::1]:0")
 	if err != nil {
-		t.Skip(err)
+		testenv.NotInThisRun(t, "this machine has no IPv6 loopback address: "+err.Error())
 	}
 	defer listener.Close()
 	addr := listener.Addr().String()

@@ -121,6 +121,7 @@ func TestLinks(t *testing.T) {
 
 // TestDeploymentFiles checks settings whose absence would be dangerous or confusing.
 func TestDeploymentFiles(t *testing.T) {
+	t.Parallel()
 	// The API of the containers does not require tokens.
 	published := regexp.MustCompile(`"\$\{[A-Z0-9_]+:-([^}]*)\}:\d+"`).FindAllStringSubmatch(readFile(t, root+"/docker-compose.yml"), -1)
 	if len(published) != 7 {

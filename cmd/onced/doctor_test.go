@@ -13,6 +13,7 @@ import (
 
 // TestDoctorExitCode uses scripted nodes, because the result for real ones depends on the machine.
 func TestDoctorExitCode(t *testing.T) {
+	t.Parallel()
 	discovered := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if r.Header.Get("Authorization") != "" {
 			t.Error("an address that is not in --nodes has received the token")
@@ -52,6 +53,7 @@ func TestDoctorExitCode(t *testing.T) {
 
 // TestDoctorTwoClusters examines two nodes that were started without peers, and with different tokens.
 func TestDoctorTwoClusters(t *testing.T) {
+	t.Parallel()
 	token, line, err := tokens.New("ops", tokens.RoleAdmin, "")
 	if err != nil {
 		t.Fatal(err)

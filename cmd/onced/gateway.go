@@ -41,7 +41,7 @@ func (c *gatewayCommand) Run(a *app, parsed *kong.Context) error {
 	if err != nil {
 		return refusal{fmt.Errorf("ca: %w", err)}
 	}
-	log := newLogger(a.stderr, settings.LogLevel, settings.LogFormat)
+	log := a.newLogger(settings.LogLevel, settings.LogFormat)
 	cluster, err := client.New(client.Config{
 		Nodes: settings.NodeList, Token: token, RootCAs: roots, Logger: log,
 		Timeout:    settings.RequestTimeout,

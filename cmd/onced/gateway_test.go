@@ -83,6 +83,7 @@ func countingUpstream(t *testing.T) (url string, charges *atomic.Int64) {
 
 // TestStandaloneGateway uses a node that requires tokens.
 func TestStandaloneGateway(t *testing.T) {
+	t.Parallel()
 	upstream, charges := countingUpstream(t)
 	path := filepath.Join(t.TempDir(), "tokens")
 	token, line := newToken(t, "edge", tokens.RoleGateway)
@@ -131,6 +132,7 @@ func TestStandaloneGateway(t *testing.T) {
 
 // TestLargeResponse stores a response of the maximum size, whose JSON form is much longer.
 func TestLargeResponse(t *testing.T) {
+	t.Parallel()
 	body, note := strings.Repeat(`"`, 1<<20), strings.Repeat(`"`, 255<<10)
 	s := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		w.Header().Set("X-Note", note)
@@ -152,6 +154,7 @@ func TestLargeResponse(t *testing.T) {
 
 // TestGatewayOverTLS connects to a node over TLS, with the right and with a wrong certificate authority.
 func TestGatewayOverTLS(t *testing.T) {
+	t.Parallel()
 	upstream, charges := countingUpstream(t)
 	node := startTLSNode(t)
 	file := writeFile(t, "ca: "+node.authority.File+"\n"+routes(upstream, "POST /charge"))
@@ -171,6 +174,7 @@ func TestGatewayOverTLS(t *testing.T) {
 // TestGatewayToken starts a gateway with a token of the wrong role, and corrects it with a reload. Then it replaces the
 // token during an operation. The response is still recorded.
 func TestGatewayToken(t *testing.T) {
+	t.Parallel()
 	path := filepath.Join(t.TempDir(), "tokens")
 	right, rightLine := newToken(t, "edge", tokens.RoleGateway)
 	next, nextLine := newToken(t, "edge", tokens.RoleGateway)
@@ -210,7 +214,7 @@ func TestGatewayToken(t *testing.T) {
 	write(tokenFile, next)
 	g.signal(t, syscall.SIGHUP)
 	g.waitLine(t, "connected to the cluster")
-	for end := time.Now().Add(20 * time.Second); ; time.Sleep(20 * time.Millisecond) {
+	for end := time.Now().Add(timeout); ; time.Sleep(20 * time.Millisecond) {
 		if s := sendCharge(t, g.gateway, "acme", "k", "{}"); s.replayed == "true" {
 			break
 		} else if time.Now().After(end) {
@@ -224,6 +228,7 @@ func TestGatewayToken(t *testing.T) {
 
 // TestGatewaySecret uses one key through several gateways. They recognize a retry only if they share a secret.
 func TestGatewaySecret(t *testing.T) {
+	t.Parallel()
 	upstream, charges := countingUpstream(t)
 	secret := writeFile(t, "5c1f0b6e9d3a4782b1e6c09f7a2d8354\n")
 	file := writeFile(t, routes(upstream, "POST /charge"))
@@ -245,6 +250,7 @@ func TestGatewaySecret(t *testing.T) {
 
 // TestGatewayWithoutNodes checks that only unprotected requests work if no node responds.
 func TestGatewayWithoutNodes(t *testing.T) {
+	t.Parallel()
 	upstream, charges := countingUpstream(t)
 	nodes := "http://" + freeAddr(t) + ",http://" + freeAddr(t)
 	g := startGateway(t, nodes, writeFile(t, routes(upstream, "POST /charge")), "--request-timeout", "500ms")
@@ -272,6 +278,7 @@ func TestGatewayWithoutNodes(t *testing.T) {
 // TestShutdownWaitsForRecording pauses the node before the upstream responds, and stops the gateway. The gateway must
 // not end before the node has recorded the response.
 func TestShutdownWaitsForRecording(t *testing.T) {
+	t.Parallel()
 	u := newUpstream(t)
 	node := startNode(t, nil)
 	g := startGateway(t, node.api, writeFile(t, routes(u.URL, "POST /charge")), "--request-timeout", "1s")
@@ -300,6 +307,7 @@ func TestShutdownWaitsForRecording(t *testing.T) {
 
 // TestGatewayWait sends a duplicate that waits for the first request and gets its response of 8 MiB.
 func TestGatewayWait(t *testing.T) {
+	t.Parallel()
 	large := make([]byte, 8<<20)
 	rand.NewChaCha8([32]byte{1}).Read(large)
 	arrived, release := make(chan struct{}), make(chan struct{})
@@ -318,7 +326,7 @@ func TestGatewayWait(t *testing.T) {
 	go func() { responses <- sendCharge(t, g.gateway, "acme", "k", "{}") }()
 	<-arrived
 	go func() { responses <- sendCharge(t, g.gateway, "acme", "k", "{}") }()
-	for end := time.Now().Add(20 * time.Second); ; time.Sleep(10 * time.Millisecond) {
+	for end := time.Now().Add(timeout); ; time.Sleep(10 * time.Millisecond) {
 		if _, metrics := request(t, "GET", node.api+"/metrics", "", ""); strings.Contains(metrics, "onced_waiting_duplicates 1\n") {
 			break
 		}
@@ -341,6 +349,7 @@ func TestGatewayWait(t *testing.T) {
 }
 
 func TestGatewayReload(t *testing.T) {
+	t.Parallel()
 	upstream, _ := countingUpstream(t)
 	node := startNode(t, nil)
 	file := writeFile(t, routes(upstream, "POST /refund"))

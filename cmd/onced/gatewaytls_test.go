@@ -44,6 +44,7 @@ func charge(gateway string, roots *x509.CertPool) (string, error) {
 
 // TestGatewayTLS serves the gateway over TLS and reloads its certificate.
 func TestGatewayTLS(t *testing.T) {
+	t.Parallel()
 	u := newUpstream(t)
 	close(u.release)
 	dir := t.TempDir()
@@ -86,6 +87,7 @@ func TestGatewayTLS(t *testing.T) {
 }
 
 func TestInvalidGatewayTLS(t *testing.T) {
+	t.Parallel()
 	for lines, want := range map[string]string{
 		"  tls_cert: /nowhere/cert.pem\n":                              "tls_cert requires tls_key",
 		"  tls_cert: /nowhere/cert.pem\n  tls_key: /nowhere/key.pem\n": "/nowhere/cert.pem",

@@ -13,6 +13,7 @@ import (
 
 // TestImportLimits verifies the roles, and that each line that a limit refuses is reported without affecting the others.
 func TestImportLimits(t *testing.T) {
+	t.Parallel()
 	operator, operatorLine := newToken(t, "ops", tokens.RoleOperator)
 	backup, backupLine := newToken(t, "ops", tokens.RoleBackup)
 	others, othersLine := newToken(t, "acme", tokens.RoleClient|tokens.RoleGateway|tokens.RoleAdmin)
@@ -49,6 +50,7 @@ func TestImportLimits(t *testing.T) {
 }
 
 func TestImportAndExportWithOldNode(t *testing.T) {
+	t.Parallel()
 	node := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if r.URL.Path == "/v1/cluster" {
 			io.WriteString(w, "{}")

@@ -121,6 +121,7 @@ func wantFields(t *testing.T, got, text string) {
 
 // TestKeys runs all commands on keys, on one node and on three nodes. The first address in --nodes does not respond.
 func TestKeys(t *testing.T) {
+	t.Parallel()
 	one := startNode(t, nil)
 	three, nodes := startThree(t)
 	for name, c := range map[string]struct{ api, nodes string }{
@@ -207,6 +208,7 @@ func testKeys(t *testing.T, api, nodes string) {
 // TestReleaseTooEarly verifies that an operator cannot release a key while its operation may still be running, or after
 // a newer attempt than the one that was checked.
 func TestReleaseTooEarly(t *testing.T) {
+	t.Parallel()
 	node := startNode(t, nil)
 	env := []string{"ONCED_NODES=" + node.api}
 	release := []string{"keys", "resolve", "--outcome", "released", "--reason", "no charge"}
@@ -240,6 +242,7 @@ func TestReleaseTooEarly(t *testing.T) {
 }
 
 func TestKeysWithoutNodes(t *testing.T) {
+	t.Parallel()
 	unused := "http://" + freeAddr(t) + ",http://" + freeAddr(t)
 	start := time.Now()
 	for _, args := range [][]string{{"get", "k"}, {"list"}, {"forget", "k"}, {"resolve", "--outcome", "released", "--reason", "r", "k"}} {
@@ -256,6 +259,7 @@ func TestKeysWithoutNodes(t *testing.T) {
 // TestListDuringWrites lists 250 keys in small pages while other keys are created and released. Each of the 250 must
 // appear exactly once.
 func TestListDuringWrites(t *testing.T) {
+	t.Parallel()
 	nodes, running := startThree(t)
 	var writing sync.WaitGroup
 	for w := range 10 {
@@ -327,6 +331,7 @@ func keysOfTable(out string) (keys []string) {
 }
 
 func TestListCursor(t *testing.T) {
+	t.Parallel()
 	r := startNode(t, nil)
 	for i := range 5 {
 		complete(t, r.api, fmt.Sprintf("k%d", i), "x")

@@ -10,6 +10,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"log"
 	"os"
 	"os/signal"
 	"slices"
@@ -44,6 +45,7 @@ type app struct {
 	ctx            context.Context
 	stdin          io.Reader
 	stdout, stderr io.Writer
+	ending         ending // guards the output of goroutines that outlive the command
 }
 
 type commands struct {
@@ -86,11 +88,12 @@ func main() {
 		restore() // The next signal ends the process immediately.
 		cancel()
 	})
-	os.Exit(run(ctx, os.Args[1:]))
+	a := &app{ctx: ctx, stdin: os.Stdin, stdout: os.Stdout, stderr: os.Stderr}
+	os.Exit(a.run(os.Args[1:]))
 }
 
 // run parses the arguments, runs the command, and returns its exit code.
-func run(ctx context.Context, args []string) int {
+func (a *app) run(args []string) int {
 	for _, entry := range os.Environ() {
 		if name, ok := strings.CutSuffix(entry, "="); ok && strings.HasPrefix(name, "ONCED_") {
 			os.Unsetenv(name) // The parser would use the empty value.
@@ -99,7 +102,7 @@ func run(ctx context.Context, args []string) int {
 	if len(args) > 0 && args[0] == "help" {
 		args = append(args[1:], "--help")
 	}
-	a := &app{ctx: ctx, stdin: os.Stdin, stdout: os.Stdout, stderr: os.Stderr}
+	log.SetOutput(a.ending.guard(a.stderr)) // Libraries use the standard logger.
 	parser, err := kong.New(&commands{},
 		kong.Name("onced"), kong.Description(description), kong.DefaultEnvars("ONCED"),
 		kong.ConfigureHelp(kong.HelpOptions{Compact: true}),
@@ -128,7 +131,7 @@ func onCommandLine(parsed *kong.Context, flag string) bool {
 	return slices.ContainsFunc(parsed.Path, func(p *kong.Path) bool { return p.Flag != nil && p.Flag.Name == flag })
 }
 
-// exit prints an error and returns the exit code.
+// exit prints an error as the last output, and returns the exit code. It is safe for concurrent use.
 func (a *app) exit(err error) int {
 	var code exitCode
 	switch {
@@ -137,11 +140,9 @@ func (a *app) exit(err error) int {
 	case errors.As(err, &code):
 		return int(code)
 	case errors.As(err, new(refusal)):
-		fmt.Fprintf(a.stderr, "onced: %s\n", oneLine(err.Error()))
-		return exitRefused
+		return a.ending.fail(a.stderr, oneLine(err.Error()), exitRefused)
 	}
-	fmt.Fprintf(a.stderr, "onced: %v\n", err)
-	return exitFailed
+	return a.ending.fail(a.stderr, err.Error(), exitFailed)
 }
 
 func oneLine(text string) string { return strings.Join(strings.Fields(text), " ") }

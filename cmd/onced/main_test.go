@@ -5,11 +5,13 @@ import (
 	"bytes"
 	"context"
 	"errors"
+	"flag"
 	"fmt"
 	"io"
 	"net/http"
 	"os"
 	"os/exec"
+	"os/signal"
 	"path/filepath"
 	"strings"
 	"sync"
@@ -18,26 +20,37 @@ import (
 	"time"
 
 	"github.com/onced/onced/lab/nodes"
+	"github.com/onced/onced/lab/testenv"
 )
 
-// binary is the path of the command, which TestMain builds.
+// timeout limits the waits in a test. It allows for a busy machine.
+const timeout = 50 * time.Second
+
+// binary is the path of the command. It is empty with -short.
 var binary string
 
 func TestMain(m *testing.M) {
-	if os.Getenv("SSL_CERT_FILE") == os.DevNull { // the second process of TestRootCertificates, which does not use the binary
+	flag.Parse()
+	// httptest.Server.Close closes the idle connections of the default transport, which can fail a request of another test.
+	http.DefaultClient.Transport = http.DefaultTransport.(*http.Transport).Clone()
+	// The second process of TestRootCertificates does not use the binary either.
+	if testing.Short() || os.Getenv("SSL_CERT_FILE") == os.DevNull {
 		os.Exit(m.Run())
 	}
+	// A script that runs the tests in the background makes them ignore SIGINT. Programs that the tests stop with that
+	// signal would inherit this, but they do not inherit a handler.
+	if signal.Ignored(os.Interrupt) {
+		signal.Notify(make(chan os.Signal, 1), os.Interrupt)
+	}
+	os.Setenv("CGO_ENABLED", "0") // The examples in Go share compiled packages with the binary.
 	dir, err := os.MkdirTemp("", "onced-test-")
 	if err != nil {
 		fmt.Fprintln(os.Stderr, err)
 		os.Exit(1)
 	}
-	binary = filepath.Join(dir, "onced")
 	code := 1
-	build := exec.Command("go", "build", "-o", binary, ".")
-	build.Env = append(os.Environ(), "CGO_ENABLED=0") // as in releases; see setTimerSlack
-	if out, err := build.CombinedOutput(); err != nil {
-		fmt.Fprintf(os.Stderr, "building the command: %v\n%s", err, out)
+	if binary, err = testenv.Binary(dir); err != nil {
+		fmt.Fprintln(os.Stderr, err)
 	} else {
 		code = m.Run()
 	}
@@ -48,6 +61,7 @@ func TestMain(m *testing.M) {
 // invoke runs onced and returns its output and exit code.
 func invoke(t *testing.T, env []string, args ...string) (stdout, stderr string, code int) {
 	t.Helper()
+	testenv.Processes(t)
 	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
 	defer cancel()
 	cmd := exec.CommandContext(ctx, binary, args...)
@@ -119,6 +133,7 @@ func startProcess(t *testing.T, env []string, args ...string) *process {
 // launchProcess starts onced.
 func launchProcess(t *testing.T, env []string, args ...string) *process {
 	t.Helper()
+	testenv.Processes(t)
 	r := &process{done: make(chan struct{}), more: make(chan struct{})}
 	r.cmd = exec.Command(binary, args...)
 	r.cmd.Env = append(plainEnv(), env...)
@@ -130,7 +145,11 @@ func launchProcess(t *testing.T, env []string, args ...string) *process {
 	if err := r.cmd.Start(); err != nil {
 		t.Fatal(err)
 	}
-	go r.read(stderr)
+	go func() {
+		r.read(stderr)
+		r.cmd.Wait()
+		close(r.done)
+	}()
 	t.Cleanup(func() { r.cmd.Process.Kill(); <-r.done })
 	return r
 }
@@ -150,14 +169,12 @@ func (r *process) read(stderr io.Reader) {
 		r.more = make(chan struct{})
 		r.mu.Unlock()
 	}
-	r.cmd.Wait()
-	close(r.done)
 }
 
 // waitLine returns the first line of the log that contains one of the texts.
 func (r *process) waitLine(t *testing.T, texts ...string) string {
 	t.Helper()
-	late := time.After(20 * time.Second)
+	late := time.After(timeout)
 	for {
 		r.mu.Lock()
 		lines, more := r.lines, r.more
@@ -172,7 +189,9 @@ func (r *process) waitLine(t *testing.T, texts ...string) string {
 		select {
 		case <-more:
 		case <-r.done:
-			t.Fatalf("the process ended without logging %q:\n%s", texts, strings.Join(lines, "\n"))
+			if len(r.lines) == len(lines) { // Otherwise, the last lines arrived during the search.
+				t.Fatalf("the process ended without logging %q:\n%s", texts, strings.Join(lines, "\n"))
+			}
 		case <-late:
 			t.Fatalf("timed out waiting for %q in the log:\n%s", texts, strings.Join(lines, "\n"))
 		}
@@ -184,7 +203,7 @@ func (r *process) exit(t *testing.T) int {
 	t.Helper()
 	select {
 	case <-r.done:
-	case <-time.After(30 * time.Second):
+	case <-time.After(timeout):
 		t.Fatal("the process does not end")
 	}
 	return r.cmd.ProcessState.ExitCode()
@@ -209,7 +228,7 @@ func attribute(line, name string) string {
 
 func waitReady(t *testing.T, api string) {
 	t.Helper()
-	for end := time.Now().Add(20 * time.Second); time.Now().Before(end); time.Sleep(10 * time.Millisecond) {
+	for end := time.Now().Add(timeout); time.Now().Before(end); time.Sleep(10 * time.Millisecond) {
 		if response, err := http.Get(api + "/readyz"); err == nil {
 			response.Body.Close()
 			if response.StatusCode == http.StatusOK {
@@ -220,8 +239,10 @@ func waitReady(t *testing.T, api string) {
 	t.Fatal("the node does not become ready")
 }
 
+// freeAddr returns an address for a process. Like the functions that start one, it skips the test with -short.
 func freeAddr(t *testing.T) string {
 	t.Helper()
+	testenv.Processes(t)
 	addr, err := nodes.FreeAddr()
 	if err != nil {
 		t.Fatal(err)

@@ -15,6 +15,7 @@ import (
 
 // TestMarkers settles operations of the Redis port with the commands for records.
 func TestMarkers(t *testing.T) {
+	t.Parallel()
 	node, err := cluster.Open(t.Context(), cluster.Config{NodeID: "n1", DataDir: t.TempDir(), ClusterAddr: freeAddr(t)})
 	if err != nil {
 		t.Fatal(err)

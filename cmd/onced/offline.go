@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"log/slog"
 	"os"
 	"path/filepath"
 	"strings"
@@ -28,7 +27,7 @@ type offlineFlags struct {
 func (f offlineFlags) config(a *app) cluster.OfflineConfig {
 	return cluster.OfflineConfig{
 		NodeID: f.NodeID, DataDir: f.DataDir, Address: f.Address,
-		Logger: slog.New(slog.NewTextHandler(a.stderr, &slog.HandlerOptions{Level: slog.LevelWarn})),
+		Logger: a.newLogger("warn", "text"),
 	}
 }
 

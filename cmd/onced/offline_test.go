@@ -8,6 +8,7 @@ import (
 )
 
 func TestRestoreFromStandardInput(t *testing.T) {
+	t.Parallel()
 	file := filepath.Join(t.TempDir(), "backup")
 	if _, stderr, code := invoke(t, nil, "backup", "--nodes", startNode(t, nil).api, file); code != exitDone {
 		t.Fatalf("exit code %d: %s", code, stderr)

@@ -11,11 +11,14 @@ import (
 	"strings"
 	"syscall"
 	"testing"
+
+	"github.com/onced/onced/lab/testenv"
 )
 
 // TestOperationsGuide follows docs/operations.md from the setup of a cluster to its recovery. It takes all commands and
 // settings from that page, and fails if the page has a command that it did not run.
 func TestOperationsGuide(t *testing.T) {
+	t.Parallel()
 	g := newGuide(t)
 	g.setUp()
 	g.inspect()
@@ -120,9 +123,7 @@ const serveNode = "onced serve --config /etc/onced/onced.yaml"
 var hexID = regexp.MustCompile(`[0-9a-f]{32}`)
 
 func newGuide(t *testing.T) *guide {
-	if _, err := exec.LookPath("curl"); err != nil {
-		t.Skip(err)
-	}
+	testenv.Programs(t, "bash", "curl")
 	g := &guide{
 		t: t, page: readFile(t, root+"/docs/operations.md"), dir: t.TempDir(), nodes: map[int]*process{},
 		network: fmt.Sprintf("127.%d.%d.", 1+rand.N(250), rand.N(250)),

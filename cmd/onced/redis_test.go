@@ -45,7 +45,7 @@ func dialRedis(t *testing.T, r *process, secure *tls.Config) *redisConn {
 
 func newRedisConn(t *testing.T, conn net.Conn) *redisConn {
 	t.Cleanup(func() { conn.Close() })
-	conn.SetDeadline(time.Now().Add(20 * time.Second))
+	conn.SetDeadline(time.Now().Add(timeout))
 	return &redisConn{t, conn, bufio.NewReader(conn)}
 }
 
@@ -67,6 +67,7 @@ func (c *redisConn) want(command, reply string) {
 
 // TestRedisPort uses the port without tokens. The user names the tenant, and any password is accepted.
 func TestRedisPort(t *testing.T) {
+	t.Parallel()
 	r := startNode(t, nil, "--redis-addr", "127.0.0.1:0", "--tenant-max-keys", "2", "--max-response-bytes", "10")
 	c := dialRedis(t, r, nil)
 	c.want("SET k first NX", "+OK")
@@ -96,6 +97,7 @@ func TestRedisPort(t *testing.T) {
 }
 
 func TestRedisTokens(t *testing.T) {
+	t.Parallel()
 	path := filepath.Join(t.TempDir(), "tokens")
 	write := func(lines ...string) {
 		t.Helper()
@@ -134,6 +136,7 @@ func TestRedisTokens(t *testing.T) {
 }
 
 func TestRedisTLS(t *testing.T) {
+	t.Parallel()
 	s := startTLSNode(t, "--redis-addr", "127.0.0.1:0")
 	c := dialRedis(t, s.process, &tls.Config{RootCAs: s.authority.Pool(), ServerName: "127.0.0.1", NextProtos: []string{"redis"}})
 	c.want("SET k v", "+OK")

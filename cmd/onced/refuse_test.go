@@ -9,6 +9,7 @@ import (
 // TestRefusals checks that invalid commands print one line and exit with code 2. The tests of internal/config cover all
 // settings of nodes and gateways.
 func TestRefusals(t *testing.T) {
+	t.Parallel()
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
@@ -102,6 +103,7 @@ func TestRefusals(t *testing.T) {
 }
 
 func TestHelp(t *testing.T) {
+	t.Parallel()
 	for _, args := range [][]string{{"--help"}, {"help"}, {"help", "dev"}, {"serve", "--help"}, {"demo", "-h"}, {"keys", "-h"}, {"keys", "resolve", "-h"}} {
 		stdout, stderr, code := invoke(t, []string{"ONCED_HELP=1"}, args...)
 		if code != exitDone || !strings.HasPrefix(stdout, "Usage: onced") || stderr != "" {
@@ -111,6 +113,7 @@ func TestHelp(t *testing.T) {
 }
 
 func TestVersion(t *testing.T) {
+	t.Parallel()
 	stdout, stderr, code := invoke(t, nil, "version")
 	if code != exitDone || stderr != "" {
 		t.Fatalf("exit code %d, stderr %q", code, stderr)

@@ -17,7 +17,7 @@ import (
 // waitCount waits until n lines of the log contain the text.
 func (r *process) waitCount(t *testing.T, text string, n int) {
 	t.Helper()
-	late := time.After(20 * time.Second)
+	late := time.After(timeout)
 	for {
 		r.mu.Lock()
 		lines, more := r.lines, r.more
@@ -42,6 +42,7 @@ func (r *process) waitCount(t *testing.T, text string, n int) {
 // TestReloadUnderLoad changes the routes repeatedly under load. One operation continues while its route is removed. No
 // request fails, and no operation runs twice.
 func TestReloadUnderLoad(t *testing.T) {
+	t.Parallel()
 	arrived, release := make(chan struct{}), make(chan struct{})
 	var charges, refunds atomic.Int64
 	u := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {

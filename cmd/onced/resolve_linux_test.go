@@ -125,6 +125,7 @@ func (o *operator) run(t *testing.T, args ...string) string {
 // confirmation, someone else settles two of them, and one runs again with another unknown outcome. Both must stay as
 // they are.
 func TestThousandUnknownKeys(t *testing.T) {
+	t.Parallel()
 	o := newOperator(t)
 	for tenant := range 100 {
 		o.leaveUnknown(t, fmt.Sprintf("tenant-%02d", tenant), "", []string{"POST /charge", "POST /refund"}[tenant%2], 10)
@@ -196,6 +197,7 @@ func readUntil(t *testing.T, r io.Reader, text string) string {
 
 // TestSelectUnknownKeys selects keys with each flag, and settles those in an edited list.
 func TestSelectUnknownKeys(t *testing.T) {
+	t.Parallel()
 	o := newOperator(t)
 	o.leaveUnknown(t, "acme", "", "POST /charge", 3)
 	o.leaveUnknown(t, "globex", "", "POST /refund", 2)

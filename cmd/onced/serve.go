@@ -2,7 +2,6 @@ package main
 
 import (
 	"fmt"
-	"io"
 	"log/slog"
 	"os"
 	"runtime"
@@ -32,7 +31,7 @@ func (c *serveCommand) Run(a *app, parsed *kong.Context) error {
 	}
 	s := &server{
 		listeners: listeners{
-			log:     newLogger(a.stderr, settings.LogLevel, settings.LogFormat).With("node", settings.NodeID),
+			log:     a.newLogger(settings.LogLevel, settings.LogFormat).With("node", settings.NodeID),
 			hangups: hangups,
 		},
 		settings: settings,
@@ -63,7 +62,9 @@ func (c *serveCommand) Run(a *app, parsed *kong.Context) error {
 	return s.run(a.ctx)
 }
 
-func newLogger(w io.Writer, level, format string) *slog.Logger {
+// newLogger returns a logger that writes to standard error until the command prints its error.
+func (a *app) newLogger(level, format string) *slog.Logger {
+	w := a.ending.guard(a.stderr)
 	var options slog.HandlerOptions
 	var l slog.Level
 	if l.UnmarshalText([]byte(level)) == nil {

@@ -17,10 +17,13 @@ import (
 	"time"
 
 	"golang.org/x/crypto/x509roots/fallback/bundle"
+
+	"github.com/onced/onced/lab/testenv"
 )
 
 // TestPrecedence sets values on the command line, in the environment, and in the file.
 func TestPrecedence(t *testing.T) {
+	t.Parallel()
 	file := writeFile(t, "node_id: of-file\nlog_format: json\nlog_level: warn\nhttp_addr: 127.0.0.1:1\n")
 	r := startNode(t, []string{"ONCED_LOG_LEVEL=info"}, "--config", file, "--node-id", "of-flag")
 	r.mu.Lock()
@@ -87,6 +90,7 @@ func post(t *testing.T, url, key string) (status int, body string, header http.H
 }
 
 func TestGatewayOfNode(t *testing.T) {
+	t.Parallel()
 	u := newUpstream(t)
 	close(u.release)
 	r := startNode(t, nil, "--config", writeFile(t, routes(u.URL, "POST /charge")))
@@ -104,6 +108,7 @@ func TestGatewayOfNode(t *testing.T) {
 // TestGracefulShutdown sends SIGTERM during an operation. The node is not ready anymore, and the client gets its
 // response.
 func TestGracefulShutdown(t *testing.T) {
+	t.Parallel()
 	u := newUpstream(t)
 	r := startNode(t, nil, "--config", writeFile(t, routes(u.URL, "POST /charge")))
 	responses := make(chan int, 1)
@@ -114,7 +119,7 @@ func TestGracefulShutdown(t *testing.T) {
 	<-u.arrived
 	r.signal(t, syscall.SIGTERM)
 	r.waitLine(t, "msg=stopping")
-	for end := time.Now().Add(10 * time.Second); ; time.Sleep(5 * time.Millisecond) {
+	for end := time.Now().Add(timeout); ; time.Sleep(5 * time.Millisecond) {
 		response, err := http.Get(r.api + "/readyz")
 		if err != nil {
 			break
@@ -138,6 +143,7 @@ func TestGracefulShutdown(t *testing.T) {
 
 // TestDrainTimeout checks that an operation longer than drain_timeout is cut off, and that the exit code says so.
 func TestDrainTimeout(t *testing.T) {
+	t.Parallel()
 	u := newUpstream(t)
 	defer close(u.release)
 	r := startNode(t, nil, "--drain-timeout", "200ms", "--config", writeFile(t, routes(u.URL, "POST /charge")))
@@ -161,6 +167,7 @@ func TestDrainTimeout(t *testing.T) {
 
 // TestSecondSignal checks that a second SIGTERM ends the process immediately.
 func TestSecondSignal(t *testing.T) {
+	t.Parallel()
 	u := newUpstream(t)
 	defer close(u.release)
 	r := startNode(t, nil, "--config", writeFile(t, routes(u.URL, "POST /charge")))
@@ -184,6 +191,7 @@ func TestSecondSignal(t *testing.T) {
 // TestHangupDuringStart sends SIGHUP while the node reads its tokens file, which is a pipe. The node reloads the file
 // after it has started.
 func TestHangupDuringStart(t *testing.T) {
+	t.Parallel()
 	tokens := filepath.Join(t.TempDir(), "tokens")
 	if err := syscall.Mkfifo(tokens, 0o600); err != nil {
 		t.Fatal(err)
@@ -207,6 +215,7 @@ func TestHangupDuringStart(t *testing.T) {
 
 // TestClosedLog checks that a process whose standard error was closed keeps running and shuts down gracefully.
 func TestClosedLog(t *testing.T) {
+	t.Parallel()
 	u := newUpstream(t)
 	for name, args := range map[string][]string{
 		"node":    {"serve", "--data-dir", t.TempDir(), "--node-id", "n1", "--no-auth", "--cluster-addr", freeAddr(t)},
@@ -239,6 +248,7 @@ func TestClosedLog(t *testing.T) {
 
 // TestReload loads an invalid file, new routes, and a setting that needs a restart.
 func TestReload(t *testing.T) {
+	t.Parallel()
 	u := newUpstream(t)
 	close(u.release)
 	file := writeFile(t, routes(u.URL, "POST /charge"))
@@ -273,6 +283,7 @@ func TestReload(t *testing.T) {
 // The process reads them only once, so the test runs in a new one.
 func TestRootCertificates(t *testing.T) {
 	if os.Getenv("SSL_CERT_FILE") != os.DevNull {
+		testenv.Processes(t)
 		cmd := exec.Command(os.Args[0], "-test.run=^TestRootCertificates$")
 		cmd.Env = append(plainEnv(), "SSL_CERT_FILE="+os.DevNull, "SSL_CERT_DIR="+t.TempDir())
 		if out, err := cmd.CombinedOutput(); err != nil {

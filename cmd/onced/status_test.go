@@ -15,6 +15,7 @@ import (
 
 // TestStatus checks a cluster of one, with and without an address that does not respond.
 func TestStatus(t *testing.T) {
+	t.Parallel()
 	r := startNode(t, nil)
 	unused := "http://" + freeAddr(t)
 	stdout, stderr, code := invoke(t, []string{"ONCED_NODES=" + r.api}, "status")
@@ -42,6 +43,7 @@ func TestStatus(t *testing.T) {
 
 // TestStatusAfterKills kills one node after the other, and asks the last one.
 func TestStatusAfterKills(t *testing.T) {
+	t.Parallel()
 	_, nodes := startThree(t)
 	for _, want := range []struct {
 		line string
@@ -53,7 +55,7 @@ func TestStatusAfterKills(t *testing.T) {
 	} {
 		var stdout, line string
 		var code int
-		for end := time.Now().Add(10 * time.Second); line != want.line && time.Now().Before(end); { // There may be an election.
+		for end := time.Now().Add(timeout); line != want.line && time.Now().Before(end); { // There may be an election.
 			stdout, _, code = invoke(t, nil, "status", "--nodes", nodes[0].api)
 			line, _, _ = strings.Cut(stdout, "\n")
 		}
@@ -125,6 +127,7 @@ func TestStatusProblems(t *testing.T) {
 
 // TestStatusReady checks a node that is ready, one that is not, and one that is not running.
 func TestStatusReady(t *testing.T) {
+	t.Parallel()
 	ready := startNode(t, nil)
 	waiting := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		w.Header().Set("Content-Type", "application/problem+json")
@@ -156,6 +159,7 @@ func TestStatusReady(t *testing.T) {
 
 // TestStatusReadyWithoutToken checks the health check of containers, which have no token.
 func TestStatusReadyWithoutToken(t *testing.T) {
+	t.Parallel()
 	r := startNode(t, nil, "--tokens-file", writeFile(t, ""))
 	if _, stderr, code := invoke(t, nil, "status", "--ready", "--nodes", r.api); code != exitDone {
 		t.Errorf("status --ready: exit code %d, %s", code, stderr)

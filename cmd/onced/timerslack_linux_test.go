@@ -2,6 +2,7 @@ package main
 
 import (
 	"bufio"
+	"errors"
 	"fmt"
 	"os"
 	"os/exec"
@@ -11,10 +12,13 @@ import (
 	"testing"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/onced/onced/lab/testenv"
 )
 
 // TestTimerSlack checks that all threads of a node have the timer slack.
 func TestTimerSlack(t *testing.T) {
+	t.Parallel()
 	system, err := unix.PrctlRetInt(unix.PR_GET_TIMERSLACK, 0, 0, 0, 0)
 	if err != nil {
 		t.Fatal(err)
@@ -28,12 +32,10 @@ func TestTimerSlack(t *testing.T) {
 			}
 			for _, thread := range threads {
 				text, err := os.ReadFile("/proc/" + filepath.Base(thread) + "/timerslack_ns")
-				if os.IsPermission(err) {
-					t.Skip("reading another process's timer slack requires CAP_SYS_NICE")
-				}
-				if os.IsNotExist(err) { // the thread has ended
+				if os.IsNotExist(err) || errors.Is(err, unix.ESRCH) { // the thread has ended
 					continue
 				}
+				testenv.Root(t, "reading the timer slack of another process", err)
 				if got, err := strconv.Atoi(strings.TrimSpace(string(text))); err != nil || got != want {
 					t.Errorf("thread %s has a timer slack of %d ns, want %d (%v)", filepath.Base(thread), got, want, err)
 				}
@@ -44,6 +46,8 @@ func TestTimerSlack(t *testing.T) {
 
 // TestOpenFiles checks that a node can open more files than the soft limit, even if its binary is deleted at the start.
 func TestOpenFiles(t *testing.T) {
+	t.Parallel()
+	testenv.Programs(t, "bash", "cp", "rm")
 	const script = `ulimit -Sn 256; cp "$0" onced; exec 3<onced; rm onced; exec /proc/self/fd/3 "$@"`
 	cmd := exec.Command("bash", "-c", script, binary, "serve", "--data-dir", "data", "--http-addr", "127.0.0.1:0", "--cluster-addr", freeAddr(t))
 	cmd.Dir, cmd.Env = t.TempDir(), plainEnv()

@@ -29,7 +29,7 @@ func startTLSNode(t *testing.T, args ...string) *tlsNode {
 	s := &tlsNode{authority: certtest.New(t), cert: filepath.Join(dir, "cert.pem"), key: filepath.Join(dir, "key.pem")}
 	s.authority.Issue(t, s.cert, s.key, "first", time.Now().Add(time.Hour))
 	s.process = launchNode(t, nil, append([]string{"--http-tls-cert", s.cert, "--http-tls-key", s.key}, args...)...)
-	for end := time.Now().Add(20 * time.Second); ; time.Sleep(10 * time.Millisecond) {
+	for end := time.Now().Add(timeout); ; time.Sleep(10 * time.Millisecond) {
 		if status, _, _ := s.get(t, "/readyz"); status == http.StatusOK {
 			return s
 		}
@@ -54,6 +54,7 @@ func (s *tlsNode) get(t *testing.T, path string) (status int, protocol, name str
 
 // TestTLS uses a node over TLS with HTTP/2 and with the commands.
 func TestTLS(t *testing.T) {
+	t.Parallel()
 	s := startTLSNode(t)
 	if !strings.HasPrefix(s.api, "https://127.0.0.1:") {
 		t.Errorf("the log has the address %s", s.api)
@@ -90,6 +91,7 @@ func TestTLS(t *testing.T) {
 // TestInvalidCertificateIsSkipped checks that a command tries the next node after it has refused a certificate. It
 // does so even for a call that it never repeats, because it has not sent the call.
 func TestInvalidCertificateIsSkipped(t *testing.T) {
+	t.Parallel()
 	s := startTLSNode(t)
 	invalid := startTLSNode(t) // has another certificate authority
 	_, stderr, code := invoke(t, nil, "keys", "forget", "--nodes", invalid.api+","+s.api, "--ca", s.authority.File, "none")
@@ -100,6 +102,7 @@ func TestInvalidCertificateIsSkipped(t *testing.T) {
 
 // TestCertificateReload reloads an invalid, an expired, and a valid certificate.
 func TestCertificateReload(t *testing.T) {
+	t.Parallel()
 	s := startTLSNode(t)
 	want := func(name string) {
 		t.Helper()
@@ -124,7 +127,7 @@ func TestCertificateReload(t *testing.T) {
 	}
 	s.authority.Issue(t, s.cert, s.key, "third", time.Now().Add(time.Hour))
 	s.signal(t, syscall.SIGHUP)
-	for end := time.Now().Add(10 * time.Second); ; time.Sleep(10 * time.Millisecond) {
+	for end := time.Now().Add(timeout); ; time.Sleep(10 * time.Millisecond) {
 		s.mu.Lock()
 		n := strings.Count(strings.Join(s.lines, "\n"), "reloaded the API certificate")
 		s.mu.Unlock()
@@ -140,6 +143,7 @@ func TestCertificateReload(t *testing.T) {
 
 // TestUnencryptedTokens checks for which addresses the node logs a warning.
 func TestUnencryptedTokens(t *testing.T) {
+	t.Parallel()
 	path := filepath.Join(t.TempDir(), "tokens")
 	token, line := newToken(t, "acme", tokens.RoleClient)
 	if err := os.WriteFile(path, []byte(line), 0o600); err != nil {
@@ -172,6 +176,7 @@ func TestUnencryptedTokens(t *testing.T) {
 
 // TestGracefulShutdownOverHTTP2 sends SIGTERM while a call waits for a record.
 func TestGracefulShutdownOverHTTP2(t *testing.T) {
+	t.Parallel()
 	s := startTLSNode(t)
 	transport := &http.Transport{TLSClientConfig: &tls.Config{RootCAs: s.authority.Pool()}, ForceAttemptHTTP2: true}
 	defer transport.CloseIdleConnections()
@@ -191,7 +196,7 @@ func TestGracefulShutdownOverHTTP2(t *testing.T) {
 		response.Body.Close()
 		responses <- response
 	}()
-	for end := time.Now().Add(20 * time.Second); ; time.Sleep(5 * time.Millisecond) {
+	for end := time.Now().Add(timeout); ; time.Sleep(5 * time.Millisecond) {
 		response, err := h.Get(s.api + "/metrics")
 		if err != nil {
 			t.Fatal(err)

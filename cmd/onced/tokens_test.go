@@ -47,6 +47,7 @@ func request(t *testing.T, method, url, token, body string) (int, string) {
 
 // TestTokensFile revokes a token while the node runs, and reloads an invalid file.
 func TestTokensFile(t *testing.T) {
+	t.Parallel()
 	path := filepath.Join(t.TempDir(), "tokens")
 	write := func(lines ...string) {
 		if err := os.WriteFile(path, []byte(strings.Join(lines, "")), 0o600); err != nil {
@@ -104,6 +105,7 @@ func TestTokensFile(t *testing.T) {
 }
 
 func TestTenantLimits(t *testing.T) {
+	t.Parallel()
 	r := startNode(t, nil, "--tenant-rate", "0.01", "--tenant-burst", "3", "--tenant-max-keys", "2")
 	reserve := func(key string) (int, string) {
 		return request(t, "POST", r.api+"/v1/keys/"+key+"/reserve", "", `{"fingerprint":""}`)
