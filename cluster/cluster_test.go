@@ -15,6 +15,7 @@ import (
 // TestReplayAfterRestart completes a key on a cluster of one, restarts the node, and replays the
 // response.
 func TestReplayAfterRestart(t *testing.T) {
+	t.Parallel()
 	c := startCluster(t, 1, nil)
 	ctx := context.Background()
 	reserved, err := c.nodes[0].Reserve(ctx, onced.ReserveRequest{ID: id("k"), Fingerprint: "f"})
@@ -36,6 +37,7 @@ func TestReplayAfterRestart(t *testing.T) {
 // TestConcurrentReserves sends 200 identical reserves to three nodes at once. Exactly one must be
 // granted, and the others must return request_in_progress.
 func TestConcurrentReserves(t *testing.T) {
+	t.Parallel()
 	c := startCluster(t, 3, nil)
 	for round := range 10 {
 		key := id(fmt.Sprintf("round-%d", round))
@@ -62,6 +64,7 @@ func TestConcurrentReserves(t *testing.T) {
 // TestAllNodesReplay completes keys on different nodes. Each node must return the response and
 // detect conflicts.
 func TestAllNodesReplay(t *testing.T) {
+	t.Parallel()
 	c := startCluster(t, 3, nil)
 	ctx := context.Background()
 	for i := range 3 {
@@ -91,6 +94,7 @@ func TestAllNodesReplay(t *testing.T) {
 
 // TestWaitOnOtherNodes sends duplicates that wait for the running operation to other nodes.
 func TestWaitOnOtherNodes(t *testing.T) {
+	t.Parallel()
 	c := startCluster(t, 3, nil)
 	ctx := context.Background()
 	reserved, err := c.nodes[0].Reserve(ctx, onced.ReserveRequest{ID: id("k"), Fingerprint: "f"})
@@ -120,6 +124,7 @@ func TestWaitOnOtherNodes(t *testing.T) {
 // TestLeaseEndsWithoutWrites checks that all nodes notice the end of a lease while nothing is
 // written.
 func TestLeaseEndsWithoutWrites(t *testing.T) {
+	t.Parallel()
 	c := startCluster(t, 3, nil)
 	ctx := context.Background()
 	const lease = 500 * time.Millisecond
@@ -141,6 +146,7 @@ func TestLeaseEndsWithoutWrites(t *testing.T) {
 // TestNoMajority checks that a reserve fails without a majority and leaves no reservation, and that
 // writes continue when the majority is back.
 func TestNoMajority(t *testing.T) {
+	t.Parallel()
 	c := startCluster(t, 3, func(_ int, c *cluster.Config) { c.RequestTimeout = 500 * time.Millisecond })
 	leader := c.leader()
 	a, b := (leader+1)%3, (leader+2)%3

@@ -23,6 +23,7 @@ import (
 // TestShutdownTransfersLeadership checks that the cluster does not need an election after the
 // leader was shut down.
 func TestShutdownTransfersLeadership(t *testing.T) {
+	t.Parallel()
 	const election = 3 * time.Second // the minimum duration of an election
 	c := startCluster(t, 3, func(_ int, c *cluster.Config) { c.ElectionTimeout = election })
 	leader := c.leader()
@@ -55,6 +56,7 @@ func (c *testCluster) stopUntilSnapshot() (follower int) {
 
 // TestSnapshotForSlowFollower verifies that a follower gets the table if the log is not enough.
 func TestSnapshotForSlowFollower(t *testing.T) {
+	t.Parallel()
 	c := startCluster(t, 3, func(_ int, c *cluster.Config) { c.TrailingBytes = 1 })
 	follower := c.stopUntilSnapshot()
 	log := c.captureLog(follower)
@@ -73,6 +75,7 @@ func TestSnapshotForSlowFollower(t *testing.T) {
 // TestRestartSkipsAppliedEntries restarts a node. Raft repeats the log, but the node must not apply
 // an entry twice.
 func TestRestartSkipsAppliedEntries(t *testing.T) {
+	t.Parallel()
 	c := startCluster(t, 1, nil)
 	for i := range 20 {
 		write(t, c.nodes[0], fmt.Sprintf("k%d", i))
@@ -93,6 +96,7 @@ func TestRestartSkipsAppliedEntries(t *testing.T) {
 // TestLogOlderThanTable replaces the log of a single node with an older copy. New entries get the
 // indexes of the missing ones, and the node must not skip them.
 func TestLogOlderThanTable(t *testing.T) {
+	t.Parallel()
 	c := startCluster(t, 1, nil)
 	write(t, c.nodes[0], "before")
 	logs := filepath.Join(c.dirs[0], "raft", "log")
@@ -117,6 +121,7 @@ func TestLogOlderThanTable(t *testing.T) {
 // TestDifferentTable changes the table of one node on disk. That node must stop, and the others
 // continue.
 func TestDifferentTable(t *testing.T) {
+	t.Parallel()
 	c := startCluster(t, 3, nil)
 	changed := c.follower()
 	write(t, c.nodes[changed], "k")
@@ -166,6 +171,7 @@ func changeTable(t *testing.T, path string) {
 
 // TestNodeIDOfDirectory starts a node with the data directory of another one.
 func TestNodeIDOfDirectory(t *testing.T) {
+	t.Parallel()
 	c := startCluster(t, 1, nil)
 	c.stop(0)
 	cfg := c.config(0)
@@ -215,6 +221,7 @@ func (d *fakeDisk) fs() vfs.FS {
 // TestLowDiskSpace fills the leader's disk. The node must not be ready, and must transfer
 // leadership to a follower with enough space.
 func TestLowDiskSpace(t *testing.T) {
+	t.Parallel()
 	var disks [3]fakeDisk
 	c := startCluster(t, 3, func(i int, c *cluster.Config) {
 		disks[i].free.Store(enoughSpace)
@@ -254,6 +261,7 @@ func TestLowDiskSpace(t *testing.T) {
 
 // TestLowDiskSpaceOnAllNodes checks that a leader continues if it cannot transfer leadership.
 func TestLowDiskSpaceOnAllNodes(t *testing.T) {
+	t.Parallel()
 	c := startCluster(t, 1, nil)
 	c.stop(0)
 	var disk fakeDisk
@@ -275,6 +283,7 @@ func TestLowDiskSpaceOnAllNodes(t *testing.T) {
 // TestNoSpaceForSnapshot checks that a follower refuses a snapshot if its disk is nearly full, and
 // accepts it later.
 func TestNoSpaceForSnapshot(t *testing.T) {
+	t.Parallel()
 	var disks [3]fakeDisk
 	c := startCluster(t, 3, func(i int, c *cluster.Config) {
 		c.TrailingBytes = 1
@@ -315,9 +324,11 @@ func TestSnapshotDue(t *testing.T) {
 // TestWrongClock sets the clock of one node an hour forward or back. Leases must have the right
 // length, whichever node leads.
 func TestWrongClock(t *testing.T) {
+	t.Parallel()
 	const lease = time.Second
 	for _, offset := range []time.Duration{time.Hour, -time.Hour} {
 		t.Run(offset.String(), func(t *testing.T) {
+			t.Parallel()
 			c := startCluster(t, 3, func(i int, c *cluster.Config) {
 				if i == 0 {
 					c.Wall = func() time.Time { return time.Now().Add(offset) }
@@ -352,6 +363,7 @@ func TestWrongClock(t *testing.T) {
 // another node is stopped, and again after that node has returned. A lease from the term in between
 // must not end early.
 func TestWrongClockAcrossTerms(t *testing.T) {
+	t.Parallel()
 	const idle, lease = 3 * time.Second, 4 * time.Second
 	c := startCluster(t, 3, func(i int, c *cluster.Config) {
 		if i == 0 {

@@ -66,6 +66,7 @@ func TestRollingUpgrade(t *testing.T) {
 // TestDowngradeIsRefused passes an entry of the next release to a node. This happens after a downgrade if the entry was
 // not in the table yet.
 func TestDowngradeIsRefused(t *testing.T) {
+	t.Parallel()
 	c := startCluster(t, 1, nil)
 	c.nodes[0].AgreeOnLevel(fsm.Version + 1)
 	if err := c.waitStopped(0); !cluster.Refused(err) || !strings.Contains(err.Error(), "cannot downgrade") {

@@ -63,6 +63,7 @@ func (c *testCluster) waitRemoved(i int) {
 // TestMembershipUnderLoad adds a node, and removes a follower and the leader, while keys are
 // written. Nothing that was acknowledged may be lost.
 func TestMembershipUnderLoad(t *testing.T) {
+	t.Parallel()
 	c := startCluster(t, 3, nil)
 	ctx := context.Background()
 	w := c.startWriters(4)
@@ -130,6 +131,7 @@ func without(nodes []*cluster.Node, i int) []*cluster.Node {
 // TestRemoveStoppedNode removes a node while it is stopped. When it starts, its own log still says
 // that it is a voter. It must find out that it was removed, and must not disturb the cluster.
 func TestRemoveStoppedNode(t *testing.T) {
+	t.Parallel()
 	c := startCluster(t, 3, nil)
 	leader, stopped := c.leader(), c.follower()
 	c.stop(stopped)
@@ -148,6 +150,7 @@ func TestRemoveStoppedNode(t *testing.T) {
 }
 
 func TestRefusedMembershipChanges(t *testing.T) {
+	t.Parallel()
 	c := startCluster(t, 3, nil)
 	leader := c.leader()
 	a, b := (leader+1)%3, (leader+2)%3
@@ -191,6 +194,7 @@ func TestRefusedMembershipChanges(t *testing.T) {
 // directory was removed from the members. Then it can join under the same name, and the old
 // directory can no longer be used.
 func TestReplaceLostNode(t *testing.T) {
+	t.Parallel()
 	c := startCluster(t, 3, nil)
 	lost, leader := c.follower(), c.leader()
 	c.stop(lost)

@@ -42,6 +42,7 @@ func checkHolder(t *testing.T, n *cluster.Node, held onced.Token, lastToken once
 // TestRestore backs up a cluster through a follower while keys are written, and restores the backup
 // into a new cluster with two nodes.
 func TestRestore(t *testing.T) {
+	t.Parallel()
 	c := startCluster(t, 3, nil)
 	ctx := context.Background()
 	w := c.startWriters(4)
@@ -98,6 +99,7 @@ func TestRestore(t *testing.T) {
 // TestRecover turns one of three nodes into a new cluster. Another node of the old cluster must not
 // disturb it.
 func TestRecover(t *testing.T) {
+	t.Parallel()
 	c := startCluster(t, 3, nil)
 	w := c.startWriters(4)
 	w.waitForMore()
@@ -160,6 +162,7 @@ func TestRecover(t *testing.T) {
 // TestInterruptedRecovery interrupts a recovery at each write. The node must refuse to start until
 // the recovery was repeated.
 func TestInterruptedRecovery(t *testing.T) {
+	t.Parallel()
 	c := startCluster(t, 1, nil)
 	for i := range 5 {
 		write(t, c.nodes[0], fmt.Sprintf("k%d", i))
@@ -234,6 +237,7 @@ func TestInterruptedRecovery(t *testing.T) {
 }
 
 func TestRefusedRecovery(t *testing.T) {
+	t.Parallel()
 	c := startCluster(t, 1, nil)
 	c.stopAll()
 	for name, change := range map[string]func(*cluster.OfflineConfig){

@@ -128,6 +128,7 @@ func TestExpiredValue(t *testing.T) {
 
 // TestLargeRead reads more values than fit into a response. The error must not stop the node.
 func TestLargeRead(t *testing.T) {
+	t.Parallel()
 	c := startCluster(t, 1, nil)
 	n, data := c.nodes[0], make([]byte, onced.MaxReadBytes/2)
 	read := onced.ReadValuesRequest{Tenant: "t"}
