@@ -75,7 +75,8 @@ func killAfterEachResponse(t *testing.T, c *cluster) (records []written) {
 // and gets its reservation, even if the first response was lost.
 func killBeforeResponses(t *testing.T, c *cluster) (records []written) {
 	lost := 0
-	for round := range rounds(3, 12) {
+	// On a busy machine, all calls of a round can finish before the kill.
+	for round := 0; round < rounds(3, 12) || lost == 0 && round < 20; round++ {
 		leader := c.leader()
 		urls := []string{"http://" + leader.API, "http://" + c.Except(leader)[0].API}
 		first, errs := make([]onced.ReserveResult, 40), make([]error, 40)
@@ -87,7 +88,7 @@ func killBeforeResponses(t *testing.T, c *cluster) (records []written) {
 				first[i], errs[i] = c.client(urls[i%2:i%2+1], 1).Reserve(t.Context(), reservation(key(i), "o-"+key(i)))
 			})
 		}
-		time.Sleep(time.Duration(4+3*round) * time.Millisecond)
+		time.Sleep(time.Duration(4+3*(round%rounds(3, 12))) * time.Millisecond)
 		leader.Kill()
 		callers.Wait()
 		for i := range first {
@@ -147,11 +148,27 @@ func stopLeader(t *testing.T, c *cluster) (records []written) {
 func TestKilledDuringSnapshot(t *testing.T) {
 	t.Parallel()
 	c := startCluster(t, smallLog)
-	behind := c.Except(c.leader())[0]
+	// On a busy machine, the node can install the whole snapshot before the test notices it.
+	for attempt := range 5 {
+		behind := c.Except(c.leader())[0]
+		records := fallBehind(c, behind, fmt.Sprint("missed-", attempt))
+		interrupted := killDuringSnapshot(c, behind)
+		c.start(behind)
+		c.verify(records)
+		if interrupted {
+			return
+		}
+	}
+	t.Error("the node was never killed while it received a snapshot, so this test verified nothing")
+}
+
+// fallBehind kills a node, and writes records until it needs a snapshot.
+func fallBehind(c *cluster, behind *nodes.Node, prefix string) []written {
+	t := c.t
 	before, err := behind.Checksum(t.Context())
 	c.must(err)
 	behind.Kill()
-	w := c.write("missed")
+	w := c.write(prefix)
 	eventually(t, func() error {
 		for _, n := range c.Except(behind) {
 			m, err := n.Metrics(t.Context())
@@ -167,7 +184,13 @@ func TestKilledDuringSnapshot(t *testing.T) {
 	})
 	w.wait(100)
 	w.stop()
-	interrupted := 0
+	return w.acknowledged()
+}
+
+// killDuringSnapshot starts and kills a node several times. It reports whether the node was
+// receiving a snapshot at one of these times.
+func killDuringSnapshot(c *cluster, behind *nodes.Node) (interrupted bool) {
+	t := c.t
 	for try := range rounds(2, 8) {
 		start := time.Now()
 		c.must(behind.Start())
@@ -186,13 +209,9 @@ func TestKilledDuringSnapshot(t *testing.T) {
 		}
 		time.Sleep(time.Duration(try*try) * 4 * time.Millisecond)
 		if partial() {
-			interrupted++
+			interrupted = true
 		}
 		behind.Kill()
 	}
-	if interrupted == 0 {
-		t.Error("the node was never killed while it received a snapshot, so this test verified nothing")
-	}
-	c.start(behind)
-	c.verify(w.acknowledged())
+	return interrupted
 }

@@ -99,10 +99,13 @@ func reserveAndComplete(t *testing.T, k onced.Keeper, key string) {
 
 func leaderOf(t *testing.T, nodes []*process) *process {
 	t.Helper()
-	for _, n := range nodes {
-		var s onced.ClusterStatus
-		if err := json.Unmarshal([]byte(runOK(t, n.api, "status", "--output", "json")), &s); err == nil && s.Role == "leader" {
-			return n
+	for end := time.Now().Add(timeout); time.Now().Before(end); { // There may be an election.
+		for _, n := range nodes {
+			stdout, _, _ := invoke(t, nil, "status", "--nodes", n.api, "--output", "json")
+			var s onced.ClusterStatus
+			if err := json.Unmarshal([]byte(stdout), &s); err == nil && s.Role == "leader" {
+				return n
+			}
 		}
 	}
 	t.Fatal("there is no leader")
