@@ -197,6 +197,8 @@ var libraryScripts = []struct {
 		if ARGV[3] == "0" then newttl = ARGV[2] + expiration end
 		redis.call('pexpire', KEYS[1], newttl)
 		return 1`},
+	{1, false, true, reacquireIfPositive},
+	{1, false, true, extendIfPositive},
 	{1, false, false, `redis.replicate_commands()
 		if redis.call("get",KEYS[1]) == ARGV[1] then
 			redis.call("del",KEYS[1]) -- release

@@ -89,6 +89,8 @@ var knownScripts = []knownScript{
 		`if not expiration then expiration = 0 end if expiration < 0 then return 0 end ` +
 		`local newttl = ARGV2 if ARGV3 == "0" then newttl = ARGV2 + expiration end pexpire(KEYS1 newttl) return 1`,
 		1, 3, onced.SetExpiry, onced.IfEqual | onced.IfExpires, time.Millisecond, appliedReply},
+	{redisPyReacquire, 1, 2, onced.SetExpiry, onced.IfEqual, time.Millisecond, appliedReply},
+	{redisPyExtend, 1, 3, onced.SetExpiry, onced.IfEqual | onced.IfExpires, time.Millisecond, appliedReply},
 
 	// idempo
 	{`if get(KEYS1) == ARGV1 then set(KEYS2 ARGV2 "px" ARGV3) return "ok" else return "lock_lost" end`,
@@ -96,6 +98,16 @@ var knownScripts = []knownScript{
 	{`if get(KEYS1) == ARGV1 then del(KEYS1) return "ok" else return "lock_lost" end`,
 		1, 1, onced.DeleteValue, onced.IfEqual, 0, lockReply},
 }
+
+// These scripts of newer versions of redis-py leave a lock unchanged if its new duration is not positive.
+const (
+	redisPyReacquire = `if not get(KEYS1) or get(KEYS1) ~= ARGV1 then return 0 end ` +
+		`if tonumber ( ARGV2 ) > 0 then pexpire(KEYS1 ARGV2) else return 1 end`
+	redisPyExtend = `if not get(KEYS1) or get(KEYS1) ~= ARGV1 then return 0 end local expiration = pttl(KEYS1) ` +
+		`if not expiration then expiration = 0 end if expiration < 0 then return 0 end ` +
+		`local newttl = ARGV2 if ARGV3 == "0" then newttl = ARGV2 + expiration end ` +
+		`if tonumber ( newttl ) < = 0 then return 1 end pexpire(KEYS1 newttl) return 1`
+)
 
 func lockReply(r *replies, results []onced.ValueResult) {
 	if results[0].Applied {
@@ -128,6 +140,12 @@ func (s *knownScript) write(keys, args [][]byte) (onced.ValueWrite, error) {
 	} else {
 		w.Expiry, err = changedExpiry("expire", s.unit, args[1])
 		w.Expiry.Extend = s.args == 3 && string(args[2]) == "0"
+	}
+	if err == nil && w.Expiry.AfterMs < 0 && (s.text == redisPyReacquire || s.text == redisPyExtend) {
+		if w.Expiry.Extend && string(args[1]) != "0" { // The result would depend on the remaining time.
+			return w, replyError("ERR this port cannot extend a lock by a negative time")
+		}
+		w.Expiry = onced.ExpiryTime{Keep: true}
 	}
 	return w, err
 }

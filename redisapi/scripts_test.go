@@ -59,6 +59,40 @@ func TestExtendScript(t *testing.T) {
 	t.Error("libraryScripts does not contain the script")
 }
 
+// These scripts do the same as those of redis-py 8.
+const (
+	reacquireIfPositive = `local owner = redis.call('get', KEYS[1])
+		if not owner or owner ~= ARGV[1] then return 0 end
+		if tonumber(ARGV[2]) > 0 then redis.call('pexpire', KEYS[1], ARGV[2]) end
+		return 1`
+	extendIfPositive = `local owner = redis.call('get', KEYS[1])
+		if not owner or owner ~= ARGV[1] then return 0 end
+		local expiration = redis.call('pttl', KEYS[1])
+		if not expiration then expiration = 0 end
+		if expiration < 0 then return 0 end
+		local newttl = ARGV[2]
+		if ARGV[3] == "0" then newttl = ARGV[2] + expiration end
+		if tonumber(newttl) <= 0 then return 1 end
+		redis.call('pexpire', KEYS[1], newttl)
+		return 1`
+)
+
+// TestScriptsKeepLock verifies that these scripts do not delete a lock if the time is not positive.
+func TestScriptsKeepLock(t *testing.T) {
+	_, addr := start(t, Config{})
+	c := dial(t, "tcp", addr)
+	c.expect("+OK\n", "SET", "k", "v", "EX", "3600")
+	for _, ms := range []string{"0", "-5"} {
+		c.expect(":1\n", "EVAL", reacquireIfPositive, "1", "k", "v", ms)
+		c.expect(":0\n", "EVAL", reacquireIfPositive, "1", "k", "w", ms)
+		c.expect(":1\n", "EVAL", extendIfPositive, "1", "k", "v", ms, "1")
+	}
+	c.expect(":1\n", "EVAL", extendIfPositive, "1", "k", "v", "0", "0")
+	c.expect("-ERR this port cannot extend a lock by a negative time\n", "EVAL", extendIfPositive, "1", "k", "v", "-5", "0")
+	c.expect(":0\n", "EXPIRE", "k", "3000", "GT")
+	c.expect(":1\n", "PERSIST", "k")
+}
+
 // TestSimilarScripts verifies that a script that does something else is not mistaken for a known one.
 func TestSimilarScripts(t *testing.T) {
 	for _, text := range []string{
