@@ -34,7 +34,11 @@ import (
 // ONCED_SEEDS sets the number of runs, and ONCED_SEED the first seed. A seed determines the random decisions, but not
 // the order in which goroutines run.
 func TestSimulation(t *testing.T) {
-	for seed := range seeds.All(t, 80) {
+	count := 80
+	if testing.Short() {
+		count = 20
+	}
+	for seed := range seeds.All(t, count) {
 		if t.Failed() {
 			break
 		}

@@ -115,6 +115,9 @@ func TestChangedVoteIsRefused(t *testing.T) {
 		if b == 0 && at%16 > 0 { // most of the file is empty
 			continue
 		}
+		if testing.Short() && refused >= 100 {
+			break
+		}
 		changed := slices.Clone(raw)
 		changed[at] ^= 1 << (at % 8)
 		// As another file: bbolt does not release its lock when it panics.

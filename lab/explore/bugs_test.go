@@ -90,6 +90,7 @@ func TestSearchFindsBugs(t *testing.T) {
 	testenv.Processes(t)
 	for _, b := range bugs {
 		t.Run(b.name, func(t *testing.T) {
+			t.Parallel()
 			search := "^TestSearch$/^" + strings.ReplaceAll(b.scenario, " ", "_") + "$"
 			cmd := exec.CommandContext(t.Context(), "go", "test", "-vet=off", "-count=1", "-overlay", b.plant(t), "-run", search, ".")
 			out, err := cmd.CombinedOutput()

@@ -11,7 +11,11 @@ import (
 func TestEqualStatesHaveEqualFutures(t *testing.T) {
 	for _, rules := range scenarios {
 		t.Run(rules.Name, func(t *testing.T) {
+			t.Parallel()
 			rules.Faults = Faults{Total: 2, Calls: 2, Breaks: 1, Refusals: 1, Others: 1}
+			if testing.Short() {
+				rules.Faults.Total = 1
+			}
 			s := newSearch(&rules)
 			known, queue := map[uint64]world{}, []world{rules.first()}
 			for ; len(queue) > 0; queue = queue[1:] {

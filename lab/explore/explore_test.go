@@ -24,6 +24,9 @@ func TestSearch(t *testing.T) {
 	for _, s := range scenarios {
 		s.Faults = Faults{Total: faults(t), Calls: 2, Breaks: 2, Refusals: 2, Others: 1}
 		t.Run(s.Name, func(t *testing.T) {
+			if os.Getenv("ONCED_EXPLORE_FAULTS") == "" { // Larger searches need too much memory to run together.
+				t.Parallel()
+			}
 			r := Search(s, maxStates)
 			t.Logf("%d states, up to %d events", r.States, r.Depth)
 			if r.Broken != "" {
@@ -39,6 +42,9 @@ func TestSearch(t *testing.T) {
 func faults(t *testing.T) uint8 {
 	text := os.Getenv("ONCED_EXPLORE_FAULTS")
 	if text == "" {
+		if testing.Short() {
+			return 2
+		}
 		return 3
 	}
 	n, err := strconv.ParseUint(text, 10, 8)
