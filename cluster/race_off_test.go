@@ -4,7 +4,8 @@ package cluster_test
 
 import "time"
 
-const (
+// TestMain reduces these values for -short.
+var (
 	hour         = time.Hour // for leases in virtual time
 	defaultSeeds = 6         // for TestRandom
 )

@@ -24,11 +24,7 @@ import (
 // ONCED_SEEDS sets the number of runs, and ONCED_SEED the first seed. A seed determines the calls,
 // faults, and pauses, but not the order in which goroutines run.
 func TestRandom(t *testing.T) {
-	count := defaultSeeds
-	if testing.Short() {
-		count = 1
-	}
-	for seed := range seeds.All(t, count) {
+	for seed := range seeds.All(t, defaultSeeds) {
 		t.Run(strconv.Itoa(seed), func(t *testing.T) {
 			inVirtualTime(t, func(c *cluster.Config) { c.ElectionTimeout = 400 * time.Millisecond }, func(c *virtualCluster) {
 				runRandom(c, uint64(seed))

@@ -3,6 +3,7 @@ package cluster_test
 import (
 	"bytes"
 	"context"
+	"flag"
 	"fmt"
 	"log/slog"
 	"os"
@@ -16,6 +17,13 @@ import (
 	"github.com/onced/onced/fsm"
 	"github.com/onced/onced/lab/nodes"
 )
+
+func TestMain(m *testing.M) {
+	if flag.Parse(); testing.Short() {
+		hour, defaultSeeds = 20*time.Minute, 1
+	}
+	m.Run()
+}
 
 // testCluster runs nodes in this process, which are connected over TCP.
 type testCluster struct {
