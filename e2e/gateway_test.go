@@ -248,11 +248,14 @@ func startBuyers(t *testing.T, gateway, prefix string) *buyers {
 }
 
 func (b *buyers) buy(path string) error {
+	refused := false
 	for end := time.Now().Add(timeout); time.Now().Before(end); time.Sleep(20 * time.Millisecond) {
 		r := charge(b.gateway, path)
 		b.mu.Lock()
-		if code := r.code(); code != "" {
+		// After "unavailable", the key is in progress until the gateway has released its reservation.
+		if code := r.code(); code != "" && (code != "request_in_progress" || !refused) {
 			b.codes[code] = true
+			refused = refused || code == "unavailable"
 		}
 		if r.err == nil && r.status == http.StatusCreated {
 			b.bought[path] = r.body
