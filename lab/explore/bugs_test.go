@@ -7,6 +7,8 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"github.com/onced/onced/lab/testenv"
 )
 
 // bug is a change to the production code that the search must detect.
@@ -85,11 +87,10 @@ var bugs = []bug{{
 
 // TestSearchFindsBugs plants each bug in the real source and expects the search to find it.
 func TestSearchFindsBugs(t *testing.T) {
-	if testing.Short() {
-		t.Skip("compiles the production code once for each bug")
-	}
+	testenv.Processes(t)
 	for _, b := range bugs {
 		t.Run(b.name, func(t *testing.T) {
+			t.Parallel()
 			search := "^TestSearch$/^" + strings.ReplaceAll(b.scenario, " ", "_") + "$"
 			cmd := exec.CommandContext(t.Context(), "go", "test", "-vet=off", "-count=1", "-overlay", b.plant(t), "-run", search, ".")
 			out, err := cmd.CombinedOutput()
