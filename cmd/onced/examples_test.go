@@ -10,6 +10,8 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"github.com/onced/onced/lab/testenv"
 )
 
 // TestExamples runs the examples in the documentation. A comment before a code block marks it:
@@ -26,9 +28,7 @@ import (
 // Examples that use Express need a node_modules directory that contains it: ONCED_NODE_MODULES=/path/to/node_modules.
 // Those that use FastAPI, Django, or Flask need the Python packages fastapi and uvicorn, django, or flask and gunicorn.
 func TestExamples(t *testing.T) {
-	if _, err := exec.LookPath("curl"); err != nil {
-		t.Skip(err)
-	}
+	testenv.Programs(t, "curl")
 	for path, text := range filesWith(t, ".md") {
 		if !strings.Contains(text, "\n<!-- test") {
 			continue
@@ -47,20 +47,17 @@ func TestExamples(t *testing.T) {
 
 // requireFramework skips the test if the framework that the examples use is not installed.
 func requireFramework(t *testing.T, examples string) {
-	if strings.Contains(examples, "\nnode ") && os.Getenv("ONCED_NODE_MODULES") == "" {
-		t.Skip("ONCED_NODE_MODULES is not set")
+	if strings.Contains(examples, "\nnode ") {
+		testenv.NodeModules(t, "express")
 	}
-	for _, program := range []string{"nginx", "redis-cli", "redis-server"} {
-		if _, err := exec.LookPath(program); err != nil && strings.Contains(examples, "\n"+program+" ") {
-			t.Skip(err)
+	for _, program := range []string{"nginx", "python3", "redis-cli", "redis-server"} {
+		if strings.Contains(examples, "\n"+program+" ") {
+			testenv.Programs(t, program)
 		}
 	}
 	for _, framework := range []string{"uvicorn", "django", "gunicorn"} {
-		if !strings.Contains(examples, "\npython3 -m "+framework) {
-			continue
-		}
-		if err := exec.Command("python3", "-c", "import "+framework).Run(); err != nil {
-			t.Skipf("%s is not installed", framework)
+		if strings.Contains(examples, "\npython3 -m "+framework) {
+			testenv.Python(t, framework)
 		}
 	}
 }
@@ -202,7 +199,7 @@ func startInBackground(t *testing.T, cmd *exec.Cmd) {
 // waitResponse waits until url returns any response.
 func waitResponse(t *testing.T, url string) {
 	t.Helper()
-	for end := time.Now().Add(20 * time.Second); time.Now().Before(end); time.Sleep(20 * time.Millisecond) {
+	for end := time.Now().Add(timeout); time.Now().Before(end); time.Sleep(20 * time.Millisecond) {
 		if response, err := http.Get(url); err == nil {
 			response.Body.Close()
 			return

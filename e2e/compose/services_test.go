@@ -5,8 +5,6 @@ import (
 	"maps"
 	"net/http"
 	"os"
-	"os/exec"
-	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
@@ -16,6 +14,7 @@ import (
 	"go.yaml.in/yaml/v3"
 
 	"github.com/onced/onced"
+	"github.com/onced/onced/lab/testenv"
 )
 
 var repository = os.DirFS("../..")
@@ -183,20 +182,9 @@ func TestBrokenFiles(t *testing.T) {
 // buildOnced returns ONCED_BINARY, or builds the command.
 func buildOnced(t *testing.T) string {
 	t.Helper()
-	if testing.Short() {
-		t.Skip("not in this run: starts processes")
-	}
-	if binary := os.Getenv("ONCED_BINARY"); binary != "" {
-		binary, err := filepath.Abs(binary)
-		must(t, err)
-		return binary
-	}
-	binary := filepath.Join(t.TempDir(), "onced")
-	build := exec.Command("go", "build", "-o", binary, "../../cmd/onced")
-	build.Env = append(os.Environ(), "CGO_ENABLED=0")
-	if out, err := build.CombinedOutput(); err != nil {
-		t.Fatalf("building onced: %v\n%s", err, out)
-	}
+	testenv.Processes(t)
+	binary, err := testenv.Binary(t.TempDir())
+	must(t, err)
 	return binary
 }
 

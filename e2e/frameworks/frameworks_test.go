@@ -9,6 +9,8 @@ import (
 	"strconv"
 	"strings"
 	"testing"
+
+	"github.com/onced/onced/lab/testenv"
 )
 
 // framework says how to start the service of a framework.
@@ -75,13 +77,8 @@ func (f framework) require(t *testing.T) {
 	t.Helper()
 	switch f.runtime {
 	case "node":
-		if _, err := exec.LookPath("node"); err != nil || os.Getenv("ONCED_NODE_MODULES") == "" {
-			t.Skip("needs Node.js (packages nodejs and npm), and the ONCED_NODE_MODULES that scripts/test sets")
-		}
+		testenv.NodeModules(t, "express")
 	case "python3":
-		const find = "import importlib.util, sys; sys.exit(not importlib.util.find_spec(sys.argv[1]))"
-		if exec.Command("python3", "-c", find, f.name).Run() != nil {
-			t.Skip("needs Python (packages python3 and python3-venv), and the packages that scripts/test installs")
-		}
+		testenv.Python(t, f.name)
 	}
 }

@@ -8,12 +8,12 @@ import (
 	"fmt"
 	"os"
 	"os/exec"
-	"path/filepath"
 	"sync"
 	"testing"
 	"time"
 
 	"github.com/onced/onced/lab/nodes"
+	"github.com/onced/onced/lab/testenv"
 )
 
 // timeout limits every wait in a test. It allows for a busy machine.
@@ -43,13 +43,7 @@ func TestMain(m *testing.M) {
 }
 
 // binary returns the path of the onced command.
-var binary = sync.OnceValues(func() (string, error) {
-	if path := os.Getenv("ONCED_BINARY"); path != "" {
-		return path, nil
-	}
-	path := filepath.Join(scratch, "onced")
-	return path, run(root, "go", "build", "-o", path, "./cmd/onced")
-})
+var binary = sync.OnceValues(func() (string, error) { return testenv.Binary(scratch) })
 
 var startSingle = sync.OnceValue(func() (err error) {
 	single, err = startCluster(scratch, 1)

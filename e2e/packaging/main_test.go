@@ -21,6 +21,7 @@ import (
 	"time"
 
 	"github.com/onced/onced/lab/nodes"
+	"github.com/onced/onced/lab/testenv"
 )
 
 const (
@@ -56,11 +57,7 @@ func require(t *testing.T, debianPackage string, command ...string) {
 	if exec.Command(command[0], command[1:]...).Run() == nil {
 		return
 	}
-	report := t.Skipf
-	if os.Getenv("ONCED_CI") == "1" {
-		report = t.Fatalf
-	}
-	report("cannot run %q; install the Debian package %s", strings.Join(command, " "), debianPackage)
+	t.Skipf("cannot run %q; install the Debian package %s", strings.Join(command, " "), debianPackage)
 }
 
 // shell runs scripts in a directory.
@@ -177,14 +174,7 @@ func (s shell) addRelease(t *testing.T) {
 	newProject(t).run(t, `git clone "$1" . && "$2" --clients-only 1.0.0 && cp dist/1.0.0/onced-* "$3"`, repository(t), releaseTool(t), s.dir)
 }
 
-var binary = shared(func() (string, error) {
-	if path := os.Getenv("ONCED_BINARY"); path != "" {
-		return path, nil
-	}
-	path := filepath.Join(scratch, "onced")
-	_, err := shell{dir: root}.try(`go build -o "$1" ./cmd/onced`, path)
-	return path, err
-})
+var binary = shared(func() (string, error) { return testenv.Binary(scratch) })
 
 // startNode starts a node that requires a token, and returns the environment variables for its clients.
 func startNode(t *testing.T, binary string) []string {

@@ -31,6 +31,7 @@ console waiting binary
 services waiting binary
 release long
 install long
+goinstall long binary
 import long binary
 orders long binary npm pip
 kubernetes long
