@@ -681,6 +681,7 @@ const isFirstVisit = object => !wrapped.has(object) && Boolean(wrapped.add(objec
 class Watch {
   hasStarted = false // The route's handler has been called.
   mayFree = true // A status such as 429 means that nothing happened.
+  #onlyLogin = false // Of these statuses, only 401 does.
   #mayStore = true // A status such as 404 is the result.
   #mayConflict = true // So is 409, with which a provider says that its operation is still running.
   #isCutOff = false // An error has interrupted the response.
@@ -723,8 +724,10 @@ class Watch {
    * Notes an error. Only the first place that sees it knows where it comes from.
    * @param {any} error
    * @param {() => boolean} [precedesHandler] reports whether that place is certainly not the route's handler
+   * @param {boolean} [isGuard] whether that place is made for checks. Middleware of Express and Koa can be a controller
+   *   that charges and leaves the response to the last function, so it is only trusted to refuse a login.
    */
-  fail(error, precedesHandler = () => false) {
+  fail(error, precedesHandler = () => false, isGuard = false) {
     if (this.#held.isComplete) return
     const { res, reply } = this.#call
     this.#report = (reply ?? res).getHeader('onced-outcome')
@@ -733,6 +736,7 @@ class Watch {
     this.#isCutOff ||= this.#held.status > 0
     const isRefusal = !this.hasStarted && isRefusalError(error) && precedesHandler()
     this.mayFree &&= isRefusal
+    this.#onlyLogin ||= !isGuard
     this.#mayConflict &&= isRefusal || isHTTPError(error)
     this.#mayStore &&= isRefusal || isHTTPError(error) || !isFailedCall(error)
   }
@@ -754,7 +758,9 @@ class Watch {
    */
   outcome(status, report = this.#report) {
     const outcome = outcomeOf(status, report)
-    const isTrusted = outcome === 'executed' ? this.#mayStore && (status !== 409 || this.#mayConflict) : this.mayFree
+    const isTrusted = outcome === 'executed'
+      ? this.#mayStore && (status !== 409 || this.#mayConflict)
+      : this.mayFree && (status === 401 || !this.#onlyLogin)
     return report !== undefined || isTrusted && !this.#isCutOff ? outcome : 'unknown'
   }
 }
@@ -803,7 +809,9 @@ const refusalNames = [
  */
 function isRefusalError(error) {
   if (refusalNames.includes(error?.name) || /^FAST_JWT_/.test(error?.code)) return true
-  if (!isHTTPError(error)) return !isFailedCall(error)
+  // A service's own error class often has a statusCode, too. That of a library also has the response or its headers.
+  const isOwnLogin = error?.statusCode === 401 && !['headers', 'response', 'raw', 'cause'].some(name => name in error)
+  if (!isHTTPError(error)) return isOwnLogin || !isFailedCall(error)
   // ctx.throw(error) only adds properties to a foreign error. Body parsers do the same, with statuses that are stored.
   return !(Object.hasOwn(error, 'expose') && outcomeOf(error.status) === 'not-executed')
 }
@@ -907,7 +915,7 @@ function watchNest(middleware) {
         const watch = watchOf(response ?? {})
         // Pipes run after the guards, but before the handler.
         if (watch && request[Symbol.for('nestjs:rejected-by-pipes')]) watch.hasStarted = false
-        watch?.fail(error, () => true)
+        watch?.fail(error, () => true, true)
         return next.call(this, error, host)
       }
     } else {
@@ -967,7 +975,7 @@ function watchFastify({ request, reply }, watch) {
       return reply
     }
     if (isHandlingError) watch.passOn(payload) // Errors in the response's stream or hooks have no other sign.
-    else if (isThrown) watch.fail(payload, () => Boolean(route))
+    else if (isThrown) watch.fail(payload, () => Boolean(route), true)
     isSending = !isThrown
     try {
       return send.call(reply, payload)
@@ -1371,6 +1379,9 @@ class Client {
 
   /** Runs fn once for each key, and returns its result. Later calls return the stored result. */
   async once(key, fn, { request = null, account, ...options } = {}) {
+    if (typeof fn !== 'function' || is.isGeneratorFunction(fn)) {
+      throw new TypeError('onced: once requires a function that does its work when it is called')
+    }
     const settings = readOptions(options, operationOptions)
     const operation = new Operation(this, settings, { key, account: accountOf(account), ...identifyValue(request) })
     const stored = await operation.reserve()
@@ -1378,6 +1389,9 @@ class Client {
     let value
     try {
       value = await fn(operation.reservation())
+      if (typeof value === 'function' || is.isGeneratorObject(value)) { // such as the result of () => charge
+        throw new TypeError('onced: the result is a function or a generator, so its work may not have run')
+      }
     } catch (error) {
       const outcome = error instanceof NotExecuted ? 'not-executed' : 'unknown'
       await within(callTimeout, operation.record({ outcome, reason: String(error).slice(0, 200) }))
@@ -1398,6 +1412,8 @@ class Client {
 
   /** Returns the same request for each node. */
   requests(key, call, body, { scope, account } = {}) {
+    const flaw = flawOf(key) // Otherwise, all messages without an ID would share the key "undefined".
+    if (flaw) throw new OncedError('idempotency_key_invalid', `the key is ${flaw}; expected a string`)
     if (!/^[\x20-\x7e]{1,255}$/.test(key)) {
       throw new OncedError('idempotency_key_invalid', 'a key has 1 to 255 printable ASCII characters')
     }
@@ -1524,7 +1540,7 @@ function accountOf(value) {
 }
 
 /**
- * Returns why a value cannot identify an account, or undefined if it can.
+ * Returns why a value cannot identify an account or an operation, or undefined if it can.
  * @param {any} value
  * @returns {string | undefined}
  */
@@ -2149,6 +2165,7 @@ const durations = {
 
 /** Returns the options with their defaults, and durations in milliseconds. */
 function readOptions(options = {}, defaults) {
+  if (typeof options === 'function') throw new TypeError('onced: the options are a function; expected an object')
   const settings = { ...defaults }
   for (const [name, value] of Object.entries(options)) {
     const names = Object.keys(defaults)

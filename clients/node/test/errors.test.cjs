@@ -44,9 +44,13 @@ for (const { name, start, ownError } of frameworks) {
         setHeader('Onced-Outcome', outcome)
         throw error
       }
+      const invalidKey = new (optional('stripe').errors.StripeAuthenticationError)({ statusCode: 401, message: 'no key' })
+      const hasGuards = /Fastify|Nest/.test(name)
       const cases = [
         ['the own 401 before the handler', { before: fail(ownError(401)) }, freed(401)],
-        ['the own 429 before the handler', { before: reject(ownError(429)) }, freed(429)],
+        ['the own 429 before the handler', { before: reject(ownError(429)) }, hasGuards ? freed(429) : unknown],
+        ['an error class of the service with 401 before the handler', { before: fail(foreign(401)) }, freed(401)],
+        ["Stripe's 401 before the handler", { before: fail(invalidKey) }, unknown],
         ['the own 400 before the handler', { before: fail(ownError(400)) }, stored(400)],
         ['a foreign 429 before the handler', { before: reject(foreign(429)) }, unknown],
         ['a foreign 409 before the handler', { before: fail(foreign(409)) }, unknown],
@@ -108,7 +112,7 @@ for (const { name, start, ownError } of frameworks) {
 for (const name of ['express4', 'express']) {
   test(`${name}: a function of app.use can be the handler`, withPackages, async t => {
     const express = optional(name)
-    const refuse = (req, res, next) => next(optional('http-errors')(429))
+    const refuse = (req, res, next) => next(optional('http-errors')(401))
     const app = express().set('env', 'test').use(protect())
     app.use('/handler', refuse)
     app.use('/routed', refuse, express.Router().post('/', succeed))
@@ -117,7 +121,7 @@ for (const name of ['express4', 'express']) {
     app.use('/continues', refuse, express.Router())
     app.post('/returns', (req, res) => res.sendStatus(429))
     const service = await listen(app.use((req, res) => res.sendStatus(404)), t)
-    const want = { handler: unknown, routed: freed(429), mounted: freed(429), continues: unknown, returns: freed(429) }
+    const want = { handler: unknown, routed: freed(401), mounted: freed(401), continues: unknown, returns: freed(429) }
     for (const [path, outcome] of Object.entries(want)) assert.deepEqual(await outcomeAt(service, `/${path}`), outcome, path)
   })
 

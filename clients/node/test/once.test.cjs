@@ -134,3 +134,22 @@ test('the recipe for queues replays a redelivered message, also from a record of
   assert.deepEqual(await handle(delivery('old')), { charge: 'ch_old' })
   assert.equal(charges, 1)
 })
+
+test('mistakes that would report work that has not run are refused', { timeout }, async () => {
+  for (const key of [undefined, null, {}, Promise.resolve('k')]) {
+    await assert.rejects(cluster.once(key, mustNotRun), { code: 'idempotency_key_invalid' })
+  }
+  assert.equal(await cluster.once(7, () => 'a number is a key'), 'a number is a key')
+
+  for (const fn of [Promise.resolve(), function* () {}, async function* () {}]) {
+    await assert.rejects(cluster.once('not-a-function', fn), TypeError)
+  }
+  await assert.rejects(cluster.get('not-a-function'), { code: 'key_not_found' })
+
+  await assert.rejects(cluster.once('not-called', () => mustNotRun), TypeError)
+  await assert.rejects(cluster.once('not-called', mustNotRun), { code: 'outcome_unknown' })
+})
+
+test('a function in place of the options is refused', () => {
+  assert.throws(() => require('../onced.cjs').onced(req => req.user.id), /the options are a function/)
+})
