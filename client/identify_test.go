@@ -141,3 +141,14 @@ func TestUploadThatAnOuterHandlerHasParsed(t *testing.T) {
 		t.Errorf("the handler ran %d times, want 1", runs)
 	}
 }
+
+func TestMiddlewareUsedTwice(t *testing.T) {
+	once := client.Middleware(newKeeper(), client.Options{Tenant: client.HeaderTenant("X-Account")})
+	echo := &charge{then: func(w http.ResponseWriter, r *http.Request) { io.Copy(w, r.Body) }}
+	for range 2 {
+		w := do(once(once(echo)), postTo(t, "/charge", "application/json", "{}"))
+		if runs := echo.runs.Load(); w.Code != http.StatusOK || w.Body.String() != "{}" || runs != 1 {
+			t.Errorf("got %d %s after %d runs, want the body after 1 run", w.Code, w.Body, runs)
+		}
+	}
+}

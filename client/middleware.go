@@ -65,7 +65,10 @@ type operation struct {
 	warned      bool                    // Options.Lost was called; only used by the goroutine that renews the lease
 }
 
-type reservationKey struct{}
+type (
+	reservationKey struct{}
+	operationKey   struct{}
+)
 
 // ReservationOf returns the reservation of a protected handler, given the context of its request. It
 // includes the token, the attempt, and the checkpoint of the previous attempt.
@@ -83,6 +86,11 @@ func (m *middleware) protect(w http.ResponseWriter, r *http.Request, next http.H
 	body, err := o.prepare()
 	if err != nil {
 		o.fail(err)
+		return
+	}
+	if outer, ok := r.Context().Value(operationKey{}).(*operation); ok && outer.id == o.id && !outer.returned.Load() {
+		r.Body = io.NopCloser(bytes.NewReader(body)) // The middleware is used twice, and would wait for itself.
+		next.ServeHTTP(w, r)
 		return
 	}
 	o.reservation = &protect.Operation{
@@ -168,7 +176,7 @@ func (o *operation) run(next http.Handler, body []byte, reservation onced.Record
 	}
 	o.reservation.StartRenewing(renewing)
 	defer o.reservation.StopRenewing() // also after a panic, for example of an option
-	request := o.r.WithContext(ctx)
+	request := o.r.WithContext(context.WithValue(ctx, operationKey{}, o))
 	request.Header = maps.Clone(o.r.Header)
 	request.Header[onced.KeyHeader] = []string{string(o.id.Key)} // without quotes, so that the handler sees one form of the key
 	request.Body = io.NopCloser(bytes.NewReader(body))

@@ -162,20 +162,27 @@ class _Middleware:
         self.options = {"lease": lease, "retention": retention, "tombstone": tombstone, "on_lapse": on_lapse}
         self.not_replayed = {"set-cookie", "www-authenticate", "date"} - {name.lower() for name in keep_headers}
 
-    def route(self, request: Request) -> _Route | None:
+    def route(self, request: Request, *aliases: str) -> _Route | None:
         """Returns the element of protect that matches a request, or None.
 
         Some frameworks include the root in the path, ignore double slashes, or use a method that a header names. A
-        request is protected if any of these readings matches.
+        request is protected if any of these readings matches. aliases are other paths of the same handler.
         """
-        if self.optional and not _values(request.headers, "idempotency-key"):
+        keys = _values(request.headers, "idempotency-key")
+        if self.optional and not keys or self.is_inside(keys):
             return None
-        paths = {_segments(request.path), _segments(request.root + request.path)}
+        paths = {_segments(root + path) for root in ("", request.root) for path in (request.path, *aliases)}
         methods = {request.method.upper()}
         for name in "x-http-method-override", "x-http-method", "x-method-override":
             methods.update(value.strip().upper() for value in _values(request.headers, name))
         matches = (r for r in self.routes if not methods.isdisjoint(r.methods) and any(map(r.matches, paths)))
         return next(matches, None)
+
+    def is_inside(self, keys: list[str]) -> bool:
+        """Reports whether an outer middleware runs this request with the same record, which this one would wait for."""
+        outer = _current.get()
+        return bool(outer and outer.outcome is None and keys == [outer.key] and outer.target["scope"] == self.scope
+                    and (outer.target["account"] is None) == (not self.account))
 
     def identify(self, request: Request) -> Any:
         """Returns the result of the account function, which can be awaitable."""
@@ -316,6 +323,7 @@ class WSGIMiddleware(_Middleware):
         environ = request.context
         try:
             request.body = self.read_body(environ)
+            environ["wsgi.input"] = io.BytesIO(request.body)  # for the account function
             account = self.identify(request)
             if inspect.isawaitable(account):
                 account = asyncio.run(_awaited(account))
@@ -449,7 +457,7 @@ class DjangoMiddleware(_Middleware):
     def __call__(self, request):
         root = request.path[:len(request.path) - len(request.path_info)]
         found = _request_of_environ(request, request.META, root, request.path_info)
-        route = self.route(found)
+        route = self.route(found, *_without_format(request))
         if route is None:
             return self.app(request)
         try:
@@ -569,6 +577,13 @@ def _rest_framework_view(request: Any) -> Any:
     view.action_map = getattr(function, "actions", {})
     view.setup(copy.copy(request), *args, **kwargs)
     return view
+
+
+def _without_format(request: Any) -> list[str]:
+    """Returns ["/charge"] for /charge.json, if that is the suffix with which REST framework selects a format."""
+    path, dot, suffix = request.path_info.rstrip("/").rpartition(".")
+    view = _rest_framework_view(request) if dot and request.method not in ("GET", "HEAD") else None
+    return [path] if view and view.get_format_suffix(**view.kwargs) == suffix else []
 
 
 def _is_rest_framework(view: Callable) -> bool:
@@ -2037,6 +2052,8 @@ def _json_object(data) -> dict:
 
 
 def _path(key, call, scope) -> str:
+    if not isinstance(key, str):
+        raise TypeError(f"the key is {key!r}; expected a string")
     escaped = quote(key, safe="") if key.strip(".") else "%2E" * len(key)
     path = f"/v1/keys/{escaped}/{call}".rstrip("/")
     return f"{path}?{urlencode({'scope': scope})}" if scope else path
@@ -2077,7 +2094,8 @@ class _Route:
         valid = re.compile(r"\{[^{}*:]+\}|[^{}*<>?#;\\ ]+")
         if path[:1] != "/" or not all(valid.fullmatch(part) for part in parts):
             raise ValueError(f'cannot protect {text!r}; expected "METHOD /path", in which {{name}} matches a whole '
-                             "segment, and a final * matches the rest")
+                             "segment, and a final * matches the rest; leave out a final slash, which is optional "
+                             "in requests")
         self.segments = [None if part[0] == "{" else unquote(part).lower() for part in parts]
 
     def matches(self, path: tuple) -> bool:
