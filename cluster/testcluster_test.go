@@ -38,7 +38,16 @@ type testCluster struct {
 // configuration.
 func startCluster(t testing.TB, nodes int, adjust func(i int, c *cluster.Config)) *testCluster {
 	t.Helper()
-	c := &testCluster{t: t, nodes: make([]*cluster.Node, nodes), adjust: adjust}
+	c := &testCluster{t: t, nodes: make([]*cluster.Node, nodes)}
+	c.adjust = func(i int, cfg *cluster.Config) {
+		// A busy machine can pause the process for longer than the default, and the leader would step down.
+		if nodes > 1 && !testing.Short() {
+			cfg.ElectionTimeout = 1500 * time.Millisecond
+		}
+		if adjust != nil {
+			adjust(i, cfg)
+		}
+	}
 	root := t.TempDir()
 	for i := range nodes {
 		c.peers = append(c.peers, cluster.Peer{ID: fmt.Sprintf("n%d", i+1), Address: freeAddr(t)})
