@@ -34,9 +34,11 @@ func TestExamples(t *testing.T) {
 			continue
 		}
 		t.Run(strings.TrimPrefix(path, root+"/"), func(t *testing.T) {
+			t.Parallel()
 			for part := range strings.SplitSeq(text, "\n<!-- test: new -->") {
 				name, _, _ := strings.Cut(strings.TrimLeft(part, "\n# "), "\n")
 				t.Run(name, func(t *testing.T) {
+					t.Parallel()
 					requireFramework(t, part)
 					runExamples(t, part)
 				})
