@@ -16,6 +16,7 @@ import (
 	"github.com/onced/onced/cluster"
 	"github.com/onced/onced/fsm"
 	"github.com/onced/onced/lab/nodes"
+	"github.com/onced/onced/lab/testenv"
 )
 
 func TestMain(m *testing.M) {
@@ -38,10 +39,13 @@ type testCluster struct {
 // configuration.
 func startCluster(t testing.TB, nodes int, adjust func(i int, c *cluster.Config)) *testCluster {
 	t.Helper()
+	if nodes > 1 && testing.Short() {
+		testenv.NotInThisRun(t, "-short runs clusters of several nodes only in virtual time")
+	}
 	c := &testCluster{t: t, nodes: make([]*cluster.Node, nodes)}
 	c.adjust = func(i int, cfg *cluster.Config) {
 		// A busy machine can pause the process for longer than the default, and the leader would step down.
-		if nodes > 1 && !testing.Short() {
+		if nodes > 1 {
 			cfg.ElectionTimeout = 1500 * time.Millisecond
 		}
 		if adjust != nil {
