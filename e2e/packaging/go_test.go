@@ -35,7 +35,8 @@ func TestGoGetFromGit(t *testing.T) {
 	useGoClient(t, s, setup)
 
 	// docs/install.md states how many modules the client needs.
-	got := strings.Fields(s.run(t, `cd "$GOMODCACHE/cache/download" && find * -name '*.zip' | sed 's|/@v/.*||' | LC_ALL=C sort`))
+	got := strings.Fields(s.run(t, `cd "$GOMODCACHE/cache/download"
+		for zip in */*/@v/*.zip */*/*/@v/*.zip */*/*/*/@v/*.zip; do [ ! -f "$zip" ] || echo "${zip%/@v/*}"; done | LC_ALL=C sort`))
 	want := []string{
 		"github.com/andybalholm/brotli", "github.com/go-json-experiment/json", "github.com/klauspost/compress", module,
 		"golang.org/x/net", "golang.org/x/text",
