@@ -5,9 +5,9 @@ import (
 	"net"
 
 	"github.com/onced/onced"
+	"github.com/onced/onced/cmd/onced/internal/config"
+	"github.com/onced/onced/cmd/onced/internal/resources"
 	"github.com/onced/onced/gateway"
-	"github.com/onced/onced/internal/config"
-	"github.com/onced/onced/internal/resources"
 	"github.com/onced/onced/internal/tokens"
 )
 

@@ -19,9 +19,9 @@ import (
 
 	"github.com/alecthomas/kong"
 
+	"github.com/onced/onced/cmd/onced/internal/config"
 	"github.com/onced/onced/console"
 	"github.com/onced/onced/gateway"
-	"github.com/onced/onced/internal/config"
 	"github.com/onced/onced/internal/progress"
 )
 

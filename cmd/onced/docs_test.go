@@ -9,7 +9,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/onced/onced/internal/config"
+	"github.com/onced/onced/cmd/onced/internal/config"
 )
 
 // root is the repository's root directory.

@@ -15,7 +15,7 @@ import (
 	"github.com/dustin/go-humanize/english"
 
 	"github.com/onced/onced"
-	"github.com/onced/onced/internal/doctor"
+	"github.com/onced/onced/cmd/onced/internal/doctor"
 )
 
 type doctorCommand struct {

@@ -13,10 +13,10 @@ import (
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/client"
+	"github.com/onced/onced/cmd/onced/internal/config"
 	"github.com/onced/onced/console"
 	"github.com/onced/onced/httpapi"
 	"github.com/onced/onced/internal/certificate"
-	"github.com/onced/onced/internal/config"
 	"github.com/onced/onced/metrics"
 	"github.com/onced/onced/tracing"
 )

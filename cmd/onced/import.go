@@ -9,8 +9,8 @@ import (
 	"time"
 
 	"github.com/onced/onced"
-	"github.com/onced/onced/internal/config"
-	"github.com/onced/onced/internal/importer"
+	"github.com/onced/onced/cmd/onced/internal/config"
+	"github.com/onced/onced/cmd/onced/internal/importer"
 )
 
 type importCommand struct {

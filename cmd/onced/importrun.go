@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/onced/onced"
-	"github.com/onced/onced/internal/importer"
+	"github.com/onced/onced/cmd/onced/internal/importer"
 	"github.com/onced/onced/internal/progress"
 	"github.com/onced/onced/internal/wire"
 )

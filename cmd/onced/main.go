@@ -19,7 +19,7 @@ import (
 
 	"github.com/alecthomas/kong"
 
-	"github.com/onced/onced/internal/config"
+	"github.com/onced/onced/cmd/onced/internal/config"
 )
 
 const (

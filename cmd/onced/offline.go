@@ -13,7 +13,7 @@ import (
 
 	"github.com/onced/onced/backup"
 	"github.com/onced/onced/cluster"
-	"github.com/onced/onced/internal/config"
+	"github.com/onced/onced/cmd/onced/internal/config"
 	"github.com/onced/onced/store"
 )
 

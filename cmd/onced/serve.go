@@ -10,9 +10,9 @@ import (
 	// The container image has no root certificates. This package provides them if the system has none.
 	_ "golang.org/x/crypto/x509roots/fallback"
 
+	"github.com/onced/onced/cmd/onced/internal/config"
 	"github.com/onced/onced/httpapi"
 	"github.com/onced/onced/internal/certificate"
-	"github.com/onced/onced/internal/config"
 	"github.com/onced/onced/internal/tokens"
 	"github.com/onced/onced/tracing"
 )

@@ -11,9 +11,9 @@ import (
 	"time"
 
 	"github.com/onced/onced"
+	"github.com/onced/onced/cmd/onced/internal/config"
 	"github.com/onced/onced/fsm/fsmtest"
 	"github.com/onced/onced/httpapi"
-	"github.com/onced/onced/internal/config"
 )
 
 // fakeNode is an in-memory node that stops when the test says so.

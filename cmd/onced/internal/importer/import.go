@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/onced/onced"
-	"github.com/onced/onced/internal/config"
+	"github.com/onced/onced/cmd/onced/internal/config"
 )
 
 // Cluster is the part of onced.Transfer that an import needs.
