@@ -70,6 +70,8 @@ type commands struct {
 	Bench    benchCommand    `cmd:"" group:"Try it" help:"Measure the throughput and latency of a running cluster."`
 	Provider providerCommand `cmd:"" group:"Try it" help:"Run a payment service that counts its charges."`
 	Version  versionCommand  `cmd:"" group:"Operate a cluster" help:"Show the version."`
+
+	Completion completionCommand `cmd:"" group:"Operate a cluster" help:"Print a script that completes commands and flags in bash, zsh, or fish."`
 }
 
 const description = `onced makes a sensitive HTTP operation happen once, no matter how often its request is sent.
