@@ -95,6 +95,12 @@ check_clients() {
 	wait_parts
 }
 
+check_surface() {
+	want_npm_packages
+	enter_module e2e/surface
+	go vet ./... && go_test -count=1 -timeout 15m ./...
+}
+
 check_stripe() {
 	enter_module gateway/stripetest
 	go vet ./... && go_test_race -timeout 10m ./...

@@ -27,6 +27,7 @@ e2e waiting binary npm pip
 frameworks waiting binary npm pip
 clients waiting binary npm pip
 packages waiting binary npm pip
+surface waiting binary npm
 console waiting binary
 services waiting binary
 release long

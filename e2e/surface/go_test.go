@@ -1,0 +1,129 @@
+package surface
+
+import (
+	"errors"
+	"go/ast"
+	"go/parser"
+	"go/token"
+	"go/types"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+
+	"golang.org/x/exp/apidiff"
+	"golang.org/x/tools/go/packages"
+)
+
+const module = "github.com/onced/onced"
+
+// loadPackages checks the types of packages. It reads their dependencies from source too, so that nothing is compiled.
+func loadPackages(dir string, patterns ...string) ([]*packages.Package, error) {
+	loaded, err := packages.Load(&packages.Config{
+		Mode: packages.NeedName | packages.NeedModule | packages.NeedImports | packages.NeedDeps | packages.NeedTypes | packages.NeedSyntax,
+		Dir:  dir,
+		Env:  environment([]string{"CGO_ENABLED=0"}),
+		// The bodies of the dependencies' functions would take most of the time.
+		ParseFile: func(files *token.FileSet, name string, source []byte) (*ast.File, error) {
+			file, err := parser.ParseFile(files, name, source, parser.SkipObjectResolution)
+			if err == nil && !strings.HasPrefix(name, dir+string(filepath.Separator)) {
+				for _, declaration := range file.Decls {
+					if f, ok := declaration.(*ast.FuncDecl); ok && f.Body != nil {
+						f.Body.List = nil
+					}
+				}
+			}
+			return file, err
+		},
+	}, patterns...)
+	packages.Visit(loaded, nil, func(p *packages.Package) {
+		for _, e := range p.Errors {
+			if e.Kind != packages.TypeError || p.Module != nil && p.Module.Main { // Empty bodies cause type errors.
+				err = errors.Join(err, e)
+			}
+		}
+	})
+	return loaded, err
+}
+
+// listPackages returns the packages that other modules can import. The module of 1021528 had a path that they could not.
+func listPackages(t *testing.T, b *build) (items []string) {
+	for _, p := range get(t, b.packages) {
+		if p.Module.Path == module && p.Name != "main" && !slices.Contains(strings.Split(p.PkgPath, "/"), "internal") &&
+			slices.ContainsFunc(p.Types.Scope().Names(), token.IsExported) {
+			items = append(items, p.PkgPath)
+		}
+	}
+	return items
+}
+
+// changedNumber matches the change of a numeric constant. Limits and the numbers of formats change between releases.
+var changedNumber = regexp.MustCompile(`: value changed from \d+ to \d+$`)
+
+// incompatibleChanges returns the changes that can keep a user of the old packages from compiling.
+func incompatibleChanges(old, today []*packages.Package) (changes []string) {
+	for _, o := range old {
+		i := slices.IndexFunc(today, func(p *packages.Package) bool { return p.PkgPath == o.PkgPath })
+		if i < 0 {
+			changes = append(changes, o.PkgPath+": removed")
+			continue
+		}
+		for _, change := range apidiff.Changes(o.Types, today[i].Types).Changes {
+			if !change.Compatible && !changedNumber.MatchString(change.Message) {
+				changes = append(changes, o.PkgPath+": "+change.Message)
+			}
+		}
+	}
+	return changes
+}
+
+// program returns the packages of the module that are part of the onced command.
+func (b *build) program(t *testing.T) (own []*packages.Package) {
+	for _, main := range get(t, b.packages) {
+		if strings.HasSuffix(main.PkgPath, "/cmd/onced") {
+			packages.Visit([]*packages.Package{main}, nil, func(p *packages.Package) {
+				if p.Module != nil && p.Module.Main {
+					own = append(own, p)
+				}
+			})
+		}
+	}
+	return own
+}
+
+// structs returns the struct types that the packages of the command declare.
+func (b *build) structs(t *testing.T) (structs []*types.Struct) {
+	for _, p := range b.program(t) {
+		for _, name := range p.Types.Scope().Names() {
+			if typeName, ok := p.Types.Scope().Lookup(name).(*types.TypeName); ok {
+				if s, ok := typeName.Type().Underlying().(*types.Struct); ok {
+					structs = append(structs, s)
+				}
+			}
+		}
+	}
+	return structs
+}
+
+func TestIncompatibleChangeIsNamed(t *testing.T) {
+	load := func(source string) []*packages.Package {
+		files := token.NewFileSet()
+		file, err := parser.ParseFile(files, "", "package p; "+source, 0)
+		must(t, err)
+		p, err := new(types.Config).Check("p", files, []*ast.File{file}, nil)
+		must(t, err)
+		return []*packages.Package{{PkgPath: "p", Types: p}}
+	}
+	old := load(`const N, S = 1, "a"; func F(int) {}`)
+	for source, want := range map[string]string{
+		`const N, S = 2, "a"; func F(int) {}; func G() {}`: ``,
+		`const N, S = 1, "a"; func G(int) {}`:              `p: F: removed`,
+		`const N, S = 1, "a"; func F() {}`:                 `p: F: changed from func(int) to func()`,
+		`const N, S = 1, "b"; func F(int) {}`:              `p: S: value changed from "a" to "b"`,
+	} {
+		if got := strings.Join(incompatibleChanges(old, load(source)), "\n"); got != want {
+			t.Errorf("%s: got %q, want %q", source, got, want)
+		}
+	}
+}
