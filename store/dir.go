@@ -17,6 +17,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"golang.org/x/sys/unix"
 
+	"github.com/onced/onced/internal/datafile"
 	"github.com/onced/onced/internal/durable"
 )
 
@@ -27,7 +28,7 @@ var (
 	// ErrNotWritable means that the data directory is read-only or full, or that this process lacks permission.
 	ErrNotWritable = errors.New("the data directory is not writable")
 	// ErrDamaged means that data on disk, or in a received snapshot, is incomplete or has changed.
-	ErrDamaged = errors.New("damaged")
+	ErrDamaged = datafile.ErrDamaged
 	// ErrBehind means that the table lacks entries that are no longer in Raft's log.
 	ErrBehind = errors.New("the table is behind Raft's log")
 	// ErrUnfinished means that a command was interrupted, and must be repeated before a node can use the directory.

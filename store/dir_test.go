@@ -18,6 +18,7 @@ import (
 	"github.com/hashicorp/raft"
 	"golang.org/x/sys/unix"
 
+	"github.com/onced/onced/internal/datafile"
 	"github.com/onced/onced/lab/faultfs"
 	"github.com/onced/onced/lab/testenv"
 )
@@ -105,7 +106,7 @@ func TestIdentityIsDurable(t *testing.T) {
 
 func TestDamagedDirectoriesAreRefused(t *testing.T) {
 	t.Parallel()
-	later, err := seal(Identity{FormatVersion: 2, ClusterID: "c", NodeID: "n", ServerID: "n/1", Phase: "p"})
+	later, err := datafile.Seal(Identity{FormatVersion: 2, ClusterID: "c", NodeID: "n", ServerID: "n/1", Phase: "p"})
 	if err != nil {
 		t.Fatal(err)
 	}

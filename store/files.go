@@ -1,10 +1,8 @@
 package store
 
 import (
-	"encoding/json"
 	"errors"
 	"fmt"
-	"hash/crc32"
 	"io"
 	"io/fs"
 	"strings"
@@ -123,41 +121,6 @@ func (f files) removeUnfinished(dir string) error {
 		if err := f.RemoveAll(f.PathJoin(dir, name)); err != nil {
 			return fmt.Errorf("removing unfinished %s: %w", f.PathJoin(dir, name), err)
 		}
-	}
-	return nil
-}
-
-// sealed is the format of small files: a JSON value and the checksum of its bytes.
-type sealed struct {
-	Body   json.RawMessage `json:"body"`
-	CRC32C string          `json:"crc32c"`
-}
-
-func checksum(body []byte) string {
-	return fmt.Sprintf("%08x", crc32.Checksum(body, crc32.MakeTable(crc32.Castagnoli)))
-}
-
-// seal encodes v with a checksum.
-func seal(v any) ([]byte, error) {
-	body, err := json.Marshal(v)
-	if err != nil {
-		return nil, err
-	}
-	data, err := json.Marshal(sealed{body, checksum(body)})
-	return append(data, '\n'), err
-}
-
-// unseal decodes the result of seal into v. It returns ErrDamaged if the data is incomplete or has changed.
-func unseal(data []byte, v any) error {
-	var s sealed
-	if err := json.Unmarshal(data, &s); err != nil {
-		return fmt.Errorf("%w: %w", ErrDamaged, err)
-	}
-	if sum := checksum(s.Body); sum != s.CRC32C {
-		return fmt.Errorf("%w: its checksum is %s, expected %q", ErrDamaged, sum, s.CRC32C)
-	}
-	if err := json.Unmarshal(s.Body, v); err != nil {
-		return fmt.Errorf("%w: %w", ErrDamaged, err)
 	}
 	return nil
 }

@@ -4,6 +4,8 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+
+	"github.com/onced/onced/internal/datafile"
 )
 
 // FormatVersion is the version of the data directory's format.
@@ -51,7 +53,7 @@ func (d *Dir) SetIdentity(id Identity) error {
 	if err := id.check(); err != nil {
 		return fmt.Errorf("setting the identity: %w", err)
 	}
-	data, err := seal(id)
+	data, err := datafile.Seal(id)
 	if err != nil {
 		return fmt.Errorf("encoding the identity: %w", err)
 	}
@@ -85,7 +87,7 @@ func readIdentity(f files) (*Identity, error) {
 		return nil, err
 	}
 	var id Identity
-	if err := unseal(data, &id); err != nil {
+	if err := datafile.Unseal(data, &id); err != nil {
 		return nil, fmt.Errorf("reading %s: %w", path, err)
 	}
 	if err := id.check(); err != nil {

@@ -8,6 +8,8 @@ import (
 	"github.com/cespare/xxhash/v2"
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/hashicorp/raft"
+
+	"github.com/onced/onced/internal/datafile"
 )
 
 var (
@@ -187,7 +189,7 @@ func (k *sink) finish() error {
 	case !k.flushed:
 		return errors.New("it has no data")
 	}
-	data, err := seal(k.snap)
+	data, err := datafile.Seal(k.snap)
 	if err != nil {
 		return err
 	}

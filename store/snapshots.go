@@ -13,6 +13,8 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
+
+	"github.com/onced/onced/internal/datafile"
 )
 
 var _ raft.SnapshotStore = (*SnapshotStore)(nil)
@@ -93,7 +95,7 @@ func readSnapshot(f files, dir string) (snapshot, error) {
 	if err != nil {
 		return s, err
 	}
-	if err := unseal(data, &s); err != nil {
+	if err := datafile.Unseal(data, &s); err != nil {
 		return s, fmt.Errorf("reading %s: %w", f.PathJoin(dir, metaFile), err)
 	}
 	switch {

@@ -4,17 +4,15 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
-	"hash/fnv"
-	"io"
 	"maps"
-	"os"
-	"runtime/debug"
 	"sync"
 	"time"
 
 	"github.com/hashicorp/raft"
 	raftboltdb "github.com/hashicorp/raft-boltdb/v2"
 	"go.etcd.io/bbolt"
+
+	"github.com/onced/onced/internal/datafile"
 )
 
 var _ raft.StableStore = (*StableStore)(nil)
@@ -84,20 +82,15 @@ func (s *StableStore) create(f files, path string) error {
 	return f.publish(path)
 }
 
-// open opens the file and verifies its content. A damaged file makes bbolt panic or read beyond the file's end.
-func (s *StableStore) open(path string) (err error) {
-	defer debug.SetPanicOnFault(debug.SetPanicOnFault(true))
-	defer func() {
-		if p := recover(); p != nil {
-			err = fmt.Errorf("%w: %v", ErrDamaged, p)
-		}
-		if err != nil {
-			err = fmt.Errorf("opening %s: %w; if it is damaged, %s", path, err, rejoinAdvice)
-		}
-	}()
-	if err := checkMetaPages(path); err != nil {
-		return err
+// open opens the file and verifies its content.
+func (s *StableStore) open(path string) error {
+	if err := datafile.ReadBolt(path, func() error { return s.read(path) }); err != nil {
+		return fmt.Errorf("opening %s: %w; if it is damaged, %s", path, err, rejoinAdvice)
 	}
+	return nil
+}
+
+func (s *StableStore) read(path string) error {
 	bolt, err := raftboltdb.New(raftboltdb.Options{Path: path, BoltOptions: &bbolt.Options{Timeout: time.Second}})
 	if err != nil {
 		return err
@@ -108,7 +101,7 @@ func (s *StableStore) open(path string) (err error) {
 	case errors.Is(err, raftboltdb.ErrKeyNotFound):
 		err = fmt.Errorf("%w: Raft's term and vote are missing", ErrDamaged)
 	case err == nil:
-		err = unseal(data, &s.values)
+		err = datafile.Unseal(data, &s.values)
 	}
 	if err == nil {
 		// If an earlier process failed to sync these values, they are only in the page cache.
@@ -122,42 +115,11 @@ func (s *StableStore) open(path string) (err error) {
 
 // write replaces all values in one transaction.
 func (s *StableStore) write(values map[string][]byte) error {
-	data, err := seal(values)
+	data, err := datafile.Seal(values)
 	if err != nil {
 		return err
 	}
 	return s.bolt.Set(stableKey, data)
-}
-
-// checkMetaPages returns ErrDamaged unless both meta pages of a bbolt file are valid. If one is damaged, bbolt
-// silently returns to the state before the last commit, although that commit was acknowledged. A crash cannot damage
-// one, because it is written within a single sector.
-//
-// Each page has a 16-byte header, followed by 64 bytes that end with their FNV-1a checksum.
-func checkMetaPages(path string) error {
-	const (
-		header, size = 16, 64
-		pageSizeAt   = 8
-	)
-	file, err := os.Open(path)
-	if err != nil {
-		return err
-	}
-	defer file.Close()
-	offset := int64(0)
-	for n := range 2 {
-		meta := make([]byte, size)
-		if _, err := file.ReadAt(meta, offset+header); err != nil && !errors.Is(err, io.EOF) {
-			return err
-		}
-		sum := fnv.New64a()
-		sum.Write(meta[:size-8])
-		if binary.NativeEndian.Uint64(meta[size-8:]) != sum.Sum64() {
-			return fmt.Errorf("%w: the checksum of meta page %d is wrong", ErrDamaged, n+1)
-		}
-		offset = int64(binary.NativeEndian.Uint32(meta[pageSizeAt:]))
-	}
-	return nil
 }
 
 // Set implements raft.StableStore. The value is durable when it returns nil.
