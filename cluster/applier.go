@@ -14,6 +14,7 @@ import (
 	"github.com/onced/onced/cluster/clock"
 	"github.com/onced/onced/cluster/watch"
 	"github.com/onced/onced/fsm"
+	"github.com/onced/onced/internal/legacy"
 	"github.com/onced/onced/store"
 )
 
@@ -147,11 +148,16 @@ func (a *applier) apply(logs []*raft.Log, responses []any) error {
 		if l.Type != raft.LogCommand {
 			continue
 		}
-		entry, err := fsm.DecodeEntry(l.Data)
+		entry, migrated, err := legacy.DecodeEntry(l.Data)
 		if err != nil {
 			return err
 		}
-		results, err := fsm.Apply(&recorder, l.Index, entry)
+		var results []fsm.Result
+		if migrated {
+			err = legacy.Apply(&recorder, l.Index, entry)
+		} else {
+			results, err = fsm.Apply(&recorder, l.Index, entry)
+		}
 		if err != nil {
 			return err
 		}

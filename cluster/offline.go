@@ -17,7 +17,7 @@ import (
 	"github.com/onced/onced/cluster/clock"
 	"github.com/onced/onced/cluster/peer"
 	"github.com/onced/onced/cluster/watch"
-	"github.com/onced/onced/fsm"
+	"github.com/onced/onced/internal/legacy"
 	"github.com/onced/onced/store"
 )
 
@@ -28,6 +28,8 @@ type OfflineConfig struct {
 	Address string // of the node's cluster port, host:port; the node corrects it when it becomes the leader
 	Logger  *slog.Logger
 	FS      vfs.FS // see store.Options
+
+	Progress store.Progress // of a restore; optional
 }
 
 func (c OfflineConfig) check() error {
@@ -52,7 +54,7 @@ func Restore(c OfflineConfig, backup io.Reader) (clusterID string, origin store.
 		return "", origin, err
 	}
 	cluster := c.newCluster()
-	options := store.RestoreOptions{NewCluster: cluster, Logger: c.Logger, FS: c.FS}
+	options := store.RestoreOptions{NewCluster: cluster, Logger: c.Logger, FS: c.FS, Progress: c.Progress}
 	origin, err = store.RestoreBackup(c.DataDir, backup, options)
 	return cluster.ClusterID, origin, err
 }
@@ -150,7 +152,7 @@ func (r *Recovery) readLog(last uint64) error {
 		case entry.Type == raft.LogConfiguration:
 			members = raft.DecodeConfiguration(entry.Data).Servers
 		case entry.Type == raft.LogCommand && i > r.Plan.Applied:
-			e, err := fsm.DecodeEntry(entry.Data)
+			e, _, err := legacy.DecodeEntry(entry.Data)
 			if err != nil {
 				return err
 			}

@@ -1,6 +1,7 @@
 package store
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"io"
@@ -12,6 +13,8 @@ import (
 	"time"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
+
+	"github.com/onced/onced/internal/legacy"
 )
 
 // Backup is an open, consistent copy of a table. The caller must close it.
@@ -97,15 +100,16 @@ func (c *countingReader) Read(p []byte) (int, error) {
 // RestoreOptions are the settings of RestoreBackup. NewCluster is required.
 type RestoreOptions struct {
 	NewCluster
-	Logger *slog.Logger
-	FS     vfs.FS // see Options
+	Logger   *slog.Logger
+	FS       vfs.FS // see Options
+	Progress Progress
 }
 
 // offlineStallLimit is the StallLimit of commands that run without a node.
 const offlineStallLimit = time.Minute
 
-// RestoreBackup creates the data directory of the only member of a new cluster from a backup. The directory at path
-// must be empty or missing. After an error, it is so again. After a crash, Open and RestoreBackup return
+// RestoreBackup creates the data directory of the only member of a new cluster from a backup of any release, and
+// decodes every record. The directory at path must be empty or missing. After an error, it is so again. After a crash, Open and RestoreBackup return
 // ErrUnfinished.
 func RestoreBackup(path string, backup io.Reader, o RestoreOptions) (Origin, error) {
 	missing, err := checkEmpty(path)
@@ -125,7 +129,7 @@ func RestoreBackup(path string, backup io.Reader, o RestoreOptions) (Origin, err
 	}
 	var origin Origin
 	if err == nil {
-		origin, err = d.restoreBackup(backup, o.NewCluster)
+		origin, err = d.restoreBackup(backup, o.NewCluster, cmp.Or[Progress](o.Progress, noProgress{}))
 		err = errors.Join(err, d.Close())
 	}
 	if err == nil {
@@ -142,7 +146,7 @@ func RestoreBackup(path string, backup io.Reader, o RestoreOptions) (Origin, err
 	return origin, nil
 }
 
-func (d *Dir) restoreBackup(backup io.Reader, c NewCluster) (Origin, error) {
+func (d *Dir) restoreBackup(backup io.Reader, c NewCluster, p Progress) (Origin, error) {
 	l, err := readLabel(backup)
 	if err != nil {
 		return Origin{}, err
@@ -150,16 +154,34 @@ func (d *Dir) restoreBackup(backup io.Reader, c NewCluster) (Origin, error) {
 	if l.kind != labelBackup || l.index == 0 {
 		return Origin{}, fmt.Errorf("reading a backup: %w: it is of kind %d and index %d", ErrDamaged, l.kind, l.index)
 	}
-	if err := d.table.replace(backup, l); err != nil {
+	dir := d.files.path("backup" + tmpSuffix) // The next Open removes it.
+	if err := d.files.unpack(backup, dir); err != nil {
 		return Origin{}, err
 	}
 	if err := checkStreamEnd(backup); err != nil {
 		return Origin{}, err
 	}
+	err = d.table.readLegacyTable(dir, func(old *legacy.Table) error {
+		old.Applied, old.Term = l.index, l.term
+		return d.table.convert(old, p)
+	})
+	converted := err == nil
+	if errors.Is(err, legacy.ErrOtherLevel) {
+		err = d.table.replace(l, func(to string) error { return d.files.Rename(dir, to) })
+	}
+	if err != nil {
+		return Origin{}, err
+	}
 	if d.table.Meta().ClusterID == "" {
 		return Origin{}, fmt.Errorf("reading a backup: %w: its table has no cluster ID", ErrDamaged)
 	}
-	return d.CreateCluster(c)
+	records, err := d.table.verify(p)
+	if err != nil {
+		return Origin{}, err
+	}
+	origin, err := d.CreateCluster(c)
+	origin.Records, origin.Converted = records, converted
+	return origin, err
 }
 
 // checkEmpty returns ErrNotEmpty unless the directory is empty or missing.

@@ -10,10 +10,12 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/cockroachdb/pebble/v2"
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
 
 	"github.com/onced/onced"
+	"github.com/onced/onced/fsm"
 	"github.com/onced/onced/lab/faultfs"
 )
 
@@ -59,7 +61,7 @@ func checkRestored(t *testing.T, path string, last uint64) {
 	}
 	for i := uint64(1); i <= last; i++ {
 		row, err := d.Table().Row(keyOf(i))
-		if err != nil || row == nil || row.Token != i || string(row.Response) != "body" {
+		if err != nil || row == nil || row.Token != i || string(row.Response) != encodedResponse {
 			t.Fatalf("row %d: %+v, %v", i, row, err)
 		}
 	}
@@ -93,7 +95,7 @@ func TestRestoreBackup(t *testing.T) {
 				t.Fatal(err)
 			}
 			got, err := RestoreBackup(path, bytes.NewReader(backup), RestoreOptions{NewCluster: newCluster})
-			if want := (Origin{ClusterID: "old", Index: 51, LastToken: 50, TokensFrom: 50 + TokenGap, Clock: 50}); err != nil || got != want {
+			if want := (Origin{ClusterID: "old", Index: 51, LastToken: 50, TokensFrom: 50 + TokenGap, Clock: 50, Records: 51}); err != nil || got != want {
 				t.Fatalf("%+v, %v, expected %+v", got, err, want)
 			}
 			checkRestored(t, path, 50)
@@ -108,6 +110,14 @@ func TestRestoreRefused(t *testing.T) {
 	snapshot := sourceStream(t)
 	flipped := bytes.Clone(backup)
 	flipped[len(flipped)/2] ^= 1
+	undecodable := func(key, value string) []byte {
+		d := mustOpen(t, t.TempDir())
+		commit(t, d.Table(), 1, func(tx *Tx) { tx.PutMeta(fsm.Meta{ClusterID: "old"}) })
+		if err := d.Table().db.Set([]byte(key), []byte(value), pebble.NoSync); err != nil {
+			t.Fatal(err)
+		}
+		return readBackup(t, d)
+	}
 	used := func(path string) error { return os.WriteFile(filepath.Join(path, "file"), []byte("mine"), 0o600) }
 	for name, tc := range map[string]struct {
 		prepare func(path string) error
@@ -123,6 +133,14 @@ func TestRestoreRefused(t *testing.T) {
 		"with more":         {nil, append(bytes.Clone(backup), 'x'), "data after its end"},
 		"another file":      {nil, bytes.Repeat([]byte("no backup "), 100), "no valid header"},
 		"a snapshot's form": {nil, snapshot, "damaged"},
+		"a bad row":         {nil, undecodable("rt\x00\x00k", "\x01\x03"), "decoding row"},
+		"a bad response":    {nil, undecodable("rt\x00\x00k", string(completed(1, 1, "body").Append(nil))), "decoding response"},
+		"a bad value":       {nil, undecodable("vt\x00\x00k", "\xff"), "corrupt data"},
+		"a bad session":     {nil, undecodable("sname", "\xff"), "corrupt data"},
+		"a bad decision":    {nil, undecodable("a12345678", "\xff"), "decoding decision"},
+		"a bad cancel":      {nil, undecodable("xt\x00\x00k\x00o", "\xff"), "canceled owner"},
+		"a bad due item":    {nil, undecodable("d1", ""), "due index"},
+		"a later release's": {nil, undecodable("z", ""), "does not know such keys"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			path := t.TempDir()

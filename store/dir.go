@@ -19,6 +19,7 @@ import (
 
 	"github.com/onced/onced/internal/datafile"
 	"github.com/onced/onced/internal/durable"
+	"github.com/onced/onced/internal/legacy"
 )
 
 // Errors that Open and other functions return. Their messages say what to do.
@@ -86,15 +87,20 @@ func Open(path string, o Options) (*Dir, error) {
 	if o.Fatal == nil {
 		return nil, errors.New("opening a data directory: Options.Fatal is required")
 	}
+	lock, err := lockDir(path)
+	if err != nil {
+		return nil, err
+	}
+	return openLocked(path, o, lock)
+}
+
+// openLocked opens a directory that the caller has locked. Closing the directory closes lock, unless it is nil.
+func openLocked(path string, o Options, lock io.Closer) (*Dir, error) {
 	o.StallLimit = cmp.Or(o.StallLimit, 10*time.Second)
 	o.CacheBytes = cmp.Or(o.CacheBytes, 64<<20)
 	o.Logger = cmp.Or(o.Logger, slog.New(slog.DiscardHandler))
 	if o.FS == nil {
 		o.FS = vfs.Default
-	}
-	lock, err := lockDir(path)
-	if err != nil {
-		return nil, err
 	}
 	g := newGuard(o.StallLimit, o.Fatal)
 	disk, health := vfs.WithDiskHealthChecks(o.FS, o.StallLimit, nil, g.slow)
@@ -108,6 +114,9 @@ func Open(path string, o Options) (*Dir, error) {
 func (d *Dir) open(o dbOptions) error {
 	if err := d.checkUnfinished(); err != nil {
 		return err
+	}
+	if legacy.IsDir(d.files.root) {
+		return fmt.Errorf("opening %s: %w; stop all nodes, and run onced migrate for each one", d.files.root, ErrNeedsMigration)
 	}
 	if err := d.files.checkWritable(); err != nil {
 		return err
@@ -276,6 +285,7 @@ type Work string
 const (
 	WorkRestore Work = "restore" // creates the directory from a backup; Open calls Begin
 	WorkRecover Work = "recover" // makes the node the only member of a new cluster
+	WorkMigrate Work = "migrate" // converts the directory from feature level 1
 )
 
 const unfinishedFile = "UNFINISHED"
@@ -295,17 +305,21 @@ func (d *Dir) checkUnfinished() error {
 }
 
 // Begin marks the directory as unfinished.
-func (d *Dir) Begin() error {
-	if err := d.files.replace(d.files.path(unfinishedFile), []byte(string(d.work)+"\n")); err != nil {
-		return fmt.Errorf("marking %s as unfinished: %w", d.files.root, err)
+func (d *Dir) Begin() error { return d.files.beginWork(d.work) }
+
+func (f files) beginWork(work Work) error {
+	if err := f.replace(f.path(unfinishedFile), []byte(string(work)+"\n")); err != nil {
+		return fmt.Errorf("marking %s as unfinished: %w", f.root, err)
 	}
 	return nil
 }
 
 // Finish removes the mark. From now on, a node can use the directory.
-func (d *Dir) Finish() error {
-	if err := errors.Join(d.files.Remove(d.files.path(unfinishedFile)), d.files.syncDir(d.files.root)); err != nil {
-		return fmt.Errorf("marking %s as finished: %w", d.files.root, err)
+func (d *Dir) Finish() error { return d.files.finishWork() }
+
+func (f files) finishWork() error {
+	if err := errors.Join(f.Remove(f.path(unfinishedFile)), f.syncDir(f.root)); err != nil {
+		return fmt.Errorf("marking %s as finished: %w", f.root, err)
 	}
 	return nil
 }

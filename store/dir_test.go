@@ -88,7 +88,7 @@ func TestIdentityIsDurable(t *testing.T) {
 		t.Errorf("Identity = %+v, %v", got, ok)
 	}
 	for _, bad := range []Identity{
-		{FormatVersion: 2, ClusterID: "c", NodeID: "n", ServerID: "n/1", Phase: "p"},
+		{FormatVersion: migratedFormat + 1, ClusterID: "c", NodeID: "n", ServerID: "n/1", Phase: "p"},
 		{NodeID: "n", ServerID: "n/1", Phase: "p"},
 		{ClusterID: "c", ServerID: "n/1", Phase: "p"},
 		{ClusterID: "c", NodeID: "n", Phase: "p"},
@@ -106,7 +106,7 @@ func TestIdentityIsDurable(t *testing.T) {
 
 func TestDamagedDirectoriesAreRefused(t *testing.T) {
 	t.Parallel()
-	later, err := datafile.Seal(Identity{FormatVersion: 2, ClusterID: "c", NodeID: "n", ServerID: "n/1", Phase: "p"})
+	later, err := datafile.Seal(Identity{FormatVersion: migratedFormat + 1, ClusterID: "c", NodeID: "n", ServerID: "n/1", Phase: "p"})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -139,7 +139,7 @@ func TestDamagedDirectoriesAreRefused(t *testing.T) {
 		"identity cut short":          {cut(identityFile, 2), "identity.json: damaged"},
 		"identity empty":              {write(identityFile, nil), "identity.json: damaged"},
 		"identity changed":            {write(identityFile, []byte(`{"body":{"format_version":1,"cluster_id":"x"},"crc32c":"00000000"}`)), "checksum"},
-		"identity of a later release": {write(identityFile, later), "format version 2; this release reads version 1"},
+		"identity of a later release": {write(identityFile, later), "format version 3; this release reads versions up to 2"},
 		"CURRENT empty":               {write(currentFile, nil), "CURRENT: damaged"},
 		"CURRENT outside":             {write(currentFile, []byte("table-../x\n")), "CURRENT: damaged"},
 		"CURRENT missing":             {remove(currentFile), "no CURRENT"},

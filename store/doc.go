@@ -11,7 +11,7 @@
 //	raft/log/         Raft's log, in segments
 //	raft/stable.db    Raft's term and vote (bbolt)
 //	snapshots/<id>/   meta.json, and the received data of a snapshot until it is restored
-//	UNFINISHED        exists while a restore or recovery is incomplete
+//	UNFINISHED        exists while a restore, a recovery, or a migration is incomplete
 //	*.tmp             unfinished files, which the next Open removes
 //
 // # How the parts work together

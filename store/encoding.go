@@ -8,6 +8,7 @@ import (
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/fsm"
+	"github.com/onced/onced/internal/legacy"
 )
 
 // The keys of the table. Tenants, scopes, and keys contain no bytes below 0x20, so a zero byte separates them
@@ -181,6 +182,9 @@ func (s tableState) append(b []byte) []byte {
 }
 
 func decodeState(b []byte) (s tableState, err error) {
+	if legacy.IsState(b) {
+		return s, ErrNeedsMigration
+	}
 	d := fields{b: b}
 	switch version := uint32(d.take(1)[0]); {
 	case version > fsm.BaseLevel:

@@ -11,6 +11,10 @@ import (
 // FormatVersion is the version of the data directory's format.
 const FormatVersion = 1
 
+// migratedFormat is the version of a directory that was migrated from feature level 1. Its log can have entries of that
+// level, which earlier releases cannot apply. The next format is 3.
+const migratedFormat = 2
+
 // Identity describes the node that a data directory belongs to.
 type Identity struct {
 	FormatVersion int    `json:"format_version"` // SetIdentity fills it in if it is 0
@@ -68,8 +72,8 @@ func (d *Dir) SetIdentity(id Identity) error {
 
 func (id Identity) check() error {
 	switch {
-	case id.FormatVersion != FormatVersion:
-		return fmt.Errorf("the data directory has format version %d; this release reads version %d", id.FormatVersion, FormatVersion)
+	case id.FormatVersion != FormatVersion && id.FormatVersion != migratedFormat:
+		return fmt.Errorf("the data directory has format version %d; this release reads versions up to %d", id.FormatVersion, migratedFormat)
 	case id.ClusterID == "", id.NodeID == "", id.ServerID == "", id.Phase == "":
 		return errors.New("the identity is incomplete")
 	}

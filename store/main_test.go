@@ -114,6 +114,9 @@ func running(token uint64) *fsm.Row {
 	return &fsm.Row{Phase: fsm.PhaseRunning, Attempt: 1, Token: token, Owner: "o", Lease: 30_000, Retention: 1000, CreatedAt: 100, LeaseUntil: 30_100}
 }
 
+// encodedResponse has the status 100 and the body "body".
+const encodedResponse = "\x01\x00\x64\x00\x04body\x00"
+
 func completed(token uint64, at int64, body string) *fsm.Row {
 	return &fsm.Row{Phase: fsm.PhaseCompleted, Attempt: 1, Token: token, Owner: "o", Retention: 1000, CreatedAt: 100, CompletedAt: at, Response: []byte(body)}
 }
@@ -137,7 +140,7 @@ func fill(t testing.TB, table *Table, first, last uint64) {
 	t.Helper()
 	for i := first; i <= last; i++ {
 		commit(t, table, i, func(tx *Tx) {
-			tx.PutRow(keyOf(i), nil, completed(i, int64(i), "body"))
+			tx.PutRow(keyOf(i), nil, completed(i, int64(i), encodedResponse))
 			tx.PutDecision(fsm.DueItem{At: 1 << 60, Decision: i, ID: keyOf(i)}, &onced.Decision{ID: keyOf(i), Reason: "r"})
 			m := tx.Meta()
 			m.LastToken, m.Clock = i, int64(i)

@@ -29,6 +29,10 @@ type Origin struct {
 	LastToken  uint64 // the largest token in the table
 	TokensFrom uint64 // the new cluster issues larger tokens than this one
 	Clock      int64  // the table's clock, in milliseconds of cluster time
+
+	// RestoreBackup sets these fields.
+	Records   int  // the number of records and values
+	Converted bool // the backup has feature level 1
 }
 
 // CreateCluster turns the directory into that of the only member of a new cluster, which takes over the table. The

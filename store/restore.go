@@ -37,7 +37,7 @@ func (s *SnapshotStore) restore(r io.Reader) error {
 		// snapshot.
 		err = s.table.Flush()
 	} else {
-		err = s.table.replace(r, l)
+		err = s.table.replace(l, func(dir string) error { return s.files.unpack(r, dir) })
 	}
 	if err != nil {
 		return err
@@ -46,9 +46,9 @@ func (s *SnapshotStore) restore(r io.Reader) error {
 	return nil
 }
 
-// replace replaces the table with the one in the body of a stream.
-func (t *Table) replace(r io.Reader, l label) error {
-	next, state, err := t.prepare(r, l)
+// replace replaces the table with the one of a stream. create must durably write its files to a new directory.
+func (t *Table) replace(l label, create func(dir string) error) error {
+	next, state, err := t.prepare(l, create)
 	if err != nil {
 		return err
 	}
@@ -71,12 +71,12 @@ func (t *Table) replace(r io.Reader, l label) error {
 }
 
 // prepare creates a table next to the current one.
-func (t *Table) prepare(r io.Reader, l label) (*db, tableState, error) {
+func (t *Table) prepare(l label, create func(dir string) error) (*db, tableState, error) {
 	f := t.files
 	n, _ := tableNumber(t.db.name) // only the state machine's goroutine changes it
 	name := tableName(n + 1)
 	path := f.path(name)
-	if err := f.unpack(r, path+tmpSuffix); err != nil {
+	if err := create(path + tmpSuffix); err != nil {
 		return nil, tableState{}, errors.Join(err, f.RemoveAll(path+tmpSuffix))
 	}
 	if err := f.RemoveAll(path); err != nil { // from an earlier attempt
