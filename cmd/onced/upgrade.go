@@ -95,11 +95,9 @@ func checkUpgrade(s onced.ClusterStatus, node string) upgradeReport {
 	version, _ := build()
 	r := upgradeReport{
 		Problems: s.StopProblems(node), Version: version, MaxFeatureLevel: fsm.Version,
-		FeatureLevel: max(s.FeatureLevel, fsm.BaseLevel), Remaining: []string{}, members: s.Members,
+		FeatureLevel: max(s.FeatureLevel, firstLevel), Remaining: []string{}, members: s.Members,
 	}
-	if err := fsm.CheckLevel(r.FeatureLevel); err != nil {
-		r.Problems = append(r.Problems, err.Error())
-	}
+	r.Problems = append(r.Problems, unknownReleases(s)...)
 	r.Safe = len(r.Problems) == 0
 	var leader []string
 	for _, m := range s.Members {
@@ -115,6 +113,27 @@ func checkUpgrade(s onced.ClusterStatus, node string) upgradeReport {
 	return r
 }
 
+// firstLevel is the feature level of the first release, which does not report it.
+const firstLevel = 1
+
+// unknownReleases returns a problem unless the cluster and each member that responds have reported a feature level that this
+// binary can run beside.
+func unknownReleases(s onced.ClusterStatus) (problems []string) {
+	if s.FeatureLevel < fsm.BaseLevel {
+		return []string{"the cluster runs the first release of onced, which cannot be upgraded node by node: " +
+			"stop all nodes, and run onced migrate for each one"}
+	}
+	if err := fsm.CheckLevel(s.FeatureLevel); err != nil {
+		return []string{err.Error()}
+	}
+	for _, m := range s.Members {
+		if !m.Down() && (m.MaxFeatureLevel < fsm.BaseLevel || m.MaxFeatureLevel > fsm.Version) {
+			problems = append(problems, fmt.Sprintf("%s runs a release that this binary does not know (%s)", m.ID, cmp.Or(m.Version, "no version")))
+		}
+	}
+	return problems
+}
+
 // print prints the report as text.
 func (r *upgradeReport) print(w io.Writer, node string) error {
 	if r.Safe {
@@ -126,8 +145,8 @@ func (r *upgradeReport) print(w io.Writer, node string) error {
 	fmt.Fprintln(t, "\nNODE\tROLE\tVERSION\tSUPPORTS LEVEL")
 	for _, m := range r.members {
 		level := "-"
-		if m.Version != "" {
-			level = fmt.Sprint(max(m.MaxFeatureLevel, fsm.BaseLevel))
+		if m.MaxFeatureLevel != 0 {
+			level = fmt.Sprint(m.MaxFeatureLevel)
 		}
 		fmt.Fprintf(t, "%s\t%s\t%s\t%s\n", m.ID, m.Role, cmp.Or(m.Version, "-"), level)
 	}

@@ -19,10 +19,13 @@ func TestCheckUpgrade(t *testing.T) {
 		want   string
 	}{
 		{"", func(*status) {}, true, "each node: n2, n3, n1\n"},
-		{"", func(s *status) { s.FeatureLevel = 0 }, true, "level 2.\nIt rises to"},
+		{"", func(s *status) { s.FeatureLevel = fsm.BaseLevel }, true, "level 2.\nIt rises to"},
+		{"", func(s *status) { s.FeatureLevel = 0 }, false, "run onced migrate"},
+		{"n2", func(s *status) { s.Members[1].MemberInfo = onced.MemberInfo{} }, false, "n2 runs a release that this binary does not know (no version)"},
+		{"", func(s *status) { s.Members[2].MaxFeatureLevel = fsm.Version + 1 }, false, "n3 runs a release that this binary does not know (old)"},
 		{"", func(s *status) { s.Members[1].MemberInfo = upgraded }, true, "each node: n3, n1\n"},
 		{"", func(s *status) { s.Members[1].MemberInfo, s.Members[2].MemberInfo = upgraded, upgraded }, true, "n1 is the last node"},
-		{"n2", func(s *status) { s.Members[1].Role = "down" }, true, "you can stop n2 now"},
+		{"n2", func(s *status) { s.Members[1].Role, s.Members[1].MemberInfo = "down", onced.MemberInfo{} }, true, "you can stop n2 now"},
 		{"n3", func(s *status) { s.Members[1].Role = "down" }, false, "n2 is down"},
 		{"", func(s *status) { s.Members[1].Voter = false }, false, "n2 is not a voter yet"},
 		{"", func(s *status) { s.Members[1].NotReady = "disk" }, false, "n2 is not ready: disk"},
@@ -33,7 +36,7 @@ func TestCheckUpgrade(t *testing.T) {
 	} {
 		s := status{Leader: "n1", CommitIndex: 5000, FeatureLevel: fsm.BaseLevel}
 		for _, name := range []string{"n1", "n2", "n3"} {
-			s.Members = append(s.Members, onced.Member{ID: name, Voter: true, AppliedIndex: 5000, MemberInfo: onced.MemberInfo{Version: "old"}})
+			s.Members = append(s.Members, onced.Member{ID: name, Voter: true, AppliedIndex: 5000, MemberInfo: onced.MemberInfo{Version: "old", MaxFeatureLevel: fsm.BaseLevel}})
 		}
 		tc.change(&s)
 		r := checkUpgrade(s, tc.node)
