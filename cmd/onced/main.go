@@ -59,6 +59,7 @@ type commands struct {
 	Keys    keysCommand    `cmd:"" group:"Operate a cluster" help:"Inspect records, settle unknown outcomes, and delete records."`
 	Members membersCommand `cmd:"" group:"Operate a cluster" help:"List, add, and remove nodes."`
 	Upgrade upgradeCommand `cmd:"" group:"Operate a cluster" help:"Prepare a rolling upgrade."`
+	Migrate migrateCommand `cmd:"" group:"Operate a cluster" help:"Convert the data directory of a stopped node from the first release."`
 	Backup  backupCommand  `cmd:"" group:"Operate a cluster" help:"Save all records to a file."`
 	Import  importCommand  `cmd:"" group:"Operate a cluster" help:"Copy idempotency keys from Redis, PostgreSQL, or a file."`
 	Export  exportCommand  `cmd:"" group:"Operate a cluster" help:"Write all keys to a file as JSON lines."`

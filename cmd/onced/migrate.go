@@ -1,0 +1,91 @@
+package main
+
+import (
+	"errors"
+	"fmt"
+
+	"github.com/onced/onced/internal/progress"
+	"github.com/onced/onced/store"
+)
+
+type migrateCommand struct {
+	DataDir    string `placeholder:"DIR" help:"Data directory of the stopped node."`
+	TokensFile string `placeholder:"FILE" help:"Tokens file of the node. Its operator tokens get the roles operator,admin,backup."`
+	DryRun     bool   `help:"Show what would change, and change nothing."`
+}
+
+// Help returns the details for --help.
+func (*migrateCommand) Help() string {
+	return "The first release is commit 1021528, whose onced version prints \"log format 1\". Stop all nodes, and run this " +
+		"command for each one. It keeps the old files until it has succeeded. After an interruption, run it again."
+}
+
+// Run migrates the directory and then the tokens file, because the first release cannot read the new roles.
+func (c *migrateCommand) Run(a *app) (err error) {
+	if c.DataDir == "" && c.TokensFile == "" {
+		return refusal{errors.New("missing flags: --data-dir=DIR")}
+	}
+	bar := progress.New(a.stderr)
+	defer bar.Finish()
+	var dir *store.Migration
+	if c.DataDir != "" {
+		dir, err = store.PlanMigration(c.DataDir, store.MigrateOptions{Logger: a.newLogger("warn", "text"), Progress: recordProgress{bar, a.ctx}})
+		if errors.Is(err, store.ErrLocked) {
+			err = fmt.Errorf("%w; stop the node first", err)
+		}
+		if err != nil {
+			return refusal{err}
+		}
+		defer func() { err = errors.Join(err, dir.Close()) }()
+		if dir.State == store.MigrationUnneeded { // Its operator tokens never had the other rights.
+			fmt.Fprintf(a.stdout, "%s is not from the first release and needs no migration. Nothing was changed.\n", c.DataDir)
+			return nil
+		}
+	}
+	var roles *tokensChange
+	if c.TokensFile != "" {
+		if roles, err = planTokens(a.stdout, c.TokensFile); err != nil {
+			return refusal{fmt.Errorf("--tokens-file: %w", err)}
+		}
+	}
+	if dir != nil {
+		if err := c.migrateDir(a, dir); err != nil {
+			return err
+		}
+	}
+	if roles != nil && !c.DryRun {
+		if err := roles.write(); err != nil {
+			return fmt.Errorf("changing the roles: %w; repeat the command", err)
+		}
+		fmt.Fprintf(a.stdout, "Changed the roles in %s.\n", c.TokensFile)
+	}
+	if c.TokensFile == "" {
+		fmt.Fprint(a.stdout, tokensAdvice)
+	}
+	if c.DryRun {
+		fmt.Fprintln(a.stdout, "\nThis was a dry run. Nothing was changed.")
+	}
+	return nil
+}
+
+func (c *migrateCommand) migrateDir(a *app, m *store.Migration) error {
+	switch {
+	case m.State == store.MigrationDone:
+		fmt.Fprintf(a.stdout, "%s is already migrated.\n", c.DataDir)
+		return nil
+	case c.DryRun:
+		fmt.Fprintf(a.stdout, "%s is from the first release, and must be migrated.\n", c.DataDir)
+		return nil
+	}
+	switch err := m.Run(); {
+	case err == nil:
+		fmt.Fprintf(a.stdout, "Migrated %s. Start the node as usual.\n", c.DataDir)
+		return nil
+	case errors.Is(err, store.ErrDamaged):
+		return fmt.Errorf("%s was not migrated: %w; migrate the other nodes and replace this one, or restore a backup", c.DataDir, err)
+	case m.State == store.MigrationPending:
+		return fmt.Errorf("%s was not migrated, and its files are unchanged: %w", c.DataDir, err)
+	default:
+		return fmt.Errorf("the migration of %s is incomplete: %w; repeat the command", c.DataDir, err)
+	}
+}

@@ -1,0 +1,89 @@
+package main
+
+import (
+	"bufio"
+	"errors"
+	"fmt"
+	"io"
+	"strings"
+	"time"
+
+	"github.com/onced/onced/cluster"
+)
+
+type recoverCommand struct {
+	offlineFlags
+	Yes string `placeholder:"CLUSTER_ID" help:"Confirm with the cluster's ID instead of typing it."`
+}
+
+// Run describes the consequences, asks for confirmation, and creates the new cluster.
+func (c *recoverCommand) Run(a *app) (err error) {
+	recovery, err := cluster.PlanRecovery(c.config(a))
+	if err != nil {
+		return offlineError(err)
+	}
+	defer func() { err = errors.Join(err, recovery.Close()) }()
+	printPlan(a.stdout, recovery.Plan)
+	confirmed := c.Yes
+	if confirmed == "" {
+		fmt.Fprint(a.stdout, "\nType the cluster's ID to continue: ")
+		confirmed = a.readLine()
+	}
+	if confirmed != recovery.Plan.ClusterID {
+		return refusal{fmt.Errorf("nothing was changed, because %.80q is not the cluster's ID", confirmed)}
+	}
+	id, _, err := recovery.Run()
+	if err != nil {
+		return err
+	}
+	fmt.Fprintf(a.stdout, `
+Created the new cluster %s with node %s as its only member.
+`+nextSteps, id, c.NodeID)
+	return nil
+}
+
+// readLine reads a line from the standard input. It returns "" if the command is interrupted.
+func (a *app) readLine() string {
+	lines := make(chan string, 1)
+	go func() {
+		line, _ := bufio.NewReader(a.stdin).ReadString('\n')
+		lines <- strings.TrimSpace(line)
+	}()
+	select {
+	case line := <-lines:
+		return line
+	case <-a.ctx.Done():
+		return ""
+	}
+}
+
+// printPlan prints what a person must know before a recovery.
+func printPlan(w io.Writer, p cluster.RecoveryPlan) {
+	members := []string{}
+	for _, m := range p.Members {
+		members = append(members, m.ID+" at "+m.Address)
+	}
+	t := newTable(w)
+	fmt.Fprintf(t, "cluster\t%s\n", p.ClusterID)
+	fmt.Fprintf(t, "this node\t%s\n", p.NodeID)
+	fmt.Fprintf(t, "last known members\t%s\n", strings.Join(members, ", "))
+	fmt.Fprintf(t, "last log entry\tterm %d, index %d, written at %s\n", p.LastTerm, p.LastIndex, p.LastStamp.Format(time.RFC3339))
+	fmt.Fprintf(t, "last entry in the table\tindex %d\n", p.Applied)
+	t.Flush()
+	if p.Removed {
+		fmt.Fprintln(w, "\nWARNING: This node was removed from the cluster. It does not have later records.")
+	}
+	fmt.Fprintf(w, `
+Recover a cluster only if a majority of its nodes is lost for good.
+
+  - Records that other nodes have acknowledged and this node does not have are
+    LOST. If clients retry those requests, the operations run again. Choose the
+    node whose last log entry has the highest term and, within it, the highest
+    index.
+  - The last %d log entries of this node may not have been acknowledged. All of
+    them take effect.
+  - This node becomes a new cluster with a new ID. The old nodes must never
+    start again with their data directories: a majority of them would continue
+    the old cluster.
+`, p.Undecided)
+}

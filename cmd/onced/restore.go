@@ -1,0 +1,98 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"path/filepath"
+	"time"
+
+	"github.com/onced/onced/backup"
+	"github.com/onced/onced/cluster"
+	"github.com/onced/onced/cmd/onced/internal/config"
+	"github.com/onced/onced/internal/progress"
+	"github.com/onced/onced/store"
+)
+
+type restoreCommand struct {
+	offlineFlags
+	File string `arg:"" optional:"" help:"Backup file to restore, or - for standard input. For a directory, restore its newest scheduled backup."`
+	From string `placeholder:"CONFIG" help:"Take the backup from backup_s3 or backup_dir in this configuration file. Without <file>, take the newest one."`
+}
+
+// find returns the location and the name of the backup.
+func (c *restoreCommand) find(ctx context.Context) (source backup.Destination, name string, err error) {
+	switch info, statErr := os.Stat(c.File); {
+	case c.From != "":
+		name = c.File
+		source, err = config.LoadBackupDestination(c.From)
+	case c.File == "":
+		err = errors.New("no backup specified: name a file or a directory, or set --from")
+	case statErr == nil && info.IsDir():
+		source = backup.Dir(c.File)
+	default:
+		source, name, err = backup.Dir(filepath.Dir(c.File)), filepath.Base(c.File), statErr
+	}
+	if err == nil && name == "" {
+		name, err = backup.Newest(ctx, source)
+	}
+	return source, name, err
+}
+
+// Run creates the data directory of a new cluster's first node.
+func (c *restoreCommand) Run(a *app) error {
+	if c.File == "-" && c.From == "" {
+		return c.restore(a, "the standard input", a.stdin, 0)
+	}
+	source, name, err := c.find(a.ctx)
+	if err != nil {
+		return refusal{err}
+	}
+	file, size, err := source.Open(a.ctx, name)
+	if err != nil {
+		return refusal{err}
+	}
+	defer file.Close()
+	return c.restore(a, name, file, size)
+}
+
+// restore reads a backup of size bytes. The size is 0 if it is unknown.
+func (c *restoreCommand) restore(a *app, name string, file io.Reader, size int64) error {
+	bar := newByteProgress(a.stderr, "restore", size)
+	settings := c.config(a)
+	settings.Progress = recordProgress{bar.Bar, a.ctx}
+	id, origin, err := cluster.Restore(settings, io.TeeReader(contextReader{a.ctx, file}, bar))
+	bar.Finish()
+	if errors.Is(err, store.ErrDamaged) {
+		return fmt.Errorf("%s is not a complete backup: %w", name, err)
+	}
+	if err != nil {
+		return offlineError(err)
+	}
+	fmt.Fprintf(a.stdout, "Restored %s. Verified records: %s.\n", name, progress.Thousands(origin.Records))
+	fmt.Fprintf(a.stdout, `Created the new cluster %s with node %s in %s.
+
+It has the records of cluster %s up to log entry %d, written at %s.
+Records written after the backup are missing. If clients retry those requests,
+the operations run again.
+`+nextSteps, id, c.NodeID, c.DataDir, origin.ClusterID, origin.Index, time.UnixMilli(origin.Clock).UTC().Format(time.RFC3339))
+	if origin.Converted {
+		fmt.Fprint(a.stdout, tokensAdvice)
+	}
+	return nil
+}
+
+// contextReader fails after its context has ended.
+type contextReader struct {
+	ctx context.Context
+	io.Reader
+}
+
+func (r contextReader) Read(p []byte) (int, error) {
+	if r.ctx.Err() != nil {
+		return 0, errInterrupted
+	}
+	return r.Reader.Read(p)
+}
