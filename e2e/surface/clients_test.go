@@ -10,25 +10,22 @@ import (
 // listNode returns the items of the package in clients/node, and of the one in the root, which npm installs from Git.
 func listNode(t *testing.T, b *build) (items []string) {
 	modules := testenv.NodeModules(t, "typescript", "@types/node")
-	dirs := []string{filepath.Join(b.source, "clients/node")}
-	if !exists(dirs[0]) {
+	dir := filepath.Join(b.source, "clients/node")
+	if !exists(dir) {
 		return nil
 	}
-	if exists(filepath.Join(b.source, "package.json")) {
-		dirs = append(dirs, b.source)
-	}
-	for i, dir := range dirs {
-		out, err := output([]string{"NODE_PATH=" + modules}, "node", "list_node.cjs", dir, freeAddr(t))
+	run := func(args ...string) []string {
+		env := []string{"NODE_PATH=" + modules, "ONCED_NODES=http://" + freeAddr(t)}
+		out, err := output(env, "node", append([]string{"list_node.cjs"}, args...)...)
 		must(t, err)
-		for _, item := range lines(out) {
-			if i == 0 {
-				items = append(items, item)
-			} else if hasPrefix("entry point ")(item) {
-				items = append(items, item+", when installed from Git")
-			}
+		return lines(out)
+	}
+	if exists(filepath.Join(b.source, "package.json")) {
+		for _, item := range run(b.source, "--entry-points") {
+			items = append(items, item+", when installed from Git")
 		}
 	}
-	return items
+	return append(items, run(dir)...)
 }
 
 func listPython(t *testing.T, b *build) []string {

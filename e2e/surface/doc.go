@@ -22,5 +22,6 @@
 //
 //	ONCED_NODE_MODULES=$PWD/.packages/node/node_modules go test -C e2e/surface -run TestRecord -record v1.2.0
 //
-// It needs Node.js, Python, and the packages that scripts/test installs. Never remove a line to make the test pass.
+// It needs Node.js, Python, and the packages that scripts/test installs. Never remove a line to make the test
+// pass. If a release returned a wrong result, add the item to the variable corrected, with the reason.
 package surface

@@ -1,9 +1,9 @@
 // Prints what the package in a directory offers, one item on each line:
 //
-//   node list_node.cjs DIR ADDR
+//   node list_node.cjs DIR [--entry-points]
 //
 // It walks the declared types of each entry point. An export, a method, or an option counts only if the code has it
-// too. ADDR is an unused address, which stands for the cluster.
+// too. With --entry-points, it stops after it has found the code and the types of each entry point.
 'use strict'
 
 const fs = require('node:fs')
@@ -12,7 +12,7 @@ const path = require('node:path')
 const { pathToFileURL } = require('node:url')
 const ts = require('typescript')
 
-const [dir, addr] = process.argv.slice(2)
+const [dir, onlyEntryPoints] = process.argv.slice(2)
 const manifest = path.join(dir, 'package.json')
 const { name: packageName, exports: entryPoints } = JSON.parse(fs.readFileSync(manifest, 'utf8'))
 const modules = process.env.NODE_PATH
@@ -80,9 +80,10 @@ async function addEntryPoint(specifier) {
   const module = await import(pathToFileURL(createRequire(manifest).resolve(specifier)))
   const resolved = ts.resolveModuleName(specifier, path.join(dir, 'user.mts'), options, ts.sys, undefined, undefined, ts.ModuleKind.ESNext)
   const file = resolved.resolvedModule.resolvedFileName
+  items.add(`entry point ${specifier}`)
+  if (onlyEntryPoints) return
   const program = ts.createProgram([file], options)
   const checker = program.getTypeChecker()
-  items.add(`entry point ${specifier}`)
   for (const exported of checker.getExportsOfModule(checker.getSymbolAtLocation(program.getSourceFile(file)))) {
     const symbol = exported.flags & ts.SymbolFlags.Alias ? checker.getAliasedSymbol(exported) : exported
     const name = `${specifier}.${exported.name}`
@@ -101,7 +102,7 @@ async function addEntryPoint(specifier) {
   }
   const incoming = checker.getAmbientModules().filter(({ name }) => name === '"http"' || name === '"node:http"')
     .flatMap(http => checker.getExportsOfModule(http)).find(({ name }) => name === 'IncomingMessage')
-  for (const property of checker.getDeclaredTypeOfSymbol(incoming).getProperties().filter(isOwn)) {
+  for (const property of checker.getDeclaredTypeOfSymbol(incoming).getProperties().filter(isOwn)) { // such as request.onced
     addType(checker, `http.IncomingMessage#${property.name}`, checker.getTypeOfSymbol(property), false)
   }
   for (const item of specifier === packageName ? items : []) {
@@ -115,7 +116,6 @@ async function addEntryPoint(specifier) {
 }
 
 async function main() {
-  process.env.ONCED_NODES = `http://${addr}`
   for (const subpath of Object.keys(entryPoints)) await addEntryPoint(path.posix.join(packageName, subpath))
   console.log([...items].join('\n'))
 }

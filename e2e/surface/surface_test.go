@@ -30,6 +30,15 @@ var parts = map[string]func(*testing.T, *build) []string{
 	"python":    listPython,
 }
 
+// corrected contains the only items that may be lost: results that were wrong.
+var corrected = []string{
+	// A client that followed this advice could run its operation twice.
+	"error.retry = new_key",
+	"POST /v1/batch 200.results[].retry = new_key",
+	// The response always had this state, even if the record still existed.
+	"POST /v1/keys/{}/release 200.state = absent",
+}
+
 // A release contains the lists of the parts that it had.
 type release map[string][]string
 
@@ -61,7 +70,7 @@ func readReleases(t *testing.T, dir string) map[string]release {
 func losses(releases map[string]release, part string, offered []string) (lost []string) {
 	for name, r := range releases {
 		for _, item := range r[part] {
-			if !slices.Contains(offered, item) {
+			if !slices.Contains(offered, item) && !slices.Contains(corrected, item) {
 				lost = append(lost, "lost since "+name+": "+item)
 			}
 		}
