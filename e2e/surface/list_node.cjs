@@ -100,10 +100,15 @@ async function addEntryPoint(specifier) {
       }
     }
   }
-  const incoming = checker.getAmbientModules().filter(({ name }) => name === '"http"' || name === '"node:http"')
-    .flatMap(http => checker.getExportsOfModule(http)).find(({ name }) => name === 'IncomingMessage')
-  for (const property of checker.getDeclaredTypeOfSymbol(incoming).getProperties().filter(isOwn)) { // such as request.onced
-    addType(checker, `http.IncomingMessage#${property.name}`, checker.getTypeOfSymbol(property), false)
+  // The package also adds members to the types of other modules, such as request.onced.
+  const ownStatements = program.getSourceFiles().filter(source => isOwn({ declarations: [source] })).flatMap(source => source.statements)
+  for (const augmentation of ownStatements.filter(ts.isModuleDeclaration)) {
+    for (const declaration of augmentation.body.statements.filter(ts.isInterfaceDeclaration)) {
+      for (const member of declaration.members) {
+        const name = `${augmentation.name.text}.${declaration.name.text}#${member.name.text}`
+        addType(checker, name, checker.getTypeAtLocation(member), false)
+      }
+    }
   }
   for (const item of specifier === packageName ? items : []) {
     const [, argument, option] = /^(.*\(\d\))\.(\w+)$/.exec(item) ?? []
