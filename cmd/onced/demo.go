@@ -9,7 +9,7 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/onced/onced/internal/demo"
+	"github.com/onced/onced/cmd/onced/internal/demo"
 )
 
 type demoCommand struct {

@@ -4,7 +4,7 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/onced/onced/internal/demo"
+	"github.com/onced/onced/internal/provider"
 )
 
 type providerCommand struct {
@@ -14,7 +14,7 @@ type providerCommand struct {
 
 // Run runs a payment provider until a signal arrives.
 func (c *providerCommand) Run(a *app) error {
-	p, err := demo.NewProvider(c.Addr, c.Charge)
+	p, err := provider.New(c.Addr, c.Charge)
 	if err != nil {
 		return refusal{err}
 	}

@@ -7,7 +7,7 @@ import (
 	"strings"
 
 	"github.com/onced/onced/fsm"
-	"github.com/onced/onced/internal/demo"
+	"github.com/onced/onced/internal/provider"
 )
 
 const (
@@ -138,7 +138,7 @@ func (c *cluster) replace(m machine, load *load) {
 // checkCharges repeats all requests, and checks that the provider has charged each of them exactly once.
 func (c *cluster) checkCharges(load *load) {
 	load.repeatAll(c.gateways[0])
-	ledger, err := demo.ReadLedger(c.t.Context(), "http://"+c.gateways[0].ip+":3000")
+	ledger, err := provider.ReadLedger(c.t.Context(), "http://"+c.gateways[0].ip+":3000")
 	if err != nil {
 		c.t.Fatal(err)
 	}

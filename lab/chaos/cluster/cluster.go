@@ -29,7 +29,7 @@ import (
 	"time"
 
 	"github.com/onced/onced"
-	"github.com/onced/onced/internal/demo"
+	"github.com/onced/onced/internal/provider"
 	"github.com/onced/onced/lab/nodes"
 )
 
@@ -79,11 +79,11 @@ func New(o Options) (*Cluster, error) {
 		}
 		host = hostIP
 	}
-	provider, err := demo.NewProvider(net.JoinHostPort(host, "0"), chargeTime)
+	payments, err := provider.New(net.JoinHostPort(host, "0"), chargeTime)
 	if err != nil {
 		return nil, err
 	}
-	c.provider, c.close = provider.URL(), provider.Close
+	c.provider, c.close = payments.URL(), payments.Close
 	if err := os.WriteFile(c.secretFile(), []byte(rand.Text()+rand.Text()), 0o600); err != nil {
 		return c, err
 	}
@@ -324,10 +324,10 @@ func (c *Cluster) CompareTables(ctx context.Context, timeout time.Duration) erro
 }
 
 // Charges waits until no charge is in flight and returns all charges of the payment provider.
-func (c *Cluster) Charges(ctx context.Context) (*demo.Ledger, error) {
+func (c *Cluster) Charges(ctx context.Context) (*provider.Ledger, error) {
 	ctx, cancel := context.WithTimeout(ctx, time.Minute)
 	defer cancel()
-	return demo.ReadLedger(ctx, c.provider)
+	return provider.ReadLedger(ctx, c.provider)
 }
 
 // Failures describes the nodes that ended without a fault that explains it, and those that logged a

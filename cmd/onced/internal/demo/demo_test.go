@@ -2,7 +2,6 @@ package demo
 
 import (
 	"context"
-	"io"
 	"net/http"
 	"net/http/httptest"
 	"strings"
@@ -14,6 +13,7 @@ import (
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/internal/histogram"
+	"github.com/onced/onced/internal/provider"
 )
 
 func TestWorkload(t *testing.T) {
@@ -72,7 +72,7 @@ func TestRetries(t *testing.T) {
 			var n atomic.Int64
 			server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { c.responses[n.Add(1)-1](w, r) }))
 			defer server.Close()
-			got := newCustomers([]string{server.URL}, Options{Concurrency: 1}).send(t.Context(), 0, "k", order{}, notLost, func() {})
+			got := newCustomers([]string{server.URL}, Options{Concurrency: 1}).send(t.Context(), 0, "k", provider.Order{}, notLost, func() {})
 			if got.failure != c.failure || (got.response == nil) != (c.failure != "") || int(n.Load()) != len(c.responses) {
 				t.Errorf("%+v after %d requests", got, n.Load())
 			}
@@ -90,48 +90,22 @@ func TestRetryAfter(t *testing.T) {
 // TestProviderChargesEveryRequest sends a workload directly to the provider. Every repeat is a
 // second charge.
 func TestProviderChargesEveryRequest(t *testing.T) {
-	provider, err := NewProvider("127.0.0.1:0", time.Millisecond)
+	p, err := provider.New("127.0.0.1:0", time.Millisecond)
 	if err != nil {
 		t.Fatal(err)
 	}
-	defer provider.Close()
+	defer p.Close()
 	w := newWorkload(60, 40, "k")
 	for i := range w.requests {
 		if w.requests[i].loss == hangUp {
 			w.requests[i].loss = crash // a client that hangs up can do so before the provider has received its request
 		}
 	}
-	newCustomers([]string{provider.URL()}, Options{Concurrency: 8}).run(t.Context(), &w, nil, func() {})
-	local := provider.Ledger()
-	remote, err := ReadLedger(t.Context(), provider.URL())
+	newCustomers([]string{p.URL()}, Options{Concurrency: 8}).run(t.Context(), &w, nil, func() {})
+	local := p.Ledger()
+	remote, err := provider.ReadLedger(t.Context(), p.URL())
 	if err != nil || local.ChargedTwice() != 40 || local.Total() != 100 || !cmp.Equal(local, remote) {
 		t.Errorf("%d charges, %d charged twice, %v", local.Total(), local.ChargedTwice(), err)
-	}
-}
-
-func TestLookup(t *testing.T) {
-	provider, err := NewProvider("127.0.0.1:0", 0)
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer provider.Close()
-	provider.charge("k", order{Order: "o-1", Amount: 5})
-	for _, want := range []struct {
-		key, header, value, body string
-		status                   int
-	}{
-		{"k", "Onced-Original-Status", "201", `"order":"o-1","amount":5`, http.StatusOK},
-		{"other", "Onced-Outcome", "not-executed", "no such charge", http.StatusNotFound},
-	} {
-		r, err := http.Get(provider.URL() + "/charges/" + want.key)
-		if err != nil {
-			t.Fatal(err)
-		}
-		body, err := io.ReadAll(r.Body)
-		r.Body.Close()
-		if err != nil || r.StatusCode != want.status || r.Header.Get(want.header) != want.value || !strings.Contains(string(body), want.body) {
-			t.Errorf("%s: status %d, headers %v, body %q, error %v", want.key, r.StatusCode, r.Header, body, err)
-		}
 	}
 }
 
@@ -152,7 +126,7 @@ func (r records) Get(_ context.Context, get onced.GetRequest) (onced.Record, err
 func TestVerify(t *testing.T) {
 	completed := func(w *workload, charge string) onced.Record {
 		return onced.Record{State: onced.StateCompleted, Response: &onced.Response{
-			Status: 201, Headers: []onced.Header{{Name: "location", Value: "/charges/" + charge}}, Body: chargeBody(charge, w.order(0)),
+			Status: 201, Headers: []onced.Header{{Name: "location", Value: "/charges/" + charge}}, Body: provider.ChargeBody(charge, w.order(0)),
 		}}
 	}
 	for _, c := range []struct {
@@ -175,13 +149,13 @@ func TestVerify(t *testing.T) {
 			w := newWorkload(1, 0, "k")
 			r := result{failure: "timeout"}
 			if c.client != "" {
-				r = result{response: &response{201, "/charges/" + c.client, string(chargeBody(c.client, w.order(0)))}}
+				r = result{response: &response{201, "/charges/" + c.client, string(provider.ChargeBody(c.client, w.order(0)))}}
 			}
 			cluster := records{byKey: map[onced.Key]onced.Record{}}
 			if record, ok := c.record(&w); ok {
 				cluster.byKey[onced.Key(w.key(0))] = record
 			}
-			f := verify(t.Context(), &w, []result{r}, &Ledger{Charges: map[string][]string{w.key(0): c.charges}}, cluster, 1)
+			f := verify(t.Context(), &w, []result{r}, &provider.Ledger{Charges: map[string][]string{w.key(0): c.charges}}, cluster, 1)
 			if all := strings.Join(f.errors, "\n"); !strings.Contains(all, c.want) || c.want == "" && all != "" {
 				t.Errorf("errors %q, want %q", all, c.want)
 			}

@@ -26,7 +26,7 @@ func (d *demo) keep(ctx context.Context) {
 	if err := d.loseRefund(ctx); err != nil && ctx.Err() == nil {
 		d.event("%v", err)
 	}
-	d.provider.losesResponses.Store(true)
+	d.provider.LoseResponses()
 	var running sync.WaitGroup
 	running.Go(func() { d.pay(ctx) })
 	running.Go(func() { d.reportLeaders(ctx) })
@@ -67,7 +67,7 @@ func (d *demo) pay(ctx context.Context) {
 			order.Amount++
 		}
 		customers.send(ctx, i, w.key(number), order, notLost, func() {})
-		d.provider.forget(w.key(i - keptOrders))
+		d.provider.Forget(w.key(i - keptOrders))
 		return nil
 	})
 }

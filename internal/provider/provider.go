@@ -1,4 +1,6 @@
-package demo
+// Package provider is the payment service of the demo and the tests. It counts its charges, so that
+// its callers can tell whether an operation ran twice.
+package provider
 
 import (
 	"context"
@@ -22,13 +24,13 @@ type Provider struct {
 	server *http.Server
 	addr   string
 
-	losesResponses atomic.Bool // after one charge in 100, the connection closes without a response
+	losesResponses atomic.Bool
 
 	mu      sync.Mutex
 	settled *sync.Cond // signals that Running is 0
 	total   int
 	ledger  Ledger
-	orders  map[string]order // by idempotency key
+	orders  map[string]Order // by idempotency key
 }
 
 // Ledger lists the charges of a provider.
@@ -37,19 +39,19 @@ type Ledger struct {
 	Charges map[string][]string `json:"charges"` // IDs of the charges of each idempotency key, in order
 }
 
-// order is the body of a request to charge a customer.
-type order struct {
+// Order is the body of a request to charge a customer.
+type Order struct {
 	Order  string `json:"order"`
 	Amount int    `json:"amount"` // in cents
 }
 
-// NewProvider starts a provider that listens on addr and takes delay for a charge. Close stops it.
-func NewProvider(addr string, delay time.Duration) (*Provider, error) {
+// New starts a provider that listens on addr and takes delay for a charge. Close stops it.
+func New(addr string, delay time.Duration) (*Provider, error) {
 	listener, err := net.Listen("tcp", addr)
 	if err != nil {
 		return nil, fmt.Errorf("starting the payment provider: %w", err)
 	}
-	p := &Provider{delay: delay, addr: listener.Addr().String(), ledger: Ledger{Charges: map[string][]string{}}, orders: map[string]order{}}
+	p := &Provider{delay: delay, addr: listener.Addr().String(), ledger: Ledger{Charges: map[string][]string{}}, orders: map[string]Order{}}
 	p.settled = sync.NewCond(&p.mu)
 	mux := http.NewServeMux()
 	mux.HandleFunc("POST /charge", p.serveCharge)
@@ -83,8 +85,11 @@ func (p *Provider) URL() string { return "http://" + p.addr }
 // Close stops the provider.
 func (p *Provider) Close() { p.server.Close() }
 
+// LoseResponses makes the provider close the connection without a response after one charge in 100.
+func (p *Provider) LoseResponses() { p.losesResponses.Store(true) }
+
 func (p *Provider) serveCharge(w http.ResponseWriter, r *http.Request) {
-	var o order
+	var o Order
 	if err := json.NewDecoder(io.LimitReader(r.Body, 1<<16)).Decode(&o); err != nil {
 		http.Error(w, `expected a body like {"order":"o-1","amount":1299}`, http.StatusBadRequest)
 		return
@@ -115,14 +120,14 @@ func (p *Provider) serveLookup(w http.ResponseWriter, r *http.Request) {
 	writeCharge(w, http.StatusOK, ids[0], o)
 }
 
-func writeCharge(w http.ResponseWriter, status int, id string, o order) {
+func writeCharge(w http.ResponseWriter, status int, id string, o Order) {
 	w.Header().Set("Content-Type", "application/json")
 	w.Header().Set("Location", "/charges/"+id)
 	w.WriteHeader(status)
-	w.Write(chargeBody(id, o))
+	w.Write(ChargeBody(id, o))
 }
 
-func (p *Provider) charge(key string, o order) (id string) {
+func (p *Provider) charge(key string, o Order) (id string) {
 	p.mu.Lock()
 	p.ledger.Running++
 	p.orders[key] = o
@@ -139,16 +144,16 @@ func (p *Provider) charge(key string, o order) (id string) {
 	return id
 }
 
-// forget deletes the charges for a key.
-func (p *Provider) forget(key string) {
+// Forget deletes the charges for a key.
+func (p *Provider) Forget(key string) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	delete(p.orders, key)
 	delete(p.ledger.Charges, key)
 }
 
-// chargeBody returns the body of the response to a charge.
-func chargeBody(id string, o order) []byte {
+// ChargeBody returns the body of the response to a charge.
+func ChargeBody(id string, o Order) []byte {
 	return fmt.Appendf(nil, "{\"charge\":%q,\"order\":%q,\"amount\":%d,\"currency\":\"eur\"}\n", id, o.Order, o.Amount)
 }
 

@@ -12,6 +12,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/onced/onced/internal/provider"
 	"github.com/onced/onced/lab/load"
 )
 
@@ -91,7 +92,7 @@ func (c *customers) run(ctx context.Context, w *workload, progress func(done int
 
 // send repeats a request for as long as the responses advise it (spec §5.12). It takes the URLs in turn,
 // starting with number i.
-func (c *customers) send(ctx context.Context, i int, key string, o order, loss loss, sent func()) result {
+func (c *customers) send(ctx context.Context, i int, key string, o provider.Order, loss loss, sent func()) result {
 	ctx, cancel := context.WithTimeout(ctx, clientTimeout)
 	defer cancel()
 	if loss == hangUp {
@@ -130,7 +131,7 @@ type problem struct {
 
 // post sends one request, and calls sent when the request has been written. If the client is to
 // lose the response, post does not read it.
-func (c *customers) post(ctx context.Context, url, key string, o order, loss loss, sent func()) (result, *problem, error) {
+func (c *customers) post(ctx context.Context, url, key string, o provider.Order, loss loss, sent func()) (result, *problem, error) {
 	ctx = httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{WroteRequest: func(httptrace.WroteRequestInfo) { sent() }})
 	body, err := json.Marshal(o)
 	if err != nil {

@@ -10,6 +10,7 @@ import (
 	"github.com/onced/onced/console"
 	"github.com/onced/onced/internal/histogram"
 	"github.com/onced/onced/internal/progress"
+	"github.com/onced/onced/internal/provider"
 	"github.com/onced/onced/lab/load"
 	"github.com/onced/onced/lab/nodes"
 )
@@ -20,7 +21,7 @@ type column struct {
 	first, repeat         *histogram.Histogram // latencies
 }
 
-func newColumn(w *workload, results []result, l *Ledger) column {
+func newColumn(w *workload, results []result, l *provider.Ledger) column {
 	c := column{l.Total(), l.ChargedTwice(), new(histogram.Histogram), new(histogram.Histogram)}
 	for i, r := range results {
 		switch {

@@ -14,6 +14,7 @@ import (
 
 	"github.com/onced/onced/client"
 	"github.com/onced/onced/internal/progress"
+	"github.com/onced/onced/internal/provider"
 	"github.com/onced/onced/lab/load"
 	"github.com/onced/onced/lab/nodes"
 )
@@ -60,7 +61,7 @@ type demo struct {
 	dir      string
 	out      io.Writer
 	progress *progress.Bar
-	provider *Provider // behind the gateways
+	provider *provider.Provider // behind the gateways
 	cluster  *nodes.Cluster
 }
 
@@ -72,7 +73,7 @@ func Run(ctx context.Context, o Options, out, status io.Writer) (err error) {
 		return fmt.Errorf("creating a directory for the nodes: %w", err)
 	}
 	d := &demo{Options: o, dir: dir, out: out, progress: progress.New(status)}
-	if d.provider, err = NewProvider("127.0.0.1:0", o.Charge); err != nil {
+	if d.provider, err = provider.New("127.0.0.1:0", o.Charge); err != nil {
 		return errors.Join(err, os.RemoveAll(dir))
 	}
 	defer d.provider.Close()
@@ -138,15 +139,15 @@ func (d *demo) waitReady(ctx context.Context) error {
 
 // withoutOnced sends the workload directly to a provider.
 func (d *demo) withoutOnced(ctx context.Context, r *report) error {
-	provider, err := NewProvider("127.0.0.1:0", d.Charge)
+	direct, err := provider.New("127.0.0.1:0", d.Charge)
 	if err != nil {
 		return err
 	}
-	defer provider.Close()
+	defer direct.Close()
 	w := newWorkload(d.Keys, d.Repeats, "direct")
 	d.progress.Begin("Without onced", "requests")
-	results := newCustomers([]string{provider.URL()}, d.Options).run(ctx, &w, d.step(&w), func() {})
-	r.without = newColumn(&w, results, provider.Ledger())
+	results := newCustomers([]string{direct.URL()}, d.Options).run(ctx, &w, d.step(&w), func() {})
+	r.without = newColumn(&w, results, direct.Ledger())
 	return ctx.Err()
 }
 
