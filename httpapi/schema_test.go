@@ -8,7 +8,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/goccy/go-yaml"
+	"go.yaml.in/yaml/v3"
 )
 
 // node is a part of the OpenAPI description.
@@ -168,9 +168,11 @@ func isOf(kind string, value any) bool {
 // number returns a number in the description, or otherwise if it is missing.
 func number(v any, otherwise float64) float64 {
 	switch n := v.(type) {
-	case uint64:
+	case int:
 		return float64(n)
 	case int64:
+		return float64(n)
+	case uint64:
 		return float64(n)
 	case float64:
 		return n
