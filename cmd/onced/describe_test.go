@@ -10,11 +10,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/prometheus/client_golang/prometheus"
-
 	"github.com/onced/onced"
 	"github.com/onced/onced/internal/certificate/certtest"
-	"github.com/onced/onced/metrics"
 )
 
 // TestEventStream checks what a node reports about itself, and that an open stream does not delay its shutdown.
@@ -75,34 +72,5 @@ func TestEventStream(t *testing.T) {
 	node.signal(t, syscall.SIGTERM) // The process would wait for a minute, which is longer than exit waits.
 	if code := node.exit(t); code != exitDone {
 		t.Errorf("exit code %d", code)
-	}
-}
-
-func TestPublicURL(t *testing.T) {
-	for _, tc := range []struct {
-		http, cluster, want string
-		shared              bool // other machines see the address
-	}{
-		{"127.0.0.1:0", "127.0.0.1:8481", "http://127.0.0.1:", true},
-		{"localhost:0", "10.0.0.1:8481", "http://localhost:", false},
-		{"0.0.0.0:0", "10.0.0.1:8481", "http://10.0.0.1:", true},
-		{":0", "n1.example:8481", "http://n1.example:", true},
-		{"[::]:0", "[fd00::1]:8481", "http://[fd00::1]:", true},
-	} {
-		s := newServer(&fakeNode{}, nil)
-		s.settings.HTTPAddr, s.settings.ClusterAdvertise = tc.http, tc.cluster
-		if err := s.listen("127.0.0.1:0", "", ""); err != nil {
-			t.Fatal(err)
-		}
-		defer s.close()
-		want := tc.want + s.url()[strings.LastIndexByte(s.url(), ':')+1:]
-		if got := s.publicURL(); got != want {
-			t.Errorf("http_addr %s, cluster_advertise %s: got %q, want %q", tc.http, tc.cluster, got, want)
-		}
-		s.metrics = metrics.New(metrics.Options{Registry: prometheus.NewRegistry()})
-		s.serving.Store(true)
-		if got := s.describe().API; (got == want) != tc.shared {
-			t.Errorf("http_addr %s, cluster_advertise %s: described as %q", tc.http, tc.cluster, got)
-		}
 	}
 }

@@ -2,7 +2,6 @@ package main
 
 import (
 	"cmp"
-	"context"
 	"fmt"
 	"io"
 	"net"
@@ -20,7 +19,7 @@ import (
 	"github.com/alecthomas/kong"
 
 	"github.com/onced/onced/cmd/onced/internal/config"
-	"github.com/onced/onced/console"
+	"github.com/onced/onced/cmd/onced/internal/server"
 	"github.com/onced/onced/gateway"
 	"github.com/onced/onced/internal/progress"
 )
@@ -45,28 +44,19 @@ func (c *devCommand) Run(a *app) error {
 	}
 	defer os.RemoveAll(settings.DataDir)
 	requests := &requestLog{w: a.ending.guard(a.stdout), color: progress.SupportsColor(a.stdout), hints: map[string]bool{}}
-	s := &server{
-		// Warnings and other messages are for the operator of a cluster.
-		listeners: listeners{log: a.newLogger("error", settings.LogFormat)},
-		settings:  settings,
-		open:      openNode,
-		observe:   requests.print,
-		exit: func(err error) {
-			os.RemoveAll(settings.DataDir)
-			os.Exit(a.exit(err))
+	p := a.process(a.newLogger("error", settings.LogFormat), nil) // Warnings and other messages are for the operator of a cluster.
+	exit := p.Exit
+	p.Exit = func(err error) {
+		os.RemoveAll(settings.DataDir)
+		exit(err)
+	}
+	return server.RunDev(ctx, p, server.Node{
+		Settings: settings,
+		Observe:  requests.print,
+		Ready: func(address *net.TCPAddr, consoleURL string) {
+			c.welcome(a.ending.guard(a.stdout), address, consoleURL)
 		},
-	}
-	if err := s.start(ctx); err != nil {
-		s.close()
-		return err
-	}
-	if s.awaitReady(ctx) {
-		c.welcome(a.ending.guard(a.stdout), s)
-	}
-	if err := s.wait(ctx); ctx.Err() == nil {
-		return err
-	}
-	return nil // Requests that Ctrl-C has cut off are not a failure.
+	})
 }
 
 // settings returns the default settings of a node, with a gateway for the flags.
@@ -103,7 +93,7 @@ const defaultGatewayPort = 8080
 func freeGatewayAddr(first int, upstream string) string {
 	for port := first; port < first+100; port++ {
 		suffix := fmt.Sprintf(":%d", port)
-		if !strings.HasSuffix(strings.TrimRight(upstream, "/"), suffix) && !accepts("localhost"+suffix) && checkFree("127.0.0.1"+suffix) == nil {
+		if !strings.HasSuffix(strings.TrimRight(upstream, "/"), suffix) && !accepts("localhost"+suffix) && server.CheckFree("127.0.0.1"+suffix) == nil {
 			return "127.0.0.1" + suffix
 		}
 	}
@@ -120,33 +110,18 @@ func accepts(addr string) bool {
 	return true
 }
 
-// awaitReady waits until the node accepts requests. It returns false if the node or the context ends first.
-func (s *server) awaitReady(ctx context.Context) bool {
-	for s.node.Ready() != nil {
-		select {
-		case <-time.After(10 * time.Millisecond):
-		case <-s.node.Done():
-			return false
-		case <-ctx.Done():
-			return false
-		}
-	}
-	return true
-}
-
 // wildcard matches the parts of a route that stand for any text.
 var wildcard = regexp.MustCompile(`\{[^/]*\}|\*`)
 
 // welcome explains how to use the gateway.
-func (c *devCommand) welcome(w io.Writer, s *server) {
-	address := s.gatewayServer.listener.Addr().(*net.TCPAddr)
+func (c *devCommand) welcome(w io.Writer, address *net.TCPAddr, consoleURL string) {
 	gateway := "http://" + address.String()
 	if address.Port != defaultGatewayPort {
 		fmt.Fprintf(w, "Port %d is in use, so the gateway uses port %d.\n", defaultGatewayPort, address.Port)
 	}
 	fmt.Fprintf(w, "Send requests to %s instead of %s.\n", gateway, c.Upstream)
 	fmt.Fprintf(w, "Protected: %s. Other requests pass through.\n", strings.Join(c.Protect, ", "))
-	fmt.Fprintf(w, "The console at %s shows the keys and their outcomes.\n", s.publicURL()+console.Path)
+	fmt.Fprintf(w, "The console at %s shows the keys and their outcomes.\n", consoleURL)
 	fmt.Fprint(w, c.upstreamNotice())
 	method, path, ok := strings.Cut(c.Protect[0], " ")
 	if !ok {

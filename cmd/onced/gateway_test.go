@@ -2,7 +2,6 @@ package main
 
 import (
 	"bytes"
-	"context"
 	"fmt"
 	"io"
 	"math/rand/v2"
@@ -16,7 +15,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/onced/onced"
 	"github.com/onced/onced/internal/certificate/certtest"
 	"github.com/onced/onced/internal/tokens"
 )
@@ -369,20 +367,4 @@ func TestGatewayReload(t *testing.T) {
 	}
 	g.waitLine(t, "reloaded the routes")
 	sendCharge(t, g.gateway, "acme", "k", "{}").want(t, "protected", 201, "false")
-}
-
-// repeatedReserve is a cluster in which each reserve repeats an earlier one.
-type repeatedReserve struct{ onced.Keeper }
-
-func (repeatedReserve) Reserve(context.Context, onced.ReserveRequest) (onced.ReserveResult, error) {
-	return onced.ReserveResult{Repeated: true}, nil
-}
-
-// TestRemoteKeeperReportsRepeats checks that the gateway learns whether a reserve was repeated. Package protect does
-// not run an operation if a repeated reserve has revived its reservation.
-func TestRemoteKeeperReportsRepeats(t *testing.T) {
-	k := &remoteKeeper{Keeper: repeatedReserve{}}
-	if got, err := k.Reserve(t.Context(), onced.ReserveRequest{}); err != nil || !got.Repeated {
-		t.Fatalf("%+v, %v", got, err)
-	}
 }

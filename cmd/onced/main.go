@@ -11,6 +11,7 @@ import (
 	"fmt"
 	"io"
 	"log"
+	"log/slog"
 	"os"
 	"os/signal"
 	"slices"
@@ -20,6 +21,7 @@ import (
 	"github.com/alecthomas/kong"
 
 	"github.com/onced/onced/cmd/onced/internal/config"
+	"github.com/onced/onced/cmd/onced/internal/server"
 )
 
 const (
@@ -78,7 +80,7 @@ Every flag is also an environment variable, such as ONCED_NODE_ID for --node-id.
 
 func main() {
 	if len(os.Args) > 1 && (os.Args[1] == "serve" || os.Args[1] == "gateway") {
-		if err := setTimerSlack(); err != nil {
+		if err := server.SetTimerSlack(); err != nil {
 			os.Exit((&app{stderr: os.Stderr}).exit(err))
 		}
 	}
@@ -118,6 +120,12 @@ func (a *app) run(args []string) int {
 	return a.exit(parsed.Run(a, parsed))
 }
 
+// process returns the environment of a server that writes to log.
+func (a *app) process(log *slog.Logger, hangups <-chan os.Signal) server.Process {
+	version, commit := build()
+	return server.Process{Log: log, Version: version, Commit: commit, Hangups: hangups, Exit: func(err error) { os.Exit(a.exit(err)) }}
+}
+
 // isSet returns a function that reports whether a flag was set, on the command line or in the environment.
 func isSet(parsed *kong.Context) func(flag string) bool {
 	return func(flag string) bool {
@@ -139,7 +147,7 @@ func (a *app) exit(err error) int {
 		return exitDone
 	case errors.As(err, &code):
 		return int(code)
-	case errors.As(err, new(refusal)):
+	case errors.As(err, new(refusal)), server.Refused(err):
 		return a.ending.fail(a.stderr, oneLine(err.Error()), exitRefused)
 	}
 	return a.ending.fail(a.stderr, err.Error(), exitFailed)

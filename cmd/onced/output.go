@@ -2,6 +2,7 @@ package main
 
 import (
 	"io"
+	"log/slog"
 	"sync"
 )
 
@@ -40,4 +41,18 @@ func (g guardedWriter) Write(p []byte) (int, error) {
 		return len(p), nil
 	}
 	return g.w.Write(p)
+}
+
+// newLogger returns a logger that writes to standard error until the command prints its error.
+func (a *app) newLogger(level, format string) *slog.Logger {
+	w := a.ending.guard(a.stderr)
+	var options slog.HandlerOptions
+	var l slog.Level
+	if l.UnmarshalText([]byte(level)) == nil {
+		options.Level = l
+	}
+	if format == "json" {
+		return slog.New(slog.NewJSONHandler(w, &options))
+	}
+	return slog.New(slog.NewTextHandler(w, &options))
 }

@@ -19,6 +19,7 @@ import (
 // TestTimerSlack checks that all threads of a node have the timer slack.
 func TestTimerSlack(t *testing.T) {
 	t.Parallel()
+	const timerSlackVar = "ONCED_TIMER_SLACK"
 	system, err := unix.PrctlRetInt(unix.PR_GET_TIMERSLACK, 0, 0, 0, 0)
 	if err != nil {
 		t.Fatal(err)

@@ -10,8 +10,8 @@ import (
 	"runtime"
 )
 
-// machineFile replaces cmd/onced/machine.go.
-const machineFile = `package main
+// machineFile replaces cmd/onced/internal/server/machine.go.
+const machineFile = `package server
 
 import (
 	"context"
@@ -42,7 +42,7 @@ func Build(ctx context.Context, overlay map[string]string, args ...string) error
 	defer os.RemoveAll(dir)
 	_, here, _, _ := runtime.Caller(0)
 	root := filepath.Join(filepath.Dir(here), "..", "..")
-	replace := map[string]string{filepath.Join(root, "cmd", "onced", "machine.go"): filepath.Join(dir, "machine.go")}
+	replace := map[string]string{filepath.Join(root, "cmd", "onced", "internal", "server", "machine.go"): filepath.Join(dir, "machine.go")}
 	for file, with := range overlay {
 		replace[file] = with
 	}

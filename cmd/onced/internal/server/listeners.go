@@ -1,4 +1,4 @@
-package main
+package server
 
 import (
 	"context"
@@ -7,7 +7,6 @@ import (
 	"log/slog"
 	"net"
 	"net/http"
-	"os"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -20,8 +19,8 @@ import (
 // listeners are the servers of a process: one for the API of a node, or for the health of a standalone gateway, one for
 // the gateway, and one for Redis clients. They stop without losing a request.
 type listeners struct {
+	process Process
 	log     *slog.Logger
-	hangups <-chan os.Signal // SIGHUP
 	tracer  tracehook.Tracer // nil if tracing is off
 
 	api           endpoint

@@ -1,4 +1,4 @@
-package main
+package server
 
 import (
 	"crypto/x509"
@@ -13,8 +13,7 @@ import (
 
 // describe returns what the status of the cluster shows about this node. The node can call it before start returns.
 func (s *server) describe() onced.MemberInfo {
-	version, _ := build()
-	info := onced.MemberInfo{Version: version}
+	info := onced.MemberInfo{Version: s.process.Version}
 	if !s.serving.Load() {
 		return info
 	}

@@ -1,4 +1,4 @@
-package main
+package server
 
 import (
 	"context"
@@ -9,6 +9,7 @@ import (
 	"net"
 	"net/url"
 	"os"
+	"runtime"
 	"slices"
 	"strings"
 	"sync/atomic"
@@ -28,7 +29,9 @@ import (
 	"github.com/onced/onced/internal/certificate"
 	"github.com/onced/onced/internal/limits"
 	"github.com/onced/onced/internal/notices"
+	"github.com/onced/onced/internal/tokens"
 	"github.com/onced/onced/metrics"
+	"github.com/onced/onced/tracing"
 )
 
 // node is a member of the cluster. It is a *cluster.Node except in tests.
@@ -57,7 +60,6 @@ type server struct {
 	credentials *httpapi.TokenAuth           // nil if the API does not require tokens
 	certificate *certificate.Pair            // of the API; nil for plain HTTP
 	open        func(context.Context, *server) (node, error)
-	exit        func(error)         // ends the process
 	observe     func(gateway.Event) // receives the results of the gateway's requests; can be nil
 
 	registry   *prometheus.Registry
@@ -70,13 +72,79 @@ type server struct {
 	listeners
 }
 
+// Node describes the node that RunNode runs.
+type Node struct {
+	Settings config.Serve
+	Load     func() (config.Serve, error)                  // reads the settings again at SIGHUP
+	Observe  func(gateway.Event)                           // receives the results of the gateway's requests; can be nil
+	Ready    func(gateway *net.TCPAddr, consoleURL string) // is called when the node first accepts requests; can be nil
+}
+
+// RunNode runs a node until the context ends or something fails.
+func RunNode(ctx context.Context, p Process, n Node) error {
+	settings := n.Settings
+	s := &server{listeners: listeners{process: p, log: p.Log}, settings: settings, load: n.Load, open: openNode, observe: n.Observe}
+	if settings.TokensFile != "" {
+		table, err := tokens.Load(settings.TokensFile)
+		if err != nil {
+			return refusal{fmt.Errorf("tokens_file: %w", err)}
+		}
+		s.credentials = httpapi.NewTokenAuth(table)
+	}
+	if settings.HTTPTLSCert != "" {
+		var err error
+		if s.certificate, err = certificate.Load(settings.HTTPTLSCert, settings.HTTPTLSKey); err != nil {
+			return refusal{fmt.Errorf("http_tls_cert, http_tls_key: %w", err)}
+		}
+	}
+	stopTracing, err := s.startTracing(ctx, tracing.Config{
+		Endpoint: settings.TraceEndpoint, Ratio: settings.TraceRatio, Service: "onced", Instance: settings.NodeID,
+	})
+	if err != nil {
+		return refusal{err}
+	}
+	defer stopTracing()
+	defer runtime.KeepAlive(heapBallast())
+	return s.run(ctx)
+}
+
+// RunDev runs the node of onced dev until the context ends or something fails.
+func RunDev(ctx context.Context, p Process, n Node) error {
+	s := &server{listeners: listeners{process: p, log: p.Log}, settings: n.Settings, open: openNode, observe: n.Observe}
+	if err := s.start(ctx); err != nil {
+		s.close()
+		return err
+	}
+	if s.awaitReady(ctx) {
+		n.Ready(s.gatewayServer.listener.Addr().(*net.TCPAddr), s.publicURL()+console.Path)
+	}
+	if err := s.wait(ctx); ctx.Err() == nil {
+		return err
+	}
+	return nil // Requests that Ctrl-C has cut off are not a failure.
+}
+
+// awaitReady waits until the node accepts requests. It returns false if the node or the context ends first.
+func (s *server) awaitReady(ctx context.Context) bool {
+	for s.node.Ready() != nil {
+		select {
+		case <-time.After(10 * time.Millisecond):
+		case <-s.node.Done():
+			return false
+		case <-ctx.Done():
+			return false
+		}
+	}
+	return true
+}
+
 // run serves until the context ends or something fails.
 func (s *server) run(ctx context.Context) error {
 	if err := s.start(ctx); err != nil {
 		s.close()
 		return err
 	}
-	stopReloads := reloadOnHangup(s.hangups, s.reloadTokens, s.reloadCertificates, s.reloadRoutes)
+	stopReloads := reloadOnHangup(s.process.Hangups, s.reloadTokens, s.reloadCertificates, s.reloadRoutes)
 	defer stopReloads()
 	stopBackups := s.runBackups(ctx)
 	defer stopBackups()
@@ -115,10 +183,10 @@ func (s *server) start(ctx context.Context) error {
 	if err := s.listen(s.settings.HTTPAddr, gatewayAddr, s.settings.RedisAddr); err != nil {
 		return refusal{err}
 	}
-	if err := checkFree(s.settings.ClusterAddr); err != nil {
+	if err := CheckFree(s.settings.ClusterAddr); err != nil {
 		return refusal{fmt.Errorf("cluster_addr: %w", err)}
 	}
-	s.registry, s.notices = newRegistry(s.certificates), notices.New()
+	s.registry, s.notices = s.newRegistry(s.certificates), notices.New()
 	s.log = slog.New(s.notices.Handler(s.log.Handler()))
 	var err error
 	if s.node, err = s.open(ctx, s); err != nil {
@@ -132,8 +200,8 @@ func (s *server) start(ctx context.Context) error {
 	return nil
 }
 
-// checkFree returns an error if addr is in use. The node itself listens only after it has created its data directory.
-func checkFree(addr string) error {
+// CheckFree returns an error if addr is in use. The node itself listens only after it has created its data directory.
+func CheckFree(addr string) error {
 	listener, err := net.Listen("tcp", addr)
 	if err != nil {
 		return err
@@ -161,7 +229,7 @@ func openNode(ctx context.Context, s *server) (node, error) {
 		Registry:         s.registry,
 		// After a disk failure, an orderly shutdown may hang, and a leader that hangs stops the cluster
 		// (hashicorp/raft#503).
-		Fatal: func(err error) { s.exit(fmt.Errorf("the node stopped: %w", err)) },
+		Fatal: func(err error) { s.process.Exit(fmt.Errorf("the node stopped: %w", err)) },
 	}
 	for _, p := range s.settings.Peers {
 		c.Peers = append(c.Peers, cluster.Peer{ID: p.ID, Address: p.Addr})
@@ -268,10 +336,10 @@ func gatewayDeps(m *metrics.Metrics, keeper onced.Keeper, log *slog.Logger) gate
 	}
 }
 
-func newRegistry(certificates metrics.Certificates) *prometheus.Registry {
+func (l *listeners) newRegistry(certificates metrics.Certificates) *prometheus.Registry {
 	r := prometheus.NewRegistry()
 	r.MustRegister(collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
-	r.MustRegister(metrics.BuildInfo(build()), certificates)
+	r.MustRegister(metrics.BuildInfo(l.process.Version, l.process.Commit), certificates)
 	return r
 }
 

@@ -1,4 +1,4 @@
-package main
+package server
 
 import (
 	"os"
@@ -11,9 +11,9 @@ import (
 	"github.com/onced/onced/internal/tokens"
 )
 
-// prepareSignals keeps SIGHUP from ending the process, even during startup, and returns the channel that receives it.
+// PrepareSignals keeps SIGHUP from ending the process, even during startup, and returns the channel that receives it.
 // It also ignores SIGPIPE, so that the process keeps running if the reader of its log exits.
-func prepareSignals() <-chan os.Signal {
+func PrepareSignals() <-chan os.Signal {
 	signal.Ignore(syscall.SIGPIPE)
 	hangups := make(chan os.Signal, 1)
 	signal.Notify(hangups, syscall.SIGHUP)

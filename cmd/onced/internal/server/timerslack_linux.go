@@ -1,4 +1,4 @@
-package main
+package server
 
 import (
 	"fmt"
@@ -18,12 +18,12 @@ const (
 	maxTimerSlack     = 10 * time.Millisecond
 )
 
-// setTimerSlack lets the kernel wake this process up to a millisecond late, which saves up to a quarter of a node's
+// SetTimerSlack lets the kernel wake this process up to a millisecond late, which saves up to a quarter of a node's
 // CPU time. Whenever a Go process has work, one of the runtime's threads wakes every 20 µs to look after the others.
 //
 // Each thread has its own timer slack, which new threads inherit. Go can change all threads only in a program without
 // cgo, so a binary that was built with cgo keeps the system's timer slack.
-func setTimerSlack() error {
+func SetTimerSlack() error {
 	slack := defaultTimerSlack
 	if value := os.Getenv(timerSlackVar); value != "" {
 		var err error

@@ -1,4 +1,4 @@
-package main
+package server
 
 import (
 	"context"
@@ -16,7 +16,7 @@ func (l *listeners) startTracing(ctx context.Context, c tracing.Config) (stop fu
 		return func() {}, nil
 	}
 	c.Logger = l.log
-	c.Version, _ = build()
+	c.Version = l.process.Version
 	tracer, err := tracing.New(ctx, c)
 	if err != nil {
 		return nil, err
