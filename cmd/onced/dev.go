@@ -50,13 +50,22 @@ func (c *devCommand) Run(a *app) error {
 		os.RemoveAll(settings.DataDir)
 		exit(err)
 	}
-	return server.RunDev(ctx, p, server.Node{
-		Settings: settings,
-		Observe:  requests.print,
-		Ready: func(address *net.TCPAddr, consoleURL string) {
-			c.welcome(a.ending.guard(a.stdout), address, consoleURL)
+	listener, err := listenForGateway(defaultGatewayPort, c.Upstream)
+	if err != nil {
+		return refusal{err}
+	}
+	err = server.RunNode(ctx, p, server.Node{
+		Settings:        settings,
+		GatewayListener: listener,
+		Observe:         requests.print,
+		Ready: func(consoleURL string) {
+			c.welcome(a.ending.guard(a.stdout), listener.Addr().(*net.TCPAddr), consoleURL)
 		},
 	})
+	if ctx.Err() != nil {
+		return nil // Requests that Ctrl-C has cut off are not a failure.
+	}
+	return err
 }
 
 // settings returns the default settings of a node, with a gateway for the flags.
@@ -69,7 +78,7 @@ func (c *devCommand) settings() (config.Serve, error) {
 	if err != nil {
 		return parsed, err
 	}
-	parsed.NodeID, parsed.HTTPAddr, parsed.ClusterAddr, parsed.GatewayAddr = "dev", "127.0.0.1:0", "127.0.0.1:0", freeGatewayAddr(defaultGatewayPort, c.Upstream)
+	parsed.NodeID, parsed.HTTPAddr, parsed.ClusterAddr, parsed.GatewayAddr = "dev", "127.0.0.1:0", "127.0.0.1:0", "127.0.0.1:0"
 	parsed.DrainTimeout = time.Second // Nobody needs the keys afterwards.
 	parsed.Gateway = &gateway.Config{Upstream: c.Upstream, Tenant: "single"}
 	for _, match := range c.Protect {
@@ -88,16 +97,19 @@ func (c *devCommand) settings() (config.Serve, error) {
 
 const defaultGatewayPort = 8080
 
-// freeGatewayAddr returns a loopback address with the first port, or with the next one that no other program uses. The
-// port of the upstream counts as used, because the upstream may start later.
-func freeGatewayAddr(first int, upstream string) string {
+// listenForGateway listens on loopback at the first port, or at the next one that no other program uses. The port of
+// the upstream counts as used, because the upstream may start later.
+func listenForGateway(first int, upstream string) (net.Listener, error) {
 	for port := first; port < first+100; port++ {
 		suffix := fmt.Sprintf(":%d", port)
-		if !strings.HasSuffix(strings.TrimRight(upstream, "/"), suffix) && !accepts("localhost"+suffix) && server.CheckFree("127.0.0.1"+suffix) == nil {
-			return "127.0.0.1" + suffix
+		if strings.HasSuffix(strings.TrimRight(upstream, "/"), suffix) || accepts("localhost"+suffix) {
+			continue
+		}
+		if listener, err := net.Listen("tcp", "127.0.0.1"+suffix); err == nil {
+			return listener, nil
 		}
 	}
-	return "127.0.0.1:0"
+	return net.Listen("tcp", "127.0.0.1:0")
 }
 
 // accepts reports whether a program accepts connections at addr.

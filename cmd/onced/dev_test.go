@@ -10,6 +10,7 @@ import (
 	"os/exec"
 	"regexp"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"syscall"
 	"testing"
@@ -101,25 +102,28 @@ POST /pay  is not protected, because it matches no --protect
 	}
 }
 
-func TestFreeGatewayAddr(t *testing.T) {
+// TestListenForGateway looks for a port several times at once, as commands that start together do.
+func TestListenForGateway(t *testing.T) {
 	addr, err := nodes.FreeAddr()
 	if err != nil {
 		t.Fatal(err)
 	}
-	port := int(netip.MustParseAddrPort(addr).Port())
-	first := freeGatewayAddr(port, "http://localhost:3000")
-	listener, err := net.Listen("tcp", first)
-	if err != nil {
-		t.Fatal(err)
+	first := int(netip.MustParseAddrPort(addr).Port())
+	var commands sync.WaitGroup
+	for range 4 {
+		commands.Go(func() {
+			listener, err := listenForGateway(first, "http://"+addr+"/")
+			if err != nil {
+				t.Error(err)
+				return
+			}
+			t.Cleanup(func() { listener.Close() })
+			if port := listener.Addr().(*net.TCPAddr).Port; port <= first || port >= first+100 {
+				t.Errorf("got port %d, want one of those after the upstream's port %d", port, first)
+			}
+		})
 	}
-	defer listener.Close()
-	second := freeGatewayAddr(port, "http://localhost:3000")
-	if second == first {
-		t.Errorf("%s is in use", second)
-	}
-	if third := freeGatewayAddr(port, "http://"+second+"/"); third == second {
-		t.Errorf("%s is the address of the upstream", third)
-	}
+	commands.Wait()
 }
 
 // TestUpstreamNotice uses a service that listens only on the IPv6 address of localhost.

@@ -141,30 +141,6 @@ func TestGracefulShutdown(t *testing.T) {
 	}
 }
 
-// TestDrainTimeout checks that an operation longer than drain_timeout is cut off, and that the exit code says so.
-func TestDrainTimeout(t *testing.T) {
-	t.Parallel()
-	u := newUpstream(t)
-	defer close(u.release)
-	r := startNode(t, nil, "--drain-timeout", "200ms", "--config", writeFile(t, routes(u.URL, "POST /charge")))
-	finished := make(chan struct{})
-	go func() {
-		defer close(finished)
-		request, _ := http.NewRequest(http.MethodPost, r.gateway+"/charge", strings.NewReader("{}"))
-		request.Header.Set("Idempotency-Key", "k-1")
-		request.Header.Set("X-Account", "acme")
-		if response, err := http.DefaultClient.Do(request); err == nil {
-			response.Body.Close()
-		}
-	}()
-	<-u.arrived
-	r.signal(t, syscall.SIGTERM)
-	if code := r.exit(t); code != exitFailed {
-		t.Errorf("exit code %d", code)
-	}
-	<-finished
-}
-
 // TestSecondSignal checks that a second SIGTERM ends the process immediately.
 func TestSecondSignal(t *testing.T) {
 	t.Parallel()

@@ -12,7 +12,7 @@ import (
 )
 
 // describe returns what the status of the cluster shows about this node. The node can call it before start returns.
-func (s *server) describe() onced.MemberInfo {
+func (s *nodeServer) describe() onced.MemberInfo {
 	info := onced.MemberInfo{Version: s.process.Version}
 	if !s.serving.Load() {
 		return info
@@ -29,7 +29,7 @@ func (s *server) describe() onced.MemberInfo {
 }
 
 // certificates returns the certificates that the node uses.
-func (s *server) certificates() (list []onced.Certificate) {
+func (s *nodeServer) certificates() (list []onced.Certificate) {
 	if s.certificate != nil {
 		list = append(list, describeCertificate("http_tls_cert", s.certificate.Leaf()))
 	}
@@ -55,7 +55,7 @@ func describeCertificate(setting string, c *x509.Certificate) onced.Certificate 
 }
 
 // inspect returns the settings and resources for onced doctor. The node can call it before start returns.
-func (s *server) inspect() (map[string]string, onced.Resources) {
+func (s *nodeServer) inspect() (map[string]string, onced.Resources) {
 	if !s.serving.Load() {
 		return nil, resources.Read()
 	}
@@ -72,7 +72,7 @@ func (s *server) inspect() (map[string]string, onced.Resources) {
 
 // publicURL returns the base URL of the API. If the API listens on all addresses, the URL contains the
 // host that the other nodes use.
-func (s *server) publicURL() string {
+func (s *nodeServer) publicURL() string {
 	host, _, _ := net.SplitHostPort(s.settings.HTTPAddr)
 	if host == "" || net.ParseIP(host).IsUnspecified() {
 		host, _, _ = net.SplitHostPort(s.settings.ClusterAdvertise)

@@ -25,7 +25,7 @@ func TestPublicURL(t *testing.T) {
 		if err := s.listen("127.0.0.1:0", "", ""); err != nil {
 			t.Fatal(err)
 		}
-		defer s.close()
+		defer s.closePorts()
 		want := tc.want + s.url()[strings.LastIndexByte(s.url(), ':')+1:]
 		if got := s.publicURL(); got != want {
 			t.Errorf("http_addr %s, cluster_advertise %s: got %q, want %q", tc.http, tc.cluster, got, want)

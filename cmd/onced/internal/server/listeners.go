@@ -19,9 +19,8 @@ import (
 // listeners are the servers of a process: one for the API of a node, or for the health of a standalone gateway, one for
 // the gateway, and one for Redis clients. They stop without losing a request.
 type listeners struct {
-	process Process
-	log     *slog.Logger
-	tracer  tracehook.Tracer // nil if tracing is off
+	log    *slog.Logger
+	tracer tracehook.Tracer // nil if tracing is off
 
 	api           endpoint
 	gateway       *gateway.Gateway // nil without routes
@@ -43,12 +42,13 @@ type endpoint struct {
 
 var errStopping = errors.New("this process is stopping")
 
-// listen opens the ports. The addresses of the gateway and the Redis port are empty if there is none.
+// listen opens the ports that are not open yet. The addresses of the gateway and the Redis port are empty if there is
+// none.
 func (l *listeners) listen(httpAddr, gatewayAddr, redisAddr string) (err error) {
 	if l.api.listener, err = net.Listen("tcp", httpAddr); err != nil {
 		return fmt.Errorf("http_addr: %w", err)
 	}
-	if gatewayAddr != "" {
+	if gatewayAddr != "" && l.gatewayServer.listener == nil {
 		if l.gatewayServer.listener, err = net.Listen("tcp", gatewayAddr); err != nil {
 			return fmt.Errorf("gateway_addr: %w", err)
 		}
@@ -61,7 +61,7 @@ func (l *listeners) listen(httpAddr, gatewayAddr, redisAddr string) (err error) 
 	return nil
 }
 
-func (l *listeners) close() {
+func (l *listeners) closePorts() {
 	for _, listener := range []net.Listener{l.api.listener, l.gatewayServer.listener, l.redisListener} {
 		if listener != nil {
 			listener.Close()
@@ -118,6 +118,15 @@ func (l *listeners) url() string {
 	return scheme + l.api.listener.Addr().String()
 }
 
+// gatewayURL returns the base URL of the gateway.
+func (l *listeners) gatewayURL() string {
+	scheme := "http://"
+	if l.gateway.Certificate() != nil {
+		scheme = "https://"
+	}
+	return scheme + l.gatewayServer.listener.Addr().String()
+}
+
 // drainDelay is how long the process accepts requests after /readyz has begun to fail, so that load balancers and
 // clients can move to other nodes. During this time, each connection closes after its next response. A client whose
 // connection closes before the response could not know the outcome.
@@ -129,7 +138,7 @@ func (l *listeners) drain(ctx context.Context, timeout time.Duration) error {
 	l.stopping.Store(true)
 	if ctx.Err() != nil { // If something has failed instead, a delay would not help.
 		time.Sleep(drainDelay)
-		l.close()
+		l.closePorts()
 		l.newConns.wait()
 	}
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), timeout)

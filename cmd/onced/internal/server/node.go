@@ -3,20 +3,15 @@ package server
 import (
 	"context"
 	"crypto/tls"
-	"errors"
 	"fmt"
 	"log/slog"
 	"net"
 	"net/url"
 	"os"
-	"runtime"
 	"slices"
 	"strings"
-	"sync/atomic"
+	"sync"
 	"time"
-
-	"github.com/prometheus/client_golang/prometheus"
-	"github.com/prometheus/client_golang/prometheus/collectors"
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/backup"
@@ -30,7 +25,6 @@ import (
 	"github.com/onced/onced/internal/limits"
 	"github.com/onced/onced/internal/notices"
 	"github.com/onced/onced/internal/tokens"
-	"github.com/onced/onced/metrics"
 	"github.com/onced/onced/tracing"
 )
 
@@ -53,155 +47,90 @@ type node interface {
 	Shutdown(context.Context) error // hands over leadership and closes the node
 }
 
-// server runs a node with its API, gateway, and Redis port.
-type server struct {
-	settings    config.Serve
-	load        func() (config.Serve, error) // reads the settings again
-	credentials *httpapi.TokenAuth           // nil if the API does not require tokens
-	certificate *certificate.Pair            // of the API; nil for plain HTTP
-	open        func(context.Context, *server) (node, error)
-	observe     func(gateway.Event) // receives the results of the gateway's requests; can be nil
-
-	registry   *prometheus.Registry
-	metrics    *metrics.Metrics
-	notices    *notices.Log
-	clusterTLS *peer.TLS // nil unless the cluster port uses certificate files
-	node       node
-	backups    *backup.Scheduler // nil unless backups are scheduled
-	serving    atomic.Bool       // set when start has set all fields
-	listeners
-}
-
 // Node describes the node that RunNode runs.
 type Node struct {
 	Settings config.Serve
-	Load     func() (config.Serve, error)                  // reads the settings again at SIGHUP
-	Observe  func(gateway.Event)                           // receives the results of the gateway's requests; can be nil
-	Ready    func(gateway *net.TCPAddr, consoleURL string) // is called when the node first accepts requests; can be nil
+	Load     func() (config.Serve, error) // reads the settings again at SIGHUP
+
+	// The other fields are optional.
+	GatewayListener net.Listener            // is used instead of Settings.GatewayAddr; RunNode closes it
+	Observe         func(gateway.Event)     // receives the results of the gateway's requests
+	Ready           func(consoleURL string) // is called when the node is first ready
 }
 
 // RunNode runs a node until the context ends or something fails.
 func RunNode(ctx context.Context, p Process, n Node) error {
-	settings := n.Settings
-	s := &server{listeners: listeners{process: p, log: p.Log}, settings: settings, load: n.Load, open: openNode, observe: n.Observe}
-	if settings.TokensFile != "" {
-		table, err := tokens.Load(settings.TokensFile)
+	return newNodeServer(p, n).run(ctx)
+}
+
+// nodeServer is the backend of a node with its API, gateway, and Redis port.
+type nodeServer struct {
+	*lifeCycle
+	settings config.Serve
+	load     func() (config.Serve, error)
+	observe  func(gateway.Event)
+	onReady  func(consoleURL string)
+	openNode func(context.Context, *nodeServer) (node, error)
+
+	credentials *httpapi.TokenAuth // nil if the API does not require tokens
+	certificate *certificate.Pair  // of the API; nil for plain HTTP
+	notices     *notices.Log
+	clusterTLS  *peer.TLS // nil unless the cluster port uses certificate files
+	node        node
+	limited     onced.Keeper      // the node with the limits of the tenants, which the API and the gateway share
+	backups     *backup.Scheduler // nil unless backups are scheduled
+}
+
+func newNodeServer(p Process, n Node) *nodeServer {
+	s := &nodeServer{settings: n.Settings, load: n.Load, observe: n.Observe, onReady: n.Ready, openNode: openNode}
+	s.lifeCycle = newLifeCycle(p, s)
+	s.gatewayServer.listener = n.GatewayListener
+	return s
+}
+
+func (s *nodeServer) plan() plan {
+	p := plan{
+		httpAddr: s.settings.HTTPAddr, redisAddr: s.settings.RedisAddr, routes: s.settings.Gateway,
+		metricsByTenant: s.settings.MetricsByTenant, drainTimeout: s.settings.DrainTimeout,
+		tracing: tracing.Config{
+			Endpoint: s.settings.TraceEndpoint, Ratio: s.settings.TraceRatio, Service: "onced", Instance: s.settings.NodeID,
+		},
+	}
+	if p.routes != nil {
+		p.gatewayAddr = s.settings.GatewayAddr
+	}
+	return p
+}
+
+func (s *nodeServer) readCredentials() error {
+	if s.settings.TokensFile != "" {
+		table, err := tokens.Load(s.settings.TokensFile)
 		if err != nil {
-			return refusal{fmt.Errorf("tokens_file: %w", err)}
+			return fmt.Errorf("tokens_file: %w", err)
 		}
 		s.credentials = httpapi.NewTokenAuth(table)
 	}
-	if settings.HTTPTLSCert != "" {
+	if s.settings.HTTPTLSCert != "" {
 		var err error
-		if s.certificate, err = certificate.Load(settings.HTTPTLSCert, settings.HTTPTLSKey); err != nil {
-			return refusal{fmt.Errorf("http_tls_cert, http_tls_key: %w", err)}
+		if s.certificate, err = certificate.Load(s.settings.HTTPTLSCert, s.settings.HTTPTLSKey); err != nil {
+			return fmt.Errorf("http_tls_cert, http_tls_key: %w", err)
 		}
 	}
-	stopTracing, err := s.startTracing(ctx, tracing.Config{
-		Endpoint: settings.TraceEndpoint, Ratio: settings.TraceRatio, Service: "onced", Instance: settings.NodeID,
-	})
-	if err != nil {
-		return refusal{err}
-	}
-	defer stopTracing()
-	defer runtime.KeepAlive(heapBallast())
-	return s.run(ctx)
-}
-
-// RunDev runs the node of onced dev until the context ends or something fails.
-func RunDev(ctx context.Context, p Process, n Node) error {
-	s := &server{listeners: listeners{process: p, log: p.Log}, settings: n.Settings, open: openNode, observe: n.Observe}
-	if err := s.start(ctx); err != nil {
-		s.close()
-		return err
-	}
-	if s.awaitReady(ctx) {
-		n.Ready(s.gatewayServer.listener.Addr().(*net.TCPAddr), s.publicURL()+console.Path)
-	}
-	if err := s.wait(ctx); ctx.Err() == nil {
-		return err
-	}
-	return nil // Requests that Ctrl-C has cut off are not a failure.
-}
-
-// awaitReady waits until the node accepts requests. It returns false if the node or the context ends first.
-func (s *server) awaitReady(ctx context.Context) bool {
-	for s.node.Ready() != nil {
-		select {
-		case <-time.After(10 * time.Millisecond):
-		case <-s.node.Done():
-			return false
-		case <-ctx.Done():
-			return false
-		}
-	}
-	return true
-}
-
-// run serves until the context ends or something fails.
-func (s *server) run(ctx context.Context) error {
-	if err := s.start(ctx); err != nil {
-		s.close()
-		return err
-	}
-	stopReloads := reloadOnHangup(s.process.Hangups, s.reloadTokens, s.reloadCertificates, s.reloadRoutes)
-	defer stopReloads()
-	stopBackups := s.runBackups(ctx)
-	defer stopBackups()
-	s.logStart()
-	return s.wait(ctx)
-}
-
-// wait returns when the context has ended or something has failed, and the server has stopped.
-func (s *server) wait(ctx context.Context) error {
-	var failure error
-	select {
-	case <-ctx.Done():
-		s.log.Info("stopping", "drain_timeout", s.settings.DrainTimeout)
-	case <-s.node.Done():
-		// The cluster can refuse a node only after the node has connected.
-		if failure = s.node.Err(); cluster.Refused(failure) {
-			failure = refusal{failure}
-		} else {
-			failure = fmt.Errorf("the node stopped: %w", failure)
-		}
-	case failure = <-s.failed:
-	}
-	if failure != nil && !errors.As(failure, new(refusal)) {
-		s.log.Error("stopping after a failure", "error", failure)
-	}
-	return errors.Join(failure, s.stop(ctx))
-}
-
-// start opens the ports first, so that an address in use is reported before anything is written. It accepts requests
-// last.
-func (s *server) start(ctx context.Context) error {
-	gatewayAddr := ""
-	if s.settings.Gateway != nil {
-		gatewayAddr = s.settings.GatewayAddr
-	}
-	if err := s.listen(s.settings.HTTPAddr, gatewayAddr, s.settings.RedisAddr); err != nil {
-		return refusal{err}
-	}
-	if err := CheckFree(s.settings.ClusterAddr); err != nil {
-		return refusal{fmt.Errorf("cluster_addr: %w", err)}
-	}
-	s.registry, s.notices = s.newRegistry(s.certificates), notices.New()
-	s.log = slog.New(s.notices.Handler(s.log.Handler()))
-	var err error
-	if s.node, err = s.open(ctx, s); err != nil {
-		return err
-	}
-	if err := errors.Join(s.openBackups(), s.openHandlers()); err != nil {
-		return errors.Join(refusal{err}, s.node.Shutdown(context.WithoutCancel(ctx)))
-	}
-	s.serve()
-	s.serving.Store(true)
 	return nil
 }
 
-// CheckFree returns an error if addr is in use. The node itself listens only after it has created its data directory.
-func CheckFree(addr string) error {
+func (s *nodeServer) open(ctx context.Context) (err error) {
+	if err := checkFree(s.settings.ClusterAddr); err != nil {
+		return refusal{fmt.Errorf("cluster_addr: %w", err)}
+	}
+	s.notices = notices.New()
+	s.log = slog.New(s.notices.Handler(s.log.Handler()))
+	s.node, err = s.openNode(ctx, s)
+	return err
+}
+
+// checkFree returns an error if addr is in use. The node itself listens only after it has created its data directory.
+func checkFree(addr string) error {
 	listener, err := net.Listen("tcp", addr)
 	if err != nil {
 		return err
@@ -210,7 +139,7 @@ func CheckFree(addr string) error {
 }
 
 // openNode opens the node. It returns before the cluster has a leader.
-func openNode(ctx context.Context, s *server) (node, error) {
+func openNode(ctx context.Context, s *nodeServer) (node, error) {
 	c := cluster.Config{
 		NodeID:           s.settings.NodeID,
 		DataDir:          s.settings.DataDir,
@@ -251,12 +180,9 @@ func openNode(ctx context.Context, s *server) (node, error) {
 	return n, nil
 }
 
-// openHandlers creates the API, the gateway, and the Redis port on top of the node.
-func (s *server) openHandlers() error {
-	m := metrics.New(metrics.Options{Registry: s.registry, ByTenant: s.settings.MetricsByTenant})
-	s.metrics = m
-	// The API and the gateway share the limits of a tenant.
-	keeper := limits.Keeper(s.node, limits.Config{Rate: s.settings.TenantRate, Burst: int(s.settings.TenantBurst), MaxKeys: int64(s.settings.TenantMaxKeys)})
+// openHandlers creates the API, the Redis port, and the scheduler of backups on top of the node.
+func (s *nodeServer) openHandlers() error {
+	s.limited = limits.Keeper(s.node, limits.Config{Rate: s.settings.TenantRate, Burst: int(s.settings.TenantBurst), MaxKeys: int64(s.settings.TenantMaxKeys)})
 	var authority httpapi.Authenticator = httpapi.NoAuth{IsHost: s.hostCheck()}
 	if s.credentials != nil {
 		authority = s.credentials
@@ -272,7 +198,7 @@ func (s *server) openHandlers() error {
 		RequestTimeout: s.settings.RequestTimeout,
 		Logger:         s.log,
 		Handler: console.New(httpapi.New(httpapi.Config{
-			Keeper:           keeper,
+			Keeper:           s.limited,
 			Internal:         s.node,
 			Cluster:          s,
 			Authenticator:    authority,
@@ -281,7 +207,7 @@ func (s *server) openHandlers() error {
 			Transfer:         s.node,
 			ImportMaxKeys:    int64(s.settings.TenantMaxKeys),
 			History:          s.node,
-			Metrics:          m,
+			Metrics:          s.metrics,
 			Tracer:           s.tracer,
 			Logger:           s.log,
 			MaxRequestBytes:  int64(s.settings.MaxRequestBytes),
@@ -290,23 +216,24 @@ func (s *server) openHandlers() error {
 		})),
 	})
 	if s.settings.RedisAddr != "" {
-		s.redis = s.newRedisServer(m)
+		s.redis = s.newRedisServer(s.metrics)
 	}
-	if s.settings.Gateway == nil {
-		return nil
-	}
-	d := gatewayDeps(m, keeper, s.log)
+	return s.openBackups()
+}
+
+func (s *nodeServer) gatewayDeps() gateway.Deps {
+	d := measuredDeps(s.metrics, s.limited, s.log)
 	if measure := d.Observe; s.observe != nil {
 		d.Observe = func(e gateway.Event) { measure(e); s.observe(e) }
 	}
 	d.Internal = s.node // The gateway's own records do not count toward a tenant's limits.
 	d.Secret, d.RequestTimeout, d.Console = s.settings.GatewaySecret, s.settings.RequestTimeout, s.publicURL()+console.Path
-	return s.openGateway(*s.settings.Gateway, d)
+	return d
 }
 
 // hostCheck returns a function that reports whether a name belongs to a host of the cluster. The settings contain most
 // names, and the node knows those of members that joined later.
-func (s *server) hostCheck() func(name string) bool {
+func (s *nodeServer) hostCheck() func(name string) bool {
 	machine, _ := os.Hostname() // Without it, requests must use another name.
 	hosts := []string{machine, s.settings.NodeID, s.settings.HTTPAddr, s.settings.ClusterAdvertise}
 	for _, p := range s.settings.Peers {
@@ -318,40 +245,10 @@ func (s *server) hostCheck() func(name string) bool {
 	}
 }
 
-// gatewayDeps returns the dependencies of a gateway that uses the keeper.
-func gatewayDeps(m *metrics.Metrics, keeper onced.Keeper, log *slog.Logger) gateway.Deps {
-	return gateway.Deps{
-		Keeper:   m.Keeper(keeper),
-		Internal: keeper,
-		Logger:   log,
-		Meter:    m,
-		Observe: func(e gateway.Event) {
-			if e.Outcome != "" {
-				m.Gateway(e.Request.Context(), e.Route, string(e.Outcome), e.Duration)
-			}
-			if e.Probe != "" {
-				m.Probe(e.Route, string(e.Probe))
-			}
-		},
-	}
-}
-
-func (l *listeners) newRegistry(certificates metrics.Certificates) *prometheus.Registry {
-	r := prometheus.NewRegistry()
-	r.MustRegister(collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
-	r.MustRegister(metrics.BuildInfo(l.process.Version, l.process.Commit), certificates)
-	return r
-}
-
-// logStart logs the addresses, and warns of settings that are valid but may be a mistake.
-func (s *server) logStart() {
+func (s *nodeServer) logStart() {
 	args := []any{"api", s.url(), "cluster", s.settings.ClusterAdvertise, "data_dir", s.settings.DataDir}
 	if s.gateway != nil {
-		scheme := "http://"
-		if s.settings.Gateway.TLSCert != "" {
-			scheme = "https://"
-		}
-		args = append(args, "gateway", scheme+s.gatewayServer.listener.Addr().String(), "upstream", s.settings.Gateway.Upstream)
+		args = append(args, "gateway", s.gatewayURL(), "upstream", s.settings.Gateway.Upstream)
 	}
 	if s.redis != nil {
 		scheme := "redis://"
@@ -376,22 +273,53 @@ func (s *server) logStart() {
 	s.warnCertificate()
 }
 
-// stop finishes the requests in flight before the node leaves the cluster.
-func (s *server) stop(ctx context.Context) error {
-	err := s.drain(ctx, s.settings.DrainTimeout)
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), 10*time.Second)
-	defer cancel()
-	if shutdownErr := s.node.Shutdown(ctx); shutdownErr != nil {
-		err = errors.Join(err, fmt.Errorf("leaving the cluster: %w", shutdownErr))
+func (s *nodeServer) work(ctx context.Context) (wait func()) {
+	var ready sync.WaitGroup
+	if s.onReady != nil {
+		ready.Go(func() {
+			if s.awaitReady(ctx) {
+				s.onReady(s.publicURL() + console.Path)
+			}
+		})
 	}
-	if err == nil {
-		s.log.Info("stopped")
+	waitForBackups := s.runBackups(ctx)
+	return func() {
+		waitForBackups()
+		ready.Wait()
 	}
-	return err
+}
+
+// awaitReady waits until the node accepts requests. It returns false if the context ends first.
+func (s *nodeServer) awaitReady(ctx context.Context) bool {
+	for s.node.Ready() != nil {
+		select {
+		case <-time.After(10 * time.Millisecond):
+		case <-ctx.Done():
+			return false
+		}
+	}
+	return true
+}
+
+func (s *nodeServer) done() <-chan struct{} { return s.node.Done() }
+
+func (s *nodeServer) err() error {
+	err := s.node.Err()
+	if cluster.Refused(err) { // The cluster can refuse a node only after the node has connected.
+		return refusal{err}
+	}
+	return fmt.Errorf("the node stopped: %w", err)
+}
+
+func (s *nodeServer) close(ctx context.Context) error {
+	if err := s.node.Shutdown(ctx); err != nil {
+		return fmt.Errorf("leaving the cluster: %w", err)
+	}
+	return nil
 }
 
 // Ready implements httpapi.Cluster.
-func (s *server) Ready() error {
+func (s *nodeServer) Ready() error {
 	if s.stopping.Load() {
 		return errStopping
 	}
@@ -399,7 +327,7 @@ func (s *server) Ready() error {
 }
 
 // Role implements httpapi.Cluster.
-func (s *server) Role() string {
+func (s *nodeServer) Role() string {
 	if s.stopping.Load() {
 		return ""
 	}
@@ -407,7 +335,7 @@ func (s *server) Role() string {
 }
 
 // Status implements httpapi.Cluster.
-func (s *server) Status(ctx context.Context) onced.ClusterStatus {
+func (s *nodeServer) Status(ctx context.Context) onced.ClusterStatus {
 	status := s.node.Status(ctx)
 	if s.gateway != nil {
 		status.Hints = append(status.Hints, s.gateway.Hints()...)

@@ -45,18 +45,18 @@ func (n *fakeNode) Shutdown(ctx context.Context) error {
 }
 
 // newServer returns a server on free ports with the given node, unless opening it fails with openErr.
-func newServer(n *fakeNode, openErr error) *server {
+func newServer(n *fakeNode, openErr error) *nodeServer {
 	n.Keeper = fsmtest.NewKeeper(func() onced.Instant { return 1 })
-	return &server{
-		settings:  config.Serve{NodeID: "n1", HTTPAddr: "127.0.0.1:0", ClusterAddr: "127.0.0.1:0", RequestTimeout: time.Second, DrainTimeout: time.Second},
-		listeners: listeners{log: slog.New(slog.DiscardHandler)},
-		open: func(context.Context, *server) (node, error) {
-			if openErr != nil {
-				return nil, openErr
-			}
-			return n, nil
-		},
+	s := newNodeServer(Process{Log: slog.New(slog.DiscardHandler)}, Node{
+		Settings: config.Serve{NodeID: "n1", HTTPAddr: "127.0.0.1:0", ClusterAddr: "127.0.0.1:0", RequestTimeout: time.Second, DrainTimeout: time.Second},
+	})
+	s.openNode = func(context.Context, *nodeServer) (node, error) {
+		if openErr != nil {
+			return nil, openErr
+		}
+		return n, nil
 	}
+	return s
 }
 
 func TestNodeFails(t *testing.T) {
@@ -117,7 +117,7 @@ func TestHosts(t *testing.T) {
 	if err := s.start(t.Context()); err != nil {
 		t.Fatal(err)
 	}
-	defer s.close()
+	defer s.closePorts()
 	for host, want := range map[string]int{
 		"n1.example.com:8480": 200, "N2.example.com": 200, "n2.id": 200, "n4.example.com:80": 200, "localhost": 200, "example.com": 403,
 	} {
@@ -127,18 +127,6 @@ func TestHosts(t *testing.T) {
 		if s.api.server.Handler.ServeHTTP(w, r); w.Code != want {
 			t.Errorf("%s: status %d, want %d", host, w.Code, want)
 		}
-	}
-}
-
-func TestListenerFails(t *testing.T) {
-	n := &fakeNode{done: make(chan struct{})}
-	s := newServer(n, nil)
-	if err := s.start(t.Context()); err != nil {
-		t.Fatal(err)
-	}
-	s.api.listener.Close()
-	if err := <-s.failed; err == nil || !strings.Contains(err.Error(), "serving the API") {
-		t.Errorf("got error %v", err)
 	}
 }
 

@@ -10,7 +10,7 @@ import (
 )
 
 // newRedisServer returns the server of the Redis port.
-func (s *server) newRedisServer(m *metrics.Metrics) *redisapi.Server {
+func (s *nodeServer) newRedisServer(m *metrics.Metrics) *redisapi.Server {
 	c := redisapi.Config{
 		Values:        s.node,
 		Authenticate:  s.authenticateRedis,
@@ -32,7 +32,7 @@ func (s *server) newRedisServer(m *metrics.Metrics) *redisapi.Server {
 
 // authenticateRedis returns the tenant of a Redis client. The user names it, like the Onced-Tenant header of the HTTP
 // API, and the password is a token. The default user stands for the tenant of the token.
-func (s *server) authenticateRedis(user, password string) (tenant string, err error) {
+func (s *nodeServer) authenticateRedis(user, password string) (tenant string, err error) {
 	user = cmp.Or(user, redisapi.DefaultUser) // The URL redis://:TOKEN@host has no user.
 	if err := onced.CheckTenant(user); err != nil {
 		return "", err

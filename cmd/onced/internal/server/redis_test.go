@@ -32,7 +32,7 @@ func (n *busyNode) WriteValues(ctx context.Context, r onced.WriteValuesRequest) 
 func TestRedisShutdown(t *testing.T) {
 	n := &busyNode{fakeNode: &fakeNode{}, arrived: make(chan struct{}), release: make(chan struct{})}
 	s := newServer(n.fakeNode, nil)
-	s.open = func(context.Context, *server) (node, error) { return n, nil }
+	s.openNode = func(context.Context, *nodeServer) (node, error) { return n, nil }
 	s.settings.RedisAddr, s.settings.MaxResponseBytes, s.settings.DrainTimeout = "127.0.0.1:0", 100, 20*time.Second
 	s.settings.RedisInFlight = &redisapi.InFlight{Value: "running", Lease: time.Minute}
 	ctx, cancel := context.WithCancel(t.Context())

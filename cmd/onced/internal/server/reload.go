@@ -20,16 +20,14 @@ func PrepareSignals() <-chan os.Signal {
 	return hangups
 }
 
-// reloadOnHangup calls the functions in order at every SIGHUP, until stop is called.
-func reloadOnHangup(hangups <-chan os.Signal, reloads ...func()) (stop func()) {
+// reloadOnHangup calls reload at every SIGHUP, until stop is called.
+func reloadOnHangup(hangups <-chan os.Signal, reload func()) (stop func()) {
 	done := make(chan struct{})
 	go func() {
 		for {
 			select {
 			case <-hangups:
-				for _, reload := range reloads {
-					reload()
-				}
+				reload()
 			case <-done:
 				return
 			}
@@ -38,8 +36,14 @@ func reloadOnHangup(hangups <-chan os.Signal, reloads ...func()) (stop func()) {
 	return func() { close(done) }
 }
 
+func (s *nodeServer) reload() {
+	s.reloadTokens()
+	s.reloadCertificates()
+	s.reloadRoutes()
+}
+
 // reloadTokens does not depend on the other settings: an error in one of them must not keep a revoked token valid.
-func (s *server) reloadTokens() {
+func (s *nodeServer) reloadTokens() {
 	if s.credentials == nil {
 		return
 	}
@@ -56,7 +60,7 @@ func (s *server) reloadTokens() {
 	s.warnNoTokens(table.Len())
 }
 
-func (s *server) warnNoTokens(tokens int) {
+func (s *nodeServer) warnNoTokens(tokens int) {
 	if tokens == 0 {
 		s.log.Warn("tokens_file: the file contains no tokens, so every call is refused")
 	}
@@ -64,7 +68,7 @@ func (s *server) warnNoTokens(tokens int) {
 
 // reloadCertificates reloads the certificates of the cluster port and of the API. The node reconnects to the other
 // nodes if its certificate has changed.
-func (s *server) reloadCertificates() {
+func (s *nodeServer) reloadCertificates() {
 	if err := s.node.ReloadTLS(); err != nil {
 		s.log.Error("reload failed: keeping the old cluster certificates", "error", err)
 	}
@@ -79,7 +83,7 @@ func (s *server) reloadCertificates() {
 	s.warnCertificate()
 }
 
-func (s *server) warnCertificate() {
+func (s *nodeServer) warnCertificate() {
 	if s.certificate == nil {
 		return
 	}
@@ -88,7 +92,7 @@ func (s *server) warnCertificate() {
 	}
 }
 
-func (s *server) reloadRoutes() {
+func (s *nodeServer) reloadRoutes() {
 	next, err := s.load()
 	s.useRoutes(next.Gateway, s.settings, next, err)
 }

@@ -8,7 +8,7 @@ import (
 )
 
 // openBackups creates the scheduler if the settings have a destination for backups.
-func (s *server) openBackups() error {
+func (s *nodeServer) openBackups() error {
 	destination, err := s.settings.BackupDestination()
 	if destination == nil {
 		return err
@@ -20,19 +20,17 @@ func (s *server) openBackups() error {
 	return nil
 }
 
-// runBackups makes scheduled backups until ctx ends or stop is called.
-func (s *server) runBackups(ctx context.Context) (stop func()) {
+// runBackups makes scheduled backups until ctx ends. Call wait after that.
+func (s *nodeServer) runBackups(ctx context.Context) (wait func()) {
 	if s.backups == nil {
 		return func() {}
 	}
-	ctx, cancel := context.WithCancel(ctx)
 	done := make(chan struct{})
 	go func() {
 		defer close(done)
 		s.backups.Run(ctx)
 	}()
 	return func() {
-		cancel()
 		select {
 		case <-done:
 		case <-time.After(4 * time.Second): // A call to a hanging file system cannot be interrupted.

@@ -2,10 +2,9 @@ package server
 
 import (
 	"context"
-	"errors"
+	"crypto/x509"
 	"fmt"
 	"os"
-	"runtime"
 	"sync"
 	"time"
 
@@ -13,50 +12,27 @@ import (
 	"github.com/onced/onced/client"
 	"github.com/onced/onced/cmd/onced/internal/config"
 	"github.com/onced/onced/console"
+	"github.com/onced/onced/gateway"
 	"github.com/onced/onced/httpapi"
 	"github.com/onced/onced/internal/certificate"
-	"github.com/onced/onced/metrics"
 	"github.com/onced/onced/tracing"
 )
 
 // RunGateway runs a gateway without a node until the context ends or something fails. load reads the settings again at
 // SIGHUP.
 func RunGateway(ctx context.Context, p Process, settings config.Gateway, load func() (config.Gateway, error)) error {
-	token, err := settings.ReadToken()
-	if err != nil {
-		return refusal{err}
-	}
-	roots, err := certificate.Roots(settings.CA)
-	if err != nil {
-		return refusal{fmt.Errorf("ca: %w", err)}
-	}
-	cluster, err := client.New(client.Config{
-		Nodes: settings.NodeList, Token: token, RootCAs: roots, Logger: p.Log,
-		Timeout:    settings.RequestTimeout,
-		TryTimeout: settings.RequestTimeout / 3, // leaves time for the other nodes
-	})
-	if err != nil {
-		return refusal{err}
-	}
-	g := &standaloneGateway{settings: settings, load: load, cluster: cluster, listeners: listeners{process: p, log: p.Log}}
-	machine, _ := os.Hostname() // Traces are also useful without it.
-	stopTracing, err := g.startTracing(ctx, tracing.Config{
-		Endpoint: settings.TraceEndpoint, Ratio: settings.TraceRatio, Service: "onced-gateway", Instance: machine,
-	})
-	if err != nil {
-		return refusal{err}
-	}
-	defer stopTracing()
-	defer runtime.KeepAlive(heapBallast())
-	return g.run(ctx)
+	return newStandaloneGateway(p, settings, load).run(ctx)
 }
 
-// standaloneGateway is a gateway without a node. It uses a remote cluster.
+// standaloneGateway is the backend of a gateway without a node. It uses a remote cluster.
 type standaloneGateway struct {
+	*lifeCycle
 	settings config.Gateway
-	load     func() (config.Gateway, error) // reads the settings again
-	cluster  *client.Client
-	listeners
+	load     func() (config.Gateway, error)
+
+	token   string // at the start
+	roots   *x509.CertPool
+	cluster *client.Client
 
 	readiness struct {
 		sync.Mutex
@@ -65,66 +41,88 @@ type standaloneGateway struct {
 	}
 }
 
-// run serves until the context ends or something fails.
-func (g *standaloneGateway) run(ctx context.Context) error {
-	if err := g.start(); err != nil {
-		g.close()
+func newStandaloneGateway(p Process, settings config.Gateway, load func() (config.Gateway, error)) *standaloneGateway {
+	g := &standaloneGateway{settings: settings, load: load}
+	g.lifeCycle = newLifeCycle(p, g)
+	return g
+}
+
+func (g *standaloneGateway) plan() plan {
+	machine, _ := os.Hostname() // Traces are also useful without it.
+	return plan{
+		httpAddr: g.settings.HTTPAddr, gatewayAddr: g.settings.GatewayAddr, routes: g.settings.Gateway,
+		metricsByTenant: g.settings.MetricsByTenant, drainTimeout: g.settings.DrainTimeout,
+		tracing: tracing.Config{
+			Endpoint: g.settings.TraceEndpoint, Ratio: g.settings.TraceRatio, Service: "onced-gateway", Instance: machine,
+		},
+	}
+}
+
+func (g *standaloneGateway) readCredentials() (err error) {
+	if g.token, err = g.settings.ReadToken(); err != nil {
+		return err
+	}
+	if g.roots, err = certificate.Roots(g.settings.CA); err != nil {
+		return fmt.Errorf("ca: %w", err)
+	}
+	return nil
+}
+
+func (g *standaloneGateway) certificates() []onced.Certificate { return g.gatewayCertificates() }
+
+func (g *standaloneGateway) open(context.Context) (err error) {
+	g.cluster, err = client.New(client.Config{
+		Nodes: g.settings.NodeList, Token: g.token, RootCAs: g.roots, Logger: g.log,
+		Timeout:    g.settings.RequestTimeout,
+		TryTimeout: g.settings.RequestTimeout / 3, // leaves time for the other nodes
+	})
+	if err != nil {
 		return refusal{err}
 	}
-	stopReloads := reloadOnHangup(g.process.Hangups, g.reloadToken, g.reloadRoutes)
-	defer stopReloads()
+	return nil
+}
 
-	g.log.Info("serving", "health", g.url(), "gateway", "http://"+g.gatewayServer.listener.Addr().String(),
-		"upstream", g.settings.Gateway.Upstream, "nodes", g.settings.Nodes)
+func (g *standaloneGateway) openHandlers() error {
+	g.api.name = "health endpoints"
+	g.api.server = httpapi.NewServer(httpapi.ServerConfig{
+		Addr: g.settings.HTTPAddr, RequestTimeout: g.settings.RequestTimeout, Logger: g.log,
+		Handler: httpapi.NewStatusHandler(g.ready, g.metrics, g.log),
+	})
+	return nil
+}
+
+func (g *standaloneGateway) gatewayDeps() gateway.Deps {
+	d := measuredDeps(g.metrics, &remoteKeeper{Keeper: g.cluster, log: g.log}, g.log)
+	d.Secret, d.RequestTimeout, d.Console = g.settings.Secret, g.settings.RequestTimeout, g.settings.NodeList[0]+console.Path
+	return d
+}
+
+func (g *standaloneGateway) logStart() {
+	g.log.Info("serving", "health", g.url(), "gateway", g.gatewayURL(), "upstream", g.settings.Gateway.Upstream, "nodes", g.settings.Nodes)
 	if g.settings.Secret == nil {
 		g.log.Warn("gateway_secret_file is not set: retries through a gateway that has a secret, such as one in a node, fail with idempotency_conflict")
 	}
 	if g.settings.TokenInClear() {
 		g.log.Warn("the token travels unencrypted: use https:// for nodes that are not on this machine", "nodes", g.settings.Nodes)
 	}
-	go g.logReadiness()
-
-	var failure error
-	select {
-	case <-ctx.Done():
-		g.log.Info("stopping", "drain_timeout", g.settings.DrainTimeout)
-	case failure = <-g.failed:
-		g.log.Error("stopping after a failure", "error", failure)
-	}
-	return errors.Join(failure, g.stop(ctx))
 }
 
-func (g *standaloneGateway) start() error {
-	if err := g.listen(g.settings.HTTPAddr, g.settings.GatewayAddr, ""); err != nil {
-		return err
+func (g *standaloneGateway) work(ctx context.Context) (wait func()) {
+	var check sync.WaitGroup
+	check.Go(func() { g.logReadiness(ctx) })
+	return check.Wait
+}
+
+// done never reports a failure, because the gateway keeps running without its cluster.
+func (g *standaloneGateway) done() <-chan struct{} { return nil }
+func (g *standaloneGateway) err() error            { return nil }
+
+// close does not fail, because no operation runs under a reservation that is left behind.
+func (g *standaloneGateway) close(ctx context.Context) error {
+	if err := g.cluster.Close(ctx); err != nil {
+		g.log.Warn("some reservations could not be canceled and will expire", "error", err)
 	}
-	m := metrics.New(metrics.Options{Registry: g.newRegistry(g.gatewayCertificates), ByTenant: g.settings.MetricsByTenant})
-	g.api.name = "health endpoints"
-	g.api.server = httpapi.NewServer(httpapi.ServerConfig{
-		Addr: g.settings.HTTPAddr, RequestTimeout: g.settings.RequestTimeout, Logger: g.log,
-		Handler: httpapi.NewStatusHandler(g.ready, m, g.log),
-	})
-	d := gatewayDeps(m, &remoteKeeper{Keeper: g.cluster, log: g.log}, g.log)
-	d.Secret, d.RequestTimeout, d.Console = g.settings.Secret, g.settings.RequestTimeout, g.settings.NodeList[0]+console.Path
-	if err := g.openGateway(*g.settings.Gateway, d); err != nil {
-		return err
-	}
-	g.serve()
 	return nil
-}
-
-// stop finishes the requests in flight before it closes the connections to the cluster.
-func (g *standaloneGateway) stop(ctx context.Context) error {
-	err := g.drain(ctx, g.settings.DrainTimeout)
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), 10*time.Second)
-	defer cancel()
-	if closeErr := g.cluster.Close(ctx); closeErr != nil {
-		g.log.Warn("some reservations could not be canceled and will expire", "error", closeErr)
-	}
-	if err == nil {
-		g.log.Info("stopped")
-	}
-	return err
 }
 
 // ready returns why the gateway cannot accept protected requests, or nil. It asks the cluster at most twice per second.
@@ -145,8 +143,12 @@ func (g *standaloneGateway) ready() error {
 // credentialsRefused is logged if the cluster does not accept the gateway's token.
 const credentialsRefused = "the cluster refuses this gateway's token: use a token with the gateway role"
 
-func (g *standaloneGateway) logReadiness() {
-	switch err := g.cluster.Ready(context.Background(), true); onced.CodeOf(err) {
+func (g *standaloneGateway) logReadiness(ctx context.Context) {
+	err := g.cluster.Ready(ctx, true)
+	if ctx.Err() != nil {
+		return
+	}
+	switch onced.CodeOf(err) {
 	case "":
 		g.log.Info("connected to the cluster")
 	case onced.CodeUnavailable:
@@ -156,10 +158,20 @@ func (g *standaloneGateway) logReadiness() {
 	}
 }
 
-// reloadToken does not depend on the other settings, like server.reloadTokens.
-func (g *standaloneGateway) reloadToken() {
+// reload tries a new token last, so that nodes that do not respond cannot delay the routes.
+func (g *standaloneGateway) reload() {
+	reloaded := g.reloadToken()
+	g.reloadRoutes()
+	if reloaded {
+		g.logReadiness(context.Background())
+	}
+}
+
+// reloadToken reports whether it has read a token. It does not depend on the other settings, like
+// nodeServer.reloadTokens.
+func (g *standaloneGateway) reloadToken() bool {
 	if g.settings.TokenFile == "" {
-		return
+		return false
 	}
 	token, err := g.settings.ReadToken()
 	if err == nil {
@@ -167,10 +179,10 @@ func (g *standaloneGateway) reloadToken() {
 	}
 	if err != nil {
 		g.log.Error("reload failed: keeping the old token", "error", err)
-		return
+		return false
 	}
 	g.log.Info("reloaded the token")
-	g.logReadiness()
+	return true
 }
 
 func (g *standaloneGateway) reloadRoutes() {

@@ -10,23 +10,28 @@ import (
 // traceFlushTimeout limits how long a collector can delay shutdown.
 const traceFlushTimeout = 2 * time.Second
 
-// startTracing sets l.tracer, unless c has no endpoint. stop exports the remaining spans.
-func (l *listeners) startTracing(ctx context.Context, c tracing.Config) (stop func(), err error) {
-	if c.Endpoint == "" {
-		return func() {}, nil
+// startTracing sets c.tracer, unless the configuration has no endpoint.
+func (c *lifeCycle) startTracing(ctx context.Context, config tracing.Config) error {
+	if config.Endpoint == "" {
+		return nil
 	}
-	c.Logger = l.log
-	c.Version = l.process.Version
-	tracer, err := tracing.New(ctx, c)
+	config.Logger, config.Version = c.log, c.process.Version
+	tracer, err := tracing.New(ctx, config)
 	if err != nil {
-		return nil, err
+		return err
 	}
-	l.tracer = tracer
-	return func() {
-		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), traceFlushTimeout)
-		defer cancel()
-		if err := tracer.Close(ctx); err != nil {
-			l.log.Warn("the last traces were not exported", "error", err)
-		}
-	}, nil
+	c.tracer, c.exporter = tracer, tracer
+	return nil
+}
+
+// stopTracing exports the remaining spans.
+func (c *lifeCycle) stopTracing(ctx context.Context) {
+	if c.exporter == nil {
+		return
+	}
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), traceFlushTimeout)
+	defer cancel()
+	if err := c.exporter.Close(ctx); err != nil {
+		c.log.Warn("the last traces were not exported", "error", err)
+	}
 }

@@ -1,0 +1,159 @@
+package main
+
+import (
+	"net/http"
+	"net/http/httptest"
+	"os"
+	"path/filepath"
+	"regexp"
+	"strconv"
+	"strings"
+	"syscall"
+	"testing"
+)
+
+// withBothServers runs a test for onced serve and for onced gateway. start starts the command with a configuration
+// file, and waits until it is ready.
+func withBothServers(t *testing.T, test func(t *testing.T, start func(file string, args ...string) *process)) {
+	t.Run("serve", func(t *testing.T) {
+		t.Parallel()
+		test(t, func(file string, args ...string) *process {
+			return startNode(t, nil, append([]string{"--config", file}, args...)...)
+		})
+	})
+	t.Run("gateway", func(t *testing.T) {
+		t.Parallel()
+		test(t, func(file string, args ...string) *process {
+			return startGateway(t, startNode(t, nil).api, file, args...)
+		})
+	})
+}
+
+// TestLoggedGatewayURL sends a request to the URL in the log of a gateway that uses TLS.
+func TestLoggedGatewayURL(t *testing.T) {
+	t.Parallel()
+	withBothServers(t, func(t *testing.T, start func(string, ...string) *process) {
+		upstream, _ := countingUpstream(t)
+		cert, key := filepath.Join(t.TempDir(), "cert.pem"), filepath.Join(t.TempDir(), "key.pem")
+		roots := issue(t, cert, key)
+		p := start(writeFile(t, routes(upstream, "POST /charge")+"  tls_cert: "+cert+"\n  tls_key: "+key+"\n"))
+		if got, err := charge(p.gateway, roots); err != nil || got != "HTTP/2.0 false" {
+			t.Errorf("%s: got %q, %v", p.gateway, got, err)
+		}
+	})
+}
+
+// TestStoppedIsLastLine stops a process whose collector refuses the last traces, which causes a warning.
+func TestStoppedIsLastLine(t *testing.T) {
+	t.Parallel()
+	withBothServers(t, func(t *testing.T, start func(string, ...string) *process) {
+		upstream, _ := countingUpstream(t)
+		collector := httptest.NewServer(http.NotFoundHandler())
+		defer collector.Close()
+		p := start(writeFile(t, routes(upstream, "POST /charge")), "--trace-endpoint", collector.URL, "--trace-ratio", "1")
+		sendCharge(t, p.gateway, "acme", "k", "{}").want(t, "first request", 201, "false")
+		p.signal(t, syscall.SIGTERM)
+		code := p.exit(t)
+		p.waitLine(t, "404")
+		if code != exitDone || !strings.Contains(p.lines[len(p.lines)-1], "msg=stopped") {
+			t.Errorf("exit code %d:\n%s", code, strings.Join(p.lines, "\n"))
+		}
+	})
+}
+
+// sendUnfinished sends a protected request, and returns when the upstream has received it.
+func sendUnfinished(t *testing.T, gateway string, u *upstream) {
+	t.Helper()
+	r, err := http.NewRequestWithContext(t.Context(), http.MethodPost, gateway+"/charge", strings.NewReader("{}"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	r.Header.Set("Idempotency-Key", "k")
+	r.Header.Set("X-Account", "acme")
+	ended := make(chan struct{})
+	go func() {
+		defer close(ended)
+		if response, err := http.DefaultClient.Do(r); err == nil {
+			response.Body.Close()
+		}
+	}()
+	select {
+	case <-u.arrived:
+	case <-ended:
+		t.Fatal("the request did not reach the upstream")
+	}
+}
+
+// TestDrainTimeout checks that an operation longer than drain_timeout is cut off, and that the exit code says so.
+func TestDrainTimeout(t *testing.T) {
+	t.Parallel()
+	withBothServers(t, func(t *testing.T, start func(string, ...string) *process) {
+		u := newUpstream(t)
+		defer close(u.release)
+		p := start(writeFile(t, routes(u.URL, "POST /charge")), "--drain-timeout", "200ms")
+		sendUnfinished(t, p.gateway, u)
+		p.signal(t, syscall.SIGTERM)
+		if code := p.exit(t); code != exitFailed {
+			t.Errorf("exit code %d", code)
+		}
+		p.waitLine(t, "requests to the gateway were cut off")
+	})
+}
+
+// startDev starts onced dev with its data in temp, and waits until it has printed its addresses.
+func startDev(t *testing.T, temp, upstream string) *process {
+	t.Helper()
+	p := launchProcess(t, []string{"TMPDIR=" + temp, "GOGC=", "GOMEMLIMIT="}, "dev", "--upstream", upstream, "--protect", "POST /charge")
+	address := regexp.MustCompile(`http://[\d.:]+`)
+	p.gateway, p.api = address.FindString(p.waitLine(t, "Send requests to ")), address.FindString(p.waitLine(t, "The console at "))
+	return p
+}
+
+// TestDevHangup checks how onced dev differs on purpose: SIGHUP stops it, a request that is cut off is not a failure, and
+// it does not log for an operator. It is not parallel, because other tests need port 8080.
+func TestDevHangup(t *testing.T) {
+	u, temp := newUpstream(t), t.TempDir()
+	defer close(u.release)
+	p := startDev(t, temp, u.URL)
+	sendUnfinished(t, p.gateway, u)
+	p.signal(t, syscall.SIGHUP)
+	code := p.exit(t)
+	if output := strings.Join(p.lines, "\n"); code != exitDone || strings.Contains(output, "level=INFO") {
+		t.Errorf("exit code %d:\n%s", code, output)
+	}
+	if left, _ := os.ReadDir(temp); len(left) > 0 {
+		t.Errorf("left behind: %v", left)
+	}
+}
+
+// TestHeapBallast reads the size of the heap from the metrics of each kind of server.
+func TestHeapBallast(t *testing.T) {
+	upstream, _ := countingUpstream(t)
+	defaults := []string{"GOGC=", "GOMEMLIMIT="}
+	node := launchNode(t, defaults)
+	gateway := startProcess(t, defaults, "gateway", "--nodes", node.api, "--http-addr", "127.0.0.1:0", "--config", writeFile(t, routes(upstream, "POST /charge")))
+	for name, p := range map[string]*process{"serve": node, "gateway": gateway, "dev": startDev(t, t.TempDir(), upstream)} {
+		_, metrics := request(t, "GET", p.api+"/metrics", "", "")
+		_, rest, _ := strings.Cut(metrics, "\ngo_memstats_heap_alloc_bytes ")
+		value, _, _ := strings.Cut(rest, "\n")
+		if size, err := strconv.ParseFloat(value, 64); err != nil || size < 64<<20 {
+			t.Errorf("%s: the heap has %s bytes", name, value)
+		}
+	}
+}
+
+// TestReloadDoesNotWaitForCluster checks that a gateway reloads its routes before it tries its new token on the nodes,
+// which may not respond.
+func TestReloadDoesNotWaitForCluster(t *testing.T) {
+	t.Parallel()
+	upstream, _ := countingUpstream(t)
+	g := startGateway(t, startNode(t, nil).api, writeFile(t, routes(upstream, "POST /charge")), "--token-file", writeFile(t, "token"))
+	g.waitLine(t, "connected to the cluster")
+	g.signal(t, syscall.SIGHUP)
+	g.waitCount(t, "connected to the cluster", 2)
+	g.signal(t, syscall.SIGTERM)
+	g.exit(t)
+	if log := strings.Join(g.lines, "\n"); !regexp.MustCompile(`(?s)reloaded the token.*reloaded the routes.*connected to the cluster`).MatchString(log) {
+		t.Errorf("the log is\n%s", log)
+	}
+}
