@@ -19,6 +19,7 @@ import (
 	"time"
 
 	"github.com/onced/onced/lab/chaos/check"
+	"github.com/onced/onced/lab/faults"
 )
 
 // bugPatches are patches that add known bugs to onced. The lines before the diff describe the bug,
@@ -78,29 +79,33 @@ func bugNamed(name string) (bug, error) {
 
 var patchedFile = regexp.MustCompile(`(?m)^\+\+\+ b/(\S+)`)
 
-// apply writes patched copies of the source files to dir. It returns an overlay for faults.Build,
-// which maps each original file to its copy. It does not change the source tree at root.
-func (b bug) apply(root, dir string) (overlay map[string]string, err error) {
+// apply writes patched copies of the source files to dir. It returns an overlay, which maps each
+// original file to its copy. It does not change the source tree at root.
+func (b bug) apply(root, dir string) (overlay faults.Overlay, err error) {
 	if root, err = filepath.Abs(root); err != nil {
-		return nil, err
+		return overlay, err
 	}
-	overlay = map[string]string{}
+	overlay = faults.Overlay{Replace: map[string]string{}, Add: map[string]string{}}
 	for _, match := range patchedFile.FindAllSubmatch(b.patch, -1) {
 		name := string(match[1])
 		original, patched := filepath.Join(root, name), filepath.Join(dir, b.name, name)
 		content, err := os.ReadFile(original)
+		if errors.Is(err, fs.ErrNotExist) { // Git refuses the patch unless it adds the file.
+			overlay.Add[original] = patched
+			continue
+		}
 		if err == nil {
 			err = errors.Join(os.MkdirAll(filepath.Dir(patched), 0o700), os.WriteFile(patched, content, 0o600))
 		}
-		if err != nil && !errors.Is(err, fs.ErrNotExist) { // a patch can add files
-			return nil, err
+		if err != nil {
+			return overlay, err
 		}
-		overlay[original] = patched
+		overlay.Replace[original] = patched
 	}
 	git := exec.Command("git", "apply", "-C1", "-")
 	git.Dir, git.Stdin = filepath.Join(dir, b.name), bytes.NewReader(b.patch)
 	if out, err := git.CombinedOutput(); err != nil {
-		return nil, fmt.Errorf("lab/chaos/bugs/%s.patch no longer applies; update it: %w\n%s", b.name, err, out)
+		return overlay, fmt.Errorf("lab/chaos/bugs/%s.patch no longer applies; update it: %w\n%s", b.name, err, out)
 	}
 	return overlay, nil
 }

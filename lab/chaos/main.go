@@ -132,7 +132,7 @@ func newCluster(ctx context.Context, o options, dir string) (*cluster.Cluster, e
 		fmt.Println("building the image and starting its containers")
 		return cluster.NewContainers(settings)
 	}
-	var overlay map[string]string
+	var overlay faults.Overlay
 	if o.Bug != "" {
 		b, err := bugNamed(o.Bug)
 		if err != nil {
@@ -142,7 +142,7 @@ func newCluster(ctx context.Context, o options, dir string) (*cluster.Cluster, e
 			return nil, err
 		}
 	}
-	if err := faults.Build(ctx, overlay, "-o", settings.Binary, faults.Command); err != nil {
+	if err := overlay.Build(ctx, "-o", settings.Binary, faults.Command); err != nil {
 		return nil, err
 	}
 	return cluster.New(settings)

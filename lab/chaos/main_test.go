@@ -13,7 +13,6 @@ import (
 	"github.com/onced/onced/lab/chaos/check"
 	"github.com/onced/onced/lab/chaos/history"
 	"github.com/onced/onced/lab/chaos/nemesis"
-	"github.com/onced/onced/lab/faults"
 	"github.com/onced/onced/lab/testenv"
 )
 
@@ -35,11 +34,11 @@ func TestBugs(t *testing.T) {
 				t.Fatal(err)
 			}
 			packages := map[string]bool{}
-			for file := range overlay {
+			for file := range overlay.Replace {
 				packages[filepath.Dir(file)] = true
 			}
 			for dir := range packages {
-				if err := faults.Build(t.Context(), overlay, dir); err != nil {
+				if err := overlay.Build(t.Context(), dir); err != nil {
 					t.Error(err)
 				}
 			}
