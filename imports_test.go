@@ -1,0 +1,69 @@
+package onced_test
+
+import (
+	"os/exec"
+	"slices"
+	"strings"
+	"testing"
+)
+
+// layers lists the directories of the module from the bottom to the top. A package can import those of its own layer
+// and of the layers below. A directory includes its subdirectories.
+var layers = [][]string{
+	{"."},
+	{"internal"},
+	{"fingerprint", "fsm", "metrics", "protect", "tracing"},
+	{"store"},
+	{"cluster"},
+	{"backup", "client", "console", "gateway", "httpapi", "redisapi"},
+	{"cmd"},
+	{"clients", "e2e", "examples", "lab", "scripts"},
+}
+
+// upwardImports are the exceptions, with their reasons.
+var upwardImports = map[string]string{
+	"internal/wire imports protect":             "the JSON of a record contains protect.MayRunUntil",
+	"cmd/onced imports lab/load":                "onced bench is the load generator of the tests",
+	"cmd/onced/internal/demo imports lab/load":  "the demo runs its clients as the load generator does",
+	"cmd/onced/internal/demo imports lab/nodes": "the demo starts its nodes as the tests do",
+}
+
+// TestImportsPointDownward checks the imports of all packages, except those of their tests.
+func TestImportsPointDownward(t *testing.T) {
+	const module = "github.com/onced/onced"
+	out, err := exec.CommandContext(t.Context(), "go", "list", "-f", `{{.ImportPath}} {{join .Imports " "}}`, "./...").Output()
+	if err != nil {
+		t.Fatal(err)
+	}
+	layerOf := func(dir string) int {
+		top, _, _ := strings.Cut(dir, "/")
+		return slices.IndexFunc(layers, func(layer []string) bool { return slices.Contains(layer, top) })
+	}
+	found := map[string]bool{}
+	for line := range strings.Lines(string(out)) {
+		var dirs []string // the package, then its imports
+		for _, path := range strings.Fields(line) {
+			if path == module {
+				dirs = append(dirs, ".")
+			} else if dir, ok := strings.CutPrefix(path, module+"/"); ok {
+				dirs = append(dirs, dir)
+			}
+		}
+		if layerOf(dirs[0]) < 0 {
+			t.Errorf("%s is in no layer; add its directory to layers", dirs[0])
+			continue
+		}
+		for _, imported := range dirs[1:] {
+			edge := dirs[0] + " imports " + imported
+			found[edge] = layerOf(imported) > layerOf(dirs[0])
+			if found[edge] && upwardImports[edge] == "" {
+				t.Errorf("%s, which is in a higher layer", edge)
+			}
+		}
+	}
+	for edge := range upwardImports {
+		if !found[edge] {
+			t.Errorf("the exception %q is no longer needed", edge)
+		}
+	}
+}
