@@ -54,6 +54,7 @@ func (c *devCommand) Run(a *app) error {
 	if err != nil {
 		return refusal{err}
 	}
+	settings.GatewayAddr, settings.Gateway.Addr = listener.Addr().String(), listener.Addr().String()
 	err = server.RunNode(ctx, p, server.Node{
 		Settings:        settings,
 		GatewayListener: listener,
