@@ -1,5 +1,5 @@
 // Package fingerprint determines whether two HTTP requests are the same operation. A fingerprint covers the
-// method, the path, the query, and the body (spec §6.2), and is equal for two requests with the same
+// method, the path, the query, and the body (docs/routes.md), and is equal for two requests with the same
 // meaning.
 //
 // When in doubt, it treats requests as different: a body that is not clearly valid JSON or multipart is

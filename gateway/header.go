@@ -16,7 +16,7 @@ import (
 	"github.com/onced/onced/protect"
 )
 
-// The headers that the gateway sends to the upstream (spec §6.4).
+// The headers that the gateway sends to the upstream (docs/gateway-http.md#requests-to-your-service).
 const (
 	attemptHeader = "Onced-Attempt"
 	tokenHeader   = "Onced-Token"

@@ -21,9 +21,9 @@ import (
 // originalStatusHeader is the header in which the response to a lookup reports the operation's original status.
 const originalStatusHeader = "Onced-Original-Status"
 
-// lookUp queries the upstream about an operation whose outcome is unknown, on behalf of a duplicate (spec §6.5). rec
-// is the operation's record, and refusal is the client's error if the lookup does not settle the outcome. Like a
-// reserve, lookUp returns a replay, a reservation, or an error.
+// lookUp queries the upstream about an operation whose outcome is unknown, on behalf of a duplicate
+// (docs/lookups.md). rec is the operation's record, and refusal is the client's error if the lookup does not settle the
+// outcome. Like a reserve, lookUp returns a replay, a reservation, or an error.
 func (o *operation) lookUp(rec onced.Record, refusal error) (onced.ReserveResult, error) {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(o.req.Context()), 2*o.g.RequestTimeout+o.wait+o.lookupTimeout())
 	defer cancel()

@@ -19,7 +19,7 @@ import (
 	"github.com/onced/onced/protect"
 )
 
-// TestStatusOutcomes verifies what each status means for the key (spec §6.5).
+// TestStatusOutcomes verifies what each status means for the key (docs/gateway.md#outcomes).
 func TestStatusOutcomes(t *testing.T) {
 	lists := Route{Store: []string{"2xx", "422"}, Release: []string{"404"}}
 	for _, tc := range []struct {
@@ -317,7 +317,7 @@ func TestSameOutcomesAsMiddleware(t *testing.T) {
 	}
 }
 
-// TestReportedOutcome verifies that Onced-Outcome overrides the status (spec §6.4).
+// TestReportedOutcome verifies that Onced-Outcome overrides the status (docs/gateway.md#outcomes).
 func TestReportedOutcome(t *testing.T) {
 	const executed, not, unknown = "Onced-Outcome: executed\r\n", "Onced-Outcome: not-executed\r\n", "Onced-Outcome: unknown\r\n"
 	for _, tc := range []struct {

@@ -20,7 +20,7 @@ const (
 )
 
 // OutcomeHeader is the response header in which a service reports how the attempt ended: "executed",
-// "not-executed", or "unknown". It overrides the status (spec §6.4).
+// "not-executed", or "unknown". It overrides the status (docs/gateway.md#outcomes).
 const OutcomeHeader = "Onced-Outcome"
 
 // ReportedOutcome returns the outcome that a service reports in OutcomeHeader, and whether it reports
@@ -73,7 +73,7 @@ var Rejections = []int{
 //
 // Only two kinds of statuses mean NotExecuted: Rejections, and redirects that ask the client to repeat
 // the request at another URL. 408 and 5xx mean Unknown, because a proxy can send them while the service
-// behind it is still working (spec §6.5).
+// behind it is still working (docs/gateway.md#outcomes).
 func StatusOutcome(status int) Outcome {
 	switch {
 	case IsRedirect(status), slices.Contains(Rejections, status):

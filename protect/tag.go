@@ -19,7 +19,8 @@ const (
 	tagLength = 22 // 132 bits
 )
 
-// Tag returns the tag of a corrected fingerprint, for ReserveRequest.OwnerSuffix (spec §3.6).
+// Tag returns the tag of a corrected fingerprint, for ReserveRequest.OwnerSuffix
+// (docs/internals/fingerprints.md#tags).
 func Tag(fingerprint string) string {
 	digest := strings.TrimPrefix(fingerprint, "f1:")
 	return tagMark + digest[:min(len(digest), tagLength)]

@@ -1,5 +1,5 @@
 // Package vectors_test runs the test vectors against the Go packages, which are the reference for the clients in
-// other languages. ../README.md describes the files.
+// other languages. docs/internals/vectors.md describes the files.
 package vectors_test
 
 import (

@@ -1,3 +1,3 @@
-// Package frameworks tests the middleware of all three languages under real frameworks. README.md describes the
-// services that the tests start.
+// Package frameworks tests the middleware of all three languages under real frameworks.
+// docs/internals/frameworks.md describes the services that the tests start.
 package frameworks

@@ -1,4 +1,4 @@
-// Package contract defines the contracts of the gateway's routes (spec §6.11).
+// Package contract defines the contracts of the gateway's routes (docs/contracts.md).
 //
 // A contract defines what the clients of a route can rely on: which responses are stored and for how long,
 // which keys are accepted, the format of errors, and the headers of replays. [Contract] has a field for
@@ -40,7 +40,7 @@ type Contract struct {
 	MinRetention   time.Duration // 0 means any
 	AlwaysStored   []string      // statuses whose responses every route stores
 	NeverStored    []string      // statuses whose responses no route stores
-	QuotedKeys     bool          // a key_pattern that begins with a quote accepts only quoted keys (spec §6.11)
+	QuotedKeys     bool          // a key_pattern that begins with a quote accepts only quoted keys (docs/contracts.md)
 	Scope          string        // the only choice for the scope option; "" means any
 	JSONByValue    bool          // see fingerprint.Options
 	EchoesKey      bool          // responses contain the request's key

@@ -16,7 +16,7 @@ import (
 	"github.com/onced/onced/gateway/upstream"
 )
 
-// Account determines the tenant of a request (spec §6.1).
+// Account determines the tenant of a request (docs/gateway.md#accounts).
 type Account struct {
 	Header string         // the canonical name of the header that identifies the account; "" means tenant: single
 	key    []byte         // if not nil, the tenant is a hash of the header's value with this key

@@ -8,7 +8,7 @@ import (
 )
 
 // Config is the gateway block of the configuration file, as written. The file is decoded strictly, so that an
-// unknown option is an error. See docs/gateway.md for the options.
+// unknown option is an error. See docs/routes.md for the options.
 type Config struct {
 	Addr     string  `yaml:"addr"`     // host:port; the command listens there
 	Upstream string  `yaml:"upstream"` // http://host:port, https://host:port, or h2c://host:port

@@ -281,30 +281,34 @@ func TestKeyPattern(t *testing.T) {
 	}
 }
 
-// TestOptionsAreDocumented compares the options and their defaults with the tables in docs/gateway.md.
+// TestOptionsAreDocumented compares the options and their defaults with the tables in docs/routes.md.
 func TestOptionsAreDocumented(t *testing.T) {
-	raw, err := os.ReadFile("../../docs/gateway.md")
+	raw, err := os.ReadFile("../../docs/routes.md")
 	if err != nil {
 		t.Fatal(err)
 	}
-	_, section, _ := strings.Cut(string(raw), "\n## Options\n")
-	section, _, _ = strings.Cut(section, "\n## ")
-	documented := map[string]string{}
-	for _, row := range regexp.MustCompile("(?m)^\\| `([a-z0-9_.\\[\\]]+)` \\| (.*?) \\|").FindAllStringSubmatch(section, -1) {
-		if _, twice := documented[row[1]]; twice {
-			t.Errorf("docs/gateway.md lists %s twice", row[1])
+	prefixes := map[string]string{"Option in `routes`": "routes[].", "Option in `blobs`": "blobs."} // by a table's header
+	documented, prefix := map[string]string{}, ""
+	for _, row := range regexp.MustCompile(`(?m)^\| (.*?) \| (.*?) \|`).FindAllStringSubmatch(string(raw), -1) {
+		if row[2] == "Default" {
+			prefix = prefixes[row[1]]
+			continue
 		}
-		documented[row[1]] = strings.Trim(row[2], "`")
+		name := prefix + strings.Trim(row[1], "`")
+		if _, twice := documented[name]; twice {
+			t.Errorf("docs/routes.md lists %s twice", name)
+		}
+		documented[name] = strings.Trim(row[2], "`")
 	}
 	options := optionsOf(reflect.TypeFor[Config](), "")
 	for _, name := range options {
 		if _, ok := documented[name]; !ok {
-			t.Errorf("docs/gateway.md does not list %s", name)
+			t.Errorf("docs/routes.md does not list %s", name)
 		}
 	}
 	for name := range documented {
 		if !slices.Contains(options, name) {
-			t.Errorf("docs/gateway.md lists %s, which does not exist", name)
+			t.Errorf("docs/routes.md lists %s, which does not exist", name)
 		}
 	}
 	testDefaults(t, documented)
@@ -355,7 +359,7 @@ func testDefaults(t *testing.T, documented map[string]string) {
 		case "key_pattern", "probe", "fingerprint", "keep_headers", "reuse_connections", "retention_by_status": // empty by default
 		default:
 			if v.Field(i).IsZero() {
-				t.Errorf("docs/gateway.md has no default for %s", name)
+				t.Errorf("docs/routes.md has no default for %s", name)
 			}
 		}
 	}
@@ -369,7 +373,7 @@ func testDefaults(t *testing.T, documented map[string]string) {
 		settings[i] = s
 	}
 	if !reflect.DeepEqual(settings[0], settings[1]) {
-		t.Errorf("the defaults in docs/gateway.md differ from those that apply:\n%+v %+v\n%+v %+v", settings[1], settings[1].Policies[0], settings[0], settings[0].Policies[0])
+		t.Errorf("the defaults in docs/routes.md differ from those that apply:\n%+v %+v\n%+v %+v", settings[1], settings[1].Policies[0], settings[0], settings[0].Policies[0])
 	}
 	if longest := short.LongestTimeout(); longest != 30*time.Second {
 		t.Errorf("the longest timeout is %v, want 30s", longest)

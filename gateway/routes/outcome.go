@@ -67,7 +67,7 @@ func (p *Policy) checkRelease() error {
 }
 
 // Outcome returns what a response says about the operation, and whether the response is stored if it was
-// executed. The outcome that the upstream reports overrides the status (spec §6.4).
+// executed. The outcome that the upstream reports overrides the status (docs/gateway.md#outcomes).
 func (p *Policy) Outcome(status int, h http.Header) (outcome protect.Outcome, store bool) {
 	outcome, reported := protect.ReportedOutcome(h)
 	if !reported || status < 200 || status > 599 {
@@ -76,7 +76,7 @@ func (p *Policy) Outcome(status int, h http.Header) (outcome protect.Outcome, st
 	return outcome, outcome == protect.Executed && !p.neverStored.has(status)
 }
 
-// statusOutcome is Outcome for a response that reports none (spec §6.5). In the store and release options, a
+// statusOutcome is Outcome for a response that reports none (docs/gateway.md). In the store and release options, a
 // code takes precedence over a class.
 func (p *Policy) statusOutcome(status int) (outcome protect.Outcome, store bool) {
 	switch {

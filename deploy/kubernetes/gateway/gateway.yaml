@@ -1,4 +1,4 @@
-# Settings of the gateway. See docs/gateway.md.
+# Settings of the gateway. See docs/routes.md.
 nodes: http://onced-0.onced.onced.svc:8480,http://onced-1.onced.onced.svc:8480,http://onced-2.onced.onced.svc:8480
 token_file: /etc/onced-secrets/gateway-token
 gateway_secret_file: /etc/onced-secrets/gateway-secret

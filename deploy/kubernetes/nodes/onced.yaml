@@ -1,4 +1,4 @@
-# Settings of all nodes. See docs/spec.md#82-settings.
+# Settings of all nodes. See docs/settings.md.
 
 # Set this after the first start to the ID that `onced status` shows. Without it, nodes that find
 # their volumes empty create a new cluster, and retries of completed requests run again.

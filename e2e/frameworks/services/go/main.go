@@ -1,4 +1,4 @@
-// This command is the service for net/http in the tests of the frameworks. See README.md in their directory.
+// This command is the service for net/http in the tests of the frameworks. See docs/internals/frameworks.md.
 package main
 
 import (

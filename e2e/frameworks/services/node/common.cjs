@@ -1,4 +1,4 @@
-// What the services for Node.js share. e2e/frameworks/README.md describes their routes.
+// What the services for Node.js share. docs/internals/frameworks.md describes their routes.
 'use strict'
 
 const { randomBytes } = require('node:crypto')

@@ -1,4 +1,4 @@
-"""What the Python services have in common. ../../README.md describes their routes."""
+"""What the Python services have in common. docs/internals/frameworks.md describes their routes."""
 
 from __future__ import annotations
 
