@@ -41,14 +41,14 @@ func TestCitations(t *testing.T) {
 			sections[strings.TrimSuffix(number, ".")] = true
 		}
 	}
-	cited := 0
+	cited, extensions := 0, []string{".cjs", ".go", ".md", ".proto", ".py", ".txt", ".yaml"}
 	err := filepath.WalkDir(".", func(path string, entry fs.DirEntry, err error) error {
 		switch {
 		case err != nil:
 			return err
 		case entry.IsDir() && (entry.Name() == "node_modules" || path != "." && entry.Name()[0] == '.'):
 			return filepath.SkipDir
-		case entry.IsDir() || !slices.Contains([]string{".cjs", ".go", ".md", ".proto", ".py", ".txt", ".yaml"}, filepath.Ext(path)):
+		case entry.IsDir() || !slices.Contains(extensions, filepath.Ext(path)):
 			return nil
 		}
 		content, err := os.ReadFile(path)
