@@ -71,7 +71,7 @@ func (s *ClusterStatus) checkCluster(majority bool) {
 			}
 		}
 		s.addProblem("protected requests are refused, because %s cannot reach %s: start them again, or check the network; "+
-			"if their disks are lost, see docs/operations.md#recover-from-a-lost-majority", s.NodeID, strings.Join(down, " and "))
+			"if their disks are lost, see docs/backup.md#recover-from-a-lost-majority", s.NodeID, strings.Join(down, " and "))
 	case s.Leader == "":
 		s.addProblem("there is no leader: if this lasts longer than a few seconds, check that the nodes can reach each other's cluster ports")
 	}

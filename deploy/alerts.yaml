@@ -1,4 +1,4 @@
-# Alerts for an onced cluster. docs/operations.md#alerts says what to do about each.
+# Alerts for an onced cluster. docs/alerts.md says what to do about each.
 # The scrape jobs must be named "onced" for the nodes and "onced-gateway" for the gateways.
 # If there are several clusters, give the targets of each one a different "namespace" label.
 groups:

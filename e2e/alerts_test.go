@@ -46,12 +46,6 @@ func readAlerts(t *testing.T) (rules []alertRule) {
 	return rules
 }
 
-// monitoringDocs returns the operations guide from its section about monitoring.
-func monitoringDocs(t *testing.T) string {
-	_, docs, _ := strings.Cut(string(contentOf(t, "../docs/operations.md")), "\n## Monitoring\n")
-	return docs
-}
-
 func TestAlertsFire(t *testing.T) {
 	testenv.Programs(t, "promtool")
 	t.Parallel()
@@ -84,17 +78,19 @@ func TestAlertsAreComplete(t *testing.T) {
 			}
 		}
 	}
-	docs := monitoringDocs(t)
+	docs := string(contentOf(t, "../docs/alerts.md"))
 	for _, name := range regexp.MustCompile(`\bOnced[A-Z]\w+`).FindAllString(docs, -1) {
 		mentioned[name] = true
 	}
 	for _, r := range readAlerts(t) {
 		delete(mentioned, r.Alert)
+		_, section, _ := strings.Cut(strings.ToLower(docs), "\n## "+r.Labels.Severity+"\n")
+		section, _, _ = strings.Cut(section, "\n## ")
 		for what, ok := range map[string]bool{
-			"summary":                                 r.Annotations.Summary != "",
-			"case that fires it":                      fires[r.Alert],
-			"case that does not fire it":              silent[r.Alert],
-			"paragraph that begins with its severity": regexp.MustCompile(`#### ` + r.Alert + `\n\n(?i)` + r.Labels.Severity + `\. \S`).MatchString(docs),
+			"summary":                      r.Annotations.Summary != "",
+			"case that fires it":           fires[r.Alert],
+			"case that does not fire it":   silent[r.Alert],
+			"paragraph under its severity": regexp.MustCompile(`(?i)\n### ` + r.Alert + `\n\n[^#\n]`).MatchString(section),
 		} {
 			if !ok {
 				t.Errorf("%s has no %s", r.Alert, what)

@@ -123,7 +123,7 @@ type prometheus struct {
 
 // startPrometheus starts Prometheus with the configuration in the documentation, but with shorter intervals.
 func startPrometheus(c *cluster, gateway *nodes.Node) *prometheus {
-	_, config, _ := strings.Cut(monitoringDocs(c.t), "```yaml\n")
+	_, config, _ := strings.Cut(string(contentOf(c.t, "../docs/monitoring.md")), "```yaml\n")
 	config, _, _ = strings.Cut(config, "```")
 	config = strings.NewReplacer("10.0.0.1:8480", c.Nodes[0].API, "10.0.0.2:8480", c.Nodes[1].API, "10.0.0.3:8480", c.Nodes[2].API,
 		"10.0.1.1:8482", gateway.API, "15s", "1s").Replace(config) + "global: {evaluation_interval: 1s}\n"

@@ -2,10 +2,12 @@ package main
 
 import (
 	"io/fs"
+	"maps"
 	"os"
 	"path/filepath"
 	"reflect"
 	"regexp"
+	"slices"
 	"strings"
 	"testing"
 
@@ -45,9 +47,36 @@ func filesWith(t *testing.T, suffix string) map[string]string {
 	return files
 }
 
-// TestSettingsAreDocumented looks for the name of every setting in the specification.
+// pagesWith returns the text of all Markdown files that contain mark, in the order of their paths.
+func pagesWith(t *testing.T, mark string) string {
+	t.Helper()
+	var text strings.Builder
+	pages := filesWith(t, ".md")
+	for _, path := range slices.Sorted(maps.Keys(pages)) {
+		if strings.Contains(pages[path], mark) {
+			text.WriteString(pages[path])
+		}
+	}
+	if text.Len() == 0 {
+		t.Fatalf("no page contains %q", mark)
+	}
+	return text.String()
+}
+
+// TestIndex checks that docs/README.md links to every page below docs.
+func TestIndex(t *testing.T) {
+	index := readFile(t, root+"/docs/README.md")
+	for path := range filesWith(t, ".md") {
+		page, inDocs := strings.CutPrefix(path, root+"/docs/")
+		if inDocs && page != "README.md" && !strings.Contains(index, "]("+page+")") {
+			t.Errorf("docs/README.md does not link to %s", page)
+		}
+	}
+}
+
+// TestSettingsAreDocumented looks for the name of every setting on the pages that have a table of flags.
 func TestSettingsAreDocumented(t *testing.T) {
-	docs := readFile(t, root+"/docs/spec.md")
+	docs := pagesWith(t, "\n| Flag of `onced ")
 	for _, settings := range []reflect.Type{reflect.TypeFor[config.Serve](), reflect.TypeFor[config.Gateway]()} {
 		for _, field := range reflect.VisibleFields(settings) {
 			flag, key := field.Tag.Get("name"), field.Tag.Get("yaml")

@@ -131,8 +131,8 @@ func runExamples(t *testing.T, page string) {
 		case "output":
 			remaining := output
 			for line := range strings.Lines(text) {
-				for part := range strings.SplitSeq(strings.TrimSpace(line), "...") {
-					_, after, ok := strings.Cut(remaining, part)
+				for part := range strings.SplitSeq(line, "...") {
+					_, after, ok := strings.Cut(remaining, strings.TrimSpace(part))
 					if !ok {
 						t.Fatalf("the output does not contain %q after the text before it:\n%s", part, output)
 					}

@@ -11,17 +11,20 @@ import (
 	"strings"
 	"syscall"
 	"testing"
+	"time"
 
 	"github.com/onced/onced/lab/testenv"
 )
 
-// TestOperationsGuide follows docs/operations.md from the setup of a cluster to its recovery. It takes all commands and
-// settings from that page, and fails if the page has a command that it did not run.
+// TestOperationsGuide follows the manual from the setup of a cluster to its recovery. It takes all commands and settings
+// from the pages with the comment <!-- guide -->, and fails if they have a command that it did not run.
 func TestOperationsGuide(t *testing.T) {
 	t.Parallel()
 	g := newGuide(t)
 	g.setUp()
 	g.inspect()
+	g.settleKeys()
+	g.settleRedisKey()
 	g.upgrade()
 	g.changeMembers()
 	g.restore()
@@ -37,6 +40,7 @@ func (g *guide) setUp() {
 	g.write(1, "/etc/onced/tokens", operator+gateway)
 	g.write(1, "/etc/onced/gateway-token", gatewayToken)
 	g.exports = g.command("export ONCED_NODES") + "\n" + strings.Replace(g.command("export ONCED_TOKEN"), "onced_whn5…", token, 1)
+	g.token = token
 	g.startAll()
 	g.clusterID = hexID.FindString(g.run(1, "onced status", "healthy"))
 
@@ -49,13 +53,49 @@ func (g *guide) setUp() {
 
 func (g *guide) inspect() {
 	g.run(1, "onced doctor", "0 errors", "doctor", "doctor || [ $? = 3 ]") // It warns that cluster_id is not set yet.
-	g.run(1, "onced serve --help", "--replace")
 	g.run(1, "onced status --ready", "ready")
 	g.run(1, "curl http://NODE", `"ready"`, "NODE", "10.0.0.1")
 	g.run(1, "curl http://GATEWAY", `"ready"`, "GATEWAY", "10.0.0.1")
 	digest := strings.TrimSpace(g.run(1, "printf", ""))
 	g.run(1, "onced keys list --all-tenants --digest", "order-42", "DIGEST", digest)
-	g.run(1, "onced keys get", "completed", "get", "get --tenant acme order-42")
+	g.run(1, "onced keys get --tenant acme", "completed")
+}
+
+// settleKeys uses each way to settle a key for one of four unknown outcomes.
+func (g *guide) settleKeys() {
+	const list, single = "onced keys list --state unknown --all-tenants", "onced keys resolve --tenant acme order-42 --if-token 17 --outcome "
+	o := &operator{node: g.nodes[1], token: g.token}
+	o.leaveUnknown(g.t, "acme", "", "POST /charge", 3)
+	o.leaveUnknown(g.t, "globex", "", "POST /refund", 1)
+	g.run(1, list, "4 records")
+	settle := func(key, outcome, want string) {
+		record := g.run(1, "onced keys get --tenant acme", "unknown", "order-42", key)
+		g.run(1, single+outcome, want, "order-42", key, "17", fencingToken.FindStringSubmatch(record)[1])
+	}
+	settle("order-0", "completed", "completed")
+	settle("order-1", "released", "the key is free")
+	g.run(1, "onced keys resolve --all-tenants --route", "1 settled", "10m", "1ms --yes")
+	g.run(1, list+" --all --output json", "")
+	g.run(1, "onced keys resolve --from", "1 settled", "keys.json", "keys.json --yes")
+	g.run(1, "onced keys get --tenant acme", "ch_1", "order-42", "order-0")
+}
+
+// settleRedisKey starts an operation at the Redis port, and settles it after its lease has expired.
+func (g *guide) settleRedisKey() {
+	send := func(command, want string) {
+		script := `exec 3<>/dev/tcp/10.0.0.1/6380; printf '%s\r\n' "AUTH acme $ONCED_TOKEN" "` + command + `" QUIT >&3; cat <&3`
+		if out, err := g.shell(1, script); err != nil || !strings.Contains(out, want) {
+			g.t.Fatalf("%s: got the error %v, want %q in the reply:\n%s", command, err, want, out)
+		}
+	}
+	send("SET idem:order-42 running NX EX 3600", "+OK\r\n+OK\r\n+OK")
+	for end := time.Now().Add(timeout); !strings.Contains(g.run(1, "onced keys list --state unknown", ""), "onced:redis:0"); time.Sleep(50 * time.Millisecond) {
+		if time.Now().After(end) {
+			g.t.Fatal("the outcome of the Redis key does not become unknown")
+		}
+	}
+	g.run(1, "onced keys resolve --tenant acme --scope onced:redis:0", "", "--value", "--yes --value")
+	send("GET idem:order-42", `{"id":"ch_1"}`)
 }
 
 func (g *guide) upgrade() {
@@ -102,16 +142,17 @@ func (g *guide) recover() {
 	g.rebuildFrom(2)
 }
 
-// guide runs the commands of docs/operations.md. Machine i has a loopback address instead of 10.0.0.i, and its own data
+// guide runs the commands of the manual. Machine i has a loopback address instead of 10.0.0.i, and its own data
 // directory and onced.yaml. The machines share all other files.
 type guide struct {
 	t        *testing.T
-	page     string
-	commands []string // on the page, sorted
+	pages    string
+	commands []string // on the pages, sorted
 	used     []string
 	dir      string
 	network  string // the prefix of the machines' addresses
 
+	token     string // of the operator
 	exports   string // runs before each command
 	clusterID string
 	nodes     map[int]*process
@@ -120,18 +161,23 @@ type guide struct {
 
 const serveNode = "onced serve --config /etc/onced/onced.yaml"
 
-var hexID = regexp.MustCompile(`[0-9a-f]{32}`)
+var (
+	hexID        = regexp.MustCompile(`[0-9a-f]{32}`)
+	fencingToken = regexp.MustCompile(`(?m)^token +(\d+)`)
+)
 
 func newGuide(t *testing.T) *guide {
 	testenv.Programs(t, "bash", "curl")
 	g := &guide{
-		t: t, page: readFile(t, root+"/docs/operations.md"), dir: t.TempDir(), nodes: map[int]*process{},
+		t: t, pages: pagesWith(t, "\n<!-- guide -->\n"), dir: t.TempDir(), nodes: map[int]*process{},
 		network: fmt.Sprintf("127.%d.%d.", 1+rand.N(250), rand.N(250)),
 	}
 	for _, block := range g.blocks("sh") {
-		g.commands = append(g.commands, strings.Split(strings.ReplaceAll(strings.TrimSpace(block), "\\\n", ""), "\n")...)
+		for line := range strings.Lines(strings.ReplaceAll(block, "\\\n", "")) {
+			g.commands = append(g.commands, oneLine(line))
+		}
 	}
-	for _, m := range regexp.MustCompile("`((?:onced|curl)\\s[^`]+)`").FindAllStringSubmatch(g.page, -1) {
+	for _, m := range regexp.MustCompile("`((?:onced|curl)\\s[^`]+)`").FindAllStringSubmatch(g.pages, -1) {
 		g.commands = append(g.commands, oneLine(m[1]))
 	}
 	slices.Sort(g.commands)
@@ -140,7 +186,7 @@ func newGuide(t *testing.T) *guide {
 
 // blocks returns the code blocks in a language, without their indentation.
 func (g *guide) blocks(language string) (blocks []string) {
-	for _, m := range regexp.MustCompile("(?s)( *)```"+language+"(\n.*?)```").FindAllStringSubmatch(g.page, -1) {
+	for _, m := range regexp.MustCompile("(?s)( *)```"+language+"(\n.*?)```").FindAllStringSubmatch(g.pages, -1) {
 		blocks = append(blocks, strings.ReplaceAll(m[2], "\n"+m[1], "\n")[1:])
 	}
 	return blocks
@@ -151,7 +197,7 @@ func (g *guide) find(texts []string, prefix string) string {
 	g.t.Helper()
 	i := slices.IndexFunc(texts, func(text string) bool { return strings.HasPrefix(text, prefix) })
 	if i < 0 {
-		g.t.Fatalf("the page does not contain %q", prefix)
+		g.t.Fatalf("the pages do not contain %q", prefix)
 	}
 	g.used = append(g.used, texts[i])
 	return texts[i]
@@ -212,7 +258,7 @@ func (g *guide) start(machine int, prefix string, args ...string) *process {
 // serve writes the settings of a node, and starts it.
 func (g *guide) serve(machine int, prefix string, args ...string) *process {
 	g.t.Helper()
-	settings := g.settings("data_dir:")
+	settings := g.settings("data_dir:") + "redis_addr: 0.0.0.0:6380\nredis_in_flight: {value: running, lease: 1s}\n"
 	if machine == 4 {
 		settings = regexp.MustCompile(`peers:.*\n`).ReplaceAllString(settings, g.settings("node_id: n4"))
 	}

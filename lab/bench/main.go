@@ -1,5 +1,6 @@
 // Command bench compares onced with other stores that services use for idempotency keys: etcd,
-// Redis, and PostgreSQL. Start it with lab/bench/run. README.md describes the method.
+// Redis, and PostgreSQL. Start it with lab/bench/run. docs/internals/benchmark.md describes the
+// method.
 //
 // The systems run one at a time and take turns, so that other load on the machine affects all of
 // them equally.

@@ -92,4 +92,4 @@ spec:
       spec:
         accessModes: [ReadWriteOnce]
         resources:
-          requests: {storage: 20Gi}   # see docs/operations.md#disk-and-memory
+          requests: {storage: 20Gi}   # see docs/cluster.md#size-the-machines
