@@ -11,7 +11,7 @@ import (
 
 // The feature levels of a cluster. The leader writes the cluster's level into each entry as its version.
 const (
-	BaseLevel = 2 // every release supports this level
+	BaseLevel = 2 // every release but the first supports this level; see internal/legacy
 	Version   = 3 // the highest level that this release supports
 )
 

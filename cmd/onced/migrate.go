@@ -3,6 +3,8 @@ package main
 import (
 	"errors"
 	"fmt"
+	"regexp"
+	"strings"
 
 	"github.com/onced/onced/internal/progress"
 	"github.com/onced/onced/store"
@@ -18,6 +20,24 @@ type migrateCommand struct {
 func (*migrateCommand) Help() string {
 	return "The first release is commit 1021528, whose onced version prints \"log format 1\". Stop all nodes, and run this " +
 		"command for each one. It keeps the old files until it has succeeded. After an interruption, run it again."
+}
+
+// line returns the command as it is typed in a shell.
+func (c migrateCommand) line() string {
+	line := "onced migrate --data-dir " + shellQuote(c.DataDir)
+	if c.TokensFile != "" {
+		line += " --tokens-file " + shellQuote(c.TokensFile)
+	}
+	return line
+}
+
+var plainWord = regexp.MustCompile(`^[\w./-]+$`)
+
+func shellQuote(word string) string {
+	if plainWord.MatchString(word) {
+		return word
+	}
+	return "'" + strings.ReplaceAll(word, "'", `'\''`) + "'"
 }
 
 // Run migrates the directory and then the tokens file, because the first release cannot read the new roles.

@@ -7,6 +7,7 @@ import (
 	"net/http"
 	"os"
 	"path/filepath"
+	"regexp"
 	"strings"
 	"testing"
 
@@ -52,10 +53,15 @@ func TestMigrate(t *testing.T) {
 		t.Fatal(err)
 	}
 	serve := []string{"serve", "--data-dir", dir, "--node-id", "n2", "--tokens-file", link, "--http-addr", freeAddr(t), "--cluster-addr", freeAddr(t)}
-	migrate := []string{"migrate", "--data-dir", dir, "--tokens-file", link}
+	page := strings.NewReplacer("/var/lib/onced", dir, "/etc/onced/tokens", link).Replace(readFile(t, "../../docs/migrate.md"))
+	examples := regexp.MustCompile(`(?m)^ *onced (migrate .*)`).FindAllStringSubmatch(page, -1)
+	if len(examples) != 2 {
+		t.Fatalf("the page has the commands %q, want a dry run and a migration", examples)
+	}
+	dryRun, migrate := strings.Fields(examples[0][1]), strings.Fields(examples[1][1])
 
-	expectRun(t, append(migrate, "--dry-run"), exitDone, "ALL TENANTS", "limited to the tenant t0", "must be migrated", "Nothing was changed")
-	expectRun(t, serve, exitRefused, "first release", "onced migrate")
+	expectRun(t, dryRun, exitDone, "ALL TENANTS", "limited to the tenant t0", "must be migrated", "Nothing was changed")
+	expectRun(t, serve, exitRefused, "first release", "for this node: onced migrate --data-dir", "--tokens-file")
 	expectRun(t, migrate, exitDone, "ALL TENANTS", "Migrated "+dir, "Changed the roles")
 	expectRun(t, migrate, exitDone, "stays as it is", "already migrated")
 	if info, err := os.Lstat(file); err != nil || info.Mode() != 0o640 || !strings.HasPrefix(readFile(t, file), "# people\n") {
@@ -73,6 +79,13 @@ func TestMigrate(t *testing.T) {
 		t.Errorf("removing a member that does not exist: %d %s", status, body)
 	}
 	expectRun(t, migrate, exitRefused, "stop the node first")
+}
+
+func TestMigrateLine(t *testing.T) {
+	got := migrateCommand{DataDir: "/var/lib/onced-1", TokensFile: "it's $HOME"}.line()
+	if want := `onced migrate --data-dir /var/lib/onced-1 --tokens-file 'it'\''s $HOME'`; got != want {
+		t.Errorf("got %s, want %s", got, want)
+	}
 }
 
 func TestMigrateMistakes(t *testing.T) {

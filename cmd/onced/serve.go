@@ -1,12 +1,16 @@
 package main
 
 import (
+	"errors"
+	"fmt"
+
 	"github.com/alecthomas/kong"
 	// The container image has no root certificates. This package provides them if the system has none.
 	_ "golang.org/x/crypto/x509roots/fallback"
 
 	"github.com/onced/onced/cmd/onced/internal/config"
 	"github.com/onced/onced/cmd/onced/internal/server"
+	"github.com/onced/onced/store"
 )
 
 type serveCommand struct {
@@ -22,5 +26,9 @@ func (c *serveCommand) Run(a *app, parsed *kong.Context) error {
 		return refusal{err}
 	}
 	log := a.newLogger(settings.LogLevel, settings.LogFormat).With("node", settings.NodeID)
-	return server.RunNode(a.ctx, a.process(log, hangups), server.Node{Settings: settings, Load: load})
+	err = server.RunNode(a.ctx, a.process(log, hangups), server.Node{Settings: settings, Load: load})
+	if errors.Is(err, store.ErrNeedsMigration) {
+		return refusal{fmt.Errorf("%w; for this node: %s", err, migrateCommand{DataDir: settings.DataDir, TokensFile: settings.TokensFile}.line())}
+	}
+	return err
 }

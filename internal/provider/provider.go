@@ -101,7 +101,7 @@ func (p *Provider) serveCharge(w http.ResponseWriter, r *http.Request) {
 	writeCharge(w, http.StatusCreated, id, o)
 }
 
-// serveLookup tells a gateway whether a charge happened (spec §6.5).
+// serveLookup tells a gateway whether a charge happened (docs/lookups.md).
 func (p *Provider) serveLookup(w http.ResponseWriter, r *http.Request) {
 	p.mu.Lock()
 	ids := p.ledger.Charges[r.PathValue("key")]
