@@ -1,0 +1,347 @@
+package server
+
+import (
+	"context"
+	"crypto/tls"
+	"fmt"
+	"log/slog"
+	"net"
+	"net/url"
+	"os"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/onced/onced"
+	"github.com/onced/onced/backup"
+	"github.com/onced/onced/cluster"
+	"github.com/onced/onced/cluster/peer"
+	"github.com/onced/onced/cmd/onced/internal/config"
+	"github.com/onced/onced/console"
+	"github.com/onced/onced/gateway"
+	"github.com/onced/onced/httpapi"
+	"github.com/onced/onced/internal/certificate"
+	"github.com/onced/onced/internal/limits"
+	"github.com/onced/onced/internal/notices"
+	"github.com/onced/onced/internal/tokens"
+	"github.com/onced/onced/tracing"
+)
+
+// node is a member of the cluster. It is a *cluster.Node except in tests.
+type node interface {
+	onced.Keeper
+	onced.Values
+	onced.Markers
+	onced.History
+	onced.Transfer
+	httpapi.Admin
+	Status(context.Context) onced.ClusterStatus
+	ClusterID() string     // returns "" until the node has found its cluster
+	Names() []string       // returns the names and the addresses of the cluster's nodes
+	Ready() error          // returns why the node cannot accept requests, or nil
+	Role() string          // returns leader, follower, or "" if it is unknown or the node is not ready
+	Done() <-chan struct{} // is closed when the node has stopped by itself
+	Err() error            // returns why it has stopped
+	ReloadTLS() error
+	Shutdown(context.Context) error // hands over leadership and closes the node
+}
+
+// Node describes the node that RunNode runs.
+type Node struct {
+	Settings config.Serve
+	Load     func() (config.Serve, error) // reads the settings again at SIGHUP
+
+	// The other fields are optional.
+	GatewayListener net.Listener            // is used instead of Settings.GatewayAddr; RunNode closes it
+	Observe         func(gateway.Event)     // receives the results of the gateway's requests
+	Ready           func(consoleURL string) // is called when the node is first ready
+}
+
+// RunNode runs a node until the context ends or something fails.
+func RunNode(ctx context.Context, p Process, n Node) error {
+	return newNodeServer(p, n).run(ctx)
+}
+
+// nodeServer is the backend of a node with its API, gateway, and Redis port.
+type nodeServer struct {
+	*lifeCycle
+	settings config.Serve
+	load     func() (config.Serve, error)
+	observe  func(gateway.Event)
+	onReady  func(consoleURL string)
+	openNode func(context.Context, *nodeServer) (node, error)
+
+	credentials *httpapi.TokenAuth // nil if the API does not require tokens
+	certificate *certificate.Pair  // of the API; nil for plain HTTP
+	notices     *notices.Log
+	clusterTLS  *peer.TLS // nil unless the cluster port uses certificate files
+	node        node
+	limited     onced.Keeper      // the node with the limits of the tenants, which the API and the gateway share
+	backups     *backup.Scheduler // nil unless backups are scheduled
+}
+
+func newNodeServer(p Process, n Node) *nodeServer {
+	s := &nodeServer{settings: n.Settings, load: n.Load, observe: n.Observe, onReady: n.Ready, openNode: openNode}
+	s.lifeCycle = newLifeCycle(p, s)
+	s.gatewayServer.listener = n.GatewayListener
+	return s
+}
+
+func (s *nodeServer) plan() plan {
+	p := plan{
+		httpAddr: s.settings.HTTPAddr, redisAddr: s.settings.RedisAddr, routes: s.settings.Gateway,
+		metricsByTenant: s.settings.MetricsByTenant, drainTimeout: s.settings.DrainTimeout,
+		tracing: tracing.Config{
+			Endpoint: s.settings.TraceEndpoint, Ratio: s.settings.TraceRatio, Service: "onced", Instance: s.settings.NodeID,
+		},
+	}
+	if p.routes != nil {
+		p.gatewayAddr = s.settings.GatewayAddr
+	}
+	return p
+}
+
+func (s *nodeServer) readCredentials() error {
+	if s.settings.TokensFile != "" {
+		table, err := tokens.Load(s.settings.TokensFile)
+		if err != nil {
+			return fmt.Errorf("tokens_file: %w", err)
+		}
+		s.credentials = httpapi.NewTokenAuth(table)
+	}
+	if s.settings.HTTPTLSCert != "" {
+		var err error
+		if s.certificate, err = certificate.Load(s.settings.HTTPTLSCert, s.settings.HTTPTLSKey); err != nil {
+			return fmt.Errorf("http_tls_cert, http_tls_key: %w", err)
+		}
+	}
+	return nil
+}
+
+func (s *nodeServer) open(ctx context.Context) (err error) {
+	if err := checkFree(s.settings.ClusterAddr); err != nil {
+		return refusal{fmt.Errorf("cluster_addr: %w", err)}
+	}
+	s.notices = notices.New()
+	s.log = slog.New(s.notices.Handler(s.log.Handler()))
+	s.node, err = s.openNode(ctx, s)
+	return err
+}
+
+// checkFree returns an error if addr is in use. The node itself listens only after it has created its data directory.
+func checkFree(addr string) error {
+	listener, err := net.Listen("tcp", addr)
+	if err != nil {
+		return err
+	}
+	return listener.Close()
+}
+
+// openNode opens the node. It returns before the cluster has a leader.
+func openNode(ctx context.Context, s *nodeServer) (node, error) {
+	c := cluster.Config{
+		NodeID:           s.settings.NodeID,
+		DataDir:          s.settings.DataDir,
+		ClusterAddr:      s.settings.ClusterAddr,
+		ClusterAdvertise: s.settings.ClusterAdvertise,
+		Join:             s.settings.Join,
+		Replace:          s.settings.Replace,
+		ClusterID:        s.settings.ClusterID,
+		Secret:           s.settings.Secret,
+		ElectionTimeout:  s.settings.ElectionTimeout,
+		RequestTimeout:   s.settings.RequestTimeout,
+		Describe:         s.describe,
+		Inspect:          s.inspect,
+		Notices:          s.notices,
+		Logger:           s.log,
+		Registry:         s.registry,
+		// After a disk failure, an orderly shutdown may hang, and a leader that hangs stops the cluster
+		// (hashicorp/raft#503).
+		Fatal: func(err error) { s.process.Exit(fmt.Errorf("the node stopped: %w", err)) },
+	}
+	for _, p := range s.settings.Peers {
+		c.Peers = append(c.Peers, cluster.Peer{ID: p.ID, Address: p.Addr})
+	}
+	if s.settings.ClusterTLSCert != "" {
+		var err error
+		if c.TLS, err = peer.FileTLS(s.settings.ClusterTLSCert, s.settings.ClusterTLSKey, s.settings.ClusterTLSCA); err != nil {
+			return nil, refusal{err}
+		}
+		s.clusterTLS = c.TLS
+	}
+	n, err := openCluster(ctx, c)
+	if cluster.Refused(err) {
+		return nil, refusal{err}
+	}
+	if err != nil {
+		return nil, err
+	}
+	return n, nil
+}
+
+// openHandlers creates the API, the Redis port, and the scheduler of backups on top of the node.
+func (s *nodeServer) openHandlers() error {
+	s.limited = limits.Keeper(s.node, limits.Config{Rate: s.settings.TenantRate, Burst: int(s.settings.TenantBurst), MaxKeys: int64(s.settings.TenantMaxKeys)})
+	var authority httpapi.Authenticator = httpapi.NoAuth{IsHost: s.hostCheck()}
+	if s.credentials != nil {
+		authority = s.credentials
+	}
+	var tlsConfig *tls.Config
+	if s.certificate != nil {
+		tlsConfig = s.certificate.Config()
+	}
+	s.api.name = "API"
+	s.api.server = httpapi.NewServer(httpapi.ServerConfig{
+		Addr:           s.settings.HTTPAddr,
+		TLS:            tlsConfig,
+		RequestTimeout: s.settings.RequestTimeout,
+		Logger:         s.log,
+		Handler: console.New(httpapi.New(httpapi.Config{
+			Keeper:           s.limited,
+			Internal:         s.node,
+			Cluster:          s,
+			Authenticator:    authority,
+			Admin:            s.node,
+			Markers:          s.node,
+			Transfer:         s.node,
+			ImportMaxKeys:    int64(s.settings.TenantMaxKeys),
+			History:          s.node,
+			Metrics:          s.metrics,
+			Tracer:           s.tracer,
+			Logger:           s.log,
+			MaxRequestBytes:  int64(s.settings.MaxRequestBytes),
+			MaxResponseBytes: int64(s.settings.MaxResponseBytes),
+			RequestTimeout:   s.settings.RequestTimeout,
+		})),
+	})
+	if s.settings.RedisAddr != "" {
+		s.redis = s.newRedisServer(s.metrics)
+	}
+	return s.openBackups()
+}
+
+func (s *nodeServer) gatewayDeps() gateway.Deps {
+	d := measuredDeps(s.metrics, s.limited, s.log)
+	if measure := d.Observe; s.observe != nil {
+		d.Observe = func(e gateway.Event) { measure(e); s.observe(e) }
+	}
+	d.Internal = s.node // The gateway's own records do not count toward a tenant's limits.
+	d.Secret, d.RequestTimeout, d.Console = s.settings.GatewaySecret, s.settings.RequestTimeout, s.publicURL()+console.Path
+	return d
+}
+
+// hostCheck returns a function that reports whether a name belongs to a host of the cluster. The settings contain most
+// names, and the node knows those of members that joined later.
+func (s *nodeServer) hostCheck() func(name string) bool {
+	machine, _ := os.Hostname() // Without it, requests must use another name.
+	hosts := []string{machine, s.settings.NodeID, s.settings.HTTPAddr, s.settings.ClusterAdvertise}
+	for _, p := range s.settings.Peers {
+		hosts = append(hosts, p.ID, p.Addr)
+	}
+	return func(name string) bool {
+		hasName := func(host string) bool { return strings.EqualFold((&url.URL{Host: host}).Hostname(), name) }
+		return slices.ContainsFunc(hosts, hasName) || slices.ContainsFunc(s.node.Names(), hasName)
+	}
+}
+
+func (s *nodeServer) logStart() {
+	args := []any{"api", s.url(), "cluster", s.settings.ClusterAdvertise, "data_dir", s.settings.DataDir}
+	if s.gateway != nil {
+		args = append(args, "gateway", s.gatewayURL(), "upstream", s.settings.Gateway.Upstream)
+	}
+	if s.redis != nil {
+		scheme := "redis://"
+		if s.certificate != nil {
+			scheme = "rediss://"
+		}
+		args = append(args, "redis", scheme+s.redisListener.Addr().String())
+	}
+	s.log.Info("serving", args...)
+	if s.settings.LogStore != "" {
+		s.log.Warn("log_store has no effect, because there is only one kind of log; remove the setting")
+	}
+	if s.settings.NoAuth {
+		s.log.Warn("no_auth: every caller has all roles")
+	}
+	if s.credentials != nil {
+		s.warnNoTokens(s.credentials.Len())
+	}
+	if s.settings.TokensInClear(s.settings.HTTPAddr) {
+		s.log.Warn("tokens travel unencrypted: set http_tls_cert, because http_addr is not loopback", "http_addr", s.settings.HTTPAddr)
+	}
+	if s.settings.TokensInClear(s.settings.RedisAddr) {
+		s.log.Warn("tokens travel unencrypted: set http_tls_cert, because redis_addr is not loopback", "redis_addr", s.settings.RedisAddr)
+	}
+	s.warnCertificate()
+}
+
+func (s *nodeServer) work(ctx context.Context) (wait func()) {
+	var ready sync.WaitGroup
+	if s.onReady != nil {
+		ready.Go(func() {
+			if s.awaitReady(ctx) {
+				s.onReady(s.publicURL() + console.Path)
+			}
+		})
+	}
+	waitForBackups := s.runBackups(ctx)
+	return func() {
+		waitForBackups()
+		ready.Wait()
+	}
+}
+
+// awaitReady waits until the node accepts requests. It returns false if the context ends first.
+func (s *nodeServer) awaitReady(ctx context.Context) bool {
+	for s.node.Ready() != nil {
+		select {
+		case <-time.After(10 * time.Millisecond):
+		case <-ctx.Done():
+			return false
+		}
+	}
+	return true
+}
+
+func (s *nodeServer) done() <-chan struct{} { return s.node.Done() }
+
+func (s *nodeServer) err() error {
+	err := s.node.Err()
+	if cluster.Refused(err) { // The cluster can refuse a node only after the node has connected.
+		return refusal{err}
+	}
+	return fmt.Errorf("the node stopped: %w", err)
+}
+
+func (s *nodeServer) close(ctx context.Context) error {
+	if err := s.node.Shutdown(ctx); err != nil {
+		return fmt.Errorf("leaving the cluster: %w", err)
+	}
+	return nil
+}
+
+// Ready implements httpapi.Cluster.
+func (s *nodeServer) Ready() error {
+	if s.stopping.Load() {
+		return errStopping
+	}
+	return s.node.Ready()
+}
+
+// Role implements httpapi.Cluster.
+func (s *nodeServer) Role() string {
+	if s.stopping.Load() {
+		return ""
+	}
+	return s.node.Role()
+}
+
+// Status implements httpapi.Cluster.
+func (s *nodeServer) Status(ctx context.Context) onced.ClusterStatus {
+	status := s.node.Status(ctx)
+	if s.gateway != nil {
+		status.Hints = append(status.Hints, s.gateway.Hints()...)
+	}
+	return status
+}

@@ -1,0 +1,134 @@
+package server
+
+import (
+	"os"
+	"os/signal"
+	"reflect"
+	"syscall"
+	"time"
+
+	"github.com/onced/onced/gateway"
+	"github.com/onced/onced/internal/tokens"
+)
+
+// PrepareSignals keeps SIGHUP from ending the process, even during startup, and returns the channel that receives it.
+// It also ignores SIGPIPE, so that the process keeps running if the reader of its log exits.
+func PrepareSignals() <-chan os.Signal {
+	signal.Ignore(syscall.SIGPIPE)
+	hangups := make(chan os.Signal, 1)
+	signal.Notify(hangups, syscall.SIGHUP)
+	return hangups
+}
+
+// reloadOnHangup calls reload at every SIGHUP, until stop is called.
+func reloadOnHangup(hangups <-chan os.Signal, reload func()) (stop func()) {
+	done := make(chan struct{})
+	go func() {
+		for {
+			select {
+			case <-hangups:
+				reload()
+			case <-done:
+				return
+			}
+		}
+	}()
+	return func() { close(done) }
+}
+
+func (s *nodeServer) reload() {
+	s.reloadTokens()
+	s.reloadCertificates()
+	s.reloadRoutes()
+}
+
+// reloadTokens does not depend on the other settings: an error in one of them must not keep a revoked token valid.
+func (s *nodeServer) reloadTokens() {
+	if s.credentials == nil {
+		return
+	}
+	table, err := tokens.Load(s.settings.TokensFile)
+	if err != nil {
+		s.log.Error("reload failed: keeping the old tokens", "error", err)
+		return
+	}
+	s.credentials.Use(table)
+	if s.redis != nil {
+		s.redis.CredentialsChanged()
+	}
+	s.log.Info("reloaded the tokens", "tokens", table.Len())
+	s.warnNoTokens(table.Len())
+}
+
+func (s *nodeServer) warnNoTokens(tokens int) {
+	if tokens == 0 {
+		s.log.Warn("tokens_file: the file contains no tokens, so every call is refused")
+	}
+}
+
+// reloadCertificates reloads the certificates of the cluster port and of the API. The node reconnects to the other
+// nodes if its certificate has changed.
+func (s *nodeServer) reloadCertificates() {
+	if err := s.node.ReloadTLS(); err != nil {
+		s.log.Error("reload failed: keeping the old cluster certificates", "error", err)
+	}
+	if s.certificate == nil {
+		return
+	}
+	if err := s.certificate.Reload(); err != nil {
+		s.log.Error("reload failed: keeping the old API certificate", "error", err)
+		return
+	}
+	s.log.Info("reloaded the API certificate")
+	s.warnCertificate()
+}
+
+func (s *nodeServer) warnCertificate() {
+	if s.certificate == nil {
+		return
+	}
+	if err := s.certificate.Check(time.Now()); err != nil {
+		s.log.Warn("http_tls_cert: clients will reject the certificate", "error", err)
+	}
+}
+
+func (s *nodeServer) reloadRoutes() {
+	next, err := s.load()
+	s.useRoutes(next.Gateway, s.settings, next, err)
+}
+
+// useRoutes applies the gateway configuration of the next settings, which were read with err. All other settings need a
+// restart.
+func (l *listeners) useRoutes(routes *gateway.Config, current, next any, err error) {
+	if err != nil {
+		l.log.Error("reload failed: keeping the old settings", "error", err)
+		return
+	}
+	if changed := changedSettings(current, next); len(changed) > 0 {
+		l.log.Warn("restart to apply changed settings", "settings", changed)
+	}
+	switch {
+	case l.gateway == nil && routes == nil:
+		return
+	case l.gateway == nil || routes == nil:
+		l.log.Warn("restart to add or remove the gateway")
+		return
+	}
+	if err := l.gateway.Reload(*routes); err != nil {
+		l.log.Error("reload failed: keeping the old routes", "error", err)
+		return
+	}
+	l.log.Info("reloaded the routes", "routes", len(routes.Routes))
+}
+
+// changedSettings returns the flags whose values differ.
+func changedSettings(current, next any) (flags []string) {
+	a, b := reflect.ValueOf(current), reflect.ValueOf(next)
+	for i := range a.NumField() {
+		flag := a.Type().Field(i).Tag.Get("name")
+		if flag != "" && !reflect.DeepEqual(a.Field(i).Interface(), b.Field(i).Interface()) {
+			flags = append(flags, flag)
+		}
+	}
+	return flags
+}
