@@ -14,6 +14,7 @@ import (
 
 	"golang.org/x/exp/apidiff"
 	"golang.org/x/tools/go/packages"
+	"golang.org/x/tools/go/types/typeutil"
 )
 
 const module = "github.com/onced/onced"
@@ -70,12 +71,66 @@ func incompatibleChanges(old, today []*packages.Package) (changes []string) {
 			continue
 		}
 		for _, change := range apidiff.Changes(o.Types, today[i].Types).Changes {
-			if !change.Compatible && !changedNumber.MatchString(change.Message) {
+			_, both, changed := strings.Cut(internalPath.ReplaceAllString(change.Message, ""), ": changed from ")
+			from, to, _ := strings.Cut(both, " to ")
+			if moved := changed && from == to && internalPath.MatchString(change.Message); !change.Compatible && !moved && !changedNumber.MatchString(change.Message) {
 				changes = append(changes, o.PkgPath+": "+change.Message)
+			}
+		}
+		offered := internalMembers(today[i].Types)
+		for _, member := range internalMembers(o.Types) {
+			if !slices.Contains(offered, member) {
+				changes = append(changes, o.PkgPath+": "+member+": removed from an internal type")
 			}
 		}
 	}
 	return changes
+}
+
+// internalPath matches the qualifier of a type in an internal package. Users cannot name such a type, so it can move.
+var internalPath = regexp.MustCompile(`[\w./-]*/internal/[\w/]+\.`)
+
+// internalMembers returns the exported fields and methods of the internal types that a package hands to its users.
+// apidiff compares only the names of such types.
+func internalMembers(p *types.Package) (members []string) {
+	seen := map[*types.Named]bool{}
+	var visit func(types.Type)
+	visitObject := func(owner *types.Named, o types.Object) {
+		if !o.Exported() {
+			return
+		}
+		if owner != nil && owner.Obj().Pkg() != p {
+			members = append(members, owner.Obj().Name()+"."+o.Name())
+		}
+		visit(o.Type())
+	}
+	visit = func(t types.Type) {
+		switch t := types.Unalias(t).(type) {
+		case interface{ Elem() types.Type }:
+			visit(t.Elem())
+		case *types.Signature:
+			for _, v := range slices.AppendSeq(slices.Collect(t.Params().Variables()), t.Results().Variables()) {
+				visit(v.Type())
+			}
+		case *types.Named:
+			if seen[t] || t.Obj().Pkg() != p && !internalPath.MatchString(t.Origin().String()) {
+				return
+			}
+			seen[t] = true
+			for _, method := range typeutil.IntuitiveMethodSet(t, nil) {
+				visitObject(t, method.Obj())
+			}
+			if s, ok := t.Underlying().(*types.Struct); ok {
+				for field := range s.Fields() {
+					visitObject(t, field)
+				}
+			}
+		}
+	}
+	for _, name := range p.Scope().Names() {
+		visitObject(nil, p.Scope().Lookup(name))
+	}
+	return members
 }
 
 // program returns the packages of the module that are part of the onced command.
@@ -107,23 +162,29 @@ func (b *build) structs(t *testing.T) (structs []*types.Struct) {
 }
 
 func TestIncompatibleChangeIsNamed(t *testing.T) {
-	load := func(source string) []*packages.Package {
+	// load returns a package with the source, and with a variable whose type is in an internal package.
+	load := func(source, internal, field string) []*packages.Package {
 		files := token.NewFileSet()
 		file, err := parser.ParseFile(files, "", "package p; "+source, 0)
 		must(t, err)
-		p, err := new(types.Config).Check("p", files, []*ast.File{file}, nil)
+		p, err := new(types.Config).Check("m/p", files, []*ast.File{file}, nil)
 		must(t, err)
-		return []*packages.Package{{PkgPath: "p", Types: p}}
+		other := types.NewPackage("m/internal/"+internal, internal)
+		fields := types.NewStruct([]*types.Var{types.NewField(token.NoPos, other, field, types.Typ[types.Int], false)}, nil)
+		p.Scope().Insert(types.NewVar(token.NoPos, p, "V", types.NewNamed(types.NewTypeName(token.NoPos, other, "T", nil), fields, nil)))
+		return []*packages.Package{{PkgPath: "m/p", Types: p}}
 	}
-	old := load(`const N, S = 1, "a"; func F(int) {}`)
-	for source, want := range map[string]string{
-		`const N, S = 2, "a"; func F(int) {}; func G() {}`: ``,
-		`const N, S = 1, "a"; func G(int) {}`:              `p: F: removed`,
-		`const N, S = 1, "a"; func F() {}`:                 `p: F: changed from func(int) to func()`,
-		`const N, S = 1, "b"; func F(int) {}`:              `p: S: value changed from "a" to "b"`,
+	const released = `const N, S = 1, "a"; func F(int) {}`
+	for _, c := range []struct{ source, internal, field, want string }{
+		{`const N, S = 2, "a"; func F(int) {}; func G() {}`, "moved", "A", ``},
+		{`const N, S = 1, "a"; func G(int) {}`, "a", "A", `m/p: F: removed`},
+		{`const N, S = 1, "a"; func F() {}`, "a", "A", `m/p: F: changed from func(int) to func()`},
+		{`const N, S = 1, "b"; func F(int) {}`, "a", "A", `m/p: S: value changed from "a" to "b"`},
+		{released, "moved", "B", `m/p: T.A: removed from an internal type`},
 	} {
-		if got := strings.Join(incompatibleChanges(old, load(source)), "\n"); got != want {
-			t.Errorf("%s: got %q, want %q", source, got, want)
+		changes := incompatibleChanges(load(released, "a", "A"), load(c.source, c.internal, c.field))
+		if got := strings.Join(changes, "\n"); got != c.want {
+			t.Errorf("%s: got %q, want %q", c.source, got, c.want)
 		}
 	}
 }
