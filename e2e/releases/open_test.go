@@ -1,0 +1,217 @@
+//go:build linux
+
+package releases
+
+import (
+	"encoding/json"
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+)
+
+// TestRecordings opens every recorded site with the current programs, and compares it with what its release reported.
+func TestRecordings(t *testing.T) {
+	for _, r := range released {
+		t.Run(string(r), func(t *testing.T) {
+			t.Parallel()
+			dir := unpack(t, r.archive())
+			sites, err := os.ReadDir(dir)
+			must(t, err)
+			for _, entry := range sites {
+				t.Run(entry.Name(), func(t *testing.T) {
+					t.Parallel()
+					open(t, r, filepath.Join(dir, entry.Name())).check()
+				})
+			}
+		})
+	}
+}
+
+// opened is a recorded site that runs the current programs.
+type opened struct {
+	*site
+	report
+	// imported means that the data came from an export, which has no tokens, owners, leases, or decisions.
+	imported bool
+}
+
+// open does what an operator does to use the data of a release, and starts the nodes.
+func open(t *testing.T, r release, dir string) *opened {
+	o := &opened{imported: filepath.Base(dir) == "export"}
+	text, err := os.ReadFile(filepath.Join(dir, "report.json"))
+	must(t, err)
+	must(t, json.Unmarshal(text, &o.report))
+	o.site = newSite(t, current(t), dir, o.Peers)
+	switch {
+	case o.has("backup"):
+		o.command("restore", o.path("backup"), "--data-dir", o.path("n1"), "--node-id", "n1")
+	case r == first:
+		o.migrate()
+	}
+	o.startNodes()
+	if o.imported {
+		o.operate("import", "jsonl", o.path("export.jsonl"))
+	}
+	if r != first || !o.has("backup") { // The migration has given the operator's token the role that this needs.
+		o.operate("backup", filepath.Join(t.TempDir(), "backup"))
+	}
+	return o
+}
+
+// migrate checks that the nodes refuse their directories, and then migrates them.
+func (o *opened) migrate() {
+	o.spawnNodes()
+	for i, n := range o.nodes {
+		select {
+		case <-n.Done():
+		case <-time.After(timeout):
+			o.Fatal("a node runs on a directory that is not migrated")
+		}
+		if n.ExitCode() == 0 || !strings.Contains(n.LogTail(5), "onced migrate") {
+			o.Fatalf("the node ended with %v, and did not name onced migrate", n.Err())
+		}
+		o.command("migrate", "--data-dir", o.path(o.names()[i]), "--tokens-file", o.path("tokens"))
+	}
+}
+
+// check first reads the data, then repeats the requests that change nothing, and then the others.
+func (o *opened) check() {
+	if !o.imported {
+		o.checkRecords()
+	}
+	if o.has("export.jsonl") {
+		o.checkExport()
+	}
+	for _, v := range o.Values {
+		if got := o.askRedis(v.DB, "GET", string(v.Key)); got != string(v.Reply) {
+			o.Errorf("the value %q is %q, want %q", v.Key, got, v.Reply)
+		}
+	}
+	o.service.recovered.Store(true)
+	o.startFrontends()
+	for _, e := range o.Exchanges {
+		o.repeat(e)
+	}
+	if !o.imported {
+		o.continueOperations("")
+		o.continueOperations("after a restart")
+	}
+}
+
+// checkRecords checks that every node has the records of the report, and no others.
+func (o *opened) checkRecords() {
+	for _, old := range o.Records {
+		for i, n := range o.nodes {
+			var rec any
+			if got := o.sendTo(n.api, o.get(old)); json.Unmarshal(got.Body, &rec) != nil || !contains(rec, old) {
+				o.Errorf("%s has the record\n%.1000s\nwant\n%.1000s", o.names()[i], got.Body, encode(old))
+			}
+		}
+	}
+	if listed := o.list(""); len(listed) != len(o.Records) {
+		o.Errorf("the list has %d records, want %d", len(listed), len(o.Records))
+	}
+}
+
+// checkExport compares a new export with that of the release. It contains what the API does not show, such as tombstones.
+func (o *opened) checkExport() {
+	items := func(lines string) (all []object) {
+		for line := range strings.Lines(lines) {
+			var item object
+			must(o.T, json.Unmarshal([]byte(line), &item))
+			all = append(all, item)
+		}
+		return slices.DeleteFunc(all, isLock)
+	}
+	got, want := items(o.operate("export", "-")), items(o.read("export.jsonl"))
+	if len(got) != len(want) {
+		o.Fatalf("the export has %d items, want %d", len(got), len(want))
+	}
+	for i := range want {
+		if !contains(got[i], want[i]) {
+			o.Errorf("the export has\n%.1000s\nwant\n%.1000s", encode(got[i]), encode(want[i]))
+		}
+	}
+}
+
+// refused lists the requests of a release that are now invalid, with their error. They must never run again.
+var refused = map[string]string{"padded-key": "idempotency_key_invalid"}
+
+// repeat sends a recorded request again.
+func (o *opened) repeat(e exchange) {
+	if o.imported && slices.Contains([]string{"canceled", "decisions", "markers"}, e.Name) {
+		return
+	}
+	before := o.service.charges.Load()
+	got := o.send(e.Request)
+	ok, charges := false, int64(0)
+	want := e.Response.String()
+	switch {
+	case refused[e.Name] != "":
+		ok, want = got.code() == refused[e.Name], refused[e.Name]
+	case o.imported && (strings.Contains(e.Name, "running") || strings.HasPrefix(e.Name, "lapsed")):
+		ok, want = got.code() == "outcome_unknown", "outcome_unknown"
+	case e.Expect == runsAgain:
+		e.Request = e.Request.with("Prefer: wait=0")
+		eventually(o.T, func() error { // An asynchronous operation may still be running.
+			if got = o.send(e.Request); got.code() == "request_in_progress" {
+				return fmt.Errorf("%s: %s", e.Name, got)
+			}
+			return nil
+		})
+		ok, charges, want = got.Status == 201 && got.replayed(), 1, "a replay of the new attempt"
+	case e.Expect == isFound:
+		ok, want = got.replayed() && string(got.Body) == lookedUp, "a replay of "+lookedUp
+	case e.Request.To == toAPI && e.Response.code() == "":
+		var result, old any
+		must(o.T, json.Unmarshal(e.Response.Body, &old))
+		ok = got.Status == e.Response.Status && json.Unmarshal(got.Body, &result) == nil && contains(result, old)
+	default:
+		ok = got.matches(e.Response)
+	}
+	if n := o.service.charges.Load() - before; n != charges {
+		o.Errorf("%s was charged %d times, want %d\n%s", e.Name, n, charges, e.Request)
+	}
+	if !ok {
+		o.Errorf("%s\n%s\ngot  %s\nwant %s", e.Name, e.Request, got, want)
+	}
+}
+
+// continueOperations finishes two operations that the release has left, which shows the parts of their records that the
+// API does not return.
+func (o *opened) continueOperations(scope string) {
+	post := func(key, call, body string) object {
+		return o.call(o.api("client", "", "POST "+keyPath(scope, key, call), body))
+	}
+	next := post("checkpoint", "/reserve", `{"fingerprint":"v1"}`)
+	if !contains(next, object{"attempt": 2.0, "checkpoint": object{"step": 2.0}}) || next["token"].(float64) <= o.LastToken {
+		o.Errorf("the takeover is %s, want attempt 2, the checkpoint, and a token above %.0f", encode(next), o.LastToken)
+	}
+
+	old := o.Records[slices.IndexFunc(o.Records, func(rec object) bool {
+		return contains(rec, object{"scope": scope, "key": "running", "owner": "worker-1"})
+	})]
+	post("running", "/complete", fmt.Sprintf(`{"token":%.0f,"response":{"status":200}}`, old["token"]))
+	for line := range strings.Lines(o.operate("export", "-")) {
+		var item struct {
+			Scope, Key, Tombstone string
+			CompletedAt           time.Time `json:"completed_at"`
+			ExpiresAt             time.Time `json:"expires_at"`
+		}
+		must(o.T, json.Unmarshal([]byte(line), &item))
+		tombstone, _ := time.ParseDuration(item.Tombstone) // Most items have none.
+		if item.Scope == scope && item.Key == "running" && item.ExpiresAt.Sub(item.CompletedAt) == 100*time.Hour && tombstone == 200*time.Hour {
+			return
+		}
+	}
+	o.Errorf("the running operation in scope %q has lost its retention or its tombstone", scope)
+}
+
+func encode(v any) []byte {
+	text, _ := json.Marshal(v) // It was decoded from JSON.
+	return text
+}

@@ -1,0 +1,105 @@
+//go:build linux
+
+package releases
+
+import (
+	"bytes"
+	"compress/gzip"
+	"compress/zlib"
+	"fmt"
+	"io"
+	"net/http"
+	"net/http/httptest"
+	"strconv"
+	"strings"
+	"sync/atomic"
+	"testing"
+
+	"github.com/andybalholm/brotli"
+	"github.com/klauspost/compress/zstd"
+)
+
+// service is the service behind the gateways and the middleware. It counts its charges. The header X-Then, which no
+// fingerprint covers, selects the response.
+type service struct {
+	addr    string
+	charges atomic.Int64
+	// recovered makes the service ignore X-Then, and find the operations that are looked up.
+	recovered atomic.Bool
+}
+
+// lookedUp is the response that a lookup finds.
+const lookedUp = `{"charge":"found"}`
+
+func newService(t *testing.T) *service {
+	s := &service{}
+	server := httptest.NewServer(s)
+	t.Cleanup(server.Close)
+	s.addr = server.Listener.Addr().String()
+	return s
+}
+
+func (s *service) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+	_, _ = io.Copy(io.Discard, r.Body) // Only then does the context end when the caller is killed.
+	h := w.Header()
+	h.Set("Content-Type", "application/json")
+	then := r.Header.Get("X-Then")
+	if r.Method == http.MethodGet {
+		if !s.recovered.Load() && then != "find" {
+			w.WriteHeader(http.StatusBadGateway)
+		}
+		_, _ = io.WriteString(w, lookedUp)
+		return
+	}
+	charge := fmt.Sprint("ch_", s.charges.Add(1))
+	status, body := http.StatusCreated, fmt.Sprintf(`{"charge":%q}`, charge)
+	h["X-Charge"], h["Link"], h["Set-Cookie"], h["Etag"] = []string{charge}, []string{"</b>", "</a>"}, []string{"cart=7"}, []string{`"v1"`}
+	if s.recovered.Load() {
+		then = ""
+	}
+	for step := range strings.FieldsSeq(then) {
+		switch step {
+		case "hang":
+			<-r.Context().Done()
+		case "binary":
+			body = "\x00\xff\xfe" + charge
+			h.Set("Content-Type", "application/octet-stream")
+		case "large":
+			body = fmt.Sprintf(`{"charge":%q,"terms":%q}`, charge, strings.Repeat("no refunds ", 300))
+		case "gzip", "br", "zstd":
+			body = compress(step, body)
+			h.Set("Content-Encoding", step)
+		case "redirect":
+			status = http.StatusTemporaryRedirect
+			h.Set("Location", "/charge/moved")
+		default:
+			status, _ = strconv.Atoi(step)
+		}
+	}
+	w.WriteHeader(status)
+	_, _ = io.WriteString(w, body) // fails if the status allows no body, or the caller was killed
+}
+
+// compress applies content codings, such as "gzip, br". Writes to a bytes.Buffer do not fail.
+func compress(codings, text string) string {
+	for name := range strings.SplitSeq(codings, ", ") {
+		var out bytes.Buffer
+		var w io.WriteCloser
+		switch name {
+		case "gzip", "x-gzip":
+			w = gzip.NewWriter(&out)
+		case "deflate":
+			w = zlib.NewWriter(&out)
+		case "br":
+			w = brotli.NewWriter(&out)
+		case "zstd":
+			w, _ = zstd.NewWriter(&out, zstd.WithEncoderConcurrency(1))
+		default:
+			continue
+		}
+		_, _ = io.WriteString(w, text)
+		_ = w.Close()
+		text = out.String()
+	}
+	return text
+}

@@ -1,0 +1,2 @@
+redis_addr: $REDIS
+redis_in_flight: {value: running, lease: 1s}
