@@ -31,10 +31,7 @@ func identify(r *http.Request, body []byte) (sum, tag string, err error) {
 	if consumed && r.PostForm != nil { // an outer handler has read the body
 		body = []byte(r.PostForm.Encode())
 	}
-	seen := fingerprint.Request{
-		Method: r.Method, Path: r.URL.EscapedPath(), RawQuery: r.URL.RawQuery, Header: r.Header,
-		Body: body, Coding: r.Header.Get("Content-Encoding"), Raw: body,
-	}
+	seen := asReceived(r, body)
 	sum = digester.Sum(seen)
 	sent, form := sentPath(r), r.MultipartForm
 	parsed := consumed && form != nil && len(form.File)+len(form.Value) > 0 // Request.MultipartReader leaves an empty form.
@@ -52,6 +49,14 @@ func identify(r *http.Request, body []byte) (sum, tag string, err error) {
 		whole.Raw, whole.Header = whole.Body, http.Header{"Content-Type": {"multipart/form-data"}} // Each retry has a new boundary.
 	}
 	return sum, protect.Tag(digester.Sum(whole)), nil
+}
+
+// asReceived returns the parts of a request as the middleware receives them.
+func asReceived(r *http.Request, body []byte) fingerprint.Request {
+	return fingerprint.Request{
+		Method: r.Method, Path: r.URL.EscapedPath(), RawQuery: r.URL.RawQuery, Header: r.Header,
+		Body: body, Coding: r.Header.Get("Content-Encoding"), Raw: body,
+	}
 }
 
 // sentPath returns the escaped path that the client has sent. Handlers such as http.StripPrefix change only r.URL.

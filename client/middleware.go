@@ -59,6 +59,8 @@ type operation struct {
 	tag         string // see protect.Tag
 	attempt     uint32
 
+	earlierTenant bool // see findEarlierTenant
+
 	reservation *protect.Operation
 	cancel      context.CancelCauseFunc // ends the handler's context
 	returned    atomic.Bool             // the handler has returned, and only its response remains to be stored
@@ -100,6 +102,12 @@ func (m *middleware) protect(w http.ResponseWriter, r *http.Request, next http.H
 			Route: routeOf(r, next), Request: r.Method + " " + mountedPath(r), OwnerSuffix: o.tag,
 		},
 	}
+	if o.Fingerprint == nil {
+		o.reservation.EarlierFingerprints = func(context.Context) ([]string, error) { return []string{earlierFingerprint(r, body)}, nil }
+	}
+	if o.earlierTenant {
+		o.reservation.KeepEarlier()
+	}
 	result, err := o.reservation.Reserve(r.Context(), o.Wait)
 	switch {
 	case err != nil:
@@ -110,6 +118,9 @@ func (m *middleware) protect(w http.ResponseWriter, r *http.Request, next http.H
 		}
 	case result.Replayed:
 		o.replay(result.Record)
+	case o.earlierTenant && result.Record.Attempt == 1: // The record has just gone, so a duplicate may run in the usual tenant.
+		o.recordOnly(protect.Ending{Outcome: NotExecuted})
+		o.fail(onced.Problemf(onced.CodeUnavailable, "the key was released a moment ago; nothing was started"))
 	default:
 		o.run(next, body, result.Record)
 	}
@@ -152,6 +163,9 @@ func (o *operation) prepare() ([]byte, error) {
 		return nil, onced.Problemf(onced.CodeRequestTooLarge, "the request body exceeds %d bytes", o.MaxRequest)
 	case err != nil:
 		return nil, protect.BrokenBody("reading the request body: %v", err)
+	}
+	if err := o.findEarlierTenant(tenant); err != nil {
+		return nil, o.hideClusterProblem(err)
 	}
 	if o.Fingerprint != nil {
 		o.fingerprint = o.Fingerprint(o.r, body)

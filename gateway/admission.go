@@ -91,7 +91,9 @@ func (o *operation) replayWithoutSlot() (onced.ReserveResult, error) {
 		if rec.Fingerprint == o.fingerprint {
 			return onced.ReserveResult{Replayed: true, Record: rec}, nil
 		}
-		return o.reservation.ReplayRedirect(ctx, onced.ConflictWith(rec))
+		if !protect.MayBeEarlier(rec) { // Otherwise, only a reserve can tell whether this is a conflict.
+			return o.reservation.ReplayRedirect(ctx, onced.ConflictWith(rec))
+		}
 	}
 	return onced.ReserveResult{}, o.g.overloaded(o.policy)
 }

@@ -87,6 +87,7 @@ type Gateway struct {
 	running  runningOperations
 	resolver *resolver
 	async    chan struct{} // one element for each running asynchronous operation
+	decoding chan struct{} // has an element while earlierFingerprints decodes a body
 
 	// closing ends when a shutdown begins. Requests then stop waiting for other requests.
 	closing context.Context
@@ -126,6 +127,7 @@ func New(c Config, d Deps) (*Gateway, error) {
 	d.RequestTimeout = cmp.Or(d.RequestTimeout, DefaultRequestTimeout)
 	g := &Gateway{Deps: d, upstream: upstream.NewClient(d.Dial), async: make(chan struct{}, cmp.Or(d.MaxAsync, DefaultMaxAsync))}
 	g.bodies.meter = d.Meter
+	g.decoding = make(chan struct{}, 1)
 	g.resolver = newResolver(g)
 	g.closing, g.close = context.WithCancel(context.Background())
 	g.background, g.giveUp = context.WithCancel(context.Background())

@@ -108,14 +108,16 @@ func (o *operation) storeReleased(response *onced.Response) {
 // if there is none.
 func (o *operation) releasedResponse(ctx context.Context) (onced.Record, error) {
 	scope := protect.InternalScope
-	page, err := o.g.Internal.List(ctx, onced.ListRequest{
-		Tenant: o.id.Tenant, Scope: &scope, State: onced.StateCompleted, Prefix: string(o.internalID("released").Key) + ".", Limit: onced.MaxListLimit,
-	})
-	if err != nil {
-		return onced.Record{}, err
+	for _, kind := range []string{"released", "freed"} { // The first release used the second name.
+		page, err := o.g.Internal.List(ctx, onced.ListRequest{
+			Tenant: o.id.Tenant, Scope: &scope, State: onced.StateCompleted, Prefix: string(o.internalID(kind).Key) + ".", Limit: onced.MaxListLimit,
+		})
+		if err != nil {
+			return onced.Record{}, err
+		}
+		if len(page.Records) > 0 {
+			return o.g.Internal.Get(ctx, onced.GetRequest{ID: page.Records[len(page.Records)-1].ID})
+		}
 	}
-	if len(page.Records) == 0 {
-		return onced.Record{}, onced.Problemf(onced.CodeKeyNotFound, "no operation has this key: the key was never used, its operation was not executed, or the record has expired; to run it, send the original request with the same key")
-	}
-	return o.g.Internal.Get(ctx, onced.GetRequest{ID: page.Records[len(page.Records)-1].ID})
+	return onced.Record{}, onced.Problemf(onced.CodeKeyNotFound, "no operation has this key: the key was never used, its operation was not executed, or the record has expired; to run it, send the original request with the same key")
 }

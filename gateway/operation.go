@@ -1,6 +1,7 @@
 package gateway
 
 import (
+	"context"
 	"log/slog"
 	"net/http"
 	"net/url"
@@ -147,11 +148,13 @@ func (o *operation) identify(w http.ResponseWriter) (err error) {
 		}
 	}
 	method, path := o.match.FingerprintTarget(o.req)
-	o.fingerprint = o.policy.Digester.Sum(fingerprint.Request{
+	compared := fingerprint.Request{
 		Method: method, Path: path, RawQuery: o.req.URL.RawQuery, Header: o.req.Header, Body: plain, Coding: coding, Raw: o.body,
-	})
+	}
+	o.fingerprint = o.policy.Digester.Sum(compared)
 	o.reservation = &protect.Operation{
 		Keeper: o.g.Keeper, Internal: o.g.Internal, Timeout: o.g.RequestTimeout, Log: o.log, LeaseEnds: o.logLeaseEnd,
+		EarlierFingerprints: func(ctx context.Context) ([]string, error) { return o.earlierFingerprints(ctx, compared) },
 		Request: onced.ReserveRequest{
 			ID: o.id, Fingerprint: o.fingerprint, Lease: o.policy.Lease, Retention: o.policy.Retention,
 			Tombstone: o.policy.Tombstone, OnLapse: o.policy.OnLapse,

@@ -26,6 +26,10 @@ type Operation struct {
 	// the reservation is lost. It must not block. It can be nil.
 	LeaseEnds func(err error, lost bool)
 
+	// EarlierFingerprints returns the fingerprints that the first release can have computed for the request. It is
+	// called only after a conflict with a record for which MayBeEarlier is true. It can be nil.
+	EarlierFingerprints func(ctx context.Context) ([]string, error)
+
 	State State
 
 	ending  Ending
@@ -66,15 +70,12 @@ func (o *Operation) Reserve(ctx context.Context, wait time.Duration) (onced.Rese
 
 // reserve performs the Reserve step once.
 func (o *Operation) reserve(ctx context.Context, wait time.Duration) (onced.ReserveResult, error) {
-	r := o.Request
-	r.Wait, r.Takeover = wait, o.State.Takeover
-	r.Route, r.Request = shorten(r.Route, onced.MaxRoute), shorten(r.Request, onced.MaxRequestLine)
 	sent := time.Now()
-	granted, err := reserveTagged(ctx, o.Keeper, r)
+	granted, err := o.reserveEarlier(ctx, wait)
 	if err == nil && !granted.Replayed {
 		o.renewed.Store(sent.UnixNano())
 		o.until.Store(int64(granted.Record.LeaseExpiresAt))
-		o.expired.Store(GrantedLate(granted, sent, r.Lease))
+		o.expired.Store(GrantedLate(granted, sent, o.Request.Lease))
 	}
 	o.State = o.State.Next(Event{
 		Code: onced.CodeOf(err), Token: tokenOf(granted, err), Replayed: granted.Replayed, Fresh: o.fresh(), Expired: o.expired.Load(),

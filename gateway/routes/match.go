@@ -9,6 +9,7 @@ import (
 	"strings"
 
 	"github.com/onced/onced"
+	"github.com/onced/onced/fingerprint"
 	"github.com/onced/onced/gateway/contract"
 )
 
@@ -116,6 +117,14 @@ func (m Match) FingerprintTarget(r *http.Request) (method, path string) {
 		path += " " + url.QueryEscape(target)
 	}
 	return method, path
+}
+
+// EarlierFingerprints returns the fingerprints that the first release can have computed for r, whose compared parts are
+// in c. That release did not include the URLs that headers name. It applied ignore_fields only to JSON with a media type
+// for JSON and valid Unicode, and compared other bodies as if the option were not set.
+func (m Match) EarlierFingerprints(r *http.Request, c fingerprint.Request) []string {
+	c.Path = normalizedPath(r.URL.EscapedPath())
+	return []string{m.Policy.Digester.Sum(c), m.Policy.allFields.Sum(c)}
 }
 
 // StatusPolicy returns the policy for a request about the status of an operation.

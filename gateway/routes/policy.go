@@ -58,6 +58,8 @@ type Policy struct {
 	IgnoresBody      bool // the fingerprint does not include the body, or only some of its fields
 	ReuseConnections bool
 
+	allFields *fingerprint.Digester // like Digester, but compares all fields of JSON
+
 	pattern           pattern
 	services          []string // whose operations the gateway looks up, see Settings.servicesOf
 	key               string
@@ -131,6 +133,8 @@ func compileRoute(r Route, secret []byte) (*Policy, error) {
 	c.check("release", cmp.Or(err, p.checkRelease()))
 	p.neverStored, _ = parseStatuses(ct.NeverStored, nil)
 	p.Digester, err = newDigester(r.Fingerprint, ct.JSONByValue, secret)
+	c.check("fingerprint", err)
+	p.allFields, err = newDigester(Fingerprint{Body: r.Fingerprint.Body, Headers: r.Fingerprint.Headers}, false, secret)
 	c.check("fingerprint", err)
 	c.check("keep_headers", p.setKeepHeaders(r.KeepHeaders))
 	p.MaxRequest = c.size("max_request", r.MaxRequest, defaultBody, maxRequest)
