@@ -73,6 +73,14 @@ check_orders() {
 	ONCED_LONG=1 go_test -count=1 -v -timeout 45m -run '^TestOrders$' ./e2e/frameworks
 }
 
+check_releases() { go_test -count=1 -timeout 10m ./e2e/releases; }
+
+check_upgrade() {
+	want_npm_packages
+	want_pip_packages
+	ONCED_LONG=1 go_test -count=1 -v -timeout 45m -run '^(TestRollingUpgrade|TestRandomRetries)$' ./e2e/releases
+}
+
 check_packages() {
 	want_npm_packages
 	want_pip_packages

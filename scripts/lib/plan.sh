@@ -29,11 +29,13 @@ clients waiting binary npm pip
 packages waiting binary npm pip
 console waiting binary
 services waiting binary
+releases waiting binary
 release long
 install long
 goinstall long binary
 import long binary
 orders long binary npm pip
+upgrade long binary npm pip
 kubernetes long
 fuzz long binary
 planted long

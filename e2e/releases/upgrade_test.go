@@ -1,0 +1,251 @@
+//go:build linux
+
+package releases
+
+import (
+	"context"
+	"crypto/rand"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"net/http/httptest"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+
+	"github.com/onced/onced/lab/nodes"
+	"github.com/onced/onced/lab/testenv"
+)
+
+// ordersPerStep is the number of orders that each shop completes between two steps of the upgrade.
+const ordersPerStep = 200
+
+// TestRollingUpgrade upgrades a cluster of the latest release node by node, and then its gateway. The release's gateway
+// and its clients for Go, Node.js, and Python take orders all the time. Every order must be charged once.
+func TestRollingUpgrade(t *testing.T) {
+	requireLong(t)
+	testenv.NodeModules(t, "express")
+	testenv.Python(t, "fastapi")
+	r := released[len(released)-1]
+	source := r.source(t)
+	old, next := r.build(t, source).onced, current(t).onced
+	installed := map[string]string{}
+	cluster, err := nodes.New(nodes.Options{Dir: t.TempDir(), Count: 3,
+		Configure: func(n *nodes.Node) { installed[n.Name] = old },
+		Command:   func(n *nodes.Node, args []string) []string { return append([]string{installed[n.Name]}, args[1:]...) },
+	})
+	must(t, err)
+	t.Cleanup(func() { cluster.Kill() })
+	within := func(wait func(ctx context.Context) error) {
+		t.Helper()
+		ctx, cancel := context.WithTimeout(t.Context(), timeout)
+		defer cancel()
+		must(t, wait(ctx))
+	}
+	must(t, cluster.Start())
+	within(func(ctx context.Context) error { return cluster.WaitReady(ctx) })
+
+	m := newMarket(t, strings.Join(cluster.URLs(), ","))
+	oldGateway, addr := m.startGateway(old)
+	gateway := m.add("gateway", addr)
+	must(t, os.CopyFS(filepath.Join(source, "e2e/service"), os.DirFS("../frameworks/services/go")))
+	m.addService("Go", source, goBuild(t, source, "./e2e/service"))
+	m.addService("Node.js", source, "node", "../frameworks/services/node/express.cjs", "express")
+	m.addService("Python", source, "python3", "../frameworks/services/python/fastapi_service.py")
+	stop := m.open()
+	defer stop()
+	m.step("all nodes run " + string(r))
+
+	// The leader is first, so that nodes of both releases can lead the mixed cluster.
+	var leader *nodes.Node
+	within(func(ctx context.Context) (err error) { leader, err = cluster.WaitLeader(ctx); return err })
+	for _, n := range append([]*nodes.Node{leader}, cluster.Except(leader)...) {
+		_, err := run(".", next, "upgrade", "check", n.Name, "--nodes", m.nodes, "--wait", timeout.String())
+		must(t, err)
+		must(t, n.Stop(nodes.StopTimeout))
+		m.step(n.Name + " is stopped")
+		installed[n.Name] = next
+		must(t, n.Start())
+		within(func(ctx context.Context) error { return cluster.WaitReady(ctx, n) })
+		m.step(n.Name + " is upgraded")
+	}
+	_, addr = m.startGateway(next)
+	gateway.addr.Store(addr)
+	must(t, oldGateway.Stop(nodes.StopTimeout))
+	m.step("the gateway is upgraded")
+
+	stop()
+	m.replayAll()
+	within(func(ctx context.Context) error {
+		sums, err := cluster.WaitChecksums(ctx)
+		if len(slices.Compact(sums)) > 1 {
+			return fmt.Errorf("the tables of the nodes differ: %v", sums)
+		}
+		return err
+	})
+}
+
+// market is a payment provider that counts its charges, and the shops that use it.
+type market struct {
+	*testing.T
+	nodes    string // the URLs of the cluster
+	provider string // the URL
+	shops    []*shop
+
+	mu      sync.Mutex
+	charges map[string][]string // the IDs for each key
+}
+
+// shop is a protected service.
+type shop struct {
+	name          string
+	addr          atomic.Value // string
+	begun, served atomic.Int64 // orders
+}
+
+func (s *shop) key(order int64) string { return fmt.Sprint(s.name, "-", order) }
+
+func newMarket(t *testing.T, nodes string) *market {
+	m := &market{T: t, nodes: nodes, charges: map[string][]string{}}
+	charge := func(key string) string {
+		m.mu.Lock()
+		defer m.mu.Unlock()
+		id := "ch_" + rand.Text()
+		m.charges[key] = append(m.charges[key], id)
+		return id
+	}
+	mux := http.NewServeMux()
+	mux.HandleFunc("POST /charge", func(w http.ResponseWriter, r *http.Request) { // for the services of the frameworks
+		_, _ = io.WriteString(w, charge(r.URL.Query().Get("key")))
+	})
+	mux.HandleFunc("POST /json", func(w http.ResponseWriter, r *http.Request) { // for the gateway
+		w.WriteHeader(http.StatusCreated)
+		fmt.Fprintf(w, `{"charge":%q}`, charge(r.Header.Get("Idempotency-Key")))
+	})
+	server := httptest.NewServer(mux)
+	t.Cleanup(server.Close)
+	m.provider = server.URL
+	return m
+}
+
+func (m *market) add(name, addr string) *shop {
+	s := &shop{name: name}
+	s.addr.Store(addr)
+	m.shops = append(m.shops, s)
+	return s
+}
+
+// startGateway starts a gateway in front of the provider.
+func (m *market) startGateway(onced string) (p *nodes.Process, addr string) {
+	dir, addr, health := m.TempDir(), freeAddr(m.T), freeAddr(m.T)
+	write(m.T, filepath.Join(dir, "secret"), jwtSecret)
+	write(m.T, filepath.Join(dir, "config"), "gateway: {upstream: '"+m.provider+"', tenant: authorization, routes: [{match: POST /json}]}")
+	p = spawn(m.T, onced, "gateway", "--config", filepath.Join(dir, "config"), "--gateway-secret-file", filepath.Join(dir, "secret"),
+		"--nodes", m.nodes, "--gateway-addr", addr, "--http-addr", health)
+	awaitReady(m.T, p, health, "/readyz")
+	return p, addr
+}
+
+// addService starts a service of e2e/frameworks with the clients in source.
+func (m *market) addService(name, source string, args ...string) {
+	addr := freeAddr(m.T)
+	_, port, _ := strings.Cut(addr, ":")
+	p := start(m.T, &nodes.Process{Args: args, Env: []string{
+		"PORT=" + port, "ONCED_NODES=" + m.nodes, "CLIENTS=" + filepath.Join(source, "clients"), "OLD_CLIENT=1",
+		"PROVIDER=" + m.provider, "JWT_SECRET=" + jwtSecret, "LEASE=30",
+		"NODE_PATH=" + os.Getenv("ONCED_NODE_MODULES"), "PYTHONDONTWRITEBYTECODE=1", "no_proxy=127.0.0.1",
+	}})
+	awaitReady(m.T, p, addr, "/ready")
+	m.add(name, addr)
+}
+
+// open sends orders to all shops until stop is called. Each is sent twice at the same time, and then once more.
+func (m *market) open() (stop func()) {
+	var closed atomic.Bool
+	var customers sync.WaitGroup
+	for _, s := range slices.Repeat(m.shops, 4) {
+		customers.Go(func() {
+			for !closed.Load() && !m.Failed() {
+				key := s.key(s.begun.Add(1))
+				var duplicate sync.WaitGroup
+				duplicate.Go(func() { m.pay(s, key) })
+				m.pay(s, key)
+				duplicate.Wait()
+				m.pay(s, key)
+				s.served.Add(1)
+			}
+		})
+	}
+	return func() {
+		closed.Store(true)
+		customers.Wait()
+	}
+}
+
+// pay repeats a payment until it has the receipt, which must name the only charge.
+func (m *market) pay(s *shop, key string) (got response) {
+	r := charge("").at("POST /json").with("Host: localhost", "Idempotency-Key: "+key, "Authorization: Bearer "+signed(`"sub":"ann"`))
+	ctx, cancel := context.WithTimeout(m.Context(), timeout)
+	defer cancel()
+	err := nodes.Poll(ctx, func() (err error) {
+		if got, err = r.send(s.addr.Load().(string)); err != nil {
+			return err
+		}
+		if slices.Contains([]string{"request_in_progress", "unavailable", "outcome_unknown"}, got.code()) {
+			return errors.New(got.String())
+		}
+		return nil
+	})
+	var receipt struct{ Charge string }
+	err = errors.Join(err, json.Unmarshal(got.Body, &receipt))
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if err != nil || got.Status != http.StatusCreated || !slices.Equal(m.charges[key], []string{receipt.Charge}) {
+		m.Errorf("%s has the charges %v, and got %s (error: %v)", key, m.charges[key], got, err)
+	}
+	return got
+}
+
+// step waits until every shop has completed more orders, and logs the progress.
+func (m *market) step(state string) {
+	m.Helper()
+	var goals []int64
+	for _, s := range m.shops {
+		goals = append(goals, s.served.Load()+ordersPerStep)
+	}
+	var counts []string
+	for i, s := range m.shops {
+		must(m.T, nodes.Poll(m.Context(), func() error { // pay fails the test if a shop makes no progress.
+			if !m.Failed() && s.served.Load() < goals[i] {
+				return errors.New("waiting for orders")
+			}
+			return nil
+		}))
+		counts = append(counts, fmt.Sprint(s.name, " ", s.served.Load()))
+	}
+	if m.Logf("%s; orders so far: %s", state, strings.Join(counts, ", ")); m.Failed() {
+		m.FailNow()
+	}
+}
+
+// replayAll repeats every order.
+func (m *market) replayAll() {
+	var shops sync.WaitGroup
+	for _, s := range m.shops {
+		shops.Go(func() {
+			for order := int64(1); order <= s.begun.Load() && !m.Failed(); order++ {
+				if got := m.pay(s, s.key(order)); !got.replayed() {
+					m.Errorf("%s is not replayed: %s", s.key(order), got)
+				}
+			}
+			m.Logf("%s: repeated all %d orders", s.name, s.begun.Load())
+		})
+	}
+	shops.Wait()
+}
