@@ -35,13 +35,14 @@ func TestRecordings(t *testing.T) {
 type opened struct {
 	*site
 	report
+	release release
 	// imported means that the data came from an export, which has no tokens, owners, leases, or decisions.
 	imported bool
 }
 
 // open does what an operator does to use the data of a release, and starts the nodes.
 func open(t *testing.T, r release, dir string) *opened {
-	o := &opened{imported: filepath.Base(dir) == "export"}
+	o := &opened{release: r, imported: filepath.Base(dir) == "export"}
 	text, err := os.ReadFile(filepath.Join(dir, "report.json"))
 	must(t, err)
 	must(t, json.Unmarshal(text, &o.report))
@@ -170,6 +171,8 @@ func (o *opened) repeat(e exchange) {
 		var result, old any
 		must(o.T, json.Unmarshal(e.Response.Body, &old))
 		ok = got.Status == e.Response.Status && json.Unmarshal(got.Body, &result) == nil && contains(result, old)
+	case o.release == first && e.Response.Header.Get("Content-Encoding") != "":
+		ok = got.decoded().matches(e.Response.decoded())
 	default:
 		ok = got.matches(e.Response)
 	}

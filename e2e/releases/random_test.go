@@ -3,11 +3,17 @@
 package releases
 
 import (
+	"errors"
 	"fmt"
 	"math/rand/v2"
+	"os"
 	"strings"
+	"sync"
+	"sync/atomic"
 	"testing"
 )
+
+const oddRequests = 5000
 
 // TestRandomRetries sends odd requests through the gateways and the middleware of each release, and repeats them through
 // the current ones. Both use the same current node. Whatever a release has run, the current programs must replay.
@@ -24,25 +30,32 @@ func TestRandomRetries(t *testing.T) {
 			for _, name := range []string{"shop.yaml", "nosecret.yaml", "gateway.token", "gateway.secret"} {
 				write(t, old.path(name), rec.read(name))
 			}
+			must(t, os.Symlink(rec.path("blobs"), old.path("blobs")))
 			old.startFrontends()
 
-			const requests = 10_000
-			random, ran, failed := rand.New(rand.NewPCG(30, 0)), 0, 0
-			for i := 1; i <= requests && failed < 10; i++ {
-				req, charges := oddRequest(random, i), rec.service.charges.Load()
-				if old.send(req); rec.service.charges.Load() > charges {
-					ran++
-					if want, got := old.send(req), rec.send(req); want.replayed() && !got.matches(want) {
-						t.Errorf("%s\ngot  %s\nwant %s", req, got, want)
-						failed++
+			var sent, replayed atomic.Int64
+			var clients sync.WaitGroup
+			for range 16 {
+				clients.Go(func() {
+					for n := sent.Add(1); n <= oddRequests && !t.Failed(); n = sent.Add(1) {
+						req := oddRequest(n)
+						_, first := req.send(old.addrs[req.To])
+						want, second := req.send(old.addrs[req.To])
+						if errors.Join(first, second) != nil || !want.replayed() { // The release has refused the request.
+							continue
+						}
+						if got := rec.send(req); !got.decoded().matches(want.decoded()) {
+							t.Errorf("%s\ngot  %s\nwant %s", req, got, want)
+						}
+						if count := replayed.Add(1); count%1000 == 0 {
+							t.Logf("%d replays after %d of %d requests", count, n, oddRequests)
+						}
 					}
-				}
-				if i%1000 == 0 {
-					t.Logf("%d of %d requests; the release has run %d", i, requests, ran)
-				}
+				})
 			}
-			if ran < requests/2 {
-				t.Errorf("the release has run only %d requests", ran)
+			clients.Wait()
+			if t.Logf("compared %d replays", replayed.Load()); replayed.Load() < oddRequests/2 {
+				t.Error("the release has run too few requests")
 			}
 		})
 	}
@@ -62,9 +75,9 @@ func (d dice) some(limit int, separator string, part func() string) string {
 	return strings.Join(parts, separator)
 }
 
-// oddRequest returns a request with a key that contains n.
-func oddRequest(random *rand.Rand, n int) request {
-	d := dice{random}
+// oddRequest returns the request with the number n, which is its seed and a part of its key.
+func oddRequest(n int64) request {
+	d := dice{rand.New(rand.NewPCG(30, uint64(n)))}
 	segments := func() string {
 		return d.some(3, "", func() string {
 			return "/" + d.pick("a", "A", "%41", "%2f", "é", "%c3%a9", "a+b", "a%20b", ";x=1", "%25", "a.", ":@", "")

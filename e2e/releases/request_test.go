@@ -108,17 +108,24 @@ func (r response) replayed() bool {
 	return cmp.Or(r.Header.Get("Idempotency-Replayed"), r.Header.Get("Idempotent-Replayed")) == "true"
 }
 
-// matches reports whether a client learns the same from r as from an old response. The text of an error may change. A
-// compressed body may be decoded, because the first release sent it to clients that had not asked for its coding.
+// matches reports whether a client learns the same from r as from an old response. The text of an error may change.
 func (r response) matches(old response) bool {
 	if old.code() != "" {
 		return r.Status == old.Status && r.code() == old.code() && r.replayed() == old.replayed()
 	}
-	if codings := old.Header.Get("Content-Encoding"); codings != "" && r.Header.Get("Content-Encoding") == "" {
-		plain, err := coding.Decode(codings, old.Body, 1<<20)
-		return err == nil && r.Status == old.Status && r.replayed() == old.replayed() && bytes.Equal(r.Body, plain)
-	}
 	return r.Status == old.Status && maps.EqualFunc(r.Header, old.Header, slices.Equal) && bytes.Equal(r.Body, old.Body)
+}
+
+// decoded returns the response without its content coding, and without the headers that depend on it. The first release
+// also sent a compressed replay to clients that had not asked for its coding.
+func (r response) decoded() response {
+	if plain, err := coding.Decode(r.Header.Get("Content-Encoding"), r.Body, 1<<20); err == nil {
+		r.Header, r.Body = r.Header.Clone(), plain
+		for _, name := range []string{"Content-Encoding", "Content-Length", "Etag", "Vary"} {
+			r.Header.Del(name)
+		}
+	}
+	return r
 }
 
 // object is a JSON object.

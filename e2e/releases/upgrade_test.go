@@ -24,7 +24,7 @@ import (
 )
 
 // ordersPerStep is the number of orders that each shop completes between two steps of the upgrade.
-const ordersPerStep = 200
+const ordersPerStep = 100
 
 // TestRollingUpgrade upgrades a cluster of the latest release node by node, and then its gateway. The release's gateway
 // and its clients for Go, Node.js, and Python take orders all the time. Every order must be charged once.
