@@ -4,10 +4,16 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+
+	"github.com/onced/onced/internal/datafile"
 )
 
 // FormatVersion is the version of the data directory's format.
 const FormatVersion = 1
+
+// migratedFormat is the version of a directory that was migrated from feature level 1. Its log can have entries of that
+// level, which earlier releases cannot apply. The next format is 3.
+const migratedFormat = 2
 
 // Identity describes the node that a data directory belongs to.
 type Identity struct {
@@ -51,7 +57,7 @@ func (d *Dir) SetIdentity(id Identity) error {
 	if err := id.check(); err != nil {
 		return fmt.Errorf("setting the identity: %w", err)
 	}
-	data, err := seal(id)
+	data, err := datafile.Seal(id)
 	if err != nil {
 		return fmt.Errorf("encoding the identity: %w", err)
 	}
@@ -66,8 +72,8 @@ func (d *Dir) SetIdentity(id Identity) error {
 
 func (id Identity) check() error {
 	switch {
-	case id.FormatVersion != FormatVersion:
-		return fmt.Errorf("the data directory has format version %d; this release reads version %d", id.FormatVersion, FormatVersion)
+	case id.FormatVersion != FormatVersion && id.FormatVersion != migratedFormat:
+		return fmt.Errorf("the data directory has format version %d; this release reads versions up to %d", id.FormatVersion, migratedFormat)
 	case id.ClusterID == "", id.NodeID == "", id.ServerID == "", id.Phase == "":
 		return errors.New("the identity is incomplete")
 	}
@@ -85,7 +91,7 @@ func readIdentity(f files) (*Identity, error) {
 		return nil, err
 	}
 	var id Identity
-	if err := unseal(data, &id); err != nil {
+	if err := datafile.Unseal(data, &id); err != nil {
 		return nil, fmt.Errorf("reading %s: %w", path, err)
 	}
 	if err := id.check(); err != nil {
