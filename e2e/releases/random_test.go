@@ -104,7 +104,7 @@ func oddRequest(n int64) request {
 	)
 	for range d.IntN(4) {
 		r.Header = append(r.Header, d.pick("X-Currency: eur", "x-currency:", "X-Region: a, b", "X_Region: c", "Connection: X-Region",
-			"X-HTTP-Method-Override: post", "X-Http-Method: LOCK ,get", "X_Method_Override: head", "X-Original-URL: /x?y", "X-Rewrite-Url: http://h/z",
+			"X-HTTP-Method-Override: post", "X-Http-Method: LOCK ,", "X_Method_Override: head", "X-Original-URL: /x?y", "X-Rewrite-Url: http://h/z",
 			"X-Forwarded-Prefix: /charge", "Script-Name: /o", "X-Forwarded-Host: h", "Accept-Encoding: identity", "Accept-Encoding: gzip;q=0, *",
 			"Accept-Encoding: x-gzip, br", "Origin: https://shop.example", "Content-Type: text/json"))
 	}

@@ -23,8 +23,10 @@ import (
 	"github.com/onced/onced/lab/testenv"
 )
 
-// ordersPerStep is the number of orders that each shop completes between two steps of the upgrade.
-const ordersPerStep = 100
+const (
+	ordersPerStep = 500 // between two steps of the upgrade
+	customers     = 16  // who order at the same time
+)
 
 // TestRollingUpgrade upgrades a cluster of the latest release node by node, and then its gateway. The release's gateway
 // and its clients for Go, Node.js, and Python take orders all the time. Every order must be charged once.
@@ -98,18 +100,17 @@ type market struct {
 	provider string // the URL
 	shops    []*shop
 
+	begun, served atomic.Int64 // orders
+
 	mu      sync.Mutex
 	charges map[string][]string // the IDs for each key
 }
 
 // shop is a protected service.
 type shop struct {
-	name          string
-	addr          atomic.Value // string
-	begun, served atomic.Int64 // orders
+	name string
+	addr atomic.Value // string
 }
-
-func (s *shop) key(order int64) string { return fmt.Sprint(s.name, "-", order) }
 
 func newMarket(t *testing.T, nodes string) *market {
 	m := &market{T: t, nodes: nodes, charges: map[string][]string{}}
@@ -165,31 +166,33 @@ func (m *market) addService(name, source string, args ...string) {
 	m.add(name, addr)
 }
 
-// open sends orders to all shops until stop is called. Each is sent twice at the same time, and then once more.
+// open sends orders until stop is called. Each is sent twice at the same time, and then once more.
 func (m *market) open() (stop func()) {
 	var closed atomic.Bool
-	var customers sync.WaitGroup
-	for _, s := range slices.Repeat(m.shops, 4) {
-		customers.Go(func() {
+	var ordering sync.WaitGroup
+	for range customers {
+		ordering.Go(func() {
 			for !closed.Load() && !m.Failed() {
-				key := s.key(s.begun.Add(1))
+				order := m.begun.Add(1)
 				var duplicate sync.WaitGroup
-				duplicate.Go(func() { m.pay(s, key) })
-				m.pay(s, key)
+				duplicate.Go(func() { m.pay(order) })
+				m.pay(order)
 				duplicate.Wait()
-				m.pay(s, key)
-				s.served.Add(1)
+				m.pay(order)
+				m.served.Add(1)
 			}
 		})
 	}
 	return func() {
 		closed.Store(true)
-		customers.Wait()
+		ordering.Wait()
 	}
 }
 
-// pay repeats a payment until it has the receipt, which must name the only charge.
-func (m *market) pay(s *shop, key string) (got response) {
+// pay repeats the payment of an order until it has the receipt, which must name the only charge. The shops take turns.
+func (m *market) pay(order int64) (got response) {
+	s := m.shops[int(order)%len(m.shops)]
+	key := fmt.Sprint(s.name, "-", order)
 	r := charge("").at("POST /json").with("Host: localhost", "Idempotency-Key: "+key, "Authorization: Bearer "+signed(`"sub":"ann"`))
 	ctx, cancel := context.WithTimeout(m.Context(), timeout)
 	defer cancel()
@@ -212,40 +215,34 @@ func (m *market) pay(s *shop, key string) (got response) {
 	return got
 }
 
-// step waits until every shop has completed more orders, and logs the progress.
+// step waits until more orders are complete, and logs the progress.
 func (m *market) step(state string) {
 	m.Helper()
-	var goals []int64
-	for _, s := range m.shops {
-		goals = append(goals, s.served.Load()+ordersPerStep)
-	}
-	var counts []string
-	for i, s := range m.shops {
-		must(m.T, nodes.Poll(m.Context(), func() error { // pay fails the test if a shop makes no progress.
-			if !m.Failed() && s.served.Load() < goals[i] {
-				return errors.New("waiting for orders")
-			}
-			return nil
-		}))
-		counts = append(counts, fmt.Sprint(s.name, " ", s.served.Load()))
-	}
-	if m.Logf("%s; orders so far: %s", state, strings.Join(counts, ", ")); m.Failed() {
+	goal := m.served.Load() + ordersPerStep
+	must(m.T, nodes.Poll(m.Context(), func() error { // pay fails the test if an order makes no progress.
+		if !m.Failed() && m.served.Load() < goal {
+			return errors.New("waiting for orders")
+		}
+		return nil
+	}))
+	if m.Logf("%s; %d orders so far", state, m.served.Load()); m.Failed() {
 		m.FailNow()
 	}
 }
 
 // replayAll repeats every order.
 func (m *market) replayAll() {
-	var shops sync.WaitGroup
-	for _, s := range m.shops {
-		shops.Go(func() {
-			for order := int64(1); order <= s.begun.Load() && !m.Failed(); order++ {
-				if got := m.pay(s, s.key(order)); !got.replayed() {
-					m.Errorf("%s is not replayed: %s", s.key(order), got)
+	var next atomic.Int64
+	var repeating sync.WaitGroup
+	for range customers {
+		repeating.Go(func() {
+			for order := next.Add(1); order <= m.begun.Load() && !m.Failed(); order = next.Add(1) {
+				if got := m.pay(order); !got.replayed() {
+					m.Errorf("order %d is not replayed: %s", order, got)
 				}
 			}
-			m.Logf("%s: repeated all %d orders", s.name, s.begun.Load())
 		})
 	}
-	shops.Wait()
+	repeating.Wait()
+	m.Logf("repeated all %d orders", m.begun.Load())
 }
