@@ -171,7 +171,9 @@ func (o *opened) repeat(e exchange) {
 		var result, old any
 		must(o.T, json.Unmarshal(e.Response.Body, &old))
 		ok = got.Status == e.Response.Status && json.Unmarshal(got.Body, &result) == nil && contains(result, old)
-	case o.release == first && e.Response.Header.Get("Content-Encoding") != "":
+	case o.release == first && e.Request.Method == "GET" && e.Response.Status == 202: // It showed clients the token.
+		ok = got.Status == 202 && strings.Contains(string(got.Body), `"state":"in_progress"`)
+	case o.release == first && got.Header.Get("Vary") == "Accept-Encoding":
 		ok = got.decoded().matches(e.Response.decoded())
 	default:
 		ok = got.matches(e.Response)
