@@ -30,11 +30,13 @@ packages waiting binary npm pip
 surface waiting binary npm
 console waiting binary
 services waiting binary
+releases waiting binary
 release long
 install long
 goinstall long binary
 import long binary
 orders long binary npm pip
+upgrade long binary npm pip
 kubernetes long
 fuzz long binary
 planted long
