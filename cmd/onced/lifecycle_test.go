@@ -43,6 +43,17 @@ func TestLoggedGatewayURL(t *testing.T) {
 	})
 }
 
+// TestWeakGatewaySecret uses a secret that the first release accepted. With another one, retries would miss their records.
+func TestWeakGatewaySecret(t *testing.T) {
+	t.Parallel()
+	withBothServers(t, func(t *testing.T, start func(string, ...string) *process) {
+		upstream, _ := countingUpstream(t)
+		p := start(writeFile(t, routes(upstream, "POST /charge")), "--gateway-secret-file", writeFile(t, "onced-production"))
+		p.waitLine(t, "level=WARN", "secret is weak")
+		sendCharge(t, p.gateway, "acme", "k", "{}").want(t, "first request", 201, "false")
+	})
+}
+
 // TestStoppedIsLastLine stops a process whose collector refuses the last traces, which causes a warning.
 func TestStoppedIsLastLine(t *testing.T) {
 	t.Parallel()

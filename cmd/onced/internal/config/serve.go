@@ -102,6 +102,10 @@ func Load(parsed Serve, isSet func(flag string) bool) (_ Serve, err error) {
 	if s.Secret, err = readSecret("cluster_secret_file", s.ClusterSecretFile); err != nil {
 		return Serve{}, err
 	}
+	if err := peer.CheckSecret(s.Secret); s.Secret != nil && err != nil {
+		return Serve{}, fmt.Errorf("cluster_secret_file: %w; if gateways have used this secret, keep it as their gateway_secret_file, "+
+			"or retries will not find their records", err)
+	}
 	if s.GatewaySecret, err = readSecret("gateway_secret_file", s.GatewaySecretFile); err != nil {
 		return Serve{}, err
 	}
@@ -114,7 +118,11 @@ func Load(parsed Serve, isSet func(flag string) bool) (_ Serve, err error) {
 	return s, s.check()
 }
 
-// readSecret returns the secret in a file, or nil if path is empty.
+// minSecret is the length of the shortest secret that any release has accepted, in bytes.
+const minSecret = 16
+
+// readSecret returns the secret in a file, or nil if path is empty. It accepts one that is easy to guess, because a
+// gateway must keep the secret that its records were written with.
 func readSecret(setting, path string) ([]byte, error) {
 	if path == "" {
 		return nil, nil
@@ -124,8 +132,8 @@ func readSecret(setting, path string) ([]byte, error) {
 		return nil, fmt.Errorf("%s: %w", setting, err)
 	}
 	secret := bytes.TrimSpace(content)
-	if err := peer.CheckSecret(secret); err != nil {
-		return nil, fmt.Errorf("%s: %w", setting, err)
+	if len(secret) < minSecret {
+		return nil, fmt.Errorf("%s: %w", setting, peer.CheckSecret(secret))
 	}
 	return secret, nil
 }

@@ -53,7 +53,7 @@ func (s *Serve) Shared(g *gateway.Config, table *tokens.Table) map[string]string
 
 const notSet = "not set"
 
-// secretDigest returns a digest that is safe to share, because readSecret refuses weak secrets.
+// secretDigest returns a digest of a secret. It helps to guess only a weak one, which a gateway warns of when it starts.
 func secretDigest(secret []byte) string {
 	if secret == nil {
 		return notSet

@@ -11,6 +11,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/onced/onced/cluster/peer"
 	"github.com/onced/onced/gateway"
 	"github.com/onced/onced/internal/tracehook"
 	"github.com/onced/onced/redisapi"
@@ -73,6 +74,9 @@ func (l *listeners) openGateway(c gateway.Config, d gateway.Deps) (err error) {
 	d.Tracer = l.tracer
 	if l.gateway, err = gateway.New(c, d); err != nil {
 		return err
+	}
+	if err := peer.CheckSecret(d.Secret); d.Secret != nil && err != nil {
+		l.log.Warn("the gateway's secret is weak, but do not change it while clients may retry older requests", "reason", err)
 	}
 	l.gatewayServer.name = "gateway"
 	l.gatewayServer.server = l.gateway.Server(c)
