@@ -1,3 +1,3 @@
 // Package releases tests that the stored data of every release opens whole, and that a retry still matches its old
-// record. README.md describes the recordings and how to add one.
+// record. docs/internals/recordings.md describes the recordings and how to add one.
 package releases

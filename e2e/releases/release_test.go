@@ -73,7 +73,7 @@ func goBuild(t *testing.T, source, command string, flags ...string) string {
 	return path
 }
 
-// ahead is how far the clock of a recorded release is ahead. README.md explains why.
+// ahead is how far the clock of a recorded release is ahead. docs/internals/recordings.md explains why.
 const ahead = 50 * 365 * 24 * time.Hour
 
 // clockAhead returns the flags of go build for a program whose time.Now is ahead.
