@@ -49,6 +49,8 @@ check_e2e() {
 	want_npm_packages
 	want_pip_packages
 	want curl curl
+	want fish fish
+	want zsh zsh
 	want nginx nginx-light
 	want prometheus prometheus
 	want redis-server redis-server
