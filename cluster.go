@@ -60,6 +60,9 @@ type Member struct {
 	MemberInfo
 }
 
+// NotMigrated is the NotReady of a member that still runs the first release, while the cluster has been migrated.
+const NotMigrated = "it runs the first release"
+
 // MemberInfo is what a member reports about its process and its machine. Fields are zero if the member does not respond,
 // or if its release does not report them.
 type MemberInfo struct {

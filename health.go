@@ -33,6 +33,8 @@ func (s *ClusterStatus) Assess(now time.Time) {
 		switch {
 		case !m.Down():
 			s.checkMember(m, now)
+		case m.NotReady == NotMigrated:
+			s.addProblem("%s still runs the first release: stop it, and run onced migrate; see docs/migrate.md", m.ID)
 		case !majority: // checkCluster has already reported it.
 		case m.NotReady != "":
 			s.addProblem("%s is down, and a node without its data is running at its address: a replacement takes a minute; "+
@@ -63,6 +65,8 @@ func (s *ClusterStatus) checkCluster(majority bool) {
 	case s.Role == "starting":
 		s.addProblem("%s has not found its cluster yet: its log says what it is waiting for; "+
 			"if it was a member before, check the mount of its data directory", s.NodeID)
+	case !majority && slices.ContainsFunc(s.Members, func(m Member) bool { return m.NotReady == NotMigrated }):
+		s.addProblem("protected requests are refused until a majority of the nodes is migrated")
 	case !majority:
 		var down []string
 		for _, m := range s.Members {

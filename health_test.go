@@ -58,3 +58,16 @@ func TestAssess(t *testing.T) {
 		}
 	}
 }
+
+// TestNotMigrated verifies that a forgotten node is not taken for one that has lost its data.
+func TestNotMigrated(t *testing.T) {
+	old := func(id string) Member { return Member{ID: id, Voter: true, Role: "down", NotReady: NotMigrated} }
+	for _, second := range []Member{old("n2"), {ID: "n2", Voter: true, Role: "follower"}} {
+		s := ClusterStatus{NodeID: "n3", Leader: "n3", Members: []Member{old("n1"), second, {ID: "n3", Voter: true, Role: "leader"}}}
+		s.Assess(time.Now())
+		got := strings.Join(s.Problems, "\n")
+		if s.Health == Healthy || !strings.Contains(got, "n1 still runs the first release") || strings.Contains(got, "recover") || strings.Contains(got, "replace") {
+			t.Errorf("%s:\n%s", s.Health, got)
+		}
+	}
+}

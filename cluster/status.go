@@ -5,13 +5,16 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"net/http"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/hashicorp/raft"
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/cluster/peer"
+	"github.com/onced/onced/internal/legacy"
 )
 
 // updateMembers updates the list of members and the link.
@@ -155,6 +158,11 @@ func (n *Node) memberStates(ctx context.Context) map[string]memberState {
 		var refused *peer.StatusError
 		if errors.As(r.err, &refused) { // The node at this address is not in the cluster.
 			s.NotReady = refused.Text
+			// The first release does not know this call. A migrated node that is still starting names its server ID.
+			if id := legacy.ServerID(peer.NodeName(r.from.ID)); string(r.from.ID) == id &&
+				refused.Code == http.StatusNotFound && !strings.Contains(refused.Text, id) {
+				s.NotReady = onced.NotMigrated
+			}
 		}
 		s.down = r.err != nil
 		states[peer.NodeName(r.from.ID)] = s
