@@ -74,12 +74,15 @@ func PlanMigration(path string, o MigrateOptions) (*Migration, error) {
 	}
 	o.Progress = cmp.Or[Progress](o.Progress, noProgress{})
 	m := &Migration{files: files{FS: o.FS, root: path}, opts: o}
-	_, err := os.Stat(m.files.path(currentFile))
+	_, err := os.Stat(m.files.path(unfinishedFile))
 	if errors.Is(err, fs.ErrNotExist) {
-		_, err = os.Stat(m.files.path(unfinishedFile))
+		_, err = os.Stat(m.files.path(raftDir))
 	}
 	if errors.Is(err, fs.ErrNotExist) {
-		return nil, fmt.Errorf("%s %w: it has no file %s", path, ErrNoData, currentFile)
+		return nil, fmt.Errorf("%s %w: %s does not exist", path, ErrNoData, m.files.path(raftDir))
+	}
+	if err != nil {
+		return nil, err
 	}
 	if m.lock, err = lockDir(path); err != nil {
 		return nil, err

@@ -77,7 +77,7 @@ func (c *migrateCommand) Run(a *app) (err error) {
 		if err := roles.write(); err != nil {
 			return fmt.Errorf("changing the roles: %w; repeat the command", err)
 		}
-		fmt.Fprintf(a.stdout, "Changed the roles in %s.\n", c.TokensFile)
+		fmt.Fprintf(a.stdout, "Changed the roles in %s. A running node needs a SIGHUP to use them.\n", c.TokensFile)
 	}
 	if c.TokensFile == "" {
 		fmt.Fprint(a.stdout, tokensAdvice)
@@ -99,7 +99,7 @@ func (c *migrateCommand) migrateDir(a *app, m *store.Migration) error {
 	}
 	switch err := m.Run(); {
 	case err == nil:
-		fmt.Fprintf(a.stdout, "Migrated %s. Start the node as usual.\n", c.DataDir)
+		fmt.Fprintf(a.stdout, "Migrated %s. Migrate the other nodes too, and then start all of them.\n", c.DataDir)
 		return nil
 	case errors.Is(err, store.ErrDamaged):
 		return fmt.Errorf("%s was not migrated: %w; migrate the other nodes and replace this one, or restore a backup", c.DataDir, err)

@@ -97,6 +97,7 @@ func TestMigrateMistakes(t *testing.T) {
 
 	expectRun(t, []string{"migrate"}, exitRefused, "--data-dir")
 	expectRun(t, []string{"migrate", "--data-dir", root}, exitRefused, "is not the data directory of a node")
+	expectRun(t, []string{"migrate", "--data-dir", root + "/n1/raft"}, exitRefused, "is not the data directory of a node")
 	expectRun(t, []string{"migrate", "--data-dir", missing}, exitRefused, "is not the data directory of a node")
 	if _, err := os.Stat(missing); !errors.Is(err, fs.ErrNotExist) {
 		t.Errorf("a mistyped directory was created: %v", err)

@@ -41,7 +41,7 @@ func planTokens(w io.Writer, name string) (*tokensChange, error) {
 	}
 	content, operators := tokens.Migrate(content)
 	if len(operators) == 0 {
-		fmt.Fprintf(w, "%s has no operator tokens of the first release, and stays as it is.\n", name)
+		fmt.Fprintf(w, "%s stays as it is, because it has no operator tokens, or already has a newer role.\n", name)
 		return nil, nil
 	}
 	change := &tokensChange{path, content}

@@ -152,7 +152,7 @@ func (r *upgradeReport) print(w io.Writer, node string) error {
 	}
 	err := t.Flush()
 	fmt.Fprintf(w, "\nThe cluster has feature level %d.\n", r.FeatureLevel)
-	if r.MaxFeatureLevel > r.FeatureLevel {
+	if r.MaxFeatureLevel > r.FeatureLevel && r.FeatureLevel != firstLevel {
 		fmt.Fprintf(w, "It rises to %d when all nodes run this version. After that, you cannot downgrade.\n", r.MaxFeatureLevel)
 	}
 	switch {
