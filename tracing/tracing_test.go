@@ -174,7 +174,7 @@ func TestDependencies(t *testing.T) {
 		if name == "google.golang.org/grpc" {
 			t.Error("the binary contains gRPC")
 		}
-		want := name == module+"/tracing" || name == module+"/cmd/onced"
+		want := name == module+"/tracing" || name == module+"/cmd/onced" || name == module+"/cmd/onced/internal/server"
 		if got := strings.Contains(deps, "go.opentelemetry.io/"); strings.HasPrefix(name, module) && got != want {
 			t.Errorf("%s depends on OpenTelemetry: %t, want %t", name, got, want)
 		}
