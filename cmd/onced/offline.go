@@ -25,12 +25,7 @@ func (f offlineFlags) config(a *app) cluster.OfflineConfig {
 
 // offlineError returns a refusal if the data directory was not changed because of its state.
 func offlineError(err error) error {
-	for _, state := range []error{store.ErrNotEmpty, store.ErrLocked, store.ErrNoData} {
-		if errors.Is(err, state) {
-			return refusal{err}
-		}
-	}
-	if cluster.Refused(err) {
+	if cluster.Refused(err) || errors.Is(err, store.ErrNotEmpty) || errors.Is(err, store.ErrLocked) {
 		return refusal{err}
 	}
 	return err
