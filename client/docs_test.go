@@ -11,7 +11,7 @@ import (
 	"github.com/onced/onced/client"
 )
 
-// matchesIn returns the first group of each match of pattern. It fails the test if there is none.
+// matchesIn returns the first group of each match of pattern. It fails the test if nothing matches.
 func matchesIn(t *testing.T, text, pattern string) (groups []string) {
 	t.Helper()
 	for _, m := range regexp.MustCompile(pattern).FindAllStringSubmatch(text, -1) {

@@ -109,8 +109,8 @@ type RestoreOptions struct {
 const offlineStallLimit = time.Minute
 
 // RestoreBackup creates the data directory of the only member of a new cluster from a backup of any release, and
-// decodes every record. The directory at path must be empty or missing. After an error, it is so again. After a crash, Open and RestoreBackup return
-// ErrUnfinished.
+// decodes every record. The directory at path must be empty or missing. After an error, it is so again. After a
+// crash, Open and RestoreBackup return ErrUnfinished.
 func RestoreBackup(path string, backup io.Reader, o RestoreOptions) (Origin, error) {
 	missing, err := checkEmpty(path)
 	if err != nil {

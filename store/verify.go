@@ -9,7 +9,7 @@ import (
 	"github.com/onced/onced/fsm"
 )
 
-// Progress follows the steps of a restore or a migration that read every record.
+// Progress receives reports while a restore or a migration reads all records.
 type Progress interface {
 	// Begin starts a step, which counts the given unit.
 	Begin(step, unit string)

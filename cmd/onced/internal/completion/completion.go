@@ -59,7 +59,7 @@ func Complete(root *kong.Node, words []string) string {
 	return strings.Join(slices.DeleteFunc(lines, func(line string) bool { return line != files && !strings.HasPrefix(line, last) }), "")
 }
 
-// flagWithValue returns the flag that a word names, or nil if there is none or it takes no value.
+// flagWithValue returns the flag that a word names. It returns nil unless that flag exists and takes a value.
 func flagWithValue(command *kong.Node, word string) *kong.Flag {
 	for _, flag := range slices.Concat(command.AllFlags(false)...) {
 		if word == "--"+flag.Name && !flag.IsBool() {

@@ -24,7 +24,7 @@ type Serve struct {
 
 	NodeID  string `name:"node-id" yaml:"node_id" placeholder:"NAME" help:"Name of this node in the cluster (host name)."`
 	DataDir string `name:"data-dir" yaml:"data_dir" placeholder:"DIR" default:"./onced-data" help:"Directory for this node's log and key table (${default})."`
-	// LogStore chose between two kinds of log in the first release.
+	// LogStore has no effect. In the first release, it selected the kind of log.
 	LogStore string `name:"log-store" yaml:"log_store" placeholder:"KIND" help:"Has no effect, because there is only one kind of log."`
 
 	HTTPAddr         string        `group:"API" name:"http-addr" yaml:"http_addr" placeholder:"HOST:PORT" default:"127.0.0.1:8480" help:"Address for the HTTP API (${default})."`
