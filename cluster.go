@@ -75,6 +75,7 @@ type MemberInfo struct {
 	Certificates    []Certificate `json:"certificates,omitempty"`
 	Traffic         *Traffic      `json:"traffic,omitempty"`
 	Backup          *BackupStatus `json:"backup,omitempty"` // nil unless it schedules backups
+	Findings        []Finding     `json:"findings,omitempty"`
 }
 
 // Certificate describes a TLS certificate that the operator must renew.

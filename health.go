@@ -28,6 +28,7 @@ func (s *ClusterStatus) Assess(now time.Time) {
 	}
 	s.Problems = []string{}
 	majority := s.hasMajority()
+	s.checkFindings()
 	s.checkCluster(majority)
 	for _, m := range s.Members {
 		switch {
@@ -59,6 +60,22 @@ func (s *ClusterStatus) addProblem(format string, args ...any) {
 	s.Problems = append(s.Problems, fmt.Sprintf(format, args...))
 }
 
+// checkFindings adds what the members have noticed themselves. It comes first, because it may explain the other problems.
+func (s *ClusterStatus) checkFindings() {
+	for _, m := range s.Members {
+		for _, f := range m.Findings {
+			if !slices.Contains(s.Problems, f.Text) {
+				s.Problems = append(s.Problems, f.Text)
+			}
+		}
+	}
+}
+
+// anyReports reports whether a member has a finding of the given kind.
+func (s *ClusterStatus) anyReports(kind FindingKind) bool {
+	return slices.ContainsFunc(s.Members, func(m Member) bool { return m.Reports(kind) })
+}
+
 // checkCluster finds the problems that affect all requests.
 func (s *ClusterStatus) checkCluster(majority bool) {
 	switch {
@@ -67,6 +84,8 @@ func (s *ClusterStatus) checkCluster(majority bool) {
 			"if it was a member before, check the mount of its data directory", s.NodeID)
 	case !majority && slices.ContainsFunc(s.Members, func(m Member) bool { return m.NotReady == NotMigrated }):
 		s.addProblem("protected requests are refused until a majority of the nodes is migrated")
+	case !majority && s.anyReports(FindingMovedNode): // The members are not lost, so a recovery would do harm.
+		s.addProblem("protected requests are refused until a majority of the members can reach each other")
 	case !majority:
 		var down []string
 		for _, m := range s.Members {

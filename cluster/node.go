@@ -16,6 +16,7 @@ import (
 	"github.com/onced/onced/cluster/peer"
 	"github.com/onced/onced/cluster/propose"
 	"github.com/onced/onced/cluster/watch"
+	"github.com/onced/onced/internal/findings"
 	"github.com/onced/onced/internal/watchable"
 	"github.com/onced/onced/store"
 )
@@ -46,6 +47,8 @@ type Node struct {
 	verifiedIndex sharedCall[uint64]      // on the leader, returns the index after it has verified its leadership
 	diskSpeed     sharedCall[onced.DiskDiagnosis]
 	replays       *replayCounter
+	findings      *findings.Board
+	disk          diskWatch
 
 	raft          atomic.Pointer[raft.Raft]       // nil until the node has found its cluster
 	elected       watchable.Value[bool]           // Raft's last leadership notification

@@ -3,7 +3,6 @@ package cluster
 import (
 	"context"
 	"errors"
-	"fmt"
 	"time"
 
 	"github.com/hashicorp/raft"
@@ -15,6 +14,7 @@ import (
 	"github.com/onced/onced/cluster/propose"
 	"github.com/onced/onced/cluster/watch"
 	"github.com/onced/onced/fsm"
+	"github.com/onced/onced/internal/findings"
 	"github.com/onced/onced/store"
 )
 
@@ -39,6 +39,7 @@ func Open(ctx context.Context, cfg Config) (*Node, error) {
 		raftStopped: make(chan struct{}), done: make(chan struct{}), startedAt: onced.InstantOf(time.Now()),
 	}
 	n.replays = newReplayCounter(onced.Instant(n.clock.Wall()))
+	n.findings = findings.New(n.log)
 	n.readIndex.run, n.verifiedIndex.run = n.callReadIndex, n.verifyLeadership
 	n.diskSpeed.run = n.measureDisk
 	n.ctx, n.cancel = context.WithCancel(context.WithoutCancel(ctx))
@@ -137,79 +138,6 @@ func (n *Node) assemble() error {
 	})
 	n.registerHandlers()
 	return nil
-}
-
-// run finds the cluster, starts Raft, and starts the background tasks.
-func (n *Node) run() error {
-	decision, err := n.bootstrapper.Run(n.ctx)
-	if err != nil {
-		return err
-	}
-	r, elected, err := n.startRaft(decision)
-	if err != nil {
-		return err
-	}
-	go n.receiveElections(elected)
-	n.raft.Store(r)
-	n.updateMembers(r)
-	for _, task := range []func(*raft.Raft){n.runTerms, n.trackLeader, n.watchHeartbeats, n.takeSnapshots, n.watchDiskSpace} {
-		n.tasks.Go(func() { task(r) })
-	}
-	for _, task := range []func(){n.catchUpOnce, n.checkPeers, n.watchRemoval, n.watchUnknown} {
-		n.tasks.Go(task)
-	}
-	return nil
-}
-
-// startRaft starts Raft, and bootstraps it first if the decision says so. The channel receives true
-// when this node becomes the leader, and false when it no longer is.
-func (n *Node) startRaft(d bootstrap.Decision) (*raft.Raft, <-chan bool, error) {
-	n.link.SetClusterID(d.ClusterID)
-	elected := make(chan bool, 16)
-	conf := raft.DefaultConfig()
-	conf.LocalID = n.serverID
-	conf.HeartbeatTimeout = n.cfg.ElectionTimeout
-	conf.ElectionTimeout = n.cfg.ElectionTimeout
-	conf.LeaderLeaseTimeout = n.cfg.ElectionTimeout
-	conf.CommitTimeout = n.cfg.CommitTimeout
-	conf.MaxAppendEntries = maxAppendEntries
-	conf.SnapshotInterval = 365 * 24 * time.Hour // takeSnapshots takes them
-	conf.SnapshotThreshold = 1 << 62
-	conf.TrailingLogs = minTrailingLogs
-	conf.NoSnapshotRestoreOnStart = true // the table is on disk
-	conf.ShutdownOnRemove = false
-	conf.NotifyCh = elected
-	conf.Logger = peer.RaftLogger("raft", n.log)
-	transport := n.link.RaftTransport(raftMessageTimeout)
-	if len(d.Bootstrap) > 0 {
-		if err := n.bootstrapRaft(conf, transport, raft.Configuration{Servers: d.Bootstrap}); err != nil {
-			return nil, nil, fmt.Errorf("bootstrapping Raft: %w", err)
-		}
-	}
-	r, err := raft.NewRaft(conf, n.applier, n.dir.Logs(), n.dir.Stable(), n.dir.Snapshots(), transport)
-	if err != nil {
-		return nil, nil, fmt.Errorf("starting Raft: %w", err)
-	}
-	return r, elected, nil
-}
-
-// bootstrapRaft stores the first members. If the node has crashed after a previous call, they may
-// be stored already. If it has crashed during the call, the term is stored but the log is empty,
-// and the library returns ErrCantBootstrap forever. Because Raft has never run on this node,
-// bootstrapRaft can then append the missing entry.
-func (n *Node) bootstrapRaft(conf *raft.Config, transport raft.Transport, members raft.Configuration) error {
-	err := raft.BootstrapCluster(conf, n.dir.Logs(), n.dir.Stable(), n.dir.Snapshots(), transport, members)
-	if errors.Is(err, raft.ErrCantBootstrap) {
-		err = nil
-		if !n.hasRaftState() {
-			data := raft.EncodeConfiguration(members)
-			err = n.dir.Logs().StoreLog(&raft.Log{Index: 1, Term: 1, Type: raft.LogConfiguration, Data: data})
-		}
-	}
-	if err != nil {
-		return err
-	}
-	return n.bootstrapper.Settle()
 }
 
 // hasRaftState reports whether the data directory contains a Raft log entry or a snapshot.

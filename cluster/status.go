@@ -100,7 +100,7 @@ func (n *Node) state() memberState {
 	if n.cfg.Describe != nil {
 		s.MemberInfo = n.cfg.Describe()
 	}
-	s.MaxFeatureLevel = n.cfg.maxLevel
+	s.MaxFeatureLevel, s.Findings = n.cfg.maxLevel, n.findings.List()
 	space := n.diskSpace()
 	s.StartedAt, s.DiskFreeBytes, s.DiskMinBytes = n.startedAt, space.Free, space.Min
 	if err := n.Ready(); err != nil {

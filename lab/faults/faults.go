@@ -50,7 +50,10 @@ func (f Files) SetClock(offset time.Duration, drift float64) error {
 // are affected.
 func (f Files) BreakDisk(fault string) error { return replaceFile(string(f)+".disk", fault) }
 
-// RepairDisk undoes BreakDisk.
+// SlowDisk makes each sync of the node take d longer.
+func (f Files) SlowDisk(d time.Duration) error { return f.BreakDisk("sync: " + d.String()) }
+
+// RepairDisk undoes BreakDisk and SlowDisk.
 func (f Files) RepairDisk() error { return os.RemoveAll(string(f) + ".disk") }
 
 // replaceFile writes a file atomically, because the node reads it at any time.
@@ -126,7 +129,7 @@ func diskFault(file string, op faultfs.Op) error {
 	if !faultfs.IsWrite(op) {
 		return nil
 	}
-	for {
+	for start := time.Now(); ; {
 		text, err := os.ReadFile(file)
 		if err != nil {
 			return nil
@@ -135,7 +138,10 @@ func diskFault(file string, op faultfs.Op) error {
 		if syncOnly && !faultfs.IsSync(op) {
 			return nil
 		}
-		if fault != "stall" {
+		switch delay, err := time.ParseDuration(fault); {
+		case err == nil && time.Since(start) >= delay:
+			return nil
+		case err != nil && fault != "stall":
 			return errors.New(fault)
 		}
 		time.Sleep(10 * time.Millisecond)

@@ -1,0 +1,29 @@
+package onced
+
+import "slices"
+
+// Finding is a lasting problem that a node or a gateway has noticed, and that needs an operator.
+type Finding struct {
+	Kind FindingKind `json:"kind"`
+	Text string      `json:"text"` // names the node, the cause, and the fix
+}
+
+// FindingKind says what a Finding is about. Later releases can report other kinds.
+type FindingKind string
+
+// The kinds of findings.
+const (
+	FindingSlowDisk    FindingKind = "slow_disk"    // the node's disk is slow or has stalled
+	FindingCopiedNode  FindingKind = "copied_node"  // two processes have the same identity
+	FindingMovedNode   FindingKind = "moved_node"   // a member is not at the address that the cluster has stored
+	FindingLostEntries FindingKind = "lost_entries" // the node has left Raft, because it has committed entries that the cluster lacks
+	FindingNodeList    FindingKind = "node_list"    // a gateway's list of nodes does not match the cluster
+)
+
+// FindingKinds contains the kinds of this release. It must not be modified.
+var FindingKinds = []FindingKind{FindingSlowDisk, FindingCopiedNode, FindingMovedNode, FindingLostEntries, FindingNodeList}
+
+// Reports reports whether the member has a finding of the given kind.
+func (m MemberInfo) Reports(kind FindingKind) bool {
+	return slices.ContainsFunc(m.Findings, func(f Finding) bool { return f.Kind == kind })
+}
