@@ -74,7 +74,13 @@ func (n *Node) lead(ctx context.Context, r *raft.Raft) {
 	n.updateLeader(r)
 	now, _ := n.clock.Now()
 	n.log.Info("leading", "term", term, "cluster_time", time.UnixMilli(now).UTC())
+	ctx, supersede := context.WithCancel(ctx)
+	defer supersede()
 	var tasks sync.WaitGroup
+	tasks.Go(func() {
+		n.awaitLaterLeader(ctx, term)
+		supersede()
+	})
 	for _, task := range []func(context.Context){n.removeExpired, n.compareChecksums, n.promoteLearners, n.updateAddress, n.raiseLevel} {
 		tasks.Go(func() { task(ctx) })
 	}
@@ -83,6 +89,21 @@ func (n *Node) lead(ctx context.Context, r *raft.Raft) {
 	n.servingTerm.Store(0)
 	n.updateLeader(r)
 	n.log.Info("no longer leading", "term", term)
+}
+
+// awaitLaterLeader returns when ctx ends, or when a leader of a later term is known. If the disk is slow, that is before
+// Raft reports the end of the term.
+func (n *Node) awaitLaterLeader(ctx context.Context, term uint64) {
+	for ctx.Err() == nil {
+		leader, changed := n.leader.Get()
+		if leader.Term > term {
+			return
+		}
+		select {
+		case <-changed:
+		case <-ctx.Done():
+		}
+	}
 }
 
 const leaderRetryPause = 50 * time.Millisecond
@@ -176,7 +197,9 @@ func (n *Node) updateLeader(r *raft.Raft) {
 	defer n.leaderUpdate.Unlock()
 	addr, id := r.LeaderWithID()
 	l := propose.Leader{Name: peer.NodeName(id), Addr: string(addr), Term: r.CurrentTerm(), Self: id == n.serverID}
-	switch {
+	switch newer, ok := n.disk.newerLeader(r); {
+	case ok:
+		l, n.led = newer, time.Time{}
 	case l.Self:
 		n.led = time.Now()
 		if n.servingTerm.Load() != l.Term {

@@ -240,6 +240,8 @@ func (n *Node) Ready() error {
 	case low != nil:
 		return fmt.Errorf("the disk of %s is nearly full: free some space; %d bytes are free, but the node needs at least %d",
 			n.cfg.DataDir, low.Free, low.Min)
+	case n.disk.dispensable.Load():
+		return errSlowDisk
 	}
 	return nil
 }

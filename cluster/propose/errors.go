@@ -26,6 +26,7 @@ var (
 
 	errShutdown       = errors.New("this node is shutting down")
 	errClosedInFlight = fmt.Errorf("%w: %w", ErrUnknown, errShutdown)
+	errSuperseded     = fmt.Errorf("%w: another node has become the leader", ErrUnknown)
 	errLaterRefusal   = fmt.Errorf("%w: a repetition was refused", ErrUnknown)
 	errCancelsPending = fmt.Errorf("too many owners are waiting to be canceled: %w", ErrOverloaded)
 )

@@ -34,6 +34,8 @@ type Proposer struct {
 	leader       Leader
 	leaderCtx    context.Context // ends when leader changes
 	cancelLeader context.CancelFunc
+	ledCtx       context.Context // ends when another node is known to lead
+	cancelLed    context.CancelFunc
 }
 
 // inFlight counts the entries or frames in flight.
@@ -59,6 +61,7 @@ func New(cfg Config) *Proposer {
 	p.queue.reserves.limit, p.queue.holders.limit = cfg.ReserveLimit, cfg.HolderLimit
 	p.ctx, p.cancel = context.WithCancel(context.Background())
 	p.leaderCtx, p.cancelLeader = context.WithCancel(p.ctx)
+	p.ledCtx, p.cancelLed = context.WithCancel(context.Background())
 	p.gathered = time.NewTimer(0)
 	p.wg.Go(p.run)
 	return p
@@ -166,7 +169,8 @@ func (p *Proposer) run() {
 }
 
 // setLeader cancels the frames to the previous leader, because it may be dead, and the new one can
-// decide immediately. It also refuses the queued commands from frames of other terms.
+// decide immediately. For the same reason, it stops waiting for this node's own log, whose disk may have
+// stalled. It also refuses the queued commands from frames of other terms.
 func (p *Proposer) setLeader(leader Leader) {
 	if leader == p.leader {
 		return
@@ -174,6 +178,10 @@ func (p *Proposer) setLeader(leader Leader) {
 	p.leader = leader
 	p.cancelLeader()
 	p.leaderCtx, p.cancelLeader = context.WithCancel(p.ctx)
+	if leader.Name != "" && !leader.Self {
+		p.cancelLed()
+		p.ledCtx, p.cancelLed = context.WithCancel(context.Background())
+	}
 	finishAll(p.queue.takeFunc(func(c *proposal) bool {
 		return c.frameTerm != 0 && !(leader.Self && leader.Term == c.frameTerm)
 	}), ErrNoLeader)
@@ -251,8 +259,10 @@ func (p *Proposer) appendEntry(batch []*proposal) {
 	p.cfg.Counters.EntryCommands.Add(uint64(len(batch)))
 	p.cfg.Counters.EntryBytes.Add(uint64(len(entry)))
 	future := p.cfg.Log.Append(entry)
+	stop := context.AfterFunc(p.ledCtx, func() { finishAll(batch, errSuperseded) })
 	p.wg.Go(func() {
 		results, err := future.Wait()
+		stop()
 		p.returned(&p.entries, len(batch))
 		p.finishBatch(batch, results, err)
 	})

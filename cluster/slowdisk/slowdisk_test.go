@@ -1,0 +1,147 @@
+package slowdisk_test
+
+import (
+	"errors"
+	"math/rand/v2"
+	"strconv"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/onced/onced/cluster/slowdisk"
+)
+
+const (
+	ms    = time.Millisecond
+	limit = 200 * ms
+)
+
+func TestMeter(t *testing.T) {
+	for name, c := range map[string]struct {
+		writes []time.Duration
+		slow   bool
+	}{
+		"no writes":                  {nil, false},
+		"at the limit":               {[]time.Duration{limit, limit, limit}, false},
+		"two slow writes":            {[]time.Duration{ms, 500 * ms, 500 * ms}, false},
+		"every second write is slow": {[]time.Duration{500 * ms, ms, 500 * ms, ms, 500 * ms}, false},
+		"three slow writes":          {[]time.Duration{201 * ms, 201 * ms, 201 * ms}, true},
+		"one very slow write":        {[]time.Duration{601 * ms}, true},
+		"two fast writes since":      {[]time.Duration{time.Second, ms, ms}, true},
+		"three fast writes since":    {[]time.Duration{time.Second, ms, ms, ms}, false},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			m := slowdisk.NewMeter(limit)
+			for _, d := range c.writes {
+				m.Time(func() error { time.Sleep(d); return nil })
+			}
+			if r := m.Read(); r.Slow != c.slow || r.Writing {
+				t.Errorf("%s: got %+v", name, r)
+			}
+		})
+	}
+}
+
+func TestMeterSeesAStall(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		m, end := slowdisk.NewMeter(limit), make(chan error)
+		go m.Time(func() error { return <-end })
+		time.Sleep(600 * ms)
+		if r := m.Read(); r.Slow || !r.Writing {
+			t.Errorf("after 600 ms: %+v", r)
+		}
+		time.Sleep(ms)
+		if r := m.Read(); !r.Slow || r.Current != 601*ms {
+			t.Errorf("after 601 ms: %+v", r)
+		}
+		end <- nil
+		synctest.Wait()
+		for range 3 {
+			m.Time(func() error { return errors.New("no space") })
+		}
+		if r := m.Read(); !r.Slow {
+			t.Errorf("writes that failed at once made the disk fast: %+v", r)
+		}
+	})
+}
+
+// survey returns that of a leader whose writes take two seconds, with two fast followers.
+func survey() slowdisk.Survey {
+	fast := slowdisk.Reading{Current: ms, Worst: ms, Age: 50 * ms}
+	return slowdisk.Survey{
+		Own:   slowdisk.Reading{Slow: true, SlowFor: 100 * ms, Current: 2 * time.Second, Worst: 2 * time.Second},
+		Limit: limit, Commit: 1000, Voters: 3,
+		Reports: []slowdisk.Report{
+			{ID: "a", Disk: fast, Ready: true, LastIndex: 1000, Reaches: []string{"b"}},
+			{ID: "b", Disk: fast, Ready: true, LastIndex: 1000, Reaches: []string{"a"}},
+		},
+	}
+}
+
+func TestSurvey(t *testing.T) {
+	slow := func(d time.Duration) slowdisk.Reading { return slowdisk.Reading{Slow: true, Current: d, Worst: d} }
+	for name, c := range map[string]struct {
+		change      func(*slowdisk.Survey)
+		successor   string
+		dispensable bool
+		patience    time.Duration
+	}{
+		"two fast followers":    {func(*slowdisk.Survey) {}, "a", true, 0},
+		"the longer log leads":  {func(s *slowdisk.Survey) { s.Reports[1].LastIndex++ }, "b", true, 0},
+		"the disk is fast":      {func(s *slowdisk.Survey) { s.Own.Slow = false }, "", false, 0},
+		"the stall has ended":   {func(s *slowdisk.Survey) { s.Own.Current = 10 * ms }, "", true, 0},
+		"one is down":           {func(s *slowdisk.Survey) { s.Reports = s.Reports[:1] }, "", false, 12 * time.Second},
+		"both are down":         {func(s *slowdisk.Survey) { s.Reports = nil }, "", false, 0},
+		"two of five are down":  {func(s *slowdisk.Survey) { s.Voters = 5 }, "", false, 12 * time.Second},
+		"one is slow too":       {func(s *slowdisk.Survey) { s.Reports[0].Disk = slow(time.Second) }, "", false, 6 * time.Second},
+		"one is not ready":      {func(s *slowdisk.Survey) { s.Reports[0].Ready = false }, "", false, 0},
+		"one is far behind":     {func(s *slowdisk.Survey) { s.Reports[0].LastIndex = 899 }, "", false, 0},
+		"an old measurement":    {func(s *slowdisk.Survey) { s.Reports[0].Disk.Age = 101 * ms }, "", true, 0},
+		"they cannot meet":      {func(s *slowdisk.Survey) { s.Reports[0].Reaches, s.Reports[1].Reaches = nil, nil }, "", true, 0},
+		"one reaches the other": {func(s *slowdisk.Survey) { s.Reports[0].Reaches = nil }, "b", true, 0},
+	} {
+		s := survey()
+		c.change(&s)
+		if id, ok := s.Successor(); id != c.successor || ok != (id != "") || s.Dispensable() != c.dispensable || s.Patience() != c.patience {
+			t.Errorf("%s: successor %q, dispensable %t, patience %s", name, id, s.Dispensable(), s.Patience())
+		}
+	}
+}
+
+// TestLeadershipDoesNotCircle follows the successors in clusters with random disks.
+func TestLeadershipDoesNotCircle(t *testing.T) {
+	random, handovers := rand.New(rand.NewPCG(31, 0)), 0
+	for range 2000 {
+		disks := make([]slowdisk.Reading, 3+2*random.IntN(2))
+		for i := range disks {
+			d := ms << random.IntN(14)
+			disks[i] = slowdisk.Reading{Slow: d > limit, SlowFor: time.Second, Current: d, Worst: d}
+		}
+		for leader, led := 0, map[int]bool{}; ; handovers++ {
+			if led[leader] {
+				t.Fatalf("node %d leads again: %+v", leader, disks)
+			}
+			led[leader] = true
+			s := slowdisk.Survey{Own: disks[leader], Limit: limit, Voters: len(disks)}
+			for i, disk := range disks {
+				if i != leader {
+					r := slowdisk.Report{ID: strconv.Itoa(i), Disk: disk, Ready: true}
+					for j := range disks {
+						if j != i {
+							r.Reaches = append(r.Reaches, strconv.Itoa(j))
+						}
+					}
+					s.Reports = append(s.Reports, r)
+				}
+			}
+			id, ok := s.Successor()
+			if !ok {
+				break
+			}
+			leader, _ = strconv.Atoi(id)
+		}
+	}
+	if handovers == 0 {
+		t.Error("no leader stepped aside")
+	}
+}

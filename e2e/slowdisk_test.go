@@ -1,0 +1,125 @@
+//go:build linux
+
+package e2e
+
+import (
+	"fmt"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/onced/onced/lab/faults"
+	"github.com/onced/onced/lab/nodes"
+)
+
+// diskCluster is a cluster whose nodes have gateways to one service, and disks that a test can slow down.
+type diskCluster struct {
+	*cluster
+	service *upstream
+}
+
+func startDiskCluster(t *testing.T) diskCluster {
+	service := newUpstream(t)
+	return diskCluster{startCluster(t, func(n *nodes.Node) {
+		n.Env = faults.Files(n.Data).Env()
+		n.Settings["gateway"] = gatewaySettings(n.Gateway, service.URL, nodes.Settings{"match": "POST /{path}"})
+	}), service}
+}
+
+// pay sends one charge to each of the nodes at once. Each must succeed at the first attempt, and run once.
+func (s diskCluster) pay(order string, through ...*nodes.Node) {
+	s.t.Helper()
+	var charges sync.WaitGroup
+	for _, n := range through {
+		charges.Go(func() {
+			path := "/" + order + "-" + n.Name
+			first, retry := charge(n.Gateway, path), charge(n.Gateway, path)
+			if count := s.service.count(path); first.status != 201 || retry.body != first.body || count != 1 {
+				s.t.Errorf("%s ran %d times; first response: %s; retry: %s", path, count, first, retry)
+			}
+		})
+	}
+	charges.Wait()
+}
+
+// waitForStatus waits until onced status ends with the code and prints the text.
+func (s diskCluster) waitForStatus(code int, text string) {
+	s.t.Helper()
+	eventually(s.t, func() error {
+		if o := run(s.t, "status", "--nodes", strings.Join(s.URLs(), ",")); o.code != code || !strings.Contains(o.text, text) {
+			return fmt.Errorf("status ended with %d, want %d and %q:\n%s", o.code, code, text, o.text)
+		}
+		return nil
+	})
+}
+
+func (s diskCluster) term(n *nodes.Node) uint64 {
+	s.t.Helper()
+	status, err := n.Status(s.t.Context())
+	s.must(err)
+	return status.Term
+}
+
+// TestSlowLeader expects that a leader steps aside, and that charges succeed even through its own gateway.
+func TestSlowLeader(t *testing.T) {
+	t.Parallel()
+	for name, fault := range map[string]string{"slow": "sync: 2s", "stalled": "stall"} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			s := startDiskCluster(t)
+			slow := s.leader()
+			s.must(faults.Files(slow.Data).BreakDisk(fault))
+			s.pay("first", s.Nodes...)
+			s.leader(slow)
+			if !slow.Running() {
+				t.Fatal("the charges have waited until the node stopped")
+			}
+			s.waitForStatus(3, "the disk of "+slow.Name+" is slow")
+			eventually(t, func() error {
+				m, err := slow.Metrics(t.Context())
+				if slowDisk := m[`onced_finding{kind="slow_disk"}`]; err != nil || slowDisk != 1 || m["onced_leader"] != 0 || m["onced_ready"] != 0 {
+					return fmt.Errorf("slow_disk %v, leader %v, ready %v, error %v", slowDisk, m["onced_leader"], m["onced_ready"], err)
+				}
+				return nil
+			})
+
+			s.must(faults.Files(slow.Data).RepairDisk())
+			s.waitForStatus(0, "healthy")
+			s.pay("repaired", s.Nodes...)
+		})
+	}
+}
+
+// TestSlowMajority expects slow charges rather than none, if the majority needs a slow disk.
+func TestSlowMajority(t *testing.T) {
+	t.Parallel()
+	const delay = 700 * time.Millisecond // longer than the election timeout
+	for name, choose := range map[string]func(leader *nodes.Node, followers []*nodes.Node) (slow, down []*nodes.Node){
+		"leader":   func(l *nodes.Node, f []*nodes.Node) (_, _ []*nodes.Node) { return []*nodes.Node{l}, f[:1] },
+		"follower": func(_ *nodes.Node, f []*nodes.Node) (_, _ []*nodes.Node) { return f[1:], f[:1] },
+		"all":      func(l *nodes.Node, f []*nodes.Node) (_, _ []*nodes.Node) { return append(f, l), nil },
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			s := startDiskCluster(t)
+			leader := s.leader()
+			slow, down := choose(leader, s.Except(leader))
+			for _, n := range down {
+				n.Kill()
+			}
+			for _, n := range slow {
+				s.must(faults.Files(n.Data).SlowDisk(delay))
+			}
+			term := s.term(leader)
+			s.pay("order", s.Except(down...)...)
+			for _, n := range slow {
+				s.waitForStatus(3, "the disk of "+n.Name+" is slow")
+			}
+			// A busy machine can cause an election of its own. Leadership that circles causes one for each write.
+			if elections := s.term(leader) - term; elections > 1 {
+				t.Errorf("there were %d elections", elections)
+			}
+		})
+	}
+}
