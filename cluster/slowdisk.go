@@ -25,15 +25,20 @@ type diskQuestion struct {
 	Reach  bool          `json:"reach"`   // the node tries to reach the other voters
 }
 
-// slowNoticeAfter is how long a disk must be slow to be reported, unless it has cost the node its leadership.
-const slowNoticeAfter = time.Second
+const (
+	// slowWrite is the longest write of a healthy disk. A reserve can wait for two writes on the leader and two on a
+	// follower, and a gateway starts an operation only if that takes less than a second (protect.SendWithin).
+	slowWrite = 200 * time.Millisecond
+	// slowNoticeAfter is how long a disk must be slow to be reported, unless it has cost the node its leadership.
+	slowNoticeAfter = time.Second
+)
 
 var errSlowDisk = errors.New("its disk is much slower than those of the other nodes")
 
 // diskWatch acts on the decisions of package slowdisk. It never waits for Raft's main loop, which a slow write blocks.
 type diskWatch struct {
 	node      *Node
-	limit     time.Duration // a write is slow if it takes longer
+	timeout   time.Duration // of a question to another voter
 	meter     *slowdisk.Meter
 	transport raft.Transport
 	probes    chan struct{} // holds a value if a measurement is wanted
@@ -50,8 +55,8 @@ type diskWatch struct {
 // raftTransport returns Raft's transport, and prepares the watch. It is called once, before Raft starts.
 func (n *Node) raftTransport() raft.Transport {
 	w := &n.disk
-	w.node, w.limit, w.probes = n, n.cfg.ElectionTimeout/2, make(chan struct{}, 1)
-	w.meter, w.transport = slowdisk.NewMeter(w.limit), n.link.RaftTransport(raftMessageTimeout)
+	w.node, w.timeout, w.probes = n, n.cfg.ElectionTimeout/2, make(chan struct{}, 1)
+	w.meter, w.transport = slowdisk.NewMeter(slowWrite), n.link.RaftTransport(raftMessageTimeout)
 	n.link.Handle(pathDisk, w.answer)
 	return &patientTransport{fullTransport: w.transport.(fullTransport), interval: w.interval(), isBusy: w.isBusy}
 }
@@ -70,7 +75,7 @@ func (l timedLogs) StoreLogs(entries []*raft.Log) error {
 	return l.meter.Time(func() error { return l.LogStore.StoreLogs(entries) })
 }
 
-func (w *diskWatch) interval() time.Duration { return w.limit / 4 }
+func (w *diskWatch) interval() time.Duration { return w.timeout / 4 }
 
 // watchDiskSpeed runs the watch until the node stops.
 func (n *Node) watchDiskSpeed(r *raft.Raft) {
@@ -112,10 +117,10 @@ func (w *diskWatch) check(r *raft.Raft) {
 		w.leaderSeen = time.Now()
 	}
 	leaderless := time.Since(w.leaderSeen) > 3*n.cfg.ElectionTimeout
-	s := slowdisk.Survey{Own: w.meter.Read(), Limit: w.limit, Commit: r.CommitIndex(), Voters: n.voterCount()}
+	s := slowdisk.Survey{Own: w.meter.Read(), Limit: slowWrite, Commit: r.CommitIndex(), Voters: n.voterCount()}
 	if s.Own.Slow || leaderless {
-		s.Reports = w.survey(diskQuestion{MaxAge: s.Own.MaxAge() / 2, Reach: r.State() == raft.Leader})
-		s.Own = w.read(w.limit) // The write that looked slow may have ended since.
+		s.Reports = w.ask(n.otherVoters(), diskQuestion{MaxAge: s.Own.MaxAge() / 2, Reach: r.State() == raft.Leader})
+		s.Own = w.read(slowWrite) // The write that looked slow may have ended since.
 	}
 	w.followLeader(r, s)
 	if id, ok := s.Successor(); ok {
@@ -128,11 +133,9 @@ func (w *diskWatch) check(r *raft.Raft) {
 	}
 }
 
-// survey returns the reports of the other voters that respond in time.
-func (w *diskWatch) survey(q diskQuestion) []slowdisk.Report { return w.ask(w.node.otherVoters(), q) }
-
+// ask returns the reports of the members that respond in time.
 func (w *diskWatch) ask(members []raft.Server, q diskQuestion) (reports []slowdisk.Report) {
-	ctx, cancel := context.WithTimeout(w.node.ctx, w.limit)
+	ctx, cancel := context.WithTimeout(w.node.ctx, w.timeout)
 	defer cancel()
 	request, _ := json.Marshal(q) // It cannot fail.
 	replies := w.node.callAll(ctx, members, pathDisk, request)
@@ -159,7 +162,7 @@ func (w *diskWatch) answer(ctx context.Context, request []byte) ([]byte, error) 
 	}
 	var report slowdisk.Report
 	if q.Reach {
-		ctx, cancel := context.WithTimeout(ctx, w.limit/2)
+		ctx, cancel := context.WithTimeout(ctx, w.timeout/2)
 		defer cancel()
 		voters := n.otherVoters()
 		replies := n.callAll(ctx, voters, pathTerm, nil)

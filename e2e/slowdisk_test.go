@@ -94,7 +94,7 @@ func TestSlowLeader(t *testing.T) {
 // TestSlowMajority expects slow charges rather than none, if the majority needs a slow disk.
 func TestSlowMajority(t *testing.T) {
 	t.Parallel()
-	const delay = 700 * time.Millisecond // longer than the election timeout
+	const delay = 550 * time.Millisecond // longer than the election timeout
 	for name, choose := range map[string]func(leader *nodes.Node, followers []*nodes.Node) (slow, down []*nodes.Node){
 		"leader":   func(l *nodes.Node, f []*nodes.Node) (_, _ []*nodes.Node) { return []*nodes.Node{l}, f[:1] },
 		"follower": func(_ *nodes.Node, f []*nodes.Node) (_, _ []*nodes.Node) { return f[1:], f[:1] },
@@ -112,7 +112,19 @@ func TestSlowMajority(t *testing.T) {
 				s.must(faults.Files(n.Data).SlowDisk(delay))
 			}
 			term := s.term(leader)
-			s.pay("order", s.Except(down...)...)
+			complete(s.cluster, "key", 0)
+			// A gateway starts an operation only if a write takes less than a second, so only with one slow disk.
+			if len(slow) == 1 {
+				eventually(t, func() error {
+					if r := charge(leader.Gateway, "/order"); r.status != 201 {
+						return fmt.Errorf("%s", r)
+					}
+					return nil
+				})
+				if count := s.service.count("/order"); count != 1 {
+					t.Errorf("the charge ran %d times", count)
+				}
+			}
 			for _, n := range slow {
 				s.waitForStatus(3, "the disk of "+n.Name+" is slow")
 			}
