@@ -3,14 +3,19 @@
 package e2e
 
 import (
+	"bufio"
 	"fmt"
+	"os"
+	"os/exec"
 	"strings"
 	"sync"
+	"syscall"
 	"testing"
 	"time"
 
 	"github.com/onced/onced/lab/faults"
 	"github.com/onced/onced/lab/nodes"
+	"github.com/onced/onced/lab/testenv"
 )
 
 // diskCluster is a cluster whose nodes have gateways to one service, and disks that a test can slow down.
@@ -133,5 +138,56 @@ func TestSlowMajority(t *testing.T) {
 				t.Errorf("there were %d elections", elections)
 			}
 		})
+	}
+}
+
+// delaySyncs delays each sync of a running node in the kernel's interface. Unlike faults.Files, that includes the syncs
+// of Raft's term and vote.
+func delaySyncs(t *testing.T, n *nodes.Node, delay time.Duration) {
+	t.Helper()
+	strace := exec.Command("strace", "-f", "-o", os.DevNull, "-p", fmt.Sprint(n.PID()), "-e", "trace=fsync,fdatasync",
+		"-e", fmt.Sprintf("inject=fsync,fdatasync:delay_enter=%d", delay.Microseconds()))
+	messages, err := strace.StderrPipe()
+	if err == nil {
+		err = strace.Start()
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() {
+		strace.Process.Kill()
+		strace.Wait()
+	})
+	switch line, _ := bufio.NewReader(messages).ReadString('\n'); {
+	case strings.Contains(line, "not permitted"):
+		testenv.Root(t, "tracing a node", syscall.EPERM)
+	case !strings.Contains(line, "attached"):
+		t.Fatalf("strace: %s", line)
+	}
+}
+
+// TestElectionWithSlowDisk kills the successor of a slow leader. The election then needs the slow node, which takes
+// longer to store its vote than a message may take.
+func TestElectionWithSlowDisk(t *testing.T) {
+	t.Parallel()
+	testenv.Programs(t, "strace")
+	s := startDiskCluster(t)
+	slow := s.leader()
+	delaySyncs(t, slow, 600*time.Millisecond)
+	successor := s.leader(slow)
+	s.pay("fast", s.Nodes...)
+	successor.Kill()
+	complete(s.cluster, "key", 0)
+	for _, n := range s.Nodes {
+		path := "/fast-" + n.Name
+		eventually(t, func() error {
+			if r := charge(slow.Gateway, path); r.status != 201 {
+				return fmt.Errorf("%s", r)
+			}
+			return nil
+		})
+		if count := s.service.count(path); count != 1 {
+			t.Errorf("%s ran %d times", path, count)
+		}
 	}
 }
