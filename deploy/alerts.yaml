@@ -26,6 +26,15 @@ groups:
         for: 5m
         labels: {severity: critical}
         annotations: {summary: "The disk of {{ $labels.instance }} is almost full."}
+      - alert: OncedKeysLost
+        expr: onced_finding{kind="lost_entries"} == 1
+        labels: {severity: critical}
+        annotations: {summary: "{{ $labels.instance }} has keys that its cluster has lost."}
+      - alert: OncedNodeCopied
+        expr: onced_finding{kind="copied_node"} == 1
+        for: 1m
+        labels: {severity: critical}
+        annotations: {summary: "{{ $labels.instance }} reports two processes with one identity."}
       - alert: OncedNodeDown
         expr: up{job="onced"} == 0
         for: 1m
@@ -46,6 +55,21 @@ groups:
         for: 2m
         labels: {severity: warning}
         annotations: {summary: "{{ $labels.instance }} is not ready."}
+      - alert: OncedDiskSlow
+        expr: onced_finding{kind="slow_disk"} == 1
+        for: 1m
+        labels: {severity: warning}
+        annotations: {summary: "The disk of {{ $labels.instance }} is slow."}
+      - alert: OncedNodeMoved
+        expr: onced_finding{kind="moved_node"} == 1
+        for: 5m
+        labels: {severity: warning}
+        annotations: {summary: "{{ $labels.instance }} reports a member at the wrong address."}
+      - alert: OncedGatewayNodeList
+        expr: onced_finding{kind="node_list"} == 1
+        for: 5m
+        labels: {severity: warning}
+        annotations: {summary: "The list of nodes of {{ $labels.instance }} does not match its cluster."}
       - alert: OncedGatewayDown
         expr: up{job="onced-gateway"} == 0
         for: 1m

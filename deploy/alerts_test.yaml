@@ -341,3 +341,43 @@ tests:
           - exp_labels: {severity: warning, job: onced}
             exp_annotations: {summary: "An upgrade began more than a day ago and is not finished."}
       - {alertname: OncedUpgradeUnfinished, eval_time: 25h5m, exp_alerts: []}
+
+  - name: findings that begin after ten minutes
+    interval: 1m
+    input_series:
+      - {series: 'onced_finding{instance="n1", kind="lost_entries"}', values: 0x9 1x9}
+      - {series: 'onced_finding{instance="n1", kind="copied_node"}', values: 0x9 1x9}
+      - {series: 'onced_finding{instance="n1", kind="slow_disk"}', values: 0x9 1x9}
+      - {series: 'onced_finding{instance="n1", kind="moved_node"}', values: 0x9 1x9}
+      - {series: 'onced_finding{instance="n1", kind="node_list"}', values: 0x9 1x9}
+    alert_rule_test:
+      - {alertname: OncedKeysLost, eval_time: 9m, exp_alerts: []}
+      - alertname: OncedKeysLost
+        eval_time: 16m
+        exp_alerts:
+          - exp_labels: {severity: critical, instance: n1, kind: lost_entries}
+            exp_annotations: {summary: "n1 has keys that its cluster has lost."}
+      - {alertname: OncedNodeCopied, eval_time: 9m, exp_alerts: []}
+      - alertname: OncedNodeCopied
+        eval_time: 16m
+        exp_alerts:
+          - exp_labels: {severity: critical, instance: n1, kind: copied_node}
+            exp_annotations: {summary: "n1 reports two processes with one identity."}
+      - {alertname: OncedDiskSlow, eval_time: 9m, exp_alerts: []}
+      - alertname: OncedDiskSlow
+        eval_time: 16m
+        exp_alerts:
+          - exp_labels: {severity: warning, instance: n1, kind: slow_disk}
+            exp_annotations: {summary: "The disk of n1 is slow."}
+      - {alertname: OncedNodeMoved, eval_time: 9m, exp_alerts: []}
+      - alertname: OncedNodeMoved
+        eval_time: 16m
+        exp_alerts:
+          - exp_labels: {severity: warning, instance: n1, kind: moved_node}
+            exp_annotations: {summary: "n1 reports a member at the wrong address."}
+      - {alertname: OncedGatewayNodeList, eval_time: 9m, exp_alerts: []}
+      - alertname: OncedGatewayNodeList
+        eval_time: 16m
+        exp_alerts:
+          - exp_labels: {severity: warning, instance: n1, kind: node_list}
+            exp_annotations: {summary: "The list of nodes of n1 does not match its cluster."}
