@@ -54,6 +54,7 @@ func collectFacts(ctx context.Context, nodes []nodeAPI) doctor.Facts {
 	statuses, errs := getAll[onced.ClusterStatus](ctx, nodes, "/v1/cluster")
 	status, _ := newStatusReport(nodes, statuses, errs)
 	f := doctor.Facts{Now: time.Now(), Status: status.ClusterStatus}
+	f.AddFindings(statuses)
 	for i, node := range nodes {
 		var d onced.Diagnosis
 		if errs[i] == nil && !f.HasNode(statuses[i].ClusterID, statuses[i].NodeID) {

@@ -61,7 +61,7 @@ func TestDoctorTwoClusters(t *testing.T) {
 	n1 := startNode(t, nil, "--tokens-file", writeFile(t, line))
 	n2 := startNode(t, nil, "--tokens-file", writeFile(t, line+",backup"), "--node-id", "n2")
 	for token, findings := range map[string][]string{
-		token: {"error: the nodes belong to different clusters", "error: tokens_file differs"},
+		token: {"error: the nodes belong to different clusters", "peers of the nodes", "error: tokens_file differs"},
 		"":    {"fix: set ONCED_TOKEN"},
 	} {
 		stdout, _, code := invoke(t, []string{"ONCED_TOKEN=" + token}, "doctor", "--nodes", n1.api+","+n2.api)

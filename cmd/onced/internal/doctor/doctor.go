@@ -98,6 +98,19 @@ func (f *Facts) HasNode(clusterID, nodeID string) bool {
 	return slices.ContainsFunc(f.Nodes, func(n onced.NodeDiagnosis) bool { return n.ClusterID == clusterID && n.NodeID == nodeID })
 }
 
+// AddFindings adds to f.Status what the nodes of its cluster report about themselves. The best-informed node may not
+// reach them, or may run a release that does not pass findings on.
+func (f *Facts) AddFindings(statuses []onced.ClusterStatus) {
+	for _, s := range statuses {
+		isNode := func(m onced.Member) bool { return m.ID == s.NodeID }
+		from, to := slices.IndexFunc(s.Members, isNode), slices.IndexFunc(f.Status.Members, isNode)
+		if s.ClusterID == f.Status.ClusterID && from >= 0 && to >= 0 {
+			// Assess reports each text once.
+			f.Status.Members[to].Findings = slices.Concat(f.Status.Members[to].Findings, s.Members[from].Findings)
+		}
+	}
+}
+
 func count(n int, noun string) string { return english.Plural(n, noun, "") }
 
 func series(words []string) string { return english.OxfordWordSeries(words, "and") }

@@ -41,6 +41,10 @@ func inDays(n int) onced.Instant { return onced.InstantOf(time.Now().AddDate(0, 
 func TestFindings(t *testing.T) {
 	var f Facts
 	var n1 *onced.NodeDiagnosis
+	reports := func(kind onced.FindingKind) { // Only n2 itself knows of it.
+		info := onced.MemberInfo{Findings: []onced.Finding{{Kind: kind, Text: "n2 has a finding"}}}
+		f.AddFindings([]onced.ClusterStatus{{ClusterID: "a", NodeID: "n2", Members: []onced.Member{{ID: "n2", MemberInfo: info}}}})
+	}
 	for i, tc := range []struct {
 		change func()
 		want   string // a regular expression for the level, the check, the problem, and the fix
@@ -53,8 +57,14 @@ func TestFindings(t *testing.T) {
 		{func() { f.Status.Members[2].Voter = false }, "warning cluster: .*add nodes"},
 		{func() { f.Nodes = append(f.Nodes, onced.NodeDiagnosis{NodeID: "n4"}) }, "warning cluster: n4 has not joined"},
 		{func() { f.Nodes = append(f.Nodes, onced.NodeDiagnosis{NodeID: "n4", ClusterID: "b"}) }, "error cluster: .*a on n1, n2, and n3; b on n4"},
+		{func() { f.Nodes = append(f.Nodes, onced.NodeDiagnosis{NodeID: "n0", ClusterID: "b"}) }, "error cluster: .*leave n1, n2, and n3 as they are.*peers of n0. Keep every"},
+		{func() { reports(onced.FindingSlowDisk) }, "warning cluster: n2 has a finding"},
+		{func() { reports(onced.FindingLostEntries) }, "error cluster: n2 has a finding"},
+		{func() { reports(onced.FindingCopiedNode) }, "error cluster: n2 has a finding"},
 
 		{func() { n1.Peers[0].Error = "no response" }, "error ports: n1 cannot reach n2 at n2:1.*firewalls"},
+		{func() { n1.Peers[0].Error = "socket: too many open files" }, "error ports: .*raise the limit of open files"},
+		{func() { f.APIs[0].Err = errors.New("lookup n1: no such host") }, "error ports: .*spelling of the host name"},
 		{func() { n1.Peers[0].RoundTripMs = 300 }, "warning ports: a round trip from n1 to n2"},
 		{func() { f.APIs[0].Err = errors.New("bad certificate") }, "error ports: .*set --ca"},
 		{func() { f.APIs[0].Err = errors.New("forbidden") }, "error ports: .*role admin"},
@@ -65,6 +75,7 @@ func TestFindings(t *testing.T) {
 		{func() { n1.Peers[0].ClockOffsetMs, n1.Peers[0].RoundTripMs = 150, 200 }, "ok$"},
 
 		{func() { n1.Disk.Error = "read-only" }, "error disks: n1 .*read-only"},
+		{func() { n1.Disk.Error = "too many open files; raise it" }, "error disks: n1 .*raise it: \n"},
 		{func() { n1.Disk.SyncMedianMs = 25 }, "warning disks: a sync takes 25.0ms on n1"},
 		{func() { n1.Disk.SyncMaxMs = 1500 }, "warning disks: the slowest sync took 1.5s"},
 

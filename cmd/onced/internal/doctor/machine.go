@@ -19,6 +19,9 @@ func (f *Facts) checkDisks(c *Check) {
 	for _, n := range f.Nodes {
 		const fix = "move data_dir to an SSD that nothing else uses"
 		switch d := n.Disk; {
+		case strings.Contains(d.Error, "; "): // The node has added the cause and the fix.
+			c.add(Error, fmt.Sprintf("%s cannot write to its disk: %s", n.NodeID, d.Error), "")
+			continue
 		case d.Error != "":
 			c.add(Error, fmt.Sprintf("%s cannot write to its disk: %s", n.NodeID, d.Error), "check the disk of data_dir, its free space, and its permissions")
 			continue

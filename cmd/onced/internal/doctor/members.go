@@ -39,7 +39,11 @@ func (f *Facts) checkCluster(c *Check) {
 		level = Error
 	}
 	for _, problem := range s.Problems {
-		c.add(level, problem, "")
+		if endangersKeys(s, problem) {
+			c.add(Error, problem, "")
+		} else {
+			c.add(level, problem, "")
+		}
 	}
 	if voters == 1 || voters == 2 {
 		c.add(Warning, "the cluster stops if a single node fails", "add nodes until there are three")
@@ -50,6 +54,14 @@ func (f *Facts) checkCluster(c *Check) {
 		}
 	}
 	f.checkClusterIDs(c)
+}
+
+// endangersKeys reports whether a problem is a member's finding after which an operation can run twice.
+func endangersKeys(s onced.ClusterStatus, problem string) bool {
+	return slices.ContainsFunc(s.Members, func(m onced.Member) bool {
+		return slices.Contains(m.Findings, onced.Finding{Kind: onced.FindingLostEntries, Text: problem}) ||
+			slices.Contains(m.Findings, onced.Finding{Kind: onced.FindingCopiedNode, Text: problem})
+	})
 }
 
 // checkClusterIDs finds nodes that belong to another cluster or could create one.
@@ -68,10 +80,22 @@ func (f *Facts) checkClusterIDs(c *Check) {
 		c.add(Warning, "cluster_id is not set on "+series(nodes)+", so a wrong mount path could start an empty cluster",
 			"set cluster_id to "+f.Status.ClusterID+", and restart the nodes one at a time")
 	}
-	if len(clusters) > 1 {
-		c.add(Error, fmt.Sprintf("the nodes belong to different clusters: %s", clusters),
-			"check --nodes, and the data_dir and peers of the nodes; if one service uses both clusters, operations can run twice")
+	if len(clusters) < 2 {
+		return
 	}
+	problem := fmt.Sprintf("the nodes belong to different clusters: %s", clusters)
+	suspects, intact := "the nodes", ""
+	if id, ok := clusters.largest(); ok {
+		var strays []string
+		for _, other := range clusters.values() {
+			if other != id {
+				strays = append(strays, clusters[other]...)
+			}
+		}
+		suspects, intact = series(strays), "leave "+series(clusters[id])+" as they are; "
+	}
+	c.add(Error, problem, intact+"check --nodes, and the data_dir and peers of "+suspects+
+		". Keep every data directory: if one service has used both clusters, each has keys that the other lacks, and operations can run twice")
 }
 
 // members returns the version and the certificates of every node that has reported them, in the status or a diagnosis.
@@ -177,6 +201,17 @@ func (g groups) add(value, node string) {
 // values returns the values, sorted by the names of the nodes that have them.
 func (g groups) values() []string {
 	return slices.SortedFunc(maps.Keys(g), func(a, b string) int { return cmp.Or(slices.Compare(g[a], g[b]), cmp.Compare(a, b)) })
+}
+
+// largest returns the value that more nodes have than any other. It returns false for a tie.
+func (g groups) largest() (value string, ok bool) {
+	most := 0
+	for v, nodes := range g {
+		if len(nodes) >= most {
+			value, ok, most = v, len(nodes) > most, len(nodes)
+		}
+	}
+	return value, ok
 }
 
 // String returns a string such as "1s on n1 and n2; 2s on n3".

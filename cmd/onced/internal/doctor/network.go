@@ -51,6 +51,9 @@ func (f *Facts) checkPorts(c *Check) {
 
 // peerFix returns the advice for an error of a cluster port. Errors of other nodes arrive as text.
 func peerFix(failure string) string {
+	if fix := systemFix(failure); fix != "" {
+		return fix
+	}
 	switch {
 	case strings.Contains(failure, "certificate"), strings.Contains(failure, "TLS"):
 		return "give all nodes the same cluster_secret_file, or valid certificates for their addresses from the same cluster_tls_ca"
@@ -60,7 +63,23 @@ func peerFix(failure string) string {
 	return "check that the node is running at this address, and that firewalls let the other nodes reach the port"
 }
 
+// systemFix returns the advice for an error whose cause is on the machine that connects, or "".
+func systemFix(failure string) string {
+	switch {
+	case strings.Contains(failure, "too many open files"):
+		return "raise the limit of open files on the machine that connects, with LimitNOFILE in systemd or with ulimit -n"
+	case strings.Contains(failure, "no such host"):
+		return "check the spelling of the host name, and that the machine that connects can resolve it"
+	case strings.Contains(failure, "network is unreachable"), strings.Contains(failure, "no route to host"):
+		return "check the address, that its host is up, and the routes and firewalls of the machine that connects"
+	}
+	return ""
+}
+
 func apiFix(failure string) string {
+	if fix := systemFix(failure); fix != "" {
+		return fix
+	}
 	switch {
 	case strings.Contains(failure, "certificate"):
 		return "set --ca to the authority of the node's http_tls_cert, which must be valid and contain this host"
