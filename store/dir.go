@@ -20,6 +20,7 @@ import (
 	"github.com/onced/onced/internal/datafile"
 	"github.com/onced/onced/internal/durable"
 	"github.com/onced/onced/internal/legacy"
+	"github.com/onced/onced/internal/oserr"
 )
 
 // Errors that Open and other functions return. Their messages say what to do.
@@ -39,9 +40,6 @@ var (
 	// ErrClosed means that the data directory has been closed.
 	ErrClosed = errors.New("the data directory is closed")
 )
-
-// rejoinAdvice tells an operator how to repair a node whose data directory is unusable.
-const rejoinAdvice = "empty this data directory, and start the node with --replace and its name"
 
 // Options are the settings of Open.
 type Options struct {
@@ -88,6 +86,9 @@ func Open(path string, o Options) (*Dir, error) {
 		return nil, errors.New("opening a data directory: Options.Fatal is required")
 	}
 	lock, err := lockDir(path)
+	if errors.Is(err, ErrLocked) {
+		return nil, fmt.Errorf("%w: stop that process first, or check the path", err)
+	}
 	if err != nil {
 		return nil, err
 	}
@@ -103,15 +104,20 @@ func openLocked(path string, o Options, lock io.Closer) (*Dir, error) {
 		o.FS = vfs.Default
 	}
 	g := newGuard(o.StallLimit, o.Fatal)
+	g.explain = func(err error) error { return explain(path, o.Work, err) }
 	disk, health := vfs.WithDiskHealthChecks(o.FS, o.StallLimit, nil, g.slow)
 	d := &Dir{files: files{yieldingFS{disk}, path, g}, log: o.Logger, lock: lock, health: health, work: o.Work, segmentSize: segmentBytes}
 	if err := d.open(dbOptions{o.CacheBytes, tableMemtableBytes, o.Logger}); err != nil {
-		return nil, errors.Join(err, d.Close())
+		return nil, errors.Join(g.explain(err), d.Close())
 	}
+	d.keepOwner()
 	return d, nil
 }
 
 func (d *Dir) open(o dbOptions) error {
+	if err := checkReadable(d.files.root); err != nil {
+		return err
+	}
 	if err := d.checkUnfinished(); err != nil {
 		return err
 	}
@@ -150,7 +156,9 @@ func (d *Dir) openFiles(o dbOptions) (err error) {
 	if d.snapshots, err = openSnapshots(d.files, d.table, d.log); err != nil {
 		return err
 	}
-	if err := d.snapshots.catchUp(); err != nil {
+	if err := d.snapshots.catchUp(); systemFailed(err) {
+		return fmt.Errorf("restoring the table from a snapshot: %w", cmp.Or(errors.Unwrap(err), err)) // without rejoinAdvice
+	} else if err != nil {
 		return err
 	}
 	if err := d.files.makeDir(raftDir); err != nil {
@@ -166,14 +174,14 @@ func (d *Dir) checkConsistency() error {
 	last, _ := d.logs.LastIndex()
 	newest, applied := d.snapshots.LastIndex(), d.table.Applied()
 	if first > newest+1 {
-		return fmt.Errorf("opening %s: %w: Raft's log begins at entry %d and the newest snapshot ends at entry %d; %s",
-			d.files.root, ErrBehind, first, newest, rejoinAdvice)
+		return fmt.Errorf("opening %s: %w: Raft's log begins at entry %d and the newest snapshot ends at entry %d",
+			d.files.root, ErrBehind, first, newest)
 	}
 	// Raft writes its term before anything else.
 	if _, err := d.stable.GetUint64([]byte(currentTermKey)); errors.Is(err, errNotFound) && max(last, newest, applied) > 0 {
 		return fmt.Errorf("opening %s: %w: Raft's term and vote are missing, but its log ends at entry %d, "+
-			"the table at %d, and the newest snapshot at %d; %s",
-			d.files.root, ErrDamaged, last, applied, newest, rejoinAdvice)
+			"the table at %d, and the newest snapshot at %d",
+			d.files.root, ErrDamaged, last, applied, newest)
 	}
 	return nil
 }
@@ -222,6 +230,9 @@ func (d *Dir) close() error {
 	if d.logs != nil {
 		errs = append(errs, d.logs.close())
 	}
+	if d.health != nil { // not on a file system in memory
+		d.keepOwner()
+	}
 	for _, c := range []io.Closer{d.health, d.lock} {
 		if c != nil {
 			errs = append(errs, c.Close())
@@ -234,11 +245,12 @@ func (d *Dir) close() error {
 }
 
 // lockDir creates the data directory if it is missing, and locks it until the returned file is closed.
-func lockDir(path string) (*os.File, error) {
+func lockDir(path string) (_ *os.File, err error) {
+	defer func() { err = oserr.ExplainIn(path, err) }()
 	if err := durable.MkdirAll(path); err != nil {
 		return nil, fmt.Errorf("creating data directory %s: %w", path, err)
 	}
-	name := filepath.Join(path, "LOCK")
+	name := filepath.Join(path, lockFile)
 	file, err := os.OpenFile(name, os.O_CREATE|os.O_RDWR, 0o600)
 	if err != nil {
 		return nil, notWritable(path, err)
@@ -267,11 +279,16 @@ func (f files) checkWritable() error {
 	return nil
 }
 
-// notWritable returns an ErrNotWritable with the reason, in one line.
+// notWritable returns an ErrNotWritable with the reason, in one line. If the process or the machine has reached a limit,
+// the directory is not at fault, and notWritable returns only the reason.
 func notWritable(path string, err error) error {
-	var errno syscall.Errno
-	if errors.As(err, &errno) {
+	if call, ok := errors.AsType[*fs.PathError](err); ok {
+		err = call
+	} else if errno, ok := errors.AsType[syscall.Errno](err); ok {
 		err = errno
+	}
+	if errors.Is(err, syscall.EMFILE) || errors.Is(err, syscall.ENFILE) || errors.Is(err, syscall.ENOMEM) {
+		return fmt.Errorf("opening %s: %w", path, err)
 	}
 	return fmt.Errorf("opening %s: %w: %w", path, ErrNotWritable, err)
 }

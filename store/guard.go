@@ -7,14 +7,17 @@ import (
 	"time"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
+
+	"github.com/onced/onced/internal/oserr"
 )
 
 // guard watches the disk. It reports the first failed or stalled write to Options.Fatal, and then refuses all writes:
 // after a failed fsync, the page cache cannot be trusted.
 type guard struct {
-	limit time.Duration
-	fatal func(error)
-	after func(time.Duration, func()) *time.Timer // time.AfterFunc, except in tests
+	limit   time.Duration
+	fatal   func(error)
+	explain func(error) error                       // adds the fix to the error that is reported
+	after   func(time.Duration, func()) *time.Timer // time.AfterFunc, except in tests
 
 	broken   atomic.Pointer[error]
 	lost     atomic.Bool   // a goroutine of Pebble was ended in the middle of its work
@@ -23,7 +26,8 @@ type guard struct {
 }
 
 func newGuard(limit time.Duration, fatal func(error)) *guard {
-	return &guard{limit: limit, fatal: fatal, after: time.AfterFunc, ended: make(chan struct{}), reported: make(chan struct{})}
+	return &guard{limit: limit, fatal: fatal, explain: oserr.Explain, after: time.AfterFunc,
+		ended: make(chan struct{}), reported: make(chan struct{})}
 }
 
 // err returns the error that was reported, or nil.
@@ -37,6 +41,9 @@ func (g *guard) err() error {
 // trip reports err, unless an error was reported before. It returns only after fatal has returned. If fatal ends the
 // process, no caller sees the error, and Raft cannot panic because of it.
 func (g *guard) trip(err error) {
+	if g.err() == nil {
+		err = g.explain(err)
+	}
 	if g.broken.CompareAndSwap(nil, &err) {
 		close(g.ended)
 		g.fatal(err)
@@ -55,7 +62,7 @@ func (g *guard) do(doing string, write func() error) error {
 	w := g.watch(doing)
 	defer w.stop()
 	if err := write(); err != nil {
-		err = fmt.Errorf("%s: %w", doing, err)
+		err = g.explain(fmt.Errorf("%s: %w", doing, err))
 		g.trip(err)
 		return err
 	}

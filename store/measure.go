@@ -7,12 +7,15 @@ import (
 	"time"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
+
+	"github.com/onced/onced/internal/oserr"
 )
 
 // MeasureSyncs appends small blocks to a temporary file, and returns how long it took to make one durable. It writes so
 // little that it can run while the node serves. Calls must not overlap.
 func (d *Dir) MeasureSyncs() (median, slowest time.Duration, err error) {
 	const maxSyncs, maxTime = 31, time.Second
+	defer func() { err = oserr.ExplainIn(d.files.root, err) }()
 	path := d.files.path("measure" + tmpSuffix)
 	file, err := d.files.Create(path, vfs.WriteCategoryUnspecified)
 	if err != nil {

@@ -68,13 +68,14 @@ type Migration struct {
 }
 
 // PlanMigration locks a data directory and determines its state. The caller must close the Migration.
-func PlanMigration(path string, o MigrateOptions) (*Migration, error) {
+func PlanMigration(path string, o MigrateOptions) (_ *Migration, err error) {
+	defer func() { err = explain(path, WorkMigrate, err) }()
 	if o.FS == nil {
 		o.FS = vfs.Default
 	}
 	o.Progress = cmp.Or[Progress](o.Progress, noProgress{})
 	m := &Migration{files: files{FS: o.FS, root: path}, opts: o}
-	_, err := os.Stat(m.files.path(unfinishedFile))
+	_, err = os.Stat(m.files.path(unfinishedFile))
 	if errors.Is(err, fs.ErrNotExist) {
 		_, err = os.Stat(m.files.path(raftDir))
 	}
@@ -116,7 +117,8 @@ func (m *Migration) state() (MigrationState, error) {
 func (m *Migration) Close() error { return m.lock.Close() }
 
 // Run migrates the directory, unless its state says that nothing remains to be done.
-func (m *Migration) Run() error {
+func (m *Migration) Run() (err error) {
+	defer func() { err = explain(m.files.root, WorkMigrate, err) }()
 	if m.State == MigrationPending {
 		staged := m.files.path(stagedDir)
 		if err := m.stage(staged); err != nil {

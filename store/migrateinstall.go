@@ -4,8 +4,6 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
-	"os"
-	"syscall"
 )
 
 // install replaces the old files with those in stagedDir. It can be repeated after an interruption at any point: a file in
@@ -48,7 +46,7 @@ func (m *Migration) install() error {
 	if err := f.RemoveAll(f.path(replacedDir)); err != nil {
 		return err
 	}
-	if err := m.keepOwner(); err != nil {
+	if err := keepOwner(f.root, WorkMigrate); err != nil {
 		return fmt.Errorf("setting the owner of the new files: %w", err)
 	}
 	return f.finishWork()
@@ -60,37 +58,4 @@ func (f files) move(name, from, to string) error {
 		return err
 	}
 	return errors.Join(f.syncDir(to), f.syncDir(from))
-}
-
-// keepOwner gives the new files to the user who runs the node, if root runs the migration. That user has created LOCK,
-// unless the directory is a copy without it.
-func (m *Migration) keepOwner() error {
-	if os.Geteuid() != 0 {
-		return nil
-	}
-	root, err := os.OpenRoot(m.files.root)
-	if err != nil {
-		return err
-	}
-	defer root.Close()
-	for _, model := range []string{"LOCK", "."} {
-		info, err := root.Lstat(model)
-		if err != nil {
-			return err
-		}
-		owner := info.Sys().(*syscall.Stat_t)
-		if owner.Uid == 0 {
-			continue
-		}
-		return fs.WalkDir(root.FS(), ".", func(path string, _ fs.DirEntry, err error) error {
-			switch {
-			case path == "lost+found":
-				return fs.SkipDir
-			case err != nil || path == ".":
-				return err
-			}
-			return root.Lchown(path, int(owner.Uid), int(owner.Gid))
-		})
-	}
-	return nil
 }

@@ -1,11 +1,19 @@
 package store
 
 import (
+	"errors"
 	"fmt"
+	"io"
+	"io/fs"
 	"log/slog"
 	"runtime"
+	"strings"
+	"syscall"
 
 	"github.com/cockroachdb/pebble/v2"
+	"github.com/cockroachdb/pebble/v2/vfs"
+
+	"github.com/onced/onced/internal/oserr"
 )
 
 // pebbleFormat is pinned, so that an upgraded node can be downgraded again.
@@ -38,7 +46,7 @@ func pebbleOptions(f files, d dbOptions) *pebble.Options {
 		Logger:                     pebbleLogger{f.guard, d},
 		EventListener: &pebble.EventListener{
 			DataCorruption:  func(pebble.DataCorruptionInfo) {}, // the reader gets an error; the default is Fatalf
-			BackgroundError: func(err error) { f.guard.trip(fmt.Errorf("writing the table: %w", err)) },
+			BackgroundError: func(err error) { f.guard.trip(fmt.Errorf("writing the table: %w", pebbleError(err))) },
 			WriteStallBegin: func(i pebble.WriteStallBeginInfo) {
 				d.log.Warn("writes are delayed until the table catches up", "reason", i.Reason)
 			},
@@ -53,12 +61,13 @@ func pebbleOptions(f files, d dbOptions) *pebble.Options {
 	return o
 }
 
-// openPebble opens or creates a database. It uses a separate goroutine, which Fatalf may end. Pebble panics if
-// syncing the directory fails, and may wait forever if one of its background goroutines fails.
+// openPebble opens or creates a database. It uses a separate goroutine, which Fatalf may end. Pebble may panic, and
+// may wait forever if one of its background goroutines fails.
 func openPebble(g *guard, path string, o *pebble.Options) (*pebble.DB, error) {
 	if err := g.err(); err != nil {
 		return nil, err
 	}
+	o.FS = fatalDirSyncFS{o.FS, path, o.Logger}
 	type result struct {
 		db  *pebble.DB
 		err error
@@ -72,7 +81,7 @@ func openPebble(g *guard, path string, o *pebble.Options) (*pebble.DB, error) {
 					err = fmt.Errorf("%v", p)
 				}
 				g.lost.Store(true)
-				g.trip(fmt.Errorf("opening %s: %w", path, err))
+				g.trip(fmt.Errorf("opening %s: %w", path, pebbleError(err)))
 			}
 		}()
 		if !o.ReadOnly {
@@ -106,6 +115,57 @@ func closePebble(g *guard, db *pebble.DB) error {
 	return db.Close()
 }
 
+// fatalDirSyncFS calls Fatalf if syncing the directory of a database fails. Pebble would panic, possibly on a goroutine of
+// its own, and the process would end with a stack trace instead of the cause.
+type fatalDirSyncFS struct {
+	vfs.FS
+	dir string
+	log pebble.Logger
+}
+
+func (f fatalDirSyncFS) OpenDir(name string) (vfs.File, error) {
+	dir, err := f.FS.OpenDir(name)
+	if err != nil || name != f.dir {
+		return dir, err
+	}
+	return fatalSyncDir{dir, f.log}, nil
+}
+
+func (f fatalDirSyncFS) Unwrap() vfs.FS { return f.FS }
+
+type fatalSyncDir struct {
+	vfs.File
+	log pebble.Logger
+}
+
+func (d fatalSyncDir) Sync() error {
+	if err := d.File.Sync(); err != nil {
+		d.log.Fatalf("syncing its directory: %w", err)
+	}
+	return nil
+}
+
+// pebbleError adds ErrDamaged to an error of Pebble if a file is missing or has changed. A file that could not be read
+// is not damaged, even if Pebble says so.
+func pebbleError(err error) error {
+	if errors.Is(err, ErrDamaged) {
+		return err
+	}
+	if info := pebble.ExtractDataCorruptionInfo(err); info != nil { // The text of err has several lines.
+		err = info.Details
+	}
+	switch err = withErrno(err); {
+	case errors.Is(err, syscall.EAGAIN): // Pebble's own lock, which matters if someone has removed LOCK.
+		return fmt.Errorf("%w: stop that process first: %w", ErrLocked, err)
+	case systemFailed(err):
+		return err
+	case pebble.IsCorruptionError(err), errors.Is(err, fs.ErrNotExist), errors.Is(err, io.ErrUnexpectedEOF),
+		strings.Contains(err.Error(), "size mismatch"): // Pebble has no error value for a truncated file.
+		return fmt.Errorf("%w: %w", ErrDamaged, err)
+	}
+	return err
+}
+
 // pebbleLogger writes Pebble's messages to the node's log.
 type pebbleLogger struct {
 	guard *guard
@@ -124,6 +184,12 @@ func (l pebbleLogger) Errorf(format string, args ...any) {
 // Options.Fatal normally ends the process. If it returns, only this goroutine ends, and nothing may wait for it.
 func (l pebbleLogger) Fatalf(format string, args ...any) {
 	l.guard.lost.Store(true)
-	l.guard.trip(fmt.Errorf("writing the table: "+format, args...))
+	err := fmt.Errorf(format, args...)
+	for _, arg := range args {
+		if cause, ok := arg.(error); ok && oserr.Is(cause) { // The format would drop its path, or add a stack trace.
+			err = cause
+		}
+	}
+	l.guard.trip(fmt.Errorf("writing the table: %w", pebbleError(err)))
 	runtime.Goexit()
 }

@@ -64,11 +64,7 @@ type entryOffset struct{ segment, offset uint32 }
 // openLog opens or creates the log. It verifies that all acknowledged entries are present and intact.
 func openLog(f files, segmentSize int64, snapshot func() uint64) (*LogStore, error) {
 	l := &LogStore{files: f, segmentSize: segmentSize, snapshot: snapshot, size: logSize{every: markEvery}, cache: logCache{limit: logCacheLimit}}
-	err := l.open()
-	if errors.Is(err, ErrDamaged) {
-		err = fmt.Errorf("%w; %s", err, rejoinAdvice)
-	}
-	if err != nil {
+	if err := l.open(); err != nil {
 		return nil, fmt.Errorf("opening %s: %w", f.path(logDir), errors.Join(err, l.close()))
 	}
 	return l, nil

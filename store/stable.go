@@ -11,8 +11,10 @@ import (
 	"github.com/hashicorp/raft"
 	raftboltdb "github.com/hashicorp/raft-boltdb/v2"
 	"go.etcd.io/bbolt"
+	bolterrors "go.etcd.io/bbolt/errors"
 
 	"github.com/onced/onced/internal/datafile"
+	"github.com/onced/onced/internal/oserr"
 )
 
 var _ raft.StableStore = (*StableStore)(nil)
@@ -61,7 +63,7 @@ func openStable(f files) (*StableStore, error) {
 	}
 	if !exists {
 		if err := s.create(f, path); err != nil {
-			return nil, fmt.Errorf("creating %s: %w", path, err)
+			return nil, fmt.Errorf("creating %s: %w", path, withErrno(err))
 		}
 	}
 	if err := s.open(path); err != nil {
@@ -84,10 +86,16 @@ func (s *StableStore) create(f files, path string) error {
 
 // open opens the file and verifies its content.
 func (s *StableStore) open(path string) error {
-	if err := datafile.ReadBolt(path, func() error { return s.read(path) }); err != nil {
-		return fmt.Errorf("opening %s: %w; if it is damaged, %s", path, err, rejoinAdvice)
+	err := withErrno(datafile.ReadBolt(path, func() error { return s.read(path) }))
+	switch {
+	case err == nil:
+		return nil
+	case errors.Is(err, bolterrors.ErrTimeout):
+		err = fmt.Errorf("%w: stop the process that has locked this file", ErrLocked)
+	case !oserr.Is(err) && !errors.Is(err, ErrDamaged): // bbolt has rejected the content.
+		err = fmt.Errorf("%w: %w", ErrDamaged, err)
 	}
-	return nil
+	return fmt.Errorf("opening %s: %w", path, err)
 }
 
 func (s *StableStore) read(path string) error {
@@ -119,7 +127,7 @@ func (s *StableStore) write(values map[string][]byte) error {
 	if err != nil {
 		return err
 	}
-	return s.bolt.Set(stableKey, data)
+	return withErrno(s.bolt.Set(stableKey, data))
 }
 
 // Set implements raft.StableStore. The value is durable when it returns nil.

@@ -135,6 +135,7 @@ func TestChangedVoteIsRefused(t *testing.T) {
 			continue
 		}
 		refused++
+		err = explain(path, "", err) // as Open does
 		if !strings.Contains(err.Error(), path) || strings.Contains(err.Error(), "\n") || !strings.Contains(err.Error(), "--replace") {
 			t.Errorf("byte %d changed: %v: expected one line that says what to do", at, err)
 		}

@@ -55,14 +55,14 @@ func openDB(f files, o dbOptions, name string) (*db, tableState, error) {
 	options.DisableWAL = true // Raft's log has the entries
 	options.EventListener.DataCorruption = func(i pebble.DataCorruptionInfo) {
 		// The text of i has several lines, and the keys of clients.
-		f.guard.trip(fmt.Errorf("reading the table: %w: %s: %v; %s", ErrDamaged, i.Path, i.Details, rejoinAdvice))
+		f.guard.trip(fmt.Errorf("reading the table: %s: %w", i.Path, pebbleError(i.Details)))
 	}
 	for i := range options.Levels {
 		options.Levels[i].FilterPolicy = bloom.FilterPolicy(10) // most reserves look up a key that does not exist
 	}
 	p, err := openPebble(f.guard, path, options)
 	if err != nil {
-		return nil, tableState{}, fmt.Errorf("opening table %s: %w; if it is damaged, %s", path, err, rejoinAdvice)
+		return nil, tableState{}, fmt.Errorf("opening table %s: %w", path, pebbleError(err))
 	}
 	d := &db{DB: p, name: name, guard: f.guard, dueFloor: math.MinInt64}
 	state, err := readState(p)
@@ -93,7 +93,7 @@ func get(from pebble.Reader, key []byte, read func([]byte) error) error {
 		return nil
 	}
 	if err != nil {
-		return fmt.Errorf("reading the table: %w", err)
+		return fmt.Errorf("reading the table: %w", pebbleError(err))
 	}
 	return errors.Join(read(v), closer.Close())
 }

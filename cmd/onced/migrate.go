@@ -102,7 +102,8 @@ func (c *migrateCommand) migrateDir(a *app, m *store.Migration) error {
 		fmt.Fprintf(a.stdout, "Migrated %s. Migrate the other nodes too, and then start all of them.\n", c.DataDir)
 		return nil
 	case errors.Is(err, store.ErrDamaged):
-		return fmt.Errorf("%s was not migrated: %w; migrate the other nodes and replace this one, or restore a backup", c.DataDir, err)
+		return fmt.Errorf("%s was not migrated: %w; keep this directory. If the other nodes can be migrated, replace this one; "+
+			"otherwise, restore a backup", c.DataDir, err)
 	case m.State == store.MigrationPending:
 		return fmt.Errorf("%s was not migrated, and its files are unchanged: %w", c.DataDir, err)
 	default:

@@ -10,6 +10,7 @@ import (
 
 	"github.com/onced/onced/cmd/onced/internal/config"
 	"github.com/onced/onced/cmd/onced/internal/server"
+	"github.com/onced/onced/internal/oserr"
 	"github.com/onced/onced/store"
 )
 
@@ -26,7 +27,14 @@ func (c *serveCommand) Run(a *app, parsed *kong.Context) error {
 		return refusal{err}
 	}
 	log := a.newLogger(settings.LogLevel, settings.LogFormat).With("node", settings.NodeID)
-	err = server.RunNode(a.ctx, a.process(log, hangups), server.Node{Settings: settings, Load: load})
+	process := a.process(log, hangups)
+	exit := process.Exit
+	process.Exit = func(err error) { exit(oserr.ExplainIn(settings.DataDir, err)) }
+	err = oserr.Explain(server.RunNode(a.ctx, process, server.Node{Settings: settings, Load: load}))
+	if oserr.Passing(err) {
+		// This is not a refusal. After one, systemd would leave the node stopped, even when the disk has space again.
+		return errors.New(oneLine(err.Error()))
+	}
 	if errors.Is(err, store.ErrNeedsMigration) {
 		return refusal{fmt.Errorf("%w; for this node: %s", err, migrateCommand{DataDir: settings.DataDir, TokensFile: settings.TokensFile}.line())}
 	}

@@ -41,6 +41,18 @@ func Is(err error) bool {
 	return ok
 }
 
+// Passing reports whether err is an error of the operating system that can end without a change
+// to this program's settings or files, so that a later attempt may succeed.
+func Passing(err error) bool {
+	errno, _ := errors.AsType[syscall.Errno](err)
+	switch errno {
+	case syscall.EMFILE, syscall.ENFILE, syscall.ENOMEM, syscall.ENOBUFS, syscall.ENOSPC, syscall.EDQUOT,
+		syscall.EIO, syscall.ESTALE, syscall.ENOLCK:
+		return true
+	}
+	return false
+}
+
 type explained struct {
 	err    error
 	advice string
