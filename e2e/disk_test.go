@@ -63,7 +63,7 @@ func TestFullDisk(t *testing.T) {
 		_, err = file.Write(block)
 	}
 	c.must(file.Close())
-	wantExit(t, &full.Process, 1, "no space left on device")
+	wantExit(t, &full.Process, 1, "no space left on device", "is full: enlarge it")
 	w.wait(20)
 	w.stop()
 	c.must(os.Remove(ballast))
