@@ -301,28 +301,3 @@ func (n *Node) hasCaughtUp(ctx context.Context, m raft.Server) bool {
 	s, err := n.stateOf(ctx, m)
 	return err == nil && !s.CatchingUp && s.AppliedIndex+maxLearnerLag >= n.applier.index.load()
 }
-
-// updateAddress updates the leader's own address in the membership. It differs if the data
-// directory was created by a restore or a recovery, or if the host has a new name.
-func (n *Node) updateAddress(ctx context.Context) {
-	addr := raft.ServerAddress(n.link.Addr())
-	for {
-		i := slices.IndexFunc(n.memberList(), func(m raft.Server) bool { return m.ID == n.serverID })
-		if i < 0 || n.memberList()[i].Address == addr {
-			return
-		}
-		err := n.changeMembers(ctx, func(r *raft.Raft) error {
-			return r.AddVoter(n.serverID, addr, 0, memberChangeTimeout).Error()
-		})
-		if err == nil {
-			n.log.Info("updated the address of this node in the membership", "address", addr)
-			return
-		}
-		if ctx.Err() == nil {
-			n.log.Warn("updating the address of this node in the membership", "address", addr, "error", err)
-		}
-		if !sleep(ctx, promoteInterval) {
-			return
-		}
-	}
-}

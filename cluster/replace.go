@@ -45,7 +45,7 @@ func (n *Node) removeReplaced(ctx context.Context, r *raft.Raft, old raft.Server
 
 // responds reports whether a node with the member's name responds at its address.
 func (n *Node) responds(ctx context.Context, m raft.Server) bool {
-	_, err := n.stateOf(ctx, m)
+	_, err := n.stateOf(ctx, n.bootstrapper.Seat().Locate(m))
 	return err == nil
 }
 

@@ -46,7 +46,7 @@ func (n *Node) registerHandlers() {
 	})
 	n.handle(pathTerm, func(context.Context, []byte) ([]byte, error) {
 		r := n.raft.Load()
-		if r == nil {
+		if r == nil || n.bootstrapper.Seat().Held() { // The term of a copy must not confirm a leader.
 			return nil, propose.ErrNoLeader
 		}
 		return appendVarints(nil, r.CurrentTerm(), r.LastIndex()), nil
@@ -148,7 +148,7 @@ func (n *Node) callAll(ctx context.Context, members []raft.Server, path string, 
 	for _, m := range members {
 		go func() {
 			r := reply{from: m, sent: n.clock.Mono()}
-			r.body, r.err = n.link.Call(ctx, string(m.Address), path, request)
+			r.body, r.err = n.link.Call(ctx, string(n.bootstrapper.Seat().Locate(m).Address), path, request)
 			r.received = n.clock.Mono()
 			replies <- r
 		}()

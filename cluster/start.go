@@ -81,9 +81,8 @@ func (n *Node) open() error {
 func (n *Node) listen() error {
 	serverID := peer.NewServerID(n.cfg.NodeID)
 	if id, ok := n.dir.Identity(); ok {
-		if id.NodeID != n.cfg.NodeID {
-			return bootstrap.Refusef("the data directory %s belongs to node %s of cluster %s, but --node-id is %s",
-				n.cfg.DataDir, id.NodeID, id.ClusterID, n.cfg.NodeID)
+		if err := n.cfg.checkOwner(id); err != nil {
+			return err
 		}
 		serverID = id.ServerID
 	}
@@ -93,21 +92,37 @@ func (n *Node) listen() error {
 		n.link, err = n.cfg.Listen(serverID)
 		return err
 	}
-	tls := n.cfg.TLS
-	if tls == nil && n.cfg.Secret != nil {
-		var err error
-		if tls, err = peer.SecretTLS(n.cfg.Secret, n.cfg.NodeID); err != nil {
-			return bootstrap.Refusef("%w", err)
-		}
-	}
-	port, err := peer.Listen(peer.Config{
-		ServerID: serverID, Addr: n.cfg.ClusterAddr, Advertise: n.cfg.ClusterAdvertise, TLS: tls, Logger: n.log,
-	})
+	port, err := n.cfg.openPort(serverID, n.cfg.ClusterAddr, n.cfg.ClusterAdvertise)
 	if err != nil {
-		return bootstrap.Refusef("%w", err)
+		return err
 	}
 	n.link = port
 	return nil
+}
+
+// checkOwner refuses the data directory of another node.
+func (c Config) checkOwner(id store.Identity) error {
+	if id.NodeID != c.NodeID {
+		return bootstrap.Refusef("the data directory %s belongs to node %s of cluster %s, but --node-id is %s",
+			c.DataDir, id.NodeID, id.ClusterID, c.NodeID)
+	}
+	return nil
+}
+
+// openPort opens a cluster port with the node's secret or certificates.
+func (c Config) openPort(serverID, addr, advertise string) (*peer.Port, error) {
+	tls := c.TLS
+	if tls == nil && c.Secret != nil {
+		var err error
+		if tls, err = peer.SecretTLS(c.Secret, c.NodeID); err != nil {
+			return nil, bootstrap.Refusef("%w", err)
+		}
+	}
+	port, err := peer.Listen(peer.Config{ServerID: serverID, Addr: addr, Advertise: advertise, TLS: tls, Logger: c.Logger})
+	if err != nil {
+		return nil, bootstrap.Refusef("%w", err)
+	}
+	return port, nil
 }
 
 // assemble creates the node's components.
@@ -116,9 +131,13 @@ func (n *Node) assemble() error {
 	if n.applier, err = newApplier(n.dir, n.clock, n.watchers, n.log, n.fail, n.caughtUp.Load); err != nil {
 		return err
 	}
+	guard, err := n.newGuard()
+	if err != nil {
+		return err
+	}
 	n.bootstrapper, err = bootstrap.New(bootstrap.Config{
 		ServerID: string(n.serverID), Addr: n.link.Addr(), Peers: n.cfg.Peers, Join: n.cfg.Join, Link: n.link, Storage: n.dir,
-		Replace: n.cfg.Replace, ClusterID: n.cfg.ClusterID, MaxLevel: n.cfg.maxLevel,
+		Replace: n.cfg.Replace, ClusterID: n.cfg.ClusterID, MaxLevel: n.cfg.maxLevel, Seat: guard,
 		Logger: n.log, HasState: n.hasRaftState, Members: n.memberList, Admit: n.admit,
 	})
 	if err != nil {
@@ -167,8 +186,18 @@ func (n *Node) catchUpOnce() {
 	}
 }
 
-// checkPeers stops the node if most members' addresses belong to another cluster.
+// checkPeers watches for members that have moved or were copied. It stops the node if most members' addresses belong to
+// another cluster.
 func (n *Node) checkPeers() {
+	guard := n.bootstrapper.Seat()
+	n.tasks.Go(func() {
+		if err := guard.Watch(n.ctx); err != nil && n.ctx.Err() == nil {
+			n.fail(err)
+		}
+	})
+	if !guard.InPlace() { // Another cluster may have the old addresses by now.
+		return
+	}
 	if err := n.bootstrapper.CheckPeers(n.ctx); err != nil && n.ctx.Err() == nil {
 		n.fail(err)
 	}

@@ -12,6 +12,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/onced/onced/cluster/peer"
+	"github.com/onced/onced/cluster/seat"
 	"github.com/onced/onced/store"
 )
 
@@ -39,6 +40,7 @@ type Config struct {
 	MaxLevel  uint32 // the highest feature level that this node supports
 	Link      Link
 	Storage   Storage
+	Seat      *seat.Guard // decides whether a returning node may take part in Raft; optional
 	Logger    *slog.Logger
 
 	HasState func() bool          // reports whether the directory contains a Raft log entry or a snapshot
@@ -108,13 +110,24 @@ func (b *Bootstrapper) checkSettings() error {
 // It returns a *RefusedError if the node must not start, the cause of ctx, or an error of the
 // Storage.
 func (b *Bootstrapper) Run(ctx context.Context) (Decision, error) {
+	d, err := b.find(ctx)
+	if err == nil && b.cfg.Seat != nil {
+		err = b.cfg.Seat.Enter(ctx)
+	}
+	return d, err
+}
+
+// Seat returns Config.Seat.
+func (b *Bootstrapper) Seat() *seat.Guard { return b.cfg.Seat }
+
+func (b *Bootstrapper) find(ctx context.Context) (Decision, error) {
 	id, ok := b.cfg.Storage.Identity()
 	switch {
 	case ok:
 		return b.resume(ctx, id)
 	case b.cfg.HasState():
 		return Decision{}, Refusef("the data directory is damaged: it contains a Raft log but no identity; "+
-			"start this node on an empty data directory with --replace %s", b.nodeID)
+			"%s --replace %s", startAfresh, b.nodeID)
 	case b.cfg.Join != "":
 		return b.join(ctx)
 	case len(b.cfg.Peers) <= 1 && b.cfg.ClusterID != "":
@@ -137,6 +150,8 @@ func (b *Bootstrapper) resume(ctx context.Context, id store.Identity) (Decision,
 			"check --data-dir; after a restore or a recovery, set the new ID", id.ClusterID, b.cfg.ClusterID)
 	case id.Phase == store.PhaseRemoved:
 		return Decision{}, refuseRemoved(id)
+	case b.cfg.Join != "" && (b.cfg.Seat != nil && b.cfg.Seat.Founder() || id.Phase == store.PhaseCreating && !hasState):
+		return Decision{}, refuseFounder(id, b.cfg.Join)
 	case hasState:
 		return Decision{ClusterID: id.ClusterID}, b.Settle()
 	case id.Phase == store.PhaseCreating:
@@ -149,8 +164,8 @@ func (b *Bootstrapper) resume(ctx context.Context, id store.Identity) (Decision,
 		return Decision{}, Refusef("this node has not finished joining cluster %s; start it with --join or --replace again", id.ClusterID)
 	case id.Phase == store.PhaseMember:
 		return Decision{}, Refusef("the data directory belongs to node %s of cluster %s, but its Raft log is gone. "+
-			"A node that has lost its votes must not vote again. Start it on an empty data directory with --replace %s",
-			id.NodeID, id.ClusterID, id.NodeID)
+			"A node that has lost its votes must not vote again: %s --replace %s",
+			id.NodeID, id.ClusterID, startAfresh, id.NodeID)
 	}
 	return Decision{}, Refusef("the data directory has the phase %q, which this release does not know", id.Phase)
 }

@@ -30,6 +30,8 @@
 //     forgotten its votes. It has a new server ID (see peer.NewServerID), and the members refuse it
 //     until the old one has been removed. An invitation names a server ID too, so that a late
 //     one has no effect on a new directory.
-//   - A node whose directory has an identity starts without waiting for other nodes.
+//   - A node whose directory has an identity starts even if no other node responds. Package seat
+//     decides whether it may take part in Raft.
+//   - A node that has created a cluster and is still alone in it refuses Config.Join.
 //   - A [RefusedError] ends the node. Its message is one line that says what to do.
 package bootstrap

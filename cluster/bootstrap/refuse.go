@@ -18,6 +18,16 @@ func Refusef(format string, args ...any) *RefusedError {
 	return &RefusedError{fmt.Errorf(format, args...)}
 }
 
+// startAfresh begins the advice for a data directory that cannot be used, but may hold the only copy of a key.
+const startAfresh = "if the other nodes have a leader, move the directory aside, keep it, and start this node with"
+
+// refuseFounder refuses --join for a node that has created a cluster of its own. It would keep running that cluster.
+func refuseFounder(id store.Identity, join string) *RefusedError {
+	return Refusef("--join is %s, but the data directory belongs to cluster %s, which node %s created and is the only member of. "+
+		"If this is the original node, remove --join. To add a node, move this directory aside and keep it, "+
+		"because it may hold the only copy of its keys, and choose a --node-id that no member has", join, id.ClusterID, id.NodeID)
+}
+
 // refuseWiped refuses a new data directory if the cluster has a member with the node's name.
 func refuseWiped(self string, h Hello) *RefusedError {
 	return Refusef("cluster %s already has a member %s, but this node's data directory is empty. "+
@@ -41,7 +51,7 @@ func refuseSplit(a, b Hello) *RefusedError {
 func refuseInvited(self string, h Hello) *RefusedError {
 	return Refusef("node %s at %s was invited to cluster %s, but the data directory of %s, "+
 		"which creates the cluster for these peers, is empty: it was wiped, or --peers has changed. "+
-		"If no node of that cluster ever ran, empty the data directories of all peers and start them again; "+
+		"If no node of that cluster ever ran, move the data directories of all peers aside and start them again; "+
 		"otherwise, start this node with --join", h.NodeID, h.Address, h.ClusterID, self)
 }
 
@@ -76,5 +86,5 @@ func refuseCluster(own string, h Hello) *RefusedError {
 
 func refuseRemoved(id store.Identity) *RefusedError {
 	return Refusef("node %s was removed from cluster %s. Unless another node has replaced it, "+
-		"you can add it again: start it on an empty data directory with --join", id.NodeID, id.ClusterID)
+		"you can add it again: move its data directory aside, and start it with --join", id.NodeID, id.ClusterID)
 }

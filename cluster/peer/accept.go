@@ -120,6 +120,8 @@ func (p *Port) refusalOf(pre preface) string {
 		return fmt.Sprintf("node %s belongs to cluster %s, but the caller to %s", self, own, printable(pre.cluster))
 	case pre.from == self:
 		return fmt.Sprintf("the caller has the same server ID as this node, %s: it runs on a copy of the data directory", self)
+	case p.isSuspended():
+		return fmt.Sprintf("node %s does not take part in Raft: onced status says why", self)
 	case p.raftListener() == nil:
 		return fmt.Sprintf("Raft is not running on node %s yet", self)
 	}

@@ -29,11 +29,15 @@ const (
 // Call implements [Link]. Without a deadline, it waits for the response for as long as the
 // connection lasts.
 func (p *Port) Call(ctx context.Context, addr, path string, request []byte) ([]byte, error) {
+	return p.call(ctx, p.client, addr, path, request)
+}
+
+func (p *Port) call(ctx context.Context, client *http.Transport, addr, path string, request []byte) ([]byte, error) {
 	if len(request) > MaxBody {
 		return nil, fmt.Errorf("calling %s on %s: %w: the request is %d bytes long; the limit is %d",
 			path, addr, ErrNotSent, len(request), MaxBody)
 	}
-	resp, err := p.send(ctx, addr, path, request)
+	resp, err := p.send(ctx, client, addr, path, request)
 	if err != nil {
 		return nil, fmt.Errorf("calling %s on %s: %w", path, addr, err)
 	}
@@ -51,7 +55,7 @@ func (p *Port) Call(ctx context.Context, addr, path string, request []byte) ([]b
 // send sends a request over a connection that is kept from earlier calls, or over a new one. A kept
 // connection may have broken in the meantime. If it took no byte of the request, send tries another
 // one.
-func (p *Port) send(ctx context.Context, addr, path string, request []byte) (*http.Response, error) {
+func (p *Port) send(ctx context.Context, client *http.Transport, addr, path string, request []byte) (*http.Response, error) {
 	for {
 		var c *conn
 		var writes uint64
@@ -60,7 +64,7 @@ func (p *Port) send(ctx context.Context, addr, path string, request []byte) (*ht
 			c, reused = info.Conn.(*conn), info.Reused
 			writes = c.writesStarted()
 		}}
-		resp, err := p.client.RoundTrip(p.newRequest(httptrace.WithClientTrace(ctx, trace), addr, path, request))
+		resp, err := client.RoundTrip(p.newRequest(httptrace.WithClientTrace(ctx, trace), addr, path, request))
 		if err == nil {
 			return resp, nil
 		}
@@ -90,8 +94,9 @@ func (p *Port) newRequest(ctx context.Context, addr, path string, body []byte) *
 	return r.WithContext(ctx)
 }
 
-// newClient returns the client for calls. TLS and the preface are below the HTTP connection.
-func newClient(p *Port) *http.Transport {
+// newClient returns a client for calls, which expects the named node at each address. TLS and the
+// preface are below the HTTP connection.
+func newClient(p *Port, expectedAt func(addr string) string) *http.Transport {
 	protocols := new(http.Protocols)
 	protocols.SetHTTP1(true)
 	return &http.Transport{
@@ -106,7 +111,7 @@ func newClient(p *Port) *http.Transport {
 			// timeout.
 			ctx, cancel := context.WithTimeout(ctx, dialTimeout)
 			defer cancel()
-			c, err := p.dial(ctx, kindCalls, addr, (*p.members.Load())[addr])
+			c, err := p.dial(ctx, kindCalls, addr, expectedAt(addr))
 			if err != nil {
 				return nil, err // not c, which would be a non-nil interface
 			}

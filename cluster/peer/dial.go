@@ -12,7 +12,7 @@ import (
 // CheckDial opens a new connection to the node at addr, and closes it. Calls can succeed even if this fails, because
 // their connections outlast a new firewall rule or an expired certificate.
 func (p *Port) CheckDial(ctx context.Context, addr string) error {
-	c, err := p.dial(ctx, kindCalls, addr, (*p.members.Load())[addr])
+	c, err := p.dial(ctx, kindCalls, addr, p.expectedAt(addr))
 	if err == nil {
 		c.Close()
 	}

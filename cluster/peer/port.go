@@ -11,6 +11,8 @@ import (
 	"sync"
 	"sync/atomic"
 	"syscall"
+
+	"github.com/hashicorp/raft"
 )
 
 // Port is the cluster port of a node. It implements [Link] over TCP.
@@ -22,6 +24,7 @@ type Port struct {
 	calls      *connListener // the connections for calls
 	server     *http.Server
 	client     *http.Transport
+	anyClient  *http.Transport // for CallAny
 	handshakes *handshakes
 	logLimiter logLimiter
 
@@ -29,12 +32,14 @@ type Port struct {
 	cancel  context.CancelFunc
 	running sync.WaitGroup // the port's own goroutines
 
-	members atomic.Pointer[map[string]string] // names by address, see SetMembers
+	members atomic.Pointer[map[string]string]        // names by address, see SetMembers
+	moved   atomic.Pointer[map[raft.ServerID]string] // see SetMoved
 
-	mu     sync.Mutex
-	closed bool               // guarded by mu
-	conns  map[*conn]struct{} // the open connections after their handshake; guarded by mu
-	raft   *raftTransport     // the current transport, or nil; guarded by mu
+	mu        sync.Mutex
+	closed    bool               // guarded by mu
+	suspended bool               // see SuspendRaft; guarded by mu
+	conns     map[*conn]struct{} // the open connections after their handshake; guarded by mu
+	raft      *raftTransport     // the current transport, or nil; guarded by mu
 }
 
 // Listen opens the cluster port.
@@ -60,7 +65,8 @@ func Listen(cfg Config) (*Port, error) {
 	}
 	p.ctx, p.cancel = context.WithCancel(context.Background())
 	p.SetMembers(nil)
-	p.server, p.client = newServer(p), newClient(p)
+	p.SetMoved(nil)
+	p.server, p.client, p.anyClient = newServer(p), newClient(p, p.expectedAt), newClient(p, func(string) string { return "" })
 	p.running.Go(p.accept)
 	p.running.Go(func() { _ = p.server.Serve(p.calls) })
 	return p, nil
@@ -95,6 +101,7 @@ func (p *Port) ReloadTLS() error {
 		return err
 	}
 	p.client.CloseIdleConnections()
+	p.anyClient.CloseIdleConnections()
 	p.mu.Lock()
 	t := p.raft
 	p.mu.Unlock()
@@ -123,6 +130,7 @@ func (p *Port) Close() error {
 	_ = p.server.Close()
 	p.closeConns(func(*conn) bool { return true })
 	p.client.CloseIdleConnections()
+	p.anyClient.CloseIdleConnections()
 	if !p.mux.Close() {
 		p.cfg.Logger.Warn("a call from another node is still running after the cluster port was closed")
 	}
@@ -130,11 +138,11 @@ func (p *Port) Close() error {
 	return err
 }
 
-// track registers a connection for Close. It returns false if the port is closed.
+// track registers a connection for Close. It returns false if the port is closed to it.
 func (p *Port) track(c *conn) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if p.closed {
+	if p.closed || c.raft && p.suspended {
 		return false
 	}
 	p.conns[c] = struct{}{}

@@ -72,7 +72,7 @@ func (p *Port) raftListener() *connListener {
 func (t *raftTransport) SetHeartbeatHandler(func(raft.RPC)) {}
 
 func (t *raftTransport) AppendEntriesPipeline(id raft.ServerID, addr raft.ServerAddress) (raft.AppendPipeline, error) {
-	p, err := t.NetworkTransport.AppendEntriesPipeline(id, joinTarget(id, addr))
+	p, err := t.NetworkTransport.AppendEntriesPipeline(id, t.joinTarget(id, addr))
 	if err != nil {
 		return nil, err
 	}
@@ -80,23 +80,23 @@ func (t *raftTransport) AppendEntriesPipeline(id raft.ServerID, addr raft.Server
 }
 
 func (t *raftTransport) AppendEntries(id raft.ServerID, addr raft.ServerAddress, args *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) error {
-	return t.NetworkTransport.AppendEntries(id, joinTarget(id, addr), args, resp)
+	return t.NetworkTransport.AppendEntries(id, t.joinTarget(id, addr), args, resp)
 }
 
 func (t *raftTransport) RequestVote(id raft.ServerID, addr raft.ServerAddress, args *raft.RequestVoteRequest, resp *raft.RequestVoteResponse) error {
-	return t.NetworkTransport.RequestVote(id, joinTarget(id, addr), args, resp)
+	return t.NetworkTransport.RequestVote(id, t.joinTarget(id, addr), args, resp)
 }
 
 func (t *raftTransport) RequestPreVote(id raft.ServerID, addr raft.ServerAddress, args *raft.RequestPreVoteRequest, resp *raft.RequestPreVoteResponse) error {
-	return t.NetworkTransport.RequestPreVote(id, joinTarget(id, addr), args, resp)
+	return t.NetworkTransport.RequestPreVote(id, t.joinTarget(id, addr), args, resp)
 }
 
 func (t *raftTransport) InstallSnapshot(id raft.ServerID, addr raft.ServerAddress, args *raft.InstallSnapshotRequest, resp *raft.InstallSnapshotResponse, data io.Reader) error {
-	return t.NetworkTransport.InstallSnapshot(id, joinTarget(id, addr), args, resp, data)
+	return t.NetworkTransport.InstallSnapshot(id, t.joinTarget(id, addr), args, resp, data)
 }
 
 func (t *raftTransport) TimeoutNow(id raft.ServerID, addr raft.ServerAddress, args *raft.TimeoutNowRequest, resp *raft.TimeoutNowResponse) error {
-	return t.NetworkTransport.TimeoutNow(id, joinTarget(id, addr), args, resp)
+	return t.NetworkTransport.TimeoutNow(id, t.joinTarget(id, addr), args, resp)
 }
 
 // Close stops the transport. Unlike the library's transport, it also closes the connections that
@@ -114,7 +114,10 @@ func (t *raftTransport) closeConns() {
 }
 
 // joinTarget combines a server ID and its address, which the library passes to Dial unchanged.
-func joinTarget(id raft.ServerID, addr raft.ServerAddress) raft.ServerAddress {
+func (t *raftTransport) joinTarget(id raft.ServerID, addr raft.ServerAddress) raft.ServerAddress {
+	if moved, ok := (*t.stream.port.moved.Load())[id]; ok {
+		addr = raft.ServerAddress(moved)
+	}
 	return raft.ServerAddress(id) + "=" + addr
 }
 
@@ -128,6 +131,9 @@ type streamLayer struct {
 func (s *streamLayer) Dial(target raft.ServerAddress, timeout time.Duration) (net.Conn, error) {
 	if s.isClosed() {
 		return nil, fmt.Errorf("dialing %s: %w", target, net.ErrClosed)
+	}
+	if s.port.isSuspended() {
+		return nil, errSuspended
 	}
 	ctx, cancel := context.WithTimeout(s.port.ctx, timeout)
 	defer cancel()

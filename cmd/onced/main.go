@@ -60,6 +60,7 @@ type commands struct {
 	Doctor  doctorCommand  `cmd:"" group:"Operate a cluster" help:"Check the machines and settings of the nodes, and say what to change."`
 	Keys    keysCommand    `cmd:"" group:"Operate a cluster" help:"Inspect records, settle unknown outcomes, and delete records."`
 	Members membersCommand `cmd:"" group:"Operate a cluster" help:"List, add, and remove nodes."`
+	Move    moveCommand    `cmd:"" group:"Operate a cluster" help:"Let a stopped node start at a new address, with its data."`
 	Upgrade upgradeCommand `cmd:"" group:"Operate a cluster" help:"Prepare a rolling upgrade."`
 	Migrate migrateCommand `cmd:"" group:"Operate a cluster" help:"Convert the data directory of a stopped node from the first release."`
 	Backup  backupCommand  `cmd:"" group:"Operate a cluster" help:"Save all records to a file."`

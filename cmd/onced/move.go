@@ -1,0 +1,51 @@
+package main
+
+import (
+	"fmt"
+	"strings"
+
+	"github.com/alecthomas/kong"
+
+	"github.com/onced/onced/cluster"
+	"github.com/onced/onced/cluster/peer"
+	"github.com/onced/onced/cmd/onced/internal/config"
+)
+
+type moveCommand struct {
+	config.Serve
+}
+
+// Help returns the details for --help.
+func (*moveCommand) Help() string {
+	return "Run it as the node's user while the node is stopped, with the settings that onced serve will have at the new address. " +
+		"It refuses while the node responds at its old address.\n\n" +
+		"Move only the data directory that the node used last. An older copy has forgotten votes, which can lose keys."
+}
+
+// Run allows the node to start at the address in its settings.
+func (c *moveCommand) Run(a *app, parsed *kong.Context) error {
+	s, err := config.Load(c.Serve, isSet(parsed))
+	if err != nil {
+		return refusal{err}
+	}
+	cfg := cluster.Config{
+		NodeID: s.NodeID, DataDir: s.DataDir, ClusterAdvertise: s.ClusterAdvertise, Secret: s.Secret, Logger: a.newLogger("warn", "text"),
+	}
+	if s.ClusterTLSCert != "" {
+		if cfg.TLS, err = peer.FileTLS(s.ClusterTLSCert, s.ClusterTLSKey, s.ClusterTLSCA); err != nil {
+			return refusal{err}
+		}
+	}
+	from, err := cluster.Move(a.ctx, cfg)
+	switch {
+	case cluster.Refused(err):
+		return refusal{err}
+	case err != nil:
+		return err
+	case len(from) == 0:
+		fmt.Fprintf(a.stdout, "%s is already at %s. To move it, first put the new address into its settings.\n", s.NodeID, s.ClusterAdvertise)
+	default:
+		fmt.Fprintf(a.stdout, "%s moves from %s to %s when you start it.\n", s.NodeID, strings.Join(from, " or "), s.ClusterAdvertise)
+	}
+	return nil
+}
