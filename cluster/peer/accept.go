@@ -8,6 +8,8 @@ import (
 	"net"
 	"os"
 	"time"
+
+	"github.com/onced/onced/internal/oserr"
 )
 
 const (
@@ -35,7 +37,7 @@ func (p *Port) accept() {
 		// Usually, the process has no file descriptors left.
 		pause = min(max(2*pause, 5*time.Millisecond), time.Second)
 		if p.logLimiter.allow("accept") {
-			p.cfg.Logger.Error("accepting a connection on the cluster port", "error", err)
+			p.cfg.Logger.Error("accepting a connection on the cluster port", "error", oserr.Explain(err))
 		}
 		select {
 		case <-time.After(pause):

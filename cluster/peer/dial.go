@@ -7,6 +7,8 @@ import (
 	"io"
 	"net"
 	"time"
+
+	"github.com/onced/onced/internal/oserr"
 )
 
 // CheckDial opens a new connection to the node at addr, and closes it. Calls can succeed even if this fails, because
@@ -28,7 +30,7 @@ func (p *Port) dial(ctx context.Context, kind byte, addr, to string) (*conn, err
 	d := net.Dialer{KeepAliveConfig: keepAlive}
 	raw, err := d.DialContext(ctx, "tcp", addr)
 	if err != nil {
-		return nil, fmt.Errorf("dialing %s: %w", addr, err)
+		return nil, fmt.Errorf("dialing %s: %w", addr, oserr.Explain(err))
 	}
 	c, err := p.introduce(ctx, raw, kind, addr, to)
 	if err != nil {

@@ -13,6 +13,8 @@ import (
 	"syscall"
 
 	"github.com/hashicorp/raft"
+
+	"github.com/onced/onced/internal/oserr"
 )
 
 // Port is the cluster port of a node. It implements [Link] over TCP.
@@ -54,7 +56,7 @@ func Listen(cfg Config) (*Port, error) {
 		return nil, fmt.Errorf("cluster address %s is in use by another process", cfg.Addr)
 	}
 	if err != nil {
-		return nil, fmt.Errorf("opening cluster address %s: %w", cfg.Addr, err)
+		return nil, fmt.Errorf("opening cluster address %s: %w", cfg.Addr, oserr.Explain(err))
 	}
 	p := &Port{
 		cfg: cfg, addr: cfg.Advertise, mux: NewMux(cfg.ServerID, cfg.Logger), listener: ln, calls: newConnListener(ln.Addr()),

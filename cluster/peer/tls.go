@@ -12,6 +12,8 @@ import (
 	"slices"
 	"strings"
 	"sync/atomic"
+
+	"github.com/onced/onced/internal/oserr"
 )
 
 // TLS contains the settings for mutual TLS between the nodes: both sides present a certificate from
@@ -48,11 +50,11 @@ func FileTLS(cert, key, ca string) (*TLS, error) {
 func loadFiles(certFile, keyFile, caFile string) (*credentials, error) {
 	cert, err := tls.LoadX509KeyPair(certFile, keyFile)
 	if err != nil {
-		return nil, fmt.Errorf("reading the cluster certificate %s and its key %s: %w", certFile, keyFile, err)
+		return nil, fmt.Errorf("reading the cluster certificate %s and its key %s: %w", certFile, keyFile, oserr.Explain(err))
 	}
 	pem, err := os.ReadFile(caFile)
 	if err != nil {
-		return nil, fmt.Errorf("reading the cluster's certificate authority: %w", err)
+		return nil, fmt.Errorf("reading the cluster's certificate authority: %w", oserr.Explain(err))
 	}
 	roots := x509.NewCertPool()
 	if !roots.AppendCertsFromPEM(pem) {

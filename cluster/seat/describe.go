@@ -74,7 +74,9 @@ func (g *Guard) describeMoves(r replies, members []raft.Server) string {
 		p, known := g.latest(m.ID)
 		_, moved := g.moved[m.ID]
 		switch listed := g.cfg.Peers[name]; {
-		case known && p.CopyOf != "", m.ID != g.cfg.ServerID && (moved || r[stored].ServerID == m.ID):
+		case known && p.CopyOf != "", moved, r[stored].ServerID == m.ID && r[stored].State != held:
+		case known && p.State == held && same(p.Address, stored):
+			waiting = append(waiting, fmt.Sprintf("%s runs at %s, but was last moved to another address", name, p.Address))
 		case known && p.State == held:
 			waiting = append(waiting, fmt.Sprintf("%s runs at %s, but the cluster has it at %s", name, p.Address, stored))
 		case !known && listed != "" && !same(listed, stored):

@@ -16,6 +16,7 @@ import (
 	"github.com/onced/onced"
 	"github.com/onced/onced/client"
 	"github.com/onced/onced/internal/certificate"
+	"github.com/onced/onced/internal/oserr"
 )
 
 const (
@@ -43,7 +44,7 @@ func (c *clusterFlags) connection() ([]string, *x509.CertPool, error) {
 	}
 	roots, err := certificate.Roots(c.CA)
 	if err != nil {
-		return nil, nil, refusal{fmt.Errorf("--ca: %w", err)}
+		return nil, nil, refusal{fmt.Errorf("--ca: %w", oserr.Explain(err))}
 	}
 	return nodes, roots, nil
 }
@@ -56,6 +57,9 @@ func (c *clusterFlags) clientConfig() (client.Config, error) {
 
 // withClient calls do with a client of the cluster.
 func (c *clusterFlags) withClient(a *app, do func(ctx context.Context, k keyClient) error) error {
+	if err := c.dropStrays(a); err != nil {
+		return err
+	}
 	cfg, err := c.clientConfig()
 	if err != nil {
 		return err
@@ -137,7 +141,7 @@ func (n nodeAPI) open(ctx context.Context, method, path string, body any) (*http
 	}
 	response, err := n.client.Do(request)
 	if err != nil || response.StatusCode < 300 {
-		return response, err
+		return response, oserr.Explain(err)
 	}
 	defer response.Body.Close()
 	var problem struct{ Code, Detail string }
@@ -175,6 +179,9 @@ func (n nodeAPI) call(ctx context.Context, method, path string, body, v any) err
 
 // tryNodes calls do with one node after the other until one succeeds or returns a finalError.
 func (c *clusterFlags) tryNodes(a *app, do func(nodeAPI) error) error {
+	if err := c.dropStrays(a); err != nil {
+		return err
+	}
 	nodes, err := c.nodes()
 	if err != nil {
 		return err

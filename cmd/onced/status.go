@@ -51,7 +51,7 @@ func (c *statusCommand) Run(a *app) error {
 	return healthExit[r.Health]
 }
 
-// fetchStatus returns the status according to the best-informed node.
+// fetchStatus returns the status according to the best-informed node of the cluster that most nodes belong to.
 func fetchStatus(a *app, nodes []nodeAPI) (statusReport, error) {
 	ctx, cancel := context.WithTimeout(a.ctx, statusTimeout)
 	defer cancel()
@@ -83,11 +83,12 @@ type statusReport struct {
 
 // newStatusReport returns false if no node has responded.
 func newStatusReport(nodes []nodeAPI, statuses []onced.ClusterStatus, errs []error) (r statusReport, ok bool) {
+	chosen := chooseCluster(nodes, statuses, errs)
 	for i, s := range statuses {
 		if s.Health == "" { // from an older release
 			s.Assess(time.Now())
 		}
-		if errs[i] == nil && (!ok || knowledge(s) > knowledge(r.ClusterStatus)) {
+		if errs[i] == nil && s.ClusterID == chosen.clusterID && (!ok || knowledge(s) > knowledge(r.ClusterStatus)) {
 			r.ClusterStatus, ok = s, true
 		}
 	}
@@ -97,6 +98,11 @@ func newStatusReport(nodes []nodeAPI, statuses []onced.ClusterStatus, errs []err
 	if len(r.Members) == 0 {
 		r.Members = []onced.Member{{ID: r.NodeID, Role: r.Role}}
 	}
+	for _, problem := range []string{chosen.tie, findTwins(chosen.clusterID, nodes, statuses, errs)} {
+		if problem != "" {
+			r.Problems = slices.Insert(r.Problems, 0, problem)
+		}
+	}
 	for i, s := range statuses {
 		switch {
 		case errs[i] != nil:
@@ -104,8 +110,12 @@ func newStatusReport(nodes []nodeAPI, statuses []onced.ClusterStatus, errs []err
 			if !slices.ContainsFunc(r.Members, onced.Member.Down) { // otherwise, it is probably the address of that member
 				r.Problems = append(r.Problems, nodes[i].url+" does not respond")
 			}
-		case s.ClusterID != r.ClusterID:
-			r.Problems = append(r.Problems, s.NodeID+" belongs to another cluster, or to none yet")
+		case s.ClusterID == r.ClusterID, chosen.tie != "":
+		case s.ClusterID == "":
+			r.Problems = append(r.Problems, fmt.Sprintf("%s at %s belongs to no cluster yet: its log says what it is waiting for", s.NodeID, nodes[i].url))
+		default:
+			r.Problems = append(r.Problems, fmt.Sprintf("%s at %s belongs to another cluster, %s: check the address; if it is right, "+
+				"stop that node, and keep its data directory, because it may hold keys that this cluster lacks", s.NodeID, nodes[i].url, s.ClusterID))
 		}
 	}
 	r.addNewerFields(statuses)

@@ -114,7 +114,7 @@ func TestStatusProblems(t *testing.T) {
 		{"leader without backups", "degraded: a backup is overdue", []onced.ClusterStatus{
 			{NodeID: "n1", Role: "leader", Leader: "n1", Members: []onced.Member{member("n1", "leader"), member("n2", "follower")}},
 			{NodeID: "n2", Members: []onced.Member{{ID: "n2", MemberInfo: onced.MemberInfo{MaxFeatureLevel: 3, Backup: &onced.BackupStatus{IntervalMs: 1000, NewestAt: 1}}}}}}},
-		{"another cluster", "degraded: n9 belongs to another cluster, or to none yet\n", []onced.ClusterStatus{
+		{"another cluster", "degraded: the nodes in --nodes belong to different clusters, and none has more", []onced.ClusterStatus{
 			{ClusterID: "a", NodeID: "n1", Role: "leader", Leader: "n1", Members: []onced.Member{member("n1", "leader")}}, {ClusterID: "b", NodeID: "n9"}}},
 	} {
 		r, ok := newStatusReport(make([]nodeAPI, len(tc.statuses)), tc.statuses, make([]error, len(tc.statuses)))

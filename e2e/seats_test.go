@@ -1,0 +1,396 @@
+//go:build linux
+
+package e2e
+
+import (
+	"errors"
+	"fmt"
+	"net/http"
+	"os"
+	"path/filepath"
+	"strings"
+	"syscall"
+	"testing"
+
+	"go.yaml.in/yaml/v3"
+
+	"github.com/onced/onced"
+	"github.com/onced/onced/lab/nodes"
+	"github.com/onced/onced/lab/testenv"
+)
+
+// seats is a cluster with gateways, whose nodes are copied and moved. It has charged for /pay/first.
+type seats struct {
+	*cluster
+	service *upstream
+	binary  string
+	id      string
+}
+
+func startSeats(t *testing.T, count int) *seats {
+	t.Helper()
+	s := &seats{service: newUpstream(t), binary: binary}
+	s.cluster = newCluster(t, count, func(n *nodes.Node) {
+		n.Settings["gateway"] = gatewaySettings(n.Gateway, s.service.URL, nodes.Settings{"match": "POST /pay/{id}"})
+	})
+	if os.Getenv("ONCED_BINARY") != "" {
+		var err error
+		s.binary, err = testenv.Binary(s.dir)
+		s.must(err)
+	}
+	s.start(s.Nodes...)
+	s.pay(s.Nodes[0], "first")
+	status, err := s.Nodes[0].Status(t.Context())
+	s.must(err)
+	s.id = status.ClusterID
+	return s
+}
+
+// write writes the settings of a node, and returns their path.
+func (s *seats) write(n *nodes.Node) string {
+	all := nodes.Settings{"node_id": n.Name, "data_dir": n.Data, "http_addr": n.API, "cluster_addr": n.Peer, "no_auth": true}
+	if members := s.members(); n.Join != "" {
+		all["join"] = n.Join
+	} else if len(members) > 1 && n.Settings["alone"] == nil {
+		var peers []string
+		for _, m := range members {
+			if m.Name == n.Name {
+				peers = append(peers, m.Name+"="+advertised(n))
+			} else {
+				peers = append(peers, m.Name+"="+m.Peer)
+			}
+		}
+		all["peers"] = strings.Join(peers, ",")
+	}
+	all["gateway"], all["cluster_advertise"] = n.Settings["gateway"], advertised(n)
+	text, err := yaml.Marshal(all)
+	s.must(err)
+	s.must(os.WriteFile(n.Data+".yaml", text, 0o600))
+	return n.Data + ".yaml"
+}
+
+func advertised(n *nodes.Node) string {
+	if addr, ok := n.Settings["cluster_advertise"].(string); ok {
+		return addr
+	}
+	return n.Peer
+}
+
+// members returns the nodes in peers.
+func (s *seats) members() (list []*nodes.Node) {
+	for _, n := range s.Nodes {
+		if filepath.Base(n.Data) == n.Name && n.Join == "" {
+			list = append(list, n)
+		}
+	}
+	return list
+}
+
+func (s *seats) launch(list ...*nodes.Node) {
+	for _, n := range list {
+		n.Args = []string{s.binary, "serve", "--config", s.write(n)}
+		s.must(n.Process.Start())
+	}
+}
+
+func (s *seats) start(list ...*nodes.Node) {
+	s.t.Helper()
+	s.launch(list...)
+	for _, n := range list {
+		eventually(s.t, func() error {
+			if !n.Running() {
+				return nodes.Permanent(errors.New(n.LogTail(1)))
+			}
+			return n.Get(s.t.Context(), "/readyz", nil)
+		})
+	}
+}
+
+func (s *seats) command(args ...string) output {
+	p := &nodes.Process{Args: append([]string{s.binary}, args...), Log: filepath.Join(s.t.TempDir(), "log")}
+	s.must(p.Start())
+	code := p.ExitCode()
+	return output{p.LogTail(100), code}
+}
+
+func (s *seats) move(n *nodes.Node) output { return s.command("move", "--config", s.write(n)) }
+
+func (s *seats) freeAddr() string {
+	addr, err := nodes.FreeAddr()
+	s.must(err)
+	return addr
+}
+
+// clone returns a node with other ports and a copy of the data directory of n, which must be stopped.
+func (s *seats) clone(n *nodes.Node) *nodes.Node {
+	c, err := s.Add(n)
+	s.must(err)
+	c.Name, c.Join = n.Name, ""
+	s.must(os.CopyFS(c.Data, os.DirFS(n.Data)))
+	return c
+}
+
+// pay sends a payment until it is accepted, and checks that the service has executed it once.
+func (s *seats) pay(n *nodes.Node, key string) {
+	s.t.Helper()
+	eventually(s.t, func() error {
+		if r := charge(n.Gateway, "/pay/"+key); r.status != http.StatusCreated {
+			return errors.New(r.String())
+		}
+		return nil
+	})
+	if got := s.service.count("/pay/" + key); got != 1 {
+		s.t.Fatalf("the service has executed %s %d times", key, got)
+	}
+}
+
+func nodesFlag(list ...*nodes.Node) string {
+	var urls []string
+	for _, n := range list {
+		urls = append(urls, "http://"+n.API)
+	}
+	return "--nodes=" + strings.Join(urls, ",")
+}
+
+// waitStatus waits until onced status prints all texts.
+func (s *seats) waitStatus(flag string, texts ...string) (o output) {
+	s.t.Helper()
+	eventually(s.t, func() error {
+		o = s.command("status", flag)
+		for _, text := range texts {
+			if !strings.Contains(o.text, text) {
+				return fmt.Errorf("the status does not contain %q:\n%s", text, o.text)
+			}
+		}
+		return nil
+	})
+	return o
+}
+
+// waitMoved waits until the cluster is healthy and has stored the nodes' addresses, and then pays.
+func (s *seats) waitMoved(key string, list ...*nodes.Node) {
+	s.t.Helper()
+	texts := []string{"healthy\n", s.id}
+	for _, n := range list {
+		texts = append(texts, " "+n.Peer+" ")
+	}
+	s.waitStatus(nodesFlag(list...), texts...)
+	for _, n := range list {
+		s.pay(n, "first")
+		s.pay(n, key)
+	}
+}
+
+func TestClonedSingleNode(t *testing.T) {
+	t.Parallel()
+	s := startSeats(t, 1)
+	n := s.Nodes[0]
+	s.Kill(n)
+	clone := s.clone(n)
+	s.start(n)
+	s.pay(n, "second")
+
+	clone.Join = n.Peer
+	s.launch(clone)
+	eventually(t, func() error {
+		if clone.Running() && charge(clone.Gateway, "/pay/second").status != http.StatusCreated {
+			return errors.New("the clone neither ends nor serves")
+		}
+		return nil
+	})
+	s.pay(n, "second")
+	wantExit(t, &clone.Process, 2, "remove --join", "move this directory aside")
+
+	clone.Join = ""
+	s.launch(clone)
+	s.waitStatus(nodesFlag(n), "degraded: two processes run as n1", "the one at "+clone.Peer)
+	s.Kill(n, clone)
+	s.launch(clone) // It remembers that it is a copy.
+	eventually(t, func() error {
+		if m, err := clone.Metrics(t.Context()); err != nil || m[`onced_finding{kind="copied_node"}`] != 1 {
+			return errors.Join(err, errors.New("the clone does not report that it is a copy"))
+		}
+		return nil
+	})
+	if clone.Get(t.Context(), "/readyz", nil) == nil {
+		t.Error("the clone is ready")
+	}
+	s.Kill(clone)
+
+	// The original needs no consent for a new address, and is still the founder there.
+	n.Peer = s.freeAddr()
+	s.start(n)
+	s.waitMoved("second", n)
+	s.Kill(n)
+	n.Join = s.freeAddr()
+	s.launch(n)
+	wantExit(t, &n.Process, 2, "remove --join")
+}
+
+// TestStatusFindsClonedSingleNode starts the clone while the original is down, so that the clone passes for a node that has moved.
+func TestStatusFindsClonedSingleNode(t *testing.T) {
+	t.Parallel()
+	s := startSeats(t, 1)
+	n := s.Nodes[0]
+	s.Kill(n)
+	clone := s.clone(n)
+	s.start(clone)
+	s.start(n)
+	s.command("status", nodesFlag(n, clone)).want(t, 3, "are different processes that both run as n1")
+	s.command("members", "list", nodesFlag(n, clone)).want(t, 2, "are different processes")
+	s.command("status", nodesFlag(n)+",http://"+strings.Replace(n.API, "127.0.0.1", "localhost", 1)).want(t, 0, "healthy")
+	s.pay(n, "first")
+}
+
+func TestJoinStaysInSettings(t *testing.T) {
+	t.Parallel()
+	s := startSeats(t, 1)
+	first := s.Nodes[0]
+	second, err := s.Add(first)
+	s.must(err)
+	s.start(second)
+	s.command("members", "remove", nodesFlag(second), "n1").want(t, 0)
+	s.pay(second, "second")
+	s.Kill()
+	s.start(second)
+	s.pay(second, "first")
+
+	s.Kill(second)
+	s.command("recover", "--data-dir", second.Data, "--node-id", "n2", "--cluster-advertise", second.Peer, "--yes", s.id).want(t, 0)
+	s.start(second)
+	s.pay(second, "second")
+}
+
+func TestClonedMember(t *testing.T) {
+	t.Parallel()
+	s := startSeats(t, 3)
+	n1, n2, n3 := s.Nodes[0], s.Nodes[1], s.Nodes[2]
+	all := nodesFlag(n1, n2, n3)
+	s.Kill(n3)
+	elsewhere, sameAddr := s.clone(n3), s.clone(n3)
+	sameAddr.Settings["cluster_advertise"] = n3.Peer
+	s.start(n3)
+	s.pay(n3, "second")
+	s.waitStatus(all, "healthy\n")
+	for _, n := range []*nodes.Node{n1, n2, n3} {
+		if strings.Contains(n.LogTail(10000), string(onced.FindingCopiedNode)) {
+			t.Errorf("%s has taken a restart for a copy", n.Name)
+		}
+	}
+
+	s.move(elsewhere).want(t, 2, "n3 is still running at "+n3.Peer)
+	s.must(n3.Signal(syscall.SIGSTOP))
+	s.move(elsewhere).want(t, 2, "may be paused")
+	s.must(n3.Signal(syscall.SIGCONT))
+
+	s.launch(sameAddr)
+	s.waitStatus(all, "two processes run as n3, and both advertise "+n3.Peer)
+	s.Kill(sameAddr)
+	s.launch(elsewhere)
+	s.waitStatus(nodesFlag(elsewhere), "the one at "+elsewhere.Peer+" uses a copy")
+
+	// The clone and one member are no majority.
+	s.Kill(n2, n3)
+	s.waitStatus(nodesFlag(n1), "NO MAJORITY")
+	if r := charge(elsewhere.Gateway, "/pay/third"); r.status == http.StatusCreated || s.service.count("/pay/third") > 0 {
+		t.Errorf("the clone has made a majority: %s", r)
+	}
+	s.start(n3)
+	s.pay(n1, "second")
+}
+
+func TestMoveAllNodes(t *testing.T) {
+	t.Parallel()
+	s := startSeats(t, 3)
+	all := s.Nodes
+	s.Kill()
+	old := all[0].Peer
+	for _, n := range all {
+		n.Peer = s.freeAddr()
+	}
+	s.launch(all...)
+	o := s.waitStatus(nodesFlag(all...), "NO MAJORITY", "n1 runs at "+all[0].Peer+", but the cluster has it at "+old, "onced move")
+	if strings.Contains(o.text, "recover") {
+		t.Errorf("the status suggests a recovery:\n%s", o.text)
+	}
+	s.move(all[0]).want(t, 2, "stop the node first")
+	moveAll := func() {
+		for _, n := range all {
+			s.move(n).want(t, 0, n.Name+" moves from")
+		}
+	}
+	s.Kill()
+	moveAll()
+	s.start(all[:2]...) // They crash in the middle of the move.
+	s.Kill()
+	s.start(all...)
+	s.waitMoved("second", all...)
+
+	s.Kill()
+	all[0].Peer, all[1].Peer, all[2].Peer = all[1].Peer, all[2].Peer, all[0].Peer
+	moveAll()
+	s.start(all...)
+	s.waitMoved("third", all...)
+}
+
+func TestMoveLeader(t *testing.T) {
+	t.Parallel()
+	s := startSeats(t, 3)
+	all, n := s.Nodes, s.leader()
+	others := s.Except(n)
+	s.Kill(n)
+	leftBehind, old := s.clone(n), n.Peer
+	n.Peer, leftBehind.Peer = s.freeAddr(), old
+	s.move(n).want(t, 0, "moves from "+old+" to "+n.Peer)
+
+	// The consent is for one address only.
+	copied := s.clone(n)
+	s.launch(copied)
+	s.waitStatus(nodesFlag(others...), n.Name+" runs at "+copied.Peer+", but the cluster has it at "+old)
+	s.Kill(copied)
+
+	s.start(n) // The other nodes still have the old address in their peers.
+	s.waitMoved("second", all...)
+
+	// The old machine comes back while the node is down.
+	s.Kill(n)
+	s.launch(leftBehind)
+	s.waitStatus(nodesFlag(leftBehind), "its data directory is a copy: the node has run at "+n.Peer)
+	s.start(n)
+	s.pay(n, "second")
+}
+
+// TestAdvertiseAnotherName changes the address of a member to another name for the same port.
+func TestAdvertiseAnotherName(t *testing.T) {
+	t.Parallel()
+	s := startSeats(t, 3)
+	n := s.Nodes[2]
+	s.Kill(n)
+	n.Settings["cluster_advertise"] = strings.Replace(n.Peer, "127.0.0.1", "localhost", 1)
+	s.start(n)
+	s.waitStatus(nodesFlag(s.Nodes...), "healthy\n", advertised(n))
+	s.pay(n, "first")
+}
+
+func TestCommandsSideWithMajority(t *testing.T) {
+	t.Parallel()
+	s := startSeats(t, 3)
+	stray, n2, n3 := s.Nodes[0], s.Nodes[1], s.Nodes[2]
+	s.Kill(stray)
+	s.must(os.RemoveAll(stray.Data))
+	stray.Settings["alone"] = true
+	s.start(stray)
+	s.pay(n2, "first")
+	all := nodesFlag(stray, n2, n3)
+	o := s.command("status", all).want(t, 3, "cluster "+s.id, "n1 at http://"+stray.API+" belongs to another cluster")
+	if strings.Count(o.text, "belongs to another cluster") != 1 {
+		t.Errorf("the status blames an intact node:\n%s", o.text)
+	}
+	s.command("members", "list", all).want(t, 0, "skipping n1", n3.Peer)
+	s.command("keys", "get", all, "--tenant", "acme", "/pay/first").want(t, 0, "completed")
+	s.command("backup", all, filepath.Join(s.dir, "backup")).want(t, 0, "records of cluster "+s.id)
+
+	other := startSeats(t, 1).Nodes[0]
+	s.command("status", nodesFlag(stray, other)).want(t, 3, "none has more of them")
+	s.command("members", "remove", nodesFlag(stray, other), "n1").want(t, 2, "none has more of them")
+}
