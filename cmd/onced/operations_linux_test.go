@@ -27,7 +27,6 @@ func TestOperationsGuide(t *testing.T) {
 	g.settleRedisKey()
 	g.upgrade()
 	g.changeMembers()
-	g.moveNode()
 	g.restore()
 	g.recover()
 	g.checkCoverage()
@@ -126,6 +125,7 @@ func (g *guide) changeMembers() {
 	g.run(1, "onced members remove n3", "n3") // The tests of package cluster wait for the whole minute.
 	waitReady(g.t, g.serve(3, serveNode+" --replace n3").api)
 	g.run(1, "onced status", "healthy")
+	g.moveNode()
 }
 
 func (g *guide) restore() {
