@@ -288,15 +288,37 @@ func TestClonedMember(t *testing.T) {
 	s.Kill(sameAddr)
 	s.launch(elsewhere)
 	s.waitStatus(nodesFlag(elsewhere), "the one at "+elsewhere.Peer+" uses a copy")
-
-	// The clone and one member are no majority.
-	s.Kill(n2, n3)
-	s.waitStatus(nodesFlag(n1), "NO MAJORITY")
-	if r := charge(elsewhere.Gateway, "/pay/third"); r.status == http.StatusCreated || s.service.count("/pay/third") > 0 {
-		t.Errorf("the clone has made a majority: %s", r)
-	}
-	s.start(n3)
+	s.Kill(elsewhere)
 	s.pay(n1, "second")
+}
+
+// TestCloneTakesNoSeat starts a clone whose log is longer than that of the only running member. If they made a majority,
+// the cluster would lose the keys that the original has stored since.
+func TestCloneTakesNoSeat(t *testing.T) {
+	t.Parallel()
+	s := startSeats(t, 3)
+	n1, n2, n3 := s.Nodes[0], s.Nodes[1], s.Nodes[2]
+	s.Kill(n1)
+	s.pay(n3, "second")
+	s.Kill(n3)
+	clone := s.clone(n3)
+	s.start(n3)
+	s.pay(n3, "third")
+	s.Kill(n2, n3)
+
+	s.launch(n1, clone)
+	eventually(t, func() error {
+		if clone.Get(t.Context(), "/readyz", nil) == nil {
+			s.pay(clone, "third")
+			return nodes.Permanent(errors.New("the clone has taken the seat"))
+		}
+		if n1.Get(t.Context(), "/healthz", nil) != nil || strings.Count(clone.LogTail(10000), "entering candidate state") < 4 {
+			return errors.New("the clone has not lost three elections yet")
+		}
+		return nil
+	})
+	s.start(n3)
+	s.pay(n1, "third")
 }
 
 func TestMoveAllNodes(t *testing.T) {

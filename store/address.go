@@ -6,6 +6,7 @@ import (
 	"io/fs"
 
 	"github.com/onced/onced/internal/datafile"
+	"github.com/onced/onced/internal/oserr"
 )
 
 // AddressRecord says at which address a data directory may be used. A directory has none until its node moves or turns out
@@ -28,7 +29,7 @@ func (d *Dir) AddressRecord() (AddressRecord, error) {
 		return AddressRecord{}, nil
 	}
 	if err != nil {
-		return AddressRecord{}, err
+		return AddressRecord{}, oserr.ExplainIn(d.files.root, err)
 	}
 	var r AddressRecord
 	if err = datafile.Unseal(data, &r); err == nil && (r.ServerID == "" || r.Address == "") {
