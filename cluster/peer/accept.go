@@ -8,6 +8,8 @@ import (
 	"net"
 	"os"
 	"time"
+
+	"github.com/onced/onced/internal/oserr"
 )
 
 const (
@@ -35,7 +37,7 @@ func (p *Port) accept() {
 		// Usually, the process has no file descriptors left.
 		pause = min(max(2*pause, 5*time.Millisecond), time.Second)
 		if p.logLimiter.allow("accept") {
-			p.cfg.Logger.Error("accepting a connection on the cluster port", "error", err)
+			p.cfg.Logger.Error("accepting a connection on the cluster port", "error", oserr.Explain(err))
 		}
 		select {
 		case <-time.After(pause):
@@ -120,6 +122,8 @@ func (p *Port) refusalOf(pre preface) string {
 		return fmt.Sprintf("node %s belongs to cluster %s, but the caller to %s", self, own, printable(pre.cluster))
 	case pre.from == self:
 		return fmt.Sprintf("the caller has the same server ID as this node, %s: it runs on a copy of the data directory", self)
+	case p.isSuspended():
+		return fmt.Sprintf("node %s does not take part in Raft: onced status says why", self)
 	case p.raftListener() == nil:
 		return fmt.Sprintf("Raft is not running on node %s yet", self)
 	}

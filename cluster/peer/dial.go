@@ -7,12 +7,14 @@ import (
 	"io"
 	"net"
 	"time"
+
+	"github.com/onced/onced/internal/oserr"
 )
 
 // CheckDial opens a new connection to the node at addr, and closes it. Calls can succeed even if this fails, because
 // their connections outlast a new firewall rule or an expired certificate.
 func (p *Port) CheckDial(ctx context.Context, addr string) error {
-	c, err := p.dial(ctx, kindCalls, addr, (*p.members.Load())[addr])
+	c, err := p.dial(ctx, kindCalls, addr, p.expectedAt(addr))
 	if err == nil {
 		c.Close()
 	}
@@ -28,7 +30,7 @@ func (p *Port) dial(ctx context.Context, kind byte, addr, to string) (*conn, err
 	d := net.Dialer{KeepAliveConfig: keepAlive}
 	raw, err := d.DialContext(ctx, "tcp", addr)
 	if err != nil {
-		return nil, fmt.Errorf("dialing %s: %w", addr, err)
+		return nil, fmt.Errorf("dialing %s: %w", addr, oserr.Explain(err))
 	}
 	c, err := p.introduce(ctx, raw, kind, addr, to)
 	if err != nil {
