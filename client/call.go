@@ -44,6 +44,9 @@ func (c *Client) do(ctx context.Context, r *request) (uncertain bool, err error)
 		ctx, cancel = context.WithTimeout(ctx, c.Timeout+max(time.Until(r.waitUntil), 0))
 		defer cancel()
 	}
+	if p := c.bind(ctx); p != nil {
+		return false, p
+	}
 	k := &call{client: c, r: r, first: int(c.current.Load()), nodes: make([]nodeState, len(c.nodes))}
 	for ctx.Err() == nil {
 		i, delay := k.next()
@@ -61,7 +64,18 @@ func (c *Client) do(ctx context.Context, r *request) (uncertain bool, err error)
 			return k.uncertain, f.problem
 		}
 		k.uncertain = k.uncertain || !f.unsent
-		k.failed(ctx, i, f)
+		changed := false
+		if f.refusal != nil {
+			var p *onced.Problem
+			if changed, p = c.rebind(ctx, c.nodes[i], f.refusal); p != nil {
+				return k.uncertain, p
+			}
+		}
+		if changed {
+			clear(k.nodes) // The earlier tries were meant for another cluster.
+		} else {
+			k.failed(ctx, i, f)
+		}
 		if r.once && !f.unsent {
 			break
 		}

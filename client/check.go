@@ -110,7 +110,7 @@ func (n *nodeCheck) needed() bool {
 // responds returns false if a check of the node times out. All other errors count as a response. For example, a
 // node that is shutting down refuses new connections, but still responds to the calls that it has received.
 func (n *nodeCheck) responds() bool {
-	_, f := n.client.send(n.client.background.ctx, n.node, &request{method: http.MethodGet, path: "/readyz"}, checkTimeout, 0, nil)
+	_, f := n.client.exchange(n.client.background.ctx, n.node, &request{method: http.MethodGet, path: "/readyz"}, checkTimeout, 0, nil)
 	return f == nil || !f.timeout
 }
 

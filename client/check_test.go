@@ -1,6 +1,7 @@
 package client_test
 
 import (
+	"bufio"
 	"context"
 	"io"
 	"net"
@@ -153,10 +154,16 @@ func TestLimitedConnections(t *testing.T) {
 		var dialed []string
 		transport := &http.Transport{MaxConnsPerHost: 1, DisableKeepAlives: true}
 		transport.DialContext = func(_ context.Context, _, address string) (net.Conn, error) {
-			dialed = append(dialed, address)
 			ours, theirs := net.Pipe()
-			time.AfterFunc(3*time.Second, func() { io.WriteString(theirs, "HTTP/1.1 204 No Content\r\n\r\n") })
-			go io.Copy(io.Discard, theirs)
+			go func() {
+				r, err := http.ReadRequest(bufio.NewReader(theirs))
+				if err == nil && !r.Close { // not a probe for the cluster
+					dialed = append(dialed, address)
+					time.Sleep(3 * time.Second)
+				}
+				go io.Copy(io.Discard, theirs)
+				io.WriteString(theirs, "HTTP/1.1 204 No Content\r\n\r\n")
+			}()
 			return ours, nil
 		}
 		c, err := client.New(client.Config{Nodes: threeNodes, Transport: transport})

@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/onced/onced"
+	"github.com/onced/onced/internal/wire"
 )
 
 // Defaults of Config.
@@ -36,6 +37,10 @@ type Config struct {
 	// variable ONCED_TOKEN. A Client with its own Nodes ignores that variable, because the token may belong to
 	// another cluster.
 	Token string
+	// ClusterID pins the Client to the cluster with this ID, which onced status shows. The Client then never uses another
+	// one, not even after a restore. Without it, the Client starts with the cluster that most of Nodes belong to. If
+	// Nodes is nil, the default is the environment variable ONCED_CLUSTER_ID.
+	ClusterID string
 	// RootCAs are the certificate authorities for https URLs. The default is the system's pool. It cannot
 	// be combined with Transport.
 	RootCAs *x509.CertPool
@@ -60,7 +65,7 @@ type Config struct {
 	Logger    *slog.Logger // nil = none
 }
 
-// withEnvironment fills in Nodes and Token from the environment, unless Nodes is set. An empty variable counts as unset.
+// withEnvironment fills in Nodes, Token, and ClusterID from the environment, unless Nodes is set. An empty variable counts as unset.
 func (c Config) withEnvironment() (Config, error) {
 	if c.Nodes != nil {
 		return c, nil
@@ -73,6 +78,12 @@ func (c Config) withEnvironment() (Config, error) {
 		c.Token = strings.TrimSpace(os.Getenv("ONCED_TOKEN")) // A value from a file often ends with a newline.
 		if err := checkToken(c.Token); err != nil {
 			return c, fmt.Errorf("ONCED_TOKEN: %w", err)
+		}
+	}
+	if c.ClusterID == "" {
+		c.ClusterID = strings.TrimSpace(os.Getenv("ONCED_CLUSTER_ID"))
+		if err := checkClusterID(c.ClusterID); err != nil {
+			return c, fmt.Errorf("ONCED_CLUSTER_ID: %w", err)
 		}
 	}
 	return c, nil
@@ -106,7 +117,14 @@ func (c Config) check() error {
 	if c.RootCAs != nil && c.Transport != nil {
 		return errors.New("RootCAs and Transport cannot be combined")
 	}
-	return checkToken(c.Token)
+	return cmp.Or(checkClusterID(c.ClusterID), checkToken(c.Token))
+}
+
+func checkClusterID(id string) error {
+	if id != "" && !wire.IsClusterID(id) {
+		return fmt.Errorf("the cluster ID %.80q is invalid; expected the 32 hexadecimal digits that onced status shows", id)
+	}
+	return nil
 }
 
 func checkToken(token string) error {
@@ -125,6 +143,10 @@ func checkToken(token string) error {
 // A Client repeats a call until its outcome is known, which is safe because a repeated call has the same owner
 // or token. Resolve and Forget are only repeated if nothing was sent.
 //
+// A Client never mixes two clusters. It chooses one at its first call, and nodes of other clusters refuse its calls.
+// It switches only if its cluster no longer responds, and only to one that was restored or recovered from it, or from
+// one single node on loopback to the next.
+//
 // A Client is safe for concurrent use. It does not send ReserveRequest.MaxKeys, because the nodes determine
 // the quota. The records that it returns contain only the fields that the API returns for the call.
 type Client struct {
@@ -133,6 +155,7 @@ type Client struct {
 	transport http.RoundTripper
 	traceable bool // the transport reports when it gets a connection
 	token     atomic.Pointer[string]
+	binding   *binding
 
 	current  atomic.Int64 // the index of the node that gets the next call
 	loggedAt atomic.Int64 // when a failover was last logged, in Unix nanoseconds
@@ -165,7 +188,7 @@ func New(cfg Config) (*Client, error) {
 	if err := cfg.check(); err != nil {
 		return nil, err
 	}
-	c := &Client{Config: cfg.withDefaults(), nodes: nodes, transport: cfg.Transport}
+	c := &Client{Config: cfg.withDefaults(), nodes: nodes, transport: cfg.Transport, binding: newBinding(cfg.ClusterID, nodes)}
 	if c.transport == nil {
 		c.transport = NewTransport(cfg.RootCAs)
 	}

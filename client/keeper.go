@@ -18,6 +18,7 @@ import (
 // the owner in the background, so that no reservation remains. The call also fails if the lease may have
 // expired before the Client received the reservation, because the operation must not start then (spec §3.3).
 func (c *Client) Reserve(ctx context.Context, r onced.ReserveRequest) (onced.ReserveResult, error) {
+	original := r
 	id, err := c.prepare(&r.ID, func() error { return r.WithDefaults().Validate() })
 	if err != nil {
 		return onced.ReserveResult{}, err
@@ -37,6 +38,13 @@ func (c *Client) Reserve(ctx context.Context, r onced.ReserveRequest) (onced.Res
 	result, uncertain, err := doAndDecode(ctx, c, q, func(body []byte) (onced.ReserveResult, error) {
 		return wire.DecodeReserveResult(body, id)
 	})
+	if err == nil && !result.Replayed && !c.binding.granted(holding{id.Scope, id.Key, result.Record.Token}) {
+		// A holder from before the switch has the same token. The next reservation gets another one.
+		if _, err = c.do(ctx, newPost(id, "release", wire.EncodeRelease(onced.ReleaseRequest{Token: result.Record.Token}))); err == nil {
+			return c.Reserve(ctx, original)
+		}
+		result, uncertain = onced.ReserveResult{}, true
+	}
 	if err == nil && protect.GrantedLate(result, sent, cmp.Or(r.Lease, onced.DefaultLease)) {
 		result, uncertain = onced.ReserveResult{}, true
 		err = &onced.Problem{Code: onced.CodeUnavailable, Detail: "the reservation's lease may have expired before the call ended; nothing was started", RetryAfter: time.Second}
@@ -53,7 +61,12 @@ func (c *Client) Complete(ctx context.Context, r onced.CompleteRequest) (onced.R
 	if err != nil {
 		return onced.Record{}, err
 	}
-	return c.doRecord(ctx, newPost(id, "complete", wire.EncodeComplete(r)))
+	q := newHolderPost(id, r.Token, "complete", wire.EncodeComplete(r))
+	record, err := c.doRecord(ctx, q)
+	if err == nil {
+		c.binding.ended(q.holding)
+	}
+	return record, err
 }
 
 // Release implements onced.Keeper.
@@ -62,7 +75,10 @@ func (c *Client) Release(ctx context.Context, r onced.ReleaseRequest) error {
 	if err != nil {
 		return err
 	}
-	_, err = c.do(ctx, newPost(id, "release", wire.EncodeRelease(r)))
+	q := newHolderPost(id, r.Token, "release", wire.EncodeRelease(r))
+	if _, err = c.do(ctx, q); err == nil {
+		c.binding.ended(q.holding)
+	}
 	return err
 }
 
@@ -72,7 +88,7 @@ func (c *Client) Renew(ctx context.Context, r onced.RenewRequest) (onced.Record,
 	if err != nil {
 		return onced.Record{}, err
 	}
-	until, _, err := doAndDecode(ctx, c, newPost(id, "renew", wire.EncodeRenew(r)), wire.DecodeRenewResult)
+	until, _, err := doAndDecode(ctx, c, newHolderPost(id, r.Token, "renew", wire.EncodeRenew(r)), wire.DecodeRenewResult)
 	if err != nil {
 		return onced.Record{}, err
 	}
@@ -179,6 +195,13 @@ func addPage(query url.Values, allTenants bool, limit int, cursor string) {
 
 func newPost(id onced.ID, call string, body []byte) *request {
 	return &request{method: http.MethodPost, path: keyPath(id, call, nil), tenant: id.Tenant, body: body}
+}
+
+// newHolderPost is like newPost for a call with the token of a reservation.
+func newHolderPost(id onced.ID, token onced.Token, call string, body []byte) *request {
+	q := newPost(id, call, body)
+	q.holding = holding{id.Scope, id.Key, token}
+	return q
 }
 
 // doAndDecode is like Client.do, but also returns the decoded response.

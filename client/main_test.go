@@ -102,6 +102,9 @@ func byHost(acts map[string]act) func(*http.Request) act {
 
 // RoundTrip implements http.RoundTripper.
 func (n *network) RoundTrip(r *http.Request) (*http.Response, error) {
+	if r.Close { // A probe for the cluster. The acts are for calls; cluster_test.go tests the probes.
+		return n.serve(r.Context(), r, nil)
+	}
 	n.open.Add(1)
 	defer n.open.Add(-1)
 	var body []byte

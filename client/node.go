@@ -79,7 +79,7 @@ func NewTransport(roots *x509.CertPool) *http.Transport {
 
 const readyTimeout = 2 * time.Second
 
-// Ready returns nil if a node is ready and accepts the Client's token. With allTenants, the token must also
+// Ready returns nil if a node of the Client's cluster is ready and accepts the Client's token. With allTenants, the token must also
 // allow calls for any tenant. The problem is CodeUnauthenticated or CodeForbidden if a node rejects the
 // token, else CodeUnavailable.
 func (c *Client) Ready(ctx context.Context, allTenants bool) error {
@@ -87,6 +87,9 @@ func (c *Client) Ready(ctx context.Context, allTenants bool) error {
 	var calls sync.WaitGroup
 	defer calls.Wait()
 	defer cancel()
+	if p := c.bind(ctx); p != nil {
+		return p
+	}
 	results := make(chan *onced.Problem, len(c.nodes))
 	for _, node := range c.nodes {
 		calls.Go(func() { results <- c.nodeReady(ctx, node, allTenants) })
@@ -116,6 +119,17 @@ func (c *Client) nodeReady(ctx context.Context, node string, allTenants bool) *o
 	}
 	for _, r := range []*request{{method: http.MethodGet, path: "/readyz"}, whoami} {
 		_, f := c.send(ctx, node, r, readyTimeout, 0, nil)
+		// Behind a load balancer, the next try can reach the right cluster.
+		for try := 1; f != nil && f.refusal != nil && try < samples; try++ {
+			changed, p := c.rebind(ctx, node, f.refusal)
+			if p != nil {
+				return p
+			}
+			if ctx.Err() != nil || !changed && len(c.nodes) > 1 {
+				break
+			}
+			_, f = c.send(ctx, node, r, readyTimeout, 0, nil)
+		}
 		if f == nil {
 			continue
 		}

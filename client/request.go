@@ -29,6 +29,11 @@ type request struct {
 	once      bool // do not repeat the request if a part of it may have been sent
 	unlimited bool // ignore Config.Rounds
 
+	holding holding // the reservation whose token the request has, if any
+
+	// If probe is set, it gets the response. The request names no cluster, and its connection is not reused.
+	probe func(*http.Response)
+
 	// If the call asks a node to wait, prepare returns the path and the body for the remaining time.
 	waitUntil time.Time
 	prepare   func(wait time.Duration) (path string, body []byte)
@@ -43,11 +48,17 @@ type failure struct {
 	final   bool // the node accepted or refused the call, so it must not be repeated
 	unsent  bool // nothing was sent
 	timeout bool // the node did not respond in time
+
+	refusal *refusal // nil unless the node belongs to another cluster
 }
 
-// send sends r to a node once. The time limit is timeout, plus the wait that the call requests. send returns
+// exchange sends r to a node once. The time limit is timeout, plus the wait that the call requests. exchange returns
 // earlier if the node fails check, which can be nil. It also returns the node's role, or "" if it is unknown.
-func (c *Client) send(ctx context.Context, node string, r *request, timeout, wait time.Duration, check *nodeCheck) (role string, f *failure) {
+func (c *Client) exchange(ctx context.Context, node string, r *request, timeout, wait time.Duration, check *nodeCheck) (role string, f *failure) {
+	cluster, stale := c.binding.nameFor(r)
+	if stale != nil {
+		return "", &failure{problem: stale, final: true, unsent: true}
+	}
 	path, body := r.path, r.body
 	if r.prepare != nil {
 		path, body = r.prepare(wait)
@@ -65,6 +76,11 @@ func (c *Client) send(ctx context.Context, node string, r *request, timeout, wai
 	if err != nil {
 		return "", &failure{problem: unavailable("calling %s: %v", node, err), unsent: true}
 	}
+	if r.probe != nil {
+		cluster, hr.Close = "", true
+	} else {
+		hr.Header.Set(wire.ClusterHeader, cluster)
+	}
 	response, err := c.transport.RoundTrip(hr)
 	if err != nil {
 		var op *net.OpError
@@ -73,6 +89,12 @@ func (c *Client) send(ctx context.Context, node string, r *request, timeout, wai
 		return "", &failure{problem: unavailable("%s does not respond: %v", node, err), unsent: unsent, timeout: isTimeout(err)}
 	}
 	defer response.Body.Close()
+	if f := c.binding.observe(node, cluster, response); f != nil {
+		return "", f
+	}
+	if r.probe != nil {
+		r.probe(response)
+	}
 	role = response.Header.Get(wire.RoleHeader)
 	t.limit(timeout, response.ContentLength)
 	data, err := io.ReadAll(io.LimitReader(response.Body, c.MaxResponseBytes+1))

@@ -13,8 +13,10 @@ import (
 // TestImportBeforeUpgrade verifies that the Client does not repeat a call if the node advises it to stop.
 func TestImportBeforeUpgrade(t *testing.T) {
 	var calls atomic.Int64
-	node := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
-		calls.Add(1)
+	node := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if r.Method == http.MethodPost {
+			calls.Add(1)
+		}
 		wire.WriteProblem(w, &onced.Problem{Code: onced.CodeUnavailable, Detail: "upgrade all nodes", Retry: onced.RetryStop}, 0)
 	}))
 	defer node.Close()

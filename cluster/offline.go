@@ -18,6 +18,7 @@ import (
 	"github.com/onced/onced/cluster/peer"
 	"github.com/onced/onced/cluster/watch"
 	"github.com/onced/onced/internal/legacy"
+	"github.com/onced/onced/internal/wire"
 	"github.com/onced/onced/store"
 )
 
@@ -55,9 +56,16 @@ func Restore(c OfflineConfig, backup io.Reader) (clusterID string, origin store.
 	}
 	cluster := c.newCluster()
 	options := store.RestoreOptions{NewCluster: cluster, Logger: c.Logger, FS: c.FS, Progress: c.Progress}
+	options.Naming = successor(cluster.ClusterID)
 	origin, err = store.RestoreBackup(c.DataDir, backup, options)
-	return cluster.ClusterID, origin, err
+	return options.Naming.ClusterIDAfter(origin.ClusterID), origin, err
 }
+
+// successor derives the ID of a restored cluster from a random ID, so that running callers recognize the cluster.
+type successor string
+
+// ClusterIDAfter implements store.Naming.
+func (s successor) ClusterIDAfter(old string) string { return wire.SuccessorID(old, string(s)) }
 
 // Recovery turns the last remaining node of a cluster into the only member of a new one.
 // PlanRecovery creates it.
@@ -180,6 +188,8 @@ func (r *Recovery) Run() (clusterID string, origin store.Origin, err error) {
 		return "", origin, fmt.Errorf("applying the log: %w", err)
 	}
 	cluster := r.cfg.newCluster()
+	// After an interruption, the table can already have an ID that no caller has seen. The identity changes last.
+	cluster.ClusterID = wire.SuccessorID(r.Plan.ClusterID, cluster.ClusterID)
 	origin, err = r.dir.CreateCluster(cluster)
 	if err != nil {
 		return "", origin, err

@@ -159,7 +159,7 @@ func (a *api) handler() http.Handler {
 	}
 	r.Handle("/openapi.yaml", page{"openapi", serveOpenAPI})
 	addPages(r, a.Cluster.Ready)
-	return a.observe(a.rejectUnsafe(r))
+	return a.observe(a.rejectOtherClusters(a.rejectUnsafe(r)))
 }
 
 // newRouter returns a router that does not normalize paths.

@@ -103,6 +103,12 @@ type RestoreOptions struct {
 	Logger   *slog.Logger
 	FS       vfs.FS // see Options
 	Progress Progress
+	Naming   Naming // replaces ClusterID; optional
+}
+
+// Naming derives the ID of a restored cluster from that of the cluster in the backup.
+type Naming interface {
+	ClusterIDAfter(old string) string
 }
 
 // offlineStallLimit is the StallLimit of commands that run without a node.
@@ -129,7 +135,7 @@ func RestoreBackup(path string, backup io.Reader, o RestoreOptions) (Origin, err
 	}
 	var origin Origin
 	if err == nil {
-		origin, err = d.restoreBackup(backup, o.NewCluster, cmp.Or[Progress](o.Progress, noProgress{}))
+		origin, err = d.restoreBackup(backup, o.NewCluster, o.Naming, cmp.Or[Progress](o.Progress, noProgress{}))
 		err = errors.Join(err, d.Close())
 	}
 	if err == nil {
@@ -146,7 +152,7 @@ func RestoreBackup(path string, backup io.Reader, o RestoreOptions) (Origin, err
 	return origin, nil
 }
 
-func (d *Dir) restoreBackup(backup io.Reader, c NewCluster, p Progress) (Origin, error) {
+func (d *Dir) restoreBackup(backup io.Reader, c NewCluster, naming Naming, p Progress) (Origin, error) {
 	l, err := readLabel(backup)
 	if err != nil {
 		return Origin{}, err
@@ -178,6 +184,9 @@ func (d *Dir) restoreBackup(backup io.Reader, c NewCluster, p Progress) (Origin,
 	records, err := d.table.verify(p)
 	if err != nil {
 		return Origin{}, err
+	}
+	if naming != nil {
+		c.ClusterID = naming.ClusterIDAfter(d.table.Meta().ClusterID)
 	}
 	origin, err := d.CreateCluster(c)
 	origin.Records, origin.Converted = records, converted

@@ -1,0 +1,330 @@
+package client
+
+import (
+	"cmp"
+	"context"
+	"net/http"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/onced/onced"
+	"github.com/onced/onced/internal/wire"
+)
+
+const (
+	// trustTime is how long the Client relies on a node that ignores wire.ClusterHeader after its last response. After a
+	// longer pause, another node may have taken its address.
+	trustTime = time.Second
+	// maxHeld limits the reservations that a binding remembers. Only abandoned ones accumulate.
+	maxHeld = 10000
+)
+
+// binding ties a Client to one cluster. Another cluster does not know the keys, so it would run their operations again.
+type binding struct {
+	pinned   bool
+	loopback bool // the list is one address on this machine
+
+	mu        sync.Mutex
+	cluster   string                   // "" = not chosen yet
+	members   int                      // the largest number that the cluster or its predecessors have had
+	mute      bool                     // the addresses respond, but name no cluster
+	responses uint64                   // counts the responses that name the cluster
+	addresses map[string]address       // by node
+	heard     map[string]wire.Identity // the refusals since the last survey, by node
+	survey    *survey                  // nil = none is running
+
+	// A developer's new node issues the same tokens as its predecessor did.
+	held    map[holding]bool // the open reservations on a developer's node
+	orphans map[holding]bool // those that were open when the node was replaced
+}
+
+// address says whether a call can go to an address without a probe.
+type address struct {
+	enforces     bool      // it refuses the calls for other clusters
+	trustedUntil time.Time // it does not, but has recently named the right cluster
+}
+
+// holding identifies a reservation. It has no tenant, because calls can leave that to the credentials.
+type holding struct {
+	scope string
+	key   onced.Key
+	token onced.Token
+}
+
+// survey is a run of chooseFirst or chooseNext, which all calls share.
+type survey struct {
+	done    chan struct{}
+	problem *onced.Problem
+}
+
+func newBinding(pin string, nodes []string) *binding {
+	return &binding{
+		cluster: pin, pinned: pin != "", loopback: onlyLoopback(nodes),
+		addresses: map[string]address{}, held: map[holding]bool{}, orphans: map[holding]bool{},
+	}
+}
+
+// ClusterID returns the ID of the cluster that the Client uses, or "" if it has not chosen one yet.
+func (c *Client) ClusterID() string {
+	id, _ := c.binding.progress()
+	return id
+}
+
+// bind chooses a cluster before the first call. If no node names one, the calls name wire.UnknownCluster.
+func (c *Client) bind(ctx context.Context) *onced.Problem {
+	b := c.binding
+	return c.awaitSurvey(ctx, func() bool { return b.cluster == "" && !b.mute })
+}
+
+// rebind reconsiders the choice after a node of another cluster has refused a call. changed reports whether the Client
+// now uses another cluster than the call has named.
+func (c *Client) rebind(ctx context.Context, node string, r *refusal) (changed bool, p *onced.Problem) {
+	b := c.binding
+	p = c.awaitSurvey(ctx, func() bool {
+		if b.pinned || b.name() != r.named || r.by.Members == 0 || b.cluster != "" && !mayReplace(r.by, b.cluster, b.local()) {
+			return false
+		}
+		if b.heard == nil {
+			b.heard = map[string]wire.Identity{}
+		}
+		b.heard[node] = r.by
+		return true
+	})
+	return cmp.Or(c.ClusterID(), wire.UnknownCluster) != r.named, p
+}
+
+// awaitSurvey waits for a survey if needed, which runs under the lock, returns true. The survey continues after the end
+// of ctx, so that calls with short deadlines cannot prevent a choice.
+func (c *Client) awaitSurvey(ctx context.Context, needed func() bool) *onced.Problem {
+	b := c.binding
+	b.mu.Lock()
+	if !needed() {
+		b.mu.Unlock()
+		return nil
+	}
+	s, first, running := b.survey, b.cluster == "", b.survey != nil
+	if !running {
+		s = &survey{done: make(chan struct{})}
+		b.survey = s
+	}
+	b.mu.Unlock()
+	run := func(ctx context.Context) {
+		if first {
+			s.problem = c.chooseFirst(ctx)
+		} else {
+			c.chooseNext(ctx)
+		}
+		b.mu.Lock()
+		b.survey = nil
+		b.mu.Unlock()
+		close(s.done)
+	}
+	if !running && !c.background.run(func() { run(c.background.ctx) }) {
+		run(ctx) // A closed Client can still make calls.
+	}
+	select {
+	case <-s.done:
+		return s.problem
+	case <-ctx.Done():
+		return nil // The caller notices the end of ctx.
+	}
+}
+
+// send is like exchange, but also keeps the request from a node of another cluster that would not refuse it.
+func (c *Client) send(ctx context.Context, node string, r *request, timeout, wait time.Duration, check *nodeCheck) (role string, f *failure) {
+	if cluster := c.binding.unverified(node); cluster != "" {
+		p, f := c.probe(ctx, node, min(timeout, c.TryTimeout), check)
+		if f != nil {
+			f.unsent = true
+			return "", f
+		}
+		if p.named && p.Cluster != cluster {
+			c.binding.trust(node, false)
+			return "", c.binding.refused(node, cluster, p.Identity, true)
+		}
+		c.binding.count(p.Identity)
+	}
+	role, f = c.exchange(ctx, node, r, timeout, wait, check)
+	c.binding.trust(node, f == nil || f.final)
+	return role, f
+}
+
+// refusal says that a try has reached a node of another cluster.
+type refusal struct {
+	named string // the cluster that the try was meant for
+	by    wire.Identity
+}
+
+func (b *binding) refused(node, named string, by wire.Identity, unsent bool) *failure {
+	var p *onced.Problem
+	switch {
+	case by.Cluster == "":
+		p = unavailable("%s has not found its cluster yet", node)
+	case named == wire.UnknownCluster:
+		p = unavailable("%s is starting", node)
+	case b.pinned:
+		p = unavailable("%s is in cluster %s, but the cluster ID is set to %s; correct the list of nodes or the cluster ID", node, by.Cluster, named)
+	default:
+		p = unavailable("%s is in cluster %s, but this caller uses cluster %s; correct the node or the list of nodes, "+
+			"or restart the caller if its cluster is gone for good", node, by.Cluster, named)
+	}
+	return &failure{problem: p, unsent: unsent, refusal: &refusal{named, by}}
+}
+
+// name returns the value of wire.ClusterHeader. The caller must hold mu.
+func (b *binding) name() string { return cmp.Or(b.cluster, wire.UnknownCluster) }
+
+// local reports whether the cluster is a developer's single node. The caller must hold mu.
+func (b *binding) local() bool { return b.loopback && b.members == 1 && !b.pinned }
+
+// nameFor returns the cluster that r must name. It returns a problem if r has the token of a replaced node.
+func (b *binding) nameFor(r *request) (string, *onced.Problem) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if r.holding.token != 0 {
+		if b.orphans[r.holding] {
+			return "", onced.Problemf(onced.CodeStaleToken, "the reservation was made in a cluster that another one has replaced")
+		}
+		b.remember(r.holding)
+	}
+	return b.name(), nil
+}
+
+// observe records a response. It returns a failure if the response comes from another cluster than named, unless that
+// is "".
+func (b *binding) observe(node, named string, response *http.Response) *failure {
+	id, ok := wire.IdentityOf(response.Header)
+	b.mu.Lock()
+	if ok || response.StatusCode < 500 { // The error of a proxy says nothing about its nodes.
+		b.addresses[node] = address{ok, b.addresses[node].trustedUntil}
+	}
+	b.mu.Unlock()
+	b.count(id)
+	if !ok || named == "" || id.Cluster == named {
+		return nil
+	}
+	// With another status, a proxy has dropped the request's header.
+	return b.refused(node, named, id, response.StatusCode == http.StatusServiceUnavailable)
+}
+
+// count records that a node has named its cluster.
+func (b *binding) count(id wire.Identity) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if id.Cluster != "" && id.Cluster == b.cluster {
+		b.responses++
+		b.members = max(b.members, id.Members)
+	}
+}
+
+// unverified returns the cluster if node must name it before it gets a call, and otherwise "".
+func (b *binding) unverified(node string) string {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if a := b.addresses[node]; a.enforces || time.Now().Before(a.trustedUntil) {
+		return ""
+	}
+	return b.cluster
+}
+
+// trust extends or ends the time in which node needs no probe.
+func (b *binding) trust(node string, trusted bool) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if b.addresses[node].enforces {
+		return
+	}
+	delete(b.addresses, node)
+	if trusted && b.cluster != "" {
+		b.addresses[node] = address{trustedUntil: time.Now().Add(trustTime)}
+	}
+}
+
+func (b *binding) progress() (cluster string, responses uint64) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	return b.cluster, b.responses
+}
+
+func (b *binding) takeHeard() (heard map[string]wire.Identity) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	heard, b.heard = b.heard, nil
+	return heard
+}
+
+// start records the result of chooseFirst.
+func (b *binding) start(cluster string, s sightings, mute bool) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	b.mute = mute
+	b.use(cluster, s)
+}
+
+// use makes cluster the current one. The caller must hold mu.
+func (b *binding) use(cluster string, s sightings) {
+	b.cluster, b.heard = cluster, nil
+	for _, id := range slices.Concat(s...) {
+		if id.Cluster == cluster {
+			b.members = max(b.members, id.Members)
+		}
+	}
+}
+
+// replace switches to the cluster in s that replaces the current one, and returns it. It returns "" if there is none,
+// or if the current one has responded since progress returned responses.
+func (b *binding) replace(s sightings, responses uint64) string {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	next := s.next(b.cluster, b.local())
+	if next == "" || b.responses != responses {
+		return ""
+	}
+	if !wire.Descends(next, b.cluster) {
+		for h := range b.held {
+			addBounded(b.orphans, h)
+		}
+		clear(b.held)
+	}
+	b.use(next, s)
+	return next
+}
+
+// granted remembers a new reservation. It returns false if calls could not tell it from one on a replaced node.
+func (b *binding) granted(h holding) bool {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if b.orphans[h] {
+		return false
+	}
+	b.remember(h)
+	return true
+}
+
+// remember adds an open reservation. The caller must hold mu.
+func (b *binding) remember(h holding) {
+	if b.local() {
+		addBounded(b.held, h)
+	}
+}
+
+// ended forgets a reservation that was completed or released.
+func (b *binding) ended(h holding) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	delete(b.held, h)
+}
+
+// addBounded adds h to set. If the set is full, it drops the reservation with the lowest token.
+func addBounded(set map[holding]bool, h holding) {
+	if set[h] = true; len(set) <= maxHeld {
+		return
+	}
+	for other := range set {
+		if other.token < h.token {
+			h = other
+		}
+	}
+	delete(set, h)
+}

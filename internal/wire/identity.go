@@ -1,0 +1,64 @@
+package wire
+
+import (
+	"net/http"
+	"strconv"
+	"strings"
+)
+
+// The headers with which a node identifies itself in every response. A request can have ClusterHeader too. A node of
+// another cluster then refuses it.
+const (
+	ClusterHeader = "Onced-Cluster" // the cluster's ID; missing if the node has no cluster yet
+	MembersHeader = "Onced-Members" // the number of members; 0 if the node does not know them yet
+	NodeHeader    = "Onced-Node"    // the node's name
+)
+
+// UnknownCluster is the ClusterHeader of a caller that has found no node that names its cluster. Every node that reads
+// the header refuses such a call.
+const UnknownCluster = "unknown"
+
+// Identity is what a node says about its cluster.
+type Identity struct {
+	Cluster string // "" if the node has no cluster yet
+	Members int
+}
+
+// IdentityOf returns the identity in the headers of a response. ok is false if there is none, because the response
+// comes from an earlier release or from a proxy.
+func IdentityOf(h http.Header) (id Identity, ok bool) {
+	members, err := strconv.ParseUint(h.Get(MembersHeader), 10, 16)
+	if err != nil {
+		return Identity{}, false
+	}
+	return Identity{Cluster: h.Get(ClusterHeader), Members: int(members)}, true
+}
+
+// IsClusterID reports whether s has the form of a cluster's ID: 32 hexadecimal digits in lower case.
+func IsClusterID(s string) bool { return len(s) == 32 && strings.Trim(s, "0123456789abcdef") == "" }
+
+// generation is the number of digits that a restore or a recovery replaces.
+const generation = 8
+
+// SuccessorID returns the ID of a cluster that is restored or recovered from the cluster old. It consists of the last
+// 24 digits of old and the first 8 digits of the random ID fresh. So the ID alone shows where a cluster comes from,
+// whichever release its members run.
+func SuccessorID(old, fresh string) string {
+	if !IsClusterID(old) || !IsClusterID(fresh) {
+		return fresh
+	}
+	return old[generation:] + fresh[:generation]
+}
+
+// Descends reports whether the cluster id comes from the cluster old by one to three restores or recoveries.
+func Descends(id, old string) bool {
+	if id == old || !IsClusterID(id) || !IsClusterID(old) {
+		return false
+	}
+	for shift := generation; shift < len(old); shift += generation {
+		if strings.HasPrefix(id, old[shift:]) {
+			return true
+		}
+	}
+	return false
+}
