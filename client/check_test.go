@@ -157,7 +157,7 @@ func TestLimitedConnections(t *testing.T) {
 			ours, theirs := net.Pipe()
 			go func() {
 				r, err := http.ReadRequest(bufio.NewReader(theirs))
-				if err == nil && !r.Close { // not a probe for the cluster
+				if err == nil && r.Method == http.MethodPost { // not a probe for the cluster
 					dialed = append(dialed, address)
 					time.Sleep(3 * time.Second)
 				}
