@@ -30,6 +30,7 @@ type binding struct {
 	members   int                      // the largest number that the cluster or its predecessors have had
 	mute      bool                     // the addresses respond, but name no cluster
 	responses uint64                   // counts the responses that name the cluster
+	calmUntil time.Time                // no survey starts before this time
 	addresses map[string]address       // by node
 	heard     map[string]wire.Identity // the refusals since the last survey, by node
 	survey    *survey                  // nil = none is running
@@ -82,7 +83,10 @@ func (c *Client) bind(ctx context.Context) *onced.Problem {
 func (c *Client) rebind(ctx context.Context, node string, r *refusal) (changed bool, p *onced.Problem) {
 	b := c.binding
 	p = c.awaitSurvey(ctx, func() bool {
-		if b.pinned || b.name() != r.named || r.by.Members == 0 || b.cluster != "" && !mayReplace(r.by, b.cluster, b.local()) {
+		if b.pinned || b.name() != r.named || r.by.Members == 0 || time.Now().Before(b.calmUntil) {
+			return false
+		}
+		if b.cluster != "" && !mayReplace(r.by, b.cluster, b.local()) {
 			return false
 		}
 		if b.heard == nil {
@@ -143,7 +147,6 @@ func (c *Client) send(ctx context.Context, node string, r *request, timeout, wai
 			c.binding.trust(node, false)
 			return "", c.binding.refused(node, cluster, p.Identity, true)
 		}
-		c.binding.count(p.Identity)
 	}
 	role, f = c.exchange(ctx, node, r, timeout, wait, check)
 	c.binding.trust(node, f == nil || f.final)
@@ -154,6 +157,11 @@ func (c *Client) send(ctx context.Context, node string, r *request, timeout, wai
 type refusal struct {
 	named string // the cluster that the try was meant for
 	by    wire.Identity
+}
+
+// namesTwoClusters reports whether both the try and the node had a cluster. r can be nil.
+func (r *refusal) namesTwoClusters() bool {
+	return r != nil && r.named != wire.UnknownCluster && r.by.Cluster != ""
 }
 
 func (b *binding) refused(node, named string, by wire.Identity, unsent bool) *failure {
@@ -277,8 +285,12 @@ func (b *binding) use(cluster string, s sightings) {
 func (b *binding) replace(s sightings, responses uint64) string {
 	b.mu.Lock()
 	defer b.mu.Unlock()
+	if b.responses != responses {
+		b.calmUntil = time.Now().Add(calmTime)
+		return ""
+	}
 	next := s.next(b.cluster, b.local())
-	if next == "" || b.responses != responses {
+	if next == "" {
 		return ""
 	}
 	if !wire.Descends(next, b.cluster) {

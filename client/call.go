@@ -34,6 +34,7 @@ type nodeState struct {
 	tries     int
 	notBefore time.Time
 	problem   *onced.Problem // of the last try
+	foreign   bool           // the problem names another cluster
 }
 
 // do sends r until its outcome is known, or until the deadline. uncertain reports whether r may have taken
@@ -146,8 +147,9 @@ func (k *call) failed(ctx context.Context, i int, f *failure) {
 	delay = delay/2 + rand.N(delay/2+1)
 	n.tries++
 	n.notBefore = time.Now().Add(max(delay, f.problem.RetryAfter))
-	if n.problem == nil || ctx.Err() == nil { // The end of the call says less than the problem of an earlier try.
-		n.problem = f.problem
+	// The end of the call says less than the problem of an earlier try. So do the other nodes behind a load balancer.
+	if n.problem == nil || ctx.Err() == nil && (!n.foreign || f.refusal != nil) {
+		n.problem, n.foreign = f.problem, f.refusal.namesTwoClusters()
 	}
 	if !errors.Is(ctx.Err(), context.Canceled) { // The caller's cancellation is not the node's failure.
 		k.client.switchFrom(i, f.problem)

@@ -45,12 +45,9 @@ func (s sightings) first() string {
 	return only(ids)
 }
 
-// next returns the cluster that replaces current, or "" if the caller stays with it. local means that current is a
-// developer's single node.
+// next returns the cluster that replaces current, which no longer responds, or "" if there is none. local means that
+// current is a developer's single node.
 func (s sightings) next(current string, local bool) string {
-	if len(s.clusters(func(id wire.Identity) bool { return id.Cluster == current })) > 0 {
-		return ""
-	}
 	ids := s.clusters(func(id wire.Identity) bool { return mayReplace(id, current, local) })
 	if len(ids) > 1 {
 		ids = s.clusters(func(id wire.Identity) bool { return mayReplace(id, current, local) && s.hasMajority(id) })

@@ -41,6 +41,9 @@ func (c *Client) Reserve(ctx context.Context, r onced.ReserveRequest) (onced.Res
 	if err == nil && !result.Replayed && !c.binding.granted(holding{id.Scope, id.Key, result.Record.Token}) {
 		// A holder from before the switch has the same token. The next reservation gets another one.
 		if _, err = c.do(ctx, newPost(id, "release", wire.EncodeRelease(onced.ReleaseRequest{Token: result.Record.Token}))); err == nil {
+			if !generated {
+				original.Owner = "r" + r.Owner // A node refuses an owner that has released the key.
+			}
 			return c.Reserve(ctx, original)
 		}
 		result, uncertain = onced.ReserveResult{}, true

@@ -18,6 +18,9 @@ const (
 	samples = 8
 	// silence is how long the Client looks for its cluster before it switches to another one.
 	silence = 2 * time.Second
+	// calmTime is the pause after the Client has found its cluster. Without it, the probes could take every turn of that
+	// cluster at a load balancer, and leave the other nodes to the calls.
+	calmTime = 5 * time.Second
 )
 
 // probeResult is what a probe has learned about an address.
@@ -49,6 +52,7 @@ func (c *Client) probe(ctx context.Context, node string, timeout time.Duration, 
 		_, f = c.exchange(ctx, node, r, timeout, 0, check)
 		switch {
 		case p.named:
+			c.binding.count(p.Identity)
 			return p, nil
 		case status == 0 || status == http.StatusOK && f != nil:
 			return probeResult{}, f
@@ -114,10 +118,10 @@ func (c *Client) chooseFirst(ctx context.Context) *onced.Problem {
 			break
 		}
 	}
-	id := s.first()
-	if err := ctx.Err(); err != nil { // The samples are incomplete.
+	if ctx.Err() != nil { // The samples are incomplete.
 		return unavailable("choosing a cluster: the client is closed")
 	}
+	id := s.first()
 	c.binding.start(id, s, !named && mute > 0)
 	if id != "" || !named {
 		return nil
@@ -129,9 +133,9 @@ func (c *Client) chooseFirst(ctx context.Context) *onced.Problem {
 
 // chooseNext looks for the Client's cluster at all addresses. If it stays silent, the Client switches to a cluster
 // that may replace it.
-func (c *Client) chooseNext(ctx context.Context) {
+func (c *Client) chooseNext(parent context.Context) {
 	current, responses := c.binding.progress()
-	ctx, cancel := context.WithCancel(ctx)
+	ctx, cancel := context.WithCancel(parent)
 	defer cancel()
 	s, heard := make(sightings, len(c.nodes)), c.binding.takeHeard()
 	end := time.Now().Add(silence)
@@ -139,7 +143,7 @@ func (c *Client) chooseNext(ctx context.Context) {
 	for i, node := range c.nodes {
 		probes.Go(func() {
 			s[i] = sighted(nil, heard[node])
-			for time.Now().Before(end) && ctx.Err() == nil {
+			for n := 0; ctx.Err() == nil && (time.Now().Before(end) || n < samples && len(s[i]) > 0); n++ {
 				p, _ := c.probe(ctx, node, checkTimeout, nil)
 				if p.Cluster == current {
 					cancel()
@@ -150,7 +154,7 @@ func (c *Client) chooseNext(ctx context.Context) {
 		})
 	}
 	probes.Wait()
-	if ctx.Err() != nil {
+	if parent.Err() != nil { // The sightings are incomplete.
 		return
 	}
 	if next := c.binding.replace(s, responses); next != "" {

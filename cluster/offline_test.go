@@ -18,6 +18,7 @@ import (
 	"github.com/onced/onced"
 	"github.com/onced/onced/cluster"
 	"github.com/onced/onced/lab/faultfs"
+	"github.com/onced/onced/internal/wire"
 	"github.com/onced/onced/store"
 )
 
@@ -73,7 +74,7 @@ func TestRestore(t *testing.T) {
 	restored := &testCluster{t: t, peers: []cluster.Peer{{ID: "r1", Address: freeAddr(t)}}, dirs: []string{filepath.Join(t.TempDir(), "r1")}, nodes: make([]*cluster.Node, 1)}
 	t.Cleanup(restored.stopAll)
 	newID, origin, err := cluster.Restore(restored.offlineConfig(0), bytes.NewReader(backup))
-	if err != nil || newID == oldID || origin.ClusterID != oldID {
+	if err != nil || !wire.Descends(newID, oldID) || origin.ClusterID != oldID {
 		t.Fatalf("Restore() = %s, %+v, %v", newID, origin, err)
 	}
 	restored.start(0)
@@ -123,7 +124,7 @@ func TestRecover(t *testing.T) {
 		t.Errorf("got the plan %+v", p)
 	}
 	newID, origin, err := r.Run()
-	if err := errors.Join(err, r.Close()); err != nil || newID == old.ClusterID {
+	if err := errors.Join(err, r.Close()); err != nil || !wire.Descends(newID, old.ClusterID) {
 		t.Fatalf("Run() = %s, %+v, %v", newID, origin, err)
 	}
 	c.start(last)

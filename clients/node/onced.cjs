@@ -24,6 +24,7 @@
 
 const { createHash, createHmac, randomUUID } = require('node:crypto')
 const diagnostics = require('node:diagnostics_channel')
+const { setMaxListeners } = require('node:events')
 const { readFile } = require('node:fs/promises')
 const http = require('node:http')
 const https = require('node:https')
@@ -38,7 +39,7 @@ const maxGrantAge = 1000 // of the last reserve or renew when the operation star
 const maxDecoded = 64 << 20 // bytes that stored data can have after decompression
 
 const operationOptions = { scope: '', lease: '30s', retention: '24h', tombstone: '0s', wait: '0s', onLapse: 'hold' }
-const clientOptions = { nodes: undefined, token: undefined, log: console, timeout: '30s' }
+const clientOptions = { nodes: undefined, token: undefined, clusterId: undefined, log: console, timeout: '30s' }
 const middlewareOptions = {
   ...clientOptions, ...operationOptions, account: undefined, optional: false, timeout: '10m',
   maxRequest: 1 << 20, maxResponse: 1 << 20, keepHeaders: [],
@@ -49,7 +50,8 @@ const middlewareOptions = {
 /** Returns a middleware that runs the next handler once for each Idempotency-Key. */
 function onced(options) {
   const settings = readOptions(options, middlewareOptions)
-  const client = new Client({ nodes: settings.nodes, token: settings.token, log: settings.log, timeout: callTimeout })
+  const { nodes, token, clusterId, log } = settings
+  const client = new Client({ nodes, token, clusterId, log, timeout: callTimeout })
   noteArrivals()
   return function oncedMiddleware(request, response, next) {
     const call = { ...adapt(request, response, next), middleware: oncedMiddleware }
@@ -1309,9 +1311,9 @@ class Operation {
     const { outcome, reason, response } = this.#ending ?? { outcome: 'not-executed' }
     const { token, options, id: { key } } = this
     if (!token && outcome === 'executed') return []
-    if (!token) return this.client.requests(key, 'release', { owner: this.#owner }, options)
-    if (outcome === 'not-executed') return this.client.requests(key, 'release', { token }, options)
-    return this.client.requests(key, 'complete', { token, ...completion(response ?? { outcome, reason }) }, options)
+    if (!token) return this.client.lastRequests(key, 'release', { owner: this.#owner }, options)
+    if (outcome === 'not-executed') return this.client.lastRequests(key, 'release', { token }, options)
+    return this.client.lastRequests(key, 'complete', { token, ...completion(response ?? { outcome, reason }) }, options)
   }
 }
 
@@ -1327,14 +1329,23 @@ class Client {
   #current = 0 // the index of the node that gets the next call
   #searching = false // for the leader
   #cancels = new Set()
+  #binding
   // Idle connections are closed before a node does so. Otherwise, it could close one that is about to be used.
   #agents = [http, https].map(({ Agent }) => new Agent({ keepAlive: true, timeout: 60_000 }))
 
   constructor(options) {
-    const { nodes, token, log, timeout } = readOptions(options, clientOptions)
+    const { nodes, token, clusterId, log, timeout } = readOptions(options, clientOptions)
     this.nodes = parseNodes(nodes ?? (process.env.ONCED_NODES || 'http://127.0.0.1:8480'))
     this.token = token ?? process.env.ONCED_TOKEN
     Object.assign(this, { log, timeout })
+    const pin = clusterId || process.env.ONCED_CLUSTER_ID?.trim()
+    this.#binding = new Binding(this.nodes, pin, log, (request, limit) => this.#send(request, limit))
+  }
+
+  /** @returns {string | undefined} the ID of the cluster in use, once it is chosen */
+  get clusterId() {
+    const { name } = this.#binding
+    return name === unknownCluster ? undefined : name
   }
 
   /** Reserves a key. The result is a reservation or, if replayed is true, the stored response. */
@@ -1345,6 +1356,11 @@ class Client {
     const isValid = ({ token, replayed, response }) => replayed ? response : token > 0
     try {
       const result = await this.#call(key, 'reserve', body, { scope, account }, isValid, { wait: maxWait })
+      if (!result.replayed && !this.#binding.hold(reservationOf(key, result.token, { scope }))) {
+        // A holder on a replaced node has the same token. The next reservation gets another one, and needs a new owner.
+        await this.#call(key, 'release', () => ({ token: result.token }), { scope, account })
+        return await this.reserve(key, { ...more, scope, account, wait, fingerprint, owner: 'r' + owner })
+      }
       if (result.repeated && performance.now() - sent > milliseconds('lease', more.lease ?? '30s') / 2) {
         const late = new OncedError('unavailable', 'the lease may have ended before the reservation arrived')
         throw Object.assign(late, { uncertain: true })
@@ -1358,18 +1374,26 @@ class Client {
 
   /** Records how an operation ended: with a response { status, headers, body }, or { outcome: 'unknown', reason }. */
   complete(key, token, response, options) {
-    return this.#call(key, 'complete', () => ({ token, ...completion(response) }), options)
+    return this.#end(key, token, 'complete', () => ({ token, ...completion(response) }), options)
   }
 
   /** Makes the key unused again, because nothing happened. */
   release(key, token, options) {
-    return this.#call(key, 'release', () => ({ token }), options)
+    return this.#end(key, token, 'release', () => ({ token }), options)
+  }
+
+  async #end(key, token, name, body, options) {
+    const held = reservationOf(key, token, options)
+    const result = await this.#call(key, name, body, options, undefined, { held })
+    this.#binding.drop(held)
+    return result
   }
 
   /** Starts a new lease. */
   renew(key, token, { lease, timeout, ...options } = {}) {
     const body = () => ({ token, ...apiFields({ lease }) })
-    return this.#call(key, 'renew', body, options, result => result.lease_expires_at, { timeout })
+    const held = reservationOf(key, token, options)
+    return this.#call(key, 'renew', body, options, result => result.lease_expires_at, { timeout, held })
   }
 
   /** Returns the record of a key. */
@@ -1420,7 +1444,7 @@ class Client {
     // Proxies would resolve the keys "." and "..".
     const name = encodeURIComponent(key).replace(/^\.+$/, dots => '%2E'.repeat(dots.length))
     const path = `/v1/keys/${name}${call && '/' + call}${scope ? '?scope=' + encodeURIComponent(scope) : ''}`
-    const headers = { 'content-type': 'application/json' }
+    const headers = { 'content-type': 'application/json', 'onced-cluster': this.#binding.name }
     if (this.token) headers.authorization = `Bearer ${this.token}`
     const tenant = accountOf(account)
     if (tenant) headers['onced-tenant'] = tenantOf(tenant)
@@ -1428,14 +1452,35 @@ class Client {
     return this.nodes.map(node => ({ ...node, ...request }))
   }
 
-  /** Sends a call until a node accepts or refuses it. isValid checks that a response is from a node. */
-  async #call(key, name, body, options, isValid = record => record.key, { wait = 0, timeout = this.timeout } = {}) {
+  /** Like requests, for a process that exits and cannot check the nodes anymore. */
+  lastRequests(key, call, body, options) {
+    if (body.token && !this.#binding.hold(reservationOf(key, body.token, options))) return []
+    return this.requests(key, call, body, options).filter((_, index) => !this.#binding.isForeign(index))
+  }
+
+  /**
+   * Sends a call until a node accepts or refuses it. isValid checks that a response is from a node. held is the
+   * reservation whose token the call has.
+   */
+  async #call(key, name, body, options, isValid = record => record.key, more = {}) {
+    const { wait = 0, timeout = this.timeout, held } = more
     const waitUntil = performance.now() + wait
     const deadline = waitUntil + timeout
     const first = this.#current
     const nodes = this.nodes.map((_, i) => ({ index: (first + i) % this.nodes.length, tries: 0, notBefore: 0 }))
     let uncertain = false // An earlier try may have taken effect, or still can.
     let reason
+    let foreign // why a node of another cluster has refused, which says more than later failures
+    const awaitChoice = async survey => {
+      const detail = await within(deadline - performance.now(), survey)
+      if (!detail) return
+      throw Object.assign(new OncedError('unavailable', detail, { retry_after: 1 }), { uncertain, fromNode: true })
+    }
+    if (!this.clusterId) {
+      this.requests(key, name, body?.(0), options) // Invalid arguments must not wait for the cluster.
+      reason = 'no node has named its cluster'
+      await awaitChoice(this.#binding.bind())
+    }
     for (;;) {
       const now = performance.now()
       const node = nodes.find(node => node.notBefore <= now) ?? [...nodes].sort((a, b) => a.notBefore - b.notBefore)[0]
@@ -1446,39 +1491,57 @@ class Client {
       // Leave time for the nodes that have not been tried.
       const limit = Math.min(tryTimeout, nodes.filter(node => !node.tries).length > 1 ? left / 2 : left)
       const request = this.requests(key, name, body?.(waitLeft), options)[node.index]
-      const result = await this.#send(request, Math.max(limit, 50) + waitLeft)
+      if (held && !this.#binding.hold(held)) {
+        const error = new OncedError('stale_token', 'the reservation was made in a cluster that another one has replaced')
+        throw Object.assign(error, { uncertain, fromNode: true })
+      }
+      const result = await this.#binding.call(node.index, request, Math.max(limit, 50) + waitLeft)
       if (result.role === 'follower') this.#findLeader(node.index)
       if (result.status < 300 && result.json && isValid(result.json)) return result.json
       const error = errorOf(result)
       if (error) throw Object.assign(error, { uncertain })
       uncertain ||= !result.unsent
       reason = `${request.host}:${request.port}: ${result.error ?? result.json?.detail ?? `status ${result.status}`}`
+      if (result.refusal) {
+        if (this.clusterId && result.refusal.identity.cluster) foreign = reason
+        await awaitChoice(this.#binding.rebind(node.index, result.refusal))
+        if (result.refusal.named !== this.#binding.name) { // The earlier tries were meant for another cluster.
+          for (const other of nodes) Object.assign(other, { tries: 0, notBefore: 0 })
+          foreign = undefined
+          continue
+        }
+      }
       const delay = Math.min(50 * 2 ** node.tries++, 1000) * (1 + Math.random()) / 2
       node.notBefore = performance.now() + Math.max(delay, 1000 * (result.json?.retry_after ?? 0))
       if (this.nodes.length > 1 && this.#current === node.index) {
         this.#current = (node.index + 1) % this.nodes.length
         this.log.warn(`onced: switching to another node, because a call failed: ${reason}`)
       } else if (this.nodes.length === 1 && node.tries === 1) { // Developers should not have to wait for the error.
-        const hint = result.unsent ? '. Start it with "onced serve", or set ONCED_NODES to the address of a node.' : ''
+        const isDown = result.unsent && !result.refusal
+        const hint = isDown ? '. Start it with "onced serve", or set ONCED_NODES to the address of a node.' : ''
         this.log.warn(`onced: a call to the node failed; trying again: ${reason}${hint}`)
       }
     }
+    if (foreign && foreign !== reason) reason += `; ${foreign}`
     const error = new OncedError('unavailable', `no node processed the call in time: ${reason}`, { retry_after: 1 })
     throw Object.assign(error, { uncertain, fromNode: true })
   }
 
-  /** Sends a request once. */
-  #send({ body, ...options }, timeout) {
+  /** Sends a request once. If it has the index of a node instead of an address, it is a probe on a new connection. */
+  #send({ body, index, ...options }, timeout) {
+    const isProbe = index !== undefined
+    if (isProbe) Object.assign(options, this.nodes[index])
+    if (isProbe && this.token) options.headers = { authorization: `Bearer ${this.token}` }
     return new Promise(resolve => {
       let unsent = true
       const fail = error => resolve({ error: error.message || error.code, unsent })
       const isSecure = options.protocol === 'https:'
-      const agent = this.#agents[Number(isSecure)]
+      const agent = !isProbe && this.#agents[Number(isSecure)]
       const request = (isSecure ? https : http).request({ ...options, agent }, response => {
         const chunks = []
         response.on('data', chunk => chunks.push(chunk)).on('error', fail).on('end', () => {
           const { statusCode: status, headers: { 'onced-role': role, 'content-type': type } } = response
-          resolve({ status, role, type, json: parseObject(Buffer.concat(chunks)) })
+          resolve({ status, role, type, identity: identityOf(response.headers), json: parseObject(Buffer.concat(chunks)) })
         })
       })
       const transferTime = (body?.length ?? 0) / 256 // at 256 KB per second
@@ -1496,7 +1559,7 @@ class Client {
     if (this.#searching || this.nodes.length === 1 || this.#current !== follower) return
     this.#searching = true
     await Promise.all(this.requests('-', '').map(async (request, i) => {
-      const { role } = await this.#send({ ...request, path: '/readyz' }, 1000)
+      const { role } = await this.#binding.call(i, { ...request, path: '/readyz' }, 1000)
       if (role === 'leader' && this.#current === follower) this.#current = i
     }))
     setTimeout(() => { this.#searching = false }, 1000).unref()
@@ -1504,7 +1567,7 @@ class Client {
 
   /** Cancels a reserve that may have taken effect, so that no reservation remains. */
   #cancel(key, owner, options) {
-    const task = { lastCalls: () => this.requests(key, 'release', { owner }, options) }
+    const task = { lastCalls: () => this.lastRequests(key, 'release', { owner }, options) }
     shutdown.begin(task)
     const cancel = this.#call(key, 'release', () => ({ owner }), options, undefined, { timeout: cancelTimeout })
       .catch(error => this.log.warn(`onced: a reservation can remain until its lease ends: ${error}`))
@@ -1596,6 +1659,279 @@ function parseObject(bytes) {
   try {
     return Object(JSON.parse(bytes))
   } catch {}
+}
+
+// ---- Choosing the cluster -------------------------------------------------------------------------------------------
+//
+// Another cluster does not know the keys, so it would run their operations again. Each call therefore names its
+// cluster, and the nodes of other clusters refuse it. An identity is what a node says about its cluster:
+// { cluster, members }. Sightings are the identities that were seen at each address of the list.
+
+const unknownCluster = 'unknown' // Every node that reads the header refuses this name.
+const probeTimeout = 1200
+const samples = 8 // before a cluster with one member counts, because it can be a stray node behind a load balancer
+const silence = 2000 // for which a client looks for its cluster before it switches to another one
+// The pause after a client has found its cluster. Without it, the probes could take every turn of that cluster at a load
+// balancer, and leave the other nodes to the calls.
+const calmTime = 5000
+const trustTime = 1000 // after the last response of a node that ignores the header; another one may take its address
+const maxHeld = 10_000 // reservations that a client remembers
+
+/** Binding ties a client to one cluster. send sends a request to a node once. */
+class Binding {
+  #cluster // undefined until it is chosen
+  #members = 0 // the largest number that the cluster or its predecessors have had
+  #isMute = false // The addresses respond, but name no cluster, like mocks.
+  #responses = 0 // that have named the cluster
+  #calmUntil = 0
+  #addresses
+  #heard = [] // the refusals since the last survey, by address
+  #survey // the running one, which all calls share
+  // A developer's new node issues the same tokens as its predecessor did.
+  #held = new Set() // the open reservations on such a node
+  #orphans = new Set() // those that were open when the node was replaced
+
+  constructor(nodes, pin, log, send) {
+    if (pin && !isClusterID(pin)) {
+      const expected = 'the 32 hexadecimal digits that onced status shows'
+      throw new TypeError(`onced: the cluster ID is ${JSON.stringify(pin)}; expected ${expected}`)
+    }
+    this.#cluster = pin || undefined
+    this.#addresses = nodes.map(() => ({ enforces: false, trustedUntil: 0, isForeign: false }))
+    this.names = nodes.map(({ host, port }) => `${host}:${port}`)
+    this.isLoopback = nodes.length === 1 && /^(localhost|127(\.\d+){3}|::1)$/i.test(nodes[0].host)
+    Object.assign(this, { isPinned: Boolean(pin), log, send })
+  }
+
+  /** @returns {string} the value of the header Onced-Cluster */
+  get name() {
+    return this.#cluster ?? unknownCluster
+  }
+
+  /** @returns {boolean} whether the cluster is a developer's single node */
+  get #isLocal() {
+    return this.isLoopback && this.#members === 1 && !this.isPinned
+  }
+
+  /** Chooses a cluster before the first call. Returns a promise for why that is impossible, or undefined. */
+  bind() {
+    return this.#cluster || this.#isMute ? undefined : this.#startSurvey()
+  }
+
+  /** Reconsiders the choice after a node of another cluster has refused a call. The result is like that of bind. */
+  rebind(index, { named, identity }) {
+    if (this.isPinned || named !== this.name || !identity.members || performance.now() < this.#calmUntil) return
+    if (this.#cluster && !mayReplace(identity, this.#cluster, this.#isLocal)) return
+    this.#heard[index] = identity
+    return this.#startSurvey()
+  }
+
+  /** Sends a request once, unless the node belongs to another cluster and would not refuse it. */
+  async call(index, request, timeout) {
+    const address = this.#addresses[index]
+    const named = request.headers['onced-cluster']
+    if (named !== unknownCluster && !address.enforces && performance.now() >= address.trustedUntil) {
+      const { identity, error } = await this.#probe(index, Math.min(timeout, tryTimeout))
+      if (error) return { error, unsent: true }
+      address.isForeign = Boolean(identity) && identity.cluster !== named
+      if (address.isForeign) return this.#refusal(named, identity, true)
+    }
+    const result = this.#observe(index, await this.send(request, timeout))
+    const { identity, status } = result
+    address.trustedUntil = !identity && status < 500 && named !== unknownCluster ? performance.now() + trustTime : 0
+    // With another status, a proxy has dropped the header of the request.
+    return identity && identity.cluster !== named ? this.#refusal(named, identity, status === 503) : result
+  }
+
+  /** Reports whether an address belonged to another cluster when it was last checked, and would not refuse a call. */
+  isForeign(index) {
+    const { isForeign, enforces } = this.#addresses[index]
+    return isForeign && !enforces
+  }
+
+  /** Remembers an open reservation. Returns false if it is one of a replaced node, or looks the same as one. */
+  hold(reservation) {
+    if (this.#orphans.has(reservation)) return false
+    if (this.#isLocal) addBounded(this.#held, reservation)
+    return true
+  }
+
+  /** Forgets a reservation that was completed or released. */
+  drop(reservation) {
+    this.#held.delete(reservation)
+  }
+
+  #refusal(named, identity, unsent) {
+    const found = `the node is in cluster ${identity.cluster}`
+    let error = `${found}, but this caller uses cluster ${named}; correct the node or the list of nodes, ` +
+      'or restart the caller if its cluster is gone for good'
+    if (this.isPinned) error = `${found}, but the cluster ID is set to ${named}; correct the list of nodes or the ID`
+    if (named === unknownCluster) error = 'the node is starting'
+    if (!identity.cluster) error = 'the node has not found its cluster yet'
+    return { error, unsent, refusal: { named, identity } }
+  }
+
+  #observe(index, result) {
+    const { identity, status } = result
+    // The error of a proxy says nothing about its nodes.
+    if (identity || status < 500) this.#addresses[index].enforces = Boolean(identity)
+    this.#count(identity)
+    return result
+  }
+
+  #count(identity) {
+    if (!identity || identity.cluster !== this.#cluster) return
+    this.#responses++
+    this.#members = Math.max(this.#members, identity.members)
+  }
+
+  /** Asks an address for its cluster on a new connection, so that a load balancer picks a node again. */
+  async #probe(index, timeout, signal) {
+    let status
+    for (const path of ['/readyz', '/v1/cluster']) { // Earlier releases name their cluster only in the second.
+      const result = this.#observe(index, await this.send({ index, path, signal }, timeout))
+      if (result.error || result.identity) return result
+      const { cluster_id: cluster, members } = result.json ?? {}
+      status = result.status
+      if (status === 200 && typeof cluster === 'string') {
+        const identity = { cluster, members: members?.length ?? 0 }
+        this.#count(identity)
+        return { identity }
+      }
+    }
+    return { isMute: status < 500 && status !== 401 || status === 501 }
+  }
+
+  #startSurvey() {
+    if (this.#survey) return this.#survey
+    const probes = new AbortController()
+    setMaxListeners(1000, probes.signal) // Each probe adds one.
+    const heard = this.#heard.splice(0) // in case a proxy does not pass the probes
+    this.#survey = (this.#cluster ? this.#chooseNext(heard, probes) : this.#chooseFirst(heard, probes)).finally(() => {
+      probes.abort()
+      this.#survey = undefined
+    })
+    return this.#survey
+  }
+
+  /** Returns the identities at an address. A cluster with several members hides those with one. */
+  async #sample(index, heard, signal) {
+    let seen = sighted([], heard)
+    for (let i = 0; i < samples && !signal.aborted; i++) {
+      const { identity, isMute } = await this.#probe(index, probeTimeout, signal)
+      seen = sighted(seen, identity)
+      if (seen.length === 0) return { seen, isMute }
+      const large = seen.find(({ members }) => members > 1)
+      if (large) return { seen: [large] }
+    }
+    return { seen }
+  }
+
+  async #chooseFirst(heard, { signal }) {
+    const sightings = this.names.map(() => [])
+    const pending = new Map(this.names.map((_, i) => [i, this.#sample(i, heard[i], signal).then(r => ({ i, ...r }))]))
+    const isNamed = () => sightings.flat().length > 0
+    let mute = 0
+    while (pending.size > 0) {
+      const { i, seen, isMute } = await Promise.race(pending.values())
+      pending.delete(i)
+      sightings[i] = seen
+      if (isMute) mute++
+      if (seen.some(identity => hasMajority(sightings, identity))) break
+      if (!isNamed() && heard.length === 0 && 2 * mute > sightings.length) break
+    }
+    this.#isMute = !isNamed() && mute > 0
+    this.#use(firstCluster(sightings), sightings)
+    if (this.#cluster || !isNamed()) return
+    const lines = sightings.flatMap((seen, i) => seen.length === 0
+      ? `${this.names[i]} names no cluster`
+      : seen.map(({ cluster, members }) => `${this.names[i]} is in cluster ${cluster} (members: ${members})`))
+    const fix = 'correct the list of nodes, start the missing nodes, or set the cluster ID'
+    return `cannot tell which cluster to use: ${lines.join(', ')}; ${fix}`
+  }
+
+  /** Looks for the cluster at all addresses. If it stays silent, switches to one that may replace it. */
+  async #chooseNext(heard, probes) {
+    const [current, responses, end] = [this.#cluster, this.#responses, performance.now() + silence]
+    const isSilent = () => this.#responses === responses
+    const sightings = await Promise.all(this.names.map(async (_, index) => {
+      let seen = sighted([], heard[index])
+      for (let n = 0; isSilent() && (performance.now() < end || n < samples && seen.length > 0); n++) {
+        seen = sighted(seen, (await this.#probe(index, probeTimeout, probes.signal)).identity)
+        if (isSilent()) await sleep(silence / (2 * samples))
+        else probes.abort()
+      }
+      return seen
+    }))
+    const next = nextCluster(sightings, current, this.#isLocal)
+    if (!isSilent()) this.#calmUntil = performance.now() + calmTime
+    if (!next || !isSilent()) return
+    if (!descends(next, current)) {
+      for (const reservation of this.#held) addBounded(this.#orphans, reservation)
+      this.#held.clear()
+    }
+    this.#use(next, sightings)
+    this.log.warn(`onced: the cluster ${current} no longer responds; switching to ${next}, which replaces it`)
+  }
+
+  #use(cluster, sightings) {
+    this.#cluster = cluster
+    this.#heard = []
+    for (const identity of sightings.flat()) this.#count(identity)
+  }
+}
+
+const isClusterID = text => typeof text === 'string' && /^[0-9a-f]{32}$/.test(text)
+
+/** Reports whether a cluster comes from old. A restore or a recovery drops 8 digits of the ID, and appends new ones. */
+function descends(cluster, old) {
+  if (cluster === old || !isClusterID(cluster) || !isClusterID(old)) return false
+  return [8, 16, 24].some(shift => cluster.startsWith(old.slice(shift)))
+}
+
+/** Reports whether a client may switch to a cluster once the current one no longer responds. */
+function mayReplace({ cluster, members }, current, isLocal) {
+  return descends(cluster, current) || isLocal && members === 1 && !descends(current, cluster)
+}
+
+/** Returns the cluster that a client starts with, or undefined if none or several qualify. */
+function firstCluster(sightings) {
+  let clusters = clustersIn(sightings, identity => hasMajority(sightings, identity))
+  if (clusters.length === 0) clusters = clustersIn(sightings, ({ members }) => members >= sightings.length)
+  return only(clusters)
+}
+
+/** Returns the cluster that replaces the current one, or undefined. */
+function nextCluster(sightings, current, isLocal) {
+  const qualifies = identity => mayReplace(identity, current, isLocal)
+  return only(clustersIn(sightings, qualifies)) ??
+    only(clustersIn(sightings, identity => qualifies(identity) && hasMajority(sightings, identity)))
+}
+
+function hasMajority(sightings, { cluster }) {
+  return 2 * sightings.filter(seen => seen.some(other => other.cluster === cluster)).length > sightings.length
+}
+
+const clustersIn = (sightings, test) => [...new Set(sightings.flat().filter(test).map(({ cluster }) => cluster))]
+
+const only = list => list.length === 1 ? list[0] : undefined
+
+/** Adds an identity to a list, unless its node does not know its cluster yet. */
+function sighted(seen, identity) {
+  const isKnown = seen.some(({ cluster, members }) => cluster === identity?.cluster && members === identity.members)
+  return identity?.cluster && identity.members && !isKnown ? [...seen, identity] : seen
+}
+
+/** Returns the identity in the headers of a response. Earlier releases and proxies send none. */
+function identityOf({ 'onced-cluster': cluster = '', 'onced-members': members }) {
+  return /^\d+$/.test(members) ? { cluster, members: Number(members) } : undefined
+}
+
+/** Identifies a reservation. There is no account, because calls can leave that to the credentials. */
+const reservationOf = (key, token, { scope } = {}) => JSON.stringify([scope || '', String(key), token])
+
+function addBounded(set, value) {
+  if (set.add(value).size > maxHeld) set.delete(set.values().next().value)
 }
 
 // ---- The results of Client.once -------------------------------------------------------------------------------------

@@ -31,6 +31,11 @@ export interface ClientOptions {
   nodes?: string | string[]
   /** Default: the environment variable `ONCED_TOKEN`. */
   token?: string
+  /**
+   * The ID of the only cluster to use, from `onced status`, even after a restore. Default: the environment variable
+   * `ONCED_CLUSTER_ID`, or the cluster that most of the nodes belong to.
+   */
+  clusterId?: string
   /** Default: `console`. */
   log?: { warn(...message: unknown[]): void; error(...message: unknown[]): void }
   /** How long a call is repeated if no node accepts or refuses it. Default: `"30s"`. */
@@ -128,6 +133,9 @@ export interface KeyOptions {
  */
 export class Client {
   constructor(options?: ClientOptions)
+
+  /** The ID of the cluster in use. The first call chooses it. */
+  readonly clusterId: string | undefined
 
   /**
    * Runs `fn` once for each key, and returns its result. Later calls return the stored result. If `fn` throws, the

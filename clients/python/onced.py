@@ -70,12 +70,13 @@ import urllib.request
 import weakref
 import zlib
 from collections.abc import AsyncGenerator, Awaitable, Callable, Generator, Iterator, Mapping
-from concurrent.futures import Future, ThreadPoolExecutor
+from concurrent.futures import Future, ThreadPoolExecutor, as_completed
+from concurrent.futures import TimeoutError as FutureTimeoutError
 from dataclasses import dataclass
 from datetime import date, datetime, timedelta
 from datetime import time as time_of_day
 from decimal import Decimal
-from typing import Any
+from typing import Any, NamedTuple
 from urllib.parse import quote, unquote, unquote_to_bytes, urlencode, urlsplit
 from uuid import UUID
 
@@ -129,6 +130,8 @@ class _Middleware:
         segment of the path, and a final * the rest. All other requests pass through.
     nodes: the URLs of the cluster's nodes. The default is ONCED_NODES, separated by commas, or http://127.0.0.1:8480.
     token: authenticates this service at the cluster. The default is ONCED_TOKEN.
+    cluster_id: the ID of the only cluster to use, from onced status, even after a restore. The default is
+        ONCED_CLUSTER_ID, or the cluster that most of the nodes belong to.
     account: a function that returns the account of a Request, such as lambda request: request.header("X-Account"), or
         None if the client is not logged in. It can be asynchronous, and must not trust the client. An account is a
         string, a number, a UUID, or another value whose text identifies it. By default, all clients share one account.
@@ -150,13 +153,14 @@ class _Middleware:
 
     def __init__(self, app, protect, *, nodes=None, token=None, account=None, scope="", optional=False, lease=30,
                  retention=24 * 3600, tombstone=0, wait=0, timeout=None, on_lapse="hold", max_request=1 << 20,
-                 max_response=1 << 20, keep_headers=(), log=None):
+                 max_response=1 << 20, keep_headers=(), log=None, cluster_id=None):
         for name, value in ("protect", protect), ("keep_headers", keep_headers):
             if isinstance(value, str):
                 raise ValueError(f"{name} is {value!r}; expected a list")
         if on_lapse not in ("hold", "retry"):
             raise ValueError(f'on_lapse is {on_lapse!r}; expected "hold" or "retry"')
-        self.app, self.routes, self.client = app, [_Route(text) for text in protect], Client(nodes, token, log=log)
+        self.app, self.routes = app, [_Route(text) for text in protect]
+        self.client = Client(nodes, token, log=log, cluster_id=cluster_id)
         self.log, self.account, self.scope, self.optional = self.client.log, account, scope, optional
         self.wait, self.timeout, self.max_request, self.max_response = wait, timeout, max_request, max_response
         self.options = {"lease": lease, "retention": retention, "tombstone": tombstone, "on_lapse": on_lapse}
@@ -1089,9 +1093,12 @@ class Client:
     Each of the other methods is one call of the API, and returns its JSON. They also accept scope, account, and
     timeout. A call is repeated on one node after the other until its result is known, for up to timeout seconds
     (default: 30). All errors are OncedErrors.
+
+    A Client never mixes two clusters. It starts with the one that most of the nodes belong to, and follows a restore or
+    a recovery. With cluster_id, whose default is ONCED_CLUSTER_ID, it uses only that cluster.
     """
 
-    def __init__(self, nodes=None, token=None, *, log=None):
+    def __init__(self, nodes=None, token=None, *, log=None, cluster_id=None):
         nodes = nodes or os.environ.get("ONCED_NODES") or "http://127.0.0.1:8480"
         self.nodes = [_Node(url) for url in (nodes.split(",") if isinstance(nodes, str) else nodes)]
         self.token = (os.environ.get("ONCED_TOKEN", "") if token is None else token).strip()
@@ -1099,6 +1106,12 @@ class Client:
         self._current = 0  # the index of the node that gets the next call
         self._next_search = 0.0  # for the leader
         self._down_until = 0.0  # 0 if a node processed the last call
+        self._binding = _Binding(self, cluster_id or os.environ.get("ONCED_CLUSTER_ID", "").strip())
+
+    @property
+    def cluster_id(self) -> str | None:
+        """The ID of the cluster in use. The first call chooses it."""
+        return self._binding.cluster or None
 
     def once(self, key, function, request=None, *, scope="", account=None, wait=0, **options):
         """Runs function once for a key, and returns its result. A repeated call returns the same.
@@ -1133,6 +1146,11 @@ class Client:
         target = {"scope": scope, "account": account}
         try:
             reserved = self._post(key, "reserve", fields, "replayed", wait=wait, timeout=timeout, **target)
+            while not reserved["replayed"] and not self._binding.hold((scope or "", key, reserved.get("token"))):
+                # A holder on a replaced node has the same token. The next reservation gets another one.
+                self._post(key, "release", {"token": reserved["token"]}, "key", timeout=timeout, **target)
+                fields["owner"] = "r" + fields["owner"]  # A node refuses an owner that has released the key.
+                reserved = self._post(key, "reserve", fields, "replayed", wait=wait, timeout=timeout, **target)
             if not reserved.get("repeated") or time.monotonic() - sent <= lease / 2:
                 return reserved
             error = OncedError("unavailable", "the lease may have expired before the reservation arrived")
@@ -1149,15 +1167,15 @@ class Client:
         """Stores the response of an operation: a dictionary with status, headers, and body. If it is not known whether
         the operation happened, set unknown to the reason instead."""
         fields = {"response": response} if response else {"outcome": "unknown", "reason": _shorten(unknown, 1024)}
-        return self._post(key, "complete", {"token": token, **fields}, "state", **target)
+        return self._post_as_holder(key, token, "complete", fields, "state", **target)
 
     def release(self, key, token, **target):
         """Makes the key unused again, because nothing happened."""
-        return self._post(key, "release", {"token": token}, "key", **target)
+        return self._post_as_holder(key, token, "release", {}, "key", **target)
 
     def renew(self, key, token, *, lease=None, **target):
         """Starts a new lease."""
-        return self._post(key, "renew", {"token": token, "lease": lease}, "lease_expires_at", **target)
+        return self._post_as_holder(key, token, "renew", {"lease": lease}, "lease_expires_at", **target)
 
     def get(self, key, *, scope="", **target):
         """Returns the record of a key."""
@@ -1195,8 +1213,16 @@ class Client:
     def _post(self, key, call, fields, member, *, scope="", **options) -> dict:
         return self._call("POST", _path(key, call, scope), fields, member, **options)
 
-    def _call(self, method, path, fields, member, *, account=None, wait=0, timeout=30) -> dict:
-        """Sends a request to one node after the other until its result is known. Every result has the given member."""
+    def _post_as_holder(self, key: str, token: int, call: str, fields: dict, member: str, **options: Any) -> dict:
+        held = (options.get("scope") or "", key, token)
+        result = self._post(key, call, {"token": token, **fields}, member, held=held, **options)
+        if call != "renew":
+            self._binding.drop(held)
+        return result
+
+    def _call(self, method, path, fields, member, *, account=None, wait=0, timeout=30, held=None) -> dict:
+        """Sends a request to one node after the other until its result is known. Every result has the given member.
+        held is the reservation whose token the request has."""
         headers = {"Content-Type": "application/json"}
         if self.token:
             headers["Authorization"] = f"Bearer {self.token}"
@@ -1206,11 +1232,14 @@ class Client:
         deadline = wait_until + timeout
         count, problems, pause_until = len(self.nodes), {}, {}  # of the nodes that have failed
         uncertain = False  # An earlier try may have taken effect.
+        foreign = {}  # why nodes of other clusters have refused, which says more than later failures
+        binding = self._binding
+        undecided = binding.bind(deadline)  # why no cluster can be chosen
         for attempt in itertools.count():
             now, first = time.monotonic(), self._current
             index = min(((first + i) % count for i in range(count)), key=lambda i: max(pause_until.get(i, 0), now))
             pause = pause_until.get(index, 0) - now
-            if now + max(pause, 0) >= deadline:
+            if undecided or now + max(pause, 0) >= deadline:
                 break
             if pause > 0:
                 time.sleep(pause)
@@ -1219,18 +1248,25 @@ class Client:
             if len(problems) < count - 1:
                 left /= 2  # for the nodes that have not been tried
             sent = False
+            named = headers["Onced-Cluster"] = binding.name()
+            if held and not binding.hold(held):
+                raise OncedError("stale_token", "the reservation was made in a cluster that another one has replaced")
             try:
                 body = fields and json.dumps(_with_durations({**fields, "wait": waiting}), ensure_ascii=False).encode()
+                limit = min(max(left, 0.05), 5)
+                binding.verify(node, named, limit)
                 connection = node.connect()
                 sent = True
-                limit = min(max(left, 0.05), 5) + waiting
-                status, reply_headers, data = node.send(connection, method, path, headers, body, limit)
+                status, reply_headers, data = node.send(connection, method, path, headers, body, limit + waiting)
+                binding.check(node, named, status, reply_headers)
                 result = _decode_result(status, reply_headers, data, member)
                 self._down_until = 0.0
                 if reply_headers.get("Onced-Role") == "follower" and time.monotonic() > self._next_search:
                     self._next_search = time.monotonic() + 10
                     _in_background(self._find_leader, daemon=True)
                 return result
+            except _OtherCluster as refusal:
+                error, sent, undecided = refusal, refusal.sent, binding.rebind(node, refusal, deadline)
             except OncedError as reply:
                 error = reply
             except (OSError, http.client.HTTPException) as cause:
@@ -1239,18 +1275,23 @@ class Client:
                 self._down_until = 0.0
                 error.uncertain = uncertain
                 raise error
-            uncertain = uncertain or sent
+            uncertain, node.trusted_until = uncertain or sent, 0.0
+            if isinstance(error, _OtherCluster) and named != binding.name():
+                problems, pause_until, foreign = {}, {}, {}  # The earlier tries were meant for another cluster.
+                continue
             pause = min(0.05 * 2 ** (attempt // count), 1) * random.uniform(0.5, 1)
             pause_until[index] = time.monotonic() + max(pause, error.retry_after or 0)
             problems[index] = f"{node.url}: {error.detail}"
+            if isinstance(error, _OtherCluster) and binding.cluster and error.identity.cluster:
+                foreign[index] = problems[index]
             if self._current == index and count > 1:
                 self._current = (index + 1) % count
                 self.log.warning("a node failed; continuing with the next one: %s", problems[index])
             elif attempt == 0 and not self._down_until:
                 self.log.warning("a node failed; trying again: %s", problems[index])
-        if problems:
+        if problems or undecided:
             self._down_until = time.monotonic() + CALL_TIMEOUT
-        detail = "; ".join(["no node processed the call in time", *problems.values()])
+        detail = undecided or "; ".join(["no node processed the call in time", *{**problems, **foreign}.values()])
         error = OncedError("unavailable", detail, retry_after=1)
         error.uncertain = uncertain
         raise error
@@ -1258,9 +1299,12 @@ class Client:
     def _find_leader(self):
         """Makes later calls start with the leader, because a follower has to forward them."""
         for index, node in enumerate(self.nodes):
+            named = self._binding.name()
             try:
-                _, headers, _ = node.send(node.connect(), "GET", "/readyz", {}, None, 1)
-            except (OSError, http.client.HTTPException):
+                self._binding.verify(node, named, 1)
+                status, headers, _ = node.send(node.connect(), "GET", "/readyz", {}, None, 1)
+                self._binding.check(node, named, status, headers)
+            except (OSError, http.client.HTTPException, _OtherCluster):
                 continue
             if headers.get("Onced-Role") == "leader":
                 self._current = index
@@ -1269,8 +1313,13 @@ class Client:
 class AsyncClient:
     """The same as Client for asyncio. All methods are asynchronous, and once awaits the result of its function."""
 
-    def __init__(self, nodes=None, token=None, *, log=None):
-        self._client = Client(nodes, token, log=log)
+    def __init__(self, nodes=None, token=None, *, log=None, cluster_id=None):
+        self._client = Client(nodes, token, log=log, cluster_id=cluster_id)
+
+    @property
+    def cluster_id(self) -> str | None:
+        """The ID of the cluster in use. The first call chooses it."""
+        return self._client.cluster_id
 
     def __getattr__(self, name):
         return functools.partial(_in_thread, getattr(self._client, name))
@@ -1961,6 +2010,306 @@ def _in_background(function, *args, daemon=False):
 
 
 # ----------------------------------------------------------------------------------------------------------------
+# Choosing the cluster
+#
+# Another cluster does not know the keys, so it would run their operations again. Each call therefore names its cluster,
+# and the nodes of other clusters refuse it. Sightings are the identities that were seen at each address of the list.
+
+_UNKNOWN_CLUSTER = "unknown"  # Every node that reads the header refuses this name.
+_PROBE_TIMEOUT = 1.2
+_SAMPLES = 8  # before a cluster with one member counts, because it can be a stray node behind a load balancer
+_SILENCE = 2  # seconds for which a client looks for its cluster before it switches to another one
+# The pause after a client has found its cluster. Without it, the probes could take every turn of that cluster at a load
+# balancer, and leave the other nodes to the calls.
+_CALM_TIME = 5
+_TRUST_TIME = 1  # seconds after the last response of a node that ignores the header; another one may take its address
+_MAX_HELD = 10_000  # reservations that a client remembers
+
+
+class _Identity(NamedTuple):
+    """What a node says about its cluster."""
+
+    cluster: str  # empty if it has none yet
+    members: int
+
+
+class _OtherCluster(OncedError):
+    """Says that a try has reached a node of another cluster. sent is false if the node has done nothing."""
+
+    def __init__(self, named: str, identity: _Identity, pinned: bool, sent: bool) -> None:
+        found = f"the node is in cluster {identity.cluster}"
+        if not identity.cluster:
+            detail = "the node has not found its cluster yet"
+        elif named == _UNKNOWN_CLUSTER:
+            detail = "the node is starting"
+        elif pinned:
+            detail = f"{found}, but the cluster ID is set to {named}; correct the list of nodes or the ID"
+        else:
+            detail = (f"{found}, but this caller uses cluster {named}; correct the node or the list of nodes, "
+                      "or restart the caller if its cluster is gone for good")
+        super().__init__("unavailable", detail)
+        self.named, self.identity, self.sent = named, identity, sent
+
+
+class _Binding:
+    """Ties a client to one cluster."""
+
+    def __init__(self, client: Client, pin: str) -> None:
+        if pin and not _is_cluster_id(pin):
+            raise ValueError(f"the cluster ID is {pin!r}; expected the 32 hexadecimal digits that onced status shows")
+        self.nodes, self.log, self.client = client.nodes, client.log, weakref.ref(client)
+        self.cluster, self.pinned = pin, bool(pin)
+        self.loopback = len(self.nodes) == 1 and bool(re.fullmatch(r"localhost|127(\.\d+){3}|::1", self.nodes[0].host))
+        self.members = 0  # the largest number that the cluster or its predecessors have had
+        self.mute = False  # The addresses respond, but name no cluster, like mocks.
+        self.responses = 0  # that have named the cluster
+        self.calm_until = 0.0
+        self.heard: dict[_Node, _Identity] = {}  # the refusals since the last survey
+        self.survey: tuple[int, Future] | None = None  # the running one, which all calls of its process share
+        # A developer's new node issues the same tokens as its predecessor did. These are sets with an order.
+        self.held: dict[tuple, None] = {}  # the open reservations on such a node
+        self.orphans: dict[tuple, None] = {}  # those that were open when the node was replaced
+
+    def name(self) -> str:
+        """Returns the value of the header Onced-Cluster."""
+        return self.cluster or _UNKNOWN_CLUSTER
+
+    def is_local(self) -> bool:
+        """Reports whether the cluster is a developer's single node."""
+        return self.loopback and self.members == 1 and not self.pinned
+
+    def bind(self, deadline: float) -> str | None:
+        """Chooses a cluster before the first call. Returns why that is impossible, or None."""
+        return None if self.cluster or self.mute else self.await_survey(_UNKNOWN_CLUSTER, {}, deadline)
+
+    def rebind(self, node: _Node, refusal: _OtherCluster, deadline: float) -> str | None:
+        """Reconsiders the choice after a node of another cluster has refused a call. The result is like bind's."""
+        if self.pinned or not refusal.identity.members or time.monotonic() < self.calm_until:
+            return None
+        if self.cluster and not _may_replace(refusal.identity, self.cluster, self.is_local()):
+            return None
+        return self.await_survey(refusal.named, {node: refusal.identity}, deadline)
+
+    def await_survey(self, named: str, heard: dict[_Node, _Identity], deadline: float) -> str | None:
+        """Waits for a survey. It continues after the deadline, so that short calls cannot prevent a choice."""
+        with _shared(_binding_lock):
+            if named != self.name():
+                return None
+            self.heard.update(heard)  # in case a proxy does not pass the probes
+            running = self.survey[1] if self.survey and self.survey[0] == os.getpid() else None
+            result = running or Future()
+            if not running:
+                self.survey, heard, self.heard = (os.getpid(), result), self.heard, {}
+
+        def run() -> None:
+            problem = None
+            try:
+                problem = (self.choose_next if self.cluster else self.choose_first)(heard)
+            finally:
+                self.survey = None
+                result.set_result(problem)
+
+        if not running:
+            _in_background(run, daemon=True)
+        try:
+            return result.result(max(deadline - time.monotonic(), 0))
+        except FutureTimeoutError:
+            return None if self.cluster else "no node has named its cluster in time"
+
+    def verify(self, node: _Node, named: str, timeout: float) -> None:
+        """Raises an error if a node belongs to another cluster and would not refuse a call."""
+        if named == _UNKNOWN_CLUSTER or node.enforces or time.monotonic() < node.trusted_until:
+            return
+        identity, _ = self.probe(node, timeout)
+        if identity and identity.cluster != named:
+            raise _OtherCluster(named, identity, self.pinned, sent=False)
+
+    def check(self, node: _Node, named: str, status: int, headers: Any) -> None:
+        """Raises an error if the response to a call comes from another cluster."""
+        identity = self.observe(node, status, headers)
+        if identity and identity.cluster != named:
+            # With another status, a proxy has dropped the header of the request.
+            raise _OtherCluster(named, identity, self.pinned, sent=status != 503)
+        if not identity and status < 500 and named != _UNKNOWN_CLUSTER:
+            node.trusted_until = time.monotonic() + _TRUST_TIME
+
+    def observe(self, node: _Node, status: int, headers: Any) -> _Identity | None:
+        """Returns the identity in the headers of a response. Earlier releases and proxies send none."""
+        members = headers.get("Onced-Members", "")
+        identity = _Identity(headers.get("Onced-Cluster", ""), int(members)) if members.isdecimal() else None
+        if identity or status < 500:  # The error of a proxy says nothing about its nodes.
+            node.enforces = bool(identity)
+        return self.count(identity)
+
+    def count(self, identity: _Identity | None) -> _Identity | None:
+        if identity and identity.cluster and identity.cluster == self.cluster:
+            with _shared(_binding_lock):
+                self.responses += 1
+                self.members = max(self.members, identity.members)
+        return identity
+
+    def probe(self, node: _Node, timeout: float) -> tuple[_Identity | None, bool]:
+        """Asks an address for its cluster, and closes the connection, so that a load balancer picks a node again.
+        Also reports whether the address is mute."""
+        token = getattr(self.client(), "token", "")
+        headers = {"Connection": "close", **({"Authorization": f"Bearer {token}"} if token else {})}
+        for path in "/readyz", "/v1/cluster":  # Earlier releases name their cluster only in the second.
+            status, reply_headers, data = node.send(node.connect(timeout), "GET", path, headers, None, timeout)
+            identity, body = self.observe(node, status, reply_headers), _json_object(data)
+            if not identity and status == 200 and isinstance(body.get("cluster_id"), str):
+                identity = self.count(_Identity(body["cluster_id"], len(body.get("members") or ())))
+            if identity:
+                return identity, False
+        return None, status < 500 and status != 401 or status == 501
+
+    def look(self, node: _Node, seen: list[_Identity]) -> bool:
+        """Adds the identity at an address to seen. Reports whether the address is mute."""
+        try:
+            identity, mute = self.probe(node, _PROBE_TIMEOUT)
+        except (OSError, http.client.HTTPException):
+            return False
+        if identity and identity.cluster and identity.members and identity not in seen:
+            seen.append(identity)
+        return mute
+
+    def ask_all(self, heard: dict[_Node, _Identity], ask: Callable) -> Iterator[tuple[int, list[_Identity], bool]]:
+        """Calls ask for all addresses at once. Yields the index, the identities, and the result as they arrive."""
+        def run(index: int, node: _Node, future: Future) -> None:
+            seen, result = [heard[node]] if node in heard else [], False
+            try:
+                result = ask(node, seen)
+            finally:
+                future.set_result((index, seen, result))
+
+        futures: list[Future] = [Future() for _ in self.nodes]
+        for index, node in enumerate(self.nodes):
+            _in_background(run, index, node, futures[index], daemon=True)
+        return (future.result() for future in as_completed(futures))
+
+    def sample(self, node: _Node, seen: list[_Identity]) -> bool:
+        """Like look, but a cluster with several members hides those with one."""
+        for _ in range(_SAMPLES):
+            mute = self.look(node, seen)
+            large = [identity for identity in seen if identity.members > 1]
+            if large or not seen:
+                seen[:] = large[:1]
+                return mute and not seen
+        return False
+
+    def choose_first(self, heard: dict[_Node, _Identity]) -> str | None:
+        sightings: list[list[_Identity]] = [[] for _ in self.nodes]
+        mute = 0
+        for index, seen, is_mute in self.ask_all(heard, self.sample):
+            sightings[index], mute = seen, mute + is_mute
+            if any(_has_majority(sightings, identity) for identity in seen):
+                break
+            if not any(sightings) and not heard and 2 * mute > len(sightings):
+                break
+        with _shared(_binding_lock):
+            self.mute = not any(sightings) and mute > 0
+            self.use(_first_cluster(sightings), sightings)
+        if self.cluster or not any(sightings):
+            return None
+        lines = []
+        for node, seen in zip(self.nodes, sightings):
+            found = [f"{node.url} is in cluster {cluster} (members: {members})" for cluster, members in seen]
+            lines += found or [f"{node.url} names no cluster"]
+        return (f"cannot tell which cluster to use: {', '.join(lines)}; "
+                "correct the list of nodes, start the missing nodes, or set the cluster ID")
+
+    def choose_next(self, heard: dict[_Node, _Identity]) -> str | None:
+        """Looks for the cluster at all addresses. If it stays silent, switches to one that may replace it."""
+        current, responses, end = self.cluster, self.responses, time.monotonic() + _SILENCE
+
+        def watch(node: _Node, seen: list[_Identity]) -> None:
+            for n in itertools.count():
+                if self.responses != responses or time.monotonic() > end and (n >= _SAMPLES or not seen):
+                    return
+                self.look(node, seen)
+                if self.responses == responses:
+                    time.sleep(_SILENCE / (2 * _SAMPLES))
+
+        sightings = []
+        for _, seen, _ in self.ask_all(heard, watch):
+            if self.responses != responses:
+                self.calm_until = time.monotonic() + _CALM_TIME
+                return None
+            sightings.append(seen)
+        with _shared(_binding_lock):
+            successor = _next_cluster(sightings, current, self.is_local())
+            if not successor or self.responses != responses:
+                return None
+            if not _descends(successor, current):
+                self.orphans, self.held = dict.fromkeys([*self.orphans, *self.held][-_MAX_HELD:]), {}
+            self.use(successor, sightings)
+        self.log.warning("the cluster %s no longer responds; switching to %s, which replaces it", current, successor)
+        return None
+
+    def use(self, cluster: str, sightings: list[list[_Identity]]) -> None:
+        sizes = [identity.members for seen in sightings for identity in seen if identity.cluster == cluster]
+        self.cluster, self.members, self.heard = cluster, max([self.members, *sizes]), {}
+
+    def hold(self, reservation: tuple) -> bool:
+        """Remembers an open reservation. Returns False if it is one of a replaced node, or looks the same as one."""
+        with _shared(_binding_lock):
+            if reservation in self.orphans:
+                return False
+            if self.is_local():
+                self.held[reservation] = None
+                if len(self.held) > _MAX_HELD:
+                    del self.held[next(iter(self.held))]
+            return True
+
+    def drop(self, reservation: tuple) -> None:
+        """Forgets a reservation that was completed or released."""
+        with _shared(_binding_lock):
+            self.held.pop(reservation, None)
+
+
+def _binding_lock() -> Any:
+    return threading.RLock()  # A signal handler can make a call.
+
+
+def _is_cluster_id(text: Any) -> bool:
+    return isinstance(text, str) and bool(re.fullmatch("[0-9a-f]{32}", text))
+
+
+def _descends(cluster: str, old: str) -> bool:
+    """Reports whether a cluster comes from old. A restore or a recovery drops 8 digits of the ID, and appends others."""
+    if cluster == old or not _is_cluster_id(cluster) or not _is_cluster_id(old):
+        return False
+    return cluster.startswith((old[8:], old[16:], old[24:]))
+
+
+def _may_replace(identity: _Identity, current: str, local: bool) -> bool:
+    """Reports whether a client may switch to a cluster once the current one no longer responds."""
+    cluster = identity.cluster
+    return _descends(cluster, current) or local and identity.members == 1 and not _descends(current, cluster)
+
+
+def _first_cluster(sightings: list[list[_Identity]]) -> str:
+    """Returns the cluster that a client starts with, or "" if none or several qualify."""
+    seen = list(itertools.chain(*sightings))
+    return _only([one for one in seen if _has_majority(sightings, one)]
+                 or [one for one in seen if one.members >= len(sightings)])
+
+
+def _next_cluster(sightings: list[list[_Identity]], current: str, local: bool) -> str:
+    """Returns the cluster that replaces the current one, or ""."""
+    seen = [one for one in itertools.chain(*sightings) if _may_replace(one, current, local)]
+    return _only(seen) or _only([one for one in seen if _has_majority(sightings, one)])
+
+
+def _has_majority(sightings: list[list[_Identity]], identity: _Identity) -> bool:
+    return 2 * sum(any(one.cluster == identity.cluster for one in seen) for seen in sightings) > len(sightings)
+
+
+def _only(identities: list[_Identity]) -> str:
+    clusters = {identity.cluster for identity in identities}
+    return clusters.pop() if len(clusters) == 1 else ""
+
+
+# ----------------------------------------------------------------------------------------------------------------
 # Calls to the nodes
 
 
@@ -1975,12 +2324,14 @@ class _Node:
         self.host, self.port = parts.hostname, parts.port or (443 if parts.scheme == "https" else 80)
         self.tls = ssl.create_default_context() if parts.scheme == "https" else None
         self.idle = []  # (process, time, connection)
+        self.enforces = False  # It refuses the calls for other clusters.
+        self.trusted_until = 0.0  # It does not, but has recently named the right cluster.
 
     def __del__(self):
         for _, _, connection in getattr(self, "idle", ()):
             connection.close()
 
-    def connect(self):
+    def connect(self, timeout=2):
         """Returns an idle connection that the node has not closed, or a new one."""
         while self.idle:
             try:
@@ -1991,9 +2342,9 @@ class _Node:
                 return connection
             connection.close()
         if self.tls:
-            connection = http.client.HTTPSConnection(self.host, self.port, timeout=2, context=self.tls)
+            connection = http.client.HTTPSConnection(self.host, self.port, timeout=min(timeout, 2), context=self.tls)
         else:
-            connection = http.client.HTTPConnection(self.host, self.port, timeout=2)
+            connection = http.client.HTTPConnection(self.host, self.port, timeout=min(timeout, 2))
         connection.connect()
         return connection
 
@@ -2007,7 +2358,7 @@ class _Node:
         except BaseException:
             connection.close()
             raise
-        if response.will_close:
+        if response.will_close or headers.get("Connection") == "close":
             connection.close()
         else:
             now = time.monotonic()

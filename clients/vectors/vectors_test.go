@@ -23,7 +23,8 @@ import (
 // vectors is the content of a file.
 type vectors struct {
 	Description string
-	Accepted    map[string]reply // the nodes' replies to the calls that they accept
+	Accepted    map[string]reply  // the nodes' replies to the calls that they accept
+	IDs         map[string]string // of the clusters, by name
 	Cases       []json.RawMessage
 }
 

@@ -21,7 +21,8 @@ import (
 )
 
 func main() {
-	cluster, err := client.New(client.Config{Nodes: strings.Split(os.Getenv("ONCED_NODES"), ",")}) // also for the released client
+	nodes := strings.Split(os.Getenv("ONCED_NODES"), ",") // also for the released client
+	cluster, err := client.New(client.Config{Nodes: nodes, Logger: slog.Default()})
 	if err != nil {
 		log.Fatal(err)
 	}
