@@ -17,8 +17,8 @@ import (
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/cluster"
-	"github.com/onced/onced/lab/faultfs"
 	"github.com/onced/onced/internal/wire"
+	"github.com/onced/onced/lab/faultfs"
 	"github.com/onced/onced/store"
 )
 
@@ -227,9 +227,12 @@ func TestInterruptedRecovery(t *testing.T) {
 		if err != nil {
 			t.Fatalf("write %d, %s: repeating the recovery: %v", n, step, err)
 		}
-		_, _, err = r.Run()
+		newID, _, err := r.Run()
 		if err := errors.Join(err, r.Close()); err != nil {
 			t.Fatalf("write %d, %s: repeating the recovery: %v", n, step, err)
+		}
+		if !wire.Descends(newID, oldCluster) {
+			t.Errorf("write %d, %s: callers of cluster %s would not follow to %s", n, step, oldCluster, newID)
 		}
 	}
 	if refusals < 8 {

@@ -168,7 +168,9 @@ class Faults(unittest.TestCase):
             releases.append(call)
             return accept(call)
 
-        client, earlier = onced.Client([self.start_node(reply)]), threading.enumerate()
+        client = onced.Client([self.start_node(reply)])
+        client._binding.bind(time.monotonic() + 60)  # The calls below have no time for that.
+        earlier = threading.enumerate()
         for _ in range(20):
             with self.assertRaises(onced.OncedError):
                 client.reserve("k", timeout=0.01)
