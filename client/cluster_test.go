@@ -104,7 +104,7 @@ func TestReplacedSingleNode(t *testing.T) {
 			c := h.client(t, "http://"+host)
 			wantCode(t, c.Ready(t.Context(), false), "")
 			h.start(member{digit: "b", members: 1}, host)
-			wantCode(t, c.Ready(t.Context(), false), onced.CodeUnavailable)
+			_ = c.Ready(t.Context(), false) // starts to look for the old node
 			time.Sleep(time.Second)
 			wantCode(t, c.Ready(t.Context(), false), want)
 		})

@@ -104,6 +104,9 @@ func (c *Client) exchange(ctx context.Context, node string, r *request, timeout,
 	case int64(len(data)) > c.MaxResponseBytes:
 		return role, &failure{problem: unavailable("the response from %s exceeds %d bytes", node, c.MaxResponseBytes)}
 	case response.StatusCode < 200 || response.StatusCode > 299:
+		if id, ok := wire.DecodeRefusal(data); ok && response.StatusCode == http.StatusServiceUnavailable {
+			return "", c.binding.refused(node, cluster, id, true)
+		}
 		return role, decodeFailure(node, response, data)
 	}
 	if r.decode == nil {

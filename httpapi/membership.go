@@ -44,7 +44,7 @@ func (a *api) rejectOtherClusters(next http.Handler) http.Handler {
 		p := &onced.Problem{Code: onced.CodeUnavailable, Detail: otherCluster(node, cluster, named[i]), RetryAfter: time.Second}
 		infoOf(w).outcome = "other_cluster"
 		h.Set("Connection", "close") // A load balancer then picks a node again.
-		wire.WriteProblem(w, p, 0)
+		wire.WriteRefusal(w, p, wire.Identity{Cluster: cluster, Members: members})
 	})
 }
 

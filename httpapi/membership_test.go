@@ -56,6 +56,9 @@ func TestOtherCluster(t *testing.T) {
 				t.Errorf("%+v, %s: got the headers %v", c, call, w.Header())
 			}
 			refused := w.Code == http.StatusServiceUnavailable && w.Header().Get("Connection") == "close"
+			if id, ok := wire.DecodeRefusal(w.Body.Bytes()); ok != refused || ok && id.Cluster != c.cluster {
+				t.Errorf("%+v, %s: got the body %s", c, call, w.Body)
+			}
 			if refused != (c.refusal != "") || !strings.Contains(w.Body.String(), c.refusal) {
 				t.Errorf("%+v, %s: got %d %s", c, call, w.Code, w.Body)
 			}

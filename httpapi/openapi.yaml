@@ -735,6 +735,13 @@ components:
         retry: {type: string, enum: [fix, same_key, stop]}
         retry_after: {type: integer, minimum: 1}
         record: {$ref: '#/components/schemas/Record'}
+        cluster:
+          description: The node's own cluster, if the request names another one in `Onced-Cluster`.
+          type: object
+          required: [id, members]
+          properties:
+            id: {type: string}
+            members: {type: integer}
     Reserve:
       type: object
       additionalProperties: false

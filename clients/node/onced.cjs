@@ -1541,7 +1541,8 @@ class Client {
         const chunks = []
         response.on('data', chunk => chunks.push(chunk)).on('error', fail).on('end', () => {
           const { statusCode: status, headers: { 'onced-role': role, 'content-type': type } } = response
-          resolve({ status, role, type, identity: identityOf(response.headers), json: parseObject(Buffer.concat(chunks)) })
+          const json = parseObject(Buffer.concat(chunks))
+          resolve({ status, role, type, json, identity: identityOf(response.headers, status === 503 && json?.cluster) })
         })
       })
       const transferTime = (body?.length ?? 0) / 256 // at 256 KB per second
@@ -1922,8 +1923,9 @@ function sighted(seen, identity) {
   return identity?.cluster && identity.members && !isKnown ? [...seen, identity] : seen
 }
 
-/** Returns the identity in the headers of a response. Earlier releases and proxies send none. */
-function identityOf({ 'onced-cluster': cluster = '', 'onced-members': members }) {
+/** Returns the identity in a response. Earlier releases send none. A refusal has it too, in case a proxy drops headers. */
+function identityOf({ 'onced-cluster': cluster = '', 'onced-members': members }, refusal) {
+  if (typeof refusal?.id === 'string') return { cluster: refusal.id, members: Number(refusal.members) }
   return /^\d+$/.test(members) ? { cluster, members: Number(members) } : undefined
 }
 

@@ -1258,7 +1258,7 @@ class Client:
                 connection = node.connect()
                 sent = True
                 status, reply_headers, data = node.send(connection, method, path, headers, body, limit + waiting)
-                binding.check(node, named, status, reply_headers)
+                binding.check(node, named, status, reply_headers, data)
                 result = _decode_result(status, reply_headers, data, member)
                 self._down_until = 0.0
                 if reply_headers.get("Onced-Role") == "follower" and time.monotonic() > self._next_search:
@@ -1302,8 +1302,8 @@ class Client:
             named = self._binding.name()
             try:
                 self._binding.verify(node, named, 1)
-                status, headers, _ = node.send(node.connect(), "GET", "/readyz", {}, None, 1)
-                self._binding.check(node, named, status, headers)
+                status, headers, data = node.send(node.connect(), "GET", "/readyz", {}, None, 1)
+                self._binding.check(node, named, status, headers, data)
             except (OSError, http.client.HTTPException, _OtherCluster):
                 continue
             if headers.get("Onced-Role") == "leader":
@@ -2124,9 +2124,12 @@ class _Binding:
         if identity and identity.cluster != named:
             raise _OtherCluster(named, identity, self.pinned, sent=False)
 
-    def check(self, node: _Node, named: str, status: int, headers: Any) -> None:
+    def check(self, node: _Node, named: str, status: int, headers: Any, data: bytes) -> None:
         """Raises an error if the response to a call comes from another cluster."""
         identity = self.observe(node, status, headers)
+        refusal = _json_object(data).get("cluster") if status == 503 else None  # in case a proxy drops the headers
+        if isinstance(refusal, dict) and isinstance(refusal.get("id"), str):
+            identity = _Identity(refusal["id"], refusal.get("members", 0))
         if identity and identity.cluster != named:
             # With another status, a proxy has dropped the header of the request.
             raise _OtherCluster(named, identity, self.pinned, sent=status != 503)

@@ -59,12 +59,14 @@ func (a *addresses) serve(b backend, h http.Header, r *http.Request) (status int
 		return http.StatusNotFound, ""
 	}
 	enforces := b.Kind != "mute" && b.Kind != "old"
-	if enforces && b.Kind != "stripped" {
+	if enforces && b.Kind != "stripped" && b.Kind != "keys" {
 		h.Set("Onced-Cluster", id)
 		h.Set("Onced-Members", strconv.Itoa(b.Members))
 	}
 	switch {
-	case enforces && named != "" && named != id, b.Kind == "unready":
+	case enforces && named != "" && named != id:
+		return http.StatusServiceUnavailable, fmt.Sprintf(`{"code":"unavailable","cluster":{"id":%q,"members":%d}}`, id, b.Members)
+	case b.Kind == "unready":
 		return http.StatusServiceUnavailable, `{"code":"unavailable"}`
 	case r.URL.Path == "/v1/cluster":
 		return http.StatusOK, fmt.Sprintf(`{"cluster_id":%q,"members":[{}%s]}`, id, strings.Repeat(",{}", b.Members-1))

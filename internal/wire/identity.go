@@ -4,6 +4,8 @@ import (
 	"net/http"
 	"strconv"
 	"strings"
+
+	"github.com/onced/onced"
 )
 
 // The headers with which a node identifies itself in every response. A request can have ClusterHeader too. A node of
@@ -20,8 +22,8 @@ const UnknownCluster = "unknown"
 
 // Identity is what a node says about its cluster.
 type Identity struct {
-	Cluster string // "" if the node has no cluster yet
-	Members int
+	Cluster string `json:"id"` // "" if the node has no cluster yet
+	Members int    `json:"members"`
 }
 
 // IdentityOf returns the identity in the headers of a response. ok is false if there is none, because the response
@@ -32,6 +34,21 @@ func IdentityOf(h http.Header) (id Identity, ok bool) {
 		return Identity{}, false
 	}
 	return Identity{Cluster: h.Get(ClusterHeader), Members: int(members)}, true
+}
+
+// WriteRefusal sends the problem of a node that refuses a call for another cluster. The body repeats the node's
+// identity, because a proxy may drop the headers.
+func WriteRefusal(w http.ResponseWriter, p *onced.Problem, id Identity) {
+	writeProblem(w, p, p.Code.Info().Status, EncodeProblem(p, ProblemForm{Cluster: &id}))
+}
+
+// DecodeRefusal returns the identity in an error response. ok is false unless it comes from WriteRefusal.
+func DecodeRefusal(data []byte) (id Identity, ok bool) {
+	var b problemBody
+	if decodeResponse(data, &b) != nil || b.Cluster == nil {
+		return Identity{}, false
+	}
+	return *b.Cluster, true
 }
 
 // IsClusterID reports whether s has the form of a cluster's ID: 32 hexadecimal digits in lower case.

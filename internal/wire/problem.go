@@ -25,6 +25,7 @@ type problemBody struct {
 	RetryAfter     int         `json:"retry_after,omitzero"`
 	OriginalStatus int         `json:"original_status,omitzero"`
 	Record         *recordBody `json:"record,omitzero"`
+	Cluster        *Identity   `json:"cluster,omitzero"`
 }
 
 // ProblemForm changes how a problem is encoded. Fields that are zero have no effect.
@@ -33,6 +34,8 @@ type ProblemForm struct {
 	Status         int    // replaces the status of the code
 	Code           string // replaces the code
 	OriginalStatus int    // the status of a response that was not kept
+
+	Cluster *Identity // of a node that refuses a call for another cluster
 }
 
 // EncodeProblem returns a problem as JSON.
@@ -47,6 +50,7 @@ func EncodeProblem(p *onced.Problem, form ProblemForm) []byte {
 		Retry:          string(p.Advice()),
 		RetryAfter:     p.RetryAfterSeconds(),
 		OriginalStatus: form.OriginalStatus,
+		Cluster:        form.Cluster,
 	}
 	if p.Record != nil {
 		record := *p.Record
@@ -83,7 +87,10 @@ func DecodeProblem(data []byte, status int) *onced.Problem {
 // problem's code.
 func WriteProblem(w http.ResponseWriter, p *onced.Problem, status int) {
 	status = cmp.Or(status, p.Code.Info().Status)
-	body := EncodeProblem(p, ProblemForm{Status: status})
+	writeProblem(w, p, status, EncodeProblem(p, ProblemForm{Status: status}))
+}
+
+func writeProblem(w http.ResponseWriter, p *onced.Problem, status int, body []byte) {
 	h := w.Header()
 	h.Set("Content-Type", ProblemType)
 	h.Set("Cache-Control", "no-store")

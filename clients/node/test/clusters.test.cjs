@@ -21,10 +21,12 @@ function serve({ cluster, members, kind }, req, accepted) {
   const id = ids[cluster] ?? ''
   if (req.method !== 'POST' && ['mute', 'keys'].includes(kind)) return [404, {}, {}]
   const enforces = !['mute', 'old'].includes(kind)
-  const headers = enforces && kind !== 'stripped' ? { 'onced-cluster': id, 'onced-members': members } : {}
-  if (kind === 'unready' || enforces && (req.headers['onced-cluster'] ?? id) !== id) {
-    return [503, headers, { code: 'unavailable' }]
+  const isNamed = enforces && !['stripped', 'keys'].includes(kind)
+  const headers = isNamed ? { 'onced-cluster': id, 'onced-members': members } : {}
+  if (enforces && (req.headers['onced-cluster'] ?? id) !== id) {
+    return [503, headers, { code: 'unavailable', cluster: { id, members } }]
   }
+  if (kind === 'unready') return [503, headers, { code: 'unavailable' }]
   if (req.url === '/v1/cluster') return [200, headers, { cluster_id: id, members: Array(members).fill({}) }]
   if (!req.url.endsWith('/reserve')) return [200, headers, { key: 'k' }]
   accepted.push(cluster)

@@ -46,9 +46,11 @@ class Address(BaseHTTPRequestHandler):
         if self.command != "POST" and kind in ("mute", "keys"):
             return 404, {}, {}
         enforces, headers = kind not in ("mute", "old"), {}
-        if enforces and kind != "stripped":
+        if enforces and kind not in ("stripped", "keys"):
             headers = {"Onced-Cluster": cluster, "Onced-Members": backend["members"]}
-        if kind == "unready" or (enforces and self.headers.get("Onced-Cluster", cluster) != cluster):
+        if enforces and self.headers.get("Onced-Cluster", cluster) != cluster:
+            return 503, headers, {"code": "unavailable", "cluster": {"id": cluster, "members": backend["members"]}}
+        if kind == "unready":
             return 503, headers, {"code": "unavailable"}
         if self.path == "/v1/cluster":
             return 200, headers, {"cluster_id": cluster, "members": [{}] * backend["members"]}
