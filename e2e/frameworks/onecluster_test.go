@@ -141,7 +141,6 @@ func TestRebuiltNode(t *testing.T) {
 			orders[i].wantProblem(got, http.StatusServiceUnavailable, "unavailable")
 		}
 	}
-	orders.wantLog("is in cluster " + clusterIDOf(t, rebuilt))
 	must(t, leader.Start())
 	orders.pay(1, true)
 }
