@@ -34,6 +34,7 @@ type nodeState struct {
 	tries     int
 	notBefore time.Time
 	problem   *onced.Problem // of the last try
+	foreign   bool           // the problem names another cluster
 }
 
 // do sends r until its outcome is known, or until the deadline. uncertain reports whether r may have taken
@@ -43,6 +44,9 @@ func (c *Client) do(ctx context.Context, r *request) (uncertain bool, err error)
 		var cancel context.CancelFunc
 		ctx, cancel = context.WithTimeout(ctx, c.Timeout+max(time.Until(r.waitUntil), 0))
 		defer cancel()
+	}
+	if p := c.bind(ctx); p != nil {
+		return false, p
 	}
 	k := &call{client: c, r: r, first: int(c.current.Load()), nodes: make([]nodeState, len(c.nodes))}
 	for ctx.Err() == nil {
@@ -61,7 +65,18 @@ func (c *Client) do(ctx context.Context, r *request) (uncertain bool, err error)
 			return k.uncertain, f.problem
 		}
 		k.uncertain = k.uncertain || !f.unsent
-		k.failed(ctx, i, f)
+		changed := false
+		if f.refusal != nil {
+			var p *onced.Problem
+			if changed, p = c.rebind(ctx, c.nodes[i], f.refusal); p != nil {
+				return k.uncertain, p
+			}
+		}
+		if changed {
+			clear(k.nodes) // The earlier tries were meant for another cluster.
+		} else {
+			k.failed(ctx, i, f)
+		}
 		if r.once && !f.unsent {
 			break
 		}
@@ -132,8 +147,9 @@ func (k *call) failed(ctx context.Context, i int, f *failure) {
 	delay = delay/2 + rand.N(delay/2+1)
 	n.tries++
 	n.notBefore = time.Now().Add(max(delay, f.problem.RetryAfter))
-	if n.problem == nil || ctx.Err() == nil { // The end of the call says less than the problem of an earlier try.
-		n.problem = f.problem
+	// The end of the call says less than the problem of an earlier try. So do the other nodes behind a load balancer.
+	if n.problem == nil || ctx.Err() == nil && (!n.foreign || f.refusal != nil) {
+		n.problem, n.foreign = f.problem, f.refusal.namesTwoClusters()
 	}
 	if !errors.Is(ctx.Err(), context.Canceled) { // The caller's cancellation is not the node's failure.
 		k.client.switchFrom(i, f.problem)
