@@ -86,6 +86,9 @@ func (s *ClusterStatus) checkCluster(majority bool) {
 		s.addProblem("protected requests are refused until a majority of the nodes is migrated")
 	case !majority && s.anyReports(FindingMovedNode): // The members are not lost, so a recovery would do harm.
 		s.addProblem("protected requests are refused until a majority of the members can reach each other")
+	case !majority && s.anyReports(FindingLostEntries):
+		s.addProblem("protected requests are refused, because too few members are running and replicating: start those that are down, " +
+			"keep all data directories, and see docs/backup.md#bring-back-lost-keys")
 	case !majority:
 		var down []string
 		for _, m := range s.Members {
@@ -95,6 +98,8 @@ func (s *ClusterStatus) checkCluster(majority bool) {
 		}
 		s.addProblem("protected requests are refused, because %s cannot reach %s: start them again, or check the network; "+
 			"if their disks are lost, see docs/backup.md#recover-from-a-lost-majority", s.NodeID, strings.Join(down, " and "))
+	case slices.ContainsFunc(s.Members, func(m Member) bool { return m.ID == s.NodeID && m.Reports(FindingLostEntries) }):
+		// This node no longer hears from the leader.
 	case s.Leader == "":
 		s.addProblem("there is no leader: if this lasts longer than a few seconds, check that the nodes can reach each other's cluster ports")
 	}
@@ -103,6 +108,7 @@ func (s *ClusterStatus) checkCluster(majority bool) {
 // checkMember finds the problems of a member that responds.
 func (s *ClusterStatus) checkMember(m Member, now time.Time) {
 	switch {
+	case m.Reports(FindingLostEntries): // checkFindings has already reported it.
 	case m.NotReady != "" && s.Leader != "": // Without a leader, no member is ready.
 		s.addProblem("%s is not ready: %s (if this lasts, check its log)", m.ID, m.NotReady)
 	case m.DiskFreeBytes < 2*m.DiskMinBytes:
@@ -128,13 +134,13 @@ func (c Certificate) RenewalTime() time.Time {
 	return c.ExpiresAt.Add(-min(14*24*time.Hour, c.ExpiresAt.Sub(c.IssuedAt)/4)).Time()
 }
 
-// hasMajority reports whether a majority of the voters responds. A node that is starting has not found any.
+// hasMajority reports whether a majority of the voters responds and takes part in Raft. A node that is starting has not found any.
 func (s *ClusterStatus) hasMajority() bool {
 	voters, available := 0, 0
 	for _, m := range s.Members {
 		if m.Voter {
 			voters++
-			if !m.Down() {
+			if !m.Down() && !m.Reports(FindingLostEntries) {
 				available++
 			}
 		}
@@ -175,7 +181,7 @@ func (s *ClusterStatus) StopProblems(name string) []string {
 
 // Lag returns the number of committed log entries that a member has not applied, or 0 if it is unknown.
 func (s *ClusterStatus) Lag(m Member) uint64 {
-	if m.AppliedIndex == 0 {
+	if m.AppliedIndex == 0 || m.Reports(FindingLostEntries) { // Its indexes belong to another history.
 		return 0
 	}
 	return s.CommitIndex - min(s.CommitIndex, m.AppliedIndex)

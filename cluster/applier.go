@@ -31,11 +31,14 @@ type applier struct {
 	log      *slog.Logger
 	fatal    func(error)
 	caughtUp func() bool
+	restored func(replaced bool)              // is called after Restore; set before Raft starts
+	mark     atomic.Pointer[store.CommitMark] // nil while no node runs
 
-	index    appliedIndex
-	leases   leases
-	entries  atomic.Uint64 // applied since the start
-	commands atomic.Uint64
+	appliedAt atomic.Pointer[time.Time] // of the last write
+	index     appliedIndex
+	leases    leases
+	entries   atomic.Uint64 // applied since the start
+	commands  atomic.Uint64
 
 	stopped   bool   // no more entries are applied
 	skipUntil uint64 // entries up to this index were in the table at the start; 0 after all of them were skipped
@@ -74,6 +77,10 @@ func (a *applier) ApplyBatch(logs []*raft.Log) []any {
 		if err := a.applyAll(logs, responses); err != nil {
 			a.stopped = true // otherwise, the table would differ from the others
 			a.fatal(fmt.Errorf("applying the log: %w", err))
+		} else if mark := a.mark.Load(); mark != nil { // before any caller receives a response
+			if err := mark.Set(a.table.LastApplied()); err != nil {
+				a.log.Warn("recording the last committed entry", "error", err)
+			}
 		}
 	}
 	if a.stopped {
@@ -82,6 +89,14 @@ func (a *applier) ApplyBatch(logs []*raft.Log) []any {
 		}
 	}
 	return responses
+}
+
+// closeMark closes the commit mark, if it was opened.
+func (a *applier) closeMark() error {
+	if mark := a.mark.Load(); mark != nil {
+		return mark.Close()
+	}
+	return nil
 }
 
 func (a *applier) applyAll(logs []*raft.Log, responses []any) error {
@@ -113,7 +128,8 @@ func (a *applier) countApplied(logs []*raft.Log) (int, error) {
 	for n < len(logs) && logs[n].Index <= applied {
 		if logs[n].Term > term {
 			return 0, fmt.Errorf("%w: Raft's log has lost entries that are in the table, which ends at entry %d of term %d, "+
-				"while entry %d has term %d; empty this data directory, and start the node with --replace and its name",
+				"while entry %d has term %d; keep this data directory, which may have the only copy of some keys, "+
+				"and follow docs/backup.md#bring-back-lost-keys",
 				store.ErrDamaged, applied, term, logs[n].Index, logs[n].Term)
 		}
 		n++
@@ -176,6 +192,7 @@ func (a *applier) apply(logs []*raft.Log, responses []any) error {
 		a.clock.Heard(last.Term, stamp)
 	}
 	a.index.store(last.Index)
+	a.appliedAt.Store(&started)
 	a.watchers.Wake(tx.Touched())
 	took := time.Since(started)
 	for _, response := range responses {
@@ -202,6 +219,7 @@ func (a *applier) Restore(r io.ReadCloser) error {
 	if err := a.leases.load(a.table); err != nil {
 		return fmt.Errorf("restoring a snapshot: %w", err)
 	}
+	a.restored(a.table.Applied() != before)
 	a.log.Info("restored the table from a snapshot", "index_before", before, "index", a.table.Applied())
 	a.index.store(a.table.Applied())
 	a.watchers.WakeAll()

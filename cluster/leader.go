@@ -177,6 +177,8 @@ func (n *Node) updateLeader(r *raft.Raft) {
 	addr, id := r.LeaderWithID()
 	l := propose.Leader{Name: peer.NodeName(id), Addr: string(addr), Term: r.CurrentTerm(), Self: id == n.serverID}
 	switch {
+	case n.hasLeftRaft():
+		l = propose.Leader{Elsewhere: true}
 	case l.Self:
 		n.led = time.Now()
 		if n.servingTerm.Load() != l.Term {

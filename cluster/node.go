@@ -49,6 +49,7 @@ type Node struct {
 	replays       *replayCounter
 	findings      *findings.Board
 	disk          diskWatch
+	history       *committedHistory // set before raft
 
 	raft          atomic.Pointer[raft.Raft]       // nil until the node has found its cluster
 	elected       watchable.Value[bool]           // Raft's last leadership notification
@@ -70,6 +71,9 @@ type Node struct {
 	lowSpace  atomic.Pointer[store.Space]         // the disk's free space if it is too low, or nil
 	backingUp atomic.Bool
 	closing   atomic.Bool
+
+	lost atomic.Pointer[lostNote] // nil unless the node has left Raft
+	left watchable.Value[bool]    // true after lost is set
 
 	ctx         context.Context // ends when the node fails or is shut down
 	cancel      context.CancelFunc
@@ -96,8 +100,11 @@ func (n *Node) Err() error {
 	return nil
 }
 
-// fail stops the node. It does not wait for anything, because Raft and the store call it.
+// fail stops the node. Unless err is a refusal, it does not wait for anything, because Raft and the store call it.
 func (n *Node) fail(err error) {
+	if errors.As(err, new(*bootstrap.RefusedError)) && n.staysAfterRemoval() {
+		return
+	}
 	n.failOnce.Do(func() {
 		n.err.Store(&err)
 		close(n.done)
@@ -150,7 +157,7 @@ func (n *Node) shutdown(ctx context.Context) error {
 	})
 	r := n.raft.Load()
 	if r == nil {
-		return errors.Join(n.link.Close(), n.dir.Close())
+		return errors.Join(n.link.Close(), n.applier.closeMark(), n.dir.Close())
 	}
 	var err error
 	stopped := waitTimeout(raftStopTimeout, func() {
@@ -164,7 +171,7 @@ func (n *Node) shutdown(ctx context.Context) error {
 		n.log.Warn("Raft does not stop; exiting anyway")
 		return n.link.Close()
 	}
-	return errors.Join(err, n.link.Close(), n.dir.Close())
+	return errors.Join(err, n.link.Close(), n.applier.closeMark(), n.dir.Close())
 }
 
 // waitTimeout calls f in the background. It returns true when f has returned, and false after the

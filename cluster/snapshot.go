@@ -18,7 +18,7 @@ const (
 func (n *Node) takeSnapshots(r *raft.Raft) {
 	every(n.ctx, snapshotInterval, func() {
 		sending := n.dir.Snapshots().Sending() && !n.diskSpace().Low()
-		if !snapshotDue(n.dir.BytesSinceSnapshot(), n.cfg.SnapshotBytes, sending) {
+		if n.hasLeftRaft() || !snapshotDue(n.dir.BytesSinceSnapshot(), n.cfg.SnapshotBytes, sending) {
 			return
 		}
 		if err := n.takeSnapshot(r); err != nil && n.ctx.Err() == nil {
@@ -45,6 +45,7 @@ func (n *Node) takeSnapshot(r *raft.Raft) error {
 		return err
 	}
 	start := time.Now()
+	n.history.save(r)
 	err := r.Snapshot().Error()
 	if errors.Is(err, raft.ErrNothingNewToSnapshot) {
 		return nil

@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"time"
@@ -13,8 +14,11 @@ import (
 
 // run finds the cluster, starts Raft, and starts the background tasks.
 func (n *Node) run() error {
-	decision, err := n.bootstrapper.Run(n.ctx)
+	decision, err := n.findCluster()
 	if err != nil {
+		return err
+	}
+	if err := n.loadHistory(); err != nil {
 		return err
 	}
 	r, elected, err := n.startRaft(decision)
@@ -24,6 +28,13 @@ func (n *Node) run() error {
 	go n.receiveElections(elected)
 	n.raft.Store(r)
 	n.updateMembers(r)
+	n.tasks.Go(func() { n.keepLostEntries(r) })
+	if n.hasLeftRaft() { // Raft was only needed to read the members.
+		n.updateLeader(r)
+		n.tasks.Go(func() { n.watchDiskSpace(r) })
+		return nil
+	}
+	n.tasks.Go(n.syncCommitMark)
 	for _, task := range []func(*raft.Raft){n.runTerms, n.trackLeader, n.watchHeartbeats, n.takeSnapshots, n.watchDiskSpace, n.watchDiskSpeed} {
 		n.tasks.Go(func() { task(r) })
 	}
@@ -31,6 +42,19 @@ func (n *Node) run() error {
 		n.tasks.Go(task)
 	}
 	return nil
+}
+
+// findCluster returns how to start Raft. A node with lost entries starts even if the cluster has removed it.
+func (n *Node) findCluster() (bootstrap.Decision, error) {
+	lost, err := readLostNote(n.dir)
+	if err != nil {
+		return bootstrap.Decision{}, bootstrap.Refusef("%w", err)
+	}
+	if lost == nil {
+		return n.bootstrapper.Run(n.ctx)
+	}
+	n.leaveRaft(*lost)
+	return bootstrap.Decision{ClusterID: n.ClusterID()}, nil
 }
 
 // startRaft starts Raft, and bootstraps it first if the decision says so. The channel receives true
@@ -52,7 +76,15 @@ func (n *Node) startRaft(d bootstrap.Decision) (*raft.Raft, <-chan bool, error) 
 	conf.ShutdownOnRemove = false
 	conf.NotifyCh = elected
 	conf.Logger = peer.RaftLogger("raft", n.log)
-	transport := n.raftTransport()
+	inner, ok := n.raftTransport().(innerTransport)
+	if !ok {
+		return nil, nil, errors.New("starting Raft: its transport must support pre-votes and closing")
+	}
+	transport := &historyGuard{
+		innerTransport: inner, history: n.history, link: n.link, log: n.log, timeout: n.cfg.ElectionTimeout, leave: n.leaveRaft,
+		passed: make(chan raft.RPC),
+	}
+	transport.ctx, transport.cancel = context.WithCancel(context.WithoutCancel(n.ctx))
 	if len(d.Bootstrap) > 0 {
 		if err := n.bootstrapRaft(conf, transport, raft.Configuration{Servers: d.Bootstrap}); err != nil {
 			return nil, nil, fmt.Errorf("bootstrapping Raft: %w", err)
@@ -61,6 +93,9 @@ func (n *Node) startRaft(d bootstrap.Decision) (*raft.Raft, <-chan bool, error) 
 	r, err := raft.NewRaft(conf, n.applier, n.raftLogs(), n.dir.Stable(), n.dir.Snapshots(), transport)
 	if err != nil {
 		return nil, nil, fmt.Errorf("starting Raft: %w", err)
+	}
+	if !n.hasLeftRaft() {
+		go transport.run(r)
 	}
 	return r, elected, nil
 }

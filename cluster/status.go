@@ -105,9 +105,16 @@ func (n *Node) state() memberState {
 	s.StartedAt, s.DiskFreeBytes, s.DiskMinBytes = n.startedAt, space.Free, space.Min
 	if err := n.Ready(); err != nil {
 		s.NotReady = err.Error()
+	} else if at := n.applier.appliedAt.Load(); at != nil && n.servingTerm.Load() != 0 && time.Since(*at) > maxCommitPause {
+		s.NotReady = fmt.Sprintf("it is the leader, but has committed nothing for %.0f seconds, so protected requests fail; "+
+			"check the disks of all nodes", time.Since(*at).Seconds())
 	}
 	return s
 }
+
+// maxCommitPause is how long a leader may commit nothing. Even an idle one writes at each stampInterval. Its followers can
+// respond to heartbeats while no entry reaches a majority.
+const maxCommitPause = 5 * stampInterval
 
 // stateOf returns the state of another member.
 func (n *Node) stateOf(ctx context.Context, m raft.Server) (s memberState, err error) {
@@ -229,6 +236,8 @@ func (n *Node) Ready() error {
 		return fmt.Errorf("this node has stopped: %w", n.Err())
 	case n.closing.Load():
 		return errors.New("this node is shutting down")
+	case n.hasLeftRaft():
+		return errLeftRaft
 	case n.raft.Load() == nil:
 		return errors.New("this node has not found its cluster yet")
 	case leader.Name == "":

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -12,13 +13,15 @@ import (
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/client"
+	"github.com/onced/onced/cluster"
 	"github.com/onced/onced/internal/progress"
 	"github.com/onced/onced/internal/wire"
 )
 
 type exportCommand struct {
 	clusterFlags
-	File string `arg:"" help:"File to create, or - for standard output. It contains the keys of all tenants, unless --tenant is set."`
+	DataDir string `placeholder:"DIR" help:"Read the data directory of a stopped node instead of the cluster."`
+	File    string `arg:"" help:"File to create, or - for standard output. It contains the keys of all tenants, unless --tenant is set."`
 }
 
 // Run writes the export. A file gets its name only when it is complete.
@@ -53,17 +56,34 @@ func (c *exportCommand) Run(a *app) error {
 
 // write writes one line for each key, and returns their number.
 func (c *exportCommand) write(a *app, to io.Writer) (keys int, err error) {
-	cluster, _, err := c.transferClient(a)
+	if c.DataDir != "" {
+		stored, err := cluster.OpenStoredKeys(a.ctx, c.DataDir, a.newLogger("warn", "text"))
+		if err != nil {
+			return 0, offlineError(err)
+		}
+		keys, err = c.writeFrom(a, stored, to)
+		return keys, errors.Join(err, stored.Close())
+	}
+	nodes, _, err := c.transferClient(a)
 	if err != nil {
 		return 0, err
 	}
-	defer cluster.Close(a.ctx)
+	defer nodes.Close(a.ctx)
+	return c.writeFrom(a, nodes, to)
+}
+
+// exporter is the part of onced.Transfer that an export needs.
+type exporter interface {
+	Export(ctx context.Context, cursor string) (onced.ExportResult, error)
+}
+
+func (c *exportCommand) writeFrom(a *app, source exporter, to io.Writer) (keys int, err error) {
 	bar := progress.New(a.stderr)
 	bar.Begin("export", "keys")
 	defer bar.Finish()
 	var page onced.ExportResult
 	for more := true; more; more = page.NextCursor != "" {
-		if page, err = cluster.Export(a.ctx, page.NextCursor); err != nil {
+		if page, err = source.Export(a.ctx, page.NextCursor); err != nil {
 			return 0, explainOldNode(err)
 		}
 		var lines []byte

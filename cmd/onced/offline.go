@@ -37,7 +37,8 @@ Next steps:
   1. If the nodes have a cluster_id setting, change it to the new ID.
   2. Start this node as usual.
   3. Start each other node with an empty data directory, and with --replace and
-     its own name.
+     its own name. Keep the old directories: they may have keys that this node
+     lacks.
 `
 
 // errInterrupted ends the work of a command after a signal.

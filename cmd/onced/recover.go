@@ -24,6 +24,15 @@ func (c *recoverCommand) Run(a *app) (err error) {
 	}
 	defer func() { err = errors.Join(err, recovery.Close()) }()
 	printPlan(a.stdout, recovery.Plan)
+	if lost, err := recovery.HasLostEntries(); err != nil {
+		return err
+	} else if lost {
+		fmt.Fprint(a.stdout, `
+WARNING: This node has keys that its cluster has lost, and lacks the cluster's
+later keys. If the cluster still runs, do not recover this node. See
+docs/backup.md#bring-back-lost-keys.
+`)
+	}
 	confirmed := c.Yes
 	if confirmed == "" {
 		fmt.Fprint(a.stdout, "\nType the cluster's ID to continue: ")

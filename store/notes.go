@@ -1,0 +1,72 @@
+package store
+
+import (
+	"errors"
+	"fmt"
+	"io"
+
+	"github.com/onced/onced/internal/datafile"
+)
+
+// Note names a small JSON file about the directory's cluster. Older releases ignore it. The cluster's ID is part of the
+// file's name, so a note does not apply to the cluster that a recovery creates.
+type Note string
+
+// The notes.
+const (
+	NoteTerms       Note = "terms"        // the terms of the entries that Raft's log no longer has
+	NoteLostEntries Note = "lost-entries" // exists if the node has committed entries that its cluster lacks
+)
+
+func (d *Dir) notePath(note Note) string {
+	id, _ := d.Identity()
+	return d.files.path(fmt.Sprintf("%s-%s.json", note, id.ClusterID))
+}
+
+// ReadNote decodes a note into v. The error wraps fs.ErrNotExist or ErrDamaged if the note is missing or has changed.
+func (d *Dir) ReadNote(note Note, v any) error {
+	path := d.notePath(note)
+	data, err := d.files.read(path)
+	if err != nil {
+		return err
+	}
+	if err := datafile.Unseal(data, v); err != nil {
+		return fmt.Errorf("reading %s: %w", path, err)
+	}
+	return nil
+}
+
+// WriteNote replaces a note atomically and durably. Calls for the same note must not overlap.
+func (d *Dir) WriteNote(note Note, v any) error {
+	data, err := datafile.Seal(v)
+	if err != nil {
+		return fmt.Errorf("encoding %s: %w", d.notePath(note), err)
+	}
+	return d.files.replace(d.notePath(note), data)
+}
+
+// KeepTable durably saves a backup of the table in the data directory, unless it has one for the same entry, and returns
+// its path. Nothing ever deletes it.
+func (d *Dir) KeepTable() (string, error) {
+	index, term := d.table.LastApplied()
+	path := d.files.path(fmt.Sprintf("kept-%d-%d.backup", term, index))
+	if exists, err := d.files.exists(path); exists || err != nil {
+		return path, err
+	}
+	backup, err := d.table.OpenBackup()
+	if err != nil {
+		return "", err
+	}
+	defer backup.Close()
+	if err := d.files.reserveSpace(backup.Size); err != nil {
+		return "", err
+	}
+	err = d.files.writeFile(path+tmpSuffix, func(file io.Writer) error {
+		_, err := io.Copy(file, backup)
+		return err
+	})
+	if err != nil {
+		return "", errors.Join(err, d.files.RemoveAll(path+tmpSuffix))
+	}
+	return path, d.files.publish(path)
+}
