@@ -181,7 +181,7 @@ func (s *ClusterStatus) StopProblems(name string) []string {
 
 // Lag returns the number of committed log entries that a member has not applied, or 0 if it is unknown.
 func (s *ClusterStatus) Lag(m Member) uint64 {
-	if m.AppliedIndex == 0 || m.Reports(FindingLostEntries) { // Its indexes belong to another history.
+	if m.AppliedIndex == 0 {
 		return 0
 	}
 	return s.CommitIndex - min(s.CommitIndex, m.AppliedIndex)

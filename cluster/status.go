@@ -97,6 +97,9 @@ type memberState struct {
 
 func (n *Node) state() memberState {
 	s := memberState{AppliedIndex: n.applier.index.load(), CatchingUp: !n.caughtUp.Load()}
+	if n.hasLeftRaft() {
+		s.AppliedIndex = 0 // It belongs to another history, so the lag is unknown.
+	}
 	if n.cfg.Describe != nil {
 		s.MemberInfo = n.cfg.Describe()
 	}

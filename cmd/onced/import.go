@@ -144,7 +144,8 @@ func (c *importPostgresCommand) Run(a *app) error {
 }
 
 type importJSONLCommand struct {
-	File string `arg:"" help:"File with one record or value in each line. --tenant applies to lines without a tenant."`
+	File          string `arg:"" help:"File with one record or value in each line. --tenant applies to lines without a tenant."`
+	ReportRepeats bool   `xor:"mode" help:"Also list the keys that the cluster has with the same result, but from another time."`
 	importFlags
 }
 
@@ -154,6 +155,7 @@ func (c *importJSONLCommand) Run(a *app) error {
 	if err != nil {
 		return refusal{err}
 	}
+	c.findRepeats = c.ReportRepeats
 	return c.run(a, source, nil) // An export can be empty.
 }
 
@@ -164,6 +166,8 @@ type importFlags struct {
 	StateFile   string `default:"onced-import.json" placeholder:"FILE" help:"Where the import saves its position until it has ended (${default})."`
 	AllFailures bool   `help:"Show every entry that fails, instead of the first 20."`
 	clusterFlags
+
+	findRepeats bool
 }
 
 const (
@@ -174,6 +178,7 @@ const (
 // run imports a source and closes it. errEmpty is the error for a source without entries, or nil. options must be the same to resume.
 func (c *importFlags) run(a *app, source importer.Source, errEmpty error, options ...string) error {
 	defer source.Close()
+	var repeats *repeatFinder
 	job := &importer.Import{Source: source, State: &importer.State{}}
 	if !c.DryRun {
 		cluster, clusterID, err := c.transferClient(a)
@@ -182,6 +187,10 @@ func (c *importFlags) run(a *app, source importer.Source, errEmpty error, option
 		}
 		defer cluster.Close(a.ctx)
 		job.Cluster, job.State = cluster, importer.NewState(c.StateFile, append(options, c.Tenant, clusterID, source.Version())...)
+		if c.findRepeats {
+			repeats = newRepeatFinder(cluster)
+			job.Cluster = repeats
+		}
 		if err := c.prepare(a, job); err != nil {
 			return refusal{err}
 		}
@@ -203,8 +212,14 @@ func (c *importFlags) run(a *app, source importer.Source, errEmpty error, option
 	if redis, ok := source.(*importer.Redis); ok {
 		warnOfOtherKeys(a.stderr, redis, job.State.Read)
 	}
-	if err := c.report(a.stdout, job.State, samples); err != nil || job.State.Failed == 0 {
+	if err = c.report(a.stdout, job.State, samples); err == nil && repeats != nil {
+		err = repeats.report(a.ctx, a.stderr)
+	}
+	if job.State.Failed == 0 {
 		return err
+	}
+	if err != nil {
+		fmt.Fprintln(a.stderr, err)
 	}
 	return fmt.Errorf("%s of the entries failed, and their retries could run again; fix the causes, and repeat the command from the beginning",
 		progress.Thousands(job.State.Failed))

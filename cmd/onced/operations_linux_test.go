@@ -27,6 +27,7 @@ func TestOperationsGuide(t *testing.T) {
 	g.settleRedisKey()
 	g.upgrade()
 	g.changeMembers()
+	g.bringBackKeys()
 	g.restore()
 	g.recover()
 	g.checkCoverage()

@@ -44,6 +44,7 @@ export function overview(_parameters, signal) {
     if (!cluster) return;
     const stuck = unknownCount(cluster, maxUnknownAge), details = [...cluster.problems, ...cluster.hints ?? []].map(text => sentence(text, cluster.members));
     if (connected && cluster.health === 'healthy' && stuck > 0) showHealth('degraded', `${plural(stuck, 'unknown outcome needs', 'unknown outcomes need')} to be settled`, details, '#unknown');
+    else if (connected && cluster.members.some(hasLostKeys)) showHealth('no_majority', 'The cluster has lost keys', details);
     else if (connected) showHealth(cluster.health, headlines[cluster.health], details);
     else showHealth('unreachable', 'This node does not respond', ['This page shows the last state that the node reported.']);
     const unknown = unknownCount(cluster);
@@ -82,6 +83,11 @@ export function unknownCount({unknown_keys = []}, age = 0) {
   return unknown_keys.filter(({since}) => Date.now() - Date.parse(since) >= age).reduce((sum, {count}) => sum + count, 0);
 }
 
+// hasLostKeys reports whether a member keeps keys that the cluster has lost.
+function hasLostKeys({findings = []}) {
+  return findings.some(({kind}) => kind === 'lost_entries');
+}
+
 // sentence capitalizes a text, unless it begins with the name of a node.
 function sentence(text, members) {
   return members.some(({id}) => text.startsWith(`${id} `)) ? text : text.charAt(0).toUpperCase() + text.slice(1);
@@ -99,7 +105,8 @@ function nodeTable({members, commit_index, node_id}) {
         member.api ? element('a', {href: `${member.api}/ui/`, title: `Open the console of ${member.id}`}, member.id) : member.id;
       const expiry = member.certificates?.map(({expires_at}) => expires_at).sort()[0];
       const cells = {
-        Role: element('span', {class: `role ${member.not_ready ? 'not-ready' : member.role}`, title: member.not_ready}, member.not_ready ? 'not ready' : member.role),
+        Role: element('span', {class: `role ${member.not_ready ? 'not-ready' : member.role}`, title: member.not_ready},
+          hasLostKeys(member) ? 'not replicating' : member.not_ready ? 'not ready' : member.role),
         'Log entries behind': member.applied_index ? number(Math.max(commit_index - member.applied_index, 0)) : '–',
         'Free disk space': member.disk_free_bytes ? bytes(member.disk_free_bytes) : '–',
         Version: member.version ?? '–',
