@@ -94,7 +94,7 @@ func TestLastCopy(t *testing.T) {
 			c.must(last.Stop(timeout))
 			run(t, "export", "--data-dir", last.Data, file).want(t, 0, "7 in total")
 			t.Log(run(t, "import", "jsonl", file, "--report-repeats", "--all-failures", "--state-file", file+".state", api).
-				want(t, 1, "4 added", "1 failed", "/twice", `repeated: tenant acme, scope "", key "same-response"`, "1 of the present keys").text)
+				want(t, 1, "4 added", "1 failed", "failed: line 5", `repeated: tenant acme, scope "", key "same-response"`, "1 of the present keys").text)
 			run(t, "members", "remove", last.Name, "--reason", "its keys are imported", api).want(t, 0)
 			c.must(os.Rename(last.Data, last.Data+".lost"))
 			last.Settings["replace"] = last.Name
