@@ -29,6 +29,8 @@
 //     clock.
 //   - A node stops if its disk fails or stalls, if the log contains an unknown command, or if its
 //     table differs from the majority's. It serves nothing after that.
+//   - A node never drops an entry that it knows was committed. If the leader lacks one, the node
+//     leaves Raft and stays up to report it. See historyGuard.
 //   - Raft's leadership notifications are received by a goroutine that never blocks, because Raft's
 //     main loop waits for it.
 //   - The leader changes the membership one node at a time, and only if a majority of the remaining
