@@ -344,9 +344,17 @@ func TestDeposedLeaderIsNoLoss(t *testing.T) {
 		old := c.leader()
 		c.writeKeys("common-", 1)
 		c.waitEqualTables()
+		c.cutOff(old)
+		ctx, cancel := context.WithTimeout(context.Background(), 20*time.Millisecond)
+		defer cancel()
+		_, _ = c.nodes[old].Reserve(ctx, onced.ReserveRequest{ID: id("uncommitted"), Fingerprint: "f", Owner: "o"})
+		// One of the followers receives the entry first, and a heartbeat much later.
+		turns := map[string]*atomic.Int64{c.peers[(old+1)%3].ID: {}, c.peers[(old+2)%3].ID: {}}
+		turns[c.peers[(old+1)%3].ID].Add(1)
+		c.net.Heal()
 		c.net.SetHook(func(m memnet.Message) memnet.Fault {
 			if m.From == c.peers[old].ID && m.Path == memnet.Raft {
-				return memnet.Fault{Delay: 3 * time.Second}
+				return memnet.Fault{Delay: time.Duration(3+3*(turns[m.To].Add(1)%2)) * time.Second}
 			}
 			return memnet.Fault{}
 		})
