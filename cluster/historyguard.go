@@ -30,13 +30,6 @@ type historyReply struct {
 	Log       lineage.Spans `json:"log,omitempty"`   // of a leader, up to its last entry
 }
 
-// innerTransport is what Raft needs of the transport behind a historyGuard.
-type innerTransport interface {
-	raft.Transport
-	raft.WithPreVote
-	raft.WithClose
-}
-
 // historyGuard is a transport that withholds the messages of a leader that lacks committed entries of this node. Raft
 // assumes that there is no such leader, and would delete the entries. But one can be elected when a voter returns with an
 // old copy of its disk.
@@ -50,7 +43,7 @@ type innerTransport interface {
 //
 // A snapshot replaces the table without a copy only if the leader provably has this node's entries.
 type historyGuard struct {
-	innerTransport
+	fullTransport
 	history *committedHistory
 	link    peer.Link
 	log     *slog.Logger
@@ -83,13 +76,13 @@ func (g *historyGuard) Consumer() <-chan raft.RPC { return g.passed }
 // Close implements raft.WithClose.
 func (g *historyGuard) Close() error {
 	g.cancel()
-	return g.innerTransport.Close()
+	return g.fullTransport.Close()
 }
 
 // run passes messages to Raft until the transport is closed.
 func (g *historyGuard) run(r *raft.Raft) {
 	g.raft = r
-	for received := g.innerTransport.Consumer(); ; {
+	for received := g.fullTransport.Consumer(); ; {
 		select {
 		case <-g.ctx.Done():
 			return

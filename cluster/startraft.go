@@ -76,12 +76,12 @@ func (n *Node) startRaft(d bootstrap.Decision) (*raft.Raft, <-chan bool, error) 
 	conf.ShutdownOnRemove = false
 	conf.NotifyCh = elected
 	conf.Logger = peer.RaftLogger("raft", n.log)
-	inner, ok := n.raftTransport().(innerTransport)
+	inner, ok := n.raftTransport().(fullTransport)
 	if !ok {
 		return nil, nil, errors.New("starting Raft: its transport must support pre-votes and closing")
 	}
 	transport := &historyGuard{
-		innerTransport: inner, history: n.history, link: n.link, log: n.log, timeout: n.cfg.ElectionTimeout, leave: n.leaveRaft,
+		fullTransport: inner, history: n.history, link: n.link, log: n.log, timeout: n.cfg.ElectionTimeout, leave: n.leaveRaft,
 		passed: make(chan raft.RPC),
 	}
 	transport.ctx, transport.cancel = context.WithCancel(context.WithoutCancel(n.ctx))
