@@ -17,7 +17,6 @@ import (
 	"github.com/onced/onced"
 	"github.com/onced/onced/cluster"
 	"github.com/onced/onced/cluster/peer"
-	"github.com/onced/onced/lab/memnet"
 )
 
 // oldLink is the link of a release that cannot describe its history.
@@ -338,33 +337,27 @@ func TestDamagedCommitMark(t *testing.T) {
 	})
 }
 
-// TestDeposedLeaderIsNoLoss delivers the messages of a leader after the others have committed entries that it lacks.
+// TestDeposedLeaderIsNoLoss delivers an entry of a leader after the others have committed another one at its index, and a
+// heartbeat even later.
 func TestDeposedLeaderIsNoLoss(t *testing.T) {
-	inVirtualTime(t, likeOldRelease(false), func(c *virtualCluster) {
+	var lateTerm atomic.Uint64
+	var entries atomic.Bool
+	inVirtualTime(t, beforeAppend(func(m *raft.AppendEntriesRequest) error {
+		switch {
+		case m.Term != lateTerm.Load():
+		case len(m.Entries) > 0:
+			entries.Store(true)
+			time.Sleep(3 * time.Second)
+		case m.PrevLogEntry == 0 && entries.Load():
+			time.Sleep(6 * time.Second)
+		}
+		return nil
+	}), func(c *virtualCluster) {
 		old := c.leader()
-		c.writeKeys("common-", 1)
-		c.waitEqualTables()
-		c.cutOff(old)
-		ctx, cancel := context.WithTimeout(context.Background(), 20*time.Millisecond)
-		defer cancel()
-		_, _ = c.nodes[old].Reserve(ctx, onced.ReserveRequest{ID: id("uncommitted"), Fingerprint: "f", Owner: "o"})
-		// One of the followers receives the entry first, and a heartbeat much later.
-		turns := map[string]*atomic.Int64{c.peers[(old+1)%3].ID: {}, c.peers[(old+2)%3].ID: {}}
-		turns[c.peers[(old+1)%3].ID].Add(1)
-		c.net.Heal()
-		c.net.SetHook(func(m memnet.Message) memnet.Fault {
-			if m.From == c.peers[old].ID && m.Path == memnet.Raft {
-				return memnet.Fault{Delay: time.Duration(3+3*(turns[m.To].Add(1)%2)) * time.Second}
-			}
-			return memnet.Fault{}
-		})
-		time.Sleep(2 * time.Second)
-		c.writeKeys("later-", 3)
-		time.Sleep(3 * time.Second)
-		c.net.SetHook(nil)
-		time.Sleep(10 * time.Second)
-		if s := c.assess(old); s.Health != onced.Healthy {
-			c.t.Errorf("after late messages of a deposed leader: %q", s.Problems)
+		lateTerm.Store(c.nodes[old].LocalStatus().Term) // Its next entry is the time.
+		time.Sleep(20 * time.Second)
+		if s := c.assess(old); s.Health != onced.Healthy || s.Term == lateTerm.Load() {
+			c.t.Errorf("after late messages of term %d, the term is %d: %q", lateTerm.Load(), s.Term, s.Problems)
 		}
 	})
 }
@@ -390,37 +383,46 @@ func TestLastCopyIsElected(t *testing.T) {
 	})
 }
 
-// heartbeatsOnly is a link whose Raft messages with entries fail while drop is set.
-type heartbeatsOnly struct {
+// beforeAppend returns an adjustment that calls f before a node sends entries or a heartbeat. An error drops the message.
+func beforeAppend(f func(*raft.AppendEntriesRequest) error) func(*cluster.Config) {
+	return func(cfg *cluster.Config) {
+		listen := cfg.Listen
+		cfg.Listen = func(serverID string) (peer.Link, error) {
+			link, err := listen(serverID)
+			return appendHookLink{link, f}, err
+		}
+	}
+}
+
+type appendHookLink struct {
 	peer.Link
-	drop *atomic.Bool
+	before func(*raft.AppendEntriesRequest) error
 }
 
-func (l heartbeatsOnly) RaftTransport(timeout time.Duration) raft.Transport {
-	return heartbeatTransport{l.Link.RaftTransport(timeout).(raft.LoopbackTransport), l.drop}
+func (l appendHookLink) RaftTransport(timeout time.Duration) raft.Transport {
+	return appendHook{l.Link.RaftTransport(timeout).(raft.LoopbackTransport), l.before}
 }
 
-type heartbeatTransport struct {
+type appendHook struct {
 	raft.LoopbackTransport
-	drop *atomic.Bool
+	before func(*raft.AppendEntriesRequest) error
 }
 
-func (t heartbeatTransport) AppendEntries(id raft.ServerID, addr raft.ServerAddress, m *raft.AppendEntriesRequest, r *raft.AppendEntriesResponse) error {
-	if len(m.Entries) > 0 && t.drop.Load() {
-		return errors.New("the message is too large for the network")
+func (t appendHook) AppendEntries(id raft.ServerID, addr raft.ServerAddress, m *raft.AppendEntriesRequest, r *raft.AppendEntriesResponse) error {
+	if err := t.before(m); err != nil {
+		return err
 	}
 	return t.LoopbackTransport.AppendEntries(id, addr, m, r)
 }
 
 func TestLeaderThatCannotCommitIsNotHealthy(t *testing.T) {
 	var drop atomic.Bool
-	inVirtualTime(t, func(cfg *cluster.Config) {
-		listen := cfg.Listen
-		cfg.Listen = func(serverID string) (peer.Link, error) {
-			link, err := listen(serverID)
-			return heartbeatsOnly{link, &drop}, err
+	inVirtualTime(t, beforeAppend(func(m *raft.AppendEntriesRequest) error {
+		if len(m.Entries) > 0 && drop.Load() {
+			return errors.New("the message is too large for the network")
 		}
-	}, func(c *virtualCluster) {
+		return nil
+	}), func(c *virtualCluster) {
 		follower := c.follower()
 		for _, dropped := range []bool{false, true, false} {
 			drop.Store(dropped)
