@@ -198,6 +198,8 @@ func (n *Node) updateLeader(r *raft.Raft) {
 	addr, id := r.LeaderWithID()
 	l := propose.Leader{Name: peer.NodeName(id), Addr: string(addr), Term: r.CurrentTerm(), Self: id == n.serverID}
 	switch newer, ok := n.disk.newerLeader(r); {
+	case n.hasLeftRaft():
+		l = propose.Leader{Elsewhere: true}
 	case ok:
 		l, n.led = newer, time.Time{}
 	case l.Self:
