@@ -37,6 +37,8 @@ func (s *ClusterStatus) Assess(now time.Time) {
 		case m.NotReady == NotMigrated:
 			s.addProblem("%s still runs the first release: stop it, and run onced migrate; see docs/migrate.md", m.ID)
 		case !majority: // checkCluster has already reported it.
+		case s.anyReports(FindingMovedNode): // It may be running elsewhere, so a replacement would do harm.
+			s.addProblem("%s does not respond at %s", m.ID, m.Address)
 		case m.NotReady != "":
 			s.addProblem("%s is down, and a node without its data is running at its address: a replacement takes a minute; "+
 				"if this persists, check that node's log", m.ID)

@@ -76,14 +76,10 @@ func (n *Node) keepLostEntries(r *raft.Raft) {
 	}
 }
 
-// staysAfterRemoval reports whether this node was removed from the cluster, but must stay up because of lost entries. No
+// staysAfterRemoval reports whether this node, which was removed from the cluster, must stay up because of lost entries. No
 // leader sends messages to such a node, so it asks the others for their histories.
 func (n *Node) staysAfterRemoval() bool {
-	r := n.raft.Load()
-	if id, _ := n.dir.Identity(); r == nil || id.Phase != store.PhaseRemoved {
-		return false
-	}
-	own := n.history.through(n.history.last(r))
+	own := n.history.through(n.history.last(n.raft.Load()))
 	for _, other := range n.knownNodes() {
 		if n.hasLeftRaft() {
 			break

@@ -252,8 +252,11 @@ func TestRemovedNodeKeepsLastCopy(t *testing.T) {
 				if when == "after the report" {
 					c.start(last)
 					c.waitLoss(leader, last)
+					if err := c.nodes[leader].RemoveMember(context.Background(), c.peers[last].ID, false); !strings.Contains(fmt.Sprint(err), "has lost") {
+						c.t.Errorf("removing the node that reports the loss: %v", err)
+					}
 				}
-				c.must(c.nodes[leader].RemoveMember(context.Background(), c.peers[last].ID, false))
+				c.must(c.nodes[leader].RemoveMember(context.Background(), c.peers[last].ID, when == "after the report"))
 				for range 2 {
 					if c.nodes[last] == nil {
 						c.start(last)

@@ -228,7 +228,8 @@ func (n *Node) handleRemoveMember(ctx context.Context, req memberRequest) (any, 
 }
 
 // checkRemoval refuses a removal after which the cluster could not write. Because the remaining
-// voters decide about the removal, it could not be committed either.
+// voters decide about the removal, it could not be committed either. It also refuses to hide a
+// member that reports lost keys.
 func (n *Node) checkRemoval(m raft.Server, force bool) error {
 	if m.Suffrage != raft.Voter {
 		return nil
@@ -243,14 +244,20 @@ func (n *Node) checkRemoval(m raft.Server, force bool) error {
 	}
 	ctx, cancel := context.WithTimeout(n.ctx, responseTimeout)
 	defer cancel()
-	others := slices.DeleteFunc(n.otherVoters(), func(v raft.Server) bool { return v.ID == m.ID })
+	others := n.otherVoters()
 	replies := n.callAll(ctx, others, pathState, nil)
 	var available []string
 	if m.ID != n.serverID {
 		available = append(available, n.cfg.NodeID)
 	}
 	for range others {
-		if r := <-replies; r.err == nil {
+		var state memberState
+		switch r := <-replies; {
+		case r.err != nil || json.Unmarshal(r.body, &state) != nil:
+		case state.Reports(onced.FindingLostEntries) && r.from.ID == m.ID:
+			return onced.MembershipErrorf(http.StatusConflict, "node %s has keys that the cluster has lost, and nothing would "+
+				"report that after its removal: first follow docs/backup.md#bring-back-lost-keys", name)
+		case !state.Reports(onced.FindingLostEntries) && r.from.ID != m.ID:
 			available = append(available, peer.NodeName(r.from.ID))
 		}
 	}

@@ -3,8 +3,6 @@ package cluster
 import (
 	"context"
 	"errors"
-	"os"
-	"path/filepath"
 	"time"
 
 	"github.com/hashicorp/raft"
@@ -22,16 +20,13 @@ func Move(ctx context.Context, cfg Config) (from []string, err error) {
 	if err := peer.CheckAddr(cfg.ClusterAdvertise); err != nil {
 		return nil, bootstrap.Refusef("the new address: %w", err)
 	}
-	if _, err := os.Stat(filepath.Join(cfg.DataDir, "identity.json")); errors.Is(err, os.ErrNotExist) {
-		return nil, bootstrap.Refusef("%s is not the data directory of a node: check --data-dir and its mount", cfg.DataDir)
+	if err := checkDataDir(cfg.DataDir); err != nil {
+		return nil, err
 	}
 	dir, err := store.Open(cfg.DataDir, store.Options{
 		Fatal:      func(error) {}, // each write also returns its error
 		StallLimit: time.Minute, Logger: cfg.Logger, FS: cfg.FS,
 	})
-	if errors.Is(err, store.ErrLocked) {
-		return nil, bootstrap.Refusef("%w: stop the node first", err)
-	}
 	if err != nil {
 		return nil, bootstrap.Refusef("%w", err)
 	}

@@ -100,11 +100,8 @@ func (n *Node) Err() error {
 	return nil
 }
 
-// fail stops the node. Unless err is a refusal, it does not wait for anything, because Raft and the store call it.
+// fail stops the node. It does not wait for anything, because Raft and the store call it.
 func (n *Node) fail(err error) {
-	if errors.As(err, new(*bootstrap.RefusedError)) && n.staysAfterRemoval() {
-		return
-	}
 	n.failOnce.Do(func() {
 		n.err.Store(&err)
 		close(n.done)

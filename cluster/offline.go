@@ -18,6 +18,7 @@ import (
 	"github.com/onced/onced/cluster/peer"
 	"github.com/onced/onced/cluster/watch"
 	"github.com/onced/onced/internal/legacy"
+	"github.com/onced/onced/internal/oserr"
 	"github.com/onced/onced/internal/wire"
 	"github.com/onced/onced/store"
 )
@@ -36,6 +37,17 @@ type OfflineConfig struct {
 func (c OfflineConfig) check() error {
 	if err := errors.Join(peer.CheckNodeID(c.NodeID), peer.CheckAddr(c.Address)); err != nil {
 		return bootstrap.Refusef("%w", err)
+	}
+	return nil
+}
+
+// checkDataDir refuses a path that no node has used. Opening it would create a data directory there.
+func checkDataDir(path string) error {
+	switch _, err := os.Stat(filepath.Join(path, "identity.json")); {
+	case errors.Is(err, os.ErrNotExist):
+		return bootstrap.Refusef("%s is not the data directory of a node: check --data-dir and its mount", path)
+	case err != nil:
+		return bootstrap.Refusef("%w", oserr.ExplainIn(path, err))
 	}
 	return nil
 }
@@ -95,8 +107,8 @@ func PlanRecovery(c OfflineConfig) (*Recovery, error) {
 	if err := c.check(); err != nil {
 		return nil, err
 	}
-	if _, err := os.Stat(filepath.Join(c.DataDir, "identity.json")); err != nil {
-		return nil, bootstrap.Refusef("%s is not the data directory of a node: %w", c.DataDir, err)
+	if err := checkDataDir(c.DataDir); err != nil {
+		return nil, err
 	}
 	if c.Logger == nil {
 		c.Logger = slog.New(slog.DiscardHandler)

@@ -22,7 +22,7 @@ func (n *Node) watchRemoval() {
 	every(n.ctx, removalInterval, func() {
 		leader, _ := n.leader.Get()
 		isMember := slices.ContainsFunc(n.memberList(), func(m raft.Server) bool { return m.ID == n.serverID })
-		if !leader.Self && (leader.Name == "" || !isMember) && n.wasRemoved() {
+		if !leader.Self && (leader.Name == "" || !isMember) && !n.hasLeftRaft() && n.wasRemoved() && !n.staysAfterRemoval() {
 			n.fail(n.bootstrapper.Removed())
 		}
 	})

@@ -45,8 +45,8 @@ func (n *Node) registerHandlers() {
 		return appendVarints(nil, uint64(a.Wall), uint64(a.Floor), a.Term), nil
 	})
 	n.handle(pathTerm, func(context.Context, []byte) ([]byte, error) {
-		r := n.raft.Load()
-		if r == nil || n.bootstrapper.Seat().Held() { // The term of a copy must not confirm a leader.
+		r := n.activeRaft()
+		if r == nil {
 			return nil, propose.ErrNoLeader
 		}
 		return appendVarints(nil, r.CurrentTerm(), r.LastIndex()), nil
@@ -61,6 +61,14 @@ func (n *Node) registerHandlers() {
 	n.link.HandleAny(pathWallClock, func(context.Context, []byte) ([]byte, error) {
 		return appendVarints(nil, uint64(n.clock.Wall())), nil
 	})
+}
+
+// activeRaft returns nil unless this node takes part in Raft. The term of any other node must not confirm a leader.
+func (n *Node) activeRaft() *raft.Raft {
+	if n.hasLeftRaft() || n.bootstrapper.Seat().Held() {
+		return nil
+	}
+	return n.raft.Load()
 }
 
 // handle registers a handler for the calls of other nodes and for callLeader.

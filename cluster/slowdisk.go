@@ -113,7 +113,7 @@ func (w *diskWatch) read(maxAge time.Duration) slowdisk.Reading {
 // check asks the other voters if this disk is slow, or if an election takes unusually long.
 func (w *diskWatch) check(r *raft.Raft) {
 	n := w.node
-	if _, leader := r.LeaderWithID(); leader != "" {
+	if _, leader := r.LeaderWithID(); leader != "" || n.activeRaft() == nil {
 		w.leaderSeen = time.Now()
 	}
 	leaderless := time.Since(w.leaderSeen) > 3*n.cfg.ElectionTimeout
@@ -152,8 +152,8 @@ func (w *diskWatch) ask(members []raft.Server, q diskQuestion) (reports []slowdi
 // answer handles pathDisk.
 func (w *diskWatch) answer(ctx context.Context, request []byte) ([]byte, error) {
 	n := w.node
-	r := n.raft.Load()
-	if r == nil || r.State() == raft.Shutdown {
+	r := n.activeRaft()
+	if r == nil {
 		return nil, propose.ErrNoLeader
 	}
 	var q diskQuestion

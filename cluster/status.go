@@ -195,7 +195,14 @@ func (n *Node) localStatus() onced.ClusterStatus {
 	}
 	_, leader := r.LeaderWithID()
 	s.Leader, s.Term, s.CommitIndex = peer.NodeName(leader), r.CurrentTerm(), r.CommitIndex()
+	newer, superseded := n.disk.newerLeader(r)
+	if superseded {
+		s.Leader, s.Term, leader = newer.Name, newer.Term, ""
+	}
 	for _, m := range n.memberList() {
+		if superseded && peer.NodeName(m.ID) == newer.Name {
+			leader = m.ID
+		}
 		member := describeMember(m, leader)
 		if m.ID == n.serverID {
 			s.Role = member.Role
@@ -215,9 +222,10 @@ func (n *Node) ClusterID() string {
 }
 
 // Role returns "leader" if this node serves as the leader, and "follower" if another node does. It
-// returns "" if the leader is unknown or this node is not ready.
+// returns "" if the leader is unknown or this node is not ready. A node with a slow disk still says
+// "follower", so that clients look for the leader.
 func (n *Node) Role() string {
-	if n.Ready() != nil {
+	if err := n.Ready(); err != nil && err != errSlowDisk {
 		return ""
 	}
 	switch leader, _ := n.leader.Get(); {

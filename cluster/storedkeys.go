@@ -6,8 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
-	"os"
-	"path/filepath"
 	"slices"
 	"time"
 
@@ -24,8 +22,8 @@ type StoredKeys struct{ dir *store.Dir }
 // OpenStoredKeys opens a data directory, and updates its table from its log as the node would at its next start. The
 // caller must close the result.
 func OpenStoredKeys(ctx context.Context, dataDir string, log *slog.Logger) (*StoredKeys, error) {
-	if _, err := os.Stat(filepath.Join(dataDir, "identity.json")); err != nil {
-		return nil, bootstrap.Refusef("%s is not the data directory of a node: %w", dataDir, err)
+	if err := checkDataDir(dataDir); err != nil {
+		return nil, err
 	}
 	dir, err := store.Open(dataDir, store.Options{
 		Fatal:      func(error) {}, // each write also returns its error

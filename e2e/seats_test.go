@@ -335,7 +335,7 @@ func TestMoveAllNodes(t *testing.T) {
 	if strings.Contains(o.text, "recover") {
 		t.Errorf("the status suggests a recovery:\n%s", o.text)
 	}
-	s.move(all[0]).want(t, 2, "stop the node first")
+	s.move(all[0]).want(t, 2, "stop that process first")
 	moveAll := func() {
 		for _, n := range all {
 			s.move(n).want(t, 0, n.Name+" moves from")

@@ -195,7 +195,10 @@ func (d *Dir) restoreBackup(backup io.Reader, c NewCluster, naming Naming, p Pro
 
 // checkEmpty returns ErrNotEmpty unless the directory is empty or missing.
 func checkEmpty(path string) (missing bool, err error) {
-	if _, err := os.Stat(filepath.Join(path, unfinishedFile)); err == nil {
+	if data, err := os.ReadFile(filepath.Join(path, unfinishedFile)); err == nil {
+		if work := Work(strings.TrimSpace(string(data))); work != WorkRestore { // The directory may have the only copy of its keys.
+			return false, fmt.Errorf("%s %w: onced %.20s was interrupted; run it again, or restore to another directory", path, ErrNotEmpty, work)
+		}
 		return false, fmt.Errorf("%s %w: an earlier restore was interrupted; empty it and run onced restore again", path, ErrNotEmpty)
 	}
 	entries, err := os.ReadDir(path)

@@ -156,9 +156,7 @@ func (d *Dir) openFiles(o dbOptions) (err error) {
 	if d.snapshots, err = openSnapshots(d.files, d.table, d.log); err != nil {
 		return err
 	}
-	if err := d.snapshots.catchUp(); systemFailed(err) {
-		return fmt.Errorf("restoring the table from a snapshot: %w", cmp.Or(errors.Unwrap(err), err)) // without rejoinAdvice
-	} else if err != nil {
+	if err := d.snapshots.catchUp(); err != nil {
 		return err
 	}
 	if err := d.files.makeDir(raftDir); err != nil {

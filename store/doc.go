@@ -6,6 +6,10 @@
 //
 //	LOCK              locked while a process uses the directory
 //	identity.json     the node that the directory belongs to
+//	address.json      where the node may run; see AddressRecord
+//	COMMITTED         the last entry that is known to be committed; see CommitMark
+//	<note>-<id>.json  the terms of compacted entries, and whether the cluster has lost entries; see Note
+//	kept-*.backup     a table that a snapshot has replaced without proof that it has the same keys
 //	CURRENT           the name of the current table
 //	table-<n>/        the key table (Pebble, without a write-ahead log)
 //	raft/log/         Raft's log, in segments

@@ -18,7 +18,13 @@ const lockFile = "LOCK"
 func isOurs(name string) bool {
 	name = strings.TrimSuffix(name, tmpSuffix)
 	_, isTable := tableNumber(name)
-	return isTable || slices.Contains([]string{lockFile, identityFile, currentFile, unfinishedFile, raftDir, snapshotsDir}, name)
+	return isTable || slices.ContainsFunc([]string{
+		lockFile, identityFile, addressFile, currentFile, unfinishedFile, commitMarkFile, raftDir, snapshotsDir,
+		string(NoteTerms) + "-*.json", string(NoteLostEntries) + "-*.json", "kept-*.backup",
+	}, func(pattern string) bool {
+		ok, _ := filepath.Match(pattern, name)
+		return ok
+	})
 }
 
 // checkReadable opens each file of the data directory once. Pebble opens most of its files only when a request needs

@@ -131,13 +131,12 @@ func (s *SnapshotStore) catchUp() error {
 	newest, ok := s.newest()
 	if applied := s.table.Applied(); ok && applied < newest.Index {
 		if !newest.hasState {
-			return fmt.Errorf("%w: it ends at entry %d and snapshot %s at entry %d; %s",
-				ErrBehind, applied, newest.ID, newest.Index, rejoinAdvice)
+			return fmt.Errorf("%w: it ends at entry %d and snapshot %s at entry %d", ErrBehind, applied, newest.ID, newest.Index)
 		}
 		s.log.Info("restoring the table from a snapshot that was received before the last shutdown",
 			"id", newest.ID, "applied", applied, "index", newest.Index)
 		if err := s.restoreFrom(newest); err != nil {
-			return fmt.Errorf("restoring the table from snapshot %s: %w; if this happens again, %s", newest.ID, err, rejoinAdvice)
+			return fmt.Errorf("restoring the table from snapshot %s: %w", newest.ID, err)
 		}
 	}
 	s.removeStates(s.table.Applied())

@@ -22,6 +22,7 @@ import (
 
 	"github.com/onced/onced/cmd/onced/internal/config"
 	"github.com/onced/onced/cmd/onced/internal/server"
+	"github.com/onced/onced/internal/oserr"
 )
 
 const (
@@ -146,7 +147,7 @@ func onCommandLine(parsed *kong.Context, flag string) bool {
 // exit prints an error as the last output, and returns the exit code. It is safe for concurrent use.
 func (a *app) exit(err error) int {
 	var code exitCode
-	switch {
+	switch err = oserr.Explain(err); {
 	case err == nil:
 		return exitDone
 	case errors.As(err, &code):

@@ -34,11 +34,11 @@ func offlineError(err error) error {
 // nextSteps is printed after a command has created a new cluster.
 const nextSteps = `
 Next steps:
-  1. If the nodes have a cluster_id setting, change it to the new ID.
+  1. Wherever cluster_id is set, in nodes, gateways, or clients, change it to the
+     new ID. Other gateways and clients switch by themselves.
   2. Start this node as usual.
-  3. Start each other node with an empty data directory, and with --replace and
-     its own name. Keep the old directories: they may have keys that this node
-     lacks.
+  3. Move the data directory of each other node aside, and keep it: it may have
+     keys that this node lacks. Start that node with --replace and its own name.
 `
 
 // errInterrupted ends the work of a command after a signal.
