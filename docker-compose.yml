@@ -22,8 +22,8 @@ x-node: &node
   command: [serve, --config, /etc/onced/onced.yaml]
   restart: unless-stopped
   depends_on: {secret: {condition: service_completed_successfully}}
-  # The longest route timeout, plus 10 s to hand over leadership.
-  stop_grace_period: 45s
+  # shutdown_delay (8 s behind a load balancer), the longest route timeout, and 10 s to hand over leadership.
+  stop_grace_period: 50s
 
 services:
   n1:

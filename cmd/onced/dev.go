@@ -21,6 +21,7 @@ import (
 	"github.com/onced/onced/cmd/onced/internal/config"
 	"github.com/onced/onced/cmd/onced/internal/server"
 	"github.com/onced/onced/gateway"
+	"github.com/onced/onced/internal/oserr"
 	"github.com/onced/onced/internal/progress"
 )
 
@@ -40,7 +41,7 @@ func (c *devCommand) Run(a *app) error {
 		return refusal{err}
 	}
 	if settings.DataDir, err = os.MkdirTemp("", "onced-dev-"); err != nil {
-		return refusal{err}
+		return refusal{oserr.Explain(err)}
 	}
 	defer os.RemoveAll(settings.DataDir)
 	requests := &requestLog{w: a.ending.guard(a.stdout), color: progress.SupportsColor(a.stdout), hints: map[string]bool{}}
@@ -52,7 +53,7 @@ func (c *devCommand) Run(a *app) error {
 	}
 	listener, err := listenForGateway(defaultGatewayPort, c.Upstream)
 	if err != nil {
-		return refusal{err}
+		return refusal{oserr.Explain(err)}
 	}
 	settings.GatewayAddr, settings.Gateway.Addr = listener.Addr().String(), listener.Addr().String()
 	err = server.RunNode(ctx, p, server.Node{
@@ -74,7 +75,7 @@ func (c *devCommand) settings() (config.Serve, error) {
 	var parsed config.Serve
 	parser, err := kong.New(&parsed)
 	if err == nil {
-		_, err = parser.Parse(nil) // sets the defaults
+		_, err = parser.Parse([]string{"--shutdown-delay=0s"}) // sets the defaults of all other settings
 	}
 	if err != nil {
 		return parsed, err

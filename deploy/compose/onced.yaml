@@ -19,7 +19,7 @@ gateway:
     - match: POST /charge
       key: required
       lease: 5s      # If a node dies during a charge, the key becomes `unknown` after this time.
-      timeout: 30s   # Must be shorter than stop_grace_period in docker-compose.yml.
+      timeout: 30s   # If you raise it, also raise stop_grace_period in docker-compose.yml.
       wait: 1s
       on_unknown: probe
       probe: GET /charges/{key}   # asks the service whether a charge happened

@@ -106,7 +106,7 @@ func TestDefaults(t *testing.T) {
 
 // TestGracePeriod verifies that a node has time to finish its slowest request before it is killed.
 func TestGracePeriod(t *testing.T) {
-	const handOver = 10 * time.Second
+	const shutdownDelay, handOver = 8 * time.Second, 10 * time.Second
 	file, err := readCompose(repository, func(string) string { return "" })
 	must(t, err)
 	text, err := fs.ReadFile(repository, "deploy/compose/onced.yaml")
@@ -122,7 +122,7 @@ func TestGracePeriod(t *testing.T) {
 	}
 	for _, route := range settings.Gateway.Routes {
 		for _, name := range members {
-			if grace := file.Services[name].StopGracePeriod; grace < route.Timeout+handOver {
+			if grace := file.Services[name].StopGracePeriod; grace < shutdownDelay+route.Timeout+handOver {
 				t.Errorf("%s gets %s to stop, but a request may take %s", name, grace, route.Timeout)
 			}
 		}

@@ -51,6 +51,7 @@ check_e2e() {
 	want curl curl
 	want fish fish
 	want zsh zsh
+	want haproxy haproxy
 	want nginx nginx-light
 	want prometheus prometheus
 	want redis-server redis-server

@@ -15,7 +15,7 @@ spec:
     spec:
       automountServiceAccountToken: false
       enableServiceLinks: false   # onced reads variables that begin with ONCED_ as flags
-      terminationGracePeriodSeconds: 60   # preStop, the longest route timeout, 10 seconds, and the application's shutdown
+      terminationGracePeriodSeconds: 60   # shutdown_delay, the longest route timeout, 10 seconds, and the application's shutdown
       securityContext:
         runAsNonRoot: true
         runAsUser: 65532
@@ -54,9 +54,6 @@ spec:
             httpGet: {path: /readyz, port: http}
             periodSeconds: 2
             timeoutSeconds: 2
-          lifecycle:
-            preStop:
-              sleep: {seconds: 5}   # Requests arrive until the Service has removed the pod.
           resources:
             requests: {cpu: 100m, memory: 256Mi}
             limits: {memory: 1Gi}   # well above max_body_memory

@@ -4,6 +4,7 @@ token_file: /etc/onced-secrets/gateway-token
 gateway_secret_file: /etc/onced-secrets/gateway-secret
 http_addr: :8482
 log_format: json
+shutdown_delay: 5s   # Requests arrive until the Service has removed the pod.
 
 gateway:
   addr: :8080

@@ -17,7 +17,7 @@ spec:
       automountServiceAccountToken: false
       # Kubernetes would set variables that begin with ONCED_, and onced reads such variables as flags.
       enableServiceLinks: false
-      terminationGracePeriodSeconds: 30   # more than drain_timeout plus 10 seconds
+      terminationGracePeriodSeconds: 30   # more than shutdown_delay, drain_timeout, and 10 seconds
       securityContext:
         runAsNonRoot: true
         runAsUser: 65532

@@ -21,6 +21,7 @@ const (
 	MaxRequestTimeout  = 10 * time.Minute
 	MinDrainTimeout    = 100 * time.Millisecond
 	MaxDrainTimeout    = 24 * time.Hour
+	MaxShutdownDelay   = time.Hour
 	MinTenantRate      = 0.001
 	MaxTenantRate      = 1e6
 	MaxTenantBurst     = 1_000_000
@@ -76,6 +77,7 @@ func (s *Serve) check() error {
 
 	c.between("request_timeout", s.RequestTimeout, MinRequestTimeout, MaxRequestTimeout)
 	c.between("election_timeout", s.ElectionTimeout, MinElectionTimeout, MaxElectionTimeout)
+	c.between("shutdown_delay", s.ShutdownDelay.Duration(true), 0, MaxShutdownDelay)
 	c.between("drain_timeout", s.DrainTimeout, MinDrainTimeout, MaxDrainTimeout)
 	for name, size := range map[string]Bytes{"max_request_bytes": s.MaxRequestBytes, "max_response_bytes": s.MaxResponseBytes} {
 		c.require(size > 0 && size <= MaxBodyBytes, "%s: %s is out of range; use 1 to %s", name, size, MaxBodyBytes)
@@ -169,6 +171,7 @@ func (g *Gateway) check() error {
 	// The file overrides ONCED_TOKEN, which operators set to their own token for the other commands.
 	c.require(g.Token == "" || g.TokenFile == "" || g.Token == os.Getenv(EnvName("token")), "token: token_file is set too; set only one of them")
 	c.between("request_timeout", g.RequestTimeout, MinRequestTimeout, MaxRequestTimeout)
+	c.between("shutdown_delay", g.ShutdownDelay.Duration(true), 0, MaxShutdownDelay)
 	c.between("drain_timeout", g.DrainTimeout, MinDrainTimeout, MaxDrainTimeout)
 	c.traceRatio(g.TraceRatio)
 	c.logging(g.LogLevel, g.LogFormat)

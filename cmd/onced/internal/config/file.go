@@ -15,6 +15,7 @@ import (
 	"go.yaml.in/yaml/v3"
 
 	"github.com/onced/onced/gateway/routes"
+	"github.com/onced/onced/internal/oserr"
 )
 
 // EnvName returns the environment variable of a flag, such as ONCED_NODE_ID for node-id.
@@ -37,7 +38,7 @@ func merge(path string, settings, parsed any, isSet func(flag string) bool) (*do
 	}
 	content, err := os.ReadFile(path)
 	if err != nil {
-		return nil, fmt.Errorf("config: %w", err)
+		return nil, fmt.Errorf("config: %w", oserr.Explain(err))
 	}
 	d := &document{path: path, isSet: isSet}
 	decoder := yaml.NewDecoder(bytes.NewReader(content))

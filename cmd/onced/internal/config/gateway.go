@@ -12,6 +12,7 @@ import (
 
 	"github.com/onced/onced/client"
 	"github.com/onced/onced/gateway"
+	"github.com/onced/onced/internal/oserr"
 )
 
 // Gateway contains the settings of onced gateway. Settings that Serve also has mean the same thing.
@@ -28,6 +29,7 @@ type Gateway struct {
 	RequestTimeout    time.Duration `group:"Gateway" name:"request-timeout" yaml:"request_timeout" placeholder:"DURATION" default:"10s" help:"How long a request waits for the cluster's decision, not counting the route's wait (${default})."`
 
 	HTTPAddr        string        `group:"Operations" name:"http-addr" yaml:"http_addr" placeholder:"HOST:PORT" default:"127.0.0.1:8482" help:"Address for /healthz, /readyz, and /metrics, which do not require a token (${default})."`
+	ShutdownDelay   Delay         `group:"Operations" name:"shutdown-delay" yaml:"shutdown_delay" placeholder:"DURATION" help:"How long the process keeps serving after SIGTERM while its health checks fail (auto: 8s if a load balancer checks it, else 0s)."`
 	DrainTimeout    time.Duration `group:"Operations" name:"drain-timeout" yaml:"drain_timeout" placeholder:"DURATION" help:"How long SIGTERM waits for requests in flight (the longest route timeout, at least 10s)."`
 	MetricsByTenant bool          `group:"Operations" name:"metrics-by-tenant" yaml:"metrics_by_tenant" help:"Add the tenant to the counters of /metrics. Avoid it with many tenants."`
 	TraceEndpoint   string        `group:"Operations" name:"trace-endpoint" yaml:"trace_endpoint" placeholder:"URL" help:"Send OpenTelemetry traces to this OTLP/HTTP receiver, such as http://127.0.0.1:4318 (off)."`
@@ -79,7 +81,7 @@ func completeGateway(block *gateway.Config, addr *string, drain *time.Duration) 
 	*addr = cmp.Or(*addr, block.Addr, defaultAddr)
 	block.Addr = *addr
 	if err := block.Validate(); err != nil {
-		return err
+		return oserr.Explain(err)
 	}
 	*drain = cmp.Or(*drain, max(minDrain, block.LongestTimeout()))
 	return nil

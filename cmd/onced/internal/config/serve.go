@@ -14,6 +14,7 @@ import (
 
 	"github.com/onced/onced/cluster/peer"
 	"github.com/onced/onced/gateway"
+	"github.com/onced/onced/internal/oserr"
 	"github.com/onced/onced/internal/s3"
 	"github.com/onced/onced/redisapi"
 )
@@ -62,6 +63,7 @@ type Serve struct {
 	// BackupS3 is the backup_s3 block of the file, or nil.
 	BackupS3 *s3.Config `kong:"-" name:"backup-s3" yaml:"backup_s3"`
 
+	ShutdownDelay   Delay         `group:"Operations" name:"shutdown-delay" yaml:"shutdown_delay" placeholder:"DURATION" help:"How long the process keeps serving after SIGTERM while its health checks fail (auto: 8s if a load balancer checks it, else 0s)."`
 	DrainTimeout    time.Duration `group:"Operations" name:"drain-timeout" yaml:"drain_timeout" placeholder:"DURATION" help:"How long SIGTERM waits for requests in flight (the longest route timeout, at least 10s)."`
 	MetricsByTenant bool          `group:"Operations" name:"metrics-by-tenant" yaml:"metrics_by_tenant" help:"Add the tenant to the counters of /metrics. Avoid it with many tenants."`
 	TraceEndpoint   string        `group:"Operations" name:"trace-endpoint" yaml:"trace_endpoint" placeholder:"URL" help:"Send OpenTelemetry traces to this OTLP/HTTP receiver, such as http://127.0.0.1:4318 (off)."`
@@ -129,7 +131,7 @@ func readSecret(setting, path string) ([]byte, error) {
 	}
 	content, err := os.ReadFile(path)
 	if err != nil {
-		return nil, fmt.Errorf("%s: %w", setting, err)
+		return nil, fmt.Errorf("%s: %w", setting, oserr.Explain(err))
 	}
 	secret := bytes.TrimSpace(content)
 	if len(secret) < minSecret {

@@ -6,6 +6,7 @@ import (
 	"math"
 	"strconv"
 	"strings"
+	"time"
 
 	"go.yaml.in/yaml/v3"
 )
@@ -59,6 +60,40 @@ func (c *Count) UnmarshalYAML(node *yaml.Node) error {
 	}
 	return node.Decode((*int64)(c))
 }
+
+// Delay is the value of shutdown_delay. Its text form is a duration, or auto for the zero value.
+type Delay struct {
+	fixed    bool
+	duration time.Duration
+}
+
+// autoDelay covers HAProxy's defaults, which remove a server after three failed checks at intervals of 2 seconds.
+const autoDelay = 8 * time.Second
+
+// Duration returns the delay of a process, given whether a load balancer checks it.
+func (d Delay) Duration(checked bool) time.Duration {
+	if !d.fixed && checked {
+		return autoDelay
+	}
+	return d.duration
+}
+
+// UnmarshalText implements encoding.TextUnmarshaler.
+func (d *Delay) UnmarshalText(text []byte) error {
+	if string(text) == "auto" {
+		*d = Delay{}
+		return nil
+	}
+	duration, err := time.ParseDuration(string(text))
+	if err != nil {
+		return fmt.Errorf("%.40q is not a delay; use auto, or a duration such as 8s", text)
+	}
+	*d = Delay{fixed: true, duration: duration}
+	return nil
+}
+
+// UnmarshalYAML implements yaml.Unmarshaler.
+func (d *Delay) UnmarshalYAML(node *yaml.Node) error { return unmarshalText(node, d) }
 
 // Peer is an initial member: its node ID and the HOST:PORT of its cluster port.
 type Peer struct{ ID, Addr string }

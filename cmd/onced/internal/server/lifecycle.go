@@ -6,6 +6,7 @@
 // The order of the steps ensures that:
 //   - An address in use is reported before anything is written.
 //   - Requests are accepted only when everything that they use exists.
+//   - The ports stay open until load balancers have seen the health checks fail.
 //   - The backend stays open until the requests in flight have finished and their outcomes are recorded.
 //   - SIGHUP works until the backend is closed, because recording an outcome may need a new token or certificate.
 package server
@@ -13,14 +14,19 @@ package server
 import (
 	"context"
 	"errors"
+	"os"
+	"os/signal"
 	"runtime"
 	"sync/atomic"
+	"syscall"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/onced/onced"
+	"github.com/onced/onced/cmd/onced/internal/config"
 	"github.com/onced/onced/gateway"
+	"github.com/onced/onced/internal/oserr"
 	"github.com/onced/onced/metrics"
 	"github.com/onced/onced/tracing"
 )
@@ -57,6 +63,7 @@ type plan struct {
 	routes                           *gateway.Config // nil without a gateway
 	tracing                          tracing.Config
 	metricsByTenant                  bool
+	shutdownDelay                    config.Delay
 	drainTimeout                     time.Duration
 }
 
@@ -101,7 +108,7 @@ func (c *lifeCycle) start(ctx context.Context) (err error) {
 	}()
 
 	if err := c.backend.readCredentials(); err != nil {
-		return refusal{err}
+		return refusal{oserr.Explain(err)}
 	}
 	if err := c.startTracing(ctx, p.tracing); err != nil {
 		return refusal{err}
@@ -120,7 +127,7 @@ func (c *lifeCycle) start(ctx context.Context) (err error) {
 		err = c.openGateway(*p.routes, c.backend.gatewayDeps())
 	}
 	if err != nil {
-		return errors.Join(refusal{err}, c.closeBackend(ctx))
+		return errors.Join(refusal{oserr.Explain(err)}, c.closeBackend(ctx))
 	}
 
 	c.serve()
@@ -133,19 +140,45 @@ func (c *lifeCycle) start(ctx context.Context) (err error) {
 	return nil
 }
 
-// wait returns nil when the context has ended, or the error when something has failed.
-func (c *lifeCycle) wait(ctx context.Context) (failure error) {
-	select {
-	case <-ctx.Done():
+// wait returns nil when the context has ended and the shutdown delay is over, or the error when something has failed.
+func (c *lifeCycle) wait(ctx context.Context) error {
+	failure := c.serveUntil(ctx)
+	if failure == nil {
 		c.log.Info("stopping", "drain_timeout", c.backend.plan().drainTimeout)
-	case <-c.backend.done():
-		failure = c.backend.err()
-	case failure = <-c.failed:
+		failure = c.delayShutdown()
 	}
 	if failure != nil && !Refused(failure) {
 		c.log.Error("stopping after a failure", "error", failure)
 	}
 	return failure
+}
+
+// serveUntil returns nil when the context has ended, or the error when something has failed.
+func (c *lifeCycle) serveUntil(ctx context.Context) error {
+	select {
+	case <-ctx.Done():
+		return nil
+	case <-c.backend.done():
+		return c.backend.err()
+	case failure := <-c.failed:
+		return failure
+	}
+}
+
+// delayShutdown fails the health checks, and serves until load balancers have noticed or another signal arrives.
+func (c *lifeCycle) delayShutdown() error {
+	c.stopping.Store(true)
+	delay := c.backend.plan().shutdownDelay.Duration(c.checks.watched(time.Now()))
+	if delay == 0 {
+		return nil
+	}
+	// Outside of the delay, a second signal ends the process. Here, that would cut off requests for no reason.
+	ctx, restore := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
+	defer restore()
+	ctx, cancel := context.WithTimeout(ctx, delay)
+	defer cancel()
+	c.log.Info("serving until load balancers have seen the health checks fail; signal again to skip this", "shutdown_delay", delay)
+	return c.serveUntil(ctx)
 }
 
 // stop undoes start. It takes every step even if an earlier one has failed.

@@ -30,7 +30,8 @@ type listeners struct {
 	redisListener net.Listener
 
 	failed   chan error
-	stopping atomic.Bool // /readyz returns an error
+	stopping atomic.Bool // /healthz and /readyz return an error
+	checks   healthChecks
 	newConns newConns
 }
 
@@ -46,17 +47,17 @@ var errStopping = errors.New("this process is stopping")
 // listen opens the ports that are not open yet. The addresses of the gateway and the Redis port are empty if there is
 // none.
 func (l *listeners) listen(httpAddr, gatewayAddr, redisAddr string) (err error) {
-	if l.api.listener, err = net.Listen("tcp", httpAddr); err != nil {
-		return fmt.Errorf("http_addr: %w", err)
+	if l.api.listener, err = listenAt("http_addr", httpAddr); err != nil {
+		return err
 	}
 	if gatewayAddr != "" && l.gatewayServer.listener == nil {
-		if l.gatewayServer.listener, err = net.Listen("tcp", gatewayAddr); err != nil {
-			return fmt.Errorf("gateway_addr: %w", err)
+		if l.gatewayServer.listener, err = listenAt("gateway_addr", gatewayAddr); err != nil {
+			return err
 		}
 	}
 	if redisAddr != "" {
-		if l.redisListener, err = net.Listen("tcp", redisAddr); err != nil {
-			return fmt.Errorf("redis_addr: %w", err)
+		if l.redisListener, err = listenAt("redis_addr", redisAddr); err != nil {
+			return err
 		}
 	}
 	return nil
@@ -87,6 +88,7 @@ func (l *listeners) openGateway(c gateway.Config, d gateway.Deps) (err error) {
 // serve starts to accept requests.
 func (l *listeners) serve() {
 	l.failed = make(chan error, 3)
+	l.api.server.Handler = l.watchChecks(l.api.server.Handler)
 	for _, e := range []*endpoint{&l.api, &l.gatewayServer} {
 		if e.server == nil {
 			continue
@@ -99,7 +101,7 @@ func (l *listeners) serve() {
 			if e.tls {
 				serve = func(listener net.Listener) error { return e.server.ServeTLS(listener, "", "") }
 			}
-			if err := serve(e.listener); !errors.Is(err, http.ErrServerClosed) && !l.stopping.Load() {
+			if err := serve(&loggedListener{Listener: e.listener, log: l.log}); !errors.Is(err, http.ErrServerClosed) && !l.stopping.Load() {
 				l.failed <- fmt.Errorf("serving the %s: %w", e.name, err)
 			}
 		}()
@@ -131,9 +133,9 @@ func (l *listeners) gatewayURL() string {
 	return scheme + l.gatewayServer.listener.Addr().String()
 }
 
-// drainDelay is how long the process accepts requests after /readyz has begun to fail, so that load balancers and
-// clients can move to other nodes. During this time, each connection closes after its next response. A client whose
-// connection closes before the response could not know the outcome.
+// drainDelay is how long the process accepts requests after the shutdown delay, even if that is zero, so that clients
+// with open connections can move to other nodes. During both, each connection closes after its next response. A client
+// whose connection closes before the response could not know the outcome.
 const drainDelay = 200 * time.Millisecond
 
 // drain stops accepting requests and waits until those in flight are finished and recorded, for at most timeout. The

@@ -24,6 +24,7 @@ import (
 	"github.com/onced/onced/internal/certificate"
 	"github.com/onced/onced/internal/limits"
 	"github.com/onced/onced/internal/notices"
+	"github.com/onced/onced/internal/oserr"
 	"github.com/onced/onced/internal/tokens"
 	"github.com/onced/onced/tracing"
 )
@@ -91,7 +92,7 @@ func newNodeServer(p Process, n Node) *nodeServer {
 func (s *nodeServer) plan() plan {
 	p := plan{
 		httpAddr: s.settings.HTTPAddr, redisAddr: s.settings.RedisAddr, routes: s.settings.Gateway,
-		metricsByTenant: s.settings.MetricsByTenant, drainTimeout: s.settings.DrainTimeout,
+		metricsByTenant: s.settings.MetricsByTenant, shutdownDelay: s.settings.ShutdownDelay, drainTimeout: s.settings.DrainTimeout,
 		tracing: tracing.Config{
 			Endpoint: s.settings.TraceEndpoint, Ratio: s.settings.TraceRatio, Service: "onced", Instance: s.settings.NodeID,
 		},
@@ -120,8 +121,8 @@ func (s *nodeServer) readCredentials() error {
 }
 
 func (s *nodeServer) open(ctx context.Context) (err error) {
-	if err := checkFree(s.settings.ClusterAddr); err != nil {
-		return refusal{fmt.Errorf("cluster_addr: %w", err)}
+	if err := checkFree("cluster_addr", s.settings.ClusterAddr); err != nil {
+		return refusal{err}
 	}
 	s.notices = notices.New()
 	s.log = slog.New(s.notices.Handler(s.log.Handler()))
@@ -130,8 +131,8 @@ func (s *nodeServer) open(ctx context.Context) (err error) {
 }
 
 // checkFree returns an error if addr is in use. The node itself listens only after it has created its data directory.
-func checkFree(addr string) error {
-	listener, err := net.Listen("tcp", addr)
+func checkFree(setting, addr string) error {
+	listener, err := listenAt(setting, addr)
 	if err != nil {
 		return err
 	}
@@ -166,7 +167,7 @@ func openNode(ctx context.Context, s *nodeServer) (node, error) {
 	if s.settings.ClusterTLSCert != "" {
 		var err error
 		if c.TLS, err = peer.FileTLS(s.settings.ClusterTLSCert, s.settings.ClusterTLSKey, s.settings.ClusterTLSCA); err != nil {
-			return nil, refusal{err}
+			return nil, refusal{oserr.Explain(err)}
 		}
 		s.clusterTLS = c.TLS
 	}

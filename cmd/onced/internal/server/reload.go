@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/onced/onced/gateway"
+	"github.com/onced/onced/internal/oserr"
 	"github.com/onced/onced/internal/tokens"
 )
 
@@ -49,7 +50,7 @@ func (s *nodeServer) reloadTokens() {
 	}
 	table, err := tokens.Load(s.settings.TokensFile)
 	if err != nil {
-		s.log.Error("reload failed: keeping the old tokens", "error", err)
+		s.log.Error("reload failed: keeping the old tokens", "error", oserr.Explain(err))
 		return
 	}
 	s.credentials.Use(table)
@@ -70,13 +71,13 @@ func (s *nodeServer) warnNoTokens(tokens int) {
 // nodes if its certificate has changed.
 func (s *nodeServer) reloadCertificates() {
 	if err := s.node.ReloadTLS(); err != nil {
-		s.log.Error("reload failed: keeping the old cluster certificates", "error", err)
+		s.log.Error("reload failed: keeping the old cluster certificates", "error", oserr.Explain(err))
 	}
 	if s.certificate == nil {
 		return
 	}
 	if err := s.certificate.Reload(); err != nil {
-		s.log.Error("reload failed: keeping the old API certificate", "error", err)
+		s.log.Error("reload failed: keeping the old API certificate", "error", oserr.Explain(err))
 		return
 	}
 	s.log.Info("reloaded the API certificate")
@@ -115,7 +116,7 @@ func (l *listeners) useRoutes(routes *gateway.Config, current, next any, err err
 		return
 	}
 	if err := l.gateway.Reload(*routes); err != nil {
-		l.log.Error("reload failed: keeping the old routes", "error", err)
+		l.log.Error("reload failed: keeping the old routes", "error", oserr.Explain(err))
 		return
 	}
 	l.log.Info("reloaded the routes", "routes", len(routes.Routes))

@@ -15,6 +15,7 @@ import (
 	"github.com/onced/onced/gateway"
 	"github.com/onced/onced/httpapi"
 	"github.com/onced/onced/internal/certificate"
+	"github.com/onced/onced/internal/oserr"
 	"github.com/onced/onced/tracing"
 )
 
@@ -51,7 +52,7 @@ func (g *standaloneGateway) plan() plan {
 	machine, _ := os.Hostname() // Traces are also useful without it.
 	return plan{
 		httpAddr: g.settings.HTTPAddr, gatewayAddr: g.settings.GatewayAddr, routes: g.settings.Gateway,
-		metricsByTenant: g.settings.MetricsByTenant, drainTimeout: g.settings.DrainTimeout,
+		metricsByTenant: g.settings.MetricsByTenant, shutdownDelay: g.settings.ShutdownDelay, drainTimeout: g.settings.DrainTimeout,
 		tracing: tracing.Config{
 			Endpoint: g.settings.TraceEndpoint, Ratio: g.settings.TraceRatio, Service: "onced-gateway", Instance: machine,
 		},
@@ -178,7 +179,7 @@ func (g *standaloneGateway) reloadToken() bool {
 		err = g.cluster.UseToken(token)
 	}
 	if err != nil {
-		g.log.Error("reload failed: keeping the old token", "error", err)
+		g.log.Error("reload failed: keeping the old token", "error", oserr.Explain(err))
 		return false
 	}
 	g.log.Info("reloaded the token")

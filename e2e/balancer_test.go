@@ -1,0 +1,449 @@
+//go:build linux
+
+package e2e
+
+import (
+	"context"
+	"encoding/csv"
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"net/http/httptest"
+	"os"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+	"syscall"
+	"testing"
+	"time"
+
+	"go.yaml.in/yaml/v3"
+
+	"github.com/onced/onced"
+	"github.com/onced/onced/lab/load"
+	"github.com/onced/onced/lab/nodes"
+	"github.com/onced/onced/lab/testenv"
+)
+
+// subnet stands for the network of the recipes, in which all machines use the same ports. The machine 10.0.0.N is
+// 127.0.0.1N, and the load balancer is 127.0.0.1.
+type subnet struct{ gatewayPort, apiPort string }
+
+func newSubnet(t *testing.T) subnet {
+	port := func() string { return strings.TrimPrefix(unusedAddr(t), "127.0.0.1") }
+	return subnet{port(), port()}
+}
+
+func unusedAddr(t *testing.T) string {
+	t.Helper()
+	addr, err := nodes.FreeAddr()
+	if err != nil {
+		t.Fatal(err)
+	}
+	return addr
+}
+
+// place gives a node or a gateway the addresses of its machine, which is the digit at the end of its name.
+func (s subnet) place(n *nodes.Node) {
+	host := "127.0.0.1" + n.Name[len(n.Name)-1:]
+	n.Gateway, n.API = host+s.gatewayPort, host+s.apiPort
+}
+
+// recipe returns a file of the repository.
+func recipe(t *testing.T, path string) string {
+	t.Helper()
+	text, err := os.ReadFile(filepath.Join("..", path))
+	if err != nil {
+		t.Fatal(err)
+	}
+	return string(text)
+}
+
+// balancer is a running HAProxy or nginx.
+type balancer struct {
+	nodes.Process
+	t            *testing.T
+	dir          string
+	gateway, api string // HOST:PORT
+}
+
+func newBalancer(t *testing.T, gateway string) *balancer {
+	dir, err := os.MkdirTemp("", "onced-lb-") // The path of a socket must be short.
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { os.RemoveAll(dir) })
+	return &balancer{t: t, dir: dir, gateway: gateway, Process: nodes.Process{Log: filepath.Join(dir, "log")}}
+}
+
+// start writes the configuration to the file lb.conf, runs the command, and waits until it listens.
+func (b *balancer) start(config string, command ...string) {
+	b.t.Helper()
+	b.Args = command
+	if err := os.WriteFile(filepath.Join(b.dir, "lb.conf"), []byte(config), 0o600); err != nil {
+		b.t.Fatal(err)
+	}
+	if err := b.Start(); err != nil {
+		b.t.Fatal(err)
+	}
+	b.t.Cleanup(func() {
+		if err := b.Stop(timeout); err != nil || b.t.Failed() { // SIGKILL would leave nginx's worker running.
+			b.t.Logf("%s: %v\n%s", command[0], err, b.LogTail(20))
+		}
+	})
+	eventually(b.t, func() error {
+		if !b.Running() {
+			return nodes.Permanent(b.Err())
+		}
+		conn, err := net.Dial("tcp", b.gateway)
+		if err == nil {
+			conn.Close()
+		}
+		return err
+	})
+}
+
+// startHAProxy runs a configuration with the addresses of the subnet, and with a socket for statistics.
+func (s subnet) startHAProxy(t *testing.T, config string) *balancer {
+	t.Helper()
+	b := newBalancer(t, "127.0.0.1"+s.gatewayPort)
+	b.api = "127.0.0.1" + s.apiPort
+	config = strings.NewReplacer("bind :8080", "bind "+b.gateway, "bind :8480", "bind "+b.api, "10.0.0.", "127.0.0.1",
+		":8080", s.gatewayPort, ":8480", s.apiPort, "port 8480", "port "+s.apiPort[1:], "port 8482", "port "+s.apiPort[1:]).Replace(config)
+	b.start("global\n\tmaxconn 200\n\tstats socket "+b.dir+"/stats\n"+config, "haproxy", "-db", "-f", b.dir+"/lb.conf")
+	return b
+}
+
+// awaitServers waits until exactly these servers of a backend of HAProxy are up and have passed their last check.
+func (b *balancer) awaitServers(backend string, want ...string) {
+	b.t.Helper()
+	slices.Sort(want)
+	eventually(b.t, func() error {
+		conn, err := net.Dial("unix", b.dir+"/stats")
+		if err != nil {
+			return err
+		}
+		defer conn.Close()
+		io.WriteString(conn, "show stat\n")
+		rows, err := csv.NewReader(conn).ReadAll()
+		if err != nil || len(rows) == 0 {
+			return fmt.Errorf("reading the statistics: %v", err)
+		}
+		status, check := slices.Index(rows[0], "status"), slices.Index(rows[0], "check_status")
+		var up []string
+		for _, row := range rows {
+			switch {
+			case row[0] != backend || row[1] == "BACKEND" || strings.HasPrefix(row[status], "DOWN"):
+			case row[status] == "UP" && strings.HasSuffix(row[check], "L7OK"):
+				up = append(up, row[1])
+			default:
+				return fmt.Errorf("%s/%s is %s", backend, row[1], row[status])
+			}
+		}
+		if !slices.Equal(up, want) {
+			return fmt.Errorf("%s has the servers %v, want %v", backend, up, want)
+		}
+		return nil
+	})
+}
+
+// startNginx runs the example with a line for each gateway.
+func startNginx(t *testing.T, gateways ...string) *balancer {
+	t.Helper()
+	b := newBalancer(t, unusedAddr(t))
+	config := regexp.MustCompile(`(?m)^.*127\.0\.0\.1:8080.*\n`).ReplaceAllStringFunc(recipe(t, "examples/nginx/nginx.conf"), func(line string) (lines string) {
+		for _, addr := range gateways {
+			lines += strings.Replace(line, "127.0.0.1:8080", addr, 1)
+		}
+		return lines
+	})
+	b.start(strings.Replace(config, "127.0.0.1:8888", b.gateway, 1), "nginx", "-e", "stderr", "-p", b.dir, "-c", "lb.conf")
+	return b
+}
+
+// launchGateway starts a gateway without a node that protects POST /{path}. It does not wait for it.
+func (c *cluster) launchGateway(g *nodes.Node, u *upstream, urls []string, flags ...string) *nodes.Node {
+	c.t.Helper()
+	if g.API == "" {
+		g.API, g.Gateway = unusedAddr(c.t), unusedAddr(c.t)
+	}
+	file := filepath.Join(c.dir, g.Name)
+	block := gatewaySettings(g.Gateway, u.URL, nodes.Settings{"match": "POST /{path}"})
+	block["tenant"] = "single"
+	settings, err := yaml.Marshal(nodes.Settings{"nodes": strings.Join(urls, ","), "http_addr": g.API, "gateway": block})
+	c.must(err)
+	c.must(os.WriteFile(file+".yaml", settings, 0o600))
+	g.Args, g.Log = append([]string{binary, "gateway", "--config", file + ".yaml"}, flags...), file+".log"
+	c.must(g.Process.Start())
+	c.t.Cleanup(func() {
+		if g.Kill(); c.t.Failed() {
+			c.t.Logf("the log of %s ends with:\n%s", g.Name, g.LogTail(15))
+		}
+	})
+	return g
+}
+
+// awaitCheck waits until a check of a node or a gateway passes, or until it fails with a text.
+func awaitCheck(t *testing.T, n *nodes.Node, path, failure string) {
+	t.Helper()
+	eventually(t, func() error {
+		err := n.Get(t.Context(), path, nil)
+		if failure == "" {
+			return err
+		}
+		if err == nil || !strings.Contains(err.Error(), failure) {
+			return fmt.Errorf("%s of %s: got %v, want %q", path, n.Name, err, failure)
+		}
+		return nil
+	})
+}
+
+// twoGateways starts a node and two gateways, and waits until they are ready.
+func twoGateways(t *testing.T, s subnet, u *upstream, flags ...string) (*cluster, [2]*nodes.Node) {
+	c := newCluster(t, 1, nil)
+	c.start()
+	gateways := [2]*nodes.Node{{Name: "g1"}, {Name: "g2"}}
+	for _, g := range gateways {
+		s.place(g)
+		awaitCheck(t, c.launchGateway(g, u, c.URLs(), flags...), "/readyz", "")
+	}
+	return c, gateways
+}
+
+// chargeOnce sends a new request once. It returns an error unless the service has run it once.
+func chargeOnce(u *upstream, gateway, path string) error {
+	if r := charge(gateway, path); r.status != http.StatusCreated || u.count(path) != 1 {
+		return fmt.Errorf("%s: %s after %d charges", path, r, u.count(path))
+	}
+	return nil
+}
+
+// loseNothing sends protected and unprotected requests, without retries, until during returns.
+func loseNothing(t *testing.T, u *upstream, gateway string, during func()) {
+	t.Helper()
+	ctx, cancel := context.WithCancel(t.Context())
+	defer cancel()
+	done := make(chan load.Result, 1)
+	go func() {
+		done <- load.Run(ctx, load.Options{Callers: 2, Duration: time.Hour}, func(_ context.Context, _, i int) error {
+			return chargeOnce(u, gateway, fmt.Sprintf([]string{"/protected-%d", "/unprotected/%d"}[i/2%2], i))
+		})
+	}()
+	eventually(t, func() error {
+		if u.count("/unprotected/10") == 0 {
+			return fmt.Errorf("no requests arrive through %s", gateway)
+		}
+		return nil
+	})
+	during()
+	cancel()
+	if r := <-done; r.Failed() > 0 {
+		t.Errorf("%d requests failed, for example %v", r.Failed(), r.LastError)
+	}
+}
+
+// TestHAProxyWhileNodesStop runs deploy/haproxy.cfg. It stops the leader under load, and then kills another node.
+func TestHAProxyWhileNodesStop(t *testing.T) {
+	t.Parallel()
+	testenv.Programs(t, "haproxy")
+	u, s := newUpstream(t), newSubnet(t)
+	c := startCluster(t, func(n *nodes.Node) {
+		s.place(n)
+		n.Settings["request_timeout"] = "3s"
+		n.Settings["gateway"] = gatewaySettings(n.Gateway, u.URL, nodes.Settings{"match": "POST /{path}"})
+	})
+	b := s.startHAProxy(t, recipe(t, "deploy/haproxy.cfg"))
+	b.awaitServers("api-ready", "n1", "n2", "n3")
+	c.must(chargeOnce(u, b.gateway, "/before"))
+
+	leader := c.leader()
+	others := c.Except(leader)
+	loseNothing(t, u, b.gateway, func() {
+		c.must(leader.Signal(syscall.SIGTERM))
+		for _, backend := range []string{"gateway-ready", "gateway-live", "api-ready", "api-live"} {
+			b.awaitServers(backend, others[0].Name, others[1].Name)
+		}
+		c.must(leader.Stop(nodes.StopTimeout)) // The second signal skips the rest of the delay.
+		wantExit(t, &leader.Process, 0, "msg=stopped")
+	})
+
+	others[0].Kill()
+	for _, port := range []string{"gateway", "api"} {
+		b.awaitServers(port + "-ready")
+		b.awaitServers(port+"-live", others[1].Name)
+	}
+	if r := charge(b.gateway, "/before"); r.header.Get("Idempotency-Replayed") != "true" || u.count("/before") != 1 {
+		t.Errorf("the last node does not replay: %s after %d charges", r, u.count("/before"))
+	}
+	c.must(chargeOnce(u, b.gateway, "/unprotected/after"))
+	if r := charge(b.gateway, "/after"); r.status != http.StatusServiceUnavailable || r.code() != "unavailable" || u.count("/after") != 0 {
+		t.Errorf("a new key without a majority: %s after %d charges", r, u.count("/after"))
+	}
+	if record, err := c.client([]string{"http://" + b.api}, 1).Get(t.Context(), onced.GetRequest{ID: id("/before"), Stale: true}); err != nil || record.State != onced.StateCompleted {
+		t.Errorf("a stale read through the API: %s, error %v", record.State, err)
+	}
+}
+
+// TestHAProxyPrefersReadyGateways runs deploy/haproxy.cfg with a gateway that is live, but cannot reach the cluster.
+func TestHAProxyPrefersReadyGateways(t *testing.T) {
+	t.Parallel()
+	testenv.Programs(t, "haproxy")
+	u, s := newUpstream(t), newSubnet(t)
+	c, _ := twoGateways(t, s, u)
+	lonely := &nodes.Node{Name: "g3"}
+	s.place(lonely)
+	c.launchGateway(lonely, u, []string{"http://" + unusedAddr(t)})
+	config, _, _ := strings.Cut(recipe(t, "deploy/haproxy.cfg"), "frontend api")
+	b := s.startHAProxy(t, config)
+	b.awaitServers("gateway-live", "n1", "n2", "n3")
+	b.awaitServers("gateway-ready", "n1", "n2")
+	for i := range 6 {
+		c.must(chargeOnce(u, b.gateway, fmt.Sprint("/", i)))
+	}
+}
+
+// documentedBackend returns the backend of the guide, with only what HAProxy needs to run it.
+func documentedBackend(t *testing.T) string {
+	_, text, _ := strings.Cut(recipe(t, "docs/cluster.md"), "```haproxy\n")
+	backend, _, _ := strings.Cut(text, "```")
+	return "defaults\n\tmode http\nfrontend in\n\tbind :8080\n\tdefault_backend gateways\n" + backend
+}
+
+// TestHAProxyDefaultsWhileGatewayStops uses the defaults of both HAProxy and onced.
+func TestHAProxyDefaultsWhileGatewayStops(t *testing.T) {
+	t.Parallel()
+	testenv.Programs(t, "haproxy")
+	u, s := newUpstream(t), newSubnet(t)
+	c, gateways := twoGateways(t, s, u)
+	b := s.startHAProxy(t, documentedBackend(t))
+	b.awaitServers("gateways", "a", "b")
+	loseNothing(t, u, b.gateway, func() {
+		c.must(gateways[0].Stop(nodes.StopTimeout))
+		wantExit(t, &gateways[0].Process, 0, "msg=stopped")
+		b.awaitServers("gateways", "b")
+	})
+}
+
+// TestNginxWhileGatewaysRestart restarts one gateway right after the other.
+func TestNginxWhileGatewaysRestart(t *testing.T) {
+	t.Parallel()
+	testenv.Programs(t, "nginx")
+	u := newUpstream(t)
+	c, gateways := twoGateways(t, newSubnet(t), u)
+	b := startNginx(t, gateways[0].Gateway, gateways[1].Gateway)
+	charges := 0
+	chargeSome := func() {
+		for range 4 {
+			charges++
+			c.must(chargeOnce(u, b.gateway, fmt.Sprint("/", charges)))
+		}
+	}
+	for _, g := range gateways {
+		chargeSome()
+		c.must(g.Stop(nodes.StopTimeout))
+		chargeSome()
+		c.restartGateway(g)
+	}
+}
+
+// TestRecipesDeliverOnce lets servers fail after they have received a POST, on connections that are reused.
+func TestRecipesDeliverOnce(t *testing.T) {
+	t.Parallel()
+	for name, start := range map[string]func(*testing.T, subnet, []string) []string{
+		"haproxy.cfg": func(t *testing.T, s subnet, _ []string) []string {
+			testenv.Programs(t, "haproxy")
+			b := s.startHAProxy(t, recipe(t, "deploy/haproxy.cfg"))
+			return []string{b.gateway, b.api}
+		},
+		"cluster.md": func(t *testing.T, s subnet, _ []string) []string {
+			testenv.Programs(t, "haproxy")
+			return []string{s.startHAProxy(t, documentedBackend(t)).gateway}
+		},
+		"nginx.conf": func(t *testing.T, _ subnet, gateways []string) []string {
+			testenv.Programs(t, "nginx")
+			return []string{startNginx(t, gateways...).gateway}
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			u, s := newUpstream(t), newSubnet(t)
+			var gateways []string
+			for _, name := range []string{"n1", "n2", "n3"} {
+				n := &nodes.Node{Name: name}
+				s.place(n)
+				gateways = append(gateways, n.Gateway)
+				serveAndFail(t, n.Gateway, u)
+				serveAndFail(t, n.API, u)
+			}
+			for i, front := range start(t, s, gateways) {
+				for _, failure := range []string{"disconnect", "unavailable"} {
+					for j := range 3 {
+						if err := chargeOnce(u, front, fmt.Sprintf("/%d/before-%s/%d", i, failure, j)); err != nil {
+							t.Fatal(err)
+						}
+					}
+					path := fmt.Sprintf("/%d/%s", i, failure)
+					if r := charge(front, path); r.status == http.StatusCreated || u.count(path) != 1 {
+						t.Errorf("%s: %s after %d deliveries", path, r, u.count(path))
+					}
+				}
+			}
+		})
+	}
+}
+
+// serveAndFail passes health checks, and delivers other requests to u. It then fails if their paths ask for it.
+func serveAndFail(t *testing.T, addr string, u *upstream) {
+	listener, err := net.Listen("tcp", addr)
+	if err != nil {
+		t.Fatal(err)
+	}
+	server := &http.Server{Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if r.Method == http.MethodGet {
+			return
+		}
+		u.ServeHTTP(httptest.NewRecorder(), r)
+		switch filepath.Base(r.URL.Path) {
+		case "disconnect":
+			panic(http.ErrAbortHandler)
+		case "unavailable":
+			w.WriteHeader(http.StatusServiceUnavailable)
+		default:
+			w.WriteHeader(http.StatusCreated)
+		}
+	})}
+	go server.Serve(listener)
+	t.Cleanup(func() { server.Close() })
+}
+
+// TestShutdownDelay checks what a process does during the delay, and that it has none without a load balancer.
+func TestShutdownDelay(t *testing.T) {
+	t.Parallel()
+	u := newUpstream(t)
+	c, gateways := twoGateways(t, newSubnet(t), u, "--shutdown-delay=1h")
+	g := gateways[0]
+	c.must(g.Signal(syscall.SIGTERM))
+	awaitCheck(t, g, "/healthz", "this process is stopping")
+	awaitCheck(t, g, "/readyz", "this process is stopping")
+	for _, url := range []string{"http://" + g.Gateway + "/unprotected", "http://" + g.API + "/healthz"} {
+		response, err := gatewayClient.Get(url)
+		c.must(err)
+		if response.Body.Close(); !response.Close {
+			t.Errorf("%s keeps the connection open", url)
+		}
+	}
+	c.must(chargeOnce(u, g.Gateway, "/during"))
+	c.must(g.Signal(syscall.SIGINT))
+	wantExit(t, &g.Process, 0, "msg=stopped")
+
+	node := c.Nodes[0]
+	for range 3 {
+		c.start(node)
+		run(t, "status", "--ready", "--nodes", c.URLs()[0]).want(t, 0)
+	}
+	c.must(node.Stop(nodes.StopTimeout))
+	if log := node.LogTail(100); strings.Contains(log, "shutdown_delay") {
+		t.Errorf("the node has waited without a load balancer:\n%s", log)
+	}
+}
