@@ -11,6 +11,7 @@ import (
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/cluster/peer"
+	"github.com/onced/onced/internal/wire"
 )
 
 // Limits of settings.
@@ -51,6 +52,10 @@ func (c *checker) between(setting string, value, low, high time.Duration) {
 func (c *checker) logging(level, format string) {
 	c.valid("log_level", oneOf(level, "debug", "info", "warn", "error"))
 	c.valid("log_format", oneOf(format, "text", "json"))
+}
+
+func (c *checker) clusterID(id string) {
+	c.require(id == "" || wire.IsClusterID(id), "cluster_id: %q is invalid; use the 32 hexadecimal digits that onced status shows", id)
 }
 
 func (c *checker) traceRatio(ratio float64) {
@@ -109,8 +114,7 @@ func (s *Serve) checkCluster(c *checker) {
 		c.valid("replace", peer.CheckNodeID(s.Replace))
 		c.require(s.Join != "" || len(s.Peers) > 1, "replace: the node cannot find the other members; set peers or join")
 	}
-	c.require(s.ClusterID == "" || len(s.ClusterID) == 32 && strings.Trim(s.ClusterID, "0123456789abcdef") == "",
-		"cluster_id: %q is invalid; use the 32 hexadecimal digits that onced status shows", s.ClusterID)
+	c.clusterID(s.ClusterID)
 	if s.Join != "" {
 		c.require(len(s.Peers) == 0, "join: peers is set too; set only join to add a node to a running cluster, or only peers to create one")
 		c.valid("join", peer.CheckAddr(s.Join))
@@ -168,6 +172,7 @@ func (g *Gateway) check() error {
 	var c checker
 	c.valid("http_addr", checkListenAddr(g.HTTPAddr))
 	c.valid("gateway_addr", checkListenAddr(g.GatewayAddr))
+	c.clusterID(g.ClusterID)
 	// The file overrides ONCED_TOKEN, which operators set to their own token for the other commands.
 	c.require(g.Token == "" || g.TokenFile == "" || g.Token == os.Getenv(EnvName("token")), "token: token_file is set too; set only one of them")
 	c.between("request_timeout", g.RequestTimeout, MinRequestTimeout, MaxRequestTimeout)

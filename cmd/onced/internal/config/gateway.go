@@ -20,6 +20,7 @@ type Gateway struct {
 	Config string `name:"config" yaml:"-" placeholder:"FILE" help:"YAML file with the gateway's routes and any of these settings, with _ instead of - in their names."`
 
 	Nodes     string `group:"Cluster" name:"nodes" yaml:"nodes" placeholder:"URL,..." default:"http://127.0.0.1:8480" help:"API addresses of all nodes (${default})."`
+	ClusterID string `group:"Cluster" name:"cluster-id" yaml:"cluster_id" placeholder:"ID" help:"The cluster's ID, from onced status. With it, the gateway never uses another cluster, not even a restored one."`
 	CA        string `group:"Cluster" name:"ca" yaml:"ca" placeholder:"FILE" help:"Certificate authorities for https:// nodes, in PEM (the system's)."`
 	Token     string `group:"Cluster" name:"token" yaml:"token" placeholder:"TOKEN" help:"Token with the gateway role. Use --token-file to hide it from other users of this machine."`
 	TokenFile string `group:"Cluster" name:"token-file" yaml:"token_file" placeholder:"FILE" help:"File with the token. SIGHUP reloads it."`

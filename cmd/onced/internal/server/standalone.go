@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"os"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/onced/onced"
@@ -15,6 +16,7 @@ import (
 	"github.com/onced/onced/gateway"
 	"github.com/onced/onced/httpapi"
 	"github.com/onced/onced/internal/certificate"
+	"github.com/onced/onced/internal/findings"
 	"github.com/onced/onced/internal/oserr"
 	"github.com/onced/onced/tracing"
 )
@@ -31,9 +33,10 @@ type standaloneGateway struct {
 	settings config.Gateway
 	load     func() (config.Gateway, error)
 
-	token   string // at the start
-	roots   *x509.CertPool
-	cluster *client.Client
+	token    atomic.Pointer[string]
+	findings *findings.Board
+	roots    *x509.CertPool
+	cluster  *client.Client
 
 	readiness struct {
 		sync.Mutex
@@ -43,7 +46,8 @@ type standaloneGateway struct {
 }
 
 func newStandaloneGateway(p Process, settings config.Gateway, load func() (config.Gateway, error)) *standaloneGateway {
-	g := &standaloneGateway{settings: settings, load: load}
+	g := &standaloneGateway{settings: settings, load: load, findings: findings.New(p.Log)}
+	g.token.Store(new(string))
 	g.lifeCycle = newLifeCycle(p, g)
 	return g
 }
@@ -60,9 +64,11 @@ func (g *standaloneGateway) plan() plan {
 }
 
 func (g *standaloneGateway) readCredentials() (err error) {
-	if g.token, err = g.settings.ReadToken(); err != nil {
+	token, err := g.settings.ReadToken()
+	if err != nil {
 		return err
 	}
+	g.token.Store(&token)
 	if g.roots, err = certificate.Roots(g.settings.CA); err != nil {
 		return fmt.Errorf("ca: %w", err)
 	}
@@ -73,7 +79,7 @@ func (g *standaloneGateway) certificates() []onced.Certificate { return g.gatewa
 
 func (g *standaloneGateway) open(context.Context) (err error) {
 	g.cluster, err = client.New(client.Config{
-		Nodes: g.settings.NodeList, Token: g.token, RootCAs: g.roots, Logger: g.log,
+		Nodes: g.settings.NodeList, ClusterID: g.settings.ClusterID, Token: *g.token.Load(), RootCAs: g.roots, Logger: g.log,
 		Timeout:    g.settings.RequestTimeout,
 		TryTimeout: g.settings.RequestTimeout / 3, // leaves time for the other nodes
 	})
@@ -84,6 +90,7 @@ func (g *standaloneGateway) open(context.Context) (err error) {
 }
 
 func (g *standaloneGateway) openHandlers() error {
+	g.registry.MustRegister(g.findings)
 	g.api.name = "health endpoints"
 	g.api.server = httpapi.NewServer(httpapi.ServerConfig{
 		Addr: g.settings.HTTPAddr, RequestTimeout: g.settings.RequestTimeout, Logger: g.log,
@@ -110,7 +117,10 @@ func (g *standaloneGateway) logStart() {
 
 func (g *standaloneGateway) work(ctx context.Context) (wait func()) {
 	var check sync.WaitGroup
-	check.Go(func() { g.logReadiness(ctx) })
+	check.Go(func() {
+		g.logReadiness(ctx)
+		g.watchNodeList(ctx)
+	})
 	return check.Wait
 }
 
@@ -151,7 +161,7 @@ func (g *standaloneGateway) logReadiness(ctx context.Context) {
 	}
 	switch onced.CodeOf(err) {
 	case "":
-		g.log.Info("connected to the cluster")
+		g.log.Info("connected to the cluster", "cluster_id", g.cluster.ClusterID())
 	case onced.CodeUnavailable:
 		g.log.Warn("no node is ready: protected requests fail until one is", "error", err)
 	default:
@@ -182,6 +192,7 @@ func (g *standaloneGateway) reloadToken() bool {
 		g.log.Error("reload failed: keeping the old token", "error", oserr.Explain(err))
 		return false
 	}
+	g.token.Store(&token)
 	g.log.Info("reloaded the token")
 	return true
 }
