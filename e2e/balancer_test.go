@@ -251,7 +251,7 @@ func TestHAProxyWhileNodesStop(t *testing.T) {
 	u, s := newUpstream(t), newSubnet(t)
 	c := startCluster(t, func(n *nodes.Node) {
 		s.place(n)
-		n.Settings["request_timeout"] = "3s"
+		n.Settings["request_timeout"], n.Env = "3s", []string{"ONCED_SHUTDOWN_DELAY=1h"}
 		n.Settings["gateway"] = gatewaySettings(n.Gateway, u.URL, nodes.Settings{"match": "POST /{path}"})
 	})
 	b := s.startHAProxy(t, recipe(t, "deploy/haproxy.cfg"))
@@ -265,6 +265,7 @@ func TestHAProxyWhileNodesStop(t *testing.T) {
 		for _, backend := range []string{"gateway-ready", "gateway-live", "api-ready", "api-live"} {
 			b.awaitServers(backend, others[0].Name, others[1].Name)
 		}
+		c.must(chargeOnce(u, leader.Gateway, "/stopping"))
 		c.must(leader.Stop(nodes.StopTimeout)) // The second signal skips the rest of the delay.
 		wantExit(t, &leader.Process, 0, "msg=stopped")
 	})
