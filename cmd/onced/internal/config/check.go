@@ -11,6 +11,7 @@ import (
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/cluster/peer"
+	"github.com/onced/onced/internal/wire"
 )
 
 // Limits of settings.
@@ -21,6 +22,7 @@ const (
 	MaxRequestTimeout  = 10 * time.Minute
 	MinDrainTimeout    = 100 * time.Millisecond
 	MaxDrainTimeout    = 24 * time.Hour
+	MaxShutdownDelay   = time.Hour
 	MinTenantRate      = 0.001
 	MaxTenantRate      = 1e6
 	MaxTenantBurst     = 1_000_000
@@ -52,6 +54,10 @@ func (c *checker) logging(level, format string) {
 	c.valid("log_format", oneOf(format, "text", "json"))
 }
 
+func (c *checker) clusterID(id string) {
+	c.require(id == "" || wire.IsClusterID(id), "cluster_id: %q is invalid; use the 32 hexadecimal digits that onced status shows", id)
+}
+
 func (c *checker) traceRatio(ratio float64) {
 	c.require(ratio >= 0 && ratio <= 1, "trace_ratio: %g is out of range; use 0 to 1, such as 0.01 for one request in 100", ratio)
 }
@@ -76,6 +82,7 @@ func (s *Serve) check() error {
 
 	c.between("request_timeout", s.RequestTimeout, MinRequestTimeout, MaxRequestTimeout)
 	c.between("election_timeout", s.ElectionTimeout, MinElectionTimeout, MaxElectionTimeout)
+	c.between("shutdown_delay", s.ShutdownDelay.Duration(true), 0, MaxShutdownDelay)
 	c.between("drain_timeout", s.DrainTimeout, MinDrainTimeout, MaxDrainTimeout)
 	for name, size := range map[string]Bytes{"max_request_bytes": s.MaxRequestBytes, "max_response_bytes": s.MaxResponseBytes} {
 		c.require(size > 0 && size <= MaxBodyBytes, "%s: %s is out of range; use 1 to %s", name, size, MaxBodyBytes)
@@ -107,8 +114,7 @@ func (s *Serve) checkCluster(c *checker) {
 		c.valid("replace", peer.CheckNodeID(s.Replace))
 		c.require(s.Join != "" || len(s.Peers) > 1, "replace: the node cannot find the other members; set peers or join")
 	}
-	c.require(s.ClusterID == "" || len(s.ClusterID) == 32 && strings.Trim(s.ClusterID, "0123456789abcdef") == "",
-		"cluster_id: %q is invalid; use the 32 hexadecimal digits that onced status shows", s.ClusterID)
+	c.clusterID(s.ClusterID)
 	if s.Join != "" {
 		c.require(len(s.Peers) == 0, "join: peers is set too; set only join to add a node to a running cluster, or only peers to create one")
 		c.valid("join", peer.CheckAddr(s.Join))
@@ -166,9 +172,11 @@ func (g *Gateway) check() error {
 	var c checker
 	c.valid("http_addr", checkListenAddr(g.HTTPAddr))
 	c.valid("gateway_addr", checkListenAddr(g.GatewayAddr))
+	c.clusterID(g.ClusterID)
 	// The file overrides ONCED_TOKEN, which operators set to their own token for the other commands.
 	c.require(g.Token == "" || g.TokenFile == "" || g.Token == os.Getenv(EnvName("token")), "token: token_file is set too; set only one of them")
 	c.between("request_timeout", g.RequestTimeout, MinRequestTimeout, MaxRequestTimeout)
+	c.between("shutdown_delay", g.ShutdownDelay.Duration(true), 0, MaxShutdownDelay)
 	c.between("drain_timeout", g.DrainTimeout, MinDrainTimeout, MaxDrainTimeout)
 	c.traceRatio(g.TraceRatio)
 	c.logging(g.LogLevel, g.LogFormat)
