@@ -9,6 +9,7 @@ import (
 	"net/http"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"sync"
 	"time"
@@ -67,7 +68,7 @@ func (c *campaign) run(ctx context.Context, faults []nemesis.Fault) (err error) 
 	c.start = time.Now()
 	c.report.Start = c.start.UTC().Truncate(time.Second)
 	injector := &nemesis.Nemesis{Cluster: c.cluster, Faults: supported, Seed: c.Seed, Log: c.log}
-	for ctx.Err() == nil && time.Since(c.start) < c.Duration && len(c.report.Violations) == 0 {
+	for ctx.Err() == nil && time.Since(c.start) < c.Duration && !slices.ContainsFunc(c.report.Violations, c.endsCampaign) {
 		if err := c.round(ctx, injector); err != nil {
 			return err
 		}
@@ -78,6 +79,16 @@ func (c *campaign) run(ctx context.Context, faults []nemesis.Fault) (err error) 
 		return errViolation
 	}
 	return nil
+}
+
+// endsCampaign reports whether the campaign stops after a violation. A long pause or a false alarm leaves the cluster
+// intact, so later rounds are still meaningful. With a known bug, the campaign stops as soon as it has found the bug.
+func (c *campaign) endsCampaign(v check.Violation) bool {
+	if v.Check != check.Progress && v.Check != check.Findings {
+		return true
+	}
+	b, err := bugNamed(c.Bug)
+	return err == nil && slices.Contains(b.checks, v.Check)
 }
 
 func (c *campaign) log(text string) {
@@ -102,12 +113,21 @@ func (c *campaign) round(ctx context.Context, injector *nemesis.Nemesis) error {
 	defer endWork()
 	var working sync.WaitGroup
 	working.Go(func() { users.Run(work) })
+	working.Go(func() { h.WatchStalls(work) })
 	found := injector.Run(round, h)
 	endWork()
 	working.Wait()
 	c.log(fmt.Sprintf("round %d: checking %s calls", c.report.Rounds, thousands(h.Sent)))
 	found = append(found, c.check(ctx, users)...)
+	verdicts, tooLong := check.Pauses(h)
+	found = append(found, tooLong...)
+	for _, v := range found {
+		if !c.endsCampaign(v) {
+			c.log("violation: " + v.String())
+		}
+	}
 	c.report.add(h, time.Since(c.start), found)
+	c.report.addVerdicts(verdicts)
 	if err := c.report.write(c.Out); err != nil || len(found) == 0 {
 		return err
 	}
@@ -139,6 +159,11 @@ func (c *campaign) check(ctx context.Context, users *clients.Clients) (found []c
 		charges, err := c.cluster.Charges(ctx)
 		if add(check.Charges, err); err == nil {
 			found = append(found, check.All(h, charges.Charges, c.cluster.Starts)...)
+		}
+	}
+	for _, text := range c.cluster.FalseAlarms() {
+		if v := (check.Violation{Check: check.Findings, Text: text}); !slices.Contains(c.report.Violations, v) {
+			found = append(found, v)
 		}
 	}
 	violations, undecided := check.Linear(h.Calls, linearTimeout)
@@ -257,7 +282,8 @@ func readFinal(ctx context.Context, keeper onced.Keeper, key string) (history.Re
 	return r, nil
 }
 
-// writeEvidence writes the history of the round and the violations next to the nodes' logs.
+// writeEvidence writes the history of the round and the violations next to the nodes' logs. If the
+// campaign continues, the names of the files begin with the round.
 func (c *campaign) writeEvidence(h *history.History, found []check.Violation) error {
 	var text strings.Builder
 	for _, v := range found {
@@ -266,6 +292,10 @@ func (c *campaign) writeEvidence(h *history.History, found []check.Violation) er
 			fmt.Fprintln(&text, linear.Format(h.OfKey(v.Key)))
 		}
 	}
-	return errors.Join(h.Write(filepath.Join(c.dir, "history.jsonl")),
-		os.WriteFile(filepath.Join(c.dir, "violations.txt"), []byte(text.String()), 0o600))
+	prefix := ""
+	if !slices.ContainsFunc(found, c.endsCampaign) {
+		prefix = fmt.Sprintf("round-%d-", c.report.Rounds)
+	}
+	return errors.Join(h.Write(filepath.Join(c.dir, prefix+"history.jsonl")),
+		os.WriteFile(filepath.Join(c.dir, prefix+"violations.txt"), []byte(text.String()), 0o600))
 }

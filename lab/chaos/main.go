@@ -6,7 +6,8 @@
 // A campaign consists of rounds. In each round, clients call all nodes and record what they send
 // and receive, while faults are injected and repaired (package nemesis). After the round, the
 // campaign waits until the cluster is healthy and checks the recorded history (package check). It
-// ends at the first violation and keeps the history and the logs.
+// ends at the first violation and keeps the history and the logs. After a pause that is too long or
+// a false alarm of a node, it continues, and fails at the end.
 package main
 
 import (
@@ -32,7 +33,7 @@ type options struct {
 	Duration time.Duration `default:"2m" help:"How long to inject faults (default: ${default}). The checks take additional time."`
 	Round    time.Duration `default:"25s" help:"Time between two checks (default: ${default})."`
 	Seed     uint64        `help:"Selects the faults. The default is a random seed."`
-	Faults   []string      `placeholder:"NAME,..." help:"Inject only these faults. A name can end in *."`
+	Faults   []string      `placeholder:"NAME,..." help:"Inject only these faults. A name can end in *. With none, write at full load on the disk of $TMPDIR, and fail if there is an election."`
 	List     bool          `help:"List all faults."`
 	Isolated bool          `help:"Exit with code 77 if this machine has no network namespaces, instead of skipping some faults."`
 	Compose  bool          `help:"Test containers of the shipped image instead of processes."`
@@ -67,19 +68,25 @@ func main() {
 }
 
 func run(ctx context.Context, o options) error {
-	faults, err := nemesis.Named(o.Faults)
+	var faults []nemesis.Fault
+	var err error
+	if !o.isFullLoad() {
+		faults, err = nemesis.Named(o.Faults)
+	}
 	switch {
 	case err != nil:
 		return err
 	case o.List:
 		for _, f := range faults {
-			fmt.Printf("%-18s %s\n", f.Name, f.Description)
+			fmt.Printf("%-20s %s\n", f.Name, f.Description)
 		}
 		return nil
 	case o.Duration <= 0 || o.Round <= 0:
 		return errors.New("--duration and --round must be positive")
 	case o.Compose && (o.Prove || o.Bug != ""):
 		return errors.New("--compose tests the shipped image, which has no known bugs")
+	case o.isFullLoad() && (o.Prove || o.Out != ""):
+		return errors.New("--faults none prints its result, and works with neither --prove nor --out")
 	case o.Isolated && !cluster.Isolated():
 		return fmt.Errorf("network namespaces are %w: they require root, ip (iproute2), and unshare", errUnsupported)
 	case o.Prove:
@@ -94,7 +101,11 @@ func run(ctx context.Context, o options) error {
 	}
 	c := &campaign{options: o, dir: dir}
 	c.report = report{Seed: o.Seed, Containers: o.Compose, Effects: map[string][]interruption{}}
-	err = c.run(ctx, faults)
+	if o.isFullLoad() {
+		err = c.fullLoad(ctx)
+	} else {
+		err = c.run(ctx, faults)
+	}
 	if c.cluster != nil {
 		if closeErr := c.cluster.Close(); closeErr != nil {
 			fmt.Fprintln(os.Stderr, "chaos: removing the cluster:", closeErr)
@@ -124,7 +135,7 @@ func (o options) repeatCommand() string {
 
 // newCluster builds the nodes and creates a cluster.
 func newCluster(ctx context.Context, o options, dir string) (*cluster.Cluster, error) {
-	settings := cluster.Options{Dir: dir, Seed: o.Seed, Binary: filepath.Join(dir, "onced")}
+	settings := cluster.Options{Dir: dir, Seed: o.Seed, Binary: filepath.Join(dir, "onced"), Plain: o.isFullLoad()}
 	if o.Compose {
 		if out, err := exec.CommandContext(ctx, "docker", "info").CombinedOutput(); err != nil {
 			return nil, fmt.Errorf("containers are %w: %w: %s", errUnsupported, err, out)

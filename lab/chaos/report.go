@@ -6,10 +6,8 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"maps"
 	"os"
 	"path/filepath"
-	"slices"
 	"strings"
 	"time"
 
@@ -33,7 +31,9 @@ type report struct {
 	Settled     int                       `json:"orders_settled_after_faults"`
 	SettleTime  float64                   `json:"settle_seconds"` // the longest time after a round until all orders were settled
 	Undecided   int                       `json:"undecided_keys"` // porcupine reached its time limit
-	Effects     map[string][]interruption `json:"effects"`        // of the faults that were not combined
+	Effects     map[string][]interruption `json:"effects"`        // by fault
+	Stalls      stalls                    `json:"machine_stalls"`
+	Excused     int                       `json:"excused_periods"` // within their limits only because the machine stalled
 	Unsupported []string                  `json:"unsupported_faults,omitempty"`
 	Violations  []check.Violation         `json:"violations"`
 }
@@ -47,12 +47,6 @@ type checked struct {
 	Charges        int `json:"orders"`
 	FailedReserves int `json:"failed_reserves"`
 	Leases         int `json:"leases"`
-}
-
-// interruption is the effect of a fault.
-type interruption struct {
-	Duration float64 `json:"seconds"`       // until the cluster was healthy again
-	Pause    float64 `json:"pause_seconds"` // longest time between two acknowledged writes of any clients
 }
 
 func thousands(n int) string { return progress.Thousands(n) }
@@ -71,36 +65,15 @@ func (r *report) add(h *history.History, elapsed time.Duration, found []check.Vi
 	r.Checked.Charges += len(h.Charges)
 	r.Checked.FailedReserves += len(h.FailedReserves)
 	r.Checked.Leases += len(h.Leases)
-	slices.Sort(h.Writes)
+	r.Stalls.add(h.Stalls)
 	for _, f := range h.Faults {
 		if len(f.Names) > 1 {
 			r.Combined++
-			continue
 		}
-		name := f.Names[0]
-		r.Effects[name] = append(r.Effects[name], interruption{
-			Duration: seconds(f.End - f.Begin), Pause: seconds(longestPause(h.Writes, f.Begin, f.End)),
-		})
 	}
 }
 
 func seconds(ns int64) float64 { return time.Duration(ns).Round(10 * time.Millisecond).Seconds() }
-
-// longestPause returns the longest pause between two writes that overlaps the time from begin to
-// end. A pause counts from begin at the earliest, but can last beyond end.
-func longestPause(writes []int64, begin, end int64) (longest int64) {
-	last := begin
-	for _, at := range writes {
-		if at <= begin {
-			continue
-		}
-		if longest = max(longest, at-last); at >= end {
-			return longest
-		}
-		last = at
-	}
-	return max(longest, end-last)
-}
 
 // markdown returns the report as Markdown, with aligned tables that are readable in a terminal.
 func (r *report) markdown() string {
@@ -143,24 +116,6 @@ func (r *report) markdown() string {
 		fmt.Fprintf(&b, "- and %d more\n", more)
 	}
 	return b.String()
-}
-
-func (r *report) writeEffects(b *strings.Builder) {
-	b.WriteString("\nEffects of the faults that were not combined: the median time until the cluster was healthy again,\n" +
-		"and the longest time without an acknowledged write.\n\n" +
-		"| Fault             | Times | Duration | Pause (median) | Pause (max) |\n" +
-		"|-------------------|------:|---------:|---------------:|------------:|\n")
-	for _, name := range slices.Sorted(maps.Keys(r.Effects)) {
-		var durations, pauses []float64
-		for _, i := range r.Effects[name] {
-			durations, pauses = append(durations, i.Duration), append(pauses, i.Pause)
-		}
-		slices.Sort(durations)
-		slices.Sort(pauses)
-		middle, last := (len(pauses)-1)/2, len(pauses)-1
-		fmt.Fprintf(b, "| %-17s | %5d | %6.2f s | %12.2f s | %9.2f s |\n",
-			name, len(pauses), durations[middle], pauses[middle], pauses[last])
-	}
 }
 
 // write writes the report to a directory, unless dir is empty.

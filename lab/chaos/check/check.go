@@ -28,6 +28,8 @@ const (
 	Ghosts          = "ghosts"          // no reservation remains without a holder
 	Leases          = "leases"          // no lease ends early
 	Nodes           = "nodes"           // no node ends unexpectedly, and all recover
+	Progress        = "progress"        // no pause exceeds its limit
+	Findings        = "findings"        // no node reports a problem that no fault has caused
 )
 
 // Violation is a violation of the specification.

@@ -54,6 +54,7 @@ func (c *Clients) Run(ctx context.Context) {
 	c.http = &http.Client{Transport: transport}
 	c.tokens, c.lastValue = map[string][]uint64{}, map[string]string{}
 	var running sync.WaitGroup
+	running.Go(func() { c.probe(ctx) })
 	id := 0
 	for _, kind := range []struct {
 		count int

@@ -48,6 +48,9 @@ type Options struct {
 	Binary string // the onced command, built with faults
 	Dir    string // receives settings, logs, and data
 	Seed   uint64 // decides which packets a bad link loses
+	// Plain gives the nodes their default settings, and keeps their data on the disk of Dir. Faults of disks and clocks
+	// then do not work.
+	Plain bool
 }
 
 // Cluster is the cluster under test. Only one goroutine may use it, except for Seat.

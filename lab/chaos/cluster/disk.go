@@ -15,9 +15,12 @@ import (
 // diskSize is the size of a node's disk.
 const diskSize = 256 << 20
 
+// hasDisks reports whether each node has its own file system.
+func (c *Cluster) hasDisks() bool { return c.network != nil && !c.options.Plain }
+
 // mountDisk gives the node its own file system, if the cluster runs in namespaces.
 func (n *Node) mountDisk() error {
-	if err := os.MkdirAll(n.disk, 0o700); err != nil || n.cluster.network == nil {
+	if err := os.MkdirAll(n.disk, 0o700); err != nil || !n.cluster.hasDisks() {
 		return err
 	}
 	if err := unix.Mount("tmpfs", n.disk, "tmpfs", 0, fmt.Sprintf("size=%d,mode=700", diskSize)); err != nil {
@@ -27,7 +30,7 @@ func (n *Node) mountDisk() error {
 }
 
 func (n *Node) unmountDisk() {
-	if n.cluster.network != nil {
+	if n.cluster.hasDisks() {
 		_ = unix.Unmount(n.disk, unix.MNT_DETACH) // otherwise, it disappears with the namespace
 	}
 }

@@ -115,7 +115,10 @@ type History struct {
 	Faults         []Fault
 	Final          []Record // after the faults, from every node
 	Writes         []int64  // when clients received the acknowledgment of a write
-	Sent           int      // number of calls of any kind
+	Probes         []Probe  // in the order of their acknowledgments
+	Periods        []Period
+	Stalls         []Stall
+	Sent           int // number of calls of any kind
 
 	mu    sync.Mutex
 	start time.Time
@@ -163,6 +166,7 @@ func (h *History) Write(path string) error {
 		events("rejection", h.Rejections), events("read", h.Reads), events("failed reserve", h.FailedReserves),
 		events("settled", h.Settled), events("lease", h.Leases), events("charge", h.Charges),
 		events("fault", h.Faults), events("final read", h.Final),
+		events("probe", h.Probes), events("period", h.Periods), events("stall", h.Stalls),
 	} {
 		for _, e := range events {
 			if err := out.Encode(e); err != nil {

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/onced/onced/lab/chaos/cluster"
+	"github.com/onced/onced/lab/chaos/history"
 )
 
 // Fault is something that can go wrong in a cluster.
@@ -28,7 +29,7 @@ const (
 	containers   traits = 1 << iota // works with containers of the shipped image
 	needsNetwork                    // needs network namespaces, unless the nodes are containers
 	needsTUN                        // needs network namespaces and TUN devices
-	alone                           // cannot be combined, because its repair needs the other nodes
+	alone                           // cannot be combined, because it or its repair needs the other nodes
 )
 
 func (f Fault) has(t traits) bool { return f.traits&t != 0 }
@@ -78,6 +79,12 @@ var Faults = []Fault{
 	{"disk-error", "writes to a disk fail", 0, breakDisk("input/output error", "read-only file system", "disk quota exceeded")},
 	{"disk-sync", "data reaches a disk, but the sync fails", 0, breakDisk("sync: input/output error")},
 	{"disk-stall", "a disk stalls, sometimes for longer than a node tolerates", 0, breakDisk("stall")},
+	{"disk-stall-leader", "the leader's disk stalls", 0, stallDisk(leader)},
+	{"disk-stall-follower", "a follower's disk stalls", 0, stallDisk(follower)},
+	{"disk-slow-leader", "each sync of the leader takes 0.3 to 2 s longer", 0, slowDisk(leader)},
+	{"disk-slow-follower", "each sync of a follower takes 0.3 to 2 s longer", 0, slowDisk(follower)},
+	{"disk-slow-needed", "a follower is down, and each sync of the leader takes 0.3 to 0.6 s longer", alone, slowNeededDisk},
+	{"disk-slow-all", "each sync of every node takes 0.3 to 2 s longer", alone, slowAllDisks},
 	{"clock-jump", "a node's clock is wrong by an hour", 0, clockJump},
 	{"clock-drift", "a node's clock is too fast or too slow", 0, clockDrift},
 	{"damage-log", "a node's log is damaged while it is down", alone, damage(cluster.Log)},
@@ -148,12 +155,12 @@ func names(nodes []*cluster.Node) string {
 type role func(*injection) []*cluster.Node
 
 func leader(i *injection) []*cluster.Node {
-	leader, _ := i.cluster.Roles(i.ctx)
+	leader, _ := i.roles()
 	return []*cluster.Node{leader}
 }
 
 func followers(i *injection) []*cluster.Node {
-	_, followers := i.cluster.Roles(i.ctx)
+	_, followers := i.roles()
 	return followers
 }
 
@@ -171,7 +178,7 @@ func kill(roles ...role) func(*injection) (effect, error) {
 		for _, r := range roles {
 			nodes = append(nodes, r(i)...)
 		}
-		e := effect{text: names(nodes), duration: i.between(100*time.Millisecond, 3*time.Second)}
+		e := effect{text: names(nodes), nodes: nodes, duration: i.between(100*time.Millisecond, 3*time.Second)}
 		return e, forEach(nodes, func(n *cluster.Node) error { n.Kill(); return nil })
 	}
 }
@@ -185,7 +192,7 @@ func stop(r role) func(*injection) (effect, error) {
 	return func(i *injection) (effect, error) {
 		nodes := r(i)
 		duration := i.between(100*time.Millisecond, 2*time.Second)
-		return effect{text: names(nodes), duration: duration}, forEach(nodes, func(n *cluster.Node) error {
+		return effect{text: names(nodes), nodes: nodes, duration: duration}, forEach(nodes, func(n *cluster.Node) error {
 			if !n.Running() {
 				return nil // another fault has stopped it
 			}
@@ -202,7 +209,7 @@ func stop(r role) func(*injection) (effect, error) {
 func pause(r role) func(*injection) (effect, error) {
 	return func(i *injection) (effect, error) {
 		nodes := r(i)
-		e := effect{text: names(nodes), duration: i.between(300*time.Millisecond, 4*time.Second)}
+		e := effect{text: names(nodes), nodes: nodes, duration: i.between(300*time.Millisecond, 4*time.Second)}
 		e.repair = func(context.Context) error {
 			return forEach(nodes, func(n *cluster.Node) error { n.Resume(); return nil })
 		}
@@ -219,7 +226,7 @@ func restartAll(i *injection) (effect, error) {
 			return effect{}, err
 		}
 	}
-	return effect{text: "all nodes"}, nil
+	return effect{text: "all nodes", situation: history.LeaderFails}, nil
 }
 
 // elections pauses one leader after another, so that other nodes take over, and then restarts all
@@ -233,7 +240,7 @@ func elections(i *injection) (effect, error) {
 		leader.Resume()
 	}
 	time.Sleep(time.Second) // for leases that begin under the last leader
-	e := effect{text: fmt.Sprintf("%d leaders, then all nodes", leaders), duration: 5 * time.Second}
+	e := effect{text: fmt.Sprintf("%d leaders, then all nodes", leaders), nodes: all(i), duration: 5 * time.Second}
 	_ = forEach(i.cluster.Nodes(), func(n *cluster.Node) error { n.Kill(); return nil })
 	if err := i.cluster.Start(); err != nil {
 		return e, err
@@ -249,7 +256,7 @@ func lag(i *injection) (effect, error) {
 
 func replace(i *injection) (effect, error) {
 	n, text := i.anyNode()
-	return effect{text: text}, i.cluster.Replace(context.WithoutCancel(i.ctx), n)
+	return effect{text: text, nodes: []*cluster.Node{n}}, i.cluster.Replace(context.WithoutCancel(i.ctx), n)
 }
 
 // link is the path from one node to another.
@@ -269,7 +276,7 @@ func (i *injection) cut(text string, links ...link) (effect, error) {
 	if !silent {
 		text += " (senders get an error)"
 	}
-	e := effect{text: text, duration: i.between(500*time.Millisecond, 5*time.Second), repair: i.repairNetwork}
+	e := effect{text: text, links: links, duration: i.between(500*time.Millisecond, 5*time.Second), repair: i.repairNetwork}
 	for _, l := range links {
 		if err := i.cluster.Cut(l.from, l.to, silent); err != nil {
 			return e, err
@@ -286,14 +293,16 @@ func isolate(r role) func(*injection) (effect, error) {
 	return func(i *injection) (effect, error) {
 		nodes := r(i)
 		if i.cluster.HasContainers() {
-			e := effect{text: names(nodes), duration: i.between(500*time.Millisecond, 5*time.Second), repair: i.repairNetwork}
+			e := effect{text: names(nodes), nodes: nodes, duration: i.between(500*time.Millisecond, 5*time.Second), repair: i.repairNetwork}
 			return e, forEach(nodes, i.cluster.Disconnect)
 		}
 		var links []link
 		for _, n := range nodes {
 			links = append(links, bothWays(n, i.cluster.Except(n)...)...)
 		}
-		return i.cut(names(nodes), links...)
+		e, err := i.cut(names(nodes), links...)
+		e.nodes = nodes
+		return e, err
 	}
 }
 
@@ -332,6 +341,7 @@ func degrade(choose func(*injection) cluster.Link) func(*injection) (effect, err
 				if affected != nil && from != affected && to != affected {
 					continue
 				}
+				e.links = append(e.links, link{from, to})
 				if err := i.cluster.SetLink(from, to, l); err != nil {
 					return e, err
 				}
@@ -344,7 +354,7 @@ func degrade(choose func(*injection) cluster.Link) func(*injection) (effect, err
 func fillDisk(i *injection) (effect, error) {
 	n, text := i.anyNode()
 	n.MayEnd = true
-	e := effect{text: text, duration: i.between(time.Second, 5*time.Second)}
+	e := effect{text: text, nodes: []*cluster.Node{n}, duration: i.between(time.Second, 5*time.Second)}
 	e.repair = func(context.Context) error { return n.FreeDisk() }
 	return e, n.FillDisk()
 }
@@ -353,7 +363,7 @@ func fillDisk(i *injection) (effect, error) {
 func readOnlyDisk(i *injection) (effect, error) {
 	n, text := i.anyNode()
 	n.Kill()
-	e := effect{text: text, duration: i.between(time.Second, 3*time.Second), repair: func(ctx context.Context) error {
+	e := effect{text: text, nodes: []*cluster.Node{n}, duration: i.between(time.Second, 3*time.Second), repair: func(ctx context.Context) error {
 		err := n.WaitReady(ctx, 10*time.Second)
 		killed := n.Killed // by another fault, before it could refuse
 		n.Kill()
@@ -383,13 +393,18 @@ func breakDisk(failures ...string) func(*injection) (effect, error) {
 			duration = 11 * time.Second
 		}
 		n.MayEnd = true
-		return effect{text: text + ": " + failure, duration: duration, repair: func(context.Context) error {
+		e := effect{text: text + ": " + failure, nodes: []*cluster.Node{n}, duration: duration}
+		if stalls {
+			e.situation = i.diskSituation(n)
+		}
+		e.repair = func(context.Context) error {
 			err := n.RepairDisk()
 			if !stalls {
 				n.Kill() // a node that has not tried to write is still running
 			}
 			return err
-		}}, n.BreakDisk(failure)
+		}
+		return e, n.BreakDisk(failure)
 	}
 }
 
@@ -405,7 +420,7 @@ func clockDrift(i *injection) (effect, error) {
 
 func (i *injection) setClock(by string, offset time.Duration, drift float64) (effect, error) {
 	n, text := i.anyNode()
-	e := effect{text: text + " by " + by, duration: i.between(2*time.Second, 5*time.Second)}
+	e := effect{text: text + " by " + by, nodes: []*cluster.Node{n}, duration: i.between(2*time.Second, 5*time.Second)}
 	e.repair = func(context.Context) error { return n.SetClock(0, 0) }
 	return e, n.SetClock(offset, drift)
 }
@@ -416,7 +431,7 @@ func damage(part cluster.Part) func(*injection) (effect, error) {
 		n, text := i.anyNode()
 		n.Kill()
 		change, err := n.Damage(part, i.random)
-		e := effect{text: text + ": " + change, duration: i.between(time.Second, 4*time.Second)}
+		e := effect{text: text + ": " + change, nodes: []*cluster.Node{n}, duration: i.between(time.Second, 4*time.Second)}
 		if err == nil && part == cluster.Log {
 			err = i.waitWithout(n)
 		}

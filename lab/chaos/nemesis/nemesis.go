@@ -4,10 +4,12 @@
 //
 // The seed alone determines the order of the faults, the roles they affect, and how long they last.
 // At most one node at a time has a wrong clock or a broken disk, because onced tolerates only one.
+// All disks can be slow.
 package nemesis
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"math/rand/v2"
 	"slices"
@@ -31,6 +33,11 @@ type effect struct {
 	text     string                      // describes the fault and the affected nodes
 	duration time.Duration               // until repair is called
 	repair   func(context.Context) error // may be nil; nodes that have ended are always restarted
+
+	nodes     []*cluster.Node   // that are not healthy
+	links     []link            // that do not work well
+	situation history.Situation // may be empty; see situationOf
+	syncDelay time.Duration     // of a slow disk
 }
 
 // injection is passed to the function that injects a fault.
@@ -38,6 +45,7 @@ type injection struct {
 	ctx     context.Context // ends with the round
 	cluster *cluster.Cluster
 	random  *rand.Rand
+	leader  *cluster.Node // when the fault chose its nodes
 }
 
 // Nemesis injects faults into a cluster.
@@ -52,18 +60,26 @@ type Nemesis struct {
 }
 
 // Run injects faults until ctx ends, and repairs each one before it injects the next one or
-// returns. It stops if the cluster does not recover.
-func (n *Nemesis) Run(ctx context.Context, h *history.History) []check.Violation {
-	load.Sleep(ctx, 500*time.Millisecond)
+// returns. It stops if the cluster does not recover. The clients must be running, because it waits
+// for their writes.
+func (n *Nemesis) Run(ctx context.Context, h *history.History) (found []check.Violation) {
+	rest := func(d time.Duration) {
+		p := history.Period{Situations: []history.Situation{history.NoFault}, Begin: h.Now()}
+		load.Sleep(ctx, d)
+		found = append(found, n.endPeriod(ctx, h, p)...)
+	}
+	rest(500 * time.Millisecond)
 	for ctx.Err() == nil {
 		n.injections++
 		random := rand.New(rand.NewPCG(n.Seed, uint64(n.injections)))
-		if found := n.inject(ctx, h, n.pick(random), random); len(found) > 0 {
+		p, failures := n.inject(ctx, h, n.pick(random), random)
+		if found = append(found, failures...); slices.ContainsFunc(failures, func(v check.Violation) bool { return v.Check == check.Nodes }) {
 			return found
 		}
-		load.Sleep(ctx, 300*time.Millisecond+time.Duration(random.Int64N(int64(time.Second))))
+		found = append(found, n.endPeriod(ctx, h, p)...)
+		rest(300*time.Millisecond + time.Duration(random.Int64N(int64(time.Second))))
 	}
-	return nil
+	return found
 }
 
 // pick returns the next fault, sometimes together with a second one of another kind.
@@ -87,12 +103,17 @@ func (n *Nemesis) pick(random *rand.Rand) []Fault {
 }
 
 // inject injects faults at the same time, repairs them, and waits until the cluster is healthy.
-func (n *Nemesis) inject(ctx context.Context, h *history.History, faults []Fault, random *rand.Rand) (found []check.Violation) {
+// It returns their period, which has not ended yet.
+func (n *Nemesis) inject(ctx context.Context, h *history.History, faults []Fault, random *rand.Rand) (p history.Period, found []check.Violation) {
+	repair := context.WithoutCancel(ctx)
+	firstTerm, firstErr := n.Cluster.Term(repair)
 	record := history.Fault{Begin: h.Now()}
 	var effects []effect
 	var errs []error
 	for _, f := range faults {
-		e, err := f.inject(&injection{ctx, n.Cluster, random})
+		i := &injection{ctx: ctx, cluster: n.Cluster, random: random}
+		e, err := f.inject(i)
+		e.situation = i.situationOf(e)
 		if err != nil {
 			errs = append(errs, fmt.Errorf("%s: %w", f.Name, err))
 		}
@@ -105,7 +126,14 @@ func (n *Nemesis) inject(ctx context.Context, h *history.History, faults []Fault
 	for _, e := range effects {
 		load.Sleep(ctx, e.duration)
 	}
-	repair := context.WithoutCancel(ctx)
+	running, elections := n.Cluster.Running(), 0
+	if effects[0].situation == history.AllSlow {
+		if lastTerm, err := n.Cluster.Term(repair); err != nil || firstErr != nil {
+			found = append(found, check.Violation{Check: check.Progress, Text: fmt.Sprintf("counting elections: %v", errors.Join(firstErr, err))})
+		} else {
+			elections = lastTerm - firstTerm
+		}
+	}
 	for _, e := range slices.Backward(effects) {
 		if e.repair != nil {
 			if err := e.repair(repair); err != nil {
@@ -113,6 +141,8 @@ func (n *Nemesis) inject(ctx context.Context, h *history.History, faults []Fault
 			}
 		}
 	}
+	p = newPeriod(record, effects, running, h.Now())
+	p.Elections = elections
 	if err := n.recover(repair); err != nil {
 		errs = append(errs, err)
 	}
@@ -121,7 +151,7 @@ func (n *Nemesis) inject(ctx context.Context, h *history.History, faults []Fault
 	for _, err := range errs {
 		found = append(found, check.Violation{Check: check.Nodes, Text: fmt.Sprintf("after %s: %v", record.Text, err)})
 	}
-	return found
+	return p, found
 }
 
 // recover restarts the nodes that have ended, replaces those that refuse to start with damaged
@@ -149,9 +179,15 @@ func (i *injection) between(shortest, longest time.Duration) time.Duration {
 	return shortest + time.Duration(i.random.Int64N(int64(longest-shortest)))
 }
 
+// roles returns the leader and the followers, and remembers the leader.
+func (i *injection) roles() (leader *cluster.Node, followers []*cluster.Node) {
+	i.leader, followers = i.cluster.Roles(context.WithoutCancel(i.ctx))
+	return i.leader, followers
+}
+
 // anyNode returns a random node and describes it.
 func (i *injection) anyNode() (n *cluster.Node, text string) {
-	leader, followers := i.cluster.Roles(i.ctx)
+	leader, followers := i.roles()
 	if k := i.random.IntN(len(followers) + 1); k < len(followers) {
 		return followers[k], "follower " + followers[k].Name
 	}
