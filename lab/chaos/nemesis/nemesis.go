@@ -28,6 +28,10 @@ const combined = 0.35
 // recoveryTimeout is how long a repaired cluster may take until every node is ready.
 const recoveryTimeout = 60 * time.Second
 
+// minDuration is how long a fault must have lasted before the end of the round cuts it short. An earlier repair would
+// hide a pause that is too long.
+const minDuration = 3 * time.Second
+
 // effect is an injected fault.
 type effect struct {
 	text     string                      // describes the fault and the affected nodes
@@ -123,9 +127,12 @@ func (n *Nemesis) inject(ctx context.Context, h *history.History, faults []Fault
 	}
 	record.Text = strings.TrimPrefix(record.Text, "; ")
 	n.Log(record.Text)
+	var duration time.Duration
 	for _, e := range effects {
-		load.Sleep(ctx, e.duration)
+		duration += e.duration
 	}
+	time.Sleep(min(duration, minDuration))
+	load.Sleep(ctx, duration-minDuration)
 	running, elections := n.Cluster.Running(), 0
 	if effects[0].situation == history.AllSlow {
 		if lastTerm, err := n.Cluster.Term(repair); err != nil || firstErr != nil {
