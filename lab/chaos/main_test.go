@@ -102,7 +102,7 @@ func TestEndsCampaign(t *testing.T) {
 		want       bool
 	}{
 		{"", check.Records, true}, {"", check.Progress, false}, {"", check.Findings, false},
-		{"ghost", check.Progress, false},
+		{"ghost", check.Progress, false}, {"keep-slow-leader", check.Progress, true},
 	} {
 		c := &campaign{options: options{Bug: tc.bug}}
 		if c.endsCampaign(check.Violation{Check: tc.check}) != tc.want {
