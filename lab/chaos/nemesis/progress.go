@@ -75,7 +75,7 @@ func (i *injection) situationOf(e effect) history.Situation {
 func (n *Nemesis) endPeriod(ctx context.Context, h *history.History, p history.Period) (found []check.Violation) {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), workTimeout)
 	defer cancel()
-	if err := n.waitWorking(ctx, h); err != nil {
+	if err := n.waitWorking(ctx, h, len(p.Faults) > 0); err != nil {
 		found = append(found, check.Violation{Check: check.Progress, Text: fmt.Sprintf(
 			"%s after all nodes were ready, at %s: %v", workTimeout, time.Now().Format("15:04:05.000"), err)})
 	}
@@ -84,8 +84,9 @@ func (n *Nemesis) endPeriod(ctx context.Context, h *history.History, p history.P
 	return found
 }
 
-// waitWorking waits until each running node has acknowledged a new write, has caught up, and reaches the others.
-func (n *Nemesis) waitWorking(ctx context.Context, h *history.History) error {
+// waitWorking waits until each running node has acknowledged a new write. After a fault, each must also have caught up,
+// and reach the others.
+func (n *Nemesis) waitWorking(ctx context.Context, h *history.History, afterFault bool) error {
 	start := h.Now()
 	err := nodes.Poll(ctx, func() error {
 		for seat, node := range n.Cluster.Nodes() {
@@ -95,7 +96,7 @@ func (n *Nemesis) waitWorking(ctx context.Context, h *history.History) error {
 		}
 		return nil
 	})
-	if err != nil {
+	if err != nil || !afterFault {
 		return err
 	}
 	return n.Cluster.WaitCaughtUp(ctx)
