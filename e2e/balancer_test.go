@@ -105,11 +105,19 @@ func (b *balancer) start(config string, command ...string) {
 	})
 }
 
-// startHAProxy runs a configuration with the addresses of the subnet, and with a socket for statistics.
+// startHAProxy runs a configuration with the addresses of the subnet, the cluster of its first machine, and a socket for
+// statistics.
 func (s subnet) startHAProxy(t *testing.T, config string) *balancer {
 	t.Helper()
 	b := newBalancer(t, "127.0.0.1"+s.gatewayPort)
 	b.api = "127.0.0.1" + s.apiPort
+	b.Env = []string{"ONCED_CLUSTER_ID=any"} // A standalone gateway neither names its cluster nor reads the header.
+	if r, err := http.Get("http://127.0.0.11" + s.apiPort + "/healthz"); err == nil {
+		r.Body.Close()
+		if id := r.Header.Get("Onced-Cluster"); id != "" {
+			b.Env = []string{"ONCED_CLUSTER_ID=" + id}
+		}
+	}
 	config = strings.NewReplacer("bind :8080", "bind "+b.gateway, "bind :8480", "bind "+b.api, "10.0.0.", "127.0.0.1",
 		":8080", s.gatewayPort, ":8480", s.apiPort, "port 8480", "port "+s.apiPort[1:], "port 8482", "port "+s.apiPort[1:]).Replace(config)
 	b.start("global\n\tmaxconn 200\n\tstats socket "+b.dir+"/stats\n"+config, "haproxy", "-db", "-f", b.dir+"/lb.conf")
@@ -284,6 +292,35 @@ func TestHAProxyWhileNodesStop(t *testing.T) {
 	}
 	if record, err := c.client([]string{"http://" + b.api}, 1).Get(t.Context(), onced.GetRequest{ID: id("/before"), Stale: true}); err != nil || record.State != onced.StateCompleted {
 		t.Errorf("a stale read through the API: %s, error %v", record.State, err)
+	}
+}
+
+// TestHAProxyAvoidsGatewayOfRebuiltNode rebuilds a node without peers, so that its own gateway uses another cluster.
+func TestHAProxyAvoidsGatewayOfRebuiltNode(t *testing.T) {
+	t.Parallel()
+	testenv.Programs(t, "haproxy")
+	u, s := newUpstream(t), newSubnet(t)
+	c := startCluster(t, func(n *nodes.Node) {
+		s.place(n)
+		n.Settings["gateway"] = gatewaySettings(n.Gateway, u.URL, nodes.Settings{"match": "POST /{path}"})
+	})
+	b := s.startHAProxy(t, recipe(t, "deploy/haproxy.cfg"))
+	c.must(chargeOnce(u, b.gateway, "/before"))
+
+	rebuilt := c.Except(c.leader())[0]
+	others := c.Except(rebuilt)
+	rebuilt.Kill()
+	b.awaitServers("api-live", others[0].Name, others[1].Name)
+	c.must(os.RemoveAll(rebuilt.Data))
+	rebuilt.Settings["peers"] = ""
+	c.start(rebuilt)
+	b.awaitServers("api-ready", "n1", "n2", "n3")
+	b.awaitServers("gateway-ready", others[0].Name, others[1].Name)
+	b.awaitServers("gateway-live", others[0].Name, others[1].Name)
+	for range 6 {
+		if r := charge(b.gateway, "/before"); r.status != http.StatusCreated || u.count("/before") != 1 {
+			t.Fatalf("a retry got %s after %d charges", r, u.count("/before"))
+		}
 	}
 }
 

@@ -569,6 +569,7 @@ paths:
         '200':
           description: The process is running.
           content: {application/json: {schema: {type: object, required: [status], properties: {status: {const: ok}}}}}
+        '503': {$ref: '#/components/responses/Unavailable'}
   /readyz:
     get:
       operationId: readyz

@@ -55,14 +55,16 @@ check_e2e() {
 	want nginx nginx-light
 	want prometheus prometheus
 	want redis-server redis-server
+	want strace strace
 	want_postgres
-	go_test_race -count=1 -p 1 -timeout 15m ./e2e ./cmd/onced
+	go_test_race -count=1 -p 1 -timeout 20m ./e2e ./cmd/onced
 }
 
 # want_frameworks names what the tests in e2e/frameworks miss.
 want_frameworks() {
 	want_npm_packages
 	want_pip_packages
+	want haproxy haproxy
 	want nginx nginx-light
 }
 
