@@ -22,7 +22,7 @@ const pathDisk = "/cluster/disk"
 
 type diskQuestion struct {
 	MaxAge time.Duration `json:"max_age"` // the node begins a measurement if its last one is older; 0 = never
-	Reach  bool          `json:"reach"`   // the node tries to reach the other voters
+	Reach  bool          `json:"reach"`   // the node passes the question on to the other voters
 }
 
 const (
@@ -119,7 +119,7 @@ func (w *diskWatch) check(r *raft.Raft) {
 	leaderless := time.Since(w.leaderSeen) > 3*n.cfg.ElectionTimeout
 	s := slowdisk.Survey{Own: w.meter.Read(), Limit: slowWrite, Commit: r.CommitIndex(), Voters: n.voterCount()}
 	if s.Own.Slow || leaderless {
-		s.Reports = w.ask(n.otherVoters(), diskQuestion{MaxAge: s.Own.MaxAge() / 2, Reach: r.State() == raft.Leader})
+		s.Reports = w.ask(n.ctx, n.otherVoters(), diskQuestion{MaxAge: s.Own.MaxAge() / 2, Reach: r.State() == raft.Leader})
 		s.Own = w.read(slowWrite) // The write that looked slow may have ended since.
 	}
 	w.followLeader(r, s)
@@ -134,15 +134,15 @@ func (w *diskWatch) check(r *raft.Raft) {
 }
 
 // ask returns the reports of the members that respond in time.
-func (w *diskWatch) ask(members []raft.Server, q diskQuestion) (reports []slowdisk.Report) {
-	ctx, cancel := context.WithTimeout(w.node.ctx, w.timeout)
+func (w *diskWatch) ask(ctx context.Context, members []raft.Server, q diskQuestion) (reports []slowdisk.Report) {
+	ctx, cancel := context.WithTimeout(ctx, w.timeout)
 	defer cancel()
 	request, _ := json.Marshal(q) // It cannot fail.
 	replies := w.node.callAll(ctx, members, pathDisk, request)
 	for range members {
 		reply := <-replies
-		report := slowdisk.Report{ID: string(reply.from.ID)}
-		if reply.err == nil && json.Unmarshal(reply.body, &report) == nil {
+		var report slowdisk.Report
+		if reply.err == nil && json.Unmarshal(reply.body, &report) == nil && report.ID == string(reply.from.ID) {
 			reports = append(reports, report)
 		}
 	}
@@ -160,17 +160,11 @@ func (w *diskWatch) answer(ctx context.Context, request []byte) ([]byte, error) 
 	if err := json.Unmarshal(request, &q); err != nil {
 		return nil, err
 	}
-	var report slowdisk.Report
+	report := slowdisk.Report{ID: string(n.serverID)}
 	if q.Reach {
 		ctx, cancel := context.WithTimeout(ctx, w.timeout/2)
 		defer cancel()
-		voters := n.otherVoters()
-		replies := n.callAll(ctx, voters, pathTerm, nil)
-		for range voters {
-			if reply := <-replies; reply.err == nil {
-				report.Reaches = append(report.Reaches, string(reply.from.ID))
-			}
-		}
+		report.Reaches = w.ask(ctx, n.otherVoters(), diskQuestion{MaxAge: q.MaxAge})
 	}
 	report.Disk, report.Ready = w.read(q.MaxAge), n.Ready() == nil
 	report.Term, report.LastIndex = r.CurrentTerm(), r.LastIndex()
@@ -183,7 +177,7 @@ func (w *diskWatch) isBusy(member raft.Server, term uint64) bool {
 	if r := w.node.raft.Load(); r == nil || r.CurrentTerm() > term {
 		return false
 	}
-	reports := w.ask([]raft.Server{member}, diskQuestion{})
+	reports := w.ask(w.node.ctx, []raft.Server{member}, diskQuestion{})
 	return len(reports) == 1 && reports[0].Term <= term && (reports[0].Disk.Writing || reports[0].Disk.Slow)
 }
 

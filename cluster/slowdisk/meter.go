@@ -6,8 +6,7 @@ import (
 	"time"
 )
 
-// streak is the number of consecutive writes that make a disk slow, or fast again. A single write that takes as long
-// as that many slow ones also makes it slow.
+// A disk is slow once consecutive slow writes have taken streak times the limit, and fast again after streak fast ones.
 const streak = 3
 
 // Meter times the durable writes to a disk. It is safe for concurrent use.
@@ -47,14 +46,21 @@ func (m *Meter) Time(write func() error) error {
 
 // judge updates slowSince. It returns the duration of the last write, or of one in progress if that is longer.
 func (m *Meter) judge() time.Duration {
-	current := m.last[0]
+	var running, slowTime time.Duration
 	if len(m.pending) > 0 {
-		current = max(current, time.Since(m.pending[0]))
+		running = time.Since(m.pending[0])
 	}
+	if running > m.limit {
+		slowTime = running
+	}
+	for i := 0; i < streak && m.last[i] > m.limit; i++ {
+		slowTime += m.last[i]
+	}
+	current := max(m.last[0], running)
 	switch {
 	case max(current, slices.Max(m.last[:])) <= m.limit:
 		m.slowSince = time.Time{}
-	case m.slowSince.IsZero() && (current > streak*m.limit || slices.Min(m.last[:]) > m.limit):
+	case m.slowSince.IsZero() && slowTime > streak*m.limit:
 		m.slowSince = time.Now()
 	}
 	return current

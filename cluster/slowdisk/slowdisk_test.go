@@ -3,6 +3,7 @@ package slowdisk_test
 import (
 	"errors"
 	"math/rand/v2"
+	"slices"
 	"strconv"
 	"testing"
 	"testing/synctest"
@@ -23,7 +24,8 @@ func TestMeter(t *testing.T) {
 	}{
 		"no writes":                  {nil, false},
 		"at the limit":               {[]time.Duration{limit, limit, limit}, false},
-		"two slow writes":            {[]time.Duration{ms, 500 * ms, 500 * ms}, false},
+		"two slow writes":            {[]time.Duration{ms, 300 * ms, 300 * ms}, false},
+		"two slower writes":          {[]time.Duration{ms, 300 * ms, 301 * ms}, true},
 		"every second write is slow": {[]time.Duration{500 * ms, ms, 500 * ms, ms, 500 * ms}, false},
 		"three slow writes":          {[]time.Duration{201 * ms, 201 * ms, 201 * ms}, true},
 		"one very slow write":        {[]time.Duration{601 * ms}, true},
@@ -72,9 +74,35 @@ func survey() slowdisk.Survey {
 		Own:   slowdisk.Reading{Slow: true, SlowFor: 100 * ms, Current: 2 * time.Second, Worst: 2 * time.Second},
 		Limit: limit, Commit: 1000, Voters: 3,
 		Reports: []slowdisk.Report{
-			{ID: "a", Disk: fast, Ready: true, LastIndex: 1000, Reaches: []string{"b"}},
-			{ID: "b", Disk: fast, Ready: true, LastIndex: 1000, Reaches: []string{"a"}},
+			{ID: "a", Disk: fast, Ready: true, LastIndex: 1000},
+			{ID: "b", Disk: fast, Ready: true, LastIndex: 1000},
 		},
+	}
+}
+
+// connect lets all voters in the survey reach each other.
+func connect(s *slowdisk.Survey) {
+	all := slices.Clone(s.Reports)
+	for i := range s.Reports {
+		s.Reports[i].Reaches = append(slices.Delete(slices.Clone(all), i, i+1), slowdisk.Report{ID: "leader", Disk: s.Own})
+	}
+}
+
+func TestSuccessorInPartition(t *testing.T) {
+	for name, c := range map[string]struct {
+		cut       func(*slowdisk.Survey)
+		successor string
+	}{
+		"the followers cannot meet":   {func(s *slowdisk.Survey) { s.Reports[0].Reaches, s.Reports[1].Reaches = nil, nil }, ""},
+		"only one reaches the other":  {func(s *slowdisk.Survey) { s.Reports[0].Reaches = nil }, "b"},
+		"the leader reaches only one": {func(s *slowdisk.Survey) { s.Reports = s.Reports[1:] }, "b"},
+	} {
+		s := survey()
+		connect(&s)
+		c.cut(&s)
+		if id, _ := s.Successor(); id != c.successor {
+			t.Errorf("%s: the successor is %q", name, id)
+		}
 	}
 }
 
@@ -86,22 +114,21 @@ func TestSurvey(t *testing.T) {
 		dispensable bool
 		patience    time.Duration
 	}{
-		"two fast followers":    {func(*slowdisk.Survey) {}, "a", true, 0},
-		"the longer log leads":  {func(s *slowdisk.Survey) { s.Reports[1].LastIndex++ }, "b", true, 0},
-		"the disk is fast":      {func(s *slowdisk.Survey) { s.Own.Slow = false }, "", false, 0},
-		"the stall has ended":   {func(s *slowdisk.Survey) { s.Own.Current = 10 * ms }, "", true, 0},
-		"one is down":           {func(s *slowdisk.Survey) { s.Reports = s.Reports[:1] }, "", false, 12 * time.Second},
-		"both are down":         {func(s *slowdisk.Survey) { s.Reports = nil }, "", false, 0},
-		"two of five are down":  {func(s *slowdisk.Survey) { s.Voters = 5 }, "", false, 12 * time.Second},
-		"one is slow too":       {func(s *slowdisk.Survey) { s.Reports[0].Disk = slow(time.Second) }, "", false, 6 * time.Second},
-		"one is not ready":      {func(s *slowdisk.Survey) { s.Reports[0].Ready = false }, "", false, 0},
-		"one is far behind":     {func(s *slowdisk.Survey) { s.Reports[0].LastIndex = 899 }, "", false, 0},
-		"an old measurement":    {func(s *slowdisk.Survey) { s.Reports[0].Disk.Age = 101 * ms }, "", true, 0},
-		"they cannot meet":      {func(s *slowdisk.Survey) { s.Reports[0].Reaches, s.Reports[1].Reaches = nil, nil }, "", true, 0},
-		"one reaches the other": {func(s *slowdisk.Survey) { s.Reports[0].Reaches = nil }, "b", true, 0},
+		"two fast followers":   {func(*slowdisk.Survey) {}, "a", true, 0},
+		"the longer log leads": {func(s *slowdisk.Survey) { s.Reports[1].LastIndex++ }, "b", true, 0},
+		"the disk is fast":     {func(s *slowdisk.Survey) { s.Own.Slow = false }, "", false, 0},
+		"the stall has ended":  {func(s *slowdisk.Survey) { s.Own.Current = 10 * ms }, "", true, 0},
+		"one is down":          {func(s *slowdisk.Survey) { s.Reports = s.Reports[:1] }, "", false, 12 * time.Second},
+		"both are down":        {func(s *slowdisk.Survey) { s.Reports = nil }, "", false, 0},
+		"two of five are down": {func(s *slowdisk.Survey) { s.Voters = 5 }, "", false, 12 * time.Second},
+		"one is slow too":      {func(s *slowdisk.Survey) { s.Reports[0].Disk = slow(time.Second) }, "", false, 6 * time.Second},
+		"one is not ready":     {func(s *slowdisk.Survey) { s.Reports[0].Ready = false }, "b", false, 0},
+		"one is far behind":    {func(s *slowdisk.Survey) { s.Reports[0].LastIndex = 899 }, "b", false, 0},
+		"an old measurement":   {func(s *slowdisk.Survey) { s.Reports[0].Disk.Age = 101 * ms }, "", true, 0},
 	} {
 		s := survey()
 		c.change(&s)
+		connect(&s)
 		if id, ok := s.Successor(); id != c.successor || ok != (id != "") || s.Dispensable() != c.dispensable || s.Patience() != c.patience {
 			t.Errorf("%s: successor %q, dispensable %t, patience %s", name, id, s.Dispensable(), s.Patience())
 		}
@@ -125,15 +152,10 @@ func TestLeadershipDoesNotCircle(t *testing.T) {
 			s := slowdisk.Survey{Own: disks[leader], Limit: limit, Voters: len(disks)}
 			for i, disk := range disks {
 				if i != leader {
-					r := slowdisk.Report{ID: strconv.Itoa(i), Disk: disk, Ready: true}
-					for j := range disks {
-						if j != i {
-							r.Reaches = append(r.Reaches, strconv.Itoa(j))
-						}
-					}
-					s.Reports = append(s.Reports, r)
+					s.Reports = append(s.Reports, slowdisk.Report{ID: strconv.Itoa(i), Disk: disk, Ready: true})
 				}
 			}
+			connect(&s)
 			id, ok := s.Successor()
 			if !ok {
 				break

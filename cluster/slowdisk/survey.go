@@ -8,7 +8,7 @@ import (
 const (
 	// muchFaster is the factor by which a disk must be faster to replace a slow one.
 	muchFaster = 5
-	// maxLag is the number of committed entries that a voter can lack and still take over without delay.
+	// maxLag is the number of committed entries that a voter can lack and still count as up to date.
 	maxLag = 100
 	// syncsPerElection counts the candidate's term, and a voter's term and vote, with two syncs each.
 	syncsPerElection = 6
@@ -16,13 +16,13 @@ const (
 
 // Report is what a voter says about itself.
 type Report struct {
-	ID        string   `json:"-"`
+	ID        string   `json:"id"`
 	Disk      Reading  `json:"disk"`
 	Ready     bool     `json:"ready"`
 	Term      uint64   `json:"term"`
 	Leads     bool     `json:"leads"` // it serves as the leader in Term
 	LastIndex uint64   `json:"last_index"`
-	Reaches   []string `json:"reaches,omitempty"` // the voters that have just responded to it, if it was asked for them
+	Reaches   []Report `json:"reaches,omitempty"` // of the voters that have just responded to it, if it was asked for them
 }
 
 // Survey contains what a node knows about the disks of the voters.
@@ -38,14 +38,13 @@ func (s Survey) isMajority(count int) bool { return 2*count > s.Voters }
 
 // Dispensable reports whether this node is slow, while the others form a majority without it and are much faster.
 func (s Survey) Dispensable() bool {
-	return s.Own.Slow && s.isMajority(len(s.faster(s.Own.Worst)))
-}
-
-// faster returns the voters that are up to date, and whose writes take much less time than d.
-func (s Survey) faster(d time.Duration) []Report {
-	return slices.DeleteFunc(slices.Clone(s.Reports), func(r Report) bool {
-		return !r.Ready || r.LastIndex+maxLag < s.Commit || r.Disk.Worst > d/muchFaster
-	})
+	faster := 0
+	for _, r := range s.Reports {
+		if r.Ready && r.LastIndex+maxLag >= s.Commit && r.Disk.Worst <= s.Own.Worst/muchFaster {
+			faster++
+		}
+	}
+	return s.Own.Slow && s.isMajority(faster)
 }
 
 // MaxAge returns how old a measurement of another voter can be to justify a handover. It must have begun after this
@@ -58,20 +57,20 @@ func (r Reading) MaxAge() time.Duration {
 }
 
 // Successor returns the voter to which a leader should hand over now, if there is one. That voter can win an election,
-// and commit entries, with fast voters alone.
+// and commit entries, with fast voters alone. This node need not reach them, and they may have to catch up first.
 func (s Survey) Successor() (id string, ok bool) {
 	if !s.Own.Slow || s.Own.Current <= s.Limit {
 		return "", false
 	}
-	fast := slices.DeleteFunc(s.faster(s.Own.Current), func(r Report) bool { return r.Disk.Age > s.Own.MaxAge() })
-	for _, candidate := range fast {
+	isFast := func(r Report) bool { return r.Disk.Worst <= s.Own.Current/muchFaster && r.Disk.Age <= s.Own.MaxAge() }
+	for _, candidate := range s.Reports {
 		votes := 1
-		for _, voter := range fast {
-			if slices.Contains(candidate.Reaches, voter.ID) && voter.LastIndex <= candidate.LastIndex {
+		for _, voter := range candidate.Reaches {
+			if isFast(voter) && voter.LastIndex <= candidate.LastIndex {
 				votes++
 			}
 		}
-		if s.isMajority(votes) {
+		if candidate.Ready && isFast(candidate) && s.isMajority(votes) {
 			return candidate.ID, true
 		}
 	}
