@@ -16,12 +16,15 @@ const (
 	FindingSlowDisk    FindingKind = "slow_disk"    // the node's disk is slow or has stalled
 	FindingCopiedNode  FindingKind = "copied_node"  // two processes have the same identity
 	FindingMovedNode   FindingKind = "moved_node"   // a member is not at the address that the cluster has stored
+	FindingStrayNode   FindingKind = "stray_node"   // the node has formed a cluster of its own in the place of another cluster's member
 	FindingLostEntries FindingKind = "lost_entries" // the node has left Raft, because it has committed entries that the cluster lacks
 	FindingNodeList    FindingKind = "node_list"    // a gateway's list of nodes does not match the cluster
 )
 
 // FindingKinds contains the kinds of this release. It must not be modified.
-var FindingKinds = []FindingKind{FindingSlowDisk, FindingCopiedNode, FindingMovedNode, FindingLostEntries, FindingNodeList}
+var FindingKinds = []FindingKind{
+	FindingSlowDisk, FindingCopiedNode, FindingMovedNode, FindingStrayNode, FindingLostEntries, FindingNodeList,
+}
 
 // Reports reports whether the member has a finding of the given kind.
 func (m MemberInfo) Reports(kind FindingKind) bool {

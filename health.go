@@ -36,7 +36,7 @@ func (s *ClusterStatus) Assess(now time.Time) {
 			s.checkMember(m, now)
 		case m.NotReady == NotMigrated:
 			s.addProblem("%s still runs the first release: stop it, and run onced migrate; see docs/migrate.md", m.ID)
-		case !majority: // checkCluster has already reported it.
+		case !majority, m.Reports(FindingLostEntries): // checkCluster or checkFindings has already reported it.
 		case s.anyReports(FindingMovedNode): // It may be running elsewhere, so a replacement would do harm.
 			s.addProblem("%s does not respond at %s", m.ID, m.Address)
 		case m.NotReady != "":

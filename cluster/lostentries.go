@@ -66,6 +66,7 @@ func (n *Node) keepLostEntries(r *raft.Raft) {
 	if !n.hasLeftRaft() {
 		return
 	}
+	n.tasks.Go(n.announceLoss)
 	stopped := r.Shutdown()
 	err := errors.Join(n.dir.WriteNote(store.NoteLostEntries, n.lost.Load()), stopped.Error())
 	if err == nil && n.Err() == nil {
@@ -113,6 +114,10 @@ func (n *Node) loadHistory() error {
 	n.applier.mark.Store(mark)
 	n.history = openCommittedHistory(n.dir, n.log)
 	n.applier.restored = n.history.restored
+	if err := n.losses.open(n.dir); err != nil {
+		n.log.Warn("ignoring the reports of lost entries", "error", err)
+	}
+	n.link.Handle(pathLoss, n.losses.receive)
 	n.link.Handle(pathHistory, func(context.Context, []byte) ([]byte, error) { return n.history.describe(n.raft.Load()) })
 	return n.applier.replayCommitted(n.ctx, mark)
 }

@@ -242,6 +242,9 @@ func (n *Node) checkRemoval(m raft.Server, force bool) error {
 	if force {
 		return nil
 	}
+	if n.losses.of(m.ID) != nil {
+		return refuseHiding(name)
+	}
 	ctx, cancel := context.WithTimeout(n.ctx, responseTimeout)
 	defer cancel()
 	others := n.otherVoters()
@@ -255,8 +258,7 @@ func (n *Node) checkRemoval(m raft.Server, force bool) error {
 		switch r := <-replies; {
 		case r.err != nil || json.Unmarshal(r.body, &state) != nil:
 		case state.Reports(onced.FindingLostEntries) && r.from.ID == m.ID:
-			return onced.MembershipErrorf(http.StatusConflict, "node %s has keys that the cluster has lost, and nothing would "+
-				"report that after its removal: first follow docs/backup.md#bring-back-lost-keys", name)
+			return refuseHiding(name)
 		case !state.Reports(onced.FindingLostEntries) && r.from.ID != m.ID:
 			available = append(available, peer.NodeName(r.from.ID))
 		}

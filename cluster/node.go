@@ -72,8 +72,9 @@ type Node struct {
 	backingUp atomic.Bool
 	closing   atomic.Bool
 
-	lost atomic.Pointer[lostNote] // nil unless the node has left Raft
-	left watchable.Value[bool]    // true after lost is set
+	lost   atomic.Pointer[lostNote] // nil unless the node has left Raft
+	losses lossReports
+	left   watchable.Value[bool] // true after lost is set
 
 	ctx         context.Context // ends when the node fails or is shut down
 	cancel      context.CancelFunc

@@ -24,6 +24,9 @@ func (n *Node) removeReplaced(ctx context.Context, r *raft.Raft, old raft.Server
 	if old.ID == n.serverID || old.Address != addr && n.responds(ctx, old) {
 		return onced.MembershipErrorf(http.StatusConflict, "member %s is running at %s: stop it before you replace it", name, old.Address)
 	}
+	if n.losses.of(old.ID) != nil {
+		return refuseHiding(name)
+	}
 	if silence := n.silences.of(old.ID); silence < replaceAfter {
 		return onced.MembershipErrorf(http.StatusTooEarly, "member %s has been silent for %.0f of the required %.0f seconds",
 			name, silence.Seconds(), replaceAfter.Seconds())

@@ -236,6 +236,9 @@ func (w *diskWatch) report(s slowdisk.Survey) {
 	if s.Own.SlowFor >= slowNoticeAfter || !w.handedOver.IsZero() {
 		text = fmt.Sprintf("the disk of %s is slow: a write to %s takes %s; check the disk, and what else uses it",
 			n.cfg.NodeID, n.cfg.DataDir, s.Own.Worst.Round(100*time.Millisecond))
+		if !s.Dispensable() {
+			text += " (the majority needs this disk, so protected requests are slow or fail)"
+		}
 	}
 	n.findings.Set(onced.FindingSlowDisk, text)
 	w.dispensable.Store(text != "" && s.Dispensable())

@@ -174,7 +174,9 @@ func (n *Node) memberStates(ctx context.Context) map[string]memberState {
 				s.NotReady = onced.NotMigrated
 			}
 		}
-		s.down = r.err != nil
+		if s.down = r.err != nil; s.down {
+			s.Findings = n.losses.of(r.from.ID)
+		}
 		states[peer.NodeName(r.from.ID)] = s
 	}
 	return states

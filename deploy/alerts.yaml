@@ -35,6 +35,11 @@ groups:
         for: 1m
         labels: {severity: critical}
         annotations: {summary: "{{ $labels.instance }} reports two processes with one identity."}
+      - alert: OncedNodeStray
+        expr: onced_finding{kind="stray_node"} == 1
+        for: 1m
+        labels: {severity: critical}
+        annotations: {summary: "{{ $labels.instance }} has formed a cluster of its own."}
       - alert: OncedNodeDown
         expr: up{job="onced"} == 0
         for: 1m

@@ -322,6 +322,12 @@ func TestHAProxyAvoidsGatewayOfRebuiltNode(t *testing.T) {
 			t.Fatalf("a retry got %s after %d charges", r, u.count("/before"))
 		}
 	}
+	eventually(t, func() error {
+		if o := run(t, "status", "--nodes=http://"+rebuilt.API); o.code != 3 || !strings.Contains(o.text, rebuilt.Name+" is the only member of cluster") {
+			return fmt.Errorf("the rebuilt node says: %s", o.text)
+		}
+		return nil
+	})
 }
 
 // TestHAProxyPrefersReadyGateways runs deploy/haproxy.cfg with a gateway that is live, but cannot reach the cluster.

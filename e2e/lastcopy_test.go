@@ -94,8 +94,10 @@ func TestLastCopy(t *testing.T) {
 			c.must(last.Stop(timeout))
 			run(t, "export", "--data-dir", last.Data, file).want(t, 0, "7 in total")
 			t.Log(run(t, "import", "jsonl", file, "--report-repeats", "--all-failures", "--state-file", file+".state", api).
-				want(t, 1, "4 added", "1 failed", "failed: line 5", `repeated: tenant acme, scope "", key "same-response"`, "1 of the present keys").text)
-			run(t, "members", "remove", last.Name, "--reason", "its keys are imported", api).want(t, 0)
+				want(t, 1, "4 added", "1 failed", "failed: line 5", `key "/twice"`, "may have run twice", `repeated: tenant acme, scope "", key "same-response"`, "1 of the present keys").text)
+			run(t, "status", api).want(t, 3, last.Name+" has stopped replicating")
+			run(t, "members", "remove", last.Name, "--reason", "it is down", api).want(t, 1, "has keys that the cluster has lost")
+			run(t, "members", "remove", last.Name, "--force", "--reason", "its keys are imported", api).want(t, 0)
 			c.must(os.Rename(last.Data, last.Data+".lost"))
 			last.Settings["replace"] = last.Name
 			c.start(last)

@@ -237,6 +237,7 @@ func TestStatusFindsClonedSingleNode(t *testing.T) {
 	s.start(clone)
 	s.start(n)
 	s.command("status", nodesFlag(n, clone)).want(t, 3, "are different processes that both run as n1")
+	s.command("doctor", nodesFlag(n, clone)).want(t, 1, "are different processes")
 	s.command("members", "list", nodesFlag(n, clone)).want(t, 2, "are different processes")
 	s.command("status", nodesFlag(n)+",http://"+strings.Replace(n.API, "127.0.0.1", "localhost", 1)).want(t, 0, "healthy")
 	s.pay(n, "first")

@@ -16,6 +16,7 @@ type Note string
 const (
 	NoteTerms       Note = "terms"        // the terms of the entries that Raft's log no longer has
 	NoteLostEntries Note = "lost-entries" // exists if the node has committed entries that its cluster lacks
+	NoteLossReports Note = "loss-reports" // the other members that have such entries
 )
 
 func (d *Dir) notePath(note Note) string {

@@ -20,7 +20,7 @@ func isOurs(name string) bool {
 	_, isTable := tableNumber(name)
 	return isTable || slices.ContainsFunc([]string{
 		lockFile, identityFile, addressFile, currentFile, unfinishedFile, commitMarkFile, raftDir, snapshotsDir,
-		string(NoteTerms) + "-*.json", string(NoteLostEntries) + "-*.json", "kept-*.backup",
+		string(NoteTerms) + "-*.json", string(NoteLostEntries) + "-*.json", string(NoteLossReports) + "-*.json", "kept-*.backup",
 	}, func(pattern string) bool {
 		ok, _ := filepath.Match(pattern, name)
 		return ok

@@ -109,6 +109,7 @@ func (p *Port) refusalOf(pre preface) string {
 	// Raft needs the exact data directory. For calls, the node's name is enough.
 	expected := pre.to == self || pre.kind == kindCalls && (pre.to == "" || pre.to == NodeName(self))
 	if !expected {
+		p.noteClaim(pre)
 		return fmt.Sprintf("this is the address of node %s, not of node %s", self, printable(pre.to))
 	}
 	if pre.kind == kindCalls {

@@ -39,6 +39,7 @@ type Port struct {
 
 	mu        sync.Mutex
 	closed    bool               // guarded by mu
+	claim     Claim              // guarded by mu
 	suspended bool               // see SuspendRaft; guarded by mu
 	conns     map[*conn]struct{} // the open connections after their handshake; guarded by mu
 	raft      *raftTransport     // the current transport, or nil; guarded by mu

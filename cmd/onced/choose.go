@@ -72,7 +72,7 @@ func findTwins(clusterID string, nodes []nodeAPI, statuses []onced.ClusterStatus
 
 // startedAt returns when the process that has sent a status was started, or 0 if it does not say.
 func startedAt(s onced.ClusterStatus) onced.Instant {
-	if i := slices.IndexFunc(s.Members, func(m onced.Member) bool { return m.ID == s.NodeID }); i >= 0 {
+	if i := slices.IndexFunc(s.Members, named(s.NodeID)); i >= 0 {
 		return s.Members[i].StartedAt
 	}
 	return 0

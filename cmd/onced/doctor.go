@@ -55,6 +55,7 @@ func collectFacts(ctx context.Context, nodes []nodeAPI) doctor.Facts {
 	status, _ := newStatusReport(nodes, statuses, errs)
 	f := doctor.Facts{Now: time.Now(), Status: status.ClusterStatus}
 	f.AddFindings(statuses)
+	f.Twins = findTwins(status.ClusterID, nodes, statuses, errs)
 	for i, node := range nodes {
 		var d onced.Diagnosis
 		if errs[i] == nil && !f.HasNode(statuses[i].ClusterID, statuses[i].NodeID) {

@@ -168,6 +168,7 @@ type importFlags struct {
 	clusterFlags
 
 	findRepeats bool
+	conflicts   int // the failures that count as repeats
 }
 
 const (
@@ -221,6 +222,10 @@ func (c *importFlags) run(a *app, source importer.Source, errEmpty error, option
 	if err != nil {
 		fmt.Fprintln(a.stderr, err)
 	}
+	if c.conflicts == job.State.Failed {
+		return fmt.Errorf("%s of the keys have a different record in the cluster; check in your service whether their operations ran twice",
+			progress.Thousands(c.conflicts))
+	}
 	return fmt.Errorf("%s of the entries failed, and their retries could run again; fix the causes, and repeat the command from the beginning",
 		progress.Thousands(job.State.Failed))
 }
@@ -262,6 +267,11 @@ func (c *importFlags) runWithProgress(a *app, job *importer.Import) (samples []i
 		bar.Show(done, fmt.Sprintf("%.0f%%, %s read", 100*done, progress.Thousands(job.State.Read)))
 	}
 	job.Failed = func(e importer.Entry, err error) {
+		if c.findRepeats && errors.Is(err, importer.ErrConflict) { // Deleting the record would allow a third run.
+			c.conflicts++
+			err = fmt.Errorf("tenant %s, scope %q, key %q: the cluster keeps its own, different record, so the operation may have run twice",
+				e.Item.Tenant, e.Item.Scope, e.Item.Key)
+		}
 		if failures++; failures <= shownFailures || c.AllFailures {
 			bar.Printf("failed: %s: %v", e.Name, err)
 		} else if failures == shownFailures+1 {

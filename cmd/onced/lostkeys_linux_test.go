@@ -54,7 +54,7 @@ func (g *guide) bringBackKeys() {
 	g.stop(3)
 	g.run(3, "onced export --data-dir", "in total")
 	g.run(3, "onced import jsonl lost.jsonl", "1 added")
-	g.run(1, `onced members remove n3 --reason "its keys`, "n3")
+	g.run(1, `onced members remove n3 --force --reason "its keys`, "n3")
 	must(os.Rename(third, third+".lost"))
 	waitReady(g.t, g.serve(3, serveNode+" --replace n3").api)
 	g.run(1, "onced status", "healthy")

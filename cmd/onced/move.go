@@ -43,7 +43,7 @@ func (c *moveCommand) Run(a *app, parsed *kong.Context) error {
 	case err != nil:
 		return err
 	case len(from) == 0:
-		fmt.Fprintf(a.stdout, "%s is already at %s. To move it, first put the new address into its settings.\n", s.NodeID, s.ClusterAdvertise)
+		fmt.Fprintf(a.stdout, "%s is already at %s. To move it, first put the new address into peers, or into cluster_advertise if it has no peers.\n", s.NodeID, s.ClusterAdvertise)
 	default:
 		fmt.Fprintf(a.stdout, "%s moves from %s to %s when you start it.\n", s.NodeID, strings.Join(from, " or "), s.ClusterAdvertise)
 	}

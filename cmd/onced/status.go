@@ -110,6 +110,9 @@ func newStatusReport(nodes []nodeAPI, statuses []onced.ClusterStatus, errs []err
 			if !slices.ContainsFunc(r.Members, onced.Member.Down) { // otherwise, it is probably the address of that member
 				r.Problems = append(r.Problems, nodes[i].url+" does not respond")
 			}
+		case s.ClusterID == r.ClusterID && isVoter(s, s.NodeID) && !slices.ContainsFunc(r.Members, named(s.NodeID)):
+			r.Problems = append(r.Problems, fmt.Sprintf("%s at %s counts itself as a member, but %s does not: unless %[1]s was just removed, "+
+				"%[3]s has returned with old data; keep all data directories", s.NodeID, nodes[i].url, r.NodeID))
 		case s.ClusterID == r.ClusterID, chosen.tie != "":
 		case s.ClusterID == "":
 			r.Problems = append(r.Problems, fmt.Sprintf("%s at %s belongs to no cluster yet: its log says what it is waiting for", s.NodeID, nodes[i].url))
@@ -124,6 +127,13 @@ func newStatusReport(nodes []nodeAPI, statuses []onced.ClusterStatus, errs []err
 		r.Health = onced.Degraded
 	}
 	return r, true
+}
+
+func named(id string) func(onced.Member) bool { return func(m onced.Member) bool { return m.ID == id } }
+
+func isVoter(s onced.ClusterStatus, id string) bool {
+	i := slices.IndexFunc(s.Members, named(id))
+	return i >= 0 && s.Members[i].Voter
 }
 
 // addNewerFields takes the backups and feature levels of the members from other nodes, because a leader of an older

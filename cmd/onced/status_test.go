@@ -41,6 +41,19 @@ func TestStatus(t *testing.T) {
 	}
 }
 
+// TestStatusOfNodeFromBeforeGrowth lists a node that has returned with data from the time when it was the only member.
+func TestStatusOfNodeFromBeforeGrowth(t *testing.T) {
+	members := []onced.Member{{ID: "n1", Voter: true}, {ID: "n2", Voter: true}}
+	statuses := []onced.ClusterStatus{
+		{ClusterID: "c", NodeID: "n1", Role: "leader", Leader: "n1", Members: members[:1], Health: onced.Healthy},
+		{ClusterID: "c", NodeID: "n2", Role: "candidate", Members: members, Health: onced.Degraded},
+	}
+	r, _ := newStatusReport([]nodeAPI{{url: "a"}, {url: "b"}}, statuses, make([]error, 2))
+	if r.Health != onced.Degraded || !strings.Contains(strings.Join(r.Problems, ""), "n1 has returned with old data") {
+		t.Errorf("%s: %q", r.Health, r.Problems)
+	}
+}
+
 // TestStatusAfterKills kills one node after the other, and asks the last one.
 func TestStatusAfterKills(t *testing.T) {
 	t.Parallel()

@@ -20,6 +20,7 @@ type Facts struct {
 	Status onced.ClusterStatus // from the best-informed node; zero if none responds
 	Nodes  []onced.NodeDiagnosis
 	APIs   []API
+	Twins  string // describes two processes that run as the same node, or is ""
 }
 
 // API is the result of calling the API of a node.

@@ -45,6 +45,9 @@ func (f *Facts) checkCluster(c *Check) {
 			c.add(level, problem, "")
 		}
 	}
+	if f.Twins != "" {
+		c.add(Error, f.Twins, "")
+	}
 	if voters == 1 || voters == 2 {
 		c.add(Warning, "the cluster stops if a single node fails", "add nodes until there are three")
 	}

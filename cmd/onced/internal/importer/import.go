@@ -39,9 +39,11 @@ type Import struct {
 	Progress   func(done float64) // is called after each page
 }
 
+// ErrConflict is the error of an entry whose key has a different record in the cluster.
+var ErrConflict = errors.New("onced already has another operation or result for this key; " +
+	"check it with onced keys get, and if the source is right, delete it with onced keys forget")
+
 var (
-	errConflict = errors.New("onced already has another operation or result for this key; " +
-		"check it with onced keys get, and if the source is right, delete it with onced keys forget")
 	errValueConflict = errors.New("onced already has another value for this key; " +
 		"check it with GET at the Redis port, and if the source is right, delete it there with DEL")
 	errQuota = errors.New("the tenant has reached its quota; increase tenant_max_keys")
@@ -155,7 +157,7 @@ func (i *Import) count(e Entry, outcome onced.ImportOutcome) {
 		if e.Item.Value != nil {
 			i.fail(e, errValueConflict)
 		} else {
-			i.fail(e, errConflict)
+			i.fail(e, ErrConflict)
 		}
 	case onced.ImportOverQuota:
 		i.fail(e, errQuota)
