@@ -9,3 +9,5 @@ var (
 	hour         = time.Hour // for leases in virtual time
 	defaultSeeds = 6         // for TestRandom
 )
+
+func protectTimers() (restore func()) { return func() {} }

@@ -26,6 +26,7 @@ type virtualCluster struct {
 func inVirtualTime(t *testing.T, adjust func(*cluster.Config), f func(c *virtualCluster)) {
 	t.Helper()
 	root := memoryDir(t)
+	defer protectTimers()()
 	synctest.Test(t, func(t *testing.T) {
 		c := &virtualCluster{&testCluster{t: t, nodes: make([]*cluster.Node, 3)}, memnet.New()}
 		c.adjust = func(_ int, cfg *cluster.Config) {

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 
@@ -72,7 +73,8 @@ func TestLastCopy(t *testing.T) {
 					if s.Health == onced.Healthy {
 						return nodes.Permanent(fmt.Errorf("the cluster is healthy without the keys %v", lost))
 					}
-					if err != nil || !strings.Contains(strings.Join(s.Problems, "\n"), last.Name+" has stopped replicating") {
+					if err != nil || !strings.Contains(strings.Join(s.Problems, "\n"), last.Name+" has stopped replicating") ||
+						slices.ContainsFunc(s.Members, onced.Member.Down) {
 						return fmt.Errorf("the problems are %q: %w", s.Problems, err)
 					}
 					return nil

@@ -564,12 +564,12 @@ paths:
       operationId: healthz
       tags: [node]
       summary: Check that the process is running.
+      description: Once the process is stopping, its listener responds with `503 unavailable` instead.
       security: []
       responses:
         '200':
           description: The process is running.
           content: {application/json: {schema: {type: object, required: [status], properties: {status: {const: ok}}}}}
-        '503': {$ref: '#/components/responses/Unavailable'}
   /readyz:
     get:
       operationId: readyz
