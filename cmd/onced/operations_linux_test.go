@@ -30,6 +30,7 @@ func TestOperationsGuide(t *testing.T) {
 	g.bringBackKeys()
 	g.restore()
 	g.recover()
+	g.moveNode()
 	g.checkCoverage()
 }
 
@@ -126,7 +127,6 @@ func (g *guide) changeMembers() {
 	g.run(1, "onced members remove n3", "n3") // The tests of package cluster wait for the whole minute.
 	waitReady(g.t, g.serve(3, serveNode+" --replace n3").api)
 	g.run(1, "onced status", "healthy")
-	g.moveNode()
 }
 
 func (g *guide) restore() {
