@@ -232,6 +232,7 @@ func TestStatusFindsClonedSingleNode(t *testing.T) {
 	t.Parallel()
 	s := startSeats(t, 1)
 	n := s.Nodes[0]
+	s.command("status", nodesFlag(n)+",http://"+strings.Replace(n.API, "127.0.0.1", "localhost", 1)).want(t, 0, "healthy")
 	s.Kill(n)
 	clone := s.clone(n)
 	s.start(clone)
@@ -239,7 +240,6 @@ func TestStatusFindsClonedSingleNode(t *testing.T) {
 	s.command("status", nodesFlag(n, clone)).want(t, 3, "are different processes that both run as n1")
 	s.command("doctor", nodesFlag(n, clone)).want(t, 1, "are different processes")
 	s.command("members", "list", nodesFlag(n, clone)).want(t, 2, "are different processes")
-	s.command("status", nodesFlag(n)+",http://"+strings.Replace(n.API, "127.0.0.1", "localhost", 1)).want(t, 0, "healthy")
 	s.pay(n, "first")
 }
 
