@@ -185,6 +185,7 @@ class Faults(unittest.TestCase):
         """After a call has failed, requests do not occupy the threads of the server for long."""
         outage, timeouts = True, []
         client = onced.Client([self.start_node(lambda call: UNAVAILABLE if outage else accept(call))])
+        client._binding.bind(time.monotonic() + 60)  # The first call has no time for that.
         reserve = client.reserve
 
         def observe(*args, timeout, **options):
@@ -193,7 +194,7 @@ class Faults(unittest.TestCase):
 
         client.reserve = observe
         with self.assertRaises(onced.OncedError):
-            client.release("k", 1, timeout=0.01)
+            client.release("k", 1, timeout=0.3)
         outage = False
         for _ in range(2):
             operation = onced.Operation(client, "k", "", None, None, {})
