@@ -20,6 +20,7 @@ import (
 	"github.com/onced/onced"
 	"github.com/onced/onced/cmd/onced/internal/config"
 	"github.com/onced/onced/gateway"
+	"github.com/onced/onced/internal/wire"
 )
 
 // logBuffer collects a log.
@@ -44,19 +45,16 @@ func oneRoute(upstream string) *gateway.Config {
 	return &gateway.Config{Upstream: upstream, Tenant: "single", Routes: []gateway.Route{{Match: "POST /charge"}}}
 }
 
-// silentServer returns the URL of a server that never responds, and a channel that receives a value for its first request.
-func silentServer(t *testing.T) (url string, called <-chan struct{}) {
-	calls := make(chan struct{}, 1)
-	s := httptest.NewServer(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
-		io.Copy(io.Discard, r.Body) // The server notices a closed connection only after the body.
-		select {
-		case calls <- struct{}{}:
-		default:
-		}
-		<-r.Context().Done()
-	}))
+// silentServer returns the URL of a server that never responds.
+func silentServer(t *testing.T) string {
+	s := httptest.NewServer(http.HandlerFunc(neverRespond))
 	t.Cleanup(s.Close)
-	return s.URL, calls
+	return s.URL
+}
+
+func neverRespond(_ http.ResponseWriter, r *http.Request) {
+	io.Copy(io.Discard, r.Body) // The server notices a closed connection only after the body.
+	<-r.Context().Done()
 }
 
 // newGateway returns a standalone gateway on free ports that uses the node at the URL.
@@ -99,7 +97,7 @@ func (w *watched) close(ctx context.Context) error {
 
 // withBothBackends runs a test for a node with a gateway, and for a standalone gateway.
 func withBothBackends(t *testing.T, test func(*testing.T, *lifeCycle, *watched)) {
-	url, _ := silentServer(t)
+	url := silentServer(t)
 	s := newServer(&fakeNode{}, nil)
 	s.settings.GatewayAddr, s.settings.Gateway = "127.0.0.1:0", oneRoute(url)
 	for name, c := range map[string]*lifeCycle{"node": s.lifeCycle, "gateway": newGateway(io.Discard, url).lifeCycle} {
@@ -198,7 +196,7 @@ func TestFailureBeforeReady(t *testing.T) {
 // as a problem of the cluster.
 func TestGatewayStopsBeforeClusterResponds(t *testing.T) {
 	var log logBuffer
-	url, _ := silentServer(t)
+	url := silentServer(t)
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
 	if err := newGateway(&log, url).run(ctx); err != nil || log.contains("no node is ready") || !log.contains("msg=stopped") {
@@ -210,13 +208,22 @@ func TestGatewayStopsBeforeClusterResponds(t *testing.T) {
 // that is a failure; see TestHandoverFails.
 func TestReservationIsLeftBehind(t *testing.T) {
 	var log logBuffer
-	url, called := silentServer(t)
-	g := newGateway(&log, url)
+	ctx, cancel := context.WithCancel(t.Context())
+	defer cancel()
+	node := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if r.Method == http.MethodGet { // The gateway asks for the node's cluster before it sends the reserve.
+			w.Header().Set(wire.ClusterHeader, strings.Repeat("a", 32))
+			w.Header().Set(wire.MembersHeader, "1")
+			return
+		}
+		cancel()
+		neverRespond(w, r)
+	}))
+	defer node.Close()
+	g := newGateway(&log, node.URL)
 	if err := g.open(t.Context()); err != nil {
 		t.Fatal(err)
 	}
-	ctx, cancel := context.WithCancel(t.Context())
-	go func() { <-called; cancel() }()
 	if _, err := g.cluster.Reserve(ctx, onced.ReserveRequest{ID: onced.ID{Tenant: "acme", Key: "k"}, Fingerprint: "f"}); ctx.Err() == nil {
 		t.Fatalf("the reserve was not sent: %v", err)
 	}
