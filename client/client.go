@@ -230,12 +230,14 @@ func (c *Client) Close(ctx context.Context) error {
 			close(c.done)
 		}
 	}
-	done := c.done
+	done, pending := c.done, c.cancels > 0
 	c.mu.Unlock()
-	select {
-	case <-done:
-	case <-ctx.Done():
-		err = cmp.Or(err, fmt.Errorf("canceling reserves: %w", ctx.Err()))
+	if pending {
+		select {
+		case <-done:
+		case <-ctx.Done():
+			err = cmp.Or(err, fmt.Errorf("canceling reserves: %w", ctx.Err()))
+		}
 	}
 	c.stop()
 	<-done

@@ -477,3 +477,14 @@ func TestCloseTimeout(t *testing.T) {
 		n.late.Wait()
 	})
 }
+
+// TestCloseWithNothingToCancel verifies that an ended context is no error if Close has nothing to wait for.
+func TestCloseWithNothingToCancel(t *testing.T) {
+	ended, cancel := context.WithCancel(t.Context())
+	cancel()
+	for range 64 { // A select picks one of its ready cases at random.
+		if err := newClient(t, newNetwork(always(hang))).Close(ended); err != nil {
+			t.Fatal(err)
+		}
+	}
+}
