@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"io"
@@ -197,7 +198,7 @@ func (r *Recovery) Run() (clusterID string, origin store.Origin, err error) {
 		return "", origin, err
 	}
 	if err := r.applyLog(); err != nil {
-		return "", origin, fmt.Errorf("applying the log: %w", err)
+		return "", origin, err
 	}
 	cluster := r.cfg.newCluster()
 	// After an interruption, the table can already have an ID that no caller has seen. The identity changes last.
@@ -211,25 +212,12 @@ func (r *Recovery) Run() (clusterID string, origin store.Origin, err error) {
 
 // applyLog applies the entries that are not in the table yet.
 func (r *Recovery) applyLog() error {
-	const batch = 256
-	var failure error
-	a, err := newApplier(r.dir, clock.New(clock.Config{Wall: time.Now}), watch.New(1), r.cfg.Logger,
-		func(err error) { failure = err }, func() bool { return false })
+	// replay returns its errors, so nothing calls fatal.
+	a, err := newApplier(r.dir, clock.New(clock.Config{Wall: time.Now}), watch.New(1), r.cfg.Logger, nil, func() bool { return false })
 	if err != nil {
 		return err
 	}
-	for next := r.Plan.Applied + 1; next <= r.Plan.LastIndex && failure == nil; {
-		var logs []*raft.Log
-		for ; next <= r.Plan.LastIndex && len(logs) < batch; next++ {
-			entry := new(raft.Log)
-			if err := r.dir.Logs().GetLog(next, entry); err != nil {
-				return fmt.Errorf("reading entry %d: %w", next, err)
-			}
-			logs = append(logs, entry)
-		}
-		a.ApplyBatch(logs)
-	}
-	return failure
+	return a.replay(context.Background(), r.Plan.LastIndex)
 }
 
 // Close closes the data directory. It is unchanged unless Run was called.
