@@ -29,10 +29,13 @@ func (a *api) rejectOtherClusters(next http.Handler) http.Handler {
 	}
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		node, cluster, members := m.Membership()
-		h, values := w.Header(), []string{node, strconv.Itoa(members), cluster} // one allocation for all headers
-		h[wire.NodeHeader], h[wire.MembersHeader] = values[0:1:1], values[1:2:2]
+		h, values := w.Header(), []string{strconv.Itoa(members), cluster} // one allocation for both headers
+		h[wire.MembersHeader] = values[:1:1]
 		if cluster != "" {
-			h[wire.ClusterHeader] = values[2:]
+			h[wire.ClusterHeader] = values[1:]
+		}
+		if r.URL.Path == "/healthz" { // Other responses have eight headers. With a ninth, their map would have to grow.
+			h.Set(wire.NodeHeader, node)
 		}
 		named := r.Header[wire.ClusterHeader]
 		i := slices.IndexFunc(named, func(id string) bool { return id != "" && id != cluster })

@@ -45,15 +45,18 @@ func TestOtherCluster(t *testing.T) {
 	} {
 		keeper := fsmtest.NewKeeper(func() onced.Instant { return 1 })
 		api := httpapi.New(httpapi.Config{Keeper: keeper, Cluster: memberOf(c.cluster), Authenticator: httpapi.NoAuth{}})
-		for _, call := range []string{"POST /v1/keys/k/reserve", "POST /v1/batch", "GET /readyz", "GET /missing"} {
+		for _, call := range []string{"POST /v1/keys/k/reserve", "POST /v1/batch", "GET /healthz", "GET /readyz", "GET /missing"} {
 			method, path, _ := strings.Cut(call, " ")
 			r := httptest.NewRequest(method, "http://127.0.0.1"+path, strings.NewReader(`{"fingerprint":"f"}`))
 			r.Header[wire.ClusterHeader] = c.named
 			w := httptest.NewRecorder()
 			api.ServeHTTP(w, r)
 			_, _, members := memberOf(c.cluster).Membership()
-			if id, ok := wire.IdentityOf(w.Header()); !ok || id != (wire.Identity{Cluster: c.cluster, Members: members}) || w.Header().Get(wire.NodeHeader) != "n1" {
+			if id, ok := wire.IdentityOf(w.Header()); !ok || id != (wire.Identity{Cluster: c.cluster, Members: members}) {
 				t.Errorf("%+v, %s: got the headers %v", c, call, w.Header())
+			}
+			if name := w.Header().Get(wire.NodeHeader); name != map[string]string{"/healthz": "n1"}[path] {
+				t.Errorf("%+v, %s: got the node's name %q", c, call, name)
 			}
 			refused := w.Code == http.StatusServiceUnavailable && w.Header().Get("Connection") == "close"
 			if id, ok := wire.DecodeRefusal(w.Body.Bytes()); ok != refused || ok && id.Cluster != c.cluster {

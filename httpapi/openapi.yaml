@@ -14,8 +14,8 @@ info:
     The `Onced-Role` header of a response is `leader` or `follower`, and says whether the node leads the cluster. It
     is missing if the node is not ready or does not know the leader.
 
-    Every response names the node in `Onced-Node`, the ID of its cluster in `Onced-Cluster`, and the number of members
-    in `Onced-Members`. A node without a cluster sends no ID, and 0 members. Any request can have the header
+    Every response has the cluster's ID in `Onced-Cluster`, and the number of members in `Onced-Members`. A node without
+    a cluster sends no ID, and 0 members. `/healthz` also names the node in `Onced-Node`. Any request can have the header
     `Onced-Cluster`. A node of another cluster then does nothing, and responds with `503 unavailable`.
 
     Errors are `application/problem+json` with a `code` and with `retry`, which tells the caller what to do

@@ -13,7 +13,7 @@ import (
 const (
 	ClusterHeader = "Onced-Cluster" // the cluster's ID; missing if the node has no cluster yet
 	MembersHeader = "Onced-Members" // the number of members; 0 if the node does not know them yet
-	NodeHeader    = "Onced-Node"    // the node's name
+	NodeHeader    = "Onced-Node"    // the node's name; only from /healthz
 )
 
 // UnknownCluster is the ClusterHeader of a caller that has found no node that names its cluster. Every node that reads
