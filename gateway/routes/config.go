@@ -14,6 +14,7 @@ type Config struct {
 	Upstream string  `yaml:"upstream"` // http://host:port, https://host:port, or h2c://host:port
 	Tenant   string  `yaml:"tenant"`   // required: header:NAME, jwt:CLAIM, authorization, or single
 	Routes   []Route `yaml:"routes"`   // the first match applies
+	Service  string  `yaml:"service"`  // the name of the service, the same on all its gateways
 
 	JWTKeys       string `yaml:"jwt_keys"`        // PEM or JWKS file with the public keys that verify tokens; for jwt:CLAIM
 	JWTSecretFile string `yaml:"jwt_secret_file"` // the secret that verifies tokens, instead of JWTKeys
@@ -60,6 +61,8 @@ type Route struct {
 	MaxConcurrent     Count               `yaml:"max_concurrent"`      // 1024 requests at the upstream
 	ReuseConnections  bool                `yaml:"reuse_connections"`   // to the upstream
 	RetentionByStatus map[string]Duration `yaml:"retention_by_status"` // by code or class; the code takes precedence
+	Mode              string              `yaml:"mode"`                // protect (default) or observe
+	ProbeByAccount    bool                `yaml:"probe_by_account"`    // the lookup finds only the operations of the request's account
 }
 
 // Fingerprint determines which parts of two requests are compared.

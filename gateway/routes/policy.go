@@ -57,6 +57,8 @@ type Policy struct {
 	MaxConcurrent    int64
 	IgnoresBody      bool // the fingerprint does not include the body, or only some of its fields
 	ReuseConnections bool
+	Observes         bool // mode: observe
+	ProbeByAccount   bool // the lookup tells accounts apart
 
 	allFields *fingerprint.Digester // like Digester, but compares all fields of JSON
 
@@ -110,6 +112,9 @@ func compileRoute(r Route, secret []byte) (*Policy, error) {
 	c.check("match", err)
 	p.key, err = oneOf(r.Key, keyRequired, keyOptional, keyOff)
 	c.check("key", err)
+	mode, err := oneOf(r.Mode, "protect", "observe")
+	c.check("mode", err)
+	p.Observes, p.ProbeByAccount = mode == "observe", r.ProbeByAccount
 	c.check("key_pattern", p.setKeyPattern(r.KeyPattern))
 	c.check("key_from", p.setKeySources(r.KeyFrom))
 	scope, err := oneOf(cmp.Or(r.Scope, ct.Scope), "account", "route")

@@ -28,6 +28,7 @@ const (
 
 // Settings is a valid configuration with its defaults. It is immutable.
 type Settings struct {
+	Service     string // the service option; can be ""
 	Upstream    *url.URL
 	Roots       *x509.CertPool   // for an https upstream; nil means the system's
 	Certificate *tls.Certificate // for the listener; nil means no TLS
@@ -56,7 +57,7 @@ type BlobSettings struct {
 // Compile validates a configuration and applies the defaults. secret is the key for fingerprints and accounts.
 // [ErrorPath] returns which option an error is about.
 func Compile(config Config, secret []byte) (*Settings, error) {
-	s := &Settings{CORSOrigins: config.CORSOrigins}
+	s := &Settings{Service: config.Service, CORSOrigins: config.CORSOrigins}
 	var c checker
 	var err error
 	s.Upstream, err = upstream.ParseURL(config.Upstream)

@@ -1,0 +1,41 @@
+package onced
+
+import "context"
+
+// Reporter receives what gateways and middleware have counted, for onced status, the console, and the metrics.
+type Reporter interface {
+	// Report adds the counts to those of one node. It does not use the log, so a node forgets them when it restarts.
+	Report(ctx context.Context, r Report) error
+}
+
+// Report contains counts since the sender's previous report. It is the body of POST /v1/reports.
+type Report struct {
+	Observed  []ObservedCount  `json:"observed,omitempty"`
+	Unmatched []UnmatchedCount `json:"unmatched,omitempty"`
+}
+
+// ObservedCount counts the requests of a route that only observes. A count of 0 only announces the route.
+type ObservedCount struct {
+	Route  string         `json:"route"`
+	Result ObservedResult `json:"result"`
+	Count  uint64         `json:"count"`
+}
+
+// ObservedResult is what would have happened to a request if its route had protected it.
+type ObservedResult string
+
+// The results of observed requests.
+const (
+	ObservedFirst      ObservedResult = "first"      // it was the first request with its key, which was recorded
+	ObservedReplayed   ObservedResult = "replayed"   // a duplicate of a completed operation
+	ObservedRunning    ObservedResult = "running"    // a duplicate of a running operation
+	ObservedUnknown    ObservedResult = "unknown"    // a duplicate of an operation that may have happened
+	ObservedRefused    ObservedResult = "refused"    // a conflict, an expired key, or no valid key or account
+	ObservedUnrecorded ObservedResult = "unrecorded" // its key could not be recorded, so it is not protected after the switch
+)
+
+// UnmatchedCount counts write requests that had an idempotency key, but matched no route.
+type UnmatchedCount struct {
+	Request string `json:"request"` // the method and the path
+	Count   uint64 `json:"count"`
+}
