@@ -18,6 +18,8 @@ type ClusterStatus struct {
 	LastSnapshotIndex uint64   `json:"last_snapshot_index"`
 	FeatureLevel      uint32   `json:"feature_level,omitempty"` // rises when all members support a higher one
 
+	Routes *RouteList `json:"routes,omitempty"` // without the digests of secrets; nil if there is no route and no gap
+
 	// Assess sets these fields.
 	Health   Health   `json:"health"`
 	Problems []string `json:"problems"` // each problem and how to fix it

@@ -16,7 +16,7 @@ type Keeper interface {
 	// response if the operation is completed (spec §5.3).
 	//
 	// Problems: CodeRequestInProgress, CodeConflict, CodeOutcomeUnknown, CodeKeyExpired,
-	// CodeStaleToken, CodeRateLimited, and CodeQuotaExceeded.
+	// CodeStaleToken, CodeRateLimited, CodeQuotaExceeded, and CodeRouteChanged.
 	Reserve(ctx context.Context, r ReserveRequest) (ReserveResult, error)
 
 	// Complete stores the response of an operation, or reports that its outcome is unknown. It is safe to
@@ -95,6 +95,7 @@ type ReserveRequest struct {
 	Timeout     time.Duration // how long the holder waits for the operation; see Record
 	ProbeAfter  time.Duration // how long the service can continue after that; see Record
 	OwnerSuffix string        // is appended to an owner that the Keeper generates
+	RouteDigest string        // of the gateway's route; see Route.Digest
 }
 
 // ReserveResult is a reservation or a replay.

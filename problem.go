@@ -32,6 +32,7 @@ const (
 	CodeResponseNotKept     Code = "response_not_kept"
 	CodeUpstreamUnavailable Code = "upstream_unavailable"
 	CodeUnavailable         Code = "unavailable"
+	CodeRouteChanged        Code = "route_changed"
 )
 
 // Advice tells the caller what to do after a problem. It is the "retry" member of an error's JSON.
@@ -72,6 +73,7 @@ var Codes = []CodeInfo{
 	{CodeResponseNotKept, 409, RetryStop, "The operation is done, but its response was not kept"},
 	{CodeUpstreamUnavailable, 503, RetrySameKey, "The service behind the gateway cannot be reached"},
 	{CodeUnavailable, 503, RetrySameKey, "onced is temporarily unavailable"},
+	{CodeRouteChanged, 409, RetrySameKey, "The settings of the gateway's route could hide live keys"},
 }
 
 // Info returns the description of c. If c is unknown, it returns that of CodeUnavailable.

@@ -27,6 +27,7 @@ func (r ReserveRequest) Validate() error {
 		checkText("route", r.Route, MaxRoute),
 		checkText("request", r.Request, MaxRequestLine),
 		checkText("service", r.Service, MaxService),
+		checkText("the digest of the route", r.RouteDigest, maxDigest),
 		checkDuration("lease", r.Lease, MinLease, MaxLease),
 		checkDuration("retention", r.Retention, MinRetention, MaxRetention),
 		checkDuration("tombstone", r.Tombstone, 0, MaxTombstone),

@@ -28,7 +28,7 @@ func (c *Client) Reserve(ctx context.Context, r onced.ReserveRequest) (onced.Res
 		r.Owner = rand.Text() + r.OwnerSuffix
 	}
 	q := newPost(id, "reserve", nil)
-	q.waitUntil = time.Now().Add(r.Wait)
+	q.route, q.waitUntil = r.RouteDigest, time.Now().Add(r.Wait)
 	q.prepare = func(wait time.Duration) (string, []byte) {
 		r := r
 		r.Wait = wait

@@ -24,10 +24,12 @@ type request struct {
 	method string
 	path   string // with the query
 	tenant string
+	route  string // the digest of a gateway's route
 	body   []byte
 
 	once      bool // do not repeat the request if a part of it may have been sent
 	unlimited bool // ignore Config.Rounds
+	optional  bool // succeed without a result if the node does not have the endpoint
 
 	holding holding // the reservation whose token the request has, if any
 
@@ -103,6 +105,8 @@ func (c *Client) exchange(ctx context.Context, node string, r *request, timeout,
 		return role, &failure{problem: unavailable("the response from %s is incomplete: %v", node, cause(ctx, err))}
 	case int64(len(data)) > c.MaxResponseBytes:
 		return role, &failure{problem: unavailable("the response from %s exceeds %d bytes", node, c.MaxResponseBytes)}
+	case r.optional && response.StatusCode == http.StatusNotFound && strings.HasPrefix(response.Header.Get("Content-Type"), wire.ProblemType):
+		return role, nil
 	case response.StatusCode < 200 || response.StatusCode > 299:
 		if id, ok := wire.DecodeRefusal(data); ok && response.StatusCode == http.StatusServiceUnavailable {
 			return "", c.binding.refused(node, cluster, id, true)
@@ -136,6 +140,9 @@ func (c *Client) newHTTPRequest(ctx context.Context, node string, r *request, pa
 	}
 	if r.tenant != "" {
 		hr.Header.Set("Onced-Tenant", r.tenant)
+	}
+	if r.route != "" {
+		hr.Header.Set(wire.RouteHeader, r.route)
 	}
 	if trace := tracehook.From(ctx); trace != nil {
 		trace.CallNode(hr.Header)

@@ -77,6 +77,16 @@ func (l *lossReports) of(id raft.ServerID) []onced.Finding {
 	return nil
 }
 
+// members returns those that have reported lost entries.
+func (l *lossReports) members() (ids []string) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	for id := range l.byID {
+		ids = append(ids, string(id))
+	}
+	return ids
+}
+
 // refuseHiding returns the refusal to remove a member with lost entries.
 func refuseHiding(name string) error {
 	return onced.MembershipErrorf(http.StatusConflict, "node %s has keys that the cluster has lost, and nothing would report that "+

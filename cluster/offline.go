@@ -54,9 +54,9 @@ func checkDataDir(path string) error {
 }
 
 // newCluster returns a new cluster whose only member is the node.
-func (c OfflineConfig) newCluster() store.NewCluster {
+func (c OfflineConfig) newCluster(gap onced.GapCause) store.NewCluster {
 	return store.NewCluster{
-		ClusterID: bootstrap.NewClusterID(), NodeID: c.NodeID, ServerID: peer.NewServerID(c.NodeID), Address: c.Address,
+		ClusterID: bootstrap.NewClusterID(), NodeID: c.NodeID, ServerID: peer.NewServerID(c.NodeID), Address: c.Address, Gap: gap,
 	}
 }
 
@@ -67,7 +67,7 @@ func Restore(c OfflineConfig, backup io.Reader) (clusterID string, origin store.
 	if err := c.check(); err != nil {
 		return "", origin, err
 	}
-	cluster := c.newCluster()
+	cluster := c.newCluster(onced.GapRestore)
 	options := store.RestoreOptions{NewCluster: cluster, Logger: c.Logger, FS: c.FS, Progress: c.Progress}
 	options.Naming = successor(cluster.ClusterID)
 	origin, err = store.RestoreBackup(c.DataDir, backup, options)
@@ -200,7 +200,7 @@ func (r *Recovery) Run() (clusterID string, origin store.Origin, err error) {
 	if err := r.applyLog(); err != nil {
 		return "", origin, err
 	}
-	cluster := r.cfg.newCluster()
+	cluster := r.cfg.newCluster(onced.GapRecover)
 	// After an interruption, the table can already have an ID that no caller has seen. The identity changes last.
 	cluster.ClusterID = wire.SuccessorID(r.Plan.ClusterID, cluster.ClusterID)
 	origin, err = r.dir.CreateCluster(cluster)

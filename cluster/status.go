@@ -191,6 +191,9 @@ func (n *Node) localStatus() onced.ClusterStatus {
 	if unknown := n.unknown.Load(); unknown != nil {
 		s.UnknownKeys = *unknown
 	}
+	if routes := n.table.Meta().RouteList(); len(routes.Routes) > 0 || routes.Gap.Cause != "" {
+		s.Routes = routes.WithoutSecrets()
+	}
 	r := n.raft.Load()
 	if r == nil {
 		return s

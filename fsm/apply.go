@@ -12,7 +12,7 @@ import (
 // The feature levels of a cluster. The leader writes the cluster's level into each entry as its version.
 const (
 	BaseLevel = 2 // every release but the first supports this level; see internal/legacy
-	Version   = 3 // the highest level that this release supports
+	Version   = 4 // the highest level that this release supports
 )
 
 // LevelError means that a table or a log has a feature level that this release does not support. Its value is that level.
@@ -89,6 +89,8 @@ func Apply(tx Tx, index uint64, e *command.Entry) ([]Result, error) {
 	if e.Version > meta.FeatureLevel() {
 		meta.RaisedLevel = e.Version
 	}
+	routes := meta.Routes
+	meta.beginGap()
 	tx.PutMeta(meta)
 	results := make([]Result, len(e.Commands))
 	for i, c := range e.Commands {
@@ -98,7 +100,9 @@ func Apply(tx Tx, index uint64, e *command.Entry) ([]Result, error) {
 		}
 		sum.addOutcome(results[i].Outcome)
 	}
-	meta = tx.Meta()
+	if meta = tx.Meta(); meta.Routes != routes {
+		sum.add(meta.Routes.Append(append(sum.buf[:0], 'g')))
+	}
 	meta.History = sum.digest.Sum64()
 	tx.PutMeta(meta)
 	return results, nil
@@ -155,6 +159,8 @@ func (x executor) run(c *command.Command) (*Row, Outcome, error) {
 		return nil, OutcomeDone, x.verifyChecksum(k.ChecksumVerdict)
 	case *command.Command_InitCluster:
 		return nil, OutcomeDone, x.initCluster(k.InitCluster)
+	case *command.Command_ChangeRoutes:
+		return nil, x.changeRoutes(k.ChangeRoutes), nil
 	case *command.Command_Tick:
 		return nil, OutcomeDone, nil // Apply has advanced the clock.
 	}

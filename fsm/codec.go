@@ -24,7 +24,8 @@ const (
 	flagDescribed // the row has a route or any other field that describes its operation
 	flagImported
 	flagAnyFingerprint
-	allRowFlags = flagRetry | flagReportedUnknown | flagEarlierMayHaveRun | flagDescribed | flagImported | flagAnyFingerprint
+	flagRouted  // the row has a Digest or a GapQuietAt
+	allRowFlags = flagRetry | flagReportedUnknown | flagEarlierMayHaveRun | flagDescribed | flagImported | flagAnyFingerprint | flagRouted
 )
 
 // Append appends the encoding of r to b. To save space, times are stored relative to CreatedAt.
@@ -48,6 +49,9 @@ func (r *Row) Append(b []byte) []byte {
 	if r.AnyFingerprint {
 		flags |= flagAnyFingerprint
 	}
+	if r.Digest != "" || r.GapQuietAt != 0 {
+		flags |= flagRouted
+	}
 	b = append(b, rowVersion, byte(r.Phase), flags)
 	b = binary.AppendUvarint(b, uint64(r.Attempt))
 	b = binary.AppendUvarint(b, r.Token)
@@ -69,6 +73,9 @@ func (r *Row) Append(b []byte) []byte {
 		b = appendBytes(b, r.UnknownReason)
 		b = binary.AppendVarint(b, r.Timeout)
 		b = binary.AppendVarint(b, r.ProbeAfter)
+	}
+	if flags&flagRouted != 0 {
+		b = binary.AppendVarint(appendBytes(b, r.Digest), r.GapQuietAt)
 	}
 	b = appendBytes(b, r.Checkpoint)
 	return appendBytes(b, r.Response)
@@ -94,6 +101,9 @@ func DecodeRow(b []byte) (*Row, error) {
 	if flags&flagDescribed != 0 {
 		r.Route, r.Request, r.Service, r.UnknownReason = string(d.bytes()), string(d.bytes()), string(d.bytes()), string(d.bytes())
 		r.Timeout, r.ProbeAfter = d.varint(), d.varint()
+	}
+	if flags&flagRouted != 0 {
+		r.Digest, r.GapQuietAt = d.text(), d.varint()
 	}
 	r.Checkpoint, r.Response = slices.Clone(d.bytes()), slices.Clone(d.bytes())
 	if err := d.finish("row", version, rowVersion); err != nil {

@@ -26,6 +26,7 @@ func ReserveCommand(r onced.ReserveRequest) *command.Command {
 		Service:      r.Service,
 		TimeoutMs:    r.Timeout.Milliseconds(),
 		ProbeAfterMs: r.ProbeAfter.Milliseconds(),
+		RouteDigest:  r.RouteDigest,
 	}}}
 }
 
@@ -155,6 +156,7 @@ func RecordOf(id onced.ID, r *Row, now int64) onced.Record {
 		record.CompletedAt, record.ExpiresAt = onced.Instant(r.CompletedAt), onced.Instant(r.ExpiresAt())
 	} else {
 		record.LeaseExpiresAt, record.ReportedUnknownAt = onced.Instant(r.LeaseUntil), onced.Instant(r.ReportedUnknownAt)
+		record.GapQuietAt = onced.Instant(r.GapQuietAt)
 	}
 	if record.State == onced.StateUnknown {
 		record.UnknownReason = unknownReason(r)
@@ -207,6 +209,21 @@ func ProblemOf(id onced.ID, r Result) *onced.Problem {
 		}
 	case OutcomeConflict:
 		p = onced.ConflictWith(record)
+	case OutcomeOlderConflict:
+		p = onced.Problemf(onced.CodeConflict, "the key was first used before a change on the server, so this request cannot be compared "+
+			"with the first one, which may have taken effect; do not send it again, even with a new key, until that has been checked")
+		p.Retry = onced.RetryStop
+	case OutcomeRouteChanged:
+		p = onced.Problemf(onced.CodeRouteChanged, "the cluster has not allowed these settings of the route, which could hide live keys; nothing was started")
+		p.RetryAfter = retryRunning
+	case OutcomeOldGateway:
+		p = onced.Problemf(onced.CodeUnavailable, "an operator has accepted a change of this route, but this gateway is too old "+
+			"to name its settings: upgrade it; nothing was started")
+		p.Retry, p.RetryAfter = onced.RetryStop, retryRunning
+	case OutcomeNoSuchRoute:
+		p = onced.Problemf(onced.CodeInvalidRequest, "the cluster knows no route with this digest; nothing was changed")
+	case OutcomeTooManyRoutes:
+		p = onced.Problemf(onced.CodeInvalidRequest, "the cluster has reached its limit of %d routes; nothing was changed", onced.MaxRoutes)
 	case OutcomeUnknown:
 		p = &onced.Problem{Code: onced.CodeOutcomeUnknown}
 		age := onced.Instant(r.Now).Sub(record.UnknownSince())

@@ -35,6 +35,9 @@ func (x executor) resolve(c *command.Resolve) (*Row, Outcome, error) {
 	case row.StateAt(x.now) == onced.StateInProgress && !c.Force:
 		return row, OutcomeInProgress, nil
 	case c.Response == nil:
+		if err := x.exemptFromGap(id, row); err != nil {
+			return nil, 0, err
+		}
 		return nil, OutcomeDone, x.decide(id, row, nil)
 	}
 	next := row.settle(c.Response, x.now)

@@ -10,6 +10,10 @@ import (
 // reserve implements spec §5.3. The order of the checks matters: an expired record is never a
 // conflict, and only the same request gets a replay.
 func (x executor) reserve(c *command.Reserve) (*Row, Outcome, error) {
+	route, outcome := x.checkRoute(c)
+	if outcome != OutcomeDone {
+		return nil, outcome, nil
+	}
 	id := recordID(c.Id)
 	row, err := x.Row(id)
 	if err != nil {
@@ -28,11 +32,11 @@ func (x executor) reserve(c *command.Reserve) (*Row, Outcome, error) {
 	case state == onced.StateAbsent && c.Takeover != 0:
 		return nil, OutcomeStaleToken, nil
 	case state == onced.StateAbsent:
-		return x.grant(id, row, newRow(c, x.now), c)
+		return x.grant(id, row, newRow(c, x.now), c, route)
 	case state == onced.StateExpired:
 		return row, OutcomeKeyExpired, nil
 	case row.Fingerprint != string(c.Fingerprint):
-		return row, OutcomeConflict, nil
+		return row, x.conflict(row, route), nil
 	case state == onced.StateCompleted:
 		return row, OutcomeReplayed, nil
 	case row.HeldBy(c.Owner): // The owner repeats its reserve and gets a new lease.
@@ -51,7 +55,7 @@ func (x executor) reserve(c *command.Reserve) (*Row, Outcome, error) {
 	next := *row // Later attempts keep the policies of the first reserve.
 	next.ReportedUnknownAt, next.UnknownReason = 0, ""
 	next.EarlierMayHaveRun = c.Takeover == 0 // Otherwise, the caller knows that nothing has happened.
-	return x.grant(id, row, next, c)
+	return x.grant(id, row, next, c, route)
 }
 
 // newRow returns the row for the first reservation of a key.
@@ -66,8 +70,8 @@ func newRow(c *command.Reserve, now int64) Row {
 }
 
 // grant starts a new attempt: it fills in next and stores it, unless the owner is canceled or the
-// tenant has reached its quota. old is the row in the table. It can be nil or expired.
-func (x executor) grant(id onced.ID, old *Row, next Row, c *command.Reserve) (*Row, Outcome, error) {
+// tenant has reached its quota. old is the row in the table. It can be nil or expired. route can be nil.
+func (x executor) grant(id onced.ID, old *Row, next Row, c *command.Reserve, route *onced.RouteState) (*Row, Outcome, error) {
 	until, err := x.CanceledUntil(id, c.Owner)
 	if err != nil {
 		return nil, 0, err
@@ -88,6 +92,12 @@ func (x executor) grant(id onced.ID, old *Row, next Row, c *command.Reserve) (*R
 	token, err := x.nextToken()
 	if err != nil {
 		return nil, 0, fmt.Errorf("reserving: %w", err)
+	}
+	if next.GapQuietAt, err = x.quietAt(id, route, c); err != nil {
+		return nil, 0, err
+	}
+	if next.Digest = ""; route != nil {
+		next.Digest = route.ID
 	}
 	next.Phase = PhaseRunning
 	next.Attempt++
@@ -126,6 +136,7 @@ func (x executor) put(id onced.ID, old, row *Row) error {
 		x.PutCounts(id.Tenant, Counts{Keys: counts.Keys + keys - oldKeys, Open: counts.Open + open - oldOpen})
 	}
 	x.PutRow(id, old, row)
+	x.keepLive(row)
 	return nil
 }
 

@@ -34,6 +34,11 @@ const (
 	OutcomeKeyNotFound      Outcome = 16
 	OutcomeQuota            Outcome = 17
 	OutcomeLate             Outcome = 18 // the caller had given up before the command reached the log
+	OutcomeOlderConflict    Outcome = 19 // like OutcomeConflict, but the request may be a correct retry
+	OutcomeRouteChanged     Outcome = 20 // the reserve's route is not active
+	OutcomeOldGateway       Outcome = 21 // the reserve has no digest, but a change of its route was accepted
+	OutcomeNoSuchRoute      Outcome = 22
+	OutcomeTooManyRoutes    Outcome = 23
 )
 
 var outcomeNames = map[Outcome]string{
@@ -50,6 +55,11 @@ var outcomeNames = map[Outcome]string{
 	OutcomeKeyNotFound:      "key_not_found",
 	OutcomeQuota:            "quota_exceeded",
 	OutcomeLate:             "late",
+	OutcomeOlderConflict:    "older_conflict",
+	OutcomeRouteChanged:     "route_changed",
+	OutcomeOldGateway:       "old_gateway",
+	OutcomeNoSuchRoute:      "no_such_route",
+	OutcomeTooManyRoutes:    "too_many_routes",
 }
 
 // String returns the outcome's name. For most refusals, it is the problem code.

@@ -8,10 +8,11 @@ type Meta struct {
 	Lag         int64  // how far Clock was behind the voters' clocks when it was stamped
 	LastToken   uint64 // the last token that was assigned
 	ClusterID   string
-	History     uint64 // the checksum of all writes so far
-	MarkIndex   uint64 // the log index of the last ChecksumMark
-	MarkHistory uint64 // History before that entry
-	RaisedLevel uint32 // the feature level if it is above BaseLevel, or 0
+	History     uint64  // the checksum of all writes so far
+	MarkIndex   uint64  // the log index of the last ChecksumMark
+	MarkHistory uint64  // History before that entry
+	RaisedLevel uint32  // the feature level if it is above BaseLevel, or 0
+	Routes      *Routes // nil until a gateway claims a route or a gap opens
 }
 
 // FeatureLevel returns the cluster's feature level, which is the highest version of all entries so far.

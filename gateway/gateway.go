@@ -11,7 +11,6 @@ import (
 	"net"
 	"net/http"
 	"net/http/httputil"
-	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -44,6 +43,14 @@ type Deps struct {
 	// Secret is the cluster's secret, which is the same on all nodes. It is the key for fingerprints and
 	// accounts.
 	Secret []byte
+	// SecretIsDefault means that the operator did not choose Secret for the gateway. If the live keys were written
+	// without a secret, the gateway then uses none.
+	SecretIsDefault bool
+	// Routes checks that the settings of routes hide no live keys, and reports gaps. nil means Keeper if that is a
+	// RouteTable, and otherwise no checks.
+	Routes onced.RouteTable
+	// InNode means that the gateway runs inside a node. All such gateways protect the same service, unless they name it.
+	InNode bool
 	// RequestTimeout limits how long a reserve takes, and how long a client waits until its response is
 	// recorded. 0 means DefaultRequestTimeout.
 	RequestTimeout time.Duration
@@ -86,6 +93,7 @@ type Gateway struct {
 	config   atomic.Pointer[activeConfig]
 	running  runningOperations
 	resolver *resolver
+	claims   claims
 	async    chan struct{} // one element for each running asynchronous operation
 	decoding chan struct{} // has an element while earlierFingerprints decodes a body
 
@@ -100,10 +108,14 @@ type Gateway struct {
 // activeConfig is a configuration and its state. It is immutable. Each request uses the one with which it started.
 type activeConfig struct {
 	*routes.Settings
-	source   Config                 // as written
-	blobs    *blob.Client           // nil if large responses are not stored
-	proxy    *httputil.ReverseProxy // for requests that are not protected
-	limiters map[string]*limiter    // limit concurrent requests, by the route's match
+	source   Config // as written
+	secret   []byte
+	claimed  []claimedRoute            // the protected routes; none without Deps.Routes
+	digests  map[*routes.Policy]string // of those
+	used     map[string]bool           // the same digests
+	blobs    *blob.Client              // nil if large responses are not stored
+	proxy    *httputil.ReverseProxy    // for requests that are not protected
+	limiters map[string]*limiter       // limit concurrent requests, by the route's match
 }
 
 // New returns a Gateway. It returns the errors of Reload, and an error if there is no Keeper.
@@ -113,6 +125,9 @@ func New(c Config, d Deps) (*Gateway, error) {
 	}
 	if d.Internal == nil {
 		d.Internal = d.Keeper
+	}
+	if d.Routes == nil {
+		d.Routes, _ = d.Keeper.(onced.RouteTable)
 	}
 	if d.Observe == nil {
 		d.Observe = func(Event) {}
@@ -131,8 +146,19 @@ func New(c Config, d Deps) (*Gateway, error) {
 	g.resolver = newResolver(g)
 	g.closing, g.close = context.WithCancel(context.Background())
 	g.background, g.giveUp = context.WithCancel(context.Background())
-	if err := g.Reload(c); err != nil {
+	g.claims.turn, g.claims.wake = make(chan struct{}, 1), make(chan struct{}, 1)
+	g.claims.refused.Store(new(map[string]bool))
+	cfg, err := g.compile(c, g.Secret)
+	if err != nil {
 		return nil, err
+	}
+	if g.Routes != nil {
+		g.Keeper = claimingKeeper{g.Keeper, g}
+	}
+	g.activate(cfg)
+	if g.Routes != nil {
+		<-g.claims.wake
+		go g.keepClaiming()
 	}
 	g.Logger.Info("gateway: a response with status 408 or 5xx leaves the outcome unknown by default, unless it has an Onced-Outcome header")
 	return g, nil
@@ -141,42 +167,9 @@ func New(c Config, d Deps) (*Gateway, error) {
 // Config returns the configuration in use. The caller must not modify it.
 func (g *Gateway) Config() *Config { return &g.config.Load().source }
 
-// Reload activates a new configuration, except for Addr and HeaderTimeout. Running requests continue with the old
-// one. After an error, the old configuration remains active. See [routes.ErrorPath] for the errors.
-func (g *Gateway) Reload(c Config) error {
-	settings, err := routes.Compile(c, g.Secret)
-	if err != nil {
-		return err
-	}
-	cfg := &activeConfig{Settings: settings, source: c, limiters: map[string]*limiter{}}
-	if cfg.blobs, err = openBlobs(settings.Blobs); err != nil {
-		return fmt.Errorf("gateway: blobs: %w", err)
-	}
-	cfg.proxy = g.newProxy(cfg)
-	old := g.config.Load()
-	for _, p := range settings.Policies {
-		l := &limiter{}
-		if old != nil && old.limiters[p.Match] != nil { // it counts the requests that are still running
-			l = old.limiters[p.Match]
-		}
-		l.limit.Store(p.MaxConcurrent)
-		cfg.limiters[p.Match] = l
-	}
-	g.bodies.setLimit(settings.BodyMemory)
-	g.upstream.SetRoots(settings.Roots)
-	g.config.Store(cfg)
-	g.warn(c, settings)
-	if cfg.blobs != nil {
-		g.sweeping.Do(func() { go g.sweepBlobs() })
-	}
-	if slices.ContainsFunc(settings.Policies, (*routes.Policy).CanProbe) {
-		g.resolver.start.Do(func() { go g.resolver.run(g.closing) })
-	}
-	return nil
-}
-
 // warn logs settings that are allowed but can surprise an operator.
-func (g *Gateway) warn(c Config, s *routes.Settings) {
+func (g *Gateway) warn(cfg *activeConfig) {
+	c, s := cfg.source, cfg.Settings
 	if s.Account.Single() {
 		g.Logger.Warn("gateway: tenant is single: all callers share one set of keys, and the upstream does not authorize replays")
 	}
@@ -186,7 +179,7 @@ func (g *Gateway) warn(c Config, s *routes.Settings) {
 	if strings.HasPrefix(c.Tenant, "jwt:") && c.JWTAudience == "" {
 		g.Logger.Warn("gateway: jwt_audience is not set: a token that was issued for another service also gives access to stored responses")
 	}
-	if len(g.Secret) == 0 {
+	if len(cfg.secret) == 0 {
 		g.Logger.Warn("gateway: gateway_secret_file is not set: anyone who can read the table can guess short request bodies from their fingerprints; set it before you go to production")
 	}
 	for _, hint := range s.Hints() {

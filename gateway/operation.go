@@ -159,7 +159,7 @@ func (o *operation) identify(w http.ResponseWriter) (err error) {
 			ID: o.id, Fingerprint: o.fingerprint, Lease: o.policy.Lease, Retention: o.policy.Retention,
 			Tombstone: o.policy.Tombstone, OnLapse: o.policy.OnLapse,
 			Route: o.policy.Match, Request: targetOf(o.req).String(), Service: o.policy.Service,
-			Timeout: o.policy.Timeout, ProbeAfter: o.policy.ProbeAfter,
+			Timeout: o.policy.Timeout, ProbeAfter: o.policy.ProbeAfter, RouteDigest: o.cfg.digests[o.policy],
 		},
 	}
 	return nil

@@ -20,6 +20,7 @@ func (c *call) reserve() error {
 	if err != nil {
 		return err
 	}
+	r.RouteDigest = c.r.Header.Get(wire.RouteHeader)
 	// A reserve ends when its client disconnects, because nobody would run the operation.
 	ctx, cancel := c.context(r.Wait, false)
 	defer cancel()
@@ -36,7 +37,7 @@ func (c *call) reserve() error {
 // with its own credentials. The limits of a tenant do not apply to the internal records of gateways. Otherwise, lookups
 // could use up the rate of the tenant.
 func (c *call) reserveKey(ctx context.Context, r onced.ReserveRequest) (onced.ReserveResult, error) {
-	if r.Service != "" {
+	if r.Service != "" || r.RouteDigest != "" {
 		if err := c.caller.require(tokens.MayChooseTenant); err != nil {
 			return onced.ReserveResult{}, err
 		}

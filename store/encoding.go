@@ -15,6 +15,7 @@ import (
 // unambiguously and preserves the order of (tenant, scope, key).
 //
 //	m                                             the applied index and fsm.Meta
+//	g                                             fsm.Routes, which is written only when it changes
 //	r tenant 0 scope 0 key                        a row
 //	o tenant 0 scope 0 key                        empty; exists while the row is open, which means not settled
 //	d at(8) tenant 0 scope 0 key                  empty; exists while the row is due at a time
@@ -34,6 +35,7 @@ import (
 //	d at(8) 1 session                             the same for a session
 const (
 	spaceMeta         = 'm'
+	spaceRoutes       = 'g'
 	spaceRow          = 'r'
 	spaceOpen         = 'o'
 	spaceDue          = 'd'
@@ -53,7 +55,7 @@ const (
 	dueDecision = 2
 )
 
-var metaKey = []byte{spaceMeta}
+var metaKey, routesKey = []byte{spaceMeta}, []byte{spaceRoutes}
 
 func appendID(b []byte, id onced.ID) []byte {
 	b = append(append(b, id.Tenant...), 0)

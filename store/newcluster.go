@@ -20,6 +20,8 @@ type NewCluster struct {
 	NodeID    string
 	ServerID  string // must be new
 	Address   string // of the cluster port, host:port; the node corrects it when it becomes the leader
+
+	Gap onced.GapCause // why the table may lack keys; "" if it does not
 }
 
 // Origin describes the table that a new cluster took over.
@@ -39,7 +41,7 @@ type Origin struct {
 // table must contain all entries of the Raft log. The directory must have been opened with Options.Work, which keeps
 // nodes from using it until Finish. After a crash, the steps can be repeated:
 //
-//  1. The table gets the new cluster's ID, and its last token is increased by TokenGap.
+//  1. The table gets the new cluster's ID and its gap, and its last token is increased by TokenGap.
 //  2. The Raft term becomes at least that of the table's last entry.
 //  3. A snapshot of the table is taken, with a configuration that has one member.
 //  4. The Raft log is deleted.
@@ -49,7 +51,7 @@ func (d *Dir) CreateCluster(c NewCluster) (Origin, error) {
 	if index == 0 {
 		return Origin{}, errors.New("creating a cluster from this table: it is empty")
 	}
-	origin, err := d.table.changeCluster(c.ClusterID)
+	origin, err := d.table.changeCluster(c.ClusterID, c.Gap)
 	if err == nil {
 		err = d.resetRaft(c, index)
 	}
@@ -83,7 +85,7 @@ func (d *Dir) resetRaft(c NewCluster, index uint64) error {
 }
 
 // changeCluster assigns the table to another cluster. The change is durable when it returns nil.
-func (t *Table) changeCluster(clusterID string) (Origin, error) {
+func (t *Table) changeCluster(clusterID string, gap onced.GapCause) (Origin, error) {
 	t.writes.Lock()
 	state := *t.state.Load()
 	origin := Origin{
@@ -96,6 +98,9 @@ func (t *Table) changeCluster(clusterID string) (Origin, error) {
 	}
 	state.meta.ClusterID, state.meta.LastToken = clusterID, origin.TokensFrom
 	state.meta.MarkIndex, state.meta.MarkHistory = 0, 0 // they refer to the old log
+	if gap != "" {
+		state.meta = state.meta.WithGap(gap)
+	}
 	err := t.use(func(d *db) error {
 		b := d.NewBatch()
 		defer b.Close()

@@ -52,6 +52,9 @@ func filled[T any]() *T {
 			for i := range v.NumField() {
 				set(v.Field(i), n+i)
 			}
+		case v.Kind() == reflect.Pointer:
+			v.Set(reflect.New(v.Type().Elem()))
+			set(v.Elem(), n)
 		case v.Kind() == reflect.Slice:
 			v.Set(reflect.MakeSlice(v.Type(), 1, 1))
 			set(v.Index(0), n)
@@ -86,6 +89,9 @@ func sharedEncodings(t *testing.T) string {
 			t.Fatal(err)
 		}
 		tx.PutRow(key, nil, filled[fsm.Row]())
+		meta := tx.Meta()
+		meta.Routes = filled[fsm.Routes]()
+		tx.PutMeta(meta)
 		tx.PutCancel(key, "o", 0, 5)
 		tx.PutValue(key, nil, filled[fsm.Value]())
 		tx.PutSession("n", filled[fsm.Session](), 0)

@@ -81,6 +81,13 @@ func readState(from pebble.Reader) (state tableState, err error) {
 		state, err = decodeState(v)
 		return err
 	})
+	if err != nil {
+		return state, err
+	}
+	err = get(from, routesKey, func(v []byte) (err error) {
+		state.meta.Routes, err = fsm.DecodeRoutes(v)
+		return err
+	})
 	return state, err
 }
 
@@ -236,6 +243,9 @@ func (t *Table) write(b *pebble.Batch, state tableState) error {
 	err := t.files.guard.err()
 	if err == nil {
 		err = b.Set(metaKey, state.append(nil), nil)
+	}
+	if routes := state.meta.Routes; err == nil && routes != t.Meta().Routes {
+		err = b.Set(routesKey, routes.Append(nil), nil)
 	}
 	if err == nil {
 		err = b.Commit(pebble.NoSync)

@@ -94,7 +94,7 @@ func decodeAny(key, value []byte) (err error) {
 		_, _, err = decodeID(key[1:])
 	case spaceMarker:
 		_, err = decodeValueID(key[1:])
-	case spaceMeta, spaceCounts: // They were decoded before.
+	case spaceMeta, spaceRoutes, spaceCounts: // They were decoded before.
 	default:
 		err = errors.New("this release does not know such keys")
 	}

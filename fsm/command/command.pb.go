@@ -174,6 +174,7 @@ type Command struct {
 	//	*Command_Tick
 	//	*Command_WriteValues
 	//	*Command_Import
+	//	*Command_ChangeRoutes
 	Kind          isCommand_Kind `protobuf_oneof:"kind"`
 	Decision      *Decision      `protobuf:"bytes,15,opt,name=decision,proto3" json:"decision,omitempty"` // set if an operator sent the command
 	unknownFields protoimpl.UnknownFields
@@ -350,6 +351,15 @@ func (x *Command) GetImport() *Import {
 	return nil
 }
 
+func (x *Command) GetChangeRoutes() *ChangeRoutes {
+	if x != nil {
+		if x, ok := x.Kind.(*Command_ChangeRoutes); ok {
+			return x.ChangeRoutes
+		}
+	}
+	return nil
+}
+
 func (x *Command) GetDecision() *Decision {
 	if x != nil {
 		return x.Decision
@@ -417,6 +427,10 @@ type Command_Import struct {
 	Import *Import `protobuf:"bytes,16,opt,name=import,proto3,oneof"`
 }
 
+type Command_ChangeRoutes struct {
+	ChangeRoutes *ChangeRoutes `protobuf:"bytes,17,opt,name=change_routes,json=changeRoutes,proto3,oneof"`
+}
+
 func (*Command_Reserve) isCommand_Kind() {}
 
 func (*Command_Complete) isCommand_Kind() {}
@@ -444,6 +458,8 @@ func (*Command_Tick) isCommand_Kind() {}
 func (*Command_WriteValues) isCommand_Kind() {}
 
 func (*Command_Import) isCommand_Kind() {}
+
+func (*Command_ChangeRoutes) isCommand_Kind() {}
 
 // Decision says why an operator settles or deletes a record. The table keeps it if the command
 // changes the record.
@@ -593,6 +609,7 @@ type Reserve struct {
 	Service       string                 `protobuf:"bytes,12,opt,name=service,proto3" json:"service,omitempty"`                                  // identifies the service that runs the operation
 	TimeoutMs     int64                  `protobuf:"varint,13,opt,name=timeout_ms,json=timeoutMs,proto3" json:"timeout_ms,omitempty"`            // how long the holder waits for the operation
 	ProbeAfterMs  int64                  `protobuf:"varint,14,opt,name=probe_after_ms,json=probeAfterMs,proto3" json:"probe_after_ms,omitempty"` // how long the service can continue after that
+	RouteDigest   string                 `protobuf:"bytes,15,opt,name=route_digest,json=routeDigest,proto3" json:"route_digest,omitempty"`       // identifies the settings of a gateway's route; has an effect from feature level 4
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -723,6 +740,13 @@ func (x *Reserve) GetProbeAfterMs() int64 {
 		return x.ProbeAfterMs
 	}
 	return 0
+}
+
+func (x *Reserve) GetRouteDigest() string {
+	if x != nil {
+		return x.RouteDigest
+	}
+	return ""
 }
 
 // Complete stores the response of an operation (spec §5.4).
@@ -1809,6 +1833,278 @@ func (x *Item) GetCheckpoint() []byte {
 	return nil
 }
 
+// ChangeRoutes changes what the table remembers about the routes of gateways (spec §3.11 and §3.12). It needs
+// feature level 4.
+type ChangeRoutes struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Claims        []*Claim               `protobuf:"bytes,1,rep,name=claims,proto3" json:"claims,omitempty"`
+	HasOpenKeys   []string               `protobuf:"bytes,2,rep,name=has_open_keys,json=hasOpenKeys,proto3" json:"has_open_keys,omitempty"` // digests of routes with unfinished keys
+	Accept        []string               `protobuf:"bytes,3,rep,name=accept,proto3" json:"accept,omitempty"`                                // digests
+	EndGap        []string               `protobuf:"bytes,4,rep,name=end_gap,json=endGap,proto3" json:"end_gap,omitempty"`                  // digests
+	EndAllGaps    bool                   `protobuf:"varint,5,opt,name=end_all_gaps,json=endAllGaps,proto3" json:"end_all_gaps,omitempty"`
+	LostKeysOf    string                 `protobuf:"bytes,6,opt,name=lost_keys_of,json=lostKeysOf,proto3" json:"lost_keys_of,omitempty"` // the member that reports lost keys
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ChangeRoutes) Reset() {
+	*x = ChangeRoutes{}
+	mi := &file_fsm_command_command_proto_msgTypes[20]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ChangeRoutes) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ChangeRoutes) ProtoMessage() {}
+
+func (x *ChangeRoutes) ProtoReflect() protoreflect.Message {
+	mi := &file_fsm_command_command_proto_msgTypes[20]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ChangeRoutes.ProtoReflect.Descriptor instead.
+func (*ChangeRoutes) Descriptor() ([]byte, []int) {
+	return file_fsm_command_command_proto_rawDescGZIP(), []int{20}
+}
+
+func (x *ChangeRoutes) GetClaims() []*Claim {
+	if x != nil {
+		return x.Claims
+	}
+	return nil
+}
+
+func (x *ChangeRoutes) GetHasOpenKeys() []string {
+	if x != nil {
+		return x.HasOpenKeys
+	}
+	return nil
+}
+
+func (x *ChangeRoutes) GetAccept() []string {
+	if x != nil {
+		return x.Accept
+	}
+	return nil
+}
+
+func (x *ChangeRoutes) GetEndGap() []string {
+	if x != nil {
+		return x.EndGap
+	}
+	return nil
+}
+
+func (x *ChangeRoutes) GetEndAllGaps() bool {
+	if x != nil {
+		return x.EndAllGaps
+	}
+	return false
+}
+
+func (x *ChangeRoutes) GetLostKeysOf() string {
+	if x != nil {
+		return x.LostKeysOf
+	}
+	return ""
+}
+
+// Claim is a onced.RouteClaim.
+type Claim struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Service       string                 `protobuf:"bytes,1,opt,name=service,proto3" json:"service,omitempty"`
+	Name          string                 `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`
+	Match         string                 `protobuf:"bytes,3,opt,name=match,proto3" json:"match,omitempty"`
+	Settings      []*Setting             `protobuf:"bytes,4,rep,name=settings,proto3" json:"settings,omitempty"`
+	Purpose       string                 `protobuf:"bytes,5,opt,name=purpose,proto3" json:"purpose,omitempty"`
+	Replaces      []string               `protobuf:"bytes,6,rep,name=replaces,proto3" json:"replaces,omitempty"`
+	Lookup        bool                   `protobuf:"varint,7,opt,name=lookup,proto3" json:"lookup,omitempty"`
+	RetentionMs   int64                  `protobuf:"varint,8,opt,name=retention_ms,json=retentionMs,proto3" json:"retention_ms,omitempty"`
+	LeaseMs       int64                  `protobuf:"varint,9,opt,name=lease_ms,json=leaseMs,proto3" json:"lease_ms,omitempty"`
+	TimeoutMs     int64                  `protobuf:"varint,10,opt,name=timeout_ms,json=timeoutMs,proto3" json:"timeout_ms,omitempty"`
+	ProbeAfterMs  int64                  `protobuf:"varint,11,opt,name=probe_after_ms,json=probeAfterMs,proto3" json:"probe_after_ms,omitempty"`
+	HasOlderKeys  bool                   `protobuf:"varint,12,opt,name=has_older_keys,json=hasOlderKeys,proto3" json:"has_older_keys,omitempty"` // the table has live keys of the route from before its first claim
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Claim) Reset() {
+	*x = Claim{}
+	mi := &file_fsm_command_command_proto_msgTypes[21]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Claim) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Claim) ProtoMessage() {}
+
+func (x *Claim) ProtoReflect() protoreflect.Message {
+	mi := &file_fsm_command_command_proto_msgTypes[21]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Claim.ProtoReflect.Descriptor instead.
+func (*Claim) Descriptor() ([]byte, []int) {
+	return file_fsm_command_command_proto_rawDescGZIP(), []int{21}
+}
+
+func (x *Claim) GetService() string {
+	if x != nil {
+		return x.Service
+	}
+	return ""
+}
+
+func (x *Claim) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *Claim) GetMatch() string {
+	if x != nil {
+		return x.Match
+	}
+	return ""
+}
+
+func (x *Claim) GetSettings() []*Setting {
+	if x != nil {
+		return x.Settings
+	}
+	return nil
+}
+
+func (x *Claim) GetPurpose() string {
+	if x != nil {
+		return x.Purpose
+	}
+	return ""
+}
+
+func (x *Claim) GetReplaces() []string {
+	if x != nil {
+		return x.Replaces
+	}
+	return nil
+}
+
+func (x *Claim) GetLookup() bool {
+	if x != nil {
+		return x.Lookup
+	}
+	return false
+}
+
+func (x *Claim) GetRetentionMs() int64 {
+	if x != nil {
+		return x.RetentionMs
+	}
+	return 0
+}
+
+func (x *Claim) GetLeaseMs() int64 {
+	if x != nil {
+		return x.LeaseMs
+	}
+	return 0
+}
+
+func (x *Claim) GetTimeoutMs() int64 {
+	if x != nil {
+		return x.TimeoutMs
+	}
+	return 0
+}
+
+func (x *Claim) GetProbeAfterMs() int64 {
+	if x != nil {
+		return x.ProbeAfterMs
+	}
+	return 0
+}
+
+func (x *Claim) GetHasOlderKeys() bool {
+	if x != nil {
+		return x.HasOlderKeys
+	}
+	return false
+}
+
+// Setting is a onced.RouteSetting.
+type Setting struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	Value         string                 `protobuf:"bytes,2,opt,name=value,proto3" json:"value,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Setting) Reset() {
+	*x = Setting{}
+	mi := &file_fsm_command_command_proto_msgTypes[22]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Setting) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Setting) ProtoMessage() {}
+
+func (x *Setting) ProtoReflect() protoreflect.Message {
+	mi := &file_fsm_command_command_proto_msgTypes[22]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Setting.ProtoReflect.Descriptor instead.
+func (*Setting) Descriptor() ([]byte, []int) {
+	return file_fsm_command_command_proto_rawDescGZIP(), []int{22}
+}
+
+func (x *Setting) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *Setting) GetValue() string {
+	if x != nil {
+		return x.Value
+	}
+	return ""
+}
+
 // Response is the stored response of an operation.
 type Response struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -1823,7 +2119,7 @@ type Response struct {
 
 func (x *Response) Reset() {
 	*x = Response{}
-	mi := &file_fsm_command_command_proto_msgTypes[20]
+	mi := &file_fsm_command_command_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1835,7 +2131,7 @@ func (x *Response) String() string {
 func (*Response) ProtoMessage() {}
 
 func (x *Response) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_command_command_proto_msgTypes[20]
+	mi := &file_fsm_command_command_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1848,7 +2144,7 @@ func (x *Response) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Response.ProtoReflect.Descriptor instead.
 func (*Response) Descriptor() ([]byte, []int) {
-	return file_fsm_command_command_proto_rawDescGZIP(), []int{20}
+	return file_fsm_command_command_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *Response) GetStatus() int32 {
@@ -1897,7 +2193,7 @@ type Header struct {
 
 func (x *Header) Reset() {
 	*x = Header{}
-	mi := &file_fsm_command_command_proto_msgTypes[21]
+	mi := &file_fsm_command_command_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1909,7 +2205,7 @@ func (x *Header) String() string {
 func (*Header) ProtoMessage() {}
 
 func (x *Header) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_command_command_proto_msgTypes[21]
+	mi := &file_fsm_command_command_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1922,7 +2218,7 @@ func (x *Header) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Header.ProtoReflect.Descriptor instead.
 func (*Header) Descriptor() ([]byte, []int) {
-	return file_fsm_command_command_proto_rawDescGZIP(), []int{21}
+	return file_fsm_command_command_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *Header) GetName() []byte {
@@ -1950,7 +2246,7 @@ type Frame struct {
 
 func (x *Frame) Reset() {
 	*x = Frame{}
-	mi := &file_fsm_command_command_proto_msgTypes[22]
+	mi := &file_fsm_command_command_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1962,7 +2258,7 @@ func (x *Frame) String() string {
 func (*Frame) ProtoMessage() {}
 
 func (x *Frame) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_command_command_proto_msgTypes[22]
+	mi := &file_fsm_command_command_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1975,7 +2271,7 @@ func (x *Frame) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Frame.ProtoReflect.Descriptor instead.
 func (*Frame) Descriptor() ([]byte, []int) {
-	return file_fsm_command_command_proto_rawDescGZIP(), []int{22}
+	return file_fsm_command_command_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *Frame) GetTerm() uint64 {
@@ -2009,7 +2305,7 @@ type Results struct {
 
 func (x *Results) Reset() {
 	*x = Results{}
-	mi := &file_fsm_command_command_proto_msgTypes[23]
+	mi := &file_fsm_command_command_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2021,7 +2317,7 @@ func (x *Results) String() string {
 func (*Results) ProtoMessage() {}
 
 func (x *Results) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_command_command_proto_msgTypes[23]
+	mi := &file_fsm_command_command_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2034,7 +2330,7 @@ func (x *Results) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Results.ProtoReflect.Descriptor instead.
 func (*Results) Descriptor() ([]byte, []int) {
-	return file_fsm_command_command_proto_rawDescGZIP(), []int{23}
+	return file_fsm_command_command_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *Results) GetResults() []*Result {
@@ -2100,7 +2396,7 @@ type Result struct {
 
 func (x *Result) Reset() {
 	*x = Result{}
-	mi := &file_fsm_command_command_proto_msgTypes[24]
+	mi := &file_fsm_command_command_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2112,7 +2408,7 @@ func (x *Result) String() string {
 func (*Result) ProtoMessage() {}
 
 func (x *Result) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_command_command_proto_msgTypes[24]
+	mi := &file_fsm_command_command_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2125,7 +2421,7 @@ func (x *Result) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Result.ProtoReflect.Descriptor instead.
 func (*Result) Descriptor() ([]byte, []int) {
-	return file_fsm_command_command_proto_rawDescGZIP(), []int{24}
+	return file_fsm_command_command_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *Result) GetOutcome() uint32 {
@@ -2172,7 +2468,7 @@ const file_fsm_command_command_proto_rawDesc = "" +
 	"\aversion\x18\x01 \x01(\rR\aversion\x12\x19\n" +
 	"\bstamp_ms\x18\x02 \x01(\x03R\astampMs\x125\n" +
 	"\bcommands\x18\x03 \x03(\v2\x19.onced.command.v1.CommandR\bcommands\x12\x15\n" +
-	"\x06lag_ms\x18\x04 \x01(\x12R\x05lagMs\"\x98\a\n" +
+	"\x06lag_ms\x18\x04 \x01(\x12R\x05lagMs\"\xdf\a\n" +
 	"\aCommand\x12 \n" +
 	"\fnot_after_ms\x18\x01 \x01(\x03R\n" +
 	"notAfterMs\x125\n" +
@@ -2190,7 +2486,8 @@ const file_fsm_command_command_proto_rawDesc = "" +
 	"\finit_cluster\x18\f \x01(\v2\x1d.onced.command.v1.InitClusterH\x00R\vinitCluster\x12,\n" +
 	"\x04tick\x18\r \x01(\v2\x16.onced.command.v1.TickH\x00R\x04tick\x12B\n" +
 	"\fwrite_values\x18\x0e \x01(\v2\x1d.onced.command.v1.WriteValuesH\x00R\vwriteValues\x122\n" +
-	"\x06import\x18\x10 \x01(\v2\x18.onced.command.v1.ImportH\x00R\x06import\x126\n" +
+	"\x06import\x18\x10 \x01(\v2\x18.onced.command.v1.ImportH\x00R\x06import\x12E\n" +
+	"\rchange_routes\x18\x11 \x01(\v2\x1e.onced.command.v1.ChangeRoutesH\x00R\fchangeRoutes\x126\n" +
 	"\bdecision\x18\x0f \x01(\v2\x1a.onced.command.v1.DecisionR\bdecisionB\x06\n" +
 	"\x04kind\"r\n" +
 	"\bDecision\x12$\n" +
@@ -2201,7 +2498,7 @@ const file_fsm_command_command_proto_rawDesc = "" +
 	"\x02ID\x12\x16\n" +
 	"\x06tenant\x18\x01 \x01(\tR\x06tenant\x12\x14\n" +
 	"\x05scope\x18\x02 \x01(\tR\x05scope\x12\x10\n" +
-	"\x03key\x18\x03 \x01(\fR\x03key\"\xa4\x03\n" +
+	"\x03key\x18\x03 \x01(\fR\x03key\"\xc7\x03\n" +
 	"\aReserve\x12$\n" +
 	"\x02id\x18\x01 \x01(\v2\x14.onced.command.v1.IDR\x02id\x12 \n" +
 	"\vfingerprint\x18\x02 \x01(\fR\vfingerprint\x12\x14\n" +
@@ -2218,7 +2515,8 @@ const file_fsm_command_command_proto_rawDesc = "" +
 	"\aservice\x18\f \x01(\tR\aservice\x12\x1d\n" +
 	"\n" +
 	"timeout_ms\x18\r \x01(\x03R\ttimeoutMs\x12$\n" +
-	"\x0eprobe_after_ms\x18\x0e \x01(\x03R\fprobeAfterMs\"\xb9\x01\n" +
+	"\x0eprobe_after_ms\x18\x0e \x01(\x03R\fprobeAfterMs\x12!\n" +
+	"\froute_digest\x18\x0f \x01(\tR\vrouteDigest\"\xb9\x01\n" +
 	"\bComplete\x12$\n" +
 	"\x02id\x18\x01 \x01(\v2\x14.onced.command.v1.IDR\x02id\x12\x14\n" +
 	"\x05token\x18\x02 \x01(\x04R\x05token\x126\n" +
@@ -2316,7 +2614,34 @@ const file_fsm_command_command_proto_rawDesc = "" +
 	"\x0eunknown_reason\x18\x10 \x01(\tR\runknownReason\x12\x1e\n" +
 	"\n" +
 	"checkpoint\x18\x11 \x01(\fR\n" +
-	"checkpoint\"\xab\x01\n" +
+	"checkpoint\"\xd8\x01\n" +
+	"\fChangeRoutes\x12/\n" +
+	"\x06claims\x18\x01 \x03(\v2\x17.onced.command.v1.ClaimR\x06claims\x12\"\n" +
+	"\rhas_open_keys\x18\x02 \x03(\tR\vhasOpenKeys\x12\x16\n" +
+	"\x06accept\x18\x03 \x03(\tR\x06accept\x12\x17\n" +
+	"\aend_gap\x18\x04 \x03(\tR\x06endGap\x12 \n" +
+	"\fend_all_gaps\x18\x05 \x01(\bR\n" +
+	"endAllGaps\x12 \n" +
+	"\flost_keys_of\x18\x06 \x01(\tR\n" +
+	"lostKeysOf\"\xf9\x02\n" +
+	"\x05Claim\x12\x18\n" +
+	"\aservice\x18\x01 \x01(\tR\aservice\x12\x12\n" +
+	"\x04name\x18\x02 \x01(\tR\x04name\x12\x14\n" +
+	"\x05match\x18\x03 \x01(\tR\x05match\x125\n" +
+	"\bsettings\x18\x04 \x03(\v2\x19.onced.command.v1.SettingR\bsettings\x12\x18\n" +
+	"\apurpose\x18\x05 \x01(\tR\apurpose\x12\x1a\n" +
+	"\breplaces\x18\x06 \x03(\tR\breplaces\x12\x16\n" +
+	"\x06lookup\x18\a \x01(\bR\x06lookup\x12!\n" +
+	"\fretention_ms\x18\b \x01(\x03R\vretentionMs\x12\x19\n" +
+	"\blease_ms\x18\t \x01(\x03R\aleaseMs\x12\x1d\n" +
+	"\n" +
+	"timeout_ms\x18\n" +
+	" \x01(\x03R\ttimeoutMs\x12$\n" +
+	"\x0eprobe_after_ms\x18\v \x01(\x03R\fprobeAfterMs\x12$\n" +
+	"\x0ehas_older_keys\x18\f \x01(\bR\fhasOlderKeys\"3\n" +
+	"\aSetting\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x12\x14\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value\"\xab\x01\n" +
 	"\bResponse\x12\x16\n" +
 	"\x06status\x18\x01 \x01(\x05R\x06status\x122\n" +
 	"\aheaders\x18\x02 \x03(\v2\x18.onced.command.v1.HeaderR\aheaders\x12\x12\n" +
@@ -2364,7 +2689,7 @@ func file_fsm_command_command_proto_rawDescGZIP() []byte {
 }
 
 var file_fsm_command_command_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_fsm_command_command_proto_msgTypes = make([]protoimpl.MessageInfo, 25)
+var file_fsm_command_command_proto_msgTypes = make([]protoimpl.MessageInfo, 28)
 var file_fsm_command_command_proto_goTypes = []any{
 	(ProposalStatus)(0),     // 0: onced.command.v1.ProposalStatus
 	(*Entry)(nil),           // 1: onced.command.v1.Entry
@@ -2387,11 +2712,14 @@ var file_fsm_command_command_proto_goTypes = []any{
 	(*ValueWrite)(nil),      // 18: onced.command.v1.ValueWrite
 	(*Import)(nil),          // 19: onced.command.v1.Import
 	(*Item)(nil),            // 20: onced.command.v1.Item
-	(*Response)(nil),        // 21: onced.command.v1.Response
-	(*Header)(nil),          // 22: onced.command.v1.Header
-	(*Frame)(nil),           // 23: onced.command.v1.Frame
-	(*Results)(nil),         // 24: onced.command.v1.Results
-	(*Result)(nil),          // 25: onced.command.v1.Result
+	(*ChangeRoutes)(nil),    // 21: onced.command.v1.ChangeRoutes
+	(*Claim)(nil),           // 22: onced.command.v1.Claim
+	(*Setting)(nil),         // 23: onced.command.v1.Setting
+	(*Response)(nil),        // 24: onced.command.v1.Response
+	(*Header)(nil),          // 25: onced.command.v1.Header
+	(*Frame)(nil),           // 26: onced.command.v1.Frame
+	(*Results)(nil),         // 27: onced.command.v1.Results
+	(*Result)(nil),          // 28: onced.command.v1.Result
 }
 var file_fsm_command_command_proto_depIdxs = []int32{
 	2,  // 0: onced.command.v1.Entry.commands:type_name -> onced.command.v1.Command
@@ -2409,30 +2737,33 @@ var file_fsm_command_command_proto_depIdxs = []int32{
 	16, // 12: onced.command.v1.Command.tick:type_name -> onced.command.v1.Tick
 	17, // 13: onced.command.v1.Command.write_values:type_name -> onced.command.v1.WriteValues
 	19, // 14: onced.command.v1.Command.import:type_name -> onced.command.v1.Import
-	3,  // 15: onced.command.v1.Command.decision:type_name -> onced.command.v1.Decision
-	4,  // 16: onced.command.v1.Decision.id:type_name -> onced.command.v1.ID
-	4,  // 17: onced.command.v1.Reserve.id:type_name -> onced.command.v1.ID
-	4,  // 18: onced.command.v1.Complete.id:type_name -> onced.command.v1.ID
-	21, // 19: onced.command.v1.Complete.response:type_name -> onced.command.v1.Response
-	4,  // 20: onced.command.v1.Release.id:type_name -> onced.command.v1.ID
-	4,  // 21: onced.command.v1.Cancel.id:type_name -> onced.command.v1.ID
-	4,  // 22: onced.command.v1.Renew.id:type_name -> onced.command.v1.ID
-	4,  // 23: onced.command.v1.Resolve.id:type_name -> onced.command.v1.ID
-	21, // 24: onced.command.v1.Resolve.response:type_name -> onced.command.v1.Response
-	4,  // 25: onced.command.v1.Forget.id:type_name -> onced.command.v1.ID
-	18, // 26: onced.command.v1.WriteValues.writes:type_name -> onced.command.v1.ValueWrite
-	20, // 27: onced.command.v1.Import.items:type_name -> onced.command.v1.Item
-	4,  // 28: onced.command.v1.Item.id:type_name -> onced.command.v1.ID
-	21, // 29: onced.command.v1.Item.response:type_name -> onced.command.v1.Response
-	22, // 30: onced.command.v1.Response.headers:type_name -> onced.command.v1.Header
-	2,  // 31: onced.command.v1.Frame.commands:type_name -> onced.command.v1.Command
-	25, // 32: onced.command.v1.Results.results:type_name -> onced.command.v1.Result
-	0,  // 33: onced.command.v1.Result.status:type_name -> onced.command.v1.ProposalStatus
-	34, // [34:34] is the sub-list for method output_type
-	34, // [34:34] is the sub-list for method input_type
-	34, // [34:34] is the sub-list for extension type_name
-	34, // [34:34] is the sub-list for extension extendee
-	0,  // [0:34] is the sub-list for field type_name
+	21, // 15: onced.command.v1.Command.change_routes:type_name -> onced.command.v1.ChangeRoutes
+	3,  // 16: onced.command.v1.Command.decision:type_name -> onced.command.v1.Decision
+	4,  // 17: onced.command.v1.Decision.id:type_name -> onced.command.v1.ID
+	4,  // 18: onced.command.v1.Reserve.id:type_name -> onced.command.v1.ID
+	4,  // 19: onced.command.v1.Complete.id:type_name -> onced.command.v1.ID
+	24, // 20: onced.command.v1.Complete.response:type_name -> onced.command.v1.Response
+	4,  // 21: onced.command.v1.Release.id:type_name -> onced.command.v1.ID
+	4,  // 22: onced.command.v1.Cancel.id:type_name -> onced.command.v1.ID
+	4,  // 23: onced.command.v1.Renew.id:type_name -> onced.command.v1.ID
+	4,  // 24: onced.command.v1.Resolve.id:type_name -> onced.command.v1.ID
+	24, // 25: onced.command.v1.Resolve.response:type_name -> onced.command.v1.Response
+	4,  // 26: onced.command.v1.Forget.id:type_name -> onced.command.v1.ID
+	18, // 27: onced.command.v1.WriteValues.writes:type_name -> onced.command.v1.ValueWrite
+	20, // 28: onced.command.v1.Import.items:type_name -> onced.command.v1.Item
+	4,  // 29: onced.command.v1.Item.id:type_name -> onced.command.v1.ID
+	24, // 30: onced.command.v1.Item.response:type_name -> onced.command.v1.Response
+	22, // 31: onced.command.v1.ChangeRoutes.claims:type_name -> onced.command.v1.Claim
+	23, // 32: onced.command.v1.Claim.settings:type_name -> onced.command.v1.Setting
+	25, // 33: onced.command.v1.Response.headers:type_name -> onced.command.v1.Header
+	2,  // 34: onced.command.v1.Frame.commands:type_name -> onced.command.v1.Command
+	28, // 35: onced.command.v1.Results.results:type_name -> onced.command.v1.Result
+	0,  // 36: onced.command.v1.Result.status:type_name -> onced.command.v1.ProposalStatus
+	37, // [37:37] is the sub-list for method output_type
+	37, // [37:37] is the sub-list for method input_type
+	37, // [37:37] is the sub-list for extension type_name
+	37, // [37:37] is the sub-list for extension extendee
+	0,  // [0:37] is the sub-list for field type_name
 }
 
 func init() { file_fsm_command_command_proto_init() }
@@ -2455,6 +2786,7 @@ func file_fsm_command_command_proto_init() {
 		(*Command_Tick)(nil),
 		(*Command_WriteValues)(nil),
 		(*Command_Import)(nil),
+		(*Command_ChangeRoutes)(nil),
 	}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
@@ -2462,7 +2794,7 @@ func file_fsm_command_command_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_fsm_command_command_proto_rawDesc), len(file_fsm_command_command_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   25,
+			NumMessages:   28,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

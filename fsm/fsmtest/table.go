@@ -38,6 +38,18 @@ func NewTable() *Table {
 	}
 }
 
+// Clone returns a copy of the table.
+func (t *Table) Clone() *Table {
+	c := &Table{
+		rows: maps.Clone(t.rows), cancels: maps.Clone(t.cancels), values: maps.Clone(t.values), counts: maps.Clone(t.counts),
+		decisions: maps.Clone(t.decisions), sessions: map[string]*fsm.Session{}, meta: t.meta,
+	}
+	for name, s := range t.sessions { // Sessions are modified in place.
+		c.sessions[name] = new(*s)
+	}
+	return c
+}
+
 // Row implements fsm.View.
 func (t *Table) Row(id onced.ID) (*fsm.Row, error) { return t.rows[id], nil }
 

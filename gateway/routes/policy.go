@@ -63,7 +63,8 @@ type Policy struct {
 	allFields *fingerprint.Digester // like Digester, but compares all fields of JSON
 
 	pattern           pattern
-	services          []string // whose operations the gateway looks up, see Settings.servicesOf
+	identity          []onced.RouteSetting // see setIdentity
+	services          []string             // whose operations the gateway looks up, see Settings.servicesOf
 	key               string
 	keyFormat         string         // the key_pattern option
 	keyPattern        *regexp.Regexp // matches the whole key; nil means any key
@@ -153,6 +154,7 @@ func compileRoute(r Route, secret []byte) (*Policy, error) {
 	if c.err != nil {
 		return nil, c.err
 	}
+	p.setIdentity(r.Fingerprint)
 	if p.key == keyOff {
 		return p, cmp.Or(p.checkContract(&r), checkUnprotected(r))
 	}

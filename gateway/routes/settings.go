@@ -44,6 +44,8 @@ type Settings struct {
 	BodyTimeout   time.Duration
 	BodyRate      int64         // bytes per second
 	Blobs         *BlobSettings // nil means that large responses are not stored
+
+	secretDigest string
 }
 
 // BlobSettings is the valid blobs option with its defaults.
@@ -57,8 +59,9 @@ type BlobSettings struct {
 // Compile validates a configuration and applies the defaults. secret is the key for fingerprints and accounts.
 // [ErrorPath] returns which option an error is about.
 func Compile(config Config, secret []byte) (*Settings, error) {
-	s := &Settings{Service: config.Service, CORSOrigins: config.CORSOrigins}
+	s := &Settings{Service: config.Service, CORSOrigins: config.CORSOrigins, secretDigest: describeSecret(secret)}
 	var c checker
+	c.check("service", checkService(config.Service))
 	var err error
 	s.Upstream, err = upstream.ParseURL(config.Upstream)
 	if err == nil && sameAddress(config.Addr, s.Upstream.Host) {

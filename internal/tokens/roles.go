@@ -26,6 +26,7 @@ const (
 	MayChooseTenant      = RoleGateway | RoleOperator              // use the other rights for every tenant
 	MaySettleKeys        = RoleOperator                            // resolve and delete keys
 	MayReadTenantMetrics = RoleGateway | RoleOperator | RoleAdmin  // read metrics that name all tenants
+	MayReadRoutes        = RoleGateway | RoleOperator | RoleAdmin
 	MayChangeMembers     = RoleAdmin
 	MayDiagnose          = RoleAdmin
 	MayBackUp            = RoleBackup

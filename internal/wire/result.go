@@ -37,6 +37,7 @@ type recordDetails struct {
 	ReportedUnknownAt onced.Instant `json:"reported_unknown_at,omitzero"`
 	UnknownReason     string        `json:"unknown_reason,omitzero"`
 	MayRunUntil       onced.Instant `json:"may_run_until,omitzero"` // follows from the other fields
+	GapQuietAt        onced.Instant `json:"gap_quiet_at,omitzero"`
 	CompletedAt       onced.Instant `json:"completed_at,omitzero"`
 	ExpiresAt         onced.Instant `json:"expires_at,omitzero"`
 	Response          *responseBody `json:"response,omitzero"`
@@ -51,7 +52,7 @@ func newRecord(r onced.Record) *recordBody {
 		}
 		b.Details = &recordDetails{r.Fingerprint, r.Attempt, uint64(r.Token), r.Owner, r.Route, r.Request, r.Service, r.Imported,
 			duration(r.Timeout), duration(r.ProbeAfter), onLapse(r.OnLapse), r.CreatedAt,
-			lease, r.LeaseExpiresAt, r.ReportedUnknownAt, r.UnknownReason, protect.MayRunUntil(r), r.CompletedAt, r.ExpiresAt, newResponse(r.Response)}
+			lease, r.LeaseExpiresAt, r.ReportedUnknownAt, r.UnknownReason, protect.MayRunUntil(r), r.GapQuietAt, r.CompletedAt, r.ExpiresAt, newResponse(r.Response)}
 	}
 	return b
 }
@@ -69,7 +70,7 @@ func (b *recordBody) record() (onced.Record, error) {
 	r.Route, r.Request, r.Service, r.UnknownReason = d.Route, d.Request, d.Service, d.UnknownReason
 	r.Timeout, r.ProbeAfter, r.OnLapse = time.Duration(d.Timeout), time.Duration(d.ProbeAfter), onced.OnLapse(d.OnLapse)
 	r.CreatedAt, r.Lease, r.LeaseExpiresAt = d.CreatedAt, time.Duration(d.Lease), d.LeaseExpiresAt
-	r.ReportedUnknownAt, r.Imported = d.ReportedUnknownAt, d.Imported
+	r.ReportedUnknownAt, r.Imported, r.GapQuietAt = d.ReportedUnknownAt, d.Imported, d.GapQuietAt
 	r.CompletedAt, r.ExpiresAt = d.CompletedAt, d.ExpiresAt
 	var err error
 	r.Response, err = d.Response.response()
@@ -140,6 +141,7 @@ type reservation struct {
 	Lease          duration       `json:"lease"`
 	LeaseExpiresAt onced.Instant  `json:"lease_expires_at"`
 	Checkpoint     jsontext.Value `json:"checkpoint,omitzero"`
+	GapQuietAt     onced.Instant  `json:"gap_quiet_at,omitzero"`
 }
 
 type replay struct {
@@ -158,7 +160,7 @@ func EncodeReserveResult(r onced.ReserveResult) []byte {
 	}
 	return encode(reserveResult{Outcome: "reserved", Reservation: &reservation{
 		r.Repeated, string(record.Key), token(record.Token), record.Owner, record.Attempt, duration(record.Lease),
-		record.LeaseExpiresAt, record.Checkpoint,
+		record.LeaseExpiresAt, record.Checkpoint, record.GapQuietAt,
 	}})
 }
 
@@ -174,7 +176,7 @@ func DecodeReserveResult(data []byte, id onced.ID) (onced.ReserveResult, error) 
 		r := b.Reservation
 		return onced.ReserveResult{Repeated: r.Repeated, Record: onced.Record{ID: id, State: onced.StateInProgress,
 			Token: onced.Token(r.Token), Owner: r.Owner, Attempt: r.Attempt, Lease: time.Duration(r.Lease),
-			LeaseExpiresAt: r.LeaseExpiresAt, Checkpoint: r.Checkpoint}}, nil
+			LeaseExpiresAt: r.LeaseExpiresAt, Checkpoint: r.Checkpoint, GapQuietAt: r.GapQuietAt}}, nil
 	case b.Outcome == "replayed" && b.Replay != nil && b.Replay.Response != nil:
 		response, err := b.Replay.Response.response()
 		return onced.ReserveResult{Replayed: true, Record: onced.Record{ID: id, State: onced.StateCompleted, Response: response,

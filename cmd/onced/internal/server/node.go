@@ -37,6 +37,7 @@ type node interface {
 	onced.History
 	onced.Transfer
 	httpapi.Admin
+	Routes() onced.RouteTable
 	Status(context.Context) onced.ClusterStatus
 	ClusterID() string     // returns "" until the node has found its cluster
 	Names() []string       // returns the names and the addresses of the cluster's nodes
@@ -208,6 +209,7 @@ func (s *nodeServer) openHandlers() error {
 			Transfer:         s.node,
 			ImportMaxKeys:    int64(s.settings.TenantMaxKeys),
 			History:          s.node,
+			Routes:           s.node.Routes(),
 			Metrics:          s.metrics,
 			Tracer:           s.tracer,
 			Logger:           s.log,
@@ -227,6 +229,7 @@ func (s *nodeServer) gatewayDeps() gateway.Deps {
 	if measure := d.Observe; s.observe != nil {
 		d.Observe = func(e gateway.Event) { measure(e); s.observe(e) }
 	}
+	d.Routes, d.InNode, d.SecretIsDefault = s.node.Routes(), true, s.settings.GatewaySecretFile == ""
 	d.Internal = s.node // The gateway's own records do not count toward a tenant's limits.
 	d.Secret, d.RequestTimeout, d.Console = s.settings.GatewaySecret, s.settings.RequestTimeout, s.publicURL()+console.Path
 	return d

@@ -101,6 +101,7 @@ func (g *standaloneGateway) openHandlers() error {
 
 func (g *standaloneGateway) gatewayDeps() gateway.Deps {
 	d := measuredDeps(g.metrics, &remoteKeeper{Keeper: g.cluster, log: g.log}, g.log)
+	d.Routes = g.cluster
 	d.Secret, d.RequestTimeout, d.Console = g.settings.Secret, g.settings.RequestTimeout, g.settings.NodeList[0]+console.Path
 	return d
 }

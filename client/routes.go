@@ -1,0 +1,43 @@
+package client
+
+import (
+	"context"
+	"net/http"
+
+	"github.com/onced/onced"
+	"github.com/onced/onced/internal/wire"
+)
+
+var _ onced.RouteTable = (*Client)(nil)
+
+// ListRoutes implements onced.RouteTable. For a node of an earlier release, the list is empty and not Checked.
+func (c *Client) ListRoutes(ctx context.Context) (list onced.RouteList, err error) {
+	err = c.doPlain(ctx, &request{method: http.MethodGet, path: "/v1/routes", optional: true}, &list)
+	return list, err
+}
+
+// ClaimRoutes implements onced.RouteTable. For a node of an earlier release, the list is empty and not Checked.
+func (c *Client) ClaimRoutes(ctx context.Context, claims []onced.RouteClaim) (list onced.RouteList, err error) {
+	body := wire.EncodePlain(wire.Claims{Routes: claims})
+	err = c.doPlain(ctx, &request{method: http.MethodPost, path: "/v1/routes", body: body, optional: true}, &list)
+	return list, err
+}
+
+// AcceptRoutes implements onced.RouteTable.
+func (c *Client) AcceptRoutes(ctx context.Context, r onced.AcceptRequest) ([]onced.Acceptance, error) {
+	var accepted wire.Accepted
+	err := c.doPlain(ctx, &request{method: http.MethodPost, path: "/v1/routes/accept", body: wire.EncodePlain(r)}, &accepted)
+	return accepted.Routes, err
+}
+
+// EndGaps implements onced.RouteTable.
+func (c *Client) EndGaps(ctx context.Context, digests []string) error {
+	body := wire.EncodePlain(wire.GapEnd{Digests: digests, All: len(digests) == 0})
+	return c.doPlain(ctx, &request{method: http.MethodPost, path: "/v1/gap/end", body: body}, &struct{}{})
+}
+
+func (c *Client) doPlain(ctx context.Context, r *request, result any) error {
+	r.decode = func(body []byte) error { return wire.DecodePlainResponse(body, result) }
+	_, err := c.do(ctx, r)
+	return err
+}

@@ -1,0 +1,152 @@
+package fsm
+
+import (
+	"fmt"
+	"slices"
+
+	"github.com/onced/onced"
+	"github.com/onced/onced/fsm/command"
+)
+
+// This file implements spec §3.12. The table only marks the reservations that it grants during a gap. Their holders ask
+// the service.
+
+const (
+	sendWithin = 1_000 // milliseconds; see protect.SendWithin
+	maxLosses  = 32
+)
+
+// attemptTime returns for how long an attempt can have an effect if its lease cannot be renewed anymore. It allows for
+// errors of the cluster's clock (spec §3.1).
+func attemptTime(timeout, probeAfter int64) onced.Instant {
+	d := sendWithin + timeout + probeAfter
+	return onced.Instant(d + d/100 + 100)
+}
+
+// holderTime is like attemptTime, but for a holder that can still renew its lease. It may start as late as that ends.
+func holderTime(r *onced.Route) onced.Instant {
+	return attemptTime(r.LeaseMs+r.TimeoutMs, r.ProbeAfterMs)
+}
+
+// WithGap returns the metadata for a new cluster that takes over the table. Its gap begins with its first entry, because
+// the old cluster may run until then.
+func (m Meta) WithGap(cause onced.GapCause) Meta {
+	e := editRoutes(m)
+	e.Gap = onced.Gap{Cause: cause}
+	m.Routes, m.RaisedLevel = e.result(m.Routes), max(m.RaisedLevel, RouteLevel)
+	return m
+}
+
+// beginGap begins a gap of WithGap.
+func (m *Meta) beginGap() {
+	if m.Routes != nil && m.Routes.Gap.Cause != "" && m.Routes.Gap.Since == 0 {
+		e := editRoutes(*m)
+		e.openGap(e.Gap.Cause)
+		m.Routes = e.result(m.Routes)
+	}
+}
+
+// reportLoss opens a gap for the lost keys of a member, unless it has done so before.
+func (e *routeEditor) reportLoss(member string) {
+	if member != "" && !slices.Contains(e.losses, member) {
+		e.losses = slices.Concat(e.losses[max(0, len(e.losses)+1-maxLosses):], []string{member})
+		e.openGap(onced.GapLostKeys)
+	}
+}
+
+// openGap gives all routes a gap, including those that no gateway has claimed yet.
+func (e *routeEditor) openGap(cause onced.GapCause) {
+	e.Gap = onced.Gap{Cause: cause, Since: e.Now}
+	for i := range e.Routes {
+		if s := &e.Routes[i]; s.Status == onced.RouteActive {
+			e.addGap(s, cause, e.Now)
+		}
+	}
+}
+
+// addGap gives a route a gap for one retention period after the last attempt from before it can have ended.
+func (e *routeEditor) addGap(s *onced.RouteState, cause onced.GapCause, since onced.Instant) {
+	g := onced.Gap{Cause: cause, Since: since, QuietAt: since + attemptTime(s.TimeoutMs, s.ProbeAfterMs)}
+	if since == e.Now {
+		g.QuietAt = max(g.QuietAt, s.BusyUntil)
+	}
+	g.Until = g.QuietAt + onced.Instant(s.RetentionMs)
+	s.Gap = e.merge(s.Gap, g)
+}
+
+// merge returns a gap that covers both, with the cause of the later one.
+func (e *routeEditor) merge(a, b onced.Gap) onced.Gap {
+	switch {
+	case !b.OpenAt(e.Now):
+		return a
+	case !a.OpenAt(e.Now):
+		return b
+	case a.Since > b.Since:
+		a, b = b, a
+	}
+	b.QuietAt, b.Until = max(a.QuietAt, b.QuietAt), max(a.Until, b.Until)
+	return b
+}
+
+// endGaps returns false if a digest belongs to no route.
+func (e *routeEditor) endGaps(digests []string, all bool) bool {
+	if all {
+		e.Gap = onced.Gap{}
+	}
+	for i := range e.Routes {
+		if all || slices.Contains(digests, e.Routes[i].ID) {
+			e.Routes[i].Gap = onced.Gap{}
+		}
+	}
+	return !slices.ContainsFunc(digests, func(d string) bool { return e.Find(d) == nil })
+}
+
+// clusterGap returns the cluster's gap with the latest times of the routes, or none if it is over. Without routes, it
+// assumes the default retention.
+func clusterGap(g onced.Gap, l *onced.RouteList) onced.Gap {
+	if g.Cause == "" || g.Since == 0 {
+		return g
+	}
+	g.QuietAt = g.Since
+	if len(l.Routes) == 0 {
+		g.Until = g.Since.Add(onced.DefaultRetention)
+	}
+	for _, s := range l.Routes {
+		if s.Gap.Since == g.Since {
+			g.QuietAt, g.Until = max(g.QuietAt, s.Gap.QuietAt), max(g.Until, s.Gap.Until)
+		} else if s.Gap.Since > g.Since { // A later change has extended it.
+			g.Until = max(g.Until, min(s.Gap.Until, g.Since+attemptTime(s.TimeoutMs, s.ProbeAfterMs)+onced.Instant(s.RetentionMs)))
+		}
+	}
+	if !g.OpenAt(l.Now) {
+		return onced.Gap{}
+	}
+	return g
+}
+
+// quietAt returns the GapQuietAt for a new reservation. route can be nil.
+func (x executor) quietAt(id onced.ID, route *onced.RouteState, c *command.Reserve) (int64, error) {
+	if route == nil || !route.Gap.OpenAt(onced.Instant(x.now)) {
+		return 0, nil
+	}
+	if until, err := x.CanceledUntil(id, releasedMark(route)); err != nil || x.now < until {
+		return 0, err
+	}
+	return int64(max(route.Gap.QuietAt, route.Gap.Since+attemptTime(c.TimeoutMs, c.ProbeAfterMs))), nil
+}
+
+// exemptFromGap remembers that an operator has released a key that was reserved during a gap. Otherwise, a lookup that
+// finds the operation of another account would make the key unknown again.
+func (x executor) exemptFromGap(id onced.ID, row *Row) error {
+	route := x.Meta().Routes.find(row.Digest)
+	if row.GapQuietAt == 0 || route == nil {
+		return nil
+	}
+	return x.cancelOwner(id, releasedMark(route), int64(route.Gap.Until))
+}
+
+// releasedMark returns the name under which exemptFromGap stores its mark among the canceled owners. It is longer than
+// that of any owner, and differs for each gap.
+func releasedMark(route *onced.RouteState) string {
+	return fmt.Sprintf("an operator has released this key during the gap that began at millisecond %d", route.Gap.Since)
+}

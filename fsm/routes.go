@@ -1,0 +1,304 @@
+package fsm
+
+import (
+	"cmp"
+	"slices"
+	"strings"
+
+	"github.com/onced/onced"
+	"github.com/onced/onced/fsm/command"
+)
+
+// RouteLevel is the feature level from which the table has Routes, and from which rows have a Digest or a GapQuietAt.
+const RouteLevel = 4
+
+// Routes is what the table remembers about the routes of gateways (spec §3.11 and §3.12). Like a Row, it is never
+// modified, only replaced. Changes are rare, because its times advance in large steps.
+type Routes struct {
+	List   []onced.RouteState // ordered by ID
+	Gap    onced.Gap          // the Cause and the Since of the cluster's gap, which routes get when they become active
+	Losses []string           // the last members whose lost keys opened a gap
+}
+
+// Times in milliseconds.
+const (
+	seenStep    = 60_000 // less than onced.ClaimMemory by more than onced.ClaimInterval
+	refusedStep = 5_000  // less than onced.RefusalMemory by more than onced.ClaimInterval
+	minLiveStep = 1_000
+	// idleMemory is how long an active route stays without live keys or gateways. It can still have unknown keys.
+	idleMemory = 30 * 24 * 3_600_000
+	// openKeyTime is how long a route counts as live after a node has seen one of its unfinished keys.
+	openKeyTime = 30_000
+)
+
+// find returns the route with a digest, or nil. r can be nil.
+func (r *Routes) find(digest string) *onced.RouteState {
+	if r == nil {
+		return nil
+	}
+	return (&onced.RouteList{Routes: r.List}).Find(digest)
+}
+
+// RouteList returns the routes. The caller must not modify them.
+func (m Meta) RouteList() onced.RouteList {
+	l := onced.RouteList{Now: onced.Instant(m.Clock), Checked: m.FeatureLevel() >= RouteLevel, Routes: []onced.RouteState{}}
+	if m.Routes != nil {
+		l.Routes = append(l.Routes, m.Routes.List...)
+		l.Gap = clusterGap(m.Routes.Gap, &l)
+	}
+	return l
+}
+
+// routeEditor changes a copy of Routes.
+type routeEditor struct {
+	onced.RouteList // its Gap is that of Routes
+	losses          []string
+}
+
+func editRoutes(m Meta) *routeEditor {
+	e := &routeEditor{RouteList: onced.RouteList{Now: onced.Instant(m.Clock), Checked: true}}
+	if r := m.Routes; r != nil {
+		e.Routes, e.Gap, e.losses = slices.Clone(r.List), r.Gap, r.Losses
+	}
+	return e
+}
+
+// result returns old if nothing has changed.
+func (e *routeEditor) result(old *Routes) *Routes {
+	next := &Routes{List: e.Routes, Gap: e.Gap, Losses: e.losses}
+	if string(next.Append(nil)) == string(old.Append(nil)) {
+		return old
+	}
+	return next
+}
+
+// ChangeRoutes returns the routes after a command at the table's time, or m.Routes if it changes nothing. Nodes can use it
+// to see what a command would do.
+func (m Meta) ChangeRoutes(c *command.ChangeRoutes) (*Routes, Outcome) {
+	e := editRoutes(m)
+	e.prune(idleMemory)
+	for _, digest := range c.HasOpenKeys {
+		if s := e.Find(digest); s != nil && s.LiveUntil <= e.Now {
+			s.LiveUntil = e.Now + openKeyTime
+		}
+	}
+	for _, claim := range c.Claims {
+		if !e.claim(routeClaim(claim), claim.HasOlderKeys) {
+			return m.Routes, OutcomeTooManyRoutes
+		}
+	}
+	for _, digest := range c.Accept {
+		if !e.accept(digest) {
+			return m.Routes, OutcomeNoSuchRoute
+		}
+	}
+	if !e.endGaps(c.EndGap, c.EndAllGaps) {
+		return m.Routes, OutcomeNoSuchRoute
+	}
+	e.reportLoss(c.LostKeysOf)
+	return e.result(m.Routes), OutcomeDone
+}
+
+func (x executor) changeRoutes(c *command.ChangeRoutes) Outcome {
+	meta := x.Meta()
+	var outcome Outcome
+	meta.Routes, outcome = meta.ChangeRoutes(c)
+	x.PutMeta(meta)
+	return outcome
+}
+
+// prune forgets the routes that nothing needs anymore. idle is how long it keeps an active one for its unknown keys.
+func (e *routeEditor) prune(idle onced.Instant) {
+	e.Routes = slices.DeleteFunc(e.Routes, func(s onced.RouteState) bool {
+		keep := onced.Instant(onced.ClaimMemory.Milliseconds())
+		if s.Status == onced.RouteActive {
+			keep = max(keep, idle)
+		}
+		return e.Now >= max(s.LiveUntil, s.Gap.Until, s.SeenAt+keep)
+	})
+}
+
+// claim reports whether there was room for the route. hasOlderKeys means that the table has live keys of the route from
+// before its first claim.
+func (e *routeEditor) claim(c onced.RouteClaim, hasOlderKeys bool) bool {
+	digest := c.Digest()
+	s := e.Find(digest)
+	inUse := s != nil && s.Status == onced.RouteActive && c.Purpose == onced.ClaimUse
+	refused := !inUse && len(e.Hides(c)) > 0
+	if !refused && c.Purpose == onced.ClaimWait {
+		return true
+	}
+	if s == nil {
+		if s = e.add(digest, c.Route); s == nil {
+			return false
+		}
+	}
+	e.describe(s, c.Route)
+	if e.Now >= s.SeenAt+seenStep {
+		s.SeenAt = e.Now
+	}
+	switch {
+	case refused:
+		s.Replaces = e.known(s.Replaces, c.Replaces)
+		if isUse := c.Purpose == onced.ClaimUse; e.Now >= s.RefusedAt+refusedStep || isUse && !s.InUse {
+			s.RefusedAt, s.InUse = e.Now, isUse
+		}
+	case s.Status != onced.RouteActive:
+		e.activate(s, c)
+		if hasOlderKeys {
+			s.LiveUntil = max(s.LiveUntil, e.Now+onced.Instant(s.RetentionMs))
+		}
+	}
+	return true
+}
+
+// add returns a new route, or nil if there is no room. It invalidates pointers to the others.
+func (e *routeEditor) add(digest string, r onced.Route) *onced.RouteState {
+	if len(e.Routes) >= onced.MaxRoutes {
+		if e.prune(0); len(e.Routes) >= onced.MaxRoutes {
+			return nil
+		}
+	}
+	i, _ := slices.BinarySearchFunc(e.Routes, digest, func(s onced.RouteState, d string) int { return cmp.Compare(s.ID, d) })
+	e.Routes = slices.Insert(e.Routes, i, onced.RouteState{Route: r, ID: digest, Status: onced.RouteWaiting, SeenAt: e.Now})
+	return &e.Routes[i]
+}
+
+// known returns the digests of both lists that belong to a route.
+func (e *routeEditor) known(a, b []string) []string {
+	all := slices.DeleteFunc(slices.Concat(a, b), func(d string) bool { return e.Find(d) == nil })
+	slices.Sort(all)
+	return slices.Compact(all)
+}
+
+// describe updates the options of a route that do not identify requests.
+func (e *routeEditor) describe(s *onced.RouteState, r onced.Route) {
+	if old := holderTime(&s.Route); old > holderTime(&r) {
+		s.BusyUntil = max(s.BusyUntil, e.Now+old)
+	}
+	s.Route = r
+	if s.Gap.OpenAt(e.Now) {
+		e.addGap(s, s.Gap.Cause, s.Gap.Since)
+	}
+}
+
+// activate lets the reserves of a route through. Its rivals lose that right. It takes over the keys and the gap of the
+// same settings under another name, and of a route with which it shares the requests of a retired one.
+func (e *routeEditor) activate(s *onced.RouteState, c onced.RouteClaim) {
+	for _, rival := range e.Rivals(c) {
+		rival.Status = onced.RouteWaiting
+	}
+	s.Status, s.RefusedAt, s.InUse = onced.RouteActive, 0, false
+	for i := range e.Routes {
+		o := &e.Routes[i]
+		renamed := sameRoute(o, s) || slices.Contains(c.Replaces, o.ID) && slices.Equal(o.Settings, s.Settings)
+		sibling := o.AcceptedAt != 0 && slices.ContainsFunc(o.Replaces, func(d string) bool { return slices.Contains(c.Replaces, d) })
+		if o != s && o.Status == onced.RouteActive && (renamed || sibling) {
+			s.LiveUntil, s.AcceptedAt = max(s.LiveUntil, o.LiveUntil), max(s.AcceptedAt, o.AcceptedAt)
+			s.BusyUntil, s.Gap = max(s.BusyUntil, o.BusyUntil), e.merge(s.Gap, o.Gap)
+		}
+	}
+	if e.Gap.Cause != "" {
+		e.addGap(s, e.Gap.Cause, e.Gap.Since)
+	}
+}
+
+// sameRoute reports whether two routes share their keys, and differ only because a gateway does not name its service.
+func sameRoute(a, b *onced.RouteState) bool {
+	return a.Name == b.Name && slices.Equal(a.Settings, b.Settings) && !(a.Named() && b.Named())
+}
+
+// accept retires the rivals of a route and opens its gap. It returns false if there is no such route.
+func (e *routeEditor) accept(digest string) bool {
+	s := e.Find(digest)
+	if s == nil {
+		return false
+	}
+	hidden := e.Hides(s.Claim())
+	if len(hidden) == 0 { // The command is a repetition, or the keys have expired.
+		if s.Status != onced.RouteActive {
+			e.activate(s, s.Claim())
+		}
+		return true
+	}
+	for i := range e.Routes { // Gateways that do not name their service would otherwise keep the old settings.
+		o := &e.Routes[i]
+		isTwin := func(h *onced.RouteState) bool { return sameRoute(o, h) }
+		if o.Status == onced.RouteActive && !o.Named() && !slices.Contains(hidden, o) && slices.ContainsFunc(hidden, isTwin) {
+			hidden = append(hidden, o)
+		}
+	}
+	e.activate(s, s.Claim())
+	e.addGap(s, onced.GapChange, e.Now)
+	for _, old := range hidden {
+		s.Gap.QuietAt = max(s.Gap.QuietAt, e.Now+holderTime(&old.Route), old.BusyUntil, old.Gap.QuietAt)
+		s.Gap.Until = max(s.Gap.Until, s.Gap.QuietAt+onced.Instant(old.RetentionMs), old.LiveUntil, old.Gap.Until)
+		s.Replaces = e.known(s.Replaces, []string{old.ID})
+		old.Status, old.Gap, old.RefusedAt = onced.RouteRetired, onced.Gap{}, 0
+	}
+	s.AcceptedAt = e.Now
+	s.LiveUntil = max(s.LiveUntil, s.Gap.Until) // Another change would hide the same keys.
+	return true
+}
+
+// checkRoute returns the route of a reserve, or nil if it has none. The outcome is OutcomeDone unless the settings of
+// its gateway could hide live keys.
+func (x executor) checkRoute(c *command.Reserve) (*onced.RouteState, Outcome) {
+	meta := x.Meta()
+	switch {
+	case meta.FeatureLevel() < RouteLevel:
+	case c.RouteDigest != "":
+		if s := meta.Routes.find(c.RouteDigest); s != nil && s.Status == onced.RouteActive {
+			return s, OutcomeDone
+		}
+		return nil, OutcomeRouteChanged
+	case meta.Routes != nil && isFromGateway(c) && slices.ContainsFunc(meta.Routes.List, func(s onced.RouteState) bool {
+		old := func(d string) bool { return meta.Routes.find(d) != nil && meta.Routes.find(d).Match == c.Route }
+		return s.Status == onced.RouteActive && s.AcceptedAt != 0 && (s.Match == c.Route || slices.ContainsFunc(s.Replaces, old))
+	}):
+		return nil, OutcomeOldGateway
+	}
+	return nil, OutcomeDone
+}
+
+// isFromGateway recognizes the reserves of gateways that send no digest. Middleware sends the path of a request, not its
+// URL.
+func isFromGateway(c *command.Reserve) bool {
+	_, target, _ := strings.Cut(c.Request, " ")
+	return c.TimeoutMs != 0 && (strings.HasPrefix(target, "http://") || strings.HasPrefix(target, "https://"))
+}
+
+// keepLive extends the LiveUntil of a row's route. After its lease, only a node can see that an unknown row is live.
+func (x executor) keepLive(row *Row) {
+	if row == nil || row.Digest == "" {
+		return
+	}
+	end := max(row.LeaseUntil, row.Due())
+	if row.Settled() {
+		end = row.ExpiresAt() + row.Tombstone
+	}
+	meta := x.Meta()
+	if s := meta.Routes.find(row.Digest); s == nil || end <= int64(s.LiveUntil) {
+		return
+	}
+	next := *meta.Routes
+	next.List = slices.Clone(next.List)
+	next.find(row.Digest).LiveUntil = onced.Instant(end + max((end-x.now)/64, minLiveStep))
+	meta.Routes = &next
+	x.PutMeta(meta)
+}
+
+// conflict returns the outcome of a reserve whose fingerprint differs from that of row. If the row is older than a change
+// of the route or a gap, the request may be a correct retry. route can be nil.
+func (x executor) conflict(row *Row, route *onced.RouteState) Outcome {
+	if route == nil {
+		return OutcomeConflict
+	}
+	other := x.Meta().Routes.find(row.Digest)
+	created := onced.Instant(row.CreatedAt)
+	if created <= route.AcceptedAt && row.Digest != route.ID || created < route.Gap.Since && !row.Settled() ||
+		other != nil && other.Name == route.Name && !slices.Equal(other.Settings, route.Settings) {
+		return OutcomeOlderConflict
+	}
+	return OutcomeConflict
+}

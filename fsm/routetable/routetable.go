@@ -1,0 +1,207 @@
+// Package routetable implements [onced.RouteTable] on a table that package fsm changes. It adds what the state machine
+// cannot know, because it cannot list records.
+package routetable
+
+import (
+	"context"
+	"slices"
+	"time"
+
+	"github.com/onced/onced"
+	"github.com/onced/onced/fsm"
+	"github.com/onced/onced/fsm/command"
+)
+
+// Table is a onced.RouteTable. Its functions return problems.
+type Table struct {
+	// Read returns the current metadata.
+	Read func(ctx context.Context) (fsm.Meta, error)
+	// Submit applies a command.
+	Submit func(ctx context.Context, c *command.Command) (fsm.Result, error)
+	// Scan calls visit with each row, or with each row that is not settled, until visit returns false.
+	Scan func(openOnly bool, visit func(*fsm.Row) bool) error
+}
+
+var _ onced.RouteTable = Table{}
+
+// maxScan limits the rows that a claim reads, because a request can be waiting for it.
+const maxScan = 100_000
+
+// ListRoutes implements onced.RouteTable.
+func (t Table) ListRoutes(ctx context.Context) (onced.RouteList, error) {
+	meta, err := t.Read(ctx)
+	return meta.RouteList(), err
+}
+
+// ClaimRoutes implements onced.RouteTable. Most claims change nothing, and need no log entry.
+func (t Table) ClaimRoutes(ctx context.Context, claims []onced.RouteClaim) (onced.RouteList, error) {
+	if err := onced.ValidateClaims(claims); err != nil {
+		return onced.RouteList{}, err
+	}
+	meta, err := t.Read(ctx)
+	list := meta.RouteList()
+	if err != nil || !list.Checked {
+		return list, err
+	}
+	change := fsm.ClaimChange(claims)
+	if change.HasOpenKeys, err = t.withOpenKeys(&list, claims); err == nil {
+		err = t.findOlderKeys(&list, claims, change)
+	}
+	if err != nil {
+		return onced.RouteList{}, err
+	}
+	if next, outcome := meta.ChangeRoutes(change); next == meta.Routes && outcome == fsm.OutcomeDone {
+		return list, nil
+	}
+	if err := t.submit(ctx, change); err != nil {
+		return onced.RouteList{}, err
+	}
+	return t.ListRoutes(ctx)
+}
+
+// withOpenKeys returns the digests of the claims' rivals whose only live keys are unfinished.
+func (t Table) withOpenKeys(l *onced.RouteList, claims []onced.RouteClaim) (digests []string, err error) {
+	var idle []*onced.RouteState
+	for _, c := range claims {
+		idle = append(idle, slices.DeleteFunc(l.Rivals(c), func(s *onced.RouteState) bool { return s.LiveUntil > l.Now })...)
+	}
+	if len(idle) == 0 {
+		return nil, nil
+	}
+	err = t.Scan(true, func(row *fsm.Row) bool {
+		idle = slices.DeleteFunc(idle, func(s *onced.RouteState) bool {
+			found := isLive(l, row) && belongsTo(l, row, &s.Route)
+			if found {
+				digests = append(digests, s.ID)
+			}
+			return found
+		})
+		return len(idle) > 0
+	})
+	return digests, err
+}
+
+// findOlderKeys marks the first claims of routes that already have keys, such as those of an earlier release. If the table
+// is too large to tell, it marks all of them.
+func (t Table) findOlderKeys(l *onced.RouteList, claims []onced.RouteClaim, change *command.ChangeRoutes) error {
+	var open []int
+	for i, c := range claims {
+		if l.Find(c.Digest()) == nil && c.Purpose != onced.ClaimWait && len(l.Rivals(c)) == 0 {
+			open = append(open, i)
+		}
+	}
+	if len(open) == 0 {
+		return nil
+	}
+	rows := 0
+	return t.Scan(false, func(row *fsm.Row) bool {
+		rows++
+		open = slices.DeleteFunc(open, func(i int) bool {
+			change.Claims[i].HasOlderKeys = rows > maxScan || isLive(l, row) && belongsTo(l, row, &claims[i].Route)
+			return change.Claims[i].HasOlderKeys
+		})
+		return len(open) > 0
+	})
+}
+
+func isLive(l *onced.RouteList, row *fsm.Row) bool {
+	return row.StateAt(int64(l.Now)) != onced.StateAbsent
+}
+
+// belongsTo reports whether a row was written by a route. Without a digest, only its text can tell.
+func belongsTo(l *onced.RouteList, row *fsm.Row, r *onced.Route) bool {
+	writer := l.Find(row.Digest)
+	if writer == nil {
+		return row.Route == r.Match
+	}
+	sameService := writer.Service == r.Service || !writer.Named() || !r.Named()
+	return sameService && writer.Name == r.Name && slices.Equal(writer.Settings, r.Settings)
+}
+
+// AcceptRoutes implements onced.RouteTable. It counts until three quarters of the context's time are over.
+func (t Table) AcceptRoutes(ctx context.Context, r onced.AcceptRequest) ([]onced.Acceptance, error) {
+	if err := onced.ValidateDigests(r.Digests); err != nil {
+		return nil, err
+	}
+	meta, err := t.Read(ctx)
+	if err != nil {
+		return nil, err
+	}
+	before, change := meta.RouteList(), &command.ChangeRoutes{Accept: r.Digests}
+	next, outcome := meta.ChangeRoutes(change)
+	if outcome != fsm.OutcomeDone {
+		return nil, fsm.ProblemOf(onced.ID{}, fsm.Result{Outcome: outcome})
+	}
+	meta.Routes = next
+	after := meta.RouteList()
+	all, hidden := make([]onced.Acceptance, len(r.Digests)), make([][]*onced.RouteState, len(r.Digests))
+	for i, digest := range r.Digests {
+		s := after.Find(digest)
+		if s.Status != onced.RouteActive {
+			return nil, onced.Problemf(onced.CodeInvalidRequest, "the call names two different changes of the route %q; accept only one", s.Match)
+		}
+		hidden[i] = before.Hides(before.Find(digest).Claim())
+		all[i] = describe(s, hidden[i])
+	}
+	if r.DryRun {
+		return all, t.count(ctx, &before, hidden, all)
+	}
+	if err := t.submit(ctx, change); err != nil {
+		return nil, err
+	}
+	if after, err = t.ListRoutes(ctx); err != nil {
+		return nil, err
+	}
+	for i, digest := range r.Digests {
+		if s := after.Find(digest); s != nil {
+			all[i].Route = *s
+		}
+	}
+	return all, nil
+}
+
+func describe(s *onced.RouteState, hidden []*onced.RouteState) onced.Acceptance {
+	a := onced.Acceptance{Route: *s, Changes: []string{}}
+	for _, old := range hidden {
+		a.Changes = append(a.Changes, s.Changes(&old.Route)...)
+	}
+	slices.Sort(a.Changes)
+	a.Changes = slices.Compact(a.Changes)
+	a.Protected = s.Lookup && !slices.Contains(a.Changes, onced.SettingKeyFrom)
+	return a
+}
+
+// count sets the HiddenKeys of each acceptance.
+func (t Table) count(ctx context.Context, l *onced.RouteList, hidden [][]*onced.RouteState, all []onced.Acceptance) error {
+	if deadline, ok := ctx.Deadline(); ok {
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithTimeout(ctx, time.Until(deadline)*3/4)
+		defer cancel()
+	}
+	return t.Scan(false, func(row *fsm.Row) bool {
+		late := ctx.Err() != nil
+		for i := range all {
+			wrote := func(s *onced.RouteState) bool { return belongsTo(l, row, &s.Route) }
+			if all[i].AtLeast = late; isLive(l, row) && slices.ContainsFunc(hidden[i], wrote) {
+				all[i].HiddenKeys++
+			}
+		}
+		return !late
+	})
+}
+
+// EndGaps implements onced.RouteTable.
+func (t Table) EndGaps(ctx context.Context, digests []string) error {
+	if err := onced.ValidateDigests(digests); err != nil {
+		return err
+	}
+	return t.submit(ctx, &command.ChangeRoutes{EndGap: digests, EndAllGaps: len(digests) == 0})
+}
+
+func (t Table) submit(ctx context.Context, change *command.ChangeRoutes) error {
+	result, err := t.Submit(ctx, fsm.RoutesCommand(change))
+	if err == nil {
+		_, err = fsm.RecordResult(onced.ID{}, result)
+	}
+	return err
+}

@@ -1,0 +1,219 @@
+package gateway
+
+import (
+	"cmp"
+	"context"
+	"slices"
+	"sync/atomic"
+	"time"
+
+	"github.com/onced/onced"
+	"github.com/onced/onced/gateway/routes"
+)
+
+// claims tells the cluster how the gateway's routes identify requests, and learns which of them it allows (spec §3.11).
+// The state machine decides about each reserve, so nothing here has to be up to date for safety.
+type claims struct {
+	turn    chan struct{}                   // has an element during a round or a reload
+	wake    chan struct{}                   // has an element if a round is due
+	refused atomic.Pointer[map[string]bool] // the digests of the routes that the last round did not allow
+	rounds  atomic.Int64                    // that have begun
+
+	// turn protects the other fields.
+	lastErr    error           // of the last round
+	logged     map[string]bool // the messages of the last round
+	waiting    *waitingReload  // nil unless the last reload was refused
+	secretRead bool            // chooseSecret has looked at the records
+}
+
+// Pauses between two rounds.
+const (
+	claimPause       = 5 * time.Second // less than onced.ClaimInterval
+	urgentClaimPause = time.Second     // while something waits for an operator or for the cluster
+)
+
+// claimedRoute is a protected route as the cluster sees it.
+type claimedRoute struct {
+	onced.Route
+	digest string
+	policy *routes.Policy
+}
+
+// describeRoutes sets the claimed routes of a configuration.
+func (g *Gateway) describeRoutes(cfg *activeConfig) {
+	service := cfg.Service
+	if g.InNode {
+		service = cmp.Or(service, onced.NodesService)
+	}
+	cfg.digests, cfg.used = map[*routes.Policy]string{}, map[string]bool{}
+	for _, p := range cfg.Policies {
+		if p.Protected() && g.Routes != nil {
+			r := cfg.Describe(p, service)
+			cfg.claimed = append(cfg.claimed, claimedRoute{r, r.Digest(), p})
+			cfg.digests[p], cfg.used[r.Digest()] = r.Digest(), true
+		}
+	}
+}
+
+// claimOf returns the claim for a route of cfg. It replaces the overlapping routes of the same service in the list, and
+// those of old, which is the gateway's configuration before a reload.
+func (g *Gateway) claimOf(r claimedRoute, purpose onced.ClaimPurpose, cfg, old *activeConfig, l *onced.RouteList) onced.RouteClaim {
+	c := onced.RouteClaim{Route: r.Route, Purpose: purpose}
+	if s := l.Find(r.digest); s != nil && s.Status == onced.RouteActive && purpose == onced.ClaimUse {
+		return c // It has already replaced them.
+	}
+	for i := range l.Routes {
+		s := &l.Routes[i]
+		own := r.Service != "" && s.Service == r.Service || g.InNode && s.Service == onced.NodesService || old.used[s.ID]
+		superseded := !cfg.used[s.ID] || slices.Equal(s.Settings, r.Settings)
+		matters := s.Status == onced.RouteActive || s.Status == onced.RouteRetired && s.LiveUntil > l.Now
+		if own && superseded && matters && s.ID != r.digest && r.policy.Overlaps(s.Match) {
+			c.Replaces = append(c.Replaces, s.ID)
+		}
+	}
+	return c
+}
+
+// takeTurn waits until no round or reload is running. It returns the function that ends the turn.
+func (c *claims) takeTurn(ctx context.Context) (end func(), err error) {
+	select {
+	case c.turn <- struct{}{}:
+		return func() { <-c.turn }, nil
+	case <-ctx.Done():
+		return nil, ctx.Err()
+	}
+}
+
+// keepClaiming repeats the claims until the gateway shuts down.
+func (g *Gateway) keepClaiming() {
+	for {
+		end, err := g.claims.takeTurn(g.closing)
+		if err != nil {
+			return
+		}
+		pause := claimPause
+		if g.claimRound(g.closing) != nil || g.claims.waiting != nil || len(*g.claims.refused.Load()) > 0 {
+			pause = urgentClaimPause
+		}
+		end()
+		select {
+		case <-g.closing.Done():
+			return
+		case <-g.claims.wake:
+		case <-time.After(pause):
+		}
+	}
+}
+
+// claimNow waits for a round that begins after the call, and returns its error.
+func (g *Gateway) claimNow(ctx context.Context) error {
+	before := g.claims.rounds.Load()
+	end, err := g.claims.takeTurn(ctx)
+	if err != nil {
+		return err
+	}
+	defer end()
+	if g.claims.rounds.Load() != before {
+		return g.claims.lastErr
+	}
+	return g.claimRound(ctx)
+}
+
+// claimRound claims all routes once. The caller has the turn.
+func (g *Gateway) claimRound(ctx context.Context) (err error) {
+	c := &g.claims
+	c.rounds.Add(1)
+	ctx, cancel := context.WithTimeout(ctx, g.RequestTimeout)
+	defer cancel()
+	defer func() {
+		if c.lastErr = err; err != nil && onced.CodeOf(err) != onced.CodeUnavailable {
+			g.logOnce([]string{"gateway: the cluster does not accept the routes of this gateway: " + onced.AsProblem(err).Detail}, nil)
+		}
+	}()
+	if len(g.config.Load().claimed) == 0 && c.waiting == nil {
+		return nil
+	}
+	list, err := g.Routes.ListRoutes(ctx)
+	if err == nil {
+		err = g.chooseSecret(ctx, &list)
+	}
+	if err != nil {
+		return err
+	}
+	g.continueReload(ctx, &list)
+	cfg := g.config.Load()
+	var all []onced.RouteClaim
+	for _, r := range cfg.claimed {
+		all = append(all, g.claimOf(r, onced.ClaimUse, cfg, cfg, &list))
+	}
+	if list, err = g.claim(ctx, list, all); err != nil {
+		return err
+	}
+	g.judge(&list, all)
+	return nil
+}
+
+// claim sends claims, and returns the list afterward.
+func (g *Gateway) claim(ctx context.Context, list onced.RouteList, all []onced.RouteClaim) (_ onced.RouteList, err error) {
+	for part := range slices.Chunk(all, onced.MaxClaims) {
+		if list.Checked && err == nil {
+			list, err = g.Routes.ClaimRoutes(ctx, part)
+		}
+	}
+	return list, err
+}
+
+// judge notes and logs what the cluster thinks of the routes in use.
+func (g *Gateway) judge(l *onced.RouteList, all []onced.RouteClaim) {
+	refused := map[string]bool{}
+	var errs, warnings []string
+	for _, c := range all {
+		switch s := l.Find(c.Digest()); {
+		case !l.Allows(c):
+			refused[c.Digest()] = true
+			errs = append(errs, "gateway: "+l.ExplainRefusal(c))
+		case s != nil && len(l.MayHide(s)) > 0:
+			warnings = append(warnings, "gateway: "+l.ExplainDoubt(s))
+		}
+	}
+	if was := g.claims.refused.Swap(&refused); len(*was) > 0 && len(refused) == 0 {
+		g.Logger.Info("gateway: the cluster allows all routes now")
+	}
+	g.logOnce(errs, warnings)
+}
+
+// logOnce logs the messages that the previous round did not have.
+func (g *Gateway) logOnce(errs, warnings []string) {
+	logged := map[string]bool{}
+	for i, text := range slices.Concat(errs, warnings) {
+		switch logged[text] = true; {
+		case g.claims.logged[text]:
+		case i < len(errs):
+			g.Logger.Error(text)
+		default:
+			g.Logger.Warn(text)
+		}
+	}
+	g.claims.logged = logged
+}
+
+// claimingKeeper claims a route when the cluster refuses its reserve, because the cluster may only not know it yet.
+type claimingKeeper struct {
+	onced.Keeper
+	g *Gateway
+}
+
+// Reserve implements onced.Keeper. It never returns route_changed, which is no concern of the gateway's clients.
+func (k claimingKeeper) Reserve(ctx context.Context, r onced.ReserveRequest) (onced.ReserveResult, error) {
+	for claimed := false; !(*k.g.claims.refused.Load())[r.RouteDigest]; claimed = true {
+		result, err := k.Keeper.Reserve(ctx, r)
+		if onced.CodeOf(err) != onced.CodeRouteChanged {
+			return result, err
+		}
+		if claimed || k.g.claimNow(ctx) != nil {
+			break
+		}
+	}
+	return onced.ReserveResult{}, &onced.Problem{Code: onced.CodeUnavailable, RetryAfter: time.Second,
+		Detail: "the settings of this route have changed, and the cluster has not allowed them; nothing was started"}
+}

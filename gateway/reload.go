@@ -1,0 +1,199 @@
+package gateway
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/onced/onced"
+	"github.com/onced/onced/gateway/routes"
+)
+
+// Reload activates a new configuration, except for Addr and HeaderTimeout. Running requests continue with the old
+// one. After an error, the old configuration remains active. See [routes.ErrorPath] for the errors.
+//
+// Reload refuses a configuration that would hide live keys. If an operator then accepts the change, the gateway activates
+// the configuration by itself.
+func (g *Gateway) Reload(c Config) error {
+	end, _ := g.claims.takeTurn(context.Background())
+	defer end()
+	g.claims.waiting = nil
+	cfg, err := g.compile(c, g.config.Load().secret)
+	if err != nil {
+		return err
+	}
+	ctx, cancel := context.WithTimeout(g.closing, g.RequestTimeout)
+	defer cancel()
+	return g.switchTo(ctx, cfg)
+}
+
+// compile returns a configuration that is ready for activate.
+func (g *Gateway) compile(c Config, secret []byte) (*activeConfig, error) {
+	settings, err := routes.Compile(c, secret)
+	if err != nil {
+		return nil, err
+	}
+	cfg := &activeConfig{Settings: settings, source: c, secret: secret, limiters: map[string]*limiter{}}
+	if cfg.blobs, err = openBlobs(settings.Blobs); err != nil {
+		return nil, fmt.Errorf("gateway: blobs: %w", err)
+	}
+	cfg.proxy = g.newProxy(cfg)
+	g.describeRoutes(cfg)
+	return cfg, nil
+}
+
+// activate uses a configuration for new requests.
+func (g *Gateway) activate(cfg *activeConfig) {
+	old := g.config.Load()
+	for _, p := range cfg.Policies {
+		l := &limiter{}
+		if old != nil && old.limiters[p.Match] != nil { // it counts the requests that are still running
+			l = old.limiters[p.Match]
+		}
+		l.limit.Store(p.MaxConcurrent)
+		cfg.limiters[p.Match] = l
+	}
+	g.bodies.setLimit(cfg.BodyMemory)
+	g.upstream.SetRoots(cfg.Roots)
+	g.config.Store(cfg)
+	g.warn(cfg)
+	if cfg.blobs != nil {
+		g.sweeping.Do(func() { go g.sweepBlobs() })
+	}
+	if slices.ContainsFunc(cfg.Policies, (*routes.Policy).CanProbe) {
+		g.resolver.start.Do(func() { go g.resolver.run(g.closing) })
+	}
+	select {
+	case g.claims.wake <- struct{}{}:
+	default:
+	}
+}
+
+// waitingReload is a reload that needs an operator.
+type waitingReload struct {
+	cfg     *activeConfig
+	refused []onced.RouteClaim
+}
+
+// switchTo activates a configuration unless it would hide live keys. The caller has the turn.
+func (g *Gateway) switchTo(ctx context.Context, cfg *activeConfig) error {
+	old := g.config.Load()
+	changed := slices.DeleteFunc(slices.Clone(cfg.claimed), func(r claimedRoute) bool { return old.used[r.digest] })
+	if len(changed) == 0 {
+		g.activate(cfg)
+		return nil
+	}
+	list, all, err := g.claimChanged(ctx, changed, cfg, old)
+	if err == nil && !list.Checked {
+		err = errors.New("its nodes are not all upgraded yet")
+	}
+	if err != nil {
+		return g.switchUnchecked(changed, cfg, old, err)
+	}
+	if refused := slices.DeleteFunc(all, list.Allows); len(refused) > 0 {
+		g.claims.waiting = &waitingReload{cfg, refused}
+		var reasons []string
+		for _, c := range refused {
+			reasons = append(reasons, list.ExplainRefusal(c))
+		}
+		return errors.New("gateway: " + strings.Join(reasons, "; and "))
+	}
+	g.activate(cfg)
+	refused := maps.Clone(*g.claims.refused.Load())
+	maps.DeleteFunc(refused, func(digest string, _ bool) bool { return !old.used[digest] })
+	g.claims.refused.Store(&refused)
+	return nil
+}
+
+// claimChanged claims the routes that a reload changes. It claims the old ones first, because the cluster may not know them
+// yet, and may have older keys for them.
+func (g *Gateway) claimChanged(ctx context.Context, changed []claimedRoute, cfg, old *activeConfig) (list onced.RouteList, all []onced.RouteClaim, err error) {
+	if err = g.claimRound(ctx); err == nil {
+		list, err = g.Routes.ListRoutes(ctx)
+	}
+	if err != nil {
+		return list, nil, err
+	}
+	if g.config.Load() != old {
+		return list, nil, errors.New("it has only just named the secret of the live keys")
+	}
+	for _, r := range changed {
+		all = append(all, g.claimOf(r, onced.ClaimReload, cfg, old, &list))
+	}
+	list, err = g.claim(ctx, list, all)
+	return list, all, err
+}
+
+// switchUnchecked activates a configuration without the cluster, unless it identifies requests in another way. why is the
+// reason that the cluster cannot be asked.
+func (g *Gateway) switchUnchecked(changed []claimedRoute, cfg, old *activeConfig, why error) error {
+	for _, r := range changed {
+		for _, was := range old.claimed {
+			if names := r.Changes(&was.Route); len(names) > 0 && !cfg.used[was.digest] && r.policy.Overlaps(was.Match) {
+				return fmt.Errorf("gateway: the route %q changes %s, and the cluster cannot say whether that hides live keys (%w): "+
+					"reload again when it can", r.Match, strings.Join(names, " and "), why)
+			}
+		}
+	}
+	g.activate(cfg)
+	return nil
+}
+
+// continueReload keeps a refused reload ready for an operator, and completes it once that has accepted it. The caller has
+// the turn.
+func (g *Gateway) continueReload(ctx context.Context, l *onced.RouteList) {
+	w := g.claims.waiting
+	if w == nil {
+		return
+	}
+	blocked := slices.DeleteFunc(slices.Clone(w.refused), func(c onced.RouteClaim) bool { return len(l.Hides(c)) == 0 })
+	for i := range blocked {
+		blocked[i].Purpose = onced.ClaimWait
+	}
+	switch {
+	case len(blocked) > 0:
+		_, _ = g.claim(ctx, *l, blocked) // The next round repeats it.
+		return
+	case !slices.ContainsFunc(w.refused, l.Allows): // The file may have changed long ago.
+		g.Logger.Info("gateway: the refused reload would no longer hide live keys: reload again to apply it")
+	default:
+		g.activate(w.cfg)
+		g.Logger.Info("gateway: the change was accepted, so the refused reload is now active")
+	}
+	g.claims.waiting = nil
+}
+
+// chooseSecret switches from the cluster's secret to none if the live keys were written with none. That happens when a
+// single node grows into a cluster. The caller has the turn.
+func (g *Gateway) chooseSecret(ctx context.Context, l *onced.RouteList) error {
+	cfg := g.config.Load()
+	if !g.SecretIsDefault || len(cfg.secret) == 0 {
+		return nil
+	}
+	var rivals []*onced.RouteState
+	for _, r := range cfg.claimed {
+		if s := l.Find(r.digest); s != nil && s.Status == onced.RouteActive && s.LiveUntil > l.Now {
+			return nil
+		}
+		rivals = append(rivals, l.Rivals(g.claimOf(r, onced.ClaimUse, cfg, cfg, l))...)
+	}
+	keep := slices.ContainsFunc(rivals, func(s *onced.RouteState) bool { return s.Setting(onced.SettingSecret) == onced.NoSecret })
+	if !keep && (len(rivals) > 0 || g.claims.secretRead) {
+		return nil
+	}
+	without, err := g.compile(cfg.source, nil)
+	if err == nil && !keep { // Gateways of earlier releases claimed nothing.
+		var page onced.ListResult
+		page, err = g.Internal.List(ctx, onced.ListRequest{AllTenants: true, Limit: onced.MaxListLimit})
+		keep, g.claims.secretRead = slices.ContainsFunc(page.Records, without.Wrote), err == nil
+	}
+	if keep {
+		g.Logger.Warn("gateway: not using the cluster's secret, because the live keys were written without one; " +
+			"to add a secret, set gateway_secret_file, and run onced routes accept")
+		g.activate(without)
+	}
+	return err
+}

@@ -1,0 +1,171 @@
+package routes
+
+import (
+	"cmp"
+	"crypto/hmac"
+	"crypto/sha256"
+	"encoding/base64"
+	"fmt"
+	"net/textproto"
+	"net/url"
+	"regexp"
+	"slices"
+	"strings"
+
+	"github.com/onced/onced"
+	"github.com/onced/onced/fingerprint"
+)
+
+// This file describes to the cluster how each route identifies requests (spec §3.11). The texts are stored. If one of
+// them changes in a later release, the routes of upgraded gateways are refused.
+
+var serviceName = regexp.MustCompile(`^[A-Za-z0-9][A-Za-z0-9._-]{0,63}$`)
+
+func checkService(name string) error {
+	if name != "" && !serviceName.MatchString(name) {
+		return fmt.Errorf("invalid name %.80q: expected 1 to %d letters, digits, dots, underscores, or hyphens, such as payments", name, onced.MaxService)
+	}
+	return nil
+}
+
+// Describe returns a protected route as the cluster remembers it. service is the name under which it does.
+func (s *Settings) Describe(p *Policy, service string) onced.Route {
+	settings := slices.Concat([]onced.RouteSetting{{Name: "tenant", Value: s.Account.describe()}, {Name: onced.SettingSecret, Value: s.secretDigest}}, p.identity)
+	var exceptions []string // Without them, a new route could take requests from this one, and nothing would change here.
+	for _, earlier := range s.Policies[:slices.Index(s.Policies, p)] {
+		if earlier.Protected() && earlier.pattern.overlaps(&p.pattern) && !slices.Equal(earlier.identity, p.identity) {
+			exceptions = append(exceptions, earlier.pattern.name()+" "+shortDigest(nil, fmt.Sprintf("%q", earlier.identity)))
+		}
+	}
+	if slices.Sort(exceptions); len(exceptions) > 0 {
+		settings = append(settings, setting("overlapping routes", strings.Join(exceptions, ", ")))
+	}
+	retention := p.Retention
+	for _, d := range p.retentionByStatus {
+		retention = max(retention, d)
+	}
+	return onced.Route{
+		Service: service, Name: limit(p.pattern.name()), Match: p.Match, Settings: settings, Lookup: p.CanProbe() && !p.Observes,
+		RetentionMs: retention.Milliseconds(), LeaseMs: p.Lease.Milliseconds(),
+		TimeoutMs: p.Timeout.Milliseconds(), ProbeAfterMs: p.ProbeAfter.Milliseconds(),
+	}
+}
+
+// Overlaps reports whether a request can match both the route and the match option of another one.
+func (p *Policy) Overlaps(match string) bool {
+	other, err := parsePattern(match)
+	return err == nil && p.pattern.overlaps(&other)
+}
+
+// Wrote reports whether a record names the service of one of the routes, which depends on the secret.
+func (s *Settings) Wrote(rec onced.Record) bool {
+	return slices.ContainsFunc(s.Policies, func(p *Policy) bool { return slices.Contains(p.services, rec.Service) })
+}
+
+// setIdentity describes the options of the route itself, by their effect. The other options must be compiled.
+func (p *Policy) setIdentity(f Fingerprint) {
+	scope := "account"
+	if p.scopeRoute {
+		scope = "route " + p.pattern.path()
+	}
+	var sources []string
+	for _, s := range p.keySources {
+		sources = append(sources, cmp.Or(s.scope, s.parts[0].scope()))
+	}
+	body := cmp.Or(f.Body, fingerprint.Auto)
+	compared := "body " + string(body)
+	for _, name := range f.Headers {
+		compared += ", header " + textproto.CanonicalMIMEHeaderKey(name)
+	}
+	for _, field := range slices.Compact(slices.Sorted(slices.Values(f.IgnoreFields))) {
+		compared += ", ignore " + escapePointer(field)
+	}
+	for _, field := range slices.Compact(slices.Sorted(slices.Values(f.OnlyFields))) {
+		compared += ", only " + escapePointer(field)
+	}
+	numbers := "numbers as written"
+	if p.Contract.JSONByValue && body == fingerprint.Auto {
+		numbers = "numbers by value"
+	}
+	p.identity = []onced.RouteSetting{
+		setting("scope", scope), setting(onced.SettingKeyFrom, strings.Join(sources, ", ")), setting("contract", numbers), setting("fingerprint", compared),
+	}
+}
+
+func escapePointer(pointer string) string { return (&url.URL{Path: pointer}).EscapedPath() }
+
+func setting(name, value string) onced.RouteSetting {
+	return onced.RouteSetting{Name: name, Value: limit(value)}
+}
+
+// limit replaces a text that is too long for the cluster by a digest.
+func limit(text string) string {
+	if len(text) > onced.MaxRouteSetting {
+		return "sha256:" + shortDigest(nil, text)
+	}
+	return text
+}
+
+func describeSecret(secret []byte) string {
+	if len(secret) == 0 {
+		return onced.NoSecret
+	}
+	return shortDigest(secret, "onced gateway secret v1")
+}
+
+func shortDigest(key []byte, text string) string {
+	mac := hmac.New(sha256.New, key)
+	mac.Write([]byte(text))
+	return base64.RawURLEncoding.EncodeToString(mac.Sum(nil)[:6])
+}
+
+// describe returns the tenant option in canonical form.
+func (a Account) describe() string {
+	switch {
+	case a.Single():
+		return "single"
+	case a.tokens != nil:
+		return limit("jwt:" + url.PathEscape(a.tokens.claim))
+	case a.key != nil:
+		return "authorization"
+	}
+	return limit("header:" + a.Header)
+}
+
+// name returns a text that is the same for all spellings of the pattern.
+func (p *pattern) name() string {
+	return strings.Join(p.methods, ",") + " " + strings.ToLower(p.path())
+}
+
+// path returns the pattern's path without the names of its variables.
+func (p *pattern) path() string {
+	var parts []string
+	for _, s := range p.segments {
+		if s.name != "" {
+			parts = append(parts, "{}")
+		} else {
+			parts = append(parts, url.PathEscape(s.literal))
+		}
+	}
+	if p.rest {
+		parts = append(parts, "*")
+	}
+	return "/" + strings.Join(parts, "/")
+}
+
+// overlaps reports whether a request can match both patterns.
+func (p *pattern) overlaps(other *pattern) bool {
+	short, long := p, other
+	if len(short.segments) > len(long.segments) {
+		short, long = long, short
+	}
+	if len(short.segments) < len(long.segments) && !short.rest {
+		return false
+	}
+	for i, s := range short.segments {
+		if o := long.segments[i]; s.name == "" && o.name == "" && !strings.EqualFold(s.literal, o.literal) {
+			return false
+		}
+	}
+	return slices.ContainsFunc(p.methods, func(m string) bool { return slices.Contains(other.methods, m) })
+}

@@ -1,0 +1,84 @@
+package httpapi
+
+import (
+	"log/slog"
+	"net/http"
+	"strings"
+
+	"github.com/onced/onced"
+	"github.com/onced/onced/internal/tokens"
+	"github.com/onced/onced/internal/wire"
+)
+
+// addRouteTable adds the endpoints of Config.Routes.
+func addRouteTable(routes map[string]methods) {
+	routes["/v1/routes"] = methods{
+		"GET":  {name: "route_list", right: tokens.MayReadRoutes, serve: (*call).listRoutes},
+		"POST": {name: "route_claim", right: tokens.MayChooseTenant, serve: (*call).claimRoutes},
+	}
+	routes["/v1/routes/accept"] = methods{"POST": {name: "route_accept", right: tokens.MaySettleKeys, serve: (*call).acceptRoutes}}
+	routes["/v1/gap/end"] = methods{"POST": {name: "gap_end", right: tokens.MaySettleKeys, serve: (*call).endGaps}}
+}
+
+func (c *call) listRoutes() error {
+	ctx, cancel := c.context(0, false)
+	defer cancel()
+	return c.replyPlain(c.Routes.ListRoutes(ctx))
+}
+
+func (c *call) claimRoutes() error {
+	var body wire.Claims
+	if err := c.decodePlain(&body); err != nil {
+		return err
+	}
+	ctx, cancel := c.context(0, true)
+	defer cancel()
+	return c.replyPlain(c.Routes.ClaimRoutes(ctx, body.Routes))
+}
+
+func (c *call) acceptRoutes() error {
+	var r onced.AcceptRequest
+	if err := c.decodePlain(&r); err != nil {
+		return err
+	}
+	if len(r.Digests) == 0 {
+		return onced.Problemf(onced.CodeInvalidRequest, `"digests" must name at least one route`)
+	}
+	ctx, cancel := c.context(0, true)
+	defer cancel()
+	accepted, err := c.Routes.AcceptRoutes(ctx, r)
+	if !r.DryRun {
+		c.audit("route_accept", err, slog.String("digests", strings.Join(r.Digests, " ")))
+	}
+	return c.replyPlain(wire.Accepted{Routes: accepted}, err)
+}
+
+func (c *call) endGaps() error {
+	var body wire.GapEnd
+	if err := c.decodePlain(&body); err != nil {
+		return err
+	}
+	if body.All == (len(body.Digests) > 0) {
+		return onced.Problemf(onced.CodeInvalidRequest, `the call requires either "digests" or "all":true, not both`)
+	}
+	ctx, cancel := c.context(0, true)
+	defer cancel()
+	err := c.Routes.EndGaps(ctx, body.Digests)
+	c.audit("gap_end", err, slog.String("digests", strings.Join(body.Digests, " ")))
+	return c.replyPlain(struct{}{}, err)
+}
+
+func (c *call) decodePlain(into any) error {
+	data, err := c.requestBody()
+	if err != nil {
+		return err
+	}
+	return wire.DecodePlainRequest(data, into)
+}
+
+func (c *call) replyPlain(body any, err error) error {
+	if err == nil {
+		c.reply(http.StatusOK, "ok", wire.EncodePlain(body))
+	}
+	return err
+}
