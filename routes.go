@@ -4,7 +4,7 @@ import (
 	"cmp"
 	"context"
 	"crypto/sha256"
-	"encoding/base64"
+	"encoding/hex"
 	"fmt"
 	"slices"
 	"time"
@@ -68,7 +68,7 @@ func (r *Route) Digest() string {
 	for _, s := range r.Settings {
 		fmt.Fprintf(h, " %d:%s %d:%s", len(s.Name), s.Name, len(s.Value), s.Value)
 	}
-	return base64.RawURLEncoding.EncodeToString(h.Sum(nil)[:6])
+	return hex.EncodeToString(h.Sum(nil)[:6]) // Commands would take a leading hyphen for a flag.
 }
 
 // Setting returns the value of a setting, or "".

@@ -60,6 +60,8 @@ type commands struct {
 	Status  statusCommand  `cmd:"" group:"Operate a cluster" help:"Show the health of the cluster and the state of its nodes."`
 	Doctor  doctorCommand  `cmd:"" group:"Operate a cluster" help:"Check the machines and settings of the nodes, and say what to change."`
 	Keys    keysCommand    `cmd:"" group:"Operate a cluster" help:"Inspect records, settle unknown outcomes, and delete records."`
+	Routes  routesCommand  `cmd:"" group:"Operate a cluster" help:"List the routes of the gateways, and accept changes that hide live keys."`
+	Gap     gapCommand     `cmd:"" group:"Operate a cluster" help:"End the period in which routes ask their service before they run a key."`
 	Members membersCommand `cmd:"" group:"Operate a cluster" help:"List, add, and remove nodes."`
 	Move    moveCommand    `cmd:"" group:"Operate a cluster" help:"Let a stopped node start at a new address, with its data."`
 	Upgrade upgradeCommand `cmd:"" group:"Operate a cluster" help:"Prepare a rolling upgrade."`

@@ -1,0 +1,110 @@
+package main
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/onced/onced"
+)
+
+type gapCommand struct {
+	End gapEnd `cmd:"" help:"End a gap early. It shows which protection ends and asks first."`
+}
+
+type gapEnd struct {
+	clusterFlags
+	confirmFlags
+	Digests []string `arg:"" optional:"" name:"digest" help:"The routes whose gap ends, from onced routes. Without them, all gaps end."`
+}
+
+// Run describes the consequences, asks for confirmation, and ends the gaps.
+func (c *gapEnd) Run(a *app) error {
+	return c.withRoutes(a, func(ctx context.Context, table onced.RouteTable, l *onced.RouteList) error {
+		routes, err := c.choose(l)
+		if err != nil {
+			return err
+		}
+		confirmed, err := c.confirm(a, &c.clusterFlags, describeGapEnd(l, routes), "end the gap")
+		if err != nil {
+			return err
+		}
+		if confirmed {
+			if err := c.end(ctx, table, l); err != nil {
+				return err
+			}
+		}
+		switch {
+		case c.json():
+			return json.NewEncoder(a.stdout).Encode(map[string]any{"ended": confirmed, "digests": append([]string{}, digestsOf(routes)...)})
+		case confirmed:
+			fmt.Fprintln(a.stdout, "\nThe gap has ended.")
+		}
+		return nil
+	})
+}
+
+// choose returns the routes whose gap ends. A cluster can have a gap without routes.
+func (c *gapEnd) choose(l *onced.RouteList) ([]*onced.RouteState, error) {
+	open := func(s *onced.RouteState) bool { return s.Gap.OpenAt(l.Now) }
+	if len(c.Digests) == 0 {
+		routes := routesWhere(l, open)
+		if len(routes) == 0 && l.Gap.Cause == "" {
+			return nil, refusal{errors.New("nothing to end: the cluster has no gap")}
+		}
+		return routes, nil
+	}
+	routes, err := routesByDigest(l, c.Digests)
+	for _, s := range routes {
+		if !open(s) {
+			return nil, refusal{fmt.Errorf("nothing was changed, because %s has no gap: onced routes shows which routes have one", s.ID)}
+		}
+	}
+	return routes, err
+}
+
+// end ends the gaps, unless one of them is newer than the list that the operator has seen.
+func (c *gapEnd) end(ctx context.Context, table onced.RouteTable, seen *onced.RouteList) error {
+	l, err := table.ListRoutes(ctx)
+	if err != nil {
+		return err
+	}
+	if l.Gap.Since > seen.Now || slices.ContainsFunc(l.Routes, func(s onced.RouteState) bool { return s.Gap.Since > seen.Now }) {
+		return refusal{errors.New("nothing was changed, because another gap has opened in the meantime: run the command again")}
+	}
+	return table.EndGaps(ctx, c.Digests)
+}
+
+// describeGapEnd says which protection the routes lose.
+func describeGapEnd(l *onced.RouteList, routes []*onced.RouteState) string {
+	var w strings.Builder
+	if len(routes) == 0 {
+		return "No route has the gap at the moment. After it ends, routes that gateways announce later\ndo not get it either, so their lookups do not protect keys that the cluster lacks.\n"
+	}
+	t := newTable(&w)
+	fmt.Fprintln(t, "DIGEST\tROUTE\tCAUSE\tGAP\tLOOKUP")
+	var quietAt onced.Instant
+	for _, s := range routes {
+		fmt.Fprintf(t, "%s\t%s\t%s\t%s\t%s\n", s.ID, printable(s.Match), s.Gap.Cause, remaining(l, s.Gap.Until), yesNo(s.Lookup))
+		if s.Lookup {
+			quietAt = max(quietAt, s.Gap.QuietAt)
+		}
+	}
+	t.Flush()
+	if quietAt == 0 {
+		w.WriteString("\nThese routes have no lookup, so the gap does not protect them now. After it ends,\na lookup that you add will not protect the keys that the cluster lacks either.\n")
+		return w.String()
+	}
+	w.WriteString(`
+Routes with a lookup will no longer ask their service before they run a key. If
+the cluster has no record of an operation, its retry then RUNS AGAIN. End the gap
+only if you have imported the missing keys, or if no client retries them anymore.
+`)
+	if quietAt > l.Now {
+		fmt.Fprintf(&w, "\nWARNING: Attempts from before the gap can still be running for %s.\n", formatWait(quietAt.Sub(l.Now)))
+	}
+	return w.String()
+}

@@ -1,0 +1,215 @@
+package main
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"slices"
+	"strings"
+
+	"github.com/dustin/go-humanize/english"
+
+	"github.com/onced/onced"
+	"github.com/onced/onced/internal/progress"
+)
+
+type routesAccept struct {
+	clusterFlags
+	confirmFlags
+	Digests []string `arg:"" optional:"" name:"digest" help:"The settings to accept, from onced routes. Without them, all changes that gateways ask for, except a return to retired settings."`
+	Service string   `placeholder:"NAME" help:"Only the changes of this service."`
+}
+
+// Run describes the consequences, asks for confirmation, and accepts the changes.
+func (c *routesAccept) Run(a *app) error {
+	return c.withRoutes(a, func(ctx context.Context, table onced.RouteTable, l *onced.RouteList) error {
+		routes, err := c.choose(l)
+		if err != nil {
+			return err
+		}
+		request := onced.AcceptRequest{Digests: digestsOf(routes), DryRun: true}
+		plan, err := table.AcceptRoutes(ctx, request)
+		if err != nil {
+			return err
+		}
+		if len(plan) != len(routes) {
+			return fmt.Errorf("the node described %d changes instead of %d; nothing was changed", len(plan), len(routes))
+		}
+		var text strings.Builder
+		for i, s := range routes {
+			describeAcceptance(&text, l, s, plan[i])
+		}
+		confirmed, err := c.confirm(a, &c.clusterFlags, strings.TrimPrefix(text.String(), "\n"), "accept "+english.Plural(len(plan), "change", ""))
+		if err != nil {
+			return err
+		}
+		if confirmed {
+			if err := acceptPlan(ctx, table, l, routes, plan); err != nil {
+				return err
+			}
+		}
+		switch {
+		case c.json():
+			for i := range plan {
+				plan[i].Route.Settings = routes[i].Settings // without the digest of the secret
+			}
+			return json.NewEncoder(a.stdout).Encode(map[string]any{"accepted": confirmed, "routes": plan})
+		case confirmed:
+			fmt.Fprintf(a.stdout, afterAcceptance, english.Plural(len(plan), "change", ""))
+		}
+		return nil
+	})
+}
+
+const afterAcceptance = `
+Accepted %s. Gateways that asked for the new settings use them within seconds.
+Now give all other gateways of the service the same settings, and reload or
+restart them. Until then, they respond with 503 on these routes.
+onced status names such routes, and shows the gap.
+`
+
+// acceptPlan accepts the routes, unless the plan is out of date because the operator took a while to answer. It updates
+// the routes in the plan.
+func acceptPlan(ctx context.Context, table onced.RouteTable, before *onced.RouteList, routes []*onced.RouteState, plan []onced.Acceptance) error {
+	now, err := table.ListRoutes(ctx)
+	if err != nil {
+		return err
+	}
+	for _, was := range routes {
+		shown := before.Hides(was.Claim())
+		s := now.Find(was.ID)
+		if s == nil || s.Lookup != was.Lookup || slices.ContainsFunc(now.Hides(s.Claim()), func(h *onced.RouteState) bool {
+			return !slices.Contains(digestsOf(shown), h.ID)
+		}) {
+			return refusal{fmt.Errorf("nothing was changed, because %s has changed in the meantime: run the command again", printable(was.Title()))}
+		}
+	}
+	accepted, err := table.AcceptRoutes(ctx, onced.AcceptRequest{Digests: digestsOf(routes)})
+	for i := range min(len(accepted), len(plan)) {
+		plan[i].Route = accepted[i].Route
+	}
+	return err
+}
+
+// choose returns the settings to accept. It refuses to guess which of several changes the operator means.
+func (c *routesAccept) choose(l *onced.RouteList) ([]*onced.RouteState, error) {
+	if len(c.Digests) > 0 {
+		return c.chooseByDigest(l)
+	}
+	requested := routesWhere(l, func(s *onced.RouteState) bool { return l.Requested(s) && (c.Service == "" || s.Service == c.Service) })
+	routes := slices.DeleteFunc(slices.Clone(requested), func(s *onced.RouteState) bool { return s.Status == onced.RouteRetired })
+	switch {
+	case len(requested) == 0 && c.Service != "":
+		return nil, refusal{fmt.Errorf("nothing to accept: no gateway of the service %.80q asks for a change; onced routes lists the services", c.Service)}
+	case len(requested) == 0:
+		return nil, refusal{errors.New("nothing to accept: no gateway asks for a change that hides live keys; first reload or restart one with the new settings")}
+	case len(routes) == 0:
+		return nil, refusal{fmt.Errorf("nothing to accept: gateways ask only for retired settings, so give them the new ones; "+
+			"to go back instead, name the digests after onced routes accept: %s", listChoices(requested))}
+	case slices.ContainsFunc(routes, func(s *onced.RouteState) bool { return s.Service != routes[0].Service }):
+		return nil, refusal{fmt.Errorf("several services ask for changes, so choose with --service NAME, or name the digests: %s", listChoices(routes))}
+	case routes[0].Service == "" && len(routes) > 1:
+		return nil, refusal{fmt.Errorf("gateways without a service name ask for several changes, which may belong to different services, "+
+			"so name the digests: %s", listChoices(routes))}
+	}
+	return routes, checkCompeting(routes)
+}
+
+func (c *routesAccept) chooseByDigest(l *onced.RouteList) ([]*onced.RouteState, error) {
+	routes, err := routesByDigest(l, c.Digests)
+	if err != nil {
+		return nil, err
+	}
+	for _, s := range routes {
+		switch {
+		case c.Service != "" && s.Service != c.Service:
+			return nil, refusal{fmt.Errorf("%s does not belong to the service %.80q", s.ID, c.Service)}
+		case len(l.Hides(s.Claim())) == 0:
+			return nil, refusal{fmt.Errorf("nothing to accept for %s: it is already accepted, or hides no live keys, so gateways can use it", s.ID)}
+		}
+	}
+	return routes, checkCompeting(routes)
+}
+
+// checkCompeting returns a refusal if a route occurs with different settings. routes must be ordered by service and name.
+func checkCompeting(routes []*onced.RouteState) error {
+	for i, s := range routes[1:] {
+		if other := routes[i]; s.Service == other.Service && s.Name == other.Name && s.Service != "" {
+			return refusal{fmt.Errorf("%s has competing changes, %s and %s, which differ in %s: give all its gateways the same settings, "+
+				"or name only one digest; onced routes --settings shows them",
+				printable(s.Title()), other.ID, s.ID, printable(strings.Join(s.Changes(&other.Route), " and ")))}
+		}
+	}
+	return nil
+}
+
+// listChoices names routes with their digests in one line.
+func listChoices(routes []*onced.RouteState) string {
+	const limit = 10
+	var texts []string
+	for _, s := range routes[:min(len(routes), limit)] {
+		texts = append(texts, s.ID+" for "+printable(s.Title()))
+	}
+	if len(routes) > limit {
+		texts = append(texts, "and more, which onced routes lists")
+	}
+	return strings.Join(texts, ", ")
+}
+
+// describeAcceptance prints the consequences of accepting s, which belongs to l.
+func describeAcceptance(w io.Writer, l *onced.RouteList, s *onced.RouteState, a onced.Acceptance) {
+	hidden := l.Hides(s.Claim())
+	var changes []string
+	for _, old := range hidden {
+		for _, name := range s.Changes(&old.Route) {
+			if text := printable(onced.DescribeChange(name, &old.Route, &s.Route)); !slices.Contains(changes, text) {
+				changes = append(changes, text)
+			}
+		}
+	}
+	keys := progress.Thousands(int(a.HiddenKeys)) + " live " + english.PluralWord(int(min(a.HiddenKeys, 2)), "key", "")
+	if a.AtLeast {
+		keys = "at least " + keys
+	}
+	fmt.Fprintf(w, "\n%s: %s\n", s.ID, printable(s.Title()))
+	t := newTable(w)
+	row := func(name string, lines ...string) {
+		for _, line := range lines {
+			fmt.Fprintf(t, "  %s\t%s\n", name, line)
+			name = ""
+		}
+	}
+	row("changes", changes...)
+	row("hides", keys)
+	row("their retries", fateOfRetries(s, a)...)
+	if gap := a.Route.Gap; s.Lookup {
+		row("new keys", "wait for "+formatWait(gap.QuietAt.Sub(gap.Since))+", until no attempt with the old settings can be running")
+		row("gap", "for "+formatDuration(gap.Until.Sub(gap.Since))+", the gateway asks the lookup before it runs a key")
+	} else {
+		row("new keys", "do not wait")
+	}
+	t.Flush()
+}
+
+// fateOfRetries says, in short lines, what happens to the retries of hidden keys.
+func fateOfRetries(s *onced.RouteState, a onced.Acceptance) []string {
+	tenant := s.Setting("tenant")
+	movesKeys := func(name string) bool {
+		return name != "fingerprint" && name != "contract" && (name != onced.SettingSecret || tenant == "authorization")
+	}
+	switch {
+	case !slices.ContainsFunc(a.Changes, movesKeys):
+		return []string{"do not run again, because they still find their records",
+			"if the fingerprint differs now, they are refused with the advice to stop"}
+	case slices.Contains(a.Changes, onced.SettingKeyFrom):
+		return []string{"RUN AGAIN: no lookup protects them after a change of key_from"}
+	case !a.Protected:
+		return []string{"RUN AGAIN: the route has no lookup that protects them", "to prevent that, add one before you accept; see docs/lookups.md"}
+	case tenant != "single":
+		return []string{"do not run again, because the route's lookup protects them",
+			"unless the route has probe_by_account, the keys that it finds become unknown"}
+	}
+	return []string{"do not run again, because the route's lookup protects them"}
+}
