@@ -27,13 +27,20 @@ var fullRow = fsm.Row{
 	Checkpoint: []byte(`{"a":1}`), Response: []byte("response"), Imported: true, AnyFingerprint: true,
 }
 
+// routedRow also has the fields of feature level 4.
+var routedRow = func() fsm.Row {
+	row := fullRow
+	row.Digest, row.GapQuietAt = "digest", 1_800_000_060_000
+	return row
+}()
+
 func TestRowCodec(t *testing.T) {
-	for field, value := range reflect.ValueOf(fullRow).Fields() {
+	for field, value := range reflect.ValueOf(routedRow).Fields() {
 		if value.IsZero() {
-			t.Errorf("set %s in fullRow, so that this test verifies its encoding", field.Name)
+			t.Errorf("set %s in routedRow, so that this test verifies its encoding", field.Name)
 		}
 	}
-	for name, row := range map[string]fsm.Row{"full": fullRow, "small": {Phase: fsm.PhaseRunning, Token: 1}} {
+	for name, row := range map[string]fsm.Row{"full": fullRow, "routed": routedRow, "small": {Phase: fsm.PhaseRunning, Token: 1}} {
 		got, err := fsm.DecodeRow(row.Append(nil))
 		if err != nil {
 			t.Fatalf("%s: %v", name, err)
@@ -109,6 +116,9 @@ func allCommands() []*command.Command {
 		{Kind: &command.Command_Import{Import: &command.Import{MaxKeys: 1, Items: []*command.Item{{Id: id, Unknown: true, Response: response,
 			IsValue: true, Value: []byte("v"), AnyFingerprint: true, Fingerprint: []byte("f"), CreatedAtMs: 1, CompletedAtMs: 2, ExpiresAtMs: 3,
 			RetentionMs: 4, TombstoneMs: 5, Attempt: 6, Route: "r", Request: "q", UnknownReason: "u", Checkpoint: []byte("7")}}}}},
+		fsm.RoutesCommand(&command.ChangeRoutes{HasOpenKeys: []string{"o"}, Accept: []string{"a"}, EndGap: []string{"e"}, EndAllGaps: true, LostKeysOf: "n",
+			Claims: []*command.Claim{{Service: "s", Name: "n", Match: "m", Settings: []*command.Setting{{Name: "a", Value: "b"}}, Purpose: "use",
+				Replaces: []string{"r"}, Lookup: true, RetentionMs: 1, LeaseMs: 2, TimeoutMs: 3, ProbeAfterMs: 4, HasOlderKeys: true}}}),
 	}
 }
 

@@ -4,7 +4,7 @@
 //
 // [Apply] runs the commands of a log entry. Each command reads and writes the table through a [Tx],
 // and returns a [Result]. The table consists of a [Row] for each key, the decisions of operators,
-// counters for each tenant, and [Meta]. For the Redis port, it has a [Value] for each key, and each
+// counters for each tenant, and [Meta] with the [Routes] of gateways. For the Redis port, it has a [Value] for each key, and each
 // [Session] makes the writes of a node safe to repeat. keeper.go converts the requests of a
 // [onced.Keeper] to commands, and the results back. Package store implements Tx on disk, and package
 // fsmtest in memory.

@@ -60,6 +60,9 @@ func (g *Gateway) activate(cfg *activeConfig) {
 	g.upstream.SetRoots(cfg.Roots)
 	g.config.Store(cfg)
 	g.warn(cfg)
+	if old != nil {
+		g.warnDropped(old, cfg)
+	}
 	if cfg.blobs != nil {
 		g.sweeping.Do(func() { go g.sweepBlobs() })
 	}
@@ -69,6 +72,16 @@ func (g *Gateway) activate(cfg *activeConfig) {
 	select {
 	case g.claims.wake <- struct{}{}:
 	default:
+	}
+}
+
+// warnDropped logs the routes that a reload stops protecting. That can be intended, or a mistyped path.
+func (g *Gateway) warnDropped(old, next *activeConfig) {
+	protects := func(p *routes.Policy) bool { return p.Protected() && !p.Observes }
+	for _, was := range old.Policies {
+		if protects(was) && !slices.ContainsFunc(next.Policies, func(p *routes.Policy) bool { return protects(p) && p.Overlaps(was.Match) }) {
+			g.Logger.Warn("gateway: the route is no longer protected, so retries of its requests run again", "route", was.Match)
+		}
 	}
 }
 

@@ -119,8 +119,9 @@ func config(k onced.Keeper) Config {
 	markers, _ := k.(onced.Markers)
 	history, _ := k.(onced.History)
 	transfer, _ := k.(onced.Transfer)
+	routes, _ := k.(onced.RouteTable)
 	isHost := func(name string) bool { return strings.EqualFold(name, "example.com") } // the host of requests from httptest.NewRequest
-	return Config{Keeper: k, Cluster: fixed{}, Authenticator: NoAuth{isHost}, Markers: markers, History: history, Transfer: transfer}
+	return Config{Keeper: k, Cluster: fixed{}, Authenticator: NoAuth{isHost}, Markers: markers, History: history, Transfer: transfer, Routes: routes}
 }
 
 var (

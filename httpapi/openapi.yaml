@@ -54,6 +54,8 @@ paths:
         already happened. If the same `owner` repeats its reserve, it gets the same reservation. A caller that
         repeats reserves must supply the owner, and must cancel it (see release) after its last failed try. The
         call ends if the client disconnects.
+      parameters:
+        - {name: Onced-Route, in: header, description: "The digest of a gateway's route. Requires the role `gateway` or `operator`.", schema: {type: string}}
       requestBody:
         required: true
         content:
@@ -376,6 +378,125 @@ paths:
         '401': {$ref: '#/components/responses/Unauthenticated'}
         '403': {$ref: '#/components/responses/Forbidden'}
         '503': {$ref: '#/components/responses/Unavailable'}
+  /v1/routes:
+    parameters: [{$ref: '#/components/parameters/requestID'}]
+    get:
+      operationId: route_list
+      tags: [operator]
+      summary: List the routes of all gateways.
+      description: The roles `gateway` and `admin` can also use this call.
+      responses:
+        '200':
+          description: The routes.
+          content: {application/json: {schema: {$ref: '#/components/schemas/Routes'}}}
+        '400': {$ref: '#/components/responses/BadCall'}
+        '401': {$ref: '#/components/responses/Unauthenticated'}
+        '403': {$ref: '#/components/responses/Forbidden'}
+        '503': {$ref: '#/components/responses/Unavailable'}
+    post:
+      operationId: route_claim
+      tags: [operator]
+      summary: Announce how the routes of a gateway identify requests.
+      description: The role `gateway` can also use this call. Below feature level 4, it changes nothing.
+      requestBody:
+        required: true
+        content:
+          application/json:
+            schema:
+              type: object
+              additionalProperties: false
+              properties:
+                routes:
+                  type: array
+                  items:
+                    allOf:
+                      - {$ref: '#/components/schemas/Route'}
+                      - required: [purpose]
+                        properties:
+                          purpose: {type: string, enum: [use, reload, wait], description: 'The gateway runs with the route, wants to switch to it, or waits for an operator.'}
+            examples:
+              one: {value: {routes: [{service: payments, name: POST /charge, match: POST /charge, settings: [{name: scope, value: account}], purpose: use}]}}
+      responses:
+        '200':
+          description: The routes.
+          content: {application/json: {schema: {$ref: '#/components/schemas/Routes'}}}
+        '400': {$ref: '#/components/responses/BadCall'}
+        '401': {$ref: '#/components/responses/Unauthenticated'}
+        '403': {$ref: '#/components/responses/Forbidden'}
+        '413': {$ref: '#/components/responses/RequestTooLarge'}
+        '503': {$ref: '#/components/responses/Unavailable'}
+  /v1/routes/accept:
+    parameters: [{$ref: '#/components/parameters/requestID'}]
+    post:
+      operationId: route_accept
+      tags: [operator]
+      summary: Let settings hide the live keys of other settings, and open a gap.
+      requestBody:
+        required: true
+        content:
+          application/json:
+            schema:
+              type: object
+              additionalProperties: false
+              required: [digests]
+              properties:
+                digests: {type: array, items: {type: string}}
+                dry_run: {type: boolean, description: 'Count the keys, and change nothing.'}
+            examples:
+              count: {value: {digests: [k3v9q2xa], dry_run: true}}
+      responses:
+        '200':
+          description: The consequences, in the order of the digests.
+          content:
+            application/json:
+              schema:
+                type: object
+                required: [routes]
+                properties:
+                  routes:
+                    type: array
+                    items:
+                      type: object
+                      required: [route, changes, protected, hidden_keys]
+                      properties:
+                        route: {$ref: '#/components/schemas/RouteState'}
+                        changes: {type: array, items: {type: string}, description: The names of the settings that change.}
+                        protected: {type: boolean, description: The route's lookup can find the operations of the hidden keys.}
+                        hidden_keys: {type: integer, description: Only a dry run counts them.}
+                        at_least: {type: boolean, description: The time ran out before all keys were counted.}
+        '400': {$ref: '#/components/responses/BadCall'}
+        '401': {$ref: '#/components/responses/Unauthenticated'}
+        '403': {$ref: '#/components/responses/Forbidden'}
+        '413': {$ref: '#/components/responses/RequestTooLarge'}
+        '503': {$ref: '#/components/responses/Unavailable'}
+  /v1/gap/end:
+    parameters: [{$ref: '#/components/parameters/requestID'}]
+    post:
+      operationId: gap_end
+      tags: [operator]
+      summary: End the gaps of some routes, or all gaps.
+      requestBody:
+        required: true
+        content:
+          application/json:
+            schema:
+              type: object
+              additionalProperties: false
+              properties:
+                digests: {type: array, items: {type: string}}
+                all: {type: boolean}
+            examples:
+              all: {value: {all: true}}
+              one: {value: {digests: [k3v9q2xa]}}
+      responses:
+        '200':
+          description: The gaps have ended.
+          content: {application/json: {schema: {type: object}}}
+        '400': {$ref: '#/components/responses/BadCall'}
+        '401': {$ref: '#/components/responses/Unauthenticated'}
+        '403': {$ref: '#/components/responses/Forbidden'}
+        '413': {$ref: '#/components/responses/RequestTooLarge'}
+        '503': {$ref: '#/components/responses/Unavailable'}
   /v1/batch:
     parameters: [{$ref: '#/components/parameters/tenant'}, {$ref: '#/components/parameters/requestID'}]
     post:
@@ -671,7 +792,7 @@ components:
     ReserveRefused:
       description: The key cannot be reserved. The caller must not start the operation.
       headers: {Retry-After: {$ref: '#/components/headers/RetryAfter'}}
-      content: {application/problem+json: {schema: {allOf: [{$ref: '#/components/schemas/Problem'}, {properties: {code: {enum: [request_in_progress, idempotency_conflict, outcome_unknown, key_expired, stale_token]}}}]}}}
+      content: {application/problem+json: {schema: {allOf: [{$ref: '#/components/schemas/Problem'}, {properties: {code: {enum: [request_in_progress, idempotency_conflict, outcome_unknown, key_expired, stale_token, route_changed]}}}]}}}
     HolderRefused:
       description: The caller no longer holds the reservation, or the record is already completed.
       content: {application/problem+json: {schema: {allOf: [{$ref: '#/components/schemas/Problem'}, {properties: {code: {enum: [stale_token, already_completed]}}}]}}}
@@ -722,7 +843,7 @@ components:
       type: string
       enum: [idempotency_key_required, idempotency_key_invalid, invalid_request, unauthenticated, forbidden, key_not_found, request_in_progress, idempotency_conflict,
         outcome_unknown, key_expired, stale_token, already_completed, response_too_large, request_too_large, rate_limited, quota_exceeded, response_not_kept,
-        upstream_unavailable, unavailable]
+        upstream_unavailable, unavailable, route_changed]
     Problem:
       description: An error (RFC 9457). `retry` tells the caller what to do next.
       type: object
@@ -867,6 +988,7 @@ components:
         lease: {$ref: '#/components/schemas/Duration'}
         lease_expires_at: {$ref: '#/components/schemas/Time'}
         checkpoint: {$ref: '#/components/schemas/Checkpoint'}
+        gap_quiet_at: {description: 'Set if the key was reserved during a gap. From then on, no attempt from before the gap is running.', $ref: '#/components/schemas/Time'}
     Replayed:
       type: object
       required: [outcome, replayed, response, completed_at, expires_at]
@@ -913,6 +1035,7 @@ components:
           description: When the holder reported the outcome as unknown. Missing if the lease expired without a report.
         imported: {type: boolean, description: 'The outcome, or that it is unknown, comes from an import.'}
         unknown_reason: {type: string, description: Why the outcome is unknown.}
+        gap_quiet_at: {description: 'Set if the key was reserved during a gap. From then on, no attempt from before the gap is running.', $ref: '#/components/schemas/Time'}
         may_run_until:
           $ref: '#/components/schemas/Time'
           description: The operation of an unknown record may still be running until then. Do not release the key earlier. Missing if the holder did not say how long the operation can take.
@@ -1030,11 +1153,59 @@ components:
         feature_level: {type: integer, description: It rises when all members support a higher level. Releases that do not support it cannot run in the cluster.}
         health: {type: string, enum: [healthy, degraded, no_majority], description: '`degraded` means that there are problems. With `no_majority`, protected requests are refused.'}
         problems: {type: array, items: {type: string}, description: Each problem and how to fix it. Empty if the cluster is healthy.}
+        routes: {description: Numbers replace the digests of secrets. Absent without routes and gaps., $ref: '#/components/schemas/Routes'}
         unknown_keys:
           type: array
           description: The keys whose outcome is unknown, by route, as of the last count. Absent if there are none.
           items: {$ref: '#/components/schemas/UnknownKeys'}
         hints: {type: array, items: {type: string}, description: Advice for the operator that does not affect `health`. Absent if there is none.}
+    Routes:
+      type: object
+      required: [now, checked, routes]
+      properties:
+        now: {$ref: '#/components/schemas/Time'}
+        checked: {type: boolean, description: The cluster has feature level 4.}
+        routes: {type: array, items: {$ref: '#/components/schemas/RouteState'}}
+        gap: {description: 'The gap of the whole cluster, with the latest times of its routes.', $ref: '#/components/schemas/Gap'}
+    Route:
+      type: object
+      required: [name, match]
+      properties:
+        service: {type: string, description: '`(nodes)` for gateways in nodes without a name, and empty for other gateways without one.'}
+        name: {type: string, description: The same for all spellings of `match`.}
+        match: {type: string}
+        settings:
+          type: array
+          description: All that determines the ID and the fingerprint of a request.
+          items: {type: object, required: [name, value], properties: {name: {type: string}, value: {type: string}}}
+        replaces: {type: array, items: {type: string}, description: The digests of routes whose requests this one takes over.}
+        lookup: {type: boolean, description: The route asks its service during a gap.}
+        retention_ms: {type: integer}
+        lease_ms: {type: integer}
+        timeout_ms: {type: integer}
+        probe_after_ms: {type: integer}
+    RouteState:
+      allOf:
+        - {$ref: '#/components/schemas/Route'}
+        - required: [digest, status]
+          properties:
+            digest: {type: string}
+            status: {type: string, enum: [active, waiting, retired], description: Only the reserves of an active route are granted.}
+            in_use: {type: boolean, description: The last refused claim came from a gateway that runs with these settings.}
+            gap: {$ref: '#/components/schemas/Gap'}
+            live_until: {description: 'Until then, its keys can be live.', $ref: '#/components/schemas/Time'}
+            seen_at: {description: 'About when a gateway last claimed it.', $ref: '#/components/schemas/Time'}
+            refused_at: {description: 'About when a claim was last refused.', $ref: '#/components/schemas/Time'}
+            accepted_at: {description: 'When an operator last accepted it.', $ref: '#/components/schemas/Time'}
+            busy_until: {description: 'Until then, attempts with earlier, longer timeouts can be running.', $ref: '#/components/schemas/Time'}
+    Gap:
+      type: object
+      required: [cause]
+      properties:
+        cause: {type: string, enum: [restore, recover, lost_keys, accepted_change]}
+        since: {$ref: '#/components/schemas/Time'}
+        quiet_at: {description: 'From then on, no attempt from before the gap is running.', $ref: '#/components/schemas/Time'}
+        until: {$ref: '#/components/schemas/Time'}
     UnknownKeys:
       type: object
       required: [route, count, since]

@@ -115,6 +115,8 @@ func TestOpenAPIWithRandomCalls(t *testing.T) {
 		case slices.Contains([]onced.Code{onced.CodeKeyInvalid, onced.CodeInvalidRequest, onced.CodeUnauthenticated, onced.CodeForbidden,
 			onced.CodeRequestTooLarge, onced.CodeResponseTooLarge, onced.CodeRateLimited, onced.CodeUnavailable}, code):
 			delete(want, name) // not of a record's life
+		case code == onced.CodeRouteChanged:
+			delete(want, name) // only for gateways
 		case name == "resolve stale_token" || name == "forget stale_token":
 			delete(want, name) // only where two meet
 		}

@@ -351,12 +351,12 @@ func testDefaults(t *testing.T, documented map[string]string) {
 		Lease: Duration(route("lease")), Timeout: Duration(route("timeout")), ProbeAfter: Duration(route("probe_after")),
 		Retention: Duration(route("retention")), Tombstone: Duration(route("tombstone")), Wait: Duration(route("wait")),
 		Store: list("store"), Release: list("release"), MaxRequest: Size(route("max_request")), MaxResponse: Size(route("max_response")),
-		MaxConcurrent: Count(route("max_concurrent")), KeyFrom: []KeySource{list("key_from")},
+		MaxConcurrent: Count(route("max_concurrent")), KeyFrom: []KeySource{list("key_from")}, Mode: route("mode"),
 	}}
 	v := reflect.ValueOf(long.Routes[0])
 	for i := range v.NumField() {
 		switch name := v.Type().Field(i).Tag.Get("yaml"); name {
-		case "key_pattern", "probe", "fingerprint", "keep_headers", "reuse_connections", "retention_by_status": // empty by default
+		case "key_pattern", "probe", "fingerprint", "keep_headers", "reuse_connections", "retention_by_status", "probe_by_account": // empty by default
 		default:
 			if v.Field(i).IsZero() {
 				t.Errorf("docs/routes.md has no default for %s", name)

@@ -105,6 +105,11 @@ var explanations = map[onced.Code]explanation{
 		"Yes. Wait for the time in Retry-After.",
 		sameKey,
 	},
+	onced.CodeRouteChanged: {
+		"A gateway identifies requests in another way than the cluster expects, so it could miss the keys that are in use. Nothing was started. Only gateways get this error.",
+		"Yes, after an operator has corrected the gateway's settings or accepted the change.",
+		sameKey,
+	},
 	onced.CodeUnavailable: {
 		"onced, which makes sure that the operation does not run twice, is temporarily unavailable or overloaded. If you tried to start an operation, it was not started. Other calls, such as complete, may have taken effect.",
 		"Yes. Wait for the time in Retry-After.",

@@ -123,7 +123,7 @@ func TestAllFieldsOfRecord(t *testing.T) {
 	want.Lease, want.LeaseExpiresAt, want.ReportedUnknownAt = time.Second, at+1, at+2
 	want.Timeout, want.ProbeAfter, want.OnLapse = time.Minute, time.Hour, onced.Retry
 	want.Route, want.Request, want.Service, want.UnknownReason = "POST /{id}", "POST /7", "s", "timeout"
-	want.Imported = true
+	want.Imported, want.GapQuietAt = true, at+3
 	for field, value := range reflect.ValueOf(*newRecord(want).Details).Fields() {
 		if value.IsZero() {
 			t.Errorf("%s is not encoded, or not set in this test", field.Name)
