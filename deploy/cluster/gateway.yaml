@@ -5,6 +5,7 @@ gateway_secret_file: /etc/onced/gateway-secret   # the same for all gateways of 
 http_addr: 0.0.0.0:8482                          # for health checks and metrics
 
 gateway:
+  service: payments                 # the same on all gateways of this service
   addr: 0.0.0.0:8080
   upstream: http://127.0.0.1:3000   # the service to protect
   tenant: header:X-Account          # set by the proxy or service that authenticates the client

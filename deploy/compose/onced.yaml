@@ -11,6 +11,7 @@ cluster_secret_file: /etc/onced-secret/secret
 no_auth: true
 
 gateway:
+  service: payments
   addr: 0.0.0.0:8080
   upstream: http://provider:3000
   tenant: header:X-Account
@@ -23,4 +24,5 @@ gateway:
       wait: 1s
       on_unknown: probe
       probe: GET /charges/{key}   # asks the service whether a charge happened
+      probe_by_account: true      # it finds only the charges of the request's account
       probe_after: 10s            # how long the service can continue after the timeout

@@ -30,7 +30,16 @@ type Provider struct {
 	settled *sync.Cond // signals that Running is 0
 	total   int
 	ledger  Ledger
-	orders  map[string]Order // by idempotency key
+	orders  map[string]map[string]received // by idempotency key and account
+}
+
+// accountHeader identifies the account of a request. Two accounts can use the same key.
+const accountHeader = "X-Account"
+
+// received is the first order of an account with a key.
+type received struct {
+	order  Order
+	charge string // the ID; "" while the charge is running
 }
 
 // Ledger lists the charges of a provider.
@@ -51,7 +60,7 @@ func New(addr string, delay time.Duration) (*Provider, error) {
 	if err != nil {
 		return nil, fmt.Errorf("starting the payment provider: %w", err)
 	}
-	p := &Provider{delay: delay, addr: listener.Addr().String(), ledger: Ledger{Charges: map[string][]string{}}, orders: map[string]Order{}}
+	p := &Provider{delay: delay, addr: listener.Addr().String(), ledger: Ledger{Charges: map[string][]string{}}, orders: map[string]map[string]received{}}
 	p.settled = sync.NewCond(&p.mu)
 	mux := http.NewServeMux()
 	mux.HandleFunc("POST /charge", p.serveCharge)
@@ -94,7 +103,7 @@ func (p *Provider) serveCharge(w http.ResponseWriter, r *http.Request) {
 		http.Error(w, `expected a body like {"order":"o-1","amount":1299}`, http.StatusBadRequest)
 		return
 	}
-	id := p.charge(r.Header.Get("Idempotency-Key"), o)
+	id := p.charge(r.Header.Get(accountHeader), r.Header.Get("Idempotency-Key"), o)
 	if p.losesResponses.Load() && rand.IntN(100) == 0 {
 		panic(http.ErrAbortHandler)
 	}
@@ -104,20 +113,19 @@ func (p *Provider) serveCharge(w http.ResponseWriter, r *http.Request) {
 // serveLookup tells a gateway whether a charge happened (docs/lookups.md).
 func (p *Provider) serveLookup(w http.ResponseWriter, r *http.Request) {
 	p.mu.Lock()
-	ids := p.ledger.Charges[r.PathValue("key")]
-	o, received := p.orders[r.PathValue("key")]
+	first, ok := p.orders[r.PathValue("key")][r.Header.Get(accountHeader)]
 	p.mu.Unlock()
 	switch {
-	case !received:
+	case !ok:
 		w.Header().Set("Onced-Outcome", "not-executed")
 		http.Error(w, `{"error":"no such charge"}`, http.StatusNotFound)
 		return
-	case len(ids) == 0:
+	case first.charge == "":
 		http.Error(w, `{"error":"the charge is running"}`, http.StatusConflict)
 		return
 	}
 	w.Header().Set("Onced-Original-Status", "201")
-	writeCharge(w, http.StatusOK, ids[0], o)
+	writeCharge(w, http.StatusOK, first.charge, first.order)
 }
 
 func writeCharge(w http.ResponseWriter, status int, id string, o Order) {
@@ -127,10 +135,16 @@ func writeCharge(w http.ResponseWriter, status int, id string, o Order) {
 	w.Write(ChargeBody(id, o))
 }
 
-func (p *Provider) charge(key string, o Order) (id string) {
+func (p *Provider) charge(account, key string, o Order) (id string) {
 	p.mu.Lock()
 	p.ledger.Running++
-	p.orders[key] = o
+	if p.orders[key] == nil {
+		p.orders[key] = map[string]received{}
+	}
+	orders := p.orders[key]
+	if _, ok := orders[account]; !ok {
+		orders[account] = received{order: o}
+	}
 	p.mu.Unlock()
 	time.Sleep(p.delay)
 	p.mu.Lock()
@@ -141,6 +155,9 @@ func (p *Provider) charge(key string, o Order) (id string) {
 	p.total++
 	id = fmt.Sprintf("ch_%06d", p.total)
 	p.ledger.Charges[key] = append(p.ledger.Charges[key], id)
+	if orders[account].charge == "" {
+		orders[account] = received{o, id}
+	}
 	return id
 }
 

@@ -13,7 +13,9 @@ func TestLookup(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer provider.Close()
-	provider.charge("k", Order{Order: "o-1", Amount: 5})
+	provider.charge("b", "k", Order{Order: "o-2", Amount: 7})
+	provider.charge("b", "other", Order{})
+	provider.charge("", "k", Order{Order: "o-1", Amount: 5})
 	for _, want := range []struct {
 		key, header, value, body string
 		status                   int

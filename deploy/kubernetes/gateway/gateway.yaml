@@ -7,6 +7,7 @@ log_format: json
 shutdown_delay: 5s   # Requests arrive until the Service has removed the pod.
 
 gateway:
+  service: payments          # the same on all gateways of this service
   addr: :8080
   upstream: http://127.0.0.1:3000
   tenant: header:X-Account   # set by your ingress or authentication proxy, never by clients

@@ -90,7 +90,7 @@ func Run(ctx context.Context, o Options, out, status io.Writer) (err error) {
 func (d *demo) newCluster() (*nodes.Cluster, error) {
 	return nodes.New(nodes.Options{Binary: d.Binary, Dir: d.dir, Count: 3, Configure: func(n *nodes.Node) {
 		n.Settings["gateway"] = nodes.Settings{
-			"addr": n.Gateway, "upstream": d.provider.URL(), "tenant": "header:" + AccountHeader,
+			"service": "payments", "addr": n.Gateway, "upstream": d.provider.URL(), "tenant": "header:" + AccountHeader,
 			"routes": []nodes.Settings{{
 				"match": "POST /charge", "key": "required", "wait": "1s", "on_unknown": "probe", "probe": "GET /charges/{key}",
 				// Short, so that a payment whose gateway was killed is settled during the demo.
