@@ -1,0 +1,120 @@
+package verify
+
+import (
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/onced/onced"
+	"github.com/onced/onced/gateway/routes"
+	"github.com/onced/onced/gateway/upstream"
+)
+
+// File is a valid gateway block.
+type File struct {
+	Config   *routes.Config
+	Settings *routes.Settings
+}
+
+// SetUpstream replaces the address of the service.
+func (f *File) SetUpstream(address string) (err error) {
+	settings := *f.Settings
+	if settings.Upstream, err = upstream.ParseURL(address); err == nil {
+		f.Settings = &settings
+	}
+	return err
+}
+
+// Check returns the advice for the whole block.
+func (f File) Check() []Check {
+	checks := f.checkGateway()
+	for _, p := range f.Settings.Policies {
+		checks = append(checks, f.checkRoute(p))
+	}
+	if !slices.ContainsFunc(f.Settings.Policies, (*routes.Policy).Protected) {
+		checks = append(checks, result(Error, "no route protects a request").fix("add one to routes, such as match: POST /charge").named("routes"))
+	}
+	return checks
+}
+
+// route returns a route as it is written.
+func (f File) route(p *routes.Policy) routes.Route {
+	return f.Config.Routes[slices.Index(f.Settings.Policies, p)]
+}
+
+// checkGateway judges the options that all routes share.
+func (f File) checkGateway() []Check {
+	service := result(OK, "its name is %s", f.Config.Service)
+	if f.Config.Service == "" {
+		service = result(Warning, "the service has no name, so a change of settings can hide live keys").
+			fix("add service: NAME to the gateway block, the same on all gateways of this service")
+	}
+	tenant := result(OK, "accounts come from %s", f.Config.Tenant)
+	switch account := f.Settings.Account; {
+	case account.Single():
+		tenant = result(Note, "all callers share their keys and stored responses").
+			fix("if they have separate accounts, set tenant to header:NAME or jwt:CLAIM")
+	case account.FromToken() && f.Config.JWTAudience == "":
+		tenant = result(Note, "tokens for other services also give access to stored responses").fix("if the issuer serves any, set jwt_audience")
+	case account.FromCredentials() && !account.FromToken():
+		tenant = result(Note, "a retry with refreshed credentials runs the operation again").
+			fix("if credentials can change, set tenant to jwt:CLAIM or header:NAME")
+	}
+	return []Check{service.named("service"), tenant.named("tenant")}
+}
+
+// checkRoute judges the options of a route. The result has the level of the worst finding, and the texts of all.
+func (f File) checkRoute(p *routes.Policy) Check {
+	findings := f.routeFindings(p)
+	if p.CanProbe() && !p.ProbeByAccount && !f.Settings.Account.Single() {
+		findings = append(findings, result(Warning, "after a restore, operations that the lookup finds become unknown").
+			fix("test the lookup with a sample request and --other-account, and then set probe_by_account: true"))
+	}
+	return combine(findings, "protected, with a lookup").named(p.Match)
+}
+
+// routeFindings returns the doubts about a route that no request can remove.
+func (f File) routeFindings(p *routes.Policy) (findings []Check) {
+	r := f.route(p)
+	if !p.Protected() {
+		return []Check{result(Note, "not protected, because of key: off")}
+	}
+	if p.Observes {
+		findings = append(findings, result(Warning, "it only observes, so duplicates reach the service").fix("remove mode: observe"))
+	}
+	switch {
+	case p.CanProbe():
+	case r.Probe != "":
+		findings = append(findings, result(Warning, "the lookup is never used").fix("set on_unknown: probe"))
+	case p.OnLapse == onced.Retry:
+		findings = append(findings, result(Warning, "an operation whose outcome is unknown runs again").
+			fix("unless the service deduplicates by key, set on_unknown: probe and a probe"))
+	default:
+		findings = append(findings, result(Warning, "it has no lookup, so unknown outcomes need an operator, and a restore can repeat operations").
+			fix(`set on_unknown: probe and a probe, such as "GET /charges/{key}"`))
+	}
+	// onced's own clients can retry for this long (docs/lookups.md).
+	if retries := p.Timeout + p.ProbeAfter + time.Minute; p.Retention+p.Tombstone < retries {
+		findings = append(findings, result(Warning, "a retry after %s runs the operation again", p.Retention+p.Tombstone).
+			fix("set retention to more than any client retries, at least %s", retries))
+	}
+	if r.Key == "optional" {
+		findings = append(findings, result(Note, "requests without a key are not protected").fix("once all clients send one, remove key: optional"))
+	}
+	return findings
+}
+
+// combine returns one result for all findings, or one that passed with the given summary.
+func combine(findings []Check, passed string) Check {
+	if len(findings) == 0 {
+		return result(OK, "%s", passed)
+	}
+	var summaries, fixes []string
+	for _, f := range findings {
+		summaries = append(summaries, f.Summary)
+		if f.Fix != "" {
+			fixes = append(fixes, f.Fix)
+		}
+	}
+	return Check{Level: Worst(findings), Summary: strings.Join(summaries, "; "), Fix: strings.Join(fixes, "; ")}
+}

@@ -1,0 +1,95 @@
+package verify
+
+import (
+	"bytes"
+	"context"
+	"net/http"
+
+	"github.com/onced/onced"
+	"github.com/onced/onced/gateway"
+	"github.com/onced/onced/gateway/contract"
+)
+
+const fixStale = "make sure that the gateway uses this file; SIGHUP reloads it"
+
+// noResponse is the result of a check whose request failed.
+func (r *run) noResponse(err error) Check {
+	return result(Error, "no response from %s: %v", origin(r.first), err).fix("check the URL, and that the gateway runs")
+}
+
+// checkProtected sends the first operation, and checks that the installed gateway handles it as the file says.
+func (r *run) checkProtected(ctx context.Context) Check {
+	var err error
+	r.response, err = r.send(ctx, r.first, r.first.Body)
+	switch y := r.response; {
+	case err != nil:
+		return r.noResponse(err)
+	case y.replayed(r.policy.Contract):
+		return result(Error, "a new key got a replay, so the gateway takes the key from elsewhere").fix(fixStale)
+	case y.marked(r.policy.Contract):
+		return result(OK, "the gateway protects the request with %s", r.policy.Match)
+	case y.problem(""):
+		return result(Error, "the gateway refused the request with %s", y).fix("remove that cause, and %s", fixStale)
+	case !r.reachesGateway(ctx):
+		return result(Error, "the response %s did not come through a gateway", y).fix("send requests to the gateway, and let proxies forward to it, not to the service")
+	case !y.succeeded():
+		return result(Error, "the response %s is not marked as protected", y).fix("correct the sample, and %s", fixStale)
+	}
+	return result(Error, "the running gateway let the request pass unprotected").fix(fixStale)
+}
+
+// reachesGateway reports whether a gateway responds at the sample's address, by requesting one of its own pages.
+func (r *run) reachesGateway(ctx context.Context) bool {
+	page := r.first.Request.Clone(ctx)
+	page.Method, page.URL.Path, page.URL.RawPath, page.URL.RawQuery = http.MethodGet, contract.ProblemPath, "", ""
+	y, err := r.send(ctx, &gateway.Trial{Request: page}, nil)
+	return err == nil && bytes.Contains(y.body, []byte(onced.CodeConflict))
+}
+
+// checkOperation checks that the sample is suitable. A rejected one would prove nothing about the lookup.
+func (r *run) checkOperation(context.Context) Check {
+	if !r.response.succeeded() {
+		return result(Error, "the sample failed with %s", r.response).fix("use a sample that the service carries out; if it is one, see the logs of the service and the gateway")
+	}
+	return result(OK, "the service responded with %d", r.response.status)
+}
+
+func (r *run) checkDuplicate(ctx context.Context) Check {
+	y, err := r.send(ctx, r.first, r.first.Body)
+	switch c := r.policy.Contract; {
+	case err != nil:
+		return r.noResponse(err)
+	case y.problem(string(onced.CodeResponseNotKept)):
+		return result(Warning, "it did not run again, but the first response was not kept").
+			fix("add status %d to store, raise max_response, or let the service send a Content-Length", r.response.status)
+	case y.problem(""):
+		return result(Error, "it got %s instead of a replay", y).fix("see the gateway's log, and let no proxy change the request")
+	case !y.replayed(c):
+		return result(Error, "it reached the service again").
+			fix("send Onced-Outcome: not-executed only if nothing happened, raise retention, and give all gateways the same cluster and secret")
+	case y.status != r.response.status || !bytes.Equal(y.body, c.EditReplay(r.response.header.Clone(), r.response.body)):
+		return result(Error, "the replay %s differs from the first response", y).fix("let no proxy in front of the gateway change or cache responses")
+	}
+	return result(OK, "it got the first response again")
+}
+
+// checkAccounts sends the second account's operation, which has the same key as the first.
+func (r *run) checkAccounts(ctx context.Context) Check {
+	if r.results[lookupAfter].passed() { // Only now can the lookup show whether it confuses the accounts.
+		r.otherBefore = lookUp(ctx, r.other)
+	}
+	y, err := r.send(ctx, r.other, r.other.Body)
+	r.otherResponse = y
+	switch c := r.policy.Contract; {
+	case err != nil:
+		return r.noResponse(err)
+	case y.replayed(c) || y.problem(string(onced.CodeConflict)):
+		return result(Error, "the second account shares the keys of the first, and got %s", y).
+			fix("set tenant to what tells the accounts apart, and make sure that the gateway uses this file")
+	case y.problem("") || !y.marked(c):
+		return result(Skipped, "the second account's request did not reach the service: %s", y).fix("correct --other-account")
+	case !y.succeeded():
+		return result(Skipped, "the service rejected the second account's request with %s", y).fix("use a sample that both accounts can send; see --other-url")
+	}
+	return result(OK, "the same key is a new operation for the second account")
+}

@@ -1,0 +1,240 @@
+package main
+
+import (
+	"cmp"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"os"
+	"strings"
+	"time"
+
+	"github.com/dustin/go-humanize/english"
+	"golang.org/x/net/http/httpguts"
+
+	"github.com/onced/onced/cmd/onced/internal/config"
+	"github.com/onced/onced/cmd/onced/internal/verify"
+	"github.com/onced/onced/internal/certificate"
+	"github.com/onced/onced/internal/oserr"
+	"github.com/onced/onced/internal/progress"
+)
+
+type verifyCommand struct {
+	URL    string `arg:"" optional:"" help:"Where the sample request goes: the gateway of a staging service. Without it, only the file is checked."`
+	Config string `required:"" placeholder:"FILE" help:"The configuration file of the node or the gateway."`
+	Yes    bool   `help:"Do not ask for confirmation."`
+	Output string `enum:"table,json" default:"table" placeholder:"FORMAT" help:"table or json (${default})."`
+
+	Request      string   `group:"Sample request" short:"X" default:"POST" placeholder:"METHOD" help:"Its method (${default})."`
+	Header       []string `group:"Sample request" short:"H" sep:"none" placeholder:"'NAME: VALUE'" help:"A header, or @FILE with one in each line. Can be repeated."`
+	Data         []string `group:"Sample request" short:"d" xor:"body" sep:"none" placeholder:"BODY" help:"Its body, or @FILE. The default Content-Type is that of a form, and several are joined with &."`
+	JSON         string   `group:"Sample request" name:"json" xor:"body" placeholder:"BODY" help:"Like --data, with Content-Type: application/json."`
+	OtherAccount []string `group:"Sample request" sep:"none" placeholder:"'NAME: VALUE'" help:"A header that differs for a second account, or @FILE. Can be repeated."`
+	OtherURL     string   `group:"Sample request" name:"other-url" placeholder:"URL" help:"The second account's URL, if the path names the account."`
+
+	Upstream string        `group:"Connection" placeholder:"URL" help:"The service's address from this machine (upstream in the file)."`
+	CA       string        `group:"Connection" name:"ca" placeholder:"FILE" help:"Certificate authorities for an https:// gateway, in PEM (the system's)."`
+	Watch    time.Duration `group:"Connection" default:"10s" placeholder:"DURATION" help:"How long after probe_after a missing operation is still looked up (${default})."`
+}
+
+// Help returns the details for --help.
+func (*verifyCommand) Help() string {
+	return "With a URL, the command causes real operations, which it lists before it asks for confirmation:\n\n" +
+		"  onced verify --config onced.yaml http://127.0.0.1:8080/charge --json '{\"amount\":100}' \\\n" +
+		"    -H 'X-Account: test-1' --other-account 'X-Account: test-2'\n\n" +
+		"It sets the key's header itself. In the sample, {key} stands for a UUID and {number} for 15 digits, both new for each operation.\n\n" +
+		"The exit code is 0 if all checks pass, 3 if some have warnings or were skipped, 1 if there are errors, and 2 if the file or a flag is invalid."
+}
+
+// verifyExit contains the errors that set the exit code of onced verify.
+var verifyExit = map[verify.Level]error{verify.Skipped: exitCode(exitDegraded), verify.Warning: exitCode(exitDegraded), verify.Error: exitCode(exitFailed)}
+
+// Run checks the file and, after a confirmation, the installation.
+func (c *verifyCommand) Run(a *app) error {
+	var file verify.File
+	var err error
+	if file.Config, file.Settings, err = config.CheckBlock(c.Config); err != nil {
+		return refusal{err}
+	}
+	report := &verifyReport{out: a.stdout, json: c.Output == "json", width: len("cut connection")}
+	if c.URL == "" {
+		if len(c.Header)+len(c.OtherAccount)+len(c.Data) > 0 || c.JSON+c.OtherURL != "" {
+			return refusal{errors.New("the sample request has no URL; add one at the gateway, such as http://127.0.0.1:8080/charge")}
+		}
+		return report.printFile(file.Check())
+	}
+	plan, err := c.plan(file)
+	if err != nil {
+		return refusal{oserr.Explain(err)}
+	}
+	if err := c.confirm(a, plan.Effects()); err != nil {
+		return err
+	}
+	bar, waiting := progress.New(a.stderr), ""
+	plan.Run(a.ctx, verify.Observer{
+		Checked: func(check verify.Check) {
+			bar.Finish()
+			report.add(check)
+		},
+		Waiting: func(name string, elapsed, limit time.Duration) {
+			if name != waiting {
+				waiting = name
+				bar.Begin(name, "")
+			}
+			bar.Show(elapsed.Seconds()/limit.Seconds(), fmt.Sprintf("looking for the operation for up to %s", limit.Round(time.Second)))
+		},
+	})
+	if bar.Finish(); a.ctx.Err() != nil {
+		return errors.New("interrupted")
+	}
+	return report.end()
+}
+
+// plan prepares the test that the flags describe.
+func (c *verifyCommand) plan(file verify.File) (_ *verify.Plan, err error) {
+	o := verify.Options{File: file, Sample: verify.Sample{Method: c.Request, URL: c.URL}, OtherURL: c.OtherURL, Watch: c.Watch}
+	if o.Sample.Header, err = parseHeaders(c.Header); err != nil {
+		return nil, fmt.Errorf("--header: %w", err)
+	}
+	if o.OtherHeader, err = parseHeaders(c.OtherAccount); err != nil {
+		return nil, fmt.Errorf("--other-account: %w", err)
+	}
+	if c.Watch < 0 {
+		return nil, errors.New("--watch: must not be negative")
+	}
+	if c.OtherURL != "" && len(o.OtherHeader) == 0 {
+		return nil, errors.New("--other-url: requires --other-account")
+	}
+	parts := c.Data
+	if c.JSON != "" {
+		parts = []string{c.JSON}
+	}
+	for i := range parts {
+		if parts[i], err = textOrFile(parts[i]); err != nil {
+			return nil, fmt.Errorf("the sample's body: %w", err)
+		}
+	}
+	o.Sample.Body = strings.Join(parts, "&")
+	switch h := o.Sample.Header; {
+	case h["Content-Type"] != nil:
+	case c.JSON != "":
+		h.Set("Content-Type", "application/json")
+	case len(c.Data) > 0:
+		h.Set("Content-Type", "application/x-www-form-urlencoded")
+	}
+	if o.Roots, err = certificate.Roots(c.CA); err != nil {
+		return nil, fmt.Errorf("--ca: %w", err)
+	}
+	if c.Upstream != "" {
+		if err := o.SetUpstream(c.Upstream); err != nil {
+			return nil, fmt.Errorf("--upstream: %w", err)
+		}
+	}
+	return verify.NewPlan(o)
+}
+
+// textOrFile returns the content of FILE for @FILE, and otherwise the text.
+func textOrFile(text string) (string, error) {
+	path, ok := strings.CutPrefix(text, "@")
+	if !ok {
+		return text, nil
+	}
+	content, err := os.ReadFile(path)
+	return string(content), err
+}
+
+// parseHeaders parses headers as curl takes them. Its errors do not contain values, which can be credentials.
+func parseHeaders(flags []string) (http.Header, error) {
+	h := http.Header{}
+	for _, flag := range flags {
+		text, err := textOrFile(flag)
+		if err != nil {
+			return nil, err
+		}
+		for line := range strings.Lines(strings.TrimSpace(text)) {
+			name, value, ok := strings.Cut(line, ":")
+			if value = strings.TrimSpace(value); !ok || !httpguts.ValidHeaderFieldName(name) || !httpguts.ValidHeaderFieldValue(value) {
+				return nil, errors.New("invalid header: expected NAME: VALUE, such as 'X-Account: test-1'")
+			}
+			h.Add(name, value)
+		}
+	}
+	return h, nil
+}
+
+// confirm prints the effects of a test, and returns an error unless they are accepted.
+func (c *verifyCommand) confirm(a *app, effects []string) error {
+	if len(effects) == 0 {
+		return nil
+	}
+	w := a.stdout
+	if c.Output == "json" {
+		w = a.stderr
+	}
+	fmt.Fprintf(w, "%s\n\n", strings.Join(effects, "\n"))
+	if c.Yes {
+		return nil
+	}
+	if !isTerminal(a.stdin) {
+		return refusal{errors.New("nothing was sent, because there is no terminal for the confirmation; to accept these operations, add --yes")}
+	}
+	fmt.Fprint(a.stderr, "Type yes to run them: ")
+	if answer := a.readLine(); answer != "yes" {
+		return refusal{fmt.Errorf("nothing was sent, because %.80q is not yes", answer)}
+	}
+	fmt.Fprintln(a.stderr)
+	return nil
+}
+
+// verifyReport prints the checks of onced verify. The JSON is the output of the command.
+type verifyReport struct {
+	Level  verify.Level   `json:"level"` // the worst of all checks
+	Checks []verify.Check `json:"checks"`
+
+	out   io.Writer
+	json  bool
+	width int // of the names
+}
+
+// printFile prints the result for a file alone.
+func (r *verifyReport) printFile(checks []verify.Check) error {
+	for _, c := range checks {
+		r.width = max(r.width, len(c.Name))
+	}
+	for _, c := range checks {
+		r.add(c)
+	}
+	err := r.end()
+	if !r.json {
+		fmt.Fprintln(r.out, "Only the file was checked. To test the gateway and the service, add a sample request; see onced verify --help.")
+	}
+	return err
+}
+
+func (r *verifyReport) add(c verify.Check) {
+	r.Checks = append(r.Checks, c)
+	if r.json {
+		return
+	}
+	fmt.Fprintf(r.out, "%-*s  %-7s  %s\n", r.width, printable(c.Name), c.Level, printable(c.Summary))
+	if c.Fix != "" {
+		fmt.Fprintf(r.out, "%*s  %-7s  %s\n", r.width, "", "fix:", printable(c.Fix))
+	}
+}
+
+// end prints the totals or the JSON, and returns the error for the exit code.
+func (r *verifyReport) end() (err error) {
+	r.Level = verify.Worst(r.Checks)
+	if r.json {
+		return cmp.Or(json.NewEncoder(r.out).Encode(r), verifyExit[r.Level])
+	}
+	n := map[verify.Level]int{}
+	for _, c := range r.Checks {
+		n[c.Level]++
+	}
+	_, err = fmt.Fprintf(r.out, "\n%d passed, %s, %s, %d skipped\n", n[verify.OK]+n[verify.Note],
+		english.Plural(n[verify.Error], "error", ""), english.Plural(n[verify.Warning], "warning", ""), n[verify.Skipped])
+	return cmp.Or(err, verifyExit[r.Level])
+}

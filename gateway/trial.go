@@ -1,0 +1,46 @@
+package gateway
+
+import (
+	"context"
+	"log/slog"
+	"net/http"
+
+	"github.com/onced/onced"
+	"github.com/onced/onced/gateway/routes"
+	"github.com/onced/onced/gateway/upstream"
+)
+
+// Trial sends an operation and its lookup to the upstream exactly as a gateway does, but without a record, so nothing
+// protects the operation. onced verify tests a service with it.
+type Trial struct {
+	Settings *routes.Settings
+	Match    routes.Match  // of Request; it must have a Policy
+	Request  *http.Request // as a gateway receives it; its body is not used
+	Body     []byte
+	Key      onced.Key
+	Dial     upstream.DialFunc // nil means TCP
+}
+
+// Send runs the operation at the upstream. The caller must close the body of the response.
+func (t *Trial) Send(ctx context.Context) (*http.Response, error) {
+	o := t.operation()
+	return o.g.upstream.Send(o.upstreamRequest(ctx), false, nil)
+}
+
+// LookUp sends the route's lookup. It returns the response that a gateway would store, nil if the upstream reports
+// that the operation never happened, or an error if the upstream's response settles nothing.
+func (t *Trial) LookUp(ctx context.Context) (*onced.Response, error) {
+	o := t.operation()
+	return o.sendLookup(ctx, onced.Record{ID: o.id, Token: o.token, Attempt: o.attempt})
+}
+
+// operation returns the first attempt of the operation.
+func (t *Trial) operation() *operation {
+	log := slog.New(slog.DiscardHandler)
+	g := &Gateway{Deps: Deps{Logger: log, RequestTimeout: DefaultRequestTimeout, Meter: noMeter{}}, upstream: upstream.NewClient(t.Dial)}
+	g.upstream.SetRoots(t.Settings.Roots)
+	return &operation{
+		g: g, cfg: &activeConfig{Settings: t.Settings}, policy: t.Match.Policy, match: t.Match, req: withRequestID(t.Request), log: log,
+		id: onced.ID{Key: t.Key}, body: t.Body, token: 1, attempt: 1,
+	}
+}
