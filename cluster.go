@@ -25,6 +25,8 @@ type ClusterStatus struct {
 	UnknownKeys []UnknownKeys `json:"unknown_keys,omitempty"` // by route, the most frequent first
 	Hints       []string      `json:"hints,omitempty"`        // advice for the operator that does not affect Health
 
+	Reported // the sum of the members that respond
+
 	// Notices are the last elections and warnings of all members, newest first. They are not part of the response of
 	// GET /v1/cluster, because they can name tenants.
 	Notices []Notice `json:"-"`
@@ -76,6 +78,7 @@ type MemberInfo struct {
 	Traffic         *Traffic      `json:"traffic,omitempty"`
 	Backup          *BackupStatus `json:"backup,omitempty"` // nil unless it schedules backups
 	Findings        []Finding     `json:"findings,omitempty"`
+	Reported        *Reported     `json:"reported,omitempty"` // only between nodes; the API shows the sum
 }
 
 // Certificate describes a TLS certificate that the operator must renew.

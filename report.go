@@ -39,3 +39,24 @@ type UnmatchedCount struct {
 	Request string `json:"request"` // the method and the path
 	Count   uint64 `json:"count"`
 }
+
+// Limits of a Report.
+const (
+	MaxReportEntries   = 100       // in each list
+	MaxReportNameBytes = 256       // of a route or a request
+	MaxReportCount     = 1<<53 - 1 // the largest integer that all JSON parsers read exactly
+)
+
+// ObservedResults lists all results.
+var ObservedResults = []ObservedResult{
+	ObservedFirst, ObservedReplayed, ObservedRunning, ObservedUnknown, ObservedRefused, ObservedUnrecorded,
+}
+
+// Reported contains the sums of the reports of the last 24 hours.
+type Reported struct {
+	Observed  []ObservedCount `json:"observed,omitempty"`  // by route and result
+	Observing []string        `json:"observing,omitempty"` // the routes that were in a report of the last minute
+	// Unmatched is sorted by count, highest first. Paths can name customers, so the API shows them only to the roles that
+	// may see all tenants.
+	Unmatched []UnmatchedCount `json:"unmatched,omitempty"`
+}

@@ -31,6 +31,7 @@ type Config struct {
 	Markers       onced.Markers    // nil = no endpoints for them
 	History       onced.History    // nil = no endpoints for it
 	Transfer      onced.Transfer   // nil = no endpoints for imports and exports
+	Reporter      onced.Reporter   // nil = no endpoint for reports
 	Metrics       *metrics.Metrics // nil = none
 	Tracer        tracehook.Tracer // nil = none
 	Logger        *slog.Logger     // nil = none
@@ -122,6 +123,9 @@ func (a *api) routes() map[string]methods {
 	if a.Transfer != nil {
 		routes["/v1/import"] = methods{"POST": {name: "import", right: tokens.MayImport, serve: (*call).importItems}}
 		routes["/v1/export"] = methods{"GET": {name: "export", right: tokens.MayExport, params: []string{"cursor"}, serve: (*call).export}}
+	}
+	if a.Reporter != nil {
+		routes["/v1/reports"] = methods{"POST": {name: "report", right: use, serve: (*call).report}}
 	}
 	if a.History != nil {
 		routes[keyPath+"/history"] = methods{"GET": {name: "history", keyed: true, right: use, params: scope, serve: (*call).history}}

@@ -17,6 +17,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/onced/onced"
+	"github.com/onced/onced/internal/reports"
 	"github.com/onced/onced/metrics"
 )
 
@@ -120,7 +121,7 @@ func config(k onced.Keeper) Config {
 	history, _ := k.(onced.History)
 	transfer, _ := k.(onced.Transfer)
 	isHost := func(name string) bool { return strings.EqualFold(name, "example.com") } // the host of requests from httptest.NewRequest
-	return Config{Keeper: k, Cluster: fixed{}, Authenticator: NoAuth{isHost}, Markers: markers, History: history, Transfer: transfer}
+	return Config{Keeper: k, Cluster: fixed{}, Authenticator: NoAuth{isHost}, Markers: markers, History: history, Transfer: transfer, Reporter: &reports.Store{}}
 }
 
 var (

@@ -51,6 +51,7 @@ var calls = []struct{ name, method, path, body, roles string }{
 	{"get", "GET", "/v1/keys/k", "", "client gateway operator"},
 	{"list", "GET", "/v1/keys", "", "client gateway operator"},
 	{"batch", "POST", "/v1/batch", `{"operations":[{"op":"reserve","key":"k","fingerprint":"f"}]}`, "client gateway operator"},
+	{"report", "POST", "/v1/reports", `{}`, "client gateway operator"},
 	{"resolve", "POST", "/v1/keys/k/resolve", `{"outcome":"released","reason":"r","force":true}`, "operator"},
 	{"forget", "DELETE", "/v1/keys/k?force=true", "", "operator"},
 	{"list markers", "GET", "/v1/redis/markers", "", "client gateway operator"},

@@ -41,13 +41,16 @@ type Admin interface {
 	Backup(ctx context.Context, stale bool) (*onced.Backup, error)
 }
 
-func (c *call) cluster() error { return c.replyJSON(c.clusterStatus(c.r.Context())) }
+func (c *call) cluster() error {
+	return c.replyJSON(visibleTo(c.caller.Roles, c.clusterStatus(c.r.Context())))
+}
 
 func (a *api) clusterStatus(ctx context.Context) onced.ClusterStatus {
 	status := a.Cluster.Status(ctx)
 	if status.Members == nil {
 		status.Members = []onced.Member{}
 	}
+	sumReports(&status)
 	status.Assess(time.Now())
 	return status
 }

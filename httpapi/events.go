@@ -38,7 +38,8 @@ type poll struct {
 // messages are the server-sent events of one round. They are empty until the first round has ended.
 type messages struct {
 	round            int
-	cluster, notices string
+	cluster, notices string // for the roles that may see all tenants
+	public           string // replaces them for the other roles
 }
 
 // join returns the current poll. The caller must call leave.
@@ -74,7 +75,10 @@ func (p *poll) run(ctx context.Context, a *api) {
 		if notices == nil {
 			notices = []onced.Notice{}
 		}
-		p.messages.Set(messages{round, message("cluster", status), message("notices", map[string][]onced.Notice{"notices": notices})})
+		p.messages.Set(messages{
+			round, message("cluster", status), message("notices", map[string][]onced.Notice{"notices": notices}),
+			message("cluster", visibleTo(tokens.RoleClient, status)),
+		})
 		select {
 		case <-ticker.C:
 		case <-ctx.Done():
@@ -118,7 +122,9 @@ func (c *call) events() error {
 			return nil
 		}
 		text := next.cluster
-		if next.notices != sent.notices && caller.Roles.Check(tokens.MayReadTenantMetrics) == nil {
+		if caller.Roles.Check(tokens.MayReadTenantMetrics) != nil {
+			text = next.public
+		} else if next.notices != sent.notices {
 			text += next.notices
 		}
 		if err := c.sendNow(control, text); err != nil {

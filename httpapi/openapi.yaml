@@ -475,6 +475,28 @@ paths:
         '401': {$ref: '#/components/responses/Unauthenticated'}
         '403': {$ref: '#/components/responses/Forbidden'}
         '503': {$ref: '#/components/responses/Unavailable'}
+  /v1/reports:
+    parameters: [{$ref: '#/components/parameters/tenant'}, {$ref: '#/components/parameters/requestID'}]
+    post:
+      operationId: report
+      tags: [node]
+      summary: Add the counts of a gateway or a middleware.
+      description: |
+        Senders report about every 10 seconds what they have counted since their previous report. The node keeps the
+        counts in memory for 24 hours, and `GET /v1/cluster` shows their sum. The call also works without a leader.
+      requestBody:
+        required: true
+        content:
+          application/json:
+            schema: {$ref: '#/components/schemas/Report'}
+            examples:
+              counts: {value: {observed: [{route: POST /charges, result: replayed, count: 2}], unmatched: [{request: POST /refunds, count: 1}]}}
+      responses:
+        '204': {description: The counts were added.}
+        '400': {$ref: '#/components/responses/BadCall'}
+        '401': {$ref: '#/components/responses/Unauthenticated'}
+        '403': {$ref: '#/components/responses/Forbidden'}
+        '413': {$ref: '#/components/responses/RequestTooLarge'}
   /v1/cluster/members:
     parameters: [{$ref: '#/components/parameters/tenant'}, {$ref: '#/components/parameters/requestID'}]
     post:
@@ -1035,6 +1057,34 @@ components:
           description: The keys whose outcome is unknown, by route, as of the last count. Absent if there are none.
           items: {$ref: '#/components/schemas/UnknownKeys'}
         hints: {type: array, items: {type: string}, description: Advice for the operator that does not affect `health`. Absent if there is none.}
+        observed:
+          type: array
+          description: The requests of routes that only observe, in the last 24 hours, summed over the members that respond.
+          items: {$ref: '#/components/schemas/ObservedCount'}
+        observing: {type: array, items: {type: string}, description: The routes that were in a report of the last minute.}
+        unmatched:
+          type: array
+          description: The write requests of the last 24 hours that had a key, but matched no route. Only for the roles `gateway`, `operator`, and `admin`.
+          items: {$ref: '#/components/schemas/UnmatchedCount'}
+    Report:
+      type: object
+      additionalProperties: false
+      properties:
+        observed: {type: array, maxItems: 100, items: {$ref: '#/components/schemas/ObservedCount'}}
+        unmatched: {type: array, maxItems: 100, items: {$ref: '#/components/schemas/UnmatchedCount'}}
+    ObservedCount:
+      type: object
+      required: [route, result, count]
+      properties:
+        route: {type: string, description: 1 to 256 bytes. A node counts all routes after the first 200 as `other`.}
+        result: {type: string, enum: [first, replayed, running, unknown, refused, unrecorded], description: What would have happened if the route had protected the request.}
+        count: {type: integer, minimum: 0, description: 0 announces that the route observes.}
+    UnmatchedCount:
+      type: object
+      required: [request, count]
+      properties:
+        request: {type: string, description: 'The method and the path, 1 to 256 bytes. A node counts all requests after the first 50 as `other`.'}
+        count: {type: integer, minimum: 0}
     UnknownKeys:
       type: object
       required: [route, count, since]

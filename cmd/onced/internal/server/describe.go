@@ -18,6 +18,7 @@ func (s *nodeServer) describe() onced.MemberInfo {
 		return info
 	}
 	info.Traffic = s.metrics.Traffic()
+	info.Reported = new(s.reports.Recent())
 	if s.backups != nil {
 		info.Backup = new(s.backups.Status())
 	}

@@ -25,6 +25,7 @@ import (
 	"github.com/onced/onced/internal/limits"
 	"github.com/onced/onced/internal/notices"
 	"github.com/onced/onced/internal/oserr"
+	"github.com/onced/onced/internal/reports"
 	"github.com/onced/onced/internal/tokens"
 	"github.com/onced/onced/tracing"
 )
@@ -76,6 +77,7 @@ type nodeServer struct {
 	credentials *httpapi.TokenAuth // nil if the API does not require tokens
 	certificate *certificate.Pair  // of the API; nil for plain HTTP
 	notices     *notices.Log
+	reports     reports.Store
 	clusterTLS  *peer.TLS // nil unless the cluster port uses certificate files
 	node        node
 	limited     onced.Keeper      // the node with the limits of the tenants, which the API and the gateway share
@@ -208,6 +210,7 @@ func (s *nodeServer) openHandlers() error {
 			Transfer:         s.node,
 			ImportMaxKeys:    int64(s.settings.TenantMaxKeys),
 			History:          s.node,
+			Reporter:         &s.reports,
 			Metrics:          s.metrics,
 			Tracer:           s.tracer,
 			Logger:           s.log,

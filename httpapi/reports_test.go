@@ -1,0 +1,64 @@
+package httpapi
+
+import (
+	"strings"
+	"testing"
+
+	"github.com/onced/onced"
+	"github.com/onced/onced/internal/reports"
+	"github.com/onced/onced/internal/tokens"
+)
+
+func TestReport(t *testing.T) {
+	const entry = `{"request":"POST /a","count":1}`
+	for body, want := range map[string]string{
+		`{"observed":[{"route":"POST /a","result":"replayed","count":2}],"unmatched":[` + entry + `]}`: "",
+		`{"observed":[{"route":"POST /a","count":0}]}`:                                                 "",
+		`{"observed":[{"route":"POST /a","count":1}]}`:                                                 "expected one of [first replayed",
+		`{"observed":[{"route":"POST /a","result":"first","count":-1}]}`:                               "count",
+		`{"observed":[{"route":"POST /a","result":"first","count":9007199254740992}]}`:                 "at most 2^53-1",
+		`{"observed":[{"result":"first","count":1}]}`:                                                  "is 0 bytes long",
+		`{"unmatched":[{"request":"` + strings.Repeat("a", 257) + `","count":1}]}`:                     "expected 1 to 256",
+		`{"unmatched":[` + strings.Repeat(entry+",", 100) + entry + `]}`:                               "expected at most 100",
+	} {
+		cfg, store := config(&scripted{}), &reports.Store{}
+		cfg.Reporter = store
+		w := do(cfg, "POST", "/v1/reports", body)
+		if stored := len(store.Recent().Observing) > 0; (w.Code == 204) != (want == "") || stored != (want == "") || !strings.Contains(w.Body.String(), want) {
+			t.Errorf("%.100s: got %d %s, stored: %t", body, w.Code, w.Body, stored)
+		}
+	}
+}
+
+// TestClusterSumsReports verifies the sum, and that a client sees no paths, neither in the status nor in the events.
+func TestClusterSumsReports(t *testing.T) {
+	ring := &keyring{t: t}
+	client, operator := ring.add("acme", tokens.RoleClient, ""), ring.add("acme", tokens.RoleOperator, "")
+	status := func() fixed {
+		member := onced.Member{MemberInfo: onced.MemberInfo{Reported: &onced.Reported{
+			Observed:  []onced.ObservedCount{{Route: "POST /a", Result: onced.ObservedReplayed, Count: 2}},
+			Observing: []string{"POST /a"}, Unmatched: []onced.UnmatchedCount{{Request: "POST /globex/pay", Count: 3}},
+		}}}
+		return fixed{status: onced.ClusterStatus{Members: []onced.Member{member, member, {}}}}
+	}
+	const observed = `"observed":[{"route":"POST /a","result":"replayed","count":4}],"observing":["POST /a"]`
+	check := func(t *testing.T, token, body string) {
+		paths := strings.Count(body, "globex")
+		if !strings.Contains(body, observed) || token == client && paths > 0 || token == operator && (paths != 1 || !strings.Contains(body, `/pay","count":6`)) {
+			t.Errorf("got %s", body)
+		}
+	}
+	for _, token := range []string{client, operator} {
+		cfg := secured(ring, &scripted{}, false)
+		cfg.Cluster = status()
+		check(t, token, do(cfg, "GET", "/v1/cluster", "", "Authorization", "Bearer "+token).Body.String())
+		cfg.Cluster = status()
+		serve(t, cfg, func(t *testing.T, l *wires) {
+			s := follow(t, l, token)
+			defer s.conn.Close()
+			_, _ = s.body.ReadString('\n') // the name of the event
+			data, _ := s.body.ReadString('\n')
+			check(t, token, data)
+		})
+	}
+}

@@ -1,0 +1,157 @@
+// Package reports counts the requests of routes that only observe, and the requests that match no route.
+//
+// Gateways and middleware send their counts to any node. Its [Store] keeps them in memory, and [Sum] combines the stores
+// of all members. Everything is bounded: names beyond a limit are counted as [Other].
+package reports
+
+import (
+	"cmp"
+	"context"
+	"maps"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/onced/onced"
+)
+
+const (
+	// Other is the name of all routes or requests beyond the limit.
+	Other = "other"
+
+	maxRoutes   = 200
+	maxRequests = 50
+
+	window = 24 * time.Hour   // how long counts are kept
+	period = 10 * time.Minute // the precision of window
+	// silence is the time without a report after which a route no longer counts as observing.
+	silence = time.Minute
+)
+
+// Store contains the reports that a node has received in the last 24 hours. The zero value is empty, and is safe for
+// concurrent use.
+type Store struct {
+	mu       sync.Mutex
+	routes   table
+	requests table
+}
+
+// table contains the entries of routes or requests by their name.
+type table map[string]*entry
+
+type entry struct {
+	reportedAt time.Time
+	series     map[onced.ObservedResult]*series // a request has one, with the result ""
+}
+
+// series is a count over time.
+type series struct {
+	total   uint64        // also includes the periods that have left the window
+	periods []periodCount // oldest first
+}
+
+type periodCount struct {
+	start time.Time
+	count uint64
+}
+
+// Report implements onced.Reporter. The report must be valid.
+func (s *Store) Report(_ context.Context, r onced.Report) error {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	now := s.expire()
+	for _, o := range r.Observed {
+		s.routes.entry(o.Route, maxRoutes, now).add(cmp.Or(o.Result, onced.ObservedFirst), o.Count, now)
+	}
+	for _, u := range r.Unmatched {
+		if u.Count > 0 {
+			s.requests.entry(u.Request, maxRequests, now).add("", u.Count, now)
+		}
+	}
+	return nil
+}
+
+// expire deletes the entries that have left the window, and returns the time.
+func (s *Store) expire() time.Time {
+	if s.routes == nil {
+		s.routes, s.requests = table{}, table{}
+	}
+	now := time.Now()
+	for _, t := range []table{s.routes, s.requests} {
+		maps.DeleteFunc(t, func(_ string, e *entry) bool { return now.Sub(e.reportedAt) >= window })
+	}
+	return now
+}
+
+// entry returns the entry of a name that is being reported.
+func (t table) entry(name string, limit int, now time.Time) *entry {
+	name = bounded(t, name, limit)
+	if t[name] == nil {
+		t[name] = &entry{series: map[onced.ObservedResult]*series{}}
+	}
+	t[name].reportedAt = now
+	return t[name]
+}
+
+// bounded returns name, or Other if m has no room for it.
+func bounded[V any](m map[string]V, name string, limit int) string {
+	if _, ok := m[name]; !ok && len(m) >= limit {
+		return Other
+	}
+	return name
+}
+
+func (e *entry) add(result onced.ObservedResult, n uint64, now time.Time) {
+	s := e.series[result]
+	if s == nil {
+		s = &series{}
+		e.series[result] = s
+	}
+	if n == 0 {
+		return
+	}
+	s.periods = slices.DeleteFunc(s.periods, func(p periodCount) bool { return now.Sub(p.start) >= window })
+	if len(s.periods) == 0 || now.Sub(s.periods[len(s.periods)-1].start) >= period {
+		s.periods = append(s.periods, periodCount{start: now})
+	}
+	last := &s.periods[len(s.periods)-1]
+	s.total, last.count = plus(s.total, n), plus(last.count, n)
+}
+
+// plus adds two counts without an overflow.
+func plus(a, b uint64) uint64 { return min(a+b, onced.MaxReportCount) }
+
+// Recent returns the sums of the last 24 hours, in no particular order.
+func (s *Store) Recent() onced.Reported {
+	return s.read(func(s *series, now time.Time) (n uint64) {
+		for _, p := range s.periods {
+			if now.Sub(p.start) < window {
+				n = plus(n, p.count)
+			}
+		}
+		return n
+	})
+}
+
+// Totals is like Recent, but its counts never fall. A name disappears after 24 hours without a report.
+func (s *Store) Totals() onced.Reported {
+	return s.read(func(s *series, _ time.Time) uint64 { return s.total })
+}
+
+func (s *Store) read(count func(*series, time.Time) uint64) (r onced.Reported) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	now := s.expire()
+	for route, e := range s.routes {
+		if now.Sub(e.reportedAt) < silence {
+			r.Observing = append(r.Observing, route)
+		}
+		for result, series := range e.series {
+			r.Observed = append(r.Observed, onced.ObservedCount{Route: route, Result: result, Count: count(series, now)})
+		}
+	}
+	for request, e := range s.requests {
+		r.Unmatched = append(r.Unmatched, onced.UnmatchedCount{Request: request, Count: count(e.series[""], now)})
+	}
+	return r
+}

@@ -1,0 +1,58 @@
+package reports
+
+import (
+	"fmt"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/onced/onced"
+)
+
+func TestStoreKeeps24Hours(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var s Store
+		report := func(n uint64) {
+			_ = s.Report(t.Context(), onced.Report{
+				Observed:  []onced.ObservedCount{{Route: "r", Result: onced.ObservedReplayed, Count: n}},
+				Unmatched: []onced.UnmatchedCount{{Request: "u", Count: n}},
+			})
+		}
+		want := func(r onced.Reported, text string) {
+			t.Helper()
+			if got := fmt.Sprint(Sum(r)); got != text {
+				t.Errorf("got %s, want %s", got, text)
+			}
+		}
+		report(0)
+		want(s.Recent(), "{[{r replayed 0}] [r] []}")
+		time.Sleep(silence)
+		want(s.Recent(), "{[] [] []}")
+		report(1)
+		time.Sleep(12 * time.Hour)
+		report(2)
+		want(s.Recent(), "{[{r replayed 3}] [r] [{u 3}]}")
+		time.Sleep(12 * time.Hour)
+		want(s.Recent(), "{[{r replayed 2}] [] [{u 2}]}")
+		want(s.Totals(), "{[{r replayed 3}] [] [{u 3}]}")
+		time.Sleep(12 * time.Hour)
+		want(s.Totals(), "{[] [] []}")
+	})
+}
+
+func TestStoreIsBounded(t *testing.T) {
+	var s Store
+	for i := range 5000 {
+		_ = s.Report(t.Context(), onced.Report{
+			Observed:  []onced.ObservedCount{{Route: fmt.Sprint(i), Result: onced.ObservedFirst, Count: onced.MaxReportCount}},
+			Unmatched: []onced.UnmatchedCount{{Request: fmt.Sprint(i), Count: 1}},
+		})
+	}
+	r := Sum(s.Recent())
+	if len(r.Observed) != maxRoutes+1 || r.Observed[maxRoutes].Count != onced.MaxReportCount {
+		t.Errorf("got %d routes, the last of which is %v", len(r.Observed), r.Observed[len(r.Observed)-1])
+	}
+	if want := (onced.UnmatchedCount{Request: Other, Count: 5000 - maxRequests}); len(r.Unmatched) != maxRequests+1 || r.Unmatched[0] != want {
+		t.Errorf("got %v", r.Unmatched)
+	}
+}

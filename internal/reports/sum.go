@@ -1,0 +1,43 @@
+package reports
+
+import (
+	"cmp"
+	"slices"
+
+	"github.com/onced/onced"
+)
+
+// Sum adds up what several nodes have received, and sorts it. A count of 0 remains only for a route that is observing.
+func Sum(nodes ...onced.Reported) (sum onced.Reported) {
+	observed := map[onced.ObservedCount]uint64{} // the keys have no Count
+	unmatched := map[string]uint64{}
+	for _, r := range nodes {
+		sum.Observing = append(sum.Observing, r.Observing...)
+		for _, o := range r.Observed {
+			key := onced.ObservedCount{Route: o.Route, Result: o.Result}
+			observed[key] = plus(observed[key], o.Count)
+		}
+		for _, u := range r.Unmatched {
+			unmatched[u.Request] = plus(unmatched[u.Request], u.Count)
+		}
+	}
+	slices.Sort(sum.Observing)
+	sum.Observing = slices.Compact(sum.Observing)
+	for o, n := range observed {
+		if o.Count = n; n > 0 || slices.Contains(sum.Observing, o.Route) {
+			sum.Observed = append(sum.Observed, o)
+		}
+	}
+	slices.SortFunc(sum.Observed, func(a, b onced.ObservedCount) int {
+		return cmp.Or(cmp.Compare(a.Route, b.Route), cmp.Compare(a.Result, b.Result))
+	})
+	for request, n := range unmatched {
+		if n > 0 {
+			sum.Unmatched = append(sum.Unmatched, onced.UnmatchedCount{Request: request, Count: n})
+		}
+	}
+	slices.SortFunc(sum.Unmatched, func(a, b onced.UnmatchedCount) int {
+		return cmp.Or(cmp.Compare(b.Count, a.Count), cmp.Compare(a.Request, b.Request))
+	})
+	return sum
+}

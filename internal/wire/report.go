@@ -1,0 +1,41 @@
+package wire
+
+import (
+	"slices"
+
+	"github.com/onced/onced"
+)
+
+// DecodeReport decodes the body of a report and checks its limits.
+func DecodeReport(data []byte) (r onced.Report, err error) {
+	if err := decodeRequest(data, &r); err != nil {
+		return r, err
+	}
+	if n := max(len(r.Observed), len(r.Unmatched)); n > onced.MaxReportEntries {
+		return r, invalid("a list has %d entries; expected at most %d in each report", n, onced.MaxReportEntries)
+	}
+	for _, o := range r.Observed {
+		if err := checkCount("route", o.Route, o.Count); err != nil {
+			return r, err
+		}
+		if announces := o.Count == 0 && o.Result == ""; !announces && !slices.Contains(onced.ObservedResults, o.Result) {
+			return r, invalid("the result %.40q is unknown; expected one of %v", o.Result, onced.ObservedResults)
+		}
+	}
+	for _, u := range r.Unmatched {
+		if err := checkCount("request", u.Request, u.Count); err != nil {
+			return r, err
+		}
+	}
+	return r, nil
+}
+
+func checkCount(field, name string, count uint64) error {
+	if name == "" || len(name) > onced.MaxReportNameBytes {
+		return invalid("the field %q is %d bytes long; expected 1 to %d", field, len(name), onced.MaxReportNameBytes)
+	}
+	if count > onced.MaxReportCount {
+		return invalid("the count of %.80q is %d; expected at most 2^53-1", name, count)
+	}
+	return nil
+}
