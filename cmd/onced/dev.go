@@ -9,7 +9,6 @@ import (
 	"net/url"
 	"os"
 	"os/signal"
-	"regexp"
 	"strings"
 	"sync"
 	"syscall"
@@ -21,6 +20,7 @@ import (
 	"github.com/onced/onced/cmd/onced/internal/config"
 	"github.com/onced/onced/cmd/onced/internal/server"
 	"github.com/onced/onced/gateway"
+	gatewayroutes "github.com/onced/onced/gateway/routes"
 	"github.com/onced/onced/internal/oserr"
 	"github.com/onced/onced/internal/progress"
 )
@@ -124,9 +124,6 @@ func accepts(addr string) bool {
 	return true
 }
 
-// wildcard matches the parts of a route that stand for any text.
-var wildcard = regexp.MustCompile(`\{[^/]*\}|\*`)
-
 // welcome explains how to use the gateway.
 func (c *devCommand) welcome(w io.Writer, address *net.TCPAddr, consoleURL string) {
 	gateway := "http://" + address.String()
@@ -142,7 +139,7 @@ func (c *devCommand) welcome(w io.Writer, address *net.TCPAddr, consoleURL strin
 		method, path = http.MethodPost, c.Protect[0]
 	}
 	fmt.Fprintf(w, "\nTo try it, replace {} with the body of a valid request, and run this command twice:\n\n  curl -i -X %s %s%s -H \"Idempotency-Key: test-1\" -H \"Content-Type: application/json\" -d \"{}\"\n\n",
-		method, gateway, wildcard.ReplaceAllString(path, "1"))
+		method, gateway, gatewayroutes.ExamplePath(path))
 }
 
 // upstreamNotice returns a line that says what to do if the service does not accept connections, or "" if it does.

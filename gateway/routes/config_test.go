@@ -347,7 +347,7 @@ func testDefaults(t *testing.T, documented map[string]string) {
 		return strings.FieldsFunc(strings.Trim(route(option), "[]"), func(c rune) bool { return c == ',' || c == ' ' })
 	}
 	long.Routes = []Route{{
-		Match: "POST /charge", Key: route("key"), Scope: route("scope"), Contract: route("contract"), OnUnknown: route("on_unknown"),
+		Match: "POST /charge", Mode: route("mode"), Key: route("key"), Scope: route("scope"), Contract: route("contract"), OnUnknown: route("on_unknown"),
 		Lease: Duration(route("lease")), Timeout: Duration(route("timeout")), ProbeAfter: Duration(route("probe_after")),
 		Retention: Duration(route("retention")), Tombstone: Duration(route("tombstone")), Wait: Duration(route("wait")),
 		Store: list("store"), Release: list("release"), MaxRequest: Size(route("max_request")), MaxResponse: Size(route("max_response")),
@@ -356,7 +356,7 @@ func testDefaults(t *testing.T, documented map[string]string) {
 	v := reflect.ValueOf(long.Routes[0])
 	for i := range v.NumField() {
 		switch name := v.Type().Field(i).Tag.Get("yaml"); name {
-		case "key_pattern", "probe", "fingerprint", "keep_headers", "reuse_connections", "retention_by_status": // empty by default
+		case "key_pattern", "probe", "fingerprint", "keep_headers", "reuse_connections", "retention_by_status", "probe_by_account": // empty by default
 		default:
 			if v.Field(i).IsZero() {
 				t.Errorf("docs/routes.md has no default for %s", name)

@@ -17,9 +17,12 @@ import (
 type Match struct {
 	Policy   *Policy  // nil if no route matches
 	Segments []string // of the path, decoded
+	// Ambiguous is a route that would refuse the request as ambiguous, if it did not only observe. It is usually nil.
+	Ambiguous *Policy
 
 	method       string // in upper case
 	alternatives alternatives
+	strict       bool // see Settings.match
 }
 
 // Match returns the first route that matches the method and path of a request.
@@ -27,29 +30,52 @@ type Match struct {
 // An upstream might interpret the request differently, because it parses the path in its own way or
 // uses another method or URL that a header names. The operation could then run unprotected or with
 // another route's options. If a different route protects such an interpretation, Match returns an
-// invalid_request problem.
+// invalid_request problem. A route that only observes never causes a problem.
 //
 // Match does not use gorilla/mux, which takes five times as long to match a path. An ambiguous path
 // can have dozens of readings, and each one must be compared with all routes.
 func (s *Settings) Match(r *http.Request) (Match, error) {
+	m, err := s.match(r, true)
+	if err == nil {
+		return m, nil
+	}
+	i := slices.IndexFunc(s.Policies, func(p *Policy) bool { return p.Observes })
+	if i < 0 {
+		return m, err
+	}
+	ambiguous := cmp.Or(m.Ambiguous, s.Policies[i])
+	if m.Policy != nil && m.Policy.Observes {
+		ambiguous = m.Policy
+	}
+	m, err = s.match(r, false)
+	m.Ambiguous = ambiguous
+	return m, err
+}
+
+// match is Match. If strict is set, routes that only observe count as protecting. After an error, Match.Ambiguous is the
+// route that caused it, if there is one.
+func (s *Settings) match(r *http.Request, strict bool) (Match, error) {
 	path := r.URL.EscapedPath()
-	m := Match{method: strings.ToUpper(r.Method), Segments: Segments(path)}
+	m := Match{method: strings.ToUpper(r.Method), Segments: Segments(path), strict: strict}
 	m.Policy = s.first(m.method, m.Segments)
 	other, ok := alternativesOf(r)
 	m.alternatives = other
 	parameters := otherMethods(r, parameterMethods(r.URL.RawQuery, other.targets))
 	if !ok || len(parameters) > maxAlternatives {
+		if !strict && s.OnlyObserves() {
+			return m, nil
+		}
 		return m, onced.Problemf(onced.CodeInvalidRequest, "the request names more than %d other methods or URLs in headers or parameters", maxAlternatives)
 	}
 	methods := slices.Concat([]string{m.method}, other.methods, parameters)
 	slices.Sort(methods)
-	methods = slices.DeleteFunc(slices.Compact(methods), func(method string) bool { return !s.hasMethod(method) })
+	methods = slices.DeleteFunc(slices.Compact(methods), func(method string) bool { return !s.hasMethod(method, strict) })
 	left := maxEffort
-	err := s.checkPath(m, methods, path, &left)
+	err := s.checkPath(&m, methods, path, &left)
 	for _, target := range other.targets {
 		if err == nil {
 			path, _, _ = strings.Cut(target, "?")
-			err = s.checkPath(m, methods, path, &left)
+			err = s.checkPath(&m, methods, path, &left)
 		}
 	}
 	return m, err
@@ -58,7 +84,7 @@ func (s *Settings) Match(r *http.Request) (Match, error) {
 // checkPath returns a problem if an upstream might read path as one of the gateway's own paths, or
 // as a path that a route other than m's protects for any of the methods. It also returns a problem
 // if the check would exceed the remaining effort.
-func (s *Settings) checkPath(m Match, methods []string, path string, left *effort) error {
+func (s *Settings) checkPath(m *Match, methods []string, path string, left *effort) error {
 	if len(methods) == 0 && !mentionsReserved(path) {
 		return nil
 	}
@@ -67,7 +93,8 @@ func (s *Settings) checkPath(m Match, methods []string, path string, left *effor
 			return onced.Problemf(onced.CodeInvalidRequest, "the upstream could read the path as one below /%s/, which belongs to the gateway; %s", reservedSegment, pathAdvice)
 		}
 		for _, method := range methods {
-			if p := s.first(method, segments); p.Protected() && p != m.Policy {
+			if p := s.first(method, segments); p.Protected() && p != m.Policy && (m.strict || !p.Observes) {
+				m.Ambiguous = p
 				return onced.Problemf(onced.CodeInvalidRequest,
 					"the upstream could interpret this %s request as %.20q /%s, which the route %q protects; %s, and do not name another method or URL in a header or parameter",
 					m.method, method, strings.Join(segments, "/"), p.Match, pathAdvice)
@@ -82,19 +109,51 @@ func (s *Settings) checkPath(m Match, methods []string, path string, left *effor
 
 const pathAdvice = "send the path without dot segments, double slashes, backslashes, parameters, and escaped separators"
 
-// hasMethod reports whether any route matches the method.
-func (s *Settings) hasMethod(method string) bool {
-	return slices.ContainsFunc(s.Policies, func(p *Policy) bool { return slices.Contains(p.pattern.methods, method) })
+// hasMethod reports whether any route matches the method. Unless strict is set, only routes that protect count.
+func (s *Settings) hasMethod(method string, strict bool) bool {
+	return slices.ContainsFunc(s.Policies, func(p *Policy) bool { return slices.Contains(p.pattern.methods, method) && (strict || p.enforces()) })
 }
 
 // first returns the first route that matches, or nil.
 func (s *Settings) first(method string, path []string) *Policy {
+	matches := func(p *Policy) bool { return slices.Contains(p.pattern.methods, method) && p.pattern.match(path) }
 	for _, p := range s.Policies {
-		if slices.Contains(p.pattern.methods, method) && p.pattern.match(path) {
+		if matches(p) && !slices.ContainsFunc(p.exceptions, matches) {
 			return p
 		}
 	}
 	return nil
+}
+
+// yieldTo leaves the requests of a later route to it, although p matches all of them, and reports whether it has done so.
+// Earlier releases read :name as literal text and {name...} as one segment. They accepted such a pair of routes, and the
+// later one wrote the records.
+func (p *Policy) yieldTo(later *Policy) bool {
+	widened := p.pattern.foreign || p.pattern.restName != ""
+	disables := later.pattern.covers(&p.pattern) && !later.enforces()
+	if !widened || later.pattern.foreign || disables {
+		return false
+	}
+	p.exceptions = append(p.exceptions, later)
+	return true
+}
+
+// enforces reports whether the route protects requests, and does not only observe them. p can be nil.
+func (p *Policy) enforces() bool { return p.Protected() && !p.Observes }
+
+// ObservingRoutes returns the match of each route that only observes.
+func (s *Settings) ObservingRoutes() (routes []string) {
+	for _, p := range s.Policies {
+		if p.Observes {
+			routes = append(routes, p.Match)
+		}
+	}
+	return routes
+}
+
+// OnlyObserves reports whether a route observes, and none protects.
+func (s *Settings) OnlyObserves() bool {
+	return !slices.ContainsFunc(s.Policies, (*Policy).enforces) && len(s.ObservingRoutes()) > 0
 }
 
 // Contract returns the contract for responses to the request.

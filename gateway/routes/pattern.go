@@ -1,9 +1,11 @@
 package routes
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"net/url"
+	"regexp"
 	"slices"
 	"strings"
 )
@@ -12,7 +14,9 @@ import (
 type pattern struct {
 	methods  []string
 	segments []segment
-	rest     bool // it ends with *, which matches any number of segments
+	rest     bool   // it ends with *, which matches any number of segments
+	restName string // the name of the rest, as in {name...}; can be ""
+	foreign  bool   // it has a placeholder without braces, such as :name
 }
 
 // segment matches one path segment.
@@ -32,7 +36,7 @@ func parsePattern(text string) (pattern, error) {
 	} else {
 		p.methods = []string{method}
 	}
-	if !strings.HasPrefix(path, "/") || strings.ContainsAny(path, " ?#;\\") {
+	if !strings.HasPrefix(path, "/") || strings.ContainsAny(path, " #;") || hasQuery.MatchString(path) {
 		return p, fmt.Errorf(`invalid path %q: expected one such as "POST /charge" or "/pay/{id}/*", without a query, spaces, ";", or "\"`, path)
 	}
 	if path == "/" {
@@ -42,52 +46,78 @@ func parsePattern(text string) (pattern, error) {
 		return p, fmt.Errorf("paths below /%s/, such as %q, belong to the gateway", reservedSegment, path)
 	}
 	parts := strings.Split(path[1:], "/")
-	if p.rest = parts[len(parts)-1] == "*"; p.rest {
-		parts = parts[:len(parts)-1]
-	}
-	for _, part := range parts {
-		s, err := parseSegment(part)
-		if err != nil {
+	for i, part := range parts {
+		if err := p.add(part, i == len(parts)-1); err != nil {
 			return p, err
 		}
-		if s.name != "" && p.variable(s.name) >= 0 {
-			return p, fmt.Errorf("{%s} occurs twice", s.name)
-		}
-		p.segments = append(p.segments, s)
 	}
 	return p, nil
 }
 
-func checkMethod(method string) error {
-	switch method {
-	case "GET", "HEAD", "OPTIONS", "TRACE", "CONNECT":
-		return fmt.Errorf("%s requests are never protected: expected a method with an effect, such as POST", method)
+// hasQuery matches a path with a query or a backslash, unless they are part of a placeholder, which has a better error.
+var hasQuery = regexp.MustCompile(`/[^/:{<(\[]*[?\\]`)
+
+// add appends a segment as written. last reports whether it ends the path.
+func (p *pattern) add(part string, last bool) error {
+	name, rest, ok := parsePlaceholder(part)
+	switch {
+	case !ok:
+		literal, err := parseLiteral(part)
+		p.segments = append(p.segments, segment{literal: literal})
+		return err
+	case name != "" && slices.Contains(p.names(), name):
+		return fmt.Errorf("{%s} occurs twice", name)
+	case rest && !last:
+		return fmt.Errorf("invalid segment %q: {%s} matches a whole segment, and %s must be the last one", part, cmp.Or(shortName(name), "name"), part)
+	case rest:
+		p.rest, p.restName = true, name
+	default:
+		p.segments = append(p.segments, segment{name: name})
 	}
-	if method == "" || strings.Trim(method, "ABCDEFGHIJKLMNOPQRSTUVWXYZ") != "" {
-		return fmt.Errorf("invalid method %q: expected upper-case letters, such as POST", method)
-	}
+	p.foreign = p.foreign || part[0] != '{' && part != "*"
 	return nil
 }
 
-func parseSegment(part string) (segment, error) {
-	if len(part) > 2 && part[0] == '{' && part[len(part)-1] == '}' && !strings.ContainsAny(part[1:len(part)-1], "{}*") {
-		return segment{name: part[1 : len(part)-1]}, nil
+// parseLiteral returns a decoded segment that is not a placeholder.
+func parseLiteral(part string) (string, error) {
+	switch part {
+	case "":
+		return "", errors.New("the path has an empty segment; a trailing slash is not necessary")
+	case ".", "..":
+		return "", fmt.Errorf("the path has the dot segment %q", part)
 	}
-	switch {
-	case part == "":
-		return segment{}, errors.New("the path has an empty segment; a trailing slash is not necessary")
-	case part == "." || part == "..":
-		return segment{}, fmt.Errorf("the path has the dot segment %q", part)
-	case strings.ContainsAny(part, "{}*"):
-		return segment{}, fmt.Errorf("invalid segment %q: {name} matches a whole segment, and * must be the last one", part)
+	if err := checkLiteral(part); err != nil {
+		return "", err
 	}
-	literal, err := url.PathUnescape(part)
-	return segment{literal: literal}, err
+	return url.PathUnescape(part)
 }
 
-// variable returns the index of the segment {name}, or -1.
+// names returns the name of each segment, followed by that of the rest. A literal segment has the name "".
+func (p *pattern) names() (names []string) {
+	for _, s := range p.segments {
+		names = append(names, s.name)
+	}
+	return append(names, p.restName)
+}
+
+// variable returns the index of {name} in names, or -1. The converter of a placeholder can be left out.
 func (p *pattern) variable(name string) int {
-	return slices.IndexFunc(p.segments, func(s segment) bool { return name != "" && s.name == name })
+	if name == "" {
+		return -1
+	}
+	if i := slices.Index(p.names(), name); i >= 0 {
+		return i
+	}
+	return slices.IndexFunc(p.names(), func(n string) bool { return n != "" && shortName(n) == shortName(name) })
+}
+
+// value returns what {name} matches in the segments of a path.
+func (p *pattern) value(name string, path []string) string {
+	i := p.variable(name)
+	if i == len(p.segments) {
+		return strings.Join(path[i:], "/")
+	}
+	return path[i]
 }
 
 // match reports whether the pattern matches the decoded segments of a path. It ignores case, because some upstreams do.

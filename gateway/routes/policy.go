@@ -63,7 +63,8 @@ type Policy struct {
 	allFields *fingerprint.Digester // like Digester, but compares all fields of JSON
 
 	pattern           pattern
-	services          []string // whose operations the gateway looks up, see Settings.servicesOf
+	exceptions        []*Policy // later routes that take precedence, see yieldTo
+	services          []string  // whose operations the gateway looks up, see Settings.servicesOf
 	key               string
 	keyFormat         string         // the key_pattern option
 	keyPattern        *regexp.Regexp // matches the whole key; nil means any key

@@ -28,13 +28,17 @@ var probeVariable = regexp.MustCompile(`{([^{}]*)}`)
 // {key} and those of the route's match.
 func parseProbe(text string, match *pattern) (string, error) {
 	method, target, ok := strings.Cut(text, " ")
+	target, err := withBraces(target, match)
+	if err != nil {
+		return "", fmt.Errorf("invalid lookup %q: %w", text, err)
+	}
 	unknown := ""
 	for _, v := range probeVariable.FindAllStringSubmatch(target, -1) {
 		if v[0] != "{key}" && match.variable(v[1]) < 0 {
 			unknown = v[0]
 		}
 	}
-	_, err := renderProbe(target, func(string) string { return "x" })
+	_, err = renderProbe(target, func(string) string { return "x" })
 	switch {
 	case !ok || !strings.HasPrefix(target, "/"):
 		err = errors.New(`expected one such as "GET /charges?key={key}"`)
@@ -58,12 +62,13 @@ func parseProbe(text string, match *pattern) (string, error) {
 // checkProbeScope returns an error if the lookup of a route with scope: route could find the wrong operation. With this
 // scope, a key can be used once for each method and path.
 func checkProbeScope(target string, match *pattern) error {
-	if match.rest || len(match.methods) > 1 {
+	if match.rest && match.restName == "" || len(match.methods) > 1 {
 		return errors.New("with scope: route, a route with a lookup needs a match with one method and without *, such as POST /accounts/{account}/charge")
 	}
-	for _, s := range match.segments {
-		if s.name != "" && !strings.Contains(target, "{"+s.name+"}") {
-			return fmt.Errorf("with scope: route, the lookup must contain {%s}; otherwise, it could find another operation with the same key", s.name)
+	used := probeVariable.FindAllStringSubmatch(target, -1)
+	for i, name := range match.names() {
+		if name != "" && !slices.ContainsFunc(used, func(v []string) bool { return match.variable(v[1]) == i && (v[1] != "key" || name == "key") }) {
+			return fmt.Errorf("with scope: route, the lookup must contain {%s}; otherwise, it could find another operation with the same key", name)
 		}
 	}
 	return nil
@@ -104,7 +109,7 @@ func (p *Policy) ProbeURL(key onced.Key, segments []string) (*url.URL, error) {
 		if name == "key" {
 			return string(key)
 		}
-		return segments[p.pattern.variable(name)]
+		return p.pattern.value(name, segments)
 	})
 }
 
@@ -144,6 +149,9 @@ func (s *Settings) Hints() (hints []string) {
 	for _, p := range s.Policies {
 		if p.Protected() && !p.CanProbe() && p.OnLapse == onced.Hold {
 			hints = append(hints, fmt.Sprintf("unknown outcomes of the route %q must be settled by hand; to let the gateway settle them, set on_unknown: probe", p.Match))
+		}
+		if i := slices.IndexFunc(p.exceptions, func(later *Policy) bool { return later.pattern.covers(&p.pattern) }); i >= 0 {
+			hints = append(hints, fmt.Sprintf("the route %q has no effect, because %q protects the same requests; remove it", p.Match, p.exceptions[i].Match))
 		}
 	}
 	return hints

@@ -110,7 +110,7 @@ func (s *Settings) addRoute(r Route, secret []byte, machine string) error {
 		return err
 	}
 	for i, earlier := range s.Policies {
-		if earlier.pattern.covers(&p.pattern) {
+		if earlier.pattern.covers(&p.pattern) && !earlier.yieldTo(p) {
 			return optionErr("match", fmt.Errorf("routes[%d] (%s) matches all requests of this route, so move this route before it", i, earlier.Match))
 		}
 	}
