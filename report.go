@@ -55,7 +55,7 @@ var ObservedResults = []ObservedResult{
 // Reported contains the sums of the reports of the last 24 hours.
 type Reported struct {
 	Observed  []ObservedCount `json:"observed,omitempty"`  // by route and result
-	Observing []string        `json:"observing,omitempty"` // the routes that were in a report of the last minute
+	Observing []string        `json:"observing,omitempty"` // the routes that were in a report of the last 30 seconds
 	// Unmatched is sorted by count, highest first. Paths can name customers, so the API shows them only to the roles that
 	// may see all tenants.
 	Unmatched []UnmatchedCount `json:"unmatched,omitempty"`

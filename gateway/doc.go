@@ -16,6 +16,9 @@
 //     outcome and sends the response to the client. stream does both for a response that is too large for a
 //     record (stream.go).
 //
+// A route with mode: observe has none of the invariants below. Its requests pass like unprotected ones, while
+// another goroutine records them (observe.go).
+//
 // Subpackages handle the configuration (routes), the connections to the service (upstream), the
 // format of errors and replays (contract), and the storage of large responses (blob). Package
 // protect decides when an operation may run and how its outcome is recorded. The Go middleware uses

@@ -81,6 +81,8 @@ type Gateway struct {
 	upstream *upstream.Client
 	detector detector
 	bodies   bodyMemory
+	observer observer
+	counts   counts
 	sweeping sync.Once // starts the deletion of old blobs
 
 	config   atomic.Pointer[activeConfig]
@@ -281,9 +283,14 @@ func (g *Gateway) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	if err == nil && !httpguts.ValidHostHeader(r.Host) { // net/http checks this only for HTTP/1
 		err = onced.Problemf(onced.CodeInvalidRequest, "invalid host %.80q: expected HOST or HOST:PORT", r.Host)
 	}
+	if err == nil && match.Ambiguous != nil {
+		g.counts.observed(match.Ambiguous.Match, onced.ObservedRefused)
+	}
 	switch {
 	case err != nil:
 		g.refuse(w, r, cfg, match, err)
+	case match.Policy != nil && match.Policy.Observes:
+		g.observe(w, r, cfg, match)
 	case match.Policy.Protects(r.Header):
 		g.protect(w, r, cfg, match)
 	default:

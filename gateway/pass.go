@@ -28,13 +28,20 @@ const (
 
 // pass streams an unprotected request to the upstream and the response to the client.
 func (g *Gateway) pass(w http.ResponseWriter, r *http.Request, cfg *activeConfig, match routes.Match) {
-	if match.Policy != nil {
+	if match.Policy == nil {
+		g.noteUnmatched(r)
+	} else {
 		if !g.enter(cfg, match.Policy) {
 			g.refuse(w, r, cfg, match, g.overloaded(match.Policy))
 			return
 		}
 		defer g.leave(cfg, match.Policy)
 	}
+	g.forward(w, r, cfg, cfg.proxy)
+}
+
+// forward is pass without limits and counts.
+func (g *Gateway) forward(w http.ResponseWriter, r *http.Request, cfg *activeConfig, proxy *httputil.ReverseProxy) {
 	g.Observe(Event{Request: r, Outcome: Passed})
 	w.Header()["Content-Type"] = nil // without this, net/http guesses a missing Content-Type
 	out := passWriter{ResponseWriter: w, rc: http.NewResponseController(w)}
@@ -46,7 +53,7 @@ func (g *Gateway) pass(w http.ResponseWriter, r *http.Request, cfg *activeConfig
 		out.rc.EnableFullDuplex()
 		r.Body = out.body
 	}
-	cfg.proxy.ServeHTTP(out, r)
+	proxy.ServeHTTP(out, r)
 }
 
 // newProxy returns the proxy for unprotected requests.

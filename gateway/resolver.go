@@ -305,6 +305,9 @@ func (g *Gateway) lookupOperation(rec onced.Record, request *http.Request) *oper
 	if err != nil || !match.Policy.CanProbe() || policy != nil && match.Policy != policy || !match.HasScope(rec.Scope) {
 		return nil
 	}
+	if match.Policy.Observes { // Duplicates reach the service, so "not found" can be wrong a moment later.
+		return nil
+	}
 	return &operation{g: g, cfg: cfg, policy: match.Policy, match: match, req: request, id: rec.ID, log: g.Logger.With("request_id", requestIDOf(request))}
 }
 

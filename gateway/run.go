@@ -152,16 +152,8 @@ func (o *operation) receive(ctx context.Context, resp *http.Response, timeout *t
 		o.finishUnknown(fmt.Errorf("invalid HTTP status %d from the upstream", resp.StatusCode))
 		return
 	}
-	r := &response{status: resp.StatusCode, header: clientHeader(resp.Header)}
-	r.outcome, r.store = o.policy.Outcome(resp.StatusCode, resp.Header)
-	if _, reported := protect.ReportedOutcome(resp.Header); !reported {
-		r.retention = o.policy.RetentionFor(r.status)
-	}
-	if r.outcome == protect.NotExecuted && protect.IsRedirect(r.status) && o.policy.StoresClass(r.status) && !o.keepsKey(r.header.Get("Location")) {
-		r.outcome, r.store = protect.Executed, true
-	}
+	r := o.classify(resp)
 	if r.outcome == protect.Unknown {
-		r.reason = protect.UnknownReason("the service", r.status, resp.Header)
 		o.logUnknown(r.reason)
 	}
 	if isEventStream(resp) {
@@ -183,6 +175,22 @@ func (o *operation) receive(ctx context.Context, resp *http.Response, timeout *t
 		return
 	}
 	o.finish(r, body, !o.mayBeTruncated(resp, body))
+}
+
+// classify returns what the status and the headers of a response say about the operation.
+func (o *operation) classify(resp *http.Response) *response {
+	r := &response{status: resp.StatusCode, header: clientHeader(resp.Header)}
+	r.outcome, r.store = o.policy.Outcome(resp.StatusCode, resp.Header)
+	if _, reported := protect.ReportedOutcome(resp.Header); !reported {
+		r.retention = o.policy.RetentionFor(r.status)
+	}
+	if r.outcome == protect.NotExecuted && protect.IsRedirect(r.status) && o.policy.StoresClass(r.status) && !o.keepsKey(r.header.Get("Location")) {
+		r.outcome, r.store = protect.Executed, true
+	}
+	if r.outcome == protect.Unknown {
+		r.reason = protect.UnknownReason("the service", r.status, resp.Header)
+	}
+	return r
 }
 
 func isEventStream(resp *http.Response) bool {

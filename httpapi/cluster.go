@@ -15,6 +15,7 @@ import (
 	"github.com/gorilla/mux"
 
 	"github.com/onced/onced"
+	"github.com/onced/onced/internal/tokens"
 	"github.com/onced/onced/internal/wire"
 )
 
@@ -76,7 +77,11 @@ func (c *call) replyJSON(v any) error {
 
 func (c *call) metrics() error {
 	c.info.outcome = "ok"
-	c.Metrics.Handler().ServeHTTP(c.w, c.r)
+	if c.caller.Roles.Check(tokens.MayReadTenantMetrics) == nil {
+		c.Metrics.Handler().ServeHTTP(c.w, c.r)
+	} else {
+		c.Metrics.HandlerWithoutPaths().ServeHTTP(c.w, c.r)
+	}
 	return nil
 }
 

@@ -1061,7 +1061,7 @@ components:
           type: array
           description: The requests of routes that only observe, in the last 24 hours, summed over the members that respond.
           items: {$ref: '#/components/schemas/ObservedCount'}
-        observing: {type: array, items: {type: string}, description: The routes that were in a report of the last minute.}
+        observing: {type: array, items: {type: string}, description: The routes that were in a report of the last 30 seconds.}
         unmatched:
           type: array
           description: The write requests of the last 24 hours that had a key, but matched no route. Only for the roles `gateway`, `operator`, and `admin`.

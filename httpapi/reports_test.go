@@ -4,9 +4,12 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/prometheus/client_golang/prometheus"
+
 	"github.com/onced/onced"
 	"github.com/onced/onced/internal/reports"
 	"github.com/onced/onced/internal/tokens"
+	"github.com/onced/onced/metrics"
 )
 
 func TestReport(t *testing.T) {
@@ -26,6 +29,22 @@ func TestReport(t *testing.T) {
 		w := do(cfg, "POST", "/v1/reports", body)
 		if stored := len(store.Recent().Observing) > 0; (w.Code == 204) != (want == "") || stored != (want == "") || !strings.Contains(w.Body.String(), want) {
 			t.Errorf("%.100s: got %d %s, stored: %t", body, w.Code, w.Body, stored)
+		}
+	}
+}
+
+func TestMetricsHidePathsFromClients(t *testing.T) {
+	ring, registry := &keyring{t: t}, prometheus.NewRegistry()
+	client, admin := ring.add("acme", tokens.RoleClient, ""), ring.add("acme", tokens.RoleAdmin, "")
+	cfg := secured(ring, &scripted{}, false)
+	cfg.Metrics = metrics.New(metrics.Options{Registry: registry})
+	registry.MustRegister(metrics.ReportedCounts(func() onced.Reported {
+		return onced.Reported{Unmatched: []onced.UnmatchedCount{{Request: "POST /globex", Count: 3}, {Request: "PUT /globex", Count: 4}}}
+	}))
+	for token, want := range map[string]string{client: `onced_unmatched_total{request="hidden"} 7`, admin: `onced_unmatched_total{request="POST /globex"} 3`} {
+		body := do(cfg, "GET", "/metrics", "", "Authorization", "Bearer "+token).Body.String()
+		if !strings.Contains(body, want) || token == client && strings.Contains(body, "globex") {
+			t.Errorf("want %s in\n%s", want, body)
 		}
 	}
 }

@@ -116,8 +116,10 @@ func New(o Options) *Metrics {
 func (m *Metrics) ByTenant() bool { return m.byTenant }
 
 // Handler returns the handler of /metrics.
-func (m *Metrics) Handler() http.Handler {
-	return promhttp.HandlerFor(m.registry, promhttp.HandlerOpts{EnableOpenMetrics: true}) // The older text format has no exemplars.
+func (m *Metrics) Handler() http.Handler { return handlerFor(m.registry) }
+
+func handlerFor(g prometheus.Gatherer) http.Handler {
+	return promhttp.HandlerFor(g, promhttp.HandlerOpts{EnableOpenMetrics: true}) // The older text format has no exemplars.
 }
 
 // observe adds a duration to a histogram. If ctx contains a sampled trace, it becomes the exemplar of the bucket.

@@ -209,6 +209,7 @@ func (r *statusReport) print(w io.Writer) error {
 	err := t.Flush()
 	r.printBackup(w)
 	r.printUnknownKeys(w)
+	r.printReports(w)
 	if len(r.Hints)+len(r.notes) > 0 {
 		fmt.Fprintln(w)
 	}

@@ -4,6 +4,7 @@ import {bytes, element, number, plural, since, time} from './dom.js';
 import {chart} from './chart.js';
 import {live} from './live.js';
 import {digestLink} from './records.js';
+import {showReports} from './reports.js';
 import {mayChooseTenant} from './session.js';
 
 const maxNotices = 12;
@@ -14,6 +15,7 @@ const headlines = {healthy: 'All is well', degraded: 'The cluster needs attentio
 export function overview(_parameters, signal) {
   const health = element('section', {class: 'health', 'aria-live': 'polite'});
   const figures = element('dl', {class: 'figures'});
+  const reports = element('div');
   const nodes = element('div', {class: 'table'});
   const notices = element('ol', {class: 'notices'});
   const events = element('section', {class: 'card'}, element('h2', {}, 'Elections and warnings'), notices);
@@ -49,9 +51,10 @@ export function overview(_parameters, signal) {
     else showHealth('unreachable', 'This node does not respond', ['This page shows the last state that the node reported.']);
     const unknown = unknownCount(cluster);
     figures.replaceChildren(
-      figure('Replays', number(live.replays), 'repeated requests that did not run again'),
+      figure('Replays', number(live.replays), cluster.observed ? 'including duplicates that were only observed' : 'repeated requests that did not run again'),
       figure('Unknown outcomes', mayChooseTenant() ? element('a', {href: '#unknown'}, number(unknown)) : number(unknown), unknown ? 'operations that may have happened' : 'nothing to settle'),
       figure('Leader', cluster.leader || 'none', `term ${number(cluster.term)}`));
+    showReports(reports, cluster);
     nodes.replaceChildren(nodeTable(cluster));
     requests.update(samples);
     latency.update(samples);
@@ -72,7 +75,7 @@ export function overview(_parameters, signal) {
   live.addEventListener('notices', showNotices, {signal});
   showCluster();
   showNotices();
-  return element('div', {class: 'overview'}, health, figures, element('div', {class: 'charts'}, requests, latency),
+  return element('div', {class: 'overview'}, health, figures, reports, element('div', {class: 'charts'}, requests, latency),
     element('section', {class: 'card'}, element('h2', {}, 'Nodes'), nodes),
     events);
 }

@@ -25,7 +25,7 @@ const (
 	window = 24 * time.Hour   // how long counts are kept
 	period = 10 * time.Minute // the precision of window
 	// silence is the time without a report after which a route no longer counts as observing.
-	silence = time.Minute
+	silence = 30 * time.Second
 )
 
 // Store contains the reports that a node has received in the last 24 hours. The zero value is empty, and is safe for

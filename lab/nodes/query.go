@@ -65,9 +65,10 @@ func (n *Node) Metrics(ctx context.Context) (map[string]float64, error) {
 	err := n.do(ctx, http.MethodGet, "/metrics", http.StatusOK, func(body io.Reader) error {
 		lines := bufio.NewScanner(body)
 		for lines.Scan() {
-			name, value, _ := strings.Cut(lines.Text(), " ")
-			if number, err := strconv.ParseFloat(value, 64); err == nil {
-				metrics[name] = number
+			line := lines.Text()
+			i := strings.LastIndexByte(line, ' ') // A label can contain spaces.
+			if number, err := strconv.ParseFloat(line[i+1:], 64); err == nil && i > 0 && line[0] != '#' {
+				metrics[line[:i]] = number
 			}
 		}
 		return lines.Err()

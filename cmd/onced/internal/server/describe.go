@@ -18,7 +18,7 @@ func (s *nodeServer) describe() onced.MemberInfo {
 		return info
 	}
 	info.Traffic = s.metrics.Traffic()
-	info.Reported = new(s.reports.Recent())
+	info.Reported = new(s.recentCounts())
 	if s.backups != nil {
 		info.Backup = new(s.backups.Status())
 	}

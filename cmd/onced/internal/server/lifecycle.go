@@ -129,6 +129,9 @@ func (c *lifeCycle) start(ctx context.Context) (err error) {
 	if err != nil {
 		return errors.Join(refusal{oserr.Explain(err)}, c.closeBackend(ctx))
 	}
+	if c.gateway != nil {
+		c.registry.MustRegister(metrics.GatewayCounts(c.gateway.TotalCounts))
+	}
 
 	c.serve()
 	c.serving.Store(true)

@@ -27,6 +27,7 @@ import (
 	"github.com/onced/onced/internal/oserr"
 	"github.com/onced/onced/internal/reports"
 	"github.com/onced/onced/internal/tokens"
+	"github.com/onced/onced/metrics"
 	"github.com/onced/onced/tracing"
 )
 
@@ -222,6 +223,7 @@ func (s *nodeServer) openHandlers() error {
 	if s.settings.RedisAddr != "" {
 		s.redis = s.newRedisServer(s.metrics)
 	}
+	s.registry.MustRegister(metrics.ReportedCounts(s.totalCounts))
 	return s.openBackups()
 }
 

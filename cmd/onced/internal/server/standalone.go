@@ -18,6 +18,7 @@ import (
 	"github.com/onced/onced/internal/certificate"
 	"github.com/onced/onced/internal/findings"
 	"github.com/onced/onced/internal/oserr"
+	"github.com/onced/onced/internal/reports"
 	"github.com/onced/onced/tracing"
 )
 
@@ -37,6 +38,7 @@ type standaloneGateway struct {
 	findings *findings.Board
 	roots    *x509.CertPool
 	cluster  *client.Client
+	reports  *reports.Sender // nil until the gateway serves
 
 	readiness struct {
 		sync.Mutex
@@ -121,6 +123,8 @@ func (g *standaloneGateway) work(ctx context.Context) (wait func()) {
 		g.logReadiness(ctx)
 		g.watchNodeList(ctx)
 	})
+	g.reports = &reports.Sender{To: g.cluster, Totals: g.gateway.TotalCounts}
+	check.Go(func() { g.reports.Run(ctx) })
 	return check.Wait
 }
 
@@ -130,6 +134,9 @@ func (g *standaloneGateway) err() error            { return nil }
 
 // close does not fail, because no operation runs under a reservation that is left behind.
 func (g *standaloneGateway) close(ctx context.Context) error {
+	if g.reports != nil {
+		g.reports.Send(ctx)
+	}
 	if err := g.cluster.Close(ctx); err != nil {
 		g.log.Warn("some reservations could not be canceled and will expire", "error", err)
 	}
@@ -140,6 +147,9 @@ func (g *standaloneGateway) close(ctx context.Context) error {
 func (g *standaloneGateway) ready() error {
 	if g.stopping.Load() {
 		return errStopping
+	}
+	if g.gateway.OnlyObserves() { // A load balancer must not stop requests that pass without the cluster.
+		return nil
 	}
 	r := &g.readiness
 	r.Lock()

@@ -1,0 +1,34 @@
+package browsertest
+
+import (
+	"testing"
+
+	"github.com/onced/onced"
+	"github.com/onced/onced/client"
+)
+
+// TestReports sends counts to two nodes, and finds their sum in the console of the third one.
+func TestReports(t *testing.T) {
+	c, b := startCluster(t), startBrowser(t)
+	for i, report := range []onced.Report{
+		{Observed: []onced.ObservedCount{
+			{Route: "POST /orders/:id/pay", Result: onced.ObservedFirst, Count: 12034},
+			{Route: "POST /orders/:id/pay", Result: onced.ObservedReplayed, Count: 30},
+			{Route: "POST /orders/:id/pay", Result: onced.ObservedRefused, Count: 5},
+			{Route: "POST /refunds", Result: onced.ObservedUnrecorded, Count: 3},
+		}},
+		{Observed: []onced.ObservedCount{
+			{Route: "POST /orders/:id/pay", Result: onced.ObservedRunning, Count: 9},
+			{Route: "POST /refunds", Result: onced.ObservedUnknown, Count: 2},
+		}, Unmatched: []onced.UnmatchedCount{{Request: "POST /v2/orders/{id}/pay", Count: 17}, {Request: "PUT /<b>acme</b>", Count: 1}}},
+	} {
+		node, err := client.New(client.Config{Nodes: c.URLs()[i : i+1], Token: c.user})
+		c.must(err)
+		c.must(node.Report(t.Context(), report))
+	}
+	b.signIn(c.URLs()[2], c.operator)
+	b.waitText(".observed h2", "41 duplicates reached your service in the last 24 hours")
+	b.waitText(".observed p", "3 keys could not be recorded")
+	b.waitText(".unmatched", "PUT /<b>acme</b>")
+	b.screenshot("reports")
+}

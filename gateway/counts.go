@@ -1,0 +1,50 @@
+package gateway
+
+import (
+	"context"
+	"strings"
+
+	"github.com/onced/onced"
+	"github.com/onced/onced/internal/reports"
+)
+
+// counts contains a gateway's observed and unmatched requests. The zero value is ready to use.
+type counts struct {
+	reports.Store
+	paths unmatchedPaths
+}
+
+func (c *counts) observed(route string, result onced.ObservedResult) {
+	c.add(onced.Report{Observed: []onced.ObservedCount{{Route: reportName(route), Result: result, Count: 1}}})
+}
+
+func (c *counts) add(r onced.Report) { _ = c.Report(context.Background(), r) } // It cannot fail.
+
+// reportName shortens a route or a request to the limit of a report.
+func reportName(name string) string {
+	if len(name) <= onced.MaxReportNameBytes {
+		return name
+	}
+	return strings.ToValidUTF8(name[:onced.MaxReportNameBytes-len(cutMark)], "") + cutMark
+}
+
+// RecentCounts returns the observed and the unmatched requests of the last 24 hours, and the routes that observe now.
+func (g *Gateway) RecentCounts() onced.Reported { return g.withObserving(g.counts.Recent()) }
+
+// TotalCounts is like RecentCounts, but for counters: a count does not fall until its route or request disappears.
+func (g *Gateway) TotalCounts() onced.Reported { return g.withObserving(g.counts.Totals()) }
+
+// withObserving sets the routes that observe, and gives them a count for each result.
+func (g *Gateway) withObserving(r onced.Reported) onced.Reported {
+	r.Observing = nil
+	for _, route := range g.config.Load().ObservingRoutes() {
+		r.Observing = append(r.Observing, reportName(route))
+		for _, result := range onced.ObservedResults {
+			r.Observed = append(r.Observed, onced.ObservedCount{Route: reportName(route), Result: result})
+		}
+	}
+	return reports.Sum(r)
+}
+
+// OnlyObserves reports whether a route observes and none protects, so that the gateway works without its cluster.
+func (g *Gateway) OnlyObserves() bool { return g.config.Load().OnlyObserves() }

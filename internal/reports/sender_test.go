@@ -1,0 +1,65 @@
+package reports
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/onced/onced"
+)
+
+// lossyNode stores all reports, but can lose its responses.
+type lossyNode struct {
+	Store
+	loses atomic.Bool
+}
+
+func (n *lossyNode) Report(ctx context.Context, r onced.Report) error {
+	if len(r.Observed) > onced.MaxReportEntries {
+		return errors.New("too many entries")
+	}
+	if err := n.Store.Report(ctx, r); !n.loses.Load() {
+		return err
+	}
+	return errors.New("no response")
+}
+
+func TestSenderSendsEachCountOnce(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const routes = 150
+		var gateway Store
+		var node lossyNode
+		count := func() {
+			for i := range routes {
+				_ = gateway.Report(t.Context(), onced.Report{
+					Observed:  []onced.ObservedCount{{Route: fmt.Sprint(i), Result: onced.ObservedUnrecorded, Count: 1}},
+					Unmatched: []onced.UnmatchedCount{{Request: "u", Count: 1}},
+				})
+			}
+		}
+		count()
+		observing := gateway.Totals().Observing
+		go (&Sender{To: &node, Totals: func() onced.Reported {
+			r := gateway.Totals()
+			r.Observing = observing
+			return r
+		}}).Run(t.Context())
+		time.Sleep(time.Second)
+		node.loses.Store(true)
+		count()
+		time.Sleep(time.Minute)
+		node.loses.Store(false)
+		time.Sleep(10 * time.Minute)
+		r, sum := node.Recent(), uint64(0)
+		for _, o := range r.Observed {
+			sum += o.Count
+		}
+		if sum != 2*routes || r.Unmatched[0].Count != 2*routes || len(r.Observing) != routes {
+			t.Errorf("the node has %d observed requests, %v, and %d observing routes", sum, r.Unmatched, len(r.Observing))
+		}
+	})
+}
