@@ -268,7 +268,7 @@ func TestObserveWithoutCluster(t *testing.T) {
 
 // TestObservePassesUnchanged compares the bytes that the service and the client receive with those of key: off.
 func TestObservePassesUnchanged(t *testing.T) {
-	const response = "HTTP/1.1 201 Created\r\nDate: today\r\nSet-Cookie: a=b\r\nOnced-Outcome: executed\r\nContent-Length: 12\r\n\r\n{\"charge\":7}"
+	const response = "HTTP/1.1 201 Created\r\nConnection: close\r\nDate: today\r\nSet-Cookie: a=b\r\nOnced-Outcome: executed\r\nContent-Length: 12\r\n\r\n{\"charge\":7}"
 	off := startGateway(t, startUpstream(t, respondWith(response)), Deps{}, Route{Match: "POST /charge", Key: "off"})
 	on := startGateway(t, startUpstream(t, respondWith(response)), Deps{}, Route{Match: "POST /charge", Mode: "observe", MaxRequest: "8", MaxResponse: "4"})
 	chunked := strings.Replace(charge("chunked", ""), "Content-Length: 0", "Transfer-Encoding: chunked", 1)

@@ -11,7 +11,7 @@ import (
 
 func TestUnmatchedRequests(t *testing.T) {
 	log := newLogBuffer()
-	gw := startGateway(t, startUpstream(t, respondWith(created)), Deps{Logger: slog.New(slog.NewTextHandler(log, nil))},
+	gw := startGateway(t, startUpstream(t, respondWith("HTTP/1.1 201 Created\r\nConnection: close\r\nContent-Length: 0\r\n\r\n")), Deps{Logger: slog.New(slog.NewTextHandler(log, nil))},
 		Route{Match: "POST /orders/:id/pay"}, Route{Match: "POST /search", Key: "off"})
 	for range 2 {
 		gw.send(post("/orders/7/pay", "k", "x"))
