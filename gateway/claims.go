@@ -47,7 +47,7 @@ func (g *Gateway) describeRoutes(cfg *activeConfig) {
 	}
 	cfg.digests, cfg.used = map[*routes.Policy]string{}, map[string]bool{}
 	for _, p := range cfg.Policies {
-		if p.Protected() && g.Routes != nil {
+		if p.Protected() && p.ReplacedBy() == nil && g.Routes != nil {
 			r := cfg.Describe(p, service)
 			cfg.claimed = append(cfg.claimed, claimedRoute{r, r.Digest(), p})
 			cfg.digests[p], cfg.used[r.Digest()] = r.Digest(), true

@@ -143,6 +143,15 @@ func TestHarmlessReload(t *testing.T) {
 	s.refuseReload(g, s.config("pay", Route{Match: "POST /charge/*", Scope: "route"}), "scope (")
 }
 
+func TestUnusedRouteIsNoRival(t *testing.T) {
+	s := newShop(t)
+	g := s.start(s.config("pay", Route{Match: "POST /charge/:id", Scope: "route"}, Route{Match: "POST /charge/{id}"}), Deps{})
+	s.post(g, "/charge/1", 201, 1)
+	if s.round(g); s.log.count("level=ERROR") > 0 {
+		t.Errorf("the log has:\n%s", s.log)
+	}
+}
+
 func TestDroppedRouteIsLogged(t *testing.T) {
 	s := newShop(t)
 	g := s.start(s.config("pay", Route{Match: "POST /charge"}), Deps{})

@@ -32,6 +32,7 @@ type Config struct {
 	History       onced.History    // nil = no endpoints for it
 	Transfer      onced.Transfer   // nil = no endpoints for imports and exports
 	Routes        onced.RouteTable // nil = no endpoints for routes and gaps
+	Reporter      onced.Reporter   // nil = no endpoint for reports
 	Metrics       *metrics.Metrics // nil = none
 	Tracer        tracehook.Tracer // nil = none
 	Logger        *slog.Logger     // nil = none
@@ -126,6 +127,9 @@ func (a *api) routes() map[string]methods {
 	}
 	if a.Routes != nil {
 		addRouteTable(routes)
+	}
+	if a.Reporter != nil {
+		routes["/v1/reports"] = methods{"POST": {name: "report", right: use, serve: (*call).report}}
 	}
 	if a.History != nil {
 		routes[keyPath+"/history"] = methods{"GET": {name: "history", keyed: true, right: use, params: scope, serve: (*call).history}}

@@ -17,6 +17,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/onced/onced"
+	"github.com/onced/onced/internal/reports"
 	"github.com/onced/onced/metrics"
 )
 
@@ -121,7 +122,7 @@ func config(k onced.Keeper) Config {
 	transfer, _ := k.(onced.Transfer)
 	routes, _ := k.(onced.RouteTable)
 	isHost := func(name string) bool { return strings.EqualFold(name, "example.com") } // the host of requests from httptest.NewRequest
-	return Config{Keeper: k, Cluster: fixed{}, Authenticator: NoAuth{isHost}, Markers: markers, History: history, Transfer: transfer, Routes: routes}
+	return Config{Keeper: k, Cluster: fixed{}, Authenticator: NoAuth{isHost}, Markers: markers, History: history, Transfer: transfer, Routes: routes, Reporter: &reports.Store{}}
 }
 
 var (

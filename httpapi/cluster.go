@@ -15,6 +15,7 @@ import (
 	"github.com/gorilla/mux"
 
 	"github.com/onced/onced"
+	"github.com/onced/onced/internal/tokens"
 	"github.com/onced/onced/internal/wire"
 )
 
@@ -41,13 +42,16 @@ type Admin interface {
 	Backup(ctx context.Context, stale bool) (*onced.Backup, error)
 }
 
-func (c *call) cluster() error { return c.replyJSON(c.clusterStatus(c.r.Context())) }
+func (c *call) cluster() error {
+	return c.replyJSON(visibleTo(c.caller.Roles, c.clusterStatus(c.r.Context())))
+}
 
 func (a *api) clusterStatus(ctx context.Context) onced.ClusterStatus {
 	status := a.Cluster.Status(ctx)
 	if status.Members == nil {
 		status.Members = []onced.Member{}
 	}
+	sumReports(&status)
 	status.Assess(time.Now())
 	return status
 }
@@ -73,7 +77,11 @@ func (c *call) replyJSON(v any) error {
 
 func (c *call) metrics() error {
 	c.info.outcome = "ok"
-	c.Metrics.Handler().ServeHTTP(c.w, c.r)
+	if c.caller.Roles.Check(tokens.MayReadTenantMetrics) == nil {
+		c.Metrics.Handler().ServeHTTP(c.w, c.r)
+	} else {
+		c.Metrics.HandlerWithoutPaths().ServeHTTP(c.w, c.r)
+	}
 	return nil
 }
 

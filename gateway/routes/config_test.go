@@ -347,11 +347,11 @@ func testDefaults(t *testing.T, documented map[string]string) {
 		return strings.FieldsFunc(strings.Trim(route(option), "[]"), func(c rune) bool { return c == ',' || c == ' ' })
 	}
 	long.Routes = []Route{{
-		Match: "POST /charge", Key: route("key"), Scope: route("scope"), Contract: route("contract"), OnUnknown: route("on_unknown"),
+		Match: "POST /charge", Mode: route("mode"), Key: route("key"), Scope: route("scope"), Contract: route("contract"), OnUnknown: route("on_unknown"),
 		Lease: Duration(route("lease")), Timeout: Duration(route("timeout")), ProbeAfter: Duration(route("probe_after")),
 		Retention: Duration(route("retention")), Tombstone: Duration(route("tombstone")), Wait: Duration(route("wait")),
 		Store: list("store"), Release: list("release"), MaxRequest: Size(route("max_request")), MaxResponse: Size(route("max_response")),
-		MaxConcurrent: Count(route("max_concurrent")), KeyFrom: []KeySource{list("key_from")}, Mode: route("mode"),
+		MaxConcurrent: Count(route("max_concurrent")), KeyFrom: []KeySource{list("key_from")},
 	}}
 	v := reflect.ValueOf(long.Routes[0])
 	for i := range v.NumField() {

@@ -33,7 +33,7 @@ func (s *Settings) Describe(p *Policy, service string) onced.Route {
 	settings := slices.Concat([]onced.RouteSetting{{Name: "tenant", Value: s.Account.describe()}, {Name: onced.SettingSecret, Value: s.secretDigest}}, p.identity)
 	var exceptions []string // Without them, a new route could take requests from this one, and nothing would change here.
 	for _, earlier := range s.Policies[:slices.Index(s.Policies, p)] {
-		if earlier.Protected() && earlier.pattern.overlaps(&p.pattern) && !slices.Equal(earlier.identity, p.identity) {
+		if earlier.Protected() && !slices.Contains(earlier.exceptions, p) && earlier.pattern.overlaps(&p.pattern) && !slices.Equal(earlier.identity, p.identity) {
 			exceptions = append(exceptions, earlier.pattern.name()+" "+shortDigest(nil, fmt.Sprintf("%q", earlier.identity)))
 		}
 	}

@@ -64,6 +64,7 @@ type Policy struct {
 
 	pattern           pattern
 	identity          []onced.RouteSetting // see setIdentity
+	exceptions        []*Policy            // later routes that take precedence, see yieldTo
 	services          []string             // whose operations the gateway looks up, see Settings.servicesOf
 	key               string
 	keyFormat         string         // the key_pattern option

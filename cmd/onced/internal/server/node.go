@@ -25,7 +25,9 @@ import (
 	"github.com/onced/onced/internal/limits"
 	"github.com/onced/onced/internal/notices"
 	"github.com/onced/onced/internal/oserr"
+	"github.com/onced/onced/internal/reports"
 	"github.com/onced/onced/internal/tokens"
+	"github.com/onced/onced/metrics"
 	"github.com/onced/onced/tracing"
 )
 
@@ -77,6 +79,7 @@ type nodeServer struct {
 	credentials *httpapi.TokenAuth // nil if the API does not require tokens
 	certificate *certificate.Pair  // of the API; nil for plain HTTP
 	notices     *notices.Log
+	reports     reports.Store
 	clusterTLS  *peer.TLS // nil unless the cluster port uses certificate files
 	node        node
 	limited     onced.Keeper      // the node with the limits of the tenants, which the API and the gateway share
@@ -210,6 +213,7 @@ func (s *nodeServer) openHandlers() error {
 			ImportMaxKeys:    int64(s.settings.TenantMaxKeys),
 			History:          s.node,
 			Routes:           s.node.Routes(),
+			Reporter:         &s.reports,
 			Metrics:          s.metrics,
 			Tracer:           s.tracer,
 			Logger:           s.log,
@@ -221,6 +225,7 @@ func (s *nodeServer) openHandlers() error {
 	if s.settings.RedisAddr != "" {
 		s.redis = s.newRedisServer(s.metrics)
 	}
+	s.registry.MustRegister(metrics.ReportedCounts(s.totalCounts))
 	return s.openBackups()
 }
 
