@@ -164,6 +164,7 @@ type Client struct {
 	checks     []*nodeCheck // one for each node; nil = the nodes are not checked
 	background background   // the search for the leader and the checks
 	requests   running      // of the middleware
+	observed   tally        // of the middleware in the mode Observe
 
 	mu         sync.Mutex
 	closed     bool
@@ -201,6 +202,7 @@ func New(cfg Config) (*Client, error) {
 		}
 	}
 	c.token.Store(&cfg.Token)
+	c.observed.reporter = c
 	c.cancelsCtx, c.stop = context.WithCancel(context.Background())
 	c.background.ctx, c.background.stop = context.WithCancel(context.Background())
 	return c, nil
@@ -216,12 +218,13 @@ func (c *Client) UseToken(token string) error {
 }
 
 // Close waits until the requests of a Middleware with this Client have ended, and the Client has canceled all
-// reserves whose outcome is unknown, or until ctx ends. It then closes idle connections. It does not wait for other
-// calls that are in progress.
+// reserves whose outcome is unknown, or until ctx ends. It reports the counts of observed requests, and closes idle
+// connections. It does not wait for other calls that are in progress.
 //
 // Call Close after http.Server.Shutdown, which does not wait for a handler whose HTTP/2 connection is closed.
 func (c *Client) Close(ctx context.Context) error {
 	err := c.requests.wait(ctx)
+	c.observed.close(ctx)
 	c.background.close()
 	c.mu.Lock()
 	if !c.closed {

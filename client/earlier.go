@@ -17,7 +17,8 @@ func earlierFingerprint(r *http.Request, body []byte) string {
 // findEarlierTenant selects the tenant in which the first release has stored the request's key, if it has. That release
 // used every valid name as the tenant, but onced.TenantOf changes one that ends like a hash. Without this search, a
 // retry of such an account would run again.
-func (o *operation) findEarlierTenant(account string) error {
+func (o *operation) findEarlierTenant() error {
+	account := o.account
 	if o.id.Tenant == account || onced.CheckTenant(account) != nil {
 		return nil
 	}
@@ -29,7 +30,7 @@ func (o *operation) findEarlierTenant(account string) error {
 		return nil
 	}
 	if err == nil && protect.MayBeEarlier(rec) && !rec.Imported { // Later records belong to the account with this hash.
-		o.id, o.earlierTenant = id, true
+		o.id.Tenant, o.earlierTenant = account, true
 	}
 	return err
 }

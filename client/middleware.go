@@ -18,7 +18,8 @@ import (
 	"github.com/onced/onced/protect"
 )
 
-// Middleware makes the operations of an HTTP handler happen once. It panics if options.Tenant is nil.
+// Middleware makes the operations of an HTTP handler happen once. It panics if options.Tenant is nil, or if
+// options.Mode or one of options.Methods is mistyped.
 //
 // The handler runs to its end even if the client disconnects. It can get its reservation from
 // ReservationOf, and should pass the token on to other services as a fencing token. Its response is
@@ -33,13 +34,17 @@ import (
 // breaks, and the operation can run twice.
 func Middleware(keeper onced.Keeper, options Options) func(http.Handler) http.Handler {
 	m := &middleware{keeper, options.withDefaults()}
+	handle := m.protect
+	if m.Mode == Observe {
+		handle = newObserver(m).observe
+	}
 	return func(next http.Handler) http.Handler {
 		return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 			if !slices.Contains(m.Methods, strings.ToUpper(r.Method)) || m.Optional && len(r.Header[onced.KeyHeader]) == 0 {
 				next.ServeHTTP(w, r)
 				return
 			}
-			m.protect(w, r, next)
+			handle(w, r, next)
 		})
 	}
 }
@@ -54,6 +59,7 @@ type operation struct {
 	*middleware
 	w           http.ResponseWriter
 	r           *http.Request
+	account     string
 	id          onced.ID
 	fingerprint string
 	tag         string // see protect.Tag
@@ -85,29 +91,25 @@ func (m *middleware) protect(w http.ResponseWriter, r *http.Request, next http.H
 		defer c.requests.end()
 	}
 	o := &operation{middleware: m, w: w, r: r}
-	body, err := o.prepare()
+	body, err := o.prepare(func() ([]byte, error) { return io.ReadAll(http.MaxBytesReader(w, r.Body, o.MaxRequest)) })
 	if err != nil {
 		o.fail(err)
 		return
 	}
-	if outer, ok := r.Context().Value(operationKey{}).(*operation); ok && outer.id == o.id && !outer.returned.Load() {
+	if outer := observationOf(r, o.id); outer != nil {
+		outer.stepAside()
+	}
+	if err := o.findEarlierTenant(); err != nil {
+		o.fail(o.hideClusterProblem(err))
+		return
+	}
+	if isProtected(r, o.id) {
 		r.Body = io.NopCloser(bytes.NewReader(body)) // The middleware is used twice, and would wait for itself.
 		next.ServeHTTP(w, r)
 		return
 	}
-	o.reservation = &protect.Operation{
-		Keeper: o.keeper, Timeout: o.CallTimeout, Log: o.Logger, LeaseEnds: o.leaseEnds,
-		Request: onced.ReserveRequest{
-			ID: o.id, Fingerprint: o.fingerprint, Lease: o.Lease, Retention: o.Retention, Tombstone: o.Tombstone, OnLapse: o.OnLapse, Timeout: o.Timeout,
-			Route: routeOf(r, next), Request: r.Method + " " + mountedPath(r), OwnerSuffix: o.tag,
-		},
-	}
-	if o.Fingerprint == nil {
-		o.reservation.EarlierFingerprints = func(context.Context) ([]string, error) { return []string{earlierFingerprint(r, body)}, nil }
-	}
-	if o.earlierTenant {
-		o.reservation.KeepEarlier()
-	}
+	o.reservation = o.newReservation(body, next)
+	o.useTenant()
 	result, err := o.reservation.Reserve(r.Context(), o.Wait)
 	switch {
 	case err != nil:
@@ -126,6 +128,35 @@ func (m *middleware) protect(w http.ResponseWriter, r *http.Request, next http.H
 	}
 }
 
+// isProtected reports whether an outer middleware runs a request under an ID.
+func isProtected(r *http.Request, id onced.ID) bool {
+	outer, ok := r.Context().Value(operationKey{}).(*operation)
+	return ok && outer.id == id && !outer.returned.Load()
+}
+
+func (o *operation) newReservation(body []byte, next http.Handler) *protect.Operation {
+	r := o.r
+	reservation := &protect.Operation{
+		Keeper: o.keeper, Timeout: o.CallTimeout, Log: o.Logger, LeaseEnds: o.leaseEnds,
+		Request: onced.ReserveRequest{
+			ID: o.id, Fingerprint: o.fingerprint, Lease: o.Lease, Retention: o.Retention, Tombstone: o.Tombstone, OnLapse: o.OnLapse, Timeout: o.Timeout,
+			Route: routeOf(r, next), Request: r.Method + " " + mountedPath(r), OwnerSuffix: o.tag,
+		},
+	}
+	if o.Fingerprint == nil {
+		reservation.EarlierFingerprints = func(context.Context) ([]string, error) { return []string{earlierFingerprint(r, body)}, nil }
+	}
+	return reservation
+}
+
+// useTenant applies the result of findEarlierTenant to the reservation.
+func (o *operation) useTenant() {
+	if o.earlierTenant {
+		o.reservation.Request.ID = o.id
+		o.reservation.KeepEarlier()
+	}
+}
+
 // routeOf returns the method and the pattern with which an http.ServeMux selects the handler, such as
 // "POST /charge/{id}". It returns "" if there is no pattern, because the number of paths has no limit.
 func routeOf(r *http.Request, next http.Handler) string {
@@ -139,8 +170,8 @@ func routeOf(r *http.Request, next http.Handler) string {
 	return r.Method + " " + pattern
 }
 
-// prepare determines the request's tenant, key, and fingerprint. It returns the body.
-func (o *operation) prepare() ([]byte, error) {
+// prepare determines the request's tenant, key, and fingerprint. It returns the body, which it gets from read.
+func (o *operation) prepare(read func() ([]byte, error)) ([]byte, error) {
 	tenant, err := o.Tenant(o.r)
 	switch {
 	case err != nil:
@@ -152,20 +183,17 @@ func (o *operation) prepare() ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	o.id = onced.ID{Tenant: onced.TenantOf(tenant), Key: key}
+	o.account, o.id = tenant, onced.ID{Tenant: onced.TenantOf(tenant), Key: key}
 	if o.Scope != nil {
 		o.id.Scope = o.Scope(o.r)
 	}
-	body, err := io.ReadAll(http.MaxBytesReader(o.w, o.r.Body, o.MaxRequest))
+	body, err := read()
 	var exceeded *http.MaxBytesError
 	switch {
 	case errors.As(err, &exceeded):
 		return nil, onced.Problemf(onced.CodeRequestTooLarge, "the request body exceeds %d bytes", o.MaxRequest)
 	case err != nil:
 		return nil, protect.BrokenBody("reading the request body: %v", err)
-	}
-	if err := o.findEarlierTenant(tenant); err != nil {
-		return nil, o.hideClusterProblem(err)
 	}
 	if o.Fingerprint != nil {
 		o.fingerprint = o.Fingerprint(o.r, body)

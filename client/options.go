@@ -1,6 +1,7 @@
 package client
 
 import (
+	"fmt"
 	"log/slog"
 	"net/http"
 	"time"
@@ -18,6 +19,17 @@ const (
 	Unknown     = protect.Unknown     // The operation may have happened.
 )
 
+// Mode is what Middleware does with duplicates.
+type Mode string
+
+const (
+	// Protect runs each operation once.
+	Protect Mode = "protect"
+	// Observe passes every request to the handler, even if the cluster is down. It records the first request with each
+	// key, and reports to the cluster what Protect would have done.
+	Observe Mode = "observe"
+)
+
 // Options configures Middleware. Only Tenant is required.
 type Options struct {
 	// Tenant returns the account that a request belongs to, such as an email address. It must not trust the
@@ -28,7 +40,9 @@ type Options struct {
 	// environments share a cluster, each one needs its own scope. Otherwise, a request can get the response that
 	// another service has stored for the same key, and does not run.
 	Scope func(*http.Request) string
-	// Methods are the HTTP methods that are protected. nil means POST and PATCH.
+	// Mode is Protect or Observe. "" means Protect.
+	Mode Mode
+	// Methods are the HTTP methods that are protected, in upper case. nil means POST and PATCH.
 	Methods []string
 	// Optional passes requests without a key to the handler, without protection.
 	Optional bool
@@ -74,6 +88,14 @@ func (o Options) withDefaults() Options {
 	}
 	if o.Methods == nil {
 		o.Methods = []string{http.MethodPost, http.MethodPatch}
+	}
+	for _, method := range o.Methods {
+		if err := checkMethod(method); err != nil {
+			panic("client: Options.Methods: " + err.Error())
+		}
+	}
+	if o.Mode != "" && o.Mode != Protect && o.Mode != Observe {
+		panic(fmt.Sprintf("client: Options.Mode is %.80q; expected %q or %q", o.Mode, Protect, Observe))
 	}
 	if o.Outcome == nil {
 		o.Outcome = DefaultOutcome

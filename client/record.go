@@ -33,9 +33,8 @@ func (o *operation) leaseEnds(err error, lost bool) {
 	}
 }
 
-// finish stores the handler's response and then sends it. If storing takes too long, the client gets an
-// error, and finish keeps trying. It does so in this goroutine, because a graceful shutdown waits for it.
-func (o *operation) finish(r *recorder) {
+// endingOf completes the handler's response, and returns how the operation ended.
+func (o *operation) endingOf(r *recorder) protect.Ending {
 	r.WriteHeader(http.StatusOK) // Headers that are set later have no effect, as in net/http.
 	outcome, reported := protect.ReportedOutcome(r.sent)
 	reason := protect.UnknownReason("the handler", r.status, r.sent)
@@ -46,7 +45,7 @@ func (o *operation) finish(r *recorder) {
 		outcome, reason = Unknown, fmt.Sprintf("the handler panicked, and the response had status %d", r.status)
 	}
 	if announced := r.sent.Get("Content-Length"); r.truncated(announced) {
-		outcome, reason = Unknown, fmt.Sprintf("the handler wrote %d of %s bytes", r.body.Len(), announced)
+		outcome, reason = Unknown, fmt.Sprintf("the handler wrote %d of %s bytes", r.size, announced)
 	}
 	r.finish()
 	if outcome == NotExecuted && protect.IsRedirect(r.status) && !o.keepsScope(r.sent.Get("Location")) {
@@ -61,6 +60,13 @@ func (o *operation) finish(r *recorder) {
 	case protect.IsRedirect(r.status):
 		e.Redirect = o.storedResponse(r)
 	}
+	return e
+}
+
+// finish stores the handler's response and then sends it. If storing takes too long, the client gets an
+// error, and finish keeps trying. It does so in this goroutine, because a graceful shutdown waits for it.
+func (o *operation) finish(r *recorder) {
+	e := o.endingOf(r)
 	o.reservation.End(e)
 	result, final := o.record(o.CallTimeout)
 	switch {
@@ -68,7 +74,7 @@ func (o *operation) finish(r *recorder) {
 		o.replay(*result.Other)
 	case (e.Response != nil || e.Redirect != nil) && !result.Recorded:
 		o.sendUnknown(result, final)
-	case protect.Misleads(r.status, outcome, o.attempt > 1 && o.OnLapse == onced.Retry):
+	case protect.Misleads(r.status, e.Outcome, o.attempt > 1 && o.OnLapse == onced.Retry):
 		o.sendUnknown(result, final)
 	default:
 		o.setMarkers(false, result.Expires)

@@ -22,6 +22,8 @@ type recorder struct {
 	status int         // 0 = not set yet
 	sent   http.Header // the headers at the time of WriteHeader
 	body   bytes.Buffer
+	size   int64 // of the whole body
+	limit  int64 // how much of the body is kept; 0 = all
 
 	recovered   bool // middleware that recovers from a panic has set the status
 	interrupted bool // such middleware tried to, but the handler had already begun its response
@@ -63,7 +65,12 @@ func (r *recorder) Write(b []byte) (int, error) {
 	if !bodyAllowed(r.status) {
 		return 0, http.ErrBodyNotAllowed
 	}
-	return r.body.Write(b)
+	kept := b
+	if r.size += int64(len(b)); r.limit > 0 && r.size > r.limit {
+		kept = b[:r.limit-int64(r.body.Len())]
+	}
+	r.body.Write(kept)
+	return len(b), nil
 }
 
 // Flush implements http.Flusher for handlers that require it. It does not send anything, because the
@@ -77,8 +84,8 @@ func bodyAllowed(status int) bool {
 // truncated reports whether the body is shorter than the handler announced. In this case, net/http would close the
 // connection.
 func (r *recorder) truncated(announced string) bool {
-	length, err := strconv.Atoi(announced)
-	return err == nil && bodyAllowed(r.status) && r.body.Len() < length
+	length, err := strconv.ParseInt(announced, 10, 64)
+	return err == nil && bodyAllowed(r.status) && r.size < length
 }
 
 // finish completes the headers, so that the first response and its replays have the same ones.
@@ -123,7 +130,7 @@ func (o *operation) storedResponse(r *recorder) *onced.Response {
 			}
 		}
 	}
-	if int64(r.body.Len()) > o.MaxResponse {
+	if r.size > o.MaxResponse {
 		stored.BodyOmitted = true
 	} else {
 		stored.Body = r.body.Bytes()

@@ -3,11 +3,11 @@
 //
 //   const { onced } = require('./onced.cjs')                       // or: import { onced } from './onced.cjs'
 //
-//   app.post('/charge', onced(), handler)                          // Express 4 and 5, Nest
-//   fastify.post('/charge', { preHandler: onced() }, handler)      // Fastify
-//   router.post('/charge', onced(), handler)                       // Koa
-//   const protect = onced()                                        // without a framework:
-//   http.createServer((req, res) => protect(req, res, () => handler(req, res)))
+//   const once = onced({ account: request => request.user?.id })   // from your authentication
+//   app.post('/charge', once, handler)                             // Express 4 and 5, Nest
+//   fastify.post('/charge', { preHandler: once }, handler)         // Fastify
+//   router.post('/charge', once, handler)                          // Koa
+//   http.createServer((req, res) => once(req, res, () => handler(req, res)))
 //
 // A protected request takes five steps. The file follows their order:
 //
@@ -42,7 +42,7 @@ const operationOptions = { scope: '', lease: '30s', retention: '24h', tombstone:
 const clientOptions = { nodes: undefined, token: undefined, clusterId: undefined, log: console, timeout: '30s' }
 const middlewareOptions = {
   ...clientOptions, ...operationOptions, account: undefined, optional: false, timeout: '10m',
-  maxRequest: 1 << 20, maxResponse: 1 << 20, keepHeaders: [],
+  maxRequest: 1 << 20, maxResponse: 1 << 20, keepHeaders: [], mode: 'protect',
 }
 
 // ---- The middleware -------------------------------------------------------------------------------------------------
@@ -52,12 +52,51 @@ function onced(options) {
   const settings = readOptions(options, middlewareOptions)
   const { nodes, token, clusterId, log } = settings
   const client = new Client({ nodes, token, clusterId, log, timeout: callTimeout })
+  const observer = settings.mode === 'observe' && new Observer(client, settings)
+  const handle = observer ? call => observer.observe(call) : call => protect(call, client, settings)
+  let isSilent = !settings.account // All callers share their keys, and nobody has said so.
+  if (settings.account === 'shared') settings.account = undefined
   noteArrivals()
   return function oncedMiddleware(request, response, next) {
     const call = { ...adapt(request, response, next), middleware: oncedMiddleware }
-    const done = protect(call, client, settings)
+    const applies = appliesTo(call.req, settings) && !call.request.onced // The middleware can be used twice.
+    if (applies && isSilent) isSilent = !warnOfSharedKeys(call.req, log)
+    const done = applies ? handle(call) : pass(call)
     if (call.framework === 'koa') return done // Other frameworks would take the end of a promise for a call of next.
   }
+}
+
+/** @type {(call: { next: Function }) => Promise<unknown>} */
+const pass = async call => call.next()
+
+/**
+ * Reports whether a request must happen once.
+ * @param {http.IncomingMessage} req
+ * @param {{ optional: boolean }} settings
+ * @returns {boolean}
+ */
+function appliesTo(req, { optional }) {
+  if (['GET', 'HEAD', 'OPTIONS', 'TRACE'].includes(req.method)) return false
+  // PUT and DELETE requests can be repeated by definition, so they do not need a key.
+  return ['POST', 'PATCH'].includes(req.method) && !optional || headerLines(req, 'idempotency-key').length > 0
+}
+
+const credentials = /^(authorization|cookie)$|(^|-)(api-?key|token|jwt)(-|$)/
+
+/**
+ * Logs a warning if a request has credentials. Reports whether it has.
+ * @param {http.IncomingMessage} req
+ * @param {{ warn(message: string): void }} log
+ * @returns {boolean}
+ */
+function warnOfSharedKeys(req, log) {
+  const name = Object.keys(req.headers).find(name => credentials.test(name))
+  if (!name) return false
+  log.warn(`onced: a request has the header ${name.slice(0, 100)}, but account is not set, so all callers share their ` +
+    "keys, and one can get another's response. Set account, as in onced({ account: req => req.user?.id }), at a time " +
+    'when no client retries: earlier keys are not found afterward. ' +
+    "If callers share their keys on purpose, set account: 'shared'.")
+  return true
 }
 
 /** Returns the parts of a request that differ between the frameworks. headers are those of earlier middleware. */
@@ -80,16 +119,11 @@ function adapt(request, response, next) {
 }
 
 async function protect(call, client, settings) {
-  const { method } = call.req
-  const hasKey = headerLines(call.req, 'idempotency-key').length > 0
-  // PUT and DELETE requests can be repeated by definition, so they do not need a key.
-  const needsKey = (method === 'POST' || method === 'PATCH') && !settings.optional
-  if (['GET', 'HEAD', 'OPTIONS', 'TRACE'].includes(method) || !hasKey && !needsKey) return call.next()
-  if (call.request.onced) return call.next() // The middleware is used twice.
   let operation
   try {
     operation = new Operation(client, settings, await identify(call, settings))
-    delayClose(call.server ?? call.req.socket?.server, operation)
+    if (observations.has(call.req)) await observations.get(call.req).stepAside(operation)
+    delayClose(serverOf(call), operation)
     const stored = await operation.reserve()
     if (stored) return answer(call, await replay(stored, call.req, settings))
   } catch (error) {
@@ -99,6 +133,9 @@ async function protect(call, client, settings) {
   if (call.res.headersSent || hasLeft(call.req)) return operation.record({ outcome: 'not-executed' })
   return run(call, operation, settings)
 }
+
+/** @type {(call: any) => import('node:net').Server | undefined} */
+const serverOf = call => call.server ?? call.req.socket?.server
 
 /**
  * Reports whether the client has disconnected.
@@ -114,7 +151,7 @@ async function identify(call, settings) {
   if (settings.account && !account) throw new OncedError('unauthenticated', 'the request does not belong to an account')
   const key = parseKey(headerLines(req, 'idempotency-key'))
   const isConsumed = req.readableDidRead || req.readableEnded
-  const { body, wholeBody = body } = isConsumed ? await parsedBody(call) : await readBody(req, settings.maxRequest)
+  const { body, wholeBody = body } = isConsumed ? await parsedBody(call) : await readBody(req, settings)
   const url = req.originalUrl || req.url
   const wholeURL = arrivals.get(req)?.url ?? call.url ?? url
   const content = fingerprintOf(req, url, body)
@@ -341,6 +378,31 @@ function setHeaders(res, headers) {
   }
 }
 
+/**
+ * Returns the names and values in the last argument of res.writeHead.
+ * @param {any} headers an object, [name, value, name, value, ...], or [[name, value], ...]
+ * @returns {[string, unknown][]}
+ */
+function headerEntries(headers) {
+  if (!Array.isArray(headers)) return Object.entries(headers ?? {})
+  const grouped = {}
+  const list = headers.flat()
+  for (let i = 0; i < list.length; i += 2) (grouped[list[i]] ??= []).push(list[i + 1])
+  return Object.entries(grouped)
+}
+
+/**
+ * Returns the headers that are stored. Those that were set before the handler belong to each request.
+ * @param {object} headers
+ * @param {{ headers: object }} call
+ * @param {object} settings
+ * @returns {object}
+ */
+function storedHeaders(headers, call, settings) {
+  const isInherited = ([name, value]) => String(call.headers[name]) === String(value)
+  return Object.fromEntries(Object.entries(replayable(headers, settings)).filter(header => !isInherited(header)))
+}
+
 const titleCase = name => name.replace(/(^|-)[a-z]/g, letter => letter.toUpperCase())
 
 /**
@@ -420,12 +482,11 @@ class HeldResponse {
     return Number(this.#headers['content-length'] ?? 0)
   }
 
-  /** Returns the response as it is stored. Headers that were set before the handler belong to each request. */
+  /** Returns the response as it is stored. */
   stored(settings) {
-    const isInherited = ([name, value]) => String(this.#call.headers[name]) === String(value)
-    const headers = Object.entries(replayable(this.#headers, settings)).filter(header => !isInherited(header))
+    const headers = storedHeaders(this.#headers, this.#call, settings)
     const isOmitted = this.#streaming || this.#size > this.#maxBody
-    return { status: this.status, headers: Object.fromEntries(headers), body: this.#body, body_omitted: isOmitted }
+    return { status: this.status, headers, body: this.#body, body_omitted: isOmitted }
   }
 
   get #body() {
@@ -506,13 +567,7 @@ class HeldResponse {
       headers = reason
       reason = req.httpVersionMajor === 2 ? undefined : res.statusMessage // HTTP/2 has no reasons.
     }
-    if (Array.isArray(headers)) { // [name, value, name, value, ...] or [[name, value], ...]
-      const grouped = {}
-      const list = headers.flat()
-      for (let i = 0; i < list.length; i += 2) (grouped[list[i]] ??= []).push(list[i + 1])
-      headers = grouped
-    }
-    for (const [name, value] of Object.entries(headers ?? {})) res.setHeader(name, value)
+    for (const [name, value] of headerEntries(headers)) res.setHeader(name, value)
     this.status = Number(status)
     this.#reason = reason
     this.#headers = { ...res.getHeaders() }
@@ -659,6 +714,363 @@ function hideDisconnect(req, res, isHidden) {
   }
 }
 
+// ---- Observing ------------------------------------------------------------------------------------------------------
+//
+// With mode: 'observe', every request reaches its handler, and every response its client, as without the middleware.
+// Steps 2 and 4 run beside the handler. The results are counted, and reported to the cluster.
+
+const maxObserveDelay = 250 // before the handler
+const maxStalled = 100 // reserves that are in flight while the cluster is slow
+const maxFollowers = 1000 // duplicates that wait for the end of the first attempt
+const followWait = 1000 // of one reserve of such a duplicate
+const reportInterval = 10_000
+const reportTimeout = 2000
+const maxEntries = 100 // of one report
+
+/** What would have happened to a protected request after a refusal. After any other error, its key is not recorded. */
+const observedResults = {
+  request_in_progress: 'running', outcome_unknown: 'unknown', idempotency_conflict: 'refused', key_expired: 'refused',
+}
+
+/** @type {WeakMap<http.IncomingMessage, Observation>} */
+const observations = new WeakMap()
+
+/** @type {(ending?: { outcome: string }) => boolean} */
+const isNotExecuted = ending => ending?.outcome === 'not-executed'
+
+/** Observer is the state of a middleware that only observes. */
+class Observer {
+  isStalled = false // The last reserve was slow, so requests do not wait for the cluster.
+  isFailing = false // The last key could not be recorded.
+  reserving = 0
+  followers = 0
+  /** @type {Map<string, Promise<unknown>>} the outcomes that are being stored, by account and key */
+  storing = new Map()
+
+  /**
+   * @param {Client} client
+   * @param {object} settings
+   */
+  constructor(client, settings) {
+    Object.assign(this, { client, settings, tally: new Tally(client) })
+  }
+
+  /**
+   * @param {object} call the result of adapt
+   * @returns {Promise<unknown>}
+   */
+  async observe(call) {
+    const { client, settings, tally } = this
+    if (observations.has(call.req)) return call.next() // The middleware is used twice.
+    // A prefix contains the values of its parameters, whose number has no limit.
+    const route = `${call.req.method} ${typeof call.route === 'string' ? (call.prefix ? '*' : '') + call.route : '*'}`
+    tally.reportAtClose(serverOf(call))
+    const id = await identify(call, settings).catch(error => {
+      if (!(error instanceof OncedError)) settings.log.error('onced: an observed request is not recorded:', error)
+    })
+    if (!id || shutdown.isStopping() || this.isStalled && this.reserving >= maxStalled) {
+      tally.add(route, id ? 'unrecorded' : 'refused')
+      return call.next()
+    }
+    const observation = new Observation(this, new Operation(client, settings, id), route)
+    observations.set(call.req, observation)
+    delayClose(serverOf(call), observation.operation)
+    return observation.run(call)
+  }
+}
+
+/** Observation counts a request. If it gets the reservation, it stores the outcome. */
+class Observation {
+  #ending // how the operation ended
+  #endedAt
+  #isOver = false // The request has no reservation, and no longer tries to get one.
+  #watch
+
+  /**
+   * @param {Observer} observer
+   * @param {Operation} operation
+   * @param {string} route
+   */
+  constructor(observer, operation, route) {
+    Object.assign(this, { observer, operation, route, name: JSON.stringify([operation.id.account, operation.id.key]) })
+  }
+
+  /**
+   * @param {object} call the result of adapt
+   * @returns {Promise<unknown>}
+   */
+  async run(call) {
+    const { observer, observer: { settings } } = this
+    const counted = this.#count()
+    if (!observer.isStalled && !await within(maxObserveDelay, counted)) observer.isStalled = true
+    if (this.#isOver) return call.next()
+    const giveUp = reason => this.#end({ outcome: 'unknown', reason }) // A later end of the response counts instead.
+    const timer = setTimeout(giveUp, settings.timeout, `no response after ${settings.timeout / 1000} seconds`).unref()
+    const tapped = new TappedResponse(call, settings, ending => {
+      clearTimeout(timer)
+      this.#end(ending)
+    })
+    this.#watch = tapped.watch
+    try {
+      return await tapped.watch.run()
+    } catch (error) {
+      if (call.framework !== 'koa' && !tapped.isComplete) giveUp('the handler threw an error')
+      throw error
+    }
+  }
+
+  /**
+   * Leaves the key to a later middleware that protects the request.
+   * @param {Operation} other
+   */
+  async stepAside({ id, options }) {
+    if (this.#watch) this.#watch.mayFree = false // Only the later one sees the errors.
+    const { operation } = this
+    if (id.account !== operation.id.account || options.scope !== operation.options.scope) return
+    this.#end({ outcome: 'not-executed' })
+    await within(callTimeout, operation.stopped)
+  }
+
+  /** @returns {Promise<string>} what would have happened to a protected request */
+  async #count() {
+    const { observer, observer: { settings, storing, tally } } = this
+    const began = performance.now()
+    observer.reserving++
+    // A response does not wait until it is stored, so an immediate retry does.
+    if (storing.has(this.name)) await within(maxObserveDelay, storing.get(this.name))
+    const { result, isRunning, error } = await this.#claim(0)
+    observer.reserving--
+    observer.isStalled = performance.now() - began >= maxObserveDelay
+    tally.add(this.route, result)
+    const isFailing = result === 'unrecorded'
+    if (isFailing && !observer.isFailing) {
+      settings.log.warn(`onced: observed requests pass, but their keys are not recorded: ${error}`)
+    }
+    observer.isFailing = isFailing
+    if (isRunning) this.#follow()
+    else this.#settle()
+    return result
+  }
+
+  /**
+   * @param {number} wait
+   * @returns {Promise<{ result: string, isRunning?: boolean, error?: Error }>} isRunning means that another attempt has
+   *   the key, and can still release it.
+   */
+  async #claim(wait) {
+    try {
+      return { result: await this.operation.claim(wait) ? 'first' : 'replayed' }
+    } catch (error) {
+      const isRunning = error.code === 'request_in_progress' || error.record?.state === 'in_progress'
+      return { result: observedResults[error.code] ?? 'unrecorded', isRunning, error }
+    }
+  }
+
+  /**
+   * Waits for the end of the first attempt. If that attempt releases the key, this request takes it, because the key
+   * must not be unused after a duplicate has run the operation.
+   */
+  async #follow() {
+    const { observer } = this
+    const isAllowed = ++observer.followers <= maxFollowers
+    while (!isNotExecuted(this.#ending)) {
+      if (!isAllowed || performance.now() - this.#endedAt > recordTimeout) {
+        observer.tally.add(this.route, 'unrecorded')
+        break
+      }
+      const next = performance.now() + followWait / 4 // A node does not wait after a conflict or an error.
+      const { result, isRunning } = await this.#claim(followWait)
+      if (!isRunning && result !== 'unrecorded') break
+      await sleep(Math.max(next - performance.now(), 0))
+    }
+    observer.followers--
+    this.#settle()
+  }
+
+  /** Continues after the last reserve. */
+  #settle() {
+    this.#isOver = !this.operation.token
+    if (this.#isOver) this.operation.stop()
+    else if (this.#ending) this.#end(this.#ending)
+  }
+
+  /** @param {{ outcome: string, reason?: string, response?: object }} ending */
+  #end(ending) {
+    // After stepAside, the key is not this request's. After an unknown outcome, a duplicate may have run unnoticed.
+    if (this.#ending && ending !== this.#ending && [ending, this.#ending].some(isNotExecuted)) return
+    this.#ending = ending
+    this.#endedAt = performance.now()
+    if (!this.operation.token) return
+    const { storing } = this.observer
+    storing.set(this.name, this.operation.record(ending).finally(() => storing.delete(this.name)))
+  }
+}
+
+/** TappedResponse keeps a copy of what a handler writes, and passes every call on. */
+class TappedResponse {
+  status = 0 // 0 until the handler starts its response
+  isComplete = false // The handler has ended its response.
+  hidesDisconnect = false
+  #headers = {}
+  #chunks = []
+  #size = 0
+  #isWriting = false // The original methods call each other.
+  #hasParts = false // The handler has called res.write.
+  #call
+  #settings
+
+  /**
+   * @param {object} call the result of adapt
+   * @param {object} settings
+   * @param {(ending: object) => void} onEnd is called at the end of the response, and if the client leaves before that
+   */
+  constructor(call, settings, onEnd) {
+    const { req, res, res: { writeHead, write, end } } = call
+    this.#call = call
+    this.#settings = settings
+    this.watch = new Watch(call, this)
+    res.writeHead = (...args) => {
+      this.#start(args[0], args.slice(1).find(argument => typeof argument === 'object'))
+      return writeHead.apply(res, args)
+    }
+    res.write = (...args) => {
+      this.#hasParts ||= !this.#isWriting
+      return this.#pass(write, args)
+    }
+    res.end = (...args) => {
+      if (this.isComplete || this.#isWriting) return end.apply(res, args)
+      const isGone = hasLeft(req)
+      const result = this.#pass(end, args)
+      this.isComplete = true
+      onEnd(this.#ending(isGone))
+      return result
+    }
+    const onClose = () => {
+      if (!this.isComplete) onEnd({ outcome: 'unknown', reason: 'the connection was closed before the response' })
+    }
+    if (hasLeft(req)) onClose()
+    else res.once('close', onClose)
+  }
+
+  #start(status, headers) {
+    if (this.status) return
+    this.status = Number(status)
+    const added = headerEntries(headers).map(([name, value]) => [String(name).toLowerCase(), value])
+    this.#headers = { ...this.#call.res.getHeaders(), ...Object.fromEntries(added) }
+  }
+
+  #pass(method, args) {
+    const { res } = this.#call
+    if (this.#isWriting || this.isComplete) return method.apply(res, args)
+    this.#isWriting = true
+    try {
+      const result = method.apply(res, args)
+      this.#start(res.statusCode) // A closed response does not call writeHead.
+      this.#keep(...args)
+      return result
+    } finally {
+      this.#isWriting = false
+    }
+  }
+
+  #keep(chunk, encoding) {
+    if (typeof chunk !== 'string' && !(chunk instanceof Uint8Array)) return
+    const bytes = Buffer.from(chunk, Buffer.isEncoding(encoding) ? encoding : undefined)
+    this.#size += bytes.length
+    if (this.#size > this.#settings.maxResponse) this.#chunks = []
+    else this.#chunks.push(bytes)
+  }
+
+  /** @param {boolean} isGone whether the client has left, so that the handler may have given up */
+  #ending(isGone) {
+    const { status } = this
+    const isTruncated = this.#size < Number(this.#headers['content-length']) && ![204, 304].includes(status)
+    if (isTruncated || isGone && (this.#hasParts || status >= 400 || status === 200 && this.#size === 0)) {
+      return { outcome: 'unknown', reason: 'the response was interrupted' }
+    }
+    const headers = storedHeaders(this.#headers, this.#call, this.#settings)
+    const isOmitted = this.#size > this.#settings.maxResponse
+    return {
+      outcome: this.watch.outcome(status, this.#headers['onced-outcome']),
+      reason: `the handler responded with status ${status}`,
+      response: { status, headers, body: Buffer.concat(this.#chunks), body_omitted: isOmitted },
+    }
+  }
+}
+
+/** @type {Set<Tally>} those that have counted a request */
+const tallies = new Set()
+
+/** Tally counts observed requests, and reports them in the background from the first one on. */
+class Tally {
+  #client
+  /** @type {Map<string, Record<string, number>>} the counts that are not reported yet, by route and result */
+  #routes = new Map()
+  #servers = new WeakSet()
+
+  /** @param {Client} client */
+  constructor(client) {
+    this.#client = client
+  }
+
+  /**
+   * @param {string} route
+   * @param {string} result
+   * @param {number} count
+   */
+  add(route, result, count = 1) {
+    if (tallies.size === 0) process.on('exit', sendLastReports)
+    if (!tallies.has(this)) this.#reportAfter(0)
+    tallies.add(this)
+    if (Buffer.byteLength(route) > 256) route = route.slice(0, 85) // A UTF-16 code unit has up to three bytes.
+    if (!this.#routes.has(route) && this.#routes.size >= maxEntries - 1) route = 'other'
+    const counts = this.#routes.get(route) ?? {}
+    this.#routes.set(route, { ...counts, [result]: (counts[result] ?? 0) + count })
+  }
+
+  /** @param {import('node:net').Server | undefined} server */
+  reportAtClose(server) {
+    if (!server || this.#servers.has(server)) return
+    this.#servers.add(server)
+    server.once('close', () => this.#reportAfter(0, false)) // If the process ends first, lastCalls has the counts.
+  }
+
+  /** @returns {object[][]} the requests that report the remaining counts if the process exits now */
+  lastCalls() {
+    return this.#take().map(part => this.#client.reportRequests(part))
+  }
+
+  #reportAfter(delay, repeats = true) {
+    setTimeout(async () => {
+      await this.#report().catch(error => this.#client.log.error('onced: reporting observed requests failed:', error))
+      if (repeats) this.#reportAfter(reportInterval)
+    }, delay).unref()
+  }
+
+  /**
+   * Announces the routes, and then reports the counts. It keeps those that no node has confirmed. The announcement
+   * comes first because a node that hangs can process a report later, and would count it twice.
+   */
+  async #report() {
+    const routes = [...this.#routes.keys()].map(route => ({ route, result: 'first', count: 0 }))
+    for (let tries = 1; !await this.#client.report(routes); tries++) if (tries === this.#client.nodes.length) return
+    for (const part of this.#take()) {
+      if (!await this.#client.report(part)) for (const { route, result, count } of part) this.add(route, result, count)
+    }
+  }
+
+  /** Removes the counts, and returns them in parts that fit into a report. */
+  #take() {
+    const entries = [...this.#routes].flatMap(([route, counts]) => {
+      this.#routes.set(route, {})
+      return Object.entries(counts).map(([result, count]) => ({ route, result, count }))
+    })
+    const parts = []
+    while (entries.length > 0) parts.push(entries.splice(0, maxEntries))
+    return parts
+  }
+}
+
 // ---- Thrown errors --------------------------------------------------------------------------------------------------
 //
 // Frameworks turn a thrown error into a response, often with the error's own status. The 429 of a payment provider's
@@ -694,7 +1106,7 @@ class Watch {
 
   /**
    * @param {object} call the result of adapt
-   * @param {HeldResponse} held
+   * @param {HeldResponse | TappedResponse} held
    */
   constructor(call, held) {
     this.#call = call
@@ -1147,7 +1559,7 @@ class Operation {
       shutdown.begin(this)
       const granted = await this.#reserve(wait)
       if (granted.replayed) {
-        this.#stop()
+        this.stop()
         return granted
       }
       // Others may conclude that an operation never happened if it does not start soon after its last renewal.
@@ -1157,7 +1569,7 @@ class Operation {
       refuseIfStopping()
     } catch (error) {
       if (!this.token) {
-        this.#stop()
+        this.stop()
         throw error
       }
       this.record({ outcome: 'not-executed' })
@@ -1165,6 +1577,20 @@ class Operation {
     }
     this.#ending = { outcome: 'unknown', reason: 'the process ended before the operation' }
     this.#renewAfter(Math.min(lease / 3, (this.#granted + lease - performance.now()) / 2))
+  }
+
+  /**
+   * Step 2 of an operation that runs in any case, so that the age of its reservation does not matter. Returns whether
+   * it has one. If not, the operation was completed before. After an error, the caller tries again or calls stop.
+   * @param {number} wait
+   * @returns {Promise<boolean>}
+   */
+  async claim(wait) {
+    shutdown.begin(this)
+    this.#owner = randomUUID() + this.id.tag // A reserve that fails can cancel its owner.
+    this.#ending = { outcome: 'unknown', reason: 'the process ended before the operation' }
+    if (!(await this.#reserve(wait)).replayed) this.#renewAfter(this.settings.lease / 3)
+    return this.token > 0
   }
 
   /** Returns what the operation itself can use. */
@@ -1180,12 +1606,13 @@ class Operation {
     shutdown.begin(this)
     this.#ending = ending
     this.#recording = this.#recording.then(() => this.#record(ending)).finally(() => {
-      if (this.#ending === ending) this.#stop()
+      if (this.#ending === ending) this.stop()
     })
     return this.#recording
   }
 
-  #stop() {
+  /** Notes that nothing is left to record. */
+  stop() {
     this.#ending = undefined
     clearTimeout(this.#timer)
     this.#onStop()
@@ -1327,6 +1754,7 @@ const tryTimeout = 5000
  */
 class Client {
   #current = 0 // the index of the node that gets the next call
+  #reportsTo = 0 // the index of the node that gets the next report
   #searching = false // for the leader
   #cancels = new Set()
   #binding
@@ -1444,6 +1872,10 @@ class Client {
     // Proxies would resolve the keys "." and "..".
     const name = encodeURIComponent(key).replace(/^\.+$/, dots => '%2E'.repeat(dots.length))
     const path = `/v1/keys/${name}${call && '/' + call}${scope ? '?scope=' + encodeURIComponent(scope) : ''}`
+    return this.#requestsTo(path, body, account)
+  }
+
+  #requestsTo(path, body, account) {
     const headers = { 'content-type': 'application/json', 'onced-cluster': this.#binding.name }
     if (this.token) headers.authorization = `Bearer ${this.token}`
     const tenant = accountOf(account)
@@ -1456,6 +1888,29 @@ class Client {
   lastRequests(key, call, body, options) {
     if (body.token && !this.#binding.hold(reservationOf(key, body.token, options))) return []
     return this.requests(key, call, body, options).filter((_, index) => !this.#binding.isForeign(index))
+  }
+
+  /**
+   * Returns the requests that report counts of observed requests, for each node that may belong to the cluster.
+   * @param {{ route: string, result: string, count: number }[]} observed
+   * @returns {object[]}
+   */
+  reportRequests(observed) {
+    return this.#requestsTo('/v1/reports', { observed }).filter((_, index) => !this.#binding.isForeign(index))
+  }
+
+  /**
+   * Sends such counts to one node, once. Returns whether it has accepted them. If not, the next call tries another one.
+   * @param {{ route: string, result: string, count: number }[]} observed
+   * @returns {Promise<boolean>}
+   */
+  async report(observed) {
+    await this.#binding.bind()
+    const index = this.#reportsTo
+    const request = this.#requestsTo('/v1/reports', { observed })[index]
+    const { status } = await this.#binding.call(index, request, reportTimeout)
+    if (status !== 204) this.#reportsTo = (index + 1) % this.nodes.length
+    return status === 204
   }
 
   /**
@@ -2081,6 +2536,7 @@ function stop(signal, number) {
 /** Ends the process as the signal would have done without a listener. */
 function exitBySignal() {
   process.off(stopSignal, stop)
+  sendLastReports()
   process.kill(process.pid, stopSignal)
   process.exit(stopStatus) // The first process of a container ignores the signal.
 }
@@ -2110,9 +2566,19 @@ function delayClose(server, operation) {
   }
 }
 
-/** Only synchronous code can run when the process exits, so this function waits for a thread that sends the calls. */
 function sendLastCalls() {
-  const calls = [...unfinished].flatMap(task => task.lastCalls ? [task.lastCalls()] : [])
+  sendNow([...unfinished].flatMap(task => task.lastCalls ? [task.lastCalls()] : []))
+}
+
+function sendLastReports() {
+  sendNow([...tallies].flatMap(tally => tally.lastCalls()))
+}
+
+/**
+ * Only synchronous code can run when the process exits, so this function waits for a thread that sends the calls.
+ * @param {object[][]} calls the requests of each call, for one node after the other
+ */
+function sendNow(calls) {
   if (calls.length === 0) return
   const done = new Int32Array(new SharedArrayBuffer(4))
   new Worker(lastCallsThread, { eval: true, execArgv: [], workerData: { calls, done } })
@@ -2269,14 +2735,17 @@ function digestParts(req, boundary, done) {
 }
 
 /** Returns the body, which remains available to later parsers. */
-async function readBody(req, max) {
-  const bytes = req.headers['content-length'] > max ? undefined : await readAhead(req, max)
+async function readBody(req, { maxRequest: max, mode }) {
+  const bytes = req.headers['content-length'] > max ? undefined : await readAhead(req, max, mode === 'observe')
   if (bytes?.length <= max) return { body: bytes }
   throw new OncedError('request_too_large', `the request body exceeds ${max} bytes`)
 }
 
-/** Reads the body and puts it back, so that later parsers get it, too. It stops after max bytes. */
-function readAhead(req, max) {
+/**
+ * Reads the body and puts it back, so that later parsers get it, too. It stops after max bytes, and then discards the
+ * body unless keepsAll is set.
+ */
+function readAhead(req, max, keepsAll) {
   return new Promise((resolve, reject) => {
     const { length, ended } = req._readableState
     const chunks = length > 0 ? [req.read(length)] : [] // Without a size, newer versions return only the first chunk.
@@ -2284,7 +2753,7 @@ function readAhead(req, max) {
     const finish = () => {
       delete req.push
       const body = Buffer.concat(chunks)
-      if (size > max) req.resume() // The rest is discarded.
+      if (size > max && !keepsAll) req.resume() // The rest is discarded.
       else if (size > 0) req.unshift(body)
       resolve(body)
     }
@@ -2513,7 +2982,8 @@ function readOptions(options = {}, defaults) {
   for (const [name, value] of Object.entries(settings)) {
     const [isValid, expected] = {
       onLapse: [['hold', 'retry'].includes(value), '"hold" or "retry"'],
-      account: [!value || typeof value === 'function', 'a function of the request'],
+      mode: [['protect', 'observe'].includes(value), '"protect" or "observe"'],
+      account: [!value || value === 'shared' || typeof value === 'function', 'a function of the request, or "shared"'],
       keepHeaders: [Array.isArray(value), 'an array of header names'],
       maxRequest: [value >= 0, 'a number of bytes'],
       maxResponse: [value >= 0, 'a number of bytes'],

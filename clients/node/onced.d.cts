@@ -48,8 +48,14 @@ export interface MiddlewareOptions<Request = any> extends OperationOptions, Omit
    * Returns the account that a request belongs to, from your authentication. Accounts do not share keys. Without this
    * function, all clients share one account: a client that knows the key of another one, and sends the same request,
    * gets its response. The token needs the role `gateway`. If the function returns nothing, the request gets a 401.
+   * `"shared"` says that all clients share their keys on purpose. Otherwise, a request with credentials logs a warning.
    */
-  account?: (request: Request) => Account | null | undefined | Promise<Account | null | undefined>
+  account?: 'shared' | ((request: Request) => Account | null | undefined | Promise<Account | null | undefined>)
+  /**
+   * With `"observe"`, every request passes as it would without the middleware, even if the cluster is down. The first
+   * one with each key is recorded, and the cluster counts the duplicates. Default: `"protect"`.
+   */
+  mode?: 'protect' | 'observe'
   /** Whether POST and PATCH requests without a key run, without protection. Default: `false`. */
   optional?: boolean
   /** After this time without a response, the outcome is unknown until the handler responds. Default: `"10m"`. */

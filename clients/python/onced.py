@@ -3,10 +3,10 @@
 This file needs an onced cluster and Python 3.9 or later, and nothing else. Copy it into your project, and
 list the requests that must run once:
 
-    app.add_middleware(onced.ASGIMiddleware, protect=["POST /charge"])           # FastAPI, Starlette
-    app.wsgi_app = onced.WSGIMiddleware(app.wsgi_app, protect=["POST /charge"])  # Flask
+    app.add_middleware(onced.ASGIMiddleware, protect=["POST /charge"], account=get_account)  # FastAPI, Starlette
+    app.wsgi_app = onced.WSGIMiddleware(app.wsgi_app, ["POST /charge"], account=get_account)  # Flask
 
-In Django, use DjangoMiddleware.
+get_account returns the customer of a request, from your authentication. In Django, use DjangoMiddleware.
 
 Clients send an Idempotency-Key header, and the same key with every retry. For each protected request, the middleware
 
@@ -38,6 +38,7 @@ send_once, for programs that call a protected service.
 from __future__ import annotations
 
 import asyncio
+import atexit
 import base64
 import collections
 import contextlib
@@ -69,7 +70,7 @@ import urllib.error
 import urllib.request
 import weakref
 import zlib
-from collections.abc import AsyncGenerator, Awaitable, Callable, Generator, Iterator, Mapping
+from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Generator, Iterable, Iterator, Mapping
 from concurrent.futures import Future, ThreadPoolExecutor, as_completed
 from concurrent.futures import TimeoutError as FutureTimeoutError
 from dataclasses import dataclass
@@ -98,7 +99,8 @@ def current_operation() -> Operation | None:
 
     A handler can pass the key and the token of the operation on to other services.
     """
-    return _current.get()
+    operation = _current.get()
+    return None if isinstance(operation, _Observation) else operation
 
 
 _current: contextvars.ContextVar = contextvars.ContextVar("onced_operation", default=None)
@@ -123,11 +125,21 @@ class Request:
         return ", ".join(_values(self.headers, name.lower())) or None
 
 
+_CREDENTIALS = re.compile("^(authorization|cookie)$|(^|-)(api-?key|token|jwt)(-|$)")
+_SHARED_KEYS = ("a request has the header %s, but account is not set, so all callers share their keys, and one can get "
+                "another's response. Set account to a function that returns the customer's ID, at a time when no "
+                "client retries: earlier keys are not found afterward. If callers share their keys on purpose, set "
+                'account="shared".')
+
+
 class _Middleware:
     """Makes the protected requests of an application happen once. All times are in seconds.
 
     protect: the requests that must happen once, such as "POST /charge" or "POST /accounts/{id}/*". {name} matches one
-        segment of the path, and a final * the rest. All other requests pass through.
+        segment of the path, and a final * the rest. Placeholders such as :id and <int:id> work too. All other requests
+        pass through.
+    mode: with "observe", every request passes as it would without the middleware, even if the cluster is down. The
+        first one with each key is recorded, and the cluster counts the duplicates. The default is "protect".
     nodes: the URLs of the cluster's nodes. The default is ONCED_NODES, separated by commas, or http://127.0.0.1:8480.
     token: authenticates this service at the cluster. The default is ONCED_TOKEN.
     cluster_id: the ID of the only cluster to use, from onced status, even after a restore. The default is
@@ -136,7 +148,8 @@ class _Middleware:
         None if the client is not logged in. It can be asynchronous, and must not trust the client. An account is a
         string, a number, a UUID, or another value whose text identifies it. By default, all clients share one account.
         Everybody who knows a key and sends the same request then gets its response, because the middleware runs before
-        the handler checks who the client is. With accounts, the token needs the role "gateway".
+        the handler checks who the client is. "shared" says that this is intended. Otherwise, a request with credentials
+        logs a warning. With accounts, the token needs the role "gateway".
     scope: a name that separates the keys of this service from those of others that use the same cluster.
     optional: passes requests without a key to the handler, without protection.
     lease: how long a key stays reserved if this process fails.
@@ -153,12 +166,19 @@ class _Middleware:
 
     def __init__(self, app, protect, *, nodes=None, token=None, account=None, scope="", optional=False, lease=30,
                  retention=24 * 3600, tombstone=0, wait=0, timeout=None, on_lapse="hold", max_request=1 << 20,
-                 max_response=1 << 20, keep_headers=(), log=None, cluster_id=None):
+                 max_response=1 << 20, keep_headers=(), log=None, cluster_id=None, mode="protect"):
         for name, value in ("protect", protect), ("keep_headers", keep_headers):
             if isinstance(value, str):
                 raise ValueError(f"{name} is {value!r}; expected a list")
         if on_lapse not in ("hold", "retry"):
             raise ValueError(f'on_lapse is {on_lapse!r}; expected "hold" or "retry"')
+        if mode not in ("protect", "observe"):
+            raise ValueError(f'mode is {mode!r}; expected "protect" or "observe"')
+        if account and account != "shared" and not callable(account):
+            raise ValueError(f'account is {account!r}; expected a function of the request, or "shared"')
+        self.observes = mode == "observe"
+        self.warnings = [] if account else [_SHARED_KEYS]  # A list, because only one thread can take its element.
+        account = None if account == "shared" else account
         self.app, self.routes = app, [_Route(text) for text in protect]
         self.client = Client(nodes, token, log=log, cluster_id=cluster_id)
         self.log, self.account, self.scope, self.optional = self.client.log, account, scope, optional
@@ -180,11 +200,20 @@ class _Middleware:
         for name in "x-http-method-override", "x-http-method", "x-method-override":
             methods.update(value.strip().upper() for value in _values(request.headers, name))
         matches = (r for r in self.routes if not methods.isdisjoint(r.methods) and any(map(r.matches, paths)))
-        return next(matches, None)
+        route = next(matches, None)
+        if route and self.warnings:
+            self.warn_of_shared_keys(request)
+        return route
+
+    def warn_of_shared_keys(self, request: Request) -> None:
+        name = next((name for name, _ in request.headers if _CREDENTIALS.search(name)), None)
+        with contextlib.suppress(IndexError):
+            if name:
+                self.log.warning(self.warnings.pop(), name[:100])
 
     def is_inside(self, keys: list[str]) -> bool:
         """Reports whether an outer middleware runs this request with the same record, which this one would wait for."""
-        outer = _current.get()
+        outer = current_operation()
         return bool(outer and outer.outcome is None and keys == [outer.key] and outer.target["scope"] == self.scope
                     and (outer.target["account"] is None) == (not self.account))
 
@@ -208,21 +237,27 @@ class _Middleware:
                            "return the user's ID, or None", account.__class__.__name__)
         raise OncedError("unauthenticated", "the request does not belong to an account")
 
-    def begin(self, route: _Route, request: Request, account: Any) -> Operation | _Reply:
-        """Performs steps 1 and 2. Returns the operation if its handler must run now, else the reply to the client."""
-        try:
-            account = self.check_account(account) if self.account else None
-            key = parse_key(_values(request.headers, "idempotency-key"))
-        except OncedError as error:
-            return self.refuse(error)
+    def prepare(self, route: _Route, request: Request, account: Any) -> Operation:
+        """Performs step 1."""
+        account = self.check_account(account) if self.account else None
+        key = parse_key(_values(request.headers, "idempotency-key"))
         path = request.root + request.path
         path = request.raw_path if unquote(request.raw_path) == path else quote(path, safe="/$&+,:;=@!'()*[]")
         digest = functools.partial(fingerprint, request.method, path, request.query, body=request.body)
         corrected = digest(request.headers)
-        operation = Operation(self.client, key, self.scope, account, self.timeout, {
+        return Operation(self.client, key, self.scope, account, self.timeout, {
             **self.options, "route": _shorten(f"{request.method} {route.path}", 256),
             "request": _shorten(f"{request.method} {path}", 1024),
             "fingerprint": digest([*request.headers, *request.repeated]) if request.repeated else corrected}, corrected)
+
+    def begin(self, route: _Route, request: Request, account: Any) -> Operation | _Reply:
+        """Performs steps 1 and 2. Returns the operation if its handler must run now, else the reply to the client."""
+        try:
+            operation = self.prepare(route, request, account)
+        except OncedError as error:
+            return self.refuse(error)
+        if isinstance(outer := _current.get(), _Observation):
+            outer.step_aside(operation)
         try:
             stored = operation.reserve(self.wait)
         except OncedError as error:
@@ -246,14 +281,23 @@ class _Middleware:
                                retry_after=error.retry_after or 1)
         return self.refuse(error)
 
+    def ending(self, recorder: _Recorder) -> tuple[str, dict | None, str]:
+        """Returns the outcome of a response that has ended, the response as it is stored, and the reason."""
+        outcome, reason = recorder.outcome()
+        stored = None
+        if outcome == "executed" or outcome == "not-executed" and recorder.status in (307, 308):
+            replayed = [line for line in _end_to_end(recorder.headers) if line[0].lower() not in self.not_replayed]
+            stored = _encode_response(recorder.status, replayed, None if recorder.omitted else bytes(recorder.body))
+        return outcome, stored, reason
+
+    def observer(self) -> _Observer:
+        """Returns the state that the mode "observe" needs. Call it through _shared."""
+        return _Observer(self)
+
     def end(self, operation: Operation, recorder: _Recorder, request: Request) -> _Reply:
         """Performs step 4 after the response has ended. Returns the reply, or the rest of one that is streamed."""
-        outcome, reason = recorder.outcome()
+        outcome, stored, reason = self.ending(recorder)
         status, headers = recorder.status, _end_to_end(recorder.headers)
-        stored = None
-        if outcome == "executed" or outcome == "not-executed" and status in (307, 308):
-            replayed = [header for header in headers if header[0].lower() not in self.not_replayed]
-            stored = _encode_response(status, replayed, None if recorder.omitted else bytes(recorder.body))
         operation.end(outcome, stored, reason)
         operation.record_or_continue()
         if operation.other:
@@ -319,6 +363,8 @@ class WSGIMiddleware(_Middleware):
         route = self.route(request)
         if route is None:
             return self.app(environ, start_response)
+        if self.observes:
+            return _observe_wsgi(self, _Observation(self, route, request), start_response)
         cleanup = contextlib.ExitStack()
         return _WSGIResponse(self.protect(route, request, start_response, cleanup), cleanup)
 
@@ -327,11 +373,7 @@ class WSGIMiddleware(_Middleware):
         environ = request.context
         try:
             request.body = self.read_body(environ)
-            environ["wsgi.input"] = io.BytesIO(request.body)  # for the account function
-            account = self.identify(request)
-            if inspect.isawaitable(account):
-                account = asyncio.run(_awaited(account))
-            operation = self.begin(route, request, account)
+            operation = self.begin(route, request, self.find_account(request))
         except OncedError as error:
             operation = self.refuse(error)
         if isinstance(operation, _Reply):
@@ -367,6 +409,11 @@ class WSGIMiddleware(_Middleware):
             reply = self.end(operation, recorder, request)
         if connected:
             yield reply.start_wsgi(start_response)
+
+    def find_account(self, request: Request) -> Any:
+        request.context["wsgi.input"] = io.BytesIO(request.body)  # for the account function
+        account = self.identify(request)
+        return asyncio.run(_awaited(account)) if inspect.isawaitable(account) else account
 
     def close(self, operation: Operation, result: Any) -> None:
         """Closes the application's response. After an exception, some servers would cut off the client's connection."""
@@ -452,8 +499,8 @@ class DjangoMiddleware(_Middleware):
     """
 
     def __init__(self, get_response, protect, *, account=None, **options):
-        super().__init__(get_response, protect, account=account and functools.partial(_django_account, account),
-                         **options)
+        account = functools.partial(_django_account, account) if callable(account) else account
+        super().__init__(get_response, protect, account=account, **options)
 
     def process_view(self, request, *_):
         request.onced_started = True  # Django has accepted the URL and the CSRF token, and now calls the view.
@@ -464,6 +511,8 @@ class DjangoMiddleware(_Middleware):
         route = self.route(found, *_without_format(request))
         if route is None:
             return self.app(request)
+        if self.observes:
+            return _observe_django(self, _Observation(self, route, found))
         try:
             found.body = self.read_body(request)
             operation = self.begin(route, found, self.identify(found))
@@ -475,10 +524,7 @@ class DjangoMiddleware(_Middleware):
         recorder = _Recorder(self.max_response, operation)
         with _running(operation):
             response = self.call_view(request)
-            cookies = [("Set-Cookie", cookie.OutputString()) for cookie in response.cookies.values()]
-            recorder.start(response.status_code, [*response.items(), *cookies])
-            if 400 <= response.status_code < 500 and not hasattr(request, "onced_started"):
-                recorder.headers.append(("onced-outcome", "not-executed"))
+            self.start(recorder, request, response)
             body = b"".join(response)
             recorder.write_all(body)
             reply = self.end(operation, recorder, found)
@@ -493,6 +539,12 @@ class DjangoMiddleware(_Middleware):
             if name.lower() != "set-cookie":  # The response has its cookies.
                 response[name] = value
         return response
+
+    def start(self, recorder: _Recorder, request: Any, response: Any) -> None:
+        cookies = [("Set-Cookie", cookie.OutputString()) for cookie in response.cookies.values()]
+        recorder.start(response.status_code, [*response.items(), *cookies])
+        if 400 <= response.status_code < 500 and not hasattr(request, "onced_started"):
+            recorder.headers.append(("onced-outcome", "not-executed"))
 
     def read_body(self, request: Any) -> bytes:
         from django.core.exceptions import RequestDataTooBig
@@ -630,6 +682,8 @@ class ASGIMiddleware(_Middleware):
         route = self.route(request)
         if route is None:
             return await self.app(scope, receive, send)
+        if self.observes:
+            return await _observe_asgi(self, _Observation(self, route, request), receive, send)
 
         body, more = bytearray(), True
         while more and len(body) <= self.max_request:
@@ -658,8 +712,7 @@ class ASGIMiddleware(_Middleware):
         _threads.set(threads)
         try:
             try:
-                found = await _in_thread(self.identify, request) if self.account else self.identify(request)
-                account = await _awaited(found)
+                account = await self.find_account(request)
                 operation = await _in_thread(self.begin, route, request, account, if_canceled=_abandon)
             except OncedError as error:
                 operation = self.refuse(error)
@@ -672,6 +725,9 @@ class ASGIMiddleware(_Middleware):
         finally:
             if channel.replied:  # After its last request, uvicorn ends the process without waiting for threads.
                 await _join(threads)
+
+    async def find_account(self, request: Request) -> Any:
+        return await _awaited(await _in_thread(self.identify, request) if self.account else self.identify(request))
 
     async def run(self, operation, request, channel) -> None:
         """Performs steps 3 to 5, and waits for what the application does after its response."""
@@ -700,8 +756,7 @@ class ASGIMiddleware(_Middleware):
             if finishing:
                 return
             if message["type"] == "http.response.start":
-                recorder.start(message["status"], [(bytes(name).decode("latin-1"), bytes(value).decode("latin-1"))
-                                                   for name, value in message.get("headers", ())])
+                recorder.start(message["status"], _decode_headers(message.get("headers", ())))
             elif message["type"] == "http.response.body":
                 started = recorder.streaming
                 data = recorder.write(message.get("body", b""))
@@ -771,6 +826,8 @@ class ASGIMiddleware(_Middleware):
         joining = asyncio.ensure_future(_join(threads))
         await asyncio.wait([joining, *self.running], timeout=CALL_TIMEOUT)
         joining.cancel()
+        if self.observes:
+            await _in_thread(_shared(self.observer).tally.close)
 
 
 class _Channel:
@@ -808,6 +865,423 @@ class _Channel:
 
     async def send_body(self, data, more=True):
         await self.put({"type": "http.response.body", "body": data, "more_body": more})
+
+
+# ----------------------------------------------------------------------------------------------------------------
+# Observing
+#
+# With mode="observe", every request reaches its handler, and every response its client, as without the middleware.
+# Steps 2 and 4 run in threads beside the handler. The results are counted, and reported to the cluster.
+
+_MAX_OBSERVE_DELAY = 0.25  # seconds before the handler, and before the end of its response
+_MAX_STALLED = 100  # reserves that are in flight while the cluster is slow
+_MAX_FOLLOWERS = 1000  # duplicates that wait for the end of the first attempt
+_FOLLOW_WAIT = 1  # seconds of one reserve of such a duplicate
+_REPORT_INTERVAL = 10
+_REPORT_TIMEOUT = 2
+_MAX_ENTRIES = 100  # of one report
+
+# What would have happened to a protected request after a refusal. After any other error, its key is not recorded.
+_OBSERVED_RESULTS = {"request_in_progress": "running", "outcome_unknown": "unknown", "idempotency_conflict": "refused",
+                     "key_expired": "refused"}
+
+
+class _Observer:
+    """The state of a middleware that only observes, in one process."""
+
+    def __init__(self, middleware: _Middleware) -> None:
+        self.tally = _Tally(middleware.client, [route.text for route in middleware.routes])
+        self.stalled = False  # The last call was slow, so requests do not wait for the cluster.
+        self.failing = False  # The last key could not be recorded.
+        self.reserving: set[_Observation] = set()
+        self.followers: set[_Observation] = set()
+
+    def wait(self, event: threading.Event) -> None:
+        """Waits briefly, unless the cluster is known to be slow."""
+        if not self.stalled and not event.wait(_MAX_OBSERVE_DELAY):
+            self.stalled = True
+
+
+class _Observation:
+    """Counts a request. If it gets the reservation, it stores the outcome."""
+
+    def __init__(self, middleware: _Middleware, route: _Route, request: Request) -> None:
+        self.middleware, self.route, self.request = middleware, route, request
+        self.observer: _Observer = _shared(middleware.observer)
+        self.outer = _current.get()  # The hooks report to only one middleware.
+        self.watch: _Watch = self.outer.watch if self.outer else _Watch()
+        self.recorder = _Recorder(middleware.max_response, self)
+        self.operation: Operation | None = None  # None if the request is not recorded
+        self.lock = threading.Lock()
+        self.ended_at = 0.0
+        self.settled = False  # The request has the reservation, or no longer tries to get it.
+        self.may_release = True
+        self.counted, self.done = threading.Event(), threading.Event()
+
+    @contextlib.contextmanager
+    def identifying(self) -> Iterator[None]:
+        """Surrounds step 1, whose errors do not reach the client."""
+        try:
+            yield
+        except Exception as error:
+            if not isinstance(error, OncedError):
+                self.middleware.log.exception("an observed request is not recorded")
+            self.count("refused")
+
+    def check_key(self) -> None:
+        """Raises an error unless the key is valid, so that the body of other requests is not read ahead."""
+        parse_key(_values(self.request.headers, "idempotency-key"))
+
+    def begin(self, account: Any) -> None:
+        """Starts to reserve the key."""
+        operation, observer = self.middleware.prepare(self.route, self.request, account), self.observer
+        if isinstance(self.outer, _Observation) and self.outer.has_key_of(operation):
+            return  # The middleware is used twice.
+        if observer.stalled and len(observer.reserving) >= _MAX_STALLED:
+            return self.count("unrecorded")
+        _install_hooks()
+        with self.lock:
+            if self.ended_at:  # The request was canceled.
+                return
+            self.operation = operation
+        observer.reserving.add(self)
+        _in_background(self.reserve)
+        observer.wait(self.counted)
+
+    def count(self, result: str) -> None:
+        self.observer.tally.add(self.route.text, result)
+
+    def has_key_of(self, other: Operation) -> bool:
+        return bool(self.operation and (self.operation.key, self.operation.target) == (other.key, other.target))
+
+    def step_aside(self, other: Operation) -> None:
+        """Leaves the key to an inner middleware that protects the request."""
+        if self.has_key_of(other):
+            self.end("not-executed")
+            self.done.wait(CALL_TIMEOUT)
+        self.may_release = False  # Only the inner one sees the exceptions.
+
+    def reserve(self) -> None:
+        observer, began = self.observer, time.monotonic()
+        result, running, error = self.claim(0)
+        observer.reserving.discard(self)
+        observer.stalled = time.monotonic() - began >= _MAX_OBSERVE_DELAY
+        self.count(result)
+        if result == "unrecorded" and not observer.failing:
+            self.middleware.log.warning("observed requests pass, but their keys are not recorded: %s", error)
+        observer.failing = result == "unrecorded"
+        self.counted.set()
+        if running:
+            self.follow()
+        with self.lock:
+            self.settled, ended = True, self.ended_at
+        if ended or not self.operation.token:
+            self.record()
+
+    def claim(self, wait: float) -> tuple[str, bool, Exception | None]:
+        """Returns what would have happened to a protected request, and whether another attempt can still release the
+        key. The age of a reservation does not matter, because the handler runs in any case."""
+        try:
+            return "replayed" if self.operation.reserve(wait) else "first", False, None
+        except OncedError as error:
+            running = error.code == "request_in_progress" or error.record.get("state") == "in_progress"
+            return _OBSERVED_RESULTS.get(error.code, "unrecorded"), running, error
+
+    def follow(self) -> None:
+        """Waits for the end of the first attempt. If that attempt releases the key, this request takes it, because the
+        key must not be unused after a duplicate has run the operation."""
+        followers = self.observer.followers
+        followers.add(self)
+        allowed = len(followers) <= _MAX_FOLLOWERS
+        while self.operation.outcome != "not-executed":
+            now = time.monotonic()
+            if not allowed or self.ended_at and now - self.ended_at > RECORD_TIMEOUT:
+                self.count("unrecorded")
+                break
+            result, running, _ = self.claim(_FOLLOW_WAIT)
+            if not running and result != "unrecorded":
+                break
+            time.sleep(max(now + _FOLLOW_WAIT / 4 - time.monotonic(), 0))  # A node does not wait after a conflict.
+        followers.discard(self)
+
+    def record(self) -> None:
+        if self.operation.token and not self.operation.record(RECORD_TIMEOUT):
+            self.middleware.log.error("the outcome of an operation could not be stored")
+        self.done.set()
+
+    def end(self, outcome: str, response: dict | None = None, reason: str = "") -> None:
+        """Sets how the operation ended. Only the first call counts."""
+        with self.lock:
+            if self.ended_at:
+                return
+            operation, now = self.operation, time.monotonic()
+            if operation and outcome == "not-executed" and (not self.may_release or now > operation.renew_until):
+                outcome, response, reason = "unknown", None, "the operation or a duplicate may have run"
+            if operation:
+                operation.end(outcome, response, reason)
+            self.ended_at, settled = now, self.settled
+        if settled and operation.token:
+            _in_background(self.record)
+
+    def finish(self) -> None:
+        """Ends the operation with its response, and waits briefly, so that an immediate retry finds the outcome."""
+        if self.operation and not self.ended_at:
+            try:
+                self.end(*self.middleware.ending(self.recorder))
+            except ValueError as error:  # The server decides what to do with an invalid header.
+                self.fail(error)
+            if self.operation.token:
+                self.observer.wait(self.done)
+
+    def fail(self, error: BaseException) -> None:
+        outcome = "not-executed" if isinstance(error, NotExecuted) else "unknown"
+        self.end(outcome, reason=f"the handler failed: {type(error).__name__}: {error}")
+
+    def interrupt(self) -> None:
+        self.end("unknown", reason="the response was interrupted")
+
+    @contextlib.contextmanager
+    def running(self) -> Iterator[None]:
+        """Surrounds code of the application."""
+        before = _current.get()
+        _current.set(self.outer or self)
+        try:
+            yield
+        except BaseException as error:
+            self.fail(error)
+            raise
+        finally:
+            _current.set(before)
+
+    def tap(self, parts: Iterable[bytes]) -> Generator[bytes, None, None]:
+        """Passes the parts of a body on, and keeps a copy."""
+        recorder, iterator = self.recorder, None
+        while True:
+            with self.running():
+                iterator = iterator or iter(parts)
+                data = next(iterator, None)
+            if data is None:
+                return self.finish()
+            recorder.copy(data)
+            if _values(recorder.headers, "content-length") == [str(recorder.size)]:
+                self.finish()
+            yield data
+
+    async def tap_async(self, parts: AsyncIterator[bytes]) -> AsyncIterator[bytes]:
+        try:
+            async for data in parts:
+                self.recorder.copy(data)
+                yield data
+            await _in_thread(self.finish)
+        finally:
+            self.interrupt()
+
+
+class _Rewindable(io.RawIOBase):
+    """Reads a stream. After rewind, it returns the same data again, and then the same error or the rest."""
+
+    def __init__(self, stream: Any) -> None:
+        self.stream, self.head, self.rewound = stream, io.BytesIO(), False
+        self.error: Exception | None = None
+
+    def readable(self) -> bool:
+        return True
+
+    def readinto(self, buffer: Any) -> int:
+        data = self.head.read(len(buffer))
+        if not data and self.error:
+            raise self.error
+        if not data:
+            try:
+                data = self.stream.read(len(buffer))
+            except Exception as error:
+                self.error = error
+                raise
+            if not self.rewound:
+                self.head.write(data)
+        buffer[:len(data)] = data
+        return len(data)
+
+    def rewind(self) -> Any:
+        """Returns a stream that starts at the beginning."""
+        if not self.head.tell() and not self.error:
+            return self.stream
+        self.head.seek(0)
+        self.rewound = True
+        return io.BufferedReader(self)
+
+
+def _observe_wsgi(middleware: WSGIMiddleware, observation: _Observation, start_response: Callable) -> Iterable[bytes]:
+    request, recorder = observation.request, observation.recorder
+    environ = request.context
+    source = environ["wsgi.input"] = _Rewindable(environ["wsgi.input"])
+    with observation.identifying():
+        observation.check_key()
+        if int(environ.get("CONTENT_LENGTH") or 0) > middleware.max_request:
+            raise _too_large(middleware.max_request)
+        request.body = middleware.read_body(environ)
+        observation.begin(middleware.find_account(request))
+    is_whole = 0 < len(request.body) <= middleware.max_request
+    environ["wsgi.input"] = io.BytesIO(request.body) if is_whole else source.rewind()
+    if not observation.operation:
+        return middleware.app(environ, start_response)
+
+    def start(status: str, headers: list, exc_info: Any = None) -> Callable[[bytes], Any]:
+        if exc_info:
+            observation.watch.note(exc_info[1])
+        if recorder.size:
+            observation.interrupt()
+        else:
+            recorder.start(int(status[:3]), headers)
+        write = start_response(status, headers, *([exc_info] if exc_info else []))
+        return lambda data: recorder.copy(data) or write(data)
+
+    with observation.running():
+        result = middleware.app(environ, start)
+    if type(result) in (list, tuple):  # Servers compute the Content-Length of a list with one element.
+        return type(result)(observation.tap(result))
+    cleanup = contextlib.ExitStack()
+    if hasattr(result, "close"):
+        cleanup.callback(result.close)
+    cleanup.callback(observation.interrupt)
+    return _WSGIResponse(observation.tap(result), cleanup)
+
+
+def _observe_django(middleware: DjangoMiddleware, observation: _Observation) -> Any:
+    found = observation.request
+    with observation.identifying():
+        observation.check_key()
+        found.body = middleware.read_body(found.context)
+        observation.begin(middleware.identify(found))
+    if not observation.operation:
+        return middleware.app(found.context)
+    with observation.running():
+        response = middleware.app(found.context)
+    middleware.start(observation.recorder, found.context, response)
+    if response.streaming:
+        tap = observation.tap_async if getattr(response, "is_async", False) else observation.tap
+        response.streaming_content = tap(response.streaming_content)
+        response._resource_closers.append(observation.interrupt)
+    else:
+        observation.recorder.copy(response.content)
+        observation.finish()
+    return response
+
+
+async def _observe_asgi(middleware: ASGIMiddleware, observation: _Observation, receive: Callable,
+                        send: Callable) -> None:
+    request, recorder, watch = observation.request, observation.recorder, observation.watch
+    ahead: collections.deque = collections.deque()  # the messages that were read ahead, or the error instead
+    gone = complete = has_parts = False
+
+    async def read_body() -> bytes:
+        body = bytearray()
+        while len(body) <= middleware.max_request and (not ahead or ahead[-1].get("more_body")):
+            try:
+                ahead.append(await receive())
+            except Exception as error:
+                ahead.append(error)
+                raise _incomplete_body() from error
+            if ahead[-1]["type"] == "http.disconnect":
+                raise _incomplete_body()
+            body += ahead[-1].get("body", b"")
+        return bytes(body)
+
+    async def receive_again() -> dict:
+        nonlocal gone
+        message = ahead.popleft() if ahead else await receive()
+        if isinstance(message, Exception):
+            raise message
+        gone = gone or message["type"] == "http.disconnect"
+        return message
+
+    async def finish_if_final() -> None:
+        if complete and watch.is_final(recorder.status, recorder.headers):
+            await _in_thread(observation.finish)
+
+    async def tap(message: dict) -> None:
+        nonlocal complete, has_parts
+        if message["type"] == "http.response.start":
+            message = {**message, "headers": list(message.get("headers", ()))}
+            recorder.start(message["status"], _decode_headers(message["headers"]))
+        elif message["type"] == "http.response.body" and not complete:
+            recorder.copy(message.get("body", b""))
+            complete = not message.get("more_body")
+            has_parts = has_parts or not complete
+            if complete and gone and (has_parts or recorder.status >= 400):  # The handler may have given up.
+                observation.interrupt()
+            await finish_if_final()
+        await send(message)
+
+    try:
+        with observation.identifying():
+            observation.check_key()
+            length = request.header("Content-Length") or ""
+            if length.isdecimal() and int(length) > middleware.max_request:
+                raise _too_large(middleware.max_request)
+            request.body = await read_body()
+            await _in_thread(observation.begin, await middleware.find_account(request))
+    except BaseException:
+        observation.end("not-executed")
+        raise
+    if not observation.operation:
+        return await middleware.app(request.context, receive_again, send)
+    watch.before_background = watch.before_background or finish_if_final
+    with observation.running():
+        await middleware.app(request.context, receive_again, tap)
+    recorder.cut_short = not complete
+    await _in_thread(observation.finish)
+
+
+def _decode_headers(headers: Iterable) -> list[tuple[str, str]]:
+    return [(bytes(name).decode("latin-1"), bytes(value).decode("latin-1")) for name, value in headers]
+
+
+class _Tally:
+    """Counts observed requests, and reports them in the background from the first one on."""
+
+    def __init__(self, client: Client, routes: list[str]) -> None:
+        self.client, self.process = client, os.getpid()
+        self.routes = [(_shorten(route, 256), "first", 0) for route in routes]
+        self.counts: collections.Counter = collections.Counter()  # by route and result; not reported yet
+        self.lock, self.sending, self.started = threading.Lock(), threading.Lock(), False
+
+    def add(self, route: str, result: str) -> None:
+        with self.lock:
+            self.counts[_shorten(route, 256), result] += 1
+            if not self.started:
+                with contextlib.suppress(RuntimeError):  # The process has too many threads. The next request retries.
+                    threading.Thread(target=self.run, name="onced-reports", daemon=True).start()
+                    self.started = True
+                    atexit.register(self.close)
+
+    def run(self) -> None:
+        while True:
+            self.report()
+            time.sleep(_REPORT_INTERVAL)
+
+    def close(self) -> None:
+        if self.counts and self.process == os.getpid():
+            self.report()
+
+    def report(self) -> None:
+        """Announces the routes, and then reports the counts. It keeps those that no node has confirmed. The
+        announcement comes first because a node that hangs can process a report later, and would count it twice."""
+        with self.sending, contextlib.suppress(OncedError):
+            list(self.send(self.routes))
+            with self.lock:
+                entries = [(*name, count) for name, count in self.counts.items()]
+            for part in self.send(entries):
+                with self.lock:
+                    self.counts -= collections.Counter({(route, result): count for route, result, count in part})
+
+    def send(self, entries: list[tuple[str, str, int]]) -> Iterator[list[tuple[str, str, int]]]:
+        """Sends entries in parts that fit into a report. Yields each part that a node has accepted."""
+        for start in range(0, len(entries), _MAX_ENTRIES):
+            part = entries[start:start + _MAX_ENTRIES]
+            observed = [{"route": route, "result": result, "count": count} for route, result, count in part]
+            self.client._call("POST", "/v1/reports", {"observed": observed}, "", timeout=_REPORT_TIMEOUT)
+            yield part
 
 
 # ----------------------------------------------------------------------------------------------------------------
@@ -2386,7 +2860,7 @@ def _decode_result(status, headers, data, member) -> dict:
     """Returns the result of a call, or raises its error. Anything that is not from a node, such as the page of a proxy,
     does not say whether the call took effect."""
     body = _json_object(data)
-    if 200 <= status < 300 and member in body:
+    if 200 <= status < 300 and member in body or status == 204 and not member:
         return body
     is_problem = headers.get("Content-Type", "").partition(";")[0].strip() == "application/problem+json"
     body = body if is_problem else {}
@@ -2433,29 +2907,73 @@ def _shorten(text, limit) -> str:
 # Requests and responses
 
 
+_NAME = r"[^\W\d][\w-]*"
+_CONVERTER = "(?:int|float|str|string|slug|uuid)"
+_ONE_SEGMENT = re.compile(rf"\{{(?!\$\}})[^{{}}*:]+(?<!\.\.\.)\}}|\{{{_NAME}:{_CONVERTER}\}}|:[^\W\d]\w*"
+                          rf"|<(?:{_CONVERTER}:)?{_NAME}>|\[{_NAME}\]")
+_REST = re.compile(rf"\*(?:{_NAME})?|\{{{_NAME}(?:\.\.\.|:path)\}}|<path:{_NAME}>|\[\.\.\.{_NAME}\]")
+_NOT_LITERAL = re.compile(r"[{}*<>?#;\\\s\[\]|^]|^[:($]|\$$|\.\+|(?<=[-.]):(?=[^\W\d])")
+_COMMON_METHODS = "POST", "PUT", "PATCH", "DELETE", "GET"
+
+
 class _Route:
     """An element of protect, such as "POST /accounts/{id}/*". The syntax is that of the gateway."""
 
-    def __init__(self, text):
+    def __init__(self, text: str) -> None:
         method, _, path = text.rpartition(" ")
-        self.path, self.methods = path, {method} if method else {"POST", "PATCH"}
-        if method in ("GET", "HEAD", "OPTIONS", "TRACE", "CONNECT") or not re.fullmatch("[A-Z]*", method):
-            raise ValueError(f"cannot protect {text!r}; expected a method with an effect, such as POST")
+        self.text, self.path, self.methods = text, path, {method} if method else {"POST", "PATCH"}
         parts = path[1:].split("/") if path != "/" else []
-        self.rest = parts[-1:] == ["*"]
-        parts = parts[:-1] if self.rest else parts
-        # Patterns of frameworks, such as <id> and {id:path}, are invalid here.
-        valid = re.compile(r"\{[^{}*:]+\}|[^{}*<>?#;\\ ]+")
-        if path[:1] != "/" or not all(valid.fullmatch(part) for part in parts):
-            raise ValueError(f'cannot protect {text!r}; expected "METHOD /path", in which {{name}} matches a whole '
-                             "segment, and a final * matches the rest; leave out a final slash, which is optional "
-                             "in requests")
-        self.segments = [None if part[0] == "{" else unquote(part).lower() for part in parts]
+        self.rest = bool(parts and _REST.fullmatch(parts[-1]))
+        try:
+            if path[:1] != "/" or not re.fullmatch("([A-Za-z]+(-[A-Za-z]+)*)?", method):
+                raise ValueError('expected one method and a path, such as "POST /orders/{id}/pay"')
+            if method:
+                _check_method(method)
+            self.segments = [_literal(part) for part in (parts[:-1] if self.rest else parts)]
+        except ValueError as error:
+            raise ValueError(f"cannot protect {text!r}; {error}") from None
 
     def matches(self, path: tuple) -> bool:
         if len(path) < len(self.segments) or len(path) > len(self.segments) and not self.rest:
             return False
         return all(literal in (None, part) for literal, part in zip(self.segments, path))
+
+
+def _check_method(method: str) -> None:
+    """Refuses a method that has no effect, or is probably a typing error. No other registered method is within two
+    edits of a common one."""
+    upper = method.upper()
+    nearest = min(_COMMON_METHODS, key=lambda common: _edit_distance(upper, common))
+    meant = nearest if _edit_distance(upper, nearest) <= 2 else upper
+    if meant != method:
+        raise ValueError(f"no request has the method {method}; did you mean {meant}?")
+    if method in ("GET", "HEAD", "OPTIONS", "TRACE", "CONNECT"):
+        raise ValueError("expected a method with an effect, such as POST")
+
+
+def _edit_distance(a: str, b: str) -> int:
+    """Returns how many characters must be inserted, removed, or replaced to turn a into b."""
+    row = list(range(len(b) + 1))
+    for i, letter in enumerate(a, 1):
+        above, row = row, [i]
+        for j, other in enumerate(b):
+            row.append(min(above[j] + (letter != other), above[j + 1] + 1, row[j] + 1))
+    return row[-1]
+
+
+def _literal(part: str) -> str | None:
+    """Returns the text that a segment of a pattern matches, or None if it matches any one segment."""
+    if not part:
+        raise ValueError("leave out double slashes, and a final slash, which is optional in requests")
+    if _REST.fullmatch(part):
+        raise ValueError(f"{part} matches the rest of the path, so it must be last; write {{name}} for one segment")
+    if _ONE_SEGMENT.fullmatch(part):
+        return None
+    if _NOT_LITERAL.search(part):
+        raise ValueError(f"{part} looks like a placeholder or a regular expression; write {{name}} for a whole "
+                         f"segment, a final * for the rest of the path, or {quote(unquote(part), safe='')} for this "
+                         "literal text")
+    return unquote(part).lower()
 
 
 def _segments(path) -> tuple:
@@ -2519,6 +3037,13 @@ class _Recorder:
     def write_all(self, data):
         """Adds the whole body, which is sent after the outcome is recorded."""
         self.body, self.size, self.omitted = data, len(data), len(data) > self.limit
+
+    def copy(self, data: bytes) -> None:
+        """Adds a part of a body that is sent without the recorder."""
+        self.size += len(data)
+        self.omitted = self.size > self.limit
+        if not self.omitted:
+            self.body += data
 
     def head(self) -> list:
         """Returns the headers of a response that is streamed."""

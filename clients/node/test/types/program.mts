@@ -16,7 +16,7 @@ Fastify().addHook('onRequest', onced()).post('/charge', { preHandler }, async re
 
 new Koa().use(onced<Context>({ account: ctx => BigInt(ctx.get('X-Account')) }))
 
-const protect = onced({ optional: true })
+const protect = onced({ optional: true, account: 'shared', mode: 'observe' })
 createServer((req, res) => protect(req, res, () => res.end(req.onced?.key)))
 
 // @ts-expect-error: The option has two values.

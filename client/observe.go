@@ -1,0 +1,250 @@
+package client
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"net/http"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/onced/onced"
+	"github.com/onced/onced/protect"
+)
+
+const (
+	maxObserveDelay = 250 * time.Millisecond // before the handler, and after it
+	maxStalled      = 100                    // reserves that are in flight while the cluster is slow
+	maxFollowers    = 1000                   // duplicates that wait for the end of the first attempt
+	followWait      = time.Second            // of one reserve of such a duplicate
+)
+
+// observer is the state of a middleware in the mode Observe.
+type observer struct {
+	*middleware
+	tally     *tally
+	requests  *running
+	stalled   atomic.Bool // the last call was slow, so requests do not wait for the cluster
+	failing   atomic.Bool // the last key could not be recorded
+	reserving atomic.Int64
+	followers atomic.Int64
+}
+
+func newObserver(m *middleware) *observer {
+	if c, ok := m.keeper.(*Client); ok {
+		return &observer{middleware: m, tally: &c.observed, requests: &c.requests}
+	}
+	reporter, _ := m.keeper.(onced.Reporter)
+	return &observer{middleware: m, tally: &tally{reporter: reporter}, requests: new(running)}
+}
+
+// observation is an observed request. Its calls to the cluster run beside the handler, in their own goroutine.
+type observation struct {
+	*operation
+	observer *observer
+	asked    onced.ID // the ID before findEarlierTenant
+	route    string
+
+	counted chan struct{} // closed after the first reserve
+	holds   atomic.Bool   // the request has the reservation
+	once    sync.Once
+	ending  protect.Ending
+	endedAt time.Time
+	ended   chan struct{} // closed when ending and endedAt are set
+	done    chan struct{} // closed when nothing is left to record
+}
+
+type observationKey struct{}
+
+// observe runs the handler as if there were no middleware, and records the operation if the key is unused.
+func (s *observer) observe(w http.ResponseWriter, r *http.Request, next http.Handler) {
+	o := &observation{
+		observer: s, route: cmp.Or(routeOf(r, next), strings.ToUpper(r.Method)+" *"),
+		counted: make(chan struct{}), ended: make(chan struct{}), done: make(chan struct{}),
+	}
+	inner := r.WithContext(context.WithValue(r.Context(), observationKey{}, o))
+	o.operation = &operation{middleware: s.middleware, r: inner}
+	body, err := o.identify()
+	switch {
+	case err != nil:
+		s.tally.add(o.route, onced.ObservedRefused)
+	case isProtected(r, o.id) || observationOf(r, o.id) != nil: // The middleware is used twice.
+	case s.stalled.Load() && s.reserving.Load() >= maxStalled:
+		s.tally.add(o.route, onced.ObservedUnrecorded)
+	default:
+		o.asked, o.r = o.id, inner.Clone(context.WithoutCancel(r.Context())) // The handler can change its request.
+		o.reservation = o.newReservation(body, next)
+		o.reservation.LeaseEnds = nil
+		o.run(w, inner, next)
+		return
+	}
+	next.ServeHTTP(w, inner.WithContext(r.Context()))
+}
+
+// identify is like prepare, but a panic of an option does not fail the request.
+func (o *observation) identify() (body []byte, err error) {
+	defer func() {
+		if cause := recover(); cause != nil {
+			o.Logger.Error("client: an option panicked, so an observed request is not recorded", "cause", cause)
+			err = fmt.Errorf("%v", cause)
+		}
+	}()
+	return o.prepare(func() ([]byte, error) { return readAhead(o.r, o.MaxRequest) })
+}
+
+// observationOf returns the observation with which an outer middleware records a request under an ID, or nil.
+func observationOf(r *http.Request, id onced.ID) *observation {
+	if o, ok := r.Context().Value(observationKey{}).(*observation); ok && o.asked == id {
+		return o
+	}
+	return nil
+}
+
+// stepAside leaves the key to an inner middleware that protects the request.
+func (o *observation) stepAside() {
+	o.end(protect.Ending{Outcome: NotExecuted})
+	select {
+	case <-o.done:
+	case <-time.After(o.CallTimeout):
+	}
+}
+
+func (o *observation) run(w http.ResponseWriter, r *http.Request, next http.Handler) {
+	o.observer.reserving.Add(1)
+	o.observer.requests.begin()
+	go o.record()
+	o.await(o.counted)
+	defer func() {
+		o.end(protect.Ending{Outcome: Unknown, Reason: "the handler panicked, or its response was interrupted"})
+		if o.holds.Load() { // An immediate retry should find the outcome.
+			o.await(o.done)
+		}
+	}()
+	t := newTap(w, o.MaxResponse)
+	next.ServeHTTP(t, r)
+	if response := t.response(r.Context().Err() != nil); response != nil {
+		o.end(o.endingOf(response))
+	}
+}
+
+// await waits briefly for an event, unless the cluster is known to be slow.
+func (o *observation) await(event <-chan struct{}) {
+	if o.observer.stalled.Load() {
+		return
+	}
+	select {
+	case <-event:
+	case <-time.After(maxObserveDelay):
+		o.observer.stalled.Store(true)
+	}
+}
+
+// end sets how the operation ended. Only the first call counts.
+func (o *observation) end(e protect.Ending) {
+	o.once.Do(func() {
+		o.ending, o.endedAt = e, time.Now()
+		close(o.ended)
+	})
+}
+
+// record counts the request. If it gets the reservation, it stores the outcome.
+func (o *observation) record() {
+	s := o.observer
+	defer s.requests.end()
+	defer close(o.done)
+	began := time.Now()
+	err := o.findEarlierTenant()
+	if err == nil {
+		o.useTenant()
+		err = o.reserve(0)
+	}
+	result := o.resultOf(err)
+	s.reserving.Add(-1)
+	s.stalled.Store(time.Since(began) >= maxObserveDelay)
+	s.tally.add(o.route, result)
+	if failed := result == onced.ObservedUnrecorded; !s.failing.Swap(failed) && failed {
+		o.Logger.Warn("client: observed requests pass, but their keys are not recorded", "error", err)
+	}
+	close(o.counted)
+	if isRunning(err) && !o.follow() {
+		s.tally.add(o.route, onced.ObservedUnrecorded)
+	}
+	if !o.holds.Load() {
+		return
+	}
+	renewing, stop := context.WithCancel(o.r.Context())
+	defer stop()
+	if o.Timeout > 0 {
+		defer time.AfterFunc(o.Timeout, stop).Stop()
+	}
+	o.reservation.StartRenewing(renewing)
+	<-o.ended
+	ending := o.ending
+	if ending.Outcome == NotExecuted && renewing.Err() != nil { // Duplicates do not follow an unknown attempt.
+		ending = protect.Ending{Outcome: Unknown, Reason: "a duplicate may have run after the timeout"}
+	}
+	o.recordOnly(ending)
+}
+
+// reserve returns nil if the request has the reservation or the operation is completed. The age of a reservation does
+// not matter, because the handler runs in any case.
+func (o *observation) reserve(wait time.Duration) error {
+	_, err := o.reservation.Reserve(o.r.Context(), wait)
+	if o.reservation.State.Token == 0 {
+		return err
+	}
+	o.holds.Store(true)
+	return nil
+}
+
+// resultOf returns what would have happened to a protected request after reserve has returned err.
+func (o *observation) resultOf(err error) onced.ObservedResult {
+	switch onced.CodeOf(err) {
+	case "":
+		if o.holds.Load() {
+			return onced.ObservedFirst
+		}
+		return onced.ObservedReplayed
+	case onced.CodeRequestInProgress:
+		return onced.ObservedRunning
+	case onced.CodeOutcomeUnknown:
+		return onced.ObservedUnknown
+	case onced.CodeConflict, onced.CodeKeyExpired:
+		return onced.ObservedRefused
+	}
+	return onced.ObservedUnrecorded
+}
+
+// isRunning reports whether a reserve was refused because of an attempt that can still release the key.
+func isRunning(err error) bool {
+	if onced.CodeOf(err) == onced.CodeConflict {
+		rec := onced.AsProblem(err).Record
+		return rec != nil && rec.State == onced.StateInProgress
+	}
+	return onced.CodeOf(err) == onced.CodeRequestInProgress
+}
+
+// follow waits for the end of the first attempt. If that attempt releases the key, this request takes it, because the
+// key must not be unused after a duplicate has run the operation. follow returns false if it has to give up.
+func (o *observation) follow() bool {
+	defer o.observer.followers.Add(-1)
+	if o.observer.followers.Add(1) > maxFollowers {
+		return false
+	}
+	for {
+		select {
+		case <-o.ended:
+			if o.ending.Outcome == NotExecuted || time.Since(o.endedAt) > o.RecordFor {
+				return o.ending.Outcome == NotExecuted
+			}
+		default:
+		}
+		next := time.Now().Add(followWait / 4) // A node does not wait after a conflict or an error.
+		if err := o.reserve(followWait); !isRunning(err) && o.resultOf(err) != onced.ObservedUnrecorded {
+			return true
+		}
+		time.Sleep(time.Until(next))
+	}
+}
