@@ -30,6 +30,7 @@ type options struct {
 	nodes   string   // "" = through the provider, which can hold the calls
 	lease   int      // in seconds; 0 = longer than any test
 	close   bool     // a Node.js service handles SIGTERM itself
+	observe bool
 }
 
 // start starts a service, and waits until it is ready.
@@ -55,6 +56,9 @@ func (f framework) start(t *testing.T, p *provider, o options) *service {
 	}
 	if o.close {
 		s.Env = append(s.Env, "SHUTDOWN=close")
+	}
+	if o.observe {
+		s.Env = append(s.Env, "MODE=observe")
 	}
 	if o.clients == released {
 		s.Env = append(s.Env, "OLD_CLIENT=1")

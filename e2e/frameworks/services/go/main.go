@@ -3,6 +3,7 @@ package main
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
 	"log"
 	"log/slog"
@@ -32,6 +33,11 @@ func main() {
 	}
 	protect := func(tenant func(*http.Request) (string, error), next http.Handler) http.Handler {
 		options := client.Options{Tenant: tenant, Lease: lease, Logger: slog.Default()}
+		if mode := os.Getenv("MODE"); mode != "" { // The released client has no such field.
+			if err := json.Unmarshal([]byte(`{"Mode":"`+mode+`"}`), &options); err != nil {
+				log.Fatal(err)
+			}
+		}
 		return client.Middleware(cluster, options)(recoverStatus(gzhttp.GzipHandler(next)))
 	}
 

@@ -8,13 +8,13 @@ const path = require('node:path')
 const { Readable } = require('node:stream')
 const { text } = require('node:stream/consumers')
 
-const { CLIENTS, JWT_SECRET: secret, LEASE, PORT, PROVIDER, SHUTDOWN } = process.env
+const { CLIENTS, JWT_SECRET: secret, LEASE, MODE, PORT, PROVIDER, SHUTDOWN } = process.env
 const { onced } = require(path.resolve(CLIENTS, 'node/onced.cjs'))
 
 const address = { host: '127.0.0.1', port: Number(PORT) }
 
 /** Returns the middleware. account is undefined for the route /late. */
-const protect = account => onced({ account, lease: LEASE ? `${LEASE}s` : undefined })
+const protect = account => onced({ account, lease: LEASE ? `${LEASE}s` : undefined, ...MODE && { mode: MODE } })
 
 /** Calls the payment provider, and returns the body of its response. */
 async function callProvider(name, key) {

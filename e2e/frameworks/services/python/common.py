@@ -18,7 +18,9 @@ import onced  # noqa: F401 (the services import it from here)
 
 PORT = int(os.environ["PORT"])
 JWT_SECRET = os.environ["JWT_SECRET"]
-LEASE = float(os.environ.get("LEASE") or 30)
+OPTIONS: dict[str, Any] = {"lease": float(os.environ.get("LEASE") or 30)}
+if os.environ.get("MODE"):
+    OPTIONS["mode"] = os.environ["MODE"]
 
 # With this variable, the services use only account functions that all releases of onced.py support.
 OLD_CLIENT = os.environ.get("OLD_CLIENT") == "1"

@@ -57,11 +57,11 @@ def account(request: Any) -> Any:
 
 def run_once(get_response: Any) -> Any:
     protect = ["POST /json", "POST /upload", "POST /charges/json", "POST /refunds/json"]
-    return onced.DjangoMiddleware(get_response, protect=protect, account=account, lease=common.LEASE)
+    return onced.DjangoMiddleware(get_response, protect=protect, account=account, **common.OPTIONS)
 
 
 def run_once_without_account(get_response: Any) -> Any:
-    return onced.DjangoMiddleware(get_response, protect=["POST /late"], lease=common.LEASE)
+    return onced.DjangoMiddleware(get_response, protect=["POST /late"], **common.OPTIONS)
 
 
 def pass_on_status(error: Exception, context: Any) -> Any:

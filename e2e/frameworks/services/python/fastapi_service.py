@@ -58,7 +58,7 @@ def charge(request: Request, tasks: BackgroundTasks, size: int | None = None) ->
 def create_app(*protect: str) -> FastAPI:
     app = FastAPI(dependencies=[Depends(authenticate)])
     app.add_middleware(GZipMiddleware)
-    app.add_middleware(onced.ASGIMiddleware, protect=protect, lease=common.LEASE,
+    app.add_middleware(onced.ASGIMiddleware, protect=protect, **common.OPTIONS,
                        account=account if common.OLD_CLIENT else async_account)
     app.post("/json")(charge_order)
     return app
@@ -73,7 +73,7 @@ def upload(amount: Annotated[int, Form()], receipt: UploadFile, request: Request
 
 
 app = create_app("POST /json", "POST /upload")
-app.add_middleware(onced.ASGIMiddleware, protect=["POST /late"], lease=common.LEASE)
+app.add_middleware(onced.ASGIMiddleware, protect=["POST /late"], **common.OPTIONS)
 app.post("/upload")(upload)
 app.post("/late")(charge_order)
 app.add_route("/ready", lambda _: Response("ready"))

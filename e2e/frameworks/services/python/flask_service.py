@@ -65,7 +65,7 @@ def create_app(*protect: str) -> Any:
     Compress(app)
     app.register_error_handler(Exception, pass_on_status)
     app.post("/json")(charge_order)
-    app.wsgi_app = onced.WSGIMiddleware(app.wsgi_app, protect=protect, account=account, lease=common.LEASE)
+    app.wsgi_app = onced.WSGIMiddleware(app.wsgi_app, protect=protect, account=account, **common.OPTIONS)
     return app
 
 
@@ -73,7 +73,7 @@ app = create_app("POST /json", "POST /upload")
 app.post("/upload")(upload)
 app.post("/late")(charge_order)
 app.get("/ready")(lambda: "ready")
-app.wsgi_app = onced.WSGIMiddleware(app.wsgi_app, protect=["POST /late"], lease=common.LEASE)
+app.wsgi_app = onced.WSGIMiddleware(app.wsgi_app, protect=["POST /late"], **common.OPTIONS)
 app.wsgi_app = DispatcherMiddleware(app.wsgi_app, {"/charges": create_app("POST /json"),
                                                    "/refunds": create_app("POST /json")})
 
