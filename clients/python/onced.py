@@ -1034,8 +1034,7 @@ class _Observation:
                 self.observer.wait(self.done)
 
     def fail(self, error: BaseException) -> None:
-        outcome = "not-executed" if isinstance(error, NotExecuted) else "unknown"
-        self.end(outcome, reason=f"the handler failed: {type(error).__name__}: {error}")
+        self.end(*_ending_after(error))
 
     def interrupt(self) -> None:
         self.end("unknown", reason="the response was interrupted")
@@ -2110,6 +2109,12 @@ def _incomplete_body() -> OncedError:
 LOST = "stale_token", "already_completed", "outcome_unknown"  # The caller no longer holds the reservation.
 
 
+def _ending_after(error: BaseException) -> tuple[str, None, str]:
+    """Returns the arguments of Operation.end for an operation that has raised an exception."""
+    outcome = "not-executed" if isinstance(error, NotExecuted) else "unknown"
+    return outcome, None, f"the handler failed: {type(error).__name__}: {error}"
+
+
 class Operation:
     """An operation that this process has reserved. A handler can use these attributes:
 
@@ -2224,8 +2229,7 @@ class Operation:
     def fail(self, error: BaseException):
         """Records that the operation ended with an exception, unless it has already ended."""
         if self.outcome is None:
-            outcome = "not-executed" if isinstance(error, NotExecuted) else "unknown"
-            self.end(outcome, reason=f"the handler failed: {type(error).__name__}: {error}")
+            self.end(*_ending_after(error))
             self.record_or_continue()
 
     def end(self, outcome, response=None, reason=""):
