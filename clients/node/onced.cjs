@@ -984,8 +984,9 @@ class TappedResponse {
   /** @param {boolean} isGone whether the client has left, so that the handler may have given up */
   #ending(isGone) {
     const { status } = this
-    const isTruncated = this.#size < Number(this.#headers['content-length']) && ![204, 304].includes(status)
-    if (isTruncated || isGone && (this.#hasParts || status >= 400 || status === 200 && this.#size === 0)) {
+    const length = Number(this.#headers['content-length'] ?? (isGone ? 1 : 0)) // Koa omits the body after a disconnect.
+    const isTruncated = this.#size < length && ![204, 304].includes(status)
+    if (isTruncated || isGone && (this.#hasParts || status >= 400)) {
       return { outcome: 'unknown', reason: 'the response was interrupted' }
     }
     const headers = storedHeaders(this.#headers, this.#call, this.#settings)

@@ -9,7 +9,9 @@ const { buffer, text } = require('node:stream/consumers')
 const { after, before, test } = require('node:test')
 const { Client, onced } = require('../onced.cjs')
 const { frameworks } = require('./apps.cjs')
-const { charge, deferred, header, listen, optional, readState, send, startNode, withPackages } = require('./helper.cjs')
+const {
+  charge, deferred, header, listen, optional, readState, send, sendAndLeave, startNode, withPackages,
+} = require('./helper.cjs')
 
 let node, client
 before(async () => {
@@ -141,5 +143,23 @@ for (const { name, start } of frameworks) {
       await awaitState(key, 'completed')
     }
     assert.deepEqual(bodies, [1, 2, 1])
+  })
+
+  test(`${name}: a response that a disconnect has cut short is not replayed`, withPackages, async t => {
+    const key = randomUUID()
+    const [started, proceed] = [deferred(), deferred()]
+    const handler = async () => {
+      started.resolve()
+      await proceed
+      return { id: 'ch_1' }
+    }
+    const observed = await start(t, { protect: observe(), handler })
+    await sendAndLeave(observed, charge(key), started)
+    await awaitState(key, 'unknown')
+    proceed.resolve()
+    await new Promise(setImmediate) // The handler returns.
+    await send(observed.url, charge(key)) // A duplicate waits until the outcome is stored.
+    const { state, response } = await client.get(key)
+    if (state !== 'unknown') assert.equal(response.body, '{"id":"ch_1"}')
   })
 }
