@@ -39,7 +39,8 @@ async function* shortParts(id, key) {
 
 async function* largeParts(key) {
   for (let part = 1; part <= 48; part++) {
-    yield randomBytes(32 << 10).toString('hex')
+    // @fastify/compress takes a body that starts with "80" for a compressed one.
+    yield '0' + randomBytes(32 << 10).toString('hex').slice(1)
     if (part === 24) await callProvider('step', key)
   }
 }
