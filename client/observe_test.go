@@ -30,8 +30,8 @@ func TestMistypedOptions(t *testing.T) {
 		return
 	}
 	for method, want := range map[string]string{
-		"PSOT": `did you mean "POST"?`, "post": `did you mean "POST"?`, "DELTE": `did you mean "DELETE"?`, "Purge": `did you mean "PURGE"?`,
-		"POST /charge": "is not a method", "POST,PUT": "is not a method", "*": "is not a method", "": "is not a method",
+		"PSOT": "did you mean POST?", "post": "did you mean POST?", "DELTE": "did you mean DELETE?", "Purge": "did you mean PURGE?",
+		"POST /charge": "one entry for each", "POST,PUT": "one entry for each", "*": "one entry for each", "ANY": "one entry for each", "": "one entry for each",
 		"PUT": "<nil>", "GET": "<nil>", "PURGE": "<nil>", "COPY": "<nil>", "ACL": "<nil>", "VERSION-CONTROL": "<nil>", "CHARGE": "<nil>",
 	} {
 		if got := refusal(func(o *client.Options) { o.Methods = []string{method} }); !strings.Contains(got, want) {

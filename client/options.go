@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/onced/onced"
+	"github.com/onced/onced/internal/methods"
 	"github.com/onced/onced/protect"
 )
 
@@ -90,7 +91,7 @@ func (o Options) withDefaults() Options {
 		o.Methods = []string{http.MethodPost, http.MethodPatch}
 	}
 	for _, method := range o.Methods {
-		if err := checkMethod(method); err != nil {
+		if err := methods.Check(method); err != nil {
 			panic("client: Options.Methods: " + err.Error())
 		}
 	}

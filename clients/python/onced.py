@@ -2916,7 +2916,8 @@ _CONVERTER = "(?:int|float|str|string|slug|uuid)"
 _ONE_SEGMENT = re.compile(rf"\{{(?!\$\}})[^{{}}*:]+(?<!\.\.\.)\}}|\{{{_NAME}:{_CONVERTER}\}}|:[^\W\d]\w*"
                           rf"|<(?:{_CONVERTER}:)?{_NAME}>|\[{_NAME}\]")
 _REST = re.compile(rf"\*(?:{_NAME})?|\{{{_NAME}(?:\.\.\.|:path)\}}|<path:{_NAME}>|\[\.\.\.{_NAME}\]")
-_NOT_LITERAL = re.compile(r"[{}*<>?#;\\\s\[\]|^]|^[:($]|\$$|\.\+|(?<=[-.]):(?=[^\W\d])")
+_NOT_LITERAL = re.compile(r"[{}*<>?#;\\\s^]|^[:(\[]|.[-._(=@,]:[A-Za-z_]|\[[^\]]*[^\]\d]|\(.*\|.*\)|\.\+|.\$$"
+                          r"|^\$(?!(?:all|batch|count|each|entity|links|metadata|query|ref|value)$)[A-Za-z_]\w*$")
 _COMMON_METHODS = "POST", "PUT", "PATCH", "DELETE", "GET"
 
 
@@ -2949,6 +2950,8 @@ def _check_method(method: str) -> None:
     upper = method.upper()
     nearest = min(_COMMON_METHODS, key=lambda common: _edit_distance(upper, common))
     meant = nearest if _edit_distance(upper, nearest) <= 2 else upper
+    if upper in ("ALL", "ANY"):
+        raise ValueError(f"no request has the method {method}; write one element for each method")
     if meant != method:
         raise ValueError(f"no request has the method {method}; did you mean {meant}?")
     if method in ("GET", "HEAD", "OPTIONS", "TRACE", "CONNECT"):

@@ -70,8 +70,8 @@ func TestLookalikesAreRefused(t *testing.T) {
 func TestMatchErrors(t *testing.T) {
 	for match, want := range map[string]string{
 		"PSOT /a": "did you mean POST?", "post /a": "did you mean POST?", "PTACH /a": "did you mean PATCH?", "DELTE /a": "did you mean DELETE?",
-		"PUTS /a": "did you mean PUT?", "GTE /a": "did you mean GET? It is never", "mkcol /a": "did you mean MKCOL?", "Charge /a": "did you mean CHARGE?",
-		"ALL /a": "one route for each method", "POST,PUT /a": "one route for each method",
+		"PUTS /a": "did you mean PUT?", "GTE /a": "did you mean GET?", "mkcol /a": "did you mean MKCOL?", "Charge /a": "did you mean CHARGE?",
+		"ALL /a": "one entry for each method", "POST,PUT /a": "one entry for each method", "POST+PUT /a": "one entry for each method",
 		"PURGE /a": "", "COPY /a": "", "LOCK /a": "", "VERSION-CONTROL /a": "", "CHARGE /a": "", "PROPFIND /a": "",
 		"/a/*rest/b": "*rest must be the last one", "/a/{p:path}/b": "{p} matches a whole segment", "/a/[...p]/b": "must be the last one",
 		"/a/:id/<id>": "{id} occurs twice", "/a/:id?": "needs two routes; {id}", "/a/{$}": "remove it", "/a?b=c": "without a query",

@@ -69,7 +69,8 @@ class Patterns(Base):
                     self.shop({"protect": [f"POST /orders/{part}/pay"]})
 
     def test_literals(self):
-        for pattern, path in ("/jobs:cancel", "/jobs:cancel"), ("/%3Aid", "/:id"), ("/Items(1)", "/Items(1)"):
+        literals = "/jobs:cancel", "/Items(1)", "/$batch", "/items[0]"
+        for pattern, path in ("/%3Aid", "/:id"), *zip(literals, literals):
             with self.subTest(pattern):
                 self.assertEqual((self.runs(pattern, path), self.runs(pattern, "/jobs:start")), (1, 2))
 
@@ -83,6 +84,8 @@ class Patterns(Base):
         for method, meant in ("PSOT", "POST"), ("post", "POST"), ("PACTH", "PATCH"), ("Purge", "PURGE"):
             with self.subTest(method), self.assertRaisesRegex(ValueError, f"did you mean {meant}"):
                 self.shop({"protect": [f"{method} /charge"]})
+        with self.assertRaisesRegex(ValueError, "one element for each method"):
+            self.shop({"protect": ["ANY /charge"]})
         self.shop({"protect": [f"{method} /charge" for method in ("PURGE", "COPY", "ACL", "VERSION-CONTROL", "CHARGE")]})
 
 
