@@ -46,6 +46,7 @@ func (s *ClusterStatus) Assess(now time.Time) {
 			s.addProblem("%s is down: start it again, or replace it if its disk is lost", m.ID)
 		}
 	}
+	s.checkRoutes()
 	s.AssessBackups(now)
 	switch {
 	case !majority:

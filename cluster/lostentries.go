@@ -38,7 +38,7 @@ func (l lostNote) describe(node string) string {
 	if l.First != 0 {
 		entries = fmt.Sprintf("at least %d of its committed log entries", l.Last-l.First+1)
 	}
-	return fmt.Sprintf("%s has stopped replicating, because the cluster has lost %s, and retries of their keys run again: "+
+	return fmt.Sprintf("%s has stopped replicating, because the cluster has lost %s, and retries of their keys run again unless a lookup protects them: "+
 		"keep its data directory, which may have the only copy, and follow docs/backup.md#bring-back-lost-keys", node, entries)
 }
 

@@ -48,6 +48,7 @@ func (n *Node) registerMetrics(registry prometheus.Registerer) error {
 			func() float64 { return float64(n.table.Meta().Clock) / 1000 }),
 		checksumCollector{n.table.History},
 		unknownCollector{n},
+		routeCollector{n.table.Meta},
 		n.findings,
 	} {
 		if err := registry.Register(collector); err != nil {

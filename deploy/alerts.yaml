@@ -40,6 +40,20 @@ groups:
         for: 1m
         labels: {severity: critical}
         annotations: {summary: "{{ $labels.instance }} has formed a cluster of its own."}
+      - alert: OncedRouteRefused
+        expr: max by (namespace, job) (onced_refused_routes{refused="requests"}) > 0
+        for: 2m
+        labels: {severity: critical}
+        annotations: {summary: "A route responds with 503, because its settings would hide live keys."}
+      - alert: OncedReloadRefused
+        expr: max by (namespace, job) (onced_refused_routes{refused="reload"}) > 0
+        for: 10m
+        labels: {severity: warning}
+        annotations: {summary: "A gateway keeps its old settings, because the new ones would hide live keys."}
+      - alert: OncedGapOpen
+        expr: max by (namespace, job) (onced_gap_open) == 1
+        labels: {severity: warning}
+        annotations: {summary: "Operations may have run that the cluster has no record of."}
       - alert: OncedNodeDown
         expr: up{job="onced"} == 0
         for: 1m

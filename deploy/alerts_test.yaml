@@ -342,6 +342,33 @@ tests:
             exp_annotations: {summary: "An upgrade began more than a day ago and is not finished."}
       - {alertname: OncedUpgradeUnfinished, eval_time: 25h5m, exp_alerts: []}
 
+  - name: a refused reload, then an accepted change that one gateway misses
+    interval: 1m
+    input_series:
+      - {series: 'onced_refused_routes{job="onced", instance="n1", refused="reload"}', values: 1x14 0x9}
+      - {series: 'onced_refused_routes{job="onced", instance="n1", refused="requests"}', values: 0x14 1x4 0x4}
+      - {series: 'onced_gap_open{job="onced", instance="n1"}', values: 0x14 1x9}
+      - {series: 'onced_gap_open{job="onced", instance="n2"}', values: 0x14 1x9}
+    alert_rule_test:
+      - {alertname: OncedReloadRefused, eval_time: 9m, exp_alerts: []}
+      - alertname: OncedReloadRefused
+        eval_time: 14m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: onced}
+            exp_annotations: {summary: "A gateway keeps its old settings, because the new ones would hide live keys."}
+      - {alertname: OncedRouteRefused, eval_time: 16m, exp_alerts: []}
+      - alertname: OncedRouteRefused
+        eval_time: 18m
+        exp_alerts:
+          - exp_labels: {severity: critical, job: onced}
+            exp_annotations: {summary: "A route responds with 503, because its settings would hide live keys."}
+      - {alertname: OncedGapOpen, eval_time: 14m, exp_alerts: []}
+      - alertname: OncedGapOpen
+        eval_time: 15m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: onced}
+            exp_annotations: {summary: "Operations may have run that the cluster has no record of."}
+
   - name: findings that begin after ten minutes
     interval: 1m
     input_series:

@@ -32,6 +32,8 @@ type Origin struct {
 	TokensFrom uint64 // the new cluster issues larger tokens than this one
 	Clock      int64  // the table's clock, in milliseconds of cluster time
 
+	Routes *onced.RouteList // with the gaps that they get when the new cluster starts; nil if there are none
+
 	// RestoreBackup sets these fields.
 	Records   int  // the number of records and values
 	Converted bool // the backup has feature level 1
@@ -100,6 +102,7 @@ func (t *Table) changeCluster(clusterID string, gap onced.GapCause) (Origin, err
 	state.meta.MarkIndex, state.meta.MarkHistory = 0, 0 // they refer to the old log
 	if gap != "" {
 		state.meta = state.meta.WithGap(gap)
+		origin.Routes = state.meta.RoutesAtStart()
 	}
 	err := t.use(func(d *db) error {
 		b := d.NewBatch()

@@ -49,9 +49,8 @@ func (c *gapEnd) Run(a *app) error {
 
 // choose returns the routes whose gap ends. A cluster can have a gap without routes.
 func (c *gapEnd) choose(l *onced.RouteList) ([]*onced.RouteState, error) {
-	open := func(s *onced.RouteState) bool { return s.Gap.OpenAt(l.Now) }
 	if len(c.Digests) == 0 {
-		routes := routesWhere(l, open)
+		routes := l.InGap()
 		if len(routes) == 0 && l.Gap.Cause == "" {
 			return nil, refusal{errors.New("nothing to end: the cluster has no gap")}
 		}
@@ -59,7 +58,7 @@ func (c *gapEnd) choose(l *onced.RouteList) ([]*onced.RouteState, error) {
 	}
 	routes, err := routesByDigest(l, c.Digests)
 	for _, s := range routes {
-		if !open(s) {
+		if !s.Gap.OpenAt(l.Now) {
 			return nil, refusal{fmt.Errorf("nothing was changed, because %s has no gap: onced routes shows which routes have one", s.ID)}
 		}
 	}
@@ -86,15 +85,11 @@ func describeGapEnd(l *onced.RouteList, routes []*onced.RouteState) string {
 	}
 	t := newTable(&w)
 	fmt.Fprintln(t, "DIGEST\tROUTE\tCAUSE\tGAP\tLOOKUP")
-	var quietAt onced.Instant
 	for _, s := range routes {
 		fmt.Fprintf(t, "%s\t%s\t%s\t%s\t%s\n", s.ID, printable(s.Match), s.Gap.Cause, remaining(l, s.Gap.Until), yesNo(s.Lookup))
-		if s.Lookup {
-			quietAt = max(quietAt, s.Gap.QuietAt)
-		}
 	}
 	t.Flush()
-	if quietAt == 0 {
+	if !slices.ContainsFunc(routes, func(s *onced.RouteState) bool { return s.Lookup }) {
 		w.WriteString("\nThese routes have no lookup, so the gap does not protect them now. After it ends,\na lookup that you add will not protect the keys that the cluster lacks either.\n")
 		return w.String()
 	}
@@ -103,8 +98,8 @@ Routes with a lookup will no longer ask their service before they run a key. If
 the cluster has no record of an operation, its retry then RUNS AGAIN. End the gap
 only if you have imported the missing keys, or if no client retries them anymore.
 `)
-	if quietAt > l.Now {
-		fmt.Fprintf(&w, "\nWARNING: Attempts from before the gap can still be running for %s.\n", formatWait(quietAt.Sub(l.Now)))
+	if wait := l.Wait(routes...); wait > 0 {
+		fmt.Fprintf(&w, "\nWARNING: Attempts from before the gap can still be running for %s.\n", wait)
 	}
 	return w.String()
 }

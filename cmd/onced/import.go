@@ -12,7 +12,6 @@ import (
 	"time"
 
 	"github.com/onced/onced"
-	"github.com/onced/onced/cmd/onced/internal/config"
 	"github.com/onced/onced/cmd/onced/internal/importer"
 	"github.com/onced/onced/internal/progress"
 	"github.com/onced/onced/internal/wire"
@@ -42,7 +41,7 @@ type conversionFlags struct {
 }
 
 // conversion checks the flags and returns what they describe.
-func (c *conversionFlags) conversion() (target importer.Target, format importer.Format, err error) {
+func (c *conversionFlags) conversion(a *app, f *importFlags) (target importer.Target, format importer.Format, err error) {
 	method, path, _ := strings.Cut(c.Request, " ")
 	target.Defaults = importer.Request{Account: c.Account, Method: method, Path: path, Scope: c.Scope}
 	format = importer.Format{InFlight: c.InFlight, Status: c.Status, UnreadableAsUnknown: c.UnreadableAsUnknown}
@@ -61,9 +60,13 @@ func (c *conversionFlags) conversion() (target importer.Target, format importer.
 	case c.Account != "" && c.For == "redis-port":
 		err = errors.New("--for redis-port uses --tenant instead of --account")
 	case c.For == "gateway":
-		target.Gateway, err = config.ReadRoutes(c.Config, c.GatewaySecretFile)
+		target.Gateway, err = c.gatewayRoutes(a, f)
+		return target, format, err
 	}
-	return target, format, err
+	if err != nil {
+		return target, format, refusal{err}
+	}
+	return target, format, nil
 }
 
 // identity returns a text that changes with the flags and with the content of their files.
@@ -94,9 +97,9 @@ type importRedisCommand struct {
 
 // Run imports the keys of a Redis database.
 func (c *importRedisCommand) Run(a *app) error {
-	target, format, err := c.conversion()
+	target, format, err := c.conversion(a, &c.importFlags)
 	if err != nil {
-		return refusal{err}
+		return err
 	}
 	pattern, err := importer.ParsePattern(c.Pattern)
 	if err != nil {
@@ -131,9 +134,9 @@ func (c *importPostgresCommand) Run(a *app) error {
 	if c.For == "redis-port" {
 		return refusal{errors.New("--for: the rows of a table can be imported for the gateway or the middleware")}
 	}
-	target, format, err := c.conversion()
+	target, format, err := c.conversion(a, &c.importFlags)
 	if err != nil {
-		return refusal{err}
+		return err
 	}
 	source := &importer.Postgres{Query: cmp.Or(c.Query, importer.TableQuery(c.Table)), Target: target, Format: format}
 	if err := source.Open(a.ctx, c.URL); err != nil {

@@ -41,13 +41,13 @@ docs/backup.md#bring-back-lost-keys.
 	if confirmed != recovery.Plan.ClusterID {
 		return refusal{fmt.Errorf("nothing was changed, because %.80q is not the cluster's ID", confirmed)}
 	}
-	id, _, err := recovery.Run()
+	id, origin, err := recovery.Run()
 	if err != nil {
 		return err
 	}
-	fmt.Fprintf(a.stdout, `
-Created the new cluster %s with node %s as its only member.
-`+nextSteps, id, c.NodeID)
+	fmt.Fprintf(a.stdout, "\nCreated the new cluster %s with node %s as its only member.\n", id, c.NodeID)
+	printNewGap(a.stdout, origin.Routes)
+	fmt.Fprint(a.stdout, nextSteps)
 	return nil
 }
 
@@ -86,9 +86,9 @@ func printPlan(w io.Writer, p cluster.RecoveryPlan) {
 Recover a cluster only if a majority of its nodes is lost for good.
 
   - Records that other nodes have acknowledged and this node does not have are
-    LOST. If clients retry those requests, the operations run again. Choose the
-    node whose last log entry has the highest term and, within it, the highest
-    index.
+    LOST. If clients retry those requests, the operations run again, except on
+    routes with a lookup. Choose the node whose last log entry has the highest
+    term and, within it, the highest index.
   - The last %d log entries of this node may not have been acknowledged. All of
     them take effect.
   - This node becomes a new cluster with a new ID. The old nodes must never

@@ -75,9 +75,10 @@ func (c *restoreCommand) restore(a *app, name string, file io.Reader, size int64
 	fmt.Fprintf(a.stdout, `Created the new cluster %s with node %s in %s.
 
 It has the records of cluster %s up to log entry %d, written at %s.
-Records written after the backup are missing. If clients retry those requests,
-the operations run again.
-`+nextSteps, id, c.NodeID, c.DataDir, origin.ClusterID, origin.Index, time.UnixMilli(origin.Clock).UTC().Format(time.RFC3339))
+Records written after the backup are missing.
+`, id, c.NodeID, c.DataDir, origin.ClusterID, origin.Index, time.UnixMilli(origin.Clock).UTC().Format(time.RFC3339))
+	printNewGap(a.stdout, origin.Routes)
+	fmt.Fprint(a.stdout, nextSteps)
 	if origin.Converted {
 		fmt.Fprint(a.stdout, tokensAdvice)
 	}

@@ -126,9 +126,6 @@ func remaining(l *onced.RouteList, until onced.Instant) string {
 	return "for " + formatDuration(max(time.Second, until.Sub(l.Now)))
 }
 
-// formatWait returns a duration that someone has to wait for, so it rounds up to seconds.
-func formatWait(d time.Duration) string { return (d + time.Second - 1).Truncate(time.Second).String() }
-
 func printSettings(w io.Writer, s *onced.RouteState) {
 	fmt.Fprintf(w, "\n%s has these settings:\n", s.ID)
 	t := newTable(w)

@@ -66,8 +66,8 @@ func (c *routesAccept) Run(a *app) error {
 const afterAcceptance = `
 Accepted %s. Gateways that asked for the new settings use them within seconds.
 Now give all other gateways of the service the same settings, and reload or
-restart them. Until then, they respond with 503 on these routes.
-onced status names such routes, and shows the gap.
+restart them. Until then, they respond with 503 on these routes, and so do
+gateways of earlier releases until you upgrade them. onced status shows the gap.
 `
 
 // acceptPlan accepts the routes, unless the plan is out of date because the operator took a while to answer. It updates
@@ -183,9 +183,9 @@ func describeAcceptance(w io.Writer, l *onced.RouteList, s *onced.RouteState, a 
 	}
 	row("changes", changes...)
 	row("hides", keys)
-	row("their retries", fateOfRetries(s, a)...)
+	row("their retries", fateOfRetries(s, hidden, a)...)
 	if gap := a.Route.Gap; s.Lookup {
-		row("new keys", "wait for "+formatWait(gap.QuietAt.Sub(gap.Since))+", until no attempt with the old settings can be running")
+		row("new keys", "wait for "+(&onced.RouteList{Now: gap.Since}).Wait(&a.Route).String()+", until no attempt with the old settings can be running")
 		row("gap", "for "+formatDuration(gap.Until.Sub(gap.Since))+", the gateway asks the lookup before it runs a key")
 	} else {
 		row("new keys", "do not wait")
@@ -194,20 +194,16 @@ func describeAcceptance(w io.Writer, l *onced.RouteList, s *onced.RouteState, a 
 }
 
 // fateOfRetries says, in short lines, what happens to the retries of hidden keys.
-func fateOfRetries(s *onced.RouteState, a onced.Acceptance) []string {
-	tenant := s.Setting("tenant")
-	movesKeys := func(name string) bool {
-		return name != "fingerprint" && name != "contract" && (name != onced.SettingSecret || tenant == "authorization")
-	}
+func fateOfRetries(s *onced.RouteState, hidden []*onced.RouteState, a onced.Acceptance) []string {
 	switch {
-	case !slices.ContainsFunc(a.Changes, movesKeys):
+	case !slices.ContainsFunc(hidden, func(old *onced.RouteState) bool { return s.MovesKeys(&old.Route) }):
 		return []string{"do not run again, because they still find their records",
 			"if the fingerprint differs now, they are refused with the advice to stop"}
 	case slices.Contains(a.Changes, onced.SettingKeyFrom):
 		return []string{"RUN AGAIN: no lookup protects them after a change of key_from"}
 	case !a.Protected:
 		return []string{"RUN AGAIN: the route has no lookup that protects them", "to prevent that, add one before you accept; see docs/lookups.md"}
-	case tenant != "single":
+	case s.Setting("tenant") != "single":
 		return []string{"do not run again, because the route's lookup protects them",
 			"unless the route has probe_by_account, the keys that it finds become unknown"}
 	}

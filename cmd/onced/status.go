@@ -213,7 +213,10 @@ func (r *statusReport) print(w io.Writer) error {
 		fmt.Fprintln(w)
 	}
 	for _, hint := range r.Hints {
-		fmt.Fprintln(w, "hint:", hint)
+		if !strings.HasPrefix(hint, onced.HintWarning) {
+			fmt.Fprint(w, "hint: ")
+		}
+		fmt.Fprintln(w, hint)
 	}
 	for _, note := range r.notes {
 		fmt.Fprintln(w, note)

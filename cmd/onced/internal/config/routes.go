@@ -8,9 +8,15 @@ import (
 	"github.com/onced/onced/gateway/routes"
 )
 
-// ReadRoutes returns the account and the routes in the file of a node or a gateway. It ignores all other settings, so
-// that their files do not have to exist on this machine. secretFile is a copy of the gateway's secret, or "".
-func ReadRoutes(path, secretFile string) (*routes.Settings, error) {
+// RouteFile is the part of the file of a node or a gateway that determines the IDs of keys.
+type RouteFile struct {
+	path                         string
+	gateway                      routes.Config
+	gatewaySecret, clusterSecret string // the names of their files
+}
+
+// ReadRouteFile reads a RouteFile. It ignores all other settings, so that their files do not have to exist on this machine.
+func ReadRouteFile(path string) (*RouteFile, error) {
 	var file struct {
 		Gateway           *routes.Config `yaml:"gateway"`
 		GatewaySecretFile string         `yaml:"gateway_secret_file"`
@@ -21,24 +27,32 @@ func ReadRoutes(path, secretFile string) (*routes.Settings, error) {
 		return nil, err
 	}
 	g := file.Gateway
-	var secret []byte
-	var err error
-	switch {
-	case g == nil:
-		err = errors.New("--config: set it to the file with the gateway block")
-	case g.Tenant != "authorization": // No other tenant depends on the secret.
-	case file.GatewaySecretFile != "":
-		secret, err = chooseSecret("gateway_secret_file", file.GatewaySecretFile, secretFile)
-	default:
-		secret, err = chooseSecret("cluster_secret_file", file.ClusterSecretFile, secretFile)
-	}
-	if err != nil {
-		return nil, err
+	if g == nil {
+		return nil, errors.New("--config: set it to the file with the gateway block")
 	}
 	g.TLSCert, g.TLSKey, g.UpstreamCA, g.ProbeHeaders = "", "", "", nil
-	settings, err := routes.Compile(*g, secret)
+	return &RouteFile{path, *g, file.GatewaySecretFile, file.ClusterSecretFile}, nil
+}
+
+// HasOwnSecret reports whether the file sets gateway_secret_file.
+func (f *RouteFile) HasOwnSecret() bool { return f.gatewaySecret != "" }
+
+// TenantSecret returns the gateway's secret, or nil if its tenants do not depend on one. copyFile is a copy of it, or "".
+func (f *RouteFile) TenantSecret(copyFile string) ([]byte, error) {
+	switch {
+	case f.gateway.Tenant != "authorization":
+		return nil, nil
+	case f.HasOwnSecret():
+		return chooseSecret("gateway_secret_file", f.gatewaySecret, copyFile)
+	}
+	return chooseSecret("cluster_secret_file", f.clusterSecret, copyFile)
+}
+
+// Compile returns the account and the routes for a secret, which can be nil.
+func (f *RouteFile) Compile(secret []byte) (*routes.Settings, error) {
+	settings, err := routes.Compile(f.gateway, secret)
 	if err != nil {
-		return nil, fmt.Errorf("%s: %w", path, err)
+		return nil, fmt.Errorf("%s: %w", f.path, err)
 	}
 	return settings, nil
 }

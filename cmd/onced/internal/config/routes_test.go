@@ -1,6 +1,7 @@
 package config
 
 import (
+	"fmt"
 	"os"
 	"strings"
 	"testing"
@@ -8,7 +9,7 @@ import (
 	"github.com/onced/onced/gateway/routes"
 )
 
-func TestReadRoutesSecret(t *testing.T) {
+func TestTenantSecret(t *testing.T) {
 	t.Chdir(t.TempDir())
 	write := func(name, text string) {
 		if err := os.WriteFile(name, []byte(text), 0o600); err != nil {
@@ -37,7 +38,16 @@ func TestReadRoutesSecret(t *testing.T) {
 		{"", "", "names none"},
 	} {
 		write("onced.yaml", "gateway: {upstream: 'http://payments:3000', tenant: authorization}\n"+c.settings)
-		if got := tenantOf(ReadRoutes("onced.yaml", c.flag)); !strings.Contains(got, c.want) {
+		file, err := ReadRouteFile("onced.yaml")
+		if err != nil {
+			t.Fatal(err)
+		}
+		secret, err := file.TenantSecret(c.flag)
+		got := fmt.Sprint(err)
+		if err == nil {
+			got = tenantOf(file.Compile(secret))
+		}
+		if !strings.Contains(got, c.want) {
 			t.Errorf("%q, %q: got %s, want %s", c.settings, c.flag, got, c.want)
 		}
 	}

@@ -47,6 +47,9 @@ func (s *Serve) Shared(g *gateway.Config, table *tokens.Table) map[string]string
 		shared["gateway_secret_file"] = secretDigest(s.GatewaySecret)
 		shared["gateway.tenant"] = g.Tenant
 		shared["gateway.routes"] = digest(g.Routes)
+		if g.Service != "" { // onced doctor asks for a missing name anyway.
+			shared["gateway.service"] = g.Service
+		}
 	}
 	return shared
 }

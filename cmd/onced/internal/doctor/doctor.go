@@ -86,6 +86,7 @@ func Examine(f Facts) Report {
 	}{
 		{"cluster", f.checkCluster}, {"ports", f.checkPorts}, {"clocks", f.checkClocks}, {"disks", f.checkDisks},
 		{"limits", f.checkLimits}, {"certificates", f.checkCertificates}, {"versions", f.checkVersions}, {"settings", f.checkSettings},
+		{"routes", f.checkRoutes},
 	} {
 		c := Check{Name: check.name, Level: Skipped, Summary: "nothing was measured"}
 		check.run(&c)

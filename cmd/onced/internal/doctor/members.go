@@ -17,7 +17,7 @@ func (f *Facts) checkCluster(c *Check) {
 	if s.NodeID == "" {
 		return
 	}
-	s.Members = slices.Clone(s.Members)
+	s.Members, s.Routes = slices.Clone(s.Members), nil
 	voters := 0
 	for i, m := range s.Members {
 		s.Members[i].Certificates = nil
@@ -159,7 +159,8 @@ func formatTime(t onced.Instant) string { return t.Time().Format(time.RFC3339) }
 var differences = map[string]Finding{
 	"gateway_secret_file": {Level: Error, Fix: "give all gateways of a service the secret that most requests have used, and restart them; " +
 		"until then, a retry at another gateway fails or RUNS AGAIN"},
-	"gateway.tenant":      {Level: Error, Fix: "set the same value on all nodes, and send SIGHUP; until then, a retry at another gateway RUNS AGAIN"},
+	"gateway.service":     {Level: Warning, Fix: "set the same name on all nodes, and send SIGHUP; until then, the cluster cannot compare their routes"},
+	"gateway.tenant":      {Level: Error, Fix: "set the same value on all nodes, and send SIGHUP; until then, a retry at another gateway fails or RUNS AGAIN"},
 	"gateway.routes":      {Level: Error, Fix: "copy the same routes to all nodes, and send SIGHUP; until then, a retry at another gateway can RUN AGAIN"},
 	"tokens_file":         {Level: Error, Fix: "copy the same file to all nodes, and send SIGHUP; until then, a revoked token can work, and a new one can fail"},
 	"cluster_secret_file": {Level: Error, Fix: "copy the same file to all nodes, and restart those whose file has changed"},

@@ -1,0 +1,42 @@
+package main
+
+import (
+	"fmt"
+	"io"
+
+	"github.com/onced/onced"
+)
+
+// printNewGap says what happens to the retries of the keys that a restored or recovered cluster lacks. l contains the
+// routes as they are when its node starts, or is nil.
+func printNewGap(w io.Writer, l *onced.RouteList) {
+	fmt.Fprint(w, `
+The cluster starts with a gap: operations may have run that it has no record of.
+For one retention period, routes with a lookup ask their service before they run
+a key. `)
+	if l == nil {
+		l = &onced.RouteList{}
+	}
+	routes := l.InGap()
+	if wait := l.Wait(routes...); wait > 0 {
+		fmt.Fprintf(w, "Their new keys wait for up to %s after this node starts, until no attempt\nof the old cluster can be running. Stop that cluster first.\n", wait)
+	} else {
+		fmt.Fprint(w, "Their new keys wait for about timeout + probe_after + 1s after this node\nstarts (1m2s with the defaults). Stop the old cluster first.\n")
+	}
+	fmt.Fprint(w, "\nRetries of the missing keys RUN AGAIN for:\n")
+	const limit = 20
+	var titles []string
+	for _, s := range routes {
+		if title := printable(s.Title()); !s.Lookup && (len(titles) == 0 || titles[len(titles)-1] != title) {
+			titles = append(titles, title)
+		}
+	}
+	for _, title := range titles[:min(len(titles), limit)] {
+		fmt.Fprintf(w, "  - %s, which has no lookup\n", title)
+	}
+	fmt.Fprint(w, `  - any route without a lookup; onced routes lists them once the gateways run
+  - users of the middleware, the API, the Redis port, or gateways of earlier releases
+Hold back their retries until you have copied those keys from your service with
+onced import; see docs/changes.md#import-the-missing-keys.
+`)
+}
