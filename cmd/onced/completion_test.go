@@ -71,6 +71,8 @@ func TestCompletion(t *testing.T) {
 				"onced completion bash ":                      "",
 				"onced completion --":                         "--help",
 				"onced keys get ":                             "",
+				"onced routes --outp":                         "--output",
+				"onced routes --output j":                     "json",
 			} {
 				ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 				cmd := exec.CommandContext(ctx, shell, args...)

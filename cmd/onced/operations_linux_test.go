@@ -31,6 +31,7 @@ func TestOperationsGuide(t *testing.T) {
 	g.restore()
 	g.recover()
 	g.moveNode()
+	g.changeRoute()
 	g.checkCoverage()
 }
 

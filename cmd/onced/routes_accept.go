@@ -185,7 +185,8 @@ func describeAcceptance(w io.Writer, l *onced.RouteList, s *onced.RouteState, a 
 	row("hides", keys)
 	row("their retries", fateOfRetries(s, hidden, a)...)
 	if gap := a.Route.Gap; s.Lookup {
-		row("new keys", "wait for "+(&onced.RouteList{Now: gap.Since}).Wait(&a.Route).String()+", until no attempt with the old settings can be running")
+		atStart := onced.RouteList{Now: gap.Since}
+		row("new keys", "wait for "+atStart.Wait(&a.Route).String()+" (they get 503), until no attempt with the old settings can be running")
 		row("gap", "for "+formatDuration(gap.Until.Sub(gap.Since))+", the gateway asks the lookup before it runs a key")
 	} else {
 		row("new keys", "do not wait")

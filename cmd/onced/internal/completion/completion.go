@@ -5,6 +5,7 @@
 package completion
 
 import (
+	"cmp"
 	"slices"
 	"strings"
 
@@ -27,12 +28,16 @@ func Complete(root *kong.Node, words []string) string {
 		case pending != nil:
 			pending = nil
 		case strings.HasPrefix(word, "-"):
+			command = cmp.Or(command.DefaultCmd, command)
 			pending = flagWithValue(command, word)
 		case child >= 0:
 			command = command.Children[child]
 		default:
 			arguments++
 		}
+	}
+	if strings.HasPrefix(last, "-") { // Flags belong to the default subcommand, if there is one.
+		command = cmp.Or(command.DefaultCmd, command)
 	}
 	if name, value, ok := strings.Cut(last, "="); ok && pending == nil {
 		if pending = flagWithValue(command, name); pending != nil {

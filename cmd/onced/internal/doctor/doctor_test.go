@@ -45,6 +45,20 @@ func TestFindings(t *testing.T) {
 		info := onced.MemberInfo{Findings: []onced.Finding{{Kind: kind, Text: "n2 has a finding"}}}
 		f.AddFindings([]onced.ClusterStatus{{ClusterID: "a", NodeID: "n2", Members: []onced.Member{{ID: "n2", MemberInfo: info}}}})
 	}
+	route := func(id, service string) *onced.RouteState { // Each has its own settings.
+		if f.Status.Routes == nil {
+			f.Status.Routes = &onced.RouteList{Now: 1, Routes: make([]onced.RouteState, 0, 2)}
+		}
+		l := f.Status.Routes
+		r := onced.Route{Service: service, Name: "POST /pay", Match: "POST /pay", Settings: []onced.RouteSetting{{Name: "scope", Value: id}}}
+		l.Routes = append(l.Routes, onced.RouteState{Route: r, ID: id, Status: onced.RouteActive, SeenAt: 1, LiveUntil: 2})
+		return l.Find(id)
+	}
+	refuse := func(inUse bool) {
+		route("1", "a")
+		s := route("2", "a")
+		s.Status, s.RefusedAt, s.InUse = onced.RouteWaiting, 1, inUse
+	}
 	for i, tc := range []struct {
 		change func()
 		want   string // a regular expression for the level, the check, the problem, and the fix
@@ -96,6 +110,13 @@ func TestFindings(t *testing.T) {
 		{func() { n1.Settings["election_timeout"] = "2s" }, "warning settings: election_timeout differs: 2s on n1; 1s on n2 and n3"},
 		{func() { n1.Settings["gateway_secret_file"] = "y" }, "error settings: .*RUNS AGAIN"},
 		{func() { delete(n1.Settings, "gateway_secret_file") }, "ok$"},
+
+		{func() { route("1", "a"); route("2", "b") }, "ok$"},
+		{func() { route("1", onced.NodesService) }, "warning routes: the gateways in the nodes do not name.*set service"},
+		{func() { route("1", "") }, "warning routes: standalone gateways do not name.*POST /pay.*set service"},
+		{func() { route("1", "a"); route("2", "").SeenAt = -1e6 }, "warning routes: .*runs with other settings"},
+		{func() { refuse(false) }, "warning routes: a reload was refused"},
+		{func() { refuse(true) }, "error routes: .*responds with 503"},
 	} {
 		f = healthy()
 		n1 = &f.Nodes[0]

@@ -1,0 +1,92 @@
+package main
+
+import (
+	"net/http"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/onced/onced"
+	"github.com/onced/onced/lab/nodes"
+	"github.com/onced/onced/lab/testenv"
+)
+
+// TestImportUsesAnnouncedSettings imports a key into a node that has got a cluster secret after its first key. Its gateway
+// keeps using none, so the tenants must not be derived from that secret.
+func TestImportUsesAnnouncedSettings(t *testing.T) {
+	t.Parallel()
+	testenv.Programs(t, "redis-server", "redis-cli")
+	source, dir := freeAddr(t), t.TempDir()
+	host, port, _ := strings.Cut(source, ":")
+	redis := &nodes.Process{Log: filepath.Join(t.TempDir(), "log"), Args: []string{"redis-server", "--bind", host, "--port", port, "--save", "", "--dir", t.TempDir()}}
+	if err := redis.Start(); err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(redis.Kill)
+	upstream, charges := countingUpstream(t)
+	charge := func(gateway, key string) {
+		t.Helper()
+		request, _ := http.NewRequestWithContext(t.Context(), http.MethodPost, gateway+"/charge", nil)
+		request.Header = http.Header{"Authorization": {"Bearer sk_1"}, "Idempotency-Key": {key}}
+		response, err := http.DefaultClient.Do(request)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if response.Body.Close(); response.StatusCode != http.StatusCreated || charges.Load() != 1 {
+			t.Fatalf("%s: got the status %d and %d charges, want 201 and 1", key, response.StatusCode, charges.Load())
+		}
+	}
+	settings := strings.Replace(routes(upstream, "POST /charge"), "header:X-Account", "authorization", 1)
+	node := startNode(t, nil, "--config", writeFile(t, settings), "--data-dir", dir)
+	waitForRoute(t, node.api, "")
+	charge(node.gateway, "first")
+	node.signal(t, syscall.SIGTERM)
+	node.exit(t)
+	secret := writeFile(t, "2438faa6b6a3e7e5bdc30218a2b00803d4f5c1a64ef925c7492725b7132c230d")
+	settings = "cluster_secret_file: " + secret + "\n" + settings
+	node = startNode(t, nil, "--config", writeFile(t, settings), "--data-dir", dir)
+	node.waitLine(t, "not using the cluster's secret")
+
+	for end := time.Now().Add(timeout); ; time.Sleep(20 * time.Millisecond) {
+		out, _ := exec.Command("redis-cli", "-h", host, "-p", port, "set", "idem:POST:/charge:old", `{"status":201,"body":"done"}`).CombinedOutput()
+		if string(out) == "OK\n" {
+			break
+		} else if time.Now().After(end) {
+			t.Fatalf("Redis does not start: %s", out)
+		}
+	}
+	account := []string{"ONCED_ACCOUNT=Bearer sk_1"}
+	command := "import redis redis://" + source + " --nodes " + node.api + " --for gateway --config "
+	wantOutput(t, account, command+writeFile(t, settings+"      scope: route\n"), exitRefused, "would not find", "changes scope (")
+	wantOutput(t, account, command+writeFile(t, "gateway_secret_file: "+secret+"\n"+settings), exitRefused, "the secret (there was none)")
+	wantOutput(t, account, command+writeFile(t, settings), exitDone, "1 added")
+	charge(node.gateway, "old")
+}
+
+func TestCheckAnnounced(t *testing.T) {
+	stopped := changeOf("", "POST /pay", "scope", "route")
+	stopped[0].SeenAt, stopped[1].SeenAt, stopped[1].Status = -1_000_000, 1000, onced.RouteActive
+	a, b := changeOf("a", "POST /pay", "scope", "route"), changeOf("b", "POST /pay", "scope", "route")
+	for name, c := range map[string]struct {
+		list *onced.RouteList
+		file onced.Route
+		ok   bool
+	}{
+		"a new route":                    {listOf(), a[0].Route, true},
+		"the running settings":           {listOf(a), a[0].Route, true},
+		"another fingerprint":            {listOf(a), changeOf("a", "POST /pay", "fingerprint", "x")[1].Route, true},
+		"another service":                {listOf(a), b[1].Route, true},
+		"a refused change":               {listOf(a), a[1].Route, false},
+		"a file without the name":        {listOf(a), stopped[1].Route, false},
+		"an unnamed service that fits":   {listOf(a, stopped), a[1].Route, false},
+		"the file of a stopped gateway":  {listOf(stopped), stopped[0].Route, false},
+		"the file of the one that is up": {listOf(stopped), stopped[1].Route, true},
+	} {
+		if err := checkAnnounced(c.list, &c.file); (err == nil) != c.ok {
+			t.Errorf("%s: got the error %v", name, err)
+		}
+	}
+}
