@@ -140,7 +140,11 @@ func (e *routeEditor) claim(c onced.RouteClaim, hasOlderKeys bool) bool {
 	switch {
 	case refused:
 		s.Replaces = e.known(s.Replaces, c.Replaces)
-		if isUse := c.Purpose == onced.ClaimUse; e.Now >= s.RefusedAt+refusedStep || isUse && !s.InUse {
+		isUse, step := c.Purpose == onced.ClaimUse, onced.Instant(refusedStep)
+		if s.InUse && !isUse { // Another gateway may still respond with 503. Give it the time to say so.
+			step += onced.Instant(onced.ClaimInterval.Milliseconds())
+		}
+		if e.Now >= s.RefusedAt+step || isUse && !s.InUse {
 			s.RefusedAt, s.InUse = e.Now, isUse
 		}
 	case s.Status != onced.RouteActive:
