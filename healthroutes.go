@@ -70,10 +70,13 @@ func (r *Route) MovesKeys(old *Route) bool {
 	})
 }
 
-// InGap returns the routes that have a gap, ordered by service and name.
+// gapIsPending reports whether a restored cluster has not written the entry yet with which its gap begins.
+func (l *RouteList) gapIsPending() bool { return l.Gap.Cause != "" && l.Gap.Since == 0 }
+
+// InGap returns the routes that have a gap or get one with the next entry, ordered by service and name.
 func (l *RouteList) InGap() (routes []*RouteState) {
 	for i := range l.Routes {
-		if s := &l.Routes[i]; s.Gap.OpenAt(l.Now) {
+		if s := &l.Routes[i]; s.Gap.OpenAt(l.Now) || l.gapIsPending() && s.Status == RouteActive {
 			routes = append(routes, s)
 		}
 	}
@@ -157,6 +160,8 @@ func (l *RouteList) isExposed(s *RouteState) bool {
 func (l *RouteList) lookupText(routes []*RouteState) string {
 	const asks = "; routes with a lookup ask their service before they run a key"
 	switch wait := l.Wait(routes...); {
+	case l.gapIsPending():
+		return asks
 	case wait > 0:
 		return fmt.Sprintf("%s, and their new keys wait for another %s", asks, wait)
 	case slices.ContainsFunc(routes, func(s *RouteState) bool { return s.Lookup }):
@@ -166,7 +171,7 @@ func (l *RouteList) lookupText(routes []*RouteState) string {
 }
 
 func untilText(until Instant) string {
-	if until == 0 { // The restored cluster has not written its first entry yet.
+	if until == 0 { // The gap is pending.
 		return ""
 	}
 	return " until " + until.Time().Format(time.RFC3339)

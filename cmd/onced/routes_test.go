@@ -126,6 +126,7 @@ func TestRestoreDescribesGap(t *testing.T) {
 	}
 	wantOutput(t, nil, "recover --node-id n1 --data-dir "+dir+" --yes "+strings.Fields(text[strings.Index(text, "Created"):])[4], exitDone, truth...)
 	restored := startNode(t, nil, "--config", file, "--data-dir", dir)
+	reserve(t, restored.api, "k") // The gap begins with the first entry.
 	wantOutput(t, nil, "status --nodes "+restored.api, exitDone, "it was recovered", "new keys wait for another", `no lookup protects the route "POST /refund", or users`)
 }
 
