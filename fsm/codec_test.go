@@ -116,7 +116,7 @@ func allCommands() []*command.Command {
 		{Kind: &command.Command_Import{Import: &command.Import{MaxKeys: 1, Items: []*command.Item{{Id: id, Unknown: true, Response: response,
 			IsValue: true, Value: []byte("v"), AnyFingerprint: true, Fingerprint: []byte("f"), CreatedAtMs: 1, CompletedAtMs: 2, ExpiresAtMs: 3,
 			RetentionMs: 4, TombstoneMs: 5, Attempt: 6, Route: "r", Request: "q", UnknownReason: "u", Checkpoint: []byte("7")}}}}},
-		fsm.RoutesCommand(&command.ChangeRoutes{HasOpenKeys: []string{"o"}, Accept: []string{"a"}, EndGap: []string{"e"}, EndAllGaps: true, LostKeysOf: "n",
+		fsm.RoutesCommand(&command.ChangeRoutes{HasLiveKeys: []string{"o"}, Accept: []string{"a"}, EndGap: []string{"e"}, EndAllGaps: true, LostKeysOf: "n",
 			Claims: []*command.Claim{{Service: "s", Name: "n", Match: "m", Settings: []*command.Setting{{Name: "a", Value: "b"}}, Purpose: "use",
 				Replaces: []string{"r"}, Lookup: true, RetentionMs: 1, LeaseMs: 2, TimeoutMs: 3, ProbeAfterMs: 4, HasOlderKeys: true}}}),
 	}

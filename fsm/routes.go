@@ -27,8 +27,8 @@ const (
 	minLiveStep = 1_000
 	// idleMemory is how long an active route stays without live keys or gateways. It can still have unknown keys.
 	idleMemory = 30 * 24 * 3_600_000
-	// openKeyTime is how long a route counts as live after a node has seen one of its unfinished keys.
-	openKeyTime = 30_000
+	// seenKeyTime is how long a route counts as live after a node has seen one of its keys.
+	seenKeyTime = 30_000
 )
 
 // find returns the route with a digest, or nil. r can be nil.
@@ -77,9 +77,9 @@ func (e *routeEditor) result(old *Routes) *Routes {
 func (m Meta) ChangeRoutes(c *command.ChangeRoutes) (*Routes, Outcome) {
 	e := editRoutes(m)
 	e.prune(idleMemory)
-	for _, digest := range c.HasOpenKeys {
+	for _, digest := range c.HasLiveKeys {
 		if s := e.Find(digest); s != nil && s.LiveUntil <= e.Now {
-			s.LiveUntil = e.Now + openKeyTime
+			s.LiveUntil = e.Now + seenKeyTime
 		}
 	}
 	for _, claim := range c.Claims {

@@ -1838,7 +1838,7 @@ func (x *Item) GetCheckpoint() []byte {
 type ChangeRoutes struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Claims        []*Claim               `protobuf:"bytes,1,rep,name=claims,proto3" json:"claims,omitempty"`
-	HasOpenKeys   []string               `protobuf:"bytes,2,rep,name=has_open_keys,json=hasOpenKeys,proto3" json:"has_open_keys,omitempty"` // digests of routes with unfinished keys
+	HasLiveKeys   []string               `protobuf:"bytes,2,rep,name=has_live_keys,json=hasLiveKeys,proto3" json:"has_live_keys,omitempty"` // digests of routes of which a node has seen a live key
 	Accept        []string               `protobuf:"bytes,3,rep,name=accept,proto3" json:"accept,omitempty"`                                // digests
 	EndGap        []string               `protobuf:"bytes,4,rep,name=end_gap,json=endGap,proto3" json:"end_gap,omitempty"`                  // digests
 	EndAllGaps    bool                   `protobuf:"varint,5,opt,name=end_all_gaps,json=endAllGaps,proto3" json:"end_all_gaps,omitempty"`
@@ -1884,9 +1884,9 @@ func (x *ChangeRoutes) GetClaims() []*Claim {
 	return nil
 }
 
-func (x *ChangeRoutes) GetHasOpenKeys() []string {
+func (x *ChangeRoutes) GetHasLiveKeys() []string {
 	if x != nil {
-		return x.HasOpenKeys
+		return x.HasLiveKeys
 	}
 	return nil
 }
@@ -2617,7 +2617,7 @@ const file_fsm_command_command_proto_rawDesc = "" +
 	"checkpoint\"\xd8\x01\n" +
 	"\fChangeRoutes\x12/\n" +
 	"\x06claims\x18\x01 \x03(\v2\x17.onced.command.v1.ClaimR\x06claims\x12\"\n" +
-	"\rhas_open_keys\x18\x02 \x03(\tR\vhasOpenKeys\x12\x16\n" +
+	"\rhas_live_keys\x18\x02 \x03(\tR\vhasLiveKeys\x12\x16\n" +
 	"\x06accept\x18\x03 \x03(\tR\x06accept\x12\x17\n" +
 	"\aend_gap\x18\x04 \x03(\tR\x06endGap\x12 \n" +
 	"\fend_all_gaps\x18\x05 \x01(\bR\n" +

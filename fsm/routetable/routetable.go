@@ -5,6 +5,7 @@ package routetable
 import (
 	"context"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/onced/onced"
@@ -44,7 +45,7 @@ func (t Table) ClaimRoutes(ctx context.Context, claims []onced.RouteClaim) (once
 		return list, err
 	}
 	change := fsm.ClaimChange(claims)
-	if change.HasOpenKeys, err = t.withOpenKeys(&list, claims); err == nil {
+	if change.HasLiveKeys, err = t.withUnseenKeys(&list, claims); err == nil {
 		err = t.findOlderKeys(&list, claims, change)
 	}
 	if err != nil {
@@ -59,25 +60,30 @@ func (t Table) ClaimRoutes(ctx context.Context, claims []onced.RouteClaim) (once
 	return t.ListRoutes(ctx)
 }
 
-// withOpenKeys returns the digests of the claims' rivals whose only live keys are unfinished.
-func (t Table) withOpenKeys(l *onced.RouteList, claims []onced.RouteClaim) (digests []string, err error) {
+// withUnseenKeys returns the digests of the claims' rivals that have live keys, although the state machine does not know it:
+// unfinished keys, imported ones, and those from gateways of earlier releases.
+func (t Table) withUnseenKeys(l *onced.RouteList, claims []onced.RouteClaim) (digests []string, err error) {
 	var idle []*onced.RouteState
 	for _, c := range claims {
 		idle = append(idle, slices.DeleteFunc(l.Rivals(c), func(s *onced.RouteState) bool { return s.LiveUntil > l.Now })...)
 	}
-	if len(idle) == 0 {
-		return nil, nil
-	}
-	err = t.Scan(true, func(row *fsm.Row) bool {
-		idle = slices.DeleteFunc(idle, func(s *onced.RouteState) bool {
-			found := isLive(l, row) && belongsTo(l, row, &s.Route)
-			if found {
-				digests = append(digests, s.ID)
-			}
-			return found
+	for _, openOnly := range []bool{true, false} {
+		if len(idle) == 0 || err != nil {
+			break
+		}
+		rows := 0
+		err = t.Scan(openOnly, func(row *fsm.Row) bool {
+			idle = slices.DeleteFunc(idle, func(s *onced.RouteState) bool {
+				found := isLive(l, row) && belongsTo(l, row, &s.Route)
+				if found {
+					digests = append(digests, s.ID)
+				}
+				return found
+			})
+			rows++
+			return len(idle) > 0 && (openOnly || rows < maxScan)
 		})
-		return len(idle) > 0
-	})
+	}
 	return digests, err
 }
 
@@ -108,11 +114,12 @@ func isLive(l *onced.RouteList, row *fsm.Row) bool {
 	return row.StateAt(int64(l.Now)) != onced.StateAbsent
 }
 
-// belongsTo reports whether a row was written by a route. Without a digest, only its text can tell.
+// belongsTo reports whether a row was written by a route. Without a digest, only its text can tell. An imported row
+// that names no route can belong to any.
 func belongsTo(l *onced.RouteList, row *fsm.Row, r *onced.Route) bool {
 	writer := l.Find(row.Digest)
 	if writer == nil {
-		return row.Route == r.Match
+		return row.Route == r.Match || row.Imported && !strings.Contains(row.Route, "/")
 	}
 	sameService := writer.Service == r.Service || !writer.Named() || !r.Named()
 	return sameService && writer.Name == r.Name && slices.Equal(writer.Settings, r.Settings)

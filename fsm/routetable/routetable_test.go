@@ -144,6 +144,16 @@ func TestWhatKeepsARouteLive(t *testing.T) {
 		}, true},
 		"an unknown key": {func(w *world, r onced.ReserveRequest) { w.reserve(r) }, false},
 		"a tombstone":    {func(w *world, r onced.ReserveRequest) { r.Tombstone = 2 * retention; w.complete(w.reserve(r)) }, false},
+		"an imported key": {func(w *world, r onced.ReserveRequest) {
+			item := onced.Item{ID: r.ID, State: onced.StateCompleted, Response: &onced.Response{Status: 201}, Retention: 3 * retention}
+			if _, err := w.Import(w.Context(), onced.ImportRequest{Items: []onced.Item{item}}); err != nil {
+				w.Fatal(err)
+			}
+		}, false},
+		"a key of an earlier release": {func(w *world, r onced.ReserveRequest) {
+			r.RouteDigest, r.Retention = "", 3*retention
+			w.complete(w.reserve(r))
+		}, false},
 		"a key that was completed late": {func(w *world, r onced.ReserveRequest) {
 			rec := w.reserve(r)
 			w.pass(3 * retention / 2)
