@@ -8,6 +8,7 @@ import (
 	"log/slog"
 	"os"
 	"path/filepath"
+	"reflect"
 	"sync"
 	"testing"
 	"time"
@@ -233,7 +234,7 @@ func (c *testCluster) waitEqualTables() {
 			if index == 0 {
 				index, meta = otherIndex, other
 			}
-			if otherIndex != index || other != meta {
+			if otherIndex != index || !reflect.DeepEqual(other, meta) {
 				return fmt.Errorf("%s has %+v at entry %d, but the first node %+v at entry %d", c.peers[i].ID, other, otherIndex, meta, index)
 			}
 		}
