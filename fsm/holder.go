@@ -115,6 +115,7 @@ func (x executor) renew(c *command.Renew) (*Row, Outcome, error) {
 	next.LeaseUntil = x.now + next.Lease
 	if c.SetCheckpoint {
 		next.Checkpoint = c.Checkpoint
+		next.GapQuietAt = 0 // The holder has asked its service, and is at work (spec §3.12).
 	}
 	return &next, OutcomeDone, x.put(id, row, &next)
 }

@@ -9,6 +9,7 @@ import (
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/gateway/routes"
+	"github.com/onced/onced/protect"
 )
 
 // claims tells the cluster how the gateway's routes identify requests, and learns which of them it allows (spec §3.11).
@@ -210,10 +211,12 @@ func (k claimingKeeper) Reserve(ctx context.Context, r onced.ReserveRequest) (on
 		if onced.CodeOf(err) != onced.CodeRouteChanged {
 			return result, err
 		}
-		if claimed || k.g.claimNow(ctx) != nil {
+		if claimed {
 			break
 		}
+		if k.g.claimNow(ctx) != nil {
+			return onced.ReserveResult{}, onced.Problemf(onced.CodeUnavailable, "the cluster has not allowed the settings of this route yet; nothing was started")
+		}
 	}
-	return onced.ReserveResult{}, &onced.Problem{Code: onced.CodeUnavailable, RetryAfter: time.Second,
-		Detail: "the settings of this route have changed, and the cluster has not allowed them; nothing was started"}
+	return onced.ReserveResult{}, protect.ErrRouteRefused
 }

@@ -9,7 +9,8 @@
 //  2. protect handles a protected request (operation.go). identify reads the body and determines
 //     the tenant, the key, and the fingerprint.
 //  3. admit takes one of the route's slots and reserves the key (admission.go). If the outcome of
-//     an earlier attempt is unknown, it may look up the operation (lookup.go).
+//     an earlier attempt is unknown, it may look up the operation (lookup.go). During a gap, it
+//     also asks the service before a reservation counts (gap.go).
 //  4. The result is a replay (replay.go), an error, or a reservation. start runs the operation. If
 //     the client prefers an asynchronous response, it sends 202 (async.go).
 //  5. run sends the request to the upstream once and receives the response (run.go). finish records the
@@ -25,6 +26,8 @@
 //
 //   - A protected request is forwarded only with a reservation for exactly this attempt. If the cluster cannot
 //     decide, the client receives 503, and nothing is forwarded.
+//   - During a gap, a route with a lookup forwards a request only if the service has not found its operation, at a time
+//     when no attempt from before the gap could be running.
 //   - A reservation allows one request to the upstream. Neither this package nor net/http retries it.
 //   - A key is released only if the upstream certainly did not execute the operation.
 //   - An outcome is recorded before the client has the complete response. If this takes too long, the client

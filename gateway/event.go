@@ -23,7 +23,7 @@ const (
 	Refused    Outcome = "refused"     // any other error; nothing was started
 )
 
-// ProbeResult is the result of looking up an operation whose outcome was unknown.
+// ProbeResult is the result of looking up an operation whose outcome was unknown, or that may have run before a gap.
 type ProbeResult string
 
 // The results of a lookup.
@@ -32,6 +32,8 @@ const (
 	ProbeNotFound ProbeResult = "not_found" // it never happened, so the key can be used again
 	ProbeTooEarly ProbeResult = "too_early" // it was not found, but may still be running
 	ProbeFailed   ProbeResult = "failed"    // the lookup did not settle the outcome
+	// ProbeAmbiguous means that a lookup found an operation from before a gap, which may belong to another account.
+	ProbeAmbiguous ProbeResult = "ambiguous"
 )
 
 // Event describes the result of a request, or of a lookup in the background.

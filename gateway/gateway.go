@@ -94,6 +94,7 @@ type Gateway struct {
 	running  runningOperations
 	resolver *resolver
 	claims   claims
+	gapLog   gapLog
 	async    chan struct{} // one element for each running asynchronous operation
 	decoding chan struct{} // has an element while earlierFingerprints decodes a body
 

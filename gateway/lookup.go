@@ -25,6 +25,9 @@ const originalStatusHeader = "Onced-Original-Status"
 // (docs/lookups.md). rec is the operation's record, and refusal is the client's error if the lookup does not settle the
 // outcome. Like a reserve, lookUp returns a replay, a reservation, or an error.
 func (o *operation) lookUp(rec onced.Record, refusal error) (onced.ReserveResult, error) {
+	if o.awaitsOperator(rec) {
+		return onced.ReserveResult{}, adviseUnknown(refusal, 0, 0)
+	}
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(o.req.Context()), 2*o.g.RequestTimeout+o.wait+o.lookupTimeout())
 	defer cancel()
 	lock, err := o.lockLookup(ctx)
@@ -44,6 +47,8 @@ func (o *operation) lookUp(rec onced.Record, refusal error) (onced.ReserveResult
 	case ProbeNotFound: // the duplicate takes over
 		o.reservation.State = o.reservation.State.Next(protect.Event{Outcome: protect.NotExecuted})
 		return o.reservation.Reserve(ctx, 0)
+	case ProbeAmbiguous:
+		return onced.ReserveResult{}, adviseUnknown(refusal, 0, 0)
 	}
 	return onced.ReserveResult{}, adviseWithLookup(refusal, o.policy, rec, lock.now)
 }
@@ -88,6 +93,9 @@ func (o *operation) findOutcome(ctx context.Context, rec onced.Record, now onced
 	case err != nil:
 		log.Warn("gateway: the lookup did not settle the outcome", "reason", err, o.consoleLink())
 		return nil, ProbeFailed
+	case response != nil && !protect.OwnsFound(rec, o.sharesLookup()):
+		o.leaveToOperator(ctx, rec)
+		return nil, ProbeAmbiguous
 	case response != nil:
 		log.Info("gateway: the lookup found that the operation happened", "status", response.Status)
 		return response, ProbeFound
@@ -204,14 +212,24 @@ func (o *operation) foundResponse(resp *http.Response, body []byte) (*onced.Resp
 // storeFound completes the record with the response that the lookup found. If another response has been
 // stored in the meantime, that one counts.
 func (o *operation) storeFound(ctx context.Context, response *onced.Response, refusal error) (onced.ReserveResult, error) {
-	o.reservation.End(protect.Ending{Outcome: protect.Executed, Response: response, Retention: o.policy.RetentionFor(response.Status)})
-	result, decided := o.reservation.Record(ctx)
+	o.reservation.End(o.foundEnding(response))
+	result, _ := o.reservation.Record(ctx)
+	return o.replayFound(result, refusal)
+}
+
+// foundEnding returns the ending of an operation whose response a lookup has found.
+func (o *operation) foundEnding(response *onced.Response) protect.Ending {
+	return protect.Ending{Outcome: protect.Executed, Response: response, Retention: o.policy.RetentionFor(response.Status)}
+}
+
+// replayFound returns the replay after a foundEnding was recorded with result, or refusal if it was not.
+func (o *operation) replayFound(result protect.Result, refusal error) (onced.ReserveResult, error) {
 	switch {
 	case result.Other != nil:
 		return onced.ReserveResult{Replayed: true, Record: *result.Other}, nil
 	case result.Refusal != nil:
 		return onced.ReserveResult{}, result.Refusal
-	case !decided || !result.Recorded:
+	case !result.Recorded:
 		return onced.ReserveResult{}, refusal
 	}
 	rec := onced.Record{ID: o.id, State: onced.StateCompleted, ExpiresAt: result.Expires, Response: o.reservation.Response()}

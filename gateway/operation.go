@@ -166,16 +166,21 @@ func (o *operation) identify(w http.ResponseWriter) (err error) {
 }
 
 // reserve reserves the key. If the outcome of an earlier attempt is unknown and the route has a lookup, it
-// looks up the operation.
+// looks up the operation. During a gap, it does so before it returns a reservation.
 func (o *operation) reserve(wait time.Duration) (onced.ReserveResult, error) {
-	o.reservation.State = protect.State{CanLookUp: o.policy.CanProbe()}
+	o.reservation.State = protect.State{
+		CanLookUp: o.policy.CanProbe(), AsksInGap: o.policy.CanProbe() && !o.policy.Observes, SharedLookup: o.sharesLookup(),
+	}
 	granted, err := o.reservation.Reserve(o.req.Context(), wait)
 	if o.reservation.State.Step == protect.LookUp {
 		granted, err = o.lookUp(*onced.AsProblem(err).Record, err)
 	} else if onced.CodeOf(err) == onced.CodeOutcomeUnknown {
 		err = o.adviseWithoutLookup(err)
 	}
-	if o.reservation.State.Step == protect.Release { // the reservation could not be confirmed
+	switch o.reservation.State.Step {
+	case protect.Ask:
+		return o.askInGap(granted)
+	case protect.Release: // the reservation could not be confirmed
 		o.settle(protect.Ending{Outcome: protect.NotExecuted}, nil)
 	}
 	return granted, err

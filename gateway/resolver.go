@@ -268,10 +268,10 @@ func (g *Gateway) resolve(ctx context.Context, u *unknownOperation) (next time.T
 	ending := protect.Ending{Outcome: protect.NotExecuted}
 	switch result {
 	case ProbeFound:
-		ending = protect.Ending{Outcome: protect.Executed, Response: response, Retention: o.policy.RetentionFor(response.Status)}
+		ending = o.foundEnding(response)
 	case ProbeTooEarly: // the next lookup can settle the outcome
 		return earlier(again(), time.Now().Add(o.policy.AttemptWindow(rec).Ends(rec).Sub(lock.now)))
-	case ProbeFailed:
+	case ProbeFailed, ProbeAmbiguous: // after the second, the next turn ends without a lookup
 		return again()
 	}
 	err = protect.Settle(ctx, g.Keeper, rec.ID, rec.Token, ending)
@@ -289,7 +289,7 @@ func earlier(a, b time.Time) time.Time {
 }
 
 // lookupOperation returns an operation that can only look up the unknown attempt of rec. request is the client's
-// request, or nil to create one from the record. It returns nil if no route of this gateway can look up the operation.
+// request, or nil to create one from the record. It returns nil if no route of this gateway can settle the outcome.
 func (g *Gateway) lookupOperation(rec onced.Record, request *http.Request) *operation {
 	cfg := g.config.Load()
 	var policy *routes.Policy // nil if the client's request decides, as for a duplicate
@@ -305,7 +305,11 @@ func (g *Gateway) lookupOperation(rec onced.Record, request *http.Request) *oper
 	if err != nil || !match.Policy.CanProbe() || policy != nil && match.Policy != policy || !match.HasScope(rec.Scope) {
 		return nil
 	}
-	return &operation{g: g, cfg: cfg, policy: match.Policy, match: match, req: request, id: rec.ID, log: g.Logger.With("request_id", requestIDOf(request))}
+	o := &operation{g: g, cfg: cfg, policy: match.Policy, match: match, req: request, id: rec.ID, log: g.Logger.With("request_id", requestIDOf(request))}
+	if o.awaitsOperator(rec) {
+		return nil
+	}
+	return o
 }
 
 // requestOf returns a request with the target and the account of a record, and the credentials in probe_headers. It

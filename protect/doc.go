@@ -13,6 +13,13 @@
 //	   │  └─not executed─┐
 //	   └─outcome unknown─▶ LookUp ──executed──▶ Complete
 //
+// During a gap, in which the Keeper may lack the records of operations that ran, Ask comes between Reserve and Run:
+//
+//	Ask ──not executed, and the gap is quiet──▶ Confirm ──▶ Run
+//	 ├───executed─────────────────────────────▶ Complete
+//	 ├───executed, but for which account?─────▶ Report
+//	 └───anything else────────────────────────▶ Release
+//
 // Invariants:
 //
 //   - Each operation reaches Run at most once, and only if its lease has never expired since the

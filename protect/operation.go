@@ -2,6 +2,7 @@ package protect
 
 import (
 	"context"
+	"errors"
 	"log/slog"
 	"sync/atomic"
 	"time"
@@ -33,6 +34,7 @@ type Operation struct {
 	State State
 
 	ending  Ending
+	asked   bool         // the next renewal says that the service has not found the operation
 	stop    func()       // ends the renewals; nil before StartRenewing
 	renewed atomic.Int64 // when the last successful reserve or renew was sent, in Unix nanoseconds
 	until   atomic.Int64 // the end of the lease as last granted or renewed, in cluster time
@@ -45,6 +47,7 @@ var errExpired = onced.Problemf(onced.CodeUnavailable, "the reservation's lease 
 // Reserve reserves the key and waits up to wait for an operation that is already running. It returns a
 // reservation that is recent enough to start the operation, a replay, or the Keeper's refusal. If the
 // outcome of an earlier attempt is unknown and State.CanLookUp is set, State.Step is LookUp afterward.
+// If State.Step is Ask, the caller must call [Operation.Ask] before it runs the operation.
 // It ignores the cancellation of ctx, because an operation runs even if its client disconnects.
 func (o *Operation) Reserve(ctx context.Context, wait time.Duration) (onced.ReserveResult, error) {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), o.Timeout+wait)
@@ -77,21 +80,25 @@ func (o *Operation) reserve(ctx context.Context, wait time.Duration) (onced.Rese
 		o.until.Store(int64(granted.Record.LeaseExpiresAt))
 		o.expired.Store(GrantedLate(granted, sent, o.Request.Lease))
 	}
+	rec, code := recordOf(granted, err), onced.CodeOf(err)
+	if errors.Is(err, ErrRouteRefused) {
+		code = onced.CodeRouteChanged
+	}
 	o.State = o.State.Next(Event{
-		Code: onced.CodeOf(err), Token: tokenOf(granted, err), Replayed: granted.Replayed, Fresh: o.fresh(), Expired: o.expired.Load(),
+		Code: code, Token: rec.Token, Replayed: granted.Replayed, Fresh: o.fresh(), Expired: o.expired.Load(), InGap: rec.GapQuietAt != 0,
 	})
 	return granted, err
 }
 
-// tokenOf returns the token that a reserve granted, or the token of the record that caused the refusal.
-func tokenOf(granted onced.ReserveResult, err error) onced.Token {
+// recordOf returns the record that a reserve granted, or the one that caused the refusal.
+func recordOf(granted onced.ReserveResult, err error) onced.Record {
 	if err == nil {
-		return granted.Record.Token
+		return granted.Record
 	}
 	if rec := onced.AsProblem(err).Record; rec != nil {
-		return rec.Token
+		return *rec
 	}
-	return 0
+	return onced.Record{}
 }
 
 // fresh reports whether the lease was granted or renewed recently enough to start the operation.
@@ -129,8 +136,13 @@ func (o *Operation) confirm(ctx context.Context) error {
 // renew renews the lease once.
 func (o *Operation) renew(ctx context.Context) error {
 	sent := time.Now()
-	rec, err := o.Keeper.Renew(ctx, onced.RenewRequest{ID: o.Request.ID, Token: o.State.Token, Lease: o.Request.Lease})
+	r := onced.RenewRequest{ID: o.Request.ID, Token: o.State.Token, Lease: o.Request.Lease}
+	if o.asked {
+		r.Checkpoint = []byte(askedCheckpoint)
+	}
+	rec, err := o.Keeper.Renew(ctx, r)
 	if err == nil {
+		o.asked = false
 		o.extended(sent, rec)
 	}
 	return err

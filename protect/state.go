@@ -14,11 +14,12 @@ const (
 	Report               // record that the outcome of the attempt is unknown
 	Release              // release the key, because nothing was executed
 	Done                 // nothing is left to do
+	Ask                  // query the service whether the operation ran before a gap, while holding the reservation
 )
 
 // String returns the name of the step.
 func (s Step) String() string {
-	return [...]string{"reserve", "confirm", "run", "look up", "complete", "report unknown", "release", "done"}[s]
+	return [...]string{"reserve", "confirm", "run", "look up", "complete", "report unknown", "release", "done", "ask"}[s]
 }
 
 // State is the progress of one protected operation. The zero value starts with Reserve. Next returns
@@ -29,6 +30,9 @@ type State struct {
 	Takeover  onced.Token // the unknown attempt that a reserve takes over, because it never happened
 	Outcome   Outcome     // how the operation ended, once it is known
 	CanLookUp bool        // the service can look up an operation with an unknown outcome
+	AsksInGap bool        // the service can look up an operation from before a gap (spec §3.12)
+	// SharedLookup means that a lookup may find the operation of another account that has used the same key.
+	SharedLookup bool
 }
 
 // Event is the result of a step.
@@ -38,7 +42,9 @@ type Event struct {
 	Replayed bool        // the reserve found a completed record
 	Fresh    bool        // the reserve or renew is recent enough to start the operation
 	Expired  bool        // the lease had expired before the reserve or renew extended it
-	Outcome  Outcome     // the result of Run or LookUp
+	Outcome  Outcome     // the result of Run, LookUp, or Ask
+	InGap    bool        // the reservation, or the record that a refusal is about, has a GapQuietAt
+	Early    bool        // the lookup of Ask may have begun before that time
 }
 
 // Next returns the state after the current step, which resulted in e. If the state does not change,
@@ -53,6 +59,8 @@ func (s State) Next(e Event) State {
 		return s.Ended(e.Outcome)
 	case LookUp:
 		return s.lookedUp(e.Outcome)
+	case Ask:
+		return s.asked(e)
 	case Complete:
 		return s.completed(e.Code)
 	case Report, Release:
@@ -82,9 +90,12 @@ func (s State) reserved(e Event) State {
 	case e.Code == "":
 		s.Token, s.Takeover = e.Token, 0
 		s.Step = Confirm
-		if happened {
+		switch {
+		case happened:
 			s.Step = Complete
-		} else {
+		case e.InGap && s.AsksInGap && !e.Expired:
+			s.Step = Ask
+		default:
 			s = s.confirmed(e)
 		}
 	case e.Code == onced.CodeStaleToken && s.Takeover != 0:
@@ -95,6 +106,8 @@ func (s State) reserved(e Event) State {
 		s.Token, s.Step = e.Token, LookUp
 	case happened && !refusesReserve(e.Code):
 		// Not decided: reserve again.
+	case happened && e.Code == onced.CodeRequestInProgress && e.InGap:
+		// The other holder may only be asking the service, and then does not know the response: reserve again.
 	default:
 		s.Step = Done
 	}
@@ -112,7 +125,7 @@ func (s State) confirmed(e Event) State {
 	return s
 }
 
-// lookedUp returns the state after a lookup. Each request causes at most one lookup.
+// lookedUp returns the state after a lookup. Each request looks up at most one unknown attempt.
 func (s State) lookedUp(outcome Outcome) State {
 	s.CanLookUp = false
 	switch outcome {
@@ -124,6 +137,22 @@ func (s State) lookedUp(outcome Outcome) State {
 		s.Step = Done
 	}
 	return s
+}
+
+// asked returns the state after the lookup for a reservation that was granted during a gap. If the lookup proves nothing,
+// the key is released, because the next reservation asks again. The operation always starts with Confirm, which tells the
+// Keeper that its holder has asked.
+func (s State) asked(e Event) State {
+	switch {
+	case e.Outcome == Executed && s.SharedLookup:
+		return s.Ended(Unknown)
+	case e.Outcome == Executed:
+		return s.Ended(Executed)
+	case e.Outcome == NotExecuted && !e.Early:
+		s.Step = Confirm
+		return s
+	}
+	return s.Ended(NotExecuted)
 }
 
 // completed returns the state after a call to store the response. If the reservation is lost, the
@@ -147,7 +176,7 @@ func Lost(code onced.Code) bool {
 // refusesReserve reports whether code means that the key is not available to the caller.
 func refusesReserve(code onced.Code) bool {
 	switch code {
-	case onced.CodeRequestInProgress, onced.CodeConflict, onced.CodeKeyExpired, onced.CodeOutcomeUnknown:
+	case onced.CodeRequestInProgress, onced.CodeConflict, onced.CodeKeyExpired, onced.CodeOutcomeUnknown, onced.CodeRouteChanged:
 		return true
 	}
 	return false

@@ -1,0 +1,128 @@
+package gateway
+
+import (
+	"cmp"
+	"context"
+	"sync"
+	"time"
+
+	"github.com/onced/onced"
+	"github.com/onced/onced/protect"
+)
+
+// This file handles reservations that the cluster grants during a gap, in which it may lack the records of operations
+// that ran (spec §3.12).
+
+// ambiguousReason is the UnknownReason of a key whose operation may belong to another account.
+const ambiguousReason = "during a gap, the lookup found this key, perhaps for another account; check the operation and " +
+	"resolve or release the key, or set probe_by_account if the lookup tells accounts apart"
+
+// sharesLookup reports whether the route's lookup may find the operation of another account.
+func (o *operation) sharesLookup() bool { return !o.cfg.Account.Single() && !o.policy.ProbeByAccount }
+
+// askInGap asks the service whether the operation has run before the gap. Like a reserve, it returns a replay, the
+// reservation, or an error.
+func (o *operation) askInGap(granted onced.ReserveResult) (onced.ReserveResult, error) {
+	rec := granted.Record
+	var response *onced.Response
+	var failure error
+	unconfirmed := o.reservation.Ask(o.background(), rec, func() protect.Outcome {
+		// The lookup is about earlier attempts. A service that rejects the token of a lookup from then on must accept ours.
+		earlier := onced.Record{Token: max(rec.Token, 2) - 1, Attempt: max(rec.Attempt, 2) - 1}
+		switch response, failure = o.sendLookup(context.WithoutCancel(o.req.Context()), earlier); {
+		case failure != nil:
+			return protect.Unknown
+		case response != nil:
+			return protect.Executed
+		}
+		return protect.NotExecuted
+	})
+	o.probe = ProbeNotFound
+	switch o.reservation.State.Step {
+	case protect.Run:
+		return granted, nil
+	case protect.Complete:
+		o.probe = ProbeFound
+		o.recordLog(rec).Info("gateway: the lookup found that the operation happened before the gap", "status", response.Status)
+		o.reservation.StartRenewing(o.background())
+		return o.replayFound(o.settle(o.foundEnding(response), nil), gapProblem("its result could not be stored yet", 0))
+	case protect.Report:
+		o.probe = ProbeAmbiguous
+		o.logAmbiguous(rec)
+		if result := o.settle(protect.Ending{Outcome: protect.Unknown, Reason: ambiguousReason}, nil); result.Other != nil {
+			return onced.ReserveResult{Replayed: true, Record: *result.Other}, nil
+		}
+		rec.State, rec.UnknownReason = onced.StateUnknown, ambiguousReason
+		return onced.ReserveResult{}, adviseUnknown(&onced.Problem{Code: onced.CodeOutcomeUnknown, Record: &rec}, 0, 0)
+	}
+	o.settle(protect.Ending{Outcome: protect.NotExecuted}, nil)
+	return onced.ReserveResult{}, cmp.Or(unconfirmed, o.undecided(rec, failure))
+}
+
+// undecided returns the error for a request whose lookup failed or came too early, and otherwise nil.
+func (o *operation) undecided(rec onced.Record, failure error) error {
+	left := protect.UntilQuiet(rec, o.policy.Lease)
+	switch {
+	case failure != nil:
+		o.probe = ProbeFailed
+		if o.g.gapLog.due(o.policy.Match, o.probe) {
+			o.recordLog(rec).Error("gateway: during a gap, requests get 503 if their lookup fails; fix the lookup, or see onced status for how to end the gap",
+				"route", o.policy.Match, "reason", failure)
+		}
+		return gapProblem("the service could not tell whether it has", 0)
+	case left > 0:
+		o.probe = ProbeTooEarly
+		if o.g.gapLog.due(o.policy.Match, o.probe) {
+			o.log.Warn("gateway: new keys get 503 until no attempt from before the gap can be running", "route", o.policy.Match, "left", left)
+		}
+		return gapProblem("an earlier attempt may still be running", left)
+	}
+	return nil
+}
+
+// gapProblem returns the error for a request that can neither run nor be replayed yet.
+func gapProblem(reason string, left time.Duration) error {
+	return &onced.Problem{Code: onced.CodeUnavailable, RetryAfter: max(left, time.Second),
+		Detail: "records are missing, so this operation may have run before, and " + reason + "; nothing was started; retry with the same key"}
+}
+
+// awaitsOperator reports whether a lookup for an unknown record would only be ambiguous again.
+func (o *operation) awaitsOperator(rec onced.Record) bool {
+	return rec.UnknownReason == ambiguousReason && !protect.OwnsFound(rec, o.sharesLookup())
+}
+
+// leaveToOperator gives ambiguousReason to a record whose holder failed before it had asked the service.
+func (o *operation) leaveToOperator(ctx context.Context, rec onced.Record) {
+	o.logAmbiguous(rec)
+	if _, err := o.g.Keeper.Complete(ctx, onced.CompleteRequest{ID: o.id, Token: rec.Token, Unknown: true, Reason: ambiguousReason}); err != nil {
+		o.log.Debug("gateway: storing the reason for an unknown outcome failed; the next lookup tries again", "error", err)
+	}
+}
+
+func (o *operation) logAmbiguous(rec onced.Record) {
+	o.recordLog(rec).Warn("gateway: the outcome of the operation is unknown", "reason", ambiguousReason, o.consoleLink())
+}
+
+// gapLogPause is the time between two messages about the same trouble of a route, which affects all its new keys.
+const gapLogPause = 30 * time.Second
+
+// gapLog limits those messages.
+type gapLog struct {
+	mu   sync.Mutex
+	last map[[2]string]time.Time // by route and result
+}
+
+// due reports whether to log a message now.
+func (l *gapLog) due(route string, result ProbeResult) bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	key := [2]string{route, string(result)}
+	if time.Since(l.last[key]) < gapLogPause {
+		return false
+	}
+	if l.last == nil {
+		l.last = map[[2]string]time.Time{}
+	}
+	l.last[key] = time.Now()
+	return true
+}

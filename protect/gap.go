@@ -1,0 +1,42 @@
+package protect
+
+import (
+	"context"
+	"time"
+
+	"github.com/onced/onced"
+)
+
+// ErrRouteRefused is the error of a Keeper whose cluster does not allow the settings of a route. For clients, it is an
+// ordinary unavailable problem. An operation that has lost its reservation stops trying to get another one.
+var ErrRouteRefused error = &onced.Problem{Code: onced.CodeUnavailable, RetryAfter: time.Second,
+	Detail: "the settings of this route have changed, and the cluster has not allowed them; nothing was started"}
+
+// askedCheckpoint removes the GapQuietAt from the record of an operation that is about to run (spec §3.12).
+const askedCheckpoint = `{"gap":"not_found"}`
+
+// UntilQuiet returns how long after the grant of a reservation with this lease an attempt from before the gap can still
+// be running. The holder's lookup begins after the grant, so "not found" counts if the result is not positive.
+func UntilQuiet(granted onced.Record, lease time.Duration) time.Duration {
+	return granted.GapQuietAt.Sub(granted.LeaseExpiresAt.Add(-lease))
+}
+
+// OwnsFound reports whether an operation that a lookup finds for an unknown record counts as the record's own. shared is
+// State.SharedLookup. An attempt whose record still has a GapQuietAt has not run, so the lookup has found an earlier one.
+func OwnsFound(rec onced.Record, shared bool) bool { return !shared || rec.GapQuietAt == 0 }
+
+// Ask performs the Ask step for the reservation that Reserve has returned. It renews the lease while lookUp queries the
+// service. Afterward, State.Step is Run, or the caller records the Ending for State.Outcome. The error says why the
+// reservation could not be confirmed.
+func (o *Operation) Ask(ctx context.Context, granted onced.Record, lookUp func() Outcome) error {
+	o.StartRenewing(ctx)
+	outcome := func() Outcome {
+		defer o.StopRenewing() // also after a panic
+		return lookUp()
+	}()
+	o.State = o.State.Next(Event{Outcome: outcome, Early: UntilQuiet(granted, o.Request.Lease) > 0})
+	o.asked = o.State.Step == Confirm
+	ctx, cancel := context.WithTimeout(ctx, o.Timeout)
+	defer cancel()
+	return o.confirm(ctx)
+}
