@@ -12,6 +12,7 @@ import (
 	"net/http/httptest"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"sync"
 	"syscall"
@@ -45,7 +46,7 @@ func newUpstream(t *testing.T) *upstream {
 func (u *upstream) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	io.Copy(io.Discard, r.Body) // lets the server notice that the gateway disconnects
 	if r.Method == http.MethodGet {
-		u.lookUp(w, r.URL.Path)
+		u.lookUp(w, r.URL.Path, r.Header.Get(onced.KeyHeader))
 		return
 	}
 	path := r.URL.Path
@@ -65,12 +66,13 @@ func (u *upstream) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 
 // lookUp tells a gateway whether a charge happened. Charges for /slow/lost never did, and lookups
 // for paths that begin with /slow/unclear fail.
-func (u *upstream) lookUp(w http.ResponseWriter, path string) {
+func (u *upstream) lookUp(w http.ResponseWriter, path, key string) {
 	if strings.HasPrefix(path, "/slow/unclear") {
 		w.WriteHeader(http.StatusInternalServerError)
 		return
 	}
-	if u.count(path) == 0 || path == "/slow/lost" && u.count(path) == 1 {
+	hasKey := func(h http.Header) bool { return h.Get(onced.KeyHeader) == key }
+	if !slices.ContainsFunc(u.of(path), hasKey) || path == "/slow/lost" && u.count(path) == 1 {
 		w.Header().Set("Onced-Outcome", "not-executed")
 		w.WriteHeader(http.StatusNotFound)
 		return

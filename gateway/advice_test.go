@@ -36,6 +36,8 @@ type adviceTest struct {
 // ServeHTTP implements the service.
 func (a *adviceTest) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	switch {
+	case isDecoy(r):
+		notExecuted(w, r)
 	case r.Method == http.MethodGet:
 		a.lookUp(w, r)
 	case a.charges.Add(1) == 1:

@@ -27,9 +27,10 @@ type gapTest struct {
 	config  Config
 	g       *Gateway
 	log     *logBuffer
-	restore func()                           // restores the table from before the first request
-	before  atomic.Pointer[http.HandlerFunc] // is called before the ledger handles a request
-	probe   atomic.Value                     // the ProbeResult of the last request
+	restore func()       // restores the table from before the first request
+	probe   atomic.Value // the ProbeResult of the last request
+	// intercept is called before the ledger handles a request, and returns true if it has responded itself.
+	intercept atomic.Pointer[func(http.ResponseWriter, *http.Request) bool]
 }
 
 // runGapTest runs a test. The lookup of its ledger tells accounts apart if the route declares that.
@@ -41,8 +42,8 @@ func runGapTest(t *testing.T, byAccount bool, test func(*gapTest)) {
 		s := &gapTest{T: t, table: newHookedKeeper(), log: newLogBuffer(), ledger: &ledger{}}
 		s.config = Config{Upstream: "http://payments", Service: "payments", Tenant: "header:X-Account", Routes: []Route{route}}
 		startLedgerBehind(t, s.ledger, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-			if before := s.before.Load(); before != nil {
-				(*before)(w, r)
+			if intercept := s.intercept.Load(); intercept != nil && (*intercept)(w, r) {
+				return
 			}
 			if r.Method == http.MethodGet && !byAccount && s.charges("b", r.URL.Query().Get("key")) == 0 {
 				r.Header.Set("X-Account", "a")
@@ -101,11 +102,12 @@ func (s *gapTest) changeScope() {
 
 // on calls do before the ledger handles a request with this method.
 func (s *gapTest) on(method string, do func(*http.Request)) {
-	s.before.Store(new(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
+	s.intercept.Store(new(func(_ http.ResponseWriter, r *http.Request) bool {
 		if r.Method == method {
 			do(r)
 		}
-	})))
+		return false
+	}))
 }
 
 func (s *gapTest) charges(account, key string) int {
@@ -299,7 +301,7 @@ func TestGapWithFailingHolder(t *testing.T) {
 				dead := make(chan struct{})
 				dying := s.start(&crashingKeeper{hookedKeeper: s.table, dead: dead})
 				s.on(c.during, func(*http.Request) {
-					s.before.Store(nil)
+					s.intercept.Store(nil)
 					close(dead)
 				})
 				go pay(dying, c.account, "shop", "k", nil)
@@ -338,7 +340,7 @@ func TestGapWithUnfinishedRecord(t *testing.T) {
 		restore := s.table.Save()
 		time.Sleep(time.Minute)
 		s.on(http.MethodPost, func(*http.Request) {
-			s.before.Store(nil)
+			s.intercept.Store(nil)
 			time.Sleep(5 * time.Second)
 		})
 		go pay(s.g, "a", "shop", "k", nil)

@@ -28,7 +28,7 @@ func (o *operation) lookUp(rec onced.Record, refusal error) (onced.ReserveResult
 	if o.awaitsOperator(rec) {
 		return onced.ReserveResult{}, adviseUnknown(refusal, 0, 0)
 	}
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(o.req.Context()), 2*o.g.RequestTimeout+o.wait+o.lookupTimeout())
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(o.req.Context()), 2*o.g.RequestTimeout+o.wait+maxLookupRequests*o.lookupTimeout())
 	defer cancel()
 	lock, err := o.lockLookup(ctx)
 	if err != nil { // someone else is looking up the operation
@@ -109,39 +109,60 @@ func (o *operation) findOutcome(ctx context.Context, rec onced.Record, now onced
 	return nil, ProbeNotFound
 }
 
-// lookupTimeout returns the time limit for a lookup. It is short, because a client may be waiting.
+// maxLookupRequests is the number of requests for one lookup: one for the key, and up to two for decoys.
+const maxLookupRequests = 3
+
+// lookupTimeout returns the time limit for each request of a lookup. It is short, because a client may be waiting.
 func (o *operation) lookupTimeout() time.Duration { return min(o.policy.Timeout, o.g.RequestTimeout) }
 
 // sendLookup sends the lookup. It returns the response of the operation, nil if the operation never
 // happened, or an error if the upstream's response settles nothing.
 func (o *operation) sendLookup(ctx context.Context, rec onced.Record) (*onced.Response, error) {
+	resp, body, err := o.fetchLookup(ctx, rec)
+	if err == nil {
+		err = checkLookup(resp)
+	}
+	switch {
+	case err != nil || resp.StatusCode == http.StatusNotFound:
+		return nil, err
+	case isEmptyList(resp.Header, body):
+		return nil, errors.New("the upstream returned an empty list: expected the operation's response, or 404")
+	}
+	found, err := o.foundResponse(resp, body)
+	if err == nil {
+		err = o.checkFound(ctx, rec)
+	}
+	if err != nil {
+		return nil, err
+	}
+	return found, nil
+}
+
+// fetchLookup sends one request for a lookup. It returns the response, which is closed, and at most max_response + 1
+// bytes of the body if checkLookup accepts it.
+func (o *operation) fetchLookup(ctx context.Context, rec onced.Record) (*http.Response, []byte, error) {
 	ctx, cancel := context.WithTimeout(ctx, o.lookupTimeout())
 	defer cancel()
 	out, err := o.lookupRequest(ctx, rec)
 	if err != nil {
-		return nil, err
+		return nil, nil, err
 	}
 	trace := traceUpstream(out, true)
 	defer trace.end()
 	resp, err := o.g.upstream.Send(out, false, nil)
 	if err != nil {
-		return nil, err
+		return nil, nil, err
 	}
 	defer resp.Body.Close()
 	trace.status = resp.StatusCode
-	if err := checkLookup(resp); err != nil {
-		return nil, err
+	if checkLookup(resp) != nil {
+		return resp, nil, nil
 	}
 	body, err := io.ReadAll(io.LimitReader(resp.Body, o.policy.MaxResponse+1))
-	switch {
-	case err != nil:
-		return nil, fmt.Errorf("reading the upstream's response: %w", err)
-	case resp.StatusCode == http.StatusNotFound:
-		return nil, nil
-	case isEmptyList(resp.Header, body):
-		return nil, errors.New("the upstream returned an empty list: expected the operation's response, or 404")
+	if err != nil {
+		return nil, nil, fmt.Errorf("reading the upstream's response: %w", err)
 	}
-	return o.foundResponse(resp, body)
+	return resp, body, nil
 }
 
 // isEmptyList reports whether the body is what a search returns if it finds nothing.

@@ -16,17 +16,26 @@ import (
 	"github.com/onced/onced"
 )
 
-// paymentService is an upstream with a lookup.
+// paymentService is an upstream with a lookup. It does not find decoys, and does not count them as lookups.
 type paymentService struct {
 	*fakeUpstream
 	charge, lookUp atomic.Pointer[func(r *http.Request, c net.Conn)]
+	decoys         atomic.Int32
+}
+
+// isDecoy reports whether a lookup is for a decoy. The keys of most tests are shorter.
+func isDecoy(r *http.Request) bool {
+	return r.Method == http.MethodGet && len(r.Header.Get(onced.KeyHeader)) > 8
 }
 
 func startPaymentService(t *testing.T) *paymentService {
 	l := &paymentService{}
 	l.fakeUpstream = startUpstream(t, func(_ int, r *http.Request, c net.Conn) bool {
 		script := l.charge.Load()
-		if r.Method == http.MethodGet {
+		if isDecoy(r) {
+			l.decoys.Add(1)
+			script = respondOnce(chargeNotFound)
+		} else if r.Method == http.MethodGet {
 			script = l.lookUp.Load()
 		}
 		(*script)(r, c)
@@ -48,7 +57,7 @@ func (l *paymentService) setLookUp(text string) { l.lookUp.Store(respondOnce(tex
 
 // charges returns the number of charges.
 func (l *paymentService) charges() int { return l.count("POST ") }
-func (l *paymentService) lookUps() int { return l.count("GET ") }
+func (l *paymentService) lookUps() int { return l.count("GET ") - int(l.decoys.Load()) }
 
 func (l *paymentService) count(method string) int {
 	l.mu.Lock()

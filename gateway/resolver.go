@@ -221,7 +221,7 @@ func (g *Gateway) resolve(ctx context.Context, u *unknownOperation) (next time.T
 	if age > lookupsEnd {
 		return time.Time{}
 	}
-	ctx, cancel := context.WithTimeout(ctx, 4*g.RequestTimeout)
+	ctx, cancel := context.WithTimeout(ctx, (3+maxLookupRequests)*g.RequestTimeout)
 	defer cancel()
 	rec, err := g.Keeper.Get(ctx, onced.GetRequest{ID: u.id})
 	switch {

@@ -10,6 +10,7 @@ import (
 	"io"
 	"net/http"
 	"net/http/httptest"
+	"slices"
 	"strconv"
 	"strings"
 	"sync/atomic"
@@ -31,6 +32,9 @@ type service struct {
 // lookedUp is the response that a lookup finds.
 const lookedUp = `{"charge":"found"}`
 
+// foundKeys are the keys that a lookup finds. An earlier process can have charged for them.
+var foundKeys = []string{"found", "lookup-reported", "lookup-lapsed", "lookup-brotli"}
+
 func newService(t *testing.T) *service {
 	s := &service{}
 	server := httptest.NewServer(s)
@@ -47,6 +51,8 @@ func (s *service) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	if r.Method == http.MethodGet {
 		if !s.recovered.Load() && then != "find" {
 			w.WriteHeader(http.StatusBadGateway)
+		} else if !slices.Contains(foundKeys, r.URL.Query().Get("key")) {
+			w.WriteHeader(http.StatusNotFound)
 		}
 		_, _ = io.WriteString(w, lookedUp)
 		return
