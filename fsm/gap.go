@@ -135,6 +135,13 @@ func (x executor) quietAt(id onced.ID, route *onced.RouteState, c *command.Reser
 	return int64(max(route.Gap.QuietAt, route.Gap.Since+attemptTime(c.TimeoutMs, c.ProbeAfterMs))), nil
 }
 
+// isRetired reports whether an operator has accepted other settings since a row was reserved. Its holder must not confirm
+// the reservation anymore: a series of slow renewals could delay its start for longer than holderTime allows.
+func (x executor) isRetired(row *Row) bool {
+	route := x.Meta().Routes.find(row.Digest)
+	return route != nil && route.Status == onced.RouteRetired
+}
+
 // exemptFromGap remembers that an operator has released a key that was reserved during a gap. Otherwise, a lookup that
 // finds the operation of another account would make the key unknown again.
 func (x executor) exemptFromGap(id onced.ID, row *Row) error {

@@ -107,6 +107,8 @@ func (x executor) renew(c *command.Renew) (*Row, Outcome, error) {
 		return row, OutcomeAlreadyCompleted, nil
 	case row.ReportedUnknownAt != 0:
 		return row, OutcomeUnknown, nil
+	case c.SetCheckpoint && x.isRetired(row):
+		return nil, OutcomeRouteChanged, nil
 	}
 	next := *row
 	if c.LeaseMs != 0 {
@@ -115,7 +117,7 @@ func (x executor) renew(c *command.Renew) (*Row, Outcome, error) {
 	next.LeaseUntil = x.now + next.Lease
 	if c.SetCheckpoint {
 		next.Checkpoint = c.Checkpoint
-		next.GapQuietAt = 0 // The holder has asked its service, and is at work (spec §3.12).
+		next.GapQuietAt = 0 // The holder has asked its service, and starts the operation (spec §3.12).
 	}
 	return &next, OutcomeDone, x.put(id, row, &next)
 }

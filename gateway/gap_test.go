@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/onced/onced"
+	"github.com/onced/onced/protect"
 )
 
 // quietTime is long enough for every gap of a gapTest to become quiet.
@@ -383,5 +384,30 @@ func TestGapWithRetiredHolder(t *testing.T) {
 		if strings.Contains(s.log.String(), "trying again") {
 			s.Errorf("the gateway keeps trying to store the response:\n%s", s.log)
 		}
+	})
+}
+
+// TestGapWithSlowConfirmation verifies that an operation of a retired route does not start, however long slow renewals
+// have kept its lease alive. The new route has stopped waiting for it.
+func TestGapWithSlowConfirmation(t *testing.T) {
+	runGapTest(t, true, func(s *gapTest) {
+		if err := s.reload(func(r *Route) { r.Timeout, r.ProbeAfter, r.Wait = "1s", "0s", "30s" }); err != nil {
+			s.Fatal(err)
+		}
+		time.Sleep(quietTime) // until the longer timeouts no longer count
+		slow, recovers := &hookedKeeper{Keeper: s.table.Keeper}, time.Now().Add(quietTime)
+		old := s.start(slow)
+		slow.hook(&slow.after, func() error {
+			if time.Now().Before(recovers) {
+				time.Sleep(protect.SendWithin)
+			}
+			return nil
+		})
+		go pay(old, "a", "shop", "k", nil)
+		synctest.Wait()
+		s.changeScope()
+		s.expect("a", "201", 1)
+		time.Sleep(quietTime)
+		s.expect("a", "201", 1)
 	})
 }

@@ -12,8 +12,16 @@ import (
 var ErrRouteRefused error = &onced.Problem{Code: onced.CodeUnavailable, RetryAfter: time.Second,
 	Detail: "the settings of this route have changed, and the cluster has not allowed them; nothing was started"}
 
-// askedCheckpoint removes the GapQuietAt from the record of an operation that is about to run (spec §3.12).
-const askedCheckpoint = `{"gap":"not_found"}`
+// Confirmation returns the renewal for the Confirm step of the reservation that r was granted. For the route of a gateway,
+// its checkpoint says that the operation is about to start. The Keeper then removes the record's GapQuietAt, or refuses
+// if an operator has retired the route (spec §3.12).
+func Confirmation(r onced.ReserveRequest, token onced.Token) onced.RenewRequest {
+	renewal := onced.RenewRequest{ID: r.ID, Token: token, Lease: r.Lease}
+	if r.RouteDigest != "" {
+		renewal.Checkpoint = []byte(`{"starting":true}`)
+	}
+	return renewal
+}
 
 // UntilQuiet returns how long after the grant of a reservation with this lease an attempt from before the gap can still
 // be running. The holder's lookup begins after the grant, so "not found" counts if the result is not positive.
@@ -35,7 +43,6 @@ func (o *Operation) Ask(ctx context.Context, granted onced.Record, lookUp func()
 		return lookUp()
 	}()
 	o.State = o.State.Next(Event{Outcome: outcome, Early: UntilQuiet(granted, o.Request.Lease) > 0})
-	o.asked = o.State.Step == Confirm
 	ctx, cancel := context.WithTimeout(ctx, o.Timeout)
 	defer cancel()
 	return o.confirm(ctx)

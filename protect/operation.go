@@ -34,7 +34,6 @@ type Operation struct {
 	State State
 
 	ending  Ending
-	asked   bool         // the next renewal says that the service has not found the operation
 	stop    func()       // ends the renewals; nil before StartRenewing
 	renewed atomic.Int64 // when the last successful reserve or renew was sent, in Unix nanoseconds
 	until   atomic.Int64 // the end of the lease as last granted or renewed, in cluster time
@@ -136,13 +135,8 @@ func (o *Operation) confirm(ctx context.Context) error {
 // renew renews the lease once.
 func (o *Operation) renew(ctx context.Context) error {
 	sent := time.Now()
-	r := onced.RenewRequest{ID: o.Request.ID, Token: o.State.Token, Lease: o.Request.Lease}
-	if o.asked {
-		r.Checkpoint = []byte(askedCheckpoint)
-	}
-	rec, err := o.Keeper.Renew(ctx, r)
+	rec, err := o.Keeper.Renew(ctx, Confirmation(o.Request, o.State.Token))
 	if err == nil {
-		o.asked = false
 		o.extended(sent, rec)
 	}
 	return err

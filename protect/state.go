@@ -106,7 +106,7 @@ func (s State) reserved(e Event) State {
 		s.Token, s.Step = e.Token, LookUp
 	case happened && !refusesReserve(e.Code):
 		// Not decided: reserve again.
-	case happened && e.Code == onced.CodeRequestInProgress && e.InGap:
+	case happened && e.Code == onced.CodeRequestInProgress && e.InGap && s.AsksInGap:
 		// The other holder may only be asking the service, and then does not know the response: reserve again.
 	default:
 		s.Step = Done
@@ -140,8 +140,8 @@ func (s State) lookedUp(outcome Outcome) State {
 }
 
 // asked returns the state after the lookup for a reservation that was granted during a gap. If the lookup proves nothing,
-// the key is released, because the next reservation asks again. The operation always starts with Confirm, which tells the
-// Keeper that its holder has asked.
+// the key is released, because the next reservation asks again. Otherwise, the operation starts with Confirm, even if the
+// lease is fresh, because the Keeper must learn that its holder has asked (see Confirmation).
 func (s State) asked(e Event) State {
 	switch {
 	case e.Outcome == Executed && s.SharedLookup:

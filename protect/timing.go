@@ -41,7 +41,7 @@ func MayRunUntil(rec onced.Record) onced.Instant {
 	if rec.State != onced.StateUnknown || rec.Timeout+rec.ProbeAfter == 0 {
 		return 0
 	}
-	return AttemptWindow{Timeout: rec.Timeout, After: rec.ProbeAfter}.Ends(rec)
+	return max(AttemptWindow{Timeout: rec.Timeout, After: rec.ProbeAfter}.Ends(rec), rec.GapQuietAt)
 }
 
 // maxAdvice is how long clients keep retrying after the attempt must have ended. In this time, lookups that failed at

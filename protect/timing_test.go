@@ -30,3 +30,11 @@ func TestAttemptWindowEnds(t *testing.T) {
 func aheadOf(got, least time.Duration) bool {
 	return got >= least+least/100+100*time.Millisecond && got <= least+least/50+200*time.Millisecond
 }
+
+// TestMayRunUntilGapIsQuiet verifies that an operator is told to wait for attempts from before a gap, too.
+func TestMayRunUntilGapIsQuiet(t *testing.T) {
+	rec := onced.Record{State: onced.StateUnknown, Timeout: time.Minute, ReportedUnknownAt: 1000, GapQuietAt: 60_000}
+	if got := MayRunUntil(rec); got != rec.GapQuietAt {
+		t.Errorf("the operation may run until %d, want %d", got, rec.GapQuietAt)
+	}
+}
