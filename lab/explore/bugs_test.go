@@ -48,7 +48,7 @@ var bugs = []bug{{
 	scenario: "hold", broken: noHolder,
 }, {
 	name: "an operation that has happened runs again because its reservation was lost",
-	file: "protect/state.go", old: "		if happened {\n			s.Step = Complete", new: "		if happened {\n			s.Step = Run",
+	file: "protect/state.go", old: "		case happened:\n			s.Step = Complete", new: "		case happened:\n			s.Step = Run",
 	scenario: "hold", broken: "sends the same request to the service twice",
 }, {
 	name: "every error means that the reservation is lost",
@@ -83,6 +83,22 @@ var bugs = []bug{{
 	file: "protect/record.go", old: "return k.Release(ctx, onced.ReleaseRequest{ID: id, Token: token})",
 	new:      "rec, _ := k.Get(ctx, onced.GetRequest{ID: id})\n		return k.Release(ctx, onced.ReleaseRequest{ID: id, Token: rec.Token})",
 	scenario: "lookup", broken: twoCharges,
+}, {
+	name: "a lookup counts before the gap is quiet",
+	file: "protect/state.go", old: "e.Outcome == NotExecuted && !e.Early", new: "e.Outcome == NotExecuted",
+	scenario: "restore", broken: twoCharges,
+}, {
+	name: "a takeover during a gap is not marked",
+	file: "fsm/reserve.go", old: "	next.Attempt++\n", new: "	if next.Attempt++; c.Takeover != 0 {\n		next.GapQuietAt = 0\n	}\n",
+	scenario: "restore", broken: twoCharges,
+}, {
+	name: "an accepted change does not wait for the attempts of the old route",
+	file: "fsm/routes.go", old: "e.Now+holderTime(&old.Route), ", new: "",
+	scenario: "change", broken: twoCharges,
+}, {
+	name: "a shared lookup settles an attempt that has not asked the service",
+	file: "protect/gap.go", old: "return !shared || rec.GapQuietAt == 0", new: "return !shared || rec.ReportedUnknownAt == 0",
+	scenario: "shared lookup", broken: "belongs to another account",
 }}
 
 // TestSearchFindsBugs plants each bug in the real source and expects the search to find it.

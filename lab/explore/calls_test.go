@@ -10,7 +10,7 @@ func (s *sim) isDelayed() bool {
 
 // call sends a gateway's call to the cluster, which decides it immediately unless it is delayed.
 func (s *sim) call(i int, c call) {
-	c.sentAt, c.notAfter = s.now, s.clock()+s.rules.Deadline
+	c.sentAt, c.notAfter, c.route = s.now, s.clock()+s.rules.Deadline, s.callers[i].route
 	s.callers[i].call = c
 	if !s.isDelayed() && s.sent < maxCalls {
 		s.deliver(i, decides)
@@ -68,7 +68,7 @@ func (s *sim) deliver(i int, k kind) {
 		c.repeated = true
 	}
 	if c.verb == reserve && c.repeated && s.result.Outcome != fsm.OutcomeReserved && s.result.Outcome != fsm.OutcomeRepeated {
-		s.cancel(c.owner)
+		s.cancel(c)
 	}
 	s.receive(i)
 }
@@ -81,16 +81,16 @@ func (s *sim) giveUp(i int) {
 		s.detach(c)
 	}
 	if c.verb == reserve {
-		s.cancel(c.owner)
+		s.cancel(c)
 	}
 	s.result = fsm.Result{Outcome: fsm.OutcomeLate}
 	s.receive(i)
 }
 
-// cancel revokes whatever owner may have received. A delayed cancel always arrives, because the
-// node repeats it.
-func (s *sim) cancel(owner uint8) {
+// cancel revokes whatever the owner of a reserve may have received. A delayed cancel always arrives, because
+// the node repeats it.
+func (s *sim) cancel(reserve call) {
 	result := s.result
-	s.post(call{verb: cancel, owner: owner})
+	s.post(call{verb: cancel, owner: reserve.owner, route: reserve.route})
 	s.result = result
 }

@@ -6,6 +6,7 @@ import (
 	"github.com/onced/onced"
 	"github.com/onced/onced/fsm"
 	"github.com/onced/onced/fsm/command"
+	"github.com/onced/onced/protect"
 )
 
 // sim is a state of the search that an event is changing.
@@ -39,6 +40,10 @@ func (s *sim) state() onced.State { return s.current().StateAt(int64(s.clock()))
 
 // decide has the state machine decide a call.
 func (s *sim) decide(c call) {
+	if c.route != s.gap.route {
+		s.swapScopes()
+		defer s.swapScopes()
+	}
 	s.apply(s.command(c))
 	if s.story != nil {
 		s.narrateResult(c)
@@ -69,6 +74,8 @@ func (s *sim) checkResponse(row *fsm.Row) {
 	response, err := fsm.DecodeResponse(row.Response)
 	if err != nil || len(response.Body) != 2 || string(response.Body[:1]) != row.Fingerprint {
 		s.fail("The stored response belongs to another payload.")
+	} else if response.Body[1] == '0'+foreignAttempt {
+		s.fail("The stored response belongs to another account.")
 	}
 }
 
@@ -90,7 +97,11 @@ func (s *sim) translate(c call) (cmd *command.Command) {
 	case reserve:
 		cmd = fsm.ReserveCommand(s.reserveRequest(c))
 	case renew:
-		cmd = fsm.RenewCommand(onced.RenewRequest{ID: key, Token: token, Lease: millis(s.rules.Lease)})
+		r := onced.RenewRequest{ID: key, Token: token, Lease: millis(s.rules.Lease)}
+		if c.confirms {
+			r = protect.Confirmation(s.reserveRequest(c), token)
+		}
+		cmd = fsm.RenewCommand(r)
 	case complete:
 		cmd = fsm.CompleteCommand(onced.CompleteRequest{ID: key, Token: token, Response: responseOf(c)})
 	case report:
@@ -112,6 +123,10 @@ func (s *sim) reserveRequest(c call) onced.ReserveRequest {
 	}
 	if s.rules.Retry {
 		r.OnLapse = onced.Retry
+	}
+	if s.rules.Gap != "" {
+		claim := s.rules.claim(c.route)
+		r.RouteDigest, r.Timeout, r.ProbeAfter = claim.Digest(), millis(s.rules.timeout(c.route)), millis(s.rules.After)
 	}
 	return r
 }

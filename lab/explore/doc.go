@@ -8,6 +8,10 @@
 // decides each command, and package protect decides the next step of each gateway, so the search runs
 // the production code, not a model of it.
 //
+// Three scenarios also have a gap, which can open at any moment: the table is restored to an earlier
+// one, or an operator accepts a change that moves the key to another scope. In one of them, lookups
+// find the operation of another account. These scenarios end before the gap does.
+//
 // The search begins with the shortest histories and stops at the first one that breaks an
 // invariant. It returns that history as a list of sentences. These are the invariants:
 //
@@ -15,7 +19,7 @@
 //   - With on_lapse: retry, the service never charges for two different payloads with one key. While
 //     the outcome of an attempt is unknown, the service never receives the attempt's number again.
 //   - A completed record does not change before its retention ends.
-//   - Every stored response came from the service, for this key and payload.
+//   - Every stored response came from the service, for this account, key, and payload.
 //   - Each reservation has a holder or will be canceled, unless a gateway has crashed.
 //   - A gateway sends a request to the service at most once.
 //
@@ -23,7 +27,7 @@
 //
 // # Running the search
 //
-// The ordinary tests search all histories with up to 3 faults, in about 10 seconds.
+// The ordinary tests search all histories with up to 3 faults, in about 15 seconds. A gap counts as one.
 // ONCED_EXPLORE_FAULTS sets another limit. Each additional fault makes the search take about three
 // times as long. A nightly run searches for about 10 minutes:
 //

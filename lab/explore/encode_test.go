@@ -9,6 +9,7 @@ import (
 	"github.com/cespare/xxhash/v2"
 
 	"github.com/onced/onced/fsm"
+	"github.com/onced/onced/protect"
 )
 
 // encoder computes the identity of a state. It leaves out whatever cannot make a difference: the
@@ -29,7 +30,11 @@ func (c *encoder) hash(s *sim) uint64 {
 	for _, n := range s.left.events {
 		c.out = append(c.out, min(n, s.left.total))
 	}
-	c.encodeRow()
+	c.encodeRow(c.current())
+	if s.rules.Gap != "" {
+		c.out = number(append(c.out, boolByte(s.gap.opened), boolByte(s.gap.exempt), boolByte(s.gap.foreign)), max(0, s.quietAt()-s.clock()))
+		c.encodeRow(s.pool.rows[s.gap.otherRow])
+	}
 	c.encodeResolver()
 	c.sorted(len(s.callers), func(b []byte, i int) []byte { return c.caller(b, &s.callers[i]) })
 	c.sorted(len(s.detached), func(b []byte, i int) []byte { return c.encodeCall(b, s.detached[i]) })
@@ -54,9 +59,11 @@ func (c *encoder) sorted(n int, part func([]byte, int) []byte) {
 }
 
 func (c *encoder) collect() {
-	if row := c.current(); row != nil {
-		c.tokens |= 1 << row.Token
-		c.owners |= 1 << ownerNumber(row.Owner)
+	for _, row := range [...]*fsm.Row{c.current(), c.pool.rows[c.gap.otherRow]} {
+		if row != nil {
+			c.tokens |= 1 << row.Token
+			c.owners |= 1 << ownerNumber(row.Owner)
+		}
 	}
 	for i := range c.callers {
 		state := &c.callers[i].state
@@ -74,7 +81,7 @@ func (c *encoder) collect() {
 
 func (c *encoder) encodeResolver() {
 	r := &c.resolver
-	c.out = append(c.out, byte(r.step), rank(c.tokens, r.token), r.payload, r.response)
+	c.out = append(c.out, byte(r.step), rank(c.tokens, r.token), r.payload, r.response, boolByte(r.ownsFound))
 	if r.step == hasRead {
 		c.out = number(c.out, max(r.endsAt-c.clock(), 0))
 	}
@@ -90,9 +97,8 @@ func rank(set uint64, n uint8) uint8 {
 	return uint8(bits.OnesCount64(set >> 1 & (1<<n - 1)))
 }
 
-func (c *encoder) encodeRow() {
-	row := c.current()
-	if row == nil {
+func (c *encoder) encodeRow(row *fsm.Row) {
+	if c.out = append(c.out, boolByte(row != nil)); row == nil {
 		return
 	}
 	r := *row
@@ -100,6 +106,12 @@ func (c *encoder) encodeRow() {
 	r.Owner = ownerNames[rank(c.owners, ownerNumber(row.Owner))]
 	r.CreatedAt, r.CompletedAt = 0, c.age(row.CompletedAt)
 	r.LeaseUntil, r.ReportedUnknownAt = c.age(row.LeaseUntil), c.age(row.ReportedUnknownAt)
+	if row.GapQuietAt != 0 {
+		r.GapQuietAt = max(1, row.GapQuietAt-int64(c.clock())+1)
+	}
+	if c.rules.Gap != "" {
+		r.CompletedAt = 0
+	}
 	switch {
 	case row.Settled():
 		r.LeaseUntil = 0
@@ -116,16 +128,20 @@ func (c *encoder) age(t int64) int64 {
 		return 0
 	}
 	r := c.rules
-	return max(1, t-int64(c.clock())+int64(r.Lease+r.Timeout+2*r.After+r.Retention+r.Tombstone))
+	matters := r.Lease + r.Timeout + 2*r.After
+	if r.Gap == "" {
+		matters += r.Retention + r.Tombstone
+	}
+	return max(1, t-int64(c.clock())+int64(matters))
 }
 
 func (c *encoder) caller(b []byte, x *caller) []byte {
-	b = append(b, boolByte(x.active), x.payload, x.attempt, x.response, boolByte(x.ran), boolByte(x.working), boolByte(x.cut), boolByte(x.orphan))
+	b = append(b, boolByte(x.active), x.payload, x.attempt, x.response, boolByte(x.ran), boolByte(x.working), boolByte(x.cut), boolByte(x.orphan), x.route, boolByte(x.early))
 	b = append(b, byte(x.state.Step), rank(c.tokens, uint8(x.state.Token)), rank(c.tokens, uint8(x.state.Takeover)), byte(x.state.Outcome), boolByte(x.state.CanLookUp))
 	if x.working {
 		b = number(b, x.gaveUpAt-c.now)
 	}
-	if x.call.verb == renew {
+	if x.call.verb == renew || x.state.Step == protect.Ask {
 		b = number(b, max(x.leaseEnd-c.clock(), 0))
 	}
 	if x.call.verb == reserve || x.call.verb == renew {
@@ -138,7 +154,7 @@ func (c *encoder) encodeCall(b []byte, x call) []byte {
 	if x.verb == none {
 		return b
 	}
-	b = append(b, byte(x.verb), rank(c.owners, x.owner), rank(c.tokens, x.token), rank(c.tokens, x.takeover), x.payload, x.response, boolByte(x.repeated && x.verb == reserve))
+	b = append(b, byte(x.verb), rank(c.owners, x.owner), rank(c.tokens, x.token), rank(c.tokens, x.takeover), x.payload, x.response, x.route, boolByte(x.repeated && x.verb == reserve))
 	if x.notAfter == 0 {
 		return b
 	}

@@ -13,11 +13,11 @@ func TestEqualStatesHaveEqualFutures(t *testing.T) {
 		t.Run(rules.Name, func(t *testing.T) {
 			t.Parallel()
 			rules.Faults = Faults{Total: 2, Calls: 2, Breaks: 1, Refusals: 1, Others: 1}
-			if testing.Short() {
+			if testing.Short() || rules.Gap != "" {
 				rules.Faults.Total = 1
 			}
 			s := newSearch(&rules)
-			known, queue := map[uint64]world{}, []world{rules.first()}
+			known, queue := map[uint64]world{}, []world{s.first()}
 			for ; len(queue) > 0; queue = queue[1:] {
 				for h, next := range s.futures(&queue[0]) {
 					same, ok := known[h]

@@ -33,11 +33,16 @@ const (
 	chargesLate               // the service carries out an abandoned operation
 	settles                   // an operator settles the record according to what happened at the service
 	readsUnknown              // another gateway reads the unknown record, to look up the operation in the background
+	backsUp                   // the table is copied while the record is unfinished; without this event, the backup has no record
 	elects                    // the clock of a new leader is ahead, and runs too fast
 	sweeps                    // the cluster removes what has expired
 	reconnects                // the renewals of a gateway that was cut off arrive again
 	looksUp                   // the other gateway sends its lookup
 	settlesLookup             // the other gateway records what its lookup has found
+	opensGap                  // the backup is restored, or a change of the route is accepted
+	answers                   // the delayed response to a lookup for the gap arrives
+	failsToAnswer             // that lookup fails
+	reservesAgain             // a gateway that has waited for another attempt to end reserves the key again
 	passes                    // time passes
 	kinds
 )
@@ -54,7 +59,7 @@ type Faults struct {
 // limits returns how often each limited kind of event can happen.
 func (f Faults) limits() (left budget) {
 	left.total, left.calls = f.Total, f.Calls
-	for _, k := range []kind{sendsOther, crashes, cutsOff, settles, readsUnknown, elects} {
+	for _, k := range []kind{sendsOther, crashes, cutsOff, settles, readsUnknown, backsUp, elects} {
 		left.events[k] = f.Others
 	}
 	left.events[breaks], left.events[refuses] = f.Breaks, f.Refusals
@@ -67,7 +72,7 @@ type budget struct {
 	events       [elects + 1]uint8
 }
 
-var limited = [kinds]bool{sendsOther: true, crashes: true, cutsOff: true, settles: true, readsUnknown: true, elects: true, breaks: true, refuses: true}
+var limited = [kinds]bool{sendsOther: true, crashes: true, cutsOff: true, settles: true, readsUnknown: true, backsUp: true, elects: true, breaks: true, refuses: true}
 
 func (b *budget) allows(k kind) bool { return !limited[k] || b.total > 0 && b.events[k] > 0 }
 
@@ -99,7 +104,11 @@ func (s *sim) possibleEvents(list []event) []event {
 	for i := range s.callers {
 		c := &s.callers[i]
 		// Callers are alike: the second one sends only while the first is busy.
-		add(!c.active && s.requests > 0 && (i == 0 || s.callers[0].active), i, sends, sendsOther)
+		free := !c.active && s.requests > 0 && (i == 0 || s.callers[0].active)
+		add(free, i, sends)
+		add(free && s.rules.Gap == "", i, sendsOther) // A lookup for the gap cannot compare payloads.
+		add(c.state.Step == protect.Ask, i, answers, failsToAnswer)
+		add(c.active && c.state.Step == protect.Reserve && c.call.verb == none && s.state() != onced.StateInProgress, i, reservesAgain)
 		add(c.working, i, charges, refuses, breaks)
 		add(c.active, i, crashes)
 		add(s.renews(c), i, cutsOff)
@@ -116,6 +125,8 @@ func (s *sim) possibleEvents(list []event) []event {
 	row, clock := s.current(), int64(s.clock())
 	add(s.state() == onced.StateUnknown && (s.ledger.charged || !s.serviceMayBeWorking()), 0, settles)
 	add(!s.fast, 0, elects)
+	add(s.rules.Gap == onced.GapRestore && !s.gap.opened && row != nil && !row.Settled(), 0, backsUp)
+	add(s.rules.Gap != "" && !s.gap.opened, 0, opensGap)
 	add(row != nil && row.Due() != 0 && row.Due() <= clock, 0, sweeps)
 	add(s.rules.LookUp && s.resolver.step == idle && s.state() == onced.StateUnknown, 0, readsUnknown)
 	add(s.resolver.step == hasRead, 0, looksUp)
@@ -176,10 +187,18 @@ func (s *sim) applyEvent(e event) {
 	case elects:
 		s.fast = true
 		s.advance(s.now, leaderAhead)
+	case reservesAgain:
+		s.performStep(i)
+	case backsUp:
+		s.gap.otherRow = s.row
+	case opensGap:
+		s.openGap()
+	case answers, failsToAnswer:
+		s.answer(i, e.kind == answers)
 	case sweeps:
 		s.apply(sweep)
 	case reconnects:
-		s.decide(call{verb: renew, token: uint8(s.callers[i].state.Token)})
+		s.decide(call{verb: renew, token: uint8(s.callers[i].state.Token), route: s.callers[i].route})
 		s.callers[i].cut = s.result.Outcome != fsm.OutcomeDone // if the reservation is lost, renewals end
 	case readsUnknown:
 		s.readUnknown()
@@ -208,7 +227,7 @@ func (s *sim) serviceMayBeWorking() bool {
 
 // settle sends the operator's decision.
 func (s *sim) settle() {
-	c := call{verb: resolve, token: uint8(s.current().Token), notAfter: s.clock() + s.rules.Deadline}
+	c := call{verb: resolve, token: uint8(s.current().Token), route: s.gap.route, notAfter: s.clock() + s.rules.Deadline}
 	if s.ledger.charged {
 		c.payload, c.response = s.ledger.payload, s.ledger.attempt
 	}

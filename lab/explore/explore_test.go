@@ -4,16 +4,28 @@ import (
 	"os"
 	"strconv"
 	"testing"
+
+	"github.com/onced/onced"
 )
 
 // scenarios are the policies for an unknown outcome, with the defaults of a route. Only the
-// retention is short, so that late calls can meet the next use of the key. In the last scenario, a
-// lease can expire while a call is in flight.
+// retention is short, so that late calls can meet the next use of the key. With a short lease, a
+// lease can expire while a call is in flight. The last scenarios have a gap.
 var scenarios = []Scenario{
 	{Name: "hold", Lease: 30_000, Retention: 2000, Tombstone: 1000, Timeout: 30_000, After: 30_000, Deadline: 10_000, Requests: 3},
 	{Name: "lookup", LookUp: true, Lease: 30_000, Retention: 2000, Timeout: 30_000, After: 30_000, Deadline: 10_000, Requests: 3},
 	{Name: "retry", Retry: true, Lease: 30_000, Retention: 2000, Timeout: 30_000, After: 30_000, Deadline: 10_000, Requests: 3},
 	{Name: "short lease", LookUp: true, Lease: 2000, Retention: 2000, Timeout: 1000, After: 1000, Deadline: 6000, Requests: 2},
+	withGap("restore", onced.GapRestore, 3, false),
+	withGap("shared lookup", onced.GapRestore, 2, true),
+	withGap("change", onced.GapChange, 2, false),
+}
+
+func withGap(name string, cause onced.GapCause, requests uint8, shared bool) Scenario {
+	return Scenario{
+		Name: name, LookUp: true, Gap: cause, Shared: shared,
+		Lease: 2000, Retention: 3_600_000, Timeout: 10_000, After: 1000, Deadline: 6000, Requests: requests,
+	}
 }
 
 // maxStates keeps each search within about 4 GiB of memory.
@@ -23,6 +35,9 @@ const maxStates = 10_000_000
 func TestSearch(t *testing.T) {
 	for _, s := range scenarios {
 		s.Faults = Faults{Total: faults(t), Calls: 2, Breaks: 2, Refusals: 2, Others: 1}
+		if s.Gap != "" { // The gap counts as a fault.
+			s.Faults.Total = max(s.Faults.Total, 1) - 1
+		}
 		t.Run(s.Name, func(t *testing.T) {
 			if os.Getenv("ONCED_EXPLORE_FAULTS") == "" { // Larger searches need too much memory to run together.
 				t.Parallel()

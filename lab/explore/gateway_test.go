@@ -18,7 +18,8 @@ func (s *sim) sendWithin() int32 {
 // start has a client send a request.
 func (s *sim) start(i int, payload uint8) {
 	s.requests--
-	s.callers[i] = caller{active: true, payload: payload, state: protect.State{CanLookUp: s.rules.LookUp}}
+	s.callers[i] = caller{active: true, payload: payload, route: s.gap.route}
+	s.callers[i].state = protect.State{CanLookUp: s.rules.LookUp, AsksInGap: s.rules.LookUp, SharedLookup: s.rules.Shared}
 	s.performStep(i)
 }
 
@@ -31,11 +32,13 @@ func (s *sim) performStep(i int) {
 		s.lastOwner++
 		s.call(i, call{verb: reserve, owner: s.lastOwner, takeover: uint8(c.state.Takeover), payload: c.payload})
 	case protect.Confirm:
-		s.call(i, call{verb: renew, token: token})
+		s.call(i, call{verb: renew, token: token, confirms: true})
 	case protect.Run:
 		s.run(i)
 	case protect.LookUp:
 		s.next(i, protect.Event{Outcome: s.lookUp(c)})
+	case protect.Ask:
+		s.ask(i)
 	case protect.Complete:
 		s.call(i, call{verb: complete, token: token, payload: c.payload, response: c.response})
 	case protect.Report:
@@ -67,8 +70,11 @@ func (s *sim) receive(i int) {
 	default:
 		p := fsm.ProblemOf(key, r)
 		if e.Code = p.Code; p.Record != nil {
-			e.Token = p.Record.Token
+			e.Token, e.InGap = p.Record.Token, p.Record.GapQuietAt != 0
 		}
+	}
+	if e.Code == onced.CodeRequestInProgress && c.state.Next(e) == c.state {
+		return // The gateway repeats the reserve, which changes nothing until the event reservesAgain.
 	}
 	s.next(i, e)
 }
@@ -77,7 +83,7 @@ func (s *sim) receive(i int) {
 func (s *sim) extend(c *caller, by call) protect.Event {
 	row, age, before := s.result.Row, s.now-by.sentAt, c.leaseEnd
 	c.attempt, c.renewedAt, c.leaseEnd = uint8(row.Attempt), by.sentAt, int32(row.LeaseUntil)
-	e := protect.Event{Token: onced.Token(row.Token), Fresh: age < s.sendWithin()}
+	e := protect.Event{Token: onced.Token(row.Token), Fresh: age < s.sendWithin(), InGap: row.GapQuietAt != 0}
 	if by.verb == renew {
 		e.Expired = c.leaseEnd-s.rules.Lease >= before
 	} else {
@@ -88,8 +94,12 @@ func (s *sim) extend(c *caller, by call) protect.Event {
 
 // lookUp asks the service about the unknown attempt that the last reserve found.
 func (s *sim) lookUp(c *caller) protect.Outcome {
-	if s.ledger.charged {
-		c.response = s.ledger.attempt
+	if found := s.find(); found != 0 {
+		if rec := fsm.RecordOf(key, s.result.Row, s.result.Now); !protect.OwnsFound(rec, s.rules.Shared) {
+			s.post(call{verb: report, token: uint8(rec.Token), route: c.route, notAfter: s.clock() + s.rules.Deadline})
+			return protect.Unknown
+		}
+		c.response = found
 		return protect.Executed
 	}
 	if s.result.Now < int64(s.attemptEnds(s.result.Row)) {

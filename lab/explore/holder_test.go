@@ -39,8 +39,10 @@ func (s *sim) removeObsolete() {
 }
 
 func (s *sim) owns(owner uint8) bool {
-	row := s.current()
-	return row != nil && row.Phase == fsm.PhaseRunning && row.Owner == ownerNames[owner]
+	owns := func(row *fsm.Row) bool {
+		return row != nil && row.Phase == fsm.PhaseRunning && row.Owner == ownerNames[owner]
+	}
+	return owns(s.current()) || owns(s.pool.rows[s.gap.otherRow])
 }
 
 // reserves reports whether a reserve of owner is in flight.

@@ -11,11 +11,12 @@ import (
 // resolver is a gateway that looks up an unknown operation in the background. Other events can happen between its steps.
 // The zero value looks up nothing.
 type resolver struct {
-	step     resolverStep
-	token    uint8 // of the unknown attempt
-	endsAt   int32 // cluster time from which a lookup can show that the attempt never happened
-	payload  uint8 // of the charge that the lookup found
-	response uint8 // the attempt that charged; 0 means that nothing happened
+	step      resolverStep
+	token     uint8 // of the unknown attempt
+	endsAt    int32 // cluster time from which a lookup can show that the attempt never happened
+	ownsFound bool  // a charge that the lookup finds counts as that of the record
+	payload   uint8 // of the charge that the lookup found
+	response  uint8 // the attempt that charged; 0 means that nothing happened
 }
 
 type resolverStep uint8
@@ -30,15 +31,16 @@ const (
 func (s *sim) readUnknown() {
 	row := s.current()
 	s.resolver = resolver{step: hasRead, token: uint8(row.Token), endsAt: s.attemptEnds(row)}
+	s.resolver.ownsFound = protect.OwnsFound(fsm.RecordOf(key, row, int64(s.clock())), s.rules.Shared)
 }
 
 // lookUpInBackground asks the service about the attempt that the resolver has read.
 func (s *sim) lookUpInBackground() {
 	r := &s.resolver
 	switch {
-	case s.ledger.charged:
-		r.step, r.payload, r.response = lookedUp, s.ledger.payload, s.ledger.attempt
-	case s.clock() >= r.endsAt:
+	case s.find() != 0 && r.ownsFound:
+		r.step, r.payload, r.response = lookedUp, max(s.ledger.payload, 1), s.find()
+	case s.find() == 0 && s.clock() >= r.endsAt:
 		r.step = lookedUp
 	default:
 		*r = resolver{}
@@ -78,7 +80,7 @@ func (k resolverKeeper) Release(_ context.Context, r onced.ReleaseRequest) error
 }
 
 func (k resolverKeeper) send(c call) error {
-	c.notAfter = k.sim.clock() + k.sim.rules.Deadline
+	c.notAfter, c.route = k.sim.clock()+k.sim.rules.Deadline, k.sim.gap.route
 	k.sim.result = fsm.Result{Outcome: fsm.OutcomeLate} // if the call is delayed
 	k.sim.post(c)
 	_, err := fsm.RecordResult(key, k.sim.result)

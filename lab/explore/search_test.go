@@ -42,7 +42,7 @@ func newSearch(rules *Scenario) *search {
 // an invariant.
 func Search(rules Scenario, limit int) Result {
 	s := newSearch(&rules)
-	level, first := newQueue(rules.first()), uint32(0)
+	level, first := newQueue(s.first()), uint32(0)
 	result := Result{States: 1}
 	for ; level.len() > 0; result.Depth++ {
 		next := newQueue()
@@ -64,8 +64,12 @@ func Search(rules Scenario, limit int) Result {
 }
 
 // first returns the state in which nothing has happened.
-func (r *Scenario) first() world {
-	return world{now: 1000, requests: r.Requests, left: r.Faults.limits()}
+func (s *search) first() world {
+	state := sim{world: world{now: 1000, requests: s.rules.Requests, left: s.rules.Faults.limits()}, rules: s.rules, pool: s.pool}
+	if s.rules.Gap != "" {
+		state.claimRoute(0)
+	}
+	return state.world
 }
 
 // expand adds the states that follow from w, whose number is parent. It returns the invariant that
@@ -108,7 +112,7 @@ func (s *search) found(r Result, broken string) Result {
 	for i := uint32(len(s.parents) - 1); i != 0; i = s.parents[i] {
 		events = append(events, s.events[i])
 	}
-	state := sim{world: s.rules.first(), rules: s.rules, pool: s.pool}
+	state := sim{world: s.first(), rules: s.rules, pool: s.pool}
 	for i := len(events) - 1; i >= 0; i-- {
 		r.History = append(r.History, state.describe(events[i]))
 	}

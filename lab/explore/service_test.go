@@ -18,7 +18,7 @@ func (s *sim) run(i int) {
 	if s.story != nil {
 		s.narrate("The gateway sends attempt %d to the service.", c.attempt)
 	}
-	c.gaveUpAt = c.renewedAt + s.sendWithin() + s.rules.Timeout
+	c.gaveUpAt = c.renewedAt + s.sendWithin() + s.rules.timeout(c.route)
 }
 
 // charge has the service carry out an attempt.

@@ -69,6 +69,12 @@ func (s *sim) introduce(e event) {
 		s.narrate("An operator sees what happened at the service, and resolves the record accordingly.")
 	case elects:
 		s.narrate("A new leader is elected. Its clock is %v ahead and runs 1%% too fast.", millis(leaderAhead))
+	case reservesAgain:
+		s.narrate("The gateway of caller %s reserves the key again, to store its response.", who)
+	case backsUp:
+		s.narrate("A backup is made.")
+	case opensGap:
+		s.narrate("A gap opens because of a %s.", s.rules.Gap)
 	case sweeps:
 		s.narrate("The cluster removes what has expired.")
 	case reconnects:

@@ -1,6 +1,8 @@
 package explore
 
 import (
+	"math"
+
 	"github.com/onced/onced"
 	"github.com/onced/onced/fsm"
 	"github.com/onced/onced/fsm/command"
@@ -8,17 +10,23 @@ import (
 
 var key = onced.ID{Tenant: "t", Key: "k"}
 
-// pool stores each distinct row and command once. Row 0 means that there is no row.
+// pool stores each distinct row, list of routes, and command once. The number 0 means none.
 type pool struct {
 	rows     []*fsm.Row
 	numbers  map[string]uint32
 	scratch  []byte
 	commands map[call]*command.Command
 	entry    command.Entry
+
+	routes       []*fsm.Routes
+	routeNumbers map[string]uint32
 }
 
 func newPool() *pool {
-	return &pool{rows: []*fsm.Row{nil}, numbers: map[string]uint32{}, commands: map[call]*command.Command{}}
+	return &pool{
+		rows: []*fsm.Row{nil}, numbers: map[string]uint32{}, commands: map[call]*command.Command{},
+		routes: []*fsm.Routes{nil}, routeNumbers: map[string]uint32{},
+	}
 }
 
 func (p *pool) number(row *fsm.Row) uint32 {
@@ -45,6 +53,9 @@ func (s *sim) PutRow(_ onced.ID, _, row *fsm.Row) { s.row = s.pool.number(row) }
 
 // CanceledUntil implements fsm.View.
 func (s *sim) CanceledUntil(_ onced.ID, owner string) (int64, error) {
+	if isExemption(owner) && s.gap.exempt {
+		return math.MaxInt32, nil
+	}
 	for _, c := range s.cancels {
 		if c.owner != 0 && ownerNames[c.owner] == owner {
 			return int64(c.until), nil
@@ -55,6 +66,10 @@ func (s *sim) CanceledUntil(_ onced.ID, owner string) (int64, error) {
 
 // PutCancel implements fsm.Tx.
 func (s *sim) PutCancel(_ onced.ID, owner string, _, until int64) {
+	if isExemption(owner) {
+		s.gap.exempt, s.gap.foreign = true, false // From here on, a lookup is as right as without a gap.
+		return
+	}
 	free := -1
 	for i, c := range s.cancels {
 		if c.owner != 0 && ownerNames[c.owner] == owner {
@@ -105,11 +120,16 @@ func (s *sim) PutCounts(string, fsm.Counts) {}
 
 // Meta implements fsm.View.
 func (s *sim) Meta() fsm.Meta {
-	return fsm.Meta{Clock: int64(s.tableTime), LastToken: uint64(s.lastToken)}
+	return fsm.Meta{Clock: int64(s.tableTime), LastToken: uint64(s.lastToken), RaisedLevel: fsm.Version, Routes: s.pool.routes[s.gap.routes]}
 }
 
 // PutMeta implements fsm.Tx.
-func (s *sim) PutMeta(m fsm.Meta) { s.tableTime, s.lastToken = int32(m.Clock), uint8(m.LastToken) }
+func (s *sim) PutMeta(m fsm.Meta) {
+	s.tableTime, s.lastToken = int32(m.Clock), uint8(m.LastToken)
+	if m.Routes != s.pool.routes[s.gap.routes] {
+		s.gap.routes = s.pool.numberRoutes(m.Routes)
+	}
+}
 
 // ownerNames holds the name of each owner. ownerNumber is the inverse.
 var ownerNames = func() (names [64]string) {

@@ -34,6 +34,7 @@ func (s *sim) nextChange() (int32, bool) {
 		}
 	}
 	s.addRow(add)
+	add(s.timeAt(s.quietAt()))
 	for i := range s.callers {
 		c := &s.callers[i]
 		if c.call.verb != none {
@@ -67,7 +68,7 @@ func (s *sim) addRow(add func(int32)) {
 	if row.Phase == fsm.PhaseRunning && s.renewer(row) == nil {
 		add(s.timeAt(int32(row.LeaseUntil)))
 	}
-	if due := row.Due(); due != 0 {
+	if due := row.Due(); due != 0 && s.rules.Gap == "" {
 		add(s.timeAt(int32(due)))
 	}
 	if s.rules.LookUp && s.state() == onced.StateUnknown {
@@ -95,7 +96,7 @@ func (s *sim) renewer(row *fsm.Row) *caller {
 func (s *sim) pass(at int32) {
 	for row := s.current(); row != nil && s.renewer(row) != nil && s.timeAt(int32(row.LeaseUntil)) <= at; row = s.current() {
 		s.advance(s.timeAt(int32(row.LeaseUntil)-1), 0)
-		s.decide(call{verb: renew, token: uint8(row.Token)})
+		s.decide(call{verb: renew, token: uint8(row.Token), route: s.gap.route})
 	}
 	s.advance(at, 0)
 	s.expire()

@@ -1,6 +1,9 @@
 package explore
 
-import "github.com/onced/onced/protect"
+import (
+	"github.com/onced/onced"
+	"github.com/onced/onced/protect"
+)
 
 // Scenario contains the configuration of the route and the faults that may happen. All times are in
 // milliseconds.
@@ -16,6 +19,10 @@ type Scenario struct {
 	Deadline  int32 // of a call to the cluster
 	Requests  uint8 // of all callers
 	Faults    Faults
+
+	// Gap is GapRestore or GapChange if that can happen once, at any moment. Time then stops before any retention ends.
+	Gap    onced.GapCause
+	Shared bool // lookups do not tell accounts apart
 }
 
 const (
@@ -43,6 +50,7 @@ type world struct {
 	cancels   [maxDetached]canceledOwner // owners that the table remembers as canceled
 	ledger    ledger
 	resolver  resolver
+	gap       gap
 	requests  uint8 // that can still be sent
 	left      budget
 }
@@ -57,6 +65,8 @@ type caller struct {
 	working   bool  // the gateway waits for the service's response
 	cut       bool  // renewals do not arrive
 	orphan    bool  // the key's retention ended while the service was working
+	route     uint8 // see gap.route
+	early     bool  // its lookup for the gap began before that was quiet
 	call      call
 	renewedAt int32 // when the last successful reserve or renew was sent
 	leaseEnd  int32 // cluster time, as of the last grant or renewal
@@ -72,6 +82,8 @@ type call struct {
 	takeover uint8
 	payload  uint8
 	response uint8 // the attempt that the service responded to
+	route    uint8 // see gap.route
+	confirms bool  // the renewal is for the step Confirm
 	repeated bool  // an earlier result was lost
 	sentAt   int32
 	notAfter int32 // cluster time
