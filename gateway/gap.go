@@ -20,6 +20,16 @@ const ambiguousReason = "during a gap, the lookup found this key, perhaps for an
 // sharesLookup reports whether the route's lookup may find the operation of another account.
 func (o *operation) sharesLookup() bool { return !o.cfg.Account.Single() && !o.policy.ProbeByAccount }
 
+// asksInGap reports whether the route asks its service before it runs an operation during a gap.
+func (o *operation) asksInGap() bool { return o.policy.CanProbe() && !o.policy.Observes }
+
+// onlyAsks reports whether the holder that caused a refusal is still asking the service. Its operation may never start,
+// so a duplicate must not receive 202.
+func (o *operation) onlyAsks(refusal error) bool {
+	rec := onced.AsProblem(refusal).Record
+	return rec != nil && rec.GapQuietAt != 0 && o.asksInGap()
+}
+
 // askInGap asks the service whether the operation has run before the gap. Like a reserve, it returns a replay, the
 // reservation, or an error.
 func (o *operation) askInGap(granted onced.ReserveResult) (onced.ReserveResult, error) {
@@ -66,7 +76,8 @@ func (o *operation) undecided(rec onced.Record, failure error) error {
 	case failure != nil:
 		o.probe = ProbeFailed
 		if o.g.gapLog.due(o.policy.Match, o.probe) {
-			o.recordLog(rec).Error("gateway: during a gap, requests get 503 if their lookup fails; fix the lookup, or see onced status for how to end the gap",
+			o.recordLog(rec).Error("gateway: the lookup did not settle the outcome, so requests get 503 during the gap; "+
+				"fix the lookup, or see onced status for how to end the gap",
 				"route", o.policy.Match, "reason", failure)
 		}
 		return gapProblem("the service could not tell whether it has", 0)

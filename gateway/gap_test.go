@@ -209,7 +209,7 @@ func TestGapFailsClosed(t *testing.T) {
 		if status := pay(s.g, "a", "shop", "k", http.Header{"Prefer": {"respond-async"}}); status != http.StatusServiceUnavailable {
 			s.Errorf("an asynchronous request received status %d, although it does not run", status)
 		}
-		if n := strings.Count(s.log.String(), "if their lookup fails"); n != 1 {
+		if n := strings.Count(s.log.String(), "requests get 503 during the gap"); n != 1 {
 			s.Errorf("the log has %d errors, want 1", n)
 		}
 		if err := s.table.Routes().EndGaps(s.Context(), nil); err != nil {
@@ -242,6 +242,19 @@ func TestGapKeepsTheLease(t *testing.T) {
 	})
 }
 
+// TestGapWithAsyncDuplicate verifies that a duplicate does not receive 202 for an operation that may never start.
+func TestGapWithAsyncDuplicate(t *testing.T) {
+	runGapTest(t, true, func(s *gapTest) {
+		s.restore()
+		s.on(http.MethodGet, func(*http.Request) {
+			if status := pay(s.g, "a", "shop", "k", http.Header{"Prefer": {"respond-async"}}); status != http.StatusConflict {
+				s.Errorf("the duplicate received status %d", status)
+			}
+		})
+		s.expect("a", "503 same_key", 0)
+	})
+}
+
 // TestGapLosesTheLease verifies that an operation does not run if its lease has expired during the lookup.
 func TestGapLosesTheLease(t *testing.T) {
 	runGapTest(t, true, func(s *gapTest) {
@@ -262,6 +275,13 @@ func TestGapWithSharedLookup(t *testing.T) {
 	runGapTest(t, false, func(s *gapTest) {
 		s.expect("a", "201", 1)
 		s.openQuietGap()
+		s.expect("b", "409 stop", 0)
+		s.expectProbe(ProbeAmbiguous)
+		w, status := httptest.NewRecorder(), httptest.NewRequest(http.MethodGet, statusPath+"k", nil)
+		status.Header.Set("X-Account", "b")
+		if s.g.ServeHTTP(w, status); !strings.Contains(w.Body.String(), `"retry":"stop"`) {
+			s.Errorf("the status of the operation is %s", w.Body)
+		}
 		for range 2 {
 			for _, account := range []string{"a", "b"} {
 				s.expect(account, "409 stop", s.charges(account, "k"))

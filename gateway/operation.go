@@ -75,7 +75,7 @@ func (g *Gateway) protect(w http.ResponseWriter, r *http.Request, cfg *activeCon
 	}
 	granted, err := o.admit()
 	switch {
-	case o.prefer.async && onced.CodeOf(err) == onced.CodeRequestInProgress:
+	case o.prefer.async && onced.CodeOf(err) == onced.CodeRequestInProgress && !o.onlyAsks(err):
 		o.accept(false)
 	case err != nil:
 		o.refuse(err)
@@ -169,7 +169,7 @@ func (o *operation) identify(w http.ResponseWriter) (err error) {
 // looks up the operation. During a gap, it does so before it returns a reservation.
 func (o *operation) reserve(wait time.Duration) (onced.ReserveResult, error) {
 	o.reservation.State = protect.State{
-		CanLookUp: o.policy.CanProbe(), AsksInGap: o.policy.CanProbe() && !o.policy.Observes, SharedLookup: o.sharesLookup(),
+		CanLookUp: o.policy.CanProbe(), AsksInGap: o.asksInGap(), SharedLookup: o.sharesLookup(),
 	}
 	granted, err := o.reservation.Reserve(o.req.Context(), wait)
 	if o.reservation.State.Step == protect.LookUp {

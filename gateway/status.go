@@ -110,7 +110,7 @@ func (o *operation) unknownStatus(rec onced.Record) error {
 		return p
 	}
 	policy := o.cfg.PolicyForLookup(rec)
-	if policy == nil {
+	if policy == nil || rec.UnknownReason == ambiguousReason && !policy.ProbeByAccount {
 		return o.adviseWithoutLookup(p)
 	}
 	return adviseWithLookup(p, policy, rec, onced.InstantOf(time.Now()))
