@@ -28,8 +28,8 @@
 // # Running the search
 //
 // The ordinary tests search all histories with up to 3 faults, in about 15 seconds. A gap counts as one.
-// ONCED_EXPLORE_FAULTS sets another limit. Each additional fault makes the search take about three
-// times as long. A nightly run searches for about 10 minutes:
+// ONCED_EXPLORE_FAULTS sets another limit, which is at most 4 with a gap. Each additional fault makes
+// the search take about three times as long. A nightly run searches for about 10 minutes:
 //
 //	ONCED_EXPLORE_FAULTS=6 go test -run 'TestSearch$' -timeout 1h -v ./lab/explore
 //

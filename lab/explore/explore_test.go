@@ -35,8 +35,8 @@ const maxStates = 10_000_000
 func TestSearch(t *testing.T) {
 	for _, s := range scenarios {
 		s.Faults = Faults{Total: faults(t), Calls: 2, Breaks: 2, Refusals: 2, Others: 1}
-		if s.Gap != "" { // The gap counts as a fault.
-			s.Faults.Total = max(s.Faults.Total, 1) - 1
+		if s.Gap != "" { // The gap counts as a fault. With more than three others, there are too many states.
+			s.Faults.Total = min(max(s.Faults.Total, 1)-1, 3)
 		}
 		t.Run(s.Name, func(t *testing.T) {
 			if os.Getenv("ONCED_EXPLORE_FAULTS") == "" { // Larger searches need too much memory to run together.
