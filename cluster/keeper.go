@@ -229,7 +229,8 @@ func (n *Node) getOnce(ctx context.Context, r onced.GetRequest) (onced.Record, e
 		n.fail(err)
 		return onced.Record{}, unavailable(err)
 	}
-	record, err := fsm.RecordWithResponse(r.ID, row, n.table.Meta().Clock)
+	meta := n.table.Meta()
+	record, err := fsm.RecordWithResponse(r.ID, meta.InGap(row), meta.Clock)
 	switch {
 	case err != nil:
 		n.fail(err)

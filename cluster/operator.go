@@ -105,7 +105,7 @@ func (n *Node) list(ctx context.Context, r onced.ListRequest, markers bool) (onc
 			return onced.ListResult{}, unavailable(err)
 		}
 		for _, row := range page.Rows {
-			result.Records = append(result.Records, fsm.RecordOf(row.ID, row.Row, now))
+			result.Records = append(result.Records, fsm.RecordOf(row.ID, n.table.Meta().InGap(row.Row), now))
 		}
 		switch {
 		case !page.More, r.Digest != "" && len(result.Records) > 0: // Only one record has the digest.

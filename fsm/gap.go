@@ -135,6 +135,26 @@ func (x executor) quietAt(id onced.ID, route *onced.RouteState, c *command.Reser
 	return int64(max(route.Gap.QuietAt, route.Gap.Since+attemptTime(c.TimeoutMs, c.ProbeAfterMs))), nil
 }
 
+// InGap returns a row as callers see it. If its attempt has been unfinished since before a gap, later attempts may have run
+// without a record, so it has a GapQuietAt while the gap lasts. row can be nil.
+func (m Meta) InGap(row *Row) *Row {
+	if m.Routes == nil || row == nil || row.Settled() || row.Imported || row.Digest == "" && row.Service == "" {
+		return row
+	}
+	var gap onced.Gap
+	if route := m.Routes.find(row.Digest); route != nil {
+		gap = route.Gap
+	} else if m.Routes.Gap.Cause != "" { // A gateway of an earlier release has written it.
+		gap = m.RouteList().Gap
+	}
+	if !gap.OpenAt(onced.Instant(m.Clock)) || row.LeaseUntil-row.Lease >= int64(gap.Since) {
+		return row
+	}
+	marked := *row
+	marked.GapQuietAt = max(row.GapQuietAt, int64(gap.QuietAt))
+	return &marked
+}
+
 // isRetired reports whether an operator has accepted other settings since a row was reserved. Its holder must not confirm
 // the reservation anymore: a series of slow renewals could delay its start for longer than holderTime allows.
 func (x executor) isRetired(row *Row) bool {
@@ -146,7 +166,7 @@ func (x executor) isRetired(row *Row) bool {
 // finds the operation of another account would make the key unknown again.
 func (x executor) exemptFromGap(id onced.ID, row *Row) error {
 	route := x.Meta().Routes.find(row.Digest)
-	if row.GapQuietAt == 0 || route == nil {
+	if x.Meta().InGap(row).GapQuietAt == 0 || route == nil {
 		return nil
 	}
 	return x.cancelOwner(id, releasedMark(route), int64(route.Gap.Until))

@@ -48,7 +48,7 @@ func (x executor) reserve(c *command.Reserve) (*Row, Outcome, error) {
 	case state == onced.StateInProgress && !row.LeaseExpired(x.now):
 		return row, OutcomeInProgress, nil
 	case state == onced.StateUnknown && c.Takeover == 0:
-		return row, OutcomeUnknown, nil
+		return x.Meta().InGap(row), OutcomeUnknown, nil
 	case row.Imported: // A lookup may not find operations from before the import, so it cannot justify a takeover.
 		return row, OutcomeUnknown, nil
 	}

@@ -374,6 +374,28 @@ func TestGapWithUnfinishedRecord(t *testing.T) {
 	})
 }
 
+// TestGapWithUnfinishedRecordOfAnotherAccount has a backup in which the attempt of b is unknown, and never ran.
+func TestGapWithUnfinishedRecordOfAnotherAccount(t *testing.T) {
+	runGapTest(t, false, func(s *gapTest) {
+		s.expect("a", "201", 1)
+		s.intercept.Store(new(func(w http.ResponseWriter, _ *http.Request) bool {
+			w.WriteHeader(http.StatusBadGateway)
+			return true
+		}))
+		sendPayment(s.g, "b", "shop", "k", nil)
+		s.restore = s.table.Save()
+		s.openQuietGap()
+		s.intercept.Store(nil)
+		s.expect("b", "409 stop", 0)
+		time.Sleep(time.Minute) // for lookups in the background
+		rec := s.expectRecord("b", onced.StateUnknown)
+		if _, err := s.table.Resolve(s.Context(), onced.ResolveRequest{ID: rec.ID}); err != nil {
+			s.Fatal(err)
+		}
+		s.expect("b", "201", 1)
+	})
+}
+
 // TestGapWithOldHolder verifies that an operation from before a restore stores its response without a lookup, even if a
 // retry is asking the service at that moment.
 func TestGapWithOldHolder(t *testing.T) {

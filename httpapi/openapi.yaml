@@ -1010,7 +1010,7 @@ components:
         lease: {$ref: '#/components/schemas/Duration'}
         lease_expires_at: {$ref: '#/components/schemas/Time'}
         checkpoint: {$ref: '#/components/schemas/Checkpoint'}
-        gap_quiet_at: {description: 'Set if the key was reserved during a gap. From then on, no attempt from before the gap is running.', $ref: '#/components/schemas/Time'}
+        gap_quiet_at: {description: 'Set if the operation may have run before a gap. From then on, no attempt from before the gap is running.', $ref: '#/components/schemas/Time'}
     Replayed:
       type: object
       required: [outcome, replayed, response, completed_at, expires_at]
@@ -1057,7 +1057,7 @@ components:
           description: When the holder reported the outcome as unknown. Missing if the lease expired without a report.
         imported: {type: boolean, description: 'The outcome, or that it is unknown, comes from an import.'}
         unknown_reason: {type: string, description: Why the outcome is unknown.}
-        gap_quiet_at: {description: 'Set if the key was reserved during a gap. From then on, no attempt from before the gap is running.', $ref: '#/components/schemas/Time'}
+        gap_quiet_at: {description: 'Set if the operation may have run before a gap. From then on, no attempt from before the gap is running.', $ref: '#/components/schemas/Time'}
         may_run_until:
           $ref: '#/components/schemas/Time'
           description: The operation of an unknown record may still be running until then. Do not release the key earlier. Missing if the holder did not say how long the operation can take.

@@ -30,7 +30,7 @@ func UntilQuiet(granted onced.Record, lease time.Duration) time.Duration {
 }
 
 // OwnsFound reports whether an operation that a lookup finds for an unknown record counts as the record's own. shared is
-// State.SharedLookup. An attempt whose record still has a GapQuietAt has not run, so the lookup has found an earlier one.
+// State.SharedLookup. If the record has a GapQuietAt, the operation that was found can be one that has no record.
 func OwnsFound(rec onced.Record, shared bool) bool { return !shared || rec.GapQuietAt == 0 }
 
 // Ask performs the Ask step for the reservation that Reserve has returned. It renews the lease while lookUp queries the
