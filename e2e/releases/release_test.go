@@ -3,7 +3,6 @@
 package releases
 
 import (
-	"archive/zip"
 	"bytes"
 	"encoding/json"
 	"flag"
@@ -13,6 +12,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/onced/onced/lab/testenv"
 )
 
 // release is the commit of a release.
@@ -31,16 +32,7 @@ var binaries = flag.String("binaries", "", "a directory with the files onced-COM
 // source returns a new directory with the files of the release.
 func (r release) source(t *testing.T) string {
 	t.Helper()
-	if _, err := run(root, "git", "cat-file", "-e", string(r)+"^{commit}"); err != nil {
-		t.Skipf("needs a Git clone that contains commit %s; run git fetch --unshallow", r)
-	}
-	archive, err := run(root, "git", "archive", "--format=zip", "-0", string(r), "--", ".", ":!e2e")
-	must(t, err)
-	files, err := zip.NewReader(strings.NewReader(archive), int64(len(archive)))
-	must(t, err)
-	dir := t.TempDir()
-	must(t, os.CopyFS(dir, files))
-	return dir
+	return testenv.Source(t, string(r))
 }
 
 // build builds the programs of the release from its source. flags are those of go build.
