@@ -39,6 +39,9 @@ func buildAndRun(m *testing.M) int {
 	if flag.Parse(); testing.Short() {
 		return m.Run()
 	}
+	if binary = os.Getenv("ONCED_E2E_BINARY"); binary != "" {
+		return m.Run()
+	}
 	dir, err := os.MkdirTemp("", "onced-e2e-")
 	if err != nil {
 		panic(err)

@@ -10,6 +10,7 @@
 package nodes
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -48,6 +49,7 @@ type Node struct {
 	Process // Args is set by Start
 
 	Name     string
+	Binary   string // overrides that of the cluster
 	API      string // HOST:PORT of each listener
 	Gateway  string // unused unless Settings has a gateway
 	Peer     string
@@ -118,7 +120,7 @@ func (n *Node) Start() error {
 	if err != nil {
 		return fmt.Errorf("writing the settings of %s: %w", n.Name, err)
 	}
-	n.Args = []string{o.Binary, "serve", "--config", file}
+	n.Args = []string{cmp.Or(n.Binary, o.Binary), "serve", "--config", file}
 	if o.Command != nil {
 		n.Args = o.Command(n, n.Args)
 	}

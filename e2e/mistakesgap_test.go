@@ -1,0 +1,181 @@
+//go:build linux
+
+package e2e
+
+import (
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/onced/onced/lab/nodes"
+)
+
+// TestMistakeRestore restores an older backup while clients pay and retry, and kills the new leader during the gap. Some
+// payments are in flight at the bank across the restore. The backup knows half of them.
+func TestMistakeRestore(t *testing.T) {
+	t.Parallel()
+	b := newBank(t)
+	c := startWithGateways(t, 3, b.block(accountRoute("/pay")))
+	payers := b.startCrowd("/pay", c.Nodes...)
+	payers.wait()
+	known, absent := payments("/pay", "known"), payments("/pay", "absent")
+	b.startSlow(known, c.Nodes...)
+	file := filepath.Join(c.dir, "backup")
+	c.operate("backup", file).want(t, 0)
+	payers.wait()
+	b.startSlow(absent, c.Nodes...)
+
+	c.Kill()
+	for _, n := range c.Nodes {
+		c.must(os.Rename(n.Data, n.Data+".old"))
+		n.Settings["replace"] = n.Name
+	}
+	first := c.Nodes[0]
+	t.Log(run(t, "restore", "--data-dir", first.Data, "--node-id", first.Name, file).want(t, 0).text)
+	b.finishSlow(time.Now())
+	c.start(first)
+	slow := b.retryMeanwhile(slices.Concat(known, absent), c.Nodes...)
+	c.start()
+	c.awaitVoters(3)
+	payers.wait()
+	c.killLeader(payers)
+	slow()
+	payers.stop()
+}
+
+// retryMeanwhile retries payments in the background. It returns a function that verifies that each was charged once.
+func (b *bank) retryMeanwhile(list []payment, gateways ...*nodes.Node) (verify func()) {
+	done := make(chan string, len(list))
+	for _, p := range list {
+		go func() { done <- b.judge(p, p.settle(gateways...)) }()
+	}
+	return func() {
+		b.t.Helper()
+		faults := map[string]int{}
+		for range list {
+			faults[<-done]++
+		}
+		if faults[""] != len(list) {
+			delete(faults, "")
+			b.t.Errorf("of %d payments in flight: %v", len(list), faults)
+		}
+	}
+}
+
+// awaitVoters waits until the cluster has a number of voters.
+func (c *cluster) awaitVoters(count int) {
+	c.t.Helper()
+	eventually(c.t, func() error {
+		s, err := c.leader().Status(c.t.Context())
+		voters := 0
+		for _, m := range s.Members {
+			if m.Voter {
+				voters++
+			}
+		}
+		if voters != count {
+			return fmt.Errorf("the members are %v: %w", s.Members, err)
+		}
+		return nil
+	})
+}
+
+// TestMistakeRecover recovers a node that has missed some payments. Its subtests use the gap.
+func TestMistakeRecover(t *testing.T) {
+	t.Parallel()
+	b := newBank(t)
+	c := startWithGateways(t, 3, b.block(accountRoute("/pay"), lookupRoute("/shared", "/anyone"), plainRoute("/plain")))
+	b.wantOnce(t, payments("/pay", "common"), c.Nodes...)
+	n := c.Except(c.leader())[0]
+	clusterID := c.clusterIDOf(n)
+	n.Kill()
+	missed, unclear := payments("/pay", "missed"), payment{"ann", "/pay", "unclear"}
+	shared, separate := payment{"ann", "/shared", "order-42"}, payment{"ann", "/pay", "order-43"}
+	b.wantOnce(t, append(missed, unclear, shared, separate), c.Except(n)...)
+	c.Kill()
+	t.Log(run(t, "recover", "--data-dir", n.Data, "--node-id", n.Name, "--yes", clusterID).want(t, 0).text)
+	c.Nodes = []*nodes.Node{n}
+	c.start()
+
+	t.Run("retries", func(t *testing.T) { b.wantOnce(t, missed, n) })
+	t.Run("a lookup that tells accounts apart", func(t *testing.T) {
+		b.wantOnce(t, []payment{{"bob", "/pay", separate.key}}, n)
+		b.wantOnce(t, []payment{separate}, n)
+	})
+	t.Run("a lookup that ignores accounts", func(t *testing.T) {
+		other := payment{"bob", "/shared", shared.key}
+		for _, p := range []payment{shared, other} {
+			if r := p.settle(n); r.code() != "outcome_unknown" || b.count(shared) != 1 || b.count(other) != 0 {
+				t.Fatalf("%v: %s; ann has %d charges, and bob has %d", p, r, b.count(shared), b.count(other))
+			}
+		}
+		eventually(t, func() error { // The command refuses until probe_after has passed.
+			if o := c.operate("keys", "resolve", "--tenant", "bob", other.key, "--outcome", "released", "--reason", "ann's charge"); o.code != 0 {
+				return errors.New(o.text)
+			}
+			return nil
+		})
+		b.wantOnce(t, []payment{other, other}, n)
+		if r := shared.settle(n); r.code() != "outcome_unknown" || b.count(shared) != 1 {
+			t.Errorf("after the release of bob's key, ann has %d charges and gets %s", b.count(shared), r)
+		}
+	})
+	t.Run("a failing lookup", func(t *testing.T) {
+		list := []payment{unclear, {"ann", "/pay", "new"}}
+		for _, p := range list {
+			b.locked(func() { b.failing[p.key] = true })
+			before := b.count(p)
+			for range 3 {
+				if r := p.send(n); r.advice() != "same_key" || b.count(p) != before {
+					t.Fatalf("%v had %d charges, and has %d after %s", p, before, b.count(p), r)
+				}
+			}
+		}
+		b.locked(func() { clear(b.failing) })
+		b.wantOnce(t, list, n)
+	})
+	if t.Failed() {
+		return
+	}
+	c.await([]string{"status"}, "gap", "POST /plain", "onced import")
+	c.await([]string{"routes"}, "POST /plain")
+	t.Log(c.operate("gap", "end", "--yes").want(t, 0).text)
+	after := payments("/pay", "after")
+	b.locked(func() { b.failing[after[0].key] = true })
+	b.wantOnce(t, after, n)
+	if status := c.operate("status"); containsAll(status.text, "POST /plain") == nil {
+		t.Errorf("after the end of the gap, the status is:\n%s", status.text)
+	}
+}
+
+// TestMistakeRevertedDisk loses keys as TestLastCopy does. Once the node with the last copy has reported that, the others
+// ask the bank.
+func TestMistakeRevertedDisk(t *testing.T) {
+	t.Parallel()
+	b := newBank(t)
+	c := startWithGateways(t, 3, b.block(accountRoute("/pay")))
+	b.wantOnce(t, payments("/pay", "common"), c.Nodes...)
+	last := c.leader()
+	behind, reverted := c.Except(last)[0], c.Except(last)[1]
+	c.verify(nil)
+	c.Kill(behind, reverted)
+	c.must(os.CopyFS(reverted.Data+".old", os.DirFS(reverted.Data)))
+	c.start(reverted)
+	lost := payments("/pay", "lost")
+	b.wantOnce(t, lost, last)
+	c.Kill(last, reverted)
+	c.must(os.RemoveAll(reverted.Data))
+	c.must(os.Rename(reverted.Data+".old", reverted.Data))
+	c.start(behind, reverted)
+	b.wantOnce(t, payments("/pay", "later"), behind)
+
+	c.must(last.Start())
+	if remembersRoutes() {
+		c.await([]string{"status"}, last.Name+" has stopped replicating", "gap")
+	}
+	b.wantOnce(t, lost, behind, reverted)
+}

@@ -1,0 +1,57 @@
+//go:build linux
+
+package e2e
+
+import (
+	"os"
+	"os/exec"
+	"path/filepath"
+	"slices"
+	"testing"
+
+	"github.com/onced/onced/lab/nodes"
+	"github.com/onced/onced/lab/testenv"
+)
+
+// TestMistakeWithEarlierRelease mixes the binary with fafb2f4, the last release whose gateways do not claim their routes.
+func TestMistakeWithEarlierRelease(t *testing.T) {
+	t.Parallel()
+	testenv.Processes(t)
+	old := filepath.Join(t.TempDir(), "onced")
+	build := exec.CommandContext(t.Context(), "go", "build", "-buildvcs=false", "-o", old, "./cmd/onced")
+	build.Dir, build.Env = testenv.Source(t, "fafb2f4"), append(os.Environ(), "CGO_ENABLED=0")
+	if out, err := build.CombinedOutput(); err != nil {
+		t.Fatalf("building fafb2f4: %v\n%s", err, out)
+	}
+
+	t.Run("growth", func(t *testing.T) { grow(t, old) })
+	for name, oldCluster := range map[string]bool{"old cluster": true, "new cluster": false} {
+		t.Run(name, func(t *testing.T) {
+			b, secret, c := newBank(t), newSecret(t), newCluster(t, 1, nil)
+			if oldCluster {
+				c.Nodes[0].Binary = old
+			}
+			c.start()
+			earlier := c.newStandalone("earlier", secret, b.block(lookupRoute("/pay", "/charges"), plainRoute("/refund")))
+			earlier.Binary = old
+			first, second := payments("/pay", "first"), payments("/pay", "second")
+			b.wantOnce(t, first, c.startStandalone(earlier))
+			current := c.startStandalone(c.newStandalone("current", secret, named(b.block(accountRoute("/pay")), "shop")))
+			paid := slices.Concat(first, second)
+			b.wantOnce(t, paid, current)
+			b.wantOnce(t, slices.Concat(paid, payments("/pay", "third")), earlier)
+			if oldCluster {
+				return
+			}
+
+			c.reload(current, named(b.block(with(accountRoute("/pay"), nodes.Settings{"scope": "route"})), "shop"))
+			c.accept("scope")
+			later := payments("/pay", "later")
+			b.wantOnce(t, later, current) // From then on, the gateway has the new settings.
+			b.wantOnce(t, paid, current)
+			b.wantRefused(t, later[:1], earlier)
+			t.Log(later[0].send(earlier))
+			b.wantOnce(t, payments("/refund", "refund"), earlier)
+		})
+	}
+}
