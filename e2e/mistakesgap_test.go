@@ -8,6 +8,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -141,13 +142,13 @@ func TestMistakeRecover(t *testing.T) {
 	if t.Failed() {
 		return
 	}
-	c.await([]string{"status"}, "gap", "POST /plain", "onced import")
+	c.await([]string{"status"}, "has a gap", `no lookup protects the route "POST /plain"`, "onced import")
 	c.await([]string{"routes"}, "POST /plain")
 	t.Log(c.operate("gap", "end", "--yes").want(t, 0).text)
 	after := payments("/pay", "after")
 	b.locked(func() { b.failing[after[0].key] = true })
 	b.wantOnce(t, after, n)
-	if status := c.operate("status"); containsAll(status.text, "POST /plain") == nil {
+	if status := c.operate("status"); strings.Contains(status.text, "gap") {
 		t.Errorf("after the end of the gap, the status is:\n%s", status.text)
 	}
 }
@@ -175,7 +176,7 @@ func TestMistakeRevertedDisk(t *testing.T) {
 
 	c.must(last.Start())
 	if remembersRoutes() {
-		c.await([]string{"status"}, last.Name+" has stopped replicating", "gap")
+		c.await([]string{"status"}, last.Name+" has stopped replicating", "has a gap")
 	}
 	b.wantOnce(t, lost, behind, reverted)
 }
