@@ -82,8 +82,16 @@ func setGateway(n *nodes.Node, block nodes.Settings) {
 func startWithGateways(t *testing.T, count int, block nodes.Settings) *cluster {
 	t.Helper()
 	c := newCluster(t, count, func(n *nodes.Node) { setGateway(n, block) })
-	c.start()
+	c.startNew()
 	return c
+}
+
+// startNew starts a new cluster, and waits for the feature level at which it remembers routes.
+func (c *cluster) startNew() {
+	c.t.Helper()
+	if c.start(); remembersRoutes() && c.Nodes[0].Binary == "" {
+		c.succeed("routes")
+	}
 }
 
 // newStandalone returns a gateway without a node, for startStandalone.
@@ -151,6 +159,17 @@ func (c *cluster) operate(args ...string) output {
 	return run(c.t, append(args, "--nodes", strings.Join(c.URLs(), ","))...)
 }
 
+// succeed repeats a command until it succeeds.
+func (c *cluster) succeed(args ...string) {
+	c.t.Helper()
+	eventually(c.t, func() error {
+		if o := c.operate(args...); o.code != 0 {
+			return errors.New(o.text)
+		}
+		return nil
+	})
+}
+
 // await repeats a command until it prints the texts.
 func (c *cluster) await(command []string, texts ...string) (o output) {
 	c.t.Helper()
@@ -158,7 +177,6 @@ func (c *cluster) await(command []string, texts ...string) (o output) {
 		o = c.operate(command...)
 		return containsAll(o.text, texts...)
 	})
-	c.t.Logf("onced %s:\n%s", strings.Join(command, " "), o.text)
 	return o
 }
 

@@ -21,7 +21,7 @@ func TestMistakeAcceptedScope(t *testing.T) {
 	changed := named(b.block(with(accountRoute("/pay"), nodes.Settings{"scope": "route"})), "shop")
 	payers := b.startCrowd("/pay", c.Nodes...)
 	payers.wait()
-	t.Log(c.reload(c.Nodes[0], changed))
+	c.reload(c.Nodes[0], changed)
 	payers.wait()
 	slow := b.acceptInFlight(c, c.Nodes, "scope")
 	c.reload(c.Nodes[1], changed)
@@ -40,7 +40,8 @@ func TestMistakeAcceptedScope(t *testing.T) {
 // the leader during the gap. The accounts depend on the secret.
 func TestMistakeAcceptedSecret(t *testing.T) {
 	t.Parallel()
-	b, c := newBank(t), startCluster(t, nil)
+	b, c := newBank(t), newCluster(t, 3, nil)
+	c.startNew()
 	block := with(named(b.block(accountRoute("/pay")), "shop"), nodes.Settings{"tenant": "authorization"})
 	old, next := newSecret(t), newSecret(t)
 	var gateways []*nodes.Node
@@ -171,7 +172,7 @@ func TestMistakeRestart(t *testing.T) {
 func TestMistakeOtherSecret(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, 1, nil)
-	c.start()
+	c.startNew()
 	start := func(name string, block nodes.Settings) *nodes.Node {
 		return c.startStandalone(c.newStandalone(name, newSecret(t), with(block, nodes.Settings{"tenant": "authorization"})))
 	}
@@ -215,16 +216,17 @@ func TestMistakeOtherSecret(t *testing.T) {
 // TestMistakeGrowth grows the single node of the README to three.
 func TestMistakeGrowth(t *testing.T) {
 	t.Parallel()
-	grow(t, binary)
+	grow(t, "")
 }
 
-// grow writes keys with a single node that runs a binary, and has no secret. It then adds a secret and two nodes.
+// grow writes keys with a single node that has no secret, and then adds a secret and two nodes. writer is the binary that
+// writes the keys, or "" for the usual one.
 func grow(t *testing.T, writer string) {
 	b := newBank(t)
 	c := newCluster(t, 1, func(n *nodes.Node) { setGateway(n, b.block(lookupRoute("/charge", "/charges"))) })
 	first, paid := c.Nodes[0], payments("/charge", "single")
 	first.Binary = writer
-	c.start()
+	c.startNew()
 	b.wantOnce(t, paid, first)
 	c.must(c.Stop())
 

@@ -3,7 +3,6 @@
 package e2e
 
 import (
-	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -26,7 +25,7 @@ func TestMistakeRestore(t *testing.T) {
 	known, absent := payments("/pay", "known"), payments("/pay", "absent")
 	b.startSlow(known, c.Nodes...)
 	file := filepath.Join(c.dir, "backup")
-	c.operate("backup", file).want(t, 0)
+	c.succeed("backup", file)
 	payers.wait()
 	b.startSlow(absent, c.Nodes...)
 
@@ -36,7 +35,7 @@ func TestMistakeRestore(t *testing.T) {
 		n.Settings["replace"] = n.Name
 	}
 	first := c.Nodes[0]
-	t.Log(run(t, "restore", "--data-dir", first.Data, "--node-id", first.Name, file).want(t, 0).text)
+	restored := run(t, "restore", "--data-dir", first.Data, "--node-id", first.Name, file).want(t, 0)
 	b.finishSlow(time.Now())
 	c.start(first)
 	slow := b.retryMeanwhile(slices.Concat(known, absent), c.Nodes...)
@@ -46,6 +45,7 @@ func TestMistakeRestore(t *testing.T) {
 	c.killLeader(payers)
 	slow()
 	payers.stop()
+	restored.want(t, 0, "starts with a gap", "new keys wait for up to 6s")
 }
 
 // retryMeanwhile retries payments in the background. It returns a function that verifies that each was charged once.
@@ -98,7 +98,7 @@ func TestMistakeRecover(t *testing.T) {
 	shared, separate := payment{"ann", "/shared", "order-42"}, payment{"ann", "/pay", "order-43"}
 	b.wantOnce(t, append(missed, unclear, shared, separate), c.Except(n)...)
 	c.Kill()
-	t.Log(run(t, "recover", "--data-dir", n.Data, "--node-id", n.Name, "--yes", clusterID).want(t, 0).text)
+	recovered := run(t, "recover", "--data-dir", n.Data, "--node-id", n.Name, "--yes", clusterID).want(t, 0)
 	c.Nodes = []*nodes.Node{n}
 	c.start()
 
@@ -114,12 +114,7 @@ func TestMistakeRecover(t *testing.T) {
 				t.Fatalf("%v: %s; ann has %d charges, and bob has %d", p, r, b.count(shared), b.count(other))
 			}
 		}
-		eventually(t, func() error { // The command refuses until probe_after has passed.
-			if o := c.operate("keys", "resolve", "--tenant", "bob", other.key, "--outcome", "released", "--reason", "ann's charge"); o.code != 0 {
-				return errors.New(o.text)
-			}
-			return nil
-		})
+		c.succeed("keys", "resolve", "--tenant", "bob", other.key, "--outcome", "released", "--reason", "the charge is for ann")
 		b.wantOnce(t, []payment{other, other}, n)
 		if r := shared.settle(n); r.code() != "outcome_unknown" || b.count(shared) != 1 {
 			t.Errorf("after the release of bob's key, ann has %d charges and gets %s", b.count(shared), r)
@@ -142,11 +137,11 @@ func TestMistakeRecover(t *testing.T) {
 	if t.Failed() {
 		return
 	}
+	recovered.want(t, 0, "starts with a gap", `"POST /plain", which has no lookup`)
 	c.await([]string{"status"}, "has a gap", `no lookup protects the route "POST /plain"`, "onced import")
-	c.await([]string{"routes"}, "POST /plain")
-	t.Log(c.operate("gap", "end", "--yes").want(t, 0).text)
+	c.operate("gap", "end", "--yes").want(t, 0, "RUNS AGAIN", "The gap has ended")
 	after := payments("/pay", "after")
-	b.locked(func() { b.failing[after[0].key] = true })
+	b.locked(func() { b.failing[after[0].key] = true }) // Without a gap, nothing asks.
 	b.wantOnce(t, after, n)
 	if status := c.operate("status"); strings.Contains(status.text, "gap") {
 		t.Errorf("after the end of the gap, the status is:\n%s", status.text)

@@ -31,7 +31,7 @@ func TestMistakeWithEarlierRelease(t *testing.T) {
 			if oldCluster {
 				c.Nodes[0].Binary = old
 			}
-			c.start()
+			c.startNew()
 			earlier := c.newStandalone("earlier", secret, b.block(lookupRoute("/pay", "/charges"), plainRoute("/refund")))
 			earlier.Binary = old
 			first, second := payments("/pay", "first"), payments("/pay", "second")
