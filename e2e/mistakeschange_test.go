@@ -276,7 +276,7 @@ func TestMistakeCatchAllPage(t *testing.T) {
 		})
 		return err
 	})
-	t.Log(n.LogTail(5))
+	awaitLog(t, n, "also returns 200 for a key that does not exist")
 	c.must(containsAll(c.reload(n, b.block(lookupRoute("/pay", "/charges"))), "reloaded the routes"))
 	b.wantOnce(t, []payment{p}, n)
 }

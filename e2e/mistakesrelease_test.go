@@ -18,7 +18,8 @@ func TestMistakeWithEarlierRelease(t *testing.T) {
 	t.Parallel()
 	testenv.Processes(t)
 	old := filepath.Join(t.TempDir(), "onced")
-	build := exec.CommandContext(t.Context(), "go", "build", "-buildvcs=false", "-o", old, "./cmd/onced")
+	// The cache has the dependencies. The release's own packages compile faster without optimizations.
+	build := exec.CommandContext(t.Context(), "go", "build", "-buildvcs=false", "-gcflags=./...=-N -l -dwarf=false", "-ldflags=-s", "-o", old, "./cmd/onced")
 	build.Dir, build.Env = testenv.Source(t, "fafb2f4"), append(os.Environ(), "CGO_ENABLED=0")
 	if out, err := build.CombinedOutput(); err != nil {
 		t.Fatalf("building fafb2f4: %v\n%s", err, out)
@@ -50,7 +51,6 @@ func TestMistakeWithEarlierRelease(t *testing.T) {
 			b.wantOnce(t, later, current) // From then on, the gateway has the new settings.
 			b.wantOnce(t, paid, current)
 			b.wantRefused(t, later[:1], earlier)
-			t.Log(later[0].send(earlier))
 			b.wantOnce(t, payments("/refund", "refund"), earlier)
 		})
 	}
