@@ -149,19 +149,22 @@ func (b *bank) lookUp(w http.ResponseWriter, key, account string) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	b.lookups[key]++
-	if b.failing[key] || b.slow[key] && b.finishAt.IsZero() {
-		w.WriteHeader(http.StatusInternalServerError)
-		return
-	}
+	var found *payment
 	for p := range b.charges {
-		if p.key == key && p.account == cmp.Or(account, p.account) && (!b.slow[key] || time.Now().After(b.finishAt)) {
-			w.Header().Set("Onced-Original-Status", "201")
-			io.WriteString(w, p.receipt())
-			return
+		if p.key == key && p.account == cmp.Or(account, p.account) {
+			found = &p
 		}
 	}
-	w.Header().Set("Onced-Outcome", "not-executed")
-	w.WriteHeader(http.StatusNotFound)
+	switch {
+	case b.failing[key], found != nil && b.slow[key] && b.finishAt.IsZero():
+		w.WriteHeader(http.StatusInternalServerError)
+	case found == nil, b.slow[key] && time.Now().Before(b.finishAt):
+		w.Header().Set("Onced-Outcome", "not-executed")
+		w.WriteHeader(http.StatusNotFound)
+	default:
+		w.Header().Set("Onced-Original-Status", "201")
+		io.WriteString(w, found.receipt())
+	}
 }
 
 func (b *bank) count(p payment) (n int) {

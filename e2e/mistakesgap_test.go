@@ -141,8 +141,12 @@ func TestMistakeRecover(t *testing.T) {
 	c.await([]string{"status"}, "has a gap", `no lookup protects the route "POST /plain"`, "onced import")
 	c.operate("gap", "end", "--yes").want(t, 0, "RUNS AGAIN", "The gap has ended")
 	after := payments("/pay", "after")
-	b.locked(func() { b.failing[after[0].key] = true }) // Without a gap, nothing asks.
 	b.wantOnce(t, after, n)
+	b.locked(func() {
+		if !slices.ContainsFunc(after, func(p payment) bool { return b.lookups[p.key] == 0 }) {
+			t.Error("after the end of the gap, the gateway still asks before each payment")
+		}
+	})
 	if status := c.operate("status"); strings.Contains(status.text, "gap") {
 		t.Errorf("after the end of the gap, the status is:\n%s", status.text)
 	}
@@ -158,11 +162,14 @@ func TestMistakeRevertedDisk(t *testing.T) {
 	last := c.leader()
 	behind, reverted := c.Except(last)[0], c.Except(last)[1]
 	c.verify(nil)
-	c.Kill(behind, reverted)
+	reverted.Kill()
 	c.must(os.CopyFS(reverted.Data+".old", os.DirFS(reverted.Data)))
 	c.start(reverted)
+	behind.Kill()
 	lost := payments("/pay", "lost")
 	b.wantOnce(t, lost, last)
+	// After an election on a busy machine, it must first hear of the commit.
+	run(t, "keys", "get", "--tenant", lost[0].account, lost[0].key, nodesFlag(last)).want(t, 0)
 	c.Kill(last, reverted)
 	c.must(os.RemoveAll(reverted.Data))
 	c.must(os.Rename(reverted.Data+".old", reverted.Data))
