@@ -20,9 +20,6 @@ import (
 // timeout limits every wait in a test. It allows for a busy machine.
 const timeout = 60 * time.Second
 
-// root is the root of the repository.
-const root = "../.."
-
 // scratch is a directory for everything that the tests share.
 var scratch string
 
