@@ -40,8 +40,9 @@ type Route struct {
 	Match    string         `json:"match"`    // as written, and as in Record.Route
 	Settings []RouteSetting `json:"settings"` // all that determines the ID and the fingerprint of a request
 
-	Lookup       bool  `json:"lookup"`       // the route asks its service during a gap
-	RetentionMs  int64 `json:"retention_ms"` // the longest, for any status
+	Lookup       bool  `json:"lookup"`        // the route asks its service during a gap
+	SharedLookup bool  `json:"shared_lookup"` // that lookup may find the operation of another account
+	RetentionMs  int64 `json:"retention_ms"`  // the longest, for any status
 	LeaseMs      int64 `json:"lease_ms"`
 	TimeoutMs    int64 `json:"timeout_ms"`
 	ProbeAfterMs int64 `json:"probe_after_ms"`
@@ -116,9 +117,10 @@ type ClaimPurpose string
 
 // The purposes of a claim.
 const (
-	ClaimUse    ClaimPurpose = "use"    // the gateway runs with the route, and refuses its requests unless that is allowed
-	ClaimReload ClaimPurpose = "reload" // the gateway switches to the route if that is allowed
-	ClaimWait   ClaimPurpose = "wait"   // a reload was refused; the claim only keeps the change ready for an operator
+	ClaimUse      ClaimPurpose = "use"      // the gateway runs with the route, and refuses its requests unless that is allowed
+	ClaimReload   ClaimPurpose = "reload"   // the gateway switches to the route if that is allowed
+	ClaimWait     ClaimPurpose = "wait"     // a reload was refused; the claim only keeps the change ready for an operator
+	ClaimWithdraw ClaimPurpose = "withdraw" // another reload has replaced the refused one
 )
 
 // RouteStatus says whether the cluster grants the reserves of a route.

@@ -1,6 +1,9 @@
 package onced
 
-import "time"
+import (
+	"slices"
+	"time"
+)
 
 // Limits of a RouteTable.
 const (
@@ -28,8 +31,8 @@ func (c *RouteClaim) validate() error {
 	switch {
 	case c.Name == "" || c.Match == "":
 		return Problemf(CodeInvalidRequest, `a route requires "name" and "match"`)
-	case c.Purpose != ClaimUse && c.Purpose != ClaimReload && c.Purpose != ClaimWait:
-		return Problemf(CodeInvalidRequest, "the purpose is %.40q; expected use, reload, or wait", c.Purpose)
+	case !slices.Contains([]ClaimPurpose{ClaimUse, ClaimReload, ClaimWait, ClaimWithdraw}, c.Purpose):
+		return Problemf(CodeInvalidRequest, "the purpose is %.40q; expected use, reload, wait, or withdraw", c.Purpose)
 	case len(c.Settings) > maxSettings:
 		return Problemf(CodeInvalidRequest, "a route has more than %d settings", maxSettings)
 	}

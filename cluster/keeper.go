@@ -111,6 +111,9 @@ func (n *Node) reserveOnce(ctx context.Context, r onced.ReserveRequest) (onced.R
 	if err != nil {
 		return onced.ReserveResult{}, err
 	}
+	if result.Outcome == fsm.OutcomeOldGateway {
+		n.logOldGateway(r.Route, result.Now)
+	}
 	return fsm.ReserveResult(r.ID, result)
 }
 

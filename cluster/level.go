@@ -39,7 +39,8 @@ func (n *Node) requireLevel(level uint32, feature string) error {
 // raiseLevel raises the feature level as soon as all members support a higher one. It needs no entry of its own,
 // because even an idle leader writes one every second.
 func (n *Node) raiseLevel(ctx context.Context) {
-	for n.entryVersion() < n.cfg.maxLevel && sleep(ctx, levelInterval) {
+	// The first tries come quickly, because a new cluster remembers no routes until then.
+	for pause := levelInterval / 128; n.entryVersion() < n.cfg.maxLevel && sleep(ctx, pause); pause = min(2*pause, levelInterval) {
 		// No member can be added between the calls and the change. After an error, the loop tries again.
 		_ = n.changeMembers(ctx, func(*raft.Raft) error {
 			if level := n.commonLevel(ctx); level > n.entryVersion() {

@@ -74,7 +74,9 @@ type Node struct {
 
 	lost   atomic.Pointer[lostNote] // nil unless the node has left Raft
 	losses lossReports
-	left   watchable.Value[bool] // true after lost is set
+
+	oldGatewayLogged atomic.Int64          // the cluster's time of the last warning of logOldGateway
+	left             watchable.Value[bool] // true after lost is set
 
 	ctx         context.Context // ends when the node fails or is shut down
 	cancel      context.CancelFunc

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"time"
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/cluster/propose"
@@ -34,6 +35,13 @@ func (n *Node) submitRoutes(ctx context.Context, c *command.Command) (fsm.Result
 		return fsm.Result{}, err
 	}
 	return n.submit(ctx, c, propose.CallerOwner)
+}
+
+// logOldGateway warns at most once a minute. Such a gateway claims no routes, so the status cannot show it.
+func (n *Node) logOldGateway(route string, now int64) {
+	if last := n.oldGatewayLogged.Load(); now-last >= time.Minute.Milliseconds() && n.oldGatewayLogged.CompareAndSwap(last, now) {
+		n.log.Warn("refusing a gateway of an earlier release, because a change of its route was accepted: upgrade it", "route", route)
+	}
 }
 
 var errScanEnded = errors.New("the scan has ended")

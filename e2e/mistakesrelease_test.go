@@ -51,6 +51,7 @@ func TestMistakeWithEarlierRelease(t *testing.T) {
 			b.wantOnce(t, later, current) // From then on, the gateway has the new settings.
 			b.wantOnce(t, paid, current)
 			b.wantRefused(t, later[:1], earlier)
+			awaitLog(t, c.Nodes[0], "refusing a gateway of an earlier release")
 			b.wantOnce(t, payments("/refund", "refund"), earlier)
 		})
 	}

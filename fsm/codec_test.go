@@ -118,7 +118,7 @@ func allCommands() []*command.Command {
 			RetentionMs: 4, TombstoneMs: 5, Attempt: 6, Route: "r", Request: "q", UnknownReason: "u", Checkpoint: []byte("7")}}}}},
 		fsm.RoutesCommand(&command.ChangeRoutes{HasLiveKeys: []string{"o"}, Accept: []string{"a"}, EndGap: []string{"e"}, EndAllGaps: true, LostKeysOf: "n",
 			Claims: []*command.Claim{{Service: "s", Name: "n", Match: "m", Settings: []*command.Setting{{Name: "a", Value: "b"}}, Purpose: "use",
-				Replaces: []string{"r"}, Lookup: true, RetentionMs: 1, LeaseMs: 2, TimeoutMs: 3, ProbeAfterMs: 4, HasOlderKeys: true}}}),
+				Replaces: []string{"r"}, Lookup: true, RetentionMs: 1, LeaseMs: 2, TimeoutMs: 3, ProbeAfterMs: 4, HasOlderKeys: true, SharedLookup: true}}}),
 	}
 }
 

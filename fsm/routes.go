@@ -123,6 +123,12 @@ func (e *routeEditor) prune(idle onced.Instant) {
 func (e *routeEditor) claim(c onced.RouteClaim, hasOlderKeys bool) bool {
 	digest := c.Digest()
 	s := e.Find(digest)
+	if c.Purpose == onced.ClaimWithdraw { // Gateways that still wait soon say so again.
+		if s != nil && !s.InUse {
+			s.RefusedAt = 0
+		}
+		return true
+	}
 	inUse := s != nil && s.Status == onced.RouteActive && c.Purpose == onced.ClaimUse
 	refused := !inUse && len(e.Hides(c)) > 0
 	if !refused && c.Purpose == onced.ClaimWait {

@@ -15,7 +15,7 @@ import (
 func TestRoutesCodec(t *testing.T) {
 	gap := onced.Gap{Cause: onced.GapRestore, Since: 1, QuietAt: 2, Until: 3}
 	want := &fsm.Routes{Gap: gap, Losses: []string{"n1"}, List: []onced.RouteState{{
-		Route: onced.Route{Service: "s", Name: "n", Match: "m", Settings: []onced.RouteSetting{{Name: "a", Value: "b"}}, Lookup: true,
+		Route: onced.Route{Service: "s", Name: "n", Match: "m", Settings: []onced.RouteSetting{{Name: "a", Value: "b"}}, Lookup: true, SharedLookup: true,
 			RetentionMs: 4, LeaseMs: 5, TimeoutMs: 6, ProbeAfterMs: 7},
 		ID: "d", Status: onced.RouteRetired, Replaces: []string{"e"}, LiveUntil: 8, SeenAt: 9, RefusedAt: 10, InUse: true, AcceptedAt: 11, BusyUntil: 12, Gap: gap,
 	}}}

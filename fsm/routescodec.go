@@ -21,6 +21,7 @@ func (r *Routes) Append(b []byte) []byte {
 		}
 		b = appendList(b, s.Settings, func(b []byte, s onced.RouteSetting) []byte { return appendBytes(appendBytes(b, s.Name), s.Value) })
 		b = appendBool(appendBool(appendList(b, s.Replaces, appendBytes), s.Lookup), s.InUse)
+		b = appendBool(b, s.SharedLookup)
 		b = appendVarints(b, s.RetentionMs, s.LeaseMs, s.TimeoutMs, s.ProbeAfterMs)
 		return appendGap(appendVarints(b, s.LiveUntil, s.SeenAt, s.RefusedAt, s.AcceptedAt, s.BusyUntil), s.Gap)
 	})
@@ -35,6 +36,7 @@ func DecodeRoutes(b []byte) (*Routes, error) {
 		s.ID, s.Service, s.Name, s.Match, s.Status = d.text(), d.text(), d.text(), d.text(), onced.RouteStatus(d.text())
 		s.Settings = decodeList(d, func() onced.RouteSetting { return onced.RouteSetting{Name: d.text(), Value: d.text()} })
 		s.Replaces, s.Lookup, s.InUse = decodeList(d, d.text), d.byte() != 0, d.byte() != 0
+		s.SharedLookup = d.byte() != 0
 		s.RetentionMs, s.LeaseMs, s.TimeoutMs, s.ProbeAfterMs = d.varint(), d.varint(), d.varint(), d.varint()
 		s.LiveUntil, s.SeenAt, s.RefusedAt, s.AcceptedAt, s.BusyUntil = d.instant(), d.instant(), d.instant(), d.instant(), d.instant()
 		s.Gap = d.gap()
@@ -97,7 +99,7 @@ func ClaimChange(claims []onced.RouteClaim) *command.ChangeRoutes {
 	change := &command.ChangeRoutes{}
 	for _, c := range claims {
 		m := &command.Claim{
-			Service: c.Service, Name: c.Name, Match: c.Match, Purpose: string(c.Purpose), Replaces: c.Replaces, Lookup: c.Lookup,
+			Service: c.Service, Name: c.Name, Match: c.Match, Purpose: string(c.Purpose), Replaces: c.Replaces, Lookup: c.Lookup, SharedLookup: c.SharedLookup,
 			RetentionMs: c.RetentionMs, LeaseMs: c.LeaseMs, TimeoutMs: c.TimeoutMs, ProbeAfterMs: c.ProbeAfterMs,
 		}
 		for _, s := range c.Settings {
@@ -110,7 +112,7 @@ func ClaimChange(claims []onced.RouteClaim) *command.ChangeRoutes {
 
 func routeClaim(m *command.Claim) onced.RouteClaim {
 	c := onced.RouteClaim{Purpose: onced.ClaimPurpose(m.Purpose), Replaces: m.Replaces, Route: onced.Route{
-		Service: m.Service, Name: m.Name, Match: m.Match, Lookup: m.Lookup,
+		Service: m.Service, Name: m.Name, Match: m.Match, Lookup: m.Lookup, SharedLookup: m.SharedLookup,
 		RetentionMs: m.RetentionMs, LeaseMs: m.LeaseMs, TimeoutMs: m.TimeoutMs, ProbeAfterMs: m.ProbeAfterMs,
 	}}
 	for _, s := range m.Settings {

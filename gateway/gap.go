@@ -17,8 +17,7 @@ import (
 const ambiguousReason = "during a gap, the lookup found this key, perhaps for another account; check the operation and " +
 	"resolve or release the key, or set probe_by_account if the lookup tells accounts apart"
 
-// sharesLookup reports whether the route's lookup may find the operation of another account.
-func (o *operation) sharesLookup() bool { return !o.cfg.Account.Single() && !o.policy.ProbeByAccount }
+func (o *operation) sharesLookup() bool { return o.cfg.SharesLookup(o.policy) }
 
 // asksInGap reports whether the route asks its service before it runs an operation during a gap.
 func (o *operation) asksInGap() bool { return o.policy.CanProbe() && !o.policy.Observes }

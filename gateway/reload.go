@@ -20,14 +20,25 @@ import (
 func (g *Gateway) Reload(c Config) error {
 	end, _ := g.claims.takeTurn(context.Background())
 	defer end()
-	g.claims.waiting = nil
+	ctx, cancel := context.WithTimeout(g.closing, g.RequestTimeout)
+	defer cancel()
+	if w := g.claims.waiting; w != nil {
+		g.claims.waiting = nil
+		g.notify(ctx, w.refused, onced.ClaimWithdraw)
+	}
 	cfg, err := g.compile(c, g.config.Load().secret)
 	if err != nil {
 		return err
 	}
-	ctx, cancel := context.WithTimeout(g.closing, g.RequestTimeout)
-	defer cancel()
 	return g.switchTo(ctx, cfg)
+}
+
+// notify tells the cluster about refused claims. If that fails, the next round repeats it, or the cluster forgets them.
+func (g *Gateway) notify(ctx context.Context, refused []onced.RouteClaim, purpose onced.ClaimPurpose) {
+	for i := range refused {
+		refused[i].Purpose = purpose
+	}
+	_, _ = g.claim(ctx, onced.RouteList{Checked: true}, refused)
 }
 
 // compile returns a configuration that is ready for activate.
@@ -163,12 +174,9 @@ func (g *Gateway) continueReload(ctx context.Context, l *onced.RouteList) {
 		return
 	}
 	blocked := slices.DeleteFunc(slices.Clone(w.refused), func(c onced.RouteClaim) bool { return len(l.Hides(c)) == 0 })
-	for i := range blocked {
-		blocked[i].Purpose = onced.ClaimWait
-	}
 	switch {
 	case len(blocked) > 0:
-		_, _ = g.claim(ctx, *l, blocked) // The next round repeats it.
+		g.notify(ctx, blocked, onced.ClaimWait)
 		return
 	case !slices.ContainsFunc(w.refused, l.Allows): // The file may have changed long ago.
 		g.Logger.Info("gateway: the refused reload would no longer hide live keys: reload again to apply it")

@@ -5,6 +5,7 @@ import (
 	"log/slog"
 	"net/http"
 	"net/http/httptest"
+	"slices"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -175,6 +176,21 @@ func TestRefusedReloadIsForgotten(t *testing.T) {
 	}
 	if err := g.Reload(next); err != nil {
 		t.Fatal(err)
+	}
+}
+
+func TestUndoneReloadCannotBeAccepted(t *testing.T) {
+	s := newShop(t)
+	old := s.config("pay", Route{Match: "POST /charge"})
+	g := s.start(old, Deps{})
+	s.post(g, "/charge", 201, 1)
+	s.refuseReload(g, s.config("pay", Route{Match: "POST /charge", Scope: "route"}), "scope (")
+	if err := g.Reload(old); err != nil {
+		t.Fatal(err)
+	}
+	l, err := s.keeper.Routes().ListRoutes(t.Context())
+	if err != nil || slices.ContainsFunc(l.Routes, func(r onced.RouteState) bool { return l.Requested(&r) }) {
+		t.Errorf("got %+v, %v", l, err)
 	}
 }
 

@@ -413,7 +413,7 @@ paths:
                       - {$ref: '#/components/schemas/Route'}
                       - required: [purpose]
                         properties:
-                          purpose: {type: string, enum: [use, reload, wait], description: 'The gateway runs with the route, wants to switch to it, or waits for an operator.'}
+                          purpose: {type: string, enum: [use, reload, wait, withdraw], description: 'The gateway runs with the route, wants to switch to it, waits for an operator, or no longer does.'}
             examples:
               one: {value: {routes: [{service: payments, name: POST /charge, match: POST /charge, settings: [{name: scope, value: account}], purpose: use}]}}
       responses:
@@ -1230,6 +1230,7 @@ components:
           items: {type: object, required: [name, value], properties: {name: {type: string}, value: {type: string}}}
         replaces: {type: array, items: {type: string}, description: The digests of routes whose requests this one takes over.}
         lookup: {type: boolean, description: The route asks its service during a gap.}
+        shared_lookup: {type: boolean, description: That lookup may find the operation of another account.}
         retention_ms: {type: integer}
         lease_ms: {type: integer}
         timeout_ms: {type: integer}

@@ -204,9 +204,9 @@ func fateOfRetries(s *onced.RouteState, hidden []*onced.RouteState, a onced.Acce
 		return []string{"RUN AGAIN: no lookup protects them after a change of key_from"}
 	case !a.Protected:
 		return []string{"RUN AGAIN: the route has no lookup that protects them", "to prevent that, add one before you accept; see docs/lookups.md"}
-	case s.Setting("tenant") != "single":
+	case s.SharedLookup:
 		return []string{"do not run again, because the route's lookup protects them",
-			"unless the route has probe_by_account, the keys that it finds become unknown"}
+			"the keys that it finds become unknown, because the route lacks probe_by_account"}
 	}
 	return []string{"do not run again, because the route's lookup protects them"}
 }

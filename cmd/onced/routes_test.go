@@ -195,6 +195,7 @@ func TestFateOfRetries(t *testing.T) {
 	} {
 		states := changeOf("a", "POST /pay", c.setting, "x")
 		states[0].Settings[0].Value, states[1].Settings[0].Value, states[1].Lookup = c.tenant, c.tenant, c.lookup
+		states[1].SharedLookup = c.tenant != "single"
 		a := onced.Acceptance{Route: states[1], Changes: []string{c.setting}, Protected: c.lookup && c.setting != "key_from"}
 		a.Route.Gap = onced.Gap{Since: 1000, QuietAt: 61_100, Until: 100_000}
 		var text strings.Builder

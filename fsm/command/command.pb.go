@@ -1934,6 +1934,7 @@ type Claim struct {
 	TimeoutMs     int64                  `protobuf:"varint,10,opt,name=timeout_ms,json=timeoutMs,proto3" json:"timeout_ms,omitempty"`
 	ProbeAfterMs  int64                  `protobuf:"varint,11,opt,name=probe_after_ms,json=probeAfterMs,proto3" json:"probe_after_ms,omitempty"`
 	HasOlderKeys  bool                   `protobuf:"varint,12,opt,name=has_older_keys,json=hasOlderKeys,proto3" json:"has_older_keys,omitempty"` // the table has live keys of the route from before its first claim
+	SharedLookup  bool                   `protobuf:"varint,13,opt,name=shared_lookup,json=sharedLookup,proto3" json:"shared_lookup,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2048,6 +2049,13 @@ func (x *Claim) GetProbeAfterMs() int64 {
 func (x *Claim) GetHasOlderKeys() bool {
 	if x != nil {
 		return x.HasOlderKeys
+	}
+	return false
+}
+
+func (x *Claim) GetSharedLookup() bool {
+	if x != nil {
+		return x.SharedLookup
 	}
 	return false
 }
@@ -2623,7 +2631,7 @@ const file_fsm_command_command_proto_rawDesc = "" +
 	"\fend_all_gaps\x18\x05 \x01(\bR\n" +
 	"endAllGaps\x12 \n" +
 	"\flost_keys_of\x18\x06 \x01(\tR\n" +
-	"lostKeysOf\"\xf9\x02\n" +
+	"lostKeysOf\"\x9e\x03\n" +
 	"\x05Claim\x12\x18\n" +
 	"\aservice\x18\x01 \x01(\tR\aservice\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x14\n" +
@@ -2638,7 +2646,8 @@ const file_fsm_command_command_proto_rawDesc = "" +
 	"timeout_ms\x18\n" +
 	" \x01(\x03R\ttimeoutMs\x12$\n" +
 	"\x0eprobe_after_ms\x18\v \x01(\x03R\fprobeAfterMs\x12$\n" +
-	"\x0ehas_older_keys\x18\f \x01(\bR\fhasOlderKeys\"3\n" +
+	"\x0ehas_older_keys\x18\f \x01(\bR\fhasOlderKeys\x12#\n" +
+	"\rshared_lookup\x18\r \x01(\bR\fsharedLookup\"3\n" +
 	"\aSetting\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value\"\xab\x01\n" +

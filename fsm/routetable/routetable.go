@@ -92,7 +92,7 @@ func (t Table) withUnseenKeys(l *onced.RouteList, claims []onced.RouteClaim) (di
 func (t Table) findOlderKeys(l *onced.RouteList, claims []onced.RouteClaim, change *command.ChangeRoutes) error {
 	var open []int
 	for i, c := range claims {
-		if l.Find(c.Digest()) == nil && c.Purpose != onced.ClaimWait && len(l.Rivals(c)) == 0 {
+		if l.Find(c.Digest()) == nil && (c.Purpose == onced.ClaimUse || c.Purpose == onced.ClaimReload) && len(l.Rivals(c)) == 0 {
 			open = append(open, i)
 		}
 	}

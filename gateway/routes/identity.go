@@ -46,7 +46,7 @@ func (s *Settings) Describe(p *Policy, service string) onced.Route {
 	}
 	return onced.Route{
 		Service: service, Name: limit(p.pattern.name()), Match: p.Match, Settings: settings, Lookup: p.CanProbe() && !p.Observes,
-		RetentionMs: retention.Milliseconds(), LeaseMs: p.Lease.Milliseconds(),
+		SharedLookup: s.SharesLookup(p), RetentionMs: retention.Milliseconds(), LeaseMs: p.Lease.Milliseconds(),
 		TimeoutMs: p.Timeout.Milliseconds(), ProbeAfterMs: p.ProbeAfter.Milliseconds(),
 	}
 }

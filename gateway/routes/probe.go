@@ -97,6 +97,9 @@ func renderProbe(target string, value func(name string) string) (*url.URL, error
 // CanProbe reports whether the route has a lookup for operations with an unknown outcome. p can be nil.
 func (p *Policy) CanProbe() bool { return p != nil && p.probe != "" }
 
+// SharesLookup reports whether the lookup of a route may find the operation of another account.
+func (s *Settings) SharesLookup(p *Policy) bool { return !s.Account.Single() && !p.ProbeByAccount }
+
 // AttemptWindow describes how long the unknown attempt of rec may still be running. The route can have changed since the
 // attempt started, or be different on the gateway that started it. The longer times apply.
 func (p *Policy) AttemptWindow(rec onced.Record) protect.AttemptWindow {
