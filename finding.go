@@ -13,17 +13,18 @@ type FindingKind string
 
 // The kinds of findings.
 const (
-	FindingSlowDisk    FindingKind = "slow_disk"    // the node's disk is slow or has stalled
-	FindingCopiedNode  FindingKind = "copied_node"  // two processes have the same identity
-	FindingMovedNode   FindingKind = "moved_node"   // a member is not at the address that the cluster has stored
-	FindingStrayNode   FindingKind = "stray_node"   // the node has formed a cluster of its own in the place of another cluster's member
-	FindingLostEntries FindingKind = "lost_entries" // the node has left Raft, because it has committed entries that the cluster lacks
-	FindingNodeList    FindingKind = "node_list"    // a gateway's list of nodes does not match the cluster
+	FindingSlowDisk     FindingKind = "slow_disk"     // the node's disk is slow or has stalled
+	FindingCopiedNode   FindingKind = "copied_node"   // two processes have the same identity
+	FindingMovedNode    FindingKind = "moved_node"    // a member is not at the address that the cluster has stored
+	FindingStrayNode    FindingKind = "stray_node"    // the node has formed a cluster of its own in the place of another cluster's member
+	FindingLostEntries  FindingKind = "lost_entries"  // the node has left Raft, because it has committed entries that the cluster lacks
+	FindingNodeList     FindingKind = "node_list"     // a gateway's list of nodes does not match the cluster
+	FindingReloadFailed FindingKind = "reload_failed" // the configuration file has an error, so the process keeps its old settings
 )
 
 // FindingKinds contains the kinds of this release. It must not be modified.
 var FindingKinds = []FindingKind{
-	FindingSlowDisk, FindingCopiedNode, FindingMovedNode, FindingStrayNode, FindingLostEntries, FindingNodeList,
+	FindingSlowDisk, FindingCopiedNode, FindingMovedNode, FindingStrayNode, FindingLostEntries, FindingNodeList, FindingReloadFailed,
 }
 
 // Reports reports whether the member has a finding of the given kind.

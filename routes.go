@@ -120,7 +120,7 @@ const (
 	ClaimUse      ClaimPurpose = "use"      // the gateway runs with the route, and refuses its requests unless that is allowed
 	ClaimReload   ClaimPurpose = "reload"   // the gateway switches to the route if that is allowed
 	ClaimWait     ClaimPurpose = "wait"     // a reload was refused; the claim only keeps the change ready for an operator
-	ClaimWithdraw ClaimPurpose = "withdraw" // another reload has replaced the refused one
+	ClaimWithdraw ClaimPurpose = "withdraw" // the gateway no longer asks for settings that were refused
 )
 
 // RouteStatus says whether the cluster grants the reserves of a route.
@@ -248,11 +248,11 @@ func (l *RouteList) Running(s *RouteState) bool {
 }
 
 // MayHide returns the routes whose live keys s hides if they belong to the same service. Without the names of both
-// services, the cluster cannot know that.
+// services, the cluster cannot know that. A service whose gateways have all stopped may have been renamed.
 func (l *RouteList) MayHide(s *RouteState) (others []*RouteState) {
 	for i := range l.Routes {
 		o := &l.Routes[i]
-		if o.Name == s.Name && !(o.Named() && s.Named()) && o.Status == RouteActive && o.LiveUntil > l.Now &&
+		if o.Name == s.Name && !(o.Named() && s.Named() && l.Running(o)) && o.Status == RouteActive && o.LiveUntil > l.Now &&
 			!slices.Equal(o.Settings, s.Settings) {
 			others = append(others, o)
 		}

@@ -31,7 +31,7 @@ func (l *RouteList) ExplainRefusal(c RouteClaim) string {
 // ExplainDoubt explains the result of MayHide.
 func (l *RouteList) ExplainDoubt(s *RouteState) string {
 	return fmt.Sprintf("%s runs with other settings than live keys of the same route were written with: %s; if they belong to the same service, "+
-		"their retries run again or conflict, so undo the change; in any case, set service in the gateway block of each service; see docs/changes.md",
+		"their retries run again or conflict, so undo the change; in any case, set service in the gateway block of each service, and keep it; see docs/changes.md",
 		s.Title(), changesFrom(&s.Route, l.MayHide(s), false))
 }
 

@@ -85,6 +85,9 @@ func describeMember(m raft.Server, leader raft.ServerID) onced.Member {
 	return out
 }
 
+// SetFinding reports a problem of the process that runs the node. An empty text removes it.
+func (n *Node) SetFinding(kind onced.FindingKind, text string) { n.findings.Set(kind, text) }
+
 // memberState is what a node knows about itself.
 type memberState struct {
 	AppliedIndex uint64 `json:"applied_index"`

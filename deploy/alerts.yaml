@@ -89,6 +89,11 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations: {summary: "The list of nodes of {{ $labels.instance }} does not match its cluster."}
+      - alert: OncedReloadFailed
+        expr: onced_finding{kind="reload_failed"} == 1
+        for: 5m
+        labels: {severity: warning}
+        annotations: {summary: "{{ $labels.instance }} could not reload its settings."}
       - alert: OncedGatewayDown
         expr: up{job="onced-gateway"} == 0
         for: 1m

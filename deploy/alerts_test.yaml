@@ -377,6 +377,7 @@ tests:
       - {series: 'onced_finding{instance="n1", kind="slow_disk"}', values: 0x9 1x9}
       - {series: 'onced_finding{instance="n1", kind="moved_node"}', values: 0x9 1x9}
       - {series: 'onced_finding{instance="n1", kind="node_list"}', values: 0x9 1x9}
+      - {series: 'onced_finding{instance="n1", kind="reload_failed"}', values: 0x9 1x9}
       - {series: 'onced_finding{instance="n1", kind="stray_node"}', values: 0x9 1x9}
     alert_rule_test:
       - {alertname: OncedKeysLost, eval_time: 9m, exp_alerts: []}
@@ -409,6 +410,12 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, instance: n1, kind: node_list}
             exp_annotations: {summary: "The list of nodes of n1 does not match its cluster."}
+      - {alertname: OncedReloadFailed, eval_time: 9m, exp_alerts: []}
+      - alertname: OncedReloadFailed
+        eval_time: 16m
+        exp_alerts:
+          - exp_labels: {severity: warning, instance: n1, kind: reload_failed}
+            exp_annotations: {summary: "n1 could not reload its settings."}
       - {alertname: OncedNodeStray, eval_time: 9m, exp_alerts: []}
       - alertname: OncedNodeStray
         eval_time: 16m

@@ -122,6 +122,10 @@ func TestMistakeReload(t *testing.T) {
 		})
 		c.must(containsAll(c.reload(n, original), "reloaded the routes"))
 	}
+	c.reload(n, changing("match", "PSOT /refunds"))
+	c.await([]string{"status"}, "degraded", "could not reload its settings")
+	c.reload(n, original)
+	c.await([]string{"status"}, "healthy")
 }
 
 // TestMistakeAcceptedFingerprint repeats a payment whose record has an older fingerprint. A client that is told to fix its

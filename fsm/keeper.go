@@ -210,7 +210,7 @@ func ProblemOf(id onced.ID, r Result) *onced.Problem {
 	case OutcomeConflict:
 		p = onced.ConflictWith(record)
 	case OutcomeOlderConflict:
-		p = onced.Problemf(onced.CodeConflict, "the key was first used before a change on the server, so this request cannot be compared "+
+		p = onced.Problemf(onced.CodeConflict, "the key has been used, but after a change or a loss of records, this request cannot be compared "+
 			"with the first one, which may have taken effect; do not send it again, even with a new key, until that has been checked")
 		p.Retry = onced.RetryStop
 	case OutcomeRouteChanged:

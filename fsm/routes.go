@@ -123,9 +123,9 @@ func (e *routeEditor) prune(idle onced.Instant) {
 func (e *routeEditor) claim(c onced.RouteClaim, hasOlderKeys bool) bool {
 	digest := c.Digest()
 	s := e.Find(digest)
-	if c.Purpose == onced.ClaimWithdraw { // Gateways that still wait soon say so again.
-		if s != nil && !s.InUse {
-			s.RefusedAt = 0
+	if c.Purpose == onced.ClaimWithdraw { // Other gateways with these settings soon claim them again.
+		if s != nil {
+			s.RefusedAt, s.InUse = 0, false
 		}
 		return true
 	}
@@ -299,7 +299,7 @@ func (x executor) keepLive(row *Row) {
 }
 
 // conflict returns the outcome of a reserve whose fingerprint differs from that of row. If the row is older than a change
-// of the route or a gap, the request may be a correct retry. route can be nil.
+// of the route or a gap, or may have replaced a lost one, the request may be a correct retry. route can be nil.
 func (x executor) conflict(row *Row, route *onced.RouteState) Outcome {
 	if route == nil {
 		return OutcomeConflict
@@ -307,6 +307,7 @@ func (x executor) conflict(row *Row, route *onced.RouteState) Outcome {
 	other := x.Meta().Routes.find(row.Digest)
 	created := onced.Instant(row.CreatedAt)
 	if created <= route.AcceptedAt && row.Digest != route.ID || created < route.Gap.Since && !row.Settled() ||
+		row.GapQuietAt != 0 ||
 		other != nil && other.Name == route.Name && !slices.Equal(other.Settings, route.Settings) {
 		return OutcomeOlderConflict
 	}

@@ -41,7 +41,8 @@ type Row struct {
 	// EarlierMayHaveRun means that this attempt took over from another one without knowing its
 	// outcome. A release then does not make the key unused.
 	EarlierMayHaveRun bool
-	// GapQuietAt is the onced.Record.GapQuietAt of this attempt, or 0.
+	// GapQuietAt is the onced.Record.GapQuietAt of this attempt, or 0. In a settled row, it means that the response may
+	// belong to an earlier request, whose record is missing.
 	GapQuietAt int64
 
 	// Imported means that the outcome, or that it is unknown, comes from an import. Later imports change only such rows.
@@ -121,7 +122,7 @@ func (r *Row) settle(response *command.Response, now int64) *Row {
 	next.CompletedAt = now
 	next.Response = appendResponse(nil, response)
 	next.Checkpoint, next.ReportedUnknownAt, next.UnknownReason, next.EarlierMayHaveRun = nil, 0, "", false
-	next.Timeout, next.ProbeAfter, next.GapQuietAt = 0, 0, 0
+	next.Timeout, next.ProbeAfter = 0, 0
 	return &next
 }
 

@@ -21,10 +21,11 @@ type claims struct {
 	rounds  atomic.Int64                    // that have begun
 
 	// turn protects the other fields.
-	lastErr    error           // of the last round
-	logged     map[string]bool // the messages of the last round
-	waiting    *waitingReload  // nil unless the last reload was refused
-	secretRead bool            // chooseSecret has looked at the records
+	denied     []onced.RouteClaim // the claims behind refused
+	lastErr    error              // of the last round
+	logged     map[string]bool    // the messages of the last round
+	waiting    *waitingReload     // nil unless the last reload was refused
+	secretRead bool               // chooseSecret has looked at the records
 }
 
 // Pauses between two rounds.
@@ -150,7 +151,9 @@ func (g *Gateway) claimRound(ctx context.Context) (err error) {
 	if list, err = g.claim(ctx, list, all); err != nil {
 		return err
 	}
+	was := c.denied
 	g.judge(&list, all)
+	g.notify(ctx, slices.DeleteFunc(was, func(old onced.RouteClaim) bool { return cfg.used[old.Digest()] }), onced.ClaimWithdraw)
 	return nil
 }
 
@@ -167,11 +170,12 @@ func (g *Gateway) claim(ctx context.Context, list onced.RouteList, all []onced.R
 // judge notes and logs what the cluster thinks of the routes in use.
 func (g *Gateway) judge(l *onced.RouteList, all []onced.RouteClaim) {
 	refused := map[string]bool{}
+	g.claims.denied = nil
 	var errs, warnings []string
 	for _, c := range all {
 		switch s := l.Find(c.Digest()); {
 		case !l.Allows(c):
-			refused[c.Digest()] = true
+			refused[c.Digest()], g.claims.denied = true, append(g.claims.denied, c)
 			errs = append(errs, "gateway: "+l.ExplainRefusal(c))
 		case s != nil && len(l.MayHide(s)) > 0:
 			warnings = append(warnings, "gateway: "+l.ExplainDoubt(s))

@@ -165,6 +165,18 @@ func TestGapReplays(t *testing.T) {
 }
 
 // TestGapWithSingleTenant verifies that a gateway without accounts needs no probe_by_account.
+// TestGapWithReusedKey verifies that the real payer is not told to use a new key after another request has used its key.
+func TestGapWithReusedKey(t *testing.T) {
+	runGapTest(t, true, func(s *gapTest) {
+		s.expect("a", "201", 1)
+		s.openQuietGap()
+		other := httptest.NewRequest(http.MethodPost, "/charge", strings.NewReader("another order"))
+		other.Host, other.Header = "shop", http.Header{"X-Account": {"a"}, "Idempotency-Key": {"k"}}
+		s.g.ServeHTTP(httptest.NewRecorder(), other)
+		s.expect("a", "409 stop", 1)
+	})
+}
+
 func TestGapWithSingleTenant(t *testing.T) {
 	runGapTest(t, false, func(s *gapTest) {
 		s.config.Tenant, s.config.Service = "single", "shop"

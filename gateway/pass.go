@@ -29,7 +29,7 @@ const (
 // pass streams an unprotected request to the upstream and the response to the client.
 func (g *Gateway) pass(w http.ResponseWriter, r *http.Request, cfg *activeConfig, match routes.Match) {
 	if match.Policy == nil {
-		g.noteUnmatched(r)
+		g.noteUnmatched(r, cfg)
 	} else {
 		if !g.enter(cfg, match.Policy) {
 			g.refuse(w, r, cfg, match, g.overloaded(match.Policy))

@@ -4,13 +4,15 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"maps"
 	"slices"
 	"strings"
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/gateway/routes"
 )
+
+// ErrHidesKeys is the error of a reload that waits for an operator.
+var ErrHidesKeys = errors.New("gateway: the reload would hide live keys")
 
 // Reload activates a new configuration, except for Addr and HeaderTimeout. Running requests continue with the old
 // one. After an error, the old configuration remains active. See [routes.ErrorPath] for the errors.
@@ -123,12 +125,9 @@ func (g *Gateway) switchTo(ctx context.Context, cfg *activeConfig) error {
 		for _, c := range refused {
 			reasons = append(reasons, list.ExplainRefusal(c))
 		}
-		return errors.New("gateway: " + strings.Join(reasons, "; and "))
+		return fmt.Errorf("%w: %s", ErrHidesKeys, strings.Join(reasons, "; and "))
 	}
 	g.activate(cfg)
-	refused := maps.Clone(*g.claims.refused.Load())
-	maps.DeleteFunc(refused, func(digest string, _ bool) bool { return !old.used[digest] })
-	g.claims.refused.Store(&refused)
 	return nil
 }
 

@@ -11,6 +11,7 @@ import (
 	"testing"
 
 	"github.com/onced/onced"
+	"github.com/onced/onced/gateway/routes"
 )
 
 // shop is a service that counts its charges, and the cluster of its gateways.
@@ -35,8 +36,8 @@ func newShop(t *testing.T) *shop {
 }
 
 // config returns a configuration with the given routes, and then POST /refund.
-func (s *shop) config(service string, routes ...Route) Config {
-	return Config{Upstream: s.url, Service: service, Tenant: "authorization", Routes: append(routes, Route{Match: "POST /refund"})}
+func (s *shop) config(service string, first ...Route) Config {
+	return Config{Upstream: s.url, Service: service, Tenant: "authorization", Routes: append(first, Route{Match: "POST /refund"})}
 }
 
 func (s *shop) start(c Config, d Deps) *Gateway {
@@ -125,8 +126,20 @@ func TestReloadThatHidesKeys(t *testing.T) {
 					t.Fatal(err)
 				}
 				s.post(other, "/charge", 201, 3)
+				s.round(other)
+				s.expectNoRequest()
 			})
 		}
+	}
+}
+
+func TestUnmatchedKeyInAnotherHeader(t *testing.T) {
+	s := newShop(t)
+	g := s.start(s.config("pay", Route{Match: "POST /chrage", KeyFrom: []routes.KeySource{{"header:X-Key"}}}), Deps{})
+	r := httptest.NewRequest("POST", "/charge", nil)
+	r.Header.Set("X-Key", "k")
+	if g.ServeHTTP(httptest.NewRecorder(), r); s.log.count("matches no route") != 1 {
+		t.Errorf("the log has:\n%s", s.log)
 	}
 }
 
@@ -188,9 +201,15 @@ func TestUndoneReloadCannotBeAccepted(t *testing.T) {
 	if err := g.Reload(old); err != nil {
 		t.Fatal(err)
 	}
-	l, err := s.keeper.Routes().ListRoutes(t.Context())
+	s.expectNoRequest()
+}
+
+// expectNoRequest checks that nothing waits for an operator.
+func (s *shop) expectNoRequest() {
+	s.Helper()
+	l, err := s.keeper.Routes().ListRoutes(s.Context())
 	if err != nil || slices.ContainsFunc(l.Routes, func(r onced.RouteState) bool { return l.Requested(&r) }) {
-		t.Errorf("got %+v, %v", l, err)
+		s.Errorf("got %+v, %v", l, err)
 	}
 }
 

@@ -24,6 +24,10 @@ func (g *Gateway) serveOwn(w http.ResponseWriter, r *http.Request, cfg *activeCo
 		g.explainProblem(w, r, cfg, onced.Code(code))
 		return
 	}
+	if digest, ok := strings.CutPrefix(r.URL.Path, LookupsPath); ok && r.Method == http.MethodGet {
+		confirmLookup(w, cfg, digest)
+		return
+	}
 	query, queryErr := url.ParseQuery(r.URL.RawQuery)
 	policy := cfg.StatusPolicy(query.Get("contract"), query.Get("scope"))
 	o := &operation{

@@ -4,6 +4,7 @@ import (
 	"context"
 	"log/slog"
 	"net/http"
+	"slices"
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/gateway/routes"
@@ -19,6 +20,19 @@ type Trial struct {
 	Body     []byte
 	Key      onced.Key
 	Dial     upstream.DialFunc // nil means TCP
+}
+
+// LookupsPath, followed by a routes.Policy.LookupDigest, responds with 204 if a route of the gateway has this lookup, and
+// otherwise with 409. A Trial proves nothing about a gateway that runs with another one.
+const LookupsPath = "/.onced/lookups/"
+
+func confirmLookup(w http.ResponseWriter, cfg *activeConfig, digest string) {
+	w.Header().Set("Cache-Control", "no-store")
+	if slices.ContainsFunc(cfg.Policies, func(p *routes.Policy) bool { return p.LookupDigest() == digest }) {
+		w.WriteHeader(http.StatusNoContent)
+	} else {
+		w.WriteHeader(http.StatusConflict)
+	}
 }
 
 // Send runs the operation at the upstream. The caller must close the body of the response.

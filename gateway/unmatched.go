@@ -15,8 +15,8 @@ import (
 
 // noteUnmatched counts a request that matches no route, if its client expects protection. It logs the first one of each
 // kind.
-func (g *Gateway) noteUnmatched(r *http.Request) {
-	if r.Header[onced.KeyHeader] == nil || routes.NeverProtected(strings.ToUpper(r.Method)) {
+func (g *Gateway) noteUnmatched(r *http.Request, cfg *activeConfig) {
+	if routes.NeverProtected(strings.ToUpper(r.Method)) || !cfg.HasKey(r.Header) {
 		return
 	}
 	request, first := g.counts.paths.name(r.Method, r.URL.EscapedPath())

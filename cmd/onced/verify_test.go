@@ -80,6 +80,7 @@ func TestVerifyExpressExample(t *testing.T) {
 		{name: "correct at another address", level: verify.OK, elsewhere: true, charges: 3},
 		{name: "mistyped path", file: []string{"POST /charge", "POST /charges"}, check: "route", text: "match: POST /charge,"},
 		{name: "route not reloaded", running: []string{"POST /charge", "POST /refund"}, check: "route", text: "SIGHUP", charges: 1},
+		{name: "lookup not reloaded", running: []string{"/charges/{key}", "/chrages/{key}"}, check: "same lookup", text: "SIGHUP", charges: 3},
 		{name: "gateway bypassed", direct: true, check: "route", text: "did not come through a gateway", charges: 1},
 		{name: "not-executed on every response", server: []string{"res.status(201)", "res.set('Onced-Outcome', 'not-executed').status(201)"},
 			check: "duplicate", text: "reached the service again", charges: 4},

@@ -293,6 +293,20 @@ func TestUnnamedServices(t *testing.T) {
 	w.charge(second, "k3")
 }
 
+func TestRenamedServiceIsDoubted(t *testing.T) {
+	w, old, _ := withKeys(t)
+	renamed := route("payment", "other")
+	for _, oldRuns := range []bool{true, false} {
+		w.pass(onced.ClaimMemory)
+		if w.expectClaim(renamed, true); oldRuns {
+			w.claim(old)
+		}
+		if l := w.list(); (len(l.MayHide(l.Find(renamed.Digest()))) == 0) != oldRuns {
+			t.Errorf("the old service runs: %t, but the warnings are %v", oldRuns, l.Doubtful())
+		}
+	}
+}
+
 func TestSplitRouteSharesTheGap(t *testing.T) {
 	w, old, next := withKeys(t)
 	part := route("pay", "part")

@@ -51,6 +51,11 @@ func (s *Settings) Describe(p *Policy, service string) onced.Route {
 	}
 }
 
+// LookupDigest identifies the options of a route that determine what its lookup proves.
+func (p *Policy) LookupDigest() string {
+	return shortDigest(nil, fmt.Sprintf("%q %q %d %d %t", p.pattern.name(), p.probe, p.Timeout, p.ProbeAfter, p.ProbeByAccount))
+}
+
 // Overlaps reports whether a request can match both the route and the match option of another one.
 func (p *Policy) Overlaps(match string) bool {
 	other, err := parsePattern(match)

@@ -148,6 +148,12 @@ func (p *Policy) sourceFor(h http.Header) *keySource {
 	return nil
 }
 
+// HasKey reports whether a request has an Idempotency-Key, or another header from which a route takes its keys.
+func (s *Settings) HasKey(h http.Header) bool {
+	present := func(source keySource) bool { return source.scope == "" && source.missingHeader(h) < 0 }
+	return h[onced.KeyHeader] != nil || slices.ContainsFunc(s.Policies, func(p *Policy) bool { return slices.ContainsFunc(p.keySources, present) })
+}
+
 // KeyInBody reports whether the key of a request with these headers depends on the body.
 func (p *Policy) KeyInBody(h http.Header) bool {
 	s := p.sourceFor(h)

@@ -47,6 +47,7 @@ type node interface {
 	Role() string          // returns leader, follower, or "" if it is unknown or the node is not ready
 	Done() <-chan struct{} // is closed when the node has stopped by itself
 	Err() error            // returns why it has stopped
+	SetFinding(kind onced.FindingKind, text string)
 	ReloadTLS() error
 	Shutdown(context.Context) error // hands over leadership and closes the node
 }

@@ -30,13 +30,14 @@ type fakeNode struct {
 func (n *fakeNode) Status(context.Context) onced.ClusterStatus {
 	return onced.ClusterStatus{NodeID: "n1"}
 }
-func (n *fakeNode) Names() []string       { return []string{"n4", "n4.example.com:8481"} }
-func (n *fakeNode) ClusterID() string     { return "" }
-func (n *fakeNode) Ready() error          { return nil }
-func (n *fakeNode) Role() string          { return "leader" }
-func (n *fakeNode) Done() <-chan struct{} { return n.done }
-func (n *fakeNode) Err() error            { return n.err }
-func (n *fakeNode) ReloadTLS() error      { return nil }
+func (n *fakeNode) Names() []string                      { return []string{"n4", "n4.example.com:8481"} }
+func (n *fakeNode) ClusterID() string                    { return "" }
+func (n *fakeNode) Ready() error                         { return nil }
+func (n *fakeNode) Role() string                         { return "leader" }
+func (n *fakeNode) Done() <-chan struct{}                { return n.done }
+func (n *fakeNode) Err() error                           { return n.err }
+func (n *fakeNode) SetFinding(onced.FindingKind, string) {}
+func (n *fakeNode) ReloadTLS() error                     { return nil }
 func (n *fakeNode) Shutdown(ctx context.Context) error {
 	if n.shutdown == nil {
 		return nil

@@ -1,12 +1,14 @@
 package server
 
 import (
+	"errors"
 	"os"
 	"os/signal"
 	"reflect"
 	"syscall"
 	"time"
 
+	"github.com/onced/onced"
 	"github.com/onced/onced/gateway"
 	"github.com/onced/onced/internal/oserr"
 	"github.com/onced/onced/internal/tokens"
@@ -95,31 +97,40 @@ func (s *nodeServer) warnCertificate() {
 
 func (s *nodeServer) reloadRoutes() {
 	next, err := s.load()
-	s.useRoutes(next.Gateway, s.settings, next, err)
+	s.node.SetFinding(onced.FindingReloadFailed, describeReload(s.settings.NodeID, s.useRoutes(next.Gateway, s.settings, next, err)))
+}
+
+// describeReload returns the text of the finding after a reload. It omits the error, which can quote the file.
+func describeReload(process string, valid bool) string {
+	if valid {
+		return ""
+	}
+	return process + " could not reload its settings, so new routes are not protected: its log says why; correct the file, and send SIGHUP again"
 }
 
 // useRoutes applies the gateway configuration of the next settings, which were read with err. All other settings need a
-// restart.
-func (l *listeners) useRoutes(routes *gateway.Config, current, next any, err error) {
+// restart. It reports whether the settings are valid. They can be, and still wait for an operator.
+func (l *listeners) useRoutes(routes *gateway.Config, current, next any, err error) (valid bool) {
 	if err != nil {
 		l.log.Error("reload failed: keeping the old settings", "error", err)
-		return
+		return false
 	}
 	if changed := changedSettings(current, next); len(changed) > 0 {
 		l.log.Warn("restart to apply changed settings", "settings", changed)
 	}
 	switch {
 	case l.gateway == nil && routes == nil:
-		return
+		return true
 	case l.gateway == nil || routes == nil:
 		l.log.Warn("restart to add or remove the gateway")
-		return
+		return true
 	}
 	if err := l.gateway.Reload(*routes); err != nil {
 		l.log.Error("reload failed: keeping the old routes", "error", oserr.Explain(err))
-		return
+		return errors.Is(err, gateway.ErrHidesKeys)
 	}
 	l.log.Info("reloaded the routes", "routes", len(routes.Routes))
+	return true
 }
 
 // changedSettings returns the flags whose values differ.

@@ -210,5 +210,5 @@ func (g *standaloneGateway) reloadToken() bool {
 
 func (g *standaloneGateway) reloadRoutes() {
 	next, err := g.load()
-	g.useRoutes(next.Gateway, g.settings, next, err)
+	g.findings.Set(onced.FindingReloadFailed, describeReload("this gateway", g.useRoutes(next.Gateway, g.settings, next, err)))
 }

@@ -40,10 +40,28 @@ func (r *run) checkProtected(ctx context.Context) Check {
 
 // reachesGateway reports whether a gateway responds at the sample's address, by requesting one of its own pages.
 func (r *run) reachesGateway(ctx context.Context) bool {
-	page := r.first.Request.Clone(ctx)
-	page.Method, page.URL.Path, page.URL.RawPath, page.URL.RawQuery = http.MethodGet, contract.ProblemPath, "", ""
-	y, err := r.send(ctx, &gateway.Trial{Request: page}, nil)
+	y, err := r.getPage(ctx, contract.ProblemPath)
 	return err == nil && bytes.Contains(y.body, []byte(onced.CodeConflict))
+}
+
+// getPage requests one of the gateway's own pages.
+func (r *run) getPage(ctx context.Context, path string) (reply, error) {
+	page := r.first.Request.Clone(ctx)
+	page.Method, page.URL.Path, page.URL.RawPath, page.URL.RawQuery = http.MethodGet, path, "", ""
+	return r.send(ctx, &gateway.Trial{Request: page}, nil)
+}
+
+// checkSameLookup checks that the gateway has the file's lookup, which the other checks test.
+func (r *run) checkSameLookup(ctx context.Context) Check {
+	switch y, err := r.getPage(ctx, gateway.LookupsPath+r.policy.LookupDigest()); {
+	case err != nil:
+		return r.noResponse(err)
+	case y.status == http.StatusNoContent:
+		return result(OK, "the running gateway has the lookup of this file")
+	case y.status == http.StatusConflict:
+		return result(Error, "the running gateway has another probe, probe_after, timeout, or probe_by_account than this file").fix(fixStale)
+	}
+	return result(Skipped, "the running gateway does not say which lookup it has").fix("upgrade it, and let proxies forward /.onced/ to it")
 }
 
 // checkOperation checks that the sample is suitable. A rejected one would prove nothing about the lookup.

@@ -12,6 +12,7 @@ import (
 const (
 	lookupBefore  = "lookup before"
 	route         = "route"
+	sameLookup    = "same lookup"
 	operation     = "operation"
 	duplicate     = "duplicate"
 	changedBody   = "changed body"
@@ -55,6 +56,7 @@ type step struct {
 var steps = []step{
 	{name: lookupBefore, lookup: true, check: (*run).checkLookupBefore},
 	{name: route, check: (*run).checkProtected},
+	{name: sameLookup, needs: []string{route}, lookup: true, check: (*run).checkSameLookup},
 	{name: operation, needs: []string{route}, check: (*run).checkOperation},
 	{name: duplicate, needs: []string{operation}, check: (*run).checkDuplicate},
 	{name: changedBody, needs: []string{operation, duplicate}, check: (*run).checkChangedBody},

@@ -69,7 +69,7 @@ func TestRun(t *testing.T) {
 		{name: "ietf", route: routes.Route{Contract: "ietf", KeyPattern: `"o-[0-9]+"`}, key: `"o-{number}"`},
 		{name: "acp", route: routes.Route{Contract: "acp"}, key: "fixed", body: `{"amount":1.0}`},
 		{name: "realtime", route: routes.Route{Contract: "realtime", OnUnknown: "retry"}, body: "{}",
-			want: "options warning, lookup before skipped, lookup after skipped, lookup account skipped, cut connection skipped"},
+			want: "options warning, lookup before skipped, same lookup skipped, lookup after skipped, lookup account skipped, cut connection skipped"},
 		{name: "key in the body", route: routes.Route{KeyFrom: []routes.KeySource{{"body:/id"}}}, body: `{"id":{number},"amount":5}`},
 		{name: "large body", body: strings.Repeat("x", 100_000)},
 		{name: "TLS", protocol: "https", body: "{}"},
