@@ -81,7 +81,7 @@ test('a response of HTTP/2 is recorded once', { timeout: 60_000 }, async () => {
   const session = http2.connect(`http://127.0.0.1:${server.address().port}`)
   assert.equal(await text(session.request({ ':method': 'POST', 'idempotency-key': key }).end('{}')), 'charged')
   session.close()
-  await once(server.close(), 'close')
+  await new Promise(resolve => server.close(resolve))
   await awaitState(key, 'completed')
   assert.equal((await client.get(key)).response.body, 'charged')
 })
