@@ -54,6 +54,9 @@ func open(t *testing.T, r release, dir string) *opened {
 		o.migrate()
 	}
 	o.startNodes()
+	if o.has("backup") { // Nothing ran after the backup. In the gap, unknown records would wait for an operator.
+		o.operate("gap", "end", "--yes")
+	}
 	if o.imported {
 		o.operate("import", "jsonl", o.path("export.jsonl"))
 	}
