@@ -51,8 +51,9 @@ func (g *Gateway) describeRoutes(cfg *activeConfig) {
 	for _, p := range cfg.Policies {
 		if p.Protected() && p.ReplacedBy() == nil && g.Routes != nil {
 			r := cfg.Describe(p, service)
-			cfg.claimed = append(cfg.claimed, claimedRoute{r, r.Digest(), p})
-			cfg.digests[p], cfg.used[r.Digest()] = r.Digest(), true
+			digest := r.Digest()
+			cfg.claimed = append(cfg.claimed, claimedRoute{r, digest, p})
+			cfg.digests[p], cfg.used[digest] = digest, true
 		}
 	}
 }

@@ -19,14 +19,11 @@ const ambiguousReason = "during a gap, the lookup found this key, perhaps for an
 
 func (o *operation) sharesLookup() bool { return o.cfg.SharesLookup(o.policy) }
 
-// asksInGap reports whether the route asks its service before it runs an operation during a gap.
-func (o *operation) asksInGap() bool { return o.policy.CanProbe() && !o.policy.Observes }
-
 // onlyAsks reports whether the holder that caused a refusal is still asking the service. Its operation may never start,
 // so a duplicate must not receive 202.
 func (o *operation) onlyAsks(refusal error) bool {
 	rec := onced.AsProblem(refusal).Record
-	return rec != nil && rec.GapQuietAt != 0 && o.asksInGap()
+	return rec != nil && rec.GapQuietAt != 0 && o.policy.AsksInGap()
 }
 
 // askInGap asks the service whether the operation has run before the gap. Like a reserve, it returns a replay, the

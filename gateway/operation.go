@@ -169,7 +169,7 @@ func (o *operation) identify(w http.ResponseWriter) (err error) {
 // looks up the operation. During a gap, it does so before it returns a reservation.
 func (o *operation) reserve(wait time.Duration) (onced.ReserveResult, error) {
 	o.reservation.State = protect.State{
-		CanLookUp: o.policy.CanProbe(), AsksInGap: o.asksInGap(), SharedLookup: o.sharesLookup(),
+		CanLookUp: o.policy.CanProbe(), AsksInGap: o.policy.AsksInGap(), SharedLookup: o.sharesLookup(),
 	}
 	granted, err := o.reservation.Reserve(o.req.Context(), wait)
 	if o.reservation.State.Step == protect.LookUp {

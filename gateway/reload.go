@@ -90,9 +90,8 @@ func (g *Gateway) activate(cfg *activeConfig) {
 
 // warnDropped logs the routes that a reload stops protecting. That can be intended, or a mistyped path.
 func (g *Gateway) warnDropped(old, next *activeConfig) {
-	protects := func(p *routes.Policy) bool { return p.Protected() && !p.Observes }
 	for _, was := range old.Policies {
-		if protects(was) && !slices.ContainsFunc(next.Policies, func(p *routes.Policy) bool { return protects(p) && p.Overlaps(was.Match) }) {
+		if was.Enforces() && !slices.ContainsFunc(next.Policies, func(p *routes.Policy) bool { return p.Enforces() && p.Overlaps(was.Match) }) {
 			g.Logger.Warn("gateway: the route is no longer protected, so retries of its requests run again", "route", was.Match)
 		}
 	}

@@ -45,7 +45,7 @@ func (s *Settings) Describe(p *Policy, service string) onced.Route {
 		retention = max(retention, d)
 	}
 	return onced.Route{
-		Service: service, Name: limit(p.pattern.name()), Match: p.Match, Settings: settings, Lookup: p.CanProbe() && !p.Observes,
+		Service: service, Name: limit(p.pattern.name()), Match: p.Match, Settings: settings, Lookup: p.AsksInGap(),
 		SharedLookup: s.SharesLookup(p), RetentionMs: retention.Milliseconds(), LeaseMs: p.Lease.Milliseconds(),
 		TimeoutMs: p.Timeout.Milliseconds(), ProbeAfterMs: p.ProbeAfter.Milliseconds(),
 	}

@@ -111,7 +111,7 @@ const pathAdvice = "send the path without dot segments, double slashes, backslas
 
 // hasMethod reports whether any route matches the method. Unless strict is set, only routes that protect count.
 func (s *Settings) hasMethod(method string, strict bool) bool {
-	return slices.ContainsFunc(s.Policies, func(p *Policy) bool { return slices.Contains(p.pattern.methods, method) && (strict || p.enforces()) })
+	return slices.ContainsFunc(s.Policies, func(p *Policy) bool { return slices.Contains(p.pattern.methods, method) && (strict || p.Enforces()) })
 }
 
 // first returns the first route that matches, or nil.
@@ -129,7 +129,7 @@ func (s *Settings) first(method string, path []string) *Policy {
 // Earlier releases read :name as literal text and {name...} as one segment. They accepted such a pair of routes, and the
 // later one wrote the records.
 func (p *Policy) yieldTo(later *Policy) bool {
-	disables := later.pattern.covers(&p.pattern) && !later.enforces()
+	disables := later.pattern.covers(&p.pattern) && !later.Enforces()
 	if !p.pattern.widened() || later.pattern.foreign || disables {
 		return false
 	}
@@ -143,7 +143,7 @@ func (p *pattern) widened() bool { return p.foreign || p.restName != "" }
 // hidesKeysOf reports whether an upgrade would move requests from a later route to p, which does not find their keys. The
 // cluster cannot notice that, because earlier releases did not claim their routes.
 func (p *Policy) hidesKeysOf(later *Policy) bool {
-	return p.pattern.widened() && !later.pattern.foreign && later.enforces() && p.pattern.overlaps(&later.pattern) &&
+	return p.pattern.widened() && !later.pattern.foreign && later.Enforces() && p.pattern.overlaps(&later.pattern) &&
 		!slices.Contains(p.exceptions, later) && (!p.Protected() || !slices.Equal(p.identity, later.identity))
 }
 
@@ -155,8 +155,8 @@ func (p *Policy) ReplacedBy() *Policy {
 	return nil
 }
 
-// enforces reports whether the route protects requests, and does not only observe them. p can be nil.
-func (p *Policy) enforces() bool { return p.Protected() && !p.Observes }
+// Enforces reports whether the route protects requests, and does not only observe them. p can be nil.
+func (p *Policy) Enforces() bool { return p.Protected() && !p.Observes }
 
 // ObservingRoutes returns the match of each route that only observes.
 func (s *Settings) ObservingRoutes() (routes []string) {
@@ -170,7 +170,7 @@ func (s *Settings) ObservingRoutes() (routes []string) {
 
 // OnlyObserves reports whether a route observes, and none protects.
 func (s *Settings) OnlyObserves() bool {
-	return !slices.ContainsFunc(s.Policies, (*Policy).enforces) && len(s.ObservingRoutes()) > 0
+	return !slices.ContainsFunc(s.Policies, (*Policy).Enforces) && len(s.ObservingRoutes()) > 0
 }
 
 // Contract returns the contract for responses to the request.

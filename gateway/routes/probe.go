@@ -97,6 +97,9 @@ func renderProbe(target string, value func(name string) string) (*url.URL, error
 // CanProbe reports whether the route has a lookup for operations with an unknown outcome. p can be nil.
 func (p *Policy) CanProbe() bool { return p != nil && p.probe != "" }
 
+// AsksInGap reports whether the route asks its service before it runs an operation during a gap.
+func (p *Policy) AsksInGap() bool { return p.CanProbe() && !p.Observes }
+
 // SharesLookup reports whether the lookup of a route may find the operation of another account.
 func (s *Settings) SharesLookup(p *Policy) bool { return !s.Account.Single() && !p.ProbeByAccount }
 
