@@ -9,7 +9,7 @@ import (
 	"unicode"
 )
 
-// HintWarning begins the hints about operations that can run twice, although the cluster works.
+// HintWarning is the prefix of hints that warn that an operation can run twice.
 const HintWarning = "warning: "
 
 // maxRouteTexts limits the routes that the status names for each topic.

@@ -26,7 +26,7 @@ type RouteTable interface {
 	// Problem: CodeInvalidRequest, if no gateway asks for the settings.
 	AcceptRoutes(ctx context.Context, r AcceptRequest) ([]Acceptance, error)
 
-	// EndGaps ends the gaps of the routes with these digests on behalf of an operator, or all gaps if there are none.
+	// EndGaps ends the gaps of the given routes for an operator. Without digests, it ends all gaps.
 	EndGaps(ctx context.Context, digests []string) error
 }
 

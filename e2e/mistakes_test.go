@@ -35,7 +35,7 @@ var remembersRoutes = sync.OnceValue(func() bool {
 	return regexp.MustCompile(`(?m)^\s+routes\b`).Match(help)
 })
 
-// with returns a copy of settings with more of them.
+// with returns a copy of settings, extended by more.
 func with(settings nodes.Settings, more nodes.Settings) nodes.Settings {
 	all := maps.Clone(settings)
 	maps.Copy(all, more)

@@ -128,8 +128,8 @@ func TestMistakeReload(t *testing.T) {
 	c.await([]string{"status"}, "healthy")
 }
 
-// TestMistakeAcceptedFingerprint repeats a payment whose record has an older fingerprint. A client that is told to fix its
-// request would use a new key, and pay twice.
+// TestMistakeAcceptedFingerprint repeats a payment whose record has an older fingerprint. With the advice fix, the client
+// would use a new key and pay twice.
 func TestMistakeAcceptedFingerprint(t *testing.T) {
 	t.Parallel()
 	b, p := newBank(t), payment{"ann", "/pay", "older"}

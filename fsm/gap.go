@@ -16,7 +16,7 @@ const (
 	maxLosses  = 32
 )
 
-// attemptTime returns for how long an attempt can have an effect if its lease cannot be renewed anymore. It allows for
+// attemptTime returns how long an attempt can still take effect once its lease cannot be renewed. It allows for
 // errors of the cluster's clock (spec §3.1).
 func attemptTime(timeout, probeAfter int64) onced.Instant {
 	d := sendWithin + timeout + probeAfter

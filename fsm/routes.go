@@ -181,7 +181,7 @@ func (e *routeEditor) known(a, b []string) []string {
 	return slices.Compact(all)
 }
 
-// describe updates the options of a route that do not identify requests.
+// describe updates a route's other options, such as its timeouts, which are not part of its digest.
 func (e *routeEditor) describe(s *onced.RouteState, r onced.Route) {
 	if old := holderTime(&s.Route); old > holderTime(&r) {
 		s.BusyUntil = max(s.BusyUntil, e.Now+old)

@@ -203,7 +203,7 @@ func (g *Gateway) logOnce(errs, warnings []string) {
 	g.claims.logged = logged
 }
 
-// claimingKeeper claims a route when the cluster refuses its reserve, because the cluster may only not know it yet.
+// claimingKeeper claims a route when the cluster refuses its reserve, because the cluster may not know the route yet.
 type claimingKeeper struct {
 	onced.Keeper
 	g *Gateway

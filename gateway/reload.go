@@ -140,7 +140,7 @@ func (g *Gateway) claimChanged(ctx context.Context, changed []claimedRoute, cfg,
 		return list, nil, err
 	}
 	if g.config.Load() != old {
-		return list, nil, errors.New("it has only just named the secret of the live keys")
+		return list, nil, errors.New("the gateway has just switched to the secret of the live keys")
 	}
 	for _, r := range changed {
 		all = append(all, g.claimOf(r, onced.ClaimReload, cfg, old, &list))
@@ -164,7 +164,7 @@ func (g *Gateway) switchUnchecked(changed []claimedRoute, cfg, old *activeConfig
 	return nil
 }
 
-// continueReload keeps a refused reload ready for an operator, and completes it once that has accepted it. The caller has
+// continueReload keeps a refused reload ready for an operator, and completes it once it is accepted. The caller has
 // the turn.
 func (g *Gateway) continueReload(ctx context.Context, l *onced.RouteList) {
 	w := g.claims.waiting

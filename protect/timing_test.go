@@ -31,7 +31,7 @@ func aheadOf(got, least time.Duration) bool {
 	return got >= least+least/100+100*time.Millisecond && got <= least+least/50+200*time.Millisecond
 }
 
-// TestMayRunUntilGapIsQuiet verifies that an operator is told to wait for attempts from before a gap, too.
+// TestMayRunUntilGapIsQuiet verifies that MayRunUntil also covers attempts from before a gap.
 func TestMayRunUntilGapIsQuiet(t *testing.T) {
 	rec := onced.Record{State: onced.StateUnknown, Timeout: time.Minute, ReportedUnknownAt: 1000, GapQuietAt: 60_000}
 	if got := MayRunUntil(rec); got != rec.GapQuietAt {

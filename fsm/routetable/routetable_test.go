@@ -248,7 +248,7 @@ func TestNoLookupProtectsAnotherKey(t *testing.T) {
 	next.Lookup = false
 	for _, c := range []onced.RouteClaim{keyFrom, next} {
 		if w.expectClaim(c, false); w.accept(true, c).Protected {
-			t.Errorf("%v is said to be protected", c.Route)
+			t.Errorf("the dry run reports %v as protected", c.Route)
 		}
 	}
 }
