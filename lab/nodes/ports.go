@@ -8,9 +8,10 @@ import (
 	"sync"
 )
 
-// Ports from 10000 to 30000 are outside the range from which operating systems pick ports for
-// outgoing connections, so that a port stays free while its node is down.
-const firstPort, ports, blockSize = 10_000, 20_000, 50
+// Ports from 10100 to 30000 are outside the range from which operating systems pick ports for
+// outgoing connections, so that a port stays free while its node is down. They are also above
+// 10080, the highest port that browsers and the fetch of Node.js refuse.
+const firstPort, ports, blockSize = 10_100, 19_900, 50
 
 // portPool hands out ports that no other pool hands out, even in another process. It claims a block
 // of TCP ports by binding the UDP port with the block's first number. The operating system ends the

@@ -2,6 +2,7 @@ package nodes
 
 import (
 	"net"
+	"net/netip"
 	"testing"
 )
 
@@ -43,5 +44,16 @@ func TestPortInUseIsSkipped(t *testing.T) {
 	p.last--
 	if addr, err := p.next(); err != nil || addr == used {
 		t.Errorf("got %q, %v, but %s is in use", addr, err, used)
+	}
+}
+
+// TestBrowsersAcceptThePorts takes the lowest ports of a pool. The Fetch Standard blocks no port above 10080.
+func TestBrowsersAcceptThePorts(t *testing.T) {
+	p := poolForTest(t)
+	for range 2 * blockSize {
+		addr, err := p.next()
+		if err != nil || netip.MustParseAddrPort(addr).Port() <= 10080 {
+			t.Fatalf("got %q, %v, want a port above 10080", addr, err)
+		}
 	}
 }
