@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/onced/onced"
+	"github.com/onced/onced/internal/reports"
 	"github.com/onced/onced/protect"
 )
 
@@ -201,20 +202,13 @@ func (o *observation) reserve(wait time.Duration) error {
 
 // resultOf returns what would have happened to a protected request after reserve has returned err.
 func (o *observation) resultOf(err error) onced.ObservedResult {
-	switch onced.CodeOf(err) {
-	case "":
-		if o.holds.Load() {
-			return onced.ObservedFirst
-		}
-		return onced.ObservedReplayed
-	case onced.CodeRequestInProgress:
-		return onced.ObservedRunning
-	case onced.CodeOutcomeUnknown:
-		return onced.ObservedUnknown
-	case onced.CodeConflict, onced.CodeKeyExpired:
-		return onced.ObservedRefused
+	switch {
+	case err != nil:
+		return reports.ResultOf(err)
+	case o.holds.Load():
+		return onced.ObservedFirst
 	}
-	return onced.ObservedUnrecorded
+	return onced.ObservedReplayed
 }
 
 // isRunning reports whether a reserve was refused because of an attempt that can still release the key.

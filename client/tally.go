@@ -7,13 +7,12 @@ import (
 	"time"
 
 	"github.com/onced/onced"
+	"github.com/onced/onced/internal/reports"
 )
 
 const (
 	reportInterval = 10 * time.Second
 	reportTimeout  = 2 * time.Second
-	maxEntries     = 100     // of one report
-	otherRoutes    = "other" // the name of all routes that exceed maxEntries
 )
 
 // tally counts observed requests, and reports them in the background from the first one on.
@@ -36,9 +35,9 @@ func (t *tally) add(route string, result onced.ObservedResult) {
 	if t.timer == nil {
 		t.routes, t.timer = map[string]map[onced.ObservedResult]uint64{}, time.AfterFunc(0, t.tick)
 	}
-	route = strings.ToValidUTF8(route[:min(len(route), onced.MaxRoute)], "")
-	if t.routes[route] == nil && len(t.routes) >= maxEntries-1 {
-		route = otherRoutes
+	route = strings.ToValidUTF8(route[:min(len(route), onced.MaxReportNameBytes)], "")
+	if t.routes[route] == nil && len(t.routes) >= onced.MaxReportEntries-1 {
+		route = reports.Other
 	}
 	if t.routes[route] == nil {
 		t.routes[route] = map[onced.ObservedResult]uint64{}
@@ -80,7 +79,7 @@ func (t *tally) send(ctx context.Context) {
 		return
 	}
 	for len(counts) > 0 {
-		part := counts[:min(len(counts), maxEntries)]
+		part := counts[:min(len(counts), onced.MaxReportEntries)]
 		if t.reporter.Report(ctx, onced.Report{Observed: part}) != nil {
 			return
 		}

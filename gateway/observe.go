@@ -10,6 +10,7 @@ import (
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/gateway/routes"
+	"github.com/onced/onced/internal/reports"
 	"github.com/onced/onced/protect"
 )
 
@@ -131,16 +132,15 @@ func (ob *observation) holdsKey() bool {
 
 // result returns what would have happened to a protected request after this result of identify or reserve.
 func (ob *observation) result(granted onced.ReserveResult, err error) onced.ObservedResult {
-	switch code := onced.CodeOf(err); {
+	result := reports.ResultOf(err)
+	switch {
 	case ob.holdsKey():
 		return onced.ObservedFirst
 	case err == nil && granted.Replayed:
 		return onced.ObservedReplayed
-	case code == onced.CodeRequestInProgress:
-		return onced.ObservedRunning
-	case code == onced.CodeOutcomeUnknown:
-		return onced.ObservedUnknown
-	case code == onced.CodeConflict, code == onced.CodeKeyExpired, ob.op.reservation == nil && code != onced.CodeUnavailable:
+	case result != onced.ObservedUnrecorded:
+		return result
+	case ob.op.reservation == nil && onced.CodeOf(err) != onced.CodeUnavailable:
 		return onced.ObservedRefused
 	}
 	ob.op.log.Debug("gateway: the key of an observed request is not recorded", "error", err)
