@@ -93,6 +93,11 @@ func (r *Route) Changes(old *Route) (names []string) {
 // Named reports whether the route's configuration names its service.
 func (r *Route) Named() bool { return r.Service != "" && r.Service != NodesService }
 
+// MayShareService reports whether two routes can belong to the same service. A route that names none can belong to any.
+func (r *Route) MayShareService(other *Route) bool {
+	return r.Service == other.Service || !r.Named() || !other.Named()
+}
+
 // RouteClaim announces a route.
 type RouteClaim struct {
 	Route

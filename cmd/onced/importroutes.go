@@ -77,7 +77,7 @@ func haveNoSecret(l *onced.RouteList, settings *gatewayroutes.Settings) bool {
 // and then those that are in use.
 func announced(l *onced.RouteList, r *onced.Route) []*onced.RouteState {
 	all := routesWhere(l, func(s *onced.RouteState) bool {
-		return s.Status == onced.RouteActive && s.Name == r.Name && (s.Service == r.Service || !s.Named() || !r.Named())
+		return s.Status == onced.RouteActive && s.Name == r.Name && s.MayShareService(r)
 	})
 	for _, prefer := range []func(*onced.RouteState) bool{func(s *onced.RouteState) bool { return s.Named() && s.Service == r.Service }, l.Running} {
 		if slices.ContainsFunc(all, prefer) {

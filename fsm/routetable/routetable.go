@@ -121,8 +121,7 @@ func belongsTo(l *onced.RouteList, row *fsm.Row, r *onced.Route) bool {
 	if writer == nil {
 		return row.Route == r.Match || row.Imported && !strings.Contains(row.Route, "/")
 	}
-	sameService := writer.Service == r.Service || !writer.Named() || !r.Named()
-	return sameService && writer.Name == r.Name && slices.Equal(writer.Settings, r.Settings)
+	return writer.MayShareService(r) && writer.Name == r.Name && slices.Equal(writer.Settings, r.Settings)
 }
 
 // AcceptRoutes implements onced.RouteTable. It counts until three quarters of the context's time are over.
