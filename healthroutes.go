@@ -12,7 +12,7 @@ import (
 // HintWarning is the prefix of hints that warn that an operation can run twice.
 const HintWarning = "warning: "
 
-// maxRouteTexts limits the routes that the status names for each topic.
+// maxRouteTexts is how many routes the status lists for each topic.
 const maxRouteTexts = 5
 
 // checkRoutes adds the routes that need an operator, and the gaps. A gap is no problem, because it follows every restore.

@@ -35,8 +35,8 @@ type Record struct {
 	UnknownReason     string  // why the outcome is unknown, if the state is unknown
 	CompletedAt       Instant // if the record is completed
 	ExpiresAt         Instant // if the record is completed: the end of its retention
-	// GapQuietAt is set if this attempt was reserved during a gap and has not started, or is unfinished since before
-	// the gap (spec §3.12). From this time on, no attempt from before the gap is running.
+	// GapQuietAt is the time by which all attempts from before a gap have ended (spec §3.12). It is set if this attempt
+	// was reserved during the gap and has not started, or if it began before the gap and has not finished.
 	GapQuietAt Instant
 
 	Checkpoint []byte    // JSON that the holder left for the next attempt; can be nil

@@ -241,8 +241,8 @@ func (s *RouteState) Claim() RouteClaim {
 	return c
 }
 
-// Requested reports whether a gateway asks for settings that need an operator. If they are retired, the gateway has
-// probably not been updated yet.
+// Requested reports whether a gateway is waiting for an operator to accept these settings. If they are retired,
+// the gateway has probably not been updated yet.
 func (l *RouteList) Requested(s *RouteState) bool {
 	return s.RefusedAt != 0 && l.Now.Sub(s.RefusedAt) < RefusalMemory && len(l.Hides(s.Claim())) > 0
 }

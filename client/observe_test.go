@@ -160,7 +160,8 @@ func TestObserveDuringOutage(t *testing.T) {
 	}
 }
 
-// TestObservedDuplicateOfRunningAttempt lets each request respond with a status after a number of seconds.
+// TestObservedDuplicateOfRunningAttempt sends overlapping requests with one key, and checks what a retry gets after the
+// switch to Protect.
 func TestObservedDuplicateOfRunningAttempt(t *testing.T) {
 	type attempt struct{ status, seconds int }
 	for _, c := range []struct {

@@ -85,7 +85,7 @@ func (c *cluster) awaitVoters(count int) {
 	})
 }
 
-// TestMistakeRecover recovers a node that has missed some payments. Its subtests use the gap.
+// TestMistakeRecover recovers a node that has missed some payments. Its subtests run during the resulting gap.
 func TestMistakeRecover(t *testing.T) {
 	t.Parallel()
 	b := newBank(t)

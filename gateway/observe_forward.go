@@ -146,7 +146,7 @@ type copiedBody struct {
 	io.ReadCloser
 	memory        *bodyMemory
 	length, limit int64 // the length is -1 if it is unknown
-	// ended receives the copy, or an error if there is none. It is called once, before Read returns the last byte.
+	// ended is called once, before Read returns the last byte. err says why the body could not be copied.
 	ended func(body []byte, err error)
 
 	mu      sync.Mutex // the transport can still read a request's body when the handler ends

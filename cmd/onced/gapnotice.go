@@ -7,8 +7,8 @@ import (
 	"github.com/onced/onced"
 )
 
-// printNewGap says what happens to the retries of the keys that a restored or recovered cluster lacks. l contains the
-// routes as they are when its node starts, or is nil.
+// printNewGap says what happens to the retries of the keys that a restored or recovered cluster lacks. l lists the
+// routes that the new cluster starts with. It can be nil.
 func printNewGap(w io.Writer, l *onced.RouteList) {
 	fmt.Fprint(w, `
 The cluster starts with a gap: operations may have run that it has no record of.

@@ -70,8 +70,8 @@ func (c *cutter) cut() {
 	})
 }
 
-// cutDelay returns when to cut an operation that took this long through the gateway. An early cut leaves the service the
-// most work, but a proxy needs some time to pass the request on.
+// cutDelay returns how long to wait before cutting the connection, given how long an operation took through the gateway.
+// The cut should come early, while the service is still working, but a proxy needs some time to forward the request.
 func cutDelay(took time.Duration) time.Duration {
 	const overhead = 50 * time.Millisecond // of the gateway and the cluster
 	return min(max(took-overhead, 0)/4, 50*time.Millisecond)
