@@ -1,0 +1,94 @@
+package textfile
+
+import (
+	"bytes"
+	"fmt"
+	"regexp"
+	"strings"
+	"unicode"
+	"unicode/utf8"
+)
+
+// maxValue is the size of the largest file with a single value, in bytes.
+const maxValue = 1 << 20
+
+var comment = regexp.MustCompile(`(?m)(^|[ \t])#.*$`)
+
+// Lines returns the lines of a decoded text without their comments and outer spaces. A comment begins with # at the start of
+// a line or after a space. Lines that are then empty remain, so that the caller can count them.
+func Lines(text []byte) []string {
+	lines := strings.Split(string(comment.ReplaceAll(text, nil)), "\n")
+	for i := range lines {
+		lines[i] = strings.TrimSpace(lines[i])
+	}
+	return lines
+}
+
+// Word returns the only word in a file, such as a token or an access key, without comments. Its errors do not quote the
+// file.
+func Word(path string) (string, error) {
+	text, err := Read(path)
+	if err != nil {
+		return "", err
+	}
+	words := strings.Fields(strings.Join(Lines(text), " "))
+	if len(words) == 0 { // A value can begin with #.
+		words = strings.Fields(string(text))
+		if len(words) != 1 {
+			return "", fmt.Errorf("%s is empty", path)
+		}
+	}
+	if len(words) > 1 {
+		return "", fmt.Errorf("%s has %d words; expected only one, and comments that begin with #", path, len(words))
+	}
+	return words[0], nil
+}
+
+// Secret is the content of a file with a secret.
+type Secret struct {
+	// Value is the secret, however the file was saved.
+	Value []byte
+	// Verbatim is the content with only its outer white space removed. Earlier releases took it for the secret, and other
+	// programs may. It is nil if it equals Value.
+	Verbatim []byte
+}
+
+// ReadSecret reads a secret. It can have several lines, or be random bytes instead of text.
+func ReadSecret(path string) (Secret, error) {
+	content, err := ReadBytes(path, maxValue)
+	if err != nil {
+		return Secret{}, err
+	}
+	return ParseSecret(content), nil
+}
+
+// ParseSecret returns the secret in the content of a file.
+func ParseSecret(content []byte) Secret {
+	verbatim := bytes.TrimSpace(content)
+	text, err := Decode(content)
+	if err != nil || !isText(text) {
+		return Secret{Value: verbatim}
+	}
+	value := withoutComments(text)
+	if len(value) == 0 { // A generated password can begin with #.
+		value = bytes.TrimSpace(text)
+	}
+	if bytes.Equal(value, verbatim) {
+		return Secret{Value: value}
+	}
+	return Secret{Value: value, Verbatim: verbatim}
+}
+
+func withoutComments(text []byte) []byte {
+	var kept []string
+	for _, line := range Lines(text) {
+		if line != "" {
+			kept = append(kept, line)
+		}
+	}
+	return []byte(strings.Join(kept, "\n"))
+}
+
+func isText(text []byte) bool {
+	return utf8.Valid(text) && !bytes.ContainsFunc(text, func(c rune) bool { return unicode.IsControl(c) && c != '\n' && c != '\t' })
+}
