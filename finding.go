@@ -19,7 +19,7 @@ const (
 	FindingStrayNode    FindingKind = "stray_node"    // the node has formed a cluster of its own in the place of another cluster's member
 	FindingLostEntries  FindingKind = "lost_entries"  // the node has left Raft, because it has committed entries that the cluster lacks
 	FindingNodeList     FindingKind = "node_list"     // a gateway's list of nodes does not match the cluster
-	FindingReloadFailed FindingKind = "reload_failed" // the configuration file has an error, so the process keeps its old settings
+	FindingReloadFailed FindingKind = "reload_failed" // a file has an error, so the process keeps its old settings, tokens, or certificates
 )
 
 // FindingKinds contains the kinds of this release. It must not be modified.

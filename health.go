@@ -47,6 +47,7 @@ func (s *ClusterStatus) Assess(now time.Time) {
 		}
 	}
 	s.checkRoutes()
+	s.checkReloads()
 	s.AssessBackups(now)
 	switch {
 	case !majority:
@@ -61,6 +62,13 @@ func (s *ClusterStatus) Assess(now time.Time) {
 
 func (s *ClusterStatus) addProblem(format string, args ...any) {
 	s.Problems = append(s.Problems, fmt.Sprintf(format, args...))
+}
+
+// checkReloads adds the failed reloads of gateways without a node. Those of nodes are findings.
+func (s *ClusterStatus) checkReloads() {
+	for _, name := range s.FailedReloads {
+		s.addProblem("the gateway %q could not reload a file, and keeps the old content: its log says why; correct the file, and send SIGHUP again", name)
+	}
 }
 
 // checkFindings adds what the members have noticed themselves. It comes first, because it may explain the other problems.

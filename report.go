@@ -12,6 +12,8 @@ type Reporter interface {
 type Report struct {
 	Observed  []ObservedCount  `json:"observed,omitempty"`
 	Unmatched []UnmatchedCount `json:"unmatched,omitempty"`
+	// FailedReload is the name of a gateway without a node whose last reload has failed. The role client cannot set it.
+	FailedReload string `json:"failed_reload,omitempty"`
 }
 
 // ObservedCount counts the requests of a route that only observes. A count of 0 only announces the route.
@@ -59,4 +61,6 @@ type Reported struct {
 	// Unmatched is sorted by count, highest first. Paths can name customers, so the API shows them only to the roles that
 	// may see all tenants.
 	Unmatched []UnmatchedCount `json:"unmatched,omitempty"`
+	// FailedReloads contains each Report.FailedReload of the last 30 seconds.
+	FailedReloads []string `json:"failed_reloads,omitempty"`
 }

@@ -30,8 +30,9 @@ type Config struct {
 	Replace          string // the name of a dead member whose place this node takes if its data directory is empty
 	ClusterID        string // if set, the node belongs to no other cluster and never creates one
 
-	Secret []byte    // the cluster secret, for mutual TLS
-	TLS    *peer.TLS // replaces Secret; without either, the cluster port uses cleartext on loopback
+	Secret         []byte    // the cluster secret, for mutual TLS
+	VerbatimSecret []byte    // what earlier releases took for Secret in the same file, or nil
+	TLS            *peer.TLS // replaces Secret; without either, the cluster port uses cleartext on loopback
 
 	// ElectionTimeout defaults to 400 ms. It should be the same on all nodes: a leader sends heartbeats
 	// every 10 to 20 percent of its own timeout, which is too late for followers with a much shorter one.

@@ -114,7 +114,7 @@ func (c Config) openPort(serverID, addr, advertise string) (*peer.Port, error) {
 	tls := c.TLS
 	if tls == nil && c.Secret != nil {
 		var err error
-		if tls, err = peer.SecretTLS(c.Secret, c.NodeID); err != nil {
+		if tls, err = peer.SavedSecretTLS(c.Secret, c.VerbatimSecret, c.NodeID); err != nil {
 			return nil, bootstrap.Refusef("%w", err)
 		}
 	}

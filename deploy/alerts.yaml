@@ -93,7 +93,7 @@ groups:
         expr: onced_finding{kind="reload_failed"} == 1
         for: 5m
         labels: {severity: warning}
-        annotations: {summary: "{{ $labels.instance }} could not reload its settings."}
+        annotations: {summary: "{{ $labels.instance }} could not reload its settings, tokens, or certificates."}
       - alert: OncedGatewayDown
         expr: up{job="onced-gateway"} == 0
         for: 1m

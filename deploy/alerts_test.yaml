@@ -429,7 +429,7 @@ tests:
         eval_time: 16m
         exp_alerts:
           - exp_labels: {severity: warning, instance: n1, kind: reload_failed}
-            exp_annotations: {summary: "n1 could not reload its settings."}
+            exp_annotations: {summary: "n1 could not reload its settings, tokens, or certificates."}
       - {alertname: OncedNodeStray, eval_time: 9m, exp_alerts: []}
       - alertname: OncedNodeStray
         eval_time: 16m

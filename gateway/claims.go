@@ -25,7 +25,8 @@ type claims struct {
 	lastErr    error              // of the last round
 	logged     map[string]bool    // the messages of the last round
 	waiting    *waitingReload     // nil unless the last reload was refused
-	secretRead bool               // chooseSecret has looked at the records
+	secretRead bool               // keysHaveNoSecret has looked at the records
+	reading    routes.SecretSearch
 }
 
 // Pauses between two rounds.
@@ -41,16 +42,20 @@ type claimedRoute struct {
 	policy *routes.Policy
 }
 
+// serviceOf returns the name under which the cluster remembers the routes of a configuration.
+func (g *Gateway) serviceOf(cfg *activeConfig) string {
+	if g.InNode {
+		return cmp.Or(cfg.Service, onced.NodesService)
+	}
+	return cfg.Service
+}
+
 // describeRoutes sets the claimed routes of a configuration.
 func (g *Gateway) describeRoutes(cfg *activeConfig) {
-	service := cfg.Service
-	if g.InNode {
-		service = cmp.Or(service, onced.NodesService)
-	}
 	cfg.digests, cfg.used = map[*routes.Policy]string{}, map[string]bool{}
 	for _, p := range cfg.Policies {
 		if p.Protected() && p.ReplacedBy() == nil && g.Routes != nil {
-			r := cfg.Describe(p, service)
+			r := cfg.Describe(p, g.serviceOf(cfg))
 			digest := r.Digest()
 			cfg.claimed = append(cfg.claimed, claimedRoute{r, digest, p})
 			cfg.digests[p], cfg.used[digest] = digest, true

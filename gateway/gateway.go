@@ -23,6 +23,7 @@ import (
 	"github.com/onced/onced/gateway/contract"
 	"github.com/onced/onced/gateway/routes"
 	"github.com/onced/onced/gateway/upstream"
+	"github.com/onced/onced/internal/textfile"
 	"github.com/onced/onced/internal/tracehook"
 )
 
@@ -43,6 +44,9 @@ type Deps struct {
 	// Secret is the cluster's secret, which is the same on all nodes. It is the key for fingerprints and
 	// accounts.
 	Secret []byte
+	// VerbatimSecret is what earlier releases took for Secret, such as its file with a byte order mark, or nil. The gateway
+	// uses it if the live keys were written with it.
+	VerbatimSecret []byte
 	// SecretIsDefault means that the operator did not choose Secret for the gateway. If the live keys were written
 	// without a secret, the gateway then uses none.
 	SecretIsDefault bool
@@ -158,7 +162,8 @@ func New(c Config, d Deps) (*Gateway, error) {
 	g.background, g.giveUp = context.WithCancel(context.Background())
 	g.claims.turn, g.claims.wake = make(chan struct{}, 1), make(chan struct{}, 1)
 	g.claims.refused.Store(new(map[string]bool))
-	cfg, err := g.compile(c, g.Secret)
+	g.claims.reading = routes.SecretSearch{File: textfile.Secret{Value: d.Secret, Verbatim: d.VerbatimSecret}, Records: d.Internal}
+	cfg, err := g.compile(c, g.claims.reading.File.Earlier())
 	if err != nil {
 		return nil, err
 	}

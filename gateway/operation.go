@@ -89,6 +89,8 @@ func (g *Gateway) protect(w http.ResponseWriter, r *http.Request, cfg *activeCon
 		err = o.checkOtherCookies()
 	}
 	switch {
+	case errors.Is(err, protect.ErrRouteRefused) && !bytes.Equal(g.config.Load().secret, cfg.secret):
+		o.startOver(w)
 	case o.prefer.async && onced.CodeOf(err) == onced.CodeRequestInProgress && !o.onlyAsks(err):
 		o.accept(false)
 	case err != nil:
@@ -107,11 +109,23 @@ func (g *Gateway) protect(w http.ResponseWriter, r *http.Request, cfg *activeCon
 
 // passOn forwards a request whose body has been read without protection.
 func (o *operation) passOn(w http.ResponseWriter) {
+	o.restoreBody()
+	o.g.pass(w, o.req, o.cfg, o.match)
+}
+
+// startOver handles a request again that arrived before the gateway had chosen its secret. Nothing was reserved for it.
+func (o *operation) startOver(w http.ResponseWriter) {
+	o.restoreBody()
+	o.release()
+	o.bodyBytes = 0
+	o.g.ServeHTTP(w, o.req)
+}
+
+func (o *operation) restoreBody() {
 	if o.req.Body = http.NoBody; len(o.body) > 0 {
 		o.req.Body = io.NopCloser(bytes.NewReader(o.body))
 	}
 	o.req.Header.Del("Expect") // the client has sent the body
-	o.g.pass(w, o.req, o.cfg, o.match)
 }
 
 // release frees the operation's slot and the memory of its bodies.

@@ -184,35 +184,3 @@ func (g *Gateway) continueReload(ctx context.Context, l *onced.RouteList) {
 	}
 	g.claims.waiting = nil
 }
-
-// chooseSecret switches from the cluster's secret to none if the live keys were written with none. That happens when a
-// single node grows into a cluster. The caller has the turn.
-func (g *Gateway) chooseSecret(ctx context.Context, l *onced.RouteList) error {
-	cfg := g.config.Load()
-	if !g.SecretIsDefault || len(cfg.secret) == 0 {
-		return nil
-	}
-	var rivals []*onced.RouteState
-	for _, r := range cfg.claimed {
-		if s := l.Find(r.digest); s != nil && s.Status == onced.RouteActive && s.LiveUntil > l.Now {
-			return nil
-		}
-		rivals = append(rivals, l.Rivals(g.claimOf(r, onced.ClaimUse, cfg, cfg, l))...)
-	}
-	keep := slices.ContainsFunc(rivals, func(s *onced.RouteState) bool { return s.Setting(onced.SettingSecret) == onced.NoSecret })
-	if !keep && (len(rivals) > 0 || g.claims.secretRead) {
-		return nil
-	}
-	without, err := g.compile(cfg.source, nil)
-	if err == nil && !keep { // Gateways of earlier releases claimed nothing.
-		var page onced.ListResult
-		page, err = g.Internal.List(ctx, onced.ListRequest{AllTenants: true, Limit: onced.MaxListLimit})
-		keep, g.claims.secretRead = slices.ContainsFunc(page.Records, without.Wrote), err == nil
-	}
-	if keep {
-		g.Logger.Warn("gateway: not using the cluster's secret, because the live keys were written without one; " +
-			"to add a secret, set gateway_secret_file, and run onced routes accept")
-		g.activate(without)
-	}
-	return err
-}

@@ -61,7 +61,7 @@ func (o *operation) sendReplay(rec onced.Record, h http.Header, stored []byte) {
 // replayBlob replays a response whose body is in the blob store. If the body is not available, it
 // sends nothing and returns false.
 func (o *operation) replayBlob(rec onced.Record) bool {
-	ref, ok := blob.Unseal(o.g.Secret, o.id, rec.Response.Reference)
+	ref, ok := blob.Unseal(o.g.sealingSecret(o.cfg), o.id, rec.Response.Reference)
 	if !ok || rec.Response.Status < 200 {
 		return false
 	}

@@ -11,6 +11,7 @@ import (
 	"github.com/onced/onced/gateway/contract"
 	"github.com/onced/onced/gateway/routes"
 	"github.com/onced/onced/internal/explain"
+	"github.com/onced/onced/internal/units"
 	"github.com/onced/onced/protect"
 )
 
@@ -145,7 +146,7 @@ func (o *operation) parseStatusRequest(key string, query url.Values) (err error)
 		return onced.Problemf(onced.CodeKeyNotFound, "the scope %q belongs to the gateway", o.id.Scope)
 	}
 	if wait := query.Get("wait"); query.Has("wait") {
-		if o.wait, err = time.ParseDuration(wait); err != nil || o.wait < 0 || o.wait > onced.MaxWait {
+		if o.wait, err = units.ParseDuration(wait); err != nil || o.wait < 0 || o.wait > onced.MaxWait {
 			return onced.Problemf(onced.CodeInvalidRequest, "invalid wait %.60q: expected a duration from 0s to %s, such as 10s", wait, onced.MaxWait)
 		}
 	}

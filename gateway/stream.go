@@ -157,7 +157,7 @@ func (o *operation) commit(u *blob.Upload, e *protect.Ending, retention time.Dur
 		return
 	}
 	o.g.Meter.Blob("kept", 1)
-	e.Response.Reference = ref.Seal(o.g.Secret, o.id)
+	e.Response.Reference = ref.Seal(o.g.sealingSecret(o.cfg), o.id)
 	e.Retention = retention // the record must not outlive the blob
 }
 

@@ -1213,6 +1213,7 @@ components:
           description: The requests of routes that only observe, in the last 24 hours, summed over the members that respond.
           items: {$ref: '#/components/schemas/ObservedCount'}
         observing: {type: array, items: {type: string}, description: The routes that were in a report of the last 30 seconds.}
+        failed_reloads: {type: array, items: {type: string}, description: The gateways without a node that have reported a failed reload in the last 30 seconds.}
         unmatched:
           type: array
           description: The write requests of the last 24 hours that had a key, but matched no route. Only for the roles `gateway`, `operator`, and `admin`.
@@ -1223,6 +1224,7 @@ components:
       properties:
         observed: {type: array, maxItems: 100, items: {$ref: '#/components/schemas/ObservedCount'}}
         unmatched: {type: array, maxItems: 100, items: {$ref: '#/components/schemas/UnmatchedCount'}}
+        failed_reload: {type: string, description: 'The name of a gateway whose last reload has failed, in up to 256 bytes. Requires the role `gateway` or `operator`.'}
     ObservedCount:
       type: object
       required: [route, result, count]

@@ -16,6 +16,11 @@ func (c *call) report() error {
 	if err != nil {
 		return err
 	}
+	if r.FailedReload != "" {
+		if err := c.caller.require(tokens.MayChooseTenant); err != nil {
+			return err
+		}
+	}
 	if err := c.Reporter.Report(c.r.Context(), r); err != nil {
 		return err
 	}

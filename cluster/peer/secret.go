@@ -11,6 +11,7 @@ import (
 	"crypto/x509/pkix"
 	"fmt"
 	"math/big"
+	"slices"
 	"time"
 )
 
@@ -23,6 +24,9 @@ const (
 	// peerName is the host name in every certificate. The nodes' addresses may change, and a
 	// certificate cannot authenticate them, because anyone with the secret can create one.
 	peerName = "peer.onced.internal"
+
+	// textReading is offered as an application protocol. Earlier releases ignore it.
+	textReading = "onced-text-secret"
 )
 
 // The certificates are always valid, so that they do not depend on the nodes' clocks.
@@ -35,23 +39,72 @@ var (
 // key of a certificate authority from the secret, and creates a certificate for this node in
 // memory. It ignores white space at the end of the secret. It returns an error if CheckSecret does.
 func SecretTLS(secret []byte, nodeID string) (*TLS, error) {
+	return SavedSecretTLS(secret, nil, nodeID)
+}
+
+// SavedSecretTLS is like SecretTLS, but also connects to the nodes of earlier releases, which took verbatim for the secret
+// in the same file. verbatim can be nil.
+func SavedSecretTLS(secret, verbatim []byte, nodeID string) (*TLS, error) {
 	secret = bytes.TrimRight(secret, " \t\r\n")
 	if err := CheckSecret(secret); err != nil {
-		return nil, fmt.Errorf("cluster secret: %w", err)
+		if CheckSecret(verbatim) != nil {
+			return nil, fmt.Errorf("cluster secret: %w", err)
+		}
+		secret, verbatim = verbatim, nil // What looks like a comment is what makes it hard to guess.
 	}
+	c := &credentials{roots: x509.NewCertPool()}
+	var err error
+	if c.cert, err = c.trust(secret, nodeID); err == nil && verbatim != nil {
+		c.verbatim = new(tls.Certificate)
+		*c.verbatim, err = c.trust(verbatim, nodeID)
+	}
+	if err != nil {
+		return nil, err
+	}
+	t := &TLS{sharedName: "cluster secret", serverName: peerName}
+	t.creds.Store(c)
+	return t, nil
+}
+
+// trust adds the authority of a secret to the roots, and returns a certificate from it.
+func (c *credentials) trust(secret []byte, nodeID string) (tls.Certificate, error) {
 	ca, key, err := authority(secret)
 	if err != nil {
-		return nil, fmt.Errorf("deriving the certificate authority from the cluster secret: %w", err)
+		return tls.Certificate{}, fmt.Errorf("deriving the certificate authority from the cluster secret: %w", err)
 	}
+	c.roots.AddCert(ca)
 	cert, err := issue(ca, key, nodeID)
-	if err != nil {
-		return nil, fmt.Errorf("creating the certificate of node %s: %w", nodeID, err)
+	if err == nil {
+		cert.Leaf, err = x509.ParseCertificate(cert.Certificate[0])
 	}
-	roots := x509.NewCertPool()
-	roots.AddCert(ca)
-	t := &TLS{sharedName: "cluster secret", serverName: peerName}
-	t.creds.Store(&credentials{cert: cert, roots: roots})
-	return t, nil
+	if err != nil {
+		return tls.Certificate{}, fmt.Errorf("creating the certificate of node %s: %w", nodeID, err)
+	}
+	return cert, nil
+}
+
+// negotiateReading chooses between the certificates for the two readings of the secret. A caller that reads its file as
+// text says so, and answers with a certificate from the authority of the node that it has called.
+func (c *credentials) negotiateReading(cfg *tls.Config) {
+	cfg.NextProtos = []string{textReading}
+	if c.verbatim == nil {
+		return
+	}
+	cfg.Certificates = nil
+	cfg.GetCertificate = func(hello *tls.ClientHelloInfo) (*tls.Certificate, error) {
+		if slices.Contains(hello.SupportedProtos, textReading) {
+			return &c.cert, nil
+		}
+		return c.verbatim, nil
+	}
+	answer := &c.cert
+	cfg.VerifyConnection = func(s tls.ConnectionState) error {
+		if bytes.Equal(s.PeerCertificates[0].AuthorityKeyId, c.verbatim.Leaf.AuthorityKeyId) {
+			answer = c.verbatim
+		}
+		return nil
+	}
+	cfg.GetClientCertificate = func(*tls.CertificateRequestInfo) (*tls.Certificate, error) { return answer, nil }
 }
 
 // authority derives the certificate authority from the secret. The result is always the same.

@@ -8,11 +8,11 @@ import (
 	"errors"
 	"fmt"
 	"net"
-	"os"
 	"slices"
 	"strings"
 	"sync/atomic"
 
+	"github.com/onced/onced/internal/certificate"
 	"github.com/onced/onced/internal/oserr"
 )
 
@@ -30,6 +30,7 @@ type credentials struct {
 	cert      tls.Certificate
 	roots     *x509.CertPool
 	authority *x509.Certificate // the root that cert chains to; nil without files
+	verbatim  *tls.Certificate  // for nodes that read the secret's file in another way; can be nil
 }
 
 // FileTLS returns the settings for mutual TLS with PEM files: this node's certificate, including
@@ -48,17 +49,13 @@ func FileTLS(cert, key, ca string) (*TLS, error) {
 }
 
 func loadFiles(certFile, keyFile, caFile string) (*credentials, error) {
-	cert, err := tls.LoadX509KeyPair(certFile, keyFile)
+	cert, err := certificate.ReadPair(certFile, keyFile)
 	if err != nil {
 		return nil, fmt.Errorf("reading the cluster certificate %s and its key %s: %w", certFile, keyFile, oserr.Explain(err))
 	}
-	pem, err := os.ReadFile(caFile)
+	roots, err := certificate.Roots(caFile)
 	if err != nil {
-		return nil, fmt.Errorf("reading the cluster's certificate authority: %w", oserr.Explain(err))
-	}
-	roots := x509.NewCertPool()
-	if !roots.AppendCertsFromPEM(pem) {
-		return nil, fmt.Errorf("reading the cluster's certificate authority: %s contains no PEM certificate", caFile)
+		return nil, fmt.Errorf("the cluster's certificate authority: %w", oserr.Explain(err))
 	}
 	authority, err := checkCertificate(cert, roots)
 	if err != nil {
@@ -120,7 +117,7 @@ func (t *TLS) reload() (changed bool, err error) {
 // config returns the settings for one handshake.
 func (t *TLS) config() *tls.Config {
 	c := t.creds.Load()
-	return &tls.Config{
+	cfg := &tls.Config{
 		MinVersion:                  tls.VersionTLS13,
 		Certificates:                []tls.Certificate{c.cert},
 		RootCAs:                     c.roots,
@@ -129,6 +126,10 @@ func (t *TLS) config() *tls.Config {
 		SessionTicketsDisabled:      true, // a resumed session would not verify certificates against reloaded files
 		DynamicRecordSizingDisabled: true, // frames are large
 	}
+	if t.serverName != "" {
+		c.negotiateReading(cfg)
+	}
+	return cfg
 }
 
 // accept performs the server's side of the TLS handshake.

@@ -5,6 +5,7 @@ import (
 	"crypto/ecdsa"
 	"crypto/elliptic"
 	"crypto/rand"
+	"crypto/tls"
 	"crypto/x509"
 	"crypto/x509/pkix"
 	"encoding/hex"
@@ -251,4 +252,53 @@ func connCount(p *Port) int {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return len(p.conns)
+}
+
+// TestSecretInTwoReadings connects nodes whose file has a byte order mark to those without, and to those of an earlier release.
+func TestSecretInTwoReadings(t *testing.T) {
+	const verbatim = "\ufeff" + testSecret
+	marked, err := SavedSecretTLS([]byte(testSecret), []byte(verbatim), "n1")
+	if err != nil {
+		t.Fatal(err)
+	}
+	earlier := func(secret string) func() *tls.Config {
+		return func() *tls.Config {
+			cfg := secretTLS(t, secret, "n2").config()
+			cfg.NextProtos = nil
+			return cfg
+		}
+	}
+	connects := func(client, server *tls.Config) bool {
+		a, b := loopbackPair(t)
+		client.ServerName = peerName
+		accepted := make(chan error, 1)
+		go func() { accepted <- tls.Server(b, server).HandshakeContext(t.Context()) }()
+		return errors.Join(tls.Client(a, client).HandshakeContext(t.Context()), <-accepted) == nil
+	}
+	for name, other := range map[string]func() *tls.Config{
+		"the same file": marked.config, "a plain file": secretTLS(t, testSecret, "n2").config, "an earlier release": earlier(verbatim),
+		"another secret": secretTLS(t, otherSecret, "n2").config, "an earlier release with another secret": earlier(otherSecret),
+	} {
+		want := !strings.Contains(name, "another")
+		if calls, answers := connects(marked.config(), other()), connects(other(), marked.config()); calls != want || answers != want {
+			t.Errorf("%s: calling works: %v, answering works: %v", name, calls, answers)
+		}
+	}
+}
+
+// loopbackPair returns both ends of a connection. Unlike net.Pipe, it buffers the alert of a failed handshake.
+func loopbackPair(t *testing.T) (a, b net.Conn) {
+	l, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer l.Close()
+	if a, err = net.Dial("tcp", l.Addr().String()); err == nil {
+		b, err = l.Accept()
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { a.Close(); b.Close() })
+	return a, b
 }

@@ -8,6 +8,7 @@ import (
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/client"
+	"github.com/onced/onced/cmd/onced/internal/config"
 	"github.com/onced/onced/internal/progress"
 	"github.com/onced/onced/lab/load"
 )
@@ -17,14 +18,14 @@ type benchCommand struct {
 	Mode        string        `enum:"pairs,replays,mixed" default:"pairs" placeholder:"MODE" help:"pairs: reserve and complete new keys. replays: reserve completed keys. mixed: both in turn (${default})."`
 	Duration    time.Duration `default:"10s" placeholder:"DURATION" help:"Length of the run (${default})."`
 	Concurrency int           `default:"64" placeholder:"N" help:"Number of concurrent callers (${default})."`
-	BodyBytes   int           `default:"300" placeholder:"N" help:"Size of each stored response's body (${default})."`
+	BodyBytes   config.Bytes  `default:"300" placeholder:"SIZE" help:"Size of each stored response's body (${default})."`
 	Retention   time.Duration `default:"10m" placeholder:"DURATION" help:"How long the cluster keeps the keys (${default})."`
 }
 
 // Run puts load on the cluster and prints the result, even if it is interrupted.
 func (c *benchCommand) Run(a *app) error {
 	b := &load.Bench{
-		Tenant: c.Tenant, Mode: c.Mode, Duration: c.Duration, Callers: c.Concurrency, BodyBytes: c.BodyBytes, Retention: c.Retention,
+		Tenant: c.Tenant, Mode: c.Mode, Duration: c.Duration, Callers: c.Concurrency, BodyBytes: int(c.BodyBytes), Retention: c.Retention,
 	}
 	if err := b.Validate(); err != nil {
 		return refusal{err}

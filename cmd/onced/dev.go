@@ -84,7 +84,7 @@ func (c *devCommand) settings() (config.Serve, error) {
 	parsed.DrainTimeout = time.Second // Nobody needs the keys afterwards.
 	parsed.Gateway = &gateway.Config{Upstream: c.Upstream, Tenant: "single"}
 	for _, match := range c.Protect {
-		parsed.Gateway.Routes = append(parsed.Gateway.Routes, gateway.Route{Match: match})
+		parsed.Gateway.Routes = append(parsed.Gateway.Routes, gateway.Route{Match: config.CleanRequest(match)})
 	}
 	settings, err := config.Load(parsed, func(string) bool { return false })
 	if err != nil { // It names the options of a configuration file.

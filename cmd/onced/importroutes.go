@@ -36,7 +36,7 @@ func (c *conversionFlags) gatewayRoutes(a *app, f *importFlags) (*gatewayroutes.
 	if c.GatewaySecretFile != "" || file.HasOwnSecret() || !haveNoSecret(&l, settings) {
 		secret, err := file.TenantSecret(c.GatewaySecretFile)
 		if err == nil {
-			settings, err = file.Compile(secret)
+			settings, err = file.Compile(secret.Value)
 		}
 		if err != nil {
 			return nil, refusal{err}

@@ -104,20 +104,16 @@ func main() {
 
 // run parses the arguments, runs the command, and returns its exit code.
 func (a *app) run(args []string) int {
-	for _, entry := range os.Environ() {
-		if name, ok := strings.CutSuffix(entry, "="); ok && strings.HasPrefix(name, "ONCED_") {
-			os.Unsetenv(name) // The parser would use the empty value.
-		}
-	}
+	config.CleanEnvironment()
 	if len(args) > 0 && args[0] == "help" {
 		args = append(args[1:], "--help")
 	}
 	log.SetOutput(a.ending.guard(a.stderr)) // Libraries use the standard logger.
-	parser, err := kong.New(&commands{},
+	parser, err := kong.New(&commands{}, append(config.FlagSpellings(),
 		kong.Name("onced"), kong.Description(description), kong.DefaultEnvars("ONCED"),
 		kong.ConfigureHelp(kong.HelpOptions{Compact: true}),
 		kong.ValueFormatter(func(v *kong.Value) string { return v.Help }), // without the environment variables
-	)
+	)...)
 	if err != nil {
 		return a.exit(err)
 	}

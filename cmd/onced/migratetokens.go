@@ -9,6 +9,7 @@ import (
 	"syscall"
 
 	"github.com/onced/onced/internal/durable"
+	"github.com/onced/onced/internal/textfile"
 	"github.com/onced/onced/internal/tokens"
 )
 
@@ -35,7 +36,7 @@ func planTokens(w io.Writer, name string) (*tokensChange, error) {
 	if err != nil {
 		return nil, err
 	}
-	content, err := os.ReadFile(path)
+	content, err := textfile.Read(path)
 	if err != nil {
 		return nil, err
 	}

@@ -29,7 +29,8 @@ func (c *moveCommand) Run(a *app, parsed *kong.Context) error {
 		return refusal{err}
 	}
 	cfg := cluster.Config{
-		NodeID: s.NodeID, DataDir: s.DataDir, ClusterAdvertise: s.ClusterAdvertise, Secret: s.Secret, Logger: a.newLogger("warn", "text"),
+		NodeID: s.NodeID, DataDir: s.DataDir, ClusterAdvertise: s.ClusterAdvertise, Secret: s.Secret.Value, VerbatimSecret: s.Secret.Verbatim,
+		Logger: a.newLogger("warn", "text"),
 	}
 	if s.ClusterTLSCert != "" {
 		if cfg.TLS, err = peer.FileTLS(s.ClusterTLSCert, s.ClusterTLSKey, s.ClusterTLSCA); err != nil {

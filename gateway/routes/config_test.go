@@ -114,7 +114,7 @@ func TestInvalidOptions(t *testing.T) {
 		route("key: 'off', key_from: [header:A]"):                                 "key_from: the option has no effect with key: off",
 		route("keep_headers: [Connection]"):                                       "keep_headers",
 		route("keep_headers: [X-Mine]"):                                           "keep_headers",
-		route("max_request: 1MB"):                                                 "max_request",
+		route("max_request: 1M"):                                                  "max_request",
 		route("max_request: 0"):                                                   "max_request",
 		route("max_request: 1GiB"):                                                "max_body_memory: 268435456 bytes are less than max_request of routes[0]",
 		route("max_response: 9999999999GiB"):                                      "max_response",
@@ -141,7 +141,7 @@ func TestCertificateOptions(t *testing.T) {
 	for options, want := range map[string]string{
 		"upstream: 'http://h:1', upstream_ca: " + cert:                   "upstream_ca: the option requires an https upstream",
 		"upstream: 'h2c://h:1', upstream_ca: " + cert:                    "upstream_ca",
-		"upstream: 'https://h:1', upstream_ca: /nonexistent":             "upstream_ca: open /nonexistent",
+		"upstream: 'https://h:1', upstream_ca: /nonexistent":             "upstream_ca: reading certificate authorities: open /nonexistent",
 		"upstream: 'https://h:1', upstream_ca: " + empty:                 "contains no PEM certificate",
 		"upstream: 'http://h:1', tls_cert: " + cert:                      "tls_cert requires tls_key",
 		"upstream: 'http://h:1', tls_key: " + key:                        "tls_key requires tls_cert",

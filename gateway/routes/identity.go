@@ -66,11 +66,6 @@ func (p *Policy) Overlaps(match string) bool {
 	return err == nil && p.pattern.overlaps(&other)
 }
 
-// Wrote reports whether a record names the service of one of the routes, which depends on the secret.
-func (s *Settings) Wrote(rec onced.Record) bool {
-	return slices.ContainsFunc(s.Policies, func(p *Policy) bool { return slices.Contains(p.services, rec.Service) })
-}
-
 // setIdentity describes the options of the route itself, by their effect. The other options must be compiled.
 func (p *Policy) setIdentity(f Fingerprint) {
 	scope := "account"

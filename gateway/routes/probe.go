@@ -169,13 +169,13 @@ func (p *Policy) ProbeURL(key onced.Key, segments []string) (*url.URL, error) {
 // secret, account header, and match protect the same service. The second identifier is then for operations from before
 // the option was set. The identifiers do not depend on the lookup, so that a corrected lookup also settles older
 // operations.
-func (s *Settings) servicesOf(secret []byte, machine string, p *Policy) []string {
+func (s *Settings) servicesOf(secret []byte, p *Policy) []string {
 	identify := func(upstream, machine string) string {
 		mac := hmac.New(sha256.New, secret)
 		fmt.Fprintf(mac, "onced gateway service v1 %q %q %q %q", s.Account.Header, p.Match, upstream, machine)
 		return base64.RawURLEncoding.EncodeToString(mac.Sum(nil)[:12])
 	}
-	services := []string{identify(s.Upstream.String(), machine)}
+	services := []string{identify(s.Upstream.String(), s.machine)}
 	if s.ProbeHeaders != nil {
 		services = slices.Insert(services, 0, identify("", ""))
 	}

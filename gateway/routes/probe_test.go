@@ -124,7 +124,9 @@ func TestPolicyForLookup(t *testing.T) {
 	}
 	for _, c := range []Config{own, shared} {
 		s := compile("secret", c, unchanged)
-		here, there := s.servicesOf(nil, "here", s.Policies[0]), s.servicesOf(nil, "there", s.Policies[0])
+		here := s.servicesOf(nil, s.Policies[0])
+		s.machine += "-2"
+		there := s.servicesOf(nil, s.Policies[0])
 		if same := here[0] == there[0]; same != (c.ProbeHeaders != nil) {
 			t.Errorf("with the probe_headers %v, gateways on two machines protect the same service: %v", c.ProbeHeaders, same)
 		}

@@ -15,6 +15,7 @@ import (
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/gateway/upstream"
+	"github.com/onced/onced/internal/certificate"
 	"github.com/onced/onced/internal/s3"
 )
 
@@ -46,6 +47,7 @@ type Settings struct {
 	Blobs         *BlobSettings // nil means that large responses are not stored
 
 	secretDigest string
+	machine      string // the name of this machine
 }
 
 // BlobSettings is the valid blobs option with its defaults.
@@ -88,12 +90,11 @@ func Compile(config Config, secret []byte) (*Settings, error) {
 	if c.err != nil {
 		return nil, &optionError{prefix: "gateway: ", err: c.err}
 	}
-	machine, err := os.Hostname()
-	if err != nil {
+	if s.machine, err = os.Hostname(); err != nil {
 		return nil, fmt.Errorf("gateway: reading the name of this machine: %w", err)
 	}
 	for i, r := range config.Routes {
-		if err := s.addRoute(r, secret, machine); err != nil {
+		if err := s.addRoute(r, secret); err != nil {
 			return nil, &optionError{prefix: fmt.Sprintf("gateway: routes[%d] (%s): ", i, r.Match), path: []any{"routes", i}, err: err}
 		}
 		if p := s.Policies[i]; p.Protected() && p.MaxRequest > s.BodyMemory {
@@ -106,8 +107,8 @@ func Compile(config Config, secret []byte) (*Settings, error) {
 	return s, nil
 }
 
-// addRoute adds the next route. machine is the name of this machine.
-func (s *Settings) addRoute(r Route, secret []byte, machine string) error {
+// addRoute adds the next route.
+func (s *Settings) addRoute(r Route, secret []byte) error {
 	p, err := compileRoute(r, secret)
 	if err != nil {
 		return err
@@ -125,7 +126,7 @@ func (s *Settings) addRoute(r Route, secret []byte, machine string) error {
 		}
 	}
 	if p.Protected() && p.OnLapse == onced.Hold {
-		p.services = s.servicesOf(secret, machine, p)
+		p.services = s.servicesOf(secret, p)
 		p.Service = p.services[0]
 	}
 	p.account = s.Account
@@ -153,7 +154,7 @@ func readCertificate(cert, key string) (*tls.Certificate, error) {
 	if cert == "" || key == "" {
 		return nil, errors.New("tls_cert requires tls_key, and tls_key requires tls_cert")
 	}
-	pair, err := tls.LoadX509KeyPair(cert, key)
+	pair, err := certificate.ReadPair(cert, key)
 	return &pair, err
 }
 

@@ -3,14 +3,15 @@ package routes
 import (
 	"errors"
 	"fmt"
-	"regexp"
 	"slices"
 	"strconv"
 	"strings"
 	"time"
+
+	"github.com/onced/onced/internal/units"
 )
 
-// Duration is a Go duration as written in the file, for example "30s". It remains text until Compile parses
+// Duration is a duration as written in the file, for example "30s". It remains text until Compile parses
 // it, so that an error can name the option. "" means the default.
 type Duration string
 
@@ -19,9 +20,9 @@ func (d Duration) parse(def, low, high time.Duration) (time.Duration, error) {
 	if d == "" {
 		return def, nil
 	}
-	v, err := time.ParseDuration(string(d))
+	v, err := units.ParseDuration(string(d))
 	if err != nil {
-		return 0, fmt.Errorf(`invalid duration %q: expected a number with a unit, such as "30s" or "24h"`, string(d))
+		return 0, err
 	}
 	if v < low || v > high {
 		return 0, fmt.Errorf("%s is out of range: expected %s to %s", v, low, high)
@@ -47,26 +48,19 @@ func (c Count) parse(def, high int64) (int64, error) {
 // Size is a number of bytes as written in the file, for example "512KiB" or "65536". "" means the default.
 type Size string
 
-var (
-	sizeFormat = regexp.MustCompile(`^(\d+) ?(|B|KiB|MiB|GiB)$`)
-	sizeUnits  = map[string]int64{"": 1, "B": 1, "KiB": 1 << 10, "MiB": 1 << 20, "GiB": 1 << 30}
-)
-
 // parse returns the size in bytes, or def for "". It returns an error unless the size is between 1 and high.
 func (s Size) parse(def, high int64) (int64, error) {
 	if s == "" {
 		return def, nil
 	}
-	m := sizeFormat.FindStringSubmatch(string(s))
-	if m == nil {
-		return 0, fmt.Errorf(`invalid size %q: expected a number of bytes, such as "512KiB", "1MiB", or "65536"`, string(s))
+	n, err := units.ParseSize(string(s))
+	if err != nil {
+		return 0, err
 	}
-	n, err := strconv.ParseInt(m[1], 10, 64)
-	unit := sizeUnits[m[2]]
-	if err != nil || n < 1 || n > high/unit {
+	if n < 1 || n > high {
 		return 0, fmt.Errorf("%q is out of range: expected 1 to %d bytes", string(s), high)
 	}
-	return n * unit, nil
+	return n, nil
 }
 
 // oneOf returns text if it is one of the choices, and the first choice for "".

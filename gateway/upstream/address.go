@@ -4,9 +4,10 @@ import (
 	"crypto/x509"
 	"fmt"
 	"net/url"
-	"os"
 	"strconv"
 	"strings"
+
+	"github.com/onced/onced/internal/certificate"
 )
 
 // schemeH2C is the URL scheme of an upstream that speaks HTTP/2 without TLS.
@@ -38,13 +39,5 @@ func ReadRoots(file string, u *url.URL) (*x509.CertPool, error) {
 	if u.Scheme != "https" {
 		return nil, fmt.Errorf("the option requires an https upstream, but the upstream is %s", u)
 	}
-	pem, err := os.ReadFile(file)
-	if err != nil {
-		return nil, err
-	}
-	roots := x509.NewCertPool()
-	if !roots.AppendCertsFromPEM(pem) {
-		return nil, fmt.Errorf("%s contains no PEM certificate", file)
-	}
-	return roots, nil
+	return certificate.Roots(file)
 }

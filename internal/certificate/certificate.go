@@ -6,10 +6,33 @@ import (
 	"crypto/x509"
 	"errors"
 	"fmt"
-	"os"
+	"regexp"
 	"sync/atomic"
 	"time"
+
+	"github.com/onced/onced/internal/textfile"
 )
+
+// indentation is what a block keeps when it is copied from a YAML file or a page. The PEM decoder would skip such a block.
+var indentation = regexp.MustCompile(`(?m)^[ \t]+`)
+
+func readPEM(file string) ([]byte, error) {
+	text, err := textfile.Read(file)
+	return indentation.ReplaceAll(text, nil), err
+}
+
+// ReadPair reads a certificate chain and its private key once.
+func ReadPair(certFile, keyFile string) (tls.Certificate, error) {
+	chain, err := readPEM(certFile)
+	if err != nil {
+		return tls.Certificate{}, err
+	}
+	key, err := readPEM(keyFile)
+	if err != nil {
+		return tls.Certificate{}, err
+	}
+	return tls.X509KeyPair(chain, key)
+}
 
 // Roots returns the certificate authorities in a PEM file. It returns nil, which stands for the system's authorities,
 // if file is empty.
@@ -17,7 +40,7 @@ func Roots(file string) (*x509.CertPool, error) {
 	if file == "" {
 		return nil, nil
 	}
-	pem, err := os.ReadFile(file)
+	pem, err := readPEM(file)
 	if err != nil {
 		return nil, fmt.Errorf("reading certificate authorities: %w", err)
 	}
@@ -43,7 +66,7 @@ func Load(certFile, keyFile string) (*Pair, error) {
 // Reload reads the files again. New connections use the new certificate. If Reload returns an error, for example
 // because only one of the files has been replaced so far, the old certificate remains in use.
 func (p *Pair) Reload() error {
-	cert, err := tls.LoadX509KeyPair(p.certFile, p.keyFile)
+	cert, err := ReadPair(p.certFile, p.keyFile)
 	if err != nil {
 		return fmt.Errorf("reading certificate %s and key %s: %w", p.certFile, p.keyFile, err)
 	}

@@ -12,6 +12,7 @@ import (
 
 	"github.com/onced/onced/internal/certificate"
 	"github.com/onced/onced/internal/certificate/certtest"
+	"github.com/onced/onced/internal/textfile/saved"
 )
 
 // handshake connects to a server that uses p, and returns the common name of its certificate.
@@ -95,4 +96,28 @@ func TestCheck(t *testing.T) {
 			t.Errorf("%s from now: got error %v, want %q", at, err, want)
 		}
 	}
+}
+
+func TestFilesAsPeopleSaveThem(t *testing.T) {
+	authority, dir := certtest.New(t), t.TempDir()
+	files := []string{filepath.Join(dir, "cert"), filepath.Join(dir, "key"), authority.File}
+	authority.Issue(t, files[0], files[1], "node", time.Now().Add(time.Hour))
+	var texts []string
+	for _, file := range files {
+		content, err := os.ReadFile(file)
+		if err != nil {
+			t.Fatal(err)
+		}
+		texts = append(texts, string(content))
+	}
+	saved.Each(t, "ca.pem", texts[2], func(t *testing.T, path string) {
+		if roots, err := certificate.Roots(path); err != nil || !roots.Equal(authority.Pool()) {
+			t.Errorf("got other authorities, or %v", err)
+		}
+	})
+	saved.Each(t, "both.pem", texts[0]+"# its key\n  "+strings.ReplaceAll(texts[1], "\n", "\n  "), func(t *testing.T, path string) {
+		if pair, err := certificate.Load(path, path); err != nil || pair.Leaf().Subject.CommonName != "node" {
+			t.Errorf("got another certificate, or %v", err)
+		}
+	})
 }

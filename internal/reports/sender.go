@@ -21,6 +21,8 @@ const (
 type Sender struct {
 	To     onced.Reporter
 	Totals func() onced.Reported // see Store.Totals
+	// FailedReload returns Report.FailedReload. It can be nil.
+	FailedReload func() string
 
 	mu          sync.Mutex
 	sent        map[counter]uint64
@@ -50,6 +52,11 @@ func (s *Sender) Run(ctx context.Context) {
 func (s *Sender) Send(ctx context.Context) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+	if s.FailedReload != nil {
+		if name := s.FailedReload(); name != "" {
+			s.report(ctx, onced.Report{FailedReload: name})
+		}
+	}
 	totals := s.Totals()
 	counts := map[counter]uint64{}
 	for _, o := range totals.Observed {

@@ -21,6 +21,7 @@ const (
 
 	maxRoutes   = 200
 	maxRequests = 50
+	maxGateways = 20
 
 	window = 24 * time.Hour   // how long counts are kept
 	period = 10 * time.Minute // the precision of window
@@ -34,6 +35,7 @@ type Store struct {
 	mu       sync.Mutex
 	routes   table
 	requests table
+	reloads  table // the gateways whose reload has failed
 }
 
 // table contains the entries of routes or requests by their name.
@@ -60,6 +62,9 @@ func (s *Store) Report(_ context.Context, r onced.Report) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	now := s.expire()
+	if r.FailedReload != "" {
+		s.reloads.entry(r.FailedReload, maxGateways, now)
+	}
 	for _, o := range r.Observed {
 		s.routes.entry(o.Route, maxRoutes, now).add(cmp.Or(o.Result, onced.ObservedFirst), o.Count, now)
 	}
@@ -74,12 +79,13 @@ func (s *Store) Report(_ context.Context, r onced.Report) error {
 // expire deletes the entries that have left the window, and returns the time.
 func (s *Store) expire() time.Time {
 	if s.routes == nil {
-		s.routes, s.requests = table{}, table{}
+		s.routes, s.requests, s.reloads = table{}, table{}, table{}
 	}
 	now := time.Now()
 	for _, t := range []table{s.routes, s.requests} {
 		maps.DeleteFunc(t, func(_ string, e *entry) bool { return now.Sub(e.reportedAt) >= window })
 	}
+	maps.DeleteFunc(s.reloads, func(_ string, e *entry) bool { return now.Sub(e.reportedAt) >= silence })
 	return now
 }
 
@@ -142,6 +148,7 @@ func (s *Store) read(count func(*series, time.Time) uint64) (r onced.Reported) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	now := s.expire()
+	r.FailedReloads = slices.Collect(maps.Keys(s.reloads))
 	for route, e := range s.routes {
 		if now.Sub(e.reportedAt) < silence {
 			r.Observing = append(r.Observing, route)

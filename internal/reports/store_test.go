@@ -25,18 +25,18 @@ func TestStoreKeeps24Hours(t *testing.T) {
 			}
 		}
 		report(0)
-		want(s.Recent(), "{[{r replayed 0}] [r] []}")
+		want(s.Recent(), "{[{r replayed 0}] [r] [] []}")
 		time.Sleep(silence)
-		want(s.Recent(), "{[] [] []}")
+		want(s.Recent(), "{[] [] [] []}")
 		report(1)
 		time.Sleep(12 * time.Hour)
 		report(2)
-		want(s.Recent(), "{[{r replayed 3}] [r] [{u 3}]}")
+		want(s.Recent(), "{[{r replayed 3}] [r] [{u 3}] []}")
 		time.Sleep(12 * time.Hour)
-		want(s.Recent(), "{[{r replayed 2}] [] [{u 2}]}")
-		want(s.Totals(), "{[{r replayed 3}] [] [{u 3}]}")
+		want(s.Recent(), "{[{r replayed 2}] [] [{u 2}] []}")
+		want(s.Totals(), "{[{r replayed 3}] [] [{u 3}] []}")
 		time.Sleep(12 * time.Hour)
-		want(s.Totals(), "{[] [] []}")
+		want(s.Totals(), "{[] [] [] []}")
 	})
 }
 
@@ -55,4 +55,22 @@ func TestStoreIsBounded(t *testing.T) {
 	if want := (onced.UnmatchedCount{Request: Other, Count: 5000 - maxRequests}); len(r.Unmatched) != maxRequests+1 || r.Unmatched[0] != want {
 		t.Errorf("got %v", r.Unmatched)
 	}
+}
+
+func TestFailedReloadEnds(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var node Store
+		recovery := time.Now().Add(time.Hour)
+		go (&Sender{To: &node, Totals: new(Store).Totals, FailedReload: func() string {
+			return map[bool]string{true: "g1"}[time.Now().Before(recovery)]
+		}}).Run(t.Context())
+		time.Sleep(time.Hour)
+		if got := Sum(node.Recent(), node.Recent()).FailedReloads; fmt.Sprint(got) != "[g1]" {
+			t.Errorf("during the failure: %v", got)
+		}
+		time.Sleep(silence)
+		if got := node.Recent().FailedReloads; len(got) > 0 {
+			t.Errorf("after it: %v", got)
+		}
+	})
 }

@@ -13,6 +13,7 @@ func Sum(nodes ...onced.Reported) (sum onced.Reported) {
 	unmatched := map[string]uint64{}
 	for _, r := range nodes {
 		sum.Observing = append(sum.Observing, r.Observing...)
+		sum.FailedReloads = append(sum.FailedReloads, r.FailedReloads...)
 		for _, o := range r.Observed {
 			key := onced.ObservedCount{Route: o.Route, Result: o.Result}
 			observed[key] = plus(observed[key], o.Count)
@@ -22,7 +23,8 @@ func Sum(nodes ...onced.Reported) (sum onced.Reported) {
 		}
 	}
 	slices.Sort(sum.Observing)
-	sum.Observing = slices.Compact(sum.Observing)
+	slices.Sort(sum.FailedReloads)
+	sum.Observing, sum.FailedReloads = slices.Compact(sum.Observing), slices.Compact(sum.FailedReloads)
 	for o, n := range observed {
 		if o.Count = n; n > 0 || slices.Contains(sum.Observing, o.Route) {
 			sum.Observed = append(sum.Observed, o)

@@ -2,10 +2,12 @@ package textfile
 
 import (
 	"bytes"
+	"encoding/binary"
 	"fmt"
 	"regexp"
 	"strings"
 	"unicode"
+	"unicode/utf16"
 	"unicode/utf8"
 )
 
@@ -51,6 +53,31 @@ type Secret struct {
 	// Verbatim is the content with only its outer white space removed. Earlier releases took it for the secret, and other
 	// programs may. It is nil if it equals Value.
 	Verbatim []byte
+}
+
+// Earlier returns what earlier releases took for the secret in the same file.
+func (s Secret) Earlier() []byte {
+	if s.Verbatim == nil {
+		return s.Value
+	}
+	return s.Verbatim
+}
+
+// Readings returns all that onced may have taken for the secret, beginning with Earlier. That includes copies of the file
+// from Windows, because machines can have different copies, and a file can have been corrected since.
+func (s Secret) Readings() [][]byte {
+	readings := [][]byte{s.Earlier(), s.Value}
+	for _, ending := range []string{"\n", "\r\n"} {
+		text := strings.ReplaceAll(string(s.Value), "\n", ending)
+		for _, text := range []string{text, text + ending, mark + text, mark + text + ending} {
+			var little, big []byte
+			for _, unit := range utf16.Encode([]rune(text)) {
+				little, big = binary.LittleEndian.AppendUint16(little, unit), binary.BigEndian.AppendUint16(big, unit)
+			}
+			readings = append(readings, bytes.TrimSpace([]byte(text)), bytes.TrimSpace(little), bytes.TrimSpace(big))
+		}
+	}
+	return readings
 }
 
 // ReadSecret reads a secret. It can have several lines, or be random bytes instead of text.

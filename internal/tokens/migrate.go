@@ -1,24 +1,24 @@
 package tokens
 
 import (
-	"bytes"
 	"regexp"
-	"strings"
+
+	"github.com/onced/onced/internal/textfile"
 )
 
 // FirstOperator has the rights that the role operator had in the first release.
 const FirstOperator = RoleOperator | RoleAdmin | RoleBackup
 
 // operatorLine matches a line up to the end of its roles, if they are only operator.
-var operatorLine = regexp.MustCompile(`(?m)^([^\S\n]*sha256:\S+[^\S\n]+\S+[^\S\n]+)operator([^\S\n]|$)`)
+var operatorLine = regexp.MustCompile(`(?im)^([^\S\n]*sha256:\S+[^\S\n]+\S+[^\S\n]+)operator([^\S\n]|$)`)
 
 // Migrate gives the operator tokens in a valid file of the first release the roles FirstOperator. It returns the new content
 // and the tokens that have changed. It changes nothing in a file that the first release could not have read: that file was
 // migrated before, or its operator tokens are meant to have no other roles.
 func Migrate(content []byte) (migrated []byte, operators []Credential) {
-	for line := range bytes.Lines(content) {
-		fields := strings.Fields(string(line))
-		if len(fields) == 0 || strings.HasPrefix(fields[0], "#") {
+	for _, line := range textfile.Lines(content) {
+		fields := fieldsOf(line)
+		if len(fields) == 0 {
 			continue
 		}
 		switch _, c, _ := parseLine(fields); c.Roles {

@@ -40,7 +40,7 @@ var roleNames = []string{"client", "gateway", "operator", "admin", "backup"} // 
 func ParseRoles(text string) (Roles, error) {
 	var roles Roles
 	for name := range strings.SplitSeq(text, ",") {
-		i := slices.Index(roleNames, name)
+		i := slices.Index(roleNames, strings.ToLower(strings.TrimSpace(name)))
 		if i < 0 {
 			return 0, fmt.Errorf("%.40q is not a role: expected client, gateway, operator, admin, or backup, or several separated by commas", name)
 		}

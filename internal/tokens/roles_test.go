@@ -15,7 +15,7 @@ func TestRoles(t *testing.T) {
 	if got, err := ParseRoles("admin,operator,admin"); err != nil || got.String() != "operator,admin" {
 		t.Errorf("another order: got %s, %v", got, err)
 	}
-	for _, text := range []string{"", "root", "client,", "client, admin", "client admin"} {
+	for _, text := range []string{"", "root", "client,", "client admin"} {
 		if got, err := ParseRoles(text); err == nil {
 			t.Errorf("%q: got %s", text, got)
 		}

@@ -5,20 +5,18 @@
 package tokens
 
 import (
-	"bytes"
 	"crypto/rand"
 	"crypto/sha256"
 	"encoding/base32"
 	"encoding/hex"
 	"errors"
 	"fmt"
-	"io"
-	"os"
 	"regexp"
 	"slices"
 	"strings"
 
 	"github.com/onced/onced"
+	"github.com/onced/onced/internal/textfile"
 )
 
 var namePattern = regexp.MustCompile(`^[A-Za-z0-9._:@/-]{1,64}$`)
@@ -88,18 +86,9 @@ func (t *Table) Lookup(token string) (Credential, bool) {
 
 // Load reads a tokens file.
 func Load(path string) (*Table, error) {
-	file, err := os.Open(path)
+	content, err := textfile.Read(path)
 	if err != nil {
 		return nil, err
-	}
-	defer file.Close()
-	const maxSize = 16 << 20 // about 100,000 tokens
-	content, err := io.ReadAll(io.LimitReader(file, maxSize+1))
-	if err != nil {
-		return nil, err
-	}
-	if len(content) > maxSize {
-		return nil, fmt.Errorf("%s is larger than %d bytes", path, maxSize)
 	}
 	table, err := Parse(content)
 	if err != nil {
@@ -109,15 +98,13 @@ func Load(path string) (*Table, error) {
 }
 
 // Parse reads the content of a tokens file. Each line has the form `sha256:HEX TENANT ROLE[,ROLE...] [NAME]`. Empty
-// lines and lines that begin with # are ignored. A file without tokens is valid, because its last token may have been
+// lines and comments are ignored. A file without tokens is valid, because its last token may have been
 // revoked.
 func Parse(content []byte) (*Table, error) {
 	t := &Table{map[[sha256.Size]byte]Credential{}}
-	number := 0
-	for line := range bytes.Lines(content) {
-		number++
-		fields := strings.Fields(string(line))
-		if len(fields) == 0 || strings.HasPrefix(fields[0], "#") {
+	for i, line := range textfile.Lines(content) {
+		fields := fieldsOf(line)
+		if len(fields) == 0 {
 			continue
 		}
 		digest, c, err := parseLine(fields)
@@ -125,18 +112,23 @@ func Parse(content []byte) (*Table, error) {
 			err = errors.New("an earlier line contains the same token")
 		}
 		if err != nil {
-			return nil, fmt.Errorf("%d: %w", number, err)
+			return nil, fmt.Errorf("%d: %w", i+1, err)
 		}
 		t.credentials[digest] = c
 	}
 	return t, nil
 }
 
+// fieldsOf returns the words of a line without a comment. A list of roles is one word, even with spaces.
+func fieldsOf(line string) []string { return strings.Fields(spacedComma.ReplaceAllString(line, ",")) }
+
+var spacedComma = regexp.MustCompile(`\s*,\s*`)
+
 func parseLine(fields []string) (digest [sha256.Size]byte, c Credential, err error) {
 	if strings.HasPrefix(fields[0], Prefix) {
 		return digest, c, errors.New("the line contains a token; replace it with the digest, the second line of `onced token new`")
 	}
-	text, ok := strings.CutPrefix(fields[0], digestPrefix)
+	text, ok := strings.CutPrefix(strings.ToLower(fields[0]), digestPrefix)
 	raw, err := hex.DecodeString(text)
 	if !ok || err != nil || len(raw) != sha256.Size || len(fields) < 3 || len(fields) > 4 {
 		return digest, c, fmt.Errorf("the line does not have the form %sHEX TENANT ROLE [NAME]", digestPrefix)

@@ -5,6 +5,8 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"github.com/onced/onced/internal/textfile/saved"
 )
 
 func TestNewToken(t *testing.T) {
@@ -82,9 +84,7 @@ func TestInvalidFiles(t *testing.T) {
 		{"extra words", line + " ann of accounts\n", "1: the line does not have the form"},
 		{"invalid tenant", digest + " * operator\n", `1: the tenant "*"`},
 		{"unknown role", digest + " acme root\n", `1: "root" is not a role`},
-		{"uppercase role", digest + " acme Client\n", "is not a role"},
 		{"missing second role", digest + " acme client,\n", `1: "" is not a role`},
-		{"spaces between roles", digest + " acme client, admin ann\n", "1: the line does not have the form"},
 		{"invalid name", line + " a,b\n", `1: "a,b" is not a name`},
 		{"duplicate", line + "\n\n" + digest + " other operator\n", "3: an earlier line contains the same token"},
 	} {
@@ -138,4 +138,22 @@ func TestLoad(t *testing.T) {
 	if _, err := Load(path); err == nil || !strings.HasPrefix(err.Error(), path+":2: ") {
 		t.Errorf("invalid second line: got error %v", err)
 	}
+}
+
+func TestFileAsPeopleSaveIt(t *testing.T) {
+	token, line, _ := New("acme", RoleClient, "")
+	revoked, revokedLine, _ := New("acme", RoleClient, "")
+	digest := strings.ToUpper(strings.Fields(line)[0])
+	saved.Each(t, "tokens", "# the team\n"+digest+"\tacme  Client, admin ann # until May\n  #"+revokedLine+"\n", func(t *testing.T, path string) {
+		table, err := Load(path)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if got, _ := table.Lookup(token); got != (Credential{"ann", "acme", RoleClient | RoleAdmin}) {
+			t.Errorf("got %v", got)
+		}
+		if _, ok := table.Lookup(revoked); ok {
+			t.Error("a token in a comment is valid")
+		}
+	})
 }

@@ -13,6 +13,7 @@ import (
 	"github.com/go-json-experiment/json/jsontext"
 
 	"github.com/onced/onced"
+	"github.com/onced/onced/internal/units"
 )
 
 var (
@@ -113,7 +114,7 @@ func (t *token) UnmarshalJSONFrom(dec *jsontext.Decoder) error {
 	return err
 }
 
-// duration is a Go duration string, such as "30s".
+// duration is a text such as "30s" or "30d".
 type duration time.Duration
 
 // AppendText implements encoding.TextAppender.
@@ -123,12 +124,9 @@ func (d duration) AppendText(b []byte) ([]byte, error) {
 
 // UnmarshalText implements encoding.TextUnmarshaler.
 func (d *duration) UnmarshalText(text []byte) error {
-	parsed, err := time.ParseDuration(string(text))
-	if err != nil {
-		return fmt.Errorf(`invalid duration %.40q; expected a value such as "30s"`, text)
-	}
+	parsed, err := units.ParseDuration(string(text))
 	*d = duration(parsed)
-	return nil
+	return err
 }
 
 // positiveDuration is a duration for which 0 means that the field is missing.

@@ -14,6 +14,11 @@ func DecodeReport(data []byte) (r onced.Report, err error) {
 	if n := max(len(r.Observed), len(r.Unmatched)); n > onced.MaxReportEntries {
 		return r, invalid("a list has %d entries; expected at most %d in each report", n, onced.MaxReportEntries)
 	}
+	if r.FailedReload != "" {
+		if err := checkCount("failed_reload", r.FailedReload, 0); err != nil {
+			return r, err
+		}
+	}
 	for _, o := range r.Observed {
 		if err := checkCount("route", o.Route, o.Count); err != nil {
 			return r, err

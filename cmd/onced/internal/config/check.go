@@ -152,7 +152,7 @@ func (s *Serve) checkExposure(c *checker) {
 		cluster = append(cluster, s.Join)
 	}
 	for _, addr := range cluster {
-		c.require(files || s.Secret != nil || IsLoopback(addr),
+		c.require(files || s.Secret.Value != nil || IsLoopback(addr),
 			"cluster_secret_file: set it (or cluster_tls_cert, _key, and _ca), because other machines can reach %s and could write to the table", addr)
 	}
 	exposed := append([]string{s.HTTPAddr}, cluster...)

@@ -74,8 +74,8 @@ func TestDerivedSettings(t *testing.T) {
 	if got.ClusterAdvertise != "a.example:8481" {
 		t.Errorf("cluster_advertise = %q, want the address in peers", got.ClusterAdvertise)
 	}
-	if string(got.Secret) != testSecret {
-		t.Errorf("secret = %q", got.Secret)
+	if string(got.Secret.Value) != testSecret {
+		t.Errorf("secret = %q", got.Secret.Value)
 	}
 	if got.GatewayAddr != "127.0.0.1:8080" || got.DrainTimeout != 10*time.Second {
 		t.Errorf("gateway_addr %q, drain_timeout %s", got.GatewayAddr, got.DrainTimeout)
@@ -163,8 +163,8 @@ func TestInvalidFiles(t *testing.T) {
 		{"twice", "node_id: a\nnode_id: b\n", "onced.yaml:2: "},
 		{"invalid YAML", "node_id: 'a\n", "onced.yaml:2: "},
 		{"two documents", "node_id: a\n---\nnode_id: b\n", "a single YAML document"},
-		{"bad duration", "\nrequest_timeout: soon\n", "onced.yaml:2: expected a duration"},
-		{"bare duration", "request_timeout: 10\n", "onced.yaml:1: expected a duration"},
+		{"bad duration", "\nrequest_timeout: soon\n", "onced.yaml:2: invalid duration"},
+		{"bare duration", "request_timeout: 10\n", "onced.yaml:1: invalid duration"},
 		{"bad bool", "no_auth: perhaps\n", "onced.yaml:1: expected true or false"},
 		{"bad number", "tenant_rate: many\n", "onced.yaml:1: expected a number"},
 		{"a fraction", "tenant_rate: 5\ntenant_burst: 1.5\n", `onced.yaml:2: expected a whole number, got "1.5"`},
@@ -181,8 +181,8 @@ func TestInvalidFiles(t *testing.T) {
 		{"marker without a lease", "redis_addr: 127.0.0.1:1\nredis_in_flight: {value: a}\n", "onced.yaml:2: redis_in_flight: lease: 0s is out of range"},
 		{"marker with a long lease", "redis_addr: 127.0.0.1:1\nredis_in_flight: {value: a, lease: 25h}\n", "use 100ms to 24h0m0s"},
 		{"marker with an unknown setting", "redis_addr: 127.0.0.1:1\nredis_in_flight: {value: a, time: 30s}\n", `onced.yaml:2: unknown setting "time"`},
-		{"bad size", "max_request_bytes: 1 MB\n", `onced.yaml:1: "1 MB" is not a size`},
-		{"a list of peers", "peers: [a, b]\n", "onced.yaml:1: expected a single value, got a list"},
+		{"bad size", "max_request_bytes: 1 XB\n", `onced.yaml:1: invalid size "1 XB"`},
+		{"a list of names", "node_id: [a, b]\n", "onced.yaml:1: expected a single value, got a list"},
 		{"bad peers", "peers: n1\n", `onced.yaml:1: "n1" is not a peer`},
 		{"invalid gateway", "gateway:\n  upstream: http://127.0.0.1:1\n", "gateway: tenant"},
 	} {
@@ -301,7 +301,7 @@ func TestBytes(t *testing.T) {
 			t.Errorf("%s: got %d, %v, as text %s", text, b, err, b)
 		}
 	}
-	for _, text := range []string{"", "-1", "1.5MiB", "1MB", "MiB", "9223372036854775807KiB", "1 MiB"} {
+	for _, text := range []string{"", "-1", "1M", "MiB", "9223372036854775807KiB"} {
 		var b Bytes
 		if err := b.UnmarshalText([]byte(text)); err == nil {
 			t.Errorf("%q was accepted as %d", text, b)

@@ -6,22 +6,18 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"os"
 	"reflect"
 	"regexp"
 	"strconv"
 	"strings"
+	"unicode/utf8"
 
 	"go.yaml.in/yaml/v3"
 
 	"github.com/onced/onced/gateway/routes"
 	"github.com/onced/onced/internal/oserr"
+	"github.com/onced/onced/internal/textfile"
 )
-
-// EnvName returns the environment variable of a flag, such as ONCED_NODE_ID for node-id.
-func EnvName(flag string) string {
-	return "ONCED_" + strings.ToUpper(strings.ReplaceAll(flag, "-", "_"))
-}
 
 // document is a configuration file.
 type document struct {
@@ -36,28 +32,13 @@ func merge(path string, settings, parsed any, isSet func(flag string) bool) (*do
 	if path == "" {
 		return nil, nil
 	}
-	content, err := os.ReadFile(path)
+	content, err := readFile(path)
 	if err != nil {
 		return nil, fmt.Errorf("config: %w", oserr.Explain(err))
 	}
 	d := &document{path: path, isSet: isSet}
-	decoder := yaml.NewDecoder(bytes.NewReader(content))
-	decoder.KnownFields(true)
-	if err := decoder.Decode(settings); err != nil && err != io.EOF {
-		return nil, d.explain(err, content)
-	}
-	if decoder.Decode(new(yaml.Node)) != io.EOF {
-		return nil, fmt.Errorf("config: %s: the file must contain a single YAML document", path)
-	}
-	var root yaml.Node
-	if err := yaml.Unmarshal(content, &root); err != nil {
-		return nil, d.explain(err, content)
-	}
-	if len(root.Content) > 0 && root.Content[0].Kind == yaml.MappingNode {
-		d.settings = root.Content[0]
-		if err := d.checkGatewayValues(); err != nil {
-			return nil, err
-		}
+	if err := d.decode(content, settings); err != nil {
+		return nil, err
 	}
 	to, from := reflect.ValueOf(settings).Elem(), reflect.ValueOf(parsed)
 	for i := range to.NumField() {
@@ -66,6 +47,65 @@ func merge(path string, settings, parsed any, isSet func(flag string) bool) (*do
 		}
 	}
 	return d, nil
+}
+
+// maxFileSize limits a configuration file, whose decoding can take a hundred times its size.
+const maxFileSize = 1 << 20
+
+func readFile(path string) ([]byte, error) {
+	content, err := textfile.Read(path)
+	switch {
+	case len(content) > maxFileSize:
+		return nil, fmt.Errorf("%s is larger than the limit of %d bytes", path, maxFileSize)
+	case !utf8.Valid(content):
+		before, _, _ := bytes.Cut(bytes.ToValidUTF8(content, []byte{0}), []byte{0})
+		return nil, fmt.Errorf("%s:%d: the text is not in UTF-8; save it as UTF-8", path, 1+bytes.Count(before, []byte("\n")))
+	}
+	return content, err
+}
+
+// decode sets settings from the content of the file.
+func (d *document) decode(content []byte, settings any) error {
+	var root, next yaml.Node
+	decoder := yaml.NewDecoder(bytes.NewReader(content))
+	if err := decoder.Decode(&root); err == io.EOF {
+		return nil
+	} else if err != nil {
+		return d.explain(err, content)
+	}
+	if decoder.Decode(&next) != io.EOF {
+		return fmt.Errorf("config: %s: the file must contain a single YAML document", d.path)
+	}
+	t := reflect.TypeOf(settings).Elem()
+	err := findUnknown(content, t)
+	if err == nil {
+		err = speller{map[visit]bool{}}.clean(&root, t)
+	}
+	if err == nil {
+		err = root.Decode(settings)
+	}
+	if err != nil {
+		return d.explain(err, content)
+	}
+	if root.Content[0].Kind != yaml.MappingNode {
+		return nil
+	}
+	d.settings = root.Content[0]
+	return d.checkGatewayValues()
+}
+
+// findUnknown returns an error for the first setting that t does not have. The library finds those only in text, not in nodes.
+func findUnknown(content []byte, t reflect.Type) error {
+	decoder := yaml.NewDecoder(bytes.NewReader(content))
+	decoder.KnownFields(true)
+	if failed, ok := errors.AsType[*yaml.TypeError](decoder.Decode(reflect.New(t).Interface())); ok {
+		for _, message := range failed.Errors {
+			if m := errorLine.FindStringSubmatch(message); m != nil && unknownField.MatchString(m[2]) {
+				return errors.New(message)
+			}
+		}
+	}
+	return nil
 }
 
 // checkGatewayValues returns an error if a setting or a list item of the gateway has no value. The YAML library leaves
@@ -105,9 +145,10 @@ func emptyValue(name, value *yaml.Node) *yaml.Node {
 
 var (
 	errorLine    = regexp.MustCompile(`^(?:yaml: )?line (\d+): (.*)`)
-	unknownField = regexp.MustCompile(`^field (\S+) not found in type .*`)
+	unknownField = regexp.MustCompile(`^field (.*) not found in type .*`)
 	wrongType    = regexp.MustCompile("^cannot unmarshal !!(\\S+)(?: `(.*)`)? into (.*)")
 	syntaxError  = regexp.MustCompile("^did not find expected (key|node content|'-' indicator|',' or)")
+	tabIndent    = regexp.MustCompile(`(?m)^ *\t`)
 	unknownAlias = regexp.MustCompile("^yaml: unknown anchor '(.*)' referenced")
 )
 
@@ -123,6 +164,9 @@ func (d *document) explain(err error, content []byte) error {
 		if n, _ := strconv.Atoi(m[1]); syntaxError.MatchString(message) {
 			line = fmt.Sprintf(":%d", n+1) // the library's parser counts from 0, but its scanner from 1
 		}
+	}
+	if strings.Contains(message, "tab character") || strings.Contains(message, "cannot start any token") && tabIndent.Match(content) {
+		message = "a line is indented with a tab, which YAML does not allow; use spaces"
 	}
 	if m := unknownAlias.FindStringSubmatch(message); m != nil {
 		before, _, _ := bytes.Cut(content, []byte("*"+m[1]))

@@ -4,15 +4,16 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
+	"io/fs"
 	"net"
 	"net/url"
-	"os"
 	"strings"
 	"time"
 
 	"github.com/onced/onced/client"
 	"github.com/onced/onced/gateway"
 	"github.com/onced/onced/internal/oserr"
+	"github.com/onced/onced/internal/textfile"
 )
 
 // Gateway contains the settings of onced gateway. Settings that Serve also has mean the same thing.
@@ -41,8 +42,8 @@ type Gateway struct {
 	// Gateway is the gateway block of the file.
 	Gateway *gateway.Config `kong:"-" yaml:"gateway"`
 
-	Secret   []byte   `kong:"-" yaml:"-"` // content of GatewaySecretFile, or nil
-	NodeList []string `kong:"-" yaml:"-"` // base URLs of Nodes
+	Secret   textfile.Secret `kong:"-" yaml:"-"` // content of GatewaySecretFile
+	NodeList []string        `kong:"-" yaml:"-"` // base URLs of Nodes
 }
 
 // LoadGateway is like Load, but for onced gateway. It does not read the token. See ReadToken.
@@ -53,6 +54,7 @@ func LoadGateway(parsed Gateway, isSet func(flag string) bool) (_ Gateway, err e
 		return Gateway{}, err
 	}
 	defer func() { err = file.locate(err) }()
+	g.LogLevel, g.LogFormat = cleanLevel(g.LogLevel), strings.ToLower(g.LogFormat)
 	if g.Gateway == nil {
 		return Gateway{}, errors.New("config: set it to a file with a gateway block")
 	}
@@ -93,13 +95,11 @@ func (g *Gateway) ReadToken() (string, error) {
 	if g.TokenFile == "" {
 		return g.Token, nil
 	}
-	content, err := os.ReadFile(g.TokenFile)
-	if err != nil {
+	token, err := textfile.Word(g.TokenFile)
+	if errors.As(err, new(*fs.PathError)) {
 		return "", fmt.Errorf("token_file: %w", err)
-	}
-	token := strings.TrimSpace(string(content))
-	if token == "" {
-		return "", fmt.Errorf("token_file: %s is empty; put the first line of `onced token new` into it", g.TokenFile)
+	} else if err != nil {
+		return "", fmt.Errorf("token_file: %w; put the first line of `onced token new` into it", err)
 	}
 	return token, nil
 }

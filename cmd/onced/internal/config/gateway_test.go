@@ -29,7 +29,7 @@ func TestLoadGateway(t *testing.T) {
 	if want := []string{"http://a:8480", "https://b:8480"}; !reflect.DeepEqual(got.NodeList, want) {
 		t.Errorf("nodes %q", got.NodeList)
 	}
-	if got.RequestTimeout != 5*time.Second || got.LogFormat != "text" || string(got.Secret) != testSecret || got.HTTPAddr != "127.0.0.1:8482" {
+	if got.RequestTimeout != 5*time.Second || got.LogFormat != "text" || string(got.Secret.Value) != testSecret || got.HTTPAddr != "127.0.0.1:8482" {
 		t.Errorf("%+v", got)
 	}
 	if got.GatewayAddr != "127.0.0.1:9999" || got.DrainTimeout != 45*time.Second || got.Gateway.Upstream == "" {

@@ -7,6 +7,7 @@ import (
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/gateway/routes"
+	"github.com/onced/onced/internal/textfile"
 )
 
 // RouteFile is the part of the file of a node or a gateway that determines the IDs of keys.
@@ -38,11 +39,11 @@ func ReadRouteFile(path string) (*RouteFile, error) {
 // HasOwnSecret reports whether the file sets gateway_secret_file.
 func (f *RouteFile) HasOwnSecret() bool { return f.gatewaySecret != "" }
 
-// TenantSecret returns the gateway's secret, or nil if its tenants do not depend on one. copyFile is a copy of it, or "".
-func (f *RouteFile) TenantSecret(copyFile string) ([]byte, error) {
+// TenantSecret returns the gateway's secret, or none if its tenants do not depend on one. copyFile is a copy of it, or "".
+func (f *RouteFile) TenantSecret(copyFile string) (textfile.Secret, error) {
 	switch {
 	case !onced.TenantUsesSecret(f.gateway.Tenant):
-		return nil, nil
+		return textfile.Secret{}, nil
 	case f.HasOwnSecret():
 		return chooseSecret("gateway_secret_file", f.gatewaySecret, copyFile)
 	}
@@ -59,22 +60,22 @@ func (f *RouteFile) Compile(secret []byte) (*routes.Settings, error) {
 }
 
 // chooseSecret returns the secret in the file of a setting or, if that cannot be read, in the file of the flag.
-func chooseSecret(setting, settingFile, flagFile string) ([]byte, error) {
+func chooseSecret(setting, settingFile, flagFile string) (none textfile.Secret, _ error) {
 	fromFlag, err := readSecret("--gateway-secret-file", flagFile)
 	if err != nil {
-		return nil, err
+		return none, err
 	}
 	secret, err := readSecret(setting, settingFile)
 	switch {
-	case secret == nil && fromFlag != nil:
+	case secret.Value == nil && fromFlag.Value != nil:
 		return fromFlag, nil
 	case err != nil:
-		return nil, fmt.Errorf("%w; set --gateway-secret-file to a copy of that file", err)
-	case secret == nil:
-		return nil, errors.New("--gateway-secret-file: tenant: authorization or cookie:NAME requires the gateway's secret, and --config names none; " +
+		return none, fmt.Errorf("%w; set --gateway-secret-file to a copy of that file", err)
+	case secret.Value == nil:
+		return none, errors.New("--gateway-secret-file: tenant: authorization or cookie:NAME requires the gateway's secret, and --config names none; " +
 			"use the gateway's own secret if it has one, and otherwise the cluster's")
-	case fromFlag != nil && !bytes.Equal(secret, fromFlag):
-		return nil, fmt.Errorf("--gateway-secret-file: the secret differs from %s in --config; "+
+	case fromFlag.Value != nil && !bytes.Equal(secret.Value, fromFlag.Value):
+		return none, fmt.Errorf("--gateway-secret-file: the secret differs from %s in --config; "+
 			"remove the flag, or set gateway_secret_file in --config to the secret that the gateway uses", setting)
 	}
 	return secret, nil

@@ -45,7 +45,7 @@ func TestTenantSecret(t *testing.T) {
 		secret, err := file.TenantSecret(c.flag)
 		got := fmt.Sprint(err)
 		if err == nil {
-			got = tenantOf(file.Compile(secret))
+			got = tenantOf(file.Compile(secret.Value))
 		}
 		if !strings.Contains(got, c.want) {
 			t.Errorf("%q, %q: got %s, want %s", c.settings, c.flag, got, c.want)

@@ -7,15 +7,14 @@
 package config
 
 import (
-	"bytes"
 	"fmt"
 	"os"
+	"strings"
 	"time"
 
-	"github.com/onced/onced/cluster/peer"
 	"github.com/onced/onced/gateway"
-	"github.com/onced/onced/internal/oserr"
 	"github.com/onced/onced/internal/s3"
+	"github.com/onced/onced/internal/textfile"
 	"github.com/onced/onced/redisapi"
 )
 
@@ -77,8 +76,8 @@ type Serve struct {
 	Gateway *gateway.Config `kong:"-" yaml:"gateway"`
 
 	// Secret and GatewaySecret are the contents of the files. Without a file of its own, the gateway uses Secret.
-	Secret        []byte `kong:"-" yaml:"-"`
-	GatewaySecret []byte `kong:"-" yaml:"-"`
+	Secret        textfile.Secret `kong:"-" yaml:"-"`
+	GatewaySecret textfile.Secret `kong:"-" yaml:"-"`
 }
 
 // Load returns the settings of a node. parsed contains the values of flags and environment variables, and defaults
@@ -90,6 +89,7 @@ func Load(parsed Serve, isSet func(flag string) bool) (_ Serve, err error) {
 		return Serve{}, err
 	}
 	defer func() { err = file.locate(err) }()
+	s.LogLevel, s.LogFormat = cleanLevel(s.LogLevel), strings.ToLower(s.LogFormat)
 	if s.NodeID == "" {
 		if s.NodeID, err = os.Hostname(); err != nil {
 			return Serve{}, fmt.Errorf("node_id: %w; set it", err)
@@ -101,43 +101,19 @@ func Load(parsed Serve, isSet func(flag string) bool) (_ Serve, err error) {
 	if s.ClusterAdvertise == "" {
 		s.ClusterAdvertise = s.ClusterAddr
 	}
-	if s.Secret, err = readSecret("cluster_secret_file", s.ClusterSecretFile); err != nil {
+	if s.Secret, err = readClusterSecret(s.ClusterSecretFile); err != nil {
 		return Serve{}, err
-	}
-	if err := peer.CheckSecret(s.Secret); s.Secret != nil && err != nil {
-		return Serve{}, fmt.Errorf("cluster_secret_file: %w; if gateways have used this secret, keep it as their gateway_secret_file, "+
-			"or retries will not find their records", err)
 	}
 	if s.GatewaySecret, err = readSecret("gateway_secret_file", s.GatewaySecretFile); err != nil {
 		return Serve{}, err
 	}
-	if s.GatewaySecret == nil {
+	if s.GatewaySecret.Value == nil {
 		s.GatewaySecret = s.Secret
 	}
 	if err := completeGateway(s.Gateway, &s.GatewayAddr, &s.DrainTimeout); err != nil {
 		return Serve{}, err
 	}
 	return s, s.check()
-}
-
-// minSecret is the length of the shortest secret that any release has accepted, in bytes.
-const minSecret = 16
-
-// readSecret returns the secret in a file, or nil if path is empty. It accepts one that is easy to guess, because a
-// gateway must keep the secret that its records were written with.
-func readSecret(setting, path string) ([]byte, error) {
-	if path == "" {
-		return nil, nil
-	}
-	content, err := os.ReadFile(path)
-	if err != nil {
-		return nil, fmt.Errorf("%s: %w", setting, oserr.Explain(err))
-	}
-	secret := bytes.TrimSpace(content)
-	if len(secret) < minSecret {
-		return nil, fmt.Errorf("%s: %w", setting, peer.CheckSecret(secret))
-	}
-	return secret, nil
 }
 
 // TokensInClear reports whether the tokens of calls to addr, which is http_addr or redis_addr, travel over the network

@@ -23,7 +23,7 @@ func (s *Serve) Shared(g *gateway.Config, table *tokens.Table) map[string]string
 		"tenant_rate":         fmt.Sprint(s.TenantRate),
 		"tenant_burst":        fmt.Sprint(s.TenantBurst),
 		"tenant_max_keys":     fmt.Sprint(s.TenantMaxKeys),
-		"cluster_secret_file": secretDigest(s.Secret),
+		"cluster_secret_file": secretDigest(s.Secret.Value),
 		"tokens_file":         notSet,
 		"backup destination":  notSet,
 	}
@@ -44,7 +44,7 @@ func (s *Serve) Shared(g *gateway.Config, table *tokens.Table) map[string]string
 		}
 	}
 	if g != nil {
-		shared["gateway_secret_file"] = secretDigest(s.GatewaySecret)
+		shared["gateway_secret_file"] = secretDigest(s.GatewaySecret.Value)
 		shared["gateway.tenant"] = g.Tenant
 		shared["gateway.routes"] = digest(g.Routes)
 		if g.Service != "" { // onced doctor asks for a missing name anyway.

@@ -9,31 +9,23 @@ import (
 	"time"
 
 	"go.yaml.in/yaml/v3"
+
+	"github.com/onced/onced/internal/units"
 )
 
-// Bytes is a size in bytes. Its text form can have a unit: 1048576, 1024KiB, or 1MiB.
+// Bytes is a size in bytes. Its text form can have a unit: 1048576, 1MiB, or 1MB.
 type Bytes int64
 
-var units = []struct {
+var binaryUnits = []struct {
 	suffix string
 	size   int64
 }{{"GiB", 1 << 30}, {"MiB", 1 << 20}, {"KiB", 1 << 10}}
 
 // UnmarshalText implements encoding.TextUnmarshaler.
 func (b *Bytes) UnmarshalText(text []byte) error {
-	number, size := string(text), int64(1)
-	for _, unit := range units {
-		if rest, ok := strings.CutSuffix(number, unit.suffix); ok {
-			number, size = rest, unit.size
-			break
-		}
-	}
-	n, err := strconv.ParseInt(number, 10, 64)
-	if err != nil || n < 0 || n > math.MaxInt64/size {
-		return fmt.Errorf("%.40q is not a size; use a whole number with an optional unit, such as 1MiB", text)
-	}
-	*b = Bytes(n * size)
-	return nil
+	n, err := units.ParseSize(string(text))
+	*b = Bytes(n)
+	return err
 }
 
 // UnmarshalYAML implements yaml.Unmarshaler.
@@ -41,7 +33,7 @@ func (b *Bytes) UnmarshalYAML(node *yaml.Node) error { return unmarshalText(node
 
 // String returns the size in the largest unit that divides it.
 func (b Bytes) String() string {
-	for _, unit := range units {
+	for _, unit := range binaryUnits {
 		if b != 0 && int64(b)%unit.size == 0 {
 			return fmt.Sprintf("%d%s", int64(b)/unit.size, unit.suffix)
 		}
@@ -80,11 +72,11 @@ func (d Delay) Duration(checked bool) time.Duration {
 
 // UnmarshalText implements encoding.TextUnmarshaler.
 func (d *Delay) UnmarshalText(text []byte) error {
-	if string(text) == "auto" {
+	if strings.EqualFold(string(text), "auto") {
 		*d = Delay{}
 		return nil
 	}
-	duration, err := time.ParseDuration(string(text))
+	duration, err := units.ParseDuration(string(text))
 	if err != nil {
 		return fmt.Errorf("%.40q is not a delay; use auto, or a duration such as 8s", text)
 	}
@@ -112,7 +104,7 @@ func (p *Peers) UnmarshalText(text []byte) error {
 		if !ok {
 			return fmt.Errorf("%.80q is not a peer; use ID=HOST:PORT", entry)
 		}
-		*p = append(*p, Peer{ID: id, Addr: addr})
+		*p = append(*p, Peer{ID: strings.TrimSpace(id), Addr: strings.TrimSpace(addr)})
 	}
 	return nil
 }

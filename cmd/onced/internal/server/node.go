@@ -155,7 +155,8 @@ func openNode(ctx context.Context, s *nodeServer) (node, error) {
 		Join:             s.settings.Join,
 		Replace:          s.settings.Replace,
 		ClusterID:        s.settings.ClusterID,
-		Secret:           s.settings.Secret,
+		Secret:           s.settings.Secret.Value,
+		VerbatimSecret:   s.settings.Secret.Verbatim,
 		ElectionTimeout:  s.settings.ElectionTimeout,
 		RequestTimeout:   s.settings.RequestTimeout,
 		Describe:         s.describe,
@@ -239,7 +240,8 @@ func (s *nodeServer) gatewayDeps() gateway.Deps {
 	}
 	d.Routes, d.InNode, d.SecretIsDefault = s.node.Routes(), true, s.settings.GatewaySecretFile == ""
 	d.Internal = s.node // The gateway's own records do not count toward a tenant's limits.
-	d.Secret, d.RequestTimeout, d.Console = s.settings.GatewaySecret, s.settings.RequestTimeout, s.publicURL()+console.Path
+	d.Secret, d.VerbatimSecret = s.settings.GatewaySecret.Value, s.settings.GatewaySecret.Verbatim
+	d.RequestTimeout, d.Console = s.settings.RequestTimeout, s.publicURL()+console.Path
 	return d
 }
 

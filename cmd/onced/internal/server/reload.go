@@ -2,9 +2,12 @@ package server
 
 import (
 	"errors"
+	"maps"
 	"os"
 	"os/signal"
 	"reflect"
+	"slices"
+	"strings"
 	"syscall"
 	"time"
 
@@ -39,21 +42,35 @@ func reloadOnHangup(hangups <-chan os.Signal, reload func()) (stop func()) {
 	return func() { close(done) }
 }
 
+// What remains after a failed reload, for describeReload.
+const (
+	oldTokens       = "its tokens, so revoked tokens still work"
+	oldToken        = "its token"
+	oldCertificates = "its certificates, so it keeps the old ones"
+	oldSettings     = "its settings, so new routes are not protected"
+)
+
 func (s *nodeServer) reload() {
-	s.reloadTokens()
-	s.reloadCertificates()
-	s.reloadRoutes()
+	tokensRead, certificatesRead := s.reloadTokens(), s.reloadCertificates()
+	next, err := s.load()
+	if err == nil && next.TokensFile != s.settings.TokensFile {
+		s.log.Error("reload failed: restart to use another tokens_file", "in_use", s.settings.TokensFile)
+		tokensRead = false
+	}
+	valid := s.useRoutes(next.Gateway, s.settings, next, err)
+	s.node.SetFinding(onced.FindingReloadFailed,
+		describeReload(s.settings.NodeID, map[string]bool{oldTokens: tokensRead, oldCertificates: certificatesRead, oldSettings: valid}))
 }
 
 // reloadTokens does not depend on the other settings: an error in one of them must not keep a revoked token valid.
-func (s *nodeServer) reloadTokens() {
+func (s *nodeServer) reloadTokens() (ok bool) {
 	if s.credentials == nil {
-		return
+		return true
 	}
 	table, err := tokens.Load(s.settings.TokensFile)
 	if err != nil {
 		s.log.Error("reload failed: keeping the old tokens", "error", oserr.Explain(err))
-		return
+		return false
 	}
 	s.credentials.Use(table)
 	if s.redis != nil {
@@ -61,6 +78,7 @@ func (s *nodeServer) reloadTokens() {
 	}
 	s.log.Info("reloaded the tokens", "tokens", table.Len())
 	s.warnNoTokens(table.Len())
+	return true
 }
 
 func (s *nodeServer) warnNoTokens(tokens int) {
@@ -71,19 +89,20 @@ func (s *nodeServer) warnNoTokens(tokens int) {
 
 // reloadCertificates reloads the certificates of the cluster port and of the API. The node reconnects to the other
 // nodes if its certificate has changed.
-func (s *nodeServer) reloadCertificates() {
-	if err := s.node.ReloadTLS(); err != nil {
-		s.log.Error("reload failed: keeping the old cluster certificates", "error", oserr.Explain(err))
+func (s *nodeServer) reloadCertificates() (ok bool) {
+	clusterErr := s.node.ReloadTLS()
+	if clusterErr != nil {
+		s.log.Error("reload failed: keeping the old cluster certificates", "error", oserr.Explain(clusterErr))
 	}
-	if s.certificate == nil {
-		return
+	if s.certificate != nil {
+		if err := s.certificate.Reload(); err != nil {
+			s.log.Error("reload failed: keeping the old API certificate", "error", oserr.Explain(err))
+			return false
+		}
+		s.log.Info("reloaded the API certificate")
+		s.warnCertificate()
 	}
-	if err := s.certificate.Reload(); err != nil {
-		s.log.Error("reload failed: keeping the old API certificate", "error", oserr.Explain(err))
-		return
-	}
-	s.log.Info("reloaded the API certificate")
-	s.warnCertificate()
+	return clusterErr == nil
 }
 
 func (s *nodeServer) warnCertificate() {
@@ -95,17 +114,15 @@ func (s *nodeServer) warnCertificate() {
 	}
 }
 
-func (s *nodeServer) reloadRoutes() {
-	next, err := s.load()
-	s.node.SetFinding(onced.FindingReloadFailed, describeReload(s.settings.NodeID, s.useRoutes(next.Gateway, s.settings, next, err)))
-}
-
-// describeReload returns the text of the finding after a reload. It omits the error, which can quote the file.
-func describeReload(process string, valid bool) string {
-	if valid {
+// describeReload returns the text of the finding after a reload, given which parts have succeeded. It omits the errors, which
+// can quote a file.
+func describeReload(process string, succeeded map[string]bool) string {
+	maps.DeleteFunc(succeeded, func(_ string, ok bool) bool { return ok })
+	if len(succeeded) == 0 {
 		return ""
 	}
-	return process + " could not reload its settings, so new routes are not protected: its log says why; correct the file, and send SIGHUP again"
+	return process + " could not reload " + strings.Join(slices.Sorted(maps.Keys(succeeded)), ", and ") +
+		": its log says why; correct the file, and send SIGHUP again"
 }
 
 // useRoutes applies the gateway configuration of the next settings, which were read with err. All other settings need a

@@ -104,13 +104,14 @@ func (g *standaloneGateway) openHandlers() error {
 func (g *standaloneGateway) gatewayDeps() gateway.Deps {
 	d := measuredDeps(g.metrics, &remoteKeeper{Keeper: g.cluster, log: g.log}, g.log)
 	d.Routes = g.cluster
-	d.Secret, d.RequestTimeout, d.Console = g.settings.Secret, g.settings.RequestTimeout, g.settings.NodeList[0]+console.Path
+	d.Secret, d.VerbatimSecret = g.settings.Secret.Value, g.settings.Secret.Verbatim
+	d.RequestTimeout, d.Console = g.settings.RequestTimeout, g.settings.NodeList[0]+console.Path
 	return d
 }
 
 func (g *standaloneGateway) logStart() {
 	g.log.Info("serving", "health", g.url(), "gateway", g.gatewayURL(), "upstream", g.settings.Gateway.Upstream, "nodes", g.settings.Nodes)
-	if g.settings.Secret == nil {
+	if g.settings.Secret.Value == nil {
 		g.log.Warn("gateway_secret_file is not set: retries through a gateway that has a secret, such as one in a node, fail with idempotency_conflict")
 	}
 	if g.settings.TokenInClear() {
@@ -124,7 +125,7 @@ func (g *standaloneGateway) work(ctx context.Context) (wait func()) {
 		g.logReadiness(ctx)
 		g.watchNodeList(ctx)
 	})
-	g.reports = &reports.Sender{To: g.cluster, Totals: g.gateway.TotalCounts}
+	g.reports = &reports.Sender{To: g.cluster, Totals: g.gateway.TotalCounts, FailedReload: g.failedReload}
 	check.Go(func() { g.reports.Run(ctx) })
 	return check.Wait
 }
@@ -182,18 +183,28 @@ func (g *standaloneGateway) logReadiness(ctx context.Context) {
 
 // reload tries a new token last, so that nodes that do not respond cannot delay the routes.
 func (g *standaloneGateway) reload() {
-	reloaded := g.reloadToken()
-	g.reloadRoutes()
-	if reloaded {
+	tokenRead := g.reloadToken()
+	next, err := g.load()
+	valid := g.useRoutes(next.Gateway, g.settings, next, err)
+	g.findings.Set(onced.FindingReloadFailed, describeReload("this gateway", map[string]bool{oldToken: tokenRead, oldSettings: valid}))
+	if tokenRead && g.settings.TokenFile != "" {
 		g.logReadiness(context.Background())
 	}
 }
 
-// reloadToken reports whether it has read a token. It does not depend on the other settings, like
-// nodeServer.reloadTokens.
-func (g *standaloneGateway) reloadToken() bool {
+// failedReload returns the name of the gateway while its last reload has failed, and otherwise "".
+func (g *standaloneGateway) failedReload() string {
+	if !(onced.MemberInfo{Findings: g.findings.List()}).Reports(onced.FindingReloadFailed) {
+		return ""
+	}
+	machine, _ := os.Hostname() // The address is also useful without it.
+	return fmt.Sprintf("%.100s on %.100s", g.gatewayURL(), machine)
+}
+
+// reloadToken does not depend on the other settings, like nodeServer.reloadTokens.
+func (g *standaloneGateway) reloadToken() (ok bool) {
 	if g.settings.TokenFile == "" {
-		return false
+		return true
 	}
 	token, err := g.settings.ReadToken()
 	if err == nil {
@@ -206,9 +217,4 @@ func (g *standaloneGateway) reloadToken() bool {
 	g.token.Store(&token)
 	g.log.Info("reloaded the token")
 	return true
-}
-
-func (g *standaloneGateway) reloadRoutes() {
-	next, err := g.load()
-	g.findings.Set(onced.FindingReloadFailed, describeReload("this gateway", g.useRoutes(next.Gateway, g.settings, next, err)))
 }

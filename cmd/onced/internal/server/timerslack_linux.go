@@ -7,6 +7,8 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/onced/onced/internal/units"
 )
 
 const (
@@ -27,7 +29,7 @@ func SetTimerSlack() error {
 	slack := defaultTimerSlack
 	if value := os.Getenv(timerSlackVar); value != "" {
 		var err error
-		if slack, err = time.ParseDuration(value); err != nil || slack < 0 || slack > maxTimerSlack {
+		if slack, err = units.ParseDuration(value); err != nil || slack < 0 || slack > maxTimerSlack {
 			return refusal{fmt.Errorf("%s is %q; use a duration from 0 to %s, where 0 keeps the system's", timerSlackVar, value, maxTimerSlack)}
 		}
 	}

@@ -1,0 +1,176 @@
+package config
+
+import (
+	"cmp"
+	"fmt"
+	"reflect"
+	"slices"
+	"strings"
+	"time"
+
+	"go.yaml.in/yaml/v3"
+
+	"github.com/onced/onced/internal/units"
+)
+
+// spellings contains the settings that people write in several ways, with the function that returns the clean one.
+var spellings = map[string]func(string) string{
+	"match": CleanRequest, "probe": CleanRequest, "tenant": cleanSource,
+	"key": strings.ToLower, "scope": strings.ToLower, "contract": strings.ToLower, "on_unknown": strings.ToLower,
+	"mode": strings.ToLower, "body": strings.ToLower,
+}
+
+// CleanRequest turns "post  /charge" into "POST /charge".
+func CleanRequest(text string) string {
+	if words := strings.Fields(text); len(words) == 2 && !strings.Contains(words[0], "/") {
+		return strings.ToUpper(words[0]) + " " + words[1]
+	}
+	return text
+}
+
+// cleanSource turns "Header:X-Account" into "header:X-Account".
+func cleanSource(text string) string {
+	kind, _, _ := strings.Cut(text, ":")
+	return strings.ToLower(kind) + text[len(kind):]
+}
+
+// cleanLevel turns "WARNING" into "warn".
+func cleanLevel(level string) string {
+	if level = strings.ToLower(level); level == "warning" {
+		return "warn"
+	}
+	return level
+}
+
+// speller rewrites the values of a document in their clean form, so that all later code sees only that one. It leaves
+// what it does not understand to the errors of the decoder.
+type speller struct{ seen map[visit]bool }
+
+// visit ends the recursion, because aliases can repeat a node many times, or contain themselves.
+type visit struct {
+	node *yaml.Node
+	into reflect.Type
+}
+
+// clean rewrites a node that will be decoded into a value of type t.
+func (s speller) clean(node *yaml.Node, t reflect.Type) error {
+	for t.Kind() == reflect.Pointer {
+		t = t.Elem()
+	}
+	if s.seen[visit{node, t}] {
+		return nil
+	}
+	s.seen[visit{node, t}] = true
+	switch node.Kind {
+	case yaml.AliasNode:
+		if node.Alias.Kind != yaml.ScalarNode {
+			return s.clean(node.Alias, t)
+		}
+		*node = *node.Alias // The original can belong to another kind of setting.
+		return cleanScalar(node, t)
+	case yaml.ScalarNode:
+		return cleanScalar(node, t)
+	case yaml.MappingNode:
+		return s.cleanBlock(node, t)
+	}
+	if t.Kind() == reflect.Slice {
+		t = t.Elem()
+	}
+	for _, item := range node.Content {
+		if err := s.clean(item, t); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func (s speller) cleanBlock(node *yaml.Node, t reflect.Type) error {
+	if t.Kind() == reflect.Slice { // Some lists can be written as their only item.
+		t = t.Elem()
+	}
+	var kept []*yaml.Node
+	for pair := range slices.Chunk(node.Content, 2) {
+		name, value := pair[0].Value, pair[1]
+		// Templates write null for a setting that is not set. Without routes, nothing would be protected.
+		if value.ShortTag() == "!!null" && value.Value != "" && name != "routes" {
+			continue
+		}
+		kept = append(kept, pair...)
+		field, ok := fieldNamed(t, name)
+		if !ok {
+			continue
+		}
+		if strings.HasSuffix(field.Tag.Get("placeholder"), ",...") {
+			joinList(value)
+		}
+		if err := s.clean(value, field.Type); err != nil {
+			return err
+		}
+		if spell := spellings[name]; spell != nil && value.Kind == yaml.ScalarNode {
+			value.Value = spell(value.Value)
+		}
+	}
+	node.Content = kept
+	return nil
+}
+
+// fieldNamed returns the field of t for a name in the file. The field of a merge key has the type t itself.
+func fieldNamed(t reflect.Type, name string) (reflect.StructField, bool) {
+	if t.Kind() != reflect.Struct {
+		return reflect.StructField{}, false
+	}
+	for field := range t.Fields() {
+		if tag, _, _ := strings.Cut(field.Tag.Get("yaml"), ","); cmp.Or(tag, strings.ToLower(field.Name)) == name {
+			return field, true
+		}
+	}
+	return reflect.StructField{Type: t}, name == "<<"
+}
+
+func cleanScalar(node *yaml.Node, t reflect.Type) error {
+	switch kind := t.Kind(); {
+	case node.ShortTag() == "!!null":
+	case t == reflect.TypeFor[time.Duration]():
+		d, err := units.ParseDuration(node.Value)
+		if err != nil {
+			return fmt.Errorf("line %d: %w", node.Line, err)
+		}
+		node.SetString(d.String())
+	case node.Value != "" && (kind == reflect.Bool || kind == reflect.Float64 || t == reflect.TypeFor[Count]()):
+		node.Tag, node.Style = "", 0 // without its quotes
+	}
+	return nil
+}
+
+// joinList rewrites a list as one text with commas. A block, such as n1: HOST:PORT, becomes NAME=VALUE.
+func joinList(node *yaml.Node) {
+	items, ok := listItems(node)
+	if ok && node.Kind != yaml.ScalarNode {
+		*node = yaml.Node{Line: node.Line}
+		node.SetString(strings.Join(items, ","))
+	}
+}
+
+func listItems(node *yaml.Node) (items []string, ok bool) {
+	isText := func(n *yaml.Node) bool { return n.Kind == yaml.ScalarNode && n.ShortTag() != "!!null" }
+	switch node.Kind {
+	case yaml.MappingNode:
+		for pair := range slices.Chunk(node.Content, 2) {
+			if !isText(pair[1]) {
+				return nil, false
+			}
+			items = append(items, pair[0].Value+"="+pair[1].Value)
+		}
+	case yaml.SequenceNode:
+		for _, item := range node.Content {
+			more, ok := listItems(item)
+			if !ok || len(more) != 1 {
+				return nil, false
+			}
+			items = append(items, more...)
+		}
+	default:
+		return []string{node.Value}, isText(node)
+	}
+	return items, true
+}

@@ -1,0 +1,70 @@
+package releases
+
+import (
+	"fmt"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/onced/onced/internal/textfile/saved"
+	"github.com/onced/onced/lab/nodes"
+)
+
+// TestSecretFromWindows upgrades a cluster whose release took the byte order mark for a part of the secret, one node at a
+// time, and then corrects the file in the same way. The secret determines the tenants, so a mistake would charge again.
+func TestSecretFromWindows(t *testing.T) {
+	requireLong(t)
+	const secret = "5c1f0b6e9d3a4782b1e6c09f7a2d8354\n"
+	latest := released[len(released)-1]
+	old := latest.build(t, latest.source(t)).onced
+	for _, form := range []string{"Notepad", "PowerShell"} {
+		t.Run(form, func(t *testing.T) {
+			dir, shop := t.TempDir(), newService(t)
+			config, marked, plain := filepath.Join(dir, "onced.yaml"), filepath.Join(dir, "marked"), filepath.Join(dir, "plain")
+			write(t, config, "gateway: {upstream: 'http://"+shop.addr+"', tenant: authorization, routes: [match: POST /charge]}\n")
+			write(t, marked, string(saved.Forms(secret)[form]))
+			write(t, plain, secret)
+			var peers, apis, gateways [3]string
+			var running [3]*nodes.Process
+			for i := range peers {
+				peers[i], apis[i], gateways[i] = fmt.Sprintf("n%d=%s", i, freeAddr(t)), freeAddr(t), freeAddr(t)
+			}
+			launch := func(i int, onced, secretFile string) {
+				name, addr, _ := strings.Cut(peers[i], "=")
+				running[i] = spawn(t, onced, "serve", "--config", config, "--node-id", name, "--data-dir", filepath.Join(dir, name), "--cluster-addr", addr,
+					"--peers", strings.Join(peers[:], ","), "--http-addr", apis[i], "--gateway-addr", gateways[i], "--cluster-secret-file", secretFile)
+			}
+			orders := int64(0)
+			orderAndRetryAll := func() {
+				orders++
+				for i := range running {
+					awaitReady(t, running[i], apis[i], "/readyz")
+					for order := range orders {
+						r := request{Method: "POST", Target: "/charge"}.body("application/json", "{}").with("Host: shop", "Authorization: Bearer a", fmt.Sprint("Idempotency-Key: o", order))
+						eventually(t, func() error {
+							got, err := r.send(gateways[i])
+							if err == nil && got.Status != 201 {
+								return fmt.Errorf("got %s", got)
+							}
+							return err
+						})
+					}
+				}
+				if shop.charges.Load() != orders {
+					t.Fatalf("%d orders were charged %d times", orders, shop.charges.Load())
+				}
+			}
+			for i := range running {
+				launch(i, old, marked)
+			}
+			orderAndRetryAll()
+			for _, secretFile := range []string{marked, plain} {
+				for i := range running {
+					running[i].Kill()
+					launch(i, current(t).onced, secretFile)
+					orderAndRetryAll()
+				}
+			}
+		})
+	}
+}

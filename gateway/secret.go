@@ -1,0 +1,69 @@
+package gateway
+
+import (
+	"bytes"
+	"context"
+	"slices"
+
+	"github.com/onced/onced"
+)
+
+// chooseSecret switches to the secret that the live keys were written with, if that is another reading of the same file, or
+// none in place of the cluster's. The caller has the turn.
+func (g *Gateway) chooseSecret(ctx context.Context, l *onced.RouteList) error {
+	cfg := g.config.Load()
+	if len(cfg.secret) == 0 {
+		return nil
+	}
+	none, err := g.keysHaveNoSecret(ctx, cfg, l)
+	if err != nil {
+		return err
+	}
+	var secret []byte
+	if !none {
+		if secret, err = g.claims.reading.Find(ctx, cfg.Settings, g.serviceOf(cfg), l); err != nil || bytes.Equal(secret, cfg.secret) {
+			return err
+		}
+	}
+	next, err := g.compile(cfg.source, secret)
+	if err != nil {
+		return err
+	}
+	if none {
+		g.Logger.Warn("gateway: not using the cluster's secret, because the live keys were written without one; " +
+			"to add a secret, set gateway_secret_file, and run onced routes accept")
+	}
+	g.activate(next)
+	return nil
+}
+
+// keysHaveNoSecret reports whether the live keys were written without the cluster's secret. That happens when a single node
+// grows into a cluster.
+func (g *Gateway) keysHaveNoSecret(ctx context.Context, cfg *activeConfig, l *onced.RouteList) (bool, error) {
+	if !g.SecretIsDefault {
+		return false, nil
+	}
+	var rivals []*onced.RouteState
+	for _, r := range cfg.claimed {
+		if s := l.Find(r.digest); s != nil && s.Status == onced.RouteActive && s.LiveUntil > l.Now {
+			return false, nil
+		}
+		rivals = append(rivals, l.Rivals(g.claimOf(r, onced.ClaimUse, cfg, cfg, l))...)
+	}
+	if len(rivals) > 0 || g.claims.secretRead {
+		return slices.ContainsFunc(rivals, func(s *onced.RouteState) bool { return s.Setting(onced.SettingSecret) == onced.NoSecret }), nil
+	}
+	// Gateways of earlier releases claimed nothing.
+	page, err := g.Internal.List(ctx, onced.ListRequest{AllTenants: true, Limit: onced.MaxListLimit})
+	none := cfg.WroteAny(page.Records, nil)
+	g.claims.secretRead = err == nil && !none
+	return none, err
+}
+
+// sealingSecret returns the secret for the references to large responses.
+func (g *Gateway) sealingSecret(cfg *activeConfig) []byte {
+	if len(cfg.secret) == 0 {
+		return g.Secret
+	}
+	return cfg.secret
+}
