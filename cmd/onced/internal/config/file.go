@@ -7,8 +7,6 @@ import (
 	"fmt"
 	"io"
 	"reflect"
-	"regexp"
-	"strconv"
 	"strings"
 	"unicode/utf8"
 
@@ -141,65 +139,6 @@ func emptyValue(name, value *yaml.Node) *yaml.Node {
 		}
 	}
 	return nil
-}
-
-var (
-	errorLine    = regexp.MustCompile(`^(?:yaml: )?line (\d+): (.*)`)
-	unknownField = regexp.MustCompile(`^field (.*) not found in type .*`)
-	wrongType    = regexp.MustCompile("^cannot unmarshal !!(\\S+)(?: `(.*)`)? into (.*)")
-	syntaxError  = regexp.MustCompile("^did not find expected (key|node content|'-' indicator|',' or)")
-	tabIndent    = regexp.MustCompile(`(?m)^ *\t`)
-	unknownAlias = regexp.MustCompile("^yaml: unknown anchor '(.*)' referenced")
-)
-
-// explain returns the first error of the YAML library in the words of a configuration file instead of Go's.
-func (d *document) explain(err error, content []byte) error {
-	message := err.Error()
-	if typeError := (*yaml.TypeError)(nil); errors.As(err, &typeError) {
-		message = typeError.Errors[0]
-	}
-	line := ""
-	if m := errorLine.FindStringSubmatch(message); m != nil {
-		line, message = ":"+m[1], m[2]
-		if n, _ := strconv.Atoi(m[1]); syntaxError.MatchString(message) {
-			line = fmt.Sprintf(":%d", n+1) // the library's parser counts from 0, but its scanner from 1
-		}
-	}
-	if strings.Contains(message, "tab character") || strings.Contains(message, "cannot start any token") && tabIndent.Match(content) {
-		message = "a line is indented with a tab, which YAML does not allow; use spaces"
-	}
-	if m := unknownAlias.FindStringSubmatch(message); m != nil {
-		before, _, _ := bytes.Cut(content, []byte("*"+m[1]))
-		line, message = fmt.Sprintf(":%d", 1+bytes.Count(before, []byte("\n"))), fmt.Sprintf("unknown anchor %q", m[1])
-	}
-	if m := wrongType.FindStringSubmatch(message); m != nil {
-		got := fmt.Sprintf("%q", m[2])
-		if m[2] == "" {
-			got = map[string]string{"seq": "a list", "map": "a block of settings"}[m[1]]
-		}
-		message = fmt.Sprintf("expected %s, got %s", expected(m[3], m[2] != ""), got)
-	}
-	return fmt.Errorf("config: %s%s: %s", d.path, line, unknownField.ReplaceAllString(message, `unknown setting "$1"`))
-}
-
-// expected describes the values of a Go type that the YAML library could not set from a scalar, or from a list or
-// block.
-func expected(goType string, scalar bool) string {
-	switch {
-	case goType == "time.Duration":
-		return "a duration with its unit, such as 10s"
-	case goType == "bool":
-		return "true or false"
-	case goType == "float64":
-		return "a number"
-	case goType == "int64":
-		return "a whole number"
-	case strings.HasPrefix(goType, "[]"):
-		return "a list"
-	case scalar: // Every scalar is a valid string, so this is a struct or a map.
-		return "a block of settings"
-	}
-	return "a single value"
 }
 
 // locate adds the line to an error about a setting in the file. It returns other errors as they are.

@@ -109,6 +109,8 @@ func TestAmbiguousFiles(t *testing.T) {
 		"\nmax_request_bytes: 1m":                             `onced.yaml:2: invalid size "1m": programs disagree`,
 		"gateway:\n\ttenant: single":                          "onced.yaml:2: a line is indented with a tab",
 		"node_id: a\n# caf\xe9":                               "onced.yaml:2: the text is not in UTF-8",
+		"node_id: a\nlog_level:\u00a0info\njoin: b":           "onced.yaml:2: the line has a no-break space",
+		"```yaml\nnode_id: a\n```":                            "onced.yaml:1: the line belongs to Markdown",
 		"gateway: {routes: null}":                             "routes has no value",
 		"gateway: {routes: [null]}":                           "an item has no value",
 		"gateway: {retnetion: null}":                          `unknown setting "retnetion"`,
