@@ -14,6 +14,7 @@ import (
 
 	otlp "go.opentelemetry.io/proto/otlp/trace/v1"
 	"golang.org/x/net/http/httpguts"
+	"google.golang.org/protobuf/encoding/protowire"
 	"google.golang.org/protobuf/proto"
 )
 
@@ -101,9 +102,37 @@ func (c *client) send(ctx context.Context, spans []*otlp.ResourceSpans) error {
 		return errors.Unwrap(err) // without the URL, which can contain credentials
 	}
 	defer response.Body.Close()
-	_, _ = io.CopyN(io.Discard, response.Body, maxResponse) // so that the connection can be used again
+	result, _ := io.ReadAll(io.LimitReader(response.Body, maxResponse)) // The status counts even without it.
 	if response.StatusCode/100 != 2 {
 		return fmt.Errorf("the collector responded with status %d", response.StatusCode)
 	}
-	return nil
+	return partialSuccess(result)
+}
+
+// partialSuccess returns an error if an ExportTraceServiceResponse reports rejected spans. The package of that type imports
+// gRPC, so it reads the fields by their numbers.
+func partialSuccess(response []byte) error {
+	const partialField, rejectedSpans, errorMessage = 1, 1, 2
+	partial, _ := protowire.ConsumeBytes(field(response, partialField, protowire.BytesType))
+	rejected, _ := protowire.ConsumeVarint(field(partial, rejectedSpans, protowire.VarintType))
+	if rejected == 0 {
+		return nil
+	}
+	message, _ := protowire.ConsumeString(field(partial, errorMessage, protowire.BytesType))
+	return fmt.Errorf("the collector rejected %d spans: %.200q", rejected, message)
+}
+
+// field returns the rest of a message from the value of a field on, or nil if the message does not have that field.
+func field(message []byte, number protowire.Number, kind protowire.Type) []byte {
+	for {
+		n, k, size := protowire.ConsumeField(message)
+		if size < 0 {
+			return nil
+		}
+		if n == number && k == kind {
+			_, _, tag := protowire.ConsumeTag(message)
+			return message[tag:]
+		}
+		message = message[size:]
+	}
 }

@@ -147,6 +147,30 @@ func TestCollectorRefuses(t *testing.T) {
 	}
 }
 
+func TestCollectorRejectsSomeSpans(t *testing.T) {
+	for response, want := range map[string]string{
+		"\x0a\x0b\x08\x02\x12\x07too old": `rejected 2 spans: \"too old\"`,
+		"\x0a\x0b\x12\x07too old\x08\x02": `rejected 2 spans: \"too old\"`,
+		"\x0a\x00":                        "", // as OpenTelemetry's collector reports a full success
+		"\x0a\x06\x12\x04hint":            "",
+		"\x0a\x0b\x08":                    "",
+		"{}":                              "",
+		"":                                "",
+	} {
+		server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { w.Write([]byte(response)) }))
+		var log strings.Builder
+		c, err := newClient(server.URL, "", slog.New(slog.NewTextHandler(&log, nil)))
+		if err != nil {
+			t.Fatal(err)
+		}
+		c.UploadTraces(t.Context(), nil)
+		server.Close()
+		if !strings.Contains(log.String(), want) || want == "" && log.Len() > 0 {
+			t.Errorf("%q: got the log %q, want %q", response, &log, want)
+		}
+	}
+}
+
 func TestInvalidSettings(t *testing.T) {
 	for _, c := range []struct{ endpoint, headers, want string }{
 		{"localhost:4318", "", "trace_endpoint: "},
