@@ -3335,15 +3335,27 @@ function readOptions(options = {}, defaults) {
   return settings
 }
 
-/** Returns a duration such as "1m30s" in milliseconds. Numbers are milliseconds. */
+/** The units of a duration in milliseconds, as in onced's settings. Months and years differ in length. */
+const durationUnits = new Map([
+  [1e-6, 'ns'], [1e-3, 'us µs μs'], [1, 'ms msec millisecond milliseconds'], [1000, 's sec secs second seconds'],
+  [60_000, 'm min mins minute minutes'], [3600_000, 'h hr hrs hour hours'], [day, 'd day days'], [7 * day, 'w week weeks'],
+].flatMap(([size, names]) => names.split(' ').map(unit => [unit, size])))
+
+/** Returns a text such as "1m30s", "24 h", or "30d" in milliseconds, or NaN. */
+function parseDuration(text) {
+  if (text === '0') return 0
+  let sum = 0
+  const rest = text.replace(/(\d+(?:\.\d*)?|\.\d+)\s*(\p{L}+)\s*/guy, (part, number, unit) => {
+    sum += unit === 'M' ? NaN : number * durationUnits.get(unit.toLowerCase()) // M can mean minutes or months.
+    return ''
+  })
+  return text && !rest ? sum : NaN
+}
+
+/** Returns a duration in milliseconds. Numbers are milliseconds. */
 function milliseconds(name, value) {
-  const units = { ms: 1, s: 1000, m: 60_000, h: 3600_000 }
   const [min, max] = durations[name]
-  let sum = typeof value === 'number' ? value : NaN
-  if (/^(\d+(\.\d+)?(ms|s|m|h))+$/.test(value)) {
-    sum = 0
-    for (const [, number, unit] of value.matchAll(/([\d.]+)(ms|s|m|h)/g)) sum += number * units[unit]
-  }
+  const sum = typeof value === 'number' ? value : parseDuration(String(value).trim())
   if (sum >= min && sum <= max) return Math.round(sum)
   const expected = `a duration such as "30s", from ${min / 1000} to ${max / 1000} seconds`
   throw new TypeError(`onced: ${name} is ${JSON.stringify(value)}; expected ${expected}`)

@@ -1,4 +1,4 @@
-/** A duration such as `"30s"` or `"1m30s"`, or a number of milliseconds. */
+/** A duration such as `"30s"`, `"1m30s"`, `"24 h"`, or `"30d"`, or a number of milliseconds. */
 export type Duration = string | number
 
 /**

@@ -70,10 +70,24 @@ test('once: the function learns that it has lost its reservation', { timeout }, 
   assert.equal((await client.get('lost')).state, 'completed') // Its result is stored nevertheless.
 })
 
+test('durations have the spellings of the settings', { timeout }, async () => {
+  const hour = 3600_000
+  for (const [retention, want] of [
+    ['30d', 720 * hour], ['24 h', 24 * hour], [' 2 Weeks ', 336 * hour], ['1d 12h', 36 * hour], ['1h30m', 1.5 * hour], ['.5days', 12 * hour],
+  ]) {
+    await client.once(`duration:${want}`, () => 1, { retention })
+    const record = await client.get(`duration:${want}`)
+    assert.equal(Date.parse(record.expires_at) - Date.parse(record.completed_at), want, retention)
+  }
+  for (const retention of ['30', '1M', '1y', '1,5h', '1h30', 'h', '', '-1h', '1h!', '1constructor']) {
+    assert.throws(() => onced({ retention }), /expected a duration/, retention)
+  }
+})
+
 test('wrong options are errors that say what is expected', async () => {
   for (const [options, message] of [
     [{ leese: '1s' }, /no option leese; expected .*lease/],
-    [{ lease: '1 minute' }, /lease is "1 minute"; expected a duration such as "30s", from 0.1 to 86400 seconds/],
+    [{ lease: '1 month' }, /lease is "1 month"; expected a duration such as "30s", from 0.1 to 86400 seconds/],
     [{ lease: '25h' }, /lease is "25h"/],
     [{ wait: NaN }, /wait is null/],
     [{ onLapse: 'rerun' }, /onLapse.*"rerun"/],
