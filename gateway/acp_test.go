@@ -30,3 +30,29 @@ func TestACPRequests(t *testing.T) {
 	}
 	gw.expectRuns(2)
 }
+
+func TestACPEchoesTheRequestID(t *testing.T) {
+	up := startUpstream(t, respondWith(strings.Replace(created, "\r\n", "\r\nRequest-Id: first\r\n", 1)))
+	gw := startGateway(t, up, Deps{}, Route{Match: "POST /charge", Contract: "acp"})
+	for _, c := range []struct {
+		id, key, body string
+		status        int
+	}{{"first", "k", "x", 201}, {"replay", "k", "x", 201}, {"conflict", "k", "y", 422}, {"no key", "", "x", 400}} {
+		if got := gw.send(charge(c.key, c.body, "Request-Id: "+c.id)).expect(t, c.status, "").header["Request-Id"]; len(got) != 1 || got[0] != c.id {
+			t.Errorf("%s: the response has the IDs %q", c.id, got)
+		}
+	}
+	gw.expectRuns(1)
+}
+
+func TestACPKeysWithSpaces(t *testing.T) {
+	gw := startGateway(t, startUpstream(t, respondWith(created)), Deps{}, Route{Match: "POST /charge", Contract: "acp"}, Route{Match: "POST /other"})
+	for _, key := range []string{"order 1", "order 1", `"order 1"`} {
+		if got := gw.send(charge(key, "x")).expect(t, 201, "").header.Get("Idempotency-Key"); got != key {
+			t.Errorf("the response to %s has the key %q", key, got)
+		}
+	}
+	gw.send(charge("order 1, order 2", "x")).expect(t, 400, "idempotency_key_invalid")
+	gw.send(post("/other", "order 1", "x")).expect(t, 400, "idempotency_key_invalid")
+	gw.expectRuns(1)
+}

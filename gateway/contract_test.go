@@ -129,6 +129,7 @@ var scenarios = []scenario{
 		s.sendAndLog("a charge", "POST /charge HTTP/1.1\r\nHost: h\r\nIdempotency-Key: k\r\nContent-Length: 0\r\n\r\n")
 	}},
 	{title: "the upstream returns 303", play: twice("303")},
+	{title: "the upstream returns 401", play: twice("401")},
 	{title: "the upstream returns 402", play: twice("402")},
 	{title: "the upstream returns 409", play: twice("409")},
 	{title: "the upstream returns 429", play: twice("429")},

@@ -61,11 +61,7 @@ func newResponder(w http.ResponseWriter, r *http.Request, cfg *activeConfig, ct 
 	} else if len(origin) == 1 && slices.Contains(cfg.CORSOrigins, "*") {
 		c.allowOrigin = "*"
 	}
-	if lines := r.Header[onced.KeyHeader]; ct.EchoesKey {
-		if _, err := onced.ParseKey(lines, ct.MaxKeyBytes); err == nil {
-			c.extra = http.Header{onced.KeyHeader: lines}
-		}
-	}
+	c.extra = ct.Echoes(r.Header)
 	if r.Header.Get("Expect") != "" {
 		c.unreadTimeout = unreadTimeoutExpect
 	}

@@ -29,9 +29,10 @@ type Contract struct {
 	Name string
 
 	// Defaults for the options of a route.
-	Store, Release []string
-	Retention      time.Duration
-	OnUnknown      string // "" means that each route must choose
+	Store, Release      []string
+	ReleaseUnlessStored []string // also the default of release, unless the route's store option names them
+	Retention           time.Duration
+	OnUnknown           string // "" means that each route must choose
 
 	// Rules that a route cannot change.
 	MaxKeyBytes    int
@@ -44,6 +45,8 @@ type Contract struct {
 	Scope          string        // the only choice for the scope option; "" means any
 	JSONByValue    bool          // see fingerprint.Options
 	EchoesKey      bool          // responses contain the request's key
+	echoesID       bool          // responses contain the request's Request-Id
+	spacesInKeys   bool          // a key can contain spaces without being quoted
 
 	// Rules for senders of events, which choose neither their keys nor what they do with an error.
 	Acknowledges     bool // a 2xx means that the event was processed, and a 503 asks the sender to deliver it again
@@ -98,7 +101,10 @@ var contracts = []*Contract{
 	{
 		Name:  "stripe",
 		Store: []string{"2xx", "3xx", "4xx", "408", "5xx"}, Release: []string{"409", "429"},
-		Retention: onced.DefaultRetention, OnUnknown: "hold",
+		// Stripe authenticates before it looks at the key. It also checks parameters first, but stores a 400 from a later step,
+		// which looks the same.
+		ReleaseUnlessStored: []string{"401"},
+		Retention:           onced.DefaultRetention, OnUnknown: "hold",
 		MaxKeyBytes: onced.MaxKeyBytes, NeverStored: []string{"409", "429"},
 		errors: map[onced.Code]errorForm{
 			onced.CodeConflict:          {status: 400, kind: stripeIdempotencyError},
@@ -128,14 +134,14 @@ var contracts = []*Contract{
 		Store: []string{"2xx", "3xx", "4xx"}, Release: slices.Concat(rejected, []string{"409"}),
 		Retention: onced.DefaultRetention, OnUnknown: "hold",
 		MaxKeyBytes: onced.MaxKeyBytes, KeyRequired: true, MinRetention: 24 * time.Hour, NeverStored: []string{"5xx"},
-		Scope: "route", JSONByValue: true, EchoesKey: true,
+		Scope: "route", JSONByValue: true, EchoesKey: true, echoesID: true, spacesInKeys: true,
 		errors: map[onced.Code]errorForm{
 			onced.CodeConflict:          {status: 422},
 			onced.CodeRequestInProgress: {code: "idempotency_in_flight"},
 			onced.CodeOutcomeUnknown:    {kind: acpProcessingError},
 			onced.CodeResponseNotKept:   {kind: acpProcessingError},
-			onced.CodeRateLimited:       {kind: acpServiceUnavailable},
-			onced.CodeQuotaExceeded:     {kind: acpServiceUnavailable},
+			onced.CodeRateLimited:       {code: acpTooManyRequests, kind: acpServiceUnavailable},
+			onced.CodeQuotaExceeded:     {code: acpTooManyRequests, kind: acpServiceUnavailable},
 		},
 		writeError: writeACPError, ReplayedHeader: "Idempotent-Replayed", onlyReplays: true,
 	},
@@ -163,6 +169,11 @@ func Named(name string) (*Contract, error) {
 		names = append(names, c.Name)
 	}
 	return nil, fmt.Errorf("unknown contract %q: expected one of %s", name, strings.Join(names, ", "))
+}
+
+// DefaultRelease returns the default of the release option for a route with the given store option.
+func (c *Contract) DefaultRelease(store []string) []string {
+	return slices.Concat(c.Release, slices.DeleteFunc(slices.Clone(c.ReleaseUnlessStored), func(status string) bool { return slices.Contains(store, status) }))
 }
 
 // ExecutedStatus returns the status for an operation that the service has reported as executed. A sender of events

@@ -128,6 +128,9 @@ const (
 	acpServiceUnavailable = "service_unavailable"
 )
 
+// acpTooManyRequests is the code for a 429 in the closed list of the protocol's delegated payments.
+const acpTooManyRequests = "too_many_requests"
+
 // writeACPError writes an error of the Agentic Commerce Protocol. Its schema allows no other members, so the advice is
 // missing. Clients can retry if there is a Retry-After header.
 func writeACPError(h http.Header, e renderedError) []byte {

@@ -205,6 +205,7 @@ func TestContractViolations(t *testing.T) {
 		{"stripe", "key: optional, on_unknown: retry, retention: 1h", ""},
 		{"stripe", "release: [401, 409, 429, 503]", ""},
 		{"stripe", "store: [2xx, 4xx]", ""},
+		{"stripe", "store: [2xx, 401]", ""},
 		{"stripe", "release: [503]", "store: contract stripe never stores responses with status 409"},
 		{"stripe", "release: [409]", "store: contract stripe never stores responses with status 429"},
 		{"stripe", "store: [2xx, 409], release: [429]", "store: contract stripe never stores responses with status 409"},

@@ -166,8 +166,8 @@ var notKeys = map[string]string{"null": "null", `""`: "empty", "{": "an object",
 func (r *keyReader) text(part keyPart) (text string, err error) {
 	switch part.Kind {
 	case fingerprint.InHeader:
-		key, err := parseHeader(part.Name, r.header, onced.MaxKeyBytes)
-		return string(key), err
+		key, err := onced.ParseKey(r.header[part.Name], onced.MaxKeyBytes)
+		return string(key), inHeader(part.Name, err)
 	case fingerprint.InBody:
 		if text = r.literals[part.field]; notKeys[text] != "" {
 			return "", onced.Problemf(onced.CodeKeyInvalid, "the %s is %s; as a key, it must be a string, a number, or a boolean", part.Describe(), notKeys[text])
@@ -201,9 +201,9 @@ func fieldText(form fingerprint.Form, part keyPart) (string, error) {
 
 // headerKey returns the key in a header.
 func (p *Policy) headerKey(name string, h http.Header) (onced.Key, error) {
-	key, err := parseHeader(name, h, p.Contract.MaxKeyBytes)
+	key, err := p.Contract.ParseKey(h[name])
 	if err != nil || p.keyPattern == nil {
-		return key, err
+		return key, inHeader(name, err)
 	}
 	text := string(key)
 	if p.matchQuotes {
@@ -222,11 +222,10 @@ func (p *Policy) checkKeyPattern(text string) error {
 	return nil
 }
 
-// parseHeader returns the value of a header that contains a key or a part of one.
-func parseHeader(name string, h http.Header, max int) (onced.Key, error) {
-	key, err := onced.ParseKey(h[name], max)
+// inHeader adds the name of a header that contains a key, or a part of one, to its error. err can be nil.
+func inHeader(name string, err error) error {
 	if err != nil && name != onced.KeyHeader {
 		err = onced.Problemf(onced.CodeKeyInvalid, "invalid %s header: %s", name, onced.AsProblem(err).Detail)
 	}
-	return key, err
+	return err
 }

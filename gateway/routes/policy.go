@@ -123,7 +123,7 @@ func compileRoute(r Route, secret []byte) (*Policy, error) {
 	c.check("probe", p.setProbe(r.Probe, onUnknown == "probe"))
 	p.store, err = parseStatuses(r.Store, ct.Store)
 	c.check("store", err)
-	p.release, err = parseStatuses(r.Release, ct.Release)
+	p.release, err = parseStatuses(r.Release, ct.DefaultRelease(r.Store))
 	c.check("release", cmp.Or(err, p.checkRelease()))
 	p.neverStored, _ = parseStatuses(ct.NeverStored, nil)
 	c.check("fingerprint", p.setFingerprint(r.Fingerprint, secret))

@@ -29,10 +29,13 @@ type fakeAPI struct {
 	requests int // to create a payment
 	charges  int
 
+	rejectsKey atomic.Bool // the API key is not valid
+
 	started, finish chan struct{} // of a request for amountSlow
 }
 
 const (
+	amountInvalid    = 400
 	amountDeclined   = 402
 	amountBusy       = 429 // a lock timeout for the first request
 	amountBroken     = 500
@@ -47,6 +50,10 @@ func (s *fakeAPI) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		fmt.Fprint(w, `{"id":"pi_1","object":"payment_intent"}`)
 		return
 	}
+	if s.rejectsKey.Load() {
+		http.Error(w, `{"error":{"type":"invalid_request_error","message":"Invalid API Key provided."}}`, http.StatusUnauthorized)
+		return
+	}
 	raw, _ := io.ReadAll(r.Body)
 	form, _ := url.ParseQuery(string(raw))
 	s.mu.Lock()
@@ -55,6 +62,8 @@ func (s *fakeAPI) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	s.mu.Unlock()
 	status, body := http.StatusOK, ""
 	switch amount := form.Get("amount"); amount {
+	case fmt.Sprint(amountInvalid):
+		status, body = 400, `{"error":{"type":"invalid_request_error","message":"This PaymentIntent cannot be confirmed."}}`
 	case fmt.Sprint(amountDeclined):
 		status, body = 402, `{"error":{"type":"card_error","code":"card_declined","decline_code":"generic_decline","message":"Your card was declined."}}`
 	case fmt.Sprint(amountBusy):

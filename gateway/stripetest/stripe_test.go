@@ -108,6 +108,33 @@ func TestReplayedDecline(t *testing.T) {
 	w.expect(1, 0)
 }
 
+// TestRejectedAPIKey verifies that a 401 response is not stored, so that the payment succeeds once the API key is valid.
+func TestRejectedAPIKey(t *testing.T) {
+	w := start(t)
+	w.api.rejectsKey.Store(true)
+	if _, err := w.create("order-1", 1299); stripeError(t, err).HTTPStatusCode != 401 {
+		t.Fatalf("the client returned %v", err)
+	}
+	w.api.rejectsKey.Store(false)
+	for range 2 {
+		if got, err := w.create("order-1", 1299); err != nil || got.ID != "pi_1" {
+			t.Fatalf("got %+v and error %v", got, err)
+		}
+	}
+	w.expect(1, 1)
+}
+
+// TestReplayedInvalidRequest verifies that a 400 response is stored, because it can follow an effect.
+func TestReplayedInvalidRequest(t *testing.T) {
+	w := start(t)
+	for range 2 {
+		if _, err := w.create("order-1", amountInvalid); stripeError(t, err).HTTPStatusCode != 400 {
+			t.Fatalf("the client returned %v", err)
+		}
+	}
+	w.expect(1, 0)
+}
+
 // TestReplayedServerError verifies that a 5xx response is stored, so that an operation that may have happened
 // does not run again.
 func TestReplayedServerError(t *testing.T) {
