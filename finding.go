@@ -20,11 +20,13 @@ const (
 	FindingLostEntries  FindingKind = "lost_entries"  // the node has left Raft, because it has committed entries that the cluster lacks
 	FindingNodeList     FindingKind = "node_list"     // a gateway's list of nodes does not match the cluster
 	FindingReloadFailed FindingKind = "reload_failed" // the configuration file has an error, so the process keeps its old settings
+	FindingJWTKeys      FindingKind = "jwt_keys"      // a gateway cannot fetch the keys of the identity provider
 )
 
 // FindingKinds contains the kinds of this release. It must not be modified.
 var FindingKinds = []FindingKind{
 	FindingSlowDisk, FindingCopiedNode, FindingMovedNode, FindingStrayNode, FindingLostEntries, FindingNodeList, FindingReloadFailed,
+	FindingJWTKeys,
 }
 
 // Reports reports whether the member has a finding of the given kind.

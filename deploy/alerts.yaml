@@ -94,6 +94,11 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations: {summary: "{{ $labels.instance }} could not reload its settings."}
+      - alert: OncedJWTKeys
+        expr: onced_finding{kind="jwt_keys"} == 1
+        for: 5m
+        labels: {severity: warning}
+        annotations: {summary: "{{ $labels.instance }} cannot fetch the keys of the identity provider."}
       - alert: OncedGatewayDown
         expr: up{job="onced-gateway"} == 0
         for: 1m

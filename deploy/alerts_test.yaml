@@ -390,6 +390,7 @@ tests:
       - {series: 'onced_finding{instance="n1", kind="copied_node"}', values: 0x9 1x9}
       - {series: 'onced_finding{instance="n1", kind="slow_disk"}', values: 0x9 1x9}
       - {series: 'onced_finding{instance="n1", kind="moved_node"}', values: 0x9 1x9}
+      - {series: 'onced_finding{instance="n1", kind="jwt_keys"}', values: 0x9 1x9}
       - {series: 'onced_finding{instance="n1", kind="node_list"}', values: 0x9 1x9}
       - {series: 'onced_finding{instance="n1", kind="reload_failed"}', values: 0x9 1x9}
       - {series: 'onced_finding{instance="n1", kind="stray_node"}', values: 0x9 1x9}
@@ -418,6 +419,12 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, instance: n1, kind: moved_node}
             exp_annotations: {summary: "n1 reports a member at the wrong address."}
+      - {alertname: OncedJWTKeys, eval_time: 9m, exp_alerts: []}
+      - alertname: OncedJWTKeys
+        eval_time: 16m
+        exp_alerts:
+          - exp_labels: {severity: warning, instance: n1, kind: jwt_keys}
+            exp_annotations: {summary: "n1 cannot fetch the keys of the identity provider."}
       - {alertname: OncedGatewayNodeList, eval_time: 9m, exp_alerts: []}
       - alertname: OncedGatewayNodeList
         eval_time: 16m

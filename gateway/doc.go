@@ -10,7 +10,8 @@
 //     the tenant, the key, and the fingerprint.
 //  3. admit takes one of the route's slots and reserves the key (admission.go). If the outcome of
 //     an earlier attempt is unknown, it may look up the operation (lookup.go). During a gap, it
-//     also asks the service before a reservation counts (gap.go).
+//     also asks the service before a reservation counts (gap.go). If a token identifies the account,
+//     the gateway then looks for the key under other issuers (issuer.go).
 //  4. The result is a replay (replay.go), an error, or a reservation. start runs the operation. If
 //     the client prefers an asynchronous response, it sends 202 (async.go).
 //  5. run sends the request to the upstream once and receives the response (run.go). finish records the
@@ -24,7 +25,8 @@
 // another goroutine records them (observe.go).
 //
 // Subpackages handle the configuration (routes), the connections to the service (upstream), the
-// format of errors and replays (contract), gRPC's protocol (grpcwire), and the storage of large responses (blob). Package
+// format of errors and replays (contract), gRPC's protocol (grpcwire), the keys and the issuers of tokens (jwks,
+// issuers), and the storage of large responses (blob). Package
 // protect decides when an operation may run and how its outcome is recorded. The Go middleware uses
 // it too.
 //

@@ -20,8 +20,8 @@ var errUnprotected = errors.New("the request has no key")
 func (o *operation) identify(w http.ResponseWriter) (err error) {
 	keyInBody := o.policy.KeyInBody(o.req.Header)
 	mayPass := keyInBody && o.policy.KeyOptional() // a request without a key needs no account
-	var accountErr error
-	if o.id.Tenant, accountErr = o.cfg.Account.Tenant(o.req.Header); accountErr != nil && !mayPass {
+	accountErr := o.identifyCaller()
+	if accountErr != nil && !mayPass {
 		return accountErr
 	}
 	if !keyInBody { // an invalid key is refused before the body arrives

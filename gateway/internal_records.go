@@ -20,7 +20,7 @@ import (
 //   - redirects, which package protect stores.
 //
 // They never determine whether an operation runs. Only the operation's own record does. The notes of
-// cookie.go differ: they have their own tenant, and lead to the records that prevent an operation.
+// cookie.go and of package issuers differ: they have their own tenant, and lead to the records that prevent an operation.
 const (
 	releasedRetention  = 10 * time.Minute
 	lookupLockSlack    = 2 * time.Second // added to the lookup's timeout for the lock's lease

@@ -159,6 +159,7 @@ func (ob *observation) store() {
 	o := ob.op
 	o.reservation.StartRenewing(o.g.background)
 	defer o.reservation.StopRenewing()
+	o.noteIssuer()
 	<-ob.ended
 	o.bodyBytes += int64(len(ob.exchange.body))
 	o.g.bodies.add(o.id.Tenant, int64(len(ob.exchange.body)))

@@ -28,6 +28,7 @@ type operation struct {
 	log     *slog.Logger
 	started time.Time
 
+	caller      routes.Caller
 	id          onced.ID
 	fingerprint string
 	body        []byte // as sent
@@ -84,7 +85,7 @@ func (g *Gateway) protect(w http.ResponseWriter, r *http.Request, cfg *activeCon
 		o.refuse(err)
 		return
 	}
-	granted, err := o.admit()
+	granted, err := o.admitAcrossIssuers()
 	if err == nil && !granted.Replayed {
 		err = o.checkOtherCookies()
 	}

@@ -70,26 +70,56 @@ func (a Account) SetTenant(h http.Header, tenant string) bool {
 	return !a.FromCredentials()
 }
 
+// Caller is the sender of a request.
+type Caller struct {
+	Tenant string
+	// The other fields are set only if a token determines the tenant.
+	Issuer string // the first in jwt_issuer, or else the token's
+	Name   string // the value of the claim
+}
+
+// Caller is like Tenant, but also returns what the tenant is derived from.
+func (a Account) Caller(h http.Header) (Caller, error) {
+	if a.tokens == nil {
+		tenant, err := a.tenantWithoutToken(h)
+		return Caller{Tenant: tenant}, err
+	}
+	value, err := a.headerValue(h)
+	if err != nil {
+		return Caller{}, err
+	}
+	return a.tokens.account(value)
+}
+
 // Tenant returns the tenant of a request. It returns an unauthenticated problem unless the header or the cookie
-// has exactly one valid value.
+// has exactly one valid value. If jwt_keys is a URL, it can wait for the keys, and return an unavailable problem.
 func (a Account) Tenant(h http.Header) (string, error) {
+	c, err := a.Caller(h)
+	return c.Tenant, err
+}
+
+func (a Account) headerValue(h http.Header) (string, error) {
+	lines := h[a.Header]
+	if len(lines) != 1 || strings.Trim(lines[0], " \t") == "" {
+		return "", onced.Problemf(onced.CodeUnauthenticated, "this operation requires exactly one %s header, which identifies the account", a.Header)
+	}
+	return strings.Trim(lines[0], " \t"), nil
+}
+
+func (a Account) tenantWithoutToken(h http.Header) (string, error) {
 	if a.Single() {
 		return singleTenant, nil
 	}
-	lines := h[a.Header]
 	if a.FromCookie() {
-		value, err := a.cookieValue(lines)
+		value, err := a.cookieValue(h[a.Header])
 		if err != nil {
 			return "", err
 		}
 		return a.hashedTenant(value), nil
 	}
-	if len(lines) != 1 || strings.Trim(lines[0], " \t") == "" {
-		return "", onced.Problemf(onced.CodeUnauthenticated, "this operation requires exactly one %s header, which identifies the account", a.Header)
-	}
-	value := strings.Trim(lines[0], " \t")
-	if a.tokens != nil {
-		return a.tokens.account(value)
+	value, err := a.headerValue(h)
+	if err != nil {
+		return "", err
 	}
 	if a.key != nil {
 		if scheme, credentials, ok := strings.Cut(value, " "); ok { // schemes are case-insensitive (RFC 9110 §11.1)

@@ -16,9 +16,9 @@ type Config struct {
 	Routes   []Route `yaml:"routes"`   // the first match applies
 	Service  string  `yaml:"service"`  // the name of the service, the same on all its gateways
 
-	JWTKeys       string `yaml:"jwt_keys"`        // PEM or JWKS file with the public keys that verify tokens; for jwt:CLAIM
+	JWTKeys       string `yaml:"jwt_keys"`        // URL or file with the public keys that verify tokens; for jwt:CLAIM
 	JWTSecretFile string `yaml:"jwt_secret_file"` // the secret that verifies tokens, instead of JWTKeys
-	JWTIssuer     string `yaml:"jwt_issuer"`      // the iss of valid tokens; "" means any
+	JWTIssuer     string `yaml:"jwt_issuer"`      // the iss of valid tokens, or several, one on each line; "" means any
 	JWTAudience   string `yaml:"jwt_audience"`    // an aud of valid tokens; "" means any
 
 	TLSCert     string   `yaml:"tls_cert"`     // PEM file with the listener's certificate

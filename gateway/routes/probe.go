@@ -194,6 +194,9 @@ func (s *Settings) PolicyForLookup(rec onced.Record) *Policy {
 
 // Hints returns suggestions for the configuration.
 func (s *Settings) Hints() (hints []string) {
+	if v := s.Account.tokens; v != nil && v.hint != "" {
+		hints = append(hints, "jwt_secret_file: "+v.hint)
+	}
 	for i, p := range s.Policies {
 		if p.Protected() && !p.CanProbe() && p.OnLapse == onced.Hold {
 			hints = append(hints, fmt.Sprintf("unknown outcomes of the route %q must be settled by hand; to let the gateway settle them, set on_unknown: probe", p.Match))

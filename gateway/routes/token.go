@@ -1,13 +1,9 @@
 package routes
 
 import (
-	"bytes"
-	"crypto/x509"
 	"encoding/json"
-	"encoding/pem"
 	"errors"
 	"fmt"
-	"os"
 	"regexp"
 	"slices"
 	"strings"
@@ -18,6 +14,7 @@ import (
 	"github.com/go-jose/go-jose/v4/jwt"
 
 	"github.com/onced/onced"
+	"github.com/onced/onced/gateway/issuers"
 )
 
 // tokenLeeway is how far the clocks of the gateway and the issuer can differ.
@@ -32,15 +29,20 @@ var publicKeyAlgorithms = []jose.SignatureAlgorithm{
 // Otherwise, a client could use a public key as the secret.
 var secretAlgorithms = []jose.SignatureAlgorithm{jose.HS256, jose.HS384, jose.HS512}
 
-// minTokenSecret is the shortest secret that HS256 allows (RFC 7518 §3.2), in bytes.
-const minTokenSecret = 32
-
 // tokenVerifier determines the account of a request from its bearer token, a JWT (RFC 7519).
 type tokenVerifier struct {
 	claim      string // the claim that identifies the account
-	keys       []jose.JSONWebKey
 	algorithms []jose.SignatureAlgorithm
-	expected   jwt.Expected
+	issuers    []string // jwt_issuer; nil means any
+	expected   expectedClaims
+	registry   *issuers.Registry
+	tokenKeys
+}
+
+// expectedClaims describes valid tokens. "" means any.
+type expectedClaims struct {
+	Issuer   string // the first in jwt_issuer, which stands for all
+	Audience string
 }
 
 // tokens returns the verifier for tenant: jwt:CLAIM, or nil if tenant has another value.
@@ -59,122 +61,33 @@ func (c *checker) tokens(config Config) *tokenVerifier {
 	if slices.Contains([]string{"iss", "aud", "exp", "nbf", "iat", "jti"}, claim) {
 		c.check("tenant", fmt.Errorf("the claim %s does not identify an account: expected one that does, such as sub", claim))
 	}
-	v := &tokenVerifier{claim: claim, algorithms: publicKeyAlgorithms, expected: jwt.Expected{Issuer: config.JWTIssuer}}
-	if config.JWTAudience != "" {
-		v.expected.AnyAudience = jwt.Audience{config.JWTAudience}
-	}
+	v := &tokenVerifier{claim: claim, algorithms: publicKeyAlgorithms, registry: issuers.New(config.Service, claim)}
 	var err error
+	v.issuers, err = parseIssuers(config.JWTIssuer)
+	c.check("jwt_issuer", err)
+	v.expected.Audience = config.JWTAudience
+	if len(v.issuers) > 0 {
+		v.expected.Issuer = v.issuers[0]
+	}
 	if config.JWTSecretFile != "" && config.JWTKeys == "" {
 		v.algorithms = secretAlgorithms
-		v.keys, err = readTokenSecret(config.JWTSecretFile)
+		v.tokenKeys, err = readTokenSecret(config.JWTSecretFile)
 		c.check("jwt_secret_file", err)
 		return v
 	}
 	if config.JWTSecretFile != "" {
 		c.check("jwt_secret_file", errors.New("the option cannot be combined with jwt_keys: use a secret for HS256, and public keys for other algorithms"))
 	}
-	v.keys, err = readKeys(config.JWTKeys)
+	v.tokenKeys, err = readPublicKeys(config.JWTKeys)
 	c.check("jwt_keys", err)
 	return v
 }
 
-// readTokenSecret reads the secret that the issuer shares with the service, without white space at its ends.
-func readTokenSecret(file string) ([]jose.JSONWebKey, error) {
-	text, err := os.ReadFile(file)
-	if err != nil {
-		return nil, err
-	}
-	secret := bytes.TrimSpace(text)
-	switch {
-	case bytes.HasPrefix(secret, []byte("-----BEGIN")) || bytes.HasPrefix(secret, []byte("{")):
-		return nil, fmt.Errorf("%s contains keys, not a secret: use jwt_keys", file)
-	case len(secret) < minTokenSecret:
-		return nil, fmt.Errorf("%s: the secret has %d bytes: expected at least %d, as HS256 requires", file, len(secret), minTokenSecret)
-	}
-	return []jose.JSONWebKey{{Key: secret}}, nil
-}
-
-// readKeys reads public keys from a PEM file or a JWKS file (RFC 7517).
-func readKeys(file string) ([]jose.JSONWebKey, error) {
-	if file == "" {
-		return nil, errors.New("required with tenant: jwt:CLAIM, unless jwt_secret_file is set: expected a file with the public keys of the tokens' issuer")
-	}
-	text, err := os.ReadFile(file)
-	if err != nil {
-		return nil, err
-	}
-	parse := parsePEM
-	if bytes.HasPrefix(bytes.TrimSpace(text), []byte("{")) {
-		parse = parseJWKS
-	}
-	keys, err := parse(text)
-	if err == nil && len(keys) == 0 {
-		err = errors.New("expected a PEM public key or certificate, or a JWKS with a public key for signatures")
-	}
-	if err != nil {
-		return nil, fmt.Errorf("%s: %w", file, err)
-	}
-	return keys, nil
-}
-
-func parsePEM(text []byte) (keys []jose.JSONWebKey, err error) {
-	for block, rest := pem.Decode(text); block != nil; block, rest = pem.Decode(rest) {
-		var key any
-		switch block.Type {
-		case "PUBLIC KEY":
-			key, err = x509.ParsePKIXPublicKey(block.Bytes)
-		case "RSA PUBLIC KEY":
-			key, err = x509.ParsePKCS1PublicKey(block.Bytes)
-		case "CERTIFICATE":
-			var cert *x509.Certificate
-			if cert, err = x509.ParseCertificate(block.Bytes); err == nil {
-				key = cert.PublicKey
-			}
-		default:
-			err = fmt.Errorf("the file contains a %s: expected only public keys and certificates", block.Type)
-		}
-		if err != nil {
-			return nil, err
-		}
-		k := jose.JSONWebKey{Key: key}
-		if !k.Valid() {
-			return nil, fmt.Errorf("the file contains a key of type %T: expected RSA, ECDSA, or Ed25519", key)
-		}
-		keys = append(keys, k)
-	}
-	return keys, nil
-}
-
-// parseJWKS returns the public keys for signatures. It skips keys of unknown types and keys for encryption, which
-// identity providers publish in the same set.
-func parseJWKS(text []byte) (keys []jose.JSONWebKey, err error) {
-	var set struct {
-		Keys []json.RawMessage `json:"keys"`
-	}
-	if err := json.Unmarshal(text, &set); err != nil {
-		return nil, err
-	}
-	for i, raw := range set.Keys {
-		var key jose.JSONWebKey
-		err := key.UnmarshalJSON(raw)
-		switch {
-		case errors.Is(err, jose.ErrUnsupportedKeyType) || key.Use == "enc":
-			continue
-		case err != nil:
-			return nil, fmt.Errorf("keys[%d]: %w", i, err)
-		case !key.IsPublic():
-			return nil, fmt.Errorf("keys[%d] is a secret key: expected only public keys", i)
-		}
-		keys = append(keys, key)
-	}
-	return keys, nil
-}
-
-// account returns the tenant for the value of an Authorization header. It returns an unauthenticated problem unless the
-// header contains a valid token with the claim.
-func (v *tokenVerifier) account(authorization string) (string, error) {
-	refuse := func(format string, args ...any) (string, error) {
-		return "", onced.Problemf(onced.CodeUnauthenticated, format, args...)
+// account returns the caller for the value of an Authorization header. It returns an unauthenticated problem unless the
+// header contains a valid token with the claim, and an unavailable problem if the token cannot be checked.
+func (v *tokenVerifier) account(authorization string) (Caller, error) {
+	refuse := func(format string, args ...any) (Caller, error) {
+		return Caller{}, onced.Problemf(onced.CodeUnauthenticated, format, args...)
 	}
 	scheme, text, _ := strings.Cut(authorization, " ")
 	if !strings.EqualFold(scheme, "Bearer") {
@@ -184,8 +97,8 @@ func (v *tokenVerifier) account(authorization string) (string, error) {
 	if err != nil {
 		return refuse("the bearer token is not a JWT with a supported signature: expected one of %v", v.algorithms)
 	}
-	if !v.verify(token) {
-		return refuse("the bearer token is not signed with a known key")
+	if err := v.verify(token); err != nil {
+		return Caller{}, err
 	}
 	var claims jwt.Claims
 	var all map[string]json.RawMessage
@@ -195,14 +108,20 @@ func (v *tokenVerifier) account(authorization string) (string, error) {
 	if claims.Expiry == nil {
 		return refuse("the bearer token never expires: expected one with the claim exp")
 	}
-	switch err := claims.ValidateWithLeeway(v.expected, tokenLeeway); err {
+	issuer := claims.Issuer
+	if v.issuers != nil {
+		if !slices.Contains(v.issuers, issuer) {
+			return refuse("the bearer token has the wrong issuer (iss): the gateway's jwt_issuer does not list %.100q", issuer)
+		}
+		issuer = v.expected.Issuer
+	}
+	if v.expected.Audience != "" && !isFor(v.expected.Audience, claims.Audience, all["client_id"]) {
+		return refuse("the bearer token was issued for another service (aud)")
+	}
+	switch err := claims.ValidateWithLeeway(jwt.Expected{}, tokenLeeway); err {
 	case nil:
 	case jwt.ErrExpired:
 		return refuse("the bearer token has expired; get a new one, and send the request again with the same idempotency key")
-	case jwt.ErrInvalidIssuer:
-		return refuse("the bearer token has the wrong issuer (iss)")
-	case jwt.ErrInvalidAudience:
-		return refuse("the bearer token was issued for another service (aud)")
 	default:
 		return refuse("the bearer token is not valid yet")
 	}
@@ -210,7 +129,17 @@ func (v *tokenVerifier) account(authorization string) (string, error) {
 	if value == "" {
 		return refuse("the bearer token does not identify an account: expected text or a whole number in the claim %s", v.claim)
 	}
-	return v.tenant(claims.Issuer, value), nil
+	return v.caller(issuer, value), nil
+}
+
+// isFor reports whether a token was issued for an audience. The access tokens of Amazon Cognito have no aud, and name the
+// application in client_id.
+func isFor(audience string, aud jwt.Audience, clientID json.RawMessage) bool {
+	return aud.Contains(audience) || len(aud) == 0 && accountName(clientID) == audience
+}
+
+func (v *tokenVerifier) caller(issuer, value string) Caller {
+	return Caller{Tenant: v.tenant(issuer, value), Issuer: issuer, Name: value}
 }
 
 // tenant returns the tenant for the value of the claim. The same value from another issuer is another account.
@@ -231,17 +160,4 @@ func accountName(claim json.RawMessage) string {
 		return ""
 	}
 	return text
-}
-
-// verify reports whether one of the keys has signed the token. A key without an ID fits every token, and a token without
-// one fits every key.
-func (v *tokenVerifier) verify(token *jwt.JSONWebToken) bool {
-	header := token.Headers[0]
-	for _, key := range v.keys {
-		if (key.KeyID == "" || header.KeyID == "" || key.KeyID == header.KeyID) &&
-			(key.Algorithm == "" || key.Algorithm == header.Algorithm) && token.Claims(key.Key) == nil {
-			return true
-		}
-	}
-	return false
 }

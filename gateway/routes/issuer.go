@@ -1,0 +1,77 @@
+package routes
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+
+	"go.yaml.in/yaml/v3"
+
+	"github.com/onced/onced/gateway/issuers"
+)
+
+// The issuers are not part of a route's identity (identity.go), because no change of them hides a key: the gateway looks
+// under all issuers that have live keys.
+
+// maxIssuers limits jwt_issuer. Each issuer costs a read for every new key.
+const maxIssuers = 16
+
+// parseIssuers returns the issuers in Config.JWTIssuer.
+func parseIssuers(text string) ([]string, error) {
+	if text == "" {
+		return nil, nil
+	}
+	list := strings.Split(strings.TrimSuffix(text, "\n"), "\n")
+	if len(list) > maxIssuers {
+		return nil, fmt.Errorf("the list has %d issuers: expected at most %d, which all have the same accounts", len(list), maxIssuers)
+	}
+	if slices.Contains(list, "") {
+		return nil, errors.New("an issuer is empty: expected the iss of the tokens, or a list of them")
+	}
+	return list, nil
+}
+
+// UnmarshalYAML accepts a list for jwt_issuer. It has the form with a function, because only that keeps the decoder strict.
+func (c *Config) UnmarshalYAML(unmarshal func(any) error) error {
+	var block struct {
+		Issuer yamlNode            `yaml:"jwt_issuer"`
+		Others map[string]yamlNode `yaml:",inline"`
+	}
+	_ = unmarshal(&block) // The second call reports the errors.
+	if node := block.Issuer.node; node != nil && node.Kind == yaml.SequenceNode {
+		var list []string
+		if err := node.Decode(&list); err != nil {
+			return err
+		}
+		written := *node
+		defer func() { *node = written }()
+		node.Kind, node.Tag, node.Value, node.Content = yaml.ScalarNode, "!!str", strings.Join(list, "\n")+"\n", nil
+	}
+	type plain Config
+	return unmarshal((*plain)(c))
+}
+
+// yamlNode refers to a node of the document that is being decoded.
+type yamlNode struct{ node *yaml.Node }
+
+// UnmarshalYAML implements yaml.Unmarshaler.
+func (n *yamlNode) UnmarshalYAML(node *yaml.Node) error {
+	n.node = node
+	return nil
+}
+
+// Issuers returns those in jwt_issuer, which have the same accounts. New keys are stored under the first. The caller must not
+// modify the list.
+func (a Account) Issuers() []string {
+	if a.tokens == nil {
+		return nil
+	}
+	return a.tokens.issuers
+}
+
+// Registry returns the issuers that have live keys. The account must come from a token.
+func (a Account) Registry() *issuers.Registry { return a.tokens.registry }
+
+// Under returns a caller as if its token had another issuer. The account must come from a token.
+func (a Account) Under(issuer string, c Caller) Caller { return a.tokens.caller(issuer, c.Name) }
