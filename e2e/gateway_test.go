@@ -129,6 +129,10 @@ func post(gateway, path, key, body string) reply {
 	r.Header.Set("Content-Type", "application/json")
 	r.Header.Set("Idempotency-Key", key)
 	r.Header.Set("X-Account", "acme")
+	return sendToGateway(r)
+}
+
+func sendToGateway(r *http.Request) reply {
 	got, err := gatewayClient.Do(r)
 	if err != nil {
 		return reply{err: err}

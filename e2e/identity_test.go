@@ -132,11 +132,5 @@ func payWithToken(gateway, token string) reply {
 		return reply{err: err}
 	}
 	r.Header = http.Header{"Idempotency-Key": {"k"}, "Authorization": {"Bearer " + token}}
-	got, err := gatewayClient.Do(r)
-	if err != nil {
-		return reply{err: err}
-	}
-	defer got.Body.Close()
-	text, err := io.ReadAll(got.Body)
-	return reply{err, got.StatusCode, got.Header, string(text)}
+	return sendToGateway(r)
 }

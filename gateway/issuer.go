@@ -22,6 +22,10 @@ var (
 		Detail: "a request with the same key and a token of another issuer (iss) is still running; see the gateway's option jwt_issuer"}
 )
 
+// otherSpellings contains issuers that are known to have a second name. Unlike the notes, it also leads to the keys of
+// earlier releases.
+var otherSpellings = map[string][]string{"https://accounts.google.com": {"accounts.google.com"}, "accounts.google.com": {"https://accounts.google.com"}}
+
 // admitAcrossIssuers is like admit, but returns a reservation only if no other issuer has the key.
 func (o *operation) admitAcrossIssuers() (onced.ReserveResult, error) {
 	if !o.cfg.Account.FromToken() {
@@ -59,7 +63,7 @@ func (o *operation) admitAcrossIssuers() (onced.ReserveResult, error) {
 // issuer if jwt_issuer lists it.
 func (o *operation) findUnderOtherIssuer() (*onced.Record, string, error) {
 	account, use := o.cfg.Account, o.issuerUse()
-	if len(account.Issuers()) <= 1 && account.Registry().Alone(use) {
+	if len(account.Issuers()) <= 1 && otherSpellings[use.Issuer] == nil && account.Registry().Alone(use) {
 		return nil, "", nil
 	}
 	ctx, cancel := context.WithTimeout(o.background(), o.g.RequestTimeout+time.Second) // A new issuer waits for a second.
@@ -69,7 +73,7 @@ func (o *operation) findUnderOtherIssuer() (*onced.Record, string, error) {
 		return nil, "", err
 	}
 	var candidates []string // They begin with the tenants of the listed issuers.
-	for _, issuer := range slices.Concat(account.Issuers(), noted) {
+	for _, issuer := range slices.Concat(account.Issuers(), otherSpellings[use.Issuer], noted) {
 		candidates = append(candidates, account.Under(issuer, o.caller).Tenant)
 	}
 	candidates = append(candidates, tenants...)

@@ -15,7 +15,7 @@ import (
 	"github.com/onced/onced"
 )
 
-const google, googleShort = "https://accounts.google.com", "accounts.google.com"
+const domain, customDomain = "https://shop.id.example/", "https://login.shop.example/"
 
 // provider is an identity provider with one key and any number of issuers, a service, and a table.
 type provider struct {
@@ -67,30 +67,30 @@ func (r reply) expectOtherIssuer(t *testing.T) {
 
 func TestListedIssuersShareAccounts(t *testing.T) {
 	p := newProvider(t)
-	gw := p.gateway(google, googleShort)
-	gw.send(p.pay("k", googleShort)).expect(t, 201, "").replayed(t, "false")
-	gw.send(p.pay("k", google)).expect(t, 201, "").replayed(t, "true")
-	p.gateway(google).send(p.pay("k", google)).expect(t, 201, "").replayed(t, "true")
+	gw := p.gateway(domain, customDomain)
+	gw.send(p.pay("k", customDomain)).expect(t, 201, "").replayed(t, "false")
+	gw.send(p.pay("k", domain)).expect(t, 201, "").replayed(t, "true")
+	p.gateway(domain).send(p.pay("k", domain)).expect(t, 201, "").replayed(t, "true")
 	gw.send(p.pay("k", "https://other.example")).expect(t, 401, onced.CodeUnauthenticated)
 	gw.expectRuns(1)
 }
 
 func TestChangedIssuersHideNoKeys(t *testing.T) {
-	for name, before := range map[string][]string{"from none": nil, "from one": {googleShort}, "reordered": {googleShort, google}} {
+	for name, before := range map[string][]string{"from none": nil, "from one": {customDomain}, "reordered": {customDomain, domain}} {
 		t.Run(name, func(t *testing.T) {
 			p := newProvider(t)
 			// This gateway keeps its notes to itself, like one of an earlier release, which has none.
 			old := startGatewayWith(t, p.up, p.config(before...), Deps{Keeper: p.keeper, Internal: newHookedKeeper()})
-			old.send(p.pay("k", googleShort)).expect(t, 201, "")
+			old.send(p.pay("k", customDomain)).expect(t, 201, "")
 			gw := p.gateway(before...)
-			if err := gw.g.Reload(p.config(google, googleShort)); err != nil {
+			if err := gw.g.Reload(p.config(domain, customDomain)); err != nil {
 				t.Fatal(err)
 			}
-			for _, issuer := range []string{google, googleShort} {
+			for _, issuer := range []string{domain, customDomain} {
 				gw.send(p.pay("k", issuer)).expect(t, 201, "").replayed(t, "true")
 			}
-			gw.send(charge("k", "another body", p.token(google, "alice"))).expect(t, 409, onced.CodeConflict)
-			gw.send("GET "+statusPath+"k HTTP/1.1\r\nHost: h\r\n"+p.token(google, "alice")+"\r\n\r\n").expect(t, 201, "")
+			gw.send(charge("k", "another body", p.token(domain, "alice"))).expect(t, 409, onced.CodeConflict)
+			gw.send("GET "+statusPath+"k HTTP/1.1\r\nHost: h\r\n"+p.token(domain, "alice")+"\r\n\r\n").expect(t, 201, "")
 			gw.expectRuns(1)
 			if err := gw.g.Drain(t.Context()); err != nil || len(gw.g.bodies.byTenant) > 0 {
 				t.Errorf("the memory of bodies is still counted: %v (error: %v)", gw.g.bodies.byTenant, err)
@@ -100,20 +100,29 @@ func TestChangedIssuersHideNoKeys(t *testing.T) {
 }
 
 func TestUnlistedIssuerDoesNotRunAKeyAgain(t *testing.T) {
-	for name, c := range map[string]struct{ first, second []string }{"none": {}, "replaced": {[]string{google}, []string{googleShort}}} {
+	for name, c := range map[string]struct{ first, second []string }{"none": {}, "replaced": {[]string{domain}, []string{customDomain}}} {
 		t.Run(name, func(t *testing.T) {
 			p := newProvider(t)
 			first, second := p.gateway(c.first...), p.gateway(c.second...)
-			first.send(p.pay("a", google)).expect(t, 201, "")
+			first.send(p.pay("a", domain)).expect(t, 201, "")
 			for range 2 {
-				second.send(p.pay("a", googleShort)).expectOtherIssuer(t)
+				second.send(p.pay("a", customDomain)).expectOtherIssuer(t)
 			}
-			second.send(p.pay("b", googleShort)).expect(t, 201, "")
-			first.send(p.pay("b", google)).expectOtherIssuer(t) // It has not seen a token of the other issuer.
-			first.send(p.pay("a", google)).expect(t, 201, "").replayed(t, "true")
+			second.send(p.pay("b", customDomain)).expect(t, 201, "")
+			first.send(p.pay("b", domain)).expectOtherIssuer(t) // It has not seen a token of the other issuer.
+			first.send(p.pay("a", domain)).expect(t, 201, "").replayed(t, "true")
 			first.expectRuns(2)
 		})
 	}
+}
+
+func TestGoogleKeysOfAnEarlierRelease(t *testing.T) {
+	p := newProvider(t)
+	old, gw := startGatewayWith(t, p.up, p.config(), Deps{Keeper: p.keeper, Internal: newHookedKeeper()}), p.gateway()
+	old.send(p.pay("k", "accounts.google.com")).expect(t, 201, "")
+	gw.send(p.pay("new", "https://accounts.google.com")).expect(t, 201, "")
+	gw.send(p.pay("k", "https://accounts.google.com")).expectOtherIssuer(t)
+	gw.expectRuns(2)
 }
 
 func TestObservedKeyDoesNotRunUnderAnotherIssuer(t *testing.T) {
@@ -121,11 +130,11 @@ func TestObservedKeyDoesNotRunUnderAnotherIssuer(t *testing.T) {
 	config := p.config()
 	config.Routes[0].Mode = "observe"
 	observing := startGatewayWith(t, p.up, config, Deps{Keeper: p.keeper})
-	observing.send(p.pay("k", google)).expect(t, 201, "")
+	observing.send(p.pay("k", domain)).expect(t, 201, "")
 	if err := observing.g.running.drain(t.Context()); err != nil {
 		t.Fatal(err)
 	}
-	p.gateway().send(p.pay("k", googleShort)).expectOtherIssuer(t)
+	p.gateway().send(p.pay("k", customDomain)).expectOtherIssuer(t)
 	observing.expectRuns(1)
 }
 
@@ -153,7 +162,7 @@ func TestServicesHaveTheirOwnIssuers(t *testing.T) {
 
 func TestSimultaneousIssuers(t *testing.T) {
 	for name, c := range map[string]struct{ first, second []string }{
-		"unlisted": {}, "in opposite orders": {[]string{google, googleShort}, []string{googleShort, google}},
+		"unlisted": {}, "in opposite orders": {[]string{domain, customDomain}, []string{customDomain, domain}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			p := newProvider(t)
@@ -167,10 +176,10 @@ func TestSimultaneousIssuers(t *testing.T) {
 			first, second := p.gateway(c.first...), p.gateway(c.second...)
 			for i := range 30 {
 				key := fmt.Sprint("k", i)
-				a, b := first.dial(p.pay(key, google)), second.dial(p.pay(key, googleShort))
+				a, b := first.dial(p.pay(key, domain)), second.dial(p.pay(key, customDomain))
 				first.read(a)
 				second.read(b)
-				if got := first.send(p.pay(key, google)); got.status != 201 { // If both gave way, the retry runs.
+				if got := first.send(p.pay(key, domain)); got.status != 201 { // If both gave way, the retry runs.
 					got.expectOtherIssuer(t)
 				}
 			}
@@ -182,10 +191,10 @@ func TestSimultaneousIssuers(t *testing.T) {
 func TestIssuersFailClosed(t *testing.T) {
 	p := newProvider(t)
 	gw := p.gateway()
-	gw.send(p.pay("old", google)).expect(t, 201, "")
+	gw.send(p.pay("old", domain)).expect(t, 201, "")
 	unchecked := startGatewayWith(t, p.up, p.config(), Deps{Keeper: p.keeper, Internal: unlistedKeeper{p.keeper}})
-	unchecked.send(p.pay("old", google)).expect(t, 201, "").replayed(t, "true")
-	unchecked.send(p.pay("new", google)).expect(t, 503, onced.CodeUnavailable)
+	unchecked.send(p.pay("old", domain)).expect(t, 201, "").replayed(t, "true")
+	unchecked.send(p.pay("new", domain)).expect(t, 503, onced.CodeUnavailable)
 	gw.expectRuns(1)
-	gw.send(p.pay("new", google)).expect(t, 201, "").replayed(t, "false")
+	gw.send(p.pay("new", domain)).expect(t, 201, "").replayed(t, "false")
 }
