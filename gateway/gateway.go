@@ -68,6 +68,9 @@ type Deps struct {
 	// Observe is called for each request when its result is known. It must not block.
 	Observe func(Event)
 	Meter   Meter
+	// Report receives a lasting problem that needs an operator, and an empty text while there is none. It must not block.
+	// nil means that problems are only logged.
+	Report func(kind onced.FindingKind, text string)
 	// Tracer traces protected requests. nil means none.
 	Tracer tracehook.Tracer
 	// Console is the URL of the web console, such as http://127.0.0.1:8480/ui/. Warnings in the log link to it. "" means

@@ -71,6 +71,7 @@ func (g *Gateway) activate(cfg *activeConfig) {
 	}
 	g.bodies.setLimit(cfg.BodyMemory)
 	g.upstream.SetRoots(cfg.Roots)
+	g.followKeys(old, cfg, g.Report)
 	g.config.Store(cfg)
 	g.warn(cfg)
 	if old != nil {

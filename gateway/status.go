@@ -124,7 +124,7 @@ func (o *operation) unknownStatus(rec onced.Record) error {
 // parseStatusRequest sets the operation's ID and wait. The tenant comes first, so that a caller without an
 // account does not learn anything.
 func (o *operation) parseStatusRequest(key string, query url.Values) (err error) {
-	if o.id.Tenant, err = o.cfg.Account.Tenant(o.req.Header); err != nil {
+	if err = o.identifyCaller(); err != nil {
 		return err
 	}
 	if o.id.Key, err = onced.KeyFromPath(key); err != nil {
@@ -156,9 +156,9 @@ func (o *operation) parseStatusRequest(key string, query url.Values) (err error)
 // findRecord returns the operation's record. If the operation was not executed, it returns the internal record
 // with its response instead.
 func (o *operation) findRecord() (onced.Record, error) {
-	rec, err := o.getRecord(o.wait)
+	rec, err := o.getAcrossIssuers(o.wait)
 	if onced.CodeOf(err) == onced.CodeUnavailable && o.wait > 0 && o.g.closing.Err() != nil {
-		rec, err = o.getRecord(0)
+		rec, err = o.getAcrossIssuers(0)
 	}
 	if onced.CodeOf(err) != onced.CodeKeyNotFound {
 		return rec, err

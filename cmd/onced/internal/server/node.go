@@ -242,6 +242,12 @@ func (s *nodeServer) gatewayDeps() gateway.Deps {
 	d.Internal = s.node // The gateway's own records do not count toward a tenant's limits.
 	d.Secret, d.VerbatimSecret = s.settings.GatewaySecret.Value, s.settings.GatewaySecret.Verbatim
 	d.RequestTimeout, d.Console = s.settings.RequestTimeout, s.publicURL()+console.Path
+	d.Report = func(kind onced.FindingKind, text string) {
+		if text != "" {
+			text = "on " + s.settings.NodeID + ", " + text
+		}
+		s.node.SetFinding(kind, text)
+	}
 	return d
 }
 

@@ -103,7 +103,7 @@ func (g *standaloneGateway) openHandlers() error {
 
 func (g *standaloneGateway) gatewayDeps() gateway.Deps {
 	d := measuredDeps(g.metrics, &remoteKeeper{Keeper: g.cluster, log: g.log}, g.log)
-	d.Routes = g.cluster
+	d.Routes, d.Report = g.cluster, g.findings.Set
 	d.Secret, d.VerbatimSecret = g.settings.Secret.Value, g.settings.Secret.Verbatim
 	d.RequestTimeout, d.Console = g.settings.RequestTimeout, g.settings.NodeList[0]+console.Path
 	return d
