@@ -15,8 +15,9 @@ type Destination interface {
 	// list returns the names of all files.
 	list(ctx context.Context) ([]string, error)
 	// write stores a file durably, and passes what it has stored to verify. The partial file exists until verify has
-	// succeeded. After an error, the caller must discard the file.
-	write(ctx context.Context, file string, content io.Reader, size int64, verify func(io.Reader) error) error
+	// succeeded. After an error, the caller must discard the file. It calls progress whenever it sends data that it has
+	// read earlier.
+	write(ctx context.Context, file string, content io.Reader, size int64, progress func(), verify func(io.Reader) error) error
 	// remove deletes a file if it exists.
 	remove(ctx context.Context, file string) error
 }

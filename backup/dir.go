@@ -44,7 +44,7 @@ func (d Dir) list(context.Context) (files []string, err error) {
 	return files, err
 }
 
-func (d Dir) write(_ context.Context, file string, content io.Reader, size int64, verify func(io.Reader) error) error {
+func (d Dir) write(_ context.Context, file string, content io.Reader, size int64, _ func(), verify func(io.Reader) error) error {
 	if err := durable.MkdirAll(string(d)); err != nil {
 		return err
 	}

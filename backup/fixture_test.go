@@ -122,7 +122,7 @@ func old(cluster string, index uint64) string {
 func create(t *testing.T, d Destination, files ...string) {
 	t.Helper()
 	for _, file := range files {
-		must(t, d.write(t.Context(), file, strings.NewReader("x"), 1, func(io.Reader) error { return nil }))
+		must(t, d.write(t.Context(), file, strings.NewReader("x"), 1, func() {}, func(io.Reader) error { return nil }))
 	}
 }
 

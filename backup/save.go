@@ -28,7 +28,7 @@ func (s *Scheduler) backUp(ctx context.Context, found inventory) error {
 	for _, n := range found.incomplete { // The new backup may need their space.
 		cleanupErr = cmp.Or(cleanupErr, s.cfg.Destination.remove(ctx, n.String()+partialSuffix))
 	}
-	saved, err := s.save(ctx, stalled)
+	saved, err := s.save(ctx, func() { stalled.Reset(stallTimeout) })
 	if err != nil {
 		return fmt.Errorf("saving a backup in %s: %w", s.cfg.Destination, cmp.Or(context.Cause(ctx), err))
 	}
@@ -40,7 +40,7 @@ func (s *Scheduler) backUp(ctx context.Context, found inventory) error {
 }
 
 // save writes a backup and verifies it.
-func (s *Scheduler) save(ctx context.Context, stalled *time.Timer) (name, error) {
+func (s *Scheduler) save(ctx context.Context, progress func()) (name, error) {
 	start := time.Now()
 	b, err := s.cfg.Node.Backup(ctx, false)
 	if err != nil {
@@ -48,8 +48,8 @@ func (s *Scheduler) save(ctx context.Context, stalled *time.Timer) (name, error)
 	}
 	defer b.Close()
 	n, d := name{b.ClusterID, start.Truncate(time.Second), b.Index}, s.cfg.Destination
-	err = d.write(ctx, n.String(), watchedReader{ctx, b, stalled}, b.Size, func(stored io.Reader) error {
-		info, err := store.VerifyBackup(watchedReader{ctx, stored, stalled})
+	err = d.write(ctx, n.String(), watchedReader{ctx, b, progress}, b.Size, progress, func(stored io.Reader) error {
+		info, err := store.VerifyBackup(watchedReader{ctx, stored, progress})
 		if err == nil && info != (store.BackupInfo{Index: b.Index, Bytes: b.Size}) {
 			err = errors.New("it contains another backup")
 		}
@@ -83,17 +83,17 @@ func (s *Scheduler) prune(ctx context.Context, found inventory, saved name) (err
 	return err
 }
 
-// watchedReader resets a timer at each read, and fails after its context has ended.
+// watchedReader reports each read as progress, and fails after its context has ended.
 type watchedReader struct {
-	ctx     context.Context
-	r       io.Reader
-	stalled *time.Timer
+	ctx      context.Context
+	r        io.Reader
+	progress func()
 }
 
 func (w watchedReader) Read(p []byte) (int, error) {
 	if err := w.ctx.Err(); err != nil {
 		return 0, err
 	}
-	w.stalled.Reset(stallTimeout)
+	w.progress()
 	return w.r.Read(p)
 }

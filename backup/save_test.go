@@ -53,7 +53,7 @@ func TestDamagedBackupDeletesNothing(t *testing.T) {
 func TestInterruptedWrite(t *testing.T) {
 	forEachDestination(t, func(t *testing.T, d Destination) {
 		content := io.MultiReader(strings.NewReader("half"), iotest.ErrReader(errors.New("interrupted")))
-		if err := d.write(t.Context(), "file", content, 8, nil); err == nil {
+		if err := d.write(t.Context(), "file", content, 8, func() {}, nil); err == nil {
 			t.Error("got no error")
 		}
 		wantFiles(t, d, "file"+partialSuffix)

@@ -77,7 +77,7 @@ func TestFailuresAndMetrics(t *testing.T) {
 // hangingDir never completes a write.
 type hangingDir struct{ Dir }
 
-func (hangingDir) write(ctx context.Context, _ string, _ io.Reader, _ int64, _ func(io.Reader) error) error {
+func (hangingDir) write(ctx context.Context, _ string, _ io.Reader, _ int64, _ func(), _ func(io.Reader) error) error {
 	<-ctx.Done()
 	return ctx.Err()
 }

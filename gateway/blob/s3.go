@@ -23,7 +23,7 @@ const partSize = 16 << 20
 // does not slow down a response, and a crash leaves no files behind. The objects are below the prefix, in a
 // folder for each hour. Nothing outside the prefix is read or deleted.
 type S3 struct {
-	client *minio.Client
+	client *s3.Client
 	cfg    s3.Config
 }
 
@@ -78,7 +78,7 @@ func (w *s3Writer) Commit(ctx context.Context) error {
 			minio.PutObjectOptions{ContentType: "application/octet-stream", PartSize: partSize, NumThreads: 2})
 	}
 	if err != nil {
-		return fmt.Errorf("uploading a blob: %w", err)
+		return fmt.Errorf("uploading a blob: %w", w.store.client.Explain(err))
 	}
 	return nil
 }
@@ -98,7 +98,7 @@ func (s *S3) Open(ctx context.Context, n Name) (io.ReadSeekCloser, error) {
 	case s3.IsNotFound(err):
 		return nil, ErrNotFound
 	case err != nil:
-		return nil, fmt.Errorf("opening a blob: %w", err)
+		return nil, fmt.Errorf("opening a blob: %w", s.client.Explain(err))
 	}
 	return object, nil
 }
@@ -106,7 +106,7 @@ func (s *S3) Open(ctx context.Context, n Name) (io.ReadSeekCloser, error) {
 func (s *S3) remove(ctx context.Context, object string) error {
 	err := s.client.RemoveObject(ctx, s.cfg.Bucket, object, minio.RemoveObjectOptions{})
 	if err != nil && !s3.IsNotFound(err) {
-		return fmt.Errorf("deleting a blob: %w", err)
+		return fmt.Errorf("deleting a blob: %w", s.client.Explain(err))
 	}
 	return nil
 }
@@ -118,7 +118,7 @@ func (s *S3) Sweep(ctx context.Context, now time.Time) (int, error) {
 	var errs []error
 	for folder := range s.client.ListObjectsIter(ctx, s.cfg.Bucket, minio.ListObjectsOptions{Prefix: s.cfg.Prefix}) {
 		if folder.Err != nil {
-			errs = append(errs, fmt.Errorf("listing the folders of the blobs: %w", folder.Err))
+			errs = append(errs, fmt.Errorf("listing the folders of the blobs: %w", s.client.Explain(folder.Err)))
 			break
 		}
 		hour, isFolder := strings.CutSuffix(strings.TrimPrefix(folder.Key, s.cfg.Prefix), "/")
@@ -135,7 +135,7 @@ func (s *S3) sweepFolder(ctx context.Context, prefix string) (int, error) {
 	var errs []error
 	for object := range s.client.ListObjectsIter(ctx, s.cfg.Bucket, minio.ListObjectsOptions{Prefix: prefix, Recursive: true}) {
 		if object.Err != nil {
-			errs = append(errs, fmt.Errorf("listing the blobs: %w", object.Err))
+			errs = append(errs, fmt.Errorf("listing the blobs: %w", s.client.Explain(object.Err)))
 			break
 		}
 		if _, err := ParseName(strings.TrimPrefix(object.Key, s.cfg.Prefix)); err != nil {

@@ -4,12 +4,14 @@ import (
 	"bytes"
 	"context"
 	"errors"
+	"io"
 	"net/http"
 	"os"
 	"strings"
 	"testing"
 	"time"
 
+	"github.com/onced/onced/internal/s3"
 	"github.com/onced/onced/internal/s3/s3test"
 )
 
@@ -122,5 +124,35 @@ func TestS3RetriesAfterOverload(t *testing.T) {
 	expectBlob(t, st, n, body)
 	if !failed {
 		t.Fatal("the server did not fail")
+	}
+}
+
+func TestS3DoesNotHoldBlobInMemory(t *testing.T) {
+	s3test.WantStreaming(t, func(t *testing.T, c s3.Config, zeros io.Reader, _ int64) error {
+		w, err := openS3(t, &s3test.Server{Config: c}).Create(t.Context(), NewName(time.Now()))
+		if err != nil {
+			return err
+		}
+		_, err = io.Copy(w, zeros)
+		return errors.Join(err, w.Commit(t.Context()))
+	})
+}
+
+func TestS3CanceledUploadLeavesNoParts(t *testing.T) {
+	s := s3test.New(t)
+	ctx, cancel := context.WithCancel(t.Context())
+	s.Fail = func(*http.Request) int {
+		if s.Verbs["part"] > 0 {
+			cancel()
+		}
+		return 0
+	}
+	w, err := openS3(t, s).Create(ctx, NewName(time.Now()))
+	if err != nil {
+		t.Fatal(err)
+	}
+	w.Write(make([]byte, partSize+1))
+	if err := w.Commit(ctx); err == nil || s.Uploads() != 0 {
+		t.Errorf("got the error %v, and %d uploads are left", err, s.Uploads())
 	}
 }

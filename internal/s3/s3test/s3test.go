@@ -7,6 +7,7 @@ import (
 	"crypto/hmac"
 	"crypto/md5"
 	"crypto/sha256"
+	"encoding/base64"
 	"encoding/hex"
 	"encoding/xml"
 	"fmt"
@@ -43,19 +44,27 @@ type Server struct {
 	Parts   map[string]map[int][]byte // by upload
 	Verbs   map[string]int            // number of requests by kind
 	Fail    func(r *http.Request) int // returns a status to respond with, or 0
+	uploads map[string]string         // the object of each upload that was ever started
 }
 
 // New starts a server that runs until the end of the test.
 func New(t testing.TB) *Server {
 	t.Helper()
-	s := &Server{T: t, Objects: map[string][]byte{}, Parts: map[string]map[int][]byte{}, Verbs: map[string]int{}}
+	s := &Server{T: t, Objects: map[string][]byte{}, Parts: map[string]map[int][]byte{}, Verbs: map[string]int{}, uploads: map[string]string{}}
 	server := httptest.NewServer(http.HandlerFunc(s.serve))
 	t.Cleanup(server.Close)
 	s.Config = s3.Config{
-		Endpoint: server.URL, Region: testRegion, Bucket: "example", Prefix: "onced/", PathStyle: true,
+		Endpoint: server.URL, Region: testRegion, Bucket: "example", Prefix: "onced/", PathStyle: new(true),
 		AccessKeyFile: keyFile(t, testAccess), SecretKeyFile: keyFile(t, testSecret),
 	}
 	return s
+}
+
+// Uploads returns the number of incomplete uploads, even while a canceled request is in flight.
+func (s *Server) Uploads() int {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return len(s.Parts)
 }
 
 func keyFile(t testing.TB, key string) string {
@@ -94,7 +103,11 @@ func (s *Server) serve(w http.ResponseWriter, r *http.Request) {
 	}
 	name = strings.TrimPrefix(name, "/")
 	q := r.URL.Query()
-	switch {
+	switch sum := md5.Sum(body); {
+	case r.Header.Get("Content-Md5") != "" && r.Header.Get("Content-Md5") != base64.StdEncoding.EncodeToString(sum[:]):
+		reject(w, http.StatusBadRequest, "BadDigest")
+	case r.Method == "GET" && q.Has("uploads"):
+		s.listUploads(w, q.Get("prefix"))
 	case r.Method == "GET" && name == "":
 		s.list(w, q)
 	case r.Method == "PUT" && q.Has("uploadId"):
@@ -104,8 +117,8 @@ func (s *Server) serve(w http.ResponseWriter, r *http.Request) {
 		w.Header().Set("ETag", etag(body))
 		s.Verbs["put"]++
 	case r.Method == "POST" && q.Has("uploads"):
-		id := strconv.Itoa(len(s.Parts) + 1)
-		s.Parts[id] = map[int][]byte{}
+		id := strconv.Itoa(len(s.uploads) + 1)
+		s.Parts[id], s.uploads[id] = map[int][]byte{}, name
 		fmt.Fprintf(w, "<InitiateMultipartUploadResult><Bucket>example</Bucket><Key>%s</Key><UploadId>%s</UploadId></InitiateMultipartUploadResult>", name, id)
 	case r.Method == "POST" && q.Has("uploadId"):
 		s.join(w, name, q.Get("uploadId"))
@@ -162,6 +175,16 @@ func (s *Server) get(w http.ResponseWriter, r *http.Request, name string) {
 	s.Verbs["get"]++
 	w.Header().Set("ETag", etag(body))
 	http.ServeContent(w, r, "", time.Unix(1_000_000_000, 0), bytes.NewReader(body))
+}
+
+func (s *Server) listUploads(w io.Writer, prefix string) {
+	fmt.Fprint(w, "<ListMultipartUploadsResult>")
+	for id := range s.Parts {
+		if strings.HasPrefix(s.uploads[id], prefix) {
+			fmt.Fprintf(w, "<Upload><Key>%s</Key><UploadId>%s</UploadId></Upload>", s.uploads[id], id)
+		}
+	}
+	fmt.Fprint(w, "</ListMultipartUploadsResult>")
 }
 
 // list returns pages with two entries, so that clients have to send several requests.

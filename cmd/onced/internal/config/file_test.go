@@ -61,7 +61,7 @@ func TestGatewayErrorsHaveLines(t *testing.T) {
 		{"    dir: /nowhere\n", "    s3:\n      endpoint: nowhere\n", ":12: gateway: blobs: s3: endpoint: "},
 		{"    dir: /nowhere\n", "    s3: {endpoint: 'https://h', bucket: B}\n", ":11: gateway: blobs: s3: bucket: "},
 		{"    dir: /nowhere\n", "    s3: {endpoint: 'https://h', bucket: bbb, prefix: a}\n", ":11: gateway: blobs: s3: prefix: "},
-		{"    dir: /nowhere\n", "    s3: {endpoint: 'https://h', bucket: bbb}\n", ":11: gateway: blobs: s3: access_key_file: required"},
+		{"    dir: /nowhere\n", "    s3: {endpoint: 'https://h', bucket: bbb, secret_key_file: s}\n", ":11: gateway: blobs: s3: access_key_file: required"},
 		{"max_blob: 1GiB", "max_blob: 1GB", ":12: gateway: blobs: max_blob: "},
 		{"timeout: 30s", "timeout: 0s", ":13: gateway: blobs: timeout: "},
 		{"match: POST /charge", "match: GET /charge", ":16: gateway: routes[0] (GET /charge): match: "},
