@@ -78,6 +78,12 @@ check_orders() {
 	ONCED_LONG=1 go_test -count=1 -v -timeout 45m -run '^TestOrders$' ./e2e/frameworks
 }
 
+# Backups and large responses go to a real SeaweedFS. The test with a backup of 2 GiB needs 10 GiB of disk space.
+check_s3() {
+	has weed || skip_check "$(absent weed 'seaweedfs from conda-forge')"
+	ONCED_LONG=1 go_test -count=1 -v -timeout 45m -run '^TestS3' ./e2e
+}
+
 check_releases() { go_test -count=1 -timeout 10m ./e2e/releases; }
 
 check_upgrade() {

@@ -36,6 +36,7 @@ release long
 install long
 goinstall long binary
 import long binary
+s3 long binary
 orders long binary npm pip
 upgrade long binary npm pip
 kubernetes long
