@@ -36,7 +36,7 @@ func TestRefusedStart(t *testing.T) {
 	}
 	second := &nodes.Process{Args: n.Args, Env: []string{"ONCED_HTTP_ADDR=" + addrs[0], "ONCED_CLUSTER_ADDR=" + addrs[1]}, Log: filepath.Join(c.dir, "second.log")}
 	c.must(second.Start())
-	wantExit(t, second, 2, "another process uses the data directory")
+	wantExit(t, second, 1, "another process uses the data directory")
 
 	n.Kill()
 	data := n.Data

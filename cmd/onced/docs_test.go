@@ -169,7 +169,7 @@ func TestDeploymentFiles(t *testing.T) {
 		}
 		_, stderr, code := invoke(t, nil, "serve", "--node-id", "n1", "--config", file, "--cluster-secret-file", secret,
 			"--http-addr", "192.0.2.1:1") // an address that no machine has, so that valid settings fail here
-		if code != exitRefused || !strings.Contains(stderr, "http_addr: listen tcp 192.0.2.1:1") && !strings.Contains(stderr, "tokens_file: open") {
+		if code == exitDone || !strings.Contains(stderr, "http_addr: listen tcp 192.0.2.1:1") && !strings.Contains(stderr, "tokens_file: open") {
 			t.Errorf("%s: exit code %d, %s", file, code, stderr)
 		}
 	}

@@ -17,8 +17,8 @@ func (c *gatewayCommand) Run(a *app, parsed *kong.Context) error {
 	load := func() (config.Gateway, error) { return config.LoadGateway(c.Gateway, isSet(parsed)) }
 	settings, err := load()
 	if err != nil {
-		return refusal{err}
+		return restartable(refusal{err})
 	}
 	log := a.newLogger(settings.LogLevel, settings.LogFormat)
-	return server.RunGateway(a.ctx, a.process(log, hangups), settings, load)
+	return restartable(server.RunGateway(a.ctx, a.process(log, hangups), settings, load))
 }

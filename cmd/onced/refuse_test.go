@@ -1,7 +1,6 @@
 package main
 
 import (
-	"net"
 	"strings"
 	"testing"
 )
@@ -10,13 +9,6 @@ import (
 // settings of nodes and gateways.
 func TestRefusals(t *testing.T) {
 	t.Parallel()
-	listener, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() { listener.Close() })
-	busy := listener.Addr().String()
-	ports := []string{"ONCED_HTTP_ADDR=127.0.0.1:0", "ONCED_CLUSTER_ADDR=" + freeAddr(t)}
 	valid := writeFile(t, routes("http://127.0.0.1:3000", "POST /charge"))
 	resolve := func(args ...string) []string {
 		return append([]string{"keys", "resolve", "--reason", "r", "k"}, args...)
@@ -37,10 +29,6 @@ func TestRefusals(t *testing.T) {
 		{"missing file", nil, []string{"serve", "--config", "none.yaml"}, "none.yaml"},
 		{"missing tokens file", nil, []string{"serve", "--tokens-file", "/nonexistent/tokens"}, "tokens_file: "},
 		{"missing certificate", nil, []string{"serve", "--http-tls-cert", "/nonexistent/c", "--http-tls-key", "/nonexistent/k"}, "http_tls_cert, http_tls_key: reading certificate /nonexistent/c"},
-		{"API port in use", ports, []string{"serve", "--http-addr", busy}, "http_addr: listen tcp " + busy},
-		{"gateway port in use", ports, []string{"serve", "--config", valid, "--gateway-addr", busy}, "gateway_addr: listen tcp " + busy},
-		{"Redis port in use", ports, []string{"serve", "--redis-addr", busy}, "redis_addr: listen tcp " + busy},
-		{"cluster port in use", ports, []string{"serve", "--node-id", "n1", "--cluster-addr", busy}, "cluster_addr: listen tcp " + busy},
 
 		{"upstream without a scheme", nil, []string{"dev", "--upstream", "localhost:3000", "--protect", "/charge"}, `--upstream: invalid URL "localhost:3000": expected http://host:port`},
 		{"method that is never protected", nil, []string{"dev", "--upstream", "http://localhost:3000", "--protect", "GET /charge"}, "--protect: GET requests are never protected"},
@@ -50,7 +38,6 @@ func TestRefusals(t *testing.T) {
 		{"missing token file", nil, []string{"gateway", "--config", valid, "--token-file", "/nonexistent/t"}, "token_file: open /nonexistent/t"},
 		{"empty token file", nil, []string{"gateway", "--config", valid, "--token-file", writeFile(t, "\n")}, "is empty; put the first line"},
 		{"missing certificate authorities", nil, []string{"gateway", "--config", valid, "--ca", "/nonexistent/ca"}, "ca: reading certificate authorities"},
-		{"health port in use", nil, []string{"gateway", "--config", valid, "--http-addr", busy}, "http_addr: listen tcp " + busy},
 
 		{"tenant of a token", nil, []string{"token", "new", "--tenant", "a b", "--role", "client"}, "tenant: "},
 		{"role of a token", nil, []string{"token", "new", "--tenant", "a", "--role", "root"}, "role: "},

@@ -24,19 +24,24 @@ func (c *serveCommand) Run(a *app, parsed *kong.Context) error {
 	load := func() (config.Serve, error) { return config.Load(c.Serve, isSet(parsed)) }
 	settings, err := load()
 	if err != nil {
-		return refusal{err}
+		return restartable(refusal{err})
 	}
 	log := a.newLogger(settings.LogLevel, settings.LogFormat).With("node", settings.NodeID)
 	process := a.process(log, hangups)
 	exit := process.Exit
 	process.Exit = func(err error) { exit(oserr.ExplainIn(settings.DataDir, err)) }
 	err = oserr.Explain(server.RunNode(a.ctx, process, server.Node{Settings: settings, Load: load}))
-	if oserr.Passing(err) {
-		// This is not a refusal. After one, systemd would leave the node stopped, even when the disk has space again.
-		return errors.New(oneLine(err.Error()))
-	}
 	if errors.Is(err, store.ErrNeedsMigration) {
 		return refusal{fmt.Errorf("%w; for this node: %s", err, migrateCommand{DataDir: settings.DataDir, TokensFile: settings.TokensFile}.line())}
+	}
+	return restartable(err)
+}
+
+// restartable turns the refusal of a server into a failure if its cause can pass. After a refusal, systemd would leave the
+// server stopped, even when the port is free or the disk has space again.
+func restartable(err error) error {
+	if oserr.Passing(err) || errors.Is(err, store.ErrLocked) {
+		return errors.New(oneLine(oserr.Explain(err).Error()))
 	}
 	return err
 }

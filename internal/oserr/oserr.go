@@ -44,10 +44,13 @@ func Is(err error) bool {
 // Passing reports whether err is an error of the operating system that can end without a change
 // to this program's settings or files, so that a later attempt may succeed.
 func Passing(err error) bool {
+	if _, ok := errors.AsType[*net.DNSError](err); ok {
+		return true // While a machine starts, even its own name can be unknown.
+	}
 	errno, _ := errors.AsType[syscall.Errno](err)
 	switch errno {
 	case syscall.EMFILE, syscall.ENFILE, syscall.ENOMEM, syscall.ENOBUFS, syscall.ENOSPC, syscall.EDQUOT,
-		syscall.EIO, syscall.ESTALE, syscall.ENOLCK:
+		syscall.EIO, syscall.ESTALE, syscall.ENOLCK, syscall.EADDRINUSE, syscall.EADDRNOTAVAIL:
 		return true
 	}
 	return false

@@ -5,18 +5,39 @@ import (
 	"fmt"
 	"log/slog"
 	"net"
+	"syscall"
 	"time"
 
 	"github.com/onced/onced/internal/oserr"
 )
 
 // listenAt opens the port of a setting.
-func listenAt(setting, addr string) (net.Listener, error) {
+func (l *listeners) listenAt(setting, addr string) (net.Listener, error) {
 	listener, err := net.Listen("tcp", addr)
+	if op, ok := errors.AsType[*net.OpError](err); ok && errors.Is(err, syscall.EADDRINUSE) {
+		if other := l.settingAt(op.Addr); other != "" { // The result does not wrap err, because waiting cannot help.
+			return nil, fmt.Errorf("%s: %s is already in use as %s; give each setting its own port", setting, addr, other)
+		}
+	}
 	if err != nil {
 		return nil, fmt.Errorf("%s: %w", setting, oserr.Explain(err))
 	}
 	return listener, nil
+}
+
+// settingAt returns the setting whose open port covers addr, or "".
+func (l *listeners) settingAt(addr net.Addr) string {
+	wanted, _ := addr.(*net.TCPAddr)
+	for setting, listener := range map[string]net.Listener{"http_addr": l.api.listener, "gateway_addr": l.gatewayServer.listener, "redis_addr": l.redisListener} {
+		if listener == nil || wanted == nil {
+			continue
+		}
+		open, ok := listener.Addr().(*net.TCPAddr)
+		if ok && open.Port == wanted.Port && (open.IP.Equal(wanted.IP) || open.IP.IsUnspecified() || wanted.IP == nil || wanted.IP.IsUnspecified()) {
+			return setting
+		}
+	}
+	return ""
 }
 
 // loggedListener logs why connections cannot be accepted, which http.Server would only retry. One goroutine calls Accept.

@@ -47,16 +47,16 @@ var errStopping = errors.New("this process is stopping")
 // listen opens the ports that are not open yet. The addresses of the gateway and the Redis port are empty if there is
 // none.
 func (l *listeners) listen(httpAddr, gatewayAddr, redisAddr string) (err error) {
-	if l.api.listener, err = listenAt("http_addr", httpAddr); err != nil {
+	if l.api.listener, err = l.listenAt("http_addr", httpAddr); err != nil {
 		return err
 	}
 	if gatewayAddr != "" && l.gatewayServer.listener == nil {
-		if l.gatewayServer.listener, err = listenAt("gateway_addr", gatewayAddr); err != nil {
+		if l.gatewayServer.listener, err = l.listenAt("gateway_addr", gatewayAddr); err != nil {
 			return err
 		}
 	}
 	if redisAddr != "" {
-		if l.redisListener, err = listenAt("redis_addr", redisAddr); err != nil {
+		if l.redisListener, err = l.listenAt("redis_addr", redisAddr); err != nil {
 			return err
 		}
 	}

@@ -127,7 +127,7 @@ func (s *nodeServer) readCredentials() error {
 }
 
 func (s *nodeServer) open(ctx context.Context) (err error) {
-	if err := checkFree("cluster_addr", s.settings.ClusterAddr); err != nil {
+	if err := s.checkFree("cluster_addr", s.settings.ClusterAddr); err != nil {
 		return refusal{err}
 	}
 	s.notices = notices.New()
@@ -137,8 +137,8 @@ func (s *nodeServer) open(ctx context.Context) (err error) {
 }
 
 // checkFree returns an error if addr is in use. The node itself listens only after it has created its data directory.
-func checkFree(setting, addr string) error {
-	listener, err := listenAt(setting, addr)
+func (l *listeners) checkFree(setting, addr string) error {
+	listener, err := l.listenAt(setting, addr)
 	if err != nil {
 		return err
 	}
