@@ -54,7 +54,7 @@ func Listen(cfg Config) (*Port, error) {
 	lc := net.ListenConfig{KeepAliveConfig: keepAlive}
 	ln, err := lc.Listen(context.Background(), "tcp", cfg.Addr)
 	if errors.Is(err, syscall.EADDRINUSE) {
-		return nil, fmt.Errorf("cluster address %s is in use by another process", cfg.Addr)
+		return nil, fmt.Errorf("cluster address %s is in use by another process: %w", cfg.Addr, err)
 	}
 	if err != nil {
 		return nil, fmt.Errorf("opening cluster address %s: %w", cfg.Addr, oserr.Explain(err))

@@ -332,6 +332,9 @@ func TestOptionsAreDocumented(t *testing.T) {
 func optionsOf(block reflect.Type, prefix string) (names []string) {
 	for i := range block.NumField() {
 		f := block.Field(i)
+		if !f.IsExported() {
+			continue
+		}
 		name, inner := prefix+f.Tag.Get("yaml"), f.Type
 		switch inner.Kind() {
 		case reflect.Pointer:

@@ -44,10 +44,11 @@ func (c Config) NewClient() (*Client, error) {
 // lookup returns where the name of the bucket goes in a URL.
 func (c Config) lookup(endpoint *url.URL) minio.BucketLookupType {
 	switch {
-	case c.PathStyle == nil:
+	case !c.PathStyle && !c.virtualHost:
 		return minio.BucketLookupAuto // in the host at Amazon, Google, and Alibaba, and in the path elsewhere
-	case *c.PathStyle,
-		net.ParseIP(endpoint.Hostname()) != nil,                       // An address has no subdomains.
+	case c.PathStyle,
+		!strings.Contains(endpoint.Hostname(), "."),                   // A name such as minio has no subdomains,
+		net.ParseIP(endpoint.Hostname()) != nil,                       // and neither has an address.
 		endpoint.Scheme == "https" && strings.Contains(c.Bucket, "."): // A wildcard certificate covers only one label.
 		return minio.BucketLookupPath
 	}

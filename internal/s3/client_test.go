@@ -2,6 +2,7 @@ package s3_test
 
 import (
 	"context"
+	"fmt"
 	"net"
 	"net/http"
 	"strings"
@@ -56,6 +57,7 @@ func TestAddress(t *testing.T) {
 		{"http://store.example:9000", "path_style: false", "bkt.store.example:9000/o"},
 		{"https://store.example", "path_style: true", "store.example/bkt/o"},
 		{"http://minio:9000", "", "minio:9000/bkt/o"},
+		{"http://minio:9000", "path_style: false", "minio:9000/bkt/o"},
 		{"http://127.0.0.1:9000", "", "127.0.0.1:9000/bkt/o"},
 		{"http://127.0.0.1:9000", "path_style: false", "127.0.0.1:9000/bkt/o"},
 		{"http://[::1]:9000", "path_style: false", "[::1]:9000/bkt/o"},
@@ -89,7 +91,9 @@ func TestUnknownVirtualHost(t *testing.T) {
 		return nil, &net.DNSError{Name: host, IsNotFound: true}
 	}})
 	for _, paths := range []bool{false, true} {
-		err := upload(t, newClient(t, s3.Config{Endpoint: "http://minio:9000", Bucket: "bkt", PathStyle: &paths}))
+		c := s3.Config{Endpoint: "http://store.example:9000", Bucket: "bkt"}
+		must(t, yaml.Unmarshal(fmt.Append(nil, "path_style: ", paths), &c))
+		err := upload(t, newClient(t, c))
 		if err == nil || strings.Contains(err.Error(), "set path_style: true") == paths {
 			t.Errorf("path_style: %t: got the error %v", paths, err)
 		}

@@ -23,8 +23,20 @@ type Config struct {
 	SecretKeyFile   string `yaml:"secret_key_file"`  // contains only its secret
 	CredentialsFile string `yaml:"credentials_file"` // in the format of ~/.aws/credentials; can change at any time
 
-	// PathStyle chooses between https://host/bucket and https://bucket.host. If it is nil, the provider decides.
-	PathStyle *bool `yaml:"path_style"`
+	PathStyle   bool `yaml:"path_style"` // https://host/bucket instead of https://bucket.host
+	virtualHost bool // the file has path_style: false; without either, the provider decides
+}
+
+// UnmarshalYAML tells path_style: false from a missing option. Only the form with a function keeps the decoder strict.
+func (c *Config) UnmarshalYAML(unmarshal func(any) error) error {
+	type plain Config
+	if err := unmarshal((*plain)(c)); err != nil {
+		return err
+	}
+	var options map[string]any
+	err := unmarshal(&options)
+	c.virtualHost = options["path_style"] != nil && !c.PathStyle
+	return err
 }
 
 var bucketName = regexp.MustCompile(`^[a-z0-9][a-z0-9.-]{1,61}[a-z0-9]$`)

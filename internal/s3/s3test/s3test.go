@@ -54,7 +54,7 @@ func New(t testing.TB) *Server {
 	server := httptest.NewServer(http.HandlerFunc(s.serve))
 	t.Cleanup(server.Close)
 	s.Config = s3.Config{
-		Endpoint: server.URL, Region: testRegion, Bucket: "example", Prefix: "onced/", PathStyle: new(true),
+		Endpoint: server.URL, Region: testRegion, Bucket: "example", Prefix: "onced/", PathStyle: true,
 		AccessKeyFile: keyFile(t, testAccess), SecretKeyFile: keyFile(t, testSecret),
 	}
 	return s
