@@ -42,7 +42,7 @@ func init() {
 		{"psetex", 4, "write", 1, 1, setEx},
 		{"pttl", 2, "readonly", 1, 1, pttl},
 		{"quit", -1, "", 0, 0, quit},
-		{"script", -2, "", 0, 0, script},
+		{"script", -2, "", 0, 0, manageScripts},
 		{"select", 2, "", 0, 0, selectDatabase},
 		{"set", -3, "write", 1, 1, set},
 		{"setex", 4, "write", 1, 1, setEx},
@@ -84,15 +84,17 @@ func (c *command) keys(args [][]byte) [][]byte {
 func (c *conn) execute(args [][]byte) error {
 	c.current = find(args[0])
 	err := c.dispatch(c.current, args)
-	if reply, failed := err.(replyError); failed || err == nil && c.current.access == "" { // run counts the others
-		c.count(c.current, string(reply))
+	if err != nil {
+		c.count(c.current, err.Error())
+	} else if c.current.access == "" { // run counts the others
+		c.count(c.current, "")
 	}
 	return err
 }
 
 func (c *conn) dispatch(cmd *command, args [][]byte) error {
-	if cmd == nil || c.transaction {
-		return c.refuse(string(args[0]))
+	if cmd == nil || c.inTransaction() && cmd.name != "quit" {
+		return c.refuse(args)
 	}
 	if len(args) < -cmd.arity || cmd.arity > 0 && len(args) != cmd.arity {
 		return wrongNumber(cmd.name)
@@ -110,11 +112,11 @@ func (c *conn) dispatch(cmd *command, args [][]byte) error {
 
 func checkKeys(keys [][]byte) error {
 	if len(keys) > onced.MaxValueWrites {
-		return replyErrorf("ERR the command has %d keys; expected at most %d", len(keys), onced.MaxValueWrites)
+		return unsupportedf(reasonSize, "the command has %d keys; expected at most %d", len(keys), onced.MaxValueWrites)
 	}
 	for _, key := range keys {
 		if len(key) > onced.MaxValueKeyBytes {
-			return replyErrorf("ERR the key has %d bytes; expected at most %d", len(key), onced.MaxValueKeyBytes)
+			return unsupportedf(reasonSize, "the key has %d bytes; expected at most %d", len(key), onced.MaxValueKeyBytes)
 		}
 	}
 	return nil

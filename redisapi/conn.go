@@ -30,11 +30,12 @@ type conn struct {
 	interrupted atomic.Bool
 	limited     int // the command that has a time limit; see parser.unfinished
 
-	login       *login // nil if the client has not sent credentials
-	tenant      string // "" until the client has authenticated
-	database    string // the scope of the values
-	name        string
-	transaction bool // the client has sent MULTI, which was refused
+	login    *login // nil if the client has not sent credentials
+	tenant   string // "" until the client has authenticated
+	database string // the scope of the values
+	name     string
+
+	transactionEnd time.Time // when the connection ends after a refused MULTI; zero outside of a transaction
 
 	current *command // that is being executed; nil if it is not supported
 	batch
@@ -87,7 +88,9 @@ func (c *conn) serve() {
 	}()
 	for c.err == nil {
 		args, err := c.parser.next()
-		if err == nil && len(args) > 0 {
+		if err != nil {
+			err = tooLarge(err)
+		} else if len(args) > 0 {
 			err = c.execute(args)
 		}
 		if err != nil {
@@ -115,18 +118,19 @@ func (c *conn) fail(err error) {
 		return
 	}
 	var invalid protocolError
+	code := "ERR "
 	partial := c.parser.unfinished != 0 && !c.interrupted.Load()
 	switch {
 	case errors.As(err, &invalid):
 	case partial && errors.Is(err, io.EOF):
 		invalid = "the command is incomplete"
 	case partial && errors.Is(err, os.ErrDeadlineExceeded):
-		invalid = "the command did not arrive in time"
+		code, invalid = "TRYAGAIN ", "the command did not arrive in time" // Redis would wait, so ERR could go unnoticed.
 	default:
 		c.end(err)
 		return
 	}
-	c.reply().error("ERR " + invalid.Error())
+	c.reply().error(code + invalid.Error())
 	c.end(invalid)
 }
 
@@ -147,9 +151,6 @@ func (c *conn) interrupt() {
 func (c *conn) Read(p []byte) (int, error) {
 	c.run()
 	c.send()
-	if c.transaction {
-		c.end(errors.New("the client has not ended its transaction"))
-	}
 	if c.err != nil {
 		return 0, c.err
 	}
@@ -160,8 +161,13 @@ func (c *conn) Read(p []byte) (int, error) {
 	return c.Conn.Read(p)
 }
 
-// limitTime sets a time limit if the client has not authenticated or is in the middle of a command.
+// limitTime sets a time limit if the client has not authenticated, or is in the middle of a command or a transaction.
 func (c *conn) limitTime() {
+	if c.inTransaction() && c.tenant != "" {
+		c.limited = -2 // differs from all other values
+		c.SetReadDeadline(c.transactionEnd)
+		return
+	}
 	current := c.parser.unfinished
 	if c.tenant == "" {
 		current = -1
@@ -204,7 +210,7 @@ func (c *conn) write(reply writeReply, writes ...onced.ValueWrite) error {
 	for i := range writes {
 		w := &writes[i]
 		if len(w.Data) > c.server.MaxValueBytes {
-			return replyErrorf("ERR the value has %d bytes; expected at most %d", len(w.Data), c.server.MaxValueBytes)
+			return unsupportedf(reasonSize, "the value has %d bytes; expected at most %d", len(w.Data), c.server.MaxValueBytes)
 		}
 		if marker := c.server.InFlight; marker.Value != "" && string(w.Data) == marker.Value {
 			w.LeaseMs = marker.Lease.Milliseconds()
@@ -292,7 +298,7 @@ func (c *conn) failure(err error) string {
 	case onced.CodeUnavailable:
 		return "TRYAGAIN " + onced.AsProblem(err).Detail
 	case onced.CodeInvalidRequest:
-		return "ERR " + onced.AsProblem(err).Detail
+		return codeUnsupported + " " + onced.AsProblem(err).Detail
 	}
 	c.server.Logger.Warn("closing a Redis connection: the outcome of a command is unknown", "tenant", c.tenant, "error", err)
 	c.end(err)

@@ -11,30 +11,6 @@ import (
 // redisVersion is the version whose behavior this package follows. Some clients use it to decide what to send.
 const redisVersion = "7.0.15"
 
-const purpose = "This port of onced stores idempotency keys and locks, with commands such as SET, GET, and DEL. " +
-	"Use a Redis server for caches and queues."
-
-// refuse returns the error for a command that is not supported.
-//
-// After MULTI, it refuses all commands up to EXEC. Clients send them without waiting for the reply to MULTI, and they
-// must not take effect one by one. If the pipeline ends before the transaction, Read closes the connection.
-func (c *conn) refuse(name string) error {
-	switch lower := strings.ToLower(name); {
-	case lower == "multi":
-		c.transaction = true
-	case c.transaction && (lower == "exec" || lower == "discard"):
-		c.transaction = false
-		return replyError("EXECABORT Transactions are not supported. No command was run")
-	case c.transaction:
-		return replyError("ERR transactions are not supported. The command was not run")
-	}
-	return replyErrorf("ERR unknown command '%.64s'. %s", name, purpose)
-}
-
-func refuseSubcommand(args [][]byte) error {
-	return replyErrorf("ERR unknown subcommand '%.64s' of %s", args[1], strings.ToUpper(string(args[0])))
-}
-
 // login contains what a client has authenticated with.
 type login struct {
 	user, password string

@@ -133,7 +133,7 @@ func TestCommand(t *testing.T) {
 	if reply := c.do("COMMAND"); !strings.HasPrefix(reply, "*27\r\n*6\r\n") {
 		t.Error(reply)
 	}
-	c.expect("-ERR unknown subcommand 'LIST' of COMMAND\n", "COMMAND", "LIST")
-	c.expect("-ERR unknown command 'LPUSH'. "+purpose+"\n", "LPUSH", "list", "x")
+	c.expect("-UNSUPPORTED unknown subcommand 'LIST' of COMMAND\n", "COMMAND", "LIST")
+	c.expect("-UNSUPPORTED unknown command 'LPUSH'. "+purpose+"\n", "LPUSH", "list", "x")
 	c.expect(":1\n", "CLIENT", "ID")
 }

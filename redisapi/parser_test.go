@@ -82,19 +82,19 @@ func TestHTTP(t *testing.T) {
 func TestTooLarge(t *testing.T) {
 	server, addr := start(t, Config{MaxValueBytes: 1000})
 	c := dial(t, "tcp", addr)
-	c.expect("-ERR the value has 1001 bytes; expected at most 1000\n", "SET", "k", strings.Repeat("x", 1001))
-	const tooLarge = "-ERR the command is too large; expected at most 263144 bytes\n"
+	c.expect("-UNSUPPORTED the value has 1001 bytes; expected at most 1000\n", "SET", "k", strings.Repeat("x", 1001))
+	const tooLarge = "-UNSUPPORTED the command is too large; expected at most 263144 bytes\n"
 	c.expect(tooLarge, "SET", "k", strings.Repeat("x", 3_000_000))
 	c.expect(tooLarge, append([]string{"DEL"}, make([]string, 20_000)...)...)
-	c.expect("-ERR the command has 1001 keys; expected at most 1000\n", append([]string{"MGET"}, make([]string, 1001)...)...)
-	c.expect("-ERR the key has 16385 bytes; expected at most 16384\n", "GET", strings.Repeat("x", 16385))
+	c.expect("-UNSUPPORTED the command has 1001 keys; expected at most 1000\n", append([]string{"MGET"}, make([]string, 1001)...)...)
+	c.expect("-UNSUPPORTED the key has 16385 bytes; expected at most 16384\n", "GET", strings.Repeat("x", 16385))
 	c.expect("-ERR invalid expire time in 'set' command\n", "SET", "k", "v", "PX", "9223372036854775807")
 	c.expect("-ERR invalid expire time in 'expire' command\n", "EXPIRE", "k", "9223372036854775")
 	server.largeBytes.Add(maxLargeArgumentBytes)
 	large := strings.Repeat("x", largeArgumentBytes+1)
 	c.expect("-TRYAGAIN the server is receiving too many large values\n", "SET", "k", large)
 	server.largeBytes.Add(-maxLargeArgumentBytes)
-	c.expect("-ERR the value has 65537 bytes; expected at most 1000\n", "SET", "k", large)
+	c.expect("-UNSUPPORTED the value has 65537 bytes; expected at most 1000\n", "SET", "k", large)
 	c.expect("$-1\n", "GET", "k")
 	if n := server.largeBytes.Load(); n != 0 {
 		t.Errorf("%d large bytes remain", n)

@@ -108,19 +108,21 @@ func TestBatchLimits(t *testing.T) {
 func TestTransaction(t *testing.T) {
 	_, addr := start(t, Config{})
 	c := dial(t, "tcp", addr)
-	const refused = "-ERR transactions are not supported. The command was not run"
+	const multi = "-UNSUPPORTED unknown command 'MULTI'. " + purpose
+	const refused = "-UNSUPPORTED transactions are not supported. The command follows MULTI, and was not run"
+	const aborted = "-EXECABORT Transactions are not supported. No command was run"
 	c.expectPipeline(
-		"MULTI", "-ERR unknown command 'MULTI'. "+purpose,
+		"MULTI", multi,
 		"SET k 1", refused,
-		"EXEC", "-EXECABORT Transactions are not supported. No command was run",
+		"EXEC", aborted,
 		"GET k", "$-1",
-		"EXEC", "-ERR unknown command 'EXEC'. "+purpose,
+		"EXEC", "-UNSUPPORTED unknown command 'EXEC'. "+purpose,
 	)
 
-	// If the client sends the rest later, it finds the connection closed.
-	c.expectPipeline("MULTI", "-ERR unknown command 'MULTI'. "+purpose, "SET k 1", refused)
-	c.expectClosed()
-	dial(t, "tcp", addr).expect("$-1\n", "GET", "k")
+	// The connection stays open for the rest. On a new connection, the client would send it without MULTI.
+	c.expectPipeline("MULTI", multi)
+	c.expectPipeline("SET k "+strings.Repeat("x", 3*inputBufferBytes), refused, "SET k 1", refused)
+	c.expectPipeline("DISCARD", aborted, "GET k", "$-1")
 }
 
 // TestUnavailable verifies that a client gets an error only if its command has had no effect.
@@ -255,7 +257,9 @@ func TestSlowClients(t *testing.T) {
 		"idle":              {Config{}, "", "", 0},
 		"idle after a line": {Config{}, encode("PING"), "+PONG\r\n", 0},
 		"half a command": {Config{}, "*2\r\n$3\r\nGET\r\n$5\r\nab",
-			"-ERR Protocol error: the command did not arrive in time\r\n", readTimeout},
+			"-TRYAGAIN Protocol error: the command did not arrive in time\r\n", readTimeout},
+		"unfinished transaction": {Config{}, encode("MULTI"),
+			"-UNSUPPORTED unknown command 'MULTI'. " + purpose + "\r\n", transactionTime},
 		"anonymous": {Config{AuthRequired: true}, encode("PING"), "-NOAUTH Authentication required.\r\n", readTimeout},
 	} {
 		t.Run(name, func(t *testing.T) {

@@ -77,6 +77,8 @@ func set(c *conn, args [][]byte) error {
 				return errSyntax
 			}
 			unit, when = option, args[i]
+		case "ifeq", "ifne", "ifdeq", "ifdne": // of later versions of Redis
+			return unsupportedf(reasonOption, "the option %s of SET is not supported. Use a script that compares the value", args[i])
 		default:
 			return errSyntax
 		}

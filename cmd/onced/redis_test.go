@@ -72,14 +72,14 @@ func TestRedisPort(t *testing.T) {
 	c.want("GET k", "$-1")
 	c.want("AUTH default anything", "+OK")
 	c.want("GET k", "first")
-	c.want("SET k elevenbytes", "-ERR")
+	c.want("SET k elevenbytes", "-UNSUPPORTED")
 	c.want("SET k2 v", "+OK")
 	c.want("SET k3 v", "-OOM")
-	c.want("LPUSH k v", "-ERR unknown command")
+	c.want("LPUSH k v", "-UNSUPPORTED unknown command")
 	_, metrics := request(t, "GET", r.api+"/metrics", "", "")
 	for _, want := range []string{
 		`onced_redis_commands_total{command="set",outcome="ok"} 3`, `onced_redis_commands_total{command="set",outcome="OOM"} 1`,
-		`onced_redis_commands_total{command="other",outcome="ERR"} 1`, `onced_redis_commands_total{command="auth",outcome="ok"} 2`,
+		`onced_redis_commands_total{command="other",outcome="UNSUPPORTED"} 1`, `onced_redis_commands_total{command="auth",outcome="ok"} 2`,
 		`onced_redis_connections 1`,
 	} {
 		if !strings.Contains(metrics, want+"\n") {
