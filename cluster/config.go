@@ -13,6 +13,7 @@ import (
 	"github.com/onced/onced/cluster/bootstrap"
 	"github.com/onced/onced/cluster/peer"
 	"github.com/onced/onced/fsm"
+	"github.com/onced/onced/internal/marker"
 	"github.com/onced/onced/internal/notices"
 )
 
@@ -47,6 +48,9 @@ type Config struct {
 	Describe func() onced.MemberInfo
 	// Inspect returns this node's settings and resources for Diagnose. nil = nothing.
 	Inspect func() (map[string]string, onced.Resources)
+	// CheckResult returns an error if ResolveMarker must not replace a marker with a result, because the application
+	// would not take it as one. The default knows only the markers of some libraries.
+	CheckResult func(key string, marker, result []byte, now time.Time) error
 	// Notices receives events such as elections. Each member shows the notices of all members. The default is
 	// a new Log.
 	Notices *notices.Log
@@ -74,6 +78,9 @@ func (c Config) withDefaults() Config {
 	c.TrailingBytes = cmp.Or(c.TrailingBytes, 128<<20)
 	c.maxLevel = cmp.Or(c.maxLevel, fsm.Version)
 	c.Logger = cmp.Or(c.Logger, slog.New(slog.DiscardHandler))
+	if c.CheckResult == nil {
+		c.CheckResult = marker.List(nil).CheckResult
+	}
 	if c.Notices == nil {
 		c.Notices = notices.New()
 	}

@@ -49,9 +49,10 @@ func (n *Node) ResolveMarker(ctx context.Context, r onced.ResolveMarkerRequest) 
 		if err != nil {
 			return err
 		}
-		if v := current.Values[0]; v != nil && string(v.Data) == *r.Value {
-			return onced.Problemf(onced.CodeInvalidRequest,
-				"the value says that the operation is in progress; expected the result that the application would have stored")
+		if v := current.Values[0]; v != nil {
+			if err := n.cfg.CheckResult(write.Key, v.Data, []byte(*r.Value), current.Now.Time()); err != nil {
+				return onced.Problemf(onced.CodeInvalidRequest, "%s", err)
+			}
 		}
 		write.Action, write.Data, write.Expiry.Keep = onced.SetValue, []byte(*r.Value), true
 		// Applications often let a marker expire much earlier than a result.

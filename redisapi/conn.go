@@ -212,7 +212,7 @@ func (c *conn) write(reply writeReply, writes ...onced.ValueWrite) error {
 		if len(w.Data) > c.server.MaxValueBytes {
 			return unsupportedf(reasonSize, "the value has %d bytes; expected at most %d", len(w.Data), c.server.MaxValueBytes)
 		}
-		if marker := c.server.InFlight; marker.Value != "" && string(w.Data) == marker.Value {
+		if marker, ok := c.server.markers.Find(w.Data); ok {
 			w.LeaseMs = marker.Lease.Milliseconds()
 		}
 	}

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/onced/onced"
+	"github.com/onced/onced/internal/marker"
 	"github.com/onced/onced/metrics"
 )
 
@@ -37,14 +38,18 @@ type Config struct {
 	MaxKeys       int64       // the quota of each tenant; 0 = no limit
 	MaxValueBytes int         // the largest value; defaults to 1 MiB
 	InFlight      InFlight
+	MoreInFlight  []InFlight       // for further applications; the first one that matches a value applies
 	Logger        *slog.Logger     // nil = none
 	Metrics       *metrics.Metrics // nil = none
 }
 
-// InFlight describes the value that an application stores while an operation is in progress.
+// InFlight describes the value that an application stores while an operation is in progress. It has a Value, a
+// Prefix, or a Field and a Value. The zero value means that the application has no such value.
 type InFlight struct {
-	Value string        // "" = the application has no such value
-	Lease time.Duration // how long an operation can take; later, its outcome is unknown
+	Value  string        // the whole value, or that of Field
+	Lease  time.Duration // how long an operation can take; later, its outcome is unknown
+	Prefix string        // the beginning of the value
+	Field  string        // the value is a JSON object, and has Value in this member
 }
 
 // Server serves the Redis protocol.
@@ -53,6 +58,7 @@ type Server struct {
 	maxBatchReads int             // the number of values that one request can read, whatever their size
 	ctx           context.Context // ends when Shutdown stops waiting
 	cancel        context.CancelFunc
+	markers       marker.List
 	scripts       scripts
 	largeBytes    atomic.Int64 // the size of the large arguments that are being received or processed
 	ids           atomic.Int64 // the number of connections so far
@@ -72,6 +78,11 @@ func NewServer(c Config) *Server {
 		c.Logger = slog.New(slog.DiscardHandler)
 	}
 	s := &Server{Config: c, conns: map[*conn]struct{}{}, maxBatchReads: max(1, onced.MaxReadBytes/c.MaxValueBytes)}
+	for _, f := range append([]InFlight{c.InFlight}, c.MoreInFlight...) {
+		if f != (InFlight{}) {
+			s.markers = append(s.markers, marker.Pattern(f))
+		}
+	}
 	s.ctx, s.cancel = context.WithCancel(context.Background())
 	return s
 }

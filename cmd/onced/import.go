@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/onced/onced"
+	"github.com/onced/onced/cmd/onced/internal/config"
 	"github.com/onced/onced/cmd/onced/internal/importer"
 	"github.com/onced/onced/internal/progress"
 	"github.com/onced/onced/internal/wire"
@@ -26,7 +27,7 @@ type importCommand struct {
 // conversionFlags describe how the entries of an application become records.
 type conversionFlags struct {
 	For               string `required:"" enum:"gateway,middleware,redis-port" placeholder:"TARGET" group:"Keys" help:"What will receive the retries: gateway, middleware, or redis-port."`
-	Config            string `placeholder:"FILE" group:"Keys" help:"The gateway's configuration, which determines tenants and scopes."`
+	Config            string `placeholder:"FILE" group:"Keys" help:"The gateway's configuration, which determines tenants and scopes. For redis-port, a node's, with redis_in_flight."`
 	GatewaySecretFile string `placeholder:"FILE" group:"Keys" help:"Copy of the gateway's secret, for tenant: authorization or cookie:NAME (the file that --config names)."`
 	Account           string `placeholder:"NAME" group:"Keys" help:"Account of the entries that do not contain one."`
 	Request           string `placeholder:"'METHOD PATH'" group:"Keys" help:"Request of the entries that do not contain one."`
@@ -109,6 +110,9 @@ func (c *importRedisCommand) Run(a *app) error {
 	if c.For == "redis-port" {
 		if source.PortTenant = c.Tenant; onced.CheckTenant(c.Tenant) != nil {
 			return refusal{errors.New("--tenant: set it to the tenant of the application's token, or to default if the nodes have no tokens")}
+		}
+		if source.Markers, err = config.ReadMarkers(c.Config); err != nil {
+			return refusal{err}
 		}
 	}
 	if err := source.Open(a.ctx, c.URL); err != nil {

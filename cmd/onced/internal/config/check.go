@@ -9,7 +9,6 @@ import (
 	"strings"
 	"time"
 
-	"github.com/onced/onced"
 	"github.com/onced/onced/cluster/peer"
 	"github.com/onced/onced/internal/wire"
 )
@@ -96,11 +95,8 @@ func (s *Serve) checkRedis(c *checker) {
 	if s.RedisAddr != "" {
 		c.valid("redis_addr", checkListenAddr(s.RedisAddr))
 	}
-	if marker := s.RedisInFlight; marker != nil {
-		c.require(s.RedisAddr != "", "redis_in_flight: it has no effect without redis_addr; set both")
-		c.require(marker.Value != "", "redis_in_flight: value: it is missing; set the text that the application stores while an operation runs")
-		c.between("redis_in_flight: lease", marker.Lease, onced.MinLease, onced.MaxLease)
-	}
+	c.require(s.RedisInFlight == nil || s.RedisAddr != "", "redis_in_flight: it has no effect without redis_addr; set both")
+	c.markers(s.RedisInFlight)
 }
 
 // checkCluster checks that the nodes can find each other.

@@ -14,9 +14,9 @@ import (
 
 	"github.com/onced/onced/cluster/peer"
 	"github.com/onced/onced/gateway"
+	"github.com/onced/onced/internal/marker"
 	"github.com/onced/onced/internal/oserr"
 	"github.com/onced/onced/internal/s3"
-	"github.com/onced/onced/redisapi"
 )
 
 // Serve contains the settings of onced serve. The command line parser reads the tags.
@@ -71,8 +71,8 @@ type Serve struct {
 	LogLevel        string        `group:"Operations" name:"log-level" yaml:"log_level" placeholder:"LEVEL" default:"info" help:"debug, info, warn, or error (${default})."`
 	LogFormat       string        `group:"Operations" name:"log-format" yaml:"log_format" placeholder:"FORMAT" default:"text" help:"text or json (${default})."`
 
-	// RedisInFlight is the redis_in_flight block of the file, or nil.
-	RedisInFlight *redisapi.InFlight `kong:"-" name:"redis-in-flight" yaml:"redis_in_flight"`
+	// RedisInFlight contains the markers of redis_in_flight in the file, or nil.
+	RedisInFlight marker.List `kong:"-" name:"redis-in-flight" yaml:"redis_in_flight"`
 	// Gateway is the gateway block of the file, or nil.
 	Gateway *gateway.Config `kong:"-" yaml:"gateway"`
 

@@ -32,8 +32,8 @@ func (s *Serve) Shared(g *gateway.Config, table *tokens.Table) map[string]string
 	}
 	if s.RedisAddr != "" {
 		shared["redis_in_flight"] = notSet
-		if marker := s.RedisInFlight; marker != nil {
-			shared["redis_in_flight"] = fmt.Sprintf("%q for %s", marker.Value, marker.Lease)
+		if s.RedisInFlight != nil {
+			shared["redis_in_flight"] = s.RedisInFlight.String()
 		}
 	}
 	if s.BackupDir != "" || s.BackupS3 != nil {

@@ -16,6 +16,7 @@ import (
 	"github.com/gomodule/redigo/redis"
 
 	"github.com/onced/onced"
+	"github.com/onced/onced/internal/marker"
 )
 
 // Redis is the Source for the strings in a database of Redis. Its positions are cursors of SCAN, which returns every key
@@ -27,6 +28,7 @@ type Redis struct {
 	Format  Format
 	// PortTenant is set to copy the keys unchanged to this tenant's values at the Redis port, instead of to Target.
 	PortTenant string
+	Markers    marker.List // of the Redis port, in addition to those of Format and of known libraries
 
 	conn     redis.Conn
 	database string
@@ -166,7 +168,7 @@ func (r *Redis) item(key string, value []byte, ttl time.Duration) (onced.Item, e
 	if r.PortTenant != "" {
 		id := onced.ID{Tenant: r.PortTenant, Scope: r.database, Key: onced.Key(key)}
 		item := onced.Item{ID: id, State: onced.StateCompleted, Value: new(string(value)), Retention: ttl}
-		if r.Format.isMarker(*item.Value) {
+		if _, ok := r.Markers.Find(value); ok || r.Format.isMarker(*item.Value) || marker.IsOfLibrary(key, value) {
 			item.State = onced.StateUnknown
 		}
 		return item, nil

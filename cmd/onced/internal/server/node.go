@@ -160,6 +160,7 @@ func openNode(ctx context.Context, s *nodeServer) (node, error) {
 		RequestTimeout:   s.settings.RequestTimeout,
 		Describe:         s.describe,
 		Inspect:          s.inspect,
+		CheckResult:      s.settings.RedisInFlight.CheckResult,
 		Notices:          s.notices,
 		Logger:           s.log,
 		Registry:         s.registry,

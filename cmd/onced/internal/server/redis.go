@@ -24,8 +24,8 @@ func (s *nodeServer) newRedisServer(m *metrics.Metrics) *redisapi.Server {
 		c.TLS = s.certificate.Config()
 		c.TLS.NextProtos = nil // The certificate's configuration lists the versions of HTTP.
 	}
-	if s.settings.RedisInFlight != nil {
-		c.InFlight = *s.settings.RedisInFlight
+	for _, pattern := range s.settings.RedisInFlight {
+		c.MoreInFlight = append(c.MoreInFlight, redisapi.InFlight(pattern))
 	}
 	return redisapi.NewServer(c)
 }

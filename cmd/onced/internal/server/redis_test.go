@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/onced/onced"
-	"github.com/onced/onced/redisapi"
+	"github.com/onced/onced/internal/marker"
 )
 
 // busyNode is a node whose writes take until release is closed.
@@ -34,7 +34,7 @@ func TestRedisShutdown(t *testing.T) {
 	s := newServer(n.fakeNode, nil)
 	s.openNode = func(context.Context, *nodeServer) (node, error) { return n, nil }
 	s.settings.RedisAddr, s.settings.MaxResponseBytes, s.settings.DrainTimeout = "127.0.0.1:0", 100, 20*time.Second
-	s.settings.RedisInFlight = &redisapi.InFlight{Value: "running", Lease: time.Minute}
+	s.settings.RedisInFlight = marker.List{{Value: "running", Lease: time.Minute}}
 	ctx, cancel := context.WithCancel(t.Context())
 	if err := s.start(ctx); err != nil {
 		t.Fatal(err)
