@@ -80,6 +80,7 @@ type MemberInfo struct {
 	Traffic         *Traffic      `json:"traffic,omitempty"`
 	Backup          *BackupStatus `json:"backup,omitempty"` // nil unless it schedules backups
 	Findings        []Finding     `json:"findings,omitempty"`
+	Redis           *RedisReport  `json:"redis,omitempty"`    // nil without a Redis port; only for the roles that may see all tenants
 	Reported        *Reported     `json:"reported,omitempty"` // only between nodes; the API shows the sum
 }
 

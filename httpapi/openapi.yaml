@@ -1303,6 +1303,24 @@ components:
         not_ready: {type: string, description: Why it is not ready. Absent if it is ready or down.}
         version: {type: string, description: The version of onced that it runs. This field and the following ones are absent if the member is down or its release does not report them.}
         api: {type: string, description: The base URL of its API. Absent if other machines cannot reach it.}
+        redis:
+          type: object
+          description: Missing if the member has no Redis port, and for the roles `client` and `backup`.
+          properties:
+            refused:
+              type: array
+              description: Up to 50 kinds of commands that the port has refused with `UNSUPPORTED` in the last 24 hours, the most frequent first.
+              items:
+                type: object
+                required: [tenant, command, reason, count, last_at]
+                properties:
+                  tenant: {type: string}
+                  command: {type: string}
+                  reason: {type: string}
+                  script_sha1: {type: string}
+                  script: {type: string, description: 'The beginning of the script, without comments and the content of strings.'}
+                  count: {type: integer, minimum: 1}
+                  last_at: {$ref: '#/components/schemas/Time'}
         started_at: {$ref: '#/components/schemas/Time'}
         max_feature_level: {type: integer, description: The highest feature level that the member supports.}
         disk_free_bytes: {type: integer, minimum: 0}

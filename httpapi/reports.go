@@ -5,6 +5,7 @@ import (
 	"github.com/onced/onced/internal/reports"
 	"github.com/onced/onced/internal/tokens"
 	"github.com/onced/onced/internal/wire"
+	"slices"
 )
 
 func (c *call) report() error {
@@ -37,7 +38,10 @@ func sumReports(status *onced.ClusterStatus) {
 // visibleTo returns the part of the status that the roles may see.
 func visibleTo(roles tokens.Roles, status onced.ClusterStatus) onced.ClusterStatus {
 	if roles.Check(tokens.MayReadTenantMetrics) != nil {
-		status.Unmatched = nil
+		status.Unmatched, status.Members = nil, slices.Clone(status.Members)
+		for i := range status.Members {
+			status.Members[i].Redis = nil
+		}
 	}
 	return status
 }

@@ -58,10 +58,14 @@ func TestClusterSumsReports(t *testing.T) {
 			Observed:  []onced.ObservedCount{{Route: "POST /a", Result: onced.ObservedReplayed, Count: 2}},
 			Observing: []string{"POST /a"}, Unmatched: []onced.UnmatchedCount{{Request: "POST /globex/pay", Count: 3}},
 		}}}
-		return fixed{status: onced.ClusterStatus{Members: []onced.Member{member, member, {}}}}
+		port := onced.Member{MemberInfo: onced.MemberInfo{Redis: &onced.RedisReport{Refused: []onced.RefusedCommand{{Tenant: "initech"}}}}}
+		return fixed{status: onced.ClusterStatus{Members: []onced.Member{member, member, port}}}
 	}
 	const observed = `"observed":[{"route":"POST /a","result":"replayed","count":4}],"observing":["POST /a"]`
 	check := func(t *testing.T, token, body string) {
+		if strings.Contains(body, "initech") != (token == operator) {
+			t.Errorf("only operators may see the refused commands; got %s", body)
+		}
 		paths := strings.Count(body, "globex")
 		if !strings.Contains(body, observed) || token == client && paths > 0 || token == operator && (paths != 1 || !strings.Contains(body, `/pay","count":6`)) {
 			t.Errorf("got %s", body)

@@ -86,6 +86,7 @@ func (c *conn) execute(args [][]byte) error {
 	err := c.dispatch(c.current, args)
 	if err != nil {
 		c.count(c.current, err.Error())
+		c.report(args[0], err)
 	} else if c.current.access == "" { // run counts the others
 		c.count(c.current, "")
 	}

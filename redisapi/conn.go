@@ -88,9 +88,9 @@ func (c *conn) serve() {
 	}()
 	for c.err == nil {
 		args, err := c.parser.next()
-		if err != nil {
-			err = tooLarge(err)
-		} else if len(args) > 0 {
+		if reply, skipped := err.(replyError); skipped {
+			err = c.refuseSkipped(args, reply)
+		} else if err == nil && len(args) > 0 {
 			err = c.execute(args)
 		}
 		if err != nil {
@@ -298,7 +298,11 @@ func (c *conn) failure(err error) string {
 	case onced.CodeUnavailable:
 		return "TRYAGAIN " + onced.AsProblem(err).Detail
 	case onced.CodeInvalidRequest:
-		return codeUnsupported + " " + onced.AsProblem(err).Detail
+		refused := unsupported{reason: reasonSize, detail: onced.AsProblem(err).Detail}
+		for _, command := range c.commands {
+			c.report([]byte(command.command.name), refused)
+		}
+		return refused.Error()
 	}
 	c.server.Logger.Warn("closing a Redis connection: the outcome of a command is unknown", "tenant", c.tenant, "error", err)
 	c.end(err)

@@ -15,35 +15,45 @@ import (
 // send the text again if another server does not know the hash.
 type scripts struct {
 	mu     sync.Mutex
-	byHash map[string]*script.Script
+	byHash map[string]*knownScript
 }
 
 // maxScripts limits the memory for scripts that differ only in their style.
 const maxScripts = 1000
 
-// load returns a script and its hash.
-func (s *scripts) load(text []byte) (string, *script.Script, error) {
-	sum := sha1.Sum(text)
+// knownScript is a script that the port runs as a conditional write.
+type knownScript struct {
+	*script.Script
+	scriptName
+}
+
+// scriptName identifies a script for operators.
+type scriptName struct{ hash, beginning string }
+
+// load returns the script with a text.
+func (s *scripts) load(text string) (*knownScript, error) {
+	sum := sha1.Sum([]byte(text))
 	hash := hex.EncodeToString(sum[:])
 	if known := s.find(hash); known != nil {
-		return hash, known, nil
+		return known, nil
 	}
-	known, err := script.Recognize(string(text))
+	name := scriptName{hash, script.Beginning(text)}
+	recognized, err := script.Recognize(text)
 	if err != nil {
-		return "", nil, unsupportedf(reasonScript, "unknown script: %s. This port of onced does not run Lua. "+
-			"It recognizes only scripts that take, extend, or release a lock", err)
+		return nil, unsupported{reason: reasonScript, script: name, detail: "unknown script: " + err.Error() +
+			". This port of onced does not run Lua. It recognizes only scripts that take, extend, or release a lock"}
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.byHash == nil || len(s.byHash) == maxScripts {
-		s.byHash = map[string]*script.Script{}
+		s.byHash = map[string]*knownScript{}
 	}
-	s.byHash[hash] = known
-	return hash, known, nil
+	s.byHash[hash] = &knownScript{recognized, name}
+	return s.byHash[hash], nil
 }
 
 // find returns the script with a hash, or nil.
-func (s *scripts) find(hash string) *script.Script {
+func (s *scripts) find(hash string) *knownScript {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.byHash[strings.ToLower(hash)]
@@ -60,27 +70,27 @@ func eval(c *conn, args [][]byte) error {
 	case count < 0:
 		return replyError("ERR Number of keys can't be negative")
 	}
-	var known *script.Script
+	var known *knownScript
 	if strings.EqualFold(string(args[0]), "evalsha") {
 		if known = c.server.scripts.find(string(args[1])); known == nil {
 			return replyError("NOSCRIPT No matching script. Please use EVAL.")
 		}
 	} else {
 		var err error
-		if _, known, err = c.server.scripts.load(args[1]); err != nil {
+		if known, err = c.server.scripts.load(string(args[1])); err != nil {
 			return err
 		}
 	}
 	return c.runScript(known, args[3:3+count], args[3+count:])
 }
 
-func (c *conn) runScript(known *script.Script, keys, args [][]byte) error {
+func (c *conn) runScript(known *knownScript, keys, args [][]byte) error {
 	if err := checkKeys(keys); err != nil {
 		return err
 	}
 	call, err := known.Bind(keys, args, scriptTime)
 	if err != nil {
-		return unsupportedf(reasonArguments, "%s", err)
+		return unsupported{reason: reasonArguments, script: known.scriptName, detail: err.Error()}
 	}
 	if call.TimeError != nil {
 		return c.read(func(r *replies, values []*onced.Value, _ onced.Instant) {
@@ -118,11 +128,11 @@ func manageScripts(c *conn, args [][]byte) error {
 	sub := strings.ToLower(string(args[1]))
 	switch {
 	case sub == "load" && len(args) == 3:
-		hash, _, err := c.server.scripts.load(args[2])
+		known, err := c.server.scripts.load(string(args[2]))
 		if err != nil {
 			return err
 		}
-		c.reply().string(hash)
+		c.reply().string(known.hash)
 	case sub == "exists" && len(args) > 2:
 		r := c.reply()
 		r.array(len(args) - 2)

@@ -58,6 +58,7 @@ type Server struct {
 	maxBatchReads int             // the number of values that one request can read, whatever their size
 	ctx           context.Context // ends when Shutdown stops waiting
 	cancel        context.CancelFunc
+	refusals      refusals
 	markers       marker.List
 	scripts       scripts
 	largeBytes    atomic.Int64 // the size of the large arguments that are being received or processed

@@ -18,6 +18,9 @@ const purpose = "This port of onced stores idempotency keys and locks, with comm
 type unsupported struct {
 	reason string // for operators; one of a few fixed texts
 	detail string // for the client
+
+	subcommand string // one of missingSubcommands, or ""
+	script     scriptName
 }
 
 func (e unsupported) Error() string { return codeUnsupported + " " + e.detail }
@@ -26,7 +29,7 @@ func (e unsupported) Error() string { return codeUnsupported + " " + e.detail }
 func (e unsupported) Unwrap() error { return replyError(e.Error()) }
 
 func unsupportedf(reason, format string, args ...any) error {
-	return unsupported{reason, fmt.Sprintf(format, args...)}
+	return unsupported{reason: reason, detail: fmt.Sprintf(format, args...)}
 }
 
 // The reasons for refusing a command.
@@ -84,18 +87,23 @@ var missingSubcommands = map[string][]string{
 func refuseSubcommand(args [][]byte) error {
 	name := strings.ToLower(string(args[0]))
 	detail := fmt.Sprintf("unknown subcommand '%.64s' of %s", args[1], strings.ToUpper(name))
-	if slices.Contains(missingSubcommands[name], strings.ToLower(string(args[1]))) {
-		return unsupported{reasonCommand, detail}
+	if sub := strings.ToLower(string(args[1])); slices.Contains(missingSubcommands[name], sub) {
+		return unsupported{reason: reasonCommand, detail: detail, subcommand: sub}
 	}
 	return replyError("ERR " + detail)
 }
 
-// tooLarge converts the error for a command that the parser has skipped. Redis accepts much larger ones.
-func tooLarge(err error) error {
-	if reply, ok := err.(replyError); ok {
-		if detail, ok := strings.CutPrefix(string(reply), "ERR "); ok {
-			return unsupported{reasonSize, detail}
-		}
+// refuseSkipped returns the error for a command that the parser has skipped. args contains its first arguments.
+func (c *conn) refuseSkipped(args [][]byte, reply replyError) error {
+	var name []byte
+	if len(args) > 0 {
+		name = args[0]
 	}
+	var err error = reply
+	if detail, tooLarge := strings.CutPrefix(string(reply), "ERR "); tooLarge { // Redis accepts much larger commands.
+		err = unsupported{reason: reasonSize, detail: detail}
+	}
+	c.count(find(name), err.Error())
+	c.report(name, err)
 	return err
 }

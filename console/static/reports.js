@@ -1,6 +1,6 @@
-// The cards about routes that only observe, and about requests that match no route.
+// The cards about routes that only observe, requests that match no route, and refused Redis commands.
 
-import {element, number, plural} from './dom.js';
+import {element, number, plural, time} from './dom.js';
 
 const columns = {
   first: 'First requests',
@@ -10,23 +10,28 @@ const columns = {
   refused: 'Would be refused',
   unrecorded: 'Not recorded',
 };
+const maxRefused = 20;
 const duplicates = ['replayed', 'running', 'unknown'];
 
 /**
  * @typedef {{route: string, result: string, count: number}} ObservedCount
  * @typedef {{request: string, count: number}} UnmatchedCount
+ * @typedef {{tenant: string, command: string, reason: string, script_sha1?: string, script?: string, count: number, last_at: string}} RefusedCommand
+ * @typedef {{id: string, redis?: {refused?: RefusedCommand[]}}} Member
  */
 
 /**
  * showReports fills a container with the cards. It keeps them while nothing changes, so that their text can be selected.
  * @param {HTMLElement} container
- * @param {{observed?: ObservedCount[], observing?: string[], unmatched?: UnmatchedCount[]}} cluster
+ * @param {{observed?: ObservedCount[], observing?: string[], unmatched?: UnmatchedCount[], members?: Member[]}} cluster
  */
-export function showReports(container, {observed = [], observing = [], unmatched = []}) {
-  const state = JSON.stringify([observed, observing, unmatched]);
+export function showReports(container, {observed = [], observing = [], unmatched = [], members = []}) {
+  const refused = members.flatMap(({id, redis}) => (redis?.refused ?? []).map(command => ({...command, node: id})));
+  const state = JSON.stringify([observed, observing, unmatched, refused]);
   if (shown.get(container) === state) return;
   shown.set(container, state);
-  container.replaceChildren(...observed.length ? [observedCard(observed, observing)] : [], ...unmatched.length ? [unmatchedCard(unmatched)] : []);
+  container.replaceChildren(...observed.length ? [observedCard(observed, observing)] : [], ...unmatched.length ? [unmatchedCard(unmatched)] : [],
+    ...refused.length ? [refusedCard(refused)] : []);
 }
 
 /** @type {WeakMap<HTMLElement, string>} */
@@ -58,6 +63,19 @@ function unmatchedCard(unmatched) {
     element('h2', {}, 'Requests that match no route'),
     element('p', {}, 'These requests had an Idempotency-Key, but nothing protected them. Add a route for each, or correct its match.'),
     table(['Request', 'In the last 24 hours'], unmatched.map(({request, count}) => [request, number(count)])));
+}
+
+/** @param {(RefusedCommand & {node: string})[]} refused */
+function refusedCard(refused) {
+  const rows = refused.sort((a, b) => b.count - a.count).slice(0, maxRefused).map(({command, script, script_sha1, reason, tenant, node, count, last_at}) => [
+    [command, script && element('code', {}, script), script_sha1 && element('small', {}, `SHA1 ${script_sha1}`)],
+    reason, tenant, node, number(count), time(last_at),
+  ]);
+  return element('section', {class: 'card refused'},
+    element('h2', {}, 'Redis commands that were refused'),
+    element('p', {}, 'These commands had no effect. The Redis port stores only idempotency keys and locks. Send the rest to a Redis server, with a separate connection.',
+      refused.length > maxRefused && ` The table shows the ${maxRefused} most frequent of ${refused.length}. onced doctor lists all.`),
+    table(['Command', 'Reason', 'Tenant', 'Node', 'Count', 'Last time'], rows));
 }
 
 /**

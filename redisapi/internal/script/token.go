@@ -137,6 +137,8 @@ func Beginning(text string) string {
 	for t := range tokens(text) {
 		word := t.text
 		switch {
+		case shown == "" && word != "redis" && !slices.Contains(keywords, word): // It may be a key in the place of the script.
+			return ""
 		case t.kind == stringToken && strings.HasSuffix(shown, "call(") && !strings.ContainsFunc(word, isNoLetter):
 			word = "'" + word + "'"
 		case t.kind == stringToken:

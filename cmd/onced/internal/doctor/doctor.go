@@ -5,6 +5,7 @@
 package doctor
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"time"
@@ -86,7 +87,7 @@ func Examine(f Facts) Report {
 	}{
 		{"cluster", f.checkCluster}, {"ports", f.checkPorts}, {"clocks", f.checkClocks}, {"disks", f.checkDisks},
 		{"limits", f.checkLimits}, {"certificates", f.checkCertificates}, {"versions", f.checkVersions}, {"settings", f.checkSettings},
-		{"routes", f.checkRoutes},
+		{"routes", f.checkRoutes}, {"redis", f.checkRedis},
 	} {
 		c := Check{Name: check.name, Level: Skipped, Summary: "nothing was measured"}
 		check.run(&c)
@@ -109,6 +110,7 @@ func (f *Facts) AddFindings(statuses []onced.ClusterStatus) {
 		if s.ClusterID == f.Status.ClusterID && from >= 0 && to >= 0 {
 			// Assess reports each text once.
 			f.Status.Members[to].Findings = slices.Concat(f.Status.Members[to].Findings, s.Members[from].Findings)
+			f.Status.Members[to].Redis = cmp.Or(s.Members[from].Redis, f.Status.Members[to].Redis)
 		}
 	}
 }

@@ -19,6 +19,9 @@ func (s *nodeServer) describe() onced.MemberInfo {
 	}
 	info.Traffic = s.metrics.Traffic()
 	info.Reported = new(s.recentCounts())
+	if s.redis != nil {
+		info.Redis = new(s.redis.Report())
+	}
 	if s.backups != nil {
 		info.Backup = new(s.backups.Status())
 	}
