@@ -147,7 +147,7 @@ func (c *cluster) redis(n *nodes.Node, command string) string {
 	for reply := bufio.NewScanner(conn); reply.Scan(); {
 		lines = append(lines, reply.Text())
 	}
-	if len(lines) < 3 || strings.HasPrefix(lines[1], "-") {
+	if len(lines) < 3 || strings.HasPrefix(lines[1], "-") && !strings.HasPrefix(lines[1], "-UNSUPPORTED") {
 		c.t.Fatalf("%s: the replies are %q", command, lines)
 	}
 	return lines[len(lines)-2] // before the reply to QUIT
