@@ -10,8 +10,8 @@ func TestMarkers(t *testing.T) {
 	for setting, want := range map[string]string{
 		`{value: running, lease: 30s}`:                                    `"running" for 30s`,
 		`[{value: running, lease: 30s}]`:                                  `"running" for 30s`,
-		`{prefix: "pending:", lease: 1m}`:                                 `prefix "pending:" for 1m0s`,
-		`[{field: done, value: false, lease: 1s}, {value: 1, lease: 2s}]`: `field "done" with "false" for 1s, "1" for 2s`,
+		`{prefix: "pending:", lease: 1 m}`:                                `prefix "pending:" for 1m0s`,
+		`[{field: done, value: false, lease: 1s}, {value: 1, lease: 1d}]`: `field "done" with "false" for 1s, "1" for 24h0m0s`,
 		`{prefix: a, value: b, lease: 1s}`:                                "onced.yaml:2: redis_in_flight: prefix: it cannot be combined with value or field; for several markers, use a list",
 		`[{value: a, lease: 1s}, {field: status, lease: 1s}]`:             "marker 2: value: it is missing; set the value that the field has while an operation runs",
 		`[{value: a, lease: 1s}, {prefx: b}]`:                             `onced.yaml:2: unknown setting "prefx"`,
