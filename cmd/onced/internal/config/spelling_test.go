@@ -76,7 +76,7 @@ func loadFile(t *testing.T, path string) (Serve, error) {
 
 func TestFilesAsPeopleSaveThem(t *testing.T) {
 	want, err := loadFile(t, write(t, cleanFile))
-	if err != nil || want.RequestTimeout != 90*time.Second || want.RedisInFlight.Value != "Running" || want.Gateway.Routes[0].Match != "POST /Zoë" {
+	if err != nil || want.RequestTimeout != 90*time.Second || want.RedisInFlight[0].Value != "Running" || want.Gateway.Routes[0].Match != "POST /Zoë" {
 		t.Fatalf("the clean file gives %+v, %v", want, err)
 	}
 	same := func(t *testing.T, path string) {
