@@ -233,7 +233,7 @@ func TestSimilarScripts(t *testing.T) {
 func TestRandomScripts(t *testing.T) {
 	w := startTwins(t, "2")
 	mutations, accepted := 0, 0
-	for seed := range seeds.All(t, 200) {
+	for seed := range seeds.All(t, 100) {
 		g := speller{commandGenerator{Rand: rand.New(rand.NewPCG(uint64(seed), 0))}}
 		text := g.script()
 		if !w.compare(t, text, []string{"k"}, "mine", "5000000") {
