@@ -41,7 +41,7 @@ type Item struct {
 
 	// The other fields are only for records. See Record.
 	Fingerprint   *string // nil = that of the first retry
-	Attempt       uint32  // 0 = 1
+	Attempt       uint32  // 0 = 1; if it is set, the item is taken as exact, like one from an export
 	CompletedAt   Instant // 0 = CreatedAt
 	Tombstone     time.Duration
 	Route         string
@@ -149,6 +149,7 @@ func (i *Item) validateRecord() error {
 		checkDuration("tombstone", i.Tombstone, 0, MaxTombstone),
 		checkCheckpoint(i.Checkpoint),
 		i.Response.validate(),
+		i.checkMatchable(),
 	)
 }
 

@@ -3,7 +3,7 @@
 package e2e
 
 import (
-	"database/sql"
+	"errors"
 	"fmt"
 	"net/http"
 	"net/http/httptest"
@@ -13,18 +13,19 @@ import (
 	"strings"
 	"syscall"
 	"testing"
-
-	_ "github.com/lib/pq"
+	"time"
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/client"
+	"github.com/onced/onced/internal/certificate/certtest"
 	"github.com/onced/onced/internal/progress"
 	"github.com/onced/onced/lab/testenv"
 )
 
-// startPostgres starts a server. It returns a function for the URL of a user, and one that runs statements.
-func startPostgres(t *testing.T) (url func(user string) string, execute func(statements string)) {
-	testenv.Processes(t)
+// startPostgres starts a server. It returns a function for the URL of a user, and one that runs a command in psql. With an
+// authority, the server offers TLS, and the user secure needs a password.
+func startPostgres(t *testing.T, authority *certtest.Authority) (url func(user string) string, execute func(command string) string) {
+	testenv.Programs(t, "psql")
 	programs, _ := filepath.Glob("/usr/lib/postgresql/*/bin/initdb")
 	if len(programs) == 0 {
 		testenv.Missing(t, "initdb", "postgresql")
@@ -54,6 +55,15 @@ func startPostgres(t *testing.T) (url func(user string) string, execute func(sta
 	}
 	port := freePort(t)
 	server := command("postgres", "-F", "-h", "127.0.0.1", "-p", port, "-k", "")
+	if authority != nil {
+		cert, key := filepath.Join(dir, "server.crt"), filepath.Join(dir, "server.key")
+		authority.Issue(t, cert, key, "postgres", time.Now().Add(time.Hour))
+		if owner := attributes.Credential; owner != nil {
+			must(errors.Join(os.Chown(cert, int(owner.Uid), -1), os.Chown(key, int(owner.Uid), -1)))
+		}
+		must(os.WriteFile(filepath.Join(dir, "pg_hba.conf"), []byte("host all secure 127.0.0.1/32 scram-sha-256\nhost all all 127.0.0.1/32 trust\n"), 0o600))
+		server.Args = append(server.Args, "-c", "ssl=on", "-c", "ssl_max_protocol_version=TLSv1.2")
+	}
 	must(server.Start())
 	t.Cleanup(func() {
 		server.Process.Signal(syscall.SIGQUIT)
@@ -62,13 +72,37 @@ func startPostgres(t *testing.T) (url func(user string) string, execute func(sta
 	url = func(user string) string {
 		return "postgres://" + user + ":" + sourcePassword + "@127.0.0.1:" + port + "/postgres?sslmode=disable"
 	}
-	db, err := sql.Open("postgres", url("shop"))
-	must(err)
-	t.Cleanup(func() { db.Close() })
-	eventually(t, db.Ping)
-	return url, func(statements string) {
-		_, err := db.Exec(statements)
+	eventually(t, func() error {
+		_, err := psql(url("shop"), "SELECT")
+		return err
+	})
+	return url, func(command string) string {
+		t.Helper()
+		out, err := psql(url("shop"), command)
 		must(err)
+		return out
+	}
+}
+
+func psql(url, command string) (string, error) {
+	cmd := exec.Command("psql", "-XqAtw", "-v", "ON_ERROR_STOP=1", "-c", command, url)
+	cmd.Env = append(os.Environ(), "PGCLIENTENCODING=UTF8")
+	out, err := cmd.CombinedOutput()
+	if err != nil {
+		return "", fmt.Errorf("psql: %w: %s", err, out)
+	}
+	return string(out), nil
+}
+
+// middleware returns a function that sends a retry to a service with the middleware. The operation must not run.
+func (c *cluster) middleware() func(account, key string) reply {
+	service := client.Middleware(c.Keeper, client.Options{Tenant: client.HeaderTenant("X-Account")})(
+		http.HandlerFunc(func(http.ResponseWriter, *http.Request) { c.t.Error("an operation ran again") }))
+	return func(account, key string) reply {
+		w, r := httptest.NewRecorder(), httptest.NewRequest(http.MethodPost, "/charge", nil)
+		r.Header = http.Header{"X-Account": {account}, onced.KeyHeader: {key}}
+		service.ServeHTTP(w, r)
+		return reply{status: w.Code, header: w.Header(), body: w.Body.String()}
 	}
 }
 
@@ -77,7 +111,7 @@ func startPostgres(t *testing.T) (url func(user string) string, execute func(sta
 func TestImportPostgres(t *testing.T) {
 	t.Parallel()
 	rows := rounds(2100, 100_000)
-	url, execute := startPostgres(t)
+	url, execute := startPostgres(t, nil)
 	execute(fmt.Sprintf(`
 		CREATE TABLE idempotency_keys (account text, key text, response json, status int, created_at timestamptz DEFAULT '2020-01-02 12:00+01');
 		INSERT INTO idempotency_keys SELECT 'ann+' || i %% 7, 'order-' || i / 7, ('{"charge":' || i || '}')::json, 201 FROM generate_series(0, %d) i;
@@ -91,6 +125,7 @@ func TestImportPostgres(t *testing.T) {
 	as := func(user string, args ...string) importCommand {
 		return c.importer(append([]string{"postgres", url(user), "--for", "middleware"}, args...)...)
 	}
+	c.importer("postgres", strings.TrimSuffix(url("shop"), "?sslmode=disable"), "--for", "middleware", "--table", "t").run().want(t, 2, "does not use TLS")
 	as("stranger", "--table", "idempotency_keys").run().want(t, 2, `"stranger" does not exist`)
 	as("reader", "--table", "idempotency_keys").run().want(t, 1, "row-level security")
 	as("shop", "--query", "SELECT key FROM idempotency_keys").run().want(t, 1, `column "response" does not exist`)
@@ -120,17 +155,111 @@ func TestImportPostgres(t *testing.T) {
 		t.Error("the output mentions unknown keys, although the only key has expired")
 	}
 
-	service := client.Middleware(c.Keeper, client.Options{Tenant: client.HeaderTenant("X-Account")})(
-		http.HandlerFunc(func(http.ResponseWriter, *http.Request) { t.Error("an operation ran again") }))
-	pay := func(account, key string) reply {
-		w, r := httptest.NewRecorder(), httptest.NewRequest(http.MethodPost, "/charge", nil)
-		r.Header = http.Header{"X-Account": {account}, onced.KeyHeader: {key}}
-		service.ServeHTTP(w, r)
-		return reply{status: w.Code, header: w.Header(), body: w.Body.String()}
-	}
+	pay := c.middleware()
 	wantReplays(t, rows, func(i int) reply { return pay(fmt.Sprint("ann+", i%7), fmt.Sprint("order-", i/7)) })
 	if finished, stuck := pay("acme", "finishes"), pay("acme", "stuck"); finished.status != 402 || stuck.code() != "outcome_unknown" {
 		t.Errorf("got %s and %s, want 402 and outcome_unknown", finished, stuck)
 	}
 	run(t, "keys", "get", "--nodes", c.URLs()[0], "--tenant", "acme", "--output", "json", "finishes").want(t, 0, "2020-01-02T11:00:00.000Z")
+}
+
+// TestImportPostgresURLs connects with URLs that psql accepts. A security requirement is met or refused, but never dropped.
+func TestImportPostgresURLs(t *testing.T) {
+	t.Parallel()
+	authority := certtest.New(t)
+	url, execute := startPostgres(t, authority)
+	execute("CREATE USER secure PASSWORD '" + sourcePassword + "'")
+	with := func(user, parameters string) string {
+		return strings.Replace(url(user), "sslmode=disable", parameters, 1)
+	}
+	const connected = "1 read: 1 with a result"
+	verified := "sslmode=verify-full&sslrootcert=" + authority.File
+	for _, c := range []struct {
+		url, want string
+		psql      bool // psql can connect
+	}{
+		{with("secure", "sslmode=require&channel_binding=require"), connected, true},
+		{with("secure", "keepalives=1&keepalives_idle=30&keepalives_interval=5&keepalives_count=3&tcp_user_timeout=9000"), connected, true},
+		{with("secure", "gssencmode=disable&sslcompression=0&ssl_min_protocol_version=TLSv1.2&fallback_application_name=x"), connected, true},
+		{with("secure", "options=-c%20DateStyle%3DGerman%20-c%20bytea_output%3Descape&client_encoding=LATIN1"), connected, true},
+		{strings.Replace(with("secure", verified+"&hostaddr=127.0.0.1"), "@127.0.0.1", "@localhost", 1), connected, true},
+		{with("secure", "sslmode=disable&channel_binding=require"), "channel binding", false},
+		{with("shop", "channel_binding=require"), "channel binding", false},
+		{with("secure", "ssl_min_protocol_version=TLSv1.3"), "protocol version", false},
+		{with("secure", "sslmode=verify-ca&sslrootcert="+certtest.New(t).File), "unknown authority", false},
+		{with("secure", verified+"&sslcrl=revoked.pem"), "cannot meet the requirement sslcrl", true},
+		{with("secure", "gssencmode=require"), "cannot meet the requirement gssencmode", false},
+	} {
+		o := run(t, "import", "postgres", c.url, "--for", "middleware", "--account", "acme", "--dry-run", "--query",
+			`SELECT 'k' AS key, convert_to('é', 'UTF8') AS response, 200 AS status, now() AS created_at, 'infinity'::timestamptz AS expires_at`)
+		if c.want == connected {
+			o.want(t, 0, connected, "kept forever: status 200, body `é`")
+		} else if o.want(t, 2, c.want); strings.Contains(o.text, sourcePassword) {
+			t.Errorf("the output contains the password: %s", o.text)
+		}
+		if c.psql {
+			if _, err := psql(c.url, "SELECT"); err != nil {
+				t.Errorf("%s: %v", c.url, err)
+			}
+		}
+	}
+}
+
+// TestImportPsqlFiles imports a table directly, and from the files that psql writes. All result in the same records.
+func TestImportPsqlFiles(t *testing.T) {
+	t.Parallel()
+	url, execute := startPostgres(t, nil)
+	bodies := map[string]string{"json": `{"id": "é;|,"}`, "lines": "a\r\n\r\n#\t\\.\n\r", "empty": "", "binary": "\xff\x00"}
+	execute(`CREATE TABLE keys (key char(36), response bytea, status int, method text DEFAULT 'post', path text DEFAULT '/charge',
+		created_at timestamptz DEFAULT '2025-01-02 10:00:00.123456+00', expires_at timestamptz DEFAULT 'infinity');
+		INSERT INTO keys VALUES ('running', NULL, 201); ALTER USER shop SET TimeZone = 'Asia/Kolkata'`)
+	for key, body := range bodies {
+		execute(fmt.Sprintf(`INSERT INTO keys VALUES ('%s', '\x%x', 201)`, key, body))
+	}
+	c := newCluster(t, 1, nil)
+	c.start()
+	pay, file := c.middleware(), filepath.Join(c.dir, "keys")
+	importAs := func(account string, source ...string) output {
+		return c.importer(append(source, "--for", "middleware", "--account", account)...).run()
+	}
+	wantRetries := func(account string, keys ...string) {
+		t.Helper()
+		for _, key := range keys {
+			if r := pay(account, key); r.status != 201 || r.body != bodies[key] {
+				t.Errorf("%s, %s: got %s, want %q", account, key, r, bodies[key])
+			}
+		}
+		if r := pay(account, "running"); r.code() != "outcome_unknown" {
+			t.Errorf("%s: got %s for the running operation", account, r)
+		}
+	}
+	importAs("direct", "postgres", url("shop"), "--table", "keys").want(t, 0, "5 added")
+	execute(`\copy keys TO '` + file + `' CSV HEADER`)
+	importAs("direct", "csv", file).want(t, 0, "5 already present")
+	importAs("bytea", "csv", file).want(t, 0, "5 added")
+	for _, account := range []string{"direct", "bytea"} {
+		wantRetries(account, "json", "lines", "empty", "binary")
+	}
+	run(t, "keys", "get", "--nodes", c.URLs()[0], "--tenant", "bytea", "--output", "json", "json").want(t, 0, "2025-01-02T10:00:00.123Z", "9999-12-31")
+	c.importer("jsonl", file).run().want(t, 1, "the file is CSV")
+
+	const asText = `(SELECT key, convert_from(response, 'UTF8') AS response, status, created_at FROM keys WHERE key <> 'binary')`
+	for account, separator := range map[string]string{"comma": "','", "semicolon": "';'", "tab": `E'\t'`, "pipe": "'|'"} {
+		execute(`\copy ` + asText + ` TO '` + file + `' CSV HEADER DELIMITER ` + separator)
+		importAs(account, "csv", file).want(t, 0, "4 added")
+		wantRetries(account, "json", "lines", "empty")
+	}
+	for options, want := range map[string]string{"CSV": "line 1 is not a header", "": "text format", "HEADER": "text format"} {
+		execute(`\copy ` + asText + ` TO '` + file + `' ` + options)
+		c.importer("csv", file, "--for", "middleware", "--account", "other").run("--dry-run").want(t, 1, want)
+	}
+
+	pipe := exec.CommandContext(t.Context(), binary, "import", "jsonl", "-", "--tenant", "json", "--nodes", c.URLs()[0], "--state-file", file+".state")
+	pipe.Stdin = strings.NewReader(execute(`SELECT row_to_json(r) FROM (SELECT key::text, created_at, expires_at, NULL AS scope,
+		CASE WHEN response IS NULL THEN 'unknown' END AS state,
+		CASE WHEN response IS NOT NULL THEN json_build_object('status', status, 'body_base64', encode(response, 'base64')) END AS response FROM keys) r`))
+	if out, err := pipe.CombinedOutput(); err != nil {
+		t.Fatalf("%v: %s", err, out)
+	}
+	wantRetries("json", "json", "lines", "empty", "binary")
 }

@@ -128,7 +128,7 @@ func (a *api) routes() map[string]methods {
 		}
 	}
 	if a.Transfer != nil {
-		routes["/v1/import"] = methods{"POST": {name: "import", right: tokens.MayImport, serve: (*call).importItems}}
+		routes["/v1/import"] = methods{"POST": {name: "import", right: tokens.MayImport, serve: importsInTurn()}}
 		routes["/v1/export"] = methods{"GET": {name: "export", right: tokens.MayExport, params: []string{"cursor"}, serve: (*call).export}}
 	}
 	if a.Routes != nil {

@@ -8,6 +8,21 @@ import (
 	"github.com/onced/onced/internal/wire"
 )
 
+// importsInTurn returns a handler that reads and stores one import at a time. An import needs many times the memory of its
+// body, and the log would apply several of them one by one anyway.
+func importsInTurn() func(*call) error {
+	turn := make(chan struct{}, 1)
+	return func(c *call) error {
+		ctx, cancel := c.context(0, false)
+		defer cancel()
+		if !acquire(ctx, turn) {
+			return onced.Problemf(onced.CodeUnavailable, "this node is busy with other imports; nothing was changed")
+		}
+		defer func() { <-turn }()
+		return c.importItems()
+	}
+}
+
 func (c *call) importItems() error {
 	limit := max(maxBatchBytes, c.responseLimit())
 	data, err := c.body(limit, onced.Problemf(onced.CodeRequestTooLarge, "the import exceeds %d bytes", limit))

@@ -89,7 +89,11 @@ func (c *exportCommand) writeFrom(a *app, source exporter, to io.Writer) (keys i
 		var lines []byte
 		for _, item := range page.Items {
 			if c.Tenant == "" || item.Tenant == c.Tenant {
-				lines = append(append(lines, wire.EncodeItem(item)...), '\n')
+				line := wire.EncodeItem(item)
+				if c.File == "-" {
+					line = []byte(escapeInvisible(string(line)))
+				}
+				lines = append(append(lines, line...), '\n')
 				keys++
 			}
 		}

@@ -20,6 +20,7 @@ import (
 type importCommand struct {
 	Redis    importRedisCommand    `cmd:"" help:"Import the idempotency keys in Redis."`
 	Postgres importPostgresCommand `cmd:"" help:"Import the idempotency keys in a table of PostgreSQL."`
+	CSV      importCSVCommand      `cmd:"" name:"csv" help:"Import a table that psql or another program has saved as CSV."`
 	JSONL    importJSONLCommand    `cmd:"" name:"jsonl" help:"Import a file in the format of onced export."`
 }
 
@@ -91,6 +92,11 @@ type importRedisCommand struct {
 	URL     string `arg:"" optional:"" env:"ONCED_SOURCE_URL" help:"redis:// or rediss:// URL. If it has a password, set ONCED_SOURCE_URL instead."`
 	Pattern string `default:"idem:{method}:{path}:{key}" placeholder:"PATTERN" group:"Keys" help:"Form of the Redis keys, with {key} and any of {account}, {method}, {path}, and {scope} (${default})."`
 	Match   string `placeholder:"GLOB" group:"Keys" help:"Redis keys to read (idem:*, or all with the prefix of --pattern)."`
+
+	SourceCA   string `name:"source-ca" placeholder:"FILE" group:"Redis with TLS" help:"Certificate authorities of the Redis server, in PEM (the system's)."`
+	SourceCert string `and:"client" placeholder:"FILE" group:"Redis with TLS" help:"Client certificate for the Redis server, in PEM."`
+	SourceKey  string `and:"client" placeholder:"FILE" group:"Redis with TLS" help:"Private key of --source-cert, in PEM."`
+
 	conversionFlags
 	importFlags
 }
@@ -106,6 +112,7 @@ func (c *importRedisCommand) Run(a *app) error {
 		return refusal{fmt.Errorf("--pattern: %w", err)}
 	}
 	source := &importer.Redis{Match: cmp.Or(c.Match, pattern.Glob()), Pattern: pattern, Target: target, Format: format}
+	source.TLS = importer.RedisTLS{CAFile: c.SourceCA, CertFile: c.SourceCert, KeyFile: c.SourceKey}
 	if c.For == "redis-port" {
 		if source.PortTenant = c.Tenant; onced.CheckTenant(c.Tenant) != nil {
 			return refusal{errors.New("--tenant: set it to the tenant of the application's token, or to default if the nodes have no tokens")}
@@ -129,37 +136,62 @@ type importPostgresCommand struct {
 	importFlags
 }
 
+// table checks the flags for a source with rows.
+func (c *conversionFlags) table(a *app, f *importFlags) (importer.Table, error) {
+	if c.For == "redis-port" {
+		return importer.Table{}, refusal{errors.New("--for: the rows of a table can be imported for the gateway or the middleware")}
+	}
+	target, format, err := c.conversion(a, f)
+	return importer.Table{Target: target, Format: format}, err
+}
+
 // Run imports the rows of a table or a query.
 func (c *importPostgresCommand) Run(a *app) error {
-	if c.For == "redis-port" {
-		return refusal{errors.New("--for: the rows of a table can be imported for the gateway or the middleware")}
-	}
-	target, format, err := c.conversion(a, &c.importFlags)
+	table, err := c.table(a, &c.importFlags)
 	if err != nil {
 		return err
 	}
-	source := &importer.Postgres{Query: cmp.Or(c.Query, importer.TableQuery(c.Table)), Target: target, Format: format}
+	source := &importer.Postgres{Query: cmp.Or(c.Query, importer.TableQuery(c.Table)), Table: table}
 	if err := source.Open(a.ctx, c.URL); err != nil {
 		return refusal{err}
 	}
 	return c.run(a, source, c.emptyError("there are no rows; check the database in the URL, and --table or --query"),
-		c.identity(target), source.Query)
+		c.identity(table.Target), source.Query)
+}
+
+type importCSVCommand struct {
+	File string `arg:"" help:"File with a header and the columns of onced import postgres, or - for standard input."`
+	conversionFlags
+	importFlags
+}
+
+// Run imports the rows of a file.
+func (c *importCSVCommand) Run(a *app) error {
+	table, err := c.table(a, &c.importFlags)
+	if err != nil {
+		return err
+	}
+	file, err := importer.OpenFile(a.ctx, c.File, a.stdin)
+	if err != nil {
+		return refusal{err}
+	}
+	return c.run(a, &importer.CSV{File: file, Table: table}, c.emptyError("the file has no rows"), c.identity(table.Target))
 }
 
 type importJSONLCommand struct {
-	File          string `arg:"" help:"File with one record or value in each line. --tenant applies to lines without a tenant."`
+	File          string `arg:"" help:"File with one record or value in each line, or - for standard input. --tenant applies to lines without a tenant."`
 	ReportRepeats bool   `xor:"mode" help:"Also list the keys that the cluster has with the same result, but from another time."`
 	importFlags
 }
 
 // Run imports the lines of a file.
 func (c *importJSONLCommand) Run(a *app) error {
-	source, err := importer.OpenJSONL(c.File, c.Tenant)
+	file, err := importer.OpenFile(a.ctx, c.File, a.stdin)
 	if err != nil {
 		return refusal{err}
 	}
 	c.findRepeats = c.ReportRepeats
-	return c.run(a, source, nil) // An export can be empty.
+	return c.run(a, &importer.JSONL{File: file, Tenant: c.Tenant}, nil) // An export can be empty.
 }
 
 // importFlags are the flags of all sources.
@@ -177,6 +209,7 @@ type importFlags struct {
 const (
 	shownFailures   = 20
 	samplesPerState = 3
+	startAgain      = "repeat the command without --resume, which is always safe"
 )
 
 // run imports a source and closes it. errEmpty is the error for a source without entries, or nil. options must be the same to resume.
@@ -204,6 +237,8 @@ func (c *importFlags) run(a *app, source importer.Source, errEmpty error, option
 		err = errors.New("interrupted")
 	}
 	switch {
+	case errors.Is(err, importer.ErrOtherInput):
+		return refusal{fmt.Errorf("cannot resume: %w; "+startAgain, err)}
 	case err != nil && job.State.Position != "":
 		return fmt.Errorf("%w; the import is incomplete: to continue, repeat the command with --resume", err)
 	case err != nil:
@@ -251,7 +286,7 @@ func (c *importFlags) prepare(a *app, job *importer.Import) error {
 	}
 	if c.Resume {
 		if err := job.State.Load(); err != nil {
-			return fmt.Errorf("cannot resume: %w; repeat the command without --resume, which is always safe", err)
+			return fmt.Errorf("cannot resume: %w; "+startAgain, err)
 		}
 	}
 	if err := job.State.Save(); err != nil {
@@ -276,12 +311,18 @@ func (c *importFlags) runWithProgress(a *app, job *importer.Import) (samples []i
 				e.Item.Tenant, e.Item.Scope, e.Item.Key)
 		}
 		if failures++; failures <= shownFailures || c.AllFailures {
-			bar.Printf("failed: %s: %v", e.Name, err)
+			bar.Printf("failed: %s: %s", e.Name, escapeInvisible(fmt.Sprintf("%.1000v", err)))
 		} else if failures == shownFailures+1 {
 			bar.Printf("more entries fail; --all-failures shows them")
 		}
 	}
+	warned := false
 	job.Understood = func(e importer.Entry) {
+		if !warned && e.Item.HasForeignFingerprint() {
+			warned = true
+			bar.Printf("warning: %s: the fingerprint is not one that onced computes, so a retry gets a conflict unless your code sends the same text; "+
+				"if it does not, delete these keys, and import them without a fingerprint", e.Name)
+		}
 		if c.DryRun && sampled[e.Item.State] < samplesPerState {
 			sampled[e.Item.State]++
 			samples = append(samples, e)
@@ -296,7 +337,7 @@ func (c *importFlags) report(w io.Writer, s *importer.State, samples []importer.
 	if c.json() {
 		items := map[string]json.RawMessage{}
 		for _, e := range samples {
-			items[e.Name] = wire.EncodeItem(e.Item)
+			items[e.Name] = json.RawMessage(escapeInvisible(string(wire.EncodeItem(e.Item))))
 		}
 		return json.NewEncoder(w).Encode(struct {
 			importer.Counts
@@ -329,18 +370,18 @@ func (c *importFlags) report(w io.Writer, s *importer.State, samples []importer.
 // describeItem describes what a retry will receive, and for how long.
 func describeItem(item onced.Item) string {
 	kept := "for " + wire.FormatDuration(cmp.Or(item.Retention, onced.DefaultRetention).Round(time.Second))
-	if item.ExpiresAt != 0 {
-		kept = "until " + item.ExpiresAt.Time().Format(time.RFC3339)
-	} else if item.Value != nil && item.Retention == 0 {
+	if item.ExpiresAt == onced.MaxInstant || item.ExpiresAt == 0 && item.Value != nil && item.Retention == 0 {
 		kept = "forever"
+	} else if item.ExpiresAt != 0 {
+		kept = "until " + item.ExpiresAt.Time().Format(time.RFC3339)
 	}
 	switch {
 	case item.Value != nil && item.State == onced.StateUnknown:
-		return fmt.Sprintf("marker in database %s, kept %s: %#.100q", item.Scope, kept, *item.Value)
+		return fmt.Sprintf("marker in database %s, kept %s: %s", item.Scope, kept, excerpt(*item.Value))
 	case item.Value != nil:
-		return fmt.Sprintf("value in database %s, kept %s: %#.100q", item.Scope, kept, *item.Value)
+		return fmt.Sprintf("value in database %s, kept %s: %s", item.Scope, kept, excerpt(*item.Value))
 	case item.Response != nil:
-		return fmt.Sprintf("completed, kept %s: status %d, body %#.100q", kept, item.Response.Status, item.Response.Body)
+		return fmt.Sprintf("completed, kept %s: status %d, body %s", kept, item.Response.Status, excerpt(string(item.Response.Body)))
 	case item.State == onced.StateUnknown:
 		return "unknown: retries are refused until the key is settled"
 	}

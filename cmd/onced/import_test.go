@@ -67,3 +67,31 @@ func TestImportAndExportWithOldNode(t *testing.T) {
 		}
 	}
 }
+
+// TestImportPrintsStoredBytesSafely looks for what a terminal would interpret in samples, failures, and an export.
+func TestImportPrintsStoredBytesSafely(t *testing.T) {
+	t.Parallel()
+	const hidden = "\u009b2J\u202e\U000e0041"
+	file := writeFile(t, `{"key":"a","fingerprint":"v1","response":{"status":201,"body":"`+hidden+`"}}
+		{"key":"\u001b[2J`+hidden+`","scope":"0","value_base64":"G1sySv8="}
+		{"key":"b","scope":"0","value":"`+hidden+`"}
+		{"`+hidden+`":1}
+		{"`+hidden+`":{"`+"\xff"+`"`)
+	n := startNode(t, nil)
+	importFile := []string{"import", "jsonl", file, "--tenant", "acme", "--nodes", n.api}
+	for _, c := range []struct {
+		args []string
+		want string
+	}{
+		{append(importFile[:7:7], "--dry-run"), `body "\u009b2J\u202e\U000e0041"`},
+		{append(importFile[:7:7], "--dry-run", "--output", "json"), `"body":"\u009b2J\u202e\udb40\udc41"`},
+		{importFile, "warning: line 1: the fingerprint is not one that onced computes"},
+		{[]string{"export", "-", "--nodes", n.api}, `"body":"\u009b2J\u202e\udb40\udc41"`},
+	} {
+		stdout, stderr, _ := invoke(t, nil, c.args...)
+		text := stdout + stderr
+		if !strings.Contains(text, c.want) || strings.ContainsFunc(text, func(c rune) bool { return c > '~' || c < ' ' && c != '\n' }) {
+			t.Errorf("%s: got %q, want only ASCII, and %s", c.args, text, c.want)
+		}
+	}
+}

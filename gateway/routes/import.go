@@ -7,6 +7,7 @@ import (
 	"net/http"
 	"net/url"
 	"slices"
+	"strconv"
 	"strings"
 
 	"github.com/onced/onced"
@@ -50,13 +51,10 @@ type Location struct {
 // Locate returns the location for a request whose key source contains value. method and path can be empty if
 // the scope and the key do not depend on them.
 func (s *Settings) Locate(method, path, value string) (Location, error) {
+	method = strings.ToUpper(method)
+	path, _, _ = strings.Cut(path, "?") // A query can contain secrets.
 	if method == "" || path == "" {
-		protected := slices.DeleteFunc(slices.Clone(s.Policies), func(p *Policy) bool { return !p.Protected() })
-		if slices.ContainsFunc(protected, func(p *Policy) bool { return p.scopeRoute || p.derivesKeys() }) {
-			return Location{}, ErrNoRequest
-		}
-		key, err := onced.StoredKey(value)
-		return Location{"", key, protected}, err
+		return s.locateInAny(method, path, value)
 	}
 	u, err := url.ParseRequestURI(path)
 	if err != nil {
@@ -72,8 +70,43 @@ func (s *Settings) Locate(method, path, value string) (Location, error) {
 		key, err := m.Policy.keyOfField(value)
 		return Location{m.scope(m.Policy.keySources[0].scope), key, []*Policy{m.Policy}}, err
 	}
-	key, err := onced.StoredKey(value)
+	key, err := m.Policy.keyOfHeader(value)
 	return Location{m.scope(""), key, []*Policy{m.Policy}}, err
+}
+
+// locateInAny returns the location for a request whose method or path is not known. At least one route must accept it.
+func (s *Settings) locateInAny(method, path, value string) (l Location, err error) {
+	err = fmt.Errorf("%w %.100q", ErrUnprotected, strings.TrimSpace(method+" "+path))
+	for _, p := range s.Policies {
+		switch {
+		case !p.Protected(), method != "" && !slices.Contains(p.pattern.methods, method), path != "" && !p.pattern.match(Segments(path)):
+			continue
+		case p.scopeRoute || p.derivesKeys():
+			return Location{}, ErrNoRequest
+		}
+		var key onced.Key
+		if key, err = p.keyOfHeader(value); err == nil {
+			l.Key, l.Policies = key, append(l.Policies, p)
+		}
+	}
+	if l.Policies != nil {
+		return l, nil
+	}
+	return l, err
+}
+
+// keyOfHeader returns the key for the stored value of a header, if the route accepts it with or without quotes. The
+// application may have removed them.
+func (p *Policy) keyOfHeader(value string) (onced.Key, error) {
+	key, err := onced.StoredKey(value)
+	if err != nil {
+		return "", err
+	}
+	name := p.keySources[0].parts[0].Name
+	if _, err := p.headerKey(name, http.Header{name: {strconv.Quote(string(key))}}); err != nil {
+		return "", fmt.Errorf("the route %q would refuse the retry: %s", p.Match, onced.AsProblem(err).Detail)
+	}
+	return key, nil
 }
 
 // derivesKeys reports whether a key can come from anything other than a single header.
@@ -84,11 +117,16 @@ func (p *Policy) derivesKeys() bool {
 // keyOfField returns the key of a request whose field, parameter, or path variable is the given string.
 func (p *Policy) keyOfField(value string) (onced.Key, error) {
 	const advice = "derive the key yourself, and use onced import jsonl"
+	if err := onced.CheckStoredText("key", value); err != nil {
+		return "", err
+	}
 	switch {
 	case len(p.keySources) > 1 || len(p.keySources[0].parts) > 1:
 		return "", fmt.Errorf("the route %q takes its keys from several places: %s", p.Match, advice)
+	case p.keySources[0].plain() && (value == "" || len(value) > maxKeyPart || derived.IsPlaceholder(value)):
+		return "", fmt.Errorf("the route %q would refuse the retry: the key is empty, a placeholder, or longer than %d bytes", p.Match, maxKeyPart)
 	case p.keySources[0].plain():
-		return derived.Plain(value), nil
+		return derived.Plain(value), p.checkKeyPattern(value)
 	case json.Valid([]byte(value)):
 		return "", fmt.Errorf("the key of the route %q depends on whether the field is a JSON string, which is not known: %s", p.Match, advice)
 	}

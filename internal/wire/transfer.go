@@ -10,6 +10,7 @@ import (
 	"github.com/go-json-experiment/json/jsontext"
 
 	"github.com/onced/onced"
+	"github.com/onced/onced/internal/timestamp"
 )
 
 // itemBody is an item of an import or an export (spec §5.16).
@@ -23,9 +24,9 @@ type itemBody struct {
 	Attempt       uint32           `json:"attempt,omitzero"`
 	Route         string           `json:"route,omitzero"`
 	Request       string           `json:"request,omitzero"`
-	CreatedAt     onced.Instant    `json:"created_at,omitzero"`
-	CompletedAt   onced.Instant    `json:"completed_at,omitzero"`
-	ExpiresAt     onced.Instant    `json:"expires_at,omitzero"`
+	CreatedAt     eventTime        `json:"created_at,omitzero"`
+	CompletedAt   eventTime        `json:"completed_at,omitzero"`
+	ExpiresAt     expiryTime       `json:"expires_at,omitzero"`
 	Retention     positiveDuration `json:"retention,omitzero"`
 	Tombstone     duration         `json:"tombstone,omitzero"`
 	UnknownReason string           `json:"unknown_reason,omitzero"`
@@ -35,16 +36,48 @@ type itemBody struct {
 	ValueBase64   []byte           `json:"value_base64,omitzero"`
 }
 
+// eventTime and expiryTime are written like any other time, but also read in the forms of PostgreSQL.
+type (
+	eventTime  struct{ onced.Instant }
+	expiryTime struct{ onced.Instant }
+)
+
+// UnmarshalText implements encoding.TextUnmarshaler.
+func (t *eventTime) UnmarshalText(text []byte) (err error) {
+	t.Instant, err = timestamp.ParseEvent(string(text))
+	return err
+}
+
+// UnmarshalText implements encoding.TextUnmarshaler.
+func (t *expiryTime) UnmarshalText(text []byte) (err error) {
+	t.Instant, err = timestamp.ParseExpiry(string(text))
+	return err
+}
+
 func newItem(i onced.Item) itemBody {
 	b := itemBody{
 		Tenant: i.Tenant, Scope: i.Scope, State: new(state(i.State)), Fingerprint: i.Fingerprint, Attempt: i.Attempt,
-		Route: i.Route, Request: i.Request, CreatedAt: i.CreatedAt, CompletedAt: i.CompletedAt, ExpiresAt: i.ExpiresAt,
+		Route: i.Route, Request: i.Request,
+		CreatedAt: eventTime{i.CreatedAt}, CompletedAt: eventTime{i.CompletedAt}, ExpiresAt: expiryTime{i.ExpiresAt},
 		Retention: positiveDuration(i.Retention), Tombstone: duration(i.Tombstone),
 		UnknownReason: i.UnknownReason, Checkpoint: i.Checkpoint, Response: newResponse(i.Response),
 	}
 	b.Key, b.KeyBase64 = textOrBytes(string(i.Key))
 	if i.Value != nil {
 		b.Value, b.ValueBase64 = textOrBytes(*i.Value)
+	}
+	return b
+}
+
+// newShortItem is like newItem, but also uses base64 if escapes would make a text longer, because the API limits the length
+// of an import.
+func newShortItem(i onced.Item) itemBody {
+	b := newItem(i)
+	b.Response = newShortResponse(i.Response)
+	if b.Value != nil {
+		if short := newShortResponse(&onced.Response{Body: []byte(*b.Value)}); short.Body == nil {
+			b.Value, b.ValueBase64 = nil, short.BodyBase64
+		}
 	}
 	return b
 }
@@ -76,7 +109,7 @@ func (b *itemBody) item() (onced.Item, error) {
 	return onced.Item{
 		ID:    onced.ID{Tenant: b.Tenant, Scope: b.Scope, Key: onced.Key(*textOf(b.Key, b.KeyBase64))},
 		State: onced.State(*cmp.Or(b.State, new(state(onced.StateCompleted)))), Value: textOf(b.Value, b.ValueBase64),
-		CreatedAt: b.CreatedAt, CompletedAt: b.CompletedAt, ExpiresAt: b.ExpiresAt,
+		CreatedAt: b.CreatedAt.Instant, CompletedAt: b.CompletedAt.Instant, ExpiresAt: b.ExpiresAt.Instant,
 		Retention: time.Duration(b.Retention), Tombstone: time.Duration(b.Tombstone),
 		Fingerprint: b.Fingerprint, Attempt: b.Attempt, Route: b.Route, Request: b.Request,
 		UnknownReason: b.UnknownReason, Checkpoint: b.Checkpoint, Response: response,
@@ -89,16 +122,16 @@ func EncodeItem(i onced.Item) []byte { return encode(newItem(i)) }
 // DecodeItem is the inverse of EncodeItem. It does not validate the item.
 func DecodeItem(data []byte) (onced.Item, error) {
 	var b itemBody
-	if err := decodeRequest(data, &b); err != nil {
+	if err := decodeItems(data, &b); err != nil {
 		return onced.Item{}, err
 	}
 	return b.item()
 }
 
-func newItems(items []onced.Item) []itemBody {
+func newItems(items []onced.Item, convert func(onced.Item) itemBody) []itemBody {
 	bodies := make([]itemBody, len(items))
 	for i, item := range items {
-		bodies[i] = newItem(item)
+		bodies[i] = convert(item)
 	}
 	return bodies
 }
@@ -119,12 +152,14 @@ type importBody struct {
 }
 
 // EncodeImport returns the body of an import.
-func EncodeImport(items []onced.Item) []byte { return encode(importBody{newItems(items)}) }
+func EncodeImport(items []onced.Item) []byte {
+	return encode(importBody{newItems(items, newShortItem)})
+}
 
 // DecodeImport decodes the body of an import. It does not validate the items.
 func DecodeImport(data []byte) ([]onced.Item, error) {
 	var b importBody
-	if err := decodeRequest(data, &b); err != nil {
+	if err := decodeItems(data, &b); err != nil {
 		return nil, err
 	}
 	return itemsOf(b.Items)
@@ -175,7 +210,7 @@ type exportBody struct {
 
 // EncodeExport returns a page of an export.
 func EncodeExport(r onced.ExportResult) []byte {
-	return encode(exportBody{newItems(r.Items), r.NextCursor})
+	return encode(exportBody{newItems(r.Items, newItem), r.NextCursor})
 }
 
 // DecodeExport decodes a page of an export.

@@ -40,12 +40,23 @@ func New(t testing.TB) *Authority {
 // Issue writes a certificate for a server on loopback, and its key.
 func (a *Authority) Issue(t testing.TB, certFile, keyFile, name string, notAfter time.Time) {
 	t.Helper()
+	a.issue(t, certFile, keyFile, name, notAfter, x509.ExtKeyUsageServerAuth)
+}
+
+// IssueClient writes a certificate for a client, and its key.
+func (a *Authority) IssueClient(t testing.TB, certFile, keyFile, name string, notAfter time.Time) {
+	t.Helper()
+	a.issue(t, certFile, keyFile, name, notAfter, x509.ExtKeyUsageClientAuth)
+}
+
+func (a *Authority) issue(t testing.TB, certFile, keyFile, name string, notAfter time.Time, usage x509.ExtKeyUsage) {
+	t.Helper()
 	key := newKey(t)
 	cert := a.sign(t, &x509.Certificate{
 		SerialNumber: big.NewInt(time.Now().UnixNano()), Subject: pkix.Name{CommonName: name},
 		NotBefore: time.Now().Add(-2 * time.Hour), NotAfter: notAfter,
 		IPAddresses: []net.IP{net.IPv4(127, 0, 0, 1)}, DNSNames: []string{"localhost"},
-		ExtKeyUsage: []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth},
+		ExtKeyUsage: []x509.ExtKeyUsage{usage},
 	}, a.cert, &key.PublicKey)
 	der, err := x509.MarshalPKCS8PrivateKey(key)
 	if err != nil {

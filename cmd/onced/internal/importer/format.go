@@ -1,6 +1,7 @@
 package importer
 
 import (
+	"bytes"
 	"encoding/base64"
 	"encoding/json"
 	"errors"
@@ -12,9 +13,11 @@ import (
 	"strings"
 	"unicode/utf8"
 
+	"github.com/go-json-experiment/json/jsontext"
 	"golang.org/x/net/http/httpguts"
 
 	"github.com/onced/onced"
+	"github.com/onced/onced/internal/wire"
 )
 
 // Format describes what an application stores for a key.
@@ -69,11 +72,30 @@ func (f Format) response(status string, value []byte) (*onced.Response, error) {
 	return decode(object)
 }
 
-// objectOf returns the members of a JSON object, or nil. It converts the array [body, status] to an object.
-func objectOf(value []byte) (object map[string]json.RawMessage) {
-	var pair []json.RawMessage
-	if json.Unmarshal(value, &object) != nil && json.Unmarshal(value, &pair) == nil && len(pair) == 2 && httpStatus(textOf(pair[1])) != 0 {
+// knownMembers are the members of a stored object that have a meaning.
+var knownMembers = []string{"status", "state", "statusCode", "status_code", "body", "response", "headers", "isBase64Encoded", "error", "errors"}
+
+// objectOf returns the known members of a JSON object and a few others, or nil. It converts the array [body, status] to an
+// object. Its memory does not grow with the number of members or elements.
+func objectOf(value []byte) map[string]json.RawMessage {
+	if !json.Valid(value) {
+		return nil
+	}
+	var pair [3]json.RawMessage
+	if json.Unmarshal(value, &pair) == nil && pair[2] == nil && httpStatus(textOf(pair[1])) != 0 {
 		return map[string]json.RawMessage{"body": pair[0], "status": pair[1]}
+	}
+	dec := jsontext.NewDecoder(bytes.NewBuffer(value), jsontext.AllowDuplicateNames(true), jsontext.AllowInvalidUTF8(true))
+	if first, _ := dec.ReadToken(); first.Kind() != '{' { // No call fails, because the value is valid.
+		return nil
+	}
+	object := map[string]json.RawMessage{}
+	for dec.PeekKind() == '"' {
+		token, _ := dec.ReadToken()
+		name := token.String()
+		if member, _ := dec.ReadValue(); len(object) < 2 || slices.Contains(knownMembers, name) {
+			object[name] = json.RawMessage(member.Clone())
+		}
 	}
 	return object
 }
@@ -123,13 +145,19 @@ func decode(object map[string]json.RawMessage) (*onced.Response, error) {
 	if code == 0 || field == nil && code != http.StatusNoContent {
 		return nil, errFormat
 	}
+	if !utf8.Valid(field) || !utf8.Valid(object["headers"]) { // Decoding would replace the invalid bytes.
+		return nil, errors.New("the stored JSON is not valid UTF-8, so the bytes of the response are not certain")
+	}
 	headers, err := decodeHeaders(object["headers"])
 	if err != nil {
 		return nil, err
 	}
 	body := []byte(textOf(field))
 	if textOf(object["isBase64Encoded"]) == "true" {
-		if containsFold(slices.Collect(maps.Keys(objectOf(object["headers"]))), "Content-Encoding") {
+		var stored struct {
+			Encoding json.RawMessage `json:"Content-Encoding"` // matches in any case
+		}
+		if json.Unmarshal(object["headers"], &stored) == nil && stored.Encoding != nil {
 			return nil, errors.New("the body is compressed; decompress it, and use onced import jsonl")
 		}
 		if body, err = base64.StdEncoding.DecodeString(string(body)); err != nil {
@@ -162,6 +190,9 @@ var droppedHeaders = []string{"Connection", "Content-Encoding", "Content-Length"
 
 // decodeHeaders decodes an object whose members are values or lists of them. data can be nil.
 func decodeHeaders(data json.RawMessage) (headers []onced.Header, err error) {
+	if len(data) > wire.MaxResponseOverhead {
+		return nil, fmt.Errorf(`"headers" has %d bytes; the maximum is %d`, len(data), wire.MaxResponseOverhead)
+	}
 	var object map[string]json.RawMessage
 	if data != nil && json.Unmarshal(data, &object) != nil {
 		return nil, errors.New(`"headers" is not a JSON object`)

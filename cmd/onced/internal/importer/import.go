@@ -4,11 +4,9 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"fmt"
 	"time"
 
 	"github.com/onced/onced"
-	"github.com/onced/onced/cmd/onced/internal/config"
 )
 
 // Cluster is the part of onced.Transfer that an import needs.
@@ -77,9 +75,6 @@ func (i *Import) importPage(ctx context.Context, page Page) error {
 			i.State.Skipped++
 			continue
 		}
-		if e.Err == nil {
-			e.Err = validate(e.Item)
-		}
 		if e.Err != nil {
 			i.fail(e, e.Err)
 			continue
@@ -106,13 +101,6 @@ func (i *Import) importPage(ctx context.Context, page Page) error {
 func expired(item onced.Item) bool {
 	canExpire := item.ExpiresAt != 0 && (item.State != onced.StateUnknown || item.Value != nil)
 	return canExpire && time.Since(item.ExpiresAt.Time()) >= item.Tombstone
-}
-
-func validate(item onced.Item) error {
-	if size := config.Bytes(item.BodySize()); size > config.MaxBodyBytes {
-		return fmt.Errorf("it has %d bytes; no node accepts more than %s", item.BodySize(), config.MaxBodyBytes)
-	}
-	return item.Validate()
 }
 
 // send imports entries in one call. If the cluster refuses its size, send divides it to find the entries that are too large.

@@ -1,78 +1,96 @@
 package importer
 
 import (
-	"bufio"
 	"bytes"
 	"cmp"
 	"context"
-	"crypto/rand"
+	"errors"
 	"fmt"
-	"io"
-	"os"
-	"strconv"
+	"strings"
 
+	"github.com/go-json-experiment/json/jsontext"
+
+	"github.com/onced/onced"
+	"github.com/onced/onced/cmd/onced/internal/config"
 	"github.com/onced/onced/internal/wire"
 )
 
-// JSONL is the Source for a file with one item in each line. Its positions are line numbers.
+// maxLineBytes is enough for every line of an export, in which each byte of a body can be an escape such as \u0000.
+const maxLineBytes = 6*config.MaxBodyBytes + 2*wire.MaxResponseOverhead
+
+// JSONL is the Source for a file with one item in each line.
 type JSONL struct {
-	file   *os.File
-	info   os.FileInfo
-	tenant string
-}
+	*File
+	Tenant string // for lines that have none
 
-// OpenJSONL opens a file. tenant is for lines that have none.
-func OpenJSONL(path, tenant string) (*JSONL, error) {
-	info, err := os.Stat(path)
-	if err != nil {
-		return nil, err
-	}
-	file, err := os.Open(path)
-	return &JSONL{file, info, tenant}, err
+	begun bool // the first line with content has been read
 }
-
-// Version implements Source.
-func (j *JSONL) Version() string {
-	if !j.info.Mode().IsRegular() { // A pipe can have other lines each time.
-		return rand.Text()
-	}
-	return fmt.Sprintln(j.file.Name(), j.info.Size(), j.info.ModTime().UnixNano())
-}
-
-// Close implements Source.
-func (j *JSONL) Close() error { return j.file.Close() }
 
 // Read implements Source.
 func (j *JSONL) Read(_ context.Context, position string, handle func(Page) error) error {
-	skip, err := strconv.Atoi(cmp.Or(position, "0"))
+	return j.readPages(position, handle, func() (func() Entry, error) {
+		line, err := j.nextLine()
+		return func() Entry {
+			item, err := j.item(line)
+			return Entry{Name: lineName(j.number), Item: item, Err: err}
+		}, err
+	})
+}
+
+// nextLine returns the next line that is neither empty nor a comment.
+func (j *JSONL) nextLine() (line []byte, err error) {
+	for len(line) == 0 && err == nil {
+		line, err = j.readLine(maxLineBytes)
+		line = content(line)
+	}
+	switch {
+	case err == errTooLong:
+		return nil, fmt.Errorf("line %d is longer than the limit of %s; expected one JSON object in each line", j.number+1, maxLineBytes)
+	case err == nil && !j.begun:
+		j.begun, err = true, checkFirstLine(line)
+	}
+	return line, err
+}
+
+// checkFirstLine returns an error if a file has another format, in which every line would fail.
+func checkFirstLine(line []byte) error {
+	switch {
+	case line[0] == '[':
+		return errors.New("the file is a JSON array; expected one object in each line, as jq -c '.[]' writes them")
+	case string(line) == "{":
+		return errors.New("the objects in the file have several lines; expected one in each line, as jq -c . writes them")
+	case line[0] != '{' && (separatorLine.Match(line) || isHeader(line)):
+		return errors.New("the file is CSV; import it with onced import csv")
+	}
+	return checkPacked(line)
+}
+
+func (j *JSONL) item(line []byte) (onced.Item, error) {
+	if line[0] != '{' {
+		return onced.Item{}, errors.New("the line is not a JSON object; for a row of a table, use onced import csv")
+	}
+	item, err := wire.DecodeItem(withoutComment(line))
 	if err != nil {
-		return fmt.Errorf("invalid position: %w", err)
+		detail := strings.Replace(onced.AsProblem(err).Detail, "the body is not valid JSON", "the line is not valid JSON", 1)
+		if strings.HasPrefix(detail, "the line") && bytes.Contains(line, []byte(`\\"`)) {
+			detail += `; \copy doubles the backslashes in JSON, so write it with psql -At instead`
+		}
+		return item, errors.New(detail)
 	}
-	var page Page
-	lines, offset := bufio.NewReader(j.file), 0
-	for number := 1; ; number++ {
-		line, err := lines.ReadBytes('\n')
-		if err != nil && err != io.EOF {
-			return err
-		}
-		if offset += len(line); number > skip && len(bytes.TrimSpace(line)) > 0 {
-			item, err := wire.DecodeItem(line)
-			item.Tenant = cmp.Or(item.Tenant, j.tenant)
-			page.add(Entry{Name: "line " + strconv.Itoa(number), Item: item, Err: err})
-		}
-		if err == io.EOF {
-			page.Done = 1
-			return handle(page)
-		}
-		if !page.full() {
-			continue
-		}
-		if page.Next = strconv.Itoa(number); j.info.Size() > 0 {
-			page.Done = float64(offset) / float64(j.info.Size())
-		}
-		if err := handle(page); err != nil {
-			return err
-		}
-		page = Page{}
+	if item.Tenant = cmp.Or(item.Tenant, j.Tenant); item.Tenant == "" {
+		return item, errors.New(`the line has no "tenant"; add it, or set --tenant`)
 	}
+	return item, nil
+}
+
+// withoutComment removes a comment that follows the JSON in a line.
+func withoutComment(line []byte) []byte {
+	if !bytes.Contains(line, []byte("#")) && !bytes.Contains(line, []byte("//")) {
+		return line
+	}
+	dec := jsontext.NewDecoder(bytes.NewBuffer(line), jsontext.AllowDuplicateNames(true))
+	if dec.SkipValue() == nil && len(content(line[dec.InputOffset():])) == 0 {
+		return line[:dec.InputOffset()]
+	}
+	return line
 }

@@ -16,6 +16,7 @@ import (
 	"github.com/gomodule/redigo/redis"
 
 	"github.com/onced/onced"
+	"github.com/onced/onced/cmd/onced/internal/config"
 )
 
 // Redis is the Source for the strings in a database of Redis. Its positions are cursors of SCAN, which returns every key
@@ -27,6 +28,7 @@ type Redis struct {
 	Format  Format
 	// PortTenant is set to copy the keys unchanged to this tenant's values at the Redis port, instead of to Target.
 	PortTenant string
+	TLS        RedisTLS
 
 	conn     redis.Conn
 	database string
@@ -34,24 +36,6 @@ type Redis struct {
 }
 
 const sourceTimeout = 30 * time.Second
-
-// Open connects to the server.
-func (r *Redis) Open(ctx context.Context, url string) error {
-	u, err := parseURL(url, "redis", "rediss")
-	if err != nil {
-		return err
-	}
-	if u.RawQuery != "" || u.Fragment != "" { // The client would ignore them.
-		return errors.New("the URL of the source cannot have parameters; put the database in the path, as in redis://HOST:6379/3, and use rediss:// for TLS")
-	}
-	r.database = cmp.Or(strings.TrimLeft(u.Path, "/0"), "0")
-	r.conn, err = redis.DialURLContext(ctx, url, redis.DialReadTimeout(sourceTimeout), redis.DialWriteTimeout(sourceTimeout))
-	if err != nil {
-		return fmt.Errorf("connecting to Redis at %s: %w", u.Host, err)
-	}
-	r.info, _ = redis.String(r.conn.Do("INFO")) // Read reports a connection that does not work.
-	return nil
-}
 
 // Warning returns why the server may not have all keys, or "".
 func (r *Redis) Warning() string {
@@ -82,36 +66,84 @@ func (r *Redis) Close() error { return r.conn.Close() }
 func (r *Redis) Read(ctx context.Context, position string, handle func(Page) error) error {
 	defer context.AfterFunc(ctx, func() { r.conn.Close() })()
 	for {
-		page, err := r.scan(cmp.Or(position, "0"))
+		keys, cursor, err := r.scan(cmp.Or(position, "0"))
 		if err != nil {
 			return fmt.Errorf("reading from Redis: %w", err)
 		}
-		if err := handle(page); err != nil || page.Next == "" {
-			return err
+		done := 1.0
+		if position = ""; cursor != 0 { // The cursor is a counter with its bits in reverse order.
+			position, done = strconv.FormatUint(cursor, 10), float64(bits.Reverse64(cursor))/math.MaxUint64
 		}
-		position = page.Next
+		for more := true; more; more = len(keys) > 0 {
+			page := Page{Done: done}
+			if keys, err = r.fill(&page, keys); err != nil {
+				return fmt.Errorf("reading from Redis: %w", err)
+			}
+			if len(keys) == 0 {
+				page.Next = position
+			}
+			if err := handle(page); err != nil {
+				return err
+			}
+		}
+		if cursor == 0 {
+			return nil
+		}
 	}
 }
 
-func (r *Redis) scan(position string) (Page, error) {
+// sizedKey is a key with the length of its value.
+type sizedKey struct {
+	name string
+	size config.Bytes
+}
+
+// scan returns the next keys, and the cursor after them.
+func (r *Redis) scan(position string) (keys []sizedKey, cursor uint64, err error) {
 	const count = onced.MaxImportItems * 9 / 10 // Redis returns a few more.
 	reply, err := redis.Values(r.conn.Do("SCAN", position, "MATCH", r.Match, "COUNT", count))
 	if err != nil {
-		return Page{}, err
+		return nil, 0, err
 	}
-	var cursor uint64
-	var keys []string
-	if _, err := redis.Scan(reply, &cursor, &keys); err != nil {
-		return Page{}, err
+	var names []string
+	if _, err := redis.Scan(reply, &cursor, &names); err != nil || len(names) == 0 {
+		return nil, cursor, err
 	}
-	page := Page{Done: 1}
-	if cursor != 0 { // The cursor is a counter with its bits in reverse order.
-		page.Next, page.Done = strconv.FormatUint(cursor, 10), float64(bits.Reverse64(cursor))/math.MaxUint64
+	for _, name := range names {
+		if err := r.conn.Send("STRLEN", name); err != nil {
+			return nil, 0, err
+		}
 	}
-	if len(keys) > 0 {
-		page.Entries, err = r.get(keys)
+	sizes, err := redis.Values(r.conn.Do(""))
+	for i, reply := range sizes {
+		size, ok := reply.(int64)
+		if !ok { // The key has another type, which GET reports, or the user may not run STRLEN.
+			size = batchBytes / 16
+		}
+		keys = append(keys, sizedKey{names[i], config.Bytes(size)})
 	}
-	return page, err
+	return keys, cursor, err
+}
+
+// fill adds as many keys to a page as fit, and returns the others.
+func (r *Redis) fill(page *Page, keys []sizedKey) (rest []sizedKey, err error) {
+	var names []string
+	for total := config.Bytes(0); len(keys) > 0 && total < batchBytes; keys = keys[1:] {
+		key := keys[0]
+		if key.size <= maxStoredBytes {
+			names, total = append(names, key.name), total+key.size
+			continue
+		}
+		_, err := r.item(key.name, nil, 0)
+		if !errors.Is(err, errSkipped) {
+			err = fmt.Errorf("the value has %d bytes; the limit is %s", key.size, maxStoredBytes)
+		}
+		page.add(Entry{Name: r.name(key.name), Err: err})
+	}
+	if len(names) == 0 {
+		return keys, nil
+	}
+	return keys, r.get(page, names)
 }
 
 // The replies to PTTL that are not durations.
@@ -120,16 +152,16 @@ const (
 	noSuchKey    = -2
 )
 
-// get returns an entry for each key that still exists.
-func (r *Redis) get(keys []string) (entries []Entry, err error) {
+// get adds an entry for each key that still exists.
+func (r *Redis) get(page *Page, keys []string) error {
 	for _, key := range keys { // In this order, a result never gets the short lifetime of the marker that it replaced.
 		if err := errors.Join(r.conn.Send("GET", key), r.conn.Send("PTTL", key)); err != nil {
-			return nil, err
+			return err
 		}
 	}
 	replies, err := redis.Values(r.conn.Do(""))
 	if err != nil {
-		return nil, err
+		return err
 	}
 	for i, key := range keys {
 		value, valueErr := redis.Bytes(replies[2*i], nil)
@@ -145,18 +177,18 @@ func (r *Redis) get(keys []string) (entries []Entry, err error) {
 		if e.Err == nil {
 			e.Item, e.Err = r.item(key, value, ttl)
 		}
-		entries = append(entries, e)
+		page.add(e)
 	}
-	return entries, nil
+	return nil
 }
 
 // name returns the name of a key for messages, without credentials.
 func (r *Redis) name(key string) string {
 	if !r.Target.secretAccounts() {
-		return strconv.Quote(key)
+		return quoteName(key)
 	}
 	if request, err := r.Pattern.parse(key); err == nil {
-		return strconv.Quote(request.Key)
+		return quoteName(request.Key)
 	}
 	return "a key that may contain credentials"
 }

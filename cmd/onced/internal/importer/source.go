@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"github.com/onced/onced"
+	"github.com/onced/onced/cmd/onced/internal/config"
 )
 
 // Source contains the entries to import.
@@ -22,7 +23,7 @@ type Source interface {
 // Page is a part of a source. It can be empty.
 type Page struct {
 	Entries []Entry
-	Next    string  // the position after the page; "" on the last page
+	Next    string  // the position after the page; "" on the last page, and where an import cannot resume
 	Done    float64 // the part of the source that has been read, from 0 to 1
 
 	size int // of the items, in bytes
@@ -38,10 +39,31 @@ type Entry struct {
 // batchBytes limits the items in a page and in a call, so that other writes do not wait long behind an import.
 const batchBytes = 256 << 10
 
+// maxStoredBytes limits a Redis value, a row, or a record of CSV. It is enough for the largest body in hexadecimal.
+const maxStoredBytes = 2*config.MaxBodyBytes + 4<<20
+
+// add appends an entry. It keeps only the error of an invalid one, whose size has no limit.
 func (p *Page) add(e Entry) {
+	if e.Err == nil {
+		e.Err = validate(e.Item)
+	}
+	if e.Err != nil {
+		e.Item = onced.Item{}
+		p.size += len(e.Name) + len(e.Err.Error())
+	}
 	p.Entries = append(p.Entries, e)
 	p.size += e.Item.Size()
 }
+
+func validate(item onced.Item) error {
+	if size := config.Bytes(item.BodySize()); size > config.MaxBodyBytes {
+		return fmt.Errorf("it has %d bytes; no node accepts more than %s", item.BodySize(), config.MaxBodyBytes)
+	}
+	return item.Validate()
+}
+
+// quoteName returns the name of an entry that is identified by its key.
+func quoteName(key string) string { return fmt.Sprintf("%.400q", key) }
 
 func (p *Page) full() bool { return len(p.Entries) >= onced.MaxImportItems || p.size >= batchBytes }
 

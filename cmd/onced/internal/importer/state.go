@@ -6,6 +6,8 @@ import (
 	"fmt"
 	"os"
 	"time"
+
+	"github.com/onced/onced/internal/textfile"
 )
 
 // State is the progress of an import.
@@ -26,7 +28,7 @@ func NewState(file string, identity ...string) *State {
 
 // Load replaces s with the state in its file. It returns an error if that belongs to another import.
 func (s *State) Load() error {
-	data, err := os.ReadFile(s.file)
+	data, err := textfile.Read(s.file)
 	if err != nil {
 		return err
 	}

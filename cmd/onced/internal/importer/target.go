@@ -4,15 +4,16 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
-	"regexp"
 	"strings"
 	"time"
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/gateway/routes"
+	"github.com/onced/onced/internal/derived"
+	"github.com/onced/onced/internal/methods"
 )
 
-// Route is the route of all records from Redis and PostgreSQL, so that operators can select them.
+// Route is the route of all records from Redis, PostgreSQL, and CSV, so that operators can select them.
 const Route = "import"
 
 // Request describes the HTTP request that created an entry. Only the key is required.
@@ -34,30 +35,71 @@ var (
 	errSkipped = errors.New("the entry is skipped")
 )
 
-// pathParameter matches the parameters of common routers, as in /orders/:id.
-var pathParameter = regexp.MustCompile(`/[:{<*]`)
+// functionScope ends the middleware's scope if a function of the application returns the keys.
+const functionScope = "key:function"
 
 // place sets the ID under which a retry of the request will look for an item, and how long the item is kept. The item
 // must already have its outcome.
 func (t Target) place(item *onced.Item, r Request) (err error) {
 	r.Account, r.Scope = cmp.Or(r.Account, t.Defaults.Account), cmp.Or(r.Scope, t.Defaults.Scope)
-	r.Method, r.Path = cmp.Or(r.Method, t.Defaults.Method), cmp.Or(r.Path, t.Defaults.Path)
-	path, _, _ := strings.Cut(r.Path, "?") // A query can contain secrets.
-	item.Route, item.Request = Route, strings.TrimSpace(r.Method+" "+strings.ReplaceAll(path, " ", "%20"))
+	r.Method = strings.ToUpper(cmp.Or(strings.TrimSpace(r.Method), t.Defaults.Method))
+	r.Path, _, _ = strings.Cut(cmp.Or(strings.TrimSpace(r.Path), t.Defaults.Path), "?") // A query can contain secrets.
+	item.Route, item.Request = Route, strings.TrimSpace(r.Method+" "+strings.ReplaceAll(r.Path, " ", "%20"))
+	item.Attempt = 1 // The checks below know the target, so they replace those for an item of unknown origin.
+	if err := checkMethod(r.Method); err != nil {
+		return err
+	}
 	switch {
 	case r.Account == "" && (t.Gateway == nil || !t.Gateway.Account.Single()):
 		return errNoAccount
 	case t.Gateway == nil:
-		item.Tenant, item.Scope = onced.TenantOf(r.Account), r.Scope
-		item.Key, err = onced.StoredKey(r.Key)
+		err = placeInMiddleware(item, r)
 	default:
 		err = t.placeInGateway(item, r)
 	}
-	if err == nil && pathParameter.MatchString(path) {
-		return fmt.Errorf("the path %.80q has a placeholder, so no retry would match it; provide the path that the client sent, or none", path)
+	if err != nil {
+		return err
+	}
+	if err := onced.CheckStoredRequest(item.Request); err != nil {
+		return fmt.Errorf("%s; provide the path that the client sent, or none", onced.AsProblem(err).Detail)
 	}
 	item.Retention = cmp.Or(t.Retention, item.Retention)
+	return nil
+}
+
+// checkMethod returns an error unless a method is empty or one that a request can have.
+func checkMethod(method string) error {
+	const maxLength = 40 // The time for finding a typo grows with the length.
+	if method == "" {
+		return nil
+	}
+	return methods.Check(method[:min(len(method), maxLength)])
+}
+
+func placeInMiddleware(item *onced.Item, r Request) (err error) {
+	if err := cmp.Or(onced.CheckStoredText("account", r.Account), onced.CheckStoredText("scope", r.Scope)); err != nil {
+		return err
+	}
+	item.Tenant, item.Scope = onced.TenantOf(r.Account), r.Scope
+	if r.Scope == functionScope || strings.HasSuffix(r.Scope, " "+functionScope) {
+		item.Key, err = keyOfFunction(r.Key)
+		return err
+	}
+	if item.Key, err = onced.StoredKey(r.Key); len(item.Key) > onced.MaxHeaderKeyBytes {
+		return fmt.Errorf("the middleware would refuse the retry: the key is %d bytes long; the maximum is %d", len(item.Key), onced.MaxHeaderKeyBytes)
+	}
 	return err
+}
+
+// keyOfFunction returns the key for the ID that the application's function returns.
+func keyOfFunction(id string) (onced.Key, error) {
+	switch {
+	case id == "" || derived.IsPlaceholder(id):
+		return "", errors.New("the middleware would refuse the retry: the key is empty or a placeholder")
+	case derived.Is(onced.Key(id)):
+		return "", errors.New("the key could be an ID, or already derived from one; derive it yourself, and use onced import jsonl")
+	}
+	return derived.Plain(id), onced.CheckStoredText("key", id)
 }
 
 func (t Target) placeInGateway(item *onced.Item, r Request) error {
@@ -80,6 +122,12 @@ func (t Target) placeInGateway(item *onced.Item, r Request) error {
 		item.Retention, item.Tombstone = max(item.Retention, retention), max(item.Tombstone, p.Tombstone)
 	}
 	item.Scope, item.Key = location.Scope, location.Key
+	if !t.Gateway.Account.FromToken() { // A header has no outer spaces, but a claim can.
+		r.Account = strings.Trim(r.Account, " \t")
+	}
+	if err := onced.CheckStoredText("account", r.Account); err != nil && !t.Gateway.Account.Single() {
+		return err
+	}
 	item.Tenant, err = t.Gateway.Account.TenantOf(r.Account)
 	return err
 }

@@ -1,0 +1,54 @@
+//go:build linux
+
+package e2e
+
+import (
+	"fmt"
+	"path/filepath"
+	"testing"
+	"time"
+
+	"github.com/onced/onced/internal/certificate/certtest"
+	"github.com/onced/onced/lab/testenv"
+)
+
+// TestImportRedisTLS reads from a Redis that has a private authority and requires client certificates.
+func TestImportRedisTLS(t *testing.T) {
+	t.Parallel()
+	testenv.Programs(t, "redis-server", "redis-cli")
+	authority, dir, notAfter := certtest.New(t), t.TempDir(), time.Now().Add(time.Hour)
+	file := func(name string) string { return filepath.Join(dir, name) }
+	authority.Issue(t, file("server.crt"), file("server.key"), "redis", notAfter)
+	authority.IssueClient(t, file("client.crt"), file("client.key"), "import", notAfter)
+	certtest.New(t).IssueClient(t, file("other.crt"), file("other.key"), "import", notAfter)
+	plainPort, port := freePort(t), freePort(t)
+	startRedis(t, "127.0.0.1", plainPort, "--requirepass", sourcePassword, "--tls-port", port,
+		"--tls-cert-file", file("server.crt"), "--tls-key-file", file("server.key"), "--tls-ca-cert-file", authority.File)
+	eventually(t, func() error {
+		if reply := redisCLI("127.0.0.1", plainPort, "--no-auth-warning", "-a", sourcePassword, "set", "idem:POST:/charge:k", `["paid", 201]`); reply != "OK" {
+			return fmt.Errorf("the reply to SET is %s", reply)
+		}
+		return nil
+	})
+	c := newCluster(t, 1, nil)
+	c.start()
+	from := func(start string, flags ...string) output {
+		return c.importer("redis", start+"127.0.0.1:"+port, "--for", "middleware", "--account", "acme").run(flags...)
+	}
+	const secure = "rediss://:" + sourcePassword + "@"
+	ca := "--source-ca=" + authority.File
+	as := func(name string) []string {
+		return []string{ca, "--source-cert", file(name + ".crt"), "--source-key", file(name + ".key")}
+	}
+	from(secure).want(t, 2, "set --source-ca")
+	from(secure, ca).want(t, 2, "requires a client certificate")
+	from("rediss://", ca).want(t, 2, "requires a client certificate")
+	from(secure, as("other")...).want(t, 2, "has refused the client certificate")
+	from("rediss://:wrong@", as("client")...).want(t, 2, "WRONGPASS")
+	from("redis://").want(t, 2, "begin the URL with rediss://")
+	from("redis://", ca).want(t, 2, "require TLS")
+	from(secure, as("client")...).want(t, 0, "1 added")
+	if r := c.middleware()("acme", "k"); r.body != "paid" {
+		t.Errorf("the retry got %s", r)
+	}
+}

@@ -1,0 +1,51 @@
+package wire
+
+import (
+	"bytes"
+
+	"github.com/go-json-experiment/json"
+	"github.com/go-json-experiment/json/jsontext"
+
+	"github.com/onced/onced"
+)
+
+// maxImportValues limits the JSON values in an import, each of which needs far more memory than its text. It is enough
+// for one response with as many headers as fit into MaxHeaderBytes.
+const maxImportValues = 1_000_000
+
+// decodeItems decodes an item or the body of an import. Unlike in other requests, null is the same as a missing field,
+// because databases write their empty columns that way.
+func decodeItems(data []byte, v any) error {
+	if len(bytes.TrimSpace(data)) == 0 {
+		return invalid("the body is empty; expected a JSON object")
+	}
+	_, isImport := v.(*importBody)
+	if err := checkCounts(data, isImport); err != nil {
+		return err
+	}
+	if err := json.Unmarshal(data, v, strict); err != nil {
+		return invalid("%s", describe(err))
+	}
+	return nil
+}
+
+// checkCounts refuses too many items or values before any of them needs memory. It leaves syntax errors to the decoder,
+// which stops at the same place or earlier.
+func checkCounts(data []byte, isImport bool) error {
+	dec := jsontext.NewDecoder(bytes.NewBuffer(data), anyText)
+	for values := 0; values <= maxImportValues; {
+		token, err := dec.ReadToken()
+		if err != nil || dec.StackDepth() == 0 {
+			return nil
+		}
+		if kind := token.Kind(); kind != ']' && kind != '}' {
+			values++
+		}
+		if isImport && dec.StackDepth() >= 2 {
+			if kind, items := dec.StackIndex(2); kind == '[' && items > onced.MaxImportItems {
+				return invalid("the request has more than %d items; send them in several calls", onced.MaxImportItems)
+			}
+		}
+	}
+	return onced.Problemf(onced.CodeRequestTooLarge, "the JSON has more than %d values, such as headers; send fewer at once", maxImportValues)
+}

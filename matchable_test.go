@@ -1,0 +1,42 @@
+package onced_test
+
+import (
+	"strings"
+	"testing"
+
+	"github.com/onced/onced"
+)
+
+// TestUnmatchableItems verifies that an item with the traces of a database or an editor fails, unless it is from an export.
+func TestUnmatchableItems(t *testing.T) {
+	key := func(key onced.Key) onced.Item { return onced.Item{ID: onced.ID{Key: key}} }
+	own := "f1:" + strings.Repeat("-", 43)
+	for _, c := range []struct {
+		item onced.Item
+		want string // "" if it is valid
+	}{
+		{key("a b,c"), ""},
+		{key(onced.Key(strings.Repeat("k", onced.MaxKeyBytes))), ""},
+		{key("k  "), "the key begins or ends with a space"},
+		{key(`"k"`), "the key is in quotes"},
+		{onced.Item{ID: onced.ID{Scope: "shop ", Key: "k"}}, "the scope begins or ends with a space"},
+		{onced.Item{Request: "post /charge?next=/:id "}, ""},
+		{onced.Item{Request: "POST /orders/{id}"}, "a placeholder"},
+		{onced.Item{Request: "POST /charge\ufeff"}, "U+FEFF"},
+		{onced.Item{Fingerprint: new("v1")}, ""},
+		{onced.Item{Fingerprint: &own}, ""},
+		{onced.Item{Fingerprint: new(own + "=")}, "has another form"},
+		{onced.Item{Fingerprint: new("v1\r")}, "U+000D"},
+	} {
+		item := c.item
+		if item.Tenant, item.State = "acme", onced.StateUnknown; item.Key == "" {
+			item.Key = "k"
+		}
+		if err := item.Validate(); (err == nil) != (c.want == "") || err != nil && !strings.Contains(err.Error(), c.want) {
+			t.Errorf("%+v: got %v, want %q", item, err, c.want)
+		}
+		if item.Attempt = 1; item.Validate() != nil {
+			t.Errorf("%+v: got %v for an exported item", item, item.Validate())
+		}
+	}
+}
