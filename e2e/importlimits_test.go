@@ -126,7 +126,8 @@ func TestImportSourceLimits(t *testing.T) {
 	}
 	after := func(start string, rest endless) io.Reader { return io.MultiReader(strings.NewReader(start), rest) }
 	dryRun(after("\n", "x"), "jsonl", "-").want(t, 1, "line 2 is longer than the limit of 50MiB")
-	dryRun(strings.NewReader(`{"response":{"headers":[`+strings.Repeat(`["a",""],`, 5<<20)), "jsonl", "-").want(t, 1, "more than 1000000 values")
+	dryRun(strings.NewReader(`{"response":{"headers":[`+strings.Repeat(`["a",""],`, 2<<20)), "jsonl", "-").want(t, 1, "more than 1000000 values")
+	dryRun(strings.NewReader(`{"value":"`+strings.Repeat("x", 21<<20)+`"}`), "jsonl", "-").want(t, 1, "it has about")
 	dryRun(endless("x"), "csv", "-").want(t, 1, "line 1 is longer than the limit of 20MiB")
 	dryRun(after("key,response\nk,\"", "some lines\n"), "csv", "-").want(t, 1, "the row in line 2 is longer than the limit")
 	dryRun(strings.NewReader("key,response\nk,\"["+strings.Repeat("0,", 9<<20)+"0]\""), "csv", "-").want(t, 1, "the value is not JSON with")

@@ -143,6 +143,7 @@ func TestImportPostgres(t *testing.T) {
 		"'K'::citext AS key":                       "ignores case",
 		"'k' AS key, localtimestamp AS expires_at": "no time zone",
 		"'k' AS key, 7 AS account_id":              `"account_id" is unknown`,
+		`(E'\x1b[2J' || random())::int AS key`:     `"\u001b[2J`,
 		"'k' AS key WHERE false":                   "--allow-empty",
 	} {
 		query(columns).run().want(t, 1, want)
@@ -188,6 +189,7 @@ func TestImportPostgresURLs(t *testing.T) {
 		{with("secure", "ssl_min_protocol_version=TLSv1.3"), "protocol version", false},
 		{with("secure", "sslmode=verify-ca&sslrootcert="+certtest.New(t).File), "unknown authority", false},
 		{with("secure", verified+"&sslcrl=revoked.pem"), "cannot meet the requirement sslcrl", true},
+		{with("secure", "sslrootcert="+os.DevNull), "must be PEM", false},
 		{with("secure", "gssencmode=require"), "cannot meet the requirement gssencmode", false},
 	} {
 		o := run(t, "import", "postgres", c.url, "--for", "middleware", "--account", "acme", "--dry-run", "--query",

@@ -354,7 +354,7 @@ paths:
               type: object
               additionalProperties: false
               properties:
-                items: {type: array, items: {$ref: '#/components/schemas/Item'}}
+                items: {type: array, maxItems: 1000, items: {$ref: '#/components/schemas/Item'}}
             examples:
               completed: {value: {items: [{tenant: acme, key: order-42, response: {status: 201, body: charged}}]}}
               unknown: {value: {items: [{tenant: acme, key: order-43, state: unknown}]}}
@@ -1098,7 +1098,7 @@ components:
         - properties:
             hashed_scope: {type: string, description: 'A scope in which keys of several parts are stored as digests. One part cannot find them, so a record may exist that is not listed.'}
     Item:
-      description: A record or, with `value` or `value_base64`, a value of the Redis port, whose `scope` is the number of its database.
+      description: A record or, with `value` or `value_base64`, a value of the Redis port, whose `scope` is the number of its database. An import takes `null` for a missing field, and also reads PostgreSQL's timestamps.
       type: object
       additionalProperties: false
       required: [tenant]

@@ -240,9 +240,9 @@ func (c *importFlags) run(a *app, source importer.Source, errEmpty error, option
 	case errors.Is(err, importer.ErrOtherInput):
 		return refusal{fmt.Errorf("cannot resume: %w; "+startAgain, err)}
 	case err != nil && job.State.Position != "":
-		return fmt.Errorf("%w; the import is incomplete: to continue, repeat the command with --resume", err)
-	case err != nil:
-		return err
+		return fmt.Errorf("%s; the import is incomplete: to continue, repeat the command with --resume", escapeInvisible(err.Error()))
+	case err != nil: // The error of a query can contain stored values.
+		return errors.New(escapeInvisible(err.Error()))
 	case job.State.Read == 0 && errEmpty != nil:
 		return errEmpty
 	case job.State.Read == job.State.Skipped && errEmpty != nil:

@@ -69,6 +69,10 @@ func (j *JSONL) item(line []byte) (onced.Item, error) {
 	if line[0] != '{' {
 		return onced.Item{}, errors.New("the line is not a JSON object; for a row of a table, use onced import csv")
 	}
+	// Decoding copies a text several times, so only escapes may make a line longer than other entries.
+	if size := len(line) - 5*bytes.Count(line, []byte(`\u`)); config.Bytes(size) > maxStoredBytes {
+		return onced.Item{}, fmt.Errorf("it has about %d bytes; no node accepts more than %s", size, config.MaxBodyBytes)
+	}
 	item, err := wire.DecodeItem(withoutComment(line))
 	if err != nil {
 		detail := strings.Replace(onced.AsProblem(err).Detail, "the body is not valid JSON", "the line is not valid JSON", 1)

@@ -38,7 +38,11 @@ func postgresConfig(text string, u *url.URL) (*pgconn.Config, error) {
 	config, err := pgconn.ParseConfig(text)
 	if e, ok := errors.AsType[*pgconn.ParseConfigError](err); ok {
 		e.ConnString = "" // The driver cannot always find the password in it.
-		return nil, errors.New(strings.TrimPrefix(e.Error(), "cannot parse ``: "))
+		reason := strings.TrimPrefix(e.Error(), "cannot parse ``: ")
+		if strings.Contains(reason, "configure TLS (unable") || strings.Contains(reason, "decode sslkey") {
+			reason += "; as for psql, each file must be PEM, saved as UTF-8 without a byte order mark"
+		}
+		return nil, errors.New(reason)
 	} else if err != nil {
 		return nil, err
 	}
