@@ -7,11 +7,11 @@ import (
 
 // Limits of a RouteTable.
 const (
-	MaxRoutes       = 10_000  // in a cluster; the cluster forgets those without live keys and gateways first
-	MaxClaims       = 200     // in one call
-	MaxRouteSetting = 1 << 10 // bytes of a name or a value
-	maxSettings     = 16      // of a route
-	maxDigest       = 16      // bytes
+	MaxRoutes        = 10_000  // in a cluster; the cluster forgets those without live keys and gateways first
+	MaxClaims        = 200     // in one call
+	MaxRouteSetting  = 1 << 10 // bytes of a name or a value
+	MaxRouteSettings = 16      // of a route
+	maxDigest        = 16      // bytes
 )
 
 // ValidateClaims returns a problem if a claim is invalid.
@@ -33,8 +33,8 @@ func (c *RouteClaim) validate() error {
 		return Problemf(CodeInvalidRequest, `a route requires "name" and "match"`)
 	case !slices.Contains([]ClaimPurpose{ClaimUse, ClaimReload, ClaimWait, ClaimWithdraw}, c.Purpose):
 		return Problemf(CodeInvalidRequest, "the purpose is %.40q; expected use, reload, wait, or withdraw", c.Purpose)
-	case len(c.Settings) > maxSettings:
-		return Problemf(CodeInvalidRequest, "a route has more than %d settings", maxSettings)
+	case len(c.Settings) > MaxRouteSettings:
+		return Problemf(CodeInvalidRequest, "a route has more than %d settings", MaxRouteSettings)
 	}
 	err := firstError(
 		checkText("service", c.Service, MaxService),

@@ -44,15 +44,12 @@ func (c *call) body(limit int64, tooLarge error) ([]byte, error) {
 	if c.r.ContentLength > limit {
 		return nil, tooLarge
 	}
-	var buf bytes.Buffer
-	// Start with a small buffer, because the client may send less than its Content-Length.
-	buf.Grow(int(min(max(c.r.ContentLength, 0), 64<<10)) + bytes.MinRead)
 	// MaxBytesReader can close the connection after a long body only through the server's own ResponseWriter.
-	_, err := buf.ReadFrom(http.MaxBytesReader(c.info.ResponseWriter, c.r.Body, limit))
+	data, err := readAll(http.MaxBytesReader(c.info.ResponseWriter, c.r.Body, limit), c.r.ContentLength)
 	var exceeded *http.MaxBytesError
 	switch {
 	case err == nil:
-		return buf.Bytes(), nil
+		return data, nil
 	case errors.As(err, &exceeded):
 		return nil, tooLarge
 	case errors.Is(err, os.ErrDeadlineExceeded):
@@ -61,6 +58,17 @@ func (c *call) body(limit int64, tooLarge error) ([]byte, error) {
 		return nil, onced.Problemf(onced.CodeInvalidRequest, "the body is incomplete")
 	}
 	return nil, onced.Problemf(onced.CodeInvalidRequest, "reading the body: %v", err)
+}
+
+// readAll reads a body. It trusts only a small length, because the client may send less. length is -1 if it is unknown.
+func readAll(body io.Reader, length int64) ([]byte, error) {
+	if length < 0 || length > 64<<10 {
+		return io.ReadAll(body) // A bytes.Buffer would end with up to twice the size.
+	}
+	var buf bytes.Buffer
+	buf.Grow(int(length) + bytes.MinRead)
+	_, err := buf.ReadFrom(body)
+	return buf.Bytes(), err
 }
 
 // checkContentType rejects anything but JSON in UTF-8. This also blocks HTML forms on other websites.

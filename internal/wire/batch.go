@@ -13,6 +13,9 @@ import (
 // MaxOperations is the maximum number of operations in a batch.
 const MaxOperations = 1000
 
+// maxOperationBytes limits an operation that has no response. It is far more than its fields can have.
+const maxOperationBytes = 1 << 20
+
 // Operation is an operation of a batch.
 type Operation struct {
 	// Request is a onced.ReserveRequest, CompleteRequest, ReleaseRequest, or RenewRequest.
@@ -33,28 +36,18 @@ type operations []jsontext.Value
 // UnmarshalJSONFrom implements json.UnmarshalerFrom. It stops after MaxOperations, so that a body with
 // many tiny elements does not need much memory.
 func (o *operations) UnmarshalJSONFrom(dec *jsontext.Decoder) error {
-	if kind := dec.PeekKind(); kind != '[' {
-		return &json.SemanticError{JSONKind: kind}
-	}
 	if *o != nil {
 		return errors.New("the field is repeated")
 	}
-	if _, err := dec.ReadToken(); err != nil {
-		return err
-	}
 	*o = operations{}
-	for dec.PeekKind() != ']' {
-		if len(*o) == MaxOperations {
+	return eachElement(dec, func(i int) error {
+		if i == MaxOperations {
 			return fmt.Errorf("a batch can have up to %d operations", MaxOperations)
 		}
 		value, err := dec.ReadValue()
-		if err != nil {
-			return err
-		}
 		*o = append(*o, value.Clone())
-	}
-	_, err := dec.ReadToken()
-	return err
+		return err
+	})
 }
 
 // DecodeBatch decodes the body of a batch call. It only returns an error if the batch as a whole is
@@ -83,8 +76,12 @@ func DecodeBatch(data []byte, tenant string) ([]Operation, error) {
 
 func decodeOperation(data []byte, tenant string) (any, error) {
 	var head operationHead
-	if err := json.Unmarshal(data, &head); err != nil {
+	// The decoder needs much memory to find repeated fields. That is left to the second pass, which ends at an unknown one.
+	if err := json.Unmarshal(data, &head, jsontext.AllowDuplicateNames(true)); err != nil {
 		return nil, invalid("%s", describe(err))
+	}
+	if head.Op != "complete" && len(data) > maxOperationBytes {
+		return nil, invalid("the operation is %d bytes long; without a response, the maximum is %d", len(data), maxOperationBytes)
 	}
 	if head.Key == nil {
 		return nil, onced.Problemf(onced.CodeKeyRequired, `the field "key" is missing`)

@@ -29,7 +29,8 @@ func rejectNull(dec *jsontext.Decoder, v any) error {
 	return errors.ErrUnsupported // continue with the default
 }
 
-// decodeRequest decodes the body of a request strictly. Every error is a CodeInvalidRequest problem.
+// decodeRequest decodes the body of a request strictly. Every error is a CodeInvalidRequest problem, or CodeResponseTooLarge
+// for the headers of a response.
 func decodeRequest(data []byte, v any, opts ...json.Options) error {
 	if len(bytes.TrimSpace(data)) == 0 {
 		return invalid("the body is empty; expected a JSON object")
@@ -38,10 +39,17 @@ func decodeRequest(data []byte, v any, opts ...json.Options) error {
 	if bytes.Contains(data, []byte("null")) { // Checking for null makes decoding slower.
 		options = notNull
 	}
-	if err := json.Unmarshal(data, v, append(opts, options)...); err != nil {
-		return invalid("%s", describe(err))
+	if len(opts) > 0 {
+		options = json.JoinOptions(options, json.JoinOptions(opts...))
 	}
-	return nil
+	err := json.Unmarshal(data, v, options)
+	if err == nil {
+		return nil
+	}
+	if p, ok := errors.AsType[*onced.Problem](err); ok && p.Code == onced.CodeResponseTooLarge {
+		return p
+	}
+	return invalid("%s", describe(err))
 }
 
 func invalid(format string, args ...any) error {

@@ -8,11 +8,8 @@ import (
 
 // DecodeReport decodes the body of a report and checks its limits.
 func DecodeReport(data []byte) (r onced.Report, err error) {
-	if err := decodeRequest(data, &r); err != nil {
+	if err := DecodePlainRequest(data, &r); err != nil {
 		return r, err
-	}
-	if n := max(len(r.Observed), len(r.Unmatched)); n > onced.MaxReportEntries {
-		return r, invalid("a list has %d entries; expected at most %d in each report", n, onced.MaxReportEntries)
 	}
 	for _, o := range r.Observed {
 		if err := checkCount("route", o.Route, o.Count); err != nil {

@@ -3,6 +3,7 @@ package wire
 import (
 	"encoding/base64"
 	"errors"
+	"slices"
 	"unicode/utf8"
 
 	"github.com/go-json-experiment/json"
@@ -26,12 +27,12 @@ const (
 
 // responseBody is a stored response (spec §5.2).
 type responseBody struct {
-	Status      int      `json:"status"`
-	Headers     []header `json:"headers"`
-	Body        *string  `json:"body,omitzero"`
-	BodyBase64  []byte   `json:"body_base64,omitzero"`
-	BodyOmitted bool     `json:"body_omitted,omitzero"`
-	Reference   string   `json:"reference,omitzero"`
+	Status      int     `json:"status"`
+	Headers     headers `json:"headers"`
+	Body        *string `json:"body,omitzero"`
+	BodyBase64  []byte  `json:"body_base64,omitzero"`
+	BodyOmitted bool    `json:"body_omitted,omitzero"`
+	Reference   string  `json:"reference,omitzero"`
 }
 
 // newResponse returns r with its body as text, or as base64 if it is not valid UTF-8.
@@ -68,10 +69,10 @@ func newShortResponse(r *onced.Response) *responseBody {
 	return b
 }
 
-// DecodeResponse decodes a stored response on its own, outside of a request.
+// DecodeResponse decodes a stored response on its own, outside of a request. Unlike there, null stands for a missing field.
 func DecodeResponse(data []byte) (*onced.Response, error) {
 	var b responseBody
-	if err := decodeRequest(data, &b); err != nil {
+	if err := decodeRequest(data, &b, json.WithUnmarshalers(nil)); err != nil {
 		return nil, err
 	}
 	return b.response()
@@ -103,20 +104,42 @@ func (b *responseBody) response() (*onced.Response, error) {
 	if len(b.Headers) > 0 {
 		r.Headers = make([]onced.Header, len(b.Headers))
 	}
-	size := 0
 	for i, h := range b.Headers {
-		size += len(h.Name) + len(h.Value)
 		r.Headers[i] = onced.Header(h)
 	}
-	if size > MaxHeaderBytes {
-		return nil, onced.Problemf(onced.CodeResponseTooLarge, "the response headers are %d bytes long; the maximum is %d", size, MaxHeaderBytes)
-	}
 	return r, nil
+}
+
+// headers contains the header lines of a response.
+type headers []header
+
+// UnmarshalJSONFrom implements json.UnmarshalerFrom. It stops after MaxHeaderBytes.
+func (list *headers) UnmarshalJSONFrom(dec *jsontext.Decoder) error {
+	if *list = nil; dec.PeekKind() == 'n' {
+		return dec.SkipValue()
+	}
+	size := 0
+	return eachElement(dec, func(i int) error {
+		if i == cap(*list) {
+			*list = slices.Grow(*list, i+4) // append would allocate more memory in total
+		}
+		*list = (*list)[:i+1]
+		h := &(*list)[i]
+		if err := json.UnmarshalDecode(dec, h); err != nil {
+			return err
+		}
+		if size += len(h.Name) + len(h.Value); size > MaxHeaderBytes {
+			return onced.Problemf(onced.CodeResponseTooLarge, "the response headers are more than %d bytes long, which is the maximum", MaxHeaderBytes)
+		}
+		return nil
+	})
 }
 
 // header is a header line: ["Name", "value"], or ["Name", "dmFsdWU=", "base64"] if the value is not
 // valid UTF-8.
 type header onced.Header
+
+var errHeaderForm = errors.New(`expected ["Name", "value"]`)
 
 // MarshalJSONTo implements json.MarshalerTo.
 func (h header) MarshalJSONTo(enc *jsontext.Encoder) error {
@@ -128,21 +151,27 @@ func (h header) MarshalJSONTo(enc *jsontext.Encoder) error {
 
 // UnmarshalJSONFrom implements json.UnmarshalerFrom.
 func (h *header) UnmarshalJSONFrom(dec *jsontext.Decoder) error {
-	line := make([]string, 0, 3)
-	if err := json.UnmarshalDecode(dec, &line); err != nil {
-		return err
-	}
+	var line [3]string
+	parts := 0
+	err := eachElement(dec, func(i int) error {
+		if parts++; i == len(line) {
+			return errHeaderForm
+		}
+		return json.UnmarshalDecode(dec, &line[i])
+	})
 	switch {
-	case len(line) == 2:
+	case err != nil:
+		return err
+	case parts == 2:
 		*h = header{line[0], line[1]}
-	case len(line) == 3 && line[2] == "base64":
+	case parts == 3 && line[2] == "base64":
 		value, err := base64.StdEncoding.Strict().DecodeString(line[1])
 		if err != nil {
 			return err
 		}
 		*h = header{line[0], string(value)}
 	default:
-		return errors.New(`expected ["Name", "value"]`)
+		return errHeaderForm
 	}
 	if !httpguts.ValidHeaderFieldName(h.Name) || !httpguts.ValidHeaderFieldValue(h.Value) {
 		return errors.New("expected a valid header name, and a value without control characters")

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"time"
 
+	"github.com/go-json-experiment/json"
 	"github.com/go-json-experiment/json/jsontext"
 
 	"github.com/onced/onced"
@@ -58,10 +59,10 @@ func newRecord(r onced.Record) *recordBody {
 }
 
 func (b *recordBody) record() (onced.Record, error) {
-	r := onced.Record{ID: onced.ID{Tenant: b.Tenant, Scope: b.Scope, Key: onced.Key(b.Key)}, State: onced.State(b.State)}
-	if b.Tenant == "" {
-		return r, errors.New("the response is not a record")
+	if b == nil || b.Tenant == "" {
+		return onced.Record{}, errors.New("the response is not a record")
 	}
+	r := onced.Record{ID: onced.ID{Tenant: b.Tenant, Scope: b.Scope, Key: onced.Key(b.Key)}, State: onced.State(b.State)}
 	d := b.Details
 	if d == nil {
 		return r, nil
@@ -111,6 +112,15 @@ func DecodeList(data []byte) (onced.ListResult, error) {
 	var b listBody
 	if err := decodeResponse(data, &b); err != nil {
 		return onced.ListResult{}, err
+	}
+	return b.page()
+}
+
+// DecodeSavedList is like DecodeList, for a list that can be longer than a page. It stops after max records.
+func DecodeSavedList(data []byte, max int) (onced.ListResult, error) {
+	var b listBody
+	if err := json.Unmarshal(data, &b, json.WithUnmarshalers(upTo[*recordBody](max, "records"))); err != nil {
+		return onced.ListResult{}, errors.New(describe(err))
 	}
 	return b.page()
 }

@@ -26,7 +26,7 @@ type GapEnd struct {
 func EncodePlain(v any) []byte { return encode(v) }
 
 // DecodePlainRequest decodes a request into a value whose type defines its JSON.
-func DecodePlainRequest(data []byte, into any) error { return decodeRequest(data, into) }
+func DecodePlainRequest(data []byte, into any) error { return decodeRequest(data, into, plainLimits) }
 
 // DecodePlainResponse is like DecodePlainRequest, but ignores unknown fields.
 func DecodePlainResponse(data []byte, into any) error { return decodeResponse(data, into) }
