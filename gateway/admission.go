@@ -240,6 +240,9 @@ func (o *operation) readFrom(w http.ResponseWriter, source io.Reader) ([]byte, e
 	if length > o.g.bodies.free() {
 		return nil, o.outOfMemory()
 	}
+	if length < 0 {
+		length = o.policy.MaxRequest
+	}
 	rc := http.NewResponseController(w)
 	body, deadline := []byte(nil), time.Now().Add(o.cfg.BodyTimeout)
 	for {
@@ -263,8 +266,8 @@ func (o *operation) readFrom(w http.ResponseWriter, source io.Reader) ([]byte, e
 }
 
 // growBody returns body with room for the next piece. If the length is known, there is also room for one more
-// byte, so that the last Read can return io.EOF. The capacity doubles, so that it stays proportional to the data
-// received.
+// byte, so that the last Read can return io.EOF. The capacity grows by a quarter, and not past a known length, so that
+// it stays close to the bytes that max_body_memory counts.
 func growBody(body []byte, length int64) []byte {
 	piece := maxPiece
 	if length >= 0 {
@@ -273,7 +276,11 @@ func growBody(body []byte, length int64) []byte {
 	if cap(body)-len(body) >= piece {
 		return body
 	}
-	return append(make([]byte, 0, 2*len(body)+piece), body...)
+	size := int64(len(body) + len(body)/4 + piece)
+	if length >= int64(len(body)) {
+		size = min(size, length+1)
+	}
+	return append(make([]byte, 0, size), body...)
 }
 
 func (o *operation) bodyError(err error) error {

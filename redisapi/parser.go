@@ -17,9 +17,10 @@ const (
 	maxKeysBytes     = 256 << 10 // of the arguments in addition to a value
 	argumentOverhead = 32        // the memory that an argument needs in addition to its bytes
 
-	// Arguments with more than largeArgumentBytes share the limit maxLargeArgumentBytes, for all clients together.
+	// The arguments that take a command past largeArgumentBytes share the limit maxLargeArgumentBytes, for all clients
+	// together.
 	largeArgumentBytes    = 64 << 10
-	maxLargeArgumentBytes = 256 << 20
+	maxLargeArgumentBytes = 128 << 20
 
 	// Beyond these limits, which are those of Redis, the parser does not trust the input.
 	maxArguments       = 1 << 20
@@ -79,13 +80,19 @@ func (p *parser) next() ([][]byte, error) {
 		if err != nil {
 			return nil, err
 		}
-		if size += length + argumentOverhead; refused == nil {
-			refused = p.admit(length, size)
+		if size += length + argumentOverhead; size > p.maxBytes && refused == nil {
+			refused = replyErrorf("ERR the command is too large; expected at most %d bytes", p.maxBytes)
+		}
+		if refused == nil {
+			if length, err = p.argument(length, size > largeArgumentBytes); err == errBusy {
+				refused, err = err, nil
+			}
 		}
 		if refused != nil {
+			p.free() // The rest of the command can take long.
+		}
+		if err == nil {
 			_, err = p.r.Discard(length + len("\r\n"))
-		} else {
-			err = p.argument(length)
 		}
 		if err != nil {
 			return nil, err
@@ -100,9 +107,14 @@ func isHTTP(args [][]byte) bool {
 	return len(args) > 2 && bytes.HasPrefix(args[len(args)-1], []byte("HTTP/"))
 }
 
-// release frees the memory of the last command.
+// release ends the last command.
 func (p *parser) release() {
 	p.unfinished = 0
+	p.free()
+}
+
+// free frees the memory of the arguments.
+func (p *parser) free() {
 	p.largeBytes.Add(-p.charged)
 	p.charged = 0
 	clear(p.args)
@@ -140,35 +152,41 @@ func (p *parser) length() (int, error) {
 	return int(length), nil
 }
 
-// admit returns an error if there is no room for an argument. size is that of the command so far.
-func (p *parser) admit(length, size int) error {
-	if size > p.maxBytes {
-		return replyErrorf("ERR the command is too large; expected at most %d bytes", p.maxBytes)
-	}
-	if length > largeArgumentBytes && p.largeBytes.Load() >= maxLargeArgumentBytes {
-		return replyError("TRYAGAIN the server is receiving too many large values")
-	}
-	return nil
-}
+const errBusy = replyError("TRYAGAIN the server is receiving too many large values")
 
-// argument reads an argument and the end of its line.
-func (p *parser) argument(length int) error {
+// argument reads an argument without the end of its line. If the command is large and the shared limit is reached, it
+// returns errBusy and the number of bytes that it has not read.
+func (p *parser) argument(length int, large bool) (unread int, err error) {
+	if large {
+		p.data = nil // The earlier arguments would keep each array that it outgrows.
+	}
 	start := len(p.data)
 	for end := start + length; len(p.data) < end; {
 		filled := len(p.data)
-		p.data = slices.Grow(p.data, min(end-filled, max(filled, 1<<10)))
-		n, err := p.r.Read(p.data[filled:min(end, cap(p.data))])
-		if length > largeArgumentBytes { // Only bytes that have arrived count, so that clients cannot block each other.
-			p.charged += int64(n)
-			p.largeBytes.Add(int64(n))
+		if filled == cap(p.data) {
+			p.data = slices.Grow(p.data, min(end-filled, max(filled, 1<<10)))
 		}
-		if p.data = p.data[:filled+n]; err != nil {
-			return err
+		n, err := p.r.Read(p.data[filled:min(end, cap(p.data))])
+		p.data = p.data[:filled+n]
+		// Only bytes that have arrived count, so that clients cannot block each other.
+		if large && !p.charge(n) && err == nil {
+			err = errBusy
+		}
+		if err != nil {
+			return end - len(p.data), err
 		}
 	}
+	if large && !p.charge(argumentOverhead) {
+		return 0, errBusy
+	}
 	p.args = append(p.args, p.data[start:len(p.data):len(p.data)])
-	_, err := p.r.Discard(len("\r\n"))
-	return err
+	return 0, nil
+}
+
+// charge counts n bytes until the command ends. It reports whether they are within the shared limit.
+func (p *parser) charge(n int) bool {
+	p.charged += int64(n)
+	return p.largeBytes.Add(int64(n)) <= maxLargeArgumentBytes
 }
 
 // parseInt parses an integer in its only valid form: without a plus sign, spaces, or leading zeros.

@@ -13,6 +13,7 @@ type gatewayCommand struct {
 
 // Run protects an upstream until a signal arrives.
 func (c *gatewayCommand) Run(a *app, parsed *kong.Context) error {
+	server.LimitMemory()
 	hangups := server.PrepareSignals()
 	load := func() (config.Gateway, error) { return config.LoadGateway(c.Gateway, isSet(parsed)) }
 	settings, err := load()

@@ -20,6 +20,7 @@ type serveCommand struct {
 
 // Run serves until a signal arrives or the node fails.
 func (c *serveCommand) Run(a *app, parsed *kong.Context) error {
+	server.LimitMemory()
 	hangups := server.PrepareSignals()
 	load := func() (config.Serve, error) { return config.Load(c.Serve, isSet(parsed)) }
 	settings, err := load()
