@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"hash"
 	"io"
+	"math"
 	"runtime"
 	"slices"
 	"strings"
@@ -27,6 +28,7 @@ const (
 	sumSize     = 8
 	maxFiles    = 1 << 20
 	maxFileName = 255
+	maxNames    = 16 << 20 // of all files together, in bytes; Pebble's names are about 10 bytes long
 )
 
 // The kinds of labels.
@@ -225,6 +227,8 @@ func readFileList(r io.Reader) ([]streamFile, error) {
 		return nil, fmt.Errorf("reading a snapshot: %w: it has %d files", ErrDamaged, n)
 	}
 	var list []streamFile // not preallocated: the number has not been verified yet
+	var total int64
+	names := 0
 	for range n {
 		if _, err := io.ReadFull(r, b[:2]); err != nil {
 			return nil, streamError(err)
@@ -237,10 +241,13 @@ func readFileList(r io.Reader) ([]streamFile, error) {
 			return nil, streamError(err)
 		}
 		file := streamFile{string(name), int64(binary.BigEndian.Uint64(b[:8]))}
-		if !validFileName(file.name) || file.size < 0 {
+		if !validFileName(file.name) || file.size < 0 || file.size > math.MaxInt64-total {
 			return nil, fmt.Errorf("reading a snapshot: %w: it has a file %.80q of %d bytes", ErrDamaged, file.name, file.size)
 		}
-		list = append(list, file)
+		if names += len(name); names > maxNames {
+			return nil, fmt.Errorf("reading a snapshot: %w: the names of its files have more than %d bytes", ErrDamaged, maxNames)
+		}
+		list, total = append(list, file), total+file.size
 	}
 	return list, nil
 }
