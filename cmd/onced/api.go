@@ -80,7 +80,7 @@ func (a *app) callError(err error) error {
 	case a.ctx.Err() != nil:
 		return errors.New("interrupted; a requested change may have been made")
 	}
-	text := oneLine(err.Error())
+	text := errorLine(err)
 	if final := (finalError{}); onced.CodeOf(err) == onced.CodeUnauthenticated || errors.As(err, &final) && final.status == http.StatusUnauthorized {
 		text += " (set ONCED_TOKEN)"
 	}
@@ -147,7 +147,7 @@ func (n nodeAPI) open(ctx context.Context, method, path string, body any) (*http
 	var problem struct{ Code, Detail string }
 	err = fmt.Errorf("%s: status %d", n.url, response.StatusCode)
 	if json.NewDecoder(io.LimitReader(response.Body, 1<<20)).Decode(&problem) == nil && problem.Code != "" {
-		err = fmt.Errorf("%s: %s: %s", n.url, problem.Code, problem.Detail)
+		err = fmt.Errorf("%s: %.100s: %s", n.url, oneLine(problem.Code), shorten(oneLine(problem.Detail), maxPrinted, 0))
 	}
 	if response.StatusCode < 500 {
 		err = finalError{err, response.StatusCode}
@@ -176,10 +176,23 @@ func (n nodeAPI) callWithin(ctx context.Context, timeout time.Duration, method, 
 	if v == nil {
 		return nil
 	}
-	if err := json.NewDecoder(response.Body).Decode(v); err != nil {
+	return n.decode(response, v)
+}
+
+// maxNodeResponse is far more than a status or a page of a search can have, in bytes.
+const maxNodeResponse = 16 << 20
+
+// decode decodes the JSON of a response into v.
+func (n nodeAPI) decode(response *http.Response, v any) error {
+	body := &io.LimitedReader{R: response.Body, N: maxNodeResponse}
+	switch err := json.NewDecoder(body).Decode(v); {
+	case err == nil:
+		return nil
+	case body.N == 0:
+		return fmt.Errorf("the response of %s is larger than the limit of %d bytes; check that this is the API of a node", n.url, maxNodeResponse)
+	default:
 		return fmt.Errorf("reading the response of %s: %w", n.url, err)
 	}
-	return nil
 }
 
 // tryNodes calls do with one node after the other until one succeeds or returns a finalError.
@@ -217,7 +230,7 @@ func getAll[T any](ctx context.Context, nodes []nodeAPI, path string) ([]T, []er
 func joinErrors(errs []error) string {
 	var texts []string
 	for _, err := range errs {
-		texts = append(texts, oneLine(err.Error()))
+		texts = append(texts, errorLine(err))
 	}
 	return strings.Join(texts, "; ")
 }

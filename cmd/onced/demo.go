@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/onced/onced/cmd/onced/internal/demo"
+	"github.com/onced/onced/internal/terminal"
 )
 
 type demoCommand struct {
@@ -36,7 +37,7 @@ func (c *demoCommand) Run(a *app) error {
 	}
 	ctx, stop := signal.NotifyContext(a.ctx, syscall.SIGHUP) // stops the nodes if the terminal is closed
 	defer stop()
-	err = demo.Run(ctx, o, a.stdout, a.stderr)
+	err = demo.Run(ctx, o, terminal.Raw(a.stdout), a.stderr) // The report has colors, and only its own texts.
 	if errors.Is(err, context.Canceled) && ctx.Err() != nil {
 		return errors.New("interrupted; the nodes are stopped")
 	}

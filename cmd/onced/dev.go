@@ -23,6 +23,7 @@ import (
 	gatewayroutes "github.com/onced/onced/gateway/routes"
 	"github.com/onced/onced/internal/oserr"
 	"github.com/onced/onced/internal/progress"
+	"github.com/onced/onced/internal/terminal"
 )
 
 type devCommand struct {
@@ -44,7 +45,7 @@ func (c *devCommand) Run(a *app) error {
 		return refusal{oserr.Explain(err)}
 	}
 	defer os.RemoveAll(settings.DataDir)
-	requests := &requestLog{w: a.ending.guard(a.stdout), color: progress.SupportsColor(a.stdout), hints: map[string]bool{}}
+	requests := &requestLog{w: a.ending.guard(terminal.Raw(a.stdout)), color: progress.SupportsColor(a.stdout), hints: map[string]bool{}}
 	p := a.process(a.newLogger("error", settings.LogFormat), nil) // Warnings and other messages are for the operator of a cluster.
 	exit := p.Exit
 	p.Exit = func(err error) {
@@ -164,7 +165,7 @@ func (c *devCommand) upstreamNotice() string {
 
 // requestLog prints a line for each protected request.
 type requestLog struct {
-	w     io.Writer
+	w     io.Writer // does not escape, because of the colors
 	color bool
 
 	mu           sync.Mutex
@@ -210,7 +211,7 @@ func (l *requestLog) print(e gateway.Event) {
 		reason = max(e.Duration.Round(time.Millisecond), time.Millisecond).String()
 	}
 	fmt.Fprintf(l.w, "%s  %s  %s  %s  %d  %s\n", now, column(request, &l.request), column(cmp.Or(string(e.Key), "-"), &l.key),
-		l.paint(color, fmt.Sprintf("%-8s", outcome)), e.Status, reason)
+		l.paint(color, fmt.Sprintf("%-8s", outcome)), e.Status, printable(reason))
 }
 
 // column shortens a long text, and pads a short one to the width of its column. It adjusts the width.

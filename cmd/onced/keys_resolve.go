@@ -1,7 +1,6 @@
 package main
 
 import (
-	"bytes"
 	"cmp"
 	"context"
 	"encoding/json"
@@ -22,7 +21,6 @@ import (
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/internal/progress"
-	"github.com/onced/onced/internal/wire"
 	"github.com/onced/onced/protect"
 )
 
@@ -38,7 +36,8 @@ type keysResolve struct {
 	Response string   `placeholder:"FILE" help:"Response of a completed operation: {\"status\":201,\"headers\":[[\"Name\",\"value\"]],\"body\":\"...\"}."`
 	Status   int      `placeholder:"N" help:"Status of the response, instead of --response."`
 	Header   []string `sep:"none" placeholder:"'NAME: VALUE'" help:"Header of the response, with --status. Can be repeated."`
-	Body     string   `placeholder:"TEXT" help:"Body of the response, with --status."`
+	Body     string   `xor:"body" placeholder:"TEXT" help:"Body of the response, with --status."`
+	BodyFile string   `xor:"body" placeholder:"FILE" help:"Like --body, from a file. JSON is stored in UTF-8 without a byte order mark, and other content as it is."`
 	Value    *string  `placeholder:"TEXT" help:"For a completed operation of the Redis port, instead of a response: the value that the application would have stored."`
 }
 
@@ -121,7 +120,7 @@ func (c *keysResolve) Run(a *app, parsed *kong.Context) error {
 // checkEmptyFlags returns an error if a flag that selects keys has an empty value, for example from an unset variable
 // in a script. The command would otherwise settle more keys than intended.
 func (c *keysResolve) checkEmptyFlags(parsed *kong.Context) error {
-	for flag, value := range map[string]string{"tenant": c.Tenant, "route": c.Route, "prefix": c.Prefix, "from": c.From} {
+	for flag, value := range map[string]string{"tenant": c.Tenant, "route": c.Route, "prefix": c.Prefix, "from": c.From, "body-file": c.BodyFile} {
 		if value == "" && onCommandLine(parsed, flag) {
 			return refusal{fmt.Errorf("--%s: the value must not be empty", flag)}
 		}
@@ -131,7 +130,7 @@ func (c *keysResolve) checkEmptyFlags(parsed *kong.Context) error {
 
 // response returns the response that retries will get, or nil for a released key.
 func (c *keysResolve) response() (*onced.Response, error) {
-	parts := c.Status != 0 || len(c.Header) > 0 || c.Body != ""
+	parts := c.Status != 0 || len(c.Header) > 0 || c.Body != "" || c.BodyFile != ""
 	switch {
 	case c.Outcome == "released":
 		if parts || c.Response != "" || c.Value != nil {
@@ -146,19 +145,15 @@ func (c *keysResolve) response() (*onced.Response, error) {
 	case (c.Response != "") == parts:
 		return nil, errors.New("--outcome: set the response of the completed operation, with either --response or --status")
 	case c.Response != "":
-		content, err := os.ReadFile(c.Response)
+		response, err := readResponse(c.Response)
 		if err != nil {
 			return nil, fmt.Errorf("--response: %w", err)
-		}
-		response, err := wire.DecodeResponse(content)
-		if err != nil {
-			return nil, fmt.Errorf("--response: %s: %s", c.Response, onced.AsProblem(err).Detail)
 		}
 		return response, nil
 	case c.Status < 100 || c.Status > 599:
 		return nil, fmt.Errorf("--status: %d is out of range; use 100 to 599", c.Status)
 	}
-	response := &onced.Response{Status: c.Status, Body: []byte(c.Body)}
+	response := &onced.Response{Status: c.Status}
 	for _, line := range c.Header {
 		name, value, ok := strings.Cut(line, ":")
 		if !ok || strings.TrimSpace(name) == "" {
@@ -166,7 +161,9 @@ func (c *keysResolve) response() (*onced.Response, error) {
 		}
 		response.Headers = append(response.Headers, onced.Header{Name: strings.TrimSpace(name), Value: strings.TrimSpace(value)})
 	}
-	return response, nil
+	var err error
+	response.Body, err = c.body(response.Headers)
+	return response, err
 }
 
 // resolveMany asks for confirmation and settles the selected records. It skips those that have changed since they were
@@ -245,8 +242,11 @@ func (c *keysResolve) find(ctx context.Context, a *app, k keyClient) (found []on
 	}
 	if c.From != "" {
 		page, err := readList(a.stdin, c.From)
+		if err != nil {
+			return nil, refusal{fmt.Errorf("--from: %w", err)}
+		}
 		add(page)
-		return found, err
+		return found, nil
 	}
 	r := onced.ListRequest{AllTenants: c.AllTenants, State: onced.StateUnknown, Scope: c.Scope, Prefix: c.Prefix, Limit: onced.MaxListLimit}
 	if c.Key != nil {
@@ -270,34 +270,9 @@ func (c *keysResolve) selects(r onced.Record, now time.Time) bool {
 		(c.Outcome == "released" || isMarker(r.Scope) == (c.Value != nil)) &&
 		(c.AllTenants || c.Tenant == "" || r.Tenant == c.Tenant) &&
 		inScope(r, c.Scope) &&
-		(c.Route == "" || routeOf(r) == c.Route) &&
+		(c.Route == "" || sameRoute(routeOf(r), c.Route)) &&
 		strings.HasPrefix(string(r.Key), c.Prefix) &&
 		(c.OlderThan == 0 || now.Sub(r.UnknownSince().Time()) >= c.OlderThan) // this machine's clock can be behind
-}
-
-// readList reads the JSON output of keysList. Lines may have been deleted by hand.
-func readList(stdin io.Reader, name string) (onced.ListResult, error) {
-	var content []byte
-	var err error
-	if name == "-" {
-		content, err = io.ReadAll(stdin)
-	} else {
-		content, err = os.ReadFile(name)
-	}
-	if err != nil {
-		return onced.ListResult{}, refusal{fmt.Errorf("--from: %w", err)}
-	}
-	content = bytes.Replace(content, []byte("},\n],"), []byte("}\n],"), 1) // if the last record was deleted, a comma remains
-	page, err := wire.DecodeList(content)
-	if err != nil {
-		return page, refusal{fmt.Errorf("--from: %s is not the output of onced keys list --output json: %w", name, err)}
-	}
-	for _, r := range page.Records {
-		if r.Token == 0 || r.Tenant == "" {
-			return page, refusal{fmt.Errorf("--from: the record of key %s in %s has no token or tenant", printable(string(r.Key)), name)}
-		}
-	}
-	return page, nil
 }
 
 // review prints the selected records and the number for each route. With --output json, --from can read the output.
@@ -403,10 +378,10 @@ func (s *settlement) add(r onced.Record, err error, total int) {
 		s.Settled++
 	case onced.CodeStaleToken, onced.CodeAlreadyCompleted, onced.CodeKeyNotFound, onced.CodeRequestInProgress:
 		s.Changed++
-		s.bar.Printf("skipped %s of %s, because it has changed: %s", printable(string(r.Key)), r.Tenant, oneLine(err.Error()))
+		s.bar.Printf("skipped %s of %s, because it has changed: %s", printable(string(r.Key)), printable(r.Tenant), errorLine(err))
 	default:
 		s.Failed++
-		s.bar.Printf("could not settle %s of %s: %s", printable(string(r.Key)), r.Tenant, oneLine(err.Error()))
+		s.bar.Printf("could not settle %s of %s: %s", printable(string(r.Key)), printable(r.Tenant), errorLine(err))
 	}
 	s.bar.Step(s.Settled+s.Changed+s.Failed, total)
 }

@@ -211,9 +211,9 @@ func (s *keySearch) printMatch(w io.Writer, r onced.Record) {
 	if r.State == onced.StateAbsent {
 		state = "settled or deleted by an operator"
 	} else if route := routeOf(r); route != "" {
-		state += ", " + printable(route)
+		state += ", " + route
 	}
-	fmt.Fprintf(w, "# %s\n%s %s\n", state, strings.Join(words, " "), shellQuote(string(r.Key)))
+	fmt.Fprintf(w, "%s\n%s %s\n", shellComment(state), strings.Join(words, " "), shellQuote(string(r.Key)))
 }
 
 // flagWords returns a flag as it is typed in a shell.

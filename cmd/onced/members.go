@@ -34,7 +34,7 @@ func (c *membersList) Run(a *app) error {
 	t := newTable(a.stdout)
 	fmt.Fprintln(t, "NODE\tROLE\tVOTER\tADDRESS")
 	for _, m := range status.Members {
-		fmt.Fprintf(t, "%s\t%s\t%s\t%s\n", m.ID, m.Role, yesNo(m.Voter), m.Address)
+		fmt.Fprintf(t, "%s\t%s\t%s\t%s\n", m.ID, m.Role, yesNo(m.Voter), printable(m.Address))
 	}
 	return t.Flush()
 }

@@ -3,8 +3,6 @@ package main
 import (
 	"errors"
 	"fmt"
-	"regexp"
-	"strings"
 
 	"github.com/onced/onced/internal/progress"
 	"github.com/onced/onced/store"
@@ -29,15 +27,6 @@ func (c migrateCommand) line() string {
 		line += " --tokens-file " + shellQuote(c.TokensFile)
 	}
 	return line
-}
-
-var plainWord = regexp.MustCompile(`^[\w./-]+$`)
-
-func shellQuote(word string) string {
-	if plainWord.MatchString(word) {
-		return word
-	}
-	return "'" + strings.ReplaceAll(word, "'", `'\''`) + "'"
 }
 
 // Run migrates the directory and then the tokens file, because the first release cannot read the new roles.

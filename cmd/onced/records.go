@@ -5,11 +5,9 @@ import (
 	"encoding/json"
 	"fmt"
 	"io"
-	"strconv"
 	"strings"
 	"text/tabwriter"
 	"time"
-	"unicode"
 	"unicode/utf8"
 
 	"github.com/dustin/go-humanize/english"
@@ -39,7 +37,7 @@ func (c *clusterFlags) printRecord(a *app, r onced.Record, h onced.KeyHistory) e
 	}
 	row("key", printable(string(r.Key)))
 	row("scope", printable(r.Scope))
-	row("tenant", r.Tenant)
+	row("tenant", printable(r.Tenant))
 	row("state", r.State.String())
 	if r.State != onced.StateAbsent {
 		row("attempt", fmt.Sprint(r.Attempt))
@@ -121,28 +119,32 @@ func summary(r *onced.Response) string {
 // printResponse prints the headers and the beginning of the body.
 func printResponse(w io.Writer, r *onced.Response) error {
 	var b strings.Builder
+	const maxHeaders, maxBody = 100, 4 << 10
 	for i, h := range r.Headers {
 		if i == 0 {
 			b.WriteString("\n")
 		}
-		fmt.Fprintf(&b, "%s: %s\n", printable(h.Name), printable(h.Value))
+		if i == maxHeaders {
+			fmt.Fprintf(&b, "(%d more headers, shown by --output json)\n", len(r.Headers)-i)
+			break
+		}
+		fmt.Fprintln(&b, shorten(printable(h.Name)+": "+printable(h.Value), maxPrinted, maxPrinted/4))
 	}
-	const maxBody = 4 << 10
 	body, rest := r.Body, 0
 	if len(body) > maxBody {
 		end := maxBody
-		for !utf8.RuneStart(body[end]) {
+		for end > maxBody-utf8.UTFMax && !utf8.RuneStart(body[end]) {
 			end--
 		}
 		body, rest = body[:end], len(body)-end
 	}
-	isControl := func(r rune) bool { return !unicode.IsGraphic(r) && !strings.ContainsRune("\n\r\t", r) }
+	text := strings.ReplaceAll(string(body), "\r\n", "\n")
 	switch {
 	case len(body) == 0:
-	case !utf8.Valid(body) || strings.ContainsFunc(string(body), isControl):
+	case !isVisible(strings.NewReplacer("\n", "", "\r", "", "\t", "").Replace(text)):
 		b.WriteString("\n(binary body, shown by --output json)\n")
 	default:
-		fmt.Fprintf(&b, "\n%s\n", strings.TrimSuffix(string(body), "\n"))
+		fmt.Fprintf(&b, "\n%s\n", strings.TrimSuffix(text, "\n"))
 		if rest > 0 {
 			fmt.Fprintf(&b, "(%d more bytes, shown by --output json)\n", rest)
 		}
@@ -214,7 +216,7 @@ func (l *recordList) printTable(records []onced.Record) error {
 func (l *recordList) row(r onced.Record, now time.Time) []string {
 	var tenant, state, attempt string
 	if l.tenants {
-		tenant = r.Tenant
+		tenant = printable(r.Tenant)
 	}
 	if !l.oneState {
 		state = r.State.String()
@@ -339,15 +341,6 @@ func formatDuration(d time.Duration) string {
 		return strings.TrimSuffix(d.Truncate(time.Minute).String(), "0s")
 	}
 	return d.Truncate(time.Second).String()
-}
-
-// printable returns text, in quotes if it could confuse a terminal or a reader.
-func printable(text string) string {
-	if strings.ContainsFunc(text, func(r rune) bool { return !unicode.IsGraphic(r) }) ||
-		text != strings.TrimSpace(text) || strings.HasPrefix(text, `"`) {
-		return strconv.Quote(text)
-	}
-	return text
 }
 
 const columnGap = 2

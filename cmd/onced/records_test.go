@@ -12,7 +12,7 @@ import (
 func TestPrintable(t *testing.T) {
 	for text, want := range map[string]string{
 		"order-42": "order-42", "a b": "a b", `a"b`: `a"b`, " a": `" a"`, "a ": `"a "`,
-		`" a"`: `"\" a\""`, `"abc"`: `"\"abc\""`, "a\x1b[31m": `"a\x1b[31m"`, "a\nb": `"a\nb"`, "": "",
+		`" a"`: `"\" a\""`, `"abc"`: `"\"abc\""`, "a\x1b[31m": `"a\x1b[31m"`, "a\nb": `"a\nb"`, "a\x9b": `"a\x9b"`, "": "",
 	} {
 		if got := printable(text); got != want {
 			t.Errorf("printable(%q) = %s, want %s", text, got, want)

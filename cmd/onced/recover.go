@@ -51,12 +51,14 @@ docs/backup.md#bring-back-lost-keys.
 	return nil
 }
 
+const maxAnswer = 1 << 10 // bytes
+
 // readLine reads a line from the standard input. It returns "" if the command is interrupted.
 func (a *app) readLine() string {
 	lines := make(chan string, 1)
 	go func() {
-		line, _ := bufio.NewReader(a.stdin).ReadString('\n')
-		lines <- strings.TrimSpace(line)
+		line, _ := bufio.NewReader(io.LimitReader(a.stdin, maxAnswer)).ReadString('\n')
+		lines <- strings.TrimSpace(strings.TrimPrefix(line, "\ufeff")) // PowerShell's pipes can add the mark
 	}()
 	select {
 	case line := <-lines:

@@ -106,7 +106,7 @@ func newStatusReport(nodes []nodeAPI, statuses []onced.ClusterStatus, errs []err
 	for i, s := range statuses {
 		switch {
 		case errs[i] != nil:
-			r.notes = append(r.notes, "no response: "+oneLine(errs[i].Error()))
+			r.notes = append(r.notes, "no response: "+errorLine(errs[i]))
 			if !slices.ContainsFunc(r.Members, onced.Member.Down) { // otherwise, it is probably the address of that member
 				r.Problems = append(r.Problems, nodes[i].url+" does not respond")
 			}
@@ -183,10 +183,10 @@ func (r *statusReport) print(w io.Writer) error {
 	case onced.NoMajority:
 		fmt.Fprintln(w, "NO MAJORITY: protected requests are refused")
 		for _, problem := range r.Problems {
-			fmt.Fprintln(w, problem)
+			fmt.Fprintln(w, oneLine(problem))
 		}
 	case onced.Degraded:
-		fmt.Fprintf(w, "degraded: %s\n", strings.Join(r.Problems, "; "))
+		fmt.Fprintf(w, "degraded: %s\n", oneLine(strings.Join(r.Problems, "; ")))
 	default:
 		fmt.Fprint(w, "healthy")
 		if n := r.stuckKeys(); n > 0 {
@@ -204,7 +204,7 @@ func (r *statusReport) print(w io.Writer) error {
 			applied, lag = fmt.Sprint(m.AppliedIndex), fmt.Sprint(r.Lag(m))
 		}
 		fmt.Fprintf(t, "%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\n",
-			m.ID, m.Role, yesNo(m.Voter), cmp.Or(m.Address, "-"), applied, lag, formatSize(m.DiskFreeBytes), cmp.Or(m.Version, "-"))
+			m.ID, m.Role, yesNo(m.Voter), cmp.Or(printable(m.Address), "-"), applied, lag, formatSize(m.DiskFreeBytes), cmp.Or(printable(m.Version), "-"))
 	}
 	err := t.Flush()
 	r.printBackup(w)
@@ -217,7 +217,7 @@ func (r *statusReport) print(w io.Writer) error {
 		if !strings.HasPrefix(hint, onced.HintWarning) {
 			fmt.Fprint(w, "hint: ")
 		}
-		fmt.Fprintln(w, hint)
+		fmt.Fprintln(w, oneLine(hint))
 	}
 	for _, note := range r.notes {
 		fmt.Fprintln(w, note)
@@ -272,7 +272,7 @@ func (c *statusCommand) printReadiness(a *app, nodes []nodeAPI) error {
 	for i, err := range errs {
 		all[i] = readiness{Node: nodes[i].url, Ready: err == nil}
 		if err != nil {
-			all[i].Why = oneLine(err.Error())
+			all[i].Why = errorLine(err)
 			notReady++
 		}
 	}

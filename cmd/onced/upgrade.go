@@ -128,7 +128,7 @@ func unknownReleases(s onced.ClusterStatus) (problems []string) {
 	}
 	for _, m := range s.Members {
 		if !m.Down() && (m.MaxFeatureLevel < fsm.BaseLevel || m.MaxFeatureLevel > fsm.Version) {
-			problems = append(problems, fmt.Sprintf("%s runs a release that this binary does not know (%s)", m.ID, cmp.Or(m.Version, "no version")))
+			problems = append(problems, fmt.Sprintf("%s runs a release that this binary does not know (%s)", m.ID, cmp.Or(printable(m.Version), "no version")))
 		}
 	}
 	return problems
@@ -139,7 +139,7 @@ func (r *upgradeReport) print(w io.Writer, node string) error {
 	if r.Safe {
 		fmt.Fprintf(w, "safe: you can stop %s now, and start it with onced %s\n", cmp.Or(node, "one node"), r.Version)
 	} else {
-		fmt.Fprintf(w, "NOT SAFE: %s\n", strings.Join(r.Problems, "; "))
+		fmt.Fprintf(w, "NOT SAFE: %s\n", oneLine(strings.Join(r.Problems, "; ")))
 	}
 	t := newTable(w)
 	fmt.Fprintln(t, "\nNODE\tROLE\tVERSION\tSUPPORTS LEVEL")
@@ -148,7 +148,7 @@ func (r *upgradeReport) print(w io.Writer, node string) error {
 		if m.MaxFeatureLevel != 0 {
 			level = fmt.Sprint(m.MaxFeatureLevel)
 		}
-		fmt.Fprintf(t, "%s\t%s\t%s\t%s\n", m.ID, m.Role, cmp.Or(m.Version, "-"), level)
+		fmt.Fprintf(t, "%s\t%s\t%s\t%s\n", m.ID, m.Role, cmp.Or(printable(m.Version), "-"), level)
 	}
 	err := t.Flush()
 	fmt.Fprintf(w, "\nThe cluster has feature level %d.\n", r.FeatureLevel)

@@ -9,6 +9,8 @@ import (
 	"strings"
 	"sync"
 	"time"
+
+	"github.com/onced/onced/internal/terminal"
 )
 
 const (
@@ -41,7 +43,7 @@ func New(w io.Writer) *Bar {
 }
 
 func isTerminal(w io.Writer) bool {
-	f, ok := w.(*os.File)
+	f, ok := terminal.Raw(w).(*os.File)
 	if !ok || os.Getenv("TERM") == "dumb" {
 		return false
 	}
@@ -65,7 +67,7 @@ func (b *Bar) Printf(format string, args ...any) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	if b.inLine {
-		fmt.Fprint(b.w, "\r\x1b[K")
+		b.clearLine()
 		b.inLine, b.shown = false, time.Time{} // the next update draws the bar again
 	}
 	fmt.Fprintf(b.w, format+"\n", args...)
@@ -95,7 +97,8 @@ func (b *Bar) Show(fraction float64, text string) {
 		return
 	}
 	full := min(max(int(barWidth*fraction), 0), barWidth)
-	fmt.Fprintf(b.w, "\r\x1b[K%-14s %s%s %s", b.name, strings.Repeat("█", full), strings.Repeat("░", barWidth-full), text)
+	b.clearLine()
+	fmt.Fprintf(b.w, "%-14s %s%s %s", b.name, strings.Repeat("█", full), strings.Repeat("░", barWidth-full), text)
 	b.inLine = true
 	if fraction >= 1 {
 		b.endLine()
@@ -108,6 +111,8 @@ func (b *Bar) Finish() {
 	defer b.mu.Unlock()
 	b.endLine()
 }
+
+func (b *Bar) clearLine() { fmt.Fprint(terminal.Raw(b.w), "\r\x1b[K") }
 
 func (b *Bar) endLine() {
 	if b.inLine {
