@@ -1,6 +1,7 @@
 package main
 
 import (
+	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
@@ -8,6 +9,7 @@ import (
 	"os"
 	"regexp"
 	"strings"
+	"unicode/utf8"
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/internal/coding"
@@ -51,8 +53,15 @@ func (c *keysResolve) body(headers []onced.Header) ([]byte, error) {
 	}
 	if c.BodyFile != "" {
 		body, err := readBodyFile(c.BodyFile, h)
-		if err != nil {
+		switch {
+		case err != nil:
 			return nil, fmt.Errorf("--body-file: %w", err)
+		case len(body) == 0:
+			return nil, fmt.Errorf("--body-file: %s is empty; for a response without a body, leave out the flag", c.BodyFile)
+		case h["Content-Type"] != nil && h["Content-Encoding"] == nil && coding.IsJSON(h) && utf8.Valid(body):
+			if err := json.Unmarshal(body, new(json.RawMessage)); err != nil {
+				return nil, fmt.Errorf("--body-file: the Content-Type is that of JSON, but %s is not valid JSON: %w", c.BodyFile, err)
+			}
 		}
 		return body, nil
 	}

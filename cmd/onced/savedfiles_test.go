@@ -66,6 +66,8 @@ func TestSavedBody(t *testing.T) {
 		{keysResolve{BodyFile: writeFile(t, "\"Zo\xeb\"")}, "application/json", "is not valid UTF-8"},
 		{keysResolve{Body: "\ufeff{}\r"}, "application/json", "byte order mark"},
 		{keysResolve{Body: "Zo\ufffd"}, "text/plain", "not UTF-8"},
+		{keysResolve{BodyFile: writeFile(t, "// from the bank\n{}")}, "application/json", "is not valid JSON"},
+		{keysResolve{BodyFile: writeFile(t, "")}, "application/pdf", "is empty"},
 		{keysResolve{Body: "@" + writeFile(t, "{}")}, "application/json", "use --body-file"},
 	} {
 		if got := body(c.flags, "Content-Type: "+c.contentType); !strings.Contains(got, c.want) {
@@ -85,7 +87,7 @@ func TestSavedList(t *testing.T) {
 	}
 	lines := strings.Split(runOK(t, api, "keys", "list", "--output=json"), "\n")
 	lines[2] = " "
-	list := strings.Join(lines, "\n")
+	list := editExample(t, strings.Join(lines, "\n"), `"state":"unknown"`, `"state":"UNKNOWN"`)
 	saved.Each(t, "keys.json", list, func(t *testing.T, path string) {
 		stdin, err := os.Open(path)
 		if err != nil {

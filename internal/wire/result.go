@@ -4,7 +4,6 @@ import (
 	"errors"
 	"time"
 
-	"github.com/go-json-experiment/json"
 	"github.com/go-json-experiment/json/jsontext"
 
 	"github.com/onced/onced"
@@ -112,15 +111,6 @@ func DecodeList(data []byte) (onced.ListResult, error) {
 	var b listBody
 	if err := decodeResponse(data, &b); err != nil {
 		return onced.ListResult{}, err
-	}
-	return b.page()
-}
-
-// DecodeSavedList is like DecodeList, for a list that can be longer than a page. It stops after max records.
-func DecodeSavedList(data []byte, max int) (onced.ListResult, error) {
-	var b listBody
-	if err := json.Unmarshal(data, &b, json.WithUnmarshalers(upTo[*recordBody](max, "records"))); err != nil {
-		return onced.ListResult{}, errors.New(describe(err))
 	}
 	return b.page()
 }
