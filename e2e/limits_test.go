@@ -104,9 +104,6 @@ func (n *cappedNode) check(t *testing.T, c limitCase, senders int) {
 		}
 		return nil
 	})
-	if b, _ := os.ReadFile(fmt.Sprintf("/proc/%d/status", n.PID())); true {
-		_, v, _ := strings.Cut(string(b), "VmData:")
-	}
 	if !n.Running() {
 		t.Errorf("the node has ended: %v", n.Err())
 		n.cluster.start()
