@@ -58,10 +58,10 @@ func newRecord(r onced.Record) *recordBody {
 }
 
 func (b *recordBody) record() (onced.Record, error) {
-	r := onced.Record{ID: onced.ID{Tenant: b.Tenant, Scope: b.Scope, Key: onced.Key(b.Key)}, State: onced.State(b.State)}
-	if b.Tenant == "" {
-		return r, errors.New("the response is not a record")
+	if b == nil || b.Tenant == "" {
+		return onced.Record{}, errors.New("the response is not a record")
 	}
+	r := onced.Record{ID: onced.ID{Tenant: b.Tenant, Scope: b.Scope, Key: onced.Key(b.Key)}, State: onced.State(b.State)}
 	d := b.Details
 	if d == nil {
 		return r, nil
