@@ -97,7 +97,7 @@ func (n nodeAPI) diagnose(ctx context.Context) (d onced.Diagnosis, err error) {
 		return d, err
 	}
 	defer response.Body.Close()
-	err = json.NewDecoder(response.Body).Decode(&d)
+	err = n.decode(response, &d)
 	return d, err
 }
 
@@ -126,7 +126,7 @@ func printDoctorReport(w io.Writer, r doctor.Report) error {
 	for _, f := range slices.Concat(errs, warnings) {
 		fmt.Fprintf(w, "\n%s: %s\n", f.Level, printable(oneLine(f.Problem)))
 		if f.Fix != "" {
-			fmt.Fprintf(w, "  fix: %s\n", f.Fix)
+			fmt.Fprintf(w, "  fix: %s\n", oneLine(f.Fix))
 		}
 	}
 	_, err := fmt.Fprintf(w, "\n%s, %s\n", english.Plural(len(errs), "error", ""), english.Plural(len(warnings), "warning", ""))

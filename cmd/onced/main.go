@@ -23,6 +23,7 @@ import (
 	"github.com/onced/onced/cmd/onced/internal/config"
 	"github.com/onced/onced/cmd/onced/internal/server"
 	"github.com/onced/onced/internal/oserr"
+	"github.com/onced/onced/internal/terminal"
 )
 
 const (
@@ -98,7 +99,7 @@ func main() {
 		restore() // The next signal ends the process immediately.
 		cancel()
 	})
-	a := &app{ctx: ctx, stdin: os.Stdin, stdout: os.Stdout, stderr: os.Stderr}
+	a := &app{ctx: ctx, stdin: os.Stdin, stdout: terminal.NewWriter(os.Stdout), stderr: terminal.NewWriter(os.Stderr)}
 	os.Exit(a.run(os.Args[1:]))
 }
 

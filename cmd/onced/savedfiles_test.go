@@ -6,6 +6,7 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"os"
+	"regexp"
 	"strings"
 	"testing"
 
@@ -88,6 +89,7 @@ func TestSavedList(t *testing.T) {
 	lines := strings.Split(runOK(t, api, "keys", "list", "--output=json"), "\n")
 	lines[2] = " "
 	list := editExample(t, strings.Join(lines, "\n"), `"state":"unknown"`, `"state":"UNKNOWN"`)
+	list = regexp.MustCompile(`T([\d:.]+)Z"`).ReplaceAllString(list, ` $1+00"`) // as PostgreSQL writes times
 	saved.Each(t, "keys.json", list, func(t *testing.T, path string) {
 		stdin, err := os.Open(path)
 		if err != nil {

@@ -6,13 +6,10 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"net/http"
-	"os"
 	"strings"
 	"time"
 
 	"github.com/dustin/go-humanize/english"
-	"golang.org/x/net/http/httpguts"
 
 	"github.com/onced/onced/cmd/onced/internal/config"
 	"github.com/onced/onced/cmd/onced/internal/verify"
@@ -94,11 +91,11 @@ func (c *verifyCommand) Run(a *app) error {
 
 // plan prepares the test that the flags describe.
 func (c *verifyCommand) plan(file verify.File) (_ *verify.Plan, err error) {
-	o := verify.Options{File: file, Sample: verify.Sample{Method: c.Request, URL: c.URL}, OtherURL: c.OtherURL, Watch: c.Watch}
-	if o.Sample.Header, err = parseHeaders(c.Header); err != nil {
-		return nil, fmt.Errorf("--header: %w", err)
+	o := verify.Options{File: file, OtherURL: c.OtherURL, Watch: c.Watch}
+	if o.Sample, err = c.sample(); err != nil {
+		return nil, err
 	}
-	if o.OtherHeader, err = parseHeaders(c.OtherAccount); err != nil {
+	if o.OtherHeader, err = readHeaders(c.OtherAccount); err != nil {
 		return nil, fmt.Errorf("--other-account: %w", err)
 	}
 	if c.Watch < 0 {
@@ -106,23 +103,6 @@ func (c *verifyCommand) plan(file verify.File) (_ *verify.Plan, err error) {
 	}
 	if c.OtherURL != "" && len(o.OtherHeader) == 0 {
 		return nil, errors.New("--other-url: requires --other-account")
-	}
-	parts := c.Data
-	if c.JSON != "" {
-		parts = []string{c.JSON}
-	}
-	for i := range parts {
-		if parts[i], err = textOrFile(parts[i]); err != nil {
-			return nil, fmt.Errorf("the sample's body: %w", err)
-		}
-	}
-	o.Sample.Body = strings.Join(parts, "&")
-	switch h := o.Sample.Header; {
-	case h["Content-Type"] != nil:
-	case c.JSON != "":
-		h.Set("Content-Type", "application/json")
-	case len(c.Data) > 0:
-		h.Set("Content-Type", "application/x-www-form-urlencoded")
 	}
 	if o.Roots, err = certificate.Roots(c.CA); err != nil {
 		return nil, fmt.Errorf("--ca: %w", err)
@@ -133,35 +113,6 @@ func (c *verifyCommand) plan(file verify.File) (_ *verify.Plan, err error) {
 		}
 	}
 	return verify.NewPlan(o)
-}
-
-// textOrFile returns the content of FILE for @FILE, and otherwise the text.
-func textOrFile(text string) (string, error) {
-	path, ok := strings.CutPrefix(text, "@")
-	if !ok {
-		return text, nil
-	}
-	content, err := os.ReadFile(path)
-	return string(content), err
-}
-
-// parseHeaders parses headers as curl takes them. Its errors do not contain values, which can be credentials.
-func parseHeaders(flags []string) (http.Header, error) {
-	h := http.Header{}
-	for _, flag := range flags {
-		text, err := textOrFile(flag)
-		if err != nil {
-			return nil, err
-		}
-		for line := range strings.Lines(strings.TrimSpace(text)) {
-			name, value, ok := strings.Cut(line, ":")
-			if value = strings.TrimSpace(value); !ok || !httpguts.ValidHeaderFieldName(name) || !httpguts.ValidHeaderFieldValue(value) {
-				return nil, errors.New("invalid header: expected NAME: VALUE, such as 'X-Account: test-1'")
-			}
-			h.Add(name, value)
-		}
-	}
-	return h, nil
 }
 
 // confirm prints the effects of a test, and returns an error unless they are accepted.

@@ -16,17 +16,11 @@ const maxImportValues = 1_000_000
 // decodeItems decodes an item or the body of an import. Unlike in other requests, null is the same as a missing field,
 // because databases write their empty columns that way.
 func decodeItems(data []byte, v any) error {
-	if len(bytes.TrimSpace(data)) == 0 {
-		return invalid("the body is empty; expected a JSON object")
-	}
 	_, isImport := v.(*importBody)
 	if err := checkCounts(data, isImport); err != nil {
 		return err
 	}
-	if err := json.Unmarshal(data, v, strict); err != nil {
-		return invalid("%s", describe(err))
-	}
-	return nil
+	return decodeRequest(data, v, json.WithUnmarshalers(nil))
 }
 
 // checkCounts refuses too many items or values before any of them needs memory. It leaves syntax errors to the decoder,

@@ -8,6 +8,7 @@ import (
 	"github.com/go-json-experiment/json/jsontext"
 
 	"github.com/onced/onced"
+	"github.com/onced/onced/internal/timestamp"
 )
 
 // DecodeSavedList is like DecodeList, for a list that a person may have edited. It stops after max records.
@@ -16,6 +17,10 @@ func DecodeSavedList(data []byte, max int) (onced.ListResult, error) {
 	err := json.Unmarshal(data, &b, json.WithUnmarshalers(json.JoinUnmarshalers(
 		upTo[*recordBody](max, "records"),
 		fromText(func(s *state, text []byte) error { return s.UnmarshalText(bytes.ToLower(text)) }),
+		fromText(func(i *onced.Instant, text []byte) (err error) {
+			*i, err = timestamp.ParseExpiry(string(text)) // These times say whether an operation may still be running.
+			return err
+		}),
 	)))
 	if err != nil {
 		return onced.ListResult{}, errors.New(describe(err))
