@@ -23,22 +23,29 @@ func (c *conversionFlags) gatewayRoutes(a *app, f *importFlags) (*gatewayroutes.
 		return nil, refusal{err}
 	}
 	var l onced.RouteList
+	var search gatewayroutes.SecretSearch
 	if !f.DryRun {
 		cluster, _, err := f.transferClient(a)
 		if err != nil {
 			return nil, err
 		}
 		defer cluster.Close(a.ctx)
+		search.Records = cluster
 		if l, err = cluster.ListRoutes(a.ctx); err != nil {
 			return nil, fmt.Errorf("reading the routes of the cluster: %w", a.callError(err))
 		}
 	}
 	if c.GatewaySecretFile != "" || file.HasOwnSecret() || !haveNoSecret(&l, settings) {
-		secret, err := file.TenantSecret(c.GatewaySecretFile)
-		if err == nil {
-			settings, err = file.Compile(secret.Value)
+		if search.File, err = file.TenantSecret(c.GatewaySecretFile); err != nil {
+			return nil, refusal{err}
 		}
-		if err != nil {
+		secret := search.File.Value
+		if secret != nil && !f.DryRun {
+			if secret, err = search.Find(a.ctx, settings, settings.Service, &l); err != nil {
+				return nil, fmt.Errorf("finding out how the gateways read their secret: %w", a.callError(err))
+			}
+		}
+		if settings, err = file.Compile(secret); err != nil {
 			return nil, refusal{err}
 		}
 	}

@@ -21,10 +21,13 @@ func TestValuesAsPeopleTypeThem(t *testing.T) {
 	sendCharge(t, r.gateway, "a", "order", strings.Repeat("1", 1000)).want(t, "1 kB", 201, "false")
 	sendCharge(t, r.gateway, "a", "other", strings.Repeat("1", 1001)).want(t, "more", 413, "request_too_large")
 	key := r.api + "/v1/keys/k"
-	if status, body := request(t, "POST", key+"/reserve", "", `{"fingerprint":"f","lease":"1 min","retention":"2w"}`); status != 201 {
+	if status, body := request(t, "POST", key+"/reserve", "", `{"fingerprint":"f","lease":"1 min","retention":"2w","tombstone":null,"on_lapse":null}`); status != 201 {
 		t.Fatal(status, body)
 	}
-	if status, body := request(t, "POST", key+"/complete", "", `{"token":2,"response":{"status":200}}`); status != 200 {
+	if status, body := request(t, "POST", key+"/resolve", "", `{"token":null,"outcome":"released","reason":"r","force":true}`); status != 400 {
+		t.Fatal(status, body)
+	}
+	if status, body := request(t, "POST", key+"/complete", "", `{"token":2,"response":{"status":200,"headers":null,"body":null}}`); status != 200 {
 		t.Fatal(status, body)
 	}
 	if status, body := request(t, "GET", key+"?wait=1+s", "", ""); status != 200 {

@@ -11,7 +11,8 @@ import (
 )
 
 // TestSecretFromWindows upgrades a cluster whose release took the byte order mark for a part of the secret, one node at a
-// time, and then corrects the file in the same way. The secret determines the tenants, so a mistake would charge again.
+// time, and then corrects the file in the same way, and imports a key. The secret determines the tenants, so a mistake
+// would charge again.
 func TestSecretFromWindows(t *testing.T) {
 	requireLong(t)
 	const secret = "5c1f0b6e9d3a4782b1e6c09f7a2d8354\n"
@@ -65,6 +66,12 @@ func TestSecretFromWindows(t *testing.T) {
 					orderAndRetryAll()
 				}
 			}
+			keys := filepath.Join(dir, "keys.csv")
+			write(t, keys, fmt.Sprintf("key,account,status,response\no%d,Bearer a,201,done\n", orders))
+			_, err := run(dir, current(t).onced, "import", "csv", keys, "--nodes", "http://"+apis[0], "--for", "gateway", "--config", config, "--gateway-secret-file", plain)
+			must(t, err)
+			shop.charges.Add(1) // for the imported order
+			orderAndRetryAll()
 		})
 	}
 }

@@ -13,8 +13,8 @@ import (
 // for one response with as many headers as fit into MaxHeaderBytes.
 const maxImportValues = 1_000_000
 
-// decodeItems decodes an item or the body of an import. Unlike in other requests, null is the same as a missing field,
-// because databases write their empty columns that way.
+// decodeItems decodes an item or the body of an import. Even its token can be null, because databases write their
+// empty columns that way.
 func decodeItems(data []byte, v any) error {
 	_, isImport := v.(*importBody)
 	if err := checkCounts(data, isImport); err != nil {

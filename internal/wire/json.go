@@ -22,9 +22,12 @@ var (
 	anyText = json.JoinOptions(jsontext.AllowInvalidUTF8(true), jsontext.AllowDuplicateNames(true))
 )
 
-// rejectNull returns an error if the next value is null. Only a checkpoint, which is any JSON value, can be null.
+// rejectNull returns an error if the next value is null, unless that stands for a missing field. A checkpoint is any JSON value.
+// A token must not be null, because a call without one can change every attempt.
 func rejectNull(dec *jsontext.Decoder, v any) error {
-	if _, ok := v.(*jsontext.Value); !ok && dec.PeekKind() == 'n' {
+	_, isAnyValue := v.(*jsontext.Value)
+	_, isToken := v.(*token)
+	if parent, _ := dec.StackIndex(dec.StackDepth()); !isAnyValue && (isToken || parent != '{') && dec.PeekKind() == 'n' {
 		return errors.New("null is not allowed")
 	}
 	return errors.ErrUnsupported // continue with the default
