@@ -118,7 +118,7 @@ func (i *Item) Validate() error {
 	case i.State != StateCompleted && i.State != StateUnknown && i.State != StateExpired:
 		return Problemf(CodeInvalidRequest, "the state is %s; expected completed, unknown, or expired", i.State)
 	case min(i.CreatedAt, i.CompletedAt, i.ExpiresAt) < 0 || max(i.CreatedAt, i.CompletedAt, i.ExpiresAt) > MaxInstant:
-		return Problemf(CodeInvalidRequest, "a time is out of range; expected a year from 1970 to 9999")
+		return Problemf(CodeInvalidRequest, "created_at, completed_at, or expires_at is out of range; expected a year from 1970 to 9999")
 	case i.Retention != 0 && i.Retention < time.Millisecond:
 		return Problemf(CodeInvalidRequest, "retention is %s; expected at least 1ms", i.Retention)
 	case i.Value == nil:

@@ -48,8 +48,10 @@ func (c *call) body(limit int64, tooLarge error) ([]byte, error) {
 	data, err := readAll(http.MaxBytesReader(c.info.ResponseWriter, c.r.Body, limit), c.r.ContentLength)
 	var exceeded *http.MaxBytesError
 	switch {
+	case err == nil && (bytes.HasPrefix(data, []byte("\xff\xfe")) || bytes.HasPrefix(data, []byte("\xfe\xff"))):
+		return nil, onced.Problemf(onced.CodeInvalidRequest, "the body is in UTF-16; expected UTF-8")
 	case err == nil:
-		return data, nil
+		return bytes.TrimPrefix(data, []byte("\ufeff")), nil
 	case errors.As(err, &exceeded):
 		return nil, tooLarge
 	case errors.Is(err, os.ErrDeadlineExceeded):

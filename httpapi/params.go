@@ -91,7 +91,7 @@ func (p params) state() (onced.State, error) {
 	if !ok {
 		return onced.StateAbsent, nil
 	}
-	state, err := onced.ParseState(text)
+	state, err := onced.ParseState(strings.ToLower(text))
 	if err == nil && state == onced.StateAbsent {
 		err = onced.Problemf(onced.CodeInvalidRequest, "absent records cannot be listed")
 	}

@@ -58,12 +58,8 @@ func (c *keysResolve) body(headers []onced.Header) ([]byte, error) {
 			return nil, fmt.Errorf("--body-file: %w", err)
 		case len(body) == 0:
 			return nil, fmt.Errorf("--body-file: %s is empty; for a response without a body, leave out the flag", c.BodyFile)
-		case h["Content-Type"] != nil && h["Content-Encoding"] == nil && coding.IsJSON(h) && utf8.Valid(body):
-			if err := json.Unmarshal(body, new(json.RawMessage)); err != nil {
-				return nil, fmt.Errorf("--body-file: the Content-Type is that of JSON, but %s is not valid JSON: %w", c.BodyFile, err)
-			}
 		}
-		return body, nil
+		return body, checkJSON("--body-file", c.BodyFile, body, h)
 	}
 	if path, ok := strings.CutPrefix(c.Body, "@"); ok {
 		if info, err := os.Stat(path); err == nil && info.Mode().IsRegular() {
@@ -76,7 +72,18 @@ func (c *keysResolve) body(headers []onced.Header) ([]byte, error) {
 	if strings.HasPrefix(c.Body, "\ufeff") && coding.IsJSON(h) {
 		return nil, errors.New("--body: the text begins with a byte order mark, which clients cannot parse; for the content of a file, use --body-file")
 	}
-	return []byte(c.Body), nil
+	return []byte(c.Body), checkJSON("--body", "the text, whose quotes a shell may have removed,", []byte(c.Body), h)
+}
+
+// checkJSON returns an error if the headers announce JSON, and the body is another text.
+func checkJSON(flag, source string, body []byte, h http.Header) error {
+	if len(body) == 0 || h["Content-Type"] == nil || h["Content-Encoding"] != nil || !coding.IsJSON(h) || !utf8.Valid(body) {
+		return nil
+	}
+	if err := json.Unmarshal(body, new(json.RawMessage)); err != nil {
+		return fmt.Errorf("%s: the Content-Type is that of JSON, but %s is not valid JSON: %w", flag, source, err)
+	}
+	return nil
 }
 
 // lastComma matches the comma that remains if the last record of a list was deleted.

@@ -67,6 +67,7 @@ func TestSavedBody(t *testing.T) {
 		{keysResolve{BodyFile: writeFile(t, "\"Zo\xeb\"")}, "application/json", "is not valid UTF-8"},
 		{keysResolve{Body: "\ufeff{}\r"}, "application/json", "byte order mark"},
 		{keysResolve{Body: "Zo\ufffd"}, "text/plain", "not UTF-8"},
+		{keysResolve{Body: "{id:ch_1}"}, "application/json", "a shell may have removed"},
 		{keysResolve{BodyFile: writeFile(t, "// from the bank\n{}")}, "application/json", "is not valid JSON"},
 		{keysResolve{BodyFile: writeFile(t, "")}, "application/pdf", "is empty"},
 		{keysResolve{Body: "@" + writeFile(t, "{}")}, "application/json", "use --body-file"},

@@ -21,7 +21,10 @@ func TestValuesAsPeopleTypeThem(t *testing.T) {
 	sendCharge(t, r.gateway, "a", "order", strings.Repeat("1", 1000)).want(t, "1 kB", 201, "false")
 	sendCharge(t, r.gateway, "a", "other", strings.Repeat("1", 1001)).want(t, "more", 413, "request_too_large")
 	key := r.api + "/v1/keys/k"
-	if status, body := request(t, "POST", key+"/reserve", "", `{"fingerprint":"f","lease":"1 min","retention":"2w","tombstone":null,"on_lapse":null}`); status != 201 {
+	if _, body := request(t, "POST", key+"/reserve", "", string(saved.Forms("{}")["PowerShell"])); !strings.Contains(body, "in UTF-16") {
+		t.Error(body)
+	}
+	if status, body := request(t, "POST", key+"/reserve", "", "\ufeff"+`{"fingerprint":"f","lease":"1 min","retention":"2w","tombstone":null,"on_lapse":"HOLD"}`); status != 201 {
 		t.Fatal(status, body)
 	}
 	if status, body := request(t, "POST", key+"/resolve", "", `{"token":null,"outcome":"released","reason":"r","force":true}`); status != 400 {

@@ -176,7 +176,7 @@ func (s state) AppendText(b []byte) ([]byte, error) {
 
 // UnmarshalText implements encoding.TextUnmarshaler.
 func (s *state) UnmarshalText(text []byte) error {
-	parsed, err := onced.ParseState(string(text))
+	parsed, err := onced.ParseState(strings.ToLower(string(text)))
 	*s = state(parsed)
 	return err
 }
@@ -191,7 +191,7 @@ func (o onLapse) AppendText(b []byte) ([]byte, error) {
 
 // UnmarshalText implements encoding.TextUnmarshaler.
 func (o *onLapse) UnmarshalText(text []byte) error {
-	parsed, err := onced.ParseOnLapse(string(text))
+	parsed, err := onced.ParseOnLapse(strings.ToLower(string(text)))
 	if err != nil || len(text) == 0 {
 		return fmt.Errorf("unknown policy %.40q; expected hold or retry", text)
 	}

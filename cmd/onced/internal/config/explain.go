@@ -19,12 +19,15 @@ var (
 	unknownAlias = regexp.MustCompile("^yaml: unknown anchor '(.*)' referenced")
 )
 
+const backslashAdvice = "in double quotes, a backslash begins an escape, so use single quotes"
+
 // invisibleCauses are what editors and copying leave in a file, with the errors of the library, which do not name them.
 var invisibleCauses = []struct {
 	text, errors *regexp.Regexp
 	cause        string
 }{
 	{regexp.MustCompile(`(?m)^ *\t[ \t]*[^#\s]`), regexp.MustCompile(`tab character|cannot start any token`), "a line is indented with a tab, which YAML does not allow; use spaces"},
+	{regexp.MustCompile(`(?m)^[^#\n]*"[^"\n]*\\`), regexp.MustCompile(`hexdecimal|unknown escape`), backslashAdvice},
 	{regexp.MustCompile("(?m)^```"), regexp.MustCompile(`cannot start any token`), "the line belongs to Markdown; remove it"},
 	{regexp.MustCompile(`(?m)^[^#\n]*\x{a0}`), regexp.MustCompile(`^yaml: |\x{a0}`), "the line has a no-break space; replace it with a space"},
 }
@@ -58,7 +61,13 @@ func (d *document) explain(err error, content []byte) error {
 		}
 		message = fmt.Sprintf("expected %s, got %s", expected(m[3], m[2] != ""), got)
 	}
-	return fmt.Errorf("config: %s%s: %s", d.path, line, unknownField.ReplaceAllString(message, `unknown setting "$1"`))
+	if m := unknownField.FindStringSubmatch(message); m != nil {
+		message = fmt.Sprintf("unknown setting %q", m[1])
+		if strings.Contains(m[1], "-") {
+			message += "; in the file, names have _ instead of -"
+		}
+	}
+	return fmt.Errorf("config: %s%s: %s", d.path, line, message)
 }
 
 // expected describes the values of a Go type that the YAML library could not set from a scalar, or from a list or

@@ -55,6 +55,7 @@ func LoadGateway(parsed Gateway, isSet func(flag string) bool) (_ Gateway, err e
 	}
 	defer func() { err = file.locate(err) }()
 	g.LogLevel, g.LogFormat = cleanLevel(g.LogLevel), strings.ToLower(g.LogFormat)
+	clearIfOff(&g.TraceEndpoint)
 	if g.Gateway == nil {
 		return Gateway{}, errors.New("config: set it to a file with a gateway block")
 	}

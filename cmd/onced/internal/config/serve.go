@@ -90,6 +90,7 @@ func Load(parsed Serve, isSet func(flag string) bool) (_ Serve, err error) {
 	}
 	defer func() { err = file.locate(err) }()
 	s.LogLevel, s.LogFormat = cleanLevel(s.LogLevel), strings.ToLower(s.LogFormat)
+	clearIfOff(&s.RedisAddr, &s.BackupDir, &s.TraceEndpoint)
 	if s.NodeID == "" {
 		if s.NodeID, err = os.Hostname(); err != nil {
 			return Serve{}, fmt.Errorf("node_id: %w; set it", err)

@@ -4,9 +4,11 @@ import (
 	"cmp"
 	"fmt"
 	"reflect"
+	"regexp"
 	"slices"
 	"strings"
 	"time"
+	"unicode"
 
 	"go.yaml.in/yaml/v3"
 
@@ -32,6 +34,15 @@ func CleanRequest(text string) string {
 func cleanSource(text string) string {
 	kind, _, _ := strings.Cut(text, ":")
 	return strings.ToLower(kind) + text[len(kind):]
+}
+
+// clearIfOff removes the settings that are written as off, which is how the help shows their default.
+func clearIfOff(settings ...*string) {
+	for _, s := range settings {
+		if strings.EqualFold(*s, "off") {
+			*s = ""
+		}
+	}
 }
 
 // cleanLevel turns "WARNING" into "warn".
@@ -106,6 +117,9 @@ func (s speller) cleanBlock(node *yaml.Node, t reflect.Type) error {
 		if err := s.clean(value, field.Type); err != nil {
 			return err
 		}
+		if kind := field.Tag.Get("placeholder"); (kind == "FILE" || kind == "DIR") && strings.ContainsFunc(value.Value, unicode.IsControl) {
+			return fmt.Errorf("line %d: the path has a control character; %s", value.Line, backslashAdvice)
+		}
 		if spell := spellings[name]; spell != nil && value.Kind == yaml.ScalarNode {
 			value.Value = spell(value.Value)
 		}
@@ -127,6 +141,11 @@ func fieldNamed(t reflect.Type, name string) (reflect.StructField, bool) {
 	return reflect.StructField{Type: t}, name == "<<"
 }
 
+var (
+	leadingZeros = regexp.MustCompile(`^0+(\d+)$`) // Parsers would take the number for an octal one.
+	thousands    = regexp.MustCompile(`^[1-9]\d{0,2}\.000$`)
+)
+
 func cleanScalar(node *yaml.Node, t reflect.Type) error {
 	switch kind := t.Kind(); {
 	case node.ShortTag() == "!!null":
@@ -137,7 +156,10 @@ func cleanScalar(node *yaml.Node, t reflect.Type) error {
 		}
 		node.SetString(d.String())
 	case node.Value != "" && (kind == reflect.Bool || kind == reflect.Float64 || t == reflect.TypeFor[Count]()):
-		node.Tag, node.Style = "", 0 // without its quotes
+		if thousands.MatchString(node.Value) {
+			return fmt.Errorf("line %d: the point in %s can separate thousands or decimals; leave it out, or leave out the zeros", node.Line, node.Value)
+		}
+		node.Tag, node.Style, node.Value = "", 0, leadingZeros.ReplaceAllString(node.Value, "$1") // without its quotes
 	}
 	return nil
 }

@@ -44,7 +44,8 @@ request_timeout: 1.5 min
 drain_timeout: 1d
 shutdown_delay: 2 s
 max_request_bytes: 1MB
-tenant_max_keys: "500"
+tenant_max_keys: "0500"
+backup_dir: off
 metrics_by_tenant: "true"
 log_level: WARNING
 log_format: JSON
@@ -111,6 +112,10 @@ func TestAmbiguousFiles(t *testing.T) {
 		"node_id: a\n# caf\xe9":                               "onced.yaml:2: the text is not in UTF-8",
 		"node_id: a\nlog_level:\u00a0info\njoin: b":           "onced.yaml:2: the line has a no-break space",
 		"```yaml\nnode_id: a\n```":                            "onced.yaml:1: the line belongs to Markdown",
+		"tenant_max_keys: 1.000":                              "onced.yaml:1: the point in 1.000 can separate thousands",
+		`tokens_file: "C:\Users\me"`:                          "onced.yaml:1: in double quotes, a backslash",
+		`backup_dir: "b\new"`:                                 "onced.yaml:1: the path has a control character",
+		"log-level: info":                                     "names have _ instead of -",
 		"gateway: {routes: null}":                             "routes has no value",
 		"gateway: {routes: [null]}":                           "an item has no value",
 		"gateway: {retnetion: null}":                          `unknown setting "retnetion"`,
@@ -135,5 +140,12 @@ func TestSecretsAsPeopleSaveThem(t *testing.T) {
 	const passphrase = "x9 #Kq7vLm2pZr8wYt4uHs6bNd"
 	if got, err := readClusterSecret(write(t, passphrase)); string(got.Value) != passphrase {
 		t.Errorf("got %q, %v", got, err)
+	}
+}
+
+func TestCountIsDecimal(t *testing.T) {
+	var c Count
+	if err := c.UnmarshalText([]byte("010")); c != 10 || err != nil {
+		t.Errorf("got %d, %v", c, err)
 	}
 }

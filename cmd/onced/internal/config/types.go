@@ -44,6 +44,16 @@ func (b Bytes) String() string {
 // Count is a whole number. The YAML library would cut off the fraction of 1.5.
 type Count int64
 
+// UnmarshalText implements encoding.TextUnmarshaler.
+func (c *Count) UnmarshalText(text []byte) error {
+	n, err := strconv.ParseInt(leadingZeros.ReplaceAllString(string(text), "$1"), 0, 64)
+	if err != nil {
+		return fmt.Errorf("expected a whole number, got %.40q", text)
+	}
+	*c = Count(n)
+	return nil
+}
+
 // UnmarshalYAML implements yaml.Unmarshaler.
 func (c *Count) UnmarshalYAML(node *yaml.Node) error {
 	var number float64

@@ -138,7 +138,9 @@ func (c *CSV) item(r record) (onced.Item, error) {
 		if column == "" && len(f.value) > 0 {
 			return onced.Item{}, fmt.Errorf("field %d has a value, but no name in the header; name the column or leave it out", i+1)
 		}
-		if decoded, ok := decodeBytea(f.value); ok {
+		if decoded, ok := decodeBytea(f.value); ok && column != "response" {
+			return onced.Item{}, fmt.Errorf(`%s begins with \x, so it can be a text or a bytea; use onced import postgres, which knows its type`, column)
+		} else if ok {
 			values[column] = decoded
 		} else if err := c.checkField(column, f); err != nil {
 			return onced.Item{}, fmt.Errorf("%s %w", column, err)

@@ -170,6 +170,7 @@ func TestCSVMessages(t *testing.T) {
 		"key,status\n":                                 "no column response",
 		"key,response,user_id\n":                       `"user_id" is unknown`,
 		"key,response,Key\n":                           "two columns with the name key",
+		header + `\x41,x,200`:                          "key begins with \\x, so it can be a text or a bytea",
 		",key,response\n0,a,\n":                        "field 1 has a value, but no name",
 		header + "1.23E+15,x,200":                      `line 2: key is "1.23E+15", so a spreadsheet`,
 		"key;response\n1,23457E+15;":                   "a spreadsheet",

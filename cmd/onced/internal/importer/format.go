@@ -136,7 +136,7 @@ func httpStatus(text string) int {
 	return 0
 }
 
-var errFormat = errors.New(`the value is not JSON with a "status" and a "body"; if it marks a running operation, set --in-flight; ` +
+var errFormat = errors.New(`the value is not JSON with a "status" and a "body"; if it marks a running operation, set --in-flight, or use NULL; ` +
 	"if the values are only bodies and all responses had the same status, set --status")
 
 // decode returns the response in a JSON object.
