@@ -90,6 +90,10 @@ func (o *operation) findUnderOtherIssuer() (*onced.Record, string, error) {
 			return &rec, account.Issuers()[i], nil
 		case o.mayRepeat(rec):
 			return &rec, "", nil
+		case o.g.logLimit.due(o.policy.Match, "other issuer"):
+			o.log.Warn("gateway: running a different request with a short key that an account of the same name has used with another issuer; "+
+				"if both issuers have the same accounts, list them in jwt_issuer",
+				"issuer", o.caller.Issuer, "tenant", o.id.Tenant, "other_tenant", rec.Tenant, "key_digest", o.id.Digest())
 		}
 	}
 	return nil, "", nil

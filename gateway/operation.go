@@ -45,6 +45,8 @@ type operation struct {
 	code        onced.Code  // of the error that the client receives; "" = none
 	reason      string      // of that error, or why the outcome is unknown; "" = none
 
+	blobUnreachable bool // the stored response is in a store that fails now
+
 	admitted  bool  // the operation counts toward max_concurrent
 	bodyBytes int64 // what the operation has added to Gateway.bodies
 

@@ -29,6 +29,9 @@ func (g *Gateway) Reload(c Config) error {
 		g.notify(ctx, w.refused, onced.ClaimWithdraw)
 	}
 	cfg, err := g.compile(c, g.config.Load().secret)
+	if err == nil {
+		err = tryNewKeys(g.config.Load(), cfg)
+	}
 	if err != nil {
 		return err
 	}

@@ -4,8 +4,10 @@ import (
 	"bytes"
 	"context"
 	"errors"
+	"fmt"
 	"net/http"
 	"strings"
+	"time"
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/gateway/blob"
@@ -33,11 +35,18 @@ func (o *operation) replay(rec onced.Record) {
 	}
 }
 
+// blobRetryAfter is the advised pause while the store of large responses fails.
+const blobRetryAfter = 5 * time.Second
+
 // sendNotKept responds to the duplicate of an operation whose response cannot be replayed.
 func (o *operation) sendNotKept(rec onced.Record) {
 	e := contract.Error{OriginalStatus: rec.Response.Status, Problem: onced.Problemf(onced.CodeResponseNotKept,
 		"the operation was executed and returned status %d, but its response was not kept; do not send the request again", rec.Response.Status)}
-	if o.client.grpc { // its errors have status 200, too
+	if o.blobUnreachable {
+		e.Problem.Detail = fmt.Sprintf("the operation was executed and returned status %d, but its response cannot be read now; "+
+			"to get it, repeat the request later with the same key", rec.Response.Status)
+		e.Problem.Retry, e.Problem.RetryAfter = onced.RetrySameKey, blobRetryAfter
+	} else if o.client.grpc { // its errors have status 200, too
 		e.Problem.Detail = "the call was executed, but its result was not kept and may have been an error; do not send the call again"
 	}
 	o.observe(Replayed, o.policy.Contract.Status(e))
@@ -117,6 +126,7 @@ func (o *operation) reportBlob(rec onced.Record, ref blob.Reference, err error) 
 	case errors.Is(err, blob.ErrDamaged):
 		event = "damaged"
 	}
+	o.blobUnreachable = event == "unreadable"
 	o.g.Meter.Blob(event, 1)
 	log := o.log
 	if o.token == 0 { // otherwise, o.log already identifies the record

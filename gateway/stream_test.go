@@ -378,6 +378,9 @@ func TestDamagedBlob(t *testing.T) {
 				t.Fatal(err)
 			}
 			r := gw.send(charge("k", "x")).expect(t, 409, onced.CodeResponseNotKept).replayed(t, "true")
+			if mayReturn := c.event == "unreadable"; strings.Contains(r.body, `"retry":"same_key"`) != mayReturn || (r.header.Get("Retry-After") != "") != mayReturn {
+				t.Errorf("the advice is wrong:\n%v", r)
+			}
 			if !strings.Contains(r.body, `"original_status":201`) || m.count(c.event) != 1 {
 				t.Fatalf("got\n%v\nthe meter says %v", r, m)
 			}

@@ -30,6 +30,18 @@ func (g *Gateway) followKeys(old, next *activeConfig, report func(onced.FindingK
 	})
 }
 
+// tryNewKeys fetches the keys of a reload that changes jwt_keys to a URL. A mistyped one must not replace keys that work.
+func tryNewKeys(old, next *activeConfig) error {
+	keys := next.Account.RemoteKeys()
+	if keys == nil || old.source.JWTKeys == next.source.JWTKeys {
+		return nil
+	}
+	if err := keys.Find(""); err != nil {
+		return fmt.Errorf("gateway: jwt_keys: %w", err)
+	}
+	return nil
+}
+
 // logFindings returns a function that logs the beginning of a finding. It is not safe for concurrent use.
 func (g *Gateway) logFindings() func(onced.FindingKind, string) {
 	was := ""

@@ -9,8 +9,6 @@ import (
 	"sync/atomic"
 	"testing"
 	"time"
-
-	"github.com/onced/onced"
 )
 
 func TestReloadsOfRemoteKeys(t *testing.T) {
@@ -37,11 +35,19 @@ func TestReloadsOfRemoteKeys(t *testing.T) {
 	gw.send(request).expect(t, 201, "")
 	down.Store(true)
 	reload(keys.URL).expect(t, 201, "")
+	mistyped := *gw.g.Config()
+	mistyped.JWTKeys += "/typo"
+	if err := gw.g.Reload(mistyped); err == nil || !strings.Contains(err.Error(), "502") {
+		t.Errorf("a URL without keys: got %v", err)
+	}
+	gw.send(request).expect(t, 201, "")
+	got := gw.send(charge("k", "x", newTokenIssuer(t).header("alice", "2", time.Hour)))
+	if got.status == 201 || strings.Contains(got.body, keys.URL) {
+		t.Errorf("got %v, want a refusal without details of the provider", got)
+	}
+	down.Store(false)
 	for i := range 10 {
-		got := reload(keys.URL+"/"+strconv.Itoa(i)).expect(t, 503, onced.CodeUnavailable)
-		if got.header.Get("Retry-After") == "" || strings.Contains(got.body, keys.URL) {
-			t.Errorf("got %v, want a Retry-After, and no details of the provider", got)
-		}
+		reload(keys.URL+"/"+strconv.Itoa(i)).expect(t, 201, "")
 	}
 	var goroutines strings.Builder
 	pprof.Lookup("goroutine").WriteTo(&goroutines, 2)

@@ -7,6 +7,7 @@ import (
 	"io"
 	"os"
 	"path/filepath"
+	"strings"
 	"time"
 
 	"github.com/onced/onced/backup"
@@ -30,6 +31,8 @@ func (c *restoreCommand) find(ctx context.Context) (source backup.Destination, n
 		source, err = config.LoadBackupDestination(c.From)
 	case c.File == "":
 		err = errors.New("no backup specified: name a file or a directory, or set --from")
+	case statErr != nil && strings.HasPrefix(c.File, "s3://"):
+		err = errors.New("for a backup in a bucket, set --from to a configuration file with backup_s3")
 	case statErr == nil && info.IsDir():
 		source = backup.Dir(c.File)
 	default:

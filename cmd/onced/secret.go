@@ -16,6 +16,9 @@ type secretCommand struct {
 func (c *secretCommand) Run(a *app) error {
 	file, err := os.OpenFile(c.File, os.O_CREATE|os.O_EXCL|os.O_WRONLY, 0o600)
 	if errors.Is(err, fs.ErrExist) {
+		if info, err := os.Stat(c.File); err == nil && info.Mode().IsRegular() && info.Size() == 0 {
+			return refusal{fmt.Errorf("%s exists, but is empty; delete it, and run the command again", c.File)}
+		}
 		fmt.Fprintf(a.stdout, "%s already exists and was not changed\n", c.File)
 		return nil
 	}

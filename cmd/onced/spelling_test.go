@@ -84,3 +84,9 @@ func TestNodeWithFilesFromWindows(t *testing.T) {
 		t.Errorf("%d charges", charges.Load())
 	}
 }
+
+func TestMistakenFileArguments(t *testing.T) {
+	t.Parallel()
+	wantOutput(t, nil, "secret "+writeFile(t, ""), exitRefused, "exists, but is empty")
+	wantOutput(t, nil, "restore s3://backups/onced/ --node-id n1 --data-dir "+t.TempDir(), exitRefused, "set --from")
+}

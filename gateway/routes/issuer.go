@@ -3,6 +3,7 @@ package routes
 import (
 	"errors"
 	"fmt"
+	"regexp"
 	"slices"
 	"strings"
 
@@ -17,6 +18,8 @@ import (
 // maxIssuers limits jwt_issuer. Each issuer costs a read for every new key.
 const maxIssuers = 16
 
+var joinedURLs = regexp.MustCompile(`[, ]https?://|https?://\S+, `)
+
 // parseIssuers returns the issuers in Config.JWTIssuer.
 func parseIssuers(text string) ([]string, error) {
 	if text == "" {
@@ -28,6 +31,9 @@ func parseIssuers(text string) ([]string, error) {
 	}
 	if slices.Contains(list, "") {
 		return nil, errors.New("an issuer is empty: expected the iss of the tokens, or a list of them")
+	}
+	if joinedURLs.MatchString(text) {
+		return nil, errors.New("an issuer contains several URLs: expected a list in brackets, such as [https://a.example, https://b.example]")
 	}
 	return list, nil
 }

@@ -109,7 +109,8 @@ func TestListOfIssuers(t *testing.T) {
 		t.Errorf("another issuer changes the digests %q or the tenants %q", digests, tenants)
 	}
 	for option, want := range map[string]string{
-		"jwt_issuer: []": "an issuer is empty", "jwt_issuer: [a, '']": "an issuer is empty", "jwt_issuer: [[a]]": "cannot unmarshal !!seq",
+		"jwt_issuer: 'https://a, https://b'": "a list in brackets",
+		"jwt_issuer: []":                     "an issuer is empty", "jwt_issuer: [a, '']": "an issuer is empty", "jwt_issuer: [[a]]": "cannot unmarshal !!seq",
 		"jwt_issuer: [" + strings.Repeat("a,", 17) + "]": "at most 16", "jwt_issuer: [a], jwt_isuer: b": "field jwt_isuer not found",
 	} {
 		if err := validate(block + option); err == nil || !strings.Contains(err.Error(), want) {

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
+	"log"
 	"os"
 	"strings"
 	"sync"
@@ -38,6 +39,7 @@ type source struct {
 	mu      sync.Mutex
 	keys    keys  // the last usable ones
 	fileErr error // why the file has no usable ones now
+	warned  bool  // of fileErr
 }
 
 // openSource reads the credentials.
@@ -86,8 +88,14 @@ func (s *source) Retrieve() (credentials.Value, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.file != "" {
-		var next keys
-		if next, s.fileErr = readProfile(s.file, s.profile); s.fileErr == nil && (!next.mixes(s.keys) || isSettled(s.file)) {
+		next, err := readProfile(s.file, s.profile)
+		if s.fileErr = err; err == nil {
+			s.warned = false
+		} else if !s.warned && isSettled(s.file) {
+			s.warned = true
+			log.Printf("credentials_file is unusable, so onced keeps the previous credentials, and would not start again: %v", err)
+		}
+		if err == nil && (!next.mixes(s.keys) || isSettled(s.file)) {
 			s.keys = next
 		}
 	}
@@ -96,7 +104,7 @@ func (s *source) Retrieve() (credentials.Value, error) {
 
 func isSettled(path string) bool {
 	info, err := os.Stat(path)
-	return err == nil && time.Since(info.ModTime()).Abs() >= rotationTime
+	return err != nil || time.Since(info.ModTime()).Abs() >= rotationTime
 }
 
 // advice says what to do after the store has refused a request. expired is true if the store has named that cause.

@@ -2,6 +2,7 @@ package s3_test
 
 import (
 	"fmt"
+	"log"
 	"net/http"
 	"os"
 	"path/filepath"
@@ -113,7 +114,14 @@ func TestRotation(t *testing.T) {
 	write(t, path, profile("id3", "corrected", "token3"), time.Minute)
 	wantKeys(t, client, "id3 corrected token3")
 	must(t, os.Remove(path))
+	var logged strings.Builder
+	defer log.SetOutput(log.Writer())
+	log.SetOutput(&logged)
 	wantKeys(t, client, "id3 corrected token3")
+	wantKeys(t, client, "id3 corrected token3")
+	if strings.Count(logged.String(), "credentials_file is unusable") != 1 {
+		t.Errorf("want one warning, got %q", &logged)
+	}
 }
 
 // TestExpiredCredentials uses a store that responds as Amazon does, and accepts only one token, which must be signed.
