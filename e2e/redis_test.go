@@ -3,204 +3,143 @@
 package e2e
 
 import (
-	"context"
-	"errors"
 	"fmt"
-	"math/rand/v2"
-	"net/http"
+	"os"
 	"os/exec"
 	"path/filepath"
+	"regexp"
 	"strings"
-	"sync"
-	"syscall"
 	"testing"
-	"time"
 
-	"github.com/onced/onced/lab/load"
+	"go.yaml.in/yaml/v3"
+
 	"github.com/onced/onced/lab/nodes"
 	"github.com/onced/onced/lab/testenv"
 )
 
-// TestRedisPort runs services that were written for Redis, with onced instead. Halfway, another node becomes the leader
-// while the service still uses the old one, which is then killed.
-func TestRedisPort(t *testing.T) {
+// TestRedisLibraries runs libraries that were written for Redis, with onced instead. First, another node becomes the
+// leader while they still use the old one. Then the leader is killed, twice.
+func TestRedisLibraries(t *testing.T) {
 	t.Parallel()
-	t.Run("ioredis", func(t *testing.T) { useRedisPort(t, requireIORedis(t)) })
-	t.Run("redis-py", func(t *testing.T) {
-		testenv.Python(t, "flask", "redis")
-		useRedisPort(t, service{args: []string{"python3", "frameworks/redis_service.py"}})
-	})
+	c := startRedisCluster(t)
+	apps := startRedisApps(t, c.env, "powertools-python", "powertools-typescript", "node-idempotency", "redis-semaphore",
+		"laravel once", "laravel-lock", "ioredis once", "redis-py once")
+	const kills = 2
+	for i, counts := range placeOrders(t, apps, c.killLeader, func() { c.freezeLeader(func() {}) }, c.killLeader) {
+		if counts.twice > 0 {
+			t.Errorf("%s charged %d orders twice", apps[i], counts.twice)
+		}
+		// When a connection breaks, each customer can lose the command that is in flight, and one that waits.
+		if limit := 2 * kills * redisCustomers; counts.stuck > limit {
+			t.Errorf("%s left %d orders stuck, want at most %d", apps[i], counts.stuck, limit)
+		}
+	}
 }
 
-func useRedisPort(t *testing.T, s service) {
+// TestRedisRollingRestart runs the code of the docs, and the same with redis-py, while each node restarts. The clients
+// find the next node by a host name with three addresses.
+func TestRedisRollingRestart(t *testing.T) {
 	t.Parallel()
 	port := freePort(t)
-	host := func(n *nodes.Node) string { return "127.0.0." + n.Name[1:] }
-	c := newCluster(t, 3, func(n *nodes.Node) { n.Settings["redis_addr"] = host(n) + ":" + port })
-	c.start()
-	leader := c.leader()
-	hosts := []string{host(leader)} // first, so that the service uses the node that is killed
-	for _, n := range c.Except(leader) {
-		hosts = append(hosts, host(n))
-	}
-	r := placeOrders(t, s, port, hosts, func() {
-		c.must(leader.Signal(syscall.SIGSTOP))
-		c.leader(leader)
-		c.must(leader.Signal(syscall.SIGCONT))
-	}, func() {
-		leader.Kill()
-		c.start(leader)
+	var hosts []string
+	c := startCluster(t, func(n *nodes.Node) {
+		hosts = append(hosts, "127.0.0."+n.Name[1:])
+		n.Settings["redis_addr"] = hosts[len(hosts)-1] + ":" + port
 	})
-	if r.chargedTwice > 0 || r.different > 0 {
-		t.Errorf("%d orders were charged twice, and %d got different responses", r.chargedTwice, r.different)
-	}
-	// Each time a connection breaks, the service does not learn the outcome of the commands that were in flight.
-	if r.stuck > 2*customers {
-		t.Errorf("%d orders are stuck, want at most %d", r.stuck, 2*customers)
-	}
-}
-
-// TestRedisFailover runs the same service with a Redis primary whose replica takes over halfway. It logs how many
-// orders are charged twice.
-func TestRedisFailover(t *testing.T) {
-	if !long {
-		testenv.NotInThisRun(t, "ONCED_LONG is not set")
-	}
-	testenv.Programs(t, "redis-server", "redis-cli")
-	s := requireIORedis(t)
-	const primary, replica = "127.0.0.1", "127.0.0.2"
-	run := func(t *testing.T, steps func(kill, promote func()) []func()) orderResults {
-		port := freePort(t)
-		first := startRedis(t, primary, port)
-		startRedis(t, replica, port, "--replicaof", primary, port)
-		eventually(t, func() error {
-			if info := redisCLI(replica, port, "info", "replication"); !strings.Contains(info, "master_link_status:up") {
-				return errors.New(info)
-			}
-			return nil
+	env := []string{"REDIS_URL=redis://redis.test:" + port, "REDIS_ADDRESSES=" + strings.Join(hosts, ",")}
+	apps := startRedisApps(t, env, "ioredis unique", "redis-py unique")
+	var restarts []func()
+	for _, n := range c.Nodes {
+		restarts = append(restarts, func() {
+			c.must(n.Stop(nodes.StopTimeout))
+			waitForOrders(t, apps)
+			c.start(n)
 		})
-		promote := func() {
-			if out := redisCLI(replica, port, "replicaof", "no", "one"); out != "OK" {
-				t.Error(out)
+	}
+	for i, counts := range placeOrders(t, apps, restarts...) {
+		if counts.twice > 0 || counts.stuck > 0 {
+			t.Errorf("%s charged %d orders twice and left %d stuck", apps[i], counts.twice, counts.stuck)
+		}
+	}
+}
+
+// TestRedisStuckKeys uses each redis_in_flight setting of the docs. The applications that it names finish one order
+// and die during another one, which is the only one that the list shows.
+func TestRedisStuckKeys(t *testing.T) {
+	t.Parallel()
+	for comment, names := range map[string][]string{
+		"the code above":   {"ioredis unique"},
+		"Powertools":       {"powertools-python", "powertools-typescript"},
+		"node-idempotency": {"node-idempotency"},
+	} {
+		t.Run(comment, func(t *testing.T) {
+			t.Parallel()
+			line := regexp.MustCompile("(?m)^redis_in_flight: (.*) # " + comment + "$").FindStringSubmatch(redisDocs(t))
+			var setting map[string]string
+			if line == nil || yaml.Unmarshal([]byte(line[1]), &setting) != nil {
+				t.Fatalf("the docs have no valid setting: %q", line)
 			}
-		}
-		return placeOrders(t, s, port, []string{primary, replica}, steps(first.Kill, promote)...)
+			setting["lease"] = "1s"
+			c := newCluster(t, 1, func(n *nodes.Node) { n.Settings["redis_addr"], n.Settings["redis_in_flight"] = n.Redis, setting })
+			c.start()
+			n := c.Nodes[0]
+			for _, a := range startRedisApps(t, []string{"REDIS_URL=redis://" + n.Redis}, names...) {
+				if busy, err := a.pay(t.Context(), 0, &redisOrder{name: a.library + "-finished"}); busy || err != nil {
+					t.Fatalf("%s: busy %t, error %v", a, busy, err)
+				}
+				if line, err := a.exchange(0, a.library+"-stuck"); line != "charge" {
+					t.Fatalf("%s sent %q, error %v", a, line, err)
+				}
+				a.Kill()
+			}
+			eventually(t, func() error {
+				list := run(t, "keys", "list", "--addr", n.API, "--all-tenants", "--state", "unknown").want(t, 0).text
+				if got := strings.Count(list, "onced:redis:0"); got != len(names) || strings.Contains(list, "finished") {
+					return fmt.Errorf("want %d stuck keys:\n%s", len(names), list)
+				}
+				return nil
+			})
+		})
 	}
-	t.Run("the primary crashes", func(t *testing.T) {
-		run(t, func(kill, promote func()) []func() { return []func(){func() { kill(); promote() }} })
-	})
-	// The service reaches the primary for some time after the replica has taken over.
-	t.Run("the network separates the primary from the replica", func(t *testing.T) {
-		run(t, func(kill, promote func()) []func() { return []func(){promote, kill} })
-	})
 }
 
-const customers = 24
-
-type orderResults struct {
-	chargedTwice int
-	different    int // orders that got different successful responses
-	stuck        int // orders whose key says that a request is in progress, although none is
+// TestRedisLaravelQueue verifies that Laravel's queue and rate limiter work beside the connection of the docs, and that
+// they throw an exception if they use onced by mistake.
+func TestRedisLaravelQueue(t *testing.T) {
+	t.Parallel()
+	requireLaravel(t)
+	testenv.Programs(t, "redis-server", "redis-cli")
+	port := freePort(t)
+	startRedis(t, "127.0.0.1", port)
+	c := newCluster(t, 1, func(n *nodes.Node) { n.Settings["redis_addr"] = n.Redis })
+	c.start()
+	waitForRedis(t, port, "server", "redis_version")
+	use := func(defaultServer string) output {
+		command := exec.CommandContext(t.Context(), "php", "redisapps/queue.php")
+		command.Env = append(os.Environ(), redisDocsEnv(t),
+			"ONCED_REDIS_URL=redis://"+c.Nodes[0].Redis, "DEFAULT_REDIS_URL=redis://"+defaultServer)
+		text, _ := command.CombinedOutput()
+		return output{string(text), command.ProcessState.ExitCode()}
+	}
+	use("127.0.0.1:"+port).want(t, 0, "lock: held\n", "queue: accepted the job\n", "limiter: allowed 5\n")
+	if jobs := redisCLI("127.0.0.1", port, "llen", "queues:default"); jobs != "1" {
+		t.Errorf("the queue has %s jobs, want 1", jobs)
+	}
+	if stats := redisCLI("127.0.0.1", port, "info", "commandstats"); strings.Contains(stats, "cmdstat_set:") {
+		t.Errorf("the lock has used Redis:\n%s", stats)
+	}
+	use(c.Nodes[0].Redis).want(t, 0, "lock: held\n", "queue: threw UNSUPPORTED ", "limiter: threw UNSUPPORTED ")
 }
 
-// service is a program that keeps its idempotency keys in Redis.
-type service struct{ args, env []string }
-
-// placeOrders starts a service and sends each order to it three times, in random order, and then once more
-// until the outcome is known. The steps run one after the other, beginning halfway, with 100 requests between them.
-func placeOrders(t *testing.T, s service, port string, hosts []string, steps ...func()) orderResults {
-	dir := t.TempDir()
-	addr, err := nodes.FreeAddr()
-	if err != nil {
-		t.Fatal(err)
-	}
-	_, appPort, _ := strings.Cut(addr, ":")
-	app := &nodes.Process{
-		Args: s.args, Log: filepath.Join(dir, "log"), Env: append(s.env, "PORT="+appPort, "LEDGER="+filepath.Join(dir, "ledger"),
-			"REDIS_URL=redis://redis.test:"+port, "REDIS_ADDRESSES="+strings.Join(hosts, ",")),
-	}
-	if err := app.Start(); err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() {
-		app.Kill()
-		if t.Failed() {
-			t.Logf("the log of the service ends with:\n%s", app.LogTail(30))
-		}
-	})
+// waitForRedis waits until a section of INFO contains a text.
+func waitForRedis(t *testing.T, port, section, text string) {
+	t.Helper()
 	eventually(t, func() error {
-		if r := post(addr, "/", "", ""); r.status != http.StatusNotFound {
-			return fmt.Errorf("the service responded with %s", r)
+		if info := redisCLI("127.0.0.1", port, "info", section); !strings.Contains(info, text) {
+			return fmt.Errorf("want %q in: %s", text, info)
 		}
 		return nil
 	})
-
-	var mu sync.Mutex
-	responses := map[string]map[string]bool{} // the successful responses of each order
-	pay := func(order string) reply {
-		r := post(addr, "/charge", order, `{"order":"`+order+`"}`)
-		if r.status == http.StatusCreated {
-			mu.Lock()
-			defer mu.Unlock()
-			if responses[order] == nil {
-				responses[order] = map[string]bool{}
-			}
-			responses[order][r.body] = true
-		}
-		return r
-	}
-	orders := rounds(300, 3000)
-	sent := rand.Perm(3 * orders)
-	load.Run(t.Context(), load.Options{Callers: customers, Count: len(sent)}, func(_ context.Context, _, i int) error {
-		if step := i - len(sent)/2; step >= 0 && step%100 == 0 && step/100 < len(steps) {
-			steps[step/100]()
-		}
-		pay(fmt.Sprint("order-", sent[i]%orders))
-		return nil
-	})
-	var result orderResults
-	last := load.Run(t.Context(), load.Options{Callers: customers, Count: orders}, func(ctx context.Context, _, i int) error {
-		for {
-			switch r := pay(fmt.Sprint("order-", i)); r.status {
-			case http.StatusCreated:
-				return nil
-			case http.StatusConflict:
-				mu.Lock()
-				defer mu.Unlock()
-				result.stuck++
-				return nil
-			case 0, http.StatusServiceUnavailable, http.StatusInternalServerError: // the response was lost, or the bank or Redis failed
-			default:
-				return fmt.Errorf("unexpected response: %s", r)
-			}
-			if err := load.Sleep(ctx, 100*time.Millisecond); err != nil {
-				return err
-			}
-		}
-	})
-	if last.Failed() > 0 {
-		t.Errorf("the outcome of %d orders is not known: %v", last.Failed(), last.LastError)
-	}
-	for _, different := range responses {
-		if len(different) > 1 {
-			result.different++
-		}
-	}
-	for _, count := range countCharges(t, filepath.Join(dir, "ledger")) {
-		if count > 1 {
-			result.chargedTwice++
-		}
-	}
-	t.Logf("%d requests for %d orders: %d were charged twice, %d are stuck", len(sent)+orders, orders, result.chargedTwice, result.stuck)
-	return result
-}
-
-// requireIORedis returns a service with Express and ioredis, or skips the test.
-func requireIORedis(t *testing.T) service {
-	modules := testenv.NodeModules(t, "express", "ioredis")
-	return service{
-		args: []string{"node", "--require", "./frameworks/dns.cjs", "frameworks/redis_service.cjs"}, env: []string{"MODULES=" + modules},
-	}
 }
 
 func freePort(t *testing.T) string {

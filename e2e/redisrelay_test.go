@@ -1,0 +1,90 @@
+//go:build linux
+
+package e2e
+
+import (
+	"io"
+	"net"
+	"sync/atomic"
+	"syscall"
+	"testing"
+
+	"github.com/onced/onced/lab/nodes"
+)
+
+// relay is a TCP load balancer that sends new connections to the server that the test chooses. They wait while that
+// server is not available.
+type relay struct {
+	env    []string     // for the applications
+	target atomic.Value // the address of the server, or ""
+}
+
+func startRelay(t *testing.T, target string) *relay {
+	l, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { l.Close() })
+	r := &relay{env: []string{"REDIS_URL=redis://" + l.Addr().String(), "ONCED_REDIS_URL=redis://" + l.Addr().String()}}
+	r.target.Store(target)
+	forward := func(to, from net.Conn) {
+		io.Copy(to, from)
+		to.(*net.TCPConn).CloseWrite()
+		io.Copy(io.Discard, from) // Closing with unread data would reset the connection.
+	}
+	serve := func(client net.Conn) {
+		defer client.Close()
+		var server net.Conn
+		if nodes.Poll(t.Context(), func() (err error) {
+			server, err = net.Dial("tcp", r.target.Load().(string))
+			return err
+		}) != nil {
+			return
+		}
+		defer server.Close()
+		done := make(chan struct{})
+		go func() { forward(server, client); close(done) }()
+		forward(client, server)
+		<-done
+	}
+	go func() {
+		for client, err := l.Accept(); err == nil; client, err = l.Accept() {
+			go serve(client)
+		}
+	}()
+	return r
+}
+
+// redisCluster is a cluster whose Redis clients connect to the leader, so that they notice each of its faults.
+type redisCluster struct {
+	*cluster
+	*relay
+}
+
+func startRedisCluster(t *testing.T) redisCluster {
+	c := startCluster(t, func(n *nodes.Node) { n.Settings["redis_addr"] = n.Redis })
+	return redisCluster{c, startRelay(t, c.leader().Redis)}
+}
+
+// replaceLeader applies a fault to the leader, sends new connections to its successor, and returns the old leader.
+func (c redisCluster) replaceLeader(fault func(*nodes.Node)) *nodes.Node {
+	old := c.leader()
+	c.target.Store("")
+	fault(old)
+	c.target.Store(c.leader(old).Redis)
+	return old
+}
+
+func (c redisCluster) killLeader() { c.start(c.replaceLeader((*nodes.Node).Kill)) }
+
+func (c redisCluster) restartLeader() {
+	c.start(c.replaceLeader(func(n *nodes.Node) { c.must(n.Stop(nodes.StopTimeout)) }))
+}
+
+// freezeLeader stops the leader with SIGSTOP until it has a successor and meanwhile has returned.
+func (c redisCluster) freezeLeader(meanwhile func()) {
+	old := c.replaceLeader(func(n *nodes.Node) { c.must(n.Signal(syscall.SIGSTOP)) })
+	meanwhile()
+	c.must(old.Signal(syscall.SIGCONT))
+	c.start(old)
+}
