@@ -11,6 +11,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/onced/onced/lab/nodes"
 	"github.com/onced/onced/lab/testenv"
 )
 
@@ -41,6 +42,28 @@ func TestRedisAdviceIsMeasured(t *testing.T) {
 			if !strings.Contains(string(source), setting[1]) {
 				t.Errorf("%s does not contain %s", client.file, setting[0])
 			}
+		}
+	}
+}
+
+// TestRedisResending verifies that the settings do what the docs say: a command whose connection ends before the
+// reply either fails or is sent again.
+func TestRedisResending(t *testing.T) {
+	t.Parallel()
+	var names []string
+	for _, client := range redisClients {
+		if long || client.library != "lettuce" && client.library != "go-redis" { // These two must be built.
+			names = append(names, client.library+" once", client.library+" resend")
+		}
+	}
+	c := newCluster(t, 1, func(n *nodes.Node) { n.Settings["redis_addr"] = n.Redis })
+	c.start()
+	r := startRelay(t, c.Nodes[0].Redis)
+	for i, a := range startRedisApps(t, r.env, names...) {
+		r.cut.Store(true)
+		want := map[string]string{"once": "error ", "resend": "charge"}[a.setting]
+		if line, err := a.exchange(0, fmt.Sprint(cutOrder, i)); !strings.HasPrefix(line, want) || r.cut.Load() {
+			t.Errorf("%s sent %q, error %v; want %q after a cut connection", a, line, err, want)
 		}
 	}
 }

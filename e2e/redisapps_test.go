@@ -112,7 +112,7 @@ func redisProgram(t *testing.T, library string) (args, env []string) {
 		build("go", "build", "-C", "../redisapi/clienttest", "-o", program, "./app")
 		return []string{program}, nil
 	case "lettuce":
-		testenv.Programs(t, "java", "mvn")
+		testenv.Programs(t, "javac", "mvn")
 		dir := t.TempDir()
 		build("mvn", "--batch-mode", "--file", "redisapps/pom.xml", "-DoutputDirectory="+dir,
 			"org.apache.maven.plugins:maven-dependency-plugin:3.8.1:copy-dependencies")

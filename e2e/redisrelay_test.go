@@ -3,6 +3,7 @@
 package e2e
 
 import (
+	"bytes"
 	"io"
 	"net"
 	"sync/atomic"
@@ -17,7 +18,10 @@ import (
 type relay struct {
 	env    []string     // for the applications
 	target atomic.Value // the address of the server, or ""
+	cut    atomic.Bool  // the next connection that sends cutOrder ends instead
 }
+
+const cutOrder = "cut-order"
 
 func startRelay(t *testing.T, target string) *relay {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
@@ -28,7 +32,15 @@ func startRelay(t *testing.T, target string) *relay {
 	r := &relay{env: []string{"REDIS_URL=redis://" + l.Addr().String(), "ONCED_REDIS_URL=redis://" + l.Addr().String()}}
 	r.target.Store(target)
 	forward := func(to, from net.Conn) {
-		io.Copy(to, from)
+		for buffer := make([]byte, 4096); ; {
+			n, err := from.Read(buffer)
+			if err != nil || bytes.Contains(buffer[:n], []byte(cutOrder)) && r.cut.Swap(false) {
+				break
+			}
+			if _, err := to.Write(buffer[:n]); err != nil {
+				break
+			}
+		}
 		to.(*net.TCPConn).CloseWrite()
 		io.Copy(io.Discard, from) // Closing with unread data would reset the connection.
 	}

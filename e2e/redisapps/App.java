@@ -1,5 +1,7 @@
 // The application for Lettuce, the client of Spring Boot; see README.md.
 
+import static io.lettuce.core.ClientOptions.DisconnectedBehavior.REJECT_COMMANDS;
+
 import io.lettuce.core.ClientOptions;
 import io.lettuce.core.RedisClient;
 import io.lettuce.core.RedisException;
@@ -25,7 +27,8 @@ public class App {
         uri.setTimeout(Duration.ofSeconds(5)); // spring.data.redis.timeout=5s
         var client = RedisClient.create(uri);
         if (SETTING.equals("once")) {
-            client.setOptions(ClientOptions.builder().replayFilter(command -> true).build());
+            // replayFilter is not enough: Lettuce does not apply it to commands that wait for their reply.
+            client.setOptions(ClientOptions.builder().disconnectedBehavior(REJECT_COMMANDS).build());
         }
         var redis = client.connect().sync();
         var threads = Executors.newCachedThreadPool();

@@ -11,7 +11,14 @@ require __DIR__ . '/laravel.php';
 
 const RELEASE = 'if redis.call("get", KEYS[1]) == ARGV[1] then return redis.call("del", KEYS[1]) else return 0 end';
 
-$send = fn (callable $command) => getenv('SETTING') === 'once' ? $command() : retry(3, $command);
+$send = fn (callable $command) => retry(in_array(getenv('SETTING'), ['resend', 'unique']) ? 3 : 1, function () use ($command) {
+    try {
+        return $command();
+    } catch (RedisException $e) {
+        Redis::purge('onced'); // Otherwise, the next command can get the late reply of this one.
+        throw $e;
+    }
+});
 
 $add = function (string $order, callable $charge) use ($send): string {
     $cache = Cache::store('onced');
@@ -35,7 +42,8 @@ $unique = function (string $order, callable $charge) use ($send): string {
     return $result;
 };
 
-$lock = fn (string $order, callable $charge): string => Cache::store('onced')->lock($order, 3600)->get($charge) ?: 'busy';
+$lock = fn (string $order, callable $charge): string =>
+    $send(fn () => Cache::store('onced')->lock($order, 3600)->get($charge)) ?: 'busy';
 
 $pay = getenv('LIBRARY') === 'laravel-lock' ? $lock : (getenv('SETTING') === 'unique' ? $unique : $add);
 
@@ -45,7 +53,7 @@ $test = stream_socket_client('tcp://127.0.0.1:' . getenv('TEST_PORT'));
 stream_set_timeout($test, 3600);
 $charge = function () use ($test): string {
     fwrite($test, "charge\n");
-    return trim(fgets($test));
+    return trim(fgets($test) ?: exit);
 };
 while ($order = fgets($test)) {
     try {

@@ -56,6 +56,7 @@ check_e2e() {
 	want prometheus prometheus
 	want redis-server redis-server
 	want strace strace
+	want_laravel
 	want_postgres
 	go_test_race -count=1 -p 1 -timeout 20m ./e2e ./cmd/onced
 }
@@ -131,6 +132,17 @@ check_redis() {
 	want redis-cli redis-tools
 	enter_module redisapi/clienttest
 	go vet ./... && go_test_race -timeout 10m ./...
+}
+
+# Measures each Redis client with each setting during faults, and prints the table of docs/redis.md.
+check_resending() {
+	want_npm_packages
+	want_pip_packages
+	want_laravel
+	want javac default-jdk-headless
+	want mvn maven
+	want redis-server redis-server
+	ONCED_LONG=1 go_test -count=1 -v -timeout 45m -run '^TestRedis(Advice|Resending|Failover)$' ./e2e
 }
 
 # Chromium writes to the home directory, so the tests get their own.

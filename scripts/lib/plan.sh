@@ -37,6 +37,7 @@ install long
 goinstall long binary
 import long binary
 orders long binary npm pip
+resending long npm pip
 upgrade long binary npm pip
 kubernetes long
 fuzz long binary

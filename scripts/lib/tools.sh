@@ -28,6 +28,11 @@ want_postgres() {
 	compgen -G '/usr/lib/postgresql/*/bin/initdb' >/dev/null || skip_part 'tests with PostgreSQL' "$(absent initdb postgresql)"
 }
 
+want_laravel() {
+	php -r 'require "Illuminate/autoload.php"; new Redis();' >/dev/null 2>&1 ||
+		skip_part 'tests with Laravel' "$(absent 'Laravel or phpredis' 'php-laravel-framework, with php-cli and php-redis')"
+}
+
 need_docker() { docker info >/dev/null 2>&1 || skip_check 'needs Docker: no engine is running'; }
 
 need_root() { ((EUID == 0)) || skip_check "needs root $1"; }

@@ -1,6 +1,6 @@
 # shellcheck shell=bash
-# Defines the check lint. It runs ESLint, ruff, and shellcheck on all files that exempt.txt does not list, and checks
-# the types of those that are not tests.
+# Defines the check lint. It runs ESLint, ruff, shellcheck, and php -l on all files that exempt.txt does not list, and
+# checks the types of those that are not tests.
 
 : "${root:?}" "${scratch:?}" "${packages:?}"
 
@@ -12,6 +12,7 @@ language() {
 	case $1 in
 	*.js | *.[cm]js | *.ts | *.[cm]ts | *.tsx) echo javascript ;;
 	*.py | *.pyi) echo python ;;
+	*.php) echo php ;;
 	*.sh | *.bash) echo shell ;;
 	*)
 		LC_ALL=C IFS= read -r -n 200 first <"$1"
@@ -85,6 +86,13 @@ lint_mypy() {
 	return $code
 }
 
+lint_php() {
+	local file code=0
+	has php || { skip_part php "$(absent php php-cli)"; return; }
+	for file; do php --no-php-ini --syntax-check "$file" || code=1; done
+	return $code
+}
+
 lint_shellcheck() {
 	has shellcheck || { skip_part shellcheck "$(absent shellcheck shellcheck)"; return; }
 	shellcheck --norc --external-sources --format gcc "$@"
@@ -100,6 +108,7 @@ check_lint() {
 	run_linter lint_tsc javascript source "$files" || code=1
 	run_linter lint_ruff python all "$files" || code=1
 	run_linter lint_mypy python source "$files" || code=1
+	run_linter lint_php php all "$files" || code=1
 	run_linter lint_shellcheck shell all "$files" || code=1
 	return $code
 }
