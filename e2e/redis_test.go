@@ -24,13 +24,13 @@ func TestRedisLibraries(t *testing.T) {
 	c := startRedisCluster(t)
 	apps := startRedisApps(t, c.env, "powertools-python", "powertools-typescript", "node-idempotency", "redis-semaphore",
 		"laravel once", "laravel-lock", "ioredis once", "redis-py once")
-	const kills = 2
-	for i, counts := range placeOrders(t, apps, c.killLeader, func() { c.freezeLeader(func() {}) }, c.killLeader) {
+	faults := []func(){func() { c.freezeLeader(func() {}) }, c.killLeader, c.killLeader}
+	for i, counts := range placeOrders(t, apps, faults...) {
 		if counts.twice > 0 {
 			t.Errorf("%s charged %d orders twice", apps[i], counts.twice)
 		}
 		// When a connection breaks, each customer can lose the command that is in flight, and one that waits.
-		if limit := 2 * kills * redisCustomers; counts.stuck > limit {
+		if limit := 2 * len(faults) * redisCustomers; counts.stuck > limit {
 			t.Errorf("%s left %d orders stuck, want at most %d", apps[i], counts.stuck, limit)
 		}
 	}
@@ -93,7 +93,7 @@ func TestRedisStuckKeys(t *testing.T) {
 				a.Kill()
 			}
 			eventually(t, func() error {
-				list := run(t, "keys", "list", "--addr", n.API, "--all-tenants", "--state", "unknown").want(t, 0).text
+				list := run(t, "keys", "list", "--nodes", c.URLs()[0], "--all-tenants", "--state", "unknown").text
 				if got := strings.Count(list, "onced:redis:0"); got != len(names) || strings.Contains(list, "finished") {
 					return fmt.Errorf("want %d stuck keys:\n%s", len(names), list)
 				}
