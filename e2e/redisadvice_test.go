@@ -97,7 +97,7 @@ func TestRedisAdvice(t *testing.T) {
 			})
 		}},
 	} {
-		sums := make([]redisCounts, len(names))
+		sums, runs := make([]redisCounts, len(names)), 0
 		for range fault.clusters {
 			t.Run(fault.title, func(t *testing.T) {
 				c := startRedisCluster(t)
@@ -114,9 +114,10 @@ func TestRedisAdvice(t *testing.T) {
 						t.Errorf("%s left %d orders stuck", apps[i], counts.stuck)
 					}
 				}
+				runs++
 			})
 		}
-		header += fmt.Sprintf(" %d %s |", fault.clusters*fault.times, fault.title)
+		header += fmt.Sprintf(" %d %s |", runs*fault.times, fault.title)
 		for i, sum := range sums {
 			rows[i] += fmt.Sprintf(" %s |", sum)
 		}
