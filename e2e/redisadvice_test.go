@@ -46,14 +46,14 @@ func TestRedisAdviceIsMeasured(t *testing.T) {
 	}
 }
 
-// TestRedisResending verifies that the settings do what the docs say: a command whose connection ends before the
-// reply either fails or is sent again.
+// TestRedisResending verifies that the settings do what the docs say if the reply to SET NX is lost: the command fails, or
+// its repetition finds the marker, which only a unique marker lets the application recognize.
 func TestRedisResending(t *testing.T) {
 	t.Parallel()
 	var names []string
 	for _, client := range redisClients {
 		if long || client.library != "lettuce" && client.library != "go-redis" { // These two must be built.
-			names = append(names, client.library+" once", client.library+" resend")
+			names = append(names, client.library+" once", client.library+" resend", client.library+" unique")
 		}
 	}
 	c := newCluster(t, 1, func(n *nodes.Node) { n.Settings["redis_addr"] = n.Redis })
@@ -61,7 +61,7 @@ func TestRedisResending(t *testing.T) {
 	r := startRelay(t, c.Nodes[0].Redis)
 	for i, a := range startRedisApps(t, r.env, names...) {
 		r.cut.Store(true)
-		want := map[string]string{"once": "error ", "resend": "charge"}[a.setting]
+		want := map[string]string{"once": "error ", "resend": "busy", "unique": "charge"}[a.setting]
 		if line, err := a.exchange(0, fmt.Sprint(cutOrder, i)); !strings.HasPrefix(line, want) || r.cut.Load() {
 			t.Errorf("%s sent %q, error %v; want %q after a cut connection", a, line, err, want)
 		}

@@ -4,8 +4,10 @@ package e2e
 
 import (
 	"bytes"
+	"context"
 	"io"
 	"net"
+	"sync"
 	"sync/atomic"
 	"syscall"
 	"testing"
@@ -18,7 +20,7 @@ import (
 type relay struct {
 	env    []string     // for the applications
 	target atomic.Value // the address of the server, or ""
-	cut    atomic.Bool  // the next connection that sends cutOrder ends instead
+	cut    atomic.Bool  // the next connection that sends cutOrder ends before the reply
 }
 
 const cutOrder = "cut-order"
@@ -31,40 +33,51 @@ func startRelay(t *testing.T, target string) *relay {
 	t.Cleanup(func() { l.Close() })
 	r := &relay{env: []string{"REDIS_URL=redis://" + l.Addr().String(), "ONCED_REDIS_URL=redis://" + l.Addr().String()}}
 	r.target.Store(target)
-	forward := func(to, from net.Conn) {
-		for buffer := make([]byte, 4096); ; {
-			n, err := from.Read(buffer)
-			if err != nil || bytes.Contains(buffer[:n], []byte(cutOrder)) && r.cut.Swap(false) {
-				break
-			}
-			if _, err := to.Write(buffer[:n]); err != nil {
-				break
-			}
-		}
-		to.(*net.TCPConn).CloseWrite()
-		io.Copy(io.Discard, from) // Closing with unread data would reset the connection.
-	}
-	serve := func(client net.Conn) {
-		defer client.Close()
-		var server net.Conn
-		if nodes.Poll(t.Context(), func() (err error) {
-			server, err = net.Dial("tcp", r.target.Load().(string))
-			return err
-		}) != nil {
-			return
-		}
-		defer server.Close()
-		done := make(chan struct{})
-		go func() { forward(server, client); close(done) }()
-		forward(client, server)
-		<-done
-	}
 	go func() {
 		for client, err := l.Accept(); err == nil; client, err = l.Accept() {
-			go serve(client)
+			go r.serve(t.Context(), client)
 		}
 	}()
 	return r
+}
+
+func (r *relay) serve(ctx context.Context, client net.Conn) {
+	defer client.Close()
+	var server net.Conn
+	if nodes.Poll(ctx, func() (err error) {
+		server, err = net.Dial("tcp", r.target.Load().(string))
+		return err
+	}) != nil {
+		return
+	}
+	defer server.Close()
+	var loseReply atomic.Bool
+	var commands sync.WaitGroup
+	commands.Go(func() {
+		forwardWhile(server, client, func(data []byte) bool {
+			if bytes.Contains(data, []byte(cutOrder)) && r.cut.Swap(false) {
+				loseReply.Store(true)
+			}
+			return true
+		})
+	})
+	forwardWhile(client, server, func([]byte) bool { return !loseReply.Load() })
+	commands.Wait()
+}
+
+// forwardWhile copies data until a connection ends or pass returns false.
+func forwardWhile(to, from net.Conn, pass func([]byte) bool) {
+	for buffer := make([]byte, 4096); ; {
+		n, err := from.Read(buffer)
+		if err != nil || !pass(buffer[:n]) {
+			break
+		}
+		if _, err := to.Write(buffer[:n]); err != nil {
+			break
+		}
+	}
+	to.(*net.TCPConn).CloseWrite()
+	io.Copy(io.Discard, from) // Closing with unread data would reset the connection.
 }
 
 // redisCluster is a cluster whose Redis clients connect to the leader, so that they notice each of its faults.
