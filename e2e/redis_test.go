@@ -17,14 +17,14 @@ import (
 	"github.com/onced/onced/lab/testenv"
 )
 
-// TestRedisLibraries runs libraries that were written for Redis, with onced instead. First, another node becomes the
-// leader while they still use the old one. Then the leader is killed, twice.
+// TestRedisLibraries runs libraries that were written for Redis, with onced instead. The leader is killed twice.
+// Then another node becomes the leader while they still use the old one.
 func TestRedisLibraries(t *testing.T) {
 	t.Parallel()
 	c := startRedisCluster(t)
 	apps := startRedisApps(t, c.env, "powertools-python", "powertools-typescript", "node-idempotency", "redis-semaphore",
 		"laravel once", "laravel-lock", "ioredis once", "redis-py once")
-	faults := []func(){func() { c.freezeLeader(func() {}) }, c.killLeader, c.killLeader}
+	faults := []func(){c.killLeader, c.killLeader, func() { c.freezeLeader(func() {}) }}
 	for i, counts := range placeOrders(t, apps, faults...) {
 		if counts.twice > 0 {
 			t.Errorf("%s charged %d orders twice", apps[i], counts.twice)

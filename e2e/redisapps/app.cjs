@@ -19,7 +19,8 @@ dns.lookup = (name, ...rest) =>
 
 async function ioredis(resend) {
   const Redis = require('ioredis')
-  const redis = new Redis(url, { socketTimeout: 5000, ...(resend ? {} : { maxRetriesPerRequest: 0 }) })
+  const options = resend ? { reconnectOnError: (e) => /^TRYAGAIN/.test(e.message) && 2 } : { maxRetriesPerRequest: 0 }
+  const redis = new Redis(url, { socketTimeout: 5000, commandTimeout: 30000, ...options })
   await event(redis.on('error', log), 'ready')
   return redis
 }

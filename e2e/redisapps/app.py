@@ -9,6 +9,7 @@ from collections.abc import Callable
 
 import redis
 from redis.backoff import ExponentialBackoff, NoBackoff
+from redis.exceptions import TryAgainError
 from redis.retry import Retry
 
 Charge = Callable[[], str]
@@ -26,7 +27,10 @@ def resolve(host: str, *args, **kwargs) -> list:
 
 
 def connect(resend: bool) -> redis.Redis:
-    options = dict(retry=Retry(ExponentialBackoff(), 10)) if resend else dict(retry=Retry(NoBackoff(), 0))
+    if resend:
+        options = dict(retry=Retry(ExponentialBackoff(), 10), retry_on_error=[TryAgainError])
+    else:
+        options = dict(retry=Retry(NoBackoff(), 0))
     return redis.Redis.from_url(os.environ["REDIS_URL"], socket_timeout=5, decode_responses=True, **options)
 
 
