@@ -134,7 +134,7 @@ check_redis() {
 	go vet ./... && go_test_race -timeout 10m ./...
 }
 
-# Measures each Redis client with each setting during faults, and prints the table of docs/redis.md.
+# Measures each Redis client with each setting during faults. docs/redis.md has the results.
 check_resending() {
 	want_npm_packages
 	want_pip_packages
