@@ -38,6 +38,7 @@ goinstall long binary
 import long binary
 s3 long binary
 orders long binary npm pip
+resending long npm pip
 upgrade long binary npm pip
 kubernetes long
 fuzz long binary
