@@ -15,6 +15,7 @@ import (
 const (
 	inputBufferBytes = 8 << 10   // also the longest inline command
 	maxKeysBytes     = 256 << 10 // of the arguments in addition to a value
+	maxNameBytes     = 64        // of a command
 	argumentOverhead = 32        // the memory that an argument needs in addition to its bytes
 
 	// The arguments that take a command past largeArgumentBytes share the limit maxLargeArgumentBytes, for all clients
@@ -75,6 +76,7 @@ func (p *parser) next() ([][]byte, error) {
 	}
 	size := 0
 	var refused error
+	var name [][]byte // of a refused command
 	for range count {
 		length, err := p.length()
 		if err != nil {
@@ -89,6 +91,9 @@ func (p *parser) next() ([][]byte, error) {
 			}
 		}
 		if refused != nil {
+			if len(p.args) > 0 && len(p.args[0]) <= maxNameBytes {
+				name = [][]byte{bytes.Clone(p.args[0])}
+			}
 			p.free() // The rest of the command can take long.
 		}
 		if err == nil {
@@ -98,7 +103,10 @@ func (p *parser) next() ([][]byte, error) {
 			return nil, err
 		}
 	}
-	return p.args, refused
+	if refused != nil {
+		return name, refused
+	}
+	return p.args, nil
 }
 
 // isHTTP reports whether a line begins an HTTP request. A website can make a browser send requests to a port that only

@@ -93,7 +93,7 @@ func refuseSubcommand(args [][]byte) error {
 	return replyError("ERR " + detail)
 }
 
-// refuseSkipped returns the error for a command that the parser has skipped. args contains its first arguments.
+// refuseSkipped returns the error for a command that the parser has skipped. args contains at most its name.
 func (c *conn) refuseSkipped(args [][]byte, reply replyError) error {
 	var name []byte
 	if len(args) > 0 {
