@@ -41,7 +41,7 @@ func (s *scripts) load(text string) (*knownScript, error) {
 	recognized, err := script.Recognize(text)
 	if err != nil {
 		return nil, unsupported{reason: reasonScript, script: name, detail: "unknown script: " + err.Error() +
-			". This port of onced does not run Lua. It recognizes only scripts that take, extend, or release a lock"}
+			". This port of onced does not run Lua. It recognizes only scripts with one write that takes (SET NX PX), extends, or releases a lock"}
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -21,7 +21,7 @@ func TestScripts(t *testing.T) {
 	c.expect(":1\n", "EVALSHA", strings.ToUpper(hash), "1", "k", "v")
 
 	const unknown = "-UNSUPPORTED unknown script: it has a loop. This port of onced does not run Lua. " +
-		"It recognizes only scripts that take, extend, or release a lock\n"
+		"It recognizes only scripts with one write that takes (SET NX PX), extends, or releases a lock\n"
 	c.expect(unknown, "EVAL", "for k, v in pairs(ARGV) do end", "0")
 	c.expect(unknown, "SCRIPT", "LOAD", "for k, v in pairs(ARGV) do end")
 	c.expect("-UNSUPPORTED the script got 0 keys and 2 arguments; this port supports it with 1 and 1\n",

@@ -118,6 +118,10 @@ func (c *importRedisCommand) Run(a *app) error {
 		if source.PortTenant = c.Tenant; onced.CheckTenant(c.Tenant) != nil {
 			return refusal{errors.New("--tenant: set it to the tenant of the application's token, or to default if the nodes have no tokens")}
 		}
+		if c.Token != "" {
+			fmt.Fprintf(a.stderr, "note: the application finds these keys only if its token has the tenant %s; "+
+				"the user name default in its URL stands for the token's tenant\n", c.Tenant)
+		}
 		if source.Markers, err = config.ReadMarkers(c.Config); err != nil {
 			return refusal{err}
 		}

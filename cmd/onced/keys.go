@@ -146,7 +146,7 @@ func checkReason(reason string) error {
 func suggestFlag(err error) error {
 	switch onced.CodeOf(err) {
 	case onced.CodeKeyNotFound:
-		return fmt.Errorf("%w (check --tenant and --scope)", err)
+		return fmt.Errorf("%w (check --tenant and --scope; for a key of the Redis port, use GET there)", err)
 	case onced.CodeRequestInProgress, onced.CodeOutcomeUnknown:
 		return fmt.Errorf("%w (with --force, the operation can run a second time)", err)
 	}

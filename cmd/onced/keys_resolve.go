@@ -143,7 +143,7 @@ func (c *keysResolve) response() (*onced.Response, error) {
 		}
 		return &onced.Response{Body: []byte(*c.Value)}, nil
 	case (c.Response != "") == parts:
-		return nil, errors.New("--outcome: set the response of the completed operation, with either --response or --status")
+		return nil, errors.New("--outcome: set the response of the completed operation, with either --response or --status, or --value for a key of the Redis port")
 	case c.Response != "":
 		response, err := readResponse(c.Response)
 		if err != nil {

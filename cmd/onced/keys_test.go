@@ -184,7 +184,7 @@ func testKeys(t *testing.T, api, nodes string) {
 		args []string
 		want string
 	}{
-		{[]string{"get", "order-5"}, "key_not_found: there is no record of this key (check --tenant and --scope)"},
+		{[]string{"get", "order-5"}, "key_not_found: there is no record of this key (check --tenant and --scope;"},
 		{[]string{"forget", "order-4"}, "request_in_progress: "},
 		{[]string{"resolve", "--outcome", "released", "--reason", "r", "order-4"}, "request_in_progress: "},
 		{[]string{"resolve", "--outcome", "completed", "--status", "200", "--reason", "r", "order/1 a"}, "already_completed: "},

@@ -48,7 +48,7 @@ func (k keyClient) Get(ctx context.Context, r onced.GetRequest) (onced.Record, e
 	}
 	page, err := k.ListMarkers(ctx, onced.ListRequest{Tenant: r.Tenant, Scope: &r.Scope, Prefix: string(r.Key), Limit: 1})
 	if err == nil && (len(page.Records) == 0 || page.Records[0].Key != r.Key) {
-		err = onced.Problemf(onced.CodeKeyNotFound, "no application has marked this key as in progress")
+		err = onced.Problemf(onced.CodeKeyNotFound, "no application has marked this key as in progress, but it can have a result")
 	}
 	if err != nil {
 		return onced.Record{}, err
