@@ -25,7 +25,7 @@ func TestRefusals(t *testing.T) {
 		{"flag value", nil, []string{"serve", "--election-timeout", "soon"}, "--election-timeout"},
 		{"variable value", []string{"ONCED_ELECTION_TIMEOUT=soon"}, []string{"serve"}, "ONCED_ELECTION_TIMEOUT"},
 		{"variable that is not a bool", []string{"ONCED_NO_AUTH=perhaps"}, []string{"serve"}, "ONCED_NO_AUTH"},
-		{"file value", nil, []string{"serve", "--config", writeFile(t, "request_timeout: soon\n")}, "onced.yaml:1: expected a duration"},
+		{"file value", nil, []string{"serve", "--config", writeFile(t, "request_timeout: soon\n")}, "onced.yaml:1: invalid duration"},
 		{"missing file", nil, []string{"serve", "--config", "none.yaml"}, "none.yaml"},
 		{"missing tokens file", nil, []string{"serve", "--tokens-file", "/nonexistent/tokens"}, "tokens_file: "},
 		{"missing certificate", nil, []string{"serve", "--http-tls-cert", "/nonexistent/c", "--http-tls-key", "/nonexistent/k"}, "http_tls_cert, http_tls_key: reading certificate /nonexistent/c"},
