@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"os"
 	"slices"
 	"strings"
 	"time"
@@ -15,6 +14,7 @@ import (
 	"github.com/onced/onced/cmd/onced/internal/config"
 	"github.com/onced/onced/cmd/onced/internal/importer"
 	"github.com/onced/onced/internal/progress"
+	"github.com/onced/onced/internal/textfile"
 	"github.com/onced/onced/internal/wire"
 )
 
@@ -73,7 +73,7 @@ func (c *conversionFlags) conversion(a *app, f *importFlags) (target importer.Ta
 
 // identity returns a text that changes with the flags and with the content of their files.
 func (c *conversionFlags) identity(target importer.Target) string {
-	routes, _ := os.ReadFile(c.Config) // conversion fails if it needs a file that cannot be read.
+	routes, _ := textfile.ReadBytes(c.Config, textfile.MaxSize) // conversion fails if it needs a file that cannot be read.
 	var tenant string
 	if target.Gateway != nil {
 		tenant, _ = target.Gateway.Account.TenantOf("Bearer example") // changes with the secret

@@ -51,15 +51,18 @@ func merge(path string, settings, parsed any, isSet func(flag string) bool) (*do
 const maxFileSize = 1 << 20
 
 func readFile(path string) ([]byte, error) {
-	content, err := textfile.Read(path)
-	switch {
-	case len(content) > maxFileSize:
-		return nil, fmt.Errorf("%s is larger than the limit of %d bytes", path, maxFileSize)
+	content, err := textfile.ReadBytes(path, maxFileSize)
+	if err != nil {
+		return nil, err
+	}
+	switch content, err = textfile.Decode(content); {
+	case err != nil:
+		return nil, fmt.Errorf("%s: %w", path, err)
 	case !utf8.Valid(content):
 		before, _, _ := bytes.Cut(bytes.ToValidUTF8(content, []byte{0}), []byte{0})
 		return nil, fmt.Errorf("%s:%d: the text is not in UTF-8; save it as UTF-8", path, 1+bytes.Count(before, []byte("\n")))
 	}
-	return content, err
+	return content, nil
 }
 
 // decode sets settings from the content of the file.
