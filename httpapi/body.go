@@ -10,6 +10,7 @@ import (
 	"strings"
 
 	"github.com/onced/onced"
+	"github.com/onced/onced/internal/textfile"
 	"github.com/onced/onced/internal/wire"
 )
 
@@ -48,10 +49,10 @@ func (c *call) body(limit int64, tooLarge error) ([]byte, error) {
 	data, err := readAll(http.MaxBytesReader(c.info.ResponseWriter, c.r.Body, limit), c.r.ContentLength)
 	var exceeded *http.MaxBytesError
 	switch {
-	case err == nil && (bytes.HasPrefix(data, []byte("\xff\xfe")) || bytes.HasPrefix(data, []byte("\xfe\xff"))):
+	case err == nil && textfile.HasUTF16Mark(data):
 		return nil, onced.Problemf(onced.CodeInvalidRequest, "the body is in UTF-16; expected UTF-8")
 	case err == nil:
-		return bytes.TrimPrefix(data, []byte("\ufeff")), nil
+		return bytes.TrimPrefix(data, []byte(textfile.Mark)), nil
 	case errors.As(err, &exceeded):
 		return nil, tooLarge
 	case errors.Is(err, os.ErrDeadlineExceeded):

@@ -33,7 +33,7 @@ func readBodyFile(path string, h http.Header) ([]byte, error) {
 	switch {
 	case !isForm && !isJSON:
 		isText := mediaType == "" || strings.HasPrefix(mediaType, "text/")
-		if isText && (bytes.HasPrefix(content, []byte("\xff\xfe")) || bytes.HasPrefix(content, []byte("\xfe\xff"))) {
+		if isText && textfile.HasUTF16Mark(content) {
 			return nil, fmt.Errorf("%s is in UTF-16; save it as UTF-8, or set a Content-Type with charset=utf-16", path)
 		}
 		return content, nil

@@ -69,7 +69,7 @@ func (c *keysResolve) body(headers []onced.Header) ([]byte, error) {
 	if strings.Contains(c.Body, "\ufffd") { // The parser of the flags has replaced them.
 		return nil, errors.New("--body: the text has bytes that are not UTF-8; for the content of a file, use --body-file")
 	}
-	if strings.HasPrefix(c.Body, "\ufeff") && coding.IsJSON(h) {
+	if strings.HasPrefix(c.Body, textfile.Mark) && coding.IsJSON(h) {
 		return nil, errors.New("--body: the text begins with a byte order mark, which clients cannot parse; for the content of a file, use --body-file")
 	}
 	return []byte(c.Body), checkJSON("--body", "the text, whose quotes a shell may have removed,", []byte(c.Body), h)

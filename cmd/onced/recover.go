@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/onced/onced/cluster"
+	"github.com/onced/onced/internal/textfile"
 )
 
 type recoverCommand struct {
@@ -58,7 +59,7 @@ func (a *app) readLine() string {
 	lines := make(chan string, 1)
 	go func() {
 		line, _ := bufio.NewReader(io.LimitReader(a.stdin, maxAnswer)).ReadString('\n')
-		lines <- strings.TrimSpace(strings.TrimPrefix(line, "\ufeff")) // PowerShell's pipes can add the mark
+		lines <- strings.TrimSpace(strings.TrimPrefix(line, textfile.Mark)) // PowerShell's pipes can add the mark
 	}()
 	select {
 	case line := <-lines:

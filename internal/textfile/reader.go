@@ -10,8 +10,13 @@ import (
 	"unicode/utf8"
 )
 
-// mark is the byte order mark in UTF-8.
-const mark = "\ufeff"
+// Mark is the byte order mark in UTF-8.
+const Mark = "\ufeff"
+
+// HasUTF16Mark reports whether content begins with the byte order mark of UTF-16.
+func HasUTF16Mark(content []byte) bool {
+	return bytes.HasPrefix(content, []byte("\xff\xfe")) || bytes.HasPrefix(content, []byte("\xfe\xff"))
+}
 
 var (
 	errUTF32   = errors.New("the text is in UTF-32; save it as UTF-8")
@@ -63,8 +68,8 @@ func (r *reader) detect() error {
 	switch {
 	case begins("\xff\xfe\x00\x00"), begins("\x00\x00\xfe\xff"):
 		return errUTF32
-	case begins(mark):
-		skip = len(mark)
+	case begins(Mark):
+		skip = len(Mark)
 	case begins("\xff\xfe"):
 		r.order, skip = binary.LittleEndian, 2
 	case begins("\xfe\xff"):

@@ -47,5 +47,5 @@ func Decode(content []byte) ([]byte, error) {
 	}
 	text = bytes.ReplaceAll(text, []byte("\r\n"), []byte("\n"))
 	text = bytes.ReplaceAll(text, []byte("\r"), []byte("\n"))
-	return bytes.ReplaceAll(text, []byte("\n"+mark), []byte("\n")), nil // as in files that were joined
+	return bytes.ReplaceAll(text, []byte("\n"+Mark), []byte("\n")), nil // as in files that were joined
 }

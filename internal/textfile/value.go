@@ -69,7 +69,7 @@ func (s Secret) Readings() [][]byte {
 	readings := [][]byte{s.Earlier(), s.Value}
 	for _, ending := range []string{"\n", "\r\n"} {
 		text := strings.ReplaceAll(string(s.Value), "\n", ending)
-		for _, text := range []string{text, text + ending, mark + text, mark + text + ending} {
+		for _, text := range []string{text, text + ending, Mark + text, Mark + text + ending} {
 			var little, big []byte
 			for _, unit := range utf16.Encode([]rune(text)) {
 				little, big = binary.LittleEndian.AppendUint16(little, unit), binary.BigEndian.AppendUint16(big, unit)

@@ -8,6 +8,7 @@ import (
 
 	"github.com/alecthomas/kong"
 
+	"github.com/onced/onced/internal/textfile"
 	"github.com/onced/onced/internal/units"
 )
 
@@ -21,7 +22,7 @@ func EnvName(flag string) string {
 func CleanEnvironment() {
 	for _, entry := range os.Environ() {
 		name, value, _ := strings.Cut(entry, "=")
-		switch clean := strings.TrimRight(strings.TrimPrefix(value, "\ufeff"), "\r"); {
+		switch clean := strings.TrimRight(strings.TrimPrefix(value, textfile.Mark), "\r"); {
 		case !strings.HasPrefix(name, "ONCED_"):
 		case clean == "":
 			os.Unsetenv(name)

@@ -157,7 +157,7 @@ func (f *File) readPages(position string, handle func(Page) error, next func() (
 func lineName(number int) string { return "line " + strconv.Itoa(number) }
 
 // mark is the byte order mark. Files that were joined have it at the start of later lines.
-const mark = "\ufeff"
+const mark = textfile.Mark
 
 // content returns a line without a mark and outer spaces. It is empty for a comment.
 func content(line []byte) []byte {
