@@ -68,7 +68,7 @@ type Deps struct {
 	// Observe is called for each request when its result is known. It must not block.
 	Observe func(Event)
 	Meter   Meter
-	// Report receives a lasting problem that needs an operator, and an empty text while there is none. It must not block.
+	// Report is called with a lasting problem that needs an operator. An empty text clears the problem. It must not block.
 	// nil means that problems are only logged.
 	Report func(kind onced.FindingKind, text string)
 	// Tracer traces protected requests. nil means none.

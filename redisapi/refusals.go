@@ -82,7 +82,7 @@ func (s *Server) Report() (report onced.RedisReport) {
 	return report
 }
 
-// commandName matches the names of Redis and its modules. Other input can be a key or a secret that was sent by mistake.
+// commandName matches the command names of Redis and its modules. Other input can be a key or a secret that was sent by mistake.
 var commandName = regexp.MustCompile(`^[A-Za-z][A-Za-z._]{0,23}$`)
 
 // report tells operators about a command if its error is of the type unsupported. Clients that have not authenticated

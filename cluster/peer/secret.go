@@ -42,8 +42,8 @@ func SecretTLS(secret []byte, nodeID string) (*TLS, error) {
 	return SavedSecretTLS(secret, nil, nodeID)
 }
 
-// SavedSecretTLS is like SecretTLS, but also connects to the nodes of earlier releases, which took verbatim for the secret
-// in the same file. verbatim can be nil.
+// SavedSecretTLS is like SecretTLS, but also connects to nodes of earlier releases. They used the file's bytes unchanged as
+// the secret, which verbatim contains. verbatim can be nil.
 func SavedSecretTLS(secret, verbatim []byte, nodeID string) (*TLS, error) {
 	secret = bytes.TrimRight(secret, " \t\r\n")
 	if err := CheckSecret(secret); err != nil {

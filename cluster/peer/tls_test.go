@@ -281,7 +281,7 @@ func TestSecretInTwoReadings(t *testing.T) {
 	} {
 		want := !strings.Contains(name, "another")
 		if calls, answers := connects(marked.config(), other()), connects(other(), marked.config()); calls != want || answers != want {
-			t.Errorf("%s: calling works: %v, answering works: %v", name, calls, answers)
+			t.Errorf("%s: connects as the client: %v, as the server: %v", name, calls, answers)
 		}
 	}
 }

@@ -61,7 +61,7 @@ func shellQuote(word string) string {
 	return quoted + "'"
 }
 
-// shellComment returns a comment in one line. It is harmless in zsh, which runs a comment that is pasted into a terminal.
+// shellComment returns a one-line shell comment. It quotes special characters, because an interactive zsh runs pasted comments.
 func shellComment(text string) string {
 	if plainComment.MatchString(text) {
 		return "# " + text

@@ -39,8 +39,8 @@ func ReadFile(path string) ([]jose.JSONWebKey, error) {
 	return keys, nil
 }
 
-// parse returns the public keys for signatures, or an error if there are none. If only some keys of a JSON document are
-// invalid, it returns the others with the error.
+// parse returns the public signing keys in text, and fails if it finds no key. If only some keys of a JSON document are
+// invalid, it returns both the valid keys and an error.
 func parse(text []byte) (keys []jose.JSONWebKey, err error) {
 	if !json.Valid(text) {
 		text = []byte(strings.Join(textfile.Lines(text), "\n"))

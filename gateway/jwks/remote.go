@@ -20,7 +20,7 @@ const (
 	Pause = 5 * time.Second
 
 	fetchTimeout = 5 * time.Second
-	// patience is how long fetches can fail, while there are keys, before an operator is told.
+	// patience delays the report of failing fetches. It does not apply until the first keys have arrived.
 	patience = time.Minute
 )
 
@@ -101,7 +101,7 @@ func (r *Remote) has(keyID string) bool {
 	return false
 }
 
-// startLocked returns the running fetch, and starts one if there is none.
+// startLocked starts a fetch unless one is already running, and returns it.
 func (r *Remote) startLocked() *fetch {
 	if r.running != nil {
 		return r.running

@@ -227,7 +227,7 @@ func (t *tracer) declare(name string, value term) {
 	}
 }
 
-// variable returns a local variable. It refuses the script if there is none.
+// variable looks up a local variable. It refuses the script if the name is not declared.
 func (t *tracer) variable(name string) *variable {
 	for i := range slices.Backward(t.variables) {
 		if t.variables[i].name == name {

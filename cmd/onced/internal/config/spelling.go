@@ -77,7 +77,7 @@ func (s speller) clean(node *yaml.Node, t reflect.Type) error {
 		if node.Alias.Kind != yaml.ScalarNode {
 			return s.clean(node.Alias, t)
 		}
-		*node = *node.Alias // The original can belong to another kind of setting.
+		*node = *node.Alias // Change a copy, because a setting of another type can use the same anchor.
 		return cleanScalar(node, t)
 	case yaml.ScalarNode:
 		return cleanScalar(node, t)
