@@ -157,7 +157,6 @@ func isExclusive(l *raft.Log) bool {
 func (a *applier) apply(logs []*raft.Log, responses []any) error {
 	started := time.Now()
 	tx := a.table.Begin()
-	defer tx.Close()
 	recorder := leaseRecorder{Tx: tx}
 	var stamp int64
 	for i, l := range logs {

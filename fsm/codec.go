@@ -24,8 +24,8 @@ const (
 	flagDescribed // the row has a route or any other field that describes its operation
 	flagImported
 	flagAnyFingerprint
-	flagRouted  // the row has a Digest or a GapQuietAt
-	allRowFlags = flagRetry | flagReportedUnknown | flagEarlierMayHaveRun | flagDescribed | flagImported | flagAnyFingerprint | flagRouted
+	flagRouted // the row has a Digest or a GapQuietAt
+	flagDetached
 )
 
 // Append appends the encoding of r to b. To save space, times are stored relative to CreatedAt.
@@ -51,6 +51,9 @@ func (r *Row) Append(b []byte) []byte {
 	}
 	if r.Digest != "" || r.GapQuietAt != 0 {
 		flags |= flagRouted
+	}
+	if r.Detached {
+		flags |= flagDetached
 	}
 	b = append(b, rowVersion, byte(r.Phase), flags)
 	b = binary.AppendUvarint(b, uint64(r.Attempt))
@@ -89,6 +92,7 @@ func DecodeRow(b []byte) (*Row, error) {
 	flags := d.byte()
 	r.Retry, r.EarlierMayHaveRun = flags&flagRetry != 0, flags&flagEarlierMayHaveRun != 0
 	r.Imported, r.AnyFingerprint = flags&flagImported != 0, flags&flagAnyFingerprint != 0
+	r.Detached = flags&flagDetached != 0
 	attempt := d.uvarint()
 	r.Attempt, r.Token = uint32(attempt), d.uvarint()
 	r.CreatedAt = d.varint()
@@ -109,7 +113,7 @@ func DecodeRow(b []byte) (*Row, error) {
 	if err := d.finish("row", version, rowVersion); err != nil {
 		return nil, err
 	}
-	if r.Phase < PhaseRunning || r.Phase > PhaseTombstone || flags&^allRowFlags != 0 || attempt != uint64(r.Attempt) {
+	if r.Phase < PhaseRunning || r.Phase > PhaseTombstone || r.Detached && r.Phase != PhaseCompleted || attempt != uint64(r.Attempt) {
 		return nil, fmt.Errorf("decoding row with phase %d, flags %#x, and attempt %d: %w", r.Phase, flags, attempt, ErrCorrupt)
 	}
 	return r, nil

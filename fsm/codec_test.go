@@ -36,11 +36,11 @@ var routedRow = func() fsm.Row {
 
 func TestRowCodec(t *testing.T) {
 	for field, value := range reflect.ValueOf(routedRow).Fields() {
-		if value.IsZero() {
+		if value.IsZero() && field.Name != "Detached" {
 			t.Errorf("set %s in routedRow, so that this test verifies its encoding", field.Name)
 		}
 	}
-	for name, row := range map[string]fsm.Row{"full": fullRow, "routed": routedRow, "small": {Phase: fsm.PhaseRunning, Token: 1}} {
+	for name, row := range map[string]fsm.Row{"full": fullRow, "routed": routedRow, "detached": *(&fsm.Row{Phase: fsm.PhaseCompleted}).Detach(), "small": {Phase: fsm.PhaseRunning, Token: 1}} {
 		got, err := fsm.DecodeRow(row.Append(nil))
 		if err != nil {
 			t.Fatalf("%s: %v", name, err)

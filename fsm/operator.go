@@ -130,9 +130,8 @@ func (x executor) expireRow(item DueItem) error {
 	}
 	var next *Row
 	if row.Phase == PhaseCompleted && x.now < row.ExpiresAt()+row.Tombstone {
-		tombstone := *row
-		tombstone.Phase, tombstone.Response = PhaseTombstone, responseChecksum(row.Response)
-		next = &tombstone
+		next = row.Detach()
+		next.Phase, next.Detached = PhaseTombstone, false
 	}
 	return x.put(item.ID, row, next)
 }

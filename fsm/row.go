@@ -51,7 +51,11 @@ type Row struct {
 	AnyFingerprint bool
 
 	Checkpoint []byte // JSON, or nil
-	Response   []byte // the encoded response; in a tombstone, its checksum
+	Response   []byte // the encoded response; in a tombstone or a detached row, its checksum
+
+	// Detached means that the table keeps the response elsewhere, and has not read it. Commands see such a row only when
+	// they expire it.
+	Detached bool
 }
 
 // Phase is the last transition that was written to a record. Together with the time, it determines
@@ -132,10 +136,26 @@ func (r *Row) hasResponse(response *command.Response) bool {
 		return false
 	}
 	encoded := appendResponse(nil, response)
-	if r.Phase == PhaseTombstone {
+	if r.Phase == PhaseTombstone || r.Detached {
 		encoded = responseChecksum(encoded)
 	}
 	return string(encoded) == string(r.Response)
+}
+
+// Detach returns a copy of a completed row that has only the checksum of its response.
+func (r *Row) Detach() *Row {
+	detached := *r
+	if !r.Detached {
+		detached.Detached, detached.Response = true, responseChecksum(r.Response)
+	}
+	return &detached
+}
+
+// Attach gives a detached row its response back. The row stays detached if the response is another one.
+func (r *Row) Attach(response []byte) {
+	if string(responseChecksum(response)) == string(r.Response) {
+		r.Detached, r.Response = false, response
+	}
 }
 
 // responseChecksum returns the part of an encoded response that a tombstone keeps.

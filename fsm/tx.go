@@ -52,7 +52,7 @@ type View interface {
 	Session(name string) (*Session, error)
 	// Due returns up to limit items with At <= now. It is ordered by At, and for the same time, values come
 	// first, then sessions, then decisions, and then the others by ID and Owner. It must be called before the first write
-	// of a transaction.
+	// of a transaction. Afterward, Row may return the rows of these items detached.
 	Due(now int64, limit int) ([]DueItem, error)
 	// Meta returns the metadata.
 	Meta() Meta

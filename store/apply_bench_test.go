@@ -21,12 +21,15 @@ import (
 
 // applied applies log entries to a table in the same way as a node.
 type applied struct {
-	b      *testing.B
-	table  *Table
-	random *rand.ChaCha8
-	index  uint64
-	token  uint64
-	values bool // use the commands of Redis clients instead of reserves and completes
+	b         *testing.B
+	table     *Table
+	random    *rand.ChaCha8
+	index     uint64
+	token     uint64
+	keys      int64 // that arrive within one retention
+	retention int64 // in milliseconds
+	body      int   // the size of a response
+	values    bool  // use the commands of Redis clients instead of reserves and completes
 }
 
 // newApplied returns an applied with an empty table, which is closed at the end of the benchmark.
@@ -36,13 +39,13 @@ func newApplied(b *testing.B) *applied {
 		b.Fatal(err)
 	}
 	b.Cleanup(func() { mustClose(b, d) })
-	return &applied{b: b, table: d.Table(), random: rand.NewChaCha8([32]byte{1})}
+	return &applied{b: b, table: d.Table(), random: rand.NewChaCha8([32]byte{1}), keys: 1e9, retention: 86_400_000, body: 300}
 }
 
 // entry encodes commands as a log entry.
 func (a *applied) entry(commands []*command.Command) []byte {
 	a.index++
-	data, err := proto.Marshal(&command.Entry{Version: fsm.Version, StampMs: int64(a.index), Commands: commands})
+	data, err := proto.Marshal(&command.Entry{Version: fsm.Version, StampMs: int64(a.token) * a.retention / a.keys, Commands: commands})
 	if err != nil {
 		a.b.Fatal(err)
 	}
@@ -73,14 +76,15 @@ func (a *applied) apply(index uint64, data []byte) {
 // number of commands per entry.
 func (a *applied) pairs(n, batch int) [][]byte {
 	var reserves, completes []*command.Command
-	raw, nonce := make([]byte, 225), make([]byte, 16)
+	first := a.token
+	raw, nonce := make([]byte, a.body*3/4), make([]byte, 16)
 	for range n {
 		a.random.Read(raw)
 		a.random.Read(nonce)
 		a.token++
 		key := &command.ID{Tenant: "tenant", Key: fmt.Appendf(nil, "%x-%x-%x-%x-%x", nonce[:4], nonce[4:6], nonce[6:8], nonce[8:10], nonce[10:])}
 		reserves = append(reserves, &command.Command{NotAfterMs: 1 << 60, Kind: &command.Command_Reserve{Reserve: &command.Reserve{
-			Id: key, Fingerprint: fmt.Appendf(nil, "%x", raw[:32]), Owner: base64.RawURLEncoding.EncodeToString(raw[32:50]), LeaseMs: 30_000, RetentionMs: 86_400_000,
+			Id: key, Fingerprint: fmt.Appendf(nil, "%x", raw[:32]), Owner: base64.RawURLEncoding.EncodeToString(raw[32:50]), LeaseMs: 30_000, RetentionMs: a.retention,
 		}}})
 		completes = append(completes, &command.Command{Kind: &command.Command_Complete{Complete: &command.Complete{
 			Id: key, Token: a.token, Response: &command.Response{Status: 201, Body: base64.StdEncoding.AppendEncode(nil, raw),
@@ -95,6 +99,10 @@ func (a *applied) pairs(n, batch int) [][]byte {
 	half := max(batch/2, 1)
 	for at := 0; at < n+2*half; at += half {
 		var commands []*command.Command
+		a.token = first + uint64(min(at, n))
+		if at%500 < half { // as a leader does every 50 ms
+			entries = append(entries, a.entry([]*command.Command{{Kind: &command.Command_Expire{Expire: &command.Expire{Limit: 1000}}}}))
+		}
 		if at < n {
 			commands = append(commands, reserves[at:min(at+half, n)]...)
 		}
@@ -152,6 +160,34 @@ func BenchmarkApply(b *testing.B) {
 	}
 }
 
+// BenchmarkSteady is like BenchmarkApply, with keys that expire as fast as they arrive. The table has ONCED_KEYS
+// (300,000) keys. Run it for at least twice as many pairs.
+func BenchmarkSteady(b *testing.B) {
+	keys, _ := strconv.Atoi(cmp.Or(os.Getenv("ONCED_KEYS"), "300000"))
+	for _, c := range []struct {
+		body      int
+		retention time.Duration // below an hour, each key leaves a canceled owner
+	}{{300, 24 * time.Hour}, {3000, 24 * time.Hour}, {300, 30 * time.Second}} {
+		var a *applied
+		outer := b
+		b.Run(fmt.Sprintf("body=%d,retention=%s", c.body, c.retention), func(b *testing.B) {
+			if a == nil {
+				a = newApplied(outer)
+				a.b, a.body, a.retention, a.keys = b, c.body, c.retention.Milliseconds(), int64(keys)
+				a.run(keys, 100)
+			}
+			a.b = b
+			before := a.written()
+			b.ReportMetric(float64(a.run(b.N, 100).Nanoseconds())/1e3/float64(b.N), "cpu-µs/pair")
+			b.ReportMetric(float64(a.written()-before)/float64(b.N), "written-B/pair")
+			b.ReportMetric(float64(a.table.Metrics().DiskBytes)/float64(keys), "disk-B/key")
+			if testing.Verbose() && b.N > 1 {
+				fmt.Println(a.table.db.Metrics())
+			}
+		})
+	}
+}
+
 // BenchmarkMemory measures how much the memory in use grows for each key, between 1 and 5 million keys. If cgo is
 // enabled, the result does not include the block cache and the memtables, whose size is limited. The benchmark takes
 // three minutes.
@@ -195,6 +231,9 @@ func (a *applied) run(n, batch int) (used time.Duration) {
 
 // written returns the number of bytes that flushes and compactions have written.
 func (a *applied) written() uint64 {
-	m := a.table.db.Metrics().Total()
-	return m.TableBytesFlushed + m.TableBytesCompacted
+	var bytes uint64
+	for _, l := range a.table.db.Metrics().Levels {
+		bytes += l.TableBytesFlushed + l.TableBytesCompacted + l.BlobBytesFlushed + l.BlobBytesCompacted
+	}
+	return bytes
 }

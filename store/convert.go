@@ -43,16 +43,12 @@ func (t *Table) convert(old *legacy.Table, p Progress) error {
 	t.writes.Lock()
 	defer t.writes.Unlock()
 	return t.use(func(d *db) error {
-		w := &batchWriter{batch: d.NewBatch(), dueFloor: d.dueFloor}
-		defer func() { w.batch.Close() }()
+		w := &batchWriter{dueFloor: d.dueFloor}
 		commit := func(limit int) error {
-			if w.err != nil || w.batch.Len() < limit {
+			if w.err != nil || len(w.data) < limit {
 				return w.err
 			}
-			err := t.write(w.batch, tableState{applied: old.Applied, term: old.Term, meta: old.Meta})
-			w.batch.Close()
-			w.batch = d.NewBatch()
-			return err
+			return t.write(w, tableState{applied: old.Applied, term: old.Term, meta: old.Meta})
 		}
 		p.Begin("convert", "records")
 		done := 0
@@ -75,9 +71,6 @@ func (t *Table) convert(old *legacy.Table, p Progress) error {
 			w.putCounts(&txCounts{tenant: tenant, counts: counts})
 		}
 		if err := errors.Join(err, commit(0)); err != nil {
-			return err
-		}
-		if d.cache, err = newRowCache(d.DB); err != nil {
 			return err
 		}
 		return d.flush()

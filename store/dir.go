@@ -48,7 +48,7 @@ type Options struct {
 	Fatal func(error)
 	// StallLimit is the maximum duration of a write. The default is 10 seconds, as several nodes may share one disk.
 	StallLimit time.Duration
-	// CacheBytes is the size of the table's block cache. The default is 64 MiB.
+	// CacheBytes limits the memory for the filter of keys and for blocks of the table's files. The default is 64 MiB.
 	CacheBytes int64
 	// Logger is optional.
 	Logger *slog.Logger

@@ -1,7 +1,6 @@
 package store
 
 import (
-	"bytes"
 	"encoding/binary"
 	"fmt"
 	"strings"
@@ -16,10 +15,11 @@ import (
 //
 //	m                                             the applied index and fsm.Meta
 //	g                                             fsm.Routes, which is written only when it changes
-//	r tenant 0 scope 0 key                        a row
+//	r tenant 0 scope 0 key                        a row, or a pointer to it; see layout.go
 //	o tenant 0 scope 0 key                        empty; exists while the row is open, which means not settled
-//	d at(8) tenant 0 scope 0 key                  empty; exists while the row is due at a time
-//	d at(8) tenant 0 scope 0 key 0 owner          the same for a canceled owner
+//	d at(8) tenant 0 scope 0 key                  exists while the row is due at a time; the row, if r has a pointer
+//	b at(8) tenant 0 scope 0 key                  the response of that row, if it is detached
+//	d at(8) tenant 0 scope 0 key 0 owner          empty; exists while a canceled owner is due at a time
 //	x tenant 0 scope 0 key 0 owner                the time until which the owner is remembered as canceled
 //	n tenant                                      counts
 //	a number(8)                                   a decision of an operator
@@ -28,17 +28,18 @@ import (
 //
 // The keys of values can contain zero bytes, and can be empty. They always come last:
 //
-//	v tenant 0 scope 0 key                        a value of the Redis port
+//	v tenant 0 scope 0 key                        a value of the Redis port, or a pointer to it
 //	l tenant 0 scope 0 key                        empty; exists while the value is a marker (has a lease)
 //	s session                                     a session of the Redis port
-//	d at(8) 0 tenant 0 scope 0 key                empty; exists while the value is due at a time
-//	d at(8) 1 session                             the same for a session
+//	d at(8) 0 tenant 0 scope 0 key                exists while the value is due at a time; the value, if v has a pointer
+//	d at(8) 1 session                             empty; exists while the session is due at a time
 const (
 	spaceMeta         = 'm'
 	spaceRoutes       = 'g'
 	spaceRow          = 'r'
 	spaceOpen         = 'o'
 	spaceDue          = 'd'
+	spaceResponse     = 'b'
 	spaceCancel       = 'x'
 	spaceCounts       = 'n'
 	spaceDecision     = 'a'
@@ -66,13 +67,22 @@ func appendID(b []byte, id onced.ID) []byte {
 // idKey returns the key of a row, or of an open row.
 func idKey(b []byte, space byte, id onced.ID) []byte { return appendID(append(b, space), id) }
 
-// appendDueTime inverts the sign bit, so that the keys have the order of the times.
-func appendDueTime(b []byte, at int64) []byte {
-	return binary.BigEndian.AppendUint64(append(b, spaceDue), uint64(at)^1<<63)
+// appendTime begins a key in a space that is ordered by time. It inverts the sign bit, so that the keys have that order.
+func appendTime(b []byte, space byte, at int64) []byte {
+	return binary.BigEndian.AppendUint64(append(b, space), uint64(at)^1<<63)
+}
+
+// decodeTime is the inverse of appendTime. The key must have at least timeKeyBytes.
+func decodeTime(key []byte) int64 { return int64(binary.BigEndian.Uint64(key[1:]) ^ 1<<63) }
+
+const timeKeyBytes = 9
+
+func responseKey(b []byte, at int64, id onced.ID) []byte {
+	return appendID(appendTime(b, spaceResponse, at), id)
 }
 
 func dueKey(b []byte, item fsm.DueItem) []byte {
-	b = appendDueTime(b, item.At)
+	b = appendTime(b, spaceDue, item.At)
 	switch {
 	case item.Value:
 		return appendID(append(b, dueValue), item.ID)
@@ -110,31 +120,30 @@ func spaceEnd(space byte) []byte { return []byte{space + 1} }
 
 // decodeID decodes the result of appendID. If there is another separator, rest is the text after it.
 func decodeID(b []byte) (id onced.ID, rest string, err error) {
-	parts := bytes.SplitN(b, []byte{0}, 4)
-	if len(parts) < 3 || len(parts[0]) == 0 || len(parts[2]) == 0 {
+	id, err = decodeValueID(b)
+	key, rest, _ := strings.Cut(string(id.Key), "\x00")
+	if id.Key = onced.Key(key); err != nil || key == "" {
 		return onced.ID{}, "", fmt.Errorf("decoding the key %q of the table: %w", b, ErrDamaged)
 	}
-	if len(parts) == 4 {
-		rest = string(parts[3])
-	}
-	return onced.ID{Tenant: string(parts[0]), Scope: string(parts[1]), Key: onced.Key(parts[2])}, rest, nil
+	return id, rest, nil
 }
 
 // decodeValueID decodes the result of appendID for a value.
 func decodeValueID(b []byte) (onced.ID, error) {
-	parts := bytes.SplitN(b, []byte{0}, 3)
-	if len(parts) < 3 || len(parts[0]) == 0 {
+	tenant, rest, _ := strings.Cut(string(b), "\x00")
+	scope, key, ok := strings.Cut(rest, "\x00")
+	if !ok || tenant == "" {
 		return onced.ID{}, fmt.Errorf("decoding the key %q of a value: %w", b, ErrDamaged)
 	}
-	return onced.ID{Tenant: string(parts[0]), Scope: string(parts[1]), Key: onced.Key(parts[2])}, nil
+	return onced.ID{Tenant: tenant, Scope: scope, Key: onced.Key(key)}, nil
 }
 
 func decodeDue(key []byte) (item fsm.DueItem, err error) {
-	if len(key) < 10 {
+	if len(key) <= timeKeyBytes {
 		return fsm.DueItem{}, fmt.Errorf("decoding the key %q of the due index: %w", key, ErrDamaged)
 	}
-	item.At = int64(binary.BigEndian.Uint64(key[1:]) ^ 1<<63)
-	switch rest := key[9:]; rest[0] {
+	item.At = decodeTime(key)
+	switch rest := key[timeKeyBytes:]; rest[0] {
 	case dueValue:
 		item.Value = true
 		item.ID, err = decodeValueID(rest[1:])
@@ -153,11 +162,13 @@ func decodeDue(key []byte) (item fsm.DueItem, err error) {
 // checkID returns an error for an ID that would be ambiguous as a key. Requests with such IDs are rejected before
 // they get here.
 func checkID(id onced.ID) error {
-	if id.Tenant == "" || id.Key == "" || strings.Contains(id.Tenant+id.Scope+string(id.Key), "\x00") {
+	if id.Tenant == "" || id.Key == "" || hasZero(id.Tenant) || hasZero(id.Scope) || hasZero(string(id.Key)) {
 		return fmt.Errorf("invalid ID %q: expected a tenant and a key, and no zero bytes", id)
 	}
 	return nil
 }
+
+func hasZero(s string) bool { return strings.IndexByte(s, 0) >= 0 }
 
 // stateVersion is the first byte of an encoded tableState at the base feature level. At higher levels, the first byte is
 // the level, so that older releases refuse the table.

@@ -36,7 +36,9 @@ func (d *db) export(from []byte, now int64) (items []onced.Item, next []byte, er
 	if bytes.HasPrefix(from, next) {
 		space, next = spaceValue, nil
 	}
-	iter, err := d.NewIter(&pebble.IterOptions{LowerBound: []byte{space}, UpperBound: spaceEnd(space)})
+	s := d.NewSnapshot()
+	defer func() { err = errors.Join(err, s.Close()) }()
+	iter, err := s.NewIter(&pebble.IterOptions{LowerBound: []byte{space}, UpperBound: spaceEnd(space)})
 	if err != nil {
 		return nil, nil, err
 	}
@@ -46,7 +48,7 @@ func (d *db) export(from []byte, now int64) (items []onced.Item, next []byte, er
 		if keys++; keys > exportKeys || size >= exportBytes {
 			return items, bytes.Clone(iter.Key()), nil
 		}
-		item, err := readItem(iter, now)
+		item, err := readItem(direct{s}, iter, now)
 		if err != nil {
 			return nil, nil, err
 		}
@@ -58,7 +60,7 @@ func (d *db) export(from []byte, now int64) (items []onced.Item, next []byte, er
 }
 
 // readItem returns the record or the value at the iterator's position.
-func readItem(iter *pebble.Iterator, now int64) (onced.Item, error) {
+func readItem(from source, iter *pebble.Iterator, now int64) (onced.Item, error) {
 	id, err := decodeValueID(iter.Key()[1:])
 	if err != nil {
 		return onced.Item{}, err
@@ -68,13 +70,13 @@ func readItem(iter *pebble.Iterator, now int64) (onced.Item, error) {
 		return onced.Item{}, err
 	}
 	if iter.Key()[0] == spaceValue {
-		v, err := fsm.DecodeValue(data)
+		v, err := follow(from, fsm.DueItem{Value: true, ID: id}, data, fsm.DecodeValue)
 		if err != nil {
 			return onced.Item{}, err
 		}
 		return fsm.ExportValue(id, v, now), nil
 	}
-	row, err := fsm.DecodeRow(data)
+	row, err := followRow(from, id, data)
 	if err != nil {
 		return onced.Item{}, err
 	}

@@ -192,5 +192,5 @@ func (q ListQuery) read(s *pebble.Snapshot, iter *pebble.Iterator, id onced.ID) 
 	if err != nil {
 		return nil, err
 	}
-	return fsm.DecodeRow(v)
+	return followRow(direct{s}, id, v)
 }

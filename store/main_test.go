@@ -175,3 +175,10 @@ func checkDecisions(t testing.TB, table *Table, last uint64) {
 		t.Errorf("got %d decisions, %v, want %d", len(page.Decisions), err, last)
 	}
 }
+
+// due returns up to limit items that are due by now.
+func (t *Table) due(now int64, limit int) ([]fsm.DueItem, error) {
+	tx := t.Begin()
+	defer tx.Close()
+	return tx.Due(now, limit)
+}

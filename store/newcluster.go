@@ -105,9 +105,7 @@ func (t *Table) changeCluster(clusterID string, gap onced.GapCause) (Origin, err
 		origin.Routes = state.meta.RoutesAtStart()
 	}
 	err := t.use(func(d *db) error {
-		b := d.NewBatch()
-		defer b.Close()
-		return t.write(b, state)
+		return t.write(new(batchWriter), state)
 	})
 	t.writes.Unlock()
 	if err != nil {

@@ -88,7 +88,11 @@ func sharedEncodings(t *testing.T) string {
 		if err := errors.Join(err, errSession); err != nil {
 			t.Fatal(err)
 		}
-		tx.PutRow(key, nil, filled[fsm.Row]())
+		row := filled[fsm.Row]()
+		row.Detached = false // Only the table detaches rows.
+		tx.PutRow(key, nil, row)
+		tx.PutRow(id("t", "s", "large"), nil, completed(2, 3, strings.Repeat("r", maxInlineResponse+1)))
+		tx.PutValue(id("t", "s", "large"), nil, &fsm.Value{Data: []byte(strings.Repeat("v", maxCachedValue+1)), DueAt: 8})
 		meta := tx.Meta()
 		meta.Routes = filled[fsm.Routes]()
 		tx.PutMeta(meta)
@@ -99,7 +103,7 @@ func sharedEncodings(t *testing.T) string {
 	})
 	var b strings.Builder
 	if err := table.db.each(nil, func(key, value []byte) error {
-		_, err := fmt.Fprintf(&b, "key %+q = %x.\n", key, value)
+		_, err := fmt.Fprintf(&b, "key %+q = %.200x.\n", key, value)
 		return err
 	}); err != nil {
 		t.Fatal(err)

@@ -26,24 +26,24 @@ type dbOptions struct {
 	log           *slog.Logger
 }
 
+// blockBytes returns the part of the cache that keeps blocks of the table's files. Only retries read them.
+func (o dbOptions) blockBytes() int64 { return max(o.cacheBytes/32, min(o.cacheBytes/2, 16<<20)) }
+
+// filterBytes returns the largest size of the filter of keys. The cache has room for two.
+func (o dbOptions) filterBytes() int64 { return (o.cacheBytes - o.blockBytes()) / 2 }
+
 // pebbleOptions returns settings that limit memory to the cache and four memtables, regardless of the number of keys.
 func pebbleOptions(f files, d dbOptions) *pebble.Options {
 	o := &pebble.Options{
 		FS:                          f.FS,
 		FormatMajorVersion:          pebbleFormat,
-		CacheSize:                   d.cacheBytes,
+		CacheSize:                   d.blockBytes() + 2*int64(d.memtableBytes), // Pebble counts its memtables, of which it keeps two
 		MaxOpenFiles:                512,
 		MemTableSize:                d.memtableBytes,
 		MemTableStopWritesThreshold: 4,
-		// The table's keys are random, so a compaction out of L0 rewrites most of the level below, even if it adds
-		// little. Fewer compactions write less, but each lookup has to check a few more Bloom filters.
-		L0CompactionThreshold: 8,
-		// A purge or a burst must not block writes. Slower reads are acceptable.
-		L0StopWritesThreshold:      36,
-		LBaseMaxBytes:              64 << 20,
-		CompactionConcurrencyRange: func() (int, int) { return 1, 2 },
-		BytesPerSync:               1 << 20,
-		Logger:                     pebbleLogger{f.guard, d},
+		CompactionConcurrencyRange:  func() (int, int) { return 1, 2 },
+		BytesPerSync:                1 << 20,
+		Logger:                      pebbleLogger{f.guard, d},
 		EventListener: &pebble.EventListener{
 			DataCorruption:  func(pebble.DataCorruptionInfo) {}, // the reader gets an error; the default is Fatalf
 			BackgroundError: func(err error) { f.guard.trip(fmt.Errorf("writing the table: %w", pebbleError(err))) },
@@ -52,12 +52,6 @@ func pebbleOptions(f files, d dbOptions) *pebble.Options {
 			},
 		},
 	}
-	for i := range o.Levels {
-		o.Levels[i].BlockSize = 8 << 10
-		o.Levels[i].IndexBlockSize = 64 << 10
-	}
-	// Fast compression in the upper levels; the last level, which has nearly all data, becomes a quarter smaller.
-	o.ApplyCompressionSettings(func() pebble.DBCompressionSettings { return pebble.DBCompressionBalanced })
 	return o
 }
 

@@ -1,10 +1,7 @@
 package store
 
 import (
-	"fmt"
 	"sync"
-
-	"github.com/cockroachdb/pebble/v2"
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/fsm"
@@ -17,25 +14,15 @@ const maxCachedRows = 4096
 const maxCachedValue = 64
 
 // rowCache makes most reads of a transaction unnecessary. It contains open rows and small values, most of which change
-// soon, and knows whether there are any canceled owners. It always matches the table: each Commit updates it, and a new
-// table gets a new cache.
+// soon. It always matches the table: each Commit updates it, and a new table gets a new cache.
 type rowCache struct {
-	mu         sync.Mutex
-	rows       map[onced.ID]*fsm.Row   // open rows; the rows themselves never change
-	values     map[onced.ID]*fsm.Value // small values; they never change, either
-	hasCancels bool                    // whether the table may have canceled owners; it is never reset
+	mu     sync.Mutex
+	rows   map[onced.ID]*fsm.Row   // open rows; the rows themselves never change
+	values map[onced.ID]*fsm.Value // small values; they never change, either
 }
 
-func newRowCache(d *pebble.DB) (*rowCache, error) {
-	iter, err := d.NewIter(&pebble.IterOptions{LowerBound: []byte{spaceCancel}, UpperBound: spaceEnd(spaceCancel)})
-	if err != nil {
-		return nil, fmt.Errorf("reading the canceled owners: %w", err)
-	}
-	c := &rowCache{rows: map[onced.ID]*fsm.Row{}, values: map[onced.ID]*fsm.Value{}, hasCancels: iter.First()}
-	if err := iter.Close(); err != nil { // includes an error of First
-		return nil, fmt.Errorf("reading the canceled owners: %w", err)
-	}
-	return c, nil
+func newRowCache() *rowCache {
+	return &rowCache{rows: map[onced.ID]*fsm.Row{}, values: map[onced.ID]*fsm.Value{}}
 }
 
 // row returns a row of the table, or nil if it is not in the cache.
@@ -52,18 +39,10 @@ func (c *rowCache) value(id onced.ID) *fsm.Value {
 	return c.values[id]
 }
 
-// mayHaveCancels returns false if the table has no canceled owners.
-func (c *rowCache) mayHaveCancels() bool {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	return c.hasCancels
-}
-
 // update applies a committed transaction to the cache.
-func (c *rowCache) update(rows []*txRow, cancels []*txCancel, values []*txValue) {
+func (c *rowCache) update(rows []*txRow, values []*txValue) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.hasCancels = c.hasCancels || len(cancels) > 0
 	for _, r := range rows {
 		keep(c.rows, r.id, r.row, isOpen(r.row))
 	}

@@ -46,31 +46,6 @@ func TestCachedRows(t *testing.T) {
 	}
 }
 
-func TestCachedCancels(t *testing.T) {
-	fs := vfs.NewMem()
-	d := mustOpenMem(t, fs)
-	a := id("t", "s", "a")
-	none := func(what string, want bool) {
-		t.Helper()
-		if got := !d.table.db.cache.mayHaveCancels(); got != want {
-			t.Errorf("%s: the table has no cancels: %v, expected %v", what, got, want)
-		}
-	}
-	none("a new table", true)
-	commit(t, d.Table(), 1, func(tx *Tx) { tx.PutRow(a, nil, running(1)) })
-	none("a row", true)
-	commit(t, d.Table(), 2, func(tx *Tx) { tx.PutCancel(a, "o", 0, 70) })
-	none("a cancel", false)
-	mustClose(t, d)
-	d = mustOpenMem(t, fs)
-	none("opened again", false)
-	commit(t, d.Table(), 3, func(tx *Tx) { tx.PutCancel(a, "o", 70, 0) })
-	mustClose(t, d)
-	d = mustOpenMem(t, fs)
-	defer func() { mustClose(t, d) }()
-	none("opened again without", true)
-}
-
 // TestCacheAfterRestore verifies that the cache of the old table is not used for the new one.
 func TestCacheAfterRestore(t *testing.T) {
 	source := mustOpenMem(t, vfs.NewMem())

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"log/slog"
 	"math"
 	"strconv"
 	"strings"
@@ -27,22 +28,27 @@ type Table struct {
 	db     *db
 	closed bool
 
+	writer batchWriter // guarded by writes; it is here so that its memory is reused
+
 	state atomic.Pointer[tableState] // changes after the batch that contains it is committed
 
 	checkpoints atomic.Uint64 // the number of checkpoints so far, for their names
 }
 
 // tableMemtableBytes is a compromise. With smaller memtables, fewer reservations are completed before they are flushed,
-// and each flush of random keys rewrites much of the level below. With larger ones, lookups miss the processor's
+// and each flush of random keys rewrites much of the level below. With larger ones, writes miss the processor's
 // caches, and a restart has more entries to apply again.
 const tableMemtableBytes = 16 << 20
 
 // db is one Pebble database, in the directory table-<n>.
 type db struct {
 	*pebble.DB
-	name  string // of its directory
-	guard *guard
-	cache *rowCache
+	name   string // of its directory
+	guard  *guard
+	log    *slog.Logger
+	cache  *rowCache
+	filter keyFilter
+	clock  *atomic.Int64 // the time of the table, for flushes and compactions
 	// dueFloor is a time before which nothing is due. NextDue and Tx.Due start there, so that they do not read the
 	// tombstones that a purge has left. It is guarded by Table.writes, because it must change together with the data.
 	dueFloor int64
@@ -51,24 +57,23 @@ type db struct {
 // openDB opens or creates the database in a directory.
 func openDB(f files, o dbOptions, name string) (*db, tableState, error) {
 	path := f.path(name)
-	options := pebbleOptions(f, o)
+	options, clock := pebbleOptions(f, o), new(atomic.Int64)
+	tuneCompactions(options, clock)
 	options.DisableWAL = true // Raft's log has the entries
 	options.EventListener.DataCorruption = func(i pebble.DataCorruptionInfo) {
 		// The text of i has several lines, and the keys of clients.
 		f.guard.trip(fmt.Errorf("reading the table: %s: %w", i.Path, pebbleError(i.Details)))
 	}
 	for i := range options.Levels {
-		options.Levels[i].FilterPolicy = bloom.FilterPolicy(10) // most reserves look up a key that does not exist
+		options.Levels[i].FilterPolicy = bloom.FilterPolicy(10) // a key is in one level at most
 	}
 	p, err := openPebble(f.guard, path, options)
 	if err != nil {
 		return nil, tableState{}, fmt.Errorf("opening table %s: %w", path, pebbleError(err))
 	}
-	d := &db{DB: p, name: name, guard: f.guard, dueFloor: math.MinInt64}
+	d := &db{DB: p, name: name, guard: f.guard, log: o.log, clock: clock, cache: newRowCache(), dueFloor: math.MinInt64}
+	d.filter.maxBytes = o.filterBytes()
 	state, err := readState(p)
-	if err == nil {
-		d.cache, err = newRowCache(p)
-	}
 	if err != nil {
 		return nil, tableState{}, errors.Join(fmt.Errorf("opening table %s: %w", path, err), d.Close())
 	}
@@ -91,8 +96,13 @@ func readState(from pebble.Reader) (state tableState, err error) {
 	return state, err
 }
 
-// get calls read with the value of a key, if it exists. read must not keep the value.
-func (d *db) get(key []byte, read func([]byte) error) error { return get(d.DB, key, read) }
+// get implements source.
+func (d *db) get(key []byte, read func([]byte) error) error {
+	if d.filter.lacks(key) {
+		return nil
+	}
+	return get(d.DB, key, read)
+}
 
 func get(from pebble.Reader, key []byte, read func([]byte) error) error {
 	v, closer, err := from.Get(key)
@@ -122,7 +132,10 @@ func (d *db) flush() error {
 }
 
 // Close closes the database.
-func (d *db) Close() error { return closePebble(d.guard, d.DB) }
+func (d *db) Close() error {
+	d.filter.close()
+	return closePebble(d.guard, d.DB)
+}
 
 // openTable opens the current table, and removes all others.
 func openTable(f files, o dbOptions) (*Table, error) {
@@ -238,21 +251,17 @@ func (t *Table) use(read func(*db) error) error {
 // Flush writes all entries up to Applied to disk. It may take as long as writing a few memtables.
 func (t *Table) Flush() error { return t.use((*db).flush) }
 
-// write commits a batch, together with the new state. The caller holds t.writes.
-func (t *Table) write(b *pebble.Batch, state tableState) error {
-	err := t.files.guard.err()
-	if err == nil {
-		err = b.Set(metaKey, state.append(nil), nil)
+// write commits a batch, together with the new state. The caller holds t.writes, and is in a call of use.
+func (t *Table) write(w *batchWriter, state tableState) error {
+	w.fail(t.files.guard.err())
+	w.set(metaKey, state.append(w.val[:0]))
+	if routes := state.meta.Routes; routes != t.Meta().Routes {
+		w.set(routesKey, routes.Append(nil))
 	}
-	if routes := state.meta.Routes; err == nil && routes != t.Meta().Routes {
-		err = b.Set(routesKey, routes.Append(nil), nil)
-	}
-	if err == nil {
-		err = b.Commit(pebble.NoSync)
-	}
-	if err != nil {
+	if err := w.commit(t.db); err != nil {
 		return fmt.Errorf("writing the table: %w", err)
 	}
+	t.db.clock.Store(state.meta.Clock)
 	t.state.Store(&state)
 	return nil
 }
@@ -262,15 +271,13 @@ func (t *Table) write(b *pebble.Batch, state tableState) error {
 func (t *Table) advance(index, term uint64) error {
 	t.writes.Lock()
 	defer t.writes.Unlock()
-	return t.use(func(d *db) error {
+	return t.use(func(*db) error {
 		state := *t.state.Load()
 		if state.applied >= index {
 			return nil
 		}
 		state.applied, state.term = index, term
-		b := d.NewBatch()
-		defer b.Close()
-		return t.write(b, state)
+		return t.write(new(batchWriter), state)
 	})
 }
 

@@ -176,7 +176,7 @@ func drawRow(rt *rapid.T) *fsm.Row {
 		CreatedAt: 5, LeaseUntil: rapid.Int64Range(5, 60).Draw(rt, "lease"), CompletedAt: rapid.Int64Range(5, 60).Draw(rt, "completed"),
 	}
 	if row.Phase == fsm.PhaseCompleted {
-		row.Response = []byte(strings.Repeat("x", rapid.IntRange(1, 50).Draw(rt, "body")))
+		row.Response = []byte(strings.Repeat("x", rapid.SampledFrom([]int{1, 50, maxInlineResponse, maxInlineResponse + 1}).Draw(rt, "body")))
 	}
 	return row
 }
@@ -194,9 +194,13 @@ func TestTableModel(t *testing.T) {
 		drawID := rapid.Custom(func(rt *rapid.T) onced.ID {
 			return onced.ID{Tenant: rapid.SampledFrom(tenants).Draw(rt, "tenant"), Scope: rapid.SampledFrom(scopes).Draw(rt, "scope"), Key: rapid.SampledFrom(keys).Draw(rt, "key")}
 		})
+		raisedAt := rapid.Uint64Range(1, 12).Draw(rt, "raised at")
 		for index := uint64(1); index < 12; index++ {
 			tx := d.Table().Begin()
-			if due, err := tx.Due(40, 100); err != nil {
+			if index == raisedAt {
+				raise(tx)
+			}
+			if due, err := d.Table().due(40, 100); err != nil {
 				rt.Fatal(err)
 			} else if diff := cmp.Diff(slices.DeleteFunc(m.due(), func(i fsm.DueItem) bool { return i.At > 40 }), due, cmp.Transformer("s", func(s []fsm.DueItem) string { return fmt.Sprint(s) })); diff != "" {
 				rt.Fatalf("due: %s", diff)
@@ -257,6 +261,10 @@ func TestTableModel(t *testing.T) {
 				}
 			}
 			checkModel(rt, d.Table(), m)
+			large := m.ids("", func(_ onced.ID, r *fsm.Row) bool { return hasLargeResponse(r) })
+			if _, responses := countKeys(t, d.Table()); responses > len(large) {
+				rt.Fatalf("the table has %d detached responses for %d rows", responses, len(large))
+			}
 		}
 	})
 }

@@ -1,11 +1,8 @@
 package store
 
 import (
-	"encoding/binary"
 	"errors"
 	"fmt"
-
-	"github.com/cockroachdb/pebble/v2"
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/fsm"
@@ -14,7 +11,7 @@ import (
 var _ fsm.Tx = (*Tx)(nil)
 
 // Tx collects the writes of one or more Raft entries. It sees its own writes. Commit writes all of them to the table
-// atomically. A Tx must be used by one goroutine, and closed.
+// atomically. A Tx must be used by one goroutine.
 type Tx struct {
 	table *Table
 	db    *db
@@ -33,8 +30,6 @@ type Tx struct {
 	putValues   []*txValue
 	putSessions []*txSession
 	decisions   []txDecision
-
-	reader *reader // nil until it is needed
 }
 
 // txRow is a row in the table (old), and in the transaction (row).
@@ -83,18 +78,6 @@ func (tx *Tx) use(read func(*db) error) error {
 	})
 }
 
-// read calls f with a reader of the table.
-func (tx *Tx) read(f func(*reader) error) error {
-	return tx.use(func(d *db) (err error) {
-		if tx.reader == nil { // it can be used until Commit, as the table does not change before
-			if tx.reader, err = d.newReader(); err != nil {
-				return err
-			}
-		}
-		return f(tx.reader)
-	})
-}
-
 // Row implements fsm.View.
 func (tx *Tx) Row(id onced.ID) (*fsm.Row, error) {
 	if r := tx.rows[id]; r != nil {
@@ -102,8 +85,8 @@ func (tx *Tx) Row(id onced.ID) (*fsm.Row, error) {
 	}
 	r := &txRow{id: id, old: tx.db.cache.row(id)}
 	if r.old == nil {
-		err := tx.read(func(from *reader) (err error) {
-			r.old, err = from.row(id)
+		err := tx.use(func(d *db) (err error) {
+			r.old, err = readRow(d, id)
 			return err
 		})
 		if err != nil {
@@ -115,19 +98,8 @@ func (tx *Tx) Row(id onced.ID) (*fsm.Row, error) {
 	return r.row, nil
 }
 
-// Close releases the transaction's resources. Until then, the table cannot be closed. Rows cannot be read afterwards.
-// Commit calls Close too, and further calls do nothing.
-func (tx *Tx) Close() error {
-	if tx.reader == nil {
-		return nil
-	}
-	err := tx.reader.iter.Close()
-	tx.reader = nil
-	if err != nil {
-		return fmt.Errorf("reading rows: %w", err)
-	}
-	return nil
-}
+// Close does nothing, because a transaction holds no resources. It remains for programs that call it.
+func (tx *Tx) Close() error { return nil }
 
 // PutRow implements fsm.Tx.
 func (tx *Tx) PutRow(id onced.ID, old, row *fsm.Row) {
@@ -151,10 +123,7 @@ func (tx *Tx) CanceledUntil(id onced.ID, owner string) (int64, error) {
 	}
 	c := &txCancel{txOwner: key}
 	err := tx.use(func(d *db) error {
-		if !d.cache.mayHaveCancels() {
-			return nil
-		}
-		return d.get(cancelKey(nil, id, owner), func(v []byte) (err error) {
+		return d.get(cancelKey(make([]byte, 0, 128), id, owner), func(v []byte) (err error) {
 			c.old, err = decodeUntil(v)
 			return err
 		})
@@ -219,15 +188,6 @@ func (tx *Tx) Meta() fsm.Meta { return tx.meta }
 // PutMeta implements fsm.Tx.
 func (tx *Tx) PutMeta(m fsm.Meta) { tx.meta = m }
 
-// Due implements fsm.View. It returns an error after the first write, because the due index does not include it
-// before Commit.
-func (tx *Tx) Due(now int64, limit int) ([]fsm.DueItem, error) {
-	if len(tx.putRows)+len(tx.putCancels)+len(tx.putValues)+len(tx.putSessions)+len(tx.decisions) > 0 {
-		return nil, errors.New("reading what is due: the transaction has uncommitted writes")
-	}
-	return tx.table.due(now, limit)
-}
-
 // Touched returns the IDs of the rows that were written, each once.
 func (tx *Tx) Touched() []onced.ID {
 	ids := make([]onced.ID, len(tx.putRows))
@@ -244,10 +204,7 @@ func (tx *Tx) Commit(index, term uint64) error {
 	t := tx.table
 	t.writes.Lock()
 	defer t.writes.Unlock()
-	err := tx.Close()
-	if err == nil {
-		err = tx.use(func(d *db) error { return tx.commit(d, index, term) })
-	}
+	err := tx.use(func(d *db) error { return tx.commit(d, index, term) })
 	if err != nil {
 		return fmt.Errorf("committing entry %d: %w", index, err)
 	}
@@ -258,8 +215,8 @@ func (tx *Tx) commit(d *db, index, term uint64) error {
 	if applied := tx.table.Applied(); index <= applied {
 		return fmt.Errorf("the table already has entry %d", applied)
 	}
-	w := &batchWriter{batch: d.NewBatch(), dueFloor: d.dueFloor}
-	defer w.batch.Close()
+	w := &tx.table.writer
+	w.dueFloor, w.pointers = d.dueFloor, tx.meta.FeatureLevel() >= layoutLevel
 	for _, r := range tx.putRows {
 		w.putRow(r)
 	}
@@ -278,111 +235,11 @@ func (tx *Tx) commit(d *db, index, term uint64) error {
 	for _, d := range tx.decisions {
 		w.putDecision(d)
 	}
-	if w.err != nil {
-		return w.err
-	}
+	w.dropPast(tx.meta.Clock)
 	d.dueFloor = w.dueFloor
-	if err := tx.table.write(w.batch, tableState{applied: index, term: term, meta: tx.meta}); err != nil {
+	if err := tx.table.write(w, tableState{applied: index, term: term, meta: tx.meta}); err != nil {
 		return err
 	}
-	d.cache.update(tx.putRows, tx.putCancels, tx.putValues)
+	d.cache.update(tx.putRows, tx.putValues)
 	return nil
-}
-
-// batchWriter writes rows, canceled owners, and counts to a batch, and updates the indexes of open and due rows.
-type batchWriter struct {
-	batch    *pebble.Batch
-	key, val []byte // reused, since a batch copies them
-	dueFloor int64  // not later than any time in the due index
-	err      error
-}
-
-func (w *batchWriter) set(key, val []byte) {
-	w.key = key[:0]
-	if w.err == nil {
-		w.err = w.batch.Set(key, val, nil)
-	}
-}
-
-func (w *batchWriter) delete(key []byte) {
-	w.key = key[:0]
-	if w.err == nil {
-		w.err = w.batch.Delete(key, nil)
-	}
-}
-
-// fail records an error, unless there already is one.
-func (w *batchWriter) fail(err error) {
-	if w.err == nil {
-		w.err = err
-	}
-}
-
-func (w *batchWriter) putRow(r *txRow) {
-	w.fail(checkID(r.id))
-	switch {
-	case r.row != nil:
-		w.val = r.row.Append(w.val[:0])
-		w.set(idKey(w.key[:0], spaceRow, r.id), w.val)
-	case r.old != nil:
-		w.delete(idKey(w.key[:0], spaceRow, r.id))
-	}
-	switch was, is := isOpen(r.old), isOpen(r.row); {
-	case is && !was:
-		w.set(idKey(w.key[:0], spaceOpen, r.id), nil)
-	case was && !is:
-		w.delete(idKey(w.key[:0], spaceOpen, r.id))
-	}
-	w.moveDue(fsm.DueItem{ID: r.id}, dueTime(r.old), dueTime(r.row))
-}
-
-func (w *batchWriter) putCancel(c *txCancel) {
-	err := checkID(c.id)
-	if c.owner == "" {
-		err = fmt.Errorf("a canceled reservation of %q has no owner", c.id)
-	}
-	w.fail(err)
-	switch {
-	case c.until != 0:
-		w.val = binary.AppendVarint(w.val[:0], c.until)
-		w.set(cancelKey(w.key[:0], c.id, c.owner), w.val)
-	case c.old != 0:
-		w.delete(cancelKey(w.key[:0], c.id, c.owner))
-	}
-	w.moveDue(fsm.DueItem{ID: c.id, Owner: c.owner}, c.old, c.until)
-}
-
-// moveDue moves an item in the due index. A time of 0 means that it is not in the index.
-func (w *batchWriter) moveDue(item fsm.DueItem, was, is int64) {
-	if was == is {
-		return
-	}
-	if was != 0 {
-		item.At = was
-		w.delete(dueKey(w.key[:0], item))
-	}
-	if is != 0 {
-		item.At = is
-		w.set(dueKey(w.key[:0], item), nil)
-		w.dueFloor = min(w.dueFloor, is)
-	}
-}
-
-func (w *batchWriter) putCounts(c *txCounts) {
-	key := countsKey(w.key[:0], c.tenant)
-	if c.counts == (fsm.Counts{}) {
-		w.delete(key)
-		return
-	}
-	w.val = appendCounts(w.val[:0], c.counts)
-	w.set(key, w.val)
-}
-
-func isOpen(r *fsm.Row) bool { return r != nil && !r.Settled() }
-
-func dueTime(r *fsm.Row) int64 {
-	if r == nil {
-		return 0
-	}
-	return r.Due()
 }

@@ -35,23 +35,22 @@ func compacted(t *testing.T, fs vfs.FS, last uint64) *Dir {
 	return d
 }
 
-// TestNewKeysReadNoBlock verifies that looking up keys that do not exist uses the Bloom filters, including those of
-// the last level, which Pebble's Get does not use.
+// TestNewKeysReadNoBlock verifies that looking up keys that do not exist hardly ever reaches Pebble.
 func TestNewKeysReadNoBlock(t *testing.T) {
 	const last = 4000
-	d := compacted(t, vfs.NewMem(), last)
-	before := d.Table().db.Metrics().Filter.Hits
-	tx := d.Table().Begin()
+	table := compacted(t, vfs.NewMem(), last).Table()
+	table.db.filter.builds.Wait()
+	blocks := func() int64 { m := table.db.Metrics().BlockCache; return m.Hits + m.Misses }
+	before, tx := blocks(), table.Begin()
 	for i := uint64(3); i < last; i += 2 {
-		if row, err := tx.Row(keyOf(i)); row != nil || err != nil {
-			t.Fatalf("Row of nothing = %v, %v", row, err)
+		inTx, err1 := tx.Row(keyOf(i))
+		inTable, err2 := table.Row(keyOf(i))
+		if inTx != nil || inTable != nil || err1 != nil || err2 != nil {
+			t.Fatalf("Row of nothing = %v, %v and %v, %v", inTx, err1, inTable, err2)
 		}
 	}
-	if err := tx.Close(); err != nil {
-		t.Fatal(err)
-	}
-	if hits := d.Table().db.Metrics().Filter.Hits - before; hits < last/2*9/10 {
-		t.Errorf("the filters excluded %d of %d keys", hits, last/2)
+	if read := blocks() - before; read > last/10 {
+		t.Errorf("%d lookups read %d blocks", last, read)
 	}
 }
 

@@ -3,7 +3,6 @@ package store
 import (
 	"errors"
 	"fmt"
-	"strings"
 
 	"github.com/cockroachdb/pebble/v2"
 
@@ -35,8 +34,8 @@ func (tx *Tx) Value(id onced.ID) (*fsm.Value, error) {
 	}
 	v := &txValue{id: id, old: tx.db.cache.value(id)}
 	if v.old == nil {
-		err := tx.read(func(r *reader) (err error) {
-			v.old, err = r.value(id)
+		err := tx.use(func(d *db) (err error) {
+			v.old, err = readValue(d, id)
 			return err
 		})
 		if err != nil {
@@ -95,30 +94,23 @@ func (tx *Tx) PutSession(name string, session *fsm.Session, _ int) {
 }
 
 func (w *batchWriter) putValue(v *txValue) {
-	if strings.Contains(v.id.Tenant+v.id.Scope, "\x00") || v.id.Tenant == "" {
+	if hasZero(v.id.Tenant) || hasZero(v.id.Scope) || v.id.Tenant == "" {
 		w.fail(fmt.Errorf("invalid tenant %q or scope %q of a value", v.id.Tenant, v.id.Scope))
 	}
-	switch {
-	case v.value != nil:
-		w.val = v.value.Append(w.val[:0])
-		w.set(idKey(w.key[:0], spaceValue, v.id), w.val)
-	case v.old != nil:
-		w.delete(idKey(w.key[:0], spaceValue, v.id))
-	}
-	switch was, is := isMarker(v.old), isMarker(v.value); {
-	case is && !was:
-		w.set(idKey(w.key[:0], spaceMarker, v.id), nil)
-	case was && !is:
-		w.delete(idKey(w.key[:0], spaceMarker, v.id))
-	}
 	var was, is int64
+	var encoded []byte
 	if v.old != nil {
 		was = v.old.DueAt
 	}
 	if v.value != nil {
-		is = v.value.DueAt
+		w.val = v.value.Append(w.val[:0])
+		encoded, is = w.val, v.value.DueAt
 	}
-	w.moveDue(fsm.DueItem{Value: true, ID: v.id}, was, is)
+	if v.old != nil || v.value != nil {
+		point := w.pointers && is != 0 && len(v.value.Data) > maxCachedValue
+		w.putStored(spaceValue, fsm.DueItem{Value: true, ID: v.id}, was, is, encoded, point)
+	}
+	w.setListed(spaceMarker, v.id, isMarker(v.old), isMarker(v.value))
 }
 
 func isMarker(v *fsm.Value) bool { return v != nil && v.Lease != 0 }
@@ -142,14 +134,14 @@ func (t *Table) ReadValues(r onced.ReadValuesRequest) (result onced.ReadValuesRe
 	err = t.use(func(d *db) (err error) {
 		if len(r.Keys) == 1 { // A snapshot would cost more than the read.
 			clock := t.Meta().Clock // before the value, so that a newer one has not expired by then
-			result, err = fsm.ReadValues(valueView{d.DB}, r, clock)
+			result, err = fsm.ReadValues(valueView(func(id onced.ID) (*fsm.Value, error) { return readLatest(d, id, readValue) }), r, clock)
 			return err
 		}
 		s := d.NewSnapshot()
 		defer func() { err = errors.Join(err, s.Close()) }()
 		state, err := readState(s)
 		if err == nil {
-			result, err = fsm.ReadValues(valueView{s}, r, state.meta.Clock)
+			result, err = fsm.ReadValues(valueView(func(id onced.ID) (*fsm.Value, error) { return readValue(direct{s}, id) }), r, state.meta.Clock)
 		}
 		return err
 	})
@@ -159,17 +151,10 @@ func (t *Table) ReadValues(r onced.ReadValuesRequest) (result onced.ReadValuesRe
 	return result, nil
 }
 
-type valueView struct{ pebble.Reader }
+// valueView returns a value, or nil if there is none.
+type valueView func(onced.ID) (*fsm.Value, error)
 
-// Value returns nil if there is no value.
-func (v valueView) Value(id onced.ID) (value *fsm.Value, err error) {
-	var buf [128]byte
-	err = get(v.Reader, idKey(buf[:0], spaceValue, id), func(b []byte) (err error) {
-		value, err = fsm.DecodeValue(b)
-		return err
-	})
-	return value, err
-}
+func (v valueView) Value(id onced.ID) (*fsm.Value, error) { return v(id) }
 
 // readMarker returns the row that shows a marker, or nil if its value has expired.
 func readMarker(s *pebble.Snapshot, id onced.ID) (*fsm.Row, error) {
@@ -177,7 +162,7 @@ func readMarker(s *pebble.Snapshot, id onced.ID) (*fsm.Row, error) {
 	if err != nil {
 		return nil, err
 	}
-	v, err := valueView{s}.Value(id)
+	v, err := readValue(direct{s}, id)
 	if err == nil && v == nil {
 		err = fmt.Errorf("reading the markers: %w: %q has no value", ErrDamaged, id)
 	}

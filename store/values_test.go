@@ -40,7 +40,7 @@ func TestValuesModel(t *testing.T) {
 					r.Writes = append(r.Writes, onced.ValueWrite{
 						Key:     rapid.SampledFrom(keys).Draw(rt, "key"),
 						Action:  onced.ValueAction(rapid.IntRange(1, 3).Draw(rt, "action")),
-						Data:    []byte(rapid.SampledFrom([]string{"", "x"}).Draw(rt, "data")),
+						Data:    []byte(rapid.SampledFrom([]string{"", "x", strings.Repeat("y", maxCachedValue+1)}).Draw(rt, "data")),
 						Expiry:  onced.ExpiryTime{AfterMs: rapid.SampledFrom([]int64{0, 1, 10}).Draw(rt, "after")},
 						LeaseMs: rapid.SampledFrom([]int64{0, 5}).Draw(rt, "lease"), ReturnOld: true,
 					})
@@ -51,7 +51,7 @@ func TestValuesModel(t *testing.T) {
 					c.Decision = &command.Decision{Id: id, Who: "w", Reason: fmt.Sprint(index)}
 				}
 			}
-			entry := &command.Entry{Version: fsm.Version, StampMs: now, Commands: []*command.Command{c}}
+			entry := &command.Entry{Version: min(fsm.BaseLevel+uint32(index/2), fsm.Version), StampMs: now, Commands: []*command.Command{c}}
 			tx := d.Table().Begin()
 			got, err := fsm.Apply(tx, index, entry)
 			if err != nil {

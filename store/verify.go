@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 
+	"github.com/cespare/xxhash/v2"
 	"github.com/cockroachdb/pebble/v2"
 
 	"github.com/onced/onced/fsm"
@@ -37,16 +38,21 @@ func (t *Table) verify(p Progress) (records int, err error) {
 			return err
 		}
 		p.Begin("verify", "records")
-		return d.each(nil, func(key, value []byte) error {
-			if err := decodeAny(key, value); err != nil {
+		var links linkSum
+		err = d.each(nil, func(key, value []byte) error {
+			if err := d.decodeAny(key, value); err != nil {
 				return fmt.Errorf("%w: %.200q: %w", ErrDamaged, key, err)
 			}
-			if key[0] != spaceRow && key[0] != spaceValue {
+			if links.add(key, value); !isStoredItem(key, value) {
 				return nil
 			}
 			records++
 			return p.Advance(records, total)
 		})
+		if err == nil && links != 0 {
+			err = fmt.Errorf("%w: its pointers do not match its records", ErrDamaged)
+		}
+		return err
 	})
 	if err != nil {
 		return 0, fmt.Errorf("verifying the table: %w", err)
@@ -54,34 +60,19 @@ func (t *Table) verify(p Progress) (records int, err error) {
 	return records, nil
 }
 
-// each calls use with each key in a range.
-func (d *db) each(bounds *pebble.IterOptions, use func(key, value []byte) error) error {
-	iter, err := d.NewIter(bounds)
-	if err != nil {
-		return err
-	}
-	for ok := iter.First(); ok && err == nil; ok = iter.Next() {
-		var value []byte
-		if value, err = iter.ValueAndErr(); err == nil {
-			err = use(iter.Key(), value)
-		}
-	}
-	return errors.Join(err, iter.Close())
-}
-
 // decodeAny returns an error unless this release can decode a key of the table and its value.
-func decodeAny(key, value []byte) (err error) {
+func (d *db) decodeAny(key, value []byte) (err error) {
 	if len(key) == 0 {
 		return errors.New("the key is empty")
 	}
 	switch key[0] {
-	case spaceRow:
-		var row *fsm.Row
-		if row, err = fsm.DecodeRow(value); err == nil && row.Phase == fsm.PhaseCompleted {
-			_, err = fsm.DecodeResponse(row.Response)
+	case spaceRow, spaceValue:
+		if isPointer(value) {
+			_, err = decodePointer(value)
+		} else {
+			err = decodeStored(d, fsm.DueItem{Value: key[0] == spaceValue}, value)
 		}
-	case spaceValue:
-		_, err = fsm.DecodeValue(value)
+	case spaceResponse: // It is verified with its row.
 	case spaceSession:
 		_, err = fsm.DecodeSession(value)
 	case spaceDecision, spaceDecisionByID:
@@ -89,7 +80,10 @@ func decodeAny(key, value []byte) (err error) {
 	case spaceCancel:
 		_, err = decodeUntil(value)
 	case spaceDue:
-		_, err = decodeDue(key)
+		var item fsm.DueItem
+		if item, err = decodeDue(key); err == nil && len(value) > 0 {
+			err = decodeStored(d, item, value)
+		}
 	case spaceOpen:
 		_, _, err = decodeID(key[1:])
 	case spaceMarker:
@@ -99,4 +93,41 @@ func decodeAny(key, value []byte) (err error) {
 		err = errors.New("this release does not know such keys")
 	}
 	return err
+}
+
+// isStoredItem reports whether a key of the table has a row or a value.
+func isStoredItem(key, value []byte) bool {
+	return (key[0] == spaceRow || key[0] == spaceValue) && !isPointer(value) || key[0] == spaceDue && len(value) > 0
+}
+
+// decodeStored returns an error unless b is a complete row or value.
+func decodeStored(from source, item fsm.DueItem, b []byte) error {
+	if item.Value {
+		_, err := fsm.DecodeValue(b)
+		return err
+	}
+	row, err := fsm.DecodeRow(b)
+	if err == nil && row.Detached {
+		err = attachResponse(from, item.ID, row)
+	}
+	if err == nil && row.Phase == fsm.PhaseCompleted {
+		_, err = fsm.DecodeResponse(row.Response)
+	}
+	return err
+}
+
+// linkSum is 0 after it has seen all pointers and all that they point to. Following each one would read the table in
+// random order.
+type linkSum uint64
+
+func (s *linkSum) add(key, value []byte) {
+	switch space := key[0]; {
+	case space == spaceDue && len(value) > 0:
+		*s -= linkSum(xxhash.Sum64(key))
+	case (space == spaceRow || space == spaceValue) && isPointer(value):
+		item := fsm.DueItem{Value: space == spaceValue}
+		item.ID, _ = decodeValueID(key[1:]) // After an error, the sum does not match.
+		item.At, _ = decodePointer(value)
+		*s += linkSum(xxhash.Sum64(dueKey(nil, item)))
+	}
 }

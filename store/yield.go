@@ -1,7 +1,10 @@
 package store
 
 import (
+	"bufio"
+	"errors"
 	"runtime"
+	"strings"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
@@ -16,6 +19,9 @@ func (f yieldingFS) Create(name string, category vfs.DiskWriteCategory) (vfs.Fil
 	if err != nil {
 		return nil, err
 	}
+	if strings.HasSuffix(name, ".sst") {
+		return &bufferedFile{file, bufio.NewWriterSize(yieldingFile{file}, tableWriteBytes)}, nil
+	}
 	return yieldingFile{file}, nil
 }
 
@@ -24,4 +30,36 @@ type yieldingFile struct{ vfs.File }
 func (f yieldingFile) Write(p []byte) (int, error) {
 	runtime.Gosched()
 	return f.File.Write(p)
+}
+
+// tableWriteBytes is the size of a write to one of Pebble's tables. Compressing that much takes about 0.1 ms.
+const tableWriteBytes = 64 << 10
+
+// bufferedFile combines the writes to one of Pebble's tables, which come a block at a time. Nothing reads such a file
+// before it is closed.
+type bufferedFile struct {
+	vfs.File
+	buffer *bufio.Writer
+}
+
+func (f *bufferedFile) Write(p []byte) (int, error) { return f.buffer.Write(p) }
+
+func (f *bufferedFile) Sync() error { return f.flushAnd(f.File.Sync) }
+
+func (f *bufferedFile) SyncData() error { return f.flushAnd(f.File.SyncData) }
+
+func (f *bufferedFile) SyncTo(length int64) (full bool, err error) {
+	if err := f.buffer.Flush(); err != nil {
+		return false, err
+	}
+	return f.File.SyncTo(length)
+}
+
+func (f *bufferedFile) Close() error { return errors.Join(f.buffer.Flush(), f.File.Close()) }
+
+func (f *bufferedFile) flushAnd(sync func() error) error {
+	if err := f.buffer.Flush(); err != nil {
+		return err
+	}
+	return sync()
 }

@@ -1,0 +1,181 @@
+package store
+
+import (
+	"bytes"
+	"fmt"
+	"hash/maphash"
+	"math/bits"
+	"runtime"
+	"sync"
+	"sync/atomic"
+
+	"github.com/cockroachdb/pebble/v2"
+)
+
+// filteredSpaces are the spaces in which most lookups find nothing.
+const filteredSpaces = string(spaceRow) + string(spaceValue) + string(spaceCancel)
+
+const (
+	// filterBitsPerKey applies to a new filter. It is replaced before it has twice as many keys. Until then, it lets 0.2 to 2
+	// percent of the lookups of absent keys through.
+	filterBitsPerKey = 20
+	minFilterKeys    = 1 << 18
+	scanStep         = 4096 // the keys that one iterator reads; it keeps old files and memtables alive
+)
+
+// keyFilter tells, without reading the table, that a key does not exist. Pebble has Bloom filters too, but a lookup must
+// search its memtables and open a file in each level to consult them.
+//
+// The filter is only in memory, and is built in the background after the first write. It cannot forget a key, so it is built
+// again whenever the table has had as many changes as it has keys. It must never lack a key of the table, or an operation
+// would run twice. Therefore, each batch adds its keys before it is committed, also to a filter that is being built.
+type keyFilter struct {
+	maxBytes int64 // of one filter; there are two during a build
+	current  atomic.Pointer[bitset]
+
+	mu       sync.Mutex // held while a batch is committed
+	next     *bitset    // the filter that is being built, or nil
+	building bool
+	left     int // the number of changes until the next build
+
+	closing atomic.Bool
+	builds  sync.WaitGroup
+}
+
+// bitset is a Bloom filter that has all bits of a key in one word.
+type bitset struct {
+	seed  maphash.Seed
+	words []atomic.Uint64
+}
+
+func (s *bitset) locate(key []byte) (word *atomic.Uint64, mask uint64) {
+	h := maphash.Bytes(s.seed, key)
+	i, _ := bits.Mul64(h, uint64(len(s.words)))
+	for range 6 {
+		mask, h = mask|1<<(h&63), h>>6
+	}
+	return &s.words[i], mask
+}
+
+// add reports whether the key is certainly new.
+func (s *bitset) add(key []byte) bool {
+	word, mask := s.locate(key)
+	return word.Or(mask)&mask != mask
+}
+
+func isFiltered(key []byte) bool {
+	return key[0] == spaceRow || key[0] == spaceValue || key[0] == spaceCancel
+}
+
+// lacks reports whether the table certainly does not have a key now.
+func (f *keyFilter) lacks(key []byte) bool {
+	s := f.current.Load()
+	if s == nil || !isFiltered(key) {
+		return false
+	}
+	word, mask := s.locate(key)
+	return word.Load()&mask != mask
+}
+
+// commit commits a batch, and keeps the filter complete. No batch with a filtered key may bypass it.
+func (d *db) commit(b *pebble.Batch) error {
+	f := &d.filter
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	current := f.current.Load()
+	for r := b.Reader(); ; {
+		kind, key, _, ok, err := r.Next()
+		if err != nil {
+			return err
+		}
+		if !ok {
+			break
+		}
+		if !isFiltered(key) {
+			continue
+		}
+		if kind != pebble.InternalKeyKindSet || current == nil || current.add(key) {
+			f.left--
+		}
+		if kind == pebble.InternalKeyKindSet && f.next != nil {
+			f.next.add(key)
+		}
+	}
+	err := b.Commit(pebble.NoSync)
+	if err == nil && f.left <= 0 && !f.building {
+		f.building = true
+		f.builds.Go(d.rebuildFilter)
+	}
+	return err
+}
+
+// rebuildFilter replaces the filter. After an error, the old one stays, and lookups only get slower.
+func (d *db) rebuildFilter() {
+	f := &d.filter
+	keys, err := d.countFiltered()
+	keys = max(keys, minFilterKeys)
+	size := int64(keys) * filterBitsPerKey / 8
+	if size/2 > f.maxBytes && keys > minFilterKeys {
+		d.log.Warn("the cache is too small for the number of keys, which slows down new ones; give the node more memory, or raise cache_size",
+			"keys", keys, "advised_cache_size", fmt.Sprintf("%dMiB", (size*9/4)>>20+16))
+	}
+	next := &bitset{maphash.MakeSeed(), make([]atomic.Uint64, min(size, f.maxBytes)/8+1)}
+	f.mu.Lock()
+	f.next, f.left = next, keys
+	f.mu.Unlock()
+	for _, space := range []byte(filteredSpaces) {
+		if err == nil {
+			err = d.scan(space, func(key, _ []byte) error { next.add(key); return nil })
+		}
+	}
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	f.next, f.building = nil, false
+	if err == nil {
+		f.current.Store(next)
+	} else if !f.closing.Load() {
+		d.log.Warn("could not build the filter of keys; new keys are slower until the next attempt", "error", err)
+	}
+}
+
+// countFiltered returns about how many keys the filtered spaces have.
+func (d *db) countFiltered() (keys int, err error) {
+	err = d.scan(spaceCounts, func(_, value []byte) error {
+		counts, err := decodeCounts(value)
+		keys += int(counts.Keys)
+		return err
+	})
+	if err != nil {
+		return 0, err
+	}
+	err = d.scan(spaceCancel, func(_, _ []byte) error { keys++; return nil })
+	return keys, err
+}
+
+// scan calls use with each key that is in a space for the whole time, and possibly with others.
+func (d *db) scan(space byte, use func(key, value []byte) error) error {
+	for from := []byte{space}; from != nil; runtime.Gosched() {
+		if d.filter.closing.Load() {
+			return ErrClosed
+		}
+		bounds, n := &pebble.IterOptions{LowerBound: from, UpperBound: spaceEnd(space)}, 0
+		from = nil
+		err := d.each(bounds, func(key, value []byte) error {
+			if n++; n > scanStep {
+				from = bytes.Clone(key)
+				return errEnough
+			}
+			return use(key, value)
+		})
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// close ends a build. No batch may be committed during or after the call.
+func (f *keyFilter) close() {
+	f.closing.Store(true)
+	f.builds.Wait()
+}

@@ -1,0 +1,101 @@
+package store
+
+import (
+	"testing"
+
+	"github.com/cockroachdb/pebble/v2/vfs"
+
+	"github.com/onced/onced/fsm"
+)
+
+// putThree adds a row, a value, and a canceled owner.
+func putThree(tx *Tx, n uint64) {
+	tx.PutRow(keyOf(n), nil, completed(n, int64(n), encodedResponse))
+	tx.PutValue(keyOf(n), nil, &fsm.Value{Data: []byte("v")})
+	tx.PutCancel(keyOf(n), "o", 0, 5)
+}
+
+// lacked returns how many of the keys of putThree the filter rules out, for the numbers from first to last.
+func lacked(table *Table, first, last uint64) (count int) {
+	for n := first; n <= last; n++ {
+		for _, key := range [][]byte{idKey(nil, spaceRow, keyOf(n)), idKey(nil, spaceValue, keyOf(n)), cancelKey(nil, keyOf(n), "o")} {
+			if table.db.filter.lacks(key) {
+				count++
+			}
+		}
+	}
+	return count
+}
+
+// rebuildSoon makes the next commit start a build, unless one is running.
+func rebuildSoon(table *Table) {
+	f := &table.db.filter
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	f.left = 0
+}
+
+// TestFilterHasEveryKey adds keys during one build after another, each of which takes several steps.
+func TestFilterHasEveryKey(t *testing.T) {
+	fs := vfs.NewMem()
+	d := mustOpenMem(t, fs)
+	last := uint64(2*scanStep + 1)
+	commit(t, d.Table(), 1, func(tx *Tx) {
+		for n := range last {
+			putThree(tx, n+1)
+		}
+	})
+	mustClose(t, d)
+	table := mustOpenMem(t, fs).Table()
+	if n := lacked(table, 1, last); n != 0 {
+		t.Fatalf("before its first build, the filter lacks %d keys", n)
+	}
+	for range 5 {
+		before := table.db.filter.current.Load()
+		for rebuildSoon(table); table.db.filter.current.Load() == before; {
+			last++
+			commit(t, table, last, func(tx *Tx) { putThree(tx, last) })
+		}
+		if n := lacked(table, 1, last); n != 0 {
+			t.Fatalf("the filter lacks %d of %d keys", n, 3*last)
+		}
+	}
+	if n := lacked(table, last+1, last+1000); n < 2900 {
+		t.Errorf("the filter rules out only %d of 3000 absent keys", n)
+	}
+}
+
+// TestFilterForgets checks that a table whose keys come and go replaces its filter by itself.
+func TestFilterForgets(t *testing.T) {
+	table := mustOpenMem(t, vfs.NewMem()).Table()
+	commit(t, table, 1, func(*Tx) {})
+	table.db.filter.builds.Wait()
+	const keys = 1000
+	table.db.filter.left = 2 * keys // as in a table of that size
+	commit(t, table, 2, func(tx *Tx) {
+		for n := range uint64(keys) {
+			tx.PutCancel(keyOf(n), "o", 0, 5)
+		}
+	})
+	if n := lacked(table, 0, keys-1); n != 2*keys {
+		t.Fatalf("the filter lacks %d keys, expected only the %d rows and values", n, 2*keys)
+	}
+	commit(t, table, 3, func(tx *Tx) {
+		for n := range uint64(keys) {
+			tx.PutCancel(keyOf(n), "o", 5, 0)
+		}
+	})
+	table.db.filter.builds.Wait()
+	if n := lacked(table, 0, keys-1); n != 3*keys {
+		t.Errorf("the filter still has %d deleted keys", 3*keys-n)
+	}
+}
+
+func TestFilterStaysWithinTheCache(t *testing.T) {
+	table := mustOpenMem(t, vfs.NewMem()).Table()
+	commit(t, table, 1, func(tx *Tx) { tx.PutCounts("t", fsm.Counts{Keys: 1e9}); putThree(tx, 1) })
+	table.db.filter.builds.Wait()
+	if size := 8 * int64(len(table.db.filter.current.Load().words)); size > table.opts.cacheBytes/2 || lacked(table, 1, 1) != 0 {
+		t.Errorf("with a cache of %d bytes, the filter has %d bytes and lacks %d keys", table.opts.cacheBytes, size, lacked(table, 1, 1))
+	}
+}
