@@ -17,6 +17,10 @@ const (
 	expireInterval = leaseSlot * time.Millisecond
 	stampInterval  = time.Second // how often an idle leader writes the time (spec §3.1)
 	expireBatch    = 256         // records per command, so that no write stalls
+	// If records are overdue by expireBacklog, each command removes expireBacklogBatch of them. Otherwise, callers who fill
+	// many entries for each one of the leader would add records faster than they expire.
+	expireBacklog      = time.Second
+	expireBacklogBatch = 4096
 
 	clockInterval = 10 * time.Second
 	clockTimeout  = time.Second
@@ -49,6 +53,9 @@ func (n *Node) removeBatch(ctx context.Context) bool {
 	}
 	if ok && due <= now {
 		expire := &command.Expire{Limit: expireBatch}
+		if now-due > expireBacklog.Milliseconds() {
+			expire.Limit = expireBacklogBatch
+		}
 		return n.writeCommand(ctx, &command.Command{Kind: &command.Command_Expire{Expire: expire}}) == nil
 	}
 	if last := n.table.Meta().Clock; now-last >= stampInterval.Milliseconds() || n.applier.leases.endsBetween(last, now) {
