@@ -43,6 +43,7 @@ type Config struct {
 	StallLimit      time.Duration // the node stops if a write to its disk takes longer; defaults to 10 s
 	SnapshotBytes   int64         // the size of the log that triggers a snapshot; defaults to 64 MiB
 	TrailingBytes   int64         // the size of the log that is kept after a snapshot, for slow followers; defaults to 128 MiB
+	CacheBytes      int64         // see store.Options
 
 	// Describe returns this node's version, API address, certificates, and traffic for the status of the cluster. It
 	// must not block. The node adds its start time and disk space. nil = nothing.

@@ -60,7 +60,7 @@ func (n *Node) open() error {
 		return bootstrap.Refusef("%w", err)
 	}
 	dir, err := store.Open(n.cfg.DataDir, store.Options{
-		Fatal: n.fail, StallLimit: n.cfg.StallLimit, Logger: n.log, FS: n.cfg.FS,
+		Fatal: n.fail, StallLimit: n.cfg.StallLimit, CacheBytes: n.cfg.CacheBytes, Logger: n.log, FS: n.cfg.FS,
 	})
 	if err != nil {
 		return bootstrap.Refusef("%w", err)

@@ -137,18 +137,18 @@ func TestDevHangup(t *testing.T) {
 	}
 }
 
-// TestHeapBallast reads the size of the heap from the metrics of each kind of server.
-func TestHeapBallast(t *testing.T) {
+// TestCollectorPace reads the size of the heap at the next collection from the metrics of each kind of server.
+func TestCollectorPace(t *testing.T) {
 	upstream, _ := countingUpstream(t)
 	defaults := []string{"GOGC=", "GOMEMLIMIT="}
 	node := launchNode(t, defaults)
 	gateway := startProcess(t, defaults, "gateway", "--nodes", node.api, "--http-addr", "127.0.0.1:0", "--config", writeFile(t, routes(upstream, "POST /charge")))
 	for name, p := range map[string]*process{"serve": node, "gateway": gateway, "dev": startDev(t, t.TempDir(), upstream)} {
 		_, metrics := request(t, "GET", p.api+"/metrics", "", "")
-		_, rest, _ := strings.Cut(metrics, "\ngo_memstats_heap_alloc_bytes ")
+		_, rest, _ := strings.Cut(metrics, "\ngo_memstats_next_gc_bytes ")
 		value, _, _ := strings.Cut(rest, "\n")
-		if size, err := strconv.ParseFloat(value, 64); err != nil || size < 64<<20 {
-			t.Errorf("%s: the heap has %s bytes", name, value)
+		if size, err := strconv.ParseFloat(value, 64); err != nil || size < 32<<20 {
+			t.Errorf("%s: the next collection is at %s bytes", name, value)
 		}
 	}
 }

@@ -15,6 +15,8 @@ import (
 
 // Limits of settings.
 const (
+	MinCacheSize Bytes = 16 << 20
+
 	MinElectionTimeout = 100 * time.Millisecond // With less, a slow disk can cause elections.
 	MaxElectionTimeout = 30 * time.Second
 	MinRequestTimeout  = 100 * time.Millisecond
@@ -86,6 +88,7 @@ func (s *Serve) check() error {
 	for name, size := range map[string]Bytes{"max_request_bytes": s.MaxRequestBytes, "max_response_bytes": s.MaxResponseBytes} {
 		c.require(size > 0 && size <= MaxBodyBytes, "%s: %s is out of range; use 1 to %s", name, size, MaxBodyBytes)
 	}
+	c.require(s.CacheSize == 0 || s.CacheSize >= MinCacheSize, "cache_size: %s is too small; use at least %s", s.CacheSize, MinCacheSize)
 	c.traceRatio(s.TraceRatio)
 	c.logging(s.LogLevel, s.LogFormat)
 	return c.err

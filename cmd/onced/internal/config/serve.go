@@ -22,8 +22,9 @@ import (
 type Serve struct {
 	Config string `name:"config" yaml:"-" placeholder:"FILE" help:"YAML file with the gateway's routes and any of these settings, with _ instead of - in their names."`
 
-	NodeID  string `name:"node-id" yaml:"node_id" placeholder:"NAME" help:"Name of this node in the cluster (host name)."`
-	DataDir string `name:"data-dir" yaml:"data_dir" placeholder:"DIR" default:"./onced-data" help:"Directory for this node's log and key table (${default})."`
+	NodeID    string `name:"node-id" yaml:"node_id" placeholder:"NAME" help:"Name of this node in the cluster (host name)."`
+	DataDir   string `name:"data-dir" yaml:"data_dir" placeholder:"DIR" default:"./onced-data" help:"Directory for this node's log and key table (${default})."`
+	CacheSize Bytes  `name:"cache-size" yaml:"cache_size" placeholder:"SIZE" help:"Most memory for finding keys, of which a key needs up to 6 bytes (a quarter of the memory that the process may use)."`
 	// LogStore has no effect. In the first release, it selected the kind of log.
 	LogStore string `name:"log-store" yaml:"log_store" placeholder:"KIND" help:"Has no effect, because there is only one kind of log."`
 

@@ -16,7 +16,6 @@ import (
 	"errors"
 	"os"
 	"os/signal"
-	"runtime"
 	"sync/atomic"
 	"syscall"
 	"time"
@@ -89,7 +88,7 @@ func newLifeCycle(p Process, b backend) *lifeCycle {
 
 // run serves until the context ends or something fails.
 func (c *lifeCycle) run(ctx context.Context) error {
-	defer runtime.KeepAlive(heapBallast())
+	paceCollector()
 	if err := c.start(ctx); err != nil {
 		return err
 	}

@@ -147,7 +147,12 @@ func (l *listeners) checkFree(setting, addr string) error {
 
 // openNode opens the node. It returns before the cluster has a leader.
 func openNode(ctx context.Context, s *nodeServer) (node, error) {
+	cache, err := cacheSize(s.settings.CacheSize, usableMemory())
+	if err != nil {
+		return nil, refusal{err}
+	}
 	c := cluster.Config{
+		CacheBytes:       cache,
 		NodeID:           s.settings.NodeID,
 		DataDir:          s.settings.DataDir,
 		ClusterAddr:      s.settings.ClusterAddr,

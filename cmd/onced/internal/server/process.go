@@ -22,16 +22,3 @@ func (r refusal) Unwrap() error { return r.err }
 
 // Refused reports whether err means that a server refused to start because of invalid settings or an unsafe state.
 func Refused(err error) bool { return errors.As(err, new(refusal)) }
-
-const ballastSize = 64 << 20
-
-// heapBallast returns memory that makes garbage collection less frequent. The collector runs whenever the heap has
-// doubled, and a node's heap is so small that this would happen many times per second. Nothing writes to the ballast,
-// so it does not use physical memory. It is nil if the environment configures the collector, or if a low ulimit -d
-// would count it.
-func heapBallast() []byte {
-	if os.Getenv("GOGC") != "" || os.Getenv("GOMEMLIMIT") != "" || dataLimit() < 16*ballastSize {
-		return nil
-	}
-	return make([]byte, ballastSize)
-}
