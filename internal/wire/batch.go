@@ -3,6 +3,7 @@ package wire
 import (
 	"errors"
 	"fmt"
+	"strconv"
 
 	"github.com/go-json-experiment/json"
 	"github.com/go-json-experiment/json/jsontext"
@@ -30,6 +31,14 @@ type operationHead struct {
 	Scope string  `json:"scope"`
 }
 
+func (h operationHead) id(tenant string) (onced.ID, error) {
+	if h.Key == nil {
+		return onced.ID{}, onced.Problemf(onced.CodeKeyRequired, `the field "key" is missing`)
+	}
+	key, err := onced.KeyFromPath(*h.Key)
+	return onced.ID{Tenant: tenant, Scope: h.Scope, Key: key}, err
+}
+
 // operations contains operations that are not decoded yet.
 type operations []jsontext.Value
 
@@ -53,6 +62,14 @@ func (o *operations) UnmarshalJSONFrom(dec *jsontext.Decoder) error {
 // DecodeBatch decodes the body of a batch call. It only returns an error if the batch as a whole is
 // invalid.
 func DecodeBatch(data []byte, tenant string) ([]Operation, error) {
+	if decoded := decodeInOnePass(data, tenant); decoded != nil {
+		return decoded, nil
+	}
+	return decodeEachOperation(data, tenant)
+}
+
+// decodeEachOperation splits a batch into its operations, and decodes each of them on its own.
+func decodeEachOperation(data []byte, tenant string) ([]Operation, error) {
 	var b struct {
 		Operations operations `json:"operations"`
 	}
@@ -65,13 +82,17 @@ func DecodeBatch(data []byte, tenant string) ([]Operation, error) {
 	}
 	decoded := make([]Operation, len(b.Operations))
 	for i, value := range b.Operations {
-		if request, err := decodeOperation(value, tenant); err != nil {
-			decoded[i].Err = err
-		} else {
-			decoded[i].Request = request
-		}
+		decoded[i] = newOperation(value, tenant)
 	}
 	return decoded, nil
+}
+
+func newOperation(data []byte, tenant string) Operation {
+	request, err := decodeOperation(data, tenant)
+	if err != nil {
+		return Operation{Err: err}
+	}
+	return Operation{Request: request}
 }
 
 func decodeOperation(data []byte, tenant string) (any, error) {
@@ -83,14 +104,10 @@ func decodeOperation(data []byte, tenant string) (any, error) {
 	if head.Op != "complete" && len(data) > maxOperationBytes {
 		return nil, invalid("the operation is %d bytes long; without a response, the maximum is %d", len(data), maxOperationBytes)
 	}
-	if head.Key == nil {
-		return nil, onced.Problemf(onced.CodeKeyRequired, `the field "key" is missing`)
-	}
-	key, err := onced.KeyFromPath(*head.Key)
+	id, err := head.id(tenant)
 	if err != nil {
 		return nil, err
 	}
-	id := onced.ID{Tenant: tenant, Scope: head.Scope, Key: key}
 	switch head.Op {
 	case "reserve":
 		var b struct {
@@ -137,11 +154,23 @@ func decodeOperation(data []byte, tenant string) (any, error) {
 
 // WithStatus returns body, the response of a call, with its status as the first field.
 func WithStatus(status int, body []byte) []byte {
-	return append(fmt.Appendf(nil, `{"status":%d,`, status), body[1:]...)
+	b := append(make([]byte, 0, len(`{"status":200`)+len(body)), `{"status":`...)
+	return append(append(strconv.AppendInt(b, int64(status), 10), ','), body[1:]...)
 }
 
 // EncodeResults returns the response to a batch call. Each result is the response of a call, including
-// its status.
+// its status. The results are not checked again, so they must come from this package.
 func EncodeResults(results []jsontext.Value) []byte {
-	return encode(map[string][]jsontext.Value{"results": results})
+	size := len(`{"results":[]}`)
+	for _, result := range results {
+		size += len(result) + len(",")
+	}
+	b := append(make([]byte, 0, size), `{"results":[`...)
+	for i, result := range results {
+		if i > 0 {
+			b = append(b, ',')
+		}
+		b = append(b, result...)
+	}
+	return append(b, "]}"...)
 }

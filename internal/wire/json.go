@@ -33,6 +33,25 @@ func rejectNull(dec *jsontext.Decoder, v any) error {
 	return errors.ErrUnsupported // continue with the default
 }
 
+// mayHaveNull reports whether data can contain the value null. The word does not count in a string, because many stored
+// responses are JSON themselves.
+func mayHaveNull(data []byte) bool {
+	if !bytes.Contains(data, []byte("null")) {
+		return false
+	}
+	for i, quoted := 0, false; i < len(data); i++ {
+		switch c := data[i]; {
+		case c == '"':
+			quoted = !quoted
+		case c == '\\':
+			i++
+		case c == 'n' && !quoted:
+			return true
+		}
+	}
+	return false
+}
+
 // decodeRequest decodes the body of a request strictly. Every error is a CodeInvalidRequest problem, or CodeResponseTooLarge
 // for the headers of a response.
 func decodeRequest(data []byte, v any, opts ...json.Options) error {
@@ -40,7 +59,7 @@ func decodeRequest(data []byte, v any, opts ...json.Options) error {
 		return invalid("the body is empty; expected a JSON object")
 	}
 	options := strict
-	if bytes.Contains(data, []byte("null")) { // Checking for null makes decoding slower.
+	if mayHaveNull(data) { // Checking for null makes decoding slower.
 		options = notNull
 	}
 	if len(opts) > 0 {
