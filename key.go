@@ -109,14 +109,27 @@ func checkKey(key string, max int) (Key, error) {
 
 // unprintable returns the index of the first byte that is not printable ASCII, or -1.
 func unprintable(s string) int {
-	return strings.IndexFunc(s, func(r rune) bool { return r < 0x20 || r > 0x7E })
+	for i := range len(s) {
+		if s[i] < 0x20 || s[i] > 0x7E {
+			return i
+		}
+	}
+	return -1
 }
 
-var validTenant = regexp.MustCompile(`^[A-Za-z0-9._:@-]{1,128}$`)
+// validTenant reports whether name is a tenant. Every call checks this, and a regular expression is much slower.
+func validTenant(name string) bool {
+	for _, c := range []byte(name) {
+		if !('a' <= c && c <= 'z' || 'A' <= c && c <= 'Z' || '0' <= c && c <= '9' || strings.IndexByte("._:@-", c) >= 0) {
+			return false
+		}
+	}
+	return name != "" && len(name) <= MaxTenantBytes
+}
 
 // CheckTenant returns a CodeInvalidRequest problem if name is not a valid tenant (spec §5.1).
 func CheckTenant(name string) error {
-	if !validTenant.MatchString(name) {
+	if !validTenant(name) {
 		return Problemf(CodeInvalidRequest, "the tenant %.140q is invalid; expected 1 to %d characters from A-Z a-z 0-9 . _ : @ -", name, MaxTenantBytes)
 	}
 	return nil
@@ -130,7 +143,7 @@ var (
 // TenantOf returns the tenant of an account, whose name can contain any characters, such as ann+shop@example.com. If the
 // name is not a valid tenant, the result is a similar name with a hash, so that different accounts never share a tenant.
 func TenantOf(account string) string {
-	if validTenant.MatchString(account) && !hashedName.MatchString(account) {
+	if validTenant(account) && !hashedName.MatchString(account) {
 		return account
 	}
 	return HashedTenant(account, "onced account v1 "+account)

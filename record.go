@@ -121,7 +121,10 @@ func (i Instant) Time() time.Time { return time.UnixMilli(int64(i)).UTC() }
 
 // AppendText implements encoding.TextAppender. The format is RFC 3339, in UTC and with milliseconds.
 func (i Instant) AppendText(b []byte) ([]byte, error) {
-	return i.Time().AppendFormat(b, "2006-01-02T15:04:05.000Z"), nil
+	t := i.Time()
+	b = t.AppendFormat(b, time.RFC3339) // much faster than a layout with milliseconds
+	ms := t.Nanosecond() / 1e6
+	return append(b[:len(b)-len("Z")], '.', byte('0'+ms/100), byte('0'+ms/10%10), byte('0'+ms%10), 'Z'), nil
 }
 
 // MarshalText implements encoding.TextMarshaler.
