@@ -14,6 +14,9 @@ import (
 // LocalStatus calls localStatus.
 func (n *Node) LocalStatus() onced.ClusterStatus { return n.localStatus() }
 
+// Fail calls fail.
+func (n *Node) Fail(err error) { n.fail(err) }
+
 // CompareChecksums calls compareChecksumsNow.
 func (n *Node) CompareChecksums(ctx context.Context) { n.compareChecksumsNow(ctx) }
 

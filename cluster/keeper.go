@@ -44,8 +44,12 @@ func (n *Node) submit(ctx context.Context, c *command.Command, source propose.Ow
 // trySubmit is like submit. If it returns an error, it also reports whether the command may have been applied, or may
 // still be.
 func (n *Node) trySubmit(ctx context.Context, c *command.Command, source propose.OwnerSource) (_ fsm.Result, unknown bool, _ error) {
-	ctx, cancel := n.withRequestTimeout(ctx)
-	defer cancel()
+	// Most callers have a deadline already. The proposer itself ends the call when this node stops.
+	if deadline, ok := ctx.Deadline(); !ok || time.Until(deadline) > n.cfg.RequestTimeout {
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithTimeout(ctx, n.cfg.RequestTimeout)
+		defer cancel()
+	}
 	result, err := n.retrier.Submit(ctx, c, source)
 	var gaveUp *propose.GaveUpError
 	unknown = errors.As(err, &gaveUp) && gaveUp.Unknown

@@ -152,6 +152,7 @@ func (n *Node) assemble() error {
 		Log: raftLog{n}, Forwarder: forwarder{n.link}, Clock: n.clock, Leader: &n.leader, Version: n.entryVersion,
 		MaxBatchBytes: maxEntryBytes, RequestTimeout: n.cfg.RequestTimeout, Counters: n.counters, Logger: n.log,
 	})
+	context.AfterFunc(n.ctx, n.proposer.Close) // so that no call waits for a node that has failed
 	n.retrier = propose.NewRetrier(propose.RetrierConfig{
 		Doer: n.proposer, Leader: &n.leader, CancelTimeout: n.cfg.RequestTimeout, Counters: n.counters, Logger: n.log,
 	})
