@@ -75,25 +75,30 @@ func (b *batch) run() {
 // groupByKey returns the indexes of the operations on each key. reserves contains the keys with
 // only reserves, and holders all others. Invalid operations fail immediately.
 func (b *batch) groupByKey() (holders, reserves [][]int) {
-	groups, hasHolder := map[onced.ID][]int{}, map[onced.ID]bool{}
-	var order []onced.ID
+	type group struct {
+		indexes   []int
+		hasHolder bool
+	}
+	groups, positions := make([]group, 0, len(b.operations)), make(map[onced.ID]int, len(b.operations))
 	for i, operation := range b.operations {
 		if operation.Err != nil {
 			b.fail(i, "", operation.Err)
 			continue
 		}
 		name, id := describeRequest(operation.Request)
-		if groups[id] == nil {
-			order = append(order, id)
+		position, known := positions[id]
+		if !known {
+			position, groups = len(groups), append(groups, group{})
+			positions[id] = position
 		}
-		groups[id] = append(groups[id], i)
-		hasHolder[id] = hasHolder[id] || name != "reserve"
+		g := &groups[position]
+		g.indexes, g.hasHolder = append(g.indexes, i), g.hasHolder || name != "reserve"
 	}
-	for _, id := range order {
-		if hasHolder[id] {
-			holders = append(holders, groups[id])
+	for _, g := range groups {
+		if g.hasHolder {
+			holders = append(holders, g.indexes)
 		} else {
-			reserves = append(reserves, groups[id])
+			reserves = append(reserves, g.indexes)
 		}
 	}
 	return holders, reserves
@@ -101,6 +106,7 @@ func (b *batch) groupByKey() (holders, reserves [][]int) {
 
 // start runs each group in a goroutine as soon as the limit allows it. Groups that cannot start before ctx ends fail.
 func (b *batch) start(ctx context.Context, limit chan struct{}, groups [][]int, running *sync.WaitGroup) {
+	workers := workersOf(b.r)
 	for _, group := range groups {
 		if !acquire(ctx, limit) {
 			for _, i := range group {
@@ -109,7 +115,9 @@ func (b *batch) start(ctx context.Context, limit chan struct{}, groups [][]int, 
 			}
 			continue
 		}
-		running.Go(func() {
+		running.Add(1)
+		workers.start(func() {
+			defer running.Done()
 			defer func() { <-limit }()
 			for _, i := range group {
 				b.runOperation(i)

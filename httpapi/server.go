@@ -49,7 +49,8 @@ func NewServer(cfg ServerConfig) *http.Server {
 		MaxHeaderBytes: maxHeaderBytes,
 		ErrorLog:       slog.NewLogLogger(cfg.Logger.Handler(), slog.LevelDebug),
 		BaseContext: func(net.Listener) context.Context {
-			return context.WithValue(context.Background(), shutdownKey{}, ctx.Done())
+			base := context.WithValue(context.Background(), workersKey{}, new(workers))
+			return context.WithValue(base, shutdownKey{}, ctx.Done())
 		},
 	}
 	s.RegisterOnShutdown(shutdown)
