@@ -88,6 +88,8 @@ func New(cfg Config) http.Handler {
 // keyPath is the path of a key. Some calls add a suffix, such as /reserve.
 const keyPath = "/v1/keys/{key}"
 
+const batchPath = "/v1/batch"
+
 // routes returns the endpoints that require authentication, by path.
 func (a *api) routes() map[string]methods {
 	scope, listParams := []string{"scope"}, []string{"all_tenants", "scope", "state", "prefix", "exact", "digest", "limit", "cursor"}
@@ -103,7 +105,7 @@ func (a *api) routes() map[string]methods {
 		keyPath + "/renew":    {"POST": {name: "renew", keyed: true, right: use, params: scope, serve: (*call).renew}},
 		keyPath + "/resolve":  {"POST": {name: "resolve", keyed: true, right: settle, params: scope, serve: (*call).resolve}},
 		"/v1/keys":            {"GET": {name: "list", right: use, params: listParams, serve: (*call).list}},
-		"/v1/batch":           {"POST": {name: "batch", right: use, serve: (*call).batch}},
+		batchPath:             {"POST": {name: "batch", right: use, serve: (*call).batch}},
 		"/v1/whoami":          {"GET": {name: "whoami", right: tokens.AllRoles, serve: (*call).whoami}},
 		"/v1/cluster":         {"GET": {name: "cluster", right: tokens.AllRoles, serve: (*call).cluster}},
 		"/v1/events":          {"GET": {name: "events", right: tokens.AllRoles, serve: (*call).events}},
@@ -155,25 +157,42 @@ func (a *api) routes() map[string]methods {
 
 func (a *api) handler() http.Handler {
 	r := newRouter()
-	keyCalls := map[string]http.Handler{} // by the suffix of the path after the key
-	r.PathPrefix("/v1/keys/").HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		_, suffix := splitKeyPath(r)
-		if h, ok := keyCalls[suffix]; ok {
-			h.ServeHTTP(w, r)
-			return
-		}
-		notFound(w, r)
-	})
+	calls := frequentCalls{keyed: map[string]http.Handler{}, others: r}
 	for path, m := range a.routes() {
 		if suffix, ok := strings.CutPrefix(path, keyPath); ok {
-			keyCalls[suffix] = a.route(m)
+			calls.keyed[suffix] = a.route(m)
+		} else if path == batchPath {
+			calls.batch = a.route(m)
 		} else {
 			r.Handle(path, a.route(m))
 		}
 	}
 	r.Handle("/openapi.yaml", page{"openapi", serveOpenAPI})
 	addPages(r, a.Cluster.Ready)
-	return a.observe(a.rejectOtherClusters(a.rejectUnsafe(r)))
+	return a.observe(a.rejectOtherClusters(a.rejectUnsafe(calls)))
+}
+
+// frequentCalls finds the handlers for keys and batches. The router would try one regular expression after the other,
+// and copy the request.
+type frequentCalls struct {
+	keyed         map[string]http.Handler // by the suffix of the path after the key
+	batch, others http.Handler
+}
+
+// ServeHTTP implements http.Handler.
+func (f frequentCalls) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+	switch path := r.URL.EscapedPath(); {
+	case path == batchPath:
+		f.batch.ServeHTTP(w, r)
+	case !strings.HasPrefix(path, "/v1/keys/"):
+		f.others.ServeHTTP(w, r)
+	default:
+		if _, suffix := splitKeyPath(path); f.keyed[suffix] != nil {
+			f.keyed[suffix].ServeHTTP(w, r)
+		} else {
+			notFound(w, r)
+		}
+	}
 }
 
 // newRouter returns a router that does not normalize paths.

@@ -45,7 +45,7 @@ type batch struct {
 }
 
 func (c *call) batch() error {
-	data, err := c.body(maxBatchBytes, onced.Problemf(onced.CodeRequestTooLarge, "the batch exceeds %d bytes", maxBatchBytes))
+	data, err := c.limitedBody("batch", maxBatchBytes)
 	if err != nil {
 		return err
 	}

@@ -15,14 +15,19 @@ import (
 )
 
 // requestBody reads the body of a call that does not store a response.
-func (c *call) requestBody() ([]byte, error) {
-	return c.body(c.MaxRequestBytes, onced.Problemf(onced.CodeRequestTooLarge, "the body exceeds %d bytes", c.MaxRequestBytes))
+func (c *call) requestBody() ([]byte, error) { return c.limitedBody("body", c.MaxRequestBytes) }
+
+// limitedBody reads a body of up to limit bytes. name is what the error calls a longer one.
+func (c *call) limitedBody(name string, limit int64) ([]byte, error) {
+	return c.body(limit, func() error { return onced.Problemf(onced.CodeRequestTooLarge, "the %s exceeds %d bytes", name, limit) })
 }
 
 // responseBody reads the body of a call that stores a response.
 func (c *call) responseBody() ([]byte, error) {
 	limit := c.responseLimit()
-	return c.body(limit, onced.Problemf(onced.CodeResponseTooLarge, "the body exceeds %d bytes; "+tooLargeAdvice, limit, c.MaxResponseBytes))
+	return c.body(limit, func() error {
+		return onced.Problemf(onced.CodeResponseTooLarge, "the body exceeds %d bytes; "+tooLargeAdvice, limit, c.MaxResponseBytes)
+	})
 }
 
 // responseLimit returns the length of a request that has a response body of MaxResponseBytes in base64.
@@ -37,24 +42,24 @@ func (c *call) checkResponse(r *onced.Response) error {
 	return nil
 }
 
-// body reads the request body. It returns tooLarge if the body exceeds the limit.
-func (c *call) body(limit int64, tooLarge error) ([]byte, error) {
+// body reads the request body. It returns the error of tooLarge if the body exceeds the limit.
+func (c *call) body(limit int64, tooLarge func() error) ([]byte, error) {
 	if err := checkContentType(c.r.Header); err != nil {
 		return nil, err
 	}
 	if c.r.ContentLength > limit {
-		return nil, tooLarge
+		return nil, tooLarge()
 	}
 	// MaxBytesReader can close the connection after a long body only through the server's own ResponseWriter.
 	data, err := readAll(http.MaxBytesReader(c.info.ResponseWriter, c.r.Body, limit), c.r.ContentLength)
-	var exceeded *http.MaxBytesError
+	_, exceeded := errors.AsType[*http.MaxBytesError](err)
 	switch {
 	case err == nil && textfile.HasUTF16Mark(data):
 		return nil, onced.Problemf(onced.CodeInvalidRequest, "the body is in UTF-16; expected UTF-8")
 	case err == nil:
 		return bytes.TrimPrefix(data, []byte(textfile.Mark)), nil
-	case errors.As(err, &exceeded):
-		return nil, tooLarge
+	case exceeded:
+		return nil, tooLarge()
 	case errors.Is(err, os.ErrDeadlineExceeded):
 		return nil, onced.Problemf(onced.CodeInvalidRequest, "the body did not arrive in time")
 	case errors.Is(err, io.ErrUnexpectedEOF):
@@ -82,7 +87,7 @@ func checkContentType(h http.Header) error {
 		}
 	}
 	values := h["Content-Type"]
-	if len(values) == 0 {
+	if len(values) == 0 || len(values) == 1 && values[0] == "application/json" {
 		return nil
 	}
 	mediaType, params, err := mime.ParseMediaType(values[0])

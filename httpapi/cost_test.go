@@ -61,7 +61,7 @@ func TestAllocations(t *testing.T) {
 
 // Maximum numbers of allocations. They leave room for other Go releases.
 const (
-	mostOfReserve  = 60
-	mostOfReplay   = 56
-	mostOfComplete = 65
+	mostOfReserve  = 32
+	mostOfReplay   = 37
+	mostOfComplete = 42
 )

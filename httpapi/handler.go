@@ -92,9 +92,9 @@ func (c *call) run(e endpoint) error {
 	return e.serve(c)
 }
 
-// splitKeyPath returns the encoded key in a path, and what follows it.
-func splitKeyPath(r *http.Request) (key, suffix string) {
-	path := strings.TrimPrefix(r.URL.EscapedPath(), "/v1/keys/")
+// splitKeyPath returns the encoded key in an encoded path, and what follows it.
+func splitKeyPath(path string) (key, suffix string) {
+	path = strings.TrimPrefix(path, "/v1/keys/")
 	if i := strings.IndexByte(path, '/'); i >= 0 {
 		return path[:i], path[i:]
 	}
@@ -102,7 +102,7 @@ func splitKeyPath(r *http.Request) (key, suffix string) {
 }
 
 func keyOf(r *http.Request) (onced.Key, error) {
-	encoded, _ := splitKeyPath(r)
+	encoded, _ := splitKeyPath(r.URL.EscapedPath())
 	decoded, err := url.PathUnescape(encoded)
 	if err != nil {
 		return "", onced.Problemf(onced.CodeKeyInvalid, "the key %.60q in the path is not percent-encoded correctly", encoded)
@@ -132,11 +132,12 @@ func (c *call) replyNoContent() {
 	c.w.WriteHeader(http.StatusNoContent)
 }
 
+// Responses share these header values, so they must never be changed in place.
+var jsonType, noStore, noSniff = []string{"application/json"}, []string{"no-store"}, []string{"nosniff"}
+
 func sendJSON(w http.ResponseWriter, status int, body []byte) {
 	h := w.Header()
-	h.Set("Content-Type", "application/json")
-	h.Set("Cache-Control", "no-store")
-	h.Set("Content-Length", strconv.Itoa(len(body)))
+	h["Content-Type"], h["Cache-Control"], h["Content-Length"] = jsonType, noStore, []string{strconv.Itoa(len(body))}
 	w.WriteHeader(status)
 	_, _ = w.Write(body) // an error means that the client is gone
 }

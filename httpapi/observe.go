@@ -82,8 +82,8 @@ func (a *api) observe(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		start := time.Now()
 		i := &requestInfo{ResponseWriter: w, cluster: a.Cluster, requestID: requestID(r.Header)}
-		w.Header().Set(RequestIDHeader, i.requestID)
-		w.Header().Set("X-Content-Type-Options", "nosniff")
+		h := w.Header()
+		h[RequestIDHeader], h["X-Content-Type-Options"] = []string{i.requestID}, noSniff
 		defer func() {
 			if reason := recover(); reason != nil {
 				a.recovered(i, r, reason)

@@ -25,7 +25,7 @@ func importsInTurn() func(*call) error {
 
 func (c *call) importItems() error {
 	limit := max(maxBatchBytes, c.responseLimit())
-	data, err := c.body(limit, onced.Problemf(onced.CodeRequestTooLarge, "the import exceeds %d bytes", limit))
+	data, err := c.limitedBody("import", limit)
 	if err != nil {
 		return err
 	}
