@@ -18,14 +18,24 @@ type leaseRenewer struct {
 // StartRenewing renews the lease in the background until the outcome is recorded or ctx ends. A duplicate therefore
 // cannot take over while the response of a finished operation is still being stored.
 func (o *Operation) StartRenewing(ctx context.Context) {
+	if o.Request.Lease <= 0 {
+		return
+	}
 	ctx, cancel := context.WithCancel(ctx)
 	ended := make(chan struct{})
-	o.stop = func() { cancel(); <-ended }
 	k := &leaseRenewer{Operation: o, token: o.State.Token, until: time.Unix(0, o.renewed.Load()).Add(o.Request.Lease)}
-	go func() {
+	// Most operations end before the first renewal, and so never need a goroutine.
+	first := time.AfterFunc(min(o.Request.Lease/3, max(time.Until(k.until)/2, 1)), func() {
 		defer close(ended)
 		k.run(ctx)
-	}()
+	})
+	o.stop = func() {
+		cancel()
+		if first.Stop() {
+			close(ended)
+		}
+		<-ended
+	}
 }
 
 // StopRenewing ends the renewals and waits for a call that is in flight. Record calls it when the outcome is recorded.
@@ -36,9 +46,10 @@ func (o *Operation) StopRenewing() {
 }
 
 func (k *leaseRenewer) run(ctx context.Context) {
-	lease := k.Request.Lease
-	for next := min(lease/3, max(time.Until(k.until)/2, 1)); next > 0 && sleep(ctx, next); {
-		next = k.renewOnce(ctx)
+	for ctx.Err() == nil {
+		if next := k.renewOnce(ctx); next <= 0 || !sleep(ctx, next) {
+			return
+		}
 	}
 }
 

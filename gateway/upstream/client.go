@@ -72,7 +72,7 @@ func (c *Client) transport(protocols *http.Protocols, dial DialFunc, alpn ...str
 			MaxReceiveBufferPerStream: streamBuffer, SendPingTimeout: pingInterval, PingTimeout: pingTimeout,
 		},
 		MaxIdleConnsPerHost: idleConnsPerAddress, IdleConnTimeout: idleTimeout, ExpectContinueTimeout: continueTimeout,
-		MaxResponseHeaderBytes: maxResponseHead, ReadBufferSize: 8 << 10, WriteBufferSize: 8 << 10,
+		MaxResponseHeaderBytes: maxResponseHead,
 	}
 }
 

@@ -161,7 +161,7 @@ func (c *conn) sniff(b []byte) {
 			c.sniffing = len(c.head) <= maxResponseHead
 			return
 		}
-		in := textproto.NewReader(bufio.NewReader(bytes.NewReader(c.head[:end[1]])))
+		in := textproto.NewReader(bufio.NewReaderSize(bytes.NewReader(c.head[:end[1]]), end[1]))
 		status, _ := in.ReadLine()
 		header, _ := in.ReadMIMEHeader() // net/http reports errors
 		c.connection = header["Connection"]
