@@ -65,6 +65,7 @@ func FuzzNull(f *testing.F) {
 	for _, text := range []string{`"null"`, `null`, `"\\",null`, `"\"null"`, `"\"",null`, `"null",nope`, `"\n",null`} {
 		f.Add([]byte(`{"token":1,"response":{"status":200,"headers":[[` + text + `,"null"]]}}`))
 	}
+	f.Add([]byte(`{"token":1,"response":{"status":200,"headers":[["A","\""],["B",null]]}}`))
 	f.Fuzz(func(t *testing.T, data []byte) {
 		if mayHaveNull(data) || !strings.Contains(string(data), "null") {
 			return
