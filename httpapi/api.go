@@ -114,6 +114,7 @@ func (a *api) routes() map[string]methods {
 			"DELETE": {name: "member_remove", right: tokens.MayChangeMembers, params: []string{"force", "reason"}, serve: (*call).removeMember},
 		}
 		routes["/v1/cluster/diagnosis"] = methods{"GET": {name: "diagnosis", right: tokens.MayDiagnose, serve: (*call).diagnosis}}
+		routes["/debug/pprof/{name}"] = methods{"GET": profileEndpoint}
 		routes["/v1/backup"] = methods{"GET": {name: "backup", right: tokens.MayBackUp, params: []string{"stale"}, serve: (*call).backup}}
 	}
 	if a.Searcher != nil {

@@ -62,6 +62,7 @@ var calls = []struct{ name, method, path, body, roles string }{
 	{"add a member", "POST", "/v1/cluster/members", `{"id":"n4","address":"h:1"}`, "admin"},
 	{"remove a member", "DELETE", "/v1/cluster/members/n4", "", "admin"},
 	{"diagnosis", "GET", "/v1/cluster/diagnosis", "", "admin"},
+	{"profile", "GET", "/debug/pprof/goroutine", "", "admin"},
 	{"backup", "GET", "/v1/backup", "", "backup"},
 	{"whoami", "GET", "/v1/whoami", "", "client gateway operator admin backup"},
 	{"cluster", "GET", "/v1/cluster", "", "client gateway operator admin backup"},

@@ -710,6 +710,24 @@ paths:
         '401': {$ref: '#/components/responses/Unauthenticated'}
         '403': {$ref: '#/components/responses/Forbidden'}
         '503': {$ref: '#/components/responses/Unavailable'}
+  /debug/pprof/{name}:
+    parameters: [{$ref: '#/components/parameters/tenant'}, {$ref: '#/components/parameters/requestID'}]
+    get:
+      operationId: profile
+      tags: [admin]
+      summary: Download a profile of this node, for `go tool pprof` or `go tool trace`.
+      description: A node records one CPU profile and one trace at a time, and returns `503` for a second one.
+      parameters:
+        - {name: name, in: path, required: true, description: "`profile` is the CPU profile.", schema: {type: string, enum: [profile, trace, heap, allocs, goroutine]}, example: trace}
+        - {name: seconds, in: query, description: "How long to record `profile` (by default 30) or `trace` (by default 1).", schema: {type: integer, minimum: 1, maximum: 60}, example: 1}
+      responses:
+        '200':
+          description: The profile.
+          content: {application/octet-stream: {schema: {}}}
+        '400': {$ref: '#/components/responses/BadCall'}
+        '401': {$ref: '#/components/responses/Unauthenticated'}
+        '403': {$ref: '#/components/responses/Forbidden'}
+        '503': {$ref: '#/components/responses/Unavailable'}
   /metrics:
     parameters: [{$ref: '#/components/parameters/tenant'}, {$ref: '#/components/parameters/requestID'}]
     get:

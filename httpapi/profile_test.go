@@ -1,0 +1,83 @@
+package httpapi
+
+import (
+	"context"
+	"io"
+	"net/http"
+	"net/http/httptest"
+	"os/exec"
+	"runtime/trace"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/onced/onced"
+)
+
+func profiled() Config {
+	cfg := config(&scripted{})
+	cfg.Admin = &admin{}
+	return cfg
+}
+
+func profiledServer(t *testing.T) *httptest.Server {
+	s := httptest.NewUnstartedServer(nil)
+	s.Config = NewServer(ServerConfig{Handler: New(profiled())})
+	s.Start()
+	t.Cleanup(s.Close)
+	return s
+}
+
+// TestProfilesInGoTool lets go tool pprof download and read each profile.
+func TestProfilesInGoTool(t *testing.T) {
+	s := profiledServer(t)
+	for path, want := range map[string]string{
+		"profile?seconds=1": "Type: cpu", "heap": "Type: inuse_space", "allocs": "Type: alloc_space", "goroutine": "httpapi.(*call).profile",
+	} {
+		cmd := exec.Command("go", "tool", "pprof", "-top", "-nodefraction=0", s.URL+"/debug/pprof/"+path)
+		cmd.Env = append(cmd.Environ(), "PPROF_TMPDIR="+t.TempDir())
+		if out, err := cmd.CombinedOutput(); err != nil || !strings.Contains(string(out), want) {
+			t.Errorf("%s: %v, want %q in:\n%s", path, err, want, out)
+		}
+	}
+}
+
+func TestProfileRejectsBadRequests(t *testing.T) {
+	for path, want := range map[string]string{
+		"cmdline":            `the profile "cmdline" is unknown`,
+		"goroutine?debug=2":  `the query parameter "debug" is unknown`,
+		"heap?seconds=1":     "remove seconds",
+		"profile?seconds=61": "expected an integer from 1 to 60",
+		"profile?seconds=0":  "expected an integer from 1 to 60",
+		"trace?seconds=1s":   "expected an integer from 1 to 60",
+	} {
+		checkProblem(t, do(profiled(), "GET", "/debug/pprof/"+path, ""), 400, onced.CodeInvalidRequest, want)
+	}
+	if _, pattern := http.DefaultServeMux.Handler(httptest.NewRequest("GET", "/debug/pprof/cmdline", nil)); pattern != "" {
+		t.Errorf("the default mux serves %s", pattern)
+	}
+}
+
+func TestSecondRecordingIsRefused(t *testing.T) {
+	if trace.Start(io.Discard) == nil { // it fails if go test records a trace
+		defer trace.Stop()
+	}
+	checkProblem(t, do(profiled(), "GET", "/debug/pprof/trace", ""), 503, onced.CodeUnavailable, "already recording")
+}
+
+// TestRecordingEndsEarly verifies that a recording neither outlives its client nor delays a shutdown.
+func TestRecordingEndsEarly(t *testing.T) {
+	gone, cancel := context.WithCancel(t.Context())
+	cancel()
+	for name, ctx := range map[string]context.Context{"client": gone, "shutdown": context.WithValue(t.Context(), shutdownKey{}, gone.Done())} {
+		synctest.Test(t, func(t *testing.T) {
+			c := &call{r: httptest.NewRequestWithContext(ctx, "GET", "/", nil)}
+			start, stopped := time.Now(), false
+			err := c.recordProfile(recorder{func(io.Writer) error { return nil }, func() { stopped = true }, 30})
+			if err != nil || !stopped || time.Since(start) > 0 {
+				t.Errorf("%s: error %v, stopped %t after %s", name, err, stopped, time.Since(start))
+			}
+		})
+	}
+}
