@@ -53,6 +53,7 @@ func (c *call) batch() error {
 	if err != nil {
 		return err
 	}
+	c.authorizeTenants(operations)
 	b := &batch{call: c, operations: operations, results: make([]jsontext.Value, len(operations))}
 	var cancel context.CancelFunc
 	b.reserveContext, cancel = c.context(0, false)

@@ -1001,6 +1001,8 @@ components:
         op: {type: string, enum: [reserve, complete, release, renew]}
         key: {type: string, minLength: 1, maxLength: 255, pattern: '^[ -~]+$'}
         scope: {$ref: '#/components/schemas/Scope'}
+        tenant: {type: string, description: 'Like the header `Onced-Tenant`, for this operation. The default is the tenant of the batch.'}
+        route_digest: {type: string, description: 'Like the header `Onced-Route` of a reserve. Requires the role `gateway` or `operator`.'}
         fingerprint: {type: string}
         owner: {type: string}
         lease: {$ref: '#/components/schemas/Duration'}

@@ -28,6 +28,8 @@ type operationHead struct {
 	Op    string  `json:"op"`
 	Key   *string `json:"key"`
 	Scope string  `json:"scope"`
+	// Tenant replaces the tenant of the batch.
+	Tenant *string `json:"tenant"`
 }
 
 // operations contains operations that are not decoded yet.
@@ -51,7 +53,7 @@ func (o *operations) UnmarshalJSONFrom(dec *jsontext.Decoder) error {
 }
 
 // DecodeBatch decodes the body of a batch call. It only returns an error if the batch as a whole is
-// invalid.
+// invalid. An operation can name another tenant, so the caller must check that it is allowed.
 func DecodeBatch(data []byte, tenant string) ([]Operation, error) {
 	var b struct {
 		Operations operations `json:"operations"`
@@ -90,12 +92,19 @@ func decodeOperation(data []byte, tenant string) (any, error) {
 	if err != nil {
 		return nil, err
 	}
+	if head.Tenant != nil {
+		tenant = *head.Tenant
+		if err := onced.CheckTenant(tenant); err != nil {
+			return nil, err
+		}
+	}
 	id := onced.ID{Tenant: tenant, Scope: head.Scope, Key: key}
 	switch head.Op {
 	case "reserve":
 		var b struct {
 			operationHead
 			reserveBody
+			RouteDigest string `json:"route_digest"` // RouteHeader of an individual call
 		}
 		if err := decodeRequest(data, &b); err != nil {
 			return nil, err
@@ -103,7 +112,12 @@ func decodeOperation(data []byte, tenant string) (any, error) {
 		if b.Wait != 0 {
 			return nil, invalid(`a reserve in a batch cannot have the field "wait"`)
 		}
-		return b.request(id)
+		r, err := b.request(id)
+		if err != nil || b.RouteDigest == "" {
+			return r, err
+		}
+		r.RouteDigest = b.RouteDigest
+		return r, r.WithDefaults().Validate()
 	case "complete":
 		var b struct {
 			operationHead
