@@ -148,7 +148,11 @@ func (c *Client) send(ctx context.Context, node string, r *request, timeout, wai
 			return "", c.binding.refused(node, cluster, p.Identity, true)
 		}
 	}
-	role, f = c.exchange(ctx, node, r, timeout, wait, check)
+	if l := c.laneFor(ctx, node, r, timeout); l != nil {
+		role, f = l.exchange(ctx, r, timeout, check)
+	} else {
+		role, f = c.exchange(ctx, node, r, timeout, wait, check)
+	}
 	c.binding.trust(node, f == nil || f.final)
 	return role, f
 }

@@ -62,9 +62,10 @@ func (c *Client) do(ctx context.Context, r *request) (uncertain bool, err error)
 			if f == nil {
 				return false, nil
 			}
-			return k.uncertain, f.problem
+			return k.uncertain || f.earlier, f.problem
 		}
 		k.uncertain = k.uncertain || !f.unsent
+		r.op = "" // Later tries are sent alone, so that a batch that always fails cannot make the call fail.
 		changed := false
 		if f.refusal != nil {
 			var p *onced.Problem

@@ -60,7 +60,8 @@ type Config struct {
 
 	// Transport sends the requests. It must never send a request twice. It should not limit the connections to
 	// a node, because a health check fails if it has to wait for one. If an http.Transport has such a limit, the
-	// Client does not check the nodes. The default keeps connections open and does not use a proxy.
+	// Client does not check the nodes. The default keeps connections open and does not use a proxy. The Client
+	// combines calls only if Transport is nil or an *http.Transport, because another one can depend on each call.
 	Transport http.RoundTripper
 	Logger    *slog.Logger // nil = none
 }
@@ -143,6 +144,9 @@ func checkToken(token string) error {
 // A Client repeats a call until its outcome is known, which is safe because a repeated call has the same owner
 // or token. Resolve and Forget are only repeated if nothing was sent.
 //
+// A Client combines concurrent reserves, completes, releases, and renews into batches. A lone call is sent immediately.
+// Each call keeps its own deadline, tenant, and result.
+//
 // A Client never mixes two clusters. It chooses one at its first call, and nodes of other clusters refuse its calls.
 // It switches only if its cluster no longer responds, and only to one that was restored or recovered from it, or from
 // one single node on loopback to the next.
@@ -156,6 +160,7 @@ type Client struct {
 	traceable bool // the transport reports when it gets a connection
 	token     atomic.Pointer[string]
 	binding   *binding
+	lanes     map[string]*lanes // by node
 
 	current  atomic.Int64 // the index of the node that gets the next call
 	loggedAt atomic.Int64 // when a failover was last logged, in Unix nanoseconds
@@ -201,6 +206,7 @@ func New(cfg Config) (*Client, error) {
 			c.checks = append(c.checks, &nodeCheck{client: c, node: node})
 		}
 	}
+	c.lanes = newLanes(c)
 	c.token.Store(&cfg.Token)
 	c.observed.reporter = c
 	c.cancelsCtx, c.stop = context.WithCancel(context.Background())

@@ -29,10 +29,15 @@ func (c *Client) Reserve(ctx context.Context, r onced.ReserveRequest) (onced.Res
 	}
 	q := newPost(id, "reserve", nil)
 	q.route, q.waitUntil = r.RouteDigest, time.Now().Add(r.Wait)
-	q.prepare = func(wait time.Duration) (string, []byte) {
-		r := r
-		r.Wait = wait
-		return q.path, wire.EncodeReserve(r)
+	if r.Wait == 0 {
+		q.body = wire.EncodeReserve(r)
+	} else {
+		q.op = "" // A batch cannot wait.
+		q.prepare = func(wait time.Duration) (string, []byte) {
+			r := r
+			r.Wait = wait
+			return q.path, wire.EncodeReserve(r)
+		}
 	}
 	sent := time.Now()
 	result, uncertain, err := doAndDecode(ctx, c, q, func(body []byte) (onced.ReserveResult, error) {
@@ -105,7 +110,7 @@ func (c *Client) Resolve(ctx context.Context, r onced.ResolveRequest) (onced.Rec
 		return onced.Record{}, err
 	}
 	q := newPost(id, "resolve", wire.EncodeResolve(r))
-	q.once = true
+	q.once, q.op = true, ""
 	return c.doRecord(ctx, q)
 }
 
@@ -197,7 +202,7 @@ func addPage(query url.Values, allTenants bool, limit int, cursor string) {
 }
 
 func newPost(id onced.ID, call string, body []byte) *request {
-	return &request{method: http.MethodPost, path: keyPath(id, call, nil), tenant: id.Tenant, body: body}
+	return &request{method: http.MethodPost, path: keyPath(id, call, nil), tenant: id.Tenant, body: body, op: call, id: id}
 }
 
 // newHolderPost is like newPost for a call with the token of a reservation.

@@ -31,6 +31,10 @@ type request struct {
 	unlimited bool // ignore Config.Rounds
 	optional  bool // succeed without a result if the node does not have the endpoint
 
+	op    string   // the name of the call in a batch; "" = it is always sent alone
+	id    onced.ID // of a call with an op
+	batch *batch   // nil unless the request is one
+
 	holding holding // the reservation whose token the request has, if any
 
 	// If probe is set, it gets the response. The request names no cluster, and its connection is not reused.
@@ -50,6 +54,9 @@ type failure struct {
 	final   bool // the node accepted or refused the call, so it must not be repeated
 	unsent  bool // nothing was sent
 	timeout bool // the node did not respond in time
+	tooLong bool // the response exceeds its limit
+	earlier bool // an earlier copy of the call may have taken effect, even if the failure is final
+	status  int  // of a response that is an error; otherwise 0
 
 	refusal *refusal // nil unless the node belongs to another cluster
 }
@@ -60,6 +67,10 @@ func (c *Client) exchange(ctx context.Context, node string, r *request, timeout,
 	cluster, stale := c.binding.nameFor(r)
 	if stale != nil {
 		return "", &failure{problem: stale, final: true, unsent: true}
+	}
+	limit := c.MaxResponseBytes
+	if r.batch != nil {
+		cluster, limit = r.batch.cluster, r.batch.responseLimit()
 	}
 	path, body := r.path, r.body
 	if r.prepare != nil {
@@ -87,8 +98,7 @@ func (c *Client) exchange(ctx context.Context, node string, r *request, timeout,
 	if err != nil {
 		var op *net.OpError
 		unsent := errors.As(err, &op) && op.Op == "dial" || c.traceable && !t.connected.Load()
-		err = cause(ctx, err)
-		return "", &failure{problem: unavailable("%s does not respond: %v", node, err), unsent: unsent, timeout: isTimeout(err)}
+		return "", noResponse(node, cause(ctx, err), unsent)
 	}
 	defer response.Body.Close()
 	if f := c.binding.observe(node, cluster, response); f != nil {
@@ -99,27 +109,53 @@ func (c *Client) exchange(ctx context.Context, node string, r *request, timeout,
 	}
 	role = response.Header.Get(wire.RoleHeader)
 	t.limit(timeout, response.ContentLength)
-	data, err := io.ReadAll(io.LimitReader(response.Body, c.MaxResponseBytes+1))
+	data, err := readBody(response, limit)
 	switch {
 	case err != nil:
 		return role, &failure{problem: unavailable("the response from %s is incomplete: %v", node, cause(ctx, err))}
-	case int64(len(data)) > c.MaxResponseBytes:
-		return role, &failure{problem: unavailable("the response from %s exceeds %d bytes", node, c.MaxResponseBytes)}
+	case int64(len(data)) > limit:
+		return role, tooLong(node, limit)
 	case r.optional && response.StatusCode == http.StatusNotFound && strings.HasPrefix(response.Header.Get("Content-Type"), wire.ProblemType):
 		return role, nil
-	case response.StatusCode < 200 || response.StatusCode > 299:
-		if id, ok := wire.DecodeRefusal(data); ok && response.StatusCode == http.StatusServiceUnavailable {
+	case response.StatusCode == http.StatusServiceUnavailable:
+		if id, ok := wire.DecodeRefusal(data); ok {
 			return "", c.binding.refused(node, cluster, id, true)
 		}
-		return role, decodeFailure(node, response, data)
+	}
+	return role, interpret(node, r, wire.Result{Status: response.StatusCode, Body: data}, response.Header)
+}
+
+// readBody reads a response, but at most one byte more than limit.
+func readBody(response *http.Response, limit int64) ([]byte, error) {
+	body := io.LimitReader(response.Body, limit+1)
+	if n := response.ContentLength; n > 0 && n <= largeResponse {
+		buf := bytes.NewBuffer(make([]byte, 0, n+bytes.MinRead))
+		_, err := buf.ReadFrom(body)
+		return buf.Bytes(), err
+	}
+	return io.ReadAll(body)
+}
+
+// interpret decodes the response to r. It returns nil if the call has succeeded.
+func interpret(node string, r *request, response wire.Result, h http.Header) *failure {
+	if response.Status < 200 || response.Status > 299 {
+		return decodeFailure(node, response, h)
 	}
 	if r.decode == nil {
-		return role, nil
+		return nil
 	}
-	if err := r.decode(data); err != nil {
-		return role, &failure{problem: unavailable("%s: %v", node, err)}
+	if err := r.decode(response.Body); err != nil {
+		return &failure{problem: unavailable("%s: %v", node, err)}
 	}
-	return role, nil
+	return nil
+}
+
+func noResponse(node string, err error, unsent bool) *failure {
+	return &failure{problem: unavailable("%s does not respond: %v", node, err), unsent: unsent, timeout: isTimeout(err)}
+}
+
+func tooLong(node string, limit int64) *failure {
+	return &failure{problem: unavailable("the response from %s exceeds %d bytes", node, limit), tooLong: true}
 }
 
 func (c *Client) newHTTPRequest(ctx context.Context, node string, r *request, path string, body []byte) (*http.Request, error) {
@@ -130,6 +166,9 @@ func (c *Client) newHTTPRequest(ctx context.Context, node string, r *request, pa
 	hr, err := http.NewRequestWithContext(ctx, r.method, node+path, reader)
 	if err != nil {
 		return nil, err
+	}
+	if r.batch != nil {
+		hr.Body = io.NopCloser(&batchBody{Reader: reader, batch: r.batch})
 	}
 	hr.GetBody = nil // prevents net/http from sending the request again
 	if body != nil {
@@ -150,20 +189,20 @@ func (c *Client) newHTTPRequest(ctx context.Context, node string, r *request, pa
 	return hr, nil
 }
 
-func decodeFailure(node string, response *http.Response, data []byte) *failure {
-	p := wire.DecodeProblem(data, response.StatusCode)
+func decodeFailure(node string, response wire.Result, h http.Header) *failure {
+	p := wire.DecodeProblem(response.Body, response.Status)
 	if p.RetryAfter == 0 {
-		p.RetryAfter = retryAfter(response.Header, time.Hour)
+		p.RetryAfter = retryAfter(h, time.Hour)
 	}
 	if p.Code != onced.CodeUnavailable || p.Advice() == onced.RetryStop {
-		return &failure{problem: p, final: true}
+		return &failure{problem: p, final: true, status: response.Status}
 	}
 	// A 4xx problem with an unknown code is a refusal by a newer release. Any other 4xx response
 	// does not come from a node, but for example from a proxy.
-	contentType, _, _ := strings.Cut(response.Header.Get("Content-Type"), ";")
-	final := response.StatusCode < 500 && strings.TrimSpace(contentType) == wire.ProblemType
+	contentType, _, _ := strings.Cut(h.Get("Content-Type"), ";")
+	final := response.Status < 500 && strings.TrimSpace(contentType) == wire.ProblemType
 	p.Detail = fmt.Sprintf("%s: %s", node, p.Detail)
-	return &failure{problem: p, final: final}
+	return &failure{problem: p, final: final, status: response.Status}
 }
 
 // retryAfter returns the value of a Retry-After header, but at most limit. It returns 0 if the header does not contain a

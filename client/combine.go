@@ -1,0 +1,165 @@
+package client
+
+import (
+	"context"
+	"net/http/httptrace"
+	"sync"
+	"time"
+
+	"github.com/onced/onced"
+	"github.com/onced/onced/internal/tracehook"
+	"github.com/onced/onced/internal/wire"
+)
+
+// This file decides which calls are combined into batches, and when a batch leaves. batch.go sends it, and member.go
+// turns its response into the result of each call.
+
+const (
+	// maxInFlight is the number of requests of a lane above which calls gather.
+	maxInFlight = 2
+	// maxGatherTime limits how long calls gather, because the requests in flight can be slow or stuck.
+	maxGatherTime = 5 * time.Millisecond
+
+	// A batch with this many calls or bytes leaves immediately. Proxies often refuse bodies above 1 MiB.
+	maxBatchCalls = 256
+	maxBatchBytes = 256 << 10
+	// maxCombinedBody limits the body of a call in a batch, so that its transfer does not delay the others.
+	maxCombinedBody = 16 << 10
+	// minCombinedTimeout is the time limit below which a try cannot afford to gather.
+	minCombinedTimeout = 20 * maxGatherTime
+
+	// These are the times for which a lane sends all calls alone.
+	slowPause    = time.Second // after a batch was stalled or had a large response
+	refusedPause = time.Minute // after a call was refused only because it was in a batch
+)
+
+// lanes are the lanes of a node. Reserves have their own, so that they never delay a holder's call (spec §3.8), and so
+// that replays do not wait for the writes of holders.
+type lanes struct{ reserves, holders lane }
+
+// lane combines concurrent calls to a node. A call is sent alone and immediately while few requests are in flight.
+// Otherwise, it joins the next batch, which leaves when one of them ends.
+type lane struct {
+	client *Client
+	node   string
+
+	mu         sync.Mutex // also protects the fields of batches and members that say so
+	inFlight   int
+	next       *batch // nil = no calls have gathered
+	keys       map[laneKey]bool
+	stalled    int // the batches in flight that are stalled
+	aloneUntil time.Time
+}
+
+// laneKey identifies a key of the next batch. It has no tenant, because calls can leave that to the credentials.
+type laneKey struct {
+	scope string
+	key   onced.Key
+}
+
+func newLanes(c *Client) map[string]*lanes {
+	all := map[string]*lanes{}
+	for _, node := range c.nodes {
+		all[node] = &lanes{
+			reserves: lane{client: c, node: node, keys: map[laneKey]bool{}},
+			holders:  lane{client: c, node: node, keys: map[laneKey]bool{}},
+		}
+	}
+	return all
+}
+
+// laneFor returns the lane for a try, or nil if it must be sent alone.
+func (c *Client) laneFor(ctx context.Context, node string, r *request, timeout time.Duration) *lane {
+	// A custom transport and the hooks of a trace can depend on the context, the path, and the headers of each call.
+	if r.op == "" || !c.traceable || httptrace.ContextClientTrace(ctx) != nil {
+		return nil
+	}
+	if trace := tracehook.From(ctx); trace != nil && trace.TraceID() != "" {
+		return nil
+	}
+	if timeout < minCombinedTimeout || len(r.body) > maxCombinedBody {
+		return nil
+	}
+	if r.op == "reserve" {
+		return &c.lanes[node].reserves
+	}
+	return &c.lanes[node].holders
+}
+
+// exchange is like Client.exchange, but can send r in a batch.
+func (l *lane) exchange(ctx context.Context, r *request, timeout time.Duration, check *nodeCheck) (role string, f *failure) {
+	cluster, stale := l.client.binding.nameFor(r)
+	if stale != nil {
+		return "", &failure{problem: stale, final: true, unsent: true}
+	}
+	m := &member{r: r, timeout: timeout, began: time.Now(), try: try{check: check}}
+	m.call = wire.Call{Op: r.op, ID: r.id, RouteDigest: r.route, Body: r.body}
+	m.try.ctx, m.try.cancel = context.WithCancelCause(ctx)
+	defer m.try.cancel(context.Canceled)
+	if b := l.join(m, cluster); b != nil {
+		return b.await(ctx, m)
+	}
+	defer l.ended()
+	return l.client.exchange(ctx, l.node, r, timeout, 0, check)
+}
+
+// join adds m to the next batch, and returns that. If it returns nil, the caller must send m alone and then call ended.
+func (l *lane) join(m *member, cluster string) *batch {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	b, key := l.next, laneKey{m.r.id.Scope, m.r.id.Key}
+	switch {
+	case b == nil && l.inFlight < maxInFlight, l.stalled > 0, m.began.Before(l.aloneUntil),
+		b != nil && b.cluster != cluster,
+		l.keys[key]: // A node runs the operations on a key one after the other, and the whole batch would wait for that.
+		l.inFlight++
+		return nil
+	case b == nil:
+		b = newBatch(l, cluster)
+		b.timer = time.AfterFunc(maxGatherTime, func() { l.overdue(b) })
+		l.next = b
+	}
+	l.keys[key] = true
+	b.add(m)
+	if len(b.members) == maxBatchCalls || b.bytes >= maxBatchBytes {
+		l.launch()
+	}
+	return b
+}
+
+// ended records the end of a request.
+func (l *lane) ended() {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if l.inFlight--; l.next != nil && l.inFlight < maxInFlight {
+		l.launch()
+	}
+}
+
+// overdue launches b if it is still gathering.
+func (l *lane) overdue(b *batch) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if l.next == b {
+		l.launch()
+	}
+}
+
+// launch sends the next batch. The caller must hold mu.
+func (l *lane) launch() {
+	b := l.next
+	b.timer.Stop()
+	l.next = nil
+	clear(l.keys)
+	l.inFlight++
+	go b.run()
+}
+
+// pause makes the lane send all calls alone for d.
+func (l *lane) pause(d time.Duration) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if until := time.Now().Add(d); until.After(l.aloneUntil) {
+		l.aloneUntil = until
+	}
+}
