@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"io"
-	"math"
 	"net/http"
 	"slices"
 	"time"
@@ -14,10 +13,11 @@ import (
 )
 
 const (
-	// stallTime is how long a batch of reserves can take before it counts as stalled.
-	stallTime = 300 * time.Millisecond
-	// largeResponse is the length above which the replays in a batch noticeably delay each other.
-	largeResponse = 1 << 20
+	// stallTime is how long a batch of reserves waits for a node that confirms no writes before it counts as stalled.
+	stallTime = 250 * time.Millisecond
+	// maxBatchResponse limits the response to a batch. Beyond it, large replays would delay the other members, so all
+	// are repeated alone.
+	maxBatchResponse = maxBatchCalls * maxCombinedBody
 )
 
 var errMemberEnded = errors.New("a call of the batch has ended before it was sent")
@@ -41,7 +41,6 @@ type batch struct {
 	role    string
 	failure *failure // of the whole batch
 	results []wire.Result
-	large   bool
 }
 
 func newBatch(l *lane, cluster string) *batch {
@@ -87,12 +86,18 @@ func (b *batch) run() {
 			ctx = tracehook.With(ctx, tracehook.From(m.try.ctx))
 		}
 	}
-	if b.members[0].r.op == "reserve" {
-		defer b.watch(min(stallTime, shortest/2))()
+	reserves := l == &l.node.reserves
+	if reserves {
+		go b.watch(min(stallTime, shortest/4))
 	}
-	b.role, b.failure = l.client.exchange(ctx, l.node, b.request(), longest, 0, nil)
-	if b.large {
+	b.role, b.failure = l.client.exchange(ctx, l.node.url, b.request(), longest, 0, nil)
+	if b.failure != nil && b.failure.tooLong {
 		l.pause(slowPause)
+	}
+	if slices.ContainsFunc(b.results, func(r wire.Result) bool {
+		return r.Status == http.StatusCreated || !reserves && r.Status == http.StatusOK
+	}) {
+		l.node.writes.Add(1)
 	}
 }
 
@@ -113,38 +118,37 @@ func (b *batch) request() *request {
 	return &request{
 		method: http.MethodPost, path: "/v1/batch", tenant: tenant, body: wire.EncodeBatch(calls), batch: b,
 		decode: func(body []byte) (err error) {
-			b.large = len(body) > largeResponse
 			b.results, err = wire.DecodeResults(body, len(calls))
 			return err
 		},
 	}
 }
 
-// responseLimit returns the sum of the limits for the responses of the members, with room for the JSON between them.
-func (b *batch) responseLimit() int64 {
-	const overhead = 64
-	return (min(b.lane.client.MaxResponseBytes, math.MaxInt64/(2*maxBatchCalls)) + overhead) * int64(len(b.members))
-}
-
-// watch marks the batch as stalled after d. Until the result of watch is called, the lane then sends all calls alone.
-func (b *batch) watch(d time.Duration) (end func()) {
+// watch marks the batch as stalled if the node confirms no writes for d. The lane then sends all calls alone until
+// shortly after the batch has ended. A node that is only busy does not stall batches, because it needs them most.
+func (b *batch) watch(d time.Duration) {
 	l := b.lane
-	timer := time.AfterFunc(d, func() {
-		l.mu.Lock()
-		defer l.mu.Unlock()
-		l.stalled++
-		close(b.stalled)
-	})
-	return func() {
-		if timer.Stop() {
+	writes := l.node.writes.Load()
+	timer := time.NewTimer(d)
+	defer timer.Stop()
+	for {
+		select {
+		case <-b.done:
 			return
+		case <-timer.C:
 		}
-		<-b.stalled
-		l.pause(slowPause)
-		l.mu.Lock()
-		defer l.mu.Unlock()
-		l.stalled--
+		now := l.node.writes.Load()
+		if now == writes {
+			break
+		}
+		writes = now
+		timer.Reset(d)
 	}
+	l.stalled.Add(1)
+	defer l.stalled.Add(-1)
+	close(b.stalled)
+	<-b.done
+	l.pause(slowPause)
 }
 
 // batchBody is the body of a batch. A connection can take seconds, so it checks only at the first Read that all members

@@ -160,7 +160,7 @@ type Client struct {
 	traceable bool // the transport reports when it gets a connection
 	token     atomic.Pointer[string]
 	binding   *binding
-	lanes     map[string]*lanes // by node
+	lanes     map[string]*nodeLanes // by node
 
 	current  atomic.Int64 // the index of the node that gets the next call
 	loggedAt atomic.Int64 // when a failover was last logged, in Unix nanoseconds

@@ -4,6 +4,7 @@ import (
 	"context"
 	"net/http/httptrace"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/onced/onced"
@@ -25,6 +26,8 @@ const (
 	maxBatchBytes = 256 << 10
 	// maxCombinedBody limits the body of a call in a batch, so that its transfer does not delay the others.
 	maxCombinedBody = 16 << 10
+	// maxCombinedFields limits a body without a response. A node applies max_request_bytes only to individual calls.
+	maxCombinedFields = 1 << 10
 	// minCombinedTimeout is the time limit below which a try cannot afford to gather.
 	minCombinedTimeout = 20 * maxGatherTime
 
@@ -33,21 +36,25 @@ const (
 	refusedPause = time.Minute // after a call was refused only because it was in a batch
 )
 
-// lanes are the lanes of a node. Reserves have their own, so that they never delay a holder's call (spec §3.8), and so
+// nodeLanes are the lanes of a node. Reserves have their own, so that they never delay a holder's call (spec §3.8), and so
 // that replays do not wait for the writes of holders.
-type lanes struct{ reserves, holders lane }
+type nodeLanes struct {
+	url               string
+	reserves, holders lane
+	writes            atomic.Uint64 // counts the batches in which the node has confirmed a write
+}
 
 // lane combines concurrent calls to a node. A call is sent alone and immediately while few requests are in flight.
 // Otherwise, it joins the next batch, which leaves when one of them ends.
 type lane struct {
-	client *Client
-	node   string
+	client  *Client
+	node    *nodeLanes
+	stalled atomic.Int64 // the batches in flight that are stalled
 
 	mu         sync.Mutex // also protects the fields of batches and members that say so
 	inFlight   int
 	next       *batch // nil = no calls have gathered
 	keys       map[laneKey]bool
-	stalled    int // the batches in flight that are stalled
 	aloneUntil time.Time
 }
 
@@ -57,13 +64,13 @@ type laneKey struct {
 	key   onced.Key
 }
 
-func newLanes(c *Client) map[string]*lanes {
-	all := map[string]*lanes{}
-	for _, node := range c.nodes {
-		all[node] = &lanes{
-			reserves: lane{client: c, node: node, keys: map[laneKey]bool{}},
-			holders:  lane{client: c, node: node, keys: map[laneKey]bool{}},
-		}
+func newLanes(c *Client) map[string]*nodeLanes {
+	all := map[string]*nodeLanes{}
+	for _, url := range c.nodes {
+		n := &nodeLanes{url: url}
+		n.reserves = lane{client: c, node: n, keys: map[laneKey]bool{}}
+		n.holders = lane{client: c, node: n, keys: map[laneKey]bool{}}
+		all[url] = n
 	}
 	return all
 }
@@ -77,7 +84,7 @@ func (c *Client) laneFor(ctx context.Context, node string, r *request, timeout t
 	if trace := tracehook.From(ctx); trace != nil && trace.TraceID() != "" {
 		return nil
 	}
-	if timeout < minCombinedTimeout || len(r.body) > maxCombinedBody {
+	if timeout < minCombinedTimeout || len(r.body) > maxCombinedBody || r.op != "complete" && len(r.body) > maxCombinedFields {
 		return nil
 	}
 	if r.op == "reserve" {
@@ -100,7 +107,7 @@ func (l *lane) exchange(ctx context.Context, r *request, timeout time.Duration, 
 		return b.await(ctx, m)
 	}
 	defer l.ended()
-	return l.client.exchange(ctx, l.node, r, timeout, 0, check)
+	return l.client.exchange(ctx, l.node.url, r, timeout, 0, check)
 }
 
 // join adds m to the next batch, and returns that. If it returns nil, the caller must send m alone and then call ended.
@@ -109,7 +116,7 @@ func (l *lane) join(m *member, cluster string) *batch {
 	defer l.mu.Unlock()
 	b, key := l.next, laneKey{m.r.id.Scope, m.r.id.Key}
 	switch {
-	case b == nil && l.inFlight < maxInFlight, l.stalled > 0, m.began.Before(l.aloneUntil),
+	case b == nil && l.inFlight < maxInFlight, l.stalled.Load() > 0, m.began.Before(l.aloneUntil),
 		b != nil && b.cluster != cluster,
 		l.keys[key]: // A node runs the operations on a key one after the other, and the whole batch would wait for that.
 		l.inFlight++

@@ -76,7 +76,7 @@ func (b *batch) hedge(ctx context.Context, m *member) (role string, f *failure) 
 func (b *batch) finish(ctx context.Context, m *member) (role string, f *failure) {
 	ended := context.Cause(m.try.ctx)
 	if sent := b.leave(m); ended != nil {
-		return "", noResponse(b.lane.node, ended, !sent)
+		return "", noResponse(b.lane.node.url, ended, !sent)
 	}
 	if b.failure != nil && b.wasAborted() {
 		return b.sendAlone(ctx, m)
@@ -91,17 +91,18 @@ func (b *batch) finish(ctx context.Context, m *member) (role string, f *failure)
 	}
 	if alone != nil && !f.final {
 		alone.unsent, alone.earlier = false, true
+		if alone.problem.Code == onced.CodeRateLimited {
+			// The first copy may have been granted. The caller only cancels its owner after CodeUnavailable.
+			alone.problem = &onced.Problem{Code: onced.CodeUnavailable, Detail: f.problem.Detail + "; " + alone.problem.Detail, RetryAfter: alone.problem.RetryAfter}
+		}
 	}
 	return role, alone
 }
 
 // mayHaveCaused reports whether a member could have another result than f if it were sent alone.
 func (b *batch) mayHaveCaused(f *failure) bool {
-	switch {
-	case b.failure != nil: // For example, a proxy allows only some paths or sizes.
+	if b.failure != nil { // For example, a proxy allows only some paths or sizes.
 		return f.status != 0 || f.tooLong
-	case f.status == http.StatusServiceUnavailable: // A node limits the replays in a batch.
-		return b.large
 	}
 	return f.problem.Code == onced.CodeInvalidRequest // The nodes of earlier releases do not know all fields.
 }
@@ -115,9 +116,9 @@ func (b *batch) resultOf(m *member) *failure {
 	}
 	result := b.results[m.index]
 	if limit := b.lane.client.MaxResponseBytes; int64(len(result.Body)) > limit {
-		return tooLong(b.lane.node, limit)
+		return tooLong(b.lane.node.url, limit)
 	}
-	return interpret(b.lane.node, m.r, result, problemHeader)
+	return interpret(b.lane.node.url, m.r, result, problemHeader)
 }
 
 // problemHeader stands for the header of a result in a batch. Only that of a problem is read.
@@ -126,5 +127,5 @@ var problemHeader = http.Header{"Content-Type": {wire.ProblemType}}
 // sendAlone sends m as an individual call, in the time that its try has left.
 func (b *batch) sendAlone(ctx context.Context, m *member) (role string, f *failure) {
 	left := max(m.timeout-time.Since(m.began), minTryTimeout)
-	return b.lane.client.exchange(ctx, b.lane.node, m.r, left, 0, m.try.check)
+	return b.lane.client.exchange(ctx, b.lane.node.url, m.r, left, 0, m.try.check)
 }

@@ -70,7 +70,7 @@ func (c *Client) exchange(ctx context.Context, node string, r *request, timeout,
 	}
 	limit := c.MaxResponseBytes
 	if r.batch != nil {
-		cluster, limit = r.batch.cluster, r.batch.responseLimit()
+		cluster, limit = r.batch.cluster, maxBatchResponse
 	}
 	path, body := r.path, r.body
 	if r.prepare != nil {
@@ -108,6 +108,9 @@ func (c *Client) exchange(ctx context.Context, node string, r *request, timeout,
 		r.probe(response)
 	}
 	role = response.Header.Get(wire.RoleHeader)
+	if r.batch != nil && response.ContentLength > limit {
+		return role, tooLong(node, limit)
+	}
 	t.limit(timeout, response.ContentLength)
 	data, err := readBody(response, limit)
 	switch {
@@ -128,7 +131,7 @@ func (c *Client) exchange(ctx context.Context, node string, r *request, timeout,
 // readBody reads a response, but at most one byte more than limit.
 func readBody(response *http.Response, limit int64) ([]byte, error) {
 	body := io.LimitReader(response.Body, limit+1)
-	if n := response.ContentLength; n > 0 && n <= largeResponse {
+	if n := response.ContentLength; n > 0 && n <= maxBatchResponse {
 		buf := bytes.NewBuffer(make([]byte, 0, n+bytes.MinRead))
 		_, err := buf.ReadFrom(body)
 		return buf.Bytes(), err
