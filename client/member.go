@@ -91,7 +91,7 @@ func (b *batch) finish(ctx context.Context, m *member) (role string, f *failure)
 	}
 	if alone != nil && !f.final {
 		alone.unsent, alone.earlier = false, true
-		if alone.problem.Code == onced.CodeRateLimited {
+		if (f.tooLong || f.status >= 500) && alone.problem.Code == onced.CodeRateLimited {
 			// The first copy may have been granted. The caller only cancels its owner after CodeUnavailable.
 			alone.problem = &onced.Problem{Code: onced.CodeUnavailable, Detail: f.problem.Detail + "; " + alone.problem.Detail, RetryAfter: alone.problem.RetryAfter}
 		}

@@ -117,7 +117,8 @@ func (c *campaign) round(ctx context.Context, injector *nemesis.Nemesis) error {
 	found := injector.Run(round, h)
 	endWork()
 	working.Wait()
-	c.log(fmt.Sprintf("round %d: checking %s calls", c.report.Rounds, thousands(h.Sent)))
+	c.log(fmt.Sprintf("round %d: checking %s calls; the running nodes have had %.0f operations in batches",
+		c.report.Rounds, thousands(h.Sent), c.cluster.BatchOperations(ctx)))
 	found = append(found, c.check(ctx, users)...)
 	verdicts, tooLong := check.Pauses(h)
 	found = append(found, tooLong...)

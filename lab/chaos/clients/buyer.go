@@ -30,11 +30,11 @@ func (c *Clients) buyer(ctx context.Context, id int, random *rand.Rand) {
 		}
 		if random.IntN(6) == 0 {
 			abandoned, cancel := context.WithTimeout(context.Background(), upTo(random, 60*time.Millisecond))
-			c.sendOrder(abandoned, key, random)
+			c.sendOrder(abandoned, key, c.Gateways, random)
 			cancel()
 		}
 		c.addCharge(history.Charge{Key: key, Code: "sent"})
-		c.order(key, random, func() bool { return ctx.Err() != nil || random.IntN(2) == 0 })
+		c.order(key, c.Gateways, random, func() bool { return ctx.Err() != nil || random.IntN(2) == 0 })
 		load.Sleep(ctx, upTo(random, 60*time.Millisecond))
 	}
 }
@@ -44,22 +44,22 @@ func (c *Clients) addCharge(charge history.Charge) {
 	c.History.Add(func(h *history.History) { h.Charges = append(h.Charges, charge) })
 }
 
-func (c *Clients) sendOrder(ctx context.Context, key string, random *rand.Rand) response {
+func (c *Clients) sendOrder(ctx context.Context, key string, gateways []string, random *rand.Rand) response {
 	header := http.Header{"Idempotency-Key": {key}, "X-Account": {Account}}
-	url := c.Gateways[random.IntN(len(c.Gateways))] + "/charge"
+	url := gateways[random.IntN(len(gateways))] + "/charge"
 	return c.send(ctx, http.MethodPost, url, header, object{"order": key, "amount": 1000})
 }
 
 // order sends an order until it succeeds, the response advises against a retry, or the buyer gives up.
 // It records the final response. If the outcome is unknown or the connection breaks, leaves reports
 // whether the buyer leaves the order to the gateways.
-func (c *Clients) order(key string, random *rand.Rand, leaves func() bool) {
+func (c *Clients) order(key string, gateways []string, random *rand.Rand, leaves func() bool) {
 	ctx, cancel := context.WithTimeout(context.Background(), orderTimeout)
 	defer cancel()
 	charge := history.Charge{Key: key, Code: "timeout"}
 	defer func() { c.addCharge(charge) }()
 	for ctx.Err() == nil {
-		r := c.sendOrder(ctx, key, random)
+		r := c.sendOrder(ctx, key, gateways, random)
 		switch {
 		case (r.err != nil || r.Code == "outcome_unknown") && leaves():
 			charge.Code = cmp.Or(r.Code, "disconnected")
@@ -92,7 +92,7 @@ func (c *Clients) RepeatOrders() {
 		buyers.Go(func() {
 			random := rand.New(rand.NewPCG(c.Seed, uint64(1000+id)))
 			for key := range keys {
-				c.order(key, random, func() bool { return false })
+				c.order(key, c.Gateways, random, func() bool { return false })
 			}
 		})
 	}

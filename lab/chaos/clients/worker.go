@@ -21,6 +21,15 @@ const (
 
 // worker protects operations with the Go client, as an application does. Workers share their keys.
 func (c *Clients) worker(ctx context.Context, id int, random *rand.Rand) {
+	keeper := c.newKeeper(id)
+	defer keeper.Close(context.Background())
+	for n := 0; ctx.Err() == nil; n++ {
+		c.work(ctx, keeper, fmt.Sprintf("w%d-%d", id, n), random)
+		load.Sleep(ctx, upTo(random, 20*time.Millisecond))
+	}
+}
+
+func (c *Clients) newKeeper(id int) *client.Client {
 	first := id % len(c.APIs)
 	keeper, err := client.New(client.Config{
 		Nodes: slices.Concat(c.APIs[first:], c.APIs[:first]), Tenant: "default",
@@ -29,15 +38,16 @@ func (c *Clients) worker(ctx context.Context, id int, random *rand.Rand) {
 	if err != nil {
 		panic(err) // the configuration is valid
 	}
-	defer keeper.Close(context.Background())
-	for n := 0; ctx.Err() == nil; n++ {
-		o := &operation{Clients: c, keeper: keeper, random: random, owner: fmt.Sprintf("w%d-%d", id, n)}
-		o.retry = random.IntN(5) == 0
-		o.id.Key = onced.Key(c.nextWorkerKey(o.retry, random))
-		if o.reserve(ctx) {
-			o.run()
-		}
-		load.Sleep(ctx, upTo(random, 20*time.Millisecond))
+	return keeper
+}
+
+// work attempts the operation of one key.
+func (c *Clients) work(ctx context.Context, keeper *client.Client, owner string, random *rand.Rand) {
+	o := &operation{Clients: c, keeper: keeper, random: random, owner: owner}
+	o.retry = random.IntN(5) == 0
+	o.id.Key = onced.Key(c.nextWorkerKey(o.retry, random))
+	if o.reserve(ctx) {
+		o.run()
 	}
 }
 

@@ -308,6 +308,22 @@ func (c *Cluster) WaitCancels(ctx context.Context, timeout time.Duration) error 
 	})
 }
 
+// BatchOperations returns the operations in batches that the nodes have counted since their last start. It ignores nodes
+// that do not respond.
+func (c *Cluster) BatchOperations(ctx context.Context) (sum float64) {
+	ctx, cancel := context.WithTimeout(ctx, time.Second)
+	defer cancel()
+	for _, n := range c.Nodes() {
+		metrics, _ := n.Metrics(ctx)
+		for name, value := range metrics {
+			if strings.HasPrefix(name, "onced_batch_operations_total") {
+				sum += value
+			}
+		}
+	}
+	return sum
+}
+
 // CompareTables waits until all nodes have applied the same log entries, and returns an error if
 // their tables differ. Clients must not write in the meantime.
 func (c *Cluster) CompareTables(ctx context.Context, timeout time.Duration) error {

@@ -1,0 +1,7 @@
+package client
+
+// The limits of a lane, for tests.
+const (
+	MaxInFlight   = maxInFlight
+	MaxGatherTime = maxGatherTime
+)
