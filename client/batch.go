@@ -92,7 +92,7 @@ func (b *batch) run() {
 	}
 	b.role, b.failure = l.client.exchange(ctx, l.node.url, b.request(), longest, 0, nil)
 	if b.failure != nil && b.failure.tooLong {
-		l.pause(slowPause)
+		l.pause(largePause)
 	}
 	if slices.ContainsFunc(b.results, func(r wire.Result) bool {
 		return r.Status == http.StatusCreated || !reserves && r.Status == http.StatusOK
@@ -125,7 +125,7 @@ func (b *batch) request() *request {
 }
 
 // watch marks the batch as stalled if the node confirms no writes for d. The lane then sends all calls alone until
-// shortly after the batch has ended. A node that is only busy does not stall batches, because it needs them most.
+// the batch has ended. A node that is only busy does not stall batches, because it needs them most.
 func (b *batch) watch(d time.Duration) {
 	l := b.lane
 	writes := l.node.writes.Load()
@@ -148,7 +148,6 @@ func (b *batch) watch(d time.Duration) {
 	defer l.stalled.Add(-1)
 	close(b.stalled)
 	<-b.done
-	l.pause(slowPause)
 }
 
 // batchBody is the body of a batch. A connection can take seconds, so it checks only at the first Read that all members

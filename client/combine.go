@@ -32,7 +32,7 @@ const (
 	minCombinedTimeout = 20 * maxGatherTime
 
 	// These are the times for which a lane sends all calls alone.
-	slowPause    = time.Second // after a batch was stalled or had a large response
+	largePause   = time.Second // after the response to a batch was too large
 	refusedPause = time.Minute // after a call was refused only because it was in a batch
 )
 
