@@ -16,7 +16,7 @@ import (
 // turns its response into the result of each call.
 
 const (
-	// maxInFlight is the number of requests of a lane above which calls gather.
+	// maxInFlight is the number of requests in a lane at which calls gather.
 	maxInFlight = 2
 	// maxGatherTime limits how long calls gather, because the requests in flight can be slow or stuck.
 	maxGatherTime = 5 * time.Millisecond

@@ -42,7 +42,7 @@ func (b *batch) hedge(ctx context.Context, m *member) (role string, f *failure) 
 	if m.ended() {
 		return b.finish(ctx, m)
 	}
-	hedging, stop := context.WithCancel(ctx)
+	hedging, stop := context.WithCancel(ctx) // ends early if the copy in the batch succeeds
 	defer stop()
 	go func() {
 		select {
@@ -72,7 +72,8 @@ func (b *batch) hedge(ctx context.Context, m *member) (role string, f *failure) 
 	return role, f
 }
 
-// finish returns the result of m after the batch or the try has ended.
+// finish returns the result of m after the batch or the try has ended. It repeats m alone if the batch can be the reason
+// for a failure.
 func (b *batch) finish(ctx context.Context, m *member) (role string, f *failure) {
 	ended := context.Cause(m.try.ctx)
 	if sent := b.leave(m); ended != nil {
