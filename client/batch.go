@@ -75,7 +75,7 @@ func (b *batch) leave(m *member) (sent bool) {
 func (b *batch) run() {
 	l := b.lane
 	defer close(b.done)
-	defer l.ended()
+	defer l.ended(len(b.members))
 	if b.members = slices.DeleteFunc(b.members, (*member).ended); len(b.members) == 0 {
 		return
 	}

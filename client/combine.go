@@ -16,8 +16,10 @@ import (
 // turns its response into the result of each call.
 
 const (
-	// maxInFlight is the number of requests in a lane at which calls gather.
-	maxInFlight = 2
+	// Calls gather while a lane has this many requests and calls in flight. With fewer calls, batches would be too small
+	// to be worth the wait.
+	busyRequests = 2
+	busyCalls    = 4
 	// maxGatherTime limits how long calls gather, because the requests in flight can be slow or stuck.
 	maxGatherTime = 5 * time.Millisecond
 
@@ -44,16 +46,17 @@ type nodeLanes struct {
 	writes            atomic.Uint64 // counts the batches in which the node has confirmed a write
 }
 
-// lane combines concurrent calls to a node. A call is sent alone and immediately while few requests are in flight.
-// Otherwise, it joins the next batch, which leaves when one of them ends.
+// lane combines concurrent calls to a node. A call is sent alone and immediately while little is in flight.
+// Otherwise, it joins the next batch, which leaves when enough of that has ended.
 type lane struct {
 	client  *Client
 	node    *nodeLanes
 	stalled atomic.Int64 // the batches in flight that are stalled
 
 	mu         sync.Mutex // also protects the fields of batches and members that say so
-	inFlight   int
-	next       *batch // nil = no calls have gathered
+	requests   int        // in flight
+	calls      int        // in these requests
+	next       *batch     // nil = no calls have gathered
 	keys       map[laneKey]bool
 	aloneUntil time.Time
 }
@@ -106,7 +109,7 @@ func (l *lane) exchange(ctx context.Context, r *request, timeout time.Duration, 
 	if b := l.join(m, cluster); b != nil {
 		return b.await(ctx, m)
 	}
-	defer l.ended()
+	defer l.ended(1)
 	return l.client.exchange(ctx, l.node.url, r, timeout, 0, check)
 }
 
@@ -116,10 +119,11 @@ func (l *lane) join(m *member, cluster string) *batch {
 	defer l.mu.Unlock()
 	b, key := l.next, laneKey{m.r.id.Scope, m.r.id.Key}
 	switch {
-	case b == nil && l.inFlight < maxInFlight, l.stalled.Load() > 0, m.began.Before(l.aloneUntil),
+	case b == nil && !l.busy(), l.stalled.Load() > 0, m.began.Before(l.aloneUntil),
 		b != nil && b.cluster != cluster,
 		l.keys[key]: // A node runs the operations on a key one after the other, and the whole batch would wait for that.
-		l.inFlight++
+		l.requests++
+		l.calls++
 		return nil
 	case b == nil:
 		b = newBatch(l, cluster)
@@ -134,11 +138,16 @@ func (l *lane) join(m *member, cluster string) *batch {
 	return b
 }
 
-// ended records the end of a request.
-func (l *lane) ended() {
+// busy reports whether calls gather. The caller must hold mu.
+func (l *lane) busy() bool { return l.requests >= busyRequests && l.calls >= busyCalls }
+
+// ended records the end of a request with a number of calls.
+func (l *lane) ended(calls int) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if l.inFlight--; l.next != nil && l.inFlight < maxInFlight {
+	l.requests--
+	l.calls -= calls
+	if l.next != nil && !l.busy() {
 		l.launch()
 	}
 }
@@ -158,7 +167,8 @@ func (l *lane) launch() {
 	b.timer.Stop()
 	l.next = nil
 	clear(l.keys)
-	l.inFlight++
+	l.requests++
+	l.calls += len(b.members)
 	go b.run()
 }
 

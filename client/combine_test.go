@@ -77,7 +77,7 @@ func (c *combining) RoundTrip(r *http.Request) (*http.Response, error) {
 func (c *combining) fill() *combining {
 	var ctx context.Context
 	ctx, c.unfill = context.WithCancel(context.Background())
-	for i := range client.MaxInFlight {
+	for i := range client.BusyCalls {
 		r := reserveOf(fmt.Sprint("filler-", i))
 		c.fillers.Go(func() { _, _ = c.Reserve(ctx, r) })
 		c.fillers.Go(func() { _ = c.Release(ctx, onced.ReleaseRequest{ID: r.ID, Owner: "o"}) })
@@ -195,7 +195,7 @@ func TestConcurrentCallsAreCombined(t *testing.T) {
 		for _, result := range results {
 			c.wantGranted(result(), 2*time.Millisecond) // The last batch leaves when a request ends.
 		}
-		if got, want := len(c.sent("key-")), client.MaxInFlight+4; got != want {
+		if got, want := len(c.sent("key-")), client.BusyCalls+4; got != want {
 			t.Errorf("%d requests, want %d", got, want)
 		}
 	})

@@ -2,6 +2,6 @@ package client
 
 // The limits of a lane, for tests.
 const (
-	MaxInFlight   = maxInFlight
+	BusyCalls     = busyCalls
 	MaxGatherTime = maxGatherTime
 )
