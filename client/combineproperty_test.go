@@ -74,7 +74,9 @@ func shareClient(t *testing.T, seed uint64) {
 	var callers sync.WaitGroup
 	for i := range 600 {
 		id := onced.ID{Tenant: fmt.Sprint("t", random.IntN(3)), Scope: fmt.Sprint("s", random.IntN(2)), Key: onced.Key(fmt.Sprint(random.IntN(40)))}
+		mu.Lock()
 		grants[id] = 0
+		mu.Unlock()
 		start := time.Duration(random.IntN(10))*5*time.Second + time.Duration(random.IntN(20))*time.Millisecond
 		patience := time.Duration(random.IntN(1<<random.IntN(16))) * time.Millisecond
 		callers.Go(func() {
