@@ -19,7 +19,7 @@ const (
 	// Calls gather while a lane has this many requests and calls in flight. With fewer calls, batches would be too small
 	// to be worth the wait.
 	busyRequests = 2
-	busyCalls    = 4
+	busyCalls    = 8
 	// maxGatherTime limits how long calls gather, because the requests in flight can be slow or stuck.
 	maxGatherTime = 5 * time.Millisecond
 

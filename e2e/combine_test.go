@@ -17,10 +17,10 @@ import (
 	"github.com/onced/onced/lab/nodes"
 )
 
-// together calls f 32 times concurrently.
+// together calls f 48 times concurrently.
 func together(f func(i int)) {
 	var calls sync.WaitGroup
-	for i := range 32 {
+	for i := range 48 {
 		calls.Go(func() { f(i) })
 	}
 	calls.Wait()

@@ -12,8 +12,8 @@ import (
 )
 
 const (
-	rushSize  = 16
-	rushPause = 1200 * time.Millisecond // the maximum
+	rushSize  = 24
+	rushPause = 1800 * time.Millisecond // the maximum
 )
 
 // rush starts many operations at the same time, again and again, without waiting for the earlier ones. A Go client only
