@@ -29,6 +29,8 @@ type operationHead struct {
 	Op    string  `json:"op"`
 	Key   *string `json:"key"`
 	Scope string  `json:"scope"`
+	// Tenant replaces the tenant of the batch.
+	Tenant *string `json:"tenant"`
 }
 
 func (h operationHead) id(tenant string) (onced.ID, error) {
@@ -36,7 +38,25 @@ func (h operationHead) id(tenant string) (onced.ID, error) {
 		return onced.ID{}, onced.Problemf(onced.CodeKeyRequired, `the field "key" is missing`)
 	}
 	key, err := onced.KeyFromPath(*h.Key)
+	if err == nil && h.Tenant != nil {
+		tenant, err = *h.Tenant, onced.CheckTenant(*h.Tenant)
+	}
 	return onced.ID{Tenant: tenant, Scope: h.Scope, Key: key}, err
+}
+
+// reserveOperation contains the fields of a reserve in a batch.
+type reserveOperation struct {
+	reserveBody
+	RouteDigest string `json:"route_digest"` // RouteHeader of an individual call
+}
+
+func (o reserveOperation) request(id onced.ID) (onced.ReserveRequest, error) {
+	r, err := o.reserveBody.request(id)
+	if err != nil || o.RouteDigest == "" {
+		return r, err
+	}
+	r.RouteDigest = o.RouteDigest
+	return r, r.WithDefaults().Validate()
 }
 
 // operations contains operations that are not decoded yet.
@@ -60,7 +80,7 @@ func (o *operations) UnmarshalJSONFrom(dec *jsontext.Decoder) error {
 }
 
 // DecodeBatch decodes the body of a batch call. It only returns an error if the batch as a whole is
-// invalid.
+// invalid. An operation can name another tenant, so the caller must check that it is allowed.
 func DecodeBatch(data []byte, tenant string) ([]Operation, error) {
 	if decoded := decodeInOnePass(data, tenant); decoded != nil {
 		return decoded, nil
@@ -112,7 +132,7 @@ func decodeOperation(data []byte, tenant string) (any, error) {
 	case "reserve":
 		var b struct {
 			operationHead
-			reserveBody
+			reserveOperation
 		}
 		if err := decodeRequest(data, &b); err != nil {
 			return nil, err

@@ -15,9 +15,9 @@ import (
 // commonOperation has the fields of a reserve and a complete. A pointer is nil if the operation has none of its fields.
 type commonOperation struct {
 	operationHead
-	Retention positiveDuration `json:"retention"` // hides the field of the same name in both bodies
-	Reserve   *reserveBody     `json:",embed"`
-	Complete  *completeBody    `json:",embed"`
+	Retention positiveDuration  `json:"retention"` // hides the field of the same name in both bodies
+	Reserve   *reserveOperation `json:",embed"`
+	Complete  *completeBody     `json:",embed"`
 }
 
 // request returns the request, or false if the operation is invalid or neither a reserve nor a complete.
