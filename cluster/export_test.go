@@ -26,9 +26,6 @@ func (n *Node) TableMeta() (uint64, fsm.Meta) { return n.applier.index.load(), n
 // CheckDiskSpace calls checkDiskSpace.
 func (n *Node) CheckDiskSpace() { n.checkDiskSpace() }
 
-// SnapshotDue calls snapshotDue.
-func SnapshotDue(size, limit int64, sending bool) bool { return snapshotDue(size, limit, sending) }
-
 // IndexConfirmedBy reports whether a read by a caller in the given term needs no other node.
 func (n *Node) IndexConfirmedBy(caller *Node, term uint64) bool {
 	_, ok := n.indexConfirmedBy(append(appendVarints(nil, term), caller.serverID...))

@@ -308,19 +308,6 @@ func TestNoSpaceForSnapshot(t *testing.T) {
 	c.waitEqualTables()
 }
 
-func TestSnapshotDue(t *testing.T) {
-	const limit = 64 << 20
-	for _, tc := range []struct {
-		size    int64
-		sending bool
-		want    bool
-	}{{limit - 1, false, false}, {limit, false, true}, {limit, true, false}, {16*limit - 1, true, false}, {16 * limit, true, true}} {
-		if got := cluster.SnapshotDue(tc.size, limit, tc.sending); got != tc.want {
-			t.Errorf("%+v: got %t", tc, got)
-		}
-	}
-}
-
 // TestWrongClock sets the clock of one node an hour forward or back. Leases must have the right
 // length, whichever node leads.
 func TestWrongClock(t *testing.T) {

@@ -15,6 +15,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
+	"github.com/onced/onced/cluster/catchup"
 	"github.com/onced/onced/cluster/lineage"
 	"github.com/onced/onced/cluster/peer"
 	"github.com/onced/onced/cluster/propose"
@@ -50,9 +51,10 @@ type historyGuard struct {
 	timeout time.Duration  // the election timeout
 	leave   func(lostNote) // is called when a leader without this node's entries is there to stay
 
-	passed chan raft.RPC
-	ctx    context.Context // ends with Close
-	cancel context.CancelFunc
+	receiver *catchup.Receiver
+	passed   chan raft.RPC
+	ctx      context.Context // ends with Close
+	cancel   context.CancelFunc
 
 	// Only run uses these fields.
 	raft                      *raft.Raft
@@ -94,11 +96,7 @@ func (g *historyGuard) run(r *raft.Raft) {
 				rpc.Respond(nil, err)
 				continue
 			}
-			select {
-			case g.passed <- rpc:
-			case <-g.ctx.Done():
-				rpc.Respond(nil, raft.ErrTransportShutdown)
-			}
+			g.receiver.Pass(g.ctx, rpc, g.passed, r.CurrentTerm())
 		}
 	}
 }

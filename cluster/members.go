@@ -307,6 +307,7 @@ func isCatchingUp(m raft.Server) bool {
 }
 
 func (n *Node) hasCaughtUp(ctx context.Context, m raft.Server) bool {
+	applied := n.applier.index.load() // before the call, during which a busy leader applies many entries
 	s, err := n.stateOf(ctx, m)
-	return err == nil && !s.CatchingUp && s.AppliedIndex+maxLearnerLag >= n.applier.index.load()
+	return err == nil && !s.CatchingUp && s.AppliedIndex+maxLearnerLag >= applied
 }

@@ -35,6 +35,8 @@ func (n *Node) registerMetrics(registry prometheus.Registerer) error {
 		gauge("onced_commit_index", "Index of the last log entry that this node knows to be committed.",
 			func() uint64 { return n.localStatus().CommitIndex }),
 		gauge("onced_last_snapshot_index", "Index of the last log entry in the newest snapshot.", n.dir.Snapshots().LastIndex),
+		gauge("onced_catch_up_remaining_bytes", "Size of the table and the log that a member that is far behind still needs.", n.laggards.RemainingBytes),
+		counter("onced_catch_up_abandoned_total", "Times that this node has given up on a member that was catching up.", &n.laggards.Abandoned),
 		gauge("onced_waiting_duplicates", "Calls that are waiting for a record to change.", n.watchers.Len),
 		gauge("onced_table_disk_bytes", "Size of the table on disk.",
 			func() float64 { return float64(n.table.Metrics().DiskBytes) }),

@@ -12,6 +12,7 @@ import (
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/cluster/bootstrap"
+	"github.com/onced/onced/cluster/catchup"
 	"github.com/onced/onced/cluster/clock"
 	"github.com/onced/onced/cluster/peer"
 	"github.com/onced/onced/cluster/propose"
@@ -49,6 +50,8 @@ type Node struct {
 	replays       *replayCounter
 	findings      *findings.Board
 	disk          diskWatch
+	laggards      *catchup.Tracker
+	receiver      *catchup.Receiver
 	history       *committedHistory // set before raft
 
 	raft          atomic.Pointer[raft.Raft]       // nil until the node has found its cluster

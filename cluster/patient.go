@@ -7,14 +7,12 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
+
+	"github.com/onced/onced/cluster/catchup"
 )
 
 // fullTransport is a transport with the optional methods that Raft looks for.
-type fullTransport interface {
-	raft.Transport
-	raft.WithPreVote
-	raft.WithClose
-}
+type fullTransport = catchup.Transport
 
 // patientTransport tells a member that waits for its disk from one that is down. A member handles all of Raft's messages
 // in the loop that also writes its log. If the majority includes a slow disk, late responses would end every term

@@ -14,11 +14,10 @@ const (
 
 // takeSnapshots takes a snapshot whenever the log has grown by SnapshotBytes. A snapshot does not
 // copy the table. It flushes the table and records its index, so that Raft can delete the log
-// before it.
+// before it. It also takes one to delete the log that was kept for a member.
 func (n *Node) takeSnapshots(r *raft.Raft) {
 	every(n.ctx, snapshotInterval, func() {
-		sending := n.dir.Snapshots().Sending() && !n.diskSpace().Low()
-		if n.hasLeftRaft() || !snapshotDue(n.dir.BytesSinceSnapshot(), n.cfg.SnapshotBytes, sending) {
+		if n.hasLeftRaft() || n.dir.BytesSinceSnapshot() < n.cfg.SnapshotBytes && !n.laggards.TakeReleased() {
 			return
 		}
 		if err := n.takeSnapshot(r); err != nil && n.ctx.Err() == nil {
@@ -27,20 +26,15 @@ func (n *Node) takeSnapshots(r *raft.Raft) {
 	})
 }
 
-// snapshotDue reports whether to take a snapshot when the log has grown by size. While a table is
-// being sent to a follower, the log can become 16 times as large: without the log after that table,
-// the follower would need another one.
-func snapshotDue(size, limit int64, sending bool) bool {
-	if sending {
-		limit *= 16
-	}
-	return size >= limit
+// trailingEntries returns how much of the log is always kept. Raft counts that in entries, and the
+// settings in bytes.
+func (n *Node) trailingEntries() uint64 {
+	return max(minTrailingLogs, n.dir.Logs().TrailingFor(n.cfg.TrailingBytes))
 }
 
-// takeSnapshot takes a snapshot and deletes the part of the log that is no longer needed. Raft
-// counts that part in entries, and the settings in bytes.
+// takeSnapshot takes a snapshot and deletes the part of the log that is no longer needed.
 func (n *Node) takeSnapshot(r *raft.Raft) error {
-	trailing := max(minTrailingLogs, n.dir.Logs().TrailingFor(n.cfg.TrailingBytes))
+	trailing := n.trailingEntries()
 	if err := n.configureRaft(r, func(c *raft.ReloadableConfig) { c.TrailingLogs = trailing }); err != nil {
 		return err
 	}

@@ -131,6 +131,7 @@ func (n *Node) assemble() error {
 	if n.applier, err = newApplier(n.dir, n.clock, n.watchers, n.log, n.fail, n.caughtUp.Load); err != nil {
 		return err
 	}
+	n.prepareCatchUp()
 	guard, err := n.newGuard()
 	if err != nil {
 		return err

@@ -35,7 +35,7 @@ func (n *Node) run() error {
 		return nil
 	}
 	n.tasks.Go(n.syncCommitMark)
-	for _, task := range []func(*raft.Raft){n.runTerms, n.trackLeader, n.watchHeartbeats, n.takeSnapshots, n.watchDiskSpace, n.watchDiskSpeed} {
+	for _, task := range []func(*raft.Raft){n.runTerms, n.trackLeader, n.watchHeartbeats, n.takeSnapshots, n.watchLaggards, n.watchDiskSpace, n.watchDiskSpeed} {
 		n.tasks.Go(func() { task(r) })
 	}
 	for _, task := range []func(){n.catchUpOnce, n.checkPeers, n.watchRemoval, n.watchUnknown, n.watchClaims} {
@@ -81,8 +81,8 @@ func (n *Node) startRaft(d bootstrap.Decision) (*raft.Raft, <-chan bool, error) 
 		return nil, nil, errors.New("starting Raft: its transport must support pre-votes and closing")
 	}
 	transport := &historyGuard{
-		fullTransport: inner, history: n.history, link: n.link, log: n.log, timeout: n.cfg.ElectionTimeout, leave: n.leaveRaft,
-		passed: make(chan raft.RPC),
+		fullTransport: n.laggards.Transport(inner), history: n.history, link: n.link, log: n.log, timeout: n.cfg.ElectionTimeout, leave: n.leaveRaft,
+		passed: make(chan raft.RPC), receiver: n.receiver,
 	}
 	transport.ctx, transport.cancel = context.WithCancel(context.WithoutCancel(n.ctx))
 	if len(d.Bootstrap) > 0 {
@@ -90,7 +90,7 @@ func (n *Node) startRaft(d bootstrap.Decision) (*raft.Raft, <-chan bool, error) 
 			return nil, nil, fmt.Errorf("bootstrapping Raft: %w", err)
 		}
 	}
-	r, err := raft.NewRaft(conf, n.applier, n.raftLogs(), n.dir.Stable(), n.dir.Snapshots(), transport)
+	r, err := raft.NewRaft(conf, n.applier, n.laggards.Logs(n.raftLogs()), n.dir.Stable(), n.dir.Snapshots(), transport)
 	if err != nil {
 		return nil, nil, fmt.Errorf("starting Raft: %w", err)
 	}

@@ -250,6 +250,7 @@ func (n *Node) Role() string {
 func (n *Node) Ready() error {
 	leader, _ := n.leader.Get()
 	low := n.lowSpace.Load()
+	received, size := n.receiver.Progress()
 	switch {
 	case n.Err() != nil:
 		return fmt.Errorf("this node has stopped: %w", n.Err())
@@ -259,6 +260,8 @@ func (n *Node) Ready() error {
 		return errLeftRaft
 	case n.raft.Load() == nil:
 		return errors.New("this node has not found its cluster yet")
+	case size > 0:
+		return fmt.Errorf("this node is catching up with the leader, and has received %d of %d MiB of the key table", received>>20, size>>20)
 	case leader.Name == "":
 		return errors.New("no leader is known")
 	case !n.caughtUp.Load():

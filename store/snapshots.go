@@ -10,7 +10,6 @@ import (
 	"slices"
 	"strings"
 	"sync"
-	"time"
 
 	"github.com/hashicorp/raft"
 
@@ -32,10 +31,9 @@ const (
 // up to an index, and Open streams the current table. A snapshot received from another node keeps its data until it
 // is restored.
 type SnapshotStore struct {
-	files    files
-	table    *Table
-	log      *slog.Logger
-	transfer transfers
+	files files
+	table *Table
+	log   *slog.Logger
 
 	mu   sync.Mutex
 	list []snapshot // newest first
@@ -153,8 +151,6 @@ func (s *SnapshotStore) Open(id string) (*raft.SnapshotMeta, io.ReadCloser, erro
 		return nil, nil, fmt.Errorf("opening snapshot %s: %w", id, err)
 	}
 	meta.Size = st.size
-	end, closeStream := s.transfer.begin(), st.close
-	st.close = func() error { end(); return closeStream() }
 	return meta, st, nil
 }
 
@@ -248,38 +244,4 @@ func (s *SnapshotStore) removeStates(applied uint64) {
 		}
 		snap.hasState = false
 	}
-}
-
-// Sending reports whether a snapshot is being sent to a member, or was sent so recently that the member may still
-// need the log entries after it. It allows as much time for that as the transfer took.
-func (s *SnapshotStore) Sending() bool { return s.transfer.active() }
-
-// transfers keeps track of the snapshots that are being read.
-type transfers struct {
-	mu    sync.Mutex
-	open  int
-	until time.Time // when the last member should have caught up
-}
-
-// begin starts a transfer, which lasts until the caller calls end.
-func (t *transfers) begin() (end func()) {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	t.open++
-	began := time.Now()
-	return sync.OnceFunc(func() {
-		t.mu.Lock()
-		defer t.mu.Unlock()
-		t.open--
-		now := time.Now()
-		if until := now.Add(now.Sub(began)); until.After(t.until) {
-			t.until = until
-		}
-	})
-}
-
-func (t *transfers) active() bool {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	return t.open > 0 || time.Now().Before(t.until)
 }

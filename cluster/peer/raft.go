@@ -14,13 +14,14 @@ import (
 // maxRaftConns is the number of idle connections that Raft keeps to each node.
 const maxRaftConns = 3
 
-// raftTransport is Raft's transport on the port. It differs from the library's transport in two
-// ways:
+// raftTransport is Raft's transport on the port. It differs from the library's transport in
+// these ways:
 //
 //   - SetHeartbeatHandler does nothing. With a handler, the transport processes heartbeats
 //     concurrently with Raft's main loop, and may change the term under it (hashicorp/raft#695).
 //   - The target of each message contains the server ID, so that the preface can say which node it
 //     is for.
+//   - Large messages have more time; see pacedConn and Transfer.
 type raftTransport struct {
 	*raft.NetworkTransport
 	stream  *streamLayer
@@ -34,7 +35,7 @@ var (
 )
 
 // RaftTransport implements [Link]. The timeout applies to each connection attempt and each message.
-// It grows with the size of a snapshot. RaftTransport panics if the previous transport is still
+// It grows with the size of a message. RaftTransport panics if the previous transport is still
 // open.
 func (p *Port) RaftTransport(timeout time.Duration) raft.Transport {
 	if p.raftListener() != nil {
@@ -72,15 +73,26 @@ func (p *Port) raftListener() *connListener {
 func (t *raftTransport) SetHeartbeatHandler(func(raft.RPC)) {}
 
 func (t *raftTransport) AppendEntriesPipeline(id raft.ServerID, addr raft.ServerAddress) (raft.AppendPipeline, error) {
-	p, err := t.NetworkTransport.AppendEntriesPipeline(id, t.joinTarget(id, addr))
+	target := t.joinTarget(id, addr)
+	p, err := t.NetworkTransport.AppendEntriesPipeline(id, target)
 	if err != nil {
 		return nil, err
 	}
-	return &pipeline{AppendPipeline: p, maxWait: 2 * t.timeout}, nil
+	isBusy := func() bool { return len(t.stream.paced.busy(target)) > 0 }
+	return &pipeline{AppendPipeline: p, maxWait: 2 * t.timeout, isBusy: isBusy}, nil
 }
 
+// AppendEntries implements raft.Transport. If even a message without entries times out, the link is
+// broken and not slow, so large messages lose their extra time.
 func (t *raftTransport) AppendEntries(id raft.ServerID, addr raft.ServerAddress, args *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) error {
-	return t.NetworkTransport.AppendEntries(id, t.joinTarget(id, addr), args, resp)
+	target, sent := t.joinTarget(id, addr), time.Now()
+	err := t.NetworkTransport.AppendEntries(id, target, args, resp)
+	if err != nil && len(args.Entries) == 0 && time.Since(sent) >= t.timeout {
+		for _, c := range t.stream.paced.busy(target) {
+			go c.Close() // TLS may wait for the link.
+		}
+	}
+	return err
 }
 
 func (t *raftTransport) RequestVote(id raft.ServerID, addr raft.ServerAddress, args *raft.RequestVoteRequest, resp *raft.RequestVoteResponse) error {
@@ -92,6 +104,9 @@ func (t *raftTransport) RequestPreVote(id raft.ServerID, addr raft.ServerAddress
 }
 
 func (t *raftTransport) InstallSnapshot(id raft.ServerID, addr raft.ServerAddress, args *raft.InstallSnapshotRequest, resp *raft.InstallSnapshotResponse, data io.Reader) error {
+	if transfer, ok := data.(Transfer); ok {
+		return t.transfer(id, t.joinTarget(id, addr), args, resp, transfer)
+	}
 	return t.NetworkTransport.InstallSnapshot(id, t.joinTarget(id, addr), args, resp, data)
 }
 
@@ -124,11 +139,20 @@ func (t *raftTransport) joinTarget(id raft.ServerID, addr raft.ServerAddress) ra
 // streamLayer implements raft.StreamLayer.
 type streamLayer struct {
 	*connListener
-	port *Port
+	port  *Port
+	paced pacedConns
 }
 
 // Dial opens a connection to a target from joinTarget.
 func (s *streamLayer) Dial(target raft.ServerAddress, timeout time.Duration) (net.Conn, error) {
+	c, err := s.dial(target, timeout)
+	if err != nil {
+		return nil, err
+	}
+	return s.paced.add(c, target, timeout), nil
+}
+
+func (s *streamLayer) dial(target raft.ServerAddress, timeout time.Duration) (*conn, error) {
 	if s.isClosed() {
 		return nil, fmt.Errorf("dialing %s: %w", target, net.ErrClosed)
 	}
@@ -138,11 +162,7 @@ func (s *streamLayer) Dial(target raft.ServerAddress, timeout time.Duration) (ne
 	ctx, cancel := context.WithTimeout(s.port.ctx, timeout)
 	defer cancel()
 	id, addr, _ := strings.Cut(string(target), "=")
-	c, err := s.port.dial(ctx, kindRaft, addr, id)
-	if err != nil {
-		return nil, err
-	}
-	return c, nil
+	return s.port.dial(ctx, kindRaft, addr, id)
 }
 
 // stringAddr is a net.Addr with a host name, which Raft reports to the other nodes.
