@@ -26,6 +26,16 @@ func (n *Node) TableMeta() (uint64, fsm.Meta) { return n.applier.index.load(), n
 // CheckDiskSpace calls checkDiskSpace.
 func (n *Node) CheckDiskSpace() { n.checkDiskSpace() }
 
+// LogLength returns the number of entries in the log.
+func (n *Node) LogLength() uint64 {
+	first, _ := n.dir.Logs().FirstIndex()
+	last, _ := n.dir.Logs().LastIndex()
+	return last - first + 1
+}
+
+// TransferLeadership calls transferLeadership.
+func (n *Node) TransferLeadership() error { return n.transferLeadership(n.raft.Load(), nil) }
+
 // IndexConfirmedBy reports whether a read by a caller in the given term needs no other node.
 func (n *Node) IndexConfirmedBy(caller *Node, term uint64) bool {
 	_, ok := n.indexConfirmedBy(append(appendVarints(nil, term), caller.serverID...))

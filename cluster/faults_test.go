@@ -280,8 +280,7 @@ func TestLowDiskSpaceOnAllNodes(t *testing.T) {
 	}
 }
 
-// TestNoSpaceForSnapshot checks that a follower refuses a snapshot if its disk is nearly full, and
-// accepts it later.
+// TestNoSpaceForSnapshot checks that a follower gets no snapshot while its disk is nearly full.
 func TestNoSpaceForSnapshot(t *testing.T) {
 	t.Parallel()
 	var disks [3]fakeDisk
@@ -295,8 +294,8 @@ func TestNoSpaceForSnapshot(t *testing.T) {
 	c.alsoAdjust(func(int, *cluster.Config) { disks[follower].free.Store(lowSpace) })
 	c.start(follower)
 	waitFor(t, "the snapshot to be refused", func() error {
-		if !strings.Contains(log.String(), "not enough free disk space") {
-			return errors.New("the log does not say so")
+		if s := c.nodes[c.leader()].Status(context.Background()); !strings.Contains(fmt.Sprint(s.Members), "not enough free disk space") {
+			return errors.New("the status does not say so")
 		}
 		return nil
 	})

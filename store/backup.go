@@ -70,13 +70,7 @@ func VerifyBackup(r io.Reader) (BackupInfo, error) {
 		return BackupInfo{}, fmt.Errorf("reading a backup: %w: it is a snapshot", ErrDamaged)
 	}
 	info := BackupInfo{Index: l.index, Bytes: int64(labelSize)}
-	body := &countingReader{r: r, n: &info.Bytes}
-	err = readBody(body, func(int64) error { return nil }, func(file streamFile, content io.Reader) error {
-		if _, err := io.CopyN(io.Discard, content, file.size); err != nil {
-			return streamError(err)
-		}
-		return nil
-	})
+	err = verifyBody(&countingReader{r: r, n: &info.Bytes})
 	if err == nil {
 		err = checkStreamEnd(r)
 	}

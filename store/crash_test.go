@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"math/rand/v2"
+	"slices"
 	"sync"
 	"testing"
 
@@ -183,12 +184,19 @@ func TestPowerLossWhileOpening(t *testing.T) {
 func TestTableBehindTheNewestSnapshot(t *testing.T) {
 	stream := sourceStream(t)
 	for name, tc := range map[string]struct {
-		harm func(f files, state string) error // to the received bytes
+		harm func(f files, dir string) error // to the received files
 		want error
 	}{
 		"whose bytes exist":       {func(files, string) error { return nil }, nil},
-		"whose bytes are missing": {func(f files, state string) error { return f.Remove(state) }, ErrBehind},
-		"whose bytes are damaged": {flipByte, ErrDamaged},
+		"whose bytes are missing": {func(f files, dir string) error { return f.RemoveAll(dir) }, ErrBehind},
+		"whose bytes are damaged": {func(f files, dir string) error {
+			list, err := f.listFiles(dir)
+			largest := slices.MaxFunc(list, func(a, b streamFile) int { return int(a.size - b.size) })
+			return errors.Join(err, flipByte(f, f.PathJoin(dir, largest.name)))
+		}, ErrDamaged},
+		"that an earlier release has received": {func(f files, dir string) error {
+			return errors.Join(f.RemoveAll(dir), f.writeSynced(f.PathJoin(f.PathDir(dir), stateFile), stream[labelSize:]))
+		}, nil},
 	} {
 		t.Run(name, func(t *testing.T) {
 			fs := vfs.NewMem()
@@ -199,7 +207,7 @@ func TestTableBehindTheNewestSnapshot(t *testing.T) {
 				t.Fatal(err)
 			}
 			mustClose(t, d) // as if the process had died after Raft closed the sink
-			if err := tc.harm(d.files, d.files.path(snapshotsDir, id, stateFile)); err != nil {
+			if err := tc.harm(d.files, d.files.path(snapshotsDir, id, unpackedDir)); err != nil {
 				t.Fatal(err)
 			}
 			again, err := openMem(t, fs, noFatal(t))

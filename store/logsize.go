@@ -98,6 +98,9 @@ func (s *logSize) dropHead(index uint64) {
 		s.marks[i].before -= removed
 	}
 	s.total -= removed
+	for s.every > markEvery && s.total/s.every < maxMarks/8 { // The log was long while a member caught up.
+		s.every /= 2
+	}
 }
 
 // after returns the size of the entries after index.

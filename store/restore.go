@@ -12,7 +12,7 @@ import (
 // must be called on the state machine's goroutine. Readers see the old table until the new one is complete, and so
 // does a node that crashes:
 //
-//  1. The files are written to table-<n+1>.tmp, and verified.
+//  1. The files are written to table-<n+1>.tmp, and verified. Those of a received snapshot are linked instead.
 //  2. The directory is renamed to table-<n+1>.
 //  3. The new table is opened. Its applied index must not be below that of the stream.
 //  4. CURRENT is replaced, so that it names the new table.
@@ -36,13 +36,15 @@ func (s *SnapshotStore) restore(r io.Reader) error {
 		// A leader that is behind may send an old snapshot. Restoring it would put the table behind this node's newest
 		// snapshot.
 		err = s.table.Flush()
+	} else if received := s.receivedFiles(l); received != "" {
+		err = s.table.replace(l, func(dir string) error { return s.files.linkTable(received, dir) })
 	} else {
 		err = s.table.replace(l, func(dir string) error { return s.files.unpack(r, dir) })
 	}
 	if err != nil {
 		return err
 	}
-	s.removeStates(s.table.Applied())
+	s.removeReceived(s.table.Applied())
 	return nil
 }
 
@@ -130,7 +132,7 @@ func (t *Table) swap(next *db, state tableState) *db {
 func (s *SnapshotStore) catchUp() error {
 	newest, ok := s.newest()
 	if applied := s.table.Applied(); ok && applied < newest.Index {
-		if !newest.hasState {
+		if newest.received == "" {
 			return fmt.Errorf("%w: it ends at entry %d and snapshot %s at entry %d", ErrBehind, applied, newest.ID, newest.Index)
 		}
 		s.log.Info("restoring the table from a snapshot that was received before the last shutdown",
@@ -139,14 +141,27 @@ func (s *SnapshotStore) catchUp() error {
 			return fmt.Errorf("restoring the table from snapshot %s: %w", newest.ID, err)
 		}
 	}
-	s.removeStates(s.table.Applied())
+	s.removeReceived(s.table.Applied())
 	return nil
 }
 
+// restoreFrom restores received data. It first verifies the files, which may have been on the disk for a long time.
 func (s *SnapshotStore) restoreFrom(snap snapshot) error {
-	r, err := s.openState(snap)
-	if err != nil {
+	for _, read := range []func(io.Reader) error{verifyStream, s.restore} {
+		r, err := s.openReceived(snap)
+		if err != nil {
+			return err
+		}
+		if err := errors.Join(read(r), r.Close()); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func verifyStream(r io.Reader) error {
+	if _, err := readLabel(r); err != nil {
 		return err
 	}
-	return errors.Join(s.restore(r), r.Close())
+	return verifyBody(r)
 }

@@ -1,12 +1,9 @@
 package store
 
 import (
-	"encoding/binary"
 	"errors"
 	"fmt"
 
-	"github.com/cespare/xxhash/v2"
-	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/hashicorp/raft"
 
 	"github.com/onced/onced/internal/datafile"
@@ -64,11 +61,8 @@ type sink struct {
 
 	flushed bool // whether the table on disk has all entries up to the index
 
-	label      []byte   // the first bytes of the stream
-	state      vfs.File // the rest
-	sum        xxhash.Digest
-	tail       []byte // the last bytes received; sum does not include them, because they may be the checksum
-	checkSpace int64  // the size of the body at which the free space is checked again
+	label []byte    // the first bytes of the stream
+	body  *unpacker // receives the rest
 
 	done     bool
 	canceled bool
@@ -92,7 +86,6 @@ func (s *SnapshotStore) Create(version raft.SnapshotVersion, index, term uint64,
 		FormatVersion: FormatVersion, ID: id, Seq: seq, Index: index, Term: term,
 		Version: version, Configuration: configuration.Clone(), ConfigurationIndex: configurationIndex,
 	}}
-	k.sum.Reset()
 	return k, nil
 }
 
@@ -111,55 +104,31 @@ func (k *sink) write(p []byte) error {
 	if k.done {
 		return errors.New("it is closed")
 	}
-	if k.state == nil {
+	if k.body == nil {
 		n := min(len(p), labelSize-len(k.label))
 		k.label, p = append(k.label, p[:n]...), p[n:]
 		if len(k.label) < labelSize {
 			return nil
 		}
-		if err := k.createState(); err != nil {
+		if err := k.startBody(); err != nil {
 			return err
 		}
 	}
-	// The stream's size is known only at its end. There must be space for it, and for the table that is restored from
-	// it.
-	const interval = 1 << 20
-	if k.snap.StateBytes+int64(len(p)) >= k.checkSpace {
-		k.checkSpace = k.snap.StateBytes + int64(len(p)) + interval
-		if err := k.store.files.reserveSpace(k.snap.StateBytes + 2*interval); err != nil {
-			return err
-		}
-		// Syncing everything at the end would delay the syncs of all other files on the disk.
-		if _, err := k.state.SyncTo(k.snap.StateBytes); err != nil {
-			return err
-		}
-	}
-	k.tail = append(k.tail, p...)
-	if n := len(k.tail) - sumSize; n > 0 {
-		_, _ = k.sum.Write(k.tail[:n])
-		k.tail = append(k.tail[:0], k.tail[n:]...)
-	}
-	if _, err := k.state.Write(append([]byte(nil), p...)); err != nil { // a vfs.File may modify its argument
-		return err
-	}
-	k.snap.StateBytes += int64(len(p))
-	return nil
+	n, err := k.body.Write(p)
+	k.snap.StateBytes += int64(n)
+	return err
 }
 
-// createState verifies the label, and creates the file for the body.
-func (k *sink) createState() error {
+// startBody verifies the label, and begins to unpack the body.
+func (k *sink) startBody() error {
 	l, err := decodeLabel(k.label)
 	if err != nil {
 		return err
 	}
 	// A stream that was created for another index is a backup of another log.
 	k.snap.Rebase = l != label{labelSnapshot, k.snap.Index, k.snap.Term}
-	f := k.store.files
-	if err := f.MkdirAll(k.tmp, 0o700); err != nil {
-		return err
-	}
-	k.state, err = f.Create(f.PathJoin(k.tmp, stateFile), vfs.WriteCategoryUnspecified)
-	return err
+	k.body, k.snap.received = k.store.files.startUnpacker(k.tmp), unpackedDir
+	return nil
 }
 
 // Close implements raft.SnapshotSink. The snapshot is durable when it returns nil, and does not exist after an error.
@@ -180,8 +149,8 @@ func (k *sink) Close() error {
 
 func (k *sink) finish() error {
 	switch {
-	case k.state != nil:
-		if err := k.finishState(); err != nil {
+	case k.body != nil:
+		if err := k.body.finish(); err != nil {
 			return err
 		}
 	case len(k.label) > 0:
@@ -206,18 +175,6 @@ func (k *sink) finish() error {
 	return f.publish(k.store.dir(k.snap.ID))
 }
 
-func (k *sink) finishState() error {
-	if len(k.tail) < sumSize {
-		return fmt.Errorf("%w: it is truncated", ErrDamaged)
-	}
-	if got, want := binary.BigEndian.Uint64(k.tail), k.sum.Sum64(); got != want {
-		return fmt.Errorf("%w: its checksum is %x, expected %x", ErrDamaged, got, want)
-	}
-	err := errors.Join(k.state.Sync(), k.state.Close())
-	k.state, k.snap.hasState = nil, true
-	return err
-}
-
 // Cancel implements raft.SnapshotSink. It removes the snapshot.
 func (k *sink) Cancel() error {
 	if k.done {
@@ -225,9 +182,8 @@ func (k *sink) Cancel() error {
 	}
 	k.done, k.canceled = true, true
 	var errs []error
-	if k.state != nil {
-		errs = append(errs, k.state.Close())
-		k.state = nil
+	if k.body != nil {
+		_ = k.body.finish() // Its files are removed below.
 	}
 	// If only the last sync failed, the directory already has its final name.
 	if exists, err := k.store.files.exists(k.store.dir(k.snap.ID)); exists || err != nil {

@@ -8,7 +8,6 @@ import (
 	"io/fs"
 	"log/slog"
 	"slices"
-	"strings"
 	"sync"
 
 	"github.com/hashicorp/raft"
@@ -21,7 +20,6 @@ var _ raft.SnapshotStore = (*SnapshotStore)(nil)
 const (
 	snapshotsDir = "snapshots"
 	metaFile     = "meta.json"
-	stateFile    = "state"
 	maxSnapshots = 2
 )
 
@@ -53,7 +51,15 @@ type snapshot struct {
 	StateBytes         int64                `json:"state_bytes"` // the size of the received body; 0 for a snapshot of this node
 	Rebase             bool                 `json:"rebase"`      // whether the body comes from another log, see labelRebase
 
-	hasState bool // whether the received body still exists
+	received string // the name of the received data in the snapshot's directory; "" if it does not exist
+}
+
+// label returns the label of the received data.
+func (s snapshot) label() label {
+	if s.Rebase {
+		return label{labelRebase, s.Index, s.Term}
+	}
+	return label{labelSnapshot, s.Index, s.Term}
 }
 
 func (s snapshot) raftMeta() *raft.SnapshotMeta {
@@ -102,7 +108,7 @@ func readSnapshot(f files, dir string) (snapshot, error) {
 	case s.ID != f.PathBase(dir) || s.Index == 0:
 		return s, fmt.Errorf("reading snapshot %s: %w: its ID is %q and its index %d", dir, ErrDamaged, s.ID, s.Index)
 	}
-	s.hasState, err = f.exists(f.PathJoin(dir, stateFile))
+	s.received, err = f.findReceived(dir)
 	return s, err
 }
 
@@ -176,34 +182,17 @@ func (s *SnapshotStore) find(id string) (snapshot, *stream, error) {
 		return snapshot{}, nil, errors.New("it does not exist")
 	}
 	snap := s.list[i]
-	if !snap.hasState {
+	if snap.received == "" {
 		return snap, nil, nil
 	}
-	received, err := s.openState(snap)
+	received, err := s.openReceived(snap)
 	return snap, received, err
-}
-
-// openState opens the received data of a snapshot.
-func (s *SnapshotStore) openState(snap snapshot) (*stream, error) {
-	file, err := s.files.Open(s.files.PathJoin(s.dir(snap.ID), stateFile))
-	if err != nil {
-		return nil, err
-	}
-	l := label{labelSnapshot, snap.Index, snap.Term}
-	if snap.Rebase {
-		l.kind = labelRebase
-	}
-	return &stream{
-		Reader: io.MultiReader(strings.NewReader(string(l.encode())), io.LimitReader(file, snap.StateBytes)),
-		size:   int64(labelSize) + snap.StateBytes,
-		close:  file.Close,
-	}, nil
 }
 
 // add adds a durable snapshot, and removes the oldest ones.
 func (s *SnapshotStore) add(snap snapshot) {
-	if !snap.hasState {
-		s.removeStates(snap.Index)
+	if snap.received == "" {
+		s.removeReceived(snap.Index)
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -227,21 +216,4 @@ func (s *SnapshotStore) remove(id string) error {
 		return err
 	}
 	return errors.Join(s.files.syncDir(s.files.path(snapshotsDir)), s.files.RemoveAll(dir+tmpSuffix))
-}
-
-// removeStates removes the received data that the table on disk already contains.
-func (s *SnapshotStore) removeStates(applied uint64) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	for i := range s.list {
-		snap := &s.list[i]
-		if !snap.hasState || snap.Index > applied {
-			continue
-		}
-		if err := s.files.Remove(s.files.PathJoin(s.dir(snap.ID), stateFile)); err != nil {
-			s.log.Warn("could not remove the data of a restored snapshot", "id", snap.ID, "error", err)
-			continue
-		}
-		snap.hasState = false
-	}
 }

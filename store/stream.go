@@ -217,6 +217,16 @@ func readBody(r io.Reader, start func(total int64) error, store func(file stream
 	return nil
 }
 
+// verifyBody reads a body, and verifies its checksum.
+func verifyBody(r io.Reader) error {
+	return readBody(r, func(int64) error { return nil }, func(file streamFile, content io.Reader) error {
+		if _, err := io.CopyN(io.Discard, content, file.size); err != nil {
+			return streamError(err)
+		}
+		return nil
+	})
+}
+
 func readFileList(r io.Reader) ([]streamFile, error) {
 	var b [8]byte
 	if _, err := io.ReadFull(r, b[:4]); err != nil {
@@ -267,17 +277,35 @@ func (f files) unpack(r io.Reader, dir string) error {
 		return fmt.Errorf("creating %s: %w", dir, err)
 	}
 	err := readBody(r, f.reserveSpace, func(file streamFile, content io.Reader) error {
-		return f.writeFile(f.PathJoin(dir, file.name), func(to io.Writer) error {
-			if _, err := io.CopyN(to, content, file.size); err != nil {
-				return streamError(err)
-			}
-			return nil
-		})
+		return f.unpackFile(f.PathJoin(dir, file.name), content, file.size)
 	})
 	if err != nil {
 		return err
 	}
 	return f.syncDir(dir)
+}
+
+// unpackFile durably writes a file in steps. Other files can fill the disk in the meantime, and one large sync would delay
+// theirs.
+func (f files) unpackFile(path string, content io.Reader, size int64) error {
+	const step = 1 << 20
+	return f.writeFile(path, func(to io.Writer) error {
+		for written := int64(0); written < size; written += step {
+			n := min(step, size-written)
+			if err := f.reserveSpace(n); err != nil {
+				return err
+			}
+			if file, ok := to.(vfs.File); ok && written > 0 {
+				if _, err := file.SyncTo(written); err != nil {
+					return err
+				}
+			}
+			if _, err := io.CopyN(to, content, n); err != nil {
+				return streamError(err)
+			}
+		}
+		return nil
+	})
 }
 
 // streamError returns the error for a failed read. It returns ErrDamaged if the stream ends too early.

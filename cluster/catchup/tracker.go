@@ -48,6 +48,7 @@ type Tracker struct {
 	mu       sync.Mutex
 	members  map[raft.ServerID]*member
 	reserve  uint64 // the free space at which this node gives up; 0 while it keeps nothing
+	near     uint64 // of the last Check
 	withheld bool   // whether the last compaction has left entries for a member
 }
 
@@ -159,6 +160,7 @@ func (t *Tracker) Check(v View) (needs Needs, problem string) {
 			problems = append(problems, m.problem)
 		}
 	}
+	t.near = v.Near
 	return needs, strings.Join(problems, "; ")
 }
 
@@ -173,6 +175,7 @@ func (t *Tracker) follow(id raft.ServerID, m *member, near uint64) {
 			t.cfg.Log.Info("a member has caught up", "member", id, "duration", time.Since(m.since).Round(time.Second))
 		}
 		*m = member{index: stored}
+	case !m.isKept() && stored >= t.near: // It was not behind when it confirmed the entry, and may be down since then.
 	case stored != m.index && !m.isPaused():
 		m.keep(stored)
 	}

@@ -4,7 +4,7 @@
 : "${scratch:?}"
 
 readonly staticcheck=honnef.co/go/tools/cmd/staticcheck@v0.8.2
-readonly virtual='^(TestLongLeases|TestLongRetention|TestRenewals|TestTimeAfterRestart|TestTimeOfIdleCluster|TestRandom)$'
+readonly virtual='^(TestLongLeases|TestLongRetention|TestRenewals|TestTimeAfterRestart|TestTimeOfIdleCluster|TestRandom|TestCatchUp.*)$'
 
 check_format() {
 	local file list files=() unformatted
@@ -247,6 +247,9 @@ check_fuzz() {
 	done <<<"$targets"
 	return $code
 }
+
+# A node joins through a slow link, while more than 1 GiB of log is written. This needs 10 GiB of disk space.
+check_catchup() { ONCED_LONG=1 go_test -count=1 -v -timeout 30m -run '^TestJoinThroughSlowLink$' ./e2e; }
 
 # Imports a million keys from Redis and 100,000 rows from PostgreSQL, and sends a retry for each of them.
 check_import() {

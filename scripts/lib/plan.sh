@@ -37,6 +37,7 @@ install long
 goinstall long binary
 import long binary
 s3 long binary
+catchup long
 orders long binary npm pip
 resending long npm pip
 upgrade long binary npm pip
