@@ -79,6 +79,10 @@ groups:
         for: 1m
         labels: {severity: warning}
         annotations: {summary: "The disk of {{ $labels.instance }} is slow."}
+      - alert: OncedNodeCannotCatchUp
+        expr: onced_finding{kind="catch_up"} == 1
+        labels: {severity: warning}
+        annotations: {summary: "{{ $labels.instance }} cannot bring a member up to date."}
       - alert: OncedNodeMoved
         expr: onced_finding{kind="moved_node"} == 1
         for: 5m

@@ -389,6 +389,7 @@ tests:
       - {series: 'onced_finding{instance="n1", kind="lost_entries"}', values: 0x9 1x9}
       - {series: 'onced_finding{instance="n1", kind="copied_node"}', values: 0x9 1x9}
       - {series: 'onced_finding{instance="n1", kind="slow_disk"}', values: 0x9 1x9}
+      - {series: 'onced_finding{instance="n1", kind="catch_up"}', values: 0x9 1x9}
       - {series: 'onced_finding{instance="n1", kind="moved_node"}', values: 0x9 1x9}
       - {series: 'onced_finding{instance="n1", kind="jwt_keys"}', values: 0x9 1x9}
       - {series: 'onced_finding{instance="n1", kind="node_list"}', values: 0x9 1x9}
@@ -413,6 +414,12 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, instance: n1, kind: slow_disk}
             exp_annotations: {summary: "The disk of n1 is slow."}
+      - {alertname: OncedNodeCannotCatchUp, eval_time: 9m, exp_alerts: []}
+      - alertname: OncedNodeCannotCatchUp
+        eval_time: 16m
+        exp_alerts:
+          - exp_labels: {severity: warning, instance: n1, kind: catch_up}
+            exp_annotations: {summary: "n1 cannot bring a member up to date."}
       - {alertname: OncedNodeMoved, eval_time: 9m, exp_alerts: []}
       - alertname: OncedNodeMoved
         eval_time: 16m
