@@ -6,7 +6,6 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"io"
 	"log/slog"
 	"net/http"
 	"slices"
@@ -90,10 +89,7 @@ func (g *historyGuard) run(r *raft.Raft) {
 			return
 		case rpc := <-received:
 			if err := g.check(rpc.Command); err != nil {
-				if rpc.Reader != nil { // The response follows the snapshot on the same connection.
-					_, _ = io.Copy(io.Discard, rpc.Reader)
-				}
-				rpc.Respond(nil, err)
+				rpc.Respond(nil, err) // An unread snapshot is no valid message, so it ends the connection and the transfer.
 				continue
 			}
 			g.receiver.Pass(g.ctx, rpc, g.passed, r.CurrentTerm())

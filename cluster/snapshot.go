@@ -17,13 +17,21 @@ const (
 // before it. It also takes one to delete the log that was kept for a member.
 func (n *Node) takeSnapshots(r *raft.Raft) {
 	every(n.ctx, snapshotInterval, func() {
-		if n.hasLeftRaft() || n.dir.BytesSinceSnapshot() < n.cfg.SnapshotBytes && !n.laggards.TakeReleased() {
+		if n.hasLeftRaft() || n.dir.BytesSinceSnapshot() < n.cfg.SnapshotBytes && !n.hasReleasedLog() {
 			return
 		}
 		if err := n.takeSnapshot(r); err != nil && n.ctx.Err() == nil {
 			n.log.Warn("taking a snapshot", "error", err)
 		}
 	})
+}
+
+// hasReleasedLog reports whether the log is much longer than usual, although no member needs it.
+func (n *Node) hasReleasedLog() bool {
+	logs := n.dir.Logs()
+	last, _ := logs.LastIndex() // It cannot fail.
+	trailing := logs.BytesAfter(last - min(last, n.trailingEntries()))
+	return logs.BytesAfter(0)-trailing > 2*n.cfg.SnapshotBytes && !n.laggards.Keeps()
 }
 
 // trailingEntries returns how much of the log is always kept. Raft counts that in entries, and the

@@ -32,8 +32,7 @@ func (l keptLogs) DeleteRange(first, last uint64) error {
 func (t *Tracker) limitCompaction(last uint64) uint64 {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	first, keeps := t.firstNeeded()
-	if t.withheld = keeps && first <= last; t.withheld {
+	if first, keeps := t.firstNeeded(); keeps && first <= last {
 		return max(first, 1) - 1
 	}
 	return last
@@ -49,13 +48,10 @@ func (t *Tracker) firstNeeded() (first uint64, keeps bool) {
 	return first, keeps
 }
 
-// TakeReleased reports whether the log has entries that were kept, and that no member needs anymore. The caller should
-// compact the log. It returns true only once for each release.
-func (t *Tracker) TakeReleased() bool {
+// Keeps reports whether this node keeps its log for a member.
+func (t *Tracker) Keeps() bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	_, keeps := t.firstNeeded()
-	released := t.withheld && !keeps
-	t.withheld = t.withheld && keeps
-	return released
+	return keeps
 }

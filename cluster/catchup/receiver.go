@@ -45,7 +45,7 @@ func (r *Receiver) Pass(ctx context.Context, rpc raft.RPC, to chan<- raft.RPC, t
 		if m, ok := rpc.Command.(*raft.AppendEntriesRequest); ok && isHeartbeat(m) && m.Term == term && m.Term == c.term {
 			rpc.Respond(&raft.AppendEntriesResponse{Term: term, Success: true}, nil)
 		} else {
-			rpc.Respond(nil, errReceiving) // The header of an unread snapshot is no valid message, and ends the connection.
+			rpc.Respond(nil, errReceiving) // An unread snapshot is no valid message, so it ends the connection and the transfer.
 		}
 		return
 	}

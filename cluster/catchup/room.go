@@ -30,7 +30,7 @@ func (t *Tracker) shortage(s store.Space) string {
 	if t.reserve == 0 {
 		t.reserve = reserveOf(s)
 	}
-	if s.Free < t.reserve {
+	if s.Total > 0 && s.Free < t.reserve { // The space is zero if it is unknown.
 		return fmt.Sprintf("only %d MiB of its own disk were free: enlarge the disks, %s", s.Free>>20, advice)
 	}
 	if err := t.cfg.Dir.Logs().CheckLength(); err != nil {

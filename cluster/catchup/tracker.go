@@ -45,11 +45,10 @@ type Tracker struct {
 	ctx context.Context // ends all copies
 	cfg Config
 
-	mu       sync.Mutex
-	members  map[raft.ServerID]*member
-	reserve  uint64 // the free space at which this node gives up; 0 while it keeps nothing
-	near     uint64 // of the last Check
-	withheld bool   // whether the last compaction has left entries for a member
+	mu      sync.Mutex
+	members map[raft.ServerID]*member
+	reserve uint64 // the free space at which this node gives up; 0 while it keeps nothing
+	near    uint64 // of the last Check
 }
 
 // member is what this node knows about another member's progress.

@@ -72,6 +72,23 @@ func TestBrokenLinkEndsLargeMessages(t *testing.T) {
 	}
 }
 
+// TestRefusedTransferEnds verifies that the sender does not send a whole snapshot that the receiver has not read.
+func TestRefusedTransferEnds(t *testing.T) {
+	t.Parallel()
+	a, b := openCluster(t)
+	ta, tb := a.RaftTransport(5*time.Second), b.RaftTransport(5*time.Second)
+	go func() {
+		rpc := <-tb.Consumer()
+		rpc.Respond(nil, errors.New("refused"))
+	}()
+	data := strings.NewReader("ONCEDTB1" + strings.Repeat("\x00", 64<<20))
+	err := ta.InstallSnapshot("n2", raft.ServerAddress(b.Addr()), &raft.InstallSnapshotRequest{Size: data.Size()}, new(raft.InstallSnapshotResponse),
+		Transfer{data, t.Context()})
+	if err == nil || data.Len() == 0 {
+		t.Errorf("got the error %v with %d bytes left", err, data.Len())
+	}
+}
+
 // TestTransferEndsWithItsContext sends a snapshot to a node that never responds.
 func TestTransferEndsWithItsContext(t *testing.T) {
 	t.Parallel()

@@ -11,7 +11,7 @@ const (
 	maxSyncMs    = 20        // SSDs and network volumes need a few milliseconds.
 	minOpenFiles = 8192      // A route can have 1024 requests in flight, each with two connections.
 	minMemory    = 512 << 20 // twice what a node needs without a gateway
-	maxLogBytes  = 1 << 30   // what Raft's log can grow to while a member catches up
+	maxLogBytes  = 1 << 30   // room for Raft's log, even if the table is small
 )
 
 func (f *Facts) checkDisks(c *Check) {
@@ -49,7 +49,7 @@ func (f *Facts) checkLimits(c *Check) {
 			c.add(Warning, fmt.Sprintf("%s has only %s of memory, and uses %s", n.NodeID, humanize.IBytes(r.MaxMemoryBytes), humanize.IBytes(r.MemoryBytes)),
 				"give its machine or container at least "+humanize.IBytes(max(minMemory, 2*r.MemoryBytes)))
 		}
-		// A node that receives a snapshot stores two more copies of the table.
+		// While a member catches up, a node needs space for another copy of the table, and about as much for the log.
 		if need := d.MinBytes + 2*d.TableBytes + maxLogBytes; d.MinBytes > 0 && d.FreeBytes < need {
 			c.add(Warning, fmt.Sprintf("%s has only %s of free disk space, but may need %s for its log and a snapshot", n.NodeID, humanize.IBytes(d.FreeBytes), humanize.IBytes(need)),
 				"enlarge the disk of data_dir, or shorten the retention")
