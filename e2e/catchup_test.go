@@ -90,6 +90,7 @@ const largeBody = 256 << 10
 type bulk struct {
 	keeper onced.Keeper
 	prefix uint64 // of the keys
+	small  int    // the number of small entries before each response
 	random bool   // whether the bodies take as much space in the table as in the log
 
 	mu   sync.Mutex
@@ -110,6 +111,11 @@ func (b *bulk) response(i int) *onced.Response {
 
 func (b *bulk) write(_ context.Context, _, i int) error {
 	ctx := context.Background() // a pair finishes after the end of the run
+	for j := range b.small {
+		if _, err := b.keeper.Reserve(ctx, reservation(fmt.Sprint(b.id(i).Key, "-", j), "writer")); err != nil {
+			return err
+		}
+	}
 	r, err := b.keeper.Reserve(ctx, reservation(string(b.id(i).Key), "writer"))
 	if err != nil {
 		return err
@@ -135,7 +141,7 @@ func (c *cluster) fill(random bool, bytes int) *bulk {
 
 // startLoad writes the given bytes per second, until the caller calls stop.
 func (c *cluster) startLoad(rate int) (b *bulk, stop func()) {
-	b = &bulk{keeper: c.Keeper, prefix: rand.Uint64()}
+	b = &bulk{keeper: c.Keeper, prefix: rand.Uint64(), small: rounds(50, 0)} // A node always keeps its last 64 entries.
 	ctx, cancel := context.WithCancel(c.t.Context())
 	done := make(chan load.Result)
 	go func() {
