@@ -41,7 +41,7 @@ func withSlowNode(t *testing.T, copyTime time.Duration, f func(c *slowCluster)) 
 	c.copyTime.Store(int64(copyTime))
 	inVirtualTime(t, func(cfg *cluster.Config) {
 		cfg.ElectionTimeout, cfg.CommitTimeout = 4*time.Second, 200*time.Millisecond
-		cfg.SnapshotBytes, cfg.TrailingBytes = 8<<10, 1
+		cfg.SnapshotBytes, cfg.TrailingBytes = 3<<10, 1 // As by default, the last 64 entries reach back before the snapshot.
 		disk := &c.disks[cfg.NodeID[1]-'1']
 		disk.free.CompareAndSwap(0, enoughSpace)
 		cfg.FS = disk.fs()
