@@ -195,7 +195,7 @@ func TestTableBehindTheNewestSnapshot(t *testing.T) {
 			return errors.Join(err, flipByte(f, f.PathJoin(dir, largest.name)))
 		}, ErrDamaged},
 		"that an earlier release has received": {func(f files, dir string) error {
-			return errors.Join(f.RemoveAll(dir), f.writeSynced(f.PathJoin(f.PathDir(dir), stateFile), stream[labelSize:]))
+			return errors.Join(f.RemoveAll(dir), f.writeSynced(f.PathJoin(f.PathDir(dir), stateFile), slices.Clone(stream[labelSize:])))
 		}, nil},
 	} {
 		t.Run(name, func(t *testing.T) {
