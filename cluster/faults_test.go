@@ -280,8 +280,7 @@ func TestLowDiskSpaceOnAllNodes(t *testing.T) {
 	}
 }
 
-// TestNoSpaceForSnapshot checks that a follower refuses a snapshot if its disk is nearly full, and
-// accepts it later.
+// TestNoSpaceForSnapshot checks that a follower gets no snapshot while its disk is nearly full.
 func TestNoSpaceForSnapshot(t *testing.T) {
 	t.Parallel()
 	var disks [3]fakeDisk
@@ -295,8 +294,8 @@ func TestNoSpaceForSnapshot(t *testing.T) {
 	c.alsoAdjust(func(int, *cluster.Config) { disks[follower].free.Store(lowSpace) })
 	c.start(follower)
 	waitFor(t, "the snapshot to be refused", func() error {
-		if !strings.Contains(log.String(), "not enough free disk space") {
-			return errors.New("the log does not say so")
+		if s := c.nodes[c.leader()].Status(context.Background()); !strings.Contains(fmt.Sprint(s.Members), "not enough free disk space") {
+			return errors.New("the status does not say so")
 		}
 		return nil
 	})
@@ -306,19 +305,6 @@ func TestNoSpaceForSnapshot(t *testing.T) {
 	disks[follower].free.Store(enoughSpace)
 	c.waitReady()
 	c.waitEqualTables()
-}
-
-func TestSnapshotDue(t *testing.T) {
-	const limit = 64 << 20
-	for _, tc := range []struct {
-		size    int64
-		sending bool
-		want    bool
-	}{{limit - 1, false, false}, {limit, false, true}, {limit, true, false}, {16*limit - 1, true, false}, {16 * limit, true, true}} {
-		if got := cluster.SnapshotDue(tc.size, limit, tc.sending); got != tc.want {
-			t.Errorf("%+v: got %t", tc, got)
-		}
-	}
 }
 
 // TestWrongClock sets the clock of one node an hour forward or back. Leases must have the right

@@ -6,7 +6,6 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"io"
 	"log/slog"
 	"net/http"
 	"slices"
@@ -15,6 +14,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
+	"github.com/onced/onced/cluster/catchup"
 	"github.com/onced/onced/cluster/lineage"
 	"github.com/onced/onced/cluster/peer"
 	"github.com/onced/onced/cluster/propose"
@@ -50,9 +50,10 @@ type historyGuard struct {
 	timeout time.Duration  // the election timeout
 	leave   func(lostNote) // is called when a leader without this node's entries is there to stay
 
-	passed chan raft.RPC
-	ctx    context.Context // ends with Close
-	cancel context.CancelFunc
+	receiver *catchup.Receiver
+	passed   chan raft.RPC
+	ctx      context.Context // ends with Close
+	cancel   context.CancelFunc
 
 	// Only run uses these fields.
 	raft                      *raft.Raft
@@ -88,17 +89,10 @@ func (g *historyGuard) run(r *raft.Raft) {
 			return
 		case rpc := <-received:
 			if err := g.check(rpc.Command); err != nil {
-				if rpc.Reader != nil { // The response follows the snapshot on the same connection.
-					_, _ = io.Copy(io.Discard, rpc.Reader)
-				}
-				rpc.Respond(nil, err)
+				rpc.Respond(nil, err) // An unread snapshot is no valid message, so it ends the connection and the transfer.
 				continue
 			}
-			select {
-			case g.passed <- rpc:
-			case <-g.ctx.Done():
-				rpc.Respond(nil, raft.ErrTransportShutdown)
-			}
+			g.receiver.Pass(g.ctx, rpc, g.passed, r.CurrentTerm())
 		}
 	}
 }
