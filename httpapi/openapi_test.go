@@ -317,6 +317,9 @@ func (d description) exercise(t *testing.T, o described, status string, code onc
 	if o.id == "events" && code == onced.CodeUnavailable {
 		testenv.NotInThisRun(t, "TestTooManyStreams covers this case")
 	}
+	if o.id == "profile" && code == onced.CodeUnavailable {
+		testenv.NotInThisRun(t, "TestSecondRecordingIsRefused covers this case")
+	}
 	body := ""
 	switch code {
 	case "":

@@ -45,8 +45,8 @@ func TestProfilesInGoTool(t *testing.T) {
 
 func TestProfileRejectsBadRequests(t *testing.T) {
 	for path, want := range map[string]string{
-		"cmdline":            `the profile "cmdline" is unknown`,
-		"goroutine?debug=2":  `the query parameter "debug" is unknown`,
+		"cmdline":            "is unknown; expected profile, trace",
+		"goroutine?debug=2":  "is unknown; allowed: seconds",
 		"heap?seconds=1":     "remove seconds",
 		"profile?seconds=61": "expected an integer from 1 to 60",
 		"profile?seconds=0":  "expected an integer from 1 to 60",
