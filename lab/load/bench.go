@@ -47,7 +47,8 @@ type Bench struct {
 	Retention time.Duration // of the keys
 
 	prefix   string
-	response *onced.Response
+	data     Data
+	body     *Pattern
 	replays  histogram.Histogram
 	pairs    histogram.Histogram
 	reserve  histogram.Histogram
@@ -77,9 +78,7 @@ const codeWrong onced.Code = "wrong_response"
 // measured until then.
 func (b *Bench) Run(ctx context.Context, bar *progress.Bar) (*Report, error) {
 	b.prefix = "bench-" + strings.ToLower(rand.Text()[:10])
-	b.response = &onced.Response{
-		Status: 201, Headers: []onced.Header{{Name: "Content-Type", Value: "text/plain"}}, Body: []byte(strings.Repeat("x", b.BodyBytes)),
-	}
+	b.data, b.body = NewData(), Charge(b.BodyBytes)
 	ctx, stop := context.WithCancelCause(ctx)
 	defer stop(nil)
 	report := &Report{Mode: b.Mode, Prefix: b.prefix, Concurrency: b.Callers, Nodes: b.Nodes, BodyBytes: b.BodyBytes}
@@ -126,14 +125,16 @@ func (b *Bench) operate(ctx context.Context, i int) error {
 	return b.replay(ctx, i)
 }
 
+// id returns key i, a random UUID. The prefix tells it apart from the keys of applications.
 func (b *Bench) id(i int) onced.ID {
-	return onced.ID{Tenant: b.Tenant, Key: onced.Key(fmt.Sprintf("%s-%d", b.prefix, i))}
+	return onced.ID{Tenant: b.Tenant, Key: onced.Key(b.prefix + "-" + b.data.Key(i))}
 }
 
 func (b *Bench) reserveRequest(i int) onced.ReserveRequest {
+	fingerprint := string(b.data.Append(nil, Fingerprint, i))
 	// A reservation that a killed run leaves behind must expire. With onced.Hold, it would become
 	// unknown and stay.
-	return onced.ReserveRequest{ID: b.id(i), Fingerprint: "bench", Lease: 30 * time.Second, Retention: b.Retention, OnLapse: onced.Retry}
+	return onced.ReserveRequest{ID: b.id(i), Fingerprint: fingerprint, Lease: 30 * time.Second, Retention: b.Retention, OnLapse: onced.Retry}
 }
 
 // pair reserves key i and completes it, even if the run is interrupted.
@@ -149,7 +150,7 @@ func (b *Bench) pair(ctx context.Context, i int) error {
 		return onced.Problemf(codeWrong, "reserving the new key %s returned %+v", b.id(i).Key, r)
 	}
 	reserved := time.Now()
-	if _, err = b.Keeper.Complete(ctx, onced.CompleteRequest{ID: b.id(i), Token: r.Record.Token, Response: b.response}); err != nil {
+	if _, err = b.Keeper.Complete(ctx, onced.CompleteRequest{ID: b.id(i), Token: r.Record.Token, Response: b.data.Response(b.body, i)}); err != nil {
 		return err
 	}
 	b.reserve.Add(reserved.Sub(start))
@@ -167,7 +168,7 @@ func (b *Bench) replay(ctx context.Context, i int) error {
 	if err != nil {
 		return err
 	}
-	if !r.Replayed || !r.Record.Response.Equal(b.response) {
+	if !r.Replayed || !r.Record.Response.Equal(b.data.Response(b.body, i)) {
 		return onced.Problemf(codeWrong, "the completed key %s was not replayed with its stored response", b.id(i).Key)
 	}
 	b.replays.Add(time.Since(start))

@@ -166,3 +166,23 @@ func TestValidate(t *testing.T) {
 		}
 	}
 }
+
+// TestStoredData verifies that the cluster gets random keys, and responses that differ.
+func TestStoredData(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		table := keeper()
+		r, _ := bench(Pairs, slow{Keeper: table}).Run(t.Context(), progress.New(io.Discard))
+		page, err := table.List(t.Context(), onced.ListRequest{Tenant: "acme", Prefix: r.Prefix + "-", Limit: 20})
+		bodies := map[string]bool{}
+		for _, listed := range page.Records {
+			record, err := table.Get(t.Context(), onced.GetRequest{ID: listed.ID})
+			if err != nil || len(record.Key) != len(r.Prefix)+37 {
+				t.Fatalf("%s is not the prefix and a UUID, %v", listed.Key, err)
+			}
+			bodies[string(record.Response.Body)] = true
+		}
+		if err != nil || len(bodies) != 20 {
+			t.Errorf("20 keys have %d different responses, %v", len(bodies), err)
+		}
+	})
+}
