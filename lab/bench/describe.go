@@ -11,6 +11,8 @@ import (
 	"strings"
 	"syscall"
 	"time"
+
+	"github.com/onced/onced/lab/bench/report"
 )
 
 // describe adds the machine, the settings, and the versions to the report.
@@ -24,7 +26,8 @@ func (b *benchmark) describe() error {
 		time.Now().UTC().Format("2006-01-02 15:04 UTC"),
 		fmt.Sprintf("%d CPUs%s, Linux %s, %s", runtime.NumCPU(), cpuModel(), strings.TrimSpace(string(kernel)), runtime.Version()),
 		fmt.Sprintf("Disk sync: %.2f ms (median of %d writes of 4 KiB)", milliseconds(sync), syncs),
-		fmt.Sprintf("Responses of %d bytes", responseBytes),
+		fmt.Sprintf("Random UUIDs, responses of %d bytes, a table filled with %s keys", responseBytes, report.Number(float64(b.fill))),
+		fmt.Sprintf("Measurements of %s (pairs with %d callers, steady) and %s (others), tombstones of %s", b.duration, mainCallers, b.short, b.tombstone),
 	}
 	if b.runs > 1 {
 		b.report.Info = append(b.report.Info, fmt.Sprintf("Medians of %d runs (lowest–highest)", b.runs))

@@ -34,9 +34,6 @@ func (r *workloadRun) failover(ctx context.Context) error {
 // other nodes. Clients still reach all nodes. It starts a cluster of its own, whose nodes are
 // connected through relays.
 func (r *workloadRun) cutOff(ctx context.Context) error {
-	if r.system.Cluster == nil {
-		return errors.ErrUnsupported
-	}
 	dir, err := os.MkdirTemp(r.scratch, "cutoff-")
 	if err != nil {
 		return err

@@ -92,14 +92,11 @@ func (r *Redis) readReplicas() error {
 	return err
 }
 
-const (
-	marker = "__in_flight__"
-	expiry = "86400"
-)
+const marker = "__in_flight__"
 
 // RedisPair claims key i, which must be unused, and stores its response.
 func (k Keys) RedisPair(r *Redis, i int) error {
-	key := k.key(i)
+	key, expiry := k.Key(i), strconv.Itoa(int(k.Retention(i).Seconds()))
 	reply, err := r.do(true, "SET", key, marker, "EX", expiry, "NX")
 	if err == nil && reply == nil {
 		err = errors.New("SET NX: the key is in use")
@@ -107,15 +104,15 @@ func (k Keys) RedisPair(r *Redis, i int) error {
 	if err != nil {
 		return err
 	}
-	_, err = r.do(true, "SET", key, body(key, k.Bytes), "EX", expiry)
+	_, err = r.do(true, "SET", key, string(k.data.Append(nil, k.body, i)), "EX", expiry)
 	return err
 }
 
 // RedisGet reads key i, which must have its response.
 func (k Keys) RedisGet(r *Redis, i int) error {
-	key := k.key(i)
+	key := k.Key(i)
 	reply, err := r.do(false, "GET", key)
-	if err == nil && string(reply) != body(key, k.Bytes) {
+	if err == nil && string(reply) != string(k.data.Append(nil, k.body, i)) {
 		err = fmt.Errorf("GET %s: the response is missing or wrong", key)
 	}
 	return err

@@ -66,6 +66,8 @@ func runMember(ctx context.Context, index int, client string, peers []string, di
 	}
 	cfg.InitialCluster = strings.Join(members, ",")
 	cfg.QuotaBackendBytes = 16 << 30 // the default is too small for some workloads
+	// By default, etcd keeps every revision, so expired keys would never free their space.
+	cfg.AutoCompactionMode, cfg.AutoCompactionRetention = embed.CompactorModePeriodic, "30s"
 	e, err := embed.StartEtcd(cfg)
 	if err != nil {
 		return fmt.Errorf("starting the member: %w", err)

@@ -14,10 +14,10 @@ import (
 )
 
 // store stores idempotency keys in etcd. A reserve is a transaction that creates the key, and a
-// complete is one that compares its revision, which serves as the token. Keys have no etcd lease,
-// because that would cost a third write.
+// complete is one that compares its revision, which serves as the token.
 type store struct {
 	client *clientv3.Client
+	leases leases
 	// fingerprints contains the fingerprints of the reservations, by token, as the service would
 	// have them in its handler.
 	fingerprints sync.Map
@@ -28,14 +28,18 @@ func open(addrs []string) (*store, error) {
 		Endpoints: addrs, Logger: zap.NewNop(),
 		DialTimeout: 2 * time.Second, DialKeepAliveTime: time.Second, DialKeepAliveTimeout: time.Second,
 	})
-	return &store{client: client}, err
+	return &store{client: client, leases: leases{client: client}}, err
 }
 
 // Reserve implements frontend.Store.
-func (s *store) Reserve(ctx context.Context, key, fingerprint string) (frontend.Reservation, error) {
+func (s *store) Reserve(ctx context.Context, key, fingerprint string, retention time.Duration) (frontend.Reservation, error) {
+	lease, err := s.leases.lasting(retention)
+	if err != nil {
+		return frontend.Reservation{}, fmt.Errorf("granting a lease: %w", err)
+	}
 	got, err := s.client.Txn(ctx).
 		If(clientv3.Compare(clientv3.CreateRevision(key), "=", 0)).
-		Then(clientv3.OpPut(key, frontend.Reserved(0, fingerprint))).
+		Then(clientv3.OpPut(key, frontend.Reserved(0, fingerprint), clientv3.WithLease(lease))).
 		Else(clientv3.OpGet(key)).Commit()
 	if err != nil {
 		return frontend.Reservation{}, fmt.Errorf("reserving: %w", err)
@@ -59,7 +63,7 @@ func (s *store) Complete(ctx context.Context, key string, token int64, response 
 	}
 	got, err := s.client.Txn(ctx).
 		If(clientv3.Compare(clientv3.ModRevision(key), "=", token)).
-		Then(clientv3.OpPut(key, frontend.Completed(token, fingerprint.(string), response))).Commit()
+		Then(clientv3.OpPut(key, frontend.Completed(token, fingerprint.(string), response), clientv3.WithIgnoreLease())).Commit()
 	if err != nil {
 		return fmt.Errorf("completing: %w", err)
 	}

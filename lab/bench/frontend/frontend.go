@@ -2,10 +2,11 @@
 // behind them. It represents a service that keeps its idempotency keys in that store.
 //
 // The code is the same for all stores. It adds no guarantees of its own: it does not retry calls,
-// and it does not expire keys.
+// and it leaves the expiry of keys to the store.
 package frontend
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -15,6 +16,8 @@ import (
 	"net/http"
 	"sync"
 	"time"
+
+	"github.com/onced/onced"
 )
 
 const (
@@ -26,6 +29,7 @@ const (
 
 type frontend struct {
 	store      Store
+	batches    Store // for the operations of batches
 	chargeTime time.Duration
 
 	mu      sync.Mutex
@@ -49,7 +53,10 @@ func Serve(ctx context.Context, addr string, store Store, chargeTime time.Durati
 
 // Handler returns the handler of the calls.
 func Handler(store Store, chargeTime time.Duration) http.Handler {
-	f := &frontend{store: store, chargeTime: chargeTime, keys: map[string]bool{}}
+	f := &frontend{store: store, batches: store, chargeTime: chargeTime, keys: map[string]bool{}}
+	if batcher, ok := store.(Batcher); ok {
+		f.batches = batcher.ForBatches()
+	}
 	mux := http.NewServeMux()
 	mux.HandleFunc("POST /v1/keys/{key}/{op}", f.serveOperation)
 	mux.HandleFunc("POST /v1/batch", f.serveBatch)
@@ -77,8 +84,19 @@ type operation struct {
 	Op          string          `json:"op"`
 	Key         string          `json:"key"`
 	Fingerprint string          `json:"fingerprint"`
+	Retention   retention       `json:"retention"` // 0 selects the default
 	Token       int64           `json:"token"`
 	Response    json.RawMessage `json:"response"`
+}
+
+// retention is a duration in the form of onced's API.
+type retention time.Duration
+
+// UnmarshalText implements encoding.TextUnmarshaler.
+func (r *retention) UnmarshalText(text []byte) error {
+	d, err := time.ParseDuration(string(text))
+	*r = retention(d)
+	return err
 }
 
 // result is the response to an operation.
@@ -92,17 +110,17 @@ type result struct {
 	Code     string          `json:"code,omitempty"`
 }
 
-func (f *frontend) run(ctx context.Context, o operation) result {
+func run(ctx context.Context, store Store, o operation) result {
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
 	var err error
 	if o.Op == "complete" {
-		if err = f.store.Complete(ctx, o.Key, o.Token, o.Response); err == nil {
+		if err = store.Complete(ctx, o.Key, o.Token, o.Response); err == nil {
 			return result{Status: http.StatusOK, Key: o.Key, Token: o.Token}
 		}
 	} else {
 		var r Reservation
-		r, err = f.store.Reserve(ctx, o.Key, o.Fingerprint)
+		r, err = store.Reserve(ctx, o.Key, o.Fingerprint, cmp.Or(time.Duration(o.Retention), onced.DefaultRetention))
 		switch {
 		case err != nil:
 		case r.Response != nil:
@@ -123,7 +141,7 @@ func (f *frontend) serveOperation(w http.ResponseWriter, r *http.Request) {
 	var o operation
 	if readJSON(w, r, &o) {
 		o.Op, o.Key = r.PathValue("op"), r.PathValue("key")
-		result := f.run(r.Context(), o)
+		result := run(r.Context(), f.store, o)
 		status := result.Status
 		result.Status = 0
 		writeJSON(w, status, result)
@@ -145,7 +163,7 @@ func (f *frontend) serveBatch(w http.ResponseWriter, r *http.Request) {
 	for i, o := range batch.Operations {
 		slots <- struct{}{}
 		running.Go(func() {
-			results[i] = f.run(r.Context(), o)
+			results[i] = run(r.Context(), f.batches, o)
 			<-slots
 		})
 	}
@@ -163,7 +181,7 @@ func (f *frontend) serveCharge(w http.ResponseWriter, r *http.Request) {
 		http.Error(w, "expected a body and the header Idempotency-Key", http.StatusBadRequest)
 		return
 	}
-	got := f.run(r.Context(), operation{Op: "reserve", Key: key, Fingerprint: string(body)})
+	got := run(r.Context(), f.store, operation{Op: "reserve", Key: key, Fingerprint: string(body)})
 	if !got.Replayed {
 		if got.Token == 0 {
 			writeJSON(w, got.Status, got)
@@ -175,7 +193,7 @@ func (f *frontend) serveCharge(w http.ResponseWriter, r *http.Request) {
 		f.keys[key] = true
 		response := fmt.Appendf(nil, `{"charge":"ch_%06d"}`, f.charges)
 		f.mu.Unlock()
-		done := f.run(r.Context(), operation{Op: "complete", Key: key, Token: got.Token, Response: response})
+		done := run(r.Context(), f.store, operation{Op: "complete", Key: key, Token: got.Token, Response: response})
 		if done.Status != http.StatusOK {
 			writeJSON(w, done.Status, done)
 			return

@@ -6,6 +6,7 @@ import (
 	"net/http/httptest"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 )
 
@@ -49,4 +50,19 @@ func TestHandler(t *testing.T) {
 			t.Errorf("%s %s: got %d %s, want %d %s", tc.call, tc.body, response.StatusCode, body, tc.status, tc.want)
 		}
 	}
+}
+
+// TestRetention verifies that the retention of a reserve reaches the store.
+func TestRetention(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		handler := Handler(NewMemory(), 0)
+		for _, want := range []int{201, 409, 201} {
+			w := httptest.NewRecorder()
+			handler.ServeHTTP(w, httptest.NewRequest("POST", "/v1/keys/a/reserve", strings.NewReader(`{"fingerprint":"f","retention":"5000ms"}`)))
+			if w.Code != want {
+				t.Errorf("got %d %s, want %d", w.Code, w.Body, want)
+			}
+			time.Sleep(4 * time.Second)
+		}
+	})
 }

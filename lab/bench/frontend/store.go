@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"sync"
+	"time"
 )
 
 // Reservation is the result of a reserve: a token or the stored response.
@@ -23,8 +24,8 @@ var (
 
 // Store stores idempotency keys. It is safe for concurrent use.
 type Store interface {
-	// Reserve atomically reserves the key if it is unused.
-	Reserve(ctx context.Context, key, fingerprint string) (Reservation, error)
+	// Reserve atomically reserves the key if it is unused. The store deletes the key after the retention.
+	Reserve(ctx context.Context, key, fingerprint string, retention time.Duration) (Reservation, error)
 	// Complete atomically stores the response if the token is current.
 	Complete(ctx context.Context, key string, token int64, response []byte) error
 	// Compact frees disk space, like the regular maintenance of the store.
@@ -34,6 +35,12 @@ type Store interface {
 	Leader(ctx context.Context) (member int, err error)
 	// Ready returns nil if the store serves calls.
 	Ready(ctx context.Context) error
+}
+
+// Batcher is a Store that has a faster way to run the operations of a batch.
+type Batcher interface {
+	// ForBatches returns the same store, which combines concurrent calls.
+	ForBatches() Store
 }
 
 // A store that has only keys and values uses these values: "R TOKEN \n FINGERPRINT" for a reserved
@@ -69,13 +76,14 @@ type Memory struct {
 	mu     sync.Mutex
 	tokens int64
 	values map[string]string
+	due    map[int64][]string // the keys that expire in each second of Unix time
 }
 
 // NewMemory returns an empty Memory.
-func NewMemory() *Memory { return &Memory{values: map[string]string{}} }
+func NewMemory() *Memory { return &Memory{values: map[string]string{}, due: map[int64][]string{}} }
 
 // Reserve implements Store.
-func (m *Memory) Reserve(_ context.Context, key, fingerprint string) (Reservation, error) {
+func (m *Memory) Reserve(_ context.Context, key, fingerprint string, retention time.Duration) (Reservation, error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if value, ok := m.values[key]; ok {
@@ -83,7 +91,20 @@ func (m *Memory) Reserve(_ context.Context, key, fingerprint string) (Reservatio
 	}
 	m.tokens++
 	m.values[key] = Reserved(m.tokens, fingerprint)
+	second := time.Now().Add(retention).Unix() + 1
+	if m.due[second] = append(m.due[second], key); len(m.due[second]) == 1 {
+		time.AfterFunc(time.Until(time.Unix(second, 0)), func() { m.expire(second) })
+	}
 	return Reservation{Token: m.tokens}, nil
+}
+
+func (m *Memory) expire(second int64) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	for _, key := range m.due[second] {
+		delete(m.values, key)
+	}
+	delete(m.due, second)
 }
 
 // Complete implements Store.

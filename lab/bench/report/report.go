@@ -12,16 +12,18 @@ import (
 
 // Metric is something that the benchmark measures.
 type Metric struct {
-	Name    string `json:"name"`
-	Unit    string `json:"unit,omitempty"`
-	Higher  bool   `json:"higher_is_better,omitempty"`
-	IsFault bool   `json:"is_fault,omitempty"` // counts events that must not happen; runs are added up
+	Name      string `json:"name"`
+	Unit      string `json:"unit,omitempty"`
+	Higher    bool   `json:"higher_is_better,omitempty"`
+	IsFault   bool   `json:"is_fault,omitempty"`   // counts events that must not happen; runs are added up
+	IsContext bool   `json:"is_context,omitempty"` // describes the load, and is neither better nor worse
 }
 
 // Row contains the samples of one metric, one per run, by system.
 type Row struct {
 	Metric
 	Samples map[string][]float64 `json:"samples"`
+	Runs    map[string][]int     `json:"runs"`   // the run of each sample
 	Values  map[string]float64   `json:"values"` // the median of the samples, or their sum if the metric is a fault
 }
 
@@ -31,24 +33,45 @@ type Report struct {
 	Systems  []string          `json:"systems"`
 	Skipped  map[string]string `json:"skipped,omitempty"` // reason by system
 	Failures []string          `json:"failures,omitempty"`
-	Rows     []*Row            `json:"metrics"` // in the order in which they were first measured
+	Rows     []*Row            `json:"metrics"`          // in the order in which they were first measured
+	Growth   map[string][]Step `json:"growth,omitempty"` // by system
+	Targets  []Outcome         `json:"targets,omitempty"`
+
+	Run int `json:"-"` // the run to which Add adds
 }
 
 // Add adds a sample.
 func (r *Report) Add(m Metric, system string, value float64) {
-	i := slices.IndexFunc(r.Rows, func(row *Row) bool { return row.Name == m.Name })
-	if i < 0 {
-		i = len(r.Rows)
-		r.Rows = append(r.Rows, &Row{Metric: m, Samples: map[string][]float64{}, Values: map[string]float64{}})
+	row := r.Row(m.Name)
+	if row == nil {
+		row = &Row{Metric: m, Samples: map[string][]float64{}, Runs: map[string][]int{}, Values: map[string]float64{}}
+		r.Rows = append(r.Rows, row)
 	}
-	row := r.Rows[i]
-	row.Samples[system] = append(row.Samples[system], value)
+	row.Samples[system], row.Runs[system] = append(row.Samples[system], value), append(row.Runs[system], r.Run)
 	if row.Values[system] = median(row.Samples[system]); m.IsFault {
 		row.Values[system] = 0
 		for _, v := range row.Samples[system] {
 			row.Values[system] += v
 		}
 	}
+}
+
+// Row returns the row of a metric, or nil if it has no samples.
+func (r *Report) Row(name string) *Row {
+	if i := slices.IndexFunc(r.Rows, func(row *Row) bool { return row.Name == name }); i >= 0 {
+		return r.Rows[i]
+	}
+	return nil
+}
+
+// ratios divides the samples of one system by those of another, for each run that measured both.
+func (row *Row) ratios(system, other string) (ratios []float64) {
+	for j, run := range row.Runs[other] {
+		if i := slices.Index(row.Runs[system], run); i >= 0 && row.Samples[system][i] > 0 && row.Samples[other][j] > 0 {
+			ratios = append(ratios, row.Samples[system][i]/row.Samples[other][j])
+		}
+	}
+	return ratios
 }
 
 func median(samples []float64) float64 {
@@ -109,36 +132,45 @@ func (r *Report) Markdown() string {
 		}
 		fmt.Fprintf(&b, "| %s |\n", strings.Join(cells, " | "))
 	}
+	r.writeGrowth(&b)
+	r.writeTargets(&b)
 	for _, f := range r.Failures {
 		fmt.Fprintf(&b, "\n**Failed:** %s\n", strings.Join(strings.Fields(f), " "))
 	}
 	return b.String()
 }
 
-// cell returns the value of a system. If the samples differ, their range follows in parentheses.
+// cell returns the value of a system.
 func (row *Row) cell(system string) string {
 	value, ok := row.Values[system]
 	if !ok {
 		return "–"
 	}
-	samples := row.Samples[system]
-	lowest, highest := Number(slices.Min(samples)), Number(slices.Max(samples))
-	if row.IsFault || lowest == highest {
+	if row.IsFault {
 		return Number(value)
 	}
-	return fmt.Sprintf("%s (%s–%s)", Number(value), lowest, highest)
+	return spread(row.Samples[system])
 }
 
-// ratio returns how many times better onced is than another system.
-func (row *Row) ratio(other string) string {
-	better, worse := row.Values["onced"], row.Values[other]
-	if !row.Higher {
-		better, worse = worse, better
+// spread returns the median of the samples. If they differ, their range follows in parentheses.
+func spread(samples []float64) string {
+	lowest, highest := Number(slices.Min(samples)), Number(slices.Max(samples))
+	if lowest == highest {
+		return lowest
 	}
-	if better == 0 || worse == 0 || row.IsFault {
+	return fmt.Sprintf("%s (%s–%s)", Number(median(samples)), lowest, highest)
+}
+
+// ratio returns how many times better onced is than another system: the median of the runs' ratios.
+func (row *Row) ratio(other string) string {
+	ratios := row.ratios(other, "onced")
+	if row.Higher {
+		ratios = row.ratios("onced", other)
+	}
+	if len(ratios) == 0 || row.IsFault || row.IsContext {
 		return ""
 	}
-	return fmt.Sprintf("%.2f ×", better/worse)
+	return fmt.Sprintf("%.2f ×", median(ratios))
 }
 
 // Number formats a value with about three significant digits.

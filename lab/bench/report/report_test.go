@@ -2,6 +2,7 @@ package report
 
 import (
 	"encoding/json"
+	"encoding/xml"
 	"strings"
 	"testing"
 )
@@ -64,5 +65,30 @@ func TestNumber(t *testing.T) {
 		if got := Number(v); got != want {
 			t.Errorf("Number(%v) = %q, want %q", v, got, want)
 		}
+	}
+}
+
+// TestTargets verifies that a ratio compares the samples of the same run, even if a system has missed one.
+func TestTargets(t *testing.T) {
+	r, pairs, latency := &Report{}, Metric{Name: "Pairs", Higher: true}, Metric{Name: "Latency"}
+	for run, samples := range []map[string]float64{{"onced": 900}, {"onced": 30, "redis": 10}, {"onced": 20, "redis": 20}, {"onced": 80, "redis": 40}} {
+		r.Run = run
+		for system, v := range samples {
+			r.Add(pairs, system, v)
+			r.Add(latency, system, v)
+		}
+	}
+	r.Assess([]Target{{"Fast", "Pairs", "redis", 1.2}, {"Prompt", "Latency", "redis", 1}, {"Low", "Latency", "", 55}, {"Absent", "Pairs", "etcd", 1}})
+	want := "| Fast | 2 (1–3) | 3 | ≥ 1.2 | yes |\n| Prompt | 2 (1–3) | 3 | ≤ 1 | no |\n| Low | 55 (20–900) | 4 | ≤ 55 | yes |\n"
+	if got := r.Markdown(); !strings.HasSuffix(got, want) {
+		t.Errorf("got\n%swant at the end\n%s", got, want)
+	}
+}
+
+func TestGrowthChart(t *testing.T) {
+	r := &Report{Systems: []string{"onced"}, Growth: map[string][]Step{"onced": {{Keys: 15e6, CPU: 40}, {Keys: 30e6, CPU: 80}}}}
+	chart := r.GrowthChart()
+	if err := xml.Unmarshal(chart, new(struct{})); err != nil || !strings.Contains(string(chart), `points="105.0,140.0 210.0,60.0"`) || strings.Contains(string(chart), "NaN") {
+		t.Errorf("%v in\n%s", err, chart)
 	}
 }

@@ -43,6 +43,7 @@ type Options struct {
 	Baseline string        // path of another onced command
 	Frontend string        // path of this program
 	Charge   time.Duration // how long a charge takes
+	OneNode  bool          // onced runs as one node, without a gateway
 	// GoMaxProcs is the GOMAXPROCS of each server that is written in Go. 0 selects Go's default. It
 	// does not apply to separate frontends.
 	GoMaxProcs int
@@ -102,6 +103,9 @@ func Start(ctx context.Context, name string, o Options) (s *System, err error) {
 
 // startOnced starts three nodes that run the given onced command.
 func startOnced(o Options, binary string) (*System, error) {
+	if o.OneNode {
+		return startOneNode(o, binary)
+	}
 	addr, err := nodes.FreeAddr()
 	if err != nil {
 		return nil, err
@@ -129,6 +133,16 @@ func startOnced(o Options, binary string) (*System, error) {
 	}
 	s.update()
 	return s, s.Cluster.Start()
+}
+
+func startOneNode(o Options, binary string) (*System, error) {
+	cluster, err := nodes.New(nodes.Options{Binary: binary, Dir: o.Dir, Count: 1, Configure: func(n *nodes.Node) { n.Env = o.env() }})
+	if err != nil {
+		return nil, err
+	}
+	s := &System{tables: "table-*", Cluster: cluster}
+	s.update()
+	return s, cluster.Start()
 }
 
 // update sets the addresses after the nodes have changed.
@@ -174,6 +188,9 @@ func (s *System) processes() []*nodes.Process {
 func (s *System) WaitReady(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, readyTimeout)
 	defer cancel()
+	if s.Cluster != nil && s.provider == nil {
+		return s.Cluster.WaitReady(ctx)
+	}
 	if s.Cluster != nil {
 		return errors.Join(s.Cluster.WaitReady(ctx), nodes.Poll(ctx, func() error { return s.get(ctx, s.charges+"/charges", nil) }))
 	}

@@ -51,6 +51,37 @@ func (c CPUTime) Since(before CPUTime) (total, busiest time.Duration) {
 // pages of files, which the kernel can reclaim. Shared pages count once.
 func (s *System) Memory() (bytes int64, err error) { return memory(pidsOf(s.storeProcesses())) }
 
+// Usage is what a process has used since it was started.
+type Usage struct {
+	CPU            time.Duration
+	Written        int64 // bytes for the disk, to all files
+	Resident, Peak int64 // bytes of memory: now, and at most
+}
+
+// UsageOf returns the usage of a process.
+func UsageOf(pid int) (u Usage, err error) {
+	var errs [4]error
+	u.CPU, errs[0] = cpu([]int{pid})
+	u.Written, errs[1] = procValue(pid, "io", "write_bytes")
+	u.Resident, errs[2] = procValue(pid, "status", "VmRSS")
+	u.Peak, errs[3] = procValue(pid, "status", "VmHWM")
+	u.Resident, u.Peak = u.Resident<<10, u.Peak<<10
+	return u, errors.Join(errs[:]...)
+}
+
+// procValue returns the number in the line "NAME: NUMBER" of a file in /proc/PID.
+func procValue(pid int, file, name string) (n int64, err error) {
+	raw, err := os.ReadFile(fmt.Sprintf("/proc/%d/%s", pid, file))
+	if err == nil {
+		_, rest, _ := strings.Cut(string(raw), "\n"+name+":")
+		_, err = fmt.Sscan(rest, &n)
+	}
+	if err != nil {
+		return 0, fmt.Errorf("reading %s of process %d: %w", name, pid, err)
+	}
+	return n, nil
+}
+
 // DiskPerCopy returns the disk space that each copy of the data uses, without and with the logs.
 func (s *System) DiskPerCopy() (tables, total int64, err error) {
 	for _, dir := range s.Data {
@@ -141,17 +172,9 @@ func withChildren(pids []int) []int {
 
 func memory(pids []int) (sum int64, err error) {
 	for _, pid := range withChildren(pids) {
-		raw, err := os.ReadFile(fmt.Sprintf("/proc/%d/smaps_rollup", pid))
-		if isGone(err) {
-			continue
-		}
-		if err != nil {
-			return 0, fmt.Errorf("reading the memory of process %d: %w", pid, err)
-		}
-		_, rest, _ := strings.Cut(string(raw), "\nPss_Anon:")
-		var kib int64
-		if _, err := fmt.Sscan(rest, &kib); err != nil {
-			return 0, fmt.Errorf("reading the memory of process %d: %w", pid, err)
+		kib, err := procValue(pid, "smaps_rollup", "Pss_Anon")
+		if err != nil && !isGone(err) {
+			return 0, err
 		}
 		sum += kib << 10
 	}

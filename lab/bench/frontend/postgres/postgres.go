@@ -6,11 +6,13 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"time"
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/onced/onced/lab/bench/frontend"
+	"github.com/onced/onced/lab/load"
 )
 
 const schema = `CREATE TABLE IF NOT EXISTS keys (
@@ -19,12 +21,17 @@ const schema = `CREATE TABLE IF NOT EXISTS keys (
 	token bigint GENERATED ALWAYS AS IDENTITY,
 	created_at timestamptz NOT NULL DEFAULT now(),
 	completed_at timestamptz,
-	response bytea)`
+	expires_at timestamptz NOT NULL,
+	response bytea);
+CREATE INDEX IF NOT EXISTS keys_by_expiry ON keys (expires_at)`
+
+// purgeLimit is the number of expired rows that one statement deletes, so that transactions stay short.
+const purgeLimit = 1000
 
 // Store is a frontend.Store.
 type Store struct{ pool *pgxpool.Pool }
 
-// Open returns a store that connects to the database.
+// Open returns a store that connects to the database. It deletes expired rows until ctx ends.
 func Open(ctx context.Context, url string, connections int) (*Store, error) {
 	config, err := pgxpool.ParseConfig(url)
 	if err != nil {
@@ -33,14 +40,31 @@ func Open(ctx context.Context, url string, connections int) (*Store, error) {
 	config.MaxConns = int32(connections)
 	config.ConnConfig.RuntimeParams["synchronous_commit"] = "on"
 	pool, err := pgxpool.NewWithConfig(ctx, config)
-	return &Store{pool}, err
+	if err != nil {
+		return nil, err
+	}
+	s := &Store{pool}
+	go s.purge(ctx)
+	return s, nil
+}
+
+// purge deletes the expired rows every second. It ignores errors, which occur while the server starts or restarts.
+func (s *Store) purge(ctx context.Context) {
+	for load.Sleep(ctx, time.Second) == nil {
+		for more := true; more; {
+			// A cached plan from the time of an empty table would scan all rows.
+			done, err := s.pool.Exec(ctx, `DELETE FROM keys WHERE ctid = ANY (ARRAY (
+				SELECT ctid FROM keys WHERE expires_at < now() ORDER BY expires_at LIMIT $1))`, pgx.QueryExecModeExec, purgeLimit)
+			more = err == nil && done.RowsAffected() == purgeLimit
+		}
+	}
 }
 
 // Reserve implements frontend.Store.
-func (s *Store) Reserve(ctx context.Context, key, fingerprint string) (frontend.Reservation, error) {
+func (s *Store) Reserve(ctx context.Context, key, fingerprint string, retention time.Duration) (frontend.Reservation, error) {
 	var token int64
-	err := s.pool.QueryRow(ctx, `INSERT INTO keys (key, fingerprint) VALUES ($1, $2)
-		ON CONFLICT (key) DO NOTHING RETURNING token`, key, fingerprint).Scan(&token)
+	err := s.pool.QueryRow(ctx, `INSERT INTO keys (key, fingerprint, expires_at) VALUES ($1, $2, $3)
+		ON CONFLICT (key) DO NOTHING RETURNING token`, key, fingerprint, time.Now().Add(retention)).Scan(&token)
 	if err == nil {
 		return frontend.Reservation{Token: token}, nil
 	}

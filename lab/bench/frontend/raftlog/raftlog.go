@@ -123,7 +123,7 @@ func (s *Store) commit(e *entry) {
 }
 
 // Reserve implements frontend.Store.
-func (s *Store) Reserve(ctx context.Context, key, _ string) (frontend.Reservation, error) {
+func (s *Store) Reserve(ctx context.Context, key, _ string, _ time.Duration) (frontend.Reservation, error) {
 	index, err := s.append(ctx, key, nil)
 	return frontend.Reservation{Token: int64(index)}, err
 }

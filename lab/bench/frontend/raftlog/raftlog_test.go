@@ -50,7 +50,7 @@ func TestStore(t *testing.T) {
 	for i := range callers {
 		running.Go(func() {
 			key := fmt.Sprint(i)
-			reserved, err := leader.Reserve(ctx, key, "")
+			reserved, err := leader.Reserve(ctx, key, "", time.Hour)
 			if err == nil {
 				err = leader.Complete(ctx, key, reserved.Token, make([]byte, 300))
 			}

@@ -14,69 +14,70 @@ import (
 	"github.com/onced/onced/lab/bench/frontend"
 )
 
-const (
-	lease          = 30 * time.Second
-	retention      = 24 * time.Hour
-	replicaTimeout = 5 * time.Second
-)
+const replicaTimeout = 5 * time.Second
 
-// complete replaces the value of a key that the token holds. It keeps the fingerprint.
+// DefaultPipelines is the number of pipelines in flight. With two, the client prepares one while Redis syncs the other.
+const DefaultPipelines = 2
+
+// complete replaces the value of a key that the token holds. It keeps the fingerprint and the expiry.
 var complete = redis.NewScript(`
 local v = redis.call('GET', KEYS[1])
 if not v or string.sub(v, 1, #ARGV[1]) ~= ARGV[1] then return 0 end
-redis.call('SET', KEYS[1], 'C' .. string.sub(v, 2) .. '\n' .. ARGV[2], 'PX', ARGV[3])
+redis.call('SET', KEYS[1], 'C' .. string.sub(v, 2) .. '\n' .. ARGV[2], 'KEEPTTL')
 return 1`)
 
 // Store is a frontend.Store.
-type Store struct{ client *redis.Client }
+type Store struct {
+	client *redis.Client
+	write  func(context.Context, redis.Cmder) error // sends a command and waits until the replica has the change
+}
 
-// Open returns a store that connects to the primary.
+// Open returns a store that connects to the primary. Each call uses a connection of its own.
 func Open(addr string, connections int) *Store {
-	return &Store{redis.NewClient(&redis.Options{
+	client := redis.NewClient(&redis.Options{
 		Addr: addr, PoolSize: connections, MaxRetries: -1, DisableIdentity: true, ReadTimeout: time.Minute,
-	})}
+	})
+	return &Store{client, func(ctx context.Context, command redis.Cmder) error { return send(ctx, client, command) }}
 }
 
-// write sends a command and waits until the replica has the change.
-func (s *Store) write(ctx context.Context, command func(redis.Pipeliner)) error {
-	var wait *redis.Cmd
-	_, err := s.client.Pipelined(ctx, func(p redis.Pipeliner) error {
-		command(p)
-		wait = p.Do(ctx, "wait", 1, replicaTimeout.Milliseconds())
-		return nil
-	})
-	if err != nil && !errors.Is(err, redis.Nil) { // Nil: there was no previous value
-		return err
-	}
-	if replicas, err := wait.Int(); err != nil || replicas < 1 {
-		return fmt.Errorf("the replica does not have the change: %v", err)
-	}
-	return nil
+// Pipelined returns the same store, which combines concurrent calls into at most n pipelines at a time.
+func (s *Store) Pipelined(n int) *Store {
+	p := &pipeliner{client: s.client, slots: make(chan struct{}, n)}
+	return &Store{s.client, p.write}
 }
+
+// ForBatches implements frontend.Batcher.
+func (s *Store) ForBatches() frontend.Store { return s.Pipelined(DefaultPipelines) }
+
+// Close closes the connections.
+func (s *Store) Close() error { return s.client.Close() }
 
 // Reserve implements frontend.Store.
-func (s *Store) Reserve(ctx context.Context, key, fingerprint string) (frontend.Reservation, error) {
+func (s *Store) Reserve(ctx context.Context, key, fingerprint string, retention time.Duration) (frontend.Reservation, error) {
 	token := 1 + rand.Int64N(1<<53-1) // JSON numbers are exact up to 2^53
-	var set *redis.StatusCmd
-	err := s.write(ctx, func(p redis.Pipeliner) {
-		set = p.SetArgs(ctx, key, frontend.Reserved(token, fingerprint), redis.SetArgs{Mode: "NX", Get: true, TTL: lease})
-	})
-	if existing, err := set.Bytes(); err == nil {
-		return frontend.ParseExisting(existing, fingerprint)
-	}
-	if err != nil {
+	set := redis.NewStringCmd(ctx, "set", key, frontend.Reserved(token, fingerprint), "px", retention.Milliseconds(), "nx", "get")
+	if err := s.write(ctx, set); err != nil {
 		return frontend.Reservation{}, fmt.Errorf("reserving: %w", err)
 	}
-	return frontend.Reservation{Token: token}, nil
+	existing, err := set.Bytes()
+	switch {
+	case errors.Is(err, redis.Nil): // there was no previous value
+		return frontend.Reservation{Token: token}, nil
+	case err != nil:
+		return frontend.Reservation{}, fmt.Errorf("reserving: %w", err)
+	}
+	return frontend.ParseExisting(existing, fingerprint)
 }
 
 // Complete implements frontend.Store.
 func (s *Store) Complete(ctx context.Context, key string, token int64, response []byte) error {
-	var done *redis.Cmd
+	var done *redis.IntCmd
 	run := func() error {
-		return s.write(ctx, func(p redis.Pipeliner) {
-			done = complete.EvalSha(ctx, p, []string{key}, frontend.HeldBy(token), response, retention.Milliseconds())
-		})
+		done = redis.NewIntCmd(ctx, "evalsha", complete.Hash(), 1, key, frontend.HeldBy(token), response)
+		if err := s.write(ctx, done); err != nil {
+			return err
+		}
+		return done.Err()
 	}
 	err := run()
 	if redis.HasErrorPrefix(err, "NOSCRIPT") {
@@ -87,7 +88,7 @@ func (s *Store) Complete(ctx context.Context, key string, token int64, response 
 	if err != nil {
 		return fmt.Errorf("completing: %w", err)
 	}
-	if n, err := done.Int(); err != nil || n != 1 {
+	if done.Val() != 1 {
 		return frontend.ErrStaleToken
 	}
 	return nil

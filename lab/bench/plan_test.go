@@ -1,0 +1,58 @@
+package main
+
+import (
+	"fmt"
+	"math"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+)
+
+func TestPlan(t *testing.T) {
+	o, err := parse([]string{"--runs", "2", "--targets", "--workloads", "steady,pairs,stages,size", "--steady-bytes", "300"})
+	if err != nil {
+		t.Fatal(err)
+	}
+	var got []string
+	for _, turn := range o.plan() {
+		line := fmt.Sprint(turn.run, " ", turn.system)
+		for _, w := range turn.workloads {
+			line += " " + w.name
+		}
+		got = append(got, line)
+	}
+	want := []string{
+		"0 onced fill pairs stages expiry", "0 redis fill pairs expiry", "0 onced size", "0 redis size", "0 onced steady",
+		"1 redis fill pairs expiry", "1 onced fill pairs stages expiry", "1 onced steady",
+	}
+	if !slices.Equal(got, want) || o.durationWith(64) != time.Minute || o.durationWith(16) != 12*time.Second {
+		t.Errorf("got %q and %+v, want %q", got, o, want)
+	}
+}
+
+func TestBadFlags(t *testing.T) {
+	for args, want := range map[string]string{
+		"--short 1ms": "--short is too small", "--growth-keys 10": "at least 3000", "--workloads pair": "unknown workload",
+		"--quick --targets": "either", "--callers 1 16": `unexpected argument "16"`,
+	} {
+		if _, err := parse(strings.Fields(args)); err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("%s: %v, want %q", args, err, want)
+		}
+	}
+}
+
+// TestFillExpires verifies that the keys of the fill expire at the fixed rate during the light workloads, and that the
+// others expire in the first half of the main measurement.
+func TestFillExpires(t *testing.T) {
+	o, start := options{rate: 300, fill: 99_000, duration: time.Minute}, time.Now()
+	var all expiries
+	for i := range o.fill {
+		all = append(all, expiry{1, start.Add(o.fillOffset(i, 30*time.Second)), time.Microsecond})
+	}
+	for i, want := range []float64{4500, 4500, 45_000, 45_000, 0} {
+		if got := all.during(start.Add(time.Duration(i)*15*time.Second), 15*time.Second); math.Abs(got-want) > 2 {
+			t.Errorf("%.0f keys expire in period %d, want %.0f", got, i, want)
+		}
+	}
+}
