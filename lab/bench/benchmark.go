@@ -117,7 +117,7 @@ func (b *benchmark) measure(ctx context.Context, t turn) {
 
 // save writes the results so far to files.
 func (b *benchmark) save() error {
-	b.report.Assess(targets)
+	b.report.Assess(b.targets())
 	raw, err := b.report.JSON()
 	if err != nil {
 		return err

@@ -2,6 +2,7 @@ package main
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"os"
 	"slices"
@@ -70,11 +71,12 @@ func (r *workloadRun) verifyExpiry(ctx context.Context) error {
 		if due.IsZero() || time.Since(due) < r.tombstone {
 			continue
 		}
+		fmt.Fprintln(os.Stderr, "  verifying the expiry")
 		ctx, cancel := context.WithTimeout(ctx, callTimeout)
 		defer cancel()
 		group := clients.New(r.system.APIs, 1, callTimeout)
 		defer group.Close()
-		return nodes.Poll(ctx, func() error { return r.fillKeys.Pair(group[0], batch*clients.BatchSize) })
+		return nodes.Poll(ctx, func() error { return r.fillKeys.Reuse(group[0], batch*clients.BatchSize) })
 	}
 	return nil
 }
@@ -108,4 +110,20 @@ func (r *workloadRun) wrote(keys float64, result load.Result, retention time.Dur
 // addExpired is like wrote, and reports the result.
 func (r *workloadRun) addExpired(name string, keys float64, result load.Result, retention time.Duration) {
 	r.add(report.Metric{Name: name + ", expired keys per new key", IsContext: true}, r.wrote(keys, result, retention))
+}
+
+// countPurges returns a function that reports how many commands other than those of its pairs a node has applied since
+// this call. Nearly all of them delete expired keys, so their number shows whether the node keeps up with that.
+func (r *workloadRun) countPurges(ctx context.Context, n *nodes.Node) func(name string, pairs float64) error {
+	const applied = "onced_applied_commands_total"
+	before, beforeErr := n.Metrics(ctx)
+	return func(name string, pairs float64) error {
+		after, err := n.Metrics(ctx)
+		if err := errors.Join(beforeErr, err); err != nil {
+			return err
+		}
+		others := max(after[applied]-before[applied]-2*pairs, 0)
+		r.add(report.Metric{Name: name + ", other commands per 1,000 pairs", IsContext: true}, 1000*others/pairs)
+		return nil
+	}
 }

@@ -36,6 +36,7 @@ func (r *workloadRun) steady(ctx context.Context, bytes int) error {
 	}
 	r.wrote(batchedKeys(result), result, keys.Retention(0))
 	keys = r.expiring(clients.NewNoiseKeys(bytes), r.duration)
+	addPurges := r.countPurges(ctx, r.system.Cluster.Nodes[0])
 	step, result, err := r.step(ctx, load.Options{Callers: oneNodeCallers, Duration: r.duration}, keys)
 	if err != nil {
 		return err
@@ -46,7 +47,7 @@ func (r *workloadRun) steady(ctx context.Context, bytes int) error {
 	r.add(report.Metric{Name: name + ", written per pair", Unit: "KB"}, step.Written)
 	r.add(report.Metric{Name: name + ", disk space at the end", Unit: "MiB", IsContext: true}, step.Disk)
 	r.addExpired(name, batchedKeys(result), result, keys.Retention(0))
-	return nil
+	return addPurges(name, batchedKeys(result))
 }
 
 // growth fills a single node and measures what a pair costs in each step.

@@ -24,7 +24,7 @@ type options struct {
 	callers, chargeCallers, steadyBytes numbers
 	rate                                float64
 	fill, keys, missed                  int
-	growthKeys                          int
+	growthKeys, sizeKeys                int
 	pipelines                           int
 	large                               bool
 	baseline                            string
@@ -85,6 +85,7 @@ func parse(args []string) (o options, err error) {
 	f.IntVar(&o.fill, "fill", 180_000, "number of keys in the table before the first measurement")
 	f.IntVar(&o.keys, "keys", 8000, "number of keys in the charge workload, which also sends half as many repeats")
 	f.IntVar(&o.missed, "missed", 1_000_000, "number of keys that a node misses in the catchup workload")
+	f.IntVar(&o.sizeKeys, "size-keys", 200_000, "number of keys in the size workload")
 	f.IntVar(&o.growthKeys, "growth-keys", 3_000_000, "number of keys at the end of the growth workload")
 	f.IntVar(&o.pipelines, "redis-pipelines", redis.DefaultPipelines, "number of pipelines to Redis in flight in the client workload")
 	f.StringVar(&o.baseline, "baseline", "", "also measure another build of onced, the command at `path`")
@@ -138,6 +139,7 @@ func (o options) validate() error {
 		{"runs", o.runs >= 1, 1}, {"duration", o.duration >= shortest, shortest}, {"short", o.short >= shortest, shortest},
 		{"tombstone", o.tombstone >= 0, 0}, {"rate", o.rate > 0, "a fraction above 0"}, {"fill", o.fill >= 0, 0}, {"keys", o.keys >= 2, 2},
 		{"missed", o.missed >= clients.BatchSize, clients.BatchSize}, {"redis-pipelines", o.pipelines >= 1, 1}, {"gomaxprocs", o.goMaxProcs >= 0, 0},
+		{"size-keys", o.sizeKeys >= sizeUnit, sizeUnit},
 		{"growth-keys", o.growthKeys >= growthSteps*clients.BatchSize, growthSteps * clients.BatchSize},
 	} {
 		if !c.ok {

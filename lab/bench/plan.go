@@ -58,7 +58,7 @@ func (o options) allWorkloads() []workload {
 		{name: "cutoff", run: (*workloadRun).cutOff, expected: 7 * time.Second, table: shared, systems: onlyOnced},
 		{name: "snapshot", run: (*workloadRun).snapshot, expected: snapshotDuration, table: shared, systems: onlyOnced},
 		{name: "catchup", run: (*workloadRun).catchUp, expected: timeToFill(o.missed) + o.short, table: shared, once: true, systems: onlyOnced},
-		sizeWorkload(200_000),
+		sizeWorkload(o.sizeKeys - o.sizeKeys%sizeUnit),
 		{name: "growth", run: (*workloadRun).growth, expected: timeToFill(o.growthKeys), table: oneNode, once: true, systems: onlyOnced},
 	}
 	for _, bytes := range o.steadyBytes {

@@ -10,6 +10,9 @@ import (
 	"github.com/onced/onced/lab/nodes"
 )
 
+// sizeUnit divides the number of keys, so that a fifth of them are whole batches.
+const sizeUnit = 5 * clients.BatchSize
+
 // size measures the space that completed keys need, and how long a restart and a new node take with
 // them.
 func (r *workloadRun) size(ctx context.Context, count int) error {

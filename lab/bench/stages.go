@@ -42,6 +42,7 @@ func (r *workloadRun) stages(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	addPurges := r.countPurges(ctx, leader)
 	var cpu, busy *profile.Profile
 	var cpuErr, busyErr error
 	var profiling sync.WaitGroup
@@ -74,7 +75,7 @@ func (r *workloadRun) stages(ctx context.Context) error {
 	}
 	r.add(report.Metric{Name: busiestStageName, Unit: "µs"}, busiest)
 	r.addExpired("Serial stages", batchedKeys(result), result, keys.Retention(0))
-	return r.saveProfile(cpu)
+	return errors.Join(addPurges("Serial stages", batchedKeys(result)), r.saveProfile(cpu))
 }
 
 // saveProfile keeps the profile of the latest run, for go tool pprof.

@@ -5,17 +5,20 @@ import (
 	"github.com/onced/onced/lab/bench/system"
 )
 
-// targets are the goals for the speed of onced. The report shows those that were measured.
-var targets = []report.Target{
-	{Name: "CPU time per pair with expiry ÷ baseline", Metric: steadyName(300) + ", CPU time per pair", Against: system.Baseline, Limit: 0.33},
-	{Name: "Written per pair with 300 bytes, KB", Metric: steadyName(300) + ", written per pair", Limit: 2.5},
-	{Name: "Written per pair with 3 KB, KB", Metric: steadyName(3000) + ", written per pair", Limit: 9},
-	{Name: "CPU time per pair with all keys ÷ with a tenth", Metric: growthRatioName, Limit: 1.25},
-	{Name: "Memory with all keys, MiB", Metric: growthMemoryName, Limit: 1024},
-	{Name: "Pairs per second, 64 callers ÷ Redis", Metric: pairsName(mainCallers), Against: "redis", Limit: 1.2},
-	{Name: "Pairs per second, 256 callers of one Go client ÷ pipelined Redis", Metric: sharedName, Against: "redis", Limit: 1.5},
-	{Name: "p99 latency, 64 callers ÷ Redis", Metric: pairsName(mainCallers) + ", p99", Against: "redis", Limit: 1},
-	{Name: "p99 latency, 300 pairs per second ÷ Redis", Metric: rateName(defaultRate) + ", p99", Against: "redis", Limit: 1.2},
-	{Name: "First request through the gateway, 64 callers, p50 ÷ Redis", Metric: chargeName(mainCallers) + ", first request, p50", Against: "redis", Limit: 1.1},
-	{Name: "Busiest serial stage of the leader per pair, µs", Metric: busiestStageName, Limit: 15},
+// targets returns the goals for the speed of onced. The report shows those that were measured.
+func (o options) targets() []report.Target {
+	keys := report.Number(float64(o.growthKeys)) + " keys"
+	return []report.Target{
+		{Name: "CPU time per pair with expiry ÷ baseline", Metric: steadyName(300) + ", CPU time per pair", Against: system.Baseline, Limit: 0.33},
+		{Name: "Written per pair with 300 bytes, KB", Metric: steadyName(300) + ", written per pair", Limit: 2.5},
+		{Name: "Written per pair with 3 KB, KB", Metric: steadyName(3000) + ", written per pair", Limit: 9},
+		{Name: "CPU time per pair at " + keys + " ÷ at a tenth", Metric: growthRatioName, Limit: 1.25},
+		{Name: "Memory with " + keys + ", MiB", Metric: growthMemoryName, Limit: 1024},
+		{Name: "Pairs per second, 64 callers ÷ Redis", Metric: pairsName(mainCallers), Against: "redis", Limit: 1.2},
+		{Name: "Pairs per second, 256 callers of one Go client ÷ pipelined Redis", Metric: sharedName, Against: "redis", Limit: 1.5},
+		{Name: "p99 latency, 64 callers ÷ Redis", Metric: pairsName(mainCallers) + ", p99", Against: "redis", Limit: 1},
+		{Name: "p99 latency, 300 pairs per second ÷ Redis", Metric: rateName(defaultRate) + ", p99", Against: "redis", Limit: 1.2},
+		{Name: "First request through the gateway, 64 callers, p50 ÷ Redis", Metric: chargeName(mainCallers) + ", first request, p50", Against: "redis", Limit: 1.1},
+		{Name: "Busiest serial stage of the leader per pair, µs", Metric: busiestStageName, Limit: 15},
+	}
 }

@@ -164,7 +164,8 @@ check_bench() {
 	cd lab/bench || return
 	go list -deps "${selected[@]}" >/dev/null || skip_check 'the Go modules of lab/bench cannot be downloaded'
 	go vet "${selected[@]}" && go_test "${selected[@]}" || return
-	./run --systems onced,raft,memory --workloads pairs,charge --runs 1 --keys 100 --duration 300ms --out "$scratch/bench"
+	./run --systems onced,raft,memory --workloads pairs,charge,crash,client,stages,growth --runs 1 --keys 100 --duration 300ms \
+		--callers 64 --charge-callers 64 --fill 1000 --growth-keys 3000 --out "$scratch/bench"
 }
 
 check_systemd() {

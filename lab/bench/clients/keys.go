@@ -104,6 +104,12 @@ func (k Keys) Replay(c *Client, i int) error {
 	return err
 }
 
+// Reuse reserves key i for another request, which succeeds only after the key has expired.
+func (k Keys) Reuse(c *Client, i int) error {
+	_, err := c.call(k.Key(i), "reserve", c.begin(`{"fingerprint":"another"`), fasthttp.StatusCreated)
+	return err
+}
+
 // batchRetries is how often a client retries the operations of a batch that a busy node has
 // rejected.
 const batchRetries = 50
