@@ -71,7 +71,8 @@ func startRedis(o Options) (*System, error) {
 	for i, name := range []string{"primary", "replica"} {
 		dir := filepath.Join(o.Dir, name)
 		args := []string{binary, "--port", port(addrs[i]), "--bind", "127.0.0.1", "--dir", dir, "--save", "",
-			"--appendonly", "yes", "--appendfsync", "always", "--repl-diskless-sync-delay", "0", "--shutdown-timeout", "2"}
+			"--appendonly", "yes", "--appendfsync", "always", "--repl-diskless-sync-delay", "0", "--shutdown-timeout", "2",
+			"--shutdown-on-sigterm", "force"} // or a replica that is writing its first append-only file would keep running
 		if i > 0 {
 			args = append(args, "--replicaof", "127.0.0.1", port(addrs[0]))
 		}
