@@ -71,7 +71,7 @@ func parse(args []string) (o options, err error) {
 	f := flag.NewFlagSet("lab/bench/run", flag.ContinueOnError)
 	systems := f.String("systems", strings.Join(system.Names, ","), "systems to compare")
 	selected := f.String("workloads", strings.Join(usual, ","), "workloads to measure; there is also growth")
-	quick := f.Bool("quick", false, "get a rough comparison of onced and Redis from one short run (three minutes)")
+	quick := f.Bool("quick", false, "get a rough comparison of onced and Redis from one short run (two minutes)")
 	targets := f.Bool("targets", false, "measure only the targets that need three nodes or Redis, in five runs (22 minutes)")
 	f.BoolVar(&o.large, "large", false, "also measure the size with 5 million keys in onced (12 minutes, 10 GiB of disk space)")
 	f.IntVar(&o.runs, "runs", 3, "number of runs; the report has their medians")

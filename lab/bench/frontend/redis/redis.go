@@ -16,8 +16,8 @@ import (
 
 const replicaTimeout = 5 * time.Second
 
-// DefaultPipelines is the number of pipelines in flight. With two, the client prepares one while Redis syncs the other.
-const DefaultPipelines = 2
+// DefaultPipelines is the number of pipelines in flight. With fewer, Redis is idle while each one waits for the replica.
+const DefaultPipelines = 4
 
 // complete replaces the value of a key that the token holds. It keeps the fingerprint and the expiry.
 var complete = redis.NewScript(`
