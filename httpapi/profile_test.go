@@ -68,10 +68,13 @@ func TestSecondRecordingIsRefused(t *testing.T) {
 
 // TestRecordingEndsEarly verifies that a recording neither outlives its client nor delays a shutdown.
 func TestRecordingEndsEarly(t *testing.T) {
-	gone, cancel := context.WithCancel(t.Context())
-	cancel()
-	for name, ctx := range map[string]context.Context{"client": gone, "shutdown": context.WithValue(t.Context(), shutdownKey{}, gone.Done())} {
+	for _, name := range []string{"client", "shutdown"} {
 		synctest.Test(t, func(t *testing.T) {
+			ctx, cancel := context.WithCancel(t.Context())
+			cancel()
+			if name == "shutdown" {
+				ctx = context.WithValue(t.Context(), shutdownKey{}, ctx.Done())
+			}
 			c := &call{r: httptest.NewRequestWithContext(ctx, "GET", "/", nil)}
 			start, stopped := time.Now(), false
 			err := c.recordProfile(recorder{func(io.Writer) error { return nil }, func() { stopped = true }, 30})
