@@ -53,7 +53,7 @@ func (o options) allWorkloads() []workload {
 		{name: "batch", run: (*workloadRun).batch, expected: o.short},
 		{name: "replays", run: (*workloadRun).replays, expected: o.short, systems: withReplays},
 		{name: "protocol", run: (*workloadRun).protocol, expected: 2 * time.Duration(len(o.callers)) * o.short, systems: withRedis},
-		{name: "crash", run: (*workloadRun).crash, expected: o.timeToCharge(mainCallers) + 3*time.Second, table: shared, systems: onlyOnced},
+		{name: "crash", run: (*workloadRun).crash, expected: o.timeToCharge(mainCallers) + 30*time.Second, table: shared, systems: onlyOnced},
 		{name: "failover", run: (*workloadRun).failover, expected: 6 * time.Second, table: shared, systems: append([]string{"etcd"}, onlyOnced...)},
 		{name: "cutoff", run: (*workloadRun).cutOff, expected: 7 * time.Second, table: shared, systems: onlyOnced},
 		{name: "snapshot", run: (*workloadRun).snapshot, expected: snapshotDuration, table: shared, systems: onlyOnced},
