@@ -45,8 +45,8 @@ func TestProfilesInGoTool(t *testing.T) {
 
 func TestProfileRejectsBadRequests(t *testing.T) {
 	for path, want := range map[string]string{
-		"cmdline":            `the profile "cmdline" is unknown`,
-		"goroutine?debug=2":  `the query parameter "debug" is unknown`,
+		"cmdline":            "is unknown; expected profile, trace",
+		"goroutine?debug=2":  "is unknown; allowed: seconds",
 		"heap?seconds=1":     "remove seconds",
 		"profile?seconds=61": "expected an integer from 1 to 60",
 		"profile?seconds=0":  "expected an integer from 1 to 60",
@@ -68,10 +68,13 @@ func TestSecondRecordingIsRefused(t *testing.T) {
 
 // TestRecordingEndsEarly verifies that a recording neither outlives its client nor delays a shutdown.
 func TestRecordingEndsEarly(t *testing.T) {
-	gone, cancel := context.WithCancel(t.Context())
-	cancel()
-	for name, ctx := range map[string]context.Context{"client": gone, "shutdown": context.WithValue(t.Context(), shutdownKey{}, gone.Done())} {
+	for _, name := range []string{"client", "shutdown"} {
 		synctest.Test(t, func(t *testing.T) {
+			ctx, cancel := context.WithCancel(t.Context())
+			cancel()
+			if name == "shutdown" {
+				ctx = context.WithValue(t.Context(), shutdownKey{}, ctx.Done())
+			}
 			c := &call{r: httptest.NewRequestWithContext(ctx, "GET", "/", nil)}
 			start, stopped := time.Now(), false
 			err := c.recordProfile(recorder{func(io.Writer) error { return nil }, func() { stopped = true }, 30})
