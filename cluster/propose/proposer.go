@@ -19,7 +19,6 @@ type Proposer struct {
 	started    time.Time
 	queue      queue
 	leaderTime leaderTime
-	gatherer   gatherer
 
 	wake    chan struct{} // wakes run after a proposal was queued or a batch has returned
 	entries inFlight
@@ -30,7 +29,6 @@ type Proposer struct {
 	wg     sync.WaitGroup // run, entries, and frames
 
 	// These fields belong to run.
-	gathered     *time.Timer // fires when the next entry has waited long enough
 	leader       Leader
 	leaderCtx    context.Context // ends when leader changes
 	cancelLeader context.CancelFunc
@@ -62,7 +60,6 @@ func New(cfg Config) *Proposer {
 	p.ctx, p.cancel = context.WithCancel(context.Background())
 	p.leaderCtx, p.cancelLeader = context.WithCancel(p.ctx)
 	p.ledCtx, p.cancelLed = context.WithCancel(context.Background())
-	p.gathered = time.NewTimer(0)
 	p.wg.Go(p.run)
 	return p
 }
@@ -120,7 +117,6 @@ func (p *Proposer) enqueue(proposals []*proposal) {
 		}
 		c.finish(Result{}, err)
 	})
-	p.gatherer.arrive(time.Now())
 	p.wakeUp()
 }
 
@@ -154,14 +150,12 @@ func (p *Proposer) wakeUp() {
 
 // run creates and sends all batches.
 func (p *Proposer) run() {
-	defer p.gathered.Stop()
 	for p.ctx.Err() == nil {
 		leader, changed := p.cfg.Leader.Get()
 		p.setLeader(leader)
 		p.sendBatches()
 		select {
 		case <-p.wake:
-		case <-p.gathered.C:
 		case <-changed:
 		case <-p.ctx.Done():
 		}
@@ -212,9 +206,7 @@ func (p *Proposer) sendBatches() {
 // batches would be smaller and compete for the same disk.
 const maxPartialBatches = 2
 
-// canSend reports whether the next batch can be sent now. A full batch always can.
-//
-// A partial batch may have to wait for callers that are about to return; see gatherer. Otherwise, it
+// canSend reports whether the next batch can be sent now. A full batch always can, and a partial one
 // can be the first or the second in flight.
 //
 // A frame can always be the second, because it must not wait for one whose connection is stuck. An
@@ -231,16 +223,8 @@ func (p *Proposer) canSend(sent *inFlight) bool {
 		return true
 	case batches >= maxPartialBatches:
 		return false
-	case batches > 0 && sent == &p.frames:
-		return true
-	case batches > 0:
-		return commands >= int(sent.commands.Load()) && !p.gatherer.active()
 	}
-	wait := p.gatherer.wait(commands, time.Now())
-	if wait > 0 {
-		p.gathered.Reset(wait)
-	}
-	return wait == 0
+	return batches == 0 || sent == &p.frames || commands >= int(sent.commands.Load())
 }
 
 // appendEntry appends a batch to this node's log as one entry.
@@ -270,8 +254,6 @@ func (p *Proposer) appendEntry(batch []*proposal) {
 
 // returned records that a batch is no longer in flight. Its callers will soon have their results.
 func (p *Proposer) returned(sent *inFlight, commands int) {
-	queued, _ := p.queue.size()
-	p.gatherer.finish(commands, queued, int(sent.commands.Load()), time.Now())
 	sent.remove(commands)
 	p.wakeUp()
 }

@@ -62,7 +62,6 @@ func TestBatches(t *testing.T) {
 				}
 				for range tc.commands {
 					s.resume()
-					time.Sleep(maxGatherTime)
 				}
 				var got []int
 				last := uint64(1)
@@ -123,9 +122,7 @@ func TestPartialBatches(t *testing.T) {
 					}
 				}
 				s.resume()
-				time.Sleep(maxGatherTime)
 				s.resume()
-				time.Sleep(maxGatherTime)
 				if got := tc.batches(n).batches.Load(); got != 0 {
 					t.Errorf("got %d batches in flight after all were applied", got)
 				}
@@ -170,7 +167,6 @@ func TestSecondBatch(t *testing.T) {
 					t.Errorf("got %d commands in %d batches in flight, want %d in 2", commands, batches, total)
 				}
 				s.resume()
-				time.Sleep(maxGatherTime)
 				if batches, commands := sent.batches.Load(), sent.commands.Load(); batches != 0 || commands != 0 {
 					t.Errorf("got %d commands in %d batches in flight after all were applied", commands, batches)
 				}
