@@ -62,6 +62,7 @@ func TestBatches(t *testing.T) {
 				}
 				for range tc.commands {
 					s.resume()
+					synctest.Wait()
 				}
 				var got []int
 				last := uint64(1)
@@ -122,7 +123,9 @@ func TestPartialBatches(t *testing.T) {
 					}
 				}
 				s.resume()
+				synctest.Wait()
 				s.resume()
+				synctest.Wait()
 				if got := tc.batches(n).batches.Load(); got != 0 {
 					t.Errorf("got %d batches in flight after all were applied", got)
 				}
@@ -167,6 +170,7 @@ func TestSecondBatch(t *testing.T) {
 					t.Errorf("got %d commands in %d batches in flight, want %d in 2", commands, batches, total)
 				}
 				s.resume()
+				synctest.Wait()
 				if batches, commands := sent.batches.Load(), sent.commands.Load(); batches != 0 || commands != 0 {
 					t.Errorf("got %d commands in %d batches in flight after all were applied", commands, batches)
 				}
@@ -179,7 +183,7 @@ func TestSecondBatch(t *testing.T) {
 }
 
 // TestSmallBatchAfterLargeOne checks that a single command waits for at most one entry before its
-// own, and then for the callers of that entry.
+// own.
 func TestSmallBatchAfterLargeOne(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newSim(t, 1, nil)
@@ -193,8 +197,8 @@ func TestSmallBatchAfterLargeOne(t *testing.T) {
 		if _, err := n.Do(withTimeout(t, time.Minute), reserve("small", "o")); err != nil {
 			t.Fatal(err)
 		}
-		if took := time.Since(start); took != 2*s.commitDelay+manyCallersPause {
-			t.Errorf("Do took %s, want the time of two entries and a pause, %s", took, 2*s.commitDelay+manyCallersPause)
+		if took := time.Since(start); took != 2*s.commitDelay {
+			t.Errorf("Do took %s, want the time of two entries, %s", took, 2*s.commitDelay)
 		}
 	})
 }
