@@ -9,11 +9,14 @@ import (
 )
 
 func TestLogLength(t *testing.T) {
+	if small, large := maxLogEntries(64<<20), maxLogEntries(64<<30); small != 1<<24 || large != 1<<30 {
+		t.Errorf("the limits for caches of 64 MiB and 64 GiB are %d and %d entries", small, large)
+	}
 	d := mustOpenMem(t, vfs.NewMem())
 	for i := range uint64(10) { // Each entry fills a segment.
 		mustStore(t, d, makeEntries(i+1, i+1, 1, 60<<10))
 	}
-	if err := errors.Join(d.Logs().CheckLength(), d.Logs().checkLength(10, 100)); err != nil {
+	if err := errors.Join(d.CheckLogLength(), d.Logs().checkLength(10, 100)); err != nil {
 		t.Error(err)
 	}
 	if err := d.Logs().checkLength(9, 100); err == nil || !strings.Contains(err.Error(), "9 entries") {

@@ -33,7 +33,7 @@ func (t *Tracker) shortage(s store.Space) string {
 	if s.Total > 0 && s.Free < t.reserve { // The space is zero if it is unknown.
 		return fmt.Sprintf("only %d MiB of its own disk were free: enlarge the disks, %s", s.Free>>20, advice)
 	}
-	if err := t.cfg.Dir.Logs().CheckLength(); err != nil {
+	if err := t.cfg.Dir.CheckLogLength(); err != nil {
 		return fmt.Sprintf("%v: %s", err, advice)
 	}
 	return ""
