@@ -3,6 +3,7 @@ package cluster
 import (
 	"context"
 	"strings"
+	"time"
 
 	"github.com/hashicorp/raft"
 
@@ -73,3 +74,6 @@ func (n *Node) Memberships() (all []string) {
 	}
 	return all
 }
+
+// Expire calls expire.
+func (n *Node) Expire(overdue time.Duration) bool { return n.expire(context.Background(), overdue) }

@@ -4,6 +4,8 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"sync"
+	"sync/atomic"
 	"time"
 
 	"google.golang.org/protobuf/encoding/protowire"
@@ -17,10 +19,6 @@ const (
 	expireInterval = leaseSlot * time.Millisecond
 	stampInterval  = time.Second // how often an idle leader writes the time (spec §3.1)
 	expireBatch    = 256         // records per command, so that no write stalls
-	// If records are overdue by expireBacklog, each command removes expireBacklogBatch of them. Otherwise, callers who fill
-	// many entries for each one of the leader would add records faster than they expire.
-	expireBacklog      = time.Second
-	expireBacklogBatch = 4096
 
 	clockInterval = 10 * time.Second
 	clockTimeout  = time.Second
@@ -52,11 +50,7 @@ func (n *Node) removeBatch(ctx context.Context) bool {
 		return false
 	}
 	if ok && due <= now {
-		expire := &command.Expire{Limit: expireBatch}
-		if now-due > expireBacklog.Milliseconds() {
-			expire.Limit = expireBacklogBatch
-		}
-		return n.writeCommand(ctx, &command.Command{Kind: &command.Command_Expire{Expire: expire}}) == nil
+		return n.expire(ctx, time.Duration(now-due)*time.Millisecond)
 	}
 	if last := n.table.Meta().Clock; now-last >= stampInterval.Milliseconds() || n.applier.leases.endsBetween(last, now) {
 		err := n.writeCommand(ctx, &command.Command{Kind: &command.Command_Tick{Tick: &command.Tick{}}})
@@ -65,6 +59,25 @@ func (n *Node) removeBatch(ctx context.Context) bool {
 		}
 	}
 	return false
+}
+
+// expire writes expire commands, and reports whether all have succeeded. The longer records are overdue, the more it writes
+// at once. With one for each round trip, busy callers would add records faster than they expire. A larger command could
+// need more memory than a node has.
+func (n *Node) expire(ctx context.Context, overdue time.Duration) bool {
+	const step, most = 250 * time.Millisecond, 64
+	var commands sync.WaitGroup
+	var failed atomic.Bool
+	for range min(1+overdue/step, most) {
+		commands.Go(func() {
+			expire := &command.Expire{Limit: expireBatch}
+			if n.writeCommand(ctx, &command.Command{Kind: &command.Command_Expire{Expire: expire}}) != nil {
+				failed.Store(true)
+			}
+		})
+	}
+	commands.Wait()
+	return !failed.Load()
 }
 
 // writeCommand writes a command of the leader itself.
