@@ -159,7 +159,7 @@ type keysList struct {
 	State      string  `enum:",in_progress,completed,unknown,expired" default:"" placeholder:"STATE" help:"Only records in this state: in_progress, completed, unknown, or expired."`
 	Prefix     string  `placeholder:"TEXT" help:"Only keys that begin with this text."`
 	Digest     string  `placeholder:"DIGEST" help:"Only the key with this key_digest from a log line."`
-	Scope      *string `placeholder:"NAME" help:"Only keys in this scope. For the default scope, use --scope=''. For onced's own records, use --scope=onced:gateway."`
+	Scope      *string `placeholder:"NAME" help:"Only keys in this scope. For the default scope, use --scope= with no name. For onced's own records, use --scope=onced:gateway."`
 	Limit      int     `default:"100" placeholder:"N" help:"Number of records, 1 to 1000. With --all, the number for each request (${default})."`
 	All        bool    `help:"List all records."`
 	Cursor     string  `placeholder:"CURSOR" help:"Continue an earlier list."`

@@ -88,7 +88,7 @@ func (s *Serve) check() error {
 	for name, size := range map[string]Bytes{"max_request_bytes": s.MaxRequestBytes, "max_response_bytes": s.MaxResponseBytes} {
 		c.require(size > 0 && size <= MaxBodyBytes, "%s: %s is out of range; use 1 to %s", name, size, MaxBodyBytes)
 	}
-	c.require(s.CacheSize == 0 || s.CacheSize >= MinCacheSize, "cache_size: %s is too small; use at least %s", s.CacheSize, MinCacheSize)
+	c.require(s.CacheSize == 0 || s.CacheSize >= MinCacheSize, "cache_size: %d bytes are too few; use at least %s, or 0 for the default", s.CacheSize, MinCacheSize)
 	c.traceRatio(s.TraceRatio)
 	c.logging(s.LogLevel, s.LogFormat)
 	return c.err

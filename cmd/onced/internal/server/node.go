@@ -191,6 +191,7 @@ func openNode(ctx context.Context, s *nodeServer) (node, error) {
 	if err != nil {
 		return nil, err
 	}
+	s.log.Info("opened the key table", "cache_size", config.Bytes(cache>>20<<20).String())
 	return n, nil
 }
 
