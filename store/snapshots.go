@@ -29,9 +29,10 @@ const (
 // up to an index, and Open streams the current table. A snapshot received from another node keeps its data until it
 // is restored.
 type SnapshotStore struct {
-	files files
-	table *Table
-	log   *slog.Logger
+	files    files
+	table    *Table
+	log      *slog.Logger
+	transfer transfers
 
 	mu   sync.Mutex
 	list []snapshot // newest first
@@ -157,6 +158,8 @@ func (s *SnapshotStore) Open(id string) (*raft.SnapshotMeta, io.ReadCloser, erro
 		return nil, nil, fmt.Errorf("opening snapshot %s: %w", id, err)
 	}
 	meta.Size = st.size
+	end, closeStream := s.transfer.begin(), st.close
+	st.close = func() error { end(); return closeStream() }
 	return meta, st, nil
 }
 

@@ -28,7 +28,7 @@ type Table struct {
 	db     *db
 	closed bool
 
-	writer batchWriter // guarded by writes; it is here so that its memory is reused
+	writer *batchWriter // guarded by writes; it is here so that its memory is reused
 
 	state atomic.Pointer[tableState] // changes after the batch that contains it is committed
 
@@ -147,7 +147,7 @@ func openTable(f files, o dbOptions) (*Table, error) {
 	if err != nil {
 		return nil, err
 	}
-	t := &Table{files: f, opts: o, db: d}
+	t := &Table{files: f, opts: o, db: d, writer: new(batchWriter)}
 	t.state.Store(&state)
 	return t, nil
 }

@@ -215,7 +215,7 @@ func (tx *Tx) commit(d *db, index, term uint64) error {
 	if applied := tx.table.Applied(); index <= applied {
 		return fmt.Errorf("the table already has entry %d", applied)
 	}
-	w := &tx.table.writer
+	w := tx.table.writer
 	w.dueFloor, w.pointers = d.dueFloor, tx.meta.FeatureLevel() >= layoutLevel
 	for _, r := range tx.putRows {
 		w.putRow(r)
