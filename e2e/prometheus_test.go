@@ -56,6 +56,7 @@ func TestPrometheus(t *testing.T) {
 	orders := 0
 	p.load = func() {
 		orders++
+		post(n1.API, "/v1/batch", "", `{"operations":[{"op":"release","key":"absent","token":1}]}`)
 		for _, g := range []*nodes.Node{n1, standalone, n1} {
 			charge(g.Gateway, fmt.Sprintf("/%s-%d", g.Name, orders))
 		}
