@@ -6,6 +6,7 @@ import (
 	"hash/maphash"
 	"math/bits"
 	"runtime"
+	"strings"
 	"sync"
 	"sync/atomic"
 
@@ -64,7 +65,7 @@ func (s *bitset) add(key []byte) bool {
 }
 
 func isFiltered(key []byte) bool {
-	return key[0] == spaceRow || key[0] == spaceValue || key[0] == spaceCancel
+	return strings.IndexByte(filteredSpaces, key[0]) >= 0
 }
 
 // lacks reports whether the table certainly does not have a key now.
@@ -140,12 +141,7 @@ func (d *db) rebuildFilter() {
 
 // countFiltered returns about how many keys the filtered spaces have.
 func (d *db) countFiltered() (keys int, err error) {
-	err = d.scan(spaceCounts, func(_, value []byte) error {
-		counts, err := decodeCounts(value)
-		keys += int(counts.Keys)
-		return err
-	})
-	if err != nil {
+	if keys, err = d.countKeys(); err != nil {
 		return 0, err
 	}
 	err = d.scan(spaceCancel, func(_, _ []byte) error { keys++; return nil })

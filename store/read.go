@@ -36,6 +36,16 @@ func (d *db) counts(tenant string) (c fsm.Counts, err error) {
 	return c, err
 }
 
+// countKeys returns the number of records and values of all tenants, according to their counts.
+func (d *db) countKeys() (keys int, err error) {
+	err = d.scan(spaceCounts, func(_, value []byte) error {
+		counts, err := decodeCounts(value)
+		keys += int(counts.Keys)
+		return err
+	})
+	return keys, err
+}
+
 // readOpenRow reads a row that is in the index of open rows.
 func readOpenRow(s *pebble.Snapshot, id onced.ID) (*fsm.Row, error) {
 	row, err := readRow(direct{s}, id)

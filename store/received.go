@@ -124,7 +124,7 @@ func (f files) linkTable(from, to string) error {
 	}
 	for _, file := range list {
 		create := vfs.Copy
-		if strings.HasSuffix(file.name, ".sst") || strings.HasSuffix(file.name, ".blob") {
+		if strings.HasSuffix(file.name, ".sst") {
 			create = vfs.LinkOrCopy
 		}
 		if err := create(f.FS, f.PathJoin(from, file.name), f.PathJoin(to, file.name)); err != nil {

@@ -5,7 +5,6 @@ import (
 	"fmt"
 
 	"github.com/cespare/xxhash/v2"
-	"github.com/cockroachdb/pebble/v2"
 
 	"github.com/onced/onced/fsm"
 )
@@ -28,12 +27,7 @@ func (noProgress) Advance(int, int) error { return nil }
 // when a request needs it, and stops if it cannot.
 func (t *Table) verify(p Progress) (records int, err error) {
 	err = t.use(func(d *db) error {
-		total := 0
-		err := d.each(&pebble.IterOptions{LowerBound: []byte{spaceCounts}, UpperBound: spaceEnd(spaceCounts)}, func(_, value []byte) error {
-			counts, err := decodeCounts(value)
-			total += int(counts.Keys)
-			return err
-		})
+		total, err := d.countKeys()
 		if err != nil {
 			return err
 		}
