@@ -167,7 +167,7 @@ func (w *batchWriter) putRow(r *txRow) {
 	w.setListed(spaceOpen, r.id, isOpen(r.old), isOpen(r.row))
 }
 
-// putStored writes an encoded row or value, or deletes it if encoded is nil, and moves it in the due index.
+// putStored writes an encoded row or value, and updates the due index. If encoded is nil, it deletes the item.
 func (w *batchWriter) putStored(space byte, item fsm.DueItem, was, is int64, encoded []byte, point bool) {
 	var inDueIndex []byte
 	switch key := idKey(w.key[:0], space, item.ID); {

@@ -64,7 +64,7 @@ func (l *lastBytes) Write(p []byte) (int, error) {
 	return len(p), nil
 }
 
-// findReceived returns the name of a snapshot's received data in its directory, or "" if there is none.
+// findReceived looks for received data in a snapshot's directory. It returns unpackedDir, stateFile, or "".
 func (f files) findReceived(dir string) (string, error) {
 	for _, name := range []string{unpackedDir, stateFile} {
 		if exists, err := f.exists(f.PathJoin(dir, name)); exists || err != nil {
@@ -100,7 +100,7 @@ func (s *SnapshotStore) openReceived(snap snapshot) (*stream, error) {
 	return st, nil
 }
 
-// receivedFiles returns the directory with the unpacked files of the stream that has the label, or "" if there is none.
+// receivedFiles returns the directory into which the stream labeled l was unpacked. It returns "" for any other stream.
 func (s *SnapshotStore) receivedFiles(l label) string {
 	s.mu.Lock()
 	defer s.mu.Unlock()

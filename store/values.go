@@ -151,7 +151,7 @@ func (t *Table) ReadValues(r onced.ReadValuesRequest) (result onced.ReadValuesRe
 	return result, nil
 }
 
-// valueView returns a value, or nil if there is none.
+// valueView lets fsm.ReadValues read through a function.
 type valueView func(onced.ID) (*fsm.Value, error)
 
 func (v valueView) Value(id onced.ID) (*fsm.Value, error) { return v(id) }

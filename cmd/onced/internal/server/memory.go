@@ -75,7 +75,7 @@ func cacheSize(setting config.Bytes, memory int64) (int64, error) {
 	case setting == 0:
 		return max(memory/4, int64(config.MinCacheSize)), nil
 	case memory != 0 && int64(setting) > memory/2:
-		return 0, fmt.Errorf("cache_size: %s is more than half of the usable memory, which the machine, the container, ulimit -d, and GOMEMLIMIT limit; "+
+		return 0, fmt.Errorf("cache_size: %s is more than half of the usable memory (the lowest limit of the machine, the container, ulimit -d, and GOMEMLIMIT); "+
 			"use at most %s, or raise that limit", setting, config.Bytes(memory/2>>20<<20))
 	}
 	return int64(setting), nil
