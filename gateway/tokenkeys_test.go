@@ -51,7 +51,8 @@ func TestReloadsOfRemoteKeys(t *testing.T) {
 	}
 	var goroutines strings.Builder
 	pprof.Lookup("goroutine").WriteTo(&goroutines, 2)
-	if n := strings.Count(goroutines.String(), "jwks.(*Remote).follow("); n == 0 || n > 3 { // The last ones can still be returning.
+	// A goroutine that has not run yet shows only its creator.
+	if n := strings.Count(goroutines.String(), "jwks.(*Remote).Follow in goroutine"); n == 0 || n > 3 { // The last ones can still be returning.
 		t.Errorf("%d goroutines follow the keys, want 1", n)
 	}
 	reload(issuer.file).expect(t, 201, "")
