@@ -1,6 +1,8 @@
 package store
 
 import (
+	"bytes"
+	"math"
 	"sync/atomic"
 
 	"github.com/cockroachdb/pebble/v2"
@@ -44,16 +46,19 @@ func fileEnd(start []byte, now int64) []byte {
 	if space > spaceDue {
 		return nil
 	}
-	if space == spaceDecision || len(start) < timeKeyBytes {
+	if space == spaceDecision {
 		return spaceEnd(space)
 	}
-	at := decodeTime(start)
+	at := int64(math.MinInt64) // A range that dropPast has deleted begins without a time.
+	if len(start) >= timeKeyBytes {
+		at = decodeTime(start)
+	}
 	end := now + 1
 	if at > now {
 		end = at + max(at-now, minFileSpan)
 	}
-	if end > at { // Otherwise, it has overflowed.
-		return appendTime(nil, space, end)
+	if key := appendTime(nil, space, end); bytes.Compare(key, start) > 0 { // Otherwise, the time has overflowed.
+		return key
 	}
 	return spaceEnd(space)
 }

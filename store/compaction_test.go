@@ -3,6 +3,7 @@ package store
 import (
 	"bytes"
 	"math"
+	"slices"
 	"testing"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
@@ -40,6 +41,35 @@ func TestFlushSeparatesRetentions(t *testing.T) {
 	}
 	if files := table.db.Metrics().Total().TablesCount; files != 3 {
 		t.Errorf("the table has %d files, expected one for each retention and one for the rest", files)
+	}
+}
+
+// TestFlushSeparatesDeletedRange checks that new rows do not share a file with a deleted range. That file would overlap all
+// rows in between.
+func TestFlushSeparatesDeletedRange(t *testing.T) {
+	table := mustOpenMem(t, vfs.NewMem()).Table()
+	const now = 1 << 40
+	table.writer.removed = dropAfter
+	table.db.dueFloor = now
+	commit(t, table, 1, func(tx *Tx) {
+		tx.PutMeta(fsm.Meta{RaisedLevel: layoutLevel, Clock: now})
+		tx.PutRow(keyOf(1), nil, largeRow(1, now, "x"))
+	})
+	if err := table.Flush(); err != nil {
+		t.Fatal(err)
+	}
+	levels, err := table.db.SSTables()
+	if err != nil {
+		t.Fatal(err)
+	}
+	var starts []string
+	for _, file := range slices.Concat(levels...) {
+		if first := file.Smallest.UserKey; len(first) >= timeKeyBytes && first[0] <= spaceDue && decodeTime(first) > now {
+			starts = append(starts, string(first[0]))
+		}
+	}
+	if slices.Sort(starts); !slices.Equal(starts, []string{"b", "d"}) {
+		t.Errorf("files begin with the new row in the spaces %q, expected b and d", starts)
 	}
 }
 
