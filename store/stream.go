@@ -26,9 +26,9 @@ const (
 	streamMagic = "ONCEDTB1"
 	labelSize   = len(streamMagic) + 1 + 8 + 8 + 8
 	sumSize     = 8
-	maxFiles    = 1 << 20
+	maxFiles    = 1 << 22 // room for 8 TiB in the smallest files that mover keeps
 	maxFileName = 255
-	maxNames    = 16 << 20 // of all files together, in bytes; Pebble's names are about 10 bytes long
+	maxNames    = 64 << 20 // of all files together, in bytes; Pebble's names are about 10 bytes long
 )
 
 // The kinds of labels.

@@ -48,6 +48,7 @@ type db struct {
 	log    *slog.Logger
 	cache  *rowCache
 	filter keyFilter
+	mover  *mover
 	clock  *atomic.Int64 // the time of the table, for flushes and compactions
 	// dueFloor is a time before which nothing is due. NextDue and Tx.Due start there, so that they do not read the
 	// tombstones that a purge has left. It is guarded by Table.writes, because it must change together with the data.
@@ -67,16 +68,18 @@ func openDB(f files, o dbOptions, name string) (*db, tableState, error) {
 	for i := range options.Levels {
 		options.Levels[i].FilterPolicy = bloom.FilterPolicy(10) // a key is in one level at most
 	}
+	mover := newMover(options)
 	p, err := openPebble(f.guard, path, options)
 	if err != nil {
 		return nil, tableState{}, fmt.Errorf("opening table %s: %w", path, pebbleError(err))
 	}
-	d := &db{DB: p, name: name, guard: f.guard, log: o.log, clock: clock, cache: newRowCache(), dueFloor: math.MinInt64}
+	d := &db{DB: p, name: name, guard: f.guard, log: o.log, clock: clock, mover: mover, cache: newRowCache(), dueFloor: math.MinInt64}
 	d.filter.maxBytes = o.filterBytes()
 	state, err := readState(p)
 	if err != nil {
 		return nil, tableState{}, errors.Join(fmt.Errorf("opening table %s: %w", path, err), d.Close())
 	}
+	mover.start(d, o.memtableBytes/8)
 	return d, state, nil
 }
 
@@ -134,6 +137,9 @@ func (d *db) flush() error {
 // Close closes the database.
 func (d *db) Close() error {
 	d.filter.close()
+	if d.mover.stop(); !d.guard.lost.Load() { // Otherwise, it may wait for Pebble forever.
+		d.mover.running.Wait()
+	}
 	return closePebble(d.guard, d.DB)
 }
 
