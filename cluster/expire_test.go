@@ -3,6 +3,9 @@ package cluster_test
 import (
 	"testing"
 	"time"
+
+	"github.com/onced/onced"
+	"github.com/onced/onced/lab/memnet"
 )
 
 // TestExpiryFollowsBacklog counts the entries that the leader writes before it looks at the backlog again.
@@ -16,6 +19,33 @@ func TestExpiryFollowsBacklog(t *testing.T) {
 			if after, _ := leader.TableMeta(); !ok || after-before < want || after-before > want+3 {
 				c.t.Errorf("with records that are overdue by %v, the leader wrote %d entries (%v), want %d", overdue, after-before, ok, want)
 			}
+		}
+	})
+}
+
+// TestOnlyIdleLeaderWritesTime has a caller whose writes follow each other, and each take more than half a second.
+// An entry for the time in between would hold up the next write, and a gateway could never confirm a reservation.
+func TestOnlyIdleLeaderWritesTime(t *testing.T) {
+	inVirtualTime(t, slowHeartbeats, func(c *virtualCluster) {
+		i := c.leader()
+		rec := c.reserve(onced.ReserveRequest{ID: id("key"), Lease: time.Hour})
+		c.net.SetHook(func(memnet.Message) memnet.Fault { return memnet.Fault{Delay: 610 * time.Millisecond} })
+		c.renew(i, "key", rec.Token)
+		before, _ := c.nodes[i].TableMeta()
+		const writes = 20
+		for range writes {
+			c.renew(i, "key", rec.Token)
+		}
+		// The leader can write a checksum, or look at the time right between two writes.
+		busy, _ := c.nodes[i].TableMeta()
+		if busy-before > writes+3 {
+			c.t.Errorf("%d writes needed %d entries", writes, busy-before)
+		}
+
+		c.net.SetHook(nil)
+		time.Sleep(10 * time.Second)
+		if idle, _ := c.nodes[i].TableMeta(); idle-busy < 8 {
+			c.t.Errorf("an idle leader wrote %d entries in ten seconds", idle-busy)
 		}
 	})
 }

@@ -52,6 +52,9 @@ func (n *Node) removeBatch(ctx context.Context) bool {
 	if ok && due <= now {
 		return n.expire(ctx, time.Duration(now-due)*time.Millisecond)
 	}
+	if n.proposer.Writing() { // That entry has a time. On a slow disk, the next caller would wait for a needless one.
+		return false
+	}
 	if last := n.table.Meta().Clock; now-last >= stampInterval.Milliseconds() || n.applier.leases.endsBetween(last, now) {
 		err := n.writeCommand(ctx, &command.Command{Kind: &command.Command_Tick{Tick: &command.Tick{}}})
 		if err != nil && ctx.Err() == nil {

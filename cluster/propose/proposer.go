@@ -74,6 +74,9 @@ func (p *Proposer) Close() {
 // flight at Close.
 func (p *Proposer) Wait() { p.wg.Wait() }
 
+// Writing reports whether an entry of this node is in flight.
+func (p *Proposer) Writing() bool { return p.entries.batches.Load() > 0 }
+
 // Do proposes cmd once and waits for the result. It returns early if ctx ends, another node becomes
 // the leader, or the Proposer is closed. The caller must not modify cmd afterwards, but can propose
 // it again.
