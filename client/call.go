@@ -54,8 +54,10 @@ func (c *Client) do(ctx context.Context, r *request) (uncertain bool, err error)
 		if i < 0 || !sleep(ctx, delay) {
 			break
 		}
+		began := time.Now()
 		role, f := c.send(ctx, c.nodes[i], r, k.tryTimeout(ctx), k.remainingWait(), k.check(i))
 		if f == nil || f.final {
+			c.respondedAt[i].Store(time.Now().UnixNano())
 			if role == wire.RoleFollower {
 				c.findLeader(i)
 			}
@@ -76,7 +78,7 @@ func (c *Client) do(ctx context.Context, r *request) (uncertain bool, err error)
 		if changed {
 			clear(k.nodes) // The earlier tries were meant for another cluster.
 		} else {
-			k.failed(ctx, i, f)
+			k.failed(ctx, i, f, time.Since(began))
 		}
 		if r.once && !f.unsent {
 			break
@@ -142,7 +144,7 @@ func (k *call) remainingWait() time.Duration {
 }
 
 // failed records a try whose outcome is not known, and switches to the next node.
-func (k *call) failed(ctx context.Context, i int, f *failure) {
+func (k *call) failed(ctx context.Context, i int, f *failure, took time.Duration) {
 	n := &k.nodes[i]
 	delay := min(minRetryDelay<<min(n.tries, 8), maxRetryDelay)
 	delay = delay/2 + rand.N(delay/2+1)
@@ -152,7 +154,10 @@ func (k *call) failed(ctx context.Context, i int, f *failure) {
 	if n.problem == nil || ctx.Err() == nil && (!n.foreign || f.refusal != nil) {
 		n.problem, n.foreign = f.problem, f.refusal.namesTwoClusters()
 	}
-	if !errors.Is(ctx.Err(), context.Canceled) { // The caller's cancellation is not the node's failure.
+	// The caller's cancellation is not the node's failure. Nor is a short deadline, while other calls get responses.
+	impatient := (f.timeout || ctx.Err() != nil) && took < checkDelay &&
+		time.Since(time.Unix(0, k.client.respondedAt[i].Load())).Abs() < checkDelay
+	if !impatient && !errors.Is(ctx.Err(), context.Canceled) {
 		k.client.switchFrom(i, f.problem)
 	}
 }

@@ -162,9 +162,10 @@ type Client struct {
 	binding   *binding
 	lanes     map[string]*nodeLanes // by node
 
-	current  atomic.Int64 // the index of the node that gets the next call
-	loggedAt atomic.Int64 // when a failover was last logged, in Unix nanoseconds
-	search   leaderSearch
+	current     atomic.Int64   // the index of the node that gets the next call
+	respondedAt []atomic.Int64 // when each node last decided a call, in Unix nanoseconds
+	loggedAt    atomic.Int64   // when a failover was last logged, in Unix nanoseconds
+	search      leaderSearch
 
 	checks     []*nodeCheck // one for each node; nil = the nodes are not checked
 	background background   // the search for the leader and the checks
@@ -207,6 +208,7 @@ func New(cfg Config) (*Client, error) {
 		}
 	}
 	c.lanes = newLanes(c)
+	c.respondedAt = make([]atomic.Int64, len(nodes))
 	c.token.Store(&cfg.Token)
 	c.observed.reporter = c
 	c.cancelsCtx, c.stop = context.WithCancel(context.Background())

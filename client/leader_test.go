@@ -69,6 +69,43 @@ func TestLeader(t *testing.T) {
 	})
 }
 
+// TestShortDeadline has a try at the leader that ends without a response, and looks where the next call goes.
+func TestShortDeadline(t *testing.T) {
+	for name, test := range map[string]struct {
+		silence, deadline time.Duration // since the leader's last response, and of the call
+		busy              bool          // other calls get responses during the try
+		want              string
+	}{
+		"the call ends":               {deadline: 2 * time.Millisecond, want: "n1"},
+		"the try ends":                {deadline: 200 * time.Millisecond, want: "n1"},
+		"the leader has fallen quiet": {silence: time.Second, deadline: 2 * time.Millisecond, want: "n2"},
+		"the try had enough time":     {deadline: time.Second, busy: true, want: "n2"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				n := newNetwork(func(r *http.Request) act {
+					if r.URL.Hostname() == "n1" && strings.Contains(r.URL.Path, "slow") {
+						return hang
+					}
+					return deliver
+				})
+				c := newClient(t, n)
+				defer finish(t, c, n)
+				get(t, c)
+				time.Sleep(test.silence)
+				if test.busy {
+					time.AfterFunc(test.deadline/2-time.Millisecond, func() { _, _ = c.Get(t.Context(), onced.GetRequest{ID: keyOf("k")}) })
+				}
+				_, _ = c.Get(within(t, test.deadline), onced.GetRequest{ID: keyOf("slow")})
+				get(t, c)
+				if hosts, _ := n.calls(); !strings.HasSuffix(hosts, test.want) {
+					t.Errorf("called %s, want %s last", hosts, test.want)
+				}
+			})
+		})
+	}
+}
+
 // TestUnknownLeader verifies that a client searches less and less often if its list does not contain the leader, and
 // that no call waits for a search.
 func TestUnknownLeader(t *testing.T) {
