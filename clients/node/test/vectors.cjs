@@ -2,6 +2,7 @@
 'use strict'
 
 const assert = require('node:assert/strict')
+const { randomUUID } = require('node:crypto')
 const fs = require('node:fs')
 const http = require('node:http')
 const path = require('node:path')
@@ -139,7 +140,7 @@ const runners = {
       tries.push(call)
       return c.replies[Math.min(tries.length, c.replies.length) - 1]
     }, c.down)
-    const api = new client.Client({ nodes: nodes.urls, log: quiet, timeout: c.timeout ?? '3s' })
+    const api = new client.Client({ nodes: nodes.urls, token: nodes.token, log: quiet, timeout: c.timeout ?? '3s' })
     const call = {
       reserve: () => api.reserve('k', { lease: c.lease }),
       complete: () => api.complete('k', 7, { status: 201 }),
@@ -163,7 +164,7 @@ const runners = {
 
 /** Returns a listener that responds with 500 if the handler fails, as frameworks do. */
 function middleware(client, nodes, options, handler) {
-  const protect = client.onced({ nodes: nodes.urls, log: quiet, ...options })
+  const protect = client.onced({ nodes: nodes.urls, token: nodes.token, log: quiet, ...options })
   return (req, res) => protect(req, res, () => {
     try {
       handler(req, res)
@@ -182,19 +183,22 @@ function direct(client, nodes, req, options) {
   return new Promise(resolve => {
     const res = new http.ServerResponse(req)
     res.end = body => resolve({ status: res.statusCode, body })
-    client.onced({ nodes: nodes.urls, log: quiet, ...options })(req, res, () => assert.fail('the handler runs'))
+    client.onced({ nodes: nodes.urls, token: nodes.token, log: quiet, ...options })(req, res, () => assert.fail('the handler runs'))
   })
 }
 
 /** Starts three nodes. replies returns the reply to the i-th call for a key, which can go to any node. */
 async function cluster(t, accepted, replies, down = 0) {
   const calls = []
+  const token = randomUUID()
   let finished = 0 // the number of calls with a complete reply
   const waiting = [] // functions that check this number
   const reply = async (req, res) => {
     const chunks = []
     for await (const chunk of req) chunks.push(chunk)
     if (req.method !== 'POST') return res.end('{"key":"k"}') // a health check, or a record without a tag
+    // The client of another test can still be calling a node that had this port.
+    if (req.headers.authorization !== `Bearer ${token}`) return req.socket.destroy()
     const [, , , key, name] = req.url.split('?')[0].split('/')
     const call = { key: decodeURIComponent(key), name, tenant: req.headers['onced-tenant'], body: JSON.parse(Buffer.concat(chunks)) }
     calls.push(call)
@@ -213,13 +217,13 @@ async function cluster(t, accepted, replies, down = 0) {
   }
   const servers = await Promise.all([0, 1, 2].map(() => listen(reply, t)))
   const urls = servers.map((server, i) => i < down ? 'http://127.0.0.1:1' : server.url)
-  // A test that ends before a reply would cause more calls, which could reach the nodes of another test.
+  // A test that ends before a reply would cause more calls, which could reach the servers of another test.
   const replied = count => new Promise(resolve => {
     const check = () => finished >= count && resolve()
     waiting.push(check)
     check()
   })
-  return { calls, urls, replied }
+  return { calls, urls, token, replied }
 }
 
 function bytesOf({ body, body_base64: base64, body_size: size }) {
@@ -243,4 +247,4 @@ function checkMessage(got, want) {
   if ('body' in want || want.body_base64 || want.body_size) assert.deepEqual(Buffer.from(got.body), bytesOf(want))
 }
 
-module.exports = { run, files: Object.keys(runners) }
+module.exports = { run, cluster, files: Object.keys(runners) }

@@ -5,7 +5,8 @@ const assert = require('node:assert/strict')
 const fs = require('node:fs')
 const Module = require('node:module')
 const { test } = require('node:test')
-const { files, run } = require('./vectors.cjs')
+const { send } = require('./helper.cjs')
+const { cluster, files, run } = require('./vectors.cjs')
 
 const file = require.resolve('../onced.cjs')
 const source = fs.readFileSync(file, 'utf8')
@@ -26,6 +27,12 @@ for (const name of files) {
     }
   })
 }
+
+test('the nodes of a case ignore the calls of other tests', async t => {
+  const nodes = await cluster(t, {}, () => ({ status: 200, body: {} }))
+  await assert.rejects(send(nodes.urls[0], { path: '/v1/reports', body: '{}' }), { code: 'ECONNRESET' })
+  assert.deepEqual(nodes.calls, [])
+})
 
 /** [rule, file of vectors, text in onced.cjs, broken text] */
 const rules = [
