@@ -154,7 +154,7 @@ func (k *call) failed(ctx context.Context, i int, f *failure, took time.Duration
 	if n.problem == nil || ctx.Err() == nil && (!n.foreign || f.refusal != nil) {
 		n.problem, n.foreign = f.problem, f.refusal.namesTwoClusters()
 	}
-	// The caller's cancellation is not the node's failure. Nor is a short deadline, while other calls get responses.
+	// The node is not at fault if the caller cancels, or if a short try times out while the node answers other calls.
 	impatient := (f.timeout || ctx.Err() != nil) && took < checkDelay &&
 		time.Since(time.Unix(0, k.client.respondedAt[i].Load())).Abs() < checkDelay
 	if !impatient && !errors.Is(ctx.Err(), context.Canceled) {

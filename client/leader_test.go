@@ -69,7 +69,7 @@ func TestLeader(t *testing.T) {
 	})
 }
 
-// TestShortDeadline has a try at the leader that ends without a response, and looks where the next call goes.
+// TestShortDeadline lets a call to the leader time out, and verifies which node gets the next call.
 func TestShortDeadline(t *testing.T) {
 	for name, test := range map[string]struct {
 		silence, deadline time.Duration // since the leader's last response, and of the call

@@ -23,8 +23,8 @@ func TestExpiryFollowsBacklog(t *testing.T) {
 	})
 }
 
-// TestOnlyIdleLeaderWritesTime has a caller whose writes follow each other, and each take more than half a second.
-// An entry for the time in between would hold up the next write, and a gateway could never confirm a reservation.
+// TestOnlyIdleLeaderWritesTime verifies that the leader adds no ticks between slow, consecutive writes. Each tick would
+// delay the next write, so a gateway could not confirm a reservation in time.
 func TestOnlyIdleLeaderWritesTime(t *testing.T) {
 	inVirtualTime(t, slowHeartbeats, func(c *virtualCluster) {
 		i := c.leader()
@@ -36,7 +36,7 @@ func TestOnlyIdleLeaderWritesTime(t *testing.T) {
 		for range writes {
 			c.renew(i, "key", rec.Token)
 		}
-		// The leader can write a checksum, or look at the time right between two writes.
+		// Allow a few more entries: a checksum, or a tick in the moment between two writes.
 		busy, _ := c.nodes[i].TableMeta()
 		if busy-before > writes+3 {
 			c.t.Errorf("%d writes needed %d entries", writes, busy-before)

@@ -52,7 +52,7 @@ func (n *Node) removeBatch(ctx context.Context) bool {
 	if ok && due <= now {
 		return n.expire(ctx, time.Duration(now-due)*time.Millisecond)
 	}
-	if n.proposer.Writing() { // That entry has a time. On a slow disk, the next caller would wait for a needless one.
+	if n.proposer.Writing() { // Every entry carries the time. On a slow disk, a tick would only delay the next write.
 		return false
 	}
 	if last := n.table.Meta().Clock; now-last >= stampInterval.Milliseconds() || n.applier.leases.endsBetween(last, now) {
