@@ -50,6 +50,8 @@ type UnknownKeys struct {
 	Route string  `json:"route"` // "" for records without a route, "other" for all routes after the first 100
 	Count int     `json:"count"`
 	Since Instant `json:"since"` // when the outcome of the oldest one became unknown
+	// Unfinished is how many of Count are operations that a retry would resume; see Record.Unfinished.
+	Unfinished int `json:"unfinished,omitzero"`
 }
 
 // Member is a node that belongs to the cluster.

@@ -16,6 +16,15 @@ type History interface {
 type KeyHistory struct {
 	Replays   Replays
 	Decisions []Decision // newest first, at most DefaultListLimit
+	Attempts  []Attempt  // like Record.Attempts, but also for a key that is unused again
+	Steps     []StepHistory
+}
+
+// StepHistory is the history of one step of an operation.
+type StepHistory struct {
+	Name     string
+	Record   Record    // without its response; its state is StateAbsent if the step has not happened
+	Attempts []Attempt // even if there was only one
 }
 
 // Replays contains how often a stored response was returned instead of running its operation again. Nodes count this in

@@ -96,13 +96,20 @@ type ReserveRequest struct {
 	ProbeAfter  time.Duration // how long the service can continue after that; see Record
 	OwnerSuffix string        // is appended to an owner that the Keeper generates
 	RouteDigest string        // of the gateway's route; see Route.Digest
+	Lookup      *Lookup       // the caller can look the operation up; requires Timeout
+	Steps       bool          // the operation has effects only in its steps, so the next such reserve resumes it
+	Step        *Step         // the key is that of a step
 }
 
-// ReserveResult is a reservation or a replay.
+// ReserveResult is a reservation or a replay. For a request with a Lookup, it can also be a question.
 type ReserveResult struct {
 	Replayed bool // the operation is completed, and Record contains its response
 	Repeated bool // this owner already had the reservation
 	Record   Record
+	// Question is set if the caller must look the operation up, answer, and reserve the key again with a new owner. It must
+	// not run the operation, and the other fields are zero.
+	Question *Question
+	StepSeed string // for the reservation of an operation with steps; see StepKey
 }
 
 // CompleteRequest contains the arguments of Keeper.Complete. Either Response or Unknown is set.
@@ -113,6 +120,7 @@ type CompleteRequest struct {
 	Unknown   bool
 	Reason    string        // why the outcome is unknown; can be ""
 	Retention time.Duration // 0 = the record's
+	ByLookup  bool          // a lookup has found the response; for the record's Attempts
 }
 
 // ReleaseRequest contains the arguments of Keeper.Release. Either Token or Owner is set.
@@ -120,6 +128,8 @@ type ReleaseRequest struct {
 	ID
 	Token Token
 	Owner string
+	// ByLookup means that a lookup did not find the operation of Token. It is for the record's Attempts.
+	ByLookup bool
 }
 
 // RenewRequest contains the arguments of Keeper.Renew.
@@ -161,6 +171,7 @@ type ListRequest struct {
 	AllTenants bool    // list the records of every tenant; Tenant must be ""
 	Scope      *string // nil = all scopes
 	State      State   // StateAbsent = all states
+	Unfinished bool    // only records that are Unfinished
 	Prefix     string  // of the key
 	Exact      bool    // Prefix is the whole key
 	Digest     string  // only the record with this ID.Digest; "" = all records

@@ -19,6 +19,9 @@ const (
 	MaxTenantBytes    = 128
 )
 
+// InternalScope is the scope of onced's own records in each tenant.
+const InternalScope = "onced:gateway"
+
 // ID identifies a record. Tenants never share records.
 type ID struct {
 	Tenant string // valid according to CheckTenant

@@ -41,6 +41,16 @@ type Record struct {
 
 	Checkpoint []byte    // JSON that the holder left for the next attempt; can be nil
 	Response   *Response // nil if the operation is not completed, or if the call does not return responses
+
+	Lookup *Lookup  // of the current reservation; nil if it has none, and after the completion
+	Step   *Step    // nil unless the record is a step. Its ExpiresAt is 0 until its operation is completed.
+	Steps  []string // the names of the operation's steps, in the order of their start
+	// Unfinished means that the state is unknown only because the operation stopped after it had started a step. The next
+	// retry resumes it.
+	Unfinished bool
+	// Attempts has the attempts that may have run, oldest first. It is nil if there was only one, and its holder has ended
+	// it in time or is still running it.
+	Attempts []Attempt
 }
 
 // UnknownSince returns when the outcome of an unknown record became unknown: when the holder reported it, or when the

@@ -35,6 +35,8 @@ func (r ReserveRequest) Validate() error {
 		checkDuration("timeout", r.Timeout, 0, MaxLease),
 		checkDuration("probe_after", r.ProbeAfter, 0, MaxLease),
 		checkToken("takeover", r.Takeover, true),
+		r.validateLookup(),
+		r.validateStep(),
 	)
 }
 

@@ -21,7 +21,7 @@ import (
 // it instead of the conflict. The retry then finds the stored response at the second URL.
 
 // InternalScope is the scope of onced's own records in each tenant.
-const InternalScope = "onced:gateway"
+const InternalScope = onced.InternalScope
 
 // IsRedirect reports whether a status asks the client to repeat its request at another URL.
 func IsRedirect(status int) bool {

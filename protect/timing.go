@@ -41,7 +41,11 @@ func MayRunUntil(rec onced.Record) onced.Instant {
 	if rec.State != onced.StateUnknown || rec.Timeout+rec.ProbeAfter == 0 {
 		return 0
 	}
-	return max(AttemptWindow{Timeout: rec.Timeout, After: rec.ProbeAfter}.Ends(rec), rec.GapQuietAt)
+	window := AttemptWindow{Timeout: rec.Timeout, After: rec.ProbeAfter}
+	if rec.Lookup != nil && rec.ReportedUnknownAt != 0 { // A handler can continue after its outcome was reported (spec §3.13).
+		window.After += rec.Timeout
+	}
+	return max(window.Ends(rec), rec.GapQuietAt)
 }
 
 // maxAdvice is how long clients keep retrying after the attempt must have ended. In this time, lookups that failed at

@@ -7,8 +7,16 @@ import (
 )
 
 type historyBody struct {
-	Replays   *replaysBody   `json:"replays"`
-	Decisions []decisionBody `json:"decisions,omitzero"`
+	Replays   *replaysBody    `json:"replays"`
+	Decisions []decisionBody  `json:"decisions,omitzero"`
+	Attempts  []onced.Attempt `json:"attempts,omitempty"`
+	Steps     []stepBody      `json:"steps,omitempty"`
+}
+
+type stepBody struct {
+	Name     string          `json:"name"`
+	Record   *recordBody     `json:"record"`
+	Attempts []onced.Attempt `json:"attempts"`
 }
 
 type replaysBody struct {
@@ -51,6 +59,10 @@ func decisionsOf(bodies []decisionBody) []onced.Decision {
 // EncodeKeyHistory returns the history of a key as JSON. It includes the decisions only if the caller may see them.
 func EncodeKeyHistory(h onced.KeyHistory, withDecisions bool) []byte {
 	b := historyBody{Replays: &replaysBody{h.Replays.Count, h.Replays.LastAt, h.Replays.Since, h.Replays.Complete}}
+	b.Attempts = h.Attempts
+	for _, s := range h.Steps {
+		b.Steps = append(b.Steps, stepBody{s.Name, newRecord(s.Record), s.Attempts})
+	}
 	if withDecisions {
 		b.Decisions = newDecisions(h.Decisions)
 	}
@@ -66,7 +78,15 @@ func DecodeKeyHistory(data []byte) (onced.KeyHistory, error) {
 	if b.Replays == nil {
 		return onced.KeyHistory{}, errors.New("the response is not the history of a key")
 	}
-	return onced.KeyHistory{Replays: onced.Replays(*b.Replays), Decisions: decisionsOf(b.Decisions)}, nil
+	h := onced.KeyHistory{Replays: onced.Replays(*b.Replays), Decisions: decisionsOf(b.Decisions), Attempts: b.Attempts}
+	for _, s := range b.Steps {
+		record, err := s.Record.record()
+		if err != nil {
+			return onced.KeyHistory{}, err
+		}
+		h.Steps = append(h.Steps, onced.StepHistory{Name: s.Name, Record: record, Attempts: s.Attempts})
+	}
+	return h, nil
 }
 
 type decisionsBody struct {

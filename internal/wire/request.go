@@ -22,13 +22,16 @@ type reserveBody struct {
 	Service     string           `json:"service,omitzero"`
 	Timeout     duration         `json:"timeout,omitzero"`
 	ProbeAfter  duration         `json:"probe_after,omitzero"`
+	Lookup      *onced.Lookup    `json:"lookup,omitzero"`
+	Steps       bool             `json:"steps,omitzero"`
+	Step        *onced.Step      `json:"step,omitzero"`
 }
 
 // EncodeReserve returns the body of a reserve call.
 func EncodeReserve(r onced.ReserveRequest) []byte {
 	return encode(reserveBody{&r.Fingerprint, r.Owner, positiveDuration(r.Lease), positiveDuration(r.Retention),
 		duration(r.Tombstone), onLapse(r.OnLapse), duration(r.Wait), token(r.Takeover), r.Route, r.Request, r.Service,
-		duration(r.Timeout), duration(r.ProbeAfter)})
+		duration(r.Timeout), duration(r.ProbeAfter), r.Lookup, r.Steps, r.Step})
 }
 
 // DecodeReserve decodes the body of a reserve call for id.
@@ -48,7 +51,7 @@ func (b reserveBody) request(id onced.ID) (onced.ReserveRequest, error) {
 		Retention: time.Duration(b.Retention), Tombstone: time.Duration(b.Tombstone), OnLapse: onced.OnLapse(b.OnLapse),
 		Wait: time.Duration(b.Wait), Takeover: onced.Token(b.Takeover),
 		Route: b.Route, Request: b.Request, Service: b.Service,
-		Timeout: time.Duration(b.Timeout), ProbeAfter: time.Duration(b.ProbeAfter)}
+		Timeout: time.Duration(b.Timeout), ProbeAfter: time.Duration(b.ProbeAfter), Lookup: b.Lookup, Steps: b.Steps, Step: b.Step}
 	return r, r.WithDefaults().Validate()
 }
 

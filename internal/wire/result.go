@@ -20,27 +20,32 @@ type recordBody struct {
 }
 
 type recordDetails struct {
-	Fingerprint       string        `json:"fingerprint"`
-	Attempt           uint32        `json:"attempt"`
-	Token             uint64        `json:"token"`
-	Owner             string        `json:"owner"`
-	Route             string        `json:"route,omitzero"`
-	Request           string        `json:"request,omitzero"`
-	Service           string        `json:"service,omitzero"`
-	Imported          bool          `json:"imported,omitzero"`
-	Timeout           duration      `json:"timeout,omitzero"`
-	ProbeAfter        duration      `json:"probe_after,omitzero"`
-	OnLapse           onLapse       `json:"on_lapse,omitzero"`
-	CreatedAt         onced.Instant `json:"created_at"`
-	Lease             duration      `json:"lease,omitzero"`
-	LeaseExpiresAt    onced.Instant `json:"lease_expires_at,omitzero"`
-	ReportedUnknownAt onced.Instant `json:"reported_unknown_at,omitzero"`
-	UnknownReason     string        `json:"unknown_reason,omitzero"`
-	MayRunUntil       onced.Instant `json:"may_run_until,omitzero"` // follows from the other fields
-	GapQuietAt        onced.Instant `json:"gap_quiet_at,omitzero"`
-	CompletedAt       onced.Instant `json:"completed_at,omitzero"`
-	ExpiresAt         onced.Instant `json:"expires_at,omitzero"`
-	Response          *responseBody `json:"response,omitzero"`
+	Fingerprint       string          `json:"fingerprint"`
+	Attempt           uint32          `json:"attempt"`
+	Token             uint64          `json:"token"`
+	Owner             string          `json:"owner"`
+	Route             string          `json:"route,omitzero"`
+	Request           string          `json:"request,omitzero"`
+	Service           string          `json:"service,omitzero"`
+	Imported          bool            `json:"imported,omitzero"`
+	Timeout           duration        `json:"timeout,omitzero"`
+	ProbeAfter        duration        `json:"probe_after,omitzero"`
+	OnLapse           onLapse         `json:"on_lapse,omitzero"`
+	CreatedAt         onced.Instant   `json:"created_at"`
+	Lease             duration        `json:"lease,omitzero"`
+	LeaseExpiresAt    onced.Instant   `json:"lease_expires_at,omitzero"`
+	ReportedUnknownAt onced.Instant   `json:"reported_unknown_at,omitzero"`
+	UnknownReason     string          `json:"unknown_reason,omitzero"`
+	MayRunUntil       onced.Instant   `json:"may_run_until,omitzero"` // follows from the other fields
+	GapQuietAt        onced.Instant   `json:"gap_quiet_at,omitzero"`
+	CompletedAt       onced.Instant   `json:"completed_at,omitzero"`
+	ExpiresAt         onced.Instant   `json:"expires_at,omitzero"`
+	Response          *responseBody   `json:"response,omitzero"`
+	Lookup            *onced.Lookup   `json:"lookup,omitzero"`
+	Step              *onced.Step     `json:"step,omitzero"`
+	Steps             []string        `json:"steps,omitempty"`
+	Unfinished        bool            `json:"unfinished,omitzero"`
+	Attempts          []onced.Attempt `json:"attempts,omitempty"`
 }
 
 func newRecord(r onced.Record) *recordBody {
@@ -52,7 +57,8 @@ func newRecord(r onced.Record) *recordBody {
 		}
 		b.Details = &recordDetails{r.Fingerprint, r.Attempt, uint64(r.Token), r.Owner, r.Route, r.Request, r.Service, r.Imported,
 			duration(r.Timeout), duration(r.ProbeAfter), onLapse(r.OnLapse), r.CreatedAt,
-			lease, r.LeaseExpiresAt, r.ReportedUnknownAt, r.UnknownReason, protect.MayRunUntil(r), r.GapQuietAt, r.CompletedAt, r.ExpiresAt, newResponse(r.Response)}
+			lease, r.LeaseExpiresAt, r.ReportedUnknownAt, r.UnknownReason, protect.MayRunUntil(r), r.GapQuietAt, r.CompletedAt, r.ExpiresAt, newResponse(r.Response),
+			r.Lookup, r.Step, r.Steps, r.Unfinished, r.Attempts}
 	}
 	return b
 }
@@ -72,6 +78,7 @@ func (b *recordBody) record() (onced.Record, error) {
 	r.CreatedAt, r.Lease, r.LeaseExpiresAt = d.CreatedAt, time.Duration(d.Lease), d.LeaseExpiresAt
 	r.ReportedUnknownAt, r.Imported, r.GapQuietAt = d.ReportedUnknownAt, d.Imported, d.GapQuietAt
 	r.CompletedAt, r.ExpiresAt = d.CompletedAt, d.ExpiresAt
+	r.Lookup, r.Step, r.Steps, r.Unfinished, r.Attempts = d.Lookup, d.Step, d.Steps, d.Unfinished, d.Attempts
 	var err error
 	r.Response, err = d.Response.response()
 	return r, err
@@ -132,10 +139,11 @@ func (b listBody) page() (onced.ListResult, error) {
 
 // reserveResult is the response to a reserve call (spec §5.3).
 type reserveResult struct {
-	Outcome     string       `json:"outcome"` // reserved or replayed
-	Replayed    bool         `json:"replayed"`
-	Reservation *reservation `json:",embed"`
-	Replay      *replay      `json:",embed"`
+	Outcome     string        `json:"outcome"` // reserved, replayed, or lookup
+	Replayed    bool          `json:"replayed"`
+	Reservation *reservation  `json:",embed"`
+	Replay      *replay       `json:",embed"`
+	Question    *questionBody `json:"question,omitzero"`
 }
 
 type reservation struct {
@@ -148,17 +156,21 @@ type reservation struct {
 	LeaseExpiresAt onced.Instant  `json:"lease_expires_at"`
 	Checkpoint     jsontext.Value `json:"checkpoint,omitzero"`
 	GapQuietAt     onced.Instant  `json:"gap_quiet_at,omitzero"`
+	StepSeed       string         `json:"step_seed,omitzero"`
 }
 
 type replay struct {
 	Response    *responseBody `json:"response"`
 	CompletedAt onced.Instant `json:"completed_at"`
-	ExpiresAt   onced.Instant `json:"expires_at"`
+	ExpiresAt   onced.Instant `json:"expires_at,omitzero"` // not for a step of an unfinished operation
 }
 
 // EncodeReserveResult returns the response to a reserve call.
 func EncodeReserveResult(r onced.ReserveResult) []byte {
 	record := r.Record
+	if r.Question != nil {
+		return encode(reserveResult{Outcome: "lookup", Question: new(newQuestion(*r.Question))})
+	}
 	if r.Replayed {
 		return encode(reserveResult{Outcome: "replayed", Replayed: true, Replay: &replay{
 			newResponse(record.Response), record.CompletedAt, record.ExpiresAt,
@@ -166,21 +178,23 @@ func EncodeReserveResult(r onced.ReserveResult) []byte {
 	}
 	return encode(reserveResult{Outcome: "reserved", Reservation: &reservation{
 		r.Repeated, string(record.Key), token(record.Token), record.Owner, record.Attempt, duration(record.Lease),
-		record.LeaseExpiresAt, record.Checkpoint, record.GapQuietAt,
+		record.LeaseExpiresAt, record.Checkpoint, record.GapQuietAt, r.StepSeed,
 	}})
 }
 
 // DecodeReserveResult decodes the response to a reserve call for id. It returns an error unless the
-// response is clearly a reservation or a replay.
+// response is clearly a reservation, a replay, or a question.
 func DecodeReserveResult(data []byte, id onced.ID) (onced.ReserveResult, error) {
 	var b reserveResult
 	if err := decodeResponse(data, &b); err != nil {
 		return onced.ReserveResult{}, err
 	}
 	switch {
+	case b.Outcome == "lookup" && b.Question != nil && b.Question.Token != 0:
+		return onced.ReserveResult{Question: new(b.Question.question())}, nil
 	case b.Outcome == "reserved" && b.Reservation != nil && b.Reservation.Token != 0:
 		r := b.Reservation
-		return onced.ReserveResult{Repeated: r.Repeated, Record: onced.Record{ID: id, State: onced.StateInProgress,
+		return onced.ReserveResult{Repeated: r.Repeated, StepSeed: r.StepSeed, Record: onced.Record{ID: id, State: onced.StateInProgress,
 			Token: onced.Token(r.Token), Owner: r.Owner, Attempt: r.Attempt, Lease: time.Duration(r.Lease),
 			LeaseExpiresAt: r.LeaseExpiresAt, Checkpoint: r.Checkpoint, GapQuietAt: r.GapQuietAt}}, nil
 	case b.Outcome == "replayed" && b.Replay != nil && b.Replay.Response != nil:
