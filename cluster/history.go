@@ -9,6 +9,7 @@ import (
 	"sync"
 
 	"github.com/onced/onced"
+	"github.com/onced/onced/fsm"
 	"github.com/onced/onced/store"
 )
 
@@ -20,7 +21,12 @@ func (n *Node) KeyHistory(ctx context.Context, id onced.ID) (onced.KeyHistory, e
 	if err != nil {
 		return onced.KeyHistory{}, err
 	}
-	return onced.KeyHistory{Replays: n.countReplays(ctx, id), Decisions: page.Decisions}, nil
+	history, err := fsm.HistoryOf(id, n.table.Meta(), n.table.Row)
+	if err != nil {
+		return onced.KeyHistory{}, unavailable(err)
+	}
+	history.Replays, history.Decisions = n.countReplays(ctx, id), page.Decisions
+	return history, nil
 }
 
 // ListDecisions implements onced.History.

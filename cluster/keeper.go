@@ -107,6 +107,11 @@ func (n *Node) reserveOnce(ctx context.Context, r onced.ReserveRequest) (onced.R
 	if result, ok, err := n.replay(r); ok || err != nil {
 		return result, err
 	}
+	if r.Lookup != nil || r.Steps || r.Step != nil {
+		if err := n.awaitLookupLevel(ctx); err != nil {
+			return onced.ReserveResult{}, err
+		}
+	}
 	source := propose.CallerOwner
 	if r.Owner == "" {
 		r.Owner, source = rand.Text()+r.OwnerSuffix, propose.GeneratedOwner
@@ -123,8 +128,11 @@ func (n *Node) reserveOnce(ctx context.Context, r onced.ReserveRequest) (onced.R
 
 // replay returns the response of a completed record in this node's table, until the table's clock
 // or this node's clock says that its retention is over (spec §3.4). The first retry of an imported record
-// uses the log, because it sets the fingerprint.
+// uses the log, because it sets the fingerprint. So does a step, which only the current attempt of its operation may get.
 func (n *Node) replay(r onced.ReserveRequest) (result onced.ReserveResult, ok bool, err error) {
+	if r.Step != nil {
+		return onced.ReserveResult{}, false, nil
+	}
 	row, err := n.table.Row(r.ID)
 	if err != nil {
 		n.fail(err)

@@ -48,6 +48,7 @@ type Node struct {
 	verifiedIndex sharedCall[uint64]      // on the leader, returns the index after it has verified its leadership
 	diskSpeed     sharedCall[onced.DiskDiagnosis]
 	replays       *replayCounter
+	dueLookups    dueLookups
 	findings      *findings.Board
 	disk          diskWatch
 	laggards      *catchup.Tracker

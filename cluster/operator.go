@@ -82,10 +82,10 @@ func (n *Node) list(ctx context.Context, r onced.ListRequest, kind store.ListQue
 	now := n.table.Meta().Clock
 	query := store.ListQuery{
 		Tenant: r.Tenant, Scope: r.Scope, Prefix: r.Prefix, Exact: r.Exact, After: after, Limit: limit,
-		Open: r.State == onced.StateInProgress || r.State == onced.StateUnknown, Markers: markers, NextKey: kind.NextKey,
+		Open: r.State == onced.StateInProgress || r.State == onced.StateUnknown || r.Unfinished, Markers: markers, NextKey: kind.NextKey,
 		Match: func(row *fsm.Row) bool {
 			state := row.StateAt(now)
-			return state != onced.StateAbsent && (r.State == onced.StateAbsent || r.State == state)
+			return state != onced.StateAbsent && (r.State == onced.StateAbsent || r.State == state) && (!r.Unfinished || row.Unfinished(now))
 		},
 	}
 	if r.Digest != "" {

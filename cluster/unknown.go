@@ -85,6 +85,9 @@ func (s *unknownScan) add(row store.ListRow) {
 		keys.Route, keys.Since = name, since
 	}
 	keys.Count++
+	if record.Unfinished {
+		keys.Unfinished++
+	}
 	s.routes[name] = keys
 
 	// Log entries that are not applied yet can have the time now, so the next scan covers it.

@@ -12,6 +12,7 @@ import (
 // The first byte of an encoded row, decision, or response is its version.
 const (
 	rowVersion      = 1
+	extraVersion    = 2 // of a row that ends with an Extra
 	decisionVersion = 1
 	responseVersion = 1
 )
@@ -55,7 +56,11 @@ func (r *Row) Append(b []byte) []byte {
 	if r.Detached {
 		flags |= flagDetached
 	}
-	b = append(b, rowVersion, byte(r.Phase), flags)
+	version := byte(rowVersion)
+	if r.Extra != nil {
+		version = extraVersion
+	}
+	b = append(b, version, byte(r.Phase), flags)
 	b = binary.AppendUvarint(b, uint64(r.Attempt))
 	b = binary.AppendUvarint(b, r.Token)
 	b = binary.AppendVarint(b, r.CreatedAt)
@@ -80,8 +85,11 @@ func (r *Row) Append(b []byte) []byte {
 	if flags&flagRouted != 0 {
 		b = binary.AppendVarint(appendBytes(b, r.Digest), r.GapQuietAt)
 	}
-	b = appendBytes(b, r.Checkpoint)
-	return appendBytes(b, r.Response)
+	b = appendBytes(appendBytes(b, r.Checkpoint), r.Response)
+	if r.Extra != nil {
+		b = r.Extra.append(b)
+	}
+	return b
 }
 
 // DecodeRow decodes a row. It does not retain b.
@@ -110,10 +118,14 @@ func DecodeRow(b []byte) (*Row, error) {
 		r.Digest, r.GapQuietAt = d.text(), d.varint()
 	}
 	r.Checkpoint, r.Response = slices.Clone(d.bytes()), slices.Clone(d.bytes())
+	last := PhaseTombstone
+	if version == extraVersion {
+		r.Extra, version, last = d.extra(), rowVersion, PhaseFree
+	}
 	if err := d.finish("row", version, rowVersion); err != nil {
 		return nil, err
 	}
-	if r.Phase < PhaseRunning || r.Phase > PhaseTombstone || r.Detached && r.Phase != PhaseCompleted || attempt != uint64(r.Attempt) {
+	if r.Phase < PhaseRunning || r.Phase > last || r.Detached && r.Phase != PhaseCompleted || attempt != uint64(r.Attempt) {
 		return nil, fmt.Errorf("decoding row with phase %d, flags %#x, and attempt %d: %w", r.Phase, flags, attempt, ErrCorrupt)
 	}
 	return r, nil

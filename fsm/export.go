@@ -14,6 +14,9 @@ func ExportRow(id onced.ID, r *Row, now int64) (item onced.Item, err error) {
 	}
 	if r.Settled() {
 		item.CompletedAt, item.ExpiresAt = onced.Instant(r.CompletedAt), onced.Instant(r.ExpiresAt())
+		if e := r.extra(); e.Step != nil && e.EndsAt == 0 { // The operation may never be finished in the other cluster.
+			item.ExpiresAt = onced.Instant(now).Add(onced.MaxRetention)
+		}
 	}
 	switch item.State {
 	case onced.StateInProgress, onced.StateUnknown:

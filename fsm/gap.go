@@ -19,9 +19,11 @@ const (
 // attemptTime returns how long an attempt can still take effect once its lease cannot be renewed. It allows for
 // errors of the cluster's clock (spec §3.1).
 func attemptTime(timeout, probeAfter int64) onced.Instant {
-	d := sendWithin + timeout + probeAfter
-	return onced.Instant(d + d/100 + 100)
+	return onced.Instant(withClockError(sendWithin + timeout + probeAfter))
 }
+
+// withClockError returns how far the cluster's clock must advance before d has certainly passed.
+func withClockError(d int64) int64 { return d + d/100 + 100 }
 
 // holderTime is like attemptTime, but for a holder that can still renew its lease. It may start as late as that ends.
 func holderTime(r *onced.Route) onced.Instant {
@@ -138,7 +140,15 @@ func (x executor) quietAt(id onced.ID, route *onced.RouteState, c *command.Reser
 // InGap returns a row as callers see it. If its attempt has been unfinished since before a gap, later attempts may have run
 // without a record, so it has a GapQuietAt while the gap lasts. row can be nil.
 func (m Meta) InGap(row *Row) *Row {
-	if m.Routes == nil || row == nil || row.Settled() || row.Imported || row.Digest == "" && row.Service == "" {
+	if m.Routes == nil || !row.IsOpen() || row.Imported {
+		return row
+	}
+	if e := row.extra(); e.Lookup != nil || e.Asked.Count > 0 {
+		marked := *row
+		marked.GapQuietAt = max(row.GapQuietAt, m.lookupQuietAt(row, row.LeaseUntil-row.Lease))
+		return &marked
+	}
+	if row.Digest == "" && row.Service == "" {
 		return row
 	}
 	var gap onced.Gap

@@ -1,6 +1,8 @@
 package fsm
 
 import (
+	"slices"
+
 	"github.com/onced/onced"
 	"github.com/onced/onced/fsm/command"
 )
@@ -30,9 +32,21 @@ func (x executor) complete(c *command.Complete) (*Row, Outcome, error) {
 	case c.Response == nil:
 		return x.reportUnknown(id, row, c.Reason)
 	}
-	next := row.settle(c.Response, x.now)
-	if c.RetentionMs != 0 {
-		next.Retention = c.RetentionMs
+	return x.finish(id, row, c.Response, c.RetentionMs, settler(c.ByLookup))
+}
+
+// finish completes an open record, unless one of its steps is not settled. A retention of 0 is the record's.
+func (x executor) finish(id onced.ID, row *Row, response *command.Response, retention int64, by string) (*Row, Outcome, error) {
+	if step, outcome, err := x.unsettledStep(id, row, slices.Clone(row.extra().Steps), true); step != nil || err != nil {
+		return step, outcome, err
+	}
+	next := row.settle(response, x.now)
+	if retention != 0 {
+		next.Retention = retention
+	}
+	x.noteCompletion(id, row, next, by)
+	if err := x.endSteps(id, row, next.ExpiresAt()); err != nil {
+		return nil, 0, err
 	}
 	return next, OutcomeDone, x.put(id, row, next)
 }
@@ -66,7 +80,7 @@ func (x executor) release(c *command.Release) (*Row, Outcome, error) {
 	case row.Settled():
 		return row, OutcomeAlreadyCompleted, nil
 	}
-	return x.undo(id, row)
+	return x.undo(id, row, settler(c.ByLookup))
 }
 
 // cancel releases the record if the owner has the reservation. It does not affect an attempt whose
@@ -81,18 +95,18 @@ func (x executor) cancel(c *command.Cancel) (*Row, Outcome, error) {
 		return nil, 0, err
 	}
 	if row != nil && row.HeldBy(c.Owner) {
-		return x.undo(id, row)
+		return x.undo(id, row, onced.ByHolder)
 	}
 	return row, OutcomeDone, nil
 }
 
 // undo ends an attempt that has not sent anything. The key becomes unused, unless an earlier attempt
 // may have run. In that case, the outcome is still unknown.
-func (x executor) undo(id onced.ID, row *Row) (*Row, Outcome, error) {
+func (x executor) undo(id onced.ID, row *Row, by string) (*Row, Outcome, error) {
 	if row.EarlierMayHaveRun {
 		return x.reportUnknown(id, row, "")
 	}
-	return nil, OutcomeDone, x.put(id, row, nil)
+	return nil, OutcomeDone, x.put(id, row, x.freed(id, row, by))
 }
 
 func (x executor) renew(c *command.Renew) (*Row, Outcome, error) {

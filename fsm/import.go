@@ -48,7 +48,7 @@ func (x executor) importRow(id onced.ID, item *command.Item, maxKeys int64) (onc
 	if err != nil {
 		return 0, err
 	}
-	if old == nil && counts.atQuota(maxKeys) {
+	if keys, _ := countOf(old); keys == 0 && counts.atQuota(maxKeys) {
 		return onced.ImportOverQuota, nil
 	}
 	if row.Token, err = x.nextToken(); err != nil {

@@ -11,7 +11,7 @@ import (
 
 // ReserveCommand returns the command for a reserve. r must have an owner, and its defaults must be set.
 func ReserveCommand(r onced.ReserveRequest) *command.Command {
-	return &command.Command{Kind: &command.Command_Reserve{Reserve: &command.Reserve{
+	c := &command.Reserve{
 		Id:           idMessage(r.ID),
 		Fingerprint:  []byte(r.Fingerprint),
 		Owner:        r.Owner,
@@ -27,7 +27,15 @@ func ReserveCommand(r onced.ReserveRequest) *command.Command {
 		TimeoutMs:    r.Timeout.Milliseconds(),
 		ProbeAfterMs: r.ProbeAfter.Milliseconds(),
 		RouteDigest:  r.RouteDigest,
-	}}}
+		Steps:        r.Steps,
+	}
+	if l := r.Lookup; l != nil {
+		c.Lookup = &command.Lookup{Name: l.Name, Account: l.Account, ByAccount: l.ByAccount, Caller: l.Caller}
+	}
+	if s := r.Step; s != nil {
+		c.Step = &command.Step{Name: s.Name, Scope: s.Scope, Key: []byte(s.Key), Token: uint64(s.Token)}
+	}
+	return &command.Command{Kind: &command.Command_Reserve{Reserve: c}}
 }
 
 // CompleteCommand returns the command for a complete.
@@ -38,6 +46,7 @@ func CompleteCommand(r onced.CompleteRequest) *command.Command {
 		Response:    responseMessage(r.Response),
 		RetentionMs: r.Retention.Milliseconds(),
 		Reason:      r.Reason,
+		ByLookup:    r.ByLookup,
 	}}}
 }
 
@@ -47,7 +56,7 @@ func ReleaseCommand(r onced.ReleaseRequest) *command.Command {
 		return CancelCommand(r.ID, r.Owner)
 	}
 	return &command.Command{Kind: &command.Command_Release{Release: &command.Release{
-		Id: idMessage(r.ID), Token: uint64(r.Token),
+		Id: idMessage(r.ID), Token: uint64(r.Token), ByLookup: r.ByLookup,
 	}}}
 }
 
@@ -117,7 +126,13 @@ func responseMessage(r *onced.Response) *command.Response {
 func ReserveResult(id onced.ID, r Result) (onced.ReserveResult, error) {
 	switch r.Outcome {
 	case OutcomeReserved, OutcomeRepeated:
-		return onced.ReserveResult{Repeated: r.Outcome == OutcomeRepeated, Record: RecordOf(id, r.Row, r.Now)}, nil
+		granted := onced.ReserveResult{Repeated: r.Outcome == OutcomeRepeated, Record: RecordOf(id, r.Row, r.Now)}
+		if r.Row.extra().Resumable {
+			granted.StepSeed = onced.StepSeed(id, r.Row.Fingerprint)
+		}
+		return granted, nil
+	case OutcomeAsk:
+		return onced.ReserveResult{Question: new(QuestionOf(id, r.Row))}, nil
 	case OutcomeReplayed:
 		record, err := RecordWithResponse(id, r.Row, r.Now)
 		if err != nil {
@@ -161,6 +176,13 @@ func RecordOf(id onced.ID, r *Row, now int64) onced.Record {
 	if record.State == onced.StateUnknown {
 		record.UnknownReason = unknownReason(r)
 	}
+	if e := r.Extra; e != nil {
+		record.Lookup, record.Step, record.Steps = e.Lookup, e.Step, r.stepNames(now)
+		record.Unfinished, record.Attempts = r.Unfinished(now), r.AttemptsAt(now)
+		if e.Step != nil && r.Settled() {
+			record.ExpiresAt = onced.Instant(e.EndsAt)
+		}
+	}
 	return record
 }
 
@@ -187,70 +209,3 @@ func RecordWithResponse(id onced.ID, r *Row, now int64) (record onced.Record, er
 }
 
 func duration(ms int64) time.Duration { return time.Duration(ms) * time.Millisecond }
-
-const (
-	retryRunning = time.Second // a running operation can end at any moment
-	retryQuota   = 60 * time.Second
-	// settleTime is how long a late call by the holder may still settle an unknown outcome.
-	settleTime = 60 * time.Second
-)
-
-// ProblemOf returns the problem for a command that was refused.
-func ProblemOf(id onced.ID, r Result) *onced.Problem {
-	record := RecordOf(id, r.Row, r.Now)
-	var p *onced.Problem
-	switch r.Outcome {
-	case OutcomeInProgress:
-		p = onced.Problemf(onced.CodeRequestInProgress, "attempt %d is still running; its lease ends at %s",
-			record.Attempt, timestamp(record.LeaseExpiresAt))
-		p.RetryAfter = retryRunning
-		if left := record.LeaseExpiresAt.Sub(onced.Instant(r.Now)); left > 0 {
-			p.RetryAfter = min(left, retryRunning)
-		}
-	case OutcomeConflict:
-		p = onced.ConflictWith(record)
-	case OutcomeOlderConflict:
-		p = onced.Problemf(onced.CodeConflict, "the key has been used, but after a change or a loss of records, this request cannot be compared "+
-			"with the first one, which may have taken effect; do not send it again, even with a new key, until that has been checked")
-		p.Retry = onced.RetryStop
-	case OutcomeRouteChanged:
-		p = onced.Problemf(onced.CodeRouteChanged, "the cluster has not allowed these settings of the route, which could hide live keys; nothing was started")
-		p.RetryAfter = retryRunning
-	case OutcomeOldGateway:
-		p = onced.Problemf(onced.CodeUnavailable, "an operator has accepted a change of this route, but this gateway is too old "+
-			"to name its settings: upgrade it; nothing was started")
-		p.Retry, p.RetryAfter = onced.RetryStop, retryRunning
-	case OutcomeNoSuchRoute:
-		p = onced.Problemf(onced.CodeInvalidRequest, "the cluster knows no route with this digest; nothing was changed")
-	case OutcomeTooManyRoutes:
-		p = onced.Problemf(onced.CodeInvalidRequest, "the cluster has reached its limit of %d routes; nothing was changed", onced.MaxRoutes)
-	case OutcomeUnknown:
-		p = &onced.Problem{Code: onced.CodeOutcomeUnknown}
-		age := onced.Instant(r.Now).Sub(record.UnknownSince())
-		p.AdviseUnknown(age, settleTime-age)
-	case OutcomeKeyExpired:
-		p = onced.Problemf(onced.CodeKeyExpired, "the key was already used, and its response was kept until %s; use a new key only for a new operation",
-			timestamp(record.ExpiresAt))
-	case OutcomeStaleToken:
-		p = onced.Problemf(onced.CodeStaleToken, "the caller no longer holds the reservation, or it reused an owner; an earlier copy of this call may have taken effect")
-	case OutcomeAlreadyCompleted:
-		p = onced.Problemf(onced.CodeAlreadyCompleted, "the record was completed at %s and cannot be changed", timestamp(record.CompletedAt))
-	case OutcomeKeyNotFound:
-		p = onced.Problemf(onced.CodeKeyNotFound, "the key has no record")
-	case OutcomeQuota:
-		p = onced.Problemf(onced.CodeQuotaExceeded, "the tenant has reached its maximum number of keys; this key is still unused")
-		p.RetryAfter = retryQuota
-	case OutcomeLate:
-		p = onced.Problemf(onced.CodeUnavailable, "the cluster could not process the request before its deadline, and changed nothing")
-		p.RetryAfter = retryRunning
-	default:
-		p = onced.Problemf(onced.CodeUnavailable, "unexpected outcome %v", r.Outcome)
-		p.RetryAfter = retryRunning
-	}
-	if record.State != onced.StateAbsent {
-		p.Record = &record
-	}
-	return p
-}
-
-func timestamp(i onced.Instant) string { return i.Time().Format("2006-01-02T15:04:05.000Z07:00") }

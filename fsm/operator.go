@@ -34,14 +34,19 @@ func (x executor) resolve(c *command.Resolve) (*Row, Outcome, error) {
 		return row, OutcomeAlreadyCompleted, nil
 	case row.StateAt(x.now) == onced.StateInProgress && !c.Force:
 		return row, OutcomeInProgress, nil
+	case c.Response == nil && row.hasSteps():
+		return row, OutcomeHasSteps, nil
 	case c.Response == nil:
 		if err := x.exemptFromGap(id, row); err != nil {
 			return nil, 0, err
 		}
-		return nil, OutcomeDone, x.decide(id, row, nil)
+		return nil, OutcomeDone, x.decide(id, row, x.freed(id, row, onced.ByOperator))
 	}
-	next := row.settle(c.Response, x.now)
-	return next, OutcomeDone, x.decide(id, row, next)
+	next, outcome, err := x.finish(id, row, c.Response, 0, onced.ByOperator)
+	if err != nil || outcome != OutcomeDone {
+		return next, outcome, err
+	}
+	return next, OutcomeDone, x.addDecision(row)
 }
 
 func (x executor) forget(c *command.Forget) (*Row, Outcome, error) {
@@ -51,6 +56,9 @@ func (x executor) forget(c *command.Forget) (*Row, Outcome, error) {
 	case err != nil || outcome != OutcomeDone:
 		return row, outcome, err
 	case row.Settled() || c.Force:
+		if err := x.endSteps(id, row, x.now); err != nil {
+			return nil, 0, err
+		}
 		return nil, OutcomeDone, x.decide(id, row, nil)
 	case row.StateAt(x.now) == onced.StateInProgress:
 		return row, OutcomeInProgress, nil

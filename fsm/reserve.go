@@ -7,14 +7,21 @@ import (
 	"github.com/onced/onced/fsm/command"
 )
 
-// reserve implements spec §5.3. The order of the checks matters: an expired record is never a
-// conflict, and only the same request gets a replay.
+// reserve implements spec §5.3.
 func (x executor) reserve(c *command.Reserve) (*Row, Outcome, error) {
+	if c.Step != nil {
+		return x.reserveStep(recordID(c.Id), c)
+	}
+	return x.reserveKey(recordID(c.Id), c, nil)
+}
+
+// reserveKey reserves an operation, or a step; see joinOperation. The order of the checks matters: an expired record is
+// never a conflict, and only the same request gets a replay.
+func (x executor) reserveKey(id onced.ID, c *command.Reserve, step *Row) (*Row, Outcome, error) {
 	route, outcome := x.checkRoute(c)
 	if outcome != OutcomeDone {
 		return nil, outcome, nil
 	}
-	id := recordID(c.Id)
 	row, err := x.Row(id)
 	if err != nil {
 		return nil, 0, err
@@ -32,7 +39,15 @@ func (x executor) reserve(c *command.Reserve) (*Row, Outcome, error) {
 	case state == onced.StateAbsent && c.Takeover != 0:
 		return nil, OutcomeStaleToken, nil
 	case state == onced.StateAbsent:
-		return x.grant(id, row, newRow(c, x.now), c, route)
+		next := newRow(c, x.now)
+		next.inherit(row, x.now)
+		next.joinOperation(step)
+		if c.Lookup != nil {
+			if asking, outcome, err := x.askInGap(id, row, next, c); outcome != OutcomeDone || err != nil {
+				return asking, outcome, err
+			}
+		}
+		return x.grant(id, row, next, c, route)
 	case state == onced.StateExpired:
 		return row, OutcomeKeyExpired, nil
 	case row.Fingerprint != string(c.Fingerprint):
@@ -47,6 +62,11 @@ func (x executor) reserve(c *command.Reserve) (*Row, Outcome, error) {
 		return row, OutcomeStaleToken, nil
 	case state == onced.StateInProgress && !row.LeaseExpired(x.now):
 		return row, OutcomeInProgress, nil
+	case row.hasSteps() && !c.Steps: // This caller would repeat the steps.
+		return row, OutcomeUnknown, nil
+	case row.hasSteps():
+	case state == onced.StateUnknown && c.Takeover == 0 && c.Lookup != nil:
+		return x.askAbout(id, row, c)
 	case state == onced.StateUnknown && c.Takeover == 0:
 		return x.Meta().InGap(row), OutcomeUnknown, nil
 	case row.Imported: // A lookup may not find operations from before the import, so it cannot justify a takeover.
@@ -55,6 +75,11 @@ func (x executor) reserve(c *command.Reserve) (*Row, Outcome, error) {
 	next := *row // Later attempts keep the policies of the first reserve.
 	next.ReportedUnknownAt, next.UnknownReason = 0, ""
 	next.EarlierMayHaveRun = c.Takeover == 0 // Otherwise, the caller knows that nothing has happened.
+	if row.extra().Resumable {               // It has had an effect only if it has started a step.
+		next.Retry, next.EarlierMayHaveRun = c.Retry, row.EarlierMayHaveRun
+	}
+	x.noteTakeover(id, row, &next, c.Takeover != 0 && !row.hasSteps())
+	next.joinOperation(step)
 	return x.grant(id, row, next, c, route)
 }
 
@@ -82,12 +107,8 @@ func (x executor) grant(id onced.ID, old *Row, next Row, c *command.Reserve, rou
 	if x.now < until {
 		return old, OutcomeStaleToken, nil
 	}
-	counts, err := x.Counts(id.Tenant)
-	if err != nil {
-		return nil, 0, err
-	}
-	if old == nil && counts.atQuota(c.MaxKeys) {
-		return nil, OutcomeQuota, nil
+	if full, err := x.atQuota(id, old, c); full || err != nil {
+		return nil, OutcomeQuota, err
 	}
 	token, err := x.nextToken()
 	if err != nil {
@@ -103,9 +124,33 @@ func (x executor) grant(id onced.ID, old *Row, next Row, c *command.Reserve, rou
 	next.Attempt++
 	next.Token, next.Owner = token, c.Owner
 	next.Lease, next.LeaseUntil = c.LeaseMs, x.now+c.LeaseMs
-	next.Route, next.Request, next.Service = c.Route, c.Request, c.Service
-	next.Timeout, next.ProbeAfter = c.TimeoutMs, c.ProbeAfterMs
+	next.describe(c)
 	return &next, OutcomeReserved, x.put(id, old, &next)
+}
+
+// describe copies to a new row what each reserve says about its own attempt.
+func (r *Row) describe(c *command.Reserve) {
+	if c.Step == nil {
+		r.Route, r.Request, r.Service = c.Route, c.Request, c.Service
+	}
+	r.Timeout, r.ProbeAfter = c.TimeoutMs, c.ProbeAfterMs
+	if r.Extra == nil && c.Lookup == nil && !c.Steps {
+		return
+	}
+	e := r.edit()
+	e.Lookup, e.Asked, e.Resumable, e.Worked = nil, Asked{}, c.Steps, false
+	r.Retry = r.Retry || c.Steps
+	if l := c.Lookup; l != nil {
+		e.Lookup = &onced.Lookup{Name: l.Name, Account: l.Account, ByAccount: l.ByAccount, Caller: l.Caller}
+	}
+}
+
+// atQuota reports whether a reserve would add a key to a tenant that has no room for it. old can be nil. A step belongs to
+// an operation that has started, so there is always room for it.
+func (x executor) atQuota(id onced.ID, old *Row, c *command.Reserve) (bool, error) {
+	counts, err := x.Counts(id.Tenant)
+	keys, _ := countOf(old)
+	return keys == 0 && c.Step == nil && counts.atQuota(c.MaxKeys), err
 }
 
 // nextToken returns a number that is larger than all earlier ones, even after a restore.
@@ -143,7 +188,7 @@ func (x executor) put(id onced.ID, old, row *Row) error {
 // countOf returns what the row adds to its tenant's counts.
 func countOf(row *Row) (keys, open int64) {
 	switch {
-	case row == nil:
+	case row == nil || row.Phase == PhaseFree:
 		return 0, 0
 	case row.Settled():
 		return 1, 0

@@ -23,6 +23,7 @@ const (
 	OutcomeRepeated Outcome = 2 // the owner already had the reservation
 	OutcomeReplayed Outcome = 3 // the operation is completed, and the row has its response
 	OutcomeDone     Outcome = 4 // the command took effect now or earlier
+	OutcomeAsk      Outcome = 5 // the caller must look the operation up, and the row has the question
 
 	// Refusals. The record does not change.
 	OutcomeInProgress       Outcome = 10
@@ -39,6 +40,13 @@ const (
 	OutcomeOldGateway       Outcome = 21 // the reserve has no digest, but a change of its route was accepted
 	OutcomeNoSuchRoute      Outcome = 22
 	OutcomeTooManyRoutes    Outcome = 23
+	OutcomeLookingUp        Outcome = 24 // someone else has the question
+	OutcomeGap              Outcome = 25 // the last lookup of an unused key failed, or came too early
+	OutcomeStepUnknown      Outcome = 26 // Result.Row is the step that stops the operation
+	OutcomeStepRunning      Outcome = 27 // likewise
+	OutcomeNoSuchStep       Outcome = 28 // the key is not that of the step, or the operation was reserved without steps
+	OutcomeTooManySteps     Outcome = 29
+	OutcomeHasSteps         Outcome = 30 // the operation cannot be released
 )
 
 var outcomeNames = map[Outcome]string{
@@ -60,6 +68,14 @@ var outcomeNames = map[Outcome]string{
 	OutcomeOldGateway:       "old_gateway",
 	OutcomeNoSuchRoute:      "no_such_route",
 	OutcomeTooManyRoutes:    "too_many_routes",
+	OutcomeAsk:              "lookup",
+	OutcomeLookingUp:        "looking_up",
+	OutcomeGap:              "gap",
+	OutcomeStepUnknown:      "step_unknown",
+	OutcomeStepRunning:      "step_running",
+	OutcomeNoSuchStep:       "no_such_step",
+	OutcomeTooManySteps:     "too_many_steps",
+	OutcomeHasSteps:         "has_steps",
 }
 
 // String returns the outcome's name. For most refusals, it is the problem code.

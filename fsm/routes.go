@@ -301,7 +301,10 @@ func (x executor) keepLive(row *Row) {
 // conflict returns the outcome of a reserve whose fingerprint differs from that of row. If the row is older than a change
 // of the route or a gap, or may have replaced a lost one, the request may be a correct retry. route can be nil.
 func (x executor) conflict(row *Row, route *onced.RouteState) Outcome {
-	if route == nil {
+	switch {
+	case route == nil && row.GapQuietAt != 0 && row.Extra != nil && row.Digest == "":
+		return OutcomeOlderConflict
+	case route == nil:
 		return OutcomeConflict
 	}
 	other := x.Meta().Routes.find(row.Digest)

@@ -1,6 +1,7 @@
 package fsm
 
 import (
+	"cmp"
 	"encoding/binary"
 
 	"github.com/cespare/xxhash/v2"
@@ -50,6 +51,8 @@ type Row struct {
 	// AnyFingerprint means that the source of the import had no fingerprint. The next reserve for Request sets it.
 	AnyFingerprint bool
 
+	Extra *Extra // nil in the usual case
+
 	Checkpoint []byte // JSON, or nil
 	Response   []byte // the encoded response; in a tombstone or a detached row, its checksum
 
@@ -67,20 +70,21 @@ const (
 	PhaseUnknown   Phase = 2 // The holder reported an unknown outcome, and the policy is Hold.
 	PhaseCompleted Phase = 3 // The response is stored. Retention may have ended.
 	PhaseTombstone Phase = 4 // Retention has ended, and the response is deleted.
+	PhaseFree      Phase = 5 // The key is unused. The row has its earlier attempts, or a question during a gap.
 )
 
 // StateAt returns the record's state at the given time. r can be nil.
 func (r *Row) StateAt(now int64) onced.State {
 	switch {
-	case r == nil:
+	case r == nil || r.Phase == PhaseFree || r.extra().EndsAt != 0 && now >= r.Extra.EndsAt:
 		return onced.StateAbsent
 	case r.Phase == PhaseUnknown:
 		return onced.StateUnknown
 	case r.Phase == PhaseRunning && now < r.LeaseUntil:
 		return onced.StateInProgress
-	case r.Phase == PhaseRunning && !r.Retry:
+	case r.Phase == PhaseRunning && (!r.Retry || r.hasSteps()):
 		return onced.StateUnknown
-	case r.Phase == PhaseRunning && now < r.LeaseUntil+r.Retention:
+	case r.Phase == PhaseRunning && (now < r.LeaseUntil+r.Retention || r.extra().Step != nil):
 		return onced.StateInProgress // The next reserve takes over.
 	case r.Phase == PhaseRunning:
 		return onced.StateAbsent // Nobody took over in time.
@@ -93,7 +97,12 @@ func (r *Row) StateAt(now int64) onced.State {
 }
 
 // ExpiresAt returns the end of a settled record's retention.
-func (r *Row) ExpiresAt() int64 { return r.CompletedAt + r.Retention }
+func (r *Row) ExpiresAt() int64 {
+	if e := r.extra(); e.Step != nil {
+		return cmp.Or(e.EndsAt, int64(onced.MaxInstant))
+	}
+	return r.CompletedAt + r.Retention
+}
 
 // LeaseExpired reports whether the record is running and its lease has expired.
 func (r *Row) LeaseExpired(now int64) bool { return r.Phase == PhaseRunning && now >= r.LeaseUntil }
@@ -106,14 +115,21 @@ func (r *Row) HeldBy(owner string) bool {
 // Settled reports whether the operation is completed.
 func (r *Row) Settled() bool { return r.Phase == PhaseCompleted || r.Phase == PhaseTombstone }
 
-// Due returns when the record must be expired, or 0 if it stays until someone settles it.
+// IsOpen reports whether the record is running or unknown. r can be nil.
+func (r *Row) IsOpen() bool { return r != nil && (r.Phase == PhaseRunning || r.Phase == PhaseUnknown) }
+
+// Due returns when the record must be expired, or 0 if it stays until someone settles it or its operation.
 func (r *Row) Due() int64 {
 	switch {
+	case r.extra().Step != nil:
+		return r.Extra.EndsAt
+	case r.Phase == PhaseFree:
+		return max(r.LeaseUntil, r.extra().Asked.Until) + r.Retention
 	case r.Phase == PhaseCompleted:
 		return r.ExpiresAt()
 	case r.Phase == PhaseTombstone:
 		return r.ExpiresAt() + r.Tombstone
-	case r.Phase == PhaseRunning && r.Retry:
+	case r.Phase == PhaseRunning && r.Retry && !r.hasSteps():
 		return r.LeaseUntil + r.Retention
 	}
 	return 0
@@ -127,6 +143,12 @@ func (r *Row) settle(response *command.Response, now int64) *Row {
 	next.Response = appendResponse(nil, response)
 	next.Checkpoint, next.ReportedUnknownAt, next.UnknownReason, next.EarlierMayHaveRun = nil, 0, "", false
 	next.Timeout, next.ProbeAfter = 0, 0
+	if e := r.Extra; e != nil {
+		next.Extra = nil
+		if !r.isUsual() || r.hasSteps() || e.Step != nil {
+			next.Extra = &Extra{Attempts: e.Attempts, Steps: e.Steps, Step: e.Step, OperationAttempt: e.OperationAttempt, EndsAt: e.EndsAt}
+		}
+	}
 	return &next
 }
 

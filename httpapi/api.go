@@ -31,6 +31,7 @@ type Config struct {
 	Markers       onced.Markers    // nil = no endpoints for them
 	Searcher      onced.Searcher   // nil = no endpoint for it
 	History       onced.History    // nil = no endpoints for it
+	Lookups       onced.Lookups    // nil = no endpoints for them
 	Transfer      onced.Transfer   // nil = no endpoints for imports and exports
 	Routes        onced.RouteTable // nil = no endpoints for routes and gaps
 	Reporter      onced.Reporter   // nil = no endpoint for reports
@@ -104,7 +105,7 @@ func (a *api) routes() map[string]methods {
 		keyPath + "/release":  {"POST": {name: "release", keyed: true, right: use, params: scope, serve: (*call).release}},
 		keyPath + "/renew":    {"POST": {name: "renew", keyed: true, right: use, params: scope, serve: (*call).renew}},
 		keyPath + "/resolve":  {"POST": {name: "resolve", keyed: true, right: settle, params: scope, serve: (*call).resolve}},
-		"/v1/keys":            {"GET": {name: "list", right: use, params: listParams, serve: (*call).list}},
+		"/v1/keys":            {"GET": {name: "list", right: use, params: append([]string{"unfinished"}, listParams...), serve: (*call).list}},
 		batchPath:             {"POST": {name: "batch", right: use, serve: (*call).batch}},
 		"/v1/whoami":          {"GET": {name: "whoami", right: tokens.AllRoles, serve: (*call).whoami}},
 		"/v1/cluster":         {"GET": {name: "cluster", right: tokens.AllRoles, serve: (*call).cluster}},
@@ -133,6 +134,10 @@ func (a *api) routes() map[string]methods {
 	if a.Transfer != nil {
 		routes["/v1/import"] = methods{"POST": {name: "import", right: tokens.MayImport, serve: importsInTurn()}}
 		routes["/v1/export"] = methods{"GET": {name: "export", right: tokens.MayExport, params: []string{"cursor"}, serve: (*call).export}}
+	}
+	if a.Lookups != nil {
+		routes[keyPath+"/answer"] = methods{"POST": {name: "answer", keyed: true, right: use, params: scope, serve: (*call).answer}}
+		routes["/v1/lookups"] = methods{"POST": {name: "questions", right: use, serve: (*call).questions}}
 	}
 	if a.Routes != nil {
 		addRouteTable(routes)

@@ -22,6 +22,7 @@ type Caller struct {
 	Name   string // the name of the credentials, for the audit log
 	Tenant string
 	Roles  tokens.Roles
+	home   string // the tenant of the credentials; "" if they have none
 }
 
 // Authenticator identifies callers.
@@ -122,7 +123,7 @@ func (a *TokenAuth) Identify(token, tenant string) (Caller, error) {
 			return Caller{}, onced.Problemf(onced.CodeForbidden, "the token does not belong to the tenant %s: %s", tenant, err)
 		}
 	}
-	return Caller{Name: entry.Name, Tenant: tenant, Roles: entry.Roles}, nil
+	return Caller{Name: entry.Name, Tenant: tenant, Roles: entry.Roles, home: entry.Tenant}, nil
 }
 
 // bearerToken returns the token in the Authorization header (RFC 6750).

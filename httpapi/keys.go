@@ -44,6 +44,9 @@ func (c *call) reserveKey(ctx context.Context, r onced.ReserveRequest) (onced.Re
 			return onced.ReserveResult{}, err
 		}
 	}
+	if r.Lookup != nil {
+		r.Lookup.Caller = c.caller.home
+	}
 	if r.Scope == protect.InternalScope && c.caller.require(tokens.MayChooseTenant) == nil {
 		return c.Internal.Reserve(ctx, r)
 	}
@@ -51,8 +54,11 @@ func (c *call) reserveKey(ctx context.Context, r onced.ReserveRequest) (onced.Re
 }
 
 func reserveStatus(r onced.ReserveResult) (status int, outcome string) {
-	if r.Replayed {
+	switch {
+	case r.Replayed:
 		return http.StatusOK, "replayed"
+	case r.Question != nil:
+		return http.StatusAccepted, "lookup"
 	}
 	return http.StatusCreated, "reserved"
 }
@@ -71,6 +77,7 @@ func (c *call) complete() error {
 	}
 	ctx, cancel := c.context(0, true)
 	defer cancel()
+	r.ByLookup = c.isByLookup()
 	record, err := c.Keeper.Complete(ctx, r)
 	return c.replyRecord(record, err)
 }
@@ -96,6 +103,7 @@ func (c *call) release() error {
 	}
 	ctx, cancel := c.context(0, true)
 	defer cancel()
+	r.ByLookup = c.isByLookup()
 	if err := c.Keeper.Release(ctx, r); err != nil {
 		return err
 	}
@@ -157,6 +165,9 @@ func (c *call) replyList(list func(context.Context, onced.ListRequest) (onced.Li
 		return err
 	}
 	if r.Exact, err = c.params.boolean("exact"); err != nil {
+		return err
+	}
+	if r.Unfinished, err = c.params.boolean("unfinished"); err != nil {
 		return err
 	}
 	if r.Digest, err = c.params.digest(); err != nil {

@@ -211,6 +211,8 @@ func (k *countingKeeper) Reserve(ctx context.Context, r onced.ReserveRequest) (o
 	case onced.CodeOf(err) == onced.CodeUnavailable && ctx.Err() != context.Canceled:
 		k.metrics.failed.Inc()
 	case err != nil:
+	case result.Question != nil: // The caller reserves the key again.
+		counter = nil
 	case result.Replayed:
 		counter = k.metrics.replayed
 	case !result.Repeated: // the first reserve was already counted

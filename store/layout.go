@@ -164,7 +164,7 @@ func (w *batchWriter) putRow(r *txRow) {
 	if r.old != nil || row != nil {
 		w.putStored(spaceRow, fsm.DueItem{ID: r.id}, was, is, encoded, point)
 	}
-	w.setListed(spaceOpen, r.id, isOpen(r.old), isOpen(r.row))
+	w.setListed(spaceOpen, r.id, r.old.IsOpen(), r.row.IsOpen())
 }
 
 // putStored writes an encoded row or value, and updates the due index. If encoded is nil, it deletes the item.

@@ -44,7 +44,7 @@ func (c *rowCache) update(rows []*txRow, values []*txValue) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for _, r := range rows {
-		keep(c.rows, r.id, r.row, isOpen(r.row))
+		keep(c.rows, r.id, r.row, r.row.IsOpen())
 	}
 	for _, v := range values {
 		keep(c.values, v.id, v.value, v.value != nil && len(v.value.Data) <= maxCachedValue)

@@ -118,8 +118,6 @@ func (w *batchWriter) putCounts(c *txCounts) {
 	w.set(key, w.val)
 }
 
-func isOpen(r *fsm.Row) bool { return r != nil && !r.Settled() }
-
 func dueTime(r *fsm.Row) int64 {
 	if r == nil {
 		return 0

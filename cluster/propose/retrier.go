@@ -90,7 +90,7 @@ func (r *Retrier) Submit(ctx context.Context, cmd *command.Command, source Owner
 	if unknown && source == GeneratedOwner && !granted {
 		r.startCancel(cmd.GetReserve())
 	}
-	if unknown && source == CallerOwner && err == nil && cmd.GetReserve() != nil && !granted && outcome != fsm.OutcomeReplayed {
+	if unknown && source == CallerOwner && err == nil && cmd.GetReserve() != nil && !granted && outcome != fsm.OutcomeReplayed && outcome != fsm.OutcomeAsk {
 		return Result{}, r.gaveUp(true, errLaterRefusal, nil)
 	}
 	return result, err

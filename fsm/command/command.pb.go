@@ -175,6 +175,8 @@ type Command struct {
 	//	*Command_WriteValues
 	//	*Command_Import
 	//	*Command_ChangeRoutes
+	//	*Command_Ask
+	//	*Command_Answer
 	Kind          isCommand_Kind `protobuf_oneof:"kind"`
 	Decision      *Decision      `protobuf:"bytes,15,opt,name=decision,proto3" json:"decision,omitempty"` // set if an operator sent the command
 	unknownFields protoimpl.UnknownFields
@@ -360,6 +362,24 @@ func (x *Command) GetChangeRoutes() *ChangeRoutes {
 	return nil
 }
 
+func (x *Command) GetAsk() *Ask {
+	if x != nil {
+		if x, ok := x.Kind.(*Command_Ask); ok {
+			return x.Ask
+		}
+	}
+	return nil
+}
+
+func (x *Command) GetAnswer() *Answer {
+	if x != nil {
+		if x, ok := x.Kind.(*Command_Answer); ok {
+			return x.Answer
+		}
+	}
+	return nil
+}
+
 func (x *Command) GetDecision() *Decision {
 	if x != nil {
 		return x.Decision
@@ -431,6 +451,14 @@ type Command_ChangeRoutes struct {
 	ChangeRoutes *ChangeRoutes `protobuf:"bytes,17,opt,name=change_routes,json=changeRoutes,proto3,oneof"`
 }
 
+type Command_Ask struct {
+	Ask *Ask `protobuf:"bytes,18,opt,name=ask,proto3,oneof"`
+}
+
+type Command_Answer struct {
+	Answer *Answer `protobuf:"bytes,19,opt,name=answer,proto3,oneof"`
+}
+
 func (*Command_Reserve) isCommand_Kind() {}
 
 func (*Command_Complete) isCommand_Kind() {}
@@ -460,6 +488,10 @@ func (*Command_WriteValues) isCommand_Kind() {}
 func (*Command_Import) isCommand_Kind() {}
 
 func (*Command_ChangeRoutes) isCommand_Kind() {}
+
+func (*Command_Ask) isCommand_Kind() {}
+
+func (*Command_Answer) isCommand_Kind() {}
 
 // Decision says why an operator settles or deletes a record. The table keeps it if the command
 // changes the record.
@@ -594,22 +626,26 @@ func (x *ID) GetKey() []byte {
 
 // Reserve requests the right to run a key's operation (spec §5.3).
 type Reserve struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Id            *ID                    `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
-	Fingerprint   []byte                 `protobuf:"bytes,2,opt,name=fingerprint,proto3" json:"fingerprint,omitempty"`
-	Owner         string                 `protobuf:"bytes,3,opt,name=owner,proto3" json:"owner,omitempty"`
-	LeaseMs       int64                  `protobuf:"varint,4,opt,name=lease_ms,json=leaseMs,proto3" json:"lease_ms,omitempty"`
-	RetentionMs   int64                  `protobuf:"varint,5,opt,name=retention_ms,json=retentionMs,proto3" json:"retention_ms,omitempty"`
-	TombstoneMs   int64                  `protobuf:"varint,6,opt,name=tombstone_ms,json=tombstoneMs,proto3" json:"tombstone_ms,omitempty"`
-	Retry         bool                   `protobuf:"varint,7,opt,name=retry,proto3" json:"retry,omitempty"`                                      // the policy on_lapse: retry instead of hold
-	Takeover      uint64                 `protobuf:"varint,8,opt,name=takeover,proto3" json:"takeover,omitempty"`                                // the token of the attempt to take over from; 0 = none
-	MaxKeys       int64                  `protobuf:"varint,9,opt,name=max_keys,json=maxKeys,proto3" json:"max_keys,omitempty"`                   // the tenant's quota; 0 = no limit
-	Route         string                 `protobuf:"bytes,10,opt,name=route,proto3" json:"route,omitempty"`                                      // the kind of operation
-	Request       string                 `protobuf:"bytes,11,opt,name=request,proto3" json:"request,omitempty"`                                  // the method and URL of the request
-	Service       string                 `protobuf:"bytes,12,opt,name=service,proto3" json:"service,omitempty"`                                  // identifies the service that runs the operation
-	TimeoutMs     int64                  `protobuf:"varint,13,opt,name=timeout_ms,json=timeoutMs,proto3" json:"timeout_ms,omitempty"`            // how long the holder waits for the operation
-	ProbeAfterMs  int64                  `protobuf:"varint,14,opt,name=probe_after_ms,json=probeAfterMs,proto3" json:"probe_after_ms,omitempty"` // how long the service can continue after that
-	RouteDigest   string                 `protobuf:"bytes,15,opt,name=route_digest,json=routeDigest,proto3" json:"route_digest,omitempty"`       // identifies the settings of a gateway's route; has an effect from feature level 4
+	state        protoimpl.MessageState `protogen:"open.v1"`
+	Id           *ID                    `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
+	Fingerprint  []byte                 `protobuf:"bytes,2,opt,name=fingerprint,proto3" json:"fingerprint,omitempty"`
+	Owner        string                 `protobuf:"bytes,3,opt,name=owner,proto3" json:"owner,omitempty"`
+	LeaseMs      int64                  `protobuf:"varint,4,opt,name=lease_ms,json=leaseMs,proto3" json:"lease_ms,omitempty"`
+	RetentionMs  int64                  `protobuf:"varint,5,opt,name=retention_ms,json=retentionMs,proto3" json:"retention_ms,omitempty"`
+	TombstoneMs  int64                  `protobuf:"varint,6,opt,name=tombstone_ms,json=tombstoneMs,proto3" json:"tombstone_ms,omitempty"`
+	Retry        bool                   `protobuf:"varint,7,opt,name=retry,proto3" json:"retry,omitempty"`                                      // the policy on_lapse: retry instead of hold
+	Takeover     uint64                 `protobuf:"varint,8,opt,name=takeover,proto3" json:"takeover,omitempty"`                                // the token of the attempt to take over from; 0 = none
+	MaxKeys      int64                  `protobuf:"varint,9,opt,name=max_keys,json=maxKeys,proto3" json:"max_keys,omitempty"`                   // the tenant's quota; 0 = no limit
+	Route        string                 `protobuf:"bytes,10,opt,name=route,proto3" json:"route,omitempty"`                                      // the kind of operation
+	Request      string                 `protobuf:"bytes,11,opt,name=request,proto3" json:"request,omitempty"`                                  // the method and URL of the request
+	Service      string                 `protobuf:"bytes,12,opt,name=service,proto3" json:"service,omitempty"`                                  // identifies the service that runs the operation
+	TimeoutMs    int64                  `protobuf:"varint,13,opt,name=timeout_ms,json=timeoutMs,proto3" json:"timeout_ms,omitempty"`            // how long the holder waits for the operation
+	ProbeAfterMs int64                  `protobuf:"varint,14,opt,name=probe_after_ms,json=probeAfterMs,proto3" json:"probe_after_ms,omitempty"` // how long the service can continue after that
+	RouteDigest  string                 `protobuf:"bytes,15,opt,name=route_digest,json=routeDigest,proto3" json:"route_digest,omitempty"`       // identifies the settings of a gateway's route; has an effect from feature level 4
+	// The other fields need feature level 6.
+	Lookup        *Lookup `protobuf:"bytes,16,opt,name=lookup,proto3" json:"lookup,omitempty"`
+	Steps         bool    `protobuf:"varint,17,opt,name=steps,proto3" json:"steps,omitempty"` // the operation has effects only in its steps (spec §3.14)
+	Step          *Step   `protobuf:"bytes,18,opt,name=step,proto3" json:"step,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -749,6 +785,295 @@ func (x *Reserve) GetRouteDigest() string {
 	return ""
 }
 
+func (x *Reserve) GetLookup() *Lookup {
+	if x != nil {
+		return x.Lookup
+	}
+	return nil
+}
+
+func (x *Reserve) GetSteps() bool {
+	if x != nil {
+		return x.Steps
+	}
+	return false
+}
+
+func (x *Reserve) GetStep() *Step {
+	if x != nil {
+		return x.Step
+	}
+	return nil
+}
+
+// Lookup is a onced.Lookup.
+type Lookup struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	Account       string                 `protobuf:"bytes,2,opt,name=account,proto3" json:"account,omitempty"`
+	ByAccount     bool                   `protobuf:"varint,3,opt,name=by_account,json=byAccount,proto3" json:"by_account,omitempty"`
+	Caller        string                 `protobuf:"bytes,4,opt,name=caller,proto3" json:"caller,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Lookup) Reset() {
+	*x = Lookup{}
+	mi := &file_fsm_command_command_proto_msgTypes[5]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Lookup) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Lookup) ProtoMessage() {}
+
+func (x *Lookup) ProtoReflect() protoreflect.Message {
+	mi := &file_fsm_command_command_proto_msgTypes[5]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Lookup.ProtoReflect.Descriptor instead.
+func (*Lookup) Descriptor() ([]byte, []int) {
+	return file_fsm_command_command_proto_rawDescGZIP(), []int{5}
+}
+
+func (x *Lookup) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *Lookup) GetAccount() string {
+	if x != nil {
+		return x.Account
+	}
+	return ""
+}
+
+func (x *Lookup) GetByAccount() bool {
+	if x != nil {
+		return x.ByAccount
+	}
+	return false
+}
+
+func (x *Lookup) GetCaller() string {
+	if x != nil {
+		return x.Caller
+	}
+	return ""
+}
+
+// Step is a onced.Step.
+type Step struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	Scope         string                 `protobuf:"bytes,2,opt,name=scope,proto3" json:"scope,omitempty"`
+	Key           []byte                 `protobuf:"bytes,3,opt,name=key,proto3" json:"key,omitempty"`
+	Token         uint64                 `protobuf:"varint,4,opt,name=token,proto3" json:"token,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Step) Reset() {
+	*x = Step{}
+	mi := &file_fsm_command_command_proto_msgTypes[6]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Step) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Step) ProtoMessage() {}
+
+func (x *Step) ProtoReflect() protoreflect.Message {
+	mi := &file_fsm_command_command_proto_msgTypes[6]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Step.ProtoReflect.Descriptor instead.
+func (*Step) Descriptor() ([]byte, []int) {
+	return file_fsm_command_command_proto_rawDescGZIP(), []int{6}
+}
+
+func (x *Step) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *Step) GetScope() string {
+	if x != nil {
+		return x.Scope
+	}
+	return ""
+}
+
+func (x *Step) GetKey() []byte {
+	if x != nil {
+		return x.Key
+	}
+	return nil
+}
+
+func (x *Step) GetToken() uint64 {
+	if x != nil {
+		return x.Token
+	}
+	return 0
+}
+
+// Ask requests the question for a lookup in the background (spec §3.13). It needs feature level 6.
+type Ask struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Id            *ID                    `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
+	ExpectedToken uint64                 `protobuf:"varint,2,opt,name=expected_token,json=expectedToken,proto3" json:"expected_token,omitempty"` // of the unknown attempt
+	Owner         string                 `protobuf:"bytes,3,opt,name=owner,proto3" json:"owner,omitempty"`                                       // a nonce, so that a repetition gets the same question
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Ask) Reset() {
+	*x = Ask{}
+	mi := &file_fsm_command_command_proto_msgTypes[7]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Ask) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Ask) ProtoMessage() {}
+
+func (x *Ask) ProtoReflect() protoreflect.Message {
+	mi := &file_fsm_command_command_proto_msgTypes[7]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Ask.ProtoReflect.Descriptor instead.
+func (*Ask) Descriptor() ([]byte, []int) {
+	return file_fsm_command_command_proto_rawDescGZIP(), []int{7}
+}
+
+func (x *Ask) GetId() *ID {
+	if x != nil {
+		return x.Id
+	}
+	return nil
+}
+
+func (x *Ask) GetExpectedToken() uint64 {
+	if x != nil {
+		return x.ExpectedToken
+	}
+	return 0
+}
+
+func (x *Ask) GetOwner() string {
+	if x != nil {
+		return x.Owner
+	}
+	return ""
+}
+
+// Answer reports what a lookup has found (spec §3.13). It needs feature level 6.
+type Answer struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Id            *ID                    `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
+	Token         uint64                 `protobuf:"varint,2,opt,name=token,proto3" json:"token,omitempty"`      // of the question
+	Response      *Response              `protobuf:"bytes,3,opt,name=response,proto3" json:"response,omitempty"` // present if the operation has happened
+	NotExecuted   bool                   `protobuf:"varint,4,opt,name=not_executed,json=notExecuted,proto3" json:"not_executed,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Answer) Reset() {
+	*x = Answer{}
+	mi := &file_fsm_command_command_proto_msgTypes[8]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Answer) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Answer) ProtoMessage() {}
+
+func (x *Answer) ProtoReflect() protoreflect.Message {
+	mi := &file_fsm_command_command_proto_msgTypes[8]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Answer.ProtoReflect.Descriptor instead.
+func (*Answer) Descriptor() ([]byte, []int) {
+	return file_fsm_command_command_proto_rawDescGZIP(), []int{8}
+}
+
+func (x *Answer) GetId() *ID {
+	if x != nil {
+		return x.Id
+	}
+	return nil
+}
+
+func (x *Answer) GetToken() uint64 {
+	if x != nil {
+		return x.Token
+	}
+	return 0
+}
+
+func (x *Answer) GetResponse() *Response {
+	if x != nil {
+		return x.Response
+	}
+	return nil
+}
+
+func (x *Answer) GetNotExecuted() bool {
+	if x != nil {
+		return x.NotExecuted
+	}
+	return false
+}
+
 // Complete stores the response of an operation (spec §5.4).
 type Complete struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -757,13 +1082,14 @@ type Complete struct {
 	Response      *Response              `protobuf:"bytes,3,opt,name=response,proto3" json:"response,omitempty"`                           // absent if the outcome is unknown
 	RetentionMs   int64                  `protobuf:"varint,4,opt,name=retention_ms,json=retentionMs,proto3" json:"retention_ms,omitempty"` // 0 = the record's
 	Reason        string                 `protobuf:"bytes,5,opt,name=reason,proto3" json:"reason,omitempty"`                               // why the outcome is unknown
+	ByLookup      bool                   `protobuf:"varint,6,opt,name=by_lookup,json=byLookup,proto3" json:"by_lookup,omitempty"`          // has an effect from feature level 6
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Complete) Reset() {
 	*x = Complete{}
-	mi := &file_fsm_command_command_proto_msgTypes[5]
+	mi := &file_fsm_command_command_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -775,7 +1101,7 @@ func (x *Complete) String() string {
 func (*Complete) ProtoMessage() {}
 
 func (x *Complete) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_command_command_proto_msgTypes[5]
+	mi := &file_fsm_command_command_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -788,7 +1114,7 @@ func (x *Complete) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Complete.ProtoReflect.Descriptor instead.
 func (*Complete) Descriptor() ([]byte, []int) {
-	return file_fsm_command_command_proto_rawDescGZIP(), []int{5}
+	return file_fsm_command_command_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *Complete) GetId() *ID {
@@ -826,18 +1152,26 @@ func (x *Complete) GetReason() string {
 	return ""
 }
 
+func (x *Complete) GetByLookup() bool {
+	if x != nil {
+		return x.ByLookup
+	}
+	return false
+}
+
 // Release gives a reservation back, because nothing was sent (spec §5.5).
 type Release struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Id            *ID                    `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
 	Token         uint64                 `protobuf:"varint,2,opt,name=token,proto3" json:"token,omitempty"`
+	ByLookup      bool                   `protobuf:"varint,3,opt,name=by_lookup,json=byLookup,proto3" json:"by_lookup,omitempty"` // has an effect from feature level 6
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Release) Reset() {
 	*x = Release{}
-	mi := &file_fsm_command_command_proto_msgTypes[6]
+	mi := &file_fsm_command_command_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -849,7 +1183,7 @@ func (x *Release) String() string {
 func (*Release) ProtoMessage() {}
 
 func (x *Release) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_command_command_proto_msgTypes[6]
+	mi := &file_fsm_command_command_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -862,7 +1196,7 @@ func (x *Release) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Release.ProtoReflect.Descriptor instead.
 func (*Release) Descriptor() ([]byte, []int) {
-	return file_fsm_command_command_proto_rawDescGZIP(), []int{6}
+	return file_fsm_command_command_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *Release) GetId() *ID {
@@ -879,6 +1213,13 @@ func (x *Release) GetToken() uint64 {
 	return 0
 }
 
+func (x *Release) GetByLookup() bool {
+	if x != nil {
+		return x.ByLookup
+	}
+	return false
+}
+
 // Cancel releases whatever the owner reserved, and rejects its later reserves (spec §3.7).
 type Cancel struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -891,7 +1232,7 @@ type Cancel struct {
 
 func (x *Cancel) Reset() {
 	*x = Cancel{}
-	mi := &file_fsm_command_command_proto_msgTypes[7]
+	mi := &file_fsm_command_command_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -903,7 +1244,7 @@ func (x *Cancel) String() string {
 func (*Cancel) ProtoMessage() {}
 
 func (x *Cancel) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_command_command_proto_msgTypes[7]
+	mi := &file_fsm_command_command_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -916,7 +1257,7 @@ func (x *Cancel) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Cancel.ProtoReflect.Descriptor instead.
 func (*Cancel) Descriptor() ([]byte, []int) {
-	return file_fsm_command_command_proto_rawDescGZIP(), []int{7}
+	return file_fsm_command_command_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *Cancel) GetId() *ID {
@@ -954,7 +1295,7 @@ type Renew struct {
 
 func (x *Renew) Reset() {
 	*x = Renew{}
-	mi := &file_fsm_command_command_proto_msgTypes[8]
+	mi := &file_fsm_command_command_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -966,7 +1307,7 @@ func (x *Renew) String() string {
 func (*Renew) ProtoMessage() {}
 
 func (x *Renew) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_command_command_proto_msgTypes[8]
+	mi := &file_fsm_command_command_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -979,7 +1320,7 @@ func (x *Renew) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Renew.ProtoReflect.Descriptor instead.
 func (*Renew) Descriptor() ([]byte, []int) {
-	return file_fsm_command_command_proto_rawDescGZIP(), []int{8}
+	return file_fsm_command_command_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *Renew) GetId() *ID {
@@ -1030,7 +1371,7 @@ type Resolve struct {
 
 func (x *Resolve) Reset() {
 	*x = Resolve{}
-	mi := &file_fsm_command_command_proto_msgTypes[9]
+	mi := &file_fsm_command_command_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1042,7 +1383,7 @@ func (x *Resolve) String() string {
 func (*Resolve) ProtoMessage() {}
 
 func (x *Resolve) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_command_command_proto_msgTypes[9]
+	mi := &file_fsm_command_command_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1055,7 +1396,7 @@ func (x *Resolve) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Resolve.ProtoReflect.Descriptor instead.
 func (*Resolve) Descriptor() ([]byte, []int) {
-	return file_fsm_command_command_proto_rawDescGZIP(), []int{9}
+	return file_fsm_command_command_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *Resolve) GetId() *ID {
@@ -1098,7 +1439,7 @@ type Forget struct {
 
 func (x *Forget) Reset() {
 	*x = Forget{}
-	mi := &file_fsm_command_command_proto_msgTypes[10]
+	mi := &file_fsm_command_command_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1110,7 +1451,7 @@ func (x *Forget) String() string {
 func (*Forget) ProtoMessage() {}
 
 func (x *Forget) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_command_command_proto_msgTypes[10]
+	mi := &file_fsm_command_command_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1123,7 +1464,7 @@ func (x *Forget) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Forget.ProtoReflect.Descriptor instead.
 func (*Forget) Descriptor() ([]byte, []int) {
-	return file_fsm_command_command_proto_rawDescGZIP(), []int{10}
+	return file_fsm_command_command_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *Forget) GetId() *ID {
@@ -1157,7 +1498,7 @@ type Expire struct {
 
 func (x *Expire) Reset() {
 	*x = Expire{}
-	mi := &file_fsm_command_command_proto_msgTypes[11]
+	mi := &file_fsm_command_command_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1169,7 +1510,7 @@ func (x *Expire) String() string {
 func (*Expire) ProtoMessage() {}
 
 func (x *Expire) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_command_command_proto_msgTypes[11]
+	mi := &file_fsm_command_command_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1182,7 +1523,7 @@ func (x *Expire) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Expire.ProtoReflect.Descriptor instead.
 func (*Expire) Descriptor() ([]byte, []int) {
-	return file_fsm_command_command_proto_rawDescGZIP(), []int{11}
+	return file_fsm_command_command_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *Expire) GetLimit() uint32 {
@@ -1201,7 +1542,7 @@ type ChecksumMark struct {
 
 func (x *ChecksumMark) Reset() {
 	*x = ChecksumMark{}
-	mi := &file_fsm_command_command_proto_msgTypes[12]
+	mi := &file_fsm_command_command_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1213,7 +1554,7 @@ func (x *ChecksumMark) String() string {
 func (*ChecksumMark) ProtoMessage() {}
 
 func (x *ChecksumMark) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_command_command_proto_msgTypes[12]
+	mi := &file_fsm_command_command_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1226,7 +1567,7 @@ func (x *ChecksumMark) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChecksumMark.ProtoReflect.Descriptor instead.
 func (*ChecksumMark) Descriptor() ([]byte, []int) {
-	return file_fsm_command_command_proto_rawDescGZIP(), []int{12}
+	return file_fsm_command_command_proto_rawDescGZIP(), []int{16}
 }
 
 // ChecksumVerdict contains the checksum that a majority had at a mark. A node with another one stops.
@@ -1240,7 +1581,7 @@ type ChecksumVerdict struct {
 
 func (x *ChecksumVerdict) Reset() {
 	*x = ChecksumVerdict{}
-	mi := &file_fsm_command_command_proto_msgTypes[13]
+	mi := &file_fsm_command_command_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1252,7 +1593,7 @@ func (x *ChecksumVerdict) String() string {
 func (*ChecksumVerdict) ProtoMessage() {}
 
 func (x *ChecksumVerdict) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_command_command_proto_msgTypes[13]
+	mi := &file_fsm_command_command_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1265,7 +1606,7 @@ func (x *ChecksumVerdict) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChecksumVerdict.ProtoReflect.Descriptor instead.
 func (*ChecksumVerdict) Descriptor() ([]byte, []int) {
-	return file_fsm_command_command_proto_rawDescGZIP(), []int{13}
+	return file_fsm_command_command_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *ChecksumVerdict) GetMarkIndex() uint64 {
@@ -1293,7 +1634,7 @@ type InitCluster struct {
 
 func (x *InitCluster) Reset() {
 	*x = InitCluster{}
-	mi := &file_fsm_command_command_proto_msgTypes[14]
+	mi := &file_fsm_command_command_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1305,7 +1646,7 @@ func (x *InitCluster) String() string {
 func (*InitCluster) ProtoMessage() {}
 
 func (x *InitCluster) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_command_command_proto_msgTypes[14]
+	mi := &file_fsm_command_command_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1318,7 +1659,7 @@ func (x *InitCluster) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use InitCluster.ProtoReflect.Descriptor instead.
 func (*InitCluster) Descriptor() ([]byte, []int) {
-	return file_fsm_command_command_proto_rawDescGZIP(), []int{14}
+	return file_fsm_command_command_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *InitCluster) GetClusterId() string {
@@ -1344,7 +1685,7 @@ type Tick struct {
 
 func (x *Tick) Reset() {
 	*x = Tick{}
-	mi := &file_fsm_command_command_proto_msgTypes[15]
+	mi := &file_fsm_command_command_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1356,7 +1697,7 @@ func (x *Tick) String() string {
 func (*Tick) ProtoMessage() {}
 
 func (x *Tick) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_command_command_proto_msgTypes[15]
+	mi := &file_fsm_command_command_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1369,7 +1710,7 @@ func (x *Tick) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Tick.ProtoReflect.Descriptor instead.
 func (*Tick) Descriptor() ([]byte, []int) {
-	return file_fsm_command_command_proto_rawDescGZIP(), []int{15}
+	return file_fsm_command_command_proto_rawDescGZIP(), []int{19}
 }
 
 // WriteValues changes values of the Redis port, in order and as one step. The session, lane, and sequence
@@ -1389,7 +1730,7 @@ type WriteValues struct {
 
 func (x *WriteValues) Reset() {
 	*x = WriteValues{}
-	mi := &file_fsm_command_command_proto_msgTypes[16]
+	mi := &file_fsm_command_command_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1401,7 +1742,7 @@ func (x *WriteValues) String() string {
 func (*WriteValues) ProtoMessage() {}
 
 func (x *WriteValues) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_command_command_proto_msgTypes[16]
+	mi := &file_fsm_command_command_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1414,7 +1755,7 @@ func (x *WriteValues) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WriteValues.ProtoReflect.Descriptor instead.
 func (*WriteValues) Descriptor() ([]byte, []int) {
-	return file_fsm_command_command_proto_rawDescGZIP(), []int{16}
+	return file_fsm_command_command_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *WriteValues) GetSession() string {
@@ -1488,7 +1829,7 @@ type ValueWrite struct {
 
 func (x *ValueWrite) Reset() {
 	*x = ValueWrite{}
-	mi := &file_fsm_command_command_proto_msgTypes[17]
+	mi := &file_fsm_command_command_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1500,7 +1841,7 @@ func (x *ValueWrite) String() string {
 func (*ValueWrite) ProtoMessage() {}
 
 func (x *ValueWrite) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_command_command_proto_msgTypes[17]
+	mi := &file_fsm_command_command_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1513,7 +1854,7 @@ func (x *ValueWrite) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ValueWrite.ProtoReflect.Descriptor instead.
 func (*ValueWrite) Descriptor() ([]byte, []int) {
-	return file_fsm_command_command_proto_rawDescGZIP(), []int{17}
+	return file_fsm_command_command_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *ValueWrite) GetKey() []byte {
@@ -1618,7 +1959,7 @@ type Import struct {
 
 func (x *Import) Reset() {
 	*x = Import{}
-	mi := &file_fsm_command_command_proto_msgTypes[18]
+	mi := &file_fsm_command_command_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1630,7 +1971,7 @@ func (x *Import) String() string {
 func (*Import) ProtoMessage() {}
 
 func (x *Import) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_command_command_proto_msgTypes[18]
+	mi := &file_fsm_command_command_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1643,7 +1984,7 @@ func (x *Import) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Import.ProtoReflect.Descriptor instead.
 func (*Import) Descriptor() ([]byte, []int) {
-	return file_fsm_command_command_proto_rawDescGZIP(), []int{18}
+	return file_fsm_command_command_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *Import) GetItems() []*Item {
@@ -1686,7 +2027,7 @@ type Item struct {
 
 func (x *Item) Reset() {
 	*x = Item{}
-	mi := &file_fsm_command_command_proto_msgTypes[19]
+	mi := &file_fsm_command_command_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1698,7 +2039,7 @@ func (x *Item) String() string {
 func (*Item) ProtoMessage() {}
 
 func (x *Item) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_command_command_proto_msgTypes[19]
+	mi := &file_fsm_command_command_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1711,7 +2052,7 @@ func (x *Item) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Item.ProtoReflect.Descriptor instead.
 func (*Item) Descriptor() ([]byte, []int) {
-	return file_fsm_command_command_proto_rawDescGZIP(), []int{19}
+	return file_fsm_command_command_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *Item) GetId() *ID {
@@ -1849,7 +2190,7 @@ type ChangeRoutes struct {
 
 func (x *ChangeRoutes) Reset() {
 	*x = ChangeRoutes{}
-	mi := &file_fsm_command_command_proto_msgTypes[20]
+	mi := &file_fsm_command_command_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1861,7 +2202,7 @@ func (x *ChangeRoutes) String() string {
 func (*ChangeRoutes) ProtoMessage() {}
 
 func (x *ChangeRoutes) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_command_command_proto_msgTypes[20]
+	mi := &file_fsm_command_command_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1874,7 +2215,7 @@ func (x *ChangeRoutes) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChangeRoutes.ProtoReflect.Descriptor instead.
 func (*ChangeRoutes) Descriptor() ([]byte, []int) {
-	return file_fsm_command_command_proto_rawDescGZIP(), []int{20}
+	return file_fsm_command_command_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *ChangeRoutes) GetClaims() []*Claim {
@@ -1941,7 +2282,7 @@ type Claim struct {
 
 func (x *Claim) Reset() {
 	*x = Claim{}
-	mi := &file_fsm_command_command_proto_msgTypes[21]
+	mi := &file_fsm_command_command_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1953,7 +2294,7 @@ func (x *Claim) String() string {
 func (*Claim) ProtoMessage() {}
 
 func (x *Claim) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_command_command_proto_msgTypes[21]
+	mi := &file_fsm_command_command_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1966,7 +2307,7 @@ func (x *Claim) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Claim.ProtoReflect.Descriptor instead.
 func (*Claim) Descriptor() ([]byte, []int) {
-	return file_fsm_command_command_proto_rawDescGZIP(), []int{21}
+	return file_fsm_command_command_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *Claim) GetService() string {
@@ -2071,7 +2412,7 @@ type Setting struct {
 
 func (x *Setting) Reset() {
 	*x = Setting{}
-	mi := &file_fsm_command_command_proto_msgTypes[22]
+	mi := &file_fsm_command_command_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2083,7 +2424,7 @@ func (x *Setting) String() string {
 func (*Setting) ProtoMessage() {}
 
 func (x *Setting) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_command_command_proto_msgTypes[22]
+	mi := &file_fsm_command_command_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2096,7 +2437,7 @@ func (x *Setting) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Setting.ProtoReflect.Descriptor instead.
 func (*Setting) Descriptor() ([]byte, []int) {
-	return file_fsm_command_command_proto_rawDescGZIP(), []int{22}
+	return file_fsm_command_command_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *Setting) GetName() string {
@@ -2127,7 +2468,7 @@ type Response struct {
 
 func (x *Response) Reset() {
 	*x = Response{}
-	mi := &file_fsm_command_command_proto_msgTypes[23]
+	mi := &file_fsm_command_command_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2139,7 +2480,7 @@ func (x *Response) String() string {
 func (*Response) ProtoMessage() {}
 
 func (x *Response) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_command_command_proto_msgTypes[23]
+	mi := &file_fsm_command_command_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2152,7 +2493,7 @@ func (x *Response) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Response.ProtoReflect.Descriptor instead.
 func (*Response) Descriptor() ([]byte, []int) {
-	return file_fsm_command_command_proto_rawDescGZIP(), []int{23}
+	return file_fsm_command_command_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *Response) GetStatus() int32 {
@@ -2201,7 +2542,7 @@ type Header struct {
 
 func (x *Header) Reset() {
 	*x = Header{}
-	mi := &file_fsm_command_command_proto_msgTypes[24]
+	mi := &file_fsm_command_command_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2213,7 +2554,7 @@ func (x *Header) String() string {
 func (*Header) ProtoMessage() {}
 
 func (x *Header) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_command_command_proto_msgTypes[24]
+	mi := &file_fsm_command_command_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2226,7 +2567,7 @@ func (x *Header) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Header.ProtoReflect.Descriptor instead.
 func (*Header) Descriptor() ([]byte, []int) {
-	return file_fsm_command_command_proto_rawDescGZIP(), []int{24}
+	return file_fsm_command_command_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *Header) GetName() []byte {
@@ -2254,7 +2595,7 @@ type Frame struct {
 
 func (x *Frame) Reset() {
 	*x = Frame{}
-	mi := &file_fsm_command_command_proto_msgTypes[25]
+	mi := &file_fsm_command_command_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2266,7 +2607,7 @@ func (x *Frame) String() string {
 func (*Frame) ProtoMessage() {}
 
 func (x *Frame) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_command_command_proto_msgTypes[25]
+	mi := &file_fsm_command_command_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2279,7 +2620,7 @@ func (x *Frame) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Frame.ProtoReflect.Descriptor instead.
 func (*Frame) Descriptor() ([]byte, []int) {
-	return file_fsm_command_command_proto_rawDescGZIP(), []int{25}
+	return file_fsm_command_command_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *Frame) GetTerm() uint64 {
@@ -2313,7 +2654,7 @@ type Results struct {
 
 func (x *Results) Reset() {
 	*x = Results{}
-	mi := &file_fsm_command_command_proto_msgTypes[26]
+	mi := &file_fsm_command_command_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2325,7 +2666,7 @@ func (x *Results) String() string {
 func (*Results) ProtoMessage() {}
 
 func (x *Results) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_command_command_proto_msgTypes[26]
+	mi := &file_fsm_command_command_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2338,7 +2679,7 @@ func (x *Results) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Results.ProtoReflect.Descriptor instead.
 func (*Results) Descriptor() ([]byte, []int) {
-	return file_fsm_command_command_proto_rawDescGZIP(), []int{26}
+	return file_fsm_command_command_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *Results) GetResults() []*Result {
@@ -2404,7 +2745,7 @@ type Result struct {
 
 func (x *Result) Reset() {
 	*x = Result{}
-	mi := &file_fsm_command_command_proto_msgTypes[27]
+	mi := &file_fsm_command_command_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2416,7 +2757,7 @@ func (x *Result) String() string {
 func (*Result) ProtoMessage() {}
 
 func (x *Result) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_command_command_proto_msgTypes[27]
+	mi := &file_fsm_command_command_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2429,7 +2770,7 @@ func (x *Result) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Result.ProtoReflect.Descriptor instead.
 func (*Result) Descriptor() ([]byte, []int) {
-	return file_fsm_command_command_proto_rawDescGZIP(), []int{27}
+	return file_fsm_command_command_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *Result) GetOutcome() uint32 {
@@ -2476,7 +2817,7 @@ const file_fsm_command_command_proto_rawDesc = "" +
 	"\aversion\x18\x01 \x01(\rR\aversion\x12\x19\n" +
 	"\bstamp_ms\x18\x02 \x01(\x03R\astampMs\x125\n" +
 	"\bcommands\x18\x03 \x03(\v2\x19.onced.command.v1.CommandR\bcommands\x12\x15\n" +
-	"\x06lag_ms\x18\x04 \x01(\x12R\x05lagMs\"\xdf\a\n" +
+	"\x06lag_ms\x18\x04 \x01(\x12R\x05lagMs\"\xbe\b\n" +
 	"\aCommand\x12 \n" +
 	"\fnot_after_ms\x18\x01 \x01(\x03R\n" +
 	"notAfterMs\x125\n" +
@@ -2495,7 +2836,9 @@ const file_fsm_command_command_proto_rawDesc = "" +
 	"\x04tick\x18\r \x01(\v2\x16.onced.command.v1.TickH\x00R\x04tick\x12B\n" +
 	"\fwrite_values\x18\x0e \x01(\v2\x1d.onced.command.v1.WriteValuesH\x00R\vwriteValues\x122\n" +
 	"\x06import\x18\x10 \x01(\v2\x18.onced.command.v1.ImportH\x00R\x06import\x12E\n" +
-	"\rchange_routes\x18\x11 \x01(\v2\x1e.onced.command.v1.ChangeRoutesH\x00R\fchangeRoutes\x126\n" +
+	"\rchange_routes\x18\x11 \x01(\v2\x1e.onced.command.v1.ChangeRoutesH\x00R\fchangeRoutes\x12)\n" +
+	"\x03ask\x18\x12 \x01(\v2\x15.onced.command.v1.AskH\x00R\x03ask\x122\n" +
+	"\x06answer\x18\x13 \x01(\v2\x18.onced.command.v1.AnswerH\x00R\x06answer\x126\n" +
 	"\bdecision\x18\x0f \x01(\v2\x1a.onced.command.v1.DecisionR\bdecisionB\x06\n" +
 	"\x04kind\"r\n" +
 	"\bDecision\x12$\n" +
@@ -2506,7 +2849,7 @@ const file_fsm_command_command_proto_rawDesc = "" +
 	"\x02ID\x12\x16\n" +
 	"\x06tenant\x18\x01 \x01(\tR\x06tenant\x12\x14\n" +
 	"\x05scope\x18\x02 \x01(\tR\x05scope\x12\x10\n" +
-	"\x03key\x18\x03 \x01(\fR\x03key\"\xc7\x03\n" +
+	"\x03key\x18\x03 \x01(\fR\x03key\"\xbb\x04\n" +
 	"\aReserve\x12$\n" +
 	"\x02id\x18\x01 \x01(\v2\x14.onced.command.v1.IDR\x02id\x12 \n" +
 	"\vfingerprint\x18\x02 \x01(\fR\vfingerprint\x12\x14\n" +
@@ -2524,16 +2867,41 @@ const file_fsm_command_command_proto_rawDesc = "" +
 	"\n" +
 	"timeout_ms\x18\r \x01(\x03R\ttimeoutMs\x12$\n" +
 	"\x0eprobe_after_ms\x18\x0e \x01(\x03R\fprobeAfterMs\x12!\n" +
-	"\froute_digest\x18\x0f \x01(\tR\vrouteDigest\"\xb9\x01\n" +
+	"\froute_digest\x18\x0f \x01(\tR\vrouteDigest\x120\n" +
+	"\x06lookup\x18\x10 \x01(\v2\x18.onced.command.v1.LookupR\x06lookup\x12\x14\n" +
+	"\x05steps\x18\x11 \x01(\bR\x05steps\x12*\n" +
+	"\x04step\x18\x12 \x01(\v2\x16.onced.command.v1.StepR\x04step\"m\n" +
+	"\x06Lookup\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x12\x18\n" +
+	"\aaccount\x18\x02 \x01(\tR\aaccount\x12\x1d\n" +
+	"\n" +
+	"by_account\x18\x03 \x01(\bR\tbyAccount\x12\x16\n" +
+	"\x06caller\x18\x04 \x01(\tR\x06caller\"X\n" +
+	"\x04Step\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x12\x14\n" +
+	"\x05scope\x18\x02 \x01(\tR\x05scope\x12\x10\n" +
+	"\x03key\x18\x03 \x01(\fR\x03key\x12\x14\n" +
+	"\x05token\x18\x04 \x01(\x04R\x05token\"h\n" +
+	"\x03Ask\x12$\n" +
+	"\x02id\x18\x01 \x01(\v2\x14.onced.command.v1.IDR\x02id\x12%\n" +
+	"\x0eexpected_token\x18\x02 \x01(\x04R\rexpectedToken\x12\x14\n" +
+	"\x05owner\x18\x03 \x01(\tR\x05owner\"\x9f\x01\n" +
+	"\x06Answer\x12$\n" +
+	"\x02id\x18\x01 \x01(\v2\x14.onced.command.v1.IDR\x02id\x12\x14\n" +
+	"\x05token\x18\x02 \x01(\x04R\x05token\x126\n" +
+	"\bresponse\x18\x03 \x01(\v2\x1a.onced.command.v1.ResponseR\bresponse\x12!\n" +
+	"\fnot_executed\x18\x04 \x01(\bR\vnotExecuted\"\xd6\x01\n" +
 	"\bComplete\x12$\n" +
 	"\x02id\x18\x01 \x01(\v2\x14.onced.command.v1.IDR\x02id\x12\x14\n" +
 	"\x05token\x18\x02 \x01(\x04R\x05token\x126\n" +
 	"\bresponse\x18\x03 \x01(\v2\x1a.onced.command.v1.ResponseR\bresponse\x12!\n" +
 	"\fretention_ms\x18\x04 \x01(\x03R\vretentionMs\x12\x16\n" +
-	"\x06reason\x18\x05 \x01(\tR\x06reason\"E\n" +
+	"\x06reason\x18\x05 \x01(\tR\x06reason\x12\x1b\n" +
+	"\tby_lookup\x18\x06 \x01(\bR\bbyLookup\"b\n" +
 	"\aRelease\x12$\n" +
 	"\x02id\x18\x01 \x01(\v2\x14.onced.command.v1.IDR\x02id\x12\x14\n" +
-	"\x05token\x18\x02 \x01(\x04R\x05token\"e\n" +
+	"\x05token\x18\x02 \x01(\x04R\x05token\x12\x1b\n" +
+	"\tby_lookup\x18\x03 \x01(\bR\bbyLookup\"e\n" +
 	"\x06Cancel\x12$\n" +
 	"\x02id\x18\x01 \x01(\v2\x14.onced.command.v1.IDR\x02id\x12\x14\n" +
 	"\x05owner\x18\x02 \x01(\tR\x05owner\x12\x1f\n" +
@@ -2698,7 +3066,7 @@ func file_fsm_command_command_proto_rawDescGZIP() []byte {
 }
 
 var file_fsm_command_command_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_fsm_command_command_proto_msgTypes = make([]protoimpl.MessageInfo, 28)
+var file_fsm_command_command_proto_msgTypes = make([]protoimpl.MessageInfo, 32)
 var file_fsm_command_command_proto_goTypes = []any{
 	(ProposalStatus)(0),     // 0: onced.command.v1.ProposalStatus
 	(*Entry)(nil),           // 1: onced.command.v1.Entry
@@ -2706,73 +3074,84 @@ var file_fsm_command_command_proto_goTypes = []any{
 	(*Decision)(nil),        // 3: onced.command.v1.Decision
 	(*ID)(nil),              // 4: onced.command.v1.ID
 	(*Reserve)(nil),         // 5: onced.command.v1.Reserve
-	(*Complete)(nil),        // 6: onced.command.v1.Complete
-	(*Release)(nil),         // 7: onced.command.v1.Release
-	(*Cancel)(nil),          // 8: onced.command.v1.Cancel
-	(*Renew)(nil),           // 9: onced.command.v1.Renew
-	(*Resolve)(nil),         // 10: onced.command.v1.Resolve
-	(*Forget)(nil),          // 11: onced.command.v1.Forget
-	(*Expire)(nil),          // 12: onced.command.v1.Expire
-	(*ChecksumMark)(nil),    // 13: onced.command.v1.ChecksumMark
-	(*ChecksumVerdict)(nil), // 14: onced.command.v1.ChecksumVerdict
-	(*InitCluster)(nil),     // 15: onced.command.v1.InitCluster
-	(*Tick)(nil),            // 16: onced.command.v1.Tick
-	(*WriteValues)(nil),     // 17: onced.command.v1.WriteValues
-	(*ValueWrite)(nil),      // 18: onced.command.v1.ValueWrite
-	(*Import)(nil),          // 19: onced.command.v1.Import
-	(*Item)(nil),            // 20: onced.command.v1.Item
-	(*ChangeRoutes)(nil),    // 21: onced.command.v1.ChangeRoutes
-	(*Claim)(nil),           // 22: onced.command.v1.Claim
-	(*Setting)(nil),         // 23: onced.command.v1.Setting
-	(*Response)(nil),        // 24: onced.command.v1.Response
-	(*Header)(nil),          // 25: onced.command.v1.Header
-	(*Frame)(nil),           // 26: onced.command.v1.Frame
-	(*Results)(nil),         // 27: onced.command.v1.Results
-	(*Result)(nil),          // 28: onced.command.v1.Result
+	(*Lookup)(nil),          // 6: onced.command.v1.Lookup
+	(*Step)(nil),            // 7: onced.command.v1.Step
+	(*Ask)(nil),             // 8: onced.command.v1.Ask
+	(*Answer)(nil),          // 9: onced.command.v1.Answer
+	(*Complete)(nil),        // 10: onced.command.v1.Complete
+	(*Release)(nil),         // 11: onced.command.v1.Release
+	(*Cancel)(nil),          // 12: onced.command.v1.Cancel
+	(*Renew)(nil),           // 13: onced.command.v1.Renew
+	(*Resolve)(nil),         // 14: onced.command.v1.Resolve
+	(*Forget)(nil),          // 15: onced.command.v1.Forget
+	(*Expire)(nil),          // 16: onced.command.v1.Expire
+	(*ChecksumMark)(nil),    // 17: onced.command.v1.ChecksumMark
+	(*ChecksumVerdict)(nil), // 18: onced.command.v1.ChecksumVerdict
+	(*InitCluster)(nil),     // 19: onced.command.v1.InitCluster
+	(*Tick)(nil),            // 20: onced.command.v1.Tick
+	(*WriteValues)(nil),     // 21: onced.command.v1.WriteValues
+	(*ValueWrite)(nil),      // 22: onced.command.v1.ValueWrite
+	(*Import)(nil),          // 23: onced.command.v1.Import
+	(*Item)(nil),            // 24: onced.command.v1.Item
+	(*ChangeRoutes)(nil),    // 25: onced.command.v1.ChangeRoutes
+	(*Claim)(nil),           // 26: onced.command.v1.Claim
+	(*Setting)(nil),         // 27: onced.command.v1.Setting
+	(*Response)(nil),        // 28: onced.command.v1.Response
+	(*Header)(nil),          // 29: onced.command.v1.Header
+	(*Frame)(nil),           // 30: onced.command.v1.Frame
+	(*Results)(nil),         // 31: onced.command.v1.Results
+	(*Result)(nil),          // 32: onced.command.v1.Result
 }
 var file_fsm_command_command_proto_depIdxs = []int32{
 	2,  // 0: onced.command.v1.Entry.commands:type_name -> onced.command.v1.Command
 	5,  // 1: onced.command.v1.Command.reserve:type_name -> onced.command.v1.Reserve
-	6,  // 2: onced.command.v1.Command.complete:type_name -> onced.command.v1.Complete
-	7,  // 3: onced.command.v1.Command.release:type_name -> onced.command.v1.Release
-	8,  // 4: onced.command.v1.Command.cancel:type_name -> onced.command.v1.Cancel
-	9,  // 5: onced.command.v1.Command.renew:type_name -> onced.command.v1.Renew
-	10, // 6: onced.command.v1.Command.resolve:type_name -> onced.command.v1.Resolve
-	11, // 7: onced.command.v1.Command.forget:type_name -> onced.command.v1.Forget
-	12, // 8: onced.command.v1.Command.expire:type_name -> onced.command.v1.Expire
-	13, // 9: onced.command.v1.Command.checksum_mark:type_name -> onced.command.v1.ChecksumMark
-	14, // 10: onced.command.v1.Command.checksum_verdict:type_name -> onced.command.v1.ChecksumVerdict
-	15, // 11: onced.command.v1.Command.init_cluster:type_name -> onced.command.v1.InitCluster
-	16, // 12: onced.command.v1.Command.tick:type_name -> onced.command.v1.Tick
-	17, // 13: onced.command.v1.Command.write_values:type_name -> onced.command.v1.WriteValues
-	19, // 14: onced.command.v1.Command.import:type_name -> onced.command.v1.Import
-	21, // 15: onced.command.v1.Command.change_routes:type_name -> onced.command.v1.ChangeRoutes
-	3,  // 16: onced.command.v1.Command.decision:type_name -> onced.command.v1.Decision
-	4,  // 17: onced.command.v1.Decision.id:type_name -> onced.command.v1.ID
-	4,  // 18: onced.command.v1.Reserve.id:type_name -> onced.command.v1.ID
-	4,  // 19: onced.command.v1.Complete.id:type_name -> onced.command.v1.ID
-	24, // 20: onced.command.v1.Complete.response:type_name -> onced.command.v1.Response
-	4,  // 21: onced.command.v1.Release.id:type_name -> onced.command.v1.ID
-	4,  // 22: onced.command.v1.Cancel.id:type_name -> onced.command.v1.ID
-	4,  // 23: onced.command.v1.Renew.id:type_name -> onced.command.v1.ID
-	4,  // 24: onced.command.v1.Resolve.id:type_name -> onced.command.v1.ID
-	24, // 25: onced.command.v1.Resolve.response:type_name -> onced.command.v1.Response
-	4,  // 26: onced.command.v1.Forget.id:type_name -> onced.command.v1.ID
-	18, // 27: onced.command.v1.WriteValues.writes:type_name -> onced.command.v1.ValueWrite
-	20, // 28: onced.command.v1.Import.items:type_name -> onced.command.v1.Item
-	4,  // 29: onced.command.v1.Item.id:type_name -> onced.command.v1.ID
-	24, // 30: onced.command.v1.Item.response:type_name -> onced.command.v1.Response
-	22, // 31: onced.command.v1.ChangeRoutes.claims:type_name -> onced.command.v1.Claim
-	23, // 32: onced.command.v1.Claim.settings:type_name -> onced.command.v1.Setting
-	25, // 33: onced.command.v1.Response.headers:type_name -> onced.command.v1.Header
-	2,  // 34: onced.command.v1.Frame.commands:type_name -> onced.command.v1.Command
-	28, // 35: onced.command.v1.Results.results:type_name -> onced.command.v1.Result
-	0,  // 36: onced.command.v1.Result.status:type_name -> onced.command.v1.ProposalStatus
-	37, // [37:37] is the sub-list for method output_type
-	37, // [37:37] is the sub-list for method input_type
-	37, // [37:37] is the sub-list for extension type_name
-	37, // [37:37] is the sub-list for extension extendee
-	0,  // [0:37] is the sub-list for field type_name
+	10, // 2: onced.command.v1.Command.complete:type_name -> onced.command.v1.Complete
+	11, // 3: onced.command.v1.Command.release:type_name -> onced.command.v1.Release
+	12, // 4: onced.command.v1.Command.cancel:type_name -> onced.command.v1.Cancel
+	13, // 5: onced.command.v1.Command.renew:type_name -> onced.command.v1.Renew
+	14, // 6: onced.command.v1.Command.resolve:type_name -> onced.command.v1.Resolve
+	15, // 7: onced.command.v1.Command.forget:type_name -> onced.command.v1.Forget
+	16, // 8: onced.command.v1.Command.expire:type_name -> onced.command.v1.Expire
+	17, // 9: onced.command.v1.Command.checksum_mark:type_name -> onced.command.v1.ChecksumMark
+	18, // 10: onced.command.v1.Command.checksum_verdict:type_name -> onced.command.v1.ChecksumVerdict
+	19, // 11: onced.command.v1.Command.init_cluster:type_name -> onced.command.v1.InitCluster
+	20, // 12: onced.command.v1.Command.tick:type_name -> onced.command.v1.Tick
+	21, // 13: onced.command.v1.Command.write_values:type_name -> onced.command.v1.WriteValues
+	23, // 14: onced.command.v1.Command.import:type_name -> onced.command.v1.Import
+	25, // 15: onced.command.v1.Command.change_routes:type_name -> onced.command.v1.ChangeRoutes
+	8,  // 16: onced.command.v1.Command.ask:type_name -> onced.command.v1.Ask
+	9,  // 17: onced.command.v1.Command.answer:type_name -> onced.command.v1.Answer
+	3,  // 18: onced.command.v1.Command.decision:type_name -> onced.command.v1.Decision
+	4,  // 19: onced.command.v1.Decision.id:type_name -> onced.command.v1.ID
+	4,  // 20: onced.command.v1.Reserve.id:type_name -> onced.command.v1.ID
+	6,  // 21: onced.command.v1.Reserve.lookup:type_name -> onced.command.v1.Lookup
+	7,  // 22: onced.command.v1.Reserve.step:type_name -> onced.command.v1.Step
+	4,  // 23: onced.command.v1.Ask.id:type_name -> onced.command.v1.ID
+	4,  // 24: onced.command.v1.Answer.id:type_name -> onced.command.v1.ID
+	28, // 25: onced.command.v1.Answer.response:type_name -> onced.command.v1.Response
+	4,  // 26: onced.command.v1.Complete.id:type_name -> onced.command.v1.ID
+	28, // 27: onced.command.v1.Complete.response:type_name -> onced.command.v1.Response
+	4,  // 28: onced.command.v1.Release.id:type_name -> onced.command.v1.ID
+	4,  // 29: onced.command.v1.Cancel.id:type_name -> onced.command.v1.ID
+	4,  // 30: onced.command.v1.Renew.id:type_name -> onced.command.v1.ID
+	4,  // 31: onced.command.v1.Resolve.id:type_name -> onced.command.v1.ID
+	28, // 32: onced.command.v1.Resolve.response:type_name -> onced.command.v1.Response
+	4,  // 33: onced.command.v1.Forget.id:type_name -> onced.command.v1.ID
+	22, // 34: onced.command.v1.WriteValues.writes:type_name -> onced.command.v1.ValueWrite
+	24, // 35: onced.command.v1.Import.items:type_name -> onced.command.v1.Item
+	4,  // 36: onced.command.v1.Item.id:type_name -> onced.command.v1.ID
+	28, // 37: onced.command.v1.Item.response:type_name -> onced.command.v1.Response
+	26, // 38: onced.command.v1.ChangeRoutes.claims:type_name -> onced.command.v1.Claim
+	27, // 39: onced.command.v1.Claim.settings:type_name -> onced.command.v1.Setting
+	29, // 40: onced.command.v1.Response.headers:type_name -> onced.command.v1.Header
+	2,  // 41: onced.command.v1.Frame.commands:type_name -> onced.command.v1.Command
+	32, // 42: onced.command.v1.Results.results:type_name -> onced.command.v1.Result
+	0,  // 43: onced.command.v1.Result.status:type_name -> onced.command.v1.ProposalStatus
+	44, // [44:44] is the sub-list for method output_type
+	44, // [44:44] is the sub-list for method input_type
+	44, // [44:44] is the sub-list for extension type_name
+	44, // [44:44] is the sub-list for extension extendee
+	0,  // [0:44] is the sub-list for field type_name
 }
 
 func init() { file_fsm_command_command_proto_init() }
@@ -2796,6 +3175,8 @@ func file_fsm_command_command_proto_init() {
 		(*Command_WriteValues)(nil),
 		(*Command_Import)(nil),
 		(*Command_ChangeRoutes)(nil),
+		(*Command_Ask)(nil),
+		(*Command_Answer)(nil),
 	}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
@@ -2803,7 +3184,7 @@ func file_fsm_command_command_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_fsm_command_command_proto_rawDesc), len(file_fsm_command_command_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   28,
+			NumMessages:   32,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -65,7 +65,7 @@ func (k *Keeper) apply(ctx context.Context, c *command.Command) (fsm.Result, <-c
 	if err != nil {
 		return fsm.Result{}, nil, onced.AsProblem(err)
 	}
-	if results[0].Outcome != fsm.OutcomeInProgress { // otherwise, waiting reserves would wake each other forever
+	if !mustWait(results[0]) { // otherwise, waiting reserves would wake each other forever
 		close(k.changed)
 		k.changed = make(chan struct{})
 	}
@@ -91,11 +91,19 @@ func (k *Keeper) Reserve(ctx context.Context, r onced.ReserveRequest) (onced.Res
 			return onced.ReserveResult{}, err
 		}
 		left := deadline.Sub(k.now())
-		if result.Outcome != fsm.OutcomeInProgress || left <= 0 {
+		if !mustWait(result) || left <= 0 {
 			return fsm.ReserveResult(r.ID, result)
 		}
-		wait(ctx, changed, min(left, time.Duration(result.Row.LeaseUntil-result.Now)*time.Millisecond))
+		if result.Outcome == fsm.OutcomeInProgress {
+			left = min(left, time.Duration(result.Row.LeaseUntil-result.Now)*time.Millisecond)
+		}
+		wait(ctx, changed, left)
 	}
+}
+
+// mustWait reports whether a reserve was refused because someone else is at work.
+func mustWait(r fsm.Result) bool {
+	return r.Outcome == fsm.OutcomeInProgress || r.Outcome == fsm.OutcomeLookingUp
 }
 
 // wait returns when the table changes, or after d.
@@ -213,7 +221,7 @@ func (k *Keeper) List(_ context.Context, r onced.ListRequest) (onced.ListResult,
 			continue
 		}
 		rec := fsm.RecordOf(id, k.table.rows[id], int64(k.now()))
-		if rec.State == onced.StateAbsent || r.State != onced.StateAbsent && r.State != rec.State {
+		if rec.State == onced.StateAbsent || r.State != onced.StateAbsent && r.State != rec.State || r.Unfinished && !rec.Unfinished {
 			continue
 		}
 		if len(page.Records) == r.Limit {

@@ -27,7 +27,7 @@ func (k *Keeper) scan(openOnly bool, visit func(*fsm.Row) bool) error {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	for _, row := range k.table.rows {
-		if (!openOnly || !row.Settled()) && !visit(row) {
+		if (!openOnly || row.IsOpen()) && !visit(row) {
 			break
 		}
 	}

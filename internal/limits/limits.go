@@ -42,7 +42,7 @@ type limitedKeeper struct {
 
 // Reserve implements onced.Keeper. It can also return rate_limited and quota_exceeded.
 func (l *limitedKeeper) Reserve(ctx context.Context, r onced.ReserveRequest) (onced.ReserveResult, error) {
-	if l.limiter != nil {
+	if l.limiter != nil && r.Step == nil { // A step belongs to an operation that has started.
 		if wait := l.limiter.take(r.Tenant, time.Now()); wait > 0 {
 			p := onced.Problemf(onced.CodeRateLimited, "the tenant exceeded its limit of %g reserves per second on this node", l.limiter.rate)
 			p.RetryAfter = wait

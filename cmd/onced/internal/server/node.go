@@ -38,6 +38,7 @@ type node interface {
 	onced.Markers
 	onced.Searcher
 	onced.History
+	onced.Lookups
 	onced.Transfer
 	httpapi.Admin
 	Routes() onced.RouteTable
@@ -223,6 +224,7 @@ func (s *nodeServer) openHandlers() error {
 			Transfer:         s.node,
 			ImportMaxKeys:    int64(s.settings.TenantMaxKeys),
 			History:          s.node,
+			Lookups:          s.node,
 			Routes:           s.node.Routes(),
 			Reporter:         &s.reports,
 			Metrics:          s.metrics,

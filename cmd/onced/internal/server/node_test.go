@@ -22,6 +22,7 @@ type fakeNode struct {
 	onced.Markers
 	onced.Searcher
 	onced.History
+	onced.Lookups
 	httpapi.Admin
 	done     chan struct{}
 	err      error

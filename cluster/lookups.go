@@ -1,0 +1,133 @@
+package cluster
+
+import (
+	"cmp"
+	"context"
+	"crypto/rand"
+	"sync"
+	"time"
+
+	"github.com/onced/onced"
+	"github.com/onced/onced/cluster/propose"
+	"github.com/onced/onced/fsm"
+	"github.com/onced/onced/store"
+)
+
+var _ onced.Lookups = (*Node)(nil)
+
+const (
+	pollInterval     = time.Second
+	defaultQuestions = 8
+	// maxDueLookups limits the records of one lookup that a scan keeps. The next scan finds the others.
+	maxDueLookups = 1000
+	// levelWait is enough for a new cluster to raise its feature level.
+	levelWait = 2 * time.Second
+)
+
+// awaitLookupLevel returns a problem unless the cluster supports lookups and steps, or does so in a moment.
+func (n *Node) awaitLookupLevel(ctx context.Context) error {
+	const pause = 20 * time.Millisecond
+	for waited := time.Duration(0); n.featureLevel() < fsm.LookupLevel && waited < levelWait && sleep(ctx, pause); {
+		waited += pause
+	}
+	return n.requireLevel(fsm.LookupLevel, "an operation with a lookup or with steps")
+}
+
+// Answer implements onced.Lookups.
+func (n *Node) Answer(ctx context.Context, r onced.AnswerRequest) (onced.Record, error) {
+	if err := r.Validate(); err != nil {
+		return onced.Record{}, err
+	}
+	if err := n.awaitLookupLevel(ctx); err != nil {
+		return onced.Record{}, err
+	}
+	record, err := n.submitForRecord(ctx, r.ID, fsm.AnswerCommand(r))
+	if record.State == onced.StateUnknown && r.Reason != "" {
+		n.log.Warn("a lookup did not settle the outcome", "tenant", r.Tenant, "scope", r.Scope, "key_digest", r.Digest(), "route", record.Route, "reason", r.Reason)
+	}
+	return record, err
+}
+
+// Questions implements onced.Lookups. This node's table only suggests the records. The log decides who gets a question.
+func (n *Node) Questions(ctx context.Context, r onced.QuestionsRequest) (onced.QuestionsResult, error) {
+	if err := r.Validate(); err != nil {
+		return onced.QuestionsResult{}, err
+	}
+	if err := n.Ready(); err != nil { // Its table may be old, and the caller would never try another node.
+		return onced.QuestionsResult{}, unavailable(err)
+	}
+	due, more, err := n.dueLookups.take(n.table, r)
+	if err != nil {
+		return onced.QuestionsResult{}, unavailable(err)
+	}
+	results, errs := make([]fsm.Result, len(due)), make([]error, len(due))
+	var asking sync.WaitGroup
+	for i, d := range due {
+		asking.Go(func() {
+			results[i], errs[i] = n.submit(ctx, fsm.AskCommand(d.ID, onced.Token(d.Row.Token), rand.Text()), propose.CallerOwner)
+		})
+	}
+	asking.Wait()
+	var granted onced.QuestionsResult
+	for i, result := range results {
+		if result.Outcome == fsm.OutcomeAsk {
+			granted.Questions = append(granted.Questions, fsm.QuestionOf(due[i].ID, result.Row))
+		}
+	}
+	if len(granted.Questions) == 0 {
+		err = cmp.Or(errs...)
+	}
+	if !more {
+		granted.PollAfter = pollInterval
+	}
+	return granted, err
+}
+
+// dueLookups shares one scan of the open records among all services that poll.
+type dueLookups struct {
+	mu    sync.Mutex
+	stale time.Time // when the next scan can begin
+	rows  map[lookupName][]store.ListRow
+}
+
+type lookupName struct{ name, scope, caller string }
+
+// take removes the records that the caller of r should look up now. It also reports whether there are more.
+func (d *dueLookups) take(table *store.Table, r onced.QuestionsRequest) (taken []store.ListRow, more bool, err error) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if !time.Now().Before(d.stale) {
+		if err := d.scan(table); err != nil {
+			return nil, false, err
+		}
+	}
+	name := lookupName{r.Name, r.Scope, r.Caller}
+	var kept []store.ListRow
+	for _, row := range d.rows[name] {
+		mine := fsm.AsksFor(r, row.ID, row.Row)
+		if mine && len(taken) < cmp.Or(r.Limit, defaultQuestions) {
+			taken = append(taken, row)
+		} else {
+			kept, more = append(kept, row), more || mine
+		}
+	}
+	if len(taken) > 0 {
+		d.rows[name] = kept
+	}
+	return taken, more, nil
+}
+
+func (d *dueLookups) scan(table *store.Table) error {
+	start, meta := time.Now(), table.Meta()
+	d.rows = map[lookupName][]store.ListRow{}
+	err := table.ListAll(store.ListQuery{Open: true, Match: meta.LookupDue}, func(row store.ListRow) error {
+		l := row.Row.Extra.Lookup
+		if name := (lookupName{l.Name, row.ID.Scope, l.Caller}); len(d.rows[name]) < maxDueLookups {
+			d.rows[name] = append(d.rows[name], row)
+		}
+		return nil
+	})
+	// Even with millions of records, the scans use at most 5 percent of one CPU.
+	d.stale = time.Now().Add(max(pollInterval/2, 20*time.Since(start)))
+	return err
+}

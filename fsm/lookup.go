@@ -1,0 +1,237 @@
+package fsm
+
+import (
+	"cmp"
+
+	"github.com/onced/onced"
+	"github.com/onced/onced/fsm/command"
+)
+
+// This file implements spec §3.13: when a service may look an operation up, and when its answer counts.
+
+// Times in milliseconds.
+const (
+	minLookupTime = 1_000
+	maxLookupTime = 10_000
+	answerTime    = 2_000 // for the question and the answer to travel
+	lookupPause   = 1_000 // after a lookup that settled nothing; in the background, it doubles each time
+	maxPause      = 600_000
+	// backgroundTime is how long after an outcome became unknown it is looked up in the background. Providers forget their
+	// keys, too, and then find nothing.
+	backgroundTime = 24 * 3_600_000
+	// adviceTime is how long clients keep retrying once a lookup could have settled the outcome.
+	adviceTime = 35_000
+)
+
+// ambiguousReason is the UnknownReason of a key whose operation may belong to another account.
+const ambiguousReason = "during a gap, the lookup found this key, perhaps for another account; check the operation and " +
+	"resolve or release the key, or declare that the lookup tells accounts apart"
+
+// lookupTime returns the time limit for a lookup of the row.
+func (r *Row) lookupTime() int64 { return min(max(r.Timeout, minLookupTime), maxLookupTime) }
+
+// mayRunUntil returns the time from which "not found" proves that the unknown attempt of a row never happened, apart from
+// a gap. Its timeout counts from when the attempt was last heard of, because a handler does not stop when it is given up.
+// The result is 0 if no time is enough: only a caller with a lookup has promised that its timeout is true.
+func (r *Row) mayRunUntil() int64 {
+	if r.extra().Lookup == nil || r.Imported {
+		return 0
+	}
+	heard, d := r.ReportedUnknownAt, r.Timeout+r.ProbeAfter
+	if heard == 0 {
+		heard, d = r.LeaseUntil-r.Lease, d+min(r.Lease, sendWithin)
+	}
+	return heard + withClockError(d)
+}
+
+// lookupQuietAt returns when the cluster's gap is quiet for a row with a lookup, or 0 if the gap does not concern the row.
+// knownAt is the last time at which the row was known to be complete.
+func (m Meta) lookupQuietAt(r *Row, knownAt int64) int64 {
+	if m.Routes == nil || m.Routes.Gap.Cause == "" || knownAt >= int64(m.Routes.Gap.Since) {
+		return 0
+	}
+	quiet := int64(m.Routes.Gap.Since + attemptTime(r.Timeout, r.ProbeAfter))
+	if m.Clock >= quiet+r.Retention && r.Phase == PhaseFree {
+		return 0
+	}
+	return quiet
+}
+
+// askInGap handles a reserve with a lookup for an unused key. next is its new row. The outcome is OutcomeDone if the
+// operation can run without a lookup.
+func (x executor) askInGap(id onced.ID, old *Row, next Row, c *command.Reserve) (*Row, Outcome, error) {
+	next.Phase, next.LeaseUntil = PhaseFree, x.now
+	next.describe(c)
+	if next.GapQuietAt = x.Meta().lookupQuietAt(&next, next.extra().ClearedAt); next.GapQuietAt == 0 {
+		return nil, OutcomeDone, nil
+	}
+	if full, err := x.atQuota(id, old, c); full || err != nil {
+		return nil, OutcomeQuota, err
+	}
+	if old.remembers(x.now) {
+		next.edit().Asked = old.extra().Asked
+	}
+	if outcome := x.turn(&next, c.Owner); outcome != OutcomeAsk {
+		return &next, cmp.Or(outcome, OutcomeGap), nil
+	}
+	return x.putQuestion(id, old, next, c.Owner, c.Lookup.ByAccount)
+}
+
+// askAbout handles a reserve with a lookup for an unknown record.
+func (x executor) askAbout(id onced.ID, row *Row, c *command.Reserve) (*Row, Outcome, error) {
+	outcome := x.turn(row, c.Owner)
+	if row.UnknownReason == ambiguousReason && !c.Lookup.ByAccount {
+		outcome = OutcomeUnknown
+	}
+	if outcome != OutcomeAsk {
+		return x.Meta().InGap(row), cmp.Or(outcome, OutcomeUnknown), nil
+	}
+	next := *row
+	if row.extra().Lookup != nil { // Someone has found that the operation can take longer.
+		next.Timeout, next.ProbeAfter = max(row.Timeout, c.TimeoutMs), max(row.ProbeAfter, c.ProbeAfterMs)
+	}
+	return x.putQuestion(id, row, next, c.Owner, c.Lookup.ByAccount)
+}
+
+// turn returns OutcomeAsk if the owner may look the row up now, OutcomeLookingUp if someone else is doing so, and 0 during
+// the pause after that.
+func (x executor) turn(row *Row, owner string) Outcome {
+	switch a := row.extra().Asked; {
+	case a.Token != 0 && (a.Owner == owner || x.now >= a.Until):
+		return OutcomeAsk
+	case a.Token != 0:
+		return OutcomeLookingUp
+	case a.Count > 0 && x.now < a.Until+lookupPause:
+		return 0
+	}
+	return OutcomeAsk
+}
+
+// putQuestion stores next with a question for the owner. If that repeats its call, it keeps its question.
+func (x executor) putQuestion(id onced.ID, old *Row, next Row, owner string, byAccount bool) (*Row, Outcome, error) {
+	a := &next.edit().Asked
+	if a.Token == 0 || a.Owner != owner {
+		token, err := x.nextToken()
+		if err != nil {
+			return nil, 0, err
+		}
+		*a = Asked{Count: a.Count + 1, FirstAt: cmp.Or(a.FirstAt, x.now), At: x.now, Token: token, Owner: owner, ByAccount: byAccount}
+	}
+	a.Until = x.now + next.lookupTime() + answerTime
+	return &next, OutcomeAsk, x.put(id, old, &next)
+}
+
+// LookupDue reports whether the row should be looked up in the background at the table's time.
+func (m Meta) LookupDue(r *Row) bool {
+	l, a := r.extra().Lookup, r.extra().Asked
+	if l == nil || l.Name == "" || r.StateAt(m.Clock) != onced.StateUnknown || r.UnknownReason == ambiguousReason {
+		return false
+	}
+	since := cmp.Or(r.ReportedUnknownAt, r.LeaseUntil)
+	due := max(since, a.Until) + min(int64(lookupPause)<<min(a.Count, 20), maxPause)
+	if counts := max(r.mayRunUntil(), m.InGap(r).GapQuietAt); a.At < counts {
+		due = min(due, max(counts, since, a.Until+lookupPause))
+	}
+	return m.Clock >= due && m.Clock < max(since, r.mayRunUntil())+backgroundTime
+}
+
+// ask grants the question for a lookup in the background.
+func (x executor) ask(c *command.Ask) (*Row, Outcome, error) {
+	id := recordID(c.Id)
+	row, outcome, err := x.findExpected(id, c.ExpectedToken)
+	if err != nil || outcome != OutcomeDone {
+		return row, outcome, err
+	}
+	e := row.extra()
+	if isRepeated := e.Asked.Token != 0 && e.Asked.Owner == c.Owner && e.Lookup != nil; !isRepeated && !x.Meta().LookupDue(row) {
+		return row, OutcomeLookingUp, nil
+	}
+	return x.putQuestion(id, row, *row, c.Owner, e.Lookup.ByAccount)
+}
+
+// answer settles a record if the answer counts. Otherwise, it only ends the question.
+func (x executor) answer(c *command.Answer) (*Row, Outcome, error) {
+	id := recordID(c.Id)
+	row, err := x.Row(id)
+	asked, unused := row.extra().Asked, row.remembers(x.now)
+	if err != nil || asked.Token == 0 || asked.Token != c.Token || row.StateAt(x.now) == onced.StateAbsent && !unused {
+		return nil, OutcomeStaleToken, err
+	}
+	quiet, counts := x.Meta().InGap(row).GapQuietAt, row.mayRunUntil()
+	next := *row
+	a := &next.edit().Asked
+	a.Token, a.Owner, a.Until, a.Failed = 0, "", x.now, c.Response == nil && !c.NotExecuted
+	switch {
+	case !unused && row.StateAt(x.now) != onced.StateUnknown: // The holder is back.
+	case c.Response != nil && quiet != 0 && !asked.ByAccount:
+		x.leaveToOperator(&next, asked)
+	case c.Response != nil && unused:
+		next.Token, next.Owner, next.Attempt = asked.Token, asked.Owner, max(next.Attempt, 1)
+		next = *next.settle(c.Response, x.now)
+		next.addAttempt(onced.Attempt{Outcome: onced.AttemptExecuted, SettledBy: onced.ByLookup, SettledAt: onced.Instant(x.now)})
+	case c.Response != nil:
+		return x.finish(id, row, c.Response, 0, onced.ByLookup)
+	case !c.NotExecuted || asked.At < quiet:
+	case unused:
+		next.GapQuietAt, next.Extra.ClearedAt, next.Extra.Asked = 0, x.now, Asked{}
+	case counts != 0 && asked.At >= counts:
+		next = *x.freedByAnswer(id, row)
+	}
+	return &next, OutcomeDone, x.put(id, row, &next)
+}
+
+// freedByAnswer is like freed, but the next reserve continues the numbers of the attempts.
+func (x executor) freedByAnswer(id onced.ID, row *Row) *Row {
+	free := x.freed(id, row, onced.ByLookup)
+	free.Attempt, free.edit().Skipped = row.Attempt, row.extra().Skipped
+	return free
+}
+
+// leaveToOperator makes a new row unknown until an operator or a lookup that tells accounts apart settles it.
+func (x executor) leaveToOperator(next *Row, asked Asked) {
+	if next.Phase == PhaseFree {
+		next.Token, next.Owner, next.Attempt = asked.Token, asked.Owner, next.Attempt+1
+	}
+	next.Phase, next.UnknownReason = PhaseUnknown, ambiguousReason
+	next.ReportedUnknownAt = cmp.Or(next.ReportedUnknownAt, x.now)
+}
+
+// adviceLeft returns how long clients should keep retrying an unknown row, in milliseconds.
+func (r *Row) adviceLeft(now int64) int64 {
+	switch e := r.extra(); {
+	case r.UnknownReason == ambiguousReason:
+		return 0
+	case e.Lookup == nil && e.Asked.Count == 0:
+		return cmp.Or(r.ReportedUnknownAt, r.LeaseUntil) + settleTime.Milliseconds() - now
+	default:
+		return max(r.mayRunUntil(), r.GapQuietAt, cmp.Or(e.Asked.FirstAt, now)) + adviceTime - now
+	}
+}
+
+// QuestionOf returns the question of a result with OutcomeAsk.
+func QuestionOf(id onced.ID, r *Row) onced.Question {
+	q := onced.Question{ID: id, Token: onced.Token(r.Extra.Asked.Token), Attempt: r.Attempt, Request: r.Request, Within: duration(r.lookupTime())}
+	if l := r.Extra.Lookup; l != nil {
+		q.Account = l.Account
+	}
+	return q
+}
+
+// AskCommand returns the command that requests a question about an unknown attempt. owner is a nonce.
+func AskCommand(id onced.ID, attempt onced.Token, owner string) *command.Command {
+	return &command.Command{Kind: &command.Command_Ask{Ask: &command.Ask{Id: idMessage(id), ExpectedToken: uint64(attempt), Owner: owner}}}
+}
+
+// AnswerCommand returns the command for an answer.
+func AnswerCommand(r onced.AnswerRequest) *command.Command {
+	return &command.Command{Kind: &command.Command_Answer{Answer: &command.Answer{
+		Id: idMessage(r.ID), Token: uint64(r.Token), Response: responseMessage(r.Response), NotExecuted: r.NotExecuted,
+	}}}
+}
+
+// AsksFor reports whether the caller of r may look the row up in the background.
+func AsksFor(r onced.QuestionsRequest, id onced.ID, row *Row) bool {
+	l := row.extra().Lookup
+	return l != nil && l.Name == r.Name && l.Caller == r.Caller && id.Scope == r.Scope &&
+		(id.Tenant == r.Tenant || r.AllAccounts && l.Account != "")
+}

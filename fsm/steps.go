@@ -1,0 +1,165 @@
+package fsm
+
+import (
+	"cmp"
+	"slices"
+
+	"github.com/onced/onced"
+	"github.com/onced/onced/fsm/command"
+)
+
+// This file implements spec §3.14. A step is an ordinary record, and the row of its operation has its name.
+
+// hasSteps reports whether the row is an operation that has started a step.
+func (r *Row) hasSteps() bool { return len(r.extra().Steps) > 0 }
+
+// Unfinished reports whether the row is an operation that stopped after it had started a step. r can be nil.
+func (r *Row) Unfinished(now int64) bool { return r.hasSteps() && r.StateAt(now) == onced.StateUnknown }
+
+// stepName returns the name of a row that is a step.
+func (r *Row) stepName() string { return cmp.Or(r.extra().Step, &onced.Step{}).Name }
+
+// stepID returns the ID of a step of the operation with this ID and row.
+func (r *Row) stepID(operation onced.ID, name string) onced.ID {
+	return onced.ID{Tenant: operation.Tenant, Scope: onced.StepScope, Key: onced.StepKey(onced.StepSeed(operation, r.Fingerprint), name)}
+}
+
+// reserveStep reserves a step for the current attempt of its operation.
+func (x executor) reserveStep(id onced.ID, c *command.Reserve) (*Row, Outcome, error) {
+	name, opID := c.Step.Name, onced.ID{Tenant: id.Tenant, Scope: c.Step.Scope, Key: onced.Key(c.Step.Key)}
+	op, err := x.find(opID)
+	if err != nil {
+		return nil, 0, err
+	}
+	row, err := x.find(id)
+	switch {
+	case err != nil:
+		return nil, 0, err
+	case row != nil && row.HeldBy(c.Owner): // The step has started, and a refusal would leave it without a holder.
+		return x.reserveKey(id, c, nil)
+	case op == nil || op.Token != c.Step.Token || op.Phase != PhaseRunning || op.ReportedUnknownAt != 0:
+		return nil, OutcomeStaleToken, nil
+	case !op.extra().Resumable || id != op.stepID(opID, name):
+		return nil, OutcomeNoSuchStep, nil
+	}
+	steps := slices.Clone(op.Extra.Steps)
+	at := slices.IndexFunc(steps, func(s StepName) bool { return s.Name == name })
+	if at < 0 && len(steps) >= onced.MaxSteps {
+		return nil, OutcomeTooManySteps, nil
+	}
+	if row == nil || row.Retry && row.LeaseExpired(x.now) { // It would start.
+		if other, outcome, err := x.unsettledStep(opID, op, steps, false); other != nil || err != nil {
+			return other, outcome, err
+		}
+	}
+	step := &Row{Retention: op.Retention, Route: op.Route, Request: op.Request, Extra: &Extra{
+		Step: &onced.Step{Name: name, Scope: opID.Scope, Key: opID.Key}, OperationAttempt: op.Extra.Skipped + op.Attempt,
+	}}
+	if row != nil && row.extra().Step == nil && row.Fingerprint == "" { // It comes from an import.
+		adopted := *row
+		adopted.edit().Step = step.Extra.Step
+		if err := x.put(id, row, &adopted); err != nil {
+			return nil, 0, err
+		}
+	}
+	result, outcome, err := x.reserveKey(id, c, step)
+	worked := outcome == OutcomeReserved || outcome == OutcomeAsk
+	if err != nil || !worked && (at >= 0 || row == nil) {
+		return result, outcome, err
+	}
+	if at < 0 {
+		steps = append(steps, StepName{Name: name})
+	} else {
+		steps[at].Done = false
+	}
+	next := *op
+	e := next.edit()
+	e.Steps, e.Worked, next.EarlierMayHaveRun = steps, e.Worked || worked, true
+	return result, outcome, x.put(opID, op, &next)
+}
+
+// joinOperation makes a new row a step. step has what it gets from its operation, and is nil for any other record.
+func (r *Row) joinOperation(step *Row) {
+	if step != nil {
+		e := r.edit()
+		e.Step, e.OperationAttempt, e.EndsAt = step.Extra.Step, step.Extra.OperationAttempt, 0
+		r.Retention, r.Tombstone, r.Route, r.Request = step.Retention, 0, step.Route, step.Request
+	}
+}
+
+// unsettledStep returns a step that stops its operation, or nil. If orRunning is set, a running step counts unless it may
+// be repeated. It marks the completed ones in steps.
+func (x executor) unsettledStep(id onced.ID, op *Row, steps []StepName, orRunning bool) (*Row, Outcome, error) {
+	for i, s := range steps {
+		if s.Done {
+			continue
+		}
+		row, err := x.Row(op.stepID(id, s.Name))
+		switch state := row.StateAt(x.now); {
+		case err != nil:
+			return nil, 0, err
+		case state == onced.StateUnknown:
+			return x.Meta().InGap(row), OutcomeStepUnknown, nil
+		case state == onced.StateInProgress && orRunning && !row.Retry:
+			return row, OutcomeStepRunning, nil
+		case state == onced.StateCompleted:
+			steps[i].Done = true
+		}
+	}
+	return nil, OutcomeDone, nil
+}
+
+// endSteps makes the steps of an operation end at a time. If that is now, it deletes them.
+func (x executor) endSteps(id onced.ID, op *Row, at int64) error {
+	for _, s := range op.extra().Steps {
+		stepID := op.stepID(id, s.Name)
+		row, err := x.Row(stepID)
+		if err != nil {
+			return err
+		}
+		if row.extra().Step == nil {
+			continue
+		}
+		var next *Row
+		if at > x.now {
+			next = new(*row)
+			next.edit().EndsAt = at
+		}
+		if err := x.put(stepID, row, next); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// stepNames returns onced.Record.Steps.
+func (r *Row) stepNames(now int64) (names []string) {
+	if state := r.StateAt(now); state != onced.StateAbsent && state != onced.StateExpired {
+		for _, s := range r.extra().Steps {
+			names = append(names, s.Name)
+		}
+	}
+	return names
+}
+
+// HistoryOf returns the attempts and the steps of a key. read returns nil for a key without a row.
+func HistoryOf(id onced.ID, m Meta, read func(onced.ID) (*Row, error)) (onced.KeyHistory, error) {
+	op, err := read(id)
+	if err != nil {
+		return onced.KeyHistory{}, err
+	}
+	h := onced.KeyHistory{Attempts: op.AttemptsAt(m.Clock)}
+	for _, name := range op.stepNames(m.Clock) {
+		stepID := op.stepID(id, name)
+		row, err := read(stepID)
+		if err != nil {
+			return onced.KeyHistory{}, err
+		}
+		s := onced.StepHistory{Name: name, Record: RecordOf(stepID, m.InGap(row), m.Clock), Attempts: row.AttemptsAt(m.Clock)}
+		if s.Attempts == nil && s.Record.State != onced.StateAbsent {
+			s.Attempts = []onced.Attempt{row.currentAttempt(m.Clock)}
+		}
+		h.Steps = append(h.Steps, s)
+	}
+	return h, nil
+}
