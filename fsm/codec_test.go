@@ -34,13 +34,29 @@ var routedRow = func() fsm.Row {
 	return row
 }()
 
+// extraRow also has the fields of feature level 6.
+var extraRow = func() fsm.Row {
+	row := routedRow
+	row.Extra = &fsm.Extra{
+		Attempts: []onced.Attempt{{Number: 1, OperationAttempt: 2, StartedAt: 3, UnknownAt: 4, UnknownReason: "u", Outcome: "o", SettledBy: "b", SettledAt: 5}},
+		Skipped:  6, StartedAt: 7, ClearedAt: 8, Lookup: &onced.Lookup{Name: "n", Account: "a", ByAccount: true, Caller: "c"},
+		Asked:     fsm.Asked{Count: 9, FirstAt: 10, At: 11, Until: 12, Token: 1 << 52, Owner: "w", ByAccount: true, Failed: true},
+		Resumable: true, Worked: true, Steps: []fsm.StepName{{Name: "x", Done: true}, {Name: "y"}},
+		Step: &onced.Step{Name: "z", Key: "k", Scope: "s"}, OperationAttempt: 13, EndsAt: 1_900_000_000_000,
+	}
+	return row
+}()
+
 func TestRowCodec(t *testing.T) {
-	for field, value := range reflect.ValueOf(routedRow).Fields() {
-		if value.IsZero() && field.Name != "Detached" {
-			t.Errorf("set %s in routedRow, so that this test verifies its encoding", field.Name)
+	e := extraRow.Extra
+	for _, part := range []any{extraRow, *e, e.Attempts[0], *e.Lookup, e.Asked} {
+		for field, value := range reflect.ValueOf(part).Fields() {
+			if value.IsZero() && field.Name != "Detached" {
+				t.Errorf("set %s in extraRow, so that this test verifies its encoding", field.Name)
+			}
 		}
 	}
-	for name, row := range map[string]fsm.Row{"full": fullRow, "routed": routedRow, "detached": *(&fsm.Row{Phase: fsm.PhaseCompleted}).Detach(), "small": {Phase: fsm.PhaseRunning, Token: 1}} {
+	for name, row := range map[string]fsm.Row{"full": fullRow, "routed": routedRow, "extra": extraRow, "free": {Phase: fsm.PhaseFree, Extra: &fsm.Extra{}}, "detached": *(&fsm.Row{Phase: fsm.PhaseCompleted}).Detach(), "small": {Phase: fsm.PhaseRunning, Token: 1}} {
 		got, err := fsm.DecodeRow(row.Append(nil))
 		if err != nil {
 			t.Fatalf("%s: %v", name, err)
@@ -58,6 +74,7 @@ func TestRowEncoding(t *testing.T) {
 	row.Imported, row.AnyFingerprint = false, false
 	compareGolden(t, "row.golden", row.Append(nil))
 	compareGolden(t, "imported_row.golden", fullRow.Append(nil))
+	compareGolden(t, "extra_row.golden", extraRow.Append(nil))
 }
 
 func TestDecisionCodec(t *testing.T) {
@@ -119,6 +136,8 @@ func allCommands() []*command.Command {
 		fsm.RoutesCommand(&command.ChangeRoutes{HasLiveKeys: []string{"o"}, Accept: []string{"a"}, EndGap: []string{"e"}, EndAllGaps: true, LostKeysOf: "n",
 			Claims: []*command.Claim{{Service: "s", Name: "n", Match: "m", Settings: []*command.Setting{{Name: "a", Value: "b"}}, Purpose: "use",
 				Replaces: []string{"r"}, Lookup: true, RetentionMs: 1, LeaseMs: 2, TimeoutMs: 3, ProbeAfterMs: 4, HasOlderKeys: true, SharedLookup: true}}}),
+		fsm.AskCommand(testID("k"), 1, "o"),
+		{Kind: &command.Command_Answer{Answer: &command.Answer{Id: id, Token: 1, Response: response, NotExecuted: true}}},
 	}
 }
 

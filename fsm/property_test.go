@@ -71,6 +71,10 @@ type recordChecker struct {
 func (k *recordChecker) check(t *rapid.T, c *command.Command, r fsm.Result, row *fsm.Row, now int64) {
 	before, state := k.row, k.row.StateAt(now)
 	byOperator := c.GetResolve() != nil || c.GetForget() != nil
+	unchanged := row == before
+	if k.row = row; row != nil && row.Phase == fsm.PhaseFree {
+		row = nil
+	}
 	switch {
 	case state == onced.StateCompleted && row == nil:
 		if !byOperator {
@@ -92,13 +96,12 @@ func (k *recordChecker) check(t *rapid.T, c *command.Command, r fsm.Result, row 
 		}
 		k.reserved[row.Owner] = now
 	}
-	if token := tokenOf(c); token != 0 && row != before && token != before.Token {
+	if token := tokenOf(c); token != 0 && !unchanged && token != before.Token {
 		t.Fatalf("%v changed a record with the token %d", c, before.Token)
 	}
-	if r.Outcome >= fsm.OutcomeInProgress && row != before {
+	if r.Outcome >= fsm.OutcomeInProgress && !unchanged {
 		t.Fatalf("%v was refused with %v, but changed the record", c, r.Outcome)
 	}
-	k.row = row
 }
 
 // TestInvariants runs random commands and checks that these things never happen: a completed record
@@ -153,8 +156,10 @@ func checkCounts(t *rapid.T, table *fsmtest.Table) {
 	var want fsm.Counts
 	for _, id := range table.IDs() {
 		row, _ := table.Row(id)
-		want.Keys++
-		if !row.Settled() {
+		if row.Phase != fsm.PhaseFree {
+			want.Keys++
+		}
+		if row.IsOpen() {
 			want.Open++
 		}
 	}

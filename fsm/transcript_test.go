@@ -77,6 +77,12 @@ func (s *session) run(t *testing.T, words []string) string {
 		args.values[name] = value
 	}
 	id := testID(args.values["key"])
+	if operation, name, ok := strings.Cut(args.values["key"], "/"); ok { // a step, whose operation has the fingerprint ""
+		id = onced.ID{Tenant: id.Tenant, Scope: onced.StepScope, Key: onced.StepKey(onced.StepSeed(testID(operation), ""), name)}
+	}
+	if out, ok := s.inspect(words[1], id, now); ok {
+		return out
+	}
 	if words[1] == "get" {
 		row, _ := s.table.Row(id)
 		return describe(row, now)
@@ -95,8 +101,14 @@ func (s *session) run(t *testing.T, words []string) string {
 		return "FATAL " + err.Error()
 	}
 	out := results[0].Outcome.String()
-	if results[0].Row != nil {
-		out += ": " + describe(results[0].Row, results[0].Now)
+	switch r := results[0]; {
+	case r.Outcome == fsm.OutcomeAsk:
+		out += fmt.Sprintf(": token=%d within=%v", fsm.QuestionOf(id, r.Row).Token, fsm.QuestionOf(id, r.Row).Within)
+	case r.Outcome >= fsm.OutcomeLookingUp || r.Outcome == fsm.OutcomeUnknown && r.Row.Extra != nil:
+		p := fsm.ProblemOf(id, r)
+		out += fmt.Sprintf(": %s %s", p.Code, p.Advice())
+	case r.Row != nil && r.Row.Phase != fsm.PhaseFree:
+		out += ": " + describe(r.Row, r.Now)
 	}
 	return out
 }
@@ -159,11 +171,16 @@ func (a arguments) command(name string, id onced.ID) *command.Command {
 		if a.values["on_lapse"] == "retry" {
 			r.OnLapse = onced.Retry
 		}
+		a.addLookupAndSteps(&r)
 		return fsm.ReserveCommand(r.WithDefaults())
+	case "ask":
+		return fsm.AskCommand(id, token, a.values["owner"])
+	case "answer":
+		return fsm.AnswerCommand(onced.AnswerRequest{ID: id, Token: token, Response: response, NotExecuted: a.has("not_found")})
 	case "complete":
-		return fsm.CompleteCommand(onced.CompleteRequest{ID: id, Token: token, Response: response, Retention: a.duration("retention")})
+		return fsm.CompleteCommand(onced.CompleteRequest{ID: id, Token: token, Response: response, Retention: a.duration("retention"), ByLookup: a.has("by_lookup")})
 	case "release":
-		return fsm.ReleaseCommand(onced.ReleaseRequest{ID: id, Token: token})
+		return fsm.ReleaseCommand(onced.ReleaseRequest{ID: id, Token: token, ByLookup: a.has("by_lookup")})
 	case "cancel":
 		c := fsm.CancelCommand(id, a.values["owner"])
 		c.GetCancel().RememberMs = a.millis("remember", 60_000)
@@ -197,7 +214,9 @@ func describe(row *fsm.Row, now int64) string {
 	}
 	millis := func(v int64) time.Duration { return time.Duration(v) * time.Millisecond }
 	s := fmt.Sprintf("%s attempt=%d token=%d owner=%s", state, row.Attempt, row.Token, row.Owner)
-	if row.Settled() {
+	if row.Settled() && row.Due() == 0 {
+		s += fmt.Sprintf(" completed=%v", millis(row.CompletedAt))
+	} else if row.Settled() {
 		s += fmt.Sprintf(" completed=%v until=%v", millis(row.CompletedAt), millis(row.ExpiresAt()))
 	} else {
 		s += fmt.Sprintf(" lease_until=%v", millis(row.LeaseUntil))

@@ -50,6 +50,8 @@ var calls = []struct{ name, method, path, body, roles string }{
 	{"renew", "POST", "/v1/keys/k/renew", `{"token":1}`, "client gateway operator"},
 	{"get", "GET", "/v1/keys/k", "", "client gateway operator"},
 	{"list", "GET", "/v1/keys", "", "client gateway operator"},
+	{"answer", "POST", "/v1/keys/k/answer", `{"token":1,"outcome":"not_executed"}`, "client gateway operator"},
+	{"questions", "POST", "/v1/lookups", `{"name":"n"}`, "client gateway operator"},
 	{"search", "GET", "/v1/search?id=k", "", "client gateway operator"},
 	{"batch", "POST", "/v1/batch", `{"operations":[{"op":"reserve","key":"k","fingerprint":"f"}]}`, "client gateway operator"},
 	{"report", "POST", "/v1/reports", `{}`, "client gateway operator"},

@@ -65,6 +65,8 @@ paths:
               least: {value: {fingerprint: pay 12.99 to acme}}
               everything:
                 value: {fingerprint: '', owner: 7QK4, lease: 30s, retention: 24h, tombstone: 1h, on_lapse: retry, wait: 5s, takeover: 7, route: 'POST /accounts/{account}/charge', request: 'POST https://api.example.com/accounts/7/charge', service: payments, timeout: 30s, probe_after: 30s}
+              lookup: {value: {fingerprint: pay 12.99 to acme, timeout: 30s, lookup: {name: shop/charge, account: ann@example.com, by_account: true}}}
+              steps: {value: {fingerprint: order 42, steps: true}}
       responses:
         '201':
           description: Reserved. Only this caller can run the operation.
@@ -72,6 +74,9 @@ paths:
         '200':
           description: The operation has already happened. The body contains its stored response.
           content: {application/json: {schema: {$ref: '#/components/schemas/Replayed'}}}
+        '202':
+          description: Only with `lookup`. Do not run the operation. Look it up, send the answer, and reserve the key again with a new owner.
+          content: {application/json: {schema: {$ref: '#/components/schemas/Asked'}}}
         '400': {$ref: '#/components/responses/BadKeyCall'}
         '401': {$ref: '#/components/responses/Unauthenticated'}
         '403': {$ref: '#/components/responses/Forbidden'}
@@ -86,6 +91,8 @@ paths:
       tags: [holder]
       summary: Store the operation's response, or report that its outcome is unknown.
       description: The call can be repeated. It continues if the client disconnects.
+      parameters:
+        - {name: Onced-Lookup, in: header, description: "A gateway's lookup has caused the call. The record's `attempts` say so.", schema: {const: 'true'}}
       requestBody:
         required: true
         content:
@@ -101,7 +108,7 @@ paths:
         '400': {$ref: '#/components/responses/BadKeyCall'}
         '401': {$ref: '#/components/responses/Unauthenticated'}
         '403': {$ref: '#/components/responses/Forbidden'}
-        '409': {$ref: '#/components/responses/HolderRefused'}
+        '409': {$ref: '#/components/responses/CompleteRefused'}
         '413': {$ref: '#/components/responses/ResponseTooLarge'}
         '503': {$ref: '#/components/responses/Unavailable'}
   /v1/keys/{key}/release:
@@ -111,6 +118,8 @@ paths:
       tags: [holder]
       summary: Make the key unused again because nothing was sent, or cancel an owner.
       description: Canceling an owner always returns `200`. That owner never gets a reservation again.
+      parameters:
+        - {name: Onced-Lookup, in: header, description: "A gateway's lookup has caused the call. The record's `attempts` say so.", schema: {const: 'true'}}
       requestBody:
         required: true
         content:
@@ -151,6 +160,66 @@ paths:
         '401': {$ref: '#/components/responses/Unauthenticated'}
         '403': {$ref: '#/components/responses/Forbidden'}
         '409': {$ref: '#/components/responses/RenewRefused'}
+        '413': {$ref: '#/components/responses/RequestTooLarge'}
+        '503': {$ref: '#/components/responses/Unavailable'}
+  /v1/keys/{key}/answer:
+    parameters: [{$ref: '#/components/parameters/key'}, {$ref: '#/components/parameters/scope'}, {$ref: '#/components/parameters/tenant'}, {$ref: '#/components/parameters/requestID'}]
+    post:
+      operationId: answer
+      tags: [holder]
+      summary: Report what a lookup has found.
+      description: The cluster decides whether the answer counts. The call can be repeated, and then fails with `stale_token`.
+      requestBody:
+        required: true
+        content:
+          application/json:
+            schema: {$ref: '#/components/schemas/Answer'}
+            examples:
+              found: {value: {token: 2, outcome: executed, response: {status: 201, body: '{"id":"ch_1"}'}}}
+              missing: {value: {token: 2, outcome: not_executed}}
+              unknown: {value: {token: 2, outcome: unknown, reason: the payment provider did not respond}}
+      responses:
+        '200': {$ref: '#/components/responses/Settled'}
+        '400': {$ref: '#/components/responses/BadKeyCall'}
+        '401': {$ref: '#/components/responses/Unauthenticated'}
+        '403': {$ref: '#/components/responses/Forbidden'}
+        '409': {$ref: '#/components/responses/AnswerRefused'}
+        '413': {$ref: '#/components/responses/ResponseTooLarge'}
+        '503': {$ref: '#/components/responses/Unavailable'}
+  /v1/lookups:
+    parameters: [{$ref: '#/components/parameters/tenant'}, {$ref: '#/components/parameters/requestID'}]
+    post:
+      operationId: questions
+      tags: [holder]
+      summary: Get the questions that are due for a lookup in the background.
+      requestBody:
+        required: true
+        content:
+          application/json:
+            schema:
+              type: object
+              additionalProperties: false
+              required: [name]
+              properties:
+                name: {$ref: '#/components/schemas/Name'}
+                scope: {$ref: '#/components/schemas/Scope'}
+                limit: {type: integer, minimum: 1, maximum: 100, default: 8}
+            examples:
+              least: {value: {name: shop/charge}}
+      responses:
+        '200':
+          description: Only this caller has these questions. It should look all of them up at once.
+          content:
+            application/json:
+              schema:
+                type: object
+                required: [questions, poll_after]
+                properties:
+                  questions: {type: array, items: {$ref: '#/components/schemas/Question'}}
+                  poll_after: {$ref: '#/components/schemas/Duration'}
+        '400': {$ref: '#/components/responses/BadCall'}
+        '401': {$ref: '#/components/responses/Unauthenticated'}
+        '403': {$ref: '#/components/responses/Forbidden'}
         '413': {$ref: '#/components/responses/RequestTooLarge'}
         '503': {$ref: '#/components/responses/Unavailable'}
   /v1/keys/{key}/resolve:
@@ -222,6 +291,7 @@ paths:
         - {name: all_tenants, in: query, description: List the records of all tenants instead of one. This requires the role `operator` or `gateway`., schema: {type: boolean, default: false}, example: true}
         - {name: scope, in: query, description: Only this scope. The default is all scopes., schema: {$ref: '#/components/schemas/Scope'}, example: POST /charge}
         - {name: state, in: query, schema: {type: string, enum: [in_progress, completed, unknown, expired]}, example: unknown}
+        - {name: unfinished, in: query, description: Only operations that stopped after they had started a step., schema: {type: boolean, default: false}, example: true}
         - {name: prefix, in: query, description: The start of the key., schema: {type: string, maxLength: 255}, example: order-}
         - {name: exact, in: query, description: The `prefix` is the whole key., schema: {type: boolean, default: false}, example: true}
         - {name: digest, in: query, description: 'Only the record with this `key_digest` from a log line. Each call searches a limited number of records, so a page can be empty and have a `next_cursor`.', schema: {type: string, pattern: '^[0-9a-f]{16}$'}, example: 0123456789abcdef}
@@ -261,7 +331,7 @@ paths:
     get:
       operationId: history
       tags: [reader]
-      summary: Get how often the response for a key was replayed and, for the role `operator`, who settled or deleted the key.
+      summary: Get the attempts and steps of a key, how often its response was replayed, and, for the role `operator`, who settled or deleted the key.
       description: The call also succeeds if the key has no record.
       responses:
         '200':
@@ -858,12 +928,18 @@ components:
     HolderRefused:
       description: The caller no longer holds the reservation, or the record is already completed.
       content: {application/problem+json: {schema: {allOf: [{$ref: '#/components/schemas/Problem'}, {properties: {code: {enum: [stale_token, already_completed]}}}]}}}
+    CompleteRefused:
+      description: The caller no longer holds the reservation, the record is already completed, or one of its steps is running or unknown.
+      content: {application/problem+json: {schema: {allOf: [{$ref: '#/components/schemas/Problem'}, {properties: {code: {enum: [stale_token, already_completed, request_in_progress, outcome_unknown]}}}]}}}
+    AnswerRefused:
+      description: The question has been answered, or is no longer the latest.
+      content: {application/problem+json: {schema: {allOf: [{$ref: '#/components/schemas/Problem'}, {properties: {code: {enum: [stale_token]}}}]}}}
     RenewRefused:
       description: The caller no longer holds the reservation, the record is already completed, or its outcome was reported as unknown.
       content: {application/problem+json: {schema: {allOf: [{$ref: '#/components/schemas/Problem'}, {properties: {code: {enum: [stale_token, already_completed, outcome_unknown]}}}]}}}
     ResolveRefused:
-      description: The operation is still running (see `force`), the record is already completed, or another attempt has taken over.
-      content: {application/problem+json: {schema: {allOf: [{$ref: '#/components/schemas/Problem'}, {properties: {code: {enum: [request_in_progress, already_completed, stale_token]}}}]}}}
+      description: The operation is still running (see `force`), the record is already completed, another attempt has taken over, or one of its steps is unknown.
+      content: {application/problem+json: {schema: {allOf: [{$ref: '#/components/schemas/Problem'}, {properties: {code: {enum: [request_in_progress, already_completed, stale_token, outcome_unknown]}}}]}}}
     MarkerChanged:
       description: The application has set the key again.
       content: {application/problem+json: {schema: {allOf: [{$ref: '#/components/schemas/Problem'}, {properties: {code: {enum: [stale_token]}}}]}}}
@@ -944,6 +1020,71 @@ components:
         service: {type: string, description: Identifies the service that runs the operation. Only gateways of this service look it up. At most 64 bytes. Requires the role `gateway` or `operator`.}
         timeout: {description: How long the holder waits for the operation., $ref: '#/components/schemas/Duration'}
         probe_after: {description: How long the service can continue after the timeout., $ref: '#/components/schemas/Duration'}
+        lookup: {$ref: '#/components/schemas/Lookup'}
+        steps: {type: boolean, description: 'The operation has effects only in its steps, so the next such reserve resumes it.'}
+        step: {$ref: '#/components/schemas/Step'}
+    Name: {type: string, minLength: 1, maxLength: 64, pattern: '^[ -~]+$'}
+    Lookup:
+      description: The caller can ask its service whether the operation has happened. Requires `timeout`.
+      type: object
+      additionalProperties: false
+      properties:
+        name: {$ref: '#/components/schemas/Name', description: Callers with this name look the key up in the background.}
+        account: {type: string, description: Is handed back in each question. At most 1 KiB.}
+        by_account: {type: boolean, description: The lookup never finds the operation of another account.}
+    Step:
+      description: The record is a step of the operation with this key and scope.
+      type: object
+      additionalProperties: false
+      required: [name, key]
+      properties:
+        name: {$ref: '#/components/schemas/Name'}
+        key: {type: string}
+        scope: {$ref: '#/components/schemas/Scope'}
+        token: {$ref: '#/components/schemas/Token', description: "Required in a reserve: that of the operation's attempt."}
+    Asked:
+      type: object
+      required: [outcome, replayed, question]
+      properties:
+        outcome: {const: lookup}
+        replayed: {const: false}
+        question: {$ref: '#/components/schemas/Question'}
+    Question:
+      type: object
+      required: [tenant, scope, key, token, attempt, within]
+      properties:
+        tenant: {type: string}
+        scope: {type: string}
+        key: {type: string}
+        token: {$ref: '#/components/schemas/Token', description: For the answer.}
+        attempt: {type: integer, minimum: 0, description: The unknown attempt. 0 for an unused key during a gap.}
+        account: {type: string}
+        request: {type: string}
+        within: {$ref: '#/components/schemas/Duration', description: The time limit of the lookup.}
+    Answer:
+      type: object
+      additionalProperties: false
+      required: [token, outcome]
+      properties:
+        token: {$ref: '#/components/schemas/Token'}
+        outcome: {type: string, enum: [executed, not_executed, unknown]}
+        response: {$ref: '#/components/schemas/Response', description: 'Required for `executed`, and only for it.'}
+        reason: {type: string, description: "Why the lookup could not tell, for the node's log. At most 1 KiB."}
+    Attempts:
+      description: The attempts that may have run, oldest first. Missing in the usual case of one attempt that its holder ended in time.
+      type: array
+      items:
+        type: object
+        required: [number, outcome]
+        properties:
+          number: {type: integer, minimum: 0, description: Keeps counting after a release. 0 is an attempt from before a gap.}
+          operation_attempt: {type: integer, description: "For a step, the number of the operation's attempt that ran it."}
+          started_at: {$ref: '#/components/schemas/Time'}
+          unknown_at: {$ref: '#/components/schemas/Time'}
+          unknown_reason: {type: string}
+          outcome: {type: string, enum: [running, unknown, executed, not_executed]}
+          settled_by: {type: string, enum: [holder, lookup, operator]}
+          settled_at: {$ref: '#/components/schemas/Time'}
     Response:
       description: A stored response. If the value of a header is not valid UTF-8, it is encoded in base64, and the header has "base64" as its third element.
       type: object
@@ -1037,6 +1178,9 @@ components:
         service: {type: string}
         timeout: {$ref: '#/components/schemas/Duration'}
         probe_after: {$ref: '#/components/schemas/Duration'}
+        lookup: {$ref: '#/components/schemas/Lookup'}
+        steps: {type: boolean, description: 'The operation has effects only in its steps, so the next such reserve resumes it.'}
+        step: {$ref: '#/components/schemas/Step'}
         checkpoint: {$ref: '#/components/schemas/Checkpoint'}
     Reserved:
       type: object
@@ -1053,9 +1197,11 @@ components:
         lease_expires_at: {$ref: '#/components/schemas/Time'}
         checkpoint: {$ref: '#/components/schemas/Checkpoint'}
         gap_quiet_at: {description: 'Set if the operation may have run before a gap. From then on, no attempt from before the gap is running.', $ref: '#/components/schemas/Time'}
+        step_seed: {type: string, description: 'With `steps`, the value from which the keys of the steps are derived.'}
     Replayed:
+      description: Only a step of an operation that is not completed lacks `expires_at`.
       type: object
-      required: [outcome, replayed, response, completed_at, expires_at]
+      required: [outcome, replayed, response, completed_at]
       properties:
         outcome: {const: replayed}
         replayed: {const: true}
@@ -1106,6 +1252,11 @@ components:
         completed_at: {$ref: '#/components/schemas/Time'}
         expires_at: {$ref: '#/components/schemas/Time'}
         response: {$ref: '#/components/schemas/Response'}
+        lookup: {$ref: '#/components/schemas/Lookup'}
+        step: {$ref: '#/components/schemas/Step'}
+        steps: {type: array, items: {type: string}, description: "The names of the operation's steps, in the order of their start."}
+        unfinished: {type: boolean, description: The operation stopped after it had started a step. The next retry resumes it.}
+        attempts: {$ref: '#/components/schemas/Attempts'}
     Page:
       type: object
       required: [records, next_cursor]
@@ -1147,6 +1298,16 @@ components:
       required: [replays]
       properties:
         replays: {$ref: '#/components/schemas/Replays'}
+        attempts: {$ref: '#/components/schemas/Attempts'}
+        steps:
+          type: array
+          items:
+            type: object
+            required: [name, record, attempts]
+            properties:
+              name: {type: string}
+              record: {$ref: '#/components/schemas/Record'}
+              attempts: {$ref: '#/components/schemas/Attempts'}
         decisions:
           type: array
           description: The last 100 decisions about the key, newest first. Absent without the role `operator`.
@@ -1190,6 +1351,7 @@ components:
       anyOf:
         - {allOf: [{$ref: '#/components/schemas/CallStatus'}, {$ref: '#/components/schemas/Reserved'}]}
         - {allOf: [{$ref: '#/components/schemas/CallStatus'}, {$ref: '#/components/schemas/Replayed'}]}
+        - {allOf: [{$ref: '#/components/schemas/CallStatus'}, {$ref: '#/components/schemas/Asked'}]}
         - {allOf: [{$ref: '#/components/schemas/CallStatus'}, {$ref: '#/components/schemas/Record'}]}
         - {allOf: [{$ref: '#/components/schemas/CallStatus'}, {$ref: '#/components/schemas/Released'}]}
         - {allOf: [{$ref: '#/components/schemas/CallStatus'}, {$ref: '#/components/schemas/Renewed'}]}
@@ -1313,6 +1475,7 @@ components:
         route: {type: string, description: '`""` for keys without a route, and `other` for all routes after the first 100.'}
         count: {type: integer, minimum: 1}
         since: {$ref: '#/components/schemas/Time', description: When the outcome of the oldest one became unknown.}
+        unfinished: {type: integer, minimum: 1, description: How many of them are operations that a retry would resume.}
     Member:
       type: object
       required: [id, address, voter, role]

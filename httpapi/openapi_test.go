@@ -326,6 +326,9 @@ func (d description) exercise(t *testing.T, o described, status string, code onc
 		if o.id == "reserve" && status == "200" {
 			keeper.result = onced.ReserveResult{Replayed: true, Record: completed}
 		}
+		if o.id == "reserve" && status == "202" {
+			keeper.result = onced.ReserveResult{Question: &question}
+		}
 	case onced.CodeUnauthenticated:
 		headers = nil
 	case onced.CodeForbidden:

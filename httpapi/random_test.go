@@ -56,6 +56,30 @@ func (w *walk) request() (method, path, body string) {
 	return "POST", "/v1/batch", batchOf(`{"op":"reserve","key":"a","fingerprint":"f"}`, `{"op":"renew","key":"b",`+token+`}`, `{"op":"complete","key":"c",`+token+`,`+response+`}`, `{"op":"release","key":"d","owner":"z"}`)
 }
 
+// stepRequest is like request, for one operation and its step, which has a lookup.
+func (w *walk) stepRequest() (method, path, body string) {
+	const operation, scope = "/v1/keys/a", "?scope=" + onced.StepScope
+	step := "/v1/keys/" + string(onced.StepKey(onced.StepSeed(onced.ID{Tenant: DefaultTenant, Key: "a"}, ""), "pay"))
+	const response = `"response":{"status":200}`
+	switch w.chance.IntN(8) {
+	case 0:
+		return "POST", operation + "/reserve", `{"fingerprint":"","steps":true,"lease":"1s","retention":"1s"}`
+	case 1, 2:
+		return "POST", step + "/reserve" + scope, fmt.Sprintf(`{"fingerprint":"","lease":"1s","timeout":"1s","lookup":{"name":"n"},`+
+			`"step":{"name":"pay","key":"a","token":%d}}`, w.current(operation))
+	case 3:
+		return "POST", step + "/answer" + scope, fmt.Sprintf(`{"token":%d,"outcome":%s}`, w.current(step+scope)+w.chance.IntN(4),
+			w.one(`"executed",`+response, `"not_executed"`, `"unknown"`))
+	case 4:
+		return "POST", step + "/complete" + scope, fmt.Sprintf(`{"token":%d,%s}`, w.current(step+scope), w.one(response, `"outcome":"unknown"`))
+	case 5:
+		return "POST", operation + "/complete", fmt.Sprintf(`{"token":%d,%s}`, w.current(operation), response)
+	case 6:
+		return "POST", operation + "/resolve", `{"reason":"r","outcome":"completed",` + response + "}"
+	}
+	return "POST", "/v1/lookups", `{"name":"n","scope":"` + onced.StepScope + `"}`
+}
+
 // current returns the token of a key's record, or 1 if there is none.
 func (w *walk) current(key string) (token int) {
 	response := httptest.NewRecorder()
@@ -74,12 +98,19 @@ func TestOpenAPIWithRandomCalls(t *testing.T) {
 		t.Fatal(err)
 	}
 	w := &walk{chance: rand.New(rand.NewPCG(1, 2)), now: at}
-	cfg := config(limits.Keeper(fsmtest.NewKeeper(func() onced.Instant { return w.now }), limits.Config{MaxKeys: 2}))
-	cfg.Cluster = fixed{status: onced.ClusterStatus{Role: "leader"}}
-	w.handler = New(cfg)
 	got := map[string]bool{}
-	for range 5_000 {
-		method, path, body := w.request()
+	for i := range 6_000 {
+		if i%5_000 == 0 { // The steps get an empty table.
+			keeper := fsmtest.NewKeeper(func() onced.Instant { return w.now })
+			cfg := config(limits.Keeper(keeper, limits.Config{MaxKeys: 2}))
+			cfg.Cluster, cfg.Lookups = fixed{status: onced.ClusterStatus{Role: "leader"}}, keeper
+			w.handler = New(cfg)
+		}
+		request := w.request
+		if i >= 5_000 {
+			request = w.stepRequest
+		}
+		method, path, body := request()
 		o, ok := d.operationOf(method, path)
 		if !ok {
 			t.Fatalf("the description does not have %s %s", method, path)

@@ -124,6 +124,9 @@ func TestAllFieldsOfRecord(t *testing.T) {
 	want.Timeout, want.ProbeAfter, want.OnLapse = time.Minute, time.Hour, onced.Retry
 	want.Route, want.Request, want.Service, want.UnknownReason = "POST /{id}", "POST /7", "s", "timeout"
 	want.Imported, want.GapQuietAt = true, at+3
+	want.Lookup, want.Step = &onced.Lookup{Name: "n", Account: "a", ByAccount: true}, &onced.Step{Name: "n", Key: "k", Scope: "s"}
+	want.Steps, want.Unfinished = []string{"a", "b"}, true
+	want.Attempts = []onced.Attempt{{Number: 1, OperationAttempt: 2, StartedAt: at, UnknownAt: at + 1, UnknownReason: "r", Outcome: "executed", SettledBy: "lookup", SettledAt: at + 2}}
 	for field, value := range reflect.ValueOf(*newRecord(want).Details).Fields() {
 		if value.IsZero() {
 			t.Errorf("%s is not encoded, or not set in this test", field.Name)
