@@ -10,6 +10,7 @@ import (
 	"github.com/onced/onced"
 	"github.com/onced/onced/cluster/peer"
 	"github.com/onced/onced/fsm"
+	"github.com/onced/onced/store"
 )
 
 // LocalStatus calls localStatus.
@@ -77,3 +78,12 @@ func (n *Node) Memberships() (all []string) {
 
 // Expire calls expire.
 func (n *Node) Expire(overdue time.Duration) bool { return n.expire(context.Background(), overdue) }
+
+// Rows returns the number of rows in the node's table, including those that have expired.
+func (n *Node) Rows() (rows int) {
+	_ = n.table.ListAll(store.ListQuery{}, func(store.ListRow) error {
+		rows++
+		return nil
+	})
+	return rows
+}

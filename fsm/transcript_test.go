@@ -104,7 +104,7 @@ func (s *session) run(t *testing.T, words []string) string {
 	switch r := results[0]; {
 	case r.Outcome == fsm.OutcomeAsk:
 		out += fmt.Sprintf(": token=%d within=%v", fsm.QuestionOf(id, r.Row).Token, fsm.QuestionOf(id, r.Row).Within)
-	case r.Outcome >= fsm.OutcomeLookingUp || r.Outcome == fsm.OutcomeUnknown && r.Row.Extra != nil:
+	case r.Outcome >= fsm.OutcomeLookingUp || r.Outcome == fsm.OutcomeUnknown && r.Row.Extra != nil && r.Row.StateAt(r.Now) == onced.StateUnknown:
 		p := fsm.ProblemOf(id, r)
 		out += fmt.Sprintf(": %s %s", p.Code, p.Advice())
 	case r.Row != nil && r.Row.Phase != fsm.PhaseFree:
