@@ -136,7 +136,7 @@ func (l *RouteList) explainGaps() (hints []string) {
 		victims = append(victims, listTitles(exposed))
 	}
 	if l.Gap.Cause != "" {
-		victims = append(victims, "users of the middleware, the API, the Redis port, or gateways of earlier releases")
+		victims = append(victims, "users of the API, the Redis port, middleware without a lookup, or gateways of earlier releases")
 	}
 	if len(victims) > 0 {
 		hints = append(hints, HintWarning+"in this gap, no lookup protects "+strings.Join(victims, ", or ")+", so retries of missing keys run again: "+

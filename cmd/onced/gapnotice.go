@@ -35,7 +35,7 @@ a key. `)
 		fmt.Fprintf(w, "  - %s, which has no lookup\n", title)
 	}
 	fmt.Fprint(w, `  - any route without a lookup; onced routes lists them once the gateways run
-  - users of the middleware, the API, the Redis port, or gateways of earlier releases
+  - users of the API, the Redis port, middleware without a lookup, or gateways of earlier releases
 Hold back their retries until you have copied those keys from your service with
 onced import; see docs/changes.md#import-the-missing-keys.
 `)
