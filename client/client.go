@@ -64,6 +64,9 @@ type Config struct {
 	// combines calls only if Transport is nil or an *http.Transport, because another one can depend on each call.
 	Transport http.RoundTripper
 	Logger    *slog.Logger // nil = none
+
+	// OnUnknown is the default for the option of Middleware and Once.
+	OnUnknown func(UnknownOutcome)
 }
 
 // withEnvironment fills in Nodes, Token, and ClusterID from the environment, unless Nodes is set. An empty variable counts as unset.
@@ -225,9 +228,9 @@ func (c *Client) UseToken(token string) error {
 	return nil
 }
 
-// Close waits until the requests of a Middleware with this Client have ended, and the Client has canceled all
-// reserves whose outcome is unknown, or until ctx ends. It reports the counts of observed requests, and closes idle
-// connections. It does not wait for other calls that are in progress.
+// Close waits until the operations of Middleware and Once with this Client have ended, and the Client has canceled all
+// reserves whose outcome is unknown, or until ctx ends. It reports the counts of observed requests, stops the lookups in
+// the background, and closes idle connections. It does not wait for other calls that are in progress.
 //
 // Call Close after http.Server.Shutdown, which does not wait for a handler whose HTTP/2 connection is closed.
 func (c *Client) Close(ctx context.Context) error {

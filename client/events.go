@@ -35,7 +35,7 @@ func (h *holder) WriteHeader(status int) {
 
 // beginsEvents reports whether the response is an event stream that counts as the result if it is completed.
 func (h *holder) beginsEvents() bool {
-	if !coding.IsEventStream(h.sent) || !bodyAllowed(h.status) || h.recovered {
+	if !coding.IsEventStream(h.sent) || !bodyAllowed(h.status) || h.recovered || h.o.steps.stopped() != nil {
 		return false
 	}
 	outcome, reported := protect.ReportedOutcome(h.sent)
@@ -66,8 +66,8 @@ func (o *operation) endEvents(r *recorder, canceled error) {
 	if canceled != nil { // A handler that gives up returns just like one that is done.
 		e = protect.Ending{Outcome: Unknown, Reason: "the event stream was canceled: " + canceled.Error()}
 	}
-	o.reservation.End(e)
-	result, final := o.record(o.CallTimeout)
+	e = o.steps.end(e)
+	result, final := o.conclude(e)
 	if e.Response != nil && result.Recorded && result.Other == nil {
 		return
 	}

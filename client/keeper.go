@@ -43,6 +43,9 @@ func (c *Client) Reserve(ctx context.Context, r onced.ReserveRequest) (onced.Res
 	result, uncertain, err := doAndDecode(ctx, c, q, func(body []byte) (onced.ReserveResult, error) {
 		return wire.DecodeReserveResult(body, id)
 	})
+	if result.Question != nil {
+		return result, nil
+	}
 	if err == nil && !result.Replayed && !c.binding.granted(holding{id.Scope, id.Key, result.Record.Token}) {
 		// A holder from before the switch has the same token. The next reservation gets another one.
 		if _, err = c.do(ctx, newPost(id, "release", wire.EncodeRelease(onced.ReleaseRequest{Token: result.Record.Token}))); err == nil {
@@ -60,7 +63,7 @@ func (c *Client) Reserve(ctx context.Context, r onced.ReserveRequest) (onced.Res
 	if err != nil && uncertain && generated {
 		c.cancelInBackground(id, r.Owner)
 	}
-	return result, err
+	return result, explainOldNode(err)
 }
 
 // Complete implements onced.Keeper.
@@ -70,6 +73,7 @@ func (c *Client) Complete(ctx context.Context, r onced.CompleteRequest) (onced.R
 		return onced.Record{}, err
 	}
 	q := newHolderPost(id, r.Token, "complete", wire.EncodeComplete(r))
+	q.markByLookup(r.ByLookup)
 	record, err := c.doRecord(ctx, q)
 	if err == nil {
 		c.binding.ended(q.holding)
@@ -84,6 +88,7 @@ func (c *Client) Release(ctx context.Context, r onced.ReleaseRequest) error {
 		return err
 	}
 	q := newHolderPost(id, r.Token, "release", wire.EncodeRelease(r))
+	q.markByLookup(r.ByLookup)
 	if _, err = c.do(ctx, q); err == nil {
 		c.binding.ended(q.holding)
 	}
@@ -174,6 +179,9 @@ func (c *Client) list(ctx context.Context, path string, r onced.ListRequest) (on
 	}
 	if r.Exact {
 		query.Set("exact", "true")
+	}
+	if r.Unfinished {
+		query.Set("unfinished", "true")
 	}
 	if r.Digest != "" {
 		query.Set("digest", r.Digest)

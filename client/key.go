@@ -55,6 +55,11 @@ func (m *middleware) scopeOf(r *http.Request) (scope string) {
 	if m.Scope != nil {
 		scope = m.Scope(r)
 	}
+	return m.recordScope(scope)
+}
+
+// recordScope returns the scope of the records for a result of Options.Scope.
+func (m *middleware) recordScope(scope string) string {
 	switch {
 	case m.Key == nil:
 		return scope

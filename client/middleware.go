@@ -17,8 +17,8 @@ import (
 	"github.com/onced/onced/protect"
 )
 
-// Middleware makes the operations of an HTTP handler happen once. It panics if options.Tenant is nil, or if
-// options.Mode or one of options.Methods is mistyped.
+// Middleware makes the operations of an HTTP handler happen once. It panics if options.Tenant is nil, if
+// options.Mode or one of options.Methods is mistyped, or if the options for lookups and steps do not fit together.
 //
 // The handler runs to its end even if the client disconnects. It can get its reservation from
 // ReservationOf, and should pass the token on to other services as a fencing token. Its response is
@@ -33,18 +33,24 @@ import (
 // DisableKeepAlives set. Otherwise, net/http repeats a request with an Idempotency-Key if a reused connection
 // breaks, and the operation can run twice.
 func Middleware(keeper onced.Keeper, options Options) func(http.Handler) http.Handler {
-	m := &middleware{keeper, options.withDefaults()}
+	m := &middleware{keeper: keeper, Options: options.withDefaults()}
+	if err := m.startLookups(); err != nil {
+		panic("client: Middleware: " + err.Error())
+	}
 	handle := m.protect
 	if m.Mode == Observe {
 		handle = newObserver(m).observe
 	}
 	return func(next http.Handler) http.Handler {
 		return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-			if !slices.Contains(m.Methods, strings.ToUpper(r.Method)) || m.Optional && m.Key == nil && len(r.Header[onced.KeyHeader]) == 0 {
+			switch {
+			case !slices.Contains(m.Methods, strings.ToUpper(r.Method)):
 				next.ServeHTTP(w, r)
-				return
+			case m.Optional && m.Key == nil && len(r.Header[onced.KeyHeader]) == 0:
+				m.passWithoutKey(w, r, next)
+			default:
+				handle(w, r, next)
 			}
-			handle(w, r, next)
 		})
 	}
 }
@@ -52,6 +58,17 @@ func Middleware(keeper onced.Keeper, options Options) func(http.Handler) http.Ha
 type middleware struct {
 	keeper onced.Keeper
 	Options
+
+	answerer     *protect.Answerer // nil unless lookups are used
+	lookupScopes []string          // the scopes of the records that it is responsible for
+}
+
+// passWithoutKey runs the handler without protection.
+func (m *middleware) passWithoutKey(w http.ResponseWriter, r *http.Request, next http.Handler) {
+	if m.Steps && r.Context().Value(stepsKey{}) == nil {
+		r = r.WithContext(withUnprotectedSteps(r.Context(), &m.Options))
+	}
+	next.ServeHTTP(w, r)
 }
 
 // operation is a protected request.
@@ -64,6 +81,7 @@ type operation struct {
 	fingerprint string
 	tag         string // see protect.Tag
 	attempt     uint32
+	steps       *steps // nil without Options.Steps
 
 	earlierTenant bool // see findEarlierTenant
 
@@ -98,7 +116,7 @@ func (m *middleware) protect(w http.ResponseWriter, r *http.Request, next http.H
 		return io.ReadAll(http.MaxBytesReader(w, r.Body, o.MaxRequest))
 	})
 	if errors.Is(err, errUnprotected) {
-		next.ServeHTTP(w, r)
+		m.passWithoutKey(w, r, next)
 		return
 	}
 	if err != nil {
@@ -112,6 +130,11 @@ func (m *middleware) protect(w http.ResponseWriter, r *http.Request, next http.H
 		o.fail(o.hideClusterProblem(err))
 		return
 	}
+	if err := o.checkRecovery(); err != nil {
+		w.Header().Set(protect.OutcomeHeader, "not-executed") // for an outer middleware
+		o.fail(o.hideClusterProblem(err))
+		return
+	}
 	if isProtected(r, o.id) {
 		r.Body = io.NopCloser(bytes.NewReader(body)) // The middleware is used twice, and would wait for itself.
 		next.ServeHTTP(w, r)
@@ -122,6 +145,7 @@ func (m *middleware) protect(w http.ResponseWriter, r *http.Request, next http.H
 	result, err := o.reservation.Reserve(r.Context(), o.wait())
 	switch {
 	case err != nil:
+		o.notifier().refused(err)
 		o.fail(o.hideClusterProblem(err))
 		if o.reservation.State.Step == protect.Release { // The lease expired before the operation could start.
 			_ = http.NewResponseController(w).Flush() // The client does not have to wait for the release.
@@ -133,7 +157,7 @@ func (m *middleware) protect(w http.ResponseWriter, r *http.Request, next http.H
 		o.recordOnly(protect.Ending{Outcome: NotExecuted})
 		o.fail(onced.Problemf(onced.CodeUnavailable, "the key was released a moment ago; nothing was started"))
 	default:
-		o.run(next, body, result.Record)
+		o.run(next, body, result)
 	}
 }
 
@@ -143,14 +167,34 @@ func isProtected(r *http.Request, id onced.ID) bool {
 	return ok && outer.id == id && !outer.returned.Load()
 }
 
+// checkRecovery returns an error if the request would not get the lookup or the steps that the options ask for.
+func (o *operation) checkRecovery() error {
+	if isProtected(o.r, o.id) {
+		if outer := o.r.Context().Value(operationKey{}).(*operation); outer.Steps != o.Steps || outer.LookupName != o.LookupName {
+			return unavailable("the request passes through the middleware twice, with different Steps or Lookup; use it only once")
+		}
+	}
+	if o.answerer != nil && !slices.Contains(o.lookupScopes, o.id.Scope) {
+		return unavailable("the scope %q is missing in Options.LookupScopes", o.id.Scope)
+	}
+	return nil
+}
+
+func (o *operation) notifier() *notifier {
+	return &notifier{o.keeper, o.OnUnknown, o.Logger, o.account, o.id}
+}
+
 func (o *operation) newReservation(body []byte, next http.Handler) *protect.Operation {
 	r := o.r
 	reservation := &protect.Operation{
 		Keeper: o.keeper, Timeout: o.CallTimeout, Log: o.Logger, LeaseEnds: o.leaseEnds,
 		Request: onced.ReserveRequest{
 			ID: o.id, Fingerprint: o.fingerprint, Lease: o.Lease, Retention: o.Retention, Tombstone: o.Tombstone, OnLapse: o.OnLapse, Timeout: o.Timeout,
-			Route: routeOf(r, next), Request: r.Method + " " + mountedPath(r), OwnerSuffix: o.tag,
+			Route: routeOf(r, next), Request: r.Method + " " + mountedPath(r), OwnerSuffix: o.tag, Steps: o.Steps,
 		},
+	}
+	if reservation.Answerer = o.answerer; o.answerer != nil {
+		reservation.Request.Lookup = &onced.Lookup{Name: o.LookupName, Account: o.account, ByAccount: o.LookupByAccount}
 	}
 	if o.Fingerprint == nil {
 		reservation.EarlierFingerprints = func(context.Context) ([]string, error) { return []string{earlierFingerprint(r, body)}, nil }
@@ -236,7 +280,8 @@ func (o *operation) bodyProblem(err error) error {
 }
 
 // run runs the handler and records the outcome.
-func (o *operation) run(next http.Handler, body []byte, reservation onced.Record) {
+func (o *operation) run(next http.Handler, body []byte, granted onced.ReserveResult) {
+	reservation := granted.Record
 	detached := context.WithoutCancel(o.r.Context())
 	ctx, cancel := context.WithCancelCause(context.WithValue(detached, reservationKey{}, reservation))
 	defer cancel(nil)
@@ -250,6 +295,10 @@ func (o *operation) run(next http.Handler, body []byte, reservation onced.Record
 	}
 	o.reservation.StartRenewing(renewing)
 	defer o.reservation.StopRenewing() // also after a panic, for example of an option
+	if o.Steps {
+		o.steps = newSteps(o.reservation, granted, o.account, o.RecordFor)
+		ctx = context.WithValue(ctx, stepsKey{}, o.steps)
+	}
 	request := o.r.WithContext(context.WithValue(ctx, operationKey{}, o))
 	request.Header = maps.Clone(o.r.Header)
 	request.Header[onced.KeyHeader] = []string{string(o.id.Key)} // without quotes, so that the handler sees one form of the key
@@ -268,7 +317,9 @@ func (o *operation) run(next http.Handler, body []byte, reservation onced.Record
 		if held.streaming {
 			defer breakOff(o.w)
 		}
-		o.recordOnly(protect.Ending{Outcome: Unknown, Reason: reason})
+		e := o.steps.end(protect.Ending{Outcome: Unknown, Reason: reason})
+		o.notifyEnded(e)
+		o.recordOnly(e)
 	}()
 	next.ServeHTTP(held, request)
 	o.returned.Store(true)

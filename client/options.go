@@ -1,6 +1,7 @@
 package client
 
 import (
+	"context"
 	"fmt"
 	"log/slog"
 	"net/http"
@@ -72,6 +73,28 @@ type Options struct {
 	// renewed, and the outcome becomes unknown. 0 means that the handler can run forever.
 	Timeout time.Duration
 
+	// Lookup returns the response of an operation whose outcome is unknown, or ErrNotFound, after which a retry runs the
+	// operation again. It is asked for a duplicate, in the background, and for each new key in the gap after a restore. It
+	// requires LookupName, and a Timeout by which the operation has either taken effect or never will. Only the provider's
+	// own idempotency key protects against a process that freezes for longer. The mode Observe ignores Lookup.
+	Lookup func(context.Context, Question) (*Response, error)
+	// LookupName is a name that all instances of this service share and that nothing else in the cluster uses, such as
+	// "shop/charge". A process can create only one Middleware for each name and scope.
+	LookupName string
+	// LookupScopes lists all scopes that Scope returns, so that their keys are looked up without waiting for a request.
+	// It is required if both Lookup and Scope are set. A request with another scope gets a 503.
+	LookupScopes []string
+	// LookupByAccount declares that Lookup never finds the operation of another account, or that there is only one
+	// account. Without it, an operation that is found in a gap becomes unknown.
+	LookupByAccount bool
+	// LookupContext stops the lookups in the background when it ends. They also stop when the Client is closed. It can be nil.
+	LookupContext context.Context
+	// Steps declares that the handler has effects only in calls of Step. A retry then runs it again after an interruption.
+	Steps bool
+	// OnUnknown is called if this process has reported an unknown outcome, except with onced.Retry, or if a duplicate finds
+	// one. It runs in its own goroutine, once for each attempt. nil means Config.OnUnknown.
+	OnUnknown func(UnknownOutcome)
+
 	MaxRequest  int64 // the maximum length of a request body; 0 = 1 MiB
 	MaxResponse int64 // the maximum length of a stored response body; 0 = 1 MiB
 
@@ -87,6 +110,11 @@ type Options struct {
 	Lost   func(r *http.Request, problem *onced.Problem)
 	Logger *slog.Logger // nil = none
 }
+
+const (
+	defaultCallTimeout = 10 * time.Second
+	defaultRecordFor   = 5 * time.Minute
+)
 
 func (o Options) withDefaults() Options {
 	if o.Tenant == nil {
@@ -112,8 +140,8 @@ func (o Options) withDefaults() Options {
 	setDefault(&o.Lease, onced.DefaultLease)
 	setDefault(&o.MaxRequest, 1<<20)
 	setDefault(&o.MaxResponse, 1<<20)
-	setDefault(&o.CallTimeout, 10*time.Second)
-	setDefault(&o.RecordFor, 5*time.Minute)
+	setDefault(&o.CallTimeout, defaultCallTimeout)
+	setDefault(&o.RecordFor, defaultRecordFor)
 	return o
 }
 

@@ -66,15 +66,17 @@ func (o *operation) endingOf(r *recorder) protect.Ending {
 // finish stores the handler's response and then sends it. If storing takes too long, the client gets an
 // error, and finish keeps trying. It does so in this goroutine, because a graceful shutdown waits for it.
 func (o *operation) finish(r *recorder) {
-	e := o.endingOf(r)
-	o.reservation.End(e)
-	result, final := o.record(o.CallTimeout)
-	switch {
+	e := o.steps.end(o.endingOf(r))
+	result, final := o.conclude(e)
+	switch stop := o.steps.stopped(); {
 	case result.Other != nil:
 		o.replay(*result.Other)
+	case stop != nil:
+		o.w.Header().Set(protect.OutcomeHeader, "unknown") // for a gateway in front of the service
+		o.fail(stop.problem())
 	case (e.Response != nil || e.Redirect != nil) && !result.Recorded:
 		o.sendUnknown(result, final)
-	case protect.Misleads(r.status, e.Outcome, o.attempt > 1 && o.OnLapse == onced.Retry):
+	case protect.Misleads(r.status, e.Outcome, o.attempt > 1 && (o.OnLapse == onced.Retry || o.Steps)):
 		o.sendUnknown(result, final)
 	default:
 		o.setMarkers(false, result.Expires)
@@ -84,6 +86,22 @@ func (o *operation) finish(r *recorder) {
 		_ = http.NewResponseController(o.w).Flush()
 		o.Logger.Warn("client: the outcome of an operation is not stored yet; trying again")
 		o.keepRecording()
+	}
+}
+
+// conclude tries to record how the handler has ended, for as long as its client can wait.
+func (o *operation) conclude(e protect.Ending) (result protect.Result, final bool) {
+	o.reservation.End(e)
+	if result, final = o.record(o.CallTimeout); result.Other == nil {
+		o.notifyEnded(o.reservation.Ending())
+	}
+	return result, final
+}
+
+// notifyEnded calls OnUnknown if the outcome of e is unknown.
+func (o *operation) notifyEnded(e protect.Ending) {
+	if e.Outcome == Unknown {
+		o.notifier().ended(onced.Record{Token: o.reservation.State.Token, Attempt: o.attempt}, e, o.OnLapse, o.steps)
 	}
 }
 

@@ -186,11 +186,6 @@ func (o *operation) setMarkers(replayed bool, expires onced.Instant) {
 // sendUnknown sends an error to the first client of an operation whose response is not stored. result and final are
 // the results of record.
 func (o *operation) sendUnknown(result protect.Result, final bool) {
-	p, left := &onced.Problem{Code: onced.CodeOutcomeUnknown}, o.RecordFor
-	if final && o.OnLapse != onced.Retry && (result.Refusal == nil || result.Refusal.Advice() != onced.RetrySameKey) { // no other attempt is running or can take over
-		left = 0
-	}
-	p.AdviseUnknown(0, left)
 	o.setMarkers(false, 0)
-	o.writeProblem(p, http.StatusGatewayTimeout)
+	o.writeProblem(notStored(o.reservation.Request, result, final, o.RecordFor), http.StatusGatewayTimeout)
 }

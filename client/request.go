@@ -31,6 +31,8 @@ type request struct {
 	unlimited bool // ignore Config.Rounds
 	optional  bool // succeed without a result if the node does not have the endpoint
 
+	byLookup bool // send wire.LookupHeader
+
 	op    string   // the name of the call in a batch; "" = it is always sent alone
 	id    onced.ID // of a call with an op
 	batch *batch   // nil unless the request is one
@@ -185,6 +187,9 @@ func (c *Client) newHTTPRequest(ctx context.Context, node string, r *request, pa
 	}
 	if r.route != "" {
 		hr.Header.Set(wire.RouteHeader, r.route)
+	}
+	if r.byLookup {
+		hr.Header.Set(wire.LookupHeader, "true")
 	}
 	if trace := tracehook.From(ctx); trace != nil {
 		trace.CallNode(hr.Header)

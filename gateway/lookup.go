@@ -241,7 +241,7 @@ func (o *operation) storeFound(ctx context.Context, response *onced.Response, re
 
 // foundEnding returns the ending of an operation whose response a lookup has found.
 func (o *operation) foundEnding(response *onced.Response) protect.Ending {
-	return protect.Ending{Outcome: protect.Executed, Response: response, Retention: o.policy.RetentionFor(response.Status)}
+	return protect.Ending{Outcome: protect.Executed, Response: response, Retention: o.policy.RetentionFor(response.Status), ByLookup: true}
 }
 
 // replayFound returns the replay after a foundEnding was recorded with result, or refusal if it was not.

@@ -20,12 +20,17 @@
 //	 ├───executed, but for which account?─────▶ Report
 //	 └───anything else────────────────────────▶ Release
 //
+// A service that looks its operations up itself leaves these decisions to the Keeper, which asks it a question:
+//
+//	Reserve ──question──▶ Answer ──▶ Reserve
+//
 // Invariants:
 //
 //   - Each operation reaches Run at most once, and only if its lease has never expired since the
 //     reservation was granted.
 //   - An operation that is known to have happened is recorded and never runs again. If its reservation is lost and no
-//     other attempt holds one, the package reserves the key again, only to store the response.
+//     other attempt holds one, the package reserves the key again, only to store the response. An operation with
+//     steps is the exception: its steps are recorded, and a retry resumes it.
 //   - Only an explicit refusal by the Keeper ends a reservation. After any other error, such as a rejected credential,
 //     the call is repeated.
 package protect

@@ -25,6 +25,9 @@ func (o *Operation) reserveEarlier(ctx context.Context, wait time.Duration) (onc
 	for {
 		r := o.Request
 		r.Wait, r.Takeover = wait, o.State.Takeover
+		if o.State.Outcome == Executed { // Only the response remains to be stored, so there is nothing to look up.
+			r.Lookup = nil
+		}
 		r.Route, r.Request = shorten(r.Route, onced.MaxRoute), shorten(r.Request, onced.MaxRequestLine)
 		granted, refusal := reserveTagged(ctx, o.Keeper, r)
 		if onced.CodeOf(refusal) != onced.CodeConflict || o.EarlierFingerprints == nil {

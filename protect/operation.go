@@ -31,9 +31,13 @@ type Operation struct {
 	// called only after a conflict with a record for which MayBeEarlier is true. It can be nil.
 	EarlierFingerprints func(ctx context.Context) ([]string, error)
 
+	// Answerer answers the questions of the Keeper. It is required if Request has a Lookup.
+	Answerer *Answerer
+
 	State State
 
 	ending  Ending
+	refused bool         // the Keeper has refused the response, so the outcome is reported as unknown instead
 	stop    func()       // ends the renewals; nil before StartRenewing
 	renewed atomic.Int64 // when the last successful reserve or renew was sent, in Unix nanoseconds
 	until   atomic.Int64 // the end of the lease as last granted or renewed, in cluster time
@@ -49,6 +53,23 @@ var errExpired = onced.Problemf(onced.CodeUnavailable, "the reservation's lease 
 // If State.Step is Ask, the caller must call [Operation.Ask] before it runs the operation.
 // It ignores the cancellation of ctx, because an operation runs even if its client disconnects.
 func (o *Operation) Reserve(ctx context.Context, wait time.Duration) (onced.ReserveResult, error) {
+	o.State.HasSteps, o.State.IsStep = o.Request.Steps, o.Request.Step != nil
+	for {
+		began := time.Now()
+		granted, err := o.reserveAndConfirm(ctx, wait)
+		if o.State.Step != Answer {
+			return granted, err
+		}
+		o.Answerer.Answer(context.WithoutCancel(ctx), *granted.Question)
+		if o.State = o.State.Next(Event{}); o.State.Step == Done {
+			return onced.ReserveResult{}, unanswered(*granted.Question)
+		}
+		wait = max(wait-time.Since(began), 0)
+	}
+}
+
+// reserveAndConfirm is like Reserve, but it can also return a question.
+func (o *Operation) reserveAndConfirm(ctx context.Context, wait time.Duration) (onced.ReserveResult, error) {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), o.Timeout+wait)
 	defer cancel()
 	o.State.Step = Reserve
@@ -74,17 +95,21 @@ func (o *Operation) Reserve(ctx context.Context, wait time.Duration) (onced.Rese
 func (o *Operation) reserve(ctx context.Context, wait time.Duration) (onced.ReserveResult, error) {
 	sent := time.Now()
 	granted, err := o.reserveEarlier(ctx, wait)
-	if err == nil && !granted.Replayed {
+	if err == nil && !granted.Replayed && granted.Question == nil {
 		o.renewed.Store(sent.UnixNano())
 		o.until.Store(int64(granted.Record.LeaseExpiresAt))
 		o.expired.Store(GrantedLate(granted, sent, o.Request.Lease))
 	}
 	rec, code := recordOf(granted, err), onced.CodeOf(err)
+	if o.State.IsStep && rec.Key != o.Request.Key { // The refusal is about the operation or another step.
+		rec = onced.Record{}
+	}
 	if errors.Is(err, ErrRouteRefused) {
 		code = onced.CodeRouteChanged
 	}
 	o.State = o.State.Next(Event{
 		Code: code, Token: rec.Token, Replayed: granted.Replayed, Fresh: o.fresh(), Expired: o.expired.Load(), InGap: rec.GapQuietAt != 0,
+		Question: granted.Question != nil,
 	})
 	return granted, err
 }

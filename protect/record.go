@@ -15,6 +15,7 @@ type Ending struct {
 	Response  *onced.Response // if Executed
 	Retention time.Duration   // of the response; 0 means the record's
 	Redirect  *onced.Response // if NotExecuted because the service redirected the request
+	ByLookup  bool            // if Executed: a lookup has found the response
 }
 
 // Result is the result of recording an Ending. The zero value means that the Ending was not recorded,
@@ -39,6 +40,9 @@ func (o *Operation) End(e Ending) {
 // Response returns the response as it was stored: without its body if the Keeper refused it.
 func (o *Operation) Response() *onced.Response { return o.ending.Response }
 
+// Ending returns the ending as it is recorded. It is Unknown if the Keeper has refused the response for good.
+func (o *Operation) Ending() Ending { return o.ending }
+
 // Record stores the ending and retries each call until the Keeper accepts or refuses it. If ctx ends first,
 // Record returns false and can be called again. The lease is renewed until Record returns true.
 func (o *Operation) Record(ctx context.Context) (Result, bool) {
@@ -47,6 +51,7 @@ func (o *Operation) Record(ctx context.Context) (Result, bool) {
 		result, err := o.recordOnce(ctx)
 		if o.State.Step == Done {
 			o.StopRenewing()
+			result.Recorded = result.Recorded && !o.refused
 			return result, true
 		}
 		if o.State != before {
@@ -75,14 +80,17 @@ func (o *Operation) recordOnce(ctx context.Context) (Result, error) {
 // complete stores the response. If the Keeper rejects it, complete shortens it for the next call.
 func (o *Operation) complete(ctx context.Context) (Result, error) {
 	rec, err := o.Keeper.Complete(ctx, onced.CompleteRequest{
-		ID: o.Request.ID, Token: o.State.Token, Response: o.ending.Response, Retention: o.ending.Retention,
+		ID: o.Request.ID, Token: o.State.Token, Response: o.ending.Response, Retention: o.ending.Retention, ByLookup: o.ending.ByLookup,
 	})
 	if refusesResponse(err) {
 		o.Log.Error("the cluster rejected the response; storing it without its body or headers", "error", err)
 		o.End(o.ending.shortened())
 		return Result{}, err
 	}
-	o.State = o.State.Next(Event{Code: onced.CodeOf(err)})
+	if o.State = o.State.Next(Event{Code: onced.CodeOf(err)}); o.State.Step == Report {
+		o.Log.Warn("the cluster refused to complete an operation with steps", "error", err)
+		o.ending, o.refused = Ending{Reason: "the response was refused: " + onced.AsProblem(err).Detail}, true
+	}
 	return Result{Recorded: err == nil, Expires: rec.ExpiresAt}, err
 }
 
@@ -148,14 +156,24 @@ func (o *Operation) recordWithoutResponse(ctx context.Context) (Result, error) {
 // attempt. If the record no longer has the token, Settle returns an error and changes nothing.
 func Settle(ctx context.Context, k onced.Keeper, id onced.ID, token onced.Token, e Ending) error {
 	if e.Outcome == NotExecuted {
+		k = releasesByLookup{k}
 		return k.Release(ctx, onced.ReleaseRequest{ID: id, Token: token})
 	}
 	for {
-		_, err := k.Complete(ctx, onced.CompleteRequest{ID: id, Token: token, Response: e.Response, Retention: e.Retention})
+		_, err := k.Complete(ctx, onced.CompleteRequest{ID: id, Token: token, Response: e.Response, Retention: e.Retention, ByLookup: true})
 		if e = e.shortened(); !refusesResponse(err) || e.Response == nil {
 			return err
 		}
 	}
+}
+
+// releasesByLookup is a Keeper whose releases are all caused by lookups.
+type releasesByLookup struct{ onced.Keeper }
+
+// Release implements onced.Keeper.
+func (k releasesByLookup) Release(ctx context.Context, r onced.ReleaseRequest) error {
+	r.ByLookup = true
+	return k.Keeper.Release(ctx, r)
 }
 
 // refusesResponse reports whether the Keeper does not store a response because of its content.

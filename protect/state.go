@@ -15,11 +15,15 @@ const (
 	Release              // release the key, because nothing was executed
 	Done                 // nothing is left to do
 	Ask                  // query the service whether the operation ran before a gap, while holding the reservation
+	Answer               // look the operation up, and answer the question that the Keeper has asked
 )
+
+// MaxQuestions is how many questions of the Keeper one operation answers before it gives up.
+const MaxQuestions = 3
 
 // String returns the name of the step.
 func (s Step) String() string {
-	return [...]string{"reserve", "confirm", "run", "look up", "complete", "report unknown", "release", "done", "ask"}[s]
+	return [...]string{"reserve", "confirm", "run", "look up", "complete", "report unknown", "release", "done", "ask", "answer"}[s]
 }
 
 // State is the progress of one protected operation. The zero value starts with Reserve. Next returns
@@ -33,6 +37,10 @@ type State struct {
 	AsksInGap bool        // the service can look up an operation from before a gap (spec §3.12)
 	// SharedLookup means that a lookup may find the operation of another account that has used the same key.
 	SharedLookup bool
+
+	Questions uint8 // how many questions of the Keeper it has answered
+	HasSteps  bool  // the operation has effects only in its steps
+	IsStep    bool  // the operation is a step of another one
 }
 
 // Event is the result of a step.
@@ -40,6 +48,7 @@ type Event struct {
 	Code     onced.Code  // why the Keeper refused the call; "" if it accepted it
 	Token    onced.Token // the token of the reservation, or of the record that a refusal is about
 	Replayed bool        // the reserve found a completed record
+	Question bool        // the reserve returned a question instead of a reservation
 	Fresh    bool        // the reserve or renew is recent enough to start the operation
 	Expired  bool        // the lease had expired before the reserve or renew extended it
 	Outcome  Outcome     // the result of Run, LookUp, or Ask
@@ -61,6 +70,8 @@ func (s State) Next(e Event) State {
 		return s.lookedUp(e.Outcome)
 	case Ask:
 		return s.asked(e)
+	case Answer:
+		return s.answered()
 	case Complete:
 		return s.completed(e.Code)
 	case Report, Release:
@@ -87,6 +98,8 @@ func (s State) reserved(e Event) State {
 	switch {
 	case e.Code == "" && e.Replayed:
 		s.Step = Done
+	case e.Code == "" && e.Question:
+		s.Step = Answer
 	case e.Code == "":
 		s.Token, s.Takeover = e.Token, 0
 		s.Step = Confirm
@@ -100,6 +113,8 @@ func (s State) reserved(e Event) State {
 		}
 	case e.Code == onced.CodeStaleToken && s.Takeover != 0:
 		s.Takeover = 0 // the record has changed: reserve again without a takeover
+	case e.Code == onced.CodeStaleToken && s.IsStep:
+		s.Step = Done // the attempt that the step belongs to has ended
 	case e.Code == onced.CodeOutcomeUnknown && e.Token != 0 && happened:
 		s.Token, s.Step = e.Token, Complete
 	case e.Code == onced.CodeOutcomeUnknown && e.Token != 0 && s.CanLookUp:
@@ -155,12 +170,24 @@ func (s State) asked(e Event) State {
 	return s.Ended(NotExecuted)
 }
 
+// answered returns the state after an answer. The Keeper decides whether it counts, so only the next reserve tells.
+func (s State) answered() State {
+	s.Step = Reserve
+	if s.Questions++; s.Questions >= MaxQuestions {
+		s.Step = Done
+	}
+	return s
+}
+
 // completed returns the state after a call to store the response. If the reservation is lost, the
-// next step reserves the key again.
+// next step reserves the key again. An operation with steps does not, because that would take over from an attempt that
+// is resuming it. Its response is also refused while one of its steps is running or unknown.
 func (s State) completed(code onced.Code) State {
 	switch {
 	case code == "":
 		s.Step = Done
+	case s.HasSteps && (Lost(code) || code == onced.CodeRequestInProgress):
+		return s.Ended(Unknown)
 	case Lost(code):
 		s.Step = Reserve
 	}

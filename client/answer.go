@@ -1,0 +1,54 @@
+package client
+
+import (
+	"context"
+	"net/http"
+	"regexp"
+
+	"github.com/onced/onced"
+	"github.com/onced/onced/internal/wire"
+)
+
+var _ onced.Lookups = (*Client)(nil)
+
+// Questions implements onced.Lookups. The Client's token determines whose records are searched.
+func (c *Client) Questions(ctx context.Context, r onced.QuestionsRequest) (onced.QuestionsResult, error) {
+	tenant, err := c.tenantOf(r.Tenant)
+	if err == nil {
+		err = r.Validate()
+	}
+	if err != nil {
+		return onced.QuestionsResult{}, err
+	}
+	q := &request{method: http.MethodPost, path: "/v1/lookups", tenant: tenant, body: wire.EncodeQuestions(r)}
+	result, _, err := doAndDecode(ctx, c, q, wire.DecodeQuestionsResult)
+	return result, err
+}
+
+// Answer implements onced.Lookups.
+func (c *Client) Answer(ctx context.Context, r onced.AnswerRequest) (onced.Record, error) {
+	id, err := c.prepare(&r.ID, func() error { return r.Validate() })
+	if err != nil {
+		return onced.Record{}, err
+	}
+	q := newPost(id, "answer", wire.EncodeAnswer(r))
+	q.op = ""
+	return c.doRecord(ctx, q)
+}
+
+// markByLookup says that a lookup has caused the call, if it has. A batch cannot carry the header.
+func (r *request) markByLookup(byLookup bool) {
+	if byLookup {
+		r.byLookup, r.op = true, ""
+	}
+}
+
+var unknownField = regexp.MustCompile(`"(lookup|steps?)" is unknown`)
+
+// explainOldNode replaces the error with which a node of an earlier release refuses a lookup or steps.
+func explainOldNode(err error) error {
+	if onced.CodeOf(err) != onced.CodeInvalidRequest || !unknownField.MatchString(onced.AsProblem(err).Detail) {
+		return err
+	}
+	return unavailable("a node is too old for lookups and steps, so nothing was started; upgrade all nodes")
+}

@@ -1,0 +1,165 @@
+package client
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"log/slog"
+	"maps"
+	"net/http"
+	"slices"
+	"time"
+
+	"github.com/onced/onced"
+	"github.com/onced/onced/protect"
+)
+
+// ErrNotFound is the error with which a lookup says that the operation has not happened. The operation then runs again,
+// so ask where the truth is: at the provider, or in the primary database. ErrNotExecuted means the same. All other
+// errors, and an empty result without an error, settle nothing.
+var ErrNotFound = protect.ErrNotFound
+
+// Question identifies the operation or step that a lookup must find. It contains nothing of the HTTP request, so that a
+// lookup behaves the same in the background.
+type Question struct {
+	Key     string // as the handler, or the function of Once or Step, has received it
+	Account string // can be "" for Once
+	Scope   string // of the operation
+	Request string // the method and path of the HTTP request; "" for Once
+	Attempt uint32 // whose outcome is unknown; 0 if the cluster may have lost the record
+}
+
+// Response is the response that the handler would have sent for an operation that a lookup has found.
+type Response struct {
+	Status int         // must be one that counts as Executed
+	Header http.Header // can be nil
+	Body   any         // a string or []byte is sent as it is; any other value except nil becomes JSON
+}
+
+// finder adapts a lookup whose results encode turns into responses. If the node's account and scope do not apply, as for
+// a step, adjust corrects the question.
+func finder[T any](lookup func(context.Context, Question) (T, error), encode func(T) (*onced.Response, error), adjust func(*Question)) protect.Finder {
+	return func(ctx context.Context, q onced.Question) (*onced.Response, error) {
+		question := Question{Key: string(q.Key), Account: q.Account, Scope: q.Scope, Request: q.Request, Attempt: q.Attempt}
+		if adjust != nil {
+			adjust(&question)
+		}
+		found, err := lookup(ctx, question)
+		switch {
+		case errors.Is(err, ErrNotExecuted):
+			return nil, ErrNotFound
+		case err != nil:
+			return nil, err
+		}
+		return encode(found)
+	}
+}
+
+// newAnswerer returns an error if the keeper has no lookups.
+func newAnswerer(keeper onced.Keeper, find protect.Finder, timeout time.Duration, log *slog.Logger) (*protect.Answerer, error) {
+	lookups, ok := keeper.(onced.Lookups)
+	if !ok {
+		return nil, fmt.Errorf("a lookup requires a keeper that implements onced.Lookups, such as *client.Client, but got %T", keeper)
+	}
+	return &protect.Answerer{Lookups: lookups, Find: find, Timeout: timeout, Log: log}, nil
+}
+
+// checkRecovery returns an error if the options that say what follows an interruption do not fit together.
+func checkRecovery(lookup, steps bool, onLapse onced.OnLapse, timeout time.Duration) error {
+	switch {
+	case steps && lookup:
+		return errors.New("an operation with Steps cannot have a Lookup; give each step its own")
+	case steps && onLapse == onced.Retry:
+		return errors.New("an operation with Steps cannot have OnLapse; set it for each step")
+	case lookup && onLapse == onced.Retry:
+		return errors.New("a Lookup is never asked if OnLapse is onced.Retry; remove one of them")
+	case lookup && timeout < time.Millisecond:
+		return errors.New(`a Lookup requires Timeout, the longest time until the operation has taken effect; before that, "not found" can mean "not yet"`)
+	case (lookup || steps) && timeout > onced.MaxLease:
+		return fmt.Errorf("the Timeout is %s; expected at most %s", timeout, onced.MaxLease)
+	}
+	return nil
+}
+
+// startLookups checks the options for lookups and steps, and starts the lookups in the background.
+func (m *middleware) startLookups() (err error) {
+	switch {
+	case m.Steps && m.Mode == Observe:
+		return errors.New("the mode Observe cannot run Steps; use Protect")
+	case m.Mode == Observe:
+		return nil
+	case m.Lookup == nil && (m.LookupName != "" || m.LookupByAccount || m.LookupScopes != nil):
+		return errors.New("the options LookupName, LookupByAccount, and LookupScopes require Lookup")
+	}
+	if err := checkRecovery(m.Lookup != nil, m.Steps, m.OnLapse, m.Timeout); err != nil || m.Lookup == nil {
+		return err
+	}
+	switch {
+	case m.LookupName == "":
+		return errors.New(`a Lookup requires LookupName, a name that all instances of this service share and that nothing else in the cluster uses, such as "shop/charge"`)
+	case (m.Scope == nil) != (len(m.LookupScopes) == 0):
+		return errors.New("a Lookup requires LookupScopes if Scope is set, and only then; list each scope that Scope returns")
+	case m.Scope == nil:
+		m.LookupScopes = []string{""}
+	}
+	given := map[string]string{} // by the scope of the records
+	for _, scope := range m.LookupScopes {
+		given[m.recordScope(scope)] = scope
+	}
+	m.lookupScopes = slices.Sorted(maps.Keys(given))
+	find := finder(m.Lookup, m.foundResponse, func(q *Question) { q.Scope = given[q.Scope] })
+	if m.answerer, err = newAnswerer(m.keeper, find, m.CallTimeout, m.Logger); err != nil {
+		return err
+	}
+	return poll(cmp.Or(m.LookupContext, context.Background()), m.keeper, m.answerer, m.LookupName, m.lookupScopes)
+}
+
+// foundResponse returns the response to store for the result of Options.Lookup.
+func (m *middleware) foundResponse(found *Response) (*onced.Response, error) {
+	if found == nil {
+		return nil, errors.New("the lookup returned no response; return the operation's response, or client.ErrNotFound")
+	}
+	if found.Status < 200 || found.Status > 999 || m.Outcome(found.Status) != Executed {
+		return nil, fmt.Errorf("the lookup returned status %d, which is not a result; return the operation's response, or client.ErrNotFound", found.Status)
+	}
+	r := &recorder{header: http.Header{}}
+	for name, values := range found.Header {
+		for _, value := range values {
+			r.header.Add(name, value)
+		}
+	}
+	if outcome, reported := protect.ReportedOutcome(r.header); reported && outcome != Executed {
+		return nil, fmt.Errorf("the lookup returned a response with %s; return the operation's response, or client.ErrNotFound", protect.OutcomeHeader)
+	}
+	body, err := bodyOf(found.Body, r.header)
+	if err != nil {
+		return nil, err
+	}
+	r.WriteHeader(found.Status)
+	_, _ = r.Write(body) // It fails only if the status has no body.
+	r.finish()
+	return (&operation{middleware: m}).storedResponse(r), nil
+}
+
+// bodyOf encodes Response.Body. For JSON, it sets the content type unless h has one.
+func bodyOf(value any, h http.Header) ([]byte, error) {
+	switch body := value.(type) {
+	case nil:
+		return nil, nil
+	case string:
+		return []byte(body), nil
+	case []byte:
+		return bytes.Clone(body), nil
+	}
+	if h.Get("Content-Type") == "" {
+		h.Set("Content-Type", "application/json")
+	}
+	body, err := json.Marshal(value)
+	if err == nil && isEmptyResult(body) {
+		err = errEmptyResult
+	}
+	return body, err
+}

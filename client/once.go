@@ -1,0 +1,150 @@
+package client
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"time"
+
+	"github.com/onced/onced"
+	"github.com/onced/onced/internal/derived"
+	"github.com/onced/onced/protect"
+)
+
+// ErrNotExecuted is the error with which the function of Once or Step says that nothing happened, so that it can run
+// again. The function can wrap it. After any other error, the operation may have happened.
+var ErrNotExecuted = errors.New("nothing was executed")
+
+// Attempt is what the function of Once or Step knows about its run.
+type Attempt struct {
+	Key    string      // is the same in all attempts; pass it to the provider as the idempotency key
+	Number uint32      // 1 for the first attempt, plus 1 for each takeover
+	Token  onced.Token // a fencing token
+}
+
+// OnceOptions configures Once. All fields are optional. Those without a comment are as in Options.
+type OnceOptions[T any] struct {
+	// Request is the content of the operation. It is compared as JSON, and another one for the same key is a conflict.
+	Request any
+	// Account keeps the keys of customers apart. "" means the tenant of the Client or of its token.
+	Account string
+	// Scope keeps the keys of services apart.
+	Scope string
+
+	Lease, Retention, Tombstone time.Duration
+	OnLapse                     onced.OnLapse
+	// Wait is how long a duplicate waits for a running operation.
+	Wait time.Duration
+	// Timeout ends the context of the function. Once still waits for the function, and keeps the key reserved.
+	Timeout time.Duration
+
+	// Lookup returns the result of an operation whose outcome is unknown, or ErrNotFound. It requires Timeout, and is only
+	// asked for this call.
+	Lookup func(context.Context, Question) (T, error)
+	// RegisteredLookup replaces Lookup with one that also runs in the background. Scope defaults to its scope.
+	RegisteredLookup *RegisteredLookup[T]
+	LookupByAccount  bool
+	Steps            bool
+	OnUnknown        func(UnknownOutcome)
+	// Logger defaults to that of the Client.
+	Logger *slog.Logger
+}
+
+// RegisteredLookup is a lookup for Once that also runs in the background.
+type RegisteredLookup[T any] struct {
+	table       any
+	name, scope string
+	lookup      func(context.Context, Question) (T, error)
+}
+
+// RegisterLookup settles unknown outcomes in the background, also those of other instances and of earlier processes. It
+// is responsible for the calls of Once that have the result as their RegisteredLookup. All instances of the service must
+// share the name, such as "billing/invoice", and nothing else in the cluster may use it.
+//
+// Call it at startup. The lookups stop when ctx ends or the Client is closed. Until then, the process cannot register
+// the same name and scope again.
+func RegisterLookup[T any](ctx context.Context, keeper onced.Keeper, name, scope string, lookup func(context.Context, Question) (T, error)) (*RegisteredLookup[T], error) {
+	if lookup == nil {
+		return nil, errors.New("client: RegisterLookup requires a function")
+	}
+	a, err := newAnswerer(keeper, finder(lookup, foundResult[T], nil), defaultCallTimeout, loggerOf(keeper, nil))
+	if err == nil {
+		err = poll(ctx, keeper, a, name, []string{scope})
+	}
+	if err != nil {
+		return nil, fmt.Errorf("client: RegisterLookup: %w", err)
+	}
+	return &RegisteredLookup[T]{tableOf(keeper), name, scope, lookup}, nil
+}
+
+// Once runs fn once for each key, and returns its result. Later calls return the stored result. It is stored as JSON,
+// which the clients in other languages can read, and the first call also returns what was stored. options can be nil.
+//
+// If fn fails, Once returns its error. The outcome is then unknown unless the error is ErrNotExecuted. A panic also makes
+// it unknown. If onced refuses the call or cannot store the result, the error is an *onced.Problem.
+//
+// The end of ctx reaches fn, but does not interrupt the calls to the cluster. If a shutdown cancels ctx, pass
+// context.WithoutCancel(ctx), so that running operations can finish.
+func Once[T any](ctx context.Context, keeper onced.Keeper, key string, fn func(context.Context, Attempt) (T, error), options *OnceOptions[T]) (T, error) {
+	var none T
+	o := *cmp.Or(options, &OnceOptions[T]{})
+	t, err := o.newTask(keeper, key)
+	if err == nil && fn == nil {
+		err = errors.New("the function is nil")
+	}
+	if err != nil {
+		return none, fmt.Errorf("client: Once: %w", err)
+	}
+	t.notifier = &notifier{keeper, o.OnUnknown, t.Log, o.Account, t.Request.ID}
+	return perform(ctx, t, fn)
+}
+
+func (o OnceOptions[T]) newTask(keeper onced.Keeper, key string) (*task, error) {
+	if derived.IsPlaceholder(key) || key == "<nil>" {
+		return nil, onced.Problemf(onced.CodeKeyInvalid, "the key is a placeholder, which all operations would share")
+	}
+	lookupName := ""
+	if l := o.RegisteredLookup; l != nil {
+		switch {
+		case o.Lookup != nil:
+			return nil, errors.New("the options have both Lookup and RegisteredLookup; remove one of them")
+		case l.table != tableOf(keeper):
+			return nil, errors.New("the RegisteredLookup belongs to another client; register it with this one")
+		case o.Scope != "" && o.Scope != l.scope:
+			return nil, fmt.Errorf("the Scope is %q, but the lookup was registered for %q; use the same scope", o.Scope, l.scope)
+		}
+		o.Lookup, o.Scope, lookupName = l.lookup, l.scope, l.name
+	}
+	if err := checkRecovery(o.Lookup != nil, o.Steps, o.OnLapse, o.Timeout); err != nil {
+		return nil, err
+	}
+	sum, err := fingerprintOf(o.Request)
+	if err != nil {
+		return nil, err
+	}
+	t := &task{account: o.Account, wait: o.Wait, recordFor: defaultRecordFor, Operation: &protect.Operation{
+		Keeper: keeper, Timeout: defaultCallTimeout, Log: loggerOf(keeper, o.Logger),
+		Request: onced.ReserveRequest{
+			ID: onced.ID{Scope: o.Scope, Key: onced.Key(key)}, Fingerprint: sum, Steps: o.Steps,
+			Lease: cmp.Or(o.Lease, onced.DefaultLease), Retention: o.Retention, Tombstone: o.Tombstone, OnLapse: o.OnLapse, Timeout: o.Timeout,
+		},
+	}}
+	if o.Account != "" {
+		t.Request.Tenant = onced.TenantOf(o.Account)
+	}
+	if o.Lookup != nil {
+		t.Request.Lookup = &onced.Lookup{Name: lookupName, Account: o.Account, ByAccount: o.LookupByAccount || o.Account == ""}
+		t.Answerer, err = newAnswerer(keeper, finder(o.Lookup, foundResult[T], nil), t.Timeout, t.Log)
+	}
+	return t, err
+}
+
+// loggerOf returns log or, if it is nil, the logger of the keeper.
+func loggerOf(keeper onced.Keeper, log *slog.Logger) *slog.Logger {
+	if c, ok := keeper.(*Client); ok {
+		return cmp.Or(log, c.Logger)
+	}
+	return cmp.Or(log, slog.New(slog.DiscardHandler))
+}

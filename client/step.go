@@ -1,0 +1,249 @@
+package client
+
+import (
+	"cmp"
+	"context"
+	"crypto/rand"
+	"errors"
+	"fmt"
+	"sync"
+	"time"
+
+	"github.com/onced/onced"
+	"github.com/onced/onced/protect"
+)
+
+// StepOptions configures Step.
+type StepOptions[T any] struct {
+	// Lookup returns the result of the step if its outcome is unknown, or ErrNotFound. It is asked when a retry reaches the
+	// step, and requires a Timeout of the step or of its operation.
+	Lookup func(context.Context, Question) (T, error)
+	// OnLapse is onced.Retry for a step that may run twice, such as sending an email.
+	OnLapse onced.OnLapse
+	// Timeout ends the context of the function. Step still waits for the function. 0 means that of the operation.
+	Timeout time.Duration
+}
+
+// Step runs fn once for each operation, and returns its result. ctx must derive from the context of a handler or of a
+// function of Once that has the option Steps. A retry runs the handler again, and its finished steps then return their
+// stored results, so all effects of the handler must be in steps. Each step needs its own name, of 1 to 64 printable ASCII
+// characters. Steps can run concurrently. options can be nil.
+//
+// The handler can continue after two kinds of errors: ErrNotExecuted from fn, and any error from a function with
+// onced.Retry. Every other error stops the operation: later steps fail, and the handler's response is neither stored nor
+// sent. Its client gets a problem instead, and the next retry resumes the operation as soon as the step is settled.
+func Step[T any](ctx context.Context, name string, fn func(context.Context, Attempt) (T, error), options *StepOptions[T]) (result T, err error) {
+	s, _ := ctx.Value(stepsKey{}).(*steps)
+	if s == nil {
+		return result, fmt.Errorf("client: step %q is not in an operation with steps; set the option Steps, and pass on the operation's context", name)
+	}
+	if err := s.begin(name); err != nil {
+		return result, err
+	}
+	defer s.running.Done()
+	t, err := cmp.Or(options, &StepOptions[T]{}).newTask(s, name)
+	if err == nil && fn == nil {
+		err = errors.New("the function is nil")
+	}
+	switch {
+	case err != nil:
+		return result, s.refuse(name, err)
+	case s.template.Keeper == nil:
+		return fn(ctx, Attempt{Key: string(t.Request.Key), Number: 1})
+	}
+	err = errors.New("the step panicked")
+	defer func() { s.stepEnded(name, t, err) }()
+	return perform(ctx, t, fn)
+}
+
+func (o *StepOptions[T]) newTask(s *steps, name string) (*task, error) {
+	of := s.template
+	r := onced.ReserveRequest{
+		ID:    onced.ID{Tenant: of.Request.Tenant, Scope: onced.StepScope, Key: onced.StepKey(s.seed, name)},
+		Step:  &onced.Step{Name: name, Key: of.Request.Key, Scope: of.Request.Scope, Token: s.token},
+		Lease: of.Request.Lease, OnLapse: o.OnLapse, Timeout: cmp.Or(o.Timeout, of.Request.Timeout),
+	}
+	if err := checkRecovery(o.Lookup != nil, false, r.OnLapse, r.Timeout); err != nil {
+		return nil, err
+	}
+	t := &task{Operation: &protect.Operation{Keeper: of.Keeper, Request: r, Timeout: of.Timeout, Log: of.Log}, recordFor: s.recordFor}
+	if o.Lookup == nil || of.Keeper == nil {
+		return t, nil
+	}
+	find := finder(o.Lookup, foundResult[T], func(q *Question) { q.Account, q.Scope = s.account, of.Request.Scope })
+	var err error
+	t.Request.Lookup = &onced.Lookup{ByAccount: true} // The key of a step depends on the tenant.
+	t.Answerer, err = newAnswerer(of.Keeper, find, of.Timeout, of.Log)
+	return t, err
+}
+
+type stepsKey struct{}
+
+// steps is the state of one attempt of an operation with steps. Its methods accept nil, for an operation without steps.
+type steps struct {
+	template  *protect.Operation // has the settings of the operation, but no state; its Keeper is nil if it is unprotected
+	token     onced.Token
+	seed      string
+	account   string
+	recordFor time.Duration
+	running   sync.WaitGroup
+
+	mu      sync.Mutex
+	names   map[string]bool
+	started bool  // a step has run, or has run before
+	ended   bool  // the handler has returned
+	stop    *stop // nil unless the operation is stopped
+}
+
+func newSteps(o *protect.Operation, granted onced.ReserveResult, account string, recordFor time.Duration) *steps {
+	return &steps{
+		template: &protect.Operation{Keeper: o.Keeper, Request: o.Request, Timeout: o.Timeout, Log: o.Log},
+		token:    granted.Record.Token, seed: granted.StepSeed, account: account, recordFor: recordFor, names: map[string]bool{},
+	}
+}
+
+// withUnprotectedSteps returns the context for a request without a key. Its steps run directly, with keys of their own.
+func withUnprotectedSteps(ctx context.Context, o *Options) context.Context {
+	template := &protect.Operation{Request: onced.ReserveRequest{Timeout: o.Timeout}, Log: o.Logger}
+	return context.WithValue(ctx, stepsKey{}, newSteps(template, onced.ReserveResult{StepSeed: rand.Text()}, "", 0))
+}
+
+// begin admits a step. Without an error, the caller must call running.Done.
+func (s *steps) begin(name string) error {
+	s.mu.Lock()
+	var misuse error
+	switch {
+	case s.ended:
+		s.mu.Unlock()
+		return fmt.Errorf("client: step %q cannot start, because its operation has ended; wait for all steps in the handler", name)
+	case s.stop != nil:
+		defer s.mu.Unlock()
+		return fmt.Errorf("client: step %q cannot start, because step %q has stopped the operation: %w", name, s.stop.step, s.stop.problem())
+	case s.names[name]:
+		misuse = errors.New("the name is already used in this operation; give each step its own name")
+	case len(s.names) == onced.MaxSteps:
+		misuse = fmt.Errorf("an operation can have at most %d steps", onced.MaxSteps)
+	case onced.CheckStepName(name) != nil:
+		misuse = fmt.Errorf("a name must have 1 to %d printable ASCII characters", onced.MaxStepName)
+	default:
+		s.names[name] = true
+	}
+	s.running.Add(1)
+	s.mu.Unlock()
+	if misuse == nil {
+		return nil
+	}
+	defer s.running.Done()
+	return s.refuse(name, misuse)
+}
+
+// refuse stops the operation because of a mistake in the call of a step, and returns the error.
+func (s *steps) refuse(name string, misuse error) error {
+	err := fmt.Errorf("client: step %.80q: %w", name, misuse)
+	s.halt(&stop{step: name, err: err})
+	return err
+}
+
+// stepEnded notes the result of a step.
+func (s *steps) stepEnded(name string, t *task, err error) {
+	s.mu.Lock()
+	s.started = s.started || t.held.Token != 0 || err == nil
+	s.mu.Unlock()
+	if err == nil || t.failed && mayContinue(t.ending.Outcome, t.Request.OnLapse) {
+		return
+	}
+	cause := &stop{step: name, err: err, unknown: t.held}
+	if p, ok := err.(*onced.Problem); ok && !t.failed {
+		if cause.refusal = p; p.Code == onced.CodeOutcomeUnknown && p.Record != nil {
+			cause.unknown = *p.Record
+		}
+	}
+	s.halt(cause)
+}
+
+// mayContinue reports whether an operation can go on after the function of a step has failed.
+func mayContinue(outcome Outcome, onLapse onced.OnLapse) bool {
+	return outcome == NotExecuted || onLapse == onced.Retry
+}
+
+// halt stops the operation. The first cause counts.
+func (s *steps) halt(cause *stop) {
+	s.template.Log.Warn("client: a step has stopped its operation", "step", cause.step, "error", cause.err)
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.stop = cmp.Or(s.stop, cause)
+}
+
+// stopped returns why the operation is stopped, or nil.
+func (s *steps) stopped() *stop {
+	if s == nil {
+		return nil
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.stop
+}
+
+// end waits for the steps that are running. It returns the ending that counts if the handler has ended with e.
+func (s *steps) end(e protect.Ending) protect.Ending {
+	if s == nil {
+		return e
+	}
+	s.mu.Lock()
+	s.ended = true
+	s.mu.Unlock()
+	s.running.Wait()
+	switch {
+	case s.stop != nil:
+		return protect.Ending{Outcome: Unknown, Reason: s.stop.reason()}
+	case s.started && e.Outcome == NotExecuted:
+		return protect.Ending{Outcome: Unknown, Reason: "the operation gave up after a step had started"}
+	}
+	return e
+}
+
+// stop says why an operation cannot continue.
+type stop struct {
+	step    string
+	err     error          // that Step has returned
+	refusal *onced.Problem // the same, if it comes from onced and not from the step's function or a mistake
+	unknown onced.Record   // the attempt of a step that may have happened; its Token is 0 if there is none
+}
+
+func (s *stop) reason() string {
+	if s.refusal != nil {
+		return fmt.Sprintf("step %.80q stopped the operation: %s", s.step, s.refusal.Code)
+	}
+	return fmt.Sprintf("step %.80q failed", s.step)
+}
+
+// problem returns what the client of the operation gets. It must not say that the operation is done, or that the client
+// should correct its request, because other steps may have happened.
+func (s *stop) problem() *onced.Problem {
+	p := &onced.Problem{Code: onced.CodeOutcomeUnknown}
+	p.AdviseUnknown(0, time.Second)
+	if s.refusal == nil {
+		return p
+	}
+	switch s.refusal.Code {
+	case onced.CodeRequestInProgress, onced.CodeUnavailable:
+		p.Code, p.Detail = s.refusal.Code, "This operation has not finished. Repeat the request with the same key to resume it."
+	case onced.CodeOutcomeUnknown, onced.CodeResponseNotKept:
+		if s.refusal.Advice() == onced.RetryStop {
+			p.AdviseUnknown(0, 0)
+			return p
+		}
+	}
+	p.RetryAfter = max(p.RetryAfter, s.refusal.RetryAfter)
+	return p
+}
+
+// forCaller returns the error of a call of Once that is stopped.
+func (s *stop) forCaller() error {
+	if s.refusal == nil {
+		return s.err
+	}
+	p := s.problem()
+	p.Detail = fmt.Sprintf("step %q: %s", s.step, s.refusal.Detail)
+	return p
+}

@@ -1,0 +1,174 @@
+package client
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/onced/onced"
+	"github.com/onced/onced/protect"
+)
+
+// task is a function that runs once: a call of Once or of Step.
+type task struct {
+	*protect.Operation
+	account   string
+	wait      time.Duration
+	recordFor time.Duration // see Options.RecordFor
+	notifier  *notifier     // nil for a step, because its operation reports it
+
+	held   onced.Record   // the reservation; its Token is 0 unless the function has started
+	failed bool           // the function has returned an error, or has not returned
+	ending protect.Ending // how the function has ended
+	steps  *steps         // those that the function can take; nil unless Request.Steps is set
+}
+
+// perform reserves the key of t, runs fn, and records the outcome.
+func perform[T any](ctx context.Context, t *task, fn func(context.Context, Attempt) (T, error)) (T, error) {
+	var value, none T
+	defer hold(t.Keeper)()
+	granted, err := t.reserve(ctx)
+	if err != nil {
+		t.notifier.refused(err)
+		return none, err
+	}
+	if granted.Replayed {
+		return resultOf[T](granted.Record.Response)
+	}
+	result, err := t.run(ctx, granted, func(ctx context.Context, a Attempt) (response *onced.Response, err error) {
+		if value, err = fn(ctx, a); err != nil {
+			return nil, err
+		}
+		if response, err = responseOf(value); err != nil {
+			t.Log.Error("client: the result of an operation has no JSON, so later calls get response_not_kept", "error", err)
+		}
+		return response, nil
+	})
+	switch {
+	case err != nil:
+		return none, err
+	case result.Other != nil:
+		return resultOf[T](result.Other.Response)
+	}
+	if stored, err := resultOf[T](t.Response()); err == nil {
+		return stored, nil
+	}
+	return value, nil // The operation has happened, so its caller must get the result.
+}
+
+// hold makes Close of the keeper's Client wait until release is called.
+func hold(keeper onced.Keeper) (release func()) {
+	c, ok := keeper.(*Client)
+	if !ok {
+		return func() {}
+	}
+	c.requests.begin()
+	return c.requests.end
+}
+
+// reserve returns a replay, or a reservation with which the function can start now.
+func (t *task) reserve(ctx context.Context) (onced.ReserveResult, error) {
+	if ctx.Err() != nil {
+		return onced.ReserveResult{}, fmt.Errorf("nothing was started: %w", ctx.Err())
+	}
+	granted, err := t.Reserve(ctx, t.wait)
+	if t.State.Step == protect.Run && ctx.Err() != nil {
+		err = fmt.Errorf("nothing was started: %w", ctx.Err())
+	}
+	if err != nil && (t.State.Step == protect.Run || t.State.Step == protect.Release) {
+		t.record(ctx, protect.Ending{Outcome: NotExecuted})
+	}
+	return granted, err
+}
+
+// run runs fn and records how it has ended. Without an error, the result has a response that is stored.
+func (t *task) run(ctx context.Context, granted onced.ReserveResult, fn func(context.Context, Attempt) (*onced.Response, error)) (protect.Result, error) {
+	r := t.Request
+	inner, cancel := context.WithCancelCause(context.WithValue(ctx, reservationKey{}, granted.Record))
+	defer cancel(nil)
+	if r.Timeout > 0 {
+		var stop context.CancelFunc
+		inner, stop = context.WithTimeout(inner, r.Timeout)
+		defer stop()
+	}
+	if r.Steps {
+		t.steps = newSteps(t.Operation, granted, t.account, t.recordFor)
+	}
+	if r.Step == nil { // An operation does not take the steps of one around it.
+		inner = context.WithValue(inner, stepsKey{}, t.steps)
+	}
+	t.LeaseEnds = func(_ error, lost bool) {
+		if lost || r.OnLapse == onced.Retry {
+			cancel(ErrLost)
+		}
+	}
+	t.StartRenewing(context.WithoutCancel(ctx))
+	t.held, t.failed = granted.Record, true
+	returned := false
+	defer func() {
+		if !returned {
+			t.record(ctx, t.steps.end(protect.Ending{Outcome: Unknown, Reason: "the function panicked"}))
+		}
+	}()
+	response, err := fn(inner, Attempt{Key: string(r.Key), Number: t.held.Attempt, Token: t.held.Token})
+	returned, t.failed = true, err != nil
+	result, final := t.record(ctx, t.steps.end(endingAfter(response, err)))
+	switch stop := t.steps.stopped(); {
+	case stop != nil:
+		return result, stop.forCaller()
+	case err != nil || result.Recorded || result.Other != nil:
+		return result, err
+	}
+	return result, notStored(r, result, final, t.recordFor)
+}
+
+// endingAfter returns the ending for the result of a function.
+func endingAfter(response *onced.Response, err error) protect.Ending {
+	switch {
+	case err == nil:
+		return protect.Ending{Outcome: Executed, Response: response}
+	case errors.Is(err, ErrNotExecuted):
+		return protect.Ending{Outcome: NotExecuted}
+	}
+	return protect.Ending{Outcome: Unknown, Reason: fmt.Sprintf("the function failed: %.200s", err)}
+}
+
+// record records an ending. If that takes longer than one call may, it continues in the background, and final is false.
+func (t *task) record(ctx context.Context, e protect.Ending) (result protect.Result, final bool) {
+	t.ending = e
+	t.End(e)
+	ctx = context.WithoutCancel(ctx)
+	first, cancel := context.WithTimeout(ctx, t.Timeout)
+	defer cancel()
+	result, final = t.Record(first)
+	if result.Other == nil {
+		t.notifier.ended(t.held, t.Ending(), t.Request.OnLapse, t.steps)
+	}
+	if final {
+		return result, true
+	}
+	t.Log.Warn("client: the outcome of an operation is not stored yet; trying again")
+	release := hold(t.Keeper)
+	go func() {
+		defer release()
+		defer t.StopRenewing()
+		ctx, cancel := context.WithTimeout(ctx, t.recordFor)
+		defer cancel()
+		if _, final := t.Record(ctx); !final {
+			t.Log.Error("client: the outcome of an operation could not be stored")
+		}
+	}()
+	return result, false
+}
+
+// notStored returns the problem for an operation whose response is not stored. final says that it never will be.
+func notStored(r onced.ReserveRequest, result protect.Result, final bool, recordFor time.Duration) *onced.Problem {
+	p := &onced.Problem{Code: onced.CodeOutcomeUnknown}
+	recovers := r.OnLapse == onced.Retry || r.Steps || r.Lookup != nil
+	if final && !recovers && (result.Refusal == nil || result.Refusal.Advice() != onced.RetrySameKey) { // no other attempt is running or can take over
+		recordFor = 0
+	}
+	p.AdviseUnknown(0, recordFor)
+	return p
+}
