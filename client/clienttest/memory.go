@@ -1,0 +1,170 @@
+// Package clienttest provides a client for unit tests, which needs no node.
+package clienttest
+
+import (
+	"cmp"
+	"context"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/onced/onced"
+	"github.com/onced/onced/fsm/fsmtest"
+)
+
+// defaultTenant is the tenant of calls that name none.
+const defaultTenant = "default"
+
+// MemoryClient keeps its keys in memory. Pass it to client.Middleware, client.Once, and client.RegisterLookup instead of a
+// client.Client. It runs the state machine of a node, so it makes the same decisions, but a test never has to wait:
+// leases do not expire, "not found" counts at once, and lookups run only for duplicates. It is safe for concurrent use.
+type MemoryClient struct {
+	table   *fsmtest.Keeper
+	skipped atomic.Int64 // how far the table's clock is ahead, in nanoseconds
+
+	mu     sync.Mutex
+	staged map[stage]bool
+}
+
+var (
+	_ onced.Keeper  = (*MemoryClient)(nil)
+	_ onced.Lookups = (*MemoryClient)(nil)
+)
+
+// NewMemoryClient returns a MemoryClient without keys. It needs no cleanup.
+func NewMemoryClient() *MemoryClient {
+	m := &MemoryClient{staged: map[stage]bool{}}
+	m.table = fsmtest.NewKeeper(func() onced.Instant { return onced.InstantOf(time.Now().Add(time.Duration(m.skipped.Load()))) })
+	return m
+}
+
+// Stage says which operation or step StageUnknown applies to.
+type Stage struct {
+	Account string // as the option Tenant returns it, or the option Account
+	Scope   string
+	Step    string // "" = the operation itself
+}
+
+type stage struct {
+	onced.ID
+	step string
+}
+
+// StageUnknown makes the next request with a key find an unknown outcome, as after a crash. The content of the request
+// does not matter.
+func (m *MemoryClient) StageUnknown(key string, s Stage) {
+	id := onced.ID{Tenant: defaultTenant, Scope: s.Scope, Key: onced.Key(key)}
+	if s.Account != "" {
+		id.Tenant = onced.TenantOf(s.Account)
+	}
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.staged[stageOf(id, s.Step)] = true
+}
+
+// stageOf ignores what the middleware adds to the scope of the keys from a function.
+func stageOf(id onced.ID, step string) stage {
+	id.Scope = strings.TrimSuffix(strings.TrimSuffix(id.Scope, "key:function"), " ")
+	return stage{id, step}
+}
+
+// crash leaves an attempt of r with an unknown outcome, if that is staged.
+func (m *MemoryClient) crash(ctx context.Context, r onced.ReserveRequest) {
+	s := stageOf(r.ID, "")
+	if r.Step != nil {
+		s = stageOf(onced.ID{Tenant: r.Tenant, Scope: r.Step.Scope, Key: r.Step.Key}, r.Step.Name)
+	}
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if !m.staged[s] {
+		return
+	}
+	delete(m.staged, s)
+	r.Owner, r.Wait = "", 0
+	_ = m.table.Forget(ctx, onced.ForgetRequest{ID: r.ID, Force: true}) // Usually, there is no record.
+	if granted, err := m.table.Reserve(ctx, r); err == nil {            // Otherwise, the caller gets the same error.
+		_, _ = m.table.Complete(ctx, onced.CompleteRequest{ID: r.ID, Token: granted.Record.Token, Unknown: true, Reason: "staged by a test"})
+	}
+}
+
+// Reserve implements onced.Keeper.
+func (m *MemoryClient) Reserve(ctx context.Context, r onced.ReserveRequest) (onced.ReserveResult, error) {
+	r.ID = withTenant(r.ID)
+	if _, err := onced.KeyFromPath(string(r.Key)); err != nil {
+		return onced.ReserveResult{}, err
+	}
+	if err := r.WithDefaults().Validate(); err != nil {
+		return onced.ReserveResult{}, err
+	}
+	r.Lease, r.Timeout = onced.MaxLease, min(r.Timeout, time.Millisecond)
+	m.crash(ctx, r)
+	if rec, _ := m.table.Get(ctx, onced.GetRequest{ID: r.ID}); r.Lookup == nil || rec.State != onced.StateUnknown {
+		return m.table.Reserve(ctx, r)
+	}
+	m.skipped.Add(int64(200 * time.Millisecond)) // The attempt can no longer be running.
+	granted, err := m.table.Reserve(ctx, r)
+	if onced.CodeOf(err) == onced.CodeOutcomeUnknown {
+		m.skipped.Add(int64(time.Second)) // The pause after a lookup that has settled nothing ends.
+	}
+	return granted, err
+}
+
+// withTenant fills in the default tenant.
+func withTenant(id onced.ID) onced.ID {
+	id.Tenant = cmp.Or(id.Tenant, defaultTenant)
+	return id
+}
+
+// Complete implements onced.Keeper.
+func (m *MemoryClient) Complete(ctx context.Context, r onced.CompleteRequest) (onced.Record, error) {
+	r.ID = withTenant(r.ID)
+	return m.table.Complete(ctx, r)
+}
+
+// Release implements onced.Keeper.
+func (m *MemoryClient) Release(ctx context.Context, r onced.ReleaseRequest) error {
+	r.ID = withTenant(r.ID)
+	return m.table.Release(ctx, r)
+}
+
+// Renew implements onced.Keeper.
+func (m *MemoryClient) Renew(ctx context.Context, r onced.RenewRequest) (onced.Record, error) {
+	r.ID, r.Lease = withTenant(r.ID), onced.MaxLease
+	return m.table.Renew(ctx, r)
+}
+
+// Resolve implements onced.Keeper.
+func (m *MemoryClient) Resolve(ctx context.Context, r onced.ResolveRequest) (onced.Record, error) {
+	r.ID = withTenant(r.ID)
+	return m.table.Resolve(ctx, r)
+}
+
+// Forget implements onced.Keeper.
+func (m *MemoryClient) Forget(ctx context.Context, r onced.ForgetRequest) error {
+	r.ID = withTenant(r.ID)
+	return m.table.Forget(ctx, r)
+}
+
+// Get implements onced.Keeper.
+func (m *MemoryClient) Get(ctx context.Context, r onced.GetRequest) (onced.Record, error) {
+	r.ID = withTenant(r.ID)
+	return m.table.Get(ctx, r)
+}
+
+// List implements onced.Keeper.
+func (m *MemoryClient) List(ctx context.Context, r onced.ListRequest) (onced.ListResult, error) {
+	r.Tenant = cmp.Or(r.Tenant, defaultTenant)
+	return m.table.List(ctx, r)
+}
+
+// Answer implements onced.Lookups.
+func (m *MemoryClient) Answer(ctx context.Context, r onced.AnswerRequest) (onced.Record, error) {
+	r.ID = withTenant(r.ID)
+	return m.table.Answer(ctx, r)
+}
+
+// Questions implements onced.Lookups. It returns no questions, and a negative PollAfter, which ends the polling.
+func (m *MemoryClient) Questions(context.Context, onced.QuestionsRequest) (onced.QuestionsResult, error) {
+	return onced.QuestionsResult{PollAfter: -1}, nil
+}

@@ -1,0 +1,208 @@
+package vectors_test
+
+import (
+	"cmp"
+	"context"
+	"crypto/rand"
+	"encoding/json"
+	"errors"
+	"os"
+	"reflect"
+	"slices"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/onced/onced"
+	"github.com/onced/onced/client"
+	"github.com/onced/onced/client/clienttest"
+)
+
+// operations is the content of operations.json.
+type operations struct {
+	Description []string
+	PauseMs     time.Duration     `json:"pause_ms"`
+	StepKeys    []json.RawMessage `json:"step_keys"`
+	Cases       []struct {
+		Name, Only string
+		Calls      []onceCall
+	}
+}
+
+// function describes the function of a call or of a step.
+type function struct {
+	Timeout duration
+	OnLapse string `json:"on_lapse"`
+	Does    action
+	Lookup  *action
+	Expect  struct {
+		Result any
+		Error  string
+	}
+}
+
+type onceCall struct {
+	function
+	Account, Scope string
+	Request        any
+	Pause          bool
+	Stage          *struct{ Step string }
+	During         *onceCall
+	Runs, Asks     []string
+	Steps          []struct {
+		function
+		Name  string
+		Catch bool
+	}
+}
+
+type action struct {
+	Returns        any
+	Throws         string
+	NotFound       bool `json:"not_found"`
+	ReturnsNothing bool `json:"returns_nothing"`
+}
+
+var thrown = map[string]error{"failure": errors.New("failure"), "not_executed": client.ErrNotExecuted}
+
+func (a action) do() (any, error) {
+	if a.NotFound {
+		return nil, client.ErrNotFound
+	}
+	return a.Returns, thrown[a.Throws]
+}
+
+func (f function) check(t *testing.T, name string, result any, err error) {
+	switch want := f.Expect.Error; {
+	case want == "" && err == nil && reflect.DeepEqual(result, f.Expect.Result):
+	case want == "any" && err != nil:
+	case thrown[want] != nil && errors.Is(err, thrown[want]):
+	case want != "" && errors.Is(err, &onced.Problem{Code: onced.Code(want)}):
+	default:
+		t.Errorf("%s: got %v, %v; want %+v", name, result, err, f.Expect)
+	}
+}
+
+func (f function) onLapse() onced.OnLapse {
+	return map[string]onced.OnLapse{"retry": onced.Retry}[f.OnLapse]
+}
+
+// scenario runs the calls of one case.
+type scenario struct {
+	t      *testing.T
+	keeper onced.Keeper
+	key    string
+	mu     sync.Mutex
+	keys   map[[2]string]string // that the functions have received, by account and name
+}
+
+// note adds a name to a list, and checks the key that its function has received.
+func (s *scenario) note(list *[]string, account, name, key string) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	*list = append(*list, name)
+	if name == "operation" {
+		if key != s.key {
+			s.t.Errorf("the operation got the key %q", key)
+		}
+		return
+	}
+	this := [2]string{account, name}
+	for step, known := range s.keys {
+		if (step == this) != (known == key) {
+			s.t.Errorf("%q got the key %s, and %q got %s", this, key, step, known)
+		}
+	}
+	s.keys[this] = key
+}
+
+func (s *scenario) call(c onceCall) {
+	var runs, asks []string
+	lookup := func(name string, a *action) func(context.Context, client.Question) (any, error) {
+		if a == nil {
+			return nil
+		}
+		return func(_ context.Context, q client.Question) (any, error) {
+			s.note(&asks, q.Account, name, q.Key)
+			if q.Account != c.Account || q.Scope != c.Scope {
+				s.t.Errorf("the lookup of %s got %+v", name, q)
+			}
+			return a.do()
+		}
+	}
+	result, err := client.Once(s.t.Context(), s.keeper, s.key, func(ctx context.Context, a client.Attempt) (any, error) {
+		s.note(&runs, c.Account, "operation", a.Key)
+		if c.During != nil {
+			s.call(*c.During)
+		}
+		for _, step := range c.Steps {
+			result, err := client.Step(ctx, step.Name, func(_ context.Context, a client.Attempt) (any, error) {
+				s.note(&runs, c.Account, step.Name, a.Key)
+				return step.Does.do()
+			}, &client.StepOptions[any]{Lookup: lookup(step.Name, step.Lookup), OnLapse: step.onLapse(), Timeout: time.Duration(step.Timeout)})
+			if step.check(s.t, step.Name, result, err); err != nil && !step.Catch {
+				return nil, err
+			}
+		}
+		return c.Does.do()
+	}, &client.OnceOptions[any]{
+		Request: c.Request, Account: c.Account, Scope: c.Scope, Steps: c.Steps != nil,
+		Lookup: lookup("operation", c.Lookup), OnLapse: c.onLapse(), Timeout: time.Duration(c.Timeout),
+	})
+	c.check(s.t, "the call", result, err)
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if asks = slices.Compact(asks); !slices.Equal(runs, c.Runs) || !slices.Equal(asks, c.Asks) {
+		s.t.Errorf("ran %q and asked %q; want %q and %q", runs, asks, c.Runs, c.Asks)
+	}
+}
+
+func readOperations(t *testing.T) (o operations) {
+	data, err := os.ReadFile("operations.json")
+	if err != nil {
+		t.Fatal(err)
+	}
+	decode(t, data, &o)
+	return o
+}
+
+func TestStepKeys(t *testing.T) {
+	run(t, readOperations(t).StepKeys, func(t *testing.T, c struct {
+		onced.ID
+		Name, Fingerprint, Step string
+		StepSeed                string    `json:"step_seed"`
+		StepKey                 onced.Key `json:"step_key"`
+	}) {
+		if seed := onced.StepSeed(c.ID, c.Fingerprint); seed != c.StepSeed || onced.StepKey(seed, c.Step) != c.StepKey {
+			t.Errorf("got %s and %s", seed, onced.StepKey(seed, c.Step))
+		}
+	})
+}
+
+// runOperations runs the cases for a kind of keeper. They mostly wait, so they all run at the same time.
+func runOperations(t *testing.T, kind string, keeper onced.Keeper) {
+	file := readOperations(t)
+	var cases sync.WaitGroup
+	defer cases.Wait()
+	for _, c := range file.Cases {
+		if cmp.Or(c.Only, kind) != kind {
+			continue
+		}
+		cases.Go(func() {
+			t.Run(c.Name, func(t *testing.T) {
+				s := &scenario{t: t, keeper: keeper, key: rand.Text(), keys: map[[2]string]string{}}
+				for _, call := range c.Calls {
+					if call.Pause && kind == "node" {
+						time.Sleep(file.PauseMs * time.Millisecond)
+					}
+					if call.Stage != nil {
+						keeper.(*clienttest.MemoryClient).StageUnknown(s.key, clienttest.Stage{Account: call.Account, Scope: call.Scope, Step: call.Stage.Step})
+					}
+					s.call(call)
+				}
+			})
+		})
+	}
+}
+
+func TestOperationsInMemory(t *testing.T) { runOperations(t, "memory", clienttest.NewMemoryClient()) }
