@@ -75,7 +75,7 @@ func newNetwork(decide func(r *http.Request) act) *network {
 		delay:  func() time.Duration { return time.Second },
 	}
 	anyHost := httpapi.NoAuth{IsHost: func(string) bool { return true }}
-	n.handler = httpapi.New(httpapi.Config{Keeper: n.keeper, Cluster: oneCluster{}, Authenticator: anyHost})
+	n.handler = httpapi.New(httpapi.Config{Keeper: n.keeper, Lookups: n.keeper, Cluster: oneCluster{}, Authenticator: anyHost})
 	return n
 }
 

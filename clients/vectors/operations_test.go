@@ -6,6 +6,7 @@ import (
 	"crypto/rand"
 	"encoding/json"
 	"errors"
+	"net/http/httptest"
 	"os"
 	"reflect"
 	"slices"
@@ -16,6 +17,9 @@ import (
 	"github.com/onced/onced"
 	"github.com/onced/onced/client"
 	"github.com/onced/onced/client/clienttest"
+	raftnode "github.com/onced/onced/cluster"
+	"github.com/onced/onced/httpapi"
+	"github.com/onced/onced/lab/nodes"
 )
 
 // operations is the content of operations.json.
@@ -206,3 +210,27 @@ func runOperations(t *testing.T, kind string, keeper onced.Keeper) {
 }
 
 func TestOperationsInMemory(t *testing.T) { runOperations(t, "memory", clienttest.NewMemoryClient()) }
+
+func TestOperationsOnNode(t *testing.T) {
+	addr, err := nodes.FreeAddr()
+	if err != nil {
+		t.Fatal(err)
+	}
+	node, err := raftnode.Open(t.Context(), raftnode.Config{NodeID: "n1", DataDir: t.TempDir(), ClusterAddr: addr})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer node.Shutdown(context.Background())
+	api := httptest.NewServer(httpapi.New(httpapi.Config{Keeper: node, Lookups: node, Cluster: node, Authenticator: httpapi.NoAuth{}}))
+	defer api.Close()
+	c, err := client.New(client.Config{Nodes: []string{api.URL}})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer c.Close(context.Background())
+	first := onced.ReserveRequest{ID: onced.ID{Key: "first"}, Steps: true} // The Client repeats it until the node is ready.
+	if _, err := c.Reserve(t.Context(), first); err != nil {
+		t.Fatal(err)
+	}
+	runOperations(t, "node", c)
+}
