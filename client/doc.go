@@ -12,10 +12,14 @@
 //
 // The middleware requires an Idempotency-Key header. It reserves the key, runs the handler, stores the
 // response, and only then sends it. A repeated request gets the stored response. If the handler panics, the
-// outcome is unknown, and the operation does not run again until someone settles it.
+// outcome is unknown, and the operation does not run again until it is settled. [Options.Lookup] does that without a
+// person. With [Options.Steps], a retry resumes the handler at the first [Step] that has not finished.
 //
-// [Client] is a [onced.Keeper], so a service can also reserve and complete keys itself, for example in a
-// worker that processes a queue. If a reserve fails, the error says what to do next:
+// [Once] protects a function, for example in a worker that processes a queue. For unit tests, package clienttest has a
+// client that needs no node.
+//
+// [Client] is a [onced.Keeper], so a service can also reserve and complete keys itself. If a reserve fails, the error
+// says what to do next:
 //
 //	problem := onced.AsProblem(err)
 //	switch problem.Advice() {

@@ -100,8 +100,8 @@ func TestLookupResults(t *testing.T) {
 
 func TestNotFoundCountsAfterTheTimeout(t *testing.T) {
 	withNodes(t, func(t *testing.T, c *client.Client, _ *network) {
-		handler, stopped := respondingWith(408, ""), t.Context()
-		h := protect(c, handler, withLookup(finding(nil, client.ErrNotFound)), func(o *client.Options) { o.LookupContext = stopped })
+		handler := respondingWith(408, "")
+		h := protect(c, handler, withLookup(finding(nil, client.ErrNotFound)))
 		expect(t, h, 504, `"same_key"`)
 		time.Sleep(59 * time.Second)
 		expect(t, h, 409, "outcome_unknown", `"same_key"`)

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"maps"
 	"math/rand/v2"
 	"reflect"
 	"slices"
@@ -44,7 +43,7 @@ type poller struct {
 // tableOf returns a value that is the same for keepers that use the same keys.
 func tableOf(keeper onced.Keeper) any {
 	if c, ok := keeper.(*Client); ok {
-		return fmt.Sprint(slices.Sorted(slices.Values(c.nodes)), c.Tenant, " ", c.Token)
+		return fmt.Sprint(slices.Sorted(slices.Values(c.nodes)))
 	}
 	if !reflect.ValueOf(keeper).Comparable() {
 		return reflect.TypeOf(keeper)
@@ -61,12 +60,11 @@ func poll(ctx context.Context, keeper onced.Keeper, a *protect.Answerer, name st
 	}
 	pollers.Lock()
 	defer pollers.Unlock()
-	maps.DeleteFunc(pollers.names, func(_ lookupName, p *poller) bool { return p.stopped() })
 	for _, scope := range scopes {
 		if err := (onced.QuestionsRequest{Name: name, Scope: scope}).Validate(); err != nil {
 			return errors.New(onced.AsProblem(err).Detail)
 		}
-		if pollers.names[lookupName{table, name, scope}] != nil {
+		if p := pollers.names[lookupName{table, name, scope}]; p != nil && !p.stopped() {
 			return fmt.Errorf("this process already has a lookup named %q in the scope %q; reuse it, or give each kind of operation its own name", name, scope)
 		}
 	}
@@ -78,13 +76,24 @@ func poll(ctx context.Context, keeper onced.Keeper, a *protect.Answerer, name st
 			return a.Find(ctx, q)
 		}
 		pollers.names[p.lookupName] = p
+		context.AfterFunc(ctx, p.forget)
 		if c, ok := keeper.(*Client); ok {
+			context.AfterFunc(open, p.forget)
 			c.background.run(p.run)
 		} else {
 			go p.run()
 		}
 	}
 	return nil
+}
+
+// forget removes a poller that has stopped, unless another one has replaced it.
+func (p *poller) forget() {
+	pollers.Lock()
+	defer pollers.Unlock()
+	if pollers.names[p.lookupName] == p {
+		delete(pollers.names, p.lookupName)
+	}
 }
 
 func (p *poller) stopped() bool { return p.lifetimes[0].Err() != nil || p.lifetimes[1].Err() != nil }
