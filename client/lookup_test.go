@@ -124,7 +124,7 @@ func TestInterruptedLookup(t *testing.T) {
 			return nil, client.ErrNotFound
 		}))
 		expect(t, h, 500)
-		time.Sleep(time.Hour)
+		time.Sleep(3 * time.Minute)
 		expect(t, h, 409)
 		expectRuns(t, handler, 1)
 	})
@@ -252,7 +252,10 @@ func TestOldNodeRefusesSteps(t *testing.T) {
 			t.Errorf("got the log %s", &log)
 		}
 	}, func(cfg *client.Config) {
-		cfg.Transport = transportFunc(func(*http.Request) (*http.Response, error) {
+		cfg.Transport = transportFunc(func(r *http.Request) (*http.Response, error) {
+			if r.Method == http.MethodGet {
+				return page(404, "application/problem+json", `{"code":"key_not_found"}`), nil
+			}
 			return page(400, "application/problem+json", `{"code":"invalid_request","detail":"the field \"steps\" is unknown; expected only fingerprint"}`), nil
 		})
 	})

@@ -98,6 +98,23 @@ func TestSkippedStepPreventsSuccess(t *testing.T) {
 	}
 }
 
+// TestAnotherRequestDoesNotResume uses requests that differ only in a prefix, which the fingerprint does not cover.
+func TestAnotherRequestDoesNotResume(t *testing.T) {
+	handler := careless(&effect{}, 500)
+	h := protect(clienttest.NewMemoryClient(), handler, withSteps)
+	for _, c := range []struct {
+		prefix string
+		status int
+	}{{"/eu", 500}, {"/us", 409}, {"", 409}, {"/eu", 500}} {
+		r := chargeRequest(t.Context(), "k", "{}")
+		r.RequestURI = c.prefix + r.RequestURI
+		if w := do(h, r); w.Code != c.status {
+			t.Errorf("%s: got %d %s", c.prefix, w.Code, w.Body)
+		}
+	}
+	expectRuns(t, handler, 2)
+}
+
 func TestOperationWaitsForItsSteps(t *testing.T) {
 	withNodes(t, func(t *testing.T, c *client.Client, _ *network) {
 		slow, late := &effect{takes: 5 * time.Minute}, &effect{}

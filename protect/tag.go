@@ -48,8 +48,27 @@ func isSameRequest(rec onced.Record, r onced.ReserveRequest) bool {
 // Matches reports whether a record belongs to the operation's request.
 func (o *Operation) Matches(rec onced.Record) bool { return isSameRequest(rec, o.Request) }
 
+// checkResumes returns a conflict if a reserve would resume the steps of a request with another tag. Afterward, that
+// cannot be noticed, because the takeover replaces the owner.
+func checkResumes(ctx context.Context, k onced.Keeper, r onced.ReserveRequest) error {
+	if !r.Steps || tagOf(r.OwnerSuffix) == "" {
+		return nil
+	}
+	rec, err := k.Get(ctx, onced.GetRequest{ID: r.ID})
+	switch {
+	case onced.CodeOf(err) == onced.CodeKeyNotFound:
+		return nil
+	case err == nil && rec.Fingerprint == r.Fingerprint && tagsDiffer(rec.Owner, r.OwnerSuffix):
+		return onced.ConflictWith(rec)
+	}
+	return err
+}
+
 // reserveTagged reserves a key, and corrects the Keeper's comparison of the fingerprints with the tags.
 func reserveTagged(ctx context.Context, k onced.Keeper, r onced.ReserveRequest) (onced.ReserveResult, error) {
+	if err := checkResumes(ctx, k, r); err != nil {
+		return onced.ReserveResult{}, err
+	}
 	result, err := k.Reserve(ctx, r)
 	if tagOf(r.OwnerSuffix) == "" {
 		return result, err
