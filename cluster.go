@@ -80,7 +80,8 @@ type MemberInfo struct {
 	DiskMinBytes    uint64        `json:"disk_min_bytes,omitempty"` // with less free space, the member is not ready
 	Certificates    []Certificate `json:"certificates,omitempty"`
 	Traffic         *Traffic      `json:"traffic,omitempty"`
-	Backup          *BackupStatus `json:"backup,omitempty"` // nil unless it schedules backups
+	Backup          *BackupStatus `json:"backup,omitempty"`   // nil unless it schedules backups
+	Notifies        bool          `json:"notifies,omitempty"` // it sends notifications while it is the leader
 	Findings        []Finding     `json:"findings,omitempty"`
 	Redis           *RedisReport  `json:"redis,omitempty"`    // nil without a Redis port; only for the roles that may see all tenants
 	Reported        *Reported     `json:"reported,omitempty"` // only between nodes; the API shows the sum

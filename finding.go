@@ -22,12 +22,14 @@ const (
 	FindingReloadFailed FindingKind = "reload_failed" // a file has an error, so the process keeps its old settings, tokens, or certificates
 	FindingJWTKeys      FindingKind = "jwt_keys"      // a gateway cannot fetch the keys of the identity provider
 	FindingCatchUp      FindingKind = "catch_up"      // the leader cannot bring a member up to date
+
+	FindingNotifications FindingKind = "notifications" // the leader cannot deliver an event to notify_url
 )
 
 // FindingKinds contains the kinds of this release. It must not be modified.
 var FindingKinds = []FindingKind{
 	FindingSlowDisk, FindingCopiedNode, FindingMovedNode, FindingStrayNode, FindingLostEntries, FindingNodeList, FindingReloadFailed,
-	FindingJWTKeys, FindingCatchUp,
+	FindingJWTKeys, FindingCatchUp, FindingNotifications,
 }
 
 // Reports reports whether the member has a finding of the given kind.

@@ -48,6 +48,7 @@ func (s *ClusterStatus) Assess(now time.Time) {
 	}
 	s.checkRoutes()
 	s.checkReloads()
+	s.checkNotifiers()
 	s.AssessBackups(now)
 	switch {
 	case !majority:

@@ -103,6 +103,16 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations: {summary: "{{ $labels.instance }} cannot fetch the keys of the identity provider."}
+      - alert: OncedNotificationsFailing
+        expr: onced_finding{kind="notifications"} == 1
+        for: 5m
+        labels: {severity: warning}
+        annotations: {summary: "{{ $labels.instance }} cannot deliver notifications about unknown outcomes."}
+      - alert: OncedNotificationsOff
+        expr: onced_notifications_enabled == 0 and on (namespace, job) onced_notifications_enabled == 1
+        for: 15m
+        labels: {severity: warning}
+        annotations: {summary: "{{ $labels.instance }} has no notify_url, but other nodes have one."}
       - alert: OncedGatewayDown
         expr: up{job="onced-gateway"} == 0
         for: 1m

@@ -383,6 +383,27 @@ tests:
           - exp_labels: {severity: warning, job: onced}
             exp_annotations: {summary: "Operations may have run that the cluster has no record of."}
 
+  - name: notifications fail after ten minutes, and one node of a cluster sends none
+    interval: 1m
+    input_series:
+      - {series: 'onced_finding{instance="n1", kind="notifications"}', values: 0x9 1x9}
+      - {series: 'onced_notifications_enabled{namespace="a", instance="n1"}', values: 1x20}
+      - {series: 'onced_notifications_enabled{namespace="a", instance="n2"}', values: 0x20}
+      - {series: 'onced_notifications_enabled{namespace="b", instance="n3"}', values: 0x20}
+    alert_rule_test:
+      - {alertname: OncedNotificationsFailing, eval_time: 12m, exp_alerts: []}
+      - alertname: OncedNotificationsFailing
+        eval_time: 16m
+        exp_alerts:
+          - exp_labels: {severity: warning, instance: n1, kind: notifications}
+            exp_annotations: {summary: "n1 cannot deliver notifications about unknown outcomes."}
+      - {alertname: OncedNotificationsOff, eval_time: 10m, exp_alerts: []}
+      - alertname: OncedNotificationsOff
+        eval_time: 16m
+        exp_alerts:
+          - exp_labels: {severity: warning, namespace: a, instance: n2}
+            exp_annotations: {summary: "n2 has no notify_url, but other nodes have one."}
+
   - name: findings that begin after ten minutes
     interval: 1m
     input_series:

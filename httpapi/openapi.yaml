@@ -1512,6 +1512,7 @@ components:
         disk_min_bytes: {type: integer, minimum: 0, description: The free disk space below which the member is not ready.}
         certificates: {type: array, items: {$ref: '#/components/schemas/Certificate'}, description: The certificates that the operator must renew. Absent if there are none.}
         traffic: {$ref: '#/components/schemas/Traffic'}
+        notifies: {type: boolean, description: "Absent unless the member has a `notify_url`."}
         backup:
           type: object
           description: Absent unless the member schedules backups.

@@ -73,6 +73,9 @@ func (s *Serve) check() error {
 	s.checkCluster(&c)
 	s.checkExposure(&c)
 	s.checkBackups(&c)
+	if s.Receiver != nil {
+		c.between("notify_after", s.NotifyAfter, time.Second, maxNotifyAfter)
+	}
 
 	c.require(s.TenantRate == 0 || s.TenantRate >= MinTenantRate && s.TenantRate <= MaxTenantRate, // also refuses NaN
 		"tenant_rate: %g is out of range; use %g to %g reserves per second, or 0 for no limit", s.TenantRate, MinTenantRate, MaxTenantRate)

@@ -12,6 +12,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/onced/onced/cmd/onced/internal/notify"
 	"github.com/onced/onced/gateway"
 	"github.com/onced/onced/internal/marker"
 	"github.com/onced/onced/internal/s3"
@@ -63,6 +64,10 @@ type Serve struct {
 	// BackupS3 is the backup_s3 block of the file, or nil.
 	BackupS3 *s3.Config `kong:"-" name:"backup-s3" yaml:"backup_s3"`
 
+	NotifyURL        string        `group:"Notifications" name:"notify-url" yaml:"notify_url" placeholder:"URL" help:"Send a signed webhook to this URL when an outcome stays unknown, and when it is settled. Set the same value on every node (off)."`
+	NotifySecretFile string        `group:"Notifications" name:"notify-secret-file" yaml:"notify_secret_file" placeholder:"FILE" help:"Secret that signs the webhooks, from onced secret or from the receiver."`
+	NotifyAfter      time.Duration `group:"Notifications" name:"notify-after" yaml:"notify_after" placeholder:"DURATION" default:"1m" help:"How long an outcome must stay unknown after a lookup could have settled it (${default})."`
+
 	ShutdownDelay   Delay         `group:"Operations" name:"shutdown-delay" yaml:"shutdown_delay" placeholder:"DURATION" help:"How long the process keeps serving after SIGTERM while its health checks fail (auto: 8s if a load balancer checks it, else 0s)."`
 	DrainTimeout    time.Duration `group:"Operations" name:"drain-timeout" yaml:"drain_timeout" placeholder:"DURATION" help:"How long SIGTERM waits for requests in flight (the longest route timeout, at least 10s)."`
 	MetricsByTenant bool          `group:"Operations" name:"metrics-by-tenant" yaml:"metrics_by_tenant" help:"Add the tenant to the counters of /metrics. Avoid it with many tenants."`
@@ -79,6 +84,8 @@ type Serve struct {
 	// Secret and GatewaySecret are the contents of the files. Without a file of its own, the gateway uses Secret.
 	Secret        textfile.Secret `kong:"-" yaml:"-"`
 	GatewaySecret textfile.Secret `kong:"-" yaml:"-"`
+	// Receiver contains NotifyURL and the content of NotifySecretFile. It is nil if notifications are off.
+	Receiver *notify.Receiver `kong:"-" yaml:"-"`
 }
 
 // Load returns the settings of a node. parsed contains the values of flags and environment variables, and defaults
@@ -111,6 +118,9 @@ func Load(parsed Serve, isSet func(flag string) bool) (_ Serve, err error) {
 	}
 	if s.GatewaySecret.Value == nil {
 		s.GatewaySecret = s.Secret
+	}
+	if s.Receiver, err = s.readReceiver(); err != nil {
+		return Serve{}, err
 	}
 	if err := completeGateway(s.Gateway, &s.GatewayAddr, &s.DrainTimeout); err != nil {
 		return Serve{}, err

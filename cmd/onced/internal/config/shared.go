@@ -27,6 +27,7 @@ func (s *Serve) Shared(g *gateway.Config, table *tokens.Table) map[string]string
 		"tokens_file":         notSet,
 		"backup destination":  notSet,
 	}
+	s.shareNotify(shared)
 	if table != nil {
 		shared["tokens_file"] = digest(table.Grants())
 	}

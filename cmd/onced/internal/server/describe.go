@@ -13,7 +13,7 @@ import (
 
 // describe returns what the status of the cluster shows about this node. The node can call it before start returns.
 func (s *nodeServer) describe() onced.MemberInfo {
-	info := onced.MemberInfo{Version: s.process.Version}
+	info := onced.MemberInfo{Version: s.process.Version, Notifies: s.settings.Receiver != nil}
 	if !s.serving.Load() {
 		return info
 	}

@@ -18,6 +18,7 @@ import (
 	"github.com/onced/onced/cluster"
 	"github.com/onced/onced/cluster/peer"
 	"github.com/onced/onced/cmd/onced/internal/config"
+	"github.com/onced/onced/cmd/onced/internal/notify"
 	"github.com/onced/onced/console"
 	"github.com/onced/onced/gateway"
 	"github.com/onced/onced/httpapi"
@@ -42,6 +43,7 @@ type node interface {
 	onced.Transfer
 	httpapi.Admin
 	Routes() onced.RouteTable
+	Discard(context.Context, onced.ID, onced.Token) error
 	Status(context.Context) onced.ClusterStatus
 	ClusterID() string     // returns "" until the node has found its cluster
 	Names() []string       // returns the names and the addresses of the cluster's nodes
@@ -87,6 +89,7 @@ type nodeServer struct {
 	node        node
 	limited     onced.Keeper      // the node with the limits of the tenants, which the API and the gateway share
 	backups     *backup.Scheduler // nil unless backups are scheduled
+	notifier    *notify.Notifier
 }
 
 func newNodeServer(p Process, n Node) *nodeServer {
@@ -196,7 +199,7 @@ func openNode(ctx context.Context, s *nodeServer) (node, error) {
 	return n, nil
 }
 
-// openHandlers creates the API, the Redis port, and the scheduler of backups on top of the node.
+// openHandlers creates the API, the Redis port, the notifier, and the scheduler of backups on top of the node.
 func (s *nodeServer) openHandlers() error {
 	s.limited = limits.Keeper(s.node, limits.Config{Rate: s.settings.TenantRate, Burst: int(s.settings.TenantBurst), MaxKeys: int64(s.settings.TenantMaxKeys)})
 	var authority httpapi.Authenticator = httpapi.NoAuth{IsHost: s.hostCheck()}
@@ -239,6 +242,7 @@ func (s *nodeServer) openHandlers() error {
 		s.redis = s.newRedisServer(s.metrics)
 	}
 	s.registry.MustRegister(metrics.ReportedCounts(s.totalCounts))
+	s.openNotifier()
 	return s.openBackups()
 }
 
@@ -306,9 +310,10 @@ func (s *nodeServer) logStart() {
 }
 
 func (s *nodeServer) work(ctx context.Context) (wait func()) {
-	var ready sync.WaitGroup
+	var tasks sync.WaitGroup
+	tasks.Go(func() { s.notify(ctx) })
 	if s.onReady != nil {
-		ready.Go(func() {
+		tasks.Go(func() {
 			if s.awaitReady(ctx) {
 				s.onReady(s.publicURL() + console.Path)
 			}
@@ -317,7 +322,7 @@ func (s *nodeServer) work(ctx context.Context) (wait func()) {
 	waitForBackups := s.runBackups(ctx)
 	return func() {
 		waitForBackups()
-		ready.Wait()
+		tasks.Wait()
 	}
 }
 

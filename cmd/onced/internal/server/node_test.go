@@ -29,6 +29,8 @@ type fakeNode struct {
 	shutdown func(context.Context) error
 }
 
+func (n *fakeNode) Discard(context.Context, onced.ID, onced.Token) error { return nil }
+
 func (n *fakeNode) Status(context.Context) onced.ClusterStatus {
 	return onced.ClusterStatus{NodeID: "n1"}
 }

@@ -57,6 +57,10 @@ func (s *nodeServer) reload() {
 		s.log.Error("reload failed: restart to use another tokens_file", "in_use", s.settings.TokensFile)
 		tokensRead = false
 	}
+	if err == nil && next.NotifySecretFile == s.settings.NotifySecretFile && next.NotifyURL == s.settings.NotifyURL &&
+		!reflect.DeepEqual(next.Receiver, s.settings.Receiver) {
+		s.log.Warn("restart to use the new secret in notify_secret_file")
+	}
 	valid := s.useRoutes(next.Gateway, s.settings, next, err)
 	s.node.SetFinding(onced.FindingReloadFailed,
 		describeReload(s.settings.NodeID, map[string]bool{oldTokens: tokensRead, oldCertificates: certificatesRead, oldSettings: valid}))

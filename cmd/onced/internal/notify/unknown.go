@@ -1,0 +1,82 @@
+package notify
+
+import (
+	"context"
+	"crypto/sha256"
+	"errors"
+	"fmt"
+	"net/url"
+	"slices"
+	"time"
+
+	"github.com/onced/onced"
+	"github.com/onced/onced/protect"
+)
+
+// incidentOf returns the incident that a record has if its outcome is unknown. All attempts of an operation with steps
+// have the same one. It does not depend on the token, which an import changes.
+func incidentOf(r onced.Record) string {
+	attempt := r.Attempt
+	if len(r.Steps) > 0 {
+		attempt = 0
+	}
+	sum := sha256.Sum256(fmt.Appendf(nil, "onced incident v1\x00%s\x00%s\x00%s\x00%d\x00%d", r.Tenant, r.Scope, r.Key, r.CreatedAt, attempt))
+	return fmt.Sprintf("inc_%x", sum[:16])
+}
+
+// unknownSince returns when the incident of an unknown record began. Retries that fail again do not postpone it.
+func unknownSince(r onced.Record) onced.Instant {
+	first := slices.IndexFunc(r.Attempts, func(a onced.Attempt) bool { return a.Outcome == onced.AttemptUnknown })
+	if r.Unfinished && first >= 0 {
+		return r.Attempts[first].UnknownAt
+	}
+	return r.UnknownSince()
+}
+
+// isDue reports whether the outcome of a record has been unknown for long enough. If a lookup may settle it, the time
+// counts from when "not found" can be trusted.
+func (n *Notifier) isDue(r onced.Record) bool {
+	from := unknownSince(r)
+	if r.Lookup != nil || r.ProbeAfter > 0 {
+		from = max(from, protect.MayRunUntil(r))
+	}
+	return time.Since(from.Time()) >= n.After
+}
+
+// openIncidents goes once through the unknown records and markers.
+func (n *Notifier) openIncidents(ctx context.Context) error {
+	r := onced.ListRequest{AllTenants: true, State: onced.StateUnknown}
+	return errors.Join(
+		scan(ctx, n, n.Node.List, r, n.newIncident, n.writeIncidents),
+		scan(ctx, n, n.Node.ListMarkers, r, n.newIncident, n.writeIncidents))
+}
+
+// newIncident returns the subject for an unknown record, or nil if it is not due or already has a note.
+func (n *Notifier) newIncident(ctx context.Context, r onced.Record) (*subject, error) {
+	if r.Scope == protect.InternalScope || !n.isDue(r) {
+		return nil, nil
+	}
+	incident := incidentOf(r)
+	note, err := n.get(ctx, onced.GetRequest{ID: internalID(notePrefix + incident), Stale: true})
+	if err != nil || note.State != onced.StateAbsent {
+		return nil, err
+	}
+	s := &subject{
+		Incident: incident, ClusterID: n.Node.ClusterID(), Tenant: r.Tenant, Scope: r.Scope, Key: r.Key, Step: r.Step,
+		Unfinished: r.Unfinished, Route: r.Route, Request: r.Request, Attempt: r.Attempt, UnknownSince: unknownSince(r),
+		Reason: r.UnknownReason, MayRunUntil: protect.MayRunUntil(r),
+		Console: n.Console + "#key?" + url.Values{"tenant": {r.Tenant}, "scope": {r.Scope}, "digest": {r.Digest()}}.Encode(),
+	}
+	if len(r.Attempts) > 0 {
+		s.Attempt = r.Attempts[len(r.Attempts)-1].Number
+	}
+	return s, nil
+}
+
+func (n *Notifier) writeIncidents(ctx context.Context, subjects []*subject) error {
+	var items []onced.Item
+	for _, s := range subjects {
+		items = append(items, item(notePrefix+s.Incident, s), eventItem(kindUnknown, s.UnknownSince, eventData{subject: *s}))
+	}
+	return n.write(ctx, items...)
+}
