@@ -3,10 +3,8 @@ package notify
 import (
 	"context"
 	"encoding/json"
-	"errors"
 	"slices"
 	"strings"
-	"sync"
 	"time"
 
 	"github.com/onced/onced"
@@ -21,12 +19,12 @@ type ended struct {
 
 // closeIncidents goes once through the notes.
 func (n *Notifier) closeIncidents(ctx context.Context) error {
-	return scan(ctx, n, n.Node.List, internalRecords(notePrefix), n.endedIncident, n.writeSettlements)
+	return n.scan(ctx, n.Node.List, internalRecords(notePrefix), n.examineNote)
 }
 
-// endedIncident returns nil if the incident of a note is still open. It is while a holder that has come back, or a retry
-// of an operation with steps, is running.
-func (n *Notifier) endedIncident(ctx context.Context, listed onced.Record) (*ended, error) {
+// examineNote returns the job that closes the incident of a note, or nil if it is still open. It also is while a holder
+// that has come back, or a retry of an operation with steps, is running.
+func (n *Notifier) examineNote(ctx context.Context, listed onced.Record) (job, error) {
 	note, err := n.get(ctx, onced.GetRequest{ID: listed.ID, Stale: true})
 	if err != nil || note.Response == nil {
 		return nil, err
@@ -45,7 +43,7 @@ func (n *Notifier) endedIncident(ctx context.Context, listed onced.Record) (*end
 	default:
 		e.record = record
 	}
-	return e, nil
+	return func(ctx context.Context) error { return n.closeIncident(ctx, e) }, nil
 }
 
 // recordOf is like get, but also finds a marker of the Redis port.
@@ -61,18 +59,7 @@ func (n *Notifier) recordOf(ctx context.Context, id onced.ID) (onced.Record, err
 	return page.Records[0], nil
 }
 
-// writeSettlements handles the incidents at the same time, because each needs several calls to other nodes.
-func (n *Notifier) writeSettlements(ctx context.Context, incidents []*ended) error {
-	errs := make([]error, len(incidents))
-	var running sync.WaitGroup
-	for i, e := range incidents {
-		running.Go(func() { errs[i] = n.writeSettlement(ctx, e) })
-	}
-	running.Wait()
-	return errors.Join(errs...)
-}
-
-func (n *Notifier) writeSettlement(ctx context.Context, e *ended) error {
+func (n *Notifier) closeIncident(ctx context.Context, e *ended) error {
 	history, err := n.Node.KeyHistory(ctx, e.recordID())
 	if err == nil && e.Step != nil && len(history.Attempts) == 0 && e.firstDecision(history) == nil {
 		// An operator who deletes an operation also deletes its steps.

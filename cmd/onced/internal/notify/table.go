@@ -3,7 +3,9 @@ package notify
 import (
 	"context"
 	"encoding/json"
+	"errors"
 	"net/http"
+	"sync"
 	"time"
 
 	"github.com/onced/onced"
@@ -34,9 +36,6 @@ func item(key string, v any) onced.Item {
 }
 
 func (n *Notifier) write(ctx context.Context, items ...onced.Item) error {
-	if len(items) == 0 {
-		return nil
-	}
 	_, err := n.Node.Import(ctx, onced.ImportRequest{Items: items})
 	return err
 }
@@ -56,45 +55,59 @@ func internalRecords(prefix string) onced.ListRequest {
 	return onced.ListRequest{Tenant: tenant, Scope: new(protect.InternalScope), Prefix: prefix, State: onced.StateCompleted}
 }
 
-type lister func(context.Context, onced.ListRequest) (onced.ListResult, error)
+const (
+	pageSize   = 250
+	restFactor = 10               // a scan rests this many times as long as it has read
+	maxRest    = 10 * time.Second // A read can also be slow because it has waited for other nodes.
+)
 
-// pageSize is small enough that the notes and events for a page fit into one import.
-const pageSize = 100
+// job writes an event to the outbox.
+type job func(context.Context) error
 
-// scan goes through a list that can be very long. read examines each record, and returns what must be done about it, or
-// nil. write does that for a page. The reading uses at most 5 percent of one CPU, and scan waits while the outbox is full.
-func scan[T any](ctx context.Context, n *Notifier, list lister, r onced.ListRequest,
-	read func(context.Context, onced.Record) (*T, error), write func(context.Context, []*T) error,
+// scan goes through a list that can be very long, and runs the job that examine returns for a record, unless it is nil.
+// It pauses after each page, so that it leaves the CPU to requests, and waits while the outbox is full.
+func (n *Notifier) scan(ctx context.Context, list func(context.Context, onced.ListRequest) (onced.ListResult, error),
+	r onced.ListRequest, examine func(context.Context, onced.Record) (job, error),
 ) error {
-	r.Limit = pageSize
-	for {
+	for r.Limit = pageSize; ; {
 		for n.waiting.Load() >= n.maxWaiting {
 			if !pause(ctx, tick) {
 				return ctx.Err()
 			}
 		}
+		start := time.Now()
 		page, err := list(ctx, r)
 		if err != nil {
 			return err
 		}
-		start := time.Now() // after the list, which mostly waits for other nodes
-		var found []*T
+		var jobs []job
 		for _, record := range page.Records {
-			v, err := read(ctx, record)
+			j, err := examine(ctx, record)
 			if err != nil {
 				return err
 			}
-			if v != nil {
-				found = append(found, v)
+			if j != nil {
+				jobs = append(jobs, j)
 			}
 		}
 		busy := time.Since(start)
-		if err := write(ctx, found); err != nil {
+		if err := runAll(ctx, jobs); err != nil {
 			return err
 		}
-		n.waiting.Add(int64(len(found))) // until the sender counts again
-		if r.Cursor = page.NextCursor; !pause(ctx, 20*busy) || r.Cursor == "" {
+		n.waiting.Add(int64(len(jobs))) // until the sender counts again
+		if r.Cursor = page.NextCursor; !pause(ctx, min(restFactor*busy, maxRest)) || r.Cursor == "" {
 			return ctx.Err()
 		}
 	}
+}
+
+// runAll runs the jobs at the same time, so that their commands share log entries.
+func runAll(ctx context.Context, jobs []job) error {
+	errs := make([]error, len(jobs))
+	var running sync.WaitGroup
+	for i, j := range jobs {
+		running.Go(func() { errs[i] = j(ctx) })
+	}
+	running.Wait()
+	return errors.Join(errs...)
 }

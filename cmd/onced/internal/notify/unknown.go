@@ -46,13 +46,11 @@ func (n *Notifier) isDue(r onced.Record) bool {
 // openIncidents goes once through the unknown records and markers.
 func (n *Notifier) openIncidents(ctx context.Context) error {
 	r := onced.ListRequest{AllTenants: true, State: onced.StateUnknown}
-	return errors.Join(
-		scan(ctx, n, n.Node.List, r, n.newIncident, n.writeIncidents),
-		scan(ctx, n, n.Node.ListMarkers, r, n.newIncident, n.writeIncidents))
+	return errors.Join(n.scan(ctx, n.Node.List, r, n.examineUnknown), n.scan(ctx, n.Node.ListMarkers, r, n.examineUnknown))
 }
 
-// newIncident returns the subject for an unknown record, or nil if it is not due or already has a note.
-func (n *Notifier) newIncident(ctx context.Context, r onced.Record) (*subject, error) {
+// examineUnknown returns the job that opens the incident of a record, or nil if it is not due or already has a note.
+func (n *Notifier) examineUnknown(ctx context.Context, r onced.Record) (job, error) {
 	if r.Scope == protect.InternalScope || !n.isDue(r) {
 		return nil, nil
 	}
@@ -61,7 +59,7 @@ func (n *Notifier) newIncident(ctx context.Context, r onced.Record) (*subject, e
 	if err != nil || note.State != onced.StateAbsent {
 		return nil, err
 	}
-	s := &subject{
+	s := subject{
 		Incident: incident, ClusterID: n.Node.ClusterID(), Tenant: r.Tenant, Scope: r.Scope, Key: r.Key, Step: r.Step,
 		Unfinished: r.Unfinished, Route: r.Route, Request: r.Request, Attempt: r.Attempt, UnknownSince: unknownSince(r),
 		Reason: r.UnknownReason, MayRunUntil: protect.MayRunUntil(r),
@@ -70,13 +68,7 @@ func (n *Notifier) newIncident(ctx context.Context, r onced.Record) (*subject, e
 	if len(r.Attempts) > 0 {
 		s.Attempt = r.Attempts[len(r.Attempts)-1].Number
 	}
-	return s, nil
-}
-
-func (n *Notifier) writeIncidents(ctx context.Context, subjects []*subject) error {
-	var items []onced.Item
-	for _, s := range subjects {
-		items = append(items, item(notePrefix+s.Incident, s), eventItem(kindUnknown, s.UnknownSince, eventData{subject: *s}))
-	}
-	return n.write(ctx, items...)
+	return func(ctx context.Context) error {
+		return n.write(ctx, item(notePrefix+incident, s), eventItem(kindUnknown, s.UnknownSince, eventData{subject: s}))
+	}, nil
 }
