@@ -2,6 +2,7 @@ package notify
 
 import (
 	"fmt"
+	"strings"
 	"testing"
 	"time"
 
@@ -16,7 +17,7 @@ func TestBodies(t *testing.T) {
 		f.must(err)
 		incident := f.want(after+soon, "unknown k")[0].Data.Incident
 		f.resolve(r.ID, result)
-		at := f.want(soon, "settled k executed operator ops checked")[0].Timestamp
+		f.want(soon, "settled k executed operator ops checked")
 
 		since, _ := r.ReportedUnknownAt.MarshalText()
 		settled, _ := f.list(onced.ListRequest{Tenant: "acme"})[0].CompletedAt.MarshalText()
@@ -29,7 +30,7 @@ func TestBodies(t *testing.T) {
 				`"outcome":"executed","settled_by":"operator","operator":"ops","operator_reason":"checked"}}`, settled, data),
 		} {
 			if got := f.bodies[id]; got != want {
-				t.Errorf("%s at %d:\n got %s\nwant %s", id, at, got, want)
+				t.Errorf("%s:\n got %s\nwant %s", id, got, want)
 			}
 		}
 	})
@@ -89,7 +90,7 @@ func TestSettlements(t *testing.T) {
 		f.resolve(id("released"), nil)
 		f.forget(id("deleted"))
 		f.forget(id("reused"))
-		f.resolve(f.fail("reused").ID, result)
+		f.end(f.fail("reused"), result)
 		f.resolve(id("failed-again"), nil)
 		f.fail("failed-again")
 		f.end(records["late"], result)
@@ -177,18 +178,19 @@ func TestSteps(t *testing.T) {
 
 func TestMarkers(t *testing.T) {
 	inVirtualTime(t, func(f *fixture) {
-		for _, key := range []string{"idem 1", "idem 12"} {
+		long := strings.Repeat("k", onced.MaxValueKeyBytes)
+		for _, key := range []string{"idem 1", "idem 12", "", long} {
 			write := onced.ValueWrite{Key: key, Action: onced.SetValue, Data: []byte("?"), LeaseMs: 1000, Expiry: onced.ExpiryTime{AfterMs: 30_000}}
 			_, err := f.WriteValues(f.ctx, onced.WriteValuesRequest{Tenant: "acme", Scope: "0", Writes: []onced.ValueWrite{write}})
 			f.must(err)
 		}
-		f.want(after+soon, "unknown idem%201", "unknown idem%2012")
+		f.want(after+soon, "unknown idem%201", "unknown idem%2012", "unknown", "unknown "+long)
 		markers, err := f.ListMarkers(f.ctx, onced.ListRequest{Tenant: "acme"})
 		f.must(err)
-		first := markers.Records[0]
+		first := markers.Records[1]
 		f.must(f.ResolveMarker(f.ctx, onced.ResolveMarkerRequest{ID: first.ID, Token: first.Token, Who: "ops"}))
 		f.want(soon, "settled idem%201 not_executed operator ops")
-		f.want(2*after, "settled idem%2012 gone")
+		f.want(2*after, "settled idem%2012 gone", "settled gone", "settled "+long+" gone")
 	})
 }
 
@@ -210,11 +212,14 @@ func TestNotesAreInvisible(t *testing.T) {
 	})
 }
 
-func TestCallersCannotWriteEvents(t *testing.T) {
+func TestForeignRecordsAreIgnored(t *testing.T) {
 	inVirtualTime(t, func(f *fixture) {
+		forged := &onced.Response{Status: 200, Body: []byte(`{"incident":"inc_2","tenant":"acme","key":"k"}`)}
 		for _, key := range []string{outboxPrefix + "inc_1_unknown", notePrefix + "inc_2"} {
-			f.must(protect.StoreInternal(f.ctx, f.Node, internalID(key), time.Hour, &onced.Response{Status: 200, Body: []byte(`{"incident":"inc_2"}`)}))
+			f.must(protect.StoreInternal(f.ctx, f.Node, internalID(key), time.Hour, forged))
 		}
-		f.want(soon)
+		f.must(f.notifier.write(f.ctx, item(notePrefix+"inc_3", note{})))
+		f.fail("k")
+		f.want(after+soon, "unknown k")
 	})
 }

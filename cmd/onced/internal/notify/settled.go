@@ -4,7 +4,6 @@ import (
 	"context"
 	"encoding/json"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/onced/onced"
@@ -12,8 +11,8 @@ import (
 
 // ended is an incident whose record is no longer unknown or running.
 type ended struct {
-	subject
-	note   onced.Record
+	note
+	stored onced.Record // contains the note
 	record onced.Record // zero if the key is unused, or has been used again
 }
 
@@ -25,15 +24,15 @@ func (n *Notifier) closeIncidents(ctx context.Context) error {
 // examineNote returns the job that closes the incident of a note, or nil if it is still open. It also is while a holder
 // that has come back, or a retry of an operation with steps, is running.
 func (n *Notifier) examineNote(ctx context.Context, listed onced.Record) (job, error) {
-	note, err := n.get(ctx, onced.GetRequest{ID: listed.ID, Stale: true})
-	if err != nil || note.Response == nil {
+	stored, err := n.get(ctx, onced.GetRequest{ID: listed.ID, Stale: true})
+	if err != nil || stored.Response == nil {
 		return nil, err
 	}
-	e := &ended{note: note}
-	if !note.Imported || json.Unmarshal(note.Response.Body, &e.subject) != nil || string(note.Key) != notePrefix+e.Incident {
+	e := &ended{stored: stored}
+	if !stored.Imported || json.Unmarshal(stored.Response.Body, &e.note) != nil || !e.hasValidID() {
 		return nil, nil // Someone else has written this record.
 	}
-	record, err := n.recordOf(ctx, e.recordID())
+	record, err := n.recordOf(ctx, e.note)
 	switch {
 	case err != nil:
 		return nil, err
@@ -46,11 +45,17 @@ func (n *Notifier) examineNote(ctx context.Context, listed onced.Record) (job, e
 	return func(ctx context.Context) error { return n.closeIncident(ctx, e) }, nil
 }
 
-// recordOf is like get, but also finds a marker of the Redis port.
-func (n *Notifier) recordOf(ctx context.Context, id onced.ID) (onced.Record, error) {
-	record, err := n.get(ctx, onced.GetRequest{ID: id, Stale: true})
-	if err != nil || record.State != onced.StateAbsent || !strings.HasPrefix(id.Scope, onced.MarkerScope) {
-		return record, err
+// hasValidID reports whether the table can be asked for the record of a note. An invalid ID would stop the node.
+func (n *note) hasValidID() bool {
+	_, err := onced.KeyFromPath(string(n.Key))
+	return onced.CheckTenant(n.Tenant) == nil && onced.CheckScope(n.Scope) == nil && (err == nil || n.Marker)
+}
+
+// recordOf returns the record that has the ID of a note now. Its state is absent if there is none.
+func (n *Notifier) recordOf(ctx context.Context, about note) (onced.Record, error) {
+	id := about.recordID()
+	if !about.Marker {
+		return n.get(ctx, onced.GetRequest{ID: id, Stale: true})
 	}
 	page, err := n.Node.ListMarkers(ctx, onced.ListRequest{Tenant: id.Tenant, Scope: &id.Scope, Prefix: string(id.Key), Exact: true})
 	if err != nil || len(page.Records) == 0 {
@@ -59,14 +64,24 @@ func (n *Notifier) recordOf(ctx context.Context, id onced.ID) (onced.Record, err
 	return page.Records[0], nil
 }
 
-func (n *Notifier) closeIncident(ctx context.Context, e *ended) error {
-	history, err := n.Node.KeyHistory(ctx, e.recordID())
-	if err == nil && e.Step != nil && len(history.Attempts) == 0 && e.firstDecision(history) == nil {
-		// An operator who deletes an operation also deletes its steps.
-		history, err = n.Node.KeyHistory(ctx, onced.ID{Tenant: e.Tenant, Scope: e.Step.Scope, Key: e.Step.Key})
-		history.Attempts = nil
-		history.Decisions = slices.DeleteFunc(history.Decisions, func(d onced.Decision) bool { return d.Action != onced.DecisionDeleted })
+// historyOf returns the attempts and decisions that can have ended an incident.
+func (n *Notifier) historyOf(ctx context.Context, e *ended) (onced.KeyHistory, error) {
+	if e.Key == "" { // Redis clients can use this key, but it has no history.
+		return onced.KeyHistory{}, nil
 	}
+	history, err := n.Node.KeyHistory(ctx, e.recordID())
+	if err != nil || e.Step == nil || len(history.Attempts) > 0 || e.firstDecision(history) != nil {
+		return history, err
+	}
+	// An operator who deletes an operation also deletes its steps.
+	history, err = n.Node.KeyHistory(ctx, onced.ID{Tenant: e.Tenant, Scope: e.Step.Scope, Key: e.Step.Key})
+	return onced.KeyHistory{
+		Decisions: slices.DeleteFunc(history.Decisions, func(d onced.Decision) bool { return d.Action != onced.DecisionDeleted }),
+	}, err
+}
+
+func (n *Notifier) closeIncident(ctx context.Context, e *ended) error {
+	history, err := n.historyOf(ctx, e)
 	if err != nil {
 		return err
 	}
@@ -74,7 +89,7 @@ func (n *Notifier) closeIncident(ctx context.Context, e *ended) error {
 	if err := n.write(ctx, eventItem(kindSettled, at, eventData{e.subject, s})); err != nil {
 		return err
 	}
-	return n.Node.Discard(ctx, e.note.ID, e.note.Token)
+	return n.Node.Discard(ctx, e.stored.ID, e.stored.Token)
 }
 
 // decisionOutcomes contains the outcome for each action of an operator.

@@ -1,9 +1,9 @@
 package notify
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
-	"errors"
 	"net/http"
 	"sync"
 	"time"
@@ -64,11 +64,14 @@ const (
 // job writes an event to the outbox.
 type job func(context.Context) error
 
-// scan goes through a list that can be very long, and runs the job that examine returns for a record, unless it is nil.
-// It pauses after each page, so that it leaves the CPU to requests, and waits while the outbox is full.
+// examiner returns the job that a record needs, or nil.
+type examiner func(context.Context, onced.Record) (job, error)
+
+// scan goes through a list that can be very long, and runs the jobs for its records. One that fails does not stop the
+// others. scan pauses after each page, so that it leaves the CPU to requests, and waits while the outbox is full.
 func (n *Notifier) scan(ctx context.Context, list func(context.Context, onced.ListRequest) (onced.ListResult, error),
-	r onced.ListRequest, examine func(context.Context, onced.Record) (job, error),
-) error {
+	r onced.ListRequest, examine examiner,
+) (failure error) {
 	for r.Limit = pageSize; ; {
 		for n.waiting.Load() >= n.maxWaiting {
 			if !pause(ctx, tick) {
@@ -83,25 +86,20 @@ func (n *Notifier) scan(ctx context.Context, list func(context.Context, onced.Li
 		var jobs []job
 		for _, record := range page.Records {
 			j, err := examine(ctx, record)
-			if err != nil {
-				return err
-			}
-			if j != nil {
+			if failure = cmp.Or(failure, err); j != nil {
 				jobs = append(jobs, j)
 			}
 		}
 		busy := time.Since(start)
-		if err := runAll(ctx, jobs); err != nil {
-			return err
-		}
+		failure = cmp.Or(failure, runAll(ctx, jobs))
 		n.waiting.Add(int64(len(jobs))) // until the sender counts again
 		if r.Cursor = page.NextCursor; !pause(ctx, min(restFactor*busy, maxRest)) || r.Cursor == "" {
-			return ctx.Err()
+			return failure
 		}
 	}
 }
 
-// runAll runs the jobs at the same time, so that their commands share log entries.
+// runAll runs the jobs at the same time, so that their commands share log entries. It returns the first error.
 func runAll(ctx context.Context, jobs []job) error {
 	errs := make([]error, len(jobs))
 	var running sync.WaitGroup
@@ -109,5 +107,5 @@ func runAll(ctx context.Context, jobs []job) error {
 		running.Go(func() { errs[i] = j(ctx) })
 	}
 	running.Wait()
-	return errors.Join(errs...)
+	return cmp.Or(errs...)
 }

@@ -13,6 +13,12 @@ import (
 	"github.com/onced/onced/protect"
 )
 
+// note is what the table keeps about an open incident.
+type note struct {
+	subject
+	Marker bool `json:"marker,omitzero"` // the record shows a marker of the Redis port
+}
+
 // incidentOf returns the incident that a record has if its outcome is unknown. All attempts of an operation with steps
 // have the same one. It does not depend on the token, which an import changes.
 func incidentOf(r onced.Record) string {
@@ -46,17 +52,20 @@ func (n *Notifier) isDue(r onced.Record) bool {
 // openIncidents goes once through the unknown records and markers.
 func (n *Notifier) openIncidents(ctx context.Context) error {
 	r := onced.ListRequest{AllTenants: true, State: onced.StateUnknown}
-	return errors.Join(n.scan(ctx, n.Node.List, r, n.examineUnknown), n.scan(ctx, n.Node.ListMarkers, r, n.examineUnknown))
+	examine := func(marker bool) examiner {
+		return func(ctx context.Context, r onced.Record) (job, error) { return n.examineUnknown(ctx, r, marker) }
+	}
+	return errors.Join(n.scan(ctx, n.Node.List, r, examine(false)), n.scan(ctx, n.Node.ListMarkers, r, examine(true)))
 }
 
 // examineUnknown returns the job that opens the incident of a record, or nil if it is not due or already has a note.
-func (n *Notifier) examineUnknown(ctx context.Context, r onced.Record) (job, error) {
+func (n *Notifier) examineUnknown(ctx context.Context, r onced.Record, marker bool) (job, error) {
 	if r.Scope == protect.InternalScope || !n.isDue(r) {
 		return nil, nil
 	}
 	incident := incidentOf(r)
-	note, err := n.get(ctx, onced.GetRequest{ID: internalID(notePrefix + incident), Stale: true})
-	if err != nil || note.State != onced.StateAbsent {
+	existing, err := n.get(ctx, onced.GetRequest{ID: internalID(notePrefix + incident), Stale: true})
+	if err != nil || existing.State != onced.StateAbsent {
 		return nil, err
 	}
 	s := subject{
@@ -69,6 +78,6 @@ func (n *Notifier) examineUnknown(ctx context.Context, r onced.Record) (job, err
 		s.Attempt = r.Attempts[len(r.Attempts)-1].Number
 	}
 	return func(ctx context.Context) error {
-		return n.write(ctx, item(notePrefix+incident, s), eventItem(kindUnknown, s.UnknownSince, eventData{subject: s}))
+		return n.write(ctx, item(notePrefix+incident, note{s, marker}), eventItem(kindUnknown, s.UnknownSince, eventData{subject: s}))
 	}, nil
 }
