@@ -22,11 +22,14 @@ type fakeNode struct {
 	onced.Markers
 	onced.Searcher
 	onced.History
-	onced.Lookups
 	httpapi.Admin
 	done     chan struct{}
 	err      error
 	shutdown func(context.Context) error
+}
+
+func (n *fakeNode) KeyHistory(ctx context.Context, id onced.ID) (onced.KeyHistory, error) {
+	return n.Keeper.KeyHistory(ctx, id)
 }
 
 func (n *fakeNode) Discard(context.Context, onced.ID, onced.Token) error { return nil }
