@@ -54,7 +54,7 @@ Description-Content-Type: text/markdown
 %s`
 )
 
-// writeWheel writes the package for pip. The client is a single file without dependencies.
+// writeWheel writes the package for pip. It ships the single file that is generated from the client's modules.
 func (r *release) writeWheel() error {
 	var config struct {
 		Project struct {

@@ -1,3 +1,6 @@
+# Code generated from the modules in clients/python/src/onced. DO NOT EDIT.
+# To change it, edit the modules, and run: python3 clients/python/generate.py
+
 """Makes sensitive operations, such as payments, happen once, no matter how often a request is repeated.
 
 This file needs an onced cluster and Python 3.9 or later, and nothing else. Copy it into your project, and
@@ -71,11 +74,9 @@ import urllib.request
 import weakref
 import zlib
 from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Generator, Iterable, Iterator, Mapping
-from concurrent.futures import Future, ThreadPoolExecutor, as_completed
-from concurrent.futures import TimeoutError as FutureTimeoutError
+from concurrent.futures import Future, ThreadPoolExecutor, TimeoutError as FutureTimeoutError, as_completed
 from dataclasses import dataclass
-from datetime import date, datetime, timedelta
-from datetime import time as time_of_day
+from datetime import date, datetime, time as time_of_day, timedelta
 from decimal import Decimal
 from typing import Any, NamedTuple
 from urllib.parse import quote, unquote, unquote_to_bytes, urlencode, urlsplit
@@ -84,6 +85,218 @@ from uuid import UUID
 __all__ = ["ASGIMiddleware", "WSGIMiddleware", "DjangoMiddleware", "current_operation", "Client", "AsyncClient",
            "NotExecuted", "OncedError", "new_key", "send_once", "advise"]
 
+
+# ----------------------------------------------------------------------------------------------------------------
+# Threads.
+
+
+class _Renewals:
+    """Renews the leases of all operations in this process. One thread waits for the next renewal. Each renewal has its
+    own thread, so that a slow node does not delay the others."""
+
+    def __init__(self):
+        self.queue = []  # a heap of (time, number, weak reference to an operation)
+        self.numbers = itertools.count()
+        self.changed = threading.Condition()
+        self.running = False
+
+    def add(self, operation, delay):
+        with self.changed:
+            entry = time.monotonic() + delay, next(self.numbers), weakref.ref(operation)
+            heapq.heappush(self.queue, entry)
+            if not self.running:
+                with contextlib.suppress(RuntimeError):  # The process has too many threads. The next operation retries.
+                    threading.Thread(target=self.run, name="onced-renewals", daemon=True).start()
+                    self.running = True
+            elif self.queue[0] is entry:
+                self.changed.notify()
+
+    def run(self):
+        while True:
+            with self.changed:
+                while not self.queue or self.queue[0][0] > time.monotonic():
+                    self.changed.wait(self.queue[0][0] - time.monotonic() if self.queue else None)
+                operation = heapq.heappop(self.queue)[2]()
+            if operation and not operation.ended:
+                _in_background(self.renew, operation, daemon=True)
+            del operation
+
+    def renew(self, operation):
+        delay = operation.renew_in_background()
+        if delay:
+            self.add(operation, delay)
+
+
+class _Cancels:
+    """Cancels failed reserves, one after the other. In an outage, every request can add one."""
+
+    def __init__(self):
+        self.queue, self.lock, self.running = collections.deque(), threading.Lock(), False
+
+    def add(self, cancel):
+        with self.lock:
+            self.queue.append(cancel)
+            start, self.running = not self.running, True
+        if start:
+            _in_background(self.run)
+
+    def run(self):
+        while True:
+            with self.lock:
+                if not self.queue:
+                    self.running = False
+                    return
+                cancel = self.queue.popleft()
+            cancel()
+
+
+# What this process has created with _shared. A forked process has none of its parent's threads.
+_process = {}
+if hasattr(os, "register_at_fork"):
+    os.register_at_fork(after_in_child=_process.clear)
+
+
+def _shared(create, *args):
+    """Returns the object that create returns for this process. It is created when it is first used, because gevent can
+    replace all locks after this file is imported."""
+    return _process.get(create) or _process.setdefault(create, create(*args))
+
+
+async def _in_thread(function, *args, if_canceled=None, **options):
+    """Runs a function in a thread. It continues if the caller is canceled. Its result is then passed to if_canceled."""
+    loop, context, future = asyncio.get_running_loop(), contextvars.copy_context(), Future()
+
+    def run():
+        try:
+            future.set_result(context.run(function, *args, **options))
+        except BaseException as error:
+            future.set_exception(error)
+
+    def submit(function):
+        # A call that waits for an operation must not delay the one that completes it, so there is no practical limit to
+        # the number of threads. They start when they are needed.
+        try:
+            _shared(ThreadPoolExecutor, 10_000, "onced").submit(function)
+        except RuntimeError:
+            if not threading.main_thread().is_alive():  # The process is ending.
+                raise
+            # The operating system allows no more threads at the moment. The function stays in the queue. Another call of
+            # submit, with a function that does nothing, tries again to start a thread.
+            loop.call_later(0.1, submit, int)
+
+    submit(run)
+    try:
+        return await asyncio.shield(asyncio.wrap_future(future))
+    except asyncio.CancelledError:
+        if if_canceled:
+            _in_background(lambda: future.exception() or if_canceled(future.result()))
+        raise
+
+
+async def _awaited(value: Any) -> Any:
+    """Returns a value, or its result if it is awaitable."""
+    while inspect.isawaitable(value):
+        value = await value
+    return value
+
+
+async def _outlast(task: asyncio.Future) -> None:
+    """Waits for the end of a task, even if the caller is canceled."""
+    anyio = sys.modules.get("anyio")  # Without a shield, anyio cancels the caller again and again.
+    with anyio.CancelScope(shield=True) if anyio else contextlib.nullcontext():
+        while not task.done():
+            with contextlib.suppress(asyncio.CancelledError):
+                await asyncio.wait([task])
+
+
+async def _join(threads: list[threading.Thread]) -> None:
+    while any(thread.is_alive() for thread in threads):
+        await asyncio.sleep(0.05)
+
+
+# The threads that _in_background has started for the current ASGI request.
+_threads: contextvars.ContextVar = contextvars.ContextVar("onced_threads", default=None)
+
+
+def _in_background(function, *args, daemon=False):
+    """Runs a function in a thread. Unless it is a daemon, the process does not end before it."""
+    thread = threading.Thread(target=function, args=args, name="onced-background", daemon=daemon)
+    try:
+        thread.start()
+    except RuntimeError:  # The process is ending, or has too many threads.
+        function(*args)
+    if not daemon and _threads.get() is not None:
+        _threads.get().append(thread)
+
+
+# ----------------------------------------------------------------------------------------------------------------
+# Errors.
+
+CODES = {  # the status, the advice, and the title of each error (section 5.12 of the specification)
+    "idempotency_key_required": (400, "fix", "An idempotency key is required"),
+    "idempotency_key_invalid": (400, "fix", "The idempotency key is invalid"),
+    "invalid_request": (400, "fix", "The request is invalid"),
+    "unauthenticated": (401, "fix", "The credentials are missing or unknown"),
+    "forbidden": (403, "fix", "The credentials do not allow this request"),
+    "key_not_found": (404, "fix", "The key has no record"),
+    "request_in_progress": (409, "same_key", "The first request with this key is still running"),
+    "idempotency_conflict": (409, "fix", "The key was used for a different request"),
+    "outcome_unknown": (409, "same_key", "The operation may have happened"),
+    "key_expired": (409, "stop", "The key has expired"),
+    "stale_token": (409, "stop", "The caller no longer holds the reservation"),
+    "already_completed": (409, "stop", "The record is already completed"),
+    "response_not_kept": (409, "stop", "The operation is done, but its response was not kept"),
+    "response_too_large": (413, "fix", "The response is too large to store"),
+    "request_too_large": (413, "fix", "The request is too large"),
+    "rate_limited": (429, "same_key", "Too many requests"),
+    "quota_exceeded": (429, "same_key", "Too many idempotency keys are in use"),
+    "upstream_unavailable": (503, "same_key", "The service behind the gateway cannot be reached"),
+    "unavailable": (503, "same_key", "onced is temporarily unavailable"),
+}
+
+
+class OncedError(Exception):
+    """An error of onced. code is the reason, such as "request_in_progress". retry says what to do next:
+
+    same_key: Repeat the call with the same key, after retry_after seconds.
+    stop: Do not repeat the operation, not even with a new key, until someone has checked whether it happened.
+    fix: Correct the call.
+    """
+
+    final = False  # A node has refused the call, so it must not be repeated.
+    uncertain = False  # The call may have taken effect in spite of the error.
+
+    def __init__(self, code, detail, *, retry=None, retry_after=None, record=None):
+        super().__init__(f"{code}: {detail}")
+        self.status, advice, self.title = CODES.get(code, CODES["unavailable"])
+        self.code, self.detail, self.retry, self.retry_after = code, detail, retry or advice, retry_after
+        self.record = record or {}  # the record that caused the error, without its response
+
+
+def _too_large(limit: int) -> OncedError:
+    return OncedError("request_too_large", f"the request body exceeds {limit} bytes")
+
+
+def _unreadable_body() -> OncedError:
+    return OncedError("idempotency_key_invalid", "the body cannot be parsed, so its key cannot be read")
+
+
+def _incomplete_body() -> OncedError:
+    # An earlier request with the same key may have been executed, so the client must not use a new one.
+    return OncedError("invalid_request", "the request body is incomplete", retry="same_key", retry_after=1)
+
+
+class NotExecuted(Exception):
+    """Says that an operation had no effect, so that its key can be used again."""
+
+
+class _Unprotected(Exception):
+    """Says that a request passes. It has no key and needs none, or an outer middleware runs it with the same record."""
+
+
+# ----------------------------------------------------------------------------------------------------------------
+# The limits that several parts of the client share.
+
 CALL_TIMEOUT = 10  # seconds for reserving a key, and for storing a response before the client gets an error
 RECORD_TIMEOUT = 300  # seconds for which the middleware keeps trying to store the response after that
 MAX_IDLE = 60  # seconds after which an idle connection to a node is closed
@@ -91,1435 +304,94 @@ CANCEL_TIMEOUT = 60  # seconds for which a client keeps trying to cancel a reser
 NAVIGATION_WAIT = 10  # the default of wait for a browser, which shows only the response to a second click
 MAX_DECOMPRESSED = 32 << 20  # bytes to which stored data is decompressed at most
 
+
 # ----------------------------------------------------------------------------------------------------------------
-# Middleware
+# Headers, and responses as the cluster stores them.
 
 
-def current_operation() -> Operation | None:
-    """Returns the operation whose handler calls this function, or None if the request is not protected.
+def _values(headers, name) -> list:
+    """Returns the values of all lines of a header, whose name is given in lower case."""
+    return [value for header, value in headers if header.lower() == name]
 
-    A handler can pass the key and the token of the operation on to other services.
-    """
-    operation = _current.get()
-    return None if isinstance(operation, _Observation) else operation
 
+def _end_to_end(headers) -> list:
+    """Leaves out headers that are only for one connection, and those that the middleware sets itself."""
+    left_out = {"connection", "proxy-connection", "keep-alive", "te", "trailer", "transfer-encoding", "upgrade",
+                "proxy-authenticate", "proxy-authorization", "content-length", "onced-outcome"}
+    left_out.update(name.strip().lower() for line in _values(headers, "connection") for name in line.split(","))
+    return [header for header in headers if header[0].lower() not in left_out]
+
+
+def _readable(headers: list, body: bytes, accepted: str | None) -> tuple[list, bytes]:
+    """Returns a stored response in a coding that the given Accept-Encoding allows, or raises ValueError."""
+    codings = re.findall(r"[^\s,]+", ",".join(_values(headers, "content-encoding")).lower())
+    weights = {name: weight or "1" for name, weight in
+               re.findall(r"([^\s,;]+)(?:\s*;\s*q=([0-9.]+))?", (accepted or "").lower())}
+    codings = [coding for coding in codings if coding != "identity"]
+    if not body or all(weights.get(coding, weights.get("*", "0")).strip("0.") for coding in codings):
+        return headers, body
+    if set(codings) <= {"gzip", "x-gzip", "deflate"}:
+        with contextlib.suppress(ValueError):
+            plain = functools.reduce(lambda data, _: _decompress(data), codings, body)
+            return [header for header in headers if header[0].lower() != "content-encoding"], plain
+    if accepted is None:  # Such a client accepts any coding (RFC 9110), although many cannot read them.
+        return headers, body
+    raise ValueError(f"its response can only be replayed with Accept-Encoding: {', '.join(codings)}")
+
+
+def _decompress(data: bytes) -> bytes:
+    """Decompresses gzip, zlib, or raw deflate data. Raises ValueError if it is invalid or exceeds MAX_DECOMPRESSED."""
+    for bits in zlib.MAX_WBITS + 32, -zlib.MAX_WBITS:  # with and without a header
+        rest, plain = data, bytearray()
+        with contextlib.suppress(zlib.error):
+            while len(plain) < MAX_DECOMPRESSED:  # gzip can have several members.
+                stream = zlib.decompressobj(bits)
+                plain += stream.decompress(rest, MAX_DECOMPRESSED - len(plain))
+                rest = stream.unused_data
+                if not stream.eof:
+                    break
+                if not rest:
+                    return bytes(plain)
+    raise ValueError("the compressed data is invalid or too large")
+
+
+def _markers(replayed, expires=None) -> list:
+    markers = [("idempotency-replayed", "true" if replayed else "false")]
+    return markers + [("idempotency-expires", expires)] if expires else markers
+
+
+def _encode_response(status, headers, body) -> dict:
+    """Returns a response as JSON for the API. If the body is None, it is not kept."""
+
+    def encode(data):
+        try:
+            return data.decode(), []
+        except UnicodeDecodeError:
+            return base64.b64encode(data).decode(), ["base64"]
+
+    lines = []
+    for name, value in headers:
+        text, encoding = encode(value.encode("latin-1"))
+        lines.append([name, text, *encoding])
+    if body is None:
+        return {"status": status, "headers": lines, "body_omitted": True}
+    text, encoding = encode(body)
+    return {"status": status, "headers": lines, "body_base64" if encoding else "body": text}
+
+
+def _decode_response(response) -> tuple:
+    """Returns the status, the headers, and the body, which is None if it was not kept."""
+    headers = [(name, (base64.b64decode(value) if encoding else value.encode()).decode("latin-1"))
+               for name, value, *encoding in response["headers"]]
+    body = base64.b64decode(response["body_base64"]) if "body_base64" in response else response.get("body", "").encode()
+    return response["status"], headers, None if response.get("body_omitted") else body
+
+
+# ----------------------------------------------------------------------------------------------------------------
+# Exceptions that a framework turns into responses.
 
 _current: contextvars.ContextVar = contextvars.ContextVar("onced_operation", default=None)
 
-
-@dataclass
-class Request:
-    """A request, as the account and key functions of a middleware receive it."""
-
-    context: dict  # the ASGI scope or WSGI environ, for example with the user that other middleware has set
-    headers: list  # of (name, value), with names in lower case
-    method: str
-    root: str  # the part of the path before the application, such as "/api"; often ""
-    path: str  # the rest of the path, decoded
-    raw_path: str  # the whole path as the client sent it, or "" if the server does not say it
-    query: str
-    body: bytes = b""
-    repeated: tuple = ()  # headers that the server has passed a second time
-    key: str = ""  # the key from the key function, once it is known
-
-    def header(self, name: str) -> str | None:
-        """Returns the value of a header, or None. Several lines are joined with a comma."""
-        return ", ".join(_values(self.headers, name.lower())) or None
-
-    def json(self) -> Any:
-        """Returns the body, parsed as JSON. If it is malformed, the client gets a 400."""
-        try:
-            return json.loads(self._decoded())
-        except (ValueError, RecursionError) as error:
-            raise _unreadable_body() from error
-
-    def form(self) -> dict[str, Any]:
-        """Returns the text fields of a URL-encoded or multipart form. A repeated field is a list. Other bodies have no
-        fields. If the form is malformed, the client gets a 400."""
-        types = _values(self.headers, "content-type")
-        if not _form_type(types) or not self.body:
-            return {}
-        fields = _form_fields(types, self._decoded())
-        if fields is None:
-            raise _unreadable_body()
-        values: dict[str, list[str]] = {}
-        for field in fields:
-            if not _PART_FILE.search(field.head[:_MAX_PART_HEAD]):
-                sent = field.content if _form_type(types) == "multipart" else _unescape(field.content.partition(b"=")[2])
-                values.setdefault(field.name.decode(errors="replace"), []).append(sent.decode(errors="replace"))
-        return {name: texts if len(texts) > 1 else texts[0] for name, texts in values.items()}
-
-    def _decoded(self) -> bytes:
-        try:
-            return self.body if self.header("Content-Encoding") in (None, "identity") else _decompress(self.body)
-        except ValueError as error:
-            raise _unreadable_body() from error
-
-
-class _Unprotected(Exception):
-    """Says that a request passes. It has no key and needs none, or an outer middleware runs it with the same record."""
-
-
-# This ends the scope of the keys from a function. Otherwise, a client of another route could send one in a header, and
-# block it.
-_FUNCTION_SCOPE = "key:function"
-
-_CREDENTIALS = re.compile("^(authorization|cookie)$|(^|-)(api-?key|token|jwt)(-|$)")
-_SHARED_KEYS = ("a request has the header %s, but account is not set, so all callers share their keys, and one can get "
-                "another's response. Set account to a function that returns the customer's ID, at a time when no "
-                "client retries: earlier keys are not found afterward. If callers share their keys on purpose, set "
-                'account="shared".')
-
-
-class _Middleware:
-    """Makes the protected requests of an application happen once. All times are in seconds.
-
-    protect: the requests that must happen once, such as "POST /charge" or "POST /accounts/{id}/*". {name} matches one
-        segment of the path, and a final * the rest. Placeholders such as :id and <int:id> work too. All other requests
-        pass through.
-    mode: with "observe", every request passes as it would without the middleware, even if the cluster is down. The
-        first one with each key is recorded, and the cluster counts the duplicates. The default is "protect".
-    nodes: the URLs of the cluster's nodes. The default is ONCED_NODES, separated by commas, or http://127.0.0.1:8480.
-    token: authenticates this service at the cluster. The default is ONCED_TOKEN.
-    cluster_id: the ID of the only cluster to use, from onced status, even after a restore. The default is
-        ONCED_CLUSTER_ID, or the cluster that most of the nodes belong to.
-    account: a function that returns the account of a Request, such as lambda request: request.header("X-Account"), or
-        None if the client is not logged in. It can be asynchronous, and must not trust the client. An account is a
-        string, a number, a UUID, or another value whose text identifies it. By default, all clients share one account.
-        Everybody who knows a key and sends the same request then gets its response, because the middleware runs before
-        the handler checks who the client is. "shared" says that this is intended. Otherwise, a request with credentials
-        logs a warning. With accounts, the token needs the role "gateway".
-    key: a function that returns the ID of a Request's operation, such as lambda request: request.form().get("key") or
-        lambda request: request.json()["id"]. It replaces the Idempotency-Key header, and can be asynchronous. An ID is
-        a string, an integer, or a UUID. None and "" mean that the request has no key. These keys have their own scope.
-    scope: a name that separates the keys of this service from those of others that use the same cluster.
-    optional: passes requests without a key to the handler, without protection.
-    lease: how long a key stays reserved if this process fails.
-    retention: how long a response is replayed. After that, the same request runs again.
-    tombstone: how long after the retention a retry fails instead of running again.
-    wait: how long a repeated request waits for the running one. At most 60. The default is 0, but 10 for a browser.
-    timeout: after this time, an ASGI handler is canceled, and the lease of a WSGI handler is no longer renewed.
-    on_lapse: what happens if the lease expires. With "hold", the operation never runs again. With "retry", the next
-        request runs it again.
-    max_request, max_response: the largest bodies, in bytes. A larger response is sent, but not stored.
-    keep_headers: headers to replay that are left out by default: Set-Cookie, WWW-Authenticate, and Date.
-    log: a logging.Logger. The default is the logger "onced".
-    """
-
-    def __init__(self, app, protect, *, nodes=None, token=None, account=None, scope="", optional=False, lease=30,
-                 retention=24 * 3600, tombstone=0, wait=None, timeout=None, on_lapse="hold", max_request=1 << 20,
-                 max_response=1 << 20, keep_headers=(), log=None, cluster_id=None, mode="protect", key=None):
-        for name, value in ("protect", protect), ("keep_headers", keep_headers):
-            if isinstance(value, str):
-                raise ValueError(f"{name} is {value!r}; expected a list")
-        if on_lapse not in ("hold", "retry"):
-            raise ValueError(f'on_lapse is {on_lapse!r}; expected "hold" or "retry"')
-        if mode not in ("protect", "observe"):
-            raise ValueError(f'mode is {mode!r}; expected "protect" or "observe"')
-        if account and account != "shared" and not callable(account):
-            raise ValueError(f'account is {account!r}; expected a function of the request, or "shared"')
-        if key is not None and not callable(key):
-            raise ValueError(f"key is {key!r}; expected a function of the request")
-        if key:
-            scope = f"{scope} {_FUNCTION_SCOPE}" if scope else _FUNCTION_SCOPE
-        self.key, self.navigation_wait = key, NAVIGATION_WAIT if wait is None else wait
-        self.observes = mode == "observe"
-        self.warnings = [] if account else [_SHARED_KEYS]  # A list, because only one thread can take its element.
-        account = None if account == "shared" else account
-        self.app, self.routes = app, [_Route(text) for text in protect]
-        self.client = Client(nodes, token, log=log, cluster_id=cluster_id)
-        self.log, self.account, self.scope, self.optional = self.client.log, account, scope, optional
-        self.wait, self.timeout, self.max_request, self.max_response = wait or 0, timeout, max_request, max_response
-        self.options = {"lease": lease, "retention": retention, "tombstone": tombstone, "on_lapse": on_lapse}
-        self.not_replayed = {"set-cookie", "www-authenticate", "date"} - {name.lower() for name in keep_headers}
-
-    def route(self, request: Request, *aliases: str) -> _Route | None:
-        """Returns the element of protect that matches a request, or None.
-
-        Some frameworks include the root in the path, ignore double slashes, or use a method that a header names. A
-        request is protected if any of these readings matches. aliases are other paths of the same handler.
-        """
-        keys = _values(request.headers, "idempotency-key")
-        if not self.key and (self.optional and not keys or self.is_inside(keys)):
-            return None
-        paths = {_segments(root + path) for root in ("", request.root) for path in (request.path, *aliases)}
-        methods = {request.method.upper()}
-        for name in "x-http-method-override", "x-http-method", "x-method-override":
-            methods.update(value.strip().upper() for value in _values(request.headers, name))
-        matches = (r for r in self.routes if not methods.isdisjoint(r.methods) and any(map(r.matches, paths)))
-        route = next(matches, None)
-        if route and self.warnings:
-            self.warn_of_shared_keys(request)
-        return route
-
-    def warn_of_shared_keys(self, request: Request) -> None:
-        name = next((name for name, _ in request.headers if _CREDENTIALS.search(name)), None)
-        with contextlib.suppress(IndexError):
-            if name:
-                self.log.warning(self.warnings.pop(), name[:100])
-
-    def is_inside(self, keys: list[str]) -> bool:
-        """Reports whether an outer middleware runs this request with the same record, which this one would wait for."""
-        outer = current_operation()
-        return bool(outer and outer.outcome is None and keys == [outer.key] and outer.target["scope"] == self.scope
-                    and (outer.target["account"] is None) == (not self.account))
-
-    def identify(self, request: Request) -> Any:
-        """Returns the result of the account function, which can be awaitable."""
-        if len(request.body) > self.max_request:
-            raise _too_large(self.max_request)
-        return self.account(request) if self.account else None
-
-    def admit(self, request: Request) -> Any:
-        """Calls the key and account functions, and returns the account. An optional key comes first, because a request
-        without one needs no account."""
-        if self.key and self.optional:
-            self.find_key(request)
-        account = self.find_account(request)
-        if self.key:
-            name = self.check_account(account) if self.account else None
-            if not self.optional:
-                self.find_key(request)
-            self.pass_if_inside(request, name)
-        return account
-
-    def find_account(self, request: Request) -> Any:
-        return self.identify(request)
-
-    def find_key(self, request: Request) -> None:
-        with self.finding_key(request):
-            self.use_key(request, self.call_key(request))
-
-    def call_key(self, request: Request) -> Any:
-        raise NotImplementedError
-
-    @contextlib.contextmanager
-    def finding_key(self, request: Request) -> Iterator[None]:
-        """Surrounds the key function. It must not see a part of a body, in which the key could be missing."""
-        if len(request.body) > self.max_request:
-            raise _too_large(self.max_request)
-        try:
-            yield
-        except (OncedError, _Unprotected):
-            raise
-        except json.JSONDecodeError as error:
-            raise _unreadable_body() from error
-        except Exception as error:
-            self.log.exception("a request was refused, because the key function failed")
-            raise OncedError("unavailable", "the idempotency key could not be determined, so nothing was started",
-                             retry_after=1) from error
-
-    def use_key(self, request: Request, found: Any) -> None:
-        """Sets the key of a request, given the result of the key function."""
-        if found is not None and found != "":
-            request.key = _plain_key(_text_of_id(found))
-        elif self.optional:
-            raise _Unprotected
-        else:
-            raise OncedError("idempotency_key_required",
-                             "the request lacks the ID that this service uses as its idempotency key")
-
-    def pass_if_inside(self, request: Request, account: str | None) -> None:
-        """Is like is_inside, for a key from a function."""
-        outer, target = current_operation(), {"scope": self.scope, "account": account}
-        if outer and outer.outcome is None and (outer.key, outer.target) == (request.key, target):
-            raise _Unprotected
-
-    def check_account(self, account: Any) -> str:
-        """Returns the name of the account that the account function has returned."""
-        try:
-            if not _is_nobody(account):
-                return _account_name(account)
-        except TypeError as error:
-            self.log.error("a request was refused, because the account function is wrong: %s", error)
-            raise OncedError("unavailable", "the account could not be determined, so nothing was started",
-                             retry_after=1) from error
-        if _is_anonymous(account):
-            self.log.error("a request was refused, because the account function returned an anonymous user (%s); "
-                           "return the user's ID, or None", account.__class__.__name__)
-        raise OncedError("unauthenticated", "the request does not belong to an account")
-
-    def prepare(self, route: _Route, request: Request, account: Any) -> Operation:
-        """Performs step 1."""
-        account = self.check_account(account) if self.account else None
-        key = request.key or parse_key(_values(request.headers, "idempotency-key"))
-        path = request.root + request.path
-        path = request.raw_path if unquote(request.raw_path) == path else quote(path, safe="/$&+,:;=@!'()*[]")
-        digest = functools.partial(fingerprint, request.method, path, request.query, body=request.body)
-        corrected = digest(request.headers)
-        is_form = _form_type(_values(request.headers, "content-type"))
-        tagged = digest(request.headers, sort_form=True) if is_form else corrected
-        return Operation(self.client, key, self.scope, account, self.timeout, {
-            **self.options, "route": _shorten(f"{request.method} {route.path}", 256),
-            "request": _shorten(f"{request.method} {path}", 1024),
-            "fingerprint": digest([*request.headers, *request.repeated]) if request.repeated else corrected},
-            corrected, tagged)
-
-    def begin(self, route: _Route, request: Request, account: Any) -> Operation | _Reply:
-        """Performs steps 1 and 2. Returns the operation if its handler must run now, else the reply to the client."""
-        try:
-            operation = self.prepare(route, request, account)
-        except OncedError as error:
-            return self.refuse(error, request=request)
-        if isinstance(outer := _current.get(), _Observation):
-            outer.step_aside(operation)
-        try:
-            stored = operation.reserve(self.navigation_wait if _is_navigation(request) else self.wait)
-        except OncedError as error:
-            return self.refuse_reserve(error, request)
-        _install_hooks()
-        return self.replay(stored, request) if stored else self.confirm(operation, request)
-
-    def confirm(self, operation: Operation, request: Request | None = None) -> Operation | _Reply:
-        """Makes sure that the reservation is recent enough to start the handler."""
-        try:
-            operation.confirm()
-            return operation
-        except OncedError as error:
-            return self.refuse_reserve(error, request)
-
-    def refuse_reserve(self, error: OncedError, request: Request | None = None) -> _Reply:
-        """Hides problems between this service and its cluster, because clients cannot do anything about them."""
-        if error.code in ("unauthenticated", "forbidden", "unavailable"):
-            self.log.error("a request was refused, because its key could not be reserved: %s", error)
-            error = OncedError("unavailable", "the idempotency key could not be reserved, so nothing was started",
-                               retry_after=error.retry_after or 1)
-        return self.refuse(error, request=request)
-
-    def ending(self, recorder: _Recorder) -> tuple[str, dict | None, str]:
-        """Returns the outcome of a response that has ended, the response as it is stored, and the reason."""
-        outcome, reason = recorder.outcome()
-        stored = None
-        if outcome == "executed" or outcome == "not-executed" and recorder.status in (307, 308):
-            replayed = [line for line in _end_to_end(recorder.headers) if line[0].lower() not in self.not_replayed]
-            stored = _encode_response(recorder.status, replayed, recorder.kept())
-        return outcome, stored, reason
-
-    def observer(self) -> _Observer:
-        """Returns the state that the mode "observe" needs. Call it through _shared."""
-        return _Observer(self)
-
-    def end(self, operation: Operation, recorder: _Recorder, request: Request) -> _Reply:
-        """Performs step 4 after the response has ended. Returns the reply, or the rest of one that is streamed."""
-        outcome, stored, reason = self.ending(recorder)
-        status, headers = recorder.status, _end_to_end(recorder.headers)
-        operation.end(outcome, stored, reason)
-        operation.record_or_continue()
-        if operation.other:
-            reply = self.replay(operation.other, request)
-        elif (outcome != "unknown" and not operation.recorded
-              or _misleads(status, outcome, operation.follows_another())):
-            reply = self.outcome_unknown(not operation.recorded or self.options["on_lapse"] == "retry", request)
-        else:
-            headers += _markers(False, operation.expires)
-            return _Reply(status, headers, bytes(recorder.body), streamed=recorder.streaming)
-        if recorder.streaming:  # The client must not take the response for complete.
-            raise OncedError("outcome_unknown", "the end of a streamed response could not be recorded")
-        return reply
-
-    def outcome_unknown(self, can_change, request: Request | None = None) -> _Reply:
-        """Returns the reply to the first client of an operation whose response is not stored."""
-        error = OncedError("outcome_unknown", "This operation may have happened. Do not repeat it until it has been "
-                           "checked.", retry="stop")
-        if can_change:
-            error = OncedError("outcome_unknown", "This operation may have happened. It does not run again until its "
-                               "outcome is known.", retry_after=1)
-        error.status = 504
-        return self.refuse(error, _markers(False), request)
-
-    def replay(self, stored: dict, request: Request) -> _Reply:
-        """Returns the reply for an operation that is done, given the node's response to the reserve."""
-        status, headers, body = _decode_response(stored["response"])
-        markers = _markers(True, stored.get("expires_at"))
-        if body is None:
-            error = OncedError("response_not_kept", f"the operation is done (status {status}), but its response was "
-                               "too large to keep; do not send the request again")
-            return self.refuse(error, markers, request)
-        headers = [header for header in _end_to_end(headers) if header[0].lower() not in self.not_replayed]
-        try:
-            headers, body = _readable(headers, body, request.header("Accept-Encoding"))
-        except ValueError as cause:
-            error = OncedError("response_not_kept", f"the operation is done (status {status}), but {cause}")
-            return self.refuse(error, markers, request)
-        return _Reply(status, headers + markers, body)
-
-    def refuse(self, error: OncedError, markers=(), request: Request | None = None) -> _Reply:
-        """Returns an error as application/problem+json (RFC 9457) or, for a browser, as a page."""
-        problem = {"type": f"/problems/{error.code}", "title": error.title, "status": error.status,
-                   "detail": error.detail, "code": error.code, "retry": error.retry}
-        headers = [("content-type", "application/problem+json"), ("cache-control", "no-store"), *markers]
-        if error.retry_after:
-            problem["retry_after"] = error.retry_after
-            headers.append(("retry-after", str(error.retry_after)))
-        if error.code == "unauthenticated":
-            headers.append(("www-authenticate", "Bearer"))
-        if error.code in ("request_in_progress", "outcome_unknown") and not markers:
-            headers.append(("onced-outcome", "unknown"))  # A gateway in front of this service must not store the error.
-        if request and _is_navigation(request):
-            return _Reply(error.status, [("content-type", "text/html; charset=utf-8"), *headers[1:]], _page(error))
-        return _Reply(error.status, headers, json.dumps(problem).encode())
-
-
-class WSGIMiddleware(_Middleware):
-    __doc__ = _Middleware.__doc__
-
-    def __call__(self, environ, start_response):
-        root, path = (environ.get(name, "").encode("latin-1").decode("utf-8", "replace")
-                      for name in ("SCRIPT_NAME", "PATH_INFO"))
-        request = _request_of_environ(environ, environ, root, path)
-        route = self.route(request)
-        if route is None:
-            return self.app(environ, start_response)
-        if self.observes:
-            return _observe_wsgi(self, _Observation(self, route, request), start_response)
-        source = environ.get("wsgi.input")
-        try:
-            request.body = self.read_body(environ)
-            account = self.admit(request)
-        except OncedError as error:
-            return [self.refuse(error, request=request).start_wsgi(start_response)]
-        except _Unprotected:
-            environ["wsgi.input"] = io.BytesIO(request.body) if request.body else source
-        else:
-            cleanup = contextlib.ExitStack()
-            return _WSGIResponse(self.protect(route, request, start_response, cleanup, account), cleanup)
-        return self.app(environ, start_response)
-
-    def protect(self, route, request, start_response, cleanup, account=None):
-        """Handles a protected request. This is a generator, so that it can send a large response in parts."""
-        environ = request.context
-        operation = self.begin(route, request, account)
-        if isinstance(operation, _Reply):
-            yield operation.start_wsgi(start_response)
-            return
-
-        environ.update({"wsgi.input": io.BytesIO(request.body), "CONTENT_LENGTH": str(len(request.body)),
-                        "HTTP_IDEMPOTENCY_KEY": operation.key})
-        for name in "HTTP_TRANSFER_ENCODING", "HTTP_ACCEPT_ENCODING":  # A retry may not accept a compressed response.
-            environ.pop(name, None)
-        recorder = _Recorder(self.max_response, operation)
-
-        def start(status, headers, exc_info=None):
-            if exc_info:
-                operation.watch.note(exc_info[1])
-            recorder.start(int(status[:3]), headers)
-
-        connected = True
-        with _running(operation):
-            result = self.app(environ, start)
-            if hasattr(result, "close"):
-                cleanup.callback(self.close, operation, result)
-            for data in itertools.chain(result, [b""]):
-                streaming = recorder.streaming
-                data = recorder.write(data)
-                if recorder.streaming and not streaming:
-                    start_response(_status_line(recorder.status), recorder.head())
-                if data and connected:
-                    try:
-                        yield data
-                    except GeneratorExit:  # The client has disconnected, but the handler continues.
-                        connected = False
-            reply = self.end(operation, recorder, request)
-        if connected:
-            yield reply.start_wsgi(start_response)
-
-    def find_account(self, request: Request) -> Any:
-        return self.call(self.identify, request)
-
-    def call_key(self, request: Request) -> Any:
-        return self.call(self.key, request)
-
-    def call(self, function: Callable, request: Request) -> Any:
-        """Calls a function that can read the body, and can be asynchronous."""
-        request.context["wsgi.input"] = io.BytesIO(request.body)
-        result = function(request)
-        return asyncio.run(_awaited(result)) if inspect.isawaitable(result) else result
-
-    def close(self, operation: Operation, result: Any) -> None:
-        """Closes the application's response. After an exception, some servers would cut off the client's connection."""
-        try:
-            with _running(operation):
-                result.close()
-        except Exception:
-            self.log.exception("closing a response failed; the outcome of its operation does not change")
-
-    def read_body(self, environ) -> bytes:
-        length = environ.get("CONTENT_LENGTH")
-        if not length and not environ.get("wsgi.input_terminated"):
-            return b""
-        left = min(int(length or self.max_request + 1), self.max_request + 1)
-        parts = []
-        try:
-            while left > 0:
-                parts.append(environ["wsgi.input"].read(left))
-                left -= len(parts[-1])
-                if not parts[-1]:
-                    break
-        except Exception as error:  # Servers have their own types.
-            raise _incomplete_body() from error
-        if length and left > 0:
-            raise _incomplete_body()
-        return b"".join(parts)
-
-
-class _WSGIResponse:
-    """The parts of a response, and what has to run after the server has sent them."""
-
-    def __init__(self, parts: Generator[bytes, None, None], cleanup: contextlib.ExitStack) -> None:
-        self.parts, self.cleanup = parts, cleanup
-
-    def __iter__(self) -> Iterator[bytes]:
-        return self
-
-    def __next__(self) -> bytes:
-        return next(self.parts)
-
-    def close(self) -> None:
-        with self.cleanup:
-            self.parts.close()
-
-
-@contextlib.contextmanager
-def _running(operation):
-    """Makes an operation available to its handler. If the handler raises an exception, the outcome is recorded."""
-    _current.set(operation)
-    try:
-        yield
-    except BaseException as error:
-        operation.fail(error)
-        raise
-    finally:
-        _current.set(None)
-
-
-def _request_of_environ(context, environ, root, path) -> Request:
-    headers = [(name[5:].replace("_", "-").lower(), value)
-               for name, value in environ.items() if name.startswith("HTTP_")]
-    repeated: tuple = ()
-    if environ.get("CONTENT_TYPE"):
-        if "HTTP_CONTENT_TYPE" in environ:  # nginx sets both for uWSGI.
-            repeated = (("content-type", environ["CONTENT_TYPE"]),)
-        else:
-            headers.append(("content-type", environ["CONTENT_TYPE"]))
-    raw_path = (environ.get("RAW_URI") or environ.get("REQUEST_URI") or "").partition("?")[0]
-    return Request(context, headers, environ["REQUEST_METHOD"], root, path, raw_path, environ.get("QUERY_STRING", ""),
-                   repeated=repeated)
-
-
-class DjangoMiddleware(_Middleware):
-    """Makes the protected requests of a Django project happen once. Add this function to the end of MIDDLEWARE:
-
-        def run_once(get_response):
-            return onced.DjangoMiddleware(get_response, ["POST /charge"], account=lambda request: request.user.pk)
-
-    The options are those of ASGIMiddleware, but account and key receive Django's request. If account finds none for a
-    view of REST framework, it is called again with the user that the view's authentication classes find. A streamed
-    response is sent when it is complete, unless it is an event stream. With ASGI, Django 5 cancels the view if the
-    client disconnects, and the outcome is then unknown.
-    """
-
-    def __init__(self, get_response, protect, *, account=None, **options):
-        account = functools.partial(_django_account, account) if callable(account) else account
-        super().__init__(get_response, protect, account=account, **options)
-
-    def process_view(self, request, *_):
-        request.onced_started = True  # Django has accepted the URL and the CSRF token, and now calls the view.
-
-    def __call__(self, request):
-        root = request.path[:len(request.path) - len(request.path_info)]
-        found = _request_of_environ(request, request.META, root, request.path_info)
-        route = self.route(found, *_without_format(request))
-        if route is None:
-            return self.app(request)
-        if self.observes:
-            return _observe_django(self, _Observation(self, route, found))
-        try:
-            found.body = self.read_body(request)
-            operation = self.begin(route, found, self.admit(found))
-        except OncedError as error:
-            operation = self.refuse(error, request=found)
-        except _Unprotected:
-            operation = None
-        if operation is None:
-            return self.app(request)
-        if isinstance(operation, _Reply):
-            return self.respond(operation)
-
-        if found.key:
-            request.META["HTTP_IDEMPOTENCY_KEY"] = found.key
-        recorder = _Recorder(self.max_response, operation)
-        with _running(operation):
-            response = self.call_view(request)
-            self.start(recorder, request, response)
-            # Django itself buffers an asynchronous iterator under WSGI, and any other under ASGI.
-            can_stream = response.streaming and getattr(response, "is_async", False) == hasattr(request, "scope")
-            if can_stream and recorder.has_events() and recorder.outcome(complete=False)[0] == "executed":
-                return _DjangoEvents(self, recorder, found).attach(response)
-            body = b"".join(response)
-            recorder.write_all(body)
-            reply = self.end(operation, recorder, found)
-        if (reply.status, reply.body) != (response.status_code, body):
-            replacement = self.respond(reply)
-            replacement._resource_closers += response._resource_closers
-            return replacement
-        if response.streaming:
-            response.streaming_content = [body]
-        del response["Onced-Outcome"]
-        for name, value in reply.headers:
-            if name.lower() != "set-cookie":  # The response has its cookies.
-                response[name] = value
-        return response
-
-    def call_key(self, request: Request) -> Any:
-        from asgiref.sync import async_to_sync
-        result = self.key(request.context)
-        result = async_to_sync(_awaited)(result) if inspect.isawaitable(result) else result
-        if hasattr(request.context, "_body"):  # The function can have called read.
-            request.context._stream = io.BytesIO(request.context._body)
-        return result
-
-    def start(self, recorder: _Recorder, request: Any, response: Any) -> None:
-        cookies = [("Set-Cookie", cookie.OutputString()) for cookie in response.cookies.values()]
-        recorder.start(response.status_code, [*response.items(), *cookies])
-        if 400 <= response.status_code < 500 and not hasattr(request, "onced_started"):
-            recorder.headers.append(("onced-outcome", "not-executed"))
-
-    def read_body(self, request: Any) -> bytes:
-        from django.core.exceptions import RequestDataTooBig
-        from django.http.request import RawPostDataException
-        length = int(request.META.get("CONTENT_LENGTH") or 0)
-        if length > self.max_request:
-            raise _too_large(self.max_request)
-        try:
-            body = request.body
-            received = len(body)
-        except (RawPostDataException, RequestDataTooBig):  # Django keeps only the parsed form of such uploads.
-            if request.content_type != "multipart/form-data" or not (request.POST or request.FILES):
-                raise
-            body, received = _django_form(request), getattr(request._stream, "_pos", length)
-        if received < length:
-            raise _incomplete_body()
-        return body
-
-    def call_view(self, request: Any) -> Any:
-        """Hides Accept-Encoding from the view, because a retry may not accept a compressed response. Middleware that
-        comes earlier in the list still compresses each response for its client."""
-        accepted = request.META.pop("HTTP_ACCEPT_ENCODING", None)
-        vars(request).pop("headers", None)  # a cached copy
-        try:
-            return self.app(request)
-        finally:
-            if accepted is not None:
-                request.META["HTTP_ACCEPT_ENCODING"] = accepted
-                vars(request).pop("headers", None)
-
-    def respond(self, reply):
-        from django.http import HttpResponse
-        response = HttpResponse(reply.body, status=reply.status)
-        del response["Content-Type"]
-        cookies = [("Set-Cookie", value) for value in _values(reply.headers, "set-cookie")]
-        for name, _ in reply.headers:
-            if name.lower() != "set-cookie":
-                response[name] = ", ".join(_values(reply.headers, name.lower()))
-        if cookies:  # Django has one line for each header, and its cookies do not support all attributes.
-            response.items = lambda: [*response.headers.items(), *cookies]
-        return response
-
-
-class _DjangoEvents:
-    """Sends the events of a streaming response as they are produced. If the client leaves, the rest is still recorded."""
-
-    def __init__(self, middleware: DjangoMiddleware, recorder: _Recorder, request: Request) -> None:
-        self.recorder, self.operation = recorder, recorder.operation
-        self.end = functools.partial(middleware.end, self.operation, recorder, request)
-        self.log = middleware.log
-        self.producer: tuple[_Channel, asyncio.Future] | None = None
-
-    def attach(self, response: Any) -> Any:
-        self.recorder.streaming = True
-        self.source = response.streaming_content
-        del response["Onced-Outcome"]
-        response["Idempotency-Replayed"] = "false"
-        if getattr(response, "is_async", False):
-            from asgiref.sync import async_to_sync
-            response.streaming_content, drain = self.relay_async(), async_to_sync(self.drain_async)
-        else:
-            response.streaming_content = parts = self.relay()
-            drain = functools.partial(collections.deque, parts, 0)
-        # This comes first, because a source that Django has closed ends like a complete one.
-        response._resource_closers.insert(0, functools.partial(self.close, drain))
-        return response
-
-    def close(self, drain: Callable[[], Any]) -> None:
-        try:
-            drain()
-        except Exception:
-            self.log.exception("an event stream failed after its client had left")
-
-    def relay(self) -> Iterator[bytes]:
-        with _running(self.operation):
-            yield from map(self.recorder.write, self.source)
-            rest = self.end().body
-        yield rest
-
-    def produce(self) -> tuple[_Channel, asyncio.Future]:
-        """Reads the source in a task of its own, because Django cancels that of the request after a disconnect."""
-        async def run(channel: _Channel) -> None:
-            _current.set(self.operation)
-            try:
-                async for data in self.source:
-                    await channel.put(self.recorder.write(data))
-                await channel.put((await _in_thread(self.end)).body)
-            except BaseException as error:
-                await _in_thread(self.operation.fail, error)
-                raise
-            finally:
-                channel.queue.put_nowait(None)
-
-        if not self.producer:
-            channel = _Channel()
-            self.producer = channel, asyncio.ensure_future(run(channel))
-        return self.producer
-
-    async def relay_async(self) -> AsyncIterator[bytes]:
-        channel, task = self.produce()
-        try:
-            while (data := await channel.queue.get()) is not None:
-                yield data
-                channel.sent.set()
-        finally:
-            channel.disconnect()
-        await asyncio.shield(task)
-
-    async def drain_async(self) -> None:
-        channel, task = self.produce()
-        channel.disconnect()
-        await asyncio.shield(task)
-
-
-def _django_account(function: Callable, found: Request) -> Any:
-    """Calls the account function for a request of Django.
-
-    REST framework authenticates in the view, so request.user is still anonymous. Its user only counts if the function
-    finds no account otherwise. A request whose account changed with an upgrade would run again.
-    """
-    from asgiref.sync import async_to_sync
-    request = found.context
-
-    def call(request: Any) -> Any:
-        account = function(request)
-        return async_to_sync(_awaited)(account) if inspect.isawaitable(account) else account
-
-    try:
-        account = call(request)
-        if not _is_nobody(account):
-            return account
-    except AttributeError:  # The request has no user, or an anonymous one without the attribute.
-        account = None
-        if _rest_framework_view(request) is None:
-            raise
-    view = _rest_framework_view(request)
-    if view is None:
-        return account
-    from rest_framework.exceptions import APIException
-    try:
-        user = view.initialize_request(view.request, *view.args, **view.kwargs).user  # sets view.request.user
-    except APIException:
-        return None
-    return None if _is_nobody(user) else call(view.request)
-
-
-def _rest_framework_view(request: Any) -> Any:
-    """Returns a view of REST framework for a copy of the request, or None if the URL has no such view."""
-    from django.urls import Resolver404, resolve
-    try:
-        function, args, kwargs = resolve(request.path_info, getattr(request, "urlconf", None))
-    except Resolver404:
-        return None
-    if not _is_rest_framework(function):
-        return None
-    view = function.cls(**function.initkwargs)
-    view.action_map = getattr(function, "actions", {})
-    view.setup(copy.copy(request), *args, **kwargs)
-    return view
-
-
-def _without_format(request: Any) -> list[str]:
-    """Returns ["/charge"] for /charge.json, if that is the suffix with which REST framework selects a format."""
-    path, dot, suffix = request.path_info.rstrip("/").rpartition(".")
-    view = _rest_framework_view(request) if dot and request.method not in ("GET", "HEAD") else None
-    return [path] if view and view.get_format_suffix(**view.kwargs) == suffix else []
-
-
-def _is_rest_framework(view: Callable) -> bool:
-    return hasattr(getattr(view, "cls", None), "initialize_request")
-
-
-def _django_form(request: Any) -> bytes:
-    """Returns a multipart body with the fields and files of a form that Django has parsed."""
-    parts = []
-    for name, values in request.POST.lists():
-        parts += [f"name={json.dumps(name)}\r\n\r\n{value}".encode() for value in values]
-    for name, files in request.FILES.lists():
-        for file in files:
-            head = f"name={json.dumps(name)}; filename={json.dumps(file.name)}\r\nContent-Type: {file.content_type}"
-            position = file.tell()
-            parts.append(f"{head}\r\n\r\n".encode() + b"".join(file.chunks()))
-            file.seek(position)
-    start = f"--{request.content_params['boundary']}".encode()
-    return b"".join(b"%s\r\nContent-Disposition: form-data; %s\r\n" % (start, part) for part in parts) + start + b"--"
-
-
-class ASGIMiddleware(_Middleware):
-    __doc__ = _Middleware.__doc__
-
-    def __init__(self, app, protect, **options):
-        super().__init__(app, protect, **options)
-        self.running = set()  # the tasks of protected requests
-
-    async def __call__(self, scope, receive, send):
-        if scope["type"] == "lifespan":
-            return await self.lifespan(scope, receive, send)
-        if scope["type"] != "http":
-            return await self.app(scope, receive, send)
-        headers = [(name.decode("latin-1").lower(), value.decode("latin-1")) for name, value in scope["headers"]]
-        raw_path = (scope.get("raw_path") or b"").decode("latin-1").partition("?")[0]
-        root, path = scope.get("root_path", ""), scope["path"]
-        path = path[len(root):] if path.startswith(root) else path  # Releases of servers and frameworks differ.
-        query = scope.get("query_string", b"").decode("latin-1")
-        request = Request(scope, headers, scope["method"], root, path, raw_path, query)
-        route = self.route(request)
-        if route is None:
-            return await self.app(scope, receive, send)
-        if self.observes:
-            return await _observe_asgi(self, _Observation(self, route, request), receive, send)
-
-        body, more = bytearray(), True
-        while more and len(body) <= self.max_request:
-            message = await receive()
-            if message["type"] == "http.disconnect":
-                return
-            body += message.get("body", b"")
-            more = message.get("more_body", False)
-        request.body = bytes(body)
-        try:
-            admitted = await self.admit_async(request)
-        except OncedError as error:
-            admitted = self.refuse(error, request=request)
-        except _Unprotected:
-            admitted = _Unprotected
-        if admitted is _Unprotected:
-            ahead = [{"type": "http.request", "body": request.body, "more_body": False}]
-            return await self.app(scope, lambda: _awaited(ahead.pop() if ahead else receive()), send)
-        # Other middleware can cancel this task if the client disconnects, so the operation has a task of its own.
-        channel = _Channel()
-        task = asyncio.ensure_future(self.protect(route, request, channel, admitted))
-        self.running.add(task)
-        task.add_done_callback(self.running.discard)
-        task.add_done_callback(lambda _: channel.queue.put_nowait(None))
-        try:
-            await channel.forward(send)
-        except (Exception, asyncio.CancelledError):
-            await _outlast(task)  # A server that shuts down waits only for its own tasks.
-            raise
-        await task
-
-    async def protect(self, route, request, channel, admitted=None):
-        """Handles a protected request, and sends the response to the channel. admitted is its account, or a refusal."""
-        threads = []
-        _threads.set(threads)
-        try:
-            operation = admitted
-            if not isinstance(admitted, _Reply):
-                operation = await _in_thread(self.begin, route, request, admitted, if_canceled=_abandon)
-            while isinstance(operation, Operation) and not operation.is_fresh():
-                operation = await _in_thread(self.confirm, operation, request, if_canceled=_abandon)
-            if isinstance(operation, _Reply):
-                await channel.send_reply(operation)
-            else:
-                await self.run(operation, request, channel)
-        finally:
-            if channel.replied:  # After its last request, uvicorn ends the process without waiting for threads.
-                await _join(threads)
-
-    async def admit_async(self, request: Request) -> Any:
-        """Is like admit. Synchronous functions run in a thread."""
-        if self.key and self.optional:
-            await self.find_key_async(request)
-        account = await _awaited(await _in_thread(self.identify, request) if self.account else self.identify(request))
-        if self.key:
-            name = self.check_account(account) if self.account else None
-            if not self.optional:
-                await self.find_key_async(request)
-            self.pass_if_inside(request, name)
-        return account
-
-    async def find_key_async(self, request: Request) -> None:
-        with self.finding_key(request):
-            self.use_key(request, await _awaited(await _in_thread(self.key, request)))
-
-    async def run(self, operation, request, channel) -> None:
-        """Performs steps 3 to 5, and waits for what the application does after its response."""
-        recorder, ended = _Recorder(self.max_response, operation), asyncio.Event()
-        finishing = None  # the task of steps 4 and 5, if they start before the application returns
-        complete = False  # The application has ended its response.
-        messages = [{"type": "http.request", "body": request.body, "more_body": False}]
-
-        async def receive():
-            if messages:
-                return messages.pop()
-            await ended.wait()  # The handler does not learn that its client has disconnected, so that it continues.
-            return {"type": "http.disconnect"}
-
-        async def finish() -> None:
-            await channel.send_reply(await _in_thread(self.end, operation, recorder, request))
-
-        async def finish_if_final() -> None:
-            nonlocal finishing
-            if not finishing and complete and operation.watch.is_final(recorder.status, recorder.headers):
-                finishing = asyncio.ensure_future(finish())
-                await asyncio.wait([finishing])
-
-        async def send(message):
-            nonlocal complete
-            if finishing:
-                return
-            if message["type"] == "http.response.start":
-                recorder.start(message["status"], _decode_headers(message.get("headers", ())))
-            elif message["type"] == "http.response.body":
-                started = recorder.streaming
-                data = recorder.write(message.get("body", b""))
-                if recorder.streaming and not started:
-                    await channel.send_start(recorder.status, recorder.head())
-                if data:
-                    await channel.send_body(data)
-                if not message.get("more_body") and not complete:
-                    complete = True
-                    await finish_if_final()
-                    ended.set()
-
-        scope = request.context
-        # A retry may not accept a compressed response.
-        removed = b"idempotency-key", b"accept-encoding"
-        scope["headers"] = [header for header in scope["headers"] if header[0].lower() not in removed]
-        scope["headers"].append((b"idempotency-key", operation.key.encode()))
-        # Some extensions send responses in ways that the recorder does not know.
-        scope["extensions"] = {name: value for name, value in (scope.get("extensions") or {}).items()
-                               if not name.startswith("http.response.")}
-        _current.set(operation)
-        operation.watch.before_background = finish_if_final
-        handler = asyncio.ensure_future(self.app(scope, receive, send))
-        try:
-            await asyncio.wait([handler], timeout=self.timeout)
-            await asyncio.wait_for(handler, None if finishing else 0)  # The timeout ends with the response.
-        except BaseException as error:  # A server that shuts down can cancel the task.
-            handler.cancel()
-            ended.set()
-            await (finishing or _in_thread(operation.fail, error))
-            raise
-        recorder.cut_short = not ended.is_set()
-        await (finishing or finish())
-
-    async def lifespan(self, scope, receive, send):
-        """Passes the events of the server on. The server shuts down after the outcomes of all operations are recorded.
-
-        If the application does not support these events, the middleware responds to them.
-        """
-        supported = False
-
-        async def receive_event():
-            nonlocal supported
-            supported = True
-            message = await receive()
-            if message["type"] == "lifespan.shutdown":
-                await self.shut_down()
-            return message
-
-        try:
-            await self.app(scope, receive_event, send)
-        except Exception:
-            if supported:
-                raise
-        if not supported:
-            for event in "startup", "shutdown":
-                await receive_event()
-                await send({"type": f"lifespan.{event}.complete"})
-
-    async def shut_down(self) -> None:
-        """Ends the operations that are still running after the grace period of the server."""
-        if self.running:
-            await asyncio.wait(self.running, timeout=CALL_TIMEOUT)
-        for task in self.running:
-            task.cancel()
-        threads = [thread for thread in threading.enumerate() if thread.name == "onced-background"]
-        joining = asyncio.ensure_future(_join(threads))
-        await asyncio.wait([joining, *self.running], timeout=CALL_TIMEOUT)
-        joining.cancel()
-        if self.observes:
-            await _in_thread(_shared(self.observer).tally.close)
-
-
-class _Channel:
-    """Passes the response of an operation to the task of its client, as long as the client is connected."""
-
-    def __init__(self):
-        self.queue, self.sent = asyncio.Queue(), asyncio.Event()
-        self.connected, self.replied = True, False
-
-    async def put(self, message):
-        if self.connected:
-            self.sent.clear()
-            self.queue.put_nowait(message)
-            await self.sent.wait()
-
-    async def forward(self, send: Callable) -> None:
-        """Sends the messages to the client, until the queue contains None."""
-        try:
-            while (message := await self.queue.get()) is not None:
-                await send(message)
-                self.sent.set()
-        finally:
-            self.disconnect()
-
-    def disconnect(self) -> None:
-        self.connected = False
-        self.sent.set()
-
-    async def send_reply(self, reply: _Reply) -> None:
-        if not reply.streamed:
-            await self.send_start(reply.status, reply.all_headers())
-        await self.send_body(reply.body, more=False)
-        self.replied = True
-
-    async def send_start(self, status, headers):
-        headers = [(name.lower().encode("latin-1"), value.encode("latin-1")) for name, value in headers]
-        await self.put({"type": "http.response.start", "status": status, "headers": headers})
-
-    async def send_body(self, data, more=True):
-        await self.put({"type": "http.response.body", "body": data, "more_body": more})
-
-
-# ----------------------------------------------------------------------------------------------------------------
-# Observing
-#
-# With mode="observe", every request reaches its handler, and every response its client, as without the middleware.
-# Steps 2 and 4 run in threads beside the handler. The results are counted, and reported to the cluster.
-
-_MAX_OBSERVE_DELAY = 0.25  # seconds before the handler, and before the end of its response
-_MAX_STALLED = 100  # reserves that are in flight while the cluster is slow
-_MAX_FOLLOWERS = 1000  # duplicates that wait for the end of the first attempt
-_FOLLOW_WAIT = 1  # seconds of one reserve of such a duplicate
-_REPORT_INTERVAL = 10
-_REPORT_TIMEOUT = 2
-_MAX_ENTRIES = 100  # of one report
-
-# What would have happened to a protected request after a refusal. After any other error, its key is not recorded.
-_OBSERVED_RESULTS = {"request_in_progress": "running", "outcome_unknown": "unknown", "idempotency_conflict": "refused",
-                     "key_expired": "refused"}
-
-
-class _Observer:
-    """The state of a middleware that only observes, in one process."""
-
-    def __init__(self, middleware: _Middleware) -> None:
-        self.tally = _Tally(middleware.client, [route.text for route in middleware.routes])
-        self.stalled = False  # The last call was slow, so requests do not wait for the cluster.
-        self.failing = False  # The last key could not be recorded.
-        self.reserving: set[_Observation] = set()
-        self.followers: set[_Observation] = set()
-
-    def wait(self, event: threading.Event) -> None:
-        """Waits briefly, unless the cluster is known to be slow."""
-        if not self.stalled and not event.wait(_MAX_OBSERVE_DELAY):
-            self.stalled = True
-
-
-class _Observation:
-    """Counts a request. If it gets the reservation, it stores the outcome."""
-
-    def __init__(self, middleware: _Middleware, route: _Route, request: Request) -> None:
-        self.middleware, self.route, self.request = middleware, route, request
-        self.observer: _Observer = _shared(middleware.observer)
-        self.outer = _current.get()  # The hooks report to only one middleware.
-        self.watch: _Watch = self.outer.watch if self.outer else _Watch()
-        self.recorder = _Recorder(middleware.max_response, self)
-        self.operation: Operation | None = None  # None if the request is not recorded
-        self.lock = threading.Lock()
-        self.ended_at = 0.0
-        self.settled = False  # The request has the reservation, or no longer tries to get it.
-        self.may_release = True
-        self.counted, self.done = threading.Event(), threading.Event()
-
-    @contextlib.contextmanager
-    def identifying(self) -> Iterator[None]:
-        """Surrounds step 1, whose errors do not reach the client."""
-        try:
-            yield
-        except _Unprotected:
-            pass
-        except Exception as error:
-            if not isinstance(error, OncedError):
-                self.middleware.log.exception("an observed request is not recorded")
-            self.count("refused")
-
-    def check_key(self) -> None:
-        """Raises an error if the request cannot have a valid key, so that its body is not read ahead."""
-        if not self.middleware.key:
-            parse_key(_values(self.request.headers, "idempotency-key"))
-
-    def begin(self, account: Any) -> None:
-        """Starts to reserve the key."""
-        operation, observer = self.middleware.prepare(self.route, self.request, account), self.observer
-        if isinstance(self.outer, _Observation) and self.outer.has_key_of(operation):
-            return  # The middleware is used twice.
-        if observer.stalled and len(observer.reserving) >= _MAX_STALLED:
-            return self.count("unrecorded")
-        _install_hooks()
-        with self.lock:
-            if self.ended_at:  # The request was canceled.
-                return
-            self.operation = operation
-        observer.reserving.add(self)
-        _in_background(self.reserve)
-        observer.wait(self.counted)
-
-    def count(self, result: str) -> None:
-        self.observer.tally.add(self.route.text, result)
-
-    def has_key_of(self, other: Operation) -> bool:
-        return bool(self.operation and (self.operation.key, self.operation.target) == (other.key, other.target))
-
-    def step_aside(self, other: Operation) -> None:
-        """Leaves the key to an inner middleware that protects the request."""
-        if self.has_key_of(other):
-            self.end("not-executed")
-            self.done.wait(CALL_TIMEOUT)
-        self.may_release = False  # Only the inner one sees the exceptions.
-
-    def reserve(self) -> None:
-        observer, began = self.observer, time.monotonic()
-        result, running, error = self.claim(0)
-        observer.reserving.discard(self)
-        observer.stalled = time.monotonic() - began >= _MAX_OBSERVE_DELAY
-        self.count(result)
-        if result == "unrecorded" and not observer.failing:
-            self.middleware.log.warning("observed requests pass, but their keys are not recorded: %s", error)
-        observer.failing = result == "unrecorded"
-        self.counted.set()
-        if running:
-            self.follow()
-        with self.lock:
-            self.settled, ended = True, self.ended_at
-        if ended or not self.operation.token:
-            self.record()
-
-    def claim(self, wait: float) -> tuple[str, bool, Exception | None]:
-        """Returns what would have happened to a protected request, and whether another attempt can still release the
-        key. The age of a reservation does not matter, because the handler runs in any case."""
-        try:
-            return "replayed" if self.operation.reserve(wait) else "first", False, None
-        except OncedError as error:
-            running = error.code == "request_in_progress" or error.record.get("state") == "in_progress"
-            return _OBSERVED_RESULTS.get(error.code, "unrecorded"), running, error
-
-    def follow(self) -> None:
-        """Waits for the end of the first attempt. If that attempt releases the key, this request takes it, because the
-        key must not be unused after a duplicate has run the operation."""
-        followers = self.observer.followers
-        followers.add(self)
-        allowed = len(followers) <= _MAX_FOLLOWERS
-        while self.operation.outcome != "not-executed":
-            now = time.monotonic()
-            if not allowed or self.ended_at and now - self.ended_at > RECORD_TIMEOUT:
-                self.count("unrecorded")
-                break
-            result, running, _ = self.claim(_FOLLOW_WAIT)
-            if not running and result != "unrecorded":
-                break
-            time.sleep(max(now + _FOLLOW_WAIT / 4 - time.monotonic(), 0))  # A node does not wait after a conflict.
-        followers.discard(self)
-
-    def record(self) -> None:
-        if self.operation.token and not self.operation.record(RECORD_TIMEOUT):
-            self.middleware.log.error("the outcome of an operation could not be stored")
-        self.done.set()
-
-    def end(self, outcome: str, response: dict | None = None, reason: str = "") -> None:
-        """Sets how the operation ended. Only the first call counts."""
-        with self.lock:
-            if self.ended_at:
-                return
-            operation, now = self.operation, time.monotonic()
-            if operation and outcome == "not-executed" and (not self.may_release or now > operation.renew_until):
-                outcome, response, reason = "unknown", None, "the operation or a duplicate may have run"
-            if operation:
-                operation.end(outcome, response, reason)
-            self.ended_at, settled = now, self.settled
-        if settled and operation.token:
-            _in_background(self.record)
-
-    def finish(self) -> None:
-        """Ends the operation with its response, and waits briefly, so that an immediate retry finds the outcome."""
-        if self.operation and not self.ended_at:
-            try:
-                self.end(*self.middleware.ending(self.recorder))
-            except ValueError as error:  # The server decides what to do with an invalid header.
-                self.fail(error)
-            if self.operation.token:
-                self.observer.wait(self.done)
-
-    def fail(self, error: BaseException) -> None:
-        self.end(*_ending_after(error))
-
-    def interrupt(self) -> None:
-        self.end("unknown", reason="the response was interrupted")
-
-    @contextlib.contextmanager
-    def running(self) -> Iterator[None]:
-        """Surrounds code of the application."""
-        before = _current.get()
-        _current.set(self.outer or self)
-        try:
-            yield
-        except BaseException as error:
-            self.fail(error)
-            raise
-        finally:
-            _current.set(before)
-
-    def tap(self, parts: Iterable[bytes]) -> Generator[bytes, None, None]:
-        """Passes the parts of a body on, and keeps a copy."""
-        recorder, iterator = self.recorder, None
-        while True:
-            with self.running():
-                iterator = iterator or iter(parts)
-                data = next(iterator, None)
-            if data is None:
-                return self.finish()
-            recorder.copy(data)
-            if _values(recorder.headers, "content-length") == [str(recorder.size)]:
-                self.finish()
-            yield data
-
-    async def tap_async(self, parts: AsyncIterator[bytes]) -> AsyncIterator[bytes]:
-        try:
-            async for data in parts:
-                self.recorder.copy(data)
-                yield data
-            await _in_thread(self.finish)
-        finally:
-            self.interrupt()
-
-
-class _Rewindable(io.RawIOBase):
-    """Reads a stream. After rewind, it returns the same data again, and then the same error or the rest."""
-
-    def __init__(self, stream: Any) -> None:
-        self.stream, self.head, self.rewound = stream, io.BytesIO(), False
-        self.error: Exception | None = None
-
-    def readable(self) -> bool:
-        return True
-
-    def readinto(self, buffer: Any) -> int:
-        data = self.head.read(len(buffer))
-        if not data and self.error:
-            raise self.error
-        if not data:
-            try:
-                data = self.stream.read(len(buffer))
-            except Exception as error:
-                self.error = error
-                raise
-            if not self.rewound:
-                self.head.write(data)
-        buffer[:len(data)] = data
-        return len(data)
-
-    def rewind(self) -> Any:
-        """Returns a stream that starts at the beginning."""
-        if not self.head.tell() and not self.error:
-            return self.stream
-        self.head.seek(0)
-        self.rewound = True
-        return io.BufferedReader(self)
-
-
-def _observe_wsgi(middleware: WSGIMiddleware, observation: _Observation, start_response: Callable) -> Iterable[bytes]:
-    request, recorder = observation.request, observation.recorder
-    environ = request.context
-    source = environ["wsgi.input"] = _Rewindable(environ["wsgi.input"])
-    with observation.identifying():
-        observation.check_key()
-        if int(environ.get("CONTENT_LENGTH") or 0) > middleware.max_request:
-            raise _too_large(middleware.max_request)
-        request.body = middleware.read_body(environ)
-        observation.begin(middleware.admit(request))
-    is_whole = 0 < len(request.body) <= middleware.max_request
-    environ["wsgi.input"] = io.BytesIO(request.body) if is_whole else source.rewind()
-    if not observation.operation:
-        return middleware.app(environ, start_response)
-
-    def start(status: str, headers: list, exc_info: Any = None) -> Callable[[bytes], Any]:
-        if exc_info:
-            observation.watch.note(exc_info[1])
-        if recorder.size:
-            observation.interrupt()
-        else:
-            recorder.start(int(status[:3]), headers)
-        write = start_response(status, headers, *([exc_info] if exc_info else []))
-        return lambda data: recorder.copy(data) or write(data)
-
-    with observation.running():
-        result = middleware.app(environ, start)
-    if type(result) in (list, tuple):  # Servers compute the Content-Length of a list with one element.
-        return type(result)(observation.tap(result))
-    cleanup = contextlib.ExitStack()
-    if hasattr(result, "close"):
-        cleanup.callback(result.close)
-    cleanup.callback(observation.interrupt)
-    return _WSGIResponse(observation.tap(result), cleanup)
-
-
-def _observe_django(middleware: DjangoMiddleware, observation: _Observation) -> Any:
-    found = observation.request
-    with observation.identifying():
-        observation.check_key()
-        found.body = middleware.read_body(found.context)
-        observation.begin(middleware.admit(found))
-    if not observation.operation:
-        return middleware.app(found.context)
-    with observation.running():
-        response = middleware.app(found.context)
-    middleware.start(observation.recorder, found.context, response)
-    if response.streaming:
-        tap = observation.tap_async if getattr(response, "is_async", False) else observation.tap
-        response.streaming_content = tap(response.streaming_content)
-        response._resource_closers.append(observation.interrupt)
-    else:
-        observation.recorder.copy(response.content)
-        observation.finish()
-    return response
-
-
-async def _observe_asgi(middleware: ASGIMiddleware, observation: _Observation, receive: Callable,
-                        send: Callable) -> None:
-    request, recorder, watch = observation.request, observation.recorder, observation.watch
-    ahead: collections.deque = collections.deque()  # the messages that were read ahead, or the error instead
-    gone = complete = has_parts = False
-
-    async def read_body() -> bytes:
-        body = bytearray()
-        while len(body) <= middleware.max_request and (not ahead or ahead[-1].get("more_body")):
-            try:
-                ahead.append(await receive())
-            except Exception as error:
-                ahead.append(error)
-                raise _incomplete_body() from error
-            if ahead[-1]["type"] == "http.disconnect":
-                raise _incomplete_body()
-            body += ahead[-1].get("body", b"")
-        return bytes(body)
-
-    async def receive_again() -> dict:
-        nonlocal gone
-        message = ahead.popleft() if ahead else await receive()
-        if isinstance(message, Exception):
-            raise message
-        gone = gone or message["type"] == "http.disconnect"
-        return message
-
-    async def finish_if_final() -> None:
-        if complete and watch.is_final(recorder.status, recorder.headers):
-            await _in_thread(observation.finish)
-
-    async def tap(message: dict) -> None:
-        nonlocal complete, has_parts
-        if message["type"] == "http.response.start":
-            message = {**message, "headers": list(message.get("headers", ()))}
-            recorder.start(message["status"], _decode_headers(message["headers"]))
-        elif message["type"] == "http.response.body" and not complete:
-            recorder.copy(message.get("body", b""))
-            complete = not message.get("more_body")
-            has_parts = has_parts or not complete
-            if complete and gone and (has_parts or recorder.status >= 400):  # The handler may have given up.
-                observation.interrupt()
-            await finish_if_final()
-        await send(message)
-
-    try:
-        with observation.identifying():
-            observation.check_key()
-            length = request.header("Content-Length") or ""
-            if length.isdecimal() and int(length) > middleware.max_request:
-                raise _too_large(middleware.max_request)
-            request.body = await read_body()
-            await _in_thread(observation.begin, await middleware.admit_async(request))
-    except BaseException:
-        observation.end("not-executed")
-        raise
-    if not observation.operation:
-        return await middleware.app(request.context, receive_again, send)
-    watch.before_background = watch.before_background or finish_if_final
-    with observation.running():
-        await middleware.app(request.context, receive_again, tap)
-    recorder.cut_short = not complete
-    await _in_thread(observation.finish)
-
-
-def _decode_headers(headers: Iterable) -> list[tuple[str, str]]:
-    return [(bytes(name).decode("latin-1"), bytes(value).decode("latin-1")) for name, value in headers]
-
-
-class _Tally:
-    """Counts observed requests, and reports them in the background from the first one on."""
-
-    def __init__(self, client: Client, routes: list[str]) -> None:
-        self.client, self.process = client, os.getpid()
-        self.routes = [(_shorten(route, 256), "first", 0) for route in routes]
-        self.counts: collections.Counter = collections.Counter()  # by route and result; not reported yet
-        self.lock, self.sending, self.started = threading.Lock(), threading.Lock(), False
-
-    def add(self, route: str, result: str) -> None:
-        with self.lock:
-            self.counts[_shorten(route, 256), result] += 1
-            if not self.started:
-                with contextlib.suppress(RuntimeError):  # The process has too many threads. The next request retries.
-                    threading.Thread(target=self.run, name="onced-reports", daemon=True).start()
-                    self.started = True
-                    atexit.register(self.close)
-
-    def run(self) -> None:
-        while True:
-            self.report()
-            time.sleep(_REPORT_INTERVAL)
-
-    def close(self) -> None:
-        if self.counts and self.process == os.getpid():
-            self.report()
-
-    def report(self) -> None:
-        """Announces the routes, and then reports the counts. It keeps those that no node has confirmed. The
-        announcement comes first because a node that hangs can process a report later, and would count it twice."""
-        with self.sending, contextlib.suppress(OncedError):
-            list(self.send(self.routes))
-            with self.lock:
-                entries = [(*name, count) for name, count in self.counts.items()]
-            for part in self.send(entries):
-                with self.lock:
-                    self.counts -= collections.Counter({(route, result): count for route, result, count in part})
-
-    def send(self, entries: list[tuple[str, str, int]]) -> Iterator[list[tuple[str, str, int]]]:
-        """Sends entries in parts that fit into a report. Yields each part that a node has accepted."""
-        for start in range(0, len(entries), _MAX_ENTRIES):
-            part = entries[start:start + _MAX_ENTRIES]
-            observed = [{"route": route, "result": result, "count": count} for route, result, count in part]
-            self.client._call("POST", "/v1/reports", {"observed": observed}, "", timeout=_REPORT_TIMEOUT)
-            yield part
-
-
-# ----------------------------------------------------------------------------------------------------------------
-# Exceptions that a framework turns into responses
 
 # The errors with which a handler chooses its response.
 _HTTP_ERRORS = {"starlette.exceptions.HTTPException", "fastapi.exceptions.RequestValidationError",
@@ -1750,6 +622,10 @@ def _on_rest_framework_view(watch: _Watch, view: Any, request: Any, /, *_: Any, 
     view.handle_exception = _observed(view.handle_exception, _Watch.note)
 
 
+def _is_rest_framework(view: Callable) -> bool:
+    return hasattr(getattr(view, "cls", None), "initialize_request")
+
+
 def _hook(on_call: Callable) -> Callable:
     return functools.partial(_observed, on_call=on_call)
 
@@ -1785,1015 +661,124 @@ def _install_hooks() -> None:
 
 
 # ----------------------------------------------------------------------------------------------------------------
-# Operations that do not start with an HTTP request
+# Calls to the nodes.
 
 
-class NotExecuted(Exception):
-    """Says that an operation had no effect, so that its key can be used again."""
+class _Node:
+    """The address of a node, and its idle connections. http.client never repeats a request by itself."""
 
+    def __init__(self, url):
+        self.url = url.strip().rstrip("/")
+        parts = urlsplit(self.url)
+        if parts.scheme not in ("http", "https") or not parts.hostname or parts.path or parts.query or parts.username:
+            raise ValueError(f"{url!r} is not the URL of a node; expected http://HOST:PORT or https://HOST:PORT")
+        self.host, self.port = parts.hostname, parts.port or (443 if parts.scheme == "https" else 80)
+        self.tls = ssl.create_default_context() if parts.scheme == "https" else None
+        self.idle = []  # (process, time, connection)
+        self.enforces = False  # It refuses the calls for other clusters.
+        self.trusted_until = 0.0  # It does not, but has recently named the right cluster.
 
-class Client:
-    """Calls the HTTP API of a cluster. Threads can share a Client.
+    def __del__(self):
+        for _, _, connection in getattr(self, "idle", ()):
+            connection.close()
 
-        cluster = onced.Client(["http://onced-1:8480", "http://onced-2:8480", "http://onced-3:8480"])
-        charge = cluster.once("invoice-7", lambda: pay(invoice), request={"amount": 1299})
-
-    Each of the other methods is one call of the API, and returns its JSON. They also accept scope, account, and
-    timeout. A call is repeated on one node after the other until its result is known, for up to timeout seconds
-    (default: 30). All errors are OncedErrors.
-
-    A Client never mixes two clusters. It starts with the one that most of the nodes belong to, and follows a restore or
-    a recovery. With cluster_id, whose default is ONCED_CLUSTER_ID, it uses only that cluster.
-    """
-
-    def __init__(self, nodes=None, token=None, *, log=None, cluster_id=None):
-        nodes = nodes or os.environ.get("ONCED_NODES") or "http://127.0.0.1:8480"
-        self.nodes = [_Node(url) for url in (nodes.split(",") if isinstance(nodes, str) else nodes)]
-        self.token = (os.environ.get("ONCED_TOKEN", "") if token is None else token).strip()
-        self.log = log or logging.getLogger("onced")
-        self._current = 0  # the index of the node that gets the next call
-        self._next_search = 0.0  # for the leader
-        self._down_until = 0.0  # 0 if a node processed the last call
-        self._binding = _Binding(self, cluster_id or os.environ.get("ONCED_CLUSTER_ID", "").strip())
-
-    @property
-    def cluster_id(self) -> str | None:
-        """The ID of the cluster in use. The first call chooses it."""
-        return self._binding.cluster or None
-
-    def once(self, key, function, request=None, *, scope="", account=None, wait=0, **options):
-        """Runs function once for a key, and returns its result. A repeated call returns the same.
-
-        The result can contain JSON's types, Decimal, datetime, date, time, timedelta, UUID, bytes, and sets. Even in
-        the first call, tuples become lists, enums their values, and dataclasses and objects with model_dump or to_dict
-        become dictionaries. Any other result is only returned by the first call. A repeated one raises the error
-        response_not_kept.
-
-        request describes the operation, with the same types. The same key with another request is an error. After an
-        exception, the operation may have happened, so it does not run again until someone has settled the key. If
-        nothing happened, the function raises NotExecuted. The options are those of reserve.
-        """
-        if inspect.iscoroutinefunction(function):
-            raise TypeError("Client.once cannot run an asynchronous function; use AsyncClient")
-        operation = self._begin(key, function, request, scope, account, wait, options)
-        if not isinstance(operation, Operation):
-            return _stored_result(operation)
-        try:
-            result = _store_result(function(), self.log)
-        except BaseException as error:
-            operation.fail(error)
-            raise
-        return operation.succeed(*result)
-
-    def reserve(self, key, fingerprint="", *, lease=30, wait=0, scope="", account=None, timeout=30, _tag="",
-                **options):
-        """Requests the right to run an operation. If "replayed" is true in the result, the operation is done.
-        Otherwise, run it, and then call complete with the token. Section 5.3 of the specification lists the options."""
-        fields = {"owner": secrets.token_hex(16) + _tag, "fingerprint": fingerprint, "lease": lease, **options}
-        sent = time.monotonic()
-        target = {"scope": scope, "account": account}
-        try:
-            reserved = self._post(key, "reserve", fields, "replayed", wait=wait, timeout=timeout, **target)
-            while not reserved["replayed"] and not self._binding.hold((scope or "", key, reserved.get("token"))):
-                # A holder on a replaced node has the same token. The next reservation gets another one.
-                self._post(key, "release", {"token": reserved["token"]}, "key", timeout=timeout, **target)
-                fields["owner"] = "r" + fields["owner"]  # A node refuses an owner that has released the key.
-                reserved = self._post(key, "reserve", fields, "replayed", wait=wait, timeout=timeout, **target)
-            if not reserved.get("repeated") or time.monotonic() - sent <= lease / 2:
-                return reserved
-            error = OncedError("unavailable", "the lease may have expired before the reservation arrived")
-            error.uncertain = True
-        except OncedError as refused:
-            error = refused
-        if error.uncertain and "owner" not in options:
-            # A reservation that nobody knows about must not block the key.
-            deadline = time.monotonic() + CANCEL_TIMEOUT
-            _shared(_Cancels).add(lambda: self._cancel(key, fields["owner"], target, deadline))
-        raise error
-
-    def complete(self, key, token, response=None, *, unknown="", **target):
-        """Stores the response of an operation: a dictionary with status, headers, and body. If it is not known whether
-        the operation happened, set unknown to the reason instead."""
-        fields = {"response": response} if response else {"outcome": "unknown", "reason": _shorten(unknown, 1024)}
-        return self._post_as_holder(key, token, "complete", fields, "state", **target)
-
-    def release(self, key, token, **target):
-        """Makes the key unused again, because nothing happened."""
-        return self._post_as_holder(key, token, "release", {}, "key", **target)
-
-    def renew(self, key, token, *, lease=None, **target):
-        """Starts a new lease."""
-        return self._post_as_holder(key, token, "renew", {"lease": lease}, "lease_expires_at", **target)
-
-    def get(self, key, *, scope="", **target):
-        """Returns the record of a key."""
-        return self._call("GET", _path(key, "", scope), None, "state", **target)
-
-    def _reserve_timeout(self) -> float:
-        """Returns how long a request can wait for its reservation. In an outage, only one request in ten seconds waits
-        long. The others must not occupy the threads of the server, which also has other work."""
-        now = time.monotonic()
-        if now < self._down_until:
-            return 1
-        if self._down_until:
-            self._down_until = now + CALL_TIMEOUT
-        return CALL_TIMEOUT
-
-    def _begin(self, key, function, request, scope, account, wait, options) -> Operation | dict:
-        """Performs the first steps of once. Returns the operation if it must run now, else the replay."""
-        if not callable(function) or inspect.isgeneratorfunction(function) or inspect.isasyncgenfunction(function):
-            raise TypeError(f"once requires a function that does its work when it is called, not {function!r}")
-        digest = fingerprint("", "", "", [("content-type", "application/json")], _to_json(request)[0].encode())
-        account = None if account is None else _account_name(account)
-        operation = Operation(self, key, scope, account, None, {"fingerprint": digest, **options})
-        stored = operation.reserve(wait)
-        if stored:
-            return stored
-        operation.confirm()
-        return operation
-
-    def _cancel(self, key, owner, target, deadline):
-        try:
-            self._post(key, "release", {"owner": owner}, "key", timeout=deadline - time.monotonic(), **target)
-        except OncedError as error:
-            self.log.warning("canceling a failed reserve: %s; the key can stay reserved until its lease expires", error)
-
-    def _post(self, key, call, fields, member, *, scope="", **options) -> dict:
-        return self._call("POST", _path(key, call, scope), fields, member, **options)
-
-    def _post_as_holder(self, key: str, token: int, call: str, fields: dict, member: str, **options: Any) -> dict:
-        held = (options.get("scope") or "", key, token)
-        result = self._post(key, call, {"token": token, **fields}, member, held=held, **options)
-        if call != "renew":
-            self._binding.drop(held)
-        return result
-
-    def _call(self, method, path, fields, member, *, account=None, wait=0, timeout=30, held=None) -> dict:
-        """Sends a request to one node after the other until its result is known. Every result has the given member.
-        held is the reservation whose token the request has."""
-        headers = {"Content-Type": "application/json"}
-        if self.token:
-            headers["Authorization"] = f"Bearer {self.token}"
-        if account is not None:
-            headers["Onced-Tenant"] = tenant_of(_account_name(account))
-        wait_until = time.monotonic() + wait
-        deadline = wait_until + timeout
-        count, problems, pause_until = len(self.nodes), {}, {}  # of the nodes that have failed
-        uncertain = False  # An earlier try may have taken effect.
-        foreign = {}  # why nodes of other clusters have refused, which says more than later failures
-        binding = self._binding
-        undecided = binding.bind(deadline)  # why no cluster can be chosen
-        for attempt in itertools.count():
-            now, first = time.monotonic(), self._current
-            index = min(((first + i) % count for i in range(count)), key=lambda i: max(pause_until.get(i, 0), now))
-            pause = pause_until.get(index, 0) - now
-            if undecided or now + max(pause, 0) >= deadline:
+    def connect(self, timeout=2):
+        """Returns an idle connection that the node has not closed, or a new one."""
+        while self.idle:
+            try:
+                process, since, connection = self.idle.pop()
+            except IndexError:  # Another thread was faster.
                 break
-            if pause > 0:
-                time.sleep(pause)
-            node, waiting = self.nodes[index], max(wait_until - time.monotonic(), 0)
-            left = deadline - time.monotonic() - waiting
-            if len(problems) < count - 1:
-                left /= 2  # for the nodes that have not been tried
-            sent = False
-            named = headers["Onced-Cluster"] = binding.name()
-            if held and not binding.hold(held):
-                raise OncedError("stale_token", "the reservation was made in a cluster that another one has replaced")
-            try:
-                body = fields and json.dumps(_with_durations({**fields, "wait": waiting}), ensure_ascii=False).encode()
-                limit = min(max(left, 0.05), 5)
-                binding.verify(node, named, limit)
-                connection = node.connect()
-                sent = True
-                status, reply_headers, data = node.send(connection, method, path, headers, body, limit + waiting)
-                binding.check(node, named, status, reply_headers, data)
-                result = _decode_result(status, reply_headers, data, member)
-                self._down_until = 0.0
-                if reply_headers.get("Onced-Role") == "follower" and time.monotonic() > self._next_search:
-                    self._next_search = time.monotonic() + 10
-                    _in_background(self._find_leader, daemon=True)
-                return result
-            except _OtherCluster as refusal:
-                error, sent, undecided = refusal, refusal.sent, binding.rebind(node, refusal, deadline)
-            except OncedError as reply:
-                error = reply
-            except (OSError, http.client.HTTPException) as cause:
-                error = OncedError("unavailable", str(cause) or type(cause).__name__)
-            if error.final:
-                self._down_until = 0.0
-                error.uncertain = uncertain
-                raise error
-            uncertain, node.trusted_until = uncertain or sent, 0.0
-            if isinstance(error, _OtherCluster) and named != binding.name():
-                problems, pause_until, foreign = {}, {}, {}  # The earlier tries were meant for another cluster.
-                continue
-            pause = min(0.05 * 2 ** (attempt // count), 1) * random.uniform(0.5, 1)
-            pause_until[index] = time.monotonic() + max(pause, error.retry_after or 0)
-            problems[index] = f"{node.url}: {error.detail}"
-            if isinstance(error, _OtherCluster) and binding.cluster and error.identity.cluster:
-                foreign[index] = problems[index]
-            if self._current == index and count > 1:
-                self._current = (index + 1) % count
-                self.log.warning("a node failed; continuing with the next one: %s", problems[index])
-            elif attempt == 0 and not self._down_until:
-                self.log.warning("a node failed; trying again: %s", problems[index])
-        if problems or undecided:
-            self._down_until = time.monotonic() + CALL_TIMEOUT
-        detail = undecided or "; ".join(["no node processed the call in time", *{**problems, **foreign}.values()])
-        error = OncedError("unavailable", detail, retry_after=1)
-        error.uncertain = uncertain
-        raise error
+            if process == os.getpid() and time.monotonic() - since < MAX_IDLE and _is_open(connection.sock):
+                return connection
+            connection.close()
+        if self.tls:
+            connection = http.client.HTTPSConnection(self.host, self.port, timeout=min(timeout, 2), context=self.tls)
+        else:
+            connection = http.client.HTTPConnection(self.host, self.port, timeout=min(timeout, 2))
+        connection.connect()
+        return connection
 
-    def _find_leader(self):
-        """Makes later calls start with the leader, because a follower has to forward them."""
-        for index, node in enumerate(self.nodes):
-            named = self._binding.name()
-            try:
-                self._binding.verify(node, named, 1)
-                status, headers, data = node.send(node.connect(), "GET", "/readyz", {}, None, 1)
-                self._binding.check(node, named, status, headers, data)
-            except (OSError, http.client.HTTPException, _OtherCluster):
-                continue
-            if headers.get("Onced-Role") == "leader":
-                self._current = index
-
-
-class AsyncClient:
-    """The same as Client for asyncio. All methods are asynchronous, and once awaits the result of its function."""
-
-    def __init__(self, nodes=None, token=None, *, log=None, cluster_id=None):
-        self._client = Client(nodes, token, log=log, cluster_id=cluster_id)
-
-    @property
-    def cluster_id(self) -> str | None:
-        """The ID of the cluster in use. The first call chooses it."""
-        return self._client.cluster_id
-
-    def __getattr__(self, name):
-        return functools.partial(_in_thread, getattr(self._client, name))
-
-    async def reserve(self, key, fingerprint="", *, scope="", account=None, **options):
-        target = {"scope": scope, "account": account}
-
-        def release(reserved):
-            if not reserved["replayed"]:
-                self._client.release(key, reserved["token"], **target)
-
-        return await _in_thread(self._client.reserve, key, fingerprint, **target, **options, if_canceled=release)
-
-    async def once(self, key, function, request=None, *, scope="", account=None, wait=0, **options):
-        begin = self._client._begin
-        operation = await _in_thread(begin, key, function, request, scope, account, wait, options, if_canceled=_abandon)
-        if not isinstance(operation, Operation):
-            return _stored_result(operation)
+    def send(self, connection, method, path, headers, body, timeout):
+        """Sends a request once. Returns the status, the headers, and the body of the response."""
         try:
-            result = _store_result(await _awaited(function()), self._client.log)
-        except BaseException as error:
-            await _in_thread(operation.fail, error)
+            connection.sock.settimeout(timeout)
+            connection.request(method, path, body, headers)
+            response = connection.getresponse()
+            data = response.read()
+        except BaseException:
+            connection.close()
             raise
-        return await _in_thread(operation.succeed, *result)
+        if response.will_close or headers.get("Connection") == "close":
+            connection.close()
+        else:
+            now = time.monotonic()
+            self.idle.append((os.getpid(), now, connection))
+            with contextlib.suppress(IndexError):  # Another thread can take the last connection.
+                while now - self.idle[0][1] > MAX_IDLE:
+                    self.idle.pop(0)[2].close()
+        return response.status, response.headers, data
 
 
-# ----------------------------------------------------------------------------------------------------------------
-# Results of once
-#
-# A result is stored as plain JSON, which every client can read. If it has other types, the header Onced-Types has their
-# shape: the name of a type, or a list with the name of a container and the shape of each element. A dictionary has two
-# elements for each member: the key and the value. The shape of plain JSON is null.
-
-_SCALARS: dict[str, tuple[Any, Callable, Callable]] = {  # the type, and the conversions to and from JSON
-    "decimal": (Decimal, str, Decimal),
-    "datetime": (datetime, datetime.isoformat, datetime.fromisoformat),  # before date, which is its base class
-    "date": (date, date.isoformat, date.fromisoformat),
-    "time": (time_of_day, time_of_day.isoformat, time_of_day.fromisoformat),
-    "timedelta": (timedelta, timedelta.total_seconds, lambda seconds: timedelta(seconds=seconds)),
-    "uuid": (UUID, str, UUID),
-    "bytes": ((bytes, bytearray), lambda data: base64.b64encode(data).decode(), base64.b64decode),
-}
-_CONTAINERS = {"list": list, "tuple": tuple, "set": set, "frozenset": frozenset}
-
-
-class _NotRun(TypeError):
-    """Says that a result contains work that has not run, or not ended."""
-
-    def __str__(self) -> str:
-        return (f"got a {self.args[0]} instead of a value, so its work may not have run; return the result of the "
-                "work, and use AsyncClient if it is asynchronous")
-
-
-def _store_result(result: Any, log: logging.Logger) -> tuple[dict, Any]:
-    """Returns the response that stores the result of a function, and what the first call of once returns."""
-    if inspect.isroutine(result) or isinstance(result, functools.partial):  # such as "lambda: charge"
-        raise _NotRun(type(result).__name__)
+def _is_open(sock) -> bool:
+    """Reports whether an idle connection is open. There is nothing to read, not even the end."""
+    sock.settimeout(0)
     try:
-        text, shape = _to_json(result)
-        headers = [("content-type", "application/json")]
-        if shape:
-            types = json.dumps(shape, separators=(",", ":"))
-            if len(types) > 1024:  # The shape of a long list repeats itself.
-                types = base64.b64encode(zlib.compress(types.encode())).decode()
-            headers.append(("Onced-Types", f"python {types}"))
-        response = _encode_response(200, headers, text.encode())
-        return response, _stored_result({"response": response})
-    except _NotRun:
-        raise
-    except Exception as error:  # noqa: BLE001 (The operation has happened, whatever is wrong with its result.)
-        log.warning("the result of an operation cannot be stored, so a repeated call gets an error: %s", error)
-        return _encode_response(200, [], None), result
-
-
-def _stored_result(stored: dict) -> Any:
-    """Returns the result of once in a replay."""
-    _, headers, body = _decode_response(stored["response"])
-    if body is None:
-        raise OncedError("response_not_kept", "the operation is done, but its result was not kept, because it was too "
-                         "large or had a type that cannot be stored")
-    language, _, types = "".join(_values(headers, "onced-types")).partition(" ")
-    shape = None
-    if language == "python":
-        with contextlib.suppress(ValueError):
-            shape = json.loads(types if types.startswith(("[", '"')) else _decompress(base64.b64decode(types)))
-    return _restore(json.loads(body.decode()), shape)
-
-
-def _to_json(value: Any) -> tuple[str, Any]:
-    """Returns a value as JSON, and its shape."""
-    with contextlib.suppress(TypeError):
-        return json.dumps(value), None
-    unsupported: list[str] = []
-    plain, shape = _flatten(value, unsupported)
-    if unsupported:
-        raise TypeError(f"{unsupported[0]} cannot be stored as JSON")
-    return json.dumps(plain), shape
-
-
-def _flatten(value: Any, unsupported: list[str], hashable: bool = False) -> tuple[Any, Any]:
-    """Returns a value in JSON's types, and its shape. It continues after an unsupported part, to find any _NotRun."""
-    if value is None or isinstance(value, (str, int, float)):
-        return value, None
-    if isinstance(value, timedelta) and abs(value.days) > 90_000:  # As a float, it would lose its microseconds.
-        unsupported.append("a timedelta of centuries")
-    for name, (kind, encode, _) in _SCALARS.items():
-        if isinstance(value, kind):
-            return encode(value), name
-    if isinstance(value, Mapping):
-        members, shapes = {}, []
-        for key, member in value.items():
-            key, key_shape = _flatten(key, unsupported, True)
-            key = key if isinstance(key, str) else json.dumps(key)
-            if key in members:
-                unsupported.append(f"the repeated key {key!r}")
-            members[key], shape = _flatten(member, unsupported)
-            shapes += [key_shape, shape]
-        return members, ["dict", *shapes] if any(shapes) else None
-    if isinstance(value, (list, tuple, set, frozenset)):
-        unordered = isinstance(value, (set, frozenset))
-        name = "frozenset" if isinstance(value, frozenset) else "set" if unordered else "tuple" if hashable else "list"
-        pairs = [_flatten(element, unsupported, name != "list") for element in value]
-        if unordered:  # The fingerprint of a request must be the same in every process.
-            pairs.sort(key=json.dumps)
-        shapes = [shape for _, shape in pairs]
-        return [plain for plain, _ in pairs], [name, *shapes] if name != "list" or any(shapes) else None
-    if isinstance(value, enum.Enum):
-        return _flatten(value.value, unsupported, hashable)
-    if isinstance(value, (Awaitable, Generator, AsyncGenerator, Future, map, filter)):
-        raise _NotRun(type(value).__name__)
-    if not hashable:
-        if dataclasses.is_dataclass(type(value)):
-            fields = {field.name: getattr(value, field.name) for field in dataclasses.fields(value)}
-            return _flatten(fields, unsupported)
-        for method in "model_dump", "to_dict":  # of pydantic, and of Stripe and other libraries
-            if hasattr(type(value), method):
-                return _flatten(getattr(value, method)(), unsupported)
-    unsupported.append(f"a value of type {type(value).__name__}")
-    return None, None
-
-
-def _restore(plain: Any, shape: Any) -> Any:
-    """Reverses _flatten. A part whose shape is unknown or does not fit stays plain JSON."""
-    with contextlib.suppress(TypeError, ValueError, LookupError, ArithmeticError, AttributeError):
-        if isinstance(shape, str):
-            return _SCALARS[shape][2](plain)
-        if shape and shape[0] == "dict" and len(shape) == 1 + 2 * len(plain):
-            members = zip(plain.items(), shape[1::2], shape[2::2])
-            return {_restore_key(key, key_shape): _restore(value, value_shape)
-                    for (key, value), key_shape, value_shape in members}
-        if shape and isinstance(plain, list) and len(shape) == 1 + len(plain):
-            return _CONTAINERS[shape[0]](map(_restore, plain, shape[1:]))
-    return plain
-
-
-def _restore_key(key: str, shape: Any) -> Any:
-    """Restores the key of a dictionary. One that is not a string in JSON has been converted to JSON text."""
-    return _restore(json.loads(key) if shape == "timedelta" or isinstance(shape, list) else key, shape)
-
-
-# ----------------------------------------------------------------------------------------------------------------
-# Callers of a protected service
-
-
-def new_key() -> str:
-    """Returns a new idempotency key. Create it before the first attempt, and store it with the order. If the order has
-    an ID, use that instead."""
-    return secrets.token_hex(16)
-
-
-@dataclass
-class Response:
-    status: int
-    headers: http.client.HTTPMessage
-    body: bytes
-
-    def json(self):
-        return json.loads(self.body)
-
-
-def send_once(request: urllib.request.Request, key: str, timeout: float = 40) -> Response:
-    """Sends a request, and repeats it with the same key until its result is known.
-
-        order = urllib.request.Request("https://shop.example/charge", json.dumps(data).encode(),
-                                       {"Content-Type": "application/json"})
-        response = onced.send_once(order, key="order-42")
-
-    The response can be a rejection by the service, such as 402. If there is no final response, the function raises an
-    OncedError, whose retry says what to do. timeout limits one attempt, and must be longer than the operation can take.
-    """
-    if request.get_method() in ("GET", "HEAD") or not isinstance(request.data, (bytes, type(None))):
-        raise ValueError("send_once requires a method such as POST, and a body of type bytes")
-    request.add_header("Idempotency-Key", key)
-    opener = urllib.request.build_opener(_Redirects)
-    give_up_at = time.monotonic() + 2 * timeout + 60
-    for attempt in itertools.count():
-        response, cause, advice = None, None, Advice("same_key", repeat=True)
-        try:
-            try:
-                reply = opener.open(request, timeout=timeout)
-            except urllib.error.HTTPError as error:  # any status except 2xx
-                reply = error
-            with reply:
-                response = Response(reply.status, reply.headers, reply.read())
-            advice = advise(response.status, response.headers, response.body)
-        except (OSError, http.client.HTTPException) as error:
-            cause = error
-        if advice.advice == "done":
-            return response
-        pause = advice.retry_after or min(2 ** attempt, 10) * random.uniform(0.5, 1)
-        if not advice.repeat or time.monotonic() + pause > give_up_at:
-            last = f"the last response had status {response.status}" if response else f"the last error was: {cause}"
-            detail = f"the result is not known yet; try again later with the same key ({last})"
-            raise OncedError(advice.code or "outcome_unknown", advice.detail or detail, retry=advice.advice) from cause
-        time.sleep(pause)
-
-
-@dataclass
-class Advice:
-    """What a caller does after a response."""
-
-    advice: str  # "done", or a value of OncedError.retry
-    repeat: bool = False  # whether to send the request again without asking anyone
-    retry_after: int | None = None  # seconds to wait before that, if the response says it
-    code: str | None = None
-    detail: str | None = None
-
-
-def advise(status: int, headers, body: bytes) -> Advice:
-    """Returns what to do after a response. send_once uses it, and you can use it with other HTTP libraries."""
-    retry_after = headers.get("Retry-After") or ""
-    retry_after = int(retry_after) if re.fullmatch("[0-9]{1,9}", retry_after) else None  # It can be a date.
-    problem = _json_object(body) if status >= 400 else {}
-    for found in problem, problem.get("error"):  # In the contract "stripe", the error is a member.
-        if isinstance(found, dict) and found.get("retry") in ("same_key", "stop", "fix"):
-            return Advice(found["retry"], found["retry"] == "same_key", retry_after or found.get("retry_after"),
-                          found.get("code"), found.get("detail") or found.get("message"))
-    replayed = headers.get("Idempotency-Replayed") or headers.get("Idempotent-Replayed")
-    if replayed == "true" or replayed and status < 500:
-        return Advice("done")
-    # Without the header, the response is not from onced. If it is not a temporary error of a proxy, it can be a login
-    # page, or the route is not protected. Then every repetition would run the operation again.
-    return Advice("same_key", status >= 500 or status == 429, retry_after)
-
-
-class _Redirects(urllib.request.HTTPRedirectHandler):
-    """Follows only redirects that ask for the same request at another URL of the same host."""
-
-    http_error_308 = urllib.request.HTTPRedirectHandler.http_error_302
-
-    def redirect_request(self, request, _body, status, _reason, _headers, url):
-        old, new = urlsplit(request.full_url), urlsplit(url)
-        if status in (307, 308) and old.hostname == new.hostname and new.scheme in (old.scheme, "https"):
-            return urllib.request.Request(url, request.data, request.headers, method=request.get_method())
-        return None
-
-
-# ----------------------------------------------------------------------------------------------------------------
-# Errors
-
-CODES = {  # the status, the advice, and the title of each error (section 5.12 of the specification)
-    "idempotency_key_required": (400, "fix", "An idempotency key is required"),
-    "idempotency_key_invalid": (400, "fix", "The idempotency key is invalid"),
-    "invalid_request": (400, "fix", "The request is invalid"),
-    "unauthenticated": (401, "fix", "The credentials are missing or unknown"),
-    "forbidden": (403, "fix", "The credentials do not allow this request"),
-    "key_not_found": (404, "fix", "The key has no record"),
-    "request_in_progress": (409, "same_key", "The first request with this key is still running"),
-    "idempotency_conflict": (409, "fix", "The key was used for a different request"),
-    "outcome_unknown": (409, "same_key", "The operation may have happened"),
-    "key_expired": (409, "stop", "The key has expired"),
-    "stale_token": (409, "stop", "The caller no longer holds the reservation"),
-    "already_completed": (409, "stop", "The record is already completed"),
-    "response_not_kept": (409, "stop", "The operation is done, but its response was not kept"),
-    "response_too_large": (413, "fix", "The response is too large to store"),
-    "request_too_large": (413, "fix", "The request is too large"),
-    "rate_limited": (429, "same_key", "Too many requests"),
-    "quota_exceeded": (429, "same_key", "Too many idempotency keys are in use"),
-    "upstream_unavailable": (503, "same_key", "The service behind the gateway cannot be reached"),
-    "unavailable": (503, "same_key", "onced is temporarily unavailable"),
-}
-
-
-class OncedError(Exception):
-    """An error of onced. code is the reason, such as "request_in_progress". retry says what to do next:
-
-    same_key: Repeat the call with the same key, after retry_after seconds.
-    stop: Do not repeat the operation, not even with a new key, until someone has checked whether it happened.
-    fix: Correct the call.
-    """
-
-    final = False  # A node has refused the call, so it must not be repeated.
-    uncertain = False  # The call may have taken effect in spite of the error.
-
-    def __init__(self, code, detail, *, retry=None, retry_after=None, record=None):
-        super().__init__(f"{code}: {detail}")
-        self.status, advice, self.title = CODES.get(code, CODES["unavailable"])
-        self.code, self.detail, self.retry, self.retry_after = code, detail, retry or advice, retry_after
-        self.record = record or {}  # the record that caused the error, without its response
-
-
-def _too_large(limit: int) -> OncedError:
-    return OncedError("request_too_large", f"the request body exceeds {limit} bytes")
-
-
-def _unreadable_body() -> OncedError:
-    return OncedError("idempotency_key_invalid", "the body cannot be parsed, so its key cannot be read")
-
-
-def _incomplete_body() -> OncedError:
-    # An earlier request with the same key may have been executed, so the client must not use a new one.
-    return OncedError("invalid_request", "the request body is incomplete", retry="same_key", retry_after=1)
-
-
-# ----------------------------------------------------------------------------------------------------------------
-# Pages for browsers
-#
-# The Go package errorpage is the reference. An earlier request with the same key may have run, so no page says that
-# nothing happened.
-
-_RELOAD = "Wait a moment, then reload this page. If your browser asks, let it send the form again. Do not fill out a new form."
-_CHECK_FIRST = "If you have sent this form before, check whether it went through before you start over."
-_CONTACT = "Do not fill out a new form until you have checked your account or contacted us."
-
-# (code or advice, title, what has happened, next step). The first match applies, and the last row matches all.
-_PAGE_TEXTS = [
-    ("idempotency_conflict", "This form was already sent",
-     "It was first sent with different details, and that request may have gone through. Your changes were not applied.",
-     _CONTACT),
-    ("key_expired", "This form was already sent",
-     "That request may have gone through, but its result is no longer available.", _CONTACT),
-    ("response_not_kept", "This form was already sent",
-     "Your request was processed, but we cannot show its result again.", _CONTACT),
-    ("stop", "We could not confirm your request", "It may have gone through.", _CONTACT),
-    ("outcome_unknown", "We could not confirm your request yet", "It may have gone through.", _RELOAD),
-    ("request_in_progress", "We are still working on your request", "It is taking longer than usual.", _RELOAD),
-    ("same_key", "Please try again in a moment", "We cannot complete your request right now.", _RELOAD),
-    ("unauthenticated", "Please sign in", "You are not signed in, or your session has ended.", _CHECK_FIRST),
-    ("request_too_large", "This form is too large",
-     "Go back, and choose smaller files or enter less text.", _CHECK_FIRST),
-    ("", "We could not accept this request", "The page that sent it may be out of date.", _CHECK_FIRST),
-]
-
-_PAGE = """<!doctype html>
-<html lang="en">
-<meta charset="utf-8">
-<meta name="viewport" content="width=device-width, initial-scale=1">
-<meta name="color-scheme" content="light dark">
-<title>%s</title>
-<style>
-body { font: 1.125rem/1.5 system-ui, sans-serif; max-width: 34rem; margin: 12vh auto; padding: 0 1.25rem; overflow-wrap: anywhere }
-h1 { font-size: 1.625rem; line-height: 1.25 }
-footer { margin-top: 2.5rem; border-top: 1px solid #8886; font-size: .8125rem; opacity: .7 }
-</style>
-<main>
-<h1>%s</h1>
-<p>%s</p>
-<p>%s</p>
-</main>
-<footer>
-<p>Details for support: <code>%s</code>: %s</p>
-<p></p>
-</footer>
-</html>
-"""
-
-
-def _is_navigation(request: Request) -> bool:
-    """Reports whether a browser shows the response to a request as a page."""
-    mode = request.header("Sec-Fetch-Mode")  # Browsers send it only over HTTPS and to localhost.
-    return mode == "navigate" if mode else (request.header("Accept") or "").startswith("text/html,application/xhtml+xml")
-
-
-def _page(error: OncedError) -> bytes:
-    _, title, what, step = next(row for row in _PAGE_TEXTS if row[0] in (error.code, error.retry, ""))
-    entities = str.maketrans({"<": "&lt;", ">": "&gt;", "&": "&amp;", "'": "&#39;", '"': "&#34;"})
-    code, detail = (str(text).translate(entities) for text in (error.code, error.detail))
-    return (_PAGE % (title, title, what, step, code, detail)).encode(errors="replace")
-
-
-# ----------------------------------------------------------------------------------------------------------------
-# One protected operation
-
-LOST = "stale_token", "already_completed", "outcome_unknown"  # The caller no longer holds the reservation.
-
-
-def _ending_after(error: BaseException) -> tuple[str, None, str]:
-    """Returns the arguments of Operation.end for an operation that has raised an exception."""
-    outcome = "not-executed" if isinstance(error, NotExecuted) else "unknown"
-    return outcome, None, f"the handler failed: {type(error).__name__}: {error}"
-
-
-class Operation:
-    """An operation that this process has reserved. A handler can use these attributes:
-
-    key: the idempotency key.
-    token: a number that is larger for every later reservation. Other services can use it to refuse older attempts.
-    attempt: 1, unless on_lapse is "retry" and an earlier attempt may have happened.
-    lost: whether the reservation is lost, so that another attempt can run at the same time.
-
-    The methods are for the rest of this file. They wait for the cluster.
-    """
-
-    def __init__(self, client, key, scope, account, timeout, options, corrected="", tagged=""):
-        self.key, self.token, self.attempt, self.lost = key, 0, 0, False
-        self.client, self.options, self.watch = client, options, _Watch()
-        self.corrected = corrected  # the fingerprint as other servers compute it; see same_request
-        self.tag = tagged and "~" + tagged.removeprefix("f1:")[:22]
-        self.fingerprints = list(dict.fromkeys(filter(None, [options.get("fingerprint"), corrected])))
-        self.target = {"scope": scope, "account": account}
-        self.lease = options.get("lease") or 30
-        self.renewed = 0.0  # when the last successful reserve or renew was sent
-        self.lease_ends = 0.0  # by the cluster's clock
-        self.renew_until = time.monotonic() + timeout if timeout else float("inf")
-        self.expired = False  # The lease had expired before it was renewed.
-        self.outcome = self.response = self.reason = None
-        self.recorded = False  # The cluster has accepted the outcome.
-        self.ended = False  # The cluster has accepted the outcome, or another attempt has the key.
-        self.expires = None  # when the retention of the stored response ends
-        self.other = None  # the replay of another attempt, whose response counts instead
-
-    def reserve(self, wait=0) -> dict | None:
-        """Returns None if this process has the reservation, or the replay of a completed operation."""
-        sent, timeout = time.monotonic(), self.client._reserve_timeout()
-        try:
-            reserved = self.client.reserve(self.key, **self.options, **self.target, wait=wait, timeout=timeout,
-                                           _tag=self.tag)
-        except OncedError as error:
-            if error.code == "idempotency_conflict" and self.same_request(error.record):
-                self.options["fingerprint"] = error.record["fingerprint"]
-                return self.reserve(wait)
-            redirect = self.find_redirect() if error.code == "idempotency_conflict" else None
-            if redirect:
-                return redirect
-            raise
-        if reserved["replayed"]:
-            return reserved
-        if not self.token:
-            _shared(_Renewals).add(self, self.lease / 3)
-        self.token, self.attempt = reserved["token"], reserved["attempt"]
-        self.renewed, self.lease_ends = sent, _parse_time(reserved["lease_expires_at"])
-        return None
-
-    def same_request(self, record: dict) -> bool:
-        """Reports whether a record with another fingerprint is for the same request.
-
-        All releases must replay each other's records, so they all send the fingerprint of the first release. Behind
-        nginx and uWSGI, and for forms in another order, it differs for requests with the same meaning. The owner of a
-        record therefore ends with a tag, which is the start of a fingerprint without these faults.
-        """
-        if not self.tag or record.get("fingerprint") in (None, self.options["fingerprint"]):
-            return False
-        return record.get("owner", "").endswith(self.tag) or record["fingerprint"] == self.corrected
-
-    def is_fresh(self) -> bool:
-        """Reports whether the lease was renewed less than a second ago. The operation can only start then, so that
-        others know when it has started at the latest if this process fails."""
-        return not self.expired and time.monotonic() - self.renewed < min(self.lease, 1)
-
-    def confirm(self):
-        """Renews the lease until the operation can start. If the lease has expired in the meantime, others may have
-        concluded that the operation never happened, so it must not start (section 3.3 of the specification)."""
-        try:
-            while not self.is_fresh():
-                if self.expired:
-                    raise OncedError("unavailable", "the lease expired before the operation started, so it did not run")
-                self.renew(CALL_TIMEOUT)
-        except OncedError as error:
-            self.end("not-executed")
-            _in_background(self.record, RECORD_TIMEOUT)
-            raise OncedError("unavailable", error.detail, retry_after=1) from error
-
-    def renew(self, timeout):
-        sent = time.monotonic()
-        renewed = self.client.renew(self.key, self.token, lease=self.lease, timeout=timeout, **self.target)
-        ends = _parse_time(renewed["lease_expires_at"])
-        self.expired = self.expired or ends - self.lease >= self.lease_ends
-        self.renewed, self.lease_ends, self.lost = sent, ends, False
-
-    def renew_in_background(self) -> float | None:
-        """Renews the lease. Returns the time until the next renewal, or None if there is nothing left to renew."""
-        if self.ended or time.monotonic() > self.renew_until:
-            return None
-        try:
-            self.renew(self.lease / 3)
-            return self.lease / 3
-        except OncedError as error:
-            if self.ended or self.outcome and error.code in LOST:  # record got there first, or finds out what happened.
-                return None
-            self.client.log.warning("renewing the lease of a running operation failed: %s", error)
-            self.lost = error.code in LOST or time.monotonic() > self.renewed + self.lease * 5 / 6
-            return None if error.code in LOST else self.lease / 12
-
-    def follows_another(self) -> bool:
-        """Reports whether an earlier attempt may have happened."""
-        return self.attempt > 1 and self.options.get("on_lapse") == "retry"
-
-    def succeed(self, response: dict, result: Any) -> Any:
-        """Stores the result of Client.once. Returns the result that counts."""
-        self.end("executed", response)
-        self.record_or_continue()
-        return _stored_result(self.other) if self.other else result
-
-    def fail(self, error: BaseException):
-        """Records that the operation ended with an exception, unless it has already ended."""
-        if self.outcome is None:
-            self.end(*_ending_after(error))
-            self.record_or_continue()
-
-    def end(self, outcome, response=None, reason=""):
-        """Sets how the operation ended. record then stores it."""
-        self.outcome, self.response, self.reason = outcome, response, reason
-
-    def record_or_continue(self):
-        """Records the outcome. If this takes too long, it continues in the background."""
-        if not self.record(CALL_TIMEOUT):
-            self.client.log.warning("the outcome of an operation is not stored yet; trying again")
-            _in_background(self.record, RECORD_TIMEOUT)
-
-    def record(self, timeout) -> bool:
-        """Repeats each call until the cluster accepts or refuses it. Returns False after the timeout."""
-        deadline, pause = time.monotonic() + timeout, 0.02
-        while not self.ended:
-            try:
-                self.record_once(max(deadline - time.monotonic(), 0.1))
-                self.ended, self.response = True, None
-            except OncedError as error:  # such as a refused token, which can be replaced
-                self.client.log.warning("recording the outcome of an operation failed: %s", error)
-                if time.monotonic() + pause > deadline:
-                    return False
-                time.sleep(pause)
-                pause = min(2 * pause, 2)
-        return True
-
-    def record_once(self, timeout):
-        target = {**self.target, "timeout": timeout}
-        while self.outcome == "executed":
-            try:
-                record = self.client.complete(self.key, self.token, self.response, **target)
-                self.recorded, self.expires = True, record.get("expires_at")
-                return
-            except OncedError as error:
-                if error.code in LOST:
-                    if self.reserve_again():
-                        return
-                elif error.code not in ("response_too_large", "invalid_request"):
-                    raise
-                else:
-                    self.client.log.error("the cluster rejected a response, so it cannot be replayed: %s", error)
-                    if self.response.get("body_omitted"):
-                        self.end("unknown", reason="the cluster rejected the response")
-                    else:
-                        self.response = {"status": self.response["status"], "headers": [], "body_omitted": True}
-        if self.response:
-            for digest in self.fingerprints:
-                self.store_redirect(digest)
-            self.response = None
-        try:
-            if self.outcome == "not-executed":
-                self.client.release(self.key, self.token, **target)
-            else:
-                self.client.complete(self.key, self.token, unknown=self.reason, **target)
-            self.recorded = True
-        except OncedError as error:
-            if error.code not in LOST:
-                raise
-
-    def reserve_again(self) -> bool:
-        """Reserves the key again, because the reservation was lost before the response was stored. Returns True if
-        another attempt has the key, so that there is nothing left to do."""
-        try:
-            self.other = self.reserve()
-            return self.other is not None
-        except OncedError as error:
-            if error.code == "outcome_unknown" and error.record.get("token"):
-                self.token = error.record["token"]
-                return False
-            if error.code not in ("request_in_progress", "idempotency_conflict", "key_expired", "outcome_unknown"):
-                raise
-            self.client.log.warning("the reservation was lost before the response was stored: %s", error)
-            return True
-
-    # A service can redirect a request with 307 or 308, for example to add a slash to the path. The key is released, and
-    # the client repeats the request at the second URL, with another fingerprint. If a later retry starts at the first
-    # URL again, it conflicts with the record of the second one. It then gets the redirect again, which is stored in the
-    # scope onced:gateway.
-
-    def redirect_key(self, digest) -> str:
-        text = " ".join(json.dumps(part) for part in (self.target["scope"], self.key, digest))
-        return f"redirect.{_base64url(hashlib.sha256(text.encode()).digest())}."
-
-    def store_redirect(self, digest):
-        key = self.redirect_key(digest) + f"{2 ** 53 - self.token:016d}"  # sorts the latest redirect first
-        target = {"scope": "onced:gateway", "account": self.target["account"], "timeout": CALL_TIMEOUT}
-        retention = min((self.options.get("retention") or 24 * 3600) + 3600, 400 * 24 * 3600)
-        try:
-            reserved = self.client.reserve(key, retention=retention, on_lapse="retry", owner="onced", **target)
-            if not reserved["replayed"]:
-                self.client.complete(key, reserved["token"], self.response, **target)
-        except OncedError as error:
-            if error.code not in ("response_too_large", "invalid_request", "quota_exceeded"):
-                raise
-            self.client.log.error("a redirect cannot be stored, so a later retry at its URL gets a conflict: %s", error)
-
-    def find_redirect(self) -> dict | None:
-        target = {"account": self.target["account"], "timeout": CALL_TIMEOUT}
-        for prefix in map(self.redirect_key, self.fingerprints):
-            query = urlencode({"scope": "onced:gateway", "state": "completed", "prefix": prefix, "limit": 1})
-            page = self.client._call("GET", f"/v1/keys?{query}", None, "records", **target)
-            if page["records"]:
-                return self.client.get(page["records"][0]["key"], scope="onced:gateway", **target)
-        return None
-
-
-# ----------------------------------------------------------------------------------------------------------------
-# Threads
-
-
-class _Renewals:
-    """Renews the leases of all operations in this process. One thread waits for the next renewal. Each renewal has its
-    own thread, so that a slow node does not delay the others."""
-
-    def __init__(self):
-        self.queue = []  # a heap of (time, number, weak reference to an operation)
-        self.numbers = itertools.count()
-        self.changed = threading.Condition()
-        self.running = False
-
-    def add(self, operation, delay):
-        with self.changed:
-            entry = time.monotonic() + delay, next(self.numbers), weakref.ref(operation)
-            heapq.heappush(self.queue, entry)
-            if not self.running:
-                with contextlib.suppress(RuntimeError):  # The process has too many threads. The next operation retries.
-                    threading.Thread(target=self.run, name="onced-renewals", daemon=True).start()
-                    self.running = True
-            elif self.queue[0] is entry:
-                self.changed.notify()
-
-    def run(self):
-        while True:
-            with self.changed:
-                while not self.queue or self.queue[0][0] > time.monotonic():
-                    self.changed.wait(self.queue[0][0] - time.monotonic() if self.queue else None)
-                operation = heapq.heappop(self.queue)[2]()
-            if operation and not operation.ended:
-                _in_background(self.renew, operation, daemon=True)
-            del operation
-
-    def renew(self, operation):
-        delay = operation.renew_in_background()
-        if delay:
-            self.add(operation, delay)
-
-
-class _Cancels:
-    """Cancels failed reserves, one after the other. In an outage, every request can add one."""
-
-    def __init__(self):
-        self.queue, self.lock, self.running = collections.deque(), threading.Lock(), False
-
-    def add(self, cancel):
-        with self.lock:
-            self.queue.append(cancel)
-            start, self.running = not self.running, True
-        if start:
-            _in_background(self.run)
-
-    def run(self):
-        while True:
-            with self.lock:
-                if not self.queue:
-                    self.running = False
-                    return
-                cancel = self.queue.popleft()
-            cancel()
-
-
-# What this process has created with _shared. A forked process has none of its parent's threads.
-_process = {}
-if hasattr(os, "register_at_fork"):
-    os.register_at_fork(after_in_child=_process.clear)
-
-
-def _shared(create, *args):
-    """Returns the object that create returns for this process. It is created when it is first used, because gevent can
-    replace all locks after this file is imported."""
-    return _process.get(create) or _process.setdefault(create, create(*args))
-
-
-async def _in_thread(function, *args, if_canceled=None, **options):
-    """Runs a function in a thread. It continues if the caller is canceled. Its result is then passed to if_canceled."""
-    loop, context, future = asyncio.get_running_loop(), contextvars.copy_context(), Future()
-
-    def run():
-        try:
-            future.set_result(context.run(function, *args, **options))
-        except BaseException as error:
-            future.set_exception(error)
-
-    def submit(function):
-        # A call that waits for an operation must not delay the one that completes it, so there is no practical limit to
-        # the number of threads. They start when they are needed.
-        try:
-            _shared(ThreadPoolExecutor, 10_000, "onced").submit(function)
-        except RuntimeError:
-            if not threading.main_thread().is_alive():  # The process is ending.
-                raise
-            # The operating system allows no more threads at the moment. The function stays in the queue. Another call of
-            # submit, with a function that does nothing, tries again to start a thread.
-            loop.call_later(0.1, submit, int)
-
-    submit(run)
+        socket.socket.recv(sock, 1, socket.MSG_PEEK)
+    except OSError as error:
+        return isinstance(error, BlockingIOError)
+    return False
+
+
+def _decode_result(status, headers, data, member) -> dict:
+    """Returns the result of a call, or raises its error. Anything that is not from a node, such as the page of a proxy,
+    does not say whether the call took effect."""
+    body = _json_object(data)
+    if 200 <= status < 300 and member in body or status == 204 and not member:
+        return body
+    is_problem = headers.get("Content-Type", "").partition(";")[0].strip() == "application/problem+json"
+    body = body if is_problem else {}
+    code = body.get("code") if body.get("code") in CODES else "unavailable"
+    detail = body.get("detail") or f"unexpected response with status {status}"
+    error = OncedError(code, detail, **{name: body.get(name) for name in ("retry", "retry_after", "record")})
+    error.final = code != "unavailable" or 400 <= status < 500 and is_problem  # also a code of a newer release
+    raise error
+
+
+def _json_object(data) -> dict:
     try:
-        return await asyncio.shield(asyncio.wrap_future(future))
-    except asyncio.CancelledError:
-        if if_canceled:
-            _in_background(lambda: future.exception() or if_canceled(future.result()))
-        raise
+        value = json.loads(data)
+    except (ValueError, RecursionError):
+        return {}
+    return value if isinstance(value, dict) else {}
 
 
-async def _awaited(value: Any) -> Any:
-    """Returns a value, or its result if it is awaitable."""
-    while inspect.isawaitable(value):
-        value = await value
-    return value
+def _path(key, call, scope) -> str:
+    if not isinstance(key, str):
+        raise TypeError(f"the key is {key!r}; expected a string")
+    escaped = quote(key, safe="") if key.strip(".") else "%2E" * len(key)
+    path = f"/v1/keys/{escaped}/{call}".rstrip("/")
+    return f"{path}?{urlencode({'scope': scope})}" if scope else path
 
 
-async def _outlast(task: asyncio.Future) -> None:
-    """Waits for the end of a task, even if the caller is canceled."""
-    anyio = sys.modules.get("anyio")  # Without a shield, anyio cancels the caller again and again.
-    with anyio.CancelScope(shield=True) if anyio else contextlib.nullcontext():
-        while not task.done():
-            with contextlib.suppress(asyncio.CancelledError):
-                await asyncio.wait([task])
+def _with_durations(fields) -> dict:
+    """Returns the fields that are set. Seconds become durations such as "30000ms"."""
+    times = "lease", "retention", "tombstone", "wait", "timeout", "probe_after"
+    return {name: f"{round(value * 1000)}ms" if name in times else value
+            for name, value in fields.items() if value or value is not None and name not in times}
 
 
-async def _join(threads: list[threading.Thread]) -> None:
-    while any(thread.is_alive() for thread in threads):
-        await asyncio.sleep(0.05)
+def _parse_time(text) -> float:
+    return datetime.fromisoformat(text.replace("Z", "+00:00")).timestamp()
 
 
-def _abandon(operation):
-    """Releases the key of an operation that does not start."""
-    if isinstance(operation, Operation):
-        operation.end("not-executed")
-        operation.record_or_continue()
-
-
-# The threads that _in_background has started for the current ASGI request.
-_threads: contextvars.ContextVar = contextvars.ContextVar("onced_threads", default=None)
-
-
-def _in_background(function, *args, daemon=False):
-    """Runs a function in a thread. Unless it is a daemon, the process does not end before it."""
-    thread = threading.Thread(target=function, args=args, name="onced-background", daemon=daemon)
-    try:
-        thread.start()
-    except RuntimeError:  # The process is ending, or has too many threads.
-        function(*args)
-    if not daemon and _threads.get() is not None:
-        _threads.get().append(thread)
+def _shorten(text, limit) -> str:
+    """Returns at most limit bytes of a text."""
+    return text.encode("utf-8", "replace")[:limit].decode("utf-8", "ignore")
 
 
 # ----------------------------------------------------------------------------------------------------------------
-# Choosing the cluster
+# Choosing the cluster.
 #
 # Another cluster does not know the keys, so it would run their operations again. Each call therefore names its cluster,
 # and the nodes of other clusters refuse it. Sightings are the identities that were seen at each address of the list.
@@ -3096,486 +1081,7 @@ def _only(identities: list[_Identity]) -> str:
 
 
 # ----------------------------------------------------------------------------------------------------------------
-# Calls to the nodes
-
-
-class _Node:
-    """The address of a node, and its idle connections. http.client never repeats a request by itself."""
-
-    def __init__(self, url):
-        self.url = url.strip().rstrip("/")
-        parts = urlsplit(self.url)
-        if parts.scheme not in ("http", "https") or not parts.hostname or parts.path or parts.query or parts.username:
-            raise ValueError(f"{url!r} is not the URL of a node; expected http://HOST:PORT or https://HOST:PORT")
-        self.host, self.port = parts.hostname, parts.port or (443 if parts.scheme == "https" else 80)
-        self.tls = ssl.create_default_context() if parts.scheme == "https" else None
-        self.idle = []  # (process, time, connection)
-        self.enforces = False  # It refuses the calls for other clusters.
-        self.trusted_until = 0.0  # It does not, but has recently named the right cluster.
-
-    def __del__(self):
-        for _, _, connection in getattr(self, "idle", ()):
-            connection.close()
-
-    def connect(self, timeout=2):
-        """Returns an idle connection that the node has not closed, or a new one."""
-        while self.idle:
-            try:
-                process, since, connection = self.idle.pop()
-            except IndexError:  # Another thread was faster.
-                break
-            if process == os.getpid() and time.monotonic() - since < MAX_IDLE and _is_open(connection.sock):
-                return connection
-            connection.close()
-        if self.tls:
-            connection = http.client.HTTPSConnection(self.host, self.port, timeout=min(timeout, 2), context=self.tls)
-        else:
-            connection = http.client.HTTPConnection(self.host, self.port, timeout=min(timeout, 2))
-        connection.connect()
-        return connection
-
-    def send(self, connection, method, path, headers, body, timeout):
-        """Sends a request once. Returns the status, the headers, and the body of the response."""
-        try:
-            connection.sock.settimeout(timeout)
-            connection.request(method, path, body, headers)
-            response = connection.getresponse()
-            data = response.read()
-        except BaseException:
-            connection.close()
-            raise
-        if response.will_close or headers.get("Connection") == "close":
-            connection.close()
-        else:
-            now = time.monotonic()
-            self.idle.append((os.getpid(), now, connection))
-            with contextlib.suppress(IndexError):  # Another thread can take the last connection.
-                while now - self.idle[0][1] > MAX_IDLE:
-                    self.idle.pop(0)[2].close()
-        return response.status, response.headers, data
-
-
-def _is_open(sock) -> bool:
-    """Reports whether an idle connection is open. There is nothing to read, not even the end."""
-    sock.settimeout(0)
-    try:
-        socket.socket.recv(sock, 1, socket.MSG_PEEK)
-    except OSError as error:
-        return isinstance(error, BlockingIOError)
-    return False
-
-
-def _decode_result(status, headers, data, member) -> dict:
-    """Returns the result of a call, or raises its error. Anything that is not from a node, such as the page of a proxy,
-    does not say whether the call took effect."""
-    body = _json_object(data)
-    if 200 <= status < 300 and member in body or status == 204 and not member:
-        return body
-    is_problem = headers.get("Content-Type", "").partition(";")[0].strip() == "application/problem+json"
-    body = body if is_problem else {}
-    code = body.get("code") if body.get("code") in CODES else "unavailable"
-    detail = body.get("detail") or f"unexpected response with status {status}"
-    error = OncedError(code, detail, **{name: body.get(name) for name in ("retry", "retry_after", "record")})
-    error.final = code != "unavailable" or 400 <= status < 500 and is_problem  # also a code of a newer release
-    raise error
-
-
-def _json_object(data) -> dict:
-    try:
-        value = json.loads(data)
-    except (ValueError, RecursionError):
-        return {}
-    return value if isinstance(value, dict) else {}
-
-
-def _path(key, call, scope) -> str:
-    if not isinstance(key, str):
-        raise TypeError(f"the key is {key!r}; expected a string")
-    escaped = quote(key, safe="") if key.strip(".") else "%2E" * len(key)
-    path = f"/v1/keys/{escaped}/{call}".rstrip("/")
-    return f"{path}?{urlencode({'scope': scope})}" if scope else path
-
-
-def _with_durations(fields) -> dict:
-    """Returns the fields that are set. Seconds become durations such as "30000ms"."""
-    times = "lease", "retention", "tombstone", "wait", "timeout", "probe_after"
-    return {name: f"{round(value * 1000)}ms" if name in times else value
-            for name, value in fields.items() if value or value is not None and name not in times}
-
-
-def _parse_time(text) -> float:
-    return datetime.fromisoformat(text.replace("Z", "+00:00")).timestamp()
-
-
-def _shorten(text, limit) -> str:
-    """Returns at most limit bytes of a text."""
-    return text.encode("utf-8", "replace")[:limit].decode("utf-8", "ignore")
-
-
-# ----------------------------------------------------------------------------------------------------------------
-# Requests and responses
-
-
-_NAME = r"[^\W\d][\w-]*"
-_CONVERTER = "(?:int|float|str|string|slug|uuid)"
-_ONE_SEGMENT = re.compile(rf"\{{(?!\$\}})[^{{}}*:]+(?<!\.\.\.)\}}|\{{{_NAME}:{_CONVERTER}\}}|:[^\W\d]\w*"
-                          rf"|<(?:{_CONVERTER}:)?{_NAME}>|\[{_NAME}\]")
-_REST = re.compile(rf"\*(?:{_NAME})?|\{{{_NAME}(?:\.\.\.|:path)\}}|<path:{_NAME}>|\[\.\.\.{_NAME}\]")
-_NOT_LITERAL = re.compile(r"[{}*<>?#;\\\s^]|^[:(\[]|.[-._(=@,]:[A-Za-z_]|\[[^\]]*[^\]\d]|\(.*\|.*\)|\.\+|.\$$"
-                          r"|^\$(?!(?:all|batch|count|each|entity|links|metadata|query|ref|value)$)[A-Za-z_]\w*$")
-_COMMON_METHODS = "POST", "PUT", "PATCH", "DELETE", "GET"
-
-
-class _Route:
-    """An element of protect, such as "POST /accounts/{id}/*". The syntax is that of the gateway."""
-
-    def __init__(self, text: str) -> None:
-        method, _, path = text.rpartition(" ")
-        self.text, self.path, self.methods = text, path, {method} if method else {"POST", "PATCH"}
-        parts = path[1:].split("/") if path != "/" else []
-        self.rest = bool(parts and _REST.fullmatch(parts[-1]))
-        try:
-            if path[:1] != "/" or not re.fullmatch("([A-Za-z]+(-[A-Za-z]+)*)?", method):
-                raise ValueError('expected one method and a path, such as "POST /orders/{id}/pay"')
-            if method:
-                _check_method(method)
-            self.segments = [_literal(part) for part in (parts[:-1] if self.rest else parts)]
-        except ValueError as error:
-            raise ValueError(f"cannot protect {text!r}; {error}") from None
-
-    def matches(self, path: tuple) -> bool:
-        if len(path) < len(self.segments) or len(path) > len(self.segments) and not self.rest:
-            return False
-        return all(literal in (None, part) for literal, part in zip(self.segments, path))
-
-
-def _check_method(method: str) -> None:
-    """Refuses a method that has no effect, or is probably a typing error. No other registered method is within two
-    edits of a common one."""
-    upper = method.upper()
-    nearest = min(_COMMON_METHODS, key=lambda common: _edit_distance(upper, common))
-    meant = nearest if _edit_distance(upper, nearest) <= 2 else upper
-    if upper in ("ALL", "ANY"):
-        raise ValueError(f"no request has the method {method}; write one element for each method")
-    if meant != method:
-        raise ValueError(f"no request has the method {method}; did you mean {meant}?")
-    if method in ("GET", "HEAD", "OPTIONS", "TRACE", "CONNECT"):
-        raise ValueError("expected a method with an effect, such as POST")
-
-
-def _edit_distance(a: str, b: str) -> int:
-    """Returns how many characters must be inserted, removed, or replaced to turn a into b."""
-    row = list(range(len(b) + 1))
-    for i, letter in enumerate(a, 1):
-        above, row = row, [i]
-        for j, other in enumerate(b):
-            row.append(min(above[j] + (letter != other), above[j + 1] + 1, row[j] + 1))
-    return row[-1]
-
-
-def _literal(part: str) -> str | None:
-    """Returns the text that a segment of a pattern matches, or None if it matches any one segment."""
-    if not part:
-        raise ValueError("leave out double slashes, and a final slash, which is optional in requests")
-    if _REST.fullmatch(part):
-        raise ValueError(f"{part} matches the rest of the path, so it must be last; write {{name}} for one segment")
-    if _ONE_SEGMENT.fullmatch(part):
-        return None
-    if _NOT_LITERAL.search(part):
-        raise ValueError(f"{part} looks like a placeholder or a regular expression; write {{name}} for a whole "
-                         f"segment, a final * for the rest of the path, or {quote(unquote(part), safe='')} for this "
-                         "literal text")
-    return unquote(part).lower()
-
-
-def _segments(path) -> tuple:
-    return tuple(part for part in path.lower().split("/") if part)
-
-
-def _status_line(status) -> str:
-    return f"{status} {http.client.responses.get(status, 'Status')}"
-
-
-class _Reply:
-    """A response to a client, or the rest of one that is streamed."""
-
-    def __init__(self, status, headers, body, streamed=False):
-        self.status, self.headers, self.body, self.streamed = status, headers, body, streamed
-
-    def all_headers(self) -> list:
-        return self.headers + ([] if self.status in (204, 304) else [("content-length", str(len(self.body)))])
-
-    def start_wsgi(self, start_response) -> bytes:
-        if not self.streamed:
-            start_response(_status_line(self.status), self.all_headers())
-        return self.body
-
-
-class _Recorder:
-    """The response of a handler. It stays in memory until it is stored.
-
-    A response that exceeds the limit is streamed. Only its last byte has to wait until the outcome is recorded. An
-    event stream is sent at once, and only its end has to wait. It is stored too, unless it exceeds the limit.
-    """
-
-    def __init__(self, limit, operation):
-        self.limit, self.operation = limit, operation
-        self.status, self.headers = 0, []
-        self.body, self.size = bytearray(), 0  # the part that is not sent yet, and the size of the whole body
-        self.sent = bytearray()  # the part of an event stream that is sent
-        self.streaming = self.omitted = self.cut_short = False
-        self.earlier_errors = 0  # the number of exceptions before the response began
-
-    def start(self, status, headers):
-        if self.size:
-            raise RuntimeError("the handler started a second response after it had sent a part of the first one")
-        self.status, self.headers = status, list(headers)
-        self.earlier_errors = len(self.operation.watch.errors)
-
-    def has_events(self) -> bool:
-        return "".join(_values(self.headers, "content-type")).partition(";")[0].strip().lower() == "text/event-stream"
-
-    def kept(self) -> bytes | None:
-        """Returns the whole body, or None if it is not stored."""
-        return None if self.omitted else bytes(self.sent + self.body)
-
-    def write(self, data) -> bytes:
-        """Adds a part of the body. Returns what can be sent now."""
-        self.body += data
-        self.size += len(data)
-        events = self.has_events()
-        if not data or self.size <= self.limit and not events:
-            return b""
-        self.omitted = self.omitted or self.size > self.limit
-        if _misleads(self.status, self.outcome(complete=False)[0], self.operation.follows_another()):
-            self.body.clear()  # The client gets an error instead.
-            self.omitted = True
-            return b""
-        self.streaming = True
-        end = len(self.body) if events and not _values(self.headers, "content-length") else len(self.body) - 1
-        data = bytes(self.body[:end])
-        del self.body[:end]
-        if not self.omitted:
-            self.sent += data
-        return data
-
-    def write_all(self, data):
-        """Adds the whole body, which is sent after the outcome is recorded."""
-        self.body, self.size, self.omitted = data, len(data), len(data) > self.limit
-
-    def copy(self, data: bytes) -> None:
-        """Adds a part of a body that is sent without the recorder."""
-        self.size += len(data)
-        self.omitted = self.size > self.limit
-        if not self.omitted:
-            self.body += data
-
-    def head(self) -> list:
-        """Returns the headers of a response that is streamed."""
-        length = [("content-length", value) for value in _values(self.headers, "content-length")]
-        return _end_to_end(self.headers) + length + _markers(False)
-
-    def outcome(self, complete=True) -> tuple:
-        """Returns how the operation ended, and the reason for operators if this is unknown."""
-        length = "".join(_values(self.headers, "content-length"))
-        if complete and length.isdigit() and self.size < int(length) and self.status not in (204, 304):
-            return "unknown", f"the handler wrote {self.size} of {length} bytes"
-        if self.cut_short:
-            return "unknown", "the handler did not end its response"
-        if self.has_events() and len(self.operation.watch.errors) > self.earlier_errors:
-            return "unknown", f"the event stream broke off after the exception {self.operation.watch.errors[-1][0]}"
-        reported, reason = _values(self.headers, "onced-outcome"), f"the handler responded with status {self.status}"
-        if reported in (["executed"], ["not-executed"]):
-            return reported[0], ""
-        if reported:
-            return "unknown", f"{reason} and Onced-Outcome: {', '.join(reported)}"
-        releases = self.status in (307, 308, 401, 421, 425, 429)
-        raised = self.operation.watch.doubt(self.status, releases)
-        if raised:
-            return "unknown", f"{reason} after the exception {raised}"
-        if releases:
-            return "not-executed", ""
-        return "executed" if 200 <= self.status < 500 and self.status != 408 else "unknown", reason
-
-
-def _misleads(status, outcome, follows_another) -> bool:
-    """Reports whether a client would take a response for the final result, although the operation may have happened."""
-    rejected = 400 <= status < 500 and outcome == "not-executed"
-    return status < 500 and outcome == "unknown" or rejected and follows_another
-
-
-def _values(headers, name) -> list:
-    """Returns the values of all lines of a header, whose name is given in lower case."""
-    return [value for header, value in headers if header.lower() == name]
-
-
-def _end_to_end(headers) -> list:
-    """Leaves out headers that are only for one connection, and those that the middleware sets itself."""
-    left_out = {"connection", "proxy-connection", "keep-alive", "te", "trailer", "transfer-encoding", "upgrade",
-                "proxy-authenticate", "proxy-authorization", "content-length", "onced-outcome"}
-    left_out.update(name.strip().lower() for line in _values(headers, "connection") for name in line.split(","))
-    return [header for header in headers if header[0].lower() not in left_out]
-
-
-def _readable(headers: list, body: bytes, accepted: str | None) -> tuple[list, bytes]:
-    """Returns a stored response in a coding that the given Accept-Encoding allows, or raises ValueError."""
-    codings = re.findall(r"[^\s,]+", ",".join(_values(headers, "content-encoding")).lower())
-    weights = {name: weight or "1" for name, weight in
-               re.findall(r"([^\s,;]+)(?:\s*;\s*q=([0-9.]+))?", (accepted or "").lower())}
-    codings = [coding for coding in codings if coding != "identity"]
-    if not body or all(weights.get(coding, weights.get("*", "0")).strip("0.") for coding in codings):
-        return headers, body
-    if set(codings) <= {"gzip", "x-gzip", "deflate"}:
-        with contextlib.suppress(ValueError):
-            plain = functools.reduce(lambda data, _: _decompress(data), codings, body)
-            return [header for header in headers if header[0].lower() != "content-encoding"], plain
-    if accepted is None:  # Such a client accepts any coding (RFC 9110), although many cannot read them.
-        return headers, body
-    raise ValueError(f"its response can only be replayed with Accept-Encoding: {', '.join(codings)}")
-
-
-def _decompress(data: bytes) -> bytes:
-    """Decompresses gzip, zlib, or raw deflate data. Raises ValueError if it is invalid or exceeds MAX_DECOMPRESSED."""
-    for bits in zlib.MAX_WBITS + 32, -zlib.MAX_WBITS:  # with and without a header
-        rest, plain = data, bytearray()
-        with contextlib.suppress(zlib.error):
-            while len(plain) < MAX_DECOMPRESSED:  # gzip can have several members.
-                stream = zlib.decompressobj(bits)
-                plain += stream.decompress(rest, MAX_DECOMPRESSED - len(plain))
-                rest = stream.unused_data
-                if not stream.eof:
-                    break
-                if not rest:
-                    return bytes(plain)
-    raise ValueError("the compressed data is invalid or too large")
-
-
-def _markers(replayed, expires=None) -> list:
-    markers = [("idempotency-replayed", "true" if replayed else "false")]
-    return markers + [("idempotency-expires", expires)] if expires else markers
-
-
-def _encode_response(status, headers, body) -> dict:
-    """Returns a response as JSON for the API. If the body is None, it is not kept."""
-
-    def encode(data):
-        try:
-            return data.decode(), []
-        except UnicodeDecodeError:
-            return base64.b64encode(data).decode(), ["base64"]
-
-    lines = []
-    for name, value in headers:
-        text, encoding = encode(value.encode("latin-1"))
-        lines.append([name, text, *encoding])
-    if body is None:
-        return {"status": status, "headers": lines, "body_omitted": True}
-    text, encoding = encode(body)
-    return {"status": status, "headers": lines, "body_base64" if encoding else "body": text}
-
-
-def _decode_response(response) -> tuple:
-    """Returns the status, the headers, and the body, which is None if it was not kept."""
-    headers = [(name, (base64.b64decode(value) if encoding else value.encode()).decode("latin-1"))
-               for name, value, *encoding in response["headers"]]
-    body = base64.b64decode(response["body_base64"]) if "body_base64" in response else response.get("body", "").encode()
-    return response["status"], headers, None if response.get("body_omitted") else body
-
-
-# ----------------------------------------------------------------------------------------------------------------
-# Keys and fingerprints
-
-
-def _is_anonymous(account: Any) -> bool:
-    """Reports whether a value is a framework's user for clients that are not logged in."""
-    return getattr(account, "is_anonymous", None) is True or getattr(account, "is_authenticated", None) is False
-
-
-def _is_nobody(account: Any) -> bool:
-    """Reports whether the result of an account function, such as "is_authenticated and id", means no account."""
-    return account is False or account in (None, "") or _is_anonymous(account)
-
-
-def _account_name(account: Any) -> str:
-    """Returns the text of an account. Raises TypeError if different clients could share it, or if it could change."""
-    name = str(account)
-    vague = re.search(" at 0x[0-9a-fA-F]+[>;]", name) or name in ("", "None", "nan") and not isinstance(account, str)
-    kinds = bool, Mapping, set, frozenset, type, BaseException, Awaitable, Iterator, Future, functools.partial
-    if vague or isinstance(account, kinds) or inspect.isroutine(account) or _is_anonymous(account):
-        kind = account.__class__.__name__  # of the object behind a lazy proxy
-        what = "text with the address of an object" if isinstance(account, str) else f"a value of type {kind}"
-        raise TypeError(f"{what} cannot identify an account; expected an ID, such as a string, a number, or a UUID")
-    return name
-
-
-def tenant_of(account: str) -> str:
-    """Returns the name of an account as the API accepts it. If its characters or its length must change, a hash is added."""
-    if re.fullmatch("[A-Za-z0-9._:@-]{1,128}", account) and not re.search("@[A-Za-z0-9_-]{22}$", account):
-        return account
-    digest = hashlib.sha256(f"onced account v1 {account}".encode()).digest()
-    return re.sub("[^A-Za-z0-9._:@-]", "_", account)[:105] + "@" + base64.urlsafe_b64encode(digest[:16]).decode().rstrip("=")
-
-
-def parse_key(lines: list[str]) -> str:
-    """Returns the key of a request, given the values of all Idempotency-Key lines (section 4 of the specification)."""
-    if not lines:
-        raise OncedError("idempotency_key_required", "the request has no Idempotency-Key header")
-    if len(lines) > 1:
-        raise OncedError("idempotency_key_invalid", f"the request has {len(lines)} Idempotency-Key headers; send one")
-    value = lines[0].strip(" \t")
-    key = value
-    if value.startswith('"'):
-        if not re.fullmatch(r'"([^"\\]|\\["\\])*"', value):
-            raise OncedError("idempotency_key_invalid", "the quoted key is invalid; expected one closing quote, and "
-                             r'only the escapes \" and \\')
-        key = re.sub(r"\\(.)", r"\1", value[1:-1])
-    elif "," in value or " " in value:
-        raise OncedError("idempotency_key_invalid", "a key that contains a comma or a space must be quoted")
-    if not re.fullmatch(r"[ -~]{1,191}", key) or key != key.strip(" "):
-        raise OncedError("idempotency_key_invalid", "expected a key with 1 to 191 printable ASCII characters that does "
-                         "not begin or end with a space")
-    return key
-
-
-def _text_of_id(found: Any) -> str:
-    """Returns the text of the key function's result. Raises an error if different IDs could have this text."""
-    expected = "; expected a string or an integer"
-    if isinstance(found, UUID):
-        return str(found)
-    if isinstance(found, float) and not (found.is_integer() and abs(found) < 2 ** 53):
-        problem = "a fraction or an imprecise number" + expected
-    elif isinstance(found, (int, float)) and not isinstance(found, bool):
-        return str(int(found))
-    elif not isinstance(found, str):
-        problem = f"of the type {type(found).__name__}{expected}"
-    elif re.search("[\ud800-\udfff\ufffd]", found):  # Parsers replace invalid bytes with U+FFFD.
-        problem = "not valid Unicode"
-    elif found.strip(" \t") != found:  # All clients would share a blank field of a form.
-        problem = "padded with spaces"
-    elif "[object Object]" in found:
-        problem = "the text of an object" + expected
-    elif re.match(r"(?:undefined|null|None|nil|NaN|<no value>)\Z|\{\{|\$\{|<%|<\?", found):
-        problem = "a placeholder, which all operations would share"
-    else:
-        return found.encode().decode()  # For a member of an enum, str would return its name.
-    raise OncedError("idempotency_key_invalid", f"the key is {problem}")
-
-
-def _plain_key(text: str) -> str:
-    """Returns an ID as its key. One that is not a valid key, or looks like an encoded one, is preceded by its length, or
-    replaced by a digest. The Go package derived is the reference."""
-    def is_valid(key: str) -> bool:
-        return len(key) <= 191 and bool(re.fullmatch(r'(?!")[!-+\--~]+', key))
-
-    def is_encoded(key: str) -> bool:
-        head = re.match("(0|[1-9][0-9]*):", key)
-        end = head.end() + int(head[1]) if head else len(key) + 1
-        return end == len(key) or end < len(key) and is_encoded(key[end:])
-
-    if is_valid(text) and not text.startswith("sha256:") and not is_encoded(text):
-        return text
-    joined = f"{len(text.encode())}:{text}"
-    return joined if is_valid(joined) else "sha256:" + _base64url(hashlib.sha256(joined.encode()).digest())
+# Fingerprints of requests.
 
 
 def fingerprint(method: str, path: str, query: str, headers, body: bytes, sort_form: bool = False) -> str:
@@ -3787,3 +1293,2530 @@ def _split_parts(body: bytes, boundary: str) -> list[_Part] | None:
         headers.sort(key=lambda header: header[0])
         parts.append(_Part(content, head, tuple(text for header in headers for text in header)))
     return parts
+
+
+# ----------------------------------------------------------------------------------------------------------------
+# Keys and accounts.
+
+
+def _is_anonymous(account: Any) -> bool:
+    """Reports whether a value is a framework's user for clients that are not logged in."""
+    return getattr(account, "is_anonymous", None) is True or getattr(account, "is_authenticated", None) is False
+
+
+def _is_nobody(account: Any) -> bool:
+    """Reports whether the result of an account function, such as "is_authenticated and id", means no account."""
+    return account is False or account in (None, "") or _is_anonymous(account)
+
+
+def _account_name(account: Any) -> str:
+    """Returns the text of an account. Raises TypeError if different clients could share it, or if it could change."""
+    name = str(account)
+    vague = re.search(" at 0x[0-9a-fA-F]+[>;]", name) or name in ("", "None", "nan") and not isinstance(account, str)
+    kinds = bool, Mapping, set, frozenset, type, BaseException, Awaitable, Iterator, Future, functools.partial
+    if vague or isinstance(account, kinds) or inspect.isroutine(account) or _is_anonymous(account):
+        kind = account.__class__.__name__  # of the object behind a lazy proxy
+        what = "text with the address of an object" if isinstance(account, str) else f"a value of type {kind}"
+        raise TypeError(f"{what} cannot identify an account; expected an ID, such as a string, a number, or a UUID")
+    return name
+
+
+def tenant_of(account: str) -> str:
+    """Returns the name of an account as the API accepts it. If its characters or its length must change, a hash is added."""
+    if re.fullmatch("[A-Za-z0-9._:@-]{1,128}", account) and not re.search("@[A-Za-z0-9_-]{22}$", account):
+        return account
+    digest = hashlib.sha256(f"onced account v1 {account}".encode()).digest()
+    return re.sub("[^A-Za-z0-9._:@-]", "_", account)[:105] + "@" + base64.urlsafe_b64encode(digest[:16]).decode().rstrip("=")
+
+
+def parse_key(lines: list[str]) -> str:
+    """Returns the key of a request, given the values of all Idempotency-Key lines (section 4 of the specification)."""
+    if not lines:
+        raise OncedError("idempotency_key_required", "the request has no Idempotency-Key header")
+    if len(lines) > 1:
+        raise OncedError("idempotency_key_invalid", f"the request has {len(lines)} Idempotency-Key headers; send one")
+    value = lines[0].strip(" \t")
+    key = value
+    if value.startswith('"'):
+        if not re.fullmatch(r'"([^"\\]|\\["\\])*"', value):
+            raise OncedError("idempotency_key_invalid", "the quoted key is invalid; expected one closing quote, and "
+                             r'only the escapes \" and \\')
+        key = re.sub(r"\\(.)", r"\1", value[1:-1])
+    elif "," in value or " " in value:
+        raise OncedError("idempotency_key_invalid", "a key that contains a comma or a space must be quoted")
+    if not re.fullmatch(r"[ -~]{1,191}", key) or key != key.strip(" "):
+        raise OncedError("idempotency_key_invalid", "expected a key with 1 to 191 printable ASCII characters that does "
+                         "not begin or end with a space")
+    return key
+
+
+def _text_of_id(found: Any) -> str:
+    """Returns the text of the key function's result. Raises an error if different IDs could have this text."""
+    expected = "; expected a string or an integer"
+    if isinstance(found, UUID):
+        return str(found)
+    if isinstance(found, float) and not (found.is_integer() and abs(found) < 2 ** 53):
+        problem = "a fraction or an imprecise number" + expected
+    elif isinstance(found, (int, float)) and not isinstance(found, bool):
+        return str(int(found))
+    elif not isinstance(found, str):
+        problem = f"of the type {type(found).__name__}{expected}"
+    elif re.search("[\ud800-\udfff\ufffd]", found):  # Parsers replace invalid bytes with U+FFFD.
+        problem = "not valid Unicode"
+    elif found.strip(" \t") != found:  # All clients would share a blank field of a form.
+        problem = "padded with spaces"
+    elif "[object Object]" in found:
+        problem = "the text of an object" + expected
+    elif re.match(r"(?:undefined|null|None|nil|NaN|<no value>)\Z|\{\{|\$\{|<%|<\?", found):
+        problem = "a placeholder, which all operations would share"
+    else:
+        return found.encode().decode()  # For a member of an enum, str would return its name.
+    raise OncedError("idempotency_key_invalid", f"the key is {problem}")
+
+
+def _plain_key(text: str) -> str:
+    """Returns an ID as its key. One that is not a valid key, or looks like an encoded one, is preceded by its length, or
+    replaced by a digest. The Go package derived is the reference."""
+    def is_valid(key: str) -> bool:
+        return len(key) <= 191 and bool(re.fullmatch(r'(?!")[!-+\--~]+', key))
+
+    def is_encoded(key: str) -> bool:
+        head = re.match("(0|[1-9][0-9]*):", key)
+        end = head.end() + int(head[1]) if head else len(key) + 1
+        return end == len(key) or end < len(key) and is_encoded(key[end:])
+
+    if is_valid(text) and not text.startswith("sha256:") and not is_encoded(text):
+        return text
+    joined = f"{len(text.encode())}:{text}"
+    return joined if is_valid(joined) else "sha256:" + _base64url(hashlib.sha256(joined.encode()).digest())
+
+
+# ----------------------------------------------------------------------------------------------------------------
+# Results of once.
+#
+# A result is stored as plain JSON, which every client can read. If it has other types, the header Onced-Types has their
+# shape: the name of a type, or a list with the name of a container and the shape of each element. A dictionary has two
+# elements for each member: the key and the value. The shape of plain JSON is null.
+
+_SCALARS: dict[str, tuple[Any, Callable, Callable]] = {  # the type, and the conversions to and from JSON
+    "decimal": (Decimal, str, Decimal),
+    "datetime": (datetime, datetime.isoformat, datetime.fromisoformat),  # before date, which is its base class
+    "date": (date, date.isoformat, date.fromisoformat),
+    "time": (time_of_day, time_of_day.isoformat, time_of_day.fromisoformat),
+    "timedelta": (timedelta, timedelta.total_seconds, lambda seconds: timedelta(seconds=seconds)),
+    "uuid": (UUID, str, UUID),
+    "bytes": ((bytes, bytearray), lambda data: base64.b64encode(data).decode(), base64.b64decode),
+}
+_CONTAINERS = {"list": list, "tuple": tuple, "set": set, "frozenset": frozenset}
+
+
+class _NotRun(TypeError):
+    """Says that a result contains work that has not run, or not ended."""
+
+    def __str__(self) -> str:
+        return (f"got a {self.args[0]} instead of a value, so its work may not have run; return the result of the "
+                "work, and use AsyncClient if it is asynchronous")
+
+
+def _store_result(result: Any, log: logging.Logger) -> tuple[dict, Any]:
+    """Returns the response that stores the result of a function, and what the first call of once returns."""
+    if inspect.isroutine(result) or isinstance(result, functools.partial):  # such as "lambda: charge"
+        raise _NotRun(type(result).__name__)
+    try:
+        text, shape = _to_json(result)
+        headers = [("content-type", "application/json")]
+        if shape:
+            types = json.dumps(shape, separators=(",", ":"))
+            if len(types) > 1024:  # The shape of a long list repeats itself.
+                types = base64.b64encode(zlib.compress(types.encode())).decode()
+            headers.append(("Onced-Types", f"python {types}"))
+        response = _encode_response(200, headers, text.encode())
+        return response, _stored_result({"response": response})
+    except _NotRun:
+        raise
+    except Exception as error:  # noqa: BLE001 (The operation has happened, whatever is wrong with its result.)
+        log.warning("the result of an operation cannot be stored, so a repeated call gets an error: %s", error)
+        return _encode_response(200, [], None), result
+
+
+def _stored_result(stored: dict) -> Any:
+    """Returns the result of once in a replay."""
+    _, headers, body = _decode_response(stored["response"])
+    if body is None:
+        raise OncedError("response_not_kept", "the operation is done, but its result was not kept, because it was too "
+                         "large or had a type that cannot be stored")
+    language, _, types = "".join(_values(headers, "onced-types")).partition(" ")
+    shape = None
+    if language == "python":
+        with contextlib.suppress(ValueError):
+            shape = json.loads(types if types.startswith(("[", '"')) else _decompress(base64.b64decode(types)))
+    return _restore(json.loads(body.decode()), shape)
+
+
+def _to_json(value: Any) -> tuple[str, Any]:
+    """Returns a value as JSON, and its shape."""
+    with contextlib.suppress(TypeError):
+        return json.dumps(value), None
+    unsupported: list[str] = []
+    plain, shape = _flatten(value, unsupported)
+    if unsupported:
+        raise TypeError(f"{unsupported[0]} cannot be stored as JSON")
+    return json.dumps(plain), shape
+
+
+def _flatten(value: Any, unsupported: list[str], hashable: bool = False) -> tuple[Any, Any]:
+    """Returns a value in JSON's types, and its shape. It continues after an unsupported part, to find any _NotRun."""
+    if value is None or isinstance(value, (str, int, float)):
+        return value, None
+    if isinstance(value, timedelta) and abs(value.days) > 90_000:  # As a float, it would lose its microseconds.
+        unsupported.append("a timedelta of centuries")
+    for name, (kind, encode, _) in _SCALARS.items():
+        if isinstance(value, kind):
+            return encode(value), name
+    if isinstance(value, Mapping):
+        members, shapes = {}, []
+        for key, member in value.items():
+            key, key_shape = _flatten(key, unsupported, True)
+            key = key if isinstance(key, str) else json.dumps(key)
+            if key in members:
+                unsupported.append(f"the repeated key {key!r}")
+            members[key], shape = _flatten(member, unsupported)
+            shapes += [key_shape, shape]
+        return members, ["dict", *shapes] if any(shapes) else None
+    if isinstance(value, (list, tuple, set, frozenset)):
+        unordered = isinstance(value, (set, frozenset))
+        name = "frozenset" if isinstance(value, frozenset) else "set" if unordered else "tuple" if hashable else "list"
+        pairs = [_flatten(element, unsupported, name != "list") for element in value]
+        if unordered:  # The fingerprint of a request must be the same in every process.
+            pairs.sort(key=json.dumps)
+        shapes = [shape for _, shape in pairs]
+        return [plain for plain, _ in pairs], [name, *shapes] if name != "list" or any(shapes) else None
+    if isinstance(value, enum.Enum):
+        return _flatten(value.value, unsupported, hashable)
+    if isinstance(value, (Awaitable, Generator, AsyncGenerator, Future, map, filter)):
+        raise _NotRun(type(value).__name__)
+    if not hashable:
+        if dataclasses.is_dataclass(type(value)):
+            fields = {field.name: getattr(value, field.name) for field in dataclasses.fields(value)}
+            return _flatten(fields, unsupported)
+        for method in "model_dump", "to_dict":  # of pydantic, and of Stripe and other libraries
+            if hasattr(type(value), method):
+                return _flatten(getattr(value, method)(), unsupported)
+    unsupported.append(f"a value of type {type(value).__name__}")
+    return None, None
+
+
+def _restore(plain: Any, shape: Any) -> Any:
+    """Reverses _flatten. A part whose shape is unknown or does not fit stays plain JSON."""
+    with contextlib.suppress(TypeError, ValueError, LookupError, ArithmeticError, AttributeError):
+        if isinstance(shape, str):
+            return _SCALARS[shape][2](plain)
+        if shape and shape[0] == "dict" and len(shape) == 1 + 2 * len(plain):
+            members = zip(plain.items(), shape[1::2], shape[2::2])
+            return {_restore_key(key, key_shape): _restore(value, value_shape)
+                    for (key, value), key_shape, value_shape in members}
+        if shape and isinstance(plain, list) and len(shape) == 1 + len(plain):
+            return _CONTAINERS[shape[0]](map(_restore, plain, shape[1:]))
+    return plain
+
+
+def _restore_key(key: str, shape: Any) -> Any:
+    """Restores the key of a dictionary. One that is not a string in JSON has been converted to JSON text."""
+    return _restore(json.loads(key) if shape == "timedelta" or isinstance(shape, list) else key, shape)
+
+
+# ----------------------------------------------------------------------------------------------------------------
+# One protected operation.
+
+LOST = "stale_token", "already_completed", "outcome_unknown"  # The caller no longer holds the reservation.
+
+
+def _ending_after(error: BaseException) -> tuple[str, None, str]:
+    """Returns the arguments of Operation.end for an operation that has raised an exception."""
+    outcome = "not-executed" if isinstance(error, NotExecuted) else "unknown"
+    return outcome, None, f"the handler failed: {type(error).__name__}: {error}"
+
+
+class Operation:
+    """An operation that this process has reserved. A handler can use these attributes:
+
+    key: the idempotency key.
+    token: a number that is larger for every later reservation. Other services can use it to refuse older attempts.
+    attempt: 1, unless on_lapse is "retry" and an earlier attempt may have happened.
+    lost: whether the reservation is lost, so that another attempt can run at the same time.
+
+    The methods are for the rest of this file. They wait for the cluster.
+    """
+
+    def __init__(self, client, key, scope, account, timeout, options, corrected="", tagged=""):
+        self.key, self.token, self.attempt, self.lost = key, 0, 0, False
+        self.client, self.options, self.watch = client, options, _Watch()
+        self.corrected = corrected  # the fingerprint as other servers compute it; see same_request
+        self.tag = tagged and "~" + tagged.removeprefix("f1:")[:22]
+        self.fingerprints = list(dict.fromkeys(filter(None, [options.get("fingerprint"), corrected])))
+        self.target = {"scope": scope, "account": account}
+        self.lease = options.get("lease") or 30
+        self.renewed = 0.0  # when the last successful reserve or renew was sent
+        self.lease_ends = 0.0  # by the cluster's clock
+        self.renew_until = time.monotonic() + timeout if timeout else float("inf")
+        self.expired = False  # The lease had expired before it was renewed.
+        self.outcome = self.response = self.reason = None
+        self.recorded = False  # The cluster has accepted the outcome.
+        self.ended = False  # The cluster has accepted the outcome, or another attempt has the key.
+        self.expires = None  # when the retention of the stored response ends
+        self.other = None  # the replay of another attempt, whose response counts instead
+
+    def reserve(self, wait=0) -> dict | None:
+        """Returns None if this process has the reservation, or the replay of a completed operation."""
+        sent, timeout = time.monotonic(), self.client._reserve_timeout()
+        try:
+            reserved = self.client.reserve(self.key, **self.options, **self.target, wait=wait, timeout=timeout,
+                                           _tag=self.tag)
+        except OncedError as error:
+            if error.code == "idempotency_conflict" and self.same_request(error.record):
+                self.options["fingerprint"] = error.record["fingerprint"]
+                return self.reserve(wait)
+            redirect = self.find_redirect() if error.code == "idempotency_conflict" else None
+            if redirect:
+                return redirect
+            raise
+        if reserved["replayed"]:
+            return reserved
+        if not self.token:
+            _shared(_Renewals).add(self, self.lease / 3)
+        self.token, self.attempt = reserved["token"], reserved["attempt"]
+        self.renewed, self.lease_ends = sent, _parse_time(reserved["lease_expires_at"])
+        return None
+
+    def same_request(self, record: dict) -> bool:
+        """Reports whether a record with another fingerprint is for the same request.
+
+        All releases must replay each other's records, so they all send the fingerprint of the first release. Behind
+        nginx and uWSGI, and for forms in another order, it differs for requests with the same meaning. The owner of a
+        record therefore ends with a tag, which is the start of a fingerprint without these faults.
+        """
+        if not self.tag or record.get("fingerprint") in (None, self.options["fingerprint"]):
+            return False
+        return record.get("owner", "").endswith(self.tag) or record["fingerprint"] == self.corrected
+
+    def is_fresh(self) -> bool:
+        """Reports whether the lease was renewed less than a second ago. The operation can only start then, so that
+        others know when it has started at the latest if this process fails."""
+        return not self.expired and time.monotonic() - self.renewed < min(self.lease, 1)
+
+    def confirm(self):
+        """Renews the lease until the operation can start. If the lease has expired in the meantime, others may have
+        concluded that the operation never happened, so it must not start (section 3.3 of the specification)."""
+        try:
+            while not self.is_fresh():
+                if self.expired:
+                    raise OncedError("unavailable", "the lease expired before the operation started, so it did not run")
+                self.renew(CALL_TIMEOUT)
+        except OncedError as error:
+            self.end("not-executed")
+            _in_background(self.record, RECORD_TIMEOUT)
+            raise OncedError("unavailable", error.detail, retry_after=1) from error
+
+    def renew(self, timeout):
+        sent = time.monotonic()
+        renewed = self.client.renew(self.key, self.token, lease=self.lease, timeout=timeout, **self.target)
+        ends = _parse_time(renewed["lease_expires_at"])
+        self.expired = self.expired or ends - self.lease >= self.lease_ends
+        self.renewed, self.lease_ends, self.lost = sent, ends, False
+
+    def renew_in_background(self) -> float | None:
+        """Renews the lease. Returns the time until the next renewal, or None if there is nothing left to renew."""
+        if self.ended or time.monotonic() > self.renew_until:
+            return None
+        try:
+            self.renew(self.lease / 3)
+            return self.lease / 3
+        except OncedError as error:
+            if self.ended or self.outcome and error.code in LOST:  # record got there first, or finds out what happened.
+                return None
+            self.client.log.warning("renewing the lease of a running operation failed: %s", error)
+            self.lost = error.code in LOST or time.monotonic() > self.renewed + self.lease * 5 / 6
+            return None if error.code in LOST else self.lease / 12
+
+    def follows_another(self) -> bool:
+        """Reports whether an earlier attempt may have happened."""
+        return self.attempt > 1 and self.options.get("on_lapse") == "retry"
+
+    def succeed(self, response: dict, result: Any) -> Any:
+        """Stores the result of Client.once. Returns the result that counts."""
+        self.end("executed", response)
+        self.record_or_continue()
+        return _stored_result(self.other) if self.other else result
+
+    def fail(self, error: BaseException):
+        """Records that the operation ended with an exception, unless it has already ended."""
+        if self.outcome is None:
+            self.end(*_ending_after(error))
+            self.record_or_continue()
+
+    def end(self, outcome, response=None, reason=""):
+        """Sets how the operation ended. record then stores it."""
+        self.outcome, self.response, self.reason = outcome, response, reason
+
+    def record_or_continue(self):
+        """Records the outcome. If this takes too long, it continues in the background."""
+        if not self.record(CALL_TIMEOUT):
+            self.client.log.warning("the outcome of an operation is not stored yet; trying again")
+            _in_background(self.record, RECORD_TIMEOUT)
+
+    def record(self, timeout) -> bool:
+        """Repeats each call until the cluster accepts or refuses it. Returns False after the timeout."""
+        deadline, pause = time.monotonic() + timeout, 0.02
+        while not self.ended:
+            try:
+                self.record_once(max(deadline - time.monotonic(), 0.1))
+                self.ended, self.response = True, None
+            except OncedError as error:  # such as a refused token, which can be replaced
+                self.client.log.warning("recording the outcome of an operation failed: %s", error)
+                if time.monotonic() + pause > deadline:
+                    return False
+                time.sleep(pause)
+                pause = min(2 * pause, 2)
+        return True
+
+    def record_once(self, timeout):
+        target = {**self.target, "timeout": timeout}
+        while self.outcome == "executed":
+            try:
+                record = self.client.complete(self.key, self.token, self.response, **target)
+                self.recorded, self.expires = True, record.get("expires_at")
+                return
+            except OncedError as error:
+                if error.code in LOST:
+                    if self.reserve_again():
+                        return
+                elif error.code not in ("response_too_large", "invalid_request"):
+                    raise
+                else:
+                    self.client.log.error("the cluster rejected a response, so it cannot be replayed: %s", error)
+                    if self.response.get("body_omitted"):
+                        self.end("unknown", reason="the cluster rejected the response")
+                    else:
+                        self.response = {"status": self.response["status"], "headers": [], "body_omitted": True}
+        if self.response:
+            for digest in self.fingerprints:
+                self.store_redirect(digest)
+            self.response = None
+        try:
+            if self.outcome == "not-executed":
+                self.client.release(self.key, self.token, **target)
+            else:
+                self.client.complete(self.key, self.token, unknown=self.reason, **target)
+            self.recorded = True
+        except OncedError as error:
+            if error.code not in LOST:
+                raise
+
+    def reserve_again(self) -> bool:
+        """Reserves the key again, because the reservation was lost before the response was stored. Returns True if
+        another attempt has the key, so that there is nothing left to do."""
+        try:
+            self.other = self.reserve()
+            return self.other is not None
+        except OncedError as error:
+            if error.code == "outcome_unknown" and error.record.get("token"):
+                self.token = error.record["token"]
+                return False
+            if error.code not in ("request_in_progress", "idempotency_conflict", "key_expired", "outcome_unknown"):
+                raise
+            self.client.log.warning("the reservation was lost before the response was stored: %s", error)
+            return True
+
+    # A service can redirect a request with 307 or 308, for example to add a slash to the path. The key is released, and
+    # the client repeats the request at the second URL, with another fingerprint. If a later retry starts at the first
+    # URL again, it conflicts with the record of the second one. It then gets the redirect again, which is stored in the
+    # scope onced:gateway.
+
+    def redirect_key(self, digest) -> str:
+        text = " ".join(json.dumps(part) for part in (self.target["scope"], self.key, digest))
+        return f"redirect.{_base64url(hashlib.sha256(text.encode()).digest())}."
+
+    def store_redirect(self, digest):
+        key = self.redirect_key(digest) + f"{2 ** 53 - self.token:016d}"  # sorts the latest redirect first
+        target = {"scope": "onced:gateway", "account": self.target["account"], "timeout": CALL_TIMEOUT}
+        retention = min((self.options.get("retention") or 24 * 3600) + 3600, 400 * 24 * 3600)
+        try:
+            reserved = self.client.reserve(key, retention=retention, on_lapse="retry", owner="onced", **target)
+            if not reserved["replayed"]:
+                self.client.complete(key, reserved["token"], self.response, **target)
+        except OncedError as error:
+            if error.code not in ("response_too_large", "invalid_request", "quota_exceeded"):
+                raise
+            self.client.log.error("a redirect cannot be stored, so a later retry at its URL gets a conflict: %s", error)
+
+    def find_redirect(self) -> dict | None:
+        target = {"account": self.target["account"], "timeout": CALL_TIMEOUT}
+        for prefix in map(self.redirect_key, self.fingerprints):
+            query = urlencode({"scope": "onced:gateway", "state": "completed", "prefix": prefix, "limit": 1})
+            page = self.client._call("GET", f"/v1/keys?{query}", None, "records", **target)
+            if page["records"]:
+                return self.client.get(page["records"][0]["key"], scope="onced:gateway", **target)
+        return None
+
+
+def _abandon(operation):
+    """Releases the key of an operation that does not start."""
+    if isinstance(operation, Operation):
+        operation.end("not-executed")
+        operation.record_or_continue()
+
+
+# ----------------------------------------------------------------------------------------------------------------
+# The clients of the HTTP API, for operations that do not start with an HTTP request.
+
+
+class Client:
+    """Calls the HTTP API of a cluster. Threads can share a Client.
+
+        cluster = onced.Client(["http://onced-1:8480", "http://onced-2:8480", "http://onced-3:8480"])
+        charge = cluster.once("invoice-7", lambda: pay(invoice), request={"amount": 1299})
+
+    Each of the other methods is one call of the API, and returns its JSON. They also accept scope, account, and
+    timeout. A call is repeated on one node after the other until its result is known, for up to timeout seconds
+    (default: 30). All errors are OncedErrors.
+
+    A Client never mixes two clusters. It starts with the one that most of the nodes belong to, and follows a restore or
+    a recovery. With cluster_id, whose default is ONCED_CLUSTER_ID, it uses only that cluster.
+    """
+
+    def __init__(self, nodes=None, token=None, *, log=None, cluster_id=None):
+        nodes = nodes or os.environ.get("ONCED_NODES") or "http://127.0.0.1:8480"
+        self.nodes = [_Node(url) for url in (nodes.split(",") if isinstance(nodes, str) else nodes)]
+        self.token = (os.environ.get("ONCED_TOKEN", "") if token is None else token).strip()
+        self.log = log or logging.getLogger("onced")
+        self._current = 0  # the index of the node that gets the next call
+        self._next_search = 0.0  # for the leader
+        self._down_until = 0.0  # 0 if a node processed the last call
+        self._binding = _Binding(self, cluster_id or os.environ.get("ONCED_CLUSTER_ID", "").strip())
+
+    @property
+    def cluster_id(self) -> str | None:
+        """The ID of the cluster in use. The first call chooses it."""
+        return self._binding.cluster or None
+
+    def once(self, key, function, request=None, *, scope="", account=None, wait=0, **options):
+        """Runs function once for a key, and returns its result. A repeated call returns the same.
+
+        The result can contain JSON's types, Decimal, datetime, date, time, timedelta, UUID, bytes, and sets. Even in
+        the first call, tuples become lists, enums their values, and dataclasses and objects with model_dump or to_dict
+        become dictionaries. Any other result is only returned by the first call. A repeated one raises the error
+        response_not_kept.
+
+        request describes the operation, with the same types. The same key with another request is an error. After an
+        exception, the operation may have happened, so it does not run again until someone has settled the key. If
+        nothing happened, the function raises NotExecuted. The options are those of reserve.
+        """
+        if inspect.iscoroutinefunction(function):
+            raise TypeError("Client.once cannot run an asynchronous function; use AsyncClient")
+        operation = self._begin(key, function, request, scope, account, wait, options)
+        if not isinstance(operation, Operation):
+            return _stored_result(operation)
+        try:
+            result = _store_result(function(), self.log)
+        except BaseException as error:
+            operation.fail(error)
+            raise
+        return operation.succeed(*result)
+
+    def reserve(self, key, fingerprint="", *, lease=30, wait=0, scope="", account=None, timeout=30, _tag="",
+                **options):
+        """Requests the right to run an operation. If "replayed" is true in the result, the operation is done.
+        Otherwise, run it, and then call complete with the token. Section 5.3 of the specification lists the options."""
+        fields = {"owner": secrets.token_hex(16) + _tag, "fingerprint": fingerprint, "lease": lease, **options}
+        sent = time.monotonic()
+        target = {"scope": scope, "account": account}
+        try:
+            reserved = self._post(key, "reserve", fields, "replayed", wait=wait, timeout=timeout, **target)
+            while not reserved["replayed"] and not self._binding.hold((scope or "", key, reserved.get("token"))):
+                # A holder on a replaced node has the same token. The next reservation gets another one.
+                self._post(key, "release", {"token": reserved["token"]}, "key", timeout=timeout, **target)
+                fields["owner"] = "r" + fields["owner"]  # A node refuses an owner that has released the key.
+                reserved = self._post(key, "reserve", fields, "replayed", wait=wait, timeout=timeout, **target)
+            if not reserved.get("repeated") or time.monotonic() - sent <= lease / 2:
+                return reserved
+            error = OncedError("unavailable", "the lease may have expired before the reservation arrived")
+            error.uncertain = True
+        except OncedError as refused:
+            error = refused
+        if error.uncertain and "owner" not in options:
+            # A reservation that nobody knows about must not block the key.
+            deadline = time.monotonic() + CANCEL_TIMEOUT
+            _shared(_Cancels).add(lambda: self._cancel(key, fields["owner"], target, deadline))
+        raise error
+
+    def complete(self, key, token, response=None, *, unknown="", **target):
+        """Stores the response of an operation: a dictionary with status, headers, and body. If it is not known whether
+        the operation happened, set unknown to the reason instead."""
+        fields = {"response": response} if response else {"outcome": "unknown", "reason": _shorten(unknown, 1024)}
+        return self._post_as_holder(key, token, "complete", fields, "state", **target)
+
+    def release(self, key, token, **target):
+        """Makes the key unused again, because nothing happened."""
+        return self._post_as_holder(key, token, "release", {}, "key", **target)
+
+    def renew(self, key, token, *, lease=None, **target):
+        """Starts a new lease."""
+        return self._post_as_holder(key, token, "renew", {"lease": lease}, "lease_expires_at", **target)
+
+    def get(self, key, *, scope="", **target):
+        """Returns the record of a key."""
+        return self._call("GET", _path(key, "", scope), None, "state", **target)
+
+    def _reserve_timeout(self) -> float:
+        """Returns how long a request can wait for its reservation. In an outage, only one request in ten seconds waits
+        long. The others must not occupy the threads of the server, which also has other work."""
+        now = time.monotonic()
+        if now < self._down_until:
+            return 1
+        if self._down_until:
+            self._down_until = now + CALL_TIMEOUT
+        return CALL_TIMEOUT
+
+    def _begin(self, key, function, request, scope, account, wait, options) -> Operation | dict:
+        """Performs the first steps of once. Returns the operation if it must run now, else the replay."""
+        if not callable(function) or inspect.isgeneratorfunction(function) or inspect.isasyncgenfunction(function):
+            raise TypeError(f"once requires a function that does its work when it is called, not {function!r}")
+        digest = fingerprint("", "", "", [("content-type", "application/json")], _to_json(request)[0].encode())
+        account = None if account is None else _account_name(account)
+        operation = Operation(self, key, scope, account, None, {"fingerprint": digest, **options})
+        stored = operation.reserve(wait)
+        if stored:
+            return stored
+        operation.confirm()
+        return operation
+
+    def _cancel(self, key, owner, target, deadline):
+        try:
+            self._post(key, "release", {"owner": owner}, "key", timeout=deadline - time.monotonic(), **target)
+        except OncedError as error:
+            self.log.warning("canceling a failed reserve: %s; the key can stay reserved until its lease expires", error)
+
+    def _post(self, key, call, fields, member, *, scope="", **options) -> dict:
+        return self._call("POST", _path(key, call, scope), fields, member, **options)
+
+    def _post_as_holder(self, key: str, token: int, call: str, fields: dict, member: str, **options: Any) -> dict:
+        held = (options.get("scope") or "", key, token)
+        result = self._post(key, call, {"token": token, **fields}, member, held=held, **options)
+        if call != "renew":
+            self._binding.drop(held)
+        return result
+
+    def _call(self, method, path, fields, member, *, account=None, wait=0, timeout=30, held=None) -> dict:
+        """Sends a request to one node after the other until its result is known. Every result has the given member.
+        held is the reservation whose token the request has."""
+        headers = {"Content-Type": "application/json"}
+        if self.token:
+            headers["Authorization"] = f"Bearer {self.token}"
+        if account is not None:
+            headers["Onced-Tenant"] = tenant_of(_account_name(account))
+        wait_until = time.monotonic() + wait
+        deadline = wait_until + timeout
+        count, problems, pause_until = len(self.nodes), {}, {}  # of the nodes that have failed
+        uncertain = False  # An earlier try may have taken effect.
+        foreign = {}  # why nodes of other clusters have refused, which says more than later failures
+        binding = self._binding
+        undecided = binding.bind(deadline)  # why no cluster can be chosen
+        for attempt in itertools.count():
+            now, first = time.monotonic(), self._current
+            index = min(((first + i) % count for i in range(count)), key=lambda i: max(pause_until.get(i, 0), now))
+            pause = pause_until.get(index, 0) - now
+            if undecided or now + max(pause, 0) >= deadline:
+                break
+            if pause > 0:
+                time.sleep(pause)
+            node, waiting = self.nodes[index], max(wait_until - time.monotonic(), 0)
+            left = deadline - time.monotonic() - waiting
+            if len(problems) < count - 1:
+                left /= 2  # for the nodes that have not been tried
+            sent = False
+            named = headers["Onced-Cluster"] = binding.name()
+            if held and not binding.hold(held):
+                raise OncedError("stale_token", "the reservation was made in a cluster that another one has replaced")
+            try:
+                body = fields and json.dumps(_with_durations({**fields, "wait": waiting}), ensure_ascii=False).encode()
+                limit = min(max(left, 0.05), 5)
+                binding.verify(node, named, limit)
+                connection = node.connect()
+                sent = True
+                status, reply_headers, data = node.send(connection, method, path, headers, body, limit + waiting)
+                binding.check(node, named, status, reply_headers, data)
+                result = _decode_result(status, reply_headers, data, member)
+                self._down_until = 0.0
+                if reply_headers.get("Onced-Role") == "follower" and time.monotonic() > self._next_search:
+                    self._next_search = time.monotonic() + 10
+                    _in_background(self._find_leader, daemon=True)
+                return result
+            except _OtherCluster as refusal:
+                error, sent, undecided = refusal, refusal.sent, binding.rebind(node, refusal, deadline)
+            except OncedError as reply:
+                error = reply
+            except (OSError, http.client.HTTPException) as cause:
+                error = OncedError("unavailable", str(cause) or type(cause).__name__)
+            if error.final:
+                self._down_until = 0.0
+                error.uncertain = uncertain
+                raise error
+            uncertain, node.trusted_until = uncertain or sent, 0.0
+            if isinstance(error, _OtherCluster) and named != binding.name():
+                problems, pause_until, foreign = {}, {}, {}  # The earlier tries were meant for another cluster.
+                continue
+            pause = min(0.05 * 2 ** (attempt // count), 1) * random.uniform(0.5, 1)
+            pause_until[index] = time.monotonic() + max(pause, error.retry_after or 0)
+            problems[index] = f"{node.url}: {error.detail}"
+            if isinstance(error, _OtherCluster) and binding.cluster and error.identity.cluster:
+                foreign[index] = problems[index]
+            if self._current == index and count > 1:
+                self._current = (index + 1) % count
+                self.log.warning("a node failed; continuing with the next one: %s", problems[index])
+            elif attempt == 0 and not self._down_until:
+                self.log.warning("a node failed; trying again: %s", problems[index])
+        if problems or undecided:
+            self._down_until = time.monotonic() + CALL_TIMEOUT
+        detail = undecided or "; ".join(["no node processed the call in time", *{**problems, **foreign}.values()])
+        error = OncedError("unavailable", detail, retry_after=1)
+        error.uncertain = uncertain
+        raise error
+
+    def _find_leader(self):
+        """Makes later calls start with the leader, because a follower has to forward them."""
+        for index, node in enumerate(self.nodes):
+            named = self._binding.name()
+            try:
+                self._binding.verify(node, named, 1)
+                status, headers, data = node.send(node.connect(), "GET", "/readyz", {}, None, 1)
+                self._binding.check(node, named, status, headers, data)
+            except (OSError, http.client.HTTPException, _OtherCluster):
+                continue
+            if headers.get("Onced-Role") == "leader":
+                self._current = index
+
+
+class AsyncClient:
+    """The same as Client for asyncio. All methods are asynchronous, and once awaits the result of its function."""
+
+    def __init__(self, nodes=None, token=None, *, log=None, cluster_id=None):
+        self._client = Client(nodes, token, log=log, cluster_id=cluster_id)
+
+    @property
+    def cluster_id(self) -> str | None:
+        """The ID of the cluster in use. The first call chooses it."""
+        return self._client.cluster_id
+
+    def __getattr__(self, name):
+        return functools.partial(_in_thread, getattr(self._client, name))
+
+    async def reserve(self, key, fingerprint="", *, scope="", account=None, **options):
+        target = {"scope": scope, "account": account}
+
+        def release(reserved):
+            if not reserved["replayed"]:
+                self._client.release(key, reserved["token"], **target)
+
+        return await _in_thread(self._client.reserve, key, fingerprint, **target, **options, if_canceled=release)
+
+    async def once(self, key, function, request=None, *, scope="", account=None, wait=0, **options):
+        begin = self._client._begin
+        operation = await _in_thread(begin, key, function, request, scope, account, wait, options, if_canceled=_abandon)
+        if not isinstance(operation, Operation):
+            return _stored_result(operation)
+        try:
+            result = _store_result(await _awaited(function()), self._client.log)
+        except BaseException as error:
+            await _in_thread(operation.fail, error)
+            raise
+        return await _in_thread(operation.succeed, *result)
+
+
+# ----------------------------------------------------------------------------------------------------------------
+# The response of a handler, and the reply to its client.
+
+
+def _status_line(status) -> str:
+    return f"{status} {http.client.responses.get(status, 'Status')}"
+
+
+class _Reply:
+    """A response to a client, or the rest of one that is streamed."""
+
+    def __init__(self, status, headers, body, streamed=False):
+        self.status, self.headers, self.body, self.streamed = status, headers, body, streamed
+
+    def all_headers(self) -> list:
+        return self.headers + ([] if self.status in (204, 304) else [("content-length", str(len(self.body)))])
+
+    def start_wsgi(self, start_response) -> bytes:
+        if not self.streamed:
+            start_response(_status_line(self.status), self.all_headers())
+        return self.body
+
+
+class _Recorder:
+    """The response of a handler. It stays in memory until it is stored.
+
+    A response that exceeds the limit is streamed. Only its last byte has to wait until the outcome is recorded. An
+    event stream is sent at once, and only its end has to wait. It is stored too, unless it exceeds the limit.
+    """
+
+    def __init__(self, limit, operation):
+        self.limit, self.operation = limit, operation
+        self.status, self.headers = 0, []
+        self.body, self.size = bytearray(), 0  # the part that is not sent yet, and the size of the whole body
+        self.sent = bytearray()  # the part of an event stream that is sent
+        self.streaming = self.omitted = self.cut_short = False
+        self.earlier_errors = 0  # the number of exceptions before the response began
+
+    def start(self, status, headers):
+        if self.size:
+            raise RuntimeError("the handler started a second response after it had sent a part of the first one")
+        self.status, self.headers = status, list(headers)
+        self.earlier_errors = len(self.operation.watch.errors)
+
+    def has_events(self) -> bool:
+        return "".join(_values(self.headers, "content-type")).partition(";")[0].strip().lower() == "text/event-stream"
+
+    def kept(self) -> bytes | None:
+        """Returns the whole body, or None if it is not stored."""
+        return None if self.omitted else bytes(self.sent + self.body)
+
+    def write(self, data) -> bytes:
+        """Adds a part of the body. Returns what can be sent now."""
+        self.body += data
+        self.size += len(data)
+        events = self.has_events()
+        if not data or self.size <= self.limit and not events:
+            return b""
+        self.omitted = self.omitted or self.size > self.limit
+        if _misleads(self.status, self.outcome(complete=False)[0], self.operation.follows_another()):
+            self.body.clear()  # The client gets an error instead.
+            self.omitted = True
+            return b""
+        self.streaming = True
+        end = len(self.body) if events and not _values(self.headers, "content-length") else len(self.body) - 1
+        data = bytes(self.body[:end])
+        del self.body[:end]
+        if not self.omitted:
+            self.sent += data
+        return data
+
+    def write_all(self, data):
+        """Adds the whole body, which is sent after the outcome is recorded."""
+        self.body, self.size, self.omitted = data, len(data), len(data) > self.limit
+
+    def copy(self, data: bytes) -> None:
+        """Adds a part of a body that is sent without the recorder."""
+        self.size += len(data)
+        self.omitted = self.size > self.limit
+        if not self.omitted:
+            self.body += data
+
+    def head(self) -> list:
+        """Returns the headers of a response that is streamed."""
+        length = [("content-length", value) for value in _values(self.headers, "content-length")]
+        return _end_to_end(self.headers) + length + _markers(False)
+
+    def outcome(self, complete=True) -> tuple:
+        """Returns how the operation ended, and the reason for operators if this is unknown."""
+        length = "".join(_values(self.headers, "content-length"))
+        if complete and length.isdigit() and self.size < int(length) and self.status not in (204, 304):
+            return "unknown", f"the handler wrote {self.size} of {length} bytes"
+        if self.cut_short:
+            return "unknown", "the handler did not end its response"
+        if self.has_events() and len(self.operation.watch.errors) > self.earlier_errors:
+            return "unknown", f"the event stream broke off after the exception {self.operation.watch.errors[-1][0]}"
+        reported, reason = _values(self.headers, "onced-outcome"), f"the handler responded with status {self.status}"
+        if reported in (["executed"], ["not-executed"]):
+            return reported[0], ""
+        if reported:
+            return "unknown", f"{reason} and Onced-Outcome: {', '.join(reported)}"
+        releases = self.status in (307, 308, 401, 421, 425, 429)
+        raised = self.operation.watch.doubt(self.status, releases)
+        if raised:
+            return "unknown", f"{reason} after the exception {raised}"
+        if releases:
+            return "not-executed", ""
+        return "executed" if 200 <= self.status < 500 and self.status != 408 else "unknown", reason
+
+
+def _misleads(status, outcome, follows_another) -> bool:
+    """Reports whether a client would take a response for the final result, although the operation may have happened."""
+    rejected = 400 <= status < 500 and outcome == "not-executed"
+    return status < 500 and outcome == "unknown" or rejected and follows_another
+
+
+# ----------------------------------------------------------------------------------------------------------------
+# Requests, as the functions of a service receive them.
+
+
+@dataclass
+class Request:
+    """A request, as the account and key functions of a middleware receive it."""
+
+    context: dict  # the ASGI scope or WSGI environ, for example with the user that other middleware has set
+    headers: list  # of (name, value), with names in lower case
+    method: str
+    root: str  # the part of the path before the application, such as "/api"; often ""
+    path: str  # the rest of the path, decoded
+    raw_path: str  # the whole path as the client sent it, or "" if the server does not say it
+    query: str
+    body: bytes = b""
+    repeated: tuple = ()  # headers that the server has passed a second time
+    key: str = ""  # the key from the key function, once it is known
+
+    def header(self, name: str) -> str | None:
+        """Returns the value of a header, or None. Several lines are joined with a comma."""
+        return ", ".join(_values(self.headers, name.lower())) or None
+
+    def json(self) -> Any:
+        """Returns the body, parsed as JSON. If it is malformed, the client gets a 400."""
+        try:
+            return json.loads(self._decoded())
+        except (ValueError, RecursionError) as error:
+            raise _unreadable_body() from error
+
+    def form(self) -> dict[str, Any]:
+        """Returns the text fields of a URL-encoded or multipart form. A repeated field is a list. Other bodies have no
+        fields. If the form is malformed, the client gets a 400."""
+        types = _values(self.headers, "content-type")
+        if not _form_type(types) or not self.body:
+            return {}
+        fields = _form_fields(types, self._decoded())
+        if fields is None:
+            raise _unreadable_body()
+        values: dict[str, list[str]] = {}
+        for field in fields:
+            if not _PART_FILE.search(field.head[:_MAX_PART_HEAD]):
+                sent = field.content if _form_type(types) == "multipart" else _unescape(field.content.partition(b"=")[2])
+                values.setdefault(field.name.decode(errors="replace"), []).append(sent.decode(errors="replace"))
+        return {name: texts if len(texts) > 1 else texts[0] for name, texts in values.items()}
+
+    def _decoded(self) -> bytes:
+        try:
+            return self.body if self.header("Content-Encoding") in (None, "identity") else _decompress(self.body)
+        except ValueError as error:
+            raise _unreadable_body() from error
+
+
+# ----------------------------------------------------------------------------------------------------------------
+# The patterns of the requests that a middleware protects.
+
+_NAME = r"[^\W\d][\w-]*"
+_CONVERTER = "(?:int|float|str|string|slug|uuid)"
+_ONE_SEGMENT = re.compile(rf"\{{(?!\$\}})[^{{}}*:]+(?<!\.\.\.)\}}|\{{{_NAME}:{_CONVERTER}\}}|:[^\W\d]\w*"
+                          rf"|<(?:{_CONVERTER}:)?{_NAME}>|\[{_NAME}\]")
+_REST = re.compile(rf"\*(?:{_NAME})?|\{{{_NAME}(?:\.\.\.|:path)\}}|<path:{_NAME}>|\[\.\.\.{_NAME}\]")
+_NOT_LITERAL = re.compile(r"[{}*<>?#;\\\s^]|^[:(\[]|.[-._(=@,]:[A-Za-z_]|\[[^\]]*[^\]\d]|\(.*\|.*\)|\.\+|.\$$"
+                          r"|^\$(?!(?:all|batch|count|each|entity|links|metadata|query|ref|value)$)[A-Za-z_]\w*$")
+_COMMON_METHODS = "POST", "PUT", "PATCH", "DELETE", "GET"
+
+
+class _Route:
+    """An element of protect, such as "POST /accounts/{id}/*". The syntax is that of the gateway."""
+
+    def __init__(self, text: str) -> None:
+        method, _, path = text.rpartition(" ")
+        self.text, self.path, self.methods = text, path, {method} if method else {"POST", "PATCH"}
+        parts = path[1:].split("/") if path != "/" else []
+        self.rest = bool(parts and _REST.fullmatch(parts[-1]))
+        try:
+            if path[:1] != "/" or not re.fullmatch("([A-Za-z]+(-[A-Za-z]+)*)?", method):
+                raise ValueError('expected one method and a path, such as "POST /orders/{id}/pay"')
+            if method:
+                _check_method(method)
+            self.segments = [_literal(part) for part in (parts[:-1] if self.rest else parts)]
+        except ValueError as error:
+            raise ValueError(f"cannot protect {text!r}; {error}") from None
+
+    def matches(self, path: tuple) -> bool:
+        if len(path) < len(self.segments) or len(path) > len(self.segments) and not self.rest:
+            return False
+        return all(literal in (None, part) for literal, part in zip(self.segments, path))
+
+
+def _check_method(method: str) -> None:
+    """Refuses a method that has no effect, or is probably a typing error. No other registered method is within two
+    edits of a common one."""
+    upper = method.upper()
+    nearest = min(_COMMON_METHODS, key=lambda common: _edit_distance(upper, common))
+    meant = nearest if _edit_distance(upper, nearest) <= 2 else upper
+    if upper in ("ALL", "ANY"):
+        raise ValueError(f"no request has the method {method}; write one element for each method")
+    if meant != method:
+        raise ValueError(f"no request has the method {method}; did you mean {meant}?")
+    if method in ("GET", "HEAD", "OPTIONS", "TRACE", "CONNECT"):
+        raise ValueError("expected a method with an effect, such as POST")
+
+
+def _edit_distance(a: str, b: str) -> int:
+    """Returns how many characters must be inserted, removed, or replaced to turn a into b."""
+    row = list(range(len(b) + 1))
+    for i, letter in enumerate(a, 1):
+        above, row = row, [i]
+        for j, other in enumerate(b):
+            row.append(min(above[j] + (letter != other), above[j + 1] + 1, row[j] + 1))
+    return row[-1]
+
+
+def _literal(part: str) -> str | None:
+    """Returns the text that a segment of a pattern matches, or None if it matches any one segment."""
+    if not part:
+        raise ValueError("leave out double slashes, and a final slash, which is optional in requests")
+    if _REST.fullmatch(part):
+        raise ValueError(f"{part} matches the rest of the path, so it must be last; write {{name}} for one segment")
+    if _ONE_SEGMENT.fullmatch(part):
+        return None
+    if _NOT_LITERAL.search(part):
+        raise ValueError(f"{part} looks like a placeholder or a regular expression; write {{name}} for a whole "
+                         f"segment, a final * for the rest of the path, or {quote(unquote(part), safe='')} for this "
+                         "literal text")
+    return unquote(part).lower()
+
+
+def _segments(path) -> tuple:
+    return tuple(part for part in path.lower().split("/") if part)
+
+
+# ----------------------------------------------------------------------------------------------------------------
+# Observing.
+#
+# With mode="observe", every request reaches its handler, and every response its client, as without the middleware.
+# Steps 2 and 4 run in threads beside the handler. The results are counted, and reported to the cluster.
+
+_MAX_OBSERVE_DELAY = 0.25  # seconds before the handler, and before the end of its response
+_MAX_STALLED = 100  # reserves that are in flight while the cluster is slow
+_MAX_FOLLOWERS = 1000  # duplicates that wait for the end of the first attempt
+_FOLLOW_WAIT = 1  # seconds of one reserve of such a duplicate
+_REPORT_INTERVAL = 10
+_REPORT_TIMEOUT = 2
+_MAX_ENTRIES = 100  # of one report
+
+# What would have happened to a protected request after a refusal. After any other error, its key is not recorded.
+_OBSERVED_RESULTS = {"request_in_progress": "running", "outcome_unknown": "unknown", "idempotency_conflict": "refused",
+                     "key_expired": "refused"}
+
+
+class _Observer:
+    """The state of a middleware that only observes, in one process."""
+
+    def __init__(self, middleware: _Middleware) -> None:
+        self.tally = _Tally(middleware.client, [route.text for route in middleware.routes])
+        self.stalled = False  # The last call was slow, so requests do not wait for the cluster.
+        self.failing = False  # The last key could not be recorded.
+        self.reserving: set[_Observation] = set()
+        self.followers: set[_Observation] = set()
+
+    def wait(self, event: threading.Event) -> None:
+        """Waits briefly, unless the cluster is known to be slow."""
+        if not self.stalled and not event.wait(_MAX_OBSERVE_DELAY):
+            self.stalled = True
+
+
+class _Observation:
+    """Counts a request. If it gets the reservation, it stores the outcome."""
+
+    def __init__(self, middleware: _Middleware, route: _Route, request: Request) -> None:
+        self.middleware, self.route, self.request = middleware, route, request
+        self.observer: _Observer = _shared(middleware.observer)
+        self.outer = _current.get()  # The hooks report to only one middleware.
+        self.watch: _Watch = self.outer.watch if self.outer else _Watch()
+        self.recorder = _Recorder(middleware.max_response, self)
+        self.operation: Operation | None = None  # None if the request is not recorded
+        self.lock = threading.Lock()
+        self.ended_at = 0.0
+        self.settled = False  # The request has the reservation, or no longer tries to get it.
+        self.may_release = True
+        self.counted, self.done = threading.Event(), threading.Event()
+
+    @contextlib.contextmanager
+    def identifying(self) -> Iterator[None]:
+        """Surrounds step 1, whose errors do not reach the client."""
+        try:
+            yield
+        except _Unprotected:
+            pass
+        except Exception as error:
+            if not isinstance(error, OncedError):
+                self.middleware.log.exception("an observed request is not recorded")
+            self.count("refused")
+
+    def check_key(self) -> None:
+        """Raises an error if the request cannot have a valid key, so that its body is not read ahead."""
+        if not self.middleware.key:
+            parse_key(_values(self.request.headers, "idempotency-key"))
+
+    def begin(self, account: Any) -> None:
+        """Starts to reserve the key."""
+        operation, observer = self.middleware.prepare(self.route, self.request, account), self.observer
+        if isinstance(self.outer, _Observation) and self.outer.has_key_of(operation):
+            return  # The middleware is used twice.
+        if observer.stalled and len(observer.reserving) >= _MAX_STALLED:
+            return self.count("unrecorded")
+        _install_hooks()
+        with self.lock:
+            if self.ended_at:  # The request was canceled.
+                return
+            self.operation = operation
+        observer.reserving.add(self)
+        _in_background(self.reserve)
+        observer.wait(self.counted)
+
+    def count(self, result: str) -> None:
+        self.observer.tally.add(self.route.text, result)
+
+    def has_key_of(self, other: Operation) -> bool:
+        return bool(self.operation and (self.operation.key, self.operation.target) == (other.key, other.target))
+
+    def step_aside(self, other: Operation) -> None:
+        """Leaves the key to an inner middleware that protects the request."""
+        if self.has_key_of(other):
+            self.end("not-executed")
+            self.done.wait(CALL_TIMEOUT)
+        self.may_release = False  # Only the inner one sees the exceptions.
+
+    def reserve(self) -> None:
+        observer, began = self.observer, time.monotonic()
+        result, running, error = self.claim(0)
+        observer.reserving.discard(self)
+        observer.stalled = time.monotonic() - began >= _MAX_OBSERVE_DELAY
+        self.count(result)
+        if result == "unrecorded" and not observer.failing:
+            self.middleware.log.warning("observed requests pass, but their keys are not recorded: %s", error)
+        observer.failing = result == "unrecorded"
+        self.counted.set()
+        if running:
+            self.follow()
+        with self.lock:
+            self.settled, ended = True, self.ended_at
+        if ended or not self.operation.token:
+            self.record()
+
+    def claim(self, wait: float) -> tuple[str, bool, Exception | None]:
+        """Returns what would have happened to a protected request, and whether another attempt can still release the
+        key. The age of a reservation does not matter, because the handler runs in any case."""
+        try:
+            return "replayed" if self.operation.reserve(wait) else "first", False, None
+        except OncedError as error:
+            running = error.code == "request_in_progress" or error.record.get("state") == "in_progress"
+            return _OBSERVED_RESULTS.get(error.code, "unrecorded"), running, error
+
+    def follow(self) -> None:
+        """Waits for the end of the first attempt. If that attempt releases the key, this request takes it, because the
+        key must not be unused after a duplicate has run the operation."""
+        followers = self.observer.followers
+        followers.add(self)
+        allowed = len(followers) <= _MAX_FOLLOWERS
+        while self.operation.outcome != "not-executed":
+            now = time.monotonic()
+            if not allowed or self.ended_at and now - self.ended_at > RECORD_TIMEOUT:
+                self.count("unrecorded")
+                break
+            result, running, _ = self.claim(_FOLLOW_WAIT)
+            if not running and result != "unrecorded":
+                break
+            time.sleep(max(now + _FOLLOW_WAIT / 4 - time.monotonic(), 0))  # A node does not wait after a conflict.
+        followers.discard(self)
+
+    def record(self) -> None:
+        if self.operation.token and not self.operation.record(RECORD_TIMEOUT):
+            self.middleware.log.error("the outcome of an operation could not be stored")
+        self.done.set()
+
+    def end(self, outcome: str, response: dict | None = None, reason: str = "") -> None:
+        """Sets how the operation ended. Only the first call counts."""
+        with self.lock:
+            if self.ended_at:
+                return
+            operation, now = self.operation, time.monotonic()
+            if operation and outcome == "not-executed" and (not self.may_release or now > operation.renew_until):
+                outcome, response, reason = "unknown", None, "the operation or a duplicate may have run"
+            if operation:
+                operation.end(outcome, response, reason)
+            self.ended_at, settled = now, self.settled
+        if settled and operation.token:
+            _in_background(self.record)
+
+    def finish(self) -> None:
+        """Ends the operation with its response, and waits briefly, so that an immediate retry finds the outcome."""
+        if self.operation and not self.ended_at:
+            try:
+                self.end(*self.middleware.ending(self.recorder))
+            except ValueError as error:  # The server decides what to do with an invalid header.
+                self.fail(error)
+            if self.operation.token:
+                self.observer.wait(self.done)
+
+    def fail(self, error: BaseException) -> None:
+        self.end(*_ending_after(error))
+
+    def interrupt(self) -> None:
+        self.end("unknown", reason="the response was interrupted")
+
+    @contextlib.contextmanager
+    def running(self) -> Iterator[None]:
+        """Surrounds code of the application."""
+        before = _current.get()
+        _current.set(self.outer or self)
+        try:
+            yield
+        except BaseException as error:
+            self.fail(error)
+            raise
+        finally:
+            _current.set(before)
+
+    def tap(self, parts: Iterable[bytes]) -> Generator[bytes, None, None]:
+        """Passes the parts of a body on, and keeps a copy."""
+        recorder, iterator = self.recorder, None
+        while True:
+            with self.running():
+                iterator = iterator or iter(parts)
+                data = next(iterator, None)
+            if data is None:
+                return self.finish()
+            recorder.copy(data)
+            if _values(recorder.headers, "content-length") == [str(recorder.size)]:
+                self.finish()
+            yield data
+
+    async def tap_async(self, parts: AsyncIterator[bytes]) -> AsyncIterator[bytes]:
+        try:
+            async for data in parts:
+                self.recorder.copy(data)
+                yield data
+            await _in_thread(self.finish)
+        finally:
+            self.interrupt()
+
+
+class _Tally:
+    """Counts observed requests, and reports them in the background from the first one on."""
+
+    def __init__(self, client: Client, routes: list[str]) -> None:
+        self.client, self.process = client, os.getpid()
+        self.routes = [(_shorten(route, 256), "first", 0) for route in routes]
+        self.counts: collections.Counter = collections.Counter()  # by route and result; not reported yet
+        self.lock, self.sending, self.started = threading.Lock(), threading.Lock(), False
+
+    def add(self, route: str, result: str) -> None:
+        with self.lock:
+            self.counts[_shorten(route, 256), result] += 1
+            if not self.started:
+                with contextlib.suppress(RuntimeError):  # The process has too many threads. The next request retries.
+                    threading.Thread(target=self.run, name="onced-reports", daemon=True).start()
+                    self.started = True
+                    atexit.register(self.close)
+
+    def run(self) -> None:
+        while True:
+            self.report()
+            time.sleep(_REPORT_INTERVAL)
+
+    def close(self) -> None:
+        if self.counts and self.process == os.getpid():
+            self.report()
+
+    def report(self) -> None:
+        """Announces the routes, and then reports the counts. It keeps those that no node has confirmed. The
+        announcement comes first because a node that hangs can process a report later, and would count it twice."""
+        with self.sending, contextlib.suppress(OncedError):
+            list(self.send(self.routes))
+            with self.lock:
+                entries = [(*name, count) for name, count in self.counts.items()]
+            for part in self.send(entries):
+                with self.lock:
+                    self.counts -= collections.Counter({(route, result): count for route, result, count in part})
+
+    def send(self, entries: list[tuple[str, str, int]]) -> Iterator[list[tuple[str, str, int]]]:
+        """Sends entries in parts that fit into a report. Yields each part that a node has accepted."""
+        for start in range(0, len(entries), _MAX_ENTRIES):
+            part = entries[start:start + _MAX_ENTRIES]
+            observed = [{"route": route, "result": result, "count": count} for route, result, count in part]
+            self.client._call("POST", "/v1/reports", {"observed": observed}, "", timeout=_REPORT_TIMEOUT)
+            yield part
+
+
+# ----------------------------------------------------------------------------------------------------------------
+# Pages for browsers.
+#
+# The Go package errorpage is the reference. An earlier request with the same key may have run, so no page says that
+# nothing happened.
+
+_RELOAD = "Wait a moment, then reload this page. If your browser asks, let it send the form again. Do not fill out a new form."
+_CHECK_FIRST = "If you have sent this form before, check whether it went through before you start over."
+_CONTACT = "Do not fill out a new form until you have checked your account or contacted us."
+
+# (code or advice, title, what has happened, next step). The first match applies, and the last row matches all.
+_PAGE_TEXTS = [
+    ("idempotency_conflict", "This form was already sent",
+     "It was first sent with different details, and that request may have gone through. Your changes were not applied.",
+     _CONTACT),
+    ("key_expired", "This form was already sent",
+     "That request may have gone through, but its result is no longer available.", _CONTACT),
+    ("response_not_kept", "This form was already sent",
+     "Your request was processed, but we cannot show its result again.", _CONTACT),
+    ("stop", "We could not confirm your request", "It may have gone through.", _CONTACT),
+    ("outcome_unknown", "We could not confirm your request yet", "It may have gone through.", _RELOAD),
+    ("request_in_progress", "We are still working on your request", "It is taking longer than usual.", _RELOAD),
+    ("same_key", "Please try again in a moment", "We cannot complete your request right now.", _RELOAD),
+    ("unauthenticated", "Please sign in", "You are not signed in, or your session has ended.", _CHECK_FIRST),
+    ("request_too_large", "This form is too large",
+     "Go back, and choose smaller files or enter less text.", _CHECK_FIRST),
+    ("", "We could not accept this request", "The page that sent it may be out of date.", _CHECK_FIRST),
+]
+
+_PAGE = """<!doctype html>
+<html lang="en">
+<meta charset="utf-8">
+<meta name="viewport" content="width=device-width, initial-scale=1">
+<meta name="color-scheme" content="light dark">
+<title>%s</title>
+<style>
+body { font: 1.125rem/1.5 system-ui, sans-serif; max-width: 34rem; margin: 12vh auto; padding: 0 1.25rem; overflow-wrap: anywhere }
+h1 { font-size: 1.625rem; line-height: 1.25 }
+footer { margin-top: 2.5rem; border-top: 1px solid #8886; font-size: .8125rem; opacity: .7 }
+</style>
+<main>
+<h1>%s</h1>
+<p>%s</p>
+<p>%s</p>
+</main>
+<footer>
+<p>Details for support: <code>%s</code>: %s</p>
+<p></p>
+</footer>
+</html>
+"""
+
+
+def _is_navigation(request: Request) -> bool:
+    """Reports whether a browser shows the response to a request as a page."""
+    mode = request.header("Sec-Fetch-Mode")  # Browsers send it only over HTTPS and to localhost.
+    return mode == "navigate" if mode else (request.header("Accept") or "").startswith("text/html,application/xhtml+xml")
+
+
+def _page(error: OncedError) -> bytes:
+    _, title, what, step = next(row for row in _PAGE_TEXTS if row[0] in (error.code, error.retry, ""))
+    entities = str.maketrans({"<": "&lt;", ">": "&gt;", "&": "&amp;", "'": "&#39;", '"': "&#34;"})
+    code, detail = (str(text).translate(entities) for text in (error.code, error.detail))
+    return (_PAGE % (title, title, what, step, code, detail)).encode(errors="replace")
+
+
+# ----------------------------------------------------------------------------------------------------------------
+# What the middleware does in all frameworks.
+
+
+def current_operation() -> Operation | None:
+    """Returns the operation whose handler calls this function, or None if the request is not protected.
+
+    A handler can pass the key and the token of the operation on to other services.
+    """
+    operation = _current.get()
+    return None if isinstance(operation, _Observation) else operation
+
+
+# This ends the scope of the keys from a function. Otherwise, a client of another route could send one in a header, and
+# block it.
+_FUNCTION_SCOPE = "key:function"
+
+_CREDENTIALS = re.compile("^(authorization|cookie)$|(^|-)(api-?key|token|jwt)(-|$)")
+_SHARED_KEYS = ("a request has the header %s, but account is not set, so all callers share their keys, and one can get "
+                "another's response. Set account to a function that returns the customer's ID, at a time when no "
+                "client retries: earlier keys are not found afterward. If callers share their keys on purpose, set "
+                'account="shared".')
+
+
+class _Middleware:
+    """Makes the protected requests of an application happen once. All times are in seconds.
+
+    protect: the requests that must happen once, such as "POST /charge" or "POST /accounts/{id}/*". {name} matches one
+        segment of the path, and a final * the rest. Placeholders such as :id and <int:id> work too. All other requests
+        pass through.
+    mode: with "observe", every request passes as it would without the middleware, even if the cluster is down. The
+        first one with each key is recorded, and the cluster counts the duplicates. The default is "protect".
+    nodes: the URLs of the cluster's nodes. The default is ONCED_NODES, separated by commas, or http://127.0.0.1:8480.
+    token: authenticates this service at the cluster. The default is ONCED_TOKEN.
+    cluster_id: the ID of the only cluster to use, from onced status, even after a restore. The default is
+        ONCED_CLUSTER_ID, or the cluster that most of the nodes belong to.
+    account: a function that returns the account of a Request, such as lambda request: request.header("X-Account"), or
+        None if the client is not logged in. It can be asynchronous, and must not trust the client. An account is a
+        string, a number, a UUID, or another value whose text identifies it. By default, all clients share one account.
+        Everybody who knows a key and sends the same request then gets its response, because the middleware runs before
+        the handler checks who the client is. "shared" says that this is intended. Otherwise, a request with credentials
+        logs a warning. With accounts, the token needs the role "gateway".
+    key: a function that returns the ID of a Request's operation, such as lambda request: request.form().get("key") or
+        lambda request: request.json()["id"]. It replaces the Idempotency-Key header, and can be asynchronous. An ID is
+        a string, an integer, or a UUID. None and "" mean that the request has no key. These keys have their own scope.
+    scope: a name that separates the keys of this service from those of others that use the same cluster.
+    optional: passes requests without a key to the handler, without protection.
+    lease: how long a key stays reserved if this process fails.
+    retention: how long a response is replayed. After that, the same request runs again.
+    tombstone: how long after the retention a retry fails instead of running again.
+    wait: how long a repeated request waits for the running one. At most 60. The default is 0, but 10 for a browser.
+    timeout: after this time, an ASGI handler is canceled, and the lease of a WSGI handler is no longer renewed.
+    on_lapse: what happens if the lease expires. With "hold", the operation never runs again. With "retry", the next
+        request runs it again.
+    max_request, max_response: the largest bodies, in bytes. A larger response is sent, but not stored.
+    keep_headers: headers to replay that are left out by default: Set-Cookie, WWW-Authenticate, and Date.
+    log: a logging.Logger. The default is the logger "onced".
+    """
+
+    def __init__(self, app, protect, *, nodes=None, token=None, account=None, scope="", optional=False, lease=30,
+                 retention=24 * 3600, tombstone=0, wait=None, timeout=None, on_lapse="hold", max_request=1 << 20,
+                 max_response=1 << 20, keep_headers=(), log=None, cluster_id=None, mode="protect", key=None):
+        for name, value in ("protect", protect), ("keep_headers", keep_headers):
+            if isinstance(value, str):
+                raise ValueError(f"{name} is {value!r}; expected a list")
+        if on_lapse not in ("hold", "retry"):
+            raise ValueError(f'on_lapse is {on_lapse!r}; expected "hold" or "retry"')
+        if mode not in ("protect", "observe"):
+            raise ValueError(f'mode is {mode!r}; expected "protect" or "observe"')
+        if account and account != "shared" and not callable(account):
+            raise ValueError(f'account is {account!r}; expected a function of the request, or "shared"')
+        if key is not None and not callable(key):
+            raise ValueError(f"key is {key!r}; expected a function of the request")
+        if key:
+            scope = f"{scope} {_FUNCTION_SCOPE}" if scope else _FUNCTION_SCOPE
+        self.key, self.navigation_wait = key, NAVIGATION_WAIT if wait is None else wait
+        self.observes = mode == "observe"
+        self.warnings = [] if account else [_SHARED_KEYS]  # A list, because only one thread can take its element.
+        account = None if account == "shared" else account
+        self.app, self.routes = app, [_Route(text) for text in protect]
+        self.client = Client(nodes, token, log=log, cluster_id=cluster_id)
+        self.log, self.account, self.scope, self.optional = self.client.log, account, scope, optional
+        self.wait, self.timeout, self.max_request, self.max_response = wait or 0, timeout, max_request, max_response
+        self.options = {"lease": lease, "retention": retention, "tombstone": tombstone, "on_lapse": on_lapse}
+        self.not_replayed = {"set-cookie", "www-authenticate", "date"} - {name.lower() for name in keep_headers}
+
+    def route(self, request: Request, *aliases: str) -> _Route | None:
+        """Returns the element of protect that matches a request, or None.
+
+        Some frameworks include the root in the path, ignore double slashes, or use a method that a header names. A
+        request is protected if any of these readings matches. aliases are other paths of the same handler.
+        """
+        keys = _values(request.headers, "idempotency-key")
+        if not self.key and (self.optional and not keys or self.is_inside(keys)):
+            return None
+        paths = {_segments(root + path) for root in ("", request.root) for path in (request.path, *aliases)}
+        methods = {request.method.upper()}
+        for name in "x-http-method-override", "x-http-method", "x-method-override":
+            methods.update(value.strip().upper() for value in _values(request.headers, name))
+        matches = (r for r in self.routes if not methods.isdisjoint(r.methods) and any(map(r.matches, paths)))
+        route = next(matches, None)
+        if route and self.warnings:
+            self.warn_of_shared_keys(request)
+        return route
+
+    def warn_of_shared_keys(self, request: Request) -> None:
+        name = next((name for name, _ in request.headers if _CREDENTIALS.search(name)), None)
+        with contextlib.suppress(IndexError):
+            if name:
+                self.log.warning(self.warnings.pop(), name[:100])
+
+    def is_inside(self, keys: list[str]) -> bool:
+        """Reports whether an outer middleware runs this request with the same record, which this one would wait for."""
+        outer = current_operation()
+        return bool(outer and outer.outcome is None and keys == [outer.key] and outer.target["scope"] == self.scope
+                    and (outer.target["account"] is None) == (not self.account))
+
+    def identify(self, request: Request) -> Any:
+        """Returns the result of the account function, which can be awaitable."""
+        if len(request.body) > self.max_request:
+            raise _too_large(self.max_request)
+        return self.account(request) if self.account else None
+
+    def admit(self, request: Request) -> Any:
+        """Calls the key and account functions, and returns the account. An optional key comes first, because a request
+        without one needs no account."""
+        if self.key and self.optional:
+            self.find_key(request)
+        account = self.find_account(request)
+        if self.key:
+            name = self.check_account(account) if self.account else None
+            if not self.optional:
+                self.find_key(request)
+            self.pass_if_inside(request, name)
+        return account
+
+    def find_account(self, request: Request) -> Any:
+        return self.identify(request)
+
+    def find_key(self, request: Request) -> None:
+        with self.finding_key(request):
+            self.use_key(request, self.call_key(request))
+
+    def call_key(self, request: Request) -> Any:
+        raise NotImplementedError
+
+    @contextlib.contextmanager
+    def finding_key(self, request: Request) -> Iterator[None]:
+        """Surrounds the key function. It must not see a part of a body, in which the key could be missing."""
+        if len(request.body) > self.max_request:
+            raise _too_large(self.max_request)
+        try:
+            yield
+        except (OncedError, _Unprotected):
+            raise
+        except json.JSONDecodeError as error:
+            raise _unreadable_body() from error
+        except Exception as error:
+            self.log.exception("a request was refused, because the key function failed")
+            raise OncedError("unavailable", "the idempotency key could not be determined, so nothing was started",
+                             retry_after=1) from error
+
+    def use_key(self, request: Request, found: Any) -> None:
+        """Sets the key of a request, given the result of the key function."""
+        if found is not None and found != "":
+            request.key = _plain_key(_text_of_id(found))
+        elif self.optional:
+            raise _Unprotected
+        else:
+            raise OncedError("idempotency_key_required",
+                             "the request lacks the ID that this service uses as its idempotency key")
+
+    def pass_if_inside(self, request: Request, account: str | None) -> None:
+        """Is like is_inside, for a key from a function."""
+        outer, target = current_operation(), {"scope": self.scope, "account": account}
+        if outer and outer.outcome is None and (outer.key, outer.target) == (request.key, target):
+            raise _Unprotected
+
+    def check_account(self, account: Any) -> str:
+        """Returns the name of the account that the account function has returned."""
+        try:
+            if not _is_nobody(account):
+                return _account_name(account)
+        except TypeError as error:
+            self.log.error("a request was refused, because the account function is wrong: %s", error)
+            raise OncedError("unavailable", "the account could not be determined, so nothing was started",
+                             retry_after=1) from error
+        if _is_anonymous(account):
+            self.log.error("a request was refused, because the account function returned an anonymous user (%s); "
+                           "return the user's ID, or None", account.__class__.__name__)
+        raise OncedError("unauthenticated", "the request does not belong to an account")
+
+    def prepare(self, route: _Route, request: Request, account: Any) -> Operation:
+        """Performs step 1."""
+        account = self.check_account(account) if self.account else None
+        key = request.key or parse_key(_values(request.headers, "idempotency-key"))
+        path = request.root + request.path
+        path = request.raw_path if unquote(request.raw_path) == path else quote(path, safe="/$&+,:;=@!'()*[]")
+        digest = functools.partial(fingerprint, request.method, path, request.query, body=request.body)
+        corrected = digest(request.headers)
+        is_form = _form_type(_values(request.headers, "content-type"))
+        tagged = digest(request.headers, sort_form=True) if is_form else corrected
+        return Operation(self.client, key, self.scope, account, self.timeout, {
+            **self.options, "route": _shorten(f"{request.method} {route.path}", 256),
+            "request": _shorten(f"{request.method} {path}", 1024),
+            "fingerprint": digest([*request.headers, *request.repeated]) if request.repeated else corrected},
+            corrected, tagged)
+
+    def begin(self, route: _Route, request: Request, account: Any) -> Operation | _Reply:
+        """Performs steps 1 and 2. Returns the operation if its handler must run now, else the reply to the client."""
+        try:
+            operation = self.prepare(route, request, account)
+        except OncedError as error:
+            return self.refuse(error, request=request)
+        if isinstance(outer := _current.get(), _Observation):
+            outer.step_aside(operation)
+        try:
+            stored = operation.reserve(self.navigation_wait if _is_navigation(request) else self.wait)
+        except OncedError as error:
+            return self.refuse_reserve(error, request)
+        _install_hooks()
+        return self.replay(stored, request) if stored else self.confirm(operation, request)
+
+    def confirm(self, operation: Operation, request: Request | None = None) -> Operation | _Reply:
+        """Makes sure that the reservation is recent enough to start the handler."""
+        try:
+            operation.confirm()
+            return operation
+        except OncedError as error:
+            return self.refuse_reserve(error, request)
+
+    def refuse_reserve(self, error: OncedError, request: Request | None = None) -> _Reply:
+        """Hides problems between this service and its cluster, because clients cannot do anything about them."""
+        if error.code in ("unauthenticated", "forbidden", "unavailable"):
+            self.log.error("a request was refused, because its key could not be reserved: %s", error)
+            error = OncedError("unavailable", "the idempotency key could not be reserved, so nothing was started",
+                               retry_after=error.retry_after or 1)
+        return self.refuse(error, request=request)
+
+    def ending(self, recorder: _Recorder) -> tuple[str, dict | None, str]:
+        """Returns the outcome of a response that has ended, the response as it is stored, and the reason."""
+        outcome, reason = recorder.outcome()
+        stored = None
+        if outcome == "executed" or outcome == "not-executed" and recorder.status in (307, 308):
+            replayed = [line for line in _end_to_end(recorder.headers) if line[0].lower() not in self.not_replayed]
+            stored = _encode_response(recorder.status, replayed, recorder.kept())
+        return outcome, stored, reason
+
+    def observer(self) -> _Observer:
+        """Returns the state that the mode "observe" needs. Call it through _shared."""
+        return _Observer(self)
+
+    def end(self, operation: Operation, recorder: _Recorder, request: Request) -> _Reply:
+        """Performs step 4 after the response has ended. Returns the reply, or the rest of one that is streamed."""
+        outcome, stored, reason = self.ending(recorder)
+        status, headers = recorder.status, _end_to_end(recorder.headers)
+        operation.end(outcome, stored, reason)
+        operation.record_or_continue()
+        if operation.other:
+            reply = self.replay(operation.other, request)
+        elif (outcome != "unknown" and not operation.recorded
+              or _misleads(status, outcome, operation.follows_another())):
+            reply = self.outcome_unknown(not operation.recorded or self.options["on_lapse"] == "retry", request)
+        else:
+            headers += _markers(False, operation.expires)
+            return _Reply(status, headers, bytes(recorder.body), streamed=recorder.streaming)
+        if recorder.streaming:  # The client must not take the response for complete.
+            raise OncedError("outcome_unknown", "the end of a streamed response could not be recorded")
+        return reply
+
+    def outcome_unknown(self, can_change, request: Request | None = None) -> _Reply:
+        """Returns the reply to the first client of an operation whose response is not stored."""
+        error = OncedError("outcome_unknown", "This operation may have happened. Do not repeat it until it has been "
+                           "checked.", retry="stop")
+        if can_change:
+            error = OncedError("outcome_unknown", "This operation may have happened. It does not run again until its "
+                               "outcome is known.", retry_after=1)
+        error.status = 504
+        return self.refuse(error, _markers(False), request)
+
+    def replay(self, stored: dict, request: Request) -> _Reply:
+        """Returns the reply for an operation that is done, given the node's response to the reserve."""
+        status, headers, body = _decode_response(stored["response"])
+        markers = _markers(True, stored.get("expires_at"))
+        if body is None:
+            error = OncedError("response_not_kept", f"the operation is done (status {status}), but its response was "
+                               "too large to keep; do not send the request again")
+            return self.refuse(error, markers, request)
+        headers = [header for header in _end_to_end(headers) if header[0].lower() not in self.not_replayed]
+        try:
+            headers, body = _readable(headers, body, request.header("Accept-Encoding"))
+        except ValueError as cause:
+            error = OncedError("response_not_kept", f"the operation is done (status {status}), but {cause}")
+            return self.refuse(error, markers, request)
+        return _Reply(status, headers + markers, body)
+
+    def refuse(self, error: OncedError, markers=(), request: Request | None = None) -> _Reply:
+        """Returns an error as application/problem+json (RFC 9457) or, for a browser, as a page."""
+        problem = {"type": f"/problems/{error.code}", "title": error.title, "status": error.status,
+                   "detail": error.detail, "code": error.code, "retry": error.retry}
+        headers = [("content-type", "application/problem+json"), ("cache-control", "no-store"), *markers]
+        if error.retry_after:
+            problem["retry_after"] = error.retry_after
+            headers.append(("retry-after", str(error.retry_after)))
+        if error.code == "unauthenticated":
+            headers.append(("www-authenticate", "Bearer"))
+        if error.code in ("request_in_progress", "outcome_unknown") and not markers:
+            headers.append(("onced-outcome", "unknown"))  # A gateway in front of this service must not store the error.
+        if request and _is_navigation(request):
+            return _Reply(error.status, [("content-type", "text/html; charset=utf-8"), *headers[1:]], _page(error))
+        return _Reply(error.status, headers, json.dumps(problem).encode())
+
+
+@contextlib.contextmanager
+def _running(operation):
+    """Makes an operation available to its handler. If the handler raises an exception, the outcome is recorded."""
+    _current.set(operation)
+    try:
+        yield
+    except BaseException as error:
+        operation.fail(error)
+        raise
+    finally:
+        _current.set(None)
+
+
+# ----------------------------------------------------------------------------------------------------------------
+# The middleware for ASGI, such as FastAPI and Starlette.
+
+
+class ASGIMiddleware(_Middleware):
+    __doc__ = _Middleware.__doc__
+
+    def __init__(self, app, protect, **options):
+        super().__init__(app, protect, **options)
+        self.running = set()  # the tasks of protected requests
+
+    async def __call__(self, scope, receive, send):
+        if scope["type"] == "lifespan":
+            return await self.lifespan(scope, receive, send)
+        if scope["type"] != "http":
+            return await self.app(scope, receive, send)
+        headers = [(name.decode("latin-1").lower(), value.decode("latin-1")) for name, value in scope["headers"]]
+        raw_path = (scope.get("raw_path") or b"").decode("latin-1").partition("?")[0]
+        root, path = scope.get("root_path", ""), scope["path"]
+        path = path[len(root):] if path.startswith(root) else path  # Releases of servers and frameworks differ.
+        query = scope.get("query_string", b"").decode("latin-1")
+        request = Request(scope, headers, scope["method"], root, path, raw_path, query)
+        route = self.route(request)
+        if route is None:
+            return await self.app(scope, receive, send)
+        if self.observes:
+            return await _observe_asgi(self, _Observation(self, route, request), receive, send)
+
+        body, more = bytearray(), True
+        while more and len(body) <= self.max_request:
+            message = await receive()
+            if message["type"] == "http.disconnect":
+                return
+            body += message.get("body", b"")
+            more = message.get("more_body", False)
+        request.body = bytes(body)
+        try:
+            admitted = await self.admit_async(request)
+        except OncedError as error:
+            admitted = self.refuse(error, request=request)
+        except _Unprotected:
+            admitted = _Unprotected
+        if admitted is _Unprotected:
+            ahead = [{"type": "http.request", "body": request.body, "more_body": False}]
+            return await self.app(scope, lambda: _awaited(ahead.pop() if ahead else receive()), send)
+        # Other middleware can cancel this task if the client disconnects, so the operation has a task of its own.
+        channel = _Channel()
+        task = asyncio.ensure_future(self.protect(route, request, channel, admitted))
+        self.running.add(task)
+        task.add_done_callback(self.running.discard)
+        task.add_done_callback(lambda _: channel.queue.put_nowait(None))
+        try:
+            await channel.forward(send)
+        except (Exception, asyncio.CancelledError):
+            await _outlast(task)  # A server that shuts down waits only for its own tasks.
+            raise
+        await task
+
+    async def protect(self, route, request, channel, admitted=None):
+        """Handles a protected request, and sends the response to the channel. admitted is its account, or a refusal."""
+        threads = []
+        _threads.set(threads)
+        try:
+            operation = admitted
+            if not isinstance(admitted, _Reply):
+                operation = await _in_thread(self.begin, route, request, admitted, if_canceled=_abandon)
+            while isinstance(operation, Operation) and not operation.is_fresh():
+                operation = await _in_thread(self.confirm, operation, request, if_canceled=_abandon)
+            if isinstance(operation, _Reply):
+                await channel.send_reply(operation)
+            else:
+                await self.run(operation, request, channel)
+        finally:
+            if channel.replied:  # After its last request, uvicorn ends the process without waiting for threads.
+                await _join(threads)
+
+    async def admit_async(self, request: Request) -> Any:
+        """Is like admit. Synchronous functions run in a thread."""
+        if self.key and self.optional:
+            await self.find_key_async(request)
+        account = await _awaited(await _in_thread(self.identify, request) if self.account else self.identify(request))
+        if self.key:
+            name = self.check_account(account) if self.account else None
+            if not self.optional:
+                await self.find_key_async(request)
+            self.pass_if_inside(request, name)
+        return account
+
+    async def find_key_async(self, request: Request) -> None:
+        with self.finding_key(request):
+            self.use_key(request, await _awaited(await _in_thread(self.key, request)))
+
+    async def run(self, operation, request, channel) -> None:
+        """Performs steps 3 to 5, and waits for what the application does after its response."""
+        recorder, ended = _Recorder(self.max_response, operation), asyncio.Event()
+        finishing = None  # the task of steps 4 and 5, if they start before the application returns
+        complete = False  # The application has ended its response.
+        messages = [{"type": "http.request", "body": request.body, "more_body": False}]
+
+        async def receive():
+            if messages:
+                return messages.pop()
+            await ended.wait()  # The handler does not learn that its client has disconnected, so that it continues.
+            return {"type": "http.disconnect"}
+
+        async def finish() -> None:
+            await channel.send_reply(await _in_thread(self.end, operation, recorder, request))
+
+        async def finish_if_final() -> None:
+            nonlocal finishing
+            if not finishing and complete and operation.watch.is_final(recorder.status, recorder.headers):
+                finishing = asyncio.ensure_future(finish())
+                await asyncio.wait([finishing])
+
+        async def send(message):
+            nonlocal complete
+            if finishing:
+                return
+            if message["type"] == "http.response.start":
+                recorder.start(message["status"], _decode_headers(message.get("headers", ())))
+            elif message["type"] == "http.response.body":
+                started = recorder.streaming
+                data = recorder.write(message.get("body", b""))
+                if recorder.streaming and not started:
+                    await channel.send_start(recorder.status, recorder.head())
+                if data:
+                    await channel.send_body(data)
+                if not message.get("more_body") and not complete:
+                    complete = True
+                    await finish_if_final()
+                    ended.set()
+
+        scope = request.context
+        # A retry may not accept a compressed response.
+        removed = b"idempotency-key", b"accept-encoding"
+        scope["headers"] = [header for header in scope["headers"] if header[0].lower() not in removed]
+        scope["headers"].append((b"idempotency-key", operation.key.encode()))
+        # Some extensions send responses in ways that the recorder does not know.
+        scope["extensions"] = {name: value for name, value in (scope.get("extensions") or {}).items()
+                               if not name.startswith("http.response.")}
+        _current.set(operation)
+        operation.watch.before_background = finish_if_final
+        handler = asyncio.ensure_future(self.app(scope, receive, send))
+        try:
+            await asyncio.wait([handler], timeout=self.timeout)
+            await asyncio.wait_for(handler, None if finishing else 0)  # The timeout ends with the response.
+        except BaseException as error:  # A server that shuts down can cancel the task.
+            handler.cancel()
+            ended.set()
+            await (finishing or _in_thread(operation.fail, error))
+            raise
+        recorder.cut_short = not ended.is_set()
+        await (finishing or finish())
+
+    async def lifespan(self, scope, receive, send):
+        """Passes the events of the server on. The server shuts down after the outcomes of all operations are recorded.
+
+        If the application does not support these events, the middleware responds to them.
+        """
+        supported = False
+
+        async def receive_event():
+            nonlocal supported
+            supported = True
+            message = await receive()
+            if message["type"] == "lifespan.shutdown":
+                await self.shut_down()
+            return message
+
+        try:
+            await self.app(scope, receive_event, send)
+        except Exception:
+            if supported:
+                raise
+        if not supported:
+            for event in "startup", "shutdown":
+                await receive_event()
+                await send({"type": f"lifespan.{event}.complete"})
+
+    async def shut_down(self) -> None:
+        """Ends the operations that are still running after the grace period of the server."""
+        if self.running:
+            await asyncio.wait(self.running, timeout=CALL_TIMEOUT)
+        for task in self.running:
+            task.cancel()
+        threads = [thread for thread in threading.enumerate() if thread.name == "onced-background"]
+        joining = asyncio.ensure_future(_join(threads))
+        await asyncio.wait([joining, *self.running], timeout=CALL_TIMEOUT)
+        joining.cancel()
+        if self.observes:
+            await _in_thread(_shared(self.observer).tally.close)
+
+
+class _Channel:
+    """Passes the response of an operation to the task of its client, as long as the client is connected."""
+
+    def __init__(self):
+        self.queue, self.sent = asyncio.Queue(), asyncio.Event()
+        self.connected, self.replied = True, False
+
+    async def put(self, message):
+        if self.connected:
+            self.sent.clear()
+            self.queue.put_nowait(message)
+            await self.sent.wait()
+
+    async def forward(self, send: Callable) -> None:
+        """Sends the messages to the client, until the queue contains None."""
+        try:
+            while (message := await self.queue.get()) is not None:
+                await send(message)
+                self.sent.set()
+        finally:
+            self.disconnect()
+
+    def disconnect(self) -> None:
+        self.connected = False
+        self.sent.set()
+
+    async def send_reply(self, reply: _Reply) -> None:
+        if not reply.streamed:
+            await self.send_start(reply.status, reply.all_headers())
+        await self.send_body(reply.body, more=False)
+        self.replied = True
+
+    async def send_start(self, status, headers):
+        headers = [(name.lower().encode("latin-1"), value.encode("latin-1")) for name, value in headers]
+        await self.put({"type": "http.response.start", "status": status, "headers": headers})
+
+    async def send_body(self, data, more=True):
+        await self.put({"type": "http.response.body", "body": data, "more_body": more})
+
+
+async def _observe_asgi(middleware: ASGIMiddleware, observation: _Observation, receive: Callable,
+                        send: Callable) -> None:
+    request, recorder, watch = observation.request, observation.recorder, observation.watch
+    ahead: collections.deque = collections.deque()  # the messages that were read ahead, or the error instead
+    gone = complete = has_parts = False
+
+    async def read_body() -> bytes:
+        body = bytearray()
+        while len(body) <= middleware.max_request and (not ahead or ahead[-1].get("more_body")):
+            try:
+                ahead.append(await receive())
+            except Exception as error:
+                ahead.append(error)
+                raise _incomplete_body() from error
+            if ahead[-1]["type"] == "http.disconnect":
+                raise _incomplete_body()
+            body += ahead[-1].get("body", b"")
+        return bytes(body)
+
+    async def receive_again() -> dict:
+        nonlocal gone
+        message = ahead.popleft() if ahead else await receive()
+        if isinstance(message, Exception):
+            raise message
+        gone = gone or message["type"] == "http.disconnect"
+        return message
+
+    async def finish_if_final() -> None:
+        if complete and watch.is_final(recorder.status, recorder.headers):
+            await _in_thread(observation.finish)
+
+    async def tap(message: dict) -> None:
+        nonlocal complete, has_parts
+        if message["type"] == "http.response.start":
+            message = {**message, "headers": list(message.get("headers", ()))}
+            recorder.start(message["status"], _decode_headers(message["headers"]))
+        elif message["type"] == "http.response.body" and not complete:
+            recorder.copy(message.get("body", b""))
+            complete = not message.get("more_body")
+            has_parts = has_parts or not complete
+            if complete and gone and (has_parts or recorder.status >= 400):  # The handler may have given up.
+                observation.interrupt()
+            await finish_if_final()
+        await send(message)
+
+    try:
+        with observation.identifying():
+            observation.check_key()
+            length = request.header("Content-Length") or ""
+            if length.isdecimal() and int(length) > middleware.max_request:
+                raise _too_large(middleware.max_request)
+            request.body = await read_body()
+            await _in_thread(observation.begin, await middleware.admit_async(request))
+    except BaseException:
+        observation.end("not-executed")
+        raise
+    if not observation.operation:
+        return await middleware.app(request.context, receive_again, send)
+    watch.before_background = watch.before_background or finish_if_final
+    with observation.running():
+        await middleware.app(request.context, receive_again, tap)
+    recorder.cut_short = not complete
+    await _in_thread(observation.finish)
+
+
+def _decode_headers(headers: Iterable) -> list[tuple[str, str]]:
+    return [(bytes(name).decode("latin-1"), bytes(value).decode("latin-1")) for name, value in headers]
+
+
+# ----------------------------------------------------------------------------------------------------------------
+# Callers of a protected service.
+
+
+def new_key() -> str:
+    """Returns a new idempotency key. Create it before the first attempt, and store it with the order. If the order has
+    an ID, use that instead."""
+    return secrets.token_hex(16)
+
+
+@dataclass
+class Response:
+    status: int
+    headers: http.client.HTTPMessage
+    body: bytes
+
+    def json(self):
+        return json.loads(self.body)
+
+
+def send_once(request: urllib.request.Request, key: str, timeout: float = 40) -> Response:
+    """Sends a request, and repeats it with the same key until its result is known.
+
+        order = urllib.request.Request("https://shop.example/charge", json.dumps(data).encode(),
+                                       {"Content-Type": "application/json"})
+        response = onced.send_once(order, key="order-42")
+
+    The response can be a rejection by the service, such as 402. If there is no final response, the function raises an
+    OncedError, whose retry says what to do. timeout limits one attempt, and must be longer than the operation can take.
+    """
+    if request.get_method() in ("GET", "HEAD") or not isinstance(request.data, (bytes, type(None))):
+        raise ValueError("send_once requires a method such as POST, and a body of type bytes")
+    request.add_header("Idempotency-Key", key)
+    opener = urllib.request.build_opener(_Redirects)
+    give_up_at = time.monotonic() + 2 * timeout + 60
+    for attempt in itertools.count():
+        response, cause, advice = None, None, Advice("same_key", repeat=True)
+        try:
+            try:
+                reply = opener.open(request, timeout=timeout)
+            except urllib.error.HTTPError as error:  # any status except 2xx
+                reply = error
+            with reply:
+                response = Response(reply.status, reply.headers, reply.read())
+            advice = advise(response.status, response.headers, response.body)
+        except (OSError, http.client.HTTPException) as error:
+            cause = error
+        if advice.advice == "done":
+            return response
+        pause = advice.retry_after or min(2 ** attempt, 10) * random.uniform(0.5, 1)
+        if not advice.repeat or time.monotonic() + pause > give_up_at:
+            last = f"the last response had status {response.status}" if response else f"the last error was: {cause}"
+            detail = f"the result is not known yet; try again later with the same key ({last})"
+            raise OncedError(advice.code or "outcome_unknown", advice.detail or detail, retry=advice.advice) from cause
+        time.sleep(pause)
+
+
+@dataclass
+class Advice:
+    """What a caller does after a response."""
+
+    advice: str  # "done", or a value of OncedError.retry
+    repeat: bool = False  # whether to send the request again without asking anyone
+    retry_after: int | None = None  # seconds to wait before that, if the response says it
+    code: str | None = None
+    detail: str | None = None
+
+
+def advise(status: int, headers, body: bytes) -> Advice:
+    """Returns what to do after a response. send_once uses it, and you can use it with other HTTP libraries."""
+    retry_after = headers.get("Retry-After") or ""
+    retry_after = int(retry_after) if re.fullmatch("[0-9]{1,9}", retry_after) else None  # It can be a date.
+    problem = _json_object(body) if status >= 400 else {}
+    for found in problem, problem.get("error"):  # In the contract "stripe", the error is a member.
+        if isinstance(found, dict) and found.get("retry") in ("same_key", "stop", "fix"):
+            return Advice(found["retry"], found["retry"] == "same_key", retry_after or found.get("retry_after"),
+                          found.get("code"), found.get("detail") or found.get("message"))
+    replayed = headers.get("Idempotency-Replayed") or headers.get("Idempotent-Replayed")
+    if replayed == "true" or replayed and status < 500:
+        return Advice("done")
+    # Without the header, the response is not from onced. If it is not a temporary error of a proxy, it can be a login
+    # page, or the route is not protected. Then every repetition would run the operation again.
+    return Advice("same_key", status >= 500 or status == 429, retry_after)
+
+
+class _Redirects(urllib.request.HTTPRedirectHandler):
+    """Follows only redirects that ask for the same request at another URL of the same host."""
+
+    http_error_308 = urllib.request.HTTPRedirectHandler.http_error_302
+
+    def redirect_request(self, request, _body, status, _reason, _headers, url):
+        old, new = urlsplit(request.full_url), urlsplit(url)
+        if status in (307, 308) and old.hostname == new.hostname and new.scheme in (old.scheme, "https"):
+            return urllib.request.Request(url, request.data, request.headers, method=request.get_method())
+        return None
+
+
+# ----------------------------------------------------------------------------------------------------------------
+# The middleware for WSGI, such as Flask.
+
+
+class WSGIMiddleware(_Middleware):
+    __doc__ = _Middleware.__doc__
+
+    def __call__(self, environ, start_response):
+        root, path = (environ.get(name, "").encode("latin-1").decode("utf-8", "replace")
+                      for name in ("SCRIPT_NAME", "PATH_INFO"))
+        request = _request_of_environ(environ, environ, root, path)
+        route = self.route(request)
+        if route is None:
+            return self.app(environ, start_response)
+        if self.observes:
+            return _observe_wsgi(self, _Observation(self, route, request), start_response)
+        source = environ.get("wsgi.input")
+        try:
+            request.body = self.read_body(environ)
+            account = self.admit(request)
+        except OncedError as error:
+            return [self.refuse(error, request=request).start_wsgi(start_response)]
+        except _Unprotected:
+            environ["wsgi.input"] = io.BytesIO(request.body) if request.body else source
+        else:
+            cleanup = contextlib.ExitStack()
+            return _WSGIResponse(self.protect(route, request, start_response, cleanup, account), cleanup)
+        return self.app(environ, start_response)
+
+    def protect(self, route, request, start_response, cleanup, account=None):
+        """Handles a protected request. This is a generator, so that it can send a large response in parts."""
+        environ = request.context
+        operation = self.begin(route, request, account)
+        if isinstance(operation, _Reply):
+            yield operation.start_wsgi(start_response)
+            return
+
+        environ.update({"wsgi.input": io.BytesIO(request.body), "CONTENT_LENGTH": str(len(request.body)),
+                        "HTTP_IDEMPOTENCY_KEY": operation.key})
+        for name in "HTTP_TRANSFER_ENCODING", "HTTP_ACCEPT_ENCODING":  # A retry may not accept a compressed response.
+            environ.pop(name, None)
+        recorder = _Recorder(self.max_response, operation)
+
+        def start(status, headers, exc_info=None):
+            if exc_info:
+                operation.watch.note(exc_info[1])
+            recorder.start(int(status[:3]), headers)
+
+        connected = True
+        with _running(operation):
+            result = self.app(environ, start)
+            if hasattr(result, "close"):
+                cleanup.callback(self.close, operation, result)
+            for data in itertools.chain(result, [b""]):
+                streaming = recorder.streaming
+                data = recorder.write(data)
+                if recorder.streaming and not streaming:
+                    start_response(_status_line(recorder.status), recorder.head())
+                if data and connected:
+                    try:
+                        yield data
+                    except GeneratorExit:  # The client has disconnected, but the handler continues.
+                        connected = False
+            reply = self.end(operation, recorder, request)
+        if connected:
+            yield reply.start_wsgi(start_response)
+
+    def find_account(self, request: Request) -> Any:
+        return self.call(self.identify, request)
+
+    def call_key(self, request: Request) -> Any:
+        return self.call(self.key, request)
+
+    def call(self, function: Callable, request: Request) -> Any:
+        """Calls a function that can read the body, and can be asynchronous."""
+        request.context["wsgi.input"] = io.BytesIO(request.body)
+        result = function(request)
+        return asyncio.run(_awaited(result)) if inspect.isawaitable(result) else result
+
+    def close(self, operation: Operation, result: Any) -> None:
+        """Closes the application's response. After an exception, some servers would cut off the client's connection."""
+        try:
+            with _running(operation):
+                result.close()
+        except Exception:
+            self.log.exception("closing a response failed; the outcome of its operation does not change")
+
+    def read_body(self, environ) -> bytes:
+        length = environ.get("CONTENT_LENGTH")
+        if not length and not environ.get("wsgi.input_terminated"):
+            return b""
+        left = min(int(length or self.max_request + 1), self.max_request + 1)
+        parts = []
+        try:
+            while left > 0:
+                parts.append(environ["wsgi.input"].read(left))
+                left -= len(parts[-1])
+                if not parts[-1]:
+                    break
+        except Exception as error:  # Servers have their own types.
+            raise _incomplete_body() from error
+        if length and left > 0:
+            raise _incomplete_body()
+        return b"".join(parts)
+
+
+class _WSGIResponse:
+    """The parts of a response, and what has to run after the server has sent them."""
+
+    def __init__(self, parts: Generator[bytes, None, None], cleanup: contextlib.ExitStack) -> None:
+        self.parts, self.cleanup = parts, cleanup
+
+    def __iter__(self) -> Iterator[bytes]:
+        return self
+
+    def __next__(self) -> bytes:
+        return next(self.parts)
+
+    def close(self) -> None:
+        with self.cleanup:
+            self.parts.close()
+
+
+def _request_of_environ(context, environ, root, path) -> Request:
+    headers = [(name[5:].replace("_", "-").lower(), value)
+               for name, value in environ.items() if name.startswith("HTTP_")]
+    repeated: tuple = ()
+    if environ.get("CONTENT_TYPE"):
+        if "HTTP_CONTENT_TYPE" in environ:  # nginx sets both for uWSGI.
+            repeated = (("content-type", environ["CONTENT_TYPE"]),)
+        else:
+            headers.append(("content-type", environ["CONTENT_TYPE"]))
+    raw_path = (environ.get("RAW_URI") or environ.get("REQUEST_URI") or "").partition("?")[0]
+    return Request(context, headers, environ["REQUEST_METHOD"], root, path, raw_path, environ.get("QUERY_STRING", ""),
+                   repeated=repeated)
+
+
+class _Rewindable(io.RawIOBase):
+    """Reads a stream. After rewind, it returns the same data again, and then the same error or the rest."""
+
+    def __init__(self, stream: Any) -> None:
+        self.stream, self.head, self.rewound = stream, io.BytesIO(), False
+        self.error: Exception | None = None
+
+    def readable(self) -> bool:
+        return True
+
+    def readinto(self, buffer: Any) -> int:
+        data = self.head.read(len(buffer))
+        if not data and self.error:
+            raise self.error
+        if not data:
+            try:
+                data = self.stream.read(len(buffer))
+            except Exception as error:
+                self.error = error
+                raise
+            if not self.rewound:
+                self.head.write(data)
+        buffer[:len(data)] = data
+        return len(data)
+
+    def rewind(self) -> Any:
+        """Returns a stream that starts at the beginning."""
+        if not self.head.tell() and not self.error:
+            return self.stream
+        self.head.seek(0)
+        self.rewound = True
+        return io.BufferedReader(self)
+
+
+def _observe_wsgi(middleware: WSGIMiddleware, observation: _Observation, start_response: Callable) -> Iterable[bytes]:
+    request, recorder = observation.request, observation.recorder
+    environ = request.context
+    source = environ["wsgi.input"] = _Rewindable(environ["wsgi.input"])
+    with observation.identifying():
+        observation.check_key()
+        if int(environ.get("CONTENT_LENGTH") or 0) > middleware.max_request:
+            raise _too_large(middleware.max_request)
+        request.body = middleware.read_body(environ)
+        observation.begin(middleware.admit(request))
+    is_whole = 0 < len(request.body) <= middleware.max_request
+    environ["wsgi.input"] = io.BytesIO(request.body) if is_whole else source.rewind()
+    if not observation.operation:
+        return middleware.app(environ, start_response)
+
+    def start(status: str, headers: list, exc_info: Any = None) -> Callable[[bytes], Any]:
+        if exc_info:
+            observation.watch.note(exc_info[1])
+        if recorder.size:
+            observation.interrupt()
+        else:
+            recorder.start(int(status[:3]), headers)
+        write = start_response(status, headers, *([exc_info] if exc_info else []))
+        return lambda data: recorder.copy(data) or write(data)
+
+    with observation.running():
+        result = middleware.app(environ, start)
+    if type(result) in (list, tuple):  # Servers compute the Content-Length of a list with one element.
+        return type(result)(observation.tap(result))
+    cleanup = contextlib.ExitStack()
+    if hasattr(result, "close"):
+        cleanup.callback(result.close)
+    cleanup.callback(observation.interrupt)
+    return _WSGIResponse(observation.tap(result), cleanup)
+
+
+# ----------------------------------------------------------------------------------------------------------------
+# The middleware for Django.
+
+
+class DjangoMiddleware(_Middleware):
+    """Makes the protected requests of a Django project happen once. Add this function to the end of MIDDLEWARE:
+
+        def run_once(get_response):
+            return onced.DjangoMiddleware(get_response, ["POST /charge"], account=lambda request: request.user.pk)
+
+    The options are those of ASGIMiddleware, but account and key receive Django's request. If account finds none for a
+    view of REST framework, it is called again with the user that the view's authentication classes find. A streamed
+    response is sent when it is complete, unless it is an event stream. With ASGI, Django 5 cancels the view if the
+    client disconnects, and the outcome is then unknown.
+    """
+
+    def __init__(self, get_response, protect, *, account=None, **options):
+        account = functools.partial(_django_account, account) if callable(account) else account
+        super().__init__(get_response, protect, account=account, **options)
+
+    def process_view(self, request, *_):
+        request.onced_started = True  # Django has accepted the URL and the CSRF token, and now calls the view.
+
+    def __call__(self, request):
+        root = request.path[:len(request.path) - len(request.path_info)]
+        found = _request_of_environ(request, request.META, root, request.path_info)
+        route = self.route(found, *_without_format(request))
+        if route is None:
+            return self.app(request)
+        if self.observes:
+            return _observe_django(self, _Observation(self, route, found))
+        try:
+            found.body = self.read_body(request)
+            operation = self.begin(route, found, self.admit(found))
+        except OncedError as error:
+            operation = self.refuse(error, request=found)
+        except _Unprotected:
+            operation = None
+        if operation is None:
+            return self.app(request)
+        if isinstance(operation, _Reply):
+            return self.respond(operation)
+
+        if found.key:
+            request.META["HTTP_IDEMPOTENCY_KEY"] = found.key
+        recorder = _Recorder(self.max_response, operation)
+        with _running(operation):
+            response = self.call_view(request)
+            self.start(recorder, request, response)
+            # Django itself buffers an asynchronous iterator under WSGI, and any other under ASGI.
+            can_stream = response.streaming and getattr(response, "is_async", False) == hasattr(request, "scope")
+            if can_stream and recorder.has_events() and recorder.outcome(complete=False)[0] == "executed":
+                return _DjangoEvents(self, recorder, found).attach(response)
+            body = b"".join(response)
+            recorder.write_all(body)
+            reply = self.end(operation, recorder, found)
+        if (reply.status, reply.body) != (response.status_code, body):
+            replacement = self.respond(reply)
+            replacement._resource_closers += response._resource_closers
+            return replacement
+        if response.streaming:
+            response.streaming_content = [body]
+        del response["Onced-Outcome"]
+        for name, value in reply.headers:
+            if name.lower() != "set-cookie":  # The response has its cookies.
+                response[name] = value
+        return response
+
+    def call_key(self, request: Request) -> Any:
+        from asgiref.sync import async_to_sync
+        result = self.key(request.context)
+        result = async_to_sync(_awaited)(result) if inspect.isawaitable(result) else result
+        if hasattr(request.context, "_body"):  # The function can have called read.
+            request.context._stream = io.BytesIO(request.context._body)
+        return result
+
+    def start(self, recorder: _Recorder, request: Any, response: Any) -> None:
+        cookies = [("Set-Cookie", cookie.OutputString()) for cookie in response.cookies.values()]
+        recorder.start(response.status_code, [*response.items(), *cookies])
+        if 400 <= response.status_code < 500 and not hasattr(request, "onced_started"):
+            recorder.headers.append(("onced-outcome", "not-executed"))
+
+    def read_body(self, request: Any) -> bytes:
+        from django.core.exceptions import RequestDataTooBig
+        from django.http.request import RawPostDataException
+        length = int(request.META.get("CONTENT_LENGTH") or 0)
+        if length > self.max_request:
+            raise _too_large(self.max_request)
+        try:
+            body = request.body
+            received = len(body)
+        except (RawPostDataException, RequestDataTooBig):  # Django keeps only the parsed form of such uploads.
+            if request.content_type != "multipart/form-data" or not (request.POST or request.FILES):
+                raise
+            body, received = _django_form(request), getattr(request._stream, "_pos", length)
+        if received < length:
+            raise _incomplete_body()
+        return body
+
+    def call_view(self, request: Any) -> Any:
+        """Hides Accept-Encoding from the view, because a retry may not accept a compressed response. Middleware that
+        comes earlier in the list still compresses each response for its client."""
+        accepted = request.META.pop("HTTP_ACCEPT_ENCODING", None)
+        vars(request).pop("headers", None)  # a cached copy
+        try:
+            return self.app(request)
+        finally:
+            if accepted is not None:
+                request.META["HTTP_ACCEPT_ENCODING"] = accepted
+                vars(request).pop("headers", None)
+
+    def respond(self, reply):
+        from django.http import HttpResponse
+        response = HttpResponse(reply.body, status=reply.status)
+        del response["Content-Type"]
+        cookies = [("Set-Cookie", value) for value in _values(reply.headers, "set-cookie")]
+        for name, _ in reply.headers:
+            if name.lower() != "set-cookie":
+                response[name] = ", ".join(_values(reply.headers, name.lower()))
+        if cookies:  # Django has one line for each header, and its cookies do not support all attributes.
+            response.items = lambda: [*response.headers.items(), *cookies]
+        return response
+
+
+class _DjangoEvents:
+    """Sends the events of a streaming response as they are produced. If the client leaves, the rest is still recorded."""
+
+    def __init__(self, middleware: DjangoMiddleware, recorder: _Recorder, request: Request) -> None:
+        self.recorder, self.operation = recorder, recorder.operation
+        self.end = functools.partial(middleware.end, self.operation, recorder, request)
+        self.log = middleware.log
+        self.producer: tuple[_Channel, asyncio.Future] | None = None
+
+    def attach(self, response: Any) -> Any:
+        self.recorder.streaming = True
+        self.source = response.streaming_content
+        del response["Onced-Outcome"]
+        response["Idempotency-Replayed"] = "false"
+        if getattr(response, "is_async", False):
+            from asgiref.sync import async_to_sync
+            response.streaming_content, drain = self.relay_async(), async_to_sync(self.drain_async)
+        else:
+            response.streaming_content = parts = self.relay()
+            drain = functools.partial(collections.deque, parts, 0)
+        # This comes first, because a source that Django has closed ends like a complete one.
+        response._resource_closers.insert(0, functools.partial(self.close, drain))
+        return response
+
+    def close(self, drain: Callable[[], Any]) -> None:
+        try:
+            drain()
+        except Exception:
+            self.log.exception("an event stream failed after its client had left")
+
+    def relay(self) -> Iterator[bytes]:
+        with _running(self.operation):
+            yield from map(self.recorder.write, self.source)
+            rest = self.end().body
+        yield rest
+
+    def produce(self) -> tuple[_Channel, asyncio.Future]:
+        """Reads the source in a task of its own, because Django cancels that of the request after a disconnect."""
+        async def run(channel: _Channel) -> None:
+            _current.set(self.operation)
+            try:
+                async for data in self.source:
+                    await channel.put(self.recorder.write(data))
+                await channel.put((await _in_thread(self.end)).body)
+            except BaseException as error:
+                await _in_thread(self.operation.fail, error)
+                raise
+            finally:
+                channel.queue.put_nowait(None)
+
+        if not self.producer:
+            channel = _Channel()
+            self.producer = channel, asyncio.ensure_future(run(channel))
+        return self.producer
+
+    async def relay_async(self) -> AsyncIterator[bytes]:
+        channel, task = self.produce()
+        try:
+            while (data := await channel.queue.get()) is not None:
+                yield data
+                channel.sent.set()
+        finally:
+            channel.disconnect()
+        await asyncio.shield(task)
+
+    async def drain_async(self) -> None:
+        channel, task = self.produce()
+        channel.disconnect()
+        await asyncio.shield(task)
+
+
+def _django_account(function: Callable, found: Request) -> Any:
+    """Calls the account function for a request of Django.
+
+    REST framework authenticates in the view, so request.user is still anonymous. Its user only counts if the function
+    finds no account otherwise. A request whose account changed with an upgrade would run again.
+    """
+    from asgiref.sync import async_to_sync
+    request = found.context
+
+    def call(request: Any) -> Any:
+        account = function(request)
+        return async_to_sync(_awaited)(account) if inspect.isawaitable(account) else account
+
+    try:
+        account = call(request)
+        if not _is_nobody(account):
+            return account
+    except AttributeError:  # The request has no user, or an anonymous one without the attribute.
+        account = None
+        if _rest_framework_view(request) is None:
+            raise
+    view = _rest_framework_view(request)
+    if view is None:
+        return account
+    from rest_framework.exceptions import APIException
+    try:
+        user = view.initialize_request(view.request, *view.args, **view.kwargs).user  # sets view.request.user
+    except APIException:
+        return None
+    return None if _is_nobody(user) else call(view.request)
+
+
+def _rest_framework_view(request: Any) -> Any:
+    """Returns a view of REST framework for a copy of the request, or None if the URL has no such view."""
+    from django.urls import Resolver404, resolve
+    try:
+        function, args, kwargs = resolve(request.path_info, getattr(request, "urlconf", None))
+    except Resolver404:
+        return None
+    if not _is_rest_framework(function):
+        return None
+    view = function.cls(**function.initkwargs)
+    view.action_map = getattr(function, "actions", {})
+    view.setup(copy.copy(request), *args, **kwargs)
+    return view
+
+
+def _without_format(request: Any) -> list[str]:
+    """Returns ["/charge"] for /charge.json, if that is the suffix with which REST framework selects a format."""
+    path, dot, suffix = request.path_info.rstrip("/").rpartition(".")
+    view = _rest_framework_view(request) if dot and request.method not in ("GET", "HEAD") else None
+    return [path] if view and view.get_format_suffix(**view.kwargs) == suffix else []
+
+
+def _django_form(request: Any) -> bytes:
+    """Returns a multipart body with the fields and files of a form that Django has parsed."""
+    parts = []
+    for name, values in request.POST.lists():
+        parts += [f"name={json.dumps(name)}\r\n\r\n{value}".encode() for value in values]
+    for name, files in request.FILES.lists():
+        for file in files:
+            head = f"name={json.dumps(name)}; filename={json.dumps(file.name)}\r\nContent-Type: {file.content_type}"
+            position = file.tell()
+            parts.append(f"{head}\r\n\r\n".encode() + b"".join(file.chunks()))
+            file.seek(position)
+    start = f"--{request.content_params['boundary']}".encode()
+    return b"".join(b"%s\r\nContent-Disposition: form-data; %s\r\n" % (start, part) for part in parts) + start + b"--"
+
+
+def _observe_django(middleware: DjangoMiddleware, observation: _Observation) -> Any:
+    found = observation.request
+    with observation.identifying():
+        observation.check_key()
+        found.body = middleware.read_body(found.context)
+        observation.begin(middleware.admit(found))
+    if not observation.operation:
+        return middleware.app(found.context)
+    with observation.running():
+        response = middleware.app(found.context)
+    middleware.start(observation.recorder, found.context, response)
+    if response.streaming:
+        tap = observation.tap_async if getattr(response, "is_async", False) else observation.tap
+        response.streaming_content = tap(response.streaming_content)
+        response._resource_closers.append(observation.interrupt)
+    else:
+        observation.recorder.copy(response.content)
+        observation.finish()
+    return response

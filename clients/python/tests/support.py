@@ -3,6 +3,8 @@
 To run all tests, set ONCED_BINARY to the path of an onced binary, and run this command in the root of the repository:
 
     python3 -m unittest discover clients/python/tests
+
+The tests import the generated file onced.py. With ONCED_PYTHON_MODULES=1, they import the modules in src instead.
 """
 
 import http.client
@@ -23,7 +25,8 @@ from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
 
 TESTS = Path(__file__).parent
-sys.path.insert(0, str(TESTS.parent))
+MODULES = os.environ.get("ONCED_PYTHON_MODULES") == "1"
+sys.path.insert(0, str(TESTS.parent / "src" if MODULES else TESTS.parent))
 
 import onced  # noqa: E402, F401 (tests import it from here, after the path is set)
 

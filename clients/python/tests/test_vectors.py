@@ -17,6 +17,8 @@ from pathlib import Path
 from typing import Any
 from urllib.parse import parse_qs, urlsplit
 
+import support
+
 SOURCE = Path(__file__).parents[1] / "onced.py"
 VECTORS = Path(__file__).parents[2] / "vectors"
 
@@ -328,7 +330,7 @@ CHECKS = {"ids": check_ids, "forms": check_forms, "pages": check_pages,
 
 class Vectors(unittest.TestCase):
     def run_file(self, name):
-        onced = load(SOURCE.read_text())
+        onced = support.onced if support.MODULES else load(SOURCE.read_text())
         file = json.loads((VECTORS / f"{name}.json").read_text())
         self.assertTrue(file["cases"])
         for case in file["cases"]:

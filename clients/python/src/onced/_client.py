@@ -1,0 +1,287 @@
+"""The clients of the HTTP API, for operations that do not start with an HTTP request."""
+
+from __future__ import annotations
+
+import functools
+import http.client
+import inspect
+import itertools
+import json
+import logging
+import os
+import random
+import secrets
+import time
+from typing import Any
+
+from ._background import _Cancels, _awaited, _in_background, _in_thread, _shared
+from ._binding import _Binding, _OtherCluster
+from ._errors import OncedError
+from ._fingerprint import fingerprint
+from ._keys import _account_name, tenant_of
+from ._limits import CALL_TIMEOUT, CANCEL_TIMEOUT
+from ._operation import Operation, _abandon
+from ._results import _store_result, _stored_result, _to_json
+from ._transport import _Node, _decode_result, _path, _shorten, _with_durations
+
+
+class Client:
+    """Calls the HTTP API of a cluster. Threads can share a Client.
+
+        cluster = onced.Client(["http://onced-1:8480", "http://onced-2:8480", "http://onced-3:8480"])
+        charge = cluster.once("invoice-7", lambda: pay(invoice), request={"amount": 1299})
+
+    Each of the other methods is one call of the API, and returns its JSON. They also accept scope, account, and
+    timeout. A call is repeated on one node after the other until its result is known, for up to timeout seconds
+    (default: 30). All errors are OncedErrors.
+
+    A Client never mixes two clusters. It starts with the one that most of the nodes belong to, and follows a restore or
+    a recovery. With cluster_id, whose default is ONCED_CLUSTER_ID, it uses only that cluster.
+    """
+
+    def __init__(self, nodes=None, token=None, *, log=None, cluster_id=None):
+        nodes = nodes or os.environ.get("ONCED_NODES") or "http://127.0.0.1:8480"
+        self.nodes = [_Node(url) for url in (nodes.split(",") if isinstance(nodes, str) else nodes)]
+        self.token = (os.environ.get("ONCED_TOKEN", "") if token is None else token).strip()
+        self.log = log or logging.getLogger("onced")
+        self._current = 0  # the index of the node that gets the next call
+        self._next_search = 0.0  # for the leader
+        self._down_until = 0.0  # 0 if a node processed the last call
+        self._binding = _Binding(self, cluster_id or os.environ.get("ONCED_CLUSTER_ID", "").strip())
+
+    @property
+    def cluster_id(self) -> str | None:
+        """The ID of the cluster in use. The first call chooses it."""
+        return self._binding.cluster or None
+
+    def once(self, key, function, request=None, *, scope="", account=None, wait=0, **options):
+        """Runs function once for a key, and returns its result. A repeated call returns the same.
+
+        The result can contain JSON's types, Decimal, datetime, date, time, timedelta, UUID, bytes, and sets. Even in
+        the first call, tuples become lists, enums their values, and dataclasses and objects with model_dump or to_dict
+        become dictionaries. Any other result is only returned by the first call. A repeated one raises the error
+        response_not_kept.
+
+        request describes the operation, with the same types. The same key with another request is an error. After an
+        exception, the operation may have happened, so it does not run again until someone has settled the key. If
+        nothing happened, the function raises NotExecuted. The options are those of reserve.
+        """
+        if inspect.iscoroutinefunction(function):
+            raise TypeError("Client.once cannot run an asynchronous function; use AsyncClient")
+        operation = self._begin(key, function, request, scope, account, wait, options)
+        if not isinstance(operation, Operation):
+            return _stored_result(operation)
+        try:
+            result = _store_result(function(), self.log)
+        except BaseException as error:
+            operation.fail(error)
+            raise
+        return operation.succeed(*result)
+
+    def reserve(self, key, fingerprint="", *, lease=30, wait=0, scope="", account=None, timeout=30, _tag="",
+                **options):
+        """Requests the right to run an operation. If "replayed" is true in the result, the operation is done.
+        Otherwise, run it, and then call complete with the token. Section 5.3 of the specification lists the options."""
+        fields = {"owner": secrets.token_hex(16) + _tag, "fingerprint": fingerprint, "lease": lease, **options}
+        sent = time.monotonic()
+        target = {"scope": scope, "account": account}
+        try:
+            reserved = self._post(key, "reserve", fields, "replayed", wait=wait, timeout=timeout, **target)
+            while not reserved["replayed"] and not self._binding.hold((scope or "", key, reserved.get("token"))):
+                # A holder on a replaced node has the same token. The next reservation gets another one.
+                self._post(key, "release", {"token": reserved["token"]}, "key", timeout=timeout, **target)
+                fields["owner"] = "r" + fields["owner"]  # A node refuses an owner that has released the key.
+                reserved = self._post(key, "reserve", fields, "replayed", wait=wait, timeout=timeout, **target)
+            if not reserved.get("repeated") or time.monotonic() - sent <= lease / 2:
+                return reserved
+            error = OncedError("unavailable", "the lease may have expired before the reservation arrived")
+            error.uncertain = True
+        except OncedError as refused:
+            error = refused
+        if error.uncertain and "owner" not in options:
+            # A reservation that nobody knows about must not block the key.
+            deadline = time.monotonic() + CANCEL_TIMEOUT
+            _shared(_Cancels).add(lambda: self._cancel(key, fields["owner"], target, deadline))
+        raise error
+
+    def complete(self, key, token, response=None, *, unknown="", **target):
+        """Stores the response of an operation: a dictionary with status, headers, and body. If it is not known whether
+        the operation happened, set unknown to the reason instead."""
+        fields = {"response": response} if response else {"outcome": "unknown", "reason": _shorten(unknown, 1024)}
+        return self._post_as_holder(key, token, "complete", fields, "state", **target)
+
+    def release(self, key, token, **target):
+        """Makes the key unused again, because nothing happened."""
+        return self._post_as_holder(key, token, "release", {}, "key", **target)
+
+    def renew(self, key, token, *, lease=None, **target):
+        """Starts a new lease."""
+        return self._post_as_holder(key, token, "renew", {"lease": lease}, "lease_expires_at", **target)
+
+    def get(self, key, *, scope="", **target):
+        """Returns the record of a key."""
+        return self._call("GET", _path(key, "", scope), None, "state", **target)
+
+    def _reserve_timeout(self) -> float:
+        """Returns how long a request can wait for its reservation. In an outage, only one request in ten seconds waits
+        long. The others must not occupy the threads of the server, which also has other work."""
+        now = time.monotonic()
+        if now < self._down_until:
+            return 1
+        if self._down_until:
+            self._down_until = now + CALL_TIMEOUT
+        return CALL_TIMEOUT
+
+    def _begin(self, key, function, request, scope, account, wait, options) -> Operation | dict:
+        """Performs the first steps of once. Returns the operation if it must run now, else the replay."""
+        if not callable(function) or inspect.isgeneratorfunction(function) or inspect.isasyncgenfunction(function):
+            raise TypeError(f"once requires a function that does its work when it is called, not {function!r}")
+        digest = fingerprint("", "", "", [("content-type", "application/json")], _to_json(request)[0].encode())
+        account = None if account is None else _account_name(account)
+        operation = Operation(self, key, scope, account, None, {"fingerprint": digest, **options})
+        stored = operation.reserve(wait)
+        if stored:
+            return stored
+        operation.confirm()
+        return operation
+
+    def _cancel(self, key, owner, target, deadline):
+        try:
+            self._post(key, "release", {"owner": owner}, "key", timeout=deadline - time.monotonic(), **target)
+        except OncedError as error:
+            self.log.warning("canceling a failed reserve: %s; the key can stay reserved until its lease expires", error)
+
+    def _post(self, key, call, fields, member, *, scope="", **options) -> dict:
+        return self._call("POST", _path(key, call, scope), fields, member, **options)
+
+    def _post_as_holder(self, key: str, token: int, call: str, fields: dict, member: str, **options: Any) -> dict:
+        held = (options.get("scope") or "", key, token)
+        result = self._post(key, call, {"token": token, **fields}, member, held=held, **options)
+        if call != "renew":
+            self._binding.drop(held)
+        return result
+
+    def _call(self, method, path, fields, member, *, account=None, wait=0, timeout=30, held=None) -> dict:
+        """Sends a request to one node after the other until its result is known. Every result has the given member.
+        held is the reservation whose token the request has."""
+        headers = {"Content-Type": "application/json"}
+        if self.token:
+            headers["Authorization"] = f"Bearer {self.token}"
+        if account is not None:
+            headers["Onced-Tenant"] = tenant_of(_account_name(account))
+        wait_until = time.monotonic() + wait
+        deadline = wait_until + timeout
+        count, problems, pause_until = len(self.nodes), {}, {}  # of the nodes that have failed
+        uncertain = False  # An earlier try may have taken effect.
+        foreign = {}  # why nodes of other clusters have refused, which says more than later failures
+        binding = self._binding
+        undecided = binding.bind(deadline)  # why no cluster can be chosen
+        for attempt in itertools.count():
+            now, first = time.monotonic(), self._current
+            index = min(((first + i) % count for i in range(count)), key=lambda i: max(pause_until.get(i, 0), now))
+            pause = pause_until.get(index, 0) - now
+            if undecided or now + max(pause, 0) >= deadline:
+                break
+            if pause > 0:
+                time.sleep(pause)
+            node, waiting = self.nodes[index], max(wait_until - time.monotonic(), 0)
+            left = deadline - time.monotonic() - waiting
+            if len(problems) < count - 1:
+                left /= 2  # for the nodes that have not been tried
+            sent = False
+            named = headers["Onced-Cluster"] = binding.name()
+            if held and not binding.hold(held):
+                raise OncedError("stale_token", "the reservation was made in a cluster that another one has replaced")
+            try:
+                body = fields and json.dumps(_with_durations({**fields, "wait": waiting}), ensure_ascii=False).encode()
+                limit = min(max(left, 0.05), 5)
+                binding.verify(node, named, limit)
+                connection = node.connect()
+                sent = True
+                status, reply_headers, data = node.send(connection, method, path, headers, body, limit + waiting)
+                binding.check(node, named, status, reply_headers, data)
+                result = _decode_result(status, reply_headers, data, member)
+                self._down_until = 0.0
+                if reply_headers.get("Onced-Role") == "follower" and time.monotonic() > self._next_search:
+                    self._next_search = time.monotonic() + 10
+                    _in_background(self._find_leader, daemon=True)
+                return result
+            except _OtherCluster as refusal:
+                error, sent, undecided = refusal, refusal.sent, binding.rebind(node, refusal, deadline)
+            except OncedError as reply:
+                error = reply
+            except (OSError, http.client.HTTPException) as cause:
+                error = OncedError("unavailable", str(cause) or type(cause).__name__)
+            if error.final:
+                self._down_until = 0.0
+                error.uncertain = uncertain
+                raise error
+            uncertain, node.trusted_until = uncertain or sent, 0.0
+            if isinstance(error, _OtherCluster) and named != binding.name():
+                problems, pause_until, foreign = {}, {}, {}  # The earlier tries were meant for another cluster.
+                continue
+            pause = min(0.05 * 2 ** (attempt // count), 1) * random.uniform(0.5, 1)
+            pause_until[index] = time.monotonic() + max(pause, error.retry_after or 0)
+            problems[index] = f"{node.url}: {error.detail}"
+            if isinstance(error, _OtherCluster) and binding.cluster and error.identity.cluster:
+                foreign[index] = problems[index]
+            if self._current == index and count > 1:
+                self._current = (index + 1) % count
+                self.log.warning("a node failed; continuing with the next one: %s", problems[index])
+            elif attempt == 0 and not self._down_until:
+                self.log.warning("a node failed; trying again: %s", problems[index])
+        if problems or undecided:
+            self._down_until = time.monotonic() + CALL_TIMEOUT
+        detail = undecided or "; ".join(["no node processed the call in time", *{**problems, **foreign}.values()])
+        error = OncedError("unavailable", detail, retry_after=1)
+        error.uncertain = uncertain
+        raise error
+
+    def _find_leader(self):
+        """Makes later calls start with the leader, because a follower has to forward them."""
+        for index, node in enumerate(self.nodes):
+            named = self._binding.name()
+            try:
+                self._binding.verify(node, named, 1)
+                status, headers, data = node.send(node.connect(), "GET", "/readyz", {}, None, 1)
+                self._binding.check(node, named, status, headers, data)
+            except (OSError, http.client.HTTPException, _OtherCluster):
+                continue
+            if headers.get("Onced-Role") == "leader":
+                self._current = index
+
+
+class AsyncClient:
+    """The same as Client for asyncio. All methods are asynchronous, and once awaits the result of its function."""
+
+    def __init__(self, nodes=None, token=None, *, log=None, cluster_id=None):
+        self._client = Client(nodes, token, log=log, cluster_id=cluster_id)
+
+    @property
+    def cluster_id(self) -> str | None:
+        """The ID of the cluster in use. The first call chooses it."""
+        return self._client.cluster_id
+
+    def __getattr__(self, name):
+        return functools.partial(_in_thread, getattr(self._client, name))
+
+    async def reserve(self, key, fingerprint="", *, scope="", account=None, **options):
+        target = {"scope": scope, "account": account}
+
+        def release(reserved):
+            if not reserved["replayed"]:
+                self._client.release(key, reserved["token"], **target)
+
+        return await _in_thread(self._client.reserve, key, fingerprint, **target, **options, if_canceled=release)
+
+    async def once(self, key, function, request=None, *, scope="", account=None, wait=0, **options):
+        begin = self._client._begin
+        operation = await _in_thread(begin, key, function, request, scope, account, wait, options, if_canceled=_abandon)
+        if not isinstance(operation, Operation):
+            return _stored_result(operation)
+        try:
+            result = _store_result(await _awaited(function()), self._client.log)
+        except BaseException as error:
+            await _in_thread(operation.fail, error)
+            raise
+        return await _in_thread(operation.succeed, *result)

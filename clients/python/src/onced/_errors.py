@@ -1,0 +1,64 @@
+"""Errors."""
+
+from __future__ import annotations
+
+CODES = {  # the status, the advice, and the title of each error (section 5.12 of the specification)
+    "idempotency_key_required": (400, "fix", "An idempotency key is required"),
+    "idempotency_key_invalid": (400, "fix", "The idempotency key is invalid"),
+    "invalid_request": (400, "fix", "The request is invalid"),
+    "unauthenticated": (401, "fix", "The credentials are missing or unknown"),
+    "forbidden": (403, "fix", "The credentials do not allow this request"),
+    "key_not_found": (404, "fix", "The key has no record"),
+    "request_in_progress": (409, "same_key", "The first request with this key is still running"),
+    "idempotency_conflict": (409, "fix", "The key was used for a different request"),
+    "outcome_unknown": (409, "same_key", "The operation may have happened"),
+    "key_expired": (409, "stop", "The key has expired"),
+    "stale_token": (409, "stop", "The caller no longer holds the reservation"),
+    "already_completed": (409, "stop", "The record is already completed"),
+    "response_not_kept": (409, "stop", "The operation is done, but its response was not kept"),
+    "response_too_large": (413, "fix", "The response is too large to store"),
+    "request_too_large": (413, "fix", "The request is too large"),
+    "rate_limited": (429, "same_key", "Too many requests"),
+    "quota_exceeded": (429, "same_key", "Too many idempotency keys are in use"),
+    "upstream_unavailable": (503, "same_key", "The service behind the gateway cannot be reached"),
+    "unavailable": (503, "same_key", "onced is temporarily unavailable"),
+}
+
+
+class OncedError(Exception):
+    """An error of onced. code is the reason, such as "request_in_progress". retry says what to do next:
+
+    same_key: Repeat the call with the same key, after retry_after seconds.
+    stop: Do not repeat the operation, not even with a new key, until someone has checked whether it happened.
+    fix: Correct the call.
+    """
+
+    final = False  # A node has refused the call, so it must not be repeated.
+    uncertain = False  # The call may have taken effect in spite of the error.
+
+    def __init__(self, code, detail, *, retry=None, retry_after=None, record=None):
+        super().__init__(f"{code}: {detail}")
+        self.status, advice, self.title = CODES.get(code, CODES["unavailable"])
+        self.code, self.detail, self.retry, self.retry_after = code, detail, retry or advice, retry_after
+        self.record = record or {}  # the record that caused the error, without its response
+
+
+def _too_large(limit: int) -> OncedError:
+    return OncedError("request_too_large", f"the request body exceeds {limit} bytes")
+
+
+def _unreadable_body() -> OncedError:
+    return OncedError("idempotency_key_invalid", "the body cannot be parsed, so its key cannot be read")
+
+
+def _incomplete_body() -> OncedError:
+    # An earlier request with the same key may have been executed, so the client must not use a new one.
+    return OncedError("invalid_request", "the request body is incomplete", retry="same_key", retry_after=1)
+
+
+class NotExecuted(Exception):
+    """Says that an operation had no effect, so that its key can be used again."""
+
+
+class _Unprotected(Exception):
+    """Says that a request passes. It has no key and needs none, or an outer middleware runs it with the same record."""

@@ -1,0 +1,286 @@
+"""Exceptions that a framework turns into responses."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import contextvars
+import functools
+import inspect
+import socket
+import sys
+import traceback
+from collections.abc import Awaitable, Callable
+from typing import Any
+
+from ._errors import NotExecuted
+from ._responses import _values
+
+_current: contextvars.ContextVar = contextvars.ContextVar("onced_operation", default=None)
+
+
+# The errors with which a handler chooses its response.
+_HTTP_ERRORS = {"starlette.exceptions.HTTPException", "fastapi.exceptions.RequestValidationError",
+                "werkzeug.exceptions.HTTPException", "rest_framework.exceptions.APIException",
+                "django.http.response.Http404", "django.core.exceptions.PermissionDenied"}
+
+
+class _Watch:
+    """What has happened inside the framework during an operation. The hooks below report it."""
+
+    def __init__(self) -> None:
+        self.started: bool | None = None  # whether the handler has started, or None if no hook can tell
+        self.code: Any = None  # of a handler whose decorators run before it starts
+        self.errors: list[tuple[str, bool, bool, bool]] = []  # (name, started, foreign, remote)
+        self.answered: int | None = None  # the status of a complete response of Starlette's router, or 0 before that
+        self.may_commit = False  # The response is complete, and the next code to run is that of FastAPI's dependencies.
+        self.before_background: Callable[[], Awaitable[None]] | None = None  # is awaited before a background task
+
+    def prepare(self, /, *_: Any, **__: Any) -> None:
+        """Notes that the framework checks the request, and that another hook will report the start of the handler."""
+        self.started = bool(self.started)
+
+    def start(self, /, *_: Any, **__: Any) -> None:
+        self.started = True
+
+    def enter(self, view: Any, method: str = "") -> None:
+        """Notes that the framework calls a view. If the view has decorators, the handler starts after them."""
+        view_class = getattr(view, "view_class", view)
+        self.code = _report_start(getattr(view_class, method.lower(), None)) or _report_start(view)
+        self.started = bool(self.started or not self.code)
+
+    def note(self, error: BaseException) -> None:
+        """Notes an exception."""
+        if isinstance(error, NotExecuted):
+            return
+        causes = _causes(error)
+        frames = (frame for cause in causes for frame, _ in traceback.walk_tb(cause.__traceback__))
+        started = self.started is not False or any(frame.f_code is self.code for frame in frames)
+        foreign = _HTTP_ERRORS.isdisjoint(f"{kind.__module__}.{kind.__name__}" for kind in type(error).__mro__)
+        self.errors.append((type(error).__name__, started, foreign, foreign and any(map(_is_failed_call, causes))))
+
+    def doubt(self, status: int, releases: bool) -> str | None:
+        """Returns the name of an exception because of which a status does not tell the outcome, or None."""
+        for name, started, foreign, remote in self.errors:
+            if started and (releases or foreign and status == 409) or remote and (started or status != 401):
+                return name
+        return None
+
+    def is_final(self, status: int, headers: list) -> bool:
+        """Reports whether a response that has ended counts, even if the ASGI application raises an exception later.
+
+        Starlette's middleware ends a response that was cut short, or sends an error page, before it raises the cause.
+        """
+        if status >= 400 and _values(headers, "onced-outcome"):
+            return True
+        if self.errors or self.may_commit:
+            return False
+        return status < 400 if self.answered is None else status == self.answered
+
+
+def _causes(error: BaseException) -> list[BaseException]:
+    """Returns an exception and all that led to it."""
+    found = [error]
+    for known in found:
+        found += [cause for cause in (known.__cause__, known.__context__)
+                  if cause is not None and not any(cause is other for other in found)]
+    return found
+
+
+def _is_failed_call(error: BaseException) -> bool:
+    """Reports whether an exception is from a call to another service that has not given a final result."""
+    if isinstance(error, (ConnectionError, TimeoutError, socket.timeout, asyncio.TimeoutError)):
+        return True
+    fields = vars(error)  # Stripe's errors have http_status. Those of requests and httpx have a response.
+    status = fields.get("http_status") or getattr(fields.get("response"), "status_code", None)
+    return isinstance(status, int) and (status in (401, 408, 409, 429) or status >= 500)
+
+
+def _observed(function: Callable, on_call: Callable) -> Callable:
+    """Wraps a function. During an operation, on_call first receives the _Watch and the arguments, and an exception of
+    the function is noted. At other times, the wrapper only calls the function."""
+
+    def begin(args: tuple, kwargs: dict) -> Callable:
+        operation = _current.get()
+        if operation is None:
+            return lambda error: None
+        on_call(operation.watch, *args, **kwargs)
+        return operation.watch.note
+
+    def wrapper(*args: Any, **kwargs: Any) -> Any:
+        note = begin(args, kwargs)
+        try:
+            return function(*args, **kwargs)
+        except Exception as error:
+            note(error)
+            raise
+
+    async def async_wrapper(*args: Any, **kwargs: Any) -> Any:
+        note = begin(args, kwargs)
+        try:
+            return await function(*args, **kwargs)
+        except Exception as error:
+            note(error)
+            raise
+
+    return functools.wraps(function)(async_wrapper if inspect.iscoroutinefunction(function) else wrapper)
+
+
+def _report_start(view: Any) -> Any:
+    """Makes the function inside the decorators of a view report its start. Returns its code, or None if that fails.
+
+    A decorator such as login_required raises its 401 before the function, but another one can raise an error after it.
+    To tell them apart, the innermost decorator gets a wrapper in place of the function in its closure.
+    """
+    decorator = None
+    while hasattr(view, "__wrapped__"):
+        decorator, view = view, view.__wrapped__
+    if not inspect.isfunction(view) or inspect.isgeneratorfunction(view) or inspect.isasyncgenfunction(view):
+        return None
+    code, found = view.__code__, False
+    for cell in getattr(decorator, "__closure__", None) or ():
+        with contextlib.suppress(ValueError):  # The cell is empty.
+            if cell.cell_contents is view:
+                reporter = _observed(view, _Watch.start)
+                vars(reporter)["onced_reports"] = view
+                cell.cell_contents = reporter
+            if inspect.isfunction(cell.cell_contents) and vars(cell.cell_contents).get("onced_reports") is view:
+                found = True
+    return code if found else None
+
+
+def _watch_router(call: Callable) -> Callable:
+    """Wraps the entry to Starlette's router. Each route looks up an exception handler for every exception."""
+
+    @functools.wraps(call)
+    async def wrapper(router: Any, scope: dict, receive: Callable, send: Callable) -> None:
+        operation = _current.get()
+        if operation is None:
+            return await call(router, scope, receive, send)
+        watch, status, answered = operation.watch, 0, False
+        watch.answered = 0
+
+        async def send_and_watch(message: dict) -> None:
+            nonlocal status, answered
+            status = message.get("status", status)
+            if message["type"] == "http.response.body" and not message.get("more_body"):
+                watch.answered, answered = status, True
+                dependencies = scope.get("fastapi_inner_astack") or scope.get("fastapi_astack")
+                watch.may_commit = bool(getattr(dependencies, "_exit_callbacks", None))
+            await send(message)
+
+        def note() -> None:
+            error = sys.exc_info()[1]
+            if error is not None and not answered:
+                watch.note(error)
+
+        if "starlette.exception_handlers" in scope:
+            tables = scope["starlette.exception_handlers"]
+            scope["starlette.exception_handlers"] = tuple(_WatchedTable(table, note) for table in tables)
+        try:
+            await call(router, scope, receive, send_and_watch)
+        except Exception:
+            note()
+            raise
+
+    return wrapper
+
+
+def _watch_background(call: Callable) -> Callable:
+    """Wraps a background task of Starlette, so that the response does not wait for it."""
+
+    @functools.wraps(call)
+    async def wrapper(task: Any) -> None:
+        operation = _current.get()
+        if operation is not None and operation.watch.before_background:
+            operation.watch.may_commit = False
+            await operation.watch.before_background()
+        await call(task)
+
+    return wrapper
+
+
+class _WatchedTable(dict):
+    """A dictionary that calls a function at each lookup."""
+
+    def __init__(self, table: dict, on_lookup: Callable[[], None]) -> None:
+        super().__init__(table)
+        self.on_lookup = on_lookup
+
+    def __contains__(self, key: object) -> bool:
+        self.on_lookup()
+        return super().__contains__(key)
+
+    def get(self, key: Any, default: Any = None) -> Any:
+        self.on_lookup()
+        return super().get(key, default)
+
+
+def _on_starlette_route(watch: _Watch, route: Any, scope: dict, *_: Any) -> None:
+    if not hasattr(route, "dependant"):  # FastAPI has its own hooks.
+        watch.enter(route.endpoint, scope.get("method", ""))
+
+
+def _on_fastapi_dependencies(watch: _Watch, *_: Any, **__: Any) -> None:
+    if ("fastapi.routing", "run_endpoint_function") in _installed:  # Otherwise, nothing would report the start.
+        watch.prepare()
+
+
+def _on_flask_view(watch: _Watch, app: Any, *_: Any) -> None:
+    request = sys.modules["flask"].request
+    if request.routing_exception is None:
+        watch.enter(app.view_functions.get(request.endpoint), request.method)
+
+
+def _on_django_view(watch: _Watch, _handler: Any, view: Callable) -> None:
+    _install_hooks()  # Django imports the views during the first request.
+    if not _is_rest_framework(view):
+        watch.enter(view)
+
+
+def _on_rest_framework_view(watch: _Watch, view: Any, request: Any, /, *_: Any, **__: Any) -> None:
+    """Wraps two methods of the view, which exists only for this request."""
+    method = request.method.lower()
+    handler = getattr(view, method, None)
+    if method in view.http_method_names and handler:
+        watch.prepare()
+        setattr(view, method, _observed(handler, lambda *_, **__: watch.enter(handler)))
+    view.handle_exception = _observed(view.handle_exception, _Watch.note)
+
+
+def _is_rest_framework(view: Callable) -> bool:
+    return hasattr(getattr(view, "cls", None), "initialize_request")
+
+
+def _hook(on_call: Callable) -> Callable:
+    return functools.partial(_observed, on_call=on_call)
+
+
+# Exception handlers run inside the middleware, and frameworks have no common way to report them. So these functions
+# are wrapped when an operation first needs them: the module, the function, and what returns the wrapper.
+_HOOKS = [
+    ("starlette.routing", "Router.__call__", _watch_router),
+    ("starlette.routing", "Route.handle", _hook(_on_starlette_route)),
+    ("starlette.background", "BackgroundTask.__call__", _watch_background),
+    ("fastapi.routing", "solve_dependencies", _hook(_on_fastapi_dependencies)),
+    ("fastapi.routing", "run_endpoint_function", _hook(lambda watch, dependant, **_: watch.enter(dependant.call))),
+    ("flask.app", "Flask.preprocess_request", _hook(_Watch.prepare)),
+    ("flask.app", "Flask.dispatch_request", _hook(_on_flask_view)),
+    ("flask.app", "Flask.handle_exception", _hook(lambda watch, *args: watch.note(args[-1]))),
+    ("django.core.handlers.base", "BaseHandler.make_view_atomic", _hook(_on_django_view)),
+    ("django.core.handlers.base", "BaseHandler.process_exception_by_middleware",
+     _hook(lambda watch, _handler, error, _request: watch.note(error))),
+    ("rest_framework.views", "APIView.initialize_request", _hook(_on_rest_framework_view)),
+]
+_installed: set[tuple[str, str]] = set()
+
+
+def _install_hooks() -> None:
+    """Installs the hooks for the frameworks that the process has imported. Installing one twice is harmless."""
+    for module, path, wrap in _HOOKS:
+        if module in sys.modules and (module, path) not in _installed:
+            class_name, _, name = path.rpartition(".")
+            owner = getattr(sys.modules[module], class_name, None) if class_name else sys.modules[module]
+            if hasattr(owner, name):
+                setattr(owner, name, wrap(getattr(owner, name)))
+                _installed.add((module, path))

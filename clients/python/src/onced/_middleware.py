@@ -1,0 +1,348 @@
+"""What the middleware does in all frameworks."""
+
+from __future__ import annotations
+
+import contextlib
+import functools
+import json
+import re
+from collections.abc import Iterator
+from typing import Any
+from urllib.parse import quote, unquote
+
+from ._client import Client
+from ._errors import OncedError, _Unprotected, _too_large, _unreadable_body
+from ._fingerprint import _form_type, fingerprint
+from ._hooks import _current, _install_hooks
+from ._keys import _account_name, _is_anonymous, _is_nobody, _plain_key, _text_of_id, parse_key
+from ._limits import NAVIGATION_WAIT
+from ._observe import _Observation, _Observer
+from ._operation import Operation
+from ._pages import _is_navigation, _page
+from ._recorder import _Recorder, _Reply, _misleads
+from ._request import Request
+from ._responses import _decode_response, _encode_response, _end_to_end, _markers, _readable, _values
+from ._routes import _Route, _segments
+from ._transport import _shorten
+
+
+def current_operation() -> Operation | None:
+    """Returns the operation whose handler calls this function, or None if the request is not protected.
+
+    A handler can pass the key and the token of the operation on to other services.
+    """
+    operation = _current.get()
+    return None if isinstance(operation, _Observation) else operation
+
+
+# This ends the scope of the keys from a function. Otherwise, a client of another route could send one in a header, and
+# block it.
+_FUNCTION_SCOPE = "key:function"
+
+_CREDENTIALS = re.compile("^(authorization|cookie)$|(^|-)(api-?key|token|jwt)(-|$)")
+_SHARED_KEYS = ("a request has the header %s, but account is not set, so all callers share their keys, and one can get "
+                "another's response. Set account to a function that returns the customer's ID, at a time when no "
+                "client retries: earlier keys are not found afterward. If callers share their keys on purpose, set "
+                'account="shared".')
+
+
+class _Middleware:
+    """Makes the protected requests of an application happen once. All times are in seconds.
+
+    protect: the requests that must happen once, such as "POST /charge" or "POST /accounts/{id}/*". {name} matches one
+        segment of the path, and a final * the rest. Placeholders such as :id and <int:id> work too. All other requests
+        pass through.
+    mode: with "observe", every request passes as it would without the middleware, even if the cluster is down. The
+        first one with each key is recorded, and the cluster counts the duplicates. The default is "protect".
+    nodes: the URLs of the cluster's nodes. The default is ONCED_NODES, separated by commas, or http://127.0.0.1:8480.
+    token: authenticates this service at the cluster. The default is ONCED_TOKEN.
+    cluster_id: the ID of the only cluster to use, from onced status, even after a restore. The default is
+        ONCED_CLUSTER_ID, or the cluster that most of the nodes belong to.
+    account: a function that returns the account of a Request, such as lambda request: request.header("X-Account"), or
+        None if the client is not logged in. It can be asynchronous, and must not trust the client. An account is a
+        string, a number, a UUID, or another value whose text identifies it. By default, all clients share one account.
+        Everybody who knows a key and sends the same request then gets its response, because the middleware runs before
+        the handler checks who the client is. "shared" says that this is intended. Otherwise, a request with credentials
+        logs a warning. With accounts, the token needs the role "gateway".
+    key: a function that returns the ID of a Request's operation, such as lambda request: request.form().get("key") or
+        lambda request: request.json()["id"]. It replaces the Idempotency-Key header, and can be asynchronous. An ID is
+        a string, an integer, or a UUID. None and "" mean that the request has no key. These keys have their own scope.
+    scope: a name that separates the keys of this service from those of others that use the same cluster.
+    optional: passes requests without a key to the handler, without protection.
+    lease: how long a key stays reserved if this process fails.
+    retention: how long a response is replayed. After that, the same request runs again.
+    tombstone: how long after the retention a retry fails instead of running again.
+    wait: how long a repeated request waits for the running one. At most 60. The default is 0, but 10 for a browser.
+    timeout: after this time, an ASGI handler is canceled, and the lease of a WSGI handler is no longer renewed.
+    on_lapse: what happens if the lease expires. With "hold", the operation never runs again. With "retry", the next
+        request runs it again.
+    max_request, max_response: the largest bodies, in bytes. A larger response is sent, but not stored.
+    keep_headers: headers to replay that are left out by default: Set-Cookie, WWW-Authenticate, and Date.
+    log: a logging.Logger. The default is the logger "onced".
+    """
+
+    def __init__(self, app, protect, *, nodes=None, token=None, account=None, scope="", optional=False, lease=30,
+                 retention=24 * 3600, tombstone=0, wait=None, timeout=None, on_lapse="hold", max_request=1 << 20,
+                 max_response=1 << 20, keep_headers=(), log=None, cluster_id=None, mode="protect", key=None):
+        for name, value in ("protect", protect), ("keep_headers", keep_headers):
+            if isinstance(value, str):
+                raise ValueError(f"{name} is {value!r}; expected a list")
+        if on_lapse not in ("hold", "retry"):
+            raise ValueError(f'on_lapse is {on_lapse!r}; expected "hold" or "retry"')
+        if mode not in ("protect", "observe"):
+            raise ValueError(f'mode is {mode!r}; expected "protect" or "observe"')
+        if account and account != "shared" and not callable(account):
+            raise ValueError(f'account is {account!r}; expected a function of the request, or "shared"')
+        if key is not None and not callable(key):
+            raise ValueError(f"key is {key!r}; expected a function of the request")
+        if key:
+            scope = f"{scope} {_FUNCTION_SCOPE}" if scope else _FUNCTION_SCOPE
+        self.key, self.navigation_wait = key, NAVIGATION_WAIT if wait is None else wait
+        self.observes = mode == "observe"
+        self.warnings = [] if account else [_SHARED_KEYS]  # A list, because only one thread can take its element.
+        account = None if account == "shared" else account
+        self.app, self.routes = app, [_Route(text) for text in protect]
+        self.client = Client(nodes, token, log=log, cluster_id=cluster_id)
+        self.log, self.account, self.scope, self.optional = self.client.log, account, scope, optional
+        self.wait, self.timeout, self.max_request, self.max_response = wait or 0, timeout, max_request, max_response
+        self.options = {"lease": lease, "retention": retention, "tombstone": tombstone, "on_lapse": on_lapse}
+        self.not_replayed = {"set-cookie", "www-authenticate", "date"} - {name.lower() for name in keep_headers}
+
+    def route(self, request: Request, *aliases: str) -> _Route | None:
+        """Returns the element of protect that matches a request, or None.
+
+        Some frameworks include the root in the path, ignore double slashes, or use a method that a header names. A
+        request is protected if any of these readings matches. aliases are other paths of the same handler.
+        """
+        keys = _values(request.headers, "idempotency-key")
+        if not self.key and (self.optional and not keys or self.is_inside(keys)):
+            return None
+        paths = {_segments(root + path) for root in ("", request.root) for path in (request.path, *aliases)}
+        methods = {request.method.upper()}
+        for name in "x-http-method-override", "x-http-method", "x-method-override":
+            methods.update(value.strip().upper() for value in _values(request.headers, name))
+        matches = (r for r in self.routes if not methods.isdisjoint(r.methods) and any(map(r.matches, paths)))
+        route = next(matches, None)
+        if route and self.warnings:
+            self.warn_of_shared_keys(request)
+        return route
+
+    def warn_of_shared_keys(self, request: Request) -> None:
+        name = next((name for name, _ in request.headers if _CREDENTIALS.search(name)), None)
+        with contextlib.suppress(IndexError):
+            if name:
+                self.log.warning(self.warnings.pop(), name[:100])
+
+    def is_inside(self, keys: list[str]) -> bool:
+        """Reports whether an outer middleware runs this request with the same record, which this one would wait for."""
+        outer = current_operation()
+        return bool(outer and outer.outcome is None and keys == [outer.key] and outer.target["scope"] == self.scope
+                    and (outer.target["account"] is None) == (not self.account))
+
+    def identify(self, request: Request) -> Any:
+        """Returns the result of the account function, which can be awaitable."""
+        if len(request.body) > self.max_request:
+            raise _too_large(self.max_request)
+        return self.account(request) if self.account else None
+
+    def admit(self, request: Request) -> Any:
+        """Calls the key and account functions, and returns the account. An optional key comes first, because a request
+        without one needs no account."""
+        if self.key and self.optional:
+            self.find_key(request)
+        account = self.find_account(request)
+        if self.key:
+            name = self.check_account(account) if self.account else None
+            if not self.optional:
+                self.find_key(request)
+            self.pass_if_inside(request, name)
+        return account
+
+    def find_account(self, request: Request) -> Any:
+        return self.identify(request)
+
+    def find_key(self, request: Request) -> None:
+        with self.finding_key(request):
+            self.use_key(request, self.call_key(request))
+
+    def call_key(self, request: Request) -> Any:
+        raise NotImplementedError
+
+    @contextlib.contextmanager
+    def finding_key(self, request: Request) -> Iterator[None]:
+        """Surrounds the key function. It must not see a part of a body, in which the key could be missing."""
+        if len(request.body) > self.max_request:
+            raise _too_large(self.max_request)
+        try:
+            yield
+        except (OncedError, _Unprotected):
+            raise
+        except json.JSONDecodeError as error:
+            raise _unreadable_body() from error
+        except Exception as error:
+            self.log.exception("a request was refused, because the key function failed")
+            raise OncedError("unavailable", "the idempotency key could not be determined, so nothing was started",
+                             retry_after=1) from error
+
+    def use_key(self, request: Request, found: Any) -> None:
+        """Sets the key of a request, given the result of the key function."""
+        if found is not None and found != "":
+            request.key = _plain_key(_text_of_id(found))
+        elif self.optional:
+            raise _Unprotected
+        else:
+            raise OncedError("idempotency_key_required",
+                             "the request lacks the ID that this service uses as its idempotency key")
+
+    def pass_if_inside(self, request: Request, account: str | None) -> None:
+        """Is like is_inside, for a key from a function."""
+        outer, target = current_operation(), {"scope": self.scope, "account": account}
+        if outer and outer.outcome is None and (outer.key, outer.target) == (request.key, target):
+            raise _Unprotected
+
+    def check_account(self, account: Any) -> str:
+        """Returns the name of the account that the account function has returned."""
+        try:
+            if not _is_nobody(account):
+                return _account_name(account)
+        except TypeError as error:
+            self.log.error("a request was refused, because the account function is wrong: %s", error)
+            raise OncedError("unavailable", "the account could not be determined, so nothing was started",
+                             retry_after=1) from error
+        if _is_anonymous(account):
+            self.log.error("a request was refused, because the account function returned an anonymous user (%s); "
+                           "return the user's ID, or None", account.__class__.__name__)
+        raise OncedError("unauthenticated", "the request does not belong to an account")
+
+    def prepare(self, route: _Route, request: Request, account: Any) -> Operation:
+        """Performs step 1."""
+        account = self.check_account(account) if self.account else None
+        key = request.key or parse_key(_values(request.headers, "idempotency-key"))
+        path = request.root + request.path
+        path = request.raw_path if unquote(request.raw_path) == path else quote(path, safe="/$&+,:;=@!'()*[]")
+        digest = functools.partial(fingerprint, request.method, path, request.query, body=request.body)
+        corrected = digest(request.headers)
+        is_form = _form_type(_values(request.headers, "content-type"))
+        tagged = digest(request.headers, sort_form=True) if is_form else corrected
+        return Operation(self.client, key, self.scope, account, self.timeout, {
+            **self.options, "route": _shorten(f"{request.method} {route.path}", 256),
+            "request": _shorten(f"{request.method} {path}", 1024),
+            "fingerprint": digest([*request.headers, *request.repeated]) if request.repeated else corrected},
+            corrected, tagged)
+
+    def begin(self, route: _Route, request: Request, account: Any) -> Operation | _Reply:
+        """Performs steps 1 and 2. Returns the operation if its handler must run now, else the reply to the client."""
+        try:
+            operation = self.prepare(route, request, account)
+        except OncedError as error:
+            return self.refuse(error, request=request)
+        if isinstance(outer := _current.get(), _Observation):
+            outer.step_aside(operation)
+        try:
+            stored = operation.reserve(self.navigation_wait if _is_navigation(request) else self.wait)
+        except OncedError as error:
+            return self.refuse_reserve(error, request)
+        _install_hooks()
+        return self.replay(stored, request) if stored else self.confirm(operation, request)
+
+    def confirm(self, operation: Operation, request: Request | None = None) -> Operation | _Reply:
+        """Makes sure that the reservation is recent enough to start the handler."""
+        try:
+            operation.confirm()
+            return operation
+        except OncedError as error:
+            return self.refuse_reserve(error, request)
+
+    def refuse_reserve(self, error: OncedError, request: Request | None = None) -> _Reply:
+        """Hides problems between this service and its cluster, because clients cannot do anything about them."""
+        if error.code in ("unauthenticated", "forbidden", "unavailable"):
+            self.log.error("a request was refused, because its key could not be reserved: %s", error)
+            error = OncedError("unavailable", "the idempotency key could not be reserved, so nothing was started",
+                               retry_after=error.retry_after or 1)
+        return self.refuse(error, request=request)
+
+    def ending(self, recorder: _Recorder) -> tuple[str, dict | None, str]:
+        """Returns the outcome of a response that has ended, the response as it is stored, and the reason."""
+        outcome, reason = recorder.outcome()
+        stored = None
+        if outcome == "executed" or outcome == "not-executed" and recorder.status in (307, 308):
+            replayed = [line for line in _end_to_end(recorder.headers) if line[0].lower() not in self.not_replayed]
+            stored = _encode_response(recorder.status, replayed, recorder.kept())
+        return outcome, stored, reason
+
+    def observer(self) -> _Observer:
+        """Returns the state that the mode "observe" needs. Call it through _shared."""
+        return _Observer(self)
+
+    def end(self, operation: Operation, recorder: _Recorder, request: Request) -> _Reply:
+        """Performs step 4 after the response has ended. Returns the reply, or the rest of one that is streamed."""
+        outcome, stored, reason = self.ending(recorder)
+        status, headers = recorder.status, _end_to_end(recorder.headers)
+        operation.end(outcome, stored, reason)
+        operation.record_or_continue()
+        if operation.other:
+            reply = self.replay(operation.other, request)
+        elif (outcome != "unknown" and not operation.recorded
+              or _misleads(status, outcome, operation.follows_another())):
+            reply = self.outcome_unknown(not operation.recorded or self.options["on_lapse"] == "retry", request)
+        else:
+            headers += _markers(False, operation.expires)
+            return _Reply(status, headers, bytes(recorder.body), streamed=recorder.streaming)
+        if recorder.streaming:  # The client must not take the response for complete.
+            raise OncedError("outcome_unknown", "the end of a streamed response could not be recorded")
+        return reply
+
+    def outcome_unknown(self, can_change, request: Request | None = None) -> _Reply:
+        """Returns the reply to the first client of an operation whose response is not stored."""
+        error = OncedError("outcome_unknown", "This operation may have happened. Do not repeat it until it has been "
+                           "checked.", retry="stop")
+        if can_change:
+            error = OncedError("outcome_unknown", "This operation may have happened. It does not run again until its "
+                               "outcome is known.", retry_after=1)
+        error.status = 504
+        return self.refuse(error, _markers(False), request)
+
+    def replay(self, stored: dict, request: Request) -> _Reply:
+        """Returns the reply for an operation that is done, given the node's response to the reserve."""
+        status, headers, body = _decode_response(stored["response"])
+        markers = _markers(True, stored.get("expires_at"))
+        if body is None:
+            error = OncedError("response_not_kept", f"the operation is done (status {status}), but its response was "
+                               "too large to keep; do not send the request again")
+            return self.refuse(error, markers, request)
+        headers = [header for header in _end_to_end(headers) if header[0].lower() not in self.not_replayed]
+        try:
+            headers, body = _readable(headers, body, request.header("Accept-Encoding"))
+        except ValueError as cause:
+            error = OncedError("response_not_kept", f"the operation is done (status {status}), but {cause}")
+            return self.refuse(error, markers, request)
+        return _Reply(status, headers + markers, body)
+
+    def refuse(self, error: OncedError, markers=(), request: Request | None = None) -> _Reply:
+        """Returns an error as application/problem+json (RFC 9457) or, for a browser, as a page."""
+        problem = {"type": f"/problems/{error.code}", "title": error.title, "status": error.status,
+                   "detail": error.detail, "code": error.code, "retry": error.retry}
+        headers = [("content-type", "application/problem+json"), ("cache-control", "no-store"), *markers]
+        if error.retry_after:
+            problem["retry_after"] = error.retry_after
+            headers.append(("retry-after", str(error.retry_after)))
+        if error.code == "unauthenticated":
+            headers.append(("www-authenticate", "Bearer"))
+        if error.code in ("request_in_progress", "outcome_unknown") and not markers:
+            headers.append(("onced-outcome", "unknown"))  # A gateway in front of this service must not store the error.
+        if request and _is_navigation(request):
+            return _Reply(error.status, [("content-type", "text/html; charset=utf-8"), *headers[1:]], _page(error))
+        return _Reply(error.status, headers, json.dumps(problem).encode())
+
+
+@contextlib.contextmanager
+def _running(operation):
+    """Makes an operation available to its handler. If the handler raises an exception, the outcome is recorded."""
+    _current.set(operation)
+    try:
+        yield
+    except BaseException as error:
+        operation.fail(error)
+        raise
+    finally:
+        _current.set(None)

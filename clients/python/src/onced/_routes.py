@@ -1,0 +1,81 @@
+"""The patterns of the requests that a middleware protects."""
+
+from __future__ import annotations
+
+import re
+from urllib.parse import quote, unquote
+
+_NAME = r"[^\W\d][\w-]*"
+_CONVERTER = "(?:int|float|str|string|slug|uuid)"
+_ONE_SEGMENT = re.compile(rf"\{{(?!\$\}})[^{{}}*:]+(?<!\.\.\.)\}}|\{{{_NAME}:{_CONVERTER}\}}|:[^\W\d]\w*"
+                          rf"|<(?:{_CONVERTER}:)?{_NAME}>|\[{_NAME}\]")
+_REST = re.compile(rf"\*(?:{_NAME})?|\{{{_NAME}(?:\.\.\.|:path)\}}|<path:{_NAME}>|\[\.\.\.{_NAME}\]")
+_NOT_LITERAL = re.compile(r"[{}*<>?#;\\\s^]|^[:(\[]|.[-._(=@,]:[A-Za-z_]|\[[^\]]*[^\]\d]|\(.*\|.*\)|\.\+|.\$$"
+                          r"|^\$(?!(?:all|batch|count|each|entity|links|metadata|query|ref|value)$)[A-Za-z_]\w*$")
+_COMMON_METHODS = "POST", "PUT", "PATCH", "DELETE", "GET"
+
+
+class _Route:
+    """An element of protect, such as "POST /accounts/{id}/*". The syntax is that of the gateway."""
+
+    def __init__(self, text: str) -> None:
+        method, _, path = text.rpartition(" ")
+        self.text, self.path, self.methods = text, path, {method} if method else {"POST", "PATCH"}
+        parts = path[1:].split("/") if path != "/" else []
+        self.rest = bool(parts and _REST.fullmatch(parts[-1]))
+        try:
+            if path[:1] != "/" or not re.fullmatch("([A-Za-z]+(-[A-Za-z]+)*)?", method):
+                raise ValueError('expected one method and a path, such as "POST /orders/{id}/pay"')
+            if method:
+                _check_method(method)
+            self.segments = [_literal(part) for part in (parts[:-1] if self.rest else parts)]
+        except ValueError as error:
+            raise ValueError(f"cannot protect {text!r}; {error}") from None
+
+    def matches(self, path: tuple) -> bool:
+        if len(path) < len(self.segments) or len(path) > len(self.segments) and not self.rest:
+            return False
+        return all(literal in (None, part) for literal, part in zip(self.segments, path))
+
+
+def _check_method(method: str) -> None:
+    """Refuses a method that has no effect, or is probably a typing error. No other registered method is within two
+    edits of a common one."""
+    upper = method.upper()
+    nearest = min(_COMMON_METHODS, key=lambda common: _edit_distance(upper, common))
+    meant = nearest if _edit_distance(upper, nearest) <= 2 else upper
+    if upper in ("ALL", "ANY"):
+        raise ValueError(f"no request has the method {method}; write one element for each method")
+    if meant != method:
+        raise ValueError(f"no request has the method {method}; did you mean {meant}?")
+    if method in ("GET", "HEAD", "OPTIONS", "TRACE", "CONNECT"):
+        raise ValueError("expected a method with an effect, such as POST")
+
+
+def _edit_distance(a: str, b: str) -> int:
+    """Returns how many characters must be inserted, removed, or replaced to turn a into b."""
+    row = list(range(len(b) + 1))
+    for i, letter in enumerate(a, 1):
+        above, row = row, [i]
+        for j, other in enumerate(b):
+            row.append(min(above[j] + (letter != other), above[j + 1] + 1, row[j] + 1))
+    return row[-1]
+
+
+def _literal(part: str) -> str | None:
+    """Returns the text that a segment of a pattern matches, or None if it matches any one segment."""
+    if not part:
+        raise ValueError("leave out double slashes, and a final slash, which is optional in requests")
+    if _REST.fullmatch(part):
+        raise ValueError(f"{part} matches the rest of the path, so it must be last; write {{name}} for one segment")
+    if _ONE_SEGMENT.fullmatch(part):
+        return None
+    if _NOT_LITERAL.search(part):
+        raise ValueError(f"{part} looks like a placeholder or a regular expression; write {{name}} for a whole "
+                         f"segment, a final * for the rest of the path, or {quote(unquote(part), safe='')} for this "
+                         "literal text")
+    return unquote(part).lower()
+
+
+def _segments(path) -> tuple:
+    return tuple(part for part in path.lower().split("/") if part)

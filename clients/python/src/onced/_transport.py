@@ -1,0 +1,129 @@
+"""Calls to the nodes."""
+
+from __future__ import annotations
+
+import contextlib
+import http.client
+import json
+import os
+import socket
+import ssl
+import time
+from datetime import datetime
+from urllib.parse import quote, urlencode, urlsplit
+
+from ._errors import CODES, OncedError
+from ._limits import MAX_IDLE
+
+
+class _Node:
+    """The address of a node, and its idle connections. http.client never repeats a request by itself."""
+
+    def __init__(self, url):
+        self.url = url.strip().rstrip("/")
+        parts = urlsplit(self.url)
+        if parts.scheme not in ("http", "https") or not parts.hostname or parts.path or parts.query or parts.username:
+            raise ValueError(f"{url!r} is not the URL of a node; expected http://HOST:PORT or https://HOST:PORT")
+        self.host, self.port = parts.hostname, parts.port or (443 if parts.scheme == "https" else 80)
+        self.tls = ssl.create_default_context() if parts.scheme == "https" else None
+        self.idle = []  # (process, time, connection)
+        self.enforces = False  # It refuses the calls for other clusters.
+        self.trusted_until = 0.0  # It does not, but has recently named the right cluster.
+
+    def __del__(self):
+        for _, _, connection in getattr(self, "idle", ()):
+            connection.close()
+
+    def connect(self, timeout=2):
+        """Returns an idle connection that the node has not closed, or a new one."""
+        while self.idle:
+            try:
+                process, since, connection = self.idle.pop()
+            except IndexError:  # Another thread was faster.
+                break
+            if process == os.getpid() and time.monotonic() - since < MAX_IDLE and _is_open(connection.sock):
+                return connection
+            connection.close()
+        if self.tls:
+            connection = http.client.HTTPSConnection(self.host, self.port, timeout=min(timeout, 2), context=self.tls)
+        else:
+            connection = http.client.HTTPConnection(self.host, self.port, timeout=min(timeout, 2))
+        connection.connect()
+        return connection
+
+    def send(self, connection, method, path, headers, body, timeout):
+        """Sends a request once. Returns the status, the headers, and the body of the response."""
+        try:
+            connection.sock.settimeout(timeout)
+            connection.request(method, path, body, headers)
+            response = connection.getresponse()
+            data = response.read()
+        except BaseException:
+            connection.close()
+            raise
+        if response.will_close or headers.get("Connection") == "close":
+            connection.close()
+        else:
+            now = time.monotonic()
+            self.idle.append((os.getpid(), now, connection))
+            with contextlib.suppress(IndexError):  # Another thread can take the last connection.
+                while now - self.idle[0][1] > MAX_IDLE:
+                    self.idle.pop(0)[2].close()
+        return response.status, response.headers, data
+
+
+def _is_open(sock) -> bool:
+    """Reports whether an idle connection is open. There is nothing to read, not even the end."""
+    sock.settimeout(0)
+    try:
+        socket.socket.recv(sock, 1, socket.MSG_PEEK)
+    except OSError as error:
+        return isinstance(error, BlockingIOError)
+    return False
+
+
+def _decode_result(status, headers, data, member) -> dict:
+    """Returns the result of a call, or raises its error. Anything that is not from a node, such as the page of a proxy,
+    does not say whether the call took effect."""
+    body = _json_object(data)
+    if 200 <= status < 300 and member in body or status == 204 and not member:
+        return body
+    is_problem = headers.get("Content-Type", "").partition(";")[0].strip() == "application/problem+json"
+    body = body if is_problem else {}
+    code = body.get("code") if body.get("code") in CODES else "unavailable"
+    detail = body.get("detail") or f"unexpected response with status {status}"
+    error = OncedError(code, detail, **{name: body.get(name) for name in ("retry", "retry_after", "record")})
+    error.final = code != "unavailable" or 400 <= status < 500 and is_problem  # also a code of a newer release
+    raise error
+
+
+def _json_object(data) -> dict:
+    try:
+        value = json.loads(data)
+    except (ValueError, RecursionError):
+        return {}
+    return value if isinstance(value, dict) else {}
+
+
+def _path(key, call, scope) -> str:
+    if not isinstance(key, str):
+        raise TypeError(f"the key is {key!r}; expected a string")
+    escaped = quote(key, safe="") if key.strip(".") else "%2E" * len(key)
+    path = f"/v1/keys/{escaped}/{call}".rstrip("/")
+    return f"{path}?{urlencode({'scope': scope})}" if scope else path
+
+
+def _with_durations(fields) -> dict:
+    """Returns the fields that are set. Seconds become durations such as "30000ms"."""
+    times = "lease", "retention", "tombstone", "wait", "timeout", "probe_after"
+    return {name: f"{round(value * 1000)}ms" if name in times else value
+            for name, value in fields.items() if value or value is not None and name not in times}
+
+
+def _parse_time(text) -> float:
+    return datetime.fromisoformat(text.replace("Z", "+00:00")).timestamp()
+
+
+def _shorten(text, limit) -> str:
+    """Returns at most limit bytes of a text."""
+    return text.encode("utf-8", "replace")[:limit].decode("utf-8", "ignore")
