@@ -34,8 +34,11 @@ Middleware that authenticates clients or adds CORS headers must run before this 
 later. In Django, put it earlier in the list. CORS middleware should expose the headers Idempotency-Replayed and
 Retry-After.
 
-This file also contains Client and AsyncClient, for operations that do not start with an HTTP request, and
-send_once, for programs that call a protected service.
+An unknown outcome needs an operator, unless the option lookup can settle it. With the option steps, a retry resumes an
+operation at the step where it was interrupted.
+
+This file also contains Client and AsyncClient, for operations that do not start with an HTTP request, MemoryClient, for
+unit tests, and send_once, for programs that call a protected service.
 """
 
 from __future__ import annotations
@@ -59,6 +62,7 @@ import io
 import itertools
 import json
 import logging
+import math
 import os
 import random
 import re
@@ -73,17 +77,21 @@ import urllib.error
 import urllib.request
 import weakref
 import zlib
-from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Generator, Iterable, Iterator, Mapping
-from concurrent.futures import Future, ThreadPoolExecutor, TimeoutError as FutureTimeoutError, as_completed
+from collections.abc import (AsyncGenerator, AsyncIterator, Awaitable, Callable, Coroutine, Generator, Hashable,
+                             Iterable, Iterator, Mapping)
+from concurrent.futures import (Future, ThreadPoolExecutor, TimeoutError as FutureTimeoutError, as_completed, wait as
+                                wait_for_all)
 from dataclasses import dataclass
 from datetime import date, datetime, time as time_of_day, timedelta
 from decimal import Decimal
+from types import FrameType
 from typing import Any, NamedTuple
-from urllib.parse import quote, unquote, unquote_to_bytes, urlencode, urlsplit
+from urllib.parse import parse_qsl, quote, unquote, unquote_to_bytes, urlencode, urlsplit
 from uuid import UUID
 
 __all__ = ["ASGIMiddleware", "WSGIMiddleware", "DjangoMiddleware", "current_operation", "Client", "AsyncClient",
-           "NotExecuted", "OncedError", "new_key", "send_once", "advise"]
+           "NotExecuted", "OncedError", "new_key", "send_once", "advise", "NOT_FOUND", "Question", "Lookup", "Step",
+           "Signal", "UnknownOutcome", "MemoryClient", "AsyncMemoryClient"]
 
 
 # ----------------------------------------------------------------------------------------------------------------
@@ -230,6 +238,70 @@ def _in_background(function, *args, daemon=False):
 
 
 # ----------------------------------------------------------------------------------------------------------------
+# Calls to lookups and to on_unknown, which can be synchronous or asynchronous.
+#
+# An asynchronous function runs in the event loop of the application, because its connections belong to that loop. If the
+# application has none, the function gets a loop of its own.
+
+_MAX_OVERDUE = 100  # calls of one kind that still occupy a thread after their time limit
+
+# The event loop of the caller, for the threads that work for it.
+_loop: contextvars.ContextVar[asyncio.AbstractEventLoop | None] = contextvars.ContextVar("onced_loop", default=None)
+
+
+def _running_loop() -> asyncio.AbstractEventLoop | None:
+    try:
+        return asyncio.get_running_loop()
+    except RuntimeError:
+        return None
+
+
+def _call_here(call: Callable[[], Any], limit: float, loop: asyncio.AbstractEventLoop | None) -> Any:
+    """Returns the result of a call. One that is asynchronous is canceled after limit seconds."""
+    result = call()
+    if not inspect.isawaitable(result):
+        return result
+
+    async def finish() -> Any:
+        return await asyncio.wait_for(_awaited(result), limit)
+
+    if _running_loop():
+        raise TypeError("a synchronous call in an event loop cannot await a function; use AsyncClient or astep")
+    if loop and loop.is_running():
+        return asyncio.run_coroutine_threadsafe(finish(), loop).result(limit + 1)
+    return asyncio.run(finish())
+
+
+class _Callbacks:
+    """Makes calls in threads of their own, so that their callers can stop waiting."""
+
+    def __init__(self) -> None:
+        self.overdue: dict[Hashable, Future[Any]] = {}
+
+    def call(self, subject: Hashable, call: Callable[[], Any], limit: float,
+             loop: asyncio.AbstractEventLoop | None) -> Any:
+        """Is like _call_here, but always returns in time. It refuses a call while one for its subject is overdue."""
+        if subject in self.overdue or len(self.overdue) >= _MAX_OVERDUE:
+            raise TimeoutError("earlier calls of the function have not returned")
+        future: Future[Any] = Future()
+
+        def run() -> None:
+            try:
+                future.set_result(_call_here(call, limit, loop))
+            except BaseException as error:
+                future.set_exception(error)
+            with contextlib.suppress(Exception):  # Django opens connections for each thread, if it is set up.
+                sys.modules["django.db"].connections.close_all()
+
+        threading.Thread(target=run, name="onced-callback", daemon=True).start()
+        if not wait_for_all([future], limit).done:
+            self.overdue[subject] = future
+            future.add_done_callback(lambda _: self.overdue.pop(subject, None))
+            raise TimeoutError(f"the function did not return within {limit:g} seconds")
+        return future.result()
+
+
+# ----------------------------------------------------------------------------------------------------------------
 # Errors.
 
 CODES = {  # the status, the advice, and the title of each error (section 5.12 of the specification)
@@ -292,6 +364,14 @@ class NotExecuted(Exception):
 
 class _Unprotected(Exception):
     """Says that a request passes. It has no key and needs none, or an outer middleware runs it with the same record."""
+
+
+class _Asked(Exception):
+    """Says that the cluster has responded to a reserve with a question for the lookup. This is not a reservation."""
+
+    def __init__(self, question: dict[str, Any]) -> None:
+        super().__init__("the cluster asks for a lookup")
+        self.question = question
 
 
 # ----------------------------------------------------------------------------------------------------------------
@@ -1423,20 +1503,25 @@ def _store_result(result: Any, log: logging.Logger) -> tuple[dict, Any]:
     if inspect.isroutine(result) or isinstance(result, functools.partial):  # such as "lambda: charge"
         raise _NotRun(type(result).__name__)
     try:
-        text, shape = _to_json(result)
-        headers = [("content-type", "application/json")]
-        if shape:
-            types = json.dumps(shape, separators=(",", ":"))
-            if len(types) > 1024:  # The shape of a long list repeats itself.
-                types = base64.b64encode(zlib.compress(types.encode())).decode()
-            headers.append(("Onced-Types", f"python {types}"))
-        response = _encode_response(200, headers, text.encode())
+        response = _encode_result(result)
         return response, _stored_result({"response": response})
     except _NotRun:
         raise
     except Exception as error:  # noqa: BLE001 (The operation has happened, whatever is wrong with its result.)
         log.warning("the result of an operation cannot be stored, so a repeated call gets an error: %s", error)
         return _encode_response(200, [], None), result
+
+
+def _encode_result(result: Any) -> dict[str, Any]:
+    """Returns the response that stores a result, or raises an error if that is impossible."""
+    text, shape = _to_json(result)
+    headers = [("content-type", "application/json")]
+    if shape:
+        types = json.dumps(shape, separators=(",", ":"))
+        if len(types) > 1024:  # The shape of a long list repeats itself.
+            types = base64.b64encode(zlib.compress(types.encode())).decode()
+        headers.append(("Onced-Types", f"python {types}"))
+    return _encode_response(200, headers, text.encode())
 
 
 def _stored_result(stored: dict) -> Any:
@@ -1526,6 +1611,224 @@ def _restore_key(key: str, shape: Any) -> Any:
 
 
 # ----------------------------------------------------------------------------------------------------------------
+# Time limits, as the functions of a service see them.
+
+
+class Signal:
+    """Tells a function when its time is over. Python cannot interrupt a synchronous function, so pass remaining() as
+    the timeout of each call that the function makes."""
+
+    def __init__(self, deadline: float) -> None:
+        self._deadline = deadline  # by time.monotonic; infinite without a limit
+
+    def remaining(self) -> float | None:
+        """Returns the seconds that are left, or None if there is no limit."""
+        return None if self._deadline == math.inf else max(self._deadline - time.monotonic(), 0)
+
+    def is_set(self) -> bool:
+        """Reports whether the time is over."""
+        return time.monotonic() >= self._deadline
+
+
+# ----------------------------------------------------------------------------------------------------------------
+# Lookups, which say whether an operation has happened.
+#
+# The cluster decides when to ask, and whether an answer counts. A client only calls the function, and sends its answer.
+
+_MAX_ACCOUNT = 1 << 10  # bytes of an account that a record keeps
+_SECONDS = {"ms": 0.001, "s": 1, "m": 60, "h": 3600, "d": 24 * 3600}
+_NO_RESULTS = 307, 308, 401, 408, 421, 425, 429  # statuses below 500 that a handler's response is not stored with
+
+
+class _Answer(enum.Enum):
+    NOT_FOUND = "onced.NOT_FOUND"
+
+
+# What a lookup returns if the operation has not happened. It is not None, because a forgotten return would then run
+# the operation again.
+NOT_FOUND = _Answer.NOT_FOUND
+
+
+@dataclass(frozen=True)
+class Question:
+    """The operation that a lookup is asked about."""
+
+    key: str  # as the handler or the step received it
+    account: str | None
+    request: str  # such as "POST /charge", or ""
+    attempt: int  # whose outcome is unknown; 0 if the cluster may have lost the record
+    signal: Signal  # the time limit of the lookup
+
+
+class _Finder:
+    """A lookup function, and how its results are stored."""
+
+    name = ""  # under which it is asked in the background
+    callbacks: _Callbacks | None = None  # Without this, the function runs in the thread of its caller.
+
+    def __init__(self, client: Client, function: Callable[[Question], Any],
+                 encode: Callable[[Any], dict[str, Any]] | None = None) -> None:
+        if not callable(function):
+            raise ValueError(f"lookup is {function!r}; expected a function of a Question")
+        self.client, self.function, self.encode = client, function, encode or _encode_result
+
+    def describe(self, account: str | None, by_account: bool) -> dict[str, Any]:
+        """Returns the field "lookup" of a reserve."""
+        field: dict[str, Any] = {"by_account": True} if by_account or account is None else {}
+        if self.name and len((account or "").encode()) <= _MAX_ACCOUNT:
+            field.update({"name": self.name, "account": account} if account else {"name": self.name})
+        return field
+
+    def settle(self, asked: dict[str, Any], account: str | None, loop: asyncio.AbstractEventLoop | None) -> None:
+        """Answers a question of the cluster. Only a reserve tells whether the answer has counted."""
+        answer = self.ask(asked, account, loop)
+        while True:
+            try:
+                self.client._post(asked["key"], "answer", {"token": asked["token"], **answer}, "state",
+                                  scope=asked["scope"], account=account, timeout=CALL_TIMEOUT)
+                return
+            except OncedError as error:
+                if error.code == "stale_token":  # Someone else has settled the key, or is asking.
+                    return
+                self.client.log.error("the answer of a lookup could not be stored: %s", error)
+                response = answer.get("response")
+                if response and error.code == "response_too_large" and not response.get("body_omitted"):
+                    answer["response"] = _encode_response(response["status"], [], None)
+                elif response and error.code == "invalid_request":
+                    answer = {"outcome": "unknown", "reason": "the cluster rejected the response of the lookup"}
+                else:
+                    return
+
+    def ask(self, asked: dict[str, Any], account: str | None, loop: asyncio.AbstractEventLoop | None) -> dict[str, Any]:
+        """Calls the function, and returns the fields of the answer."""
+        limit = _seconds(asked["within"])
+        question = Question(asked["key"], account, asked.get("request", ""), asked["attempt"],
+                            Signal(time.monotonic() + limit))
+
+        def call() -> Any:
+            return self.function(question)
+
+        try:
+            try:
+                found = (self.callbacks.call((account, question.key), call, limit, loop) if self.callbacks
+                         else _call_here(call, limit, loop))
+            except NotExecuted:
+                found = NOT_FOUND
+            if question.signal.is_set():
+                raise TimeoutError(f"the lookup took more than {limit:g} seconds")
+            if found is NOT_FOUND:
+                return {"outcome": "not_executed"}
+            if not found:
+                raise TypeError(f"the lookup returned {found!r}; return the result of the operation, or "
+                                "onced.NOT_FOUND if it has not happened")
+            return {"outcome": "executed", "response": self.encode(found)}
+        except (Exception, asyncio.CancelledError) as error:
+            self.client.log.exception("a lookup failed, so the outcome of its operation stays unknown")
+            return {"outcome": "unknown", "reason": f"the lookup failed: {type(error).__name__}"}
+
+
+@dataclass(frozen=True)
+class _FoundResponses:
+    """Turns what the lookup of a middleware returns into a stored response."""
+
+    limit: int
+    not_replayed: frozenset[str]
+
+    def __call__(self, found: Any) -> dict[str, Any]:
+        if not isinstance(found, Mapping) or "status" not in found or set(found) - {"status", "headers", "body"}:
+            raise TypeError('the lookup of a middleware must return a response, such as {"status": 201, "body": '
+                            'charge} with optional "headers", or onced.NOT_FOUND')
+        status, lines, body = found["status"], found.get("headers") or (), found.get("body")
+        headers = [(name, str(value)) for name, value in (lines.items() if hasattr(lines, "items") else lines)]
+        if (not isinstance(status, int) or not 200 <= status < 500 or status in _NO_RESULTS
+                or _values(headers, "onced-outcome") not in ([], ["executed"])):
+            raise ValueError(f"the lookup returned a response with status {status!r} that is not a result; return the "
+                             "response of the operation, or onced.NOT_FOUND if it has not happened")
+        if body is None or isinstance(body, (bytes, bytearray)):
+            kind, data = "application/octet-stream", bytes(body or b"")
+        elif isinstance(body, str):
+            kind, data = "text/plain; charset=utf-8", body.encode()
+        else:
+            kind, data = "application/json", _to_json(body)[0].encode()
+        if data and not _values(headers, "content-type"):
+            headers.append(("content-type", kind))
+        replayed = [line for line in _end_to_end(headers) if line[0].lower() not in self.not_replayed]
+        return _encode_response(int(status), replayed, data if len(data) <= self.limit else None)
+
+
+def _seconds(duration: str) -> float:
+    """Parses a duration of the API, such as "1m30s"."""
+    return sum(float(number) * _SECONDS[unit] for number, unit in re.findall(r"([0-9.]+)(ms|[smhd])", duration))
+
+
+def _check_name(what: str, name: Any) -> None:
+    if not isinstance(name, str) or not re.fullmatch("[ -~]{1,64}", name):
+        raise ValueError(f"{what} is {name!r}; expected 1 to 64 printable ASCII characters")
+
+
+# ----------------------------------------------------------------------------------------------------------------
+# Calls to on_unknown, which tell a service about unknown outcomes.
+
+_MAX_NOTICED = 10_000  # attempts that a process remembers
+_NOTICE_TIMEOUT = 30  # seconds for which on_unknown can delay the end of the process
+
+
+@dataclass(frozen=True)
+class UnknownOutcome:
+    """An operation that may have happened, as on_unknown receives it."""
+
+    key: str
+    scope: str
+    account: str | None
+    step: str | None  # the name of the step that has stopped the operation
+    attempt: int
+    reason: str
+
+
+class _Notices:
+    """Calls on_unknown once for each attempt."""
+
+    def __init__(self) -> None:
+        self.noticed: dict[Hashable, None] = {}  # a set with an order
+        self.lock, self.callbacks = threading.Lock(), _Callbacks()
+
+    def is_new(self, attempt: Hashable) -> bool:
+        with self.lock:
+            if attempt in self.noticed:
+                return False
+            self.noticed[attempt] = None
+            if len(self.noticed) > _MAX_NOTICED:
+                del self.noticed[next(iter(self.noticed))]
+            return True
+
+
+def _notify(client: Client, on_unknown: Callable[[UnknownOutcome], Any], outcome: UnknownOutcome, token: int,
+            loop: asyncio.AbstractEventLoop | None) -> None:
+    """Calls on_unknown in the background, unless this process has done so for the attempt with the token."""
+    notices: _Notices = _shared(_Notices)
+    attempt = client.cluster_id, outcome.account, outcome.scope, outcome.key, token
+    call = functools.partial(on_unknown, outcome)
+
+    def deliver(make: Callable[..., Any]) -> None:
+        try:
+            make(call, _NOTICE_TIMEOUT, loop)
+        except (Exception, asyncio.CancelledError):
+            client.log.exception("on_unknown failed")
+
+    if not notices.is_new(attempt):
+        return
+    if client._in_memory:  # A unit test can then check the call without waiting.
+        deliver(_call_here)
+    else:  # In the context of an ASGI request, the middleware would wait for the thread.
+        contextvars.Context().run(_in_background, deliver, functools.partial(notices.callbacks.call, attempt))
+
+
+def _check_on_unknown(on_unknown: Any) -> None:
+    if on_unknown is not None and not callable(on_unknown):
+        raise ValueError(f"on_unknown is {on_unknown!r}; expected a function of an UnknownOutcome")
+
+
+# ----------------------------------------------------------------------------------------------------------------
 # One protected operation.
 
 LOST = "stale_token", "already_completed", "outcome_unknown"  # The caller no longer holds the reservation.
@@ -1544,9 +1847,14 @@ class Operation:
     token: a number that is larger for every later reservation. Other services can use it to refuse older attempts.
     attempt: 1, unless on_lapse is "retry" and an earlier attempt may have happened.
     lost: whether the reservation is lost, so that another attempt can run at the same time.
+    signal: tells when the timeout is over.
 
-    The methods are for the rest of this file. They wait for the cluster.
+    With the option steps, it can also call step and astep. The other methods are for the rest of onced. They wait for
+    the cluster.
     """
+
+    stopped: OncedError | None = None  # what the client gets instead of the response, because a step has failed
+    outlasts_timeout = False  # The lease is still renewed after the timeout.
 
     def __init__(self, client, key, scope, account, timeout, options, corrected="", tagged=""):
         self.key, self.token, self.attempt, self.lost = key, 0, 0, False
@@ -1558,13 +1866,34 @@ class Operation:
         self.lease = options.get("lease") or 30
         self.renewed = 0.0  # when the last successful reserve or renew was sent
         self.lease_ends = 0.0  # by the cluster's clock
-        self.renew_until = time.monotonic() + timeout if timeout else float("inf")
+        self.timeout = timeout or float("inf")
+        self.deadline = time.monotonic() + self.timeout
         self.expired = False  # The lease had expired before it was renewed.
         self.outcome = self.response = self.reason = None
         self.recorded = False  # The cluster has accepted the outcome.
         self.ended = False  # The cluster has accepted the outcome, or another attempt has the key.
         self.expires = None  # when the retention of the stored response ends
         self.other = None  # the replay of another attempt, whose response counts instead
+
+    @property
+    def signal(self) -> Signal:
+        return Signal(self.deadline)
+
+    def step(self, name: str, function: Callable[[Step], Any], *, lookup: Callable[[Question], Any] | None = None,
+             on_lapse: str = "hold", timeout: float | None = None) -> Any:
+        """Calls function with a Step, and returns its result. If an earlier attempt of the operation has finished the
+        step with this name, it returns the stored result instead. The types of a result are those of Client.once.
+
+        If nothing happened, the function raises NotExecuted. After any other exception, the step may have happened, and
+        the operation stops. A retry then asks lookup, which requires the timeout of the step or of the operation. With
+        on_lapse="retry", the operation does not stop, and a retry runs the step again.
+        """
+        raise RuntimeError(f"the operation cannot have the step {name!r}; pass steps=True to the middleware or to once")
+
+    def astep(self, name: str, function: Callable[[Step], Any], *, lookup: Callable[[Question], Any] | None = None,
+              on_lapse: str = "hold", timeout: float | None = None) -> Coroutine[Any, Any, Any]:
+        """Is like step for asyncio. It awaits the result of function, and cancels it after the timeout."""
+        return self.step(name, function)
 
     def reserve(self, wait=0) -> dict | None:
         """Returns None if this process has the reservation, or the replay of a completed operation."""
@@ -1582,9 +1911,10 @@ class Operation:
             raise
         if reserved["replayed"]:
             return reserved
-        if not self.token:
+        if not self.token and not self.client._in_memory:
             _shared(_Renewals).add(self, self.lease / 3)
         self.token, self.attempt = reserved["token"], reserved["attempt"]
+        self.step_seed = reserved["step_seed"] if self.options.get("steps") else ""
         self.renewed, self.lease_ends = sent, _parse_time(reserved["lease_expires_at"])
         return None
 
@@ -1616,6 +1946,7 @@ class Operation:
             self.end("not-executed")
             _in_background(self.record, RECORD_TIMEOUT)
             raise OncedError("unavailable", error.detail, retry_after=1) from error
+        self.deadline = time.monotonic() + self.timeout  # Waiting for a duplicate or a lookup does not count.
 
     def renew(self, timeout):
         sent = time.monotonic()
@@ -1626,7 +1957,7 @@ class Operation:
 
     def renew_in_background(self) -> float | None:
         """Renews the lease. Returns the time until the next renewal, or None if there is nothing left to renew."""
-        if self.ended or time.monotonic() > self.renew_until:
+        if self.ended or time.monotonic() > self.deadline and not self.outlasts_timeout:
             return None
         try:
             self.renew(self.lease / 3)
@@ -1641,6 +1972,21 @@ class Operation:
     def follows_another(self) -> bool:
         """Reports whether an earlier attempt may have happened."""
         return self.attempt > 1 and self.options.get("on_lapse") == "retry"
+
+    def can_change(self) -> bool:
+        """Reports whether a retry can get past an unknown outcome without an operator."""
+        return self.options.get("on_lapse") == "retry"
+
+    def arguments(self) -> tuple[Any, ...]:
+        """Returns the arguments for the function of once."""
+        return ()
+
+    def give_up(self, error: OncedError) -> bool:
+        """Reports whether the outcome has become unknown, because the cluster has refused the response."""
+        return False
+
+    def raise_if_stopped(self, error: BaseException | None) -> None:
+        """Raises the error of a step in place of the result or the exception of the function of once."""
 
     def succeed(self, response: dict, result: Any) -> Any:
         """Stores the result of Client.once. Returns the result that counts."""
@@ -1687,6 +2033,8 @@ class Operation:
                 self.recorded, self.expires = True, record.get("expires_at")
                 return
             except OncedError as error:
+                if self.give_up(error):
+                    break
                 if error.code in LOST:
                     if self.reserve_again():
                         return
@@ -1767,6 +2115,700 @@ def _abandon(operation):
 
 
 # ----------------------------------------------------------------------------------------------------------------
+# Runs the function of once, or of a step, after its key is reserved.
+
+
+def _check_function(what: str, function: Any) -> None:
+    if not callable(function) or inspect.isgeneratorfunction(function) or inspect.isasyncgenfunction(function):
+        raise TypeError(f"{what} requires a function that does its work when it is called, not {function!r}")
+
+
+def _run(operation: Operation | dict[str, Any], function: Callable[..., Any]) -> Any:
+    """Returns the result of a replay, or runs the function of an operation and records its outcome."""
+    if not isinstance(operation, Operation):
+        return _stored_result(operation)
+    try:
+        result = _store_result(function(*operation.arguments()), operation.client.log)
+    except BaseException as error:
+        operation.fail(error)
+        operation.raise_if_stopped(error)
+        raise
+    return operation.succeed(*result)
+
+
+async def _run_async(operation: Operation | dict[str, Any], function: Callable[..., Any]) -> Any:
+    """Is like _run. At the time limit, it cancels the function, and waits for its end."""
+    if not isinstance(operation, Operation):
+        return _stored_result(operation)
+    try:
+        work, limit = _awaited(function(*operation.arguments())), operation.signal.remaining()
+        result = _store_result(await (work if limit is None else asyncio.wait_for(work, limit)), operation.client.log)
+        if operation.arguments():
+            await asyncio.sleep(0)  # The function can have created tasks for steps, which must start before its end.
+    except BaseException as error:
+        await _in_thread(operation.fail, error)
+        operation.raise_if_stopped(error)
+        raise
+    return await _in_thread(operation.succeed, *result)
+
+
+# ----------------------------------------------------------------------------------------------------------------
+# Servers that load an application, and then fork their workers.
+#
+# Work in the background belongs in the workers. In their parent, it would open connections that later workers inherit
+# and share. For the same reason, it must not start in the processes of a pool.
+
+_POOLS = "multiprocessing", "billiard", "subprocess", "socketserver"  # packages whose children only do one job
+
+
+def _module_of(frame: FrameType) -> str:
+    return str(frame.f_globals.get("__name__", ""))
+
+
+def _callers() -> list[FrameType]:
+    return [frame for frame, _ in traceback.walk_stack(sys._getframe())]
+
+
+def _forker() -> FrameType | None:
+    """Returns the function that is calling fork. gevent wraps that call."""
+    return next((frame for frame in _callers() if _module_of(frame) not in (__name__, "gevent.os")), None)
+
+
+def _gunicorn_worker() -> Any:
+    """Returns the worker that gunicorn is forking, or None."""
+    forker = _forker()
+    return forker.f_locals.get("worker") if forker and _module_of(forker) == "gunicorn.arbiter" else None
+
+
+def _is_preloading() -> bool:
+    """Reports whether a server is loading the application before it forks its workers."""
+    uwsgi = sys.modules.get("uwsgi")
+    if uwsgi and hasattr(uwsgi, "worker_id"):
+        return bool(uwsgi.worker_id() == 0)
+    callers = [_module_of(frame) for frame in _callers()]
+    return "gunicorn.arbiter" in callers and not any(name.startswith("gunicorn.workers") for name in callers)
+
+
+def _follow_forks(start: Callable[[], None], stop: Callable[[], None]) -> None:
+    """Calls start in each new worker, and stop in the parent of gunicorn's workers."""
+
+    def then(first: Callable[[], Any], second: Callable[[], Any]) -> Callable[[], Any]:
+        return lambda: (first(), second())
+
+    def in_parent() -> None:
+        if _gunicorn_worker():
+            stop()
+
+    def in_child() -> None:
+        worker = _gunicorn_worker()
+        if worker:  # The worker can still replace the threads and sockets with those of gevent.
+            worker.run = then(start, worker.run)
+        elif (forker := _forker()) and _module_of(forker).partition(".")[0] not in _POOLS:
+            start()
+
+    if hasattr(os, "register_at_fork"):
+        os.register_at_fork(after_in_parent=in_parent, after_in_child=in_child)
+    uwsgi: Any = sys.modules.get("uwsgi")
+    if uwsgi:  # It forks without Python.
+        uwsgi.post_fork_hook = then(getattr(uwsgi, "post_fork_hook", int), start)
+
+
+# ----------------------------------------------------------------------------------------------------------------
+# Lookups in the background, which settle the operations that no client retries.
+
+_FIRST_POLL = 1  # seconds in which the application can finish its start
+_MAX_POLL_PAUSE = 30  # seconds after repeated errors
+_POLL_LIMIT = 8  # lookups of one name that run at the same time
+
+_pollers: list[_Poller] = []  # those that are open; a forked process inherits them
+
+
+class Lookup:
+    """A lookup that also runs in the background. Client.lookup returns it, for the option lookup of once."""
+
+    def __init__(self, poller: _Poller) -> None:
+        self._poller = poller
+
+    def close(self) -> None:
+        """Stops the lookups in the background, and frees the name."""
+        self._poller.close()
+
+
+class _Poller(_Finder):
+    """A lookup with a name. It fetches the questions for that name from the cluster."""
+
+    def __init__(self, client: Client, name: str, scope: str, function: Callable[[Question], Any],
+                 encode: Callable[[Any], dict[str, Any]] | None = None) -> None:
+        super().__init__(client, function, encode)
+        _check_name("the name of the lookup", name)
+        self.name, self.scope, self.loop = name, scope, _running_loop()
+        self.callbacks = None if client._in_memory else _Callbacks()
+        self.turn: tuple[int, object] | None = None  # the process of the thread that may poll, and its ticket
+        self.closed = True
+        self.open()
+
+    def open(self) -> None:
+        """Claims the name, and starts to poll."""
+        with _shared(_pollers_lock):
+            if not self.closed:
+                return
+            for twin in self.twins():
+                if not _same_function(twin.function, self.function) or type(twin.encode) is not type(self.encode):
+                    raise ValueError(f"another lookup has the name {self.name!r} and the scope {self.scope!r}, and "
+                                     "would not find the operations of this one; choose another name, or close the first")
+            for twin in self.twins():  # Django creates its middleware again for each test.
+                if twin.client.token == self.client.token:
+                    twin.stop()
+            self.closed = False
+            self.registry().append(self)
+        if not self.client._in_memory:
+            _restart_after_forks()
+            if not _is_preloading():
+                self.start()
+
+    def close(self) -> None:
+        with _shared(_pollers_lock):
+            if not self.closed:
+                self.closed = True
+                self.stop()
+                self.registry().remove(self)
+                for twin in self.twins()[-1:]:
+                    twin.start()
+
+    def registry(self) -> list[_Poller]:
+        return self.client._pollers if self.client._in_memory else _pollers
+
+    def twins(self) -> list[_Poller]:
+        """Returns the open lookups that get the same questions."""
+        return [other for other in self.registry() if (other.name, other.scope) == (self.name, self.scope)
+                and self.client._shares_cluster(other.client)]
+
+    def use(self) -> None:
+        """Notes that this process, and its event loop if there is one, run operations with the lookup."""
+        self.loop = _running_loop() or self.loop
+        self.start()
+
+    def start(self) -> None:
+        turn = self.turn
+        if self.closed or self.client._in_memory or turn and turn[0] == os.getpid():
+            return
+        self.turn = turn = os.getpid(), object()
+        try:
+            threading.Thread(target=self.run, args=(turn,), name="onced-lookups", daemon=True).start()
+        except RuntimeError:  # The process has too many threads. The next operation retries.
+            self.turn = None
+
+    def stop(self) -> None:
+        self.turn = None
+
+    def run(self, turn: tuple[int, object]) -> None:
+        running: list[threading.Thread] = []
+        pause, failures = float(_FIRST_POLL), 0
+        while True:
+            time.sleep(pause)
+            if self.turn is not turn or self.closed or turn[0] != os.getpid():  # A fork keeps greenlets.
+                return
+            running = [thread for thread in running if thread.is_alive()]
+            try:
+                pause, failures = self.poll(running) if len(running) < _POLL_LIMIT else 0.05, 0
+            except Exception as error:
+                if not failures:
+                    refused = isinstance(error, OncedError) and error.final and error.status not in (401, 403, 429)
+                    self.client.log.warning("the lookup %r cannot run in the background; trying again: %s%s", self.name,
+                                            error, "; nodes of older releases need an upgrade" if refused else "")
+                pause, failures = min(2.0 ** min(failures, 10), _MAX_POLL_PAUSE), failures + 1
+
+    def poll(self, running: list[threading.Thread]) -> float:
+        """Starts a thread for each question that is due. Returns the time until the next poll."""
+        fields = {"name": self.name, "scope": self.scope, "limit": _POLL_LIMIT - len(running)}
+        result = self.client._call("POST", "/v1/lookups", fields, "poll_after", timeout=CALL_TIMEOUT, quiet=True)
+        for asked in result.get("questions") or ():
+            if self.closed:
+                break
+            running.append(threading.Thread(target=self.settle, args=(asked, asked.get("account"), self.loop),
+                                            name="onced-lookups", daemon=True))
+            with contextlib.suppress(RuntimeError):  # The process has too many threads. The cluster asks again.
+                running[-1].start()
+        return max(_seconds(result["poll_after"]), 0.01)
+
+
+def _pollers_lock() -> Any:
+    return threading.RLock()
+
+
+@functools.cache
+def _restart_after_forks() -> None:
+    def for_all(method: Callable[[_Poller], None]) -> None:
+        for poller in list(_pollers):
+            method(poller)
+
+    _follow_forks(lambda: for_all(_Poller.start), lambda: for_all(_Poller.stop))
+
+
+def _same_function(first: Any, second: Any) -> bool:
+    """Reports whether two functions are equal, or the same lambda with the same variables."""
+    return bool(first == second or getattr(first, "__code__", first) is getattr(second, "__code__", second) and all(
+        getattr(first, name, None) == getattr(second, name, None)
+        for name in ("__self__", "__closure__", "__defaults__", "__kwdefaults__")))
+
+
+# ----------------------------------------------------------------------------------------------------------------
+# Synchronous handlers of FastAPI and Starlette, which continue in a thread after they are canceled.
+#
+# A lookup would not find the effect of such a handler yet, so its operation must stay reserved until the thread ends.
+
+
+def _watch_threadpool() -> None:
+    """Makes anyio note in the current operation which of its calls are running in a thread."""
+    module: Any = sys.modules.get("anyio.to_thread")
+    if module is None or ("anyio.to_thread", "run_sync") in _installed:
+        return
+    _installed.add(("anyio.to_thread", "run_sync"))
+    run_sync = module.run_sync
+
+    @functools.wraps(run_sync)
+    async def wrapper(func: Callable[..., Any], *args: Any, **options: Any) -> Any:
+        calls: set[Future[None]] | None = getattr(_current.get(), "in_threads", None)
+        if calls is None:
+            return await run_sync(func, *args, **options)
+
+        def call(*args: Any) -> Any:
+            ended: Future[None] = Future()
+            calls.add(ended)
+            try:
+                return func(*args)
+            finally:
+                calls.discard(ended)
+                ended.set_result(None)
+
+        return await run_sync(call, *args, **options)
+
+    module.run_sync = wrapper
+
+
+# ----------------------------------------------------------------------------------------------------------------
+# Operations that settle an unknown outcome with a lookup, or report it to on_unknown.
+
+_MAX_QUESTIONS = 3  # for one request
+
+
+class _SettlingOperation(Operation):
+    """An operation with a policy. Others do not pay for these features."""
+
+    def __init__(self, policy: _Policy, client: Client, key: str, scope: str, account: str | None,
+                 options: dict[str, Any], corrected: str = "", tagged: str = "") -> None:
+        super().__init__(client, key, scope, account, policy.timeout, options, corrected, tagged)
+        self.policy, self.loop = policy, _loop.get()
+        # While this process knows that the operation is running, a lookup must not conclude that it never happened.
+        self.outlasts_timeout = not policy.for_requests or policy.lookup is not None
+        if policy.timeout and (self.outlasts_timeout or policy.steps):
+            options["_limit"] = policy.timeout
+        if policy.lookup:
+            options["lookup"] = policy.lookup.describe(account, policy.by_account)
+        self.in_threads: set[Future[None]] | None = None  # the running calls of an ASGI handler
+        if policy.lookup and policy.for_requests and self.loop:
+            self.in_threads = set()
+            _watch_threadpool()
+
+    def reserve(self, wait: float = 0) -> dict[str, Any] | None:
+        """Answers the questions of the cluster, until it grants or refuses the reservation."""
+        wait_until = time.monotonic() + wait
+        for _ in range(_MAX_QUESTIONS):
+            try:
+                return super().reserve(max(wait_until - time.monotonic(), 0))
+            except _Asked as asked:
+                question = asked.question
+            except OncedError as error:
+                if error.code == "invalid_request" and _is_from_older_release(error):
+                    raise OncedError("unavailable", "the nodes need an upgrade, because they do not support lookups and "
+                                     f"steps ({error.detail})", retry_after=1) from error
+                if error.code == "outcome_unknown" and self.outcome is None:
+                    self.notice_record(error)
+                raise
+            if self.policy.lookup:
+                self.policy.lookup.settle(question, self.target["account"], self.loop)
+        raise OncedError("outcome_unknown", "the lookup has not settled the outcome yet", retry_after=1)
+
+    def reserve_again(self) -> bool:
+        self.options.pop("lookup", None)  # This process knows the outcome.
+        return super().reserve_again()
+
+    def fail(self, error: BaseException) -> None:
+        calls = list(self.in_threads or ())
+        if not calls or self.outcome:
+            super().fail(error)
+            return
+
+        def record_later() -> None:
+            wait_for_all(calls)
+            self.record(RECORD_TIMEOUT)
+
+        self.end("unknown", reason=_ending_after(error)[2])
+        _in_background(record_later)
+
+    def can_change(self) -> bool:
+        return self.policy.lookup is not None or super().can_change()
+
+    def record_once(self, timeout: float) -> None:
+        super().record_once(timeout)
+        if self.recorded and self.left_unknown():
+            self.notice(self.token, self.attempt, self.reason or "")
+
+    def left_unknown(self) -> bool:
+        """Reports whether on_unknown must learn of the outcome that was recorded."""
+        return self.outcome == "unknown" and self.options.get("on_lapse") != "retry"
+
+    def notice_record(self, error: OncedError) -> None:
+        """Reports the unknown outcome that a duplicate has found."""
+        record = error.record  # It can be that of a step, which this operation or step must wait for.
+        if record.get("token"):
+            self.notice(record["token"], record.get("attempt", 0), record.get("unknown_reason") or error.detail,
+                        record.get("step", {}).get("name"))
+
+    def notice(self, token: int, attempt: int, reason: str, step: str | None = None) -> None:
+        if self.policy.on_unknown:
+            outcome = UnknownOutcome(self.key, self.target["scope"], self.target["account"], step, attempt, reason)
+            _notify(self.client, self.policy.on_unknown, outcome, token, self.loop)
+
+
+def _is_from_older_release(error: OncedError) -> bool:
+    return "unknown" in error.detail and any(f'"{field}"' in error.detail for field in ("lookup", "steps", "timeout"))
+
+
+# ----------------------------------------------------------------------------------------------------------------
+# Operations with steps.
+#
+# A retry runs the handler again. Each step is a record of its own, so a finished one returns its stored result. If a step
+# may have happened, or the cluster refuses it, the operation is stopped: no other step starts, and nothing that the
+# handler returns is stored or sent.
+
+_STEP_SCOPE = "onced:step"
+
+
+@dataclass(frozen=True)
+class Step:
+    """What the function of a step receives."""
+
+    key: str  # the same in every attempt; pass it to the provider as its idempotency key
+    attempt: int
+    token: int  # larger for every later attempt
+    signal: Signal  # the time limit of the step
+
+
+def _step_key(seed: str, name: str) -> str:
+    return str(UUID(bytes=hashlib.sha256(f"{seed}\n{name}".encode()).digest()[:16], version=4))
+
+
+class _OperationWithSteps(_SettlingOperation):
+    """An operation that has effects only in its steps."""
+
+    def __init__(self, *arguments: Any) -> None:
+        super().__init__(*arguments)
+        self.options.pop("on_lapse", None)
+        self.options["steps"] = True
+        self.changed = threading.Condition()  # guards the next four, and stopped
+        self.names: set[str] = set()  # of the steps of this attempt
+        self.running: list[str] = []
+        self.unawaited: list[str] = []  # The handler has called astep, but not awaited it yet.
+        self.closed = False
+        self.started = False  # A step may have had an effect.
+        self.cause: BaseException | None = None  # what once raises if the operation is stopped
+        self.stopped_at: str | None = None  # the name of the step
+        self.stop_reason = ""
+        self.noticed = False  # on_unknown knows of a step, so it need not learn of the operation.
+
+    def step(self, name: str, function: Callable[[Step], Any], *, lookup: Callable[[Question], Any] | None = None,
+             on_lapse: str = "hold", timeout: float | None = None) -> Any:
+        with self.taking(name):
+            with self.stopping_on_error(name):
+                if inspect.iscoroutinefunction(function):
+                    raise TypeError("step cannot run an asynchronous function; use astep")
+                step = self.begin_step(name, function, lookup, on_lapse, timeout)
+            return _run(step, function)
+
+    def astep(self, name: str, function: Callable[[Step], Any], *, lookup: Callable[[Question], Any] | None = None,
+              on_lapse: str = "hold", timeout: float | None = None) -> Coroutine[Any, Any, Any]:
+        async def take() -> Any:
+            _loop.set(_running_loop())
+            with self.taking(name, awaited=True):
+                with self.stopping_on_error(name):
+                    step = await _in_thread(self.begin_step, name, function, lookup, on_lapse, timeout,
+                                            if_canceled=_abandon)
+                return await _run_async(step, function)
+
+        with self.changed:
+            self.unawaited.append(name)
+        return take()
+
+    @contextlib.contextmanager
+    def taking(self, name: str, awaited: bool = False) -> Iterator[None]:
+        """Surrounds a step, so that the operation does not end before it."""
+        with self.changed:
+            if awaited:
+                self.unawaited.remove(name)
+            if self.stopped:
+                raise self.stopped
+            if self.closed:
+                raise RuntimeError(f"the step {name!r} cannot start, because its operation has ended; take it before the "
+                                   "response is complete")
+            self.running.append(name)
+        try:
+            yield
+        finally:
+            with self.changed:
+                self.running.remove(name)
+                self.changed.notify_all()
+
+    @contextlib.contextmanager
+    def stopping_on_error(self, name: str) -> Iterator[None]:
+        try:
+            yield
+        except OncedError as error:
+            raise self.stop(name, error, refused=True) from error
+        except BaseException as error:
+            self.stop(name, error)
+            raise
+
+    def begin_step(self, name: str, function: Callable[[Step], Any], lookup: Callable[[Question], Any] | None,
+                   on_lapse: str, timeout: float | None) -> Operation | dict[str, Any]:
+        """Returns the step if it must run now, else its replay."""
+        _check_name("the name of the step", name)
+        _check_function("a step", function)
+        policy = self.policy.of_step(self.client, lookup, on_lapse, timeout)
+        with self.changed:
+            if name in self.names:
+                raise ValueError(f"the operation already has a step named {name!r}; give each step its own name")
+            self.names.add(name)
+        self.check_may_go_on()
+        step = _StepOperation(policy, self, name, on_lapse)
+        stored = step.reserve()
+        self.started = True
+        if stored:
+            _stored_result(stored)  # raises an error if the result was not kept
+            return stored
+        step.confirm()
+        try:
+            self.check_may_go_on()
+        except OncedError:
+            _abandon(step)
+            raise
+        step.deadline = min(step.deadline, self.deadline)
+        return step
+
+    def check_may_go_on(self) -> None:
+        if self.stopped:
+            raise self.stopped
+        if self.signal.is_set():
+            raise OncedError("outcome_unknown", "the timeout of the operation is over")
+
+    def stop(self, name: str | None, error: BaseException, refused: bool = False) -> OncedError:
+        """Stops the operation, and returns the error for its caller. refused means that the error is about the step's
+        record, whereas that of a function can be about any other key."""
+        where = "the operation cannot finish" if name is None else f"the operation stopped at the step {name!r:.80}"
+        problem = OncedError("outcome_unknown", f"{where}; send the request again with the same key", retry_after=1)
+        if not refused or not isinstance(error, OncedError):
+            problem.status = 504
+        elif error.code == "response_not_kept" or error.code == "outcome_unknown" and error.retry == "stop":
+            problem = OncedError("outcome_unknown", f"{where}; do not repeat it until it has been checked", retry="stop")
+        elif error.code in ("outcome_unknown", "request_in_progress", "unavailable"):
+            problem = OncedError(error.code, problem.detail, retry_after=error.retry_after or 1)
+        with self.changed:
+            if self.stopped:
+                return self.stopped
+            self.stopped, self.stopped_at = problem, name
+            self.cause = error if not refused and isinstance(error, Exception) else problem
+            self.stop_reason = f"{where}: {type(error).__name__}: {error}"
+        problem.__cause__ = error
+        self.client.log.warning("%s", self.stop_reason)
+        return problem
+
+    def end(self, outcome: str, response: dict[str, Any] | None = None, reason: str = "") -> None:
+        """Waits for the running steps. A middleware waits only until its timeout, after which they go on by themselves."""
+        with self.changed:
+            self.closed = True
+            self.changed.wait_for(lambda: not self.running, None if self.outlasts_timeout else self.signal.remaining())
+            for name in self.running[:1]:
+                self.stop(name, TimeoutError("the step was still running at the timeout of the operation"))
+            for name in self.unawaited[:1] if outcome == "executed" else ():
+                self.stop(name, RuntimeError(f"the step {name!r} never ran; await the result of astep"))
+        if self.stopped:
+            outcome, response, reason = "unknown", None, self.stop_reason
+        super().end(outcome, response, reason)
+
+    def give_up(self, error: OncedError) -> bool:
+        if error.code not in (*LOST, "request_in_progress"):
+            return False
+        self.stop(None, error, refused=True)
+        if error.code == "outcome_unknown":
+            self.notice_record(error)
+        self.end("unknown")
+        return True
+
+    def succeed(self, response: dict[str, Any], result: Any) -> Any:
+        super().succeed(response, result)
+        self.raise_if_stopped(None)
+        if not self.recorded:  # Only the cluster knows whether an earlier attempt has left a step unknown.
+            raise OncedError("outcome_unknown", "the result is not stored yet; call again with the same key", retry_after=1)
+        return result
+
+    def raise_if_stopped(self, error: BaseException | None) -> None:
+        if self.cause and error is not self.cause and (error is None or isinstance(error, Exception)):
+            raise self.cause
+
+    def arguments(self) -> tuple[Any, ...]:
+        return (self,)
+
+    def follows_another(self) -> bool:
+        return self.started or self.attempt > 1
+
+    def can_change(self) -> bool:
+        return True
+
+    def left_unknown(self) -> bool:
+        return not self.noticed and (self.outcome == "unknown" or self.outcome == "not-executed" and self.started)
+
+    def notice(self, token: int, attempt: int, reason: str, step: str | None = None) -> None:
+        self.noticed = True
+        super().notice(token, attempt, reason, step or self.stopped_at)
+
+
+class _StepOperation(_SettlingOperation):
+    """The record of one step."""
+
+    def __init__(self, policy: _Policy, parent: _OperationWithSteps, name: str, on_lapse: str) -> None:
+        step = {"name": name, "key": parent.key, "scope": parent.target["scope"] or "", "token": parent.token}
+        super().__init__(policy, parent.client, _step_key(parent.step_seed, name), _STEP_SCOPE, parent.target["account"],
+                         {"fingerprint": "", "lease": parent.lease, "on_lapse": on_lapse, "step": step})
+        self.parent, self.name = parent, name
+
+    def arguments(self) -> tuple[Any, ...]:
+        return (Step(self.key, self.attempt, self.token, self.signal),)
+
+    def fail(self, error: BaseException) -> None:
+        if not isinstance(error, NotExecuted) and self.options["on_lapse"] == "hold":
+            self.parent.stop(self.name, error)
+        super().fail(error)
+
+    def succeed(self, response: dict[str, Any], result: Any) -> Any:
+        with self.parent.stopping_on_error(self.name):
+            result = super().succeed(response, result)
+            if not self.other and not (self.recorded and self.outcome == "executed"):
+                raise OncedError("outcome_unknown", "the result of the step could not be stored")
+            return result
+
+    def reserve(self, wait: float = 0) -> dict[str, Any] | None:
+        try:
+            return super().reserve(wait)
+        except OncedError as error:
+            if error.record.get("key") != self.key:  # The token of another record cannot store this step's result.
+                error.record = {}
+            raise
+
+    def reserve_again(self) -> bool:
+        try:
+            return super().reserve_again()
+        except OncedError as error:
+            if error.code not in LOST:
+                raise
+            self.client.log.warning("the step %r lost its reservation before its result was stored: %s", self.name, error)
+            return True
+
+    def notice(self, token: int, attempt: int, reason: str, step: str | None = None) -> None:
+        self.parent.notice(token, attempt, reason, step or self.name)
+
+
+# ----------------------------------------------------------------------------------------------------------------
+# The options that say what happens after an operation was interrupted, and their checks.
+
+
+@dataclass(frozen=True)
+class _Policy:
+    """The options of a middleware, a call of once, or a step."""
+
+    timeout: float | None = None
+    lookup: _Finder | None = None
+    by_account: bool = False
+    steps: bool = False
+    on_unknown: Callable[[UnknownOutcome], Any] | None = None
+    for_requests: bool = False  # It belongs to a middleware.
+
+    def is_plain(self) -> bool:
+        """Reports whether Operation itself has all that the policy needs."""
+        return not (self.lookup or self.steps or self.on_unknown or self.timeout and not self.for_requests)
+
+    def operation(self, client: Client, key: str, scope: str, account: str | None, options: dict[str, Any],
+                  corrected: str = "", tagged: str = "") -> Operation:
+        if self.is_plain():
+            return Operation(client, key, scope, account, self.timeout, options, corrected, tagged)
+        kind = _OperationWithSteps if self.steps else _SettlingOperation
+        return kind(self, client, key, scope, account, options, corrected, tagged)
+
+    def of_step(self, client: Client, lookup: Callable[[Question], Any] | None, on_lapse: str,
+                timeout: float | None) -> _Policy:
+        if on_lapse not in ("hold", "retry"):
+            raise ValueError(f'on_lapse is {on_lapse!r}; expected "hold" or "retry"')
+        timeout = self.timeout if timeout is None else timeout
+        _check_options(timeout, lookup, False, on_lapse, None)
+        return _Policy(timeout, None if lookup is None else _Finder(client, lookup), by_account=True)
+
+
+def _once_policy(client: Client, scope: str, options: dict[str, Any]) -> _Policy:
+    """Removes the options of once that are not those of reserve, and returns them."""
+    timeout, lookup, by_account, steps, on_unknown = (
+        options.pop(name, None) for name in ("timeout", "lookup", "lookup_by_account", "steps", "on_unknown"))
+    _check_options(timeout, lookup, steps, options.get("on_lapse"), on_unknown)
+    finder: _Finder | None = None
+    if isinstance(lookup, Lookup):
+        finder = poller = lookup._poller
+        if poller.scope != (scope or ""):
+            raise ValueError(f"scope is {scope!r}, but the lookup {poller.name!r} has the scope {poller.scope!r}; pass "
+                             "the same scope to both")
+        if not client._shares_cluster(poller.client) or client.token != poller.client.token:
+            raise ValueError(f"the lookup {poller.name!r} belongs to another client; register it with this one")
+        poller.start()
+    elif lookup is not None:
+        finder = _Finder(client, lookup)
+    return _Policy(timeout, finder, bool(by_account), bool(steps), on_unknown or client._on_unknown)
+
+
+def _middleware_policy(client: Client, scope: str, responses: _FoundResponses, *, observes: bool, on_lapse: str,
+                       timeout: float | None, lookup: Callable[[Question], Any] | None, lookup_name: str | None,
+                       by_account: bool, steps: bool, on_unknown: Callable[[UnknownOutcome], Any] | None) -> _Policy:
+    """Checks the options of a middleware, and starts its lookups in the background."""
+    _check_options(timeout if lookup is not None or steps else None, lookup, steps, on_lapse, on_unknown)
+    if lookup is None and (lookup_name is not None or by_account):
+        raise ValueError("lookup_name and lookup_by_account have no effect without lookup; set lookup, or remove them")
+    if lookup is not None and lookup_name is None:
+        raise ValueError("lookup requires lookup_name: a name that all instances of this service share and that nothing "
+                         'else in the cluster uses, such as "shop/charge"')
+    if observes and steps:
+        raise ValueError('steps cannot be used with mode="observe", because an observed handler has no reservation; '
+                         "remove one of them")
+    if observes:
+        return _Policy(timeout, for_requests=True)
+    poller = None if lookup is None else _Poller(client, lookup_name or "", scope, lookup, responses)
+    return _Policy(timeout, poller, by_account, steps, on_unknown or client._on_unknown, for_requests=True)
+
+
+def _check_options(timeout: Any, lookup: Any, steps: Any, on_lapse: str | None, on_unknown: Any) -> None:
+    _check_on_unknown(on_unknown)
+    if timeout is not None and (type(timeout) not in (int, float) or not 0.001 <= timeout < math.inf):
+        raise ValueError(f"timeout is {timeout!r}; expected a positive number of seconds")
+    if steps not in (None, False, True):
+        raise ValueError(f"steps is {steps!r}; expected True or False")
+    if steps and lookup is not None:
+        raise ValueError("lookup cannot be used with steps; pass a lookup to each step instead")
+    if on_lapse == "retry" and steps:
+        raise ValueError("on_lapse cannot be used with steps, which always resume; pass it to a step instead")
+    if on_lapse == "retry" and lookup is not None:
+        raise ValueError('lookup cannot be used with on_lapse="retry", which runs the operation again without asking; '
+                         "remove one of them")
+    if lookup is not None and timeout is None:
+        raise ValueError("lookup requires timeout; set it to the longest time, in seconds, until the operation has taken "
+                         'effect, because "not found" can mean "not yet" before that')
+
+
+# ----------------------------------------------------------------------------------------------------------------
 # The clients of the HTTP API, for operations that do not start with an HTTP request.
 
 
@@ -1782,9 +2824,16 @@ class Client:
 
     A Client never mixes two clusters. It starts with the one that most of the nodes belong to, and follows a restore or
     a recovery. With cluster_id, whose default is ONCED_CLUSTER_ID, it uses only that cluster.
+
+    on_unknown is the default of that option for once, and for a middleware that uses this client.
     """
 
-    def __init__(self, nodes=None, token=None, *, log=None, cluster_id=None):
+    _in_memory = False
+    _pollers: list[_Poller]  # only of a client in memory
+
+    def __init__(self, nodes=None, token=None, *, log=None, cluster_id=None, on_unknown=None):
+        _check_on_unknown(on_unknown)
+        self._on_unknown = on_unknown
         nodes = nodes or os.environ.get("ONCED_NODES") or "http://127.0.0.1:8480"
         self.nodes = [_Node(url) for url in (nodes.split(",") if isinstance(nodes, str) else nodes)]
         self.token = (os.environ.get("ONCED_TOKEN", "") if token is None else token).strip()
@@ -1809,34 +2858,44 @@ class Client:
 
         request describes the operation, with the same types. The same key with another request is an error. After an
         exception, the operation may have happened, so it does not run again until someone has settled the key. If
-        nothing happened, the function raises NotExecuted. The options are those of reserve.
+        nothing happened, the function raises NotExecuted. The options are those of reserve, and these:
+
+        timeout: the longest time until the operation has taken effect. AsyncClient then cancels the function.
+        lookup: a function of a Question that returns the result of an operation whose outcome is unknown, or NOT_FOUND.
+            It requires timeout. To have it asked in the background too, pass the result of the method lookup.
+        lookup_by_account: says that the lookup never finds the operation of another account.
+        steps: passes the Operation to the function, which has effects only in Operation.step or Operation.astep.
+        on_unknown: a function that receives an UnknownOutcome.
         """
         if inspect.iscoroutinefunction(function):
             raise TypeError("Client.once cannot run an asynchronous function; use AsyncClient")
-        operation = self._begin(key, function, request, scope, account, wait, options)
-        if not isinstance(operation, Operation):
-            return _stored_result(operation)
-        try:
-            result = _store_result(function(), self.log)
-        except BaseException as error:
-            operation.fail(error)
-            raise
-        return operation.succeed(*result)
+        return _run(self._begin(key, function, request, scope, account, wait, options), function)
+
+    def lookup(self, name: str, function: Callable[[Question], Any], *, scope: str = "") -> Lookup:
+        """Returns a lookup for once that also runs in the background, until it is closed. Call it when the process starts.
+
+        All instances of the service share the name, and nothing else in the cluster may use it.
+        """
+        return Lookup(_Poller(self, name, scope or "", function))
 
     def reserve(self, key, fingerprint="", *, lease=30, wait=0, scope="", account=None, timeout=30, _tag="",
-                **options):
+                _limit=None, **options):
         """Requests the right to run an operation. If "replayed" is true in the result, the operation is done.
         Otherwise, run it, and then call complete with the token. Section 5.3 of the specification lists the options."""
-        fields = {"owner": secrets.token_hex(16) + _tag, "fingerprint": fingerprint, "lease": lease, **options}
+        fields = {"owner": secrets.token_hex(16) + _tag, "fingerprint": fingerprint, "lease": lease, "timeout": _limit,
+                  **options}
         sent = time.monotonic()
         target = {"scope": scope, "account": account}
         try:
             reserved = self._post(key, "reserve", fields, "replayed", wait=wait, timeout=timeout, **target)
-            while not reserved["replayed"] and not self._binding.hold((scope or "", key, reserved.get("token"))):
+            while (not reserved["replayed"] and "question" not in reserved
+                   and not self._binding.hold((scope or "", key, reserved.get("token")))):
                 # A holder on a replaced node has the same token. The next reservation gets another one.
                 self._post(key, "release", {"token": reserved["token"]}, "key", timeout=timeout, **target)
                 fields["owner"] = "r" + fields["owner"]  # A node refuses an owner that has released the key.
                 reserved = self._post(key, "reserve", fields, "replayed", wait=wait, timeout=timeout, **target)
+            if "question" in reserved:
+                raise _Asked(reserved["question"])
             if not reserved.get("repeated") or time.monotonic() - sent <= lease / 2:
                 return reserved
             error = OncedError("unavailable", "the lease may have expired before the reservation arrived")
@@ -1867,6 +2926,12 @@ class Client:
         """Returns the record of a key."""
         return self._call("GET", _path(key, "", scope), None, "state", **target)
 
+    def _shares_cluster(self, other: Client) -> bool:
+        """Reports whether two clients have the same records, as far as their options tell."""
+        if self._in_memory or other._in_memory:
+            return self is other
+        return not {node.url for node in self.nodes}.isdisjoint(node.url for node in other.nodes)
+
     def _reserve_timeout(self) -> float:
         """Returns how long a request can wait for its reservation. In an outage, only one request in ten seconds waits
         long. The others must not occupy the threads of the server, which also has other work."""
@@ -1879,11 +2944,11 @@ class Client:
 
     def _begin(self, key, function, request, scope, account, wait, options) -> Operation | dict:
         """Performs the first steps of once. Returns the operation if it must run now, else the replay."""
-        if not callable(function) or inspect.isgeneratorfunction(function) or inspect.isasyncgenfunction(function):
-            raise TypeError(f"once requires a function that does its work when it is called, not {function!r}")
+        _check_function("once", function)
+        policy = _once_policy(self, scope, options)
         digest = fingerprint("", "", "", [("content-type", "application/json")], _to_json(request)[0].encode())
         account = None if account is None else _account_name(account)
-        operation = Operation(self, key, scope, account, None, {"fingerprint": digest, **options})
+        operation = policy.operation(self, key, scope, account, {"fingerprint": digest, **options})
         stored = operation.reserve(wait)
         if stored:
             return stored
@@ -1906,9 +2971,9 @@ class Client:
             self._binding.drop(held)
         return result
 
-    def _call(self, method, path, fields, member, *, account=None, wait=0, timeout=30, held=None) -> dict:
+    def _call(self, method, path, fields, member, *, account=None, wait=0, timeout=30, held=None, quiet=False) -> dict:
         """Sends a request to one node after the other until its result is known. Every result has the given member.
-        held is the reservation whose token the request has."""
+        held is the reservation whose token the request has. A quiet call leaves its failures to the caller."""
         headers = {"Content-Type": "application/json"}
         if self.token:
             headers["Authorization"] = f"Bearer {self.token}"
@@ -1972,10 +3037,11 @@ class Client:
                 foreign[index] = problems[index]
             if self._current == index and count > 1:
                 self._current = (index + 1) % count
-                self.log.warning("a node failed; continuing with the next one: %s", problems[index])
-            elif attempt == 0 and not self._down_until:
+                if not quiet:
+                    self.log.warning("a node failed; continuing with the next one: %s", problems[index])
+            elif attempt == 0 and not self._down_until and not quiet:
                 self.log.warning("a node failed; trying again: %s", problems[index])
-        if problems or undecided:
+        if (problems or undecided) and not quiet:
             self._down_until = time.monotonic() + CALL_TIMEOUT
         detail = undecided or "; ".join(["no node processed the call in time", *{**problems, **foreign}.values()])
         error = OncedError("unavailable", detail, retry_after=1)
@@ -1999,8 +3065,8 @@ class Client:
 class AsyncClient:
     """The same as Client for asyncio. All methods are asynchronous, and once awaits the result of its function."""
 
-    def __init__(self, nodes=None, token=None, *, log=None, cluster_id=None):
-        self._client = Client(nodes, token, log=log, cluster_id=cluster_id)
+    def __init__(self, nodes=None, token=None, *, log=None, cluster_id=None, on_unknown=None):
+        self._client = Client(nodes, token, log=log, cluster_id=cluster_id, on_unknown=on_unknown)
 
     @property
     def cluster_id(self) -> str | None:
@@ -2020,16 +3086,16 @@ class AsyncClient:
         return await _in_thread(self._client.reserve, key, fingerprint, **target, **options, if_canceled=release)
 
     async def once(self, key, function, request=None, *, scope="", account=None, wait=0, **options):
+        _loop.set(asyncio.get_running_loop())
+        if isinstance(options.get("lookup"), Lookup):
+            options["lookup"]._poller.use()
         begin = self._client._begin
         operation = await _in_thread(begin, key, function, request, scope, account, wait, options, if_canceled=_abandon)
-        if not isinstance(operation, Operation):
-            return _stored_result(operation)
-        try:
-            result = _store_result(await _awaited(function()), self._client.log)
-        except BaseException as error:
-            await _in_thread(operation.fail, error)
-            raise
-        return await _in_thread(operation.succeed, *result)
+        return await _run_async(operation, function)
+
+    def lookup(self, name: str, function: Callable[[Question], Any], *, scope: str = "") -> Lookup:
+        """Is like Client.lookup, and not asynchronous. Call it in the event loop that the function needs."""
+        return self._client.lookup(name, function, scope=scope)
 
 
 # ----------------------------------------------------------------------------------------------------------------
@@ -2091,7 +3157,8 @@ class _Recorder:
         if not data or self.size <= self.limit and not events:
             return b""
         self.omitted = self.omitted or self.size > self.limit
-        if _misleads(self.status, self.outcome(complete=False)[0], self.operation.follows_another()):
+        if self.operation.stopped or _misleads(self.status, self.outcome(complete=False)[0],
+                                               self.operation.follows_another()):
             self.body.clear()  # The client gets an error instead.
             self.omitted = True
             return b""
@@ -2121,6 +3188,8 @@ class _Recorder:
 
     def outcome(self, complete=True) -> tuple:
         """Returns how the operation ended, and the reason for operators if this is unknown."""
+        if self.operation.stopped:
+            return "unknown", self.operation.stopped.detail
         length = "".join(_values(self.headers, "content-length"))
         if complete and length.isdigit() and self.size < int(length) and self.status not in (204, 304):
             return "unknown", f"the handler wrote {self.size} of {length} bytes"
@@ -2318,6 +3387,8 @@ class _Observer:
 class _Observation:
     """Counts a request. If it gets the reservation, it stores the outcome."""
 
+    stopped = None  # as in Operation
+
     def __init__(self, middleware: _Middleware, route: _Route, request: Request) -> None:
         self.middleware, self.route, self.request = middleware, route, request
         self.observer: _Observer = _shared(middleware.observer)
@@ -2431,7 +3502,7 @@ class _Observation:
             if self.ended_at:
                 return
             operation, now = self.operation, time.monotonic()
-            if operation and outcome == "not-executed" and (not self.may_release or now > operation.renew_until):
+            if operation and outcome == "not-executed" and (not self.may_release or now > operation.deadline):
                 outcome, response, reason = "unknown", None, "the operation or a duplicate may have run"
             if operation:
                 operation.end(outcome, response, reason)
@@ -2629,6 +3700,17 @@ _SHARED_KEYS = ("a request has the header %s, but account is not set, so all cal
                 'account="shared".')
 
 
+def _client_of(client: Any, nodes: Any, token: str | None, cluster_id: str | None, log: Any) -> Client:
+    """Returns the client of a middleware, given its options."""
+    if client is None:
+        return Client(nodes, token, log=log, cluster_id=cluster_id)
+    if not isinstance(client, (Client, AsyncClient)):
+        raise ValueError(f"client is {client!r}; expected a Client, an AsyncClient, or a MemoryClient")
+    if (nodes, token, cluster_id) != (None, None, None):
+        raise ValueError("client cannot be used with nodes, token, or cluster_id; pass them to the client instead")
+    return client._client if isinstance(client, AsyncClient) else client
+
+
 class _Middleware:
     """Makes the protected requests of an application happen once. All times are in seconds.
 
@@ -2662,11 +3744,21 @@ class _Middleware:
     max_request, max_response: the largest bodies, in bytes. A larger response is sent, but not stored.
     keep_headers: headers to replay that are left out by default: Set-Cookie, WWW-Authenticate, and Date.
     log: a logging.Logger. The default is the logger "onced".
+    lookup: a function of a Question that says whether an operation with an unknown outcome has happened. It returns the
+        response, such as {"status": 201, "body": charge} with optional "headers", or NOT_FOUND. It runs for duplicates
+        and in the background, can be asynchronous, and requires timeout and lookup_name. With it, the lease of a WSGI
+        handler is renewed until the handler ends.
+    lookup_name: a name that all instances of this service share and that nothing else in the cluster uses.
+    lookup_by_account: says that the lookup never finds the operation of another account.
+    steps: says that the handlers have effects only in the steps of current_operation(). A retry then resumes them.
+    on_unknown: a function that receives an UnknownOutcome in the background. It can be asynchronous.
+    client: a Client or an AsyncClient instead of nodes, token, and cluster_id, such as a MemoryClient in a unit test.
     """
 
     def __init__(self, app, protect, *, nodes=None, token=None, account=None, scope="", optional=False, lease=30,
                  retention=24 * 3600, tombstone=0, wait=None, timeout=None, on_lapse="hold", max_request=1 << 20,
-                 max_response=1 << 20, keep_headers=(), log=None, cluster_id=None, mode="protect", key=None):
+                 max_response=1 << 20, keep_headers=(), log=None, cluster_id=None, mode="protect", key=None,
+                 lookup=None, lookup_name=None, lookup_by_account=False, steps=False, on_unknown=None, client=None):
         for name, value in ("protect", protect), ("keep_headers", keep_headers):
             if isinstance(value, str):
                 raise ValueError(f"{name} is {value!r}; expected a list")
@@ -2685,11 +3777,21 @@ class _Middleware:
         self.warnings = [] if account else [_SHARED_KEYS]  # A list, because only one thread can take its element.
         account = None if account == "shared" else account
         self.app, self.routes = app, [_Route(text) for text in protect]
-        self.client = Client(nodes, token, log=log, cluster_id=cluster_id)
-        self.log, self.account, self.scope, self.optional = self.client.log, account, scope, optional
+        self.client = _client_of(client, nodes, token, cluster_id, log)
+        self.log, self.account, self.scope, self.optional = log or self.client.log, account, scope, optional
         self.wait, self.timeout, self.max_request, self.max_response = wait or 0, timeout, max_request, max_response
         self.options = {"lease": lease, "retention": retention, "tombstone": tombstone, "on_lapse": on_lapse}
         self.not_replayed = {"set-cookie", "www-authenticate", "date"} - {name.lower() for name in keep_headers}
+        self.policy = _middleware_policy(
+            self.client, scope or "", _FoundResponses(max_response, frozenset(self.not_replayed)), observes=self.observes,
+            on_lapse=on_lapse, timeout=timeout, lookup=lookup, lookup_name=lookup_name, by_account=lookup_by_account,
+            steps=steps, on_unknown=on_unknown)
+        self.poller = self.policy.lookup
+
+    def close(self) -> None:
+        """Stops the lookups in the background, and frees their name. A process does not have to call it before it ends."""
+        if self.poller:
+            self.poller.close()
 
     def route(self, request: Request, *aliases: str) -> _Route | None:
         """Returns the element of protect that matches a request, or None.
@@ -2697,6 +3799,8 @@ class _Middleware:
         Some frameworks include the root in the path, ignore double slashes, or use a method that a header names. A
         request is protected if any of these readings matches. aliases are other paths of the same handler.
         """
+        if self.poller:  # The server may have forked this process.
+            self.poller.use()
         keys = _values(request.headers, "idempotency-key")
         if not self.key and (self.optional and not keys or self.is_inside(keys)):
             return None
@@ -2807,7 +3911,7 @@ class _Middleware:
         corrected = digest(request.headers)
         is_form = _form_type(_values(request.headers, "content-type"))
         tagged = digest(request.headers, sort_form=True) if is_form else corrected
-        return Operation(self.client, key, self.scope, account, self.timeout, {
+        return self.policy.operation(self.client, key, self.scope, account, {
             **self.options, "route": _shorten(f"{request.method} {route.path}", 256),
             "request": _shorten(f"{request.method} {path}", 1024),
             "fingerprint": digest([*request.headers, *request.repeated]) if request.repeated else corrected},
@@ -2863,17 +3967,28 @@ class _Middleware:
         status, headers = recorder.status, _end_to_end(recorder.headers)
         operation.end(outcome, stored, reason)
         operation.record_or_continue()
-        if operation.other:
+        if operation.stopped:
+            reply = self.refuse(operation.stopped, request=request)
+        elif operation.other:
             reply = self.replay(operation.other, request)
         elif (outcome != "unknown" and not operation.recorded
               or _misleads(status, outcome, operation.follows_another())):
-            reply = self.outcome_unknown(not operation.recorded or self.options["on_lapse"] == "retry", request)
+            reply = self.outcome_unknown(not operation.recorded or operation.can_change(), request)
         else:
             headers += _markers(False, operation.expires)
             return _Reply(status, headers, bytes(recorder.body), streamed=recorder.streaming)
         if recorder.streaming:  # The client must not take the response for complete.
             raise OncedError("outcome_unknown", "the end of a streamed response could not be recorded")
         return reply
+
+    def refuse_stopped(self, recorder: _Recorder, request: Request, error: BaseException) -> _Reply | None:
+        """Returns the reply in place of a handler's exception, if a step has stopped the operation."""
+        stopped = recorder.operation.stopped
+        if not stopped or recorder.streaming or not isinstance(error, Exception):
+            return None
+        if error is not stopped:
+            self.log.error("a handler with steps failed", exc_info=error)
+        return self.refuse(stopped, request=request)
 
     def outcome_unknown(self, can_change, request: Request | None = None) -> _Reply:
         """Returns the reply to the first client of an operation whose response is not stored."""
@@ -2992,6 +4107,8 @@ class ASGIMiddleware(_Middleware):
     async def protect(self, route, request, channel, admitted=None):
         """Handles a protected request, and sends the response to the channel. admitted is its account, or a refusal."""
         threads = []
+        if not self.policy.is_plain():
+            _loop.set(asyncio.get_running_loop())
         _threads.set(threads)
         try:
             operation = admitted
@@ -3081,7 +4198,10 @@ class ASGIMiddleware(_Middleware):
             handler.cancel()
             ended.set()
             await (finishing or _in_thread(operation.fail, error))
-            raise
+            reply = None if finishing else self.refuse_stopped(recorder, request, error)
+            if not reply:
+                raise
+            return await channel.send_reply(reply)
         recorder.cut_short = not ended.is_set()
         await (finishing or finish())
 
@@ -3091,6 +4211,9 @@ class ASGIMiddleware(_Middleware):
         If the application does not support these events, the middleware responds to them.
         """
         supported = False
+        if self.poller:
+            self.poller.open()  # A test can start an application again.
+            self.poller.use()
 
         async def receive_event():
             nonlocal supported
@@ -3112,6 +4235,7 @@ class ASGIMiddleware(_Middleware):
 
     async def shut_down(self) -> None:
         """Ends the operations that are still running after the grace period of the server."""
+        self.close()
         if self.running:
             await asyncio.wait(self.running, timeout=CALL_TIMEOUT)
         for task in self.running:
@@ -3379,21 +4503,26 @@ class WSGIMiddleware(_Middleware):
             recorder.start(int(status[:3]), headers)
 
         connected = True
-        with _running(operation):
-            result = self.app(environ, start)
-            if hasattr(result, "close"):
-                cleanup.callback(self.close, operation, result)
-            for data in itertools.chain(result, [b""]):
-                streaming = recorder.streaming
-                data = recorder.write(data)
-                if recorder.streaming and not streaming:
-                    start_response(_status_line(recorder.status), recorder.head())
-                if data and connected:
-                    try:
-                        yield data
-                    except GeneratorExit:  # The client has disconnected, but the handler continues.
-                        connected = False
-            reply = self.end(operation, recorder, request)
+        try:
+            with _running(operation):
+                result = self.app(environ, start)
+                if hasattr(result, "close"):
+                    cleanup.callback(self.close_response, operation, result)
+                for data in itertools.chain(result, [b""]):
+                    streaming = recorder.streaming
+                    data = recorder.write(data)
+                    if recorder.streaming and not streaming:
+                        start_response(_status_line(recorder.status), recorder.head())
+                    if data and connected:
+                        try:
+                            yield data
+                        except GeneratorExit:  # The client has disconnected, but the handler continues.
+                            connected = False
+                reply = self.end(operation, recorder, request)
+        except Exception as error:
+            reply = self.refuse_stopped(recorder, request, error)
+            if not reply:
+                raise
         if connected:
             yield reply.start_wsgi(start_response)
 
@@ -3409,7 +4538,7 @@ class WSGIMiddleware(_Middleware):
         result = function(request)
         return asyncio.run(_awaited(result)) if inspect.isawaitable(result) else result
 
-    def close(self, operation: Operation, result: Any) -> None:
+    def close_response(self, operation: Operation, result: Any) -> None:
         """Closes the application's response. After an exception, some servers would cut off the client's connection."""
         try:
             with _running(operation):
@@ -3590,7 +4719,7 @@ class DjangoMiddleware(_Middleware):
             can_stream = response.streaming and getattr(response, "is_async", False) == hasattr(request, "scope")
             if can_stream and recorder.has_events() and recorder.outcome(complete=False)[0] == "executed":
                 return _DjangoEvents(self, recorder, found).attach(response)
-            body = b"".join(response)
+            body = b"" if operation.stopped else b"".join(response)
             recorder.write_all(body)
             reply = self.end(operation, recorder, found)
         if (reply.status, reply.body) != (response.status_code, body):
@@ -3820,3 +4949,178 @@ def _observe_django(middleware: DjangoMiddleware, observation: _Observation) -> 
         observation.recorder.copy(response.content)
         observation.finish()
     return response
+
+
+# ----------------------------------------------------------------------------------------------------------------
+# Clients for unit tests, which keep their records in memory.
+
+_NEVER = "2999-01-01T00:00:00.000Z"
+
+
+class MemoryClient(Client):
+    """A Client for unit tests that needs no cluster. Pass it as the client of a middleware, or call once.
+
+    It has no clock: nothing expires, a duplicate does not wait, "not found" counts at once, and lookups run only for
+    duplicates. on_unknown is called before the call or the request ends.
+    """
+
+    _in_memory = True
+
+    def __init__(self, *, log: logging.Logger | None = None,
+                 on_unknown: Callable[[UnknownOutcome], Any] | None = None) -> None:
+        super().__init__("http://memory.invalid", "", log=log, cluster_id=secrets.token_hex(16), on_unknown=on_unknown)
+        self._table, self._pollers = _MemoryTable(), []
+
+    def stage_unknown(self, key: str, *, account: Any = None, scope: str = "", step: str | None = None) -> None:
+        """Makes the next request with a key, or one step of it, find that an earlier attempt may have happened."""
+        with self._table.lock:
+            self._table.staged.add((_memory_tenant(account), scope, key, step))
+
+    def _call(self, method: str, path: str, fields: Any, member: str, *, account: Any = None, **_: Any) -> dict[str, Any]:
+        url = urlsplit(path)
+        query, names = dict(parse_qsl(url.query)), [unquote(name) for name in url.path.split("/")[3:]]
+        tenant, scope, table = _memory_tenant(account), query.get("scope", ""), self._table
+        with table.lock:
+            if not names:  # a report, or the list of stored redirects
+                return {"records": [{"key": key} for (*place, key), record in sorted(table.records.items())
+                                    if place == [tenant, scope] and record["state"] == query.get("state")
+                                    and key.startswith(query["prefix"])]}
+            if not re.fullmatch("[ -~]{1,255}", names[0]):
+                raise OncedError("idempotency_key_invalid", "expected a key with 1 to 255 printable ASCII characters")
+            call = getattr(table, names[1] if len(names) > 1 else "get")
+            result: dict[str, Any] = call((tenant, scope, names[0]), copy.deepcopy(fields))
+            return copy.deepcopy(result)
+
+
+class AsyncMemoryClient(AsyncClient):
+    """The same as MemoryClient for asyncio."""
+
+    def __init__(self, *, log: logging.Logger | None = None,
+                 on_unknown: Callable[[UnknownOutcome], Any] | None = None) -> None:
+        self._client = memory = MemoryClient(log=log, on_unknown=on_unknown)
+        self.stage_unknown = memory.stage_unknown
+
+
+def _memory_tenant(account: Any) -> str:
+    return "default" if account is None else tenant_of(_account_name(account))
+
+
+def _step_seed(tenant: str, scope: str, key: str, fingerprint: str) -> str:
+    return hashlib.sha256(f"onced step v1\n{tenant}\n{scope}\n{key}\n{fingerprint}".encode()).hexdigest()
+
+
+_ID = tuple[str, str, str]  # the tenant, the scope, and the key
+
+
+class _MemoryTable:
+    """The records of a MemoryClient. Each public method is a call of the API."""
+
+    def __init__(self) -> None:
+        self.lock, self.tokens = threading.Lock(), itertools.count(1)
+        self.records: dict[_ID, dict[str, Any]] = {}
+        self.staged: set[tuple[str, str, str, str | None]] = set()  # IDs with the name of a step
+        self.questions: dict[_ID, int] = {}  # the token of the running lookup, or 0 after one that settled nothing
+
+    def reserve(self, place: _ID, fields: dict[str, Any]) -> dict[str, Any]:
+        step, resumes = fields.get("step"), bool(fields.get("steps") or fields.get("on_lapse") == "retry")
+        parent = (place[0], step["scope"], step["key"]) if step else place
+        if step and self._held(parent, step["token"])["state"] != "in_progress":
+            raise OncedError("stale_token", "the attempt of the step's operation has ended")
+        if self._unstage(parent, step and step["name"]):
+            self.records[place] = {**self._new(place, fields), "state": "unknown", "unknown_reason": "staged by a test"}
+            self._add_step(parent, step)
+        record = self.records.get(place)
+        if record and record["fingerprint"] != fields["fingerprint"]:
+            raise self._refusal("idempotency_conflict", record)
+        if record and record["state"] == "completed":
+            return {"replayed": True, "response": record["response"], "expires_at": _NEVER}
+        if record and (record["state"] == "in_progress" or self.questions.get(place)):
+            raise self._refusal("request_in_progress", record)
+        if record and not (record["on_lapse"] == "retry" or record["resumable"] and resumes):
+            if "lookup" not in fields or self.questions.pop(place, None) == 0:
+                raise self._refusal("outcome_unknown", record)
+            self.questions[place] = token = next(self.tokens)
+            return {"replayed": False, "question": {"scope": place[1], "key": place[2], "token": token, "within": "10s",
+                                                    "attempt": record["attempt"], "request": fields.get("request", "")}}
+        if step:
+            self._check_steps(parent, ["unknown"])
+            self._add_step(parent, step)
+        new = self.records[place] = self._new(place, fields)
+        if record:
+            new.update(attempt=record["attempt"] + 1, steps=record["steps"])
+        return {**new, "replayed": False, "step_seed": _step_seed(*place, new["fingerprint"])}
+
+    def renew(self, place: _ID, fields: dict[str, Any]) -> dict[str, Any]:
+        return self._held(place, fields["token"])
+
+    def complete(self, place: _ID, fields: dict[str, Any]) -> dict[str, Any]:
+        record = self._held(place, fields["token"])
+        if "response" in fields:
+            self._check_steps(place, ["unknown", "in_progress"])
+            record.update(state="completed", response={"headers": [], **fields["response"]}, expires_at=_NEVER)
+        else:
+            record.update(state="unknown", unknown_reason=fields.get("reason", ""))
+        return record
+
+    def release(self, place: _ID, fields: dict[str, Any]) -> dict[str, Any]:
+        record = self._held(place, fields["token"]) if place in self.records else None
+        if record and (record["steps"] or record["on_lapse"] == "retry" and record["attempt"] > 1):
+            record["state"] = "unknown"
+        elif record:
+            del self.records[place]
+        return {"key": place[2]}
+
+    def answer(self, place: _ID, fields: dict[str, Any]) -> dict[str, Any]:
+        del self.questions[place]
+        if fields["outcome"] == "executed":
+            self.records[place].update(state="completed", response=fields["response"], expires_at=_NEVER)
+        elif fields["outcome"] == "not_executed":
+            del self.records[place]
+        else:
+            self.questions[place] = 0
+        return {}
+
+    def get(self, place: _ID, _: None) -> dict[str, Any]:
+        if place not in self.records:
+            raise OncedError("key_not_found", "the key has no record")
+        return self.records[place]
+
+    def _new(self, place: _ID, fields: dict[str, Any]) -> dict[str, Any]:
+        return {"tenant": place[0], "scope": place[1], "key": place[2], "state": "in_progress", "attempt": 1,
+                "token": next(self.tokens), "lease_expires_at": _NEVER, "on_lapse": "hold", "steps": [],
+                "resumable": bool(fields.get("steps")),
+                **{name: fields[name] for name in ("fingerprint", "owner", "on_lapse", "lookup", "step") if name in fields}}
+
+    def _unstage(self, place: _ID, step: str | None) -> bool:
+        """Reports whether an unknown outcome is staged, and removes it. A middleware can have extended the scope."""
+        tenant, scope, key = place
+        found = self.staged & {(tenant, name, key, step) for name in (scope, scope.removesuffix(_FUNCTION_SCOPE).rstrip())}
+        self.staged -= found
+        return bool(found)
+
+    def _held(self, place: _ID, token: int) -> dict[str, Any]:
+        record = self.records.get(place)
+        if not record or record["token"] != token:
+            raise OncedError("stale_token", "the token is not that of the current attempt")
+        if record["state"] == "completed":
+            raise self._refusal("already_completed", record)
+        return record
+
+    def _add_step(self, parent: _ID, step: dict[str, Any] | None) -> None:
+        if step and step["name"] not in (names := self.records[parent]["steps"]):
+            if len(names) == 64:
+                raise OncedError("invalid_request", "an operation can have at most 64 steps")
+            names.append(step["name"])
+
+    def _check_steps(self, place: _ID, states: list[str]) -> None:
+        """Raises an error if a step that must not run twice has one of the states."""
+        seed = _step_seed(*place, self.records[place]["fingerprint"])
+        for name in self.records[place]["steps"]:
+            step = self.records.get((place[0], _STEP_SCOPE, _step_key(seed, name)))
+            if step and step["on_lapse"] == "hold" and step["state"] in states:
+                raise self._refusal("outcome_unknown" if step["state"] == "unknown" else "request_in_progress", step)
+
+    def _refusal(self, code: str, record: dict[str, Any]) -> OncedError:
+        stays_unknown = code == "outcome_unknown" and "lookup" not in record
+        return OncedError(code, f"the key has a record in the state {record['state']}", retry="stop" if stays_unknown else None,
+                          record={name: copy.deepcopy(value) for name, value in record.items() if name != "response"})

@@ -20,6 +20,7 @@ import subprocess
 import sys
 import tempfile
 import threading
+import time
 import unittest
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
@@ -137,6 +138,16 @@ class Outage:
 def skip(reason):
     """Skips the tests, or fails them in CI."""
     raise (AssertionError if os.environ.get("ONCED_CI") == "1" else unittest.SkipTest)(reason)
+
+
+def eventually(condition):
+    """Waits until a function returns something true, and returns that."""
+    deadline = time.monotonic() + TIMEOUT
+    while not (result := condition()):
+        if time.monotonic() > deadline:
+            raise AssertionError("the condition did not become true")
+        time.sleep(0.05)
+    return result
 
 
 def require(*modules):

@@ -31,8 +31,11 @@ Middleware that authenticates clients or adds CORS headers must run before this 
 later. In Django, put it earlier in the list. CORS middleware should expose the headers Idempotency-Replayed and
 Retry-After.
 
-This file also contains Client and AsyncClient, for operations that do not start with an HTTP request, and
-send_once, for programs that call a protected service.
+An unknown outcome needs an operator, unless the option lookup can settle it. With the option steps, a retry resumes an
+operation at the step where it was interrupted.
+
+This file also contains Client and AsyncClient, for operations that do not start with an HTTP request, MemoryClient, for
+unit tests, and send_once, for programs that call a protected service.
 """
 
 from ._asgi import ASGIMiddleware
@@ -52,11 +55,18 @@ from ._limits import MAX_DECOMPRESSED as MAX_DECOMPRESSED
 from ._limits import MAX_IDLE as MAX_IDLE
 from ._limits import NAVIGATION_WAIT as NAVIGATION_WAIT
 from ._limits import RECORD_TIMEOUT as RECORD_TIMEOUT
+from ._lookups import NOT_FOUND, Question
+from ._memory import AsyncMemoryClient, MemoryClient
 from ._middleware import current_operation
+from ._notices import UnknownOutcome
 from ._operation import LOST as LOST
 from ._operation import Operation as Operation
+from ._polling import Lookup
 from ._request import Request as Request
+from ._signal import Signal
+from ._steps import Step
 from ._wsgi import WSGIMiddleware
 
 __all__ = ["ASGIMiddleware", "WSGIMiddleware", "DjangoMiddleware", "current_operation", "Client", "AsyncClient",
-           "NotExecuted", "OncedError", "new_key", "send_once", "advise"]
+           "NotExecuted", "OncedError", "new_key", "send_once", "advise", "NOT_FOUND", "Question", "Lookup", "Step",
+           "Signal", "UnknownOutcome", "MemoryClient", "AsyncMemoryClient"]

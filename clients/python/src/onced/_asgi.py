@@ -9,6 +9,7 @@ from collections.abc import Callable, Iterable
 from typing import Any
 
 from ._background import _awaited, _in_thread, _join, _outlast, _shared, _threads
+from ._callbacks import _loop
 from ._errors import OncedError, _Unprotected, _incomplete_body, _too_large
 from ._hooks import _current
 from ._limits import CALL_TIMEOUT
@@ -76,6 +77,8 @@ class ASGIMiddleware(_Middleware):
     async def protect(self, route, request, channel, admitted=None):
         """Handles a protected request, and sends the response to the channel. admitted is its account, or a refusal."""
         threads = []
+        if not self.policy.is_plain():
+            _loop.set(asyncio.get_running_loop())
         _threads.set(threads)
         try:
             operation = admitted
@@ -165,7 +168,10 @@ class ASGIMiddleware(_Middleware):
             handler.cancel()
             ended.set()
             await (finishing or _in_thread(operation.fail, error))
-            raise
+            reply = None if finishing else self.refuse_stopped(recorder, request, error)
+            if not reply:
+                raise
+            return await channel.send_reply(reply)
         recorder.cut_short = not ended.is_set()
         await (finishing or finish())
 
@@ -175,6 +181,9 @@ class ASGIMiddleware(_Middleware):
         If the application does not support these events, the middleware responds to them.
         """
         supported = False
+        if self.poller:
+            self.poller.open()  # A test can start an application again.
+            self.poller.use()
 
         async def receive_event():
             nonlocal supported
@@ -196,6 +205,7 @@ class ASGIMiddleware(_Middleware):
 
     async def shut_down(self) -> None:
         """Ends the operations that are still running after the grace period of the server."""
+        self.close()
         if self.running:
             await asyncio.wait(self.running, timeout=CALL_TIMEOUT)
         for task in self.running:

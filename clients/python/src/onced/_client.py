@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import functools
 import http.client
 import inspect
@@ -12,16 +13,23 @@ import os
 import random
 import secrets
 import time
+from collections.abc import Callable
 from typing import Any
 
-from ._background import _Cancels, _awaited, _in_background, _in_thread, _shared
+from ._background import _Cancels, _in_background, _in_thread, _shared
 from ._binding import _Binding, _OtherCluster
-from ._errors import OncedError
+from ._callbacks import _loop
+from ._errors import OncedError, _Asked
 from ._fingerprint import fingerprint
 from ._keys import _account_name, tenant_of
 from ._limits import CALL_TIMEOUT, CANCEL_TIMEOUT
+from ._lookups import Question
+from ._notices import _check_on_unknown
+from ._once import _check_function, _run, _run_async
 from ._operation import Operation, _abandon
-from ._results import _store_result, _stored_result, _to_json
+from ._policy import _once_policy
+from ._polling import Lookup, _Poller
+from ._results import _to_json
 from ._transport import _Node, _decode_result, _path, _shorten, _with_durations
 
 
@@ -37,9 +45,16 @@ class Client:
 
     A Client never mixes two clusters. It starts with the one that most of the nodes belong to, and follows a restore or
     a recovery. With cluster_id, whose default is ONCED_CLUSTER_ID, it uses only that cluster.
+
+    on_unknown is the default of that option for once, and for a middleware that uses this client.
     """
 
-    def __init__(self, nodes=None, token=None, *, log=None, cluster_id=None):
+    _in_memory = False
+    _pollers: list[_Poller]  # only of a client in memory
+
+    def __init__(self, nodes=None, token=None, *, log=None, cluster_id=None, on_unknown=None):
+        _check_on_unknown(on_unknown)
+        self._on_unknown = on_unknown
         nodes = nodes or os.environ.get("ONCED_NODES") or "http://127.0.0.1:8480"
         self.nodes = [_Node(url) for url in (nodes.split(",") if isinstance(nodes, str) else nodes)]
         self.token = (os.environ.get("ONCED_TOKEN", "") if token is None else token).strip()
@@ -64,34 +79,44 @@ class Client:
 
         request describes the operation, with the same types. The same key with another request is an error. After an
         exception, the operation may have happened, so it does not run again until someone has settled the key. If
-        nothing happened, the function raises NotExecuted. The options are those of reserve.
+        nothing happened, the function raises NotExecuted. The options are those of reserve, and these:
+
+        timeout: the longest time until the operation has taken effect. AsyncClient then cancels the function.
+        lookup: a function of a Question that returns the result of an operation whose outcome is unknown, or NOT_FOUND.
+            It requires timeout. To have it asked in the background too, pass the result of the method lookup.
+        lookup_by_account: says that the lookup never finds the operation of another account.
+        steps: passes the Operation to the function, which has effects only in Operation.step or Operation.astep.
+        on_unknown: a function that receives an UnknownOutcome.
         """
         if inspect.iscoroutinefunction(function):
             raise TypeError("Client.once cannot run an asynchronous function; use AsyncClient")
-        operation = self._begin(key, function, request, scope, account, wait, options)
-        if not isinstance(operation, Operation):
-            return _stored_result(operation)
-        try:
-            result = _store_result(function(), self.log)
-        except BaseException as error:
-            operation.fail(error)
-            raise
-        return operation.succeed(*result)
+        return _run(self._begin(key, function, request, scope, account, wait, options), function)
+
+    def lookup(self, name: str, function: Callable[[Question], Any], *, scope: str = "") -> Lookup:
+        """Returns a lookup for once that also runs in the background, until it is closed. Call it when the process starts.
+
+        All instances of the service share the name, and nothing else in the cluster may use it.
+        """
+        return Lookup(_Poller(self, name, scope or "", function))
 
     def reserve(self, key, fingerprint="", *, lease=30, wait=0, scope="", account=None, timeout=30, _tag="",
-                **options):
+                _limit=None, **options):
         """Requests the right to run an operation. If "replayed" is true in the result, the operation is done.
         Otherwise, run it, and then call complete with the token. Section 5.3 of the specification lists the options."""
-        fields = {"owner": secrets.token_hex(16) + _tag, "fingerprint": fingerprint, "lease": lease, **options}
+        fields = {"owner": secrets.token_hex(16) + _tag, "fingerprint": fingerprint, "lease": lease, "timeout": _limit,
+                  **options}
         sent = time.monotonic()
         target = {"scope": scope, "account": account}
         try:
             reserved = self._post(key, "reserve", fields, "replayed", wait=wait, timeout=timeout, **target)
-            while not reserved["replayed"] and not self._binding.hold((scope or "", key, reserved.get("token"))):
+            while (not reserved["replayed"] and "question" not in reserved
+                   and not self._binding.hold((scope or "", key, reserved.get("token")))):
                 # A holder on a replaced node has the same token. The next reservation gets another one.
                 self._post(key, "release", {"token": reserved["token"]}, "key", timeout=timeout, **target)
                 fields["owner"] = "r" + fields["owner"]  # A node refuses an owner that has released the key.
                 reserved = self._post(key, "reserve", fields, "replayed", wait=wait, timeout=timeout, **target)
+            if "question" in reserved:
+                raise _Asked(reserved["question"])
             if not reserved.get("repeated") or time.monotonic() - sent <= lease / 2:
                 return reserved
             error = OncedError("unavailable", "the lease may have expired before the reservation arrived")
@@ -122,6 +147,12 @@ class Client:
         """Returns the record of a key."""
         return self._call("GET", _path(key, "", scope), None, "state", **target)
 
+    def _shares_cluster(self, other: Client) -> bool:
+        """Reports whether two clients have the same records, as far as their options tell."""
+        if self._in_memory or other._in_memory:
+            return self is other
+        return not {node.url for node in self.nodes}.isdisjoint(node.url for node in other.nodes)
+
     def _reserve_timeout(self) -> float:
         """Returns how long a request can wait for its reservation. In an outage, only one request in ten seconds waits
         long. The others must not occupy the threads of the server, which also has other work."""
@@ -134,11 +165,11 @@ class Client:
 
     def _begin(self, key, function, request, scope, account, wait, options) -> Operation | dict:
         """Performs the first steps of once. Returns the operation if it must run now, else the replay."""
-        if not callable(function) or inspect.isgeneratorfunction(function) or inspect.isasyncgenfunction(function):
-            raise TypeError(f"once requires a function that does its work when it is called, not {function!r}")
+        _check_function("once", function)
+        policy = _once_policy(self, scope, options)
         digest = fingerprint("", "", "", [("content-type", "application/json")], _to_json(request)[0].encode())
         account = None if account is None else _account_name(account)
-        operation = Operation(self, key, scope, account, None, {"fingerprint": digest, **options})
+        operation = policy.operation(self, key, scope, account, {"fingerprint": digest, **options})
         stored = operation.reserve(wait)
         if stored:
             return stored
@@ -161,9 +192,9 @@ class Client:
             self._binding.drop(held)
         return result
 
-    def _call(self, method, path, fields, member, *, account=None, wait=0, timeout=30, held=None) -> dict:
+    def _call(self, method, path, fields, member, *, account=None, wait=0, timeout=30, held=None, quiet=False) -> dict:
         """Sends a request to one node after the other until its result is known. Every result has the given member.
-        held is the reservation whose token the request has."""
+        held is the reservation whose token the request has. A quiet call leaves its failures to the caller."""
         headers = {"Content-Type": "application/json"}
         if self.token:
             headers["Authorization"] = f"Bearer {self.token}"
@@ -227,10 +258,11 @@ class Client:
                 foreign[index] = problems[index]
             if self._current == index and count > 1:
                 self._current = (index + 1) % count
-                self.log.warning("a node failed; continuing with the next one: %s", problems[index])
-            elif attempt == 0 and not self._down_until:
+                if not quiet:
+                    self.log.warning("a node failed; continuing with the next one: %s", problems[index])
+            elif attempt == 0 and not self._down_until and not quiet:
                 self.log.warning("a node failed; trying again: %s", problems[index])
-        if problems or undecided:
+        if (problems or undecided) and not quiet:
             self._down_until = time.monotonic() + CALL_TIMEOUT
         detail = undecided or "; ".join(["no node processed the call in time", *{**problems, **foreign}.values()])
         error = OncedError("unavailable", detail, retry_after=1)
@@ -254,8 +286,8 @@ class Client:
 class AsyncClient:
     """The same as Client for asyncio. All methods are asynchronous, and once awaits the result of its function."""
 
-    def __init__(self, nodes=None, token=None, *, log=None, cluster_id=None):
-        self._client = Client(nodes, token, log=log, cluster_id=cluster_id)
+    def __init__(self, nodes=None, token=None, *, log=None, cluster_id=None, on_unknown=None):
+        self._client = Client(nodes, token, log=log, cluster_id=cluster_id, on_unknown=on_unknown)
 
     @property
     def cluster_id(self) -> str | None:
@@ -275,13 +307,13 @@ class AsyncClient:
         return await _in_thread(self._client.reserve, key, fingerprint, **target, **options, if_canceled=release)
 
     async def once(self, key, function, request=None, *, scope="", account=None, wait=0, **options):
+        _loop.set(asyncio.get_running_loop())
+        if isinstance(options.get("lookup"), Lookup):
+            options["lookup"]._poller.use()
         begin = self._client._begin
         operation = await _in_thread(begin, key, function, request, scope, account, wait, options, if_canceled=_abandon)
-        if not isinstance(operation, Operation):
-            return _stored_result(operation)
-        try:
-            result = _store_result(await _awaited(function()), self._client.log)
-        except BaseException as error:
-            await _in_thread(operation.fail, error)
-            raise
-        return await _in_thread(operation.succeed, *result)
+        return await _run_async(operation, function)
+
+    def lookup(self, name: str, function: Callable[[Question], Any], *, scope: str = "") -> Lookup:
+        """Is like Client.lookup, and not asynchronous. Call it in the event loop that the function needs."""
+        return self._client.lookup(name, function, scope=scope)

@@ -74,7 +74,7 @@ class DjangoMiddleware(_Middleware):
             can_stream = response.streaming and getattr(response, "is_async", False) == hasattr(request, "scope")
             if can_stream and recorder.has_events() and recorder.outcome(complete=False)[0] == "executed":
                 return _DjangoEvents(self, recorder, found).attach(response)
-            body = b"".join(response)
+            body = b"" if operation.stopped else b"".join(response)
             recorder.write_all(body)
             reply = self.end(operation, recorder, found)
         if (reply.status, reply.body) != (response.status_code, body):

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from typing import Any
+
 CODES = {  # the status, the advice, and the title of each error (section 5.12 of the specification)
     "idempotency_key_required": (400, "fix", "An idempotency key is required"),
     "idempotency_key_invalid": (400, "fix", "The idempotency key is invalid"),
@@ -62,3 +64,11 @@ class NotExecuted(Exception):
 
 class _Unprotected(Exception):
     """Says that a request passes. It has no key and needs none, or an outer middleware runs it with the same record."""
+
+
+class _Asked(Exception):
+    """Says that the cluster has responded to a reserve with a question for the lookup. This is not a reservation."""
+
+    def __init__(self, question: dict[str, Any]) -> None:
+        super().__init__("the cluster asks for a lookup")
+        self.question = question

@@ -10,15 +10,17 @@ from collections.abc import Iterator
 from typing import Any
 from urllib.parse import quote, unquote
 
-from ._client import Client
+from ._client import AsyncClient, Client
 from ._errors import OncedError, _Unprotected, _too_large, _unreadable_body
 from ._fingerprint import _form_type, fingerprint
 from ._hooks import _current, _install_hooks
 from ._keys import _account_name, _is_anonymous, _is_nobody, _plain_key, _text_of_id, parse_key
 from ._limits import NAVIGATION_WAIT
+from ._lookups import _FoundResponses
 from ._observe import _Observation, _Observer
 from ._operation import Operation
 from ._pages import _is_navigation, _page
+from ._policy import _middleware_policy
 from ._recorder import _Recorder, _Reply, _misleads
 from ._request import Request
 from ._responses import _decode_response, _encode_response, _end_to_end, _markers, _readable, _values
@@ -44,6 +46,17 @@ _SHARED_KEYS = ("a request has the header %s, but account is not set, so all cal
                 "another's response. Set account to a function that returns the customer's ID, at a time when no "
                 "client retries: earlier keys are not found afterward. If callers share their keys on purpose, set "
                 'account="shared".')
+
+
+def _client_of(client: Any, nodes: Any, token: str | None, cluster_id: str | None, log: Any) -> Client:
+    """Returns the client of a middleware, given its options."""
+    if client is None:
+        return Client(nodes, token, log=log, cluster_id=cluster_id)
+    if not isinstance(client, (Client, AsyncClient)):
+        raise ValueError(f"client is {client!r}; expected a Client, an AsyncClient, or a MemoryClient")
+    if (nodes, token, cluster_id) != (None, None, None):
+        raise ValueError("client cannot be used with nodes, token, or cluster_id; pass them to the client instead")
+    return client._client if isinstance(client, AsyncClient) else client
 
 
 class _Middleware:
@@ -79,11 +92,21 @@ class _Middleware:
     max_request, max_response: the largest bodies, in bytes. A larger response is sent, but not stored.
     keep_headers: headers to replay that are left out by default: Set-Cookie, WWW-Authenticate, and Date.
     log: a logging.Logger. The default is the logger "onced".
+    lookup: a function of a Question that says whether an operation with an unknown outcome has happened. It returns the
+        response, such as {"status": 201, "body": charge} with optional "headers", or NOT_FOUND. It runs for duplicates
+        and in the background, can be asynchronous, and requires timeout and lookup_name. With it, the lease of a WSGI
+        handler is renewed until the handler ends.
+    lookup_name: a name that all instances of this service share and that nothing else in the cluster uses.
+    lookup_by_account: says that the lookup never finds the operation of another account.
+    steps: says that the handlers have effects only in the steps of current_operation(). A retry then resumes them.
+    on_unknown: a function that receives an UnknownOutcome in the background. It can be asynchronous.
+    client: a Client or an AsyncClient instead of nodes, token, and cluster_id, such as a MemoryClient in a unit test.
     """
 
     def __init__(self, app, protect, *, nodes=None, token=None, account=None, scope="", optional=False, lease=30,
                  retention=24 * 3600, tombstone=0, wait=None, timeout=None, on_lapse="hold", max_request=1 << 20,
-                 max_response=1 << 20, keep_headers=(), log=None, cluster_id=None, mode="protect", key=None):
+                 max_response=1 << 20, keep_headers=(), log=None, cluster_id=None, mode="protect", key=None,
+                 lookup=None, lookup_name=None, lookup_by_account=False, steps=False, on_unknown=None, client=None):
         for name, value in ("protect", protect), ("keep_headers", keep_headers):
             if isinstance(value, str):
                 raise ValueError(f"{name} is {value!r}; expected a list")
@@ -102,11 +125,21 @@ class _Middleware:
         self.warnings = [] if account else [_SHARED_KEYS]  # A list, because only one thread can take its element.
         account = None if account == "shared" else account
         self.app, self.routes = app, [_Route(text) for text in protect]
-        self.client = Client(nodes, token, log=log, cluster_id=cluster_id)
-        self.log, self.account, self.scope, self.optional = self.client.log, account, scope, optional
+        self.client = _client_of(client, nodes, token, cluster_id, log)
+        self.log, self.account, self.scope, self.optional = log or self.client.log, account, scope, optional
         self.wait, self.timeout, self.max_request, self.max_response = wait or 0, timeout, max_request, max_response
         self.options = {"lease": lease, "retention": retention, "tombstone": tombstone, "on_lapse": on_lapse}
         self.not_replayed = {"set-cookie", "www-authenticate", "date"} - {name.lower() for name in keep_headers}
+        self.policy = _middleware_policy(
+            self.client, scope or "", _FoundResponses(max_response, frozenset(self.not_replayed)), observes=self.observes,
+            on_lapse=on_lapse, timeout=timeout, lookup=lookup, lookup_name=lookup_name, by_account=lookup_by_account,
+            steps=steps, on_unknown=on_unknown)
+        self.poller = self.policy.lookup
+
+    def close(self) -> None:
+        """Stops the lookups in the background, and frees their name. A process does not have to call it before it ends."""
+        if self.poller:
+            self.poller.close()
 
     def route(self, request: Request, *aliases: str) -> _Route | None:
         """Returns the element of protect that matches a request, or None.
@@ -114,6 +147,8 @@ class _Middleware:
         Some frameworks include the root in the path, ignore double slashes, or use a method that a header names. A
         request is protected if any of these readings matches. aliases are other paths of the same handler.
         """
+        if self.poller:  # The server may have forked this process.
+            self.poller.use()
         keys = _values(request.headers, "idempotency-key")
         if not self.key and (self.optional and not keys or self.is_inside(keys)):
             return None
@@ -224,7 +259,7 @@ class _Middleware:
         corrected = digest(request.headers)
         is_form = _form_type(_values(request.headers, "content-type"))
         tagged = digest(request.headers, sort_form=True) if is_form else corrected
-        return Operation(self.client, key, self.scope, account, self.timeout, {
+        return self.policy.operation(self.client, key, self.scope, account, {
             **self.options, "route": _shorten(f"{request.method} {route.path}", 256),
             "request": _shorten(f"{request.method} {path}", 1024),
             "fingerprint": digest([*request.headers, *request.repeated]) if request.repeated else corrected},
@@ -280,17 +315,28 @@ class _Middleware:
         status, headers = recorder.status, _end_to_end(recorder.headers)
         operation.end(outcome, stored, reason)
         operation.record_or_continue()
-        if operation.other:
+        if operation.stopped:
+            reply = self.refuse(operation.stopped, request=request)
+        elif operation.other:
             reply = self.replay(operation.other, request)
         elif (outcome != "unknown" and not operation.recorded
               or _misleads(status, outcome, operation.follows_another())):
-            reply = self.outcome_unknown(not operation.recorded or self.options["on_lapse"] == "retry", request)
+            reply = self.outcome_unknown(not operation.recorded or operation.can_change(), request)
         else:
             headers += _markers(False, operation.expires)
             return _Reply(status, headers, bytes(recorder.body), streamed=recorder.streaming)
         if recorder.streaming:  # The client must not take the response for complete.
             raise OncedError("outcome_unknown", "the end of a streamed response could not be recorded")
         return reply
+
+    def refuse_stopped(self, recorder: _Recorder, request: Request, error: BaseException) -> _Reply | None:
+        """Returns the reply in place of a handler's exception, if a step has stopped the operation."""
+        stopped = recorder.operation.stopped
+        if not stopped or recorder.streaming or not isinstance(error, Exception):
+            return None
+        if error is not stopped:
+            self.log.error("a handler with steps failed", exc_info=error)
+        return self.refuse(stopped, request=request)
 
     def outcome_unknown(self, can_change, request: Request | None = None) -> _Reply:
         """Returns the reply to the first client of an operation whose response is not stored."""

@@ -63,6 +63,8 @@ class _Observer:
 class _Observation:
     """Counts a request. If it gets the reservation, it stores the outcome."""
 
+    stopped = None  # as in Operation
+
     def __init__(self, middleware: _Middleware, route: _Route, request: Request) -> None:
         self.middleware, self.route, self.request = middleware, route, request
         self.observer: _Observer = _shared(middleware.observer)
@@ -176,7 +178,7 @@ class _Observation:
             if self.ended_at:
                 return
             operation, now = self.operation, time.monotonic()
-            if operation and outcome == "not-executed" and (not self.may_release or now > operation.renew_until):
+            if operation and outcome == "not-executed" and (not self.may_release or now > operation.deadline):
                 outcome, response, reason = "unknown", None, "the operation or a duplicate may have run"
             if operation:
                 operation.end(outcome, response, reason)

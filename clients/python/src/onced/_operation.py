@@ -5,7 +5,8 @@ from __future__ import annotations
 import hashlib
 import json
 import time
-from typing import Any
+from collections.abc import Callable, Coroutine
+from typing import TYPE_CHECKING, Any
 from urllib.parse import urlencode
 
 from ._background import _Renewals, _in_background, _shared
@@ -14,7 +15,12 @@ from ._fingerprint import _base64url
 from ._hooks import _Watch
 from ._limits import CALL_TIMEOUT, RECORD_TIMEOUT
 from ._results import _stored_result
+from ._signal import Signal
 from ._transport import _parse_time
+
+if TYPE_CHECKING:
+    from ._lookups import Question
+    from ._steps import Step
 
 LOST = "stale_token", "already_completed", "outcome_unknown"  # The caller no longer holds the reservation.
 
@@ -32,9 +38,14 @@ class Operation:
     token: a number that is larger for every later reservation. Other services can use it to refuse older attempts.
     attempt: 1, unless on_lapse is "retry" and an earlier attempt may have happened.
     lost: whether the reservation is lost, so that another attempt can run at the same time.
+    signal: tells when the timeout is over.
 
-    The methods are for the rest of this file. They wait for the cluster.
+    With the option steps, it can also call step and astep. The other methods are for the rest of onced. They wait for
+    the cluster.
     """
+
+    stopped: OncedError | None = None  # what the client gets instead of the response, because a step has failed
+    outlasts_timeout = False  # The lease is still renewed after the timeout.
 
     def __init__(self, client, key, scope, account, timeout, options, corrected="", tagged=""):
         self.key, self.token, self.attempt, self.lost = key, 0, 0, False
@@ -46,13 +57,34 @@ class Operation:
         self.lease = options.get("lease") or 30
         self.renewed = 0.0  # when the last successful reserve or renew was sent
         self.lease_ends = 0.0  # by the cluster's clock
-        self.renew_until = time.monotonic() + timeout if timeout else float("inf")
+        self.timeout = timeout or float("inf")
+        self.deadline = time.monotonic() + self.timeout
         self.expired = False  # The lease had expired before it was renewed.
         self.outcome = self.response = self.reason = None
         self.recorded = False  # The cluster has accepted the outcome.
         self.ended = False  # The cluster has accepted the outcome, or another attempt has the key.
         self.expires = None  # when the retention of the stored response ends
         self.other = None  # the replay of another attempt, whose response counts instead
+
+    @property
+    def signal(self) -> Signal:
+        return Signal(self.deadline)
+
+    def step(self, name: str, function: Callable[[Step], Any], *, lookup: Callable[[Question], Any] | None = None,
+             on_lapse: str = "hold", timeout: float | None = None) -> Any:
+        """Calls function with a Step, and returns its result. If an earlier attempt of the operation has finished the
+        step with this name, it returns the stored result instead. The types of a result are those of Client.once.
+
+        If nothing happened, the function raises NotExecuted. After any other exception, the step may have happened, and
+        the operation stops. A retry then asks lookup, which requires the timeout of the step or of the operation. With
+        on_lapse="retry", the operation does not stop, and a retry runs the step again.
+        """
+        raise RuntimeError(f"the operation cannot have the step {name!r}; pass steps=True to the middleware or to once")
+
+    def astep(self, name: str, function: Callable[[Step], Any], *, lookup: Callable[[Question], Any] | None = None,
+              on_lapse: str = "hold", timeout: float | None = None) -> Coroutine[Any, Any, Any]:
+        """Is like step for asyncio. It awaits the result of function, and cancels it after the timeout."""
+        return self.step(name, function)
 
     def reserve(self, wait=0) -> dict | None:
         """Returns None if this process has the reservation, or the replay of a completed operation."""
@@ -70,9 +102,10 @@ class Operation:
             raise
         if reserved["replayed"]:
             return reserved
-        if not self.token:
+        if not self.token and not self.client._in_memory:
             _shared(_Renewals).add(self, self.lease / 3)
         self.token, self.attempt = reserved["token"], reserved["attempt"]
+        self.step_seed = reserved["step_seed"] if self.options.get("steps") else ""
         self.renewed, self.lease_ends = sent, _parse_time(reserved["lease_expires_at"])
         return None
 
@@ -104,6 +137,7 @@ class Operation:
             self.end("not-executed")
             _in_background(self.record, RECORD_TIMEOUT)
             raise OncedError("unavailable", error.detail, retry_after=1) from error
+        self.deadline = time.monotonic() + self.timeout  # Waiting for a duplicate or a lookup does not count.
 
     def renew(self, timeout):
         sent = time.monotonic()
@@ -114,7 +148,7 @@ class Operation:
 
     def renew_in_background(self) -> float | None:
         """Renews the lease. Returns the time until the next renewal, or None if there is nothing left to renew."""
-        if self.ended or time.monotonic() > self.renew_until:
+        if self.ended or time.monotonic() > self.deadline and not self.outlasts_timeout:
             return None
         try:
             self.renew(self.lease / 3)
@@ -129,6 +163,21 @@ class Operation:
     def follows_another(self) -> bool:
         """Reports whether an earlier attempt may have happened."""
         return self.attempt > 1 and self.options.get("on_lapse") == "retry"
+
+    def can_change(self) -> bool:
+        """Reports whether a retry can get past an unknown outcome without an operator."""
+        return self.options.get("on_lapse") == "retry"
+
+    def arguments(self) -> tuple[Any, ...]:
+        """Returns the arguments for the function of once."""
+        return ()
+
+    def give_up(self, error: OncedError) -> bool:
+        """Reports whether the outcome has become unknown, because the cluster has refused the response."""
+        return False
+
+    def raise_if_stopped(self, error: BaseException | None) -> None:
+        """Raises the error of a step in place of the result or the exception of the function of once."""
 
     def succeed(self, response: dict, result: Any) -> Any:
         """Stores the result of Client.once. Returns the result that counts."""
@@ -175,6 +224,8 @@ class Operation:
                 self.recorded, self.expires = True, record.get("expires_at")
                 return
             except OncedError as error:
+                if self.give_up(error):
+                    break
                 if error.code in LOST:
                     if self.reserve_again():
                         return

@@ -62,7 +62,8 @@ class _Recorder:
         if not data or self.size <= self.limit and not events:
             return b""
         self.omitted = self.omitted or self.size > self.limit
-        if _misleads(self.status, self.outcome(complete=False)[0], self.operation.follows_another()):
+        if self.operation.stopped or _misleads(self.status, self.outcome(complete=False)[0],
+                                               self.operation.follows_another()):
             self.body.clear()  # The client gets an error instead.
             self.omitted = True
             return b""
@@ -92,6 +93,8 @@ class _Recorder:
 
     def outcome(self, complete=True) -> tuple:
         """Returns how the operation ended, and the reason for operators if this is unknown."""
+        if self.operation.stopped:
+            return "unknown", self.operation.stopped.detail
         length = "".join(_values(self.headers, "content-length"))
         if complete and length.isdigit() and self.size < int(length) and self.status not in (204, 304):
             return "unknown", f"the handler wrote {self.size} of {length} bytes"

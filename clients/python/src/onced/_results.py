@@ -52,20 +52,25 @@ def _store_result(result: Any, log: logging.Logger) -> tuple[dict, Any]:
     if inspect.isroutine(result) or isinstance(result, functools.partial):  # such as "lambda: charge"
         raise _NotRun(type(result).__name__)
     try:
-        text, shape = _to_json(result)
-        headers = [("content-type", "application/json")]
-        if shape:
-            types = json.dumps(shape, separators=(",", ":"))
-            if len(types) > 1024:  # The shape of a long list repeats itself.
-                types = base64.b64encode(zlib.compress(types.encode())).decode()
-            headers.append(("Onced-Types", f"python {types}"))
-        response = _encode_response(200, headers, text.encode())
+        response = _encode_result(result)
         return response, _stored_result({"response": response})
     except _NotRun:
         raise
     except Exception as error:  # noqa: BLE001 (The operation has happened, whatever is wrong with its result.)
         log.warning("the result of an operation cannot be stored, so a repeated call gets an error: %s", error)
         return _encode_response(200, [], None), result
+
+
+def _encode_result(result: Any) -> dict[str, Any]:
+    """Returns the response that stores a result, or raises an error if that is impossible."""
+    text, shape = _to_json(result)
+    headers = [("content-type", "application/json")]
+    if shape:
+        types = json.dumps(shape, separators=(",", ":"))
+        if len(types) > 1024:  # The shape of a long list repeats itself.
+            types = base64.b64encode(zlib.compress(types.encode())).decode()
+        headers.append(("Onced-Types", f"python {types}"))
+    return _encode_response(200, headers, text.encode())
 
 
 def _stored_result(stored: dict) -> Any:

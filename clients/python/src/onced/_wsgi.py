@@ -64,21 +64,26 @@ class WSGIMiddleware(_Middleware):
             recorder.start(int(status[:3]), headers)
 
         connected = True
-        with _running(operation):
-            result = self.app(environ, start)
-            if hasattr(result, "close"):
-                cleanup.callback(self.close, operation, result)
-            for data in itertools.chain(result, [b""]):
-                streaming = recorder.streaming
-                data = recorder.write(data)
-                if recorder.streaming and not streaming:
-                    start_response(_status_line(recorder.status), recorder.head())
-                if data and connected:
-                    try:
-                        yield data
-                    except GeneratorExit:  # The client has disconnected, but the handler continues.
-                        connected = False
-            reply = self.end(operation, recorder, request)
+        try:
+            with _running(operation):
+                result = self.app(environ, start)
+                if hasattr(result, "close"):
+                    cleanup.callback(self.close_response, operation, result)
+                for data in itertools.chain(result, [b""]):
+                    streaming = recorder.streaming
+                    data = recorder.write(data)
+                    if recorder.streaming and not streaming:
+                        start_response(_status_line(recorder.status), recorder.head())
+                    if data and connected:
+                        try:
+                            yield data
+                        except GeneratorExit:  # The client has disconnected, but the handler continues.
+                            connected = False
+                reply = self.end(operation, recorder, request)
+        except Exception as error:
+            reply = self.refuse_stopped(recorder, request, error)
+            if not reply:
+                raise
         if connected:
             yield reply.start_wsgi(start_response)
 
@@ -94,7 +99,7 @@ class WSGIMiddleware(_Middleware):
         result = function(request)
         return asyncio.run(_awaited(result)) if inspect.isawaitable(result) else result
 
-    def close(self, operation: Operation, result: Any) -> None:
+    def close_response(self, operation: Operation, result: Any) -> None:
         """Closes the application's response. After an exception, some servers would cut off the client's connection."""
         try:
             with _running(operation):

@@ -1,0 +1,68 @@
+"""Servers that load an application, and then fork their workers.
+
+Work in the background belongs in the workers. In their parent, it would open connections that later workers inherit
+and share. For the same reason, it must not start in the processes of a pool.
+"""
+
+from __future__ import annotations
+
+import os
+import sys
+import traceback
+from collections.abc import Callable
+from types import FrameType
+from typing import Any
+
+_POOLS = "multiprocessing", "billiard", "subprocess", "socketserver"  # packages whose children only do one job
+
+
+def _module_of(frame: FrameType) -> str:
+    return str(frame.f_globals.get("__name__", ""))
+
+
+def _callers() -> list[FrameType]:
+    return [frame for frame, _ in traceback.walk_stack(sys._getframe())]
+
+
+def _forker() -> FrameType | None:
+    """Returns the function that is calling fork. gevent wraps that call."""
+    return next((frame for frame in _callers() if _module_of(frame) not in (__name__, "gevent.os")), None)
+
+
+def _gunicorn_worker() -> Any:
+    """Returns the worker that gunicorn is forking, or None."""
+    forker = _forker()
+    return forker.f_locals.get("worker") if forker and _module_of(forker) == "gunicorn.arbiter" else None
+
+
+def _is_preloading() -> bool:
+    """Reports whether a server is loading the application before it forks its workers."""
+    uwsgi = sys.modules.get("uwsgi")
+    if uwsgi and hasattr(uwsgi, "worker_id"):
+        return bool(uwsgi.worker_id() == 0)
+    callers = [_module_of(frame) for frame in _callers()]
+    return "gunicorn.arbiter" in callers and not any(name.startswith("gunicorn.workers") for name in callers)
+
+
+def _follow_forks(start: Callable[[], None], stop: Callable[[], None]) -> None:
+    """Calls start in each new worker, and stop in the parent of gunicorn's workers."""
+
+    def then(first: Callable[[], Any], second: Callable[[], Any]) -> Callable[[], Any]:
+        return lambda: (first(), second())
+
+    def in_parent() -> None:
+        if _gunicorn_worker():
+            stop()
+
+    def in_child() -> None:
+        worker = _gunicorn_worker()
+        if worker:  # The worker can still replace the threads and sockets with those of gevent.
+            worker.run = then(start, worker.run)
+        elif (forker := _forker()) and _module_of(forker).partition(".")[0] not in _POOLS:
+            start()
+
+    if hasattr(os, "register_at_fork"):
+        os.register_at_fork(after_in_parent=in_parent, after_in_child=in_child)
+    uwsgi: Any = sys.modules.get("uwsgi")
+    if uwsgi:  # It forks without Python.
+        uwsgi.post_fork_hook = then(getattr(uwsgi, "post_fork_hook", int), start)

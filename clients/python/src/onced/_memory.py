@@ -1,0 +1,192 @@
+"""Clients for unit tests, which keep their records in memory."""
+
+from __future__ import annotations
+
+import copy
+import hashlib
+import itertools
+import logging
+import re
+import secrets
+import threading
+from collections.abc import Callable
+from typing import Any
+from urllib.parse import parse_qsl, unquote, urlsplit
+
+from ._client import AsyncClient, Client
+from ._errors import OncedError
+from ._keys import _account_name, tenant_of
+from ._middleware import _FUNCTION_SCOPE
+from ._notices import UnknownOutcome
+from ._steps import _STEP_SCOPE, _step_key
+
+_NEVER = "2999-01-01T00:00:00.000Z"
+
+
+class MemoryClient(Client):
+    """A Client for unit tests that needs no cluster. Pass it as the client of a middleware, or call once.
+
+    It has no clock: nothing expires, a duplicate does not wait, "not found" counts at once, and lookups run only for
+    duplicates. on_unknown is called before the call or the request ends.
+    """
+
+    _in_memory = True
+
+    def __init__(self, *, log: logging.Logger | None = None,
+                 on_unknown: Callable[[UnknownOutcome], Any] | None = None) -> None:
+        super().__init__("http://memory.invalid", "", log=log, cluster_id=secrets.token_hex(16), on_unknown=on_unknown)
+        self._table, self._pollers = _MemoryTable(), []
+
+    def stage_unknown(self, key: str, *, account: Any = None, scope: str = "", step: str | None = None) -> None:
+        """Makes the next request with a key, or one step of it, find that an earlier attempt may have happened."""
+        with self._table.lock:
+            self._table.staged.add((_memory_tenant(account), scope, key, step))
+
+    def _call(self, method: str, path: str, fields: Any, member: str, *, account: Any = None, **_: Any) -> dict[str, Any]:
+        url = urlsplit(path)
+        query, names = dict(parse_qsl(url.query)), [unquote(name) for name in url.path.split("/")[3:]]
+        tenant, scope, table = _memory_tenant(account), query.get("scope", ""), self._table
+        with table.lock:
+            if not names:  # a report, or the list of stored redirects
+                return {"records": [{"key": key} for (*place, key), record in sorted(table.records.items())
+                                    if place == [tenant, scope] and record["state"] == query.get("state")
+                                    and key.startswith(query["prefix"])]}
+            if not re.fullmatch("[ -~]{1,255}", names[0]):
+                raise OncedError("idempotency_key_invalid", "expected a key with 1 to 255 printable ASCII characters")
+            call = getattr(table, names[1] if len(names) > 1 else "get")
+            result: dict[str, Any] = call((tenant, scope, names[0]), copy.deepcopy(fields))
+            return copy.deepcopy(result)
+
+
+class AsyncMemoryClient(AsyncClient):
+    """The same as MemoryClient for asyncio."""
+
+    def __init__(self, *, log: logging.Logger | None = None,
+                 on_unknown: Callable[[UnknownOutcome], Any] | None = None) -> None:
+        self._client = memory = MemoryClient(log=log, on_unknown=on_unknown)
+        self.stage_unknown = memory.stage_unknown
+
+
+def _memory_tenant(account: Any) -> str:
+    return "default" if account is None else tenant_of(_account_name(account))
+
+
+def _step_seed(tenant: str, scope: str, key: str, fingerprint: str) -> str:
+    return hashlib.sha256(f"onced step v1\n{tenant}\n{scope}\n{key}\n{fingerprint}".encode()).hexdigest()
+
+
+_ID = tuple[str, str, str]  # the tenant, the scope, and the key
+
+
+class _MemoryTable:
+    """The records of a MemoryClient. Each public method is a call of the API."""
+
+    def __init__(self) -> None:
+        self.lock, self.tokens = threading.Lock(), itertools.count(1)
+        self.records: dict[_ID, dict[str, Any]] = {}
+        self.staged: set[tuple[str, str, str, str | None]] = set()  # IDs with the name of a step
+        self.questions: dict[_ID, int] = {}  # the token of the running lookup, or 0 after one that settled nothing
+
+    def reserve(self, place: _ID, fields: dict[str, Any]) -> dict[str, Any]:
+        step, resumes = fields.get("step"), bool(fields.get("steps") or fields.get("on_lapse") == "retry")
+        parent = (place[0], step["scope"], step["key"]) if step else place
+        if step and self._held(parent, step["token"])["state"] != "in_progress":
+            raise OncedError("stale_token", "the attempt of the step's operation has ended")
+        if self._unstage(parent, step and step["name"]):
+            self.records[place] = {**self._new(place, fields), "state": "unknown", "unknown_reason": "staged by a test"}
+            self._add_step(parent, step)
+        record = self.records.get(place)
+        if record and record["fingerprint"] != fields["fingerprint"]:
+            raise self._refusal("idempotency_conflict", record)
+        if record and record["state"] == "completed":
+            return {"replayed": True, "response": record["response"], "expires_at": _NEVER}
+        if record and (record["state"] == "in_progress" or self.questions.get(place)):
+            raise self._refusal("request_in_progress", record)
+        if record and not (record["on_lapse"] == "retry" or record["resumable"] and resumes):
+            if "lookup" not in fields or self.questions.pop(place, None) == 0:
+                raise self._refusal("outcome_unknown", record)
+            self.questions[place] = token = next(self.tokens)
+            return {"replayed": False, "question": {"scope": place[1], "key": place[2], "token": token, "within": "10s",
+                                                    "attempt": record["attempt"], "request": fields.get("request", "")}}
+        if step:
+            self._check_steps(parent, ["unknown"])
+            self._add_step(parent, step)
+        new = self.records[place] = self._new(place, fields)
+        if record:
+            new.update(attempt=record["attempt"] + 1, steps=record["steps"])
+        return {**new, "replayed": False, "step_seed": _step_seed(*place, new["fingerprint"])}
+
+    def renew(self, place: _ID, fields: dict[str, Any]) -> dict[str, Any]:
+        return self._held(place, fields["token"])
+
+    def complete(self, place: _ID, fields: dict[str, Any]) -> dict[str, Any]:
+        record = self._held(place, fields["token"])
+        if "response" in fields:
+            self._check_steps(place, ["unknown", "in_progress"])
+            record.update(state="completed", response={"headers": [], **fields["response"]}, expires_at=_NEVER)
+        else:
+            record.update(state="unknown", unknown_reason=fields.get("reason", ""))
+        return record
+
+    def release(self, place: _ID, fields: dict[str, Any]) -> dict[str, Any]:
+        record = self._held(place, fields["token"]) if place in self.records else None
+        if record and (record["steps"] or record["on_lapse"] == "retry" and record["attempt"] > 1):
+            record["state"] = "unknown"
+        elif record:
+            del self.records[place]
+        return {"key": place[2]}
+
+    def answer(self, place: _ID, fields: dict[str, Any]) -> dict[str, Any]:
+        del self.questions[place]
+        if fields["outcome"] == "executed":
+            self.records[place].update(state="completed", response=fields["response"], expires_at=_NEVER)
+        elif fields["outcome"] == "not_executed":
+            del self.records[place]
+        else:
+            self.questions[place] = 0
+        return {}
+
+    def get(self, place: _ID, _: None) -> dict[str, Any]:
+        if place not in self.records:
+            raise OncedError("key_not_found", "the key has no record")
+        return self.records[place]
+
+    def _new(self, place: _ID, fields: dict[str, Any]) -> dict[str, Any]:
+        return {"tenant": place[0], "scope": place[1], "key": place[2], "state": "in_progress", "attempt": 1,
+                "token": next(self.tokens), "lease_expires_at": _NEVER, "on_lapse": "hold", "steps": [],
+                "resumable": bool(fields.get("steps")),
+                **{name: fields[name] for name in ("fingerprint", "owner", "on_lapse", "lookup", "step") if name in fields}}
+
+    def _unstage(self, place: _ID, step: str | None) -> bool:
+        """Reports whether an unknown outcome is staged, and removes it. A middleware can have extended the scope."""
+        tenant, scope, key = place
+        found = self.staged & {(tenant, name, key, step) for name in (scope, scope.removesuffix(_FUNCTION_SCOPE).rstrip())}
+        self.staged -= found
+        return bool(found)
+
+    def _held(self, place: _ID, token: int) -> dict[str, Any]:
+        record = self.records.get(place)
+        if not record or record["token"] != token:
+            raise OncedError("stale_token", "the token is not that of the current attempt")
+        if record["state"] == "completed":
+            raise self._refusal("already_completed", record)
+        return record
+
+    def _add_step(self, parent: _ID, step: dict[str, Any] | None) -> None:
+        if step and step["name"] not in (names := self.records[parent]["steps"]):
+            if len(names) == 64:
+                raise OncedError("invalid_request", "an operation can have at most 64 steps")
+            names.append(step["name"])
+
+    def _check_steps(self, place: _ID, states: list[str]) -> None:
+        """Raises an error if a step that must not run twice has one of the states."""
+        seed = _step_seed(*place, self.records[place]["fingerprint"])
+        for name in self.records[place]["steps"]:
+            step = self.records.get((place[0], _STEP_SCOPE, _step_key(seed, name)))
+            if step and step["on_lapse"] == "hold" and step["state"] in states:
+                raise self._refusal("outcome_unknown" if step["state"] == "unknown" else "request_in_progress", step)
+
+    def _refusal(self, code: str, record: dict[str, Any]) -> OncedError:
+        stays_unknown = code == "outcome_unknown" and "lookup" not in record
+        return OncedError(code, f"the key has a record in the state {record['state']}", retry="stop" if stays_unknown else None,
+                          record={name: copy.deepcopy(value) for name, value in record.items() if name != "response"})

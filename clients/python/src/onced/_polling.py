@@ -1,0 +1,156 @@
+"""Lookups in the background, which settle the operations that no client retries."""
+
+from __future__ import annotations
+
+import contextlib
+import functools
+import os
+import threading
+import time
+from collections.abc import Callable
+from typing import TYPE_CHECKING, Any
+
+from ._background import _shared
+from ._callbacks import _Callbacks, _running_loop
+from ._errors import OncedError
+from ._forks import _follow_forks, _is_preloading
+from ._limits import CALL_TIMEOUT
+from ._lookups import Question, _Finder, _check_name, _seconds
+
+if TYPE_CHECKING:
+    from ._client import Client
+
+_FIRST_POLL = 1  # seconds in which the application can finish its start
+_MAX_POLL_PAUSE = 30  # seconds after repeated errors
+_POLL_LIMIT = 8  # lookups of one name that run at the same time
+
+_pollers: list[_Poller] = []  # those that are open; a forked process inherits them
+
+
+class Lookup:
+    """A lookup that also runs in the background. Client.lookup returns it, for the option lookup of once."""
+
+    def __init__(self, poller: _Poller) -> None:
+        self._poller = poller
+
+    def close(self) -> None:
+        """Stops the lookups in the background, and frees the name."""
+        self._poller.close()
+
+
+class _Poller(_Finder):
+    """A lookup with a name. It fetches the questions for that name from the cluster."""
+
+    def __init__(self, client: Client, name: str, scope: str, function: Callable[[Question], Any],
+                 encode: Callable[[Any], dict[str, Any]] | None = None) -> None:
+        super().__init__(client, function, encode)
+        _check_name("the name of the lookup", name)
+        self.name, self.scope, self.loop = name, scope, _running_loop()
+        self.callbacks = None if client._in_memory else _Callbacks()
+        self.turn: tuple[int, object] | None = None  # the process of the thread that may poll, and its ticket
+        self.closed = True
+        self.open()
+
+    def open(self) -> None:
+        """Claims the name, and starts to poll."""
+        with _shared(_pollers_lock):
+            if not self.closed:
+                return
+            for twin in self.twins():
+                if not _same_function(twin.function, self.function) or type(twin.encode) is not type(self.encode):
+                    raise ValueError(f"another lookup has the name {self.name!r} and the scope {self.scope!r}, and "
+                                     "would not find the operations of this one; choose another name, or close the first")
+            for twin in self.twins():  # Django creates its middleware again for each test.
+                if twin.client.token == self.client.token:
+                    twin.stop()
+            self.closed = False
+            self.registry().append(self)
+        if not self.client._in_memory:
+            _restart_after_forks()
+            if not _is_preloading():
+                self.start()
+
+    def close(self) -> None:
+        with _shared(_pollers_lock):
+            if not self.closed:
+                self.closed = True
+                self.stop()
+                self.registry().remove(self)
+                for twin in self.twins()[-1:]:
+                    twin.start()
+
+    def registry(self) -> list[_Poller]:
+        return self.client._pollers if self.client._in_memory else _pollers
+
+    def twins(self) -> list[_Poller]:
+        """Returns the open lookups that get the same questions."""
+        return [other for other in self.registry() if (other.name, other.scope) == (self.name, self.scope)
+                and self.client._shares_cluster(other.client)]
+
+    def use(self) -> None:
+        """Notes that this process, and its event loop if there is one, run operations with the lookup."""
+        self.loop = _running_loop() or self.loop
+        self.start()
+
+    def start(self) -> None:
+        turn = self.turn
+        if self.closed or self.client._in_memory or turn and turn[0] == os.getpid():
+            return
+        self.turn = turn = os.getpid(), object()
+        try:
+            threading.Thread(target=self.run, args=(turn,), name="onced-lookups", daemon=True).start()
+        except RuntimeError:  # The process has too many threads. The next operation retries.
+            self.turn = None
+
+    def stop(self) -> None:
+        self.turn = None
+
+    def run(self, turn: tuple[int, object]) -> None:
+        running: list[threading.Thread] = []
+        pause, failures = float(_FIRST_POLL), 0
+        while True:
+            time.sleep(pause)
+            if self.turn is not turn or self.closed or turn[0] != os.getpid():  # A fork keeps greenlets.
+                return
+            running = [thread for thread in running if thread.is_alive()]
+            try:
+                pause, failures = self.poll(running) if len(running) < _POLL_LIMIT else 0.05, 0
+            except Exception as error:
+                if not failures:
+                    refused = isinstance(error, OncedError) and error.final and error.status not in (401, 403, 429)
+                    self.client.log.warning("the lookup %r cannot run in the background; trying again: %s%s", self.name,
+                                            error, "; nodes of older releases need an upgrade" if refused else "")
+                pause, failures = min(2.0 ** min(failures, 10), _MAX_POLL_PAUSE), failures + 1
+
+    def poll(self, running: list[threading.Thread]) -> float:
+        """Starts a thread for each question that is due. Returns the time until the next poll."""
+        fields = {"name": self.name, "scope": self.scope, "limit": _POLL_LIMIT - len(running)}
+        result = self.client._call("POST", "/v1/lookups", fields, "poll_after", timeout=CALL_TIMEOUT, quiet=True)
+        for asked in result.get("questions") or ():
+            if self.closed:
+                break
+            running.append(threading.Thread(target=self.settle, args=(asked, asked.get("account"), self.loop),
+                                            name="onced-lookups", daemon=True))
+            with contextlib.suppress(RuntimeError):  # The process has too many threads. The cluster asks again.
+                running[-1].start()
+        return max(_seconds(result["poll_after"]), 0.01)
+
+
+def _pollers_lock() -> Any:
+    return threading.RLock()
+
+
+@functools.cache
+def _restart_after_forks() -> None:
+    def for_all(method: Callable[[_Poller], None]) -> None:
+        for poller in list(_pollers):
+            method(poller)
+
+    _follow_forks(lambda: for_all(_Poller.start), lambda: for_all(_Poller.stop))
+
+
+def _same_function(first: Any, second: Any) -> bool:
+    """Reports whether two functions are equal, or the same lambda with the same variables."""
+    return bool(first == second or getattr(first, "__code__", first) is getattr(second, "__code__", second) and all(
+        getattr(first, name, None) == getattr(second, name, None)
+        for name in ("__self__", "__closure__", "__defaults__", "__kwdefaults__")))

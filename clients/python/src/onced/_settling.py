@@ -1,0 +1,104 @@
+"""Operations that settle an unknown outcome with a lookup, or report it to on_unknown."""
+
+from __future__ import annotations
+
+import time
+from concurrent.futures import Future, wait as wait_for_all
+from typing import TYPE_CHECKING, Any
+
+from ._background import _in_background
+from ._callbacks import _loop
+from ._errors import OncedError, _Asked
+from ._limits import RECORD_TIMEOUT
+from ._notices import UnknownOutcome, _notify
+from ._operation import Operation, _ending_after
+from ._threadpool import _watch_threadpool
+
+if TYPE_CHECKING:
+    from ._client import Client
+    from ._policy import _Policy
+
+_MAX_QUESTIONS = 3  # for one request
+
+
+class _SettlingOperation(Operation):
+    """An operation with a policy. Others do not pay for these features."""
+
+    def __init__(self, policy: _Policy, client: Client, key: str, scope: str, account: str | None,
+                 options: dict[str, Any], corrected: str = "", tagged: str = "") -> None:
+        super().__init__(client, key, scope, account, policy.timeout, options, corrected, tagged)
+        self.policy, self.loop = policy, _loop.get()
+        # While this process knows that the operation is running, a lookup must not conclude that it never happened.
+        self.outlasts_timeout = not policy.for_requests or policy.lookup is not None
+        if policy.timeout and (self.outlasts_timeout or policy.steps):
+            options["_limit"] = policy.timeout
+        if policy.lookup:
+            options["lookup"] = policy.lookup.describe(account, policy.by_account)
+        self.in_threads: set[Future[None]] | None = None  # the running calls of an ASGI handler
+        if policy.lookup and policy.for_requests and self.loop:
+            self.in_threads = set()
+            _watch_threadpool()
+
+    def reserve(self, wait: float = 0) -> dict[str, Any] | None:
+        """Answers the questions of the cluster, until it grants or refuses the reservation."""
+        wait_until = time.monotonic() + wait
+        for _ in range(_MAX_QUESTIONS):
+            try:
+                return super().reserve(max(wait_until - time.monotonic(), 0))
+            except _Asked as asked:
+                question = asked.question
+            except OncedError as error:
+                if error.code == "invalid_request" and _is_from_older_release(error):
+                    raise OncedError("unavailable", "the nodes need an upgrade, because they do not support lookups and "
+                                     f"steps ({error.detail})", retry_after=1) from error
+                if error.code == "outcome_unknown" and self.outcome is None:
+                    self.notice_record(error)
+                raise
+            if self.policy.lookup:
+                self.policy.lookup.settle(question, self.target["account"], self.loop)
+        raise OncedError("outcome_unknown", "the lookup has not settled the outcome yet", retry_after=1)
+
+    def reserve_again(self) -> bool:
+        self.options.pop("lookup", None)  # This process knows the outcome.
+        return super().reserve_again()
+
+    def fail(self, error: BaseException) -> None:
+        calls = list(self.in_threads or ())
+        if not calls or self.outcome:
+            super().fail(error)
+            return
+
+        def record_later() -> None:
+            wait_for_all(calls)
+            self.record(RECORD_TIMEOUT)
+
+        self.end("unknown", reason=_ending_after(error)[2])
+        _in_background(record_later)
+
+    def can_change(self) -> bool:
+        return self.policy.lookup is not None or super().can_change()
+
+    def record_once(self, timeout: float) -> None:
+        super().record_once(timeout)
+        if self.recorded and self.left_unknown():
+            self.notice(self.token, self.attempt, self.reason or "")
+
+    def left_unknown(self) -> bool:
+        """Reports whether on_unknown must learn of the outcome that was recorded."""
+        return self.outcome == "unknown" and self.options.get("on_lapse") != "retry"
+
+    def notice_record(self, error: OncedError) -> None:
+        """Reports the unknown outcome that a duplicate has found."""
+        record = error.record  # It can be that of a step, which this operation or step must wait for.
+        if record.get("token"):
+            self.notice(record["token"], record.get("attempt", 0), record.get("unknown_reason") or error.detail,
+                        record.get("step", {}).get("name"))
+
+    def notice(self, token: int, attempt: int, reason: str, step: str | None = None) -> None:
+        if self.policy.on_unknown:
+            outcome = UnknownOutcome(self.key, self.target["scope"], self.target["account"], step, attempt, reason)
+            _notify(self.client, self.policy.on_unknown, outcome, token, self.loop)
+
+
+def _is_from_older_release(error: OncedError) -> bool:
+    return "unknown" in error.detail and any(f'"{field}"' in error.detail for field in ("lookup", "steps", "timeout"))

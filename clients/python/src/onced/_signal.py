@@ -1,0 +1,22 @@
+"""Time limits, as the functions of a service see them."""
+
+from __future__ import annotations
+
+import math
+import time
+
+
+class Signal:
+    """Tells a function when its time is over. Python cannot interrupt a synchronous function, so pass remaining() as
+    the timeout of each call that the function makes."""
+
+    def __init__(self, deadline: float) -> None:
+        self._deadline = deadline  # by time.monotonic; infinite without a limit
+
+    def remaining(self) -> float | None:
+        """Returns the seconds that are left, or None if there is no limit."""
+        return None if self._deadline == math.inf else max(self._deadline - time.monotonic(), 0)
+
+    def is_set(self) -> bool:
+        """Reports whether the time is over."""
+        return time.monotonic() >= self._deadline

@@ -1,0 +1,264 @@
+"""Operations with steps.
+
+A retry runs the handler again. Each step is a record of its own, so a finished one returns its stored result. If a step
+may have happened, or the cluster refuses it, the operation is stopped: no other step starts, and nothing that the
+handler returns is stored or sent.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import hashlib
+import inspect
+import threading
+from collections.abc import Callable, Coroutine, Iterator
+from dataclasses import dataclass
+from typing import TYPE_CHECKING, Any
+from uuid import UUID
+
+from ._background import _in_thread
+from ._callbacks import _loop, _running_loop
+from ._errors import NotExecuted, OncedError
+from ._lookups import Question, _check_name
+from ._once import _check_function, _run, _run_async
+from ._operation import LOST, Operation, _abandon
+from ._results import _stored_result
+from ._settling import _SettlingOperation
+from ._signal import Signal
+
+if TYPE_CHECKING:
+    from ._policy import _Policy
+
+_STEP_SCOPE = "onced:step"
+
+
+@dataclass(frozen=True)
+class Step:
+    """What the function of a step receives."""
+
+    key: str  # the same in every attempt; pass it to the provider as its idempotency key
+    attempt: int
+    token: int  # larger for every later attempt
+    signal: Signal  # the time limit of the step
+
+
+def _step_key(seed: str, name: str) -> str:
+    return str(UUID(bytes=hashlib.sha256(f"{seed}\n{name}".encode()).digest()[:16], version=4))
+
+
+class _OperationWithSteps(_SettlingOperation):
+    """An operation that has effects only in its steps."""
+
+    def __init__(self, *arguments: Any) -> None:
+        super().__init__(*arguments)
+        self.options.pop("on_lapse", None)
+        self.options["steps"] = True
+        self.changed = threading.Condition()  # guards the next four, and stopped
+        self.names: set[str] = set()  # of the steps of this attempt
+        self.running: list[str] = []
+        self.unawaited: list[str] = []  # The handler has called astep, but not awaited it yet.
+        self.closed = False
+        self.started = False  # A step may have had an effect.
+        self.cause: BaseException | None = None  # what once raises if the operation is stopped
+        self.stopped_at: str | None = None  # the name of the step
+        self.stop_reason = ""
+        self.noticed = False  # on_unknown knows of a step, so it need not learn of the operation.
+
+    def step(self, name: str, function: Callable[[Step], Any], *, lookup: Callable[[Question], Any] | None = None,
+             on_lapse: str = "hold", timeout: float | None = None) -> Any:
+        with self.taking(name):
+            with self.stopping_on_error(name):
+                if inspect.iscoroutinefunction(function):
+                    raise TypeError("step cannot run an asynchronous function; use astep")
+                step = self.begin_step(name, function, lookup, on_lapse, timeout)
+            return _run(step, function)
+
+    def astep(self, name: str, function: Callable[[Step], Any], *, lookup: Callable[[Question], Any] | None = None,
+              on_lapse: str = "hold", timeout: float | None = None) -> Coroutine[Any, Any, Any]:
+        async def take() -> Any:
+            _loop.set(_running_loop())
+            with self.taking(name, awaited=True):
+                with self.stopping_on_error(name):
+                    step = await _in_thread(self.begin_step, name, function, lookup, on_lapse, timeout,
+                                            if_canceled=_abandon)
+                return await _run_async(step, function)
+
+        with self.changed:
+            self.unawaited.append(name)
+        return take()
+
+    @contextlib.contextmanager
+    def taking(self, name: str, awaited: bool = False) -> Iterator[None]:
+        """Surrounds a step, so that the operation does not end before it."""
+        with self.changed:
+            if awaited:
+                self.unawaited.remove(name)
+            if self.stopped:
+                raise self.stopped
+            if self.closed:
+                raise RuntimeError(f"the step {name!r} cannot start, because its operation has ended; take it before the "
+                                   "response is complete")
+            self.running.append(name)
+        try:
+            yield
+        finally:
+            with self.changed:
+                self.running.remove(name)
+                self.changed.notify_all()
+
+    @contextlib.contextmanager
+    def stopping_on_error(self, name: str) -> Iterator[None]:
+        try:
+            yield
+        except OncedError as error:
+            raise self.stop(name, error, refused=True) from error
+        except BaseException as error:
+            self.stop(name, error)
+            raise
+
+    def begin_step(self, name: str, function: Callable[[Step], Any], lookup: Callable[[Question], Any] | None,
+                   on_lapse: str, timeout: float | None) -> Operation | dict[str, Any]:
+        """Returns the step if it must run now, else its replay."""
+        _check_name("the name of the step", name)
+        _check_function("a step", function)
+        policy = self.policy.of_step(self.client, lookup, on_lapse, timeout)
+        with self.changed:
+            if name in self.names:
+                raise ValueError(f"the operation already has a step named {name!r}; give each step its own name")
+            self.names.add(name)
+        self.check_may_go_on()
+        step = _StepOperation(policy, self, name, on_lapse)
+        stored = step.reserve()
+        self.started = True
+        if stored:
+            _stored_result(stored)  # raises an error if the result was not kept
+            return stored
+        step.confirm()
+        try:
+            self.check_may_go_on()
+        except OncedError:
+            _abandon(step)
+            raise
+        step.deadline = min(step.deadline, self.deadline)
+        return step
+
+    def check_may_go_on(self) -> None:
+        if self.stopped:
+            raise self.stopped
+        if self.signal.is_set():
+            raise OncedError("outcome_unknown", "the timeout of the operation is over")
+
+    def stop(self, name: str | None, error: BaseException, refused: bool = False) -> OncedError:
+        """Stops the operation, and returns the error for its caller. refused means that the error is about the step's
+        record, whereas that of a function can be about any other key."""
+        where = "the operation cannot finish" if name is None else f"the operation stopped at the step {name!r:.80}"
+        problem = OncedError("outcome_unknown", f"{where}; send the request again with the same key", retry_after=1)
+        if not refused or not isinstance(error, OncedError):
+            problem.status = 504
+        elif error.code == "response_not_kept" or error.code == "outcome_unknown" and error.retry == "stop":
+            problem = OncedError("outcome_unknown", f"{where}; do not repeat it until it has been checked", retry="stop")
+        elif error.code in ("outcome_unknown", "request_in_progress", "unavailable"):
+            problem = OncedError(error.code, problem.detail, retry_after=error.retry_after or 1)
+        with self.changed:
+            if self.stopped:
+                return self.stopped
+            self.stopped, self.stopped_at = problem, name
+            self.cause = error if not refused and isinstance(error, Exception) else problem
+            self.stop_reason = f"{where}: {type(error).__name__}: {error}"
+        problem.__cause__ = error
+        self.client.log.warning("%s", self.stop_reason)
+        return problem
+
+    def end(self, outcome: str, response: dict[str, Any] | None = None, reason: str = "") -> None:
+        """Waits for the running steps. A middleware waits only until its timeout, after which they go on by themselves."""
+        with self.changed:
+            self.closed = True
+            self.changed.wait_for(lambda: not self.running, None if self.outlasts_timeout else self.signal.remaining())
+            for name in self.running[:1]:
+                self.stop(name, TimeoutError("the step was still running at the timeout of the operation"))
+            for name in self.unawaited[:1] if outcome == "executed" else ():
+                self.stop(name, RuntimeError(f"the step {name!r} never ran; await the result of astep"))
+        if self.stopped:
+            outcome, response, reason = "unknown", None, self.stop_reason
+        super().end(outcome, response, reason)
+
+    def give_up(self, error: OncedError) -> bool:
+        if error.code not in (*LOST, "request_in_progress"):
+            return False
+        self.stop(None, error, refused=True)
+        if error.code == "outcome_unknown":
+            self.notice_record(error)
+        self.end("unknown")
+        return True
+
+    def succeed(self, response: dict[str, Any], result: Any) -> Any:
+        super().succeed(response, result)
+        self.raise_if_stopped(None)
+        if not self.recorded:  # Only the cluster knows whether an earlier attempt has left a step unknown.
+            raise OncedError("outcome_unknown", "the result is not stored yet; call again with the same key", retry_after=1)
+        return result
+
+    def raise_if_stopped(self, error: BaseException | None) -> None:
+        if self.cause and error is not self.cause and (error is None or isinstance(error, Exception)):
+            raise self.cause
+
+    def arguments(self) -> tuple[Any, ...]:
+        return (self,)
+
+    def follows_another(self) -> bool:
+        return self.started or self.attempt > 1
+
+    def can_change(self) -> bool:
+        return True
+
+    def left_unknown(self) -> bool:
+        return not self.noticed and (self.outcome == "unknown" or self.outcome == "not-executed" and self.started)
+
+    def notice(self, token: int, attempt: int, reason: str, step: str | None = None) -> None:
+        self.noticed = True
+        super().notice(token, attempt, reason, step or self.stopped_at)
+
+
+class _StepOperation(_SettlingOperation):
+    """The record of one step."""
+
+    def __init__(self, policy: _Policy, parent: _OperationWithSteps, name: str, on_lapse: str) -> None:
+        step = {"name": name, "key": parent.key, "scope": parent.target["scope"] or "", "token": parent.token}
+        super().__init__(policy, parent.client, _step_key(parent.step_seed, name), _STEP_SCOPE, parent.target["account"],
+                         {"fingerprint": "", "lease": parent.lease, "on_lapse": on_lapse, "step": step})
+        self.parent, self.name = parent, name
+
+    def arguments(self) -> tuple[Any, ...]:
+        return (Step(self.key, self.attempt, self.token, self.signal),)
+
+    def fail(self, error: BaseException) -> None:
+        if not isinstance(error, NotExecuted) and self.options["on_lapse"] == "hold":
+            self.parent.stop(self.name, error)
+        super().fail(error)
+
+    def succeed(self, response: dict[str, Any], result: Any) -> Any:
+        with self.parent.stopping_on_error(self.name):
+            result = super().succeed(response, result)
+            if not self.other and not (self.recorded and self.outcome == "executed"):
+                raise OncedError("outcome_unknown", "the result of the step could not be stored")
+            return result
+
+    def reserve(self, wait: float = 0) -> dict[str, Any] | None:
+        try:
+            return super().reserve(wait)
+        except OncedError as error:
+            if error.record.get("key") != self.key:  # The token of another record cannot store this step's result.
+                error.record = {}
+            raise
+
+    def reserve_again(self) -> bool:
+        try:
+            return super().reserve_again()
+        except OncedError as error:
+            if error.code not in LOST:
+                raise
+            self.client.log.warning("the step %r lost its reservation before its result was stored: %s", self.name, error)
+            return True
+
+    def notice(self, token: int, attempt: int, reason: str, step: str | None = None) -> None:
+        self.parent.notice(token, attempt, reason, step or self.name)
