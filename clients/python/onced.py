@@ -1946,7 +1946,7 @@ class Operation:
             self.end("not-executed")
             _in_background(self.record, RECORD_TIMEOUT)
             raise OncedError("unavailable", error.detail, retry_after=1) from error
-        self.deadline = time.monotonic() + self.timeout  # Waiting for a duplicate or a lookup does not count.
+        self.start()
 
     def renew(self, timeout):
         sent = time.monotonic()
@@ -1977,8 +1977,9 @@ class Operation:
         """Reports whether a retry can get past an unknown outcome without an operator."""
         return self.options.get("on_lapse") == "retry"
 
-    def arguments(self) -> tuple[Any, ...]:
-        """Returns the arguments for the function of once."""
+    def start(self) -> tuple[Any, ...]:
+        """Restarts the timeout, because waiting for the key does not count. Returns the arguments for a function."""
+        self.deadline = time.monotonic() + self.timeout
         return ()
 
     def give_up(self, error: OncedError) -> bool:
@@ -2128,7 +2129,7 @@ def _run(operation: Operation | dict[str, Any], function: Callable[..., Any]) ->
     if not isinstance(operation, Operation):
         return _stored_result(operation)
     try:
-        result = _store_result(function(*operation.arguments()), operation.client.log)
+        result = _store_result(function(*operation.start()), operation.client.log)
     except BaseException as error:
         operation.fail(error)
         operation.raise_if_stopped(error)
@@ -2141,9 +2142,11 @@ async def _run_async(operation: Operation | dict[str, Any], function: Callable[.
     if not isinstance(operation, Operation):
         return _stored_result(operation)
     try:
-        work, limit = _awaited(function(*operation.arguments())), operation.signal.remaining()
-        result = _store_result(await (work if limit is None else asyncio.wait_for(work, limit)), operation.client.log)
-        if operation.arguments():
+        work, limit = function(*operation.start()), operation.signal.remaining()
+        if limit is not None and inspect.isawaitable(work):
+            work = asyncio.wait_for(_awaited(work), max(limit, 0.001))
+        result = _store_result(await _awaited(work), operation.client.log)
+        if operation.options.get("steps"):
             await asyncio.sleep(0)  # The function can have created tasks for steps, which must start before its end.
     except BaseException as error:
         await _in_thread(operation.fail, error)
@@ -2422,8 +2425,9 @@ class _SettlingOperation(Operation):
                 if error.code == "invalid_request" and _is_from_older_release(error):
                     raise OncedError("unavailable", "the nodes need an upgrade, because they do not support lookups and "
                                      f"steps ({error.detail})", retry_after=1) from error
-                if error.code == "outcome_unknown" and self.outcome is None:
-                    self.notice_record(error)
+                record = error.record  # There is none if a step must wait for another one.
+                if error.code == "outcome_unknown" and self.outcome is None and "token" in record:
+                    self.notice(record["token"], record["attempt"], record.get("unknown_reason") or error.detail)
                 raise
             if self.policy.lookup:
                 self.policy.lookup.settle(question, self.target["account"], self.loop)
@@ -2457,13 +2461,6 @@ class _SettlingOperation(Operation):
     def left_unknown(self) -> bool:
         """Reports whether on_unknown must learn of the outcome that was recorded."""
         return self.outcome == "unknown" and self.options.get("on_lapse") != "retry"
-
-    def notice_record(self, error: OncedError) -> None:
-        """Reports the unknown outcome that a duplicate has found."""
-        record = error.record  # It can be that of a step, which this operation or step must wait for.
-        if record.get("token"):
-            self.notice(record["token"], record.get("attempt", 0), record.get("unknown_reason") or error.detail,
-                        record.get("step", {}).get("name"))
 
     def notice(self, token: int, attempt: int, reason: str, step: str | None = None) -> None:
         if self.policy.on_unknown:
@@ -2592,7 +2589,6 @@ class _OperationWithSteps(_SettlingOperation):
         except OncedError:
             _abandon(step)
             raise
-        step.deadline = min(step.deadline, self.deadline)
         return step
 
     def check_may_go_on(self) -> None:
@@ -2639,8 +2635,6 @@ class _OperationWithSteps(_SettlingOperation):
         if error.code not in (*LOST, "request_in_progress"):
             return False
         self.stop(None, error, refused=True)
-        if error.code == "outcome_unknown":
-            self.notice_record(error)
         self.end("unknown")
         return True
 
@@ -2655,7 +2649,8 @@ class _OperationWithSteps(_SettlingOperation):
         if self.cause and error is not self.cause and (error is None or isinstance(error, Exception)):
             raise self.cause
 
-    def arguments(self) -> tuple[Any, ...]:
+    def start(self) -> tuple[Any, ...]:
+        super().start()
         return (self,)
 
     def follows_another(self) -> bool:
@@ -2681,7 +2676,9 @@ class _StepOperation(_SettlingOperation):
                          {"fingerprint": "", "lease": parent.lease, "on_lapse": on_lapse, "step": step})
         self.parent, self.name = parent, name
 
-    def arguments(self) -> tuple[Any, ...]:
+    def start(self) -> tuple[Any, ...]:
+        super().start()
+        self.deadline = min(self.deadline, self.parent.deadline)
         return (Step(self.key, self.attempt, self.token, self.signal),)
 
     def fail(self, error: BaseException) -> None:
@@ -2696,14 +2693,6 @@ class _StepOperation(_SettlingOperation):
                 raise OncedError("outcome_unknown", "the result of the step could not be stored")
             return result
 
-    def reserve(self, wait: float = 0) -> dict[str, Any] | None:
-        try:
-            return super().reserve(wait)
-        except OncedError as error:
-            if error.record.get("key") != self.key:  # The token of another record cannot store this step's result.
-                error.record = {}
-            raise
-
     def reserve_again(self) -> bool:
         try:
             return super().reserve_again()
@@ -2714,7 +2703,7 @@ class _StepOperation(_SettlingOperation):
             return True
 
     def notice(self, token: int, attempt: int, reason: str, step: str | None = None) -> None:
-        self.parent.notice(token, attempt, reason, step or self.name)
+        self.parent.notice(token, attempt, reason, self.name)
 
 
 # ----------------------------------------------------------------------------------------------------------------
@@ -5118,7 +5107,8 @@ class _MemoryTable:
         for name in self.records[place]["steps"]:
             step = self.records.get((place[0], _STEP_SCOPE, _step_key(seed, name)))
             if step and step["on_lapse"] == "hold" and step["state"] in states:
-                raise self._refusal("outcome_unknown" if step["state"] == "unknown" else "request_in_progress", step)
+                error = self._refusal("outcome_unknown" if step["state"] == "unknown" else "request_in_progress", step)
+                raise OncedError(error.code, f"the step {name!r} is in the state {step['state']}", retry=error.retry)
 
     def _refusal(self, code: str, record: dict[str, Any]) -> OncedError:
         stays_unknown = code == "outcome_unknown" and "lookup" not in record

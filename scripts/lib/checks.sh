@@ -104,14 +104,16 @@ check_goinstall() { ONCED_LONG=1 go_test -count=1 -timeout 30m -run '^TestGoInst
 # The clients for Node.js and Python run the test vectors and talk to a real node. All runs happen at the same time,
 # because they wait most of the time.
 check_clients() {
-	local node nodes=()
+	local half node nodes=()
 	is_ready npm || is_ready pip || skip_check "$(why_not_ready npm); $(why_not_ready pip)"
 	if want_setup npm 'the Node.js client'; then
 		[[ -n ${ONCED_NODE_VERSIONS:-} ]] || skip_part 'other versions of Node.js' 'ONCED_NODE_VERSIONS is not set'
 		IFS=: read -ra nodes <<<"node:${ONCED_NODE_VERSIONS:-}"
 		for node in "${nodes[@]}"; do start_part node_test "$node" clients/node/test/*.test.*js; done
 	fi
-	if want_setup pip 'the Python client'; then start_part python_test clients/python/tests; fi
+	if want_setup pip 'the Python client'; then
+		for half in 'a-l' '!a-l'; do start_part python_test clients/python/tests "test_[$half]*.py"; done
+	fi
 	wait_parts
 }
 

@@ -116,5 +116,5 @@ node_test() {
 	return $code
 }
 
-# python_test DIR runs the tests that unittest finds in the directory.
-python_test() { python3 "$root/scripts/lib/run_unittest.py" "$1" "$scratch/skips"; }
+# python_test DIR PATTERN runs the tests that unittest finds in the matching files of the directory.
+python_test() { python3 "$root/scripts/lib/run_unittest.py" "$1" "$scratch/skips" "$2"; }

@@ -19,7 +19,7 @@ generate = importlib.util.module_from_spec(spec)
 spec.loader.exec_module(generate)
 
 # The other tests import the single file. These also run with the modules.
-WITH_MODULES = ["test_results",
+WITH_MODULES = ["test_results", "test_operations.Vectors.test_in_memory", "test_settling.Steps", "test_settling.Notices",
                 *(f"test_frameworks.{name}.test_replay" for name in ("FastAPI", "Flask", "DjangoWSGI")),
                 *(f"test_vectors.Vectors.test_{name}" for name in ("keys", "fingerprints", "forms", "pages", "advice"))]
 

@@ -4,7 +4,6 @@ import http.client
 import socket
 import sys
 import tempfile
-import time
 import unittest
 import uuid
 from concurrent.futures import ThreadPoolExecutor
@@ -49,16 +48,20 @@ class Shop:
         return {"id": uuid.uuid4().hex, "fault": [point, kind], **more}
 
     def send(self, path, order):
-        return support.send(self.server, path, order, order["id"], headers={"X-Account": ACCOUNT})
+        """Repeats a request that has not started, because a busy machine has let its short lease expire."""
+        def attempt():
+            reply = support.send(self.server, path, order, order["id"], headers={"X-Account": ACCOUNT})
+            return reply.status != 503 and reply
+
+        return eventually(attempt)
 
     def finish(self, path, order):
         """Repeats a request as long as its response says so."""
-        deadline = time.monotonic() + support.TIMEOUT
-        while True:
+        def attempt():
             reply = self.send(path, order)
-            if not onced.advise(reply.status, reply.headers, reply.body).repeat or time.monotonic() > deadline:
-                return reply
-            time.sleep(0.1)
+            return not onced.advise(reply.status, reply.headers, reply.body).repeat and reply
+
+        return eventually(attempt)
 
     def state(self, order):
         try:
@@ -93,7 +96,7 @@ class Shop:
             stopped = self.send("/checkout", order)
             self.test.assertEqual((stopped.status, stopped.json()["code"], stopped.json()["retry"]),
                                   (504, "outcome_unknown", "same_key"))
-            eventually(lambda order=order: self.lines(order["id"] + ".unknown"))
+            eventually(lambda order=order: "charge" in self.lines(order["id"] + ".unknown"))
         orders.append(self.order("after stock", "kill", lookup=True))
         self.crash("/checkout", orders[-1])
         for order in orders:
@@ -102,7 +105,6 @@ class Shop:
             self.test.assertEqual(self.lines(order["id"] + ".effects"), ["stock", "charge"])
             self.test.assertEqual([self.lines(result["id"]) for result in done.json()], [["stock"], ["charge"]])
             self.test.assertEqual(self.send("/checkout", order).body, done.body)
-        self.test.assertEqual(self.lines(orders[0]["id"] + ".unknown")[0], "charge")
 
 
 class Servers(unittest.TestCase):

@@ -184,7 +184,8 @@ class _MemoryTable:
         for name in self.records[place]["steps"]:
             step = self.records.get((place[0], _STEP_SCOPE, _step_key(seed, name)))
             if step and step["on_lapse"] == "hold" and step["state"] in states:
-                raise self._refusal("outcome_unknown" if step["state"] == "unknown" else "request_in_progress", step)
+                error = self._refusal("outcome_unknown" if step["state"] == "unknown" else "request_in_progress", step)
+                raise OncedError(error.code, f"the step {name!r} is in the state {step['state']}", retry=error.retry)
 
     def _refusal(self, code: str, record: dict[str, Any]) -> OncedError:
         stays_unknown = code == "outcome_unknown" and "lookup" not in record

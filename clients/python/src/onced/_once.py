@@ -22,7 +22,7 @@ def _run(operation: Operation | dict[str, Any], function: Callable[..., Any]) ->
     if not isinstance(operation, Operation):
         return _stored_result(operation)
     try:
-        result = _store_result(function(*operation.arguments()), operation.client.log)
+        result = _store_result(function(*operation.start()), operation.client.log)
     except BaseException as error:
         operation.fail(error)
         operation.raise_if_stopped(error)
@@ -35,9 +35,11 @@ async def _run_async(operation: Operation | dict[str, Any], function: Callable[.
     if not isinstance(operation, Operation):
         return _stored_result(operation)
     try:
-        work, limit = _awaited(function(*operation.arguments())), operation.signal.remaining()
-        result = _store_result(await (work if limit is None else asyncio.wait_for(work, limit)), operation.client.log)
-        if operation.arguments():
+        work, limit = function(*operation.start()), operation.signal.remaining()
+        if limit is not None and inspect.isawaitable(work):
+            work = asyncio.wait_for(_awaited(work), max(limit, 0.001))
+        result = _store_result(await _awaited(work), operation.client.log)
+        if operation.options.get("steps"):
             await asyncio.sleep(0)  # The function can have created tasks for steps, which must start before its end.
     except BaseException as error:
         await _in_thread(operation.fail, error)

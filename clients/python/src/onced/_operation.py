@@ -137,7 +137,7 @@ class Operation:
             self.end("not-executed")
             _in_background(self.record, RECORD_TIMEOUT)
             raise OncedError("unavailable", error.detail, retry_after=1) from error
-        self.deadline = time.monotonic() + self.timeout  # Waiting for a duplicate or a lookup does not count.
+        self.start()
 
     def renew(self, timeout):
         sent = time.monotonic()
@@ -168,8 +168,9 @@ class Operation:
         """Reports whether a retry can get past an unknown outcome without an operator."""
         return self.options.get("on_lapse") == "retry"
 
-    def arguments(self) -> tuple[Any, ...]:
-        """Returns the arguments for the function of once."""
+    def start(self) -> tuple[Any, ...]:
+        """Restarts the timeout, because waiting for the key does not count. Returns the arguments for a function."""
+        self.deadline = time.monotonic() + self.timeout
         return ()
 
     def give_up(self, error: OncedError) -> bool:

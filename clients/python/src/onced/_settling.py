@@ -51,8 +51,9 @@ class _SettlingOperation(Operation):
                 if error.code == "invalid_request" and _is_from_older_release(error):
                     raise OncedError("unavailable", "the nodes need an upgrade, because they do not support lookups and "
                                      f"steps ({error.detail})", retry_after=1) from error
-                if error.code == "outcome_unknown" and self.outcome is None:
-                    self.notice_record(error)
+                record = error.record  # There is none if a step must wait for another one.
+                if error.code == "outcome_unknown" and self.outcome is None and "token" in record:
+                    self.notice(record["token"], record["attempt"], record.get("unknown_reason") or error.detail)
                 raise
             if self.policy.lookup:
                 self.policy.lookup.settle(question, self.target["account"], self.loop)
@@ -86,13 +87,6 @@ class _SettlingOperation(Operation):
     def left_unknown(self) -> bool:
         """Reports whether on_unknown must learn of the outcome that was recorded."""
         return self.outcome == "unknown" and self.options.get("on_lapse") != "retry"
-
-    def notice_record(self, error: OncedError) -> None:
-        """Reports the unknown outcome that a duplicate has found."""
-        record = error.record  # It can be that of a step, which this operation or step must wait for.
-        if record.get("token"):
-            self.notice(record["token"], record.get("attempt", 0), record.get("unknown_reason") or error.detail,
-                        record.get("step", {}).get("name"))
 
     def notice(self, token: int, attempt: int, reason: str, step: str | None = None) -> None:
         if self.policy.on_unknown:

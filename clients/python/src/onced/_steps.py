@@ -139,7 +139,6 @@ class _OperationWithSteps(_SettlingOperation):
         except OncedError:
             _abandon(step)
             raise
-        step.deadline = min(step.deadline, self.deadline)
         return step
 
     def check_may_go_on(self) -> None:
@@ -186,8 +185,6 @@ class _OperationWithSteps(_SettlingOperation):
         if error.code not in (*LOST, "request_in_progress"):
             return False
         self.stop(None, error, refused=True)
-        if error.code == "outcome_unknown":
-            self.notice_record(error)
         self.end("unknown")
         return True
 
@@ -202,7 +199,8 @@ class _OperationWithSteps(_SettlingOperation):
         if self.cause and error is not self.cause and (error is None or isinstance(error, Exception)):
             raise self.cause
 
-    def arguments(self) -> tuple[Any, ...]:
+    def start(self) -> tuple[Any, ...]:
+        super().start()
         return (self,)
 
     def follows_another(self) -> bool:
@@ -228,7 +226,9 @@ class _StepOperation(_SettlingOperation):
                          {"fingerprint": "", "lease": parent.lease, "on_lapse": on_lapse, "step": step})
         self.parent, self.name = parent, name
 
-    def arguments(self) -> tuple[Any, ...]:
+    def start(self) -> tuple[Any, ...]:
+        super().start()
+        self.deadline = min(self.deadline, self.parent.deadline)
         return (Step(self.key, self.attempt, self.token, self.signal),)
 
     def fail(self, error: BaseException) -> None:
@@ -243,14 +243,6 @@ class _StepOperation(_SettlingOperation):
                 raise OncedError("outcome_unknown", "the result of the step could not be stored")
             return result
 
-    def reserve(self, wait: float = 0) -> dict[str, Any] | None:
-        try:
-            return super().reserve(wait)
-        except OncedError as error:
-            if error.record.get("key") != self.key:  # The token of another record cannot store this step's result.
-                error.record = {}
-            raise
-
     def reserve_again(self) -> bool:
         try:
             return super().reserve_again()
@@ -261,4 +253,4 @@ class _StepOperation(_SettlingOperation):
             return True
 
     def notice(self, token: int, attempt: int, reason: str, step: str | None = None) -> None:
-        self.parent.notice(token, attempt, reason, step or self.name)
+        self.parent.notice(token, attempt, reason, self.name)
