@@ -1,3 +1,5 @@
+// Code generated from clients/node/src by "node clients/node/bundle.cjs". DO NOT EDIT.
+//
 // onced for Node.js services: makes a sensitive HTTP operation happen once, however often the client sends it.
 // One file without dependencies, for Node.js 18 and later. onced.d.cts explains the options.
 //
@@ -9,7 +11,7 @@
 //   router.post('/charge', once, handler)                          // Koa
 //   http.createServer((req, res) => once(req, res, () => handler(req, res)))
 //
-// A protected request takes five steps. The file follows their order:
+// A protected request takes five steps:
 //
 //   1. identify   determines the account, the key, and the fingerprint of the request.
 //   2. reserve    reserves the key. A duplicate gets the stored response or an error, and ends here.
@@ -32,12 +34,57 @@ const { promisify, types: is } = require('node:util')
 const { Worker } = require('node:worker_threads')
 const zlib = require('node:zlib')
 
-const callTimeout = 10_000 // for reserving a key, and for storing a response before the client gets an error
-const recordTimeout = 300_000 // for storing the outcome in the background
-const cancelTimeout = 60_000 // for canceling a reserve that failed
-const maxGrantAge = 1000 // of the last reserve or renew when the operation starts
-const navigationWait = 10_000 // the default of wait for a browser, which shows only the response to a second click
-const maxDecoded = 64 << 20 // bytes that stored data can have after decompression
+// ---- errors.cjs -----------------------------------------------------------------------------------------------------
+//
+// The errors of onced.
+
+/** The status, the advice, and the title of each error (spec §5.12). */
+const codes = {
+  idempotency_key_required: [400, 'fix', 'An idempotency key is required'],
+  idempotency_key_invalid: [400, 'fix', 'The idempotency key is invalid'],
+  invalid_request: [400, 'fix', 'The request is invalid'],
+  unauthenticated: [401, 'fix', 'The credentials are missing or unknown'],
+  forbidden: [403, 'fix', 'The credentials do not allow this request'],
+  key_not_found: [404, 'fix', 'The key has no record'],
+  request_in_progress: [409, 'same_key', 'The first request with this key is still running'],
+  idempotency_conflict: [409, 'fix', 'The key was used for a different request'],
+  outcome_unknown: [409, 'same_key', 'The operation may have happened'],
+  key_expired: [409, 'stop', 'The key has expired'],
+  stale_token: [409, 'stop', 'The caller no longer holds the reservation'],
+  already_completed: [409, 'stop', 'The record is already completed'],
+  response_not_kept: [409, 'stop', 'The operation is done, but its response was not kept'],
+  response_too_large: [413, 'fix', 'The response is too large to store'],
+  request_too_large: [413, 'fix', 'The request is too large'],
+  rate_limited: [429, 'same_key', 'Too many requests'],
+  quota_exceeded: [429, 'same_key', 'Too many idempotency keys are in use'],
+  unavailable: [503, 'same_key', 'onced is temporarily unavailable'],
+}
+
+class OncedError extends Error {
+  name = 'OncedError'
+  constructor(code, detail, { retry = codes[code][1], retry_after: retryAfter } = {}) {
+    super(`${code}: ${detail}`)
+    Object.assign(this, { code, detail, status: codes[code][0], retry, retryAfter })
+  }
+}
+
+/** The function of Client.once throws NotExecuted to say that nothing happened, so that it can run again. */
+class NotExecuted extends Error {
+  name = 'NotExecuted'
+}
+
+/** Returns the error for the first client. canChange says whether a retry can find out more. */
+function outcomeUnknown(canChange) {
+  const advice = canChange
+    ? 'It does not run again until its outcome is known.'
+    : 'Do not repeat it until it has been checked.'
+  const error = new OncedError('outcome_unknown', `This operation may have happened. ${advice}`)
+  return Object.assign(error, { status: 504, ...canChange ? { retryAfter: 1 } : { retry: 'stop' } })
+}
+
+// ---- options.cjs ----------------------------------------------------------------------------------------------------
+//
+// The options, their defaults, and durations.
 
 const operationOptions = { scope: '', lease: '30s', retention: '24h', tombstone: '0s', wait: '0s', onLapse: 'hold' }
 const clientOptions = { nodes: undefined, token: undefined, clusterId: undefined, log: console, timeout: '30s' }
@@ -46,67 +93,1631 @@ const middlewareOptions = {
   maxRequest: 1 << 20, maxResponse: 1 << 20, keepHeaders: [], mode: 'protect',
 }
 
-// ---- The middleware -------------------------------------------------------------------------------------------------
+const day = 24 * 3600_000
+/** The smallest and the largest value of each duration. */
+const durations = {
+  lease: [100, day], retention: [1000, 400 * day], tombstone: [0, 400 * day], wait: [0, 60_000], timeout: [1, day],
+}
 
-/** Returns a middleware that runs the next handler once for each idempotency key. */
-function onced(options) {
-  const settings = readOptions(options, middlewareOptions)
-  settings.navigationWait = (options?.wait ?? undefined) === undefined ? navigationWait : settings.wait
-  if (settings.key) settings.scope = settings.scope ? `${settings.scope} ${functionScope}` : functionScope
-  const { nodes, token, clusterId, log } = settings
-  const client = new Client({ nodes, token, clusterId, log, timeout: callTimeout })
-  const observer = settings.mode === 'observe' && new Observer(client, settings)
-  const handle = observer ? call => observer.observe(call) : call => protect(call, client, settings)
-  let isSilent = !settings.account // All callers share their keys, and nobody has said so.
-  if (settings.account === 'shared') settings.account = undefined
-  noteArrivals(Boolean(settings.key))
-  return function oncedMiddleware(request, response, next) {
-    const call = { ...adapt(request, response, next), middleware: oncedMiddleware }
-    // The middleware can be used twice. The key of a header does not replace that of a function.
-    const applies = appliesTo(call.req, settings) && (settings.key || !call.request.onced)
-    if (applies && isSilent) isSilent = !warnOfSharedKeys(call.req, log)
-    const done = applies ? handle(call) : pass(call)
-    if (call.framework === 'koa') return done // Other frameworks would take the end of a promise for a call of next.
+/** Returns the options with their defaults, and durations in milliseconds. */
+function readOptions(options = {}, defaults) {
+  if (typeof options === 'function') throw new TypeError('onced: the options are a function; expected an object')
+  const settings = { ...defaults }
+  for (const [name, value] of Object.entries(options)) {
+    const names = Object.keys(defaults)
+    if (!names.includes(name)) throw new TypeError(`onced: there is no option ${name}; expected ${names.join(', ')}`)
+    settings[name] = value ?? defaults[name]
+  }
+  for (const [name, value] of Object.entries(settings)) {
+    const [isValid, expected] = {
+      onLapse: [['hold', 'retry'].includes(value), '"hold" or "retry"'],
+      mode: [['protect', 'observe'].includes(value), '"protect" or "observe"'],
+      account: [!value || value === 'shared' || typeof value === 'function', 'a function of the request, or "shared"'],
+      key: [value === undefined || typeof value === 'function', 'a function of the request'],
+      keepHeaders: [Array.isArray(value), 'an array of header names'],
+      maxRequest: [value >= 0, 'a number of bytes'],
+      maxResponse: [value >= 0, 'a number of bytes'],
+    }[name] ?? [true]
+    if (!isValid) throw new TypeError(`onced: ${name} is ${JSON.stringify(value)}; expected ${expected}`)
+    if (name in durations) settings[name] = milliseconds(name, value)
+  }
+  return settings
+}
+
+/** The units of a duration in milliseconds, as in onced's settings. Months and years differ in length. */
+const durationUnits = new Map([
+  [1e-6, 'ns'], [1e-3, 'us µs μs'], [1, 'ms msec millisecond milliseconds'], [1000, 's sec secs second seconds'],
+  [60_000, 'm min mins minute minutes'], [3600_000, 'h hr hrs hour hours'], [day, 'd day days'], [7 * day, 'w week weeks'],
+].flatMap(([size, names]) => names.split(' ').map(unit => [unit, size])))
+
+/** Returns a text such as "1m30s", "24 h", or "30d" in milliseconds, or NaN. */
+function parseDuration(text) {
+  if (text === '0') return 0
+  let sum = 0
+  const rest = text.replace(/(\d+(?:\.\d*)?|\.\d+)\s*(\p{L}+)\s*/guy, (part, number, unit) => {
+    sum += unit === 'M' ? NaN : number * durationUnits.get(unit.toLowerCase()) // M can mean minutes or months.
+    return ''
+  })
+  return text && !rest ? sum : NaN
+}
+
+/** Returns a duration in milliseconds. Numbers are milliseconds. */
+function milliseconds(name, value) {
+  const [min, max] = durations[name]
+  const sum = typeof value === 'number' ? value : parseDuration(String(value).trim())
+  if (sum >= min && sum <= max) return Math.round(sum)
+  const expected = `a duration such as "30s", from ${min / 1000} to ${max / 1000} seconds`
+  throw new TypeError(`onced: ${name} is ${JSON.stringify(value)}; expected ${expected}`)
+}
+
+/** Returns the addresses of the nodes for http.request. */
+function parseNodes(nodes) {
+  return [nodes].flat().join().split(',').map(text => {
+    const [, protocol, host, port] = /^\s*(https?:)\/\/([^/?#@\s]+?)(?::(\d+))?\/?\s*$/.exec(text) ?? []
+    if (!host) throw new TypeError(`onced: ${JSON.stringify(text)} is not a node; expected http(s)://HOST:PORT`)
+    return { protocol, host: host.replace(/^\[|\]$/g, ''), port: port ?? (protocol === 'http:' ? 80 : 443) }
+  })
+}
+
+// ---- api.cjs --------------------------------------------------------------------------------------------------------
+//
+// Converts between the values of JavaScript and the fields of the HTTP API.
+
+/** Returns the refusal of a node, or undefined if the call must be repeated. */
+function errorOf({ status, type = '', json }) {
+  if (!json?.code || json.code === 'unavailable') return
+  const isKnown = json.code in codes
+  // An unknown code is from a newer node, or from something else, such as a proxy.
+  if (!isKnown && !(status < 500 && type.startsWith('application/problem+json'))) return
+  const error = new OncedError(isKnown ? json.code : 'unavailable', json.detail, isKnown ? json : {})
+  return Object.assign(error, { record: json.record, fromNode: true })
+}
+
+/**
+ * Returns the text that identifies an account, or undefined if there is no account. Throws a TypeError if different
+ * accounts would get the same text, because they would then get each other's responses.
+ * @param {any} value
+ * @returns {string | undefined}
+ */
+function accountOf(value) {
+  if (!value && !Number.isNaN(value)) return undefined
+  const flaw = flawOf(value)
+  if (!flaw) return String(value)
+  throw new TypeError(`onced: the account is ${flaw}; expected an ID, such as a string or a number`)
+}
+
+/**
+ * Returns why a value cannot identify an account or an operation, or undefined if it can.
+ * @param {any} value
+ * @returns {string | undefined}
+ */
+function flawOf(value) {
+  if (['function', 'symbol'].includes(typeof value)) return `a ${typeof value}`
+  if (value === undefined || value === null || typeof value === 'boolean') return String(value)
+  if (typeof value === 'number') return Number.isFinite(value) ? undefined : String(value)
+  if (typeof value.then === 'function') return 'a promise that was not awaited'
+  if (value instanceof Error) return 'an error'
+  if (Array.isArray(value)) {
+    const flaw = value.length === 0 ? 'no items' : Array.from(value, flawOf).find(Boolean)
+    return flaw && `an array with ${flaw}`
+  }
+  const text = typeof value.toString === 'function' ? String(value) : ''
+  if (/\[object [\w ]+\]/.test(text) || typeof value === 'object' && ['', 'Invalid Date'].includes(text)) {
+    return `an object whose text is ${JSON.stringify(text.slice(0, 100))}`
   }
 }
 
-/** @type {(call: { next: Function }) => Promise<unknown>} */
-const pass = async call => call.next()
+/** Returns the name of an account as the API accepts it. If its characters or its length must change, a hash is added. */
+function tenantOf(account) {
+  if (/^[\w.:@-]{1,128}$/.test(account) && !/@[\w-]{22}$/.test(account)) return account
+  const hash = createHash('sha256').update('onced account v1 ' + account).digest().subarray(0, 16).toString('base64url')
+  return `${account.replace(/[^\w.:@-]/gu, '_').slice(0, 105)}@${hash}`
+}
+
+/** Returns options as fields of the API: onLapse becomes on_lapse, and numbers are milliseconds. */
+function apiFields(options) {
+  const fields = Object.entries(options).filter(([, value]) => value !== undefined).map(([name, value]) => {
+    const field = name.replace(/[A-Z]/g, letter => '_' + letter.toLowerCase())
+    return [field, name in durations ? `${milliseconds(name, value)}ms` : value]
+  })
+  return Object.fromEntries(fields)
+}
+
+/** Returns the fields of a complete call. */
+function completion({ outcome, reason, status, headers = {}, body = '', body_omitted }) {
+  if (outcome) return { outcome, reason }
+  const linesOf = ([name, value]) => [value].flat().map(one => [titleCase(name), String(one)])
+  const response = { status, headers: Object.entries(headers).flatMap(linesOf) }
+  if (body_omitted) return { response: { ...response, body_omitted } }
+  const bytes = Buffer.from(body)
+  const text = bytes.toString()
+  const isText = Buffer.from(text).equals(bytes)
+  return { response: { ...response, ...isText ? { body: text } : { body_base64: bytes.toString('base64') } } }
+}
+
+function bytesOf({ body = '', body_base64: base64 }) {
+  return base64 === undefined ? Buffer.from(body) : Buffer.from(base64, 'base64')
+}
+
+function parseObject(bytes) {
+  try {
+    return Object(JSON.parse(bytes))
+  } catch {}
+}
+
+const titleCase = name => name.replace(/(^|-)[a-z]/g, letter => letter.toUpperCase())
+
+// ---- limits.cjs -----------------------------------------------------------------------------------------------------
+//
+// Time limits and sizes that several modules use, and functions that wait.
+
+const callTimeout = 10_000 // for reserving a key, and for storing a response before the client gets an error
+const recordTimeout = 300_000 // for storing the outcome in the background
+const cancelTimeout = 60_000 // for canceling a reserve that failed
+const maxGrantAge = 1000 // of the last reserve or renew when the operation starts
+const navigationWait = 10_000 // the default of wait for a browser, which shows only the response to a second click
+const maxDecoded = 64 << 20 // bytes that stored data can have after decompression
+
+const tryTimeout = 5000
+
+const sleep = ms => new Promise(resolve => setTimeout(resolve, ms))
+
+/** Returns the result of a promise, or undefined after ms. */
+function within(ms, promise) {
+  let timer
+  const timeout = new Promise(resolve => { timer = setTimeout(resolve, ms) })
+  return Promise.race([promise, timeout]).finally(() => clearTimeout(timer))
+}
+
+// ---- binding.cjs ----------------------------------------------------------------------------------------------------
+//
+// Choosing the cluster.
+//
+// Another cluster does not know the keys, so it would run their operations again. Each call therefore names its
+// cluster, and the nodes of other clusters refuse it. An identity is what a node says about its cluster:
+// { cluster, members }. Sightings are the identities that were seen at each address of the list.
+
+const unknownCluster = 'unknown' // Every node that reads the header refuses this name.
+const probeTimeout = 1200
+const samples = 8 // before a cluster with one member counts, because it can be a stray node behind a load balancer
+const silence = 2000 // for which a client looks for its cluster before it switches to another one
+// The pause after a client has found its cluster. Without it, the probes could take every turn of that cluster at a load
+// balancer, and leave the other nodes to the calls.
+const calmTime = 5000
+const trustTime = 1000 // after the last response of a node that ignores the header; another one may take its address
+const maxHeld = 10_000 // reservations that a client remembers
+
+/** Binding ties a client to one cluster. send sends a request to a node once. */
+class Binding {
+  #cluster // undefined until it is chosen
+  #members = 0 // the largest number that the cluster or its predecessors have had
+  #isMute = false // The addresses respond, but name no cluster, like mocks.
+  #responses = 0 // that have named the cluster
+  #calmUntil = 0
+  #addresses
+  #heard = [] // the refusals since the last survey, by address
+  #survey // the running one, which all calls share
+  // A developer's new node issues the same tokens as its predecessor did.
+  #held = new Set() // the open reservations on such a node
+  #orphans = new Set() // those that were open when the node was replaced
+
+  constructor(nodes, pin, log, send) {
+    if (pin && !isClusterID(pin)) {
+      const expected = 'the 32 hexadecimal digits that onced status shows'
+      throw new TypeError(`onced: the cluster ID is ${JSON.stringify(pin)}; expected ${expected}`)
+    }
+    this.#cluster = pin || undefined
+    this.#addresses = nodes.map(() => ({ enforces: false, trustedUntil: 0, isForeign: false }))
+    this.names = nodes.map(({ host, port }) => `${host}:${port}`)
+    this.isLoopback = nodes.length === 1 && /^(localhost|127(\.\d+){3}|::1)$/i.test(nodes[0].host)
+    Object.assign(this, { isPinned: Boolean(pin), log, send })
+  }
+
+  /** @returns {string} the value of the header Onced-Cluster */
+  get name() {
+    return this.#cluster ?? unknownCluster
+  }
+
+  /** @returns {boolean} whether the cluster is a developer's single node */
+  get #isLocal() {
+    return this.isLoopback && this.#members === 1 && !this.isPinned
+  }
+
+  /** Chooses a cluster before the first call. Returns a promise for why that is impossible, or undefined. */
+  bind() {
+    return this.#cluster || this.#isMute ? undefined : this.#startSurvey()
+  }
+
+  /** Reconsiders the choice after a node of another cluster has refused a call. The result is like that of bind. */
+  rebind(index, { named, identity }) {
+    if (this.isPinned || named !== this.name || !identity.members || performance.now() < this.#calmUntil) return
+    if (this.#cluster && !mayReplace(identity, this.#cluster, this.#isLocal)) return
+    this.#heard[index] = identity
+    return this.#startSurvey()
+  }
+
+  /** Sends a request once, unless the node belongs to another cluster and would not refuse it. */
+  async call(index, request, timeout) {
+    const address = this.#addresses[index]
+    const named = request.headers['onced-cluster']
+    if (named !== unknownCluster && !address.enforces && performance.now() >= address.trustedUntil) {
+      const { identity, error } = await this.#probe(index, Math.min(timeout, tryTimeout))
+      if (error) return { error, unsent: true }
+      address.isForeign = Boolean(identity) && identity.cluster !== named
+      if (address.isForeign) return this.#refusal(named, identity, true)
+    }
+    const result = this.#observe(index, await this.send(request, timeout))
+    const { identity, status } = result
+    address.trustedUntil = !identity && status < 500 && named !== unknownCluster ? performance.now() + trustTime : 0
+    // With another status, a proxy has dropped the header of the request.
+    return identity && identity.cluster !== named ? this.#refusal(named, identity, status === 503) : result
+  }
+
+  /** Reports whether an address belonged to another cluster when it was last checked, and would not refuse a call. */
+  isForeign(index) {
+    const { isForeign, enforces } = this.#addresses[index]
+    return isForeign && !enforces
+  }
+
+  /** Remembers an open reservation. Returns false if it is one of a replaced node, or looks the same as one. */
+  hold(reservation) {
+    if (this.#orphans.has(reservation)) return false
+    if (this.#isLocal) addBounded(this.#held, reservation)
+    return true
+  }
+
+  /** Forgets a reservation that was completed or released. */
+  drop(reservation) {
+    this.#held.delete(reservation)
+  }
+
+  #refusal(named, identity, unsent) {
+    const found = `the node is in cluster ${identity.cluster}`
+    let error = `${found}, but this caller uses cluster ${named}; correct the node or the list of nodes, ` +
+      'or restart the caller if its cluster is gone for good'
+    if (this.isPinned) error = `${found}, but the cluster ID is set to ${named}; correct the list of nodes or the ID`
+    if (named === unknownCluster) error = 'the node is starting'
+    if (!identity.cluster) error = 'the node has not found its cluster yet'
+    return { error, unsent, refusal: { named, identity } }
+  }
+
+  #observe(index, result) {
+    const { identity, status } = result
+    // The error of a proxy says nothing about its nodes.
+    if (identity || status < 500) this.#addresses[index].enforces = Boolean(identity)
+    this.#count(identity)
+    return result
+  }
+
+  #count(identity) {
+    if (!identity || identity.cluster !== this.#cluster) return
+    this.#responses++
+    this.#members = Math.max(this.#members, identity.members)
+  }
+
+  /** Asks an address for its cluster on a new connection, so that a load balancer picks a node again. */
+  async #probe(index, timeout, signal) {
+    let status
+    for (const path of ['/readyz', '/v1/cluster']) { // Earlier releases name their cluster only in the second.
+      const result = this.#observe(index, await this.send({ index, path, signal }, timeout))
+      if (result.error || result.identity) return result
+      const { cluster_id: cluster, members } = result.json ?? {}
+      status = result.status
+      if (status === 200 && typeof cluster === 'string') {
+        const identity = { cluster, members: members?.length ?? 0 }
+        this.#count(identity)
+        return { identity }
+      }
+    }
+    return { isMute: status < 500 && status !== 401 || status === 501 }
+  }
+
+  #startSurvey() {
+    if (this.#survey) return this.#survey
+    const probes = new AbortController()
+    setMaxListeners(1000, probes.signal) // Each probe adds one.
+    const heard = this.#heard.splice(0) // in case a proxy does not pass the probes
+    this.#survey = (this.#cluster ? this.#chooseNext(heard, probes) : this.#chooseFirst(heard, probes)).finally(() => {
+      probes.abort()
+      this.#survey = undefined
+    })
+    return this.#survey
+  }
+
+  /** Returns the identities at an address. A cluster with several members hides those with one. */
+  async #sample(index, heard, signal) {
+    let seen = sighted([], heard)
+    for (let i = 0; i < samples && !signal.aborted; i++) {
+      const { identity, isMute } = await this.#probe(index, probeTimeout, signal)
+      seen = sighted(seen, identity)
+      if (seen.length === 0) return { seen, isMute }
+      const large = seen.find(({ members }) => members > 1)
+      if (large) return { seen: [large] }
+    }
+    return { seen }
+  }
+
+  async #chooseFirst(heard, { signal }) {
+    const sightings = this.names.map(() => [])
+    const pending = new Map(this.names.map((_, i) => [i, this.#sample(i, heard[i], signal).then(r => ({ i, ...r }))]))
+    const isNamed = () => sightings.flat().length > 0
+    let mute = 0
+    while (pending.size > 0) {
+      const { i, seen, isMute } = await Promise.race(pending.values())
+      pending.delete(i)
+      sightings[i] = seen
+      if (isMute) mute++
+      if (seen.some(identity => hasMajority(sightings, identity))) break
+      if (!isNamed() && heard.length === 0 && 2 * mute > sightings.length) break
+    }
+    this.#isMute = !isNamed() && mute > 0
+    this.#use(firstCluster(sightings), sightings)
+    if (this.#cluster || !isNamed()) return
+    const lines = sightings.flatMap((seen, i) => seen.length === 0
+      ? `${this.names[i]} names no cluster`
+      : seen.map(({ cluster, members }) => `${this.names[i]} is in cluster ${cluster} (members: ${members})`))
+    const fix = 'correct the list of nodes, start the missing nodes, or set the cluster ID'
+    return `cannot tell which cluster to use: ${lines.join(', ')}; ${fix}`
+  }
+
+  /** Looks for the cluster at all addresses. If it stays silent, switches to one that may replace it. */
+  async #chooseNext(heard, probes) {
+    const [current, responses, end] = [this.#cluster, this.#responses, performance.now() + silence]
+    const isSilent = () => this.#responses === responses
+    const sightings = await Promise.all(this.names.map(async (_, index) => {
+      let seen = sighted([], heard[index])
+      for (let n = 0; isSilent() && (performance.now() < end || n < samples && seen.length > 0); n++) {
+        seen = sighted(seen, (await this.#probe(index, probeTimeout, probes.signal)).identity)
+        if (isSilent()) await sleep(silence / (2 * samples))
+        else probes.abort()
+      }
+      return seen
+    }))
+    const next = nextCluster(sightings, current, this.#isLocal)
+    if (!isSilent()) this.#calmUntil = performance.now() + calmTime
+    if (!next || !isSilent()) return
+    if (!descends(next, current)) {
+      for (const reservation of this.#held) addBounded(this.#orphans, reservation)
+      this.#held.clear()
+    }
+    this.#use(next, sightings)
+    this.log.warn(`onced: the cluster ${current} no longer responds; switching to ${next}, which replaces it`)
+  }
+
+  #use(cluster, sightings) {
+    this.#cluster = cluster
+    this.#heard = []
+    for (const identity of sightings.flat()) this.#count(identity)
+  }
+}
+
+const isClusterID = text => typeof text === 'string' && /^[0-9a-f]{32}$/.test(text)
+
+/** Reports whether a cluster comes from old. A restore or a recovery drops 8 digits of the ID, and appends new ones. */
+function descends(cluster, old) {
+  if (cluster === old || !isClusterID(cluster) || !isClusterID(old)) return false
+  return [8, 16, 24].some(shift => cluster.startsWith(old.slice(shift)))
+}
+
+/** Reports whether a client may switch to a cluster once the current one no longer responds. */
+function mayReplace({ cluster, members }, current, isLocal) {
+  return descends(cluster, current) || isLocal && members === 1 && !descends(current, cluster)
+}
+
+/** Returns the cluster that a client starts with, or undefined if none or several qualify. */
+function firstCluster(sightings) {
+  let clusters = clustersIn(sightings, identity => hasMajority(sightings, identity))
+  if (clusters.length === 0) clusters = clustersIn(sightings, ({ members }) => members >= sightings.length)
+  return only(clusters)
+}
+
+/** Returns the cluster that replaces the current one, or undefined. */
+function nextCluster(sightings, current, isLocal) {
+  const qualifies = identity => mayReplace(identity, current, isLocal)
+  return only(clustersIn(sightings, qualifies)) ??
+    only(clustersIn(sightings, identity => qualifies(identity) && hasMajority(sightings, identity)))
+}
+
+function hasMajority(sightings, { cluster }) {
+  return 2 * sightings.filter(seen => seen.some(other => other.cluster === cluster)).length > sightings.length
+}
+
+const clustersIn = (sightings, test) => [...new Set(sightings.flat().filter(test).map(({ cluster }) => cluster))]
+
+const only = list => list.length === 1 ? list[0] : undefined
+
+/** Adds an identity to a list, unless its node does not know its cluster yet. */
+function sighted(seen, identity) {
+  const isKnown = seen.some(({ cluster, members }) => cluster === identity?.cluster && members === identity.members)
+  return identity?.cluster && identity.members && !isKnown ? [...seen, identity] : seen
+}
+
+/** Returns the identity in a response. Earlier releases send none. A refusal has it too, in case a proxy drops headers. */
+function identityOf({ 'onced-cluster': cluster = '', 'onced-members': members }, refusal) {
+  if (typeof refusal?.id === 'string') return { cluster: refusal.id, members: Number(refusal.members) }
+  return /^\d+$/.test(members) ? { cluster, members: Number(members) } : undefined
+}
+
+/** Identifies a reservation. There is no account, because calls can leave that to the credentials. */
+const reservationOf = (key, token, { scope } = {}) => JSON.stringify([scope || '', String(key), token])
+
+function addBounded(set, value) {
+  if (set.add(value).size > maxHeld) set.delete(set.values().next().value)
+}
+
+// ---- shutdown.cjs ---------------------------------------------------------------------------------------------------
+//
+// Shutdown.
+//
+// - If the service does not handle SIGTERM or SIGINT, the signal ends the process when the running operations have
+//   ended and their responses are sent. New operations are refused. A second signal ends the process immediately.
+// - If the service handles the signal, it decides when to exit. server.close() waits for the running operations,
+//   even for those whose client has left.
+// - When the process exits, or fails with an uncaught exception, the responses that are not stored yet are stored, the
+//   outcome of running operations becomes unknown, and keys whose operation has not started are released.
+
+const unfinished = new Set() // operations, and responses that are being sent
+const signals = ['SIGTERM', 'SIGINT']
+let stopSignal, stopStatus
+
+// If a process loads several copies of this file, they share the functions of the first one. Otherwise, a signal would
+// end the process without waiting for the operations of the other copies.
+const shutdown = process[Symbol.for('onced.shutdown')] ??= { begin, end, isStopping: () => stopSignal !== undefined }
+
+function begin(task) {
+  if (unfinished.size === 0) {
+    process.on('exit', sendLastCalls)
+    // These listeners stay when the tasks end. Node.js drops a signal that has arrived if its last listener is removed.
+    for (const signal of signals) if (process.listenerCount(signal) === 0) process.on(signal, stop)
+  }
+  unfinished.add(task)
+}
+
+function end(task) {
+  if (!unfinished.delete(task) || unfinished.size > 0) return
+  process.off('exit', sendLastCalls)
+  if (stopSignal) exitBySignal()
+}
+
+function stop(signal, number) {
+  if (stopSignal) process.exit(128 + number)
+  // The service handles the signal. Some packages do so only if they have the only listener.
+  if (process.listenerCount(signal) > 1) return process.off(signal, stop)
+  stopSignal = signal
+  stopStatus = 128 + number
+  if (unfinished.size === 0) exitBySignal()
+  console.warn(`onced: ${signal}: waiting for running operations. Repeat the signal to end the process immediately.`)
+}
+
+/** Ends the process as the signal would have done without a listener. */
+function exitBySignal() {
+  process.off(stopSignal, stop)
+  sendLastReports()
+  process.kill(process.pid, stopSignal)
+  process.exit(stopStatus) // The first process of a container ignores the signal.
+}
+
+/** @type {WeakMap<object, Set<Operation>>} */
+const operationsOf = new WeakMap() // by server
 
 /**
- * Reports whether a request needs a key, or can have one.
- * @param {http.IncomingMessage} req
- * @param {{ optional: boolean, key?: Function }} settings
- * @returns {boolean}
+ * Delays the 'close' event of a server, and thus the callback of server.close(), until an operation has stopped or its
+ * timeout has passed. Node.js waits only for connections, and an operation continues without one.
+ * @param {import('node:net').Server | undefined} server
+ * @param {Operation} operation
  */
-function appliesTo(req, settings) {
-  if (['GET', 'HEAD', 'OPTIONS', 'TRACE'].includes(req.method)) return false
-  return needsKey(req, settings) || Boolean(settings.key) || headerLines(req, 'idempotency-key').length > 0
+function delayClose(server, operation) {
+  if (!server) return
+  const operations = operationsOf.get(server) ?? new Set()
+  operation.stopped.then(() => operations.delete(operation))
+  operations.add(operation)
+  if (operationsOf.has(server)) return
+  operationsOf.set(server, operations)
+  const { emit } = server
+  server.emit = function (event, ...args) {
+    if (event !== 'close' || operations.size === 0) return emit.call(this, event, ...args)
+    const ends = [...operations].map(({ settings, stopped }) => within(settings.timeout, stopped))
+    Promise.all(ends).then(() => process.nextTick(() => emit.call(this, event, ...args)))
+    return true
+  }
+}
+
+function sendLastCalls() {
+  sendNow([...unfinished].flatMap(task => task.lastCalls ? [task.lastCalls()] : []))
+}
+
+function sendLastReports() {
+  sendNow([...tallies].flatMap(tally => tally.lastCalls()))
 }
 
 /**
- * PUT and DELETE requests can be repeated by definition, so they do not need a key.
- * @type {(req: http.IncomingMessage, settings: { optional: boolean }) => boolean}
+ * Only synchronous code can run when the process exits, so this function waits for a thread that sends the calls.
+ * @param {object[][]} calls the requests of each call, for one node after the other
  */
-const needsKey = (req, { optional }) => ['POST', 'PATCH'].includes(req.method) && !optional
+function sendNow(calls) {
+  if (calls.length === 0) return
+  const done = new Int32Array(new SharedArrayBuffer(4))
+  new Worker(lastCallsThread, { eval: true, execArgv: [], workerData: { calls, done } })
+  Atomics.wait(done, 0, 0, 3000)
+}
 
-const credentials = /^(authorization|cookie)$|(^|-)(api-?key|token|jwt)(-|$)/
+// This is text, because bundlers would change the code of a function.
+const lastCallsThread = `
+  const { calls, done } = require('node:worker_threads').workerData
+  const send = ({ body, ...options }) => new Promise(resolve => {
+    const { request: start } = require(options.protocol === 'https:' ? 'node:https' : 'node:http')
+    const request = start({ ...options, timeout: 1000 }, response => resolve(response.statusCode < 500))
+    request.on('timeout', () => request.destroy()).on('error', () => resolve(false)).end(body)
+  })
+  Promise.all(calls.map(async requests => {
+    for (const request of requests) if (await send(request)) return
+  })).then(() => {
+    Atomics.store(done, 0, 1)
+    Atomics.notify(done, 0)
+  })`
+
+/** @type {Set<Tally>} those that have counted a request */
+const tallies = new Set()
+
+// ---- operation.cjs --------------------------------------------------------------------------------------------------
+//
+// Steps 2 and 4 of a protected request: reserves its key, and records its outcome.
+
+/** These refusals mean that the caller no longer holds its reservation. */
+const lostCodes = ['stale_token', 'already_completed', 'outcome_unknown']
+
+/** Operation reserves a key, renews the lease, and records the outcome. */
+class Operation {
+  token = 0 // 0 while there is no reservation
+  attempt = 0
+  #owner // of the reservation
+  #onStop
+  stopped = new Promise(resolve => { this.#onStop = resolve }) // when nothing is left to record
+  #leaseEnds = 0 // in the cluster's time
+  #granted = 0 // when the last successful reserve or renew was sent, in this process's time
+  #expired = false // The lease had ended before it was renewed.
+  #ending // how the operation ended
+  #recording = Promise.resolve()
+  #timer // of the next renewal
+  #lost = new AbortController()
+
+  constructor(client, settings, id) {
+    Object.assign(this, { client, settings, id })
+    this.options = { account: id.account, scope: settings.scope } // of all calls
+    this.#owner = randomUUID() + id.tag
+  }
+
+  /** Step 2. Returns the stored response of a duplicate, or undefined if the operation can start now. */
+  async reserve(wait = this.settings.wait) {
+    const { lease } = this.settings
+    const refuseIfStopping = () => {
+      if (!shutdown.isStopping()) return
+      throw new OncedError('unavailable', 'the service is shutting down; nothing was started')
+    }
+    try {
+      refuseIfStopping()
+      shutdown.begin(this)
+      const granted = await this.#reserve(wait)
+      if (granted.replayed) {
+        this.stop()
+        return granted
+      }
+      // Others may conclude that an operation never happened if it does not start soon after its last renewal.
+      const isRecent = () => performance.now() - this.#granted < Math.min(lease, maxGrantAge)
+      for (let i = 0; i < 5 && !isRecent() && !this.#expired; i++) await this.#renew()
+      if (!isRecent() || this.#expired) throw new Error('the lease may have ended before the operation could start')
+      refuseIfStopping()
+    } catch (error) {
+      if (!this.token) {
+        this.stop()
+        throw error
+      }
+      this.record({ outcome: 'not-executed' })
+      throw new OncedError('unavailable', `nothing was started: ${error.message}`)
+    }
+    this.#ending = { outcome: 'unknown', reason: 'the process ended before the operation' }
+    this.#renewAfter(Math.min(lease / 3, (this.#granted + lease - performance.now()) / 2))
+  }
+
+  /**
+   * Step 2 of an operation that runs in any case, so that the age of its reservation does not matter. Returns whether
+   * it has one. If not, the operation was completed before. After an error, the caller tries again or calls stop.
+   * @param {number} wait
+   * @returns {Promise<boolean>}
+   */
+  async claim(wait) {
+    shutdown.begin(this)
+    this.#owner = randomUUID() + this.id.tag // A reserve that fails can cancel its owner.
+    this.#ending = { outcome: 'unknown', reason: 'the process ended before the operation' }
+    if (!(await this.#reserve(wait)).replayed) this.#renewAfter(this.settings.lease / 3)
+    return this.token > 0
+  }
+
+  /** Returns what the operation itself can use. */
+  reservation() {
+    return { key: this.id.key, token: this.token, attempt: this.attempt, signal: this.#lost.signal }
+  }
+
+  /**
+   * Step 4. Sends the outcome to the cluster until it is accepted or refused. The result says whether it is recorded.
+   * If not, other is the response that another attempt has stored, and refusal is why the key is not available.
+   */
+  record(ending) {
+    shutdown.begin(this)
+    this.#ending = ending
+    this.#recording = this.#recording.then(() => this.#record(ending)).finally(() => {
+      if (this.#ending === ending) this.stop()
+    })
+    return this.#recording
+  }
+
+  /** Notes that nothing is left to record. */
+  stop() {
+    this.#ending = undefined
+    clearTimeout(this.#timer)
+    this.#onStop()
+    shutdown.end(this)
+  }
+
+  async #record(ending) {
+    const { client, id: { key }, options } = this
+    const deadline = performance.now() + recordTimeout
+    for (let delay = 20; performance.now() < deadline; delay = Math.min(2 * delay, 2000)) {
+      try {
+        if (!this.token) { // The reservation was lost. Reserve the key again, only to store the response.
+          this.#owner = randomUUID() + this.id.tag
+          const granted = await this.#reserve(0)
+          if (granted.replayed) return { other: granted }
+        }
+        const { expires_at } = ending.outcome === 'not-executed'
+          ? await client.release(key, this.token, options)
+          : await client.complete(key, this.token, ending.outcome === 'executed' ? ending.response : ending, options)
+        return { recorded: true, expires_at }
+      } catch (error) {
+        client.log.warn(`onced: recording the outcome of an operation failed: ${error}`)
+        const result = this.#afterRefusal(error, ending)
+        if (result) return result
+        await sleep(delay)
+      }
+    }
+    client.log.error('onced: the outcome of an operation could not be stored')
+    return {}
+  }
+
+  /** Returns the final result, or undefined if the outcome must be sent again. */
+  #afterRefusal(error, ending) {
+    const isExecuted = ending.outcome === 'executed'
+    if (isExecuted && ['response_too_large', 'invalid_request'].includes(error.code)) {
+      const { status, headers, body_omitted: isShort } = ending.response
+      ending.response = { status, headers: isShort ? {} : headers, body_omitted: true }
+    } else if (this.token && lostCodes.includes(error.code)) {
+      if (!isExecuted) return { refusal: error }
+      this.token = 0
+    } else if (error.code === 'outcome_unknown' && error.record) {
+      this.token = error.record.token // Another attempt has an unknown outcome. The outcome of this one is known.
+    } else if (['request_in_progress', 'idempotency_conflict', 'key_expired', 'outcome_unknown'].includes(error.code)) {
+      return { refusal: error }
+    }
+  }
+
+  async #reserve(wait, fingerprint = this.id.fingerprint) {
+    const { client, id, settings: { lease, retention, tombstone, onLapse, timeout } } = this
+    const { key, route, request } = id
+    const sent = performance.now()
+    let granted
+    try {
+      granted = await client.reserve(key, {
+        ...this.options, owner: this.#owner, fingerprint, route, request,
+        lease, retention, tombstone, onLapse, timeout, wait,
+      })
+    } catch (error) {
+      const { code, record } = error
+      if (['request_in_progress', 'outcome_unknown'].includes(code)) this.#compareTags(record)
+      const isRetry = code === 'idempotency_conflict' && record?.owner?.endsWith(id.tag)
+      if (!isRetry || fingerprint !== id.fingerprint) throw error
+      // The fingerprint covers something that the client has not sent, such as the location of an uploaded file.
+      this.#owner = randomUUID() + id.tag
+      return this.#reserve(wait, record.fingerprint)
+    }
+    if (!granted.replayed) {
+      this.token = granted.token
+      this.attempt = granted.attempt
+      this.#extended(sent, granted)
+    } else if (id.needsTag) { // A replay does not contain the owner.
+      this.#compareTags(await client.get(key, this.options).catch(error => {
+        if (error.code !== 'key_not_found') throw error // Otherwise, the record has just expired.
+      }))
+    }
+    return granted
+  }
+
+  /**
+   * Throws a conflict if a record with this operation's fingerprint belongs to a different request.
+   * @param {{ owner?: string }} [record]
+   */
+  #compareTags({ owner = '' } = {}) {
+    if (!this.id.needsTag || !/~[\w-]{22}$/.test(owner) || owner.endsWith(this.id.tag)) return
+    throw new OncedError('idempotency_conflict', 'the key was first used for a different request')
+  }
+
+  async #renew(timeout) {
+    const sent = performance.now()
+    const { lease } = this.settings
+    this.#extended(sent, await this.client.renew(this.id.key, this.token, { ...this.options, lease, timeout }))
+  }
+
+  #extended(sent, { lease_expires_at: time }) {
+    const leaseEnds = Date.parse(time)
+    if (this.#leaseEnds && leaseEnds - this.settings.lease >= this.#leaseEnds) this.#expired = true
+    this.#leaseEnds = leaseEnds
+    this.#granted = sent
+  }
+
+  #renewAfter(delay) {
+    const { lease, onLapse } = this.settings
+    this.#timer = setTimeout(async () => {
+      let next = lease / 3
+      try {
+        await this.#renew(lease / 3)
+      } catch (error) {
+        if (!this.#ending) return
+        this.client.log.warn(`onced: renewing the lease of a running operation failed: ${error}`)
+        const isLost = lostCodes.includes(error.code)
+        // With onLapse: 'retry', another attempt can start when the lease ends.
+        const isEnding = onLapse === 'retry' && performance.now() > this.#granted + lease * 5 / 6
+        if (isLost || isEnding) this.#lost.abort(error)
+        if (isLost) return
+        next = lease / 12
+      }
+      if (this.#ending) this.#renewAfter(next)
+    }, Math.max(delay, 0)).unref()
+  }
+
+  /** Returns the requests that tell the cluster how the operation ended if the process exits now. */
+  lastCalls() {
+    const { outcome, reason, response } = this.#ending ?? { outcome: 'not-executed' }
+    const { token, options, id: { key } } = this
+    if (!token && outcome === 'executed') return []
+    if (!token) return this.client.lastRequests(key, 'release', { owner: this.#owner }, options)
+    if (outcome === 'not-executed') return this.client.lastRequests(key, 'release', { token }, options)
+    return this.client.lastRequests(key, 'complete', { token, ...completion(response ?? { outcome, reason }) }, options)
+  }
+}
+
+// ---- results.cjs ----------------------------------------------------------------------------------------------------
+//
+// The results of Client.once.
+//
+// The body is plain JSON, which every client can read. The header Onced-Types says which of its values stand for other
+// types. It is "js1:" and compressed JSON: a list of [distance, type, names], where distance counts the values since
+// the previous entry, in the order of the body, and names are the members of an object that are undefined. The header
+// is "none" if the result could not be encoded.
+
+const typesPrefix = 'js1:'
+const maxTypes = 128 << 10 // The cluster accepts 320 KiB of headers.
+
+/** @type {Record<string, { has(value: any): boolean, toJSON(value: any): unknown, from(json: any): unknown }>} */
+const extraTypes = {
+  undefined: { has: value => value === undefined, toJSON: () => null, from: () => undefined },
+  ...Object.fromEntries(['NaN', 'Infinity', '-Infinity', '-0'].map(name => {
+    const number = Number(name)
+    return [name, { has: value => Object.is(value, number), toJSON: () => number, from: () => number }]
+  })),
+  BigInt: { has: value => typeof value === 'bigint', toJSON: String, from: BigInt },
+  Date: { has: is.isDate, toJSON: date => date.toJSON(), from: text => new Date(text ?? NaN) },
+  Buffer: { has: Buffer.isBuffer, toJSON: bytes => bytes.toJSON(), from: ({ data }) => Buffer.from(data) },
+  Uint8Array: { has: is.isUint8Array, toJSON: Array.from, from: items => Uint8Array.from(items) },
+  Map: { has: is.isMap, toJSON: Array.from, from: entries => new Map(entries) },
+  Set: { has: is.isSet, toJSON: Array.from, from: items => new Set(items) },
+}
 
 /**
- * Logs a warning if a request has credentials. Reports whether it has.
- * @param {http.IncomingMessage} req
- * @param {{ warn(message: string): void }} log
+ * Returns the name of a value's type in extraTypes, or undefined.
+ * @param {unknown} value
+ * @returns {string | undefined}
+ */
+function extraTypeOf(value) {
+  const isPlain = typeof value === 'string' || typeof value === 'number' && value !== 0 && Number.isFinite(value)
+  return isPlain ? undefined : Object.keys(extraTypes).find(name => extraTypes[name].has(value))
+}
+
+/**
+ * Returns the response that stores a result. If that is impossible, the response has no body.
+ * @param {unknown} result
+ * @returns {{ status: number, headers: Record<string, string>, body?: string, body_omitted?: boolean }}
+ */
+function responseOf(result) {
+  const headers = { 'content-type': 'application/json' }
+  const entries = []
+  let distance = 0
+  const note = (...entry) => {
+    entries.push([distance, ...entry])
+    distance = 0
+  }
+  function replace(name, json) { // json is the result of toJSON, if the value has this method.
+    const original = extraTypeOf(this[name]) ? this[name] : json
+    const type = extraTypeOf(original)
+    const isDropped = json === undefined || ['function', 'symbol'].includes(typeof json)
+    if (isDropped && !Array.isArray(this)) return undefined
+    if (type) note(type)
+    const value = type ? extraTypes[type].toJSON(original) : json
+    const isObject = typeof value === 'object' && value !== null && !Array.isArray(value)
+    const names = isObject ? Object.keys(value).filter(member => value[member] === undefined) : []
+    if (names.length > 0) note('Object', names)
+    distance++
+    return value
+  }
+  try {
+    const body = JSON.stringify(result, replace) ?? ''
+    if (entries.length === 0) return { status: 200, headers, body }
+    const list = Buffer.from(JSON.stringify(entries))
+    const types = typesPrefix + zlib.deflateRawSync(list).toString('base64')
+    if (types.length > maxTypes || list.length > maxDecoded) throw new RangeError('too many types')
+    return { status: 200, headers: { ...headers, 'onced-types': types }, body }
+  } catch {
+    return { status: 200, headers: { ...headers, 'onced-types': 'none' }, body_omitted: true }
+  }
+}
+
+/**
+ * Returns the result that a response stores.
+ * @param {{ headers?: string[][], body?: string, body_base64?: string, body_omitted?: boolean }} response
+ * @returns {unknown}
+ */
+function resultOf(response) {
+  const types = response.headers?.find(([name]) => name.toLowerCase() === 'onced-types')?.[1]
+  if (response.body_omitted) {
+    const reason = types === 'none' ? 'could not be encoded; check it for cycles' : 'was too large to keep'
+    throw new OncedError('response_not_kept', `the operation is done, but its result ${reason}`)
+  }
+  const text = bytesOf(response).toString()
+  const json = text ? JSON.parse(text) : undefined
+  if (!types?.startsWith(typesPrefix)) return json // The types of another language do not apply.
+  const list = Buffer.from(types.slice(typesPrefix.length), 'base64')
+  const entries = JSON.parse(zlib.inflateRawSync(list, { maxOutputLength: maxDecoded })).reverse()
+  let distance = 0
+  const restore = value => {
+    const [, type, names] = entries.at(-1)?.[0] === distance ? entries.pop() : []
+    distance = type ? 1 : distance + 1
+    for (const name of typeof value === 'object' ? Object.keys(value ?? {}) : []) value[name] = restore(value[name])
+    if (names) return { ...value, ...Object.fromEntries(names.map(name => [name, undefined])) }
+    return type ? extraTypes[type].from(value) : value
+  }
+  return restore(json)
+}
+
+// ---- fingerprint.cjs ------------------------------------------------------------------------------------------------
+//
+// Fingerprints.
+//
+// The fingerprint is an HMAC of labeled fields. Every string is preceded by its length, so that different requests
+// never have the same input. All strings have one byte per character. The Go package fingerprint is the reference.
+
+/** Removes spaces and tabs from both ends. The time is linear, unlike with text.replace(/[ \t]+$/, ''). */
+const trim = text => /^[ \t]*(.*[^ \t])?/s.exec(text)[1] ?? ''
+
+const varint = n => n < 128 ? String.fromCharCode(n) : String.fromCharCode(n % 128 + 128) + varint(Math.floor(n / 128))
+const withLength = bytes => varint(bytes.length) + bytes
+const utf8 = text => Buffer.from(text).toString('latin1')
+/** @type {(bytes: string) => string} */
+const fromUTF8 = bytes => Buffer.from(bytes, 'latin1').toString()
+const byName = ([a], [b]) => a < b ? -1 : a > b ? 1 : 0
+
+function fingerprint({ method, path, query, types, coding = '', body, sortsForm = false }) {
+  const mac = createHmac('sha256', createHmac('sha256', '').update('onced gateway fingerprint v1').digest())
+  const field = (label, values) => {
+    mac.update(withLength(label) + varint(values.length) + values.map(withLength).join(''), 'latin1')
+  }
+  field('method', [method])
+  field('path', [path])
+  field('query', sortQuery(query))
+  const media = types.length === 1 ? parseMediaType(types[0]) : undefined
+  const { type = '', params = {} } = coding ? {} : media ?? {}
+  const json = /^(application|text)\/json$|\+json$/.test(type) && canonicalJSON(body)
+  const parts = type.startsWith('multipart/') && params.boundary && splitParts(body.toString('latin1'), params.boundary)
+  const form = sortsForm && !coding && formFields(types, body, parts)
+  if (parts || form) delete params.boundary
+  if (media) field('media', [media.type, ...Object.entries(media.params).sort(byName).flat()])
+  else field('content-type', types)
+  if (json) {
+    field('json', [json])
+  } else if (form || parts) {
+    const list = form ? form.map(one => [orderGroup(one.name), one]).sort(byName).map(([, one]) => one) : parts
+    field(form ? 'form' : 'multipart', [])
+    mac.update(varint(list.length), 'latin1')
+    for (const { headers, content } of list) {
+      field('part', headers.flat())
+      field('content', [content])
+    }
+  } else {
+    field('coding', [coding])
+    field('bytes', [body.toString('latin1')])
+  }
+  return 'f1:' + mac.digest('base64url')
+}
+
+/** Returns the query parameters, sorted by name. Parameters of the same name keep their order. */
+function sortQuery(query) {
+  const nameOf = text => {
+    const name = text.split('=', 1)[0]
+    const bytes = percentDecoded(name)
+    return bytes === undefined ? name.toLowerCase() : utf8(fromUTF8(bytes).toLowerCase())
+  }
+  return query ? query.split('&').map(text => [nameOf(text), text]).sort(byName).map(([, text]) => text) : []
+}
+
+/** @type {(text: string) => string | undefined} returns undefined for malformed text */
+const percentDecoded = text => /%(?![0-9a-f]{2})/i.test(text)
+  ? undefined
+  : text.replace(/\+/g, ' ').replace(/%(..)/g, (_, hex) => String.fromCharCode(parseInt(hex, 16)))
+
+const maxFormFields = 10_000
+const partName = /^content-disposition:[ \t]*form-data(?:[^"\r\n]|"[^"\r\n]*")*?;[ \t]*name=(?:"([^"\r\n]*)"|([^;\t\n\f\r "]+))/im
+const partFile = /^content-disposition:(?:[^"\r\n]|"[^"\r\n]*")*?;[ \t]*filename\*?=/im
+
+/**
+ * Returns the kind of form that the lines of a Content-Type announce.
+ * @param {string[]} types
+ * @returns {string | undefined} "application" for a URL-encoded form, or "multipart"
+ */
+function formType(types) {
+  const form = /^\s*(application(?=\/x-www-form-urlencoded\s*([;,]|$))|multipart(?=\/form-data\s*([;,]|$)))/i
+  return types.map(line => form.exec(line)?.[1].toLowerCase()).find(Boolean)
+}
+
+/**
+ * Returns the fields of a form, or undefined if the body is anything else. The content of a URL-encoded field is
+ * NAME=VALUE as it was sent.
+ * @param {string[]} types
+ * @param {Buffer} body
+ * @param {{ head: string, headers: string[][], content: string }[]} [parts] of a multipart body
+ * @returns {{ name: string, headers: string[][], content: string, isFile?: boolean }[] | undefined}
+ */
+function formFields(types, body, parts) {
+  const kind = formType(types)
+  if (kind === 'multipart') {
+    return !parts || parts.length > maxFormFields ? undefined : parts.map(part => {
+      const head = part.head.slice(0, 8 << 10)
+      return { ...part, name: partName.exec(head)?.slice(1).join('') ?? '', isFile: partFile.test(head) }
+    })
+  }
+  const text = kind ? body.toString('latin1') : ''
+  const pairs = text.split('&', maxFormFields + 1)
+  // curl sends JSON and XML with the type of a form by default.
+  return !text || /^([ \t\r\n]*[{[]|<)/.test(text) || pairs.length > maxFormFields ? undefined : pairs.map(content => {
+    const [name] = content.split('=', 1)
+    return { name: percentDecoded(name) ?? name, headers: [], content }
+  })
+}
+
+/**
+ * Returns a text that is equal for names whose order can matter to a service, such as items[][id] and items[][count].
+ * As in Go, each byte of invalid UTF-8 counts as U+FFFD.
+ * @param {string} name
+ * @returns {string}
+ */
+function orderGroup(name) {
+  const sequence = /[\xc2-\xdf][\x80-\xbf]|[\xe0-\xef][\x80-\xbf]{2}|[\xf0-\xf4][\x80-\xbf]{3}|[\x80-\xff]/g
+  return name.split('[]', 1)[0].replace(/[. ]/g, '_').replace(/[A-Z]/g, letter => letter.toLowerCase())
+    .replace(sequence, bytes => utf8(fromUTF8(bytes)) === bytes ? bytes : utf8('\ufffd').repeat(bytes.length))
+}
+
+/** Parses a Content-Type. Returns undefined if it is invalid. */
+function parseMediaType(line) {
+  const token = String.raw`[^\x00-\x20\x7f-\xff()<>@,;:\\"/[\]?=]+`
+  const type = new RegExp(`^\\s*(${token}(?:/${token})?)\\s*(?=;|$)`).exec(line)
+  if (!type) return
+  const params = {}
+  const next = new RegExp(String.raw`\s*;\s*(${token})\s*=\s*(?:(${token})|"((?:\\.|[^"\\\r\n])*)")`, 'y')
+  let end = next.lastIndex = type[0].length
+  for (let match; (match = next.exec(line)); end = next.lastIndex) {
+    const [, name, value = match[3].replace(/\\([()<>@,;:\\"/[\]?=])/g, '$1')] = match
+    if ((params[name.toLowerCase()] ??= value) !== value) return
+  }
+  if (params.charset) params.charset = params.charset.toLowerCase()
+  return ['', ';'].includes(line.slice(end).trim()) ? { type: type[1].toLowerCase(), params } : undefined
+}
+
+/** Returns the parts of a multipart body, or undefined if it contains anything else, such as a preamble. */
+function splitParts(text, boundary) {
+  const [start, ...sections] = `\r\n${text}`.split(`\r\n--${boundary}`)
+  const end = sections.pop()
+  if (start !== '' || sections.length === 0 || end !== '--' && end !== '--\r\n') return
+  const parts = sections.map(section => {
+    const headEnd = section.indexOf('\r\n\r\n')
+    const lines = headEnd > 0 ? section.slice(2, headEnd).split('\r\n') : []
+    const areValid = lines.every(line => /^[^: \t]+:[^\r\n\0]*$/.test(line))
+    if (!section.startsWith('\r\n') || headEnd < 0 || !areValid) return
+    const headers = lines.map(line => {
+      const colon = line.indexOf(':')
+      return [line.slice(0, colon).toLowerCase(), trim(line.slice(colon + 1))]
+    })
+    return { head: section.slice(2, headEnd), headers: headers.sort(byName), content: section.slice(headEnd + 4) }
+  })
+  return parts.includes(undefined) ? undefined : parts
+}
+
+/** Returns an encoding of the meaning of a JSON text, or undefined if it is invalid, too deep, or repeats a member. */
+function canonicalJSON(body) {
+  try {
+    const text = new TextDecoder('utf-8', { fatal: true, ignoreBOM: true }).decode(body)
+    JSON.parse(text) // After this check, commas and colons can be skipped.
+    const token = /[ \t\r\n,:]*([{}[\]]|"[^"\\]*(?:\\.[^"\\]*)*"|[^ \t\r\n,:{}[\]"]+)/y
+    return encodeValue(() => token.exec(text)[1], 0)
+  } catch {}
+}
+
+function encodeValue(read, depth, token = read()) {
+  if (depth > 128) throw new Error('too deep')
+  const string = () => {
+    const text = JSON.parse(token)
+    if (/\p{Surrogate}/u.test(text)) throw new Error('half of a surrogate pair')
+    return utf8(text)
+  }
+  if (token === '[') {
+    const items = []
+    while ((token = read()) !== ']') items.push(encodeValue(read, depth + 1, token))
+    return '[' + varint(items.length) + items.join('')
+  }
+  if (token === '{') {
+    const members = []
+    while ((token = read()) !== '}') members.push([string(), encodeValue(read, depth + 1)])
+    if (new Set(members.map(([name]) => name)).size < members.length) throw new Error('repeated member')
+    return '{' + varint(members.length) + members.sort(byName).map(([name, value]) => withLength(name) + value).join('')
+  }
+  if (token[0] === '"') return 's' + withLength(string())
+  return { true: 't', false: 'f', null: 'z' }[token] ?? 'n' + withLength(token)
+}
+
+// ---- tags.cjs -------------------------------------------------------------------------------------------------------
+//
+// Tags.
+//
+// The rule for a fingerprint cannot change, because services of two releases must replay each other's records. Where it
+// misses a difference, such as the prefix of a mounted Koa application, a second fingerprint covers the whole request.
+// Its beginning is the tag, which is stored at the end of the record's owner. If a record has another tag than the
+// request, that is a conflict. If it has the same one, the request is a retry (spec §3.6).
+
+/**
+ * Returns the tag of a fingerprint.
+ * @param {string} content
+ * @returns {string}
+ */
+const tagOf = content => '~' + content.slice('f1:'.length).slice(0, 22)
+
+/**
+ * Returns the fingerprint and the tag for the request of Client.once.
+ * @param {unknown} request
+ * @returns {{ fingerprint: string, tag: string, needsTag: boolean }}
+ */
+function identifyValue(request) {
+  const fields = { method: '', path: '', query: '', types: ['application/json'] }
+  const digest = text => fingerprint({ ...fields, body: Buffer.from(text) })
+  const encode = types => JSON.stringify(request, (_, value) => {
+    const type = extraTypeOf(value)
+    if (!types.includes(type)) return value
+    const items = ['Map', 'Set'].includes(type) && Array.from(value, item => identifyValue([item]).tag).sort()
+    return { ['\0' + type]: items || String(value) }
+  })
+  const text = encode(['BigInt'])
+  const wholeText = encode(['BigInt', 'Map', 'Set', 'NaN', 'Infinity', '-Infinity'])
+  const content = digest(text)
+  const tag = tagOf(wholeText === text ? content : digest(wholeText))
+  const needsTag = request !== null && /\{\}|null/.test(text) // JSON turns the other types into these values.
+  return { fingerprint: content, tag, needsTag }
+}
+
+// ---- client.cjs -----------------------------------------------------------------------------------------------------
+//
+// The client of the HTTP API.
+
+const reportTimeout = 2000
+
+/**
+ * Client calls the nodes of a cluster. It repeats each call on one node after the other until the outcome is known. The
+ * results are the JSON of the API (spec §5).
+ */
+class Client {
+  #current = 0 // the index of the node that gets the next call
+  #reportsTo = 0 // the index of the node that gets the next report
+  #searching = false // for the leader
+  #cancels = new Set()
+  #binding
+  // Idle connections are closed before a node does so. Otherwise, it could close one that is about to be used.
+  #agents = [http, https].map(({ Agent }) => new Agent({ keepAlive: true, timeout: 60_000 }))
+
+  constructor(options) {
+    const { nodes, token, clusterId, log, timeout } = readOptions(options, clientOptions)
+    this.nodes = parseNodes(nodes ?? (process.env.ONCED_NODES || 'http://127.0.0.1:8480'))
+    this.token = token ?? process.env.ONCED_TOKEN
+    Object.assign(this, { log, timeout })
+    const pin = clusterId || process.env.ONCED_CLUSTER_ID?.trim()
+    this.#binding = new Binding(this.nodes, pin, log, (request, limit) => this.#send(request, limit))
+  }
+
+  /** @returns {string | undefined} the ID of the cluster in use, once it is chosen */
+  get clusterId() {
+    const { name } = this.#binding
+    return name === unknownCluster ? undefined : name
+  }
+
+  /** Reserves a key. The result is a reservation or, if replayed is true, the stored response. */
+  async reserve(key, { scope, account, wait = 0, fingerprint = '', owner = randomUUID(), ...more } = {}) {
+    const sent = performance.now()
+    const maxWait = milliseconds('wait', wait)
+    const body = left => ({ fingerprint, owner, ...apiFields(more), wait: `${left}ms` })
+    const isValid = ({ token, replayed, response }) => replayed ? response : token > 0
+    try {
+      const result = await this.#call(key, 'reserve', body, { scope, account }, isValid, { wait: maxWait })
+      if (!result.replayed && !this.#binding.hold(reservationOf(key, result.token, { scope }))) {
+        // A holder on a replaced node has the same token. The next reservation gets another one, and needs a new owner.
+        await this.#call(key, 'release', () => ({ token: result.token }), { scope, account })
+        return await this.reserve(key, { ...more, scope, account, wait, fingerprint, owner: 'r' + owner })
+      }
+      if (result.repeated && performance.now() - sent > milliseconds('lease', more.lease ?? '30s') / 2) {
+        const late = new OncedError('unavailable', 'the lease may have ended before the reservation arrived')
+        throw Object.assign(late, { uncertain: true })
+      }
+      return result
+    } catch (error) {
+      if (error.uncertain) this.#cancel(key, owner, { scope, account })
+      throw error
+    }
+  }
+
+  /** Records how an operation ended: with a response { status, headers, body }, or { outcome: 'unknown', reason }. */
+  complete(key, token, response, options) {
+    return this.#end(key, token, 'complete', () => ({ token, ...completion(response) }), options)
+  }
+
+  /** Makes the key unused again, because nothing happened. */
+  release(key, token, options) {
+    return this.#end(key, token, 'release', () => ({ token }), options)
+  }
+
+  async #end(key, token, name, body, options) {
+    const held = reservationOf(key, token, options)
+    const result = await this.#call(key, name, body, options, undefined, { held })
+    this.#binding.drop(held)
+    return result
+  }
+
+  /** Starts a new lease. */
+  renew(key, token, { lease, timeout, ...options } = {}) {
+    const body = () => ({ token, ...apiFields({ lease }) })
+    const held = reservationOf(key, token, options)
+    return this.#call(key, 'renew', body, options, result => result.lease_expires_at, { timeout, held })
+  }
+
+  /** Returns the record of a key. */
+  get(key, options) {
+    return this.#call(key, '', undefined, options)
+  }
+
+  /** Runs fn once for each key, and returns its result. Later calls return the stored result. */
+  async once(key, fn, { request = null, account, ...options } = {}) {
+    if (typeof fn !== 'function' || is.isGeneratorFunction(fn)) {
+      throw new TypeError('onced: once requires a function that does its work when it is called')
+    }
+    const settings = readOptions(options, operationOptions)
+    const operation = new Operation(this, settings, { key, account: accountOf(account), ...identifyValue(request) })
+    const stored = await operation.reserve()
+    if (stored) return resultOf(stored.response)
+    let value
+    try {
+      value = await fn(operation.reservation())
+      if (typeof value === 'function' || is.isGeneratorObject(value)) { // such as the result of () => charge
+        throw new TypeError('onced: the result is a function or a generator, so its work may not have run')
+      }
+    } catch (error) {
+      const outcome = error instanceof NotExecuted ? 'not-executed' : 'unknown'
+      await within(callTimeout, operation.record({ outcome, reason: String(error).slice(0, 200) }))
+      throw error
+    }
+    const response = responseOf(value)
+    const result = await within(callTimeout, operation.record({ outcome: 'executed', response }))
+    if (result?.other) return resultOf(result.other.response)
+    if (!result?.recorded) throw outcomeUnknown(!result)
+    return response.body_omitted ? value : resultOf(completion(response).response)
+  }
+
+  /** Waits for calls in the background, and closes the connections. */
+  async close() {
+    await Promise.all(this.#cancels)
+    for (const agent of this.#agents) agent.destroy()
+  }
+
+  /** Returns the same request for each node. */
+  requests(key, call, body, { scope, account } = {}) {
+    const flaw = flawOf(key) // Otherwise, all messages without an ID would share the key "undefined".
+    if (flaw) throw new OncedError('idempotency_key_invalid', `the key is ${flaw}; expected a string`)
+    if (!/^[\x20-\x7e]{1,255}$/.test(key)) {
+      throw new OncedError('idempotency_key_invalid', 'a key has 1 to 255 printable ASCII characters')
+    }
+    // Proxies would resolve the keys "." and "..".
+    const name = encodeURIComponent(key).replace(/^\.+$/, dots => '%2E'.repeat(dots.length))
+    const path = `/v1/keys/${name}${call && '/' + call}${scope ? '?scope=' + encodeURIComponent(scope) : ''}`
+    return this.#requestsTo(path, body, account)
+  }
+
+  #requestsTo(path, body, account) {
+    const headers = { 'content-type': 'application/json', 'onced-cluster': this.#binding.name }
+    if (this.token) headers.authorization = `Bearer ${this.token}`
+    const tenant = accountOf(account)
+    if (tenant) headers['onced-tenant'] = tenantOf(tenant)
+    const request = { method: body ? 'POST' : 'GET', path, headers, body: body && JSON.stringify(body) }
+    return this.nodes.map(node => ({ ...node, ...request }))
+  }
+
+  /** Like requests, for a process that exits and cannot check the nodes anymore. */
+  lastRequests(key, call, body, options) {
+    if (body.token && !this.#binding.hold(reservationOf(key, body.token, options))) return []
+    return this.requests(key, call, body, options).filter((_, index) => !this.#binding.isForeign(index))
+  }
+
+  /**
+   * Returns the requests that report counts of observed requests, for each node that may belong to the cluster.
+   * @param {{ route: string, result: string, count: number }[]} observed
+   * @returns {object[]}
+   */
+  reportRequests(observed) {
+    return this.#requestsTo('/v1/reports', { observed }).filter((_, index) => !this.#binding.isForeign(index))
+  }
+
+  /**
+   * Sends such counts to one node, once. Returns whether it has accepted them. If not, the next call tries another one.
+   * @param {{ route: string, result: string, count: number }[]} observed
+   * @returns {Promise<boolean>}
+   */
+  async report(observed) {
+    await this.#binding.bind()
+    const index = this.#reportsTo
+    const request = this.#requestsTo('/v1/reports', { observed })[index]
+    const { status } = await this.#binding.call(index, request, reportTimeout)
+    if (status !== 204) this.#reportsTo = (index + 1) % this.nodes.length
+    return status === 204
+  }
+
+  /**
+   * Sends a call until a node accepts or refuses it. isValid checks that a response is from a node. held is the
+   * reservation whose token the call has.
+   */
+  async #call(key, name, body, options, isValid = record => record.key, more = {}) {
+    const { wait = 0, timeout = this.timeout, held } = more
+    const waitUntil = performance.now() + wait
+    const deadline = waitUntil + timeout
+    const first = this.#current
+    const nodes = this.nodes.map((_, i) => ({ index: (first + i) % this.nodes.length, tries: 0, notBefore: 0 }))
+    let uncertain = false // An earlier try may have taken effect, or still can.
+    let reason
+    let foreign // why a node of another cluster has refused, which says more than later failures
+    const awaitChoice = async survey => {
+      const detail = await within(deadline - performance.now(), survey)
+      if (!detail) return
+      throw Object.assign(new OncedError('unavailable', detail, { retry_after: 1 }), { uncertain, fromNode: true })
+    }
+    if (!this.clusterId) {
+      this.requests(key, name, body?.(0), options) // Invalid arguments must not wait for the cluster.
+      reason = 'no node has named its cluster'
+      await awaitChoice(this.#binding.bind())
+    }
+    for (;;) {
+      const now = performance.now()
+      const node = nodes.find(node => node.notBefore <= now) ?? [...nodes].sort((a, b) => a.notBefore - b.notBefore)[0]
+      if (Math.max(node.notBefore, now) >= deadline) break
+      if (node.notBefore > now) await sleep(node.notBefore - now)
+      const waitLeft = Math.max(0, Math.floor(waitUntil - performance.now()))
+      const left = deadline - waitLeft - performance.now()
+      // Leave time for the nodes that have not been tried.
+      const limit = Math.min(tryTimeout, nodes.filter(node => !node.tries).length > 1 ? left / 2 : left)
+      const request = this.requests(key, name, body?.(waitLeft), options)[node.index]
+      if (held && !this.#binding.hold(held)) {
+        const error = new OncedError('stale_token', 'the reservation was made in a cluster that another one has replaced')
+        throw Object.assign(error, { uncertain, fromNode: true })
+      }
+      const result = await this.#binding.call(node.index, request, Math.max(limit, 50) + waitLeft)
+      if (result.role === 'follower') this.#findLeader(node.index)
+      if (result.status < 300 && result.json && isValid(result.json)) return result.json
+      const error = errorOf(result)
+      if (error) throw Object.assign(error, { uncertain })
+      uncertain ||= !result.unsent
+      reason = `${request.host}:${request.port}: ${result.error ?? result.json?.detail ?? `status ${result.status}`}`
+      if (result.refusal) {
+        if (this.clusterId && result.refusal.identity.cluster) foreign = reason
+        await awaitChoice(this.#binding.rebind(node.index, result.refusal))
+        if (result.refusal.named !== this.#binding.name) { // The earlier tries were meant for another cluster.
+          for (const other of nodes) Object.assign(other, { tries: 0, notBefore: 0 })
+          foreign = undefined
+          continue
+        }
+      }
+      const delay = Math.min(50 * 2 ** node.tries++, 1000) * (1 + Math.random()) / 2
+      node.notBefore = performance.now() + Math.max(delay, 1000 * (result.json?.retry_after ?? 0))
+      if (this.nodes.length > 1 && this.#current === node.index) {
+        this.#current = (node.index + 1) % this.nodes.length
+        this.log.warn(`onced: switching to another node, because a call failed: ${reason}`)
+      } else if (this.nodes.length === 1 && node.tries === 1) { // Developers should not have to wait for the error.
+        const isDown = result.unsent && !result.refusal
+        const hint = isDown ? '. Start it with "onced serve", or set ONCED_NODES to the address of a node.' : ''
+        this.log.warn(`onced: a call to the node failed; trying again: ${reason}${hint}`)
+      }
+    }
+    if (foreign && foreign !== reason) reason += `; ${foreign}`
+    const error = new OncedError('unavailable', `no node processed the call in time: ${reason}`, { retry_after: 1 })
+    throw Object.assign(error, { uncertain, fromNode: true })
+  }
+
+  /** Sends a request once. If it has the index of a node instead of an address, it is a probe on a new connection. */
+  #send({ body, index, ...options }, timeout) {
+    const isProbe = index !== undefined
+    if (isProbe) Object.assign(options, this.nodes[index])
+    if (isProbe && this.token) options.headers = { authorization: `Bearer ${this.token}` }
+    return new Promise(resolve => {
+      let unsent = true
+      const fail = error => resolve({ error: error.message || error.code, unsent })
+      const isSecure = options.protocol === 'https:'
+      const agent = !isProbe && this.#agents[Number(isSecure)]
+      const request = (isSecure ? https : http).request({ ...options, agent }, response => {
+        const chunks = []
+        response.on('data', chunk => chunks.push(chunk)).on('error', fail).on('end', () => {
+          const { statusCode: status, headers: { 'onced-role': role, 'content-type': type } } = response
+          const json = parseObject(Buffer.concat(chunks))
+          resolve({ status, role, type, json, identity: identityOf(response.headers, status === 503 && json?.cluster) })
+        })
+      })
+      const transferTime = (body?.length ?? 0) / 256 // at 256 KB per second
+      const timer = setTimeout(() => request.destroy(new Error('no response in time')), timeout + transferTime)
+      request.on('error', fail).on('close', () => clearTimeout(timer)).on('socket', socket => {
+        if (socket.connecting) socket.once('connect', () => { unsent = false })
+        else unsent = false
+      })
+      request.end(body)
+    })
+  }
+
+  /** Searches for the leader in the background, because a follower has to forward calls. */
+  async #findLeader(follower) {
+    if (this.#searching || this.nodes.length === 1 || this.#current !== follower) return
+    this.#searching = true
+    await Promise.all(this.requests('-', '').map(async (request, i) => {
+      const { role } = await this.#binding.call(i, { ...request, path: '/readyz' }, 1000)
+      if (role === 'leader' && this.#current === follower) this.#current = i
+    }))
+    setTimeout(() => { this.#searching = false }, 1000).unref()
+  }
+
+  /** Cancels a reserve that may have taken effect, so that no reservation remains. */
+  #cancel(key, owner, options) {
+    const task = { lastCalls: () => this.lastRequests(key, 'release', { owner }, options) }
+    shutdown.begin(task)
+    const cancel = this.#call(key, 'release', () => ({ owner }), options, undefined, { timeout: cancelTimeout })
+      .catch(error => this.log.warn(`onced: a reservation can remain until its lease ends: ${error}`))
+      .finally(() => {
+        this.#cancels.delete(cancel)
+        shutdown.end(task)
+      })
+    this.#cancels.add(cancel)
+  }
+}
+
+// ---- watches.cjs ----------------------------------------------------------------------------------------------------
+//
+// What the wrappers of the frameworks share. watch.cjs explains them.
+
+/** @type {WeakMap<http.IncomingMessage, Watch>} */
+const watches = new WeakMap()
+
+/** @type {WeakSet<object>} the objects that are already wrapped */
+const wrapped = new WeakSet()
+
+/**
+ * Reports whether an object is not in wrapped yet, and adds it.
+ * @param {object} object
  * @returns {boolean}
  */
-function warnOfSharedKeys(req, log) {
-  const name = Object.keys(req.headers).find(name => credentials.test(name))
-  if (!name) return false
-  log.warn(`onced: a request has the header ${name.slice(0, 100)}, but account is not set, so all callers share their ` +
-    "keys, and one can get another's response. Set account, as in onced({ account: req => req.user?.id }), at a time " +
-    'when no client retries: earlier keys are not found afterward. ' +
-    "If callers share their keys on purpose, set account: 'shared'.")
-  return true
+const isFirstVisit = object => !wrapped.has(object) && Boolean(wrapped.add(object))
+
+// ---- request.cjs ----------------------------------------------------------------------------------------------------
+//
+// Reads the headers and the body of a request.
+
+/** Returns the values of all lines of a header. Node.js joins them in req.headers. */
+function headerLines({ rawHeaders }, name) {
+  return rawHeaders.filter((_, i) => i % 2 === 1 && rawHeaders[i - 1].toLowerCase() === name)
 }
+
+/**
+ * Returns the path and the query of a URL.
+ * @param {string} url
+ * @returns {string[]}
+ */
+const splitURL = url => /^(?:https?:\/\/[^/?]*)?([^?]*)\??(.*)$/s.exec(url).slice(1)
+
+/** Returns the key of a request (spec §4). "abc" and abc are the same key. */
+function parseKey(lines) {
+  if (lines.length === 0) throw new OncedError('idempotency_key_required', 'the request has no Idempotency-Key header')
+  const invalid = reason => new OncedError('idempotency_key_invalid', reason)
+  if (lines.length > 1) throw invalid(`the request has ${lines.length} Idempotency-Key headers; send exactly one`)
+  let key = trim(lines[0])
+  if (key.startsWith('"')) {
+    const quoted = /^"((?:[^"\\]|\\["\\])*)"$/.exec(key)
+    if (!quoted) throw invalid('the quoted key has no closing quote, an invalid escape, or other characters after it')
+    key = quoted[1].replace(/\\(.)/g, '$1')
+    if (/^ | $/.test(key)) throw invalid('the quoted key begins or ends with a space')
+  } else if (/[ ,]/.test(key)) {
+    throw invalid('a key that contains a space or a comma must be quoted')
+  }
+  if (!/^[\x20-\x7e]{1,191}$/.test(key)) throw invalid('a key has 1 to 191 printable ASCII characters')
+  return key
+}
+
+/**
+ * Returns what a body parser has made of the body. The parser has limited its size. For an upload with files, wholeBody
+ * covers them and their fields, in the order of the names.
+ */
+async function parsedBody({ req, parsed }) {
+  const body = parsed.rawBody ?? req.rawBody ?? parsed.body
+  const parts = arrivals.get(req)?.parts
+  const unavailable = what => new Error(`the content of an uploaded file is not available; use onced() before ${what}`)
+  if (parsed.isMultipart?.() && typeof parsed.file === 'function') { // @fastify/multipart can pass files elsewhere.
+    if (!parts) throw unavailable('the upload, as an onRequest hook')
+    return { body: parts }
+  }
+  const files = Object.entries(parsed.file ? [parsed.file] : parsed.files ?? {}).flatMap(([field, value]) => {
+    return [value].flat().filter(file => typeof file !== 'function').map(file => [file.fieldname ?? field, file])
+  })
+  if (files.length > 0) {
+    const described = await Promise.all(files.map(([, file]) => describeFile(file)))
+    if (described.includes(undefined) && !parts) throw unavailable('the upload')
+    if (described.includes(undefined)) return { body: parts }
+    return { body: [body, described], wholeBody: [body, files.map(([field], i) => [field, described[i]]).sort(byName)] }
+  }
+  if (body === undefined && (req.headers['content-length'] > 0 || req.headers['transfer-encoding'])) {
+    throw new Error('the request body was consumed, but req.body does not contain it; use onced() before the parser')
+  }
+  const lacksFiles = !(body instanceof Uint8Array) && parts?.some(part => part.isFile)
+  return { body, wholeBody: lacksFiles ? parts : undefined }
+}
+
+/**
+ * Describes a file from multer, formidable, or express-fileupload by its content, because each upload has another name
+ * on the disk. Returns undefined if the content has been sent elsewhere.
+ */
+async function describeFile(file) {
+  const path = file.path || file.filepath || file.tempFilePath
+  const content = path ? await readFile(path) : file.buffer ?? file.data
+  if (!content) return undefined
+  const digest = createHash('sha256').update(content).digest('hex')
+  return [file.fieldname, file.originalname ?? file.originalFilename ?? file.name, digest]
+}
+
+/** @typedef {{ name: string, isFile: boolean, digest: string }} Part */
+
+/** @type {WeakMap<http.IncomingMessage, { url: string, parts?: Part[] }>} */
+const arrivals = new WeakMap() // requests with a key, as their clients sent them
+const requestStarts = diagnostics.channel('http.server.request.start')
+let notesAll = false // Requests without the header can have a key, too.
+
+/**
+ * Looks at requests before any middleware can rewrite their URL or consume their upload. HTTP/2 does not allow that.
+ * @param {boolean} hasKeyFunction
+ */
+function noteArrivals(hasKeyFunction) {
+  notesAll ||= hasKeyFunction
+  if (!isFirstVisit(requestStarts)) return
+  requestStarts.subscribe(({ request: req }) => {
+    if (!notesAll && req.headers['idempotency-key'] === undefined) return
+    const arrival = { url: req.url }
+    arrivals.set(req, arrival)
+    const boundary = boundaryOf(req)
+    if (boundary) digestParts(req, boundary, parts => { arrival.parts = parts })
+  })
+}
+
+/**
+ * Returns the boundary of a multipart request, or undefined.
+ * @param {http.IncomingMessage} req
+ * @returns {string | undefined}
+ */
+function boundaryOf({ headers: { 'content-type': type = '' } }) {
+  return /^\s*multipart\//i.test(type) ? parseMediaType(type)?.params.boundary : undefined
+}
+
+/**
+ * Computes a digest of each part of a multipart body while it arrives, without keeping it. Calls done with the parts,
+ * sorted by name, when the last one has ended, unless there are too many.
+ * @param {http.IncomingMessage} req
+ * @param {string} boundary
+ * @param {(parts: Part[]) => void} done
+ */
+function digestParts(req, boundary, done) {
+  const delimiter = `\r\n--${boundary}`
+  const parts = []
+  let hash = createHash('sha256')
+  let head = '' // the beginning of the current part
+  let rest = '\r\n' // what can be the beginning of a delimiter
+  const add = text => {
+    hash.update(text, 'latin1')
+    head += text.slice(0, 4096 - head.length)
+  }
+  const read = chunk => {
+    const sections = (rest + chunk.toString('latin1')).split(delimiter)
+    const last = sections.pop()
+    for (const section of sections) {
+      add(section)
+      const [headers] = head.split('\r\n\r\n', 1)
+      const name = /;\s?name=("[^"]*"|[^;\r]*)/i.exec(headers)?.[1] ?? ''
+      parts.push({ name, isFile: /;\s?filename/i.test(headers), digest: hash.digest('hex') })
+      hash = createHash('sha256')
+      head = ''
+    }
+    rest = last.slice(-delimiter.length)
+    add(last.slice(0, last.length - rest.length))
+    const isLast = parts.length > 0 && /^--(\s|$)/.test(head + rest)
+    if (isLast) done(parts.sort((a, b) => byName([a.name], [b.name])))
+    return isLast || parts.length > 10_000
+  }
+  const { push } = req
+  let hasEnded = false
+  req.push = chunk => {
+    if (chunk && !hasEnded) hasEnded = read(chunk)
+    return push.call(req, chunk)
+  }
+}
+
+/** @type {WeakMap<http.IncomingMessage, Buffer>} the bodies that readAhead has put back */
+const unread = new WeakMap()
+
+/** @type {(req: http.IncomingMessage) => boolean} */
+const isUnread = req => unread.get(req)?.length === req.readableLength && unread.has(req) && !req.readableEnded
+
+/** Returns the body, which remains available to later parsers, or undefined if a parser has consumed it. */
+async function readBody(req, { maxRequest: max, mode }) {
+  let bytes
+  if (isUnread(req)) bytes = unread.get(req) // The middleware is used twice.
+  else if (req.readableDidRead || req.readableEnded) return undefined
+  else if (!(req.headers['content-length'] > max)) bytes = await readAhead(req, max, mode === 'observe')
+  if (bytes?.length <= max) {
+    unread.set(req, bytes)
+    return bytes
+  }
+  throw new OncedError('request_too_large', `the request body exceeds ${max} bytes`)
+}
+
+/**
+ * Reads the body and puts it back, so that later parsers get it, too. It stops after max bytes, and then discards the
+ * body unless keepsAll is set.
+ */
+function readAhead(req, max, keepsAll) {
+  return new Promise((resolve, reject) => {
+    const { length, ended } = req._readableState
+    const chunks = length > 0 ? [req.read(length)] : [] // Without a size, newer versions return only the first chunk.
+    let size = length
+    const finish = () => {
+      delete req.push
+      const body = Buffer.concat(chunks)
+      if (size > max && !keepsAll) req.resume() // The rest is discarded.
+      else if (size > 0) req.unshift(body)
+      resolve(body)
+    }
+    if (ended) return finish()
+    // Node.js calls push with each part of the body, and then with null. Nothing may reach the stream before the end,
+    // because an empty stream would emit 'end' before a parser listens.
+    req.push = chunk => {
+      if (chunk) size += chunks.push(chunk) && chunk.length
+      if (!chunk || size > max) finish()
+      return chunk ? true : req.push(null)
+    }
+    req.once('close', () => {
+      reject(new OncedError('invalid_request', 'the request body is incomplete', { retry: 'same_key' }))
+    })
+    req.read(0)
+  })
+}
+
+// ---- call.cjs -------------------------------------------------------------------------------------------------------
+//
+// A call is a request as the middleware sees it, in any framework.
 
 /** Returns the parts of a request that differ between the frameworks. headers are those of earlier middleware. */
 function adapt(request, response, next) {
@@ -135,24 +1746,6 @@ const isProtected = (req, { key, account }, scope) => (protectors.get(req) ?? []
   return id.key === key && id.account === account && options.scope === scope
 })
 
-async function protect(call, client, settings) {
-  let operation
-  try {
-    const id = await identify(call, settings)
-    if (!id || isProtected(call.req, id, settings.scope)) return pass(call) // Its errors are not caught here.
-    operation = new Operation(client, settings, id)
-    if (observations.has(call.req)) await observations.get(call.req).stepAside(operation)
-    delayClose(serverOf(call), operation)
-    const stored = await operation.reserve(isNavigation(call.req) ? settings.navigationWait : settings.wait)
-    if (stored) return answer(call, await replay(stored, call.req, settings))
-  } catch (error) {
-    return answer(call, refusal(error, call.req, settings.log))
-  }
-  // In the meantime, other middleware, such as a timeout, may have responded, or the client may have disconnected.
-  if (call.res.headersSent || hasLeft(call.req)) return operation.record({ outcome: 'not-executed' })
-  return run(call, operation, settings)
-}
-
 /** @type {(call: any) => import('node:net').Server | undefined} */
 const serverOf = call => call.server ?? call.req.socket?.server
 
@@ -164,132 +1757,79 @@ const serverOf = call => call.server ?? call.req.socket?.server
 const hasLeft = ({ socket, aborted }) => Boolean(aborted || socket?.destroyed || socket?.writableEnded)
 
 /**
- * Step 1: determines the account, the key, and the fingerprint. "Tags" below explains why there are two. Returns
- * undefined if the request has no key, and needs none.
+ * PUT and DELETE requests can be repeated by definition, so they do not need a key.
+ * @type {(req: http.IncomingMessage, settings: { optional: boolean }) => boolean}
  */
-async function identify(call, settings) {
-  const { req, req: { method } } = call
-  const mayPass = settings.key && !needsKey(req, settings) // A request without a key needs no account.
-  let account = mayPass ? undefined : await findAccount(call, settings)
-  let key = settings.key ? undefined : parseKey(headerLines(req, 'idempotency-key'))
-  const bytes = await readBody(req, settings)
-  key ??= await keyFromFunction(call, bytes, settings)
-  if (!key) return undefined
-  if (mayPass) account = await findAccount(call, settings)
-  const isConsumed = !bytes
-  const { body, wholeBody = body } = isConsumed ? await parsedBody(call) : { body: bytes }
-  const url = req.originalUrl || req.url
-  const wholeURL = arrivals.get(req)?.url ?? call.url ?? url
-  const content = fingerprintOf(req, url, body)
-  const isComplete = wholeURL === url && wholeBody === body
-  const isForm = formType(headerLines(req, 'content-type')) !== undefined
-  // In these cases, the fingerprint of this request, or of another one that has the same, can lack something.
-  const mayRewrite = ['koa', 'none'].includes(call.framework)
-  const isParsedUpload = isConsumed && boundaryOf(req) !== undefined
-  return {
-    key, account, fingerprint: content,
-    tag: tagOf(isComplete && !isForm ? content : fingerprintOf(req, wholeURL, wholeBody, isForm)),
-    needsTag: !isComplete || mayRewrite || isParsedUpload,
-    route: typeof call.route === 'string' ? `${method} ${call.prefix ?? ''}${call.route}`.slice(0, 200) : undefined,
-    request: `${method} ${splitURL(wholeURL)[0]}`.slice(0, 1000),
-  }
+const needsKey = (req, { optional }) => ['POST', 'PATCH'].includes(req.method) && !optional
+
+// ---- pages.cjs ------------------------------------------------------------------------------------------------------
+//
+// Pages for browsers.
+//
+// The Go package errorpage is the reference. An earlier request with the same key may have run, so no page says that
+// nothing happened.
+
+/** @type {(req: http.IncomingMessage) => boolean} whether a browser shows the response as a page */
+function isNavigation(req) {
+  const [mode] = headerLines(req, 'sec-fetch-mode') // Browsers send it only over HTTPS and to localhost.
+  return mode ? mode === 'navigate' : /^text\/html,application\/xhtml\+xml/.test(headerLines(req, 'accept')[0])
 }
 
-/**
- * @param {{ request: unknown }} call
- * @param {{ account?: Function }} settings
- * @returns {Promise<string | undefined>} undefined if all callers share their keys
- */
-async function findAccount({ request }, settings) {
-  const account = settings.account && accountOf(await settings.account(request))
-  if (settings.account && !account) throw new OncedError('unauthenticated', 'the request does not belong to an account')
-  return account
+const nextSteps = {
+  reload: 'Wait a moment, then reload this page. If your browser asks, let it send the form again. Do not fill out a new form.',
+  checkFirst: 'If you have sent this form before, check whether it went through before you start over.',
+  contact: 'Do not fill out a new form until you have checked your account or contacted us.',
 }
 
-/**
- * Returns the fingerprint of a request.
- * @param {http.IncomingMessage} req
- * @param {string} url
- * @param {unknown} body the bytes, or what a parser has made of them
- * @param {boolean} [sortsForm] whether the order of different fields is ignored
- * @returns {string}
- */
-function fingerprintOf(req, url, body, sortsForm = false) {
-  const [path, query] = splitURL(url)
-  let types = headerLines(req, 'content-type')
-  const coding = headerLines(req, 'content-encoding')[0]
-  if (!(body instanceof Uint8Array)) { // The boundary of an upload is different in each retry.
-    types = types.map(type => type.replace(/;\s*boundary=("[^"]*"|[^;]*)/i, ''))
-    body = Buffer.from(typeof body === 'string' ? body : JSON.stringify(body, sortsForm ? sortMembers : null) ?? '')
-  }
-  return fingerprint({ method: req.method, path, query, types, coding, body, sortsForm })
+/** [code or advice, title, what has happened, next step]. The first match applies, and the last row matches all. */
+const pageTexts = [
+  ['idempotency_conflict', 'This form was already sent',
+    'It was first sent with different details, and that request may have gone through. Your changes were not applied.', nextSteps.contact],
+  ['key_expired', 'This form was already sent',
+    'That request may have gone through, but its result is no longer available.', nextSteps.contact],
+  ['response_not_kept', 'This form was already sent',
+    'Your request was processed, but we cannot show its result again.', nextSteps.contact],
+  ['stop', 'We could not confirm your request', 'It may have gone through.', nextSteps.contact],
+  ['outcome_unknown', 'We could not confirm your request yet', 'It may have gone through.', nextSteps.reload],
+  ['request_in_progress', 'We are still working on your request', 'It is taking longer than usual.', nextSteps.reload],
+  ['same_key', 'Please try again in a moment', 'We cannot complete your request right now.', nextSteps.reload],
+  ['unauthenticated', 'Please sign in', 'You are not signed in, or your session has ended.', nextSteps.checkFirst],
+  ['request_too_large', 'This form is too large',
+    'Go back, and choose smaller files or enter less text.', nextSteps.checkFirst],
+  ['', 'We could not accept this request', 'The page that sent it may be out of date.', nextSteps.checkFirst],
+]
+
+/** @type {(error: OncedError) => string} */
+function pageOf({ code, retry, detail }) {
+  const [, title, what, next] = pageTexts.find(([name]) => [code, retry, ''].includes(name))
+  const entities = { '<': '&lt;', '>': '&gt;', '&': '&amp;', "'": '&#39;', '"': '&#34;' }
+  return `<!doctype html>
+<html lang="en">
+<meta charset="utf-8">
+<meta name="viewport" content="width=device-width, initial-scale=1">
+<meta name="color-scheme" content="light dark">
+<title>${title}</title>
+<style>
+body { font: 1.125rem/1.5 system-ui, sans-serif; max-width: 34rem; margin: 12vh auto; padding: 0 1.25rem; overflow-wrap: anywhere }
+h1 { font-size: 1.625rem; line-height: 1.25 }
+footer { margin-top: 2.5rem; border-top: 1px solid #8886; font-size: .8125rem; opacity: .7 }
+</style>
+<main>
+<h1>${title}</h1>
+<p>${what}</p>
+<p>${next}</p>
+</main>
+<footer>
+<p>Details for support: <code>${code}</code>: ${String(detail).replace(/[<>&'"]/g, sign => entities[sign])}</p>
+<p></p>
+</footer>
+</html>
+`
 }
 
-/** @type {(name: string, value: any) => unknown} a replacer for JSON.stringify */
-const sortMembers = (_, value) => {
-  const isObject = typeof value === 'object' && value !== null && !Array.isArray(value)
-  return isObject ? Object.fromEntries(Object.entries(value).sort(byName)) : value
-}
-
-/**
- * Returns the path and the query of a URL.
- * @param {string} url
- * @returns {string[]}
- */
-const splitURL = url => /^(?:https?:\/\/[^/?]*)?([^?]*)\??(.*)$/s.exec(url).slice(1)
-
-/** Step 3: runs the handler. When the handler ends its response, finish takes over. */
-async function run(call, operation, settings) {
-  const { req, request } = call
-  const { log, timeout } = settings
-  const giveUp = reason => { // If the handler ends its response after all, that counts.
-    log.warn(`onced: the outcome of ${req.method} ${req.url} is unknown: ${reason}`)
-    operation.record({ outcome: 'unknown', reason })
-  }
-  const timer = setTimeout(() => {
-    giveUp(`no response after ${timeout / 1000} seconds`)
-    held.expire()
-  }, timeout).unref()
-  const held = new HeldResponse(call, settings.maxResponse)
-  held.onAbort = () => giveUp('the connection was closed before the end of the response')
-  held.onEnd = () => {
-    clearTimeout(timer)
-    shutdown.begin(held)
-    finish(call, held, operation, settings)
-      .catch(error => log.error('onced: sending a response failed:', error))
-      .finally(() => shutdown.end(held))
-  }
-  req.headers['idempotency-key'] = operation.id.key // without quotes, so that handlers see one form of the key
-  request.onced = operation.reservation()
-  protectors.set(req, [...protectors.get(req) ?? [], operation])
-  try {
-    return await held.watch.run()
-  } catch (error) {
-    // Only Koa responds to an error that arrives here.
-    if (call.framework !== 'koa' && !held.isComplete) giveUp('the handler threw an error')
-    throw error
-  }
-}
-
-/** Steps 4 and 5: stores the outcome, and then sends the response. */
-async function finish(call, held, operation, settings) {
-  if (held.isEventStream) await new Promise(resolve => setImmediate(resolve)) // see Watch.fail
-  const { status, outcome } = held
-  const reason = held.isBrokenOff ? 'the event stream broke off' : `the handler responded with status ${status}`
-  const result = await within(callTimeout, operation.record({ outcome, reason, response: held.stored(settings) }))
-  const mayHaveRunBefore = settings.onLapse === 'retry' && operation.attempt > 1
-  if (result?.other) {
-    held.replace(await replay(result.other, call.req, settings))
-  } else if (misleads(status, outcome, mayHaveRunBefore) || outcome === 'executed' && !result?.recorded) {
-    const canChange = !result || settings.onLapse === 'retry' || result.refusal?.retry === 'same_key'
-    held.replace(problem(outcomeUnknown(canChange), call.req, markers(false)))
-  } else {
-    held.send(markers(false, result?.expires_at))
-  }
-  await within(settings.timeout, held.sent()) // A client that does not read must not prevent a shutdown.
-}
-
-// ---- Responses ------------------------------------------------------------------------------------------------------
+// ---- responses.cjs --------------------------------------------------------------------------------------------------
+//
+// Responses.
 //
 // Headers are objects with names in lower case, as in res.getHeaders(). The API has an array of lines.
 
@@ -303,15 +1843,6 @@ function outcomeOf(status, report) {
 /** Reports whether clients would take a response for the final result, although the operation may have happened. */
 function misleads(status, outcome, mayHaveRunBefore) {
   return status < 500 && (outcome === 'unknown' || outcome === 'not-executed' && mayHaveRunBefore && status >= 400)
-}
-
-/** Returns the error for the first client. canChange says whether a retry can find out more. */
-function outcomeUnknown(canChange) {
-  const advice = canChange
-    ? 'It does not run again until its outcome is known.'
-    : 'Do not repeat it until it has been checked.'
-  const error = new OncedError('outcome_unknown', `This operation may have happened. ${advice}`)
-  return Object.assign(error, { status: 504, ...canChange ? { retryAfter: 1 } : { retry: 'stop' } })
 }
 
 /** Returns the headers that say whether a response is a replay, and how long it is stored. */
@@ -455,7 +1986,470 @@ function storedHeaders(headers, call, settings) {
   return Object.fromEntries(Object.entries(replayable(headers, settings)).filter(header => !isInherited(header)))
 }
 
-const titleCase = name => name.replace(/(^|-)[a-z]/g, letter => letter.toUpperCase())
+// ---- nest.cjs -------------------------------------------------------------------------------------------------------
+//
+// Watches the errors of Nest.
+
+let isNestWatched = false
+
+/** @type {() => boolean} */
+const seesNestErrors = () => isNestWatched
+
+/**
+ * Wraps two methods of Nest, if the process has loaded it. Nest catches errors before Express or Fastify see them.
+ * @param {Function} middleware Each one searches for Nest at its first request.
+ */
+function watchNest(middleware) {
+  if (!isFirstVisit(middleware)) return
+  const watchOf = ({ raw, req }) => watches.get(raw?.req ?? req) // of a response
+  for (const file of Object.keys(require.cache ?? {})) {
+    if (!/[\\/](exceptions-handler|router-response-controller)\.js$/.test(file)) continue
+    const { ExceptionsHandler, RouterResponseController } = require.cache[file].exports
+    const methods = (ExceptionsHandler ?? RouterResponseController)?.prototype
+    if (!methods || !isFirstVisit(methods)) continue
+    const { next, setStatus } = methods
+    if (ExceptionsHandler) {
+      isNestWatched = true
+      methods.next = function (error, host) {
+        const [request, response] = host.getArgs()
+        const watch = watchOf(response ?? {})
+        // Pipes run after the guards, but before the handler.
+        if (watch && request[Symbol.for('nestjs:rejected-by-pipes')]) watch.hasStarted = false
+        watch?.fail(error, () => true, true)
+        return next.call(this, error, host)
+      }
+    } else {
+      methods.setStatus = function (response, status) { // is called between the guards and the interceptors
+        watchOf(response)?.start()
+        return setStatus.call(this, response, status)
+      }
+    }
+  }
+}
+
+/**
+ * Reports whether a function is the one in which Nest runs a middleware, or the guards and the handler of a route.
+ * @param {Function} handle
+ * @returns {boolean}
+ */
+const isNestFunction = handle => /ExecutionContextHost|exceptionsHandler\.next\(/.test(handle)
+
+/**
+ * If Nest is part of a bundle, its errors are invisible. An error status after the guards then never frees the key.
+ * @param {any} res
+ * @param {Watch} watch
+ */
+function guessNestErrors(res, watch) {
+  const { status } = res
+  res.status = code => {
+    if (code < 400) watch.start()
+    else if (watch.hasStarted) watch.mayFree = false
+    return status.call(res, code)
+  }
+}
+
+// ---- express.cjs ----------------------------------------------------------------------------------------------------
+//
+// Watches the errors of Express.
+
+/**
+ * Wraps the methods with which the layers of Express 4 and 5 call their functions.
+ * @param {any} req
+ */
+function watchExpress(req) {
+  const first = (req.route ?? routerOf(req))?.stack?.[0]
+  const layer = first && Object.getPrototypeOf(first)
+  const names = layer?.handleRequest ? ['handleRequest', 'handleError'] : ['handle_request', 'handle_error']
+  if (!layer?.[names[0]] || !isFirstVisit(layer)) return
+  const [handleRequest, handleError] = names.map(name => layer[name])
+  layer[names[0]] = function (req, res, next) {
+    const watch = watches.get(req)
+    const isWatched = watch && this.handle.length < 4 // Error handlers are skipped.
+    return handleRequest.call(this, req, res, isWatched ? enterLayer(this, req, watch, next) : next)
+  }
+  layer[names[1]] = function (error, req, res, next) { // also gets the errors of res.render and res.sendFile
+    const watch = watches.get(req)
+    watch?.fail(error)
+    return handleError.call(this, error, req, res, !watch ? next : other => {
+      if (other) watch.passOn(other)
+      return next(other)
+    })
+  }
+}
+
+/**
+ * Returns the router of a request's application. In Express 4, reading app.router is an error.
+ * @param {any} req
+ * @returns {any}
+ */
+const routerOf = ({ app }) => app?._router ?? app?.router
+
+/**
+ * Notes that Express calls the function of a layer. Returns the function that the layer gets as next.
+ * @param {any} layer
+ * @param {any} req
+ * @param {Watch} watch
+ * @param {Function} next
+ * @returns {(error?: unknown) => void}
+ */
+function enterLayer(layer, req, watch, next) {
+  const steps = req.route?.stack?.filter(({ method, handle }) => {
+    return handle.length < 4 && (!method || method === req.method.toLowerCase())
+  }) ?? []
+  const isOfNest = isNestFunction(layer.handle)
+  if (isOfNest && !seesNestErrors()) guessNestErrors(req.res, watch)
+  if (!isOfNest && layer === steps.at(-1)) watch.start()
+  return error => {
+    const precedesHandler = () => isOfNest || steps.includes(layer) || precedesRoute(routerOf(req), layer, req)
+    if (error && error !== 'route' && error !== 'router') watch.fail(error, precedesHandler)
+    return next(error)
+  }
+}
+
+/**
+ * Reports whether a layer of app.use is followed by a route or a router for the path. If not, it can be the handler.
+ * @param {any} router
+ * @param {any} layer
+ * @param {any} req
+ * @returns {boolean}
+ */
+function precedesRoute(router, layer, req) {
+  const stack = router?.stack ?? []
+  if (!stack.includes(layer)) return stack.some(({ handle }) => precedesRoute(handle, layer, req))
+  const matches = (one, path) => Object.create(one).match(path) // In Express 4, match writes to its layer.
+  // The router has moved the part of the path that the layer matches to the end of baseUrl.
+  const segments = req.baseUrl.match(/\/[^/]*/g) ?? []
+  let { path } = req
+  while (segments.length > 0 && !matches(layer, path)) path = segments.pop() + path
+  const hasRoutes = ({ route, handle, name }) => route || handle.stack || name === 'mounted_app'
+  try {
+    return stack.slice(stack.indexOf(layer) + 1).some(later => hasRoutes(later) && matches(later, path))
+  } catch {
+    return false // A parameter in the path is malformed.
+  }
+}
+
+// ---- fastify.cjs ----------------------------------------------------------------------------------------------------
+//
+// Watches the errors of Fastify.
+
+/**
+ * Wraps the handler of a Fastify route, and reply.send, through which Fastify passes errors.
+ * @param {object} call the result of adapt
+ * @param {Watch} watch
+ */
+function watchFastify({ request, reply }, watch) {
+  const symbol = (object, name) => Object.getOwnPropertySymbols(object).find(({ description }) => description === name)
+  const route = request[symbol(request, 'fastify.context')]
+  if (route && isFirstVisit(route)) {
+    const { handler } = route
+    route.handler = function (request, reply) {
+      watches.get(request.raw)?.start()
+      return handler.call(this, request, reply)
+    }
+  }
+  const isError = symbol(reply, 'fastify.reply.isError') // set if the payload was thrown
+  const { send } = reply
+  let isSending = false
+  reply.send = payload => {
+    const isHandlingError = reply[symbol(reply, 'fastify.reply.nextErrorHandler')] !== undefined
+    const isThrown = reply[isError] || payload instanceof Error
+    if (isSending && !isHandlingError && !reply.sent) { // The response is still in a hook, such as compression.
+      if (isThrown) request.log.error({ err: payload }, 'the handler failed after its response')
+      if (isError) reply[isError] = false
+      return reply
+    }
+    if (isHandlingError) watch.passOn(payload) // Errors in the response's stream or hooks have no other sign.
+    else if (isThrown) watch.fail(payload, () => Boolean(route), true)
+    isSending = !isThrown
+    try {
+      return send.call(reply, payload)
+    } catch (error) {
+      isSending = false
+      throw error
+    }
+  }
+}
+
+// ---- koa.cjs --------------------------------------------------------------------------------------------------------
+//
+// Watches the errors of Koa.
+
+/**
+ * Runs the middleware after onced in Koa.
+ * @param {object} call the result of adapt
+ * @param {Watch} watch
+ * @param {HeldResponse} held
+ * @returns {Promise<void>}
+ */
+async function runKoa({ request: ctx, req, res, next, middleware }, watch, held) {
+  // Koa omits the body, or the response to an error, if the connection is not writable.
+  const isWritable = () => Reflect.get(Object.getPrototypeOf(ctx.response), 'writable', ctx.response)
+  const writable = () => held.hidesDisconnect ? !res.writableEnded : isWritable()
+  Object.defineProperty(ctx.response, 'writable', { configurable: true, get: writable })
+  const { onerror } = ctx
+  ctx.onerror = error => {
+    if (error === undefined || error === null) return
+    if (error === (req.stream ?? req.socket)?.errored) return ctx.app.emit('error', error, ctx) // The handler continues.
+    watch.passOn(error)
+    return onerror.call(ctx, error)
+  }
+
+  watchKoaSteps(ctx.app.middleware, koaPrecedesRoute)
+  let router = watchKoaRouter(ctx.router)
+  const set = value => { router = watchKoaRouter(value) } // A router sets ctx.router before it lists its functions.
+  Object.defineProperty(ctx, 'router', { configurable: true, enumerable: true, get: () => router, set })
+
+  // For its first requests, a router has already listed functions that were not wrapped yet. If the handler does not
+  // take next, nothing can follow it, so the wrapped ones are called from here instead.
+  const rest = restOfKoaRoute(ctx, middleware)
+  const dispatch = i => rest[i](ctx, async () => dispatch(i + 1))
+  await (rest.length > 1 && rest.at(-1).length === 1 ? dispatch(0) : next())
+  if (ctx.status < 300) watch.mayFree = false // Only an error of earlier middleware can still change the status.
+}
+
+/**
+ * Returns the functions after the middleware in the current route, or none if its position is not certain.
+ * @param {any} ctx
+ * @param {Function} middleware
+ * @returns {Function[]}
+ */
+function restOfKoaRoute(ctx, middleware) {
+  const isMiddleware = step => (step[unwrapped] ?? step) === middleware
+  const layers = ctx.matched?.filter(({ methods }) => methods.length === 0 || methods.includes(ctx.method)) ?? []
+  const uses = [...ctx.app.middleware, ...layers.flatMap(({ stack }) => stack)].filter(isMiddleware)
+  const route = layers.find(({ stack }) => stack.some(isMiddleware))
+  const isCurrent = route?.methods.length > 0 && route.path === ctx._matchedRoute && ctx.router?.stack.includes(route)
+  return uses.length === 1 && isCurrent ? route.stack.slice(route.stack.findIndex(isMiddleware) + 1) : []
+}
+
+/**
+ * Wraps the functions of all routes of @koa/router. Returns the router.
+ * @param {any} router
+ * @returns {any}
+ */
+function watchKoaRouter(router) {
+  if (!Array.isArray(router?.stack) || !isFirstVisit(router)) return router
+  for (const { stack, methods } of router.stack) watchKoaSteps(stack, () => true, methods.length > 0)
+  return router
+}
+
+/**
+ * Reports whether a function of app.use is koa-jwt, or is followed by a route for the request. If not, it can be the
+ * handler.
+ * @param {any} ctx
+ * @param {Function} step
+ * @returns {boolean}
+ */
+function koaPrecedesRoute(ctx, step) {
+  const steps = ctx.app.middleware
+  const later = steps.slice(steps.indexOf(step) + 1)
+  return step.name === 'jwt' || later.some(({ router }) => router?.match?.(ctx.path, ctx.method).route)
+}
+
+/**
+ * Wraps the functions in a list of Koa middleware.
+ * @param {Function[]} steps
+ * @param {(ctx: any, step: Function) => boolean} precedesHandler
+ * @param {boolean} [isRoute] whether the last function is a handler
+ */
+function watchKoaSteps(steps, precedesHandler, isRoute = false) {
+  steps.forEach((step, i) => { steps[i] = watchedKoaStep(step, precedesHandler, isRoute && i === steps.length - 1) })
+}
+
+const unwrapped = Symbol('the function that a replacement calls')
+
+/**
+ * Returns a replacement for a Koa middleware. It is a proxy, because routers read the function's properties.
+ * @param {Function} step
+ * @param {(ctx: any, step: Function) => boolean} precedesHandler
+ * @param {boolean} isHandler
+ * @returns {Function}
+ */
+function watchedKoaStep(step, precedesHandler, isHandler) {
+  if (step[unwrapped]) return step
+  const observe = async (watch, ctx, next) => {
+    if (isHandler) watch.start()
+    let hasCaught = false
+    const rethrow = error => {
+      hasCaught = true
+      throw error
+    }
+    try {
+      return await step(ctx, () => Promise.resolve(next()).then(result => {
+        watch.hasStarted = true
+        return result
+      }, rethrow))
+    } catch (error) {
+      if (hasCaught) watch.passOn(error)
+      else watch.fail(error, () => precedesHandler(ctx, proxy))
+      throw error
+    }
+  }
+  const proxy = new Proxy(step, {
+    get: (_, name) => name === unwrapped ? step : step[name],
+    apply: (_, self, args) => {
+      const watch = watches.get(args[0]?.req)
+      return watch ? observe(watch, ...args) : step.apply(self, args)
+    },
+  })
+  return proxy
+}
+
+// ---- watch.cjs ------------------------------------------------------------------------------------------------------
+//
+// Thrown errors.
+//
+// Frameworks turn a thrown error into a response, often with the error's own status. The 429 of a payment provider's
+// second call would then free the key of a charge that has happened. So the middleware watches each error on its way
+// to the error handler. No framework tells a middleware about the errors after it, so the module of each one wraps the
+// place that calls the handlers. The wrappers do nothing for requests that are not protected.
+
+/** Watch sees the errors that are thrown after the middleware, and decides what they mean for the key. */
+class Watch {
+  hasStarted = false // The route's handler has been called.
+  mayFree = true // A status such as 429 means that nothing happened.
+  #onlyLogin = false // Of these statuses, only 401 does.
+  #mayStore = true // A status such as 404 is the result.
+  #mayConflict = true // So is 409, with which a provider says that its operation is still running.
+  isCutOff = false // An error has interrupted the response.
+  #report // the header Onced-Outcome at the time of an error, because Koa then removes all headers
+  #errors = new Set()
+  #call
+  #held
+
+  /**
+   * @param {object} call the result of adapt
+   * @param {HeldResponse | TappedResponse} held
+   */
+  constructor(call, held) {
+    this.#call = call
+    this.#held = held
+  }
+
+  /** @returns {Promise<unknown>} the result of the middleware's next function */
+  async run() {
+    const call = this.#call
+    watches.set(call.req, this)
+    // After an error of the source, Nest ends the response as if it were complete.
+    call.res.on('pipe', source => source.once?.(errorMonitor, error => this.#held.isEventStream && this.fail(error)))
+    try {
+      if (call.framework === 'koa') return await runKoa(call, this, this.#held)
+      if (call.framework === 'fastify') watchFastify(call, this)
+      else watchExpress(call.req)
+      watchNest(call.middleware)
+      return await call.next()
+    } catch (error) {
+      this.fail(error)
+      throw error
+    }
+  }
+
+  /** Notes that the route's handler is called. Its response is the result, even if an earlier error was ignored. */
+  start() {
+    this.hasStarted = this.#mayStore = this.#mayConflict = true
+  }
+
+  /**
+   * Notes an error. Only the first place that sees it knows where it comes from.
+   * @param {any} error
+   * @param {() => boolean} [precedesHandler] reports whether that place is certainly not the route's handler
+   * @param {boolean} [isGuard] whether that place is made for checks. Middleware of Express and Koa can be a controller
+   *   that charges and leaves the response to the last function, so it is only trusted to refuse a login.
+   */
+  fail(error, precedesHandler = () => false, isGuard = false) {
+    // A handler can end its event stream in a finally block, just before its error arrives here.
+    if (this.#held.isComplete && !this.#held.isEventStream) return
+    const { res, reply } = this.#call
+    this.#report = (reply ?? res).getHeader('onced-outcome')
+    if (this.#errors.has(error)) return
+    this.#errors.add(error)
+    this.isCutOff ||= this.#held.status > 0
+    const isRefusal = !this.hasStarted && isRefusalError(error) && precedesHandler()
+    this.mayFree &&= isRefusal
+    this.#onlyLogin ||= !isGuard
+    this.#mayConflict &&= isRefusal || isHTTPError(error)
+    this.#mayStore &&= isRefusal || isHTTPError(error) || !isFailedCall(error)
+  }
+
+  /**
+   * Notes an error that an error handler passes on. If it replaces an earlier one, it means the same.
+   * @param {unknown} error
+   */
+  passOn(error) {
+    if (this.#errors.size > 0) this.#errors.add(error)
+    this.fail(error)
+  }
+
+  /**
+   * Returns the outcome of a response.
+   * @param {number} status
+   * @param {unknown} report the header Onced-Outcome
+   * @returns {string}
+   */
+  outcome(status, report = this.#report) {
+    const outcome = outcomeOf(status, report)
+    const isTrusted = outcome === 'executed'
+      ? this.#mayStore && (status !== 409 || this.#mayConflict)
+      : this.mayFree && (status === 401 || !this.#onlyLogin)
+    return report !== undefined || isTrusted && !this.isCutOff ? outcome : 'unknown'
+  }
+}
+
+/**
+ * Reports whether an error was made to become a response: by http-errors, which Express, Koa, and @fastify/sensible
+ * use, by Fastify, or by Nest. The status of any other error describes another service's response.
+ * @param {any} error
+ * @returns {boolean}
+ */
+function isHTTPError(error) {
+  return typeof error?.expose === 'boolean' && typeof error.status === 'number' ||
+    error?.name === 'FastifyError' || /^FST_/.test(error?.code) ||
+    typeof error?.getStatus === 'function' && typeof error.getResponse === 'function'
+}
+
+/**
+ * Reports whether an error, or one of its causes, can be from a call to another service that has not given a final
+ * result. Stripe's errors have a statusCode, those of axios and got have a response, and AWS's have $metadata.
+ * @param {any} error
+ * @returns {boolean}
+ */
+function isFailedCall(error) {
+  const causes = new Set([error])
+  for (const one of causes) causes.add(one?.cause)
+  return [...causes].some(one => {
+    const { response, $metadata, headers, name, type, code } = one ?? {}
+    const status = response?.status ?? response?.statusCode ?? $metadata?.httpStatusCode ?? one?.statusCode ??
+      (headers && one.status)
+    const kinds = [name, type, code].filter(kind => typeof kind === 'string')
+    return [401, 408, 409, 429].includes(status) || status >= 500 ||
+      kinds.some(kind => /Timeout|Abort|Connection|^(ECONN|ETIMEDOUT|EPIPE|UND_ERR)/.test(kind))
+  })
+}
+
+/** The errors of common packages for authentication, uploads, and validation. */
+const refusalNames = [
+  'UnauthorizedError', 'AuthenticationError', 'InvalidTokenError', 'JsonWebTokenError', 'TokenExpiredError',
+  'NotBeforeError', 'MulterError', 'ValidationError', 'ZodError',
+]
+
+/**
+ * Reports whether an error is of a kind with which middleware refuses requests, rather than one of a failed call.
+ * @param {any} error
+ * @returns {boolean}
+ */
+function isRefusalError(error) {
+  if (refusalNames.includes(error?.name) || /^FAST_JWT_/.test(error?.code)) return true
+  // A service's own error class often has a statusCode, too. That of a library also has the response or its headers.
+  const isOwnLogin = error?.statusCode === 401 && !['headers', 'response', 'raw', 'cause'].some(name => name in error)
+  if (!isHTTPError(error)) return isOwnLogin || !isFailedCall(error)
+  // ctx.throw(error) only adds properties to a foreign error. Body parsers do the same, with statuses that are stored.
+  return !(Object.hasOwn(error, 'expose') && outcomeOf(error.status) === 'not-executed')
+}
+
+// ---- held.cjs -------------------------------------------------------------------------------------------------------
+//
+// Holds back the response of a handler until its outcome is stored.
 
 /**
  * HeldResponse replaces the methods with which a handler writes its response, and keeps what they write until the
@@ -796,70 +2790,263 @@ function hideDisconnect(req, res, isHidden) {
   }
 }
 
-// ---- Pages for browsers ---------------------------------------------------------------------------------------------
+// ---- keys.cjs -------------------------------------------------------------------------------------------------------
 //
-// The Go package errorpage is the reference. An earlier request with the same key may have run, so no page says that
-// nothing happened.
+// Keys from a function.
 
-/** @type {(req: http.IncomingMessage) => boolean} whether a browser shows the response as a page */
-function isNavigation(req) {
-  const [mode] = headerLines(req, 'sec-fetch-mode') // Browsers send it only over HTTPS and to localhost.
-  return mode ? mode === 'navigate' : /^text\/html,application\/xhtml\+xml/.test(headerLines(req, 'accept')[0])
+// This ends the scope of such keys. Otherwise, a client of another route could send one in a header, and block it.
+const functionScope = 'key:function'
+
+/**
+ * Returns the key that the option key finds in a request, or undefined if the request has none and needs none.
+ * @param {{ req: http.IncomingMessage, request: unknown, parsed: any }} call
+ * @param {Buffer | undefined} bytes the body, if no parser has consumed it
+ * @param {{ key: Function, optional: boolean, maxRequest: number, log: Console }} settings
+ * @returns {Promise<string | undefined>}
+ */
+async function keyFromFunction({ req, request, parsed }, bytes, settings) {
+  const original = Object.getOwnPropertyDescriptor(parsed, 'body')
+  let id, body
+  const get = () => {
+    try {
+      return body ??= parseBody(req, bytes, settings.maxRequest)
+    } catch {
+      throw new OncedError('idempotency_key_invalid', 'the body cannot be parsed, so its key cannot be read')
+    }
+  }
+  if (bytes) Object.defineProperty(parsed, 'body', { configurable: true, get, set: value => { body = value } })
+  try {
+    id = await settings.key(request)
+  } catch (error) {
+    throw error instanceof OncedError ? error : new Error('the function key failed', { cause: error })
+  } finally { // Later parsers skip a request that has a body.
+    if (bytes) delete parsed.body
+    if (original && bytes) Object.defineProperty(parsed, 'body', original)
+  }
+  if (bytes?.length && !isUnread(req)) throw new Error('the function key has read the request; let it use the body')
+  if (id !== undefined && id !== null && id !== '') return plainKey(utf8(textOfID(id)))
+  if (!needsKey(req, settings)) return undefined
+  const detail = 'the request lacks the ID that this service uses as its idempotency key'
+  throw new OncedError('idempotency_key_required', detail)
 }
 
-const nextSteps = {
-  reload: 'Wait a moment, then reload this page. If your browser asks, let it send the form again. Do not fill out a new form.',
-  checkFirst: 'If you have sent this form before, check whether it went through before you start over.',
-  contact: 'Do not fill out a new form until you have checked your account or contacted us.',
+/**
+ * Returns what the usual parsers make of a body: JSON, the text fields of a form, or otherwise the bytes. A repeated
+ * field is an array. Throws an error if the body is malformed.
+ * @param {http.IncomingMessage} req
+ * @param {Buffer} bytes
+ * @param {number} maxOutputLength
+ * @returns {unknown}
+ */
+function parseBody(req, bytes, maxOutputLength) {
+  if (bytes.length === 0) return {}
+  const coding = headerLines(req, 'content-encoding').join().toLowerCase() || 'identity'
+  if (coding !== 'identity') bytes = zlib[decoders[coding] + 'Sync'](bytes, { maxOutputLength })
+  const types = headerLines(req, 'content-type')
+  if (/^\s*[\w.-]+\/([\w.-]+\+)?json\s*(;|$)/i.test(types[0])) return JSON.parse(new TextDecoder().decode(bytes))
+  const kind = formType(types)
+  if (!kind) return bytes
+  const boundary = boundaryOf(req)
+  const fields = formFields(types, bytes, boundary && splitParts(bytes.toString('latin1'), boundary))
+  if (!fields) throw new Error('the form is malformed')
+  const values = new Map()
+  for (const { name, content, isFile } of fields) {
+    if (isFile) continue
+    const sent = kind === 'multipart' ? content : content.replace(/^[^=]*=?/, '')
+    if (!values.has(name)) values.set(name, [])
+    values.get(name).push(fromUTF8(kind === 'multipart' ? sent : percentDecoded(sent) ?? sent))
+  }
+  return Object.fromEntries([...values].map(([name, list]) => [fromUTF8(name), list.length > 1 ? list : list[0]]))
 }
 
-/** [code or advice, title, what has happened, next step]. The first match applies, and the last row matches all. */
-const pageTexts = [
-  ['idempotency_conflict', 'This form was already sent',
-    'It was first sent with different details, and that request may have gone through. Your changes were not applied.', nextSteps.contact],
-  ['key_expired', 'This form was already sent',
-    'That request may have gone through, but its result is no longer available.', nextSteps.contact],
-  ['response_not_kept', 'This form was already sent',
-    'Your request was processed, but we cannot show its result again.', nextSteps.contact],
-  ['stop', 'We could not confirm your request', 'It may have gone through.', nextSteps.contact],
-  ['outcome_unknown', 'We could not confirm your request yet', 'It may have gone through.', nextSteps.reload],
-  ['request_in_progress', 'We are still working on your request', 'It is taking longer than usual.', nextSteps.reload],
-  ['same_key', 'Please try again in a moment', 'We cannot complete your request right now.', nextSteps.reload],
-  ['unauthenticated', 'Please sign in', 'You are not signed in, or your session has ended.', nextSteps.checkFirst],
-  ['request_too_large', 'This form is too large',
-    'Go back, and choose smaller files or enter less text.', nextSteps.checkFirst],
-  ['', 'We could not accept this request', 'The page that sent it may be out of date.', nextSteps.checkFirst],
-]
-
-/** @type {(error: OncedError) => string} */
-function pageOf({ code, retry, detail }) {
-  const [, title, what, next] = pageTexts.find(([name]) => [code, retry, ''].includes(name))
-  const entities = { '<': '&lt;', '>': '&gt;', '&': '&amp;', "'": '&#39;', '"': '&#34;' }
-  return `<!doctype html>
-<html lang="en">
-<meta charset="utf-8">
-<meta name="viewport" content="width=device-width, initial-scale=1">
-<meta name="color-scheme" content="light dark">
-<title>${title}</title>
-<style>
-body { font: 1.125rem/1.5 system-ui, sans-serif; max-width: 34rem; margin: 12vh auto; padding: 0 1.25rem; overflow-wrap: anywhere }
-h1 { font-size: 1.625rem; line-height: 1.25 }
-footer { margin-top: 2.5rem; border-top: 1px solid #8886; font-size: .8125rem; opacity: .7 }
-</style>
-<main>
-<h1>${title}</h1>
-<p>${what}</p>
-<p>${next}</p>
-</main>
-<footer>
-<p>Details for support: <code>${code}</code>: ${String(detail).replace(/[<>&'"]/g, sign => entities[sign])}</p>
-<p></p>
-</footer>
-</html>
-`
+/**
+ * Returns the text of an ID. Throws an error if different IDs could have this text.
+ * @param {unknown} id
+ * @returns {string}
+ */
+function textOfID(id) {
+  const invalid = what => new OncedError('idempotency_key_invalid', `the key is ${what}`)
+  const expected = '; expected a string or an integer'
+  if (typeof id === 'bigint' || Number.isSafeInteger(id)) return String(id)
+  if (typeof id === 'number') throw invalid('a fraction or an imprecise number' + expected)
+  if (typeof id !== 'string') throw invalid(`of the type ${Array.isArray(id) ? 'array' : typeof id}${expected}`)
+  if (/[\p{Surrogate}\ufffd]/u.test(id)) throw invalid('not valid Unicode') // Parsers replace invalid bytes with U+FFFD.
+  if (trim(id) !== id) throw invalid('padded with spaces') // All clients would share a blank field of a form.
+  if (id.includes('[object Object]')) throw invalid('the text of an object' + expected)
+  if (/^(?:undefined|null|None|nil|NaN|<no value>)$|^(?:\{\{|\$\{|<%|<\?)/.test(id)) throw invalid('a placeholder, which all operations would share')
+  return id
 }
 
-// ---- Observing ------------------------------------------------------------------------------------------------------
+/**
+ * Returns an ID as its key. One that is not a valid key, or looks like an encoded one, is preceded by its length, or
+ * replaced by a digest. The Go package derived is the reference.
+ * @param {string} id one byte per character
+ * @returns {string}
+ */
+function plainKey(id) {
+  const isValid = text => text.length <= 191 && /^(?!")[!-+\--~]+$/.test(text)
+  const isEncoded = text => {
+    const [head, length] = /^(0|[1-9]\d*):/.exec(text) ?? []
+    const end = head?.length + Number(length)
+    return end === text.length || end < text.length && isEncoded(text.slice(end))
+  }
+  if (isValid(id) && !id.startsWith('sha256:') && !isEncoded(id)) return id
+  const joined = `${id.length}:${id}`
+  return isValid(joined) ? joined : 'sha256:' + createHash('sha256').update(joined, 'latin1').digest('base64url')
+}
+
+// ---- identify.cjs ---------------------------------------------------------------------------------------------------
+//
+// Step 1 of a protected request: determines what it is about.
+
+/**
+ * Step 1: determines the account, the key, and the fingerprint. tags.cjs explains why there are two. Returns
+ * undefined if the request has no key, and needs none.
+ */
+async function identify(call, settings) {
+  const { req, req: { method } } = call
+  const mayPass = settings.key && !needsKey(req, settings) // A request without a key needs no account.
+  let account = mayPass ? undefined : await findAccount(call, settings)
+  let key = settings.key ? undefined : parseKey(headerLines(req, 'idempotency-key'))
+  const bytes = await readBody(req, settings)
+  key ??= await keyFromFunction(call, bytes, settings)
+  if (!key) return undefined
+  if (mayPass) account = await findAccount(call, settings)
+  const isConsumed = !bytes
+  const { body, wholeBody = body } = isConsumed ? await parsedBody(call) : { body: bytes }
+  const url = req.originalUrl || req.url
+  const wholeURL = arrivals.get(req)?.url ?? call.url ?? url
+  const content = fingerprintOf(req, url, body)
+  const isComplete = wholeURL === url && wholeBody === body
+  const isForm = formType(headerLines(req, 'content-type')) !== undefined
+  // In these cases, the fingerprint of this request, or of another one that has the same, can lack something.
+  const mayRewrite = ['koa', 'none'].includes(call.framework)
+  const isParsedUpload = isConsumed && boundaryOf(req) !== undefined
+  return {
+    key, account, fingerprint: content,
+    tag: tagOf(isComplete && !isForm ? content : fingerprintOf(req, wholeURL, wholeBody, isForm)),
+    needsTag: !isComplete || mayRewrite || isParsedUpload,
+    route: typeof call.route === 'string' ? `${method} ${call.prefix ?? ''}${call.route}`.slice(0, 200) : undefined,
+    request: `${method} ${splitURL(wholeURL)[0]}`.slice(0, 1000),
+  }
+}
+
+/**
+ * @param {{ request: unknown }} call
+ * @param {{ account?: Function }} settings
+ * @returns {Promise<string | undefined>} undefined if all callers share their keys
+ */
+async function findAccount({ request }, settings) {
+  const account = settings.account && accountOf(await settings.account(request))
+  if (settings.account && !account) throw new OncedError('unauthenticated', 'the request does not belong to an account')
+  return account
+}
+
+/**
+ * Returns the fingerprint of a request.
+ * @param {http.IncomingMessage} req
+ * @param {string} url
+ * @param {unknown} body the bytes, or what a parser has made of them
+ * @param {boolean} [sortsForm] whether the order of different fields is ignored
+ * @returns {string}
+ */
+function fingerprintOf(req, url, body, sortsForm = false) {
+  const [path, query] = splitURL(url)
+  let types = headerLines(req, 'content-type')
+  const coding = headerLines(req, 'content-encoding')[0]
+  if (!(body instanceof Uint8Array)) { // The boundary of an upload is different in each retry.
+    types = types.map(type => type.replace(/;\s*boundary=("[^"]*"|[^;]*)/i, ''))
+    body = Buffer.from(typeof body === 'string' ? body : JSON.stringify(body, sortsForm ? sortMembers : null) ?? '')
+  }
+  return fingerprint({ method: req.method, path, query, types, coding, body, sortsForm })
+}
+
+/** @type {(name: string, value: any) => unknown} a replacer for JSON.stringify */
+const sortMembers = (_, value) => {
+  const isObject = typeof value === 'object' && value !== null && !Array.isArray(value)
+  return isObject ? Object.fromEntries(Object.entries(value).sort(byName)) : value
+}
+
+// ---- tally.cjs ------------------------------------------------------------------------------------------------------
+//
+// Counts observed requests.
+
+const reportInterval = 10_000
+const maxEntries = 100 // of one report
+
+/** Tally counts observed requests, and reports them in the background from the first one on. */
+class Tally {
+  #client
+  /** @type {Map<string, Record<string, number>>} the counts that are not reported yet, by route and result */
+  #routes = new Map()
+  #servers = new WeakSet()
+
+  /** @param {Client} client */
+  constructor(client) {
+    this.#client = client
+  }
+
+  /**
+   * @param {string} route
+   * @param {string} result
+   * @param {number} count
+   */
+  add(route, result, count = 1) {
+    if (tallies.size === 0) process.on('exit', sendLastReports)
+    if (!tallies.has(this)) this.#reportAfter(0)
+    tallies.add(this)
+    if (Buffer.byteLength(route) > 256) route = route.slice(0, 85) // A UTF-16 code unit has up to three bytes.
+    if (!this.#routes.has(route) && this.#routes.size >= maxEntries - 1) route = 'other'
+    const counts = this.#routes.get(route) ?? {}
+    this.#routes.set(route, { ...counts, [result]: (counts[result] ?? 0) + count })
+  }
+
+  /** @param {import('node:net').Server | undefined} server */
+  reportAtClose(server) {
+    if (!server || this.#servers.has(server)) return
+    this.#servers.add(server)
+    server.once('close', () => this.#reportAfter(0, false)) // If the process ends first, lastCalls has the counts.
+  }
+
+  /** @returns {object[][]} the requests that report the remaining counts if the process exits now */
+  lastCalls() {
+    return this.#take().map(part => this.#client.reportRequests(part))
+  }
+
+  #reportAfter(delay, repeats = true) {
+    setTimeout(async () => {
+      await this.#report().catch(error => this.#client.log.error('onced: reporting observed requests failed:', error))
+      if (repeats) this.#reportAfter(reportInterval)
+    }, delay).unref()
+  }
+
+  /**
+   * Announces the routes, and then reports the counts. It keeps those that no node has confirmed. The announcement
+   * comes first because a node that hangs can process a report later, and would count it twice.
+   */
+  async #report() {
+    const routes = [...this.#routes.keys()].map(route => ({ route, result: 'first', count: 0 }))
+    for (let tries = 1; !await this.#client.report(routes); tries++) if (tries === this.#client.nodes.length) return
+    for (const part of this.#take()) {
+      if (!await this.#client.report(part)) for (const { route, result, count } of part) this.add(route, result, count)
+    }
+  }
+
+  /** Removes the counts, and returns them in parts that fit into a report. */
+  #take() {
+    const entries = [...this.#routes].flatMap(([route, counts]) => {
+      this.#routes.set(route, {})
+      return Object.entries(counts).map(([result, count]) => ({ route, result, count }))
+    })
+    const parts = []
+    while (entries.length > 0) parts.push(entries.splice(0, maxEntries))
+    return parts
+  }
+}
+
+// ---- observe.cjs ----------------------------------------------------------------------------------------------------
+//
+// Observing.
 //
 // With mode: 'observe', every request reaches its handler, and every response its client, as without the middleware.
 // Steps 2 and 4 run beside the handler. The results are counted, and reported to the cluster.
@@ -868,9 +3055,6 @@ const maxObserveDelay = 250 // before the handler
 const maxStalled = 100 // reserves that are in flight while the cluster is slow
 const maxFollowers = 1000 // duplicates that wait for the end of the first attempt
 const followWait = 1000 // of one reserve of such a duplicate
-const reportInterval = 10_000
-const reportTimeout = 2000
-const maxEntries = 100 // of one report
 
 /** What would have happened to a protected request after a refusal. After any other error, its key is not recorded. */
 const observedResults = {
@@ -1153,2230 +3337,131 @@ class TappedResponse {
   }
 }
 
-/** @type {Set<Tally>} those that have counted a request */
-const tallies = new Set()
-
-/** Tally counts observed requests, and reports them in the background from the first one on. */
-class Tally {
-  #client
-  /** @type {Map<string, Record<string, number>>} the counts that are not reported yet, by route and result */
-  #routes = new Map()
-  #servers = new WeakSet()
-
-  /** @param {Client} client */
-  constructor(client) {
-    this.#client = client
-  }
-
-  /**
-   * @param {string} route
-   * @param {string} result
-   * @param {number} count
-   */
-  add(route, result, count = 1) {
-    if (tallies.size === 0) process.on('exit', sendLastReports)
-    if (!tallies.has(this)) this.#reportAfter(0)
-    tallies.add(this)
-    if (Buffer.byteLength(route) > 256) route = route.slice(0, 85) // A UTF-16 code unit has up to three bytes.
-    if (!this.#routes.has(route) && this.#routes.size >= maxEntries - 1) route = 'other'
-    const counts = this.#routes.get(route) ?? {}
-    this.#routes.set(route, { ...counts, [result]: (counts[result] ?? 0) + count })
-  }
-
-  /** @param {import('node:net').Server | undefined} server */
-  reportAtClose(server) {
-    if (!server || this.#servers.has(server)) return
-    this.#servers.add(server)
-    server.once('close', () => this.#reportAfter(0, false)) // If the process ends first, lastCalls has the counts.
-  }
-
-  /** @returns {object[][]} the requests that report the remaining counts if the process exits now */
-  lastCalls() {
-    return this.#take().map(part => this.#client.reportRequests(part))
-  }
-
-  #reportAfter(delay, repeats = true) {
-    setTimeout(async () => {
-      await this.#report().catch(error => this.#client.log.error('onced: reporting observed requests failed:', error))
-      if (repeats) this.#reportAfter(reportInterval)
-    }, delay).unref()
-  }
-
-  /**
-   * Announces the routes, and then reports the counts. It keeps those that no node has confirmed. The announcement
-   * comes first because a node that hangs can process a report later, and would count it twice.
-   */
-  async #report() {
-    const routes = [...this.#routes.keys()].map(route => ({ route, result: 'first', count: 0 }))
-    for (let tries = 1; !await this.#client.report(routes); tries++) if (tries === this.#client.nodes.length) return
-    for (const part of this.#take()) {
-      if (!await this.#client.report(part)) for (const { route, result, count } of part) this.add(route, result, count)
-    }
-  }
-
-  /** Removes the counts, and returns them in parts that fit into a report. */
-  #take() {
-    const entries = [...this.#routes].flatMap(([route, counts]) => {
-      this.#routes.set(route, {})
-      return Object.entries(counts).map(([result, count]) => ({ route, result, count }))
-    })
-    const parts = []
-    while (entries.length > 0) parts.push(entries.splice(0, maxEntries))
-    return parts
-  }
-}
-
-// ---- Thrown errors --------------------------------------------------------------------------------------------------
+// ---- middleware.cjs -------------------------------------------------------------------------------------------------
 //
-// Frameworks turn a thrown error into a response, often with the error's own status. The 429 of a payment provider's
-// second call would then free the key of a charge that has happened. So the middleware watches each error on its way
-// to the error handler. No framework tells a middleware about the errors after it, so the functions below wrap the
-// place in each framework that calls the handlers. The wrappers do nothing for requests that are not protected.
+// The middleware.
 
-/** @type {WeakMap<http.IncomingMessage, Watch>} */
-const watches = new WeakMap()
+/** Returns a middleware that runs the next handler once for each idempotency key. */
+function onced(options) {
+  const settings = readOptions(options, middlewareOptions)
+  settings.navigationWait = (options?.wait ?? undefined) === undefined ? navigationWait : settings.wait
+  if (settings.key) settings.scope = settings.scope ? `${settings.scope} ${functionScope}` : functionScope
+  const { nodes, token, clusterId, log } = settings
+  const client = new Client({ nodes, token, clusterId, log, timeout: callTimeout })
+  const observer = settings.mode === 'observe' && new Observer(client, settings)
+  const handle = observer ? call => observer.observe(call) : call => protect(call, client, settings)
+  let isSilent = !settings.account // All callers share their keys, and nobody has said so.
+  if (settings.account === 'shared') settings.account = undefined
+  noteArrivals(Boolean(settings.key))
+  return function oncedMiddleware(request, response, next) {
+    const call = { ...adapt(request, response, next), middleware: oncedMiddleware }
+    // The middleware can be used twice. The key of a header does not replace that of a function.
+    const applies = appliesTo(call.req, settings) && (settings.key || !call.request.onced)
+    if (applies && isSilent) isSilent = !warnOfSharedKeys(call.req, log)
+    const done = applies ? handle(call) : pass(call)
+    if (call.framework === 'koa') return done // Other frameworks would take the end of a promise for a call of next.
+  }
+}
 
-/** @type {WeakSet<object>} the objects that are already wrapped */
-const wrapped = new WeakSet()
+/** @type {(call: { next: Function }) => Promise<unknown>} */
+const pass = async call => call.next()
 
 /**
- * Reports whether an object is not in wrapped yet, and adds it.
- * @param {object} object
- * @returns {boolean}
- */
-const isFirstVisit = object => !wrapped.has(object) && Boolean(wrapped.add(object))
-
-/** Watch sees the errors that are thrown after the middleware, and decides what they mean for the key. */
-class Watch {
-  hasStarted = false // The route's handler has been called.
-  mayFree = true // A status such as 429 means that nothing happened.
-  #onlyLogin = false // Of these statuses, only 401 does.
-  #mayStore = true // A status such as 404 is the result.
-  #mayConflict = true // So is 409, with which a provider says that its operation is still running.
-  isCutOff = false // An error has interrupted the response.
-  #report // the header Onced-Outcome at the time of an error, because Koa then removes all headers
-  #errors = new Set()
-  #call
-  #held
-
-  /**
-   * @param {object} call the result of adapt
-   * @param {HeldResponse | TappedResponse} held
-   */
-  constructor(call, held) {
-    this.#call = call
-    this.#held = held
-  }
-
-  /** @returns {Promise<unknown>} the result of the middleware's next function */
-  async run() {
-    const call = this.#call
-    watches.set(call.req, this)
-    // After an error of the source, Nest ends the response as if it were complete.
-    call.res.on('pipe', source => source.once?.(errorMonitor, error => this.#held.isEventStream && this.fail(error)))
-    try {
-      if (call.framework === 'koa') return await runKoa(call, this, this.#held)
-      if (call.framework === 'fastify') watchFastify(call, this)
-      else watchExpress(call.req)
-      watchNest(call.middleware)
-      return await call.next()
-    } catch (error) {
-      this.fail(error)
-      throw error
-    }
-  }
-
-  /** Notes that the route's handler is called. Its response is the result, even if an earlier error was ignored. */
-  start() {
-    this.hasStarted = this.#mayStore = this.#mayConflict = true
-  }
-
-  /**
-   * Notes an error. Only the first place that sees it knows where it comes from.
-   * @param {any} error
-   * @param {() => boolean} [precedesHandler] reports whether that place is certainly not the route's handler
-   * @param {boolean} [isGuard] whether that place is made for checks. Middleware of Express and Koa can be a controller
-   *   that charges and leaves the response to the last function, so it is only trusted to refuse a login.
-   */
-  fail(error, precedesHandler = () => false, isGuard = false) {
-    // A handler can end its event stream in a finally block, just before its error arrives here.
-    if (this.#held.isComplete && !this.#held.isEventStream) return
-    const { res, reply } = this.#call
-    this.#report = (reply ?? res).getHeader('onced-outcome')
-    if (this.#errors.has(error)) return
-    this.#errors.add(error)
-    this.isCutOff ||= this.#held.status > 0
-    const isRefusal = !this.hasStarted && isRefusalError(error) && precedesHandler()
-    this.mayFree &&= isRefusal
-    this.#onlyLogin ||= !isGuard
-    this.#mayConflict &&= isRefusal || isHTTPError(error)
-    this.#mayStore &&= isRefusal || isHTTPError(error) || !isFailedCall(error)
-  }
-
-  /**
-   * Notes an error that an error handler passes on. If it replaces an earlier one, it means the same.
-   * @param {unknown} error
-   */
-  passOn(error) {
-    if (this.#errors.size > 0) this.#errors.add(error)
-    this.fail(error)
-  }
-
-  /**
-   * Returns the outcome of a response.
-   * @param {number} status
-   * @param {unknown} report the header Onced-Outcome
-   * @returns {string}
-   */
-  outcome(status, report = this.#report) {
-    const outcome = outcomeOf(status, report)
-    const isTrusted = outcome === 'executed'
-      ? this.#mayStore && (status !== 409 || this.#mayConflict)
-      : this.mayFree && (status === 401 || !this.#onlyLogin)
-    return report !== undefined || isTrusted && !this.isCutOff ? outcome : 'unknown'
-  }
-}
-
-/**
- * Reports whether an error was made to become a response: by http-errors, which Express, Koa, and @fastify/sensible
- * use, by Fastify, or by Nest. The status of any other error describes another service's response.
- * @param {any} error
- * @returns {boolean}
- */
-function isHTTPError(error) {
-  return typeof error?.expose === 'boolean' && typeof error.status === 'number' ||
-    error?.name === 'FastifyError' || /^FST_/.test(error?.code) ||
-    typeof error?.getStatus === 'function' && typeof error.getResponse === 'function'
-}
-
-/**
- * Reports whether an error, or one of its causes, can be from a call to another service that has not given a final
- * result. Stripe's errors have a statusCode, those of axios and got have a response, and AWS's have $metadata.
- * @param {any} error
- * @returns {boolean}
- */
-function isFailedCall(error) {
-  const causes = new Set([error])
-  for (const one of causes) causes.add(one?.cause)
-  return [...causes].some(one => {
-    const { response, $metadata, headers, name, type, code } = one ?? {}
-    const status = response?.status ?? response?.statusCode ?? $metadata?.httpStatusCode ?? one?.statusCode ??
-      (headers && one.status)
-    const kinds = [name, type, code].filter(kind => typeof kind === 'string')
-    return [401, 408, 409, 429].includes(status) || status >= 500 ||
-      kinds.some(kind => /Timeout|Abort|Connection|^(ECONN|ETIMEDOUT|EPIPE|UND_ERR)/.test(kind))
-  })
-}
-
-/** The errors of common packages for authentication, uploads, and validation. */
-const refusalNames = [
-  'UnauthorizedError', 'AuthenticationError', 'InvalidTokenError', 'JsonWebTokenError', 'TokenExpiredError',
-  'NotBeforeError', 'MulterError', 'ValidationError', 'ZodError',
-]
-
-/**
- * Reports whether an error is of a kind with which middleware refuses requests, rather than one of a failed call.
- * @param {any} error
- * @returns {boolean}
- */
-function isRefusalError(error) {
-  if (refusalNames.includes(error?.name) || /^FAST_JWT_/.test(error?.code)) return true
-  // A service's own error class often has a statusCode, too. That of a library also has the response or its headers.
-  const isOwnLogin = error?.statusCode === 401 && !['headers', 'response', 'raw', 'cause'].some(name => name in error)
-  if (!isHTTPError(error)) return isOwnLogin || !isFailedCall(error)
-  // ctx.throw(error) only adds properties to a foreign error. Body parsers do the same, with statuses that are stored.
-  return !(Object.hasOwn(error, 'expose') && outcomeOf(error.status) === 'not-executed')
-}
-
-/**
- * Wraps the methods with which the layers of Express 4 and 5 call their functions.
- * @param {any} req
- */
-function watchExpress(req) {
-  const first = (req.route ?? routerOf(req))?.stack?.[0]
-  const layer = first && Object.getPrototypeOf(first)
-  const names = layer?.handleRequest ? ['handleRequest', 'handleError'] : ['handle_request', 'handle_error']
-  if (!layer?.[names[0]] || !isFirstVisit(layer)) return
-  const [handleRequest, handleError] = names.map(name => layer[name])
-  layer[names[0]] = function (req, res, next) {
-    const watch = watches.get(req)
-    const isWatched = watch && this.handle.length < 4 // Error handlers are skipped.
-    return handleRequest.call(this, req, res, isWatched ? enterLayer(this, req, watch, next) : next)
-  }
-  layer[names[1]] = function (error, req, res, next) { // also gets the errors of res.render and res.sendFile
-    const watch = watches.get(req)
-    watch?.fail(error)
-    return handleError.call(this, error, req, res, !watch ? next : other => {
-      if (other) watch.passOn(other)
-      return next(other)
-    })
-  }
-}
-
-/**
- * Returns the router of a request's application. In Express 4, reading app.router is an error.
- * @param {any} req
- * @returns {any}
- */
-const routerOf = ({ app }) => app?._router ?? app?.router
-
-/**
- * Notes that Express calls the function of a layer. Returns the function that the layer gets as next.
- * @param {any} layer
- * @param {any} req
- * @param {Watch} watch
- * @param {Function} next
- * @returns {(error?: unknown) => void}
- */
-function enterLayer(layer, req, watch, next) {
-  const steps = req.route?.stack?.filter(({ method, handle }) => {
-    return handle.length < 4 && (!method || method === req.method.toLowerCase())
-  }) ?? []
-  const isOfNest = isNestFunction(layer.handle)
-  if (isOfNest && !isNestWatched) guessNestErrors(req.res, watch)
-  if (!isOfNest && layer === steps.at(-1)) watch.start()
-  return error => {
-    const precedesHandler = () => isOfNest || steps.includes(layer) || precedesRoute(routerOf(req), layer, req)
-    if (error && error !== 'route' && error !== 'router') watch.fail(error, precedesHandler)
-    return next(error)
-  }
-}
-
-/**
- * Reports whether a layer of app.use is followed by a route or a router for the path. If not, it can be the handler.
- * @param {any} router
- * @param {any} layer
- * @param {any} req
- * @returns {boolean}
- */
-function precedesRoute(router, layer, req) {
-  const stack = router?.stack ?? []
-  if (!stack.includes(layer)) return stack.some(({ handle }) => precedesRoute(handle, layer, req))
-  const matches = (one, path) => Object.create(one).match(path) // In Express 4, match writes to its layer.
-  // The router has moved the part of the path that the layer matches to the end of baseUrl.
-  const segments = req.baseUrl.match(/\/[^/]*/g) ?? []
-  let { path } = req
-  while (segments.length > 0 && !matches(layer, path)) path = segments.pop() + path
-  const hasRoutes = ({ route, handle, name }) => route || handle.stack || name === 'mounted_app'
-  try {
-    return stack.slice(stack.indexOf(layer) + 1).some(later => hasRoutes(later) && matches(later, path))
-  } catch {
-    return false // A parameter in the path is malformed.
-  }
-}
-
-let isNestWatched = false
-
-/**
- * Wraps two methods of Nest, if the process has loaded it. Nest catches errors before Express or Fastify see them.
- * @param {Function} middleware Each one searches for Nest at its first request.
- */
-function watchNest(middleware) {
-  if (!isFirstVisit(middleware)) return
-  const watchOf = ({ raw, req }) => watches.get(raw?.req ?? req) // of a response
-  for (const file of Object.keys(require.cache ?? {})) {
-    if (!/[\\/](exceptions-handler|router-response-controller)\.js$/.test(file)) continue
-    const { ExceptionsHandler, RouterResponseController } = require.cache[file].exports
-    const methods = (ExceptionsHandler ?? RouterResponseController)?.prototype
-    if (!methods || !isFirstVisit(methods)) continue
-    const { next, setStatus } = methods
-    if (ExceptionsHandler) {
-      isNestWatched = true
-      methods.next = function (error, host) {
-        const [request, response] = host.getArgs()
-        const watch = watchOf(response ?? {})
-        // Pipes run after the guards, but before the handler.
-        if (watch && request[Symbol.for('nestjs:rejected-by-pipes')]) watch.hasStarted = false
-        watch?.fail(error, () => true, true)
-        return next.call(this, error, host)
-      }
-    } else {
-      methods.setStatus = function (response, status) { // is called between the guards and the interceptors
-        watchOf(response)?.start()
-        return setStatus.call(this, response, status)
-      }
-    }
-  }
-}
-
-/**
- * Reports whether a function is the one in which Nest runs a middleware, or the guards and the handler of a route.
- * @param {Function} handle
- * @returns {boolean}
- */
-const isNestFunction = handle => /ExecutionContextHost|exceptionsHandler\.next\(/.test(handle)
-
-/**
- * If Nest is part of a bundle, its errors are invisible. An error status after the guards then never frees the key.
- * @param {any} res
- * @param {Watch} watch
- */
-function guessNestErrors(res, watch) {
-  const { status } = res
-  res.status = code => {
-    if (code < 400) watch.start()
-    else if (watch.hasStarted) watch.mayFree = false
-    return status.call(res, code)
-  }
-}
-
-/**
- * Wraps the handler of a Fastify route, and reply.send, through which Fastify passes errors.
- * @param {object} call the result of adapt
- * @param {Watch} watch
- */
-function watchFastify({ request, reply }, watch) {
-  const symbol = (object, name) => Object.getOwnPropertySymbols(object).find(({ description }) => description === name)
-  const route = request[symbol(request, 'fastify.context')]
-  if (route && isFirstVisit(route)) {
-    const { handler } = route
-    route.handler = function (request, reply) {
-      watches.get(request.raw)?.start()
-      return handler.call(this, request, reply)
-    }
-  }
-  const isError = symbol(reply, 'fastify.reply.isError') // set if the payload was thrown
-  const { send } = reply
-  let isSending = false
-  reply.send = payload => {
-    const isHandlingError = reply[symbol(reply, 'fastify.reply.nextErrorHandler')] !== undefined
-    const isThrown = reply[isError] || payload instanceof Error
-    if (isSending && !isHandlingError && !reply.sent) { // The response is still in a hook, such as compression.
-      if (isThrown) request.log.error({ err: payload }, 'the handler failed after its response')
-      if (isError) reply[isError] = false
-      return reply
-    }
-    if (isHandlingError) watch.passOn(payload) // Errors in the response's stream or hooks have no other sign.
-    else if (isThrown) watch.fail(payload, () => Boolean(route), true)
-    isSending = !isThrown
-    try {
-      return send.call(reply, payload)
-    } catch (error) {
-      isSending = false
-      throw error
-    }
-  }
-}
-
-/**
- * Runs the middleware after onced in Koa.
- * @param {object} call the result of adapt
- * @param {Watch} watch
- * @param {HeldResponse} held
- * @returns {Promise<void>}
- */
-async function runKoa({ request: ctx, req, res, next, middleware }, watch, held) {
-  // Koa omits the body, or the response to an error, if the connection is not writable.
-  const isWritable = () => Reflect.get(Object.getPrototypeOf(ctx.response), 'writable', ctx.response)
-  const writable = () => held.hidesDisconnect ? !res.writableEnded : isWritable()
-  Object.defineProperty(ctx.response, 'writable', { configurable: true, get: writable })
-  const { onerror } = ctx
-  ctx.onerror = error => {
-    if (error === undefined || error === null) return
-    if (error === (req.stream ?? req.socket)?.errored) return ctx.app.emit('error', error, ctx) // The handler continues.
-    watch.passOn(error)
-    return onerror.call(ctx, error)
-  }
-
-  watchKoaSteps(ctx.app.middleware, koaPrecedesRoute)
-  let router = watchKoaRouter(ctx.router)
-  const set = value => { router = watchKoaRouter(value) } // A router sets ctx.router before it lists its functions.
-  Object.defineProperty(ctx, 'router', { configurable: true, enumerable: true, get: () => router, set })
-
-  // For its first requests, a router has already listed functions that were not wrapped yet. If the handler does not
-  // take next, nothing can follow it, so the wrapped ones are called from here instead.
-  const rest = restOfKoaRoute(ctx, middleware)
-  const dispatch = i => rest[i](ctx, async () => dispatch(i + 1))
-  await (rest.length > 1 && rest.at(-1).length === 1 ? dispatch(0) : next())
-  if (ctx.status < 300) watch.mayFree = false // Only an error of earlier middleware can still change the status.
-}
-
-/**
- * Returns the functions after the middleware in the current route, or none if its position is not certain.
- * @param {any} ctx
- * @param {Function} middleware
- * @returns {Function[]}
- */
-function restOfKoaRoute(ctx, middleware) {
-  const isMiddleware = step => (step[unwrapped] ?? step) === middleware
-  const layers = ctx.matched?.filter(({ methods }) => methods.length === 0 || methods.includes(ctx.method)) ?? []
-  const uses = [...ctx.app.middleware, ...layers.flatMap(({ stack }) => stack)].filter(isMiddleware)
-  const route = layers.find(({ stack }) => stack.some(isMiddleware))
-  const isCurrent = route?.methods.length > 0 && route.path === ctx._matchedRoute && ctx.router?.stack.includes(route)
-  return uses.length === 1 && isCurrent ? route.stack.slice(route.stack.findIndex(isMiddleware) + 1) : []
-}
-
-/**
- * Wraps the functions of all routes of @koa/router. Returns the router.
- * @param {any} router
- * @returns {any}
- */
-function watchKoaRouter(router) {
-  if (!Array.isArray(router?.stack) || !isFirstVisit(router)) return router
-  for (const { stack, methods } of router.stack) watchKoaSteps(stack, () => true, methods.length > 0)
-  return router
-}
-
-/**
- * Reports whether a function of app.use is koa-jwt, or is followed by a route for the request. If not, it can be the
- * handler.
- * @param {any} ctx
- * @param {Function} step
- * @returns {boolean}
- */
-function koaPrecedesRoute(ctx, step) {
-  const steps = ctx.app.middleware
-  const later = steps.slice(steps.indexOf(step) + 1)
-  return step.name === 'jwt' || later.some(({ router }) => router?.match?.(ctx.path, ctx.method).route)
-}
-
-/**
- * Wraps the functions in a list of Koa middleware.
- * @param {Function[]} steps
- * @param {(ctx: any, step: Function) => boolean} precedesHandler
- * @param {boolean} [isRoute] whether the last function is a handler
- */
-function watchKoaSteps(steps, precedesHandler, isRoute = false) {
-  steps.forEach((step, i) => { steps[i] = watchedKoaStep(step, precedesHandler, isRoute && i === steps.length - 1) })
-}
-
-const unwrapped = Symbol('the function that a replacement calls')
-
-/**
- * Returns a replacement for a Koa middleware. It is a proxy, because routers read the function's properties.
- * @param {Function} step
- * @param {(ctx: any, step: Function) => boolean} precedesHandler
- * @param {boolean} isHandler
- * @returns {Function}
- */
-function watchedKoaStep(step, precedesHandler, isHandler) {
-  if (step[unwrapped]) return step
-  const observe = async (watch, ctx, next) => {
-    if (isHandler) watch.start()
-    let hasCaught = false
-    const rethrow = error => {
-      hasCaught = true
-      throw error
-    }
-    try {
-      return await step(ctx, () => Promise.resolve(next()).then(result => {
-        watch.hasStarted = true
-        return result
-      }, rethrow))
-    } catch (error) {
-      if (hasCaught) watch.passOn(error)
-      else watch.fail(error, () => precedesHandler(ctx, proxy))
-      throw error
-    }
-  }
-  const proxy = new Proxy(step, {
-    get: (_, name) => name === unwrapped ? step : step[name],
-    apply: (_, self, args) => {
-      const watch = watches.get(args[0]?.req)
-      return watch ? observe(watch, ...args) : step.apply(self, args)
-    },
-  })
-  return proxy
-}
-
-// ---- Operations: steps 2 and 4 --------------------------------------------------------------------------------------
-
-/** These refusals mean that the caller no longer holds its reservation. */
-const lostCodes = ['stale_token', 'already_completed', 'outcome_unknown']
-
-/** Operation reserves a key, renews the lease, and records the outcome. */
-class Operation {
-  token = 0 // 0 while there is no reservation
-  attempt = 0
-  #owner // of the reservation
-  #onStop
-  stopped = new Promise(resolve => { this.#onStop = resolve }) // when nothing is left to record
-  #leaseEnds = 0 // in the cluster's time
-  #granted = 0 // when the last successful reserve or renew was sent, in this process's time
-  #expired = false // The lease had ended before it was renewed.
-  #ending // how the operation ended
-  #recording = Promise.resolve()
-  #timer // of the next renewal
-  #lost = new AbortController()
-
-  constructor(client, settings, id) {
-    Object.assign(this, { client, settings, id })
-    this.options = { account: id.account, scope: settings.scope } // of all calls
-    this.#owner = randomUUID() + id.tag
-  }
-
-  /** Step 2. Returns the stored response of a duplicate, or undefined if the operation can start now. */
-  async reserve(wait = this.settings.wait) {
-    const { lease } = this.settings
-    const refuseIfStopping = () => {
-      if (!shutdown.isStopping()) return
-      throw new OncedError('unavailable', 'the service is shutting down; nothing was started')
-    }
-    try {
-      refuseIfStopping()
-      shutdown.begin(this)
-      const granted = await this.#reserve(wait)
-      if (granted.replayed) {
-        this.stop()
-        return granted
-      }
-      // Others may conclude that an operation never happened if it does not start soon after its last renewal.
-      const isRecent = () => performance.now() - this.#granted < Math.min(lease, maxGrantAge)
-      for (let i = 0; i < 5 && !isRecent() && !this.#expired; i++) await this.#renew()
-      if (!isRecent() || this.#expired) throw new Error('the lease may have ended before the operation could start')
-      refuseIfStopping()
-    } catch (error) {
-      if (!this.token) {
-        this.stop()
-        throw error
-      }
-      this.record({ outcome: 'not-executed' })
-      throw new OncedError('unavailable', `nothing was started: ${error.message}`)
-    }
-    this.#ending = { outcome: 'unknown', reason: 'the process ended before the operation' }
-    this.#renewAfter(Math.min(lease / 3, (this.#granted + lease - performance.now()) / 2))
-  }
-
-  /**
-   * Step 2 of an operation that runs in any case, so that the age of its reservation does not matter. Returns whether
-   * it has one. If not, the operation was completed before. After an error, the caller tries again or calls stop.
-   * @param {number} wait
-   * @returns {Promise<boolean>}
-   */
-  async claim(wait) {
-    shutdown.begin(this)
-    this.#owner = randomUUID() + this.id.tag // A reserve that fails can cancel its owner.
-    this.#ending = { outcome: 'unknown', reason: 'the process ended before the operation' }
-    if (!(await this.#reserve(wait)).replayed) this.#renewAfter(this.settings.lease / 3)
-    return this.token > 0
-  }
-
-  /** Returns what the operation itself can use. */
-  reservation() {
-    return { key: this.id.key, token: this.token, attempt: this.attempt, signal: this.#lost.signal }
-  }
-
-  /**
-   * Step 4. Sends the outcome to the cluster until it is accepted or refused. The result says whether it is recorded.
-   * If not, other is the response that another attempt has stored, and refusal is why the key is not available.
-   */
-  record(ending) {
-    shutdown.begin(this)
-    this.#ending = ending
-    this.#recording = this.#recording.then(() => this.#record(ending)).finally(() => {
-      if (this.#ending === ending) this.stop()
-    })
-    return this.#recording
-  }
-
-  /** Notes that nothing is left to record. */
-  stop() {
-    this.#ending = undefined
-    clearTimeout(this.#timer)
-    this.#onStop()
-    shutdown.end(this)
-  }
-
-  async #record(ending) {
-    const { client, id: { key }, options } = this
-    const deadline = performance.now() + recordTimeout
-    for (let delay = 20; performance.now() < deadline; delay = Math.min(2 * delay, 2000)) {
-      try {
-        if (!this.token) { // The reservation was lost. Reserve the key again, only to store the response.
-          this.#owner = randomUUID() + this.id.tag
-          const granted = await this.#reserve(0)
-          if (granted.replayed) return { other: granted }
-        }
-        const { expires_at } = ending.outcome === 'not-executed'
-          ? await client.release(key, this.token, options)
-          : await client.complete(key, this.token, ending.outcome === 'executed' ? ending.response : ending, options)
-        return { recorded: true, expires_at }
-      } catch (error) {
-        client.log.warn(`onced: recording the outcome of an operation failed: ${error}`)
-        const result = this.#afterRefusal(error, ending)
-        if (result) return result
-        await sleep(delay)
-      }
-    }
-    client.log.error('onced: the outcome of an operation could not be stored')
-    return {}
-  }
-
-  /** Returns the final result, or undefined if the outcome must be sent again. */
-  #afterRefusal(error, ending) {
-    const isExecuted = ending.outcome === 'executed'
-    if (isExecuted && ['response_too_large', 'invalid_request'].includes(error.code)) {
-      const { status, headers, body_omitted: isShort } = ending.response
-      ending.response = { status, headers: isShort ? {} : headers, body_omitted: true }
-    } else if (this.token && lostCodes.includes(error.code)) {
-      if (!isExecuted) return { refusal: error }
-      this.token = 0
-    } else if (error.code === 'outcome_unknown' && error.record) {
-      this.token = error.record.token // Another attempt has an unknown outcome. The outcome of this one is known.
-    } else if (['request_in_progress', 'idempotency_conflict', 'key_expired', 'outcome_unknown'].includes(error.code)) {
-      return { refusal: error }
-    }
-  }
-
-  async #reserve(wait, fingerprint = this.id.fingerprint) {
-    const { client, id, settings: { lease, retention, tombstone, onLapse, timeout } } = this
-    const { key, route, request } = id
-    const sent = performance.now()
-    let granted
-    try {
-      granted = await client.reserve(key, {
-        ...this.options, owner: this.#owner, fingerprint, route, request,
-        lease, retention, tombstone, onLapse, timeout, wait,
-      })
-    } catch (error) {
-      const { code, record } = error
-      if (['request_in_progress', 'outcome_unknown'].includes(code)) this.#compareTags(record)
-      const isRetry = code === 'idempotency_conflict' && record?.owner?.endsWith(id.tag)
-      if (!isRetry || fingerprint !== id.fingerprint) throw error
-      // The fingerprint covers something that the client has not sent, such as the location of an uploaded file.
-      this.#owner = randomUUID() + id.tag
-      return this.#reserve(wait, record.fingerprint)
-    }
-    if (!granted.replayed) {
-      this.token = granted.token
-      this.attempt = granted.attempt
-      this.#extended(sent, granted)
-    } else if (id.needsTag) { // A replay does not contain the owner.
-      this.#compareTags(await client.get(key, this.options).catch(error => {
-        if (error.code !== 'key_not_found') throw error // Otherwise, the record has just expired.
-      }))
-    }
-    return granted
-  }
-
-  /**
-   * Throws a conflict if a record with this operation's fingerprint belongs to a different request.
-   * @param {{ owner?: string }} [record]
-   */
-  #compareTags({ owner = '' } = {}) {
-    if (!this.id.needsTag || !/~[\w-]{22}$/.test(owner) || owner.endsWith(this.id.tag)) return
-    throw new OncedError('idempotency_conflict', 'the key was first used for a different request')
-  }
-
-  async #renew(timeout) {
-    const sent = performance.now()
-    const { lease } = this.settings
-    this.#extended(sent, await this.client.renew(this.id.key, this.token, { ...this.options, lease, timeout }))
-  }
-
-  #extended(sent, { lease_expires_at: time }) {
-    const leaseEnds = Date.parse(time)
-    if (this.#leaseEnds && leaseEnds - this.settings.lease >= this.#leaseEnds) this.#expired = true
-    this.#leaseEnds = leaseEnds
-    this.#granted = sent
-  }
-
-  #renewAfter(delay) {
-    const { lease, onLapse } = this.settings
-    this.#timer = setTimeout(async () => {
-      let next = lease / 3
-      try {
-        await this.#renew(lease / 3)
-      } catch (error) {
-        if (!this.#ending) return
-        this.client.log.warn(`onced: renewing the lease of a running operation failed: ${error}`)
-        const isLost = lostCodes.includes(error.code)
-        // With onLapse: 'retry', another attempt can start when the lease ends.
-        const isEnding = onLapse === 'retry' && performance.now() > this.#granted + lease * 5 / 6
-        if (isLost || isEnding) this.#lost.abort(error)
-        if (isLost) return
-        next = lease / 12
-      }
-      if (this.#ending) this.#renewAfter(next)
-    }, Math.max(delay, 0)).unref()
-  }
-
-  /** Returns the requests that tell the cluster how the operation ended if the process exits now. */
-  lastCalls() {
-    const { outcome, reason, response } = this.#ending ?? { outcome: 'not-executed' }
-    const { token, options, id: { key } } = this
-    if (!token && outcome === 'executed') return []
-    if (!token) return this.client.lastRequests(key, 'release', { owner: this.#owner }, options)
-    if (outcome === 'not-executed') return this.client.lastRequests(key, 'release', { token }, options)
-    return this.client.lastRequests(key, 'complete', { token, ...completion(response ?? { outcome, reason }) }, options)
-  }
-}
-
-// ---- The client of the HTTP API -------------------------------------------------------------------------------------
-
-const tryTimeout = 5000
-
-/**
- * Client calls the nodes of a cluster. It repeats each call on one node after the other until the outcome is known. The
- * results are the JSON of the API (spec §5).
- */
-class Client {
-  #current = 0 // the index of the node that gets the next call
-  #reportsTo = 0 // the index of the node that gets the next report
-  #searching = false // for the leader
-  #cancels = new Set()
-  #binding
-  // Idle connections are closed before a node does so. Otherwise, it could close one that is about to be used.
-  #agents = [http, https].map(({ Agent }) => new Agent({ keepAlive: true, timeout: 60_000 }))
-
-  constructor(options) {
-    const { nodes, token, clusterId, log, timeout } = readOptions(options, clientOptions)
-    this.nodes = parseNodes(nodes ?? (process.env.ONCED_NODES || 'http://127.0.0.1:8480'))
-    this.token = token ?? process.env.ONCED_TOKEN
-    Object.assign(this, { log, timeout })
-    const pin = clusterId || process.env.ONCED_CLUSTER_ID?.trim()
-    this.#binding = new Binding(this.nodes, pin, log, (request, limit) => this.#send(request, limit))
-  }
-
-  /** @returns {string | undefined} the ID of the cluster in use, once it is chosen */
-  get clusterId() {
-    const { name } = this.#binding
-    return name === unknownCluster ? undefined : name
-  }
-
-  /** Reserves a key. The result is a reservation or, if replayed is true, the stored response. */
-  async reserve(key, { scope, account, wait = 0, fingerprint = '', owner = randomUUID(), ...more } = {}) {
-    const sent = performance.now()
-    const maxWait = milliseconds('wait', wait)
-    const body = left => ({ fingerprint, owner, ...apiFields(more), wait: `${left}ms` })
-    const isValid = ({ token, replayed, response }) => replayed ? response : token > 0
-    try {
-      const result = await this.#call(key, 'reserve', body, { scope, account }, isValid, { wait: maxWait })
-      if (!result.replayed && !this.#binding.hold(reservationOf(key, result.token, { scope }))) {
-        // A holder on a replaced node has the same token. The next reservation gets another one, and needs a new owner.
-        await this.#call(key, 'release', () => ({ token: result.token }), { scope, account })
-        return await this.reserve(key, { ...more, scope, account, wait, fingerprint, owner: 'r' + owner })
-      }
-      if (result.repeated && performance.now() - sent > milliseconds('lease', more.lease ?? '30s') / 2) {
-        const late = new OncedError('unavailable', 'the lease may have ended before the reservation arrived')
-        throw Object.assign(late, { uncertain: true })
-      }
-      return result
-    } catch (error) {
-      if (error.uncertain) this.#cancel(key, owner, { scope, account })
-      throw error
-    }
-  }
-
-  /** Records how an operation ended: with a response { status, headers, body }, or { outcome: 'unknown', reason }. */
-  complete(key, token, response, options) {
-    return this.#end(key, token, 'complete', () => ({ token, ...completion(response) }), options)
-  }
-
-  /** Makes the key unused again, because nothing happened. */
-  release(key, token, options) {
-    return this.#end(key, token, 'release', () => ({ token }), options)
-  }
-
-  async #end(key, token, name, body, options) {
-    const held = reservationOf(key, token, options)
-    const result = await this.#call(key, name, body, options, undefined, { held })
-    this.#binding.drop(held)
-    return result
-  }
-
-  /** Starts a new lease. */
-  renew(key, token, { lease, timeout, ...options } = {}) {
-    const body = () => ({ token, ...apiFields({ lease }) })
-    const held = reservationOf(key, token, options)
-    return this.#call(key, 'renew', body, options, result => result.lease_expires_at, { timeout, held })
-  }
-
-  /** Returns the record of a key. */
-  get(key, options) {
-    return this.#call(key, '', undefined, options)
-  }
-
-  /** Runs fn once for each key, and returns its result. Later calls return the stored result. */
-  async once(key, fn, { request = null, account, ...options } = {}) {
-    if (typeof fn !== 'function' || is.isGeneratorFunction(fn)) {
-      throw new TypeError('onced: once requires a function that does its work when it is called')
-    }
-    const settings = readOptions(options, operationOptions)
-    const operation = new Operation(this, settings, { key, account: accountOf(account), ...identifyValue(request) })
-    const stored = await operation.reserve()
-    if (stored) return resultOf(stored.response)
-    let value
-    try {
-      value = await fn(operation.reservation())
-      if (typeof value === 'function' || is.isGeneratorObject(value)) { // such as the result of () => charge
-        throw new TypeError('onced: the result is a function or a generator, so its work may not have run')
-      }
-    } catch (error) {
-      const outcome = error instanceof NotExecuted ? 'not-executed' : 'unknown'
-      await within(callTimeout, operation.record({ outcome, reason: String(error).slice(0, 200) }))
-      throw error
-    }
-    const response = responseOf(value)
-    const result = await within(callTimeout, operation.record({ outcome: 'executed', response }))
-    if (result?.other) return resultOf(result.other.response)
-    if (!result?.recorded) throw outcomeUnknown(!result)
-    return response.body_omitted ? value : resultOf(completion(response).response)
-  }
-
-  /** Waits for calls in the background, and closes the connections. */
-  async close() {
-    await Promise.all(this.#cancels)
-    for (const agent of this.#agents) agent.destroy()
-  }
-
-  /** Returns the same request for each node. */
-  requests(key, call, body, { scope, account } = {}) {
-    const flaw = flawOf(key) // Otherwise, all messages without an ID would share the key "undefined".
-    if (flaw) throw new OncedError('idempotency_key_invalid', `the key is ${flaw}; expected a string`)
-    if (!/^[\x20-\x7e]{1,255}$/.test(key)) {
-      throw new OncedError('idempotency_key_invalid', 'a key has 1 to 255 printable ASCII characters')
-    }
-    // Proxies would resolve the keys "." and "..".
-    const name = encodeURIComponent(key).replace(/^\.+$/, dots => '%2E'.repeat(dots.length))
-    const path = `/v1/keys/${name}${call && '/' + call}${scope ? '?scope=' + encodeURIComponent(scope) : ''}`
-    return this.#requestsTo(path, body, account)
-  }
-
-  #requestsTo(path, body, account) {
-    const headers = { 'content-type': 'application/json', 'onced-cluster': this.#binding.name }
-    if (this.token) headers.authorization = `Bearer ${this.token}`
-    const tenant = accountOf(account)
-    if (tenant) headers['onced-tenant'] = tenantOf(tenant)
-    const request = { method: body ? 'POST' : 'GET', path, headers, body: body && JSON.stringify(body) }
-    return this.nodes.map(node => ({ ...node, ...request }))
-  }
-
-  /** Like requests, for a process that exits and cannot check the nodes anymore. */
-  lastRequests(key, call, body, options) {
-    if (body.token && !this.#binding.hold(reservationOf(key, body.token, options))) return []
-    return this.requests(key, call, body, options).filter((_, index) => !this.#binding.isForeign(index))
-  }
-
-  /**
-   * Returns the requests that report counts of observed requests, for each node that may belong to the cluster.
-   * @param {{ route: string, result: string, count: number }[]} observed
-   * @returns {object[]}
-   */
-  reportRequests(observed) {
-    return this.#requestsTo('/v1/reports', { observed }).filter((_, index) => !this.#binding.isForeign(index))
-  }
-
-  /**
-   * Sends such counts to one node, once. Returns whether it has accepted them. If not, the next call tries another one.
-   * @param {{ route: string, result: string, count: number }[]} observed
-   * @returns {Promise<boolean>}
-   */
-  async report(observed) {
-    await this.#binding.bind()
-    const index = this.#reportsTo
-    const request = this.#requestsTo('/v1/reports', { observed })[index]
-    const { status } = await this.#binding.call(index, request, reportTimeout)
-    if (status !== 204) this.#reportsTo = (index + 1) % this.nodes.length
-    return status === 204
-  }
-
-  /**
-   * Sends a call until a node accepts or refuses it. isValid checks that a response is from a node. held is the
-   * reservation whose token the call has.
-   */
-  async #call(key, name, body, options, isValid = record => record.key, more = {}) {
-    const { wait = 0, timeout = this.timeout, held } = more
-    const waitUntil = performance.now() + wait
-    const deadline = waitUntil + timeout
-    const first = this.#current
-    const nodes = this.nodes.map((_, i) => ({ index: (first + i) % this.nodes.length, tries: 0, notBefore: 0 }))
-    let uncertain = false // An earlier try may have taken effect, or still can.
-    let reason
-    let foreign // why a node of another cluster has refused, which says more than later failures
-    const awaitChoice = async survey => {
-      const detail = await within(deadline - performance.now(), survey)
-      if (!detail) return
-      throw Object.assign(new OncedError('unavailable', detail, { retry_after: 1 }), { uncertain, fromNode: true })
-    }
-    if (!this.clusterId) {
-      this.requests(key, name, body?.(0), options) // Invalid arguments must not wait for the cluster.
-      reason = 'no node has named its cluster'
-      await awaitChoice(this.#binding.bind())
-    }
-    for (;;) {
-      const now = performance.now()
-      const node = nodes.find(node => node.notBefore <= now) ?? [...nodes].sort((a, b) => a.notBefore - b.notBefore)[0]
-      if (Math.max(node.notBefore, now) >= deadline) break
-      if (node.notBefore > now) await sleep(node.notBefore - now)
-      const waitLeft = Math.max(0, Math.floor(waitUntil - performance.now()))
-      const left = deadline - waitLeft - performance.now()
-      // Leave time for the nodes that have not been tried.
-      const limit = Math.min(tryTimeout, nodes.filter(node => !node.tries).length > 1 ? left / 2 : left)
-      const request = this.requests(key, name, body?.(waitLeft), options)[node.index]
-      if (held && !this.#binding.hold(held)) {
-        const error = new OncedError('stale_token', 'the reservation was made in a cluster that another one has replaced')
-        throw Object.assign(error, { uncertain, fromNode: true })
-      }
-      const result = await this.#binding.call(node.index, request, Math.max(limit, 50) + waitLeft)
-      if (result.role === 'follower') this.#findLeader(node.index)
-      if (result.status < 300 && result.json && isValid(result.json)) return result.json
-      const error = errorOf(result)
-      if (error) throw Object.assign(error, { uncertain })
-      uncertain ||= !result.unsent
-      reason = `${request.host}:${request.port}: ${result.error ?? result.json?.detail ?? `status ${result.status}`}`
-      if (result.refusal) {
-        if (this.clusterId && result.refusal.identity.cluster) foreign = reason
-        await awaitChoice(this.#binding.rebind(node.index, result.refusal))
-        if (result.refusal.named !== this.#binding.name) { // The earlier tries were meant for another cluster.
-          for (const other of nodes) Object.assign(other, { tries: 0, notBefore: 0 })
-          foreign = undefined
-          continue
-        }
-      }
-      const delay = Math.min(50 * 2 ** node.tries++, 1000) * (1 + Math.random()) / 2
-      node.notBefore = performance.now() + Math.max(delay, 1000 * (result.json?.retry_after ?? 0))
-      if (this.nodes.length > 1 && this.#current === node.index) {
-        this.#current = (node.index + 1) % this.nodes.length
-        this.log.warn(`onced: switching to another node, because a call failed: ${reason}`)
-      } else if (this.nodes.length === 1 && node.tries === 1) { // Developers should not have to wait for the error.
-        const isDown = result.unsent && !result.refusal
-        const hint = isDown ? '. Start it with "onced serve", or set ONCED_NODES to the address of a node.' : ''
-        this.log.warn(`onced: a call to the node failed; trying again: ${reason}${hint}`)
-      }
-    }
-    if (foreign && foreign !== reason) reason += `; ${foreign}`
-    const error = new OncedError('unavailable', `no node processed the call in time: ${reason}`, { retry_after: 1 })
-    throw Object.assign(error, { uncertain, fromNode: true })
-  }
-
-  /** Sends a request once. If it has the index of a node instead of an address, it is a probe on a new connection. */
-  #send({ body, index, ...options }, timeout) {
-    const isProbe = index !== undefined
-    if (isProbe) Object.assign(options, this.nodes[index])
-    if (isProbe && this.token) options.headers = { authorization: `Bearer ${this.token}` }
-    return new Promise(resolve => {
-      let unsent = true
-      const fail = error => resolve({ error: error.message || error.code, unsent })
-      const isSecure = options.protocol === 'https:'
-      const agent = !isProbe && this.#agents[Number(isSecure)]
-      const request = (isSecure ? https : http).request({ ...options, agent }, response => {
-        const chunks = []
-        response.on('data', chunk => chunks.push(chunk)).on('error', fail).on('end', () => {
-          const { statusCode: status, headers: { 'onced-role': role, 'content-type': type } } = response
-          const json = parseObject(Buffer.concat(chunks))
-          resolve({ status, role, type, json, identity: identityOf(response.headers, status === 503 && json?.cluster) })
-        })
-      })
-      const transferTime = (body?.length ?? 0) / 256 // at 256 KB per second
-      const timer = setTimeout(() => request.destroy(new Error('no response in time')), timeout + transferTime)
-      request.on('error', fail).on('close', () => clearTimeout(timer)).on('socket', socket => {
-        if (socket.connecting) socket.once('connect', () => { unsent = false })
-        else unsent = false
-      })
-      request.end(body)
-    })
-  }
-
-  /** Searches for the leader in the background, because a follower has to forward calls. */
-  async #findLeader(follower) {
-    if (this.#searching || this.nodes.length === 1 || this.#current !== follower) return
-    this.#searching = true
-    await Promise.all(this.requests('-', '').map(async (request, i) => {
-      const { role } = await this.#binding.call(i, { ...request, path: '/readyz' }, 1000)
-      if (role === 'leader' && this.#current === follower) this.#current = i
-    }))
-    setTimeout(() => { this.#searching = false }, 1000).unref()
-  }
-
-  /** Cancels a reserve that may have taken effect, so that no reservation remains. */
-  #cancel(key, owner, options) {
-    const task = { lastCalls: () => this.lastRequests(key, 'release', { owner }, options) }
-    shutdown.begin(task)
-    const cancel = this.#call(key, 'release', () => ({ owner }), options, undefined, { timeout: cancelTimeout })
-      .catch(error => this.log.warn(`onced: a reservation can remain until its lease ends: ${error}`))
-      .finally(() => {
-        this.#cancels.delete(cancel)
-        shutdown.end(task)
-      })
-    this.#cancels.add(cancel)
-  }
-}
-
-/** Returns the refusal of a node, or undefined if the call must be repeated. */
-function errorOf({ status, type = '', json }) {
-  if (!json?.code || json.code === 'unavailable') return
-  const isKnown = json.code in codes
-  // An unknown code is from a newer node, or from something else, such as a proxy.
-  if (!isKnown && !(status < 500 && type.startsWith('application/problem+json'))) return
-  const error = new OncedError(isKnown ? json.code : 'unavailable', json.detail, isKnown ? json : {})
-  return Object.assign(error, { record: json.record, fromNode: true })
-}
-
-/**
- * Returns the text that identifies an account, or undefined if there is no account. Throws a TypeError if different
- * accounts would get the same text, because they would then get each other's responses.
- * @param {any} value
- * @returns {string | undefined}
- */
-function accountOf(value) {
-  if (!value && !Number.isNaN(value)) return undefined
-  const flaw = flawOf(value)
-  if (!flaw) return String(value)
-  throw new TypeError(`onced: the account is ${flaw}; expected an ID, such as a string or a number`)
-}
-
-/**
- * Returns why a value cannot identify an account or an operation, or undefined if it can.
- * @param {any} value
- * @returns {string | undefined}
- */
-function flawOf(value) {
-  if (['function', 'symbol'].includes(typeof value)) return `a ${typeof value}`
-  if (value === undefined || value === null || typeof value === 'boolean') return String(value)
-  if (typeof value === 'number') return Number.isFinite(value) ? undefined : String(value)
-  if (typeof value.then === 'function') return 'a promise that was not awaited'
-  if (value instanceof Error) return 'an error'
-  if (Array.isArray(value)) {
-    const flaw = value.length === 0 ? 'no items' : Array.from(value, flawOf).find(Boolean)
-    return flaw && `an array with ${flaw}`
-  }
-  const text = typeof value.toString === 'function' ? String(value) : ''
-  if (/\[object [\w ]+\]/.test(text) || typeof value === 'object' && ['', 'Invalid Date'].includes(text)) {
-    return `an object whose text is ${JSON.stringify(text.slice(0, 100))}`
-  }
-}
-
-/** Returns the name of an account as the API accepts it. If its characters or its length must change, a hash is added. */
-function tenantOf(account) {
-  if (/^[\w.:@-]{1,128}$/.test(account) && !/@[\w-]{22}$/.test(account)) return account
-  const hash = createHash('sha256').update('onced account v1 ' + account).digest().subarray(0, 16).toString('base64url')
-  return `${account.replace(/[^\w.:@-]/gu, '_').slice(0, 105)}@${hash}`
-}
-
-/** Returns options as fields of the API: onLapse becomes on_lapse, and numbers are milliseconds. */
-function apiFields(options) {
-  const fields = Object.entries(options).filter(([, value]) => value !== undefined).map(([name, value]) => {
-    const field = name.replace(/[A-Z]/g, letter => '_' + letter.toLowerCase())
-    return [field, name in durations ? `${milliseconds(name, value)}ms` : value]
-  })
-  return Object.fromEntries(fields)
-}
-
-/** Returns the fields of a complete call. */
-function completion({ outcome, reason, status, headers = {}, body = '', body_omitted }) {
-  if (outcome) return { outcome, reason }
-  const linesOf = ([name, value]) => [value].flat().map(one => [titleCase(name), String(one)])
-  const response = { status, headers: Object.entries(headers).flatMap(linesOf) }
-  if (body_omitted) return { response: { ...response, body_omitted } }
-  const bytes = Buffer.from(body)
-  const text = bytes.toString()
-  const isText = Buffer.from(text).equals(bytes)
-  return { response: { ...response, ...isText ? { body: text } : { body_base64: bytes.toString('base64') } } }
-}
-
-function bytesOf({ body = '', body_base64: base64 }) {
-  return base64 === undefined ? Buffer.from(body) : Buffer.from(base64, 'base64')
-}
-
-function parseObject(bytes) {
-  try {
-    return Object(JSON.parse(bytes))
-  } catch {}
-}
-
-// ---- Choosing the cluster -------------------------------------------------------------------------------------------
-//
-// Another cluster does not know the keys, so it would run their operations again. Each call therefore names its
-// cluster, and the nodes of other clusters refuse it. An identity is what a node says about its cluster:
-// { cluster, members }. Sightings are the identities that were seen at each address of the list.
-
-const unknownCluster = 'unknown' // Every node that reads the header refuses this name.
-const probeTimeout = 1200
-const samples = 8 // before a cluster with one member counts, because it can be a stray node behind a load balancer
-const silence = 2000 // for which a client looks for its cluster before it switches to another one
-// The pause after a client has found its cluster. Without it, the probes could take every turn of that cluster at a load
-// balancer, and leave the other nodes to the calls.
-const calmTime = 5000
-const trustTime = 1000 // after the last response of a node that ignores the header; another one may take its address
-const maxHeld = 10_000 // reservations that a client remembers
-
-/** Binding ties a client to one cluster. send sends a request to a node once. */
-class Binding {
-  #cluster // undefined until it is chosen
-  #members = 0 // the largest number that the cluster or its predecessors have had
-  #isMute = false // The addresses respond, but name no cluster, like mocks.
-  #responses = 0 // that have named the cluster
-  #calmUntil = 0
-  #addresses
-  #heard = [] // the refusals since the last survey, by address
-  #survey // the running one, which all calls share
-  // A developer's new node issues the same tokens as its predecessor did.
-  #held = new Set() // the open reservations on such a node
-  #orphans = new Set() // those that were open when the node was replaced
-
-  constructor(nodes, pin, log, send) {
-    if (pin && !isClusterID(pin)) {
-      const expected = 'the 32 hexadecimal digits that onced status shows'
-      throw new TypeError(`onced: the cluster ID is ${JSON.stringify(pin)}; expected ${expected}`)
-    }
-    this.#cluster = pin || undefined
-    this.#addresses = nodes.map(() => ({ enforces: false, trustedUntil: 0, isForeign: false }))
-    this.names = nodes.map(({ host, port }) => `${host}:${port}`)
-    this.isLoopback = nodes.length === 1 && /^(localhost|127(\.\d+){3}|::1)$/i.test(nodes[0].host)
-    Object.assign(this, { isPinned: Boolean(pin), log, send })
-  }
-
-  /** @returns {string} the value of the header Onced-Cluster */
-  get name() {
-    return this.#cluster ?? unknownCluster
-  }
-
-  /** @returns {boolean} whether the cluster is a developer's single node */
-  get #isLocal() {
-    return this.isLoopback && this.#members === 1 && !this.isPinned
-  }
-
-  /** Chooses a cluster before the first call. Returns a promise for why that is impossible, or undefined. */
-  bind() {
-    return this.#cluster || this.#isMute ? undefined : this.#startSurvey()
-  }
-
-  /** Reconsiders the choice after a node of another cluster has refused a call. The result is like that of bind. */
-  rebind(index, { named, identity }) {
-    if (this.isPinned || named !== this.name || !identity.members || performance.now() < this.#calmUntil) return
-    if (this.#cluster && !mayReplace(identity, this.#cluster, this.#isLocal)) return
-    this.#heard[index] = identity
-    return this.#startSurvey()
-  }
-
-  /** Sends a request once, unless the node belongs to another cluster and would not refuse it. */
-  async call(index, request, timeout) {
-    const address = this.#addresses[index]
-    const named = request.headers['onced-cluster']
-    if (named !== unknownCluster && !address.enforces && performance.now() >= address.trustedUntil) {
-      const { identity, error } = await this.#probe(index, Math.min(timeout, tryTimeout))
-      if (error) return { error, unsent: true }
-      address.isForeign = Boolean(identity) && identity.cluster !== named
-      if (address.isForeign) return this.#refusal(named, identity, true)
-    }
-    const result = this.#observe(index, await this.send(request, timeout))
-    const { identity, status } = result
-    address.trustedUntil = !identity && status < 500 && named !== unknownCluster ? performance.now() + trustTime : 0
-    // With another status, a proxy has dropped the header of the request.
-    return identity && identity.cluster !== named ? this.#refusal(named, identity, status === 503) : result
-  }
-
-  /** Reports whether an address belonged to another cluster when it was last checked, and would not refuse a call. */
-  isForeign(index) {
-    const { isForeign, enforces } = this.#addresses[index]
-    return isForeign && !enforces
-  }
-
-  /** Remembers an open reservation. Returns false if it is one of a replaced node, or looks the same as one. */
-  hold(reservation) {
-    if (this.#orphans.has(reservation)) return false
-    if (this.#isLocal) addBounded(this.#held, reservation)
-    return true
-  }
-
-  /** Forgets a reservation that was completed or released. */
-  drop(reservation) {
-    this.#held.delete(reservation)
-  }
-
-  #refusal(named, identity, unsent) {
-    const found = `the node is in cluster ${identity.cluster}`
-    let error = `${found}, but this caller uses cluster ${named}; correct the node or the list of nodes, ` +
-      'or restart the caller if its cluster is gone for good'
-    if (this.isPinned) error = `${found}, but the cluster ID is set to ${named}; correct the list of nodes or the ID`
-    if (named === unknownCluster) error = 'the node is starting'
-    if (!identity.cluster) error = 'the node has not found its cluster yet'
-    return { error, unsent, refusal: { named, identity } }
-  }
-
-  #observe(index, result) {
-    const { identity, status } = result
-    // The error of a proxy says nothing about its nodes.
-    if (identity || status < 500) this.#addresses[index].enforces = Boolean(identity)
-    this.#count(identity)
-    return result
-  }
-
-  #count(identity) {
-    if (!identity || identity.cluster !== this.#cluster) return
-    this.#responses++
-    this.#members = Math.max(this.#members, identity.members)
-  }
-
-  /** Asks an address for its cluster on a new connection, so that a load balancer picks a node again. */
-  async #probe(index, timeout, signal) {
-    let status
-    for (const path of ['/readyz', '/v1/cluster']) { // Earlier releases name their cluster only in the second.
-      const result = this.#observe(index, await this.send({ index, path, signal }, timeout))
-      if (result.error || result.identity) return result
-      const { cluster_id: cluster, members } = result.json ?? {}
-      status = result.status
-      if (status === 200 && typeof cluster === 'string') {
-        const identity = { cluster, members: members?.length ?? 0 }
-        this.#count(identity)
-        return { identity }
-      }
-    }
-    return { isMute: status < 500 && status !== 401 || status === 501 }
-  }
-
-  #startSurvey() {
-    if (this.#survey) return this.#survey
-    const probes = new AbortController()
-    setMaxListeners(1000, probes.signal) // Each probe adds one.
-    const heard = this.#heard.splice(0) // in case a proxy does not pass the probes
-    this.#survey = (this.#cluster ? this.#chooseNext(heard, probes) : this.#chooseFirst(heard, probes)).finally(() => {
-      probes.abort()
-      this.#survey = undefined
-    })
-    return this.#survey
-  }
-
-  /** Returns the identities at an address. A cluster with several members hides those with one. */
-  async #sample(index, heard, signal) {
-    let seen = sighted([], heard)
-    for (let i = 0; i < samples && !signal.aborted; i++) {
-      const { identity, isMute } = await this.#probe(index, probeTimeout, signal)
-      seen = sighted(seen, identity)
-      if (seen.length === 0) return { seen, isMute }
-      const large = seen.find(({ members }) => members > 1)
-      if (large) return { seen: [large] }
-    }
-    return { seen }
-  }
-
-  async #chooseFirst(heard, { signal }) {
-    const sightings = this.names.map(() => [])
-    const pending = new Map(this.names.map((_, i) => [i, this.#sample(i, heard[i], signal).then(r => ({ i, ...r }))]))
-    const isNamed = () => sightings.flat().length > 0
-    let mute = 0
-    while (pending.size > 0) {
-      const { i, seen, isMute } = await Promise.race(pending.values())
-      pending.delete(i)
-      sightings[i] = seen
-      if (isMute) mute++
-      if (seen.some(identity => hasMajority(sightings, identity))) break
-      if (!isNamed() && heard.length === 0 && 2 * mute > sightings.length) break
-    }
-    this.#isMute = !isNamed() && mute > 0
-    this.#use(firstCluster(sightings), sightings)
-    if (this.#cluster || !isNamed()) return
-    const lines = sightings.flatMap((seen, i) => seen.length === 0
-      ? `${this.names[i]} names no cluster`
-      : seen.map(({ cluster, members }) => `${this.names[i]} is in cluster ${cluster} (members: ${members})`))
-    const fix = 'correct the list of nodes, start the missing nodes, or set the cluster ID'
-    return `cannot tell which cluster to use: ${lines.join(', ')}; ${fix}`
-  }
-
-  /** Looks for the cluster at all addresses. If it stays silent, switches to one that may replace it. */
-  async #chooseNext(heard, probes) {
-    const [current, responses, end] = [this.#cluster, this.#responses, performance.now() + silence]
-    const isSilent = () => this.#responses === responses
-    const sightings = await Promise.all(this.names.map(async (_, index) => {
-      let seen = sighted([], heard[index])
-      for (let n = 0; isSilent() && (performance.now() < end || n < samples && seen.length > 0); n++) {
-        seen = sighted(seen, (await this.#probe(index, probeTimeout, probes.signal)).identity)
-        if (isSilent()) await sleep(silence / (2 * samples))
-        else probes.abort()
-      }
-      return seen
-    }))
-    const next = nextCluster(sightings, current, this.#isLocal)
-    if (!isSilent()) this.#calmUntil = performance.now() + calmTime
-    if (!next || !isSilent()) return
-    if (!descends(next, current)) {
-      for (const reservation of this.#held) addBounded(this.#orphans, reservation)
-      this.#held.clear()
-    }
-    this.#use(next, sightings)
-    this.log.warn(`onced: the cluster ${current} no longer responds; switching to ${next}, which replaces it`)
-  }
-
-  #use(cluster, sightings) {
-    this.#cluster = cluster
-    this.#heard = []
-    for (const identity of sightings.flat()) this.#count(identity)
-  }
-}
-
-const isClusterID = text => typeof text === 'string' && /^[0-9a-f]{32}$/.test(text)
-
-/** Reports whether a cluster comes from old. A restore or a recovery drops 8 digits of the ID, and appends new ones. */
-function descends(cluster, old) {
-  if (cluster === old || !isClusterID(cluster) || !isClusterID(old)) return false
-  return [8, 16, 24].some(shift => cluster.startsWith(old.slice(shift)))
-}
-
-/** Reports whether a client may switch to a cluster once the current one no longer responds. */
-function mayReplace({ cluster, members }, current, isLocal) {
-  return descends(cluster, current) || isLocal && members === 1 && !descends(current, cluster)
-}
-
-/** Returns the cluster that a client starts with, or undefined if none or several qualify. */
-function firstCluster(sightings) {
-  let clusters = clustersIn(sightings, identity => hasMajority(sightings, identity))
-  if (clusters.length === 0) clusters = clustersIn(sightings, ({ members }) => members >= sightings.length)
-  return only(clusters)
-}
-
-/** Returns the cluster that replaces the current one, or undefined. */
-function nextCluster(sightings, current, isLocal) {
-  const qualifies = identity => mayReplace(identity, current, isLocal)
-  return only(clustersIn(sightings, qualifies)) ??
-    only(clustersIn(sightings, identity => qualifies(identity) && hasMajority(sightings, identity)))
-}
-
-function hasMajority(sightings, { cluster }) {
-  return 2 * sightings.filter(seen => seen.some(other => other.cluster === cluster)).length > sightings.length
-}
-
-const clustersIn = (sightings, test) => [...new Set(sightings.flat().filter(test).map(({ cluster }) => cluster))]
-
-const only = list => list.length === 1 ? list[0] : undefined
-
-/** Adds an identity to a list, unless its node does not know its cluster yet. */
-function sighted(seen, identity) {
-  const isKnown = seen.some(({ cluster, members }) => cluster === identity?.cluster && members === identity.members)
-  return identity?.cluster && identity.members && !isKnown ? [...seen, identity] : seen
-}
-
-/** Returns the identity in a response. Earlier releases send none. A refusal has it too, in case a proxy drops headers. */
-function identityOf({ 'onced-cluster': cluster = '', 'onced-members': members }, refusal) {
-  if (typeof refusal?.id === 'string') return { cluster: refusal.id, members: Number(refusal.members) }
-  return /^\d+$/.test(members) ? { cluster, members: Number(members) } : undefined
-}
-
-/** Identifies a reservation. There is no account, because calls can leave that to the credentials. */
-const reservationOf = (key, token, { scope } = {}) => JSON.stringify([scope || '', String(key), token])
-
-function addBounded(set, value) {
-  if (set.add(value).size > maxHeld) set.delete(set.values().next().value)
-}
-
-// ---- The results of Client.once -------------------------------------------------------------------------------------
-//
-// The body is plain JSON, which every client can read. The header Onced-Types says which of its values stand for other
-// types. It is "js1:" and compressed JSON: a list of [distance, type, names], where distance counts the values since
-// the previous entry, in the order of the body, and names are the members of an object that are undefined. The header
-// is "none" if the result could not be encoded.
-
-const typesPrefix = 'js1:'
-const maxTypes = 128 << 10 // The cluster accepts 320 KiB of headers.
-
-/** @type {Record<string, { has(value: any): boolean, toJSON(value: any): unknown, from(json: any): unknown }>} */
-const extraTypes = {
-  undefined: { has: value => value === undefined, toJSON: () => null, from: () => undefined },
-  ...Object.fromEntries(['NaN', 'Infinity', '-Infinity', '-0'].map(name => {
-    const number = Number(name)
-    return [name, { has: value => Object.is(value, number), toJSON: () => number, from: () => number }]
-  })),
-  BigInt: { has: value => typeof value === 'bigint', toJSON: String, from: BigInt },
-  Date: { has: is.isDate, toJSON: date => date.toJSON(), from: text => new Date(text ?? NaN) },
-  Buffer: { has: Buffer.isBuffer, toJSON: bytes => bytes.toJSON(), from: ({ data }) => Buffer.from(data) },
-  Uint8Array: { has: is.isUint8Array, toJSON: Array.from, from: items => Uint8Array.from(items) },
-  Map: { has: is.isMap, toJSON: Array.from, from: entries => new Map(entries) },
-  Set: { has: is.isSet, toJSON: Array.from, from: items => new Set(items) },
-}
-
-/**
- * Returns the name of a value's type in extraTypes, or undefined.
- * @param {unknown} value
- * @returns {string | undefined}
- */
-function extraTypeOf(value) {
-  const isPlain = typeof value === 'string' || typeof value === 'number' && value !== 0 && Number.isFinite(value)
-  return isPlain ? undefined : Object.keys(extraTypes).find(name => extraTypes[name].has(value))
-}
-
-/**
- * Returns the response that stores a result. If that is impossible, the response has no body.
- * @param {unknown} result
- * @returns {{ status: number, headers: Record<string, string>, body?: string, body_omitted?: boolean }}
- */
-function responseOf(result) {
-  const headers = { 'content-type': 'application/json' }
-  const entries = []
-  let distance = 0
-  const note = (...entry) => {
-    entries.push([distance, ...entry])
-    distance = 0
-  }
-  function replace(name, json) { // json is the result of toJSON, if the value has this method.
-    const original = extraTypeOf(this[name]) ? this[name] : json
-    const type = extraTypeOf(original)
-    const isDropped = json === undefined || ['function', 'symbol'].includes(typeof json)
-    if (isDropped && !Array.isArray(this)) return undefined
-    if (type) note(type)
-    const value = type ? extraTypes[type].toJSON(original) : json
-    const isObject = typeof value === 'object' && value !== null && !Array.isArray(value)
-    const names = isObject ? Object.keys(value).filter(member => value[member] === undefined) : []
-    if (names.length > 0) note('Object', names)
-    distance++
-    return value
-  }
-  try {
-    const body = JSON.stringify(result, replace) ?? ''
-    if (entries.length === 0) return { status: 200, headers, body }
-    const list = Buffer.from(JSON.stringify(entries))
-    const types = typesPrefix + zlib.deflateRawSync(list).toString('base64')
-    if (types.length > maxTypes || list.length > maxDecoded) throw new RangeError('too many types')
-    return { status: 200, headers: { ...headers, 'onced-types': types }, body }
-  } catch {
-    return { status: 200, headers: { ...headers, 'onced-types': 'none' }, body_omitted: true }
-  }
-}
-
-/**
- * Returns the result that a response stores.
- * @param {{ headers?: string[][], body?: string, body_base64?: string, body_omitted?: boolean }} response
- * @returns {unknown}
- */
-function resultOf(response) {
-  const types = response.headers?.find(([name]) => name.toLowerCase() === 'onced-types')?.[1]
-  if (response.body_omitted) {
-    const reason = types === 'none' ? 'could not be encoded; check it for cycles' : 'was too large to keep'
-    throw new OncedError('response_not_kept', `the operation is done, but its result ${reason}`)
-  }
-  const text = bytesOf(response).toString()
-  const json = text ? JSON.parse(text) : undefined
-  if (!types?.startsWith(typesPrefix)) return json // The types of another language do not apply.
-  const list = Buffer.from(types.slice(typesPrefix.length), 'base64')
-  const entries = JSON.parse(zlib.inflateRawSync(list, { maxOutputLength: maxDecoded })).reverse()
-  let distance = 0
-  const restore = value => {
-    const [, type, names] = entries.at(-1)?.[0] === distance ? entries.pop() : []
-    distance = type ? 1 : distance + 1
-    for (const name of typeof value === 'object' ? Object.keys(value ?? {}) : []) value[name] = restore(value[name])
-    if (names) return { ...value, ...Object.fromEntries(names.map(name => [name, undefined])) }
-    return type ? extraTypes[type].from(value) : value
-  }
-  return restore(json)
-}
-
-// ---- Shutdown -------------------------------------------------------------------------------------------------------
-//
-// - If the service does not handle SIGTERM or SIGINT, the signal ends the process when the running operations have
-//   ended and their responses are sent. New operations are refused. A second signal ends the process immediately.
-// - If the service handles the signal, it decides when to exit. server.close() waits for the running operations,
-//   even for those whose client has left.
-// - When the process exits, or fails with an uncaught exception, the responses that are not stored yet are stored, the
-//   outcome of running operations becomes unknown, and keys whose operation has not started are released.
-
-const unfinished = new Set() // operations, and responses that are being sent
-const signals = ['SIGTERM', 'SIGINT']
-let stopSignal, stopStatus
-
-// If a process loads several copies of this file, they share the functions of the first one. Otherwise, a signal would
-// end the process without waiting for the operations of the other copies.
-const shutdown = process[Symbol.for('onced.shutdown')] ??= { begin, end, isStopping: () => stopSignal !== undefined }
-
-function begin(task) {
-  if (unfinished.size === 0) {
-    process.on('exit', sendLastCalls)
-    // These listeners stay when the tasks end. Node.js drops a signal that has arrived if its last listener is removed.
-    for (const signal of signals) if (process.listenerCount(signal) === 0) process.on(signal, stop)
-  }
-  unfinished.add(task)
-}
-
-function end(task) {
-  if (!unfinished.delete(task) || unfinished.size > 0) return
-  process.off('exit', sendLastCalls)
-  if (stopSignal) exitBySignal()
-}
-
-function stop(signal, number) {
-  if (stopSignal) process.exit(128 + number)
-  // The service handles the signal. Some packages do so only if they have the only listener.
-  if (process.listenerCount(signal) > 1) return process.off(signal, stop)
-  stopSignal = signal
-  stopStatus = 128 + number
-  if (unfinished.size === 0) exitBySignal()
-  console.warn(`onced: ${signal}: waiting for running operations. Repeat the signal to end the process immediately.`)
-}
-
-/** Ends the process as the signal would have done without a listener. */
-function exitBySignal() {
-  process.off(stopSignal, stop)
-  sendLastReports()
-  process.kill(process.pid, stopSignal)
-  process.exit(stopStatus) // The first process of a container ignores the signal.
-}
-
-/** @type {WeakMap<object, Set<Operation>>} */
-const operationsOf = new WeakMap() // by server
-
-/**
- * Delays the 'close' event of a server, and thus the callback of server.close(), until an operation has stopped or its
- * timeout has passed. Node.js waits only for connections, and an operation continues without one.
- * @param {import('node:net').Server | undefined} server
- * @param {Operation} operation
- */
-function delayClose(server, operation) {
-  if (!server) return
-  const operations = operationsOf.get(server) ?? new Set()
-  operation.stopped.then(() => operations.delete(operation))
-  operations.add(operation)
-  if (operationsOf.has(server)) return
-  operationsOf.set(server, operations)
-  const { emit } = server
-  server.emit = function (event, ...args) {
-    if (event !== 'close' || operations.size === 0) return emit.call(this, event, ...args)
-    const ends = [...operations].map(({ settings, stopped }) => within(settings.timeout, stopped))
-    Promise.all(ends).then(() => process.nextTick(() => emit.call(this, event, ...args)))
-    return true
-  }
-}
-
-function sendLastCalls() {
-  sendNow([...unfinished].flatMap(task => task.lastCalls ? [task.lastCalls()] : []))
-}
-
-function sendLastReports() {
-  sendNow([...tallies].flatMap(tally => tally.lastCalls()))
-}
-
-/**
- * Only synchronous code can run when the process exits, so this function waits for a thread that sends the calls.
- * @param {object[][]} calls the requests of each call, for one node after the other
- */
-function sendNow(calls) {
-  if (calls.length === 0) return
-  const done = new Int32Array(new SharedArrayBuffer(4))
-  new Worker(lastCallsThread, { eval: true, execArgv: [], workerData: { calls, done } })
-  Atomics.wait(done, 0, 0, 3000)
-}
-
-// This is text, because bundlers would change the code of a function.
-const lastCallsThread = `
-  const { calls, done } = require('node:worker_threads').workerData
-  const send = ({ body, ...options }) => new Promise(resolve => {
-    const { request: start } = require(options.protocol === 'https:' ? 'node:https' : 'node:http')
-    const request = start({ ...options, timeout: 1000 }, response => resolve(response.statusCode < 500))
-    request.on('timeout', () => request.destroy()).on('error', () => resolve(false)).end(body)
-  })
-  Promise.all(calls.map(async requests => {
-    for (const request of requests) if (await send(request)) return
-  })).then(() => {
-    Atomics.store(done, 0, 1)
-    Atomics.notify(done, 0)
-  })`
-
-// ---- Reading requests -----------------------------------------------------------------------------------------------
-
-/** Returns the values of all lines of a header. Node.js joins them in req.headers. */
-function headerLines({ rawHeaders }, name) {
-  return rawHeaders.filter((_, i) => i % 2 === 1 && rawHeaders[i - 1].toLowerCase() === name)
-}
-
-/** Removes spaces and tabs from both ends. The time is linear, unlike with text.replace(/[ \t]+$/, ''). */
-const trim = text => /^[ \t]*(.*[^ \t])?/s.exec(text)[1] ?? ''
-
-/** Returns the key of a request (spec §4). "abc" and abc are the same key. */
-function parseKey(lines) {
-  if (lines.length === 0) throw new OncedError('idempotency_key_required', 'the request has no Idempotency-Key header')
-  const invalid = reason => new OncedError('idempotency_key_invalid', reason)
-  if (lines.length > 1) throw invalid(`the request has ${lines.length} Idempotency-Key headers; send exactly one`)
-  let key = trim(lines[0])
-  if (key.startsWith('"')) {
-    const quoted = /^"((?:[^"\\]|\\["\\])*)"$/.exec(key)
-    if (!quoted) throw invalid('the quoted key has no closing quote, an invalid escape, or other characters after it')
-    key = quoted[1].replace(/\\(.)/g, '$1')
-    if (/^ | $/.test(key)) throw invalid('the quoted key begins or ends with a space')
-  } else if (/[ ,]/.test(key)) {
-    throw invalid('a key that contains a space or a comma must be quoted')
-  }
-  if (!/^[\x20-\x7e]{1,191}$/.test(key)) throw invalid('a key has 1 to 191 printable ASCII characters')
-  return key
-}
-
-/**
- * Returns what a body parser has made of the body. The parser has limited its size. For an upload with files, wholeBody
- * covers them and their fields, in the order of the names.
- */
-async function parsedBody({ req, parsed }) {
-  const body = parsed.rawBody ?? req.rawBody ?? parsed.body
-  const parts = arrivals.get(req)?.parts
-  const unavailable = what => new Error(`the content of an uploaded file is not available; use onced() before ${what}`)
-  if (parsed.isMultipart?.() && typeof parsed.file === 'function') { // @fastify/multipart can pass files elsewhere.
-    if (!parts) throw unavailable('the upload, as an onRequest hook')
-    return { body: parts }
-  }
-  const files = Object.entries(parsed.file ? [parsed.file] : parsed.files ?? {}).flatMap(([field, value]) => {
-    return [value].flat().filter(file => typeof file !== 'function').map(file => [file.fieldname ?? field, file])
-  })
-  if (files.length > 0) {
-    const described = await Promise.all(files.map(([, file]) => describeFile(file)))
-    if (described.includes(undefined) && !parts) throw unavailable('the upload')
-    if (described.includes(undefined)) return { body: parts }
-    return { body: [body, described], wholeBody: [body, files.map(([field], i) => [field, described[i]]).sort(byName)] }
-  }
-  if (body === undefined && (req.headers['content-length'] > 0 || req.headers['transfer-encoding'])) {
-    throw new Error('the request body was consumed, but req.body does not contain it; use onced() before the parser')
-  }
-  const lacksFiles = !(body instanceof Uint8Array) && parts?.some(part => part.isFile)
-  return { body, wholeBody: lacksFiles ? parts : undefined }
-}
-
-/**
- * Describes a file from multer, formidable, or express-fileupload by its content, because each upload has another name
- * on the disk. Returns undefined if the content has been sent elsewhere.
- */
-async function describeFile(file) {
-  const path = file.path || file.filepath || file.tempFilePath
-  const content = path ? await readFile(path) : file.buffer ?? file.data
-  if (!content) return undefined
-  const digest = createHash('sha256').update(content).digest('hex')
-  return [file.fieldname, file.originalname ?? file.originalFilename ?? file.name, digest]
-}
-
-/** @typedef {{ name: string, isFile: boolean, digest: string }} Part */
-
-/** @type {WeakMap<http.IncomingMessage, { url: string, parts?: Part[] }>} */
-const arrivals = new WeakMap() // requests with a key, as their clients sent them
-const requestStarts = diagnostics.channel('http.server.request.start')
-let notesAll = false // Requests without the header can have a key, too.
-
-/**
- * Looks at requests before any middleware can rewrite their URL or consume their upload. HTTP/2 does not allow that.
- * @param {boolean} hasKeyFunction
- */
-function noteArrivals(hasKeyFunction) {
-  notesAll ||= hasKeyFunction
-  if (!isFirstVisit(requestStarts)) return
-  requestStarts.subscribe(({ request: req }) => {
-    if (!notesAll && req.headers['idempotency-key'] === undefined) return
-    const arrival = { url: req.url }
-    arrivals.set(req, arrival)
-    const boundary = boundaryOf(req)
-    if (boundary) digestParts(req, boundary, parts => { arrival.parts = parts })
-  })
-}
-
-/**
- * Returns the boundary of a multipart request, or undefined.
+ * Reports whether a request needs a key, or can have one.
  * @param {http.IncomingMessage} req
- * @returns {string | undefined}
+ * @param {{ optional: boolean, key?: Function }} settings
+ * @returns {boolean}
  */
-function boundaryOf({ headers: { 'content-type': type = '' } }) {
-  return /^\s*multipart\//i.test(type) ? parseMediaType(type)?.params.boundary : undefined
+function appliesTo(req, settings) {
+  if (['GET', 'HEAD', 'OPTIONS', 'TRACE'].includes(req.method)) return false
+  return needsKey(req, settings) || Boolean(settings.key) || headerLines(req, 'idempotency-key').length > 0
 }
 
+const credentials = /^(authorization|cookie)$|(^|-)(api-?key|token|jwt)(-|$)/
+
 /**
- * Computes a digest of each part of a multipart body while it arrives, without keeping it. Calls done with the parts,
- * sorted by name, when the last one has ended, unless there are too many.
+ * Logs a warning if a request has credentials. Reports whether it has.
  * @param {http.IncomingMessage} req
- * @param {string} boundary
- * @param {(parts: Part[]) => void} done
+ * @param {{ warn(message: string): void }} log
+ * @returns {boolean}
  */
-function digestParts(req, boundary, done) {
-  const delimiter = `\r\n--${boundary}`
-  const parts = []
-  let hash = createHash('sha256')
-  let head = '' // the beginning of the current part
-  let rest = '\r\n' // what can be the beginning of a delimiter
-  const add = text => {
-    hash.update(text, 'latin1')
-    head += text.slice(0, 4096 - head.length)
-  }
-  const read = chunk => {
-    const sections = (rest + chunk.toString('latin1')).split(delimiter)
-    const last = sections.pop()
-    for (const section of sections) {
-      add(section)
-      const [headers] = head.split('\r\n\r\n', 1)
-      const name = /;\s?name=("[^"]*"|[^;\r]*)/i.exec(headers)?.[1] ?? ''
-      parts.push({ name, isFile: /;\s?filename/i.test(headers), digest: hash.digest('hex') })
-      hash = createHash('sha256')
-      head = ''
-    }
-    rest = last.slice(-delimiter.length)
-    add(last.slice(0, last.length - rest.length))
-    const isLast = parts.length > 0 && /^--(\s|$)/.test(head + rest)
-    if (isLast) done(parts.sort((a, b) => byName([a.name], [b.name])))
-    return isLast || parts.length > 10_000
-  }
-  const { push } = req
-  let hasEnded = false
-  req.push = chunk => {
-    if (chunk && !hasEnded) hasEnded = read(chunk)
-    return push.call(req, chunk)
-  }
+function warnOfSharedKeys(req, log) {
+  const name = Object.keys(req.headers).find(name => credentials.test(name))
+  if (!name) return false
+  log.warn(`onced: a request has the header ${name.slice(0, 100)}, but account is not set, so all callers share their ` +
+    "keys, and one can get another's response. Set account, as in onced({ account: req => req.user?.id }), at a time " +
+    'when no client retries: earlier keys are not found afterward. ' +
+    "If callers share their keys on purpose, set account: 'shared'.")
+  return true
 }
 
-/** @type {WeakMap<http.IncomingMessage, Buffer>} the bodies that readAhead has put back */
-const unread = new WeakMap()
-
-/** @type {(req: http.IncomingMessage) => boolean} */
-const isUnread = req => unread.get(req)?.length === req.readableLength && unread.has(req) && !req.readableEnded
-
-/** Returns the body, which remains available to later parsers, or undefined if a parser has consumed it. */
-async function readBody(req, { maxRequest: max, mode }) {
-  let bytes
-  if (isUnread(req)) bytes = unread.get(req) // The middleware is used twice.
-  else if (req.readableDidRead || req.readableEnded) return undefined
-  else if (!(req.headers['content-length'] > max)) bytes = await readAhead(req, max, mode === 'observe')
-  if (bytes?.length <= max) {
-    unread.set(req, bytes)
-    return bytes
-  }
-  throw new OncedError('request_too_large', `the request body exceeds ${max} bytes`)
-}
-
-/**
- * Reads the body and puts it back, so that later parsers get it, too. It stops after max bytes, and then discards the
- * body unless keepsAll is set.
- */
-function readAhead(req, max, keepsAll) {
-  return new Promise((resolve, reject) => {
-    const { length, ended } = req._readableState
-    const chunks = length > 0 ? [req.read(length)] : [] // Without a size, newer versions return only the first chunk.
-    let size = length
-    const finish = () => {
-      delete req.push
-      const body = Buffer.concat(chunks)
-      if (size > max && !keepsAll) req.resume() // The rest is discarded.
-      else if (size > 0) req.unshift(body)
-      resolve(body)
-    }
-    if (ended) return finish()
-    // Node.js calls push with each part of the body, and then with null. Nothing may reach the stream before the end,
-    // because an empty stream would emit 'end' before a parser listens.
-    req.push = chunk => {
-      if (chunk) size += chunks.push(chunk) && chunk.length
-      if (!chunk || size > max) finish()
-      return chunk ? true : req.push(null)
-    }
-    req.once('close', () => {
-      reject(new OncedError('invalid_request', 'the request body is incomplete', { retry: 'same_key' }))
-    })
-    req.read(0)
-  })
-}
-
-// ---- Keys from a function -------------------------------------------------------------------------------------------
-
-// This ends the scope of such keys. Otherwise, a client of another route could send one in a header, and block it.
-const functionScope = 'key:function'
-
-/**
- * Returns the key that the option key finds in a request, or undefined if the request has none and needs none.
- * @param {{ req: http.IncomingMessage, request: unknown, parsed: any }} call
- * @param {Buffer | undefined} bytes the body, if no parser has consumed it
- * @param {{ key: Function, optional: boolean, maxRequest: number, log: Console }} settings
- * @returns {Promise<string | undefined>}
- */
-async function keyFromFunction({ req, request, parsed }, bytes, settings) {
-  const original = Object.getOwnPropertyDescriptor(parsed, 'body')
-  let id, body
-  const get = () => {
-    try {
-      return body ??= parseBody(req, bytes, settings.maxRequest)
-    } catch {
-      throw new OncedError('idempotency_key_invalid', 'the body cannot be parsed, so its key cannot be read')
-    }
-  }
-  if (bytes) Object.defineProperty(parsed, 'body', { configurable: true, get, set: value => { body = value } })
+async function protect(call, client, settings) {
+  let operation
   try {
-    id = await settings.key(request)
+    const id = await identify(call, settings)
+    if (!id || isProtected(call.req, id, settings.scope)) return pass(call) // Its errors are not caught here.
+    operation = new Operation(client, settings, id)
+    if (observations.has(call.req)) await observations.get(call.req).stepAside(operation)
+    delayClose(serverOf(call), operation)
+    const stored = await operation.reserve(isNavigation(call.req) ? settings.navigationWait : settings.wait)
+    if (stored) return answer(call, await replay(stored, call.req, settings))
   } catch (error) {
-    throw error instanceof OncedError ? error : new Error('the function key failed', { cause: error })
-  } finally { // Later parsers skip a request that has a body.
-    if (bytes) delete parsed.body
-    if (original && bytes) Object.defineProperty(parsed, 'body', original)
+    return answer(call, refusal(error, call.req, settings.log))
   }
-  if (bytes?.length && !isUnread(req)) throw new Error('the function key has read the request; let it use the body')
-  if (id !== undefined && id !== null && id !== '') return plainKey(utf8(textOfID(id)))
-  if (!needsKey(req, settings)) return undefined
-  const detail = 'the request lacks the ID that this service uses as its idempotency key'
-  throw new OncedError('idempotency_key_required', detail)
+  // In the meantime, other middleware, such as a timeout, may have responded, or the client may have disconnected.
+  if (call.res.headersSent || hasLeft(call.req)) return operation.record({ outcome: 'not-executed' })
+  return run(call, operation, settings)
 }
 
-/**
- * Returns what the usual parsers make of a body: JSON, the text fields of a form, or otherwise the bytes. A repeated
- * field is an array. Throws an error if the body is malformed.
- * @param {http.IncomingMessage} req
- * @param {Buffer} bytes
- * @param {number} maxOutputLength
- * @returns {unknown}
- */
-function parseBody(req, bytes, maxOutputLength) {
-  if (bytes.length === 0) return {}
-  const coding = headerLines(req, 'content-encoding').join().toLowerCase() || 'identity'
-  if (coding !== 'identity') bytes = zlib[decoders[coding] + 'Sync'](bytes, { maxOutputLength })
-  const types = headerLines(req, 'content-type')
-  if (/^\s*[\w.-]+\/([\w.-]+\+)?json\s*(;|$)/i.test(types[0])) return JSON.parse(new TextDecoder().decode(bytes))
-  const kind = formType(types)
-  if (!kind) return bytes
-  const boundary = boundaryOf(req)
-  const fields = formFields(types, bytes, boundary && splitParts(bytes.toString('latin1'), boundary))
-  if (!fields) throw new Error('the form is malformed')
-  const values = new Map()
-  for (const { name, content, isFile } of fields) {
-    if (isFile) continue
-    const sent = kind === 'multipart' ? content : content.replace(/^[^=]*=?/, '')
-    if (!values.has(name)) values.set(name, [])
-    values.get(name).push(fromUTF8(kind === 'multipart' ? sent : percentDecoded(sent) ?? sent))
+/** Step 3: runs the handler. When the handler ends its response, finish takes over. */
+async function run(call, operation, settings) {
+  const { req, request } = call
+  const { log, timeout } = settings
+  const giveUp = reason => { // If the handler ends its response after all, that counts.
+    log.warn(`onced: the outcome of ${req.method} ${req.url} is unknown: ${reason}`)
+    operation.record({ outcome: 'unknown', reason })
   }
-  return Object.fromEntries([...values].map(([name, list]) => [fromUTF8(name), list.length > 1 ? list : list[0]]))
-}
-
-/**
- * Returns the text of an ID. Throws an error if different IDs could have this text.
- * @param {unknown} id
- * @returns {string}
- */
-function textOfID(id) {
-  const invalid = what => new OncedError('idempotency_key_invalid', `the key is ${what}`)
-  const expected = '; expected a string or an integer'
-  if (typeof id === 'bigint' || Number.isSafeInteger(id)) return String(id)
-  if (typeof id === 'number') throw invalid('a fraction or an imprecise number' + expected)
-  if (typeof id !== 'string') throw invalid(`of the type ${Array.isArray(id) ? 'array' : typeof id}${expected}`)
-  if (/[\p{Surrogate}\ufffd]/u.test(id)) throw invalid('not valid Unicode') // Parsers replace invalid bytes with U+FFFD.
-  if (trim(id) !== id) throw invalid('padded with spaces') // All clients would share a blank field of a form.
-  if (id.includes('[object Object]')) throw invalid('the text of an object' + expected)
-  if (/^(?:undefined|null|None|nil|NaN|<no value>)$|^(?:\{\{|\$\{|<%|<\?)/.test(id)) throw invalid('a placeholder, which all operations would share')
-  return id
-}
-
-/**
- * Returns an ID as its key. One that is not a valid key, or looks like an encoded one, is preceded by its length, or
- * replaced by a digest. The Go package derived is the reference.
- * @param {string} id one byte per character
- * @returns {string}
- */
-function plainKey(id) {
-  const isValid = text => text.length <= 191 && /^(?!")[!-+\--~]+$/.test(text)
-  const isEncoded = text => {
-    const [head, length] = /^(0|[1-9]\d*):/.exec(text) ?? []
-    const end = head?.length + Number(length)
-    return end === text.length || end < text.length && isEncoded(text.slice(end))
+  const timer = setTimeout(() => {
+    giveUp(`no response after ${timeout / 1000} seconds`)
+    held.expire()
+  }, timeout).unref()
+  const held = new HeldResponse(call, settings.maxResponse)
+  held.onAbort = () => giveUp('the connection was closed before the end of the response')
+  held.onEnd = () => {
+    clearTimeout(timer)
+    shutdown.begin(held)
+    finish(call, held, operation, settings)
+      .catch(error => log.error('onced: sending a response failed:', error))
+      .finally(() => shutdown.end(held))
   }
-  if (isValid(id) && !id.startsWith('sha256:') && !isEncoded(id)) return id
-  const joined = `${id.length}:${id}`
-  return isValid(joined) ? joined : 'sha256:' + createHash('sha256').update(joined, 'latin1').digest('base64url')
-}
-
-// ---- Fingerprints ---------------------------------------------------------------------------------------------------
-//
-// The fingerprint is an HMAC of labeled fields. Every string is preceded by its length, so that different requests
-// never have the same input. All strings have one byte per character. The Go package fingerprint is the reference.
-
-const varint = n => n < 128 ? String.fromCharCode(n) : String.fromCharCode(n % 128 + 128) + varint(Math.floor(n / 128))
-const withLength = bytes => varint(bytes.length) + bytes
-const utf8 = text => Buffer.from(text).toString('latin1')
-/** @type {(bytes: string) => string} */
-const fromUTF8 = bytes => Buffer.from(bytes, 'latin1').toString()
-const byName = ([a], [b]) => a < b ? -1 : a > b ? 1 : 0
-
-function fingerprint({ method, path, query, types, coding = '', body, sortsForm = false }) {
-  const mac = createHmac('sha256', createHmac('sha256', '').update('onced gateway fingerprint v1').digest())
-  const field = (label, values) => {
-    mac.update(withLength(label) + varint(values.length) + values.map(withLength).join(''), 'latin1')
-  }
-  field('method', [method])
-  field('path', [path])
-  field('query', sortQuery(query))
-  const media = types.length === 1 ? parseMediaType(types[0]) : undefined
-  const { type = '', params = {} } = coding ? {} : media ?? {}
-  const json = /^(application|text)\/json$|\+json$/.test(type) && canonicalJSON(body)
-  const parts = type.startsWith('multipart/') && params.boundary && splitParts(body.toString('latin1'), params.boundary)
-  const form = sortsForm && !coding && formFields(types, body, parts)
-  if (parts || form) delete params.boundary
-  if (media) field('media', [media.type, ...Object.entries(media.params).sort(byName).flat()])
-  else field('content-type', types)
-  if (json) {
-    field('json', [json])
-  } else if (form || parts) {
-    const list = form ? form.map(one => [orderGroup(one.name), one]).sort(byName).map(([, one]) => one) : parts
-    field(form ? 'form' : 'multipart', [])
-    mac.update(varint(list.length), 'latin1')
-    for (const { headers, content } of list) {
-      field('part', headers.flat())
-      field('content', [content])
-    }
-  } else {
-    field('coding', [coding])
-    field('bytes', [body.toString('latin1')])
-  }
-  return 'f1:' + mac.digest('base64url')
-}
-
-/** Returns the query parameters, sorted by name. Parameters of the same name keep their order. */
-function sortQuery(query) {
-  const nameOf = text => {
-    const name = text.split('=', 1)[0]
-    const bytes = percentDecoded(name)
-    return bytes === undefined ? name.toLowerCase() : utf8(fromUTF8(bytes).toLowerCase())
-  }
-  return query ? query.split('&').map(text => [nameOf(text), text]).sort(byName).map(([, text]) => text) : []
-}
-
-/** @type {(text: string) => string | undefined} returns undefined for malformed text */
-const percentDecoded = text => /%(?![0-9a-f]{2})/i.test(text)
-  ? undefined
-  : text.replace(/\+/g, ' ').replace(/%(..)/g, (_, hex) => String.fromCharCode(parseInt(hex, 16)))
-
-const maxFormFields = 10_000
-const partName = /^content-disposition:[ \t]*form-data(?:[^"\r\n]|"[^"\r\n]*")*?;[ \t]*name=(?:"([^"\r\n]*)"|([^;\t\n\f\r "]+))/im
-const partFile = /^content-disposition:(?:[^"\r\n]|"[^"\r\n]*")*?;[ \t]*filename\*?=/im
-
-/**
- * Returns the kind of form that the lines of a Content-Type announce.
- * @param {string[]} types
- * @returns {string | undefined} "application" for a URL-encoded form, or "multipart"
- */
-function formType(types) {
-  const form = /^\s*(application(?=\/x-www-form-urlencoded\s*([;,]|$))|multipart(?=\/form-data\s*([;,]|$)))/i
-  return types.map(line => form.exec(line)?.[1].toLowerCase()).find(Boolean)
-}
-
-/**
- * Returns the fields of a form, or undefined if the body is anything else. The content of a URL-encoded field is
- * NAME=VALUE as it was sent.
- * @param {string[]} types
- * @param {Buffer} body
- * @param {{ head: string, headers: string[][], content: string }[]} [parts] of a multipart body
- * @returns {{ name: string, headers: string[][], content: string, isFile?: boolean }[] | undefined}
- */
-function formFields(types, body, parts) {
-  const kind = formType(types)
-  if (kind === 'multipart') {
-    return !parts || parts.length > maxFormFields ? undefined : parts.map(part => {
-      const head = part.head.slice(0, 8 << 10)
-      return { ...part, name: partName.exec(head)?.slice(1).join('') ?? '', isFile: partFile.test(head) }
-    })
-  }
-  const text = kind ? body.toString('latin1') : ''
-  const pairs = text.split('&', maxFormFields + 1)
-  // curl sends JSON and XML with the type of a form by default.
-  return !text || /^([ \t\r\n]*[{[]|<)/.test(text) || pairs.length > maxFormFields ? undefined : pairs.map(content => {
-    const [name] = content.split('=', 1)
-    return { name: percentDecoded(name) ?? name, headers: [], content }
-  })
-}
-
-/**
- * Returns a text that is equal for names whose order can matter to a service, such as items[][id] and items[][count].
- * As in Go, each byte of invalid UTF-8 counts as U+FFFD.
- * @param {string} name
- * @returns {string}
- */
-function orderGroup(name) {
-  const sequence = /[\xc2-\xdf][\x80-\xbf]|[\xe0-\xef][\x80-\xbf]{2}|[\xf0-\xf4][\x80-\xbf]{3}|[\x80-\xff]/g
-  return name.split('[]', 1)[0].replace(/[. ]/g, '_').replace(/[A-Z]/g, letter => letter.toLowerCase())
-    .replace(sequence, bytes => utf8(fromUTF8(bytes)) === bytes ? bytes : utf8('\ufffd').repeat(bytes.length))
-}
-
-/** Parses a Content-Type. Returns undefined if it is invalid. */
-function parseMediaType(line) {
-  const token = String.raw`[^\x00-\x20\x7f-\xff()<>@,;:\\"/[\]?=]+`
-  const type = new RegExp(`^\\s*(${token}(?:/${token})?)\\s*(?=;|$)`).exec(line)
-  if (!type) return
-  const params = {}
-  const next = new RegExp(String.raw`\s*;\s*(${token})\s*=\s*(?:(${token})|"((?:\\.|[^"\\\r\n])*)")`, 'y')
-  let end = next.lastIndex = type[0].length
-  for (let match; (match = next.exec(line)); end = next.lastIndex) {
-    const [, name, value = match[3].replace(/\\([()<>@,;:\\"/[\]?=])/g, '$1')] = match
-    if ((params[name.toLowerCase()] ??= value) !== value) return
-  }
-  if (params.charset) params.charset = params.charset.toLowerCase()
-  return ['', ';'].includes(line.slice(end).trim()) ? { type: type[1].toLowerCase(), params } : undefined
-}
-
-/** Returns the parts of a multipart body, or undefined if it contains anything else, such as a preamble. */
-function splitParts(text, boundary) {
-  const [start, ...sections] = `\r\n${text}`.split(`\r\n--${boundary}`)
-  const end = sections.pop()
-  if (start !== '' || sections.length === 0 || end !== '--' && end !== '--\r\n') return
-  const parts = sections.map(section => {
-    const headEnd = section.indexOf('\r\n\r\n')
-    const lines = headEnd > 0 ? section.slice(2, headEnd).split('\r\n') : []
-    const areValid = lines.every(line => /^[^: \t]+:[^\r\n\0]*$/.test(line))
-    if (!section.startsWith('\r\n') || headEnd < 0 || !areValid) return
-    const headers = lines.map(line => {
-      const colon = line.indexOf(':')
-      return [line.slice(0, colon).toLowerCase(), trim(line.slice(colon + 1))]
-    })
-    return { head: section.slice(2, headEnd), headers: headers.sort(byName), content: section.slice(headEnd + 4) }
-  })
-  return parts.includes(undefined) ? undefined : parts
-}
-
-/** Returns an encoding of the meaning of a JSON text, or undefined if it is invalid, too deep, or repeats a member. */
-function canonicalJSON(body) {
+  req.headers['idempotency-key'] = operation.id.key // without quotes, so that handlers see one form of the key
+  request.onced = operation.reservation()
+  protectors.set(req, [...protectors.get(req) ?? [], operation])
   try {
-    const text = new TextDecoder('utf-8', { fatal: true, ignoreBOM: true }).decode(body)
-    JSON.parse(text) // After this check, commas and colons can be skipped.
-    const token = /[ \t\r\n,:]*([{}[\]]|"[^"\\]*(?:\\.[^"\\]*)*"|[^ \t\r\n,:{}[\]"]+)/y
-    return encodeValue(() => token.exec(text)[1], 0)
-  } catch {}
-}
-
-function encodeValue(read, depth, token = read()) {
-  if (depth > 128) throw new Error('too deep')
-  const string = () => {
-    const text = JSON.parse(token)
-    if (/\p{Surrogate}/u.test(text)) throw new Error('half of a surrogate pair')
-    return utf8(text)
-  }
-  if (token === '[') {
-    const items = []
-    while ((token = read()) !== ']') items.push(encodeValue(read, depth + 1, token))
-    return '[' + varint(items.length) + items.join('')
-  }
-  if (token === '{') {
-    const members = []
-    while ((token = read()) !== '}') members.push([string(), encodeValue(read, depth + 1)])
-    if (new Set(members.map(([name]) => name)).size < members.length) throw new Error('repeated member')
-    return '{' + varint(members.length) + members.sort(byName).map(([name, value]) => withLength(name) + value).join('')
-  }
-  if (token[0] === '"') return 's' + withLength(string())
-  return { true: 't', false: 'f', null: 'z' }[token] ?? 'n' + withLength(token)
-}
-
-// ---- Tags -----------------------------------------------------------------------------------------------------------
-//
-// The rule for a fingerprint cannot change, because services of two releases must replay each other's records. Where it
-// misses a difference, such as the prefix of a mounted Koa application, a second fingerprint covers the whole request.
-// Its beginning is the tag, which is stored at the end of the record's owner. If a record has another tag than the
-// request, that is a conflict. If it has the same one, the request is a retry (spec §3.6).
-
-/**
- * Returns the tag of a fingerprint.
- * @param {string} content
- * @returns {string}
- */
-const tagOf = content => '~' + content.slice('f1:'.length).slice(0, 22)
-
-/**
- * Returns the fingerprint and the tag for the request of Client.once.
- * @param {unknown} request
- * @returns {{ fingerprint: string, tag: string, needsTag: boolean }}
- */
-function identifyValue(request) {
-  const fields = { method: '', path: '', query: '', types: ['application/json'] }
-  const digest = text => fingerprint({ ...fields, body: Buffer.from(text) })
-  const encode = types => JSON.stringify(request, (_, value) => {
-    const type = extraTypeOf(value)
-    if (!types.includes(type)) return value
-    const items = ['Map', 'Set'].includes(type) && Array.from(value, item => identifyValue([item]).tag).sort()
-    return { ['\0' + type]: items || String(value) }
-  })
-  const text = encode(['BigInt'])
-  const wholeText = encode(['BigInt', 'Map', 'Set', 'NaN', 'Infinity', '-Infinity'])
-  const content = digest(text)
-  const tag = tagOf(wholeText === text ? content : digest(wholeText))
-  const needsTag = request !== null && /\{\}|null/.test(text) // JSON turns the other types into these values.
-  return { fingerprint: content, tag, needsTag }
-}
-
-// ---- Errors and options ---------------------------------------------------------------------------------------------
-
-/** The status, the advice, and the title of each error (spec §5.12). */
-const codes = {
-  idempotency_key_required: [400, 'fix', 'An idempotency key is required'],
-  idempotency_key_invalid: [400, 'fix', 'The idempotency key is invalid'],
-  invalid_request: [400, 'fix', 'The request is invalid'],
-  unauthenticated: [401, 'fix', 'The credentials are missing or unknown'],
-  forbidden: [403, 'fix', 'The credentials do not allow this request'],
-  key_not_found: [404, 'fix', 'The key has no record'],
-  request_in_progress: [409, 'same_key', 'The first request with this key is still running'],
-  idempotency_conflict: [409, 'fix', 'The key was used for a different request'],
-  outcome_unknown: [409, 'same_key', 'The operation may have happened'],
-  key_expired: [409, 'stop', 'The key has expired'],
-  stale_token: [409, 'stop', 'The caller no longer holds the reservation'],
-  already_completed: [409, 'stop', 'The record is already completed'],
-  response_not_kept: [409, 'stop', 'The operation is done, but its response was not kept'],
-  response_too_large: [413, 'fix', 'The response is too large to store'],
-  request_too_large: [413, 'fix', 'The request is too large'],
-  rate_limited: [429, 'same_key', 'Too many requests'],
-  quota_exceeded: [429, 'same_key', 'Too many idempotency keys are in use'],
-  unavailable: [503, 'same_key', 'onced is temporarily unavailable'],
-}
-
-class OncedError extends Error {
-  name = 'OncedError'
-  constructor(code, detail, { retry = codes[code][1], retry_after: retryAfter } = {}) {
-    super(`${code}: ${detail}`)
-    Object.assign(this, { code, detail, status: codes[code][0], retry, retryAfter })
+    return await held.watch.run()
+  } catch (error) {
+    // Only Koa responds to an error that arrives here.
+    if (call.framework !== 'koa' && !held.isComplete) giveUp('the handler threw an error')
+    throw error
   }
 }
 
-/** The function of Client.once throws NotExecuted to say that nothing happened, so that it can run again. */
-class NotExecuted extends Error {
-  name = 'NotExecuted'
-}
-
-const day = 24 * 3600_000
-/** The smallest and the largest value of each duration. */
-const durations = {
-  lease: [100, day], retention: [1000, 400 * day], tombstone: [0, 400 * day], wait: [0, 60_000], timeout: [1, day],
-}
-
-/** Returns the options with their defaults, and durations in milliseconds. */
-function readOptions(options = {}, defaults) {
-  if (typeof options === 'function') throw new TypeError('onced: the options are a function; expected an object')
-  const settings = { ...defaults }
-  for (const [name, value] of Object.entries(options)) {
-    const names = Object.keys(defaults)
-    if (!names.includes(name)) throw new TypeError(`onced: there is no option ${name}; expected ${names.join(', ')}`)
-    settings[name] = value ?? defaults[name]
+/** Steps 4 and 5: stores the outcome, and then sends the response. */
+async function finish(call, held, operation, settings) {
+  if (held.isEventStream) await new Promise(resolve => setImmediate(resolve)) // see Watch.fail
+  const { status, outcome } = held
+  const reason = held.isBrokenOff ? 'the event stream broke off' : `the handler responded with status ${status}`
+  const result = await within(callTimeout, operation.record({ outcome, reason, response: held.stored(settings) }))
+  const mayHaveRunBefore = settings.onLapse === 'retry' && operation.attempt > 1
+  if (result?.other) {
+    held.replace(await replay(result.other, call.req, settings))
+  } else if (misleads(status, outcome, mayHaveRunBefore) || outcome === 'executed' && !result?.recorded) {
+    const canChange = !result || settings.onLapse === 'retry' || result.refusal?.retry === 'same_key'
+    held.replace(problem(outcomeUnknown(canChange), call.req, markers(false)))
+  } else {
+    held.send(markers(false, result?.expires_at))
   }
-  for (const [name, value] of Object.entries(settings)) {
-    const [isValid, expected] = {
-      onLapse: [['hold', 'retry'].includes(value), '"hold" or "retry"'],
-      mode: [['protect', 'observe'].includes(value), '"protect" or "observe"'],
-      account: [!value || value === 'shared' || typeof value === 'function', 'a function of the request, or "shared"'],
-      key: [value === undefined || typeof value === 'function', 'a function of the request'],
-      keepHeaders: [Array.isArray(value), 'an array of header names'],
-      maxRequest: [value >= 0, 'a number of bytes'],
-      maxResponse: [value >= 0, 'a number of bytes'],
-    }[name] ?? [true]
-    if (!isValid) throw new TypeError(`onced: ${name} is ${JSON.stringify(value)}; expected ${expected}`)
-    if (name in durations) settings[name] = milliseconds(name, value)
-  }
-  return settings
-}
-
-/** The units of a duration in milliseconds, as in onced's settings. Months and years differ in length. */
-const durationUnits = new Map([
-  [1e-6, 'ns'], [1e-3, 'us µs μs'], [1, 'ms msec millisecond milliseconds'], [1000, 's sec secs second seconds'],
-  [60_000, 'm min mins minute minutes'], [3600_000, 'h hr hrs hour hours'], [day, 'd day days'], [7 * day, 'w week weeks'],
-].flatMap(([size, names]) => names.split(' ').map(unit => [unit, size])))
-
-/** Returns a text such as "1m30s", "24 h", or "30d" in milliseconds, or NaN. */
-function parseDuration(text) {
-  if (text === '0') return 0
-  let sum = 0
-  const rest = text.replace(/(\d+(?:\.\d*)?|\.\d+)\s*(\p{L}+)\s*/guy, (part, number, unit) => {
-    sum += unit === 'M' ? NaN : number * durationUnits.get(unit.toLowerCase()) // M can mean minutes or months.
-    return ''
-  })
-  return text && !rest ? sum : NaN
-}
-
-/** Returns a duration in milliseconds. Numbers are milliseconds. */
-function milliseconds(name, value) {
-  const [min, max] = durations[name]
-  const sum = typeof value === 'number' ? value : parseDuration(String(value).trim())
-  if (sum >= min && sum <= max) return Math.round(sum)
-  const expected = `a duration such as "30s", from ${min / 1000} to ${max / 1000} seconds`
-  throw new TypeError(`onced: ${name} is ${JSON.stringify(value)}; expected ${expected}`)
-}
-
-/** Returns the addresses of the nodes for http.request. */
-function parseNodes(nodes) {
-  return [nodes].flat().join().split(',').map(text => {
-    const [, protocol, host, port] = /^\s*(https?:)\/\/([^/?#@\s]+?)(?::(\d+))?\/?\s*$/.exec(text) ?? []
-    if (!host) throw new TypeError(`onced: ${JSON.stringify(text)} is not a node; expected http(s)://HOST:PORT`)
-    return { protocol, host: host.replace(/^\[|\]$/g, ''), port: port ?? (protocol === 'http:' ? 80 : 443) }
-  })
-}
-
-const sleep = ms => new Promise(resolve => setTimeout(resolve, ms))
-
-/** Returns the result of a promise, or undefined after ms. */
-function within(ms, promise) {
-  let timer
-  const timeout = new Promise(resolve => { timer = setTimeout(resolve, ms) })
-  return Promise.race([promise, timeout]).finally(() => clearTimeout(timer))
+  await within(settings.timeout, held.sent()) // A client that does not read must not prevent a shutdown.
 }
 
 module.exports = { onced, Client, OncedError, NotExecuted }

@@ -3,7 +3,7 @@
 
 const assert = require('node:assert/strict')
 const { after, before, test } = require('node:test')
-const { Client, NotExecuted, onced } = require('../onced.cjs')
+const { Client, NotExecuted, onced } = require('../src/index.cjs')
 const { startNode } = require('./helper.cjs')
 
 const timeout = 30_000

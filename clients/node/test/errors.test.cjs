@@ -9,7 +9,7 @@ const path = require('node:path')
 const { Readable } = require('node:stream')
 const { after, before, test } = require('node:test')
 const zlib = require('node:zlib')
-const { Client, onced } = require('../onced.cjs')
+const { Client, onced } = require('../src/index.cjs')
 const { frameworks, listenFastify, newKoa, newRouter } = require('./apps.cjs')
 const { charge, finalState, isRecentNode, listen, optional, send, startNode, withPackages } = require('./helper.cjs')
 

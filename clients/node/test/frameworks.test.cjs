@@ -6,7 +6,7 @@ const fs = require('node:fs')
 const os = require('node:os')
 const path = require('node:path')
 const { after, before, test } = require('node:test')
-const { Client, onced } = require('../onced.cjs')
+const { Client, onced } = require('../src/index.cjs')
 const {
   charge, deferred, delayNode, header, listen, optional, readState, send, sendAndLeave, startNode,
 } = require('./helper.cjs')

@@ -11,7 +11,7 @@ const { Readable, pipeline } = require('node:stream')
 const { after, before, test } = require('node:test')
 const { setTimeout: sleep } = require('node:timers/promises')
 const zlib = require('node:zlib')
-const { Client, onced } = require('../onced.cjs')
+const { Client, onced } = require('../src/index.cjs')
 const { charge, deferred, delayNode, header, listen, readState, send, sendAndLeave, startNode } = require('./helper.cjs')
 
 const timeout = 30_000

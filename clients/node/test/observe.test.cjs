@@ -7,7 +7,7 @@ const { once } = require('node:events')
 const http2 = require('node:http2')
 const { buffer, text } = require('node:stream/consumers')
 const { after, before, test } = require('node:test')
-const { Client, onced } = require('../onced.cjs')
+const { Client, onced } = require('../src/index.cjs')
 const { frameworks } = require('./apps.cjs')
 const {
   charge, deferred, header, listen, optional, readState, send, sendAndLeave, startNode, withPackages,

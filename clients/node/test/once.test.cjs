@@ -4,7 +4,7 @@
 const assert = require('node:assert/strict')
 const { randomUUID } = require('node:crypto')
 const { after, before, test } = require('node:test')
-const { Client } = require('../onced.cjs')
+const { Client } = require('../src/index.cjs')
 const { startNode } = require('./helper.cjs')
 
 const timeout = 30_000
@@ -151,5 +151,5 @@ test('mistakes that would report work that has not run are refused', { timeout }
 })
 
 test('a function in place of the options is refused', () => {
-  assert.throws(() => require('../onced.cjs').onced(req => req.user.id), /the options are a function/)
+  assert.throws(() => require('../src/index.cjs').onced(req => req.user.id), /the options are a function/)
 })

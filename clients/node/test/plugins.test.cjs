@@ -9,7 +9,7 @@ const { Readable } = require('node:stream')
 const { text } = require('node:stream/consumers')
 const { after, before, test } = require('node:test')
 const zlib = require('node:zlib')
-const { Client, onced } = require('../onced.cjs')
+const { Client, onced } = require('../src/index.cjs')
 const { frameworks, listenFastify, newKoa, newRouter } = require('./apps.cjs')
 const {
   charge, deferred, finalState, header, isRecentNode, listen, optional, send, sendAndLeave, startNode, withPackages,

@@ -1,0 +1,49 @@
+// A call is a request as the middleware sees it, in any framework.
+'use strict'
+
+const { splitURL } = require('./request.cjs')
+
+/** Returns the parts of a request that differ between the frameworks. headers are those of earlier middleware. */
+function adapt(request, response, next) {
+  if (typeof response === 'function') { // Koa: (ctx, next)
+    const { req, res, request: parsed, _matchedRoute: route, path, originalUrl: url } = request
+    const [wholePath] = splitURL(url)
+    const prefix = wholePath.endsWith(path) ? wholePath.slice(0, -path.length) : request.mountPath
+    const headers = res.getHeaders()
+    return { framework: 'koa', request, req, res, parsed, url, prefix, route, headers, next: response }
+  }
+  const call = { request, parsed: request, headers: response.getHeaders(), next }
+  if (response.raw) {
+    const { raw: req, routeOptions, server: fastify } = request
+    const parts = { req, res: response.raw, reply: response, route: routeOptions?.url, server: fastify?.server }
+    return { ...call, ...parts, framework: 'fastify' }
+  }
+  const parts = { req: request, res: response, prefix: request.baseUrl, route: request.route?.path }
+  return { ...call, ...parts, framework: request.originalUrl ? 'express' : 'none' }
+}
+
+/** @type {WeakMap<http.IncomingMessage, Operation[]>} those that run for a request */
+const protectors = new WeakMap()
+
+/** @type {(req: http.IncomingMessage, id: { key: string, account?: string }, scope: string) => boolean} */
+const isProtected = (req, { key, account }, scope) => (protectors.get(req) ?? []).some(({ id, options }) => {
+  return id.key === key && id.account === account && options.scope === scope
+})
+
+/** @type {(call: any) => import('node:net').Server | undefined} */
+const serverOf = call => call.server ?? call.req.socket?.server
+
+/**
+ * Reports whether the client has disconnected.
+ * @param {http.IncomingMessage} req
+ * @returns {boolean}
+ */
+const hasLeft = ({ socket, aborted }) => Boolean(aborted || socket?.destroyed || socket?.writableEnded)
+
+/**
+ * PUT and DELETE requests can be repeated by definition, so they do not need a key.
+ * @type {(req: http.IncomingMessage, settings: { optional: boolean }) => boolean}
+ */
+const needsKey = (req, { optional }) => ['POST', 'PATCH'].includes(req.method) && !optional
+
+module.exports = { adapt, hasLeft, isProtected, needsKey, protectors, serverOf }

@@ -1,0 +1,307 @@
+// The client of the HTTP API.
+'use strict'
+
+const { randomUUID } = require('node:crypto')
+const http = require('node:http')
+const https = require('node:https')
+const { types: is } = require('node:util')
+const { accountOf, apiFields, completion, errorOf, flawOf, parseObject, tenantOf } = require('./api.cjs')
+const { Binding, identityOf, reservationOf, unknownCluster } = require('./binding.cjs')
+const { NotExecuted, OncedError, outcomeUnknown } = require('./errors.cjs')
+const { callTimeout, cancelTimeout, sleep, tryTimeout, within } = require('./limits.cjs')
+const { Operation } = require('./operation.cjs')
+const { clientOptions, milliseconds, operationOptions, parseNodes, readOptions } = require('./options.cjs')
+const { responseOf, resultOf } = require('./results.cjs')
+const { shutdown } = require('./shutdown.cjs')
+const { identifyValue } = require('./tags.cjs')
+
+const reportTimeout = 2000
+
+/**
+ * Client calls the nodes of a cluster. It repeats each call on one node after the other until the outcome is known. The
+ * results are the JSON of the API (spec §5).
+ */
+class Client {
+  #current = 0 // the index of the node that gets the next call
+  #reportsTo = 0 // the index of the node that gets the next report
+  #searching = false // for the leader
+  #cancels = new Set()
+  #binding
+  // Idle connections are closed before a node does so. Otherwise, it could close one that is about to be used.
+  #agents = [http, https].map(({ Agent }) => new Agent({ keepAlive: true, timeout: 60_000 }))
+
+  constructor(options) {
+    const { nodes, token, clusterId, log, timeout } = readOptions(options, clientOptions)
+    this.nodes = parseNodes(nodes ?? (process.env.ONCED_NODES || 'http://127.0.0.1:8480'))
+    this.token = token ?? process.env.ONCED_TOKEN
+    Object.assign(this, { log, timeout })
+    const pin = clusterId || process.env.ONCED_CLUSTER_ID?.trim()
+    this.#binding = new Binding(this.nodes, pin, log, (request, limit) => this.#send(request, limit))
+  }
+
+  /** @returns {string | undefined} the ID of the cluster in use, once it is chosen */
+  get clusterId() {
+    const { name } = this.#binding
+    return name === unknownCluster ? undefined : name
+  }
+
+  /** Reserves a key. The result is a reservation or, if replayed is true, the stored response. */
+  async reserve(key, { scope, account, wait = 0, fingerprint = '', owner = randomUUID(), ...more } = {}) {
+    const sent = performance.now()
+    const maxWait = milliseconds('wait', wait)
+    const body = left => ({ fingerprint, owner, ...apiFields(more), wait: `${left}ms` })
+    const isValid = ({ token, replayed, response }) => replayed ? response : token > 0
+    try {
+      const result = await this.#call(key, 'reserve', body, { scope, account }, isValid, { wait: maxWait })
+      if (!result.replayed && !this.#binding.hold(reservationOf(key, result.token, { scope }))) {
+        // A holder on a replaced node has the same token. The next reservation gets another one, and needs a new owner.
+        await this.#call(key, 'release', () => ({ token: result.token }), { scope, account })
+        return await this.reserve(key, { ...more, scope, account, wait, fingerprint, owner: 'r' + owner })
+      }
+      if (result.repeated && performance.now() - sent > milliseconds('lease', more.lease ?? '30s') / 2) {
+        const late = new OncedError('unavailable', 'the lease may have ended before the reservation arrived')
+        throw Object.assign(late, { uncertain: true })
+      }
+      return result
+    } catch (error) {
+      if (error.uncertain) this.#cancel(key, owner, { scope, account })
+      throw error
+    }
+  }
+
+  /** Records how an operation ended: with a response { status, headers, body }, or { outcome: 'unknown', reason }. */
+  complete(key, token, response, options) {
+    return this.#end(key, token, 'complete', () => ({ token, ...completion(response) }), options)
+  }
+
+  /** Makes the key unused again, because nothing happened. */
+  release(key, token, options) {
+    return this.#end(key, token, 'release', () => ({ token }), options)
+  }
+
+  async #end(key, token, name, body, options) {
+    const held = reservationOf(key, token, options)
+    const result = await this.#call(key, name, body, options, undefined, { held })
+    this.#binding.drop(held)
+    return result
+  }
+
+  /** Starts a new lease. */
+  renew(key, token, { lease, timeout, ...options } = {}) {
+    const body = () => ({ token, ...apiFields({ lease }) })
+    const held = reservationOf(key, token, options)
+    return this.#call(key, 'renew', body, options, result => result.lease_expires_at, { timeout, held })
+  }
+
+  /** Returns the record of a key. */
+  get(key, options) {
+    return this.#call(key, '', undefined, options)
+  }
+
+  /** Runs fn once for each key, and returns its result. Later calls return the stored result. */
+  async once(key, fn, { request = null, account, ...options } = {}) {
+    if (typeof fn !== 'function' || is.isGeneratorFunction(fn)) {
+      throw new TypeError('onced: once requires a function that does its work when it is called')
+    }
+    const settings = readOptions(options, operationOptions)
+    const operation = new Operation(this, settings, { key, account: accountOf(account), ...identifyValue(request) })
+    const stored = await operation.reserve()
+    if (stored) return resultOf(stored.response)
+    let value
+    try {
+      value = await fn(operation.reservation())
+      if (typeof value === 'function' || is.isGeneratorObject(value)) { // such as the result of () => charge
+        throw new TypeError('onced: the result is a function or a generator, so its work may not have run')
+      }
+    } catch (error) {
+      const outcome = error instanceof NotExecuted ? 'not-executed' : 'unknown'
+      await within(callTimeout, operation.record({ outcome, reason: String(error).slice(0, 200) }))
+      throw error
+    }
+    const response = responseOf(value)
+    const result = await within(callTimeout, operation.record({ outcome: 'executed', response }))
+    if (result?.other) return resultOf(result.other.response)
+    if (!result?.recorded) throw outcomeUnknown(!result)
+    return response.body_omitted ? value : resultOf(completion(response).response)
+  }
+
+  /** Waits for calls in the background, and closes the connections. */
+  async close() {
+    await Promise.all(this.#cancels)
+    for (const agent of this.#agents) agent.destroy()
+  }
+
+  /** Returns the same request for each node. */
+  requests(key, call, body, { scope, account } = {}) {
+    const flaw = flawOf(key) // Otherwise, all messages without an ID would share the key "undefined".
+    if (flaw) throw new OncedError('idempotency_key_invalid', `the key is ${flaw}; expected a string`)
+    if (!/^[\x20-\x7e]{1,255}$/.test(key)) {
+      throw new OncedError('idempotency_key_invalid', 'a key has 1 to 255 printable ASCII characters')
+    }
+    // Proxies would resolve the keys "." and "..".
+    const name = encodeURIComponent(key).replace(/^\.+$/, dots => '%2E'.repeat(dots.length))
+    const path = `/v1/keys/${name}${call && '/' + call}${scope ? '?scope=' + encodeURIComponent(scope) : ''}`
+    return this.#requestsTo(path, body, account)
+  }
+
+  #requestsTo(path, body, account) {
+    const headers = { 'content-type': 'application/json', 'onced-cluster': this.#binding.name }
+    if (this.token) headers.authorization = `Bearer ${this.token}`
+    const tenant = accountOf(account)
+    if (tenant) headers['onced-tenant'] = tenantOf(tenant)
+    const request = { method: body ? 'POST' : 'GET', path, headers, body: body && JSON.stringify(body) }
+    return this.nodes.map(node => ({ ...node, ...request }))
+  }
+
+  /** Like requests, for a process that exits and cannot check the nodes anymore. */
+  lastRequests(key, call, body, options) {
+    if (body.token && !this.#binding.hold(reservationOf(key, body.token, options))) return []
+    return this.requests(key, call, body, options).filter((_, index) => !this.#binding.isForeign(index))
+  }
+
+  /**
+   * Returns the requests that report counts of observed requests, for each node that may belong to the cluster.
+   * @param {{ route: string, result: string, count: number }[]} observed
+   * @returns {object[]}
+   */
+  reportRequests(observed) {
+    return this.#requestsTo('/v1/reports', { observed }).filter((_, index) => !this.#binding.isForeign(index))
+  }
+
+  /**
+   * Sends such counts to one node, once. Returns whether it has accepted them. If not, the next call tries another one.
+   * @param {{ route: string, result: string, count: number }[]} observed
+   * @returns {Promise<boolean>}
+   */
+  async report(observed) {
+    await this.#binding.bind()
+    const index = this.#reportsTo
+    const request = this.#requestsTo('/v1/reports', { observed })[index]
+    const { status } = await this.#binding.call(index, request, reportTimeout)
+    if (status !== 204) this.#reportsTo = (index + 1) % this.nodes.length
+    return status === 204
+  }
+
+  /**
+   * Sends a call until a node accepts or refuses it. isValid checks that a response is from a node. held is the
+   * reservation whose token the call has.
+   */
+  async #call(key, name, body, options, isValid = record => record.key, more = {}) {
+    const { wait = 0, timeout = this.timeout, held } = more
+    const waitUntil = performance.now() + wait
+    const deadline = waitUntil + timeout
+    const first = this.#current
+    const nodes = this.nodes.map((_, i) => ({ index: (first + i) % this.nodes.length, tries: 0, notBefore: 0 }))
+    let uncertain = false // An earlier try may have taken effect, or still can.
+    let reason
+    let foreign // why a node of another cluster has refused, which says more than later failures
+    const awaitChoice = async survey => {
+      const detail = await within(deadline - performance.now(), survey)
+      if (!detail) return
+      throw Object.assign(new OncedError('unavailable', detail, { retry_after: 1 }), { uncertain, fromNode: true })
+    }
+    if (!this.clusterId) {
+      this.requests(key, name, body?.(0), options) // Invalid arguments must not wait for the cluster.
+      reason = 'no node has named its cluster'
+      await awaitChoice(this.#binding.bind())
+    }
+    for (;;) {
+      const now = performance.now()
+      const node = nodes.find(node => node.notBefore <= now) ?? [...nodes].sort((a, b) => a.notBefore - b.notBefore)[0]
+      if (Math.max(node.notBefore, now) >= deadline) break
+      if (node.notBefore > now) await sleep(node.notBefore - now)
+      const waitLeft = Math.max(0, Math.floor(waitUntil - performance.now()))
+      const left = deadline - waitLeft - performance.now()
+      // Leave time for the nodes that have not been tried.
+      const limit = Math.min(tryTimeout, nodes.filter(node => !node.tries).length > 1 ? left / 2 : left)
+      const request = this.requests(key, name, body?.(waitLeft), options)[node.index]
+      if (held && !this.#binding.hold(held)) {
+        const error = new OncedError('stale_token', 'the reservation was made in a cluster that another one has replaced')
+        throw Object.assign(error, { uncertain, fromNode: true })
+      }
+      const result = await this.#binding.call(node.index, request, Math.max(limit, 50) + waitLeft)
+      if (result.role === 'follower') this.#findLeader(node.index)
+      if (result.status < 300 && result.json && isValid(result.json)) return result.json
+      const error = errorOf(result)
+      if (error) throw Object.assign(error, { uncertain })
+      uncertain ||= !result.unsent
+      reason = `${request.host}:${request.port}: ${result.error ?? result.json?.detail ?? `status ${result.status}`}`
+      if (result.refusal) {
+        if (this.clusterId && result.refusal.identity.cluster) foreign = reason
+        await awaitChoice(this.#binding.rebind(node.index, result.refusal))
+        if (result.refusal.named !== this.#binding.name) { // The earlier tries were meant for another cluster.
+          for (const other of nodes) Object.assign(other, { tries: 0, notBefore: 0 })
+          foreign = undefined
+          continue
+        }
+      }
+      const delay = Math.min(50 * 2 ** node.tries++, 1000) * (1 + Math.random()) / 2
+      node.notBefore = performance.now() + Math.max(delay, 1000 * (result.json?.retry_after ?? 0))
+      if (this.nodes.length > 1 && this.#current === node.index) {
+        this.#current = (node.index + 1) % this.nodes.length
+        this.log.warn(`onced: switching to another node, because a call failed: ${reason}`)
+      } else if (this.nodes.length === 1 && node.tries === 1) { // Developers should not have to wait for the error.
+        const isDown = result.unsent && !result.refusal
+        const hint = isDown ? '. Start it with "onced serve", or set ONCED_NODES to the address of a node.' : ''
+        this.log.warn(`onced: a call to the node failed; trying again: ${reason}${hint}`)
+      }
+    }
+    if (foreign && foreign !== reason) reason += `; ${foreign}`
+    const error = new OncedError('unavailable', `no node processed the call in time: ${reason}`, { retry_after: 1 })
+    throw Object.assign(error, { uncertain, fromNode: true })
+  }
+
+  /** Sends a request once. If it has the index of a node instead of an address, it is a probe on a new connection. */
+  #send({ body, index, ...options }, timeout) {
+    const isProbe = index !== undefined
+    if (isProbe) Object.assign(options, this.nodes[index])
+    if (isProbe && this.token) options.headers = { authorization: `Bearer ${this.token}` }
+    return new Promise(resolve => {
+      let unsent = true
+      const fail = error => resolve({ error: error.message || error.code, unsent })
+      const isSecure = options.protocol === 'https:'
+      const agent = !isProbe && this.#agents[Number(isSecure)]
+      const request = (isSecure ? https : http).request({ ...options, agent }, response => {
+        const chunks = []
+        response.on('data', chunk => chunks.push(chunk)).on('error', fail).on('end', () => {
+          const { statusCode: status, headers: { 'onced-role': role, 'content-type': type } } = response
+          const json = parseObject(Buffer.concat(chunks))
+          resolve({ status, role, type, json, identity: identityOf(response.headers, status === 503 && json?.cluster) })
+        })
+      })
+      const transferTime = (body?.length ?? 0) / 256 // at 256 KB per second
+      const timer = setTimeout(() => request.destroy(new Error('no response in time')), timeout + transferTime)
+      request.on('error', fail).on('close', () => clearTimeout(timer)).on('socket', socket => {
+        if (socket.connecting) socket.once('connect', () => { unsent = false })
+        else unsent = false
+      })
+      request.end(body)
+    })
+  }
+
+  /** Searches for the leader in the background, because a follower has to forward calls. */
+  async #findLeader(follower) {
+    if (this.#searching || this.nodes.length === 1 || this.#current !== follower) return
+    this.#searching = true
+    await Promise.all(this.requests('-', '').map(async (request, i) => {
+      const { role } = await this.#binding.call(i, { ...request, path: '/readyz' }, 1000)
+      if (role === 'leader' && this.#current === follower) this.#current = i
+    }))
+    setTimeout(() => { this.#searching = false }, 1000).unref()
+  }
+
+  /** Cancels a reserve that may have taken effect, so that no reservation remains. */
+  #cancel(key, owner, options) {
+    const task = { lastCalls: () => this.lastRequests(key, 'release', { owner }, options) }
+    shutdown.begin(task)
+    const cancel = this.#call(key, 'release', () => ({ owner }), options, undefined, { timeout: cancelTimeout })
+      .catch(error => this.log.warn(`onced: a reservation can remain until its lease ends: ${error}`))
+      .finally(() => {
+        this.#cancels.delete(cancel)
+        shutdown.end(task)
+      })
+    this.#cancels.add(cancel)
+  }
+}
+
+module.exports = { Client }

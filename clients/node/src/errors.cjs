@@ -1,0 +1,48 @@
+// The errors of onced.
+'use strict'
+
+/** The status, the advice, and the title of each error (spec §5.12). */
+const codes = {
+  idempotency_key_required: [400, 'fix', 'An idempotency key is required'],
+  idempotency_key_invalid: [400, 'fix', 'The idempotency key is invalid'],
+  invalid_request: [400, 'fix', 'The request is invalid'],
+  unauthenticated: [401, 'fix', 'The credentials are missing or unknown'],
+  forbidden: [403, 'fix', 'The credentials do not allow this request'],
+  key_not_found: [404, 'fix', 'The key has no record'],
+  request_in_progress: [409, 'same_key', 'The first request with this key is still running'],
+  idempotency_conflict: [409, 'fix', 'The key was used for a different request'],
+  outcome_unknown: [409, 'same_key', 'The operation may have happened'],
+  key_expired: [409, 'stop', 'The key has expired'],
+  stale_token: [409, 'stop', 'The caller no longer holds the reservation'],
+  already_completed: [409, 'stop', 'The record is already completed'],
+  response_not_kept: [409, 'stop', 'The operation is done, but its response was not kept'],
+  response_too_large: [413, 'fix', 'The response is too large to store'],
+  request_too_large: [413, 'fix', 'The request is too large'],
+  rate_limited: [429, 'same_key', 'Too many requests'],
+  quota_exceeded: [429, 'same_key', 'Too many idempotency keys are in use'],
+  unavailable: [503, 'same_key', 'onced is temporarily unavailable'],
+}
+
+class OncedError extends Error {
+  name = 'OncedError'
+  constructor(code, detail, { retry = codes[code][1], retry_after: retryAfter } = {}) {
+    super(`${code}: ${detail}`)
+    Object.assign(this, { code, detail, status: codes[code][0], retry, retryAfter })
+  }
+}
+
+/** The function of Client.once throws NotExecuted to say that nothing happened, so that it can run again. */
+class NotExecuted extends Error {
+  name = 'NotExecuted'
+}
+
+/** Returns the error for the first client. canChange says whether a retry can find out more. */
+function outcomeUnknown(canChange) {
+  const advice = canChange
+    ? 'It does not run again until its outcome is known.'
+    : 'Do not repeat it until it has been checked.'
+  const error = new OncedError('outcome_unknown', `This operation may have happened. ${advice}`)
+  return Object.assign(error, { status: 504, ...canChange ? { retryAfter: 1 } : { retry: 'stop' } })
+}
+
+module.exports = { NotExecuted, OncedError, codes, outcomeUnknown }

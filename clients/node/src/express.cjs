@@ -1,0 +1,84 @@
+// Watches the errors of Express.
+'use strict'
+
+const { guessNestErrors, isNestFunction, seesNestErrors } = require('./nest.cjs')
+const { isFirstVisit, watches } = require('./watches.cjs')
+
+/**
+ * Wraps the methods with which the layers of Express 4 and 5 call their functions.
+ * @param {any} req
+ */
+function watchExpress(req) {
+  const first = (req.route ?? routerOf(req))?.stack?.[0]
+  const layer = first && Object.getPrototypeOf(first)
+  const names = layer?.handleRequest ? ['handleRequest', 'handleError'] : ['handle_request', 'handle_error']
+  if (!layer?.[names[0]] || !isFirstVisit(layer)) return
+  const [handleRequest, handleError] = names.map(name => layer[name])
+  layer[names[0]] = function (req, res, next) {
+    const watch = watches.get(req)
+    const isWatched = watch && this.handle.length < 4 // Error handlers are skipped.
+    return handleRequest.call(this, req, res, isWatched ? enterLayer(this, req, watch, next) : next)
+  }
+  layer[names[1]] = function (error, req, res, next) { // also gets the errors of res.render and res.sendFile
+    const watch = watches.get(req)
+    watch?.fail(error)
+    return handleError.call(this, error, req, res, !watch ? next : other => {
+      if (other) watch.passOn(other)
+      return next(other)
+    })
+  }
+}
+
+/**
+ * Returns the router of a request's application. In Express 4, reading app.router is an error.
+ * @param {any} req
+ * @returns {any}
+ */
+const routerOf = ({ app }) => app?._router ?? app?.router
+
+/**
+ * Notes that Express calls the function of a layer. Returns the function that the layer gets as next.
+ * @param {any} layer
+ * @param {any} req
+ * @param {Watch} watch
+ * @param {Function} next
+ * @returns {(error?: unknown) => void}
+ */
+function enterLayer(layer, req, watch, next) {
+  const steps = req.route?.stack?.filter(({ method, handle }) => {
+    return handle.length < 4 && (!method || method === req.method.toLowerCase())
+  }) ?? []
+  const isOfNest = isNestFunction(layer.handle)
+  if (isOfNest && !seesNestErrors()) guessNestErrors(req.res, watch)
+  if (!isOfNest && layer === steps.at(-1)) watch.start()
+  return error => {
+    const precedesHandler = () => isOfNest || steps.includes(layer) || precedesRoute(routerOf(req), layer, req)
+    if (error && error !== 'route' && error !== 'router') watch.fail(error, precedesHandler)
+    return next(error)
+  }
+}
+
+/**
+ * Reports whether a layer of app.use is followed by a route or a router for the path. If not, it can be the handler.
+ * @param {any} router
+ * @param {any} layer
+ * @param {any} req
+ * @returns {boolean}
+ */
+function precedesRoute(router, layer, req) {
+  const stack = router?.stack ?? []
+  if (!stack.includes(layer)) return stack.some(({ handle }) => precedesRoute(handle, layer, req))
+  const matches = (one, path) => Object.create(one).match(path) // In Express 4, match writes to its layer.
+  // The router has moved the part of the path that the layer matches to the end of baseUrl.
+  const segments = req.baseUrl.match(/\/[^/]*/g) ?? []
+  let { path } = req
+  while (segments.length > 0 && !matches(layer, path)) path = segments.pop() + path
+  const hasRoutes = ({ route, handle, name }) => route || handle.stack || name === 'mounted_app'
+  try {
+    return stack.slice(stack.indexOf(layer) + 1).some(later => hasRoutes(later) && matches(later, path))
+  } catch {
+    return false // A parameter in the path is malformed.
+  }
+}
+
+module.exports = { watchExpress }

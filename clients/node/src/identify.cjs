@@ -1,0 +1,80 @@
+// Step 1 of a protected request: determines what it is about.
+'use strict'
+
+const { accountOf } = require('./api.cjs')
+const { needsKey } = require('./call.cjs')
+const { OncedError } = require('./errors.cjs')
+const { byName, fingerprint, formType } = require('./fingerprint.cjs')
+const { keyFromFunction } = require('./keys.cjs')
+const { arrivals, boundaryOf, headerLines, parseKey, parsedBody, readBody, splitURL } = require('./request.cjs')
+const { tagOf } = require('./tags.cjs')
+
+/**
+ * Step 1: determines the account, the key, and the fingerprint. tags.cjs explains why there are two. Returns
+ * undefined if the request has no key, and needs none.
+ */
+async function identify(call, settings) {
+  const { req, req: { method } } = call
+  const mayPass = settings.key && !needsKey(req, settings) // A request without a key needs no account.
+  let account = mayPass ? undefined : await findAccount(call, settings)
+  let key = settings.key ? undefined : parseKey(headerLines(req, 'idempotency-key'))
+  const bytes = await readBody(req, settings)
+  key ??= await keyFromFunction(call, bytes, settings)
+  if (!key) return undefined
+  if (mayPass) account = await findAccount(call, settings)
+  const isConsumed = !bytes
+  const { body, wholeBody = body } = isConsumed ? await parsedBody(call) : { body: bytes }
+  const url = req.originalUrl || req.url
+  const wholeURL = arrivals.get(req)?.url ?? call.url ?? url
+  const content = fingerprintOf(req, url, body)
+  const isComplete = wholeURL === url && wholeBody === body
+  const isForm = formType(headerLines(req, 'content-type')) !== undefined
+  // In these cases, the fingerprint of this request, or of another one that has the same, can lack something.
+  const mayRewrite = ['koa', 'none'].includes(call.framework)
+  const isParsedUpload = isConsumed && boundaryOf(req) !== undefined
+  return {
+    key, account, fingerprint: content,
+    tag: tagOf(isComplete && !isForm ? content : fingerprintOf(req, wholeURL, wholeBody, isForm)),
+    needsTag: !isComplete || mayRewrite || isParsedUpload,
+    route: typeof call.route === 'string' ? `${method} ${call.prefix ?? ''}${call.route}`.slice(0, 200) : undefined,
+    request: `${method} ${splitURL(wholeURL)[0]}`.slice(0, 1000),
+  }
+}
+
+/**
+ * @param {{ request: unknown }} call
+ * @param {{ account?: Function }} settings
+ * @returns {Promise<string | undefined>} undefined if all callers share their keys
+ */
+async function findAccount({ request }, settings) {
+  const account = settings.account && accountOf(await settings.account(request))
+  if (settings.account && !account) throw new OncedError('unauthenticated', 'the request does not belong to an account')
+  return account
+}
+
+/**
+ * Returns the fingerprint of a request.
+ * @param {http.IncomingMessage} req
+ * @param {string} url
+ * @param {unknown} body the bytes, or what a parser has made of them
+ * @param {boolean} [sortsForm] whether the order of different fields is ignored
+ * @returns {string}
+ */
+function fingerprintOf(req, url, body, sortsForm = false) {
+  const [path, query] = splitURL(url)
+  let types = headerLines(req, 'content-type')
+  const coding = headerLines(req, 'content-encoding')[0]
+  if (!(body instanceof Uint8Array)) { // The boundary of an upload is different in each retry.
+    types = types.map(type => type.replace(/;\s*boundary=("[^"]*"|[^;]*)/i, ''))
+    body = Buffer.from(typeof body === 'string' ? body : JSON.stringify(body, sortsForm ? sortMembers : null) ?? '')
+  }
+  return fingerprint({ method: req.method, path, query, types, coding, body, sortsForm })
+}
+
+/** @type {(name: string, value: any) => unknown} a replacer for JSON.stringify */
+const sortMembers = (_, value) => {
+  const isObject = typeof value === 'object' && value !== null && !Array.isArray(value)
+  return isObject ? Object.fromEntries(Object.entries(value).sort(byName)) : value
+}
+
+module.exports = { identify }

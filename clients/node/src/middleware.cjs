@@ -1,0 +1,142 @@
+// The middleware.
+'use strict'
+
+const { adapt, hasLeft, isProtected, needsKey, protectors, serverOf } = require('./call.cjs')
+const { Client } = require('./client.cjs')
+const { outcomeUnknown } = require('./errors.cjs')
+const { HeldResponse } = require('./held.cjs')
+const { identify } = require('./identify.cjs')
+const { functionScope } = require('./keys.cjs')
+const { callTimeout, navigationWait, within } = require('./limits.cjs')
+const { Observer, observations } = require('./observe.cjs')
+const { Operation } = require('./operation.cjs')
+const { middlewareOptions, readOptions } = require('./options.cjs')
+const { isNavigation } = require('./pages.cjs')
+const { headerLines, noteArrivals } = require('./request.cjs')
+const { answer, markers, misleads, problem, refusal, replay } = require('./responses.cjs')
+const { delayClose, shutdown } = require('./shutdown.cjs')
+
+/** Returns a middleware that runs the next handler once for each idempotency key. */
+function onced(options) {
+  const settings = readOptions(options, middlewareOptions)
+  settings.navigationWait = (options?.wait ?? undefined) === undefined ? navigationWait : settings.wait
+  if (settings.key) settings.scope = settings.scope ? `${settings.scope} ${functionScope}` : functionScope
+  const { nodes, token, clusterId, log } = settings
+  const client = new Client({ nodes, token, clusterId, log, timeout: callTimeout })
+  const observer = settings.mode === 'observe' && new Observer(client, settings)
+  const handle = observer ? call => observer.observe(call) : call => protect(call, client, settings)
+  let isSilent = !settings.account // All callers share their keys, and nobody has said so.
+  if (settings.account === 'shared') settings.account = undefined
+  noteArrivals(Boolean(settings.key))
+  return function oncedMiddleware(request, response, next) {
+    const call = { ...adapt(request, response, next), middleware: oncedMiddleware }
+    // The middleware can be used twice. The key of a header does not replace that of a function.
+    const applies = appliesTo(call.req, settings) && (settings.key || !call.request.onced)
+    if (applies && isSilent) isSilent = !warnOfSharedKeys(call.req, log)
+    const done = applies ? handle(call) : pass(call)
+    if (call.framework === 'koa') return done // Other frameworks would take the end of a promise for a call of next.
+  }
+}
+
+/** @type {(call: { next: Function }) => Promise<unknown>} */
+const pass = async call => call.next()
+
+/**
+ * Reports whether a request needs a key, or can have one.
+ * @param {http.IncomingMessage} req
+ * @param {{ optional: boolean, key?: Function }} settings
+ * @returns {boolean}
+ */
+function appliesTo(req, settings) {
+  if (['GET', 'HEAD', 'OPTIONS', 'TRACE'].includes(req.method)) return false
+  return needsKey(req, settings) || Boolean(settings.key) || headerLines(req, 'idempotency-key').length > 0
+}
+
+const credentials = /^(authorization|cookie)$|(^|-)(api-?key|token|jwt)(-|$)/
+
+/**
+ * Logs a warning if a request has credentials. Reports whether it has.
+ * @param {http.IncomingMessage} req
+ * @param {{ warn(message: string): void }} log
+ * @returns {boolean}
+ */
+function warnOfSharedKeys(req, log) {
+  const name = Object.keys(req.headers).find(name => credentials.test(name))
+  if (!name) return false
+  log.warn(`onced: a request has the header ${name.slice(0, 100)}, but account is not set, so all callers share their ` +
+    "keys, and one can get another's response. Set account, as in onced({ account: req => req.user?.id }), at a time " +
+    'when no client retries: earlier keys are not found afterward. ' +
+    "If callers share their keys on purpose, set account: 'shared'.")
+  return true
+}
+
+async function protect(call, client, settings) {
+  let operation
+  try {
+    const id = await identify(call, settings)
+    if (!id || isProtected(call.req, id, settings.scope)) return pass(call) // Its errors are not caught here.
+    operation = new Operation(client, settings, id)
+    if (observations.has(call.req)) await observations.get(call.req).stepAside(operation)
+    delayClose(serverOf(call), operation)
+    const stored = await operation.reserve(isNavigation(call.req) ? settings.navigationWait : settings.wait)
+    if (stored) return answer(call, await replay(stored, call.req, settings))
+  } catch (error) {
+    return answer(call, refusal(error, call.req, settings.log))
+  }
+  // In the meantime, other middleware, such as a timeout, may have responded, or the client may have disconnected.
+  if (call.res.headersSent || hasLeft(call.req)) return operation.record({ outcome: 'not-executed' })
+  return run(call, operation, settings)
+}
+
+/** Step 3: runs the handler. When the handler ends its response, finish takes over. */
+async function run(call, operation, settings) {
+  const { req, request } = call
+  const { log, timeout } = settings
+  const giveUp = reason => { // If the handler ends its response after all, that counts.
+    log.warn(`onced: the outcome of ${req.method} ${req.url} is unknown: ${reason}`)
+    operation.record({ outcome: 'unknown', reason })
+  }
+  const timer = setTimeout(() => {
+    giveUp(`no response after ${timeout / 1000} seconds`)
+    held.expire()
+  }, timeout).unref()
+  const held = new HeldResponse(call, settings.maxResponse)
+  held.onAbort = () => giveUp('the connection was closed before the end of the response')
+  held.onEnd = () => {
+    clearTimeout(timer)
+    shutdown.begin(held)
+    finish(call, held, operation, settings)
+      .catch(error => log.error('onced: sending a response failed:', error))
+      .finally(() => shutdown.end(held))
+  }
+  req.headers['idempotency-key'] = operation.id.key // without quotes, so that handlers see one form of the key
+  request.onced = operation.reservation()
+  protectors.set(req, [...protectors.get(req) ?? [], operation])
+  try {
+    return await held.watch.run()
+  } catch (error) {
+    // Only Koa responds to an error that arrives here.
+    if (call.framework !== 'koa' && !held.isComplete) giveUp('the handler threw an error')
+    throw error
+  }
+}
+
+/** Steps 4 and 5: stores the outcome, and then sends the response. */
+async function finish(call, held, operation, settings) {
+  if (held.isEventStream) await new Promise(resolve => setImmediate(resolve)) // see Watch.fail
+  const { status, outcome } = held
+  const reason = held.isBrokenOff ? 'the event stream broke off' : `the handler responded with status ${status}`
+  const result = await within(callTimeout, operation.record({ outcome, reason, response: held.stored(settings) }))
+  const mayHaveRunBefore = settings.onLapse === 'retry' && operation.attempt > 1
+  if (result?.other) {
+    held.replace(await replay(result.other, call.req, settings))
+  } else if (misleads(status, outcome, mayHaveRunBefore) || outcome === 'executed' && !result?.recorded) {
+    const canChange = !result || settings.onLapse === 'retry' || result.refusal?.retry === 'same_key'
+    held.replace(problem(outcomeUnknown(canChange), call.req, markers(false)))
+  } else {
+    held.send(markers(false, result?.expires_at))
+  }
+  await within(settings.timeout, held.sent()) // A client that does not read must not prevent a shutdown.
+}
+
+module.exports = { onced }

@@ -1,0 +1,231 @@
+// Steps 2 and 4 of a protected request: reserves its key, and records its outcome.
+'use strict'
+
+const { randomUUID } = require('node:crypto')
+const { completion } = require('./api.cjs')
+const { OncedError } = require('./errors.cjs')
+const { maxGrantAge, recordTimeout, sleep } = require('./limits.cjs')
+const { shutdown } = require('./shutdown.cjs')
+
+/** These refusals mean that the caller no longer holds its reservation. */
+const lostCodes = ['stale_token', 'already_completed', 'outcome_unknown']
+
+/** Operation reserves a key, renews the lease, and records the outcome. */
+class Operation {
+  token = 0 // 0 while there is no reservation
+  attempt = 0
+  #owner // of the reservation
+  #onStop
+  stopped = new Promise(resolve => { this.#onStop = resolve }) // when nothing is left to record
+  #leaseEnds = 0 // in the cluster's time
+  #granted = 0 // when the last successful reserve or renew was sent, in this process's time
+  #expired = false // The lease had ended before it was renewed.
+  #ending // how the operation ended
+  #recording = Promise.resolve()
+  #timer // of the next renewal
+  #lost = new AbortController()
+
+  constructor(client, settings, id) {
+    Object.assign(this, { client, settings, id })
+    this.options = { account: id.account, scope: settings.scope } // of all calls
+    this.#owner = randomUUID() + id.tag
+  }
+
+  /** Step 2. Returns the stored response of a duplicate, or undefined if the operation can start now. */
+  async reserve(wait = this.settings.wait) {
+    const { lease } = this.settings
+    const refuseIfStopping = () => {
+      if (!shutdown.isStopping()) return
+      throw new OncedError('unavailable', 'the service is shutting down; nothing was started')
+    }
+    try {
+      refuseIfStopping()
+      shutdown.begin(this)
+      const granted = await this.#reserve(wait)
+      if (granted.replayed) {
+        this.stop()
+        return granted
+      }
+      // Others may conclude that an operation never happened if it does not start soon after its last renewal.
+      const isRecent = () => performance.now() - this.#granted < Math.min(lease, maxGrantAge)
+      for (let i = 0; i < 5 && !isRecent() && !this.#expired; i++) await this.#renew()
+      if (!isRecent() || this.#expired) throw new Error('the lease may have ended before the operation could start')
+      refuseIfStopping()
+    } catch (error) {
+      if (!this.token) {
+        this.stop()
+        throw error
+      }
+      this.record({ outcome: 'not-executed' })
+      throw new OncedError('unavailable', `nothing was started: ${error.message}`)
+    }
+    this.#ending = { outcome: 'unknown', reason: 'the process ended before the operation' }
+    this.#renewAfter(Math.min(lease / 3, (this.#granted + lease - performance.now()) / 2))
+  }
+
+  /**
+   * Step 2 of an operation that runs in any case, so that the age of its reservation does not matter. Returns whether
+   * it has one. If not, the operation was completed before. After an error, the caller tries again or calls stop.
+   * @param {number} wait
+   * @returns {Promise<boolean>}
+   */
+  async claim(wait) {
+    shutdown.begin(this)
+    this.#owner = randomUUID() + this.id.tag // A reserve that fails can cancel its owner.
+    this.#ending = { outcome: 'unknown', reason: 'the process ended before the operation' }
+    if (!(await this.#reserve(wait)).replayed) this.#renewAfter(this.settings.lease / 3)
+    return this.token > 0
+  }
+
+  /** Returns what the operation itself can use. */
+  reservation() {
+    return { key: this.id.key, token: this.token, attempt: this.attempt, signal: this.#lost.signal }
+  }
+
+  /**
+   * Step 4. Sends the outcome to the cluster until it is accepted or refused. The result says whether it is recorded.
+   * If not, other is the response that another attempt has stored, and refusal is why the key is not available.
+   */
+  record(ending) {
+    shutdown.begin(this)
+    this.#ending = ending
+    this.#recording = this.#recording.then(() => this.#record(ending)).finally(() => {
+      if (this.#ending === ending) this.stop()
+    })
+    return this.#recording
+  }
+
+  /** Notes that nothing is left to record. */
+  stop() {
+    this.#ending = undefined
+    clearTimeout(this.#timer)
+    this.#onStop()
+    shutdown.end(this)
+  }
+
+  async #record(ending) {
+    const { client, id: { key }, options } = this
+    const deadline = performance.now() + recordTimeout
+    for (let delay = 20; performance.now() < deadline; delay = Math.min(2 * delay, 2000)) {
+      try {
+        if (!this.token) { // The reservation was lost. Reserve the key again, only to store the response.
+          this.#owner = randomUUID() + this.id.tag
+          const granted = await this.#reserve(0)
+          if (granted.replayed) return { other: granted }
+        }
+        const { expires_at } = ending.outcome === 'not-executed'
+          ? await client.release(key, this.token, options)
+          : await client.complete(key, this.token, ending.outcome === 'executed' ? ending.response : ending, options)
+        return { recorded: true, expires_at }
+      } catch (error) {
+        client.log.warn(`onced: recording the outcome of an operation failed: ${error}`)
+        const result = this.#afterRefusal(error, ending)
+        if (result) return result
+        await sleep(delay)
+      }
+    }
+    client.log.error('onced: the outcome of an operation could not be stored')
+    return {}
+  }
+
+  /** Returns the final result, or undefined if the outcome must be sent again. */
+  #afterRefusal(error, ending) {
+    const isExecuted = ending.outcome === 'executed'
+    if (isExecuted && ['response_too_large', 'invalid_request'].includes(error.code)) {
+      const { status, headers, body_omitted: isShort } = ending.response
+      ending.response = { status, headers: isShort ? {} : headers, body_omitted: true }
+    } else if (this.token && lostCodes.includes(error.code)) {
+      if (!isExecuted) return { refusal: error }
+      this.token = 0
+    } else if (error.code === 'outcome_unknown' && error.record) {
+      this.token = error.record.token // Another attempt has an unknown outcome. The outcome of this one is known.
+    } else if (['request_in_progress', 'idempotency_conflict', 'key_expired', 'outcome_unknown'].includes(error.code)) {
+      return { refusal: error }
+    }
+  }
+
+  async #reserve(wait, fingerprint = this.id.fingerprint) {
+    const { client, id, settings: { lease, retention, tombstone, onLapse, timeout } } = this
+    const { key, route, request } = id
+    const sent = performance.now()
+    let granted
+    try {
+      granted = await client.reserve(key, {
+        ...this.options, owner: this.#owner, fingerprint, route, request,
+        lease, retention, tombstone, onLapse, timeout, wait,
+      })
+    } catch (error) {
+      const { code, record } = error
+      if (['request_in_progress', 'outcome_unknown'].includes(code)) this.#compareTags(record)
+      const isRetry = code === 'idempotency_conflict' && record?.owner?.endsWith(id.tag)
+      if (!isRetry || fingerprint !== id.fingerprint) throw error
+      // The fingerprint covers something that the client has not sent, such as the location of an uploaded file.
+      this.#owner = randomUUID() + id.tag
+      return this.#reserve(wait, record.fingerprint)
+    }
+    if (!granted.replayed) {
+      this.token = granted.token
+      this.attempt = granted.attempt
+      this.#extended(sent, granted)
+    } else if (id.needsTag) { // A replay does not contain the owner.
+      this.#compareTags(await client.get(key, this.options).catch(error => {
+        if (error.code !== 'key_not_found') throw error // Otherwise, the record has just expired.
+      }))
+    }
+    return granted
+  }
+
+  /**
+   * Throws a conflict if a record with this operation's fingerprint belongs to a different request.
+   * @param {{ owner?: string }} [record]
+   */
+  #compareTags({ owner = '' } = {}) {
+    if (!this.id.needsTag || !/~[\w-]{22}$/.test(owner) || owner.endsWith(this.id.tag)) return
+    throw new OncedError('idempotency_conflict', 'the key was first used for a different request')
+  }
+
+  async #renew(timeout) {
+    const sent = performance.now()
+    const { lease } = this.settings
+    this.#extended(sent, await this.client.renew(this.id.key, this.token, { ...this.options, lease, timeout }))
+  }
+
+  #extended(sent, { lease_expires_at: time }) {
+    const leaseEnds = Date.parse(time)
+    if (this.#leaseEnds && leaseEnds - this.settings.lease >= this.#leaseEnds) this.#expired = true
+    this.#leaseEnds = leaseEnds
+    this.#granted = sent
+  }
+
+  #renewAfter(delay) {
+    const { lease, onLapse } = this.settings
+    this.#timer = setTimeout(async () => {
+      let next = lease / 3
+      try {
+        await this.#renew(lease / 3)
+      } catch (error) {
+        if (!this.#ending) return
+        this.client.log.warn(`onced: renewing the lease of a running operation failed: ${error}`)
+        const isLost = lostCodes.includes(error.code)
+        // With onLapse: 'retry', another attempt can start when the lease ends.
+        const isEnding = onLapse === 'retry' && performance.now() > this.#granted + lease * 5 / 6
+        if (isLost || isEnding) this.#lost.abort(error)
+        if (isLost) return
+        next = lease / 12
+      }
+      if (this.#ending) this.#renewAfter(next)
+    }, Math.max(delay, 0)).unref()
+  }
+
+  /** Returns the requests that tell the cluster how the operation ended if the process exits now. */
+  lastCalls() {
+    const { outcome, reason, response } = this.#ending ?? { outcome: 'not-executed' }
+    const { token, options, id: { key } } = this
+    if (!token && outcome === 'executed') return []
+    if (!token) return this.client.lastRequests(key, 'release', { owner: this.#owner }, options)
+    if (outcome === 'not-executed') return this.client.lastRequests(key, 'release', { token }, options)
+    return this.client.lastRequests(key, 'complete', { token, ...completion(response ?? { outcome, reason }) }, options)
+  }
+}
+
+module.exports = { Operation }

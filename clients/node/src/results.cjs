@@ -1,0 +1,108 @@
+// The results of Client.once.
+//
+// The body is plain JSON, which every client can read. The header Onced-Types says which of its values stand for other
+// types. It is "js1:" and compressed JSON: a list of [distance, type, names], where distance counts the values since
+// the previous entry, in the order of the body, and names are the members of an object that are undefined. The header
+// is "none" if the result could not be encoded.
+'use strict'
+
+const { types: is } = require('node:util')
+const zlib = require('node:zlib')
+const { bytesOf } = require('./api.cjs')
+const { OncedError } = require('./errors.cjs')
+const { maxDecoded } = require('./limits.cjs')
+
+const typesPrefix = 'js1:'
+const maxTypes = 128 << 10 // The cluster accepts 320 KiB of headers.
+
+/** @type {Record<string, { has(value: any): boolean, toJSON(value: any): unknown, from(json: any): unknown }>} */
+const extraTypes = {
+  undefined: { has: value => value === undefined, toJSON: () => null, from: () => undefined },
+  ...Object.fromEntries(['NaN', 'Infinity', '-Infinity', '-0'].map(name => {
+    const number = Number(name)
+    return [name, { has: value => Object.is(value, number), toJSON: () => number, from: () => number }]
+  })),
+  BigInt: { has: value => typeof value === 'bigint', toJSON: String, from: BigInt },
+  Date: { has: is.isDate, toJSON: date => date.toJSON(), from: text => new Date(text ?? NaN) },
+  Buffer: { has: Buffer.isBuffer, toJSON: bytes => bytes.toJSON(), from: ({ data }) => Buffer.from(data) },
+  Uint8Array: { has: is.isUint8Array, toJSON: Array.from, from: items => Uint8Array.from(items) },
+  Map: { has: is.isMap, toJSON: Array.from, from: entries => new Map(entries) },
+  Set: { has: is.isSet, toJSON: Array.from, from: items => new Set(items) },
+}
+
+/**
+ * Returns the name of a value's type in extraTypes, or undefined.
+ * @param {unknown} value
+ * @returns {string | undefined}
+ */
+function extraTypeOf(value) {
+  const isPlain = typeof value === 'string' || typeof value === 'number' && value !== 0 && Number.isFinite(value)
+  return isPlain ? undefined : Object.keys(extraTypes).find(name => extraTypes[name].has(value))
+}
+
+/**
+ * Returns the response that stores a result. If that is impossible, the response has no body.
+ * @param {unknown} result
+ * @returns {{ status: number, headers: Record<string, string>, body?: string, body_omitted?: boolean }}
+ */
+function responseOf(result) {
+  const headers = { 'content-type': 'application/json' }
+  const entries = []
+  let distance = 0
+  const note = (...entry) => {
+    entries.push([distance, ...entry])
+    distance = 0
+  }
+  function replace(name, json) { // json is the result of toJSON, if the value has this method.
+    const original = extraTypeOf(this[name]) ? this[name] : json
+    const type = extraTypeOf(original)
+    const isDropped = json === undefined || ['function', 'symbol'].includes(typeof json)
+    if (isDropped && !Array.isArray(this)) return undefined
+    if (type) note(type)
+    const value = type ? extraTypes[type].toJSON(original) : json
+    const isObject = typeof value === 'object' && value !== null && !Array.isArray(value)
+    const names = isObject ? Object.keys(value).filter(member => value[member] === undefined) : []
+    if (names.length > 0) note('Object', names)
+    distance++
+    return value
+  }
+  try {
+    const body = JSON.stringify(result, replace) ?? ''
+    if (entries.length === 0) return { status: 200, headers, body }
+    const list = Buffer.from(JSON.stringify(entries))
+    const types = typesPrefix + zlib.deflateRawSync(list).toString('base64')
+    if (types.length > maxTypes || list.length > maxDecoded) throw new RangeError('too many types')
+    return { status: 200, headers: { ...headers, 'onced-types': types }, body }
+  } catch {
+    return { status: 200, headers: { ...headers, 'onced-types': 'none' }, body_omitted: true }
+  }
+}
+
+/**
+ * Returns the result that a response stores.
+ * @param {{ headers?: string[][], body?: string, body_base64?: string, body_omitted?: boolean }} response
+ * @returns {unknown}
+ */
+function resultOf(response) {
+  const types = response.headers?.find(([name]) => name.toLowerCase() === 'onced-types')?.[1]
+  if (response.body_omitted) {
+    const reason = types === 'none' ? 'could not be encoded; check it for cycles' : 'was too large to keep'
+    throw new OncedError('response_not_kept', `the operation is done, but its result ${reason}`)
+  }
+  const text = bytesOf(response).toString()
+  const json = text ? JSON.parse(text) : undefined
+  if (!types?.startsWith(typesPrefix)) return json // The types of another language do not apply.
+  const list = Buffer.from(types.slice(typesPrefix.length), 'base64')
+  const entries = JSON.parse(zlib.inflateRawSync(list, { maxOutputLength: maxDecoded })).reverse()
+  let distance = 0
+  const restore = value => {
+    const [, type, names] = entries.at(-1)?.[0] === distance ? entries.pop() : []
+    distance = type ? 1 : distance + 1
+    for (const name of typeof value === 'object' ? Object.keys(value ?? {}) : []) value[name] = restore(value[name])
+    if (names) return { ...value, ...Object.fromEntries(names.map(name => [name, undefined])) }
+    return type ? extraTypes[type].from(value) : value
+  }
+  return restore(json)
+}
+
+module.exports = { extraTypeOf, responseOf, resultOf }

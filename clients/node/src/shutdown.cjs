@@ -1,0 +1,117 @@
+// Shutdown.
+//
+// - If the service does not handle SIGTERM or SIGINT, the signal ends the process when the running operations have
+//   ended and their responses are sent. New operations are refused. A second signal ends the process immediately.
+// - If the service handles the signal, it decides when to exit. server.close() waits for the running operations,
+//   even for those whose client has left.
+// - When the process exits, or fails with an uncaught exception, the responses that are not stored yet are stored, the
+//   outcome of running operations becomes unknown, and keys whose operation has not started are released.
+'use strict'
+
+const { Worker } = require('node:worker_threads')
+const { within } = require('./limits.cjs')
+
+const unfinished = new Set() // operations, and responses that are being sent
+const signals = ['SIGTERM', 'SIGINT']
+let stopSignal, stopStatus
+
+// If a process loads several copies of this file, they share the functions of the first one. Otherwise, a signal would
+// end the process without waiting for the operations of the other copies.
+const shutdown = process[Symbol.for('onced.shutdown')] ??= { begin, end, isStopping: () => stopSignal !== undefined }
+
+function begin(task) {
+  if (unfinished.size === 0) {
+    process.on('exit', sendLastCalls)
+    // These listeners stay when the tasks end. Node.js drops a signal that has arrived if its last listener is removed.
+    for (const signal of signals) if (process.listenerCount(signal) === 0) process.on(signal, stop)
+  }
+  unfinished.add(task)
+}
+
+function end(task) {
+  if (!unfinished.delete(task) || unfinished.size > 0) return
+  process.off('exit', sendLastCalls)
+  if (stopSignal) exitBySignal()
+}
+
+function stop(signal, number) {
+  if (stopSignal) process.exit(128 + number)
+  // The service handles the signal. Some packages do so only if they have the only listener.
+  if (process.listenerCount(signal) > 1) return process.off(signal, stop)
+  stopSignal = signal
+  stopStatus = 128 + number
+  if (unfinished.size === 0) exitBySignal()
+  console.warn(`onced: ${signal}: waiting for running operations. Repeat the signal to end the process immediately.`)
+}
+
+/** Ends the process as the signal would have done without a listener. */
+function exitBySignal() {
+  process.off(stopSignal, stop)
+  sendLastReports()
+  process.kill(process.pid, stopSignal)
+  process.exit(stopStatus) // The first process of a container ignores the signal.
+}
+
+/** @type {WeakMap<object, Set<Operation>>} */
+const operationsOf = new WeakMap() // by server
+
+/**
+ * Delays the 'close' event of a server, and thus the callback of server.close(), until an operation has stopped or its
+ * timeout has passed. Node.js waits only for connections, and an operation continues without one.
+ * @param {import('node:net').Server | undefined} server
+ * @param {Operation} operation
+ */
+function delayClose(server, operation) {
+  if (!server) return
+  const operations = operationsOf.get(server) ?? new Set()
+  operation.stopped.then(() => operations.delete(operation))
+  operations.add(operation)
+  if (operationsOf.has(server)) return
+  operationsOf.set(server, operations)
+  const { emit } = server
+  server.emit = function (event, ...args) {
+    if (event !== 'close' || operations.size === 0) return emit.call(this, event, ...args)
+    const ends = [...operations].map(({ settings, stopped }) => within(settings.timeout, stopped))
+    Promise.all(ends).then(() => process.nextTick(() => emit.call(this, event, ...args)))
+    return true
+  }
+}
+
+function sendLastCalls() {
+  sendNow([...unfinished].flatMap(task => task.lastCalls ? [task.lastCalls()] : []))
+}
+
+function sendLastReports() {
+  sendNow([...tallies].flatMap(tally => tally.lastCalls()))
+}
+
+/**
+ * Only synchronous code can run when the process exits, so this function waits for a thread that sends the calls.
+ * @param {object[][]} calls the requests of each call, for one node after the other
+ */
+function sendNow(calls) {
+  if (calls.length === 0) return
+  const done = new Int32Array(new SharedArrayBuffer(4))
+  new Worker(lastCallsThread, { eval: true, execArgv: [], workerData: { calls, done } })
+  Atomics.wait(done, 0, 0, 3000)
+}
+
+// This is text, because bundlers would change the code of a function.
+const lastCallsThread = `
+  const { calls, done } = require('node:worker_threads').workerData
+  const send = ({ body, ...options }) => new Promise(resolve => {
+    const { request: start } = require(options.protocol === 'https:' ? 'node:https' : 'node:http')
+    const request = start({ ...options, timeout: 1000 }, response => resolve(response.statusCode < 500))
+    request.on('timeout', () => request.destroy()).on('error', () => resolve(false)).end(body)
+  })
+  Promise.all(calls.map(async requests => {
+    for (const request of requests) if (await send(request)) return
+  })).then(() => {
+    Atomics.store(done, 0, 1)
+    Atomics.notify(done, 0)
+  })`
+
+/** @type {Set<Tally>} those that have counted a request */
+const tallies = new Set()
+
+module.exports = { delayClose, sendLastReports, shutdown, tallies }

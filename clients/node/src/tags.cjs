@@ -1,0 +1,41 @@
+// Tags.
+//
+// The rule for a fingerprint cannot change, because services of two releases must replay each other's records. Where it
+// misses a difference, such as the prefix of a mounted Koa application, a second fingerprint covers the whole request.
+// Its beginning is the tag, which is stored at the end of the record's owner. If a record has another tag than the
+// request, that is a conflict. If it has the same one, the request is a retry (spec §3.6).
+'use strict'
+
+const { fingerprint } = require('./fingerprint.cjs')
+const { extraTypeOf } = require('./results.cjs')
+
+/**
+ * Returns the tag of a fingerprint.
+ * @param {string} content
+ * @returns {string}
+ */
+const tagOf = content => '~' + content.slice('f1:'.length).slice(0, 22)
+
+/**
+ * Returns the fingerprint and the tag for the request of Client.once.
+ * @param {unknown} request
+ * @returns {{ fingerprint: string, tag: string, needsTag: boolean }}
+ */
+function identifyValue(request) {
+  const fields = { method: '', path: '', query: '', types: ['application/json'] }
+  const digest = text => fingerprint({ ...fields, body: Buffer.from(text) })
+  const encode = types => JSON.stringify(request, (_, value) => {
+    const type = extraTypeOf(value)
+    if (!types.includes(type)) return value
+    const items = ['Map', 'Set'].includes(type) && Array.from(value, item => identifyValue([item]).tag).sort()
+    return { ['\0' + type]: items || String(value) }
+  })
+  const text = encode(['BigInt'])
+  const wholeText = encode(['BigInt', 'Map', 'Set', 'NaN', 'Infinity', '-Infinity'])
+  const content = digest(text)
+  const tag = tagOf(wholeText === text ? content : digest(wholeText))
+  const needsTag = request !== null && /\{\}|null/.test(text) // JSON turns the other types into these values.
+  return { fingerprint: content, tag, needsTag }
+}
+
+module.exports = { identifyValue, tagOf }
