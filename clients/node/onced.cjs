@@ -62,6 +62,11 @@ const codes = {
 
 class OncedError extends Error {
   name = 'OncedError'
+  /**
+   * @param {string} code
+   * @param {string} detail
+   * @param {{ retry?: string, retry_after?: number }} [advice]
+   */
   constructor(code, detail, { retry = codes[code][1], retry_after: retryAfter } = {}) {
     super(`${code}: ${detail}`)
     Object.assign(this, { code, detail, status: codes[code][0], retry, retryAfter })
@@ -86,11 +91,16 @@ function outcomeUnknown(canChange) {
 //
 // The options, their defaults, and durations.
 
-const operationOptions = { scope: '', lease: '30s', retention: '24h', tombstone: '0s', wait: '0s', onLapse: 'hold' }
-const clientOptions = { nodes: undefined, token: undefined, clusterId: undefined, log: console, timeout: '30s' }
+const operationOptions = {
+  scope: '', lease: '30s', retention: '24h', tombstone: '0s', wait: '0s', onLapse: 'hold', timeout: undefined,
+  lookup: undefined, lookupByAccount: false, steps: false, onUnknown: undefined,
+}
+const clientOptions = {
+  nodes: undefined, token: undefined, clusterId: undefined, log: console, timeout: '30s', onUnknown: undefined,
+}
 const middlewareOptions = {
   ...clientOptions, ...operationOptions, account: undefined, key: undefined, optional: false, timeout: '10m',
-  maxRequest: 1 << 20, maxResponse: 1 << 20, keepHeaders: [], mode: 'protect',
+  maxRequest: 1 << 20, maxResponse: 1 << 20, keepHeaders: [], mode: 'protect', lookupName: undefined, client: undefined,
 }
 
 const day = 24 * 3600_000
@@ -99,7 +109,10 @@ const durations = {
   lease: [100, day], retention: [1000, 400 * day], tombstone: [0, 400 * day], wait: [0, 60_000], timeout: [1, day],
 }
 
-/** Returns the options with their defaults, and durations in milliseconds. */
+/**
+ * Returns the options with their defaults, and durations in milliseconds.
+ * @type {(options: any, defaults: object) => any}
+ */
 function readOptions(options = {}, defaults) {
   if (typeof options === 'function') throw new TypeError('onced: the options are a function; expected an object')
   const settings = { ...defaults }
@@ -114,12 +127,16 @@ function readOptions(options = {}, defaults) {
       mode: [['protect', 'observe'].includes(value), '"protect" or "observe"'],
       account: [!value || value === 'shared' || typeof value === 'function', 'a function of the request, or "shared"'],
       key: [value === undefined || typeof value === 'function', 'a function of the request'],
+      lookup: [value === undefined || typeof value === 'function', 'a function'],
+      onUnknown: [value === undefined || typeof value === 'function', 'a function'],
+      steps: [typeof value === 'boolean', 'true or false'],
+      lookupByAccount: [typeof value === 'boolean', 'true or false'],
       keepHeaders: [Array.isArray(value), 'an array of header names'],
       maxRequest: [value >= 0, 'a number of bytes'],
       maxResponse: [value >= 0, 'a number of bytes'],
     }[name] ?? [true]
     if (!isValid) throw new TypeError(`onced: ${name} is ${JSON.stringify(value)}; expected ${expected}`)
-    if (name in durations) settings[name] = milliseconds(name, value)
+    if (name in durations && value !== undefined) settings[name] = milliseconds(name, value)
   }
   return settings
 }
@@ -247,6 +264,60 @@ function parseObject(bytes) {
 
 const titleCase = name => name.replace(/(^|-)[a-z]/g, letter => letter.toUpperCase())
 
+// ---- features.cjs ---------------------------------------------------------------------------------------------------
+//
+// Checks that the options for lookups and steps are safe together.
+
+/** @import { Refusal } from './types.cjs' */
+
+/**
+ * Returns the settings of a middleware, of a call of once, or of a step.
+ * @param {any} options
+ * @param {{ timeout?: unknown }} defaults
+ * @returns {any}
+ */
+function readOperationOptions(options, defaults) {
+  const settings = readOptions(options, defaults)
+  const { lookup, steps, onLapse, mode, timeout } = settings
+  // A step inherits a number. The middleware's default is a text, and says nothing about how long a handler takes.
+  const isExplicit = (options?.timeout ?? undefined) !== undefined || typeof defaults.timeout === 'number'
+  settings.timeLimit = isExplicit ? timeout : undefined
+  if (!lookup && !steps) return settings
+  const [, flaw] = [
+    [lookup && steps, 'steps cannot be combined with lookup; give each step its own lookup'],
+    [steps && options.onLapse, 'steps cannot be combined with onLapse; set onLapse on the steps that need it'],
+    [steps && mode === 'observe', "steps cannot be combined with mode: 'observe', which lets every request run"],
+    [lookup && onLapse === 'retry', "lookup cannot be combined with onLapse: 'retry', which does not ask; remove one"],
+    [lookup && !isExplicit, 'lookup requires timeout, because "not found" counts only when the operation cannot be ' +
+      "running anymore; set the longest time that it can take, as in timeout: '30s'"],
+  ].find(([applies]) => applies) ?? []
+  if (flaw) throw new TypeError(`onced: ${flaw}`)
+  return settings
+}
+
+/**
+ * Returns the name of a step or of a lookup, or throws an error if it is invalid.
+ * @param {string} what
+ * @param {unknown} name
+ * @returns {string}
+ */
+function checkName(what, name) {
+  if (typeof name === 'string' && /^[\x20-\x7e]{1,64}$/.test(name)) return name
+  const text = typeof name === 'string' ? JSON.stringify(name.slice(0, 100)) : `of the type ${typeof name}`
+  throw new TypeError(`onced: ${what} is ${text}; expected 1 to 64 printable ASCII characters`)
+}
+
+/**
+ * Adds the fix to the refusal of a node that does not know lookups and steps.
+ * @param {Refusal} error
+ * @returns {Error}
+ */
+function explainRefusal(error) {
+  if (error.code !== 'invalid_request' || !/"(lookup|steps?)" is unknown/.test(error.detail)) return error
+  const detail = `the nodes need an upgrade for lookups and steps: ${error.detail}`
+  return Object.assign(new OncedError(error.code, detail), { fromNode: true })
+}
+
 // ---- limits.cjs -----------------------------------------------------------------------------------------------------
 //
 // Time limits and sizes that several modules use, and functions that wait.
@@ -260,13 +331,210 @@ const maxDecoded = 64 << 20 // bytes that stored data can have after decompressi
 
 const tryTimeout = 5000
 
-const sleep = ms => new Promise(resolve => setTimeout(resolve, ms))
+/** Waits for ms. A timer in the background does not keep the process alive. */
+const sleep = (ms, isBackground = false) => new Promise(resolve => {
+  const timer = setTimeout(resolve, ms)
+  if (isBackground) timer.unref()
+})
 
 /** Returns the result of a promise, or undefined after ms. */
-function within(ms, promise) {
+function within(ms, promise, isBackground = false) {
   let timer
   const timeout = new Promise(resolve => { timer = setTimeout(resolve, ms) })
+  if (isBackground) timer.unref()
   return Promise.race([promise, timeout]).finally(() => clearTimeout(timer))
+}
+
+// ---- shutdown.cjs ---------------------------------------------------------------------------------------------------
+//
+// Shutdown.
+//
+// - If the service does not handle SIGTERM or SIGINT, the signal ends the process when the running operations have
+//   ended and their responses are sent. New operations are refused. A second signal ends the process immediately.
+// - If the service handles the signal, it decides when to exit. server.close() waits for the running operations,
+//   even for those whose client has left.
+// - When the process exits, or fails with an uncaught exception, the responses that are not stored yet are stored, the
+//   outcome of running operations becomes unknown, and keys whose operation has not started are released.
+
+const unfinished = new Set() // operations, and responses that are being sent
+const signals = ['SIGTERM', 'SIGINT']
+let stopSignal, stopStatus
+
+// If a process loads several copies of this file, they share the functions of the first one. Otherwise, a signal would
+// end the process without waiting for the operations of the other copies.
+const shutdown = process[Symbol.for('onced.shutdown')] ??= { begin, end, isStopping: () => stopSignal !== undefined }
+
+function begin(task) {
+  if (unfinished.size === 0) {
+    process.on('exit', sendLastCalls)
+    // These listeners stay when the tasks end. Node.js drops a signal that has arrived if its last listener is removed.
+    for (const signal of signals) if (process.listenerCount(signal) === 0) process.on(signal, stop)
+  }
+  unfinished.add(task)
+}
+
+function end(task) {
+  if (!unfinished.delete(task) || unfinished.size > 0) return
+  process.off('exit', sendLastCalls)
+  if (stopSignal) exitBySignal()
+}
+
+function stop(signal, number) {
+  if (stopSignal) process.exit(128 + number)
+  // The service handles the signal. Some packages do so only if they have the only listener.
+  if (process.listenerCount(signal) > 1) return process.off(signal, stop)
+  stopSignal = signal
+  stopStatus = 128 + number
+  if (unfinished.size === 0) exitBySignal()
+  console.warn(`onced: ${signal}: waiting for running operations. Repeat the signal to end the process immediately.`)
+}
+
+/** Ends the process as the signal would have done without a listener. */
+function exitBySignal() {
+  process.off(stopSignal, stop)
+  sendLastReports()
+  process.kill(process.pid, stopSignal)
+  process.exit(stopStatus) // The first process of a container ignores the signal.
+}
+
+/** @type {WeakMap<object, Set<Operation>>} */
+const operationsOf = new WeakMap() // by server
+
+/**
+ * Delays the 'close' event of a server, and thus the callback of server.close(), until an operation has stopped or its
+ * timeout has passed. Node.js waits only for connections, and an operation continues without one.
+ * @param {import('node:net').Server | undefined} server
+ * @param {Operation} operation
+ */
+function delayClose(server, operation) {
+  if (!server) return
+  const operations = operationsOf.get(server) ?? new Set()
+  operation.stopped.then(() => operations.delete(operation))
+  operations.add(operation)
+  if (operationsOf.has(server)) return
+  operationsOf.set(server, operations)
+  const { emit } = server
+  server.emit = function (event, ...args) {
+    if (event !== 'close' || operations.size === 0) return emit.call(this, event, ...args)
+    const ends = [...operations].map(({ settings, stopped }) => within(settings.timeout, stopped))
+    Promise.all(ends).then(() => process.nextTick(() => emit.call(this, event, ...args)))
+    return true
+  }
+}
+
+function sendLastCalls() {
+  sendNow([...unfinished].flatMap(task => task.lastCalls ? [task.lastCalls()] : []))
+}
+
+function sendLastReports() {
+  sendNow([...tallies].flatMap(tally => tally.lastCalls()))
+}
+
+/**
+ * Only synchronous code can run when the process exits, so this function waits for a thread that sends the calls.
+ * @param {object[][]} calls the requests of each call, for one node after the other
+ */
+function sendNow(calls) {
+  if (calls.length === 0) return
+  const done = new Int32Array(new SharedArrayBuffer(4))
+  new Worker(lastCallsThread, { eval: true, execArgv: [], workerData: { calls, done } })
+  Atomics.wait(done, 0, 0, 3000)
+}
+
+// This is text, because bundlers would change the code of a function.
+const lastCallsThread = `
+  const { calls, done } = require('node:worker_threads').workerData
+  const send = ({ body, ...options }) => new Promise(resolve => {
+    const { request: start } = require(options.protocol === 'https:' ? 'node:https' : 'node:http')
+    const request = start({ ...options, timeout: 1000 }, response => resolve(response.statusCode < 500))
+    request.on('timeout', () => request.destroy()).on('error', () => resolve(false)).end(body)
+  })
+  Promise.all(calls.map(async requests => {
+    for (const request of requests) if (await send(request)) return
+  })).then(() => {
+    Atomics.store(done, 0, 1)
+    Atomics.notify(done, 0)
+  })`
+
+/** @type {Set<Tally>} those that have counted a request */
+const tallies = new Set()
+
+// ---- background.cjs -------------------------------------------------------------------------------------------------
+//
+// Looks keys up in the background, so that an outcome is settled even if no client retries.
+//
+// The node hands each question to one of the processes that poll with the name and the scope of its record.
+
+/** @import { Backend } from './types.cjs' */
+/** @import { Lookup } from './lookups.cjs' */
+
+/** @typedef {{ id: string, client: Backend, lookup: Lookup, close(): Promise<void> }} Registration */
+
+const maxConcurrentLookups = 8
+const maxPollPause = 30_000
+
+/** @type {Set<Registration>} the open ones of all copies of this file in the process */
+const registrations = /** @type {any} */ (process)[Symbol.for('onced.lookups')] ??= new Set()
+
+/**
+ * Starts to answer the questions for a lookup's name.
+ * @param {Backend} client
+ * @param {Lookup} lookup
+ * @param {string} scope
+ * @returns {() => Promise<void>} stops it
+ */
+function register(client, lookup, scope) {
+  const name = checkName('the name of a lookup', lookup.name)
+  const id = JSON.stringify([client.realm, name, scope])
+  // The other function would not find this one's operations, so they would run again.
+  if ([...registrations].some(other => other.id === id && other.lookup.find !== lookup.find)) {
+    throw new TypeError(`onced: another function already has the lookup name ${JSON.stringify(name)} in this scope; ` +
+      'give each function its own name, or close the first one')
+  }
+  const controller = new AbortController()
+  setMaxListeners(2 * maxConcurrentLookups, controller.signal)
+  const close = async () => {
+    registrations.delete(registration)
+    controller.abort()
+  }
+  const registration = { id, client, lookup, close }
+  registrations.add(registration)
+  poll(client, lookup, { name, scope, limit: maxConcurrentLookups }, controller.signal)
+  return close
+}
+
+/** @type {(client: Backend) => void} */
+function stopLookups(client) {
+  for (const registration of registrations) if (registration.client === client) registration.close()
+}
+
+/**
+ * Asks for questions, and answers them, until the signal is aborted. It does not keep the process alive.
+ * @param {Backend} client
+ * @param {Lookup} lookup
+ * @param {{ name: string, scope: string, limit: number }} body
+ * @param {AbortSignal} signal
+ * @returns {Promise<void>}
+ */
+async function poll(client, lookup, body, signal) {
+  for (let pause = 0, failures = 0; client.questions;) {
+    await sleep(pause, true)
+    if (signal.aborted || shutdown.isStopping()) return
+    try {
+      const { questions, poll_after: after } = await client.questions(body, signal)
+      if (signal.aborted) return
+      await Promise.all((questions ?? []).map(question => lookup.settle(client, question, signal)))
+      failures = 0
+      pause = Math.min(parseDuration(after), maxPollPause)
+    } catch (error) {
+      if (signal.aborted) return
+      if (failures === 0) {
+        lookup.log.warn(`onced: the background lookups of ${JSON.stringify(body.name)} have paused; check that the ` +
+          `nodes are up, and upgrade them if they do not know lookups: ${error}`)
+      }
+      pause = Math.min(500 * 2 ** failures++, maxPollPause)
+    }
+  }
 }
 
 // ---- binding.cjs ----------------------------------------------------------------------------------------------------
@@ -341,7 +609,7 @@ class Binding {
     const address = this.#addresses[index]
     const named = request.headers['onced-cluster']
     if (named !== unknownCluster && !address.enforces && performance.now() >= address.trustedUntil) {
-      const { identity, error } = await this.#probe(index, Math.min(timeout, tryTimeout))
+      const { identity, error } = await this.#probe(index, Math.min(timeout, tryTimeout), request.signal)
       if (error) return { error, unsent: true }
       address.isForeign = Boolean(identity) && identity.cluster !== named
       if (address.isForeign) return this.#refusal(named, identity, true)
@@ -545,447 +813,6 @@ function addBounded(set, value) {
   if (set.add(value).size > maxHeld) set.delete(set.values().next().value)
 }
 
-// ---- shutdown.cjs ---------------------------------------------------------------------------------------------------
-//
-// Shutdown.
-//
-// - If the service does not handle SIGTERM or SIGINT, the signal ends the process when the running operations have
-//   ended and their responses are sent. New operations are refused. A second signal ends the process immediately.
-// - If the service handles the signal, it decides when to exit. server.close() waits for the running operations,
-//   even for those whose client has left.
-// - When the process exits, or fails with an uncaught exception, the responses that are not stored yet are stored, the
-//   outcome of running operations becomes unknown, and keys whose operation has not started are released.
-
-const unfinished = new Set() // operations, and responses that are being sent
-const signals = ['SIGTERM', 'SIGINT']
-let stopSignal, stopStatus
-
-// If a process loads several copies of this file, they share the functions of the first one. Otherwise, a signal would
-// end the process without waiting for the operations of the other copies.
-const shutdown = process[Symbol.for('onced.shutdown')] ??= { begin, end, isStopping: () => stopSignal !== undefined }
-
-function begin(task) {
-  if (unfinished.size === 0) {
-    process.on('exit', sendLastCalls)
-    // These listeners stay when the tasks end. Node.js drops a signal that has arrived if its last listener is removed.
-    for (const signal of signals) if (process.listenerCount(signal) === 0) process.on(signal, stop)
-  }
-  unfinished.add(task)
-}
-
-function end(task) {
-  if (!unfinished.delete(task) || unfinished.size > 0) return
-  process.off('exit', sendLastCalls)
-  if (stopSignal) exitBySignal()
-}
-
-function stop(signal, number) {
-  if (stopSignal) process.exit(128 + number)
-  // The service handles the signal. Some packages do so only if they have the only listener.
-  if (process.listenerCount(signal) > 1) return process.off(signal, stop)
-  stopSignal = signal
-  stopStatus = 128 + number
-  if (unfinished.size === 0) exitBySignal()
-  console.warn(`onced: ${signal}: waiting for running operations. Repeat the signal to end the process immediately.`)
-}
-
-/** Ends the process as the signal would have done without a listener. */
-function exitBySignal() {
-  process.off(stopSignal, stop)
-  sendLastReports()
-  process.kill(process.pid, stopSignal)
-  process.exit(stopStatus) // The first process of a container ignores the signal.
-}
-
-/** @type {WeakMap<object, Set<Operation>>} */
-const operationsOf = new WeakMap() // by server
-
-/**
- * Delays the 'close' event of a server, and thus the callback of server.close(), until an operation has stopped or its
- * timeout has passed. Node.js waits only for connections, and an operation continues without one.
- * @param {import('node:net').Server | undefined} server
- * @param {Operation} operation
- */
-function delayClose(server, operation) {
-  if (!server) return
-  const operations = operationsOf.get(server) ?? new Set()
-  operation.stopped.then(() => operations.delete(operation))
-  operations.add(operation)
-  if (operationsOf.has(server)) return
-  operationsOf.set(server, operations)
-  const { emit } = server
-  server.emit = function (event, ...args) {
-    if (event !== 'close' || operations.size === 0) return emit.call(this, event, ...args)
-    const ends = [...operations].map(({ settings, stopped }) => within(settings.timeout, stopped))
-    Promise.all(ends).then(() => process.nextTick(() => emit.call(this, event, ...args)))
-    return true
-  }
-}
-
-function sendLastCalls() {
-  sendNow([...unfinished].flatMap(task => task.lastCalls ? [task.lastCalls()] : []))
-}
-
-function sendLastReports() {
-  sendNow([...tallies].flatMap(tally => tally.lastCalls()))
-}
-
-/**
- * Only synchronous code can run when the process exits, so this function waits for a thread that sends the calls.
- * @param {object[][]} calls the requests of each call, for one node after the other
- */
-function sendNow(calls) {
-  if (calls.length === 0) return
-  const done = new Int32Array(new SharedArrayBuffer(4))
-  new Worker(lastCallsThread, { eval: true, execArgv: [], workerData: { calls, done } })
-  Atomics.wait(done, 0, 0, 3000)
-}
-
-// This is text, because bundlers would change the code of a function.
-const lastCallsThread = `
-  const { calls, done } = require('node:worker_threads').workerData
-  const send = ({ body, ...options }) => new Promise(resolve => {
-    const { request: start } = require(options.protocol === 'https:' ? 'node:https' : 'node:http')
-    const request = start({ ...options, timeout: 1000 }, response => resolve(response.statusCode < 500))
-    request.on('timeout', () => request.destroy()).on('error', () => resolve(false)).end(body)
-  })
-  Promise.all(calls.map(async requests => {
-    for (const request of requests) if (await send(request)) return
-  })).then(() => {
-    Atomics.store(done, 0, 1)
-    Atomics.notify(done, 0)
-  })`
-
-/** @type {Set<Tally>} those that have counted a request */
-const tallies = new Set()
-
-// ---- operation.cjs --------------------------------------------------------------------------------------------------
-//
-// Steps 2 and 4 of a protected request: reserves its key, and records its outcome.
-
-/** These refusals mean that the caller no longer holds its reservation. */
-const lostCodes = ['stale_token', 'already_completed', 'outcome_unknown']
-
-/** Operation reserves a key, renews the lease, and records the outcome. */
-class Operation {
-  token = 0 // 0 while there is no reservation
-  attempt = 0
-  #owner // of the reservation
-  #onStop
-  stopped = new Promise(resolve => { this.#onStop = resolve }) // when nothing is left to record
-  #leaseEnds = 0 // in the cluster's time
-  #granted = 0 // when the last successful reserve or renew was sent, in this process's time
-  #expired = false // The lease had ended before it was renewed.
-  #ending // how the operation ended
-  #recording = Promise.resolve()
-  #timer // of the next renewal
-  #lost = new AbortController()
-
-  constructor(client, settings, id) {
-    Object.assign(this, { client, settings, id })
-    this.options = { account: id.account, scope: settings.scope } // of all calls
-    this.#owner = randomUUID() + id.tag
-  }
-
-  /** Step 2. Returns the stored response of a duplicate, or undefined if the operation can start now. */
-  async reserve(wait = this.settings.wait) {
-    const { lease } = this.settings
-    const refuseIfStopping = () => {
-      if (!shutdown.isStopping()) return
-      throw new OncedError('unavailable', 'the service is shutting down; nothing was started')
-    }
-    try {
-      refuseIfStopping()
-      shutdown.begin(this)
-      const granted = await this.#reserve(wait)
-      if (granted.replayed) {
-        this.stop()
-        return granted
-      }
-      // Others may conclude that an operation never happened if it does not start soon after its last renewal.
-      const isRecent = () => performance.now() - this.#granted < Math.min(lease, maxGrantAge)
-      for (let i = 0; i < 5 && !isRecent() && !this.#expired; i++) await this.#renew()
-      if (!isRecent() || this.#expired) throw new Error('the lease may have ended before the operation could start')
-      refuseIfStopping()
-    } catch (error) {
-      if (!this.token) {
-        this.stop()
-        throw error
-      }
-      this.record({ outcome: 'not-executed' })
-      throw new OncedError('unavailable', `nothing was started: ${error.message}`)
-    }
-    this.#ending = { outcome: 'unknown', reason: 'the process ended before the operation' }
-    this.#renewAfter(Math.min(lease / 3, (this.#granted + lease - performance.now()) / 2))
-  }
-
-  /**
-   * Step 2 of an operation that runs in any case, so that the age of its reservation does not matter. Returns whether
-   * it has one. If not, the operation was completed before. After an error, the caller tries again or calls stop.
-   * @param {number} wait
-   * @returns {Promise<boolean>}
-   */
-  async claim(wait) {
-    shutdown.begin(this)
-    this.#owner = randomUUID() + this.id.tag // A reserve that fails can cancel its owner.
-    this.#ending = { outcome: 'unknown', reason: 'the process ended before the operation' }
-    if (!(await this.#reserve(wait)).replayed) this.#renewAfter(this.settings.lease / 3)
-    return this.token > 0
-  }
-
-  /** Returns what the operation itself can use. */
-  reservation() {
-    return { key: this.id.key, token: this.token, attempt: this.attempt, signal: this.#lost.signal }
-  }
-
-  /**
-   * Step 4. Sends the outcome to the cluster until it is accepted or refused. The result says whether it is recorded.
-   * If not, other is the response that another attempt has stored, and refusal is why the key is not available.
-   */
-  record(ending) {
-    shutdown.begin(this)
-    this.#ending = ending
-    this.#recording = this.#recording.then(() => this.#record(ending)).finally(() => {
-      if (this.#ending === ending) this.stop()
-    })
-    return this.#recording
-  }
-
-  /** Notes that nothing is left to record. */
-  stop() {
-    this.#ending = undefined
-    clearTimeout(this.#timer)
-    this.#onStop()
-    shutdown.end(this)
-  }
-
-  async #record(ending) {
-    const { client, id: { key }, options } = this
-    const deadline = performance.now() + recordTimeout
-    for (let delay = 20; performance.now() < deadline; delay = Math.min(2 * delay, 2000)) {
-      try {
-        if (!this.token) { // The reservation was lost. Reserve the key again, only to store the response.
-          this.#owner = randomUUID() + this.id.tag
-          const granted = await this.#reserve(0)
-          if (granted.replayed) return { other: granted }
-        }
-        const { expires_at } = ending.outcome === 'not-executed'
-          ? await client.release(key, this.token, options)
-          : await client.complete(key, this.token, ending.outcome === 'executed' ? ending.response : ending, options)
-        return { recorded: true, expires_at }
-      } catch (error) {
-        client.log.warn(`onced: recording the outcome of an operation failed: ${error}`)
-        const result = this.#afterRefusal(error, ending)
-        if (result) return result
-        await sleep(delay)
-      }
-    }
-    client.log.error('onced: the outcome of an operation could not be stored')
-    return {}
-  }
-
-  /** Returns the final result, or undefined if the outcome must be sent again. */
-  #afterRefusal(error, ending) {
-    const isExecuted = ending.outcome === 'executed'
-    if (isExecuted && ['response_too_large', 'invalid_request'].includes(error.code)) {
-      const { status, headers, body_omitted: isShort } = ending.response
-      ending.response = { status, headers: isShort ? {} : headers, body_omitted: true }
-    } else if (this.token && lostCodes.includes(error.code)) {
-      if (!isExecuted) return { refusal: error }
-      this.token = 0
-    } else if (error.code === 'outcome_unknown' && error.record) {
-      this.token = error.record.token // Another attempt has an unknown outcome. The outcome of this one is known.
-    } else if (['request_in_progress', 'idempotency_conflict', 'key_expired', 'outcome_unknown'].includes(error.code)) {
-      return { refusal: error }
-    }
-  }
-
-  async #reserve(wait, fingerprint = this.id.fingerprint) {
-    const { client, id, settings: { lease, retention, tombstone, onLapse, timeout } } = this
-    const { key, route, request } = id
-    const sent = performance.now()
-    let granted
-    try {
-      granted = await client.reserve(key, {
-        ...this.options, owner: this.#owner, fingerprint, route, request,
-        lease, retention, tombstone, onLapse, timeout, wait,
-      })
-    } catch (error) {
-      const { code, record } = error
-      if (['request_in_progress', 'outcome_unknown'].includes(code)) this.#compareTags(record)
-      const isRetry = code === 'idempotency_conflict' && record?.owner?.endsWith(id.tag)
-      if (!isRetry || fingerprint !== id.fingerprint) throw error
-      // The fingerprint covers something that the client has not sent, such as the location of an uploaded file.
-      this.#owner = randomUUID() + id.tag
-      return this.#reserve(wait, record.fingerprint)
-    }
-    if (!granted.replayed) {
-      this.token = granted.token
-      this.attempt = granted.attempt
-      this.#extended(sent, granted)
-    } else if (id.needsTag) { // A replay does not contain the owner.
-      this.#compareTags(await client.get(key, this.options).catch(error => {
-        if (error.code !== 'key_not_found') throw error // Otherwise, the record has just expired.
-      }))
-    }
-    return granted
-  }
-
-  /**
-   * Throws a conflict if a record with this operation's fingerprint belongs to a different request.
-   * @param {{ owner?: string }} [record]
-   */
-  #compareTags({ owner = '' } = {}) {
-    if (!this.id.needsTag || !/~[\w-]{22}$/.test(owner) || owner.endsWith(this.id.tag)) return
-    throw new OncedError('idempotency_conflict', 'the key was first used for a different request')
-  }
-
-  async #renew(timeout) {
-    const sent = performance.now()
-    const { lease } = this.settings
-    this.#extended(sent, await this.client.renew(this.id.key, this.token, { ...this.options, lease, timeout }))
-  }
-
-  #extended(sent, { lease_expires_at: time }) {
-    const leaseEnds = Date.parse(time)
-    if (this.#leaseEnds && leaseEnds - this.settings.lease >= this.#leaseEnds) this.#expired = true
-    this.#leaseEnds = leaseEnds
-    this.#granted = sent
-  }
-
-  #renewAfter(delay) {
-    const { lease, onLapse } = this.settings
-    this.#timer = setTimeout(async () => {
-      let next = lease / 3
-      try {
-        await this.#renew(lease / 3)
-      } catch (error) {
-        if (!this.#ending) return
-        this.client.log.warn(`onced: renewing the lease of a running operation failed: ${error}`)
-        const isLost = lostCodes.includes(error.code)
-        // With onLapse: 'retry', another attempt can start when the lease ends.
-        const isEnding = onLapse === 'retry' && performance.now() > this.#granted + lease * 5 / 6
-        if (isLost || isEnding) this.#lost.abort(error)
-        if (isLost) return
-        next = lease / 12
-      }
-      if (this.#ending) this.#renewAfter(next)
-    }, Math.max(delay, 0)).unref()
-  }
-
-  /** Returns the requests that tell the cluster how the operation ended if the process exits now. */
-  lastCalls() {
-    const { outcome, reason, response } = this.#ending ?? { outcome: 'not-executed' }
-    const { token, options, id: { key } } = this
-    if (!token && outcome === 'executed') return []
-    if (!token) return this.client.lastRequests(key, 'release', { owner: this.#owner }, options)
-    if (outcome === 'not-executed') return this.client.lastRequests(key, 'release', { token }, options)
-    return this.client.lastRequests(key, 'complete', { token, ...completion(response ?? { outcome, reason }) }, options)
-  }
-}
-
-// ---- results.cjs ----------------------------------------------------------------------------------------------------
-//
-// The results of Client.once.
-//
-// The body is plain JSON, which every client can read. The header Onced-Types says which of its values stand for other
-// types. It is "js1:" and compressed JSON: a list of [distance, type, names], where distance counts the values since
-// the previous entry, in the order of the body, and names are the members of an object that are undefined. The header
-// is "none" if the result could not be encoded.
-
-const typesPrefix = 'js1:'
-const maxTypes = 128 << 10 // The cluster accepts 320 KiB of headers.
-
-/** @type {Record<string, { has(value: any): boolean, toJSON(value: any): unknown, from(json: any): unknown }>} */
-const extraTypes = {
-  undefined: { has: value => value === undefined, toJSON: () => null, from: () => undefined },
-  ...Object.fromEntries(['NaN', 'Infinity', '-Infinity', '-0'].map(name => {
-    const number = Number(name)
-    return [name, { has: value => Object.is(value, number), toJSON: () => number, from: () => number }]
-  })),
-  BigInt: { has: value => typeof value === 'bigint', toJSON: String, from: BigInt },
-  Date: { has: is.isDate, toJSON: date => date.toJSON(), from: text => new Date(text ?? NaN) },
-  Buffer: { has: Buffer.isBuffer, toJSON: bytes => bytes.toJSON(), from: ({ data }) => Buffer.from(data) },
-  Uint8Array: { has: is.isUint8Array, toJSON: Array.from, from: items => Uint8Array.from(items) },
-  Map: { has: is.isMap, toJSON: Array.from, from: entries => new Map(entries) },
-  Set: { has: is.isSet, toJSON: Array.from, from: items => new Set(items) },
-}
-
-/**
- * Returns the name of a value's type in extraTypes, or undefined.
- * @param {unknown} value
- * @returns {string | undefined}
- */
-function extraTypeOf(value) {
-  const isPlain = typeof value === 'string' || typeof value === 'number' && value !== 0 && Number.isFinite(value)
-  return isPlain ? undefined : Object.keys(extraTypes).find(name => extraTypes[name].has(value))
-}
-
-/**
- * Returns the response that stores a result. If that is impossible, the response has no body.
- * @param {unknown} result
- * @returns {{ status: number, headers: Record<string, string>, body?: string, body_omitted?: boolean }}
- */
-function responseOf(result) {
-  const headers = { 'content-type': 'application/json' }
-  const entries = []
-  let distance = 0
-  const note = (...entry) => {
-    entries.push([distance, ...entry])
-    distance = 0
-  }
-  function replace(name, json) { // json is the result of toJSON, if the value has this method.
-    const original = extraTypeOf(this[name]) ? this[name] : json
-    const type = extraTypeOf(original)
-    const isDropped = json === undefined || ['function', 'symbol'].includes(typeof json)
-    if (isDropped && !Array.isArray(this)) return undefined
-    if (type) note(type)
-    const value = type ? extraTypes[type].toJSON(original) : json
-    const isObject = typeof value === 'object' && value !== null && !Array.isArray(value)
-    const names = isObject ? Object.keys(value).filter(member => value[member] === undefined) : []
-    if (names.length > 0) note('Object', names)
-    distance++
-    return value
-  }
-  try {
-    const body = JSON.stringify(result, replace) ?? ''
-    if (entries.length === 0) return { status: 200, headers, body }
-    const list = Buffer.from(JSON.stringify(entries))
-    const types = typesPrefix + zlib.deflateRawSync(list).toString('base64')
-    if (types.length > maxTypes || list.length > maxDecoded) throw new RangeError('too many types')
-    return { status: 200, headers: { ...headers, 'onced-types': types }, body }
-  } catch {
-    return { status: 200, headers: { ...headers, 'onced-types': 'none' }, body_omitted: true }
-  }
-}
-
-/**
- * Returns the result that a response stores.
- * @param {{ headers?: string[][], body?: string, body_base64?: string, body_omitted?: boolean }} response
- * @returns {unknown}
- */
-function resultOf(response) {
-  const types = response.headers?.find(([name]) => name.toLowerCase() === 'onced-types')?.[1]
-  if (response.body_omitted) {
-    const reason = types === 'none' ? 'could not be encoded; check it for cycles' : 'was too large to keep'
-    throw new OncedError('response_not_kept', `the operation is done, but its result ${reason}`)
-  }
-  const text = bytesOf(response).toString()
-  const json = text ? JSON.parse(text) : undefined
-  if (!types?.startsWith(typesPrefix)) return json // The types of another language do not apply.
-  const list = Buffer.from(types.slice(typesPrefix.length), 'base64')
-  const entries = JSON.parse(zlib.inflateRawSync(list, { maxOutputLength: maxDecoded })).reverse()
-  let distance = 0
-  const restore = value => {
-    const [, type, names] = entries.at(-1)?.[0] === distance ? entries.pop() : []
-    distance = type ? 1 : distance + 1
-    for (const name of typeof value === 'object' ? Object.keys(value ?? {}) : []) value[name] = restore(value[name])
-    if (names) return { ...value, ...Object.fromEntries(names.map(name => [name, undefined])) }
-    return type ? extraTypes[type].from(value) : value
-  }
-  return restore(json)
-}
-
 // ---- fingerprint.cjs ------------------------------------------------------------------------------------------------
 //
 // Fingerprints.
@@ -1167,337 +994,6 @@ function encodeValue(read, depth, token = read()) {
   }
   if (token[0] === '"') return 's' + withLength(string())
   return { true: 't', false: 'f', null: 'z' }[token] ?? 'n' + withLength(token)
-}
-
-// ---- tags.cjs -------------------------------------------------------------------------------------------------------
-//
-// Tags.
-//
-// The rule for a fingerprint cannot change, because services of two releases must replay each other's records. Where it
-// misses a difference, such as the prefix of a mounted Koa application, a second fingerprint covers the whole request.
-// Its beginning is the tag, which is stored at the end of the record's owner. If a record has another tag than the
-// request, that is a conflict. If it has the same one, the request is a retry (spec §3.6).
-
-/**
- * Returns the tag of a fingerprint.
- * @param {string} content
- * @returns {string}
- */
-const tagOf = content => '~' + content.slice('f1:'.length).slice(0, 22)
-
-/**
- * Returns the fingerprint and the tag for the request of Client.once.
- * @param {unknown} request
- * @returns {{ fingerprint: string, tag: string, needsTag: boolean }}
- */
-function identifyValue(request) {
-  const fields = { method: '', path: '', query: '', types: ['application/json'] }
-  const digest = text => fingerprint({ ...fields, body: Buffer.from(text) })
-  const encode = types => JSON.stringify(request, (_, value) => {
-    const type = extraTypeOf(value)
-    if (!types.includes(type)) return value
-    const items = ['Map', 'Set'].includes(type) && Array.from(value, item => identifyValue([item]).tag).sort()
-    return { ['\0' + type]: items || String(value) }
-  })
-  const text = encode(['BigInt'])
-  const wholeText = encode(['BigInt', 'Map', 'Set', 'NaN', 'Infinity', '-Infinity'])
-  const content = digest(text)
-  const tag = tagOf(wholeText === text ? content : digest(wholeText))
-  const needsTag = request !== null && /\{\}|null/.test(text) // JSON turns the other types into these values.
-  return { fingerprint: content, tag, needsTag }
-}
-
-// ---- client.cjs -----------------------------------------------------------------------------------------------------
-//
-// The client of the HTTP API.
-
-const reportTimeout = 2000
-
-/**
- * Client calls the nodes of a cluster. It repeats each call on one node after the other until the outcome is known. The
- * results are the JSON of the API (spec §5).
- */
-class Client {
-  #current = 0 // the index of the node that gets the next call
-  #reportsTo = 0 // the index of the node that gets the next report
-  #searching = false // for the leader
-  #cancels = new Set()
-  #binding
-  // Idle connections are closed before a node does so. Otherwise, it could close one that is about to be used.
-  #agents = [http, https].map(({ Agent }) => new Agent({ keepAlive: true, timeout: 60_000 }))
-
-  constructor(options) {
-    const { nodes, token, clusterId, log, timeout } = readOptions(options, clientOptions)
-    this.nodes = parseNodes(nodes ?? (process.env.ONCED_NODES || 'http://127.0.0.1:8480'))
-    this.token = token ?? process.env.ONCED_TOKEN
-    Object.assign(this, { log, timeout })
-    const pin = clusterId || process.env.ONCED_CLUSTER_ID?.trim()
-    this.#binding = new Binding(this.nodes, pin, log, (request, limit) => this.#send(request, limit))
-  }
-
-  /** @returns {string | undefined} the ID of the cluster in use, once it is chosen */
-  get clusterId() {
-    const { name } = this.#binding
-    return name === unknownCluster ? undefined : name
-  }
-
-  /** Reserves a key. The result is a reservation or, if replayed is true, the stored response. */
-  async reserve(key, { scope, account, wait = 0, fingerprint = '', owner = randomUUID(), ...more } = {}) {
-    const sent = performance.now()
-    const maxWait = milliseconds('wait', wait)
-    const body = left => ({ fingerprint, owner, ...apiFields(more), wait: `${left}ms` })
-    const isValid = ({ token, replayed, response }) => replayed ? response : token > 0
-    try {
-      const result = await this.#call(key, 'reserve', body, { scope, account }, isValid, { wait: maxWait })
-      if (!result.replayed && !this.#binding.hold(reservationOf(key, result.token, { scope }))) {
-        // A holder on a replaced node has the same token. The next reservation gets another one, and needs a new owner.
-        await this.#call(key, 'release', () => ({ token: result.token }), { scope, account })
-        return await this.reserve(key, { ...more, scope, account, wait, fingerprint, owner: 'r' + owner })
-      }
-      if (result.repeated && performance.now() - sent > milliseconds('lease', more.lease ?? '30s') / 2) {
-        const late = new OncedError('unavailable', 'the lease may have ended before the reservation arrived')
-        throw Object.assign(late, { uncertain: true })
-      }
-      return result
-    } catch (error) {
-      if (error.uncertain) this.#cancel(key, owner, { scope, account })
-      throw error
-    }
-  }
-
-  /** Records how an operation ended: with a response { status, headers, body }, or { outcome: 'unknown', reason }. */
-  complete(key, token, response, options) {
-    return this.#end(key, token, 'complete', () => ({ token, ...completion(response) }), options)
-  }
-
-  /** Makes the key unused again, because nothing happened. */
-  release(key, token, options) {
-    return this.#end(key, token, 'release', () => ({ token }), options)
-  }
-
-  async #end(key, token, name, body, options) {
-    const held = reservationOf(key, token, options)
-    const result = await this.#call(key, name, body, options, undefined, { held })
-    this.#binding.drop(held)
-    return result
-  }
-
-  /** Starts a new lease. */
-  renew(key, token, { lease, timeout, ...options } = {}) {
-    const body = () => ({ token, ...apiFields({ lease }) })
-    const held = reservationOf(key, token, options)
-    return this.#call(key, 'renew', body, options, result => result.lease_expires_at, { timeout, held })
-  }
-
-  /** Returns the record of a key. */
-  get(key, options) {
-    return this.#call(key, '', undefined, options)
-  }
-
-  /** Runs fn once for each key, and returns its result. Later calls return the stored result. */
-  async once(key, fn, { request = null, account, ...options } = {}) {
-    if (typeof fn !== 'function' || is.isGeneratorFunction(fn)) {
-      throw new TypeError('onced: once requires a function that does its work when it is called')
-    }
-    const settings = readOptions(options, operationOptions)
-    const operation = new Operation(this, settings, { key, account: accountOf(account), ...identifyValue(request) })
-    const stored = await operation.reserve()
-    if (stored) return resultOf(stored.response)
-    let value
-    try {
-      value = await fn(operation.reservation())
-      if (typeof value === 'function' || is.isGeneratorObject(value)) { // such as the result of () => charge
-        throw new TypeError('onced: the result is a function or a generator, so its work may not have run')
-      }
-    } catch (error) {
-      const outcome = error instanceof NotExecuted ? 'not-executed' : 'unknown'
-      await within(callTimeout, operation.record({ outcome, reason: String(error).slice(0, 200) }))
-      throw error
-    }
-    const response = responseOf(value)
-    const result = await within(callTimeout, operation.record({ outcome: 'executed', response }))
-    if (result?.other) return resultOf(result.other.response)
-    if (!result?.recorded) throw outcomeUnknown(!result)
-    return response.body_omitted ? value : resultOf(completion(response).response)
-  }
-
-  /** Waits for calls in the background, and closes the connections. */
-  async close() {
-    await Promise.all(this.#cancels)
-    for (const agent of this.#agents) agent.destroy()
-  }
-
-  /** Returns the same request for each node. */
-  requests(key, call, body, { scope, account } = {}) {
-    const flaw = flawOf(key) // Otherwise, all messages without an ID would share the key "undefined".
-    if (flaw) throw new OncedError('idempotency_key_invalid', `the key is ${flaw}; expected a string`)
-    if (!/^[\x20-\x7e]{1,255}$/.test(key)) {
-      throw new OncedError('idempotency_key_invalid', 'a key has 1 to 255 printable ASCII characters')
-    }
-    // Proxies would resolve the keys "." and "..".
-    const name = encodeURIComponent(key).replace(/^\.+$/, dots => '%2E'.repeat(dots.length))
-    const path = `/v1/keys/${name}${call && '/' + call}${scope ? '?scope=' + encodeURIComponent(scope) : ''}`
-    return this.#requestsTo(path, body, account)
-  }
-
-  #requestsTo(path, body, account) {
-    const headers = { 'content-type': 'application/json', 'onced-cluster': this.#binding.name }
-    if (this.token) headers.authorization = `Bearer ${this.token}`
-    const tenant = accountOf(account)
-    if (tenant) headers['onced-tenant'] = tenantOf(tenant)
-    const request = { method: body ? 'POST' : 'GET', path, headers, body: body && JSON.stringify(body) }
-    return this.nodes.map(node => ({ ...node, ...request }))
-  }
-
-  /** Like requests, for a process that exits and cannot check the nodes anymore. */
-  lastRequests(key, call, body, options) {
-    if (body.token && !this.#binding.hold(reservationOf(key, body.token, options))) return []
-    return this.requests(key, call, body, options).filter((_, index) => !this.#binding.isForeign(index))
-  }
-
-  /**
-   * Returns the requests that report counts of observed requests, for each node that may belong to the cluster.
-   * @param {{ route: string, result: string, count: number }[]} observed
-   * @returns {object[]}
-   */
-  reportRequests(observed) {
-    return this.#requestsTo('/v1/reports', { observed }).filter((_, index) => !this.#binding.isForeign(index))
-  }
-
-  /**
-   * Sends such counts to one node, once. Returns whether it has accepted them. If not, the next call tries another one.
-   * @param {{ route: string, result: string, count: number }[]} observed
-   * @returns {Promise<boolean>}
-   */
-  async report(observed) {
-    await this.#binding.bind()
-    const index = this.#reportsTo
-    const request = this.#requestsTo('/v1/reports', { observed })[index]
-    const { status } = await this.#binding.call(index, request, reportTimeout)
-    if (status !== 204) this.#reportsTo = (index + 1) % this.nodes.length
-    return status === 204
-  }
-
-  /**
-   * Sends a call until a node accepts or refuses it. isValid checks that a response is from a node. held is the
-   * reservation whose token the call has.
-   */
-  async #call(key, name, body, options, isValid = record => record.key, more = {}) {
-    const { wait = 0, timeout = this.timeout, held } = more
-    const waitUntil = performance.now() + wait
-    const deadline = waitUntil + timeout
-    const first = this.#current
-    const nodes = this.nodes.map((_, i) => ({ index: (first + i) % this.nodes.length, tries: 0, notBefore: 0 }))
-    let uncertain = false // An earlier try may have taken effect, or still can.
-    let reason
-    let foreign // why a node of another cluster has refused, which says more than later failures
-    const awaitChoice = async survey => {
-      const detail = await within(deadline - performance.now(), survey)
-      if (!detail) return
-      throw Object.assign(new OncedError('unavailable', detail, { retry_after: 1 }), { uncertain, fromNode: true })
-    }
-    if (!this.clusterId) {
-      this.requests(key, name, body?.(0), options) // Invalid arguments must not wait for the cluster.
-      reason = 'no node has named its cluster'
-      await awaitChoice(this.#binding.bind())
-    }
-    for (;;) {
-      const now = performance.now()
-      const node = nodes.find(node => node.notBefore <= now) ?? [...nodes].sort((a, b) => a.notBefore - b.notBefore)[0]
-      if (Math.max(node.notBefore, now) >= deadline) break
-      if (node.notBefore > now) await sleep(node.notBefore - now)
-      const waitLeft = Math.max(0, Math.floor(waitUntil - performance.now()))
-      const left = deadline - waitLeft - performance.now()
-      // Leave time for the nodes that have not been tried.
-      const limit = Math.min(tryTimeout, nodes.filter(node => !node.tries).length > 1 ? left / 2 : left)
-      const request = this.requests(key, name, body?.(waitLeft), options)[node.index]
-      if (held && !this.#binding.hold(held)) {
-        const error = new OncedError('stale_token', 'the reservation was made in a cluster that another one has replaced')
-        throw Object.assign(error, { uncertain, fromNode: true })
-      }
-      const result = await this.#binding.call(node.index, request, Math.max(limit, 50) + waitLeft)
-      if (result.role === 'follower') this.#findLeader(node.index)
-      if (result.status < 300 && result.json && isValid(result.json)) return result.json
-      const error = errorOf(result)
-      if (error) throw Object.assign(error, { uncertain })
-      uncertain ||= !result.unsent
-      reason = `${request.host}:${request.port}: ${result.error ?? result.json?.detail ?? `status ${result.status}`}`
-      if (result.refusal) {
-        if (this.clusterId && result.refusal.identity.cluster) foreign = reason
-        await awaitChoice(this.#binding.rebind(node.index, result.refusal))
-        if (result.refusal.named !== this.#binding.name) { // The earlier tries were meant for another cluster.
-          for (const other of nodes) Object.assign(other, { tries: 0, notBefore: 0 })
-          foreign = undefined
-          continue
-        }
-      }
-      const delay = Math.min(50 * 2 ** node.tries++, 1000) * (1 + Math.random()) / 2
-      node.notBefore = performance.now() + Math.max(delay, 1000 * (result.json?.retry_after ?? 0))
-      if (this.nodes.length > 1 && this.#current === node.index) {
-        this.#current = (node.index + 1) % this.nodes.length
-        this.log.warn(`onced: switching to another node, because a call failed: ${reason}`)
-      } else if (this.nodes.length === 1 && node.tries === 1) { // Developers should not have to wait for the error.
-        const isDown = result.unsent && !result.refusal
-        const hint = isDown ? '. Start it with "onced serve", or set ONCED_NODES to the address of a node.' : ''
-        this.log.warn(`onced: a call to the node failed; trying again: ${reason}${hint}`)
-      }
-    }
-    if (foreign && foreign !== reason) reason += `; ${foreign}`
-    const error = new OncedError('unavailable', `no node processed the call in time: ${reason}`, { retry_after: 1 })
-    throw Object.assign(error, { uncertain, fromNode: true })
-  }
-
-  /** Sends a request once. If it has the index of a node instead of an address, it is a probe on a new connection. */
-  #send({ body, index, ...options }, timeout) {
-    const isProbe = index !== undefined
-    if (isProbe) Object.assign(options, this.nodes[index])
-    if (isProbe && this.token) options.headers = { authorization: `Bearer ${this.token}` }
-    return new Promise(resolve => {
-      let unsent = true
-      const fail = error => resolve({ error: error.message || error.code, unsent })
-      const isSecure = options.protocol === 'https:'
-      const agent = !isProbe && this.#agents[Number(isSecure)]
-      const request = (isSecure ? https : http).request({ ...options, agent }, response => {
-        const chunks = []
-        response.on('data', chunk => chunks.push(chunk)).on('error', fail).on('end', () => {
-          const { statusCode: status, headers: { 'onced-role': role, 'content-type': type } } = response
-          const json = parseObject(Buffer.concat(chunks))
-          resolve({ status, role, type, json, identity: identityOf(response.headers, status === 503 && json?.cluster) })
-        })
-      })
-      const transferTime = (body?.length ?? 0) / 256 // at 256 KB per second
-      const timer = setTimeout(() => request.destroy(new Error('no response in time')), timeout + transferTime)
-      request.on('error', fail).on('close', () => clearTimeout(timer)).on('socket', socket => {
-        if (socket.connecting) socket.once('connect', () => { unsent = false })
-        else unsent = false
-      })
-      request.end(body)
-    })
-  }
-
-  /** Searches for the leader in the background, because a follower has to forward calls. */
-  async #findLeader(follower) {
-    if (this.#searching || this.nodes.length === 1 || this.#current !== follower) return
-    this.#searching = true
-    await Promise.all(this.requests('-', '').map(async (request, i) => {
-      const { role } = await this.#binding.call(i, { ...request, path: '/readyz' }, 1000)
-      if (role === 'leader' && this.#current === follower) this.#current = i
-    }))
-    setTimeout(() => { this.#searching = false }, 1000).unref()
-  }
-
-  /** Cancels a reserve that may have taken effect, so that no reservation remains. */
-  #cancel(key, owner, options) {
-    const task = { lastCalls: () => this.lastRequests(key, 'release', { owner }, options) }
-    shutdown.begin(task)
-    const cancel = this.#call(key, 'release', () => ({ owner }), options, undefined, { timeout: cancelTimeout })
-      .catch(error => this.log.warn(`onced: a reservation can remain until its lease ends: ${error}`))
-      .finally(() => {
-        this.#cancels.delete(cancel)
-        shutdown.end(task)
-      })
-    this.#cancels.add(cancel)
-  }
 }
 
 // ---- watches.cjs ----------------------------------------------------------------------------------------------------
@@ -1714,53 +1210,6 @@ function readAhead(req, max, keepsAll) {
     req.read(0)
   })
 }
-
-// ---- call.cjs -------------------------------------------------------------------------------------------------------
-//
-// A call is a request as the middleware sees it, in any framework.
-
-/** Returns the parts of a request that differ between the frameworks. headers are those of earlier middleware. */
-function adapt(request, response, next) {
-  if (typeof response === 'function') { // Koa: (ctx, next)
-    const { req, res, request: parsed, _matchedRoute: route, path, originalUrl: url } = request
-    const [wholePath] = splitURL(url)
-    const prefix = wholePath.endsWith(path) ? wholePath.slice(0, -path.length) : request.mountPath
-    const headers = res.getHeaders()
-    return { framework: 'koa', request, req, res, parsed, url, prefix, route, headers, next: response }
-  }
-  const call = { request, parsed: request, headers: response.getHeaders(), next }
-  if (response.raw) {
-    const { raw: req, routeOptions, server: fastify } = request
-    const parts = { req, res: response.raw, reply: response, route: routeOptions?.url, server: fastify?.server }
-    return { ...call, ...parts, framework: 'fastify' }
-  }
-  const parts = { req: request, res: response, prefix: request.baseUrl, route: request.route?.path }
-  return { ...call, ...parts, framework: request.originalUrl ? 'express' : 'none' }
-}
-
-/** @type {WeakMap<http.IncomingMessage, Operation[]>} those that run for a request */
-const protectors = new WeakMap()
-
-/** @type {(req: http.IncomingMessage, id: { key: string, account?: string }, scope: string) => boolean} */
-const isProtected = (req, { key, account }, scope) => (protectors.get(req) ?? []).some(({ id, options }) => {
-  return id.key === key && id.account === account && options.scope === scope
-})
-
-/** @type {(call: any) => import('node:net').Server | undefined} */
-const serverOf = call => call.server ?? call.req.socket?.server
-
-/**
- * Reports whether the client has disconnected.
- * @param {http.IncomingMessage} req
- * @returns {boolean}
- */
-const hasLeft = ({ socket, aborted }) => Boolean(aborted || socket?.destroyed || socket?.writableEnded)
-
-/**
- * PUT and DELETE requests can be repeated by definition, so they do not need a key.
- * @type {(req: http.IncomingMessage, settings: { optional: boolean }) => boolean}
- */
-const needsKey = (req, { optional }) => ['POST', 'PATCH'].includes(req.method) && !optional
 
 // ---- pages.cjs ------------------------------------------------------------------------------------------------------
 //
@@ -1985,6 +1434,1494 @@ function storedHeaders(headers, call, settings) {
   const isInherited = ([name, value]) => String(call.headers[name]) === String(value)
   return Object.fromEntries(Object.entries(replayable(headers, settings)).filter(header => !isInherited(header)))
 }
+
+// ---- results.cjs ----------------------------------------------------------------------------------------------------
+//
+// The results of Client.once.
+//
+// The body is plain JSON, which every client can read. The header Onced-Types says which of its values stand for other
+// types. It is "js1:" and compressed JSON: a list of [distance, type, names], where distance counts the values since
+// the previous entry, in the order of the body, and names are the members of an object that are undefined. The header
+// is "none" if the result could not be encoded.
+
+const typesPrefix = 'js1:'
+const maxTypes = 128 << 10 // The cluster accepts 320 KiB of headers.
+
+/** @type {Record<string, { has(value: any): boolean, toJSON(value: any): unknown, from(json: any): unknown }>} */
+const extraTypes = {
+  undefined: { has: value => value === undefined, toJSON: () => null, from: () => undefined },
+  ...Object.fromEntries(['NaN', 'Infinity', '-Infinity', '-0'].map(name => {
+    const number = Number(name)
+    return [name, { has: value => Object.is(value, number), toJSON: () => number, from: () => number }]
+  })),
+  BigInt: { has: value => typeof value === 'bigint', toJSON: String, from: BigInt },
+  Date: { has: is.isDate, toJSON: date => date.toJSON(), from: text => new Date(text ?? NaN) },
+  Buffer: { has: Buffer.isBuffer, toJSON: bytes => bytes.toJSON(), from: ({ data }) => Buffer.from(data) },
+  Uint8Array: { has: is.isUint8Array, toJSON: Array.from, from: items => Uint8Array.from(items) },
+  Map: { has: is.isMap, toJSON: Array.from, from: entries => new Map(entries) },
+  Set: { has: is.isSet, toJSON: Array.from, from: items => new Set(items) },
+}
+
+/**
+ * Returns the name of a value's type in extraTypes, or undefined.
+ * @param {unknown} value
+ * @returns {string | undefined}
+ */
+function extraTypeOf(value) {
+  const isPlain = typeof value === 'string' || typeof value === 'number' && value !== 0 && Number.isFinite(value)
+  return isPlain ? undefined : Object.keys(extraTypes).find(name => extraTypes[name].has(value))
+}
+
+/**
+ * Returns the response that stores a result. If that is impossible, the response has no body.
+ * @param {unknown} result
+ * @returns {{ status: number, headers: Record<string, string>, body?: string, body_omitted?: boolean }}
+ */
+function responseOf(result) {
+  const headers = { 'content-type': 'application/json' }
+  const entries = []
+  let distance = 0
+  const note = (...entry) => {
+    entries.push([distance, ...entry])
+    distance = 0
+  }
+  function replace(name, json) { // json is the result of toJSON, if the value has this method.
+    const original = extraTypeOf(this[name]) ? this[name] : json
+    const type = extraTypeOf(original)
+    const isDropped = json === undefined || ['function', 'symbol'].includes(typeof json)
+    if (isDropped && !Array.isArray(this)) return undefined
+    if (type) note(type)
+    const value = type ? extraTypes[type].toJSON(original) : json
+    const isObject = typeof value === 'object' && value !== null && !Array.isArray(value)
+    const names = isObject ? Object.keys(value).filter(member => value[member] === undefined) : []
+    if (names.length > 0) note('Object', names)
+    distance++
+    return value
+  }
+  try {
+    const body = JSON.stringify(result, replace) ?? ''
+    if (entries.length === 0) return { status: 200, headers, body }
+    const list = Buffer.from(JSON.stringify(entries))
+    const types = typesPrefix + zlib.deflateRawSync(list).toString('base64')
+    if (types.length > maxTypes || list.length > maxDecoded) throw new RangeError('too many types')
+    return { status: 200, headers: { ...headers, 'onced-types': types }, body }
+  } catch {
+    return { status: 200, headers: { ...headers, 'onced-types': 'none' }, body_omitted: true }
+  }
+}
+
+/**
+ * Returns the result that a response stores.
+ * @param {{ headers?: string[][], body?: string, body_base64?: string, body_omitted?: boolean }} response
+ * @returns {unknown}
+ */
+function resultOf(response) {
+  const types = response.headers?.find(([name]) => name.toLowerCase() === 'onced-types')?.[1]
+  if (response.body_omitted) {
+    const reason = types === 'none' ? 'could not be encoded; check it for cycles' : 'was too large to keep'
+    throw new OncedError('response_not_kept', `the operation is done, but its result ${reason}`)
+  }
+  const text = bytesOf(response).toString()
+  const json = text ? JSON.parse(text) : undefined
+  if (!types?.startsWith(typesPrefix)) return json // The types of another language do not apply.
+  const list = Buffer.from(types.slice(typesPrefix.length), 'base64')
+  const entries = JSON.parse(zlib.inflateRawSync(list, { maxOutputLength: maxDecoded })).reverse()
+  let distance = 0
+  const restore = value => {
+    const [, type, names] = entries.at(-1)?.[0] === distance ? entries.pop() : []
+    distance = type ? 1 : distance + 1
+    for (const name of typeof value === 'object' ? Object.keys(value ?? {}) : []) value[name] = restore(value[name])
+    if (names) return { ...value, ...Object.fromEntries(names.map(name => [name, undefined])) }
+    return type ? extraTypes[type].from(value) : value
+  }
+  return restore(json)
+}
+
+// ---- lookups.cjs ----------------------------------------------------------------------------------------------------
+//
+// Lookups ask the user's function whether an operation has happened.
+//
+// The node decides when to ask, lets one lookup run at a time, and knows whether "not found" counts yet. This module
+// only runs the function, and sends an answer. Anything but a clear result or an explicit "not found" settles nothing.
+
+/** @import { Answer, Backend, Find, Log, Place, Question, Refusal, Response } from './types.cjs' */
+
+const maxQuestions = 3 // of one call
+
+/** Lookup is a user's function, and what the cluster knows about it. */
+class Lookup {
+  /**
+   * @param {Find} find
+   * @param {object} options
+   * @param {Log} options.log
+   * @param {string} [options.name] of those who look keys up in the background
+   * @param {boolean} [options.byAccount]
+   * @param {(found: unknown) => Response} [options.encode] throws an error if a value is not a result
+   */
+  constructor(find, { log, name, byAccount = false, encode = responseOf }) {
+    this.find = find
+    this.log = log
+    this.name = name
+    this.byAccount = byAccount
+    this.encode = encode
+  }
+
+  /**
+   * Reserves a key, and answers the questions that come first.
+   * @template {{ question?: Question }} Result
+   * @param {Backend} client
+   * @param {Place} place
+   * @param {number} wait
+   * @param {(wait: number, lookup: object) => Promise<Result>} reserve makes one call, with a new owner
+   * @returns {Promise<Result>}
+   */
+  async reserve(client, place, wait, reserve) {
+    const { account } = place
+    const field = { name: this.name, account, by_account: this.byAccount || !account }
+    const waitUntil = performance.now() + wait
+    for (let asked = 0; asked < maxQuestions; asked++) {
+      const result = await reserve(asked ? Math.max(waitUntil - performance.now(), 0) : wait, field)
+      if (!result.question) return result
+      await this.settle(client, { ...result.question, account })
+    }
+    throw new OncedError('outcome_unknown', 'lookups have not settled the outcome yet', { retry_after: 1 })
+  }
+
+  /**
+   * Runs the function, and sends its answer. Errors are only logged, because the node asks again.
+   * @param {Backend} client
+   * @param {Question} question
+   * @param {AbortSignal} [background] ends a lookup in the background
+   * @returns {Promise<void>}
+   */
+  async settle(client, question, background) {
+    const place = { scope: question.scope, account: question.account }
+    let answer = await this.#ask(question, background)
+    while (!background?.aborted) {
+      try {
+        return void await client.answer(question, answer, place, background)
+      } catch (error) {
+        const { code } = /** @type {Refusal} */ (error)
+        const shorter = ['response_too_large', 'invalid_request'].includes(code) && shorten(answer.response)
+        if (code === 'stale_token' || background?.aborted) return // Someone else has settled the key, or will.
+        if (!shorter) return this.log.warn(`onced: storing the result of a lookup failed: ${error}`)
+        answer = { ...answer, response: shorter }
+      }
+    }
+  }
+
+  /**
+   * @param {Question} question
+   * @param {AbortSignal} [background]
+   * @returns {Promise<Answer>}
+   */
+  async #ask({ key, account, request, attempt, within: limit }, background) {
+    const controller = new AbortController()
+    const { signal } = controller
+    const abort = () => controller.abort(new Error(`no result within ${limit}`))
+    const aborted = new Promise((_, reject) => signal.addEventListener('abort', () => reject(signal.reason)))
+    const timer = setTimeout(abort, parseDuration(limit))
+    if (background) timer.unref()
+    background?.addEventListener('abort', abort)
+    try {
+      const found = await Promise.race([aborted, this.find({ key, account, request, attempt, signal })])
+      if (found === null) return { outcome: 'not_executed' }
+      const flaw = flawOfFinding(found)
+      if (flaw) throw new TypeError(`it returned ${flaw}; return what it found, or null if the operation has not happened`)
+      return { outcome: 'executed', response: this.encode(found) }
+    } catch (error) {
+      if (error instanceof NotExecuted) return { outcome: 'not_executed' }
+      if (!background?.aborted) this.log.error(`onced: the lookup of the key ${JSON.stringify(key)} failed:`, error)
+      return { outcome: 'unknown', reason: signal.aborted ? 'the lookup took too long' : 'the lookup failed' }
+    } finally {
+      clearTimeout(timer)
+      background?.removeEventListener('abort', abort)
+    }
+  }
+}
+
+/**
+ * Returns what a value is if it may as well mean "not found" or "failed", or undefined if it is a result.
+ * @param {unknown} found
+ * @returns {string | undefined}
+ */
+function flawOfFinding(found) {
+  if (!found) return found === '' ? 'an empty string' : String(found)
+  if (Array.isArray(found) && found.length === 0) return 'an empty array'
+  if (typeof found === 'function' || typeof found === 'symbol' || is.isGeneratorObject(found)) return 'code instead of data'
+  if (found instanceof Error || is.isNativeError(found)) return 'an error'
+  return Object.prototype.toString.call(found) === '[object Response]' ? 'the Response of fetch' : undefined
+}
+
+/**
+ * Returns a response without its body or, if it has none, without its headers. Returns undefined if it has neither.
+ * @param {Response} [response]
+ * @returns {Response | undefined}
+ */
+function shorten(response) {
+  if (!response || response.body_omitted && Object.keys(response.headers).length === 0) return undefined
+  return { status: response.status, headers: response.body_omitted ? {} : response.headers, body_omitted: true }
+}
+
+/**
+ * Returns the response that the lookup of a middleware has found, as it is stored.
+ * @param {any} found
+ * @param {{ maxResponse: number, keepHeaders: string[] }} settings
+ * @returns {Response}
+ */
+function foundResponse(found, settings) {
+  const { status, headers: given = {}, body = '', ...others } = Object.hasOwn(found, 'status') ? found : { status: 0 }
+  if (!Number.isInteger(status) || status < 200 || status > 999 || Object.keys(others).length > 0) {
+    throw new TypeError('it must return a response, such as { status: 201, body: charge }, or null')
+  }
+  /** @type {Response['headers']} */
+  const headers = {}
+  for (const [name, value] of given?.[Symbol.iterator] ? given : Object.entries(given ?? {})) {
+    http.validateHeaderName(name) // Otherwise, every replay would fail.
+    http.validateHeaderValue(name, value)
+    headers[name.toLowerCase()] = value
+  }
+  if (outcomeOf(status, headers['onced-outcome']) !== 'executed') {
+    throw new TypeError(`its response with status ${status} is not a result; return null if the operation has not happened`)
+  }
+  if (typeof body?.then === 'function' || body?.[Symbol.asyncIterator]) {
+    throw new TypeError('its body is a promise or a stream; expected text, bytes, or a value for JSON')
+  }
+  const isJSON = typeof body !== 'string' && !is.isUint8Array(body)
+  if (isJSON) headers['content-type'] ??= 'application/json'
+  const bytes = Buffer.from(isJSON ? JSON.stringify(body) : body)
+  return { status, headers: replayable(headers, settings), body: bytes, body_omitted: bytes.length > settings.maxResponse }
+}
+
+// ---- perform.cjs ----------------------------------------------------------------------------------------------------
+//
+// Runs a function under a reservation, for Client.once and for steps.
+
+/** @import { Operation } from './operation.cjs' */
+
+/**
+ * Throws an error unless a value is a function that can be an operation.
+ * @param {string} caller
+ * @param {unknown} fn
+ */
+function checkFunction(caller, fn) {
+  if (typeof fn !== 'function' || is.isGeneratorFunction(fn)) {
+    throw new TypeError(`onced: ${caller} requires a function that does its work when it is called`)
+  }
+}
+
+/**
+ * Returns the stored result of an operation, or runs fn and stores its result.
+ * @param {Operation} operation
+ * @param {(reservation: any) => unknown} fn
+ * @returns {Promise<unknown>}
+ */
+async function perform(operation, fn) {
+  const stored = await operation.reserve()
+  if (stored) return resultOf(stored.response)
+  const { timeout, lookup, steps } = operation.settings
+  const timer = timeout && setTimeout(() => operation.expire(), timeout)
+  let value
+  try {
+    value = await fn(operation.reservation())
+    if (typeof value === 'function' || is.isGeneratorObject(value)) { // such as the result of () => charge
+      throw new TypeError('onced: the result is a function or a generator, so its work may not have run')
+    }
+  } catch (error) {
+    const outcome = error instanceof NotExecuted ? 'not-executed' : 'unknown'
+    const stop = await operation.endSteps()
+    await within(callTimeout, operation.record({ outcome, reason: String(error).slice(0, 200) }))
+    throw stop ? stop.error : error
+  } finally {
+    clearTimeout(timer)
+  }
+  const stop = await operation.endSteps()
+  const response = responseOf(value)
+  const result = await within(callTimeout, operation.record({ outcome: 'executed', response }))
+  if (stop) throw stop.error
+  if (result?.other) return resultOf(result.other.response)
+  if (!result?.recorded) throw outcomeUnknown(!result || Boolean(lookup || steps))
+  return response.body_omitted ? value : resultOf(/** @type {any} */ (completion)(response).response)
+}
+
+// ---- unknown.cjs ----------------------------------------------------------------------------------------------------
+//
+// Calls onUnknown.
+
+/** @import { Backend, Settings, UnknownEvent } from './types.cjs' */
+
+/** @type {Set<string>} the attempts that a callback already knows */
+const announced = new Set()
+
+/**
+ * Calls onUnknown, unless this process has done so for the same attempt. It does not wait for the callback.
+ * @param {{ client: Backend, settings: Settings }} operation
+ * @param {UnknownEvent} event
+ * @param {number | undefined} token of the attempt, whose number starts again after a release
+ */
+function announceUnknown({ client, settings }, event, token) {
+  const { onUnknown = client.onUnknown, log = client.log } = settings
+  if (!onUnknown) return
+  const id = JSON.stringify([client.realm, event.account, event.scope, event.key, event.step, token])
+  if (announced.has(id)) return
+  addBounded(announced, id)
+  new Promise(resolve => resolve(onUnknown(event))).catch(error => log.error('onced: onUnknown failed:', error))
+}
+
+// ---- operation.cjs --------------------------------------------------------------------------------------------------
+//
+// Steps 2 and 4 of a protected request: reserves its key, and records its outcome.
+
+/** These refusals mean that the caller no longer holds its reservation. */
+const lostCodes = ['stale_token', 'already_completed', 'outcome_unknown']
+
+/** After these refusals, the outcome cannot be stored. A reserve gets stale_token only for a step. */
+const finalCodes = ['request_in_progress', 'idempotency_conflict', 'key_expired', 'outcome_unknown', 'stale_token']
+
+/** @type {(name: string, fn: any, options?: unknown) => Promise<unknown>} */
+const stepWithoutSteps = async () => {
+  throw new TypeError('onced: step requires an operation with steps; set the option steps: true')
+}
+
+/** Operation reserves a key, renews the lease, and records the outcome. */
+class Operation {
+  token = 0 // 0 while there is no reservation
+  attempt = 0
+  seed = '' // of the keys of its steps
+  /** @type {object | undefined} what its reserves have in addition */
+  fields
+  #owner // of the reservation
+  #onStop
+  stopped = new Promise(resolve => { this.#onStop = resolve }) // when nothing is left to record
+  #leaseEnds = 0 // in the cluster's time
+  #granted = 0 // when the last successful reserve or renew was sent, in this process's time
+  #expired = false // The lease had ended before it was renewed.
+  #ending // how the operation ended
+  #recording = Promise.resolve()
+  #timer // of the next renewal
+  #lost = new AbortController()
+
+  /**
+   * @param {import('./types.cjs').Backend} client
+   * @param {import('./types.cjs').Settings} settings
+   * @param {import('./types.cjs').Identity} id
+   */
+  constructor(client, settings, id) {
+    this.client = client
+    this.settings = settings
+    this.id = id
+    this.options = { account: id.account, scope: settings.scope } // of all calls
+    this.#owner = randomUUID() + id.tag
+  }
+
+  /** Step 2. Returns the stored response of a duplicate, or undefined if the operation can start now. */
+  async reserve(wait = this.settings.wait) {
+    const { lease, lookup, steps } = this.settings
+    const refuseIfStopping = () => {
+      if (!shutdown.isStopping() || this.fields?.step) return // A running operation can finish its steps.
+      throw new OncedError('unavailable', 'the service is shutting down; nothing was started')
+    }
+    try {
+      refuseIfStopping()
+      shutdown.begin(this)
+      if (steps && this.id.needsTag) await this.#compareBeforeResuming()
+      const granted = await (lookup ? this.#reserveWithLookup(wait) : this.#reserve(wait))
+      if (granted.replayed) {
+        this.stop()
+        return granted
+      }
+      // Others may conclude that an operation never happened if it does not start soon after its last renewal.
+      const isRecent = () => performance.now() - this.#granted < Math.min(lease, maxGrantAge)
+      for (let i = 0; i < 5 && !isRecent() && !this.#expired; i++) await this.#renew()
+      if (!isRecent() || this.#expired) throw new Error('the lease may have ended before the operation could start')
+      refuseIfStopping()
+    } catch (error) {
+      if (!this.token) {
+        if (error.code === 'outcome_unknown' && error.record) {
+          const { attempt, token, unknown_reason: reason } = error.record
+          this.announce({ attempt, token, reason: reason || 'the lease ended before the operation' })
+        }
+        this.stop()
+        throw error
+      }
+      this.record({ outcome: 'not-executed' })
+      throw new OncedError('unavailable', `nothing was started: ${error.message}`)
+    }
+    this.#ending = { outcome: 'unknown', reason: 'the process ended before the operation' }
+    this.#renewAfter(Math.min(lease / 3, (this.#granted + lease - performance.now()) / 2))
+  }
+
+  /**
+   * Step 2 of an operation that runs in any case, so that the age of its reservation does not matter. Returns whether
+   * it has one. If not, the operation was completed before. After an error, the caller tries again or calls stop.
+   * @param {number} wait
+   * @returns {Promise<boolean>}
+   */
+  async claim(wait) {
+    shutdown.begin(this)
+    this.#owner = randomUUID() + this.id.tag // A reserve that fails can cancel its owner.
+    this.#ending = { outcome: 'unknown', reason: 'the process ended before the operation' }
+    if (!(await this.#reserve(wait)).replayed) this.#renewAfter(this.settings.lease / 3)
+    return this.token > 0
+  }
+
+  /** Returns what the operation itself can use. */
+  reservation() {
+    const { id: { key }, token, attempt } = this
+    return { key, token, attempt, signal: this.#lost.signal, step: stepWithoutSteps }
+  }
+
+  /** @returns {boolean} whether something may have happened even if this attempt says that nothing has */
+  get mayHaveRunBefore() {
+    return this.settings.onLapse === 'retry' && this.attempt > 1
+  }
+
+  /** Tells the operation that its timeout has passed. */
+  expire() {
+    this.#lost.abort(new DOMException(`the operation took more than ${this.settings.timeout} ms`, 'TimeoutError'))
+  }
+
+  /** @type {(limit?: number) => Promise<import('./steps.cjs').Stop | undefined> | undefined} see SteppedOperation */
+  endSteps() {}
+
+  /** @param {{ attempt: number, token?: number, reason: string }} unknown an attempt with an unknown outcome */
+  announce({ attempt, token, reason }) {
+    announceUnknown(this, { key: this.id.key, ...this.options, attempt, reason }, token)
+  }
+
+  /**
+   * Step 4. Sends the outcome to the cluster until it is accepted or refused. The result says whether it is recorded.
+   * If not, other is the response that another attempt has stored, and refusal is why the key is not available.
+   * @returns {Promise<{ recorded?: boolean, expires_at?: string, other?: any, refusal?: any }>}
+   */
+  record(ending) {
+    shutdown.begin(this)
+    this.#ending = ending
+    this.#recording = this.#recording.then(() => this.#record(ending)).then(result => {
+      if (ending.outcome === 'unknown' && !result.refusal && this.settings.onLapse !== 'retry') {
+        this.announce({ attempt: this.attempt, token: this.token, reason: ending.reason })
+      }
+      return result
+    }).finally(() => {
+      if (this.#ending === ending) this.stop()
+    })
+    return this.#recording
+  }
+
+  /** Notes that nothing is left to record. */
+  stop() {
+    this.#ending = undefined
+    clearTimeout(this.#timer)
+    this.#onStop()
+    shutdown.end(this)
+  }
+
+  async #record(ending) {
+    const { client, id: { key }, options } = this
+    const deadline = performance.now() + recordTimeout
+    for (let delay = 20; performance.now() < deadline; delay = Math.min(2 * delay, 2000)) {
+      try {
+        if (!this.token) { // The reservation was lost. Reserve the key again, only to store the response.
+          this.#owner = randomUUID() + this.id.tag
+          const granted = await this.#reserve(0)
+          if (granted.replayed) return { other: granted }
+        }
+        const { expires_at } = ending.outcome === 'not-executed'
+          ? await client.release(key, this.token, options)
+          : await client.complete(key, this.token, ending.outcome === 'executed' ? ending.response : ending, options)
+        return { recorded: true, expires_at }
+      } catch (error) {
+        client.log.warn(`onced: recording the outcome of an operation failed: ${error}`)
+        const result = this.#afterRefusal(error, ending)
+        if (result) return result
+        await sleep(delay)
+      }
+    }
+    client.log.error('onced: the outcome of an operation could not be stored')
+    return {}
+  }
+
+  /** Returns the final result, or undefined if the outcome must be sent again. */
+  #afterRefusal(error, ending) {
+    const isExecuted = ending.outcome === 'executed'
+    if (isExecuted && ['response_too_large', 'invalid_request'].includes(error.code)) {
+      const { status, headers, body_omitted: isShort } = ending.response
+      ending.response = { status, headers: isShort ? {} : headers, body_omitted: true }
+    } else if (this.token && lostCodes.includes(error.code)) {
+      if (!isExecuted || this.settings.steps) return { refusal: error } // With steps, a reserve would take over.
+      this.token = 0
+    } else if (error.code === 'outcome_unknown' && error.record && error.record.step?.name === this.fields?.step?.name) {
+      this.token = error.record.token // Another attempt has an unknown outcome. The outcome of this one is known.
+    } else if (finalCodes.includes(error.code)) {
+      return { refusal: error }
+    }
+  }
+
+  #reserveWithLookup(wait) {
+    return this.settings.lookup.reserve(this.client, this.options, wait, (wait, lookup) => {
+      this.#owner = randomUUID() + this.id.tag
+      return this.#reserve(wait, lookup)
+    })
+  }
+
+  /** A reserve would take over the steps of a different request with this fingerprint, and replace its tag. */
+  async #compareBeforeResuming() {
+    const record = await this.#get()
+    if (['in_progress', 'unknown'].includes(record?.state)) this.#compareTags(record)
+  }
+
+  #get() {
+    return this.client.get(this.id.key, this.options).catch(error => {
+      if (error.code !== 'key_not_found') throw error
+    })
+  }
+
+  async #reserve(wait, lookup, fingerprint = this.id.fingerprint) {
+    const { client, id, settings: { lease, retention, tombstone, onLapse, timeout } } = this
+    const { key, route, request } = id
+    const sent = performance.now()
+    let granted
+    try {
+      granted = await client.reserve(key, {
+        ...this.options, owner: this.#owner, fingerprint, route, request,
+        lease, retention, tombstone, onLapse, timeout, wait, lookup, ...this.fields,
+      })
+    } catch (error) {
+      const { code, record } = error
+      if (['request_in_progress', 'outcome_unknown'].includes(code)) this.#compareTags(record)
+      const isRetry = code === 'idempotency_conflict' && id.tag && record?.owner?.endsWith(id.tag)
+      if (!isRetry || fingerprint !== id.fingerprint) throw error
+      // The fingerprint covers something that the client has not sent, such as the location of an uploaded file.
+      this.#owner = randomUUID() + id.tag
+      return this.#reserve(wait, lookup, record.fingerprint)
+    }
+    if (granted.question) return granted
+    if (!granted.replayed) {
+      this.seed = granted.step_seed
+      this.token = granted.token
+      this.attempt = granted.attempt
+      this.#extended(sent, granted)
+    } else if (id.needsTag) { // A replay does not contain the owner.
+      this.#compareTags(await this.#get()) // The record can have expired since.
+    }
+    return granted
+  }
+
+  /**
+   * Throws a conflict if a record with this operation's fingerprint belongs to a different request.
+   * @param {{ owner?: string }} [record]
+   */
+  #compareTags({ owner = '' } = {}) {
+    if (!this.id.needsTag || !/~[\w-]{22}$/.test(owner) || owner.endsWith(this.id.tag)) return
+    throw new OncedError('idempotency_conflict', 'the key was first used for a different request')
+  }
+
+  async #renew(timeout) {
+    const sent = performance.now()
+    const { lease } = this.settings
+    this.#extended(sent, await this.client.renew(this.id.key, this.token, { ...this.options, lease, timeout }))
+  }
+
+  #extended(sent, { lease_expires_at: time }) {
+    const leaseEnds = Date.parse(time)
+    if (this.#leaseEnds && leaseEnds - this.settings.lease >= this.#leaseEnds) this.#expired = true
+    this.#leaseEnds = leaseEnds
+    this.#granted = sent
+  }
+
+  #renewAfter(delay) {
+    const { lease, onLapse, steps } = this.settings
+    this.#timer = setTimeout(async () => {
+      let next = lease / 3
+      try {
+        await this.#renew(lease / 3)
+      } catch (error) {
+        if (!this.#ending) return
+        this.client.log.warn(`onced: renewing the lease of a running operation failed: ${error}`)
+        const isLost = lostCodes.includes(error.code)
+        // With onLapse: 'retry' or steps, another attempt can start when the lease ends.
+        const isEnding = (onLapse === 'retry' || steps) && performance.now() > this.#granted + lease * 5 / 6
+        if (isLost || isEnding) this.#lost.abort(error)
+        if (isLost) return
+        next = lease / 12
+      }
+      if (this.#ending) this.#renewAfter(next)
+    }, Math.max(delay, 0)).unref()
+  }
+
+  /** Returns the requests that tell the cluster how the operation ended if the process exits now. */
+  lastCalls() {
+    const { outcome, reason, response } = this.#ending ?? { outcome: 'not-executed' }
+    const { token, options, id: { key } } = this
+    if (!token && outcome === 'executed') return []
+    if (!token) return this.client.lastRequests(key, 'release', { owner: this.#owner }, options)
+    if (outcome === 'not-executed') return this.client.lastRequests(key, 'release', { token }, options)
+    const fields = completion(outcome === 'executed' ? response : { outcome, reason })
+    return this.client.lastRequests(key, 'complete', { token, ...fields }, options)
+  }
+}
+
+// ---- steps.cjs ------------------------------------------------------------------------------------------------------
+//
+// Steps.
+//
+// A retry of an operation with steps runs its function again. Each step is an ordinary record, so a finished one
+// returns its stored result. The node ties the steps to their operation, and refuses those of an older attempt.
+//
+// If a step may have happened, or onced cannot run it, the operation is stopped. The handler can catch the error, but
+// its response is discarded, because it would become the final result of an operation that is not finished.
+
+/** @import { Backend, Ending, Identity, Refusal, Settings } from './types.cjs' */
+
+/**
+ * @typedef {object} Stop why an operation is stopped
+ * @property {string} step
+ * @property {string} reason for the record
+ * @property {unknown} error for the caller of once
+ * @property {Error} problem for an HTTP client
+ * @property {number} [token] of the step's attempt, if its outcome is unknown
+ */
+
+const stepScope = 'onced:step'
+const stepOptions = { lookup: undefined, onLapse: 'hold', timeout: undefined }
+
+/**
+ * Returns the key of a step. It has the form of a random UUID, which providers accept as an idempotency key.
+ * @param {string} seed
+ * @param {string} name
+ * @returns {string}
+ */
+function stepKey(seed, name) {
+  const bytes = createHash('sha256').update(`${seed}\n${name}`).digest().subarray(0, 16)
+  bytes[6] = bytes[6] & 0x0f | 0x40
+  bytes[8] = bytes[8] & 0x3f | 0x80
+  return bytes.toString('hex').replace(/^(.{8})(.{4})(.{4})(.{4})/, '$1-$2-$3-$4-')
+}
+
+/** Step is the record of one step. */
+class Step extends Operation {
+  /**
+   * @param {SteppedOperation} operation
+   * @param {string} name
+   * @param {unknown} options
+   */
+  constructor({ client, settings, id, token, seed }, name, options) {
+    const { lease, timeLimit, log = client.log } = settings
+    const { lookup, onLapse, timeout } = readOperationOptions(options, { ...stepOptions, timeout: timeLimit })
+    super(client, {
+      scope: stepScope, lease, wait: 0, onLapse, timeout, lookup: lookup && new Lookup(lookup, { log, byAccount: true }),
+    }, { key: stepKey(seed, name), account: id.account, fingerprint: '', tag: '' })
+    this.fields = { step: { name, key: id.key, scope: settings.scope, token } }
+  }
+
+  /** The operation announces its unknown step. */
+  announce() {}
+}
+
+/** SteppedOperation is an operation that has effects only in its steps. */
+class SteppedOperation extends Operation {
+  /** @type {Stop | undefined} */
+  stoppedBy
+  /** @type {Set<string>} */
+  #names = new Set()
+  /** @type {Set<Promise<unknown>>} */
+  #running = new Set()
+  #hasEnded = false // The handler has ended, so no step can start.
+  #isDecided = false // A late step cannot stop the operation anymore.
+  #hasStarted = false // A step of this attempt has a record.
+
+  /**
+   * @param {Backend} client
+   * @param {Settings} settings
+   * @param {Identity} id
+   */
+  constructor(client, settings, id) {
+    super(client, settings, id)
+    this.fields = { steps: true, onLapse: undefined }
+  }
+
+  get mayHaveRunBefore() {
+    return this.#hasStarted || this.attempt > 1
+  }
+
+  reservation() {
+    return { ...super.reservation(), step: this.#step.bind(this) }
+  }
+
+  /**
+   * Waits for the steps that still run. Returns why the operation is stopped, if it is.
+   * @param {number} [limit] in milliseconds
+   * @returns {Promise<Stop | undefined>}
+   */
+  async endSteps(limit) {
+    this.#hasEnded = true
+    const ends = Promise.allSettled(this.#running)
+    await (limit === undefined ? ends : within(limit, ends))
+    this.#isDecided = true
+    return this.stoppedBy
+  }
+
+  /** @param {Ending} ending */
+  async record(ending) {
+    if (this.stoppedBy) return super.record({ outcome: 'unknown', reason: this.stoppedBy.reason })
+    if (ending.outcome === 'not-executed' && this.#hasStarted) {
+      return super.record({ outcome: 'unknown', reason: `the operation gave up after a step: ${ending.reason}` })
+    }
+    const task = {} // delays a shutdown until the second call, too
+    shutdown.begin(task)
+    try {
+      const result = await super.record(ending)
+      // The node refuses a result while a step of any attempt may be running, or may have happened.
+      if (ending.outcome === 'executed' && ['outcome_unknown', 'request_in_progress'].includes(result.refusal?.code)) {
+        await super.record({ outcome: 'unknown', reason: 'the operation ended while a step was running or unknown' })
+      }
+      return result
+    } finally {
+      shutdown.end(task)
+    }
+  }
+
+  /** @param {{ attempt: number, token?: number, reason: string }} unknown */
+  announce(unknown) {
+    if (!this.stoppedBy) return super.announce(unknown)
+    const { step, token = unknown.token } = this.stoppedBy
+    announceUnknown(this, { key: this.id.key, ...this.options, step, attempt: unknown.attempt, reason: unknown.reason }, token)
+  }
+
+  /**
+   * @param {string} name
+   * @param {(reservation: object) => unknown} fn
+   * @param {unknown} [options]
+   * @returns {Promise<unknown>}
+   */
+  async #step(name, fn, options) {
+    if (this.stoppedBy) throw this.stoppedBy.error
+    let step
+    try {
+      checkName('the name of a step', name)
+      checkFunction('step', fn)
+      if (this.#hasEnded) throw new Error(`onced: the step "${name}" comes after the end of its operation; await it earlier`)
+      if (this.#names.has(name)) throw new Error(`onced: the step "${name}" is repeated; give each step its own name`)
+      this.#names.add(name)
+      step = new Step(this, name, options)
+    } catch (error) {
+      throw this.#stop(String(name).slice(0, 64), 'is not used correctly', error)
+    }
+    const running = this.#run(step, name, fn)
+    this.#running.add(running)
+    return running.finally(() => this.#running.delete(running))
+  }
+
+  /**
+   * @param {Step} step
+   * @param {string} name
+   * @param {(reservation: object) => unknown} fn
+   * @returns {Promise<unknown>}
+   */
+  async #run(step, name, fn) {
+    let hasThrown = false
+    try {
+      const result = await perform(step, async ({ key, attempt, token, signal }) => {
+        this.#hasStarted = true
+        try {
+          return await fn({ key, attempt, token, signal })
+        } catch (error) {
+          hasThrown = true
+          const isUnknown = !(error instanceof NotExecuted) && step.settings.onLapse === 'hold'
+          throw isUnknown ? this.#stop(name, 'has failed, and may have happened', error, { token }) : error
+        }
+      })
+      this.#hasStarted = true
+      return result
+    } catch (error) {
+      if (hasThrown) throw error
+      if (!(error instanceof OncedError)) throw this.#stop(name, 'is not used correctly', error)
+      throw this.#stopAfterRefusal(name, /** @type {any} */ (error))
+    }
+  }
+
+  /**
+   * Stops the operation with an error that describes the operation, and not the record of a step.
+   * @param {string} name
+   * @param {Refusal} refusal
+   * @returns {unknown}
+   */
+  #stopAfterRefusal(name, refusal) {
+    const { code, record, retryAfter = 1 } = refusal
+    name = record?.step?.name ?? name // Another step can be the obstacle.
+    const isRunning = code === 'request_in_progress'
+    const isUnknown = code === 'outcome_unknown' && refusal.fromNode
+    const what = isRunning ? 'is still running' : isUnknown ? 'may have happened' : `could not finish (${code})`
+    const isFinal = isUnknown && refusal.retry === 'stop' || code === 'response_not_kept'
+    const advice = isFinal ? { retry: 'stop' } : { retry: 'same_key', retry_after: retryAfter }
+    const error = new OncedError(isRunning ? code : 'outcome_unknown', `the step "${name}" ${what}`, advice)
+    Object.assign(error, { cause: refusal })
+    return this.#stop(name, what, error, { problem: error, token: isUnknown ? record?.token : undefined })
+  }
+
+  /**
+   * Stops the operation, unless it is stopped already. Returns the error.
+   * @param {string} step
+   * @param {string} what has happened to the step
+   * @param {unknown} error
+   * @param {{ problem?: Error, token?: number }} more
+   * @returns {unknown}
+   */
+  #stop(step, what, error, { problem = outcomeUnknown(true), token } = {}) {
+    if (this.stoppedBy || this.#isDecided) return error
+    const reason = `the step ${JSON.stringify(step)} ${what}`
+    const { log = this.client.log } = this.settings
+    this.stoppedBy = { step, reason, error, problem, token }
+    log.warn(`onced: the operation with the key ${JSON.stringify(this.id.key)} is stopped, because ${reason}:`,
+      error === problem ? String(problem.cause) : error)
+    return error
+  }
+}
+
+/**
+ * @param {Backend} client
+ * @param {Settings} settings
+ * @param {Identity} id
+ * @returns {Operation}
+ */
+const newOperation = (client, settings, id) => new (settings.steps ? SteppedOperation : Operation)(client, settings, id)
+
+// ---- tags.cjs -------------------------------------------------------------------------------------------------------
+//
+// Tags.
+//
+// The rule for a fingerprint cannot change, because services of two releases must replay each other's records. Where it
+// misses a difference, such as the prefix of a mounted Koa application, a second fingerprint covers the whole request.
+// Its beginning is the tag, which is stored at the end of the record's owner. If a record has another tag than the
+// request, that is a conflict. If it has the same one, the request is a retry (spec §3.6).
+
+/**
+ * Returns the tag of a fingerprint.
+ * @param {string} content
+ * @returns {string}
+ */
+const tagOf = content => '~' + content.slice('f1:'.length).slice(0, 22)
+
+/**
+ * Returns the fingerprint and the tag for the request of Client.once.
+ * @param {unknown} request
+ * @returns {{ fingerprint: string, tag: string, needsTag: boolean }}
+ */
+function identifyValue(request) {
+  const fields = { method: '', path: '', query: '', types: ['application/json'] }
+  const digest = text => fingerprint({ ...fields, body: Buffer.from(text) })
+  const encode = types => JSON.stringify(request, (_, value) => {
+    const type = extraTypeOf(value)
+    if (!types.includes(type)) return value
+    const items = ['Map', 'Set'].includes(type) && Array.from(value, item => identifyValue([item]).tag).sort()
+    return { ['\0' + type]: items || String(value) }
+  })
+  const text = encode(['BigInt'])
+  const wholeText = encode(['BigInt', 'Map', 'Set', 'NaN', 'Infinity', '-Infinity'])
+  const content = digest(text)
+  const tag = tagOf(wholeText === text ? content : digest(wholeText))
+  const needsTag = request !== null && /\{\}|null/.test(text) // JSON turns the other types into these values.
+  return { fingerprint: content, tag, needsTag }
+}
+
+// ---- once.cjs -------------------------------------------------------------------------------------------------------
+//
+// Client.once and Client.lookup.
+
+/** @import { Backend, Find } from './types.cjs' */
+
+/** The property with the name and the scope of a function that Client.lookup has returned. */
+const registeredAs = Symbol.for('onced.lookup')
+
+/**
+ * Runs fn once for each key, and returns its result.
+ * @param {Backend} client
+ * @param {string} key
+ * @param {(reservation: object) => unknown} fn
+ * @param {{ request?: unknown, account?: unknown }} options
+ * @returns {Promise<unknown>}
+ */
+async function runOnce(client, key, fn, { request = null, account, ...options } = {}) {
+  checkFunction('once', fn)
+  const settings = readOperationOptions(options, operationOptions)
+  if (settings.lookup) {
+    const { name, scope = settings.scope } = settings.lookup[registeredAs] ?? {}
+    if (scope !== settings.scope) {
+      throw new TypeError(`onced: the lookup has the scope ${JSON.stringify(scope)}, but the call has ` +
+        `${JSON.stringify(settings.scope)}; pass the same scope to client.lookup and to once`)
+    }
+    settings.lookup = new Lookup(settings.lookup, { log: client.log, name, byAccount: settings.lookupByAccount })
+  }
+  return perform(newOperation(client, settings, { key, account: accountOf(account), ...identifyValue(request) }), fn)
+}
+
+/**
+ * Starts background lookups with a function, and returns the value for the option lookup of once.
+ * @param {Backend} client
+ * @param {string} name
+ * @param {Find} find
+ * @param {{ scope?: string }} [options]
+ * @returns {Find & { close(): Promise<void> }}
+ */
+function registerLookup(client, name, find, options) {
+  checkFunction('lookup', find)
+  const { scope } = readOptions(options, { scope: '' })
+  const close = register(client, new Lookup(find, { log: client.log, name }), scope)
+  return Object.assign(find.bind(undefined), { close, [registeredAs]: { name, scope } })
+}
+
+// ---- client.cjs -----------------------------------------------------------------------------------------------------
+//
+// The client of the HTTP API.
+
+const reportTimeout = 2000
+
+/**
+ * Client calls the nodes of a cluster. It repeats each call on one node after the other until the outcome is known. The
+ * results are the JSON of the API (spec §5).
+ */
+class Client {
+  #current = 0 // the index of the node that gets the next call
+  #reportsTo = 0 // the index of the node that gets the next report
+  #searching = false // for the leader
+  #cancels = new Set()
+  #binding
+  // Idle connections are closed before a node does so. Otherwise, it could close one that is about to be used.
+  #agents = [http, https].map(({ Agent }) => new Agent({ keepAlive: true, timeout: 60_000 }))
+
+  constructor(options) {
+    const { nodes, token, clusterId, log, timeout, onUnknown } = readOptions(options, clientOptions)
+    this.nodes = parseNodes(nodes ?? (process.env.ONCED_NODES || 'http://127.0.0.1:8480'))
+    this.token = token ?? process.env.ONCED_TOKEN
+    this.log = log
+    this.realm = String(this.nodes.map(({ host, port }) => `${host}:${port}`).sort())
+    Object.assign(this, { timeout, onUnknown })
+    const pin = clusterId || process.env.ONCED_CLUSTER_ID?.trim()
+    this.#binding = new Binding(this.nodes, pin, log, (request, limit) => this.#send(request, limit))
+  }
+
+  /** @returns {string | undefined} the ID of the cluster in use, once it is chosen */
+  get clusterId() {
+    const { name } = this.#binding
+    return name === unknownCluster ? undefined : name
+  }
+
+  /** Reserves a key. The result is a reservation or, if replayed is true, the stored response. */
+  async reserve(key, { scope, account, wait = 0, fingerprint = '', owner = randomUUID(), ...more } = {}) {
+    const sent = performance.now()
+    const maxWait = milliseconds('wait', wait)
+    const body = left => ({ fingerprint, owner, ...apiFields(more), wait: `${left}ms` })
+    const isValid = ({ token, replayed, response, question }) => {
+      return question ? more.lookup && question.token > 0 : replayed ? response : token > 0
+    }
+    try {
+      const result = await this.#call(key, 'reserve', body, { scope, account }, isValid, { wait: maxWait })
+      if (result.question) return result
+      if (!result.replayed && !this.#binding.hold(reservationOf(key, result.token, { scope }))) {
+        // A holder on a replaced node has the same token. The next reservation gets another one, and needs a new owner.
+        await this.#call(key, 'release', () => ({ token: result.token }), { scope, account })
+        return await this.reserve(key, { ...more, scope, account, wait, fingerprint, owner: 'r' + owner })
+      }
+      if (result.repeated && performance.now() - sent > milliseconds('lease', more.lease ?? '30s') / 2) {
+        const late = new OncedError('unavailable', 'the lease may have ended before the reservation arrived')
+        throw Object.assign(late, { uncertain: true })
+      }
+      return result
+    } catch (error) {
+      if (error.uncertain) this.#cancel(key, owner, { scope, account })
+      throw explainRefusal(error)
+    }
+  }
+
+  /** Records how an operation ended: with a response { status, headers, body }, or { outcome: 'unknown', reason }. */
+  complete(key, token, response, options) {
+    return this.#end(key, token, 'complete', () => ({ token, ...completion(response) }), options)
+  }
+
+  /** Makes the key unused again, because nothing happened. */
+  release(key, token, options) {
+    return this.#end(key, token, 'release', () => ({ token }), options)
+  }
+
+  async #end(key, token, name, body, options) {
+    const held = reservationOf(key, token, options)
+    const result = await this.#call(key, name, body, options, undefined, { held })
+    this.#binding.drop(held)
+    return result
+  }
+
+  /** Starts a new lease. */
+  renew(key, token, { lease, timeout, ...options } = {}) {
+    const body = () => ({ token, ...apiFields({ lease }) })
+    const held = reservationOf(key, token, options)
+    return this.#call(key, 'renew', body, options, result => result.lease_expires_at, { timeout, held })
+  }
+
+  /** Returns the record of a key. */
+  get(key, options) {
+    return this.#call(key, '', undefined, options)
+  }
+
+  /** Runs fn once for each key, and returns its result. Later calls return the stored result. */
+  once(key, fn, options) {
+    return runOnce(this, key, fn, options)
+  }
+
+  /** Starts background lookups with a function, and returns the value for the option lookup of once. */
+  lookup(name, find, options) {
+    return registerLookup(this, name, find, options)
+  }
+
+  /** Returns the keys that the cluster wants to be looked up. The signal ends the call. */
+  questions(body, background) {
+    const requests = () => this.#requestsTo('/v1/lookups', body)
+    const isValid = result => parseDuration(String(result.poll_after)) >= 0
+    return this.#call('', '', undefined, undefined, isValid, { requests, background, timeout: tryTimeout })
+  }
+
+  /** Sends the result of a lookup. */
+  answer({ key, token }, { outcome, reason, response }, options, background) {
+    const body = () => ({ token, outcome, reason, ...response && completion(response) })
+    const timeout = Math.min(this.timeout, callTimeout)
+    return this.#call(key, 'answer', body, options, undefined, { background, timeout })
+  }
+
+  /** Stops its lookups, waits for calls in the background, and closes the connections. */
+  async close() {
+    stopLookups(this)
+    await Promise.all(this.#cancels)
+    for (const agent of this.#agents) agent.destroy()
+  }
+
+  /** Returns the same request for each node. */
+  requests(key, call, body, { scope, account } = {}) {
+    const flaw = flawOf(key) // Otherwise, all messages without an ID would share the key "undefined".
+    if (flaw) throw new OncedError('idempotency_key_invalid', `the key is ${flaw}; expected a string`)
+    if (!/^[\x20-\x7e]{1,255}$/.test(key)) {
+      throw new OncedError('idempotency_key_invalid', 'a key has 1 to 255 printable ASCII characters')
+    }
+    // Proxies would resolve the keys "." and "..".
+    const name = encodeURIComponent(key).replace(/^\.+$/, dots => '%2E'.repeat(dots.length))
+    const path = `/v1/keys/${name}${call && '/' + call}${scope ? '?scope=' + encodeURIComponent(scope) : ''}`
+    return this.#requestsTo(path, body, account)
+  }
+
+  #requestsTo(path, body, account) {
+    const headers = { 'content-type': 'application/json', 'onced-cluster': this.#binding.name }
+    if (this.token) headers.authorization = `Bearer ${this.token}`
+    const tenant = accountOf(account)
+    if (tenant) headers['onced-tenant'] = tenantOf(tenant)
+    const request = { method: body ? 'POST' : 'GET', path, headers, body: body && JSON.stringify(body) }
+    return this.nodes.map(node => ({ ...node, ...request }))
+  }
+
+  /** Like requests, for a process that exits and cannot check the nodes anymore. */
+  lastRequests(key, call, body, options) {
+    if (body.token && !this.#binding.hold(reservationOf(key, body.token, options))) return []
+    return this.requests(key, call, body, options).filter((_, index) => !this.#binding.isForeign(index))
+  }
+
+  /**
+   * Returns the requests that report counts of observed requests, for each node that may belong to the cluster.
+   * @param {{ route: string, result: string, count: number }[]} observed
+   * @returns {object[]}
+   */
+  reportRequests(observed) {
+    return this.#requestsTo('/v1/reports', { observed }).filter((_, index) => !this.#binding.isForeign(index))
+  }
+
+  /**
+   * Sends such counts to one node, once. Returns whether it has accepted them. If not, the next call tries another one.
+   * @param {{ route: string, result: string, count: number }[]} observed
+   * @returns {Promise<boolean>}
+   */
+  async report(observed) {
+    await this.#binding.bind()
+    const index = this.#reportsTo
+    const request = this.#requestsTo('/v1/reports', { observed })[index]
+    const { status } = await this.#binding.call(index, request, reportTimeout)
+    if (status !== 204) this.#reportsTo = (index + 1) % this.nodes.length
+    return status === 204
+  }
+
+  /**
+   * Sends a call until a node accepts or refuses it. isValid checks that a response is from a node. held is the
+   * reservation whose token the call has. A call with the signal background ends with it, logs nothing, and does not
+   * keep the process alive.
+   */
+  async #call(key, name, body, options, isValid = record => record.key, more = {}) {
+    const { wait = 0, timeout = this.timeout, held, background } = more
+    const { requests = wait => this.requests(key, name, body?.(wait), options) } = more
+    const waitUntil = performance.now() + wait
+    const deadline = waitUntil + timeout
+    const first = this.#current
+    const nodes = this.nodes.map((_, i) => ({ index: (first + i) % this.nodes.length, tries: 0, notBefore: 0 }))
+    let uncertain = false // An earlier try may have taken effect, or still can.
+    let reason
+    let foreign // why a node of another cluster has refused, which says more than later failures
+    const awaitChoice = async survey => {
+      const detail = await within(deadline - performance.now(), survey, Boolean(background))
+      if (!detail) return
+      throw Object.assign(new OncedError('unavailable', detail, { retry_after: 1 }), { uncertain, fromNode: true })
+    }
+    if (!this.clusterId) {
+      requests(0) // Invalid arguments must not wait for the cluster.
+      reason = 'no node has named its cluster'
+      await awaitChoice(this.#binding.bind())
+    }
+    for (;;) {
+      const now = performance.now()
+      const node = nodes.find(node => node.notBefore <= now) ?? [...nodes].sort((a, b) => a.notBefore - b.notBefore)[0]
+      if (Math.max(node.notBefore, now) >= deadline || background?.aborted) break
+      if (node.notBefore > now) await sleep(node.notBefore - now, Boolean(background))
+      const waitLeft = Math.max(0, Math.floor(waitUntil - performance.now()))
+      const left = deadline - waitLeft - performance.now()
+      // Leave time for the nodes that have not been tried.
+      const limit = Math.min(tryTimeout, nodes.filter(node => !node.tries).length > 1 ? left / 2 : left)
+      const request = requests(waitLeft)[node.index]
+      if (background) request.signal = background
+      if (held && !this.#binding.hold(held)) {
+        const error = new OncedError('stale_token', 'the reservation was made in a cluster that another one has replaced')
+        throw Object.assign(error, { uncertain, fromNode: true })
+      }
+      const result = await this.#binding.call(node.index, request, Math.max(limit, 50) + waitLeft)
+      if (result.role === 'follower' && !background) this.#findLeader(node.index)
+      if (result.status < 300 && result.json && isValid(result.json)) return result.json
+      const error = errorOf(result)
+      if (error) throw Object.assign(error, { uncertain })
+      uncertain ||= !result.unsent
+      reason = `${request.host}:${request.port}: ${result.error ?? result.json?.detail ?? `status ${result.status}`}`
+      if (result.refusal) {
+        if (this.clusterId && result.refusal.identity.cluster) foreign = reason
+        await awaitChoice(this.#binding.rebind(node.index, result.refusal))
+        if (result.refusal.named !== this.#binding.name) { // The earlier tries were meant for another cluster.
+          for (const other of nodes) Object.assign(other, { tries: 0, notBefore: 0 })
+          foreign = undefined
+          continue
+        }
+      }
+      const delay = Math.min(50 * 2 ** node.tries++, 1000) * (1 + Math.random()) / 2
+      node.notBefore = performance.now() + Math.max(delay, 1000 * (result.json?.retry_after ?? 0))
+      if (this.nodes.length > 1 && this.#current === node.index) {
+        this.#current = (node.index + 1) % this.nodes.length
+        if (!background) this.log.warn(`onced: switching to another node, because a call failed: ${reason}`)
+      } else if (this.nodes.length === 1 && node.tries === 1 && !background) { // Developers need the error early.
+        const isDown = result.unsent && !result.refusal
+        const hint = isDown ? '. Start it with "onced serve", or set ONCED_NODES to the address of a node.' : ''
+        this.log.warn(`onced: a call to the node failed; trying again: ${reason}${hint}`)
+      }
+    }
+    if (foreign && foreign !== reason) reason += `; ${foreign}`
+    const error = new OncedError('unavailable', `no node processed the call in time: ${reason}`, { retry_after: 1 })
+    throw Object.assign(error, { uncertain, fromNode: true })
+  }
+
+  /**
+   * Sends a request once. If it has the index of a node instead of an address, it is a probe on a new connection. If it
+   * has a signal, it runs in the background, and does not keep the process alive.
+   */
+  #send({ body, index, ...options }, timeout) {
+    const isProbe = index !== undefined
+    if (isProbe) Object.assign(options, this.nodes[index])
+    if (isProbe && this.token) options.headers = { authorization: `Bearer ${this.token}` }
+    return new Promise(resolve => {
+      let unsent = true
+      const fail = error => resolve({ error: error.message || error.code, unsent })
+      const isSecure = options.protocol === 'https:'
+      const agent = !isProbe && this.#agents[Number(isSecure)]
+      const request = (isSecure ? https : http).request({ ...options, agent }, response => {
+        const chunks = []
+        response.on('data', chunk => chunks.push(chunk)).on('error', fail).on('end', () => {
+          const { statusCode: status, headers: { 'onced-role': role, 'content-type': type } } = response
+          const json = parseObject(Buffer.concat(chunks))
+          resolve({ status, role, type, json, identity: identityOf(response.headers, status === 503 && json?.cluster) })
+        })
+      })
+      const transferTime = (body?.length ?? 0) / 256 // at 256 KB per second
+      const timer = setTimeout(() => request.destroy(new Error('no response in time')), timeout + transferTime)
+      if (options.signal) timer.unref()
+      request.on('error', fail).on('close', () => clearTimeout(timer)).on('socket', socket => {
+        if (options.signal) socket.unref()
+        if (socket.connecting) socket.once('connect', () => { unsent = false })
+        else unsent = false
+      })
+      request.end(body)
+    })
+  }
+
+  /** Searches for the leader in the background, because a follower has to forward calls. */
+  async #findLeader(follower) {
+    if (this.#searching || this.nodes.length === 1 || this.#current !== follower) return
+    this.#searching = true
+    await Promise.all(this.requests('-', '').map(async (request, i) => {
+      const { role } = await this.#binding.call(i, { ...request, path: '/readyz' }, 1000)
+      if (role === 'leader' && this.#current === follower) this.#current = i
+    }))
+    setTimeout(() => { this.#searching = false }, 1000).unref()
+  }
+
+  /** Cancels a reserve that may have taken effect, so that no reservation remains. */
+  #cancel(key, owner, options) {
+    const task = { lastCalls: () => this.lastRequests(key, 'release', { owner }, options) }
+    shutdown.begin(task)
+    const cancel = this.#call(key, 'release', () => ({ owner }), options, undefined, { timeout: cancelTimeout })
+      .catch(error => this.log.warn(`onced: a reservation can remain until its lease ends: ${error}`))
+      .finally(() => {
+        this.#cancels.delete(cancel)
+        shutdown.end(task)
+      })
+    this.#cancels.add(cancel)
+  }
+}
+
+// ---- memory.cjs -----------------------------------------------------------------------------------------------------
+//
+// A client for unit tests that keeps its records in memory.
+//
+// It replaces the calls of the API, so the middleware, once, lookups, and steps run the same code as with a cluster. No
+// time passes for it: leases and records do not expire, and "not found" counts at once.
+
+/** @import { Answer, KeyRecord, Place, Question } from './types.cjs' */
+
+/**
+ * @typedef {object} Entry
+ * @property {KeyRecord} record
+ * @property {boolean} [isResumable] It was reserved with steps.
+ * @property {boolean} [isAsked] A lookup is running.
+ * @property {boolean} [hasFailed] A lookup has settled nothing, so the next reserve, which is its caller's, is refused.
+ * @property {Set<Entry>} [steps] those that are not released; undefined until the first one starts
+ * @property {Entry} [operation] of a step
+ * @property {(() => void)[]} waiters
+ */
+
+/** @type {(tenant: string, scope: string, key: string, fingerprint: string) => string} */
+const stepSeed = (...parts) => createHash('sha256').update(['onced step v1', ...parts].join('\n')).digest('hex')
+
+/** @type {(code: string, detail: string, entry?: Entry, retry?: string) => Error} */
+function memoryRefusal(code, detail, entry, retry) {
+  return Object.assign(new OncedError(code, detail, { retry }), { record: structuredClone(entry?.record), fromNode: true })
+}
+
+/** @type {(entry: Entry, hasLookup?: boolean) => Error} returns the refusal for a record that is running or unknown */
+function unsettled(entry, hasLookup = Boolean(entry.record.lookup)) {
+  if (entry.record.state === 'in_progress' || entry.isAsked) {
+    return memoryRefusal('request_in_progress', 'the first request with this key is still running', entry)
+  }
+  const retry = hasLookup || entry.isResumable ? 'same_key' : 'stop'
+  return memoryRefusal('outcome_unknown', 'the operation may have happened', entry, retry)
+}
+
+/** @type {(operation: Entry, states: string[], except?: Entry) => void} throws if a step without retry has such a state */
+function checkSteps({ steps = new Set() }, states, except) {
+  const step = [...steps].find(one => one !== except && one.record.on_lapse !== 'retry' && states.includes(one.record.state))
+  if (step) throw unsettled(step)
+}
+
+class MemoryClient extends Client {
+  /** @type {Map<string, Entry>} */
+  #entries = new Map()
+  /** @type {Set<string>} */
+  #staged = new Set()
+  #lastToken = 0
+
+  /** @param {unknown} [options] */
+  constructor(options) {
+    const settings = readOptions(options, { log: console, onUnknown: undefined })
+    super({ ...settings, nodes: 'http://memory.invalid', clusterId: '0'.repeat(32) })
+    this.realm = randomUUID()
+    Object.assign(this, { questions: undefined })
+  }
+
+  /**
+   * Makes the next request with a key, or with that step of it, find an unknown outcome.
+   * @param {string} key
+   * @param {Place & { step?: string }} [options]
+   */
+  stageUnknown(key, { account, ...options } = {}) {
+    const { scope, step } = readOptions(options, { scope: '', step: undefined })
+    this.#staged.add(this.#idOf(key, { scope, account }) + (step === undefined ? '' : checkName('the name of a step', step)))
+  }
+
+  /**
+   * @param {string} key
+   * @param {any} options the fields of the call
+   * @returns {Promise<any>}
+   */
+  async reserve(key, options = {}) {
+    const { scope = '', account, fingerprint = '', wait = 0, lookup, steps, step } = options
+    const id = this.#idOf(key, options)
+    const operation = step && this.#held(step.key, step.token, { scope: step.scope, account }, ['in_progress'])
+    if (this.#staged.delete(step ? this.#idOf(step.key, { scope: step.scope, account }) + step.name : id)) {
+      this.#change(this.#start(key, options, operation), { state: 'unknown', unknown_reason: 'it was staged' })
+    }
+    const entry = this.#entries.get(id)
+    if (entry) {
+      const { record, record: { state, response, token, attempt, request } } = entry
+      if (record.fingerprint !== fingerprint) {
+        throw memoryRefusal('idempotency_conflict', 'the key was first used for a different request', entry)
+      }
+      if (state === 'completed') return { outcome: 'replayed', replayed: true, response: structuredClone(response) }
+      if (state === 'in_progress' || entry.isAsked) {
+        const limit = milliseconds('wait', wait)
+        const hasChanged = limit > 0 && await within(limit, new Promise(resolve => entry.waiters.push(() => resolve(true))))
+        if (hasChanged) return this.reserve(key, options)
+        throw unsettled(entry)
+      }
+      const isTakenOver = entry.isResumable ? steps : record.on_lapse === 'retry'
+      if (!isTakenOver) {
+        const mayAsk = lookup && !entry.isResumable && !entry.hasFailed
+        entry.hasFailed = false
+        if (!mayAsk) throw unsettled(entry, Boolean(lookup))
+        entry.isAsked = true
+        return { outcome: 'lookup', replayed: false, question: { scope, key, token, attempt, request, within: '10s' } }
+      }
+    }
+    if (operation) checkSteps(operation, ['unknown'], entry)
+    const { record } = this.#start(key, options, operation)
+    const { token, owner, attempt, tenant } = record
+    const seed = steps && { step_seed: stepSeed(tenant, scope, String(key), fingerprint) }
+    return { outcome: 'reserved', replayed: false, repeated: false, key, token, owner, attempt, ...seed }
+  }
+
+  /** @type {(key: string, token: number, response: any, place?: Place) => Promise<KeyRecord>} */
+  async complete(key, token, response, place) {
+    const entry = this.#held(key, token, place)
+    if (response.outcome) return this.#change(entry, { state: 'unknown', unknown_reason: response.reason })
+    checkSteps(entry, ['in_progress', 'unknown'])
+    return this.#change(entry, { state: 'completed', .../** @type {object} */ (completion(response)) })
+  }
+
+  /** @type {(key: string, token: number, place?: Place) => Promise<unknown>} */
+  async release(key, token, place) {
+    const entry = this.#held(key, token, place)
+    if (entry.steps) return this.#change(entry, { state: 'unknown', unknown_reason: 'it was released after a step' })
+    this.#entries.delete(this.#idOf(key, place))
+    entry.operation?.steps?.delete(entry)
+    this.#change(entry, {})
+    return { key, state: 'absent' }
+  }
+
+  /** @type {(key: string, token: number, place?: Place) => Promise<KeyRecord>} */
+  async renew(key, token, place) {
+    return structuredClone(this.#held(key, token, place).record)
+  }
+
+  /** @type {(key: string, place?: Place) => Promise<KeyRecord>} */
+  async get(key, place) {
+    const entry = this.#entries.get(this.#idOf(key, place))
+    if (!entry) throw memoryRefusal('key_not_found', 'the key has no record')
+    return structuredClone(entry.record)
+  }
+
+  /** @type {(question: Question, answer: Answer, place: Place) => Promise<unknown>} */
+  async answer({ key, token }, { outcome, response }, place) {
+    const entry = this.#held(key, token, place)
+    entry.isAsked = false
+    entry.hasFailed = outcome === 'unknown'
+    if (outcome === 'unknown') return this.#change(entry, {})
+    return response ? this.complete(key, token, response, place) : this.release(key, token, place)
+  }
+
+  async report() {
+    return true
+  }
+
+  reportRequests() {
+    return []
+  }
+
+  lastRequests() {
+    return []
+  }
+
+  /** @type {(key: string, place?: Place) => string} */
+  #idOf(key, { scope, account } = {}) {
+    this.requests(key, '') // checks the key
+    return JSON.stringify([accountOf(account) ?? '', scope || '', String(key)])
+  }
+
+  /** @type {(key: string, token: number, place?: Place, states?: string[]) => Entry} */
+  #held(key, token, place, states = ['in_progress', 'unknown']) {
+    const entry = this.#entries.get(this.#idOf(key, place))
+    if (entry?.record.token === token && states.includes(entry.record.state)) return entry
+    throw memoryRefusal('stale_token', 'the caller no longer holds the reservation')
+  }
+
+  /** @type {(key: string, options: any, operation?: Entry) => Entry} starts the next attempt */
+  #start(key, options, operation) {
+    const { scope = '', fingerprint = '', owner = randomUUID(), onLapse, route, request, lookup, steps, step } = options
+    const id = this.#idOf(key, options)
+    const account = accountOf(options.account)
+    const entry = this.#entries.get(id) ?? /** @type {Entry} */ ({ waiters: /** @type {Entry['waiters']} */ ([]) })
+    entry.record = {
+      key: String(key), scope, tenant: account ? tenantOf(account) : 'default', state: 'in_progress', fingerprint, owner,
+      attempt: (entry.record?.attempt ?? 0) + 1, token: ++this.#lastToken, created_at: new Date().toISOString(),
+      on_lapse: onLapse, route, request: operation?.record.request ?? request, lookup, steps: entry.record?.steps,
+      step: step && { name: step.name, key: step.key, scope: step.scope },
+    }
+    this.#entries.set(id, Object.assign(entry, { isResumable: steps, operation }))
+    if (operation) {
+      (operation.steps ??= new Set()).add(entry)
+      operation.record.steps = [...new Set(operation.record.steps).add(step.name)]
+    }
+    return entry
+  }
+
+  /** @type {(entry: Entry, fields: Partial<KeyRecord>) => KeyRecord} */
+  #change(entry, fields) {
+    const record = Object.assign(entry.record, fields)
+    record.unfinished = entry.steps && record.state === 'unknown' || undefined
+    for (const wake of entry.waiters.splice(0)) wake()
+    return structuredClone(record)
+  }
+}
+
+// ---- call.cjs -------------------------------------------------------------------------------------------------------
+//
+// A call is a request as the middleware sees it, in any framework.
+
+/** Returns the parts of a request that differ between the frameworks. headers are those of earlier middleware. */
+function adapt(request, response, next) {
+  if (typeof response === 'function') { // Koa: (ctx, next)
+    const { req, res, request: parsed, _matchedRoute: route, path, originalUrl: url } = request
+    const [wholePath] = splitURL(url)
+    const prefix = wholePath.endsWith(path) ? wholePath.slice(0, -path.length) : request.mountPath
+    const headers = res.getHeaders()
+    return { framework: 'koa', request, req, res, parsed, url, prefix, route, headers, next: response }
+  }
+  const call = { request, parsed: request, headers: response.getHeaders(), next }
+  if (response.raw) {
+    const { raw: req, routeOptions, server: fastify } = request
+    const parts = { req, res: response.raw, reply: response, route: routeOptions?.url, server: fastify?.server }
+    return { ...call, ...parts, framework: 'fastify' }
+  }
+  const parts = { req: request, res: response, prefix: request.baseUrl, route: request.route?.path }
+  return { ...call, ...parts, framework: request.originalUrl ? 'express' : 'none' }
+}
+
+/** @type {WeakMap<http.IncomingMessage, Operation[]>} those that run for a request */
+const protectors = new WeakMap()
+
+/** @type {(req: http.IncomingMessage, id: { key: string, account?: string }, scope: string) => boolean} */
+const isProtected = (req, { key, account }, scope) => (protectors.get(req) ?? []).some(({ id, options }) => {
+  return id.key === key && id.account === account && options.scope === scope
+})
+
+/** @type {(call: any) => import('node:net').Server | undefined} */
+const serverOf = call => call.server ?? call.req.socket?.server
+
+/**
+ * Reports whether the client has disconnected.
+ * @param {http.IncomingMessage} req
+ * @returns {boolean}
+ */
+const hasLeft = ({ socket, aborted }) => Boolean(aborted || socket?.destroyed || socket?.writableEnded)
+
+/**
+ * PUT and DELETE requests can be repeated by definition, so they do not need a key.
+ * @type {(req: http.IncomingMessage, settings: { optional: boolean }) => boolean}
+ */
+const needsKey = (req, { optional }) => ['POST', 'PATCH'].includes(req.method) && !optional
 
 // ---- nest.cjs -------------------------------------------------------------------------------------------------------
 //
@@ -2459,6 +3396,7 @@ class HeldResponse {
   status = 0 // 0 until the handler starts its response
   onEnd = () => {} // called when the handler ends its response
   onAbort = () => {} // called when the connection is closed before that, and the handler has probably failed
+  isStopped // if set, reports whether the response will be discarded
   #call
   #maxBody
   #original = {} // the methods that are replaced
@@ -2681,7 +3619,7 @@ class HeldResponse {
   /** Starts to send the response before its end. */
   #stream() {
     const { res } = this.#call
-    if (misleads(this.status, this.outcome)) { // The client will get an error instead.
+    if (misleads(this.status, this.outcome) || this.isStopped?.()) { // The client will get an error instead.
       this.#chunks = []
       return
     }
@@ -3337,34 +4275,96 @@ class TappedResponse {
   }
 }
 
+// ---- setup.cjs ------------------------------------------------------------------------------------------------------
+//
+// Turns the options of a middleware into its settings, its client, and its background lookups.
+
+/** @import { Settings } from './types.cjs' */
+
+/**
+ * @param {any} options
+ * @returns {{ settings: any, client: Client, close(): Promise<void> }}
+ */
+function setUp(options) {
+  const settings = readOperationOptions(options, middlewareOptions)
+  settings.navigationWait = (options?.wait ?? undefined) === undefined ? navigationWait : settings.wait
+  if (settings.key) settings.scope = settings.scope ? `${settings.scope} ${functionScope}` : functionScope
+  checkOptions(settings)
+  const { nodes, token, clusterId, lookup: find, lookupName: name, lookupByAccount: byAccount } = settings
+  const client = settings.client ?? new Client({ nodes, token, clusterId, log: settings.log, timeout: callTimeout })
+  const log = settings.log = options?.log ?? client.log
+  const encode = (/** @type {unknown} */ found) => foundResponse(found, settings)
+  settings.lookup = find && settings.mode !== 'observe' ? new Lookup(find, { log, name, byAccount, encode }) : undefined
+  const unregister = settings.lookup && register(client, settings.lookup, settings.scope)
+  const close = async () => {
+    await unregister?.()
+    if (!settings.client) await client.close()
+  }
+  return { settings, client, close }
+}
+
+/** @param {any} settings */
+function checkOptions({ client, nodes, token, clusterId, lookup, lookupName }) {
+  const [, flaw] = [
+    [client !== undefined && typeof client.reserve !== 'function', 'client is not a Client or a MemoryClient'],
+    [client && (nodes ?? token ?? clusterId), 'client cannot be combined with nodes, token, or clusterId; set them on it'],
+    [lookup?.[registeredAs], 'the result of client.lookup is for once; give the middleware a function and a lookupName'],
+    [lookupName !== undefined && !lookup, 'lookupName requires lookup'],
+    [lookup && lookupName === undefined, 'lookup requires lookupName, a name that all instances of this service share ' +
+      "and that nothing else in the cluster uses, such as 'shop/charge'"],
+  ].find(([applies]) => applies) ?? []
+  if (flaw) throw new TypeError(`onced: ${flaw}`)
+}
+
+/**
+ * Returns an error if a middleware has a lookup or steps, but an outer one without them already protects the request.
+ * @param {{ settings: Settings }[]} outer the operations that run for the request
+ * @param {Settings} inner
+ * @returns {Error | undefined}
+ */
+function checkNesting(outer, { lookup, steps }) {
+  if (!lookup && !steps || outer.length === 0) return undefined
+  if (outer.some(({ settings }) => steps ? settings.steps : settings.lookup?.find === lookup?.find)) return undefined
+  return new Error(`the option ${steps ? 'steps' : 'lookup'} would have no effect, because an earlier onced() already ` +
+    'protects this request; leave this route out of the earlier one')
+}
+
 // ---- middleware.cjs -------------------------------------------------------------------------------------------------
 //
 // The middleware.
 
 /** Returns a middleware that runs the next handler once for each idempotency key. */
 function onced(options) {
-  const settings = readOptions(options, middlewareOptions)
-  settings.navigationWait = (options?.wait ?? undefined) === undefined ? navigationWait : settings.wait
-  if (settings.key) settings.scope = settings.scope ? `${settings.scope} ${functionScope}` : functionScope
-  const { nodes, token, clusterId, log } = settings
-  const client = new Client({ nodes, token, clusterId, log, timeout: callTimeout })
+  const { settings, client, close } = setUp(options)
+  const { log } = settings
   const observer = settings.mode === 'observe' && new Observer(client, settings)
   const handle = observer ? call => observer.observe(call) : call => protect(call, client, settings)
   let isSilent = !settings.account // All callers share their keys, and nobody has said so.
   if (settings.account === 'shared') settings.account = undefined
   noteArrivals(Boolean(settings.key))
-  return function oncedMiddleware(request, response, next) {
+  return Object.assign(oncedMiddleware, { close })
+
+  function oncedMiddleware(request, response, next) {
     const call = { ...adapt(request, response, next), middleware: oncedMiddleware }
     // The middleware can be used twice. The key of a header does not replace that of a function.
-    const applies = appliesTo(call.req, settings) && (settings.key || !call.request.onced)
+    const isInner = !settings.key && call.request.onced
+    const applies = appliesTo(call.req, settings) && !isInner
     if (applies && isSilent) isSilent = !warnOfSharedKeys(call.req, log)
-    const done = applies ? handle(call) : pass(call)
+    const done = applies ? handle(call) : isInner ? passInner(call, settings) : pass(call)
     if (call.framework === 'koa') return done // Other frameworks would take the end of a promise for a call of next.
   }
 }
 
 /** @type {(call: { next: Function }) => Promise<unknown>} */
 const pass = async call => call.next()
+
+/** Passes a request on that an outer middleware protects. */
+async function passInner(call, settings) {
+  const error = checkNesting(protectors.get(call.req) ?? [], settings)
+  if (!error) return call.next()
+  const response = refusal(error, call.req, settings.log)
+  answer(call, { ...response, headers: { ...response.headers, 'onced-outcome': 'not-executed' } })
+}
 
 /**
  * Reports whether a request needs a key, or can have one.
@@ -3399,8 +4399,9 @@ async function protect(call, client, settings) {
   let operation
   try {
     const id = await identify(call, settings)
-    if (!id || isProtected(call.req, id, settings.scope)) return pass(call) // Its errors are not caught here.
-    operation = new Operation(client, settings, id)
+    if (!id) return pass(call) // Its errors are not caught here.
+    if (isProtected(call.req, id, settings.scope)) return passInner(call, settings)
+    operation = newOperation(client, settings, id)
     if (observations.has(call.req)) await observations.get(call.req).stepAside(operation)
     delayClose(serverOf(call), operation)
     const stored = await operation.reserve(isNavigation(call.req) ? settings.navigationWait : settings.wait)
@@ -3424,8 +4425,10 @@ async function run(call, operation, settings) {
   const timer = setTimeout(() => {
     giveUp(`no response after ${timeout / 1000} seconds`)
     held.expire()
+    if (settings.lookup || settings.steps) operation.expire() // Another attempt can start.
   }, timeout).unref()
   const held = new HeldResponse(call, settings.maxResponse)
+  if (settings.steps) held.isStopped = () => operation.stoppedBy
   held.onAbort = () => giveUp('the connection was closed before the end of the response')
   held.onEnd = () => {
     clearTimeout(timer)
@@ -3449,14 +4452,18 @@ async function run(call, operation, settings) {
 /** Steps 4 and 5: stores the outcome, and then sends the response. */
 async function finish(call, held, operation, settings) {
   if (held.isEventStream) await new Promise(resolve => setImmediate(resolve)) // see Watch.fail
+  const stop = settings.steps && await operation.endSteps(settings.timeout)
   const { status, outcome } = held
   const reason = held.isBrokenOff ? 'the event stream broke off' : `the handler responded with status ${status}`
   const result = await within(callTimeout, operation.record({ outcome, reason, response: held.stored(settings) }))
-  const mayHaveRunBefore = settings.onLapse === 'retry' && operation.attempt > 1
-  if (result?.other) {
+  const { mayHaveRunBefore } = operation
+  if (stop) {
+    held.replace(problem(stop.problem, call.req, markers(false)))
+  } else if (result?.other) {
     held.replace(await replay(result.other, call.req, settings))
   } else if (misleads(status, outcome, mayHaveRunBefore) || outcome === 'executed' && !result?.recorded) {
-    const canChange = !result || settings.onLapse === 'retry' || result.refusal?.retry === 'same_key'
+    const canRecover = settings.onLapse === 'retry' || settings.lookup || settings.steps
+    const canChange = !result || canRecover || result.refusal?.retry === 'same_key'
     held.replace(problem(outcomeUnknown(canChange), call.req, markers(false)))
   } else {
     held.send(markers(false, result?.expires_at))
@@ -3464,4 +4471,4 @@ async function finish(call, held, operation, settings) {
   await within(settings.timeout, held.sent()) // A client that does not read must not prevent a shutdown.
 }
 
-module.exports = { onced, Client, OncedError, NotExecuted }
+module.exports = { onced, Client, MemoryClient, OncedError, NotExecuted }

@@ -29,6 +29,71 @@ export interface OperationOptions {
   onLapse?: 'hold' | 'retry'
 }
 
+/** What a lookup gets. It is the same for a duplicate and in the background. */
+export interface LookupQuery {
+  /** The key that the operation or the step had in its reservation. */
+  key: string
+  /** The account as text, if there is one. */
+  account?: string
+  /** The method and the path of an HTTP request, such as `"POST /charge"`. */
+  request?: string
+  attempt: number
+  /** Aborted when the result would come too late, after at most 10 seconds. */
+  signal: AbortSignal
+}
+
+/**
+ * Says whether an operation has happened. It returns the result, or `null` if the operation has not happened. Throwing
+ * `NotExecuted` also means that. Any other error, `undefined`, `false`, `0`, `""`, and `[]` settle nothing.
+ *
+ * `null` counts only after the operation's `timeout`. A frozen process can wake up even later, so also pass the key to
+ * the provider.
+ */
+export type Lookup<Result> = (query: LookupQuery) => Result | null | Promise<Result | null>
+
+/** The response that the lookup of a middleware returns. It is stored and replayed. */
+export interface FoundResponse {
+  status: number
+  headers?: Record<string, string | string[]>
+  /** Text, bytes, or a value that becomes JSON. */
+  body?: unknown
+}
+
+/** What `onUnknown` gets. */
+export interface UnknownEvent {
+  key: string
+  scope: string
+  account?: string
+  /** The name of the step that has stopped the operation. */
+  step?: string
+  attempt: number
+  reason: string
+}
+
+/** How an interrupted operation is settled or resumed. */
+export interface RecoveryOptions<Result> {
+  /** Is asked if the outcome is unknown. Requires `timeout`. Not with `onLapse: "retry"` or `steps`. */
+  lookup?: Lookup<Result>
+  /** Whether the lookup finds only the operations of its `account`. This matters after a restore. Default: `false`. */
+  lookupByAccount?: boolean
+  /**
+   * Whether the operation has effects only in calls of `step`. A retry then runs it again, and finished steps return
+   * their stored results. Not with `onLapse` or `lookup`. Default: `false`.
+   */
+  steps?: boolean
+  /** Default: that of the client. */
+  onUnknown?: ClientOptions['onUnknown']
+}
+
+export interface StepOptions<Result> {
+  /** Is asked when a retry finds that the step's outcome is unknown. Requires a `timeout` here or on the operation. */
+  lookup?: Lookup<Result>
+  /** With `"retry"`, a step with an unknown outcome runs again. With `"hold"`, it stops the operation. Default: `"hold"`. */
+  onLapse?: 'hold' | 'retry'
+  /** The longest time that the step can take. Its signal is then aborted. Default: that of the operation, if it is set. */
+  timeout?: Duration
+}
+
 export interface ClientOptions {
   /** The URLs of all nodes. Default: the environment variable `ONCED_NODES`, or `http://127.0.0.1:8480`. */
   nodes?: string | string[]
@@ -43,10 +108,23 @@ export interface ClientOptions {
   log?: { warn(...message: unknown[]): void; error(...message: unknown[]): void }
   /** How long a call is repeated if no node accepts or refuses it. Default: `"30s"`. */
   timeout?: Duration
+  /**
+   * Is called when this process has reported an unknown outcome, or a duplicate finds one, once for each attempt. onced
+   * does not wait for it, and logs its errors.
+   */
+  onUnknown?: (event: UnknownEvent) => unknown
 }
 
 /** `Request` is the request of Express or Fastify, or the context of Koa. */
-export interface MiddlewareOptions<Request = any> extends OperationOptions, Omit<ClientOptions, 'timeout'> {
+export interface MiddlewareOptions<Request = any>
+  extends OperationOptions, RecoveryOptions<FoundResponse>, Omit<ClientOptions, 'timeout'> {
+  /** The client to use, such as a `MemoryClient`. Not with `nodes`, `token`, or `clusterId`. */
+  client?: Client
+  /**
+   * A name that all instances of this service share and that nothing else in the cluster uses, such as `"shop/charge"`.
+   * The cluster hands out the keys for background lookups by this name. Required with `lookup`.
+   */
+  lookupName?: string
   /**
    * Returns the account that a request belongs to, from your authentication. Accounts do not share keys. Without this
    * function, all clients share one account: a client that knows the key of another one, and sends the same request,
@@ -68,7 +146,10 @@ export interface MiddlewareOptions<Request = any> extends OperationOptions, Omit
   mode?: 'protect' | 'observe'
   /** Whether POST and PATCH requests without a key run, without protection. Default: `false`. */
   optional?: boolean
-  /** After this time without a response, the outcome is unknown until the handler responds. Default: `"10m"`. */
+  /**
+   * After this time without a response, the outcome is unknown until the handler responds. With `lookup` or `steps`, its
+   * signal is aborted. Default: `"10m"`, but a lookup requires that you set it.
+   */
   timeout?: Duration
   /** The largest request body in bytes. If a body parser runs first, only its limit applies. Default: 1 MiB. */
   maxRequest?: number
@@ -87,7 +168,10 @@ export type Middleware = (request: any, response: any, next?: any) => any
  * Without it, an error that the handler throws never frees the key. It is stored if it becomes a result, such as 402 or
  * 404, unless it is from a call that may have had an effect. Otherwise, the outcome is unknown.
  */
-export function onced<Request = any>(options?: MiddlewareOptions<Request>): Middleware
+export function onced<Request = any>(options?: MiddlewareOptions<Request>): Middleware & {
+  /** Stops the background lookups, and closes the client unless it is the option `client`. */
+  close(): Promise<void>
+}
 
 /** The reservation of a running operation. The middleware sets `request.onced`, or `ctx.onced` with Koa. */
 export interface Reservation {
@@ -98,6 +182,22 @@ export interface Reservation {
   attempt: number
   /** Aborted if another attempt can start, so that this one should stop. */
   signal: AbortSignal
+}
+
+/** The reservation that a handler or the function of `once` gets. */
+export interface OperationReservation extends Reservation {
+  /**
+   * Runs `fn` once for this operation, and returns its result, which is stored like that of `once`. Requires the option
+   * `steps`. Pass the `key` that `fn` gets to the provider. It is the same in each attempt.
+   *
+   * If `fn` throws `NotExecuted`, nothing has happened. After any other error, the operation is stopped unless the step
+   * has `onLapse: "retry"`. Later steps then throw, and the caller gets an error instead of the operation's response.
+   */
+  step<Result>(
+    name: string,
+    fn: (reservation: Reservation) => Result | Promise<Result>,
+    options?: StepOptions<Result>,
+  ): Promise<Result>
 }
 
 export interface StoredResponse {
@@ -134,6 +234,14 @@ export interface KeyRecord {
   completed_at?: string
   expires_at?: string
   response?: StoredResponse
+  on_lapse?: 'hold' | 'retry'
+  lookup?: { name?: string; account?: string; by_account?: boolean }
+  /** The name of a step, and the key and the scope of its operation. */
+  step?: { name: string; key: string; scope?: string }
+  /** The names of the steps that have started. */
+  steps?: string[]
+  /** Whether a retry would resume the operation. */
+  unfinished?: boolean
 }
 
 /** Selects the record of a key. */
@@ -163,13 +271,23 @@ export class Client {
    */
   once<Result>(
     key: string,
-    fn: (reservation: Reservation) => Result | Promise<Result>,
-    options?: OperationOptions & {
+    fn: (reservation: OperationReservation) => Result | Promise<Result>,
+    options?: OperationOptions & RecoveryOptions<Result> & {
       account?: Account
+      /** The longest time that `fn` can take. Its signal is then aborted, but the call waits for it. Default: none. */
+      timeout?: Duration
       /** What the operation is about. The same key with another value is an error, so omit what changes in a retry. */
       request?: unknown
     },
   ): Promise<Result>
+
+  /**
+   * Starts to look keys up in the background, also those from before a restart. Call it at startup, and pass the result
+   * as the `lookup` of `once`, with the same `scope`. A plain function as `lookup` is asked only for duplicates.
+   *
+   * All instances of the service use the same `name`, and nothing else in the cluster uses it.
+   */
+  lookup<Result>(name: string, fn: Lookup<Result>, options?: { scope?: string }): Lookup<Result> & { close(): Promise<void> }
 
   /** Reserves a key. If `replayed` is true, the operation is completed, and the result contains its response. */
   reserve(key: string, options?: OperationOptions & KeyOptions & {
@@ -196,8 +314,19 @@ export class Client {
   /** Returns the record of a key. */
   get(key: string, options?: KeyOptions): Promise<KeyRecord>
 
-  /** Waits for calls in the background, and closes the connections. */
+  /** Stops its lookups, waits for calls in the background, and closes the connections. */
   close(): Promise<void>
+}
+
+/**
+ * A client for unit tests that needs no node. Its records never expire, "not found" counts at once, and lookups run only
+ * for duplicates.
+ */
+export class MemoryClient extends Client {
+  constructor(options?: Pick<ClientOptions, 'log' | 'onUnknown'>)
+
+  /** Makes the next request with this key, or with that `step` of it, find an unknown outcome. */
+  stageUnknown(key: string, options?: KeyOptions & { step?: string }): void
 }
 
 /** The refusal of a call. */
@@ -218,6 +347,6 @@ export class NotExecuted extends Error {}
 declare module 'http' {
   interface IncomingMessage {
     /** Set while a protected handler runs. */
-    onced?: Reservation
+    onced?: OperationReservation
   }
 }

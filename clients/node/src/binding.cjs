@@ -72,7 +72,7 @@ class Binding {
     const address = this.#addresses[index]
     const named = request.headers['onced-cluster']
     if (named !== unknownCluster && !address.enforces && performance.now() >= address.trustedUntil) {
-      const { identity, error } = await this.#probe(index, Math.min(timeout, tryTimeout))
+      const { identity, error } = await this.#probe(index, Math.min(timeout, tryTimeout), request.signal)
       if (error) return { error, unsent: true }
       address.isForeign = Boolean(identity) && identity.cluster !== named
       if (address.isForeign) return this.#refusal(named, identity, true)
@@ -276,4 +276,4 @@ function addBounded(set, value) {
   if (set.add(value).size > maxHeld) set.delete(set.values().next().value)
 }
 
-module.exports = { Binding, identityOf, reservationOf, unknownCluster }
+module.exports = { Binding, addBounded, identityOf, reservationOf, unknownCluster }

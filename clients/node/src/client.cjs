@@ -4,16 +4,15 @@
 const { randomUUID } = require('node:crypto')
 const http = require('node:http')
 const https = require('node:https')
-const { types: is } = require('node:util')
 const { accountOf, apiFields, completion, errorOf, flawOf, parseObject, tenantOf } = require('./api.cjs')
+const { stopLookups } = require('./background.cjs')
 const { Binding, identityOf, reservationOf, unknownCluster } = require('./binding.cjs')
-const { NotExecuted, OncedError, outcomeUnknown } = require('./errors.cjs')
+const { OncedError } = require('./errors.cjs')
+const { explainRefusal } = require('./features.cjs')
 const { callTimeout, cancelTimeout, sleep, tryTimeout, within } = require('./limits.cjs')
-const { Operation } = require('./operation.cjs')
-const { clientOptions, milliseconds, operationOptions, parseNodes, readOptions } = require('./options.cjs')
-const { responseOf, resultOf } = require('./results.cjs')
+const { registerLookup, runOnce } = require('./once.cjs')
+const { clientOptions, milliseconds, parseDuration, parseNodes, readOptions } = require('./options.cjs')
 const { shutdown } = require('./shutdown.cjs')
-const { identifyValue } = require('./tags.cjs')
 
 const reportTimeout = 2000
 
@@ -31,10 +30,12 @@ class Client {
   #agents = [http, https].map(({ Agent }) => new Agent({ keepAlive: true, timeout: 60_000 }))
 
   constructor(options) {
-    const { nodes, token, clusterId, log, timeout } = readOptions(options, clientOptions)
+    const { nodes, token, clusterId, log, timeout, onUnknown } = readOptions(options, clientOptions)
     this.nodes = parseNodes(nodes ?? (process.env.ONCED_NODES || 'http://127.0.0.1:8480'))
     this.token = token ?? process.env.ONCED_TOKEN
-    Object.assign(this, { log, timeout })
+    this.log = log
+    this.realm = String(this.nodes.map(({ host, port }) => `${host}:${port}`).sort())
+    Object.assign(this, { timeout, onUnknown })
     const pin = clusterId || process.env.ONCED_CLUSTER_ID?.trim()
     this.#binding = new Binding(this.nodes, pin, log, (request, limit) => this.#send(request, limit))
   }
@@ -50,9 +51,12 @@ class Client {
     const sent = performance.now()
     const maxWait = milliseconds('wait', wait)
     const body = left => ({ fingerprint, owner, ...apiFields(more), wait: `${left}ms` })
-    const isValid = ({ token, replayed, response }) => replayed ? response : token > 0
+    const isValid = ({ token, replayed, response, question }) => {
+      return question ? more.lookup && question.token > 0 : replayed ? response : token > 0
+    }
     try {
       const result = await this.#call(key, 'reserve', body, { scope, account }, isValid, { wait: maxWait })
+      if (result.question) return result
       if (!result.replayed && !this.#binding.hold(reservationOf(key, result.token, { scope }))) {
         // A holder on a replaced node has the same token. The next reservation gets another one, and needs a new owner.
         await this.#call(key, 'release', () => ({ token: result.token }), { scope, account })
@@ -65,7 +69,7 @@ class Client {
       return result
     } catch (error) {
       if (error.uncertain) this.#cancel(key, owner, { scope, account })
-      throw error
+      throw explainRefusal(error)
     }
   }
 
@@ -99,34 +103,32 @@ class Client {
   }
 
   /** Runs fn once for each key, and returns its result. Later calls return the stored result. */
-  async once(key, fn, { request = null, account, ...options } = {}) {
-    if (typeof fn !== 'function' || is.isGeneratorFunction(fn)) {
-      throw new TypeError('onced: once requires a function that does its work when it is called')
-    }
-    const settings = readOptions(options, operationOptions)
-    const operation = new Operation(this, settings, { key, account: accountOf(account), ...identifyValue(request) })
-    const stored = await operation.reserve()
-    if (stored) return resultOf(stored.response)
-    let value
-    try {
-      value = await fn(operation.reservation())
-      if (typeof value === 'function' || is.isGeneratorObject(value)) { // such as the result of () => charge
-        throw new TypeError('onced: the result is a function or a generator, so its work may not have run')
-      }
-    } catch (error) {
-      const outcome = error instanceof NotExecuted ? 'not-executed' : 'unknown'
-      await within(callTimeout, operation.record({ outcome, reason: String(error).slice(0, 200) }))
-      throw error
-    }
-    const response = responseOf(value)
-    const result = await within(callTimeout, operation.record({ outcome: 'executed', response }))
-    if (result?.other) return resultOf(result.other.response)
-    if (!result?.recorded) throw outcomeUnknown(!result)
-    return response.body_omitted ? value : resultOf(completion(response).response)
+  once(key, fn, options) {
+    return runOnce(this, key, fn, options)
   }
 
-  /** Waits for calls in the background, and closes the connections. */
+  /** Starts background lookups with a function, and returns the value for the option lookup of once. */
+  lookup(name, find, options) {
+    return registerLookup(this, name, find, options)
+  }
+
+  /** Returns the keys that the cluster wants to be looked up. The signal ends the call. */
+  questions(body, background) {
+    const requests = () => this.#requestsTo('/v1/lookups', body)
+    const isValid = result => parseDuration(String(result.poll_after)) >= 0
+    return this.#call('', '', undefined, undefined, isValid, { requests, background, timeout: tryTimeout })
+  }
+
+  /** Sends the result of a lookup. */
+  answer({ key, token }, { outcome, reason, response }, options, background) {
+    const body = () => ({ token, outcome, reason, ...response && completion(response) })
+    const timeout = Math.min(this.timeout, callTimeout)
+    return this.#call(key, 'answer', body, options, undefined, { background, timeout })
+  }
+
+  /** Stops its lookups, waits for calls in the background, and closes the connections. */
   async close() {
+    stopLookups(this)
     await Promise.all(this.#cancels)
     for (const agent of this.#agents) agent.destroy()
   }
@@ -184,10 +186,12 @@ class Client {
 
   /**
    * Sends a call until a node accepts or refuses it. isValid checks that a response is from a node. held is the
-   * reservation whose token the call has.
+   * reservation whose token the call has. A call with the signal background ends with it, logs nothing, and does not
+   * keep the process alive.
    */
   async #call(key, name, body, options, isValid = record => record.key, more = {}) {
-    const { wait = 0, timeout = this.timeout, held } = more
+    const { wait = 0, timeout = this.timeout, held, background } = more
+    const { requests = wait => this.requests(key, name, body?.(wait), options) } = more
     const waitUntil = performance.now() + wait
     const deadline = waitUntil + timeout
     const first = this.#current
@@ -196,31 +200,32 @@ class Client {
     let reason
     let foreign // why a node of another cluster has refused, which says more than later failures
     const awaitChoice = async survey => {
-      const detail = await within(deadline - performance.now(), survey)
+      const detail = await within(deadline - performance.now(), survey, Boolean(background))
       if (!detail) return
       throw Object.assign(new OncedError('unavailable', detail, { retry_after: 1 }), { uncertain, fromNode: true })
     }
     if (!this.clusterId) {
-      this.requests(key, name, body?.(0), options) // Invalid arguments must not wait for the cluster.
+      requests(0) // Invalid arguments must not wait for the cluster.
       reason = 'no node has named its cluster'
       await awaitChoice(this.#binding.bind())
     }
     for (;;) {
       const now = performance.now()
       const node = nodes.find(node => node.notBefore <= now) ?? [...nodes].sort((a, b) => a.notBefore - b.notBefore)[0]
-      if (Math.max(node.notBefore, now) >= deadline) break
-      if (node.notBefore > now) await sleep(node.notBefore - now)
+      if (Math.max(node.notBefore, now) >= deadline || background?.aborted) break
+      if (node.notBefore > now) await sleep(node.notBefore - now, Boolean(background))
       const waitLeft = Math.max(0, Math.floor(waitUntil - performance.now()))
       const left = deadline - waitLeft - performance.now()
       // Leave time for the nodes that have not been tried.
       const limit = Math.min(tryTimeout, nodes.filter(node => !node.tries).length > 1 ? left / 2 : left)
-      const request = this.requests(key, name, body?.(waitLeft), options)[node.index]
+      const request = requests(waitLeft)[node.index]
+      if (background) request.signal = background
       if (held && !this.#binding.hold(held)) {
         const error = new OncedError('stale_token', 'the reservation was made in a cluster that another one has replaced')
         throw Object.assign(error, { uncertain, fromNode: true })
       }
       const result = await this.#binding.call(node.index, request, Math.max(limit, 50) + waitLeft)
-      if (result.role === 'follower') this.#findLeader(node.index)
+      if (result.role === 'follower' && !background) this.#findLeader(node.index)
       if (result.status < 300 && result.json && isValid(result.json)) return result.json
       const error = errorOf(result)
       if (error) throw Object.assign(error, { uncertain })
@@ -239,8 +244,8 @@ class Client {
       node.notBefore = performance.now() + Math.max(delay, 1000 * (result.json?.retry_after ?? 0))
       if (this.nodes.length > 1 && this.#current === node.index) {
         this.#current = (node.index + 1) % this.nodes.length
-        this.log.warn(`onced: switching to another node, because a call failed: ${reason}`)
-      } else if (this.nodes.length === 1 && node.tries === 1) { // Developers should not have to wait for the error.
+        if (!background) this.log.warn(`onced: switching to another node, because a call failed: ${reason}`)
+      } else if (this.nodes.length === 1 && node.tries === 1 && !background) { // Developers need the error early.
         const isDown = result.unsent && !result.refusal
         const hint = isDown ? '. Start it with "onced serve", or set ONCED_NODES to the address of a node.' : ''
         this.log.warn(`onced: a call to the node failed; trying again: ${reason}${hint}`)
@@ -251,7 +256,10 @@ class Client {
     throw Object.assign(error, { uncertain, fromNode: true })
   }
 
-  /** Sends a request once. If it has the index of a node instead of an address, it is a probe on a new connection. */
+  /**
+   * Sends a request once. If it has the index of a node instead of an address, it is a probe on a new connection. If it
+   * has a signal, it runs in the background, and does not keep the process alive.
+   */
   #send({ body, index, ...options }, timeout) {
     const isProbe = index !== undefined
     if (isProbe) Object.assign(options, this.nodes[index])
@@ -271,7 +279,9 @@ class Client {
       })
       const transferTime = (body?.length ?? 0) / 256 // at 256 KB per second
       const timer = setTimeout(() => request.destroy(new Error('no response in time')), timeout + transferTime)
+      if (options.signal) timer.unref()
       request.on('error', fail).on('close', () => clearTimeout(timer)).on('socket', socket => {
+        if (options.signal) socket.unref()
         if (socket.connecting) socket.once('connect', () => { unsent = false })
         else unsent = false
       })

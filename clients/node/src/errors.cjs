@@ -25,6 +25,11 @@ const codes = {
 
 class OncedError extends Error {
   name = 'OncedError'
+  /**
+   * @param {string} code
+   * @param {string} detail
+   * @param {{ retry?: string, retry_after?: number }} [advice]
+   */
   constructor(code, detail, { retry = codes[code][1], retry_after: retryAfter } = {}) {
     super(`${code}: ${detail}`)
     Object.assign(this, { code, detail, status: codes[code][0], retry, retryAfter })

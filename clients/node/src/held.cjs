@@ -14,6 +14,7 @@ class HeldResponse {
   status = 0 // 0 until the handler starts its response
   onEnd = () => {} // called when the handler ends its response
   onAbort = () => {} // called when the connection is closed before that, and the handler has probably failed
+  isStopped // if set, reports whether the response will be discarded
   #call
   #maxBody
   #original = {} // the methods that are replaced
@@ -236,7 +237,7 @@ class HeldResponse {
   /** Starts to send the response before its end. */
   #stream() {
     const { res } = this.#call
-    if (misleads(this.status, this.outcome)) { // The client will get an error instead.
+    if (misleads(this.status, this.outcome) || this.isStopped?.()) { // The client will get an error instead.
       this.#chunks = []
       return
     }

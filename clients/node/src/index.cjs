@@ -24,6 +24,7 @@
 
 const { Client } = require('./client.cjs')
 const { NotExecuted, OncedError } = require('./errors.cjs')
+const { MemoryClient } = require('./memory.cjs')
 const { onced } = require('./middleware.cjs')
 
-module.exports = { onced, Client, OncedError, NotExecuted }
+module.exports = { onced, Client, MemoryClient, OncedError, NotExecuted }

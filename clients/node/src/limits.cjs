@@ -10,12 +10,17 @@ const maxDecoded = 64 << 20 // bytes that stored data can have after decompressi
 
 const tryTimeout = 5000
 
-const sleep = ms => new Promise(resolve => setTimeout(resolve, ms))
+/** Waits for ms. A timer in the background does not keep the process alive. */
+const sleep = (ms, isBackground = false) => new Promise(resolve => {
+  const timer = setTimeout(resolve, ms)
+  if (isBackground) timer.unref()
+})
 
 /** Returns the result of a promise, or undefined after ms. */
-function within(ms, promise) {
+function within(ms, promise, isBackground = false) {
   let timer
   const timeout = new Promise(resolve => { timer = setTimeout(resolve, ms) })
+  if (isBackground) timer.unref()
   return Promise.race([promise, timeout]).finally(() => clearTimeout(timer))
 }
 

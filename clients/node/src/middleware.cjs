@@ -2,44 +2,50 @@
 'use strict'
 
 const { adapt, hasLeft, isProtected, needsKey, protectors, serverOf } = require('./call.cjs')
-const { Client } = require('./client.cjs')
 const { outcomeUnknown } = require('./errors.cjs')
 const { HeldResponse } = require('./held.cjs')
 const { identify } = require('./identify.cjs')
-const { functionScope } = require('./keys.cjs')
-const { callTimeout, navigationWait, within } = require('./limits.cjs')
+const { callTimeout, within } = require('./limits.cjs')
 const { Observer, observations } = require('./observe.cjs')
-const { Operation } = require('./operation.cjs')
-const { middlewareOptions, readOptions } = require('./options.cjs')
 const { isNavigation } = require('./pages.cjs')
 const { headerLines, noteArrivals } = require('./request.cjs')
 const { answer, markers, misleads, problem, refusal, replay } = require('./responses.cjs')
+const { checkNesting, setUp } = require('./setup.cjs')
 const { delayClose, shutdown } = require('./shutdown.cjs')
+const { newOperation } = require('./steps.cjs')
 
 /** Returns a middleware that runs the next handler once for each idempotency key. */
 function onced(options) {
-  const settings = readOptions(options, middlewareOptions)
-  settings.navigationWait = (options?.wait ?? undefined) === undefined ? navigationWait : settings.wait
-  if (settings.key) settings.scope = settings.scope ? `${settings.scope} ${functionScope}` : functionScope
-  const { nodes, token, clusterId, log } = settings
-  const client = new Client({ nodes, token, clusterId, log, timeout: callTimeout })
+  const { settings, client, close } = setUp(options)
+  const { log } = settings
   const observer = settings.mode === 'observe' && new Observer(client, settings)
   const handle = observer ? call => observer.observe(call) : call => protect(call, client, settings)
   let isSilent = !settings.account // All callers share their keys, and nobody has said so.
   if (settings.account === 'shared') settings.account = undefined
   noteArrivals(Boolean(settings.key))
-  return function oncedMiddleware(request, response, next) {
+  return Object.assign(oncedMiddleware, { close })
+
+  function oncedMiddleware(request, response, next) {
     const call = { ...adapt(request, response, next), middleware: oncedMiddleware }
     // The middleware can be used twice. The key of a header does not replace that of a function.
-    const applies = appliesTo(call.req, settings) && (settings.key || !call.request.onced)
+    const isInner = !settings.key && call.request.onced
+    const applies = appliesTo(call.req, settings) && !isInner
     if (applies && isSilent) isSilent = !warnOfSharedKeys(call.req, log)
-    const done = applies ? handle(call) : pass(call)
+    const done = applies ? handle(call) : isInner ? passInner(call, settings) : pass(call)
     if (call.framework === 'koa') return done // Other frameworks would take the end of a promise for a call of next.
   }
 }
 
 /** @type {(call: { next: Function }) => Promise<unknown>} */
 const pass = async call => call.next()
+
+/** Passes a request on that an outer middleware protects. */
+async function passInner(call, settings) {
+  const error = checkNesting(protectors.get(call.req) ?? [], settings)
+  if (!error) return call.next()
+  const response = refusal(error, call.req, settings.log)
+  answer(call, { ...response, headers: { ...response.headers, 'onced-outcome': 'not-executed' } })
+}
 
 /**
  * Reports whether a request needs a key, or can have one.
@@ -74,8 +80,9 @@ async function protect(call, client, settings) {
   let operation
   try {
     const id = await identify(call, settings)
-    if (!id || isProtected(call.req, id, settings.scope)) return pass(call) // Its errors are not caught here.
-    operation = new Operation(client, settings, id)
+    if (!id) return pass(call) // Its errors are not caught here.
+    if (isProtected(call.req, id, settings.scope)) return passInner(call, settings)
+    operation = newOperation(client, settings, id)
     if (observations.has(call.req)) await observations.get(call.req).stepAside(operation)
     delayClose(serverOf(call), operation)
     const stored = await operation.reserve(isNavigation(call.req) ? settings.navigationWait : settings.wait)
@@ -99,8 +106,10 @@ async function run(call, operation, settings) {
   const timer = setTimeout(() => {
     giveUp(`no response after ${timeout / 1000} seconds`)
     held.expire()
+    if (settings.lookup || settings.steps) operation.expire() // Another attempt can start.
   }, timeout).unref()
   const held = new HeldResponse(call, settings.maxResponse)
+  if (settings.steps) held.isStopped = () => operation.stoppedBy
   held.onAbort = () => giveUp('the connection was closed before the end of the response')
   held.onEnd = () => {
     clearTimeout(timer)
@@ -124,14 +133,18 @@ async function run(call, operation, settings) {
 /** Steps 4 and 5: stores the outcome, and then sends the response. */
 async function finish(call, held, operation, settings) {
   if (held.isEventStream) await new Promise(resolve => setImmediate(resolve)) // see Watch.fail
+  const stop = settings.steps && await operation.endSteps(settings.timeout)
   const { status, outcome } = held
   const reason = held.isBrokenOff ? 'the event stream broke off' : `the handler responded with status ${status}`
   const result = await within(callTimeout, operation.record({ outcome, reason, response: held.stored(settings) }))
-  const mayHaveRunBefore = settings.onLapse === 'retry' && operation.attempt > 1
-  if (result?.other) {
+  const { mayHaveRunBefore } = operation
+  if (stop) {
+    held.replace(problem(stop.problem, call.req, markers(false)))
+  } else if (result?.other) {
     held.replace(await replay(result.other, call.req, settings))
   } else if (misleads(status, outcome, mayHaveRunBefore) || outcome === 'executed' && !result?.recorded) {
-    const canChange = !result || settings.onLapse === 'retry' || result.refusal?.retry === 'same_key'
+    const canRecover = settings.onLapse === 'retry' || settings.lookup || settings.steps
+    const canChange = !result || canRecover || result.refusal?.retry === 'same_key'
     held.replace(problem(outcomeUnknown(canChange), call.req, markers(false)))
   } else {
     held.send(markers(false, result?.expires_at))

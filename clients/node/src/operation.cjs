@@ -6,14 +6,26 @@ const { completion } = require('./api.cjs')
 const { OncedError } = require('./errors.cjs')
 const { maxGrantAge, recordTimeout, sleep } = require('./limits.cjs')
 const { shutdown } = require('./shutdown.cjs')
+const { announceUnknown } = require('./unknown.cjs')
 
 /** These refusals mean that the caller no longer holds its reservation. */
 const lostCodes = ['stale_token', 'already_completed', 'outcome_unknown']
+
+/** After these refusals, the outcome cannot be stored. A reserve gets stale_token only for a step. */
+const finalCodes = ['request_in_progress', 'idempotency_conflict', 'key_expired', 'outcome_unknown', 'stale_token']
+
+/** @type {(name: string, fn: any, options?: unknown) => Promise<unknown>} */
+const stepWithoutSteps = async () => {
+  throw new TypeError('onced: step requires an operation with steps; set the option steps: true')
+}
 
 /** Operation reserves a key, renews the lease, and records the outcome. */
 class Operation {
   token = 0 // 0 while there is no reservation
   attempt = 0
+  seed = '' // of the keys of its steps
+  /** @type {object | undefined} what its reserves have in addition */
+  fields
   #owner // of the reservation
   #onStop
   stopped = new Promise(resolve => { this.#onStop = resolve }) // when nothing is left to record
@@ -25,23 +37,31 @@ class Operation {
   #timer // of the next renewal
   #lost = new AbortController()
 
+  /**
+   * @param {import('./types.cjs').Backend} client
+   * @param {import('./types.cjs').Settings} settings
+   * @param {import('./types.cjs').Identity} id
+   */
   constructor(client, settings, id) {
-    Object.assign(this, { client, settings, id })
+    this.client = client
+    this.settings = settings
+    this.id = id
     this.options = { account: id.account, scope: settings.scope } // of all calls
     this.#owner = randomUUID() + id.tag
   }
 
   /** Step 2. Returns the stored response of a duplicate, or undefined if the operation can start now. */
   async reserve(wait = this.settings.wait) {
-    const { lease } = this.settings
+    const { lease, lookup, steps } = this.settings
     const refuseIfStopping = () => {
-      if (!shutdown.isStopping()) return
+      if (!shutdown.isStopping() || this.fields?.step) return // A running operation can finish its steps.
       throw new OncedError('unavailable', 'the service is shutting down; nothing was started')
     }
     try {
       refuseIfStopping()
       shutdown.begin(this)
-      const granted = await this.#reserve(wait)
+      if (steps && this.id.needsTag) await this.#compareBeforeResuming()
+      const granted = await (lookup ? this.#reserveWithLookup(wait) : this.#reserve(wait))
       if (granted.replayed) {
         this.stop()
         return granted
@@ -53,6 +73,10 @@ class Operation {
       refuseIfStopping()
     } catch (error) {
       if (!this.token) {
+        if (error.code === 'outcome_unknown' && error.record) {
+          const { attempt, token, unknown_reason: reason } = error.record
+          this.announce({ attempt, token, reason: reason || 'the lease ended before the operation' })
+        }
         this.stop()
         throw error
       }
@@ -79,17 +103,42 @@ class Operation {
 
   /** Returns what the operation itself can use. */
   reservation() {
-    return { key: this.id.key, token: this.token, attempt: this.attempt, signal: this.#lost.signal }
+    const { id: { key }, token, attempt } = this
+    return { key, token, attempt, signal: this.#lost.signal, step: stepWithoutSteps }
+  }
+
+  /** @returns {boolean} whether something may have happened even if this attempt says that nothing has */
+  get mayHaveRunBefore() {
+    return this.settings.onLapse === 'retry' && this.attempt > 1
+  }
+
+  /** Tells the operation that its timeout has passed. */
+  expire() {
+    this.#lost.abort(new DOMException(`the operation took more than ${this.settings.timeout} ms`, 'TimeoutError'))
+  }
+
+  /** @type {(limit?: number) => Promise<import('./steps.cjs').Stop | undefined> | undefined} see SteppedOperation */
+  endSteps() {}
+
+  /** @param {{ attempt: number, token?: number, reason: string }} unknown an attempt with an unknown outcome */
+  announce({ attempt, token, reason }) {
+    announceUnknown(this, { key: this.id.key, ...this.options, attempt, reason }, token)
   }
 
   /**
    * Step 4. Sends the outcome to the cluster until it is accepted or refused. The result says whether it is recorded.
    * If not, other is the response that another attempt has stored, and refusal is why the key is not available.
+   * @returns {Promise<{ recorded?: boolean, expires_at?: string, other?: any, refusal?: any }>}
    */
   record(ending) {
     shutdown.begin(this)
     this.#ending = ending
-    this.#recording = this.#recording.then(() => this.#record(ending)).finally(() => {
+    this.#recording = this.#recording.then(() => this.#record(ending)).then(result => {
+      if (ending.outcome === 'unknown' && !result.refusal && this.settings.onLapse !== 'retry') {
+        this.announce({ attempt: this.attempt, token: this.token, reason: ending.reason })
+      }
+      return result
+    }).finally(() => {
       if (this.#ending === ending) this.stop()
     })
     return this.#recording
@@ -135,16 +184,35 @@ class Operation {
       const { status, headers, body_omitted: isShort } = ending.response
       ending.response = { status, headers: isShort ? {} : headers, body_omitted: true }
     } else if (this.token && lostCodes.includes(error.code)) {
-      if (!isExecuted) return { refusal: error }
+      if (!isExecuted || this.settings.steps) return { refusal: error } // With steps, a reserve would take over.
       this.token = 0
-    } else if (error.code === 'outcome_unknown' && error.record) {
+    } else if (error.code === 'outcome_unknown' && error.record && error.record.step?.name === this.fields?.step?.name) {
       this.token = error.record.token // Another attempt has an unknown outcome. The outcome of this one is known.
-    } else if (['request_in_progress', 'idempotency_conflict', 'key_expired', 'outcome_unknown'].includes(error.code)) {
+    } else if (finalCodes.includes(error.code)) {
       return { refusal: error }
     }
   }
 
-  async #reserve(wait, fingerprint = this.id.fingerprint) {
+  #reserveWithLookup(wait) {
+    return this.settings.lookup.reserve(this.client, this.options, wait, (wait, lookup) => {
+      this.#owner = randomUUID() + this.id.tag
+      return this.#reserve(wait, lookup)
+    })
+  }
+
+  /** A reserve would take over the steps of a different request with this fingerprint, and replace its tag. */
+  async #compareBeforeResuming() {
+    const record = await this.#get()
+    if (['in_progress', 'unknown'].includes(record?.state)) this.#compareTags(record)
+  }
+
+  #get() {
+    return this.client.get(this.id.key, this.options).catch(error => {
+      if (error.code !== 'key_not_found') throw error
+    })
+  }
+
+  async #reserve(wait, lookup, fingerprint = this.id.fingerprint) {
     const { client, id, settings: { lease, retention, tombstone, onLapse, timeout } } = this
     const { key, route, request } = id
     const sent = performance.now()
@@ -152,25 +220,25 @@ class Operation {
     try {
       granted = await client.reserve(key, {
         ...this.options, owner: this.#owner, fingerprint, route, request,
-        lease, retention, tombstone, onLapse, timeout, wait,
+        lease, retention, tombstone, onLapse, timeout, wait, lookup, ...this.fields,
       })
     } catch (error) {
       const { code, record } = error
       if (['request_in_progress', 'outcome_unknown'].includes(code)) this.#compareTags(record)
-      const isRetry = code === 'idempotency_conflict' && record?.owner?.endsWith(id.tag)
+      const isRetry = code === 'idempotency_conflict' && id.tag && record?.owner?.endsWith(id.tag)
       if (!isRetry || fingerprint !== id.fingerprint) throw error
       // The fingerprint covers something that the client has not sent, such as the location of an uploaded file.
       this.#owner = randomUUID() + id.tag
-      return this.#reserve(wait, record.fingerprint)
+      return this.#reserve(wait, lookup, record.fingerprint)
     }
+    if (granted.question) return granted
     if (!granted.replayed) {
+      this.seed = granted.step_seed
       this.token = granted.token
       this.attempt = granted.attempt
       this.#extended(sent, granted)
     } else if (id.needsTag) { // A replay does not contain the owner.
-      this.#compareTags(await client.get(key, this.options).catch(error => {
-        if (error.code !== 'key_not_found') throw error // Otherwise, the record has just expired.
-      }))
+      this.#compareTags(await this.#get()) // The record can have expired since.
     }
     return granted
   }
@@ -198,7 +266,7 @@ class Operation {
   }
 
   #renewAfter(delay) {
-    const { lease, onLapse } = this.settings
+    const { lease, onLapse, steps } = this.settings
     this.#timer = setTimeout(async () => {
       let next = lease / 3
       try {
@@ -207,8 +275,8 @@ class Operation {
         if (!this.#ending) return
         this.client.log.warn(`onced: renewing the lease of a running operation failed: ${error}`)
         const isLost = lostCodes.includes(error.code)
-        // With onLapse: 'retry', another attempt can start when the lease ends.
-        const isEnding = onLapse === 'retry' && performance.now() > this.#granted + lease * 5 / 6
+        // With onLapse: 'retry' or steps, another attempt can start when the lease ends.
+        const isEnding = (onLapse === 'retry' || steps) && performance.now() > this.#granted + lease * 5 / 6
         if (isLost || isEnding) this.#lost.abort(error)
         if (isLost) return
         next = lease / 12
@@ -224,7 +292,8 @@ class Operation {
     if (!token && outcome === 'executed') return []
     if (!token) return this.client.lastRequests(key, 'release', { owner: this.#owner }, options)
     if (outcome === 'not-executed') return this.client.lastRequests(key, 'release', { token }, options)
-    return this.client.lastRequests(key, 'complete', { token, ...completion(response ?? { outcome, reason }) }, options)
+    const fields = completion(outcome === 'executed' ? response : { outcome, reason })
+    return this.client.lastRequests(key, 'complete', { token, ...fields }, options)
   }
 }
 

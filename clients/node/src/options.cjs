@@ -1,11 +1,16 @@
 // The options, their defaults, and durations.
 'use strict'
 
-const operationOptions = { scope: '', lease: '30s', retention: '24h', tombstone: '0s', wait: '0s', onLapse: 'hold' }
-const clientOptions = { nodes: undefined, token: undefined, clusterId: undefined, log: console, timeout: '30s' }
+const operationOptions = {
+  scope: '', lease: '30s', retention: '24h', tombstone: '0s', wait: '0s', onLapse: 'hold', timeout: undefined,
+  lookup: undefined, lookupByAccount: false, steps: false, onUnknown: undefined,
+}
+const clientOptions = {
+  nodes: undefined, token: undefined, clusterId: undefined, log: console, timeout: '30s', onUnknown: undefined,
+}
 const middlewareOptions = {
   ...clientOptions, ...operationOptions, account: undefined, key: undefined, optional: false, timeout: '10m',
-  maxRequest: 1 << 20, maxResponse: 1 << 20, keepHeaders: [], mode: 'protect',
+  maxRequest: 1 << 20, maxResponse: 1 << 20, keepHeaders: [], mode: 'protect', lookupName: undefined, client: undefined,
 }
 
 const day = 24 * 3600_000
@@ -14,7 +19,10 @@ const durations = {
   lease: [100, day], retention: [1000, 400 * day], tombstone: [0, 400 * day], wait: [0, 60_000], timeout: [1, day],
 }
 
-/** Returns the options with their defaults, and durations in milliseconds. */
+/**
+ * Returns the options with their defaults, and durations in milliseconds.
+ * @type {(options: any, defaults: object) => any}
+ */
 function readOptions(options = {}, defaults) {
   if (typeof options === 'function') throw new TypeError('onced: the options are a function; expected an object')
   const settings = { ...defaults }
@@ -29,12 +37,16 @@ function readOptions(options = {}, defaults) {
       mode: [['protect', 'observe'].includes(value), '"protect" or "observe"'],
       account: [!value || value === 'shared' || typeof value === 'function', 'a function of the request, or "shared"'],
       key: [value === undefined || typeof value === 'function', 'a function of the request'],
+      lookup: [value === undefined || typeof value === 'function', 'a function'],
+      onUnknown: [value === undefined || typeof value === 'function', 'a function'],
+      steps: [typeof value === 'boolean', 'true or false'],
+      lookupByAccount: [typeof value === 'boolean', 'true or false'],
       keepHeaders: [Array.isArray(value), 'an array of header names'],
       maxRequest: [value >= 0, 'a number of bytes'],
       maxResponse: [value >= 0, 'a number of bytes'],
     }[name] ?? [true]
     if (!isValid) throw new TypeError(`onced: ${name} is ${JSON.stringify(value)}; expected ${expected}`)
-    if (name in durations) settings[name] = milliseconds(name, value)
+    if (name in durations && value !== undefined) settings[name] = milliseconds(name, value)
   }
   return settings
 }
@@ -75,5 +87,5 @@ function parseNodes(nodes) {
 }
 
 module.exports = {
-  clientOptions, durations, middlewareOptions, milliseconds, operationOptions, parseNodes, readOptions,
+  clientOptions, durations, middlewareOptions, milliseconds, operationOptions, parseDuration, parseNodes, readOptions,
 }

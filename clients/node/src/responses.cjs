@@ -166,6 +166,6 @@ function storedHeaders(headers, call, settings) {
 }
 
 module.exports = {
-  answer, decoders, endToEnd, headerEntries, markers, misleads, omit, outcomeOf, problem, refusal, replay, respond,
-  setHeaders, storedHeaders,
+  answer, decoders, endToEnd, headerEntries, markers, misleads, omit, outcomeOf, problem, refusal, replay, replayable,
+  respond, setHeaders, storedHeaders,
 }

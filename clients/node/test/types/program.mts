@@ -3,7 +3,7 @@ import { createServer } from 'node:http'
 import express, { type Request } from 'express'
 import Fastify, { type FastifyRequest } from 'fastify'
 import Koa, { type Context } from 'koa'
-import { Client, NotExecuted, OncedError, onced, type Reservation } from 'onced'
+import { Client, MemoryClient, NotExecuted, OncedError, onced, type Reservation } from 'onced'
 import { OnceError, fetchOnce } from 'onced/fetch-once'
 
 express().post('/charge', onced({ account: (req: Request) => req.get('X-Account'), lease: '10s' }), (req, res) => {
@@ -28,6 +28,21 @@ onced({ onLapse: 'rerun' })
 onced({ account: () => true })
 // @ts-expect-error: The promise must be awaited.
 await new Client().get('order-42', { account: Promise.resolve('ann') })
+
+const client = new MemoryClient({ onUnknown: ({ key, step }) => console.log(key, step?.length) })
+client.stageUnknown('order-42', { account: 42, step: 'charge' })
+declare const findCharge: (key: string) => Promise<{ id: string } | null>
+
+express().post('/checkout', onced({ client, steps: true, timeout: '30s' }), async (req, res) => {
+  const charge = await req.onced!.step('charge', ({ key }) => ({ id: key }), { lookup: ({ key }) => findCharge(key) })
+  res.json(charge.id satisfies string)
+})
+await onced({ timeout: '30s', lookupName: 'shop/charge', lookup: () => ({ status: 201, body: {} }) }).close()
+// @ts-expect-error: "Not found" is null.
+onced({ timeout: '30s', lookupName: 'shop/charge', lookup: () => undefined })
+const find = client.lookup('billing/invoice', ({ key }) => findCharge(key))
+const invoice = await client.once('invoice-1', () => ({ id: 'in_1' }), { lookup: find, timeout: '30s' })
+await client.once(invoice.id, ({ step }) => step('mail', () => {}, { onLapse: 'retry' }), { steps: true })
 
 try {
   const { paidAt } = await new Client().once('order-42', ({ signal }) => {

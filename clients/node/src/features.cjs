@@ -1,0 +1,57 @@
+// Checks that the options for lookups and steps are safe together.
+'use strict'
+
+const { OncedError } = require('./errors.cjs')
+const { readOptions } = require('./options.cjs')
+
+/** @import { Refusal } from './types.cjs' */
+
+/**
+ * Returns the settings of a middleware, of a call of once, or of a step.
+ * @param {any} options
+ * @param {{ timeout?: unknown }} defaults
+ * @returns {any}
+ */
+function readOperationOptions(options, defaults) {
+  const settings = readOptions(options, defaults)
+  const { lookup, steps, onLapse, mode, timeout } = settings
+  // A step inherits a number. The middleware's default is a text, and says nothing about how long a handler takes.
+  const isExplicit = (options?.timeout ?? undefined) !== undefined || typeof defaults.timeout === 'number'
+  settings.timeLimit = isExplicit ? timeout : undefined
+  if (!lookup && !steps) return settings
+  const [, flaw] = [
+    [lookup && steps, 'steps cannot be combined with lookup; give each step its own lookup'],
+    [steps && options.onLapse, 'steps cannot be combined with onLapse; set onLapse on the steps that need it'],
+    [steps && mode === 'observe', "steps cannot be combined with mode: 'observe', which lets every request run"],
+    [lookup && onLapse === 'retry', "lookup cannot be combined with onLapse: 'retry', which does not ask; remove one"],
+    [lookup && !isExplicit, 'lookup requires timeout, because "not found" counts only when the operation cannot be ' +
+      "running anymore; set the longest time that it can take, as in timeout: '30s'"],
+  ].find(([applies]) => applies) ?? []
+  if (flaw) throw new TypeError(`onced: ${flaw}`)
+  return settings
+}
+
+/**
+ * Returns the name of a step or of a lookup, or throws an error if it is invalid.
+ * @param {string} what
+ * @param {unknown} name
+ * @returns {string}
+ */
+function checkName(what, name) {
+  if (typeof name === 'string' && /^[\x20-\x7e]{1,64}$/.test(name)) return name
+  const text = typeof name === 'string' ? JSON.stringify(name.slice(0, 100)) : `of the type ${typeof name}`
+  throw new TypeError(`onced: ${what} is ${text}; expected 1 to 64 printable ASCII characters`)
+}
+
+/**
+ * Adds the fix to the refusal of a node that does not know lookups and steps.
+ * @param {Refusal} error
+ * @returns {Error}
+ */
+function explainRefusal(error) {
+  if (error.code !== 'invalid_request' || !/"(lookup|steps?)" is unknown/.test(error.detail)) return error
+  const detail = `the nodes need an upgrade for lookups and steps: ${error.detail}`
+  return Object.assign(new OncedError(error.code, detail), { fromNode: true })
+}
+
+module.exports = { checkName, explainRefusal, readOperationOptions }

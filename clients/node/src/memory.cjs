@@ -1,0 +1,210 @@
+// A client for unit tests that keeps its records in memory.
+//
+// It replaces the calls of the API, so the middleware, once, lookups, and steps run the same code as with a cluster. No
+// time passes for it: leases and records do not expire, and "not found" counts at once.
+'use strict'
+
+const { createHash, randomUUID } = require('node:crypto')
+const { accountOf, completion, tenantOf } = require('./api.cjs')
+const { Client } = require('./client.cjs')
+const { OncedError } = require('./errors.cjs')
+const { checkName } = require('./features.cjs')
+const { within } = require('./limits.cjs')
+const { milliseconds, readOptions } = require('./options.cjs')
+
+/** @import { Answer, KeyRecord, Place, Question } from './types.cjs' */
+
+/**
+ * @typedef {object} Entry
+ * @property {KeyRecord} record
+ * @property {boolean} [isResumable] It was reserved with steps.
+ * @property {boolean} [isAsked] A lookup is running.
+ * @property {boolean} [hasFailed] A lookup has settled nothing, so the next reserve, which is its caller's, is refused.
+ * @property {Set<Entry>} [steps] those that are not released; undefined until the first one starts
+ * @property {Entry} [operation] of a step
+ * @property {(() => void)[]} waiters
+ */
+
+/** @type {(tenant: string, scope: string, key: string, fingerprint: string) => string} */
+const stepSeed = (...parts) => createHash('sha256').update(['onced step v1', ...parts].join('\n')).digest('hex')
+
+/** @type {(code: string, detail: string, entry?: Entry, retry?: string) => Error} */
+function memoryRefusal(code, detail, entry, retry) {
+  return Object.assign(new OncedError(code, detail, { retry }), { record: structuredClone(entry?.record), fromNode: true })
+}
+
+/** @type {(entry: Entry, hasLookup?: boolean) => Error} returns the refusal for a record that is running or unknown */
+function unsettled(entry, hasLookup = Boolean(entry.record.lookup)) {
+  if (entry.record.state === 'in_progress' || entry.isAsked) {
+    return memoryRefusal('request_in_progress', 'the first request with this key is still running', entry)
+  }
+  const retry = hasLookup || entry.isResumable ? 'same_key' : 'stop'
+  return memoryRefusal('outcome_unknown', 'the operation may have happened', entry, retry)
+}
+
+/** @type {(operation: Entry, states: string[], except?: Entry) => void} throws if a step without retry has such a state */
+function checkSteps({ steps = new Set() }, states, except) {
+  const step = [...steps].find(one => one !== except && one.record.on_lapse !== 'retry' && states.includes(one.record.state))
+  if (step) throw unsettled(step)
+}
+
+class MemoryClient extends Client {
+  /** @type {Map<string, Entry>} */
+  #entries = new Map()
+  /** @type {Set<string>} */
+  #staged = new Set()
+  #lastToken = 0
+
+  /** @param {unknown} [options] */
+  constructor(options) {
+    const settings = readOptions(options, { log: console, onUnknown: undefined })
+    super({ ...settings, nodes: 'http://memory.invalid', clusterId: '0'.repeat(32) })
+    this.realm = randomUUID()
+    Object.assign(this, { questions: undefined })
+  }
+
+  /**
+   * Makes the next request with a key, or with that step of it, find an unknown outcome.
+   * @param {string} key
+   * @param {Place & { step?: string }} [options]
+   */
+  stageUnknown(key, { account, ...options } = {}) {
+    const { scope, step } = readOptions(options, { scope: '', step: undefined })
+    this.#staged.add(this.#idOf(key, { scope, account }) + (step === undefined ? '' : checkName('the name of a step', step)))
+  }
+
+  /**
+   * @param {string} key
+   * @param {any} options the fields of the call
+   * @returns {Promise<any>}
+   */
+  async reserve(key, options = {}) {
+    const { scope = '', account, fingerprint = '', wait = 0, lookup, steps, step } = options
+    const id = this.#idOf(key, options)
+    const operation = step && this.#held(step.key, step.token, { scope: step.scope, account }, ['in_progress'])
+    if (this.#staged.delete(step ? this.#idOf(step.key, { scope: step.scope, account }) + step.name : id)) {
+      this.#change(this.#start(key, options, operation), { state: 'unknown', unknown_reason: 'it was staged' })
+    }
+    const entry = this.#entries.get(id)
+    if (entry) {
+      const { record, record: { state, response, token, attempt, request } } = entry
+      if (record.fingerprint !== fingerprint) {
+        throw memoryRefusal('idempotency_conflict', 'the key was first used for a different request', entry)
+      }
+      if (state === 'completed') return { outcome: 'replayed', replayed: true, response: structuredClone(response) }
+      if (state === 'in_progress' || entry.isAsked) {
+        const limit = milliseconds('wait', wait)
+        const hasChanged = limit > 0 && await within(limit, new Promise(resolve => entry.waiters.push(() => resolve(true))))
+        if (hasChanged) return this.reserve(key, options)
+        throw unsettled(entry)
+      }
+      const isTakenOver = entry.isResumable ? steps : record.on_lapse === 'retry'
+      if (!isTakenOver) {
+        const mayAsk = lookup && !entry.isResumable && !entry.hasFailed
+        entry.hasFailed = false
+        if (!mayAsk) throw unsettled(entry, Boolean(lookup))
+        entry.isAsked = true
+        return { outcome: 'lookup', replayed: false, question: { scope, key, token, attempt, request, within: '10s' } }
+      }
+    }
+    if (operation) checkSteps(operation, ['unknown'], entry)
+    const { record } = this.#start(key, options, operation)
+    const { token, owner, attempt, tenant } = record
+    const seed = steps && { step_seed: stepSeed(tenant, scope, String(key), fingerprint) }
+    return { outcome: 'reserved', replayed: false, repeated: false, key, token, owner, attempt, ...seed }
+  }
+
+  /** @type {(key: string, token: number, response: any, place?: Place) => Promise<KeyRecord>} */
+  async complete(key, token, response, place) {
+    const entry = this.#held(key, token, place)
+    if (response.outcome) return this.#change(entry, { state: 'unknown', unknown_reason: response.reason })
+    checkSteps(entry, ['in_progress', 'unknown'])
+    return this.#change(entry, { state: 'completed', .../** @type {object} */ (completion(response)) })
+  }
+
+  /** @type {(key: string, token: number, place?: Place) => Promise<unknown>} */
+  async release(key, token, place) {
+    const entry = this.#held(key, token, place)
+    if (entry.steps) return this.#change(entry, { state: 'unknown', unknown_reason: 'it was released after a step' })
+    this.#entries.delete(this.#idOf(key, place))
+    entry.operation?.steps?.delete(entry)
+    this.#change(entry, {})
+    return { key, state: 'absent' }
+  }
+
+  /** @type {(key: string, token: number, place?: Place) => Promise<KeyRecord>} */
+  async renew(key, token, place) {
+    return structuredClone(this.#held(key, token, place).record)
+  }
+
+  /** @type {(key: string, place?: Place) => Promise<KeyRecord>} */
+  async get(key, place) {
+    const entry = this.#entries.get(this.#idOf(key, place))
+    if (!entry) throw memoryRefusal('key_not_found', 'the key has no record')
+    return structuredClone(entry.record)
+  }
+
+  /** @type {(question: Question, answer: Answer, place: Place) => Promise<unknown>} */
+  async answer({ key, token }, { outcome, response }, place) {
+    const entry = this.#held(key, token, place)
+    entry.isAsked = false
+    entry.hasFailed = outcome === 'unknown'
+    if (outcome === 'unknown') return this.#change(entry, {})
+    return response ? this.complete(key, token, response, place) : this.release(key, token, place)
+  }
+
+  async report() {
+    return true
+  }
+
+  reportRequests() {
+    return []
+  }
+
+  lastRequests() {
+    return []
+  }
+
+  /** @type {(key: string, place?: Place) => string} */
+  #idOf(key, { scope, account } = {}) {
+    this.requests(key, '') // checks the key
+    return JSON.stringify([accountOf(account) ?? '', scope || '', String(key)])
+  }
+
+  /** @type {(key: string, token: number, place?: Place, states?: string[]) => Entry} */
+  #held(key, token, place, states = ['in_progress', 'unknown']) {
+    const entry = this.#entries.get(this.#idOf(key, place))
+    if (entry?.record.token === token && states.includes(entry.record.state)) return entry
+    throw memoryRefusal('stale_token', 'the caller no longer holds the reservation')
+  }
+
+  /** @type {(key: string, options: any, operation?: Entry) => Entry} starts the next attempt */
+  #start(key, options, operation) {
+    const { scope = '', fingerprint = '', owner = randomUUID(), onLapse, route, request, lookup, steps, step } = options
+    const id = this.#idOf(key, options)
+    const account = accountOf(options.account)
+    const entry = this.#entries.get(id) ?? /** @type {Entry} */ ({ waiters: /** @type {Entry['waiters']} */ ([]) })
+    entry.record = {
+      key: String(key), scope, tenant: account ? tenantOf(account) : 'default', state: 'in_progress', fingerprint, owner,
+      attempt: (entry.record?.attempt ?? 0) + 1, token: ++this.#lastToken, created_at: new Date().toISOString(),
+      on_lapse: onLapse, route, request: operation?.record.request ?? request, lookup, steps: entry.record?.steps,
+      step: step && { name: step.name, key: step.key, scope: step.scope },
+    }
+    this.#entries.set(id, Object.assign(entry, { isResumable: steps, operation }))
+    if (operation) {
+      (operation.steps ??= new Set()).add(entry)
+      operation.record.steps = [...new Set(operation.record.steps).add(step.name)]
+    }
+    return entry
+  }
+
+  /** @type {(entry: Entry, fields: Partial<KeyRecord>) => KeyRecord} */
+  #change(entry, fields) {
+    const record = Object.assign(entry.record, fields)
+    record.unfinished = entry.steps && record.state === 'unknown' || undefined
+    for (const wake of entry.waiters.splice(0)) wake()
+    return structuredClone(record)
+  }
+}
+
+module.exports = { MemoryClient, stepSeed }

@@ -1,0 +1,57 @@
+// Runs a function under a reservation, for Client.once and for steps.
+'use strict'
+
+const { types: is } = require('node:util')
+const { completion } = require('./api.cjs')
+const { NotExecuted, outcomeUnknown } = require('./errors.cjs')
+const { callTimeout, within } = require('./limits.cjs')
+const { responseOf, resultOf } = require('./results.cjs')
+
+/** @import { Operation } from './operation.cjs' */
+
+/**
+ * Throws an error unless a value is a function that can be an operation.
+ * @param {string} caller
+ * @param {unknown} fn
+ */
+function checkFunction(caller, fn) {
+  if (typeof fn !== 'function' || is.isGeneratorFunction(fn)) {
+    throw new TypeError(`onced: ${caller} requires a function that does its work when it is called`)
+  }
+}
+
+/**
+ * Returns the stored result of an operation, or runs fn and stores its result.
+ * @param {Operation} operation
+ * @param {(reservation: any) => unknown} fn
+ * @returns {Promise<unknown>}
+ */
+async function perform(operation, fn) {
+  const stored = await operation.reserve()
+  if (stored) return resultOf(stored.response)
+  const { timeout, lookup, steps } = operation.settings
+  const timer = timeout && setTimeout(() => operation.expire(), timeout)
+  let value
+  try {
+    value = await fn(operation.reservation())
+    if (typeof value === 'function' || is.isGeneratorObject(value)) { // such as the result of () => charge
+      throw new TypeError('onced: the result is a function or a generator, so its work may not have run')
+    }
+  } catch (error) {
+    const outcome = error instanceof NotExecuted ? 'not-executed' : 'unknown'
+    const stop = await operation.endSteps()
+    await within(callTimeout, operation.record({ outcome, reason: String(error).slice(0, 200) }))
+    throw stop ? stop.error : error
+  } finally {
+    clearTimeout(timer)
+  }
+  const stop = await operation.endSteps()
+  const response = responseOf(value)
+  const result = await within(callTimeout, operation.record({ outcome: 'executed', response }))
+  if (stop) throw stop.error
+  if (result?.other) return resultOf(result.other.response)
+  if (!result?.recorded) throw outcomeUnknown(!result || Boolean(lookup || steps))
+  return response.body_omitted ? value : resultOf(/** @type {any} */ (completion)(response).response)
+}
+
+module.exports = { checkFunction, perform }

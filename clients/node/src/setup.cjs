@@ -1,0 +1,63 @@
+// Turns the options of a middleware into its settings, its client, and its background lookups.
+'use strict'
+
+const { register } = require('./background.cjs')
+const { Client } = require('./client.cjs')
+const { readOperationOptions } = require('./features.cjs')
+const { functionScope } = require('./keys.cjs')
+const { callTimeout, navigationWait } = require('./limits.cjs')
+const { Lookup, foundResponse } = require('./lookups.cjs')
+const { registeredAs } = require('./once.cjs')
+const { middlewareOptions } = require('./options.cjs')
+
+/** @import { Settings } from './types.cjs' */
+
+/**
+ * @param {any} options
+ * @returns {{ settings: any, client: Client, close(): Promise<void> }}
+ */
+function setUp(options) {
+  const settings = readOperationOptions(options, middlewareOptions)
+  settings.navigationWait = (options?.wait ?? undefined) === undefined ? navigationWait : settings.wait
+  if (settings.key) settings.scope = settings.scope ? `${settings.scope} ${functionScope}` : functionScope
+  checkOptions(settings)
+  const { nodes, token, clusterId, lookup: find, lookupName: name, lookupByAccount: byAccount } = settings
+  const client = settings.client ?? new Client({ nodes, token, clusterId, log: settings.log, timeout: callTimeout })
+  const log = settings.log = options?.log ?? client.log
+  const encode = (/** @type {unknown} */ found) => foundResponse(found, settings)
+  settings.lookup = find && settings.mode !== 'observe' ? new Lookup(find, { log, name, byAccount, encode }) : undefined
+  const unregister = settings.lookup && register(client, settings.lookup, settings.scope)
+  const close = async () => {
+    await unregister?.()
+    if (!settings.client) await client.close()
+  }
+  return { settings, client, close }
+}
+
+/** @param {any} settings */
+function checkOptions({ client, nodes, token, clusterId, lookup, lookupName }) {
+  const [, flaw] = [
+    [client !== undefined && typeof client.reserve !== 'function', 'client is not a Client or a MemoryClient'],
+    [client && (nodes ?? token ?? clusterId), 'client cannot be combined with nodes, token, or clusterId; set them on it'],
+    [lookup?.[registeredAs], 'the result of client.lookup is for once; give the middleware a function and a lookupName'],
+    [lookupName !== undefined && !lookup, 'lookupName requires lookup'],
+    [lookup && lookupName === undefined, 'lookup requires lookupName, a name that all instances of this service share ' +
+      "and that nothing else in the cluster uses, such as 'shop/charge'"],
+  ].find(([applies]) => applies) ?? []
+  if (flaw) throw new TypeError(`onced: ${flaw}`)
+}
+
+/**
+ * Returns an error if a middleware has a lookup or steps, but an outer one without them already protects the request.
+ * @param {{ settings: Settings }[]} outer the operations that run for the request
+ * @param {Settings} inner
+ * @returns {Error | undefined}
+ */
+function checkNesting(outer, { lookup, steps }) {
+  if (!lookup && !steps || outer.length === 0) return undefined
+  if (outer.some(({ settings }) => steps ? settings.steps : settings.lookup?.find === lookup?.find)) return undefined
+  return new Error(`the option ${steps ? 'steps' : 'lookup'} would have no effect, because an earlier onced() already ` +
+    'protects this request; leave this route out of the earlier one')
+}
+
+module.exports = { checkNesting, setUp }

@@ -1,0 +1,235 @@
+// Steps.
+//
+// A retry of an operation with steps runs its function again. Each step is an ordinary record, so a finished one
+// returns its stored result. The node ties the steps to their operation, and refuses those of an older attempt.
+//
+// If a step may have happened, or onced cannot run it, the operation is stopped. The handler can catch the error, but
+// its response is discarded, because it would become the final result of an operation that is not finished.
+'use strict'
+
+const { createHash } = require('node:crypto')
+const { checkName, readOperationOptions } = require('./features.cjs')
+const { NotExecuted, OncedError, outcomeUnknown } = require('./errors.cjs')
+const { within } = require('./limits.cjs')
+const { Lookup } = require('./lookups.cjs')
+const { Operation } = require('./operation.cjs')
+const { checkFunction, perform } = require('./perform.cjs')
+const { shutdown } = require('./shutdown.cjs')
+const { announceUnknown } = require('./unknown.cjs')
+
+/** @import { Backend, Ending, Identity, Refusal, Settings } from './types.cjs' */
+
+/**
+ * @typedef {object} Stop why an operation is stopped
+ * @property {string} step
+ * @property {string} reason for the record
+ * @property {unknown} error for the caller of once
+ * @property {Error} problem for an HTTP client
+ * @property {number} [token] of the step's attempt, if its outcome is unknown
+ */
+
+const stepScope = 'onced:step'
+const stepOptions = { lookup: undefined, onLapse: 'hold', timeout: undefined }
+
+/**
+ * Returns the key of a step. It has the form of a random UUID, which providers accept as an idempotency key.
+ * @param {string} seed
+ * @param {string} name
+ * @returns {string}
+ */
+function stepKey(seed, name) {
+  const bytes = createHash('sha256').update(`${seed}\n${name}`).digest().subarray(0, 16)
+  bytes[6] = bytes[6] & 0x0f | 0x40
+  bytes[8] = bytes[8] & 0x3f | 0x80
+  return bytes.toString('hex').replace(/^(.{8})(.{4})(.{4})(.{4})/, '$1-$2-$3-$4-')
+}
+
+/** Step is the record of one step. */
+class Step extends Operation {
+  /**
+   * @param {SteppedOperation} operation
+   * @param {string} name
+   * @param {unknown} options
+   */
+  constructor({ client, settings, id, token, seed }, name, options) {
+    const { lease, timeLimit, log = client.log } = settings
+    const { lookup, onLapse, timeout } = readOperationOptions(options, { ...stepOptions, timeout: timeLimit })
+    super(client, {
+      scope: stepScope, lease, wait: 0, onLapse, timeout, lookup: lookup && new Lookup(lookup, { log, byAccount: true }),
+    }, { key: stepKey(seed, name), account: id.account, fingerprint: '', tag: '' })
+    this.fields = { step: { name, key: id.key, scope: settings.scope, token } }
+  }
+
+  /** The operation announces its unknown step. */
+  announce() {}
+}
+
+/** SteppedOperation is an operation that has effects only in its steps. */
+class SteppedOperation extends Operation {
+  /** @type {Stop | undefined} */
+  stoppedBy
+  /** @type {Set<string>} */
+  #names = new Set()
+  /** @type {Set<Promise<unknown>>} */
+  #running = new Set()
+  #hasEnded = false // The handler has ended, so no step can start.
+  #isDecided = false // A late step cannot stop the operation anymore.
+  #hasStarted = false // A step of this attempt has a record.
+
+  /**
+   * @param {Backend} client
+   * @param {Settings} settings
+   * @param {Identity} id
+   */
+  constructor(client, settings, id) {
+    super(client, settings, id)
+    this.fields = { steps: true, onLapse: undefined }
+  }
+
+  get mayHaveRunBefore() {
+    return this.#hasStarted || this.attempt > 1
+  }
+
+  reservation() {
+    return { ...super.reservation(), step: this.#step.bind(this) }
+  }
+
+  /**
+   * Waits for the steps that still run. Returns why the operation is stopped, if it is.
+   * @param {number} [limit] in milliseconds
+   * @returns {Promise<Stop | undefined>}
+   */
+  async endSteps(limit) {
+    this.#hasEnded = true
+    const ends = Promise.allSettled(this.#running)
+    await (limit === undefined ? ends : within(limit, ends))
+    this.#isDecided = true
+    return this.stoppedBy
+  }
+
+  /** @param {Ending} ending */
+  async record(ending) {
+    if (this.stoppedBy) return super.record({ outcome: 'unknown', reason: this.stoppedBy.reason })
+    if (ending.outcome === 'not-executed' && this.#hasStarted) {
+      return super.record({ outcome: 'unknown', reason: `the operation gave up after a step: ${ending.reason}` })
+    }
+    const task = {} // delays a shutdown until the second call, too
+    shutdown.begin(task)
+    try {
+      const result = await super.record(ending)
+      // The node refuses a result while a step of any attempt may be running, or may have happened.
+      if (ending.outcome === 'executed' && ['outcome_unknown', 'request_in_progress'].includes(result.refusal?.code)) {
+        await super.record({ outcome: 'unknown', reason: 'the operation ended while a step was running or unknown' })
+      }
+      return result
+    } finally {
+      shutdown.end(task)
+    }
+  }
+
+  /** @param {{ attempt: number, token?: number, reason: string }} unknown */
+  announce(unknown) {
+    if (!this.stoppedBy) return super.announce(unknown)
+    const { step, token = unknown.token } = this.stoppedBy
+    announceUnknown(this, { key: this.id.key, ...this.options, step, attempt: unknown.attempt, reason: unknown.reason }, token)
+  }
+
+  /**
+   * @param {string} name
+   * @param {(reservation: object) => unknown} fn
+   * @param {unknown} [options]
+   * @returns {Promise<unknown>}
+   */
+  async #step(name, fn, options) {
+    if (this.stoppedBy) throw this.stoppedBy.error
+    let step
+    try {
+      checkName('the name of a step', name)
+      checkFunction('step', fn)
+      if (this.#hasEnded) throw new Error(`onced: the step "${name}" comes after the end of its operation; await it earlier`)
+      if (this.#names.has(name)) throw new Error(`onced: the step "${name}" is repeated; give each step its own name`)
+      this.#names.add(name)
+      step = new Step(this, name, options)
+    } catch (error) {
+      throw this.#stop(String(name).slice(0, 64), 'is not used correctly', error)
+    }
+    const running = this.#run(step, name, fn)
+    this.#running.add(running)
+    return running.finally(() => this.#running.delete(running))
+  }
+
+  /**
+   * @param {Step} step
+   * @param {string} name
+   * @param {(reservation: object) => unknown} fn
+   * @returns {Promise<unknown>}
+   */
+  async #run(step, name, fn) {
+    let hasThrown = false
+    try {
+      const result = await perform(step, async ({ key, attempt, token, signal }) => {
+        this.#hasStarted = true
+        try {
+          return await fn({ key, attempt, token, signal })
+        } catch (error) {
+          hasThrown = true
+          const isUnknown = !(error instanceof NotExecuted) && step.settings.onLapse === 'hold'
+          throw isUnknown ? this.#stop(name, 'has failed, and may have happened', error, { token }) : error
+        }
+      })
+      this.#hasStarted = true
+      return result
+    } catch (error) {
+      if (hasThrown) throw error
+      if (!(error instanceof OncedError)) throw this.#stop(name, 'is not used correctly', error)
+      throw this.#stopAfterRefusal(name, /** @type {any} */ (error))
+    }
+  }
+
+  /**
+   * Stops the operation with an error that describes the operation, and not the record of a step.
+   * @param {string} name
+   * @param {Refusal} refusal
+   * @returns {unknown}
+   */
+  #stopAfterRefusal(name, refusal) {
+    const { code, record, retryAfter = 1 } = refusal
+    name = record?.step?.name ?? name // Another step can be the obstacle.
+    const isRunning = code === 'request_in_progress'
+    const isUnknown = code === 'outcome_unknown' && refusal.fromNode
+    const what = isRunning ? 'is still running' : isUnknown ? 'may have happened' : `could not finish (${code})`
+    const isFinal = isUnknown && refusal.retry === 'stop' || code === 'response_not_kept'
+    const advice = isFinal ? { retry: 'stop' } : { retry: 'same_key', retry_after: retryAfter }
+    const error = new OncedError(isRunning ? code : 'outcome_unknown', `the step "${name}" ${what}`, advice)
+    Object.assign(error, { cause: refusal })
+    return this.#stop(name, what, error, { problem: error, token: isUnknown ? record?.token : undefined })
+  }
+
+  /**
+   * Stops the operation, unless it is stopped already. Returns the error.
+   * @param {string} step
+   * @param {string} what has happened to the step
+   * @param {unknown} error
+   * @param {{ problem?: Error, token?: number }} more
+   * @returns {unknown}
+   */
+  #stop(step, what, error, { problem = outcomeUnknown(true), token } = {}) {
+    if (this.stoppedBy || this.#isDecided) return error
+    const reason = `the step ${JSON.stringify(step)} ${what}`
+    const { log = this.client.log } = this.settings
+    this.stoppedBy = { step, reason, error, problem, token }
+    log.warn(`onced: the operation with the key ${JSON.stringify(this.id.key)} is stopped, because ${reason}:`,
+      error === problem ? String(problem.cause) : error)
+    return error
+  }
+}
+
+/**
+ * @param {Backend} client
+ * @param {Settings} settings
+ * @param {Identity} id
+ * @returns {Operation}
+ */
+const newOperation = (client, settings, id) => new (settings.steps ? SteppedOperation : Operation)(client, settings, id)
+
+module.exports = { newOperation, stepKey }

@@ -1,0 +1,98 @@
+// The types that the modules share. ../onced.d.cts has the public ones.
+import type { KeyRecord, LookupQuery, StoredResponse, UnknownEvent } from '../onced.cjs'
+
+export type { KeyRecord, LookupQuery, StoredResponse, UnknownEvent }
+
+export interface Log {
+  warn(...message: unknown[]): void
+  error(...message: unknown[]): void
+}
+
+/** The function with which a user looks an operation up. */
+export type Find = (query: LookupQuery) => unknown
+
+/** A response before it is encoded for the API. The names of its headers are in lower case. */
+export interface Response {
+  status: number
+  headers: Record<string, string | string[]>
+  body?: string | Uint8Array
+  body_omitted?: boolean
+}
+
+/** How an operation ended. */
+export interface Ending {
+  outcome: 'executed' | 'not-executed' | 'unknown'
+  reason?: string
+  response?: Response
+}
+
+/** A node's request to look an operation up. */
+export interface Question {
+  scope: string
+  key: string
+  token: number
+  attempt: number
+  account?: string
+  request?: string
+  within: string
+}
+
+/** What a lookup has found out. */
+export interface Answer extends Omit<Ending, 'outcome'> {
+  outcome: 'executed' | 'not_executed' | 'unknown'
+}
+
+/** Selects the record of a key. */
+export interface Place {
+  scope?: string
+  account?: string
+}
+
+/** What an operation is about. */
+export interface Identity {
+  key: string
+  account?: string
+  fingerprint: string
+  tag: string
+  needsTag?: boolean
+}
+
+/** The options of an operation, with their defaults. Durations are in milliseconds. */
+export interface Settings {
+  scope: string
+  lease: number
+  wait: number
+  timeout?: number
+  /** The timeout, if the user has set one. */
+  timeLimit?: number
+  onLapse?: 'hold' | 'retry'
+  steps?: boolean
+  lookup?: import('./lookups.cjs').Lookup
+  onUnknown?: (event: UnknownEvent) => unknown
+  log?: Log
+}
+
+/** An OncedError. */
+export interface Refusal extends Error {
+  code: string
+  detail: string
+  retry: string
+  retryAfter?: number
+  record?: KeyRecord
+  fromNode?: boolean
+}
+
+/** What the modules use of a client. */
+export interface Backend {
+  log: Log
+  /** Is equal for clients that have the same keys. */
+  realm: string
+  onUnknown?: (event: UnknownEvent) => unknown
+  get(key: string, place: Place): Promise<KeyRecord>
+  answer(question: Question, answer: Answer, place: Place, background?: AbortSignal): Promise<unknown>
+  /** Is missing if the client has no background lookups. */
+  questions?(
+    body: { name: string; scope: string; limit: number },
+    background: AbortSignal,
+  ): Promise<{ questions?: Question[]; poll_after: string }>
+}
