@@ -32,13 +32,14 @@ function readOptions(options = {}, defaults) {
     settings[name] = value ?? defaults[name]
   }
   for (const [name, value] of Object.entries(settings)) {
+    if (value === undefined) continue // The option has no default.
     const [isValid, expected] = {
       onLapse: [['hold', 'retry'].includes(value), '"hold" or "retry"'],
       mode: [['protect', 'observe'].includes(value), '"protect" or "observe"'],
       account: [!value || value === 'shared' || typeof value === 'function', 'a function of the request, or "shared"'],
-      key: [value === undefined || typeof value === 'function', 'a function of the request'],
-      lookup: [value === undefined || typeof value === 'function', 'a function'],
-      onUnknown: [value === undefined || typeof value === 'function', 'a function'],
+      key: [typeof value === 'function', 'a function of the request'],
+      lookup: [typeof value === 'function', 'a function'],
+      onUnknown: [typeof value === 'function', 'a function'],
       steps: [typeof value === 'boolean', 'true or false'],
       lookupByAccount: [typeof value === 'boolean', 'true or false'],
       keepHeaders: [Array.isArray(value), 'an array of header names'],
@@ -46,7 +47,7 @@ function readOptions(options = {}, defaults) {
       maxResponse: [value >= 0, 'a number of bytes'],
     }[name] ?? [true]
     if (!isValid) throw new TypeError(`onced: ${name} is ${JSON.stringify(value)}; expected ${expected}`)
-    if (name in durations && value !== undefined) settings[name] = milliseconds(name, value)
+    if (name in durations) settings[name] = milliseconds(name, value)
   }
   return settings
 }

@@ -47,6 +47,13 @@ test('onced.cjs works alone in an empty directory', async t => {
   assert.equal(stdout, 'run 1\nrun 1\n')
 })
 
+test('the example of steps in the README prints what it says', async t => {
+  const readme = fs.readFileSync(path.join(__dirname, '../README.md'), 'utf8')
+  const [, code, output] = /```js\n(import \{ MemoryClient.*?console\.log\(order\)) \/\/ (.*?\n)```/s.exec(readme)
+  const cwd = directoryWith(t, { 'onced.cjs': generated, 'main.mjs': code.replace("'onced'", "'./onced.cjs'") })
+  assert.equal((await promisify(execFile)(process.execPath, ['main.mjs'], { cwd })).stdout, output)
+})
+
 test('modules that would behave differently in one file are refused', t => {
   const index = "'use strict'\nconst { a } = require('./a.cjs')\nconst { b } = require('./b.cjs')\n"
   for (const [a, error] of [
