@@ -33,7 +33,7 @@ func TestAssessRoutes(t *testing.T) {
 		{func() { refuse(true); l.Now += 30_000 }, `healthy$`},
 		{func() { refuse(true); old.Service, next.Service = "a\n\x1b", "a\n\x1b" }, `degraded\n[^\x1b\n]*$`},
 		{func() { old.Service, next.Status, next.SeenAt = "", RouteActive, now }, `healthy\nwarning: .*scope \("1" to "2"\).*$`},
-		{restore, `healthy\nthe cluster has a gap until 1970-01-01T00:17:40Z, because it was restored.*record of` + exposed + `or users of the middleware.*onced import.*` + end},
+		{restore, `healthy\nthe cluster has a gap until 1970-01-01T00:17:40Z, because it was restored.*record of` + exposed + `or users of the API.*middleware without a lookup.*onced import.*` + end},
 		{func() { restore(); old.Lookup = true }, `healthy\n.*new keys wait for another 2s\nwarning: in this gap, no lookup protects users.*` + end},
 		{func() { l.Gap = Gap{Cause: GapRecover} }, `healthy\nthe cluster has a gap, because it was recovered.*run a key` + exposed + `.*` + end},
 		{func() { accept("scope", true) }, `healthy\nthere is a gap until .*accepted.*no longer wait` + end},

@@ -52,6 +52,8 @@ func (x executor) reserveKey(id onced.ID, c *command.Reserve, step *Row) (*Row, 
 		return row, OutcomeKeyExpired, nil
 	case row.Fingerprint != string(c.Fingerprint):
 		return row, x.conflict(row, route), nil
+	case row.extra().Resumable && onced.TagsDiffer(row.Owner, c.Owner): // After a takeover, the caller could not notice.
+		return row, OutcomeConflict, nil
 	case state == onced.StateCompleted:
 		return row, OutcomeReplayed, nil
 	case row.HeldBy(c.Owner): // The owner repeats its reserve and gets a new lease.

@@ -75,7 +75,7 @@ func (o *Operation) ReplayRedirect(ctx context.Context, conflict error) (onced.R
 	if err != nil {
 		return onced.ReserveResult{}, err
 	}
-	if len(page.Records) == 0 || tagsDiffer(string(page.Records[0].Key), o.Request.OwnerSuffix) {
+	if len(page.Records) == 0 || onced.TagsDiffer(string(page.Records[0].Key), o.Request.OwnerSuffix) {
 		return onced.ReserveResult{}, conflict
 	}
 	rec, err := o.internal().Get(ctx, onced.GetRequest{ID: page.Records[0].ID})

@@ -1,6 +1,10 @@
 package protect
 
-import "strings"
+import (
+	"strings"
+
+	"github.com/onced/onced"
+)
 
 // A fingerprint that covers only some parts of a request cannot tell a retry from another request with the same key. The
 // caller then also stores the beginning of a fingerprint of all parts in the record's owner, before its tag. This
@@ -13,12 +17,12 @@ const (
 
 // Witness returns the witness of a fingerprint, for the beginning of ReserveRequest.OwnerSuffix.
 func Witness(fingerprint string) string {
-	return witnessMark + strings.TrimPrefix(Tag(fingerprint), tagMark)[:witnessLength]
+	return witnessMark + strings.TrimPrefix(Tag(fingerprint), onced.TagMark)[:witnessLength]
 }
 
 // witnessOf returns the witness in an owner or its suffix, or "".
 func witnessOf(text string) string {
-	text = strings.TrimSuffix(text, tagOf(text))
+	text = strings.TrimSuffix(text, onced.TagOf(text))
 	if witness := text[max(0, len(text)-len(witnessMark)-witnessLength):]; len(witness) > witnessLength && strings.HasPrefix(witness, witnessMark) {
 		return witness
 	}

@@ -52,7 +52,7 @@ class Operation {
 
   /** Step 2. Returns the stored response of a duplicate, or undefined if the operation can start now. */
   async reserve(wait = this.settings.wait) {
-    const { lease, lookup, steps } = this.settings
+    const { lease, lookup } = this.settings
     const refuseIfStopping = () => {
       if (!shutdown.isStopping() || this.fields?.step) return // A running operation can finish its steps.
       throw new OncedError('unavailable', 'the service is shutting down; nothing was started')
@@ -60,7 +60,6 @@ class Operation {
     try {
       refuseIfStopping()
       shutdown.begin(this)
-      if (steps && this.id.needsTag) await this.#compareBeforeResuming()
       const granted = await (lookup ? this.#reserveWithLookup(wait) : this.#reserve(wait))
       if (granted.replayed) {
         this.stop()
@@ -200,18 +199,6 @@ class Operation {
     })
   }
 
-  /** A reserve would take over the steps of a different request with this fingerprint, and replace its tag. */
-  async #compareBeforeResuming() {
-    const record = await this.#get()
-    if (['in_progress', 'unknown'].includes(record?.state)) this.#compareTags(record)
-  }
-
-  #get() {
-    return this.client.get(this.id.key, this.options).catch(error => {
-      if (error.code !== 'key_not_found') throw error
-    })
-  }
-
   async #reserve(wait, lookup, fingerprint = this.id.fingerprint) {
     const { client, id, settings: { lease, retention, tombstone, onLapse, timeout } } = this
     const { key, route, request } = id
@@ -238,7 +225,9 @@ class Operation {
       this.attempt = granted.attempt
       this.#extended(sent, granted)
     } else if (id.needsTag) { // A replay does not contain the owner.
-      this.#compareTags(await this.#get()) // The record can have expired since.
+      this.#compareTags(await client.get(key, this.options).catch(error => {
+        if (error.code !== 'key_not_found') throw error // Otherwise, the record has just expired.
+      }))
     }
     return granted
   }
