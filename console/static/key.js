@@ -2,13 +2,17 @@
 
 import {element, number, time} from './dom.js';
 import {get, keyPath} from './api.js';
-import {decisionTitle} from './records.js';
+import {attemptEvents, doubts, loadHistory, settlement} from './history.js';
+import {live} from './live.js';
+import {decisionTitle, isStep, keyLink, mayRepeat} from './records.js';
 import {responseView} from './response.js';
 import {maySettle} from './session.js';
 import {searchPage} from './search.js';
 import {settle} from './settle.js';
+import {blockingSteps, explainUnfinished, stepDoubts, stepsView} from './steps.js';
 
 const refreshInterval = 3000; // milliseconds
+const attemptsLevel = 6; // the feature level from which a cluster keeps earlier attempts
 
 // keyPage returns the page of a key. If the parameters do not identify it completely, it searches for the key.
 export async function keyPage({tenant, scope, key, digest}, signal) {
@@ -21,9 +25,10 @@ export async function keyPage({tenant, scope, key, digest}, signal) {
         if (error.code !== 'key_not_found') throw error;
         return {tenant, scope, key, state: 'absent'};
       }),
-      get(keyPath({scope, key}, '/history'), {}, tenant),
+      loadHistory({tenant, scope, key}),
     ]);
-    const latest = JSON.stringify([record, history, mayRepeat(record)]);
+    record.step ??= history.step;
+    const latest = JSON.stringify([record, history, mayRepeat(record), history.steps.map(step => mayRepeat(step.record)), keepsAttempts()]);
     updated = new Date().toISOString();
     warning.replaceChildren();
     if (latest === shown) return;
@@ -36,6 +41,7 @@ export async function keyPage({tenant, scope, key, digest}, signal) {
     return refresh().catch(error => warning.replaceChildren('This page was last updated at ', time(updated), `: ${error.message}`));
   }
   await refresh();
+  if (!live.cluster) live.addEventListener('cluster', update, {signal, once: true});
   const timer = setInterval(() => document.hidden || update(), refreshInterval);
   signal.addEventListener('abort', () => clearInterval(timer));
   return element('div', {class: 'key'}, warning, content);
@@ -43,21 +49,31 @@ export async function keyPage({tenant, scope, key, digest}, signal) {
 
 // sections returns the content of the page. refresh updates the page after the key is settled.
 function sections(record, history, refresh) {
-  const {headline, details, retry} = explain(record, history.decisions);
-  const failed = record.response?.status >= 400;
+  const {headline, details, retry} = explain(record, history);
+  const failed = record.response?.status >= 400, {step, tenant} = record;
   return [
-    element('section', {class: `answer ${failed ? 'failed' : record.state}`},
-      element('p', {class: 'eyebrow'}, element('code', {}, record.key), ` · ${record.tenant}`),
+    element('section', {class: `answer ${failed ? 'failed' : record.unfinished ? 'unfinished' : record.state}`},
+      element('p', {class: 'eyebrow'},
+        step ? ['Step ', element('code', {}, step.name), ' of ', element('a', {href: keyLink({...step, tenant})}, step.key)] : element('code', {}, record.key), ` · ${tenant}`),
       element('h1', {}, headline), details.map(detail => element('p', {}, detail)), element('p', {}, element('strong', {}, 'A retry now '), retry),
-      element('div', {class: 'actions'},
-        record.state === 'unknown' && maySettle() && element('button', {class: 'primary', click: () => settle([record], refresh)}, 'Settle…'),
-        element('button', {click: copyLink}, 'Copy link'))),
+      element('div', {class: 'actions'}, maySettle() && settleButtons(record, history, refresh), element('button', {click: copyLink}, 'Copy link'))),
     element('div', {class: 'columns'},
       element('div', {},
+        history.steps.length > 0 && element('section', {class: 'card'}, element('h2', {}, 'Steps'), stepsView(history.steps)),
         element('section', {class: 'card'}, element('h2', {}, 'What happened'), element('ol', {class: 'timeline'}, timeline(record, history))),
-        record.response && element('section', {class: 'card'}, element('h2', {}, 'Stored response'), responseView(record.response))),
+        record.response && element('section', {class: 'card'}, element('h2', {}, isStep(record) ? 'Stored result' : 'Stored response'), responseView(record.response))),
       element('section', {class: 'card'}, element('h2', {}, 'Record'), facts(record, history))),
   ];
+}
+
+// settleButtons returns a button for each decision that the cluster accepts now.
+function settleButtons(record, {steps}, refresh) {
+  const button = (label, target, style) => element('button', {class: style, click: () => settle([target], refresh)}, label);
+  if (record.state !== 'unknown') return [];
+  if (!record.unfinished) return button('Settle…', record, 'primary');
+  const blocking = blockingSteps(steps);
+  if (blocking.length === 0) return button('Mark as completed…', record);
+  return blocking.filter(step => step.record.state === 'unknown').map(step => button(`Settle the step ${step.name}…`, step.record, 'primary'));
 }
 
 async function copyLink({currentTarget: button}) {
@@ -69,67 +85,89 @@ async function copyLink({currentTarget: button}) {
   }
 }
 
-// mayRepeat reports whether the next request runs the operation again, because it is marked as safe to repeat.
-function mayRepeat({state, on_lapse, lease_expires_at}) {
-  return state === 'in_progress' && on_lapse === 'retry' && Date.parse(lease_expires_at) < Date.now();
+// keepsAttempts reports whether the cluster is known to remember the attempts that a lookup has settled.
+function keepsAttempts() { return live.cluster?.feature_level >= attemptsLevel; }
+
+// attemptNumber returns the number of the last attempt. Unlike that in the record, it continues after a release.
+function attemptNumber(record, {attempts}) { return attempts.at(-1)?.number ?? record.attempt; }
+
+// explain returns what the state of a record means, and what a retry receives.
+function explain(record, history) {
+  const {headline, details, retry} = record.unfinished ? explainUnfinished(record, history.steps) : explainState(record, history);
+  return {headline, details: [...doubts(record, history), ...stepDoubts(history.steps), ...details].filter(Boolean), retry};
 }
 
-// explain returns what the state of a record means, and what a retry receives. decisions are the operators' decisions
-// about the key, newest first. They are undefined if the caller may not read them.
-function explain(record, decisions) {
-  const {state, response, lease_expires_at, expires_at, completed_at, may_run_until, unknown_reason} = record;
-  const [last] = decisions ?? [];
-  // An earlier attempt may have run even if it was repeated or released.
-  const earlier = record.attempt > 1 && record.on_lapse === 'retry' || decisions?.some(({action}) => action !== 'completed');
+function explainState(record, history) {
+  const {state, response, lease_expires_at, expires_at, may_run_until, unknown_reason} = record;
+  const step = isStep(record), it = step ? 'step' : 'operation';
   switch (state) {
     case 'completed': {
-      const omitted = response?.body_omitted && !response.reference;
-      const settled = last?.action === 'completed' && last.at === completed_at;
+      const omitted = response?.body_omitted && !response.reference, {title, detail} = completion(record, history);
       return {
-        headline: !decisions ? `Completed with the response ${response.status}` : settled ? decisionTitle(last) :
-          `The operation ran${earlier ? '' : ' once'} and returned ${response.status}`,
-        details: [settled && `Reason: ${last.reason}`, earlier && 'An earlier attempt may also have run.', ['The record is kept until ', time(expires_at), '.']].filter(Boolean),
-        retry: omitted ? 'receives 409 response_not_kept, because the body of the response was not stored. The operation does not run again.' :
-          'receives the same response. The operation does not run again.',
+        headline: title,
+        details: [detail && `Reason: ${detail}`, expires_at ? ['The record is kept until ', time(expires_at), '.'] : 'The record is kept as long as its operation.'],
+        retry: omitted ? `receives 409 response_not_kept, because the body of the response was not stored. The ${it} does not run again.` :
+          `receives the same ${step ? 'result' : 'response'}. The ${it} does not run again.`,
       };
     }
     case 'in_progress':
-      if (mayRepeat(record)) return {headline: 'The last attempt did not finish', details: ['The operation is marked as safe to repeat.'], retry: 'runs the operation again.'};
+      if (mayRepeat(record)) return {headline: 'The last attempt did not finish', details: [`The ${it} is marked as safe to repeat.`], retry: `runs the ${it} again.`};
       return {
-        headline: 'The operation is running', details: [['The lease expires at ', time(lease_expires_at), ' unless it is renewed.']],
+        headline: `The ${it} is running`, details: [['The lease expires at ', time(lease_expires_at), ' unless it is renewed.']],
         retry: 'receives 409 request_in_progress. The client can try again later with the same key.',
       };
-    case 'unknown':
+    case 'unknown': {
+      const unless = record.lookup ? ', unless a lookup finds out what happened' : record.service ? ', unless the gateway finds out what happened' : '';
       return {
-        headline: 'The operation may or may not have happened',
-        details: [`Reason: ${unknown_reason}`, Date.parse(may_run_until) > Date.now() && ['It may still be running until ', time(may_run_until), '.']].filter(Boolean),
-        retry: `receives 409 outcome_unknown${record.service ? ', unless the gateway finds out what happened' : ''}. The operation does not run again until its outcome is settled.`,
+        headline: `The ${it} may or may not have happened`,
+        details: [`Reason: ${unknown_reason}`, Date.parse(may_run_until) > Date.now() && ['It may still be running until ', time(may_run_until), '.']],
+        retry: `receives 409 outcome_unknown${unless}. ${step ? 'The operation does not continue until this step' : 'The operation does not run again until its outcome'} is settled.`,
       };
+    }
     case 'expired':
       return {
-        headline: 'The operation ran, but its response is no longer stored', details: [['The response was stored until ', time(expires_at), '.']],
-        retry: 'receives 409 key_expired. The operation does not run again.',
+        headline: `The ${it} ran, but its response is no longer stored`, details: [['The response was stored until ', time(expires_at), '.']],
+        retry: `receives 409 key_expired. The ${it} does not run again.`,
       };
   }
-  if (last && last.action !== 'completed') return {headline: decisionTitle(last), details: [`Reason: ${last.reason || 'none given'}`], retry: 'runs the operation.'};
-  return {
-    headline: 'There is no record of this key', details: ['No request has used this key, or its record was released, was deleted, or has expired.'],
-    retry: 'runs the operation.',
-  };
+  const [decision] = history.decisions ?? [], attempt = history.attempts.at(-1), retry = `runs the ${it}.`;
+  if (decision && decision.action !== 'completed' && !(attempt?.settled_at > decision.at)) {
+    return {headline: decisionTitle(decision), details: [`Reason: ${decision.reason || 'none given'}`], retry};
+  }
+  if (attempt) return {headline: attempt.settled_by === 'lookup' ? `A lookup freed the ${step ? 'step' : 'key'}` : `The ${step ? 'step' : 'key'} was released`, details: [], retry};
+  return {headline: 'There is no record of this key', details: ['No request has used this key, or its record was released, was deleted, or has expired.'], retry};
+}
+
+// completion returns how a record was completed. It says "once" only if the history rules out another execution.
+function completion(record, history) {
+  const {attempts, decisions} = history, last = attempts.at(-1), number = attemptNumber(record, history);
+  const it = isStep(record) ? 'step' : 'operation', result = isStep(record) ? 'finished' : `returned ${record.response.status}`;
+  const decision = decisions?.find(({action, at}) => action === 'completed' && at === record.completed_at);
+  if (decision) return {title: decisionTitle(decision), detail: decision.reason};
+  if (last && last.settled_by !== 'holder') return settlement(last, `the ${it}`) ?? {title: `The ${it} ${result}`};
+  if (number > 1) return {title: `The ${it} ${result} in attempt ${number}`};
+  if (!decisions) return {title: isStep(record) ? 'The step is done' : `Completed with the response ${record.response.status}`};
+  const once = keepsAttempts() && !record.imported && doubts(record, history).length === 0 && stepDoubts(history.steps).length === 0;
+  return {title: `The ${it} ran${once ? ' once' : ''} and ${result}`};
 }
 
 // timeline returns the events in the record, the decisions of operators, and the last replay.
-function timeline(record, {replays, decisions = []}) {
-  const events = [];
+function timeline(record, history) {
+  const {replays, attempts, decisions = []} = history;
+  const events = attemptEvents(record, history).filter(({at}) => at);
   const add = (kind, at, title, detail) => at && events.push({kind, at, title, detail});
-  const {state, attempt, response, lease_expires_at, expires_at} = record;
-  add('', record.created_at, 'A request reserved the key', record.request ?? record.route);
-  if (state === 'in_progress' && !mayRepeat(record)) add('next', lease_expires_at, 'The lease expires', `Attempt ${attempt}`);
-  else if (!record.reported_unknown_at) add('bad', lease_expires_at, 'The lease expired without a result', `Attempt ${attempt}`);
-  add('bad', record.reported_unknown_at, 'The outcome was reported as unknown', `Attempt ${attempt}`);
-  add('good', record.completed_at, response ? `Response ${response.status} was stored` : 'The response was stored', attempt > 1 && `Attempt ${attempt}`);
+  const {state, response, lease_expires_at, expires_at} = record, attempt = attemptNumber(record, history);
+  const running = state === 'in_progress' && !mayRepeat(record);
+  if (attempts.length === 0) { // The record describes the only attempt that is known.
+    add('', record.created_at, isStep(record) ? 'The step started' : 'A request reserved the key', record.request ?? record.route);
+    if (!running && !record.reported_unknown_at) add('bad', lease_expires_at, 'The lease expired without a result', `Attempt ${attempt}`);
+    add('bad', record.reported_unknown_at, 'The outcome was reported as unknown', `Attempt ${attempt}`);
+  }
+  if (running) add('next', lease_expires_at, 'The lease expires', `Attempt ${attempt}`);
+  const stored = isStep(record) ? 'The result' : response ? `Response ${response.status}` : 'The response';
+  add('good', record.completed_at, `${stored} was stored`, attempt > 1 && `Attempt ${attempt}`);
   for (const decision of decisions) add('person', decision.at, decisionTitle(decision), decision.reason);
-  add('good', replays.last_at, 'A retry received the stored response', replays.count > 1 && `The last of ${number(replays.count)} replays`);
+  add('good', replays.last_at, `A retry received the stored ${isStep(record) ? 'result' : 'response'}`, replays.count > 1 && `The last of ${number(replays.count)} replays`);
   if (state === 'completed') add('next', expires_at, 'The record expires');
   if (events.length === 0) return element('li', {}, 'Nothing is recorded about this key.');
   return events.sort((a, b) => Date.parse(a.at) - Date.parse(b.at)).map(({kind, at, title, detail}) =>
@@ -141,9 +179,13 @@ const labels = {
   token: 'Token', owner: 'Owner', lease: 'Lease', timeout: 'Timeout', on_lapse: 'If the lease expires',
 };
 
-function facts(record, {replays: {count, since, complete}}) {
+function facts(record, history) {
+  const {count, since, complete} = history.replays, values = {...record, attempt: record.attempt && attemptNumber(record, history)};
   const fact = (label, ...value) => element('div', {}, element('dt', {}, label), element('dd', {}, value));
   return element('dl', {class: 'facts'},
-    Object.entries(labels).filter(([name]) => record[name]).map(([name, label]) => fact(label, element('code', {}, record[name]))),
+    isStep(record) && fact('Key for the provider', element('code', {}, record.key)),
+    Object.entries(labels).filter(([name]) => values[name]).map(([name, label]) => fact(label, element('code', {}, values[name]))),
+    record.lookup?.name && fact('Lookup', element('code', {}, record.lookup.name)),
+    record.lookup?.account && fact('Account', element('code', {}, record.lookup.account)),
     record.state === 'completed' && fact('Replays', `${complete ? '' : 'at least '}${number(count)} since `, time(since)));
 }

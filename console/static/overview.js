@@ -3,7 +3,7 @@
 import {bytes, element, number, plural, since, time} from './dom.js';
 import {chart} from './chart.js';
 import {live} from './live.js';
-import {digestLink} from './records.js';
+import {digestLink, unfinishedLink} from './records.js';
 import {showReports} from './reports.js';
 import {mayChooseTenant} from './session.js';
 
@@ -44,15 +44,18 @@ export function overview(_parameters, signal) {
   function showCluster() {
     const {cluster, connected, samples} = live;
     if (!cluster) return;
-    const stuck = unknownCount(cluster, maxUnknownAge), details = [...cluster.problems, ...cluster.hints ?? []].map(text => sentence(text, cluster.members));
+    const stuck = unknownCount(cluster, maxUnknownAge), abandoned = unfinishedCount(cluster, maxUnknownAge);
+    const details = [...cluster.problems, ...cluster.hints ?? []].map(text => sentence(text, cluster.members));
     if (connected && cluster.health === 'healthy' && stuck > 0) showHealth('degraded', `${plural(stuck, 'unknown outcome needs', 'unknown outcomes need')} to be settled`, details, '#unknown');
     else if (connected && cluster.members.some(hasLostKeys)) showHealth('no_majority', 'The cluster has lost keys', details);
+    else if (connected && cluster.health === 'healthy' && abandoned > 0) showHealth('degraded', `${plural(abandoned, 'operation is', 'operations are')} unfinished`, details, unfinishedLink);
     else if (connected) showHealth(cluster.health, headlines[cluster.health], details);
     else showHealth('unreachable', 'This node does not respond', ['This page shows the last state that the node reported.']);
-    const unknown = unknownCount(cluster);
+    const unknown = unknownCount(cluster), unfinished = unfinishedCount(cluster);
     figures.replaceChildren(
       figure('Replays', number(live.replays), cluster.observed ? 'including duplicates that were only observed' : 'repeated requests that did not run again'),
       figure('Unknown outcomes', mayChooseTenant() ? element('a', {href: '#unknown'}, number(unknown)) : number(unknown), unknown ? 'operations that may have happened' : 'nothing to settle'),
+      unfinished > 0 ? figure('Unfinished', mayChooseTenant() ? element('a', {href: unfinishedLink}, number(unfinished)) : number(unfinished), 'operations that wait for a retry') : '',
       figure('Leader', cluster.leader || 'none', `term ${number(cluster.term)}`));
     showReports(reports, cluster);
     nodes.replaceChildren(nodeTable(cluster));
@@ -80,10 +83,15 @@ export function overview(_parameters, signal) {
     events);
 }
 
-// unknownCount returns the number of unknown keys. With an age in milliseconds, it counts only routes whose oldest
-// unknown outcome has at least this age.
-export function unknownCount({unknown_keys = []}, age = 0) {
-  return unknown_keys.filter(({since}) => Date.now() - Date.parse(since) >= age).reduce((sum, {count}) => sum + count, 0);
+// unknownCount returns the number of unknown keys, without unfinished operations. With an age in milliseconds, it counts
+// only routes whose oldest unknown key has at least this age.
+export function unknownCount(cluster, age) { return sumRoutes(cluster, age, ({count, unfinished = 0}) => count - unfinished); }
+
+// unfinishedCount is like unknownCount, for unfinished operations.
+export function unfinishedCount(cluster, age) { return sumRoutes(cluster, age, ({unfinished = 0}) => unfinished); }
+
+function sumRoutes({unknown_keys = []}, age = 0, count) {
+  return unknown_keys.filter(({since}) => Date.now() - Date.parse(since) >= age).reduce((sum, keys) => sum + count(keys), 0);
 }
 
 // hasLostKeys reports whether a member keeps keys that the cluster has lost.

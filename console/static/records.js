@@ -1,6 +1,20 @@
 // Describes records and decisions in words.
 
-export const stateNames = {in_progress: 'running', completed: 'completed', unknown: 'unknown', expired: 'expired'};
+const stateNames = {absent: 'free', in_progress: 'running', completed: 'completed', unknown: 'unknown', expired: 'expired'};
+
+// stateName returns the state of a record in one word.
+export function stateName({state, unfinished}) { return unfinished ? 'unfinished' : stateNames[state]; }
+
+// mayRepeat reports whether the next request runs the operation again, because it is marked as safe to repeat.
+export function mayRepeat(record) {
+  return record.state === 'in_progress' && record.on_lapse === 'retry' && Date.parse(record.lease_expires_at) < Date.now();
+}
+
+// isStep reports whether the record is a step of an operation.
+export function isStep({scope}) { return scope === 'onced:step'; }
+
+// keyName returns what a list calls a record. The key of a step means nothing to a reader.
+export function keyName({key, step}) { return step ? `Step ${step.name} of ${step.key}` : key; }
 
 // isInternal reports whether the record is one of onced's own. Operators do not need to settle these.
 export function isInternal({scope}) { return scope === 'onced:gateway'; }
@@ -16,6 +30,9 @@ export function decisionTitle({action, who}) { return `${actions[action]} by ${w
 
 // keyLink returns the address of a key's page.
 export function keyLink({tenant, scope, key}) { return `#key?${new URLSearchParams({tenant, scope, key})}`; }
+
+// unfinishedLink is the address of the list of unfinished operations.
+export const unfinishedLink = '#unknown?unfinished=true';
 
 // digestLink returns the address of the page that finds a key by the digest in a log line.
 export function digestLink({tenant, scope = '', key_digest}) { return `#key?${new URLSearchParams({tenant, scope, digest: key_digest})}`; }

@@ -3,7 +3,8 @@
 
 import {element} from './dom.js';
 import {get} from './api.js';
-import {isInternal, keyLink, stateNames, summary} from './records.js';
+import {loadHistory} from './history.js';
+import {isInternal, isStep, keyLink, keyName, stateName, summary} from './records.js';
 import {mayChooseTenant, maySettle, session} from './session.js';
 
 const maxMatches = 50;
@@ -17,6 +18,7 @@ export async function searchPage({key = '', digest, tenant, scope}, signal) {
   const found = await (digest ? search('keys', {digest}) : name ? search('search', {id: name}) : {matches: []});
   let {matches} = found;
   if (matches.length === 0 && !digest && name) matches = await decided(name);
+  if (matches.length === 0 && !digest && name) matches = await freed({tenant: tenant ?? session.tenant, scope: scope ?? '', key: name});
   if (matches.length === 1) return location.replace(keyLink(matches[0]));
   const exact = matches.length > 1;
   if (!exact && !digest && validKey.test(name)) ({matches} = await search('keys', {prefix: name}));
@@ -30,8 +32,8 @@ export async function searchPage({key = '', digest, tenant, scope}, signal) {
   }
   return element('section', {}, element('h1', {}, exact ? `${matches.length} records have the key ${name}` : `Keys that begin with ${name}`), hashed,
     element('ul', {class: 'card matches'}, matches.map(record => element('li', {},
-      element('a', {href: keyLink(record)}, record.key), element('span', {class: record.state}, stateNames[record.state]),
-      element('small', {}, summary(record), record.scope && record.scope !== record.route && ` · scope ${record.scope}`)))),
+      element('a', {href: keyLink(record)}, keyName(record)), element('span', {class: record.unfinished ? 'unfinished' : record.state}, stateName(record)),
+      element('small', {}, summary(record), record.scope && record.scope !== record.route && !isStep(record) && ` · scope ${record.scope}`)))),
     matches.length >= maxMatches && element('p', {class: 'hint'}, 'There may be more. To find them, enter more of the key.'));
 }
 
@@ -50,6 +52,12 @@ async function find(path, parameters, tenant, signal) {
     hashedScope ??= page.hashed_scope;
   } while (cursor && matches.length < (parameters.digest ? 1 : maxMatches) && !signal.aborted);
   return {matches, hashedScope};
+}
+
+// freed returns the key in a list if it has no record, but attempts that may have run.
+async function freed(id) {
+  const history = await loadHistory(id).catch(() => undefined); // The ID may not be a valid key.
+  return history?.attempts.length > 0 ? [id] : [];
 }
 
 // decided returns the keys of an ID that operators have settled or deleted.

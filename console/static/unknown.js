@@ -1,42 +1,56 @@
-// Lists the operations that may or may not have happened, and the decisions of operators.
+// Lists the operations that may or may not have happened, those that are unfinished, and the decisions of operators.
 
 import {element, plural, since, time} from './dom.js';
 import {get} from './api.js';
 import {live} from './live.js';
-import {unknownCount} from './overview.js';
-import {decisionTitle, isInternal, isMarker, keyLink, requestLine} from './records.js';
+import {unfinishedCount, unknownCount} from './overview.js';
+import {decisionTitle, isInternal, isMarker, keyLink, keyName, requestLine, unfinishedLink} from './records.js';
 import {maySettle, mayChooseTenant} from './session.js';
 import {settle} from './settle.js';
 
 const pageSize = 200;
 const maxDecisions = 50;
 
-// unknownPage returns the page.
-export async function unknownPage(_parameters, signal) {
+// unknownPage returns the page. With the parameter unfinished, it lists only unfinished operations.
+export async function unknownPage(parameters, signal) {
+  const onlyUnfinished = parameters.unfinished === 'true';
   const title = element('h1');
+  const tabs = element('p', {class: 'tabs'},
+    element('a', {href: '#unknown', 'aria-current': !onlyUnfinished && 'true'}, 'All'),
+    element('a', {href: unfinishedLink, 'aria-current': onlyUnfinished && 'true'}, 'Only unfinished'));
+  const aboutUnknown = element('p', {class: 'hint'}, 'An operation with an unknown outcome may or may not have happened, so it does not run again. ',
+    'Find out what happened, for example from your payment provider, and settle the key.',
+    !maySettle() && ' This requires a token with the role operator.');
+  const aboutUnfinished = element('p', {class: 'hint'}, 'An unfinished operation has started some of its steps. ',
+    'It continues when a client repeats the request with the same key. Open it to see how far it got.');
+  const counts = () => live.cluster && `${unknownCount(live.cluster)} ${unfinishedCount(live.cluster)}`;
   const list = recordList(reload);
   const more = element('button', {click: loadMore}, 'Show more');
   const decisions = element('div');
   let lists; // the lists that have more records: their paths and cursors
-  let total; // the number of unknown outcomes in the cluster when the page was loaded
+  let total; // the counts of the cluster when the page was loaded
 
   async function loadMore() {
     const unread = [], current = lists;
     for (const [path, cursor] of current) {
-      const page = await get(path, {state: 'unknown', all_tenants: mayChooseTenant() || undefined, limit: pageSize, cursor});
+      const page = await get(path, {...onlyUnfinished ? {unfinished: true} : {state: 'unknown'}, all_tenants: mayChooseTenant() || undefined, limit: pageSize, cursor});
       if (lists !== current) return; // The list was loaded again in the meantime.
       list.add(page.records.filter(record => !isInternal(record)));
       if (page.next_cursor) unread.push([path, page.next_cursor]);
     }
     lists = unread;
     more.hidden = lists.length === 0;
-    title.textContent = list.count() === 0 ? 'No unknown outcomes' : (lists.length ? 'More than ' : '') + plural(list.count(), 'unknown outcome');
+    const unfinished = list.unfinished(), unknown = list.count() - unfinished;
+    const parts = [unknown > 0 && plural(unknown, 'unknown outcome'), unfinished > 0 && plural(unfinished, 'unfinished operation')].filter(Boolean);
+    title.textContent = parts.length > 0 ? (lists.length ? 'More than ' : '') + parts.join(' and ') : `No ${onlyUnfinished ? 'unfinished operations' : 'unknown outcomes'}`;
+    tabs.hidden = aboutUnfinished.hidden = !onlyUnfinished && unfinished === 0 && !(live.cluster && mayChooseTenant() && unfinishedCount(live.cluster) > 0);
+    aboutUnknown.hidden = unknown === 0 && !aboutUnfinished.hidden;
   }
   async function load() {
     const shown = list.count();
-    total = live.cluster && unknownCount(live.cluster);
+    total = counts();
     list.clear();
-    lists = [['keys'], ['redis/markers']];
+    lists = onlyUnfinished ? [['keys']] : [['keys'], ['redis/markers']];
     do await loadMore(); while (lists.length > 0 && list.count() < shown);
     if (maySettle()) decisions.replaceChildren(...decisionList((await get('decisions', {all_tenants: true, limit: maxDecisions})).decisions));
   }
@@ -44,13 +58,9 @@ export async function unknownPage(_parameters, signal) {
   await load();
   live.addEventListener('cluster', () => {
     list.updateAges();
-    if (unknownCount(live.cluster) !== total && !list.isUsed()) reload();
+    if (counts() !== total && !list.isUsed()) reload();
   }, {signal});
-  return element('div', {}, title,
-    element('p', {class: 'hint'}, 'An operation with an unknown outcome may or may not have happened, so it does not run again. ',
-      'Find out what happened, for example from your payment provider, and settle the key.',
-      !maySettle() && ' This requires a token with the role operator.'),
-    list.element, more, decisions);
+  return element('div', {}, title, aboutUnknown, aboutUnfinished, tabs, list.element, more, decisions);
 }
 
 // recordList returns a table of records with a button that settles the selected ones. It is hidden if there are no
@@ -70,7 +80,7 @@ function recordList(settled) {
     for (const row of rows.children) if (!row.hidden) select(row, all.checked);
   }});
   const table = element('table', {}, element('thead', {}, element('tr', {}, maySettle() && element('td', {class: 'select'}, all),
-    ['Key', 'Request', 'Unknown since', 'Attempts', 'Reason'].map(name => element('th', {scope: 'col'}, name)))), rows);
+    ['Key', 'Request', 'Since', 'Attempts', 'Reason'].map(name => element('th', {scope: 'col'}, name)))), rows);
   const container = element('div', {}, element('div', {class: 'actions'}, maySettle() && button, filter), element('div', {class: 'card table'}, table));
 
   function select(row, checked) {
@@ -79,25 +89,28 @@ function recordList(settled) {
   }
   function update() {
     container.hidden = rows.children.length === 0;
+    button.hidden = all.hidden = rows.querySelector('input') === null;
     button.disabled = selected.size === 0;
     button.textContent = selected.size ? `Settle ${plural(selected.size, 'key')}…` : 'Select keys to settle them';
   }
   function row(record) {
-    const {key, tenant, attempt, unknown_reason} = record, at = unknownSince(record);
-    const box = element('input', {type: 'checkbox', 'aria-label': `Select ${key}`, change: () => {
+    const {key, tenant, attempt, attempts, step, unfinished, unknown_reason} = record, name = keyName(record), at = unknownSince(record);
+    const box = element('input', {type: 'checkbox', 'aria-label': `Select ${name}`, change: () => {
       if (box.checked) selected.set(box, record); else selected.delete(box);
       update();
     }});
-    return element('tr', {}, maySettle() && element('td', {class: 'select'}, box),
-      element('th', {scope: 'row'}, isMarker(record) ? key : element('a', {href: keyLink(record)}, key), element('small', {}, tenant)),
+    // What an unfinished operation needs depends on its steps, so it is settled on its own page.
+    return element('tr', {class: unfinished && 'unfinished'}, maySettle() && element('td', {class: 'select'}, !unfinished && box),
+      element('th', {scope: 'row'}, isMarker(record) ? key : element('a', {href: keyLink(record)}, name), element('small', {}, tenant, step && ` · ${key}`)),
       element('td', {'data-label': 'Request'}, requestLine(record) || '–'),
-      element('td', {'data-label': 'Unknown since', title: at}, since(at)),
-      element('td', {'data-label': 'Attempts'}, attempt),
-      element('td', {'data-label': 'Reason'}, unknown_reason));
+      element('td', {'data-label': 'Since', title: at}, since(at)),
+      element('td', {'data-label': 'Attempts'}, attempts?.at(-1).number || attempt),
+      element('td', {'data-label': 'Reason'}, element('span', {}, unfinished && element('strong', {}, 'Unfinished: '), unknown_reason)));
   }
   return {
     element: container,
     count: () => rows.children.length,
+    unfinished: () => rows.querySelectorAll('.unfinished').length,
     updateAges() { for (const cell of rows.querySelectorAll('[title]')) cell.textContent = since(cell.title); },
     isUsed: () => selected.size > 0 || filter.value !== '' || document.querySelector('dialog') !== null,
     add(records) {
@@ -120,6 +133,6 @@ function decisionList(decisions) {
   if (decisions.length === 0) return [];
   return [element('section', {class: 'card'}, element('h2', {}, 'Recent decisions'), element('ol', {class: 'timeline'}, decisions.map(decision =>
     element('li', {class: 'person'}, time(decision.at), element('div', {},
-      element('strong', {}, isMarker(decision) ? decision.key : element('a', {href: keyLink(decision)}, decision.key)),
+      element('strong', {}, isMarker(decision) ? decision.key : element('a', {href: keyLink(decision)}, keyName(decision))),
       element('p', {}, `${decisionTitle(decision)}: ${decision.reason}`))))))];
 }

@@ -1,0 +1,103 @@
+// Loads the history of a key, and describes its attempts: which of them may have run, and what settled each one.
+
+import {get, keyPath} from './api.js';
+import {decisionTitle, isStep} from './records.js';
+
+/**
+ * The types are the parts of the API's responses that the history needs.
+ * @typedef {{tenant: string, scope: string, key: string}} ID
+ * @typedef {{number: number, started_at?: string, unknown_at?: string, unknown_reason?: string, operation_attempt?: number,
+ *   outcome: 'running' | 'unknown' | 'executed' | 'not_executed', settled_by?: 'holder' | 'lookup' | 'operator', settled_at?: string}} Attempt
+ * @typedef {ID & {at: string, who: string, action: string, reason: string}} Decision
+ * @typedef {ID & {state: string, attempt?: number, on_lapse?: string, imported?: boolean, lookup?: object, steps?: string[],
+ *   unfinished?: boolean, unknown_reason?: string, lease_expires_at?: string}} KeyRecord
+ * @typedef {{name: string, record: KeyRecord, attempts: Attempt[], decisions?: Decision[]}} Step
+ * @typedef {{attempts: Attempt[], steps: Step[], decisions?: Decision[]}} History The decisions are newest first, and only for operators.
+ * @typedef {{kind: string, at?: string, title: string, detail?: string}} Event
+ */
+
+/**
+ * loadHistory returns the history of a key. It adds the decisions of the steps that operators have settled.
+ * @param {ID} id
+ * @returns {Promise<History>}
+ */
+export async function loadHistory(id) {
+  /** @type {History} */
+  const history = {attempts: [], steps: [], ...await get(keyPath(id, '/history'), {}, id.tenant)};
+  const settled = history.steps.filter(({attempts}) => history.decisions && attempts.some(({settled_by}) => settled_by === 'operator'));
+  await Promise.all(settled.map(async step => step.decisions = (await loadHistory(step.record)).decisions));
+  return history;
+}
+
+/**
+ * settlement returns what settled an attempt, and the operator's reason. It returns undefined if nothing has.
+ * @param {Attempt} attempt
+ * @param {string} name what the sentence calls the attempt
+ * @param {Decision[]} [decisions] about its key
+ * @returns {Event | undefined}
+ */
+export function settlement({outcome, settled_by, settled_at: at}, name, decisions = []) {
+  const happened = outcome === 'executed', kind = happened ? 'good' : '';
+  switch (settled_by) {
+    case 'holder':
+      return {kind, at, title: `The service reported that ${name} ${happened ? 'finished' : 'had no effect'}`};
+    case 'lookup':
+      return {kind, at, title: happened ? `A lookup found that ${name} happened` : `A lookup found no sign of ${name}`};
+    case 'operator': {
+      const decision = decisions.find(decision => decision.at === at);
+      return {kind: 'person', at, title: decisionTitle(decision ?? {action: happened ? 'completed' : 'released', who: 'an operator'}), detail: decision?.reason};
+    }
+  }
+}
+
+/**
+ * attemptName returns the name of an attempt within a sentence.
+ * @param {Attempt} attempt
+ */
+export function attemptName({number}) { return number === 0 ? 'an attempt from before a gap' : `attempt ${number}`; }
+
+/**
+ * attemptEvents returns the events of all attempts, oldest first. It leaves out what the record and the decisions show.
+ * @param {KeyRecord} record
+ * @param {History} history
+ * @returns {Event[]}
+ */
+export function attemptEvents(record, {attempts, steps, decisions}) {
+  return attempts.flatMap(attempt => {
+    const {number, started_at, unknown_at, unknown_reason, operation_attempt, outcome, settled_by} = attempt;
+    const started = steps.filter(step => step.attempts.some(a => a.operation_attempt === number)).map(({name}) => name);
+    const detail = operation_attempt ? `In attempt ${operation_attempt} of the operation` : started.length > 0 ? `Steps that it started: ${started.join(', ')}` : undefined;
+    const shown = settled_by === 'operator' ? decisions : settled_by === 'holder' && outcome === 'executed' && record.state !== 'absent';
+    return [
+      number > 0 && {kind: '', at: started_at, title: `Attempt ${number} started`, detail},
+      {kind: 'bad', at: unknown_at, title: steps.length > 0 ? `Attempt ${number} was interrupted` : `The outcome of ${attemptName(attempt)} became unknown`, detail: unknown_reason},
+      !shown && settlement(attempt, attemptName(attempt)),
+    ].filter(event => typeof event === 'object');
+  });
+}
+
+/**
+ * doubts returns a sentence for each reason why the operation of a key may have run before its current attempt, or
+ * before the key became free. The attempts of an operation with steps do not count, because they repeat no step.
+ * @param {KeyRecord} record
+ * @param {History} history
+ * @returns {string[]}
+ */
+export function doubts(record, {attempts, steps, decisions = []}) {
+  const earlier = record.state === 'absent' ? attempts : attempts.slice(0, -1);
+  const open = earlier.filter(({number, outcome}) => outcome !== 'not_executed' && !steps.some(step => step.attempts.some(a => a.operation_attempt === number)));
+  /** @param {string} by */
+  const freed = by => earlier.filter(({outcome, settled_by}) => outcome === 'not_executed' && settled_by === by);
+  /** @param {Attempt[]} some */
+  const names = some => some.length === 1 ? attemptName(some[0]) : `attempts ${new Intl.ListFormat('en-US').format(some.map(({number}) => `${number}`))}`;
+  const subject = isStep(record) ? 'step' : 'operation';
+  // Older releases kept no attempts, and deleting a record deletes them.
+  const unlisted = attempts.length === 0 && (record.attempt ?? 0) > 1 && steps.length === 0 ||
+    record.state !== 'absent' && decisions.some(({action, at}) => action !== 'completed' && !attempts.some(({settled_at}) => settled_at === at));
+  return [
+    open.length > 0 && `The ${subject} may also have run in ${names(open)}.`,
+    freed('lookup').length > 0 && `The ${subject} may have run in ${names(freed('lookup'))}, but a lookup found no sign of that.`,
+    freed('operator').length > 0 && `The ${subject} may have run in ${names(freed('operator'))}, but an operator decided that it had not.`,
+    unlisted && 'An earlier attempt may also have run.',
+  ].filter(sentence => sentence !== false);
+}
