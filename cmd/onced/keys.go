@@ -14,7 +14,7 @@ import (
 )
 
 type keysCommand struct {
-	Get     keysGet     `cmd:"" help:"Show one record with its response."`
+	Get     keysGet     `cmd:"" help:"Show one record with its attempts, steps, and response."`
 	List    keysList    `cmd:"" help:"List the records of one tenant or of all tenants."`
 	Resolve keysResolve `cmd:"" help:"Settle records whose outcome is unknown, after you have found out what happened."`
 	Forget  keysForget  `cmd:"" help:"Delete a record, so that its key can be used again."`
@@ -43,6 +43,7 @@ func (k *keyArgument) id(tenant string) (onced.ID, error) {
 type keysGet struct {
 	keyArgument
 	clusterFlags
+	Step  string        `placeholder:"NAME" help:"Show this step of the operation."`
 	Stale bool          `help:"Read from the first node that responds, even if it has no contact with the cluster."`
 	Wait  time.Duration `placeholder:"DURATION" help:"Wait up to 60s for an operation in progress to finish (0s)."`
 }
@@ -62,7 +63,13 @@ func (c *keysGet) Run(a *app, parsed *kong.Context) error {
 	if c.Wait < 0 || c.Wait > onced.MaxWait {
 		return refusal{fmt.Errorf("--wait: %s is out of range; use 0s to %s", c.Wait, onced.MaxWait)}
 	}
+	if c.Step != "" && c.Stale {
+		return refusal{errors.New("--step and --stale exclude each other")}
+	}
 	return c.withClient(a, func(ctx context.Context, k keyClient) error {
+		if c.Step != "" {
+			return c.showStep(ctx, a, k, search)
+		}
 		missing, decided := search.invalid, false
 		if missing == nil {
 			if decided, missing = c.show(ctx, a, k, search.exact); onced.CodeOf(missing) != onced.CodeKeyNotFound {
@@ -87,18 +94,33 @@ func (c *keysGet) Run(a *app, parsed *kong.Context) error {
 	})
 }
 
-// show prints a record. If the record is gone, it prints what operators did with the key instead, and decided reports
-// whether they did anything.
+// showStep prints a step of the operation that the search names.
+func (c *keysGet) showStep(ctx context.Context, a *app, k keyClient, search *keySearch) error {
+	if err := search.refuseGuess(ctx, k, nil); err != nil {
+		return err
+	}
+	id, err := k.findStep(ctx, search.exact, c.Step)
+	if err == nil {
+		_, err = c.show(ctx, a, k, id)
+	}
+	return err
+}
+
+// show prints a record. If the record is gone, it prints the key's attempts and the decisions of operators instead, and
+// decided reports whether there are any.
 func (c *keysGet) show(ctx context.Context, a *app, k keyClient, id onced.ID) (decided bool, err error) {
 	record, err := k.Get(ctx, onced.GetRequest{ID: id, Wait: c.Wait, Stale: c.Stale})
 	missing := onced.CodeOf(err) == onced.CodeKeyNotFound
 	var history onced.KeyHistory
-	if (err == nil || missing) && !c.json() && !c.Stale {
-		history, _ = k.KeyHistory(ctx, id) // The record is useful without it.
+	if (err == nil || missing) && !c.Stale {
+		history, _ = k.fullHistory(ctx, id) // The record is useful without it.
+	}
+	if id.Tenant == "" && missing && len(history.Decisions) > 0 {
+		id = history.Decisions[0].ID
 	}
 	switch {
-	case missing && len(history.Decisions) > 0: // An operator released or deleted the record, or it has expired.
-		return true, errors.Join(c.printRecord(a, onced.Record{ID: history.Decisions[0].ID}, history), err)
+	case missing && len(history.Decisions)+len(history.Attempts) > 0: // The record was released or deleted, or has expired.
+		return true, errors.Join(c.printRecord(a, onced.Record{ID: id}, history), err)
 	case missing:
 		return false, err
 	case err != nil:
@@ -157,6 +179,7 @@ type keysList struct {
 	clusterFlags
 	AllTenants bool    `help:"List the records of all tenants."`
 	State      string  `enum:",in_progress,completed,unknown,expired" default:"" placeholder:"STATE" help:"Only records in this state: in_progress, completed, unknown, or expired."`
+	Unfinished bool    `help:"Only operations that have started a step and wait for a retry."`
 	Prefix     string  `placeholder:"TEXT" help:"Only keys that begin with this text."`
 	Digest     string  `placeholder:"DIGEST" help:"Only the key with this key_digest from a log line."`
 	Scope      *string `placeholder:"NAME" help:"Only keys in this scope. For the default scope, use --scope= with no name. For onced's own records, use --scope=onced:gateway."`
@@ -183,14 +206,20 @@ func (c *keysList) Run(a *app, parsed *kong.Context) error {
 			return refusal{err}
 		}
 	}
-	list := recordList{w: a.stdout, json: c.json(), tenants: c.AllTenants, oneState: c.State != ""}
+	if c.Unfinished {
+		if c.State != "" && r.State != onced.StateUnknown {
+			return refusal{errors.New("--unfinished and --state exclude each other")}
+		}
+		r.State, r.Unfinished = onced.StateUnknown, true
+	}
+	list := recordList{w: a.stdout, json: c.json(), tenants: c.AllTenants, oneState: r.State != onced.StateAbsent}
 	return c.withClient(a, func(ctx context.Context, k keyClient) error {
 		for {
 			page, err := k.List(ctx, r)
 			if err != nil {
 				return err
 			}
-			records := slices.DeleteFunc(page.Records, func(r onced.Record) bool { return !inScope(r, c.Scope) })
+			records := slices.DeleteFunc(page.Records, func(r onced.Record) bool { return !inScope(r, c.Scope) || c.Unfinished && !r.Unfinished })
 			if err := list.print(records); err != nil {
 				return err
 			}

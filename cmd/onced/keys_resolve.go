@@ -27,6 +27,7 @@ import (
 type keysResolve struct {
 	Key   *string `arg:"" optional:"" help:"The key, without quotes or percent-encoding. Without it, the command settles all unknown keys that the flags select. It asks for confirmation first."`
 	Scope *string `placeholder:"NAME" help:"Scope of the key, such as 'POST /charge'. Without KEY, the default is all scopes."`
+	Step  string  `placeholder:"NAME" help:"Settle this step of the operation KEY. Without KEY, select only the steps with this name."`
 	manyKeys
 	clusterFlags
 	Outcome  string   `required:"" enum:"completed,released" placeholder:"OUTCOME" help:"completed: the operation happened, and retries get the response. released: it did not happen, and the key is free."`
@@ -38,6 +39,7 @@ type keysResolve struct {
 	Header   []string `sep:"none" placeholder:"'NAME: VALUE'" help:"Header of the response, with --status. Can be repeated."`
 	Body     string   `xor:"body" placeholder:"TEXT" help:"Body of the response, with --status."`
 	BodyFile string   `xor:"body" placeholder:"FILE" help:"Like --body, from a file. JSON is stored in UTF-8 without a byte order mark, and other content as it is."`
+	Result   *string  `placeholder:"JSON" help:"For a completed step, instead of a response: what its function would have returned, or null."`
 	Value    *string  `placeholder:"TEXT" help:"For a completed operation of the Redis port, instead of a response: the value that the application would have stored."`
 }
 
@@ -66,6 +68,14 @@ func (c *keysResolve) Run(a *app, parsed *kong.Context) error {
 		return refusal{err}
 	}
 	request := onced.ResolveRequest{Reason: c.Reason, Force: c.Force, Response: response}
+	if c.Key == nil && c.Result != nil && c.Step == "" {
+		return refusal{errors.New("--result: name the steps that get this result with --step")}
+	}
+	if c.Step != "" && response != nil {
+		if err := checkStepResponse(response); err != nil {
+			return err
+		}
+	}
 	if c.Key == nil {
 		return c.resolveMany(a, request)
 	}
@@ -92,11 +102,19 @@ func (c *keysResolve) Run(a *app, parsed *kong.Context) error {
 	}
 	request.ID, request.Token = search.exact, onced.Token(c.IfToken)
 	var keep func(onced.Record) bool
-	if c.Outcome == "released" && c.Force && c.IfToken != 0 { // This succeeds without a record, so that it can be repeated.
+	if c.Outcome == "released" && c.Force && c.IfToken != 0 && c.Step == "" { // This succeeds without a record, so that it can be repeated.
 		keep = func(r onced.Record) bool { return r.Key != request.Key || r.Token == request.Token }
 	}
 	return c.withClient(a, func(ctx context.Context, k keyClient) error {
 		if err := search.refuseGuess(ctx, k, keep); err != nil {
+			return err
+		}
+		if c.Step != "" {
+			if request.ID, err = k.findStep(ctx, request.ID, c.Step); err != nil {
+				return err
+			}
+		}
+		if err := c.checkSteps(ctx, k, request); err != nil {
 			return err
 		}
 		if c.Outcome == "released" && !c.Force {
@@ -120,7 +138,7 @@ func (c *keysResolve) Run(a *app, parsed *kong.Context) error {
 // checkEmptyFlags returns an error if a flag that selects keys has an empty value, for example from an unset variable
 // in a script. The command would otherwise settle more keys than intended.
 func (c *keysResolve) checkEmptyFlags(parsed *kong.Context) error {
-	for flag, value := range map[string]string{"tenant": c.Tenant, "route": c.Route, "prefix": c.Prefix, "from": c.From, "body-file": c.BodyFile} {
+	for flag, value := range map[string]string{"tenant": c.Tenant, "route": c.Route, "prefix": c.Prefix, "from": c.From, "body-file": c.BodyFile, "step": c.Step} {
 		if value == "" && onCommandLine(parsed, flag) {
 			return refusal{fmt.Errorf("--%s: the value must not be empty", flag)}
 		}
@@ -133,17 +151,22 @@ func (c *keysResolve) response() (*onced.Response, error) {
 	parts := c.Status != 0 || len(c.Header) > 0 || c.Body != "" || c.BodyFile != ""
 	switch {
 	case c.Outcome == "released":
-		if parts || c.Response != "" || c.Value != nil {
+		if parts || c.Response != "" || c.Value != nil || c.Result != nil {
 			return nil, errors.New("--outcome: a released key has no response")
 		}
 		return nil, nil
+	case c.Result != nil:
+		if parts || c.Response != "" || c.Value != nil {
+			return nil, errors.New("--result: not allowed together with --response, --status, --header, --body, or --value")
+		}
+		return resultResponse(*c.Result)
 	case c.Value != nil:
 		if parts || c.Response != "" {
 			return nil, errors.New("--value: not allowed together with --response, --status, --header, or --body")
 		}
 		return &onced.Response{Body: []byte(*c.Value)}, nil
 	case (c.Response != "") == parts:
-		return nil, errors.New("--outcome: set the response of the completed operation, with either --response or --status, or --value for a key of the Redis port")
+		return nil, errors.New("--outcome: set the response of the completed operation, with either --response or --status, --result for a step, or --value for a key of the Redis port")
 	case c.Response != "":
 		response, err := readResponse(c.Response)
 		if err != nil {
@@ -184,6 +207,7 @@ func (c *keysResolve) resolveMany(a *app, request onced.ResolveRequest) error {
 		if err != nil {
 			return err
 		}
+		records = c.leaveOutSteps(a, records)
 		if c.Outcome == "released" {
 			records = c.leaveOutRunning(a, records)
 		}
@@ -210,6 +234,22 @@ func (c *keysResolve) resolveMany(a *app, request onced.ResolveRequest) error {
 // mayRun reports whether the operation of an unknown record may still be running. Releasing its key could run it twice.
 func mayRun(r onced.Record, now time.Time) bool {
 	return now.Before(protect.MayRunUntil(r).Time())
+}
+
+// leaveOutSteps returns the records without unfinished operations, which a retry resumes, and without steps unless the
+// command names them. It prints the number of the others.
+func (c *keysResolve) leaveOutSteps(a *app, records []onced.Record) []onced.Record {
+	all := len(records)
+	records = slices.DeleteFunc(records, func(r onced.Record) bool { return r.Unfinished })
+	if n := all - len(records); n > 0 {
+		fmt.Fprintf(a.stderr, "skipped %s; to see what one needs, run onced keys get KEY\n", english.Plural(n, "unfinished operation", ""))
+	}
+	all = len(records)
+	records = slices.DeleteFunc(records, func(r onced.Record) bool { return isStep(r.ID) && c.Step == "" })
+	if n := all - len(records); n > 0 {
+		fmt.Fprintf(a.stderr, "skipped %s; to settle steps, add --step NAME\n", english.Plural(n, "step", ""))
+	}
+	return records
 }
 
 // leaveOutRunning returns the records whose operations have ended, and prints the number of the others.
@@ -270,6 +310,7 @@ func (c *keysResolve) selects(r onced.Record, now time.Time) bool {
 		(c.Outcome == "released" || isMarker(r.Scope) == (c.Value != nil)) &&
 		(c.AllTenants || c.Tenant == "" || r.Tenant == c.Tenant) &&
 		inScope(r, c.Scope) &&
+		(c.Step == "" || r.Step != nil && r.Step.Name == c.Step) &&
 		(c.Route == "" || sameRoute(routeOf(r), c.Route)) &&
 		strings.HasPrefix(string(r.Key), c.Prefix) &&
 		(c.OlderThan == 0 || now.Sub(r.UnknownSince().Time()) >= c.OlderThan) // this machine's clock can be behind

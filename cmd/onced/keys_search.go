@@ -207,7 +207,7 @@ func (s *keySearch) printMatch(w io.Writer, r onced.Record) {
 	if strings.HasPrefix(string(r.Key), "-") {
 		words = append(words, "--")
 	}
-	state := r.State.String()
+	state := stateName(r)
 	if r.State == onced.StateAbsent {
 		state = "settled or deleted by an operator"
 	} else if route := routeOf(r); route != "" {

@@ -19,7 +19,7 @@ const markerCursor = "redis:"
 
 // List implements onced.Keeper.
 func (k keyClient) List(ctx context.Context, r onced.ListRequest) (onced.ListResult, error) {
-	if r.Scope != nil && !isMarker(*r.Scope) {
+	if r.Unfinished || r.Scope != nil && !isMarker(*r.Scope) {
 		return k.Client.List(ctx, r)
 	}
 	cursor, ok := strings.CutPrefix(r.Cursor, markerCursor)

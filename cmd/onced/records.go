@@ -17,10 +17,10 @@ import (
 	"github.com/onced/onced/protect"
 )
 
-// printRecord prints a record as a table or as JSON. Only the table contains the history.
+// printRecord prints a record and its history as a table or as JSON.
 func (c *clusterFlags) printRecord(a *app, r onced.Record, h onced.KeyHistory) error {
 	if c.json() {
-		_, err := fmt.Fprintf(a.stdout, "%s\n", wire.EncodeRecord(r))
+		_, err := fmt.Fprintf(a.stdout, "%s\n", recordJSON(r, h))
 		return err
 	}
 	now := time.Now()
@@ -38,20 +38,28 @@ func (c *clusterFlags) printRecord(a *app, r onced.Record, h onced.KeyHistory) e
 	row("key", printable(string(r.Key)))
 	row("scope", printable(r.Scope))
 	row("tenant", printable(r.Tenant))
-	row("state", r.State.String())
+	if s := r.Step; s != nil {
+		row("step", printable(s.Name))
+		row("operation", printable(string(s.Key))+"; to see it, run "+keyCommand("get", onced.ID{Tenant: r.Tenant, Scope: s.Scope, Key: s.Key}, ""))
+	}
+	row("state", stateName(r))
 	if r.State != onced.StateAbsent {
-		row("attempt", fmt.Sprint(r.Attempt))
+		row("attempt", fmt.Sprint(attemptNumber(r)))
 		row("token", fmt.Sprint(uint64(r.Token)))
 		row("owner", printable(r.Owner))
 		row("route", printable(r.Route))
 		row("request", printable(r.Request))
 		row("fingerprint", printable(r.Fingerprint))
+		if r.Lookup != nil {
+			row("lookup", printable(r.Lookup.Name))
+			row("account", printable(r.Lookup.Account))
+		}
 		if r.Imported {
 			row("imported", "yes")
 		}
 		date("created", r.CreatedAt)
 		if r.State == onced.StateUnknown {
-			date("unknown since", r.UnknownSince())
+			date(stateName(r)+" since", r.UnknownSince())
 			row("reason", printable(r.UnknownReason))
 		} else {
 			date("lease ends", r.LeaseExpiresAt)
@@ -59,20 +67,30 @@ func (c *clusterFlags) printRecord(a *app, r onced.Record, h onced.KeyHistory) e
 		date("completed", r.CompletedAt)
 		date("expires", r.ExpiresAt)
 	}
-	if replays := h.Replays; r.State == onced.StateCompleted && replays.Since != 0 {
-		row("replays", replaySummary(replays, now))
+	if r.State == onced.StateCompleted && hasHistory(h) {
+		row("replays", replaySummary(h.Replays, now))
 	}
-	for _, d := range h.Decisions {
-		row("decision", fmt.Sprintf("%s by %s %s: %s", d.Action, printable(d.Who), formatInstant(d.At, now), printable(d.Reason)))
-	}
+	printHistory(t, r, h, now)
 	if r.Response != nil {
 		row("response", summary(r.Response))
 	}
-	row("next", nextStep(r, now))
+	if r.Unfinished {
+		row("next", unfinishedAdvice(r, h, now))
+	} else {
+		row("next", nextStep(r, now))
+	}
 	if err := t.Flush(); err != nil || r.Response == nil {
 		return err
 	}
 	return printResponse(a.stdout, r.Response)
+}
+
+// stateName returns the state of a record for people. An unfinished operation is known to have started.
+func stateName(r onced.Record) string {
+	if r.Unfinished {
+		return "unfinished"
+	}
+	return r.State.String()
 }
 
 // replaySummary returns how often a response was replayed, and since when the nodes have counted.
@@ -92,14 +110,20 @@ func replaySummary(r onced.Replays, now time.Time) string {
 func nextStep(r onced.Record, now time.Time) string {
 	settle := fmt.Sprintf("check whether the operation happened, and run onced keys resolve --if-token %d", r.Token)
 	switch {
+	case r.State == onced.StateAbsent && isStep(r.ID):
+		return "the step is free, so the next retry of its operation runs it"
 	case r.State == onced.StateAbsent:
 		return "the key is free, so the next retry runs the operation"
 	case r.State != onced.StateUnknown:
 		return ""
+	case r.Step != nil:
+		return stepAdvice(r, now)
 	case mayRun(r, now):
 		return "wait until " + formatInstant(protect.MayRunUntil(r), now) + ", because the operation may still be running"
 	case r.Service != "" && r.GapQuietAt == 0 && !onced.StaysUnknown(r.UnknownSince(), now): // a gateway ran the operation
 		return "wait a few minutes if the route has a lookup; otherwise, " + settle
+	case r.Lookup != nil && r.Lookup.Name != "" && !onced.StaysUnknown(r.UnknownSince(), now):
+		return "wait a few minutes for the service's lookup; if that does not settle it, " + settle
 	case r.Timeout == 0: // the holder did not say how long the operation can take
 		return "make sure that no process is still running the operation, then " + settle
 	}
@@ -195,7 +219,7 @@ func (l *recordList) printTable(records []onced.Record) error {
 	if len(records) == 0 {
 		return nil
 	}
-	rows := [][]string{{"TENANT", "KEY", "SCOPE", "ROUTE", "STATE", "SINCE (UTC)", "ATTEMPT", "DETAILS"}}
+	rows := [][]string{{"TENANT", "KEY", "STEP", "SCOPE", "ROUTE", "STATE", "SINCE (UTC)", "ATTEMPT", "DETAILS"}}
 	now := time.Now()
 	for _, r := range records {
 		rows = append(rows, l.row(r, now))
@@ -214,17 +238,21 @@ func (l *recordList) printTable(records []onced.Record) error {
 }
 
 func (l *recordList) row(r onced.Record, now time.Time) []string {
-	var tenant, state, attempt string
+	var tenant, step, state, attempt string
 	if l.tenants {
 		tenant = printable(r.Tenant)
 	}
 	if !l.oneState {
-		state = r.State.String()
+		state = stateName(r)
 	}
-	if r.Attempt > 1 {
-		attempt = fmt.Sprint(r.Attempt)
+	if n := attemptNumber(r); n > 1 {
+		attempt = fmt.Sprint(n)
 	}
-	return []string{tenant, shorten(printable(string(r.Key)), maxKeyWidth, maxKeyWidth/3), printable(r.Scope),
+	key, scope := r.Key, r.Scope
+	if s := r.Step; s != nil { // The commands find it with the key and scope of its operation, and --step.
+		key, scope, step = s.Key, s.Scope, shorten(printable(s.Name), maxRouteWidth, maxRouteWidth/3)
+	}
+	return []string{tenant, shorten(printable(string(key)), maxKeyWidth, maxKeyWidth/3), step, printable(scope),
 		shorten(printable(routeOf(r)), maxRouteWidth, maxRouteWidth/3), state, since(r, now), attempt, details(r, now)}
 }
 
@@ -315,8 +343,14 @@ func details(r onced.Record, now time.Time) string {
 	case onced.StateInProgress:
 		return "lease ends " + relative(r.LeaseExpiresAt, now)
 	case onced.StateUnknown:
+		if r.Unfinished {
+			return "unfinished: " + printable(r.UnknownReason)
+		}
 		return printable(r.UnknownReason)
 	case onced.StateCompleted:
+		if r.ExpiresAt == 0 {
+			return "expires with its operation"
+		}
 		return "expires " + relative(r.ExpiresAt, now)
 	}
 	return ""

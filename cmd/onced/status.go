@@ -167,14 +167,22 @@ func knowledge(s onced.ClusterStatus) int {
 	return 0
 }
 
-// stuckKeys returns the number of unknown keys on routes where lookups do not settle them.
-func (r *statusReport) stuckKeys() (n int) {
+// stuckKeys describes the unknown keys and the unfinished operations on routes where no lookup or retry ends them.
+func (r *statusReport) stuckKeys() (texts []string) {
+	unknown, unfinished := 0, 0
 	for _, keys := range r.UnknownKeys {
 		if onced.StaysUnknown(keys.Since, time.Now()) {
-			n += keys.Count
+			unknown += keys.Count - keys.Unfinished
+			unfinished += keys.Unfinished
 		}
 	}
-	return n
+	if unknown > 0 {
+		texts = append(texts, english.Plural(unknown, "operation", "")+" must be settled by hand")
+	}
+	if unfinished > 0 {
+		texts = append(texts, english.Plural(unfinished, "operation is", "operations are")+" unfinished")
+	}
+	return texts
 }
 
 // print prints the report for people.
@@ -189,8 +197,8 @@ func (r *statusReport) print(w io.Writer) error {
 		fmt.Fprintf(w, "degraded: %s\n", oneLine(strings.Join(r.Problems, "; ")))
 	default:
 		fmt.Fprint(w, "healthy")
-		if n := r.stuckKeys(); n > 0 {
-			fmt.Fprintf(w, ", but %s must be settled by hand", english.Plural(n, "operation", ""))
+		if stuck := r.stuckKeys(); len(stuck) > 0 {
+			fmt.Fprintf(w, ", but %s", strings.Join(stuck, ", and "))
 		}
 		fmt.Fprintln(w)
 	}
@@ -243,19 +251,32 @@ func (r *statusReport) printBackup(w io.Writer) {
 	}
 }
 
-// printUnknownKeys prints the number of unknown keys by route, and the command that lists them.
+// printUnknownKeys prints the numbers of unknown keys and of unfinished operations by route, and the commands that list them.
 func (r *statusReport) printUnknownKeys(w io.Writer) {
-	if len(r.UnknownKeys) == 0 {
+	r.printByRoute(w, "UNKNOWN KEYS", func(k onced.UnknownKeys) int { return k.Count - k.Unfinished },
+		"These operations may or may not have happened.", "--state unknown")
+	r.printByRoute(w, "UNFINISHED", func(k onced.UnknownKeys) int { return k.Unfinished },
+		"These operations have started some of their steps, and continue when a client retries.", "--unfinished")
+}
+
+// printByRoute prints the routes whose count is not 0. filter is the flag with which onced keys list shows their keys.
+func (r *statusReport) printByRoute(w io.Writer, title string, count func(onced.UnknownKeys) int, meaning, filter string) {
+	routes := slices.DeleteFunc(slices.Clone(r.UnknownKeys), func(k onced.UnknownKeys) bool { return count(k) == 0 })
+	if len(routes) == 0 {
 		return
 	}
 	fmt.Fprintln(w)
 	t := newTable(w)
-	fmt.Fprintln(t, "UNKNOWN KEYS\tOLDEST\tROUTE")
-	for _, keys := range r.UnknownKeys {
-		fmt.Fprintf(t, "%d\t%s\t%s\n", keys.Count, formatDuration(time.Since(keys.Since.Time())), cmp.Or(printable(keys.Route), "-"))
+	fmt.Fprintf(t, "%s\tOLDEST\tROUTE\n", title)
+	for _, keys := range routes {
+		age := formatDuration(time.Since(keys.Since.Time()))
+		if count(keys) < keys.Count { // The oldest key of the route can be of the other kind.
+			age = "up to " + age
+		}
+		fmt.Fprintf(t, "%d\t%s\t%s\n", count(keys), age, cmp.Or(printable(keys.Route), "-"))
 	}
 	t.Flush()
-	fmt.Fprintln(w, "\nThese operations may or may not have happened. The numbers can be 10 seconds old. To list them:\n\n  onced keys list --state unknown --all-tenants")
+	fmt.Fprintf(w, "\n%s The numbers can be 10 seconds old. To list them:\n\n  onced keys list %s --all-tenants\n", meaning, filter)
 }
 
 // readiness is the response of a node's /readyz.
