@@ -200,7 +200,9 @@ func (s *ClusterStatus) Lag(m Member) uint64 {
 }
 
 func (s *ClusterStatus) addHints(now time.Time) {
-	if slices.ContainsFunc(s.UnknownKeys, func(k UnknownKeys) bool { return k.Route != MarkerRoute && StaysUnknown(k.Since, now) }) {
+	if slices.ContainsFunc(s.UnknownKeys, func(k UnknownKeys) bool {
+		return k.Route != MarkerRoute && k.Count > k.Unfinished && StaysUnknown(k.Since, now)
+	}) {
 		s.Hints = append(s.Hints, "add a lookup to the route, so that the gateway settles its unknown keys; "+
 			"if the route has one, the gateway's log says why it fails: see docs/gateway.md#lookups")
 	}

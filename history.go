@@ -18,6 +18,7 @@ type KeyHistory struct {
 	Decisions []Decision // newest first, at most DefaultListLimit
 	Attempts  []Attempt  // like Record.Attempts, but also for a key that is unused again
 	Steps     []StepHistory
+	Step      *Step // like Record.Step, but also for a step that has not happened
 }
 
 // StepHistory is the history of one step of an operation.

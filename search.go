@@ -9,7 +9,7 @@ const MaxSearchIDBytes = 4096
 // derived from it.
 type Searcher interface {
 	// Search returns a page of the records whose key is the ID, or was derived from it. A page can be empty even if more
-	// follow.
+	// follow. A key that is free again, but has KeyHistory.Attempts, is returned with StateAbsent.
 	Search(ctx context.Context, r SearchRequest) (SearchResult, error)
 }
 

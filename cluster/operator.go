@@ -85,7 +85,10 @@ func (n *Node) list(ctx context.Context, r onced.ListRequest, kind store.ListQue
 		Open: r.State == onced.StateInProgress || r.State == onced.StateUnknown || r.Unfinished, Markers: markers, NextKey: kind.NextKey,
 		Match: func(row *fsm.Row) bool {
 			state := row.StateAt(now)
-			return state != onced.StateAbsent && (r.State == onced.StateAbsent || r.State == state) && (!r.Unfinished || row.Unfinished(now))
+			if state == onced.StateAbsent { // Someone who asks for one key also needs its attempts that may have run.
+				return (kind.NextKey != nil || r.Digest != "") && r.State == onced.StateAbsent && !r.Unfinished && len(row.AttemptsAt(now)) > 0
+			}
+			return (r.State == onced.StateAbsent || r.State == state) && (!r.Unfinished || row.Unfinished(now))
 		},
 	}
 	if r.Digest != "" {

@@ -148,7 +148,7 @@ func HistoryOf(id onced.ID, m Meta, read func(onced.ID) (*Row, error)) (onced.Ke
 	if err != nil {
 		return onced.KeyHistory{}, err
 	}
-	h := onced.KeyHistory{Attempts: op.AttemptsAt(m.Clock)}
+	h := onced.KeyHistory{Attempts: op.AttemptsAt(m.Clock), Step: op.extra().Step}
 	for _, name := range op.stepNames(m.Clock) {
 		stepID := op.stepID(id, name)
 		row, err := read(stepID)

@@ -11,6 +11,7 @@ type historyBody struct {
 	Decisions []decisionBody  `json:"decisions,omitzero"`
 	Attempts  []onced.Attempt `json:"attempts,omitempty"`
 	Steps     []stepBody      `json:"steps,omitempty"`
+	Step      *onced.Step     `json:"step,omitzero"`
 }
 
 type stepBody struct {
@@ -59,7 +60,7 @@ func decisionsOf(bodies []decisionBody) []onced.Decision {
 // EncodeKeyHistory returns the history of a key as JSON. It includes the decisions only if the caller may see them.
 func EncodeKeyHistory(h onced.KeyHistory, withDecisions bool) []byte {
 	b := historyBody{Replays: &replaysBody{h.Replays.Count, h.Replays.LastAt, h.Replays.Since, h.Replays.Complete}}
-	b.Attempts = h.Attempts
+	b.Attempts, b.Step = h.Attempts, h.Step
 	for _, s := range h.Steps {
 		b.Steps = append(b.Steps, stepBody{s.Name, newRecord(s.Record), s.Attempts})
 	}
@@ -78,7 +79,7 @@ func DecodeKeyHistory(data []byte) (onced.KeyHistory, error) {
 	if b.Replays == nil {
 		return onced.KeyHistory{}, errors.New("the response is not the history of a key")
 	}
-	h := onced.KeyHistory{Replays: onced.Replays(*b.Replays), Decisions: decisionsOf(b.Decisions), Attempts: b.Attempts}
+	h := onced.KeyHistory{Replays: onced.Replays(*b.Replays), Decisions: decisionsOf(b.Decisions), Attempts: b.Attempts, Step: b.Step}
 	for _, s := range b.Steps {
 		record, err := s.Record.record()
 		if err != nil {
