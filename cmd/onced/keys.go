@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net/http"
 	"slices"
 	"time"
 
@@ -115,18 +116,25 @@ func (c *keysGet) show(ctx context.Context, a *app, k keyClient, id onced.ID) (d
 	if (err == nil || missing) && !c.Stale {
 		history, _ = k.fullHistory(ctx, id) // The record is useful without it.
 	}
-	if id.Tenant == "" && missing && len(history.Decisions) > 0 {
-		id = history.Decisions[0].ID
-	}
 	switch {
 	case missing && len(history.Decisions)+len(history.Attempts) > 0: // The record was released or deleted, or has expired.
-		return true, errors.Join(c.printRecord(a, onced.Record{ID: id}, history), err)
+		return true, errors.Join(c.printRecord(a, onced.Record{ID: c.withTenant(a, id), Step: history.Step}, history), err)
 	case missing:
 		return false, err
 	case err != nil:
 		return false, suggestFlag(err)
 	}
 	return false, c.printRecord(a, record, history)
+}
+
+// withTenant returns the ID with the tenant of the token, if it names none.
+func (c *keysGet) withTenant(a *app, id onced.ID) onced.ID {
+	if id.Tenant == "" {
+		var caller struct{ Tenant string }
+		_ = c.tryNodes(a, func(n nodeAPI) error { return n.call(a.ctx, http.MethodGet, "/v1/whoami", nil, &caller) }) // The history is useful without it.
+		id.Tenant = caller.Tenant
+	}
+	return id
 }
 
 type keysForget struct {

@@ -209,7 +209,7 @@ func (s *keySearch) printMatch(w io.Writer, r onced.Record) {
 	}
 	state := stateName(r)
 	if r.State == onced.StateAbsent {
-		state = "settled or deleted by an operator"
+		state = "no record now, but a history"
 	} else if route := routeOf(r); route != "" {
 		state += ", " + route
 	}

@@ -303,6 +303,8 @@ func routeOf(r onced.Record) string { return cmp.Or(r.Route, r.Request) }
 func since(r onced.Record, now time.Time) string {
 	at := r.CreatedAt
 	switch r.State {
+	case onced.StateAbsent:
+		return ""
 	case onced.StateUnknown:
 		at = r.UnknownSince()
 	case onced.StateCompleted:

@@ -13,11 +13,13 @@ import (
 	"github.com/onced/onced/lab/nodes"
 )
 
-// payments is the service behind the gateways. It charges for each POST request, and cannot look up charges.
+// payments is the service behind the gateways. It charges for each POST request, and its lookups fail at first.
 type payments struct {
 	*httptest.Server
 	charges atomic.Int64
 	broken  atomic.Bool // the bank does not respond
+
+	findsNothing atomic.Bool // lookups report that the charge did not happen
 }
 
 func startPayments(t *testing.T) *payments {
@@ -30,6 +32,11 @@ func startPayments(t *testing.T) *payments {
 
 // ServeHTTP implements http.Handler.
 func (p *payments) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+	if r.Method == http.MethodGet && p.findsNothing.Load() {
+		w.Header().Set("Onced-Outcome", "not-executed")
+		w.WriteHeader(http.StatusNotFound)
+		return
+	}
 	if r.Method == http.MethodGet || p.broken.Load() {
 		w.WriteHeader(http.StatusGatewayTimeout)
 		return

@@ -12,7 +12,7 @@ import {decisionTitle, isStep} from './records.js';
  * @typedef {ID & {state: string, attempt?: number, on_lapse?: string, imported?: boolean, lookup?: object, steps?: string[],
  *   unfinished?: boolean, unknown_reason?: string, lease_expires_at?: string}} KeyRecord
  * @typedef {{name: string, record: KeyRecord, attempts: Attempt[], decisions?: Decision[]}} Step
- * @typedef {{attempts: Attempt[], steps: Step[], decisions?: Decision[]}} History The decisions are newest first, and only for operators.
+ * @typedef {{attempts: Attempt[], steps: Step[], step?: object, decisions?: Decision[]}} History Only operators get the decisions.
  * @typedef {{kind: string, at?: string, title: string, detail?: string}} Event
  */
 
@@ -85,7 +85,7 @@ export function attemptEvents(record, {attempts, steps, decisions}) {
  */
 export function doubts(record, {attempts, steps, decisions = []}) {
   const earlier = record.state === 'absent' ? attempts : attempts.slice(0, -1);
-  const open = earlier.filter(({number, outcome}) => outcome !== 'not_executed' && !steps.some(step => step.attempts.some(a => a.operation_attempt === number)));
+  const open = steps.length > 0 ? [] : earlier.filter(({outcome}) => outcome !== 'not_executed');
   /** @param {string} by */
   const freed = by => earlier.filter(({outcome, settled_by}) => outcome === 'not_executed' && settled_by === by);
   /** @param {Attempt[]} some */

@@ -3,7 +3,6 @@
 
 import {element} from './dom.js';
 import {get} from './api.js';
-import {loadHistory} from './history.js';
 import {isInternal, isStep, keyLink, keyName, stateName, summary} from './records.js';
 import {mayChooseTenant, maySettle, session} from './session.js';
 
@@ -18,7 +17,6 @@ export async function searchPage({key = '', digest, tenant, scope}, signal) {
   const found = await (digest ? search('keys', {digest}) : name ? search('search', {id: name}) : {matches: []});
   let {matches} = found;
   if (matches.length === 0 && !digest && name) matches = await decided(name);
-  if (matches.length === 0 && !digest && name) matches = await freed({tenant: tenant ?? session.tenant, scope: scope ?? '', key: name});
   if (matches.length === 1) return location.replace(keyLink(matches[0]));
   const exact = matches.length > 1;
   if (!exact && !digest && validKey.test(name)) ({matches} = await search('keys', {prefix: name}));
@@ -52,12 +50,6 @@ async function find(path, parameters, tenant, signal) {
     hashedScope ??= page.hashed_scope;
   } while (cursor && matches.length < (parameters.digest ? 1 : maxMatches) && !signal.aborted);
   return {matches, hashedScope};
-}
-
-// freed returns the key in a list if it has no record, but attempts that may have run.
-async function freed(id) {
-  const history = await loadHistory(id).catch(() => undefined); // The ID may not be a valid key.
-  return history?.attempts.length > 0 ? [id] : [];
 }
 
 // decided returns the keys of an ID that operators have settled or deleted.

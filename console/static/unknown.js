@@ -2,9 +2,10 @@
 
 import {element, plural, since, time} from './dom.js';
 import {get} from './api.js';
+import {loadHistory} from './history.js';
 import {live} from './live.js';
 import {unfinishedCount, unknownCount} from './overview.js';
-import {decisionTitle, isInternal, isMarker, keyLink, keyName, requestLine, unfinishedLink} from './records.js';
+import {decisionTitle, isInternal, isMarker, isStep, keyLink, keyName, requestLine, unfinishedLink} from './records.js';
 import {maySettle, mayChooseTenant} from './session.js';
 import {settle} from './settle.js';
 
@@ -52,7 +53,7 @@ export async function unknownPage(parameters, signal) {
     list.clear();
     lists = onlyUnfinished ? [['keys']] : [['keys'], ['redis/markers']];
     do await loadMore(); while (lists.length > 0 && list.count() < shown);
-    if (maySettle()) decisions.replaceChildren(...decisionList((await get('decisions', {all_tenants: true, limit: maxDecisions})).decisions));
+    if (maySettle()) decisions.replaceChildren(...decisionList(await loadDecisions()));
   }
   function reload() { load().catch(() => total = undefined); } // The next event tries again.
   await load();
@@ -128,6 +129,19 @@ function recordList(settled) {
 }
 
 function unknownSince({reported_unknown_at, lease_expires_at}) { return reported_unknown_at ?? lease_expires_at; }
+
+const stepNames = new Map(); // the operation and name of steps, by their link; these never change
+
+// loadDecisions returns the recent decisions. Those about a step have its name and operation, as long as it is kept.
+async function loadDecisions() {
+  const {decisions} = await get('decisions', {all_tenants: true, limit: maxDecisions});
+  await Promise.all(decisions.filter(isStep).map(async decision => {
+    const link = keyLink(decision);
+    if (!stepNames.has(link)) await loadHistory(decision).then(({step}) => stepNames.set(link, step), () => {}); // It then shows the key.
+    decision.step = stepNames.get(link);
+  }));
+  return decisions;
+}
 
 function decisionList(decisions) {
   if (decisions.length === 0) return [];
