@@ -80,6 +80,9 @@ func (c *keysGet) Run(a *app, parsed *kong.Context) error {
 		if err := search.run(ctx); err != nil {
 			return err
 		}
+		if decided && !search.elsewhere { // The search also finds the key whose history was just printed.
+			search.matches = slices.DeleteFunc(search.matches, func(r onced.Record) bool { return r.Key == search.exact.Key && r.Scope == search.exact.Scope })
+		}
 		switch {
 		case len(search.matches) > 0:
 		case decided:

@@ -186,6 +186,7 @@ func (s *keySearch) refuseGuess(ctx context.Context, k keyClient, keep func(once
 	if err := s.run(ctx); err != nil {
 		return err
 	}
+	s.matches = slices.DeleteFunc(s.matches, func(r onced.Record) bool { return r.State == onced.StateAbsent })
 	if keep != nil && s.invalid == nil {
 		if s.matches = slices.DeleteFunc(s.matches, func(r onced.Record) bool { return !keep(r) }); len(s.matches) == 0 {
 			return nil

@@ -3,6 +3,7 @@ package main
 import (
 	"fmt"
 	"math/rand/v2"
+	"net/http"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -24,6 +25,7 @@ func TestOperationsGuide(t *testing.T) {
 	g.setUp()
 	g.inspect()
 	g.settleKeys()
+	g.settleStep()
 	g.settleRedisKey()
 	g.upgrade()
 	g.changeMembers()
@@ -82,6 +84,15 @@ func (g *guide) settleKeys() {
 	g.run(1, list+" --all --output json", "")
 	g.run(1, "onced keys resolve --from", "1 settled", "keys.json", "keys.json --yes")
 	g.run(1, "onced keys get --tenant acme", "ch_1", "order-42", "order-0")
+}
+
+// settleStep settles the unknown step of an unfinished operation, and then the operation.
+func (g *guide) settleStep() {
+	s := shop{t: g.t, api: g.nodes[1].api, header: http.Header{"Authorization": {"Bearer " + g.token}, "Onced-Tenant": {"acme"}}}
+	step := s.stopAt("order-43", "charge")
+	g.run(1, "onced keys list --unfinished", "order-43")
+	g.run(1, "onced keys resolve --tenant acme order-43", "ch_2", "21", fmt.Sprint(step.Token))
+	s.complete(s.start("order-43"))
 }
 
 // settleRedisKey starts an operation at the Redis port, and settles it after its lease has expired.

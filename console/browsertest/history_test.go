@@ -37,7 +37,7 @@ func (h holder) post(verb string, body object) (holder, error) {
 	target := fmt.Sprintf("%s/v1/keys/%s/%s?scope=%s", h.c.URLs()[0], url.PathEscape(string(h.id.Key)), verb, url.QueryEscape(h.id.Scope))
 	r, err := http.NewRequestWithContext(h.c.t.Context(), http.MethodPost, target, bytes.NewReader(text))
 	h.c.must(err)
-	r.Header = http.Header{"Authorization": {"Bearer " + h.c.user}, "Content-Type": {"application/json"}, "Onced-Route": {"POST /checkout"}}
+	r.Header = http.Header{"Authorization": {"Bearer " + h.c.user}, "Content-Type": {"application/json"}}
 	response, err := http.DefaultClient.Do(r)
 	h.c.must(err)
 	defer response.Body.Close()
@@ -60,7 +60,7 @@ func (h holder) call(verb string, body object) holder {
 // checkout starts an attempt of an operation with steps.
 func (c *cluster) checkout(key onced.Key) holder {
 	c.t.Helper()
-	return holder{c: c, id: onced.ID{Key: key}}.call("reserve", object{"fingerprint": "cart-7", "steps": true, "lease": "5m"})
+	return holder{c: c, id: onced.ID{Key: key}}.call("reserve", object{"fingerprint": "cart-7", "steps": true, "lease": "5m", "route": "POST /checkout"})
 }
 
 // step reserves a step. options are added to the call.

@@ -40,7 +40,7 @@ export function settlement({outcome, settled_by, settled_at: at}, name, decision
   const happened = outcome === 'executed', kind = happened ? 'good' : '';
   switch (settled_by) {
     case 'holder':
-      return {kind, at, title: `The service reported that ${name} ${happened ? 'finished' : 'had no effect'}`};
+      return {kind, at, title: `The gateway or client reported that ${name} ${happened ? 'finished' : 'had no effect'}`};
     case 'lookup':
       return {kind, at, title: happened ? `A lookup found that ${name} happened` : `A lookup found no sign of ${name}`};
     case 'operator': {
@@ -76,6 +76,10 @@ export function attemptEvents(record, {attempts, steps, decisions}) {
   });
 }
 
+const denials = {
+  lookup: 'a lookup found no sign of that', operator: 'an operator decided that it had not', holder: 'the gateway or client later reported that it had not',
+};
+
 /**
  * doubts returns a sentence for each reason why the operation of a key may have run before its current attempt, or
  * before the key became free. The attempts of an operation with steps do not count, because they repeat no step.
@@ -86,8 +90,6 @@ export function attemptEvents(record, {attempts, steps, decisions}) {
 export function doubts(record, {attempts, steps, decisions = []}) {
   const earlier = record.state === 'absent' ? attempts : attempts.slice(0, -1);
   const open = steps.length > 0 ? [] : earlier.filter(({outcome}) => outcome !== 'not_executed');
-  /** @param {string} by */
-  const freed = by => earlier.filter(({outcome, settled_by}) => outcome === 'not_executed' && settled_by === by);
   /** @param {Attempt[]} some */
   const names = some => some.length === 1 ? attemptName(some[0]) : `attempts ${new Intl.ListFormat('en-US').format(some.map(({number}) => `${number}`))}`;
   const subject = isStep(record) ? 'step' : 'operation';
@@ -96,8 +98,10 @@ export function doubts(record, {attempts, steps, decisions = []}) {
     record.state !== 'absent' && decisions.some(({action, at}) => action !== 'completed' && !attempts.some(({settled_at}) => settled_at === at));
   return [
     open.length > 0 && `The ${subject} may also have run in ${names(open)}.`,
-    freed('lookup').length > 0 && `The ${subject} may have run in ${names(freed('lookup'))}, but a lookup found no sign of that.`,
-    freed('operator').length > 0 && `The ${subject} may have run in ${names(freed('operator'))}, but an operator decided that it had not.`,
+    ...Object.entries(denials).map(([by, denial]) => {
+      const freed = earlier.filter(({outcome, settled_by}) => outcome === 'not_executed' && settled_by === by);
+      return freed.length > 0 && `The ${subject} may have run in ${names(freed)}, but ${denial}.`;
+    }),
     unlisted && 'An earlier attempt may also have run.',
   ].filter(sentence => sentence !== false);
 }
