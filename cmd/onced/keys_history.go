@@ -159,7 +159,7 @@ func stepState(step onced.StepHistory, now time.Time) string {
 	case r.State == onced.StateUnknown:
 		return "unknown: it may or may not have happened"
 	case r.State == onced.StateInProgress && r.OnLapse == onced.Retry && r.LeaseExpiresAt.Time().Before(now):
-		return "interrupted, safe to repeat"
+		return "unknown, safe to repeat"
 	case r.State == onced.StateInProgress:
 		return "running"
 	case slices.ContainsFunc(earlier, func(a onced.Attempt) bool { return a.Outcome == onced.AttemptUnknown }):

@@ -58,10 +58,13 @@ func (c *clusterFlags) printRecord(a *app, r onced.Record, h onced.KeyHistory) e
 			row("imported", "yes")
 		}
 		date("created", r.CreatedAt)
-		if r.State == onced.StateUnknown {
-			date(stateName(r)+" since", r.UnknownSince())
+		switch {
+		case r.Unfinished:
+			row("interrupted", formatInstant(r.UnknownSince(), now)+": "+printable(r.UnknownReason))
+		case r.State == onced.StateUnknown:
+			date("unknown since", r.UnknownSince())
 			row("reason", printable(r.UnknownReason))
-		} else {
+		default:
 			date("lease ends", r.LeaseExpiresAt)
 		}
 		date("completed", r.CompletedAt)
@@ -111,7 +114,7 @@ func nextStep(r onced.Record, now time.Time) string {
 	settle := fmt.Sprintf("check whether the operation happened, and run onced keys resolve --if-token %d", r.Token)
 	switch {
 	case r.State == onced.StateAbsent && isStep(r.ID):
-		return "the step is free, so the next retry of its operation runs it"
+		return "the step is free, so a retry of its operation runs it, unless the operation is completed"
 	case r.State == onced.StateAbsent:
 		return "the key is free, so the next retry runs the operation"
 	case r.State != onced.StateUnknown:

@@ -32,7 +32,7 @@ func TestLookUpKey(t *testing.T) {
 	b.waitText("h1", "Marked as completed by alice")
 	b.waitText(".answer", "A retry now receives the same response.")
 	b.waitText("pre", `"id": "ch_7001"`)
-	b.waitTexts(".timeline strong", "A request reserved the key", "Response 201 was stored", "Marked as completed by alice",
+	b.waitTexts(".timeline strong", "Attempt 1 started", "The outcome of attempt 1 became unknown", "Response 201 was stored", "Marked as completed by alice",
 		"A retry received the stored response", "The record expires")
 	b.screenshot("key")
 

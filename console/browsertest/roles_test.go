@@ -25,8 +25,9 @@ func TestClient(t *testing.T) {
 	b.waitText("h1", "The operation may or may not have happened")
 	b.waitTexts("main button", "Copy link")
 	b.lookUp("order-2001")
-	b.waitText("h1", "Completed with the response 201")
-	b.waitTexts(".timeline strong", "A request reserved the key", "Response 201 was stored", "The record expires")
+	b.waitText("h1", "Marked as completed by an operator") // without the name and the reason
+	b.waitTexts(".timeline strong", "Attempt 1 started", "The outcome of attempt 1 became unknown", "Marked as completed by an operator",
+		"Response 201 was stored", "The record expires")
 	b.lookUp("order-1043")
 	b.waitText("h1", "There is no record of this key")
 	b.waitText(".hint", "Only the tenant acme was searched.")

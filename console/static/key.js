@@ -93,25 +93,28 @@ function attemptNumber(record, {attempts}) { return attempts.at(-1)?.number ?? r
 
 // explain returns what the state of a record means, and what a retry receives.
 function explain(record, history) {
-  const {headline, details, retry} = record.unfinished ? explainUnfinished(record, history.steps) : explainState(record, history);
+  const {headline, details, retry} = record.unfinished ? explainUnfinished(history.steps) : explainState(record, history);
   return {headline, details: [...doubts(record, history), ...stepDoubts(history.steps), ...details].filter(Boolean), retry};
 }
 
 function explainState(record, history) {
   const {state, response, lease_expires_at, expires_at, may_run_until, unknown_reason} = record;
-  const step = isStep(record), it = step ? 'step' : 'operation';
+  const step = isStep(record), it = step ? 'step' : 'operation', unlessDone = step ? ', unless its operation is completed' : '';
   switch (state) {
     case 'completed': {
       const omitted = response?.body_omitted && !response.reference, {title, detail} = completion(record, history);
       return {
         headline: title,
-        details: [detail && `Reason: ${detail}`, expires_at ? ['The record is kept until ', time(expires_at), '.'] : 'The record is kept as long as its operation.'],
+        details: [
+          detail && `Reason: ${detail}`, record.steps && history.attempts.length > 1 && 'It was interrupted, and a retry resumed it.',
+          expires_at ? ['The record is kept until ', time(expires_at), '.'] : 'The record is kept as long as its operation.',
+        ],
         retry: omitted ? `receives 409 response_not_kept, because the body of the response was not stored. The ${it} does not run again.` :
           `receives the same ${step ? 'result' : 'response'}. The ${it} does not run again.`,
       };
     }
     case 'in_progress':
-      if (mayRepeat(record)) return {headline: 'The last attempt did not finish', details: [`The ${it} is marked as safe to repeat.`], retry: `runs the ${it} again.`};
+      if (mayRepeat(record)) return {headline: 'The last attempt did not finish', details: [`The ${it} is marked as safe to repeat.`], retry: `runs the ${it} again${unlessDone}.`};
       return {
         headline: `The ${it} is running`, details: [['The lease expires at ', time(lease_expires_at), ' unless it is renewed.']],
         retry: 'receives 409 request_in_progress. The client can try again later with the same key.',
@@ -130,7 +133,7 @@ function explainState(record, history) {
         retry: `receives 409 key_expired. The ${it} does not run again.`,
       };
   }
-  const [decision] = history.decisions ?? [], attempt = history.attempts.at(-1), retry = `runs the ${it}.`;
+  const [decision] = history.decisions ?? [], attempt = history.attempts.at(-1), retry = `runs the ${it}${unlessDone}.`;
   if (decision && decision.action !== 'completed' && !(attempt?.settled_at > decision.at)) {
     return {headline: decisionTitle(decision), details: [`Reason: ${decision.reason || 'none given'}`], retry};
   }
@@ -160,8 +163,9 @@ function timeline(record, history) {
   const running = state === 'in_progress' && !mayRepeat(record);
   if (attempts.length === 0) { // The record describes the only attempt that is known.
     add('', record.created_at, isStep(record) ? 'The step started' : 'A request reserved the key', record.request ?? record.route);
-    if (!running && !record.reported_unknown_at) add('bad', lease_expires_at, 'The lease expired without a result', `Attempt ${attempt}`);
-    add('bad', record.reported_unknown_at, 'The outcome was reported as unknown', `Attempt ${attempt}`);
+    if (record.unfinished) add('bad', record.reported_unknown_at ?? lease_expires_at, `Attempt ${attempt} was interrupted`, record.unknown_reason);
+    else if (record.reported_unknown_at) add('bad', record.reported_unknown_at, 'The outcome was reported as unknown', `Attempt ${attempt}`);
+    else if (!running) add('bad', lease_expires_at, 'The lease expired without a result', `Attempt ${attempt}`);
   }
   if (running) add('next', lease_expires_at, 'The lease expires', `Attempt ${attempt}`);
   const stored = isStep(record) ? 'The result' : response ? `Response ${response.status}` : 'The response';
@@ -181,6 +185,7 @@ const labels = {
 
 function facts(record, history) {
   const {count, since, complete} = history.replays, values = {...record, attempt: record.attempt && attemptNumber(record, history)};
+  if (record.steps) values.on_lapse = 'resume';
   const fact = (label, ...value) => element('div', {}, element('dt', {}, label), element('dd', {}, value));
   return element('dl', {class: 'facts'},
     isStep(record) && fact('Key for the provider', element('code', {}, record.key)),

@@ -34,12 +34,13 @@ export function settle(records, done) {
     const until = running.map(({may_run_until}) => may_run_until).sort().at(-1);
     if (until) setTimeout(() => dialog.open && target.checked && choose({target}), Date.parse(until) - Date.now() + 1);
     for (const fields of [response, value, result]) fields.hidden = fields.disabled = !happened || !fields.used;
-    warning.hidden = happened;
-    warning.replaceChildren(...until ? [
+    const mixed = happened && steps.some(({step}) => step?.name !== steps[0].step?.name);
+    warning.hidden = happened && !mixed;
+    warning.replaceChildren(...mixed ? ['Different steps have different results. Select only steps with the same name.'] : until ? [
       `${one ? `The ${it}` : plural(running.length, it)} may still be running until `, time(until),
       '. Wait until then. Otherwise, a customer may pay twice.'] :
       [`The next retry runs the ${it}. If it already happened, a customer may pay twice.`]);
-    submit.disabled = until !== undefined;
+    submit.disabled = mixed || until !== undefined;
     submit.className = happened ? 'primary' : 'danger';
     submit.textContent = happened ? `Mark ${keys} as completed` : `Release ${keys}`;
   }

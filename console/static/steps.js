@@ -23,7 +23,7 @@ function stepState(step) {
   const {record} = step;
   if (record.state === 'absent') return 'did not happen';
   if (record.state === 'unknown') return 'unknown';
-  if (record.state === 'in_progress') return mayRepeat(record) ? 'interrupted, safe to repeat' : 'running';
+  if (record.state === 'in_progress') return mayRepeat(record) ? 'unknown, safe to repeat' : 'running';
   return mayHaveRepeated(step) ? 'done, possibly more than once' : 'done';
 }
 
@@ -49,14 +49,15 @@ function attemptView(attempt, {decisions}) {
 }
 
 /**
- * stepDoubts returns a sentence for each step that may have run more than once.
+ * stepDoubts returns a sentence for each step that may have run more than once, or that the operation can leave unfinished.
  * @param {Step[]} steps
  */
 export function stepDoubts(steps) {
   return steps.flatMap(step => {
     const freed = step.attempts.some(({outcome, settled_by}, i) => outcome === 'not_executed' && settled_by !== 'holder' && i < step.attempts.length - 1);
+    if (mayRepeat(step.record)) return [['The step ', nameOf(step), ' did not finish, so it may or may not have happened.']];
     if (mayHaveRepeated(step)) return [['The step ', nameOf(step), ' may have run more than once.']];
-    return freed ? [['The step ', nameOf(step), ' was started again after an earlier attempt was settled as not having happened.']] : [];
+    return freed ? [['The step ', nameOf(step), ' ran again, because its earlier attempt was judged not to have happened.']] : [];
   });
 }
 
@@ -70,10 +71,9 @@ export function blockingSteps(steps) {
 
 /**
  * explainUnfinished returns how far an unfinished operation got, and what a retry does.
- * @param {import('./history.js').KeyRecord} record
  * @param {Step[]} steps
  */
-export function explainUnfinished({unknown_reason}, steps) {
+export function explainUnfinished(steps) {
   const done = steps.filter(({record}) => record.state === 'completed').length, blocking = blockingSteps(steps);
   const [first] = blocking;
   const retry = !first ? 'resumes the operation. The steps that are done return their stored results, and the others run.' :
@@ -84,7 +84,6 @@ export function explainUnfinished({unknown_reason}, steps) {
     headline: 'The operation is unfinished',
     details: [
       `${done === 0 ? 'No step is' : plural(done, 'step is', 'steps are')} done. The operation continues only when a client repeats the request with this key.`,
-      `Reason: ${unknown_reason}`,
       ...blocking.map(step => ['The step ', nameOf(step), step.record.state === 'unknown' ? ' may or may not have happened.' : ' is still running.']),
     ],
     retry,

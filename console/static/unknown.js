@@ -106,7 +106,7 @@ function recordList(settled) {
       element('td', {'data-label': 'Request'}, requestLine(record) || '–'),
       element('td', {'data-label': 'Since', title: at}, since(at)),
       element('td', {'data-label': 'Attempts'}, attempts?.at(-1).number || attempt),
-      element('td', {'data-label': 'Reason'}, element('span', {}, unfinished && element('strong', {}, 'Unfinished: '), unknown_reason)));
+      element('td', {'data-label': 'Reason'}, element('span', {}, unfinished && [element('strong', {}, 'Unfinished.'), ' Why it stopped: '], unknown_reason)));
   }
   return {
     element: container,
