@@ -311,7 +311,7 @@ paths:
       operationId: search
       tags: [reader]
       summary: List the records whose key is an ID, or was derived from it by a gateway.
-      description: The records have no responses. A page can be empty and have a `next_cursor`.
+      description: The records have no responses. A page can be empty and have a `next_cursor`. A free key whose history has attempts is listed as `absent`.
       parameters:
         - {name: id, in: query, required: true, description: 'A key, one of its parts, or all of its parts with a space between them.', schema: {type: string, minLength: 1, maxLength: 4096}, example: evt_1}
         - {name: all_tenants, in: query, description: Search all tenants instead of one. This requires the role `operator` or `gateway`., schema: {type: boolean, default: false}, example: true}
@@ -1299,6 +1299,7 @@ components:
       properties:
         replays: {$ref: '#/components/schemas/Replays'}
         attempts: {$ref: '#/components/schemas/Attempts'}
+        step: {$ref: '#/components/schemas/Step'}
         steps:
           type: array
           items:
