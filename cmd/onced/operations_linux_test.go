@@ -91,7 +91,7 @@ func (g *guide) settleStep() {
 	s := shop{t: g.t, api: g.nodes[1].api, header: http.Header{"Authorization": {"Bearer " + g.token}, "Onced-Tenant": {"acme"}}}
 	step := s.stopAt("order-43", "charge")
 	g.run(1, "onced keys list --unfinished", "order-43")
-	g.run(1, "onced keys resolve --tenant acme order-43", "ch_2", "21", fmt.Sprint(step.Token))
+	g.run(1, "onced keys resolve --tenant acme order-43", "the next retry", "21", fmt.Sprint(step.Token))
 	s.complete(s.start("order-43"))
 }
 

@@ -117,6 +117,8 @@ func nextStep(r onced.Record, now time.Time) string {
 		return "the step is free, so a retry of its operation runs it, unless the operation is completed"
 	case r.State == onced.StateAbsent:
 		return "the key is free, so the next retry runs the operation"
+	case r.State == onced.StateCompleted && r.Step != nil && r.ExpiresAt == 0:
+		return "the operation is not completed yet; the next retry with its key receives this step's result"
 	case r.State != onced.StateUnknown:
 		return ""
 	case r.Step != nil:
