@@ -32,8 +32,8 @@ func (s *sim) fail(format string, args ...any) {
 // clock returns the cluster's time.
 func (s *sim) clock() int32 { return s.now + s.skew }
 
-// current returns the key's row, or nil if there is none.
-func (s *sim) current() *fsm.Row { return s.pool.rows[s.row] }
+// current returns the key's row, or nil if the key is unused.
+func (s *sim) current() *fsm.Row { return s.pool.used(s.row) }
 
 // state returns the record's state.
 func (s *sim) state() onced.State { return s.current().StateAt(int64(s.clock())) }

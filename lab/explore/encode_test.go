@@ -33,7 +33,7 @@ func (c *encoder) hash(s *sim) uint64 {
 	c.encodeRow(c.current())
 	if s.rules.Gap != "" {
 		c.out = number(append(c.out, boolByte(s.gap.opened), boolByte(s.gap.exempt), boolByte(s.gap.foreign)), max(0, s.quietAt()-s.clock()))
-		c.encodeRow(s.pool.rows[s.gap.otherRow])
+		c.encodeRow(s.pool.used(s.gap.otherRow))
 	}
 	c.encodeResolver()
 	c.sorted(len(s.callers), func(b []byte, i int) []byte { return c.caller(b, &s.callers[i]) })
@@ -102,6 +102,7 @@ func (c *encoder) encodeRow(row *fsm.Row) {
 		return
 	}
 	r := *row
+	r.Extra = nil // Without lookups and steps of clients, it only has earlier attempts.
 	r.Token = uint64(rank(c.tokens, uint8(row.Token)))
 	r.Owner = ownerNames[rank(c.owners, ownerNumber(row.Owner))]
 	r.CreatedAt, r.CompletedAt = 0, c.age(row.CompletedAt)

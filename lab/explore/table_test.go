@@ -43,6 +43,14 @@ func (p *pool) number(row *fsm.Row) uint32 {
 	return n
 }
 
+// used returns a row, or nil if it only has the history of an unused key, which makes no difference to a gateway.
+func (p *pool) used(n uint32) *fsm.Row {
+	if row := p.rows[n]; row != nil && row.Phase != fsm.PhaseFree {
+		return row
+	}
+	return nil
+}
+
 var _ fsm.Tx = (*sim)(nil)
 
 // Row implements fsm.View.
