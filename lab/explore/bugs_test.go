@@ -99,6 +99,14 @@ var bugs = []bug{{
 	name: "a shared lookup settles an attempt that has not asked the service",
 	file: "protect/gap.go", old: "return !shared || rec.GapQuietAt == 0", new: "return !shared || rec.ReportedUnknownAt == 0",
 	scenario: "shared lookup", broken: "belongs to another account",
+}, {
+	name: "the answer of a slow lookup counts, although its question came too early",
+	file: "fsm/lookup.go", old: "counts != 0 && asked.At >= counts", new: "counts != 0 && x.now >= counts",
+	scenario: "client lookup", broken: "carries out the operation twice",
+}, {
+	name: "an attempt that was taken over starts another step",
+	file: "fsm/steps.go", old: " || op.Token != c.Step.Token", new: "",
+	scenario: "steps", broken: "an attempt that was taken over",
 }}
 
 // TestSearchFindsBugs plants each bug in the real source and expects the search to find it.

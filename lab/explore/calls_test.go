@@ -2,12 +2,6 @@ package explore
 
 import "github.com/onced/onced/fsm"
 
-// isDelayed counts a call and reports whether it is the delayed one.
-func (s *sim) isDelayed() bool {
-	s.sent++
-	return s.sent == s.delayed
-}
-
 // call sends a gateway's call to the cluster, which decides it immediately unless it is delayed.
 func (s *sim) call(i int, c call) {
 	c.sentAt, c.notAfter, c.route = s.now, s.clock()+s.rules.Deadline, s.callers[i].route

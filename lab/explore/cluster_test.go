@@ -1,8 +1,6 @@
 package explore
 
 import (
-	"fmt"
-
 	"github.com/onced/onced"
 	"github.com/onced/onced/fsm"
 	"github.com/onced/onced/fsm/command"
@@ -13,24 +11,11 @@ import (
 type sim struct {
 	noValues
 	world
+	progress
 	rules  *Scenario
 	pool   *pool
 	result fsm.Result // of the last command
-	broken string     // the invariant that the event broke, or ""
-
-	sent    uint8  // calls that the event has caused so far
-	delayed uint8  // the position of the delayed one; 0 means that no call is delayed
-	story   *story // of the event; nil during the search
 }
-
-func (s *sim) fail(format string, args ...any) {
-	if s.broken == "" {
-		s.broken = fmt.Sprintf(format, args...)
-	}
-}
-
-// clock returns the cluster's time.
-func (s *sim) clock() int32 { return s.now + s.skew }
 
 // current returns the key's row, or nil if the key is unused.
 func (s *sim) current() *fsm.Row { return s.pool.used(s.row) }
@@ -53,14 +38,11 @@ func (s *sim) decide(c call) {
 // apply applies one command as a separate log entry, and checks how it changed the record.
 func (s *sim) apply(c *command.Command) {
 	before, state := s.current(), s.state()
-	entry := &s.pool.entry
-	entry.Version, entry.StampMs, entry.Commands = fsm.Version, int64(s.clock()), append(entry.Commands[:0], c)
-	results, err := fsm.Apply(s, 1, entry)
-	if err != nil {
+	var err error
+	if s.result, err = s.pool.apply(s, s.clock(), c); err != nil {
 		s.fail("The state machine stops: %v", err)
 		return
 	}
-	s.result = results[0]
 	switch row := s.current(); {
 	case row == before:
 	case state == onced.StateCompleted:

@@ -25,9 +25,24 @@
 //
 // A key that is used again after its retention period counts as a new key.
 //
+// # Lookups and steps of clients
+//
+// A second world, in the files app*_test.go, has a service that uses a client instead of a gateway. Its operation has
+// either a lookup, which duplicates and a poller run, or up to three steps. The faults are the same, and the provider can
+// carry out a call as late as the timeout allows. Package fsm decides each command, and package protect the calls for each
+// record. The handling of questions and the handler with its steps are a model. These are the invariants:
+//
+//   - An operation or a step with on_lapse: hold has at most one effect, and a stored success has had its effect.
+//   - No step starts for an attempt that was taken over. None starts while another is unknown, except that a step with
+//     on_lapse: retry runs again on the way to the lookup of a later one.
+//   - An operation that has started a step keeps its key until it is completed. Its steps expire with it.
+//   - The history of a record has each attempt that had an effect, and does not call it not_executed.
+//   - The tenant's counts match the table.
+//   - Once the faults end, two retries complete the operation, unless no lookup can settle it.
+//
 // # Running the search
 //
-// The ordinary tests search all histories with up to 3 faults, in about 15 seconds. A gap counts as one.
+// The ordinary tests search all histories with up to 3 faults, or 2 in the second world. A gap counts as one.
 // ONCED_EXPLORE_FAULTS sets another limit, which is at most 4 with a gap. Each additional fault makes
 // the search take about three times as long. A nightly run searches for about 10 minutes:
 //

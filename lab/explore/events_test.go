@@ -43,6 +43,8 @@ const (
 	answers                   // the delayed response to a lookup for the gap arrives
 	failsToAnswer             // that lookup fails
 	reservesAgain             // a gateway that has waited for another attempt to end reserves the key again
+	polls                     // a service asks for questions, to look them up in the background
+	recovers                  // the faults end, and the client retries until the operation is completed
 	passes                    // time passes
 	kinds
 )

@@ -28,6 +28,17 @@ func withGap(name string, cause onced.GapCause, requests uint8, shared bool) Sce
 	}
 }
 
+// services are the scenarios without a gateway.
+var services = []Service{
+	{Name: "client lookup", Requests: 3, Polls: 2, Fewer: 1},
+	{Name: "client restore", Requests: 2, Polls: 1, Restore: true, Fewer: 1},
+	{Name: "client shared lookup", Requests: 2, Polls: 1, Restore: true, Shared: true, Fewer: 1},
+	{Name: "steps", Requests: 3, Fewer: 1, Steps: []Step{{LookUp: true}, {}, {Retry: true}}},
+	{Name: "caught step", Requests: 3, Fewer: 1, Steps: []Step{{Retry: true, Caught: true}, {LookUp: true}}},
+	{Name: "parallel steps", Requests: 2, Fewer: 1, Parallel: true, Steps: []Step{{LookUp: true}, {LookUp: true, Caught: true}}},
+	{Name: "restored steps", Requests: 2, Restore: true, Fewer: 2, Steps: []Step{{LookUp: true}, {LookUp: true}}},
+}
+
 // maxStates keeps each search within about 4 GiB of memory.
 const maxStates = 10_000_000
 
@@ -38,18 +49,24 @@ func TestSearch(t *testing.T) {
 		if s.Gap != "" { // The gap counts as a fault. With more than three others, there are too many states.
 			s.Faults.Total = min(max(s.Faults.Total, 1)-1, 3)
 		}
-		t.Run(s.Name, func(t *testing.T) {
-			if os.Getenv("ONCED_EXPLORE_FAULTS") == "" { // Larger searches need too much memory to run together.
-				t.Parallel()
-			}
-			r := Search(s, maxStates)
-			t.Logf("%d states, up to %d events", r.States, r.Depth)
-			if r.Broken != "" {
-				t.Errorf("%s\n%s", r.Broken, r.Story())
-			} else if !r.Complete {
-				t.Errorf("there are more than %d states; search with fewer faults", maxStates)
-			}
-		})
+		t.Run(s.Name, func(t *testing.T) { checkSearch(t, newGateways(s)) })
+	}
+	for _, s := range services {
+		s.Faults = Faults{Total: max(faults(t), s.Fewer) - s.Fewer, Calls: 2, Breaks: 2, Refusals: 1, Others: 1}
+		t.Run(s.Name, func(t *testing.T) { checkSearch(t, newServiceModel(s)) })
+	}
+}
+
+func checkSearch[W comparable](t *testing.T, m model[W]) {
+	if os.Getenv("ONCED_EXPLORE_FAULTS") == "" { // Larger searches need too much memory to run together.
+		t.Parallel()
+	}
+	r := Search(m, maxStates)
+	t.Logf("%d states, up to %d events", r.States, r.Depth)
+	if r.Broken != "" {
+		t.Errorf("%s\n%s", r.Broken, r.Story())
+	} else if !r.Complete {
+		t.Errorf("there are more than %d states; search with fewer faults", maxStates)
 	}
 }
 

@@ -23,29 +23,42 @@ func (r Result) Story() string {
 	return b.String()
 }
 
+// model is a world with states of type W, which has no pointers.
+type model[W comparable] interface {
+	// first returns the state in which nothing has happened.
+	first() W
+	// successors calls visit with each state that can follow from w, until it returns false.
+	successors(w *W, visit func(successor[W]) bool)
+	// describe applies an event to w and returns what happened.
+	describe(w *W, e event) string
+}
+
+// successor is the result of an event. It is valid only until the next one.
+type successor[W any] struct {
+	event  event
+	state  *W
+	hash   uint64 // the identity of the state
+	broken string // the invariant that the event broke, or ""
+}
+
 // search is a breadth-first search. Each state has a number. For each state, parents and events
 // hold the previous state and the event that led from it.
-type search struct {
-	rules   *Scenario
-	pool    *pool
-	encoder encoder
+type search[W comparable] struct {
+	model[W]
 	seen    set
 	parents []uint32
 	events  []event
 }
 
-func newSearch(rules *Scenario) *search {
-	return &search{rules: rules, pool: newPool(), parents: []uint32{0}, events: []event{{}}}
-}
-
-// Search explores the scenario until it has found all states, limit states, or a state that breaks
+// Search explores the model until it has found all states, limit states, or a state that breaks
 // an invariant.
-func Search(rules Scenario, limit int) Result {
-	s := newSearch(&rules)
-	level, first := newQueue(s.first()), uint32(0)
+func Search[W comparable](m model[W], limit int) Result {
+	s := &search[W]{model: m, parents: []uint32{0}, events: []event{{}}}
+	level, first := &queue[W]{}, uint32(0)
+	level.push(new(s.first()))
 	result := Result{States: 1}
 	for ; level.len() > 0; result.Depth++ {
-		next := newQueue()
+		next := &queue[W]{}
 		last := uint32(len(s.parents))
 		for i := range level.len() {
 			if broken := s.expand(level.at(i), first+uint32(i), next); broken != "" {
@@ -63,86 +76,50 @@ func Search(rules Scenario, limit int) Result {
 	return result
 }
 
-// first returns the state in which nothing has happened.
-func (s *search) first() world {
-	state := sim{world: world{now: 1000, requests: s.rules.Requests, left: s.rules.Faults.limits()}, rules: s.rules, pool: s.pool}
-	if s.rules.Gap != "" {
-		state.claimRoute(0)
-	}
-	return state.world
-}
-
 // expand adds the states that follow from w, whose number is parent. It returns the invariant that
 // one of them breaks.
-func (s *search) expand(w *world, parent uint32, next *queue) (broken string) {
-	s.successors(w, func(e event, state *sim) bool {
-		if broken = state.broken; broken == "" && !s.seen.add(s.encoder.hash(state)) {
+func (s *search[W]) expand(w *W, parent uint32, next *queue[W]) (broken string) {
+	s.successors(w, func(n successor[W]) bool {
+		if broken = n.broken; broken == "" && !s.seen.add(n.hash) {
 			return true
 		}
-		s.parents, s.events = append(s.parents, parent), append(s.events, e)
-		next.push(&state.world)
+		s.parents, s.events = append(s.parents, parent), append(s.events, n.event)
+		next.push(n.state)
 		return broken == ""
 	})
 	return broken
 }
 
-// successors calls visit with each state that can follow from w, until it returns false. After an
-// event that causes several calls to the cluster, each of them can be the delayed one.
-func (s *search) successors(w *world, visit func(event, *sim) bool) {
-	var list [64]event
-	state := sim{world: *w, rules: s.rules, pool: s.pool}
-	for _, e := range state.possibleEvents(list[:0]) {
-		for calls := uint8(0); e.delayed <= calls; e.delayed++ {
-			state.world = *w
-			state.applyEvent(e)
-			if e.delayed == 0 && state.left.allowsDelay() {
-				calls = state.sent
-			}
-			if !visit(e, &state) {
-				return
-			}
-		}
-	}
-}
-
 // found returns the result of a search whose last event broke an invariant.
-func (s *search) found(r Result, broken string) Result {
+func (s *search[W]) found(r Result, broken string) Result {
 	r.States, r.Broken = len(s.parents), broken
 	var events []event
 	for i := uint32(len(s.parents) - 1); i != 0; i = s.parents[i] {
 		events = append(events, s.events[i])
 	}
-	state := sim{world: s.first(), rules: s.rules, pool: s.pool}
+	state := s.first()
 	for i := len(events) - 1; i >= 0; i-- {
-		r.History = append(r.History, state.describe(events[i]))
+		r.History = append(r.History, s.describe(&state, events[i]))
 	}
 	r.Depth = len(events)
 	return r
 }
 
-const chunk = 1 << 14
+const chunk = 1 << 12
 
 // queue holds the states of one depth in chunks, so that it never copies them.
-type queue struct {
-	chunks [][]world
+type queue[W any] struct {
+	chunks [][]W
 	n      int
 }
 
-func newQueue(states ...world) *queue {
-	q := &queue{}
-	for i := range states {
-		q.push(&states[i])
-	}
-	return q
-}
+func (q *queue[W]) len() int { return q.n }
 
-func (q *queue) len() int { return q.n }
+func (q *queue[W]) at(i int) *W { return &q.chunks[i/chunk][i%chunk] }
 
-func (q *queue) at(i int) *world { return &q.chunks[i/chunk][i%chunk] }
-
-func (q *queue) push(w *world) {
+func (q *queue[W]) push(w *W) {
 	if q.n%chunk == 0 {
-		q.chunks = append(q.chunks, make([]world, 0, chunk))
+		q.chunks = append(q.chunks, make([]W, 0, chunk))
 	}
 	last := &q.chunks[len(q.chunks)-1]
 	*last = append(*last, *w)

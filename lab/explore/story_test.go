@@ -1,7 +1,6 @@
 package explore
 
 import (
-	"fmt"
 	"strings"
 
 	"github.com/onced/onced"
@@ -11,17 +10,7 @@ import (
 // story collects what happens during an event. A nil story collects nothing.
 type story struct{ sentences []string }
 
-func (s *sim) narrate(format string, args ...any) {
-	s.story.sentences = append(s.story.sentences, fmt.Sprintf(format, args...))
-}
-
-// describe performs an event and returns what happened.
-func (s *sim) describe(e event) string {
-	s.story = &story{}
-	s.introduce(e)
-	s.applyEvent(e)
-	return strings.Join(s.story.sentences, " ")
-}
+func (s *story) String() string { return strings.Join(s.sentences, " ") }
 
 func (s *sim) narrateTime(passed int32, before onced.State) {
 	s.narrate("%v pass.", millis(passed))
@@ -107,6 +96,8 @@ func (s *sim) narrateResult(c call) {
 	}
 }
 
-func (c call) name() string {
-	return [...]string{"", "reserve", "renewal", "completion", "report of an unknown outcome", "release", "cancel", "resolution"}[c.verb]
+func (c call) name() string { return c.verb.String() }
+
+func (v verb) String() string {
+	return [...]string{"", "reserve", "renewal", "completion", "report of an unknown outcome", "release", "cancel", "resolution", "poll", "answer"}[v]
 }

@@ -43,6 +43,16 @@ func (p *pool) number(row *fsm.Row) uint32 {
 	return n
 }
 
+// apply applies one command to a table, as a separate log entry.
+func (p *pool) apply(table fsm.Tx, clock int32, c *command.Command) (fsm.Result, error) {
+	p.entry.Version, p.entry.StampMs, p.entry.Commands = fsm.Version, int64(clock), append(p.entry.Commands[:0], c)
+	results, err := fsm.Apply(table, 1, &p.entry)
+	if err != nil {
+		return fsm.Result{}, err
+	}
+	return results[0], nil
+}
+
 // used returns a row, or nil if it only has the history of an unused key, which makes no difference to a gateway.
 func (p *pool) used(n uint32) *fsm.Row {
 	if row := p.rows[n]; row != nil && row.Phase != fsm.PhaseFree {

@@ -12,8 +12,26 @@ var sweep = &command.Command{Kind: &command.Command_Expire{Expire: &command.Expi
 // too fast.
 const leaderAhead = 100
 
+// clocks are real time and the cluster's clock.
+type clocks struct {
+	now  int32
+	skew int32 // by which the cluster's clock is ahead
+	fast bool  // the cluster's clock runs too fast
+}
+
+// clock returns the cluster's time.
+func (s *clocks) clock() int32 { return s.now + s.skew }
+
+// move lets time pass, and moves the cluster's clock forward by the same amount plus ahead.
+func (s *clocks) move(passed, ahead int32) {
+	s.now, s.skew = s.now+passed, s.skew+ahead
+	if s.fast {
+		s.skew += passed / 100
+	}
+}
+
 // timeAt returns the time at which the cluster's clock reaches t.
-func (s *sim) timeAt(t int32) int32 {
+func (s *clocks) timeAt(t int32) int32 {
 	left := t - s.clock()
 	if !s.fast || left <= 0 {
 		return s.now + left
@@ -106,10 +124,7 @@ func (s *sim) pass(at int32) {
 // ahead. If that ends the retention of the key, the next request begins a new operation.
 func (s *sim) advance(now, ahead int32) {
 	before, passed := s.state(), max(0, now-s.now)
-	s.now, s.skew = s.now+passed, s.skew+ahead
-	if s.fast {
-		s.skew += passed / 100
-	}
+	s.move(passed, ahead)
 	if s.story != nil && passed > 0 {
 		s.narrateTime(passed, before)
 	}

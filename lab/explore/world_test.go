@@ -32,16 +32,13 @@ const (
 )
 
 // world is one state of the search. It has no pointers, so the garbage collector does not scan the
-// millions of states that the search keeps. Fields that end in "At" are real time. The cluster's
-// clock is ahead of real time by skew.
+// millions of states that the search keeps. Fields that end in "At" are real time.
 type world struct {
-	now       int32
-	skew      int32
+	clocks
 	tableTime int32  // the largest stamp that the table has seen
 	row       uint32 // of the key, in the pool
 	lastToken uint8
 	lastOwner uint8
-	fast      bool // the cluster's clock runs too fast
 	crashed   bool // a gateway has crashed and may have left a reservation behind
 
 	callers   [callers]caller
@@ -100,6 +97,8 @@ const (
 	release
 	cancel
 	resolve // by an operator: completed, or released if there is no response
+	ask     // for a question in the background
+	answer
 )
 
 // operation is an abandoned attempt that the service may still carry out. The zero value is no
@@ -121,4 +120,42 @@ type ledger struct {
 	payload uint8 // of the first charge
 	attempt uint8 // of the last charge
 	open    uint8 // the set of attempts that were sent and not refused; used only with on_lapse: retry
+}
+
+// gateways is the model of a scenario.
+type gateways struct {
+	rules   Scenario
+	pool    *pool
+	encoder encoder
+}
+
+func newGateways(rules Scenario) model[world] { return &gateways{rules: rules, pool: newPool()} }
+
+func (g *gateways) sim(w world) *sim { return &sim{world: w, rules: &g.rules, pool: g.pool} }
+
+func (g *gateways) first() world {
+	s := g.sim(world{clocks: clocks{now: 1000}, requests: g.rules.Requests, left: g.rules.Faults.limits()})
+	if g.rules.Gap != "" {
+		s.claimRoute(0)
+	}
+	return s.world
+}
+
+func (g *gateways) successors(w *world, visit func(successor[world]) bool) {
+	var list [64]event
+	s := g.sim(*w)
+	s.eachDelay(s.possibleEvents(list[:0]), w.left, func(e event) bool {
+		s.world = *w
+		s.applyEvent(e)
+		return visit(successor[world]{e, &s.world, g.encoder.hash(s), s.broken})
+	})
+}
+
+func (g *gateways) describe(w *world, e event) string {
+	s := g.sim(*w)
+	s.story = &story{}
+	s.introduce(e)
+	s.applyEvent(e)
+	*w = s.world
+	return s.story.String()
 }
