@@ -37,7 +37,8 @@ func (x executor) complete(c *command.Complete) (*Row, Outcome, error) {
 
 // finish completes an open record, unless one of its steps is not settled. A retention of 0 is the record's.
 func (x executor) finish(id onced.ID, row *Row, response *command.Response, retention int64, by string) (*Row, Outcome, error) {
-	if step, outcome, err := x.unsettledStep(id, row, slices.Clone(row.extra().Steps), true); step != nil || err != nil {
+	stops := func(_ int, step *Row) bool { return !step.Retry || step.StateAt(x.now) == onced.StateUnknown }
+	if step, outcome, err := x.unsettledStep(id, row, slices.Clone(row.extra().Steps), stops); step != nil || err != nil {
 		return step, outcome, err
 	}
 	next := row.settle(response, x.now)

@@ -48,7 +48,12 @@ func (x executor) reserveStep(id onced.ID, c *command.Reserve) (*Row, Outcome, e
 		return nil, OutcomeTooManySteps, nil
 	}
 	if row == nil || row.Retry && row.LeaseExpired(x.now) { // It would start.
-		if other, outcome, err := x.unsettledStep(opID, op, steps, false); other != nil || err != nil {
+		stops := func(i int, other *Row) bool {
+			// If the handler has caught this step's error and continued, it must get to the lookup of the later step again.
+			isOnTheWay := c.Retry && at >= 0 && i > at && other.extra().Lookup != nil
+			return other.StateAt(x.now) == onced.StateUnknown && !isOnTheWay
+		}
+		if other, outcome, err := x.unsettledStep(opID, op, steps, stops); other != nil || err != nil {
 			return other, outcome, err
 		}
 	}
@@ -87,9 +92,9 @@ func (r *Row) joinOperation(step *Row) {
 	}
 }
 
-// unsettledStep returns a step that stops its operation, or nil. If orRunning is set, a running step counts unless it may
-// be repeated. It marks the completed ones in steps.
-func (x executor) unsettledStep(id onced.ID, op *Row, steps []StepName, orRunning bool) (*Row, Outcome, error) {
+// unsettledStep returns the first running or unknown step that stops its operation, or nil. stops gets a step's position and
+// row. It marks the completed ones in steps.
+func (x executor) unsettledStep(id onced.ID, op *Row, steps []StepName, stops func(int, *Row) bool) (*Row, Outcome, error) {
 	for i, s := range steps {
 		if s.Done {
 			continue
@@ -98,9 +103,9 @@ func (x executor) unsettledStep(id onced.ID, op *Row, steps []StepName, orRunnin
 		switch state := row.StateAt(x.now); {
 		case err != nil:
 			return nil, 0, err
-		case state == onced.StateUnknown:
+		case state == onced.StateUnknown && stops(i, row):
 			return x.Meta().InGap(row), OutcomeStepUnknown, nil
-		case state == onced.StateInProgress && orRunning && !row.Retry:
+		case state == onced.StateInProgress && stops(i, row):
 			return row, OutcomeStepRunning, nil
 		case state == onced.StateCompleted:
 			steps[i].Done = true
