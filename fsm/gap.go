@@ -143,9 +143,13 @@ func (m Meta) InGap(row *Row) *Row {
 	if m.Routes == nil || !row.IsOpen() || row.Imported {
 		return row
 	}
-	if e := row.extra(); e.Lookup != nil || e.Asked.Count > 0 {
+	if e := row.extra(); e.Lookup != nil || e.Asked.Count > 0 && row.Digest == "" {
+		knownAt := max(row.CreatedAt, e.StartedAt) // A later renewal says nothing about the attempts that were lost.
+		if e.Lookup == nil {                       // It has started without asking, so a gap that was open then counts, too.
+			knownAt -= row.Retention
+		}
 		marked := *row
-		marked.GapQuietAt = max(row.GapQuietAt, m.lookupQuietAt(row, row.LeaseUntil-row.Lease))
+		marked.GapQuietAt = max(row.GapQuietAt, m.lookupQuietAt(row, knownAt))
 		return &marked
 	}
 	if row.Digest == "" && row.Service == "" {

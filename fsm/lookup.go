@@ -50,19 +50,17 @@ func (m Meta) lookupQuietAt(r *Row, knownAt int64) int64 {
 	if m.Routes == nil || m.Routes.Gap.Cause == "" || knownAt >= int64(m.Routes.Gap.Since) {
 		return 0
 	}
-	quiet := int64(m.Routes.Gap.Since + attemptTime(r.Timeout, r.ProbeAfter))
-	if m.Clock >= quiet+r.Retention && r.Phase == PhaseFree {
-		return 0
-	}
-	return quiet
+	return int64(m.Routes.Gap.Since + attemptTime(r.Timeout, r.ProbeAfter))
 }
 
-// askInGap handles a reserve with a lookup for an unused key. next is its new row. The outcome is OutcomeDone if the
-// operation can run without a lookup.
-func (x executor) askInGap(id onced.ID, old *Row, next Row, c *command.Reserve) (*Row, Outcome, error) {
+// askInGap handles a reserve with a lookup for an unused key. next is its new row, and step is as for joinOperation. The
+// outcome is OutcomeDone if the operation can run without a lookup.
+func (x executor) askInGap(id onced.ID, old *Row, next Row, c *command.Reserve, step *Row) (*Row, Outcome, error) {
 	next.Phase, next.LeaseUntil = PhaseFree, x.now
 	next.describe(c)
-	if next.GapQuietAt = x.Meta().lookupQuietAt(&next, next.extra().ClearedAt); next.GapQuietAt == 0 {
+	next.GapQuietAt = x.Meta().lookupQuietAt(&next, next.extra().ClearedAt)
+	// The gap lasts for one retention period. For a step, it lasts as long as an operation that began in it, or before.
+	if next.GapQuietAt == 0 || cmp.Or(step, &next).CreatedAt >= next.GapQuietAt+next.Retention {
 		return nil, OutcomeDone, nil
 	}
 	if full, err := x.atQuota(id, old, c); full || err != nil {
@@ -157,7 +155,8 @@ func (x executor) answer(c *command.Answer) (*Row, Outcome, error) {
 	if err != nil || asked.Token == 0 || asked.Token != c.Token || row.StateAt(x.now) == onced.StateAbsent && !unused {
 		return nil, OutcomeStaleToken, err
 	}
-	quiet, counts := x.Meta().InGap(row).GapQuietAt, row.mayRunUntil()
+	quiet := max(x.Meta().InGap(row).GapQuietAt, x.Meta().lookupQuietAt(row, asked.At))
+	counts := row.mayRunUntil()
 	next := *row
 	a := &next.edit().Asked
 	a.Token, a.Owner, a.Until, a.Failed = 0, "", x.now, c.Response == nil && !c.NotExecuted

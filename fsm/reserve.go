@@ -43,7 +43,7 @@ func (x executor) reserveKey(id onced.ID, c *command.Reserve, step *Row) (*Row, 
 		next.inherit(row, x.now)
 		next.joinOperation(step)
 		if c.Lookup != nil {
-			if asking, outcome, err := x.askInGap(id, row, next, c); outcome != OutcomeDone || err != nil {
+			if asking, outcome, err := x.askInGap(id, row, next, c, step); outcome != OutcomeDone || err != nil {
 				return asking, outcome, err
 			}
 		}

@@ -57,7 +57,7 @@ func (x executor) reserveStep(id onced.ID, c *command.Reserve) (*Row, Outcome, e
 			return other, outcome, err
 		}
 	}
-	step := &Row{Retention: op.Retention, Route: op.Route, Request: op.Request, Extra: &Extra{
+	step := &Row{CreatedAt: op.CreatedAt, Retention: op.Retention, Route: op.Route, Request: op.Request, Extra: &Extra{
 		Step: &onced.Step{Name: name, Scope: opID.Scope, Key: opID.Key}, OperationAttempt: op.Extra.Skipped + op.Attempt,
 	}}
 	if row != nil && row.extra().Step == nil && row.Fingerprint == "" { // It comes from an import.
