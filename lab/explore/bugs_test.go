@@ -102,7 +102,7 @@ var bugs = []bug{{
 }, {
 	name: "the answer of a slow lookup counts, although its question came too early",
 	file: "fsm/lookup.go", old: "counts != 0 && asked.At >= counts", new: "counts != 0 && x.now >= counts",
-	scenario: "client lookup", broken: "carries out the operation twice",
+	scenario: "client lookup", broken: "says that it was not executed",
 }, {
 	name: "an attempt that was taken over starts another step",
 	file: "fsm/steps.go", old: " || op.Token != c.Step.Token", new: "",
