@@ -16,7 +16,7 @@ type Keeper interface {
 	// response if the operation is completed (spec §5.3).
 	//
 	// Problems: CodeRequestInProgress, CodeConflict, CodeOutcomeUnknown, CodeKeyExpired,
-	// CodeStaleToken, CodeRateLimited, CodeQuotaExceeded, and CodeRouteChanged.
+	// CodeStaleToken, CodeRateLimited, CodeQuotaExceeded, CodeRouteChanged, and CodeStepNotExecuted.
 	Reserve(ctx context.Context, r ReserveRequest) (ReserveResult, error)
 
 	// Complete stores the response of an operation, or reports that its outcome is unknown. It is safe to

@@ -33,6 +33,7 @@ const (
 	CodeUpstreamUnavailable Code = "upstream_unavailable"
 	CodeUnavailable         Code = "unavailable"
 	CodeRouteChanged        Code = "route_changed"
+	CodeStepNotExecuted     Code = "step_not_executed"
 )
 
 // Advice tells the caller what to do after a problem. It is the "retry" member of an error's JSON.
@@ -74,6 +75,7 @@ var Codes = []CodeInfo{
 	{CodeUpstreamUnavailable, 503, RetrySameKey, "The service behind the gateway cannot be reached"},
 	{CodeUnavailable, 503, RetrySameKey, "onced is temporarily unavailable"},
 	{CodeRouteChanged, 409, RetrySameKey, "The settings of the gateway's route could hide live keys"},
+	{CodeStepNotExecuted, 409, RetryStop, "The operation has continued without this step"},
 }
 
 // Info returns the description of c. If c is unknown, it returns that of CodeUnavailable.

@@ -53,7 +53,11 @@ func Step[T any](ctx context.Context, name string, fn func(context.Context, Atte
 	}
 	err = errors.New("the step panicked")
 	defer func() { s.stepEnded(name, t, err) }()
-	return perform(ctx, t, fn)
+	result, err = perform(ctx, t, fn)
+	if p, ok := err.(*onced.Problem); ok && !t.failed && p.Code == onced.CodeStepNotExecuted {
+		t.failed, t.ending.Outcome, err = true, NotExecuted, fmt.Errorf("client: step %q: %w in an earlier attempt", name, ErrNotExecuted)
+	}
+	return result, err
 }
 
 func (o *StepOptions[T]) newTask(s *steps, name string) (*task, error) {

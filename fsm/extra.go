@@ -48,6 +48,10 @@ type Asked struct {
 type StepName struct {
 	Name string
 	Done bool // the step is known to be completed, so that a later step need not read it
+	// ReleasedIn is the number of the operation's attempt that released the step, or 0. If that attempt starts another
+	// step, this one is Skipped for good.
+	ReleasedIn uint32
+	Skipped    bool
 }
 
 var noExtra Extra
@@ -83,7 +87,7 @@ func (e *Extra) append(b []byte) []byte {
 		b = appendBytes(appendBytes(appendBytes(b, a.UnknownReason), a.Outcome), a.SettledBy)
 	}
 	for _, s := range e.Steps {
-		b = appendBytes(append(b, bits(s.Done)), s.Name)
+		b = appendBytes(appendInts(append(b, bits(s.Done, s.Skipped)), int64(s.ReleasedIn)), s.Name)
 	}
 	if l := e.Lookup; l != nil {
 		b = appendBytes(appendBytes(appendBytes(append(b, bits(l.ByAccount)), l.Name), l.Account), l.Caller)
@@ -114,7 +118,8 @@ func (d *decoder) extra() *Extra {
 		})
 	}
 	for ; steps > 0 && !d.failed; steps-- {
-		e.Steps = append(e.Steps, StepName{Done: d.byte() != 0, Name: d.text()})
+		set := d.byte()
+		e.Steps = append(e.Steps, StepName{Done: set&1 != 0, Skipped: set&2 != 0, ReleasedIn: uint32(d.varint()), Name: d.text()})
 	}
 	if flags&extraLookup != 0 {
 		e.Lookup = &onced.Lookup{ByAccount: d.byte() != 0, Name: d.text(), Account: d.text(), Caller: d.text()}

@@ -81,6 +81,9 @@ func (x executor) release(c *command.Release) (*Row, Outcome, error) {
 	case row.Settled():
 		return row, OutcomeAlreadyCompleted, nil
 	}
+	if err := x.noteRelease(id, row); err != nil {
+		return nil, 0, err
+	}
 	return x.undo(id, row, settler(c.ByLookup))
 }
 

@@ -60,6 +60,8 @@ func ProblemOf(id onced.ID, r Result) *onced.Problem {
 		p = onced.Problemf(onced.CodeRequestInProgress, "the step %q is still running", r.Row.stepName())
 		p.RetryAfter = retryRunning
 		return p
+	case OutcomeStepSkipped:
+		p = onced.Problemf(onced.CodeStepNotExecuted, "the step was not executed in an earlier attempt, which then continued without it")
 	case OutcomeNoSuchStep:
 		p = onced.Problemf(onced.CodeInvalidRequest, `the key is not that of this step, or its operation was reserved without "steps"`)
 	case OutcomeTooManySteps:

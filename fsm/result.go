@@ -47,6 +47,7 @@ const (
 	OutcomeNoSuchStep       Outcome = 28 // the key is not that of the step, or the operation was reserved without steps
 	OutcomeTooManySteps     Outcome = 29
 	OutcomeHasSteps         Outcome = 30 // the operation cannot be released
+	OutcomeStepSkipped      Outcome = 31 // the operation has continued without the step
 )
 
 var outcomeNames = map[Outcome]string{
@@ -76,6 +77,7 @@ var outcomeNames = map[Outcome]string{
 	OutcomeNoSuchStep:       "no_such_step",
 	OutcomeTooManySteps:     "too_many_steps",
 	OutcomeHasSteps:         "has_steps",
+	OutcomeStepSkipped:      "step_not_executed",
 }
 
 // String returns the outcome's name. For most refusals, it is the problem code.

@@ -43,9 +43,12 @@ func (x executor) reserveStep(id onced.ID, c *command.Reserve) (*Row, Outcome, e
 		return nil, OutcomeNoSuchStep, nil
 	}
 	steps := slices.Clone(op.Extra.Steps)
-	at := slices.IndexFunc(steps, func(s StepName) bool { return s.Name == name })
-	if at < 0 && len(steps) >= onced.MaxSteps {
+	at := op.stepIndex(name)
+	switch {
+	case at < 0 && len(steps) >= onced.MaxSteps:
 		return nil, OutcomeTooManySteps, nil
+	case at >= 0 && steps[at].Skipped:
+		return nil, OutcomeStepSkipped, nil
 	}
 	if row == nil || row.Retry && row.LeaseExpired(x.now) { // It would start.
 		stops := func(i int, other *Row) bool {
@@ -75,12 +78,40 @@ func (x executor) reserveStep(id onced.ID, c *command.Reserve) (*Row, Outcome, e
 	if at < 0 {
 		steps = append(steps, StepName{Name: name})
 	} else {
-		steps[at].Done = false
+		steps[at] = StepName{Name: name}
+	}
+	for i, s := range steps {
+		steps[i].Skipped = s.Skipped || outcome == OutcomeReserved && s.ReleasedIn == step.Extra.OperationAttempt
 	}
 	next := *op
 	e := next.edit()
 	e.Steps, e.Worked, next.EarlierMayHaveRun = steps, e.Worked || worked, true
 	return result, outcome, x.put(opID, op, &next)
+}
+
+// stepIndex returns the position of a step in its operation's row, or -1. r can be nil.
+func (r *Row) stepIndex(name string) int {
+	return slices.IndexFunc(r.extra().Steps, func(s StepName) bool { return s.Name == name })
+}
+
+// noteRelease tells the operation that the holder of a step releases it. If the handler then takes another path, such as a
+// second card, a retry must not charge the first one after all. It does nothing for a row that is no step.
+func (x executor) noteRelease(id onced.ID, row *Row) error {
+	step := row.extra().Step
+	if step == nil || row.EarlierMayHaveRun {
+		return nil
+	}
+	opID := onced.ID{Tenant: id.Tenant, Scope: step.Scope, Key: step.Key}
+	op, err := x.find(opID)
+	at := op.stepIndex(step.Name)
+	if at < 0 || !op.IsOpen() {
+		return err
+	}
+	next := *op
+	e := next.edit()
+	e.Steps = slices.Clone(e.Steps)
+	e.Steps[at].ReleasedIn = row.Extra.OperationAttempt
+	return x.put(opID, op, &next)
 }
 
 // joinOperation makes a new row a step. step has what it gets from its operation, and is nil for any other record.

@@ -924,7 +924,7 @@ components:
     ReserveRefused:
       description: The key cannot be reserved. The caller must not start the operation.
       headers: {Retry-After: {$ref: '#/components/headers/RetryAfter'}}
-      content: {application/problem+json: {schema: {allOf: [{$ref: '#/components/schemas/Problem'}, {properties: {code: {enum: [request_in_progress, idempotency_conflict, outcome_unknown, key_expired, stale_token, route_changed]}}}]}}}
+      content: {application/problem+json: {schema: {allOf: [{$ref: '#/components/schemas/Problem'}, {properties: {code: {enum: [request_in_progress, idempotency_conflict, outcome_unknown, key_expired, stale_token, route_changed, step_not_executed]}}}]}}}
     HolderRefused:
       description: The caller no longer holds the reservation, or the record is already completed.
       content: {application/problem+json: {schema: {allOf: [{$ref: '#/components/schemas/Problem'}, {properties: {code: {enum: [stale_token, already_completed]}}}]}}}
@@ -981,7 +981,7 @@ components:
       type: string
       enum: [idempotency_key_required, idempotency_key_invalid, invalid_request, unauthenticated, forbidden, key_not_found, request_in_progress, idempotency_conflict,
         outcome_unknown, key_expired, stale_token, already_completed, response_too_large, request_too_large, rate_limited, quota_exceeded, response_not_kept,
-        upstream_unavailable, unavailable, route_changed]
+        upstream_unavailable, unavailable, route_changed, step_not_executed]
     Problem:
       description: An error (RFC 9457). `retry` tells the caller what to do next.
       type: object

@@ -148,6 +148,8 @@ func TestOpenAPIWithRandomCalls(t *testing.T) {
 			delete(want, name) // not of a record's life
 		case code == onced.CodeRouteChanged:
 			delete(want, name) // only for gateways
+		case code == onced.CodeStepNotExecuted:
+			delete(want, name) // only with two steps
 		case name == "resolve stale_token" || name == "forget stale_token":
 			delete(want, name) // only where two meet
 		}

@@ -53,6 +53,7 @@ const codes = {
   stale_token: [409, 'stop', 'The caller no longer holds the reservation'],
   already_completed: [409, 'stop', 'The record is already completed'],
   response_not_kept: [409, 'stop', 'The operation is done, but its response was not kept'],
+  step_not_executed: [409, 'stop', 'The operation has continued without this step'],
   response_too_large: [413, 'fix', 'The response is too large to store'],
   request_too_large: [413, 'fix', 'The request is too large'],
   rate_limited: [429, 'same_key', 'Too many requests'],
@@ -2226,6 +2227,9 @@ class SteppedOperation extends Operation {
     } catch (error) {
       if (hasThrown) throw error
       if (!(error instanceof OncedError)) throw this.#stop(name, 'is not used correctly', error)
+      if (/** @type {any} */ (error).code === 'step_not_executed') {
+        throw new NotExecuted(`the step "${name}" was not executed in an earlier attempt`)
+      }
       throw this.#stopAfterRefusal(name, /** @type {any} */ (error))
     }
   }
@@ -2680,6 +2684,8 @@ class Client {
  * @property {boolean} [isAsked] A lookup is running.
  * @property {boolean} [hasFailed] A lookup has settled nothing, so the next reserve, which is its caller's, is refused.
  * @property {Set<Entry>} [steps] those that are not released; undefined until the first one starts
+ * @property {string[]} [released] the steps that the current attempt has released
+ * @property {string[]} [skipped] released steps after which their attempt has started another one
  * @property {Entry} [operation] of a step
  * @property {(() => void)[]} waiters
  */
@@ -2701,9 +2707,9 @@ function unsettled(entry, hasLookup = Boolean(entry.record.lookup)) {
   return memoryRefusal('outcome_unknown', 'the operation may have happened', entry, retry)
 }
 
-/** @type {(operation: Entry, states: string[], except?: Entry) => void} throws if a step without retry has such a state */
-function checkSteps({ steps = new Set() }, states, except) {
-  const step = [...steps].find(one => one !== except && one.record.on_lapse !== 'retry' && states.includes(one.record.state))
+/** @type {(operation: Entry, states: string[], isExempt?: (step: Entry) => boolean) => void} throws if a step without retry has such a state */
+function checkSteps({ steps = new Set() }, states, isExempt = () => false) {
+  const step = [...steps].find(one => !isExempt(one) && one.record.on_lapse !== 'retry' && states.includes(one.record.state))
   if (step) throw unsettled(step)
 }
 
@@ -2741,6 +2747,7 @@ class MemoryClient extends Client {
     const { scope = '', account, fingerprint = '', wait = 0, lookup, steps, step } = options
     const id = this.#idOf(key, options)
     const operation = step && this.#held(step.key, step.token, { scope: step.scope, account }, ['in_progress'])
+    if (operation?.skipped?.includes(step.name)) throw memoryRefusal('step_not_executed', 'the operation has continued without it')
     if (this.#staged.delete(step ? this.#idOf(step.key, { scope: step.scope, account }) + step.name : id)) {
       this.#change(this.#start(key, options, operation), { state: 'unknown', unknown_reason: 'it was staged' })
     }
@@ -2766,7 +2773,8 @@ class MemoryClient extends Client {
         return { outcome: 'lookup', replayed: false, question: { scope, key, token, attempt, request, within: '10s' } }
       }
     }
-    if (operation) checkSteps(operation, ['unknown'], entry)
+    // A step that may be repeated must not keep a retry from the lookup of a later one.
+    if (operation) checkSteps(operation, ['unknown'], other => other === entry || Boolean(entry && other.record.lookup))
     const { record } = this.#start(key, options, operation)
     const { token, owner, attempt, tenant } = record
     const seed = steps && { step_seed: stepSeed(tenant, scope, String(key), fingerprint) }
@@ -2787,6 +2795,7 @@ class MemoryClient extends Client {
     if (entry.steps) return this.#change(entry, { state: 'unknown', unknown_reason: 'it was released after a step' })
     this.#entries.delete(this.#idOf(key, place))
     entry.operation?.steps?.delete(entry)
+    if (entry.record.state === 'in_progress') entry.operation?.released?.push(String(entry.record.step?.name))
     this.#change(entry, {})
     return { key, state: 'absent' }
   }
@@ -2849,9 +2858,10 @@ class MemoryClient extends Client {
       on_lapse: onLapse, route, request: operation?.record.request ?? request, lookup, steps: entry.record?.steps,
       step: step && { name: step.name, key: step.key, scope: step.scope },
     }
-    this.#entries.set(id, Object.assign(entry, { isResumable: steps, operation }))
+    this.#entries.set(id, Object.assign(entry, { isResumable: steps, operation, released: [] }))
     if (operation) {
       (operation.steps ??= new Set()).add(entry)
+      operation.skipped = [...operation.skipped ?? [], ...operation.released ?? []]
       operation.record.steps = [...new Set(operation.record.steps).add(step.name)]
     }
     return entry

@@ -318,6 +318,7 @@ CODES = {  # the status, the advice, and the title of each error (section 5.12 o
     "stale_token": (409, "stop", "The caller no longer holds the reservation"),
     "already_completed": (409, "stop", "The record is already completed"),
     "response_not_kept": (409, "stop", "The operation is done, but its response was not kept"),
+    "step_not_executed": (409, "stop", "The operation has continued without this step"),
     "response_too_large": (413, "fix", "The response is too large to store"),
     "request_too_large": (413, "fix", "The request is too large"),
     "rate_limited": (429, "same_key", "Too many requests"),
@@ -2561,6 +2562,8 @@ class _OperationWithSteps(_SettlingOperation):
         try:
             yield
         except OncedError as error:
+            if error.code == "step_not_executed":
+                raise NotExecuted(f"the step {name!r} was not executed in an earlier attempt") from None
             raise self.stop(name, error, refused=True) from error
         except BaseException as error:
             self.stop(name, error)
@@ -5015,6 +5018,8 @@ class _MemoryTable:
         parent = (place[0], step["scope"], step["key"]) if step else place
         if step and self._held(parent, step["token"])["state"] != "in_progress":
             raise OncedError("stale_token", "the attempt of the step's operation has ended")
+        if step and step["name"] in self.records[parent]["skipped"]:
+            raise OncedError("step_not_executed", "the operation has continued without the step")
         if self._unstage(parent, step and step["name"]):
             self.records[place] = {**self._new(place, fields), "state": "unknown", "unknown_reason": "staged by a test"}
             self._add_step(parent, step)
@@ -5032,11 +5037,13 @@ class _MemoryTable:
             return {"replayed": False, "question": {"scope": place[1], "key": place[2], "token": token, "within": "10s",
                                                     "attempt": record["attempt"], "request": fields.get("request", "")}}
         if step:
-            self._check_steps(parent, ["unknown"])
+            # A step that may be repeated must not keep a retry from the lookup of a later one.
+            self._check_steps(parent, ["unknown"], except_lookups=bool(record))
+            self.records[parent]["skipped"] += self.records[parent]["released"]
             self._add_step(parent, step)
         new = self.records[place] = self._new(place, fields)
         if record:
-            new.update(attempt=record["attempt"] + 1, steps=record["steps"])
+            new.update(attempt=record["attempt"] + 1, steps=record["steps"], skipped=record["skipped"])
         return {**new, "replayed": False, "step_seed": _step_seed(*place, new["fingerprint"])}
 
     def renew(self, place: _ID, fields: dict[str, Any]) -> dict[str, Any]:
@@ -5057,6 +5064,8 @@ class _MemoryTable:
             record["state"] = "unknown"
         elif record:
             del self.records[place]
+            if step := record.get("step"):
+                self.records[place[0], step["scope"], step["key"]]["released"].append(step["name"])
         return {"key": place[2]}
 
     def answer(self, place: _ID, fields: dict[str, Any]) -> dict[str, Any]:
@@ -5077,7 +5086,7 @@ class _MemoryTable:
     def _new(self, place: _ID, fields: dict[str, Any]) -> dict[str, Any]:
         return {"tenant": place[0], "scope": place[1], "key": place[2], "state": "in_progress", "attempt": 1,
                 "token": next(self.tokens), "lease_expires_at": _NEVER, "on_lapse": "hold", "steps": [],
-                "resumable": bool(fields.get("steps")),
+                "resumable": bool(fields.get("steps")), "released": [], "skipped": [],
                 **{name: fields[name] for name in ("fingerprint", "owner", "on_lapse", "lookup", "step") if name in fields}}
 
     def _unstage(self, place: _ID, step: str | None) -> bool:
@@ -5101,12 +5110,12 @@ class _MemoryTable:
                 raise OncedError("invalid_request", "an operation can have at most 64 steps")
             names.append(step["name"])
 
-    def _check_steps(self, place: _ID, states: list[str]) -> None:
+    def _check_steps(self, place: _ID, states: list[str], except_lookups: bool = False) -> None:
         """Raises an error if a step that must not run twice has one of the states."""
         seed = _step_seed(*place, self.records[place]["fingerprint"])
         for name in self.records[place]["steps"]:
             step = self.records.get((place[0], _STEP_SCOPE, _step_key(seed, name)))
-            if step and step["on_lapse"] == "hold" and step["state"] in states:
+            if step and step["on_lapse"] == "hold" and step["state"] in states and not (except_lookups and "lookup" in step):
                 error = self._refusal("outcome_unknown" if step["state"] == "unknown" else "request_in_progress", step)
                 raise OncedError(error.code, f"the step {name!r} is in the state {step['state']}", retry=error.retry)
 

@@ -25,7 +25,7 @@ import (
 // operations is the content of operations.json.
 type operations struct {
 	Description []string
-	PauseMs     time.Duration     `json:"pause_ms"`
+	PauseMs     int               `json:"pause_ms"`
 	StepKeys    []json.RawMessage `json:"step_keys"`
 	Cases       []struct {
 		Name, Only string
@@ -197,7 +197,7 @@ func runOperations(t *testing.T, kind string, keeper onced.Keeper) {
 				s := &scenario{t: t, keeper: keeper, key: rand.Text(), keys: map[[2]string]string{}}
 				for _, call := range c.Calls {
 					if call.Pause && kind == "node" {
-						time.Sleep(file.PauseMs * time.Millisecond)
+						time.Sleep(time.Duration(file.PauseMs) * time.Millisecond)
 					}
 					if call.Stage != nil {
 						keeper.(*clienttest.MemoryClient).StageUnknown(s.key, clienttest.Stage{Account: call.Account, Scope: call.Scope, Step: call.Stage.Step})

@@ -110,6 +110,11 @@ var explanations = map[onced.Code]explanation{
 		"Yes, after an operator has corrected the gateway's settings or accepted the change.",
 		sameKey,
 	},
+	onced.CodeStepNotExecuted: {
+		"In an earlier attempt, this step did not happen, and the operation then started another step. Running it now could repeat or contradict that one. Only the service that runs the operation gets this error.",
+		"No. Continue the operation as if the step had been refused again.",
+		noKey,
+	},
 	onced.CodeUnavailable: {
 		"onced, which makes sure that the operation does not run twice, is temporarily unavailable or overloaded. If you tried to start an operation, it was not started. Other calls, such as complete, may have taken effect.",
 		"Yes. Wait for the time in Retry-After.",

@@ -182,6 +182,9 @@ class SteppedOperation extends Operation {
     } catch (error) {
       if (hasThrown) throw error
       if (!(error instanceof OncedError)) throw this.#stop(name, 'is not used correctly', error)
+      if (/** @type {any} */ (error).code === 'step_not_executed') {
+        throw new NotExecuted(`the step "${name}" was not executed in an earlier attempt`)
+      }
       throw this.#stopAfterRefusal(name, /** @type {any} */ (error))
     }
   }

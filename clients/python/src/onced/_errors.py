@@ -18,6 +18,7 @@ CODES = {  # the status, the advice, and the title of each error (section 5.12 o
     "stale_token": (409, "stop", "The caller no longer holds the reservation"),
     "already_completed": (409, "stop", "The record is already completed"),
     "response_not_kept": (409, "stop", "The operation is done, but its response was not kept"),
+    "step_not_executed": (409, "stop", "The operation has continued without this step"),
     "response_too_large": (413, "fix", "The response is too large to store"),
     "request_too_large": (413, "fix", "The request is too large"),
     "rate_limited": (429, "same_key", "Too many requests"),

@@ -111,6 +111,8 @@ class _OperationWithSteps(_SettlingOperation):
         try:
             yield
         except OncedError as error:
+            if error.code == "step_not_executed":
+                raise NotExecuted(f"the step {name!r} was not executed in an earlier attempt") from None
             raise self.stop(name, error, refused=True) from error
         except BaseException as error:
             self.stop(name, error)
