@@ -742,6 +742,38 @@ def _install_hooks() -> None:
 
 
 # ----------------------------------------------------------------------------------------------------------------
+# Durations, which are numbers of seconds or texts such as "30s".
+
+_DURATIONS = "lease", "retention", "tombstone", "wait", "timeout", "probe_after"  # the names of options and fields
+
+# The units in seconds, as in onced's settings. Months and years differ in length.
+_UNITS = {unit: size for size, units in [
+    (1e-9, "ns"), (1e-6, "us µs μs"), (1e-3, "ms msec millisecond milliseconds"), (1, "s sec secs second seconds"),
+    (60, "m min mins minute minutes"), (3600, "h hr hrs hour hours"), (86400, "d day days"), (7 * 86400, "w week weeks"),
+] for unit in units.split()}
+_DURATION_PART = re.compile(r"([0-9]+(?:\.[0-9]*)?|\.[0-9]+)\s*([^\W\d]+)\s*")
+
+
+def _seconds(name: str, value: Any) -> Any:
+    """Returns a text such as "1m30s", "24 h", or "30d" in seconds. Other values stay as they are."""
+    if not isinstance(value, str):
+        return value
+    text = value.strip()
+    if text == "0":
+        return 0
+    parts = _DURATION_PART.findall(text)
+    known = all(unit.lower() in _UNITS and unit != "M" for _, unit in parts)  # M can mean minutes or months.
+    if not parts or not known or _DURATION_PART.sub("", text):
+        raise ValueError(f'{name} is {value!r}; expected a number of seconds, or a duration such as "30s"')
+    return sum(float(number) * _UNITS[unit.lower()] for number, unit in parts)
+
+
+def _in_seconds(options: dict[str, Any]) -> dict[str, Any]:
+    """Returns options whose durations are in seconds."""
+    return {name: _seconds(name, value) if name in _DURATIONS else value for name, value in options.items()}
+
+
+# ----------------------------------------------------------------------------------------------------------------
 # Calls to the nodes.
 
 
@@ -844,9 +876,8 @@ def _path(key, call, scope) -> str:
 
 def _with_durations(fields) -> dict:
     """Returns the fields that are set. Seconds become durations such as "30000ms"."""
-    times = "lease", "retention", "tombstone", "wait", "timeout", "probe_after"
-    return {name: f"{round(value * 1000)}ms" if name in times else value
-            for name, value in fields.items() if value or value is not None and name not in times}
+    return {name: f"{round(_seconds(name, value) * 1000)}ms" if name in _DURATIONS else value
+            for name, value in fields.items() if value or value is not None and name not in _DURATIONS}
 
 
 def _parse_time(text) -> float:
@@ -1637,7 +1668,6 @@ class Signal:
 # The cluster decides when to ask, and whether an answer counts. A client only calls the function, and sends its answer.
 
 _MAX_ACCOUNT = 1 << 10  # bytes of an account that a record keeps
-_SECONDS = {"ms": 0.001, "s": 1, "m": 60, "h": 3600, "d": 24 * 3600}
 _NO_RESULTS = 307, 308, 401, 408, 421, 425, 429  # statuses below 500 that a handler's response is not stored with
 
 
@@ -1702,7 +1732,7 @@ class _Finder:
 
     def ask(self, asked: dict[str, Any], account: str | None, loop: asyncio.AbstractEventLoop | None) -> dict[str, Any]:
         """Calls the function, and returns the fields of the answer."""
-        limit = _seconds(asked["within"])
+        limit = _seconds("within", asked["within"])
         question = Question(asked["key"], account, asked.get("request", ""), asked["attempt"],
                             Signal(time.monotonic() + limit))
 
@@ -1755,11 +1785,6 @@ class _FoundResponses:
             headers.append(("content-type", kind))
         replayed = [line for line in _end_to_end(headers) if line[0].lower() not in self.not_replayed]
         return _encode_response(int(status), replayed, data if len(data) <= self.limit else None)
-
-
-def _seconds(duration: str) -> float:
-    """Parses a duration of the API, such as "1m30s"."""
-    return sum(float(number) * _SECONDS[unit] for number, unit in re.findall(r"([0-9.]+)(ms|[smhd])", duration))
 
 
 def _check_name(what: str, name: Any) -> None:
@@ -1881,7 +1906,7 @@ class Operation:
         return Signal(self.deadline)
 
     def step(self, name: str, function: Callable[[Step], Any], *, lookup: Callable[[Question], Any] | None = None,
-             on_lapse: str = "hold", timeout: float | None = None) -> Any:
+             on_lapse: str = "hold", timeout: float | str | None = None) -> Any:
         """Calls function with a Step, and returns its result. If an earlier attempt of the operation has finished the
         step with this name, it returns the stored result instead. The types of a result are those of Client.once.
 
@@ -1892,7 +1917,7 @@ class Operation:
         raise RuntimeError(f"the operation cannot have the step {name!r}; pass steps=True to the middleware or to once")
 
     def astep(self, name: str, function: Callable[[Step], Any], *, lookup: Callable[[Question], Any] | None = None,
-              on_lapse: str = "hold", timeout: float | None = None) -> Coroutine[Any, Any, Any]:
+              on_lapse: str = "hold", timeout: float | str | None = None) -> Coroutine[Any, Any, Any]:
         """Is like step for asyncio. It awaits the result of function, and cancels it after the timeout."""
         return self.step(name, function)
 
@@ -2333,7 +2358,7 @@ class _Poller(_Finder):
                                             name="onced-lookups", daemon=True))
             with contextlib.suppress(RuntimeError):  # The process has too many threads. The cluster asks again.
                 running[-1].start()
-        return max(_seconds(result["poll_after"]), 0.01)
+        return max(float(_seconds("poll_after", result["poll_after"])), 0.01)
 
 
 def _pollers_lock() -> Any:
@@ -2516,7 +2541,7 @@ class _OperationWithSteps(_SettlingOperation):
         self.noticed = False  # on_unknown knows of a step, so it need not learn of the operation.
 
     def step(self, name: str, function: Callable[[Step], Any], *, lookup: Callable[[Question], Any] | None = None,
-             on_lapse: str = "hold", timeout: float | None = None) -> Any:
+             on_lapse: str = "hold", timeout: float | str | None = None) -> Any:
         with self.taking(name):
             with self.stopping_on_error(name):
                 if inspect.iscoroutinefunction(function):
@@ -2525,7 +2550,7 @@ class _OperationWithSteps(_SettlingOperation):
             return _run(step, function)
 
     def astep(self, name: str, function: Callable[[Step], Any], *, lookup: Callable[[Question], Any] | None = None,
-              on_lapse: str = "hold", timeout: float | None = None) -> Coroutine[Any, Any, Any]:
+              on_lapse: str = "hold", timeout: float | str | None = None) -> Coroutine[Any, Any, Any]:
         async def take() -> Any:
             _loop.set(_running_loop())
             with self.taking(name, awaited=True):
@@ -2570,7 +2595,7 @@ class _OperationWithSteps(_SettlingOperation):
             raise
 
     def begin_step(self, name: str, function: Callable[[Step], Any], lookup: Callable[[Question], Any] | None,
-                   on_lapse: str, timeout: float | None) -> Operation | dict[str, Any]:
+                   on_lapse: str, timeout: float | str | None) -> Operation | dict[str, Any]:
         """Returns the step if it must run now, else its replay."""
         _check_name("the name of the step", name)
         _check_function("a step", function)
@@ -2736,12 +2761,12 @@ class _Policy:
         return kind(self, client, key, scope, account, options, corrected, tagged)
 
     def of_step(self, client: Client, lookup: Callable[[Question], Any] | None, on_lapse: str,
-                timeout: float | None) -> _Policy:
+                timeout: float | str | None) -> _Policy:
         if on_lapse not in ("hold", "retry"):
             raise ValueError(f'on_lapse is {on_lapse!r}; expected "hold" or "retry"')
-        timeout = self.timeout if timeout is None else timeout
-        _check_options(timeout, lookup, False, on_lapse, None)
-        return _Policy(timeout, None if lookup is None else _Finder(client, lookup), by_account=True)
+        limit = self.timeout if timeout is None else _seconds("timeout", timeout)
+        _check_options(limit, lookup, False, on_lapse, None)
+        return _Policy(limit, None if lookup is None else _Finder(client, lookup), by_account=True)
 
 
 def _once_policy(client: Client, scope: str, options: dict[str, Any]) -> _Policy:
@@ -2785,7 +2810,7 @@ def _middleware_policy(client: Client, scope: str, responses: _FoundResponses, *
 def _check_options(timeout: Any, lookup: Any, steps: Any, on_lapse: str | None, on_unknown: Any) -> None:
     _check_on_unknown(on_unknown)
     if timeout is not None and (type(timeout) not in (int, float) or not 0.001 <= timeout < math.inf):
-        raise ValueError(f"timeout is {timeout!r}; expected a positive number of seconds")
+        raise ValueError(f"timeout is {timeout!r}; expected a positive number of seconds, or a duration such as '30s'")
     if steps not in (None, False, True):
         raise ValueError(f"steps is {steps!r}; expected True or False")
     if steps and lookup is not None:
@@ -2796,7 +2821,7 @@ def _check_options(timeout: Any, lookup: Any, steps: Any, on_lapse: str | None, 
         raise ValueError('lookup cannot be used with on_lapse="retry", which runs the operation again without asking; '
                          "remove one of them")
     if lookup is not None and timeout is None:
-        raise ValueError("lookup requires timeout; set it to the longest time, in seconds, until the operation has taken "
+        raise ValueError("lookup requires timeout; set it to the longest time until the operation has taken "
                          'effect, because "not found" can mean "not yet" before that')
 
 
@@ -2812,7 +2837,7 @@ class Client:
 
     Each of the other methods is one call of the API, and returns its JSON. They also accept scope, account, and
     timeout. A call is repeated on one node after the other until its result is known, for up to timeout seconds
-    (default: 30). All errors are OncedErrors.
+    (default: 30). A duration can also be a text such as "30s". All errors are OncedErrors.
 
     A Client never mixes two clusters. It starts with the one that most of the nodes belong to, and follows a restore or
     a recovery. With cluster_id, whose default is ONCED_CLUSTER_ID, it uses only that cluster.
@@ -2874,6 +2899,7 @@ class Client:
                 _limit=None, **options):
         """Requests the right to run an operation. If "replayed" is true in the result, the operation is done.
         Otherwise, run it, and then call complete with the token. Section 5.3 of the specification lists the options."""
+        lease = _seconds("lease", lease)
         fields = {"owner": secrets.token_hex(16) + _tag, "fingerprint": fingerprint, "lease": lease, "timeout": _limit,
                   **options}
         sent = time.monotonic()
@@ -2937,6 +2963,7 @@ class Client:
     def _begin(self, key, function, request, scope, account, wait, options) -> Operation | dict:
         """Performs the first steps of once. Returns the operation if it must run now, else the replay."""
         _check_function("once", function)
+        wait, options = _seconds("wait", wait), _in_seconds(options)
         policy = _once_policy(self, scope, options)
         digest = fingerprint("", "", "", [("content-type", "application/json")], _to_json(request)[0].encode())
         account = None if account is None else _account_name(account)
@@ -2971,8 +2998,8 @@ class Client:
             headers["Authorization"] = f"Bearer {self.token}"
         if account is not None:
             headers["Onced-Tenant"] = tenant_of(_account_name(account))
-        wait_until = time.monotonic() + wait
-        deadline = wait_until + timeout
+        wait_until = time.monotonic() + _seconds("wait", wait)
+        deadline = wait_until + _seconds("timeout", timeout)
         count, problems, pause_until = len(self.nodes), {}, {}  # of the nodes that have failed
         uncertain = False  # An earlier try may have taken effect.
         foreign = {}  # why nodes of other clusters have refused, which says more than later failures
@@ -3704,7 +3731,7 @@ def _client_of(client: Any, nodes: Any, token: str | None, cluster_id: str | Non
 
 
 class _Middleware:
-    """Makes the protected requests of an application happen once. All times are in seconds.
+    """Makes the protected requests of an application happen once. Times are in seconds, or texts such as "30s".
 
     protect: the requests that must happen once, such as "POST /charge" or "POST /accounts/{id}/*". {name} matches one
         segment of the path, and a final * the rest. Placeholders such as :id and <int:id> work too. All other requests
@@ -3764,6 +3791,7 @@ class _Middleware:
             raise ValueError(f"key is {key!r}; expected a function of the request")
         if key:
             scope = f"{scope} {_FUNCTION_SCOPE}" if scope else _FUNCTION_SCOPE
+        wait, timeout = _seconds("wait", wait), _seconds("timeout", timeout)
         self.key, self.navigation_wait = key, NAVIGATION_WAIT if wait is None else wait
         self.observes = mode == "observe"
         self.warnings = [] if account else [_SHARED_KEYS]  # A list, because only one thread can take its element.
@@ -3772,7 +3800,7 @@ class _Middleware:
         self.client = _client_of(client, nodes, token, cluster_id, log)
         self.log, self.account, self.scope, self.optional = log or self.client.log, account, scope, optional
         self.wait, self.timeout, self.max_request, self.max_response = wait or 0, timeout, max_request, max_response
-        self.options = {"lease": lease, "retention": retention, "tombstone": tombstone, "on_lapse": on_lapse}
+        self.options = _in_seconds({"lease": lease, "retention": retention, "tombstone": tombstone, "on_lapse": on_lapse})
         self.not_replayed = {"set-cookie", "www-authenticate", "date"} - {name.lower() for name in keep_headers}
         self.policy = _middleware_policy(
             self.client, scope or "", _FoundResponses(max_response, frozenset(self.not_replayed)), observes=self.observes,
@@ -4369,7 +4397,7 @@ class Response:
         return json.loads(self.body)
 
 
-def send_once(request: urllib.request.Request, key: str, timeout: float = 40) -> Response:
+def send_once(request: urllib.request.Request, key: str, timeout: float | str = 40) -> Response:
     """Sends a request, and repeats it with the same key until its result is known.
 
         order = urllib.request.Request("https://shop.example/charge", json.dumps(data).encode(),
@@ -4381,6 +4409,7 @@ def send_once(request: urllib.request.Request, key: str, timeout: float = 40) ->
     """
     if request.get_method() in ("GET", "HEAD") or not isinstance(request.data, (bytes, type(None))):
         raise ValueError("send_once requires a method such as POST, and a body of type bytes")
+    timeout = _seconds("timeout", timeout)
     request.add_header("Idempotency-Key", key)
     opener = urllib.request.build_opener(_Redirects)
     give_up_at = time.monotonic() + 2 * timeout + 60

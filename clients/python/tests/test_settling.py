@@ -96,7 +96,9 @@ class Options(Base):
     def test_wrong_combinations(self):
         for options, message in [
             ({**LOOKUP, "timeout": None}, "lookup requires timeout"),
-            ({**LOOKUP, "timeout": "30s"}, "positive number of seconds"),
+            ({**LOOKUP, "timeout": "0s"}, "positive number of seconds"),
+            *(({name: text}, f"{name} is {text!r}; expected a number of seconds")
+              for name in ("timeout", "lease") for text in ("", "30", "-1s", "1M", "1y", "30s!")),
             ({**LOOKUP, "lookup_name": None}, "lookup requires lookup_name"),
             ({**LOOKUP, "lookup_name": "Köln"}, "printable ASCII"),
             ({**LOOKUP, "lookup": "GET /charges"}, "expected a function"),
@@ -111,6 +113,27 @@ class Options(Base):
         ]:
             with self.subTest(message):
                 self.assertRaisesRegex(ValueError, message, self.flask, **options)
+
+    def test_durations_as_text(self):
+        times = {"lease": "1m30s", "retention": "30d", "tombstone": "24 h", "wait": "500ms", "timeout": "1.5h"}
+
+        def hours_left(holder):
+            return round(holder.signal.remaining() / 3600, 1)
+
+        def work(operation):
+            return [operation.lease, hours_left(operation), operation.step("a", hours_left, timeout="2h")]
+
+        def view():
+            return work(onced.current_operation())
+
+        want = [90, 1.5, 1.5]  # A step ends with its operation.
+        self.assertEqual(self.client.once(self.key, work, steps=True, **times), want)
+        self.assertEqual(self.flask(view, client=self.client, scope="wsgi", steps=True, **times)().json, want)
+        self.assertEqual(self.fastapi(view, client=self.client, scope="asgi", steps=True, **times)().json(), want)
+        self.assertEqual(self.fastapi(lambda: 1, client=self.client, scope="plain", **times)().json(), 1)
+        target = {"scope": "calls", "timeout": "1m"}
+        token = self.client.reserve(self.key, **{**times, **target})["token"]
+        self.assertIn("lease_expires_at", self.client.renew(self.key, token, lease="1m", **target))
 
     def test_one_function_for_each_name(self):
         def finder(result):

@@ -14,6 +14,7 @@ import urllib.request
 from dataclasses import dataclass
 from urllib.parse import urlsplit
 
+from ._durations import _seconds
 from ._errors import OncedError
 from ._transport import _json_object
 
@@ -34,7 +35,7 @@ class Response:
         return json.loads(self.body)
 
 
-def send_once(request: urllib.request.Request, key: str, timeout: float = 40) -> Response:
+def send_once(request: urllib.request.Request, key: str, timeout: float | str = 40) -> Response:
     """Sends a request, and repeats it with the same key until its result is known.
 
         order = urllib.request.Request("https://shop.example/charge", json.dumps(data).encode(),
@@ -46,6 +47,7 @@ def send_once(request: urllib.request.Request, key: str, timeout: float = 40) ->
     """
     if request.get_method() in ("GET", "HEAD") or not isinstance(request.data, (bytes, type(None))):
         raise ValueError("send_once requires a method such as POST, and a body of type bytes")
+    timeout = _seconds("timeout", timeout)
     request.add_header("Idempotency-Key", key)
     opener = urllib.request.build_opener(_Redirects)
     give_up_at = time.monotonic() + 2 * timeout + 60

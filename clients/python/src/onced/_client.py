@@ -19,6 +19,7 @@ from typing import Any
 from ._background import _Cancels, _in_background, _in_thread, _shared
 from ._binding import _Binding, _OtherCluster
 from ._callbacks import _loop
+from ._durations import _in_seconds, _seconds
 from ._errors import OncedError, _Asked
 from ._fingerprint import fingerprint
 from ._keys import _account_name, tenant_of
@@ -41,7 +42,7 @@ class Client:
 
     Each of the other methods is one call of the API, and returns its JSON. They also accept scope, account, and
     timeout. A call is repeated on one node after the other until its result is known, for up to timeout seconds
-    (default: 30). All errors are OncedErrors.
+    (default: 30). A duration can also be a text such as "30s". All errors are OncedErrors.
 
     A Client never mixes two clusters. It starts with the one that most of the nodes belong to, and follows a restore or
     a recovery. With cluster_id, whose default is ONCED_CLUSTER_ID, it uses only that cluster.
@@ -103,6 +104,7 @@ class Client:
                 _limit=None, **options):
         """Requests the right to run an operation. If "replayed" is true in the result, the operation is done.
         Otherwise, run it, and then call complete with the token. Section 5.3 of the specification lists the options."""
+        lease = _seconds("lease", lease)
         fields = {"owner": secrets.token_hex(16) + _tag, "fingerprint": fingerprint, "lease": lease, "timeout": _limit,
                   **options}
         sent = time.monotonic()
@@ -166,6 +168,7 @@ class Client:
     def _begin(self, key, function, request, scope, account, wait, options) -> Operation | dict:
         """Performs the first steps of once. Returns the operation if it must run now, else the replay."""
         _check_function("once", function)
+        wait, options = _seconds("wait", wait), _in_seconds(options)
         policy = _once_policy(self, scope, options)
         digest = fingerprint("", "", "", [("content-type", "application/json")], _to_json(request)[0].encode())
         account = None if account is None else _account_name(account)
@@ -200,8 +203,8 @@ class Client:
             headers["Authorization"] = f"Bearer {self.token}"
         if account is not None:
             headers["Onced-Tenant"] = tenant_of(_account_name(account))
-        wait_until = time.monotonic() + wait
-        deadline = wait_until + timeout
+        wait_until = time.monotonic() + _seconds("wait", wait)
+        deadline = wait_until + _seconds("timeout", timeout)
         count, problems, pause_until = len(self.nodes), {}, {}  # of the nodes that have failed
         uncertain = False  # An earlier try may have taken effect.
         foreign = {}  # why nodes of other clusters have refused, which says more than later failures

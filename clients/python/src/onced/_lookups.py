@@ -14,6 +14,7 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any
 
 from ._callbacks import _Callbacks, _call_here
+from ._durations import _seconds
 from ._errors import NotExecuted, OncedError
 from ._limits import CALL_TIMEOUT
 from ._responses import _encode_response, _end_to_end, _values
@@ -24,7 +25,6 @@ if TYPE_CHECKING:
     from ._client import Client
 
 _MAX_ACCOUNT = 1 << 10  # bytes of an account that a record keeps
-_SECONDS = {"ms": 0.001, "s": 1, "m": 60, "h": 3600, "d": 24 * 3600}
 _NO_RESULTS = 307, 308, 401, 408, 421, 425, 429  # statuses below 500 that a handler's response is not stored with
 
 
@@ -89,7 +89,7 @@ class _Finder:
 
     def ask(self, asked: dict[str, Any], account: str | None, loop: asyncio.AbstractEventLoop | None) -> dict[str, Any]:
         """Calls the function, and returns the fields of the answer."""
-        limit = _seconds(asked["within"])
+        limit = _seconds("within", asked["within"])
         question = Question(asked["key"], account, asked.get("request", ""), asked["attempt"],
                             Signal(time.monotonic() + limit))
 
@@ -142,11 +142,6 @@ class _FoundResponses:
             headers.append(("content-type", kind))
         replayed = [line for line in _end_to_end(headers) if line[0].lower() not in self.not_replayed]
         return _encode_response(int(status), replayed, data if len(data) <= self.limit else None)
-
-
-def _seconds(duration: str) -> float:
-    """Parses a duration of the API, such as "1m30s"."""
-    return sum(float(number) * _SECONDS[unit] for number, unit in re.findall(r"([0-9.]+)(ms|[smhd])", duration))
 
 
 def _check_name(what: str, name: Any) -> None:

@@ -11,6 +11,7 @@ from typing import Any
 from urllib.parse import quote, unquote
 
 from ._client import AsyncClient, Client
+from ._durations import _in_seconds, _seconds
 from ._errors import OncedError, _Unprotected, _too_large, _unreadable_body
 from ._fingerprint import _form_type, fingerprint
 from ._hooks import _current, _install_hooks
@@ -60,7 +61,7 @@ def _client_of(client: Any, nodes: Any, token: str | None, cluster_id: str | Non
 
 
 class _Middleware:
-    """Makes the protected requests of an application happen once. All times are in seconds.
+    """Makes the protected requests of an application happen once. Times are in seconds, or texts such as "30s".
 
     protect: the requests that must happen once, such as "POST /charge" or "POST /accounts/{id}/*". {name} matches one
         segment of the path, and a final * the rest. Placeholders such as :id and <int:id> work too. All other requests
@@ -120,6 +121,7 @@ class _Middleware:
             raise ValueError(f"key is {key!r}; expected a function of the request")
         if key:
             scope = f"{scope} {_FUNCTION_SCOPE}" if scope else _FUNCTION_SCOPE
+        wait, timeout = _seconds("wait", wait), _seconds("timeout", timeout)
         self.key, self.navigation_wait = key, NAVIGATION_WAIT if wait is None else wait
         self.observes = mode == "observe"
         self.warnings = [] if account else [_SHARED_KEYS]  # A list, because only one thread can take its element.
@@ -128,7 +130,7 @@ class _Middleware:
         self.client = _client_of(client, nodes, token, cluster_id, log)
         self.log, self.account, self.scope, self.optional = log or self.client.log, account, scope, optional
         self.wait, self.timeout, self.max_request, self.max_response = wait or 0, timeout, max_request, max_response
-        self.options = {"lease": lease, "retention": retention, "tombstone": tombstone, "on_lapse": on_lapse}
+        self.options = _in_seconds({"lease": lease, "retention": retention, "tombstone": tombstone, "on_lapse": on_lapse})
         self.not_replayed = {"set-cookie", "www-authenticate", "date"} - {name.lower() for name in keep_headers}
         self.policy = _middleware_policy(
             self.client, scope or "", _FoundResponses(max_response, frozenset(self.not_replayed)), observes=self.observes,

@@ -7,6 +7,7 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any
 
+from ._durations import _seconds
 from ._lookups import Question, _Finder, _FoundResponses
 from ._notices import UnknownOutcome, _check_on_unknown
 from ._operation import Operation
@@ -41,12 +42,12 @@ class _Policy:
         return kind(self, client, key, scope, account, options, corrected, tagged)
 
     def of_step(self, client: Client, lookup: Callable[[Question], Any] | None, on_lapse: str,
-                timeout: float | None) -> _Policy:
+                timeout: float | str | None) -> _Policy:
         if on_lapse not in ("hold", "retry"):
             raise ValueError(f'on_lapse is {on_lapse!r}; expected "hold" or "retry"')
-        timeout = self.timeout if timeout is None else timeout
-        _check_options(timeout, lookup, False, on_lapse, None)
-        return _Policy(timeout, None if lookup is None else _Finder(client, lookup), by_account=True)
+        limit = self.timeout if timeout is None else _seconds("timeout", timeout)
+        _check_options(limit, lookup, False, on_lapse, None)
+        return _Policy(limit, None if lookup is None else _Finder(client, lookup), by_account=True)
 
 
 def _once_policy(client: Client, scope: str, options: dict[str, Any]) -> _Policy:
@@ -90,7 +91,7 @@ def _middleware_policy(client: Client, scope: str, responses: _FoundResponses, *
 def _check_options(timeout: Any, lookup: Any, steps: Any, on_lapse: str | None, on_unknown: Any) -> None:
     _check_on_unknown(on_unknown)
     if timeout is not None and (type(timeout) not in (int, float) or not 0.001 <= timeout < math.inf):
-        raise ValueError(f"timeout is {timeout!r}; expected a positive number of seconds")
+        raise ValueError(f"timeout is {timeout!r}; expected a positive number of seconds, or a duration such as '30s'")
     if steps not in (None, False, True):
         raise ValueError(f"steps is {steps!r}; expected True or False")
     if steps and lookup is not None:
@@ -101,5 +102,5 @@ def _check_options(timeout: Any, lookup: Any, steps: Any, on_lapse: str | None, 
         raise ValueError('lookup cannot be used with on_lapse="retry", which runs the operation again without asking; '
                          "remove one of them")
     if lookup is not None and timeout is None:
-        raise ValueError("lookup requires timeout; set it to the longest time, in seconds, until the operation has taken "
+        raise ValueError("lookup requires timeout; set it to the longest time until the operation has taken "
                          'effect, because "not found" can mean "not yet" before that')

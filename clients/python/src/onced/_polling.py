@@ -12,10 +12,11 @@ from typing import TYPE_CHECKING, Any
 
 from ._background import _shared
 from ._callbacks import _Callbacks, _running_loop
+from ._durations import _seconds
 from ._errors import OncedError
 from ._forks import _follow_forks, _is_preloading
 from ._limits import CALL_TIMEOUT
-from ._lookups import Question, _Finder, _check_name, _seconds
+from ._lookups import Question, _Finder, _check_name
 
 if TYPE_CHECKING:
     from ._client import Client
@@ -133,7 +134,7 @@ class _Poller(_Finder):
                                             name="onced-lookups", daemon=True))
             with contextlib.suppress(RuntimeError):  # The process has too many threads. The cluster asks again.
                 running[-1].start()
-        return max(_seconds(result["poll_after"]), 0.01)
+        return max(float(_seconds("poll_after", result["poll_after"])), 0.01)
 
 
 def _pollers_lock() -> Any:

@@ -65,7 +65,7 @@ class _OperationWithSteps(_SettlingOperation):
         self.noticed = False  # on_unknown knows of a step, so it need not learn of the operation.
 
     def step(self, name: str, function: Callable[[Step], Any], *, lookup: Callable[[Question], Any] | None = None,
-             on_lapse: str = "hold", timeout: float | None = None) -> Any:
+             on_lapse: str = "hold", timeout: float | str | None = None) -> Any:
         with self.taking(name):
             with self.stopping_on_error(name):
                 if inspect.iscoroutinefunction(function):
@@ -74,7 +74,7 @@ class _OperationWithSteps(_SettlingOperation):
             return _run(step, function)
 
     def astep(self, name: str, function: Callable[[Step], Any], *, lookup: Callable[[Question], Any] | None = None,
-              on_lapse: str = "hold", timeout: float | None = None) -> Coroutine[Any, Any, Any]:
+              on_lapse: str = "hold", timeout: float | str | None = None) -> Coroutine[Any, Any, Any]:
         async def take() -> Any:
             _loop.set(_running_loop())
             with self.taking(name, awaited=True):
@@ -119,7 +119,7 @@ class _OperationWithSteps(_SettlingOperation):
             raise
 
     def begin_step(self, name: str, function: Callable[[Step], Any], lookup: Callable[[Question], Any] | None,
-                   on_lapse: str, timeout: float | None) -> Operation | dict[str, Any]:
+                   on_lapse: str, timeout: float | str | None) -> Operation | dict[str, Any]:
         """Returns the step if it must run now, else its replay."""
         _check_name("the name of the step", name)
         _check_function("a step", function)

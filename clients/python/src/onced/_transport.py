@@ -12,6 +12,7 @@ import time
 from datetime import datetime
 from urllib.parse import quote, urlencode, urlsplit
 
+from ._durations import _DURATIONS, _seconds
 from ._errors import CODES, OncedError
 from ._limits import MAX_IDLE
 
@@ -115,9 +116,8 @@ def _path(key, call, scope) -> str:
 
 def _with_durations(fields) -> dict:
     """Returns the fields that are set. Seconds become durations such as "30000ms"."""
-    times = "lease", "retention", "tombstone", "wait", "timeout", "probe_after"
-    return {name: f"{round(value * 1000)}ms" if name in times else value
-            for name, value in fields.items() if value or value is not None and name not in times}
+    return {name: f"{round(_seconds(name, value) * 1000)}ms" if name in _DURATIONS else value
+            for name, value in fields.items() if value or value is not None and name not in _DURATIONS}
 
 
 def _parse_time(text) -> float:
