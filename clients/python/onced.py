@@ -2499,6 +2499,43 @@ def _is_from_older_release(error: OncedError) -> bool:
 
 
 # ----------------------------------------------------------------------------------------------------------------
+# Transactions of Django around a step. They could roll back what the cluster has stored as finished.
+
+
+def _django_connections() -> Any:
+    """Returns Django's connections, or None if the program does not use them. It never imports Django."""
+    settings = getattr(sys.modules.get("django.conf"), "settings", None)
+    return getattr(sys.modules.get("django.db"), "connections", None) if getattr(settings, "configured", False) else None
+
+
+def _is_atomic(connection: Any) -> bool:
+    """Reports whether a connection is in an atomic block, other than those of Django's TestCase."""
+    if not connection.in_atomic_block:
+        return False
+    if not hasattr(connection, "atomic_blocks"):  # Old releases do not list them. Only tests have an outbox.
+        return not hasattr(sys.modules.get("django.core.mail"), "outbox")
+    return not all(getattr(block, "_from_testcase", False) for block in connection.atomic_blocks)
+
+
+def _refuse_transaction(step: str) -> None:
+    """Raises an error if this thread is in a transaction."""
+    connections = _django_connections()
+    for connection in connections.all() if connections else ():
+        if _is_atomic(connection):
+            raise RuntimeError(
+                f"the step {step!r:.80} cannot start in a transaction of the database {connection.alias!r}, which could "
+                "roll it back after it is stored as finished; use transaction.atomic inside the step, not around it, and "
+                f"with ATOMIC_REQUESTS, put @transaction.non_atomic_requests(using={connection.alias!r}) on the view")
+
+
+async def _refuse_transaction_async(step: str) -> None:
+    """Is like _refuse_transaction. Below async_to_sync, the queries run in the thread that has called it."""
+    sync = sys.modules.get("asgiref.sync")
+    if sync and _django_connections() and getattr(sync.AsyncToSync.executors, "current", None):
+        await sync.sync_to_async(_refuse_transaction)(step)
+
+
+# ----------------------------------------------------------------------------------------------------------------
 # Operations with steps.
 #
 # A retry runs the handler again. Each step is a record of its own, so a finished one returns its stored result. If a step
@@ -2546,6 +2583,7 @@ class _OperationWithSteps(_SettlingOperation):
             with self.stopping_on_error(name):
                 if inspect.iscoroutinefunction(function):
                     raise TypeError("step cannot run an asynchronous function; use astep")
+                _refuse_transaction(name)
                 step = self.begin_step(name, function, lookup, on_lapse, timeout)
             return _run(step, function)
 
@@ -2555,6 +2593,7 @@ class _OperationWithSteps(_SettlingOperation):
             _loop.set(_running_loop())
             with self.taking(name, awaited=True):
                 with self.stopping_on_error(name):
+                    await _refuse_transaction_async(name)
                     step = await _in_thread(self.begin_step, name, function, lookup, on_lapse, timeout,
                                             if_canceled=_abandon)
                 return await _run_async(step, function)
