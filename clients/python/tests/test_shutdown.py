@@ -151,6 +151,23 @@ class Shutdown(unittest.TestCase):
         outage = self.outage()
         self.check_outage(outage, support.gunicorn("flask", outage, "--threads=4"), "Worker exiting")
 
+    def test_failure_in_an_outage(self):
+        """A process that ends while it reports an unknown outcome does not store the handler's 500 as the result."""
+        support.require("flask")
+        outage = self.outage()
+        server = support.gunicorn("flask", outage, "--threads=4")
+        client, gate = self.start(server, patience=0.2, status=500)
+        gate.open()
+        self.assertEqual(support.Reply(client.getresponse()).status, 500)
+        client.close()
+        server.send()
+        server.expect("Worker exiting")
+        outage.ended.set()
+        server.wait()
+        record = self.record()
+        self.assertEqual(record["state"], "unknown")
+        self.assertIn("status 500", record["unknown_reason"])
+
     def test_worker(self):
         """A worker finishes its message. It ends after the result is stored, even if once has already returned."""
         outage, gate, self.key = self.outage(), Gate(), uuid.uuid4().hex
