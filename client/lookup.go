@@ -77,7 +77,7 @@ func checkRecovery(lookup, steps bool, onLapse onced.OnLapse, timeout time.Durat
 	case lookup && onLapse == onced.Retry:
 		return errors.New("a Lookup is never asked if OnLapse is onced.Retry; remove one of them")
 	case lookup && timeout < time.Millisecond:
-		return errors.New(`a Lookup requires Timeout, the longest time until the operation has taken effect; before that, "not found" can mean "not yet"`)
+		return fmt.Errorf("a Lookup requires Timeout, the longest time until the operation has taken effect, such as 30 * time.Second, but got %s", timeout)
 	case (lookup || steps) && timeout > onced.MaxLease:
 		return fmt.Errorf("the Timeout is %s; expected at most %s", timeout, onced.MaxLease)
 	}
@@ -122,7 +122,7 @@ func (m *middleware) foundResponse(found *Response) (*onced.Response, error) {
 	if found == nil {
 		return nil, errors.New("the lookup returned no response; return the operation's response, or client.ErrNotFound")
 	}
-	if found.Status < 200 || found.Status > 999 || m.Outcome(found.Status) != Executed {
+	if found.Status < 200 || found.Status > 999 || found.Status == http.StatusNotFound || m.Outcome(found.Status) != Executed {
 		return nil, fmt.Errorf("the lookup returned status %d, which is not a result; return the operation's response, or client.ErrNotFound", found.Status)
 	}
 	r := &recorder{header: http.Header{}}

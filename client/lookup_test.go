@@ -82,6 +82,7 @@ func TestLookupResults(t *testing.T) {
 		"no status":    {finding(&client.Response{Body: "x"}, nil), 409, "outcome_unknown", 0},
 		"status 500":   {finding(&client.Response{Status: 500}, nil), 409, "outcome_unknown", 0},
 		"status 429":   {finding(&client.Response{Status: 429}, nil), 409, "outcome_unknown", 0},
+		"status 404":   {finding(&client.Response{Status: 404}, nil), 409, "outcome_unknown", 0},
 		"empty list":   {finding(&client.Response{Status: 200, Body: []int{}}, nil), 409, "outcome_unknown", 0},
 		"marked":       {finding(&client.Response{Status: 404, Header: http.Header{"onced-outcome": {"not-executed"}}}, nil), 409, "outcome_unknown", 0},
 		"with failure": {finding(&client.Response{Status: 201}, io.EOF), 409, "outcome_unknown", 0},

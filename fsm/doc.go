@@ -17,7 +17,7 @@
 //     a retention period, or a tombstone has ended.
 //   - Encodings are canonical: equal rows have equal bytes.
 //   - A command that is refused does not change the table, except that a reserve sets the missing
-//     fingerprint of an imported record, or makes an imported record a step.
+//     fingerprint of an imported record, makes an imported record a step, or makes a step unknown during a gap.
 //   - An error, as opposed to a refusal, means that the node must stop, because its table could
 //     differ from the others.
 //

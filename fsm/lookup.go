@@ -198,7 +198,7 @@ func (x executor) leaveToOperator(next *Row, asked Asked) {
 // adviceLeft returns how long clients should keep retrying an unknown row, in milliseconds.
 func (r *Row) adviceLeft(now int64) int64 {
 	switch e := r.extra(); {
-	case r.UnknownReason == ambiguousReason:
+	case r.UnknownReason == ambiguousReason || r.UnknownReason == lostStepReason:
 		return 0
 	case e.Lookup == nil && e.Asked.Count == 0:
 		return cmp.Or(r.ReportedUnknownAt, r.LeaseUntil) + settleTime.Milliseconds() - now

@@ -285,6 +285,7 @@ function readOperationOptions(options, defaults) {
   const isExplicit = (options?.timeout ?? undefined) !== undefined || typeof defaults.timeout === 'number'
   settings.timeLimit = isExplicit ? timeout : undefined
   if (!lookup && !steps) return settings
+  const isTiny = typeof options?.timeout === 'number' && options.timeout < 1000 // Probably, seconds were meant.
   const [, flaw] = [
     [lookup && steps, 'steps cannot be combined with lookup; give each step its own lookup'],
     [steps && options.onLapse, 'steps cannot be combined with onLapse; set onLapse on the steps that need it'],
@@ -292,6 +293,7 @@ function readOperationOptions(options, defaults) {
     [lookup && onLapse === 'retry', "lookup cannot be combined with onLapse: 'retry', which does not ask; remove one"],
     [lookup && !isExplicit, 'lookup requires timeout, because "not found" counts only when the operation cannot be ' +
       "running anymore; set the longest time that it can take, as in timeout: '30s'"],
+    [isTiny, `timeout is ${timeout}, which means milliseconds; add the unit, as in '${timeout}s' or '${timeout}ms'`],
   ].find(([applies]) => applies) ?? []
   if (flaw) throw new TypeError(`onced: ${flaw}`)
   return settings
@@ -1650,6 +1652,9 @@ class Lookup {
 function flawOfFinding(found) {
   if (!found) return found === '' ? 'an empty string' : String(found)
   if (Array.isArray(found) && found.length === 0) return 'an empty array'
+  const object = /** @type {Record<string, unknown>} */ (found)
+  if (Object.getPrototypeOf(found) === Object.prototype && Object.keys(object).length === 0) return 'an empty object'
+  if ([object.rows, object.data].some(list => Array.isArray(list) && list.length === 0)) return 'a search result without matches'
   if (typeof found === 'function' || typeof found === 'symbol' || is.isGeneratorObject(found)) return 'code instead of data'
   if (found instanceof Error || is.isNativeError(found)) return 'an error'
   return Object.prototype.toString.call(found) === '[object Response]' ? 'the Response of fetch' : undefined
@@ -1683,13 +1688,15 @@ function foundResponse(found, settings) {
     http.validateHeaderValue(name, value)
     headers[name.toLowerCase()] = value
   }
-  if (outcomeOf(status, headers['onced-outcome']) !== 'executed') {
+  if (status === 404 || outcomeOf(status, headers['onced-outcome']) !== 'executed') {
     throw new TypeError(`its response with status ${status} is not a result; return null if the operation has not happened`)
   }
   if (typeof body?.then === 'function' || body?.[Symbol.asyncIterator]) {
     throw new TypeError('its body is a promise or a stream; expected text, bytes, or a value for JSON')
   }
   const isJSON = typeof body !== 'string' && !is.isUint8Array(body)
+  const flaw = Object.hasOwn(found, 'body') && typeof found.body !== 'string' && flawOfFinding(found.body)
+  if (flaw) throw new TypeError(`its body is ${flaw}; return null if the operation has not happened`)
   if (isJSON) headers['content-type'] ??= 'application/json'
   const bytes = Buffer.from(isJSON ? JSON.stringify(body) : body)
   return { status, headers: replayable(headers, settings), body: bytes, body_omitted: bytes.length > settings.maxResponse }

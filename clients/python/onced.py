@@ -1749,7 +1749,7 @@ class _Finder:
                 raise TimeoutError(f"the lookup took more than {limit:g} seconds")
             if found is NOT_FOUND:
                 return {"outcome": "not_executed"}
-            if not found:
+            if _is_empty(found):
                 raise TypeError(f"the lookup returned {found!r}; return the result of the operation, or "
                                 "onced.NOT_FOUND if it has not happened")
             return {"outcome": "executed", "response": self.encode(found)}
@@ -1771,10 +1771,13 @@ class _FoundResponses:
                             'charge} with optional "headers", or onced.NOT_FOUND')
         status, lines, body = found["status"], found.get("headers") or (), found.get("body")
         headers = [(name, str(value)) for name, value in (lines.items() if hasattr(lines, "items") else lines)]
-        if (not isinstance(status, int) or not 200 <= status < 500 or status in _NO_RESULTS
+        if (not isinstance(status, int) or not 200 <= status < 500 or status in _NO_RESULTS or status == 404
                 or _values(headers, "onced-outcome") not in ([], ["executed"])):
             raise ValueError(f"the lookup returned a response with status {status!r} that is not a result; return the "
                              "response of the operation, or onced.NOT_FOUND if it has not happened")
+        if "body" in found and not isinstance(body, (str, bytes, bytearray)) and _is_empty(body):
+            raise ValueError(f"the lookup returned a response with the body {body!r}; return onced.NOT_FOUND if the "
+                             'operation has not happened, or omit "body" if its response has none')
         if body is None or isinstance(body, (bytes, bytearray)):
             kind, data = "application/octet-stream", bytes(body or b"")
         elif isinstance(body, str):
@@ -1785,6 +1788,11 @@ class _FoundResponses:
             headers.append(("content-type", kind))
         replayed = [line for line in _end_to_end(headers) if line[0].lower() not in self.not_replayed]
         return _encode_response(int(status), replayed, data if len(data) <= self.limit else None)
+
+
+def _is_empty(found: Any) -> bool:
+    """Reports whether a value is what a query returns if it finds nothing."""
+    return not found or isinstance(found, Mapping) and any(found.get(name) == [] for name in ("rows", "data"))
 
 
 def _check_name(what: str, name: Any) -> None:

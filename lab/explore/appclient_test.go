@@ -210,6 +210,8 @@ func (a *app) receive(p place, result fsm.Result) {
 	switch {
 	case m.verb == complete && !a.rules.hasEffect(p.record) && e.Code != "" && e.Code != onced.CodeUnavailable:
 		r.state = r.state.Ended(protect.Unknown) // An operation with steps never reserves again.
+	case e.Code == onced.CodeStepNotExecuted: // The client throws NotExecuted, as the function did before.
+		r.ran, r.state.Step, r.state.Outcome = true, protect.Done, protect.NotExecuted
 	case m.verb == reserve && e.Code == onced.CodeStaleToken:
 		r.state.Step = protect.Done
 	default:

@@ -103,7 +103,7 @@ func (c *appEncoder) encodeRow(row *fsm.Row) {
 		c.put(byte(a.Number), boolByte(a.Outcome == onced.AttemptNotExecuted))
 	}
 	for _, s := range e.Steps {
-		c.put(s.Name[len(s.Name)-1], boolByte(s.Done))
+		c.put(s.Name[len(s.Name)-1], boolByte(s.Done), boolByte(s.Skipped), boolByte(s.ReleasedIn == e.Skipped+row.Attempt))
 	}
 	if c.flags(row.Due() != 0); row.Due() != 0 && !c.rules.Restore {
 		c.since(row.Due(), 0)

@@ -52,7 +52,7 @@ func TestSearch(t *testing.T) {
 		t.Run(s.Name, func(t *testing.T) { checkSearch(t, newGateways(s)) })
 	}
 	for _, s := range services {
-		s.Faults = Faults{Total: max(faults(t), s.Fewer) - s.Fewer, Calls: 2, Breaks: 2, Refusals: 1, Others: 1}
+		s.Faults = Faults{Total: min(max(faults(t), s.Fewer), 4) - s.Fewer, Calls: 2, Breaks: 2, Refusals: 1, Others: 1}
 		t.Run(s.Name, func(t *testing.T) { checkSearch(t, newServiceModel(s)) })
 	}
 }

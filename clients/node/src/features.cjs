@@ -19,6 +19,7 @@ function readOperationOptions(options, defaults) {
   const isExplicit = (options?.timeout ?? undefined) !== undefined || typeof defaults.timeout === 'number'
   settings.timeLimit = isExplicit ? timeout : undefined
   if (!lookup && !steps) return settings
+  const isTiny = typeof options?.timeout === 'number' && options.timeout < 1000 // Probably, seconds were meant.
   const [, flaw] = [
     [lookup && steps, 'steps cannot be combined with lookup; give each step its own lookup'],
     [steps && options.onLapse, 'steps cannot be combined with onLapse; set onLapse on the steps that need it'],
@@ -26,6 +27,7 @@ function readOperationOptions(options, defaults) {
     [lookup && onLapse === 'retry', "lookup cannot be combined with onLapse: 'retry', which does not ask; remove one"],
     [lookup && !isExplicit, 'lookup requires timeout, because "not found" counts only when the operation cannot be ' +
       "running anymore; set the longest time that it can take, as in timeout: '30s'"],
+    [isTiny, `timeout is ${timeout}, which means milliseconds; add the unit, as in '${timeout}s' or '${timeout}ms'`],
   ].find(([applies]) => applies) ?? []
   if (flaw) throw new TypeError(`onced: ${flaw}`)
   return settings

@@ -115,6 +115,9 @@ class Lookup {
 function flawOfFinding(found) {
   if (!found) return found === '' ? 'an empty string' : String(found)
   if (Array.isArray(found) && found.length === 0) return 'an empty array'
+  const object = /** @type {Record<string, unknown>} */ (found)
+  if (Object.getPrototypeOf(found) === Object.prototype && Object.keys(object).length === 0) return 'an empty object'
+  if ([object.rows, object.data].some(list => Array.isArray(list) && list.length === 0)) return 'a search result without matches'
   if (typeof found === 'function' || typeof found === 'symbol' || is.isGeneratorObject(found)) return 'code instead of data'
   if (found instanceof Error || is.isNativeError(found)) return 'an error'
   return Object.prototype.toString.call(found) === '[object Response]' ? 'the Response of fetch' : undefined
@@ -148,13 +151,15 @@ function foundResponse(found, settings) {
     http.validateHeaderValue(name, value)
     headers[name.toLowerCase()] = value
   }
-  if (outcomeOf(status, headers['onced-outcome']) !== 'executed') {
+  if (status === 404 || outcomeOf(status, headers['onced-outcome']) !== 'executed') {
     throw new TypeError(`its response with status ${status} is not a result; return null if the operation has not happened`)
   }
   if (typeof body?.then === 'function' || body?.[Symbol.asyncIterator]) {
     throw new TypeError('its body is a promise or a stream; expected text, bytes, or a value for JSON')
   }
   const isJSON = typeof body !== 'string' && !is.isUint8Array(body)
+  const flaw = Object.hasOwn(found, 'body') && typeof found.body !== 'string' && flawOfFinding(found.body)
+  if (flaw) throw new TypeError(`its body is ${flaw}; return null if the operation has not happened`)
   if (isJSON) headers['content-type'] ??= 'application/json'
   const bytes = Buffer.from(isJSON ? JSON.stringify(body) : body)
   return { status, headers: replayable(headers, settings), body: bytes, body_omitted: bytes.length > settings.maxResponse }

@@ -33,7 +33,7 @@ async function runCase({ MemoryClient, NotExecuted }, client, { calls }) {
   const check = ({ result, error }, expect) => {
     if (!expect.error) return assert.deepEqual({ result, error }, { ...expect, error: undefined })
     assert.ok(error, `got the result ${JSON.stringify(result)}; expected the error ${expect.error}`)
-    if (expect.error !== 'any') assert.equal(error.code ?? error.message, expect.error, error.stack)
+    if (expect.error !== 'any') assert.equal(error instanceof NotExecuted ? 'not_executed' : error.code ?? error.message, expect.error, error.stack)
   }
 
   async function runCall(call) {

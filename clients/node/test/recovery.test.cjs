@@ -7,6 +7,7 @@ const { once } = require('node:events')
 const { after, before, describe, test } = require('node:test')
 const { setTimeout: sleep } = require('node:timers/promises')
 const { Client, MemoryClient, NotExecuted, onced } = require('../src/index.cjs')
+const { foundResponse } = require('../src/lookups.cjs')
 const { frameworks, newKoa } = require('./apps.cjs')
 const { charge, deferred, header, listen, optional, readState, send, startNode, withPackages } = require('./helper.cjs')
 
@@ -199,8 +200,8 @@ test('the timeout aborts the signal, and the result still counts', async t => {
   const client = new MemoryClient()
   const wait = ({ signal }) => once(signal, 'abort').then(() => signal.reason.name)
   assert.equal(await client.once('a', wait, { timeout: 1 }), 'TimeoutError')
-  assert.equal(await client.once('b', ({ step }) => step('charge', wait), { steps: true, timeout: 1 }), 'TimeoutError')
-  const options = { client, timeout: 1, lookupName: 'shop', lookup: () => null }
+  assert.equal(await client.once('b', ({ step }) => step('charge', wait), { steps: true, timeout: '1ms' }), 'TimeoutError')
+  const options = { client, timeout: '1ms', lookupName: 'shop', lookup: () => null }
   const request = await serve(t, options, async (req, res) => res.end(await wait(req.onced)))
   assert.deepEqual(await request(), [200, 'TimeoutError'])
 })
@@ -314,4 +315,23 @@ test('nodes that do not know lookups refuse the operation, and the log asks for 
   const lookup = client.lookup('shop', () => null)
   await assert.rejects(client.once('k', assert.fail, { lookup, timeout: '1s' }), /the nodes need an upgrade/)
   assert.match(await warning, /background lookups of "shop" have paused.*upgrade/)
+})
+
+test('what a query returns for no match settles nothing', async () => {
+  for (const found of [{}, { rows: [], rowCount: 0 }, { object: 'list', data: [] }]) {
+    const client = new MemoryClient({ log })
+    client.stageUnknown('k')
+    await assert.rejects(client.once('k', () => 'ran', { lookup: () => found, timeout: '1s' }), { code: 'outcome_unknown' })
+  }
+  const settings = { maxResponse: 100, keepHeaders: [] }
+  for (const found of [{ status: 404 }, { status: 201, body: null }, { status: 201, body: undefined }]) {
+    assert.throws(() => foundResponse(found, settings), /return null if/)
+  }
+  assert.equal(foundResponse({ status: 204 }, settings).status, 204)
+})
+
+test('a timeout that was probably meant as seconds is refused', async () => {
+  for (const options of [{ lookup: () => null }, { steps: true }]) {
+    await assert.rejects(new MemoryClient().once('k', () => 'ran', { ...options, timeout: 30 }), /add the unit, as in '30s'/)
+  }
 })

@@ -199,7 +199,8 @@ class Lookups(Base):
 
     def test_results_that_settle_nothing(self):
         for found in (None, False, [], {"id": "ch_1"}, {"status": "succeeded"}, {"status": 200, "id": "ch_1"},
-                      {"status": 500}, {"status": 429}, {"status": 200, "body": object()},
+                      {"status": 500}, {"status": 429}, {"status": 200, "body": object()}, {"status": 404},
+                      {"status": 201, "body": None}, {"status": 201, "body": {"object": "list", "data": []}},
                       {"status": 404, "headers": {"Onced-Outcome": "not-executed"}}):
             with self.subTest(found):
                 self.assertEqual((self.look_up(found).json["code"], self.runs), ("outcome_unknown", []))
