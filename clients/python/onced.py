@@ -2525,22 +2525,29 @@ def _is_atomic(connection: Any) -> bool:
     return not all(getattr(block, "_from_testcase", False) for block in connection.atomic_blocks)
 
 
-def _refuse_transaction(step: str) -> None:
-    """Raises an error if this thread is in a transaction."""
+def _atomic_database() -> str | None:
+    """Returns the alias of a database in which this thread has a transaction, or None."""
     connections = _django_connections()
-    for connection in connections.all() if connections else ():
-        if _is_atomic(connection):
-            raise RuntimeError(
-                f"the step {step!r:.80} cannot start in a transaction of the database {connection.alias!r}, which could "
-                "roll it back after it is stored as finished; use transaction.atomic inside the step, not around it, and "
-                f"with ATOMIC_REQUESTS, put @transaction.non_atomic_requests(using={connection.alias!r}) on the view")
+    return next((found.alias for found in connections.all() if _is_atomic(found)), None) if connections else None
 
 
-async def _refuse_transaction_async(step: str) -> None:
-    """Is like _refuse_transaction. Below async_to_sync, the queries run in the thread that has called it."""
-    sync = sys.modules.get("asgiref.sync")
-    if sync and _django_connections() and getattr(sync.AsyncToSync.executors, "current", None):
-        await sync.sync_to_async(_refuse_transaction)(step)
+async def _atomic_database_async() -> str | None:
+    """Is like _atomic_database. Below async_to_sync, the queries run in the thread that has called it."""
+    sync: Any = sys.modules.get("asgiref.sync")
+    executor = getattr(sync.AsyncToSync.executors, "current", None) if sync and _django_connections() else None
+    alias: str | None = None
+    if executor and not getattr(executor, "_broken", False):
+        with contextlib.suppress(RuntimeError):  # async_to_sync has just returned, so its thread runs no more queries.
+            alias = await sync.sync_to_async(_atomic_database)()
+    return alias
+
+
+def _refuse_transaction(step: str, alias: str | None) -> None:
+    if alias is not None:
+        raise RuntimeError(
+            f"the step {step!r:.80} cannot start in a transaction of the database {alias!r}, which could roll it back "
+            "after it is stored as finished; use transaction.atomic inside the step, not around it, and with "
+            f"ATOMIC_REQUESTS, put @transaction.non_atomic_requests(using={alias!r}) on the view")
 
 
 # ----------------------------------------------------------------------------------------------------------------
@@ -2591,7 +2598,7 @@ class _OperationWithSteps(_SettlingOperation):
             with self.stopping_on_error(name):
                 if inspect.iscoroutinefunction(function):
                     raise TypeError("step cannot run an asynchronous function; use astep")
-                _refuse_transaction(name)
+                _refuse_transaction(name, _atomic_database())
                 step = self.begin_step(name, function, lookup, on_lapse, timeout)
             return _run(step, function)
 
@@ -2601,7 +2608,7 @@ class _OperationWithSteps(_SettlingOperation):
             _loop.set(_running_loop())
             with self.taking(name, awaited=True):
                 with self.stopping_on_error(name):
-                    await _refuse_transaction_async(name)
+                    _refuse_transaction(name, await _atomic_database_async())
                     step = await _in_thread(self.begin_step, name, function, lookup, on_lapse, timeout,
                                             if_canceled=_abandon)
                 return await _run_async(step, function)

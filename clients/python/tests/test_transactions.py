@@ -8,7 +8,7 @@ import support
 
 # Django's settings are global, so this project has its own process.
 PROJECT = """
-import sys, unittest
+import asyncio, contextvars, sys, unittest
 from support import onced
 
 def once(work):
@@ -73,7 +73,15 @@ class Checks:
         self.assertEqual([once(step), once(astep)], ["ch_1"] * 2)
 
 class AsInProduction(Checks, django.test.SimpleTestCase):
-    pass
+    def test_task_that_outlasts_its_view(self):
+        async def view():
+            return asyncio.get_running_loop(), contextvars.copy_context()
+
+        def work(operation):
+            loop, context = async_to_sync(view)()
+            return context.run(asyncio.run_coroutine_threadsafe, operation.astep("s", lambda _: 1), loop).result()
+
+        self.assertEqual(asyncio.run(sync_to_async(once)(work)), 1)
 
 class InTestCase(Checks, django.test.TestCase):
     pass
@@ -88,7 +96,7 @@ class Transactions(unittest.TestCase):
         result = subprocess.run([sys.executable, "-c", PROJECT], cwd=support.TESTS, capture_output=True, text=True,
                                 timeout=support.TIMEOUT)
         self.assertEqual(result.returncode, 0, result.stderr)
-        self.assertIn("Ran 4 tests", result.stderr)
+        self.assertIn("Ran 5 tests", result.stderr)
 
 
 if __name__ == "__main__":

@@ -25,7 +25,7 @@ from ._operation import LOST, Operation, _abandon
 from ._results import _stored_result
 from ._settling import _SettlingOperation
 from ._signal import Signal
-from ._transactions import _refuse_transaction, _refuse_transaction_async
+from ._transactions import _atomic_database, _atomic_database_async, _refuse_transaction
 
 if TYPE_CHECKING:
     from ._policy import _Policy
@@ -71,7 +71,7 @@ class _OperationWithSteps(_SettlingOperation):
             with self.stopping_on_error(name):
                 if inspect.iscoroutinefunction(function):
                     raise TypeError("step cannot run an asynchronous function; use astep")
-                _refuse_transaction(name)
+                _refuse_transaction(name, _atomic_database())
                 step = self.begin_step(name, function, lookup, on_lapse, timeout)
             return _run(step, function)
 
@@ -81,7 +81,7 @@ class _OperationWithSteps(_SettlingOperation):
             _loop.set(_running_loop())
             with self.taking(name, awaited=True):
                 with self.stopping_on_error(name):
-                    await _refuse_transaction_async(name)
+                    _refuse_transaction(name, await _atomic_database_async())
                     step = await _in_thread(self.begin_step, name, function, lookup, on_lapse, timeout,
                                             if_canceled=_abandon)
                 return await _run_async(step, function)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import sys
 from typing import Any
 
@@ -21,19 +22,26 @@ def _is_atomic(connection: Any) -> bool:
     return not all(getattr(block, "_from_testcase", False) for block in connection.atomic_blocks)
 
 
-def _refuse_transaction(step: str) -> None:
-    """Raises an error if this thread is in a transaction."""
+def _atomic_database() -> str | None:
+    """Returns the alias of a database in which this thread has a transaction, or None."""
     connections = _django_connections()
-    for connection in connections.all() if connections else ():
-        if _is_atomic(connection):
-            raise RuntimeError(
-                f"the step {step!r:.80} cannot start in a transaction of the database {connection.alias!r}, which could "
-                "roll it back after it is stored as finished; use transaction.atomic inside the step, not around it, and "
-                f"with ATOMIC_REQUESTS, put @transaction.non_atomic_requests(using={connection.alias!r}) on the view")
+    return next((found.alias for found in connections.all() if _is_atomic(found)), None) if connections else None
 
 
-async def _refuse_transaction_async(step: str) -> None:
-    """Is like _refuse_transaction. Below async_to_sync, the queries run in the thread that has called it."""
-    sync = sys.modules.get("asgiref.sync")
-    if sync and _django_connections() and getattr(sync.AsyncToSync.executors, "current", None):
-        await sync.sync_to_async(_refuse_transaction)(step)
+async def _atomic_database_async() -> str | None:
+    """Is like _atomic_database. Below async_to_sync, the queries run in the thread that has called it."""
+    sync: Any = sys.modules.get("asgiref.sync")
+    executor = getattr(sync.AsyncToSync.executors, "current", None) if sync and _django_connections() else None
+    alias: str | None = None
+    if executor and not getattr(executor, "_broken", False):
+        with contextlib.suppress(RuntimeError):  # async_to_sync has just returned, so its thread runs no more queries.
+            alias = await sync.sync_to_async(_atomic_database)()
+    return alias
+
+
+def _refuse_transaction(step: str, alias: str | None) -> None:
+    if alias is not None:
+        raise RuntimeError(
+            f"the step {step!r:.80} cannot start in a transaction of the database {alias!r}, which could roll it back "
+            "after it is stored as finished; use transaction.atomic inside the step, not around it, and with "
+            f"ATOMIC_REQUESTS, put @transaction.non_atomic_requests(using={alias!r}) on the view")
