@@ -3,7 +3,6 @@
 package e2e
 
 import (
-	"errors"
 	"fmt"
 	"net/http"
 	"net/http/httptest"
@@ -11,7 +10,6 @@ import (
 	"os/exec"
 	"path/filepath"
 	"strings"
-	"syscall"
 	"testing"
 	"time"
 
@@ -19,63 +17,29 @@ import (
 	"github.com/onced/onced/client"
 	"github.com/onced/onced/internal/certificate/certtest"
 	"github.com/onced/onced/internal/progress"
-	"github.com/onced/onced/lab/testenv"
+	"github.com/onced/onced/lab/postgres"
 )
 
 // startPostgres starts a server. It returns a function for the URL of a user, and one that runs a command in psql. With an
 // authority, the server offers TLS, and the user secure needs a password.
 func startPostgres(t *testing.T, authority *certtest.Authority) (url func(user string) string, execute func(command string) string) {
-	testenv.Programs(t, "psql")
-	programs, _ := filepath.Glob("/usr/lib/postgresql/*/bin/initdb")
-	if len(programs) == 0 {
-		testenv.Missing(t, "initdb", "postgresql")
-	}
 	must := func(err error) {
 		t.Helper()
 		if err != nil {
 			t.Fatal(err)
 		}
 	}
-	dir, err := os.MkdirTemp("", "onced-postgres-") // Other users cannot enter the parent of t.TempDir.
-	must(err)
-	t.Cleanup(func() { os.RemoveAll(dir) })
-	attributes := &syscall.SysProcAttr{Pdeathsig: syscall.SIGQUIT}
-	if os.Getuid() == 0 { // PostgreSQL does not run as root.
-		const nobody = 65534
-		attributes.Credential = &syscall.Credential{Uid: nobody, Gid: nobody}
-		must(os.Chown(dir, nobody, nobody))
-	}
-	command := func(name string, args ...string) *exec.Cmd {
-		cmd := exec.Command(filepath.Join(filepath.Dir(programs[0]), name), append(args, "-D", dir)...)
-		cmd.Dir, cmd.SysProcAttr = "/", attributes
-		return cmd
-	}
-	if out, err := command("initdb", "--no-sync", "--no-locale", "-E", "UTF8", "-A", "trust", "-U", "shop").CombinedOutput(); err != nil {
-		t.Fatalf("%v\n%s", err, out)
-	}
-	port := freePort(t)
-	server := command("postgres", "-F", "-h", "127.0.0.1", "-p", port, "-k", "")
-	if authority != nil {
-		cert, key := filepath.Join(dir, "server.crt"), filepath.Join(dir, "server.key")
-		authority.Issue(t, cert, key, "postgres", time.Now().Add(time.Hour))
-		if owner := attributes.Credential; owner != nil {
-			must(errors.Join(os.Chown(cert, int(owner.Uid), -1), os.Chown(key, int(owner.Uid), -1)))
+	addr := postgres.Start(t, func(dir string) []string {
+		if authority == nil {
+			return nil
 		}
+		authority.Issue(t, filepath.Join(dir, "server.crt"), filepath.Join(dir, "server.key"), "postgres", time.Now().Add(time.Hour))
 		must(os.WriteFile(filepath.Join(dir, "pg_hba.conf"), []byte("host all secure 127.0.0.1/32 scram-sha-256\nhost all all 127.0.0.1/32 trust\n"), 0o600))
-		server.Args = append(server.Args, "-c", "ssl=on", "-c", "ssl_max_protocol_version=TLSv1.2")
-	}
-	must(server.Start())
-	t.Cleanup(func() {
-		server.Process.Signal(syscall.SIGQUIT)
-		server.Wait()
+		return []string{"-c", "ssl=on", "-c", "ssl_max_protocol_version=TLSv1.2"}
 	})
 	url = func(user string) string {
-		return "postgres://" + user + ":" + sourcePassword + "@127.0.0.1:" + port + "/postgres?sslmode=disable"
+		return "postgres://" + user + ":" + sourcePassword + "@" + addr + "/postgres?sslmode=disable"
 	}
-	eventually(t, func() error {
-		_, err := psql(url("shop"), "SELECT")
-		return err
-	})
 	return url, func(command string) string {
 		t.Helper()
 		out, err := psql(url("shop"), command)

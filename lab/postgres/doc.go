@@ -1,0 +1,2 @@
+// Package postgres starts a PostgreSQL server for a test.
+package postgres
