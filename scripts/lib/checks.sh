@@ -79,6 +79,15 @@ check_orders() {
 	ONCED_LONG=1 go_test -count=1 -v -timeout 45m -run '^TestOrders$' ./e2e/frameworks
 }
 
+# Each service of examples/checkout gets 1,000 checkouts while it and the leader are killed.
+check_checkout() {
+	want_npm_packages
+	want_pip_packages
+	want_postgres
+	(enter_module examples/checkout/go && go vet .) || return
+	ONCED_LONG=1 go_test -count=1 -v -timeout 45m -run '^TestCheckout$' ./e2e
+}
+
 # Backups and large responses go to a real SeaweedFS. The test with a backup of 2 GiB needs 10 GiB of disk space.
 check_s3() {
 	has weed || skip_check "$(absent weed 'seaweedfs from conda-forge')"

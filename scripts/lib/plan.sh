@@ -39,6 +39,7 @@ import long binary
 s3 long binary
 catchup long
 orders long binary npm pip
+checkout long npm pip
 resending long npm pip
 upgrade long binary npm pip
 kubernetes long

@@ -1,0 +1,164 @@
+//go:build linux
+
+package e2e
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"io"
+	"maps"
+	"math/rand/v2"
+	"net/http"
+	"net/http/httptest"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/onced/onced/lab/load"
+)
+
+// providerLink is the network between a service of examples/checkout and its provider. It delays each POST. If the caller
+// is gone by then, a charge is either lost, or arrives at the worst time that the timeout allows: right after a lookup
+// has not found it.
+type providerLink struct {
+	*httptest.Server
+	t        *testing.T
+	provider string // URL
+
+	mu      sync.Mutex
+	changed chan struct{} // is closed and replaced when posts changes
+	posts   int
+	random  *rand.Rand
+	delayed map[string]*delayedCharge // by key
+	seen    evidence
+}
+
+// delayedCharge is a charge that the provider has not recorded yet.
+type delayedCharge struct {
+	held    context.Context // ends when the charge must be delivered
+	deliver context.CancelFunc
+	done    chan struct{}
+}
+
+func newProviderLink(t *testing.T, provider string, seed uint64) *providerLink {
+	l := &providerLink{
+		t: t, provider: provider, changed: make(chan struct{}), random: rand.New(rand.NewPCG(seed, 1)),
+		delayed: map[string]*delayedCharge{}, seen: evidence{},
+	}
+	mux := http.NewServeMux()
+	mux.HandleFunc("POST /", l.post)
+	mux.HandleFunc("GET /charges", l.lookup)
+	l.Server = httptest.NewServer(mux)
+	t.Cleanup(l.Close)
+	return l
+}
+
+func (l *providerLink) post(w http.ResponseWriter, r *http.Request) {
+	var fields struct{ Key string }
+	body, err := io.ReadAll(r.Body)
+	if err != nil || json.Unmarshal(body, &fields) != nil {
+		http.Error(w, "the body is incomplete", http.StatusBadRequest)
+		return
+	}
+	charge := &delayedCharge{done: make(chan struct{})}
+	charge.held, charge.deliver = context.WithTimeout(l.t.Context(), checkoutTimeout-time.Second/2)
+	defer charge.deliver()
+	defer close(charge.done)
+
+	l.mu.Lock()
+	l.posts++
+	close(l.changed)
+	l.changed, l.delayed[fields.Key] = make(chan struct{}), charge
+	delay, lose := time.Duration(l.random.IntN(120))*time.Millisecond, l.random.IntN(2) == 0
+	l.mu.Unlock()
+
+	if gone := load.Sleep(r.Context(), delay) != nil; gone && r.URL.Path == "/charges" {
+		if lose {
+			return
+		}
+		<-charge.held.Done()
+		l.note(lateCharge)
+	}
+	l.forward(w, r, body)
+}
+
+func (l *providerLink) lookup(w http.ResponseWriter, r *http.Request) {
+	l.mu.Lock()
+	charge := l.delayed[r.URL.Query().Get("key")]
+	l.mu.Unlock()
+	switch {
+	case charge == nil:
+	case charge.held.Err() != nil: // The timeout must be true, even if the machine is too busy to deliver the charge in time.
+		<-charge.done
+	default:
+		l.note(earlyLookup)
+		defer charge.deliver()
+	}
+	l.forward(w, r, nil)
+}
+
+// forward sends a request to the provider, even if its caller is gone.
+func (l *providerLink) forward(w http.ResponseWriter, r *http.Request, body []byte) {
+	request, err := http.NewRequest(r.Method, l.provider+r.URL.RequestURI(), bytes.NewReader(body))
+	if err != nil {
+		panic(err) // The server has parsed the method and the URL.
+	}
+	request.Header.Set("Content-Type", "application/json")
+	request.Close = true
+	response, err := http.DefaultClient.Do(request)
+	if err != nil {
+		http.Error(w, err.Error(), http.StatusBadGateway)
+		return
+	}
+	defer response.Body.Close()
+	w.WriteHeader(response.StatusCode)
+	_, _ = io.Copy(w, response.Body) // It fails if the caller is gone.
+}
+
+// drain waits until no call is delayed.
+func (l *providerLink) drain() {
+	l.mu.Lock()
+	charges := maps.Clone(l.delayed)
+	l.mu.Unlock()
+	for _, charge := range charges {
+		<-charge.done
+	}
+}
+
+func (l *providerLink) note(event string) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.seen[event]++
+}
+
+// evidence returns a copy of what the link has seen.
+func (l *providerLink) evidence() evidence {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return maps.Clone(l.seen)
+}
+
+// calls returns the number of POST requests so far.
+func (l *providerLink) calls() int {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.posts
+}
+
+// waitCalls returns as soon as there have been count POST requests.
+func (l *providerLink) waitCalls(count int) {
+	for {
+		l.mu.Lock()
+		posts, changed := l.posts, l.changed
+		l.mu.Unlock()
+		if posts >= count {
+			return
+		}
+		select {
+		case <-changed:
+		case <-time.After(timeout):
+			l.t.Fatalf("the provider has had %d calls for %s, want %d", posts, timeout, count)
+		}
+	}
+}

@@ -1,0 +1,162 @@
+//go:build linux
+
+package e2e
+
+import (
+	"encoding/json"
+	"fmt"
+	"maps"
+	"net/http"
+	"slices"
+	"strings"
+
+	"github.com/onced/onced"
+)
+
+// evidence counts what the kills of TestCheckout have caused.
+type evidence map[string]int
+
+const (
+	betweenSteps = "an attempt ended between two steps"
+	lateCharge   = "charge: arrived after its caller was gone"
+	earlyLookup  = "charge: a lookup came before the charge had arrived"
+)
+
+// missing returns the events without which a run has shown too little.
+func (e evidence) missing() []string {
+	required := []string{betweenSteps, lateCharge, "charge: a lookup found it", "charge: a lookup did not find it, and it ran again"}
+	if long {
+		required = append(required, earlyLookup, "stock: a lookup found it", "stock: a lookup did not find it, and it ran again",
+			"receipt: was interrupted, and ran again")
+	}
+	return slices.DeleteFunc(required, func(event string) bool { return e[event] > 0 })
+}
+
+func (e evidence) String() string {
+	var text strings.Builder
+	for _, event := range slices.Sorted(maps.Keys(e)) {
+		fmt.Fprintf(&text, "%5d %s\n", e[event], event)
+	}
+	return text.String()
+}
+
+// add counts the events in the history of a checkout.
+func (e evidence) add(h onced.KeyHistory) {
+	for i, step := range h.Steps {
+		for _, a := range step.Attempts {
+			switch {
+			case a.SettledBy == onced.ByLookup && a.Outcome == onced.AttemptExecuted:
+				e[step.Name+": a lookup found it"]++
+			case a.SettledBy == onced.ByLookup:
+				e[step.Name+": a lookup did not find it, and it ran again"]++
+			case a.Outcome == onced.AttemptUnknown:
+				e[step.Name+": was interrupted, and ran again"]++
+			}
+		}
+		if i > 0 {
+			before := h.Steps[i-1].Attempts
+			if last := before[len(before)-1]; last.SettledBy == onced.ByHolder && last.OperationAttempt < step.Attempts[0].OperationAttempt {
+				e[betweenSteps]++
+			}
+		}
+	}
+}
+
+// effect is a row in the table holds, or a charge or a receipt at the provider.
+type effect struct {
+	ID     any // a number for a hold
+	Key    onced.Key
+	Order  string
+	Amount int
+	Charge string // of a receipt
+}
+
+// effects returns the effects of each step by order. It does not rely on the keys, which might be wrong.
+func (s *checkoutShop) effects() map[string]map[string][]effect {
+	s.link.drain()
+	holds, err := psql(s.database, `SELECT coalesce(json_agg(h), '[]') FROM (SELECT id, key, order_id AS "order" FROM holds) h`)
+	s.must(err)
+	get := func(path string) string { return fetch(s.t, http.MethodGet, s.link.provider+path, "", http.Header{}) }
+	all := map[string]map[string][]effect{}
+	for step, text := range map[string]string{"stock": holds, "charge": get("/charges"), "receipt": get("/receipts")} {
+		var list []effect
+		s.must(json.Unmarshal([]byte(text), &list))
+		for _, e := range list {
+			if all[e.Order] == nil {
+				all[e.Order] = map[string][]effect{}
+			}
+			all[e.Order][step] = append(all[e.Order][step], e)
+		}
+	}
+	return all
+}
+
+// verify checks the effects, the responses, and the records after all checkouts have finished.
+func (s *checkoutShop) verify() evidence {
+	keeper, effects, seen := s.client(s.URLs(), 0), s.effects(), s.link.evidence()
+	wrong := 0
+	for _, order := range s.orders {
+		history, err := keeper.KeyHistory(s.t.Context(), onced.ID{Tenant: "alice", Scope: "checkout", Key: onced.Key(order.ID)})
+		s.must(err)
+		if err := order.verify(effects[order.ID], history); err != nil {
+			if wrong++; wrong <= 5 {
+				s.t.Errorf("%s: %v\neffects: %+v\nhistory: %+v", order.ID, err, effects[order.ID], history)
+			}
+			continue
+		}
+		seen.add(history)
+		if len(effects[order.ID]["receipt"]) > 1 {
+			seen["receipt: was sent more than once"]++
+		}
+	}
+	if wrong > 0 {
+		s.t.Errorf("%d of %d checkouts are wrong", wrong, len(s.orders))
+	}
+	for _, state := range []onced.State{onced.StateUnknown, onced.StateInProgress} {
+		page, err := keeper.List(s.t.Context(), onced.ListRequest{Tenant: "alice", State: state})
+		s.must(err)
+		if len(page.Records) > 0 {
+			s.t.Errorf("%d records are %s, for example %+v", len(page.Records), state, page.Records[0])
+		}
+	}
+	page, err := keeper.ListDecisions(s.t.Context(), onced.ListDecisionsRequest{AllTenants: true})
+	s.must(err)
+	if len(page.Decisions) > 0 {
+		s.t.Errorf("an operator has decided: %+v", page.Decisions)
+	}
+	return seen
+}
+
+// verify compares the results of an order with its effects and its history.
+func (o *checkoutOrder) verify(effects map[string][]effect, history onced.KeyHistory) error {
+	holds, charges, receipts := effects["stock"], effects["charge"], effects["receipt"]
+	status, steps := http.StatusCreated, []string{"stock", "charge", "receipt"}
+	if o.Card == "declined" {
+		status, steps = http.StatusPaymentRequired, steps[:2]
+	}
+	if len(holds) != 1 || len(charges) != 1 || (len(receipts) > 0) != (status == http.StatusCreated) {
+		return fmt.Errorf("it has %d holds, %d charges, and %d receipts", len(holds), len(charges), len(receipts))
+	}
+	for _, r := range o.results {
+		if r.status != status || holds[0].ID != float64(r.Hold) || charges[0].ID != r.Charge || charges[0].Amount != o.Amount {
+			return fmt.Errorf("the response %+v does not match the effects", r)
+		}
+	}
+	if slices.ContainsFunc(receipts, func(r effect) bool { return r.Charge != charges[0].ID }) {
+		return fmt.Errorf("a receipt is not for %s", charges[0].ID)
+	}
+	if !slices.EqualFunc(history.Steps, steps, func(h onced.StepHistory, name string) bool { return h.Name == name }) {
+		return fmt.Errorf("the history does not have the steps %s", steps)
+	}
+	for _, step := range history.Steps {
+		switch list := effects[step.Name]; {
+		case step.Record.State != onced.StateCompleted:
+			return fmt.Errorf("step %s is %s", step.Name, step.Record.State)
+		case len(step.Attempts) < len(list):
+			return fmt.Errorf("step %s has %d effects, but %d attempts", step.Name, len(list), len(step.Attempts))
+		case slices.ContainsFunc(list, func(e effect) bool { return e.Key != step.Record.Key }):
+			return fmt.Errorf("an effect of step %s does not have the key %s", step.Name, step.Record.Key)
+		}
+	}
+	return nil
+}

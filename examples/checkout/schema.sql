@@ -1,0 +1,10 @@
+-- Each row sets stock aside for an order.
+CREATE TABLE holds (
+    id       integer GENERATED ALWAYS AS IDENTITY PRIMARY KEY,
+    key      text    NOT NULL, -- of the step, so that its lookup finds the row
+    order_id text    NOT NULL,
+    item     text    NOT NULL
+);
+
+-- UNIQUE is a second line of defense: it also holds against a process that was frozen for longer than its timeout.
+CREATE UNIQUE INDEX holds_key ON holds (key);
