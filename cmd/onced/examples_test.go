@@ -11,6 +11,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/onced/onced/lab/postgres"
 	"github.com/onced/onced/lab/testenv"
 )
 
@@ -22,9 +23,11 @@ import (
 //	<!-- test: service -->      starts the protected service in the background
 //	<!-- test: background -->   starts onced in the background and waits until it is ready
 //	<!-- test: proxy -->        starts a proxy in the background that listens on 127.0.0.1:8888
+//	<!-- test: provider -->     starts a payment provider in the background that listens on 127.0.0.1:4000
 //	<!-- test: redis -->        starts Redis in the background
 //	<!-- test: new -->          the following blocks do not use anything from the blocks above
 //
+// Examples that use psql get a PostgreSQL server in DATABASE_URL.
 // Examples that use Express need a node_modules directory that contains it: ONCED_NODE_MODULES=/path/to/node_modules.
 // Those that use FastAPI, Django, or Flask need the Python packages fastapi and uvicorn, django, or flask and gunicorn.
 func TestExamples(t *testing.T) {
@@ -69,9 +72,12 @@ func requireFramework(t *testing.T, examples string) {
 
 func runExamples(t *testing.T, page string) {
 	api, cluster, gateway, service, proxy := freeAddr(t), freeAddr(t), freeAddr(t), freeAddr(t), freeAddr(t)
-	redis := freeAddr(t)
+	redis, provider, database := freeAddr(t), freeAddr(t), ""
+	if strings.Contains(page, "\npsql ") {
+		database = "postgres://shop@" + postgres.Start(t, nil) + "/postgres"
+	}
 	_, redisPort, _ := strings.Cut(redis, ":")
-	ports := strings.NewReplacer("127.0.0.1:8480", api, "127.0.0.1:8080", gateway, "127.0.0.1:6380", freeAddr(t),
+	ports := strings.NewReplacer("127.0.0.1:8480", api, "127.0.0.1:8080", gateway, "127.0.0.1:6380", freeAddr(t), "127.0.0.1:4000", provider,
 		"127.0.0.1:3000", service, "127.0.0.1:8000", service, "127.0.0.1:8888", proxy, "127.0.0.1:6379", redis, "--port 6379", "--port "+redisPort)
 	dir := t.TempDir()
 	if err := os.Symlink(binary, filepath.Join(dir, "onced")); err != nil {
@@ -108,7 +114,7 @@ func runExamples(t *testing.T, page string) {
 		cmd.Dir = dir
 		_, port, _ := strings.Cut(service, ":")
 		cmd.Env = append(plainEnv(), "PATH="+dir+":"+os.Getenv("PATH"), "CURL_HOME="+dir, "GOFLAGS=-mod=mod", "ONCED_HTTP_ADDR="+api, "ONCED_CLUSTER_ADDR="+cluster, "ONCED_NODES=http://"+api,
-			"PORT="+port, "UVICORN_PORT="+port)
+			"PORT="+port, "UVICORN_PORT="+port, "DATABASE_URL="+database)
 		if strings.Contains(page, "<!-- test: file onced.yaml") { // the file may not have an addr
 			cmd.Env = append(cmd.Env, "ONCED_GATEWAY_ADDR="+gateway)
 		}
@@ -157,6 +163,9 @@ func runExamples(t *testing.T, page string) {
 			if err := command("until redis-cli -p " + redisPort + " ping; do ((SECONDS < 20)); sleep 0.02; done").Run(); err != nil {
 				t.Fatalf("Redis does not respond: %v", err)
 			}
+		case "provider":
+			startInBackground(t, command("exec "+text))
+			waitResponse(t, "http://"+provider+"/")
 		case "proxy":
 			startInBackground(t, command("exec "+text))
 			waitResponse(t, "http://"+proxy+"/")
