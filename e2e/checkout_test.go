@@ -49,6 +49,9 @@ var checkoutServices = map[string]func(t *testing.T, example string) []string{
 	},
 	"python": func(t *testing.T, example string) []string {
 		testenv.Python(t, "fastapi", "httpx2", "psycopg_pool", "uvicorn")
+		if err := os.WriteFile(filepath.Join(example, "onced.py"), []byte(recipe(t, "clients/python/onced.py")), 0o600); err != nil {
+			t.Fatal(err)
+		}
 		return []string{"python3", "-m", "uvicorn", "--app-dir", example, "--no-access-log", "service:app"}
 	},
 	"go": func(t *testing.T, example string) []string {
@@ -146,7 +149,7 @@ func startCheckoutShop(t *testing.T, server, name string, seed uint64, command f
 	s.addr = "127.0.0.1:" + port
 	s.service = s.launch("service", s.addr, args, "PORT="+port, "UVICORN_PORT="+port, "DATABASE_URL="+s.database, "PROVIDER="+s.link.URL,
 		"ONCED_NODES="+strings.Join(s.URLs(), ","), "LEASE=1", fmt.Sprint("TIMEOUT=", checkoutTimeout.Seconds()),
-		"PYTHONPATH="+filepath.Join(clients, "python"), "PYTHONPYCACHEPREFIX="+filepath.Join(s.dir, "pycache"), "no_proxy=127.0.0.1")
+		"no_proxy=127.0.0.1")
 
 	// Like a load balancer, the transport holds a request while the service restarts.
 	transport := &http.Transport{DialContext: func(ctx context.Context, network, addr string) (conn net.Conn, err error) {
