@@ -15,8 +15,8 @@ import onced
 
 CUSTOMERS = {"Bearer alice-token": "alice"}  # plays your authentication
 
-# These limits keep an insert from taking effect after TIMEOUT, when its lookup may have found nothing.
-db = AsyncConnectionPool(os.environ["DATABASE_URL"], open=False, timeout=1,
+# This limit keeps an insert from taking effect after TIMEOUT, when its lookup may have found nothing.
+db = AsyncConnectionPool(os.environ["DATABASE_URL"], open=False,
                          kwargs={"autocommit": True, "options": "-c statement_timeout=1s"})
 provider = httpx2.AsyncClient(base_url=os.environ.get("PROVIDER", "http://127.0.0.1:4000"), timeout=None)
 
@@ -24,12 +24,13 @@ provider = httpx2.AsyncClient(base_url=os.environ.get("PROVIDER", "http://127.0.
 @asynccontextmanager
 async def lifespan(_: FastAPI) -> AsyncIterator[None]:
     async with db, provider:
+        await db.wait()
         yield
 
 
 app = FastAPI(lifespan=lifespan)
 app.add_middleware(
-    onced.ASGIMiddleware,
+    onced.ASGIMiddleware,  # type: ignore[arg-type]
     protect=["POST /checkout"],
     account=lambda request: CUSTOMERS.get(request.header("Authorization")),
     scope="checkout",
