@@ -25,6 +25,9 @@ type MemoryClient struct {
 
 	mu     sync.Mutex
 	staged map[stage]bool
+	// These are the keys whose lookup is running, and those whose lookup has just settled nothing. The table's times
+	// cannot say so, because the calls for other keys move its clock.
+	asked, unsettled sync.Map
 }
 
 var (
@@ -102,10 +105,15 @@ func (m *MemoryClient) Reserve(ctx context.Context, r onced.ReserveRequest) (onc
 	if rec, _ := m.table.Get(ctx, onced.GetRequest{ID: r.ID}); r.Lookup == nil || rec.State != onced.StateUnknown {
 		return m.table.Reserve(ctx, r)
 	}
-	m.skipped.Add(int64(200 * time.Millisecond)) // The attempt can no longer be running.
+	if _, ok := m.unsettled.LoadAndDelete(r.ID); ok {
+		r.Lookup = nil
+	} else if _, running := m.asked.Load(r.ID); running {
+		return onced.ReserveResult{}, onced.Problemf(onced.CodeRequestInProgress, "the operation is being looked up")
+	}
+	m.skipped.Add(int64(time.Second)) // The attempt can no longer be running, and the pause after a lookup is over.
 	granted, err := m.table.Reserve(ctx, r)
-	if onced.CodeOf(err) == onced.CodeOutcomeUnknown {
-		m.skipped.Add(int64(time.Second)) // The pause after a lookup that has settled nothing ends.
+	if granted.Question != nil {
+		m.asked.Store(r.ID, true)
 	}
 	return granted, err
 }
@@ -161,7 +169,12 @@ func (m *MemoryClient) List(ctx context.Context, r onced.ListRequest) (onced.Lis
 // Answer implements onced.Lookups.
 func (m *MemoryClient) Answer(ctx context.Context, r onced.AnswerRequest) (onced.Record, error) {
 	r.ID = withTenant(r.ID)
-	return m.table.Answer(ctx, r)
+	defer m.asked.Delete(r.ID)
+	record, err := m.table.Answer(ctx, r)
+	if record.State == onced.StateUnknown {
+		m.unsettled.Store(r.ID, true)
+	}
+	return record, err
 }
 
 // Questions implements onced.Lookups. It returns no questions, and a negative PollAfter, which ends the polling.
