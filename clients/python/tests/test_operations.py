@@ -62,7 +62,7 @@ class Case:
 
         options = {"on_lapse": spec["on_lapse"]} if "on_lapse" in spec else {}
         if "timeout" in spec:
-            options["timeout"] = {"300ms": 0.3, "1h": 3600}[spec["timeout"]]
+            options["timeout"] = {"1s": 1, "1h": 3600}[spec["timeout"]]
         return {**options, "lookup": self.function(lookup)} if "lookup" in spec else options
 
     async def step(self, operation, spec, account, runs, asks):
