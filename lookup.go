@@ -22,7 +22,7 @@ const (
 	MaxQuestions  = 100     // for one call of Lookups.Questions
 )
 
-// Question is the right and the duty to look an operation up. It is not a reservation.
+// Question asks its receiver to look an operation up. It is not a reservation, so the operation must not run.
 type Question struct {
 	ID
 	Token   Token  // of the question, not of an attempt

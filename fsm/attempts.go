@@ -14,11 +14,14 @@ func (x executor) keepsAttempts(id onced.ID) bool {
 	return id.Scope != onced.InternalScope && x.Meta().FeatureLevel() >= LookupLevel
 }
 
+// attemptNumber returns the onced.Attempt.Number of the row's latest attempt.
+func (r *Row) attemptNumber() uint32 { return r.extra().NumberOffset + r.Attempt }
+
 // currentAttempt describes the attempt of a row that has a holder, or had one.
 func (r *Row) currentAttempt(now int64) onced.Attempt {
 	e := r.extra()
 	a := onced.Attempt{
-		Number: e.Skipped + r.Attempt, OperationAttempt: e.OperationAttempt, Outcome: onced.AttemptRunning,
+		Number: r.attemptNumber(), OperationAttempt: e.OperationAttempt, Outcome: onced.AttemptRunning,
 		StartedAt: onced.Instant(e.StartedAt),
 	}
 	if r.Attempt == 1 && a.StartedAt == 0 {
@@ -96,7 +99,7 @@ func (x executor) freed(id onced.ID, row *Row, by string) *Row {
 	}
 	old := row.extra()
 	free := &Row{Phase: PhaseFree, Fingerprint: row.Fingerprint, Retention: row.Retention, CreatedAt: x.now, LeaseUntil: x.now, Extra: &Extra{
-		Attempts: old.Attempts, Skipped: old.Skipped + row.Attempt, ClearedAt: old.ClearedAt, Step: old.Step, EndsAt: old.EndsAt,
+		Attempts: old.Attempts, NumberOffset: row.attemptNumber(), ClearedAt: old.ClearedAt, Step: old.Step, EndsAt: old.EndsAt,
 	}}
 	if by != onced.ByHolder {
 		free.Extra.ClearedAt = x.now
@@ -104,7 +107,7 @@ func (x executor) freed(id onced.ID, row *Row, by string) *Row {
 	if wasUnknown {
 		free.addAttempt(x.settled(row, onced.AttemptNotExecuted, by))
 	} else {
-		free.Extra.Skipped-- // Nothing was sent, so it was no attempt.
+		free.Extra.NumberOffset-- // Nothing was sent, so it was no attempt.
 	}
 	return free
 }
@@ -115,12 +118,12 @@ func (r *Row) inherit(old *Row, now int64) {
 		return
 	}
 	was := old.extra()
-	e := &Extra{Attempts: was.Attempts, Skipped: was.Skipped + old.Attempt, ClearedAt: was.ClearedAt}
+	e := &Extra{Attempts: was.Attempts, NumberOffset: old.attemptNumber(), ClearedAt: was.ClearedAt}
 	if len(e.Attempts) > 0 {
 		e.StartedAt = now
 	}
 	if old.Fingerprint == r.Fingerprint { // After the answer of a lookup, the numbers continue, as after a takeover.
-		r.Attempt, e.Skipped = old.Attempt, was.Skipped
+		r.Attempt, e.NumberOffset = old.Attempt, was.NumberOffset
 	}
 	r.Extra = e
 }

@@ -38,8 +38,8 @@ var routedRow = func() fsm.Row {
 var extraRow = func() fsm.Row {
 	row := routedRow
 	row.Extra = &fsm.Extra{
-		Attempts: []onced.Attempt{{Number: 1, OperationAttempt: 2, StartedAt: 3, UnknownAt: 4, UnknownReason: "u", Outcome: "o", SettledBy: "b", SettledAt: 5}},
-		Skipped:  6, StartedAt: 7, ClearedAt: 8, Lookup: &onced.Lookup{Name: "n", Account: "a", ByAccount: true, Caller: "c"},
+		Attempts:     []onced.Attempt{{Number: 1, OperationAttempt: 2, StartedAt: 3, UnknownAt: 4, UnknownReason: "u", Outcome: "o", SettledBy: "b", SettledAt: 5}},
+		NumberOffset: 6, StartedAt: 7, ClearedAt: 8, Lookup: &onced.Lookup{Name: "n", Account: "a", ByAccount: true, Caller: "c"},
 		Asked:     fsm.Asked{Count: 9, FirstAt: 10, At: 11, Until: 12, Token: 1 << 52, Owner: "w", ByAccount: true, Failed: true},
 		Resumable: true, Worked: true, Steps: []fsm.StepName{{Name: "x", Done: true}, {Name: "y", ReleasedIn: 14, Skipped: true}},
 		Step: &onced.Step{Name: "z", Key: "k", Scope: "s"}, OperationAttempt: 13, EndsAt: 1_900_000_000_000,

@@ -12,11 +12,11 @@ const LookupLevel = 6
 // Extra is the part of a Row that only lookups, steps, and several attempts need. Like a Row, it is never modified, only
 // replaced.
 type Extra struct {
-	// Attempts are those that have ended. The current attempt has the number Skipped + Row.Attempt, and began at
+	// Attempts are those that have ended. The current attempt has the number NumberOffset + Row.Attempt, and began at
 	// StartedAt, which is 0 for the first one.
-	Attempts  []onced.Attempt
-	Skipped   uint32
-	StartedAt int64
+	Attempts     []onced.Attempt
+	NumberOffset uint32
+	StartedAt    int64
 	// ClearedAt is when a lookup or an operator last found that the operation had not happened, or 0.
 	ClearedAt int64
 
@@ -81,7 +81,7 @@ const (
 
 func (e *Extra) append(b []byte) []byte {
 	b = append(b, bits(e.Lookup != nil, e.Asked != Asked{}, e.Resumable, e.Worked, e.Step != nil))
-	b = appendInts(b, int64(e.Skipped), e.StartedAt, e.ClearedAt, int64(len(e.Attempts)), int64(len(e.Steps)))
+	b = appendInts(b, int64(e.NumberOffset), e.StartedAt, e.ClearedAt, int64(len(e.Attempts)), int64(len(e.Steps)))
 	for _, a := range e.Attempts {
 		b = appendInts(b, int64(a.Number), int64(a.OperationAttempt), int64(a.StartedAt), int64(a.UnknownAt), int64(a.SettledAt))
 		b = appendBytes(appendBytes(appendBytes(b, a.UnknownReason), a.Outcome), a.SettledBy)
@@ -107,7 +107,7 @@ func (d *decoder) extra() *Extra {
 	flags := d.byte()
 	e := &Extra{
 		Resumable: flags&extraResumable != 0, Worked: flags&extraWorked != 0,
-		Skipped: uint32(d.varint()), StartedAt: d.varint(), ClearedAt: d.varint(),
+		NumberOffset: uint32(d.varint()), StartedAt: d.varint(), ClearedAt: d.varint(),
 	}
 	attempts, steps := d.varint(), d.varint()
 	for ; attempts > 0 && !d.failed; attempts-- {

@@ -182,7 +182,7 @@ func (x executor) answer(c *command.Answer) (*Row, Outcome, error) {
 // freedByAnswer is like freed, but the next reserve continues the numbers of the attempts.
 func (x executor) freedByAnswer(id onced.ID, row *Row) *Row {
 	free := x.freed(id, row, onced.ByLookup)
-	free.Attempt, free.edit().Skipped = row.Attempt, row.extra().Skipped
+	free.Attempt, free.edit().NumberOffset = row.Attempt, row.extra().NumberOffset
 	return free
 }
 

@@ -61,7 +61,7 @@ func (x executor) reserveStep(id onced.ID, c *command.Reserve) (*Row, Outcome, e
 		}
 	}
 	step := &Row{CreatedAt: op.CreatedAt, Retention: op.Retention, Route: op.Route, Request: op.Request, Extra: &Extra{
-		Step: &onced.Step{Name: name, Scope: opID.Scope, Key: opID.Key}, OperationAttempt: op.Extra.Skipped + op.Attempt,
+		Step: &onced.Step{Name: name, Scope: opID.Scope, Key: opID.Key}, OperationAttempt: op.attemptNumber(),
 	}}
 	if row != nil && row.extra().Step == nil && row.Fingerprint == "" { // It comes from an import.
 		adopted := *row
@@ -92,51 +92,6 @@ func (x executor) reserveStep(id onced.ID, c *command.Reserve) (*Row, Outcome, e
 	e := next.edit()
 	e.Steps, e.Worked, next.EarlierMayHaveRun = steps, e.Worked || worked, true
 	return result, outcome, x.put(opID, op, &next)
-}
-
-// lostStepReason is the UnknownReason of a step that holdLostStep has made unknown.
-const lostStepReason = "the operation was running before a gap, so this step may have run without a record, and it has no lookup"
-
-// holdLostStep makes an unused step unknown if its operation is known to have run before a gap. It returns the new row, or
-// nil.
-func (x executor) holdLostStep(id onced.ID, c *command.Reserve, step *Row, opID onced.ID, op *Row) (*Row, error) {
-	ran, err := x.ranBeforeGap(opID, op)
-	if !ran {
-		return nil, err
-	}
-	old, err := x.Row(id)
-	if err != nil || old.remembers(x.now) && old.Extra.ClearedAt >= int64(x.Meta().Routes.Gap.Since) {
-		return nil, err
-	}
-	next := newRow(c, x.now)
-	next.inherit(old, x.now)
-	next.joinOperation(step)
-	next.Phase, next.Attempt, next.UnknownReason = PhaseUnknown, next.Attempt+1, lostStepReason
-	next.LeaseUntil, next.ReportedUnknownAt = x.now, x.now
-	if next.Token, err = x.nextToken(); err != nil {
-		return nil, err
-	}
-	return &next, x.put(id, old, &next)
-}
-
-// ranBeforeGap reports whether an operation began before the cluster's gap, or a lookup has found one of its steps from
-// that time.
-func (x executor) ranBeforeGap(id onced.ID, op *Row) (bool, error) {
-	routes := x.Meta().Routes
-	switch {
-	case routes == nil || routes.Gap.Cause == "":
-		return false, nil
-	case op.CreatedAt < int64(routes.Gap.Since):
-		return true, nil
-	case op.CreatedAt >= int64(routes.Gap.Since+attemptTime(op.Timeout, op.ProbeAfter))+op.Retention:
-		return false, nil
-	}
-	for _, s := range op.Extra.Steps {
-		if row, err := x.Row(op.stepID(id, s.Name)); err != nil || row != nil && row.Settled() && row.GapQuietAt != 0 {
-			return err == nil, err
-		}
-	}
-	return false, nil
 }
 
 // stepIndex returns the position of a step in its operation's row, or -1. r can be nil.

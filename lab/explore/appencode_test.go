@@ -95,7 +95,7 @@ func (c *appEncoder) encodeRow(row *fsm.Row) {
 		return
 	}
 	e, gap := cmp.Or(row.Extra, &fsm.Extra{}), c.gapSince()
-	c.put(byte(row.Phase), byte(row.Attempt), byte(e.Skipped), c.tokens.name(uint8(row.Token)), c.owners.name(ownerNumber(row.Owner)))
+	c.put(byte(row.Phase), byte(row.Attempt), byte(e.NumberOffset), c.tokens.name(uint8(row.Token)), c.owners.name(ownerNumber(row.Owner)))
 	c.flags(row.Retry, row.EarlierMayHaveRun, row.ReportedUnknownAt != 0, e.Lookup != nil, e.Resumable, e.Worked, e.StartedAt != 0, row.UnknownReason != "")
 	c.put(byte(len(row.Response)), byte(len(e.Attempts)), byte(len(e.Steps)))
 	c.put(row.Response...)
@@ -103,7 +103,7 @@ func (c *appEncoder) encodeRow(row *fsm.Row) {
 		c.put(byte(a.Number), boolByte(a.Outcome == onced.AttemptNotExecuted))
 	}
 	for _, s := range e.Steps {
-		c.put(s.Name[len(s.Name)-1], boolByte(s.Done), boolByte(s.Skipped), boolByte(s.ReleasedIn == e.Skipped+row.Attempt))
+		c.put(s.Name[len(s.Name)-1], boolByte(s.Done), boolByte(s.Skipped), boolByte(s.ReleasedIn == e.NumberOffset+row.Attempt))
 	}
 	if c.flags(row.Due() != 0); row.Due() != 0 && !c.rules.Restore {
 		c.since(row.Due(), 0)

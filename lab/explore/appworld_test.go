@@ -87,7 +87,7 @@ type appTable struct {
 	keys, open int8            // the tenant's counts
 }
 
-// handler is a request that an instance of the service is handling. The zero value is none.
+// handler is a request that an instance of the service is handling. The zero value means that there is none.
 type handler struct {
 	name     uint8 // only for the story
 	cut      uint8 // the set of records whose renewals do not arrive
@@ -98,7 +98,7 @@ type handler struct {
 	runs     [records]run
 }
 
-// run is the part of a handler that protects one record. The zero value is none.
+// run is the part of a handler that protects one record. The zero value means that there is none.
 type run struct {
 	active    bool
 	ran       bool  // its function has been called
@@ -112,7 +112,7 @@ type run struct {
 	state     protect.State
 }
 
-// message is a call to the cluster that has not been decided. The zero value is none.
+// message is a call to the cluster that has not been decided. The zero value means that there is none.
 type message struct {
 	verb      verb
 	record    uint8
@@ -137,7 +137,7 @@ const (
 	wrongResult        // of another account
 )
 
-// effect is a call to the provider. The zero value is none.
+// effect is a call to the provider. The zero value means that there is none.
 type effect struct {
 	record    uint8
 	attempt   uint8 // its number in the history of the record; 0 if a restore has lost it

@@ -51,7 +51,7 @@ func (n *note) hasValidID() bool {
 	return onced.CheckTenant(n.Tenant) == nil && onced.CheckScope(n.Scope) == nil && (err == nil || n.Marker)
 }
 
-// recordOf returns the record that has the ID of a note now. Its state is absent if there is none.
+// recordOf returns the current record for a note's key, or one with StateAbsent if the key is unused.
 func (n *Notifier) recordOf(ctx context.Context, about note) (onced.Record, error) {
 	id := about.recordID()
 	if !about.Marker {

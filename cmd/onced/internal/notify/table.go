@@ -40,7 +40,7 @@ func (n *Notifier) write(ctx context.Context, items ...onced.Item) error {
 	return err
 }
 
-// get returns a record, whose state is absent if there is none. A stale read needs no other node. It contains all that
+// get returns a record, with StateAbsent if the key is unused. A stale read needs no other node. It contains all that
 // an earlier list on this node has seen.
 func (n *Notifier) get(ctx context.Context, r onced.GetRequest) (onced.Record, error) {
 	record, err := n.Node.Get(ctx, r)

@@ -1,0 +1,53 @@
+package fsm
+
+import (
+	"github.com/onced/onced"
+	"github.com/onced/onced/fsm/command"
+)
+
+// This file protects the steps without a lookup during a gap (spec §3.14).
+
+// lostStepReason is the UnknownReason of a step that holdLostStep has made unknown.
+const lostStepReason = "the operation was running before a gap, so this step may have run without a record, and it has no lookup"
+
+// holdLostStep makes an unused step unknown if its operation is known to have run before a gap. It returns the new row, or
+// nil.
+func (x executor) holdLostStep(id onced.ID, c *command.Reserve, step *Row, opID onced.ID, op *Row) (*Row, error) {
+	ran, err := x.ranBeforeGap(opID, op)
+	if !ran {
+		return nil, err
+	}
+	old, err := x.Row(id)
+	if err != nil || old.remembers(x.now) && old.Extra.ClearedAt >= int64(x.Meta().Routes.Gap.Since) {
+		return nil, err
+	}
+	next := newRow(c, x.now)
+	next.inherit(old, x.now)
+	next.joinOperation(step)
+	next.Phase, next.Attempt, next.UnknownReason = PhaseUnknown, next.Attempt+1, lostStepReason
+	next.LeaseUntil, next.ReportedUnknownAt = x.now, x.now
+	if next.Token, err = x.nextToken(); err != nil {
+		return nil, err
+	}
+	return &next, x.put(id, old, &next)
+}
+
+// ranBeforeGap reports whether an operation began before the cluster's gap, or a lookup has found one of its steps from
+// that time.
+func (x executor) ranBeforeGap(id onced.ID, op *Row) (bool, error) {
+	routes := x.Meta().Routes
+	switch {
+	case routes == nil || routes.Gap.Cause == "":
+		return false, nil
+	case op.CreatedAt < int64(routes.Gap.Since):
+		return true, nil
+	case op.CreatedAt >= int64(routes.Gap.Since+attemptTime(op.Timeout, op.ProbeAfter))+op.Retention:
+		return false, nil
+	}
+	for _, s := range op.Extra.Steps {
+		if row, err := x.Row(op.stepID(id, s.Name)); err != nil || row != nil && row.Settled() && row.GapQuietAt != 0 {
+			return err == nil, err
+		}
+	}
+	return false, nil
+}
