@@ -43,7 +43,7 @@ type Decision struct {
 	ID
 	At      Instant
 	Who     string // the name of the operator's token
-	Action  string // DecisionCompleted, DecisionReleased, or DecisionDeleted
+	Action  string // DecisionCompleted or one of the constants after it
 	Reason  string
 	Route   string // Route, Request, and Attempt are those of the record
 	Request string
@@ -55,6 +55,7 @@ const (
 	DecisionCompleted = "completed" // the operation happened, and the operator stored its response
 	DecisionReleased  = "released"  // the operation did not happen, and the key is free
 	DecisionDeleted   = "deleted"
+	DecisionAllowed   = "allowed" // the guards ignore the record, so that another key can run
 )
 
 // ListDecisionsRequest contains the arguments of History.ListDecisions.

@@ -16,7 +16,7 @@ type Keeper interface {
 	// response if the operation is completed (spec §5.3).
 	//
 	// Problems: CodeRequestInProgress, CodeConflict, CodeOutcomeUnknown, CodeKeyExpired,
-	// CodeStaleToken, CodeRateLimited, CodeQuotaExceeded, CodeRouteChanged, and CodeStepNotExecuted.
+	// CodeStaleToken, CodeRateLimited, CodeQuotaExceeded, CodeRouteChanged, CodeStepNotExecuted, and those of guards.
 	Reserve(ctx context.Context, r ReserveRequest) (ReserveResult, error)
 
 	// Complete stores the response of an operation, or reports that its outcome is unknown. It is safe to
@@ -99,6 +99,10 @@ type ReserveRequest struct {
 	Lookup      *Lookup       // the caller can look the operation up; requires Timeout
 	Steps       bool          // the operation has effects only in its steps, so the next such reserve resumes it
 	Step        *Step         // the key is that of a step
+	Subject     *Subject      // the labels and guards; nil = none
+	// ObserveGuards grants the reservation even if a guard refuses it, because the operation runs anyway, or has run. See
+	// Record.WouldRefuse.
+	ObserveGuards bool
 }
 
 // ReserveResult is a reservation or a replay. For a request with a Lookup, it can also be a question.
@@ -175,6 +179,9 @@ type ListRequest struct {
 	Prefix     string  // of the key
 	Exact      bool    // Prefix is the whole key
 	Digest     string  // only the record with this ID.Digest; "" = all records
+	LabelValue string  // only records that have a label with this value; "" = all records
+	Label      string  // the name of that label; "" = any
+	Account    string  // only the tenants that can belong to this account, see IsTenantOf; "" = all
 	Limit      int     // 0 = DefaultListLimit
 	Cursor     string  // the previous page's NextCursor
 }

@@ -138,6 +138,9 @@ func CheckTenant(name string) error {
 	return nil
 }
 
+// hashLength is the length of what HashedTenant appends to a name.
+const hashLength = len("@") + 22
+
 var (
 	notInTenant = regexp.MustCompile(`[^A-Za-z0-9._:@-]`)
 	hashedName  = regexp.MustCompile(`@[A-Za-z0-9_-]{22}$`)
@@ -157,8 +160,19 @@ func TenantOf(account string) string {
 func HashedTenant(name, identity string) string {
 	sum := sha256.Sum256([]byte(identity))
 	hash := "@" + base64.RawURLEncoding.EncodeToString(sum[:16])
-	name = notInTenant.ReplaceAllString(name, "_")
-	return name[:min(len(name), MaxTenantBytes-len(hash))] + hash
+	return TenantPrefix(name) + hash
+}
+
+// TenantPrefix returns how the tenants of an account begin.
+func TenantPrefix(account string) string {
+	name := notInTenant.ReplaceAllString(account, "_")
+	return name[:min(len(name), MaxTenantBytes-hashLength)]
+}
+
+// IsTenantOf reports whether a tenant is an account's name, or can be a HashedTenant of it.
+func IsTenantOf(tenant, account string) bool {
+	at := hashedName.FindStringIndex(tenant)
+	return tenant == account || at != nil && tenant[:at[0]] == TenantPrefix(account)
 }
 
 // CheckScope returns a CodeInvalidRequest problem if scope is too long or not printable ASCII.

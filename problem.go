@@ -34,6 +34,9 @@ const (
 	CodeUnavailable         Code = "unavailable"
 	CodeRouteChanged        Code = "route_changed"
 	CodeStepNotExecuted     Code = "step_not_executed"
+	CodeGuardInProgress     Code = "guard_in_progress"
+	CodeGuardUnknown        Code = "guard_outcome_unknown"
+	CodeGuardDone           Code = "guard_already_done"
 )
 
 // Advice tells the caller what to do after a problem. It is the "retry" member of an error's JSON.
@@ -76,6 +79,9 @@ var Codes = []CodeInfo{
 	{CodeUnavailable, 503, RetrySameKey, "onced is temporarily unavailable"},
 	{CodeRouteChanged, 409, RetrySameKey, "The settings of the gateway's route could hide live keys"},
 	{CodeStepNotExecuted, 409, RetryStop, "The operation has continued without this step"},
+	{CodeGuardInProgress, 409, RetrySameKey, "Another request for the same thing is still running"},
+	{CodeGuardUnknown, 409, RetrySameKey, "Another request for the same thing may have taken effect"},
+	{CodeGuardDone, 409, RetryStop, "Another request for the same thing has already been processed"},
 }
 
 // Info returns the description of c. If c is unknown, it returns that of CodeUnavailable.

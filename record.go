@@ -51,6 +51,15 @@ type Record struct {
 	// Attempts has the attempts that may have run, oldest first. It is nil if there was only one, and its holder has ended
 	// it in time or is still running it.
 	Attempts []Attempt
+
+	Subject *Subject // nil if the operation has no labels
+	// Declined means that the operation is completed, and that none of its attempts and steps had an effect. Only records
+	// with a Subject, and steps, can have it.
+	Declined bool
+	Allowed  bool // an operator has told the guards to ignore the record
+	// WouldRefuse is the refusal of a guard that the reserve has overridden with ObserveGuards, or "".
+	WouldRefuse Code
+	Repeats     *Repeat // only in a list by label; see MarkRepeats
 }
 
 // UnknownSince returns when the outcome of an unknown record became unknown: when the holder reported it, or when the

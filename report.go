@@ -33,6 +33,7 @@ const (
 	ObservedRunning    ObservedResult = "running"    // a duplicate of a running operation
 	ObservedUnknown    ObservedResult = "unknown"    // a duplicate of an operation that may have happened
 	ObservedRefused    ObservedResult = "refused"    // a conflict, an expired key, or no valid key or account
+	ObservedGuarded    ObservedResult = "guarded"    // it had a new key, which was recorded, but a guard would have refused it
 	ObservedUnrecorded ObservedResult = "unrecorded" // its key could not be recorded, so it is not protected after the switch
 )
 
@@ -51,7 +52,7 @@ const (
 
 // ObservedResults lists all results.
 var ObservedResults = []ObservedResult{
-	ObservedFirst, ObservedReplayed, ObservedRunning, ObservedUnknown, ObservedRefused, ObservedUnrecorded,
+	ObservedFirst, ObservedReplayed, ObservedRunning, ObservedUnknown, ObservedRefused, ObservedGuarded, ObservedUnrecorded,
 }
 
 // Reported contains the sums of the reports of the last 24 hours.

@@ -59,6 +59,10 @@ const (
 	SettingSecret  = "secret"   // its value is a digest, or NoSecret
 	SettingKeyFrom = "key_from" // after a change, a lookup cannot find the operations of older keys
 
+	// A route can add these without hiding anything.
+	SettingOncePer    = "once_per"
+	SettingOneAtATime = "one_at_a_time"
+
 	NoSecret = "none"
 )
 

@@ -49,6 +49,9 @@ type Item struct {
 	UnknownReason string
 	Checkpoint    []byte
 	Response      *Response
+	Subject       *Subject
+	Declined      bool
+	Allowed       bool
 }
 
 // ImportRequest contains the arguments of Transfer.Import.
@@ -80,6 +83,12 @@ type ExportResult struct {
 func (i *Item) Size() int {
 	const otherFields = 64
 	size := otherFields + len(i.Tenant) + len(i.Scope) + len(i.Key) + len(i.Request) + len(i.UnknownReason) + len(i.Checkpoint) + i.BodySize()
+	if s := i.Subject; s != nil {
+		size += len(s.OncePer.Label) + len(s.OncePer.Name) + len(s.OneAtATime.Label) + len(s.OneAtATime.Name)
+		for name, value := range s.Labels {
+			size += len(name) + len(value)
+		}
+	}
 	if i.Response != nil {
 		for _, h := range i.Response.Headers {
 			size += len(h.Name) + len(h.Value)
@@ -125,6 +134,8 @@ func (i *Item) Validate() error {
 		return i.validateRecord()
 	case i.Response != nil || i.State == StateExpired:
 		return Problemf(CodeInvalidRequest, `a value cannot have a "response" or the state expired`)
+	case i.Subject != nil || i.Declined || i.Allowed:
+		return Problemf(CodeInvalidRequest, "a value cannot have labels or guards")
 	}
 	return firstError(CheckTenant(i.Tenant), checkDatabase(i.Scope), checkValueKey(string(i.Key)))
 }
@@ -135,6 +146,8 @@ func (i *Item) validateRecord() error {
 		return Problemf(CodeInvalidRequest, `a completed record requires a "response", and other records cannot have one`)
 	case i.State == StateExpired && (i.ExpiresAt == 0 || i.Tombstone == 0):
 		return Problemf(CodeInvalidRequest, `an expired record requires "expires_at" and "tombstone"`)
+	case i.State == StateUnknown && (i.Declined || i.Allowed):
+		return Problemf(CodeInvalidRequest, `an unknown record cannot be "declined" or "allowed"`)
 	}
 	if i.Fingerprint != nil {
 		if err := checkText("fingerprint", *i.Fingerprint, MaxFingerprint); err != nil {
@@ -150,6 +163,7 @@ func (i *Item) validateRecord() error {
 		checkCheckpoint(i.Checkpoint),
 		i.Response.validate(),
 		i.checkMatchable(),
+		i.Subject.Validate(),
 	)
 }
 

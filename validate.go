@@ -6,8 +6,9 @@ import (
 	"unicode/utf8"
 )
 
-// WithDefaults returns r with the default lease and retention if they are zero.
+// WithDefaults returns r with the default lease, retention, and names of guards if they are zero.
 func (r ReserveRequest) WithDefaults() ReserveRequest {
+	r.Subject = r.Subject.named(r.Route)
 	if r.Lease == 0 {
 		r.Lease = DefaultLease
 	}
@@ -37,6 +38,7 @@ func (r ReserveRequest) Validate() error {
 		checkToken("takeover", r.Takeover, true),
 		r.validateLookup(),
 		r.validateStep(),
+		r.validateSubject(),
 	)
 }
 

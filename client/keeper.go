@@ -186,6 +186,11 @@ func (c *Client) list(ctx context.Context, path string, r onced.ListRequest) (on
 	if r.Digest != "" {
 		query.Set("digest", r.Digest)
 	}
+	for name, value := range map[string]string{"label": r.Label, "label_value": r.LabelValue, "account": r.Account} {
+		if value != "" {
+			query.Set(name, value)
+		}
+	}
 	if r.Scope != nil {
 		query.Set("scope", *r.Scope)
 	}

@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"cmp"
 	"context"
 	"crypto/rand"
 	"errors"
@@ -86,15 +87,13 @@ func (n *Node) Reserve(ctx context.Context, r onced.ReserveRequest) (onced.Reser
 		return onced.ReserveResult{}, err
 	}
 	var result onced.ReserveResult
-	err := n.repeatWhileRunning(ctx, r.ID, r.Wait, func() (running *onced.Record, err error) {
+	watched := []onced.ID{r.ID}
+	if r.Wait > 0 {
+		watched = append(watched, fsm.GuardIDs(r.Tenant, r.Subject)...)
+	}
+	err := n.repeatWhileRunning(ctx, watched, r.Wait, func() (running *onced.Record, err error) {
 		result, err = n.reserveOnce(ctx, r)
-		if err != nil && onced.CodeOf(err) == onced.CodeRequestInProgress {
-			running = onced.AsProblem(err).Record
-			if running == nil {
-				running = &onced.Record{}
-			}
-		}
-		return running, err
+		return n.awaited(err), err
 	})
 	if result.Replayed {
 		n.replays.add(r.ID, onced.Instant(n.clock.Wall()))
@@ -102,10 +101,27 @@ func (n *Node) Reserve(ctx context.Context, r onced.ReserveRequest) (onced.Reser
 	return result, err
 }
 
+// awaited returns the record that a reserve with this result can wait for, or nil. The refusal of a guard does not name the
+// other record, so the reserve is repeated regularly in case its lease ends.
+func (n *Node) awaited(err error) *onced.Record {
+	switch code := onced.CodeOf(err); {
+	case code == onced.CodeRequestInProgress:
+		return cmp.Or(onced.AsProblem(err).Record, &onced.Record{})
+	case code.IsGuard() && onced.AsProblem(err).Advice() == onced.RetrySameKey:
+		return &onced.Record{LeaseExpiresAt: onced.Instant(n.table.Meta().Clock).Add(retryAfter)}
+	}
+	return nil
+}
+
 // reserveOnce replays the response from this node's table, or proposes the reserve.
 func (n *Node) reserveOnce(ctx context.Context, r onced.ReserveRequest) (onced.ReserveResult, error) {
 	if result, ok, err := n.replay(r); ok || err != nil {
 		return result, err
+	}
+	if r.Subject != nil {
+		if err := n.awaitGuardLevel(ctx); err != nil {
+			return onced.ReserveResult{}, err
+		}
 	}
 	if r.Lookup != nil || r.Steps || r.Step != nil {
 		if err := n.awaitLookupLevel(ctx); err != nil {
@@ -139,7 +155,8 @@ func (n *Node) replay(r onced.ReserveRequest) (result onced.ReserveResult, ok bo
 		return onced.ReserveResult{}, false, unavailable(err)
 	}
 	now := n.table.Meta().Clock
-	if row == nil || row.AnyFingerprint || row.Fingerprint != r.Fingerprint || row.StateAt(max(now, n.clock.Wall())) != onced.StateCompleted {
+	if row == nil || row.AnyFingerprint || row.Fingerprint != r.Fingerprint || row.Extra != nil && row.Extra.Subject.Contradicts(r.Subject) ||
+		row.StateAt(max(now, n.clock.Wall())) != onced.StateCompleted {
 		return onced.ReserveResult{}, false, nil
 	}
 	result, err = fsm.ReserveResult(r.ID, fsm.Result{Outcome: fsm.OutcomeReplayed, Row: row, Now: now})
@@ -147,16 +164,16 @@ func (n *Node) replay(r onced.ReserveRequest) (result onced.ReserveResult, ok bo
 }
 
 // repeatWhileRunning calls f until the operation of a record has ended or wait is over. f returns
-// the record while its operation is running, and nil otherwise. repeatWhileRunning returns the last
-// error of f.
-func (n *Node) repeatWhileRunning(ctx context.Context, id onced.ID, wait time.Duration, f func() (running *onced.Record, err error)) error {
+// the record while its operation is running, and nil otherwise. It is called again when one of the watched
+// rows changes. repeatWhileRunning returns the last error of f.
+func (n *Node) repeatWhileRunning(ctx context.Context, watched []onced.ID, wait time.Duration, f func() (running *onced.Record, err error)) error {
 	deadline := time.Now().Add(wait)
 	for {
-		var changed <-chan struct{}
+		var changed changes
 		stop := func() {}
 		if wait > 0 {
 			var err error
-			if changed, stop, err = n.watchers.Watch(id); err != nil { // before f, so that no change is missed
+			if changed, stop, err = n.watchAll(watched); err != nil { // before f, so that no change is missed
 				return unavailable(err)
 			}
 		}
@@ -173,7 +190,9 @@ func (n *Node) repeatWhileRunning(ctx context.Context, id onced.ID, wait time.Du
 		}
 		timer := time.NewTimer(left)
 		select {
-		case <-changed:
+		case <-changed[0]:
+		case <-changed[1]:
+		case <-changed[2]:
 		case <-timer.C:
 		case <-ctx.Done():
 		case <-n.ctx.Done():
@@ -184,6 +203,28 @@ func (n *Node) repeatWhileRunning(ctx context.Context, id onced.ID, wait time.Du
 			return err
 		}
 	}
+}
+
+// changes has a channel for a record, and one for each of its guards. The others are nil.
+type changes [3]<-chan struct{}
+
+// watchAll is like Watchers.Watch for several rows.
+func (n *Node) watchAll(ids []onced.ID) (changed changes, stop func(), err error) {
+	var stops []func()
+	stop = func() {
+		for _, stop := range stops {
+			stop()
+		}
+	}
+	for i, id := range ids {
+		woken, stopOne, err := n.watchers.Watch(id)
+		if err != nil {
+			stop()
+			return changes{}, nil, err
+		}
+		changed[i], stops = woken, append(stops, stopOne)
+	}
+	return changed, stop, nil
 }
 
 // leaseTolerance is the time within which the leader writes the end of a lease to the log.
@@ -221,7 +262,7 @@ func (n *Node) Release(ctx context.Context, r onced.ReleaseRequest) error {
 // Get implements onced.Keeper.
 func (n *Node) Get(ctx context.Context, r onced.GetRequest) (onced.Record, error) {
 	var record onced.Record
-	err := n.repeatWhileRunning(ctx, r.ID, r.Wait, func() (running *onced.Record, err error) {
+	err := n.repeatWhileRunning(ctx, []onced.ID{r.ID}, r.Wait, func() (running *onced.Record, err error) {
 		record, err = n.getOnce(ctx, r)
 		if err == nil && record.State == onced.StateInProgress {
 			running = &record

@@ -11,7 +11,11 @@ import (
 	"github.com/onced/onced/fsm"
 )
 
-const levelInterval = time.Second
+const (
+	levelInterval = time.Second
+	// levelWait is enough for a new cluster to raise its feature level.
+	levelWait = 2 * time.Second
+)
 
 // featureLevel returns the cluster's feature level according to this node's table.
 func (n *Node) featureLevel() uint32 { return n.table.Meta().FeatureLevel() }
@@ -34,6 +38,15 @@ func (n *Node) requireLevel(level uint32, feature string) error {
 		"upgrade all nodes, and make sure that all of them are running", feature, level, current)
 	problem.Retry = onced.RetryStop
 	return problem
+}
+
+// awaitLevel is like requireLevel, but gives a new cluster a moment.
+func (n *Node) awaitLevel(ctx context.Context, level uint32, feature string) error {
+	const pause = 20 * time.Millisecond
+	for waited := time.Duration(0); n.featureLevel() < level && waited < levelWait && sleep(ctx, pause); {
+		waited += pause
+	}
+	return n.requireLevel(level, feature)
 }
 
 // raiseLevel raises the feature level as soon as all members support a higher one. It needs no entry of its own,

@@ -20,17 +20,11 @@ const (
 	defaultQuestions = 8
 	// maxDueLookups limits the records of one lookup that a scan keeps. The next scan finds the others.
 	maxDueLookups = 1000
-	// levelWait is enough for a new cluster to raise its feature level.
-	levelWait = 2 * time.Second
 )
 
 // awaitLookupLevel returns a problem unless the cluster supports lookups and steps, or does so in a moment.
 func (n *Node) awaitLookupLevel(ctx context.Context) error {
-	const pause = 20 * time.Millisecond
-	for waited := time.Duration(0); n.featureLevel() < fsm.LookupLevel && waited < levelWait && sleep(ctx, pause); {
-		waited += pause
-	}
-	return n.requireLevel(fsm.LookupLevel, "an operation with a lookup or with steps")
+	return n.awaitLevel(ctx, fsm.LookupLevel, "an operation with a lookup or with steps")
 }
 
 // Answer implements onced.Lookups.

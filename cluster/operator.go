@@ -70,6 +70,9 @@ func (n *Node) list(ctx context.Context, r onced.ListRequest, kind store.ListQue
 	if err != nil {
 		return onced.ListResult{}, err
 	}
+	if err := r.ValidateLabel(); err != nil {
+		return onced.ListResult{}, err
+	}
 	after, err := parseCursor(r, markers)
 	if err != nil {
 		return onced.ListResult{}, err
@@ -81,10 +84,13 @@ func (n *Node) list(ctx context.Context, r onced.ListRequest, kind store.ListQue
 	}
 	now := n.table.Meta().Clock
 	query := store.ListQuery{
-		Tenant: r.Tenant, Scope: r.Scope, Prefix: r.Prefix, Exact: r.Exact, After: after, Limit: limit,
+		Tenant: r.Tenant, Scope: r.Scope, Prefix: r.Prefix, Exact: r.Exact, After: after, Limit: limit, LabelValue: r.LabelValue, Account: r.Account,
 		Open: r.State == onced.StateInProgress || r.State == onced.StateUnknown || r.Unfinished, Markers: markers, NextKey: kind.NextKey,
 		Match: func(row *fsm.Row) bool {
 			state := row.StateAt(now)
+			if r.LabelValue != "" && !row.Extra.Subject.HasLabel(r.Label, r.LabelValue) {
+				return false
+			}
 			if state == onced.StateAbsent { // Someone who asks for one key also needs its attempts that may have run.
 				return (kind.NextKey != nil || r.Digest != "") && r.State == onced.StateAbsent && !r.Unfinished && len(row.AttemptsAt(now)) > 0
 			}
@@ -113,12 +119,16 @@ func (n *Node) list(ctx context.Context, r onced.ListRequest, kind store.ListQue
 		}
 		switch {
 		case !page.More, r.Digest != "" && len(result.Records) > 0: // Only one record has the digest.
-			return result, nil
 		case len(result.Records) >= limit, ctx.Err() != nil:
 			result.NextCursor = encodeCursor(page.Next)
-			return result, nil
+		default:
+			query.After, query.Limit = page.Next, limit-len(result.Records)
+			continue
 		}
-		query.After, query.Limit = page.Next, limit-len(result.Records)
+		if r.LabelValue != "" {
+			onced.MarkRepeats(result.Records, r.LabelValue)
+		}
+		return result, nil
 	}
 }
 

@@ -22,6 +22,11 @@ func (n *Node) Import(ctx context.Context, r onced.ImportRequest) ([]onced.Impor
 	if err := n.requireLevel(fsm.ImportLevel, "an import"); err != nil {
 		return nil, err
 	}
+	if slices.ContainsFunc(r.Items, func(i onced.Item) bool { return i.Subject != nil || i.Declined || i.Allowed }) {
+		if err := n.awaitGuardLevel(ctx); err != nil {
+			return nil, err
+		}
+	}
 	result, err := n.submit(ctx, fsm.ImportCommand(r), propose.CallerOwner)
 	if err != nil {
 		return nil, err

@@ -12,7 +12,7 @@ import (
 // The feature levels of a cluster. The leader writes the cluster's level into each entry as its version.
 const (
 	BaseLevel = 2 // every release but the first supports this level; see internal/legacy
-	Version   = 6 // the highest level that this release supports
+	Version   = 7 // the highest level that this release supports
 )
 
 // LevelError means that a table or a log has a feature level that this release does not support. Its value is that level.
@@ -154,6 +154,8 @@ func (x executor) run(c *command.Command) (*Row, Outcome, error) {
 		return x.ask(k.Ask)
 	case *command.Command_Answer:
 		return x.answer(k.Answer)
+	case *command.Command_Allow:
+		return x.allow(k.Allow)
 	case *command.Command_Expire:
 		return nil, OutcomeDone, x.expire(k.Expire)
 	case *command.Command_ChecksumMark:

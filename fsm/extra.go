@@ -9,7 +9,7 @@ import (
 // LookupLevel is the feature level from which rows have an Extra.
 const LookupLevel = 6
 
-// Extra is the part of a Row that only lookups, steps, and several attempts need. Like a Row, it is never modified, only
+// Extra is the part of a Row that only lookups, steps, labels, and several attempts need. Like a Row, it is never modified, only
 // replaced.
 type Extra struct {
 	// Attempts are those that have ended. The current attempt has the number NumberOffset + Row.Attempt, and began at
@@ -30,6 +30,11 @@ type Extra struct {
 	Step             *onced.Step // the row is a step; its Token is 0
 	OperationAttempt uint32      // of a step: the number of the operation's attempt that reserved it
 	EndsAt           int64       // of a step: when its operation expires; 0 while that is not completed
+
+	// The other fields need GuardLevel.
+	Subject  *onced.Subject
+	Standing Standing
+	Members  []onced.ID // the row is a guard; see GuardID
 }
 
 // Asked describes the lookups for the current attempt. It is zero before the first one.
@@ -42,6 +47,7 @@ type Asked struct {
 	Owner     string
 	ByAccount bool
 	Failed    bool // the answer was that the lookup could not tell
+	Wanted    bool // the row has blocked another key since then, so its next lookup should not wait
 }
 
 // StepName is a step in the row of its operation.
@@ -77,10 +83,13 @@ const (
 	extraResumable
 	extraWorked
 	extraStep
+	extraSubject
+	extraStanding
+	extraMembers
 )
 
 func (e *Extra) append(b []byte) []byte {
-	b = append(b, bits(e.Lookup != nil, e.Asked != Asked{}, e.Resumable, e.Worked, e.Step != nil))
+	b = append(b, bits(e.Lookup != nil, e.Asked != Asked{}, e.Resumable, e.Worked, e.Step != nil, e.Subject != nil, e.Standing != Standing{}, len(e.Members) > 0))
 	b = appendInts(b, int64(e.NumberOffset), e.StartedAt, e.ClearedAt, int64(len(e.Attempts)), int64(len(e.Steps)))
 	for _, a := range e.Attempts {
 		b = appendInts(b, int64(a.Number), int64(a.OperationAttempt), int64(a.StartedAt), int64(a.UnknownAt), int64(a.SettledAt))
@@ -93,12 +102,24 @@ func (e *Extra) append(b []byte) []byte {
 		b = appendBytes(appendBytes(appendBytes(append(b, bits(l.ByAccount)), l.Name), l.Account), l.Caller)
 	}
 	if a := e.Asked; a != (Asked{}) {
-		b = appendInts(append(b, bits(a.ByAccount, a.Failed)), int64(a.Count), a.FirstAt, a.At, a.Until, int64(a.Token))
+		b = appendInts(append(b, bits(a.ByAccount, a.Failed, a.Wanted)), int64(a.Count), a.FirstAt, a.At, a.Until, int64(a.Token))
 		b = appendBytes(b, a.Owner)
 	}
 	if s := e.Step; s != nil {
 		b = appendBytes(appendBytes(appendBytes(b, s.Name), s.Scope), s.Key)
 		b = appendInts(b, int64(e.OperationAttempt), e.EndsAt)
+	}
+	if e.Subject != nil {
+		b = appendSubject(b, e.Subject)
+	}
+	if s := e.Standing; s != (Standing{}) {
+		b = append(b, bits(s.Declined, s.Allowed, s.RanOutsideSteps), byte(s.Overrode))
+	}
+	if len(e.Members) > 0 {
+		b = appendInts(b, int64(len(e.Members)))
+	}
+	for _, id := range e.Members {
+		b = appendID(b, id)
 	}
 	return b
 }
@@ -127,13 +148,25 @@ func (d *decoder) extra() *Extra {
 	if flags&extraAsked != 0 {
 		set := d.byte()
 		e.Asked = Asked{
-			ByAccount: set&1 != 0, Failed: set&2 != 0,
+			ByAccount: set&1 != 0, Failed: set&2 != 0, Wanted: set&4 != 0,
 			Count: uint32(d.varint()), FirstAt: d.varint(), At: d.varint(), Until: d.varint(), Token: uint64(d.varint()), Owner: d.text(),
 		}
 	}
 	if flags&extraStep != 0 {
 		e.Step = &onced.Step{Name: d.text(), Scope: d.text(), Key: onced.Key(d.text())}
 		e.OperationAttempt, e.EndsAt = uint32(d.varint()), d.varint()
+	}
+	if flags&extraSubject != 0 {
+		e.Subject = d.subject()
+	}
+	if flags&extraStanding != 0 {
+		set := d.byte()
+		e.Standing = Standing{Declined: set&1 != 0, Allowed: set&2 != 0, RanOutsideSteps: set&4 != 0, Overrode: Outcome(d.byte())}
+	}
+	if flags&extraMembers != 0 {
+		for members := d.varint(); members > 0 && !d.failed; members-- {
+			e.Members = append(e.Members, onced.ID{Tenant: d.text(), Scope: d.text(), Key: onced.Key(d.text())})
+		}
 	}
 	return e
 }

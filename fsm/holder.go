@@ -46,6 +46,9 @@ func (x executor) finish(id onced.ID, row *Row, response *command.Response, rete
 		next.Retention = retention
 	}
 	x.noteCompletion(id, row, next, by)
+	if err := x.judge(id, row, next, response); err != nil {
+		return nil, 0, err
+	}
 	if err := x.endSteps(id, row, next.ExpiresAt()); err != nil {
 		return nil, 0, err
 	}

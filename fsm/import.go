@@ -64,6 +64,9 @@ func importedRow(item *command.Item, now int64) *Row {
 		Attempt: max(item.Attempt, 1), Route: item.Route, Request: item.Request,
 		CreatedAt: cmp.Or(item.CreatedAtMs, now), Retention: item.RetentionMs, Tombstone: item.TombstoneMs,
 	}
+	if item.Subject != nil || item.Declined || item.Allowed {
+		row.Extra = &Extra{Subject: subjectOf(item.Subject), Standing: Standing{Declined: item.Declined, Allowed: item.Allowed}}
+	}
 	if item.Unknown {
 		row.Phase, row.LeaseUntil, row.ReportedUnknownAt = PhaseUnknown, now, now
 		row.UnknownReason, row.Checkpoint = item.UnknownReason, item.Checkpoint
@@ -86,6 +89,7 @@ func (x executor) mergeRow(id onced.ID, old, row *Row) (onced.ImportOutcome, err
 	switch {
 	case !old.AnyFingerprint && !row.AnyFingerprint && old.Fingerprint != row.Fingerprint,
 		old.Imported && requestsDiffer(old.Request, row.Request), // The source has used the key for two operations.
+		old.subject().Contradicts(row.subject()),
 		bothCompleted && string(old.Response) != string(row.Response),
 		old.Settled() && !row.Settled(),
 		!old.Imported && !old.Settled() && (row.Settled() || row.AnyFingerprint): // Both systems have started the operation.
@@ -111,6 +115,10 @@ func (x executor) mergeRow(id onced.ID, old, row *Row) (onced.ImportOutcome, err
 	next.Request, next.Tombstone = old.Request, max(old.Tombstone, row.Tombstone)
 	if len(row.Request) > len(old.Request) { // The item adds the method or the path.
 		next.Request = row.Request
+	}
+	if next.subject() == nil && (old.subject() != nil || row.subject() != nil) { // Either source can lack the labels.
+		e := next.edit()
+		e.Subject, e.Standing, outcome = cmp.Or(old.subject(), row.subject()), row.extra().Standing, onced.ImportUpdated
 	}
 	if outcome == onced.ImportPresent && next.Retention == old.Retention && next.Tombstone == old.Tombstone && next.Request == old.Request {
 		return outcome, nil
@@ -230,6 +238,7 @@ func ImportCommand(r onced.ImportRequest) *command.Command {
 			RetentionMs: item.Retention.Milliseconds(), TombstoneMs: item.Tombstone.Milliseconds(),
 			Attempt: item.Attempt, Route: item.Route, Request: item.Request, UnknownReason: item.UnknownReason,
 			Checkpoint: item.Checkpoint, Response: responseMessage(item.Response),
+			Subject: subjectMessage(item.Subject), Declined: item.Declined, Allowed: item.Allowed,
 		}
 		if item.Fingerprint != nil {
 			m.Fingerprint = []byte(*item.Fingerprint)

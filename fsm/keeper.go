@@ -28,7 +28,9 @@ func ReserveCommand(r onced.ReserveRequest) *command.Command {
 		ProbeAfterMs: r.ProbeAfter.Milliseconds(),
 		RouteDigest:  r.RouteDigest,
 		Steps:        r.Steps,
+		Subject:      subjectMessage(r.Subject),
 	}
+	c.ObserveGuards = r.ObserveGuards && r.Subject.IsGuarded()
 	if l := r.Lookup; l != nil {
 		c.Lookup = &command.Lookup{Name: l.Name, Account: l.Account, ByAccount: l.ByAccount, Caller: l.Caller}
 	}
@@ -100,6 +102,14 @@ func ForgetCommand(r onced.ForgetRequest, expected onced.Token) *command.Command
 	decision := &command.Decision{Id: idMessage(r.ID), Action: onced.DecisionDeleted, Who: r.Who, Reason: r.Reason}
 	return &command.Command{Decision: decision, Kind: &command.Command_Forget{Forget: &command.Forget{
 		Id: idMessage(r.ID), ExpectedToken: uint64(expected), Force: r.Force,
+	}}}
+}
+
+// AllowCommand returns the command for an allow. It has no effect unless the record has the token of r.
+func AllowCommand(r onced.AllowRequest) *command.Command {
+	decision := &command.Decision{Id: idMessage(r.ID), Action: onced.DecisionAllowed, Who: r.Who, Reason: r.Reason}
+	return &command.Command{Decision: decision, Kind: &command.Command_Allow{Allow: &command.Allow{
+		Id: idMessage(r.ID), ExpectedToken: uint64(r.Token),
 	}}}
 }
 
@@ -179,6 +189,10 @@ func RecordOf(id onced.ID, r *Row, now int64) onced.Record {
 	if e := r.Extra; e != nil {
 		record.Lookup, record.Step, record.Steps = e.Lookup, e.Step, r.stepNames(now)
 		record.Unfinished, record.Attempts = r.Unfinished(now), r.AttemptsAt(now)
+		record.Subject, record.Declined, record.Allowed = e.Subject, e.Standing.Declined, e.Standing.Allowed
+		if e.Standing.Overrode != 0 {
+			record.WouldRefuse = onced.Code(e.Standing.Overrode.String())
+		}
 		if e.Step != nil && r.Settled() {
 			record.ExpiresAt = onced.Instant(e.EndsAt)
 		}

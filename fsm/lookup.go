@@ -125,13 +125,22 @@ func (m Meta) LookupDue(r *Row) bool {
 	if l == nil || l.Name == "" || r.StateAt(m.Clock) != onced.StateUnknown || r.UnknownReason == ambiguousReason {
 		return false
 	}
-	since := cmp.Or(r.ReportedUnknownAt, r.LeaseUntil)
+	since := r.unknownSince()
 	due := max(since, a.Until) + min(int64(lookupPause)<<min(a.Count, 20), maxPause)
+	if a.Wanted {
+		due = max(since, a.Until+lookupPause)
+	}
 	if counts := max(r.mayRunUntil(), m.InGap(r).GapQuietAt); a.At < counts {
 		due = min(due, max(counts, since, a.Until+lookupPause))
 	}
-	return m.Clock >= due && m.Clock < max(since, r.mayRunUntil())+backgroundTime
+	return m.Clock >= due && m.Clock < r.backgroundEnd()
 }
+
+// unknownSince returns when the outcome of an unknown row became unknown.
+func (r *Row) unknownSince() int64 { return cmp.Or(r.ReportedUnknownAt, r.LeaseUntil) }
+
+// backgroundEnd returns when the lookups of an unknown row in the background end.
+func (r *Row) backgroundEnd() int64 { return max(r.unknownSince(), r.mayRunUntil()) + backgroundTime }
 
 // ask grants the question for a lookup in the background.
 func (x executor) ask(c *command.Ask) (*Row, Outcome, error) {
@@ -167,6 +176,9 @@ func (x executor) answer(c *command.Answer) (*Row, Outcome, error) {
 	case c.Response != nil && unused:
 		next.Token, next.Owner, next.Attempt = asked.Token, asked.Owner, max(next.Attempt, 1)
 		next = *next.settle(c.Response, x.now)
+		if err := x.judge(id, row, &next, c.Response); err != nil {
+			return nil, 0, err
+		}
 		next.addAttempt(onced.Attempt{Outcome: onced.AttemptExecuted, SettledBy: onced.ByLookup, SettledAt: onced.Instant(x.now)})
 	case c.Response != nil:
 		return x.finish(id, row, c.Response, 0, onced.ByLookup)
@@ -201,7 +213,7 @@ func (r *Row) adviceLeft(now int64) int64 {
 	case r.UnknownReason == ambiguousReason || r.UnknownReason == lostStepReason:
 		return 0
 	case e.Lookup == nil && e.Asked.Count == 0:
-		return cmp.Or(r.ReportedUnknownAt, r.LeaseUntil) + settleTime.Milliseconds() - now
+		return r.unknownSince() + settleTime.Milliseconds() - now
 	default:
 		return max(r.mayRunUntil(), r.GapQuietAt, cmp.Or(e.Asked.FirstAt, now)) + adviceTime - now
 	}

@@ -66,6 +66,26 @@ func (x executor) forget(c *command.Forget) (*Row, Outcome, error) {
 	return row, OutcomeUnknown, nil
 }
 
+func (x executor) allow(c *command.Allow) (*Row, Outcome, error) {
+	id := recordID(c.Id)
+	row, outcome, err := x.findExpected(id, c.ExpectedToken)
+	switch {
+	case err != nil || outcome != OutcomeDone:
+		return row, outcome, err
+	case row.extra().Standing.Allowed:
+		return row, OutcomeDone, nil
+	case !row.isCounted():
+		return row, OutcomeBlocksNothing, nil
+	case row.StateAt(x.now) == onced.StateInProgress:
+		return row, OutcomeInProgress, nil
+	case !row.Settled():
+		return row, OutcomeUnknown, nil
+	}
+	next := *row
+	next.edit().Standing.Allowed = true
+	return &next, OutcomeDone, x.decide(id, row, &next)
+}
+
 // decide replaces old with row for an operator.
 func (x executor) decide(id onced.ID, old, row *Row) error {
 	if err := x.put(id, old, row); err != nil {

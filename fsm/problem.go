@@ -60,6 +60,10 @@ func ProblemOf(id onced.ID, r Result) *onced.Problem {
 		p = onced.Problemf(onced.CodeRequestInProgress, "the step %q is still running", r.Row.stepName())
 		p.RetryAfter = retryRunning
 		return p
+	case OutcomeGuardRunning, OutcomeGuardUnknown, OutcomeGuardDone:
+		return guardProblem(r) // The record is not that of id, and can belong to another caller.
+	case OutcomeBlocksNothing:
+		p = onced.Problemf(onced.CodeInvalidRequest, "the record blocks no other key, because it has no guard or was declined; nothing was changed")
 	case OutcomeStepSkipped:
 		p = onced.Problemf(onced.CodeStepNotExecuted, "the step was not executed in an earlier attempt, which then continued without it")
 	case OutcomeNoSuchStep:
@@ -100,6 +104,21 @@ func unknownProblem(record onced.Record, r Result) *onced.Problem {
 	p.AdviseUnknown(onced.Instant(r.Now).Sub(record.UnknownSince()), duration(r.Row.adviceLeft(r.Now)))
 	if left := duration(max(r.Row.mayRunUntil(), r.Row.GapQuietAt) - r.Now); left > 0 && record.Lookup != nil {
 		p.RetryAfter = min(p.RetryAfter, left)
+	}
+	return p
+}
+
+// guardProblem returns the problem for the refusal of a guard.
+func guardProblem(r Result) *onced.Problem {
+	p := onced.GuardProblem(onced.Code(r.Outcome.String()), r.Row.subject().OncePer.Label)
+	if r.Outcome == OutcomeGuardUnknown {
+		left := r.Row.adviceLeft(r.Now)
+		if l := r.Row.extra().Lookup; l != nil && l.Name == "" { // Only a retry of that key can look it up.
+			left = min(left, r.Row.unknownSince()+settleTime.Milliseconds()-r.Now)
+		} else if l != nil && r.Now >= r.Row.backgroundEnd() {
+			left = 0
+		}
+		p.AdviseGuard(duration(r.Now-r.Row.unknownSince()), duration(left))
 	}
 	return p
 }

@@ -26,7 +26,7 @@ func (x executor) reserveKey(id onced.ID, c *command.Reserve, step *Row) (*Row, 
 	if err != nil {
 		return nil, 0, err
 	}
-	state := row.StateAt(x.now)
+	state, subject := row.StateAt(x.now), subjectOf(c.Subject)
 	if (state == onced.StateCompleted || state == onced.StateUnknown) && row.AnyFingerprint {
 		if requestsDiffer(row.Request, c.Request) {
 			return row, OutcomeConflict, nil
@@ -42,6 +42,9 @@ func (x executor) reserveKey(id onced.ID, c *command.Reserve, step *Row) (*Row, 
 		next := newRow(c, x.now)
 		next.inherit(row, x.now)
 		next.joinOperation(step)
+		if other, outcome, err := x.passGuards(id, &next, subject, c.ObserveGuards); outcome != OutcomeDone || err != nil {
+			return other, outcome, err
+		}
 		if c.Lookup != nil {
 			if asking, outcome, err := x.askInGap(id, row, next, c, step); outcome != OutcomeDone || err != nil {
 				return asking, outcome, err
@@ -50,7 +53,7 @@ func (x executor) reserveKey(id onced.ID, c *command.Reserve, step *Row) (*Row, 
 		return x.grant(id, row, next, c, route)
 	case state == onced.StateExpired:
 		return row, OutcomeKeyExpired, nil
-	case row.Fingerprint != string(c.Fingerprint):
+	case row.Fingerprint != string(c.Fingerprint) || row.subject().Contradicts(subject):
 		return row, x.conflict(row, route), nil
 	case row.extra().Resumable && onced.TagsDiffer(row.Owner, c.Owner): // After a takeover, the caller could not notice.
 		return row, OutcomeConflict, nil
@@ -79,6 +82,9 @@ func (x executor) reserveKey(id onced.ID, c *command.Reserve, step *Row) (*Row, 
 	next.EarlierMayHaveRun = c.Takeover == 0 // Otherwise, the caller knows that nothing has happened.
 	if row.extra().Resumable {               // It has had an effect only if it has started a step.
 		next.Retry, next.EarlierMayHaveRun = c.Retry, row.EarlierMayHaveRun
+	}
+	if other, outcome, err := x.passGuardsAgain(id, row, &next, subject, c); outcome != OutcomeDone || err != nil {
+		return other, outcome, err
 	}
 	x.noteTakeover(id, row, &next, c.Takeover != 0 && !row.hasSteps())
 	next.joinOperation(step)
@@ -166,7 +172,7 @@ func (x executor) nextToken() (uint64, error) {
 	return meta.LastToken, nil
 }
 
-// put replaces old with row, cancels an owner that loses the record, and updates the tenant's counts.
+// put replaces old with row, cancels an owner that loses the record, and updates the tenant's counts and the guards.
 func (x executor) put(id onced.ID, old, row *Row) error {
 	if old != nil && (row == nil || row.Owner != old.Owner) {
 		if err := x.cancelOwner(id, old.Owner, old.ownerCanceledUntil(x.now)); err != nil {
@@ -184,7 +190,7 @@ func (x executor) put(id onced.ID, old, row *Row) error {
 	}
 	x.PutRow(id, old, row)
 	x.keepLive(row)
-	return nil
+	return x.updateGuards(id, old, row)
 }
 
 // countOf returns what the row adds to its tenant's counts.

@@ -48,6 +48,12 @@ const (
 	OutcomeTooManySteps     Outcome = 29
 	OutcomeHasSteps         Outcome = 30 // the operation cannot be released
 	OutcomeStepSkipped      Outcome = 31 // the operation has continued without the step
+	// Refusals of a guard. Result.Row is the other record, and its Subject has only that guard, as OncePer.
+	OutcomeGuardRunning Outcome = 32
+	OutcomeGuardUnknown Outcome = 33
+	OutcomeGuardDone    Outcome = 34
+
+	OutcomeBlocksNothing Outcome = 35 // no guard counts the record, so there is nothing to allow
 )
 
 var outcomeNames = map[Outcome]string{
@@ -78,6 +84,10 @@ var outcomeNames = map[Outcome]string{
 	OutcomeTooManySteps:     "too_many_steps",
 	OutcomeHasSteps:         "has_steps",
 	OutcomeStepSkipped:      "step_not_executed",
+	OutcomeGuardRunning:     "guard_in_progress",
+	OutcomeGuardUnknown:     "guard_outcome_unknown",
+	OutcomeGuardDone:        "guard_already_done",
+	OutcomeBlocksNothing:    "blocks_nothing",
 }
 
 // String returns the outcome's name. For most refusals, it is the problem code.

@@ -70,7 +70,7 @@ const (
 	PhaseUnknown   Phase = 2 // The holder reported an unknown outcome, and the policy is Hold.
 	PhaseCompleted Phase = 3 // The response is stored. Retention may have ended.
 	PhaseTombstone Phase = 4 // Retention has ended, and the response is deleted.
-	PhaseFree      Phase = 5 // The key is unused. The row has its earlier attempts, or a question during a gap.
+	PhaseFree      Phase = 5 // The key is unused. The row has its earlier attempts, a question during a gap, or a guard.
 )
 
 // StateAt returns the record's state at the given time. r can be nil.
@@ -145,8 +145,11 @@ func (r *Row) settle(response *command.Response, now int64) *Row {
 	next.Timeout, next.ProbeAfter = 0, 0
 	if e := r.Extra; e != nil {
 		next.Extra = nil
-		if !r.isUsual() || r.hasSteps() || e.Step != nil {
-			next.Extra = &Extra{Attempts: e.Attempts, Steps: e.Steps, Step: e.Step, OperationAttempt: e.OperationAttempt, EndsAt: e.EndsAt}
+		if !r.isUsual() || r.hasSteps() || e.Step != nil || e.Subject != nil {
+			next.Extra = &Extra{
+				Attempts: e.Attempts, Steps: e.Steps, Step: e.Step, OperationAttempt: e.OperationAttempt, EndsAt: e.EndsAt,
+				Subject: e.Subject, Standing: Standing{Overrode: e.Standing.Overrode},
+			}
 		}
 	}
 	return &next

@@ -90,6 +90,7 @@ func (x executor) reserveStep(id onced.ID, c *command.Reserve) (*Row, Outcome, e
 	}
 	next := *op
 	e := next.edit()
+	e.Standing.RanOutsideSteps = e.Standing.RanOutsideSteps || e.Subject != nil && op.EarlierMayHaveRun && !op.hasSteps()
 	e.Steps, e.Worked, next.EarlierMayHaveRun = steps, e.Worked || worked, true
 	return result, outcome, x.put(opID, op, &next)
 }

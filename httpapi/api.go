@@ -32,6 +32,7 @@ type Config struct {
 	Searcher      onced.Searcher   // nil = no endpoint for it
 	History       onced.History    // nil = no endpoints for it
 	Lookups       onced.Lookups    // nil = no endpoints for them
+	Guards        onced.Guards     // nil = no endpoint for it
 	Transfer      onced.Transfer   // nil = no endpoints for imports and exports
 	Routes        onced.RouteTable // nil = no endpoints for routes and gaps
 	Reporter      onced.Reporter   // nil = no endpoint for reports
@@ -94,6 +95,7 @@ const batchPath = "/v1/batch"
 // routes returns the endpoints that require authentication, by path.
 func (a *api) routes() map[string]methods {
 	scope, listParams := []string{"scope"}, []string{"all_tenants", "scope", "state", "prefix", "exact", "digest", "limit", "cursor"}
+	recordParams := []string{"unfinished", "label", "label_value", "account"}
 	use, settle := tokens.MayUseKeys, tokens.MaySettleKeys
 	routes := map[string]methods{
 		keyPath: {
@@ -105,7 +107,7 @@ func (a *api) routes() map[string]methods {
 		keyPath + "/release":  {"POST": {name: "release", keyed: true, right: use, params: scope, serve: (*call).release}},
 		keyPath + "/renew":    {"POST": {name: "renew", keyed: true, right: use, params: scope, serve: (*call).renew}},
 		keyPath + "/resolve":  {"POST": {name: "resolve", keyed: true, right: settle, params: scope, serve: (*call).resolve}},
-		"/v1/keys":            {"GET": {name: "list", right: use, params: append([]string{"unfinished"}, listParams...), serve: (*call).list}},
+		"/v1/keys":            {"GET": {name: "list", right: use, params: append(recordParams, listParams...), serve: (*call).list}},
 		batchPath:             {"POST": {name: "batch", right: use, serve: (*call).batch}},
 		"/v1/whoami":          {"GET": {name: "whoami", right: tokens.AllRoles, serve: (*call).whoami}},
 		"/v1/cluster":         {"GET": {name: "cluster", right: tokens.AllRoles, serve: (*call).cluster}},
@@ -138,6 +140,9 @@ func (a *api) routes() map[string]methods {
 	if a.Lookups != nil {
 		routes[keyPath+"/answer"] = methods{"POST": {name: "answer", keyed: true, right: use, params: scope, serve: (*call).answer}}
 		routes["/v1/lookups"] = methods{"POST": {name: "questions", right: use, serve: (*call).questions}}
+	}
+	if a.Guards != nil {
+		routes[keyPath+"/allow"] = methods{"POST": {name: "allow", keyed: true, right: settle, params: scope, serve: (*call).allow}}
 	}
 	if a.Routes != nil {
 		addRouteTable(routes)

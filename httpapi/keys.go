@@ -36,13 +36,16 @@ func (c *call) reserve() error {
 }
 
 // reserveKey calls Keeper.Reserve. Clients cannot name a service, because a gateway would then look up the operation
-// with its own credentials. The limits of a tenant do not apply to the internal records of gateways. Otherwise, lookups
-// could use up the rate of the tenant.
+// with its own credentials. Nor can their guards span accounts, because they could then block other tenants. The limits of a
+// tenant do not apply to the internal records of gateways. Otherwise, lookups could use up the rate of the tenant.
 func (c *call) reserveKey(ctx context.Context, r onced.ReserveRequest) (onced.ReserveResult, error) {
 	if r.Service != "" || r.RouteDigest != "" {
 		if err := c.caller.require(tokens.MayChooseTenant); err != nil {
 			return onced.ReserveResult{}, err
 		}
+	}
+	if s := r.Subject; s != nil && (s.OncePer.AcrossAccounts || s.OneAtATime.AcrossAccounts) && c.caller.require(tokens.MayChooseTenant) != nil {
+		return onced.ReserveResult{}, onced.Problemf(onced.CodeForbidden, `a guard with "across_accounts" requires a token with the role gateway`)
 	}
 	if r.Lookup != nil {
 		r.Lookup.Caller = c.caller.home
@@ -162,6 +165,9 @@ func (c *call) replyList(list func(context.Context, onced.ListRequest) (onced.Li
 	r := onced.ListRequest{Prefix: prefix, Cursor: c.params["cursor"]}
 	var err error
 	if r.Tenant, r.AllTenants, err = c.listedTenant(); err != nil {
+		return err
+	}
+	if err := c.params.labelAndAccount(&r); err != nil {
 		return err
 	}
 	if r.Exact, err = c.params.boolean("exact"); err != nil {

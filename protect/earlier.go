@@ -25,8 +25,8 @@ func (o *Operation) reserveEarlier(ctx context.Context, wait time.Duration) (onc
 	for {
 		r := o.Request
 		r.Wait, r.Takeover = wait, o.State.Takeover
-		if o.State.Outcome == Executed { // Only the response remains to be stored, so there is nothing to look up.
-			r.Lookup = nil
+		if o.State.Outcome == Executed { // Only the response remains to be stored, so there is nothing to look up or to refuse.
+			r.Lookup, r.ObserveGuards = nil, true
 		}
 		r.Route, r.Request = shorten(r.Route, onced.MaxRoute), shorten(r.Request, onced.MaxRequestLine)
 		granted, refusal := reserveTagged(ctx, o.Keeper, r)

@@ -20,16 +20,16 @@ const (
 )
 
 // OutcomeHeader is the response header in which a service reports how the attempt ended: "executed",
-// "not-executed", or "unknown". It overrides the status (docs/gateway.md#outcomes).
-const OutcomeHeader = "Onced-Outcome"
+// "declined", "not-executed", or "unknown". It overrides the status (docs/gateway.md#outcomes).
+const OutcomeHeader = onced.OutcomeHeader
 
 // ReportedOutcome returns the outcome that a service reports in OutcomeHeader, and whether it reports
-// one. Several lines and unrecognized values mean Unknown.
+// one. Several lines and unrecognized values mean Unknown. A decline is Executed, because its response is the result.
 func ReportedOutcome(h http.Header) (outcome Outcome, reported bool) {
 	lines := h[OutcomeHeader]
 	if len(lines) == 1 {
 		switch lines[0] {
-		case "executed":
+		case onced.OutcomeExecuted, onced.OutcomeDeclined:
 			return Executed, true
 		case "not-executed":
 			return NotExecuted, true

@@ -94,14 +94,18 @@ func (o *Operation) complete(ctx context.Context) (Result, error) {
 	return Result{Recorded: err == nil, Expires: rec.ExpiresAt}, err
 }
 
-// shortened returns the ending with a smaller response: first without the body, then without the headers.
-// If nothing is left to remove, the outcome becomes unknown.
+// shortened returns the ending with a smaller response: first without the body, then without the headers other
+// than its mark. If nothing is left to remove, the outcome becomes unknown.
 func (e Ending) shortened() Ending {
+	var marks []onced.Header
+	if mark, ok := e.Response.Mark(); ok {
+		marks = append(marks, mark)
+	}
 	switch r := e.Response; {
 	case !r.BodyOmitted:
 		e.Response = &onced.Response{Status: r.Status, Headers: r.Headers, BodyOmitted: true}
-	case len(r.Headers) > 0:
-		e.Response = &onced.Response{Status: r.Status, BodyOmitted: true}
+	case len(r.Headers) > len(marks):
+		e.Response = &onced.Response{Status: r.Status, Headers: marks, BodyOmitted: true}
 	default:
 		return Ending{}
 	}

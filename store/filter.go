@@ -2,6 +2,7 @@ package store
 
 import (
 	"bytes"
+	"errors"
 	"fmt"
 	"hash/maphash"
 	"math/bits"
@@ -14,7 +15,7 @@ import (
 )
 
 // filteredSpaces are the spaces in which most lookups find nothing.
-const filteredSpaces = string(spaceRow) + string(spaceValue) + string(spaceCancel)
+const filteredSpaces = string(spaceRow) + string(spaceValue) + string(spaceCancel) + string(spaceGuard)
 
 const (
 	// filterBitsPerKey applies to a new filter. It is replaced before it has twice as many keys. Until then, it lets 0.2 to 2
@@ -144,7 +145,8 @@ func (d *db) countFiltered() (keys int, err error) {
 	if keys, err = d.countKeys(); err != nil {
 		return 0, err
 	}
-	err = d.scan(spaceCancel, func(_, _ []byte) error { keys++; return nil })
+	count := func(_, _ []byte) error { keys++; return nil }
+	err = errors.Join(d.scan(spaceCancel, count), d.scan(spaceGuard, count))
 	return keys, err
 }
 

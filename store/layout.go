@@ -103,7 +103,7 @@ func readRow(from source, id onced.ID) (row *fsm.Row, err error) {
 	if err := checkID(id); err != nil {
 		return nil, err
 	}
-	err = from.get(idKey(make([]byte, 0, 96), spaceRow, id), func(b []byte) (err error) {
+	err = from.get(idKey(make([]byte, 0, 96), rowSpace(id), id), func(b []byte) (err error) {
 		row, err = followRow(from, id, b)
 		return err
 	})
@@ -141,7 +141,7 @@ func hasLargeResponse(r *fsm.Row) bool {
 	return r != nil && (r.Detached || len(r.Response) > maxInlineResponse)
 }
 
-// putRow writes a row, and updates the indexes of open and due rows.
+// putRow writes a row, and updates the indexes of open rows, due rows, and labels.
 func (w *batchWriter) putRow(r *txRow) {
 	w.fail(checkID(r.id))
 	row, was, is := r.row, dueTime(r.old), dueTime(r.row)
@@ -162,9 +162,10 @@ func (w *batchWriter) putRow(r *txRow) {
 		encoded = w.val
 	}
 	if r.old != nil || row != nil {
-		w.putStored(spaceRow, fsm.DueItem{ID: r.id}, was, is, encoded, point)
+		w.putStored(rowSpace(r.id), fsm.DueItem{ID: r.id}, was, is, encoded, point)
 	}
 	w.setListed(spaceOpen, r.id, r.old.IsOpen(), r.row.IsOpen())
+	w.putLabels(r.id, r.old.Labels(), r.row.Labels())
 }
 
 // putStored writes an encoded row or value, and updates the due index. If encoded is nil, it deletes the item.

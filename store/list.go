@@ -19,6 +19,9 @@ type ListQuery struct {
 	Exact  bool     // Prefix is the whole key
 	After  onced.ID // the Next of the previous page; an empty Tenant for the first page
 	Open   bool     // only records that are not settled (running or unknown); this does not read the others
+	// LabelValue selects the records from the index of labels, which can also have other values; "" for all records.
+	LabelValue string
+	Account    string // only tenants for which onced.IsTenantOf is true; "" for all
 	// Markers selects markers (values that have a lease) instead of records. Scope, Prefix, and After are those of values.
 	Markers bool
 	MatchID func(onced.ID) bool // reports whether to read a record; nil for all
@@ -85,12 +88,14 @@ func (t *Table) ListAll(q ListQuery, fn func(ListRow) error) error {
 func (d *db) list(q ListQuery) (page ListPage, err error) {
 	s := d.NewSnapshot()
 	defer func() { err = errors.Join(err, s.Close()) }()
-	space := byte(spaceRow)
+	space := string(spaceRow)
 	switch {
 	case q.Markers:
-		space = spaceMarker
+		space = string(spaceMarker)
+	case q.LabelValue != "":
+		space = string(appendLabelPrefix(nil, q.LabelValue))
 	case q.Open:
-		space = spaceOpen
+		space = string(spaceOpen)
 	}
 	lower, upper := q.bounds(space)
 	iter, err := s.NewIter(&pebble.IterOptions{LowerBound: lower, UpperBound: upper})
@@ -106,7 +111,7 @@ func (d *db) list(q ListQuery) (page ListPage, err error) {
 			page.More = true
 			return page, nil
 		}
-		id, err := decodeValueID(iter.Key()[1:])
+		id, err := decodeValueID(iter.Key()[len(space):])
 		if err != nil {
 			return page, err
 		}
@@ -138,19 +143,20 @@ func (q ListQuery) matchesKey(key string) bool {
 	return strings.HasPrefix(key, q.Prefix)
 }
 
-// bounds returns the range of keys that can match; upper is exclusive.
-func (q ListQuery) bounds(space byte) (lower, upper []byte) {
-	prefix := string(space) + q.Tenant
+// bounds returns the range of keys that can match; upper is exclusive. space is what precedes the ID in each key.
+func (q ListQuery) bounds(space string) (lower, upper []byte) {
+	prefix := space + q.Tenant
 	lower, upper = []byte(prefix+"\x00"), []byte(prefix+"\x01")
 	switch {
 	case q.Tenant == "":
-		lower, upper = []byte{space}, spaceEnd(space)
+		prefix += onced.TenantPrefix(q.Account)
+		lower, upper = []byte(prefix), []byte(prefix+"\xff")
 	case q.Scope != nil:
 		prefix += "\x00" + *q.Scope
 		lower, upper = []byte(prefix+"\x00"+q.Prefix), []byte(prefix+"\x01")
 	}
 	if q.After.Tenant != "" {
-		next := append(idKey(nil, space, q.After), 0) // the smallest key after it
+		next := append(appendID([]byte(space), q.After), 0) // the smallest key after it
 		if string(next) > string(lower) {
 			lower = next
 		}
@@ -158,9 +164,12 @@ func (q ListQuery) bounds(space byte) (lower, upper []byte) {
 	return lower, upper
 }
 
-// skip returns where to continue after a record with another scope or a key that does not match: at a later key in the same
-// scope, or at the next scope. It returns nil for a record that is not skipped.
-func (q ListQuery) skip(space byte, id onced.ID) []byte {
+// skip returns where to continue after a record with another account, another scope, or a key that does not match: at a later
+// key in the same scope, or at a later scope. It returns nil for a record that is not skipped.
+func (q ListQuery) skip(space string, id onced.ID) []byte {
+	if q.Account != "" && !onced.IsTenantOf(id.Tenant, q.Account) {
+		return []byte(space + nextTenant(id.Tenant, q.Account))
+	}
 	next, inScope := id.Key, q.Scope == nil || id.Scope == *q.Scope
 	switch {
 	case !inScope:
@@ -171,12 +180,27 @@ func (q ListQuery) skip(space byte, id onced.ID) []byte {
 	}
 	switch {
 	case !inScope:
-		return []byte(string(space) + id.Tenant + "\x00" + id.Scope + "\x01")
+		return []byte(space + id.Tenant + "\x00" + id.Scope + "\x01")
 	case next == id.Key:
 		return nil
 	}
 	id.Key = next
-	return idKey(nil, space, id)
+	return appendID([]byte(space), id)
+}
+
+// nextTenant returns where the tenants of an account can continue after one that belongs to another account.
+func nextTenant(after, account string) string {
+	next, hashed := "\xff", onced.TenantPrefix(account)+"@"
+	switch {
+	case strings.HasPrefix(after, hashed):
+		next = after + "\x01"
+	case after < hashed:
+		next = hashed
+	}
+	if after < account {
+		return min(next, account)
+	}
+	return next
 }
 
 // read returns the row at the iterator's position, which may be in an index. The result is nil for a marker that has
@@ -185,6 +209,8 @@ func (q ListQuery) read(s *pebble.Snapshot, iter *pebble.Iterator, id onced.ID) 
 	switch {
 	case q.Markers:
 		return readMarker(s, id)
+	case q.LabelValue != "":
+		return readRow(direct{s}, id)
 	case q.Open:
 		return readOpenRow(s, id)
 	}

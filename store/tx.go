@@ -188,11 +188,17 @@ func (tx *Tx) Meta() fsm.Meta { return tx.meta }
 // PutMeta implements fsm.Tx.
 func (tx *Tx) PutMeta(m fsm.Meta) { tx.meta = m }
 
-// Touched returns the IDs of the rows that were written, each once.
+// Touched returns the IDs of the rows that were written, each once, and then those of the guards that one of them has stopped
+// holding.
 func (tx *Tx) Touched() []onced.ID {
 	ids := make([]onced.ID, len(tx.putRows))
 	for i, r := range tx.putRows {
 		ids[i] = r.id
+	}
+	for _, r := range tx.putRows {
+		if r.old.IsOpen() && (!r.row.IsOpen() || r.row.ReportedUnknownAt != r.old.ReportedUnknownAt) {
+			ids = append(ids, r.old.GuardIDs(r.id)...)
+		}
 	}
 	return ids
 }

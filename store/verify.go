@@ -80,6 +80,10 @@ func (d *db) decodeAny(key, value []byte) (err error) {
 		}
 	case spaceOpen:
 		_, _, err = decodeID(key[1:])
+	case spaceGuard:
+		_, err = fsm.DecodeRow(value)
+	case spaceLabel:
+		_, _, err = decodeID(key[min(len(key), labelPrefixBytes):])
 	case spaceMarker:
 		_, err = decodeValueID(key[1:])
 	case spaceMeta, spaceRoutes, spaceCounts: // They were decoded before.

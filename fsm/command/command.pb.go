@@ -177,6 +177,7 @@ type Command struct {
 	//	*Command_ChangeRoutes
 	//	*Command_Ask
 	//	*Command_Answer
+	//	*Command_Allow
 	Kind          isCommand_Kind `protobuf_oneof:"kind"`
 	Decision      *Decision      `protobuf:"bytes,15,opt,name=decision,proto3" json:"decision,omitempty"` // set if an operator sent the command
 	unknownFields protoimpl.UnknownFields
@@ -380,6 +381,15 @@ func (x *Command) GetAnswer() *Answer {
 	return nil
 }
 
+func (x *Command) GetAllow() *Allow {
+	if x != nil {
+		if x, ok := x.Kind.(*Command_Allow); ok {
+			return x.Allow
+		}
+	}
+	return nil
+}
+
 func (x *Command) GetDecision() *Decision {
 	if x != nil {
 		return x.Decision
@@ -459,6 +469,10 @@ type Command_Answer struct {
 	Answer *Answer `protobuf:"bytes,19,opt,name=answer,proto3,oneof"`
 }
 
+type Command_Allow struct {
+	Allow *Allow `protobuf:"bytes,20,opt,name=allow,proto3,oneof"`
+}
+
 func (*Command_Reserve) isCommand_Kind() {}
 
 func (*Command_Complete) isCommand_Kind() {}
@@ -492,6 +506,8 @@ func (*Command_ChangeRoutes) isCommand_Kind() {}
 func (*Command_Ask) isCommand_Kind() {}
 
 func (*Command_Answer) isCommand_Kind() {}
+
+func (*Command_Allow) isCommand_Kind() {}
 
 // Decision says why an operator settles or deletes a record. The table keeps it if the command
 // changes the record.
@@ -642,10 +658,13 @@ type Reserve struct {
 	TimeoutMs    int64                  `protobuf:"varint,13,opt,name=timeout_ms,json=timeoutMs,proto3" json:"timeout_ms,omitempty"`            // how long the holder waits for the operation
 	ProbeAfterMs int64                  `protobuf:"varint,14,opt,name=probe_after_ms,json=probeAfterMs,proto3" json:"probe_after_ms,omitempty"` // how long the service can continue after that
 	RouteDigest  string                 `protobuf:"bytes,15,opt,name=route_digest,json=routeDigest,proto3" json:"route_digest,omitempty"`       // identifies the settings of a gateway's route; has an effect from feature level 4
-	// The other fields need feature level 6.
-	Lookup        *Lookup `protobuf:"bytes,16,opt,name=lookup,proto3" json:"lookup,omitempty"`
-	Steps         bool    `protobuf:"varint,17,opt,name=steps,proto3" json:"steps,omitempty"` // the operation has effects only in its steps (spec §3.14)
-	Step          *Step   `protobuf:"bytes,18,opt,name=step,proto3" json:"step,omitempty"`
+	// These fields need feature level 6.
+	Lookup *Lookup `protobuf:"bytes,16,opt,name=lookup,proto3" json:"lookup,omitempty"`
+	Steps  bool    `protobuf:"varint,17,opt,name=steps,proto3" json:"steps,omitempty"` // the operation has effects only in its steps (spec §3.14)
+	Step   *Step   `protobuf:"bytes,18,opt,name=step,proto3" json:"step,omitempty"`
+	// These fields need feature level 7.
+	Subject       *Subject `protobuf:"bytes,19,opt,name=subject,proto3" json:"subject,omitempty"`
+	ObserveGuards bool     `protobuf:"varint,20,opt,name=observe_guards,json=observeGuards,proto3" json:"observe_guards,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -806,6 +825,195 @@ func (x *Reserve) GetStep() *Step {
 	return nil
 }
 
+func (x *Reserve) GetSubject() *Subject {
+	if x != nil {
+		return x.Subject
+	}
+	return nil
+}
+
+func (x *Reserve) GetObserveGuards() bool {
+	if x != nil {
+		return x.ObserveGuards
+	}
+	return false
+}
+
+// Subject is a onced.Subject.
+type Subject struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Labels        []*Setting             `protobuf:"bytes,1,rep,name=labels,proto3" json:"labels,omitempty"` // ordered by name
+	OncePer       *Guard                 `protobuf:"bytes,2,opt,name=once_per,json=oncePer,proto3" json:"once_per,omitempty"`
+	OneAtATime    *Guard                 `protobuf:"bytes,3,opt,name=one_at_a_time,json=oneAtATime,proto3" json:"one_at_a_time,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Subject) Reset() {
+	*x = Subject{}
+	mi := &file_fsm_command_command_proto_msgTypes[5]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Subject) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Subject) ProtoMessage() {}
+
+func (x *Subject) ProtoReflect() protoreflect.Message {
+	mi := &file_fsm_command_command_proto_msgTypes[5]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Subject.ProtoReflect.Descriptor instead.
+func (*Subject) Descriptor() ([]byte, []int) {
+	return file_fsm_command_command_proto_rawDescGZIP(), []int{5}
+}
+
+func (x *Subject) GetLabels() []*Setting {
+	if x != nil {
+		return x.Labels
+	}
+	return nil
+}
+
+func (x *Subject) GetOncePer() *Guard {
+	if x != nil {
+		return x.OncePer
+	}
+	return nil
+}
+
+func (x *Subject) GetOneAtATime() *Guard {
+	if x != nil {
+		return x.OneAtATime
+	}
+	return nil
+}
+
+// Guard is a onced.Guard.
+type Guard struct {
+	state          protoimpl.MessageState `protogen:"open.v1"`
+	Label          string                 `protobuf:"bytes,1,opt,name=label,proto3" json:"label,omitempty"`
+	Name           string                 `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`
+	AcrossAccounts bool                   `protobuf:"varint,3,opt,name=across_accounts,json=acrossAccounts,proto3" json:"across_accounts,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
+}
+
+func (x *Guard) Reset() {
+	*x = Guard{}
+	mi := &file_fsm_command_command_proto_msgTypes[6]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Guard) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Guard) ProtoMessage() {}
+
+func (x *Guard) ProtoReflect() protoreflect.Message {
+	mi := &file_fsm_command_command_proto_msgTypes[6]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Guard.ProtoReflect.Descriptor instead.
+func (*Guard) Descriptor() ([]byte, []int) {
+	return file_fsm_command_command_proto_rawDescGZIP(), []int{6}
+}
+
+func (x *Guard) GetLabel() string {
+	if x != nil {
+		return x.Label
+	}
+	return ""
+}
+
+func (x *Guard) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *Guard) GetAcrossAccounts() bool {
+	if x != nil {
+		return x.AcrossAccounts
+	}
+	return false
+}
+
+// Allow makes the guards ignore a settled record, for an operator (spec §3.16). It needs feature level 7.
+type Allow struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Id            *ID                    `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
+	ExpectedToken uint64                 `protobuf:"varint,2,opt,name=expected_token,json=expectedToken,proto3" json:"expected_token,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Allow) Reset() {
+	*x = Allow{}
+	mi := &file_fsm_command_command_proto_msgTypes[7]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Allow) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Allow) ProtoMessage() {}
+
+func (x *Allow) ProtoReflect() protoreflect.Message {
+	mi := &file_fsm_command_command_proto_msgTypes[7]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Allow.ProtoReflect.Descriptor instead.
+func (*Allow) Descriptor() ([]byte, []int) {
+	return file_fsm_command_command_proto_rawDescGZIP(), []int{7}
+}
+
+func (x *Allow) GetId() *ID {
+	if x != nil {
+		return x.Id
+	}
+	return nil
+}
+
+func (x *Allow) GetExpectedToken() uint64 {
+	if x != nil {
+		return x.ExpectedToken
+	}
+	return 0
+}
+
 // Lookup is a onced.Lookup.
 type Lookup struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -819,7 +1027,7 @@ type Lookup struct {
 
 func (x *Lookup) Reset() {
 	*x = Lookup{}
-	mi := &file_fsm_command_command_proto_msgTypes[5]
+	mi := &file_fsm_command_command_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -831,7 +1039,7 @@ func (x *Lookup) String() string {
 func (*Lookup) ProtoMessage() {}
 
 func (x *Lookup) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_command_command_proto_msgTypes[5]
+	mi := &file_fsm_command_command_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -844,7 +1052,7 @@ func (x *Lookup) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Lookup.ProtoReflect.Descriptor instead.
 func (*Lookup) Descriptor() ([]byte, []int) {
-	return file_fsm_command_command_proto_rawDescGZIP(), []int{5}
+	return file_fsm_command_command_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *Lookup) GetName() string {
@@ -888,7 +1096,7 @@ type Step struct {
 
 func (x *Step) Reset() {
 	*x = Step{}
-	mi := &file_fsm_command_command_proto_msgTypes[6]
+	mi := &file_fsm_command_command_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -900,7 +1108,7 @@ func (x *Step) String() string {
 func (*Step) ProtoMessage() {}
 
 func (x *Step) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_command_command_proto_msgTypes[6]
+	mi := &file_fsm_command_command_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -913,7 +1121,7 @@ func (x *Step) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Step.ProtoReflect.Descriptor instead.
 func (*Step) Descriptor() ([]byte, []int) {
-	return file_fsm_command_command_proto_rawDescGZIP(), []int{6}
+	return file_fsm_command_command_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *Step) GetName() string {
@@ -956,7 +1164,7 @@ type Ask struct {
 
 func (x *Ask) Reset() {
 	*x = Ask{}
-	mi := &file_fsm_command_command_proto_msgTypes[7]
+	mi := &file_fsm_command_command_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -968,7 +1176,7 @@ func (x *Ask) String() string {
 func (*Ask) ProtoMessage() {}
 
 func (x *Ask) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_command_command_proto_msgTypes[7]
+	mi := &file_fsm_command_command_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -981,7 +1189,7 @@ func (x *Ask) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Ask.ProtoReflect.Descriptor instead.
 func (*Ask) Descriptor() ([]byte, []int) {
-	return file_fsm_command_command_proto_rawDescGZIP(), []int{7}
+	return file_fsm_command_command_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *Ask) GetId() *ID {
@@ -1018,7 +1226,7 @@ type Answer struct {
 
 func (x *Answer) Reset() {
 	*x = Answer{}
-	mi := &file_fsm_command_command_proto_msgTypes[8]
+	mi := &file_fsm_command_command_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1030,7 +1238,7 @@ func (x *Answer) String() string {
 func (*Answer) ProtoMessage() {}
 
 func (x *Answer) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_command_command_proto_msgTypes[8]
+	mi := &file_fsm_command_command_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1043,7 +1251,7 @@ func (x *Answer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Answer.ProtoReflect.Descriptor instead.
 func (*Answer) Descriptor() ([]byte, []int) {
-	return file_fsm_command_command_proto_rawDescGZIP(), []int{8}
+	return file_fsm_command_command_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *Answer) GetId() *ID {
@@ -1089,7 +1297,7 @@ type Complete struct {
 
 func (x *Complete) Reset() {
 	*x = Complete{}
-	mi := &file_fsm_command_command_proto_msgTypes[9]
+	mi := &file_fsm_command_command_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1101,7 +1309,7 @@ func (x *Complete) String() string {
 func (*Complete) ProtoMessage() {}
 
 func (x *Complete) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_command_command_proto_msgTypes[9]
+	mi := &file_fsm_command_command_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1114,7 +1322,7 @@ func (x *Complete) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Complete.ProtoReflect.Descriptor instead.
 func (*Complete) Descriptor() ([]byte, []int) {
-	return file_fsm_command_command_proto_rawDescGZIP(), []int{9}
+	return file_fsm_command_command_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *Complete) GetId() *ID {
@@ -1171,7 +1379,7 @@ type Release struct {
 
 func (x *Release) Reset() {
 	*x = Release{}
-	mi := &file_fsm_command_command_proto_msgTypes[10]
+	mi := &file_fsm_command_command_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1183,7 +1391,7 @@ func (x *Release) String() string {
 func (*Release) ProtoMessage() {}
 
 func (x *Release) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_command_command_proto_msgTypes[10]
+	mi := &file_fsm_command_command_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1196,7 +1404,7 @@ func (x *Release) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Release.ProtoReflect.Descriptor instead.
 func (*Release) Descriptor() ([]byte, []int) {
-	return file_fsm_command_command_proto_rawDescGZIP(), []int{10}
+	return file_fsm_command_command_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *Release) GetId() *ID {
@@ -1232,7 +1440,7 @@ type Cancel struct {
 
 func (x *Cancel) Reset() {
 	*x = Cancel{}
-	mi := &file_fsm_command_command_proto_msgTypes[11]
+	mi := &file_fsm_command_command_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1244,7 +1452,7 @@ func (x *Cancel) String() string {
 func (*Cancel) ProtoMessage() {}
 
 func (x *Cancel) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_command_command_proto_msgTypes[11]
+	mi := &file_fsm_command_command_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1257,7 +1465,7 @@ func (x *Cancel) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Cancel.ProtoReflect.Descriptor instead.
 func (*Cancel) Descriptor() ([]byte, []int) {
-	return file_fsm_command_command_proto_rawDescGZIP(), []int{11}
+	return file_fsm_command_command_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *Cancel) GetId() *ID {
@@ -1295,7 +1503,7 @@ type Renew struct {
 
 func (x *Renew) Reset() {
 	*x = Renew{}
-	mi := &file_fsm_command_command_proto_msgTypes[12]
+	mi := &file_fsm_command_command_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1307,7 +1515,7 @@ func (x *Renew) String() string {
 func (*Renew) ProtoMessage() {}
 
 func (x *Renew) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_command_command_proto_msgTypes[12]
+	mi := &file_fsm_command_command_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1320,7 +1528,7 @@ func (x *Renew) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Renew.ProtoReflect.Descriptor instead.
 func (*Renew) Descriptor() ([]byte, []int) {
-	return file_fsm_command_command_proto_rawDescGZIP(), []int{12}
+	return file_fsm_command_command_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *Renew) GetId() *ID {
@@ -1371,7 +1579,7 @@ type Resolve struct {
 
 func (x *Resolve) Reset() {
 	*x = Resolve{}
-	mi := &file_fsm_command_command_proto_msgTypes[13]
+	mi := &file_fsm_command_command_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1383,7 +1591,7 @@ func (x *Resolve) String() string {
 func (*Resolve) ProtoMessage() {}
 
 func (x *Resolve) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_command_command_proto_msgTypes[13]
+	mi := &file_fsm_command_command_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1396,7 +1604,7 @@ func (x *Resolve) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Resolve.ProtoReflect.Descriptor instead.
 func (*Resolve) Descriptor() ([]byte, []int) {
-	return file_fsm_command_command_proto_rawDescGZIP(), []int{13}
+	return file_fsm_command_command_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *Resolve) GetId() *ID {
@@ -1439,7 +1647,7 @@ type Forget struct {
 
 func (x *Forget) Reset() {
 	*x = Forget{}
-	mi := &file_fsm_command_command_proto_msgTypes[14]
+	mi := &file_fsm_command_command_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1451,7 +1659,7 @@ func (x *Forget) String() string {
 func (*Forget) ProtoMessage() {}
 
 func (x *Forget) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_command_command_proto_msgTypes[14]
+	mi := &file_fsm_command_command_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1464,7 +1672,7 @@ func (x *Forget) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Forget.ProtoReflect.Descriptor instead.
 func (*Forget) Descriptor() ([]byte, []int) {
-	return file_fsm_command_command_proto_rawDescGZIP(), []int{14}
+	return file_fsm_command_command_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *Forget) GetId() *ID {
@@ -1498,7 +1706,7 @@ type Expire struct {
 
 func (x *Expire) Reset() {
 	*x = Expire{}
-	mi := &file_fsm_command_command_proto_msgTypes[15]
+	mi := &file_fsm_command_command_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1510,7 +1718,7 @@ func (x *Expire) String() string {
 func (*Expire) ProtoMessage() {}
 
 func (x *Expire) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_command_command_proto_msgTypes[15]
+	mi := &file_fsm_command_command_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1523,7 +1731,7 @@ func (x *Expire) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Expire.ProtoReflect.Descriptor instead.
 func (*Expire) Descriptor() ([]byte, []int) {
-	return file_fsm_command_command_proto_rawDescGZIP(), []int{15}
+	return file_fsm_command_command_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *Expire) GetLimit() uint32 {
@@ -1542,7 +1750,7 @@ type ChecksumMark struct {
 
 func (x *ChecksumMark) Reset() {
 	*x = ChecksumMark{}
-	mi := &file_fsm_command_command_proto_msgTypes[16]
+	mi := &file_fsm_command_command_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1554,7 +1762,7 @@ func (x *ChecksumMark) String() string {
 func (*ChecksumMark) ProtoMessage() {}
 
 func (x *ChecksumMark) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_command_command_proto_msgTypes[16]
+	mi := &file_fsm_command_command_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1567,7 +1775,7 @@ func (x *ChecksumMark) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChecksumMark.ProtoReflect.Descriptor instead.
 func (*ChecksumMark) Descriptor() ([]byte, []int) {
-	return file_fsm_command_command_proto_rawDescGZIP(), []int{16}
+	return file_fsm_command_command_proto_rawDescGZIP(), []int{19}
 }
 
 // ChecksumVerdict contains the checksum that a majority had at a mark. A node with another one stops.
@@ -1581,7 +1789,7 @@ type ChecksumVerdict struct {
 
 func (x *ChecksumVerdict) Reset() {
 	*x = ChecksumVerdict{}
-	mi := &file_fsm_command_command_proto_msgTypes[17]
+	mi := &file_fsm_command_command_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1593,7 +1801,7 @@ func (x *ChecksumVerdict) String() string {
 func (*ChecksumVerdict) ProtoMessage() {}
 
 func (x *ChecksumVerdict) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_command_command_proto_msgTypes[17]
+	mi := &file_fsm_command_command_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1606,7 +1814,7 @@ func (x *ChecksumVerdict) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChecksumVerdict.ProtoReflect.Descriptor instead.
 func (*ChecksumVerdict) Descriptor() ([]byte, []int) {
-	return file_fsm_command_command_proto_rawDescGZIP(), []int{17}
+	return file_fsm_command_command_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *ChecksumVerdict) GetMarkIndex() uint64 {
@@ -1634,7 +1842,7 @@ type InitCluster struct {
 
 func (x *InitCluster) Reset() {
 	*x = InitCluster{}
-	mi := &file_fsm_command_command_proto_msgTypes[18]
+	mi := &file_fsm_command_command_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1646,7 +1854,7 @@ func (x *InitCluster) String() string {
 func (*InitCluster) ProtoMessage() {}
 
 func (x *InitCluster) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_command_command_proto_msgTypes[18]
+	mi := &file_fsm_command_command_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1659,7 +1867,7 @@ func (x *InitCluster) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use InitCluster.ProtoReflect.Descriptor instead.
 func (*InitCluster) Descriptor() ([]byte, []int) {
-	return file_fsm_command_command_proto_rawDescGZIP(), []int{18}
+	return file_fsm_command_command_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *InitCluster) GetClusterId() string {
@@ -1685,7 +1893,7 @@ type Tick struct {
 
 func (x *Tick) Reset() {
 	*x = Tick{}
-	mi := &file_fsm_command_command_proto_msgTypes[19]
+	mi := &file_fsm_command_command_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1697,7 +1905,7 @@ func (x *Tick) String() string {
 func (*Tick) ProtoMessage() {}
 
 func (x *Tick) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_command_command_proto_msgTypes[19]
+	mi := &file_fsm_command_command_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1710,7 +1918,7 @@ func (x *Tick) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Tick.ProtoReflect.Descriptor instead.
 func (*Tick) Descriptor() ([]byte, []int) {
-	return file_fsm_command_command_proto_rawDescGZIP(), []int{19}
+	return file_fsm_command_command_proto_rawDescGZIP(), []int{22}
 }
 
 // WriteValues changes values of the Redis port, in order and as one step. The session, lane, and sequence
@@ -1730,7 +1938,7 @@ type WriteValues struct {
 
 func (x *WriteValues) Reset() {
 	*x = WriteValues{}
-	mi := &file_fsm_command_command_proto_msgTypes[20]
+	mi := &file_fsm_command_command_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1742,7 +1950,7 @@ func (x *WriteValues) String() string {
 func (*WriteValues) ProtoMessage() {}
 
 func (x *WriteValues) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_command_command_proto_msgTypes[20]
+	mi := &file_fsm_command_command_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1755,7 +1963,7 @@ func (x *WriteValues) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WriteValues.ProtoReflect.Descriptor instead.
 func (*WriteValues) Descriptor() ([]byte, []int) {
-	return file_fsm_command_command_proto_rawDescGZIP(), []int{20}
+	return file_fsm_command_command_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *WriteValues) GetSession() string {
@@ -1829,7 +2037,7 @@ type ValueWrite struct {
 
 func (x *ValueWrite) Reset() {
 	*x = ValueWrite{}
-	mi := &file_fsm_command_command_proto_msgTypes[21]
+	mi := &file_fsm_command_command_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1841,7 +2049,7 @@ func (x *ValueWrite) String() string {
 func (*ValueWrite) ProtoMessage() {}
 
 func (x *ValueWrite) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_command_command_proto_msgTypes[21]
+	mi := &file_fsm_command_command_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1854,7 +2062,7 @@ func (x *ValueWrite) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ValueWrite.ProtoReflect.Descriptor instead.
 func (*ValueWrite) Descriptor() ([]byte, []int) {
-	return file_fsm_command_command_proto_rawDescGZIP(), []int{21}
+	return file_fsm_command_command_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *ValueWrite) GetKey() []byte {
@@ -1959,7 +2167,7 @@ type Import struct {
 
 func (x *Import) Reset() {
 	*x = Import{}
-	mi := &file_fsm_command_command_proto_msgTypes[22]
+	mi := &file_fsm_command_command_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1971,7 +2179,7 @@ func (x *Import) String() string {
 func (*Import) ProtoMessage() {}
 
 func (x *Import) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_command_command_proto_msgTypes[22]
+	mi := &file_fsm_command_command_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1984,7 +2192,7 @@ func (x *Import) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Import.ProtoReflect.Descriptor instead.
 func (*Import) Descriptor() ([]byte, []int) {
-	return file_fsm_command_command_proto_rawDescGZIP(), []int{22}
+	return file_fsm_command_command_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *Import) GetItems() []*Item {
@@ -2021,13 +2229,17 @@ type Item struct {
 	Request        string                 `protobuf:"bytes,15,opt,name=request,proto3" json:"request,omitempty"`
 	UnknownReason  string                 `protobuf:"bytes,16,opt,name=unknown_reason,json=unknownReason,proto3" json:"unknown_reason,omitempty"`
 	Checkpoint     []byte                 `protobuf:"bytes,17,opt,name=checkpoint,proto3" json:"checkpoint,omitempty"`
-	unknownFields  protoimpl.UnknownFields
-	sizeCache      protoimpl.SizeCache
+	// These fields need feature level 7.
+	Subject       *Subject `protobuf:"bytes,18,opt,name=subject,proto3" json:"subject,omitempty"`
+	Declined      bool     `protobuf:"varint,19,opt,name=declined,proto3" json:"declined,omitempty"`
+	Allowed       bool     `protobuf:"varint,20,opt,name=allowed,proto3" json:"allowed,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Item) Reset() {
 	*x = Item{}
-	mi := &file_fsm_command_command_proto_msgTypes[23]
+	mi := &file_fsm_command_command_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2039,7 +2251,7 @@ func (x *Item) String() string {
 func (*Item) ProtoMessage() {}
 
 func (x *Item) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_command_command_proto_msgTypes[23]
+	mi := &file_fsm_command_command_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2052,7 +2264,7 @@ func (x *Item) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Item.ProtoReflect.Descriptor instead.
 func (*Item) Descriptor() ([]byte, []int) {
-	return file_fsm_command_command_proto_rawDescGZIP(), []int{23}
+	return file_fsm_command_command_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *Item) GetId() *ID {
@@ -2174,6 +2386,27 @@ func (x *Item) GetCheckpoint() []byte {
 	return nil
 }
 
+func (x *Item) GetSubject() *Subject {
+	if x != nil {
+		return x.Subject
+	}
+	return nil
+}
+
+func (x *Item) GetDeclined() bool {
+	if x != nil {
+		return x.Declined
+	}
+	return false
+}
+
+func (x *Item) GetAllowed() bool {
+	if x != nil {
+		return x.Allowed
+	}
+	return false
+}
+
 // ChangeRoutes changes what the table remembers about the routes of gateways (spec §3.11 and §3.12). It needs
 // feature level 4.
 type ChangeRoutes struct {
@@ -2190,7 +2423,7 @@ type ChangeRoutes struct {
 
 func (x *ChangeRoutes) Reset() {
 	*x = ChangeRoutes{}
-	mi := &file_fsm_command_command_proto_msgTypes[24]
+	mi := &file_fsm_command_command_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2202,7 +2435,7 @@ func (x *ChangeRoutes) String() string {
 func (*ChangeRoutes) ProtoMessage() {}
 
 func (x *ChangeRoutes) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_command_command_proto_msgTypes[24]
+	mi := &file_fsm_command_command_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2215,7 +2448,7 @@ func (x *ChangeRoutes) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChangeRoutes.ProtoReflect.Descriptor instead.
 func (*ChangeRoutes) Descriptor() ([]byte, []int) {
-	return file_fsm_command_command_proto_rawDescGZIP(), []int{24}
+	return file_fsm_command_command_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *ChangeRoutes) GetClaims() []*Claim {
@@ -2282,7 +2515,7 @@ type Claim struct {
 
 func (x *Claim) Reset() {
 	*x = Claim{}
-	mi := &file_fsm_command_command_proto_msgTypes[25]
+	mi := &file_fsm_command_command_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2294,7 +2527,7 @@ func (x *Claim) String() string {
 func (*Claim) ProtoMessage() {}
 
 func (x *Claim) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_command_command_proto_msgTypes[25]
+	mi := &file_fsm_command_command_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2307,7 +2540,7 @@ func (x *Claim) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Claim.ProtoReflect.Descriptor instead.
 func (*Claim) Descriptor() ([]byte, []int) {
-	return file_fsm_command_command_proto_rawDescGZIP(), []int{25}
+	return file_fsm_command_command_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *Claim) GetService() string {
@@ -2401,7 +2634,7 @@ func (x *Claim) GetSharedLookup() bool {
 	return false
 }
 
-// Setting is a onced.RouteSetting.
+// Setting is a onced.RouteSetting, or a label.
 type Setting struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
@@ -2412,7 +2645,7 @@ type Setting struct {
 
 func (x *Setting) Reset() {
 	*x = Setting{}
-	mi := &file_fsm_command_command_proto_msgTypes[26]
+	mi := &file_fsm_command_command_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2424,7 +2657,7 @@ func (x *Setting) String() string {
 func (*Setting) ProtoMessage() {}
 
 func (x *Setting) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_command_command_proto_msgTypes[26]
+	mi := &file_fsm_command_command_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2437,7 +2670,7 @@ func (x *Setting) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Setting.ProtoReflect.Descriptor instead.
 func (*Setting) Descriptor() ([]byte, []int) {
-	return file_fsm_command_command_proto_rawDescGZIP(), []int{26}
+	return file_fsm_command_command_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *Setting) GetName() string {
@@ -2468,7 +2701,7 @@ type Response struct {
 
 func (x *Response) Reset() {
 	*x = Response{}
-	mi := &file_fsm_command_command_proto_msgTypes[27]
+	mi := &file_fsm_command_command_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2480,7 +2713,7 @@ func (x *Response) String() string {
 func (*Response) ProtoMessage() {}
 
 func (x *Response) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_command_command_proto_msgTypes[27]
+	mi := &file_fsm_command_command_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2493,7 +2726,7 @@ func (x *Response) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Response.ProtoReflect.Descriptor instead.
 func (*Response) Descriptor() ([]byte, []int) {
-	return file_fsm_command_command_proto_rawDescGZIP(), []int{27}
+	return file_fsm_command_command_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *Response) GetStatus() int32 {
@@ -2542,7 +2775,7 @@ type Header struct {
 
 func (x *Header) Reset() {
 	*x = Header{}
-	mi := &file_fsm_command_command_proto_msgTypes[28]
+	mi := &file_fsm_command_command_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2554,7 +2787,7 @@ func (x *Header) String() string {
 func (*Header) ProtoMessage() {}
 
 func (x *Header) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_command_command_proto_msgTypes[28]
+	mi := &file_fsm_command_command_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2567,7 +2800,7 @@ func (x *Header) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Header.ProtoReflect.Descriptor instead.
 func (*Header) Descriptor() ([]byte, []int) {
-	return file_fsm_command_command_proto_rawDescGZIP(), []int{28}
+	return file_fsm_command_command_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *Header) GetName() []byte {
@@ -2595,7 +2828,7 @@ type Frame struct {
 
 func (x *Frame) Reset() {
 	*x = Frame{}
-	mi := &file_fsm_command_command_proto_msgTypes[29]
+	mi := &file_fsm_command_command_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2607,7 +2840,7 @@ func (x *Frame) String() string {
 func (*Frame) ProtoMessage() {}
 
 func (x *Frame) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_command_command_proto_msgTypes[29]
+	mi := &file_fsm_command_command_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2620,7 +2853,7 @@ func (x *Frame) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Frame.ProtoReflect.Descriptor instead.
 func (*Frame) Descriptor() ([]byte, []int) {
-	return file_fsm_command_command_proto_rawDescGZIP(), []int{29}
+	return file_fsm_command_command_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *Frame) GetTerm() uint64 {
@@ -2654,7 +2887,7 @@ type Results struct {
 
 func (x *Results) Reset() {
 	*x = Results{}
-	mi := &file_fsm_command_command_proto_msgTypes[30]
+	mi := &file_fsm_command_command_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2666,7 +2899,7 @@ func (x *Results) String() string {
 func (*Results) ProtoMessage() {}
 
 func (x *Results) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_command_command_proto_msgTypes[30]
+	mi := &file_fsm_command_command_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2679,7 +2912,7 @@ func (x *Results) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Results.ProtoReflect.Descriptor instead.
 func (*Results) Descriptor() ([]byte, []int) {
-	return file_fsm_command_command_proto_rawDescGZIP(), []int{30}
+	return file_fsm_command_command_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *Results) GetResults() []*Result {
@@ -2745,7 +2978,7 @@ type Result struct {
 
 func (x *Result) Reset() {
 	*x = Result{}
-	mi := &file_fsm_command_command_proto_msgTypes[31]
+	mi := &file_fsm_command_command_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2757,7 +2990,7 @@ func (x *Result) String() string {
 func (*Result) ProtoMessage() {}
 
 func (x *Result) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_command_command_proto_msgTypes[31]
+	mi := &file_fsm_command_command_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2770,7 +3003,7 @@ func (x *Result) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Result.ProtoReflect.Descriptor instead.
 func (*Result) Descriptor() ([]byte, []int) {
-	return file_fsm_command_command_proto_rawDescGZIP(), []int{31}
+	return file_fsm_command_command_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *Result) GetOutcome() uint32 {
@@ -2817,7 +3050,7 @@ const file_fsm_command_command_proto_rawDesc = "" +
 	"\aversion\x18\x01 \x01(\rR\aversion\x12\x19\n" +
 	"\bstamp_ms\x18\x02 \x01(\x03R\astampMs\x125\n" +
 	"\bcommands\x18\x03 \x03(\v2\x19.onced.command.v1.CommandR\bcommands\x12\x15\n" +
-	"\x06lag_ms\x18\x04 \x01(\x12R\x05lagMs\"\xbe\b\n" +
+	"\x06lag_ms\x18\x04 \x01(\x12R\x05lagMs\"\xef\b\n" +
 	"\aCommand\x12 \n" +
 	"\fnot_after_ms\x18\x01 \x01(\x03R\n" +
 	"notAfterMs\x125\n" +
@@ -2838,7 +3071,8 @@ const file_fsm_command_command_proto_rawDesc = "" +
 	"\x06import\x18\x10 \x01(\v2\x18.onced.command.v1.ImportH\x00R\x06import\x12E\n" +
 	"\rchange_routes\x18\x11 \x01(\v2\x1e.onced.command.v1.ChangeRoutesH\x00R\fchangeRoutes\x12)\n" +
 	"\x03ask\x18\x12 \x01(\v2\x15.onced.command.v1.AskH\x00R\x03ask\x122\n" +
-	"\x06answer\x18\x13 \x01(\v2\x18.onced.command.v1.AnswerH\x00R\x06answer\x126\n" +
+	"\x06answer\x18\x13 \x01(\v2\x18.onced.command.v1.AnswerH\x00R\x06answer\x12/\n" +
+	"\x05allow\x18\x14 \x01(\v2\x17.onced.command.v1.AllowH\x00R\x05allow\x126\n" +
 	"\bdecision\x18\x0f \x01(\v2\x1a.onced.command.v1.DecisionR\bdecisionB\x06\n" +
 	"\x04kind\"r\n" +
 	"\bDecision\x12$\n" +
@@ -2849,7 +3083,7 @@ const file_fsm_command_command_proto_rawDesc = "" +
 	"\x02ID\x12\x16\n" +
 	"\x06tenant\x18\x01 \x01(\tR\x06tenant\x12\x14\n" +
 	"\x05scope\x18\x02 \x01(\tR\x05scope\x12\x10\n" +
-	"\x03key\x18\x03 \x01(\fR\x03key\"\xbb\x04\n" +
+	"\x03key\x18\x03 \x01(\fR\x03key\"\x97\x05\n" +
 	"\aReserve\x12$\n" +
 	"\x02id\x18\x01 \x01(\v2\x14.onced.command.v1.IDR\x02id\x12 \n" +
 	"\vfingerprint\x18\x02 \x01(\fR\vfingerprint\x12\x14\n" +
@@ -2870,7 +3104,21 @@ const file_fsm_command_command_proto_rawDesc = "" +
 	"\froute_digest\x18\x0f \x01(\tR\vrouteDigest\x120\n" +
 	"\x06lookup\x18\x10 \x01(\v2\x18.onced.command.v1.LookupR\x06lookup\x12\x14\n" +
 	"\x05steps\x18\x11 \x01(\bR\x05steps\x12*\n" +
-	"\x04step\x18\x12 \x01(\v2\x16.onced.command.v1.StepR\x04step\"m\n" +
+	"\x04step\x18\x12 \x01(\v2\x16.onced.command.v1.StepR\x04step\x123\n" +
+	"\asubject\x18\x13 \x01(\v2\x19.onced.command.v1.SubjectR\asubject\x12%\n" +
+	"\x0eobserve_guards\x18\x14 \x01(\bR\robserveGuards\"\xac\x01\n" +
+	"\aSubject\x121\n" +
+	"\x06labels\x18\x01 \x03(\v2\x19.onced.command.v1.SettingR\x06labels\x122\n" +
+	"\bonce_per\x18\x02 \x01(\v2\x17.onced.command.v1.GuardR\aoncePer\x12:\n" +
+	"\rone_at_a_time\x18\x03 \x01(\v2\x17.onced.command.v1.GuardR\n" +
+	"oneAtATime\"Z\n" +
+	"\x05Guard\x12\x14\n" +
+	"\x05label\x18\x01 \x01(\tR\x05label\x12\x12\n" +
+	"\x04name\x18\x02 \x01(\tR\x04name\x12'\n" +
+	"\x0facross_accounts\x18\x03 \x01(\bR\x0eacrossAccounts\"T\n" +
+	"\x05Allow\x12$\n" +
+	"\x02id\x18\x01 \x01(\v2\x14.onced.command.v1.IDR\x02id\x12%\n" +
+	"\x0eexpected_token\x18\x02 \x01(\x04R\rexpectedToken\"m\n" +
 	"\x06Lookup\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x18\n" +
 	"\aaccount\x18\x02 \x01(\tR\aaccount\x12\x1d\n" +
@@ -2969,7 +3217,7 @@ const file_fsm_command_command_proto_rawDesc = "" +
 	"\rextend_expiry\x18\r \x01(\bR\fextendExpiry\"Q\n" +
 	"\x06Import\x12,\n" +
 	"\x05items\x18\x01 \x03(\v2\x16.onced.command.v1.ItemR\x05items\x12\x19\n" +
-	"\bmax_keys\x18\x02 \x01(\x03R\amaxKeys\"\xc1\x04\n" +
+	"\bmax_keys\x18\x02 \x01(\x03R\amaxKeys\"\xac\x05\n" +
 	"\x04Item\x12$\n" +
 	"\x02id\x18\x01 \x01(\v2\x14.onced.command.v1.IDR\x02id\x12\x18\n" +
 	"\aunknown\x18\x02 \x01(\bR\aunknown\x126\n" +
@@ -2990,7 +3238,10 @@ const file_fsm_command_command_proto_rawDesc = "" +
 	"\x0eunknown_reason\x18\x10 \x01(\tR\runknownReason\x12\x1e\n" +
 	"\n" +
 	"checkpoint\x18\x11 \x01(\fR\n" +
-	"checkpoint\"\xd8\x01\n" +
+	"checkpoint\x123\n" +
+	"\asubject\x18\x12 \x01(\v2\x19.onced.command.v1.SubjectR\asubject\x12\x1a\n" +
+	"\bdeclined\x18\x13 \x01(\bR\bdeclined\x12\x18\n" +
+	"\aallowed\x18\x14 \x01(\bR\aallowed\"\xd8\x01\n" +
 	"\fChangeRoutes\x12/\n" +
 	"\x06claims\x18\x01 \x03(\v2\x17.onced.command.v1.ClaimR\x06claims\x12\"\n" +
 	"\rhas_live_keys\x18\x02 \x03(\tR\vhasLiveKeys\x12\x16\n" +
@@ -3066,7 +3317,7 @@ func file_fsm_command_command_proto_rawDescGZIP() []byte {
 }
 
 var file_fsm_command_command_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_fsm_command_command_proto_msgTypes = make([]protoimpl.MessageInfo, 32)
+var file_fsm_command_command_proto_msgTypes = make([]protoimpl.MessageInfo, 35)
 var file_fsm_command_command_proto_goTypes = []any{
 	(ProposalStatus)(0),     // 0: onced.command.v1.ProposalStatus
 	(*Entry)(nil),           // 1: onced.command.v1.Entry
@@ -3074,84 +3325,94 @@ var file_fsm_command_command_proto_goTypes = []any{
 	(*Decision)(nil),        // 3: onced.command.v1.Decision
 	(*ID)(nil),              // 4: onced.command.v1.ID
 	(*Reserve)(nil),         // 5: onced.command.v1.Reserve
-	(*Lookup)(nil),          // 6: onced.command.v1.Lookup
-	(*Step)(nil),            // 7: onced.command.v1.Step
-	(*Ask)(nil),             // 8: onced.command.v1.Ask
-	(*Answer)(nil),          // 9: onced.command.v1.Answer
-	(*Complete)(nil),        // 10: onced.command.v1.Complete
-	(*Release)(nil),         // 11: onced.command.v1.Release
-	(*Cancel)(nil),          // 12: onced.command.v1.Cancel
-	(*Renew)(nil),           // 13: onced.command.v1.Renew
-	(*Resolve)(nil),         // 14: onced.command.v1.Resolve
-	(*Forget)(nil),          // 15: onced.command.v1.Forget
-	(*Expire)(nil),          // 16: onced.command.v1.Expire
-	(*ChecksumMark)(nil),    // 17: onced.command.v1.ChecksumMark
-	(*ChecksumVerdict)(nil), // 18: onced.command.v1.ChecksumVerdict
-	(*InitCluster)(nil),     // 19: onced.command.v1.InitCluster
-	(*Tick)(nil),            // 20: onced.command.v1.Tick
-	(*WriteValues)(nil),     // 21: onced.command.v1.WriteValues
-	(*ValueWrite)(nil),      // 22: onced.command.v1.ValueWrite
-	(*Import)(nil),          // 23: onced.command.v1.Import
-	(*Item)(nil),            // 24: onced.command.v1.Item
-	(*ChangeRoutes)(nil),    // 25: onced.command.v1.ChangeRoutes
-	(*Claim)(nil),           // 26: onced.command.v1.Claim
-	(*Setting)(nil),         // 27: onced.command.v1.Setting
-	(*Response)(nil),        // 28: onced.command.v1.Response
-	(*Header)(nil),          // 29: onced.command.v1.Header
-	(*Frame)(nil),           // 30: onced.command.v1.Frame
-	(*Results)(nil),         // 31: onced.command.v1.Results
-	(*Result)(nil),          // 32: onced.command.v1.Result
+	(*Subject)(nil),         // 6: onced.command.v1.Subject
+	(*Guard)(nil),           // 7: onced.command.v1.Guard
+	(*Allow)(nil),           // 8: onced.command.v1.Allow
+	(*Lookup)(nil),          // 9: onced.command.v1.Lookup
+	(*Step)(nil),            // 10: onced.command.v1.Step
+	(*Ask)(nil),             // 11: onced.command.v1.Ask
+	(*Answer)(nil),          // 12: onced.command.v1.Answer
+	(*Complete)(nil),        // 13: onced.command.v1.Complete
+	(*Release)(nil),         // 14: onced.command.v1.Release
+	(*Cancel)(nil),          // 15: onced.command.v1.Cancel
+	(*Renew)(nil),           // 16: onced.command.v1.Renew
+	(*Resolve)(nil),         // 17: onced.command.v1.Resolve
+	(*Forget)(nil),          // 18: onced.command.v1.Forget
+	(*Expire)(nil),          // 19: onced.command.v1.Expire
+	(*ChecksumMark)(nil),    // 20: onced.command.v1.ChecksumMark
+	(*ChecksumVerdict)(nil), // 21: onced.command.v1.ChecksumVerdict
+	(*InitCluster)(nil),     // 22: onced.command.v1.InitCluster
+	(*Tick)(nil),            // 23: onced.command.v1.Tick
+	(*WriteValues)(nil),     // 24: onced.command.v1.WriteValues
+	(*ValueWrite)(nil),      // 25: onced.command.v1.ValueWrite
+	(*Import)(nil),          // 26: onced.command.v1.Import
+	(*Item)(nil),            // 27: onced.command.v1.Item
+	(*ChangeRoutes)(nil),    // 28: onced.command.v1.ChangeRoutes
+	(*Claim)(nil),           // 29: onced.command.v1.Claim
+	(*Setting)(nil),         // 30: onced.command.v1.Setting
+	(*Response)(nil),        // 31: onced.command.v1.Response
+	(*Header)(nil),          // 32: onced.command.v1.Header
+	(*Frame)(nil),           // 33: onced.command.v1.Frame
+	(*Results)(nil),         // 34: onced.command.v1.Results
+	(*Result)(nil),          // 35: onced.command.v1.Result
 }
 var file_fsm_command_command_proto_depIdxs = []int32{
 	2,  // 0: onced.command.v1.Entry.commands:type_name -> onced.command.v1.Command
 	5,  // 1: onced.command.v1.Command.reserve:type_name -> onced.command.v1.Reserve
-	10, // 2: onced.command.v1.Command.complete:type_name -> onced.command.v1.Complete
-	11, // 3: onced.command.v1.Command.release:type_name -> onced.command.v1.Release
-	12, // 4: onced.command.v1.Command.cancel:type_name -> onced.command.v1.Cancel
-	13, // 5: onced.command.v1.Command.renew:type_name -> onced.command.v1.Renew
-	14, // 6: onced.command.v1.Command.resolve:type_name -> onced.command.v1.Resolve
-	15, // 7: onced.command.v1.Command.forget:type_name -> onced.command.v1.Forget
-	16, // 8: onced.command.v1.Command.expire:type_name -> onced.command.v1.Expire
-	17, // 9: onced.command.v1.Command.checksum_mark:type_name -> onced.command.v1.ChecksumMark
-	18, // 10: onced.command.v1.Command.checksum_verdict:type_name -> onced.command.v1.ChecksumVerdict
-	19, // 11: onced.command.v1.Command.init_cluster:type_name -> onced.command.v1.InitCluster
-	20, // 12: onced.command.v1.Command.tick:type_name -> onced.command.v1.Tick
-	21, // 13: onced.command.v1.Command.write_values:type_name -> onced.command.v1.WriteValues
-	23, // 14: onced.command.v1.Command.import:type_name -> onced.command.v1.Import
-	25, // 15: onced.command.v1.Command.change_routes:type_name -> onced.command.v1.ChangeRoutes
-	8,  // 16: onced.command.v1.Command.ask:type_name -> onced.command.v1.Ask
-	9,  // 17: onced.command.v1.Command.answer:type_name -> onced.command.v1.Answer
-	3,  // 18: onced.command.v1.Command.decision:type_name -> onced.command.v1.Decision
-	4,  // 19: onced.command.v1.Decision.id:type_name -> onced.command.v1.ID
-	4,  // 20: onced.command.v1.Reserve.id:type_name -> onced.command.v1.ID
-	6,  // 21: onced.command.v1.Reserve.lookup:type_name -> onced.command.v1.Lookup
-	7,  // 22: onced.command.v1.Reserve.step:type_name -> onced.command.v1.Step
-	4,  // 23: onced.command.v1.Ask.id:type_name -> onced.command.v1.ID
-	4,  // 24: onced.command.v1.Answer.id:type_name -> onced.command.v1.ID
-	28, // 25: onced.command.v1.Answer.response:type_name -> onced.command.v1.Response
-	4,  // 26: onced.command.v1.Complete.id:type_name -> onced.command.v1.ID
-	28, // 27: onced.command.v1.Complete.response:type_name -> onced.command.v1.Response
-	4,  // 28: onced.command.v1.Release.id:type_name -> onced.command.v1.ID
-	4,  // 29: onced.command.v1.Cancel.id:type_name -> onced.command.v1.ID
-	4,  // 30: onced.command.v1.Renew.id:type_name -> onced.command.v1.ID
-	4,  // 31: onced.command.v1.Resolve.id:type_name -> onced.command.v1.ID
-	28, // 32: onced.command.v1.Resolve.response:type_name -> onced.command.v1.Response
-	4,  // 33: onced.command.v1.Forget.id:type_name -> onced.command.v1.ID
-	22, // 34: onced.command.v1.WriteValues.writes:type_name -> onced.command.v1.ValueWrite
-	24, // 35: onced.command.v1.Import.items:type_name -> onced.command.v1.Item
-	4,  // 36: onced.command.v1.Item.id:type_name -> onced.command.v1.ID
-	28, // 37: onced.command.v1.Item.response:type_name -> onced.command.v1.Response
-	26, // 38: onced.command.v1.ChangeRoutes.claims:type_name -> onced.command.v1.Claim
-	27, // 39: onced.command.v1.Claim.settings:type_name -> onced.command.v1.Setting
-	29, // 40: onced.command.v1.Response.headers:type_name -> onced.command.v1.Header
-	2,  // 41: onced.command.v1.Frame.commands:type_name -> onced.command.v1.Command
-	32, // 42: onced.command.v1.Results.results:type_name -> onced.command.v1.Result
-	0,  // 43: onced.command.v1.Result.status:type_name -> onced.command.v1.ProposalStatus
-	44, // [44:44] is the sub-list for method output_type
-	44, // [44:44] is the sub-list for method input_type
-	44, // [44:44] is the sub-list for extension type_name
-	44, // [44:44] is the sub-list for extension extendee
-	0,  // [0:44] is the sub-list for field type_name
+	13, // 2: onced.command.v1.Command.complete:type_name -> onced.command.v1.Complete
+	14, // 3: onced.command.v1.Command.release:type_name -> onced.command.v1.Release
+	15, // 4: onced.command.v1.Command.cancel:type_name -> onced.command.v1.Cancel
+	16, // 5: onced.command.v1.Command.renew:type_name -> onced.command.v1.Renew
+	17, // 6: onced.command.v1.Command.resolve:type_name -> onced.command.v1.Resolve
+	18, // 7: onced.command.v1.Command.forget:type_name -> onced.command.v1.Forget
+	19, // 8: onced.command.v1.Command.expire:type_name -> onced.command.v1.Expire
+	20, // 9: onced.command.v1.Command.checksum_mark:type_name -> onced.command.v1.ChecksumMark
+	21, // 10: onced.command.v1.Command.checksum_verdict:type_name -> onced.command.v1.ChecksumVerdict
+	22, // 11: onced.command.v1.Command.init_cluster:type_name -> onced.command.v1.InitCluster
+	23, // 12: onced.command.v1.Command.tick:type_name -> onced.command.v1.Tick
+	24, // 13: onced.command.v1.Command.write_values:type_name -> onced.command.v1.WriteValues
+	26, // 14: onced.command.v1.Command.import:type_name -> onced.command.v1.Import
+	28, // 15: onced.command.v1.Command.change_routes:type_name -> onced.command.v1.ChangeRoutes
+	11, // 16: onced.command.v1.Command.ask:type_name -> onced.command.v1.Ask
+	12, // 17: onced.command.v1.Command.answer:type_name -> onced.command.v1.Answer
+	8,  // 18: onced.command.v1.Command.allow:type_name -> onced.command.v1.Allow
+	3,  // 19: onced.command.v1.Command.decision:type_name -> onced.command.v1.Decision
+	4,  // 20: onced.command.v1.Decision.id:type_name -> onced.command.v1.ID
+	4,  // 21: onced.command.v1.Reserve.id:type_name -> onced.command.v1.ID
+	9,  // 22: onced.command.v1.Reserve.lookup:type_name -> onced.command.v1.Lookup
+	10, // 23: onced.command.v1.Reserve.step:type_name -> onced.command.v1.Step
+	6,  // 24: onced.command.v1.Reserve.subject:type_name -> onced.command.v1.Subject
+	30, // 25: onced.command.v1.Subject.labels:type_name -> onced.command.v1.Setting
+	7,  // 26: onced.command.v1.Subject.once_per:type_name -> onced.command.v1.Guard
+	7,  // 27: onced.command.v1.Subject.one_at_a_time:type_name -> onced.command.v1.Guard
+	4,  // 28: onced.command.v1.Allow.id:type_name -> onced.command.v1.ID
+	4,  // 29: onced.command.v1.Ask.id:type_name -> onced.command.v1.ID
+	4,  // 30: onced.command.v1.Answer.id:type_name -> onced.command.v1.ID
+	31, // 31: onced.command.v1.Answer.response:type_name -> onced.command.v1.Response
+	4,  // 32: onced.command.v1.Complete.id:type_name -> onced.command.v1.ID
+	31, // 33: onced.command.v1.Complete.response:type_name -> onced.command.v1.Response
+	4,  // 34: onced.command.v1.Release.id:type_name -> onced.command.v1.ID
+	4,  // 35: onced.command.v1.Cancel.id:type_name -> onced.command.v1.ID
+	4,  // 36: onced.command.v1.Renew.id:type_name -> onced.command.v1.ID
+	4,  // 37: onced.command.v1.Resolve.id:type_name -> onced.command.v1.ID
+	31, // 38: onced.command.v1.Resolve.response:type_name -> onced.command.v1.Response
+	4,  // 39: onced.command.v1.Forget.id:type_name -> onced.command.v1.ID
+	25, // 40: onced.command.v1.WriteValues.writes:type_name -> onced.command.v1.ValueWrite
+	27, // 41: onced.command.v1.Import.items:type_name -> onced.command.v1.Item
+	4,  // 42: onced.command.v1.Item.id:type_name -> onced.command.v1.ID
+	31, // 43: onced.command.v1.Item.response:type_name -> onced.command.v1.Response
+	6,  // 44: onced.command.v1.Item.subject:type_name -> onced.command.v1.Subject
+	29, // 45: onced.command.v1.ChangeRoutes.claims:type_name -> onced.command.v1.Claim
+	30, // 46: onced.command.v1.Claim.settings:type_name -> onced.command.v1.Setting
+	32, // 47: onced.command.v1.Response.headers:type_name -> onced.command.v1.Header
+	2,  // 48: onced.command.v1.Frame.commands:type_name -> onced.command.v1.Command
+	35, // 49: onced.command.v1.Results.results:type_name -> onced.command.v1.Result
+	0,  // 50: onced.command.v1.Result.status:type_name -> onced.command.v1.ProposalStatus
+	51, // [51:51] is the sub-list for method output_type
+	51, // [51:51] is the sub-list for method input_type
+	51, // [51:51] is the sub-list for extension type_name
+	51, // [51:51] is the sub-list for extension extendee
+	0,  // [0:51] is the sub-list for field type_name
 }
 
 func init() { file_fsm_command_command_proto_init() }
@@ -3177,6 +3438,7 @@ func file_fsm_command_command_proto_init() {
 		(*Command_ChangeRoutes)(nil),
 		(*Command_Ask)(nil),
 		(*Command_Answer)(nil),
+		(*Command_Allow)(nil),
 	}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
@@ -3184,7 +3446,7 @@ func file_fsm_command_command_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_fsm_command_command_proto_rawDesc), len(file_fsm_command_command_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   32,
+			NumMessages:   35,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

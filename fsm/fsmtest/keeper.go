@@ -30,6 +30,7 @@ type Keeper struct {
 var (
 	_ onced.Keeper = (*Keeper)(nil)
 	_ onced.Values = (*Keeper)(nil)
+	_ onced.Guards = (*Keeper)(nil)
 )
 
 // NewKeeper returns an empty Keeper that uses now as the cluster's clock.
@@ -94,8 +95,11 @@ func (k *Keeper) Reserve(ctx context.Context, r onced.ReserveRequest) (onced.Res
 		if !mustWait(result) || left <= 0 {
 			return fsm.ReserveResult(r.ID, result)
 		}
-		if result.Outcome == fsm.OutcomeInProgress {
+		switch result.Outcome {
+		case fsm.OutcomeInProgress, fsm.OutcomeGuardRunning:
 			left = min(left, time.Duration(result.Row.LeaseUntil-result.Now)*time.Millisecond)
+		case fsm.OutcomeGuardUnknown:
+			left = min(left, time.Second)
 		}
 		wait(ctx, changed, left)
 	}
@@ -103,7 +107,8 @@ func (k *Keeper) Reserve(ctx context.Context, r onced.ReserveRequest) (onced.Res
 
 // mustWait reports whether a reserve was refused because someone else is at work.
 func mustWait(r fsm.Result) bool {
-	return r.Outcome == fsm.OutcomeInProgress || r.Outcome == fsm.OutcomeLookingUp
+	return r.Outcome == fsm.OutcomeInProgress || r.Outcome == fsm.OutcomeLookingUp || r.Outcome == fsm.OutcomeGuardRunning ||
+		r.Outcome == fsm.OutcomeGuardUnknown && fsm.ProblemOf(onced.ID{}, r).Advice() == onced.RetrySameKey
 }
 
 // wait returns when the table changes, or after d.
@@ -145,6 +150,14 @@ func (k *Keeper) Resolve(ctx context.Context, r onced.ResolveRequest) (onced.Rec
 func (k *Keeper) Forget(ctx context.Context, r onced.ForgetRequest) error {
 	_, err := k.write(ctx, r.ID, r.Validate(), fsm.ForgetCommand(r, k.currentToken(r.ID)))
 	return err
+}
+
+// Allow implements onced.Guards.
+func (k *Keeper) Allow(ctx context.Context, r onced.AllowRequest) (onced.Record, error) {
+	if r.Token == 0 {
+		r.Token = k.currentToken(r.ID)
+	}
+	return k.write(ctx, r.ID, r.Validate(), fsm.AllowCommand(r))
 }
 
 // write applies c unless the request is invalid.
@@ -204,6 +217,9 @@ func (k *Keeper) List(_ context.Context, r onced.ListRequest) (onced.ListResult,
 	if err != nil {
 		return onced.ListResult{}, onced.Problemf(onced.CodeInvalidRequest, "the cursor is invalid")
 	}
+	if err := r.ValidateLabel(); err != nil {
+		return onced.ListResult{}, err
+	}
 	if r.Limit == 0 {
 		r.Limit = onced.DefaultListLimit
 	}
@@ -221,7 +237,8 @@ func (k *Keeper) List(_ context.Context, r onced.ListRequest) (onced.ListResult,
 			continue
 		}
 		rec := fsm.RecordOf(id, k.table.rows[id], int64(k.now()))
-		if rec.State == onced.StateAbsent || r.State != onced.StateAbsent && r.State != rec.State || r.Unfinished && !rec.Unfinished {
+		if rec.State == onced.StateAbsent || r.State != onced.StateAbsent && r.State != rec.State || r.Unfinished && !rec.Unfinished ||
+			r.LabelValue != "" && !rec.Subject.HasLabel(r.Label, r.LabelValue) || r.Account != "" && !onced.IsTenantOf(id.Tenant, r.Account) {
 			continue
 		}
 		if len(page.Records) == r.Limit {
@@ -230,6 +247,9 @@ func (k *Keeper) List(_ context.Context, r onced.ListRequest) (onced.ListResult,
 		}
 		page.Records = append(page.Records, rec)
 		last = position
+	}
+	if r.LabelValue != "" {
+		onced.MarkRepeats(page.Records, r.LabelValue)
 	}
 	return page, nil
 }

@@ -106,8 +106,10 @@ func describe(err error) string {
 func fieldNames(t reflect.Type) []string {
 	var names []string
 	for _, field := range reflect.VisibleFields(t) {
-		if name, _, _ := strings.Cut(field.Tag.Get("json"), ","); name != "" {
+		if name, option, _ := strings.Cut(field.Tag.Get("json"), ","); name != "" {
 			names = append(names, name)
+		} else if option == "embed" && field.Type == reflect.TypeFor[subjectBody]() {
+			names = append(names, fieldNames(field.Type)...)
 		}
 	}
 	return names

@@ -1,11 +1,13 @@
 package wire
 
 import (
+	"cmp"
 	"time"
 
 	"github.com/go-json-experiment/json/jsontext"
 
 	"github.com/onced/onced"
+	"github.com/onced/onced/internal/derived"
 )
 
 type reserveBody struct {
@@ -25,13 +27,15 @@ type reserveBody struct {
 	Lookup      *onced.Lookup    `json:"lookup,omitzero"`
 	Steps       bool             `json:"steps,omitzero"`
 	Step        *onced.Step      `json:"step,omitzero"`
+	Subject     subjectBody      `json:",embed"`
+	Observe     bool             `json:"observe_guards,omitzero"`
 }
 
 // EncodeReserve returns the body of a reserve call.
 func EncodeReserve(r onced.ReserveRequest) []byte {
 	return encode(reserveBody{&r.Fingerprint, r.Owner, positiveDuration(r.Lease), positiveDuration(r.Retention),
 		duration(r.Tombstone), onLapse(r.OnLapse), duration(r.Wait), token(r.Takeover), r.Route, r.Request, r.Service,
-		duration(r.Timeout), duration(r.ProbeAfter), r.Lookup, r.Steps, r.Step})
+		duration(r.Timeout), duration(r.ProbeAfter), r.Lookup, r.Steps, r.Step, newSubject(r.Subject), r.ObserveGuards && r.Subject.IsGuarded()})
 }
 
 // DecodeReserve decodes the body of a reserve call for id.
@@ -51,8 +55,9 @@ func (b reserveBody) request(id onced.ID) (onced.ReserveRequest, error) {
 		Retention: time.Duration(b.Retention), Tombstone: time.Duration(b.Tombstone), OnLapse: onced.OnLapse(b.OnLapse),
 		Wait: time.Duration(b.Wait), Takeover: onced.Token(b.Takeover),
 		Route: b.Route, Request: b.Request, Service: b.Service,
-		Timeout: time.Duration(b.Timeout), ProbeAfter: time.Duration(b.ProbeAfter), Lookup: b.Lookup, Steps: b.Steps, Step: b.Step}
-	return r, r.WithDefaults().Validate()
+		Timeout: time.Duration(b.Timeout), ProbeAfter: time.Duration(b.ProbeAfter), Lookup: b.Lookup, Steps: b.Steps, Step: b.Step,
+		Subject: b.Subject.subject(), ObserveGuards: b.Observe}
+	return r, cmp.Or(r.WithDefaults().Validate(), derived.CheckGuards(r.Subject))
 }
 
 type completeBody struct {

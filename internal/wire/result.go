@@ -46,6 +46,12 @@ type recordDetails struct {
 	Steps             []string        `json:"steps,omitempty"`
 	Unfinished        bool            `json:"unfinished,omitzero"`
 	Attempts          []onced.Attempt `json:"attempts,omitempty"`
+	Subject           subjectBody     `json:",embed"`
+	Declined          bool            `json:"declined,omitzero"`
+	Allowed           bool            `json:"allowed,omitzero"`
+	Blocks            bool            `json:"blocks,omitzero"` // follows from the other fields
+	WouldRefuse       onced.Code      `json:"would_refuse,omitzero"`
+	Repeats           *repeatBody     `json:"repeats,omitzero"`
 }
 
 func newRecord(r onced.Record) *recordBody {
@@ -58,7 +64,8 @@ func newRecord(r onced.Record) *recordBody {
 		b.Details = &recordDetails{r.Fingerprint, r.Attempt, uint64(r.Token), r.Owner, r.Route, r.Request, r.Service, r.Imported,
 			duration(r.Timeout), duration(r.ProbeAfter), onLapse(r.OnLapse), r.CreatedAt,
 			lease, r.LeaseExpiresAt, r.ReportedUnknownAt, r.UnknownReason, protect.MayRunUntil(r), r.GapQuietAt, r.CompletedAt, r.ExpiresAt, newResponse(r.Response),
-			r.Lookup, r.Step, r.Steps, r.Unfinished, r.Attempts}
+			r.Lookup, r.Step, r.Steps, r.Unfinished, r.Attempts,
+			newSubject(r.Subject), r.Declined, r.Allowed, r.Blocks(), r.WouldRefuse, newRepeat(r.Repeats)}
 	}
 	return b
 }
@@ -79,6 +86,7 @@ func (b *recordBody) record() (onced.Record, error) {
 	r.ReportedUnknownAt, r.Imported, r.GapQuietAt = d.ReportedUnknownAt, d.Imported, d.GapQuietAt
 	r.CompletedAt, r.ExpiresAt = d.CompletedAt, d.ExpiresAt
 	r.Lookup, r.Step, r.Steps, r.Unfinished, r.Attempts = d.Lookup, d.Step, d.Steps, d.Unfinished, d.Attempts
+	r.Subject, r.Declined, r.Allowed, r.WouldRefuse, r.Repeats = d.Subject.subject(), d.Declined, d.Allowed, d.WouldRefuse, d.Repeats.repeat()
 	var err error
 	r.Response, err = d.Response.response()
 	return r, err
@@ -157,6 +165,7 @@ type reservation struct {
 	Checkpoint     jsontext.Value `json:"checkpoint,omitzero"`
 	GapQuietAt     onced.Instant  `json:"gap_quiet_at,omitzero"`
 	StepSeed       string         `json:"step_seed,omitzero"`
+	WouldRefuse    onced.Code     `json:"would_refuse,omitzero"`
 }
 
 type replay struct {
@@ -178,7 +187,7 @@ func EncodeReserveResult(r onced.ReserveResult) []byte {
 	}
 	return encode(reserveResult{Outcome: "reserved", Reservation: &reservation{
 		r.Repeated, string(record.Key), token(record.Token), record.Owner, record.Attempt, duration(record.Lease),
-		record.LeaseExpiresAt, record.Checkpoint, record.GapQuietAt, r.StepSeed,
+		record.LeaseExpiresAt, record.Checkpoint, record.GapQuietAt, r.StepSeed, record.WouldRefuse,
 	}})
 }
 
@@ -196,7 +205,7 @@ func DecodeReserveResult(data []byte, id onced.ID) (onced.ReserveResult, error) 
 		r := b.Reservation
 		return onced.ReserveResult{Repeated: r.Repeated, StepSeed: r.StepSeed, Record: onced.Record{ID: id, State: onced.StateInProgress,
 			Token: onced.Token(r.Token), Owner: r.Owner, Attempt: r.Attempt, Lease: time.Duration(r.Lease),
-			LeaseExpiresAt: r.LeaseExpiresAt, Checkpoint: r.Checkpoint, GapQuietAt: r.GapQuietAt}}, nil
+			LeaseExpiresAt: r.LeaseExpiresAt, Checkpoint: r.Checkpoint, GapQuietAt: r.GapQuietAt, WouldRefuse: r.WouldRefuse}}, nil
 	case b.Outcome == "replayed" && b.Replay != nil && b.Replay.Response != nil:
 		response, err := b.Replay.Response.response()
 		return onced.ReserveResult{Replayed: true, Record: onced.Record{ID: id, State: onced.StateCompleted, Response: response,

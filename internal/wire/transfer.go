@@ -32,6 +32,9 @@ type itemBody struct {
 	UnknownReason string           `json:"unknown_reason,omitzero"`
 	Checkpoint    jsontext.Value   `json:"checkpoint,omitzero"`
 	Response      *responseBody    `json:"response,omitzero"`
+	Subject       subjectBody      `json:",embed"`
+	Declined      bool             `json:"declined,omitzero"`
+	Allowed       bool             `json:"allowed,omitzero"`
 	Value         *string          `json:"value,omitzero"`
 	ValueBase64   []byte           `json:"value_base64,omitzero"`
 }
@@ -61,6 +64,7 @@ func newItem(i onced.Item) itemBody {
 		CreatedAt: eventTime{i.CreatedAt}, CompletedAt: eventTime{i.CompletedAt}, ExpiresAt: expiryTime{i.ExpiresAt},
 		Retention: positiveDuration(i.Retention), Tombstone: duration(i.Tombstone),
 		UnknownReason: i.UnknownReason, Checkpoint: i.Checkpoint, Response: newResponse(i.Response),
+		Subject: newSubject(i.Subject), Declined: i.Declined, Allowed: i.Allowed,
 	}
 	b.Key, b.KeyBase64 = textOrBytes(string(i.Key))
 	if i.Value != nil {
@@ -113,6 +117,7 @@ func (b *itemBody) item() (onced.Item, error) {
 		Retention: time.Duration(b.Retention), Tombstone: time.Duration(b.Tombstone),
 		Fingerprint: b.Fingerprint, Attempt: b.Attempt, Route: b.Route, Request: b.Request,
 		UnknownReason: b.UnknownReason, Checkpoint: b.Checkpoint, Response: response,
+		Subject: b.Subject.subject(), Declined: b.Declined, Allowed: b.Allowed,
 	}, err
 }
 

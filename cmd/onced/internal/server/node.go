@@ -40,6 +40,7 @@ type node interface {
 	onced.Searcher
 	onced.History
 	onced.Lookups
+	onced.Guards
 	onced.Transfer
 	httpapi.Admin
 	Routes() onced.RouteTable
@@ -228,6 +229,7 @@ func (s *nodeServer) openHandlers() error {
 			ImportMaxKeys:    int64(s.settings.TenantMaxKeys),
 			History:          s.node,
 			Lookups:          s.node,
+			Guards:           s.node,
 			Routes:           s.node.Routes(),
 			Reporter:         &s.reports,
 			Metrics:          s.metrics,

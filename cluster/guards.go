@@ -1,0 +1,33 @@
+package cluster
+
+import (
+	"context"
+
+	"github.com/onced/onced"
+	"github.com/onced/onced/fsm"
+)
+
+var _ onced.Guards = (*Node)(nil)
+
+// awaitGuardLevel returns a problem unless the cluster supports labels and guards, or does so in a moment.
+func (n *Node) awaitGuardLevel(ctx context.Context) error {
+	return n.awaitLevel(ctx, fsm.GuardLevel, "an operation with labels or a guard")
+}
+
+// Allow implements onced.Guards.
+func (n *Node) Allow(ctx context.Context, r onced.AllowRequest) (onced.Record, error) {
+	if err := r.Validate(); err != nil {
+		return onced.Record{}, err
+	}
+	if err := n.awaitGuardLevel(ctx); err != nil {
+		return onced.Record{}, err
+	}
+	if r.Token == 0 {
+		found, err := n.Get(ctx, onced.GetRequest{ID: r.ID})
+		if err != nil {
+			return onced.Record{}, err
+		}
+		r.Token = found.Token
+	}
+	return n.submitForRecord(ctx, r.ID, fsm.AllowCommand(r))
+}

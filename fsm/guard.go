@@ -1,0 +1,149 @@
+package fsm
+
+import (
+	"github.com/onced/onced"
+	"github.com/onced/onced/fsm/command"
+)
+
+// This file implements spec §3.16: when a guard refuses a key. guardrow.go keeps the records that it has to look at.
+
+// GuardLevel is the feature level from which rows have labels and guards.
+const GuardLevel = 7
+
+// Standing is what guards need to know about a record, apart from its state.
+type Standing struct {
+	Declined bool // see onced.Record
+	Allowed  bool
+	// RanOutsideSteps keeps Row.EarlierMayHaveRun from before the first step, which sets that in any case.
+	RanOutsideSteps bool
+	Overrode        Outcome // the refusal that the reserve has ignored, or 0
+}
+
+// passGuards gives next, a new row that is about to run, its subject. Unless the outcome is OutcomeDone, a guard refuses it.
+func (x executor) passGuards(id onced.ID, next *Row, s *onced.Subject, observe bool) (*Row, Outcome, error) {
+	if s == nil {
+		return nil, OutcomeDone, nil
+	}
+	var worst obstacle
+	for _, g := range s.Guards() {
+		others, err := x.members(GuardID(id.Tenant, s, g), id)
+		if err != nil {
+			return nil, 0, err
+		}
+		for _, other := range others {
+			if outcome := other.refusal(x.now, g == s.OncePer); outcome > worst.outcome {
+				worst = obstacle{other, g, outcome}
+			}
+		}
+	}
+	if worst.outcome != 0 && !observe {
+		return x.refuse(worst)
+	}
+	e := next.edit()
+	e.Subject, e.Standing.Overrode = s, worst.outcome
+	return nil, OutcomeDone, nil
+}
+
+// passGuardsAgain is passGuards for next, which takes over from old. An operation that may have had an effect can always
+// continue under its guards, or two of them could block each other for good.
+func (x executor) passGuardsAgain(id onced.ID, old, next *Row, s *onced.Subject, c *command.Reserve) (*Row, Outcome, error) {
+	if !old.subject().IsGuarded() {
+		if s != nil && old.subject() == nil {
+			next.edit().Standing.RanOutsideSteps = old.hasSteps() // Without a subject, nothing has recorded that.
+		}
+		return x.passGuards(id, next, s, c.ObserveGuards)
+	}
+	idle, err := x.isIdle(id, old)
+	if err != nil || !idle && next.EarlierMayHaveRun {
+		return nil, OutcomeDone, err
+	}
+	return x.passGuards(id, next, old.subject(), c.ObserveGuards)
+}
+
+// obstacle is a record for which a guard refuses another key.
+type obstacle struct {
+	member
+	guard   onced.Guard
+	outcome Outcome
+}
+
+// refusal returns the outcome of another key's reserve, or 0 if the member does not stop it. The larger the outcome, the less
+// there is to wait for.
+func (m member) refusal(now int64, once bool) Outcome {
+	switch {
+	case m.idle:
+		return 0
+	case m.row.Settled() && once:
+		return OutcomeGuardDone
+	case m.row.Settled():
+		return 0
+	case m.row.Phase == PhaseUnknown || m.row.LeaseExpired(now):
+		return OutcomeGuardUnknown
+	}
+	return OutcomeGuardRunning
+}
+
+// refuse returns the result for an obstacle. If a service can look that up, it makes the lookup due.
+func (x executor) refuse(o obstacle) (*Row, Outcome, error) {
+	e := o.row.extra()
+	beingAsked := e.Asked.Token != 0 && x.now < e.Asked.Until
+	if o.outcome == OutcomeGuardUnknown && e.Lookup != nil && !e.Asked.Wanted && !beingAsked {
+		wanted := *o.row
+		wanted.edit().Asked.Wanted = true
+		x.PutRow(o.id, o.row, &wanted)
+	}
+	shown := *x.Meta().InGap(o.row)
+	shown.edit().Subject = &onced.Subject{OncePer: o.guard}
+	return &shown, o.outcome, nil
+}
+
+// judge marks next, which is old with a response, as declined if nothing that old has done can have had an effect.
+func (x executor) judge(id onced.ID, old, next *Row, response *command.Response) error {
+	if old.subject() == nil && (old.extra().Step == nil || x.Meta().FeatureLevel() < GuardLevel) {
+		return nil
+	}
+	r := onced.Response{Status: int(response.Status)}
+	for _, h := range response.Headers {
+		if len(h.Name) == len(onced.OutcomeHeader) {
+			r.Headers = append(r.Headers, onced.Header{Name: string(h.Name), Value: string(h.Value)})
+		}
+	}
+	if !r.Declines() {
+		return nil
+	}
+	ran, err := x.mayHaveHadEffect(id, old)
+	next.edit().Standing.Declined = !ran
+	return err
+}
+
+// mayHaveHadEffect reports whether an earlier attempt or a step of an operation may have had an effect.
+func (x executor) mayHaveHadEffect(id onced.ID, op *Row) (bool, error) {
+	if op.Imported || op.extra().Standing.RanOutsideSteps { // An export does not have the attempts.
+		return true, nil
+	}
+	if op.extra().Resumable {
+		if ran, err := x.ranBeforeGap(id, op); ran || err != nil {
+			return true, err
+		}
+	}
+	for _, s := range op.extra().Steps {
+		step, err := x.find(op.stepID(id, s.Name))
+		if err != nil || step != nil && !step.Extra.declined() {
+			return true, err
+		}
+	}
+	return op.EarlierMayHaveRun && !op.hasSteps(), nil
+}
+
+// declined reports whether the row of e is declined. e can be nil.
+func (e *Extra) declined() bool { return e != nil && e.Standing.Declined }
+
+// isIdle reports whether a row is an operation with steps that has stopped before it had any effect. It blocks nothing,
+// because it can have none without another reserve.
+func (x executor) isIdle(id onced.ID, row *Row) (bool, error) {
+	if !row.extra().Resumable || !row.LeaseExpired(x.now) {
+		return false, nil
+	}
+	ran, err := x.mayHaveHadEffect(id, row)
+	return !ran, err
+}

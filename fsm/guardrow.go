@@ -1,0 +1,157 @@
+package fsm
+
+import (
+	"cmp"
+	"slices"
+
+	"github.com/onced/onced"
+)
+
+// Each name and value of a guard has a row, which lists the records that can block another key. Their own rows say whether
+// they do, so a successful completion does not write the guard. The guard's row is deleted with its last member.
+
+// GuardScope is the scope of the rows of guards. No request can name it, because it is not printable.
+const GuardScope = "\x7fguard"
+
+// allAccounts is the tenant of the guards that span accounts. It is not the name of a tenant.
+const allAccounts = "*"
+
+// The limits of a guard's members bound the work of a reserve.
+const (
+	maxSettledMembers = 4  // one is enough to refuse a key; the others matter if an operator deletes that
+	maxOpenMembers    = 64 // only imports and observed operations can be open together
+)
+
+// GuardID returns the ID of the row for the guard g of a subject.
+func GuardID(tenant string, s *onced.Subject, g onced.Guard) onced.ID {
+	if g.AcrossAccounts {
+		tenant = allAccounts
+	}
+	return onced.ID{Tenant: tenant, Scope: GuardScope, Key: onced.Key(s.Digest(g))}
+}
+
+// GuardIDs returns the GuardID of each guard of a subject, which can be nil.
+func GuardIDs(tenant string, s *onced.Subject) (ids []onced.ID) {
+	for _, g := range s.Guards() {
+		ids = append(ids, GuardID(tenant, s, g))
+	}
+	return slices.Compact(ids)
+}
+
+// GuardIDs returns the guards that count the row with this ID, whatever the time. r can be nil.
+func (r *Row) GuardIDs(id onced.ID) []onced.ID {
+	if !r.isCounted() {
+		return nil
+	}
+	return GuardIDs(id.Tenant, r.subject())
+}
+
+// isCounted reports whether the row has a guard that counts it, whatever the time. r can be nil.
+func (r *Row) isCounted() bool {
+	e := r.extra()
+	return e.Subject.IsGuarded() && r.Phase != PhaseFree && !e.Standing.Declined && !e.Standing.Allowed
+}
+
+// member is a record in a guard.
+type member struct {
+	id   onced.ID
+	row  *Row
+	idle bool // see isIdle
+}
+
+// members returns the members of a guard that have not ended, except for one.
+func (x executor) members(guard, except onced.ID) (members []member, err error) {
+	g, err := x.Row(guard)
+	if err != nil {
+		return nil, err
+	}
+	for _, id := range g.extra().Members {
+		m := member{id: id}
+		if m.row, err = x.find(id); err == nil && m.row != nil && id != except {
+			m.idle, err = x.isIdle(id, m.row)
+			members = append(members, m)
+		}
+		if err != nil {
+			return nil, err
+		}
+	}
+	return members, nil
+}
+
+// updateGuards keeps the guards up to date after row has replaced old. Either can be nil.
+func (x executor) updateGuards(id onced.ID, old, row *Row) error {
+	was, is := old.isCounted(), row.isCounted()
+	if !was && !is || was && is && old.subject() == row.subject() && !mayBeMissing(old, row) {
+		return nil
+	}
+	guards := row.GuardIDs(id)
+	for _, guard := range old.GuardIDs(id) {
+		if !slices.Contains(guards, guard) {
+			if err := x.leave(guard, id); err != nil {
+				return err
+			}
+		}
+	}
+	for _, guard := range guards {
+		if err := x.join(guard, member{id: id, row: row}); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// mayBeMissing reports whether join can have left out or dropped the record old, although its guards must count row.
+func mayBeMissing(old, row *Row) bool {
+	return old.Token != row.Token || old.IsOpen() && row.Settled() && (old.ReportedUnknownAt != 0 || old.Extra.Standing.Overrode != 0)
+}
+
+// join adds a member to a guard, and drops those that no longer matter.
+func (x executor) join(guard onced.ID, joining member) error {
+	others, err := x.members(guard, joining.id)
+	if err != nil {
+		return err
+	}
+	var open, settled []member
+	for _, m := range append(others, joining) {
+		switch {
+		case m.idle: // Its holder may only be slow, and must not start a step anymore.
+			if _, _, err := x.reportUnknown(m.id, m.row, "the lease ended, and another key has taken its guard"); err != nil {
+				return err
+			}
+		case m.row.Settled():
+			settled = append(settled, m)
+		default:
+			open = append(open, m)
+		}
+	}
+	end := func(m member) int64 { return m.row.ExpiresAt() + m.row.Tombstone }
+	slices.SortStableFunc(settled, func(a, b member) int { return cmp.Compare(end(b), end(a)) })
+	var ids []onced.ID
+	for _, m := range slices.Concat(settled[:min(len(settled), maxSettledMembers)], open[:min(len(open), maxOpenMembers)]) {
+		ids = append(ids, m.id)
+	}
+	return x.editMembers(guard, func([]onced.ID) []onced.ID { return ids })
+}
+
+// leave removes a record from a guard.
+func (x executor) leave(guard, id onced.ID) error {
+	return x.editMembers(guard, func(ids []onced.ID) []onced.ID {
+		return slices.DeleteFunc(slices.Clone(ids), func(other onced.ID) bool { return other == id })
+	})
+}
+
+// editMembers replaces the members of a guard. edit must not modify its argument.
+func (x executor) editMembers(guard onced.ID, edit func([]onced.ID) []onced.ID) error {
+	old, err := x.Row(guard)
+	if err != nil {
+		return err
+	}
+	switch ids := edit(old.extra().Members); {
+	case slices.Equal(ids, old.extra().Members):
+	case len(ids) == 0:
+		x.PutRow(guard, old, nil)
+	default:
+		x.PutRow(guard, old, &Row{Phase: PhaseFree, Extra: &Extra{Members: ids}})
+	}
+	return nil
+}

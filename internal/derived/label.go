@@ -1,0 +1,44 @@
+package derived
+
+import (
+	"regexp"
+	"strings"
+
+	"github.com/go-json-experiment/json/jsontext"
+
+	"github.com/onced/onced"
+)
+
+// integer matches the JSON of a whole number. Some encoders write 7 as 7.0.
+var integer = regexp.MustCompile(`^(-?[0-9]+)(?:\.0+)?$`)
+
+// Label returns the text of a label's value in JSON, so that 7 and "7" are the same. It is "" for null. Other types, and
+// numbers with a fraction or an exponent, are a CodeInvalidRequest problem.
+func Label(name string, value []byte) (string, error) {
+	switch jsontext.Value(value).Kind() {
+	case 'n':
+		return "", nil
+	case '"':
+		if text, err := jsontext.AppendUnquote(nil, value); err == nil {
+			return string(text), nil
+		}
+	case '0':
+		if m := integer.FindSubmatch(value); m != nil && strings.Trim(string(m[1]), "-0") == "" {
+			return "0", nil
+		} else if m != nil {
+			return string(m[1]), nil
+		}
+	}
+	return "", onced.Problemf(onced.CodeInvalidRequest, "the value of the label %.80s is neither a string nor an integer", name)
+}
+
+// CheckGuards returns a CodeInvalidRequest problem if the value of a guard is a placeholder. All orders would share it, so
+// only the first could be paid. s can be nil.
+func CheckGuards(s *onced.Subject) error {
+	for _, g := range s.Guards() {
+		if value := s.Labels[g.Label]; IsPlaceholder(value) {
+			return onced.Problemf(onced.CodeInvalidRequest, "the value of the label %s is the placeholder %.40q; nothing was started", g.Label, value)
+		}
+	}
+	return nil
+}

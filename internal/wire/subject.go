@@ -1,0 +1,130 @@
+package wire
+
+import (
+	"errors"
+	"maps"
+	"slices"
+
+	"github.com/go-json-experiment/json"
+	"github.com/go-json-experiment/json/jsontext"
+
+	"github.com/onced/onced"
+	"github.com/onced/onced/internal/derived"
+)
+
+// subjectBody has the labels and guards of a reserve, a record, or an item (spec §3.16).
+type subjectBody struct {
+	Labels     labels    `json:"labels,omitzero"`
+	OncePer    guardBody `json:"once_per,omitzero"`
+	OneAtATime guardBody `json:"one_at_a_time,omitzero"`
+}
+
+func newSubject(s *onced.Subject) subjectBody {
+	if s == nil || len(s.Labels) == 0 {
+		return subjectBody{}
+	}
+	return subjectBody{s.Labels, guardBody(s.OncePer), guardBody(s.OneAtATime)}
+}
+
+func (b subjectBody) subject() *onced.Subject {
+	if len(b.Labels) == 0 && b.OncePer == (guardBody{}) && b.OneAtATime == (guardBody{}) {
+		return nil
+	}
+	return &onced.Subject{Labels: b.Labels, OncePer: onced.Guard(b.OncePer), OneAtATime: onced.Guard(b.OneAtATime)}
+}
+
+// labels is an object whose values are strings or integers.
+type labels map[string]string
+
+// MarshalJSONTo implements json.MarshalerTo. It sorts the labels, so that equal records have equal exports.
+func (l labels) MarshalJSONTo(enc *jsontext.Encoder) error {
+	err := enc.WriteToken(jsontext.BeginObject)
+	for _, name := range slices.Sorted(maps.Keys(l)) {
+		err = errors.Join(err, enc.WriteToken(jsontext.String(name)), enc.WriteToken(jsontext.String(l[name])))
+	}
+	return errors.Join(err, enc.WriteToken(jsontext.EndObject))
+}
+
+// UnmarshalJSONFrom implements json.UnmarshalerFrom. A label that is null is missing.
+func (l *labels) UnmarshalJSONFrom(dec *jsontext.Decoder) error {
+	var values map[string]jsontext.Value
+	if err := json.UnmarshalDecode(dec, &values); err != nil {
+		return err
+	}
+	*l = make(labels, len(values))
+	for name, value := range values {
+		text, err := derived.Label(name, value)
+		if err != nil {
+			return errors.New(onced.AsProblem(err).Detail)
+		}
+		if value.Kind() != 'n' {
+			(*l)[name] = text
+		}
+	}
+	return nil
+}
+
+// guardBody is an object, or only the name of the label.
+type guardBody struct {
+	Label          string `json:"label"`
+	Name           string `json:"name,omitzero"`
+	AcrossAccounts bool   `json:"across_accounts,omitzero"`
+}
+
+// UnmarshalJSONFrom implements json.UnmarshalerFrom.
+func (g *guardBody) UnmarshalJSONFrom(dec *jsontext.Decoder) (err error) {
+	type object guardBody
+	switch dec.PeekKind() {
+	case 'n':
+		return dec.SkipValue()
+	case '"':
+		err = json.UnmarshalDecode(dec, &g.Label)
+	default:
+		err = json.UnmarshalDecode(dec, (*object)(g))
+	}
+	if err == nil && g.Label == "" { // It would silently be no guard.
+		return errors.New(`expected the name of a label, or an object with "label"`)
+	}
+	return err
+}
+
+// repeatBody is a onced.Repeat.
+type repeatBody struct {
+	Key    string            `json:"key"`
+	Scope  string            `json:"scope"`
+	Tenant string            `json:"tenant"`
+	Cause  onced.RepeatCause `json:"cause"`
+	Text   string            `json:"text"` // follows from the cause
+}
+
+func newRepeat(r *onced.Repeat) *repeatBody {
+	if r == nil {
+		return nil
+	}
+	return &repeatBody{string(r.Of.Key), r.Of.Scope, r.Of.Tenant, r.Cause, r.Cause.Text()}
+}
+
+func (b *repeatBody) repeat() *onced.Repeat {
+	if b == nil {
+		return nil
+	}
+	return &onced.Repeat{Of: onced.ID{Tenant: b.Tenant, Scope: b.Scope, Key: onced.Key(b.Key)}, Cause: b.Cause}
+}
+
+type allowBody struct {
+	Token  token  `json:"token,omitzero"`
+	Reason string `json:"reason"`
+}
+
+// EncodeAllow returns the body of an allow call.
+func EncodeAllow(r onced.AllowRequest) []byte { return encode(allowBody{token(r.Token), r.Reason}) }
+
+// DecodeAllow decodes the body of an allow call for id.
+func DecodeAllow(data []byte, id onced.ID) (onced.AllowRequest, error) {
+	var b allowBody
+	if err := decodeRequest(data, &b); err != nil {
+		return onced.AllowRequest{}, err
+	}
+	r := onced.AllowRequest{ID: id, Token: onced.Token(b.Token), Reason: b.Reason}
+	return r, r.Validate()
+}
