@@ -47,16 +47,29 @@ var extraRow = func() fsm.Row {
 	return row
 }()
 
+// guardedRow also has the fields of feature level 7.
+var guardedRow = func() fsm.Row {
+	row, e := extraRow, *extraRow.Extra
+	e.Subject = &onced.Subject{
+		Labels:  map[string]string{"b": "1", "a": "2"},
+		OncePer: onced.Guard{Label: "a", Name: "n", AcrossAccounts: true}, OneAtATime: onced.Guard{Label: "b", Name: "m"},
+	}
+	e.Standing = fsm.Standing{Declined: true, Allowed: true, RanOutsideSteps: true, Overrode: fsm.OutcomeGuardDone}
+	e.Members, e.Asked.Wanted = []onced.ID{testID("k"), fsm.GuardID("t", e.Subject, e.Subject.OncePer)}, true
+	row.Extra = &e
+	return row
+}()
+
 func TestRowCodec(t *testing.T) {
-	e := extraRow.Extra
-	for _, part := range []any{extraRow, *e, e.Attempts[0], *e.Lookup, e.Asked} {
+	e := guardedRow.Extra
+	for _, part := range []any{guardedRow, *e, e.Attempts[0], *e.Lookup, e.Asked, *e.Subject, e.Subject.OncePer, e.Standing} {
 		for field, value := range reflect.ValueOf(part).Fields() {
 			if value.IsZero() && field.Name != "Detached" {
-				t.Errorf("set %s in extraRow, so that this test verifies its encoding", field.Name)
+				t.Errorf("set %s in guardedRow, so that this test verifies its encoding", field.Name)
 			}
 		}
 	}
-	for name, row := range map[string]fsm.Row{"full": fullRow, "routed": routedRow, "extra": extraRow, "free": {Phase: fsm.PhaseFree, Extra: &fsm.Extra{}}, "detached": *(&fsm.Row{Phase: fsm.PhaseCompleted}).Detach(), "small": {Phase: fsm.PhaseRunning, Token: 1}} {
+	for name, row := range map[string]fsm.Row{"full": fullRow, "routed": routedRow, "extra": extraRow, "guarded": guardedRow, "free": {Phase: fsm.PhaseFree, Extra: &fsm.Extra{}}, "detached": *(&fsm.Row{Phase: fsm.PhaseCompleted}).Detach(), "small": {Phase: fsm.PhaseRunning, Token: 1}} {
 		got, err := fsm.DecodeRow(row.Append(nil))
 		if err != nil {
 			t.Fatalf("%s: %v", name, err)
@@ -75,6 +88,7 @@ func TestRowEncoding(t *testing.T) {
 	compareGolden(t, "row.golden", row.Append(nil))
 	compareGolden(t, "imported_row.golden", fullRow.Append(nil))
 	compareGolden(t, "extra_row.golden", extraRow.Append(nil))
+	compareGolden(t, "guarded_row.golden", guardedRow.Append(nil))
 }
 
 func TestDecisionCodec(t *testing.T) {
@@ -138,6 +152,7 @@ func allCommands() []*command.Command {
 				Replaces: []string{"r"}, Lookup: true, RetentionMs: 1, LeaseMs: 2, TimeoutMs: 3, ProbeAfterMs: 4, HasOlderKeys: true, SharedLookup: true}}}),
 		fsm.AskCommand(testID("k"), 1, "o"),
 		{Kind: &command.Command_Answer{Answer: &command.Answer{Id: id, Token: 1, Response: response, NotExecuted: true}}},
+		fsm.AllowCommand(onced.AllowRequest{ID: testID("k"), Token: 1, Who: "w", Reason: "r"}),
 	}
 }
 

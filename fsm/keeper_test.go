@@ -34,12 +34,12 @@ func TestAdviceAfterUnknownOutcome(t *testing.T) {
 
 // TestRecordOf verifies that every field of a record is copied from its row.
 func TestRecordOf(t *testing.T) {
-	unknown := extraRow
+	unknown := guardedRow
 	unknown.Phase, unknown.Retry = fsm.PhaseRunning, false
 	now := fullRow.LeaseUntil
 	other := reflect.ValueOf(fsm.RecordOf(testID("k"), &unknown, now))
 	for field, value := range reflect.ValueOf(fsm.RecordOf(testID("k"), &fullRow, now)).Fields() {
-		if value.IsZero() && other.FieldByIndex(field.Index).IsZero() && field.Name != "Response" { // see RecordWithResponse
+		if value.IsZero() && other.FieldByIndex(field.Index).IsZero() && field.Name != "Response" && field.Name != "Repeats" { // Others set these.
 			t.Errorf("neither a completed nor an unknown record has the field %s", field.Name)
 		}
 	}

@@ -77,6 +77,9 @@ func (s *session) run(t *testing.T, words []string) string {
 		args.values[name] = value
 	}
 	id := testID(args.values["key"])
+	if args.has("tenant") {
+		id.Tenant = args.values["tenant"]
+	}
 	if operation, name, ok := strings.Cut(args.values["key"], "/"); ok { // a step, whose operation has the fingerprint ""
 		id = onced.ID{Tenant: id.Tenant, Scope: onced.StepScope, Key: onced.StepKey(onced.StepSeed(testID(operation), ""), name)}
 	}
@@ -159,7 +162,7 @@ func (a arguments) command(name string, id onced.ID) *command.Command {
 	token := onced.Token(a.number("token"))
 	var response *onced.Response
 	if body, ok := a.values["response"]; ok {
-		response = &onced.Response{Status: 201, Body: []byte(body)}
+		response = a.responseWith(body)
 	}
 	_, force := a.values["force"]
 	who, reason := a.values["who"], a.values["reason"]
@@ -172,6 +175,7 @@ func (a arguments) command(name string, id onced.ID) *command.Command {
 			r.OnLapse = onced.Retry
 		}
 		a.addLookupAndSteps(&r)
+		a.addGuards(&r)
 		return fsm.ReserveCommand(r.WithDefaults())
 	case "ask":
 		return fsm.AskCommand(id, token, a.values["owner"])
@@ -195,6 +199,8 @@ func (a arguments) command(name string, id onced.ID) *command.Command {
 		return fsm.ResolveCommand(onced.ResolveRequest{ID: id, Token: token, Response: response, Force: force, Who: who, Reason: reason})
 	case "forget":
 		return fsm.ForgetCommand(onced.ForgetRequest{ID: id, Force: force, Who: who, Reason: reason}, token)
+	case "allow":
+		return fsm.AllowCommand(onced.AllowRequest{ID: id, Token: token, Who: who, Reason: reason})
 	case "expire":
 		return &command.Command{Kind: &command.Command_Expire{Expire: &command.Expire{Limit: 100}}}
 	case "tick":
@@ -234,5 +240,5 @@ func describe(row *fsm.Row, now int64) string {
 		}
 		s += fmt.Sprintf(" response=%d:%s", response.Status, response.Body)
 	}
-	return s
+	return s + describeStanding(fsm.RecordOf(onced.ID{}, row, now))
 }

@@ -58,6 +58,8 @@ func filled[T any]() *T {
 		case v.Kind() == reflect.Slice:
 			v.Set(reflect.MakeSlice(v.Type(), 1, 1))
 			set(v.Index(0), n)
+		case v.Kind() == reflect.Map:
+			v.Set(reflect.ValueOf(map[string]string{"f": fmt.Sprint("f", n)}))
 		case v.Kind() == reflect.Bool:
 			v.SetBool(true)
 		case v.CanInt():
@@ -91,6 +93,7 @@ func sharedEncodings(t *testing.T) string {
 		row := filled[fsm.Row]()
 		row.Detached = false // Only the table detaches rows.
 		tx.PutRow(key, nil, row)
+		tx.PutRow(fsm.GuardID("t", row.Extra.Subject, onced.Guard{Label: "f", Name: "g"}), nil, &fsm.Row{Phase: fsm.PhaseFree, Extra: row.Extra})
 		tx.PutRow(id("t", "s", "large"), nil, completed(2, 3, strings.Repeat("r", maxInlineResponse+1)))
 		tx.PutValue(id("t", "s", "large"), nil, &fsm.Value{Data: []byte(strings.Repeat("v", maxCachedValue+1)), DueAt: 8})
 		meta := tx.Meta()
@@ -103,7 +106,7 @@ func sharedEncodings(t *testing.T) string {
 	})
 	var b strings.Builder
 	if err := table.db.each(nil, func(key, value []byte) error {
-		_, err := fmt.Fprintf(&b, "key %+q = %.200x.\n", key, value)
+		_, err := fmt.Fprintf(&b, "key %+q = %.400x.\n", key, value)
 		return err
 	}); err != nil {
 		t.Fatal(err)

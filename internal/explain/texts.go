@@ -115,6 +115,21 @@ var explanations = map[onced.Code]explanation{
 		"No. Continue the operation as if the step had been refused again.",
 		noKey,
 	},
+	onced.CodeGuardInProgress: {
+		"Another request for the same thing, such as a payment for the same order, is still running. This request started nothing, and its key is still unused.",
+		"Yes. Wait for the time in Retry-After. Whether it runs then depends on how the other request ends.",
+		sameKey,
+	},
+	onced.CodeGuardUnknown: {
+		"Another request for the same thing, such as a payment for the same order, was interrupted and may have taken effect. This request started nothing, and its key is still unused.",
+		`While "retry" is "same_key", yes: the outcome can still be settled automatically. After "stop", someone must check the other request first.`,
+		sameKey,
+	},
+	onced.CodeGuardDone: {
+		"Another request for the same thing, such as a payment for the same order, has already been processed. This request started nothing.",
+		"No. Look up the result in the application, for example on the page of the order. If a second one is intended, an operator can allow it.",
+		"No key helps. A new one is refused in the same way.",
+	},
 	onced.CodeUnavailable: {
 		"onced, which makes sure that the operation does not run twice, is temporarily unavailable or overloaded. If you tried to start an operation, it was not started. Other calls, such as complete, may have taken effect.",
 		"Yes. Wait for the time in Retry-After.",

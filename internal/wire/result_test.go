@@ -127,6 +127,12 @@ func TestAllFieldsOfRecord(t *testing.T) {
 	want.Lookup, want.Step = &onced.Lookup{Name: "n", Account: "a", ByAccount: true}, &onced.Step{Name: "n", Key: "k", Scope: "s"}
 	want.Steps, want.Unfinished = []string{"a", "b"}, true
 	want.Attempts = []onced.Attempt{{Number: 1, OperationAttempt: 2, StartedAt: at, UnknownAt: at + 1, UnknownReason: "r", Outcome: "executed", SettledBy: "lookup", SettledAt: at + 2}}
+	want.Subject = &onced.Subject{
+		Labels:  map[string]string{"order": "7", "user": "é"},
+		OncePer: onced.Guard{Label: "order", Name: "pay", AcrossAccounts: true}, OneAtATime: onced.Guard{Label: "user", Name: "wallet"},
+	}
+	want.Declined, want.Allowed, want.WouldRefuse = true, true, onced.CodeGuardDone
+	want.Repeats = &onced.Repeat{Of: id, Cause: onced.RepeatWhileRunning}
 	for field, value := range reflect.ValueOf(*newRecord(want).Details).Fields() {
 		if value.IsZero() {
 			t.Errorf("%s is not encoded, or not set in this test", field.Name)
