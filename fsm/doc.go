@@ -18,7 +18,7 @@
 //   - Encodings are canonical: equal rows have equal bytes.
 //   - A command that is refused does not change the table, except that a reserve sets the missing
 //     fingerprint of an imported record, makes an imported record a step, makes a step unknown during a gap, or
-//     makes the lookup of a record due that blocks it.
+//     marks an unknown record for its guard.
 //   - An error, as opposed to a refusal, means that the node must stop, because its table could
 //     differ from the others.
 //

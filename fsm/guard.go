@@ -16,6 +16,7 @@ type Standing struct {
 	Allowed  bool
 	// RanOutsideSteps keeps Row.EarlierMayHaveRun from before the first step, which sets that in any case.
 	RanOutsideSteps bool
+	LateResponse    bool    // see expectLateResponse
 	Overrode        Outcome // the refusal that the reserve has ignored, or 0
 }
 
@@ -40,24 +41,32 @@ func (x executor) passGuards(id onced.ID, next *Row, s *onced.Subject, observe b
 		return x.refuse(worst)
 	}
 	e := next.edit()
-	e.Subject, e.Standing.Overrode = s, worst.outcome
+	e.Subject, e.Standing.Overrode, e.Standing.LateResponse = s, worst.outcome, false
 	return nil, OutcomeDone, nil
 }
 
-// passGuardsAgain is passGuards for next, which takes over from old. An operation that may have had an effect can always
-// continue under its guards, or two of them could block each other for good.
+// passGuardsAgain is passGuards for next, which takes over from old.
 func (x executor) passGuardsAgain(id onced.ID, old, next *Row, s *onced.Subject, c *command.Reserve) (*Row, Outcome, error) {
-	if !old.subject().IsGuarded() {
-		if s != nil && old.subject() == nil {
-			next.edit().Standing.RanOutsideSteps = old.hasSteps() // Without a subject, nothing has recorded that.
-		}
-		return x.passGuards(id, next, s, c.ObserveGuards)
+	switch {
+	case old.subject().IsGuarded():
+		s = old.subject()
+	case s != nil && old.subject() == nil: // Nothing has recorded what happened before its first step.
+		next.edit().Standing.RanOutsideSteps = old.hasSteps()
 	}
-	idle, err := x.isIdle(id, old)
-	if err != nil || !idle && next.EarlierMayHaveRun {
-		return nil, OutcomeDone, err
+	return x.passGuards(id, next, s, c.ObserveGuards)
+}
+
+// expectLateResponse handles a reserve for an unknown row. One that ignores guards can come from the holder of an earlier
+// attempt, who then stores its own response. If that is a decline, it says nothing about the unknown attempt, so
+// the row must stay unknown.
+func (x executor) expectLateResponse(id onced.ID, row *Row, c *command.Reserve) *Row {
+	if !c.ObserveGuards || row.subject() == nil || row.Extra.Standing.LateResponse {
+		return row
 	}
-	return x.passGuards(id, next, old.subject(), c.ObserveGuards)
+	next := *row
+	next.edit().Standing.LateResponse = true
+	x.PutRow(id, row, &next)
+	return &next
 }
 
 // obstacle is a record for which a guard refuses another key.
@@ -102,18 +111,23 @@ func (x executor) judge(id onced.ID, old, next *Row, response *command.Response)
 	if old.subject() == nil && (old.extra().Step == nil || x.Meta().FeatureLevel() < GuardLevel) {
 		return nil
 	}
+	if !declines(response) {
+		return nil
+	}
+	ran, err := x.mayHaveHadEffect(id, old)
+	next.edit().Standing.Declined = !ran
+	return err
+}
+
+// declines is onced.Response.Declines for a command.
+func declines(response *command.Response) bool {
 	r := onced.Response{Status: int(response.Status)}
 	for _, h := range response.Headers {
 		if len(h.Name) == len(onced.OutcomeHeader) {
 			r.Headers = append(r.Headers, onced.Header{Name: string(h.Name), Value: string(h.Value)})
 		}
 	}
-	if !r.Declines() {
-		return nil
-	}
-	ran, err := x.mayHaveHadEffect(id, old)
-	next.edit().Standing.Declined = !ran
-	return err
+	return r.Declines()
 }
 
 // mayHaveHadEffect reports whether an earlier attempt or a step of an operation may have had an effect.
@@ -139,7 +153,7 @@ func (x executor) mayHaveHadEffect(id onced.ID, op *Row) (bool, error) {
 func (e *Extra) declined() bool { return e != nil && e.Standing.Declined }
 
 // isIdle reports whether a row is an operation with steps that has stopped before it had any effect. It blocks nothing,
-// because it can have none without another reserve.
+// and is deleted when another key takes its guard.
 func (x executor) isIdle(id onced.ID, row *Row) (bool, error) {
 	if !row.extra().Resumable || !row.LeaseExpired(x.now) {
 		return false, nil

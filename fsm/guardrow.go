@@ -102,7 +102,7 @@ func (x executor) updateGuards(id onced.ID, old, row *Row) error {
 
 // mayBeMissing reports whether join can have left out or dropped the record old, although its guards must count row.
 func mayBeMissing(old, row *Row) bool {
-	return old.Token != row.Token || old.IsOpen() && row.Settled() && (old.ReportedUnknownAt != 0 || old.Extra.Standing.Overrode != 0)
+	return old.Token != row.Token || old.IsOpen() && row.Settled() && (old.Imported || old.Extra.Standing.Overrode != 0)
 }
 
 // join adds a member to a guard, and drops those that no longer matter.
@@ -115,7 +115,7 @@ func (x executor) join(guard onced.ID, joining member) error {
 	for _, m := range append(others, joining) {
 		switch {
 		case m.idle: // Its holder may only be slow, and must not start a step anymore.
-			if _, _, err := x.reportUnknown(m.id, m.row, "the lease ended, and another key has taken its guard"); err != nil {
+			if err := cmp.Or(x.endSteps(m.id, m.row, x.now), x.put(m.id, m.row, nil)); err != nil {
 				return err
 			}
 		case m.row.Settled():

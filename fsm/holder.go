@@ -31,6 +31,8 @@ func (x executor) complete(c *command.Complete) (*Row, Outcome, error) {
 		return row, OutcomeAlreadyCompleted, nil
 	case c.Response == nil:
 		return x.reportUnknown(id, row, c.Reason)
+	case row.extra().Standing.LateResponse && !c.ByLookup && declines(c.Response):
+		return x.reportUnknown(id, row, "an attempt was declined, but another one may have had an effect")
 	}
 	return x.finish(id, row, c.Response, c.RetentionMs, settler(c.ByLookup))
 }

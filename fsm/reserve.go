@@ -73,7 +73,7 @@ func (x executor) reserveKey(id onced.ID, c *command.Reserve, step *Row) (*Row, 
 	case state == onced.StateUnknown && c.Takeover == 0 && c.Lookup != nil:
 		return x.askAbout(id, row, c)
 	case state == onced.StateUnknown && c.Takeover == 0:
-		return x.Meta().InGap(row), OutcomeUnknown, nil
+		return x.Meta().InGap(x.expectLateResponse(id, row, c)), OutcomeUnknown, nil
 	case row.Imported: // A lookup may not find operations from before the import, so it cannot justify a takeover.
 		return row, OutcomeUnknown, nil
 	}

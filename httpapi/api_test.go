@@ -126,8 +126,9 @@ func config(k onced.Keeper) Config {
 	transfer, _ := k.(onced.Transfer)
 	routes, _ := k.(onced.RouteTable)
 	lookups, _ := k.(onced.Lookups)
+	guards, _ := k.(onced.Guards)
 	isHost := func(name string) bool { return strings.EqualFold(name, "example.com") } // the host of requests from httptest.NewRequest
-	return Config{Keeper: k, Cluster: fixed{}, Authenticator: NoAuth{isHost}, Markers: markers, Searcher: searcher, History: history, Transfer: transfer, Routes: routes, Lookups: lookups, Reporter: &reports.Store{}}
+	return Config{Keeper: k, Cluster: fixed{}, Authenticator: NoAuth{isHost}, Markers: markers, Searcher: searcher, History: history, Transfer: transfer, Routes: routes, Lookups: lookups, Guards: guards, Reporter: &reports.Store{}}
 }
 
 var (

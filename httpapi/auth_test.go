@@ -51,6 +51,7 @@ var calls = []struct{ name, method, path, body, roles string }{
 	{"get", "GET", "/v1/keys/k", "", "client gateway operator"},
 	{"list", "GET", "/v1/keys", "", "client gateway operator"},
 	{"answer", "POST", "/v1/keys/k/answer", `{"token":1,"outcome":"not_executed"}`, "client gateway operator"},
+	{"allow", "POST", "/v1/keys/k/allow", `{"reason":"r"}`, "operator"},
 	{"questions", "POST", "/v1/lookups", `{"name":"n"}`, "client gateway operator"},
 	{"search", "GET", "/v1/search?id=k", "", "client gateway operator"},
 	{"batch", "POST", "/v1/batch", `{"operations":[{"op":"reserve","key":"k","fingerprint":"f"}]}`, "client gateway operator"},

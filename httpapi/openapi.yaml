@@ -246,6 +246,29 @@ paths:
         '409': {$ref: '#/components/responses/ResolveRefused'}
         '413': {$ref: '#/components/responses/ResponseTooLarge'}
         '503': {$ref: '#/components/responses/Unavailable'}
+  /v1/keys/{key}/allow:
+    parameters: [{$ref: '#/components/parameters/key'}, {$ref: '#/components/parameters/scope'}, {$ref: '#/components/parameters/tenant'}, {$ref: '#/components/parameters/requestID'}]
+    post:
+      operationId: allow
+      tags: [operator]
+      summary: Make the guards ignore a completed record, so that another key for the same value can run.
+      description: The record still replays. The call is safe to repeat, and fails with `invalid_request` if the record has no guard or was declined.
+      requestBody:
+        required: true
+        content:
+          application/json:
+            schema: {$ref: '#/components/schemas/Allow'}
+            examples:
+              allow: {value: {reason: the first payment was refunded, token: 1}}
+      responses:
+        '200': {$ref: '#/components/responses/Settled'}
+        '400': {$ref: '#/components/responses/BadKeyCall'}
+        '401': {$ref: '#/components/responses/Unauthenticated'}
+        '403': {$ref: '#/components/responses/Forbidden'}
+        '404': {$ref: '#/components/responses/NotFound'}
+        '409': {$ref: '#/components/responses/AllowRefused'}
+        '413': {$ref: '#/components/responses/RequestTooLarge'}
+        '503': {$ref: '#/components/responses/Unavailable'}
   /v1/keys/{key}:
     parameters: [{$ref: '#/components/parameters/key'}, {$ref: '#/components/parameters/scope'}, {$ref: '#/components/parameters/tenant'}, {$ref: '#/components/parameters/requestID'}]
     get:
@@ -291,6 +314,9 @@ paths:
         - {name: all_tenants, in: query, description: List the records of all tenants instead of one. This requires the role `operator` or `gateway`., schema: {type: boolean, default: false}, example: true}
         - {name: scope, in: query, description: Only this scope. The default is all scopes., schema: {$ref: '#/components/schemas/Scope'}, example: POST /charge}
         - {name: state, in: query, schema: {type: string, enum: [in_progress, completed, unknown, expired]}, example: unknown}
+        - {name: label_value, in: query, description: Only records that have a label with this value. An index finds them., schema: {type: string, minLength: 1, maxLength: 255}, example: A-1042}
+        - {name: label, in: query, description: The name of that label. The default is any., schema: {$ref: '#/components/schemas/LabelName'}, example: order}
+        - {name: account, in: query, description: 'Only the tenants that a gateway or a middleware can have derived from this account. Use it with `all_tenants`.', schema: {type: string, minLength: 1}, example: ann@example.com}
         - {name: unfinished, in: query, description: Only operations that stopped after they had started a step., schema: {type: boolean, default: false}, example: true}
         - {name: prefix, in: query, description: The start of the key., schema: {type: string, maxLength: 255}, example: order-}
         - {name: exact, in: query, description: The `prefix` is the whole key., schema: {type: boolean, default: false}, example: true}
@@ -924,7 +950,7 @@ components:
     ReserveRefused:
       description: The key cannot be reserved. The caller must not start the operation.
       headers: {Retry-After: {$ref: '#/components/headers/RetryAfter'}}
-      content: {application/problem+json: {schema: {allOf: [{$ref: '#/components/schemas/Problem'}, {properties: {code: {enum: [request_in_progress, idempotency_conflict, outcome_unknown, key_expired, stale_token, route_changed, step_not_executed]}}}]}}}
+      content: {application/problem+json: {schema: {allOf: [{$ref: '#/components/schemas/Problem'}, {properties: {code: {enum: [request_in_progress, idempotency_conflict, outcome_unknown, key_expired, stale_token, route_changed, step_not_executed, guard_in_progress, guard_outcome_unknown, guard_already_done]}}}]}}}
     HolderRefused:
       description: The caller no longer holds the reservation, or the record is already completed.
       content: {application/problem+json: {schema: {allOf: [{$ref: '#/components/schemas/Problem'}, {properties: {code: {enum: [stale_token, already_completed]}}}]}}}
@@ -940,6 +966,9 @@ components:
     ResolveRefused:
       description: The operation is still running (see `force`), the record is already completed, another attempt has taken over, or one of its steps is unknown.
       content: {application/problem+json: {schema: {allOf: [{$ref: '#/components/schemas/Problem'}, {properties: {code: {enum: [request_in_progress, already_completed, stale_token, outcome_unknown]}}}]}}}
+    AllowRefused:
+      description: The record is not settled, or has another token.
+      content: {application/problem+json: {schema: {allOf: [{$ref: '#/components/schemas/Problem'}, {properties: {code: {enum: [request_in_progress, outcome_unknown, stale_token]}}}]}}}
     MarkerChanged:
       description: The application has set the key again.
       content: {application/problem+json: {schema: {allOf: [{$ref: '#/components/schemas/Problem'}, {properties: {code: {enum: [stale_token]}}}]}}}
@@ -981,7 +1010,7 @@ components:
       type: string
       enum: [idempotency_key_required, idempotency_key_invalid, invalid_request, unauthenticated, forbidden, key_not_found, request_in_progress, idempotency_conflict,
         outcome_unknown, key_expired, stale_token, already_completed, response_too_large, request_too_large, rate_limited, quota_exceeded, response_not_kept,
-        upstream_unavailable, unavailable, route_changed, step_not_executed]
+        upstream_unavailable, unavailable, route_changed, step_not_executed, guard_in_progress, guard_outcome_unknown, guard_already_done]
     Problem:
       description: An error (RFC 9457). `retry` tells the caller what to do next.
       type: object
@@ -1023,7 +1052,33 @@ components:
         lookup: {$ref: '#/components/schemas/Lookup'}
         steps: {type: boolean, description: 'The operation has effects only in its steps, so the next such reserve resumes it.'}
         step: {$ref: '#/components/schemas/Step'}
+        labels: {$ref: '#/components/schemas/Labels'}
+        once_per: {$ref: '#/components/schemas/Guard', description: 'Refuses a new key while another one is running, is unknown, or may have succeeded.'}
+        one_at_a_time: {$ref: '#/components/schemas/Guard', description: Refuses a new key while another one is running or unknown.}
+        observe_guards: {type: boolean, description: 'Grant the reservation even if a guard refuses it, because the operation runs regardless, or has already run.'}
     Name: {type: string, minLength: 1, maxLength: 64, pattern: '^[ -~]+$'}
+    LabelName: {type: string, pattern: '^[A-Za-z][A-Za-z0-9_.-]{0,63}$'}
+    Labels:
+      description: Up to 8 labels, each with 1 to 255 bytes. An integer is the same as its digits in a string.
+      type: object
+      additionalProperties: {oneOf: [{type: string, minLength: 1, maxLength: 255}, {type: integer}]}
+    Guard:
+      oneOf:
+        - {$ref: '#/components/schemas/LabelName'}
+        - type: object
+          additionalProperties: false
+          required: [label]
+          properties:
+            label: {$ref: '#/components/schemas/LabelName'}
+            name: {type: string, description: 'Only operations under the same name count. At most 512 bytes. In a reserve, the default is its `route`.'}
+            across_accounts: {type: boolean, description: 'The value is unique across tenants, and the guard spans them. Requires the role `gateway` or `operator`.'}
+    Allow:
+      type: object
+      additionalProperties: false
+      required: [reason]
+      properties:
+        reason: {type: string, minLength: 1, maxLength: 1024, description: For the history and the audit log.}
+        token: {$ref: '#/components/schemas/Token', description: Change the record only if it still has this token.}
     Lookup:
       description: The caller can ask its service whether the operation has happened. Requires `timeout`.
       type: object
@@ -1181,6 +1236,10 @@ components:
         lookup: {$ref: '#/components/schemas/Lookup'}
         steps: {type: boolean, description: 'The operation has effects only in its steps, so the next such reserve resumes it.'}
         step: {$ref: '#/components/schemas/Step'}
+        labels: {$ref: '#/components/schemas/Labels'}
+        once_per: {$ref: '#/components/schemas/Guard', description: 'Refuses a new key while another one is running, is unknown, or may have succeeded.'}
+        one_at_a_time: {$ref: '#/components/schemas/Guard', description: Refuses a new key while another one is running or unknown.}
+        observe_guards: {type: boolean, description: 'Grant the reservation even if a guard refuses it, because the operation runs regardless, or has already run.'}
         checkpoint: {$ref: '#/components/schemas/Checkpoint'}
     Reserved:
       type: object
@@ -1198,6 +1257,7 @@ components:
         checkpoint: {$ref: '#/components/schemas/Checkpoint'}
         gap_quiet_at: {description: 'Set if the operation may have run before a gap. From then on, no attempt from before the gap is running.', $ref: '#/components/schemas/Time'}
         step_seed: {type: string, description: 'With `steps`, the value from which the keys of the steps are derived.'}
+        would_refuse: {type: string, enum: [guard_in_progress, guard_outcome_unknown, guard_already_done], description: The refusal that `observe_guards` has overridden.}
     Replayed:
       description: Only a step of an operation that is not completed lacks `expires_at`.
       type: object
@@ -1257,6 +1317,23 @@ components:
         steps: {type: array, items: {type: string}, description: "The names of the operation's steps, in the order of their start."}
         unfinished: {type: boolean, description: The operation stopped after it had started a step. The next retry resumes it.}
         attempts: {$ref: '#/components/schemas/Attempts'}
+        labels: {$ref: '#/components/schemas/Labels'}
+        once_per: {$ref: '#/components/schemas/Guard', description: 'Refuses a new key while another one is running, is unknown, or may have succeeded.'}
+        one_at_a_time: {$ref: '#/components/schemas/Guard', description: Refuses a new key while another one is running or unknown.}
+        declined: {type: boolean, description: 'The operation is completed without any effect, so guards ignore it.'}
+        allowed: {type: boolean, description: An operator has told the guards to ignore the record.}
+        blocks: {type: boolean, description: A guard refuses other keys because of this record.}
+        would_refuse: {type: string, enum: [guard_in_progress, guard_outcome_unknown, guard_already_done], description: The refusal that `observe_guards` has overridden.}
+        repeats:
+          description: In a list by label, the previous operation of the same kind on this page, and the likely cause of the second key.
+          type: object
+          required: [key, scope, tenant, cause, text]
+          properties:
+            key: {type: string}
+            scope: {type: string}
+            tenant: {type: string}
+            cause: {type: string, enum: [allowed, after_decline, after_unknown, while_running, other_account, same_request, other_request]}
+            text: {type: string}
     Page:
       type: object
       required: [records, next_cursor]
@@ -1291,6 +1368,11 @@ components:
         unknown_reason: {type: string}
         checkpoint: {$ref: '#/components/schemas/Checkpoint'}
         response: {$ref: '#/components/schemas/Response'}
+        labels: {$ref: '#/components/schemas/Labels'}
+        once_per: {$ref: '#/components/schemas/Guard', description: 'Refuses a new key while another one is running, is unknown, or may have succeeded.'}
+        one_at_a_time: {$ref: '#/components/schemas/Guard', description: Refuses a new key while another one is running or unknown.}
+        declined: {type: boolean, description: 'The operation is completed without any effect, so guards ignore it.'}
+        allowed: {type: boolean, description: An operator has told the guards to ignore the record.}
         value: {type: string}
         value_base64: {type: string, contentEncoding: base64}
     History:
@@ -1334,7 +1416,7 @@ components:
       properties:
         at: {$ref: '#/components/schemas/Time'}
         who: {type: string, description: The name of the operator's token.}
-        action: {type: string, enum: [completed, released, deleted]}
+        action: {type: string, enum: [completed, released, deleted, allowed]}
         reason: {type: string}
         tenant: {type: string}
         scope: {type: string}
@@ -1413,7 +1495,7 @@ components:
       required: [route, result, count]
       properties:
         route: {type: string, description: 1 to 256 bytes. A node counts all routes after the first 200 as `other`.}
-        result: {type: string, enum: [first, replayed, running, unknown, refused, unrecorded], description: What would have happened if the route had protected the request.}
+        result: {type: string, enum: [first, replayed, running, unknown, refused, guarded, unrecorded], description: What would have happened if the route had protected the request.}
         count: {type: integer, minimum: 0, description: 0 announces that the route observes.}
     UnmatchedCount:
       type: object

@@ -99,15 +99,17 @@ func TestOpenAPIWithRandomCalls(t *testing.T) {
 	}
 	w := &walk{chance: rand.New(rand.NewPCG(1, 2)), now: at}
 	got := map[string]bool{}
-	for i := range 6_000 {
-		if i%5_000 == 0 { // The steps get an empty table.
+	for i := range 6_500 {
+		if i%5_000 == 0 || i == 6_000 { // The steps and the guards get an empty table.
 			keeper := fsmtest.NewKeeper(func() onced.Instant { return w.now })
 			cfg := config(limits.Keeper(keeper, limits.Config{MaxKeys: 2}))
-			cfg.Cluster, cfg.Lookups = fixed{status: onced.ClusterStatus{Role: "leader"}}, keeper
+			cfg.Cluster, cfg.Lookups, cfg.Guards = fixed{status: onced.ClusterStatus{Role: "leader"}}, keeper, keeper
 			w.handler = New(cfg)
 		}
 		request := w.request
-		if i >= 5_000 {
+		if i >= 6_000 {
+			request = w.guardRequest
+		} else if i >= 5_000 {
 			request = w.stepRequest
 		}
 		method, path, body := request()
@@ -154,6 +156,7 @@ func TestOpenAPIWithRandomCalls(t *testing.T) {
 			delete(want, name) // only where two meet
 		}
 	}
+	want["allow invalid_request"] = true // for a record that blocks nothing
 	if diff := cmp.Diff(slices.Sorted(maps.Keys(want)), slices.Sorted(maps.Keys(got))); diff != "" {
 		t.Errorf("described (-) and returned (+):\n%s", diff)
 	}

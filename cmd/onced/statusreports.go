@@ -12,7 +12,7 @@ func (r *statusReport) printReports(w io.Writer) {
 	if len(r.Observing) > 0 {
 		fmt.Fprint(w, "\nThese routes only observe (mode: observe), so duplicates reach the service. Their requests in the last 24 hours:\n\n")
 		t := newTable(w)
-		fmt.Fprintln(t, "FIRST\tWOULD REPLAY\tSTILL RUNNING\tUNKNOWN\tWOULD REFUSE\tNOT RECORDED\tROUTE")
+		fmt.Fprintln(t, "FIRST\tWOULD REPLAY\tSTILL RUNNING\tUNKNOWN\tWOULD REFUSE\tGUARD WOULD REFUSE\tNOT RECORDED\tROUTE")
 		for _, route := range r.Observing {
 			count := func(result onced.ObservedResult) (n uint64) {
 				for _, o := range r.Observed {
@@ -22,8 +22,8 @@ func (r *statusReport) printReports(w io.Writer) {
 				}
 				return n
 			}
-			fmt.Fprintf(t, "%d\t%d\t%d\t%d\t%d\t%d\t%s\n", count(onced.ObservedFirst), count(onced.ObservedReplayed), count(onced.ObservedRunning),
-				count(onced.ObservedUnknown), count(onced.ObservedRefused), count(onced.ObservedUnrecorded), printable(route))
+			fmt.Fprintf(t, "%d\t%d\t%d\t%d\t%d\t%d\t%d\t%s\n", count(onced.ObservedFirst), count(onced.ObservedReplayed), count(onced.ObservedRunning),
+				count(onced.ObservedUnknown), count(onced.ObservedRefused), count(onced.ObservedGuarded), count(onced.ObservedUnrecorded), printable(route))
 		}
 		t.Flush()
 	}

@@ -1,0 +1,59 @@
+package store
+
+import (
+	"slices"
+	"testing"
+
+	"github.com/cockroachdb/pebble/v2/vfs"
+	"pgregory.net/rapid"
+
+	"github.com/onced/onced"
+	"github.com/onced/onced/fsm"
+)
+
+// TestIndexOfLabels writes and deletes random rows. The index must have exactly their labels, and lists by label and by account
+// must return them in order, with any size of a page.
+func TestIndexOfLabels(t *testing.T) {
+	accounts, values := []string{"ann", "ann+a@x", "an"}, []string{"7", "8", "é"}
+	tenants := []string{"an", "ann", "ann-2", "ann@x", "anna", "bob", onced.HashedTenant("ann", "1"), onced.HashedTenant("ann", "2"), onced.TenantOf("ann+a@x")}
+	slices.Sort(tenants)
+	table, index := mustOpenMem(t, vfs.NewMem()).Table(), uint64(0)
+	rows := map[onced.ID]*fsm.Row{}
+	rapid.Check(t, func(rt *rapid.T) {
+		index++
+		commit(t, table, index, func(tx *Tx) {
+			raise(tx)
+			for range 4 {
+				key := id(rapid.SampledFrom(tenants).Draw(rt, "tenant"), "", "k")
+				row := rapid.SampledFrom([]*fsm.Row{nil, running(1), completed(1, 5, "body"), {Phase: fsm.PhaseFree}}).Draw(rt, "row")
+				if row != nil {
+					labels := rapid.MapOfN(rapid.SampledFrom([]string{"a", "b"}), rapid.SampledFrom(values), 0, 2).Draw(rt, "labels")
+					row.Extra = &fsm.Extra{Subject: &onced.Subject{Labels: labels}}
+				}
+				tx.PutRow(key, rows[key], row)
+				rows[key] = row
+			}
+		})
+		q := ListQuery{
+			LabelValue: rapid.SampledFrom(append(values, "")).Draw(rt, "value"), Account: rapid.SampledFrom(append(accounts, "")).Draw(rt, "account"),
+			Tenant: rapid.SampledFrom([]string{"", "", "ann"}).Draw(rt, "listed"), Limit: rapid.IntRange(1, 3).Draw(rt, "limit"), Work: rapid.IntRange(1, 5).Draw(rt, "work"),
+		}
+		var want []onced.ID
+		entries := 0
+		for _, tenant := range tenants {
+			row := rows[id(tenant, "", "k")]
+			s := &onced.Subject{Labels: row.Labels()}
+			entries += len(slices.DeleteFunc(slices.Clone(values), func(v string) bool { return !s.HasLabel("", v) }))
+			if row != nil && (q.LabelValue == "" || s.HasLabel("", q.LabelValue)) && (q.Account == "" || onced.IsTenantOf(tenant, q.Account)) &&
+				(q.Tenant == "" || q.Tenant == tenant) {
+				want = append(want, id(tenant, "", "k"))
+			}
+		}
+		if got := listAll(rt, table, q); !slices.Equal(got, want) {
+			rt.Fatalf("%+v: got %q, want %q", q, got, want)
+		}
+		if err := table.db.scan(spaceLabel, func(_, _ []byte) error { entries--; return nil }); err != nil || entries != 0 {
+			rt.Fatalf("the index has %d entries too many, %v", -entries, err)
+		}
+	})
+}
