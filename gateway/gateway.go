@@ -33,6 +33,8 @@ type (
 	Config = routes.Config
 	// Route is a route in a Config.
 	Route = routes.Route
+	// Guard is a guard of a Route.
+	Guard = routes.Guard
 	// Duration is a duration in a Config, such as "30s".
 	Duration = routes.Duration
 )

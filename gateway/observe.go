@@ -140,6 +140,8 @@ func (ob *observation) holdsKey() bool {
 func (ob *observation) result(granted onced.ReserveResult, err error) onced.ObservedResult {
 	result := reports.ResultOf(err)
 	switch {
+	case ob.holdsKey() && granted.Record.WouldRefuse != "":
+		return onced.ObservedGuarded
 	case ob.holdsKey():
 		return onced.ObservedFirst
 	case err == nil && granted.Replayed:

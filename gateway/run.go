@@ -163,7 +163,8 @@ type response struct {
 
 	// meaning is the HTTP status that tells a client the same as the response. It differs from status only for gRPC.
 	meaning  int
-	replaced bool // the response to a gRPC call had no status, so header has one from the gateway
+	mark     string // what the service has reported to guards: onced.OutcomeExecuted, onced.OutcomeDeclined, or ""
+	replaced bool   // the response to a gRPC call had no status, so header has one from the gateway
 }
 
 // receive handles the upstream's response. It reads the body into memory if it fits in a record, and
@@ -208,6 +209,8 @@ func (o *operation) classify(resp *http.Response) *response {
 	r.outcome, r.store = o.policy.Outcome(resp.StatusCode, resp.Header)
 	if _, reported := protect.ReportedOutcome(resp.Header); !reported {
 		r.retention = o.policy.RetentionFor(r.status)
+	} else if r.outcome == protect.Executed {
+		r.mark = resp.Header.Get(onced.OutcomeHeader)
 	}
 	if r.outcome == protect.NotExecuted && protect.IsRedirect(r.status) && o.policy.StoresClass(r.status) && !o.keepsKey(r.header.Get("Location")) {
 		r.outcome, r.store = protect.Executed, true
@@ -277,7 +280,7 @@ func isCompleteJSON(codings string, body []byte) bool {
 func (o *operation) ending(r *response, body []byte, complete bool) (e protect.Ending, released *onced.Response) {
 	e = protect.Ending{Outcome: r.outcome, Reason: r.reason, Retention: r.retention}
 	if r.outcome == protect.Executed && !r.store {
-		e.Response = &onced.Response{Status: r.status, BodyOmitted: true}
+		e.Response = o.marked(&onced.Response{Status: r.status, BodyOmitted: true}, r.mark)
 		return e, nil
 	}
 	stored := &onced.Response{Status: r.status, Headers: storedHeader(o.policy, r.header), BodyOmitted: !complete}
@@ -286,7 +289,7 @@ func (o *operation) ending(r *response, body []byte, complete bool) (e protect.E
 	}
 	switch {
 	case r.outcome == protect.Executed:
-		e.Response = stored
+		e.Response = o.marked(stored, r.mark)
 	case r.outcome == protect.NotExecuted && protect.IsRedirect(r.status):
 		e.Redirect = stored
 	}

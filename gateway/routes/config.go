@@ -63,6 +63,9 @@ type Route struct {
 	RetentionByStatus map[string]Duration `yaml:"retention_by_status"` // by code or class; the code takes precedence
 	Mode              string              `yaml:"mode"`                // protect (default) or observe
 	ProbeByAccount    bool                `yaml:"probe_by_account"`    // the lookup finds only the operations of the request's account
+	Labels            map[string]string   `yaml:"labels"`              // the part of a request that has each value, such as path:order
+	OncePer           *Guard              `yaml:"once_per"`            // refuses a new key while another one is running, is unknown, or may have succeeded
+	OneAtATime        *Guard              `yaml:"one_at_a_time"`       // refuses a new key while another one is running or unknown
 }
 
 // Fingerprint determines which parts of two requests are compared.

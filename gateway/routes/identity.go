@@ -39,6 +39,9 @@ func (s *Settings) Describe(p *Policy, service string) onced.Route {
 	if slices.Sort(exceptions); len(exceptions) > 0 {
 		settings = append(settings, setting("overlapping routes", strings.Join(exceptions, ", ")))
 	}
+	for _, g := range p.guards() {
+		settings = append(settings, setting(g.option, p.describeGuard(g.Guard)))
+	}
 	return onced.Route{
 		Service: service, Name: limit(p.pattern.name()), Match: p.Match, Settings: settings, Lookup: p.AsksInGap(),
 		SharedLookup: s.SharesLookup(p), RetentionMs: p.LongestRetention().Milliseconds(), LeaseMs: p.Lease.Milliseconds(),
@@ -94,6 +97,20 @@ func (p *Policy) setIdentity(f Fingerprint) {
 	p.identity = []onced.RouteSetting{
 		setting("scope", scope), setting(onced.SettingKeyFrom, strings.Join(sources, ", ")), setting("contract", numbers), setting("fingerprint", compared),
 	}
+}
+
+// describeGuard describes a guard by its effect, so without the names of its label and of a path variable. Guards are no part
+// of Policy.identity, because they do not change which record a key finds.
+func (p *Policy) describeGuard(g onced.Guard) string {
+	part := p.label(g.Label).Part
+	source := part.String()
+	if part.Kind == fingerprint.InPath {
+		source = fmt.Sprintf("path segment %d", p.pattern.variable(part.Name)+1)
+	}
+	if source += fmt.Sprintf(", name %+q", g.Name); g.AcrossAccounts {
+		source += ", across accounts"
+	}
+	return source
 }
 
 func escapePointer(pointer string) string { return (&url.URL{Path: pointer}).EscapedPath() }

@@ -59,6 +59,7 @@ type Policy struct {
 
 	keyRules
 	comparison
+	subjectRules
 
 	pattern           pattern
 	identity          []onced.RouteSetting // see setIdentity
@@ -142,6 +143,9 @@ func compileRoute(r Route, secret []byte) (*Policy, error) {
 	p.setIdentity(r.Fingerprint)
 	if p.key == keyOff {
 		return p, cmp.Or(p.checkContract(&r), checkUnprotected(r))
+	}
+	if err := p.setSubject(&r); err != nil {
+		return nil, err
 	}
 	if err := p.setRetentionByStatus(r.RetentionByStatus); err != nil {
 		return nil, optionErr("retention_by_status", err)

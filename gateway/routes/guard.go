@@ -1,0 +1,162 @@
+package routes
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/onced/onced"
+	"github.com/onced/onced/fingerprint"
+)
+
+// This file compiles the options labels, once_per, and one_at_a_time (docs/guards.md).
+
+// Guard is the option once_per or one_at_a_time.
+type Guard struct {
+	Label          string `yaml:"label"`
+	Name           string `yaml:"name"`            // by default, that of the route
+	AcrossAccounts bool   `yaml:"across_accounts"` // no two accounts use a value for different things
+}
+
+// UnmarshalYAML accepts the name of a label, or a block.
+func (g *Guard) UnmarshalYAML(unmarshal func(any) error) error {
+	if unmarshal(&g.Label) == nil {
+		return nil
+	}
+	type block Guard // without this method
+	return unmarshal((*block)(g))
+}
+
+// subjectRules are the compiled options labels, once_per, and one_at_a_time.
+type subjectRules struct {
+	labels              []label             // sorted by name
+	labelFields         *fingerprint.Fields // all JSON fields of labels
+	oncePer, oneAtATime onced.Guard         // with their names
+}
+
+// label is an entry of the option labels.
+type label struct {
+	name string
+	keyPart
+	guarded bool // a guard needs its value
+}
+
+// IsGuarded reports whether the route has a guard. p can be nil.
+func (p *Policy) IsGuarded() bool {
+	return p != nil && (p.oncePer != onced.Guard{} || p.oneAtATime != onced.Guard{})
+}
+
+// guardOption is a guard with the name of its option.
+type guardOption struct {
+	option string
+	onced.Guard
+}
+
+// guards returns the guards that are set.
+func (p *Policy) guards() []guardOption {
+	all := []guardOption{{onced.SettingOncePer, p.oncePer}, {onced.SettingOneAtATime, p.oneAtATime}}
+	return slices.DeleteFunc(all, func(g guardOption) bool { return g.Label == "" })
+}
+
+// setSubject compiles the labels and the guards. The options match and key must be compiled.
+func (p *Policy) setSubject(r *Route) (err error) {
+	if err := p.setLabels(r.Labels); err != nil {
+		return optionErr("labels", err)
+	}
+	if p.oncePer, err = p.compileGuard(r.OncePer); err != nil {
+		return optionErr(onced.SettingOncePer, err)
+	}
+	if p.oneAtATime, err = p.compileGuard(r.OneAtATime); err != nil {
+		return optionErr(onced.SettingOneAtATime, err)
+	}
+	if a, b := p.oncePer, p.oneAtATime; a.Name != "" && a.Name == b.Name && a != b {
+		return optionErr(onced.SettingOneAtATime, fmt.Errorf("once_per has the same name, %q, but another label or across_accounts: "+
+			"give one of them its own name, such as {label: %s, name: per-%[2]s}", a.Name, b.Label))
+	}
+	if p.IsGuarded() && p.KeyOptional() {
+		return optionErr("key", fmt.Errorf("a request without a key would escape %s: expected key: required; "+
+			"mode: observe counts such requests without refusing them", p.guards()[0].option))
+	}
+	return nil
+}
+
+func (p *Policy) setLabels(sources map[string]string) (err error) {
+	if len(sources) > onced.MaxLabels {
+		return fmt.Errorf("the route has %d labels: expected at most %d", len(sources), onced.MaxLabels)
+	}
+	var pointers []string
+	for _, name := range slices.Sorted(maps.Keys(sources)) {
+		if err := onced.CheckLabelName(name); err != nil {
+			return elementErr(name, errors.New(onced.AsProblem(err).Detail))
+		}
+		part, err := p.parseLabelSource(sources[name])
+		if err != nil {
+			return optionErr(name, err)
+		}
+		p.labels = append(p.labels, label{name: name, keyPart: keyPart{Part: part, field: len(pointers)}})
+		if part.Kind == fingerprint.InBody {
+			pointers = append(pointers, part.Name)
+		}
+	}
+	p.labelFields, err = fingerprint.ParseFields(pointers)
+	return err
+}
+
+// credentialHeaders must not become labels, which everyone who can list keys can read.
+var credentialHeaders = []string{"Authorization", "Proxy-Authorization", "Cookie", "X-Api-Key", "Api-Key", "X-Auth-Token"}
+
+func (p *Policy) parseLabelSource(text string) (fingerprint.Part, error) {
+	part, err := fingerprint.ParsePart(text)
+	switch {
+	case err != nil:
+		return part, err
+	case part.Kind == fingerprint.InHeader && slices.Contains(credentialHeaders, part.Name):
+		return part, fmt.Errorf("the %s contains credentials, and labels are stored as plain text: expected a part that names the order or the like", part.Describe())
+	case part.Kind == fingerprint.InBody && strings.Trim(part.Name, "/") == "":
+		return part, fmt.Errorf("%q: the whole body cannot be a label: expected a field, such as body:/order", text)
+	case part.Kind == fingerprint.InBody:
+		_, err = fingerprint.ParseFields([]string{part.Name})
+		return part, err
+	}
+	return p.pattern.resolve(part)
+}
+
+// compileGuard returns the guard with its name, or the zero Guard for nil.
+func (p *Policy) compileGuard(g *Guard) (onced.Guard, error) {
+	if g == nil {
+		return onced.Guard{}, nil
+	}
+	l := p.label(g.Label)
+	switch {
+	case g.Label == "":
+		return onced.Guard{}, errors.New("the label is missing: expected the name of one of the route's labels, such as order or {label: order}")
+	case l == nil:
+		return onced.Guard{}, fmt.Errorf(`the route has no label %.80q: define it with labels, such as labels: {order: "path:order"}, and name it here`, g.Label)
+	}
+	l.guarded = true
+	name := cmp.Or(g.Name, p.pattern.guardName())
+	if err := onced.CheckGuardName(name); err != nil {
+		return onced.Guard{}, optionErr("name", errors.New(onced.AsProblem(err).Detail))
+	}
+	return onced.Guard{Label: g.Label, Name: name, AcrossAccounts: g.AcrossAccounts}, nil
+}
+
+// label returns the label with a name, or nil.
+func (p *Policy) label(name string) *label {
+	if i := slices.IndexFunc(p.labels, func(l label) bool { return l.name == name }); i >= 0 {
+		return &p.labels[i]
+	}
+	return nil
+}
+
+// guardName returns the default name of the route's guards, such as POST /orders/{}/pay. It is stored, so it must never
+// change.
+func (p *pattern) guardName() string {
+	if name := p.name(); len(name) <= onced.MaxGuardName {
+		return name
+	}
+	return "route " + shortDigest(nil, p.name())
+}
