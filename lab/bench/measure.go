@@ -74,6 +74,9 @@ type operation func(c *clients.Client, i int) error
 func (r *workloadRun) run(ctx context.Context, o load.Options, operate operation) (load.Result, error) {
 	group := clients.New(r.system.APIs, o.Callers, callTimeout)
 	defer group.Close()
+	for _, c := range group {
+		c.Guarded = r.name == system.Guarded
+	}
 	return runLoad(ctx, o, func(_ context.Context, caller, i int) error { return operate(group[caller], i) })
 }
 

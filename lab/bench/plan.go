@@ -32,6 +32,9 @@ var (
 	onlyOnced   = []string{"onced", system.Baseline}
 	withRedis   = append([]string{"redis"}, onlyOnced...)
 	withReplays = append([]string{"etcd", "postgres", "memory"}, withRedis...)
+
+	// guardedWorkloads are those whose callers can send guards.
+	guardedWorkloads = []string{"rate", "pairs", "batch", "size", "steady"}
 )
 
 // timeToFill returns roughly how long it takes to write keys in batches.
@@ -95,6 +98,9 @@ func (o options) plan() (turns []turn) {
 		for _, group := range o.groups() {
 			for _, s := range systems {
 				supported := slices.DeleteFunc(slices.Clone(group), func(w workload) bool {
+					if s == system.Guarded {
+						return !slices.Contains(guardedWorkloads, w.name) || w.once && run > 0
+					}
 					return w.once && run > 0 || w.systems != nil && !slices.Contains(w.systems, s)
 				})
 				if len(supported) > 0 {

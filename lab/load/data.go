@@ -99,12 +99,14 @@ const (
 	fingerprintStream = iota + 1
 	ownerStream
 	bodyStream
+	orderStream
 )
 
 // Patterns for the fields of a reserve.
 var (
 	Fingerprint = newPattern(strings.Repeat("%", 32), fingerprintStream)
 	Owner       = newPattern(strings.Repeat("~", 26), ownerStream)
+	Order       = newPattern("ord_"+strings.Repeat("*", 24), orderStream)
 )
 
 // Noise returns the pattern of a body of random characters, which no store can compress below 5/8 of its size.

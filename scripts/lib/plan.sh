@@ -40,6 +40,7 @@ s3 long binary
 catchup long
 orders long binary npm pip
 checkout long npm pip
+guards long binary
 resending long npm pip
 upgrade long binary npm pip
 kubernetes long

@@ -19,6 +19,8 @@ import (
 // It uses fasthttp, which needs less CPU time than net/http and leaves more of it to the system
 // under test.
 type Client struct {
+	Guarded bool // each new key has a label with a random order, and once_per
+
 	hosts     []*fasthttp.HostClient // shared by the clients of a Group
 	leader    *atomic.Int64          // the index of the leader, also shared; -1 if it is not known
 	host      int

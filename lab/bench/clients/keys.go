@@ -53,6 +53,15 @@ func (k Keys) appendReserve(b []byte, i int) []byte {
 	return append(strconv.AppendInt(append(b, `","retention":"`...), k.Retention(i).Milliseconds(), 10), `ms"`...)
 }
 
+// appendNew is like appendReserve, for a key that c does not expect to be replayed.
+func (k Keys) appendNew(c *Client, b []byte, i int) []byte {
+	if c.Guarded {
+		b = k.data.Append(append(b, `"once_per":{"label":"order","name":"POST /orders/{}/pay"},"labels":{"order":"`...), load.Order, i)
+		b = append(b, `"},`...)
+	}
+	return k.appendReserve(b, i)
+}
+
 // appendComplete appends the fields of a complete, without braces.
 func (k Keys) appendComplete(b []byte, i int, token int64) []byte {
 	b = strconv.AppendInt(append(b, `"token":`...), token, 10)
@@ -81,7 +90,7 @@ func (c *Client) begin(text string) []byte { return append(c.buffer[:0], text...
 func (k Keys) Pair(c *Client, i int) error {
 	c.useLeader()
 	key := k.Key(i)
-	raw, err := c.call(key, "reserve", k.appendReserve(c.begin("{"), i), fasthttp.StatusCreated)
+	raw, err := c.call(key, "reserve", k.appendNew(c, c.begin("{"), i), fasthttp.StatusCreated)
 	c.findLeader()
 	if err != nil {
 		return err
@@ -125,7 +134,7 @@ func (k Keys) Batch(c *Client, i int) error {
 	var tokens [BatchSize]int64
 	err := c.batch(fasthttp.StatusCreated, tokens[:], func(b []byte, i int) []byte {
 		keys[i] = k.Key(first + i)
-		return k.appendReserve(append(append(append(b, `"op":"reserve","key":"`...), keys[i]...), `",`...), first+i)
+		return k.appendNew(c, append(append(append(b, `"op":"reserve","key":"`...), keys[i]...), `",`...), first+i)
 	})
 	if err != nil {
 		return err

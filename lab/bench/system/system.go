@@ -21,7 +21,10 @@ import (
 // Baseline is the name of another build of onced.
 const Baseline = "baseline"
 
-// Names lists the names of all systems except Baseline.
+// Guarded is the name of onced with callers that give each key an order of its own, and once_per.
+const Guarded = "guarded"
+
+// Names lists the names of all systems except Baseline and Guarded.
 var Names = []string{"onced", "etcd", "redis", "postgres", "raft", "memory"}
 
 // ErrUnavailable is returned if a system is not installed.
@@ -78,7 +81,7 @@ type System struct {
 // nil.
 func Start(ctx context.Context, name string, o Options) (s *System, err error) {
 	switch name {
-	case "onced":
+	case "onced", Guarded:
 		s, err = startOnced(o, o.Onced)
 	case Baseline:
 		s, err = startOnced(o, o.Baseline)
