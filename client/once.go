@@ -33,9 +33,17 @@ type OnceOptions[T any] struct {
 	// Scope keeps the keys of services apart.
 	Scope string
 
+	Labels Labels
+	// OncePer and OneAtATime each require a Name, such as "payment". If a guard refuses the call, nothing has run, and the
+	// error is an *onced.Problem for which Code.IsGuard is true.
+	OncePer, OneAtATime onced.Guard
+	// Declined reports whether a result of the function or of the lookup means that the operation had no effect, as for a
+	// declined card. The result is stored, but OncePer lets another key run. nil means that of RegisteredLookup.
+	Declined func(T) bool
+
 	Lease, Retention, Tombstone time.Duration
 	OnLapse                     onced.OnLapse
-	// Wait is how long a duplicate waits for a running operation.
+	// Wait is how long a duplicate waits for a running operation, or a guarded call for its turn.
 	Wait time.Duration
 	// Timeout ends the context of the function. Once still waits for the function, and keeps the key reserved.
 	Timeout time.Duration
@@ -57,6 +65,7 @@ type RegisteredLookup[T any] struct {
 	table       any
 	name, scope string
 	lookup      func(context.Context, Question) (T, error)
+	declined    func(T) bool
 }
 
 // RegisterLookup settles unknown outcomes in the background, also those of other instances and of earlier processes. It
@@ -66,17 +75,23 @@ type RegisteredLookup[T any] struct {
 // Call it at startup. The lookups stop when ctx ends or the Client is closed. Until then, the process cannot register
 // the same name and scope again.
 func RegisterLookup[T any](ctx context.Context, keeper onced.Keeper, name, scope string, lookup func(context.Context, Question) (T, error)) (*RegisteredLookup[T], error) {
+	return RegisterLookupWithDeclines(ctx, keeper, name, scope, lookup, nil)
+}
+
+// RegisterLookupWithDeclines is like RegisterLookup, for operations that can be declined. See OnceOptions.Declined.
+func RegisterLookupWithDeclines[T any](ctx context.Context, keeper onced.Keeper, name, scope string, lookup func(context.Context, Question) (T, error), declined func(T) bool) (*RegisteredLookup[T], error) {
 	if lookup == nil {
 		return nil, errors.New("client: RegisterLookup requires a function")
 	}
-	a, err := newAnswerer(keeper, finder(lookup, foundResult[T], nil), defaultCallTimeout, loggerOf(keeper, nil))
+	log := loggerOf(keeper, nil)
+	a, err := newAnswerer(keeper, finder(lookup, markingDeclines(foundResult[T], declined, log), nil), defaultCallTimeout, log)
 	if err == nil {
 		err = poll(ctx, keeper, a, name, []string{scope})
 	}
 	if err != nil {
 		return nil, fmt.Errorf("client: RegisterLookup: %w", err)
 	}
-	return &RegisteredLookup[T]{tableOf(keeper), name, scope, lookup}, nil
+	return &RegisteredLookup[T]{tableOf(keeper), name, scope, lookup, declined}, nil
 }
 
 // Once runs fn once for each key, and returns its result. Later calls return the stored result. It is stored as JSON,
@@ -90,6 +105,9 @@ func RegisterLookup[T any](ctx context.Context, keeper onced.Keeper, name, scope
 func Once[T any](ctx context.Context, keeper onced.Keeper, key string, fn func(context.Context, Attempt) (T, error), options *OnceOptions[T]) (T, error) {
 	var none T
 	o := *cmp.Or(options, &OnceOptions[T]{})
+	if o.Declined == nil && o.RegisteredLookup != nil {
+		o.Declined = o.RegisteredLookup.declined
+	}
 	t, err := o.newTask(keeper, key)
 	if err == nil && fn == nil {
 		err = errors.New("the function is nil")
@@ -98,7 +116,7 @@ func Once[T any](ctx context.Context, keeper onced.Keeper, key string, fn func(c
 		return none, fmt.Errorf("client: Once: %w", err)
 	}
 	t.notifier = &notifier{keeper, o.OnUnknown, t.Log, o.Account, t.Request.ID}
-	return perform(ctx, t, fn)
+	return perform(ctx, t, fn, o.Declined)
 }
 
 func (o OnceOptions[T]) newTask(keeper onced.Keeper, key string) (*task, error) {
@@ -114,6 +132,8 @@ func (o OnceOptions[T]) newTask(keeper onced.Keeper, key string) (*task, error) 
 			return nil, errors.New("the RegisteredLookup belongs to another client; register it with this one")
 		case o.Scope != "" && o.Scope != l.scope:
 			return nil, fmt.Errorf("the Scope is %q, but the lookup was registered for %q; use the same scope", o.Scope, l.scope)
+		case o.Declined != nil && l.declined == nil:
+			return nil, errors.New("the RegisteredLookup would store a decline as a success; register it with RegisterLookupWithDeclines")
 		}
 		o.Lookup, o.Scope, lookupName = l.lookup, l.scope, l.name
 	}
@@ -124,10 +144,14 @@ func (o OnceOptions[T]) newTask(keeper onced.Keeper, key string) (*task, error) 
 	if err != nil {
 		return nil, err
 	}
+	subject, err := o.subject()
+	if err != nil {
+		return nil, err
+	}
 	t := &task{account: o.Account, wait: o.Wait, recordFor: defaultRecordFor, Operation: &protect.Operation{
 		Keeper: keeper, Timeout: defaultCallTimeout, Log: loggerOf(keeper, o.Logger),
 		Request: onced.ReserveRequest{
-			ID: onced.ID{Scope: o.Scope, Key: onced.Key(key)}, Fingerprint: sum, Steps: o.Steps,
+			ID: onced.ID{Scope: o.Scope, Key: onced.Key(key)}, Fingerprint: sum, Steps: o.Steps, Subject: subject,
 			Lease: cmp.Or(o.Lease, onced.DefaultLease), Retention: o.Retention, Tombstone: o.Tombstone, OnLapse: o.OnLapse, Timeout: o.Timeout,
 		},
 	}}
@@ -136,9 +160,24 @@ func (o OnceOptions[T]) newTask(keeper onced.Keeper, key string) (*task, error) 
 	}
 	if o.Lookup != nil {
 		t.Request.Lookup = &onced.Lookup{Name: lookupName, Account: o.Account, ByAccount: o.LookupByAccount || o.Account == ""}
-		t.Answerer, err = newAnswerer(keeper, finder(o.Lookup, foundResult[T], nil), t.Timeout, t.Log)
+		t.Answerer, err = newAnswerer(keeper, finder(o.Lookup, markingDeclines(foundResult[T], o.Declined, t.Log), nil), t.Timeout, t.Log)
 	}
 	return t, err
+}
+
+// subject returns the labels and guards of the call, or nil.
+func (o OnceOptions[T]) subject() (*onced.Subject, error) {
+	g := guards{o.OncePer, o.OneAtATime}
+	if !g.exist() && len(o.Labels) == 0 {
+		return nil, nil
+	}
+	if g.unnamed() {
+		return nil, errors.New(`a guard requires a Name that says what the operation does, such as "payment"`)
+	}
+	if err := cmp.Or(g.check(), o.Labels.check()); err != nil {
+		return nil, err
+	}
+	return o.Labels.subject(g)
 }
 
 // loggerOf returns log or, if it is nil, the logger of the keeper.

@@ -25,7 +25,7 @@ var (
 )
 
 // responseOf returns the response that stores a result. After an error, the response has no body.
-func responseOf(result any) (*onced.Response, error) {
+func responseOf[T any](result T) (*onced.Response, error) {
 	body, err := json.Marshal(result)
 	if err != nil {
 		return &onced.Response{Status: http.StatusOK, Headers: []onced.Header{jsonType, unencodable}, BodyOmitted: true}, err

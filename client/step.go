@@ -22,6 +22,9 @@ type StepOptions[T any] struct {
 	OnLapse onced.OnLapse
 	// Timeout ends the context of the function. Step still waits for the function. 0 means that of the operation.
 	Timeout time.Duration
+	// Declined reports whether a result of the function or of Lookup means that the step had no effect. A guard counts an
+	// operation as declined only if each of its steps was declined or not executed.
+	Declined func(T) bool
 }
 
 // Step runs fn once for each operation, and returns its result. ctx must derive from the context of a handler or of a
@@ -41,7 +44,8 @@ func Step[T any](ctx context.Context, name string, fn func(context.Context, Atte
 		return result, err
 	}
 	defer s.running.Done()
-	t, err := cmp.Or(options, &StepOptions[T]{}).newTask(s, name)
+	options = cmp.Or(options, &StepOptions[T]{})
+	t, err := options.newTask(s, name)
 	if err == nil && fn == nil {
 		err = errors.New("the function is nil")
 	}
@@ -53,7 +57,7 @@ func Step[T any](ctx context.Context, name string, fn func(context.Context, Atte
 	}
 	err = errors.New("the step panicked")
 	defer func() { s.stepEnded(name, t, err) }()
-	result, err = perform(ctx, t, fn)
+	result, err = perform(ctx, t, fn, options.Declined)
 	if p, ok := err.(*onced.Problem); ok && !t.failed && p.Code == onced.CodeStepNotExecuted {
 		t.failed, t.ending.Outcome, err = true, NotExecuted, fmt.Errorf("client: step %q: %w in an earlier attempt", name, ErrNotExecuted)
 	}
@@ -74,7 +78,7 @@ func (o *StepOptions[T]) newTask(s *steps, name string) (*task, error) {
 	if o.Lookup == nil || of.Keeper == nil {
 		return t, nil
 	}
-	find := finder(o.Lookup, foundResult[T], func(q *Question) { q.Account, q.Scope = s.account, of.Request.Scope })
+	find := finder(o.Lookup, markingDeclines(foundResult[T], o.Declined, of.Log), func(q *Question) { q.Account, q.Scope = s.account, of.Request.Scope })
 	var err error
 	t.Request.Lookup = &onced.Lookup{ByAccount: true} // The key of a step depends on the tenant.
 	t.Answerer, err = newAnswerer(of.Keeper, find, of.Timeout, of.Log)

@@ -24,8 +24,8 @@ type task struct {
 	steps  *steps         // those that the function can take; nil unless Request.Steps is set
 }
 
-// perform reserves the key of t, runs fn, and records the outcome.
-func perform[T any](ctx context.Context, t *task, fn func(context.Context, Attempt) (T, error)) (T, error) {
+// perform reserves the key of t, runs fn, and records the outcome. declined can be nil.
+func perform[T any](ctx context.Context, t *task, fn func(context.Context, Attempt) (T, error), declined func(T) bool) (T, error) {
 	var value, none T
 	defer hold(t.Keeper)()
 	granted, err := t.reserve(ctx)
@@ -40,7 +40,7 @@ func perform[T any](ctx context.Context, t *task, fn func(context.Context, Attem
 		if value, err = fn(ctx, a); err != nil {
 			return nil, err
 		}
-		if response, err = responseOf(value); err != nil {
+		if response, err = markingDeclines(responseOf[T], declined, t.Log)(value); err != nil {
 			t.Log.Error("client: the result of an operation has no JSON, so later calls get response_not_kept", "error", err)
 		}
 		return response, nil

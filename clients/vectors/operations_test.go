@@ -22,7 +22,7 @@ import (
 	"github.com/onced/onced/lab/nodes"
 )
 
-// operations is the content of operations.json.
+// operations is the content of operations.json or guards.json.
 type operations struct {
 	Description []string
 	PauseMs     int               `json:"pause_ms"`
@@ -35,18 +35,24 @@ type operations struct {
 
 // function describes the function of a call or of a step.
 type function struct {
-	Timeout duration
-	OnLapse string `json:"on_lapse"`
-	Does    action
-	Lookup  *action
-	Expect  struct {
+	Timeout  duration
+	OnLapse  string `json:"on_lapse"`
+	Does     action
+	Lookup   *action
+	Declined *predicate
+	Expect   struct {
 		Result any
 		Error  string
+		Retry  onced.Advice
 	}
 }
 
 type onceCall struct {
 	function
+	Key            string
+	Labels         client.Labels
+	OncePer        guard `json:"once_per"`
+	OneAtATime     guard `json:"one_at_a_time"`
 	Account, Scope string
 	Request        any
 	Pause          bool
@@ -81,7 +87,7 @@ func (f function) check(t *testing.T, name string, result any, err error) {
 	case want == "" && err == nil && reflect.DeepEqual(result, f.Expect.Result):
 	case want == "any" && err != nil:
 	case thrown[want] != nil && errors.Is(err, thrown[want]):
-	case want != "" && errors.Is(err, &onced.Problem{Code: onced.Code(want)}):
+	case want != "" && errors.Is(err, &onced.Problem{Code: onced.Code(want)}) && (f.Expect.Retry == "" || f.Expect.Retry == onced.AsProblem(err).Advice()):
 	default:
 		t.Errorf("%s: got %v, %v; want %+v", name, result, err, f.Expect)
 	}
@@ -97,21 +103,21 @@ type scenario struct {
 	keeper onced.Keeper
 	key    string
 	mu     sync.Mutex
-	keys   map[[2]string]string // that the functions have received, by account and name
+	keys   map[[3]string]string // that the functions have received, by account, key of the call, and name
 }
 
 // note adds a name to a list, and checks the key that its function has received.
-func (s *scenario) note(list *[]string, account, name, key string) {
+func (s *scenario) note(list *[]string, account, call, name, key string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	*list = append(*list, name)
 	if name == "operation" {
-		if key != s.key {
+		if key != s.key+call {
 			s.t.Errorf("the operation got the key %q", key)
 		}
 		return
 	}
-	this := [2]string{account, name}
+	this := [3]string{account, call, name}
 	for step, known := range s.keys {
 		if (step == this) != (known == key) {
 			s.t.Errorf("%q got the key %s, and %q got %s", this, key, step, known)
@@ -127,23 +133,23 @@ func (s *scenario) call(c onceCall) {
 			return nil
 		}
 		return func(_ context.Context, q client.Question) (any, error) {
-			s.note(&asks, q.Account, name, q.Key)
+			s.note(&asks, q.Account, c.Key, name, q.Key)
 			if q.Account != c.Account || q.Scope != c.Scope {
 				s.t.Errorf("the lookup of %s got %+v", name, q)
 			}
 			return a.do()
 		}
 	}
-	result, err := client.Once(s.t.Context(), s.keeper, s.key, func(ctx context.Context, a client.Attempt) (any, error) {
-		s.note(&runs, c.Account, "operation", a.Key)
+	result, err := client.Once(s.t.Context(), s.keeper, s.key+c.Key, func(ctx context.Context, a client.Attempt) (any, error) {
+		s.note(&runs, c.Account, c.Key, "operation", a.Key)
 		if c.During != nil {
 			s.call(*c.During)
 		}
 		for _, step := range c.Steps {
 			result, err := client.Step(ctx, step.Name, func(_ context.Context, a client.Attempt) (any, error) {
-				s.note(&runs, c.Account, step.Name, a.Key)
+				s.note(&runs, c.Account, c.Key, step.Name, a.Key)
 				return step.Does.do()
-			}, &client.StepOptions[any]{Lookup: lookup(step.Name, step.Lookup), OnLapse: step.onLapse(), Timeout: time.Duration(step.Timeout)})
+			}, &client.StepOptions[any]{Lookup: lookup(step.Name, step.Lookup), OnLapse: step.onLapse(), Timeout: time.Duration(step.Timeout), Declined: step.Declined.function()})
 			if step.check(s.t, step.Name, result, err); err != nil && !step.Catch {
 				return nil, err
 			}
@@ -152,6 +158,7 @@ func (s *scenario) call(c onceCall) {
 	}, &client.OnceOptions[any]{
 		Request: c.Request, Account: c.Account, Scope: c.Scope, Steps: c.Steps != nil,
 		Lookup: lookup("operation", c.Lookup), OnLapse: c.onLapse(), Timeout: time.Duration(c.Timeout),
+		Labels: c.Labels, OncePer: c.OncePer.in(s), OneAtATime: c.OneAtATime.in(s), Declined: c.Declined.function(),
 	})
 	c.check(s.t, "the call", result, err)
 	s.mu.Lock()
@@ -161,8 +168,8 @@ func (s *scenario) call(c onceCall) {
 	}
 }
 
-func readOperations(t *testing.T) (o operations) {
-	data, err := os.ReadFile("operations.json")
+func readOperations(t *testing.T, name string) (o operations) {
+	data, err := os.ReadFile(name)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -171,7 +178,7 @@ func readOperations(t *testing.T) (o operations) {
 }
 
 func TestStepKeys(t *testing.T) {
-	run(t, readOperations(t).StepKeys, func(t *testing.T, c struct {
+	run(t, readOperations(t, "operations.json").StepKeys, func(t *testing.T, c struct {
 		onced.ID
 		Name, Fingerprint, Step string
 		StepSeed                string    `json:"step_seed"`
@@ -184,8 +191,8 @@ func TestStepKeys(t *testing.T) {
 }
 
 // runOperations runs the cases for a kind of keeper. They mostly wait, so they all run at the same time.
-func runOperations(t *testing.T, kind string, keeper onced.Keeper) {
-	file := readOperations(t)
+func runOperations(t *testing.T, name, kind string, keeper onced.Keeper) {
+	file := readOperations(t, name)
 	var cases sync.WaitGroup
 	defer cases.Wait()
 	for _, c := range file.Cases {
@@ -194,13 +201,13 @@ func runOperations(t *testing.T, kind string, keeper onced.Keeper) {
 		}
 		cases.Go(func() {
 			t.Run(c.Name, func(t *testing.T) {
-				s := &scenario{t: t, keeper: keeper, key: rand.Text(), keys: map[[2]string]string{}}
+				s := &scenario{t: t, keeper: keeper, key: rand.Text(), keys: map[[3]string]string{}}
 				for _, call := range c.Calls {
 					if call.Pause && kind == "node" {
 						time.Sleep(time.Duration(file.PauseMs) * time.Millisecond)
 					}
 					if call.Stage != nil {
-						keeper.(*clienttest.MemoryClient).StageUnknown(s.key, clienttest.Stage{Account: call.Account, Scope: call.Scope, Step: call.Stage.Step})
+						keeper.(*clienttest.MemoryClient).StageUnknown(s.key+call.Key, clienttest.Stage{Account: call.Account, Scope: call.Scope, Step: call.Stage.Step})
 					}
 					s.call(call)
 				}
@@ -209,9 +216,14 @@ func runOperations(t *testing.T, kind string, keeper onced.Keeper) {
 	}
 }
 
-func TestOperationsInMemory(t *testing.T) { runOperations(t, "memory", clienttest.NewMemoryClient()) }
+func TestOperationsInMemory(t *testing.T) {
+	runOperations(t, "operations.json", "memory", clienttest.NewMemoryClient())
+}
 
-func TestOperationsOnNode(t *testing.T) {
+func TestOperationsOnNode(t *testing.T) { runOnNode(t, "operations.json") }
+
+// runOnNode runs the cases of a file against a real node.
+func runOnNode(t *testing.T, name string) {
 	addr, err := nodes.FreeAddr()
 	if err != nil {
 		t.Fatal(err)
@@ -232,5 +244,5 @@ func TestOperationsOnNode(t *testing.T) {
 	if _, err := c.Reserve(t.Context(), first); err != nil {
 		t.Fatal(err)
 	}
-	runOperations(t, "node", c)
+	runOperations(t, name, "node", c)
 }

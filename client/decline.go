@@ -1,0 +1,33 @@
+package client
+
+import (
+	"log/slog"
+
+	"github.com/onced/onced"
+)
+
+var declinedMark = onced.Header{Name: onced.OutcomeHeader, Value: onced.OutcomeDeclined}
+
+// markingDeclines returns an encoder like encode that marks the results for which declined is true. declined can be nil.
+func markingDeclines[T any](encode func(T) (*onced.Response, error), declined func(T) bool, log *slog.Logger) func(T) (*onced.Response, error) {
+	if declined == nil {
+		return encode
+	}
+	return func(result T) (*onced.Response, error) {
+		response, err := encode(result)
+		if response != nil && isDeclined(result, declined, log) {
+			response.Headers = append(response.Headers, declinedMark)
+		}
+		return response, err
+	}
+}
+
+// isDeclined calls declined. After a panic, the result must still be stored, and counts as a success.
+func isDeclined[T any](result T, declined func(T) bool, log *slog.Logger) bool {
+	defer func() {
+		if cause := recover(); cause != nil {
+			log.Error("client: Declined panicked, so the result is stored as not declined", "cause", cause)
+		}
+	}()
+	return declined(result)
+}
