@@ -27,6 +27,7 @@ func (h *holder) WriteHeader(status int) {
 	h.streaming, h.limit = true, h.o.MaxResponse
 	head := recorder{sent: h.sent.Clone()}
 	head.finish() // Without a Content-Length, the client cannot see the end before the handler returns.
+	passMark(head.sent, h.status, head.mark)
 	maps.Copy(h.o.w.Header(), head.sent)
 	h.o.setMarkers(false, 0)
 	h.o.w.WriteHeader(h.status)

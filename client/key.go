@@ -20,13 +20,8 @@ const functionScope = "key:function"
 var errUnprotected = errors.New("the request has no key")
 
 // keyFromFunction returns the key that Options.Key finds in the request.
-func (o *operation) keyFromFunction(body []byte) (onced.Key, error) {
-	r := o.r.Clone(o.r.Context()) // The function can read the body and parse the form.
-	r.Body = io.NopCloser(bytes.NewReader(body))
-	id, err := o.Key(r)
-	if r.MultipartForm != nil && o.r.MultipartForm == nil {
-		_ = r.MultipartForm.RemoveAll() // The server removes only the temporary files of its own request.
-	}
+func (o *operation) keyFromFunction(body []byte, mayPass bool) (onced.Key, error) {
+	id, err := callWithCopy(o.Key, o.r, body)
 	var problem *onced.Problem
 	switch {
 	case errors.As(err, &problem):
@@ -34,7 +29,7 @@ func (o *operation) keyFromFunction(body []byte) (onced.Key, error) {
 	case err != nil:
 		o.Logger.Error("client: a request was refused because Options.Key failed", "error", err)
 		return "", onced.Problemf(onced.CodeUnavailable, "the idempotency key could not be determined, so nothing was started")
-	case id == "" && o.Optional:
+	case id == "" && mayPass:
 		return "", errUnprotected
 	case id == "":
 		return "", onced.Problemf(onced.CodeKeyRequired, "the request lacks the ID that this service uses as its idempotency key")
@@ -48,6 +43,18 @@ func (o *operation) keyFromFunction(body []byte) (onced.Key, error) {
 		return "", onced.Problemf(onced.CodeKeyInvalid, "the key is a placeholder, which all operations would share")
 	}
 	return derived.Plain(id), nil
+}
+
+// callWithCopy calls an option with a copy of a request, so that it can read the body and parse the form.
+func callWithCopy[T any](option func(*http.Request) (T, error), original *http.Request, body []byte) (T, error) {
+	r := original.Clone(original.Context())
+	r.Body = io.NopCloser(bytes.NewReader(body))
+	defer func() {
+		if r.MultipartForm != nil && original.MultipartForm == nil {
+			_ = r.MultipartForm.RemoveAll() // The server removes only the temporary files of its own request.
+		}
+	}()
+	return option(r)
 }
 
 // scopeOf returns the scope of a request's key.

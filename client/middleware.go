@@ -18,7 +18,8 @@ import (
 )
 
 // Middleware makes the operations of an HTTP handler happen once. It panics if options.Tenant is nil, if
-// options.Mode or one of options.Methods is mistyped, or if the options for lookups and steps do not fit together.
+// options.Mode or one of options.Methods is mistyped, or if the options for lookups, steps, and guards do not fit
+// together.
 //
 // The handler runs to its end even if the client disconnects. It can get its reservation from
 // ReservationOf, and should pass the token on to other services as a fencing token. Its response is
@@ -45,8 +46,8 @@ func Middleware(keeper onced.Keeper, options Options) func(http.Handler) http.Ha
 		return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 			switch {
 			case !slices.Contains(m.Methods, strings.ToUpper(r.Method)):
-				next.ServeHTTP(w, r)
-			case m.Optional && m.Key == nil && len(r.Header[onced.KeyHeader]) == 0:
+				m.passOtherMethod(w, r, next)
+			case m.Optional && m.Key == nil && len(r.Header[onced.KeyHeader]) == 0 && !m.isGuarded(r, next):
 				m.passWithoutKey(w, r, next)
 			default:
 				handle(w, r, next)
@@ -61,6 +62,15 @@ type middleware struct {
 
 	answerer     *protect.Answerer // nil unless lookups are used
 	lookupScopes []string          // the scopes of the records that it is responsible for
+}
+
+// passOtherMethod runs the handler for a method that is not protected.
+func (m *middleware) passOtherMethod(w http.ResponseWriter, r *http.Request, next http.Handler) {
+	if m.escapesGuard(r, next) {
+		(&operation{w: w, r: r}).reject(m.guardFailed(fmt.Errorf("the method %.20q is missing in Options.Methods", r.Method)))
+		return
+	}
+	next.ServeHTTP(w, r)
 }
 
 // passWithoutKey runs the handler without protection.
@@ -79,7 +89,9 @@ type operation struct {
 	account     string
 	id          onced.ID
 	fingerprint string
-	tag         string // see protect.Tag
+	tag         string         // see protect.Tag
+	subject     *onced.Subject // nil without labels
+	keepsMarks  bool           // the stored response has the handler's Onced-Outcome, for guards
 	attempt     uint32
 	steps       *steps // nil without Options.Steps
 
@@ -88,6 +100,7 @@ type operation struct {
 	reservation *protect.Operation
 	cancel      context.CancelCauseFunc // ends the handler's context
 	returned    atomic.Bool             // the handler has returned, and only its response remains to be stored
+	innerWaits  atomic.Bool             // a guard has advised the handler's last call of Once to wait
 	warned      bool                    // Options.Lost was called; only used by the goroutine that renews the lease
 }
 
@@ -109,7 +122,7 @@ func (m *middleware) protect(w http.ResponseWriter, r *http.Request, next http.H
 		defer c.requests.end()
 	}
 	o := &operation{middleware: m, w: w, r: r}
-	body, err := o.prepare(func() ([]byte, error) {
+	body, err := o.prepare(next, func() ([]byte, error) {
 		if o.Key != nil { // The request may pass, so its body must remain.
 			return readAhead(r, o.MaxRequest)
 		}
@@ -123,6 +136,13 @@ func (m *middleware) protect(w http.ResponseWriter, r *http.Request, next http.H
 		o.fail(err)
 		return
 	}
+	if err = o.findSubject(next, body); err == nil {
+		err = o.checkOuterGuards()
+	}
+	if err != nil {
+		o.reject(err)
+		return
+	}
 	if outer := observationOf(r, o.id); outer != nil {
 		outer.stepAside()
 	}
@@ -131,8 +151,7 @@ func (m *middleware) protect(w http.ResponseWriter, r *http.Request, next http.H
 		return
 	}
 	if err := o.checkRecovery(); err != nil {
-		w.Header().Set(protect.OutcomeHeader, "not-executed") // for an outer middleware
-		o.fail(o.hideClusterProblem(err))
+		o.reject(o.hideClusterProblem(err))
 		return
 	}
 	if isProtected(r, o.id) {
@@ -191,6 +210,7 @@ func (o *operation) newReservation(body []byte, next http.Handler) *protect.Oper
 		Request: onced.ReserveRequest{
 			ID: o.id, Fingerprint: o.fingerprint, Lease: o.Lease, Retention: o.Retention, Tombstone: o.Tombstone, OnLapse: o.OnLapse, Timeout: o.Timeout,
 			Route: routeOf(r, next), Request: r.Method + " " + mountedPath(r), OwnerSuffix: o.tag, Steps: o.Steps,
+			Subject: o.subject, ObserveGuards: o.Mode == Observe && o.subject.IsGuarded(),
 		},
 	}
 	if reservation.Answerer = o.answerer; o.answerer != nil {
@@ -224,8 +244,8 @@ func routeOf(r *http.Request, next http.Handler) string {
 }
 
 // prepare determines the request's tenant, key, and fingerprint. It returns the body, which it gets from read.
-func (o *operation) prepare(read func() ([]byte, error)) (body []byte, err error) {
-	mayPass := o.Key != nil && o.Optional // A request without a key needs no account.
+func (o *operation) prepare(next http.Handler, read func() ([]byte, error)) (body []byte, err error) {
+	mayPass := o.Key != nil && o.Optional && !o.isGuarded(o.r, next) // A request without a key needs no account.
 	if !mayPass {
 		if err := o.findTenant(); err != nil {
 			return nil, err
@@ -241,7 +261,7 @@ func (o *operation) prepare(read func() ([]byte, error)) (body []byte, err error
 		return nil, o.bodyProblem(err)
 	}
 	if o.Key != nil {
-		if o.id.Key, err = o.keyFromFunction(body); err != nil {
+		if o.id.Key, err = o.keyFromFunction(body, mayPass); err != nil {
 			return nil, err
 		}
 		if mayPass {
@@ -286,6 +306,7 @@ func (o *operation) run(next http.Handler, body []byte, granted onced.ReserveRes
 	ctx, cancel := context.WithCancelCause(context.WithValue(detached, reservationKey{}, reservation))
 	defer cancel(nil)
 	o.cancel, o.attempt = cancel, reservation.Attempt
+	o.keepsMarks = o.subject != nil || reservation.Subject != nil
 	renewing := detached
 	if o.Timeout > 0 {
 		var stop context.CancelFunc
@@ -354,6 +375,9 @@ func (o *operation) fail(err error) {
 	}
 	if p.Code == onced.CodeRequestInProgress || p.Code == onced.CodeOutcomeUnknown {
 		o.w.Header().Set(protect.OutcomeHeader, "unknown") // A gateway in front of the service must not store the refusal.
+	}
+	if p.Code.IsGuard() {
+		o.w.Header().Set(protect.OutcomeHeader, "not-executed") // The key must stay unused there too.
 	}
 	p.Record = nil // The client must not see the token.
 	o.writeProblem(&p, 0)

@@ -49,6 +49,8 @@ type observation struct {
 	asked    onced.ID // the ID before findEarlierTenant
 	route    string
 
+	guarded bool // a guard would have refused the reservation; only used by record
+
 	counted chan struct{} // closed after the first reserve
 	holds   atomic.Bool   // the request has the reservation
 	once    sync.Once
@@ -68,7 +70,7 @@ func (s *observer) observe(w http.ResponseWriter, r *http.Request, next http.Han
 	}
 	inner := r.WithContext(context.WithValue(r.Context(), observationKey{}, o))
 	o.operation = &operation{middleware: s.middleware, r: inner}
-	body, err := o.identify()
+	body, err := o.identify(next)
 	switch {
 	case errors.Is(err, errUnprotected):
 	case err != nil:
@@ -87,14 +89,18 @@ func (s *observer) observe(w http.ResponseWriter, r *http.Request, next http.Han
 }
 
 // identify is like prepare, but a panic of an option does not fail the request.
-func (o *observation) identify() (body []byte, err error) {
+func (o *observation) identify(next http.Handler) (body []byte, err error) {
 	defer func() {
 		if cause := recover(); cause != nil {
 			o.Logger.Error("client: an option panicked, so an observed request is not recorded", "cause", cause)
 			err = fmt.Errorf("%v", cause)
 		}
 	}()
-	return o.prepare(func() ([]byte, error) { return readAhead(o.r, o.MaxRequest) })
+	if body, err = o.prepare(next, func() ([]byte, error) { return readAhead(o.r, o.MaxRequest) }); err == nil {
+		err = o.findSubject(next, body)
+	}
+	o.keepsMarks = o.subject != nil
+	return body, err
 }
 
 // observationOf returns the observation with which an outer middleware records a request under an ID, or nil.
@@ -194,10 +200,11 @@ func (o *observation) record() {
 // reserve returns nil if the request has the reservation or the operation is completed. The age of a reservation does
 // not matter, because the handler runs in any case.
 func (o *observation) reserve(wait time.Duration) error {
-	_, err := o.reservation.Reserve(o.r.Context(), wait)
+	granted, err := o.reservation.Reserve(o.r.Context(), wait)
 	if o.reservation.State.Token == 0 {
 		return err
 	}
+	o.guarded = granted.Record.WouldRefuse != ""
 	o.holds.Store(true)
 	return nil
 }
@@ -207,6 +214,8 @@ func (o *observation) resultOf(err error) onced.ObservedResult {
 	switch {
 	case err != nil:
 		return reports.ResultOf(err)
+	case o.guarded:
+		return onced.ObservedGuarded
 	case o.holds.Load():
 		return onced.ObservedFirst
 	}

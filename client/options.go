@@ -57,16 +57,33 @@ type Options struct {
 	// query, and body, with JSON compared by meaning. The path includes a prefix that http.StripPrefix has removed.
 	Fingerprint func(r *http.Request, body []byte) string
 	// Outcome determines how the operation ended from the status of the handler's response. nil means
-	// DefaultOutcome. A handler can override it by setting the Onced-Outcome header to executed, not-executed,
-	// or unknown.
+	// DefaultOutcome. A handler can override it by setting the Onced-Outcome header to executed, declined,
+	// not-executed, or unknown.
 	Outcome func(status int) Outcome
 	// KeepHeaders lists headers to replay that are left out by default: Set-Cookie, WWW-Authenticate, and Date.
 	KeepHeaders []string
 
+	// Labels returns what a request is about, such as Labels{"order": r.PathValue("order")}. Like Key, the function gets a
+	// copy of the request. After an error, a request with a guard is refused as for Key, and others run without labels.
+	Labels func(*http.Request) (Labels, error)
+	// OncePer refuses a new key while another key with the same value of the guard's label is running, is unknown, or may
+	// have succeeded. A response with a 4xx status, or with the header Onced-Outcome set to declined, lets a new key run.
+	//
+	// The default Name is the Scope, the method, and the pattern of the route. A Name is required without a pattern, for the
+	// pattern of a subtree, and behind http.StripPrefix. A guarded request needs a key even with Optional. Unless its method
+	// is safe, such as GET, that must be in Methods.
+	OncePer onced.Guard
+	// OneAtATime is like OncePer, but refuses a new key only while another one is running or unknown.
+	OneAtATime onced.Guard
+	// Guards replaces OncePer and OneAtATime if the middleware covers several routes. It returns zero values for a request
+	// without guards, and must not read the body. If the middleware directly wraps an http.ServeMux, this function and
+	// Labels get the Pattern and the path values that the handler will get.
+	Guards func(*http.Request) (oncePer, oneAtATime onced.Guard)
+
 	Lease     time.Duration // 0 = onced.DefaultLease
 	Retention time.Duration // 0 = onced.DefaultRetention
 	Tombstone time.Duration // 0 = none
-	Wait      time.Duration // how long a duplicate waits for the running request; 0 = 10 seconds for a browser's form; negative = never
+	Wait      time.Duration // how long a duplicate waits for the running request, or a guarded one for its turn; 0 = 10 seconds for a browser's form; negative = never
 	OnLapse   onced.OnLapse // what happens when the lease expires
 
 	// Timeout ends the context of the handler, which must then return. If it does not, the lease is no longer
@@ -108,7 +125,7 @@ type Options struct {
 	// Lost is called at most once for a request, while its handler runs, if the reservation is lost or its
 	// lease is about to expire because it cannot be renewed.
 	Lost   func(r *http.Request, problem *onced.Problem)
-	Logger *slog.Logger // nil = none
+	Logger *slog.Logger // nil = none, but slog.Default reports why a guard cannot be applied
 }
 
 const (
@@ -130,6 +147,9 @@ func (o Options) withDefaults() Options {
 	}
 	if o.Mode != "" && o.Mode != Protect && o.Mode != Observe {
 		panic(fmt.Sprintf("client: Options.Mode is %.80q; expected %q or %q", o.Mode, Protect, Observe))
+	}
+	if err := o.checkGuards(); err != nil {
+		panic("client: Middleware: " + err.Error())
 	}
 	if o.Outcome == nil {
 		o.Outcome = DefaultOutcome

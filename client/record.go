@@ -41,7 +41,12 @@ func (o *operation) endingOf(r *recorder) protect.Ending {
 	if !reported {
 		outcome = o.Outcome(r.status)
 	}
-	if r.interrupted || r.recovered && !reported && (outcome == NotExecuted || r.status == http.StatusConflict) {
+	declines := !reported && outcome == Executed && declinesByStatus(r.status)
+	if declines && o.releasesDecline() {
+		outcome = NotExecuted
+	}
+	frees := outcome == NotExecuted || r.status == http.StatusConflict || declines && o.subject.IsGuarded()
+	if r.interrupted || r.recovered && !reported && frees {
 		outcome, reason = Unknown, fmt.Sprintf("the handler panicked, and the response had status %d", r.status)
 	}
 	if announced := r.sent.Get("Content-Length"); r.truncated(announced) {
@@ -49,7 +54,7 @@ func (o *operation) endingOf(r *recorder) protect.Ending {
 	}
 	r.finish()
 	if outcome == NotExecuted && protect.IsRedirect(r.status) && !o.keepsScope(r.sent.Get("Location")) {
-		outcome = Executed
+		outcome, r.mark = Executed, onced.OutcomeDeclined // Nothing has run, so it must not block the order.
 	}
 	e := protect.Ending{Outcome: outcome}
 	switch {
@@ -80,6 +85,7 @@ func (o *operation) finish(r *recorder) {
 		o.sendUnknown(result, final)
 	default:
 		o.setMarkers(false, result.Expires)
+		passMark(r.sent, r.status, r.mark)
 		o.send(r.status, r.sent, r.body.Bytes())
 	}
 	if !final {

@@ -24,6 +24,8 @@ type recorder struct {
 	size   int64 // of the whole body
 	limit  int64 // how much of the body is kept; 0 = all
 
+	mark string // set by finish, see markOf
+
 	recovered   bool // middleware that recovers from a panic has set the status
 	interrupted bool // such middleware tried to, but the handler had already begun its response
 }
@@ -88,6 +90,7 @@ func (r *recorder) truncated(announced string) bool {
 
 // finish completes the headers, so that the first response and its replays have the same ones.
 func (r *recorder) finish() {
+	r.mark = markOf(r.sent)
 	removeHopByHop(r.sent)
 	delete(r.sent, "Content-Length")
 	delete(r.sent, protect.OutcomeHeader)
@@ -128,6 +131,9 @@ func (o *operation) storedResponse(r *recorder) *onced.Response {
 			}
 		}
 	}
+	if o.keepsMarks && r.mark != "" {
+		stored.Headers = append(stored.Headers, onced.Header{Name: protect.OutcomeHeader, Value: r.mark})
+	}
 	if r.size > o.MaxResponse {
 		stored.BodyOmitted = true
 	} else {
@@ -152,6 +158,9 @@ func (o *operation) replay(record onced.Record) {
 	for _, line := range stored.Headers {
 		h.Add(line.Name, line.Value)
 	}
+	mark, _ := stored.Mark()
+	delete(h, protect.OutcomeHeader)
+	passMark(h, stored.Status, mark.Value)
 	removeHopByHop(h)
 	maps.DeleteFunc(h, func(name string, _ []string) bool { return !o.replayable(name) })
 	o.setMarkers(true, record.ExpiresAt)

@@ -11,6 +11,7 @@ import (
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/fsm/fsmtest"
+	"github.com/onced/onced/internal/derived"
 )
 
 // defaultTenant is the tenant of calls that name none.
@@ -33,6 +34,7 @@ type MemoryClient struct {
 var (
 	_ onced.Keeper  = (*MemoryClient)(nil)
 	_ onced.Lookups = (*MemoryClient)(nil)
+	_ onced.Guards  = (*MemoryClient)(nil)
 )
 
 // NewMemoryClient returns a MemoryClient without keys. It needs no cleanup.
@@ -97,7 +99,7 @@ func (m *MemoryClient) Reserve(ctx context.Context, r onced.ReserveRequest) (onc
 	if _, err := onced.KeyFromPath(string(r.Key)); err != nil {
 		return onced.ReserveResult{}, err
 	}
-	if err := r.WithDefaults().Validate(); err != nil {
+	if err := cmp.Or(r.WithDefaults().Validate(), derived.CheckGuards(r.Subject)); err != nil {
 		return onced.ReserveResult{}, err
 	}
 	r.Lease, r.Timeout = onced.MaxLease, min(r.Timeout, time.Millisecond)
@@ -152,6 +154,12 @@ func (m *MemoryClient) Resolve(ctx context.Context, r onced.ResolveRequest) (onc
 func (m *MemoryClient) Forget(ctx context.Context, r onced.ForgetRequest) error {
 	r.ID = withTenant(r.ID)
 	return m.table.Forget(ctx, r)
+}
+
+// Allow implements onced.Guards.
+func (m *MemoryClient) Allow(ctx context.Context, r onced.AllowRequest) (onced.Record, error) {
+	r.ID = withTenant(r.ID)
+	return m.table.Allow(ctx, r)
 }
 
 // Get implements onced.Keeper.

@@ -1,0 +1,144 @@
+package client
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"log/slog"
+	"net/http"
+	"slices"
+	"strings"
+
+	"github.com/onced/onced"
+	"github.com/onced/onced/protect"
+)
+
+// This file gives the requests of Middleware their labels and guards.
+
+// checkGuards returns an error if the options for labels and guards do not fit together.
+func (o *Options) checkGuards() error {
+	fixed := guards{o.OncePer, o.OneAtATime}
+	switch {
+	case o.Guards != nil && fixed.exist():
+		return errors.New("the option Guards replaces OncePer and OneAtATime; remove them")
+	case o.Labels == nil && (o.Guards != nil || fixed.exist()):
+		return errors.New("a guard requires the option Labels, which returns the value of its label")
+	}
+	return fixed.named("the route").check()
+}
+
+// guardsOf returns the guards of a routed request, which can be nil. They may lack their names.
+func (m *middleware) guardsOf(r *http.Request) (g guards) {
+	switch {
+	case r == nil:
+	case m.Guards != nil:
+		g.oncePer, g.oneAtATime = m.Guards(r)
+	default:
+		g = guards{m.OncePer, m.OneAtATime}
+	}
+	return g
+}
+
+// isGuarded reports whether a request has a guard, so that it must not pass without protection. It also does
+// if Options.Guards panics, because that must not fail an observed request.
+func (m *middleware) isGuarded(r *http.Request, next http.Handler) (guarded bool) {
+	if m.Labels == nil {
+		return false
+	}
+	defer func() { guarded = recover() != nil || guarded }()
+	return m.guardsOf(routed(r, next)).exist()
+}
+
+// escapesGuard reports whether a request with a method that is not in Methods would get around a guard.
+func (m *middleware) escapesGuard(r *http.Request, next http.Handler) bool {
+	safe := []string{http.MethodGet, http.MethodHead, http.MethodOptions, http.MethodTrace}
+	return m.Mode != Observe && !slices.Contains(safe, strings.ToUpper(r.Method)) && m.isGuarded(r, next)
+}
+
+// findSubject determines the labels and guards of the request.
+func (o *operation) findSubject(next http.Handler, body []byte) (err error) {
+	if o.Labels == nil {
+		return nil
+	}
+	r := routed(o.r, next)
+	if r == nil {
+		return nil
+	}
+	g, err := o.namedGuards(r)
+	if err != nil {
+		return o.guardFailed(err)
+	}
+	labels, err := o.labelsOf(r, body)
+	var problem *onced.Problem
+	switch {
+	case err != nil && !g.exist():
+		o.Logger.Warn("client: an operation has no labels, because Options.Labels failed", "error", err)
+		return nil
+	case errors.As(err, &problem):
+		return err
+	case err != nil:
+		return o.guardFailed(fmt.Errorf("the function Options.Labels failed: %w", err))
+	}
+	if err := labels.check(); err != nil {
+		o.Logger.Warn("client: some results of Options.Labels are left out", "error", err)
+	}
+	o.subject, err = labels.subject(g)
+	return err
+}
+
+// namedGuards returns the valid guards of a routed request.
+func (m *middleware) namedGuards(r *http.Request) (guards, error) {
+	g := m.guardsOf(r)
+	if g.unnamed() {
+		name := templateOf(r)
+		if name == "" {
+			return g, fmt.Errorf(`the pattern %q does not identify the route; give the guard a Name, such as "payment"`, r.Pattern)
+		}
+		if m.Scope != nil {
+			name = strings.TrimSpace(m.Scope(r) + " " + name)
+		}
+		g = g.named(name)
+	}
+	return g, g.check()
+}
+
+// labelsOf calls Options.Labels. A panic is an error, because a label alone must not fail an operation.
+func (m *middleware) labelsOf(r *http.Request, body []byte) (labels Labels, err error) {
+	defer func() {
+		if cause := recover(); cause != nil {
+			err = fmt.Errorf("panic: %v", cause)
+		}
+	}()
+	return callWithCopy(m.Labels, r, body)
+}
+
+// guardFailed logs why the service cannot apply a guard, and returns the problem for the client.
+func (m *middleware) guardFailed(cause error) error {
+	log := m.Logger
+	if log.Handler() == slog.DiscardHandler { // Otherwise, nobody could find the cause.
+		log = slog.Default()
+	}
+	log.Error("client: the guard of a request cannot be applied", "error", cause)
+	return onced.Problemf(onced.CodeUnavailable, "the guard of this route cannot be applied, so nothing was started; see the log of the service")
+}
+
+// checkOuterGuards returns an error if an outer middleware has reserved the same key without the request's guards.
+func (o *operation) checkOuterGuards() error {
+	if !o.subject.IsGuarded() || !isProtected(o.r, o.id) {
+		return nil
+	}
+	outer := o.r.Context().Value(operationKey{}).(*operation).subject
+	if outer == nil || outer.Contradicts(o.subject) ||
+		cmp.Or(o.subject.OncePer, outer.OncePer) != outer.OncePer || cmp.Or(o.subject.OneAtATime, outer.OneAtATime) != outer.OneAtATime {
+		return o.guardFailed(errors.New("the request passes through the middleware twice, and the outer one lacks the guard; " +
+			"use it only once, with Options.Guards"))
+	}
+	return nil
+}
+
+// reject sends an error for a request that has not run and has no record, so that a gateway or an outer middleware
+// releases its key.
+func (o *operation) reject(err error) {
+	o.w.Header().Set(protect.OutcomeHeader, "not-executed")
+	o.fail(err)
+}

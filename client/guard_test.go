@@ -1,0 +1,393 @@
+package client_test
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"log/slog"
+	"net/http"
+	"net/http/httptest"
+	"strings"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/onced/onced"
+	"github.com/onced/onced/client"
+	"github.com/onced/onced/client/clienttest"
+)
+
+const (
+	payPattern = "POST /orders/{order}/pay"
+	payOrder7  = "POST /orders/7/pay"
+)
+
+var payment = onced.Guard{Label: "order", Name: "payment"}
+
+// oncePerOrder adds a guard with the default name.
+func oncePerOrder(o *client.Options) {
+	o.Labels = func(r *http.Request) (client.Labels, error) { return client.Labels{"order": r.PathValue("order")}, nil }
+	o.OncePer, o.Logger = onced.Guard{Label: "order"}, slog.New(slog.NewTextHandler(io.Discard, nil))
+}
+
+func logging(to io.Writer) func(*client.Options) {
+	return func(o *client.Options) { o.Logger = slog.New(slog.NewTextHandler(to, nil)) }
+}
+
+// muxOf returns a ServeMux that has h for each pattern.
+func muxOf(h http.Handler, patterns ...string) *http.ServeMux {
+	mux := http.NewServeMux()
+	for _, pattern := range patterns {
+		mux.Handle(pattern, h)
+	}
+	return mux
+}
+
+// shop returns a service whose route for payments has a guard.
+func shop(keeper onced.Keeper, c *charge, tune ...func(*client.Options)) http.Handler {
+	return muxOf(protect(keeper, c, append([]func(*client.Options){oncePerOrder}, tune...)...), payPattern)
+}
+
+// requestTo returns a request of the tenant acme. line has its method, its path, and optionally its body.
+func requestTo(line, key string) *http.Request {
+	parts := strings.SplitN(line+" ", " ", 3)
+	r := httptest.NewRequest(parts[0], parts[1], strings.NewReader(parts[2]))
+	r.Header = chargeRequest(context.Background(), key, "").Header
+	return r
+}
+
+// send sends a request, and checks the status and some parts of the body.
+func send(t *testing.T, h http.Handler, line, key string, status int, parts ...string) *httptest.ResponseRecorder {
+	t.Helper()
+	w := do(h, requestTo(line, key))
+	if w.Code != status {
+		t.Errorf("%s with the key %q: got %d %s, want %d", line, key, w.Code, w.Body, status)
+	}
+	wantText(t, w.Body.String(), parts...)
+	return w
+}
+
+func wantText(t *testing.T, text string, parts ...string) {
+	t.Helper()
+	for _, part := range parts {
+		if !strings.Contains(text, part) {
+			t.Errorf("got %q, want it to contain %q", text, part)
+		}
+	}
+}
+
+func TestGuardRefusesSecondKey(t *testing.T) {
+	memory, handler := clienttest.NewMemoryClient(), respondingWith(201, "ch_1")
+	h := shop(memory, handler)
+	send(t, h, payOrder7, "first-key", 201)
+	w := send(t, h, "POST /%6Frders/%37/pay", "k", 409, "guard_already_done", `"stop"`)
+	if text := fmt.Sprint(w.Header(), w.Body); strings.Contains(text, "first-key") || strings.Contains(text, "ch_1") || strings.Contains(text, "Replayed") {
+		t.Errorf("got %s", text)
+	}
+	browser := requestTo(payOrder7, "k")
+	browser.Header.Set("Sec-Fetch-Mode", "navigate")
+	wantText(t, do(h, browser).Body.String(), "<!doctype html>", "guard_already_done")
+	send(t, h, payOrder7, "first-key", 201, "ch_1")
+	expectRuns(t, handler, 1)
+
+	allow := onced.AllowRequest{ID: keyOf("first-key"), Reason: "it was refunded"}
+	if _, err := memory.Allow(t.Context(), allow); err != nil {
+		t.Fatal(err)
+	}
+	send(t, h, payOrder7, "k", 201)
+	send(t, h, "POST /orders/8/pay", "l", 201)
+	expectRuns(t, handler, 3)
+}
+
+func TestDefaultGuardName(t *testing.T) {
+	same := func(h http.Handler) http.Handler { return h }
+	for _, c := range []struct {
+		pattern, line, scope string
+		mount                func(http.Handler) http.Handler
+		want                 string // "" = a name is required
+	}{
+		{payPattern, payOrder7, "", same, payPattern},
+		{payPattern, payOrder7, "shop", same, "shop " + payPattern},
+		{"POST \t /orders/{order}/pay/{$}", payOrder7 + "/", "", same, payPattern},
+		{"/orders/{order}/pay", "post /orders/7/pay", "", same, payPattern},
+		{payPattern, payOrder7, "", func(h http.Handler) http.Handler { return muxOf(h, "/orders/") }, payPattern},
+		{"/orders/{order}/", payOrder7, "", same, ""},
+		{"/orders/{order}/{rest...}", payOrder7, "", same, ""},
+		{payPattern, "POST /refunds/orders/7/pay", "", func(h http.Handler) http.Handler { return http.StripPrefix("/refunds", h) }, ""},
+	} {
+		t.Run(c.pattern, func(t *testing.T) {
+			var log bytes.Buffer
+			memory, handler := clienttest.NewMemoryClient(), respondingWith(201, "")
+			scoped := func(o *client.Options) { o.Scope = func(*http.Request) string { return c.scope } }
+			h := c.mount(muxOf(protect(memory, handler, oncePerOrder, scoped, logging(&log)), c.pattern))
+			if c.want == "" {
+				send(t, h, c.line, "k", 503)
+				wantText(t, log.String(), "give the guard a Name")
+				expectRuns(t, handler, 0)
+				return
+			}
+			send(t, h, c.line, "k", 201)
+			if got := recordOf(t, memory, c.scope).Subject.OncePer.Name; got != c.want {
+				t.Errorf("got the name %q, want %q", got, c.want)
+			}
+		})
+	}
+}
+
+// TestGuardWithoutPattern stands for a router that sets no pattern.
+func TestGuardWithoutPattern(t *testing.T) {
+	fromBody := func(o *client.Options) {
+		o.Labels = func(r *http.Request) (client.Labels, error) {
+			var body struct{ Order json.RawMessage }
+			err := json.NewDecoder(r.Body).Decode(&body)
+			return client.Labels{"order": body.Order}, err
+		}
+	}
+	memory, echo := clienttest.NewMemoryClient(), &charge{then: func(w http.ResponseWriter, r *http.Request) { _, _ = io.Copy(w, r.Body) }}
+	send(t, protect(memory, echo, oncePerOrder, fromBody), `POST /pay {"order":7}`, "a", 503)
+	h := protect(memory, echo, oncePerOrder, fromBody, func(o *client.Options) { o.OncePer = payment })
+	send(t, h, `POST /pay {"order":7}`, "a", 200, `{"order":7}`)
+	send(t, h, `POST /pay {"order":"7"}`, "b", 409, "guard_already_done")
+	for _, body := range []string{`{}`, `{"order":null}`, `{"order":7.5}`, `{"order":"undefined"}`} {
+		send(t, h, "POST /pay "+body, "b", 400, "invalid_request", "label order")
+	}
+	send(t, h, "POST /pay {", "b", 503)
+	expectRuns(t, echo, 1)
+}
+
+func TestGuardsOfSeveralRoutes(t *testing.T) {
+	o := client.Options{Tenant: client.HeaderTenant("X-Account"), Optional: true}
+	oncePerOrder(&o)
+	o.OncePer, o.Guards = onced.Guard{}, func(r *http.Request) (oncePer, oneAtATime onced.Guard) {
+		if r.Pattern != "POST /orders" {
+			oncePer.Label = "order"
+		}
+		return oncePer, oneAtATime
+	}
+	handler := respondingWith(201, "")
+	mux := muxOf(handler, "POST /orders", payPattern, "POST /orders/{order}/refund")
+	mux.Handle("/gifts/", muxOf(handler, "POST /gifts/{order}/pay"))
+	h := client.Middleware(clienttest.NewMemoryClient(), o)(mux)
+	send(t, h, "POST /orders", "a", 201)
+	send(t, h, "POST /orders", "", 201)
+	send(t, h, "POST /missing", "b", 404)
+	send(t, h, "POST //orders/7/pay", "c", 307)
+	for i, line := range []string{payOrder7, "POST /orders/7/refund", "POST /gifts/7/pay"} {
+		send(t, h, line, "", 400, "idempotency_key_required")
+		send(t, h, line, fmt.Sprint("first-", i), 201)
+		send(t, h, line, "second", 409, "guard_already_done")
+	}
+	expectRuns(t, handler, 5)
+}
+
+func TestNoRequestEscapesItsGuard(t *testing.T) {
+	memory, handler := clienttest.NewMemoryClient(), respondingWith(201, "")
+	optional := func(o *client.Options) { o.Optional = true }
+	noKey := func(o *client.Options) { o.Key = func(*http.Request) (string, error) { return "", nil } }
+	send(t, shop(memory, handler, optional), payOrder7, "", 400, "idempotency_key_required")
+	send(t, shop(memory, handler, optional, noKey), payOrder7, "", 400, "idempotency_key_required")
+
+	anyMethod := muxOf(protect(memory, handler, oncePerOrder), "/orders/{order}/pay")
+	send(t, anyMethod, "PUT /orders/7/pay", "k", 503)
+
+	// The outer middleware has reserved the key without the guard.
+	guarded := &charge{then: shop(memory, handler).ServeHTTP}
+	send(t, protect(memory, guarded), payOrder7, "k", 503)
+	expectRuns(t, handler, 0)
+
+	send(t, anyMethod, "GET /orders/7/pay", "", 201)
+	send(t, shop(memory, guarded), payOrder7, "k", 201)
+	expectRuns(t, handler, 2)
+}
+
+func TestLabelsAloneDoNotFailRequests(t *testing.T) {
+	many := client.Labels{"no name": 1, "flag": true}
+	for i := range 20 {
+		many[fmt.Sprint("l", i)] = i
+	}
+	for want, labels := range map[int]func(*http.Request) (client.Labels, error){
+		0:               func(*http.Request) (client.Labels, error) { panic("oops") },
+		onced.MaxLabels: func(*http.Request) (client.Labels, error) { return many, nil },
+	} {
+		memory := clienttest.NewMemoryClient()
+		expect(t, protect(memory, respondingWith(201, ""), func(o *client.Options) { o.Labels = labels }), 201)
+		if s := recordOf(t, memory, "").Subject; (s == nil) != (want == 0) || s != nil && len(s.Labels) != want {
+			t.Errorf("got %+v, want %d labels", s, want)
+		}
+	}
+}
+
+func TestMistakesInGuards(t *testing.T) {
+	for want, tune := range map[string]func(*client.Options){
+		"requires the option Labels": func(o *client.Options) { o.Labels = nil },
+		"requires a Label":           func(o *client.Options) { o.OncePer = onced.Guard{Name: "payment"} },
+		"name of the label":          func(o *client.Options) { o.OncePer.Label = "path:order" },
+		"name of the guard":          func(o *client.Options) { o.OncePer.Name = "a\nb" },
+		"another name":               func(o *client.Options) { o.OneAtATime.Label = "customer" },
+		"Guards replaces":            func(o *client.Options) { o.Guards = func(*http.Request) (a, b onced.Guard) { return a, b } },
+	} {
+		t.Run(want, func(t *testing.T) {
+			defer func() { wantText(t, fmt.Sprint(recover()), want) }()
+			shop(newKeeper(), nil, tune)
+		})
+	}
+}
+
+func TestGuardWaitsForItsTurn(t *testing.T) {
+	withNodes(t, func(t *testing.T, c *client.Client, _ *network) {
+		refund := &charge{then: func(http.ResponseWriter, *http.Request) { time.Sleep(5 * time.Second) }}
+		inTurn := func(o *client.Options) { o.OncePer, o.OneAtATime = onced.Guard{}, o.OncePer }
+		began := time.Now()
+		var first sync.WaitGroup
+		first.Go(func() { send(t, shop(c, refund, inTurn), payOrder7, "a", 200) })
+		synctest.Wait()
+		send(t, shop(c, refund, inTurn), payOrder7, "b", 409, "guard_in_progress", `"same_key"`)
+		send(t, shop(c, refund, inTurn, func(o *client.Options) { o.Wait = time.Minute }), payOrder7, "b", 200)
+		if first.Wait(); time.Since(began) < 10*time.Second {
+			t.Errorf("both ran within %s", time.Since(began))
+		}
+	})
+}
+
+// counts is a keeper that adds up the results of observed requests.
+type counts struct {
+	onced.Keeper
+	mu      sync.Mutex
+	results map[onced.ObservedResult]uint64
+}
+
+func (c *counts) Report(_ context.Context, r onced.Report) error {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for _, count := range r.Observed {
+		c.results[count.Result] += count.Count
+	}
+	return nil
+}
+
+func TestObservedGuard(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		keeper, handler := &counts{Keeper: newKeeper(), results: map[onced.ObservedResult]uint64{}}, respondingWith(402, "", "Onced-Outcome", "executed")
+		h := shop(keeper, handler, observing, func(o *client.Options) { o.Optional = true })
+		for _, key := range []string{"a", "b", "b", ""} {
+			send(t, h, payOrder7, key, 402)
+		}
+		send(t, h, "POST /orders/null/pay", "c", 402)
+		time.Sleep(time.Minute)
+		send(t, shop(keeper, handler), payOrder7, "d", 409, "guard_already_done")
+		expectRuns(t, handler, 5)
+		keeper.mu.Lock()
+		defer keeper.mu.Unlock()
+		wantText(t, fmt.Sprint(keeper.results), "map[first:1 guarded:1 refused:2 replayed:1]")
+	})
+}
+
+func TestGuardInBatch(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newCombining(t, newNetwork(always(deliver))).fill()
+		defer c.finish()
+		h := shop(c.Client, respondingWith(201, ""))
+		send(t, h, payOrder7, "a", 201)
+		send(t, h, payOrder7, "b", 409, "guard_already_done", `"stop"`)
+		c.wantSent("once_per", "/v1/batch", "/v1/batch")
+	})
+}
+
+// TestOldNodeFailsClosed renames the field, so that the node refuses it as one of an earlier release does.
+func TestOldNodeFailsClosed(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n := newNetwork(always(deliver))
+		node := n.handler
+		n.handler = http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+			body, _ := io.ReadAll(r.Body)
+			r.Body = io.NopCloser(bytes.NewReader(bytes.ReplaceAll(body, []byte(`"labels"`), []byte(`"Xabels"`))))
+			response := do(node, r)
+			for name, values := range response.Header() {
+				w.Header()[name] = values
+			}
+			w.WriteHeader(response.Code)
+			_, _ = w.Write(bytes.ReplaceAll(response.Body.Bytes(), []byte("Xabels"), []byte("labels")))
+		})
+		c := newCombining(t, n).fill()
+		defer c.finish()
+		var log bytes.Buffer
+		handler := respondingWith(201, "")
+		send(t, shop(c.Client, handler, logging(&log)), payOrder7, "k", 503)
+		c.wantSent("once_per", "/v1/batch", "/v1/keys/k/reserve")
+		wantText(t, log.String(), "too old")
+		expectRuns(t, handler, 0)
+	})
+}
+
+// payOnce pays order 7 with the result of a function.
+func payOnce(ctx context.Context, keeper onced.Keeper, key string, fn func() error) (int, error) {
+	return client.Once(ctx, keeper, key, func(context.Context, client.Attempt) (int, error) { return 1, fn() },
+		&client.OnceOptions[int]{Labels: client.Labels{"order": 7}, OncePer: payment})
+}
+
+func succeed() error { return nil }
+
+// TestInnerRefusal sends a request while another key is paying, and repeats it after that key was released.
+func TestInnerRefusal(t *testing.T) {
+	conflict := func(w http.ResponseWriter, _ *http.Request, _ error) bool { w.WriteHeader(409); return true }
+	marked := func(w http.ResponseWriter, r *http.Request, err error) bool {
+		w.Header().Set("Onced-Outcome", "executed")
+		return conflict(w, r, err)
+	}
+	for name, c := range map[string]struct {
+		respond func(http.ResponseWriter, *http.Request, error) bool
+		tune    func(*client.Options)
+		again   int
+	}{
+		"WriteRefusal":                {client.WriteRefusal, func(*client.Options) {}, 200},
+		"a status with a guard":       {conflict, oncePerOrder, 200},
+		"a status with steps":         {conflict, withSteps, 200},
+		"a status after an effect":    {marked, oncePerOrder, 409},
+		"a status without a promise ": {conflict, func(*client.Options) {}, 409},
+	} {
+		t.Run(name, func(t *testing.T) {
+			memory := clienttest.NewMemoryClient()
+			h := muxOf(protect(memory, &charge{then: func(w http.ResponseWriter, r *http.Request) {
+				if _, err := payOnce(r.Context(), memory, "inner", succeed); err != nil && !c.respond(w, r, err) {
+					t.Errorf("got %v", err)
+				}
+			}}, c.tune), payPattern)
+			_, _ = payOnce(t.Context(), memory, "other", func() error {
+				send(t, h, payOrder7, "k", 409)
+				return client.ErrNotExecuted
+			})
+			send(t, h, payOrder7, "k", c.again)
+		})
+	}
+}
+
+// TestInnerRefusalInFunction verifies that only the outer function can say that it has had no effect.
+func TestInnerRefusalInFunction(t *testing.T) {
+	for want, promise := range map[onced.State]error{onced.StateAbsent: client.ErrNotExecuted, onced.StateUnknown: nil} {
+		memory := clienttest.NewMemoryClient()
+		_, _ = payOnce(t.Context(), memory, "other", succeed)
+		_, err := client.Once(t.Context(), memory, "k", func(ctx context.Context, _ client.Attempt) (int, error) {
+			_, err := payOnce(ctx, memory, "inner", succeed)
+			return 0, errors.Join(promise, err)
+		}, &client.OnceOptions[int]{Account: "acme"})
+		if wantCode(t, err, onced.CodeGuardDone); recordOf(t, memory, "").State != want {
+			t.Errorf("got %+v, want %v", recordOf(t, memory, ""), want)
+		}
+	}
+}
+
+// TestRefusalBehindAnotherMiddleware uses an outer middleware with its own records, like a gateway.
+func TestRefusalBehindAnotherMiddleware(t *testing.T) {
+	memory := clienttest.NewMemoryClient()
+	inner := shop(memory, respondingWith(201, ""), func(o *client.Options) { o.OncePer, o.Scope = payment, func(*http.Request) string { return "inner" } })
+	h := protect(memory, &charge{then: inner.ServeHTTP})
+	send(t, inner, payOrder7, "other", 201)
+	send(t, h, payOrder7, "k", 409, "guard_already_done")
+	if rec := recordOf(t, memory, ""); rec.State != onced.StateAbsent {
+		t.Errorf("got %+v", rec)
+	}
+}

@@ -1,0 +1,39 @@
+package client
+
+import (
+	"context"
+	"net/http"
+
+	"github.com/onced/onced"
+)
+
+// WriteRefusal responds to a request if err is the refusal of a guard, and reports whether it is. The response is the one
+// that Middleware sends for its own guards. It says that nothing was executed, so a protected request leaves its key
+// unused. Call it only if the handler has had no effect outside of Once and Step.
+func WriteRefusal(w http.ResponseWriter, r *http.Request, err error) bool {
+	if !onced.CodeOf(err).IsGuard() {
+		return false
+	}
+	(&operation{w: w, r: r}).fail(err)
+	return true
+}
+
+// noteRefusal tells the protected request around a call of Once, if any, whether the call has to wait for a guard.
+func noteRefusal(ctx context.Context, err error) {
+	if o, ok := ctx.Value(operationKey{}).(*operation); ok {
+		o.innerWaits.Store(onced.CodeOf(err).IsGuard() && onced.AsProblem(err).Advice() == onced.RetrySameKey)
+	}
+}
+
+// releasesDecline reports whether a decline by its status only passes on the advice to wait, so that it must not be stored.
+// That requires a promise that the handler has had no effect before it, which Steps and OncePer make.
+func (o *operation) releasesDecline() bool {
+	switch {
+	case !o.innerWaits.Load():
+		return false
+	case o.Steps || o.subject != nil && o.subject.OncePer != onced.Guard{}:
+		return true
+	}
+	o.Logger.Warn("client: a response is stored as final, although a guard in its handler has advised to wait; respond with WriteRefusal")
+	return false
+}

@@ -1,0 +1,58 @@
+package client
+
+import (
+	"cmp"
+	"net/http"
+	"reflect"
+	"strings"
+	"sync"
+)
+
+// This file finds the route of a request for labels and guards.
+
+var redirectHandler = reflect.TypeOf(http.RedirectHandler("/", http.StatusFound))
+
+// matchers has a ServeMux for each pattern that a request has matched. The original one sets path values only when it
+// runs the handler.
+var matchers sync.Map
+
+// routed returns a copy of r with the pattern and the path values that next will give it. It returns nil if next is a
+// ServeMux that responds by itself, because its redirect or its 404 must not count as an operation on the order.
+func routed(r *http.Request, next http.Handler) *http.Request {
+	r = r.WithContext(r.Context())
+	for {
+		mux, ok := next.(*http.ServeMux)
+		if !ok {
+			return r
+		}
+		var pattern string
+		if next, pattern = mux.Handler(r); pattern == "" || reflect.TypeOf(next) == redirectHandler {
+			return nil
+		}
+		matcherOf(pattern).ServeHTTP(&recorder{header: http.Header{}}, r)
+	}
+}
+
+func matcherOf(pattern string) *http.ServeMux {
+	if mux, ok := matchers.Load(pattern); ok {
+		return mux.(*http.ServeMux)
+	}
+	mux := http.NewServeMux()
+	mux.HandleFunc(pattern, func(http.ResponseWriter, *http.Request) {})
+	matchers.Store(pattern, mux)
+	return mux
+}
+
+// templateOf returns the method and the pattern of a routed request, such as "POST /orders/{order}/pay". It returns "" if
+// other routes can have the same ones: if the pattern matches a subtree, or if a prefix was removed from the path.
+func templateOf(r *http.Request) string {
+	parts := strings.Fields(r.Pattern)
+	if len(parts) == 0 || mountedPath(r) != r.URL.EscapedPath() {
+		return ""
+	}
+	path := parts[len(parts)-1]
+	if strings.HasSuffix(path, "/") || strings.HasSuffix(path, "...}") || strings.Contains(path, "*") {
+		return ""
+	}
+	return strings.ToUpper(r.Method) + " " + cmp.Or(strings.TrimSuffix(path, "/{$}"), "/")
+}
