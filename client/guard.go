@@ -82,7 +82,7 @@ func (o *operation) findSubject(next http.Handler, body []byte) (err error) {
 	if err := labels.check(); err != nil {
 		o.Logger.Warn("client: some results of Options.Labels are left out", "error", err)
 	}
-	o.subject, err = labels.subject(g)
+	o.subject, err = unescaped(labels, r).subject(g)
 	return err
 }
 

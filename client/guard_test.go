@@ -159,6 +159,17 @@ func TestGuardWithoutPattern(t *testing.T) {
 	expectRuns(t, echo, 1)
 }
 
+// TestEscapedPathValue takes the value from the escaped path, as some routers do.
+func TestEscapedPathValue(t *testing.T) {
+	h := shop(newKeeper(), respondingWith(201, ""), func(o *client.Options) {
+		o.Labels = func(r *http.Request) (client.Labels, error) {
+			return client.Labels{"order": strings.Split(r.URL.EscapedPath(), "/")[2]}, nil
+		}
+	})
+	send(t, h, payOrder7, "a", 201)
+	send(t, h, "POST /orders/%37/pay", "b", 409, "guard_already_done")
+}
+
 func TestGuardsOfSeveralRoutes(t *testing.T) {
 	o := client.Options{Tenant: client.HeaderTenant("X-Account"), Optional: true}
 	oncePerOrder(&o)
@@ -374,7 +385,8 @@ func TestInnerRefusalInFunction(t *testing.T) {
 			_, err := payOnce(ctx, memory, "inner", succeed)
 			return 0, errors.Join(promise, err)
 		}, &client.OnceOptions[int]{Account: "acme"})
-		if wantCode(t, err, onced.CodeGuardDone); recordOf(t, memory, "").State != want {
+		code := map[onced.State]onced.Code{onced.StateAbsent: onced.CodeGuardDone, onced.StateUnknown: onced.CodeOutcomeUnknown}[want]
+		if wantCode(t, err, code); recordOf(t, memory, "").State != want {
 			t.Errorf("got %+v, want %v", recordOf(t, memory, ""), want)
 		}
 	}

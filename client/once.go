@@ -100,8 +100,8 @@ func RegisterLookupWithDeclines[T any](ctx context.Context, keeper onced.Keeper,
 // If fn fails, Once returns its error. The outcome is then unknown unless the error is ErrNotExecuted. A panic also makes
 // it unknown. If onced refuses the call or cannot store the result, the error is an *onced.Problem.
 //
-// That also holds if a guard refuses a call of Once inside fn, because fn may have had other effects. If it has had none,
-// return errors.Join(ErrNotExecuted, err). In a handler, use WriteRefusal.
+// If fn returns the refusal of a guard from an inner call of Once, it may have had other effects, so the error is
+// onced.CodeOutcomeUnknown. If it has had none, return errors.Join(ErrNotExecuted, err). In a handler, use WriteRefusal.
 //
 // The end of ctx reaches fn, but does not interrupt the calls to the cluster. If a shutdown cancels ctx, pass
 // context.WithoutCancel(ctx), so that running operations can finish.
@@ -120,6 +120,7 @@ func Once[T any](ctx context.Context, keeper onced.Keeper, key string, fn func(c
 	}
 	t.notifier = &notifier{keeper, o.OnUnknown, t.Log, o.Account, t.Request.ID}
 	result, err := perform(ctx, t, fn, o.Declined)
+	err = t.ownError(err)
 	noteRefusal(ctx, err)
 	return result, err
 }

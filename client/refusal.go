@@ -2,9 +2,11 @@ package client
 
 import (
 	"context"
+	"fmt"
 	"net/http"
 
 	"github.com/onced/onced"
+	"github.com/onced/onced/protect"
 )
 
 // WriteRefusal responds to a request if err is the refusal of a guard, and reports whether it is. The response is the one
@@ -16,6 +18,15 @@ func WriteRefusal(w http.ResponseWriter, r *http.Request, err error) bool {
 	}
 	(&operation{w: w, r: r}).fail(err)
 	return true
+}
+
+// ownError returns the error of a call of Once. If its function has failed with an inner refusal, the caller must not
+// conclude that nothing has run.
+func (t *task) ownError(err error) error {
+	if t.held.Token == 0 || t.ending.Outcome != Unknown || !onced.CodeOf(err).IsGuard() {
+		return err
+	}
+	return fmt.Errorf("%w The function failed: %w", notStored(t.Request, protect.Result{}, true, t.recordFor), err)
 }
 
 // noteRefusal tells the protected request around a call of Once, if any, whether the call has to wait for a guard.

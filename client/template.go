@@ -2,8 +2,11 @@ package client
 
 import (
 	"cmp"
+	"maps"
 	"net/http"
+	"net/url"
 	"reflect"
+	"slices"
 	"strings"
 	"sync"
 )
@@ -41,6 +44,23 @@ func matcherOf(pattern string) *http.ServeMux {
 	mux.HandleFunc(pattern, func(http.ResponseWriter, *http.Request) {})
 	matchers.Store(pattern, mux)
 	return mux
+}
+
+// unescaped returns the labels without percent escapes in those that are segments of the path. Some routers, such as chi,
+// leave unusual escapes in path values, so that %37 would be another order than 7.
+func unescaped(labels Labels, r *http.Request) Labels {
+	if r.URL.RawPath == "" {
+		return labels
+	}
+	segments, labels := strings.Split(r.URL.RawPath, "/"), maps.Clone(labels)
+	for name, value := range labels {
+		if text, ok := value.(string); ok && slices.Contains(segments, text) {
+			if plain, err := url.PathUnescape(text); err == nil {
+				labels[name] = plain
+			}
+		}
+	}
+	return labels
 }
 
 // templateOf returns the method and the pattern of a routed request, such as "POST /orders/{order}/pay". It returns "" if
