@@ -54,6 +54,9 @@ const codes = {
   already_completed: [409, 'stop', 'The record is already completed'],
   response_not_kept: [409, 'stop', 'The operation is done, but its response was not kept'],
   step_not_executed: [409, 'stop', 'The operation has continued without this step'],
+  guard_in_progress: [409, 'same_key', 'Another request for the same thing is still running'],
+  guard_outcome_unknown: [409, 'same_key', 'Another request for the same thing may have taken effect'],
+  guard_already_done: [409, 'stop', 'Another request for the same thing has already been processed'],
   response_too_large: [413, 'fix', 'The response is too large to store'],
   request_too_large: [413, 'fix', 'The request is too large'],
   rate_limited: [429, 'same_key', 'Too many requests'],
@@ -88,6 +91,24 @@ function outcomeUnknown(canChange) {
   return Object.assign(error, { status: 504, ...canChange ? { retryAfter: 1 } : { retry: 'stop' } })
 }
 
+/** @type {(code: unknown) => boolean} */
+const isGuardCode = code => ['guard_in_progress', 'guard_outcome_unknown', 'guard_already_done'].includes(String(code))
+
+/**
+ * Reports whether an error is the refusal of a guard. It can be from another copy of this file.
+ * @type {(error: any) => boolean}
+ */
+const isGuardRefusal = error => error?.name === 'OncedError' && isGuardCode(error.code)
+
+/**
+ * Returns the error for an operation that may have happened before it threw an error. The caller would take the refusal
+ * of a guard for its own, which means that nothing ran and that its key is unused.
+ * @param {unknown} error
+ * @param {boolean} canChange see outcomeUnknown
+ * @returns {unknown}
+ */
+const afterPossibleEffect = (error, canChange) => isGuardRefusal(error) ? Object.assign(outcomeUnknown(canChange), { cause: error }) : error
+
 // ---- options.cjs ----------------------------------------------------------------------------------------------------
 //
 // The options, their defaults, and durations.
@@ -95,6 +116,7 @@ function outcomeUnknown(canChange) {
 const operationOptions = {
   scope: '', lease: '30s', retention: '24h', tombstone: '0s', wait: '0s', onLapse: 'hold', timeout: undefined,
   lookup: undefined, lookupByAccount: false, steps: false, onUnknown: undefined,
+  labels: undefined, oncePer: undefined, oneAtATime: undefined,
 }
 const clientOptions = {
   nodes: undefined, token: undefined, clusterId: undefined, log: console, timeout: '30s', onUnknown: undefined,
@@ -102,6 +124,7 @@ const clientOptions = {
 const middlewareOptions = {
   ...clientOptions, ...operationOptions, account: undefined, key: undefined, optional: false, timeout: '10m',
   maxRequest: 1 << 20, maxResponse: 1 << 20, keepHeaders: [], mode: 'protect', lookupName: undefined, client: undefined,
+  routes: undefined,
 }
 
 const day = 24 * 3600_000
@@ -130,6 +153,7 @@ function readOptions(options = {}, defaults) {
       account: [!value || value === 'shared' || typeof value === 'function', 'a function of the request, or "shared"'],
       key: [typeof value === 'function', 'a function of the request'],
       lookup: [typeof value === 'function', 'a function'],
+      declined: [typeof value === 'function', 'a function of the result'],
       onUnknown: [typeof value === 'function', 'a function'],
       steps: [typeof value === 'boolean', 'true or false'],
       lookupByAccount: [typeof value === 'boolean', 'true or false'],
@@ -312,11 +336,15 @@ function checkName(what, name) {
 }
 
 /**
- * Adds the fix to the refusal of a node that does not know lookups and steps.
+ * Adds the fix to the refusal of a node that does not know lookups and steps, or labels.
  * @param {Refusal} error
  * @returns {Error}
  */
 function explainRefusal(error) {
+  if (error.code === 'invalid_request' && /"(labels|once_per|one_at_a_time|observe_guards)" is unknown/.test(error.detail)) {
+    const detail = `the nodes need an upgrade for labels and guards; nothing was started: ${error.detail}`
+    return Object.assign(new OncedError('unavailable', detail), { fromNode: true })
+  }
   if (error.code !== 'invalid_request' || !/"(lookup|steps?)" is unknown/.test(error.detail)) return error
   const detail = `the nodes need an upgrade for lookups and steps: ${error.detail}`
   return Object.assign(new OncedError(error.code, detail), { fromNode: true })
@@ -817,6 +845,81 @@ function addBounded(set, value) {
   if (set.add(value).size > maxHeld) set.delete(set.values().next().value)
 }
 
+// ---- marks.cjs ------------------------------------------------------------------------------------------------------
+//
+// Marks tell guards whether a completed operation had an effect, whatever its status. A mark is the header
+// Onced-Outcome of a stored response. Clients see it only where its status would mislead a guard.
+
+/** @import { Log, Response } from './types.cjs' */
+
+/** @type {(status: number) => boolean} A proxy can send 408 while the service is still working. */
+const declinesByStatus = status => status >= 400 && status < 500 && status !== 408
+
+/** @type {(response: Response, mark?: string) => Response} */
+const withMark = (response, mark) => mark ? { ...response, headers: { ...response.headers, 'onced-outcome': mark } } : response
+
+/**
+ * Returns the mark for the header of a handler's response. Without labels, the mark executed is kept only to be passed on.
+ * @param {number} status
+ * @param {unknown} report
+ * @param {boolean} mayHaveLabels
+ * @returns {string | undefined}
+ */
+function markOf(status, report, mayHaveLabels) {
+  return ['declined', ...mayHaveLabels || declinesByStatus(status) ? ['executed'] : []].find(mark => mark === String(report))
+}
+
+/**
+ * Returns the header for a response that a guard in front of the service would otherwise mistake for a decline.
+ * @param {number} status
+ * @param {unknown} mark
+ * @returns {Record<string, string>}
+ */
+const passedMark = (status, mark) => mark === 'executed' && declinesByStatus(status) ? { 'onced-outcome': mark } : {}
+
+/**
+ * Returns the mark for the result of a function. A predicate that fails declines nothing, which is the safe side.
+ * @param {((result: unknown) => unknown) | undefined} declined
+ * @param {unknown} result
+ * @param {Log} log
+ * @returns {Promise<string | undefined>}
+ */
+async function markOfResult(declined, result, log) {
+  try {
+    const verdict = await declined?.(result)
+    if (verdict === true) return 'declined'
+    if (verdict) throw new TypeError(`it returned a value of the type ${typeof verdict}; expected true or false`)
+  } catch (error) {
+    log.error('onced: the function declined failed, so the result counts as a success:', error)
+  }
+  return undefined
+}
+
+/**
+ * Returns a response without its body or, if it has none, without its headers other than the mark. Returns undefined if
+ * nothing is left to remove.
+ * @param {Response} [response]
+ * @returns {Response | undefined}
+ */
+function shorten(response) {
+  if (!response) return undefined
+  const { status, headers, body_omitted: isShort } = response
+  if (!isShort) return { status, headers, body_omitted: true }
+  const { 'onced-outcome': mark, ...others } = headers
+  if (Object.keys(others).length === 0) return undefined
+  return withMark({ status, headers: {}, body_omitted: true }, markOf(status, mark, true))
+}
+
+/**
+ * Reports whether a stored response says that its attempt had no effect.
+ * @param {{ status: number, headers?: string[][] }} response
+ * @returns {boolean}
+ */
+function declines({ status, headers = [] }) {
+  const marks = headers.filter(([name]) => name.toLowerCase() === 'onced-outcome')
+  return marks.length > 0 ? marks.length === 1 && marks[0][1] === 'declined' : declinesByStatus(status)
+}
+
 // ---- fingerprint.cjs ------------------------------------------------------------------------------------------------
 //
 // Fingerprints.
@@ -1234,7 +1337,7 @@ const nextSteps = {
   contact: 'Do not fill out a new form until you have checked your account or contacted us.',
 }
 
-/** [code or advice, title, what has happened, next step]. The first match applies, and the last row matches all. */
+/** [code, advice, or both, title, what has happened, next step]. The first match applies, and the last row matches all. */
 const pageTexts = [
   ['idempotency_conflict', 'This form was already sent',
     'It was first sent with different details, and that request may have gone through. Your changes were not applied.', nextSteps.contact],
@@ -1242,6 +1345,14 @@ const pageTexts = [
     'That request may have gone through, but its result is no longer available.', nextSteps.contact],
   ['response_not_kept', 'This form was already sent',
     'Your request was processed, but we cannot show its result again.', nextSteps.contact],
+  ['guard_already_done', 'This has already been done',
+    'An earlier request for the same thing was processed, so we did not process it again.', nextSteps.contact],
+  ['guard_in_progress', 'We are still working on an earlier request',
+    'It is for the same thing, so this one has to wait.', nextSteps.reload],
+  ['guard_outcome_unknown same_key', 'We could not confirm an earlier request yet',
+    'It was for the same thing, and may have gone through.', nextSteps.reload],
+  ['guard_outcome_unknown', 'We could not confirm an earlier request',
+    'It was for the same thing, and may have gone through.', nextSteps.contact],
   ['stop', 'We could not confirm your request', 'It may have gone through.', nextSteps.contact],
   ['outcome_unknown', 'We could not confirm your request yet', 'It may have gone through.', nextSteps.reload],
   ['request_in_progress', 'We are still working on your request', 'It is taking longer than usual.', nextSteps.reload],
@@ -1254,7 +1365,7 @@ const pageTexts = [
 
 /** @type {(error: OncedError) => string} */
 function pageOf({ code, retry, detail }) {
-  const [, title, what, next] = pageTexts.find(([name]) => [code, retry, ''].includes(name))
+  const [, title, what, next] = pageTexts.find(([name]) => [code, retry, `${code} ${retry}`, ''].includes(name))
   const entities = { '<': '&lt;', '>': '&gt;', '&': '&amp;', "'": '&#39;', '"': '&#34;' }
   return `<!doctype html>
 <html lang="en">
@@ -1288,6 +1399,7 @@ footer { margin-top: 2.5rem; border-top: 1px solid #8886; font-size: .8125rem; o
 
 /** Returns the outcome of a handler from its status, and from the header Onced-Outcome if it is set. */
 function outcomeOf(status, report) {
+  if (String(report) === 'declined') return 'executed' // Its response is the result.
   if (report !== undefined) return ['executed', 'not-executed'].includes(String(report)) ? String(report) : 'unknown'
   if ([401, 421, 425, 429, 307, 308].includes(status)) return 'not-executed'
   return status === 408 || status >= 500 ? 'unknown' : 'executed'
@@ -1308,14 +1420,15 @@ async function replay({ response, expires_at: expires }, req, settings) {
   const { status } = response
   if (response.body_omitted) {
     const detail = `the operation is done (status ${status}), but its response was too large to keep`
-    return problem(new OncedError('response_not_kept', detail), req, markers(true, expires))
+    const mark = passedMark(codes.response_not_kept[0], declines(response) ? undefined : 'executed')
+    return problem(new OncedError('response_not_kept', detail), req, { ...mark, ...markers(true, expires) })
   }
   const headers = {}
   for (const [name, value] of response.headers ?? []) { // Earlier middleware expects a single value to be a string.
     const lower = name.toLowerCase()
     headers[lower] = Object.hasOwn(headers, lower) ? [headers[lower], value].flat() : value
   }
-  const all = { ...replayable(headers, settings), ...markers(true, expires) }
+  const all = { ...replayable(headers, settings), ...passedMark(status, headers['onced-outcome']), ...markers(true, expires) }
   const body = bytesOf(response)
   const decoded = await decodeFor(req, headers['content-encoding'], body)
   if (!decoded) return { status, headers: all, body }
@@ -1388,6 +1501,7 @@ function problem(error, req, headers = {}) {
   if (code === 'unauthenticated') headers['www-authenticate'] = 'Bearer'
   // A gateway in front of the service must not store these errors as results.
   if (status === 409 && ['request_in_progress', 'outcome_unknown'].includes(code)) headers['onced-outcome'] = 'unknown'
+  if (isGuardCode(code)) headers['onced-outcome'] = 'not-executed'
   if (!isNavigation(req)) return { status, headers, body: Buffer.from(JSON.stringify(body)) }
   return { status, headers: { ...headers, 'content-type': 'text/html; charset=utf-8' }, body: Buffer.from(pageOf(error)) }
 }
@@ -1560,14 +1674,16 @@ class Lookup {
    * @param {Log} options.log
    * @param {string} [options.name] of those who look keys up in the background
    * @param {boolean} [options.byAccount]
-   * @param {(found: unknown) => Response} [options.encode] throws an error if a value is not a result
+   * @param {(found: unknown, isBackground: boolean) => Response} [options.encode] throws an error if a value is not a result
+   * @param {(found: unknown) => unknown} [options.declined]
    */
-  constructor(find, { log, name, byAccount = false, encode = responseOf }) {
+  constructor(find, { log, name, byAccount = false, encode = responseOf, declined }) {
     this.find = find
     this.log = log
     this.name = name
     this.byAccount = byAccount
     this.encode = encode
+    this.declined = declined
   }
 
   /**
@@ -1632,7 +1748,9 @@ class Lookup {
       if (found === null) return { outcome: 'not_executed' }
       const flaw = flawOfFinding(found)
       if (flaw) throw new TypeError(`it returned ${flaw}; return what it found, or null if the operation has not happened`)
-      return { outcome: 'executed', response: this.encode(found) }
+      const response = this.encode(found, Boolean(background))
+      const mark = await Promise.race([aborted, markOfResult(this.declined, found, this.log)])
+      return { outcome: 'executed', response: withMark(response, mark) }
     } catch (error) {
       if (error instanceof NotExecuted) return { outcome: 'not_executed' }
       if (!background?.aborted) this.log.error(`onced: the lookup of the key ${JSON.stringify(key)} failed:`, error)
@@ -1661,22 +1779,13 @@ function flawOfFinding(found) {
 }
 
 /**
- * Returns a response without its body or, if it has none, without its headers. Returns undefined if it has neither.
- * @param {Response} [response]
- * @returns {Response | undefined}
- */
-function shorten(response) {
-  if (!response || response.body_omitted && Object.keys(response.headers).length === 0) return undefined
-  return { status: response.status, headers: response.body_omitted ? {} : response.headers, body_omitted: true }
-}
-
-/**
  * Returns the response that the lookup of a middleware has found, as it is stored.
  * @param {any} found
  * @param {{ maxResponse: number, keepHeaders: string[] }} settings
+ * @param {boolean} mayHaveLabels
  * @returns {Response}
  */
-function foundResponse(found, settings) {
+function foundResponse(found, settings, mayHaveLabels) {
   const { status, headers: given = {}, body = '', ...others } = Object.hasOwn(found, 'status') ? found : { status: 0 }
   if (!Number.isInteger(status) || status < 200 || status > 999 || Object.keys(others).length > 0) {
     throw new TypeError('it must return a response, such as { status: 201, body: charge }, or null')
@@ -1699,7 +1808,8 @@ function foundResponse(found, settings) {
   if (flaw) throw new TypeError(`its body is ${flaw}; return null if the operation has not happened`)
   if (isJSON) headers['content-type'] ??= 'application/json'
   const bytes = Buffer.from(isJSON ? JSON.stringify(body) : body)
-  return { status, headers: replayable(headers, settings), body: bytes, body_omitted: bytes.length > settings.maxResponse }
+  const response = { status, headers: replayable(headers, settings), body: bytes, body_omitted: bytes.length > settings.maxResponse }
+  return withMark(response, markOf(status, headers['onced-outcome'], mayHaveLabels))
 }
 
 // ---- perform.cjs ----------------------------------------------------------------------------------------------------
@@ -1728,7 +1838,7 @@ function checkFunction(caller, fn) {
 async function perform(operation, fn) {
   const stored = await operation.reserve()
   if (stored) return resultOf(stored.response)
-  const { timeout, lookup, steps } = operation.settings
+  const { timeout, lookup, steps, onLapse, declined, log = operation.client.log } = operation.settings
   const timer = timeout && setTimeout(() => operation.expire(), timeout)
   let value
   try {
@@ -1737,15 +1847,18 @@ async function perform(operation, fn) {
       throw new TypeError('onced: the result is a function or a generator, so its work may not have run')
     }
   } catch (error) {
-    const outcome = error instanceof NotExecuted ? 'not-executed' : 'unknown'
+    // The refusal of an inner call says nothing about what fn did before it. With steps, their records do.
+    const outcome = error instanceof NotExecuted || steps && isGuardRefusal(error) ? 'not-executed' : 'unknown'
     const stop = await operation.endSteps()
     await within(callTimeout, operation.record({ outcome, reason: String(error).slice(0, 200) }))
-    throw stop ? stop.error : error
+    if (stop) throw stop.error
+    if (steps && !operation.mayHaveRunBefore) throw error
+    throw afterPossibleEffect(error, Boolean(lookup || steps) || onLapse === 'retry')
   } finally {
     clearTimeout(timer)
   }
   const stop = await operation.endSteps()
-  const response = responseOf(value)
+  const response = withMark(responseOf(value), declined && await markOfResult(declined, value, log))
   const result = await within(callTimeout, operation.record({ outcome: 'executed', response }))
   if (stop) throw stop.error
   if (result?.other) return resultOf(result.other.response)
@@ -1796,6 +1909,8 @@ const stepWithoutSteps = async () => {
 class Operation {
   token = 0 // 0 while there is no reservation
   attempt = 0
+  wouldRefuse = '' // the refusal of a guard that the reserve has ignored
+  #ignoresGuards = false // The operation runs in any case, or has already run.
   seed = '' // of the keys of its steps
   /** @type {object | undefined} what its reserves have in addition */
   fields
@@ -1867,6 +1982,7 @@ class Operation {
    */
   async claim(wait) {
     shutdown.begin(this)
+    this.#ignoresGuards = true
     this.#owner = randomUUID() + this.id.tag // A reserve that fails can cancel its owner.
     this.#ending = { outcome: 'unknown', reason: 'the process ended before the operation' }
     if (!(await this.#reserve(wait)).replayed) this.#renewAfter(this.settings.lease / 3)
@@ -1930,6 +2046,7 @@ class Operation {
     for (let delay = 20; performance.now() < deadline; delay = Math.min(2 * delay, 2000)) {
       try {
         if (!this.token) { // The reservation was lost. Reserve the key again, only to store the response.
+          this.#ignoresGuards = true
           this.#owner = randomUUID() + this.id.tag
           const granted = await this.#reserve(0)
           if (granted.replayed) return { other: granted }
@@ -1953,8 +2070,7 @@ class Operation {
   #afterRefusal(error, ending) {
     const isExecuted = ending.outcome === 'executed'
     if (isExecuted && ['response_too_large', 'invalid_request'].includes(error.code)) {
-      const { status, headers, body_omitted: isShort } = ending.response
-      ending.response = { status, headers: isShort ? {} : headers, body_omitted: true }
+      ending.response = shorten(ending.response) ?? ending.response
     } else if (this.token && lostCodes.includes(error.code)) {
       if (!isExecuted || this.settings.steps) return { refusal: error } // With steps, a reserve would take over.
       this.token = 0
@@ -1974,19 +2090,21 @@ class Operation {
 
   async #reserve(wait, lookup, fingerprint = this.id.fingerprint) {
     const { client, id, settings: { lease, retention, tombstone, onLapse, timeout } } = this
-    const { key, route, request } = id
+    const { key, route, request, subject } = id
     const sent = performance.now()
     let granted
     try {
       granted = await client.reserve(key, {
         ...this.options, owner: this.#owner, fingerprint, route, request,
         lease, retention, tombstone, onLapse, timeout, wait, lookup, ...this.fields,
+        ...subject, observeGuards: subject && this.#ignoresGuards || undefined,
       })
     } catch (error) {
       const { code, record } = error
       if (['request_in_progress', 'outcome_unknown'].includes(code)) this.#compareTags(record)
       const isRetry = code === 'idempotency_conflict' && id.tag && record?.owner?.endsWith(id.tag)
-      if (!isRetry || fingerprint !== id.fingerprint) throw error
+      // If the fingerprints are equal, the values of a guard differ.
+      if (!isRetry || fingerprint !== id.fingerprint || record.fingerprint === fingerprint) throw error
       // The fingerprint covers something that the client has not sent, such as the location of an uploaded file.
       this.#owner = randomUUID() + id.tag
       return this.#reserve(wait, lookup, record.fingerprint)
@@ -1996,6 +2114,7 @@ class Operation {
       this.seed = granted.step_seed
       this.token = granted.token
       this.attempt = granted.attempt
+      this.wouldRefuse = granted.would_refuse ?? ''
       this.#extended(sent, granted)
     } else if (id.needsTag) { // A replay does not contain the owner.
       this.#compareTags(await client.get(key, this.options).catch(error => {
@@ -2081,7 +2200,7 @@ class Operation {
  */
 
 const stepScope = 'onced:step'
-const stepOptions = { lookup: undefined, onLapse: 'hold', timeout: undefined }
+const stepOptions = { lookup: undefined, onLapse: 'hold', timeout: undefined, declined: undefined }
 
 /**
  * Returns the key of a step. It has the form of a random UUID, which providers accept as an idempotency key.
@@ -2105,9 +2224,10 @@ class Step extends Operation {
    */
   constructor({ client, settings, id, token, seed }, name, options) {
     const { lease, timeLimit, log = client.log } = settings
-    const { lookup, onLapse, timeout } = readOperationOptions(options, { ...stepOptions, timeout: timeLimit })
+    const { lookup, onLapse, timeout, declined } = readOperationOptions(options, { ...stepOptions, timeout: timeLimit })
     super(client, {
-      scope: stepScope, lease, wait: 0, onLapse, timeout, lookup: lookup && new Lookup(lookup, { log, byAccount: true }),
+      scope: stepScope, lease, wait: 0, onLapse, timeout, declined, log,
+      lookup: lookup && new Lookup(lookup, { log, byAccount: true, declined }),
     }, { key: stepKey(seed, name), account: id.account, fingerprint: '', tag: '' })
     this.fields = { step: { name, key: id.key, scope: settings.scope, token } }
   }
@@ -2226,7 +2346,8 @@ class SteppedOperation extends Operation {
         } catch (error) {
           hasThrown = true
           const isUnknown = !(error instanceof NotExecuted) && step.settings.onLapse === 'hold'
-          throw isUnknown ? this.#stop(name, 'has failed, and may have happened', error, { token }) : error
+          if (!isUnknown) throw error
+          throw this.#stop(name, 'has failed, and may have happened', afterPossibleEffect(error, Boolean(step.settings.lookup)), { token })
         }
       })
       this.#hasStarted = true
@@ -2287,6 +2408,157 @@ class SteppedOperation extends Operation {
  */
 const newOperation = (client, settings, id) => new (settings.steps ? SteppedOperation : Operation)(client, settings, id)
 
+// ---- subject.cjs ----------------------------------------------------------------------------------------------------
+//
+// Labels and guards (spec §3.16): checks their options, and turns them into the subject of a reserve.
+
+/** @import { Guard, Subject } from './types.cjs' */
+
+const maxLabels = 8
+const maxLabelValue = 255 // bytes
+const maxGuardName = 512 // bytes
+const labelName = /^[A-Za-z][\w.-]{0,63}$/
+const expectedLabelName = 'a letter, and then up to 63 letters, digits, dots, underscores, or hyphens'
+
+/** What programs write for a value that they lack. The Go package derived is the reference. */
+const placeholder = /^(?:undefined|null|None|nil|NaN|\[object Object\]|<no value>)$|^(?:\{\{|\$\{|<%|<\?)/
+
+/** @type {(value: unknown) => boolean} whether a value is an object that has only its members, unlike a promise or a Map */
+const isPlainObject = value => Object.prototype.toString.call(value) === '[object Object]'
+
+/** @type {(subject?: { oncePer?: Guard, oneAtATime?: Guard }) => Guard[]} */
+const guardsOf = ({ oncePer, oneAtATime } = {}) => [oncePer, oneAtATime].filter(guard => guard !== undefined)
+
+/** @type {(a: Guard, b: Guard) => boolean} */
+const isSameGuard = (a, b) => a.label === b.label && a.name === b.name && a.acrossAccounts === b.acrossAccounts
+
+/**
+ * Returns why a text is not one line of at most max bytes, or undefined if it is.
+ * @param {string} text
+ * @param {number} max
+ * @returns {string | undefined}
+ */
+function flawOfLine(text, max) {
+  if (text === '') return 'is empty'
+  if (Buffer.byteLength(text) > max) return `is longer than ${max} bytes`
+  if (/\p{Surrogate}/u.test(text)) return 'is not valid Unicode'
+  return /[^\x20-\x7e\x80-\uffff]/.test(text) ? 'contains a control character' : undefined
+}
+
+/**
+ * Returns why a value cannot be that of a label, or undefined if it can.
+ * @param {unknown} value
+ * @returns {string | undefined}
+ */
+function flawOfLabel(value) {
+  if (value === undefined || value === null) return 'is missing'
+  if (typeof value === 'number' && !Number.isSafeInteger(value)) return 'is a fraction or an imprecise number'
+  if (!['string', 'number', 'bigint'].includes(typeof value)) return 'is neither a string nor an integer'
+  const text = String(value)
+  if (placeholder.test(text)) return 'is a placeholder, which all operations would share'
+  return /^ | $/.test(text) ? 'begins or ends with a space' : flawOfLine(text, maxLabelValue)
+}
+
+/**
+ * Returns the guard that an option describes. Throws a TypeError if it is invalid.
+ * @param {string} option
+ * @param {any} value
+ * @returns {Guard | undefined}
+ */
+function readGuard(option, value) {
+  if (value === undefined || value === null) return undefined
+  const invalid = (/** @type {string} */ flaw) => new TypeError(`onced: ${option} ${flaw}`)
+  const fields = typeof value === 'string' ? { label: value } : value
+  if (!isPlainObject(fields)) throw invalid('must be the name of a label, or { label, name, acrossAccounts }')
+  const { label, name, acrossAccounts = false, ...others } = fields
+  const [other] = Object.keys(others)
+  if (other !== undefined) throw invalid(`has no field ${other}; expected label, name, acrossAccounts`)
+  if (typeof label !== 'string' || !labelName.test(label)) throw invalid(`needs the name of a label: ${expectedLabelName}`)
+  if (typeof acrossAccounts !== 'boolean') throw invalid('has an acrossAccounts that is neither true nor false')
+  const flaw = name !== undefined && (typeof name === 'string' ? flawOfLine(name, maxGuardName) : 'is not a string')
+  if (flaw) throw invalid(`has a name that ${flaw}`)
+  return { label, name, acrossAccounts }
+}
+
+/**
+ * Returns the guards in the options of an operation. Throws a TypeError if they are invalid.
+ * @param {{ labels?: unknown, oncePer?: unknown, oneAtATime?: unknown }} options
+ * @returns {{ oncePer?: Guard, oneAtATime?: Guard }}
+ */
+function readGuards(options) {
+  const oncePer = readGuard('oncePer', options.oncePer)
+  const oneAtATime = readGuard('oneAtATime', options.oneAtATime)
+  const guard = oncePer ?? oneAtATime
+  if (guard && !options.labels) {
+    throw new TypeError(`onced: the guard needs the label ${guard.label}, but the option labels is not set`)
+  }
+  if (oncePer && oneAtATime && oncePer.name === oneAtATime.name && !isSameGuard(oncePer, oneAtATime)) {
+    throw new TypeError('onced: oncePer and oneAtATime have the same name, but they differ; give one of them another name')
+  }
+  return { oncePer, oneAtATime }
+}
+
+/**
+ * Returns the subject of an operation, or undefined if it has no valid label. Throws an OncedError if a guard lacks its
+ * value. Other labels must not fail an operation, so those without a valid value are left out.
+ * @param {any} values of the labels, by name
+ * @param {{ oncePer?: Guard, oneAtATime?: Guard }} guards with their names
+ * @param {(mistake: string) => void} onMistake is told about labels that are left out whatever their values
+ * @returns {Subject | undefined}
+ */
+function subjectOf(values, { oncePer, oneAtATime }, onMistake) {
+  if (!isPlainObject(values)) throw new TypeError("onced: the labels must be an object, such as { order: 'A-1042' }")
+  const given = new Map(Object.entries(values))
+  const needed = guardsOf({ oncePer, oneAtATime }).map(({ label }) => label)
+  for (const name of needed) {
+    const flaw = flawOfLabel(given.get(name))
+    if (flaw) throw new OncedError('invalid_request', `the value of the label ${name} ${flaw}; nothing was started`)
+  }
+  const names = [...new Set([...needed, ...given.keys()])]
+  const invalid = names.find(name => !labelName.test(name))
+  if (invalid !== undefined) onMistake(`the name of a label is ${JSON.stringify(invalid.slice(0, 80))}; expected ${expectedLabelName}`)
+  if (names.length > maxLabels) onMistake(`the operation has ${names.length} labels; the maximum is ${maxLabels}`)
+  const kept = names.filter(name => labelName.test(name) && !flawOfLabel(given.get(name))).slice(0, maxLabels)
+  if (kept.length === 0) return undefined
+  return { labels: Object.fromEntries(kept.map(name => [name, String(given.get(name))])), oncePer, oneAtATime }
+}
+
+/**
+ * Gives each guard without a name that of its route.
+ * @param {{ oncePer?: Guard, oneAtATime?: Guard }} guards
+ * @param {() => string | undefined} route
+ * @param {string} fix says what to do if the route is not known
+ * @returns {{ oncePer?: Guard, oneAtATime?: Guard }}
+ */
+function nameGuards({ oncePer, oneAtATime }, route, fix) {
+  /** @type {(option: string, guard?: Guard) => Guard | undefined} */
+  const named = (option, guard) => {
+    if (!guard || guard.name) return guard
+    const name = route()
+    if (name) return { ...guard, name }
+    throw new TypeError(`onced: ${option} requires a name, as in { label: '${guard.label}', name: 'payment' }, ${fix}`)
+  }
+  return { oncePer: named('oncePer', oncePer), oneAtATime: named('oneAtATime', oneAtATime) }
+}
+
+/**
+ * Returns the subject in the options of once or reserve.
+ * @param {{ labels?: unknown, oncePer?: unknown, oneAtATime?: unknown, route?: string }} options
+ * @returns {Subject | undefined}
+ */
+function readSubject(options) {
+  if (options.labels === undefined && options.oncePer === undefined && options.oneAtATime === undefined) return undefined
+  const guards = nameGuards(readGuards(options), () => options.route, 'because the operation has no route')
+  return subjectOf(options.labels ?? {}, guards, mistake => { throw new TypeError(`onced: ${mistake}`) })
+}
+
+/** @type {(subject?: Subject) => object | undefined} returns a subject as fields of the API */
+function subjectFields(subject) {
+  /** @type {(guard?: Guard) => object | undefined} */
+  const fields = guard => guard && { label: guard.label, name: guard.name, ...guard.acrossAccounts && { across_accounts: true } }
+  return subject && { labels: subject.labels, once_per: fields(subject.oncePer), one_at_a_time: fields(subject.oneAtATime) }
+}
+
 // ---- tags.cjs -------------------------------------------------------------------------------------------------------
 //
 // Tags.
@@ -2331,7 +2603,9 @@ function identifyValue(request) {
 
 /** @import { Backend, Find } from './types.cjs' */
 
-/** The property with the name and the scope of a function that Client.lookup has returned. */
+const onceOptions = { ...operationOptions, declined: undefined }
+
+/** The property with the name and the options of a function that Client.lookup has returned. */
 const registeredAs = Symbol.for('onced.lookup')
 
 /**
@@ -2344,16 +2618,23 @@ const registeredAs = Symbol.for('onced.lookup')
  */
 async function runOnce(client, key, fn, { request = null, account, ...options } = {}) {
   checkFunction('once', fn)
-  const settings = readOperationOptions(options, operationOptions)
+  const settings = readOperationOptions(options, onceOptions)
+  const subject = readSubject(settings)
   if (settings.lookup) {
-    const { name, scope = settings.scope } = settings.lookup[registeredAs] ?? {}
+    const { name, scope = settings.scope, declined } = settings.lookup[registeredAs] ?? {}
     if (scope !== settings.scope) {
       throw new TypeError(`onced: the lookup has the scope ${JSON.stringify(scope)}, but the call has ` +
         `${JSON.stringify(settings.scope)}; pass the same scope to client.lookup and to once`)
     }
-    settings.lookup = new Lookup(settings.lookup, { log: client.log, name, byAccount: settings.lookupByAccount })
+    if (name && settings.declined && !declined) { // A decline that is found in the background would block other keys.
+      throw new TypeError('onced: the call has the option declined, but its lookup does not; pass it to client.lookup, too')
+    }
+    settings.declined ??= declined
+    settings.lookup = new Lookup(settings.lookup, {
+      log: client.log, name, byAccount: settings.lookupByAccount, declined: settings.declined,
+    })
   }
-  return perform(newOperation(client, settings, { key, account: accountOf(account), ...identifyValue(request) }), fn)
+  return perform(newOperation(client, settings, { key, account: accountOf(account), subject, ...identifyValue(request) }), fn)
 }
 
 /**
@@ -2361,14 +2642,14 @@ async function runOnce(client, key, fn, { request = null, account, ...options } 
  * @param {Backend} client
  * @param {string} name
  * @param {Find} find
- * @param {{ scope?: string }} [options]
+ * @param {{ scope?: string, declined?: (result: unknown) => unknown }} [options]
  * @returns {Find & { close(): Promise<void> }}
  */
 function registerLookup(client, name, find, options) {
   checkFunction('lookup', find)
-  const { scope } = readOptions(options, { scope: '' })
-  const close = register(client, new Lookup(find, { log: client.log, name }), scope)
-  return Object.assign(find.bind(undefined), { close, [registeredAs]: { name, scope } })
+  const { scope, declined } = readOptions(options, { scope: '', declined: undefined })
+  const close = register(client, new Lookup(find, { log: client.log, name, declined }), scope)
+  return Object.assign(find.bind(undefined), { close, [registeredAs]: { name, scope, declined } })
 }
 
 // ---- client.cjs -----------------------------------------------------------------------------------------------------
@@ -2411,7 +2692,9 @@ class Client {
   async reserve(key, { scope, account, wait = 0, fingerprint = '', owner = randomUUID(), ...more } = {}) {
     const sent = performance.now()
     const maxWait = milliseconds('wait', wait)
-    const body = left => ({ fingerprint, owner, ...apiFields(more), wait: `${left}ms` })
+    const fields = apiFields({ ...more, labels: undefined, oncePer: undefined, oneAtATime: undefined })
+    const subject = subjectFields(readSubject(more))
+    const body = left => ({ fingerprint, owner, ...fields, ...subject, wait: `${left}ms` })
     const isValid = ({ token, replayed, response, question }) => {
       return question ? more.lookup && question.token > 0 : replayed ? response : token > 0
     }
@@ -2675,6 +2958,69 @@ class Client {
   }
 }
 
+// ---- memory-guards.cjs ----------------------------------------------------------------------------------------------
+//
+// The guards of the client in memory. The Go package fsm is the reference.
+
+/** @import { Entry } from './memory.cjs' */
+/** @import { Guard, Subject } from './types.cjs' */
+
+/** @typedef {{ entry: Entry, label: string, code: string }} Obstacle a record for which a guard refuses another key */
+
+/** What each refusal says about the other request. The later a code is, the less there is to wait for. */
+const guardTexts = new Map([
+  ['guard_in_progress', 'is still running'],
+  ['guard_outcome_unknown', 'may have taken effect'],
+  ['guard_already_done', 'has already been processed'],
+])
+
+/** @type {(entry: Entry) => boolean} whether an earlier attempt or a step may have had an effect */
+const mayHaveHadEffect = ({ hasRunBefore, steps = [] }) => hasRunBefore || [...steps].some(step => !step.record.declined)
+
+/** @type {(entry: Entry) => boolean} whether an operation with steps has stopped before it had any effect */
+const isIdle = entry => Boolean(entry.isResumable) && entry.record.state === 'unknown' && !mayHaveHadEffect(entry)
+
+/** @type {(a: Subject | undefined, b: Subject | undefined) => boolean} whether guards of the same name have different values */
+const contradicts = (a, b) => guardsOf(a).some(one => {
+  return guardsOf(b).some(other => one.name === other.name && a?.labels[one.label] !== b?.labels[other.label])
+})
+
+/** @type {(tenant: string, subject: Subject, guard: Guard) => string} */
+const guardID = (tenant, { labels }, { label, name, acrossAccounts }) => JSON.stringify([acrossAccounts || tenant, name, labels[label]])
+
+/**
+ * Returns the record that decides the refusal of a key, or undefined if its guards let it run.
+ * @param {Entry[]} others
+ * @param {string} tenant
+ * @param {Subject} subject
+ * @returns {Obstacle | undefined}
+ */
+function findObstacle(others, tenant, subject) {
+  const obstacles = guardsOf(subject).flatMap(guard => others.flatMap(entry => {
+    const { subject: theirs, record: { state, declined, tenant: owner } } = entry
+    const isMember = theirs && guardsOf(theirs).some(one => guardID(owner, theirs, one) === guardID(tenant, subject, guard))
+    if (!isMember || declined || isIdle(entry) || state === 'completed' && guard !== subject.oncePer) return []
+    const code = state === 'completed' ? 'guard_already_done' : state === 'unknown' ? 'guard_outcome_unknown' : 'guard_in_progress'
+    return [{ entry, label: guard.label, code }]
+  }))
+  const order = [...guardTexts.keys()]
+  return obstacles.sort((a, b) => order.indexOf(b.code) - order.indexOf(a.code))[0]
+}
+
+/**
+ * Returns the refusal for an obstacle. As for a duplicate, an unknown outcome is final unless a retry can settle it.
+ * @param {Obstacle} obstacle
+ * @returns {Error & { retry?: string }}
+ */
+function guardRefusal({ entry: { record, isResumable }, label, code }) {
+  const isDone = code === 'guard_already_done'
+  const canChange = code === 'guard_in_progress' || !isDone && (record.lookup || isResumable || record.on_lapse === 'retry')
+  const advice = canChange ? 'Send it again in a moment.'
+    : isDone ? 'Do not send it again, even with a new key.' : 'Do not send it again until that has been checked.'
+  const detail = `Another request for the same ${label} ${guardTexts.get(code)}. This one was not started. ${advice}`
+  return Object.assign(new OncedError(code, detail, canChange ? { retry_after: 1 } : { retry: 'stop' }), { fromNode: true })
+}
+
 // ---- memory.cjs -----------------------------------------------------------------------------------------------------
 //
 // A client for unit tests that keeps its records in memory.
@@ -2682,12 +3028,14 @@ class Client {
 // It replaces the calls of the API, so the middleware, once, lookups, and steps run the same code as with a cluster. No
 // time passes for it: leases and records do not expire, and "not found" counts at once.
 
-/** @import { Answer, KeyRecord, Place, Question } from './types.cjs' */
+/** @import { Answer, KeyRecord, Place, Question, Subject } from './types.cjs' */
 
 /**
  * @typedef {object} Entry
  * @property {KeyRecord} record
  * @property {boolean} [isResumable] It was reserved with steps.
+ * @property {Subject} [subject]
+ * @property {boolean} [hasRunBefore] An earlier attempt without steps may have had an effect.
  * @property {boolean} [isAsked] A lookup is running.
  * @property {boolean} [hasFailed] A lookup has settled nothing, so the next reserve, which is its caller's, is refused.
  * @property {Set<Entry>} [steps] those that are not released; undefined until the first one starts
@@ -2718,6 +3066,15 @@ function unsettled(entry, hasLookup = Boolean(entry.record.lookup)) {
 function checkSteps({ steps = new Set() }, states, isExempt = () => false) {
   const step = [...steps].find(one => !isExempt(one) && one.record.on_lapse !== 'retry' && states.includes(one.record.state))
   if (step) throw unsettled(step)
+}
+
+/** @type {(entry: Entry, wait: number) => Promise<boolean | undefined> | false} reports whether an entry changes in time */
+const changes = (entry, wait) => wait > 0 && within(wait, new Promise(resolve => entry.waiters.push(() => resolve(true))))
+
+/** @type {(account: unknown) => string} */
+function tenantIn(account) {
+  const text = accountOf(account)
+  return text ? tenantOf(text) : 'default'
 }
 
 class MemoryClient extends Client {
@@ -2753,22 +3110,22 @@ class MemoryClient extends Client {
   async reserve(key, options = {}) {
     const { scope = '', account, fingerprint = '', wait = 0, lookup, steps, step } = options
     const id = this.#idOf(key, options)
+    const asked = readSubject(options)
+    if (asked && step) throw memoryRefusal('invalid_request', 'a step cannot have labels or guards; give them to its operation')
     const operation = step && this.#held(step.key, step.token, { scope: step.scope, account }, ['in_progress'])
     if (operation?.skipped?.includes(step.name)) throw memoryRefusal('step_not_executed', 'the operation has continued without it')
     if (this.#staged.delete(step ? this.#idOf(step.key, { scope: step.scope, account }) + step.name : id)) {
-      this.#change(this.#start(key, options, operation), { state: 'unknown', unknown_reason: 'it was staged' })
+      this.#change(this.#start(key, options, operation, asked), { state: 'unknown', unknown_reason: 'it was staged' })
     }
     const entry = this.#entries.get(id)
     if (entry) {
       const { record, record: { state, response, token, attempt, request } } = entry
-      if (record.fingerprint !== fingerprint) {
+      if (record.fingerprint !== fingerprint || contradicts(entry.subject, asked)) {
         throw memoryRefusal('idempotency_conflict', 'the key was first used for a different request', entry)
       }
       if (state === 'completed') return { outcome: 'replayed', replayed: true, response: structuredClone(response) }
       if (state === 'in_progress' || entry.isAsked) {
-        const limit = milliseconds('wait', wait)
-        const hasChanged = limit > 0 && await within(limit, new Promise(resolve => entry.waiters.push(() => resolve(true))))
-        if (hasChanged) return this.reserve(key, options)
+        if (await changes(entry, milliseconds('wait', wait))) return this.reserve(key, options)
         throw unsettled(entry)
       }
       const isTakenOver = entry.isResumable ? steps : record.on_lapse === 'retry'
@@ -2782,10 +3139,22 @@ class MemoryClient extends Client {
     }
     // A step that may be repeated must not keep a retry from the lookup of a later one.
     if (operation) checkSteps(operation, ['unknown'], other => other === entry || Boolean(entry && other.record.lookup))
-    const { record } = this.#start(key, options, operation)
+    const isGuarded = guardsOf(entry?.subject).length > 0
+    const subject = isGuarded ? entry?.subject : asked ?? entry?.subject
+    // An operation that may have had an effect can always continue, or two of them could block each other for good.
+    const mustPass = subject && !(entry && isGuarded && !isIdle(entry))
+    const obstacle = mustPass ? findObstacle([...this.#entries.values()].filter(one => one !== entry), tenantIn(account), subject) : undefined
+    if (obstacle && !options.observeGuards) {
+      const [refusal, limit, began] = [guardRefusal(obstacle), milliseconds('wait', wait), performance.now()]
+      if (refusal.retry !== 'same_key' || !await changes(obstacle.entry, limit)) throw refusal
+      return this.reserve(key, { ...options, wait: Math.max(limit - (performance.now() - began), 0) })
+    }
+    const { record } = this.#start(key, options, operation, subject)
+    const ignored = obstacle && { would_refuse: obstacle.code }
+    Object.assign(record, ignored)
     const { token, owner, attempt, tenant } = record
     const seed = steps && { step_seed: stepSeed(tenant, scope, String(key), fingerprint) }
-    return { outcome: 'reserved', replayed: false, repeated: false, key, token, owner, attempt, ...seed }
+    return { outcome: 'reserved', replayed: false, repeated: false, key, token, owner, attempt, ...seed, ...ignored }
   }
 
   /** @type {(key: string, token: number, response: any, place?: Place) => Promise<KeyRecord>} */
@@ -2793,7 +3162,10 @@ class MemoryClient extends Client {
     const entry = this.#held(key, token, place)
     if (response.outcome) return this.#change(entry, { state: 'unknown', unknown_reason: response.reason })
     checkSteps(entry, ['in_progress', 'unknown'])
-    return this.#change(entry, { state: 'completed', .../** @type {object} */ (completion(response)) })
+    const stored = /** @type {any} */ (completion(response)).response
+    const isDeclined = (entry.subject || entry.operation) && declines(stored) && !mayHaveHadEffect(entry)
+    const blocks = entry.subject && { blocks: entry.subject.oncePer && !isDeclined || undefined }
+    return this.#change(entry, { state: 'completed', response: stored, ...isDeclined && { declined: true }, ...blocks })
   }
 
   /** @type {(key: string, token: number, place?: Place) => Promise<unknown>} */
@@ -2853,19 +3225,20 @@ class MemoryClient extends Client {
     throw memoryRefusal('stale_token', 'the caller no longer holds the reservation')
   }
 
-  /** @type {(key: string, options: any, operation?: Entry) => Entry} starts the next attempt */
-  #start(key, options, operation) {
+  /** @type {(key: string, options: any, operation?: Entry, subject?: Subject) => Entry} starts the next attempt */
+  #start(key, options, operation, subject) {
     const { scope = '', fingerprint = '', owner = randomUUID(), onLapse, route, request, lookup, steps, step } = options
     const id = this.#idOf(key, options)
-    const account = accountOf(options.account)
     const entry = this.#entries.get(id) ?? /** @type {Entry} */ ({ waiters: /** @type {Entry['waiters']} */ ([]) })
+    entry.hasRunBefore ||= Boolean(entry.record) && !entry.isResumable
     entry.record = {
-      key: String(key), scope, tenant: account ? tenantOf(account) : 'default', state: 'in_progress', fingerprint, owner,
+      key: String(key), scope, tenant: tenantIn(options.account), state: 'in_progress', fingerprint, owner,
       attempt: (entry.record?.attempt ?? 0) + 1, token: ++this.#lastToken, created_at: new Date().toISOString(),
       on_lapse: onLapse, route, request: operation?.record.request ?? request, lookup, steps: entry.record?.steps,
       step: step && { name: step.name, key: step.key, scope: step.scope },
+      ...subjectFields(subject), ...guardsOf(subject).length > 0 && { blocks: true },
     }
-    this.#entries.set(id, Object.assign(entry, { isResumable: steps, operation, released: [] }))
+    this.#entries.set(id, Object.assign(entry, { isResumable: steps, operation, subject, released: [] }))
     if (operation) {
       (operation.steps ??= new Set()).add(entry)
       operation.skipped = [...operation.skipped ?? [], ...operation.released ?? []]
@@ -2925,10 +3298,10 @@ const serverOf = call => call.server ?? call.req.socket?.server
 const hasLeft = ({ socket, aborted }) => Boolean(aborted || socket?.destroyed || socket?.writableEnded)
 
 /**
- * PUT and DELETE requests can be repeated by definition, so they do not need a key.
- * @type {(req: http.IncomingMessage, settings: { optional: boolean }) => boolean}
+ * PUT and DELETE requests can be repeated by definition, so they do not need a key. With a guard, every request does.
+ * @type {(call: { req: http.IncomingMessage, match?: any }, settings: { optional: boolean }) => boolean}
  */
-const needsKey = (req, { optional }) => ['POST', 'PATCH'].includes(req.method) && !optional
+const needsKey = ({ req, match }, { optional }) => match?.rule.isGuarded || ['POST', 'PATCH'].includes(req.method) && !optional
 
 // ---- nest.cjs -------------------------------------------------------------------------------------------------------
 //
@@ -3257,6 +3630,7 @@ class Watch {
   #mayStore = true // A status such as 404 is the result.
   #mayConflict = true // So is 409, with which a provider says that its operation is still running.
   isCutOff = false // An error has interrupted the response.
+  refusal // of a guard, which the handler has thrown
   #report // the header Onced-Outcome at the time of an error, because Koa then removes all headers
   #errors = new Set()
   #call
@@ -3292,6 +3666,7 @@ class Watch {
   /** Notes that the route's handler is called. Its response is the result, even if an earlier error was ignored. */
   start() {
     this.hasStarted = this.#mayStore = this.#mayConflict = true
+    this.refusal = undefined
   }
 
   /**
@@ -3312,7 +3687,9 @@ class Watch {
     const isRefusal = !this.hasStarted && isRefusalError(error) && precedesHandler()
     this.mayFree &&= isRefusal
     this.#onlyLogin ||= !isGuard
-    this.#mayConflict &&= isRefusal || isHTTPError(error)
+    this.refusal = [...causesOf(error)].find(isGuardRefusal) ?? this.refusal
+    this.#mayConflict &&= isRefusal || isHTTPError(error) || isGuardRefusal(error)
+    this.#mayStore &&= this.refusal?.retry !== 'same_key' // The advice to wait must not become a final result.
     this.#mayStore &&= isRefusal || isHTTPError(error) || !isFailedCall(error)
   }
 
@@ -3338,6 +3715,17 @@ class Watch {
       : this.mayFree && (status === 401 || !this.#onlyLogin)
     return report !== undefined || isTrusted && !this.isCutOff ? outcome : 'unknown'
   }
+
+  /**
+   * Returns the mark of the stored response.
+   * @param {number} status
+   * @param {unknown} report the header Onced-Outcome
+   * @returns {string | undefined}
+   */
+  mark(status, report = this.#report) {
+    // The status of an inner refusal says nothing about what the handler did before it.
+    return markOf(status, report ?? (this.refusal && 'executed'), Boolean(this.#call.match))
+  }
 }
 
 /**
@@ -3359,9 +3747,7 @@ function isHTTPError(error) {
  * @returns {boolean}
  */
 function isFailedCall(error) {
-  const causes = new Set([error])
-  for (const one of causes) causes.add(one?.cause)
-  return [...causes].some(one => {
+  return [...causesOf(error)].some(one => {
     const { response, $metadata, headers, name, type, code } = one ?? {}
     const status = response?.status ?? response?.statusCode ?? $metadata?.httpStatusCode ?? one?.statusCode ??
       (headers && one.status)
@@ -3369,6 +3755,13 @@ function isFailedCall(error) {
     return [401, 408, 409, 429].includes(status) || status >= 500 ||
       kinds.some(kind => /Timeout|Abort|Connection|^(ECONN|ETIMEDOUT|EPIPE|UND_ERR)/.test(kind))
   })
+}
+
+/** @type {(error: any) => Set<any>} returns an error and its causes */
+function causesOf(error) {
+  const causes = new Set([error])
+  for (const one of causes) causes.add(one?.cause)
+  return causes
 }
 
 /** The errors of common packages for authentication, uploads, and validation. */
@@ -3493,7 +3886,11 @@ class HeldResponse {
   stored(settings) {
     const headers = storedHeaders(this.#headers, this.#call, settings)
     const body = Buffer.concat([...this.#events, ...this.#chunks])
-    return { status: this.status, headers, body, body_omitted: this.#size > this.#maxBody }
+    return withMark({ status: this.status, headers, body, body_omitted: this.#size > this.#maxBody }, this.#mark)
+  }
+
+  get #mark() {
+    return this.watch.mark(this.status, this.#headers['onced-outcome'])
   }
 
   get #body() {
@@ -3505,7 +3902,7 @@ class HeldResponse {
     const { res } = this.#call
     this.#release()
     if (this.#streaming) return res.destroyed || this.#original.end.call(res, this.#body)
-    const all = { ...endToEnd(this.#headers), ...headers }
+    const all = { ...endToEnd(this.#headers), ...passedMark(this.status, this.#mark), ...headers }
     respond(res, { status: this.status, reason: this.#reason, headers: all, body: this.#body }, this.#original)
   }
 
@@ -3631,7 +4028,7 @@ class HeldResponse {
       return
     }
     this.#streaming = true
-    setHeaders(res, { ...omit(this.#headers, ['onced-outcome']), ...markers(false) })
+    setHeaders(res, { ...omit(this.#headers, ['onced-outcome']), ...passedMark(this.status, this.#mark), ...markers(false) })
     this.#original.writeHead.call(res, this.status, this.#reason)
     this.#original.flushHeaders.call(res)
   }
@@ -3749,30 +4146,44 @@ const functionScope = 'key:function'
  * @param {{ key: Function, optional: boolean, maxRequest: number, log: Console }} settings
  * @returns {Promise<string | undefined>}
  */
-async function keyFromFunction({ req, request, parsed }, bytes, settings) {
+async function keyFromFunction(call, bytes, settings) {
+  const malformed = () => new OncedError('idempotency_key_invalid', 'the body cannot be parsed, so its key cannot be read')
+  const id = await withBody(call, bytes, settings, { option: 'key', malformed, read: () => settings.key(call.request) })
+  if (id !== undefined && id !== null && id !== '') return plainKey(utf8(textOfID(id)))
+  if (!needsKey(call, settings)) return undefined
+  const detail = 'the request lacks the ID that this service uses as its idempotency key'
+  throw new OncedError('idempotency_key_required', detail)
+}
+
+/**
+ * Calls the function of an option. While it runs, the request has a body, even if no parser has run.
+ * @param {{ req: http.IncomingMessage, parsed: any }} call
+ * @param {Buffer | undefined} bytes the body, if no parser has consumed it
+ * @param {{ maxRequest: number }} settings
+ * @param {{ option: string, read(): unknown, malformed(): Error }} reader
+ * @returns {Promise<unknown>}
+ */
+async function withBody({ req, parsed }, bytes, settings, { option, read, malformed }) {
   const original = Object.getOwnPropertyDescriptor(parsed, 'body')
-  let id, body
+  let result, body
   const get = () => {
     try {
       return body ??= parseBody(req, bytes, settings.maxRequest)
     } catch {
-      throw new OncedError('idempotency_key_invalid', 'the body cannot be parsed, so its key cannot be read')
+      throw malformed()
     }
   }
   if (bytes) Object.defineProperty(parsed, 'body', { configurable: true, get, set: value => { body = value } })
   try {
-    id = await settings.key(request)
+    result = await read()
   } catch (error) {
-    throw error instanceof OncedError ? error : new Error('the function key failed', { cause: error })
+    throw error instanceof OncedError ? error : new Error(`the function ${option} failed`, { cause: error })
   } finally { // Later parsers skip a request that has a body.
     if (bytes) delete parsed.body
     if (original && bytes) Object.defineProperty(parsed, 'body', original)
   }
-  if (bytes?.length && !isUnread(req)) throw new Error('the function key has read the request; let it use the body')
-  if (id !== undefined && id !== null && id !== '') return plainKey(utf8(textOfID(id)))
-  if (!needsKey(req, settings)) return undefined
-  const detail = 'the request lacks the ID that this service uses as its idempotency key'
-  throw new OncedError('idempotency_key_required', detail)
+  if (bytes?.length && !isUnread(req)) throw new Error(`the function ${option} has read the request; let it use the body`)
+  return result
 }
 
 /**
@@ -3818,7 +4229,7 @@ function textOfID(id) {
   if (/[\p{Surrogate}\ufffd]/u.test(id)) throw invalid('not valid Unicode') // Parsers replace invalid bytes with U+FFFD.
   if (trim(id) !== id) throw invalid('padded with spaces') // All clients would share a blank field of a form.
   if (id.includes('[object Object]')) throw invalid('the text of an object' + expected)
-  if (/^(?:undefined|null|None|nil|NaN|<no value>)$|^(?:\{\{|\$\{|<%|<\?)/.test(id)) throw invalid('a placeholder, which all operations would share')
+  if (placeholder.test(id)) throw invalid('a placeholder, which all operations would share')
   return id
 }
 
@@ -3840,23 +4251,270 @@ function plainKey(id) {
   return isValid(joined) ? joined : 'sha256:' + createHash('sha256').update(joined, 'latin1').digest('base64url')
 }
 
+// ---- templates.cjs --------------------------------------------------------------------------------------------------
+//
+// Finds the template of the route that a middleware runs in, such as /orders/:order/pay.
+//
+// The template is the default name of a guard. If two spellings of a URL had different names, the second one could
+// charge again. So it comes from the declarations of the application, never from the URL, and doubt means no template.
+
+/** @type {(path: string) => string[]} */
+const segmentsOf = path => path.split('/').filter(Boolean)
+
+/**
+ * Returns the template of a call's route, or undefined if it is not certain. A wildcard can stand for several operations.
+ * @param {any} call the result of adapt
+ * @returns {string | undefined}
+ */
+function templateOf(call) {
+  if (typeof call.route !== 'string') return undefined
+  const prefix = call.framework === 'fastify' ? '' : call.framework === 'koa' ? koaPrefix(call) : expressPrefix(call)
+  if (prefix === undefined || (prefix + call.route).includes('*')) return undefined
+  return '/' + segmentsOf(`${prefix}/${call.route}`).join('/')
+}
+
+/**
+ * Returns the path at which the router of Koa is mounted. koa-mount reveals only the innermost one.
+ * @param {any} call
+ * @returns {string | undefined}
+ */
+function koaPrefix({ request: { matched = [], mountPath, path }, route, url, middleware }) {
+  /** @type {(layer: any) => boolean} */
+  const isCurrent = ({ methods, path, stack }) => {
+    return methods.length > 0 && path === route && stack.some((/** @type {any} */ step) => (step[unwrapped] ?? step) === middleware)
+  }
+  if (!matched.some(isCurrent)) return undefined
+  const [whole, inner, both] = [splitURL(url)[0].split('#')[0], path, `${mountPath}/${path}`].map(one => segmentsOf(one).join('/'))
+  if (!mountPath || whole === inner) return ''
+  return whole === both ? mountPath : undefined
+}
+
+/** @type {WeakMap<object, string | undefined>} the template of the mount path of each route of Express */
+const mountPaths = new WeakMap()
+
+/**
+ * Returns the template of req.baseUrl.
+ * @param {any} call
+ * @returns {string | undefined}
+ */
+function expressPrefix({ req, req: { route, app, baseUrl = '' }, next, middleware }) {
+  // req.route remains set after its route. Nest wraps the middleware, but passes the function next of the route.
+  const isInRoute = next !== req.next || route.stack?.some((/** @type {any} */ { handle }) => handle === middleware)
+  if (!isInRoute || !app) return undefined
+  if (!mountPaths.has(route)) mountPaths.set(route, mountPathOf(app, route))
+  const prefix = mountPaths.get(route)
+  if (prefix === undefined) return undefined
+  // A function can call a router, and an application remembers only its last mount path.
+  const [declared, actual] = [prefix, baseUrl].map(path => segmentsOf(path.toLowerCase()))
+  const fits = declared.length === actual.length && declared.every((part, i) => part.includes(':') || part === actual[i])
+  return fits ? prefix : undefined
+}
+
+/**
+ * Returns the paths at which an application and the routers of a route are mounted. If there are several ways to the
+ * route, they can be the same operation or different ones, so the result is undefined.
+ * @param {any} app
+ * @param {object} route
+ * @returns {string | undefined}
+ */
+function mountPathOf(app, route) {
+  /** @type {(router: any, outer: any[]) => any[][]} */
+  const ways = (router, outer) => router.stack.flatMap((/** @type {any} */ layer) => {
+    if (layer.route === route) return [outer]
+    return Array.isArray(layer.handle.stack) && !outer.includes(layer) ? ways(layer.handle, [...outer, layer]) : []
+  })
+  const [layers = [], ...others] = ways(app._router ?? app.router, [])
+  const paths = layers.map(pathOfLayer)
+  for (let inner = app; inner.parent; inner = inner.parent) paths.unshift(inner.mountpath)
+  return others.length === 0 && paths.every(path => typeof path === 'string') ? paths.join('/') : undefined
+}
+
+/**
+ * Returns the path that a layer of app.use was declared with, if that is known. Express 4 keeps only its regular expression.
+ * @param {any} layer
+ * @returns {unknown}
+ */
+function pathOfLayer({ rawPath, slash, regexp, keys }) {
+  if (slash || regexp?.fast_slash) return ''
+  if (!regexp) return rawPath
+  const names = keys.map((/** @type {{ name: string }} */ { name }) => name)
+  const path = /^\^(.*)\\\/\?\(\?=\\\/\|\$\)$/.exec(regexp.source)?.[1]
+    .replace(/(?:\(\?:\\\/|\\\/\(\?:)\(\[\^\\?\/\]\+\?\)\)/g, () => `/:${names.shift()}`)
+    .replace(/\\([/.-])/g, '$1')
+  return path !== undefined && /^[\w/:.~@-]*$/.test(path) ? path : undefined
+}
+
+// ---- rules.cjs ------------------------------------------------------------------------------------------------------
+//
+// The labels and guards of a middleware: which ones apply to a request, and their values.
+
+/** @import { Guard, Log, Subject } from './types.cjs' */
+
+/**
+ * @typedef {object} Rule the labels and guards of a middleware, or of one of its routes
+ * @property {(request: unknown, params: object) => unknown} labels
+ * @property {Guard} [oncePer]
+ * @property {Guard} [oneAtATime]
+ * @property {boolean} isGuarded
+ * @property {string} scope the option, for the names of the guards
+ * @property {Set<string>} warnings those that are logged
+ * @property {string} [method] of a route
+ * @property {string} [template] of a route
+ */
+
+/** @typedef {{ rule: Rule, params?: Record<string, string> }} Match */
+
+const maxWarnings = 10 // of one rule
+const routePattern = /^(?!GET |HEAD |OPTIONS |TRACE )([A-Z]+) (\/|(?:\/(?::\w+|[^\s/:*?#%(){}]+))+\/?)$/
+
+/**
+ * Returns the rules in the settings of a middleware: those of its routes, and then its own.
+ * @param {any} settings
+ * @returns {Rule[]}
+ */
+function readRules({ labels, oncePer, oneAtATime, routes = {}, scope }) {
+  /** @type {(options: any, method?: string, template?: string) => Rule} */
+  const read = (options, method, template) => {
+    const guards = readGuards(options)
+    if (typeof options.labels !== 'function') {
+      throw new TypeError('onced: labels must be a function of the request, as in req => ({ order: req.params.order })')
+    }
+    return { ...guards, labels: options.labels, isGuarded: guardsOf(guards).length > 0, scope, warnings: new Set(), method, template }
+  }
+  if (!isPlainObject(routes)) throw new TypeError("onced: routes must be an object, as in { 'POST /orders/:order/pay': { ... } }")
+  const own = { labels, oncePer, oneAtATime }
+  const rules = Object.entries(routes).map(([route, options]) => {
+    const [, method, path] = routePattern.exec(route) ?? []
+    if (path) return read(readOptions(options, own), method, '/' + segmentsOf(path).join('/'))
+    throw new TypeError(`onced: routes has ${JSON.stringify(route)}; expected a method other than GET, and a whole path ` +
+      "whose segments are text or parameters, as in 'POST /orders/:order/pay'")
+  })
+  return Object.values(own).some(option => option !== undefined) ? [...rules, read(own)] : rules
+}
+
+/**
+ * Returns the first rule that applies to a call.
+ * @param {any} call the result of adapt
+ * @param {Rule[]} rules
+ * @returns {Match | undefined}
+ */
+function matchRule(call, rules) {
+  let paths
+  for (const rule of rules) {
+    if (!rule.template) return { rule }
+    if (rule.method !== call.req.method) continue
+    const routed = call.framework === 'fastify' && call.route && fastifyParams(rule.template, call)
+    if (routed) return { rule, params: routed }
+    for (const path of paths ??= pathsOf(call)) {
+      const params = matchPath(rule.template, path)
+      if (params) return { rule, params }
+    }
+  }
+  return undefined
+}
+
+/**
+ * Returns the parameters as Fastify has read them if its route has the same template, whatever their names are there.
+ * @param {string} template
+ * @param {any} call
+ * @returns {Record<string, string> | undefined}
+ */
+function fastifyParams(template, { route, request }) {
+  const names = matchPath(template, route)
+  if (!names || !Object.values(names).every(name => /^:\w+$/.test(name))) return undefined
+  return Object.fromEntries(Object.entries(names).map(([own, theirs]) => [own, request.params[theirs.slice(1)]]))
+}
+
+/**
+ * Returns the paths that a router can see in a request: that of the framework, the one that was sent, with and without
+ * what follows a semicolon, and that of the class URL.
+ * A spelling that reaches a handler must not miss its guard.
+ * @param {any} call
+ * @returns {string[]}
+ */
+function pathsOf({ framework, request, req, prefix = '', url = req.originalUrl ?? req.url }) {
+  const paths = [/#.*/, /[#;].*/].map(rest => splitURL(url)[0].replace(rest, ''))
+  if (framework !== 'fastify' && typeof request.path === 'string') paths.unshift(`${prefix}/${request.path}`)
+  try {
+    return [...paths, new URL(url, 'http://localhost').pathname]
+  } catch {
+    return paths
+  }
+}
+
+/**
+ * Returns the parameters in a path, or undefined if it does not match. Case, percent escapes, and additional slashes
+ * make no difference for the text of the template.
+ * @param {string} template
+ * @param {string} path
+ * @returns {Record<string, string> | undefined}
+ */
+function matchPath(template, path) {
+  const parts = segmentsOf(template)
+  const values = segmentsOf(path).map(segment => {
+    try {
+      return decodeURIComponent(segment)
+    } catch {
+      return '' // A guard refuses this value.
+    }
+  })
+  const matches = parts.length === values.length &&
+    parts.every((part, i) => part[0] === ':' || part.toLowerCase() === values[i].toLowerCase())
+  return matches ? Object.fromEntries(parts.flatMap((part, i) => part[0] === ':' ? [[part.slice(1), values[i]]] : [])) : undefined
+}
+
+/**
+ * Returns the subject of a call that a rule applies to. Without a guard, nothing about its labels fails the request.
+ * @param {any} call the result of adapt, with its match
+ * @param {Buffer | undefined} bytes the body, if no parser has consumed it
+ * @param {{ maxRequest: number, log: Log }} settings
+ * @returns {Promise<Subject | undefined>}
+ */
+async function subjectOfCall(call, bytes, settings) {
+  const { rule, params = call.request.params ?? {} } = /** @type {Match} */ (call.match)
+  const route = () => {
+    const template = rule.template ?? templateOf(call)
+    return template && [rule.scope, call.req.method, template].filter(Boolean).join(' ')
+  }
+  const guards = nameGuards(rule, route, 'because the template of the route is not certain here; or list the route in the option routes')
+  const warn = (/** @type {string} */ mistake) => warnOfLabels(rule, settings.log, mistake)
+  const malformed = () => new OncedError('invalid_request', 'the body cannot be parsed, so the label ' +
+    `${guardsOf(rule)[0]?.label} cannot be read; nothing was started`)
+  try {
+    const values = await withBody(call, bytes, settings, { option: 'labels', malformed, read: () => rule.labels(call.request, params) })
+    return subjectOf(values ?? {}, guards, warn)
+  } catch (error) {
+    if (rule.isGuarded) throw error
+    if (!(error instanceof OncedError)) warn(String(/** @type {Error} */ (error).cause ?? error))
+    return undefined
+  }
+}
+
+/** @type {(rule: Rule, log: Log, mistake: string) => void} logs each mistake once */
+function warnOfLabels({ warnings }, log, mistake) {
+  if (warnings.has(mistake) || warnings.size >= maxWarnings) return
+  warnings.add(mistake)
+  log.warn(`onced: labels are left out: ${mistake}`)
+}
+
 // ---- identify.cjs ---------------------------------------------------------------------------------------------------
 //
 // Step 1 of a protected request: determines what it is about.
 
 /**
- * Step 1: determines the account, the key, and the fingerprint. tags.cjs explains why there are two. Returns
- * undefined if the request has no key, and needs none.
+ * Step 1: determines the account, the key, the labels, and the fingerprint. tags.cjs explains why there are two.
+ * Returns undefined if the request has no key, and needs none.
  */
 async function identify(call, settings) {
   const { req, req: { method } } = call
-  const mayPass = settings.key && !needsKey(req, settings) // A request without a key needs no account.
+  const mayPass = settings.key && !needsKey(call, settings) // A request without a key needs no account.
   let account = mayPass ? undefined : await findAccount(call, settings)
   let key = settings.key ? undefined : parseKey(headerLines(req, 'idempotency-key'))
   const bytes = await readBody(req, settings)
   key ??= await keyFromFunction(call, bytes, settings)
   if (!key) return undefined
   if (mayPass) account = await findAccount(call, settings)
+  const subject = call.match && await subjectOfCall(call, bytes, settings)
   const isConsumed = !bytes
   const { body, wholeBody = body } = isConsumed ? await parsedBody(call) : { body: bytes }
   const url = req.originalUrl || req.url
@@ -3868,7 +4526,7 @@ async function identify(call, settings) {
   const mayRewrite = ['koa', 'none'].includes(call.framework)
   const isParsedUpload = isConsumed && boundaryOf(req) !== undefined
   return {
-    key, account, fingerprint: content,
+    key, account, subject, fingerprint: content,
     tag: tagOf(isComplete && !isForm ? content : fingerprintOf(req, wholeURL, wholeBody, isForm)),
     needsTag: !isComplete || mayRewrite || isParsedUpload,
     route: typeof call.route === 'string' ? `${method} ${call.prefix ?? ''}${call.route}`.slice(0, 200) : undefined,
@@ -4135,7 +4793,8 @@ class Observation {
    */
   async #claim(wait) {
     try {
-      return { result: await this.operation.claim(wait) ? 'first' : 'replayed' }
+      if (!await this.operation.claim(wait)) return { result: 'replayed' }
+      return { result: this.operation.wouldRefuse ? 'guarded' : 'first' }
     } catch (error) {
       const isRunning = error.code === 'request_in_progress' || error.record?.state === 'in_progress'
       return { result: observedResults[error.code] ?? 'unrecorded', isRunning, error }
@@ -4274,10 +4933,11 @@ class TappedResponse {
     }
     const headers = storedHeaders(this.#headers, this.#call, this.#settings)
     const isOmitted = this.#size > this.#settings.maxResponse
+    const report = this.#headers['onced-outcome']
     return {
-      outcome: this.watch.outcome(status, this.#headers['onced-outcome']),
+      outcome: this.watch.outcome(status, report),
       reason: `the handler responded with status ${status}`,
-      response: { status, headers, body: Buffer.concat(this.#chunks), body_omitted: isOmitted },
+      response: withMark({ status, headers, body: Buffer.concat(this.#chunks), body_omitted: isOmitted }, this.watch.mark(status, report)),
     }
   }
 }
@@ -4286,7 +4946,7 @@ class TappedResponse {
 //
 // Turns the options of a middleware into its settings, its client, and its background lookups.
 
-/** @import { Settings } from './types.cjs' */
+/** @import { Identity, Response, Settings } from './types.cjs' */
 
 /**
  * @param {any} options
@@ -4295,12 +4955,14 @@ class TappedResponse {
 function setUp(options) {
   const settings = readOperationOptions(options, middlewareOptions)
   settings.navigationWait = (options?.wait ?? undefined) === undefined ? navigationWait : settings.wait
+  settings.rules = readRules(settings)
   if (settings.key) settings.scope = settings.scope ? `${settings.scope} ${functionScope}` : functionScope
   checkOptions(settings)
   const { nodes, token, clusterId, lookup: find, lookupName: name, lookupByAccount: byAccount } = settings
   const client = settings.client ?? new Client({ nodes, token, clusterId, log: settings.log, timeout: callTimeout })
   const log = settings.log = options?.log ?? client.log
-  const encode = (/** @type {unknown} */ found) => foundResponse(found, settings)
+  /** @type {(found: unknown, isBackground: boolean) => Response} The labels of a record in the background are not known. */
+  const encode = (found, isBackground) => foundResponse(found, settings, isBackground || settings.rules.length > 0)
   settings.lookup = find && settings.mode !== 'observe' ? new Lookup(find, { log, name, byAccount, encode }) : undefined
   const unregister = settings.lookup && register(client, settings.lookup, settings.scope)
   const close = async () => {
@@ -4324,12 +4986,18 @@ function checkOptions({ client, nodes, token, clusterId, lookup, lookupName }) {
 }
 
 /**
- * Returns an error if a middleware has a lookup or steps, but an outer one without them already protects the request.
- * @param {{ settings: Settings }[]} outer the operations that run for the request
+ * Returns an error if a middleware has a guard, a lookup, or steps, but an outer one without them already protects the request.
+ * @param {{ settings: Settings, id: Identity }[]} outer the operations that run for the request
  * @param {Settings} inner
+ * @param {import('./rules.cjs').Rule} [rule] of the inner one, for this request
  * @returns {Error | undefined}
  */
-function checkNesting(outer, { lookup, steps }) {
+function checkNesting(outer, inner, rule) {
+  const { lookup, steps, mode } = inner
+  if (rule?.isGuarded && mode !== 'observe' && !outer.some(({ settings, id }) => settings === inner && guardsOf(id.subject).length > 0)) {
+    return new Error('the guard would have no effect, because an earlier onced() already protects this request; ' +
+      'move the guard to the option routes of the earlier one, or leave this route out of it')
+  }
   if (!lookup && !steps || outer.length === 0) return undefined
   if (outer.some(({ settings }) => steps ? settings.steps : settings.lookup?.find === lookup?.find)) return undefined
   return new Error(`the option ${steps ? 'steps' : 'lookup'} would have no effect, because an earlier onced() already ` +
@@ -4353,9 +5021,10 @@ function onced(options) {
 
   function oncedMiddleware(request, response, next) {
     const call = { ...adapt(request, response, next), middleware: oncedMiddleware }
+    if (settings.rules.length > 0 && !isSafe(call.req)) call.match = matchRule(call, settings.rules)
     // The middleware can be used twice. The key of a header does not replace that of a function.
     const isInner = !settings.key && call.request.onced
-    const applies = appliesTo(call.req, settings) && !isInner
+    const applies = appliesTo(call, settings) && !isInner
     if (applies && isSilent) isSilent = !warnOfSharedKeys(call.req, log)
     const done = applies ? handle(call) : isInner ? passInner(call, settings) : pass(call)
     if (call.framework === 'koa') return done // Other frameworks would take the end of a promise for a call of next.
@@ -4367,21 +5036,28 @@ const pass = async call => call.next()
 
 /** Passes a request on that an outer middleware protects. */
 async function passInner(call, settings) {
-  const error = checkNesting(protectors.get(call.req) ?? [], settings)
+  const outer = protectors.get(call.req) ?? []
+  const error = checkNesting(outer, settings, call.match?.rule)
+  if (!error && call.match && !outer.some(operation => operation.settings === settings)) {
+    warnOfLabels(call.match.rule, settings.log, 'an earlier onced() already protects this request; move them to its option routes')
+  }
   if (!error) return call.next()
   const response = refusal(error, call.req, settings.log)
   answer(call, { ...response, headers: { ...response.headers, 'onced-outcome': 'not-executed' } })
 }
 
+/** @type {(req: http.IncomingMessage) => boolean} */
+const isSafe = req => ['GET', 'HEAD', 'OPTIONS', 'TRACE'].includes(req.method)
+
 /**
  * Reports whether a request needs a key, or can have one.
- * @param {http.IncomingMessage} req
+ * @param {{ req: http.IncomingMessage }} call
  * @param {{ optional: boolean, key?: Function }} settings
  * @returns {boolean}
  */
-function appliesTo(req, settings) {
-  if (['GET', 'HEAD', 'OPTIONS', 'TRACE'].includes(req.method)) return false
-  return needsKey(req, settings) || Boolean(settings.key) || headerLines(req, 'idempotency-key').length > 0
+function appliesTo(call, settings) {
+  if (isSafe(call.req)) return false
+  return needsKey(call, settings) || Boolean(settings.key) || headerLines(call.req, 'idempotency-key').length > 0
 }
 
 const credentials = /^(authorization|cookie)$|(^|-)(api-?key|token|jwt)(-|$)/
@@ -4460,12 +5136,17 @@ async function run(call, operation, settings) {
 async function finish(call, held, operation, settings) {
   if (held.isEventStream) await new Promise(resolve => setImmediate(resolve)) // see Watch.fail
   const stop = settings.steps && await operation.endSteps(settings.timeout)
-  const { status, outcome } = held
+  const { status } = held
+  // With steps, their records say whether anything happened before the handler threw the refusal of a guard.
+  const postponed = settings.steps && held.outcome === 'unknown' && held.watch.refusal
+  const outcome = postponed ? 'not-executed' : held.outcome
   const reason = held.isBrokenOff ? 'the event stream broke off' : `the handler responded with status ${status}`
   const result = await within(callTimeout, operation.record({ outcome, reason, response: held.stored(settings) }))
   const { mayHaveRunBefore } = operation
   if (stop) {
     held.replace(problem(stop.problem, call.req, markers(false)))
+  } else if (postponed) {
+    held.replace(problem(mayHaveRunBefore ? outcomeUnknown(true) : postponed, call.req))
   } else if (result?.other) {
     held.replace(await replay(result.other, call.req, settings))
   } else if (misleads(status, outcome, mayHaveRunBefore) || outcome === 'executed' && !result?.recorded) {

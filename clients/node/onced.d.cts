@@ -29,6 +29,56 @@ export interface OperationOptions {
   onLapse?: 'hold' | 'retry'
 }
 
+/**
+ * The labels of an operation, by which operators find it. There are at most 8. A name is a letter, and then up to 63
+ * letters, digits, dots, underscores, or hyphens. A value is an integer, or one line of 1 to 255 bytes; `7` and `"7"` are
+ * equal. If the value of a guard's label is missing or invalid, the operation is refused. Other such labels are left out.
+ */
+export type Labels = Record<string, unknown>
+
+/** Relates the operations of an account that have the same `name` and the same value of their `label`. */
+export interface Guard {
+  label: string
+  /** Default in a middleware: its `scope`, the method, and the template of the route, such as `"POST /orders/:order/pay"`. */
+  name?: string
+  /** Declares that no two accounts use a value for different things. The guard then spans them. Default: `false`. */
+  acrossAccounts?: boolean
+}
+
+export interface GuardOptions<Form> {
+  /** Refuses a new key while another one with the same value is running, is unknown, or may have succeeded. */
+  oncePer?: Form
+  /** Refuses a new key while another one with the same value is running or unknown. With `wait`, it waits for its turn. */
+  oneAtATime?: Form
+}
+
+/** The labels and guards of a call. It has no route, so its guards need names. */
+export interface LabelOptions extends GuardOptions<Guard & { name: string }> {
+  labels?: Labels
+}
+
+/**
+ * The labels and guards of a request. A string is the `label` of a guard. With a guard, a key is always required.
+ *
+ * Where the template of the route is not certain, a guard without a `name` refuses all requests with 503, and logs why.
+ * That applies to `app.use`, plain `http`, wildcards, and routers that are mounted twice.
+ */
+export interface RouteOptions<Request = any> extends GuardOptions<string | Guard> {
+  /**
+   * Returns the labels. It can read the `body` as `key` does. `params` are those of the entry in `routes`, or otherwise
+   * those of the framework, which does not know them yet in `app.use`.
+   */
+  labels?: (request: Request, params: Record<string, string>) => Labels | null | undefined | Promise<Labels | null | undefined>
+}
+
+export interface DeclineOptions<Result> {
+  /**
+   * Returns `true` if a result, also one of the lookup, had no effect, such as a declined card. It is still stored and
+   * replayed, but guards let another key run. If the function throws, the result counts as a success.
+   */
+  declined?: (result: Result) => boolean | undefined | Promise<boolean | undefined>
+}
+
 /** What a lookup gets. It is the same for a duplicate and in the background. */
 export interface LookupQuery {
   /** The key that the operation or the step had in its reservation. */
@@ -85,7 +135,7 @@ export interface RecoveryOptions<Result> {
   onUnknown?: ClientOptions['onUnknown']
 }
 
-export interface StepOptions<Result> {
+export interface StepOptions<Result> extends DeclineOptions<Result> {
   /** Is asked when a retry finds that the step's outcome is unknown. Requires a `timeout` here or on the operation. */
   lookup?: Lookup<Result>
   /** With `"retry"`, a step with an unknown outcome runs again. With `"hold"`, it stops the operation. Default: `"hold"`. */
@@ -117,7 +167,13 @@ export interface ClientOptions {
 
 /** `Request` is the request of Express or Fastify, or the context of Koa. */
 export interface MiddlewareOptions<Request = any>
-  extends OperationOptions, RecoveryOptions<FoundResponse>, Omit<ClientOptions, 'timeout'> {
+  extends OperationOptions, RecoveryOptions<FoundResponse>, RouteOptions<Request>, Omit<ClientOptions, 'timeout'> {
+  /**
+   * The labels and guards of single routes, for a middleware that covers many. The names have the method and the whole
+   * path, such as `"POST /orders/:order/pay"`. The first match applies, whatever the case and the slashes of the URL.
+   * What an entry does not set is as for the middleware.
+   */
+  routes?: Record<string, RouteOptions<Request>>
   /** The client to use, such as a `MemoryClient`. Not with `nodes`, `token`, or `clusterId`. */
   client?: Client
   /**
@@ -164,8 +220,9 @@ export type Middleware = (request: any, response: any, next?: any) => any
 
 /**
  * Returns a middleware that runs the next handler once for each idempotency key, and returns the same response to
- * every retry. The handler can set the response header `Onced-Outcome` to `executed`, `not-executed`, or `unknown`.
- * Without it, an error that the handler throws never frees the key. It is stored if it becomes a result, such as 402 or
+ * every retry. The handler can set the response header `Onced-Outcome` to `executed`, `declined`, `not-executed`,
+ * or `unknown`. For guards, a 4xx is a decline unless it is `executed`, and `declined` makes any status one.
+ * Without the header, an error that the handler throws never frees the key. It is stored if it becomes a result, such as 402 or
  * 404, unless it is from a call that may have had an effect. Otherwise, the outcome is unknown.
  */
 export function onced<Request = any>(options?: MiddlewareOptions<Request>): Middleware & {
@@ -213,7 +270,7 @@ export interface StoredResponse {
 /** The result of `Client.reserve`. */
 export type ReserveResult =
   | { replayed: false; outcome: 'reserved'; token: number; owner: string; attempt: number; lease: string;
-      lease_expires_at: string; repeated: boolean; key: string; checkpoint?: unknown }
+      lease_expires_at: string; repeated: boolean; key: string; checkpoint?: unknown; would_refuse?: string }
   | { replayed: true; outcome: 'replayed'; response: StoredResponse; completed_at: string; expires_at: string }
 
 /** A record, without the fields that are only for operators. */
@@ -242,6 +299,17 @@ export interface KeyRecord {
   steps?: string[]
   /** Whether a retry would resume the operation. */
   unfinished?: boolean
+  labels?: Record<string, string>
+  once_per?: { label: string; name: string; across_accounts?: boolean }
+  one_at_a_time?: KeyRecord['once_per']
+  /** Whether the operation is completed, but had no effect. */
+  declined?: boolean
+  /** Whether an operator has allowed another operation. */
+  allowed?: boolean
+  /** Whether a guard refuses other keys because of this record. */
+  blocks?: boolean
+  /** The code of a guard's refusal that the reserve has ignored. */
+  would_refuse?: string
 }
 
 /** Selects the record of a key. */
@@ -265,6 +333,10 @@ export class Client {
    * Runs `fn` once for each key, and returns its result. Later calls return the stored result. If `fn` throws, the
    * outcome is unknown, and `fn` does not run again, unless it throws `NotExecuted`.
    *
+   * If a guard refuses the call, `fn` does not run, and the key stays unused. If `fn` throws the refusal of an inner call,
+   * it may have done something before, so the call fails with `outcome_unknown`, whose `cause` is that refusal. With
+   * `steps`, the key is released if no step has started.
+   *
    * Besides JSON, a result can contain `Date`, `BigInt`, `Buffer`, `Uint8Array`, `Map`, `Set`, `undefined`, `NaN`, and
    * `Infinity`. Other objects become what `JSON.stringify` makes of them. If a result cannot be stored, for example
    * because it has a cycle, the first call returns it, and later calls fail with `response_not_kept`.
@@ -272,7 +344,7 @@ export class Client {
   once<Result>(
     key: string,
     fn: (reservation: OperationReservation) => Result | Promise<Result>,
-    options?: OperationOptions & RecoveryOptions<Result> & {
+    options?: OperationOptions & RecoveryOptions<Result> & LabelOptions & DeclineOptions<Result> & {
       account?: Account
       /** The longest time that `fn` can take. Its signal is then aborted, but the call waits for it. Default: none. */
       timeout?: Duration
@@ -283,14 +355,21 @@ export class Client {
 
   /**
    * Starts to look keys up in the background, also those from before a restart. Call it at startup, and pass the result
-   * as the `lookup` of `once`, with the same `scope`. A plain function as `lookup` is asked only for duplicates.
+   * as the `lookup` of `once`, with the same `scope` and `declined`. A plain function as `lookup` is asked only for
+   * duplicates.
    *
    * All instances of the service use the same `name`, and nothing else in the cluster uses it.
    */
-  lookup<Result>(name: string, fn: Lookup<Result>, options?: { scope?: string }): Lookup<Result> & { close(): Promise<void> }
+  lookup<Result>(
+    name: string,
+    fn: Lookup<Result>,
+    options?: { scope?: string } & DeclineOptions<Result>,
+  ): Lookup<Result> & { close(): Promise<void> }
 
   /** Reserves a key. If `replayed` is true, the operation is completed, and the result contains its response. */
-  reserve(key: string, options?: OperationOptions & KeyOptions & {
+  reserve(key: string, options?: OperationOptions & KeyOptions & LabelOptions & {
+    /** Grants the reservation even if a guard would refuse it. Only for an operation that runs anyway, or has already run. */
+    observeGuards?: boolean
     /** What the key is for. The same key with another fingerprint is an error. Default: `""`. */
     fingerprint?: string
   }): Promise<ReserveResult>

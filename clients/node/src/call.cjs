@@ -41,9 +41,9 @@ const serverOf = call => call.server ?? call.req.socket?.server
 const hasLeft = ({ socket, aborted }) => Boolean(aborted || socket?.destroyed || socket?.writableEnded)
 
 /**
- * PUT and DELETE requests can be repeated by definition, so they do not need a key.
- * @type {(req: http.IncomingMessage, settings: { optional: boolean }) => boolean}
+ * PUT and DELETE requests can be repeated by definition, so they do not need a key. With a guard, every request does.
+ * @type {(call: { req: http.IncomingMessage, match?: any }, settings: { optional: boolean }) => boolean}
  */
-const needsKey = (req, { optional }) => ['POST', 'PATCH'].includes(req.method) && !optional
+const needsKey = ({ req, match }, { optional }) => match?.rule.isGuarded || ['POST', 'PATCH'].includes(req.method) && !optional
 
 module.exports = { adapt, hasLeft, isProtected, needsKey, protectors, serverOf }

@@ -13,6 +13,7 @@ const { callTimeout, cancelTimeout, sleep, tryTimeout, within } = require('./lim
 const { registerLookup, runOnce } = require('./once.cjs')
 const { clientOptions, milliseconds, parseDuration, parseNodes, readOptions } = require('./options.cjs')
 const { shutdown } = require('./shutdown.cjs')
+const { readSubject, subjectFields } = require('./subject.cjs')
 
 const reportTimeout = 2000
 
@@ -50,7 +51,9 @@ class Client {
   async reserve(key, { scope, account, wait = 0, fingerprint = '', owner = randomUUID(), ...more } = {}) {
     const sent = performance.now()
     const maxWait = milliseconds('wait', wait)
-    const body = left => ({ fingerprint, owner, ...apiFields(more), wait: `${left}ms` })
+    const fields = apiFields({ ...more, labels: undefined, oncePer: undefined, oneAtATime: undefined })
+    const subject = subjectFields(readSubject(more))
+    const body = left => ({ fingerprint, owner, ...fields, ...subject, wait: `${left}ms` })
     const isValid = ({ token, replayed, response, question }) => {
       return question ? more.lookup && question.token > 0 : replayed ? response : token > 0
     }

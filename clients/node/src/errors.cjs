@@ -17,6 +17,9 @@ const codes = {
   already_completed: [409, 'stop', 'The record is already completed'],
   response_not_kept: [409, 'stop', 'The operation is done, but its response was not kept'],
   step_not_executed: [409, 'stop', 'The operation has continued without this step'],
+  guard_in_progress: [409, 'same_key', 'Another request for the same thing is still running'],
+  guard_outcome_unknown: [409, 'same_key', 'Another request for the same thing may have taken effect'],
+  guard_already_done: [409, 'stop', 'Another request for the same thing has already been processed'],
   response_too_large: [413, 'fix', 'The response is too large to store'],
   request_too_large: [413, 'fix', 'The request is too large'],
   rate_limited: [429, 'same_key', 'Too many requests'],
@@ -51,4 +54,22 @@ function outcomeUnknown(canChange) {
   return Object.assign(error, { status: 504, ...canChange ? { retryAfter: 1 } : { retry: 'stop' } })
 }
 
-module.exports = { NotExecuted, OncedError, codes, outcomeUnknown }
+/** @type {(code: unknown) => boolean} */
+const isGuardCode = code => ['guard_in_progress', 'guard_outcome_unknown', 'guard_already_done'].includes(String(code))
+
+/**
+ * Reports whether an error is the refusal of a guard. It can be from another copy of this file.
+ * @type {(error: any) => boolean}
+ */
+const isGuardRefusal = error => error?.name === 'OncedError' && isGuardCode(error.code)
+
+/**
+ * Returns the error for an operation that may have happened before it threw an error. The caller would take the refusal
+ * of a guard for its own, which means that nothing ran and that its key is unused.
+ * @param {unknown} error
+ * @param {boolean} canChange see outcomeUnknown
+ * @returns {unknown}
+ */
+const afterPossibleEffect = (error, canChange) => isGuardRefusal(error) ? Object.assign(outcomeUnknown(canChange), { cause: error }) : error
+
+module.exports = { NotExecuted, OncedError, afterPossibleEffect, codes, isGuardCode, isGuardRefusal, outcomeUnknown }

@@ -46,11 +46,15 @@ function checkName(what, name) {
 }
 
 /**
- * Adds the fix to the refusal of a node that does not know lookups and steps.
+ * Adds the fix to the refusal of a node that does not know lookups and steps, or labels.
  * @param {Refusal} error
  * @returns {Error}
  */
 function explainRefusal(error) {
+  if (error.code === 'invalid_request' && /"(labels|once_per|one_at_a_time|observe_guards)" is unknown/.test(error.detail)) {
+    const detail = `the nodes need an upgrade for labels and guards; nothing was started: ${error.detail}`
+    return Object.assign(new OncedError('unavailable', detail), { fromNode: true })
+  }
   if (error.code !== 'invalid_request' || !/"(lookup|steps?)" is unknown/.test(error.detail)) return error
   const detail = `the nodes need an upgrade for lookups and steps: ${error.detail}`
   return Object.assign(new OncedError(error.code, detail), { fromNode: true })

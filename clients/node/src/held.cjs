@@ -1,6 +1,7 @@
 // Holds back the response of a handler until its outcome is stored.
 'use strict'
 
+const { passedMark, withMark } = require('./marks.cjs')
 const {
   endToEnd, headerEntries, markers, misleads, omit, respond, setHeaders, storedHeaders,
 } = require('./responses.cjs')
@@ -104,7 +105,11 @@ class HeldResponse {
   stored(settings) {
     const headers = storedHeaders(this.#headers, this.#call, settings)
     const body = Buffer.concat([...this.#events, ...this.#chunks])
-    return { status: this.status, headers, body, body_omitted: this.#size > this.#maxBody }
+    return withMark({ status: this.status, headers, body, body_omitted: this.#size > this.#maxBody }, this.#mark)
+  }
+
+  get #mark() {
+    return this.watch.mark(this.status, this.#headers['onced-outcome'])
   }
 
   get #body() {
@@ -116,7 +121,7 @@ class HeldResponse {
     const { res } = this.#call
     this.#release()
     if (this.#streaming) return res.destroyed || this.#original.end.call(res, this.#body)
-    const all = { ...endToEnd(this.#headers), ...headers }
+    const all = { ...endToEnd(this.#headers), ...passedMark(this.status, this.#mark), ...headers }
     respond(res, { status: this.status, reason: this.#reason, headers: all, body: this.#body }, this.#original)
   }
 
@@ -242,7 +247,7 @@ class HeldResponse {
       return
     }
     this.#streaming = true
-    setHeaders(res, { ...omit(this.#headers, ['onced-outcome']), ...markers(false) })
+    setHeaders(res, { ...omit(this.#headers, ['onced-outcome']), ...passedMark(this.status, this.#mark), ...markers(false) })
     this.#original.writeHead.call(res, this.status, this.#reason)
     this.#original.flushHeaders.call(res)
   }

@@ -7,21 +7,23 @@ const { OncedError } = require('./errors.cjs')
 const { byName, fingerprint, formType } = require('./fingerprint.cjs')
 const { keyFromFunction } = require('./keys.cjs')
 const { arrivals, boundaryOf, headerLines, parseKey, parsedBody, readBody, splitURL } = require('./request.cjs')
+const { subjectOfCall } = require('./rules.cjs')
 const { tagOf } = require('./tags.cjs')
 
 /**
- * Step 1: determines the account, the key, and the fingerprint. tags.cjs explains why there are two. Returns
- * undefined if the request has no key, and needs none.
+ * Step 1: determines the account, the key, the labels, and the fingerprint. tags.cjs explains why there are two.
+ * Returns undefined if the request has no key, and needs none.
  */
 async function identify(call, settings) {
   const { req, req: { method } } = call
-  const mayPass = settings.key && !needsKey(req, settings) // A request without a key needs no account.
+  const mayPass = settings.key && !needsKey(call, settings) // A request without a key needs no account.
   let account = mayPass ? undefined : await findAccount(call, settings)
   let key = settings.key ? undefined : parseKey(headerLines(req, 'idempotency-key'))
   const bytes = await readBody(req, settings)
   key ??= await keyFromFunction(call, bytes, settings)
   if (!key) return undefined
   if (mayPass) account = await findAccount(call, settings)
+  const subject = call.match && await subjectOfCall(call, bytes, settings)
   const isConsumed = !bytes
   const { body, wholeBody = body } = isConsumed ? await parsedBody(call) : { body: bytes }
   const url = req.originalUrl || req.url
@@ -33,7 +35,7 @@ async function identify(call, settings) {
   const mayRewrite = ['koa', 'none'].includes(call.framework)
   const isParsedUpload = isConsumed && boundaryOf(req) !== undefined
   return {
-    key, account, fingerprint: content,
+    key, account, subject, fingerprint: content,
     tag: tagOf(isComplete && !isForm ? content : fingerprintOf(req, wholeURL, wholeBody, isForm)),
     needsTag: !isComplete || mayRewrite || isParsedUpload,
     route: typeof call.route === 'string' ? `${method} ${call.prefix ?? ''}${call.route}`.slice(0, 200) : undefined,

@@ -8,6 +8,7 @@ const { OncedError } = require('./errors.cjs')
 const { formFields, formType, fromUTF8, percentDecoded, splitParts, trim, utf8 } = require('./fingerprint.cjs')
 const { boundaryOf, headerLines, isUnread } = require('./request.cjs')
 const { decoders } = require('./responses.cjs')
+const { placeholder } = require('./subject.cjs')
 
 // This ends the scope of such keys. Otherwise, a client of another route could send one in a header, and block it.
 const functionScope = 'key:function'
@@ -19,30 +20,44 @@ const functionScope = 'key:function'
  * @param {{ key: Function, optional: boolean, maxRequest: number, log: Console }} settings
  * @returns {Promise<string | undefined>}
  */
-async function keyFromFunction({ req, request, parsed }, bytes, settings) {
+async function keyFromFunction(call, bytes, settings) {
+  const malformed = () => new OncedError('idempotency_key_invalid', 'the body cannot be parsed, so its key cannot be read')
+  const id = await withBody(call, bytes, settings, { option: 'key', malformed, read: () => settings.key(call.request) })
+  if (id !== undefined && id !== null && id !== '') return plainKey(utf8(textOfID(id)))
+  if (!needsKey(call, settings)) return undefined
+  const detail = 'the request lacks the ID that this service uses as its idempotency key'
+  throw new OncedError('idempotency_key_required', detail)
+}
+
+/**
+ * Calls the function of an option. While it runs, the request has a body, even if no parser has run.
+ * @param {{ req: http.IncomingMessage, parsed: any }} call
+ * @param {Buffer | undefined} bytes the body, if no parser has consumed it
+ * @param {{ maxRequest: number }} settings
+ * @param {{ option: string, read(): unknown, malformed(): Error }} reader
+ * @returns {Promise<unknown>}
+ */
+async function withBody({ req, parsed }, bytes, settings, { option, read, malformed }) {
   const original = Object.getOwnPropertyDescriptor(parsed, 'body')
-  let id, body
+  let result, body
   const get = () => {
     try {
       return body ??= parseBody(req, bytes, settings.maxRequest)
     } catch {
-      throw new OncedError('idempotency_key_invalid', 'the body cannot be parsed, so its key cannot be read')
+      throw malformed()
     }
   }
   if (bytes) Object.defineProperty(parsed, 'body', { configurable: true, get, set: value => { body = value } })
   try {
-    id = await settings.key(request)
+    result = await read()
   } catch (error) {
-    throw error instanceof OncedError ? error : new Error('the function key failed', { cause: error })
+    throw error instanceof OncedError ? error : new Error(`the function ${option} failed`, { cause: error })
   } finally { // Later parsers skip a request that has a body.
     if (bytes) delete parsed.body
     if (original && bytes) Object.defineProperty(parsed, 'body', original)
   }
-  if (bytes?.length && !isUnread(req)) throw new Error('the function key has read the request; let it use the body')
-  if (id !== undefined && id !== null && id !== '') return plainKey(utf8(textOfID(id)))
-  if (!needsKey(req, settings)) return undefined
-  const detail = 'the request lacks the ID that this service uses as its idempotency key'
-  throw new OncedError('idempotency_key_required', detail)
+  if (bytes?.length && !isUnread(req)) throw new Error(`the function ${option} has read the request; let it use the body`)
+  return result
 }
 
 /**
@@ -88,7 +103,7 @@ function textOfID(id) {
   if (/[\p{Surrogate}\ufffd]/u.test(id)) throw invalid('not valid Unicode') // Parsers replace invalid bytes with U+FFFD.
   if (trim(id) !== id) throw invalid('padded with spaces') // All clients would share a blank field of a form.
   if (id.includes('[object Object]')) throw invalid('the text of an object' + expected)
-  if (/^(?:undefined|null|None|nil|NaN|<no value>)$|^(?:\{\{|\$\{|<%|<\?)/.test(id)) throw invalid('a placeholder, which all operations would share')
+  if (placeholder.test(id)) throw invalid('a placeholder, which all operations would share')
   return id
 }
 
@@ -110,4 +125,4 @@ function plainKey(id) {
   return isValid(joined) ? joined : 'sha256:' + createHash('sha256').update(joined, 'latin1').digest('base64url')
 }
 
-module.exports = { functionScope, keyFromFunction }
+module.exports = { functionScope, keyFromFunction, withBody }

@@ -124,4 +124,4 @@ function watchedKoaStep(step, precedesHandler, isHandler) {
   return proxy
 }
 
-module.exports = { runKoa }
+module.exports = { runKoa, unwrapped }

@@ -7,6 +7,7 @@
 const http = require('node:http')
 const { types: is } = require('node:util')
 const { NotExecuted, OncedError } = require('./errors.cjs')
+const { markOf, markOfResult, shorten, withMark } = require('./marks.cjs')
 const { parseDuration } = require('./options.cjs')
 const { outcomeOf, replayable } = require('./responses.cjs')
 const { responseOf } = require('./results.cjs')
@@ -23,14 +24,16 @@ class Lookup {
    * @param {Log} options.log
    * @param {string} [options.name] of those who look keys up in the background
    * @param {boolean} [options.byAccount]
-   * @param {(found: unknown) => Response} [options.encode] throws an error if a value is not a result
+   * @param {(found: unknown, isBackground: boolean) => Response} [options.encode] throws an error if a value is not a result
+   * @param {(found: unknown) => unknown} [options.declined]
    */
-  constructor(find, { log, name, byAccount = false, encode = responseOf }) {
+  constructor(find, { log, name, byAccount = false, encode = responseOf, declined }) {
     this.find = find
     this.log = log
     this.name = name
     this.byAccount = byAccount
     this.encode = encode
+    this.declined = declined
   }
 
   /**
@@ -95,7 +98,9 @@ class Lookup {
       if (found === null) return { outcome: 'not_executed' }
       const flaw = flawOfFinding(found)
       if (flaw) throw new TypeError(`it returned ${flaw}; return what it found, or null if the operation has not happened`)
-      return { outcome: 'executed', response: this.encode(found) }
+      const response = this.encode(found, Boolean(background))
+      const mark = await Promise.race([aborted, markOfResult(this.declined, found, this.log)])
+      return { outcome: 'executed', response: withMark(response, mark) }
     } catch (error) {
       if (error instanceof NotExecuted) return { outcome: 'not_executed' }
       if (!background?.aborted) this.log.error(`onced: the lookup of the key ${JSON.stringify(key)} failed:`, error)
@@ -124,22 +129,13 @@ function flawOfFinding(found) {
 }
 
 /**
- * Returns a response without its body or, if it has none, without its headers. Returns undefined if it has neither.
- * @param {Response} [response]
- * @returns {Response | undefined}
- */
-function shorten(response) {
-  if (!response || response.body_omitted && Object.keys(response.headers).length === 0) return undefined
-  return { status: response.status, headers: response.body_omitted ? {} : response.headers, body_omitted: true }
-}
-
-/**
  * Returns the response that the lookup of a middleware has found, as it is stored.
  * @param {any} found
  * @param {{ maxResponse: number, keepHeaders: string[] }} settings
+ * @param {boolean} mayHaveLabels
  * @returns {Response}
  */
-function foundResponse(found, settings) {
+function foundResponse(found, settings, mayHaveLabels) {
   const { status, headers: given = {}, body = '', ...others } = Object.hasOwn(found, 'status') ? found : { status: 0 }
   if (!Number.isInteger(status) || status < 200 || status > 999 || Object.keys(others).length > 0) {
     throw new TypeError('it must return a response, such as { status: 201, body: charge }, or null')
@@ -162,7 +158,8 @@ function foundResponse(found, settings) {
   if (flaw) throw new TypeError(`its body is ${flaw}; return null if the operation has not happened`)
   if (isJSON) headers['content-type'] ??= 'application/json'
   const bytes = Buffer.from(isJSON ? JSON.stringify(body) : body)
-  return { status, headers: replayable(headers, settings), body: bytes, body_omitted: bytes.length > settings.maxResponse }
+  const response = { status, headers: replayable(headers, settings), body: bytes, body_omitted: bytes.length > settings.maxResponse }
+  return withMark(response, markOf(status, headers['onced-outcome'], mayHaveLabels))
 }
 
 module.exports = { Lookup, foundResponse }

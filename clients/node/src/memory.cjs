@@ -10,14 +10,19 @@ const { Client } = require('./client.cjs')
 const { OncedError } = require('./errors.cjs')
 const { checkName } = require('./features.cjs')
 const { within } = require('./limits.cjs')
+const { declines } = require('./marks.cjs')
+const { contradicts, findObstacle, guardRefusal, isIdle, mayHaveHadEffect } = require('./memory-guards.cjs')
 const { milliseconds, readOptions } = require('./options.cjs')
+const { guardsOf, readSubject, subjectFields } = require('./subject.cjs')
 
-/** @import { Answer, KeyRecord, Place, Question } from './types.cjs' */
+/** @import { Answer, KeyRecord, Place, Question, Subject } from './types.cjs' */
 
 /**
  * @typedef {object} Entry
  * @property {KeyRecord} record
  * @property {boolean} [isResumable] It was reserved with steps.
+ * @property {Subject} [subject]
+ * @property {boolean} [hasRunBefore] An earlier attempt without steps may have had an effect.
  * @property {boolean} [isAsked] A lookup is running.
  * @property {boolean} [hasFailed] A lookup has settled nothing, so the next reserve, which is its caller's, is refused.
  * @property {Set<Entry>} [steps] those that are not released; undefined until the first one starts
@@ -48,6 +53,15 @@ function unsettled(entry, hasLookup = Boolean(entry.record.lookup)) {
 function checkSteps({ steps = new Set() }, states, isExempt = () => false) {
   const step = [...steps].find(one => !isExempt(one) && one.record.on_lapse !== 'retry' && states.includes(one.record.state))
   if (step) throw unsettled(step)
+}
+
+/** @type {(entry: Entry, wait: number) => Promise<boolean | undefined> | false} reports whether an entry changes in time */
+const changes = (entry, wait) => wait > 0 && within(wait, new Promise(resolve => entry.waiters.push(() => resolve(true))))
+
+/** @type {(account: unknown) => string} */
+function tenantIn(account) {
+  const text = accountOf(account)
+  return text ? tenantOf(text) : 'default'
 }
 
 class MemoryClient extends Client {
@@ -83,22 +97,22 @@ class MemoryClient extends Client {
   async reserve(key, options = {}) {
     const { scope = '', account, fingerprint = '', wait = 0, lookup, steps, step } = options
     const id = this.#idOf(key, options)
+    const asked = readSubject(options)
+    if (asked && step) throw memoryRefusal('invalid_request', 'a step cannot have labels or guards; give them to its operation')
     const operation = step && this.#held(step.key, step.token, { scope: step.scope, account }, ['in_progress'])
     if (operation?.skipped?.includes(step.name)) throw memoryRefusal('step_not_executed', 'the operation has continued without it')
     if (this.#staged.delete(step ? this.#idOf(step.key, { scope: step.scope, account }) + step.name : id)) {
-      this.#change(this.#start(key, options, operation), { state: 'unknown', unknown_reason: 'it was staged' })
+      this.#change(this.#start(key, options, operation, asked), { state: 'unknown', unknown_reason: 'it was staged' })
     }
     const entry = this.#entries.get(id)
     if (entry) {
       const { record, record: { state, response, token, attempt, request } } = entry
-      if (record.fingerprint !== fingerprint) {
+      if (record.fingerprint !== fingerprint || contradicts(entry.subject, asked)) {
         throw memoryRefusal('idempotency_conflict', 'the key was first used for a different request', entry)
       }
       if (state === 'completed') return { outcome: 'replayed', replayed: true, response: structuredClone(response) }
       if (state === 'in_progress' || entry.isAsked) {
-        const limit = milliseconds('wait', wait)
-        const hasChanged = limit > 0 && await within(limit, new Promise(resolve => entry.waiters.push(() => resolve(true))))
-        if (hasChanged) return this.reserve(key, options)
+        if (await changes(entry, milliseconds('wait', wait))) return this.reserve(key, options)
         throw unsettled(entry)
       }
       const isTakenOver = entry.isResumable ? steps : record.on_lapse === 'retry'
@@ -112,10 +126,22 @@ class MemoryClient extends Client {
     }
     // A step that may be repeated must not keep a retry from the lookup of a later one.
     if (operation) checkSteps(operation, ['unknown'], other => other === entry || Boolean(entry && other.record.lookup))
-    const { record } = this.#start(key, options, operation)
+    const isGuarded = guardsOf(entry?.subject).length > 0
+    const subject = isGuarded ? entry?.subject : asked ?? entry?.subject
+    // An operation that may have had an effect can always continue, or two of them could block each other for good.
+    const mustPass = subject && !(entry && isGuarded && !isIdle(entry))
+    const obstacle = mustPass ? findObstacle([...this.#entries.values()].filter(one => one !== entry), tenantIn(account), subject) : undefined
+    if (obstacle && !options.observeGuards) {
+      const [refusal, limit, began] = [guardRefusal(obstacle), milliseconds('wait', wait), performance.now()]
+      if (refusal.retry !== 'same_key' || !await changes(obstacle.entry, limit)) throw refusal
+      return this.reserve(key, { ...options, wait: Math.max(limit - (performance.now() - began), 0) })
+    }
+    const { record } = this.#start(key, options, operation, subject)
+    const ignored = obstacle && { would_refuse: obstacle.code }
+    Object.assign(record, ignored)
     const { token, owner, attempt, tenant } = record
     const seed = steps && { step_seed: stepSeed(tenant, scope, String(key), fingerprint) }
-    return { outcome: 'reserved', replayed: false, repeated: false, key, token, owner, attempt, ...seed }
+    return { outcome: 'reserved', replayed: false, repeated: false, key, token, owner, attempt, ...seed, ...ignored }
   }
 
   /** @type {(key: string, token: number, response: any, place?: Place) => Promise<KeyRecord>} */
@@ -123,7 +149,10 @@ class MemoryClient extends Client {
     const entry = this.#held(key, token, place)
     if (response.outcome) return this.#change(entry, { state: 'unknown', unknown_reason: response.reason })
     checkSteps(entry, ['in_progress', 'unknown'])
-    return this.#change(entry, { state: 'completed', .../** @type {object} */ (completion(response)) })
+    const stored = /** @type {any} */ (completion(response)).response
+    const isDeclined = (entry.subject || entry.operation) && declines(stored) && !mayHaveHadEffect(entry)
+    const blocks = entry.subject && { blocks: entry.subject.oncePer && !isDeclined || undefined }
+    return this.#change(entry, { state: 'completed', response: stored, ...isDeclined && { declined: true }, ...blocks })
   }
 
   /** @type {(key: string, token: number, place?: Place) => Promise<unknown>} */
@@ -183,19 +212,20 @@ class MemoryClient extends Client {
     throw memoryRefusal('stale_token', 'the caller no longer holds the reservation')
   }
 
-  /** @type {(key: string, options: any, operation?: Entry) => Entry} starts the next attempt */
-  #start(key, options, operation) {
+  /** @type {(key: string, options: any, operation?: Entry, subject?: Subject) => Entry} starts the next attempt */
+  #start(key, options, operation, subject) {
     const { scope = '', fingerprint = '', owner = randomUUID(), onLapse, route, request, lookup, steps, step } = options
     const id = this.#idOf(key, options)
-    const account = accountOf(options.account)
     const entry = this.#entries.get(id) ?? /** @type {Entry} */ ({ waiters: /** @type {Entry['waiters']} */ ([]) })
+    entry.hasRunBefore ||= Boolean(entry.record) && !entry.isResumable
     entry.record = {
-      key: String(key), scope, tenant: account ? tenantOf(account) : 'default', state: 'in_progress', fingerprint, owner,
+      key: String(key), scope, tenant: tenantIn(options.account), state: 'in_progress', fingerprint, owner,
       attempt: (entry.record?.attempt ?? 0) + 1, token: ++this.#lastToken, created_at: new Date().toISOString(),
       on_lapse: onLapse, route, request: operation?.record.request ?? request, lookup, steps: entry.record?.steps,
       step: step && { name: step.name, key: step.key, scope: step.scope },
+      ...subjectFields(subject), ...guardsOf(subject).length > 0 && { blocks: true },
     }
-    this.#entries.set(id, Object.assign(entry, { isResumable: steps, operation, released: [] }))
+    this.#entries.set(id, Object.assign(entry, { isResumable: steps, operation, subject, released: [] }))
     if (operation) {
       (operation.steps ??= new Set()).add(entry)
       operation.skipped = [...operation.skipped ?? [], ...operation.released ?? []]

@@ -10,6 +10,7 @@ const { Observer, observations } = require('./observe.cjs')
 const { isNavigation } = require('./pages.cjs')
 const { headerLines, noteArrivals } = require('./request.cjs')
 const { answer, markers, misleads, problem, refusal, replay } = require('./responses.cjs')
+const { matchRule, warnOfLabels } = require('./rules.cjs')
 const { checkNesting, setUp } = require('./setup.cjs')
 const { delayClose, shutdown } = require('./shutdown.cjs')
 const { newOperation } = require('./steps.cjs')
@@ -27,9 +28,10 @@ function onced(options) {
 
   function oncedMiddleware(request, response, next) {
     const call = { ...adapt(request, response, next), middleware: oncedMiddleware }
+    if (settings.rules.length > 0 && !isSafe(call.req)) call.match = matchRule(call, settings.rules)
     // The middleware can be used twice. The key of a header does not replace that of a function.
     const isInner = !settings.key && call.request.onced
-    const applies = appliesTo(call.req, settings) && !isInner
+    const applies = appliesTo(call, settings) && !isInner
     if (applies && isSilent) isSilent = !warnOfSharedKeys(call.req, log)
     const done = applies ? handle(call) : isInner ? passInner(call, settings) : pass(call)
     if (call.framework === 'koa') return done // Other frameworks would take the end of a promise for a call of next.
@@ -41,21 +43,28 @@ const pass = async call => call.next()
 
 /** Passes a request on that an outer middleware protects. */
 async function passInner(call, settings) {
-  const error = checkNesting(protectors.get(call.req) ?? [], settings)
+  const outer = protectors.get(call.req) ?? []
+  const error = checkNesting(outer, settings, call.match?.rule)
+  if (!error && call.match && !outer.some(operation => operation.settings === settings)) {
+    warnOfLabels(call.match.rule, settings.log, 'an earlier onced() already protects this request; move them to its option routes')
+  }
   if (!error) return call.next()
   const response = refusal(error, call.req, settings.log)
   answer(call, { ...response, headers: { ...response.headers, 'onced-outcome': 'not-executed' } })
 }
 
+/** @type {(req: http.IncomingMessage) => boolean} */
+const isSafe = req => ['GET', 'HEAD', 'OPTIONS', 'TRACE'].includes(req.method)
+
 /**
  * Reports whether a request needs a key, or can have one.
- * @param {http.IncomingMessage} req
+ * @param {{ req: http.IncomingMessage }} call
  * @param {{ optional: boolean, key?: Function }} settings
  * @returns {boolean}
  */
-function appliesTo(req, settings) {
-  if (['GET', 'HEAD', 'OPTIONS', 'TRACE'].includes(req.method)) return false
-  return needsKey(req, settings) || Boolean(settings.key) || headerLines(req, 'idempotency-key').length > 0
+function appliesTo(call, settings) {
+  if (isSafe(call.req)) return false
+  return needsKey(call, settings) || Boolean(settings.key) || headerLines(call.req, 'idempotency-key').length > 0
 }
 
 const credentials = /^(authorization|cookie)$|(^|-)(api-?key|token|jwt)(-|$)/
@@ -134,12 +143,17 @@ async function run(call, operation, settings) {
 async function finish(call, held, operation, settings) {
   if (held.isEventStream) await new Promise(resolve => setImmediate(resolve)) // see Watch.fail
   const stop = settings.steps && await operation.endSteps(settings.timeout)
-  const { status, outcome } = held
+  const { status } = held
+  // With steps, their records say whether anything happened before the handler threw the refusal of a guard.
+  const postponed = settings.steps && held.outcome === 'unknown' && held.watch.refusal
+  const outcome = postponed ? 'not-executed' : held.outcome
   const reason = held.isBrokenOff ? 'the event stream broke off' : `the handler responded with status ${status}`
   const result = await within(callTimeout, operation.record({ outcome, reason, response: held.stored(settings) }))
   const { mayHaveRunBefore } = operation
   if (stop) {
     held.replace(problem(stop.problem, call.req, markers(false)))
+  } else if (postponed) {
+    held.replace(problem(mayHaveRunBefore ? outcomeUnknown(true) : postponed, call.req))
   } else if (result?.other) {
     held.replace(await replay(result.other, call.req, settings))
   } else if (misleads(status, outcome, mayHaveRunBefore) || outcome === 'executed' && !result?.recorded) {

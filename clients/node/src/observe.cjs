@@ -9,6 +9,7 @@ const { OncedError } = require('./errors.cjs')
 const { hasEvents } = require('./held.cjs')
 const { identify } = require('./identify.cjs')
 const { callTimeout, recordTimeout, sleep, within } = require('./limits.cjs')
+const { withMark } = require('./marks.cjs')
 const { Operation } = require('./operation.cjs')
 const { headerEntries, storedHeaders } = require('./responses.cjs')
 const { delayClose, shutdown } = require('./shutdown.cjs')
@@ -154,7 +155,8 @@ class Observation {
    */
   async #claim(wait) {
     try {
-      return { result: await this.operation.claim(wait) ? 'first' : 'replayed' }
+      if (!await this.operation.claim(wait)) return { result: 'replayed' }
+      return { result: this.operation.wouldRefuse ? 'guarded' : 'first' }
     } catch (error) {
       const isRunning = error.code === 'request_in_progress' || error.record?.state === 'in_progress'
       return { result: observedResults[error.code] ?? 'unrecorded', isRunning, error }
@@ -293,10 +295,11 @@ class TappedResponse {
     }
     const headers = storedHeaders(this.#headers, this.#call, this.#settings)
     const isOmitted = this.#size > this.#settings.maxResponse
+    const report = this.#headers['onced-outcome']
     return {
-      outcome: this.watch.outcome(status, this.#headers['onced-outcome']),
+      outcome: this.watch.outcome(status, report),
       reason: `the handler responded with status ${status}`,
-      response: { status, headers, body: Buffer.concat(this.#chunks), body_omitted: isOmitted },
+      response: withMark({ status, headers, body: Buffer.concat(this.#chunks), body_omitted: isOmitted }, this.watch.mark(status, report)),
     }
   }
 }

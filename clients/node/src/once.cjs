@@ -8,11 +8,14 @@ const { Lookup } = require('./lookups.cjs')
 const { operationOptions, readOptions } = require('./options.cjs')
 const { checkFunction, perform } = require('./perform.cjs')
 const { newOperation } = require('./steps.cjs')
+const { readSubject } = require('./subject.cjs')
 const { identifyValue } = require('./tags.cjs')
 
 /** @import { Backend, Find } from './types.cjs' */
 
-/** The property with the name and the scope of a function that Client.lookup has returned. */
+const onceOptions = { ...operationOptions, declined: undefined }
+
+/** The property with the name and the options of a function that Client.lookup has returned. */
 const registeredAs = Symbol.for('onced.lookup')
 
 /**
@@ -25,16 +28,23 @@ const registeredAs = Symbol.for('onced.lookup')
  */
 async function runOnce(client, key, fn, { request = null, account, ...options } = {}) {
   checkFunction('once', fn)
-  const settings = readOperationOptions(options, operationOptions)
+  const settings = readOperationOptions(options, onceOptions)
+  const subject = readSubject(settings)
   if (settings.lookup) {
-    const { name, scope = settings.scope } = settings.lookup[registeredAs] ?? {}
+    const { name, scope = settings.scope, declined } = settings.lookup[registeredAs] ?? {}
     if (scope !== settings.scope) {
       throw new TypeError(`onced: the lookup has the scope ${JSON.stringify(scope)}, but the call has ` +
         `${JSON.stringify(settings.scope)}; pass the same scope to client.lookup and to once`)
     }
-    settings.lookup = new Lookup(settings.lookup, { log: client.log, name, byAccount: settings.lookupByAccount })
+    if (name && settings.declined && !declined) { // A decline that is found in the background would block other keys.
+      throw new TypeError('onced: the call has the option declined, but its lookup does not; pass it to client.lookup, too')
+    }
+    settings.declined ??= declined
+    settings.lookup = new Lookup(settings.lookup, {
+      log: client.log, name, byAccount: settings.lookupByAccount, declined: settings.declined,
+    })
   }
-  return perform(newOperation(client, settings, { key, account: accountOf(account), ...identifyValue(request) }), fn)
+  return perform(newOperation(client, settings, { key, account: accountOf(account), subject, ...identifyValue(request) }), fn)
 }
 
 /**
@@ -42,14 +52,14 @@ async function runOnce(client, key, fn, { request = null, account, ...options } 
  * @param {Backend} client
  * @param {string} name
  * @param {Find} find
- * @param {{ scope?: string }} [options]
+ * @param {{ scope?: string, declined?: (result: unknown) => unknown }} [options]
  * @returns {Find & { close(): Promise<void> }}
  */
 function registerLookup(client, name, find, options) {
   checkFunction('lookup', find)
-  const { scope } = readOptions(options, { scope: '' })
-  const close = register(client, new Lookup(find, { log: client.log, name }), scope)
-  return Object.assign(find.bind(undefined), { close, [registeredAs]: { name, scope } })
+  const { scope, declined } = readOptions(options, { scope: '', declined: undefined })
+  const close = register(client, new Lookup(find, { log: client.log, name, declined }), scope)
+  return Object.assign(find.bind(undefined), { close, [registeredAs]: { name, scope, declined } })
 }
 
 module.exports = { registerLookup, registeredAs, runOnce }

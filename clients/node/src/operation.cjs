@@ -5,6 +5,7 @@ const { randomUUID } = require('node:crypto')
 const { completion } = require('./api.cjs')
 const { OncedError } = require('./errors.cjs')
 const { maxGrantAge, recordTimeout, sleep } = require('./limits.cjs')
+const { shorten } = require('./marks.cjs')
 const { shutdown } = require('./shutdown.cjs')
 const { announceUnknown } = require('./unknown.cjs')
 
@@ -23,6 +24,8 @@ const stepWithoutSteps = async () => {
 class Operation {
   token = 0 // 0 while there is no reservation
   attempt = 0
+  wouldRefuse = '' // the refusal of a guard that the reserve has ignored
+  #ignoresGuards = false // The operation runs in any case, or has already run.
   seed = '' // of the keys of its steps
   /** @type {object | undefined} what its reserves have in addition */
   fields
@@ -94,6 +97,7 @@ class Operation {
    */
   async claim(wait) {
     shutdown.begin(this)
+    this.#ignoresGuards = true
     this.#owner = randomUUID() + this.id.tag // A reserve that fails can cancel its owner.
     this.#ending = { outcome: 'unknown', reason: 'the process ended before the operation' }
     if (!(await this.#reserve(wait)).replayed) this.#renewAfter(this.settings.lease / 3)
@@ -157,6 +161,7 @@ class Operation {
     for (let delay = 20; performance.now() < deadline; delay = Math.min(2 * delay, 2000)) {
       try {
         if (!this.token) { // The reservation was lost. Reserve the key again, only to store the response.
+          this.#ignoresGuards = true
           this.#owner = randomUUID() + this.id.tag
           const granted = await this.#reserve(0)
           if (granted.replayed) return { other: granted }
@@ -180,8 +185,7 @@ class Operation {
   #afterRefusal(error, ending) {
     const isExecuted = ending.outcome === 'executed'
     if (isExecuted && ['response_too_large', 'invalid_request'].includes(error.code)) {
-      const { status, headers, body_omitted: isShort } = ending.response
-      ending.response = { status, headers: isShort ? {} : headers, body_omitted: true }
+      ending.response = shorten(ending.response) ?? ending.response
     } else if (this.token && lostCodes.includes(error.code)) {
       if (!isExecuted || this.settings.steps) return { refusal: error } // With steps, a reserve would take over.
       this.token = 0
@@ -201,19 +205,21 @@ class Operation {
 
   async #reserve(wait, lookup, fingerprint = this.id.fingerprint) {
     const { client, id, settings: { lease, retention, tombstone, onLapse, timeout } } = this
-    const { key, route, request } = id
+    const { key, route, request, subject } = id
     const sent = performance.now()
     let granted
     try {
       granted = await client.reserve(key, {
         ...this.options, owner: this.#owner, fingerprint, route, request,
         lease, retention, tombstone, onLapse, timeout, wait, lookup, ...this.fields,
+        ...subject, observeGuards: subject && this.#ignoresGuards || undefined,
       })
     } catch (error) {
       const { code, record } = error
       if (['request_in_progress', 'outcome_unknown'].includes(code)) this.#compareTags(record)
       const isRetry = code === 'idempotency_conflict' && id.tag && record?.owner?.endsWith(id.tag)
-      if (!isRetry || fingerprint !== id.fingerprint) throw error
+      // If the fingerprints are equal, the values of a guard differ.
+      if (!isRetry || fingerprint !== id.fingerprint || record.fingerprint === fingerprint) throw error
       // The fingerprint covers something that the client has not sent, such as the location of an uploaded file.
       this.#owner = randomUUID() + id.tag
       return this.#reserve(wait, lookup, record.fingerprint)
@@ -223,6 +229,7 @@ class Operation {
       this.seed = granted.step_seed
       this.token = granted.token
       this.attempt = granted.attempt
+      this.wouldRefuse = granted.would_refuse ?? ''
       this.#extended(sent, granted)
     } else if (id.needsTag) { // A replay does not contain the owner.
       this.#compareTags(await client.get(key, this.options).catch(error => {

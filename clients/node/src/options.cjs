@@ -4,6 +4,7 @@
 const operationOptions = {
   scope: '', lease: '30s', retention: '24h', tombstone: '0s', wait: '0s', onLapse: 'hold', timeout: undefined,
   lookup: undefined, lookupByAccount: false, steps: false, onUnknown: undefined,
+  labels: undefined, oncePer: undefined, oneAtATime: undefined,
 }
 const clientOptions = {
   nodes: undefined, token: undefined, clusterId: undefined, log: console, timeout: '30s', onUnknown: undefined,
@@ -11,6 +12,7 @@ const clientOptions = {
 const middlewareOptions = {
   ...clientOptions, ...operationOptions, account: undefined, key: undefined, optional: false, timeout: '10m',
   maxRequest: 1 << 20, maxResponse: 1 << 20, keepHeaders: [], mode: 'protect', lookupName: undefined, client: undefined,
+  routes: undefined,
 }
 
 const day = 24 * 3600_000
@@ -39,6 +41,7 @@ function readOptions(options = {}, defaults) {
       account: [!value || value === 'shared' || typeof value === 'function', 'a function of the request, or "shared"'],
       key: [typeof value === 'function', 'a function of the request'],
       lookup: [typeof value === 'function', 'a function'],
+      declined: [typeof value === 'function', 'a function of the result'],
       onUnknown: [typeof value === 'function', 'a function'],
       steps: [typeof value === 'boolean', 'true or false'],
       lookupByAccount: [typeof value === 'boolean', 'true or false'],

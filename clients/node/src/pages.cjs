@@ -18,7 +18,7 @@ const nextSteps = {
   contact: 'Do not fill out a new form until you have checked your account or contacted us.',
 }
 
-/** [code or advice, title, what has happened, next step]. The first match applies, and the last row matches all. */
+/** [code, advice, or both, title, what has happened, next step]. The first match applies, and the last row matches all. */
 const pageTexts = [
   ['idempotency_conflict', 'This form was already sent',
     'It was first sent with different details, and that request may have gone through. Your changes were not applied.', nextSteps.contact],
@@ -26,6 +26,14 @@ const pageTexts = [
     'That request may have gone through, but its result is no longer available.', nextSteps.contact],
   ['response_not_kept', 'This form was already sent',
     'Your request was processed, but we cannot show its result again.', nextSteps.contact],
+  ['guard_already_done', 'This has already been done',
+    'An earlier request for the same thing was processed, so we did not process it again.', nextSteps.contact],
+  ['guard_in_progress', 'We are still working on an earlier request',
+    'It is for the same thing, so this one has to wait.', nextSteps.reload],
+  ['guard_outcome_unknown same_key', 'We could not confirm an earlier request yet',
+    'It was for the same thing, and may have gone through.', nextSteps.reload],
+  ['guard_outcome_unknown', 'We could not confirm an earlier request',
+    'It was for the same thing, and may have gone through.', nextSteps.contact],
   ['stop', 'We could not confirm your request', 'It may have gone through.', nextSteps.contact],
   ['outcome_unknown', 'We could not confirm your request yet', 'It may have gone through.', nextSteps.reload],
   ['request_in_progress', 'We are still working on your request', 'It is taking longer than usual.', nextSteps.reload],
@@ -38,7 +46,7 @@ const pageTexts = [
 
 /** @type {(error: OncedError) => string} */
 function pageOf({ code, retry, detail }) {
-  const [, title, what, next] = pageTexts.find(([name]) => [code, retry, ''].includes(name))
+  const [, title, what, next] = pageTexts.find(([name]) => [code, retry, `${code} ${retry}`, ''].includes(name))
   const entities = { '<': '&lt;', '>': '&gt;', '&': '&amp;', "'": '&#39;', '"': '&#34;' }
   return `<!doctype html>
 <html lang="en">

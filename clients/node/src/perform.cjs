@@ -3,8 +3,9 @@
 
 const { types: is } = require('node:util')
 const { completion } = require('./api.cjs')
-const { NotExecuted, outcomeUnknown } = require('./errors.cjs')
+const { NotExecuted, afterPossibleEffect, isGuardRefusal, outcomeUnknown } = require('./errors.cjs')
 const { callTimeout, within } = require('./limits.cjs')
+const { markOfResult, withMark } = require('./marks.cjs')
 const { responseOf, resultOf } = require('./results.cjs')
 
 /** @import { Operation } from './operation.cjs' */
@@ -29,7 +30,7 @@ function checkFunction(caller, fn) {
 async function perform(operation, fn) {
   const stored = await operation.reserve()
   if (stored) return resultOf(stored.response)
-  const { timeout, lookup, steps } = operation.settings
+  const { timeout, lookup, steps, onLapse, declined, log = operation.client.log } = operation.settings
   const timer = timeout && setTimeout(() => operation.expire(), timeout)
   let value
   try {
@@ -38,15 +39,18 @@ async function perform(operation, fn) {
       throw new TypeError('onced: the result is a function or a generator, so its work may not have run')
     }
   } catch (error) {
-    const outcome = error instanceof NotExecuted ? 'not-executed' : 'unknown'
+    // The refusal of an inner call says nothing about what fn did before it. With steps, their records do.
+    const outcome = error instanceof NotExecuted || steps && isGuardRefusal(error) ? 'not-executed' : 'unknown'
     const stop = await operation.endSteps()
     await within(callTimeout, operation.record({ outcome, reason: String(error).slice(0, 200) }))
-    throw stop ? stop.error : error
+    if (stop) throw stop.error
+    if (steps && !operation.mayHaveRunBefore) throw error
+    throw afterPossibleEffect(error, Boolean(lookup || steps) || onLapse === 'retry')
   } finally {
     clearTimeout(timer)
   }
   const stop = await operation.endSteps()
-  const response = responseOf(value)
+  const response = withMark(responseOf(value), declined && await markOfResult(declined, value, log))
   const result = await within(callTimeout, operation.record({ outcome: 'executed', response }))
   if (stop) throw stop.error
   if (result?.other) return resultOf(result.other.response)

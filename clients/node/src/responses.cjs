@@ -7,13 +7,15 @@ const http = require('node:http')
 const { promisify } = require('node:util')
 const zlib = require('node:zlib')
 const { bytesOf, titleCase } = require('./api.cjs')
-const { OncedError, codes } = require('./errors.cjs')
+const { OncedError, codes, isGuardCode } = require('./errors.cjs')
 const { maxDecoded } = require('./limits.cjs')
+const { declines, passedMark } = require('./marks.cjs')
 const { isNavigation, pageOf } = require('./pages.cjs')
 const { headerLines } = require('./request.cjs')
 
 /** Returns the outcome of a handler from its status, and from the header Onced-Outcome if it is set. */
 function outcomeOf(status, report) {
+  if (String(report) === 'declined') return 'executed' // Its response is the result.
   if (report !== undefined) return ['executed', 'not-executed'].includes(String(report)) ? String(report) : 'unknown'
   if ([401, 421, 425, 429, 307, 308].includes(status)) return 'not-executed'
   return status === 408 || status >= 500 ? 'unknown' : 'executed'
@@ -34,14 +36,15 @@ async function replay({ response, expires_at: expires }, req, settings) {
   const { status } = response
   if (response.body_omitted) {
     const detail = `the operation is done (status ${status}), but its response was too large to keep`
-    return problem(new OncedError('response_not_kept', detail), req, markers(true, expires))
+    const mark = passedMark(codes.response_not_kept[0], declines(response) ? undefined : 'executed')
+    return problem(new OncedError('response_not_kept', detail), req, { ...mark, ...markers(true, expires) })
   }
   const headers = {}
   for (const [name, value] of response.headers ?? []) { // Earlier middleware expects a single value to be a string.
     const lower = name.toLowerCase()
     headers[lower] = Object.hasOwn(headers, lower) ? [headers[lower], value].flat() : value
   }
-  const all = { ...replayable(headers, settings), ...markers(true, expires) }
+  const all = { ...replayable(headers, settings), ...passedMark(status, headers['onced-outcome']), ...markers(true, expires) }
   const body = bytesOf(response)
   const decoded = await decodeFor(req, headers['content-encoding'], body)
   if (!decoded) return { status, headers: all, body }
@@ -114,6 +117,7 @@ function problem(error, req, headers = {}) {
   if (code === 'unauthenticated') headers['www-authenticate'] = 'Bearer'
   // A gateway in front of the service must not store these errors as results.
   if (status === 409 && ['request_in_progress', 'outcome_unknown'].includes(code)) headers['onced-outcome'] = 'unknown'
+  if (isGuardCode(code)) headers['onced-outcome'] = 'not-executed'
   if (!isNavigation(req)) return { status, headers, body: Buffer.from(JSON.stringify(body)) }
   return { status, headers: { ...headers, 'content-type': 'text/html; charset=utf-8' }, body: Buffer.from(pageOf(error)) }
 }

@@ -9,8 +9,10 @@ const { callTimeout, navigationWait } = require('./limits.cjs')
 const { Lookup, foundResponse } = require('./lookups.cjs')
 const { registeredAs } = require('./once.cjs')
 const { middlewareOptions } = require('./options.cjs')
+const { readRules } = require('./rules.cjs')
+const { guardsOf } = require('./subject.cjs')
 
-/** @import { Settings } from './types.cjs' */
+/** @import { Identity, Response, Settings } from './types.cjs' */
 
 /**
  * @param {any} options
@@ -19,12 +21,14 @@ const { middlewareOptions } = require('./options.cjs')
 function setUp(options) {
   const settings = readOperationOptions(options, middlewareOptions)
   settings.navigationWait = (options?.wait ?? undefined) === undefined ? navigationWait : settings.wait
+  settings.rules = readRules(settings)
   if (settings.key) settings.scope = settings.scope ? `${settings.scope} ${functionScope}` : functionScope
   checkOptions(settings)
   const { nodes, token, clusterId, lookup: find, lookupName: name, lookupByAccount: byAccount } = settings
   const client = settings.client ?? new Client({ nodes, token, clusterId, log: settings.log, timeout: callTimeout })
   const log = settings.log = options?.log ?? client.log
-  const encode = (/** @type {unknown} */ found) => foundResponse(found, settings)
+  /** @type {(found: unknown, isBackground: boolean) => Response} The labels of a record in the background are not known. */
+  const encode = (found, isBackground) => foundResponse(found, settings, isBackground || settings.rules.length > 0)
   settings.lookup = find && settings.mode !== 'observe' ? new Lookup(find, { log, name, byAccount, encode }) : undefined
   const unregister = settings.lookup && register(client, settings.lookup, settings.scope)
   const close = async () => {
@@ -48,12 +52,18 @@ function checkOptions({ client, nodes, token, clusterId, lookup, lookupName }) {
 }
 
 /**
- * Returns an error if a middleware has a lookup or steps, but an outer one without them already protects the request.
- * @param {{ settings: Settings }[]} outer the operations that run for the request
+ * Returns an error if a middleware has a guard, a lookup, or steps, but an outer one without them already protects the request.
+ * @param {{ settings: Settings, id: Identity }[]} outer the operations that run for the request
  * @param {Settings} inner
+ * @param {import('./rules.cjs').Rule} [rule] of the inner one, for this request
  * @returns {Error | undefined}
  */
-function checkNesting(outer, { lookup, steps }) {
+function checkNesting(outer, inner, rule) {
+  const { lookup, steps, mode } = inner
+  if (rule?.isGuarded && mode !== 'observe' && !outer.some(({ settings, id }) => settings === inner && guardsOf(id.subject).length > 0)) {
+    return new Error('the guard would have no effect, because an earlier onced() already protects this request; ' +
+      'move the guard to the option routes of the earlier one, or leave this route out of it')
+  }
   if (!lookup && !steps || outer.length === 0) return undefined
   if (outer.some(({ settings }) => steps ? settings.steps : settings.lookup?.find === lookup?.find)) return undefined
   return new Error(`the option ${steps ? 'steps' : 'lookup'} would have no effect, because an earlier onced() already ` +

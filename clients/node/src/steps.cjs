@@ -9,7 +9,7 @@
 
 const { createHash } = require('node:crypto')
 const { checkName, readOperationOptions } = require('./features.cjs')
-const { NotExecuted, OncedError, outcomeUnknown } = require('./errors.cjs')
+const { NotExecuted, OncedError, afterPossibleEffect, outcomeUnknown } = require('./errors.cjs')
 const { within } = require('./limits.cjs')
 const { Lookup } = require('./lookups.cjs')
 const { Operation } = require('./operation.cjs')
@@ -29,7 +29,7 @@ const { announceUnknown } = require('./unknown.cjs')
  */
 
 const stepScope = 'onced:step'
-const stepOptions = { lookup: undefined, onLapse: 'hold', timeout: undefined }
+const stepOptions = { lookup: undefined, onLapse: 'hold', timeout: undefined, declined: undefined }
 
 /**
  * Returns the key of a step. It has the form of a random UUID, which providers accept as an idempotency key.
@@ -53,9 +53,10 @@ class Step extends Operation {
    */
   constructor({ client, settings, id, token, seed }, name, options) {
     const { lease, timeLimit, log = client.log } = settings
-    const { lookup, onLapse, timeout } = readOperationOptions(options, { ...stepOptions, timeout: timeLimit })
+    const { lookup, onLapse, timeout, declined } = readOperationOptions(options, { ...stepOptions, timeout: timeLimit })
     super(client, {
-      scope: stepScope, lease, wait: 0, onLapse, timeout, lookup: lookup && new Lookup(lookup, { log, byAccount: true }),
+      scope: stepScope, lease, wait: 0, onLapse, timeout, declined, log,
+      lookup: lookup && new Lookup(lookup, { log, byAccount: true, declined }),
     }, { key: stepKey(seed, name), account: id.account, fingerprint: '', tag: '' })
     this.fields = { step: { name, key: id.key, scope: settings.scope, token } }
   }
@@ -174,7 +175,8 @@ class SteppedOperation extends Operation {
         } catch (error) {
           hasThrown = true
           const isUnknown = !(error instanceof NotExecuted) && step.settings.onLapse === 'hold'
-          throw isUnknown ? this.#stop(name, 'has failed, and may have happened', error, { token }) : error
+          if (!isUnknown) throw error
+          throw this.#stop(name, 'has failed, and may have happened', afterPossibleEffect(error, Boolean(step.settings.lookup)), { token })
         }
       })
       this.#hasStarted = true

@@ -48,8 +48,23 @@ export interface Place {
   account?: string
 }
 
+/** The option oncePer or oneAtATime, with its defaults. In a subject, it has a name. */
+export interface Guard {
+  label: string
+  name?: string
+  acrossAccounts: boolean
+}
+
+/** The valid labels of an operation, and its guards. */
+export interface Subject {
+  labels: Record<string, string>
+  oncePer?: Guard
+  oneAtATime?: Guard
+}
+
 /** What an operation is about. */
 export interface Identity {
+  subject?: Subject
   key: string
   account?: string
   fingerprint: string
@@ -67,6 +82,8 @@ export interface Settings {
   timeLimit?: number
   onLapse?: 'hold' | 'retry'
   steps?: boolean
+  mode?: 'protect' | 'observe'
+  declined?: (result: unknown) => unknown
   lookup?: import('./lookups.cjs').Lookup
   onUnknown?: (event: UnknownEvent) => unknown
   log?: Log

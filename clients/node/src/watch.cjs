@@ -7,9 +7,11 @@
 'use strict'
 
 const { errorMonitor } = require('node:events')
+const { isGuardRefusal } = require('./errors.cjs')
 const { watchExpress } = require('./express.cjs')
 const { watchFastify } = require('./fastify.cjs')
 const { runKoa } = require('./koa.cjs')
+const { markOf } = require('./marks.cjs')
 const { watchNest } = require('./nest.cjs')
 const { outcomeOf } = require('./responses.cjs')
 const { watches } = require('./watches.cjs')
@@ -22,6 +24,7 @@ class Watch {
   #mayStore = true // A status such as 404 is the result.
   #mayConflict = true // So is 409, with which a provider says that its operation is still running.
   isCutOff = false // An error has interrupted the response.
+  refusal // of a guard, which the handler has thrown
   #report // the header Onced-Outcome at the time of an error, because Koa then removes all headers
   #errors = new Set()
   #call
@@ -57,6 +60,7 @@ class Watch {
   /** Notes that the route's handler is called. Its response is the result, even if an earlier error was ignored. */
   start() {
     this.hasStarted = this.#mayStore = this.#mayConflict = true
+    this.refusal = undefined
   }
 
   /**
@@ -77,7 +81,9 @@ class Watch {
     const isRefusal = !this.hasStarted && isRefusalError(error) && precedesHandler()
     this.mayFree &&= isRefusal
     this.#onlyLogin ||= !isGuard
-    this.#mayConflict &&= isRefusal || isHTTPError(error)
+    this.refusal = [...causesOf(error)].find(isGuardRefusal) ?? this.refusal
+    this.#mayConflict &&= isRefusal || isHTTPError(error) || isGuardRefusal(error)
+    this.#mayStore &&= this.refusal?.retry !== 'same_key' // The advice to wait must not become a final result.
     this.#mayStore &&= isRefusal || isHTTPError(error) || !isFailedCall(error)
   }
 
@@ -103,6 +109,17 @@ class Watch {
       : this.mayFree && (status === 401 || !this.#onlyLogin)
     return report !== undefined || isTrusted && !this.isCutOff ? outcome : 'unknown'
   }
+
+  /**
+   * Returns the mark of the stored response.
+   * @param {number} status
+   * @param {unknown} report the header Onced-Outcome
+   * @returns {string | undefined}
+   */
+  mark(status, report = this.#report) {
+    // The status of an inner refusal says nothing about what the handler did before it.
+    return markOf(status, report ?? (this.refusal && 'executed'), Boolean(this.#call.match))
+  }
 }
 
 /**
@@ -124,9 +141,7 @@ function isHTTPError(error) {
  * @returns {boolean}
  */
 function isFailedCall(error) {
-  const causes = new Set([error])
-  for (const one of causes) causes.add(one?.cause)
-  return [...causes].some(one => {
+  return [...causesOf(error)].some(one => {
     const { response, $metadata, headers, name, type, code } = one ?? {}
     const status = response?.status ?? response?.statusCode ?? $metadata?.httpStatusCode ?? one?.statusCode ??
       (headers && one.status)
@@ -134,6 +149,13 @@ function isFailedCall(error) {
     return [401, 408, 409, 429].includes(status) || status >= 500 ||
       kinds.some(kind => /Timeout|Abort|Connection|^(ECONN|ETIMEDOUT|EPIPE|UND_ERR)/.test(kind))
   })
+}
+
+/** @type {(error: any) => Set<any>} returns an error and its causes */
+function causesOf(error) {
+  const causes = new Set([error])
+  for (const one of causes) causes.add(one?.cause)
+  return causes
 }
 
 /** The errors of common packages for authentication, uploads, and validation. */

@@ -1,11 +1,13 @@
-// Runs the vectors in operations.json against a real node and against MemoryClient.
+// Runs the vectors in operations.json and guards.json against a real node and against MemoryClient.
 'use strict'
 
 const assert = require('node:assert/strict')
 const { randomUUID } = require('node:crypto')
 const { test } = require('node:test')
 const { setTimeout: sleep } = require('node:timers/promises')
+const { isDeepStrictEqual } = require('node:util')
 const vectors = require('../../vectors/operations.json')
+const guardVectors = require('../../vectors/guards.json')
 const generated = require('../onced.cjs')
 const modules = require('../src/index.cjs')
 const { stepSeed } = require('../src/memory.cjs')
@@ -23,8 +25,8 @@ test('the keys of steps', () => {
 
 /** Runs the calls of a case. */
 async function runCase({ MemoryClient, NotExecuted }, client, { calls }) {
-  const key = randomUUID()
-  const stepKeys = new Map() // by account and name
+  const prefix = randomUUID()
+  const stepKeys = new Map() // by account, key, and name
   const act = action => {
     if (action.throws) throw new (action.throws === 'failure' ? Error : NotExecuted)(action.throws)
     return action.not_found ? null : action.returns
@@ -34,20 +36,27 @@ async function runCase({ MemoryClient, NotExecuted }, client, { calls }) {
     if (!expect.error) return assert.deepEqual({ result, error }, { ...expect, error: undefined })
     assert.ok(error, `got the result ${JSON.stringify(result)}; expected the error ${expect.error}`)
     if (expect.error !== 'any') assert.equal(error instanceof NotExecuted ? 'not_executed' : error.code ?? error.message, expect.error, error.stack)
+    if (expect.retry) assert.equal(error.retry, expect.retry)
+  }
+  const guardOf = guard => {
+    if (typeof guard !== 'object') return guard
+    return { label: guard.label, name: guard.name && prefix + guard.name, acrossAccounts: guard.across_accounts }
   }
 
   async function runCall(call) {
-    const { account, scope, request } = call
+    const { account, scope, request, labels } = call
+    const key = prefix + (call.key ?? '')
     if (call.pause && !(client instanceof MemoryClient)) await sleep(vectors.pause_ms)
     if (call.stage) client.stageUnknown(key, { account, scope, ...call.stage })
     const runs = [], asks = new Set(), checks = []
     const noteKey = (name, got) => {
-      const id = JSON.stringify([account, name])
+      const id = JSON.stringify([account, key, name])
       if (!stepKeys.has(id)) stepKeys.set(id, got)
       checks.push(() => assert.equal(got, name === 'operation' ? key : stepKeys.get(id)))
     }
-    const optionsOf = (name, { timeout, on_lapse: onLapse, lookup }) => ({
+    const optionsOf = (name, { timeout, on_lapse: onLapse, lookup, declined }) => ({
       timeout, onLapse,
+      declined: declined && (result => declined.throws ? act(declined) : isDeepStrictEqual(result, declined.equals)),
       lookup: lookup && (query => {
         asks.add(name)
         noteKey(name, query.key)
@@ -68,7 +77,10 @@ async function runCase({ MemoryClient, NotExecuted }, client, { calls }) {
         if (outcome.error && !one.catch) throw outcome.error
       }
       return act(call.does)
-    }, { account, scope, request, steps: call.steps && true, ...optionsOf('operation', call) }))
+    }, {
+      account, scope, request, labels, oncePer: guardOf(call.once_per), oneAtATime: guardOf(call.one_at_a_time),
+      steps: call.steps && true, ...optionsOf('operation', call),
+    }))
     for (const one of checks) one()
     check(outcome, call.expect)
     assert.deepEqual({ runs, asks: [...asks] }, { runs: call.runs, asks: call.asks })
@@ -79,11 +91,12 @@ async function runCase({ MemoryClient, NotExecuted }, client, { calls }) {
   assert.equal(new Set(keys).size, keys.length)
 }
 
-const runCases = (t, kind, library, client) => Promise.all(vectors.cases.filter(({ only = kind }) => only === kind).map(c => {
+const cases = [...vectors.cases, ...guardVectors.cases]
+const runCases = (t, kind, library, client) => Promise.all(cases.filter(({ only = kind }) => only === kind).map(c => {
   return t.test(c.name, () => runCase(library, client, c))
 }))
 
-test('operations with a node', { concurrency: true }, async t => {
+test('operations with a node', { concurrency: 16 }, async t => {
   const node = await startNode()
   const client = new generated.Client({ nodes: node.url, log })
   try {

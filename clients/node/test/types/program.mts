@@ -44,6 +44,17 @@ const find = client.lookup('billing/invoice', ({ key }) => findCharge(key))
 const invoice = await client.once('invoice-1', () => ({ id: 'in_1' }), { lookup: find, timeout: '30s' })
 await client.once(invoice.id, ({ step }) => step('mail', () => {}, { onLapse: 'retry' }), { steps: true })
 
+express().post('/orders/:order/pay', onced({ labels: (req: Request) => ({ order: req.params.order }), oncePer: 'order' }))
+onced({ routes: { 'POST /orders/:order/refund': { labels: (_, { order }) => ({ order }), oneAtATime: { label: 'order' } } } })
+await client.once('pay-1', ({ step }) => step('charge', () => ({ paid: false }), { declined: ({ paid }) => !paid }), {
+  labels: { order: 7n }, oncePer: { label: 'order', name: 'payment', acrossAccounts: true }, steps: true,
+})
+await client.once('pay-2', () => ({ paid: false }), { declined: ({ paid }) => !paid })
+// @ts-expect-error: Without a route, a guard needs a name.
+await client.once('pay-3', () => 1, { labels: { order: 7 }, oncePer: 'order' })
+// @ts-expect-error: The labels of a middleware depend on the request.
+onced({ labels: { order: 7 } })
+
 try {
   const { paidAt } = await new Client().once('order-42', ({ signal }) => {
     if (signal.aborted) throw new NotExecuted('the reservation is lost')

@@ -1,0 +1,160 @@
+// The labels and guards of a middleware: which ones apply to a request, and their values.
+'use strict'
+
+const { OncedError } = require('./errors.cjs')
+const { withBody } = require('./keys.cjs')
+const { readOptions } = require('./options.cjs')
+const { splitURL } = require('./request.cjs')
+const { guardsOf, isPlainObject, nameGuards, readGuards, subjectOf } = require('./subject.cjs')
+const { segmentsOf, templateOf } = require('./templates.cjs')
+
+/** @import { Guard, Log, Subject } from './types.cjs' */
+
+/**
+ * @typedef {object} Rule the labels and guards of a middleware, or of one of its routes
+ * @property {(request: unknown, params: object) => unknown} labels
+ * @property {Guard} [oncePer]
+ * @property {Guard} [oneAtATime]
+ * @property {boolean} isGuarded
+ * @property {string} scope the option, for the names of the guards
+ * @property {Set<string>} warnings those that are logged
+ * @property {string} [method] of a route
+ * @property {string} [template] of a route
+ */
+
+/** @typedef {{ rule: Rule, params?: Record<string, string> }} Match */
+
+const maxWarnings = 10 // of one rule
+const routePattern = /^(?!GET |HEAD |OPTIONS |TRACE )([A-Z]+) (\/|(?:\/(?::\w+|[^\s/:*?#%(){}]+))+\/?)$/
+
+/**
+ * Returns the rules in the settings of a middleware: those of its routes, and then its own.
+ * @param {any} settings
+ * @returns {Rule[]}
+ */
+function readRules({ labels, oncePer, oneAtATime, routes = {}, scope }) {
+  /** @type {(options: any, method?: string, template?: string) => Rule} */
+  const read = (options, method, template) => {
+    const guards = readGuards(options)
+    if (typeof options.labels !== 'function') {
+      throw new TypeError('onced: labels must be a function of the request, as in req => ({ order: req.params.order })')
+    }
+    return { ...guards, labels: options.labels, isGuarded: guardsOf(guards).length > 0, scope, warnings: new Set(), method, template }
+  }
+  if (!isPlainObject(routes)) throw new TypeError("onced: routes must be an object, as in { 'POST /orders/:order/pay': { ... } }")
+  const own = { labels, oncePer, oneAtATime }
+  const rules = Object.entries(routes).map(([route, options]) => {
+    const [, method, path] = routePattern.exec(route) ?? []
+    if (path) return read(readOptions(options, own), method, '/' + segmentsOf(path).join('/'))
+    throw new TypeError(`onced: routes has ${JSON.stringify(route)}; expected a method other than GET, and a whole path ` +
+      "whose segments are text or parameters, as in 'POST /orders/:order/pay'")
+  })
+  return Object.values(own).some(option => option !== undefined) ? [...rules, read(own)] : rules
+}
+
+/**
+ * Returns the first rule that applies to a call.
+ * @param {any} call the result of adapt
+ * @param {Rule[]} rules
+ * @returns {Match | undefined}
+ */
+function matchRule(call, rules) {
+  let paths
+  for (const rule of rules) {
+    if (!rule.template) return { rule }
+    if (rule.method !== call.req.method) continue
+    const routed = call.framework === 'fastify' && call.route && fastifyParams(rule.template, call)
+    if (routed) return { rule, params: routed }
+    for (const path of paths ??= pathsOf(call)) {
+      const params = matchPath(rule.template, path)
+      if (params) return { rule, params }
+    }
+  }
+  return undefined
+}
+
+/**
+ * Returns the parameters as Fastify has read them if its route has the same template, whatever their names are there.
+ * @param {string} template
+ * @param {any} call
+ * @returns {Record<string, string> | undefined}
+ */
+function fastifyParams(template, { route, request }) {
+  const names = matchPath(template, route)
+  if (!names || !Object.values(names).every(name => /^:\w+$/.test(name))) return undefined
+  return Object.fromEntries(Object.entries(names).map(([own, theirs]) => [own, request.params[theirs.slice(1)]]))
+}
+
+/**
+ * Returns the paths that a router can see in a request: that of the framework, the one that was sent, with and without
+ * what follows a semicolon, and that of the class URL.
+ * A spelling that reaches a handler must not miss its guard.
+ * @param {any} call
+ * @returns {string[]}
+ */
+function pathsOf({ framework, request, req, prefix = '', url = req.originalUrl ?? req.url }) {
+  const paths = [/#.*/, /[#;].*/].map(rest => splitURL(url)[0].replace(rest, ''))
+  if (framework !== 'fastify' && typeof request.path === 'string') paths.unshift(`${prefix}/${request.path}`)
+  try {
+    return [...paths, new URL(url, 'http://localhost').pathname]
+  } catch {
+    return paths
+  }
+}
+
+/**
+ * Returns the parameters in a path, or undefined if it does not match. Case, percent escapes, and additional slashes
+ * make no difference for the text of the template.
+ * @param {string} template
+ * @param {string} path
+ * @returns {Record<string, string> | undefined}
+ */
+function matchPath(template, path) {
+  const parts = segmentsOf(template)
+  const values = segmentsOf(path).map(segment => {
+    try {
+      return decodeURIComponent(segment)
+    } catch {
+      return '' // A guard refuses this value.
+    }
+  })
+  const matches = parts.length === values.length &&
+    parts.every((part, i) => part[0] === ':' || part.toLowerCase() === values[i].toLowerCase())
+  return matches ? Object.fromEntries(parts.flatMap((part, i) => part[0] === ':' ? [[part.slice(1), values[i]]] : [])) : undefined
+}
+
+/**
+ * Returns the subject of a call that a rule applies to. Without a guard, nothing about its labels fails the request.
+ * @param {any} call the result of adapt, with its match
+ * @param {Buffer | undefined} bytes the body, if no parser has consumed it
+ * @param {{ maxRequest: number, log: Log }} settings
+ * @returns {Promise<Subject | undefined>}
+ */
+async function subjectOfCall(call, bytes, settings) {
+  const { rule, params = call.request.params ?? {} } = /** @type {Match} */ (call.match)
+  const route = () => {
+    const template = rule.template ?? templateOf(call)
+    return template && [rule.scope, call.req.method, template].filter(Boolean).join(' ')
+  }
+  const guards = nameGuards(rule, route, 'because the template of the route is not certain here; or list the route in the option routes')
+  const warn = (/** @type {string} */ mistake) => warnOfLabels(rule, settings.log, mistake)
+  const malformed = () => new OncedError('invalid_request', 'the body cannot be parsed, so the label ' +
+    `${guardsOf(rule)[0]?.label} cannot be read; nothing was started`)
+  try {
+    const values = await withBody(call, bytes, settings, { option: 'labels', malformed, read: () => rule.labels(call.request, params) })
+    return subjectOf(values ?? {}, guards, warn)
+  } catch (error) {
+    if (rule.isGuarded) throw error
+    if (!(error instanceof OncedError)) warn(String(/** @type {Error} */ (error).cause ?? error))
+    return undefined
+  }
+}
+
+/** @type {(rule: Rule, log: Log, mistake: string) => void} logs each mistake once */
+function warnOfLabels({ warnings }, log, mistake) {
+  if (warnings.has(mistake) || warnings.size >= maxWarnings) return
+  warnings.add(mistake)
+  log.warn(`onced: labels are left out: ${mistake}`)
+}
+
+module.exports = { matchRule, readRules, subjectOfCall, warnOfLabels }
