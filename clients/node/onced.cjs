@@ -1347,7 +1347,7 @@ const pageTexts = [
     'Your request was processed, but we cannot show its result again.', nextSteps.contact],
   ['guard_already_done', 'This has already been done',
     'An earlier request for the same thing was processed, so we did not process it again.', nextSteps.contact],
-  ['guard_in_progress', 'We are still working on an earlier request',
+  ['guard_in_progress same_key', 'We are still working on an earlier request',
     'It is for the same thing, so this one has to wait.', nextSteps.reload],
   ['guard_outcome_unknown same_key', 'We could not confirm an earlier request yet',
     'It was for the same thing, and may have gone through.', nextSteps.reload],
