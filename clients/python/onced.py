@@ -22,9 +22,9 @@ Clients send an Idempotency-Key header, and the same key with every retry. For e
  5. sends the response.
 
 The status of the response determines the outcome. A handler that knows better sets the response header
-Onced-Outcome to executed, not-executed, or unknown. After an exception, the outcome is unknown. If the framework
-turns the exception into a response, such as 402, this response can be stored, but it never releases the key. To notice
-these exceptions, the middleware wraps a few functions of the framework (see _HOOKS).
+Onced-Outcome to executed, declined, not-executed, or unknown. After an exception, the outcome is unknown. If the
+framework turns the exception into a response, such as 402, this response can be stored, but it never releases the key.
+To notice these exceptions, the middleware wraps a few functions of the framework (see _HOOKS).
 
 The operation ends with its response. Background tasks, and functions that run when a response is closed, run after
 the client has it, and their errors do not change the outcome. The code after yield in a dependency of FastAPI often
@@ -36,6 +36,10 @@ Retry-After.
 
 An unknown outcome needs an operator, unless the option lookup can settle it. With the option steps, a retry resumes an
 operation at the step where it was interrupted.
+
+A client that has lost its key sends a new one. A guard refuses that key if its order is already paid, or may be:
+
+    protect=["POST /orders", onced.Route("POST /orders/{order}/pay", once_per="order")]
 
 This file also contains Client and AsyncClient, for operations that do not start with an HTTP request, MemoryClient, for
 unit tests, and send_once, for programs that call a protected service.
@@ -78,10 +82,10 @@ import urllib.request
 import weakref
 import zlib
 from collections.abc import (AsyncGenerator, AsyncIterator, Awaitable, Callable, Coroutine, Generator, Hashable,
-                             Iterable, Iterator, Mapping)
+                             Iterable, Iterator, Mapping, Sequence)
 from concurrent.futures import (Future, ThreadPoolExecutor, TimeoutError as FutureTimeoutError, as_completed, wait as
                                 wait_for_all)
-from dataclasses import dataclass
+from dataclasses import asdict, dataclass, replace
 from datetime import date, datetime, time as time_of_day, timedelta
 from decimal import Decimal
 from types import FrameType
@@ -91,7 +95,7 @@ from uuid import UUID
 
 __all__ = ["ASGIMiddleware", "WSGIMiddleware", "DjangoMiddleware", "current_operation", "Client", "AsyncClient",
            "NotExecuted", "OncedError", "new_key", "send_once", "advise", "NOT_FOUND", "Question", "Lookup", "Step",
-           "Signal", "UnknownOutcome", "MemoryClient", "AsyncMemoryClient"]
+           "Signal", "UnknownOutcome", "MemoryClient", "AsyncMemoryClient", "Guard", "Route"]
 
 
 # ----------------------------------------------------------------------------------------------------------------
@@ -319,6 +323,9 @@ CODES = {  # the status, the advice, and the title of each error (section 5.12 o
     "already_completed": (409, "stop", "The record is already completed"),
     "response_not_kept": (409, "stop", "The operation is done, but its response was not kept"),
     "step_not_executed": (409, "stop", "The operation has continued without this step"),
+    "guard_in_progress": (409, "same_key", "Another request for the same thing is still running"),
+    "guard_outcome_unknown": (409, "same_key", "Another request for the same thing may have taken effect"),
+    "guard_already_done": (409, "stop", "Another request for the same thing has already been processed"),
     "response_too_large": (413, "fix", "The response is too large to store"),
     "request_too_large": (413, "fix", "The request is too large"),
     "rate_limited": (429, "same_key", "Too many requests"),
@@ -346,6 +353,11 @@ class OncedError(Exception):
         self.record = record or {}  # the record that caused the error, without its response
 
 
+def _is_guard_refusal(error: BaseException) -> bool:
+    """Reports whether a guard has refused a key, which therefore stays unused."""
+    return isinstance(error, OncedError) and str(error.code).startswith("guard_")
+
+
 def _too_large(limit: int) -> OncedError:
     return OncedError("request_too_large", f"the request body exceeds {limit} bytes")
 
@@ -357,6 +369,10 @@ def _unreadable_body() -> OncedError:
 def _incomplete_body() -> OncedError:
     # An earlier request with the same key may have been executed, so the client must not use a new one.
     return OncedError("invalid_request", "the request body is incomplete", retry="same_key", retry_after=1)
+
+
+class _GuardInside(OncedError):
+    """Says that a guard cannot work, because an outer middleware has already reserved the key without it."""
 
 
 class NotExecuted(Exception):
@@ -490,6 +506,7 @@ class _Watch:
         self.answered: int | None = None  # the status of a complete response of Starlette's router, or 0 before that
         self.may_commit = False  # The response is complete, and the next code to run is that of FastAPI's dependencies.
         self.before_background: Callable[[], Awaitable[None]] | None = None  # is awaited before a background task
+        self.refusal: OncedError | None = None  # of a guard, if that is how the handler's last call of once has ended
 
     def prepare(self, /, *_: Any, **__: Any) -> None:
         """Notes that the framework checks the request, and that another hook will report the start of the handler."""
@@ -512,6 +529,8 @@ class _Watch:
         frames = (frame for cause in causes for frame, _ in traceback.walk_tb(cause.__traceback__))
         started = self.started is not False or any(frame.f_code is self.code for frame in frames)
         foreign = _HTTP_ERRORS.isdisjoint(f"{kind.__module__}.{kind.__name__}" for kind in type(error).__mro__)
+        if _is_guard_refusal(error) and error.retry == "stop":  # Unlike the 409 of a provider, this one is a result.
+            foreign = False
         self.errors.append((type(error).__name__, started, foreign, foreign and any(map(_is_failed_call, causes))))
 
     def doubt(self, status: int, releases: bool) -> str | None:
@@ -1504,6 +1523,387 @@ def _plain_key(text: str) -> str:
 
 
 # ----------------------------------------------------------------------------------------------------------------
+# Labels, which say what an operation is about, and guards, which refuse other keys for the same thing.
+#
+# The cluster decides whether a guard refuses a key (section 3.16 of the specification). A client checks the options, and
+# turns the values into text.
+
+_MAX_LABELS = 8
+_MAX_LABEL_VALUE = 255  # bytes
+_MAX_GUARD_NAME = 512  # bytes
+_GUARD_OPTIONS = "once_per", "one_at_a_time"
+_LABEL_NAME = re.compile("[A-Za-z][A-Za-z0-9_.-]{0,63}")
+_LABEL_NAME_RULE = "a letter, and then up to 63 letters, digits, dots, underscores, or hyphens"
+
+
+@dataclass(frozen=True)
+class Guard:
+    """The value of once_per or one_at_a_time. It relates the operations with the same name and the same value of label.
+
+    name: in a middleware, the default is the scope and the element of protect. Routes can share a guard by its name. A
+        guard with a new name does not know the earlier operations.
+    across_accounts: says that no two accounts use a value for different things, so that the guard spans them. The token
+        needs the role "gateway".
+    """
+
+    label: str
+    name: str | None = None
+    across_accounts: bool = False
+
+    def __post_init__(self) -> None:
+        if not _is_label_name(self.label):
+            raise ValueError(f"the label of the guard is {self.label!r}; expected {_LABEL_NAME_RULE}")
+        if self.name is not None and not _is_line(self.name, _MAX_GUARD_NAME):
+            raise ValueError(f"the name of the guard is {self.name!r:.80}; expected 1 to {_MAX_GUARD_NAME} bytes of text "
+                             "without control characters")
+        if not isinstance(self.across_accounts, bool):
+            raise ValueError(f"across_accounts is {self.across_accounts!r}; expected True or False")
+
+
+def _is_label_name(name: Any) -> bool:
+    return isinstance(name, str) and bool(_LABEL_NAME.fullmatch(name))
+
+
+def _is_line(text: Any, limit: int) -> bool:
+    return isinstance(text, str) and not re.search("[\0-\x1f\x7f\ud800-\udfff]", text) and 0 < len(text.encode()) <= limit
+
+
+def _guard_of(option: str, value: Any) -> Guard | None:
+    """Returns the guard for the name of a label, a Guard, or a dictionary with its fields."""
+    if value is None or isinstance(value, Guard):
+        return value
+    if isinstance(value, str):
+        return Guard(value)
+    if isinstance(value, Mapping) and "label" in value and set(value) <= {"label", "name", "across_accounts"}:
+        return Guard(**value)
+    raise ValueError(f"{option} is {value!r}; expected the name of a label, or onced.Guard(label, name=, across_accounts=)")
+
+
+def _named_guards(options: Mapping[str, Any], default: str | None, why_no_default: str) -> dict[str, Guard]:
+    """Returns the guards that are set in options, by option. Each has a name."""
+    guards = {}
+    for option in _GUARD_OPTIONS:
+        if guard := _guard_of(option, options.get(option)):
+            if not guard.name and not default:
+                raise ValueError(f'{option} requires a name, because {why_no_default}; write onced.Guard("{guard.label}", '
+                                 'name="..."), with a name such as "payment" for this kind of operation')
+            guards[option] = guard if guard.name else replace(guard, name=default)
+    if len(set(guards.values())) > len({guard.name for guard in guards.values()}):
+        raise ValueError(f"once_per and one_at_a_time both have the name {guards['once_per'].name!r}, but they differ; "
+                         "give one of them another name")
+    return guards
+
+
+def _label_text(value: Any) -> str:
+    """Returns the text of a label's value. Raises ValueError with the end of a sentence that says why it has none."""
+    if value is None or isinstance(value, str) and not value:
+        raise ValueError("missing")
+    try:
+        text = _text_of_id(value)
+    except OncedError as error:
+        raise ValueError(error.detail.removeprefix("the key is ")) from None
+    if not _is_line(text, _MAX_LABEL_VALUE):
+        raise ValueError(f"longer than {_MAX_LABEL_VALUE} bytes, or has a control character")
+    return text
+
+
+def _invalid_label(name: str, problem: object) -> OncedError:
+    return OncedError("invalid_request", f"nothing was started, because the value of the label {name} is {problem}")
+
+
+def _label_fields(values: Mapping[Any, Any], guards: Mapping[str, Guard], log: logging.Logger) -> dict[str, Any]:
+    """Returns the fields of a reserve. A guard requires its label. Any other one is left out if it cannot be stored,
+    because it must not fail a payment."""
+    labels: dict[str, str] = {}
+    for guard in guards.values():
+        try:
+            labels[guard.label] = _label_text(values.get(guard.label))
+        except ValueError as problem:
+            raise _invalid_label(guard.label, problem) from None
+    for name, value in values.items():
+        if name in labels or value is None:
+            continue
+        if not _is_label_name(name):
+            log.warning("the label %.80r is left out; expected %s", name, _LABEL_NAME_RULE)
+        elif len(labels) == _MAX_LABELS:
+            log.warning("the label %s is left out, because an operation can have only %d", name, _MAX_LABELS)
+        else:
+            try:
+                labels[name] = _label_text(value)
+            except ValueError as problem:
+                log.info("the label %s is left out, because its value is %s", name, problem)
+    return {"labels": labels, **{option: asdict(guard) for option, guard in guards.items()}} if labels else {}
+
+
+def _with_label_fields(options: dict[str, Any], log: logging.Logger) -> dict[str, Any]:
+    """Returns the options of once or reserve, with the labels and guards as the API expects them."""
+    if options.keys().isdisjoint(("labels", *_GUARD_OPTIONS)):
+        return options
+    values = {} if options.get("labels") is None else options["labels"]
+    if not isinstance(values, Mapping):
+        raise ValueError(f'labels is {values!r:.80}; expected a dictionary, such as {{"order": order.id}}')
+    for name in values:
+        if not _is_label_name(name):
+            raise ValueError(f"the name of the label is {name!r:.80}; expected {_LABEL_NAME_RULE}")
+    if len(values) > _MAX_LABELS:
+        raise ValueError(f"the operation has {len(values)} labels; the maximum is {_MAX_LABELS}")
+    guards = _named_guards(options, options.get("route"), "the call has no route")
+    others = {name: value for name, value in options.items() if name not in ("labels", *_GUARD_OPTIONS)}
+    return {**others, **_label_fields(values, guards, log)}
+
+
+def _guards_in(fields: Mapping[str, Any]) -> dict[str, Any]:
+    """Returns the guards among the fields of a reserve or a record."""
+    return {option: fields[option] for option in _GUARD_OPTIONS if option in fields}
+
+
+def _explain_old_node(error: OncedError) -> OncedError:
+    """Replaces the error with which a node of an earlier release refuses labels."""
+    if error.code != "invalid_request" or '"labels" is unknown' not in error.detail:
+        return error
+    explained = OncedError("unavailable", "the nodes need an upgrade, because they do not support labels and guards "
+                           f"({error.detail})", retry_after=1)
+    explained.uncertain = error.uncertain
+    return explained
+
+
+# ----------------------------------------------------------------------------------------------------------------
+# The patterns of the requests that a middleware protects.
+
+_NAME = r"[^\W\d][\w-]*"
+_CONVERTER = "(?:int|float|str|string|slug|uuid)"
+_ONE_SEGMENT = re.compile(rf"\{{(?!\$\}})[^{{}}*:]+(?<!\.\.\.)\}}|\{{{_NAME}:{_CONVERTER}\}}|:[^\W\d]\w*"
+                          rf"|<(?:{_CONVERTER}:)?{_NAME}>|\[{_NAME}\]")
+_REST = re.compile(rf"\*(?:{_NAME})?|\{{{_NAME}(?:\.\.\.|:path)\}}|<path:{_NAME}>|\[\.\.\.{_NAME}\]")
+_NOT_LITERAL = re.compile(r"[{}*<>?#;\\\s^]|^[:(\[]|.[-._(=@,]:[A-Za-z_]|\[[^\]]*[^\]\d]|\(.*\|.*\)|\.\+|.\$$"
+                          r"|^\$(?!(?:all|batch|count|each|entity|links|metadata|query|ref|value)$)[A-Za-z_]\w*$")
+_COMMON_METHODS = "POST", "PUT", "PATCH", "DELETE", "GET"
+
+
+class _Route:
+    """An element of protect, such as "POST /accounts/{id}/*". The syntax is that of the gateway."""
+
+    labeler: _Labeler | None = None  # if its operations have labels
+
+    def __init__(self, text: str) -> None:
+        method, _, path = text.rpartition(" ")
+        self.text, self.path, self.methods = text, path, {method} if method else {"POST", "PATCH"}
+        parts = path[1:].split("/") if path != "/" else []
+        self.parts = parts
+        self.rest = bool(parts and _REST.fullmatch(parts[-1]))
+        try:
+            if path[:1] != "/" or not re.fullmatch("([A-Za-z]+(-[A-Za-z]+)*)?", method):
+                raise ValueError('expected one method and a path, such as "POST /orders/{id}/pay"')
+            if method:
+                _check_method(method)
+            self.segments = [_literal(part) for part in (parts[:-1] if self.rest else parts)]
+        except ValueError as error:
+            raise ValueError(f"cannot protect {text!r}; {error}") from None
+
+    def matches(self, path: tuple) -> bool:
+        if len(path) < len(self.segments) or len(path) > len(self.segments) and not self.rest:
+            return False
+        return all(literal in (None, part) for literal, part in zip(self.segments, path))
+
+    def is_guarded(self) -> bool:
+        return bool(self.labeler and self.labeler.guards)
+
+    def covers(self, other: _Route) -> bool:
+        """Reports whether the route matches all paths of another one, for one of its methods."""
+        return bool(self.methods & other.methods) and (self.rest or not other.rest) and self.matches(other.segments)
+
+    def placeholders(self) -> dict[str, tuple[int, str]]:
+        """Returns the position and the converter of each placeholder for one segment, by its name."""
+        found = {}
+        for index, (part, literal) in enumerate(zip(self.parts, self.segments)):
+            if literal is None:
+                words = part.strip("{}<>[]:").split(":")
+                name, *converter = reversed(words) if part.startswith("<") else words
+                found[name] = index, "".join(converter)
+        return found
+
+    def parameters(self, paths: tuple) -> dict[str, Any]:
+        """Returns the values of the placeholders in the first of the paths that matches."""
+        parts = [part for part in next(path for path in paths if self.matches(_segments(path))).split("/") if part]
+        return {name: _convert(parts[index], converter) for name, (index, converter) in self.placeholders().items()}
+
+    def template(self) -> str:
+        """Returns the text with {name} for each placeholder, whatever its syntax. Guards store it, so it must not change."""
+        names = {index: f"{{{name}}}" for name, (index, _) in self.placeholders().items()}
+        path = "/".join(names.get(index, part) for index, part in enumerate(self.parts))
+        return f"{self.text.removesuffix(self.path)}/{path}"
+
+    def can_be_several(self, labels: set[str]) -> bool:
+        """Reports whether the pattern is likely to match several routes of the application, as /orders/{order}/* and
+        /orders/{order}/{action} do. A final placeholder that is one of the labels does not name an action."""
+        last = {name for name, (index, _) in self.placeholders().items() if index == len(self.parts) - 1}
+        return self.rest or self.segments[-2:] == [None, None] and last.isdisjoint(labels)
+
+
+def _convert(text: str, converter: str) -> Any:
+    """Returns the value of a segment, so that all spellings of a number or a UUID are equal. It is None if it is invalid."""
+    try:
+        return {"int": int, "float": float, "uuid": UUID}.get(converter, str)(text)
+    except ValueError:
+        return None
+
+
+def _check_method(method: str) -> None:
+    """Refuses a method that has no effect, or is probably a typing error. No other registered method is within two
+    edits of a common one."""
+    upper = method.upper()
+    nearest = min(_COMMON_METHODS, key=lambda common: _edit_distance(upper, common))
+    meant = nearest if _edit_distance(upper, nearest) <= 2 else upper
+    if upper in ("ALL", "ANY"):
+        raise ValueError(f"no request has the method {method}; write one element for each method")
+    if meant != method:
+        raise ValueError(f"no request has the method {method}; did you mean {meant}?")
+    if method in ("GET", "HEAD", "OPTIONS", "TRACE", "CONNECT"):
+        raise ValueError("expected a method with an effect, such as POST")
+
+
+def _edit_distance(a: str, b: str) -> int:
+    """Returns how many characters must be inserted, removed, or replaced to turn a into b."""
+    row = list(range(len(b) + 1))
+    for i, letter in enumerate(a, 1):
+        above, row = row, [i]
+        for j, other in enumerate(b):
+            row.append(min(above[j] + (letter != other), above[j + 1] + 1, row[j] + 1))
+    return row[-1]
+
+
+def _literal(part: str) -> str | None:
+    """Returns the text that a segment of a pattern matches, or None if it matches any one segment."""
+    if not part:
+        raise ValueError("leave out double slashes, and a final slash, which is optional in requests")
+    if _REST.fullmatch(part):
+        raise ValueError(f"{part} matches the rest of the path, so it must be last; write {{name}} for one segment")
+    if _ONE_SEGMENT.fullmatch(part):
+        return None
+    if _NOT_LITERAL.search(part):
+        raise ValueError(f"{part} looks like a placeholder or a regular expression; write {{name}} for a whole "
+                         f"segment, a final * for the rest of the path, or {quote(unquote(part), safe='')} for this "
+                         "literal text")
+    return unquote(part).lower()
+
+
+def _segments(path) -> tuple:
+    return tuple(part for part in path.lower().split("/") if part)
+
+
+# ----------------------------------------------------------------------------------------------------------------
+# Requests, as the functions of a service receive them.
+
+
+@dataclass
+class Request:
+    """A request, as the account, key, and labels functions of a middleware receive it."""
+
+    context: dict  # the ASGI scope or WSGI environ, for example with the user that other middleware has set
+    headers: list  # of (name, value), with names in lower case
+    method: str
+    root: str  # the part of the path before the application, such as "/api"; often ""
+    path: str  # the rest of the path, decoded
+    raw_path: str  # the whole path as the client sent it, or "" if the server does not say it
+    query: str
+    body: bytes = b""
+    repeated: tuple = ()  # headers that the server has passed a second time
+    key: str = ""  # the key from the key function, once it is known
+    route: _Route | None = None  # the element of protect that matches
+    paths: tuple = ()  # the readings of the path
+    is_ambiguous: bool = False  # Its methods lead to routes with different guards.
+    passes_mark: bool = False  # It comes through a gateway or an outer middleware that can have a guard.
+    label_fields: dict | None = None  # of its reserve, once they are known
+
+    @property
+    def path_params(self) -> dict[str, Any]:
+        """The placeholders of the element of protect that matches, such as {"order": "A-7"} for /orders/{order}/pay."""
+        return self.route.parameters(self.paths) if self.route else {}
+
+    def header(self, name: str) -> str | None:
+        """Returns the value of a header, or None. Several lines are joined with a comma."""
+        return ", ".join(_values(self.headers, name.lower())) or None
+
+    def json(self) -> Any:
+        """Returns the body, parsed as JSON. If it is malformed, the client gets a 400."""
+        try:
+            return json.loads(self._decoded())
+        except (ValueError, RecursionError) as error:
+            raise _unreadable_body() from error
+
+    def form(self) -> dict[str, Any]:
+        """Returns the text fields of a URL-encoded or multipart form. A repeated field is a list. Other bodies have no
+        fields. If the form is malformed, the client gets a 400."""
+        types = _values(self.headers, "content-type")
+        if not _form_type(types) or not self.body:
+            return {}
+        fields = _form_fields(types, self._decoded())
+        if fields is None:
+            raise _unreadable_body()
+        values: dict[str, list[str]] = {}
+        for field in fields:
+            if not _PART_FILE.search(field.head[:_MAX_PART_HEAD]):
+                sent = field.content if _form_type(types) == "multipart" else _unescape(field.content.partition(b"=")[2])
+                values.setdefault(field.name.decode(errors="replace"), []).append(sent.decode(errors="replace"))
+        return {name: texts if len(texts) > 1 else texts[0] for name, texts in values.items()}
+
+    def _decoded(self) -> bytes:
+        try:
+            return self.body if self.header("Content-Encoding") in (None, "identity") else _decompress(self.body)
+        except ValueError as error:
+            raise _unreadable_body() from error
+
+
+# ----------------------------------------------------------------------------------------------------------------
+# Marks in stored responses, which tell guards whether an operation has had an effect, whatever its status.
+
+_MARK = "Onced-Outcome"
+
+
+def _marks(headers: Sequence[Sequence[str]]) -> list[list[str]]:
+    """Returns the line that marks the headers of a handler or of a stored response, if they have one."""
+    values = [line[1] for line in headers if line[0].lower() == "onced-outcome"]
+    return [[_MARK, "declined" if values == ["declined"] else "executed"]] if values else []
+
+
+def _only_mark(response: dict[str, Any]) -> dict[str, Any]:
+    """Returns what must remain of a response that is too large. Without its mark, a 4xx would count as a decline."""
+    return {"status": response["status"], "headers": _marks(response["headers"]), "body_omitted": True}
+
+
+def _declines(response: dict[str, Any]) -> bool:
+    """Reports whether a stored response says that its attempt had no effect."""
+    marks = _marks(response["headers"])
+    return marks[0][1] == "declined" if marks else 400 <= response["status"] < 500 and response["status"] != 408
+
+
+def _passed_marks(request: Request, status: int, headers: Sequence[Sequence[str]]) -> list[tuple[str, str]]:
+    """Returns the mark that a gateway or an outer middleware must see, because its guard would misjudge the status."""
+    values = _values(headers, "onced-outcome") if request.passes_mark else []
+    return [(_MARK, values[0])] if values == ["declined"] or values == ["executed"] and 400 <= status < 500 else []
+
+
+def _check_declined(declined: Any) -> None:
+    if declined is not None and (not callable(declined) or inspect.iscoroutinefunction(declined)):
+        raise ValueError(f"declined is {declined!r}; expected a synchronous function of the result")
+
+
+def _mark_if_declined(response: dict[str, Any], result: Any, declined: Callable[[Any], Any] | None,
+                      log: logging.Logger) -> dict[str, Any]:
+    """Returns the response that stores a result, with a mark if the function says that the result is a decline."""
+    if declined is None:
+        return response
+    try:
+        verdict = declined(result)
+        if inspect.isawaitable(verdict) or inspect.isgenerator(verdict):  # These are always true.
+            raise TypeError(f"declined returned a {type(verdict).__name__}; expected True or False")
+        return {**response, "headers": [*response["headers"], [_MARK, "declined"]]} if verdict else response
+    except Exception:
+        log.exception("the function declined failed, so the result is stored as a success")
+        return response
+
+
+# ----------------------------------------------------------------------------------------------------------------
 # Results of once.
 #
 # A result is stored as plain JSON, which every client can read. If it has other types, the header Onced-Types has their
@@ -1698,10 +2098,13 @@ class _Finder:
     callbacks: _Callbacks | None = None  # Without this, the function runs in the thread of its caller.
 
     def __init__(self, client: Client, function: Callable[[Question], Any],
-                 encode: Callable[[Any], dict[str, Any]] | None = None) -> None:
+                 encode: Callable[[Any], dict[str, Any]] | None = None,
+                 declined: Callable[[Any], Any] | None = None) -> None:
+        _check_declined(declined)
         if not callable(function):
             raise ValueError(f"lookup is {function!r}; expected a function of a Question")
         self.client, self.function, self.encode = client, function, encode or _encode_result
+        self.declined = declined
 
     def describe(self, account: str | None, by_account: bool) -> dict[str, Any]:
         """Returns the field "lookup" of a reserve."""
@@ -1724,7 +2127,7 @@ class _Finder:
                 self.client.log.error("the answer of a lookup could not be stored: %s", error)
                 response = answer.get("response")
                 if response and error.code == "response_too_large" and not response.get("body_omitted"):
-                    answer["response"] = _encode_response(response["status"], [], None)
+                    answer["response"] = _only_mark(response)
                 elif response and error.code == "invalid_request":
                     answer = {"outcome": "unknown", "reason": "the cluster rejected the response of the lookup"}
                 else:
@@ -1752,7 +2155,8 @@ class _Finder:
             if _is_empty(found):
                 raise TypeError(f"the lookup returned {found!r}; return the result of the operation, or "
                                 "onced.NOT_FOUND if it has not happened")
-            return {"outcome": "executed", "response": self.encode(found)}
+            response = _mark_if_declined(self.encode(found), found, self.declined, self.client.log)
+            return {"outcome": "executed", "response": response}
         except (Exception, asyncio.CancelledError) as error:
             self.client.log.exception("a lookup failed, so the outcome of its operation stays unknown")
             return {"outcome": "unknown", "reason": f"the lookup failed: {type(error).__name__}"}
@@ -1772,7 +2176,7 @@ class _FoundResponses:
         status, lines, body = found["status"], found.get("headers") or (), found.get("body")
         headers = [(name, str(value)) for name, value in (lines.items() if hasattr(lines, "items") else lines)]
         if (not isinstance(status, int) or not 200 <= status < 500 or status in _NO_RESULTS or status == 404
-                or _values(headers, "onced-outcome") not in ([], ["executed"])):
+                or _values(headers, "onced-outcome") not in ([], ["executed"], ["declined"])):
             raise ValueError(f"the lookup returned a response with status {status!r} that is not a result; return the "
                              "response of the operation, or onced.NOT_FOUND if it has not happened")
         if "body" in found and not isinstance(body, (str, bytes, bytearray)) and _is_empty(body):
@@ -1787,7 +2191,8 @@ class _FoundResponses:
         if data and not _values(headers, "content-type"):
             headers.append(("content-type", kind))
         replayed = [line for line in _end_to_end(headers) if line[0].lower() not in self.not_replayed]
-        return _encode_response(int(status), replayed, data if len(data) <= self.limit else None)
+        # A question does not say whether its record has a guard, so the mark is always kept.
+        return _encode_response(int(status), replayed + _marks(headers), data if len(data) <= self.limit else None)
 
 
 def _is_empty(found: Any) -> bool:
@@ -1889,6 +2294,9 @@ class Operation:
 
     stopped: OncedError | None = None  # what the client gets instead of the response, because a step has failed
     outlasts_timeout = False  # The lease is still renewed after the timeout.
+    has_steps = False  # It has effects only in steps.
+    declined: Callable[[Any], Any] | None = None  # says whether the result of its function is a decline
+    would_refuse: str | None = None  # the code of the refusal that its reserve has ignored
 
     def __init__(self, client, key, scope, account, timeout, options, corrected="", tagged=""):
         self.key, self.token, self.attempt, self.lost = key, 0, 0, False
@@ -1914,18 +2322,23 @@ class Operation:
         return Signal(self.deadline)
 
     def step(self, name: str, function: Callable[[Step], Any], *, lookup: Callable[[Question], Any] | None = None,
-             on_lapse: str = "hold", timeout: float | str | None = None) -> Any:
+             on_lapse: str = "hold", timeout: float | str | None = None,
+             declined: Callable[[Any], Any] | None = None) -> Any:
         """Calls function with a Step, and returns its result. If an earlier attempt of the operation has finished the
         step with this name, it returns the stored result instead. The types of a result are those of Client.once.
 
         If nothing happened, the function raises NotExecuted. After any other exception, the step may have happened, and
         the operation stops. A retry then asks lookup, which requires the timeout of the step or of the operation. With
         on_lapse="retry", the operation does not stop, and a retry runs the step again.
+
+        declined says whether a result of function or lookup had no effect. A guard lets another key run after an
+        operation only if all of its steps were declined or not executed.
         """
         raise RuntimeError(f"the operation cannot have the step {name!r}; pass steps=True to the middleware or to once")
 
     def astep(self, name: str, function: Callable[[Step], Any], *, lookup: Callable[[Question], Any] | None = None,
-              on_lapse: str = "hold", timeout: float | str | None = None) -> Coroutine[Any, Any, Any]:
+              on_lapse: str = "hold", timeout: float | str | None = None,
+              declined: Callable[[Any], Any] | None = None) -> Coroutine[Any, Any, Any]:
         """Is like step for asyncio. It awaits the result of function, and cancels it after the timeout."""
         return self.step(name, function)
 
@@ -1948,6 +2361,7 @@ class Operation:
         if not self.token and not self.client._in_memory:
             _shared(_Renewals).add(self, self.lease / 3)
         self.token, self.attempt = reserved["token"], reserved["attempt"]
+        self.would_refuse = reserved.get("would_refuse")
         self.step_seed = reserved["step_seed"] if self.options.get("steps") else ""
         self.renewed, self.lease_ends = sent, _parse_time(reserved["lease_expires_at"])
         return None
@@ -2006,6 +2420,9 @@ class Operation:
     def follows_another(self) -> bool:
         """Reports whether an earlier attempt may have happened."""
         return self.attempt > 1 and self.options.get("on_lapse") == "retry"
+
+    def has_once_per(self) -> bool:
+        return "once_per" in self.options
 
     def can_change(self) -> bool:
         """Reports whether a retry can get past an unknown outcome without an operator."""
@@ -2080,7 +2497,7 @@ class Operation:
                     if self.response.get("body_omitted"):
                         self.end("unknown", reason="the cluster rejected the response")
                     else:
-                        self.response = {"status": self.response["status"], "headers": [], "body_omitted": True}
+                        self.response = _only_mark(self.response)
         if self.response:
             for digest in self.fingerprints:
                 self.store_redirect(digest)
@@ -2098,6 +2515,8 @@ class Operation:
     def reserve_again(self) -> bool:
         """Reserves the key again, because the reservation was lost before the response was stored. Returns True if
         another attempt has the key, so that there is nothing left to do."""
+        if _guards_in(self.options):  # The operation has run, so a guard must know it, and can no longer refuse it.
+            self.options["observe_guards"] = True
         try:
             self.other = self.reserve()
             return self.other is not None
@@ -2150,6 +2569,42 @@ def _abandon(operation):
 
 
 # ----------------------------------------------------------------------------------------------------------------
+# Refusals of a guard inside another operation.
+#
+# A call of once that a guard refuses has no effect, but the handler around it can have had one before. Its key is released
+# only if it has promised otherwise: with steps, with a 4xx response under once_per, or explicitly.
+
+
+def _outcome_after_refusal(operation: Operation, status: int) -> tuple[str, str] | None:
+    """Returns the outcome and the reason if a response passes on the refusal of the handler's last call of once. If it
+    were stored, it would repeat the advice to wait for good."""
+    refusal = operation.watch.refusal
+    if not refusal or status < 400 or status < 500 and refusal.retry != "same_key":
+        return None
+    is_decline = status < 500 and status != 408 and not any(foreign for _, _, foreign, _ in operation.watch.errors)
+    if operation.has_steps or is_decline and operation.has_once_per():
+        return "not-executed", ""
+    if status in (409, 423) or any(name == type(refusal).__name__ for name, *_ in operation.watch.errors):
+        return "unknown", (f"the handler responded with status {status} after {refusal.code}; if nothing happens before "
+                           "that call of once, set the header Onced-Outcome: not-executed")
+    return None
+
+
+def _own_error(operation: Operation, error: BaseException) -> BaseException:
+    """Returns what once raises after its function has raised an error. Its caller would take an inner refusal for its
+    own, which says that nothing has run."""
+    if not isinstance(error, OncedError) or not _is_guard_refusal(error):
+        return error
+    if operation.has_steps and not operation.follows_another() and not operation.stopped:
+        return error
+    own = OncedError("outcome_unknown", f"the operation was interrupted by {error.code}, and may have had an effect "
+                     "before; if it cannot, catch that error, and raise NotExecuted",
+                     retry=error.retry if operation.can_change() else "stop")
+    own.__cause__ = error
+    return own
+
+
+# ----------------------------------------------------------------------------------------------------------------
 # Runs the function of once, or of a step, after its key is reserved.
 
 
@@ -2158,16 +2613,25 @@ def _check_function(what: str, function: Any) -> None:
         raise TypeError(f"{what} requires a function that does its work when it is called, not {function!r}")
 
 
+def _result_of(operation: Operation, returned: Any) -> tuple[dict[str, Any], Any]:
+    """Is like _store_result. The function declined sees the result before it is converted, as with a lookup."""
+    response, result = _store_result(returned, operation.client.log)
+    return _mark_if_declined(response, returned, operation.declined, operation.client.log), result
+
+
 def _run(operation: Operation | dict[str, Any], function: Callable[..., Any]) -> Any:
     """Returns the result of a replay, or runs the function of an operation and records its outcome."""
     if not isinstance(operation, Operation):
         return _stored_result(operation)
     try:
-        result = _store_result(function(*operation.start()), operation.client.log)
+        result = _result_of(operation, function(*operation.start()))
     except BaseException as error:
-        operation.fail(error)
-        operation.raise_if_stopped(error)
-        raise
+        own = _own_error(operation, error)
+        operation.fail(own)
+        operation.raise_if_stopped(own)
+        if own is error:
+            raise
+        raise own from error
     return operation.succeed(*result)
 
 
@@ -2179,13 +2643,16 @@ async def _run_async(operation: Operation | dict[str, Any], function: Callable[.
         work, limit = function(*operation.start()), operation.signal.remaining()
         if limit is not None and inspect.isawaitable(work):
             work = asyncio.wait_for(_awaited(work), max(limit, 0.001))
-        result = _store_result(await _awaited(work), operation.client.log)
+        result = _result_of(operation, await _awaited(work))
         if operation.options.get("steps"):
             await asyncio.sleep(0)  # The function can have created tasks for steps, which must start before its end.
     except BaseException as error:
-        await _in_thread(operation.fail, error)
-        operation.raise_if_stopped(error)
-        raise
+        own = _own_error(operation, error)
+        await _in_thread(operation.fail, own)
+        operation.raise_if_stopped(own)
+        if own is error:
+            raise
+        raise own from error
     return await _in_thread(operation.succeed, *result)
 
 
@@ -2275,8 +2742,9 @@ class _Poller(_Finder):
     """A lookup with a name. It fetches the questions for that name from the cluster."""
 
     def __init__(self, client: Client, name: str, scope: str, function: Callable[[Question], Any],
-                 encode: Callable[[Any], dict[str, Any]] | None = None) -> None:
-        super().__init__(client, function, encode)
+                 encode: Callable[[Any], dict[str, Any]] | None = None,
+                 declined: Callable[[Any], Any] | None = None) -> None:
+        super().__init__(client, function, encode, declined)
         _check_name("the name of the lookup", name)
         self.name, self.scope, self.loop = name, scope, _running_loop()
         self.callbacks = None if client._in_memory else _Callbacks()
@@ -2435,7 +2903,7 @@ class _SettlingOperation(Operation):
     def __init__(self, policy: _Policy, client: Client, key: str, scope: str, account: str | None,
                  options: dict[str, Any], corrected: str = "", tagged: str = "") -> None:
         super().__init__(client, key, scope, account, policy.timeout, options, corrected, tagged)
-        self.policy, self.loop = policy, _loop.get()
+        self.policy, self.loop, self.declined = policy, _loop.get(), policy.declined
         # While this process knows that the operation is running, a lookup must not conclude that it never happened.
         self.outlasts_timeout = not policy.for_requests or policy.lookup is not None
         if policy.timeout and (self.outlasts_timeout or policy.steps):
@@ -2577,6 +3045,8 @@ def _step_key(seed: str, name: str) -> str:
 class _OperationWithSteps(_SettlingOperation):
     """An operation that has effects only in its steps."""
 
+    has_steps = True
+
     def __init__(self, *arguments: Any) -> None:
         super().__init__(*arguments)
         self.options.pop("on_lapse", None)
@@ -2593,23 +3063,25 @@ class _OperationWithSteps(_SettlingOperation):
         self.noticed = False  # on_unknown knows of a step, so it need not learn of the operation.
 
     def step(self, name: str, function: Callable[[Step], Any], *, lookup: Callable[[Question], Any] | None = None,
-             on_lapse: str = "hold", timeout: float | str | None = None) -> Any:
+             on_lapse: str = "hold", timeout: float | str | None = None,
+             declined: Callable[[Any], Any] | None = None) -> Any:
         with self.taking(name):
             with self.stopping_on_error(name):
                 if inspect.iscoroutinefunction(function):
                     raise TypeError("step cannot run an asynchronous function; use astep")
                 _refuse_transaction(name, _atomic_database())
-                step = self.begin_step(name, function, lookup, on_lapse, timeout)
+                step = self.begin_step(name, function, lookup, on_lapse, timeout, declined)
             return _run(step, function)
 
     def astep(self, name: str, function: Callable[[Step], Any], *, lookup: Callable[[Question], Any] | None = None,
-              on_lapse: str = "hold", timeout: float | str | None = None) -> Coroutine[Any, Any, Any]:
+              on_lapse: str = "hold", timeout: float | str | None = None,
+              declined: Callable[[Any], Any] | None = None) -> Coroutine[Any, Any, Any]:
         async def take() -> Any:
             _loop.set(_running_loop())
             with self.taking(name, awaited=True):
                 with self.stopping_on_error(name):
                     _refuse_transaction(name, await _atomic_database_async())
-                    step = await _in_thread(self.begin_step, name, function, lookup, on_lapse, timeout,
+                    step = await _in_thread(self.begin_step, name, function, lookup, on_lapse, timeout, declined,
                                             if_canceled=_abandon)
                 return await _run_async(step, function)
 
@@ -2649,11 +3121,12 @@ class _OperationWithSteps(_SettlingOperation):
             raise
 
     def begin_step(self, name: str, function: Callable[[Step], Any], lookup: Callable[[Question], Any] | None,
-                   on_lapse: str, timeout: float | str | None) -> Operation | dict[str, Any]:
+                   on_lapse: str, timeout: float | str | None,
+                   declined: Callable[[Any], Any] | None) -> Operation | dict[str, Any]:
         """Returns the step if it must run now, else its replay."""
         _check_name("the name of the step", name)
         _check_function("a step", function)
-        policy = self.policy.of_step(self.client, lookup, on_lapse, timeout)
+        policy = self.policy.of_step(self.client, lookup, on_lapse, timeout, declined)
         with self.changed:
             if name in self.names:
                 raise ValueError(f"the operation already has a step named {name!r}; give each step its own name")
@@ -2712,6 +3185,10 @@ class _OperationWithSteps(_SettlingOperation):
         if self.stopped:
             outcome, response, reason = "unknown", None, self.stop_reason
         super().end(outcome, response, reason)
+
+    def fail(self, error: BaseException) -> None:
+        """A guard that refuses a call of once leaves nothing unknown, because all effects are in steps."""
+        super().fail(NotExecuted(str(error)) if _is_guard_refusal(error) else error)
 
     def give_up(self, error: OncedError) -> bool:
         if error.code not in (*LOST, "request_in_progress"):
@@ -2802,10 +3279,11 @@ class _Policy:
     steps: bool = False
     on_unknown: Callable[[UnknownOutcome], Any] | None = None
     for_requests: bool = False  # It belongs to a middleware.
+    declined: Callable[[Any], Any] | None = None
 
     def is_plain(self) -> bool:
         """Reports whether Operation itself has all that the policy needs."""
-        return not (self.lookup or self.steps or self.on_unknown or self.timeout and not self.for_requests)
+        return not (self.lookup or self.steps or self.on_unknown or self.declined or self.timeout and not self.for_requests)
 
     def operation(self, client: Client, key: str, scope: str, account: str | None, options: dict[str, Any],
                   corrected: str = "", tagged: str = "") -> Operation:
@@ -2815,18 +3293,21 @@ class _Policy:
         return kind(self, client, key, scope, account, options, corrected, tagged)
 
     def of_step(self, client: Client, lookup: Callable[[Question], Any] | None, on_lapse: str,
-                timeout: float | str | None) -> _Policy:
+                timeout: float | str | None, declined: Callable[[Any], Any] | None) -> _Policy:
         if on_lapse not in ("hold", "retry"):
             raise ValueError(f'on_lapse is {on_lapse!r}; expected "hold" or "retry"')
         limit = self.timeout if timeout is None else _seconds("timeout", timeout)
         _check_options(limit, lookup, False, on_lapse, None)
-        return _Policy(limit, None if lookup is None else _Finder(client, lookup), by_account=True)
+        _check_declined(declined)
+        finder = None if lookup is None else _Finder(client, lookup, declined=declined)
+        return _Policy(limit, finder, by_account=True, declined=declined)
 
 
 def _once_policy(client: Client, scope: str, options: dict[str, Any]) -> _Policy:
     """Removes the options of once that are not those of reserve, and returns them."""
-    timeout, lookup, by_account, steps, on_unknown = (
-        options.pop(name, None) for name in ("timeout", "lookup", "lookup_by_account", "steps", "on_unknown"))
+    timeout, lookup, by_account, steps, on_unknown, declined = (
+        options.pop(name, None) for name in ("timeout", "lookup", "lookup_by_account", "steps", "on_unknown", "declined"))
+    _check_declined(declined)
     _check_options(timeout, lookup, steps, options.get("on_lapse"), on_unknown)
     finder: _Finder | None = None
     if isinstance(lookup, Lookup):
@@ -2836,10 +3317,14 @@ def _once_policy(client: Client, scope: str, options: dict[str, Any]) -> _Policy
                              "the same scope to both")
         if not client._shares_cluster(poller.client) or client.token != poller.client.token:
             raise ValueError(f"the lookup {poller.name!r} belongs to another client; register it with this one")
+        if declined and not poller.declined:
+            raise ValueError(f"the lookup {poller.name!r} runs in the background, where it would take a decline for a "
+                             "success; pass declined to the method lookup too")
+        declined = declined or poller.declined
         poller.start()
     elif lookup is not None:
-        finder = _Finder(client, lookup)
-    return _Policy(timeout, finder, bool(by_account), bool(steps), on_unknown or client._on_unknown)
+        finder = _Finder(client, lookup, declined=declined)
+    return _Policy(timeout, finder, bool(by_account), bool(steps), on_unknown or client._on_unknown, declined=declined)
 
 
 def _middleware_policy(client: Client, scope: str, responses: _FoundResponses, *, observes: bool, on_lapse: str,
@@ -2937,17 +3422,25 @@ class Client:
         lookup_by_account: says that the lookup never finds the operation of another account.
         steps: passes the Operation to the function, which has effects only in Operation.step or Operation.astep.
         on_unknown: a function that receives an UnknownOutcome.
+        labels: a dictionary that says what the operation is about, such as {"order": order.id}. Operators search for it.
+        once_per: a Guard with a name. It refuses the call while another key with the same value of its label is running,
+            is unknown, or may have succeeded. The code of the error starts with guard_, and the key stays unused.
+        one_at_a_time: is like once_per, but refuses only while another key is running or unknown. wait applies to both.
+        declined: a function that says whether a result of function or lookup had no effect, such as a declined card. The
+            result is still replayed, but once_per lets another key run.
         """
         if inspect.iscoroutinefunction(function):
             raise TypeError("Client.once cannot run an asynchronous function; use AsyncClient")
         return _run(self._begin(key, function, request, scope, account, wait, options), function)
 
-    def lookup(self, name: str, function: Callable[[Question], Any], *, scope: str = "") -> Lookup:
+    def lookup(self, name: str, function: Callable[[Question], Any], *, scope: str = "",
+               declined: Callable[[Any], Any] | None = None) -> Lookup:
         """Returns a lookup for once that also runs in the background, until it is closed. Call it when the process starts.
 
-        All instances of the service share the name, and nothing else in the cluster may use it.
+        All instances of the service share the name, and nothing else in the cluster may use it. declined is that of
+        once, and is also the default for the calls that use this lookup.
         """
-        return Lookup(_Poller(self, name, scope or "", function))
+        return Lookup(_Poller(self, name, scope or "", function, declined=declined))
 
     def reserve(self, key, fingerprint="", *, lease=30, wait=0, scope="", account=None, timeout=30, _tag="",
                 _limit=None, **options):
@@ -2955,7 +3448,7 @@ class Client:
         Otherwise, run it, and then call complete with the token. Section 5.3 of the specification lists the options."""
         lease = _seconds("lease", lease)
         fields = {"owner": secrets.token_hex(16) + _tag, "fingerprint": fingerprint, "lease": lease, "timeout": _limit,
-                  **options}
+                  **_with_label_fields(options, self.log)}
         sent = time.monotonic()
         target = {"scope": scope, "account": account}
         try:
@@ -2973,7 +3466,7 @@ class Client:
             error = OncedError("unavailable", "the lease may have expired before the reservation arrived")
             error.uncertain = True
         except OncedError as refused:
-            error = refused
+            error = _explain_old_node(refused)
         if error.uncertain and "owner" not in options:
             # A reservation that nobody knows about must not block the key.
             deadline = time.monotonic() + CANCEL_TIMEOUT
@@ -3017,12 +3510,18 @@ class Client:
     def _begin(self, key, function, request, scope, account, wait, options) -> Operation | dict:
         """Performs the first steps of once. Returns the operation if it must run now, else the replay."""
         _check_function("once", function)
-        wait, options = _seconds("wait", wait), _in_seconds(options)
+        wait, options = _seconds("wait", wait), _in_seconds(_with_label_fields(options, self.log))
         policy = _once_policy(self, scope, options)
         digest = fingerprint("", "", "", [("content-type", "application/json")], _to_json(request)[0].encode())
         account = None if account is None else _account_name(account)
         operation = policy.operation(self, key, scope, account, {"fingerprint": digest, **options})
-        stored = operation.reserve(wait)
+        watch = (_current.get() or operation).watch  # of the handler that makes this call, if there is one
+        watch.refusal = None
+        try:
+            stored = operation.reserve(wait)
+        except OncedError as error:
+            watch.refusal = error if _is_guard_refusal(error) else None
+            raise
         if stored:
             return stored
         operation.confirm()
@@ -3166,9 +3665,110 @@ class AsyncClient:
         operation = await _in_thread(begin, key, function, request, scope, account, wait, options, if_canceled=_abandon)
         return await _run_async(operation, function)
 
-    def lookup(self, name: str, function: Callable[[Question], Any], *, scope: str = "") -> Lookup:
+    def lookup(self, name: str, function: Callable[[Question], Any], *, scope: str = "",
+               declined: Callable[[Any], Any] | None = None) -> Lookup:
         """Is like Client.lookup, and not asynchronous. Call it in the event loop that the function needs."""
-        return self._client.lookup(name, function, scope=scope)
+        return self._client.lookup(name, function, scope=scope, declined=declined)
+
+
+# ----------------------------------------------------------------------------------------------------------------
+# The labels and guards of a middleware's routes.
+
+
+@dataclass(frozen=True)
+class Route:
+    """An element of protect with its own labels or guards. Each option that is set replaces that of the middleware.
+
+        protect=["POST /orders", onced.Route("POST /orders/{order}/pay", once_per="order")]
+
+    The label of a guard is the placeholder with its name, unless labels returns it. If the handler reads a number or a
+    UUID, write {order:int} or {order:uuid}, so that 7 and 007 are the same order.
+    """
+
+    match: str
+    labels: Callable[[Any], Any] | None = None
+    once_per: str | Guard | None = None
+    one_at_a_time: str | Guard | None = None
+
+
+class _Labeler:
+    """Determines the labels of the requests of one route."""
+
+    def __init__(self, route: _Route, scope: str, options: Mapping[str, Any], log: logging.Logger) -> None:
+        self.function, self.log = options["labels"], log
+        if self.function is not None and not callable(self.function):
+            raise ValueError(f"labels is {self.function!r}; expected a function of the request that returns a dictionary")
+        guards = [guard for option in ("once_per", "one_at_a_time") if (guard := _guard_of(option, options[option]))]
+        is_vague = route.can_be_several({guard.label for guard in guards})
+        default = None if is_vague else f"{scope} {route.template()}".lstrip()
+        self.guards = _named_guards(options, default, "the pattern can match several routes, such as a payment and its refund")
+        for option, guard in self.guards.items():
+            if not self.function and guard.label not in route.placeholders():
+                raise ValueError(f"{option} needs the label {guard.label!r}; add the placeholder {{{guard.label}}}, or set "
+                                 "labels. To guard only some routes, put onced.Route(match, ...) in protect for those")
+
+    @contextlib.contextmanager
+    def calling(self) -> Iterator[None]:
+        """Surrounds the function. Its errors stop only a request that has a guard."""
+        try:
+            yield
+        except Exception as error:
+            is_lacking = (isinstance(error, (LookupError, json.JSONDecodeError, UnicodeDecodeError))
+                          or isinstance(error, OncedError) and error.code == "idempotency_key_invalid")
+            if not is_lacking:
+                self.log.exception("the labels function failed")
+            if self.guards and is_lacking:
+                self.log.info("a request was refused, because the labels function raised %r", error)
+                names = " or ".join(dict.fromkeys(guard.label for guard in self.guards.values()))
+                raise _invalid_label(names, "missing, or the request cannot be parsed") from error
+            if self.guards:
+                raise OncedError("unavailable", "the labels could not be determined, so nothing was started",
+                                 retry_after=1) from error
+
+    def check(self, found: Any) -> Mapping[Any, Any]:
+        """Returns the labels, given the result of the function."""
+        if found is not None and not isinstance(found, Mapping):
+            raise TypeError(f"the labels function returned a {type(found).__name__}; expected a dictionary")
+        return found or {}
+
+    def fields(self, request: Request, found: Mapping[Any, Any]) -> dict[str, Any]:
+        """Returns the fields of the reserve."""
+        if request.is_ambiguous:
+            raise OncedError("invalid_request", "nothing was started, because the request names several methods that have "
+                             "different guards; send it without the header that overrides its method")
+        parameters = request.path_params
+        from_path = {guard.label: parameters.get(guard.label) for guard in self.guards.values()}
+        return _label_fields({**from_path, **found}, self.guards, self.log)
+
+
+def _routes_of(protect: Iterable[str | Route], scope: str, log: logging.Logger, **defaults: Any) -> list[_Route]:
+    """Returns the routes of a middleware. defaults has its options labels, once_per, and one_at_a_time."""
+    routes: list[_Route] = []
+    for element in protect:
+        own = vars(element) if isinstance(element, Route) else {}
+        options = {name: value if own.get(name) is None else own[name] for name, value in defaults.items()}
+        route = _Route(element.match if isinstance(element, Route) else element)
+        try:
+            if any(value is not None for value in options.values()):
+                route.labeler = _Labeler(route, scope, options, log)
+            earlier = next((other for other in routes if other.covers(route)), None) if options != defaults else None
+            if earlier:
+                raise ValueError(f"{earlier.text!r} comes first and gets its requests, so its labels and guards would have "
+                                 "no effect; move it up")
+        except ValueError as error:
+            raise ValueError(f"cannot protect {route.text!r}; {error}") from None
+        routes.append(route)
+    return routes
+
+
+def _guarded_matches(routes: list[_Route], methods: Iterable[str], paths: list[tuple[str, ...]]) -> list[_Route]:
+    """Returns the guarded routes that get a request in some reading of it, at most one for each method."""
+    found = []
+    for method in sorted(methods):
+        firsts = (next((route for route in routes if method in route.methods and route.matches(path)), None)
+                  for path in paths)
+        found += [route for route in firsts if route and route.is_guarded()][:1]
+    return list(dict.fromkeys(found))
 
 
 # ----------------------------------------------------------------------------------------------------------------
@@ -3254,10 +3854,10 @@ class _Recorder:
         if not self.omitted:
             self.body += data
 
-    def head(self) -> list:
+    def head(self, request: Request) -> list:
         """Returns the headers of a response that is streamed."""
         length = [("content-length", value) for value in _values(self.headers, "content-length")]
-        return _end_to_end(self.headers) + length + _markers(False)
+        return _end_to_end(self.headers) + length + _markers(False) + _passed_marks(request, self.status, self.headers)
 
     def outcome(self, complete=True) -> tuple:
         """Returns how the operation ended, and the reason for operators if this is unknown."""
@@ -3271,10 +3871,14 @@ class _Recorder:
         if self.has_events() and len(self.operation.watch.errors) > self.earlier_errors:
             return "unknown", f"the event stream broke off after the exception {self.operation.watch.errors[-1][0]}"
         reported, reason = _values(self.headers, "onced-outcome"), f"the handler responded with status {self.status}"
+        if reported == ["declined"]:  # It has run, and its response is the result.
+            return "executed", ""
         if reported in (["executed"], ["not-executed"]):
             return reported[0], ""
         if reported:
             return "unknown", f"{reason} and Onced-Outcome: {', '.join(reported)}"
+        if after_refusal := _outcome_after_refusal(self.operation, self.status):
+            return after_refusal
         releases = self.status in (307, 308, 401, 421, 425, 429)
         raised = self.operation.watch.doubt(self.status, releases)
         if raised:
@@ -3288,138 +3892,6 @@ def _misleads(status, outcome, follows_another) -> bool:
     """Reports whether a client would take a response for the final result, although the operation may have happened."""
     rejected = 400 <= status < 500 and outcome == "not-executed"
     return status < 500 and outcome == "unknown" or rejected and follows_another
-
-
-# ----------------------------------------------------------------------------------------------------------------
-# Requests, as the functions of a service receive them.
-
-
-@dataclass
-class Request:
-    """A request, as the account and key functions of a middleware receive it."""
-
-    context: dict  # the ASGI scope or WSGI environ, for example with the user that other middleware has set
-    headers: list  # of (name, value), with names in lower case
-    method: str
-    root: str  # the part of the path before the application, such as "/api"; often ""
-    path: str  # the rest of the path, decoded
-    raw_path: str  # the whole path as the client sent it, or "" if the server does not say it
-    query: str
-    body: bytes = b""
-    repeated: tuple = ()  # headers that the server has passed a second time
-    key: str = ""  # the key from the key function, once it is known
-
-    def header(self, name: str) -> str | None:
-        """Returns the value of a header, or None. Several lines are joined with a comma."""
-        return ", ".join(_values(self.headers, name.lower())) or None
-
-    def json(self) -> Any:
-        """Returns the body, parsed as JSON. If it is malformed, the client gets a 400."""
-        try:
-            return json.loads(self._decoded())
-        except (ValueError, RecursionError) as error:
-            raise _unreadable_body() from error
-
-    def form(self) -> dict[str, Any]:
-        """Returns the text fields of a URL-encoded or multipart form. A repeated field is a list. Other bodies have no
-        fields. If the form is malformed, the client gets a 400."""
-        types = _values(self.headers, "content-type")
-        if not _form_type(types) or not self.body:
-            return {}
-        fields = _form_fields(types, self._decoded())
-        if fields is None:
-            raise _unreadable_body()
-        values: dict[str, list[str]] = {}
-        for field in fields:
-            if not _PART_FILE.search(field.head[:_MAX_PART_HEAD]):
-                sent = field.content if _form_type(types) == "multipart" else _unescape(field.content.partition(b"=")[2])
-                values.setdefault(field.name.decode(errors="replace"), []).append(sent.decode(errors="replace"))
-        return {name: texts if len(texts) > 1 else texts[0] for name, texts in values.items()}
-
-    def _decoded(self) -> bytes:
-        try:
-            return self.body if self.header("Content-Encoding") in (None, "identity") else _decompress(self.body)
-        except ValueError as error:
-            raise _unreadable_body() from error
-
-
-# ----------------------------------------------------------------------------------------------------------------
-# The patterns of the requests that a middleware protects.
-
-_NAME = r"[^\W\d][\w-]*"
-_CONVERTER = "(?:int|float|str|string|slug|uuid)"
-_ONE_SEGMENT = re.compile(rf"\{{(?!\$\}})[^{{}}*:]+(?<!\.\.\.)\}}|\{{{_NAME}:{_CONVERTER}\}}|:[^\W\d]\w*"
-                          rf"|<(?:{_CONVERTER}:)?{_NAME}>|\[{_NAME}\]")
-_REST = re.compile(rf"\*(?:{_NAME})?|\{{{_NAME}(?:\.\.\.|:path)\}}|<path:{_NAME}>|\[\.\.\.{_NAME}\]")
-_NOT_LITERAL = re.compile(r"[{}*<>?#;\\\s^]|^[:(\[]|.[-._(=@,]:[A-Za-z_]|\[[^\]]*[^\]\d]|\(.*\|.*\)|\.\+|.\$$"
-                          r"|^\$(?!(?:all|batch|count|each|entity|links|metadata|query|ref|value)$)[A-Za-z_]\w*$")
-_COMMON_METHODS = "POST", "PUT", "PATCH", "DELETE", "GET"
-
-
-class _Route:
-    """An element of protect, such as "POST /accounts/{id}/*". The syntax is that of the gateway."""
-
-    def __init__(self, text: str) -> None:
-        method, _, path = text.rpartition(" ")
-        self.text, self.path, self.methods = text, path, {method} if method else {"POST", "PATCH"}
-        parts = path[1:].split("/") if path != "/" else []
-        self.rest = bool(parts and _REST.fullmatch(parts[-1]))
-        try:
-            if path[:1] != "/" or not re.fullmatch("([A-Za-z]+(-[A-Za-z]+)*)?", method):
-                raise ValueError('expected one method and a path, such as "POST /orders/{id}/pay"')
-            if method:
-                _check_method(method)
-            self.segments = [_literal(part) for part in (parts[:-1] if self.rest else parts)]
-        except ValueError as error:
-            raise ValueError(f"cannot protect {text!r}; {error}") from None
-
-    def matches(self, path: tuple) -> bool:
-        if len(path) < len(self.segments) or len(path) > len(self.segments) and not self.rest:
-            return False
-        return all(literal in (None, part) for literal, part in zip(self.segments, path))
-
-
-def _check_method(method: str) -> None:
-    """Refuses a method that has no effect, or is probably a typing error. No other registered method is within two
-    edits of a common one."""
-    upper = method.upper()
-    nearest = min(_COMMON_METHODS, key=lambda common: _edit_distance(upper, common))
-    meant = nearest if _edit_distance(upper, nearest) <= 2 else upper
-    if upper in ("ALL", "ANY"):
-        raise ValueError(f"no request has the method {method}; write one element for each method")
-    if meant != method:
-        raise ValueError(f"no request has the method {method}; did you mean {meant}?")
-    if method in ("GET", "HEAD", "OPTIONS", "TRACE", "CONNECT"):
-        raise ValueError("expected a method with an effect, such as POST")
-
-
-def _edit_distance(a: str, b: str) -> int:
-    """Returns how many characters must be inserted, removed, or replaced to turn a into b."""
-    row = list(range(len(b) + 1))
-    for i, letter in enumerate(a, 1):
-        above, row = row, [i]
-        for j, other in enumerate(b):
-            row.append(min(above[j] + (letter != other), above[j + 1] + 1, row[j] + 1))
-    return row[-1]
-
-
-def _literal(part: str) -> str | None:
-    """Returns the text that a segment of a pattern matches, or None if it matches any one segment."""
-    if not part:
-        raise ValueError("leave out double slashes, and a final slash, which is optional in requests")
-    if _REST.fullmatch(part):
-        raise ValueError(f"{part} matches the rest of the path, so it must be last; write {{name}} for one segment")
-    if _ONE_SEGMENT.fullmatch(part):
-        return None
-    if _NOT_LITERAL.search(part):
-        raise ValueError(f"{part} looks like a placeholder or a regular expression; write {{name}} for a whole "
-                         f"segment, a final * for the rest of the path, or {quote(unquote(part), safe='')} for this "
-                         "literal text")
-    return unquote(part).lower()
-
-
-def _segments(path) -> tuple:
-    return tuple(part for part in path.lower().split("/") if part)
 
 
 # ----------------------------------------------------------------------------------------------------------------
@@ -3460,7 +3932,7 @@ class _Observer:
 class _Observation:
     """Counts a request. If it gets the reservation, it stores the outcome."""
 
-    stopped = None  # as in Operation
+    stopped, has_steps = None, False  # as in Operation
 
     def __init__(self, middleware: _Middleware, route: _Route, request: Request) -> None:
         self.middleware, self.route, self.request = middleware, route, request
@@ -3511,6 +3983,9 @@ class _Observation:
     def count(self, result: str) -> None:
         self.observer.tally.add(self.route.text, result)
 
+    def has_once_per(self) -> bool:
+        return bool(self.operation and self.operation.has_once_per())
+
     def has_key_of(self, other: Operation) -> bool:
         return bool(self.operation and (self.operation.key, self.operation.target) == (other.key, other.target))
 
@@ -3542,7 +4017,9 @@ class _Observation:
         """Returns what would have happened to a protected request, and whether another attempt can still release the
         key. The age of a reservation does not matter, because the handler runs in any case."""
         try:
-            return "replayed" if self.operation.reserve(wait) else "first", False, None
+            if self.operation.reserve(wait):
+                return "replayed", False, None
+            return "guarded" if self.operation.would_refuse else "first", False, None
         except OncedError as error:
             running = error.code == "request_in_progress" or error.record.get("state") == "in_progress"
             return _OBSERVED_RESULTS.get(error.code, "unrecorded"), running, error
@@ -3587,7 +4064,7 @@ class _Observation:
         """Ends the operation with its response, and waits briefly, so that an immediate retry finds the outcome."""
         if self.operation and not self.ended_at:
             try:
-                self.end(*self.middleware.ending(self.recorder))
+                self.end(*self.middleware.ending(self.recorder, self.request))
             except ValueError as error:  # The server decides what to do with an invalid header.
                 self.fail(error)
             if self.operation.token:
@@ -3693,7 +4170,7 @@ _RELOAD = "Wait a moment, then reload this page. If your browser asks, let it se
 _CHECK_FIRST = "If you have sent this form before, check whether it went through before you start over."
 _CONTACT = "Do not fill out a new form until you have checked your account or contacted us."
 
-# (code or advice, title, what has happened, next step). The first match applies, and the last row matches all.
+# (code, advice, or both, title, what has happened, next step). The first match applies, and the last row matches all.
 _PAGE_TEXTS = [
     ("idempotency_conflict", "This form was already sent",
      "It was first sent with different details, and that request may have gone through. Your changes were not applied.",
@@ -3702,6 +4179,14 @@ _PAGE_TEXTS = [
      "That request may have gone through, but its result is no longer available.", _CONTACT),
     ("response_not_kept", "This form was already sent",
      "Your request was processed, but we cannot show its result again.", _CONTACT),
+    ("guard_already_done", "This has already been done",
+     "An earlier request for the same thing was processed, so we did not process it again.", _CONTACT),
+    ("guard_in_progress same_key", "We are still working on an earlier request",
+     "It is for the same thing, so this one has to wait.", _RELOAD),
+    ("guard_outcome_unknown same_key", "We could not confirm an earlier request yet",
+     "It was for the same thing, and may have gone through.", _RELOAD),
+    ("guard_outcome_unknown", "We could not confirm an earlier request",
+     "It was for the same thing, and may have gone through.", _CONTACT),
     ("stop", "We could not confirm your request", "It may have gone through.", _CONTACT),
     ("outcome_unknown", "We could not confirm your request yet", "It may have gone through.", _RELOAD),
     ("request_in_progress", "We are still working on your request", "It is taking longer than usual.", _RELOAD),
@@ -3743,7 +4228,8 @@ def _is_navigation(request: Request) -> bool:
 
 
 def _page(error: OncedError) -> bytes:
-    _, title, what, step = next(row for row in _PAGE_TEXTS if row[0] in (error.code, error.retry, ""))
+    names = error.code, error.retry, f"{error.code} {error.retry}", ""
+    _, title, what, step = next(row for row in _PAGE_TEXTS if row[0] in names)
     entities = str.maketrans({"<": "&lt;", ">": "&gt;", "&": "&amp;", "'": "&#39;", '"': "&#34;"})
     code, detail = (str(text).translate(entities) for text in (error.code, error.detail))
     return (_PAGE % (title, title, what, step, code, detail)).encode(errors="replace")
@@ -3789,7 +4275,7 @@ class _Middleware:
 
     protect: the requests that must happen once, such as "POST /charge" or "POST /accounts/{id}/*". {name} matches one
         segment of the path, and a final * the rest. Placeholders such as :id and <int:id> work too. All other requests
-        pass through.
+        pass through. The first element that matches applies. A Route gives one element its own labels or guards.
     mode: with "observe", every request passes as it would without the middleware, even if the cluster is down. The
         first one with each key is recorded, and the cluster counts the duplicates. The default is "protect".
     nodes: the URLs of the cluster's nodes. The default is ONCED_NODES, separated by commas, or http://127.0.0.1:8480.
@@ -3806,7 +4292,7 @@ class _Middleware:
         lambda request: request.json()["id"]. It replaces the Idempotency-Key header, and can be asynchronous. An ID is
         a string, an integer, or a UUID. None and "" mean that the request has no key. These keys have their own scope.
     scope: a name that separates the keys of this service from those of others that use the same cluster.
-    optional: passes requests without a key to the handler, without protection.
+    optional: passes requests without a key to the handler, without protection, unless their route has a guard.
     lease: how long a key stays reserved if this process fails.
     retention: how long a response is replayed. After that, the same request runs again.
     tombstone: how long after the retention a retry fails instead of running again.
@@ -3826,12 +4312,20 @@ class _Middleware:
     steps: says that the handlers have effects only in the steps of current_operation(). A retry then resumes them.
     on_unknown: a function that receives an UnknownOutcome in the background. It can be asynchronous.
     client: a Client or an AsyncClient instead of nodes, token, and cluster_id, such as a MemoryClient in a unit test.
+    labels: a function that returns what a Request is about, such as lambda request: {"order": request.json()["order"]} or
+        lambda request: request.path_params. It can be asynchronous. Operators search for these values.
+    once_per: the name of a label or of a placeholder, or a Guard. It refuses a new key while another one with the same
+        value is running, is unknown, or may have succeeded, and rejects a request without the value. Each element of
+        protect has its own guard. A 4xx response lets another key run, unless it has Onced-Outcome: executed. With
+        Onced-Outcome: declined, any response does.
+    one_at_a_time: is like once_per, but refuses only while another key is running or unknown. wait applies to both.
     """
 
     def __init__(self, app, protect, *, nodes=None, token=None, account=None, scope="", optional=False, lease=30,
                  retention=24 * 3600, tombstone=0, wait=None, timeout=None, on_lapse="hold", max_request=1 << 20,
                  max_response=1 << 20, keep_headers=(), log=None, cluster_id=None, mode="protect", key=None,
-                 lookup=None, lookup_name=None, lookup_by_account=False, steps=False, on_unknown=None, client=None):
+                 lookup=None, lookup_name=None, lookup_by_account=False, steps=False, on_unknown=None, client=None,
+                 labels=None, once_per=None, one_at_a_time=None):
         for name, value in ("protect", protect), ("keep_headers", keep_headers):
             if isinstance(value, str):
                 raise ValueError(f"{name} is {value!r}; expected a list")
@@ -3843,6 +4337,7 @@ class _Middleware:
             raise ValueError(f'account is {account!r}; expected a function of the request, or "shared"')
         if key is not None and not callable(key):
             raise ValueError(f"key is {key!r}; expected a function of the request")
+        guard_scope = scope or ""  # The name of a guard does not depend on where the keys come from.
         if key:
             scope = f"{scope} {_FUNCTION_SCOPE}" if scope else _FUNCTION_SCOPE
         wait, timeout = _seconds("wait", wait), _seconds("timeout", timeout)
@@ -3850,9 +4345,11 @@ class _Middleware:
         self.observes = mode == "observe"
         self.warnings = [] if account else [_SHARED_KEYS]  # A list, because only one thread can take its element.
         account = None if account == "shared" else account
-        self.app, self.routes = app, [_Route(text) for text in protect]
-        self.client = _client_of(client, nodes, token, cluster_id, log)
+        self.app, self.client = app, _client_of(client, nodes, token, cluster_id, log)
         self.log, self.account, self.scope, self.optional = log or self.client.log, account, scope, optional
+        self.routes = _routes_of(protect, guard_scope, self.log, labels=labels, once_per=once_per,
+                                 one_at_a_time=one_at_a_time)
+        self.has_guards = any(route.is_guarded() for route in self.routes)
         self.wait, self.timeout, self.max_request, self.max_response = wait or 0, timeout, max_request, max_response
         self.options = _in_seconds({"lease": lease, "retention": retention, "tombstone": tombstone, "on_lapse": on_lapse})
         self.not_replayed = {"set-cookie", "www-authenticate", "date"} - {name.lower() for name in keep_headers}
@@ -3876,14 +4373,20 @@ class _Middleware:
         if self.poller:  # The server may have forked this process.
             self.poller.use()
         keys = _values(request.headers, "idempotency-key")
-        if not self.key and (self.optional and not keys or self.is_inside(keys)):
+        may_pass = not self.key and (self.optional and not keys or self.is_inside(keys))
+        if may_pass and not self.has_guards:
             return None
-        paths = {_segments(root + path) for root in ("", request.root) for path in (request.path, *aliases)}
+        request.paths = tuple(dict.fromkeys(root + path for path in (*aliases, request.path) for root in ("", request.root)))
+        paths = [_segments(path) for path in request.paths]
         methods = {request.method.upper()}
         for name in "x-http-method-override", "x-http-method", "x-method-override":
             methods.update(value.strip().upper() for value in _values(request.headers, name))
         matches = (r for r in self.routes if not methods.isdisjoint(r.methods) and any(map(r.matches, paths)))
-        route = next(matches, None)
+        guarded = _guarded_matches(self.routes, methods, paths) if self.has_guards else ()
+        if may_pass and not guarded:
+            return None
+        route = request.route = guarded[0] if guarded else next(matches, None)
+        request.is_ambiguous = any(other.labeler.guards != route.labeler.guards for other in guarded[1:])
         if route and self.warnings:
             self.warn_of_shared_keys(request)
         return route
@@ -3907,8 +4410,8 @@ class _Middleware:
         return self.account(request) if self.account else None
 
     def admit(self, request: Request) -> Any:
-        """Calls the key and account functions, and returns the account. An optional key comes first, because a request
-        without one needs no account."""
+        """Calls the key, account, and labels functions, and returns the account. An optional key comes first, because a
+        request without one needs no account."""
         if self.key and self.optional:
             self.find_key(request)
         account = self.find_account(request)
@@ -3917,16 +4420,34 @@ class _Middleware:
             if not self.optional:
                 self.find_key(request)
             self.pass_if_inside(request, name)
+        if labeler := self.labeler_of(request, account):
+            found = {}
+            with labeler.calling():
+                found = labeler.check(labeler.function and self.call_with_body(labeler.function, request))
+            request.label_fields = labeler.fields(request, found)
         return account
+
+    def labeler_of(self, request: Request, account: Any) -> _Labeler | None:
+        """Returns what determines the labels of a request. Errors about its account and its key come first."""
+        labeler = request.route and request.route.labeler
+        if labeler and not self.key:
+            keys = _values(request.headers, "idempotency-key")
+            if self.is_inside(keys):
+                self.pass_inside(request)
+            if self.account:
+                self.check_account(account)
+            parse_key(keys)
+        return labeler
 
     def find_account(self, request: Request) -> Any:
         return self.identify(request)
 
     def find_key(self, request: Request) -> None:
         with self.finding_key(request):
-            self.use_key(request, self.call_key(request))
+            self.use_key(request, self.call_with_body(self.key, request))
 
-    def call_key(self, request: Request) -> Any:
+    def call_with_body(self, function: Callable, request: Request) -> Any:
+        """Calls a function that can read the body, and can be asynchronous."""
         raise NotImplementedError
 
     @contextlib.contextmanager
@@ -3949,7 +4470,7 @@ class _Middleware:
         """Sets the key of a request, given the result of the key function."""
         if found is not None and found != "":
             request.key = _plain_key(_text_of_id(found))
-        elif self.optional:
+        elif self.optional and not request.route.is_guarded():
             raise _Unprotected
         else:
             raise OncedError("idempotency_key_required",
@@ -3959,7 +4480,17 @@ class _Middleware:
         """Is like is_inside, for a key from a function."""
         outer, target = current_operation(), {"scope": self.scope, "account": account}
         if outer and outer.outcome is None and (outer.key, outer.target) == (request.key, target):
+            self.pass_inside(request)
+
+    def pass_inside(self, request: Request) -> None:
+        """Leaves a request to the outer middleware that has reserved its key, unless that would bypass a guard."""
+        guards = request.route.labeler.guards if request.route.is_guarded() and not self.observes else {}
+        outer = _guards_in(current_operation().options)
+        if all(outer.get(option) == vars(guard) for option, guard in guards.items()):
             raise _Unprotected
+        self.log.error("a request was refused, because an outer middleware has reserved its key without the guard of %r; "
+                       "give it the same guard, or remove the route from it", request.route.text)
+        raise _GuardInside("unavailable", "the guard could not be checked, so nothing was started", retry_after=1)
 
     def check_account(self, account: Any) -> str:
         """Returns the name of the account that the account function has returned."""
@@ -3985,8 +4516,12 @@ class _Middleware:
         corrected = digest(request.headers)
         is_form = _form_type(_values(request.headers, "content-type"))
         tagged = digest(request.headers, sort_form=True) if is_form else corrected
+        outer = current_operation()
+        request.passes_mark = bool(outer and "labels" in outer.options or _values(request.headers, "onced-token"))
+        observing = {"observe_guards": True} if self.observes and route.is_guarded() else {}
         return self.policy.operation(self.client, key, self.scope, account, {
-            **self.options, "route": _shorten(f"{request.method} {route.path}", 256),
+            **self.options, **(request.label_fields or {}), **observing,
+            "route": _shorten(f"{request.method} {route.path}", 256),
             "request": _shorten(f"{request.method} {path}", 1024),
             "fingerprint": digest([*request.headers, *request.repeated]) if request.repeated else corrected},
             corrected, tagged)
@@ -4022,12 +4557,14 @@ class _Middleware:
                                retry_after=error.retry_after or 1)
         return self.refuse(error, request=request)
 
-    def ending(self, recorder: _Recorder) -> tuple[str, dict | None, str]:
+    def ending(self, recorder: _Recorder, request: Request) -> tuple[str, dict | None, str]:
         """Returns the outcome of a response that has ended, the response as it is stored, and the reason."""
         outcome, reason = recorder.outcome()
         stored = None
         if outcome == "executed" or outcome == "not-executed" and recorder.status in (307, 308):
             replayed = [line for line in _end_to_end(recorder.headers) if line[0].lower() not in self.not_replayed]
+            if outcome == "executed" and (request.route.labeler or _passed_marks(request, recorder.status, recorder.headers)):
+                replayed += _marks(recorder.headers)
             stored = _encode_response(recorder.status, replayed, recorder.kept())
         return outcome, stored, reason
 
@@ -4037,7 +4574,7 @@ class _Middleware:
 
     def end(self, operation: Operation, recorder: _Recorder, request: Request) -> _Reply:
         """Performs step 4 after the response has ended. Returns the reply, or the rest of one that is streamed."""
-        outcome, stored, reason = self.ending(recorder)
+        outcome, stored, reason = self.ending(recorder, request)
         status, headers = recorder.status, _end_to_end(recorder.headers)
         operation.end(outcome, stored, reason)
         operation.record_or_continue()
@@ -4049,7 +4586,7 @@ class _Middleware:
               or _misleads(status, outcome, operation.follows_another())):
             reply = self.outcome_unknown(not operation.recorded or operation.can_change(), request)
         else:
-            headers += _markers(False, operation.expires)
+            headers += _markers(False, operation.expires) + _passed_marks(request, status, recorder.headers)
             return _Reply(status, headers, bytes(recorder.body), streamed=recorder.streaming)
         if recorder.streaming:  # The client must not take the response for complete.
             raise OncedError("outcome_unknown", "the end of a streamed response could not be recorded")
@@ -4078,17 +4615,20 @@ class _Middleware:
         """Returns the reply for an operation that is done, given the node's response to the reserve."""
         status, headers, body = _decode_response(stored["response"])
         markers = _markers(True, stored.get("expires_at"))
+        marks = _passed_marks(request, status, headers)
+        # The status of these errors is 409, but the operation is done.
+        done = [("onced-outcome", "executed")] if request.passes_mark and not _declines(stored["response"]) else []
         if body is None:
             error = OncedError("response_not_kept", f"the operation is done (status {status}), but its response was "
                                "too large to keep; do not send the request again")
-            return self.refuse(error, markers, request)
+            return self.refuse(error, markers + done, request)
         headers = [header for header in _end_to_end(headers) if header[0].lower() not in self.not_replayed]
         try:
             headers, body = _readable(headers, body, request.header("Accept-Encoding"))
         except ValueError as cause:
             error = OncedError("response_not_kept", f"the operation is done (status {status}), but {cause}")
-            return self.refuse(error, markers, request)
-        return _Reply(status, headers + markers, body)
+            return self.refuse(error, markers + done, request)
+        return _Reply(status, headers + markers + marks, body)
 
     def refuse(self, error: OncedError, markers=(), request: Request | None = None) -> _Reply:
         """Returns an error as application/problem+json (RFC 9457) or, for a browser, as a page."""
@@ -4102,6 +4642,8 @@ class _Middleware:
             headers.append(("www-authenticate", "Bearer"))
         if error.code in ("request_in_progress", "outcome_unknown") and not markers:
             headers.append(("onced-outcome", "unknown"))  # A gateway in front of this service must not store the error.
+        if _is_guard_refusal(error) or isinstance(error, _GuardInside):
+            headers.append(("onced-outcome", "not-executed"))  # The key must stay unused at such a gateway too.
         if request and _is_navigation(request):
             return _Reply(error.status, [("content-type", "text/html; charset=utf-8"), *headers[1:]], _page(error))
         return _Reply(error.status, headers, json.dumps(problem).encode())
@@ -4208,6 +4750,11 @@ class ASGIMiddleware(_Middleware):
             if not self.optional:
                 await self.find_key_async(request)
             self.pass_if_inside(request, name)
+        if labeler := self.labeler_of(request, account):
+            found = {}
+            with labeler.calling():
+                found = labeler.check(labeler.function and await _awaited(await _in_thread(labeler.function, request)))
+            request.label_fields = labeler.fields(request, found)
         return account
 
     async def find_key_async(self, request: Request) -> None:
@@ -4246,7 +4793,7 @@ class ASGIMiddleware(_Middleware):
                 started = recorder.streaming
                 data = recorder.write(message.get("body", b""))
                 if recorder.streaming and not started:
-                    await channel.send_start(recorder.status, recorder.head())
+                    await channel.send_start(recorder.status, recorder.head(request))
                 if data:
                     await channel.send_body(data)
                 if not message.get("more_body") and not complete:
@@ -4587,7 +5134,7 @@ class WSGIMiddleware(_Middleware):
                     streaming = recorder.streaming
                     data = recorder.write(data)
                     if recorder.streaming and not streaming:
-                        start_response(_status_line(recorder.status), recorder.head())
+                        start_response(_status_line(recorder.status), recorder.head(request))
                     if data and connected:
                         try:
                             yield data
@@ -4602,13 +5149,9 @@ class WSGIMiddleware(_Middleware):
             yield reply.start_wsgi(start_response)
 
     def find_account(self, request: Request) -> Any:
-        return self.call(self.identify, request)
+        return self.call_with_body(self.identify, request)
 
-    def call_key(self, request: Request) -> Any:
-        return self.call(self.key, request)
-
-    def call(self, function: Callable, request: Request) -> Any:
-        """Calls a function that can read the body, and can be asynchronous."""
+    def call_with_body(self, function: Callable, request: Request) -> Any:
         request.context["wsgi.input"] = io.BytesIO(request.body)
         result = function(request)
         return asyncio.run(_awaited(result)) if inspect.isawaitable(result) else result
@@ -4751,10 +5294,10 @@ class DjangoMiddleware(_Middleware):
         def run_once(get_response):
             return onced.DjangoMiddleware(get_response, ["POST /charge"], account=lambda request: request.user.pk)
 
-    The options are those of ASGIMiddleware, but account and key receive Django's request. If account finds none for a
-    view of REST framework, it is called again with the user that the view's authentication classes find. A streamed
-    response is sent when it is complete, unless it is an event stream. With ASGI, Django 5 cancels the view if the
-    client disconnects, and the outcome is then unknown.
+    The options are those of ASGIMiddleware, but account, key, and labels receive Django's request. For labels, it has
+    path_params. If account finds none for a view of REST framework, it is called again with the user that the view's
+    authentication classes find. A streamed response is sent when it is complete, unless it is an event stream. With
+    ASGI, Django 5 cancels the view if the client disconnects, and the outcome is then unknown.
     """
 
     def __init__(self, get_response, protect, *, account=None, **options):
@@ -4809,9 +5352,11 @@ class DjangoMiddleware(_Middleware):
                 response[name] = value
         return response
 
-    def call_key(self, request: Request) -> Any:
+    def call_with_body(self, function: Callable, request: Request) -> Any:
         from asgiref.sync import async_to_sync
-        result = self.key(request.context)
+        if request.route.labeler:
+            request.context.path_params = request.path_params
+        result = function(request.context)
         result = async_to_sync(_awaited)(result) if inspect.isawaitable(result) else result
         if hasattr(request.context, "_body"):  # The function can have called read.
             request.context._stream = io.BytesIO(request.context._body)
@@ -4871,13 +5416,14 @@ class _DjangoEvents:
     def __init__(self, middleware: DjangoMiddleware, recorder: _Recorder, request: Request) -> None:
         self.recorder, self.operation = recorder, recorder.operation
         self.end = functools.partial(middleware.end, self.operation, recorder, request)
-        self.log = middleware.log
+        self.log, self.request = middleware.log, request
         self.producer: tuple[_Channel, asyncio.Future] | None = None
 
     def attach(self, response: Any) -> Any:
         self.recorder.streaming = True
         self.source = response.streaming_content
-        del response["Onced-Outcome"]
+        if not _passed_marks(self.request, self.recorder.status, self.recorder.headers):
+            del response["Onced-Outcome"]
         response["Idempotency-Replayed"] = "false"
         if getattr(response, "is_async", False):
             from asgiref.sync import async_to_sync
@@ -5027,6 +5573,59 @@ def _observe_django(middleware: DjangoMiddleware, observation: _Observation) -> 
 
 
 # ----------------------------------------------------------------------------------------------------------------
+# The guards of a client in memory. They follow section 3.16 of the specification.
+
+_Record = dict[str, Any]
+
+_GUARD_DETAILS = {  # by code; the later it comes, the less there is to wait for
+    "guard_in_progress": "is still running. This one was not started. Send it again in a moment.",
+    "guard_outcome_unknown": "may have taken effect. This one was not started.",
+    "guard_already_done": "has already been processed. This one was not started. Do not send it again, even with a new key.",
+}
+
+
+def _subject_of(fields: _Record) -> _Record:
+    """Returns the labels and guards of a reserve or a record."""
+    return {"labels": fields["labels"], **_guards_in(fields)} if "labels" in fields else {}
+
+
+def _guard_id(record: _Record, guard: _Record) -> tuple[str, str, str]:
+    return "*" if guard["across_accounts"] else record["tenant"], guard["name"], record["labels"][guard["label"]]
+
+
+def _contradicts(record: _Record, fields: _Record) -> bool:
+    """Reports whether a reserve has a guard of its record, but for another value."""
+    return any(old["name"] == new["name"] and record["labels"][old["label"]] != fields["labels"][new["label"]]
+               for old in _guards_in(record).values() for new in _guards_in(fields).values())
+
+
+def _blocks(record: _Record) -> bool:
+    if record["state"] == "completed":
+        return "once_per" in record and not record.get("declined")
+    return bool(_guards_in(record))
+
+
+def _guard_refusal(new: _Record, others: Iterable[_Record], is_idle: Callable[[_Record], bool]) -> OncedError | None:
+    """Returns the error with which the guards of a new record refuse it, or None."""
+    obstacles = []
+    for other in others:
+        for option, guard in _guards_in(new).items():
+            is_member = _guard_id(new, guard) in (_guard_id(other, theirs) for theirs in _guards_in(other).values())
+            if not is_member or other.get("declined") or is_idle(other):
+                continue
+            if other["state"] != "completed":
+                obstacles.append(("guard_outcome_unknown" if other["state"] == "unknown" else "guard_in_progress", guard, other))
+            elif option == "once_per":
+                obstacles.append(("guard_already_done", guard, other))
+    if not obstacles:
+        return None
+    code, guard, other = max(obstacles, key=lambda obstacle: list(_GUARD_DETAILS).index(obstacle[0]))
+    stops = code == "guard_already_done" or code == "guard_outcome_unknown" and "lookup" not in other
+    return OncedError(code, f"Another request for the same {guard['label']} {_GUARD_DETAILS[code]}",
+                      retry="stop" if stops else "same_key", retry_after=None if stops else 1)
+
+
+# ----------------------------------------------------------------------------------------------------------------
 # Clients for unit tests, which keep their records in memory.
 
 _NEVER = "2999-01-01T00:00:00.000Z"
@@ -5107,7 +5706,7 @@ class _MemoryTable:
             self.records[place] = {**self._new(place, fields), "state": "unknown", "unknown_reason": "staged by a test"}
             self._add_step(parent, step)
         record = self.records.get(place)
-        if record and record["fingerprint"] != fields["fingerprint"]:
+        if record and (record["fingerprint"] != fields["fingerprint"] or _contradicts(record, fields)):
             raise self._refusal("idempotency_conflict", record)
         if record and record["state"] == "completed":
             return {"replayed": True, "response": record["response"], "expires_at": _NEVER}
@@ -5124,9 +5723,12 @@ class _MemoryTable:
             self._check_steps(parent, ["unknown"], except_lookups=bool(record))
             self.records[parent]["skipped"] += self.records[parent]["released"]
             self._add_step(parent, step)
-        new = self.records[place] = self._new(place, fields)
+        new = self._new(place, fields)
         if record:
-            new.update(attempt=record["attempt"] + 1, steps=record["steps"], skipped=record["skipped"])
+            new.update(attempt=record["attempt"] + 1, steps=record["steps"], skipped=record["skipped"],
+                       ran_before=record["ran_before"] or not record["resumable"])
+        self._pass_guards(record, new, bool(fields.get("observe_guards")))
+        self.records[place] = new
         return {**new, "replayed": False, "step_seed": _step_seed(*place, new["fingerprint"])}
 
     def renew(self, place: _ID, fields: dict[str, Any]) -> dict[str, Any]:
@@ -5136,7 +5738,7 @@ class _MemoryTable:
         record = self._held(place, fields["token"])
         if "response" in fields:
             self._check_steps(place, ["unknown", "in_progress"])
-            record.update(state="completed", response={"headers": [], **fields["response"]}, expires_at=_NEVER)
+            self._finish(record, fields["response"])
         else:
             record.update(state="unknown", unknown_reason=fields.get("reason", ""))
         return record
@@ -5154,7 +5756,7 @@ class _MemoryTable:
     def answer(self, place: _ID, fields: dict[str, Any]) -> dict[str, Any]:
         del self.questions[place]
         if fields["outcome"] == "executed":
-            self.records[place].update(state="completed", response=fields["response"], expires_at=_NEVER)
+            self._finish(self.records[place], fields["response"])
         elif fields["outcome"] == "not_executed":
             del self.records[place]
         else:
@@ -5164,13 +5766,43 @@ class _MemoryTable:
     def get(self, place: _ID, _: None) -> dict[str, Any]:
         if place not in self.records:
             raise OncedError("key_not_found", "the key has no record")
-        return self.records[place]
+        return {**self.records[place], "blocks": True} if _blocks(self.records[place]) else self.records[place]
 
     def _new(self, place: _ID, fields: dict[str, Any]) -> dict[str, Any]:
         return {"tenant": place[0], "scope": place[1], "key": place[2], "state": "in_progress", "attempt": 1,
                 "token": next(self.tokens), "lease_expires_at": _NEVER, "on_lapse": "hold", "steps": [],
-                "resumable": bool(fields.get("steps")), "released": [], "skipped": [],
+                "resumable": bool(fields.get("steps")), "released": [], "skipped": [], "ran_before": False,
+                **_subject_of(fields),
                 **{name: fields[name] for name in ("fingerprint", "owner", "on_lapse", "lookup", "step") if name in fields}}
+
+    def _pass_guards(self, old: dict[str, Any] | None, new: dict[str, Any], observes: bool) -> None:
+        """Raises the refusal of a guard. An operation that may have had an effect can always continue under its guards."""
+        if old and (_guards_in(old) or "labels" not in new):
+            for name in _subject_of(new):
+                del new[name]
+            new.update(_subject_of(old))
+            if self._may_have_had_effect(new):
+                return
+        others = (other for other in self.records.values() if other is not old) if _guards_in(new) else ()
+        if refusal := _guard_refusal(new, others, self._is_idle):
+            if not observes:
+                raise refusal
+            new["would_refuse"] = refusal.code
+
+    def _finish(self, record: dict[str, Any], response: dict[str, Any]) -> None:
+        record.update(state="completed", response={"headers": [], **response}, expires_at=_NEVER)
+        if ("labels" in record or "step" in record) and _declines(record["response"]) and not self._may_have_had_effect(record):
+            record["declined"] = True
+
+    def _may_have_had_effect(self, record: dict[str, Any]) -> bool:
+        """Reports whether an earlier attempt or a step of an operation may have had an effect."""
+        seed = _step_seed(record["tenant"], record["scope"], record["key"], record["fingerprint"])
+        steps = (self.records.get((record["tenant"], _STEP_SCOPE, _step_key(seed, name))) for name in record["steps"])
+        return record["ran_before"] or any(step and not step.get("declined") for step in steps)
+
+    def _is_idle(self, record: dict[str, Any]) -> bool:
+        """Reports whether an operation with steps has stopped before it had any effect."""
+        return record["resumable"] and record["state"] == "unknown" and not self._may_have_had_effect(record)
 
     def _unstage(self, place: _ID, step: str | None) -> bool:
         """Reports whether an unknown outcome is staged, and removes it. A middleware can have extended the scope."""

@@ -1,4 +1,4 @@
-"""Runs the shared vectors for lookups and steps with each client: for a real node and in memory, and for asyncio."""
+"""Runs the shared vectors for lookups, steps, and guards with each client: real and in memory, and for asyncio."""
 
 import asyncio
 import json
@@ -11,7 +11,8 @@ from concurrent.futures import ThreadPoolExecutor
 import support
 from support import onced
 
-VECTORS = json.loads((support.TESTS.parents[1] / "vectors" / "operations.json").read_text(encoding="utf-8"))
+VECTORS, GUARDS = (json.loads((support.TESTS.parents[1] / "vectors" / name).read_text(encoding="utf-8"))
+                   for name in ("operations.json", "guards.json"))
 QUIET = logging.Logger("quiet", logging.CRITICAL)
 
 
@@ -38,7 +39,7 @@ class Case:
         self.is_async = isinstance(client, onced.AsyncClient)
         self.in_memory = isinstance(client, (onced.MemoryClient, onced.AsyncMemoryClient))
         self.checks = []  # of (got, want)
-        self.step_keys = set()  # of (account, name, key)
+        self.step_keys = set()  # of (account and key of the call, name, key)
 
     def function(self, work):
         """Returns an asynchronous function as the client needs it."""
@@ -50,57 +51,64 @@ class Case:
             got, error = {"result": await call() if self.is_async else call()}, None
         except Exception as raised:
             got, error = outcome_of(raised), raised
+        if "retry" in want:
+            got["retry"] = getattr(error, "retry", None)
         self.checks.append(({"error": "any"} if error and want == {"error": "any"} else got, want))
         return error
 
-    def options(self, spec, name, account, asks):
+    def options(self, spec, name, caller, asks):
         async def lookup(question):
             asks.add(name)
-            self.checks.append((question.account, account))
-            self.step_keys.add((account, name, question.key))
+            self.checks.append((question.account, caller[0]))
+            self.step_keys.add((caller, name, question.key))
             return act(spec["lookup"])
 
-        options = {"on_lapse": spec["on_lapse"]} if "on_lapse" in spec else {}
+        options = {name: spec[name] for name in ("on_lapse", "labels", "once_per", "one_at_a_time") if name in spec}
+        for option in "once_per", "one_at_a_time":
+            if isinstance(spec.get(option), dict) and "name" in spec[option]:
+                options[option] = onced.Guard(**{**spec[option], "name": self.key + spec[option]["name"]})
+        if declined := spec.get("declined"):
+            options["declined"] = lambda result: act(declined) if "throws" in declined else result == declined["equals"]
         if "timeout" in spec:
             options["timeout"] = {"1s": 1, "1h": 3600}[spec["timeout"]]
         return {**options, "lookup": self.function(lookup)} if "lookup" in spec else options
 
-    async def step(self, operation, spec, account, runs, asks):
+    async def step(self, operation, spec, caller, runs, asks):
         async def work(step):
             runs.append(spec["name"])
-            self.step_keys.add((account, spec["name"], step.key))
+            self.step_keys.add((caller, spec["name"], step.key))
             return act(spec["does"])
 
-        take, options = operation.astep if self.is_async else operation.step, self.options(spec, spec["name"], account, asks)
+        take, options = operation.astep if self.is_async else operation.step, self.options(spec, spec["name"], caller, asks)
         error = await self.check(lambda: take(spec["name"], self.function(work), **options), spec["expect"])
         if error and not spec.get("catch"):
             raise error
 
     async def call(self, spec):
         runs, asks, account = [], set(), spec.get("account")
-        target = {"account": account, "scope": spec.get("scope", "")}
+        key, target = self.key + spec.get("key", ""), {"account": account, "scope": spec.get("scope", "")}
 
         async def work(operation=None):
             runs.append("operation")
             if "during" in spec:
                 await self.call(spec["during"])
             for step in spec.get("steps", ()):
-                await self.step(operation, step, account, runs, asks)
+                await self.step(operation, step, (account, key), runs, asks)
             return act(spec["does"])
 
         if spec.get("pause") and not self.in_memory:
             time.sleep(VECTORS["pause_ms"] / 1000)
         if "stage" in spec:
-            self.client.stage_unknown(self.key, **target, **spec["stage"])
-        options = {**target, **self.options(spec, "operation", account, asks), "steps": "steps" in spec}
-        await self.check(lambda: self.client.once(self.key, self.function(work), spec.get("request"), **options),
+            self.client.stage_unknown(key, **target, **spec["stage"])
+        options = {**target, **self.options(spec, "operation", (account, key), asks), "steps": "steps" in spec}
+        await self.check(lambda: self.client.once(key, self.function(work), spec.get("request"), **options),
                          spec["expect"])
         self.checks += [(runs, spec["runs"]), (asks, set(spec["asks"]))]
 
     def run(self, case):
         for spec in case["calls"]:
             (asyncio.run if self.is_async else finish)(self.call(spec))
-        keys = {(account, name, key) for account, name, key in self.step_keys if name != "operation"}
+        keys = {(caller, name, key) for caller, name, key in self.step_keys if name != "operation"}
         self.checks += [(len({entry[:2] for entry in keys}), len(keys)), (len({entry[2] for entry in keys}), len(keys))]
         return self.checks
 
@@ -113,9 +121,9 @@ def finish(coroutine):
     raise AssertionError("a synchronous case has waited")
 
 
-class Vectors(unittest.TestCase):
+class Cases:
     def run_cases(self, kind, *clients):
-        cases = [(client, case) for case in VECTORS["cases"] if case.get("only", kind) == kind for client in clients]
+        cases = [(client, case) for case in self.cases if case.get("only", kind) == kind for client in clients]
         with ThreadPoolExecutor(len(cases)) as pool:
             results = list(pool.map(lambda pair: Case(pair[0]).run(pair[1]), cases))
         for (client, case), checks in zip(cases, results):
@@ -129,6 +137,14 @@ class Vectors(unittest.TestCase):
         node = support.Node()
         self.addCleanup(node.stop)
         self.run_cases("node", onced.Client(node.url, log=QUIET), onced.AsyncClient(node.url, log=QUIET))
+
+
+class Guards(Cases, unittest.TestCase):
+    cases = GUARDS["cases"]
+
+
+class Vectors(Cases, unittest.TestCase):
+    cases = VECTORS["cases"]
 
     def test_step_keys(self):
         module = onced._memory if support.MODULES else onced

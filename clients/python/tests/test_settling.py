@@ -422,8 +422,8 @@ class Memory(Base):
 
     def test_readme(self):
         blocks = re.findall("(?s)```python\n(.*?)```", (support.TESTS.parent / "README.md").read_text(encoding="utf-8"))
-        self.assertEqual(len(blocks), 3)
-        exec("".join(blocks[1:]), {})  # e2e/packaging runs the first.
+        self.assertEqual(len(blocks), 4)
+        exec(blocks[1] + blocks[3], {})  # e2e/packaging runs the first, and test_guards the third.
 
     def test_redirect(self):
         self.assertEqual([self.flask(lambda: ("", 307, {"Location": "/charge/"}))().status_code for _ in range(2)], [307] * 2)

@@ -19,9 +19,9 @@ Clients send an Idempotency-Key header, and the same key with every retry. For e
  5. sends the response.
 
 The status of the response determines the outcome. A handler that knows better sets the response header
-Onced-Outcome to executed, not-executed, or unknown. After an exception, the outcome is unknown. If the framework
-turns the exception into a response, such as 402, this response can be stored, but it never releases the key. To notice
-these exceptions, the middleware wraps a few functions of the framework (see _HOOKS).
+Onced-Outcome to executed, declined, not-executed, or unknown. After an exception, the outcome is unknown. If the
+framework turns the exception into a response, such as 402, this response can be stored, but it never releases the key.
+To notice these exceptions, the middleware wraps a few functions of the framework (see _HOOKS).
 
 The operation ends with its response. Background tasks, and functions that run when a response is closed, run after
 the client has it, and their errors do not change the outcome. The code after yield in a dependency of FastAPI often
@@ -33,6 +33,10 @@ Retry-After.
 
 An unknown outcome needs an operator, unless the option lookup can settle it. With the option steps, a retry resumes an
 operation at the step where it was interrupted.
+
+A client that has lost its key sends a new one. A guard refuses that key if its order is already paid, or may be:
+
+    protect=["POST /orders", onced.Route("POST /orders/{order}/pay", once_per="order")]
 
 This file also contains Client and AsyncClient, for operations that do not start with an HTTP request, MemoryClient, for
 unit tests, and send_once, for programs that call a protected service.
@@ -49,6 +53,8 @@ from ._errors import CODES as CODES
 from ._fingerprint import fingerprint as fingerprint
 from ._keys import parse_key as parse_key
 from ._keys import tenant_of as tenant_of
+from ._labeling import Route
+from ._labels import Guard
 from ._limits import CALL_TIMEOUT as CALL_TIMEOUT
 from ._limits import CANCEL_TIMEOUT as CANCEL_TIMEOUT
 from ._limits import MAX_DECOMPRESSED as MAX_DECOMPRESSED
@@ -69,4 +75,4 @@ from ._wsgi import WSGIMiddleware
 
 __all__ = ["ASGIMiddleware", "WSGIMiddleware", "DjangoMiddleware", "current_operation", "Client", "AsyncClient",
            "NotExecuted", "OncedError", "new_key", "send_once", "advise", "NOT_FOUND", "Question", "Lookup", "Step",
-           "Signal", "UnknownOutcome", "MemoryClient", "AsyncMemoryClient"]
+           "Signal", "UnknownOutcome", "MemoryClient", "AsyncMemoryClient", "Guard", "Route"]

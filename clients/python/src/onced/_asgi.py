@@ -104,6 +104,11 @@ class ASGIMiddleware(_Middleware):
             if not self.optional:
                 await self.find_key_async(request)
             self.pass_if_inside(request, name)
+        if labeler := self.labeler_of(request, account):
+            found = {}
+            with labeler.calling():
+                found = labeler.check(labeler.function and await _awaited(await _in_thread(labeler.function, request)))
+            request.label_fields = labeler.fields(request, found)
         return account
 
     async def find_key_async(self, request: Request) -> None:
@@ -142,7 +147,7 @@ class ASGIMiddleware(_Middleware):
                 started = recorder.streaming
                 data = recorder.write(message.get("body", b""))
                 if recorder.streaming and not started:
-                    await channel.send_start(recorder.status, recorder.head())
+                    await channel.send_start(recorder.status, recorder.head(request))
                 if data:
                     await channel.send_body(data)
                 if not message.get("more_body") and not complete:

@@ -20,9 +20,11 @@ from ._background import _Cancels, _in_background, _in_thread, _shared
 from ._binding import _Binding, _OtherCluster
 from ._callbacks import _loop
 from ._durations import _in_seconds, _seconds
-from ._errors import OncedError, _Asked
+from ._errors import OncedError, _Asked, _is_guard_refusal
 from ._fingerprint import fingerprint
+from ._hooks import _current
 from ._keys import _account_name, tenant_of
+from ._labels import _explain_old_node, _with_label_fields
 from ._limits import CALL_TIMEOUT, CANCEL_TIMEOUT
 from ._lookups import Question
 from ._notices import _check_on_unknown
@@ -88,17 +90,25 @@ class Client:
         lookup_by_account: says that the lookup never finds the operation of another account.
         steps: passes the Operation to the function, which has effects only in Operation.step or Operation.astep.
         on_unknown: a function that receives an UnknownOutcome.
+        labels: a dictionary that says what the operation is about, such as {"order": order.id}. Operators search for it.
+        once_per: a Guard with a name. It refuses the call while another key with the same value of its label is running,
+            is unknown, or may have succeeded. The code of the error starts with guard_, and the key stays unused.
+        one_at_a_time: is like once_per, but refuses only while another key is running or unknown. wait applies to both.
+        declined: a function that says whether a result of function or lookup had no effect, such as a declined card. The
+            result is still replayed, but once_per lets another key run.
         """
         if inspect.iscoroutinefunction(function):
             raise TypeError("Client.once cannot run an asynchronous function; use AsyncClient")
         return _run(self._begin(key, function, request, scope, account, wait, options), function)
 
-    def lookup(self, name: str, function: Callable[[Question], Any], *, scope: str = "") -> Lookup:
+    def lookup(self, name: str, function: Callable[[Question], Any], *, scope: str = "",
+               declined: Callable[[Any], Any] | None = None) -> Lookup:
         """Returns a lookup for once that also runs in the background, until it is closed. Call it when the process starts.
 
-        All instances of the service share the name, and nothing else in the cluster may use it.
+        All instances of the service share the name, and nothing else in the cluster may use it. declined is that of
+        once, and is also the default for the calls that use this lookup.
         """
-        return Lookup(_Poller(self, name, scope or "", function))
+        return Lookup(_Poller(self, name, scope or "", function, declined=declined))
 
     def reserve(self, key, fingerprint="", *, lease=30, wait=0, scope="", account=None, timeout=30, _tag="",
                 _limit=None, **options):
@@ -106,7 +116,7 @@ class Client:
         Otherwise, run it, and then call complete with the token. Section 5.3 of the specification lists the options."""
         lease = _seconds("lease", lease)
         fields = {"owner": secrets.token_hex(16) + _tag, "fingerprint": fingerprint, "lease": lease, "timeout": _limit,
-                  **options}
+                  **_with_label_fields(options, self.log)}
         sent = time.monotonic()
         target = {"scope": scope, "account": account}
         try:
@@ -124,7 +134,7 @@ class Client:
             error = OncedError("unavailable", "the lease may have expired before the reservation arrived")
             error.uncertain = True
         except OncedError as refused:
-            error = refused
+            error = _explain_old_node(refused)
         if error.uncertain and "owner" not in options:
             # A reservation that nobody knows about must not block the key.
             deadline = time.monotonic() + CANCEL_TIMEOUT
@@ -168,12 +178,18 @@ class Client:
     def _begin(self, key, function, request, scope, account, wait, options) -> Operation | dict:
         """Performs the first steps of once. Returns the operation if it must run now, else the replay."""
         _check_function("once", function)
-        wait, options = _seconds("wait", wait), _in_seconds(options)
+        wait, options = _seconds("wait", wait), _in_seconds(_with_label_fields(options, self.log))
         policy = _once_policy(self, scope, options)
         digest = fingerprint("", "", "", [("content-type", "application/json")], _to_json(request)[0].encode())
         account = None if account is None else _account_name(account)
         operation = policy.operation(self, key, scope, account, {"fingerprint": digest, **options})
-        stored = operation.reserve(wait)
+        watch = (_current.get() or operation).watch  # of the handler that makes this call, if there is one
+        watch.refusal = None
+        try:
+            stored = operation.reserve(wait)
+        except OncedError as error:
+            watch.refusal = error if _is_guard_refusal(error) else None
+            raise
         if stored:
             return stored
         operation.confirm()
@@ -317,6 +333,7 @@ class AsyncClient:
         operation = await _in_thread(begin, key, function, request, scope, account, wait, options, if_canceled=_abandon)
         return await _run_async(operation, function)
 
-    def lookup(self, name: str, function: Callable[[Question], Any], *, scope: str = "") -> Lookup:
+    def lookup(self, name: str, function: Callable[[Question], Any], *, scope: str = "",
+               declined: Callable[[Any], Any] | None = None) -> Lookup:
         """Is like Client.lookup, and not asynchronous. Call it in the event loop that the function needs."""
-        return self._client.lookup(name, function, scope=scope)
+        return self._client.lookup(name, function, scope=scope, declined=declined)

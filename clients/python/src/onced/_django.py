@@ -14,6 +14,7 @@ from typing import Any
 
 from ._asgi import _Channel
 from ._background import _awaited, _in_thread
+from ._declines import _passed_marks
 from ._errors import OncedError, _Unprotected, _incomplete_body, _too_large
 from ._hooks import _current, _is_rest_framework
 from ._keys import _is_nobody
@@ -31,10 +32,10 @@ class DjangoMiddleware(_Middleware):
         def run_once(get_response):
             return onced.DjangoMiddleware(get_response, ["POST /charge"], account=lambda request: request.user.pk)
 
-    The options are those of ASGIMiddleware, but account and key receive Django's request. If account finds none for a
-    view of REST framework, it is called again with the user that the view's authentication classes find. A streamed
-    response is sent when it is complete, unless it is an event stream. With ASGI, Django 5 cancels the view if the
-    client disconnects, and the outcome is then unknown.
+    The options are those of ASGIMiddleware, but account, key, and labels receive Django's request. For labels, it has
+    path_params. If account finds none for a view of REST framework, it is called again with the user that the view's
+    authentication classes find. A streamed response is sent when it is complete, unless it is an event stream. With
+    ASGI, Django 5 cancels the view if the client disconnects, and the outcome is then unknown.
     """
 
     def __init__(self, get_response, protect, *, account=None, **options):
@@ -89,9 +90,11 @@ class DjangoMiddleware(_Middleware):
                 response[name] = value
         return response
 
-    def call_key(self, request: Request) -> Any:
+    def call_with_body(self, function: Callable, request: Request) -> Any:
         from asgiref.sync import async_to_sync
-        result = self.key(request.context)
+        if request.route.labeler:
+            request.context.path_params = request.path_params
+        result = function(request.context)
         result = async_to_sync(_awaited)(result) if inspect.isawaitable(result) else result
         if hasattr(request.context, "_body"):  # The function can have called read.
             request.context._stream = io.BytesIO(request.context._body)
@@ -151,13 +154,14 @@ class _DjangoEvents:
     def __init__(self, middleware: DjangoMiddleware, recorder: _Recorder, request: Request) -> None:
         self.recorder, self.operation = recorder, recorder.operation
         self.end = functools.partial(middleware.end, self.operation, recorder, request)
-        self.log = middleware.log
+        self.log, self.request = middleware.log, request
         self.producer: tuple[_Channel, asyncio.Future] | None = None
 
     def attach(self, response: Any) -> Any:
         self.recorder.streaming = True
         self.source = response.streaming_content
-        del response["Onced-Outcome"]
+        if not _passed_marks(self.request, self.recorder.status, self.recorder.headers):
+            del response["Onced-Outcome"]
         response["Idempotency-Replayed"] = "false"
         if getattr(response, "is_async", False):
             from asgiref.sync import async_to_sync

@@ -19,6 +19,9 @@ CODES = {  # the status, the advice, and the title of each error (section 5.12 o
     "already_completed": (409, "stop", "The record is already completed"),
     "response_not_kept": (409, "stop", "The operation is done, but its response was not kept"),
     "step_not_executed": (409, "stop", "The operation has continued without this step"),
+    "guard_in_progress": (409, "same_key", "Another request for the same thing is still running"),
+    "guard_outcome_unknown": (409, "same_key", "Another request for the same thing may have taken effect"),
+    "guard_already_done": (409, "stop", "Another request for the same thing has already been processed"),
     "response_too_large": (413, "fix", "The response is too large to store"),
     "request_too_large": (413, "fix", "The request is too large"),
     "rate_limited": (429, "same_key", "Too many requests"),
@@ -46,6 +49,11 @@ class OncedError(Exception):
         self.record = record or {}  # the record that caused the error, without its response
 
 
+def _is_guard_refusal(error: BaseException) -> bool:
+    """Reports whether a guard has refused a key, which therefore stays unused."""
+    return isinstance(error, OncedError) and str(error.code).startswith("guard_")
+
+
 def _too_large(limit: int) -> OncedError:
     return OncedError("request_too_large", f"the request body exceeds {limit} bytes")
 
@@ -57,6 +65,10 @@ def _unreadable_body() -> OncedError:
 def _incomplete_body() -> OncedError:
     # An earlier request with the same key may have been executed, so the client must not use a new one.
     return OncedError("invalid_request", "the request body is incomplete", retry="same_key", retry_after=1)
+
+
+class _GuardInside(OncedError):
+    """Says that a guard cannot work, because an outer middleware has already reserved the key without it."""
 
 
 class NotExecuted(Exception):

@@ -13,7 +13,7 @@ import traceback
 from collections.abc import Awaitable, Callable
 from typing import Any
 
-from ._errors import NotExecuted
+from ._errors import NotExecuted, OncedError, _is_guard_refusal
 from ._responses import _values
 
 _current: contextvars.ContextVar = contextvars.ContextVar("onced_operation", default=None)
@@ -35,6 +35,7 @@ class _Watch:
         self.answered: int | None = None  # the status of a complete response of Starlette's router, or 0 before that
         self.may_commit = False  # The response is complete, and the next code to run is that of FastAPI's dependencies.
         self.before_background: Callable[[], Awaitable[None]] | None = None  # is awaited before a background task
+        self.refusal: OncedError | None = None  # of a guard, if that is how the handler's last call of once has ended
 
     def prepare(self, /, *_: Any, **__: Any) -> None:
         """Notes that the framework checks the request, and that another hook will report the start of the handler."""
@@ -57,6 +58,8 @@ class _Watch:
         frames = (frame for cause in causes for frame, _ in traceback.walk_tb(cause.__traceback__))
         started = self.started is not False or any(frame.f_code is self.code for frame in frames)
         foreign = _HTTP_ERRORS.isdisjoint(f"{kind.__module__}.{kind.__name__}" for kind in type(error).__mro__)
+        if _is_guard_refusal(error) and error.retry == "stop":  # Unlike the 409 of a provider, this one is a result.
+            foreign = False
         self.errors.append((type(error).__name__, started, foreign, foreign and any(map(_is_failed_call, causes))))
 
     def doubt(self, status: int, releases: bool) -> str | None:

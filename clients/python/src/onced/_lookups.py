@@ -14,6 +14,7 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any
 
 from ._callbacks import _Callbacks, _call_here
+from ._declines import _check_declined, _mark_if_declined, _marks, _only_mark
 from ._durations import _seconds
 from ._errors import NotExecuted, OncedError
 from ._limits import CALL_TIMEOUT
@@ -55,10 +56,13 @@ class _Finder:
     callbacks: _Callbacks | None = None  # Without this, the function runs in the thread of its caller.
 
     def __init__(self, client: Client, function: Callable[[Question], Any],
-                 encode: Callable[[Any], dict[str, Any]] | None = None) -> None:
+                 encode: Callable[[Any], dict[str, Any]] | None = None,
+                 declined: Callable[[Any], Any] | None = None) -> None:
+        _check_declined(declined)
         if not callable(function):
             raise ValueError(f"lookup is {function!r}; expected a function of a Question")
         self.client, self.function, self.encode = client, function, encode or _encode_result
+        self.declined = declined
 
     def describe(self, account: str | None, by_account: bool) -> dict[str, Any]:
         """Returns the field "lookup" of a reserve."""
@@ -81,7 +85,7 @@ class _Finder:
                 self.client.log.error("the answer of a lookup could not be stored: %s", error)
                 response = answer.get("response")
                 if response and error.code == "response_too_large" and not response.get("body_omitted"):
-                    answer["response"] = _encode_response(response["status"], [], None)
+                    answer["response"] = _only_mark(response)
                 elif response and error.code == "invalid_request":
                     answer = {"outcome": "unknown", "reason": "the cluster rejected the response of the lookup"}
                 else:
@@ -109,7 +113,8 @@ class _Finder:
             if _is_empty(found):
                 raise TypeError(f"the lookup returned {found!r}; return the result of the operation, or "
                                 "onced.NOT_FOUND if it has not happened")
-            return {"outcome": "executed", "response": self.encode(found)}
+            response = _mark_if_declined(self.encode(found), found, self.declined, self.client.log)
+            return {"outcome": "executed", "response": response}
         except (Exception, asyncio.CancelledError) as error:
             self.client.log.exception("a lookup failed, so the outcome of its operation stays unknown")
             return {"outcome": "unknown", "reason": f"the lookup failed: {type(error).__name__}"}
@@ -129,7 +134,7 @@ class _FoundResponses:
         status, lines, body = found["status"], found.get("headers") or (), found.get("body")
         headers = [(name, str(value)) for name, value in (lines.items() if hasattr(lines, "items") else lines)]
         if (not isinstance(status, int) or not 200 <= status < 500 or status in _NO_RESULTS or status == 404
-                or _values(headers, "onced-outcome") not in ([], ["executed"])):
+                or _values(headers, "onced-outcome") not in ([], ["executed"], ["declined"])):
             raise ValueError(f"the lookup returned a response with status {status!r} that is not a result; return the "
                              "response of the operation, or onced.NOT_FOUND if it has not happened")
         if "body" in found and not isinstance(body, (str, bytes, bytearray)) and _is_empty(body):
@@ -144,7 +149,8 @@ class _FoundResponses:
         if data and not _values(headers, "content-type"):
             headers.append(("content-type", kind))
         replayed = [line for line in _end_to_end(headers) if line[0].lower() not in self.not_replayed]
-        return _encode_response(int(status), replayed, data if len(data) <= self.limit else None)
+        # A question does not say whether its record has a guard, so the mark is always kept.
+        return _encode_response(int(status), replayed + _marks(headers), data if len(data) <= self.limit else None)
 
 
 def _is_empty(found: Any) -> bool:

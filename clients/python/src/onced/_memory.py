@@ -14,8 +14,11 @@ from typing import Any
 from urllib.parse import parse_qsl, unquote, urlsplit
 
 from ._client import AsyncClient, Client
+from ._declines import _declines
 from ._errors import OncedError
 from ._keys import _account_name, tenant_of
+from ._labels import _guards_in
+from ._memoryguards import _blocks, _contradicts, _guard_refusal, _subject_of
 from ._middleware import _FUNCTION_SCOPE
 from ._notices import UnknownOutcome
 from ._steps import _STEP_SCOPE, _step_key
@@ -98,7 +101,7 @@ class _MemoryTable:
             self.records[place] = {**self._new(place, fields), "state": "unknown", "unknown_reason": "staged by a test"}
             self._add_step(parent, step)
         record = self.records.get(place)
-        if record and record["fingerprint"] != fields["fingerprint"]:
+        if record and (record["fingerprint"] != fields["fingerprint"] or _contradicts(record, fields)):
             raise self._refusal("idempotency_conflict", record)
         if record and record["state"] == "completed":
             return {"replayed": True, "response": record["response"], "expires_at": _NEVER}
@@ -115,9 +118,12 @@ class _MemoryTable:
             self._check_steps(parent, ["unknown"], except_lookups=bool(record))
             self.records[parent]["skipped"] += self.records[parent]["released"]
             self._add_step(parent, step)
-        new = self.records[place] = self._new(place, fields)
+        new = self._new(place, fields)
         if record:
-            new.update(attempt=record["attempt"] + 1, steps=record["steps"], skipped=record["skipped"])
+            new.update(attempt=record["attempt"] + 1, steps=record["steps"], skipped=record["skipped"],
+                       ran_before=record["ran_before"] or not record["resumable"])
+        self._pass_guards(record, new, bool(fields.get("observe_guards")))
+        self.records[place] = new
         return {**new, "replayed": False, "step_seed": _step_seed(*place, new["fingerprint"])}
 
     def renew(self, place: _ID, fields: dict[str, Any]) -> dict[str, Any]:
@@ -127,7 +133,7 @@ class _MemoryTable:
         record = self._held(place, fields["token"])
         if "response" in fields:
             self._check_steps(place, ["unknown", "in_progress"])
-            record.update(state="completed", response={"headers": [], **fields["response"]}, expires_at=_NEVER)
+            self._finish(record, fields["response"])
         else:
             record.update(state="unknown", unknown_reason=fields.get("reason", ""))
         return record
@@ -145,7 +151,7 @@ class _MemoryTable:
     def answer(self, place: _ID, fields: dict[str, Any]) -> dict[str, Any]:
         del self.questions[place]
         if fields["outcome"] == "executed":
-            self.records[place].update(state="completed", response=fields["response"], expires_at=_NEVER)
+            self._finish(self.records[place], fields["response"])
         elif fields["outcome"] == "not_executed":
             del self.records[place]
         else:
@@ -155,13 +161,43 @@ class _MemoryTable:
     def get(self, place: _ID, _: None) -> dict[str, Any]:
         if place not in self.records:
             raise OncedError("key_not_found", "the key has no record")
-        return self.records[place]
+        return {**self.records[place], "blocks": True} if _blocks(self.records[place]) else self.records[place]
 
     def _new(self, place: _ID, fields: dict[str, Any]) -> dict[str, Any]:
         return {"tenant": place[0], "scope": place[1], "key": place[2], "state": "in_progress", "attempt": 1,
                 "token": next(self.tokens), "lease_expires_at": _NEVER, "on_lapse": "hold", "steps": [],
-                "resumable": bool(fields.get("steps")), "released": [], "skipped": [],
+                "resumable": bool(fields.get("steps")), "released": [], "skipped": [], "ran_before": False,
+                **_subject_of(fields),
                 **{name: fields[name] for name in ("fingerprint", "owner", "on_lapse", "lookup", "step") if name in fields}}
+
+    def _pass_guards(self, old: dict[str, Any] | None, new: dict[str, Any], observes: bool) -> None:
+        """Raises the refusal of a guard. An operation that may have had an effect can always continue under its guards."""
+        if old and (_guards_in(old) or "labels" not in new):
+            for name in _subject_of(new):
+                del new[name]
+            new.update(_subject_of(old))
+            if self._may_have_had_effect(new):
+                return
+        others = (other for other in self.records.values() if other is not old) if _guards_in(new) else ()
+        if refusal := _guard_refusal(new, others, self._is_idle):
+            if not observes:
+                raise refusal
+            new["would_refuse"] = refusal.code
+
+    def _finish(self, record: dict[str, Any], response: dict[str, Any]) -> None:
+        record.update(state="completed", response={"headers": [], **response}, expires_at=_NEVER)
+        if ("labels" in record or "step" in record) and _declines(record["response"]) and not self._may_have_had_effect(record):
+            record["declined"] = True
+
+    def _may_have_had_effect(self, record: dict[str, Any]) -> bool:
+        """Reports whether an earlier attempt or a step of an operation may have had an effect."""
+        seed = _step_seed(record["tenant"], record["scope"], record["key"], record["fingerprint"])
+        steps = (self.records.get((record["tenant"], _STEP_SCOPE, _step_key(seed, name))) for name in record["steps"])
+        return record["ran_before"] or any(step and not step.get("declined") for step in steps)
+
+    def _is_idle(self, record: dict[str, Any]) -> bool:
+        """Reports whether an operation with steps has stopped before it had any effect."""
+        return record["resumable"] and record["state"] == "unknown" and not self._may_have_had_effect(record)
 
     def _unstage(self, place: _ID, step: str | None) -> bool:
         """Reports whether an unknown outcome is staged, and removes it. A middleware can have extended the scope."""

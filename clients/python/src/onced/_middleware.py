@@ -6,16 +6,19 @@ import contextlib
 import functools
 import json
 import re
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from typing import Any
 from urllib.parse import quote, unquote
 
 from ._client import AsyncClient, Client
+from ._declines import _declines, _marks, _passed_marks
 from ._durations import _in_seconds, _seconds
-from ._errors import OncedError, _Unprotected, _too_large, _unreadable_body
+from ._errors import OncedError, _GuardInside, _Unprotected, _is_guard_refusal, _too_large, _unreadable_body
 from ._fingerprint import _form_type, fingerprint
 from ._hooks import _current, _install_hooks
 from ._keys import _account_name, _is_anonymous, _is_nobody, _plain_key, _text_of_id, parse_key
+from ._labeling import _Labeler, _guarded_matches, _routes_of
+from ._labels import _guards_in
 from ._limits import NAVIGATION_WAIT
 from ._lookups import _FoundResponses
 from ._observe import _Observation, _Observer
@@ -65,7 +68,7 @@ class _Middleware:
 
     protect: the requests that must happen once, such as "POST /charge" or "POST /accounts/{id}/*". {name} matches one
         segment of the path, and a final * the rest. Placeholders such as :id and <int:id> work too. All other requests
-        pass through.
+        pass through. The first element that matches applies. A Route gives one element its own labels or guards.
     mode: with "observe", every request passes as it would without the middleware, even if the cluster is down. The
         first one with each key is recorded, and the cluster counts the duplicates. The default is "protect".
     nodes: the URLs of the cluster's nodes. The default is ONCED_NODES, separated by commas, or http://127.0.0.1:8480.
@@ -82,7 +85,7 @@ class _Middleware:
         lambda request: request.json()["id"]. It replaces the Idempotency-Key header, and can be asynchronous. An ID is
         a string, an integer, or a UUID. None and "" mean that the request has no key. These keys have their own scope.
     scope: a name that separates the keys of this service from those of others that use the same cluster.
-    optional: passes requests without a key to the handler, without protection.
+    optional: passes requests without a key to the handler, without protection, unless their route has a guard.
     lease: how long a key stays reserved if this process fails.
     retention: how long a response is replayed. After that, the same request runs again.
     tombstone: how long after the retention a retry fails instead of running again.
@@ -102,12 +105,20 @@ class _Middleware:
     steps: says that the handlers have effects only in the steps of current_operation(). A retry then resumes them.
     on_unknown: a function that receives an UnknownOutcome in the background. It can be asynchronous.
     client: a Client or an AsyncClient instead of nodes, token, and cluster_id, such as a MemoryClient in a unit test.
+    labels: a function that returns what a Request is about, such as lambda request: {"order": request.json()["order"]} or
+        lambda request: request.path_params. It can be asynchronous. Operators search for these values.
+    once_per: the name of a label or of a placeholder, or a Guard. It refuses a new key while another one with the same
+        value is running, is unknown, or may have succeeded, and rejects a request without the value. Each element of
+        protect has its own guard. A 4xx response lets another key run, unless it has Onced-Outcome: executed. With
+        Onced-Outcome: declined, any response does.
+    one_at_a_time: is like once_per, but refuses only while another key is running or unknown. wait applies to both.
     """
 
     def __init__(self, app, protect, *, nodes=None, token=None, account=None, scope="", optional=False, lease=30,
                  retention=24 * 3600, tombstone=0, wait=None, timeout=None, on_lapse="hold", max_request=1 << 20,
                  max_response=1 << 20, keep_headers=(), log=None, cluster_id=None, mode="protect", key=None,
-                 lookup=None, lookup_name=None, lookup_by_account=False, steps=False, on_unknown=None, client=None):
+                 lookup=None, lookup_name=None, lookup_by_account=False, steps=False, on_unknown=None, client=None,
+                 labels=None, once_per=None, one_at_a_time=None):
         for name, value in ("protect", protect), ("keep_headers", keep_headers):
             if isinstance(value, str):
                 raise ValueError(f"{name} is {value!r}; expected a list")
@@ -119,6 +130,7 @@ class _Middleware:
             raise ValueError(f'account is {account!r}; expected a function of the request, or "shared"')
         if key is not None and not callable(key):
             raise ValueError(f"key is {key!r}; expected a function of the request")
+        guard_scope = scope or ""  # The name of a guard does not depend on where the keys come from.
         if key:
             scope = f"{scope} {_FUNCTION_SCOPE}" if scope else _FUNCTION_SCOPE
         wait, timeout = _seconds("wait", wait), _seconds("timeout", timeout)
@@ -126,9 +138,11 @@ class _Middleware:
         self.observes = mode == "observe"
         self.warnings = [] if account else [_SHARED_KEYS]  # A list, because only one thread can take its element.
         account = None if account == "shared" else account
-        self.app, self.routes = app, [_Route(text) for text in protect]
-        self.client = _client_of(client, nodes, token, cluster_id, log)
+        self.app, self.client = app, _client_of(client, nodes, token, cluster_id, log)
         self.log, self.account, self.scope, self.optional = log or self.client.log, account, scope, optional
+        self.routes = _routes_of(protect, guard_scope, self.log, labels=labels, once_per=once_per,
+                                 one_at_a_time=one_at_a_time)
+        self.has_guards = any(route.is_guarded() for route in self.routes)
         self.wait, self.timeout, self.max_request, self.max_response = wait or 0, timeout, max_request, max_response
         self.options = _in_seconds({"lease": lease, "retention": retention, "tombstone": tombstone, "on_lapse": on_lapse})
         self.not_replayed = {"set-cookie", "www-authenticate", "date"} - {name.lower() for name in keep_headers}
@@ -152,14 +166,20 @@ class _Middleware:
         if self.poller:  # The server may have forked this process.
             self.poller.use()
         keys = _values(request.headers, "idempotency-key")
-        if not self.key and (self.optional and not keys or self.is_inside(keys)):
+        may_pass = not self.key and (self.optional and not keys or self.is_inside(keys))
+        if may_pass and not self.has_guards:
             return None
-        paths = {_segments(root + path) for root in ("", request.root) for path in (request.path, *aliases)}
+        request.paths = tuple(dict.fromkeys(root + path for path in (*aliases, request.path) for root in ("", request.root)))
+        paths = [_segments(path) for path in request.paths]
         methods = {request.method.upper()}
         for name in "x-http-method-override", "x-http-method", "x-method-override":
             methods.update(value.strip().upper() for value in _values(request.headers, name))
         matches = (r for r in self.routes if not methods.isdisjoint(r.methods) and any(map(r.matches, paths)))
-        route = next(matches, None)
+        guarded = _guarded_matches(self.routes, methods, paths) if self.has_guards else ()
+        if may_pass and not guarded:
+            return None
+        route = request.route = guarded[0] if guarded else next(matches, None)
+        request.is_ambiguous = any(other.labeler.guards != route.labeler.guards for other in guarded[1:])
         if route and self.warnings:
             self.warn_of_shared_keys(request)
         return route
@@ -183,8 +203,8 @@ class _Middleware:
         return self.account(request) if self.account else None
 
     def admit(self, request: Request) -> Any:
-        """Calls the key and account functions, and returns the account. An optional key comes first, because a request
-        without one needs no account."""
+        """Calls the key, account, and labels functions, and returns the account. An optional key comes first, because a
+        request without one needs no account."""
         if self.key and self.optional:
             self.find_key(request)
         account = self.find_account(request)
@@ -193,16 +213,34 @@ class _Middleware:
             if not self.optional:
                 self.find_key(request)
             self.pass_if_inside(request, name)
+        if labeler := self.labeler_of(request, account):
+            found = {}
+            with labeler.calling():
+                found = labeler.check(labeler.function and self.call_with_body(labeler.function, request))
+            request.label_fields = labeler.fields(request, found)
         return account
+
+    def labeler_of(self, request: Request, account: Any) -> _Labeler | None:
+        """Returns what determines the labels of a request. Errors about its account and its key come first."""
+        labeler = request.route and request.route.labeler
+        if labeler and not self.key:
+            keys = _values(request.headers, "idempotency-key")
+            if self.is_inside(keys):
+                self.pass_inside(request)
+            if self.account:
+                self.check_account(account)
+            parse_key(keys)
+        return labeler
 
     def find_account(self, request: Request) -> Any:
         return self.identify(request)
 
     def find_key(self, request: Request) -> None:
         with self.finding_key(request):
-            self.use_key(request, self.call_key(request))
+            self.use_key(request, self.call_with_body(self.key, request))
 
-    def call_key(self, request: Request) -> Any:
+    def call_with_body(self, function: Callable, request: Request) -> Any:
+        """Calls a function that can read the body, and can be asynchronous."""
         raise NotImplementedError
 
     @contextlib.contextmanager
@@ -225,7 +263,7 @@ class _Middleware:
         """Sets the key of a request, given the result of the key function."""
         if found is not None and found != "":
             request.key = _plain_key(_text_of_id(found))
-        elif self.optional:
+        elif self.optional and not request.route.is_guarded():
             raise _Unprotected
         else:
             raise OncedError("idempotency_key_required",
@@ -235,7 +273,17 @@ class _Middleware:
         """Is like is_inside, for a key from a function."""
         outer, target = current_operation(), {"scope": self.scope, "account": account}
         if outer and outer.outcome is None and (outer.key, outer.target) == (request.key, target):
+            self.pass_inside(request)
+
+    def pass_inside(self, request: Request) -> None:
+        """Leaves a request to the outer middleware that has reserved its key, unless that would bypass a guard."""
+        guards = request.route.labeler.guards if request.route.is_guarded() and not self.observes else {}
+        outer = _guards_in(current_operation().options)
+        if all(outer.get(option) == vars(guard) for option, guard in guards.items()):
             raise _Unprotected
+        self.log.error("a request was refused, because an outer middleware has reserved its key without the guard of %r; "
+                       "give it the same guard, or remove the route from it", request.route.text)
+        raise _GuardInside("unavailable", "the guard could not be checked, so nothing was started", retry_after=1)
 
     def check_account(self, account: Any) -> str:
         """Returns the name of the account that the account function has returned."""
@@ -261,8 +309,12 @@ class _Middleware:
         corrected = digest(request.headers)
         is_form = _form_type(_values(request.headers, "content-type"))
         tagged = digest(request.headers, sort_form=True) if is_form else corrected
+        outer = current_operation()
+        request.passes_mark = bool(outer and "labels" in outer.options or _values(request.headers, "onced-token"))
+        observing = {"observe_guards": True} if self.observes and route.is_guarded() else {}
         return self.policy.operation(self.client, key, self.scope, account, {
-            **self.options, "route": _shorten(f"{request.method} {route.path}", 256),
+            **self.options, **(request.label_fields or {}), **observing,
+            "route": _shorten(f"{request.method} {route.path}", 256),
             "request": _shorten(f"{request.method} {path}", 1024),
             "fingerprint": digest([*request.headers, *request.repeated]) if request.repeated else corrected},
             corrected, tagged)
@@ -298,12 +350,14 @@ class _Middleware:
                                retry_after=error.retry_after or 1)
         return self.refuse(error, request=request)
 
-    def ending(self, recorder: _Recorder) -> tuple[str, dict | None, str]:
+    def ending(self, recorder: _Recorder, request: Request) -> tuple[str, dict | None, str]:
         """Returns the outcome of a response that has ended, the response as it is stored, and the reason."""
         outcome, reason = recorder.outcome()
         stored = None
         if outcome == "executed" or outcome == "not-executed" and recorder.status in (307, 308):
             replayed = [line for line in _end_to_end(recorder.headers) if line[0].lower() not in self.not_replayed]
+            if outcome == "executed" and (request.route.labeler or _passed_marks(request, recorder.status, recorder.headers)):
+                replayed += _marks(recorder.headers)
             stored = _encode_response(recorder.status, replayed, recorder.kept())
         return outcome, stored, reason
 
@@ -313,7 +367,7 @@ class _Middleware:
 
     def end(self, operation: Operation, recorder: _Recorder, request: Request) -> _Reply:
         """Performs step 4 after the response has ended. Returns the reply, or the rest of one that is streamed."""
-        outcome, stored, reason = self.ending(recorder)
+        outcome, stored, reason = self.ending(recorder, request)
         status, headers = recorder.status, _end_to_end(recorder.headers)
         operation.end(outcome, stored, reason)
         operation.record_or_continue()
@@ -325,7 +379,7 @@ class _Middleware:
               or _misleads(status, outcome, operation.follows_another())):
             reply = self.outcome_unknown(not operation.recorded or operation.can_change(), request)
         else:
-            headers += _markers(False, operation.expires)
+            headers += _markers(False, operation.expires) + _passed_marks(request, status, recorder.headers)
             return _Reply(status, headers, bytes(recorder.body), streamed=recorder.streaming)
         if recorder.streaming:  # The client must not take the response for complete.
             raise OncedError("outcome_unknown", "the end of a streamed response could not be recorded")
@@ -354,17 +408,20 @@ class _Middleware:
         """Returns the reply for an operation that is done, given the node's response to the reserve."""
         status, headers, body = _decode_response(stored["response"])
         markers = _markers(True, stored.get("expires_at"))
+        marks = _passed_marks(request, status, headers)
+        # The status of these errors is 409, but the operation is done.
+        done = [("onced-outcome", "executed")] if request.passes_mark and not _declines(stored["response"]) else []
         if body is None:
             error = OncedError("response_not_kept", f"the operation is done (status {status}), but its response was "
                                "too large to keep; do not send the request again")
-            return self.refuse(error, markers, request)
+            return self.refuse(error, markers + done, request)
         headers = [header for header in _end_to_end(headers) if header[0].lower() not in self.not_replayed]
         try:
             headers, body = _readable(headers, body, request.header("Accept-Encoding"))
         except ValueError as cause:
             error = OncedError("response_not_kept", f"the operation is done (status {status}), but {cause}")
-            return self.refuse(error, markers, request)
-        return _Reply(status, headers + markers, body)
+            return self.refuse(error, markers + done, request)
+        return _Reply(status, headers + markers + marks, body)
 
     def refuse(self, error: OncedError, markers=(), request: Request | None = None) -> _Reply:
         """Returns an error as application/problem+json (RFC 9457) or, for a browser, as a page."""
@@ -378,6 +435,8 @@ class _Middleware:
             headers.append(("www-authenticate", "Bearer"))
         if error.code in ("request_in_progress", "outcome_unknown") and not markers:
             headers.append(("onced-outcome", "unknown"))  # A gateway in front of this service must not store the error.
+        if _is_guard_refusal(error) or isinstance(error, _GuardInside):
+            headers.append(("onced-outcome", "not-executed"))  # The key must stay unused at such a gateway too.
         if request and _is_navigation(request):
             return _Reply(error.status, [("content-type", "text/html; charset=utf-8"), *headers[1:]], _page(error))
         return _Reply(error.status, headers, json.dumps(problem).encode())

@@ -63,7 +63,7 @@ class _Observer:
 class _Observation:
     """Counts a request. If it gets the reservation, it stores the outcome."""
 
-    stopped = None  # as in Operation
+    stopped, has_steps = None, False  # as in Operation
 
     def __init__(self, middleware: _Middleware, route: _Route, request: Request) -> None:
         self.middleware, self.route, self.request = middleware, route, request
@@ -114,6 +114,9 @@ class _Observation:
     def count(self, result: str) -> None:
         self.observer.tally.add(self.route.text, result)
 
+    def has_once_per(self) -> bool:
+        return bool(self.operation and self.operation.has_once_per())
+
     def has_key_of(self, other: Operation) -> bool:
         return bool(self.operation and (self.operation.key, self.operation.target) == (other.key, other.target))
 
@@ -145,7 +148,9 @@ class _Observation:
         """Returns what would have happened to a protected request, and whether another attempt can still release the
         key. The age of a reservation does not matter, because the handler runs in any case."""
         try:
-            return "replayed" if self.operation.reserve(wait) else "first", False, None
+            if self.operation.reserve(wait):
+                return "replayed", False, None
+            return "guarded" if self.operation.would_refuse else "first", False, None
         except OncedError as error:
             running = error.code == "request_in_progress" or error.record.get("state") == "in_progress"
             return _OBSERVED_RESULTS.get(error.code, "unrecorded"), running, error
@@ -190,7 +195,7 @@ class _Observation:
         """Ends the operation with its response, and waits briefly, so that an immediate retry finds the outcome."""
         if self.operation and not self.ended_at:
             try:
-                self.end(*self.middleware.ending(self.recorder))
+                self.end(*self.middleware.ending(self.recorder, self.request))
             except ValueError as error:  # The server decides what to do with an invalid header.
                 self.fail(error)
             if self.operation.token:

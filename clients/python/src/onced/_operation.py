@@ -10,9 +10,11 @@ from typing import TYPE_CHECKING, Any
 from urllib.parse import urlencode
 
 from ._background import _Renewals, _in_background, _shared
+from ._declines import _only_mark
 from ._errors import NotExecuted, OncedError
 from ._fingerprint import _base64url
 from ._hooks import _Watch
+from ._labels import _guards_in
 from ._limits import CALL_TIMEOUT, RECORD_TIMEOUT
 from ._results import _stored_result
 from ._signal import Signal
@@ -46,6 +48,9 @@ class Operation:
 
     stopped: OncedError | None = None  # what the client gets instead of the response, because a step has failed
     outlasts_timeout = False  # The lease is still renewed after the timeout.
+    has_steps = False  # It has effects only in steps.
+    declined: Callable[[Any], Any] | None = None  # says whether the result of its function is a decline
+    would_refuse: str | None = None  # the code of the refusal that its reserve has ignored
 
     def __init__(self, client, key, scope, account, timeout, options, corrected="", tagged=""):
         self.key, self.token, self.attempt, self.lost = key, 0, 0, False
@@ -71,18 +76,23 @@ class Operation:
         return Signal(self.deadline)
 
     def step(self, name: str, function: Callable[[Step], Any], *, lookup: Callable[[Question], Any] | None = None,
-             on_lapse: str = "hold", timeout: float | str | None = None) -> Any:
+             on_lapse: str = "hold", timeout: float | str | None = None,
+             declined: Callable[[Any], Any] | None = None) -> Any:
         """Calls function with a Step, and returns its result. If an earlier attempt of the operation has finished the
         step with this name, it returns the stored result instead. The types of a result are those of Client.once.
 
         If nothing happened, the function raises NotExecuted. After any other exception, the step may have happened, and
         the operation stops. A retry then asks lookup, which requires the timeout of the step or of the operation. With
         on_lapse="retry", the operation does not stop, and a retry runs the step again.
+
+        declined says whether a result of function or lookup had no effect. A guard lets another key run after an
+        operation only if all of its steps were declined or not executed.
         """
         raise RuntimeError(f"the operation cannot have the step {name!r}; pass steps=True to the middleware or to once")
 
     def astep(self, name: str, function: Callable[[Step], Any], *, lookup: Callable[[Question], Any] | None = None,
-              on_lapse: str = "hold", timeout: float | str | None = None) -> Coroutine[Any, Any, Any]:
+              on_lapse: str = "hold", timeout: float | str | None = None,
+              declined: Callable[[Any], Any] | None = None) -> Coroutine[Any, Any, Any]:
         """Is like step for asyncio. It awaits the result of function, and cancels it after the timeout."""
         return self.step(name, function)
 
@@ -105,6 +115,7 @@ class Operation:
         if not self.token and not self.client._in_memory:
             _shared(_Renewals).add(self, self.lease / 3)
         self.token, self.attempt = reserved["token"], reserved["attempt"]
+        self.would_refuse = reserved.get("would_refuse")
         self.step_seed = reserved["step_seed"] if self.options.get("steps") else ""
         self.renewed, self.lease_ends = sent, _parse_time(reserved["lease_expires_at"])
         return None
@@ -163,6 +174,9 @@ class Operation:
     def follows_another(self) -> bool:
         """Reports whether an earlier attempt may have happened."""
         return self.attempt > 1 and self.options.get("on_lapse") == "retry"
+
+    def has_once_per(self) -> bool:
+        return "once_per" in self.options
 
     def can_change(self) -> bool:
         """Reports whether a retry can get past an unknown outcome without an operator."""
@@ -237,7 +251,7 @@ class Operation:
                     if self.response.get("body_omitted"):
                         self.end("unknown", reason="the cluster rejected the response")
                     else:
-                        self.response = {"status": self.response["status"], "headers": [], "body_omitted": True}
+                        self.response = _only_mark(self.response)
         if self.response:
             for digest in self.fingerprints:
                 self.store_redirect(digest)
@@ -255,6 +269,8 @@ class Operation:
     def reserve_again(self) -> bool:
         """Reserves the key again, because the reservation was lost before the response was stored. Returns True if
         another attempt has the key, so that there is nothing left to do."""
+        if _guards_in(self.options):  # The operation has run, so a guard must know it, and can no longer refuse it.
+            self.options["observe_guards"] = True
         try:
             self.other = self.reserve()
             return self.other is not None

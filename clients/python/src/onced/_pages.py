@@ -13,7 +13,7 @@ _RELOAD = "Wait a moment, then reload this page. If your browser asks, let it se
 _CHECK_FIRST = "If you have sent this form before, check whether it went through before you start over."
 _CONTACT = "Do not fill out a new form until you have checked your account or contacted us."
 
-# (code or advice, title, what has happened, next step). The first match applies, and the last row matches all.
+# (code, advice, or both, title, what has happened, next step). The first match applies, and the last row matches all.
 _PAGE_TEXTS = [
     ("idempotency_conflict", "This form was already sent",
      "It was first sent with different details, and that request may have gone through. Your changes were not applied.",
@@ -22,6 +22,14 @@ _PAGE_TEXTS = [
      "That request may have gone through, but its result is no longer available.", _CONTACT),
     ("response_not_kept", "This form was already sent",
      "Your request was processed, but we cannot show its result again.", _CONTACT),
+    ("guard_already_done", "This has already been done",
+     "An earlier request for the same thing was processed, so we did not process it again.", _CONTACT),
+    ("guard_in_progress same_key", "We are still working on an earlier request",
+     "It is for the same thing, so this one has to wait.", _RELOAD),
+    ("guard_outcome_unknown same_key", "We could not confirm an earlier request yet",
+     "It was for the same thing, and may have gone through.", _RELOAD),
+    ("guard_outcome_unknown", "We could not confirm an earlier request",
+     "It was for the same thing, and may have gone through.", _CONTACT),
     ("stop", "We could not confirm your request", "It may have gone through.", _CONTACT),
     ("outcome_unknown", "We could not confirm your request yet", "It may have gone through.", _RELOAD),
     ("request_in_progress", "We are still working on your request", "It is taking longer than usual.", _RELOAD),
@@ -63,7 +71,8 @@ def _is_navigation(request: Request) -> bool:
 
 
 def _page(error: OncedError) -> bytes:
-    _, title, what, step = next(row for row in _PAGE_TEXTS if row[0] in (error.code, error.retry, ""))
+    names = error.code, error.retry, f"{error.code} {error.retry}", ""
+    _, title, what, step = next(row for row in _PAGE_TEXTS if row[0] in names)
     entities = str.maketrans({"<": "&lt;", ">": "&gt;", "&": "&amp;", "'": "&#39;", '"': "&#34;"})
     code, detail = (str(text).translate(entities) for text in (error.code, error.detail))
     return (_PAGE % (title, title, what, step, code, detail)).encode(errors="replace")

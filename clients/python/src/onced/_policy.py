@@ -7,6 +7,7 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any
 
+from ._declines import _check_declined
 from ._durations import _seconds
 from ._lookups import Question, _Finder, _FoundResponses
 from ._notices import UnknownOutcome, _check_on_unknown
@@ -29,10 +30,11 @@ class _Policy:
     steps: bool = False
     on_unknown: Callable[[UnknownOutcome], Any] | None = None
     for_requests: bool = False  # It belongs to a middleware.
+    declined: Callable[[Any], Any] | None = None
 
     def is_plain(self) -> bool:
         """Reports whether Operation itself has all that the policy needs."""
-        return not (self.lookup or self.steps or self.on_unknown or self.timeout and not self.for_requests)
+        return not (self.lookup or self.steps or self.on_unknown or self.declined or self.timeout and not self.for_requests)
 
     def operation(self, client: Client, key: str, scope: str, account: str | None, options: dict[str, Any],
                   corrected: str = "", tagged: str = "") -> Operation:
@@ -42,18 +44,21 @@ class _Policy:
         return kind(self, client, key, scope, account, options, corrected, tagged)
 
     def of_step(self, client: Client, lookup: Callable[[Question], Any] | None, on_lapse: str,
-                timeout: float | str | None) -> _Policy:
+                timeout: float | str | None, declined: Callable[[Any], Any] | None) -> _Policy:
         if on_lapse not in ("hold", "retry"):
             raise ValueError(f'on_lapse is {on_lapse!r}; expected "hold" or "retry"')
         limit = self.timeout if timeout is None else _seconds("timeout", timeout)
         _check_options(limit, lookup, False, on_lapse, None)
-        return _Policy(limit, None if lookup is None else _Finder(client, lookup), by_account=True)
+        _check_declined(declined)
+        finder = None if lookup is None else _Finder(client, lookup, declined=declined)
+        return _Policy(limit, finder, by_account=True, declined=declined)
 
 
 def _once_policy(client: Client, scope: str, options: dict[str, Any]) -> _Policy:
     """Removes the options of once that are not those of reserve, and returns them."""
-    timeout, lookup, by_account, steps, on_unknown = (
-        options.pop(name, None) for name in ("timeout", "lookup", "lookup_by_account", "steps", "on_unknown"))
+    timeout, lookup, by_account, steps, on_unknown, declined = (
+        options.pop(name, None) for name in ("timeout", "lookup", "lookup_by_account", "steps", "on_unknown", "declined"))
+    _check_declined(declined)
     _check_options(timeout, lookup, steps, options.get("on_lapse"), on_unknown)
     finder: _Finder | None = None
     if isinstance(lookup, Lookup):
@@ -63,10 +68,14 @@ def _once_policy(client: Client, scope: str, options: dict[str, Any]) -> _Policy
                              "the same scope to both")
         if not client._shares_cluster(poller.client) or client.token != poller.client.token:
             raise ValueError(f"the lookup {poller.name!r} belongs to another client; register it with this one")
+        if declined and not poller.declined:
+            raise ValueError(f"the lookup {poller.name!r} runs in the background, where it would take a decline for a "
+                             "success; pass declined to the method lookup too")
+        declined = declined or poller.declined
         poller.start()
     elif lookup is not None:
-        finder = _Finder(client, lookup)
-    return _Policy(timeout, finder, bool(by_account), bool(steps), on_unknown or client._on_unknown)
+        finder = _Finder(client, lookup, declined=declined)
+    return _Policy(timeout, finder, bool(by_account), bool(steps), on_unknown or client._on_unknown, declined=declined)
 
 
 def _middleware_policy(client: Client, scope: str, responses: _FoundResponses, *, observes: bool, on_lapse: str,

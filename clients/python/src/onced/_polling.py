@@ -43,8 +43,9 @@ class _Poller(_Finder):
     """A lookup with a name. It fetches the questions for that name from the cluster."""
 
     def __init__(self, client: Client, name: str, scope: str, function: Callable[[Question], Any],
-                 encode: Callable[[Any], dict[str, Any]] | None = None) -> None:
-        super().__init__(client, function, encode)
+                 encode: Callable[[Any], dict[str, Any]] | None = None,
+                 declined: Callable[[Any], Any] | None = None) -> None:
+        super().__init__(client, function, encode, declined)
         _check_name("the name of the lookup", name)
         self.name, self.scope, self.loop = name, scope, _running_loop()
         self.callbacks = None if client._in_memory else _Callbacks()

@@ -4,6 +4,9 @@ from __future__ import annotations
 
 import http.client
 
+from ._declines import _passed_marks
+from ._refusals import _outcome_after_refusal
+from ._request import Request
 from ._responses import _end_to_end, _markers, _values
 
 
@@ -86,10 +89,10 @@ class _Recorder:
         if not self.omitted:
             self.body += data
 
-    def head(self) -> list:
+    def head(self, request: Request) -> list:
         """Returns the headers of a response that is streamed."""
         length = [("content-length", value) for value in _values(self.headers, "content-length")]
-        return _end_to_end(self.headers) + length + _markers(False)
+        return _end_to_end(self.headers) + length + _markers(False) + _passed_marks(request, self.status, self.headers)
 
     def outcome(self, complete=True) -> tuple:
         """Returns how the operation ended, and the reason for operators if this is unknown."""
@@ -103,10 +106,14 @@ class _Recorder:
         if self.has_events() and len(self.operation.watch.errors) > self.earlier_errors:
             return "unknown", f"the event stream broke off after the exception {self.operation.watch.errors[-1][0]}"
         reported, reason = _values(self.headers, "onced-outcome"), f"the handler responded with status {self.status}"
+        if reported == ["declined"]:  # It has run, and its response is the result.
+            return "executed", ""
         if reported in (["executed"], ["not-executed"]):
             return reported[0], ""
         if reported:
             return "unknown", f"{reason} and Onced-Outcome: {', '.join(reported)}"
+        if after_refusal := _outcome_after_refusal(self.operation, self.status):
+            return after_refusal
         releases = self.status in (307, 308, 401, 421, 425, 429)
         raised = self.operation.watch.doubt(self.status, releases)
         if raised:

@@ -9,11 +9,12 @@ from typing import Any
 from ._errors import _unreadable_body
 from ._fingerprint import _MAX_PART_HEAD, _PART_FILE, _form_fields, _form_type, _unescape
 from ._responses import _decompress, _values
+from ._routes import _Route
 
 
 @dataclass
 class Request:
-    """A request, as the account and key functions of a middleware receive it."""
+    """A request, as the account, key, and labels functions of a middleware receive it."""
 
     context: dict  # the ASGI scope or WSGI environ, for example with the user that other middleware has set
     headers: list  # of (name, value), with names in lower case
@@ -25,6 +26,16 @@ class Request:
     body: bytes = b""
     repeated: tuple = ()  # headers that the server has passed a second time
     key: str = ""  # the key from the key function, once it is known
+    route: _Route | None = None  # the element of protect that matches
+    paths: tuple = ()  # the readings of the path
+    is_ambiguous: bool = False  # Its methods lead to routes with different guards.
+    passes_mark: bool = False  # It comes through a gateway or an outer middleware that can have a guard.
+    label_fields: dict | None = None  # of its reserve, once they are known
+
+    @property
+    def path_params(self) -> dict[str, Any]:
+        """The placeholders of the element of protect that matches, such as {"order": "A-7"} for /orders/{order}/pay."""
+        return self.route.parameters(self.paths) if self.route else {}
 
     def header(self, name: str) -> str | None:
         """Returns the value of a header, or None. Several lines are joined with a comma."""

@@ -3,7 +3,12 @@
 from __future__ import annotations
 
 import re
+from typing import TYPE_CHECKING, Any
 from urllib.parse import quote, unquote
+from uuid import UUID
+
+if TYPE_CHECKING:
+    from ._labeling import _Labeler
 
 _NAME = r"[^\W\d][\w-]*"
 _CONVERTER = "(?:int|float|str|string|slug|uuid)"
@@ -18,10 +23,13 @@ _COMMON_METHODS = "POST", "PUT", "PATCH", "DELETE", "GET"
 class _Route:
     """An element of protect, such as "POST /accounts/{id}/*". The syntax is that of the gateway."""
 
+    labeler: _Labeler | None = None  # if its operations have labels
+
     def __init__(self, text: str) -> None:
         method, _, path = text.rpartition(" ")
         self.text, self.path, self.methods = text, path, {method} if method else {"POST", "PATCH"}
         parts = path[1:].split("/") if path != "/" else []
+        self.parts = parts
         self.rest = bool(parts and _REST.fullmatch(parts[-1]))
         try:
             if path[:1] != "/" or not re.fullmatch("([A-Za-z]+(-[A-Za-z]+)*)?", method):
@@ -36,6 +44,48 @@ class _Route:
         if len(path) < len(self.segments) or len(path) > len(self.segments) and not self.rest:
             return False
         return all(literal in (None, part) for literal, part in zip(self.segments, path))
+
+    def is_guarded(self) -> bool:
+        return bool(self.labeler and self.labeler.guards)
+
+    def covers(self, other: _Route) -> bool:
+        """Reports whether the route matches all paths of another one, for one of its methods."""
+        return bool(self.methods & other.methods) and (self.rest or not other.rest) and self.matches(other.segments)
+
+    def placeholders(self) -> dict[str, tuple[int, str]]:
+        """Returns the position and the converter of each placeholder for one segment, by its name."""
+        found = {}
+        for index, (part, literal) in enumerate(zip(self.parts, self.segments)):
+            if literal is None:
+                words = part.strip("{}<>[]:").split(":")
+                name, *converter = reversed(words) if part.startswith("<") else words
+                found[name] = index, "".join(converter)
+        return found
+
+    def parameters(self, paths: tuple) -> dict[str, Any]:
+        """Returns the values of the placeholders in the first of the paths that matches."""
+        parts = [part for part in next(path for path in paths if self.matches(_segments(path))).split("/") if part]
+        return {name: _convert(parts[index], converter) for name, (index, converter) in self.placeholders().items()}
+
+    def template(self) -> str:
+        """Returns the text with {name} for each placeholder, whatever its syntax. Guards store it, so it must not change."""
+        names = {index: f"{{{name}}}" for name, (index, _) in self.placeholders().items()}
+        path = "/".join(names.get(index, part) for index, part in enumerate(self.parts))
+        return f"{self.text.removesuffix(self.path)}/{path}"
+
+    def can_be_several(self, labels: set[str]) -> bool:
+        """Reports whether the pattern is likely to match several routes of the application, as /orders/{order}/* and
+        /orders/{order}/{action} do. A final placeholder that is one of the labels does not name an action."""
+        last = {name for name, (index, _) in self.placeholders().items() if index == len(self.parts) - 1}
+        return self.rest or self.segments[-2:] == [None, None] and last.isdisjoint(labels)
+
+
+def _convert(text: str, converter: str) -> Any:
+    """Returns the value of a segment, so that all spellings of a number or a UUID are equal. It is None if it is invalid."""
+    try:
+        return {"int": int, "float": float, "uuid": UUID}.get(converter, str)(text)
+    except ValueError:
+        return None
 
 
 def _check_method(method: str) -> None:

@@ -27,7 +27,7 @@ class _SettlingOperation(Operation):
     def __init__(self, policy: _Policy, client: Client, key: str, scope: str, account: str | None,
                  options: dict[str, Any], corrected: str = "", tagged: str = "") -> None:
         super().__init__(client, key, scope, account, policy.timeout, options, corrected, tagged)
-        self.policy, self.loop = policy, _loop.get()
+        self.policy, self.loop, self.declined = policy, _loop.get(), policy.declined
         # While this process knows that the operation is running, a lookup must not conclude that it never happened.
         self.outlasts_timeout = not policy.for_requests or policy.lookup is not None
         if policy.timeout and (self.outlasts_timeout or policy.steps):

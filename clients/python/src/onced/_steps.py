@@ -18,7 +18,7 @@ from uuid import UUID
 
 from ._background import _in_thread
 from ._callbacks import _loop, _running_loop
-from ._errors import NotExecuted, OncedError
+from ._errors import NotExecuted, OncedError, _is_guard_refusal
 from ._lookups import Question, _check_name
 from ._once import _check_function, _run, _run_async
 from ._operation import LOST, Operation, _abandon
@@ -50,6 +50,8 @@ def _step_key(seed: str, name: str) -> str:
 class _OperationWithSteps(_SettlingOperation):
     """An operation that has effects only in its steps."""
 
+    has_steps = True
+
     def __init__(self, *arguments: Any) -> None:
         super().__init__(*arguments)
         self.options.pop("on_lapse", None)
@@ -66,23 +68,25 @@ class _OperationWithSteps(_SettlingOperation):
         self.noticed = False  # on_unknown knows of a step, so it need not learn of the operation.
 
     def step(self, name: str, function: Callable[[Step], Any], *, lookup: Callable[[Question], Any] | None = None,
-             on_lapse: str = "hold", timeout: float | str | None = None) -> Any:
+             on_lapse: str = "hold", timeout: float | str | None = None,
+             declined: Callable[[Any], Any] | None = None) -> Any:
         with self.taking(name):
             with self.stopping_on_error(name):
                 if inspect.iscoroutinefunction(function):
                     raise TypeError("step cannot run an asynchronous function; use astep")
                 _refuse_transaction(name, _atomic_database())
-                step = self.begin_step(name, function, lookup, on_lapse, timeout)
+                step = self.begin_step(name, function, lookup, on_lapse, timeout, declined)
             return _run(step, function)
 
     def astep(self, name: str, function: Callable[[Step], Any], *, lookup: Callable[[Question], Any] | None = None,
-              on_lapse: str = "hold", timeout: float | str | None = None) -> Coroutine[Any, Any, Any]:
+              on_lapse: str = "hold", timeout: float | str | None = None,
+              declined: Callable[[Any], Any] | None = None) -> Coroutine[Any, Any, Any]:
         async def take() -> Any:
             _loop.set(_running_loop())
             with self.taking(name, awaited=True):
                 with self.stopping_on_error(name):
                     _refuse_transaction(name, await _atomic_database_async())
-                    step = await _in_thread(self.begin_step, name, function, lookup, on_lapse, timeout,
+                    step = await _in_thread(self.begin_step, name, function, lookup, on_lapse, timeout, declined,
                                             if_canceled=_abandon)
                 return await _run_async(step, function)
 
@@ -122,11 +126,12 @@ class _OperationWithSteps(_SettlingOperation):
             raise
 
     def begin_step(self, name: str, function: Callable[[Step], Any], lookup: Callable[[Question], Any] | None,
-                   on_lapse: str, timeout: float | str | None) -> Operation | dict[str, Any]:
+                   on_lapse: str, timeout: float | str | None,
+                   declined: Callable[[Any], Any] | None) -> Operation | dict[str, Any]:
         """Returns the step if it must run now, else its replay."""
         _check_name("the name of the step", name)
         _check_function("a step", function)
-        policy = self.policy.of_step(self.client, lookup, on_lapse, timeout)
+        policy = self.policy.of_step(self.client, lookup, on_lapse, timeout, declined)
         with self.changed:
             if name in self.names:
                 raise ValueError(f"the operation already has a step named {name!r}; give each step its own name")
@@ -185,6 +190,10 @@ class _OperationWithSteps(_SettlingOperation):
         if self.stopped:
             outcome, response, reason = "unknown", None, self.stop_reason
         super().end(outcome, response, reason)
+
+    def fail(self, error: BaseException) -> None:
+        """A guard that refuses a call of once leaves nothing unknown, because all effects are in steps."""
+        super().fail(NotExecuted(str(error)) if _is_guard_refusal(error) else error)
 
     def give_up(self, error: OncedError) -> bool:
         if error.code not in (*LOST, "request_in_progress"):

@@ -73,7 +73,7 @@ class WSGIMiddleware(_Middleware):
                     streaming = recorder.streaming
                     data = recorder.write(data)
                     if recorder.streaming and not streaming:
-                        start_response(_status_line(recorder.status), recorder.head())
+                        start_response(_status_line(recorder.status), recorder.head(request))
                     if data and connected:
                         try:
                             yield data
@@ -88,13 +88,9 @@ class WSGIMiddleware(_Middleware):
             yield reply.start_wsgi(start_response)
 
     def find_account(self, request: Request) -> Any:
-        return self.call(self.identify, request)
+        return self.call_with_body(self.identify, request)
 
-    def call_key(self, request: Request) -> Any:
-        return self.call(self.key, request)
-
-    def call(self, function: Callable, request: Request) -> Any:
-        """Calls a function that can read the body, and can be asynchronous."""
+    def call_with_body(self, function: Callable, request: Request) -> Any:
         request.context["wsgi.input"] = io.BytesIO(request.body)
         result = function(request)
         return asyncio.run(_awaited(result)) if inspect.isawaitable(result) else result

@@ -1,0 +1,111 @@
+"""The labels and guards of a middleware's routes."""
+
+from __future__ import annotations
+
+import contextlib
+import json
+import logging
+from collections.abc import Callable, Iterable, Iterator, Mapping
+from dataclasses import dataclass
+from typing import Any
+
+from ._errors import OncedError
+from ._labels import Guard, _guard_of, _invalid_label, _label_fields, _named_guards
+from ._request import Request
+from ._routes import _Route
+
+
+@dataclass(frozen=True)
+class Route:
+    """An element of protect with its own labels or guards. Each option that is set replaces that of the middleware.
+
+        protect=["POST /orders", onced.Route("POST /orders/{order}/pay", once_per="order")]
+
+    The label of a guard is the placeholder with its name, unless labels returns it. If the handler reads a number or a
+    UUID, write {order:int} or {order:uuid}, so that 7 and 007 are the same order.
+    """
+
+    match: str
+    labels: Callable[[Any], Any] | None = None
+    once_per: str | Guard | None = None
+    one_at_a_time: str | Guard | None = None
+
+
+class _Labeler:
+    """Determines the labels of the requests of one route."""
+
+    def __init__(self, route: _Route, scope: str, options: Mapping[str, Any], log: logging.Logger) -> None:
+        self.function, self.log = options["labels"], log
+        if self.function is not None and not callable(self.function):
+            raise ValueError(f"labels is {self.function!r}; expected a function of the request that returns a dictionary")
+        guards = [guard for option in ("once_per", "one_at_a_time") if (guard := _guard_of(option, options[option]))]
+        is_vague = route.can_be_several({guard.label for guard in guards})
+        default = None if is_vague else f"{scope} {route.template()}".lstrip()
+        self.guards = _named_guards(options, default, "the pattern can match several routes, such as a payment and its refund")
+        for option, guard in self.guards.items():
+            if not self.function and guard.label not in route.placeholders():
+                raise ValueError(f"{option} needs the label {guard.label!r}; add the placeholder {{{guard.label}}}, or set "
+                                 "labels. To guard only some routes, put onced.Route(match, ...) in protect for those")
+
+    @contextlib.contextmanager
+    def calling(self) -> Iterator[None]:
+        """Surrounds the function. Its errors stop only a request that has a guard."""
+        try:
+            yield
+        except Exception as error:
+            is_lacking = (isinstance(error, (LookupError, json.JSONDecodeError, UnicodeDecodeError))
+                          or isinstance(error, OncedError) and error.code == "idempotency_key_invalid")
+            if not is_lacking:
+                self.log.exception("the labels function failed")
+            if self.guards and is_lacking:
+                self.log.info("a request was refused, because the labels function raised %r", error)
+                names = " or ".join(dict.fromkeys(guard.label for guard in self.guards.values()))
+                raise _invalid_label(names, "missing, or the request cannot be parsed") from error
+            if self.guards:
+                raise OncedError("unavailable", "the labels could not be determined, so nothing was started",
+                                 retry_after=1) from error
+
+    def check(self, found: Any) -> Mapping[Any, Any]:
+        """Returns the labels, given the result of the function."""
+        if found is not None and not isinstance(found, Mapping):
+            raise TypeError(f"the labels function returned a {type(found).__name__}; expected a dictionary")
+        return found or {}
+
+    def fields(self, request: Request, found: Mapping[Any, Any]) -> dict[str, Any]:
+        """Returns the fields of the reserve."""
+        if request.is_ambiguous:
+            raise OncedError("invalid_request", "nothing was started, because the request names several methods that have "
+                             "different guards; send it without the header that overrides its method")
+        parameters = request.path_params
+        from_path = {guard.label: parameters.get(guard.label) for guard in self.guards.values()}
+        return _label_fields({**from_path, **found}, self.guards, self.log)
+
+
+def _routes_of(protect: Iterable[str | Route], scope: str, log: logging.Logger, **defaults: Any) -> list[_Route]:
+    """Returns the routes of a middleware. defaults has its options labels, once_per, and one_at_a_time."""
+    routes: list[_Route] = []
+    for element in protect:
+        own = vars(element) if isinstance(element, Route) else {}
+        options = {name: value if own.get(name) is None else own[name] for name, value in defaults.items()}
+        route = _Route(element.match if isinstance(element, Route) else element)
+        try:
+            if any(value is not None for value in options.values()):
+                route.labeler = _Labeler(route, scope, options, log)
+            earlier = next((other for other in routes if other.covers(route)), None) if options != defaults else None
+            if earlier:
+                raise ValueError(f"{earlier.text!r} comes first and gets its requests, so its labels and guards would have "
+                                 "no effect; move it up")
+        except ValueError as error:
+            raise ValueError(f"cannot protect {route.text!r}; {error}") from None
+        routes.append(route)
+    return routes
+
+
+def _guarded_matches(routes: list[_Route], methods: Iterable[str], paths: list[tuple[str, ...]]) -> list[_Route]:
+    """Returns the guarded routes that get a request in some reading of it, at most one for each method."""
+    found = []
+    for method in sorted(methods):
+        firsts = (next((route for route in routes if method in route.methods and route.matches(path)), None)
+                  for path in paths)
+        found += [route for route in firsts if route and route.is_guarded()][:1]
+    return list(dict.fromkeys(found))
