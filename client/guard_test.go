@@ -104,17 +104,18 @@ func TestGuardRefusesSecondKey(t *testing.T) {
 }
 
 func TestDefaultGuardName(t *testing.T) {
+	const name = "POST /orders/{}/pay"
 	same := func(h http.Handler) http.Handler { return h }
 	for _, c := range []struct {
 		pattern, line, scope string
 		mount                func(http.Handler) http.Handler
 		want                 string // "" = a name is required
 	}{
-		{payPattern, payOrder7, "", same, payPattern},
-		{payPattern, payOrder7, "shop", same, "shop " + payPattern},
-		{"POST \t /orders/{order}/pay/{$}", payOrder7 + "/", "", same, payPattern},
-		{"/orders/{order}/pay", "post /orders/7/pay", "", same, payPattern},
-		{payPattern, payOrder7, "", func(h http.Handler) http.Handler { return muxOf(h, "/orders/") }, payPattern},
+		{payPattern, payOrder7, "", same, name},
+		{payPattern, payOrder7, "shop", same, "shop " + name},
+		{"POST \t /orders/{order}/pay/{$}", payOrder7 + "/", "", same, name},
+		{"/orders/{order}/pay", "post /orders/7/pay", "", same, name},
+		{payPattern, payOrder7, "", func(h http.Handler) http.Handler { return muxOf(h, "/orders/") }, name},
 		{"/orders/{order}/", payOrder7, "", same, ""},
 		{"/orders/{order}/{rest...}", payOrder7, "", same, ""},
 		{payPattern, "POST /refunds/orders/7/pay", "", func(h http.Handler) http.Handler { return http.StripPrefix("/refunds", h) }, ""},

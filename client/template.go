@@ -6,6 +6,7 @@ import (
 	"net/http"
 	"net/url"
 	"reflect"
+	"regexp"
 	"slices"
 	"strings"
 	"sync"
@@ -14,6 +15,9 @@ import (
 // This file finds the route of a request for labels and guards.
 
 var redirectHandler = reflect.TypeOf(http.RedirectHandler("/", http.StatusFound))
+
+// wildcardName is left out of a template. Otherwise, renaming a wildcard would make its guard forget all orders.
+var wildcardName = regexp.MustCompile(`/\{[\pL_][\pL\d_]*`)
 
 // matchers has a ServeMux for each pattern that a request has matched. The original one sets path values only when it
 // runs the handler.
@@ -63,7 +67,7 @@ func unescaped(labels Labels, r *http.Request) Labels {
 	return labels
 }
 
-// templateOf returns the method and the pattern of a routed request, such as "POST /orders/{order}/pay". It returns "" if
+// templateOf returns the method and the pattern of a routed request, such as "POST /orders/{}/pay". It returns "" if
 // other routes can have the same ones: if the pattern matches a subtree, or if a prefix was removed from the path.
 func templateOf(r *http.Request) string {
 	parts := strings.Fields(r.Pattern)
@@ -74,5 +78,6 @@ func templateOf(r *http.Request) string {
 	if strings.HasSuffix(path, "/") || strings.HasSuffix(path, "...}") || strings.Contains(path, "*") {
 		return ""
 	}
-	return strings.ToUpper(r.Method) + " " + cmp.Or(strings.TrimSuffix(path, "/{$}"), "/")
+	path = wildcardName.ReplaceAllString(strings.TrimSuffix(path, "/{$}"), "/{")
+	return strings.ToUpper(r.Method) + " " + cmp.Or(path, "/")
 }

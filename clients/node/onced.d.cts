@@ -39,7 +39,7 @@ export type Labels = Record<string, unknown>
 /** Relates the operations of an account that have the same `name` and the same value of their `label`. */
 export interface Guard {
   label: string
-  /** Default in a middleware: its `scope`, the method, and the template of the route, such as `"POST /orders/:order/pay"`. */
+  /** Default in a middleware: its `scope`, the method, and the template of the route, such as `"POST /orders/{}/pay"`. */
   name?: string
   /** Declares that no two accounts use a value for different things. The guard then spans them. Default: `false`. */
   acrossAccounts?: boolean

@@ -1728,9 +1728,8 @@ class _Route:
         return {name: _convert(parts[index], converter) for name, (index, converter) in self.placeholders().items()}
 
     def template(self) -> str:
-        """Returns the text with {name} for each placeholder, whatever its syntax. Guards store it, so it must not change."""
-        names = {index: f"{{{name}}}" for name, (index, _) in self.placeholders().items()}
-        path = "/".join(names.get(index, part) for index, part in enumerate(self.parts))
+        """Returns the text with {} for each placeholder, whatever its name. Guards store it, so it must not change."""
+        path = "/".join("{}" if _ONE_SEGMENT.fullmatch(part) else part for part in self.parts)
         return f"{self.text.removesuffix(self.path)}/{path}"
 
     def can_be_several(self, labels: set[str]) -> bool:

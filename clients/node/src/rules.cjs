@@ -133,7 +133,8 @@ function matchPath(template, path) {
 async function subjectOfCall(call, bytes, settings) {
   const { rule, params = call.request.params ?? {} } = /** @type {Match} */ (call.match)
   const route = () => {
-    const template = rule.template ?? templateOf(call)
+    // The names of parameters are left out. Otherwise, renaming one would make the guard forget all orders.
+    const template = (rule.template ?? templateOf(call))?.replace(/\/:[\w$]+/g, '/{}')
     return template && [rule.scope, call.req.method, template].filter(Boolean).join(' ')
   }
   const guards = nameGuards(rule, route, 'because the template of the route is not certain here; or list the route in the option routes')

@@ -57,7 +57,7 @@ async function checkNeedsName(app, ...paths) {
   }
 }
 
-const payment = 'POST /orders/:order/pay'
+const payment = 'POST /orders/{}/pay'
 const spellings = ['/orders/ORDER/pay', '/ORDERS/ORDER/Pay', '/orders/ORDER/pay/', '/orders/ORDER/pay?a=1', '/orders/ORDER/pay#a']
 const end = (req, res) => res.end()
 
@@ -73,7 +73,7 @@ for (const name of ['express4', 'express']) {
     const orders = withRoutes(express.Router({ mergeParams: true }), '')
     const shop = express().use(express.Router().use('/v1.0/orders/:order/', orders))
     const app = await listen(express().use('/shops/:shop', shop), t)
-    await checkSpellings(app, 'POST /shops/:shop/v1.0/orders/:order/pay',
+    await checkSpellings(app, 'POST /shops/{}/v1.0/orders/{}/pay',
       '/shops/a/v1.0/orders/ORDER/pay', '/SHOPS/b/V1.0/Orders/ORDER/PAY/', '/shops/%61/v1.0/orders/ORDER/pay')
   })
 
@@ -82,7 +82,7 @@ for (const name of ['express4', 'express']) {
     const protect = guard()
     const app = express()
     for (const path of ['/pay', '/refund']) app.use(path, express.Router().post('/:order', protect, end))
-    await checkSpellings(await listen(app, t), 'POST /pay/:order', '/pay/ORDER', '/PAY/ORDER/')
+    await checkSpellings(await listen(app, t), 'POST /pay/{}', '/pay/ORDER', '/PAY/ORDER/')
   })
 
   test(`${name}: a parameter that the router does not get`, withPackages, async t => {
@@ -125,7 +125,7 @@ test('a scope is part of the default name, but not of a given one', withPackages
     .post('/a/:order', guard({ scope: 'shop', key: () => 'a' }), end)
     .post('/b/:order', guard({ scope: 'shop', key: () => 'b', oncePer: { label: 'order', name: 'payment' } }), end)
   const { url } = await listen(app, t)
-  for (const [key, name] of [['a', 'shop POST /a/:order'], ['b', 'payment']]) {
+  for (const [key, name] of [['a', 'shop POST /a/{}'], ['b', 'payment']]) {
     await fetch(`${url}/${key}/7`, { method: 'POST' })
     assert.equal((await client.get(key, { scope: 'shop key:function' })).once_per.name, name)
   }
@@ -155,7 +155,7 @@ for (const [name, create] of [['@koa/router', newRouter], ['@koa/router 13', () 
     const inner = create().post('/pay', guard(), done).post('/refund', guard(), done)
     const shop = newKoa().use(create().use('/orders/:order', inner.routes()).routes())
     const app = await listen(newKoa().use(optional('koa-mount')('/shop', shop)).callback(), t)
-    await checkSpellings(app, 'POST /shop/orders/:order/pay', ...spellings.map(path => '/shop' + path))
+    await checkSpellings(app, 'POST /shop/orders/{}/pay', ...spellings.map(path => '/shop' + path))
   })
 
   test(`${name}: templates that are not certain`, withPackages, async t => {

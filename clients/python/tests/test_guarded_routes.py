@@ -60,7 +60,7 @@ class Shop:
         self.assertEqual(result(self.post()), 201)
         first, record = self.key, self.record()
         self.assertEqual((record["labels"], record["once_per"]),
-                         ({"order": self.order}, {"label": "order", "name": "POST /orders/{order}/pay"}))
+                         ({"order": self.order}, {"label": "order", "name": "POST /orders/{}/pay"}))
         refusal = self.post()
         self.assertEqual((refusal.status, result(refusal), refusal.json()["retry"], refusal.replayed),
                          (409, "guard_already_done", "stop", None))

@@ -12,6 +12,7 @@ from support import onced
 
 QUIET = logging.Logger("quiet", logging.CRITICAL)
 PAY = "POST /orders/{order}/pay"
+PAY_NAME = "POST /orders/{}/pay"
 
 
 def setUpModule():
@@ -55,8 +56,8 @@ class Configuration(unittest.TestCase):
             return self.create(match, once_per="order", **options).routes[0].labeler.guards["once_per"].name
 
         for placeholder in "{order}", "{order:int}", ":order", "<order>", "<uuid:order>", "[order]":
-            self.assertEqual(name(f"POST /orders/{placeholder}/pay"), PAY)
-        self.assertEqual(name(PAY, scope="shop", key=lambda request: 1), f"shop {PAY}")
+            self.assertEqual(name(f"POST /orders/{placeholder}/pay"), PAY_NAME)
+        self.assertEqual(name(PAY, scope="shop", key=lambda request: 1), f"shop {PAY_NAME}")
 
     def test_mistakes_of_once(self):
         client = onced.MemoryClient()
@@ -71,7 +72,7 @@ class Configuration(unittest.TestCase):
 class Guarded(unittest.TestCase):
     def setUp(self):
         self.client, self.order, self.key = onced.Client(node.url, log=QUIET), uuid.uuid4(), uuid.uuid4().hex
-        self.guard = {"labels": {"order": self.order}, "once_per": onced.Guard("order", name=PAY)}
+        self.guard = {"labels": {"order": self.order}, "once_per": onced.Guard("order", name=PAY_NAME)}
 
     def pay(self, function=lambda: "paid", key=None, **options):
         """Returns the result of a payment, by default with a new key, or the code of its error."""
@@ -93,7 +94,7 @@ class Guarded(unittest.TestCase):
             f"/orders/{self.order}/pay", headers={"Idempotency-Key": self.key} if headers is None else headers)
 
     def test_reserve(self):
-        reserved = self.client.reserve(self.key, labels={"order": self.order}, once_per="order", route=PAY)
+        reserved = self.client.reserve(self.key, labels={"order": self.order}, once_per="order", route=PAY_NAME)
         self.assertEqual(self.pay(), "guard_in_progress")
         self.client.complete(self.key, reserved["token"], {"status": 402})
         self.assertEqual(self.pay(), "paid")
