@@ -60,6 +60,9 @@ func (o *operation) leave() {
 // admit takes a slot and then reserves the key. The order matters, because a reservation that cannot run would
 // block the key. If more than half of the slots are in use, duplicates do not hold one while they wait.
 func (o *operation) admit() (onced.ReserveResult, error) {
+	if o.policy.IsGuarded() {
+		return o.admitGuarded()
+	}
 	for end := time.Now().Add(o.wait); ; {
 		if o.admitted = o.g.enter(o.cfg, o.policy); !o.admitted {
 			return o.replayWithoutSlot()

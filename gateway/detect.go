@@ -71,8 +71,9 @@ func (d *detector) check(id onced.ID, fingerprint string, window time.Duration) 
 
 // detectRetry reports a request that is probably a retry with a new key. It ignores requests without a body,
 // and those whose fingerprint includes nothing of it or only some fields, because two orders can have the same amount.
+// A request that has passed once_per follows a decline, or is for another order.
 func (o *operation) detectRetry() {
-	if o.cfg.DetectWindow == 0 || len(o.body) == 0 || o.policy.IgnoresBody {
+	if o.cfg.DetectWindow == 0 || len(o.body) == 0 || o.policy.IgnoresBody || o.policy.HasOncePer() {
 		return
 	}
 	earlier, log := o.g.detector.check(o.id, o.fingerprint, o.cfg.DetectWindow)

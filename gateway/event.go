@@ -20,6 +20,7 @@ const (
 	Released   Outcome = "released"    // the operation was not executed, and the key is unused
 	Unknown    Outcome = "unknown"     // the operation may have happened
 	Accepted   Outcome = "accepted"    // the client received 202; a second Event follows when the operation ends
+	Guarded    Outcome = "guarded"     // a guard refused the key because of another one; nothing was started
 	Refused    Outcome = "refused"     // any other error; nothing was started
 )
 
@@ -58,6 +59,8 @@ func errorOutcome(code onced.Code) Outcome {
 		return Conflict
 	case onced.CodeOutcomeUnknown:
 		return Unknown
+	case onced.CodeGuardInProgress, onced.CodeGuardUnknown, onced.CodeGuardDone:
+		return Guarded
 	}
 	return Refused
 }

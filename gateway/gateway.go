@@ -104,13 +104,14 @@ type Gateway struct {
 	counts   counts
 	sweeping sync.Once // starts the deletion of old blobs
 
-	config   atomic.Pointer[activeConfig]
-	running  runningOperations
-	resolver *resolver
-	claims   claims
-	logLimit logLimit
-	async    chan struct{} // one element for each running asynchronous operation
-	decoding chan struct{} // has an element while earlierFingerprints decodes a body
+	config         atomic.Pointer[activeConfig]
+	running        runningOperations
+	resolver       *resolver
+	blockerLookups blockerLookups
+	claims         claims
+	logLimit       logLimit
+	async          chan struct{} // one element for each running asynchronous operation
+	decoding       chan struct{} // has an element while earlierFingerprints decodes a body
 
 	cookieChanges atomic.Bool // the response to a protected request has replaced the account's cookie (cookie.go)
 	cookieRotates atomic.Bool // the response to an unprotected request has done so

@@ -1,9 +1,11 @@
 package gateway
 
 import (
+	"cmp"
 	"fmt"
 	"maps"
 	"net/http"
+	"slices"
 	"strings"
 
 	"github.com/onced/onced"
@@ -34,6 +36,12 @@ var callResults = map[grpcwire.Code]int{
 	grpcwire.Aborted:            http.StatusConflict,
 }
 
+// callDeclines contains the results that a guard takes for a decline, like a 4xx. ALREADY_EXISTS says that the effect
+// exists, and ABORTED can end a call halfway.
+var callDeclines = []grpcwire.Code{
+	grpcwire.InvalidArgument, grpcwire.FailedPrecondition, grpcwire.OutOfRange, grpcwire.PermissionDenied, grpcwire.NotFound,
+}
+
 // classifyCall is classify for a gRPC call. The body of resp must have been read to its end, unless it is not gRPC.
 // hasMessage reports whether the body had any bytes.
 func (o *operation) classifyCall(resp *http.Response, hasMessage bool) *response {
@@ -50,6 +58,9 @@ func (o *operation) classifyCall(resp *http.Response, hasMessage bool) *response
 		r.replaced = true
 	case isResult:
 		r.outcome, r.meaning, r.retention = protect.Executed, result, o.policy.RetentionFor(result)
+		if slices.Contains(callDeclines, code) {
+			r.mark = onced.OutcomeDeclined
+		}
 	case code == grpcwire.Unauthenticated: // clients take it to mean that nothing happened
 		r.meaning = http.StatusUnauthorized
 	default:
@@ -59,7 +70,7 @@ func (o *operation) classifyCall(resp *http.Response, hasMessage bool) *response
 		r.reason = "the service responded with the gRPC status " + code.String()
 	}
 	if outcome, report := reportedCallOutcome(resp); report != "" {
-		r.outcome, r.retention = outcome, 0
+		r.outcome, r.retention, r.mark = outcome, 0, cmp.Or(reportedMark(resp.Trailer), reportedMark(resp.Header))
 		r.reason += " and " + protect.OutcomeHeader + ": " + report
 	}
 	r.store = !r.replaced && o.storesCalls()

@@ -39,7 +39,7 @@ func callCode(p *onced.Problem) grpcwire.Code {
 		return grpcwire.Unimplemented
 	case p.Advice() == onced.RetrySameKey:
 		return grpcwire.Unavailable
-	case p.Code == onced.CodeOutcomeUnknown:
+	case p.Code == onced.CodeOutcomeUnknown, p.Code == onced.CodeGuardUnknown:
 		return grpcwire.Unknown
 	case p.Advice() == onced.RetryStop:
 		return grpcwire.FailedPrecondition

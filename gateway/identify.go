@@ -40,7 +40,7 @@ func (o *operation) identify(w http.ResponseWriter) (err error) {
 	if err = cmp.Or(err, accountErr); err != nil {
 		return err
 	}
-	subject, err := o.match.Subject(o.req.Header, compared.Body, compared.Coding)
+	subject, err := o.match.Subject(compared)
 	if err != nil {
 		return err
 	}
@@ -59,7 +59,7 @@ func (o *operation) identify(w http.ResponseWriter) (err error) {
 			Tombstone: o.policy.Tombstone, OnLapse: o.policy.OnLapse,
 			Route: o.policy.Match, Request: targetOf(o.req).String(), Service: o.policy.Service,
 			Timeout: o.policy.Timeout, ProbeAfter: o.policy.ProbeAfter, RouteDigest: o.cfg.digests[o.policy],
-			Subject: subject, ObserveGuards: o.policy.Observes,
+			Subject: subject, ObserveGuards: o.policy.Observes && subject.IsGuarded(),
 		},
 	}
 	return nil

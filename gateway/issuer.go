@@ -34,15 +34,25 @@ func (o *operation) admitAcrossIssuers() (onced.ReserveResult, error) {
 	request := o.reservation.Request // A reserve can change it.
 	for moved := false; ; moved = true {
 		granted, err := o.admit()
+		if onced.CodeOf(err).IsGuard() && !moved { // The operation that blocks a retry can be its own.
+			if _, issuer, _ := o.findUnderOtherIssuer(); issuer != "" {
+				o.reservation.Request = request
+				o.moveTo(issuer)
+				continue
+			}
+		}
 		if err != nil || granted.Replayed {
 			return granted, err
 		}
 		other, issuer, err := o.findUnderOtherIssuer()
 		if err == nil && other == nil {
-			return granted, nil
+			if err = o.guardUnderOtherIssuers(); err == nil {
+				return granted, nil
+			}
 		}
 		o.abandon(request)
 		switch {
+		case onced.CodeOf(err).IsGuard():
 		case err != nil:
 			err = onced.Problemf(onced.CodeUnavailable, "the key could not be checked for other issuers (%s); nothing was started", onced.AsProblem(err).Code)
 		case issuer != "" && !moved:

@@ -87,6 +87,7 @@ func (o *operation) adviseWithoutLookup(refusal error) error {
 //
 // now is the cluster's time before the lookup, because "not found" means nothing while the attempt may be running.
 func (o *operation) findOutcome(ctx context.Context, rec onced.Record, now onced.Instant) (*onced.Response, ProbeResult) {
+	o.hadLabels = rec.Subject != nil
 	response, err := o.sendLookup(ctx, rec)
 	log := o.recordLog(rec)
 	switch {
@@ -226,9 +227,9 @@ func (o *operation) foundResponse(resp *http.Response, body []byte) (*onced.Resp
 		status = o.policy.Contract.ExecutedStatus(status)
 	}
 	if outcome, store := o.policy.Outcome(status, nil); outcome == protect.Executed && !store || int64(len(body)) > o.policy.MaxResponse || o.mayBeTruncated(resp, body) {
-		return &onced.Response{Status: status, BodyOmitted: true}, nil
+		return o.marked(&onced.Response{Status: status, BodyOmitted: true}, reportedMark(resp.Header)), nil
 	}
-	return &onced.Response{Status: status, Headers: storedHeader(o.policy, header), Body: body}, nil
+	return o.marked(&onced.Response{Status: status, Headers: storedHeader(o.policy, header), Body: body}, reportedMark(resp.Header)), nil
 }
 
 // storeFound completes the record with the response that the lookup found. If another response has been

@@ -46,6 +46,7 @@ type operation struct {
 	reason      string      // of that error, or why the outcome is unknown; "" = none
 
 	blobUnreachable bool // the stored response is in a store that fails now
+	hadLabels       bool // an earlier attempt may have given the record labels, which the route can lack
 
 	admitted  bool  // the operation counts toward max_concurrent
 	bodyBytes int64 // what the operation has added to Gateway.bodies
@@ -169,6 +170,7 @@ func (o *operation) reserve(wait time.Duration) (onced.ReserveResult, error) {
 	} else if onced.CodeOf(err) == onced.CodeOutcomeUnknown {
 		err = o.adviseWithoutLookup(err)
 	}
+	o.hadLabels = o.hadLabels || granted.Record.Attempt > 1
 	switch o.reservation.State.Step {
 	case protect.Ask:
 		return o.askInGap(granted)

@@ -18,6 +18,7 @@ import (
 	"github.com/onced/onced"
 	"github.com/onced/onced/gateway/contract"
 	"github.com/onced/onced/gateway/grpcwire"
+	"github.com/onced/onced/gateway/routes"
 	"github.com/onced/onced/gateway/upstream"
 	"github.com/onced/onced/internal/coding"
 	"github.com/onced/onced/protect"
@@ -160,11 +161,11 @@ type response struct {
 	// retention is the retention_by_status of the response. 0 means the route's retention. It is 0 if the service
 	// reported the outcome, because the status then has no meaning.
 	retention time.Duration
+	mark      string // for guards: onced.OutcomeExecuted, onced.OutcomeDeclined, or "" if the status decides
 
 	// meaning is the HTTP status that tells a client the same as the response. It differs from status only for gRPC.
 	meaning  int
-	mark     string // what the service has reported to guards: onced.OutcomeExecuted, onced.OutcomeDeclined, or ""
-	replaced bool   // the response to a gRPC call had no status, so header has one from the gateway
+	replaced bool // the response to a gRPC call had no status, so header has one from the gateway
 }
 
 // receive handles the upstream's response. It reads the body into memory if it fits in a record, and
@@ -205,15 +206,18 @@ func (o *operation) receive(ctx context.Context, resp *http.Response, timeout *t
 
 // classify returns what the status and the headers of a response say about the operation.
 func (o *operation) classify(resp *http.Response) *response {
-	r := &response{status: resp.StatusCode, meaning: resp.StatusCode, header: clientHeader(resp.Header)}
+	r := &response{status: resp.StatusCode, meaning: resp.StatusCode, header: clientHeader(resp.Header), mark: reportedMark(resp.Header)}
 	r.outcome, r.store = o.policy.Outcome(resp.StatusCode, resp.Header)
 	if _, reported := protect.ReportedOutcome(resp.Header); !reported {
 		r.retention = o.policy.RetentionFor(r.status)
-	} else if r.outcome == protect.Executed {
-		r.mark = resp.Header.Get(onced.OutcomeHeader)
 	}
-	if r.outcome == protect.NotExecuted && protect.IsRedirect(r.status) && o.policy.StoresClass(r.status) && !o.keepsKey(r.header.Get("Location")) {
-		r.outcome, r.store = protect.Executed, true
+	if r.outcome == protect.NotExecuted && protect.IsRedirect(r.status) {
+		if o.policy.StoresClass(r.status) && !o.keepsKey(r.header.Get("Location")) {
+			r.outcome, r.store = protect.Executed, true
+		}
+		if o.policy.HasOncePer() {
+			o.followGuard(r)
+		}
 	}
 	if r.outcome == protect.Unknown {
 		r.reason = protect.UnknownReason("the service", r.status, resp.Header)
@@ -232,14 +236,8 @@ func isEventStream(resp *http.Response) bool {
 //
 // The host of location does not matter, because a proxy may have changed the Host header of this request.
 func (o *operation) keepsKey(location string) bool {
-	target, err := o.req.URL.Parse(location)
-	if err != nil {
-		return false
-	}
-	next := o.req.WithContext(o.req.Context())
-	next.URL = target
-	match, err := o.cfg.Match(next)
-	if err != nil {
+	match, target := o.matchLocation(location)
+	if target == nil {
 		return false
 	}
 	if match.Policy.Protected() {
@@ -249,6 +247,22 @@ func (o *operation) keepsKey(location string) bool {
 		o.log.Warn("gateway: the upstream redirects a protected request to a path that no route protects; each retry can run the operation again", "location", location)
 	}
 	return true
+}
+
+// matchLocation returns the route and the URL of the request that follows a redirect. The URL is nil if the gateway would
+// refuse that request.
+func (o *operation) matchLocation(location string) (routes.Match, *url.URL) {
+	target, err := o.req.URL.Parse(location)
+	if err != nil {
+		return routes.Match{}, nil
+	}
+	next := o.req.WithContext(o.req.Context())
+	next.URL = target
+	match, err := o.cfg.Match(next)
+	if err != nil {
+		return routes.Match{}, nil
+	}
+	return match, target
 }
 
 // mayBeTruncated reports whether the body of a response that has been read to its end may be incomplete. A

@@ -42,9 +42,12 @@ func (o *operation) noteDifference(rec onced.Record) {
 	}
 }
 
-// noteRefusal logs an error that later deliveries would get too, if the client will not tell anybody about it.
+// noteRefusal logs an error that later deliveries would get too, if the client will not tell anybody about it. It also
+// logs the refusals of guards.
 func (o *operation) noteRefusal(p *onced.Problem) {
 	switch {
+	case p.Code.IsGuard():
+		o.noteGuarded(p)
 	case !o.policy.Contract.WarnsOfConflicts:
 	case p.Code == onced.CodeConflict:
 		o.log.Warn("gateway: a delivery differs from the first one with its key, and did not run; if it is another event, add what differs to key_from, and otherwise to ignore_fields",

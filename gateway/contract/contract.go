@@ -112,6 +112,8 @@ var contracts = []*Contract{
 			onced.CodeRequestInProgress: {code: "idempotency_key_in_use", kind: stripeIdempotencyError},
 			onced.CodeResponseNotKept:   {kind: stripeIdempotencyError},
 			onced.CodeOutcomeUnknown:    {kind: stripeAPIError},
+			onced.CodeGuardInProgress:   {kind: stripeAPIError}, // An idempotency_error would suggest another key.
+			onced.CodeGuardUnknown:      {kind: stripeAPIError},
 			onced.CodeRateLimited:       {code: "rate_limit"},
 		},
 		writeError: writeStripeError, ReplayedHeader: "Idempotent-Replayed", retryHeader: "Stripe-Should-Retry",
@@ -140,6 +142,9 @@ var contracts = []*Contract{
 			onced.CodeRequestInProgress: {code: "idempotency_in_flight"},
 			onced.CodeOutcomeUnknown:    {kind: acpProcessingError},
 			onced.CodeResponseNotKept:   {kind: acpProcessingError},
+			onced.CodeGuardInProgress:   {code: "idempotency_in_flight"},
+			onced.CodeGuardUnknown:      {kind: acpProcessingError},
+			onced.CodeGuardDone:         {kind: acpProcessingError},
 			onced.CodeRateLimited:       {code: acpTooManyRequests, kind: acpServiceUnavailable},
 			onced.CodeQuotaExceeded:     {code: acpTooManyRequests, kind: acpServiceUnavailable},
 		},

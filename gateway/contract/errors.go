@@ -44,7 +44,7 @@ const redeliverAfter = time.Minute
 // at any 4xx, so only a problem that a later delivery would have too keeps its status.
 func (c *Contract) asksToRedeliver(p *onced.Problem) bool {
 	switch {
-	case !c.Acknowledges, p.Code == onced.CodeKeyExpired:
+	case !c.Acknowledges, p.Code == onced.CodeKeyExpired, p.Code == onced.CodeGuardDone:
 		return false
 	case p.Code == onced.CodeConflict: // the other request may still free the key, for example because its signature is wrong
 		return p.Record != nil && p.Record.State != onced.StateCompleted

@@ -12,14 +12,16 @@ import (
 
 // comparison is the compiled fingerprint option, apart from Policy.Digester.
 type comparison struct {
-	allFields   *fingerprint.Digester // like Digester, but compares all parts
-	whole       *fingerprint.Digester // nil without only_fields; otherwise, Digester without that option
-	ignoredPath []int                 // the variables in ignore_fields, see pattern.variable
+	allFields       *fingerprint.Digester // like Digester, but compares all parts
+	whole           *fingerprint.Digester // nil without only_fields; otherwise, Digester without that option
+	ignoredPath     []int                 // the variables in ignore_fields, see pattern.variable
+	comparesHeaders bool
 }
 
 // setFingerprint compiles the fingerprint option.
 func (p *Policy) setFingerprint(f Fingerprint, secret []byte) (err error) {
 	p.IgnoresBody = f.Body == fingerprint.None || len(f.OnlyFields) > 0
+	p.comparesHeaders = len(f.Headers) > 0 || slices.ContainsFunc(f.OnlyFields, func(text string) bool { return strings.HasPrefix(text, "header:") })
 	if p.Digester, err = newDigester(f, p.Contract.JSONByValue, secret); err != nil {
 		return err
 	}

@@ -373,7 +373,8 @@ func testDefaults(t *testing.T, documented map[string]string) {
 	v := reflect.ValueOf(long.Routes[0])
 	for i := range v.NumField() {
 		switch name := v.Type().Field(i).Tag.Get("yaml"); name {
-		case "key_pattern", "probe", "fingerprint", "keep_headers", "reuse_connections", "retention_by_status", "probe_by_account": // empty by default
+		case "key_pattern", "probe", "fingerprint", "keep_headers", "reuse_connections", "retention_by_status", "probe_by_account",
+			"labels", "once_per", "one_at_a_time": // empty by default
 		default:
 			if v.Field(i).IsZero() {
 				t.Errorf("docs/routes.md has no default for %s", name)

@@ -8,6 +8,8 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/go-json-experiment/json/jsontext"
+
 	"github.com/onced/onced"
 	"github.com/onced/onced/fingerprint"
 )
@@ -32,22 +34,28 @@ func (g *Guard) UnmarshalYAML(unmarshal func(any) error) error {
 
 // subjectRules are the compiled options labels, once_per, and one_at_a_time.
 type subjectRules struct {
-	labels              []label             // sorted by name
-	labelFields         *fingerprint.Fields // all JSON fields of labels
-	oncePer, oneAtATime onced.Guard         // with their names
+	labels              []label     // sorted by name
+	oncePer, oneAtATime onced.Guard // with their names
 }
 
 // label is an entry of the option labels.
 type label struct {
 	name string
-	keyPart
-	guarded bool // a guard needs its value
+	fingerprint.Part
+	pointer []string // of a JSON field: the names and indexes that lead to it
+	guarded bool     // a guard needs its value
 }
 
 // IsGuarded reports whether the route has a guard. p can be nil.
 func (p *Policy) IsGuarded() bool {
 	return p != nil && (p.oncePer != onced.Guard{} || p.oneAtATime != onced.Guard{})
 }
+
+// HasOncePer reports whether the route has that guard. p can be nil.
+func (p *Policy) HasOncePer() bool { return p != nil && p.oncePer != onced.Guard{} }
+
+// HasLabels reports whether the route has labels.
+func (p *Policy) HasLabels() bool { return len(p.labels) > 0 }
 
 // guardOption is a guard with the name of its option.
 type guardOption struct {
@@ -83,11 +91,10 @@ func (p *Policy) setSubject(r *Route) (err error) {
 	return nil
 }
 
-func (p *Policy) setLabels(sources map[string]string) (err error) {
+func (p *Policy) setLabels(sources map[string]string) error {
 	if len(sources) > onced.MaxLabels {
 		return fmt.Errorf("the route has %d labels: expected at most %d", len(sources), onced.MaxLabels)
 	}
-	var pointers []string
 	for _, name := range slices.Sorted(maps.Keys(sources)) {
 		if err := onced.CheckLabelName(name); err != nil {
 			return elementErr(name, errors.New(onced.AsProblem(err).Detail))
@@ -96,13 +103,13 @@ func (p *Policy) setLabels(sources map[string]string) (err error) {
 		if err != nil {
 			return optionErr(name, err)
 		}
-		p.labels = append(p.labels, label{name: name, keyPart: keyPart{Part: part, field: len(pointers)}})
+		l := label{name: name, Part: part}
 		if part.Kind == fingerprint.InBody {
-			pointers = append(pointers, part.Name)
+			l.pointer = slices.Collect(jsontext.Pointer(part.Name).Tokens())
 		}
+		p.labels = append(p.labels, l)
 	}
-	p.labelFields, err = fingerprint.ParseFields(pointers)
-	return err
+	return nil
 }
 
 // credentialHeaders must not become labels, which everyone who can list keys can read.

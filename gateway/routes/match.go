@@ -21,7 +21,7 @@ type Match struct {
 	Ambiguous *Policy
 
 	method       string // in upper case
-	query        string // as sent
+	path, query  string // as sent
 	alternatives alternatives
 	strict       bool // see Settings.match
 }
@@ -57,7 +57,7 @@ func (s *Settings) Match(r *http.Request) (Match, error) {
 // route that caused it, if there is one.
 func (s *Settings) match(r *http.Request, strict bool) (Match, error) {
 	path := r.URL.EscapedPath()
-	m := Match{method: strings.ToUpper(r.Method), query: r.URL.RawQuery, Segments: Segments(path), strict: strict}
+	m := Match{method: strings.ToUpper(r.Method), path: path, query: r.URL.RawQuery, Segments: Segments(path), strict: strict}
 	m.Policy = s.first(m.method, m.Segments)
 	other, ok := alternativesOf(r)
 	m.alternatives = other

@@ -125,6 +125,9 @@ func (s *Settings) addRoute(r Route, secret []byte) error {
 				"give both the same key, scope, key_from, contract, and fingerprint; or, if no such keys are live, write its placeholders as {name} and *", i, earlier.Match))
 		}
 	}
+	if err := s.checkGuards(p); err != nil {
+		return err
+	}
 	if p.Protected() && p.OnLapse == onced.Hold {
 		p.services = s.servicesOf(secret, p)
 		p.Service = p.services[0]

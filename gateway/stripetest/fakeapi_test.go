@@ -137,10 +137,15 @@ func (w *testClient) RoundTrip(r *http.Request) (*http.Response, error) {
 // start starts a gateway and a fake API. The client retries twice without waiting.
 func start(t *testing.T) *testClient {
 	t.Helper()
+	return startWith(t, gateway.Route{Match: "POST /v1/*", Contract: "stripe", Key: "optional"})
+}
+
+func startWith(t *testing.T, route gateway.Route) *testClient {
+	t.Helper()
 	w := &testClient{t: t, api: &fakeAPI{started: make(chan struct{}), finish: make(chan struct{})}, keeper: fsmtest.NewKeeper(func() onced.Instant { return onced.InstantOf(time.Now()) })}
 	upstream := httptest.NewServer(w.api)
 	t.Cleanup(upstream.Close)
-	config := gateway.Config{Upstream: upstream.URL, Tenant: "authorization", Routes: []gateway.Route{{Match: "POST /v1/*", Contract: "stripe", Key: "optional"}}}
+	config := gateway.Config{Upstream: upstream.URL, Tenant: "authorization", Routes: []gateway.Route{route}}
 	g, err := gateway.New(config, gateway.Deps{Keeper: refusingKeeper{w.keeper, w}, Secret: []byte("a secret of thirty-two bytes, or so"), Logger: slog.New(slog.DiscardHandler)})
 	if err != nil {
 		t.Fatal(err)

@@ -1,0 +1,76 @@
+package routes
+
+import (
+	"fmt"
+	"slices"
+
+	"github.com/onced/onced"
+	"github.com/onced/onced/fingerprint"
+)
+
+// This file refuses configurations in which a request could escape a guard through another account or another route.
+
+// checkGuards compares the guards of a new route with the tenant option and with the routes before it.
+func (s *Settings) checkGuards(p *Policy) error {
+	for _, g := range p.guards() {
+		if s.Account.key != nil && !g.AcrossAccounts {
+			return optionErr(g.option, fmt.Errorf("with tenant: %s, a new login is a new account, which would escape the guard; "+
+				"if no two customers can have the same value of %s, write %s: {label: %[2]s, across_accounts: true}; "+
+				"otherwise, set tenant to header:NAME or jwt:CLAIM", s.Account.describe(), g.Label, g.option))
+		}
+	}
+	for i, earlier := range s.Policies {
+		if err := p.checkSharedNames(earlier, i); err != nil {
+			return err
+		}
+		first, second := earlier, p
+		if slices.Contains(earlier.exceptions, p) {
+			first, second = p, earlier
+		}
+		for _, g := range second.guards() {
+			if first.bypasses(second, g) {
+				return optionErr("match", fmt.Errorf("the route %q takes some requests of %q, which would escape its %s: "+
+					"give both routes the guard under the same name, or change their matches or their order", first.Match, second.Match, g.option))
+			}
+		}
+	}
+	return nil
+}
+
+// checkSharedNames returns an error if a guard of p has the name of one in routes[i], but would not see its operations.
+func (p *Policy) checkSharedNames(other *Policy, i int) error {
+	for _, g := range p.guards() {
+		for _, o := range other.guards() {
+			if g.Name == o.Name && g.AcrossAccounts != o.AcrossAccounts {
+				return optionErr(g.option, fmt.Errorf("routes[%d] (%s) has the guard %q with across_accounts: %t, so the two would not exclude each other: "+
+					"expected the same across_accounts", i, other.Match, g.Name, o.AcrossAccounts))
+			}
+		}
+	}
+	return nil
+}
+
+// bypasses reports whether p, which takes precedence, lets requests for the endpoint of guarded run without such a guard. A
+// route for another endpoint does not. It has a word in place of the guard's value, as in /orders/search, or after the last
+// word of guarded, as /orders/{order}/refund has for /orders/{order}/*.
+func (p *Policy) bypasses(guarded *Policy, g guardOption) bool {
+	if !p.pattern.overlaps(&guarded.pattern) || p.HasOncePer() || p.IsGuarded() && g.option == onced.SettingOneAtATime {
+		return false
+	}
+	if part := guarded.label(g.Label).Part; part.Kind == fingerprint.InPath {
+		if i := guarded.pattern.variable(part.Name); i < len(p.pattern.segments) && p.pattern.segments[i].name == "" {
+			return false
+		}
+	}
+	return p.pattern.lastLiteral() <= guarded.pattern.lastLiteral()
+}
+
+// lastLiteral returns the index of the last segment that is not a variable, or -1.
+func (p *pattern) lastLiteral() int {
+	for i, s := range slices.Backward(p.segments) {
+		if s.name == "" {
+			return i
+		}
+	}
+	return -1
+}
