@@ -43,9 +43,11 @@ func (o *operation) admitGuarded() (granted onced.ReserveResult, err error) {
 		case onced.CodeGuardUnknown:
 			var changed bool
 			changed, err = o.lookUpBlockers(err, lookups == 0)
-			lookups++
-			again = changed && lookups <= maxBlockerLookups ||
-				onced.AsProblem(err).Advice() == onced.RetrySameKey && o.pause(time.Until(end), minLookupPause)
+			if lookups++; changed && lookups <= maxBlockerLookups {
+				continue
+			}
+			lookups = 0
+			again = onced.AsProblem(err).Advice() == onced.RetrySameKey && o.pause(time.Until(end), minLookupPause)
 		}
 		if !again {
 			return granted, err

@@ -24,8 +24,8 @@ const (
 )
 
 // lookUpBlockers looks up the operations that have caused a guard_outcome_unknown problem. It reports whether they have
-// changed, and returns the problem with the advice that applies if they have not. first is false if the request has been here
-// before.
+// changed, and returns the problem with the advice that applies if they have not. first is false if the request has just done
+// the same.
 func (o *operation) lookUpBlockers(refusal error, first bool) (changed bool, _ error) {
 	ctx, cancel := o.waitContext(o.g.RequestTimeout)
 	defer cancel()

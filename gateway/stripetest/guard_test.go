@@ -15,13 +15,15 @@ var oncePerCurrency = gateway.Route{
 	OncePer: &gateway.Guard{Label: "order", AcrossAccounts: true},
 }
 
-// expectRefusal sends a payment, and verifies its error and how often the client has tried.
-func (w *testClient) expectRefusal(client *stripe.Client, code onced.Code, kind stripe.ErrorType, tries int32) {
+// expectRefusal sends a payment, and verifies its error. The library for Go retries none of them, but others follow
+// Stripe-Should-Retry.
+func (w *testClient) expectRefusal(client *stripe.Client, code onced.Code, kind stripe.ErrorType, shouldRetry string) {
 	w.t.Helper()
 	w.sent.Store(0)
 	_, err := createWith(client, "", 1299)
-	if got := stripeError(w.t, err); string(got.Code) != string(code) || got.Type != kind || got.HTTPStatusCode != 409 || w.sent.Load() != tries {
-		w.t.Fatalf("the client returned %v after %d requests, want %s after %d", err, w.sent.Load(), code, tries)
+	if got := stripeError(w.t, err); string(got.Code) != string(code) || got.Type != kind || got.HTTPStatusCode != 409 ||
+		got.LastResponse.Header.Get("Stripe-Should-Retry") != shouldRetry || w.sent.Load() != 1 {
+		w.t.Errorf("the client returned %v with %v after %d requests, want %s", err, got.LastResponse.Header, w.sent.Load(), code)
 	}
 }
 
@@ -36,12 +38,12 @@ func TestGuardAfterADecline(t *testing.T) {
 		paid <- err
 	}()
 	<-w.api.started
-	w.expectRefusal(w.client, onced.CodeGuardInProgress, stripe.ErrorTypeAPI, 3)
+	w.expectRefusal(w.client, onced.CodeGuardInProgress, stripe.ErrorTypeAPI, "true")
 	close(w.api.finish)
 	if err := <-paid; err != nil {
 		t.Fatal(err)
 	}
-	w.expectRefusal(w.newClient("sk_test_two"), onced.CodeGuardDone, stripe.ErrorTypeInvalidRequest, 1)
+	w.expectRefusal(w.newClient("sk_test_two"), onced.CodeGuardDone, stripe.ErrorTypeInvalidRequest, "false")
 	w.expect(2, 1)
 }
 
@@ -50,6 +52,6 @@ func TestGuardAfterAnUnknownOutcome(t *testing.T) {
 	if _, err := w.create("", amountClosed); err == nil {
 		t.Fatal("a payment without a response has succeeded")
 	}
-	w.expectRefusal(w.client, onced.CodeGuardUnknown, stripe.ErrorTypeAPI, 1)
+	w.expectRefusal(w.client, onced.CodeGuardUnknown, stripe.ErrorTypeAPI, "false")
 	w.expect(1, 1)
 }
