@@ -85,6 +85,9 @@ func New(o Options) *Metrics {
 			onced.CodeOutcomeUnknown:    byTenant("onced_unknown_total", "Reserves that were refused because the operation may have happened."),
 			onced.CodeRateLimited:       byTenant("onced_rate_limited_total", "Reserves that were refused because the tenant exceeded its rate."),
 			onced.CodeQuotaExceeded:     byTenant("onced_quota_exceeded_total", "Reserves that were refused because the tenant has its maximum number of records."),
+			onced.CodeGuardInProgress:   byTenant("onced_guard_in_progress_total", "Reserves that a guard refused because another key was running."),
+			onced.CodeGuardUnknown:      byTenant("onced_guard_unknown_total", "Reserves that a guard refused because the outcome of another key was unknown."),
+			onced.CodeGuardDone:         byTenant("onced_guard_already_done_total", "Reserves that a guard refused because another key had succeeded."),
 		},
 		failed: register.NewCounter(prometheus.CounterOpts{
 			Name: "onced_unavailable_total", Help: "Reserves that failed because the cluster was unreachable or overloaded, or did not decide in time.",
