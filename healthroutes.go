@@ -36,6 +36,11 @@ func (s *ClusterStatus) checkRoutes() {
 		doubts = append(doubts, HintWarning+l.ExplainDoubt(r))
 	}
 	s.Problems = append(s.Problems, limitTexts(failing, "routes respond with 503")...)
+	var unguarded []string
+	for _, r := range l.Unguarded() {
+		unguarded = append(unguarded, l.ExplainUnguarded(r))
+	}
+	s.Problems = append(s.Problems, limitTexts(unguarded, "routes run without their guard")...)
 	s.Hints = slices.Concat(s.Hints, l.explainGaps(), limitTexts(waiting, "reloads were refused"), limitTexts(doubts, "routes may hide live keys"))
 }
 
@@ -66,7 +71,7 @@ func (l *RouteList) Doubtful() (doubtful []*RouteState) {
 // retry still finds its record, and only the fingerprint can differ.
 func (r *Route) MovesKeys(old *Route) bool {
 	return slices.ContainsFunc(r.Changes(old), func(name string) bool {
-		return name != "fingerprint" && name != "contract" && (name != SettingSecret || TenantUsesSecret(r.Setting("tenant")))
+		return name != "fingerprint" && name != "contract" && !IsGuardSetting(name) && (name != SettingSecret || TenantUsesSecret(r.Setting("tenant")))
 	})
 }
 

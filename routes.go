@@ -127,6 +127,7 @@ type ClaimPurpose string
 // The purposes of a claim.
 const (
 	ClaimUse      ClaimPurpose = "use"      // the gateway runs with the route, and refuses its requests unless that is allowed
+	ClaimStart    ClaimPurpose = "start"    // like ClaimUse, until the gateway is first allowed to use the route; needs RouteList.Guards
 	ClaimReload   ClaimPurpose = "reload"   // the gateway switches to the route if that is allowed
 	ClaimWait     ClaimPurpose = "wait"     // a reload was refused; the claim only keeps the change ready for an operator
 	ClaimWithdraw ClaimPurpose = "withdraw" // the gateway no longer asks for settings that were refused
@@ -152,10 +153,13 @@ type RouteState struct {
 	LiveUntil  Instant `json:"live_until,omitzero"`  // until then, keys that were written with these settings can be live
 	SeenAt     Instant `json:"seen_at,omitzero"`     // about when a gateway last claimed it
 	RefusedAt  Instant `json:"refused_at,omitzero"`  // about when a claim was last not allowed
-	InUse      bool    `json:"in_use,omitempty"`     // that claim had the purpose ClaimUse, so requests were refused
+	InUse      bool    `json:"in_use,omitempty"`     // that claim had the purpose ClaimUse or ClaimStart, so requests were refused
 	AcceptedAt Instant `json:"accepted_at,omitzero"` // when an operator last accepted these settings
 	BusyUntil  Instant `json:"busy_until,omitzero"`  // until then, attempts with earlier, longer timeouts can be running
 	Gap        Gap     `json:"gap,omitzero"`
+
+	GuardedUntil Instant `json:"guarded_until,omitzero"` // like LiveUntil, for the keys that its guards count
+	UnguardedAt  Instant `json:"unguarded_at,omitzero"`  // when gateways began to run the route with a guard that these settings lack
 }
 
 // Gap is a period in which operations may have run that the cluster has no record of.
@@ -186,6 +190,8 @@ type RouteList struct {
 	Checked bool         `json:"checked"`      // the cluster has feature level 4
 	Routes  []RouteState `json:"routes"`       // ordered by ID
 	Gap     Gap          `json:"gap,omitzero"` // of the whole cluster, with the latest times of its routes
+
+	Guards bool `json:"guards,omitempty"` // the cluster has feature level 7, so a route can add a guard
 }
 
 // A gateway repeats its claims more often than ClaimInterval. The cluster then keeps these promises.
@@ -208,14 +214,18 @@ func (l *RouteList) Find(digest string) *RouteState {
 
 func compareDigest(s RouteState, digest string) int { return cmp.Compare(s.ID, digest) }
 
-// Rivals returns the active routes that handle the same requests as a claim, but with other settings.
+// Rivals returns the active routes that handle the same requests as a claim, but with other settings. Settings to
+// which the claim only adds guards are no rivals, unless it would undo an operator's removal of those guards.
 func (l *RouteList) Rivals(c RouteClaim) (rivals []*RouteState) {
 	digest := c.Digest()
+	own := l.Find(digest)
+	mayAdd := l.Guards && (own == nil || own.Status != RouteRetired || c.Purpose != ClaimUse)
 	for i := range l.Routes {
 		s := &l.Routes[i]
 		related := c.Service != "" && s.Service == c.Service && s.Name == c.Name ||
-			slices.Contains(c.Replaces, s.ID) || s.AcceptedAt != 0 && slices.Contains(s.Replaces, digest)
-		if related && s.Status == RouteActive && !slices.Equal(s.Settings, c.Settings) {
+			slices.Contains(c.Replaces, s.ID) ||
+			slices.Contains(s.Replaces, digest) && (s.AcceptedAt != 0 || l.Guards && c.ChangesOnlyGuards(&s.Route))
+		if related && s.Status == RouteActive && !slices.Equal(s.Settings, c.Settings) && !(mayAdd && c.OnlyAddsGuards(&s.Route)) {
 			rivals = append(rivals, s)
 		}
 	}
@@ -224,7 +234,7 @@ func (l *RouteList) Rivals(c RouteClaim) (rivals []*RouteState) {
 
 // Hides returns the rivals that have live keys.
 func (l *RouteList) Hides(c RouteClaim) []*RouteState {
-	return slices.DeleteFunc(l.Rivals(c), func(s *RouteState) bool { return s.LiveUntil <= l.Now })
+	return slices.DeleteFunc(l.Rivals(c), func(s *RouteState) bool { return !l.HasKeysFor(s, &c.Route) })
 }
 
 // Allows reports whether a gateway may protect requests with a route that it has just claimed.
@@ -233,7 +243,7 @@ func (l *RouteList) Allows(c RouteClaim) bool {
 		return true
 	}
 	s := l.Find(c.Digest())
-	return s != nil && s.Status == RouteActive && (c.Purpose == ClaimUse || len(l.Hides(c)) == 0)
+	return s != nil && s.Status == RouteActive && !l.Refuses(c)
 }
 
 // Claim returns the last claim of the route that was refused.
@@ -261,8 +271,9 @@ func (l *RouteList) Running(s *RouteState) bool {
 func (l *RouteList) MayHide(s *RouteState) (others []*RouteState) {
 	for i := range l.Routes {
 		o := &l.Routes[i]
-		if o.Name == s.Name && !(o.Named() && s.Named() && l.Running(o)) && o.Status == RouteActive && o.LiveUntil > l.Now &&
-			!slices.Equal(o.Settings, s.Settings) {
+		if o.Name == s.Name && !(o.Named() && s.Named() && l.Running(o)) && o.Status == RouteActive &&
+			!slices.Equal(o.Settings, s.Settings) && l.HasKeysFor(o, &s.Route) && !s.OnlyAddsGuards(&o.Route) &&
+			!(s.UnguardedAt != 0 && slices.Contains(o.Replaces, s.ID)) {
 			others = append(others, o)
 		}
 	}
@@ -279,7 +290,7 @@ type AcceptRequest struct {
 type Acceptance struct {
 	Route     RouteState `json:"route"`     // afterward, with its gap
 	Changes   []string   `json:"changes"`   // the names of the settings that change
-	Protected bool       `json:"protected"` // the route's lookup can find the operations of the hidden keys
+	Protected bool       `json:"protected"` // the route's lookup can find the operations of the hidden keys, and no new key escapes a guard
 	// HiddenKeys is the number of live keys, which only a dry run counts. If AtLeast is set, the time ran out.
 	HiddenKeys int64 `json:"hidden_keys"`
 	AtLeast    bool  `json:"at_least,omitempty"`

@@ -31,8 +31,8 @@ func (c *RouteClaim) validate() error {
 	switch {
 	case c.Name == "" || c.Match == "":
 		return Problemf(CodeInvalidRequest, `a route requires "name" and "match"`)
-	case !slices.Contains([]ClaimPurpose{ClaimUse, ClaimReload, ClaimWait, ClaimWithdraw}, c.Purpose):
-		return Problemf(CodeInvalidRequest, "the purpose is %.40q; expected use, reload, wait, or withdraw", c.Purpose)
+	case !slices.Contains([]ClaimPurpose{ClaimUse, ClaimStart, ClaimReload, ClaimWait, ClaimWithdraw}, c.Purpose):
+		return Problemf(CodeInvalidRequest, "the purpose is %.40q; expected use, start, reload, wait, or withdraw", c.Purpose)
 	case len(c.Settings) > MaxRouteSettings:
 		return Problemf(CodeInvalidRequest, "a route has more than %d settings", MaxRouteSettings)
 	}

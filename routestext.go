@@ -1,6 +1,7 @@
 package onced
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"strings"
@@ -12,7 +13,7 @@ import (
 // ExplainRefusal says why a claim is not allowed, and what an operator can do.
 func (l *RouteList) ExplainRefusal(c RouteClaim) string {
 	effect := "keeps its old settings"
-	if c.Purpose == ClaimUse {
+	if c.Purpose == ClaimUse || c.Purpose == ClaimStart {
 		effect = "responds with 503"
 	}
 	hidden := l.Hides(c)
@@ -24,15 +25,32 @@ func (l *RouteList) ExplainRefusal(c RouteClaim) string {
 	if slices.ContainsFunc(hidden, func(s *RouteState) bool { return slices.Contains(c.Changes(&s.Route), SettingSecret) }) {
 		undo += " (gateway_secret_file must have the old secret, or be unset if there was none)"
 	}
-	return fmt.Sprintf("%s %s, because a change of %s would hide its live keys from retries: %s, "+
-		"or accept it with onced routes accept, which first shows the consequences; see docs/changes.md", c.Title(), effect, changesFrom(&c.Route, hidden, false), undo)
+	return fmt.Sprintf("%s %s, because a change of %s would %s: %s, "+
+		"or accept it with onced routes accept, which first shows the consequences; see docs/changes.md", c.Title(), effect, changesFrom(&c.Route, hidden, false),
+		harmOf(&c.Route, hidden), undo)
+}
+
+// harmOf says what r would do to the live keys of the hidden routes.
+func harmOf(r *Route, hidden []*RouteState) string {
+	switch harm := r.GuardHarm(hidden); {
+	case harm == "":
+		return "hide its live keys from retries"
+	case slices.ContainsFunc(hidden, func(old *RouteState) bool { return !r.ChangesOnlyGuards(&old.Route) }):
+		return "hide its live keys from retries and from its guard, so that " + harm
+	default:
+		return "hide its live keys from its guard, so that " + harm
+	}
 }
 
 // ExplainDoubt explains the result of MayHide.
 func (l *RouteList) ExplainDoubt(s *RouteState) string {
+	harm := "their retries run again or conflict"
+	if others := l.MayHide(s); !slices.ContainsFunc(others, func(o *RouteState) bool { return !s.ChangesOnlyGuards(&o.Route) }) {
+		harm = s.GuardHarm(others)
+	}
 	return fmt.Sprintf("%s runs with other settings than live keys of the same route were written with: %s; if they belong to the same service, "+
-		"their retries run again or conflict, so undo the change; in any case, set service in the gateway block of each service, and keep it; see docs/changes.md",
-		s.Title(), changesFrom(&s.Route, l.MayHide(s), false))
+		"%s, so undo the change; in any case, set service in the gateway block of each service, and keep it; see docs/changes.md",
+		s.Title(), changesFrom(&s.Route, l.MayHide(s), false), harm)
 }
 
 // Title names the route for people.
@@ -64,6 +82,8 @@ func changesFrom(r *Route, others []*RouteState, reverse bool) string {
 func DescribeChange(name string, from, to *Route) string {
 	old, next := from.Setting(name), to.Setting(name)
 	switch {
+	case IsGuardSetting(name):
+		return fmt.Sprintf("%s (from [%s] to [%s])", name, cmp.Or(old, "none"), cmp.Or(next, "none"))
 	case name != SettingSecret:
 		return fmt.Sprintf("%s (%q to %q)", name, old, next)
 	case old == NoSecret:

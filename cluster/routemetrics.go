@@ -14,11 +14,14 @@ var (
 		"1 while the cluster or a route has a gap, in which operations may have run that the cluster has no record of.", nil, nil)
 	refusedRoutes = prometheus.NewDesc("onced_refused_routes",
 		"Routes whose settings would hide live keys, by what is refused: requests or reload.", []string{"refused"}, nil)
+	unguardedRoutes = prometheus.NewDesc("onced_unguarded_routes",
+		"Routes that some gateways have run without their guard for longer than a rollout takes.", nil, nil)
 )
 
 func (routeCollector) Describe(descs chan<- *prometheus.Desc) {
 	descs <- gapOpen
 	descs <- refusedRoutes
+	descs <- unguardedRoutes
 }
 
 func (c routeCollector) Collect(metrics chan<- prometheus.Metric) {
@@ -36,4 +39,5 @@ func (c routeCollector) Collect(metrics chan<- prometheus.Metric) {
 	metrics <- prometheus.MustNewConstMetric(gapOpen, prometheus.GaugeValue, float64(toInt(l.Gap.Cause != "" || len(l.InGap()) > 0)))
 	metrics <- prometheus.MustNewConstMetric(refusedRoutes, prometheus.GaugeValue, requests, "requests")
 	metrics <- prometheus.MustNewConstMetric(refusedRoutes, prometheus.GaugeValue, reloads, "reload")
+	metrics <- prometheus.MustNewConstMetric(unguardedRoutes, prometheus.GaugeValue, float64(len(l.Unguarded())))
 }

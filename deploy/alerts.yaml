@@ -45,6 +45,11 @@ groups:
         for: 2m
         labels: {severity: critical}
         annotations: {summary: "A route responds with 503, because its settings would hide live keys."}
+      - alert: OncedRouteUnguarded
+        expr: max by (namespace, job) (onced_unguarded_routes) > 0
+        for: 2m
+        labels: {severity: critical}
+        annotations: {summary: "Some gateways run a route without its guard."}
       - alert: OncedReloadRefused
         expr: max by (namespace, job) (onced_refused_routes{refused="reload"}) > 0
         for: 10m

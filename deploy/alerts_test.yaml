@@ -383,6 +383,18 @@ tests:
           - exp_labels: {severity: warning, job: onced}
             exp_annotations: {summary: "Operations may have run that the cluster has no record of."}
 
+  - name: one gateway did not get the guard of a route
+    interval: 1m
+    input_series:
+      - {series: 'onced_unguarded_routes{job="onced", instance="n1"}', values: 0x4 1x9}
+    alert_rule_test:
+      - {alertname: OncedRouteUnguarded, eval_time: 6m, exp_alerts: []}
+      - alertname: OncedRouteUnguarded
+        eval_time: 8m
+        exp_alerts:
+          - exp_labels: {severity: critical, job: onced}
+            exp_annotations: {summary: "Some gateways run a route without its guard."}
+
   - name: notifications fail after ten minutes, and one node of a cluster sends none
     interval: 1m
     input_series:

@@ -27,6 +27,7 @@ func TestMistakeWithEarlierRelease(t *testing.T) {
 
 	t.Run("growth", func(t *testing.T) { grow(t, old) })
 	t.Run("combined calls", func(t *testing.T) { combineWith(t, old) })
+	t.Run("guard", func(t *testing.T) { guardDuringUpgrade(t, old) })
 	for name, oldCluster := range map[string]bool{"old cluster": true, "new cluster": false} {
 		t.Run(name, func(t *testing.T) {
 			b, secret, c := newBank(t), newSecret(t), newCluster(t, 1, nil)

@@ -42,6 +42,7 @@ func (r *Routes) find(digest string) *onced.RouteState {
 // RouteList returns the routes. The caller must not modify them.
 func (m Meta) RouteList() onced.RouteList {
 	l := onced.RouteList{Now: onced.Instant(m.Clock), Checked: m.FeatureLevel() >= RouteLevel, Routes: []onced.RouteState{}}
+	l.Guards = m.FeatureLevel() >= GuardLevel
 	if m.Routes != nil {
 		l.Routes = append(l.Routes, m.Routes.List...)
 		l.Gap = clusterGap(m.Routes.Gap, &l)
@@ -56,7 +57,7 @@ type routeEditor struct {
 }
 
 func editRoutes(m Meta) *routeEditor {
-	e := &routeEditor{RouteList: onced.RouteList{Now: onced.Instant(m.Clock), Checked: true}}
+	e := &routeEditor{RouteList: onced.RouteList{Now: onced.Instant(m.Clock), Checked: true, Guards: m.FeatureLevel() >= GuardLevel}}
 	if r := m.Routes; r != nil {
 		e.Routes, e.Gap, e.losses = slices.Clone(r.List), r.Gap, r.Losses
 	}
@@ -80,6 +81,10 @@ func (m Meta) ChangeRoutes(c *command.ChangeRoutes) (*Routes, Outcome) {
 	for _, digest := range c.HasLiveKeys {
 		if s := e.Find(digest); s != nil && s.LiveUntil <= e.Now {
 			s.LiveUntil = e.Now + seenKeyTime
+		}
+		if s := e.Find(digest); s != nil && e.Guards && s.IsGuarded() && s.GuardedUntil <= e.Now {
+			s.GuardedUntil = e.Now + seenKeyTime
+			s.LiveUntil = max(s.LiveUntil, s.GuardedUntil)
 		}
 	}
 	for _, claim := range c.Claims {
@@ -129,8 +134,7 @@ func (e *routeEditor) claim(c onced.RouteClaim, hasOlderKeys bool) bool {
 		}
 		return true
 	}
-	inUse := s != nil && s.Status == onced.RouteActive && c.Purpose == onced.ClaimUse
-	refused := !inUse && len(e.Hides(c)) > 0
+	refused := e.Refuses(c)
 	if !refused && c.Purpose == onced.ClaimWait {
 		return true
 	}
@@ -139,14 +143,20 @@ func (e *routeEditor) claim(c onced.RouteClaim, hasOlderKeys bool) bool {
 			return false
 		}
 	}
-	e.describe(s, c.Route)
-	if e.Now >= s.SeenAt+seenStep {
-		s.SeenAt = e.Now
+	var seenAt onced.Instant
+	if s.Status == onced.RouteActive {
+		seenAt = s.SeenAt
+	}
+	if !refused || s.UnguardedAt == 0 { // Otherwise, it would seem that a gateway still runs without the guard.
+		e.describe(s, c.Route)
+		if e.Now >= s.SeenAt+seenStep {
+			s.SeenAt = e.Now
+		}
 	}
 	switch {
 	case refused:
 		s.Replaces = e.known(s.Replaces, c.Replaces)
-		isUse, step := c.Purpose == onced.ClaimUse, onced.Instant(refusedStep)
+		isUse, step := c.Purpose == onced.ClaimUse || e.Guards && c.Purpose == onced.ClaimStart, onced.Instant(refusedStep)
 		if s.InUse && !isUse { // Another gateway may still respond with 503. Give it the time to say so.
 			step += onced.Instant(onced.ClaimInterval.Milliseconds())
 		}
@@ -158,6 +168,9 @@ func (e *routeEditor) claim(c onced.RouteClaim, hasOlderKeys bool) bool {
 		if hasOlderKeys {
 			s.LiveUntil = max(s.LiveUntil, e.Now+onced.Instant(s.RetentionMs))
 		}
+	}
+	if !refused && e.Guards && s.IsGuarded() {
+		e.followUnguarded(s, c, seenAt)
 	}
 	return true
 }
@@ -196,9 +209,12 @@ func (e *routeEditor) describe(s *onced.RouteState, r onced.Route) {
 // same settings under another name, and of a route with which it shares the requests of a retired one.
 func (e *routeEditor) activate(s *onced.RouteState, c onced.RouteClaim) {
 	for _, rival := range e.Rivals(c) {
-		rival.Status = onced.RouteWaiting
+		rival.Status, rival.UnguardedAt = onced.RouteWaiting, 0
+		if e.Guards && s.ChangesOnlyGuards(&rival.Route) {
+			e.inherit(s, rival)
+		}
 	}
-	s.Status, s.RefusedAt, s.InUse = onced.RouteActive, 0, false
+	s.Status, s.RefusedAt, s.InUse, s.UnguardedAt = onced.RouteActive, 0, false, 0
 	for i := range e.Routes {
 		o := &e.Routes[i]
 		renamed := sameRoute(o, s) || slices.Contains(c.Replaces, o.ID) && slices.Equal(o.Settings, s.Settings)
@@ -206,6 +222,7 @@ func (e *routeEditor) activate(s *onced.RouteState, c onced.RouteClaim) {
 		if o != s && o.Status == onced.RouteActive && (renamed || sibling) {
 			s.LiveUntil, s.AcceptedAt = max(s.LiveUntil, o.LiveUntil), max(s.AcceptedAt, o.AcceptedAt)
 			s.BusyUntil, s.Gap = max(s.BusyUntil, o.BusyUntil), e.merge(s.Gap, o.Gap)
+			inheritGuardedKeys(s, o)
 		}
 	}
 	if e.Gap.Cause != "" {
@@ -233,10 +250,15 @@ func (e *routeEditor) accept(digest string) bool {
 	}
 	for i := range e.Routes { // Gateways that do not name their service would otherwise keep the old settings.
 		o := &e.Routes[i]
-		isTwin := func(h *onced.RouteState) bool { return sameRoute(o, h) }
+		isTwin := func(h *onced.RouteState) bool {
+			return sameRoute(o, h) || o != s && o.UnguardedAt != 0 && slices.Contains(h.Replaces, o.ID) && !s.ChangesOnlyGuards(&h.Route)
+		}
 		if o.Status == onced.RouteActive && !o.Named() && !slices.Contains(hidden, o) && slices.ContainsFunc(hidden, isTwin) {
 			hidden = append(hidden, o)
 		}
+	}
+	if e.acceptGuards(s, hidden) {
+		return true
 	}
 	e.activate(s, s.Claim())
 	e.addGap(s, onced.GapChange, e.Now)
@@ -244,7 +266,8 @@ func (e *routeEditor) accept(digest string) bool {
 		s.Gap.QuietAt = max(s.Gap.QuietAt, e.Now+holderTime(&old.Route), old.BusyUntil, old.Gap.QuietAt)
 		s.Gap.Until = max(s.Gap.Until, s.Gap.QuietAt+onced.Instant(old.RetentionMs), old.LiveUntil, old.Gap.Until)
 		s.Replaces = e.known(s.Replaces, []string{old.ID})
-		old.Status, old.Gap, old.RefusedAt = onced.RouteRetired, onced.Gap{}, 0
+		inheritGuardedKeys(s, old)
+		old.Status, old.Gap, old.RefusedAt, old.UnguardedAt = onced.RouteRetired, onced.Gap{}, 0, 0
 	}
 	s.AcceptedAt = e.Now
 	s.LiveUntil = max(s.LiveUntil, s.Gap.Until) // Another change would hide the same keys.
@@ -288,12 +311,21 @@ func (x executor) keepLive(row *Row) {
 		end = row.ExpiresAt() + row.Tombstone
 	}
 	meta := x.Meta()
-	if s := meta.Routes.find(row.Digest); s == nil || end <= int64(s.LiveUntil) {
+	s := meta.Routes.find(row.Digest)
+	if s == nil {
+		return
+	}
+	guarded := row.subject().IsGuarded() && s.IsGuarded()
+	if end <= int64(s.LiveUntil) && (!guarded || end <= int64(s.GuardedUntil)) {
 		return
 	}
 	next := *meta.Routes
 	next.List = slices.Clone(next.List)
-	next.find(row.Digest).LiveUntil = onced.Instant(end + max((end-x.now)/64, minLiveStep))
+	s = next.find(row.Digest)
+	until := onced.Instant(end + max((end-x.now)/64, minLiveStep))
+	if s.LiveUntil = max(s.LiveUntil, until); guarded {
+		s.GuardedUntil = max(s.GuardedUntil, until)
+	}
 	meta.Routes = &next
 	x.PutMeta(meta)
 }
@@ -311,7 +343,8 @@ func (x executor) conflict(row *Row, route *onced.RouteState) Outcome {
 	created := onced.Instant(row.CreatedAt)
 	if created <= route.AcceptedAt && row.Digest != route.ID || created < route.Gap.Since && !row.Settled() ||
 		row.GapQuietAt != 0 ||
-		other != nil && other.Name == route.Name && !slices.Equal(other.Settings, route.Settings) {
+		other != nil && (other.Name == route.Name || row.subject().IsGuarded() && other.Status == onced.RouteRetired) &&
+			!x.Meta().sameRequests(&other.Route, &route.Route) {
 		return OutcomeOlderConflict
 	}
 	return OutcomeConflict

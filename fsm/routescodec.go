@@ -2,19 +2,28 @@ package fsm
 
 import (
 	"encoding/binary"
+	"slices"
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/fsm/command"
 )
 
-const routesVersion = 1
+const (
+	routesVersion = 1
+	// guardsVersion adds the GuardedUntil and the UnguardedAt of each route. It is used only if one is set, which needs GuardLevel.
+	guardsVersion = 2
+)
 
 // Append appends the encoding of r to b. r can be nil.
 func (r *Routes) Append(b []byte) []byte {
 	if r == nil {
 		r = &Routes{}
 	}
-	b = appendList(appendGap(append(b, routesVersion), r.Gap), r.Losses, appendBytes)
+	version := byte(routesVersion)
+	if slices.ContainsFunc(r.List, func(s onced.RouteState) bool { return s.GuardedUntil != 0 || s.UnguardedAt != 0 }) {
+		version = guardsVersion
+	}
+	b = appendList(appendGap(append(b, version), r.Gap), r.Losses, appendBytes)
 	return appendList(b, r.List, func(b []byte, s onced.RouteState) []byte {
 		for _, text := range []string{s.ID, s.Service, s.Name, s.Match, string(s.Status)} {
 			b = appendBytes(b, text)
@@ -23,6 +32,9 @@ func (r *Routes) Append(b []byte) []byte {
 		b = appendBool(appendBool(appendList(b, s.Replaces, appendBytes), s.Lookup), s.InUse)
 		b = appendBool(b, s.SharedLookup)
 		b = appendVarints(b, s.RetentionMs, s.LeaseMs, s.TimeoutMs, s.ProbeAfterMs)
+		if version == guardsVersion {
+			b = appendVarints(b, s.GuardedUntil, s.UnguardedAt)
+		}
 		return appendGap(appendVarints(b, s.LiveUntil, s.SeenAt, s.RefusedAt, s.AcceptedAt, s.BusyUntil), s.Gap)
 	})
 }
@@ -38,11 +50,14 @@ func DecodeRoutes(b []byte) (*Routes, error) {
 		s.Replaces, s.Lookup, s.InUse = decodeList(d, d.text), d.byte() != 0, d.byte() != 0
 		s.SharedLookup = d.byte() != 0
 		s.RetentionMs, s.LeaseMs, s.TimeoutMs, s.ProbeAfterMs = d.varint(), d.varint(), d.varint(), d.varint()
+		if version == guardsVersion {
+			s.GuardedUntil, s.UnguardedAt = d.instant(), d.instant()
+		}
 		s.LiveUntil, s.SeenAt, s.RefusedAt, s.AcceptedAt, s.BusyUntil = d.instant(), d.instant(), d.instant(), d.instant(), d.instant()
 		s.Gap = d.gap()
 		return s
 	})
-	if err := d.finish("routes", version, routesVersion); err != nil {
+	if err := d.finish("routes", version, min(max(version, routesVersion), guardsVersion)); err != nil {
 		return nil, err
 	}
 	return r, nil

@@ -13,12 +13,14 @@ import (
 )
 
 // claims tells the cluster how the gateway's routes identify requests, and learns which of them it allows (spec §3.11).
-// The state machine decides about each reserve, so nothing here has to be up to date for safety.
+// The state machine decides about each reserve, so nothing here has to be up to date for safety, except as in
+// awaitFirstRound.
 type claims struct {
 	turn    chan struct{}                   // has an element during a round or a reload
 	wake    chan struct{}                   // has an element if a round is due
 	refused atomic.Pointer[map[string]bool] // the digests of the routes that the last round did not allow
 	rounds  atomic.Int64                    // that have begun
+	judged  atomic.Bool                     // a round has succeeded
 
 	// turn protects the other fields.
 	denied     []onced.RouteClaim // the claims behind refused
@@ -27,6 +29,9 @@ type claims struct {
 	waiting    *waitingReload     // nil unless the last reload was refused
 	secretRead bool               // keysHaveNoSecret has looked at the records
 	reading    routes.SecretSearch
+
+	admitted      map[string]bool // the digests that the cluster has allowed since the gateway started
+	withoutGuards int             // the rounds in a row in which the cluster did not support guards
 }
 
 // Pauses between two rounds.
@@ -67,15 +72,21 @@ func (g *Gateway) describeRoutes(cfg *activeConfig) {
 // those of old, which is the gateway's configuration before a reload.
 func (g *Gateway) claimOf(r claimedRoute, purpose onced.ClaimPurpose, cfg, old *activeConfig, l *onced.RouteList) onced.RouteClaim {
 	c := onced.RouteClaim{Route: r.Route, Purpose: purpose}
-	if s := l.Find(r.digest); s != nil && s.Status == onced.RouteActive && purpose == onced.ClaimUse {
+	state := l.Find(r.digest)
+	active := state != nil && state.Status == onced.RouteActive
+	if active && purpose == onced.ClaimUse {
 		return c // It has already replaced them.
 	}
 	for i := range l.Routes {
 		s := &l.Routes[i]
 		own := r.Service != "" && s.Service == r.Service || g.InNode && s.Service == onced.NodesService || old.used[s.ID]
-		superseded := !cfg.used[s.ID] || slices.Equal(s.Settings, r.Settings)
+		superseded := !cfg.used[s.ID] || slices.Equal(s.Settings, r.Settings) || r.OnlyAddsGuards(&s.Route)
 		matters := s.Status == onced.RouteActive || s.Status == onced.RouteRetired && s.LiveUntil > l.Now
-		if own && superseded && matters && s.ID != r.digest && r.policy.Overlaps(s.Match) {
+		if !own || !superseded || !matters || s.ID == r.digest {
+			continue
+		}
+		takesOver := r.policy.Overlaps(s.Match) || !active && cfg.movesGuard(r, &s.Route, old.used[s.ID])
+		if takesOver && (cfg.used[s.ID] || !cfg.keepsGuardsElsewhere(r, &s.Route)) {
 			c.Replaces = append(c.Replaces, s.ID)
 		}
 	}
@@ -100,7 +111,7 @@ func (g *Gateway) keepClaiming() {
 			return
 		}
 		pause := claimPause
-		if g.claimRound(g.closing) != nil || g.claims.waiting != nil || len(*g.claims.refused.Load()) > 0 {
+		if g.claimRound(g.closing) != nil || g.claims.waiting != nil || len(*g.claims.refused.Load()) > 0 || g.awaitsGuards() {
 			pause = urgentClaimPause
 		}
 		end()
@@ -151,14 +162,15 @@ func (g *Gateway) claimRound(ctx context.Context) (err error) {
 	g.continueReload(ctx, &list)
 	cfg := g.config.Load()
 	var all []onced.RouteClaim
-	for _, r := range cfg.claimed {
-		all = append(all, g.claimOf(r, onced.ClaimUse, cfg, cfg, &list))
+	claimable, warnings := c.claimable(cfg, &list)
+	for _, r := range claimable {
+		all = append(all, g.claimOf(r, c.purposeOf(r, &list), cfg, cfg, &list))
 	}
 	if list, err = g.claim(ctx, list, all); err != nil {
 		return err
 	}
 	was := c.denied
-	g.judge(&list, all)
+	g.judge(&list, all, warnings)
 	g.notify(ctx, slices.DeleteFunc(was, func(old onced.RouteClaim) bool { return cfg.used[old.Digest()] }), onced.ClaimWithdraw)
 	return nil
 }
@@ -174,22 +186,28 @@ func (g *Gateway) claim(ctx context.Context, list onced.RouteList, all []onced.R
 }
 
 // judge notes and logs what the cluster thinks of the routes in use.
-func (g *Gateway) judge(l *onced.RouteList, all []onced.RouteClaim) {
+func (g *Gateway) judge(l *onced.RouteList, all []onced.RouteClaim, warnings []string) {
 	refused := map[string]bool{}
 	g.claims.denied = nil
-	var errs, warnings []string
+	var errs []string
+	unguarded := l.Unguarded()
 	for _, c := range all {
 		switch s := l.Find(c.Digest()); {
 		case !l.Allows(c):
 			refused[c.Digest()], g.claims.denied = true, append(g.claims.denied, c)
 			errs = append(errs, "gateway: "+l.ExplainRefusal(c))
+			continue
+		case slices.Contains(unguarded, s):
+			errs = append(errs, "gateway: this gateway lacks a guard: "+l.ExplainUnguarded(s))
 		case s != nil && len(l.MayHide(s)) > 0:
 			warnings = append(warnings, "gateway: "+l.ExplainDoubt(s))
 		}
+		g.claims.admit(c)
 	}
 	if was := g.claims.refused.Swap(&refused); len(*was) > 0 && len(refused) == 0 {
 		g.Logger.Info("gateway: the cluster allows all routes now")
 	}
+	g.claims.judged.Store(true)
 	g.logOnce(errs, warnings)
 }
 
@@ -216,6 +234,11 @@ type claimingKeeper struct {
 
 // Reserve implements onced.Keeper. It never returns route_changed, which is no concern of the gateway's clients.
 func (k claimingKeeper) Reserve(ctx context.Context, r onced.ReserveRequest) (onced.ReserveResult, error) {
+	if r.RouteDigest != "" {
+		if err := k.g.awaitFirstRound(ctx); err != nil {
+			return onced.ReserveResult{}, err
+		}
+	}
 	for claimed := false; !(*k.g.claims.refused.Load())[r.RouteDigest]; claimed = true {
 		result, err := k.Keeper.Reserve(ctx, r)
 		if onced.CodeOf(err) != onced.CodeRouteChanged {
@@ -225,8 +248,12 @@ func (k claimingKeeper) Reserve(ctx context.Context, r onced.ReserveRequest) (on
 			break
 		}
 		if k.g.claimNow(ctx) != nil {
-			return onced.ReserveResult{}, onced.Problemf(onced.CodeUnavailable, "the cluster has not allowed the settings of this route yet; nothing was started")
+			return onced.ReserveResult{}, errNotClaimed()
 		}
 	}
 	return onced.ReserveResult{}, protect.ErrRouteRefused
+}
+
+func errNotClaimed() error {
+	return onced.Problemf(onced.CodeUnavailable, "the cluster has not allowed the settings of this route yet; nothing was started")
 }

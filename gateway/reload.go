@@ -110,19 +110,20 @@ type waitingReload struct {
 // switchTo activates a configuration unless it would hide live keys. The caller has the turn.
 func (g *Gateway) switchTo(ctx context.Context, cfg *activeConfig) error {
 	old := g.config.Load()
-	changed := slices.DeleteFunc(slices.Clone(cfg.claimed), func(r claimedRoute) bool { return old.used[r.digest] })
+	changed := slices.DeleteFunc(slices.Clone(cfg.claimed), func(r claimedRoute) bool { return old.used[r.digest] && !cfg.losesGuardTo(r, old) })
 	if len(changed) == 0 {
 		g.activate(cfg)
 		return nil
 	}
 	list, all, err := g.claimChanged(ctx, changed, cfg, old)
-	if err == nil && !list.Checked {
+	noGuards := err == nil && !list.Guards
+	if err == nil && !canJudge(&list, changed) {
 		err = errors.New("its nodes are not all upgraded yet")
 	}
 	if err != nil {
-		return g.switchUnchecked(changed, cfg, old, err)
+		return g.switchUnchecked(changed, cfg, old, noGuards, err)
 	}
-	if refused := slices.DeleteFunc(all, list.Allows); len(refused) > 0 {
+	if refused := slices.DeleteFunc(slices.Clone(all), list.Allows); len(refused) > 0 {
 		g.claims.waiting = &waitingReload{cfg, refused}
 		var reasons []string
 		for _, c := range refused {
@@ -130,8 +131,14 @@ func (g *Gateway) switchTo(ctx context.Context, cfg *activeConfig) error {
 		}
 		return fmt.Errorf("%w: %s", ErrHidesKeys, strings.Join(reasons, "; and "))
 	}
+	g.claims.admit(all...)
 	g.activate(cfg)
 	return nil
+}
+
+// canJudge reports whether the cluster's feature level is high enough for the claims of the routes.
+func canJudge(l *onced.RouteList, all []claimedRoute) bool {
+	return l.Checked && (l.Guards || !slices.ContainsFunc(all, func(r claimedRoute) bool { return r.IsGuarded() }))
 }
 
 // claimChanged claims the routes that a reload changes. It claims the old ones first, because the cluster may not know them
@@ -140,7 +147,7 @@ func (g *Gateway) claimChanged(ctx context.Context, changed []claimedRoute, cfg,
 	if err = g.claimRound(ctx); err == nil {
 		list, err = g.Routes.ListRoutes(ctx)
 	}
-	if err != nil {
+	if err != nil || !canJudge(&list, changed) {
 		return list, nil, err
 	}
 	if g.config.Load() != old {
@@ -154,11 +161,13 @@ func (g *Gateway) claimChanged(ctx context.Context, changed []claimedRoute, cfg,
 }
 
 // switchUnchecked activates a configuration without the cluster, unless it identifies requests in another way. why is the
-// reason that the cluster cannot be asked.
-func (g *Gateway) switchUnchecked(changed []claimedRoute, cfg, old *activeConfig, why error) error {
+// reason that the cluster cannot be asked. noGuards means that it does not support guards, so that none has live keys.
+func (g *Gateway) switchUnchecked(changed []claimedRoute, cfg, old *activeConfig, noGuards bool, why error) error {
 	for _, r := range changed {
 		for _, was := range old.claimed {
-			if names := r.Changes(&was.Route); len(names) > 0 && !cfg.used[was.digest] && r.policy.Overlaps(was.Match) {
+			harmless := r.OnlyAddsGuards(&was.Route) || noGuards && r.ChangesOnlyGuards(&was.Route) || cfg.keepsGuardsElsewhere(r, &was.Route)
+			takesOver := r.policy.Overlaps(was.Match) || cfg.movesGuard(r, &was.Route, true)
+			if names := r.Changes(&was.Route); len(names) > 0 && !cfg.used[was.digest] && takesOver && !harmless {
 				return fmt.Errorf("gateway: the route %q changes %s, and the cluster cannot say whether that hides live keys (%w): "+
 					"reload again when it can", r.Match, strings.Join(names, " and "), why)
 			}
@@ -183,6 +192,7 @@ func (g *Gateway) continueReload(ctx context.Context, l *onced.RouteList) {
 	case !slices.ContainsFunc(w.refused, l.Allows): // The file may have changed long ago.
 		g.Logger.Info("gateway: the refused reload would no longer hide live keys: reload again to apply it")
 	default:
+		g.claims.admit(slices.DeleteFunc(slices.Clone(w.refused), func(c onced.RouteClaim) bool { return !l.Allows(c) })...)
 		g.activate(w.cfg)
 		g.Logger.Info("gateway: the change was accepted, so the refused reload is now active")
 	}

@@ -531,7 +531,7 @@ paths:
                       - {$ref: '#/components/schemas/Route'}
                       - required: [purpose]
                         properties:
-                          purpose: {type: string, enum: [use, reload, wait, withdraw], description: 'The gateway runs with the route, wants to switch to it, waits for an operator, or no longer does.'}
+                          purpose: {type: string, enum: [use, start, reload, wait, withdraw], description: 'The gateway runs with the route, has just started with it, wants to switch to it, waits for an operator, or no longer does.'}
             examples:
               one: {value: {routes: [{service: payments, name: POST /charge, match: POST /charge, settings: [{name: scope, value: account}], purpose: use}]}}
       responses:
@@ -1509,6 +1509,7 @@ components:
       properties:
         now: {$ref: '#/components/schemas/Time'}
         checked: {type: boolean, description: The cluster has feature level 4.}
+        guards: {type: boolean, description: 'The cluster has feature level 7, so a route can add a guard.'}
         routes: {type: array, items: {$ref: '#/components/schemas/RouteState'}}
         gap: {description: 'The gap of the whole cluster, with the latest times of its routes.', $ref: '#/components/schemas/Gap'}
     Route:
@@ -1542,6 +1543,8 @@ components:
             seen_at: {description: 'About when a gateway last claimed it.', $ref: '#/components/schemas/Time'}
             refused_at: {description: 'About when a claim was last refused.', $ref: '#/components/schemas/Time'}
             accepted_at: {description: 'When an operator last accepted it.', $ref: '#/components/schemas/Time'}
+            guarded_until: {description: 'Until then, keys that its guards count can be live.', $ref: '#/components/schemas/Time'}
+            unguarded_at: {description: 'When gateways began to run the route with a guard that these settings lack.', $ref: '#/components/schemas/Time'}
             busy_until: {description: 'Until then, attempts with earlier, longer timeouts can be running.', $ref: '#/components/schemas/Time'}
     Gap:
       type: object

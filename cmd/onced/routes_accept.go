@@ -57,7 +57,11 @@ func (c *routesAccept) Run(a *app) error {
 			}
 			return json.NewEncoder(a.stdout).Encode(map[string]any{"accepted": confirmed, "routes": plan})
 		case confirmed:
-			fmt.Fprintf(a.stdout, afterAcceptance, english.Plural(len(plan), "change", ""))
+			rest := "."
+			if slices.ContainsFunc(routes, func(s *onced.RouteState) bool { return opensGap(s, l.Hides(s.Claim())) }) {
+				rest = afterGap
+			}
+			fmt.Fprintf(a.stdout, afterAcceptance, english.Plural(len(plan), "change", ""), rest)
 		}
 		return nil
 	})
@@ -66,9 +70,11 @@ func (c *routesAccept) Run(a *app) error {
 const afterAcceptance = `
 Accepted %s. Gateways that asked for the new settings use them within seconds.
 Now give all other gateways of the service the same settings, and reload or
-restart them. Until then, they respond with 503 on these routes, and so do
-gateways of earlier releases until you upgrade them. onced status shows the gap.
+restart them. Until then, they respond with 503 on these routes%s
 `
+
+const afterGap = `, and so do
+gateways of earlier releases until you upgrade them. onced status shows the gap.`
 
 // acceptPlan accepts the routes, unless the plan is out of date because the operator took a while to answer. It updates
 // the routes in the plan.
@@ -184,7 +190,10 @@ func describeAcceptance(w io.Writer, l *onced.RouteList, s *onced.RouteState, a 
 	row("changes", changes...)
 	row("hides", keys)
 	row("their retries", fateOfRetries(s, hidden, a)...)
-	if gap := a.Route.Gap; s.Lookup {
+	if harm := s.GuardHarm(hidden); harm != "" {
+		row("their guard", "IS LOST: "+harm, "no lookup prevents that, because the service has never seen a new key")
+	}
+	if gap := a.Route.Gap; s.Lookup && opensGap(s, hidden) {
 		atStart := onced.RouteList{Now: gap.Since}
 		row("new keys", "wait for "+atStart.Wait(&a.Route).String()+" (they get 503), until no attempt with the old settings can be running")
 		row("gap", "for "+formatDuration(gap.Until.Sub(gap.Since))+", the gateway asks the lookup before it runs a key")
@@ -194,15 +203,22 @@ func describeAcceptance(w io.Writer, l *onced.RouteList, s *onced.RouteState, a 
 	t.Flush()
 }
 
+// opensGap reports whether accepting s gives it a gap.
+func opensGap(s *onced.RouteState, hidden []*onced.RouteState) bool {
+	return slices.ContainsFunc(hidden, func(old *onced.RouteState) bool { return !s.ChangesOnlyGuards(&old.Route) })
+}
+
 // fateOfRetries says, in short lines, what happens to the retries of hidden keys.
 func fateOfRetries(s *onced.RouteState, hidden []*onced.RouteState, a onced.Acceptance) []string {
 	switch {
+	case !opensGap(s, hidden):
+		return []string{"do not run again, because they still find their records"}
 	case !slices.ContainsFunc(hidden, func(old *onced.RouteState) bool { return s.MovesKeys(&old.Route) }):
 		return []string{"do not run again, because they still find their records",
 			"if the fingerprint differs now, they are refused with the advice to stop"}
 	case slices.Contains(a.Changes, onced.SettingKeyFrom):
 		return []string{"RUN AGAIN: no lookup protects them after a change of key_from"}
-	case !a.Protected:
+	case !a.Route.Lookup:
 		return []string{"RUN AGAIN: the route has no lookup that protects them", "to prevent that, add one before you accept; see docs/lookups.md"}
 	case s.SharedLookup:
 		return []string{"do not run again, because the route's lookup protects them",

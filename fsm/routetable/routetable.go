@@ -63,9 +63,20 @@ func (t Table) ClaimRoutes(ctx context.Context, claims []onced.RouteClaim) (once
 // withUnseenKeys returns the digests of the claims' rivals that have live keys, although the state machine does not know it:
 // unfinished keys, imported ones, and those from gateways of earlier releases.
 func (t Table) withUnseenKeys(l *onced.RouteList, claims []onced.RouteClaim) (digests []string, err error) {
-	var idle []*onced.RouteState
+	type pair struct {
+		rival *onced.RouteState
+		next  *onced.Route
+	}
+	var idle []pair
 	for _, c := range claims {
-		idle = append(idle, slices.DeleteFunc(l.Rivals(c), func(s *onced.RouteState) bool { return s.LiveUntil > l.Now })...)
+		if s := l.Find(c.Digest()); s != nil && s.Status == onced.RouteActive && c.Purpose == onced.ClaimUse {
+			continue // It is allowed in any case.
+		}
+		for _, s := range l.Rivals(c) {
+			if !l.HasKeysFor(s, &c.Route) {
+				idle = append(idle, pair{s, &c.Route})
+			}
+		}
 	}
 	for _, openOnly := range []bool{true, false} {
 		if len(idle) == 0 || err != nil {
@@ -73,10 +84,10 @@ func (t Table) withUnseenKeys(l *onced.RouteList, claims []onced.RouteClaim) (di
 		}
 		rows := 0
 		err = t.Scan(openOnly, func(row *fsm.Row) bool {
-			idle = slices.DeleteFunc(idle, func(s *onced.RouteState) bool {
-				found := isLive(l, row) && belongsTo(l, row, &s.Route)
+			idle = slices.DeleteFunc(idle, func(p pair) bool {
+				found := isLive(l, row) && isHidden(l, row, p.rival, p.next)
 				if found {
-					digests = append(digests, s.ID)
+					digests = append(digests, p.rival.ID)
 				}
 				return found
 			})
@@ -92,7 +103,7 @@ func (t Table) withUnseenKeys(l *onced.RouteList, claims []onced.RouteClaim) (di
 func (t Table) findOlderKeys(l *onced.RouteList, claims []onced.RouteClaim, change *command.ChangeRoutes) error {
 	var open []int
 	for i, c := range claims {
-		if l.Find(c.Digest()) == nil && (c.Purpose == onced.ClaimUse || c.Purpose == onced.ClaimReload) && len(l.Rivals(c)) == 0 {
+		if l.Find(c.Digest()) == nil && c.Purpose != onced.ClaimWait && c.Purpose != onced.ClaimWithdraw && len(l.Rivals(c)) == 0 {
 			open = append(open, i)
 		}
 	}
@@ -114,14 +125,29 @@ func isLive(l *onced.RouteList, row *fsm.Row) bool {
 	return row.StateAt(int64(l.Now)) != onced.StateAbsent
 }
 
-// belongsTo reports whether a row was written by a route. Without a digest, only its text can tell. An imported row
+// isHidden reports whether a row belongs to old, and the settings of next would hide it.
+func isHidden(l *onced.RouteList, row *fsm.Row, old *onced.RouteState, next *onced.Route) bool {
+	if !l.Guards || !next.ChangesOnlyGuards(&old.Route) {
+		return belongsTo(l, row, &old.Route)
+	}
+	if row.Extra == nil || !row.Extra.Subject.IsGuarded() {
+		return false
+	}
+	writer := l.Find(row.Digest) // Its other settings may have been replaced, while the guard still counts its keys.
+	if writer == nil {
+		return belongsTo(l, row, &old.Route)
+	}
+	return writer.Name == old.Name && writer.MayShareService(&old.Route) && writer.SharesGuard(&old.Route)
+}
+
+// belongsTo reports whether a row was written by a route, or before it added a guard. Without a digest, only its text can tell. An imported row
 // that names no route can belong to any.
 func belongsTo(l *onced.RouteList, row *fsm.Row, r *onced.Route) bool {
 	writer := l.Find(row.Digest)
 	if writer == nil {
 		return row.Route == r.Match || row.Imported && !strings.Contains(row.Route, "/")
 	}
-	return writer.MayShareService(r) && writer.Name == r.Name && slices.Equal(writer.Settings, r.Settings)
+	return writer.MayShareService(r) && writer.Name == r.Name && (slices.Equal(writer.Settings, r.Settings) || r.OnlyAddsGuards(&writer.Route))
 }
 
 // AcceptRoutes implements onced.RouteTable. It counts until three quarters of the context's time are over.
@@ -173,7 +199,7 @@ func describe(s *onced.RouteState, hidden []*onced.RouteState) onced.Acceptance 
 	}
 	slices.Sort(a.Changes)
 	a.Changes = slices.Compact(a.Changes)
-	a.Protected = s.Lookup && !slices.Contains(a.Changes, onced.SettingKeyFrom)
+	a.Protected = s.Lookup && !slices.Contains(a.Changes, onced.SettingKeyFrom) && s.GuardHarm(hidden) == ""
 	return a
 }
 
@@ -187,7 +213,7 @@ func (t Table) count(ctx context.Context, l *onced.RouteList, hidden [][]*onced.
 	return t.Scan(false, func(row *fsm.Row) bool {
 		late := ctx.Err() != nil
 		for i := range all {
-			wrote := func(s *onced.RouteState) bool { return belongsTo(l, row, &s.Route) }
+			wrote := func(s *onced.RouteState) bool { return isHidden(l, row, s, &all[i].Route.Route) }
 			if all[i].AtLeast = late; isLive(l, row) && slices.ContainsFunc(hidden[i], wrote) {
 				all[i].HiddenKeys++
 			}

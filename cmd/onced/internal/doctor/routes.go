@@ -31,6 +31,9 @@ func (f *Facts) checkRoutes(c *Check) {
 			unnamed[s.Service] = append(unnamed[s.Service], strconv.Quote(s.Match))
 		}
 	}
+	for _, s := range l.Unguarded() {
+		c.add(Error, l.ExplainUnguarded(s), "")
+	}
 	for _, s := range l.Doubtful() {
 		c.add(Warning, l.ExplainDoubt(s), "")
 	}

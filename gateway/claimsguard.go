@@ -1,0 +1,88 @@
+package gateway
+
+import (
+	"context"
+	"fmt"
+	"path"
+	"slices"
+
+	"github.com/onced/onced"
+)
+
+// This file has the parts of the claims that only routes with guards need (spec §3.11).
+
+// quietRounds is how many rounds pass without a warning while the cluster lacks guards. A new one has them after a moment.
+const quietRounds = 3
+
+// purposeOf returns why the gateway claims a route that it runs with. The caller has the turn.
+func (c *claims) purposeOf(r claimedRoute, l *onced.RouteList) onced.ClaimPurpose {
+	if l.Guards && !c.admitted[r.digest] {
+		return onced.ClaimStart
+	}
+	return onced.ClaimUse
+}
+
+// admit notes that the cluster has allowed the claims. The caller has the turn.
+func (c *claims) admit(all ...onced.RouteClaim) {
+	if c.admitted == nil {
+		c.admitted = map[string]bool{}
+	}
+	for _, claim := range all {
+		c.admitted[claim.Digest()] = true
+	}
+}
+
+// awaitFirstRound returns a problem until the cluster has judged the routes. The state machine grants the reserves of
+// settings without a guard while other gateways still use them, and cannot see that this one has only just started.
+func (g *Gateway) awaitFirstRound(ctx context.Context) error {
+	if g.claims.judged.Load() {
+		return nil
+	}
+	err := g.claimNow(ctx)
+	if code := onced.CodeOf(err); err == nil || code == onced.CodeUnavailable || code == onced.CodeUnauthenticated {
+		return err
+	}
+	return errNotClaimed()
+}
+
+// claimable returns the routes of cfg that the cluster can judge, and warnings about the others. A cluster without guards
+// refuses their reserves anyway, and would take a new guard for a change that hides keys. The caller has the turn.
+func (c *claims) claimable(cfg *activeConfig, l *onced.RouteList) (all []claimedRoute, warnings []string) {
+	if c.withoutGuards++; l.Guards {
+		c.withoutGuards = 0
+	}
+	for _, r := range cfg.claimed {
+		if l.Guards || !r.IsGuarded() {
+			all = append(all, r)
+		} else if c.withoutGuards > quietRounds {
+			warnings = append(warnings, fmt.Sprintf("gateway: %s has a guard, so it responds with 503 until all nodes are upgraded and running", r.Title()))
+		}
+	}
+	return all, warnings
+}
+
+// awaitsGuards reports whether a route waits for the cluster to support guards. The caller has the turn.
+func (g *Gateway) awaitsGuards() bool {
+	return g.claims.withoutGuards > 0 && slices.ContainsFunc(g.config.Load().claimed, func(r claimedRoute) bool { return r.IsGuarded() })
+}
+
+// keepsGuardsElsewhere reports whether another route of cfg than r succeeds the guarded route s.
+func (cfg *activeConfig) keepsGuardsElsewhere(r claimedRoute, s *onced.Route) bool {
+	return s.IsGuarded() && r.Name != s.Name && slices.ContainsFunc(cfg.claimed, func(o claimedRoute) bool {
+		return o.digest != r.digest && (o.Name == s.Name || !o.DropsGuard(s))
+	})
+}
+
+// movesGuard reports whether r, which is new, seems to be the guarded route s at another path. That changes the default name of
+// its guard. Without a reload, the gateway knows less: s can belong to gateways of the service that have other routes.
+func (cfg *activeConfig) movesGuard(r claimedRoute, s *onced.Route, reloaded bool) bool {
+	return r.IsGuarded() && s.IsGuarded() && (reloaded || path.Base(r.Name) == path.Base(s.Name)) &&
+		!slices.ContainsFunc(cfg.claimed, func(o claimedRoute) bool { return o.policy.Overlaps(s.Match) })
+}
+
+// losesGuardTo reports whether r takes over the requests of a guarded route of old that cfg lacks.
+func (cfg *activeConfig) losesGuardTo(r claimedRoute, old *activeConfig) bool {
+	return slices.ContainsFunc(old.claimed, func(was claimedRoute) bool {
+		return r.DropsGuard(&was.Route) && !cfg.used[was.digest] && r.policy.Overlaps(was.Match) && !cfg.keepsGuardsElsewhere(r, &was.Route)
+	})
+}

@@ -1,0 +1,124 @@
+package onced
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+)
+
+// This file compares the guards of routes (spec §3.11). Adding one hides nothing, so a route can be active with and without
+// it while its gateways get the new settings.
+
+// RolloutTime is how long gateways can run a route with and without a guard before that is a problem.
+const RolloutTime = 15 * time.Minute
+
+// AcrossAccountsSuffix ends the value of a guard's setting if the guard spans all tenants.
+const AcrossAccountsSuffix = ", across accounts"
+
+var guardSettings = []string{SettingOncePer, SettingOneAtATime}
+
+// IsGuardSetting reports whether a setting describes a guard.
+func IsGuardSetting(name string) bool { return name == SettingOncePer || name == SettingOneAtATime }
+
+// IsGuarded reports whether the route has a guard.
+func (r *Route) IsGuarded() bool {
+	return slices.ContainsFunc(r.Settings, func(s RouteSetting) bool { return IsGuardSetting(s.Name) })
+}
+
+// DropsGuard reports whether r changes or removes a guard of old.
+func (r *Route) DropsGuard(old *Route) bool {
+	return slices.ContainsFunc(guardSettings, func(name string) bool {
+		return old.Setting(name) != "" && old.Setting(name) != r.Setting(name)
+	})
+}
+
+// ChangesOnlyGuards reports whether the settings differ, but only in their guards. Every retry then finds its record.
+func (r *Route) ChangesOnlyGuards(old *Route) bool {
+	if !r.IsGuarded() && !old.IsGuarded() {
+		return false
+	}
+	names := r.Changes(old)
+	return len(names) > 0 && !slices.ContainsFunc(names, func(name string) bool { return !IsGuardSetting(name) })
+}
+
+// OnlyAddsGuards reports whether r has the settings of old, and more guards.
+func (r *Route) OnlyAddsGuards(old *Route) bool {
+	return r.ChangesOnlyGuards(old) && !r.DropsGuard(old)
+}
+
+// EscapesGuard reports whether a new key can run with the settings of r although a guard of old would refuse it. No lookup
+// prevents that, because the service has never seen the new key.
+func (r *Route) EscapesGuard(old *Route) bool {
+	tenant := r.Setting("tenant")
+	otherTenants := tenant != old.Setting("tenant") || TenantUsesSecret(tenant) && r.Setting(SettingSecret) != old.Setting(SettingSecret)
+	return r.DropsGuard(old) || otherTenants && slices.ContainsFunc(old.Settings, func(s RouteSetting) bool {
+		return IsGuardSetting(s.Name) && !strings.HasSuffix(s.Value, AcrossAccountsSuffix)
+	})
+}
+
+// HasKeysFor reports whether s has live keys that the settings of r could hide. Another guard hides only those that have one.
+func (l *RouteList) HasKeysFor(s *RouteState, r *Route) bool {
+	if l.Guards && r.ChangesOnlyGuards(&s.Route) && r.DropsGuard(&s.Route) {
+		return s.GuardedUntil > l.Now
+	}
+	return s.LiveUntil > l.Now
+}
+
+// SharesGuard reports whether both routes have an equal guard.
+func (r *Route) SharesGuard(other *Route) bool {
+	return slices.ContainsFunc(guardSettings, func(name string) bool { return r.Setting(name) != "" && r.Setting(name) == other.Setting(name) })
+}
+
+// Refuses reports whether a claim is refused because of live keys. Active settings stay in use, but no gateway may start
+// with them if they lack a guard that has live keys.
+func (l *RouteList) Refuses(c RouteClaim) bool {
+	s := l.Find(c.Digest())
+	switch active := s != nil && s.Status == RouteActive; {
+	case active && c.Purpose == ClaimUse:
+		return false
+	case active && l.Guards && c.Purpose == ClaimStart:
+		return slices.ContainsFunc(l.Hides(c), func(h *RouteState) bool { return c.DropsGuard(&h.Route) })
+	}
+	return len(l.Hides(c)) > 0
+}
+
+// Unguarded returns the routes that gateways have run for longer than RolloutTime without a guard that the route has elsewhere.
+func (l *RouteList) Unguarded() (routes []*RouteState) {
+	for i := range l.Routes {
+		s := &l.Routes[i]
+		if s.UnguardedAt != 0 && l.Now.Sub(s.UnguardedAt) >= RolloutTime && l.Running(s) && len(l.guardedAs(s)) > 0 {
+			routes = append(routes, s)
+		}
+	}
+	return routes
+}
+
+// guardedAs returns the settings that add a guard to those of s, and that are in use or have live keys.
+func (l *RouteList) guardedAs(s *RouteState) []*RouteState {
+	return slices.DeleteFunc(l.Rivals(s.Claim()), func(o *RouteState) bool {
+		return !o.OnlyAddsGuards(&s.Route) || !l.Running(o) && o.GuardedUntil <= l.Now
+	})
+}
+
+// ExplainUnguarded explains an element of Unguarded.
+func (l *RouteList) ExplainUnguarded(s *RouteState) string {
+	return fmt.Sprintf("%s runs without its guard on some gateways, where a paid order can be paid again: give all gateways of the service "+
+		"the change of %s, and reload them; their logs say which ones lack it; see docs/changes.md#guards",
+		s.Title(), changesFrom(&s.Route, l.guardedAs(s), true))
+}
+
+// GuardHarm says what happens if r replaces the hidden routes, or returns "" if no new key escapes their guards.
+func (r *Route) GuardHarm(hidden []*RouteState) string {
+	harm := ""
+	for _, old := range hidden {
+		switch {
+		case !r.EscapesGuard(&old.Route):
+		case old.Setting(SettingOncePer) != "" && (r.Setting(SettingOncePer) != old.Setting(SettingOncePer) || !r.ChangesOnlyGuards(&old.Route)):
+			return "paid orders could be paid again with a new key"
+		default:
+			harm = "a new key could run while another one for the same order is running or unknown"
+		}
+	}
+	return harm
+}
