@@ -29,6 +29,10 @@ func (g *Gateway) serveOwn(w http.ResponseWriter, r *http.Request, cfg *activeCo
 		confirmLookup(w, cfg, digest)
 		return
 	}
+	if digest, ok := strings.CutPrefix(r.URL.Path, GuardsPath); ok && r.Method == http.MethodGet {
+		confirmGuards(w, cfg, digest)
+		return
+	}
 	query, queryErr := url.ParseQuery(r.URL.RawQuery)
 	policy := cfg.StatusPolicy(query.Get("contract"), query.Get("scope"))
 	o := &operation{

@@ -27,12 +27,32 @@ type Trial struct {
 const LookupsPath = "/.onced/lookups/"
 
 func confirmLookup(w http.ResponseWriter, cfg *activeConfig, digest string) {
+	confirm(w, cfg, func(p *routes.Policy) bool { return p.LookupDigest() == digest })
+}
+
+// confirm says whether a route has a property.
+func confirm(w http.ResponseWriter, cfg *activeConfig, has func(*routes.Policy) bool) {
 	w.Header().Set("Cache-Control", "no-store")
-	if slices.ContainsFunc(cfg.Policies, func(p *routes.Policy) bool { return p.LookupDigest() == digest }) {
+	if slices.ContainsFunc(cfg.Policies, has) {
 		w.WriteHeader(http.StatusNoContent)
 	} else {
 		w.WriteHeader(http.StatusConflict)
 	}
+}
+
+// GuardsPath, followed by a GuardDigest, responds like LookupsPath. onced verify sends a second key for an order only to a gateway
+// that enforces the guard.
+const GuardsPath = "/.onced/guards/"
+
+// GuardDigest identifies a route and its guards.
+func GuardDigest(s *routes.Settings, p *routes.Policy) string {
+	r := s.Describe(p, "")
+	r.Settings = slices.DeleteFunc(r.Settings, func(s onced.RouteSetting) bool { return !onced.IsGuardSetting(s.Name) })
+	return r.Digest()
+}
+
+func confirmGuards(w http.ResponseWriter, cfg *activeConfig, digest string) {
+	confirm(w, cfg, func(p *routes.Policy) bool { return p.Enforces() && p.IsGuarded() && GuardDigest(cfg.Settings, p) == digest })
 }
 
 // Send runs the operation at the upstream. The caller must close the body of the response.

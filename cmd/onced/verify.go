@@ -30,6 +30,7 @@ type verifyCommand struct {
 	JSON         string   `group:"Sample request" name:"json" xor:"body" placeholder:"BODY" help:"Like --data, with Content-Type: application/json."`
 	OtherAccount []string `group:"Sample request" sep:"none" placeholder:"'NAME: VALUE'" help:"A header that differs for a second account, or @FILE. Can be repeated."`
 	OtherURL     string   `group:"Sample request" name:"other-url" placeholder:"URL" help:"The second account's URL, if the path names the account."`
+	Order        []string `group:"Sample request" sep:"none" placeholder:"VALUE" help:"An unpaid order for {order}, if the route has a guard. Repeat it for each operation."`
 
 	Upstream string        `group:"Connection" placeholder:"URL" help:"The service's address from this machine (upstream in the file)."`
 	CA       string        `group:"Connection" name:"ca" placeholder:"FILE" help:"Certificate authorities for an https:// gateway, in PEM (the system's)."`
@@ -41,7 +42,8 @@ func (*verifyCommand) Help() string {
 	return "With a URL, the command causes real operations, which it lists before it asks for confirmation:\n\n" +
 		"  onced verify --config onced.yaml http://127.0.0.1:8080/charge --json '{\"amount\":100}' \\\n" +
 		"    -H 'X-Account: test-1' --other-account 'X-Account: test-2'\n\n" +
-		"It sets the key's header itself. In the sample, {key} stands for a UUID and {number} for 15 digits, both new for each operation.\n\n" +
+		"It sets the key's header itself. In the sample, {key} stands for a UUID and {number} for 15 digits, both new for each operation. " +
+		"For a route with a guard, write {order} for its value: that is the next --order, or 15 new digits.\n\n" +
 		"The exit code is 0 if all checks pass, 3 if some have warnings or were skipped, 1 if there are errors, and 2 if the file or a flag is invalid."
 }
 
@@ -57,7 +59,7 @@ func (c *verifyCommand) Run(a *app) error {
 	}
 	report := &verifyReport{out: a.stdout, json: c.Output == "json", width: len("cut connection")}
 	if c.URL == "" {
-		if len(c.Header)+len(c.OtherAccount)+len(c.Data) > 0 || c.JSON+c.OtherURL != "" {
+		if len(c.Header)+len(c.OtherAccount)+len(c.Data)+len(c.Order) > 0 || c.JSON+c.OtherURL != "" {
 			return refusal{errors.New("the sample request has no URL; add one at the gateway, such as http://127.0.0.1:8080/charge")}
 		}
 		return report.printFile(file.Check())
@@ -91,7 +93,7 @@ func (c *verifyCommand) Run(a *app) error {
 
 // plan prepares the test that the flags describe.
 func (c *verifyCommand) plan(file verify.File) (_ *verify.Plan, err error) {
-	o := verify.Options{File: file, OtherURL: c.OtherURL, Watch: c.Watch}
+	o := verify.Options{File: file, OtherURL: c.OtherURL, Orders: c.Order, Watch: c.Watch}
 	if o.Sample, err = c.sample(); err != nil {
 		return nil, err
 	}

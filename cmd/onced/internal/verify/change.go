@@ -103,7 +103,11 @@ func (r *run) checkChangedBody(ctx context.Context) Check {
 		if _, key, err := r.first.Match.Key(header, c.body, ""); err != nil || key != r.first.Key {
 			continue // It would be another operation.
 		}
-		if sum(c.body) == original {
+		subject, err := r.first.Match.Subject(header, c.body, "")
+		if err != nil {
+			continue // A guard would reject it.
+		}
+		if sum(c.body) == original && !subject.Contradicts(subjectOf(r.first)) {
 			ignored = append(ignored, c.place)
 			continue
 		}

@@ -22,6 +22,7 @@ type Options struct {
 	Sample      Sample
 	OtherHeader http.Header    // replaces headers of the sample for a second account; empty if there is none
 	OtherURL    string         // replaces its URL; can be ""
+	Orders      []string       // the values of {order}; without them, it stands for 15 new digits
 	Roots       *x509.CertPool // for the gateway; nil means the system's
 	Watch       time.Duration  // how long an operation has to appear after probe_after, at least
 }
@@ -37,6 +38,7 @@ type Plan struct {
 	other  *gateway.Trial // the second account's, with the same key; nil if there is none
 	cut    *gateway.Trial // goes directly to the service
 	unused *gateway.Trial // is only looked up
+	second *gateway.Trial // has another key for the order of first; nil without a guard, or if the order determines the key
 }
 
 // NewPlan prepares a test without sending anything. It returns an error if the options are not suitable.
@@ -61,16 +63,27 @@ func NewPlan(o Options) (*Plan, error) {
 	if p.Sample, err = o.Sample.withNewKeys(o.Settings, keyHeaders(o.route(p.policy))); err != nil {
 		return nil, err
 	}
-	values := newValues()
+	if err := p.checkOrders(); err != nil {
+		return nil, err
+	}
+	values, cutIndex := p.valuesFor(0), 1+min(len(o.OtherHeader), 1)
 	var errs [3]error
 	p.first, errs[0] = p.Sample.operation(o.Settings, values)
-	p.cut, errs[1] = p.Sample.operation(o.Settings, newValues())
-	p.unused, errs[2] = p.Sample.operation(o.Settings, newValues())
+	p.cut, errs[1] = p.Sample.operation(o.Settings, p.valuesFor(cutIndex))
+	p.unused, errs[2] = p.Sample.operation(o.Settings, p.valuesFor(cutIndex))
 	if err := errors.Join(errs[:]...); err != nil {
 		return nil, err
 	}
+	if p.unused.Key == p.first.Key { // The order determines the key, and there is only one.
+		if p.unused, err = p.Sample.operation(o.Settings, newValues()); err != nil {
+			return nil, err
+		}
+	}
+	if err := p.planGuard(values); err != nil {
+		return nil, err
+	}
 	if len(o.OtherHeader) > 0 {
-		if p.other, err = p.otherOperation(values); err != nil {
+		if p.other, err = p.otherOrder(values); err != nil {
 			return nil, fmt.Errorf("the request of the second account: %w", err)
 		}
 	}
@@ -104,7 +117,7 @@ func (p *Plan) checkMatch(r *http.Request) Check {
 }
 
 // otherOperation returns the second account's operation with the values of the first.
-func (p *Plan) otherOperation(values *strings.Replacer) (*gateway.Trial, error) {
+func (p *Plan) otherOperation(values placeholders) (*gateway.Trial, error) {
 	s := p.Sample
 	s.Header = s.Header.Clone()
 	maps.Copy(s.Header, p.OtherHeader)
@@ -141,13 +154,21 @@ func (p *Plan) Effects() []string {
 		return t.Request.Method + " " + address + t.Request.URL.EscapedPath()
 	}
 	operations := []string{fmt.Sprintf("  %s with the key %s", target(origin(p.first), p.first), p.first.Key)}
-	if p.other != nil {
+	if p.other != nil && !p.paysAgain(p.other, p.first) {
 		operations = append(operations, fmt.Sprintf("  %s with the same key, for the second account", target(origin(p.other), p.other)))
 	}
 	rest := []string{"It also repeats the first request. If the gateway fails to stop that, one more operation runs."}
+	switch {
+	case p.second != nil && p.oncePer() != "":
+		rest = append(rest, fmt.Sprintf("It sends a second key for the first %s. If the guard fails to stop that, it runs, too.", p.oncePer()))
+	case p.second != nil:
+		operations = append(operations, fmt.Sprintf("  %s with the key %s, for the same %s as the first", target(origin(p.second), p.second), p.second.Key, p.guardLabels()))
+	}
 	if p.policy.CanProbe() {
 		service := p.Settings.Upstream.String()
-		operations = append(operations, fmt.Sprintf("  %s with the key %s, directly, and cuts the connection", target(service, p.cut), p.cut.Key))
+		if !p.cutPaysAgain() {
+			operations = append(operations, fmt.Sprintf("  %s with the key %s, directly, and cuts the connection", target(service, p.cut), p.cut.Key))
+		}
 		rest = append(rest, "Lookups go to "+service+".")
 	}
 	intro := fmt.Sprintf("This test causes %s. Use it only with a staging service.", english.Plural(len(operations), "real operation", ""))

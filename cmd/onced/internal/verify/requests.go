@@ -26,6 +26,8 @@ func (r *run) checkProtected(ctx context.Context) Check {
 		return r.noResponse(err)
 	case y.replayed(r.policy.Contract):
 		return result(Error, "a new key got a replay, so the gateway takes the key from elsewhere").fix(fixStale)
+	case y.problem(guardCodes):
+		return result(Error, "a guard refused the sample with %s", y).fix("use an order that has no operation yet: %s", fixOrder)
 	case y.marked(r.policy.Contract):
 		return result(OK, "the gateway protects the request with %s", r.policy.Match)
 	case y.problem(""):
@@ -104,6 +106,8 @@ func (r *run) checkAccounts(ctx context.Context) Check {
 	case y.replayed(c) || y.problem(string(onced.CodeConflict)):
 		return result(Error, "the second account shares the keys of the first, and got %s", y).
 			fix("set tenant to what tells the accounts apart, and make sure that the gateway uses this file")
+	case y.problem(guardCodes):
+		return result(Skipped, "a guard refused the second account's request with %s", y).fix("use an order that has no operation yet: %s", fixOrder)
 	case y.problem("") || !y.marked(c):
 		return result(Skipped, "the second account's request did not reach the service: %s", y).fix("correct --other-account")
 	case !y.succeeded():

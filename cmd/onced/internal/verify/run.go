@@ -20,6 +20,10 @@ const (
 	lookupAccount = "lookup account"
 	accounts      = "accounts"
 	cutConnection = "cut connection"
+	guardValue    = "guard value"
+	sameGuard     = "same guard"
+	secondKey     = "second key"
+	refusedKey    = "refused key"
 )
 
 // Observer follows a test.
@@ -45,9 +49,10 @@ type run struct {
 // step is a check and what it builds on.
 type step struct {
 	name   string
-	needs  []string // checks that must have passed
-	lookup bool     // it needs a lookup
-	other  bool     // it needs a second account
+	needs  []string         // checks that must have passed
+	lookup bool             // it needs a lookup
+	other  bool             // it needs a second account
+	guard  func(*Plan) bool // if it is set, the check exists only for the routes for which it is true
 	check  func(*run, context.Context) Check
 }
 
@@ -63,6 +68,10 @@ var steps = []step{
 	{name: lookupAfter, needs: []string{operation, lookupBefore}, lookup: true, check: (*run).checkLookupAfter},
 	{name: accounts, needs: []string{operation}, other: true, check: (*run).checkAccounts},
 	{name: lookupAccount, needs: []string{lookupAfter, accounts}, lookup: true, other: true, check: (*run).checkLookupAccount},
+	{name: guardValue, guard: (*Plan).isGuarded, check: (*run).checkGuardValue},
+	{name: sameGuard, needs: []string{route}, guard: (*Plan).isGuarded, check: (*run).checkSameGuard},
+	{name: secondKey, needs: []string{sameGuard, operation, duplicate}, guard: (*Plan).isGuarded, check: (*run).checkSecondKey},
+	{name: refusedKey, needs: []string{secondKey}, guard: (*Plan).refusesSecondKey, check: (*run).checkRefusedKey},
 	{name: cutConnection, needs: []string{lookupAfter}, lookup: true, check: (*run).checkCut},
 }
 
@@ -79,6 +88,9 @@ func (p *Plan) Run(ctx context.Context, o Observer) {
 	for _, s := range steps {
 		if s.other && len(p.OtherHeader) == 0 && p.Settings.Account.Single() {
 			continue // There are no accounts to separate.
+		}
+		if s.guard != nil && (p.unprotected != nil || !s.guard(p)) {
+			continue
 		}
 		r.current = s.name
 		c := r.take(ctx, s).named(s.name)
@@ -101,6 +113,9 @@ func (r *run) take(ctx context.Context, s step) Check {
 		return result(Skipped, "the route has no lookup")
 	case s.other && r.other == nil:
 		return result(Skipped, "there is no second account").fix("add --other-account '%s: …'", r.Settings.Account.Header)
+	}
+	if s.name == accounts && r.paysAgain(r.other, r.first) || s.name == cutConnection && r.cutPaysAgain() {
+		return r.needsOrder()
 	}
 	for _, name := range s.needs {
 		if !r.results[name].passed() {

@@ -15,8 +15,8 @@ import (
 	"github.com/onced/onced/gateway/routes"
 )
 
-// Sample is a request that causes an operation. In its URL, headers, and body, {key} stands for a UUID and {number} for
-// 15 digits. Both are new for each operation.
+// Sample is a request that causes an operation. In its URL, headers, and body, {key} stands for a UUID, {number} for
+// 15 digits, and {order} for the value of a guard. All are new for each operation.
 type Sample struct {
 	Method string
 	URL    string
@@ -24,19 +24,28 @@ type Sample struct {
 	Body   string
 }
 
-// newValues returns the values of the placeholders for one operation.
-func newValues() *strings.Replacer {
-	var b [24]byte
+// placeholders are the values of {key}, {number}, and {order} for one operation.
+type placeholders struct{ key, number, order string }
+
+// newValues returns random placeholders.
+func newValues() placeholders {
+	var b [32]byte
 	rand.Read(b[:])
 	b[6], b[8] = b[6]&0x0f|0x40, b[8]&0x3f|0x80 // version 4 (RFC 9562)
-	const smallest = 100_000_000_000_000
-	return strings.NewReplacer(
-		"{key}", fmt.Sprintf("%x-%x-%x-%x-%x", b[:4], b[4:6], b[6:8], b[8:10], b[10:16]),
-		"{number}", strconv.FormatUint(smallest+binary.BigEndian.Uint64(b[16:])%(9*smallest), 10))
+	digits := func(b []byte) string {
+		const smallest = 100_000_000_000_000
+		return strconv.FormatUint(smallest+binary.BigEndian.Uint64(b)%(9*smallest), 10)
+	}
+	return placeholders{fmt.Sprintf("%x-%x-%x-%x-%x", b[:4], b[4:6], b[6:8], b[8:10], b[10:16]), digits(b[16:]), digits(b[24:])}
+}
+
+// Replace returns the text with the values.
+func (v placeholders) Replace(text string) string {
+	return strings.NewReplacer("{key}", v.key, "{number}", v.number, "{order}", v.order).Replace(text)
 }
 
 // request returns the sample as a gateway receives it, without the body.
-func (s Sample) request(values *strings.Replacer) (*http.Request, error) {
+func (s Sample) request(values placeholders) (*http.Request, error) {
 	r, err := http.NewRequest(s.Method, values.Replace(s.URL), nil)
 	switch {
 	case err != nil:
@@ -66,7 +75,7 @@ func (s Sample) request(values *strings.Replacer) (*http.Request, error) {
 }
 
 // operation returns the sample with its route and its key.
-func (s Sample) operation(settings *routes.Settings, values *strings.Replacer) (*gateway.Trial, error) {
+func (s Sample) operation(settings *routes.Settings, values placeholders) (*gateway.Trial, error) {
 	r, err := s.request(values)
 	if err != nil {
 		return nil, err
