@@ -97,7 +97,8 @@ func TestVerifyGuard(t *testing.T) {
 			}
 			var failed []string
 			for _, check := range report.Checks {
-				if check.Level != verify.OK {
+				early := check.Name == "cut connection" && check.Level == verify.Note // The service responded before the cut.
+				if check.Level != verify.OK && !early {
 					failed = append(failed, check.Name+" "+string(check.Level))
 				}
 			}

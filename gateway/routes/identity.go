@@ -108,7 +108,7 @@ func (p *Policy) describeGuard(g onced.Guard) string {
 		source = fmt.Sprintf("path segment %d", p.pattern.variable(part.Name)+1)
 	}
 	if source += fmt.Sprintf(", name %+q", g.Name); g.AcrossAccounts {
-		source += ", across accounts"
+		source += onced.AcrossAccountsSuffix
 	}
 	return source
 }

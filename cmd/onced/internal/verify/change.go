@@ -103,7 +103,7 @@ func (r *run) checkChangedBody(ctx context.Context) Check {
 		if _, key, err := r.first.Match.Key(header, c.body, ""); err != nil || key != r.first.Key {
 			continue // It would be another operation.
 		}
-		subject, err := r.first.Match.Subject(header, c.body, "")
+		subject, err := readSubject(r.first, c.body)
 		if err != nil {
 			continue // A guard would reject it.
 		}

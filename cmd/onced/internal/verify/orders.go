@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"github.com/onced/onced"
+	"github.com/onced/onced/fingerprint"
 	"github.com/onced/onced/gateway"
 )
 
@@ -58,7 +59,7 @@ func (v placeholders) mixes(next placeholders) (all []placeholders) {
 
 // planGuard checks that the first operation, which has the given values, suits the guards. It looks for a second key.
 func (p *Plan) planGuard(values placeholders) error {
-	first, err := p.first.Match.Subject(p.first.Request.Header, p.first.Body, "")
+	first, err := readSubject(p.first, p.first.Body)
 	if err != nil {
 		return fmt.Errorf("the sample lacks the value of the route's guard, so the gateway would reject it (%s); write {order} there", onced.AsProblem(err).Detail)
 	}
@@ -86,9 +87,15 @@ func (p *Plan) otherOrder(values placeholders) (*gateway.Trial, error) {
 	return same, nil
 }
 
+// readSubject returns the labels and the guards that a gateway finds in an operation with the given body.
+func readSubject(t *gateway.Trial, body []byte) (*onced.Subject, error) {
+	r := t.Request
+	return t.Match.Subject(fingerprint.Request{Method: r.Method, RawQuery: r.URL.RawQuery, Header: r.Header, Body: body, Raw: body})
+}
+
 // subjectOf returns the labels and the guards of an operation, or nil if it has none or lacks a value.
 func subjectOf(t *gateway.Trial) *onced.Subject {
-	s, _ := t.Match.Subject(t.Request.Header, t.Body, "")
+	s, _ := readSubject(t, t.Body)
 	return s
 }
 
