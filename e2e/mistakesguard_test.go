@@ -122,5 +122,7 @@ func guardDuringUpgrade(t *testing.T, old string) {
 		b.wantOnce(t, append(before, paid...), g)
 		b.wantNewKeyGets(t, paid[0], g, 409, "guard_already_done")
 	}
+	// Below feature level 4, the cluster has not remembered the third gateway, so it may refuse it until it has the guard, too.
+	c.must(containsAll(c.reload(unchanged, guarded), "reloaded the routes"))
 	b.wantOnce(t, payments("/pay", "after"), unchanged)
 }

@@ -52,7 +52,9 @@ func GuardDigest(s *routes.Settings, p *routes.Policy) string {
 }
 
 func confirmGuards(w http.ResponseWriter, cfg *activeConfig, digest string) {
-	confirm(w, cfg, func(p *routes.Policy) bool { return p.Enforces() && p.IsGuarded() && GuardDigest(cfg.Settings, p) == digest })
+	confirm(w, cfg, func(p *routes.Policy) bool {
+		return p.Enforces() && p.IsGuarded() && GuardDigest(cfg.Settings, p) == digest
+	})
 }
 
 // Send runs the operation at the upstream. The caller must close the body of the response.
