@@ -19,6 +19,7 @@ func TestReports(t *testing.T) {
 		}},
 		{Observed: []onced.ObservedCount{
 			{Route: "POST /orders/:id/pay", Result: onced.ObservedRunning, Count: 9},
+			{Route: "POST /orders/:id/pay", Result: onced.ObservedGuarded, Count: 7},
 			{Route: "POST /refunds", Result: onced.ObservedUnknown, Count: 2},
 		}, Unmatched: []onced.UnmatchedCount{{Request: "POST /v2/orders/{id}/pay", Count: 17}, {Request: "PUT /<b>acme</b>", Count: 1}}},
 	} {
@@ -27,7 +28,8 @@ func TestReports(t *testing.T) {
 		c.must(node.Report(t.Context(), report))
 	}
 	b.signIn(c.URLs()[2], c.operator)
-	b.waitText(".observed h2", "41 duplicates reached your service in the last 24 hours")
+	b.waitText(".observed h2", "48 duplicates reached your service in the last 24 hours")
+	b.waitTexts(".observed td[data-label='Guard would refuse']", "7", "0")
 	b.waitText(".observed p", "3 keys could not be recorded")
 	b.waitText(".unmatched", "PUT /<b>acme</b>")
 	b.screenshot("reports")

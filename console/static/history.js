@@ -1,7 +1,7 @@
 // Loads the history of a key, and describes its attempts: which of them may have run, and what settled each one.
 
 import {get, keyPath} from './api.js';
-import {decisionTitle, isStep} from './records.js';
+import {decisionTitle, freesKey, isStep} from './records.js';
 
 /**
  * The types are the parts of the API's responses that the history needs.
@@ -95,7 +95,7 @@ export function doubts(record, {attempts, steps, decisions = []}) {
   const subject = isStep(record) ? 'step' : 'operation';
   // Older releases kept no attempts, and deleting a record deletes them.
   const unlisted = attempts.length === 0 && (record.attempt ?? 0) > 1 && steps.length === 0 ||
-    record.state !== 'absent' && decisions.some(({action, at}) => action !== 'completed' && !attempts.some(({settled_at}) => settled_at === at));
+    record.state !== 'absent' && decisions.some(({action, at}) => freesKey(action) && !attempts.some(({settled_at}) => settled_at === at));
   return [
     open.length > 0 && `The ${subject} may also have run in ${names(open)}.`,
     ...Object.entries(denials).map(([by, denial]) => {

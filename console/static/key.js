@@ -2,9 +2,11 @@
 
 import {element, number, time} from './dom.js';
 import {get, keyPath} from './api.js';
+import {allow} from './allow.js';
+import {hasEnded, standing, subjectCard} from './guards.js';
 import {attemptEvents, doubts, loadHistory, settlement} from './history.js';
 import {live} from './live.js';
-import {decisionTitle, isStep, keyLink, mayRepeat} from './records.js';
+import {decisionTitle, freesKey, isStep, keyLink, mayRepeat} from './records.js';
 import {responseView} from './response.js';
 import {maySettle} from './session.js';
 import {searchPage} from './search.js';
@@ -56,19 +58,21 @@ function sections(record, history, refresh) {
       element('p', {class: 'eyebrow'},
         step ? ['Step ', element('code', {}, step.name), ' of ', element('a', {href: keyLink({...step, tenant})}, step.key)] : element('code', {}, record.key), ` · ${tenant}`),
       element('h1', {}, headline), details.map(detail => element('p', {}, detail)), element('p', {}, element('strong', {}, 'A retry now '), retry),
+      standing(record).map(sentence => element('p', {class: 'standing'}, sentence)),
       element('div', {class: 'actions'}, maySettle() && settleButtons(record, history, refresh), element('button', {click: copyLink}, 'Copy link'))),
     element('div', {class: 'columns'},
       element('div', {},
         history.steps.length > 0 && element('section', {class: 'card'}, element('h2', {}, 'Steps'), stepsView(history.steps)),
         element('section', {class: 'card'}, element('h2', {}, 'What happened'), element('ol', {class: 'timeline'}, timeline(record, history))),
         record.response && element('section', {class: 'card'}, element('h2', {}, isStep(record) ? 'Stored result' : 'Stored response'), responseView(record.response))),
-      element('section', {class: 'card'}, element('h2', {}, 'Record'), facts(record, history))),
+      element('div', {}, subjectCard(record), element('section', {class: 'card'}, element('h2', {}, 'Record'), facts(record, history)))),
   ];
 }
 
 // settleButtons returns a button for each decision that the cluster accepts now.
 function settleButtons(record, {steps}, refresh) {
   const button = (label, target, style) => element('button', {class: style, click: () => settle([target], refresh)}, label);
+  if (record.blocks && hasEnded(record)) return element('button', {click: () => allow(record, record.once_per, refresh)}, 'Allow another…');
   if (record.state !== 'unknown') return [];
   if (!record.unfinished) return button('Settle…', record, 'primary');
   const blocking = blockingSteps(steps);
@@ -134,7 +138,7 @@ function explainState(record, history) {
       };
   }
   const [decision] = history.decisions ?? [], attempt = history.attempts.at(-1), retry = `runs the ${it}${unlessDone}.`;
-  if (decision && decision.action !== 'completed' && !(attempt?.settled_at > decision.at)) {
+  if (decision && freesKey(decision.action) && !(attempt?.settled_at > decision.at)) {
     return {headline: decisionTitle(decision), details: [`Reason: ${decision.reason || 'none given'}`], retry};
   }
   if (attempt) return {headline: attempt.settled_by === 'lookup' ? `A lookup freed the ${step ? 'step' : 'key'}` : `The ${step ? 'step' : 'key'} was released`, details: [], retry};

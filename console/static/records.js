@@ -23,10 +23,13 @@ export function isInternal({scope}) { return scope === 'onced:gateway'; }
 // operation runs. Markers have no page.
 export function isMarker({scope}) { return scope.startsWith('onced:redis:'); }
 
-const actions = {completed: 'Marked as completed', released: 'Released', deleted: 'Deleted'};
+const actions = {completed: 'Marked as completed', released: 'Released', deleted: 'Deleted', allowed: 'Another operation allowed'};
 
 // decisionTitle returns what an operator decided about a key, such as "Released by alice".
 export function decisionTitle({action, who}) { return `${actions[action]} by ${who}`; }
+
+// freesKey reports whether the action of a decision lets the same key run again.
+export function freesKey(action) { return action === 'released' || action === 'deleted'; }
 
 // keyLink returns the address of a key's page.
 export function keyLink({tenant, scope, key}) { return `#key?${new URLSearchParams({tenant, scope, key})}`; }

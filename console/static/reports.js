@@ -8,10 +8,11 @@ const columns = {
   running: 'Still running',
   unknown: 'Outcome unknown',
   refused: 'Would be refused',
+  guarded: 'Guard would refuse',
   unrecorded: 'Not recorded',
 };
 const maxRefused = 20;
-const duplicates = ['replayed', 'running', 'unknown'];
+const duplicates = ['replayed', 'running', 'unknown', 'guarded'];
 
 /**
  * @typedef {{route: string, result: string, count: number}} ObservedCount
@@ -79,10 +80,11 @@ function refusedCard(refused) {
 }
 
 /**
+ * table returns a table whose first column names the rows.
  * @param {string[]} names
  * @param {unknown[][]} rows
  */
-function table(names, rows) {
+export function table(names, rows) {
   return element('div', {class: 'table'}, element('table', {},
     element('thead', {}, element('tr', {}, names.map(name => element('th', {scope: 'col'}, name)))),
     element('tbody', {}, rows.map(([head, ...cells]) =>

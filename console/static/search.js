@@ -1,39 +1,84 @@
 // Finds keys by their full name, by the ID that they were derived from, by the start of their name, or by the digest in a
-// log line.
+// log line. The same search finds operations by a label or an account.
 
 import {element} from './dom.js';
 import {get} from './api.js';
+import {accountQuery, findOperations, labelQueries} from './operations.js';
 import {isInternal, isStep, keyLink, keyName, stateName, summary} from './records.js';
 import {mayChooseTenant, maySettle, session} from './session.js';
 
 const maxMatches = 50;
 const validKey = /^[ -~]{0,255}$/;
 
-// searchPage shows the records that match. If there is only one, it goes to the page of that key.
+// searchPage shows the records that match. If only one key matches, it goes to the page of that key. Labels and accounts have an
+// index, so their operations are shown without waiting for the other searches, which can take long.
 export async function searchPage({key = '', digest, tenant, scope}, signal) {
   const name = unquote(key);
-  const everywhere = !tenant && mayChooseTenant();
-  const search = (path, parameters) => find(path, {...parameters, scope, all_tenants: everywhere || undefined}, tenant ?? session.tenant, signal);
-  const found = await (digest ? search('keys', {digest}) : name ? search('search', {id: name}) : {matches: []});
-  let {matches} = found;
-  if (matches.length === 0 && !digest && name) matches = await decided(name);
-  if (matches.length === 1) return location.replace(keyLink(matches[0]));
-  const exact = matches.length > 1;
-  if (!exact && !digest && validKey.test(name)) ({matches} = await search('keys', {prefix: name}));
-  const hashed = !exact && found.hashedScope && element('p', {}, 'If this is only one part of a key, enter all parts with a space between them. The scope ',
-    element('code', {}, found.hashedScope), ' has keys that are stored as digests, which one part cannot find.');
+  const where = {tenant: tenant || (mayChooseTenant() ? undefined : session.tenant), scope};
+  let tooOld = false; // The calls can reach another node than the one that sent the page.
+  const list = query => findOperations(query, where, signal).catch(error => {
+    if (error.status !== 400 || !/parameter "(label|label_value|account)" is unknown/.test(error.message)) throw error;
+    tooOld = true;
+  });
+  const limits = () => [
+    where.tenant && element('p', {class: 'hint'}, `Only the tenant ${where.tenant} was searched.`),
+    tooOld && element('p', {class: 'hint'}, 'Labels and accounts were not searched, because the node is too old for that. Upgrade all nodes.'),
+  ];
+  const indexed = !digest && name !== '';
+  let lists = indexed ? (await Promise.all([...new Set([name, key])].flatMap(labelQueries).map(list))).filter(Boolean) : [];
+  const account = indexed && list(accountQuery(name));
+  if (lists.length === 0) lists = [await account].filter(Boolean);
+  if (lists.length > 0) return element('div', {}, lists.map(list => list.element), otherMatches(lists, account, findKeys({name}, where, signal)), limits());
+
+  const {matches, exact, hashedScope} = await findKeys({name, digest}, where, signal);
+  if (signal.aborted) return;
+  if (exact && matches.length === 1) return location.replace(keyLink(matches[0]));
+  const hashed = !exact && hashedScope && element('p', {}, 'If this is only one part of a key, enter all parts with a space between them. The scope ',
+    element('code', {}, hashedScope), ' has keys that are stored as digests, which one part cannot find.');
   if (matches.length === 0) {
     return element('section', {class: 'answer'}, element('p', {class: 'eyebrow'}, element('code', {}, name || digest)),
       element('h1', {}, hashed ? 'A record may exist' : digest ? 'No record has this digest' : 'There is no record of this key'),
       hashed || element('p', {}, 'No request has used this key, or its record was released, was deleted, or has expired.'),
-      !everywhere && element('p', {class: 'hint'}, `Only the tenant ${tenant ?? session.tenant} was searched.`));
+      indexed && !tooOld && element('p', {}, 'No record has it as the value of a label or as its account.'), limits());
   }
   return element('section', {}, element('h1', {}, exact ? `${matches.length} records have the key ${name}` : `Keys that begin with ${name}`), hashed,
-    element('ul', {class: 'card matches'}, matches.map(record => element('li', {},
-      element('a', {href: keyLink(record)}, keyName(record)), element('span', {class: record.unfinished ? 'unfinished' : record.state}, stateName(record)),
-      element('small', {}, summary(record), record.scope && record.scope !== record.route && !isStep(record) && ` · scope ${record.scope}`)))),
-    matches.length >= maxMatches && element('p', {class: 'hint'}, 'There may be more. To find them, enter more of the key.'));
+    matchList(matches), matches.length >= maxMatches && mayBeMore(), tooOld && limits());
 }
+
+// findKeys returns the records that have a key, an ID, or a digest. If there are none, it returns the keys that begin with the name.
+async function findKeys({name, digest}, {tenant, scope}, signal) {
+  const search = (path, parameters) => find(path, {...parameters, scope, all_tenants: !tenant || undefined}, tenant, signal);
+  let {matches, hashedScope} = await (digest ? search('keys', {digest}) : name ? search('search', {id: name}) : {matches: []});
+  if (matches.length === 0 && !digest && name) matches = await decided(name);
+  const exact = matches.length > 0;
+  if (!exact && !digest && validKey.test(name) && !signal.aborted) ({matches} = await search('keys', {prefix: name}));
+  return {matches, exact, hashedScope};
+}
+
+// otherMatches returns an element that receives the operations of the account, and the keys that the lists lack, when they are found.
+function otherMatches(lists, account, keys) {
+  const status = element('p', {class: 'hint searching', role: 'status'}, 'Still searching keys and IDs…'), container = element('div', {}, status);
+  const shown = account.then(list => {
+    if (!list || lists.includes(list)) return lists;
+    status.before(list.element);
+    return [...lists, list];
+  });
+  Promise.all([shown, keys]).then(([all, {matches, exact}]) => {
+    const others = matches.filter(record => !all.some(list => list.has(record)));
+    status.replaceChildren();
+    if (others.length > 0) container.append(element('h2', {}, exact ? 'Other records with this key or ID' : 'Other keys that begin with this text'), matchList(others));
+    if (matches.length >= maxMatches) container.append(mayBeMore());
+  }, error => status.replaceChildren(`There may be other records. The search for them failed: ${error.message}`));
+  return container;
+}
+
+function matchList(matches) {
+  return element('ul', {class: 'card matches'}, matches.map(record => element('li', {},
+    element('a', {href: keyLink(record)}, keyName(record)), element('span', {class: record.unfinished ? 'unfinished' : record.state}, stateName(record)),
+    element('small', {}, summary(record), record.scope && record.scope !== record.route && !isStep(record) && ` · scope ${record.scope}`))));
+}
+
+function mayBeMore() { return element('p', {class: 'hint'}, 'There may be more. To find them, enter more of the key.'); }
 
 // unquote returns the key in an Idempotency-Key header, which can be quoted.
 function unquote(text) { return text.length > 1 && text.startsWith('"') && text.endsWith('"') ? text.slice(1, -1).replace(/\\(["\\])/g, '$1') : text; }

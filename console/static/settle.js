@@ -2,6 +2,7 @@
 
 import {element, plural, time} from './dom.js';
 import {keyPath, post} from './api.js';
+import {settlingEffect} from './guards.js';
 import {isMarker, isStep, keyName, summary} from './records.js';
 import {resultProblem} from './steps.js';
 
@@ -24,6 +25,7 @@ export function settle(records, done) {
     field('Result as JSON', json),
     element('p', {class: 'hint'}, 'Enter what the step’s function would have returned, with all fields that later steps use. If it returns nothing, enter null.'));
   const warning = element('p', {class: 'warning', hidden: true});
+  const effect = element('p', {class: 'effect', role: 'status'});
   const problem = element('p', {class: 'problem', role: 'alert'});
   const submit = element('button', {disabled: true}, 'Settle'), cancel = element('button', {type: 'button', click: () => dialog.close()}, 'Cancel');
   let left = records; // the records that are not settled yet
@@ -40,6 +42,7 @@ export function settle(records, done) {
       `${one ? `The ${it}` : plural(running.length, it)} may still be running until `, time(until),
       '. Wait until then. Otherwise, a customer may pay twice.'] :
       [`The next retry runs the ${it}. If it already happened, a customer may pay twice.`]);
+    effect.replaceChildren(element('span', {}, settlingEffect(left, happened)));
     submit.disabled = mixed || until !== undefined;
     submit.className = happened ? 'primary' : 'danger';
     submit.textContent = happened ? `Mark ${keys} as completed` : `Release ${keys}`;
@@ -73,7 +76,7 @@ export function settle(records, done) {
       choice('completed', one ? 'Yes, it happened' : 'Yes, all of them happened', choose),
       choice('released', one ? 'No, it did not happen' : 'No, none of them happened', choose),
     ],
-    response, value, result, warning,
+    response, value, result, warning, effect,
     field('How do you know?', element('input', {name: 'reason', required: true, maxlength: 1000, autocomplete: 'off', placeholder: 'Found as ch_123 at the payment provider'})),
     problem, element('div', {class: 'actions'}, submit, cancel)));
   document.body.append(dialog);

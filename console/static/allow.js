@@ -1,0 +1,65 @@
+// Asks an operator for a reason, and then lets another key pass the guard of a completed operation.
+
+import {element, plural} from './dom.js';
+import {get, keyPath, post} from './api.js';
+import {guardedThing} from './guards.js';
+import {keyLink, summary} from './records.js';
+
+/** @typedef {import('./guards.js').Operation} Operation */
+/** @typedef {import('./guards.js').Guard} Guard */
+
+/**
+ * allow opens the form for a record that blocks other keys with the guard. done is called after the record may have changed.
+ * @param {Operation} record
+ * @param {Guard} guard
+ * @param {() => void} done
+ */
+export function allow(record, guard, done) {
+  const reason = element('input', {name: 'reason', required: true, pattern: '.*\\S.*', maxlength: 1000, autocomplete: 'off', placeholder: 'Refunded as re_123; the customer pays again'});
+  const others = element('div', {role: 'status'}), problem = element('p', {class: 'problem', role: 'alert'});
+  const submit = element('button', {class: 'danger'}, 'Allow another');
+  /** @param {SubmitEvent} event */
+  async function send(event) {
+    event.preventDefault();
+    submit.disabled = true;
+    await post(keyPath(record, '/allow'), {token: record.token, reason: reason.value}, record.tenant).then(() => dialog.close(), error => {
+      submit.disabled = error.status === 404 || error.status === 409;
+      problem.textContent = submit.disabled ? 'Nothing was allowed, because the record has changed.' : error.message;
+    });
+    done();
+  }
+  const dialog = element('dialog', {'aria-labelledby': 'question', close: () => dialog.remove()}, element('form', {submit: send},
+    element('h2', {id: 'question'}, 'Allow another operation for ', guardedThing(record, guard), '?'),
+    element('p', {}, element('code', {}, record.key), ' ', element('small', {}, summary({request: '', route: '', ...record}))),
+    element('p', {class: 'warning'}, 'The guard ', element('code', {}, guard.name),
+      ' then ignores this key, so one more operation can succeed. This does not undo the first one, so a customer may pay twice. You cannot take it back.'),
+    element('label', {class: 'field'}, element('span', {}, 'Why is another one needed?'), reason), others, problem,
+    element('div', {class: 'actions'}, submit, element('button', {type: 'button', click: () => dialog.close()}, 'Cancel'))));
+  document.body.append(dialog);
+  dialog.showModal();
+  otherBlockers(record, guard).then(found => found.length > 0 && others.append(
+    element('p', {}, `A new key is still refused because of ${plural(found.length, 'other key')}:`),
+    element('ul', {}, found.map(other => element('li', {}, element('a', {href: keyLink(other), click: () => dialog.close()}, other.key)))),
+  ), error => others.append(element('p', {class: 'hint'}, `Other keys may block too. The search for them failed: ${error.message}`)));
+}
+
+/**
+ * otherBlockers returns the other records that a guard counts.
+ * @param {Operation} record
+ * @param {Guard} guard
+ */
+async function otherBlockers(record, {label, name, across_accounts}) {
+  const value = record.labels?.[label];
+  /** @param {Operation} other */
+  const isCounted = other => !other.declined && !other.allowed && keyLink(other) !== keyLink(record) && [other.once_per, other.one_at_a_time].some(
+    guard => guard?.name === name && guard.across_accounts === across_accounts && other.labels?.[guard.label] === value);
+  /** @type {Operation[]} */
+  const found = [];
+  let cursor;
+  do {
+    const page = await get('keys', {label_value: value, all_tenants: across_accounts, limit: 1000, cursor}, across_accounts ? undefined : record.tenant);
+    found.push(...page.records.filter(isCounted));
+    cursor = page.next_cursor;
+  } while (cursor);
+  return found;
+}

@@ -1,0 +1,156 @@
+// Finds the operations that have a label or belong to an account, and lists them in the order of their start.
+
+import {element, number, plural, time} from './dom.js';
+import {get, keyPath} from './api.js';
+import {labelLinks} from './guards.js';
+import {isInternal, isStep, keyLink, requestLine, stateName} from './records.js';
+import {table} from './reports.js';
+
+/**
+ * @typedef {import('./guards.js').Operation} Operation
+ * @typedef {{tenant?: string, scope?: string}} Where Without a tenant, a search covers all of them.
+ * @typedef {{title: unknown[], parameters: {label?: string, label_value?: string, account?: string}}} Query
+ * @typedef {{element: HTMLElement, has: (record: Operation) => boolean}} List
+ */
+
+const pageSize = 1000; // the API's maximum, because it finds repeats only within a page
+const maxResponses = 50; // of a page; lists have no responses, so each status takes a call
+
+/**
+ * labelQueries returns the labels that a text can mean. A value can contain an equals sign too.
+ * @param {string} text
+ * @returns {Query[]}
+ */
+export function labelQueries(text) {
+  const [, label, value = ''] = /^([A-Za-z][\w.-]{0,63}) *= *(.+)$/su.exec(text) ?? [];
+  return [
+    {title: [`for ${label} `, element('bdi', {}, value)], parameters: {label, label_value: value}},
+    {title: ['for ', element('bdi', {}, text)], parameters: {label_value: text}},
+  ].filter(({parameters}) => isLabelValue(parameters.label_value));
+}
+
+/** @param {string} text */
+function isLabelValue(text) {
+  return text !== '' && !/^ | $/.test(text) && new TextEncoder().encode(text).length <= 255 && ![...text].some(c => c < ' ' || c === '\x7f');
+}
+
+/**
+ * accountQuery returns the query for the keys of an account.
+ * @param {string} account
+ * @returns {Query}
+ */
+export function accountQuery(account) { return {title: ['of the account ', element('bdi', {}, account)], parameters: {account}}; }
+
+/**
+ * findOperations returns a list with the first page of the operations, or undefined if there are none.
+ * @param {Query} query
+ * @param {Where} where
+ * @param {AbortSignal} signal
+ * @returns {Promise<List | undefined>}
+ */
+export async function findOperations({title, parameters}, {tenant, scope}, signal) {
+  /** @type {Operation[]} */
+  const records = [];
+  /** @type {string | undefined} */
+  let cursor;
+  const heading = element('h1', {tabindex: -1}), content = element('div'), problem = element('p', {class: 'problem', role: 'alert'});
+  const more = element('button', {click: showMore}, 'Show more');
+  const incomplete = element('div', {}, element('p', {class: 'hint'}, 'The list is incomplete. More operations can belong anywhere in it.'), element('p', {}, more), problem);
+  async function load() {
+    /** @type {Operation[]} */
+    let added;
+    do {
+      /** @type {{records: Operation[], next_cursor?: string}} */
+      const page = await get('keys', {...parameters, scope, all_tenants: !tenant || undefined, limit: pageSize, cursor}, tenant);
+      added = page.records.filter(record => !isInternal(record) && !isStep(record));
+      cursor = page.next_cursor;
+    } while (cursor && added.length === 0 && !signal.aborted);
+    records.push(...added);
+    records.sort(byStart);
+    await addResponses(added);
+    heading.replaceChildren(element('span', {}, cursor ? 'At least ' : '', plural(records.length, 'operation'), ' ', title));
+    const similar = parameters.account && new Set(records.map(record => record.tenant)).size > 1;
+    content.replaceChildren(...similar ? [element('p', {class: 'hint'}, 'Several tenants fit this account. Some may belong to an account with a similar name.')] : [],
+      ...repeatGroups(records).map(repeatCard), operationTable(records));
+    incomplete.hidden = !cursor;
+  }
+  async function showMore() {
+    more.disabled = true;
+    await load().then(() => problem.textContent = '', error => problem.textContent = error.message);
+    more.disabled = false;
+    (cursor ? more : heading).focus();
+  }
+  await load();
+  if (records.length === 0) return undefined;
+  return {
+    element: element('section', {class: 'operations'}, heading, incomplete, content),
+    has: other => records.some(record => keyLink(record) === keyLink(other)),
+  };
+}
+
+/** @type {(a: Operation, b: Operation) => number} */
+const byStart = (a, b) => Date.parse(a.created_at ?? '') - Date.parse(b.created_at ?? '') || (a.token ?? 0) - (b.token ?? 0);
+
+/**
+ * addResponses adds the responses of the latest completed records. A record without one is shown only as completed.
+ * @param {Operation[]} records
+ */
+async function addResponses(records) {
+  await Promise.allSettled(records.filter(({state}) => state === 'completed').sort(byStart).slice(-maxResponses).map(async record => {
+    const {token, response} = await get(keyPath(record), {}, record.tenant);
+    if (token === record.token && response) record.response = {status: response.status};
+  }));
+}
+
+/**
+ * result returns how an operation has ended.
+ * @param {Operation} record
+ * @returns {string}
+ */
+function result(record) {
+  const status = record.response?.status ?? 0;
+  if (record.declined) return 'declined';
+  if (status >= 400) return 'may have succeeded';
+  return status >= 200 && status < 300 ? 'succeeded' : stateName({unfinished: false, ...record});
+}
+
+/** @param {Operation} record */
+function resultView(record) {
+  const {response, blocks, allowed, would_refuse} = record, text = result(record);
+  return element('span', {}, element('strong', {class: `result ${text.replaceAll(' ', '-')}`}, text), response && ` (${response.status})`,
+    [blocks && 'blocks new keys', allowed && 'another was allowed', would_refuse && 'would have been refused'].map(note => note && element('small', {class: 'line'}, note)));
+}
+
+/**
+ * repeatGroups returns each operation that was repeated, followed by its repeats.
+ * @param {Operation[]} records in the order of their start
+ */
+function repeatGroups(records) {
+  /** @type {Map<string, Operation[]>} */
+  const groups = new Map();
+  for (const record of records) {
+    const group = (record.repeats && groups.get(keyLink(record.repeats))) ?? [];
+    group.push(record);
+    groups.set(keyLink(record), group);
+  }
+  return [...new Set(groups.values())].filter(group => group.length > 1);
+}
+
+/** @param {Operation[]} group */
+function repeatCard(group) {
+  const results = group.map(result), [{once_per, route, request}] = group, kind = route || once_per?.name || request;
+  const counts = [...new Set(results)].map(text => `${number(results.filter(other => other === text).length)} ${text}`);
+  return element('section', {class: 'card repeats'},
+    element('h2', {}, plural(group.length, 'key'), kind && [' for ', element('bdi', {}, kind)], `: ${counts.join(', ')}`),
+    element('ol', {}, group.map(record => element('li', {},
+      element('a', {href: keyLink(record)}, record.key), element('small', {}, time(record.created_at), ` · ${record.tenant}`), resultView(record),
+      record.repeats && element('p', {}, record.repeats.text)))));
+}
+
+/** @param {Operation[]} records */
+function operationTable(records) {
+  return element('div', {class: 'card'}, table(['Key', 'Started', 'Request', 'Result', 'Labels'], records.map(record => [
+    [element('a', {href: keyLink(record)}, record.key), element('small', {}, record.tenant, record.scope && record.scope !== record.route && ` · scope ${record.scope}`)],
+    time(record.created_at), requestLine({request: undefined, route: '', ...record}) || '–', resultView(record), element('span', {}, record.labels ? labelLinks(record) : '–'),
+  ])));
+}
