@@ -8,6 +8,7 @@ import (
 	"io"
 	"net/http"
 	"os"
+	"regexp"
 	"strings"
 	"time"
 
@@ -105,8 +106,13 @@ func (c *exportCommand) writeFrom(a *app, source exporter, to io.Writer) (keys i
 	return keys, nil
 }
 
-// explainOldNode replaces the error of a node that does not have the endpoints for imports and exports.
+var unknownSubject = regexp.MustCompile(`\b(labels|once_per|one_at_a_time|declined|allowed)" is unknown`)
+
+// explainOldNode replaces the error of a node that does not have the endpoints for imports and exports, or labels.
 func explainOldNode(err error) error {
+	if onced.CodeOf(err) == onced.CodeInvalidRequest && unknownSubject.MatchString(err.Error()) {
+		return errors.New("entries have labels or guards, which need feature level 7, but the node runs an earlier release; upgrade all nodes")
+	}
 	if onced.CodeOf(err) == onced.CodeInvalidRequest && strings.Contains(err.Error(), "does not exist") {
 		return errors.New("the node runs a release without imports and exports; upgrade all nodes, starting with onced upgrade check")
 	}

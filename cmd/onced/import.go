@@ -241,6 +241,7 @@ func (c *importFlags) run(a *app, source importer.Source, errEmpty error, option
 		}
 	}
 	samples, err := c.runWithProgress(a, job)
+	err = explainOldNode(err)
 	if err != nil && a.ctx.Err() != nil {
 		err = errors.New("interrupted")
 	}
@@ -354,6 +355,8 @@ func (c *importFlags) report(w io.Writer, s *importer.State, samples []importer.
 	}
 	for _, e := range samples {
 		fmt.Fprintf(w, "%s\n  tenant %s, scope %q, key %q\n  %s\n", e.Name, e.Item.Tenant, e.Item.Scope, e.Item.Key, describeItem(e.Item))
+		printSubject(onced.Record{State: e.Item.State, Subject: e.Item.Subject, Declined: e.Item.Declined, Allowed: e.Item.Allowed},
+			func(name, value string) { fmt.Fprintf(w, "  %s: %s\n", name, value) })
 	}
 	n := progress.Thousands
 	if s.Skipped > 0 {

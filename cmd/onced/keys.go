@@ -18,7 +18,8 @@ type keysCommand struct {
 	Get     keysGet     `cmd:"" help:"Show one record with its attempts, steps, and response."`
 	List    keysList    `cmd:"" help:"List the records of one tenant or of all tenants."`
 	Resolve keysResolve `cmd:"" help:"Settle records whose outcome is unknown, after you have found out what happened."`
-	Forget  keysForget  `cmd:"" help:"Delete a record, so that its key can be used again."`
+	Allow   keysAllow   `cmd:"" help:"Let one more operation pass a guard, such as a second payment for an order."`
+	Forget  keysForget  `cmd:"" help:"Delete a record, so that its key can be used again. It then no longer blocks other keys either."`
 }
 
 // keyArgument identifies a record.
@@ -161,9 +162,12 @@ func (c *keysForget) Run(a *app, parsed *kong.Context) error {
 			return err
 		}
 		id := search.exact
+		record, _ := k.Get(ctx, onced.GetRequest{ID: id}) // It is only for the note.
 		if err := k.Forget(ctx, onced.ForgetRequest{ID: id, Force: c.Force, Reason: c.Reason}); err != nil {
+			noteOpenedGuard(a.stderr, record, "would open")
 			return suggestFlag(err)
 		}
+		noteOpenedGuard(a.stderr, record, "has opened")
 		return c.printRecord(a, onced.Record{ID: id, State: onced.StateAbsent}, onced.KeyHistory{})
 	})
 }
@@ -191,6 +195,8 @@ type keysList struct {
 	AllTenants bool    `help:"List the records of all tenants."`
 	State      string  `enum:",in_progress,completed,unknown,expired" default:"" placeholder:"STATE" help:"Only records in this state: in_progress, completed, unknown, or expired."`
 	Unfinished bool    `help:"Only operations that have started a step and wait for a retry."`
+	Label      string  `placeholder:"[NAME=]VALUE" help:"Only operations with this label, such as order=A-1042, in the order of time. Without --tenant, it searches all tenants. For a value with an equals sign and any name, use =VALUE."`
+	Account    string  `env:"-" placeholder:"NAME" help:"Only keys of the tenants that are derived from this account, in the order of time."` // ONCED_ACCOUNT is for imports.
 	Prefix     string  `placeholder:"TEXT" help:"Only keys that begin with this text."`
 	Digest     string  `placeholder:"DIGEST" help:"Only the key with this key_digest from a log line."`
 	Scope      *string `placeholder:"NAME" help:"Only keys in this scope. For the default scope, use --scope= with no name. For onced's own records, use --scope=onced:gateway."`
@@ -222,6 +228,12 @@ func (c *keysList) Run(a *app, parsed *kong.Context) error {
 			return refusal{errors.New("--unfinished and --state exclude each other")}
 		}
 		r.State, r.Unfinished = onced.StateUnknown, true
+	}
+	if err := refuseEmptyFlags(parsed, map[string]string{"label": c.Label, "account": c.Account}); err != nil {
+		return err
+	}
+	if c.Label != "" || c.Account != "" {
+		return c.listOperations(a, parsed, r)
 	}
 	list := recordList{w: a.stdout, json: c.json(), tenants: c.AllTenants, oneState: r.State != onced.StateAbsent}
 	return c.withClient(a, func(ctx context.Context, k keyClient) error {

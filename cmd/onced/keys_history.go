@@ -129,6 +129,9 @@ func (t *historyTable) attemptLines(id onced.ID, a onced.Attempt, hasSteps bool)
 }
 
 func (t *historyTable) decisionLine(d onced.Decision) string {
+	if d.Action == onced.DecisionAllowed {
+		d.Action = "another operation allowed"
+	}
 	return fmt.Sprintf("%s by %s %s: %s", d.Action, printable(d.Who), formatInstant(d.At, t.now), printable(d.Reason))
 }
 

@@ -138,12 +138,7 @@ func (c *keysResolve) Run(a *app, parsed *kong.Context) error {
 // checkEmptyFlags returns an error if a flag that selects keys has an empty value, for example from an unset variable
 // in a script. The command would otherwise settle more keys than intended.
 func (c *keysResolve) checkEmptyFlags(parsed *kong.Context) error {
-	for flag, value := range map[string]string{"tenant": c.Tenant, "route": c.Route, "prefix": c.Prefix, "from": c.From, "body-file": c.BodyFile, "step": c.Step} {
-		if value == "" && onCommandLine(parsed, flag) {
-			return refusal{fmt.Errorf("--%s: the value must not be empty", flag)}
-		}
-	}
-	return nil
+	return refuseEmptyFlags(parsed, map[string]string{"tenant": c.Tenant, "route": c.Route, "prefix": c.Prefix, "from": c.From, "body-file": c.BodyFile, "step": c.Step})
 }
 
 // response returns the response that retries will get, or nil for a released key.

@@ -54,6 +54,7 @@ func (c *clusterFlags) printRecord(a *app, r onced.Record, h onced.KeyHistory) e
 			row("lookup", printable(r.Lookup.Name))
 			row("account", printable(r.Lookup.Account))
 		}
+		printSubject(r, row)
 		if r.Imported {
 			row("imported", "yes")
 		}

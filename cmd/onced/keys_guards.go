@@ -1,0 +1,113 @@
+package main
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"slices"
+
+	"github.com/dustin/go-humanize/english"
+
+	"github.com/onced/onced"
+)
+
+// This file finds the records that a guard counts (spec §3.16).
+
+// guardID identifies a guard for one value.
+type guardID struct {
+	tenant      string // "" if the guard spans accounts
+	name, value string
+}
+
+// guardUse is a guard for one value, with its records.
+type guardUse struct {
+	guardID
+	label      string // as NAME=VALUE, for messages
+	labelNames []string
+	once       bool // a member uses it as once_per
+	members    []onced.Record
+}
+
+// guardOf returns a guard of a record, without members.
+func guardOf(r onced.Record, g onced.Guard) *guardUse {
+	use := &guardUse{guardID: guardID{r.Tenant, g.Name, r.Subject.Labels[g.Label]}, label: labelText(r.Subject, g.Label)}
+	if g.AcrossAccounts {
+		use.tenant = ""
+	}
+	return use
+}
+
+// guardsOf returns the guards that the records have for a value.
+func guardsOf(records []onced.Record, value string) (guards []*guardUse) {
+	known := map[guardID]*guardUse{}
+	for _, r := range records {
+		for _, g := range slices.Compact(r.Subject.Guards()) {
+			use := guardOf(r, g)
+			if use.value != value {
+				continue
+			}
+			if known[use.guardID] == nil {
+				known[use.guardID], guards = use, append(guards, use)
+			}
+			use = known[use.guardID]
+			use.members, use.labelNames, use.once = append(use.members, r), append(use.labelNames, g.Label), use.once || g == r.Subject.OncePer
+		}
+	}
+	return guards
+}
+
+// blockers returns the members for which once_per refuses a new key.
+func (g *guardUse) blockers() []onced.Record {
+	return slices.DeleteFunc(slices.Clone(g.members), func(r onced.Record) bool { return r.Declined || r.Allowed })
+}
+
+func (g *guardUse) hasTenant(tenant string) bool {
+	return slices.ContainsFunc(g.members, func(r onced.Record) bool { return r.Tenant == tenant })
+}
+
+func (g *guardUse) describe() string {
+	if !g.once {
+		return "one_at_a_time, so its completed keys block only a once_per of the same name"
+	}
+	return english.Plural(len(g.blockers()), "key blocks", "keys block")
+}
+
+func isOpen(r onced.Record) bool {
+	return r.State == onced.StateInProgress || r.State == onced.StateUnknown
+}
+
+// withValue returns all records that the token can read and that have a label with the value, in the order of their start.
+func (k keyClient) withValue(ctx context.Context, value string) (records []onced.Record, _ error) {
+	r := onced.ListRequest{AllTenants: true, LabelValue: value, Limit: onced.MaxListLimit}
+	for more := true; more; more = r.Cursor != "" {
+		page, err := k.listReadable(ctx, &r)
+		if err != nil {
+			return nil, err
+		}
+		if records, r.Cursor = append(records, page.Records...), page.NextCursor; len(records) > maxListRecords {
+			return nil, fmt.Errorf("more than %d records have this value; name a KEY instead", maxListRecords)
+		}
+	}
+	sortByStart(records)
+	return records, nil
+}
+
+// blockersOf returns the current blockers of a guard.
+func (k keyClient) blockersOf(ctx context.Context, g *guardUse) ([]onced.Record, error) {
+	records, err := k.withValue(ctx, g.value)
+	for _, current := range guardsOf(records, g.value) {
+		if current.guardID == g.guardID {
+			return current.blockers(), nil
+		}
+	}
+	return nil, err
+}
+
+// noteOpenedGuard says what it means for other keys that a record is deleted. verb is "has opened" or "would open".
+func noteOpenedGuard(w io.Writer, r onced.Record, verb string) {
+	if r.Blocks() {
+		g := r.Subject.Guards()[0]
+		fmt.Fprintf(w, "note: deleting this record also %s the guard %s: a new key for %s can run, unless another key blocks it\n",
+			verb, printable(g.Name), labelText(r.Subject, g.Label))
+	}
+}

@@ -1,0 +1,85 @@
+package main
+
+import (
+	"fmt"
+	"strconv"
+	"strings"
+
+	"github.com/onced/onced"
+)
+
+// This file describes the labels and guards of a record.
+
+// labelText returns a label as NAME=VALUE. A value cannot pass for several labels.
+func labelText(s *onced.Subject, name string) string {
+	if value := s.Labels[name]; strings.Contains(value, " ") {
+		return name + "=" + strconv.Quote(value)
+	}
+	return name + "=" + printable(s.Labels[name])
+}
+
+// labelTexts returns the labels in the order of their names. s can be nil.
+func labelTexts(s *onced.Subject) (texts []string) {
+	if s == nil {
+		return nil
+	}
+	for _, name := range s.LabelNames() {
+		texts = append(texts, labelText(s, name))
+	}
+	return texts
+}
+
+// guardTexts returns a line for each guard. s can be nil.
+func guardTexts(s *onced.Subject) (texts []string) {
+	for i, g := range s.Guards() {
+		kind, span := "one_at_a_time", ""
+		if i == 0 && g == s.OncePer {
+			kind = "once_per"
+		}
+		if g.AcrossAccounts {
+			span = ", across accounts"
+		}
+		texts = append(texts, fmt.Sprintf("%s %s%s, under the name %s", kind, g.Label, span, printable(g.Name)))
+	}
+	return texts
+}
+
+// standing returns the state of a record, and how guards treat it, in a few words each.
+func standing(r onced.Record) []string {
+	words := []string{stateName(r)}
+	if r.Declined {
+		words[0] = "declined"
+	}
+	if r.Blocks() {
+		words = append(words, "blocks")
+	}
+	if r.Allowed {
+		words = append(words, "another allowed")
+	}
+	if r.WouldRefuse != "" {
+		words = append(words, "would be refused")
+	}
+	return words
+}
+
+// printSubject passes the rows about the labels and guards of a record to row.
+func printSubject(r onced.Record, row func(name, value string)) {
+	for _, text := range labelTexts(r.Subject) {
+		row("label", text)
+	}
+	for _, text := range guardTexts(r.Subject) {
+		row("guard", text)
+	}
+	if r.Blocks() {
+		row("blocks", "new keys for "+labelText(r.Subject, r.Subject.Guards()[0].Label))
+	}
+	if r.Declined {
+		row("declined", "yes, so it had no effect and blocks no other key")
+	}
+	if r.Allowed {
+		row("allowed", "an operator has allowed another operation, so it blocks no other key")
+	}
+	if r.WouldRefuse != "" {
+		row("observed", "a guard would have refused it with "+printable(string(r.WouldRefuse)))
+	}
+}
