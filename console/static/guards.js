@@ -48,7 +48,7 @@ export function standing(record) {
     blocks && sentence('It blocks', keys, until, '.'),
     declined && sentence('It was declined,', 'so it does not block ', keys, '.'),
     allowed && sentence('An operator allowed another,', 'so it no longer blocks ', keys, '.'),
-    would_refuse && sentence('A guard would have refused it,', `because another key ${obstacles[would_refuse] ?? 'blocked it'}. The guard only observed it.`),
+    would_refuse && sentence('A guard would have refused it,', `because another key ${obstacles[would_refuse] ?? 'blocked it'}. It ran anyway.`),
   ].filter(Boolean);
 }
 

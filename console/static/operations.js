@@ -13,8 +13,8 @@ import {table} from './reports.js';
  * @typedef {{element: HTMLElement, has: (record: Operation) => boolean}} List
  */
 
-const pageSize = 1000; // the API's maximum, because it finds repeats only within a page
-const maxResponses = 50; // of a page; lists have no responses, so each status takes a call
+const pageSize = 200; // The API finds repeats only within a page.
+const maxResponses = 20; // of a page; lists have no responses, so each status takes a call
 
 /**
  * labelQueries returns the labels that a text can mean. A value can contain an equals sign too.
@@ -139,11 +139,12 @@ function repeatGroups(records) {
 /** @param {Operation[]} group */
 function repeatCard(group) {
   const results = group.map(result), [{once_per, route, request}] = group, kind = route || once_per?.name || request;
+  const tenantsDiffer = group.some(({tenant}) => tenant !== group[0].tenant);
   const counts = [...new Set(results)].map(text => `${number(results.filter(other => other === text).length)} ${text}`);
   return element('section', {class: 'card repeats'},
     element('h2', {}, plural(group.length, 'key'), kind && [' for ', element('bdi', {}, kind)], `: ${counts.join(', ')}`),
     element('ol', {}, group.map(record => element('li', {},
-      element('a', {href: keyLink(record)}, record.key), element('small', {}, time(record.created_at), ` · ${record.tenant}`), resultView(record),
+      element('a', {href: keyLink(record)}, record.key), element('small', {}, time(record.created_at), tenantsDiffer && ` · ${record.tenant}`), resultView(record),
       record.repeats && element('p', {}, record.repeats.text)))));
 }
 
