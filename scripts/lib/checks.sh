@@ -165,13 +165,18 @@ check_resending() {
 	ONCED_LONG=1 go_test -count=1 -v -timeout 45m -run '^TestRedis(Advice|Resending|Failover)$' ./e2e
 }
 
-# Chromium writes to the home directory, so the tests get their own.
-check_console() {
+# browser_test OPTION... runs the tests of the console. Chromium writes to the home directory, so they get their own.
+browser_test() {
 	need chromium chromium
 	enter_module console/browsertest
 	go vet ./... &&
-		go_test -count=1 -timeout 10m -exec "env -u XDG_CACHE_HOME -u XDG_CONFIG_HOME -u XDG_DATA_HOME 'HOME=$scratch'" ./...
+		go_test -count=1 "$@" -exec "env -u XDG_CACHE_HOME -u XDG_CONFIG_HOME -u XDG_DATA_HOME 'HOME=$scratch'" ./...
 }
+
+check_console() { browser_test -timeout 10m; }
+
+# Finds the operations of one order among a million keys.
+check_labels() { ONCED_LONG=1 browser_test -v -timeout 45m -run '^TestFindOrder$'; }
 
 check_bench() {
 	local -r selected=(. ./frontend/... ./report ./system ./clients)
