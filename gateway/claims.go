@@ -14,7 +14,7 @@ import (
 
 // claims tells the cluster how the gateway's routes identify requests, and learns which of them it allows (spec §3.11).
 // The state machine decides about each reserve, so nothing here has to be up to date for safety, except as in
-// awaitFirstRound.
+// untilJudged.
 type claims struct {
 	turn    chan struct{}                   // has an element during a round or a reload
 	wake    chan struct{}                   // has an element if a round is due
@@ -234,13 +234,8 @@ type claimingKeeper struct {
 
 // Reserve implements onced.Keeper. It never returns route_changed, which is no concern of the gateway's clients.
 func (k claimingKeeper) Reserve(ctx context.Context, r onced.ReserveRequest) (onced.ReserveResult, error) {
-	if r.RouteDigest != "" {
-		if err := k.g.awaitFirstRound(ctx); err != nil {
-			return onced.ReserveResult{}, err
-		}
-	}
 	for claimed := false; !(*k.g.claims.refused.Load())[r.RouteDigest]; claimed = true {
-		result, err := k.Keeper.Reserve(ctx, r)
+		result, err := k.Keeper.Reserve(ctx, k.g.claims.untilJudged(r))
 		if onced.CodeOf(err) != onced.CodeRouteChanged {
 			return result, err
 		}
@@ -248,12 +243,8 @@ func (k claimingKeeper) Reserve(ctx context.Context, r onced.ReserveRequest) (on
 			break
 		}
 		if k.g.claimNow(ctx) != nil {
-			return onced.ReserveResult{}, errNotClaimed()
+			return onced.ReserveResult{}, onced.Problemf(onced.CodeUnavailable, "the cluster has not allowed the settings of this route yet; nothing was started")
 		}
 	}
 	return onced.ReserveResult{}, protect.ErrRouteRefused
-}
-
-func errNotClaimed() error {
-	return onced.Problemf(onced.CodeUnavailable, "the cluster has not allowed the settings of this route yet; nothing was started")
 }

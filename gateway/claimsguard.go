@@ -1,7 +1,6 @@
 package gateway
 
 import (
-	"context"
 	"fmt"
 	"path"
 	"slices"
@@ -32,17 +31,14 @@ func (c *claims) admit(all ...onced.RouteClaim) {
 	}
 }
 
-// awaitFirstRound returns a problem until the cluster has judged the routes. The state machine grants the reserves of
-// settings without a guard while other gateways still use them, and cannot see that this one has only just started.
-func (g *Gateway) awaitFirstRound(ctx context.Context) error {
-	if g.claims.judged.Load() {
-		return nil
+// untilJudged returns r with a digest that no route has, until the cluster has judged the routes. The state machine grants the
+// reserves of settings without a guard while other gateways still use them, and cannot see that this one has only just
+// started. Replays still work, even without a majority.
+func (c *claims) untilJudged(r onced.ReserveRequest) onced.ReserveRequest {
+	if r.RouteDigest != "" && !c.judged.Load() {
+		r.RouteDigest = "unclaimed"
 	}
-	err := g.claimNow(ctx)
-	if code := onced.CodeOf(err); err == nil || code == onced.CodeUnavailable || code == onced.CodeUnauthenticated {
-		return err
-	}
-	return errNotClaimed()
+	return r
 }
 
 // claimable returns the routes of cfg that the cluster can judge, and warnings about the others. A cluster without guards
