@@ -7,7 +7,7 @@ import (
 
 // TestEqualStatesHaveEqualFutures verifies that the search may treat two states as the same if
 // their hashes are equal: the same states follow from both. It fails after a change of fsm.Row if
-// the two methods encodeRow do not make the new field independent of the absolute time.
+// the methods encodeRow do not make the new field independent of the absolute time.
 func TestEqualStatesHaveEqualFutures(t *testing.T) {
 	for _, rules := range scenarios {
 		rules.Faults = Faults{Total: 2, Calls: 2, Breaks: 1, Refusals: 1, Others: 1}
@@ -19,6 +19,10 @@ func TestEqualStatesHaveEqualFutures(t *testing.T) {
 	for _, rules := range services {
 		rules.Faults = Faults{Total: max(faults(t)-1, rules.Fewer) - rules.Fewer, Calls: 2, Breaks: 1, Refusals: 1, Others: 1}
 		t.Run(rules.Name, func(t *testing.T) { checkFutures(t, newServiceModel(rules)) })
+	}
+	for _, rules := range orders {
+		rules.Faults = Faults{Total: max(faults(t), 2) - 2, Calls: 2, Breaks: 1, Refusals: 1, Others: 1}
+		t.Run(rules.Name, func(t *testing.T) { checkFutures(t, newOrderModel(rules)) })
 	}
 }
 

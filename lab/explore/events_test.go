@@ -45,6 +45,8 @@ const (
 	reservesAgain             // a gateway that has waited for another attempt to end reserves the key again
 	polls                     // a service asks for questions, to look them up in the background
 	recovers                  // the faults end, and the client retries until the operation is completed
+	declines                  // the provider declines a payment with status 402
+	allows                    // an operator allows another payment for the order
 	passes                    // time passes
 	kinds
 )

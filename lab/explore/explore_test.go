@@ -39,6 +39,19 @@ var services = []Service{
 	{Name: "restored steps", Requests: 2, Restore: true, Fewer: 2, Steps: []Step{{LookUp: true}, {LookUp: true}}},
 }
 
+// orders are the scenarios with a guard.
+var orders = []Order{
+	{Name: "order", Keys: 3, Requests: 3, Allow: true, Fewer: 1},
+	{Name: "order lookup", Keys: 2, Requests: 3, LookUp: true, Fewer: 1},
+	{Name: "order retry", Keys: 2, Requests: 3, Retry: true},
+	{Name: "order expiry", Keys: 2, Requests: 3, Expires: true, Fewer: 1},
+	{Name: "order client", Keys: 2, Requests: 3, Client: true, LookUp: true, Fewer: 1},
+	{Name: "order steps", Keys: 2, Requests: 3, Client: true, LookUp: true, Steps: 2, Fewer: 1},
+	{Name: "order restore", Keys: 2, Requests: 3, Client: true, LookUp: true, Steps: 1, Restore: true, Fewer: 2},
+	{Name: "refunds", Keys: 3, Requests: 3, LookUp: true, OneAtATime: true, Fewer: 1},
+	{Name: "refund steps", Keys: 2, Requests: 3, Client: true, Steps: 2, OneAtATime: true, Fewer: 2},
+}
+
 // maxStates keeps each search within about 4 GiB of memory.
 const maxStates = 10_000_000
 
@@ -54,6 +67,10 @@ func TestSearch(t *testing.T) {
 	for _, s := range services {
 		s.Faults = Faults{Total: min(max(faults(t), s.Fewer), 4) - s.Fewer, Calls: 2, Breaks: 2, Refusals: 1, Others: 1}
 		t.Run(s.Name, func(t *testing.T) { checkSearch(t, newServiceModel(s)) })
+	}
+	for _, s := range orders {
+		s.Faults = Faults{Total: min(max(faults(t), s.Fewer), 4) - s.Fewer, Calls: 2, Breaks: 2, Refusals: 1, Others: 1}
+		t.Run(s.Name, func(t *testing.T) { checkSearch(t, newOrderModel(s)) })
 	}
 }
 
