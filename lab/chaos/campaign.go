@@ -101,7 +101,7 @@ func (c *campaign) round(ctx context.Context, injector *nemesis.Nemesis) error {
 	h := history.New(c.start)
 	users := &clients.Clients{
 		APIs: c.cluster.URLs(), Gateways: c.cluster.Gateways(), Redis: c.cluster.RedisAddrs(), Seat: c.cluster.Seat, History: h,
-		Prefix: fmt.Sprintf("r%d", c.report.Rounds), Seed: c.Seed*1000 + uint64(c.report.Rounds),
+		Prefix: fmt.Sprintf("r%d", c.report.Rounds), Seed: c.Seed*1000 + uint64(c.report.Rounds), Guards: c.cluster.Shop() != nil,
 	}
 	remaining := max(c.Duration-time.Since(c.start), 5*time.Second)
 	round, endRound := context.WithTimeout(ctx, min(c.Round, remaining))
@@ -153,6 +153,10 @@ func (c *campaign) check(ctx context.Context, users *clients.Clients) (found []c
 		}
 		add(check.Outcomes, c.waitSettled(ctx, users.Prefix+"-order"))
 		users.RepeatOrders()
+		if users.Guards {
+			users.PayAgain()
+			found = append(found, check.Ledger(h, c.cluster.Shop().Ledger())...)
+		}
 		add(check.Tables, c.compareTables(ctx))
 		for _, n := range c.cluster.Nodes() {
 			add(check.Records, c.readAll(ctx, n, h))

@@ -45,6 +45,7 @@ type checked struct {
 	Records        int `json:"records_after_faults"`
 	Reads          int `json:"records_during_faults"`
 	Charges        int `json:"orders"`
+	Payments       int `json:"keys_with_guards"`
 	FailedReserves int `json:"failed_reserves"`
 	Leases         int `json:"leases"`
 }
@@ -63,6 +64,7 @@ func (r *report) add(h *history.History, elapsed time.Duration, found []check.Vi
 	r.Checked.Records += len(h.Final)
 	r.Checked.Reads += len(h.Reads)
 	r.Checked.Charges += len(h.Charges)
+	r.Checked.Payments += len(h.Payments)
 	r.Checked.FailedReserves += len(h.FailedReserves)
 	r.Checked.Leases += len(h.Leases)
 	r.Stalls.add(h.Stalls)
@@ -88,9 +90,9 @@ func (r *report) markdown() string {
 		thousands(r.Calls), thousands(r.Writes), r.Faults, r.Combined)
 	c := r.Checked
 	fmt.Fprintf(&b, "- Checked: the order of %s calls, %s reservations, %s failed reserves, %s leases, %s orders,\n"+
-		"  %s records during the faults, and %s records after the faults\n",
+		"  %s keys with guards, %s records during the faults, and %s records after the faults\n",
 		thousands(c.Ordered), thousands(c.Reservations), thousands(c.FailedReserves), thousands(c.Leases),
-		thousands(c.Charges), thousands(c.Reads), thousands(c.Records))
+		thousands(c.Charges), thousands(c.Payments), thousands(c.Reads), thousands(c.Records))
 	if r.Settled > 0 {
 		fmt.Fprintf(&b, "- %d orders were still open after the faults; their gateways settled them within %.1f s\n", r.Settled, r.SettleTime)
 	}

@@ -24,6 +24,7 @@ const (
 	Tables          = "tables"          // the nodes' tables have the same checksum
 	Reads           = "reads"           // no node returns a record that was never written
 	Charges         = "charges"         // the provider's charges match the clients' responses
+	Guards          = "guards"          // the shop's ledger has one payment for each order, and no refunds that overlap
 	Outcomes        = "outcomes"        // the gateways settle every unknown outcome of an order
 	Ghosts          = "ghosts"          // no reservation remains without a holder
 	Leases          = "leases"          // no lease ends early

@@ -35,6 +35,7 @@ type Clients struct {
 	History *history.History
 	Prefix  string // of all keys
 	Seed    uint64
+	Guards  bool // the gateways have the routes of package shop
 
 	http *http.Client
 
@@ -62,6 +63,7 @@ func (c *Clients) Run(ctx context.Context) {
 	}{
 		{8, c.linearClient}, {5, c.worker}, {3, c.buyer}, {2, c.reserveWithoutOwner}, {2, c.reserveOnTwoNodes},
 		{1, c.holdLeases}, {1, c.readStale}, {6, c.redisClient}, {1, c.rushOfWorkers}, {1, c.rushOfBuyers},
+		{2, c.shopper},
 	} {
 		for range kind.count {
 			id++

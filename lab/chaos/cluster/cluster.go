@@ -30,6 +30,7 @@ import (
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/internal/provider"
+	"github.com/onced/onced/lab/chaos/shop"
 	"github.com/onced/onced/lab/nodes"
 )
 
@@ -57,11 +58,12 @@ type Options struct {
 type Cluster struct {
 	options  Options
 	nodes    *nodes.Cluster
-	network  *network // nil unless the nodes have their own network namespaces
-	project  *project // nil unless the nodes are containers
-	provider string   // base URL of the payment provider
-	gateway  *gateway // nil if the nodes are containers
-	close    func()   // stops the provider
+	network  *network   // nil unless the nodes have their own network namespaces
+	project  *project   // nil unless the nodes are containers
+	provider string     // base URL of the payment provider
+	gateway  *gateway   // nil if the nodes are containers
+	shop     *shop.Shop // likewise
+	close    func()     // stops the provider and the shop
 
 	mu             sync.Mutex
 	seats          [Size]*Node
@@ -87,6 +89,10 @@ func New(o Options) (*Cluster, error) {
 		return nil, err
 	}
 	c.provider, c.close = payments.URL(), payments.Close
+	if c.shop, err = shop.New(net.JoinHostPort(host, "0"), c.provider); err != nil {
+		return c, err
+	}
+	c.close = func() { c.shop.Close(); payments.Close() }
 	if err := os.WriteFile(c.secretFile(), []byte(rand.Text()+rand.Text()), 0o600); err != nil {
 		return c, err
 	}
@@ -348,6 +354,9 @@ func (c *Cluster) Charges(ctx context.Context) (*provider.Ledger, error) {
 	defer cancel()
 	return provider.ReadLedger(ctx, c.provider)
 }
+
+// Shop returns the service behind the routes with guards, or nil if the nodes are containers, which have no such routes.
+func (c *Cluster) Shop() *shop.Shop { return c.shop }
 
 // Failures describes the nodes that ended without a fault that explains it, and those that logged a
 // panic or a data race. It ignores nodes whose files were damaged.

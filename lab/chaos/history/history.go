@@ -91,6 +91,17 @@ type Charge struct {
 	At       int64
 }
 
+// Payment is the final response to one of the keys for an order with a guard.
+type Payment struct {
+	Order  string
+	Key    string
+	Refund bool
+	Status int    // of the shop's response, or 0
+	Code   string // problem code, or "" if the shop has responded
+	Last   bool   // it was sent after the faults, when all other keys were settled
+	At     int64
+}
+
 // Fault is a fault, or two at the same time, from the injection until the cluster was healthy
 // again.
 type Fault struct {
@@ -112,6 +123,7 @@ type History struct {
 	Settled        []SettledKey
 	Leases         []Lease
 	Charges        []Charge
+	Payments       []Payment
 	Faults         []Fault
 	Final          []Record // after the faults, from every node
 	Writes         []int64  // when clients received the acknowledgment of a write
@@ -165,7 +177,7 @@ func (h *History) Write(path string) error {
 		events("call", h.Calls), events("reservation", h.Reservations), events("completion", h.Completions),
 		events("rejection", h.Rejections), events("read", h.Reads), events("failed reserve", h.FailedReserves),
 		events("settled", h.Settled), events("lease", h.Leases), events("charge", h.Charges),
-		events("fault", h.Faults), events("final read", h.Final),
+		events("payment", h.Payments), events("fault", h.Faults), events("final read", h.Final),
 		events("probe", h.Probes), events("period", h.Periods), events("stall", h.Stalls),
 	} {
 		for _, e := range events {

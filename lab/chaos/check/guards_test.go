@@ -1,0 +1,39 @@
+package check
+
+import (
+	"strings"
+	"testing"
+
+	"github.com/onced/onced/lab/chaos/history"
+	"github.com/onced/onced/lab/chaos/shop"
+)
+
+func TestLedger(t *testing.T) {
+	const declined, paid, last, refund = 0, 1, 2, 3 // positions of the responses
+	type round struct {
+		responses []history.Payment
+		ledger    []shop.Entry
+	}
+	for want, change := range map[string]func(r *round){
+		"":              func(*round) {},
+		"paid 2 times":  func(r *round) { r.ledger[0].Declined = false },
+		"paid 0 times":  func(r *round) { r.ledger[1].Declined = true },
+		"ran 2 times":   func(r *round) { r.ledger = append(r.ledger, r.ledger[2]) },
+		"began while x": func(r *round) { r.ledger[2].Beside = "x" },
+		"but it ran":    func(r *round) { r.responses[paid].Code = "guard_already_done" },
+		"status 201":    func(r *round) { r.responses[declined].Status = 201 },
+		"has []":        func(r *round) { r.ledger = r.ledger[:2] },
+		"still fails":   func(r *round) { r.responses[last].Code = "guard_outcome_unknown" },
+		"a refund was":  func(r *round) { r.ledger, r.responses[refund].Code = r.ledger[:2], "guard_already_done" },
+	} {
+		r := round{[]history.Payment{
+			{Order: "7", Key: "a", Status: 402}, {Order: "7", Key: "b", Status: 201},
+			{Order: "7", Key: "c", Code: "guard_already_done", Last: true}, {Order: "7", Key: "d", Refund: true, Status: 201, Last: true},
+		}, []shop.Entry{{Order: "7", Key: "a", Declined: true}, {Order: "7", Key: "b"}, {Order: "7", Key: "d", Refund: true}}}
+		change(&r)
+		found := Ledger(&history.History{Payments: r.responses}, r.ledger)
+		if (want == "") != (len(found) == 0) || len(found) > 0 && !strings.Contains(found[0].Text, want) {
+			t.Errorf("expected %q, got %v", want, found)
+		}
+	}
+}

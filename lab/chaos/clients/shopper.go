@@ -1,0 +1,91 @@
+package clients
+
+import (
+	"context"
+	"fmt"
+	"math/rand/v2"
+	"net/http"
+	"sync"
+	"time"
+
+	"github.com/onced/onced/lab/chaos/history"
+	"github.com/onced/onced/lab/load"
+)
+
+const (
+	keysPerOrder = 3
+	// openOrders is how many orders a shopper has at a time, so that one that is blocked does not stop the others.
+	openOrders = 4
+)
+
+// shopper pays each order with several keys at once, each first on another gateway. Some cards are declined, and some of the
+// shop's responses are lost. It refunds every third order in the same way, while it pays.
+func (c *Clients) shopper(ctx context.Context, id int, random *rand.Rand) {
+	var running sync.WaitGroup
+	defer running.Wait()
+	room := make(chan struct{}, openOrders)
+	for n := 0; c.Guards && ctx.Err() == nil; n++ {
+		room <- struct{}{}
+		var keys sync.WaitGroup
+		count := keysPerOrder
+		if n%3 == 0 {
+			count *= 2
+		}
+		for i := range count {
+			p := history.Payment{Order: fmt.Sprintf("%s-order-guarded-%d-%d", c.Prefix, id, n), Refund: i >= keysPerOrder}
+			p.Key = fmt.Sprintf("%s-%d", p.Order, i)
+			body, leaves := object{"declined": random.IntN(4) == 0, "lost": random.IntN(10) == 0}, random.IntN(2) == 0
+			keys.Go(func() { c.pay(p, body, n+i, func(broken bool) bool { return ctx.Err() != nil || broken && leaves }) })
+		}
+		running.Go(func() { keys.Wait(); <-room })
+		load.Sleep(ctx, upTo(random, 300*time.Millisecond))
+	}
+}
+
+// pay sends a key to one gateway after another until it has a final response, and records that. leaves reports whether the
+// customer gives up on the key instead. broken means that the connection broke or the key's own outcome is unknown.
+func (c *Clients) pay(p history.Payment, body object, gateway int, leaves func(broken bool) bool) {
+	ctx, cancel := context.WithTimeout(context.Background(), orderTimeout)
+	defer cancel()
+	path := "/orders/" + p.Order + "/pay"
+	if p.Refund {
+		path = "/orders/" + p.Order + "/refunds"
+	}
+	for p.Code = "timeout"; ctx.Err() == nil; gateway++ {
+		header := http.Header{"Idempotency-Key": {p.Key}, "X-Account": {Account}}
+		r := c.send(ctx, http.MethodPost, c.Gateways[gateway%len(c.Gateways)]+path, header, body)
+		if r.err == nil {
+			p.Code = r.Code
+		}
+		if p.Code == "" {
+			p.Status = r.status
+			break
+		}
+		if r.err == nil && r.Retry != "same_key" || leaves(r.err != nil || r.Code == "outcome_unknown") {
+			break
+		}
+		load.Sleep(ctx, 200*time.Millisecond)
+	}
+	p.At = c.History.Now()
+	c.History.Add(func(h *history.History) { h.Payments = append(h.Payments, p) })
+}
+
+// PayAgain sends a new key with a good card for the payment of every order of the shoppers, and another one for its refunds.
+func (c *Clients) PayAgain() {
+	var last []history.Payment
+	seen := map[string]bool{}
+	c.History.Add(func(h *history.History) {
+		for _, p := range h.Payments {
+			if key := fmt.Sprintf("%s-last-%t", p.Order, p.Refund); !seen[key] {
+				seen[key], last = true, append(last, history.Payment{Order: p.Order, Key: key, Refund: p.Refund, Last: true})
+			}
+		}
+	})
+	if len(last) == 0 {
+		return
+	}
+	load.Run(context.Background(), load.Options{Callers: 16, Count: len(last)}, func(_ context.Context, _, i int) error {
+		c.pay(last[i], object{}, i, func(bool) bool { return false })
+		return nil
+	})
+}

@@ -1,0 +1,146 @@
+// Package shop is the service behind the campaign's routes with guards. It carries out every payment and refund that it
+// receives, unless the card is declined, and keeps a ledger.
+package shop
+
+import (
+	"encoding/json"
+	"fmt"
+	"net"
+	"net/http"
+	"net/http/httputil"
+	"net/url"
+	"slices"
+	"strconv"
+	"sync"
+	"time"
+)
+
+// workTime is how long an operation takes. It is long enough for the other keys of an order to arrive.
+const workTime = 40 * time.Millisecond
+
+// Request is the body of a payment or a refund.
+type Request struct {
+	Declined bool `json:"declined"` // the card is declined with status 402
+	Lost     bool `json:"lost"`     // the connection breaks at once, and the operation continues
+}
+
+// Entry is an operation in the ledger.
+type Entry struct {
+	Order    string
+	Key      string
+	Refund   bool // otherwise, it is a payment
+	Declined bool
+	Beside   string // the key of another operation of the same kind and order that was running when it began, or ""
+}
+
+// Shop is the service. It passes all other requests on to the payment provider, because a gateway has one upstream.
+type Shop struct {
+	server *http.Server
+	addr   string
+
+	mu      sync.Mutex
+	ended   *sync.Cond // signals that an operation has ended
+	entries []*Entry
+	byKey   map[string]*Entry // the latest one
+	running []*Entry
+}
+
+// New starts a shop that listens on addr. provider is a base URL. Close stops it.
+func New(addr, provider string) (*Shop, error) {
+	target, err := url.Parse(provider)
+	if err != nil {
+		return nil, fmt.Errorf("starting the shop: %w", err)
+	}
+	listener, err := net.Listen("tcp", addr)
+	if err != nil {
+		return nil, fmt.Errorf("starting the shop: %w", err)
+	}
+	s := &Shop{addr: listener.Addr().String(), byKey: map[string]*Entry{}}
+	s.ended = sync.NewCond(&s.mu)
+	mux := http.NewServeMux()
+	mux.HandleFunc("POST /orders/{order}/{action}", s.serveOperation)
+	mux.HandleFunc("GET /operations/{key}", s.serveLookup)
+	mux.Handle("/", &httputil.ReverseProxy{
+		Rewrite:      func(r *httputil.ProxyRequest) { r.SetURL(target) },
+		Transport:    &http.Transport{DisableKeepAlives: true},
+		ErrorHandler: func(http.ResponseWriter, *http.Request, error) { panic(http.ErrAbortHandler) }, // A gateway would store a 502.
+	})
+	s.server = &http.Server{Handler: mux, ReadHeaderTimeout: 10 * time.Second}
+	go s.server.Serve(listener)
+	return s, nil
+}
+
+// URL returns the shop's base URL.
+func (s *Shop) URL() string { return "http://" + s.addr }
+
+// Close stops the shop.
+func (s *Shop) Close() { s.server.Close() }
+
+// Ledger waits until no operation is running, and returns all of them in the order in which they began.
+func (s *Shop) Ledger() (entries []Entry) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for len(s.running) > 0 {
+		s.ended.Wait()
+	}
+	for _, e := range s.entries {
+		entries = append(entries, *e)
+	}
+	return entries
+}
+
+func (s *Shop) serveOperation(w http.ResponseWriter, r *http.Request) {
+	var request Request
+	if err := json.NewDecoder(r.Body).Decode(&request); err != nil {
+		panic(http.ErrAbortHandler) // The gateway has died.
+	}
+	e := &Entry{Order: r.PathValue("order"), Key: r.Header.Get("Idempotency-Key"), Refund: r.PathValue("action") == "refunds", Declined: request.Declined}
+	s.begin(e)
+	if request.Lost {
+		go s.work(e)
+		panic(http.ErrAbortHandler)
+	}
+	s.work(e)
+	w.WriteHeader(e.status())
+}
+
+func (e *Entry) status() int {
+	if e.Declined {
+		return http.StatusPaymentRequired
+	}
+	return http.StatusCreated
+}
+
+func (s *Shop) begin(e *Entry) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for _, other := range s.running {
+		if other.Order == e.Order && other.Refund == e.Refund {
+			e.Beside = other.Key
+		}
+	}
+	s.entries, s.running, s.byKey[e.Key] = append(s.entries, e), append(s.running, e), e
+}
+
+func (s *Shop) work(e *Entry) {
+	time.Sleep(workTime)
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.running = slices.DeleteFunc(s.running, func(other *Entry) bool { return other == e })
+	s.ended.Broadcast()
+}
+
+// serveLookup tells a gateway how an operation ended (docs/lookups.md).
+func (s *Shop) serveLookup(w http.ResponseWriter, r *http.Request) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	switch e := s.byKey[r.PathValue("key")]; {
+	case e == nil:
+		w.Header().Set("Onced-Outcome", "not-executed")
+		w.WriteHeader(http.StatusNotFound)
+	case slices.Contains(s.running, e):
+		w.WriteHeader(http.StatusConflict)
+	default:
+		w.Header().Set("Onced-Original-Status", strconv.Itoa(e.status()))
+	}
+}
