@@ -24,6 +24,8 @@ const (
 	twoCharges  = "The service charges twice for one key."
 	noHolder    = "Nobody holds the reservation"
 	attemptSeen = "although its outcome is open"
+	twoKeys     = "The provider charges two keys for one order."
+	overlap     = "Two keys for one order run at the same time."
 )
 
 var bugs = []bug{{
@@ -107,6 +109,30 @@ var bugs = []bug{{
 	name: "an attempt that was taken over starts another step",
 	file: "fsm/steps.go", old: " || op.Token != c.Step.Token", new: "",
 	scenario: "steps", broken: "an attempt that was taken over",
+}, {
+	name: "a guard ignores an unknown record",
+	file: "fsm/guard.go", old: "return OutcomeGuardUnknown\n", new: "return 0\n",
+	scenario: "order", broken: overlap,
+}, {
+	name: "a decline frees the guard although an earlier attempt may have charged",
+	file: "fsm/guard.go", old: "return op.EarlierMayHaveRun && !op.hasSteps(), nil", new: "return false, nil",
+	scenario: "order retry", broken: overlap,
+}, {
+	name: "a decline frees the guard although a step has charged",
+	file: "fsm/guard.go", old: "step != nil && !step.Extra.declined()", new: "step.IsOpen()",
+	scenario: "order steps", broken: twoKeys,
+}, {
+	name: "an idle operation can continue after it has lost its guard",
+	file: "fsm/guardrow.go", old: "case m.idle:", new: "case m.idle && m.row.hasSteps():",
+	scenario: "order steps", broken: overlap,
+}, {
+	name: "a late decline completes the attempt that has taken over",
+	file: "fsm/holder.go", old: "case row.extra().Standing.LateResponse &&", new: "case false &&",
+	scenario: "refunds", broken: overlap,
+}, {
+	name: "a decline blocks the order",
+	file: "fsm/guardrow.go", old: " && !e.Standing.Declined", new: "",
+	scenario: "order client", broken: "refuses a new key without a reason",
 }}
 
 // TestSearchFindsBugs plants each bug in the real source and expects the search to find it.

@@ -40,9 +40,22 @@
 //   - The tenant's counts match the table.
 //   - Once the faults end, two retries complete the operation, unless no lookup can settle it.
 //
+// # Guards
+//
+// A third world, in the files order*_test.go, has two or three keys for one order with once_per or one_at_a_time. They arrive
+// at gateways, or at a service whose operation has a lookup or steps. The provider can also decline a payment, and an
+// operator can allow another one. Time passes in periods of one lease. These are the invariants:
+//
+//   - With once_per, only one key has an effect while its record lasts, unless an operator has allowed another.
+//   - The provider never works for two keys at the same time.
+//   - A refusal does not change the record of its key, and shows no record. Storing a response is never refused.
+//   - The row of a guard has only records that it counts, so it ends with them.
+//   - Once all outcomes are settled, a new key runs if no key had an effect. That excludes declines after a takeover with
+//     on_lapse: retry, and after a restore.
+//
 // # Running the search
 //
-// The ordinary tests search all histories with up to 3 faults, or 2 in the second world. A gap counts as one.
+// The ordinary tests search all histories with up to 3 faults, or about 2 in the other worlds. A gap counts as one.
 // ONCED_EXPLORE_FAULTS sets another limit, which is at most 4 with a gap. Each additional fault makes
 // the search take about three times as long. A nightly run searches for about 10 minutes:
 //

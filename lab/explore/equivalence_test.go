@@ -21,7 +21,7 @@ func TestEqualStatesHaveEqualFutures(t *testing.T) {
 		t.Run(rules.Name, func(t *testing.T) { checkFutures(t, newServiceModel(rules)) })
 	}
 	for _, rules := range orders {
-		rules.Faults = Faults{Total: max(faults(t), 2) - 2, Calls: 2, Breaks: 1, Refusals: 1, Others: 1}
+		rules.Faults = Faults{Total: min(max(faults(t)-1, rules.Fewer)-rules.Fewer, 1), Calls: 2, Breaks: 1, Refusals: 1, Others: 1}
 		t.Run(rules.Name, func(t *testing.T) { checkFutures(t, newOrderModel(rules)) })
 	}
 }

@@ -80,11 +80,14 @@ func (s *shop) checkTable() {
 	}
 }
 
-// checkPayable verifies that a new key can run if the order is unpaid and all outcomes are settled. An operator settles
-// only those that have no lookup in the background.
+// checkPayable verifies that a new key can run if the order is unpaid and all outcomes are settled. Its first refusal
+// makes the lookups due. An operator settles only the outcomes that have no lookup in the background.
 func (s *shop) checkPayable() {
 	wait := func() { s.pass(); s.pass(); s.pass() }
 	wait()
+	if r := s.decide(orderCall{message: message{verb: reserve, record: spareKey * parts}}); r.Outcome == fsm.OutcomeReserved {
+		return
+	}
 	for r := range s.keys * parts {
 		switch row := s.row(r); {
 		case s.canPoll(r):

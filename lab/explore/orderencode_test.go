@@ -33,9 +33,15 @@ func (c *orderEncoder) hash(s *shop) uint64 {
 		c.encodeRow(r)
 	}
 	if guard := s.row(guardRecord); guard != nil {
+		var settled byte // Their order matters only if there are more of them.
 		for _, id := range guard.Extra.Members {
-			c.put(id.Key[0])
+			if record := s.record(id); s.row(record).IsOpen() {
+				c.put(id.Key[0])
+			} else {
+				settled |= 1 << (record / parts)
+			}
 		}
+		c.put(settled)
 	}
 	for p, a := range s.attempts() {
 		c.encodeAttempt(p, a)
@@ -70,14 +76,15 @@ func (c *orderEncoder) since(t int64, limit int32) {
 
 func (c *orderEncoder) encodeRow(record uint8) {
 	row := c.row(record)
-	if row == nil {
+	remembers := c.rules.Restore || c.rules.Expires // Otherwise, the earlier attempts of a key make no difference.
+	if row == nil || row.Phase == fsm.PhaseFree && !remembers {
 		c.put(0)
 		return
 	}
 	e := cmp.Or(row.Extra, &fsm.Extra{})
 	c.put(byte(row.Phase), c.tokens.name(uint8(row.Token)), c.owners.name(ownerNumber(row.Owner)), byte(e.Standing.Overrode))
-	c.flags(e.Subject != nil, e.Standing.Declined, e.Standing.Allowed, e.Standing.RanOutsideSteps, e.Standing != fsm.Standing{})
-	c.flags(row.EarlierMayHaveRun, row.ReportedUnknownAt != 0, e.Lookup != nil, row.GapQuietAt != 0, len(e.Attempts) > 0)
+	c.flags(e.Subject != nil, e.Standing.Declined, e.Standing.Allowed, e.Standing.RanOutsideSteps, e.Standing.LateResponse)
+	c.flags(row.EarlierMayHaveRun, row.ReportedUnknownAt != 0, e.Lookup != nil, row.GapQuietAt != 0)
 	c.put(row.Response...)
 	if row.Settled() {
 		if c.rules.Expires {
@@ -85,7 +92,7 @@ func (c *orderEncoder) encodeRow(record uint8) {
 		}
 		return
 	}
-	c.flags(row.CreatedAt < c.gap, max(row.CreatedAt, e.StartedAt) < c.gap, e.ClearedAt < c.gap)
+	c.flags(row.CreatedAt < c.gap, max(row.CreatedAt, e.StartedAt) < c.gap, e.ClearedAt < c.gap, remembers && c.hasEffect(record) && len(e.Attempts) > 0)
 	c.put(byte(len(e.Steps)))
 	switch {
 	case row.Phase == fsm.PhaseFree && c.rules.Expires:
@@ -103,7 +110,7 @@ func (c *orderEncoder) encodeQuestion(record uint8, q fsm.Asked) {
 	if c.put(byte(q.Count), boolByte(q.Wanted)); q.Count > 0 {
 		rec := fsm.RecordOf(c.ids[record], c.Meta().InGap(c.row(record)), int64(c.now))
 		c.put(c.tokens.name(uint8(q.Token)), c.owners.name(ownerNumber(q.Owner)))
-		c.flags(q.At >= int64(protect.MayRunUntil(rec)), q.At >= c.gap, q.At >= c.gap+2*period)
+		c.flags(q.At >= int64(protect.MayRunUntil(rec)), q.At >= c.gap, c.gap != 0 && q.At >= c.gap+2*period)
 		c.since(q.Until, 1+int32(q.Count/3))
 	}
 }

@@ -101,8 +101,6 @@ func (s *shop) decide(m orderCall) fsm.Result {
 		s.checkRefusal(m, before, r)
 	case fsm.OutcomeReserved:
 		s.doubt = s.doubt || s.rules.Retry && before.IsOpen()
-	case fsm.OutcomeUnknown:
-		s.doubt = s.doubt || m.stores // The caller will complete another attempt than its own.
 	}
 	s.checkTable()
 	return r
