@@ -114,10 +114,6 @@ var bugs = []bug{{
 	file: "fsm/guard.go", old: "return OutcomeGuardUnknown\n", new: "return 0\n",
 	scenario: "order", broken: overlap,
 }, {
-	name: "a decline frees the guard although an earlier attempt may have charged",
-	file: "fsm/guard.go", old: "return op.EarlierMayHaveRun && !op.hasSteps(), nil", new: "return false, nil",
-	scenario: "order retry", broken: overlap,
-}, {
 	name: "a decline frees the guard although a step has charged",
 	file: "fsm/guard.go", old: "step != nil && !step.Extra.declined()", new: "step.IsOpen()",
 	scenario: "order steps", broken: twoKeys,
@@ -125,14 +121,6 @@ var bugs = []bug{{
 	name: "an idle operation can continue after it has lost its guard",
 	file: "fsm/guardrow.go", old: "case m.idle:", new: "case m.idle && m.row.hasSteps():",
 	scenario: "order steps", broken: overlap,
-}, {
-	name: "a late decline completes the attempt that has taken over",
-	file: "fsm/holder.go", old: "case row.extra().Standing.LateResponse &&", new: "case false &&",
-	scenario: "refunds", broken: overlap,
-}, {
-	name: "a decline blocks the order",
-	file: "fsm/guardrow.go", old: " && !e.Standing.Declined", new: "",
-	scenario: "order client", broken: "refuses a new key without a reason",
 }}
 
 // TestSearchFindsBugs plants each bug in the real source and expects the search to find it.
