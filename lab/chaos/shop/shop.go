@@ -15,8 +15,12 @@ import (
 	"time"
 )
 
-// workTime is how long an operation takes. It is long enough for the other keys of an order to arrive.
-const workTime = 40 * time.Millisecond
+const (
+	// workTime is how long an operation takes. It is long enough for the other keys of an order to arrive.
+	workTime = 40 * time.Millisecond
+	// lostTime replaces it if the response is lost, so that the gateway's first lookup cannot settle the outcome.
+	lostTime = 2 * time.Second
+)
 
 // Request is the body of a payment or a refund.
 type Request struct {
@@ -97,10 +101,10 @@ func (s *Shop) serveOperation(w http.ResponseWriter, r *http.Request) {
 	e := &Entry{Order: r.PathValue("order"), Key: r.Header.Get("Idempotency-Key"), Refund: r.PathValue("action") == "refunds", Declined: request.Declined}
 	s.begin(e)
 	if request.Lost {
-		go s.work(e)
+		go s.work(e, lostTime)
 		panic(http.ErrAbortHandler)
 	}
-	s.work(e)
+	s.work(e, workTime)
 	w.WriteHeader(e.status())
 }
 
@@ -122,8 +126,8 @@ func (s *Shop) begin(e *Entry) {
 	s.entries, s.running, s.byKey[e.Key] = append(s.entries, e), append(s.running, e), e
 }
 
-func (s *Shop) work(e *Entry) {
-	time.Sleep(workTime)
+func (s *Shop) work(e *Entry, d time.Duration) {
+	time.Sleep(d)
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.running = slices.DeleteFunc(s.running, func(other *Entry) bool { return other == e })
