@@ -1,10 +1,12 @@
 package gateway
 
 import (
+	"context"
 	"net/http/httptest"
 	"strings"
 	"testing"
 
+	"github.com/onced/onced"
 	"github.com/onced/onced/gateway/routes"
 )
 
@@ -95,4 +97,34 @@ func TestChangesThatAddAGuard(t *testing.T) {
 			})
 		}
 	}
+}
+
+// unreachableRoutes is the route table of a node without a majority.
+type unreachableRoutes struct{ onced.RouteTable }
+
+func (unreachableRoutes) ListRoutes(context.Context) (onced.RouteList, error) {
+	return onced.RouteList{}, onced.Problemf(onced.CodeUnavailable, "no leader")
+}
+
+// localReplays is a Keeper that, like a node, replays without looking at the route.
+type localReplays struct{ onced.Keeper }
+
+func (k localReplays) Reserve(ctx context.Context, r onced.ReserveRequest) (onced.ReserveResult, error) {
+	if rec, err := k.Get(ctx, onced.GetRequest{ID: r.ID}); err == nil && rec.State == onced.StateCompleted {
+		return onced.ReserveResult{Replayed: true, Record: rec}, nil
+	}
+	return k.Keeper.Reserve(ctx, r)
+}
+
+func TestUnjudgedGatewayOnlyReplays(t *testing.T) {
+	s := newShop(t)
+	c := s.config("pay", Route{Match: "POST /orders/{id}/pay"})
+	s.payOrder(s.start(c, Deps{}), "first", 201, 1)
+	g, err := New(c, Deps{Keeper: localReplays{s.keeper}, Routes: unreachableRoutes{}})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer stop(g)
+	s.payOrder(g, "first", 201, 1)
+	s.payOrder(g, "second", 503, 1)
 }
