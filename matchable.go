@@ -2,6 +2,7 @@ package onced
 
 import (
 	"regexp"
+	"slices"
 	"strings"
 	"unicode"
 	"unicode/utf8"
@@ -15,6 +16,8 @@ const exactAdvice = `correct it or, if callers of the HTTP API send exactly this
 var (
 	// pathParameter matches the parameters of common routers, as in /orders/:id, and a fragment, which clients do not send.
 	pathParameter = regexp.MustCompile(`/[:{<*]|/.*#`)
+	// namedParameter matches a parameter with a name.
+	namedParameter = regexp.MustCompile(`/[:{<]\w`)
 	// ownFingerprint matches what the gateway and the middleware compute.
 	ownFingerprint = regexp.MustCompile(`^f1:[\w-]{43}$`)
 )
@@ -30,6 +33,8 @@ func (i *Item) checkMatchable() error {
 	case err != nil:
 	case len(i.Key) > 1 && i.Key[0] == '"' && i.Key[len(i.Key)-1] == '"':
 		err = Problemf(CodeInvalidRequest, "the key is in quotes, which are removed from an %s header, so no retry would match it", KeyHeader)
+	case slices.ContainsFunc(i.Subject.Guards(), func(g Guard) bool { return namedParameter.MatchString(g.Name) }):
+		err = Problemf(CodeInvalidRequest, `the default names of guards have {} for each variable, as in "POST /orders/{}/pay", so no route would count this record`)
 	case i.Fingerprint == nil: // Only then does the request decide.
 		err = CheckStoredRequest(strings.TrimSpace(i.Request))
 	case strings.HasPrefix(strings.ToLower(*i.Fingerprint), "f1:") && !ownFingerprint.MatchString(*i.Fingerprint):

@@ -10,6 +10,9 @@ import (
 // TestUnmatchableItems verifies that an item with the traces of a database or an editor fails, unless it is from an export.
 func TestUnmatchableItems(t *testing.T) {
 	key := func(key onced.Key) onced.Item { return onced.Item{ID: onced.ID{Key: key}} }
+	guarded := func(name string) onced.Item {
+		return onced.Item{Subject: &onced.Subject{Labels: map[string]string{"order": "7"}, OncePer: onced.Guard{Label: "order", Name: name}}}
+	}
 	own := "f1:" + strings.Repeat("-", 43)
 	for _, c := range []struct {
 		item onced.Item
@@ -23,6 +26,8 @@ func TestUnmatchableItems(t *testing.T) {
 		{onced.Item{Request: "post /charge?next=/:id "}, ""},
 		{onced.Item{Request: "POST /orders/{id}"}, "a placeholder"},
 		{onced.Item{Request: "POST /charge\ufeff"}, "U+FEFF"},
+		{guarded("POST /orders/{}/pay"), ""},
+		{guarded("POST /orders/{order}/pay"), "no route would count"},
 		{onced.Item{Fingerprint: new("v1")}, ""},
 		{onced.Item{Fingerprint: &own}, ""},
 		{onced.Item{Fingerprint: new(own + "=")}, "has another form"},

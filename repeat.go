@@ -49,7 +49,7 @@ func MarkRepeats(records []Record, value string) {
 	})
 	for i, r := range byTime {
 		for _, earlier := range slices.Backward(byTime[:i]) {
-			if r.isLike(earlier, value) {
+			if r.isLike(earlier, LabelValue(value)) {
 				r.Repeats = &Repeat{earlier.ID, r.causeAfter(earlier)}
 				break
 			}

@@ -25,6 +25,9 @@ func (l *RouteList) ExplainRefusal(c RouteClaim) string {
 	if slices.ContainsFunc(hidden, func(s *RouteState) bool { return slices.Contains(c.Changes(&s.Route), SettingSecret) }) {
 		undo += " (gateway_secret_file must have the old secret, or be unset if there was none)"
 	}
+	if slices.ContainsFunc(hidden, func(s *RouteState) bool { return s.Name != c.Name && c.IsGuarded() && c.DropsGuard(&s.Route) }) {
+		undo += ", give the guard its old name"
+	}
 	return fmt.Sprintf("%s %s, because a change of %s would %s: %s, "+
 		"or accept it with onced routes accept, which first shows the consequences; see docs/changes.md", c.Title(), effect, changesFrom(&c.Route, hidden, false),
 		harmOf(&c.Route, hidden), undo)

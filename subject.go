@@ -5,6 +5,7 @@ import (
 	"crypto/sha256"
 	"encoding/base64"
 	"maps"
+	"regexp"
 	"slices"
 	"strings"
 	"unicode/utf8"
@@ -36,6 +37,20 @@ type Guard struct {
 	AcrossAccounts bool
 }
 
+// LabelValue returns the value of a label as it is stored and compared. A UUID gets lowercase letters, because some clients,
+// such as those for iOS, write it in uppercase.
+func LabelValue(value string) string {
+	if strings.ContainsAny(value, "ABCDEF") && uuid.MatchString(value) {
+		return strings.ToLower(value)
+	}
+	return value
+}
+
+var uuid = regexp.MustCompile(`^[[:xdigit:]]{8}(-[[:xdigit:]]{4}){3}-[[:xdigit:]]{12}$`)
+
+// Value returns the LabelValue of a guard's label.
+func (s *Subject) Value(g Guard) string { return LabelValue(s.Labels[g.Label]) }
+
 // Guards returns the guards that are set, OncePer first. s can be nil.
 func (s *Subject) Guards() []Guard {
 	if s == nil {
@@ -51,7 +66,7 @@ func (s *Subject) IsGuarded() bool {
 
 // Digest identifies the name and the value of one of the guards. It is stored, so it must never change.
 func (s *Subject) Digest(g Guard) string {
-	sum := sha256.Sum256([]byte("onced guard v1\n" + g.Name + "\n" + s.Labels[g.Label]))
+	sum := sha256.Sum256([]byte("onced guard v1\n" + g.Name + "\n" + s.Value(g)))
 	return base64.RawURLEncoding.EncodeToString(sum[:18])
 }
 
@@ -68,7 +83,7 @@ func (s *Subject) HasLabel(name, value string) bool {
 		return false
 	}
 	for n, v := range s.Labels {
-		if v == value && (name == "" || n == name) {
+		if LabelValue(v) == LabelValue(value) && (name == "" || n == name) {
 			return true
 		}
 	}
@@ -80,7 +95,7 @@ func (s *Subject) HasLabel(name, value string) bool {
 func (s *Subject) Contradicts(other *Subject) bool {
 	for _, g := range s.Guards() {
 		for _, o := range other.Guards() {
-			if g.Name == o.Name && s.Labels[g.Label] != other.Labels[o.Label] {
+			if g.Name == o.Name && s.Value(g) != other.Value(o) {
 				return true
 			}
 		}

@@ -68,6 +68,10 @@ func (o *operation) findSubject(next http.Handler, body []byte) (err error) {
 	if err != nil {
 		return o.guardFailed(err)
 	}
+	if g.isPerAccount() && r.Header.Get("Authorization") != "" && o.id.Tenant == onced.TenantOf(r.Header.Get("Authorization")) {
+		return o.guardFailed(errors.New("the tenant is the header Authorization, so a new login could pay again; " +
+			"return the ID of the customer, or set AcrossAccounts"))
+	}
 	labels, err := o.labelsOf(r, body)
 	var problem *onced.Problem
 	switch {

@@ -404,3 +404,16 @@ func TestRefusalBehindAnotherMiddleware(t *testing.T) {
 		t.Errorf("got %+v", rec)
 	}
 }
+
+func TestLoginAsTheTenant(t *testing.T) {
+	for across, want := range map[bool]int{false: http.StatusServiceUnavailable, true: http.StatusCreated} {
+		r, w := requestTo(payOrder7, "k"), httptest.NewRecorder()
+		r.Header.Set("Authorization", "Bearer a")
+		shop(clienttest.NewMemoryClient(), respondingWith(201, ""), func(o *client.Options) {
+			o.Tenant, o.OncePer.AcrossAccounts = client.HeaderTenant("Authorization"), across
+		}).ServeHTTP(w, r)
+		if w.Code != want {
+			t.Errorf("across accounts %t: got %d %s, want %d", across, w.Code, w.Body, want)
+		}
+	}
+}

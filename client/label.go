@@ -11,6 +11,7 @@ import (
 	"reflect"
 	"slices"
 	"strconv"
+	"strings"
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/internal/derived"
@@ -70,7 +71,7 @@ func labelText(name string, value any) (string, error) {
 		return "", onced.Problemf(onced.CodeInvalidRequest, "the value of the label %s %v", name, err)
 	case text == "":
 		return "", onced.Problemf(onced.CodeInvalidRequest, "the value of the label %s is missing", name)
-	case derived.IsPlaceholder(text) || text == "<nil>":
+	case derived.HasPlaceholder(text) || strings.Contains(text, "<nil>"):
 		return "", onced.Problemf(onced.CodeInvalidRequest, "the value of the label %s is the placeholder %.40q", name, text)
 	}
 	return text, onced.CheckLabelValue(name, text)
@@ -139,6 +140,11 @@ func textOfID(id encoding.TextMarshaler, zero bool) (string, error) {
 type guards struct{ oncePer, oneAtATime onced.Guard }
 
 func (g guards) exist() bool { return g != guards{} }
+
+// isPerAccount reports whether a guard counts only the operations of one account.
+func (g guards) isPerAccount() bool {
+	return g.oncePer.Label != "" && !g.oncePer.AcrossAccounts || g.oneAtATime.Label != "" && !g.oneAtATime.AcrossAccounts
+}
 
 // unnamed reports whether a guard has no name.
 func (g guards) unnamed() bool { return g != g.named("?") }

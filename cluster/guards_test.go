@@ -78,6 +78,18 @@ func TestGuardFollowsItsRecord(t *testing.T) {
 	})
 }
 
+func TestUUIDIsFoundInAnyCase(t *testing.T) {
+	inVirtualTime(t, slowHeartbeats, func(c *virtualCluster) {
+		const order = "F81D4FAE-7DEC-41D0-A765-00A0C91E6BF6"
+		c.reserve(payment("a", order))
+		for _, value := range []string{order, strings.ToLower(order)} {
+			if page, err := c.nodes[1].List(c.t.Context(), onced.ListRequest{Tenant: "t", LabelValue: value}); err != nil || len(page.Records) != 1 {
+				c.t.Errorf("%s: got %+v, %v, want the record", value, page, err)
+			}
+		}
+	})
+}
+
 // TestRequestsWaitForTheirTurn sends refunds to all nodes at once. Each must start as soon as the previous one has ended.
 func TestRequestsWaitForTheirTurn(t *testing.T) {
 	inVirtualTime(t, slowHeartbeats, func(c *virtualCluster) {

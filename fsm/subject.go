@@ -25,7 +25,7 @@ func subjectMessage(s *onced.Subject) *command.Subject {
 	}
 	m := &command.Subject{OncePer: guardMessage(s.OncePer), OneAtATime: guardMessage(s.OneAtATime)}
 	for _, name := range s.LabelNames() {
-		m.Labels = append(m.Labels, &command.Setting{Name: name, Value: s.Labels[name]})
+		m.Labels = append(m.Labels, &command.Setting{Name: name, Value: onced.LabelValue(s.Labels[name])})
 	}
 	return m
 }

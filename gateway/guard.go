@@ -116,7 +116,7 @@ func (o *operation) blockers(ctx context.Context, state onced.State) (all []once
 // underGuard returns the other records of a list that have one of the request's guards with the same value. Their labels can
 // have other names.
 func (o *operation) underGuard(ctx context.Context, g onced.Guard, list onced.ListRequest) (found []onced.Record, err error) {
-	list.LabelValue, list.Limit = o.reservation.Request.Subject.Labels[g.Label], onced.MaxListLimit
+	list.LabelValue, list.Limit = o.reservation.Request.Subject.Value(g), onced.MaxListLimit
 	for range maxBlockerPages {
 		page, err := o.g.Internal.List(ctx, list)
 		if err != nil {
@@ -124,7 +124,7 @@ func (o *operation) underGuard(ctx context.Context, g onced.Guard, list onced.Li
 		}
 		for _, rec := range page.Records {
 			same := func(other onced.Guard) bool {
-				return other.Name == g.Name && other.AcrossAccounts == g.AcrossAccounts && rec.Subject.Labels[other.Label] == list.LabelValue
+				return other.Name == g.Name && other.AcrossAccounts == g.AcrossAccounts && rec.Subject.Value(other) == list.LabelValue
 			}
 			if rec.ID != o.id && slices.ContainsFunc(rec.Subject.Guards(), same) {
 				found = append(found, rec)

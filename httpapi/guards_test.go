@@ -60,6 +60,7 @@ func TestInvalidLabelsAndGuards(t *testing.T) {
 		{reserve, guardedBody("7e0"), "neither a string nor an integer"},
 		{reserve, guardedBody("true"), "neither a string nor an integer"},
 		{reserve, guardedBody(`"undefined"`), "placeholder"},
+		{reserve, guardedBody(`"order-None"`), "placeholder"},
 		{reserve, guardedBody(`"7 "`), "ends with a space"},
 		{reserve, guardedBody(`"7\n"`), "control character"},
 		{reserve, guardedBody(`"` + strings.Repeat("7", 256) + `"`), "the maximum is 255"},

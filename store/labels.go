@@ -14,7 +14,7 @@ const labelPrefixBytes = 1 + 8
 
 // appendLabelPrefix appends what precedes the IDs of the rows with a value.
 func appendLabelPrefix(b []byte, value string) []byte {
-	sum := sha256.Sum256([]byte(value))
+	sum := sha256.Sum256([]byte(onced.LabelValue(value)))
 	return append(append(b, spaceLabel), sum[:labelPrefixBytes-1]...)
 }
 

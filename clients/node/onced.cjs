@@ -2422,6 +2422,10 @@ const expectedLabelName = 'a letter, and then up to 63 letters, digits, dots, un
 
 /** What programs write for a value that they lack. The Go package derived is the reference. */
 const placeholder = /^(?:undefined|null|None|nil|NaN|\[object Object\]|<no value>)$|^(?:\{\{|\$\{|<%|<\?)/
+const joinedPlaceholder = /(?<![A-Za-z0-9])(?:undefined|None|\[object Object\])(?![A-Za-z0-9])/
+
+/** @type {(value: unknown) => string} returns a valid value as the cluster stores it, which is a UUID in lowercase */
+const labelText = value => String(value).replace(/^[\da-f]{8}(-[\da-f]{4}){3}-[\da-f]{12}$/i, uuid => uuid.toLowerCase())
 
 /** @type {(value: unknown) => boolean} whether a value is an object that has only its members, unlike a promise or a Map */
 const isPlainObject = value => Object.prototype.toString.call(value) === '[object Object]'
@@ -2455,7 +2459,7 @@ function flawOfLabel(value) {
   if (typeof value === 'number' && !Number.isSafeInteger(value)) return 'is a fraction or an imprecise number'
   if (!['string', 'number', 'bigint'].includes(typeof value)) return 'is neither a string nor an integer'
   const text = String(value)
-  if (placeholder.test(text)) return 'is a placeholder, which all operations would share'
+  if (placeholder.test(text) || joinedPlaceholder.test(text)) return 'is a placeholder, which all operations would share'
   return /^ | $/.test(text) ? 'begins or ends with a space' : flawOfLine(text, maxLabelValue)
 }
 
@@ -2520,7 +2524,7 @@ function subjectOf(values, { oncePer, oneAtATime }, onMistake) {
   if (names.length > maxLabels) onMistake(`the operation has ${names.length} labels; the maximum is ${maxLabels}`)
   const kept = names.filter(name => labelName.test(name) && !flawOfLabel(given.get(name))).slice(0, maxLabels)
   if (kept.length === 0) return undefined
-  return { labels: Object.fromEntries(kept.map(name => [name, String(given.get(name))])), oncePer, oneAtATime }
+  return { labels: Object.fromEntries(kept.map(name => [name, labelText(given.get(name))])), oncePer, oneAtATime }
 }
 
 /**
@@ -3629,6 +3633,8 @@ class Watch {
   #onlyLogin = false // Of these statuses, only 401 does.
   #mayStore = true // A status such as 404 is the result.
   #mayConflict = true // So is 409, with which a provider says that its operation is still running.
+  #surprises = [] // the errors that were not made to refuse a request; they can be bugs after a charge
+  hasOncePer = false // A 4xx lets another key run, and no steps say what has happened.
   isCutOff = false // An error has interrupted the response.
   refusal // of a guard, which the handler has thrown
   #report // the header Onced-Outcome at the time of an error, because Koa then removes all headers
@@ -3666,6 +3672,7 @@ class Watch {
   /** Notes that the route's handler is called. Its response is the result, even if an earlier error was ignored. */
   start() {
     this.hasStarted = this.#mayStore = this.#mayConflict = true
+    this.#surprises = []
     this.refusal = undefined
   }
 
@@ -3691,6 +3698,16 @@ class Watch {
     this.#mayConflict &&= isRefusal || isHTTPError(error) || isGuardRefusal(error)
     this.#mayStore &&= this.refusal?.retry !== 'same_key' // The advice to wait must not become a final result.
     this.#mayStore &&= isRefusal || isHTTPError(error) || !isFailedCall(error)
+    if (!isRefusal && !isHTTPError(error) && !this.refusal) this.#surprises.push(error)
+  }
+
+  /**
+   * Reports whether a status would open once_per, although it comes from an error that does not mean a decline.
+   * @param {number} status
+   * @returns {boolean}
+   */
+  hidesError(status) {
+    return this.hasOncePer && declinesByStatus(status) && this.#surprises.some(error => ![402, error?.status, error?.statusCode].includes(status))
   }
 
   /**
@@ -3711,7 +3728,7 @@ class Watch {
   outcome(status, report = this.#report) {
     const outcome = outcomeOf(status, report)
     const isTrusted = outcome === 'executed'
-      ? this.#mayStore && (status !== 409 || this.#mayConflict)
+      ? this.#mayStore && (status !== 409 || this.#mayConflict) && !this.hidesError(status)
       : this.mayFree && (status === 401 || !this.#onlyLogin)
     return report !== undefined || isTrusted && !this.isCutOff ? outcome : 'unknown'
   }
@@ -4427,7 +4444,7 @@ function fastifyParams(template, { route, request }) {
 
 /**
  * Returns the paths that a router can see in a request: that of the framework, the one that was sent, with and without
- * what follows a semicolon, and that of the class URL.
+ * what follows a semicolon, that below the mount path of a router, and that of the class URL.
  * A spelling that reaches a handler must not miss its guard.
  * @param {any} call
  * @returns {string[]}
@@ -4435,6 +4452,7 @@ function fastifyParams(template, { route, request }) {
 function pathsOf({ framework, request, req, prefix = '', url = req.originalUrl ?? req.url }) {
   const paths = [/#.*/, /[#;].*/].map(rest => splitURL(url)[0].replace(rest, ''))
   if (framework !== 'fastify' && typeof request.path === 'string') paths.unshift(`${prefix}/${request.path}`)
+  if (prefix && typeof request.path === 'string') paths.push(request.path)
   try {
     return [...paths, new URL(url, 'http://localhost').pathname]
   } catch {
@@ -4516,6 +4534,10 @@ async function identify(call, settings) {
   if (!key) return undefined
   if (mayPass) account = await findAccount(call, settings)
   const subject = call.match && await subjectOfCall(call, bytes, settings)
+  if (account && account === req.headers.authorization && guardsOf(subject).some(guard => !guard.acrossAccounts)) {
+    throw new TypeError('the account is the header Authorization, so a new login could pay again; return the ID of the ' +
+      'customer, or give the guard acrossAccounts: true')
+  }
   const isConsumed = !bytes
   const { body, wholeBody = body } = isConsumed ? await parsedBody(call) : { body: bytes }
   const url = req.originalUrl || req.url
@@ -5113,6 +5135,7 @@ async function run(call, operation, settings) {
   }, timeout).unref()
   const held = new HeldResponse(call, settings.maxResponse)
   if (settings.steps) held.isStopped = () => operation.stoppedBy
+  held.watch.hasOncePer = Boolean(call.match?.rule.oncePer) && !settings.steps
   held.onAbort = () => giveUp('the connection was closed before the end of the response')
   held.onEnd = () => {
     clearTimeout(timer)
@@ -5141,7 +5164,8 @@ async function finish(call, held, operation, settings) {
   // With steps, their records say whether anything happened before the handler threw the refusal of a guard.
   const postponed = settings.steps && held.outcome === 'unknown' && held.watch.refusal
   const outcome = postponed ? 'not-executed' : held.outcome
-  const reason = held.isBrokenOff ? 'the event stream broke off' : `the handler responded with status ${status}`
+  const advice = held.watch.hidesError(status) ? ' after an error; if nothing has happened, set Onced-Outcome: declined' : ''
+  const reason = held.isBrokenOff ? 'the event stream broke off' : `the handler responded with status ${status}${advice}`
   const result = await within(callTimeout, operation.record({ outcome, reason, response: held.stored(settings) }))
   const { mayHaveRunBefore } = operation
   if (stop) {

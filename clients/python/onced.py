@@ -494,6 +494,7 @@ _current: contextvars.ContextVar = contextvars.ContextVar("onced_operation", def
 _HTTP_ERRORS = {"starlette.exceptions.HTTPException", "fastapi.exceptions.RequestValidationError",
                 "werkzeug.exceptions.HTTPException", "rest_framework.exceptions.APIException",
                 "django.http.response.Http404", "django.core.exceptions.PermissionDenied"}
+_STATUS_FIELDS = "status", "status_code", "http_status"
 
 
 class _Watch:
@@ -507,6 +508,7 @@ class _Watch:
         self.may_commit = False  # The response is complete, and the next code to run is that of FastAPI's dependencies.
         self.before_background: Callable[[], Awaitable[None]] | None = None  # is awaited before a background task
         self.refusal: OncedError | None = None  # of a guard, if that is how the handler's last call of once has ended
+        self.surprises: list[tuple[str, tuple]] = []  # the handler's exceptions other than HTTP errors: (name, statuses)
 
     def prepare(self, /, *_: Any, **__: Any) -> None:
         """Notes that the framework checks the request, and that another hook will report the start of the handler."""
@@ -532,6 +534,12 @@ class _Watch:
         if _is_guard_refusal(error) and error.retry == "stop":  # Unlike the 409 of a provider, this one is a result.
             foreign = False
         self.errors.append((type(error).__name__, started, foreign, foreign and any(map(_is_failed_call, causes))))
+        if started and foreign:
+            self.surprises.append((type(error).__name__, tuple(vars(error).get(name) for name in _STATUS_FIELDS)))
+
+    def surprise(self, status: int) -> str | None:
+        """Returns the name of an exception that does not mean a decline, although it has become this 4xx, or None."""
+        return next((name for name, statuses in self.surprises if status not in (402, *statuses)), None)
 
     def doubt(self, status: int, releases: bool) -> str | None:
         """Returns the name of an exception because of which a status does not tell the outcome, or None."""
@@ -1533,6 +1541,8 @@ _MAX_LABEL_VALUE = 255  # bytes
 _MAX_GUARD_NAME = 512  # bytes
 _GUARD_OPTIONS = "once_per", "one_at_a_time"
 _LABEL_NAME = re.compile("[A-Za-z][A-Za-z0-9_.-]{0,63}")
+_JOINED_PLACEHOLDER = re.compile(r"(?<![A-Za-z0-9])(?:undefined|None|\[object Object\])(?![A-Za-z0-9])")
+_UUID = re.compile("[0-9A-Fa-f]{8}(-[0-9A-Fa-f]{4}){3}-[0-9A-Fa-f]{12}")
 _LABEL_NAME_RULE = "a letter, and then up to 63 letters, digits, dots, underscores, or hyphens"
 
 
@@ -1604,7 +1614,9 @@ def _label_text(value: Any) -> str:
         raise ValueError(error.detail.removeprefix("the key is ")) from None
     if not _is_line(text, _MAX_LABEL_VALUE):
         raise ValueError(f"longer than {_MAX_LABEL_VALUE} bytes, or has a control character")
-    return text
+    if _JOINED_PLACEHOLDER.search(text):
+        raise ValueError(f"{text!r:.40}, which has a placeholder for a missing value")
+    return text.lower() if _UUID.fullmatch(text) else text
 
 
 def _invalid_label(name: str, problem: object) -> OncedError:
@@ -3730,6 +3742,13 @@ class _Labeler:
             raise TypeError(f"the labels function returned a {type(found).__name__}; expected a dictionary")
         return found or {}
 
+    def check_account(self, request: Request, account: str) -> None:
+        """Refuses a request whose account is its login, because the next login would get around a guard."""
+        if account == request.header("authorization") and not all(guard.across_accounts for guard in self.guards.values()):
+            self.log.error("a request was refused, because its account is the header Authorization, so a new login could pay "
+                           "again; return the ID of the customer, or give the guard across_accounts=True")
+            raise OncedError("unavailable", "the guard of this route cannot be applied, so nothing was started", retry_after=1)
+
     def fields(self, request: Request, found: Mapping[Any, Any]) -> dict[str, Any]:
         """Returns the fields of the reserve."""
         if request.is_ambiguous:
@@ -3884,6 +3903,9 @@ class _Recorder:
             return "unknown", f"{reason} after the exception {raised}"
         if releases:
             return "not-executed", ""
+        opens_guard = 400 <= self.status < 500 and not self.operation.has_steps and self.operation.has_once_per()
+        if opens_guard and (raised := self.operation.watch.surprise(self.status)):  # It can be a bug after the charge.
+            return "unknown", f"{reason} after the exception {raised}; if nothing has happened, set Onced-Outcome: declined"
         return "executed" if 200 <= self.status < 500 and self.status != 408 else "unknown", reason
 
 
@@ -4436,6 +4458,8 @@ class _Middleware:
             if self.account:
                 self.check_account(account)
             parse_key(keys)
+        if labeler and isinstance(account, str):
+            labeler.check_account(request, account)
         return labeler
 
     def find_account(self, request: Request) -> Any:

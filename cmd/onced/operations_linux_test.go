@@ -65,6 +65,7 @@ func (g *guide) inspect() {
 	digest := strings.TrimSpace(g.run(1, "printf", ""))
 	g.run(1, "onced keys list --all-tenants --digest", "order-42", "DIGEST", digest)
 	g.run(1, "onced keys get --tenant acme", "completed")
+	g.run(1, "onced keys list --label", "0 records")
 }
 
 // settleKeys uses each way to settle a key for one of four unknown outcomes.

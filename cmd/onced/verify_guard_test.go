@@ -48,7 +48,7 @@ func (s *orderShop) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 func TestVerifyGuard(t *testing.T) {
 	t.Parallel()
 	const (
-		inPath  = `labels: {order: "path:order"}, `
+		inPath  = `labels: {order: "path:order"}, tombstone: 90d, `
 		oncePer = inPath + "once_per: order"
 		skipped = "accounts skipped, lookup account skipped, cut connection skipped"
 	)
@@ -63,8 +63,10 @@ func TestVerifyGuard(t *testing.T) {
 		again       int // of those, the ones for an order that has one already
 	}{
 		{name: "once_per", route: oncePer, order: "{order}", charges: 3, text: "it is still unused"},
+		{name: "no tombstone", route: `labels: {order: "path:order"}, once_per: order`, order: "{order}", charges: 3,
+			want: "options note", text: "after 24h0m0s, a new key can run"},
 		{name: "across accounts", route: inPath + "once_per: {label: order, across_accounts: true}, scope: route, contract: stripe", order: "{number}", charges: 3},
-		{name: "in the body", route: `labels: {order: "body:/order"}, once_per: order, fingerprint: {ignore_fields: [/order]}`,
+		{name: "in the body", route: `labels: {order: "body:/order"}, once_per: order, tombstone: 90d, fingerprint: {ignore_fields: [/order]}`,
 			order: "any", body: `{"order":{order},"amount":5}`, charges: 3},
 		{name: "existing orders", route: oncePer, order: "{order}", args: []string{"--order=A-1", "--order=A-2", "--order=A-3"}, charges: 3, text: "the order is A-1"},
 		{name: "too few orders", route: oncePer, order: "{order}", args: []string{"--order=A-1", "--order=A-2"}, charges: 2,

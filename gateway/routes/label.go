@@ -97,7 +97,7 @@ func (s sighting) value(name string) (string, error) {
 	switch err := onced.CheckLabelValue(name, value); {
 	case err != nil:
 		return "", errors.New(onced.AsProblem(err).Detail)
-	case derived.IsPlaceholder(value):
+	case derived.HasPlaceholder(value):
 		return "", fmt.Errorf("it is %.40q, which looks like a missing value or a template", value)
 	case slices.ContainsFunc(s.rivals, func(rival string) bool { return rival != value }):
 		return "", errors.New("the service could read another value: send it once, under its exact name, and without characters that servers remove or decode again")

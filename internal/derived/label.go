@@ -32,12 +32,20 @@ func Label(name string, value []byte) (string, error) {
 	return "", onced.Problemf(onced.CodeInvalidRequest, "the value of the label %.80s is neither a string nor an integer", name)
 }
 
-// CheckGuards returns a CodeInvalidRequest problem if the value of a guard is a placeholder. All orders would share it, so
+var joinedPlaceholder = regexp.MustCompile(`(?:^|[^[:alnum:]])(?:undefined|None|\[object Object\])(?:$|[^[:alnum:]])`)
+
+// HasPlaceholder is like IsPlaceholder, but also finds a missing ID that a program has joined with other text, as in
+// order-undefined.
+func HasPlaceholder(value string) bool {
+	return IsPlaceholder(value) || joinedPlaceholder.MatchString(value)
+}
+
+// CheckGuards returns a CodeInvalidRequest problem if the value of a guard has a placeholder. All orders would share it, so
 // only the first could be paid. s can be nil.
 func CheckGuards(s *onced.Subject) error {
 	for _, g := range s.Guards() {
-		if value := s.Labels[g.Label]; IsPlaceholder(value) {
-			return onced.Problemf(onced.CodeInvalidRequest, "the value of the label %s is the placeholder %.40q; nothing was started", g.Label, value)
+		if value := s.Labels[g.Label]; HasPlaceholder(value) {
+			return onced.Problemf(onced.CodeInvalidRequest, "the value of the label %s is %.40q, which has a placeholder for a missing value; nothing was started", g.Label, value)
 		}
 	}
 	return nil

@@ -8,6 +8,7 @@ const { byName, fingerprint, formType } = require('./fingerprint.cjs')
 const { keyFromFunction } = require('./keys.cjs')
 const { arrivals, boundaryOf, headerLines, parseKey, parsedBody, readBody, splitURL } = require('./request.cjs')
 const { subjectOfCall } = require('./rules.cjs')
+const { guardsOf } = require('./subject.cjs')
 const { tagOf } = require('./tags.cjs')
 
 /**
@@ -24,6 +25,10 @@ async function identify(call, settings) {
   if (!key) return undefined
   if (mayPass) account = await findAccount(call, settings)
   const subject = call.match && await subjectOfCall(call, bytes, settings)
+  if (account && account === req.headers.authorization && guardsOf(subject).some(guard => !guard.acrossAccounts)) {
+    throw new TypeError('the account is the header Authorization, so a new login could pay again; return the ID of the ' +
+      'customer, or give the guard acrossAccounts: true')
+  }
   const isConsumed = !bytes
   const { body, wholeBody = body } = isConsumed ? await parsedBody(call) : { body: bytes }
   const url = req.originalUrl || req.url

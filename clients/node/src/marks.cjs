@@ -72,4 +72,4 @@ function declines({ status, headers = [] }) {
   return marks.length > 0 ? marks.length === 1 && marks[0][1] === 'declined' : declinesByStatus(status)
 }
 
-module.exports = { declines, markOf, markOfResult, passedMark, shorten, withMark }
+module.exports = { declines, declinesByStatus, markOf, markOfResult, passedMark, shorten, withMark }

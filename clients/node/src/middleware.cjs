@@ -119,6 +119,7 @@ async function run(call, operation, settings) {
   }, timeout).unref()
   const held = new HeldResponse(call, settings.maxResponse)
   if (settings.steps) held.isStopped = () => operation.stoppedBy
+  held.watch.hasOncePer = Boolean(call.match?.rule.oncePer) && !settings.steps
   held.onAbort = () => giveUp('the connection was closed before the end of the response')
   held.onEnd = () => {
     clearTimeout(timer)
@@ -147,7 +148,8 @@ async function finish(call, held, operation, settings) {
   // With steps, their records say whether anything happened before the handler threw the refusal of a guard.
   const postponed = settings.steps && held.outcome === 'unknown' && held.watch.refusal
   const outcome = postponed ? 'not-executed' : held.outcome
-  const reason = held.isBrokenOff ? 'the event stream broke off' : `the handler responded with status ${status}`
+  const advice = held.watch.hidesError(status) ? ' after an error; if nothing has happened, set Onced-Outcome: declined' : ''
+  const reason = held.isBrokenOff ? 'the event stream broke off' : `the handler responded with status ${status}${advice}`
   const result = await within(callTimeout, operation.record({ outcome, reason, response: held.stored(settings) }))
   const { mayHaveRunBefore } = operation
   if (stop) {

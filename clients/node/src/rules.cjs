@@ -87,7 +87,7 @@ function fastifyParams(template, { route, request }) {
 
 /**
  * Returns the paths that a router can see in a request: that of the framework, the one that was sent, with and without
- * what follows a semicolon, and that of the class URL.
+ * what follows a semicolon, that below the mount path of a router, and that of the class URL.
  * A spelling that reaches a handler must not miss its guard.
  * @param {any} call
  * @returns {string[]}
@@ -95,6 +95,7 @@ function fastifyParams(template, { route, request }) {
 function pathsOf({ framework, request, req, prefix = '', url = req.originalUrl ?? req.url }) {
   const paths = [/#.*/, /[#;].*/].map(rest => splitURL(url)[0].replace(rest, ''))
   if (framework !== 'fastify' && typeof request.path === 'string') paths.unshift(`${prefix}/${request.path}`)
+  if (prefix && typeof request.path === 'string') paths.push(request.path)
   try {
     return [...paths, new URL(url, 'http://localhost').pathname]
   } catch {

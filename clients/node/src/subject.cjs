@@ -13,6 +13,10 @@ const expectedLabelName = 'a letter, and then up to 63 letters, digits, dots, un
 
 /** What programs write for a value that they lack. The Go package derived is the reference. */
 const placeholder = /^(?:undefined|null|None|nil|NaN|\[object Object\]|<no value>)$|^(?:\{\{|\$\{|<%|<\?)/
+const joinedPlaceholder = /(?<![A-Za-z0-9])(?:undefined|None|\[object Object\])(?![A-Za-z0-9])/
+
+/** @type {(value: unknown) => string} returns a valid value as the cluster stores it, which is a UUID in lowercase */
+const labelText = value => String(value).replace(/^[\da-f]{8}(-[\da-f]{4}){3}-[\da-f]{12}$/i, uuid => uuid.toLowerCase())
 
 /** @type {(value: unknown) => boolean} whether a value is an object that has only its members, unlike a promise or a Map */
 const isPlainObject = value => Object.prototype.toString.call(value) === '[object Object]'
@@ -46,7 +50,7 @@ function flawOfLabel(value) {
   if (typeof value === 'number' && !Number.isSafeInteger(value)) return 'is a fraction or an imprecise number'
   if (!['string', 'number', 'bigint'].includes(typeof value)) return 'is neither a string nor an integer'
   const text = String(value)
-  if (placeholder.test(text)) return 'is a placeholder, which all operations would share'
+  if (placeholder.test(text) || joinedPlaceholder.test(text)) return 'is a placeholder, which all operations would share'
   return /^ | $/.test(text) ? 'begins or ends with a space' : flawOfLine(text, maxLabelValue)
 }
 
@@ -111,7 +115,7 @@ function subjectOf(values, { oncePer, oneAtATime }, onMistake) {
   if (names.length > maxLabels) onMistake(`the operation has ${names.length} labels; the maximum is ${maxLabels}`)
   const kept = names.filter(name => labelName.test(name) && !flawOfLabel(given.get(name))).slice(0, maxLabels)
   if (kept.length === 0) return undefined
-  return { labels: Object.fromEntries(kept.map(name => [name, String(given.get(name))])), oncePer, oneAtATime }
+  return { labels: Object.fromEntries(kept.map(name => [name, labelText(given.get(name))])), oncePer, oneAtATime }
 }
 
 /**

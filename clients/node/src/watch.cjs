@@ -11,7 +11,7 @@ const { isGuardRefusal } = require('./errors.cjs')
 const { watchExpress } = require('./express.cjs')
 const { watchFastify } = require('./fastify.cjs')
 const { runKoa } = require('./koa.cjs')
-const { markOf } = require('./marks.cjs')
+const { declinesByStatus, markOf } = require('./marks.cjs')
 const { watchNest } = require('./nest.cjs')
 const { outcomeOf } = require('./responses.cjs')
 const { watches } = require('./watches.cjs')
@@ -23,6 +23,8 @@ class Watch {
   #onlyLogin = false // Of these statuses, only 401 does.
   #mayStore = true // A status such as 404 is the result.
   #mayConflict = true // So is 409, with which a provider says that its operation is still running.
+  #surprises = [] // the errors that were not made to refuse a request; they can be bugs after a charge
+  hasOncePer = false // A 4xx lets another key run, and no steps say what has happened.
   isCutOff = false // An error has interrupted the response.
   refusal // of a guard, which the handler has thrown
   #report // the header Onced-Outcome at the time of an error, because Koa then removes all headers
@@ -60,6 +62,7 @@ class Watch {
   /** Notes that the route's handler is called. Its response is the result, even if an earlier error was ignored. */
   start() {
     this.hasStarted = this.#mayStore = this.#mayConflict = true
+    this.#surprises = []
     this.refusal = undefined
   }
 
@@ -85,6 +88,16 @@ class Watch {
     this.#mayConflict &&= isRefusal || isHTTPError(error) || isGuardRefusal(error)
     this.#mayStore &&= this.refusal?.retry !== 'same_key' // The advice to wait must not become a final result.
     this.#mayStore &&= isRefusal || isHTTPError(error) || !isFailedCall(error)
+    if (!isRefusal && !isHTTPError(error) && !this.refusal) this.#surprises.push(error)
+  }
+
+  /**
+   * Reports whether a status would open once_per, although it comes from an error that does not mean a decline.
+   * @param {number} status
+   * @returns {boolean}
+   */
+  hidesError(status) {
+    return this.hasOncePer && declinesByStatus(status) && this.#surprises.some(error => ![402, error?.status, error?.statusCode].includes(status))
   }
 
   /**
@@ -105,7 +118,7 @@ class Watch {
   outcome(status, report = this.#report) {
     const outcome = outcomeOf(status, report)
     const isTrusted = outcome === 'executed'
-      ? this.#mayStore && (status !== 409 || this.#mayConflict)
+      ? this.#mayStore && (status !== 409 || this.#mayConflict) && !this.hidesError(status)
       : this.mayFree && (status === 401 || !this.#onlyLogin)
     return report !== undefined || isTrusted && !this.isCutOff ? outcome : 'unknown'
   }

@@ -228,6 +228,35 @@ test('a guard rejects requests without a key or a value', async t => {
   assert.equal(summary(await send(app.url, form)), 'guard_already_done')
 })
 
+test('a login cannot be the account of a guard', async t => {
+  for (const [acrossAccounts, want] of [[false, 'unavailable'], [true, 201]]) {
+    const app = await serve(t, guard({ account: req => req.headers.authorization, oncePer: { ...oncePer, acrossAccounts } }), obey)
+    assert.equal(summary(await pay(app, randomUUID(), randomUUID(), { authorization: 'Bearer a' })), want)
+  }
+})
+
+test('an error that becomes a 4xx is a decline only if it means one', withPackages, async t => {
+  const express = optional('express')
+  const app = await listen(express().post('/charge', guard(), req => {
+    throw Object.assign(new TypeError('a bug after the charge'), { statusCode: Number(req.headers.own) })
+  }).use((error, req, res, next) => res.headersSent ? next(error) : obey(req, res)), t)
+  const other = await serve(t, guard(), obey)
+  const cases = [[{ status: 400 }, 'guard_outcome_unknown'], [{ status: 402 }, 201], [{ status: 400, mark: 'declined' }, 201], [{ status: 400, own: 400 }, 201]]
+  for (const [headers, want] of cases) {
+    const order = randomUUID()
+    await pay(app, order, randomUUID(), headers)
+    assert.equal(summary(await pay(other, order)), want, JSON.stringify(headers))
+  }
+})
+
+test('routes also match below the mount path of a router', withPackages, async t => {
+  const express = optional('express')
+  const routes = { 'POST /orders/:order/charge': { labels: (req, { order }) => ({ order }), oncePer: 'order' } }
+  const app = await listen(express().use('/api', express.Router().use(onced({ client, routes })).post('/orders/:order/charge', obey)), t)
+  const shop = { url: `${app.url}/api/orders/${randomUUID()}` }
+  assert.deepEqual([summary(await pay(shop, '')), summary(await pay(shop, ''))], [201, 'guard_already_done'])
+})
+
 test('mistakes in labels fail only a request with a guard', async t => {
   const many = Object.fromEntries([...'abcdefghi', '?'].map(name => [name, 1]))
   for (const [labels, guarded] of [[() => assert.fail('broken'), 'unavailable'], [() => 'A-1', 'unavailable'], [() => ({ ...many, order: randomUUID() }), 201]]) {

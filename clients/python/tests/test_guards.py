@@ -99,6 +99,29 @@ class Guarded(unittest.TestCase):
         self.client.complete(self.key, reserved["token"], {"status": 402})
         self.assertEqual(self.pay(), "paid")
 
+    def test_login_as_the_account(self):
+        headers = {"Idempotency-Key": self.key, "Authorization": "Bearer a"}
+        for across, status in (False, 503), (True, 200):
+            post = self.shop(lambda: "paid", {"once_per": onced.Guard("order", across_accounts=across),
+                                              "account": lambda request: request.header("Authorization")})
+            self.assertEqual(post(headers).status_code, status)
+
+    def test_exception_that_becomes_a_4xx(self):
+        import flask
+        own = ValueError()
+        own.status_code = 422
+        for error, status, headers, want in [(ValueError(), 422, {}, "guard_outcome_unknown"), (ValueError(), 402, {}, "paid"),
+                                             (ValueError(), 422, {"Onced-Outcome": "declined"}, "paid"), (own, 422, {}, "paid")]:
+            with self.subTest(status=status, headers=headers, error=vars(error)):
+                self.setUp()
+                app = flask.Flask("shop")
+                app.add_url_rule("/orders/<order>/pay", "pay", lambda order, error=error: mock.Mock(side_effect=error)(), methods=["POST"])
+                app.register_error_handler(ValueError, lambda _, status=status, headers=headers: ("no", status, headers))
+                app.wsgi_app = onced.WSGIMiddleware(app.wsgi_app, protect=[PAY], client=self.client, once_per="order")
+                self.addCleanup(app.wsgi_app.close)
+                app.test_client().post(f"/orders/{self.order}/pay", headers={"Idempotency-Key": self.key})
+                self.assertEqual(self.pay(), want)
+
     def test_old_node(self):
         refusal = onced.OncedError("invalid_request", 'the field "labels" is unknown')
         with mock.patch.object(self.client, "_post", side_effect=refusal):

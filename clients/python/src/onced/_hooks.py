@@ -23,6 +23,7 @@ _current: contextvars.ContextVar = contextvars.ContextVar("onced_operation", def
 _HTTP_ERRORS = {"starlette.exceptions.HTTPException", "fastapi.exceptions.RequestValidationError",
                 "werkzeug.exceptions.HTTPException", "rest_framework.exceptions.APIException",
                 "django.http.response.Http404", "django.core.exceptions.PermissionDenied"}
+_STATUS_FIELDS = "status", "status_code", "http_status"
 
 
 class _Watch:
@@ -36,6 +37,7 @@ class _Watch:
         self.may_commit = False  # The response is complete, and the next code to run is that of FastAPI's dependencies.
         self.before_background: Callable[[], Awaitable[None]] | None = None  # is awaited before a background task
         self.refusal: OncedError | None = None  # of a guard, if that is how the handler's last call of once has ended
+        self.surprises: list[tuple[str, tuple]] = []  # the handler's exceptions other than HTTP errors: (name, statuses)
 
     def prepare(self, /, *_: Any, **__: Any) -> None:
         """Notes that the framework checks the request, and that another hook will report the start of the handler."""
@@ -61,6 +63,12 @@ class _Watch:
         if _is_guard_refusal(error) and error.retry == "stop":  # Unlike the 409 of a provider, this one is a result.
             foreign = False
         self.errors.append((type(error).__name__, started, foreign, foreign and any(map(_is_failed_call, causes))))
+        if started and foreign:
+            self.surprises.append((type(error).__name__, tuple(vars(error).get(name) for name in _STATUS_FIELDS)))
+
+    def surprise(self, status: int) -> str | None:
+        """Returns the name of an exception that does not mean a decline, although it has become this 4xx, or None."""
+        return next((name for name, statuses in self.surprises if status not in (402, *statuses)), None)
 
     def doubt(self, status: int, releases: bool) -> str | None:
         """Returns the name of an exception because of which a status does not tell the outcome, or None."""

@@ -71,6 +71,13 @@ class _Labeler:
             raise TypeError(f"the labels function returned a {type(found).__name__}; expected a dictionary")
         return found or {}
 
+    def check_account(self, request: Request, account: str) -> None:
+        """Refuses a request whose account is its login, because the next login would get around a guard."""
+        if account == request.header("authorization") and not all(guard.across_accounts for guard in self.guards.values()):
+            self.log.error("a request was refused, because its account is the header Authorization, so a new login could pay "
+                           "again; return the ID of the customer, or give the guard across_accounts=True")
+            raise OncedError("unavailable", "the guard of this route cannot be applied, so nothing was started", retry_after=1)
+
     def fields(self, request: Request, found: Mapping[Any, Any]) -> dict[str, Any]:
         """Returns the fields of the reserve."""
         if request.is_ambiguous:

@@ -20,6 +20,8 @@ _MAX_LABEL_VALUE = 255  # bytes
 _MAX_GUARD_NAME = 512  # bytes
 _GUARD_OPTIONS = "once_per", "one_at_a_time"
 _LABEL_NAME = re.compile("[A-Za-z][A-Za-z0-9_.-]{0,63}")
+_JOINED_PLACEHOLDER = re.compile(r"(?<![A-Za-z0-9])(?:undefined|None|\[object Object\])(?![A-Za-z0-9])")
+_UUID = re.compile("[0-9A-Fa-f]{8}(-[0-9A-Fa-f]{4}){3}-[0-9A-Fa-f]{12}")
 _LABEL_NAME_RULE = "a letter, and then up to 63 letters, digits, dots, underscores, or hyphens"
 
 
@@ -91,7 +93,9 @@ def _label_text(value: Any) -> str:
         raise ValueError(error.detail.removeprefix("the key is ")) from None
     if not _is_line(text, _MAX_LABEL_VALUE):
         raise ValueError(f"longer than {_MAX_LABEL_VALUE} bytes, or has a control character")
-    return text
+    if _JOINED_PLACEHOLDER.search(text):
+        raise ValueError(f"{text!r:.40}, which has a placeholder for a missing value")
+    return text.lower() if _UUID.fullmatch(text) else text
 
 
 def _invalid_label(name: str, problem: object) -> OncedError:

@@ -230,6 +230,8 @@ class _Middleware:
             if self.account:
                 self.check_account(account)
             parse_key(keys)
+        if labeler and isinstance(account, str):
+            labeler.check_account(request, account)
         return labeler
 
     def find_account(self, request: Request) -> Any:

@@ -120,6 +120,9 @@ class _Recorder:
             return "unknown", f"{reason} after the exception {raised}"
         if releases:
             return "not-executed", ""
+        opens_guard = 400 <= self.status < 500 and not self.operation.has_steps and self.operation.has_once_per()
+        if opens_guard and (raised := self.operation.watch.surprise(self.status)):  # It can be a bug after the charge.
+            return "unknown", f"{reason} after the exception {raised}; if nothing has happened, set Onced-Outcome: declined"
         return "executed" if 200 <= self.status < 500 and self.status != 408 else "unknown", reason
 
 
