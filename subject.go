@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"crypto/sha256"
 	"encoding/base64"
-	"maps"
 	"regexp"
 	"slices"
 	"strings"
@@ -40,11 +39,13 @@ type Guard struct {
 // LabelValue returns the value of a label as it is stored and compared. A UUID gets lowercase letters, because some clients,
 // such as those for iOS, write it in uppercase.
 func LabelValue(value string) string {
-	if strings.ContainsAny(value, "ABCDEF") && uuid.MatchString(value) {
+	if len(value) == uuidLength && strings.ContainsAny(value, "ABCDEF") && uuid.MatchString(value) {
 		return strings.ToLower(value)
 	}
 	return value
 }
+
+const uuidLength = 36
 
 var uuid = regexp.MustCompile(`^[[:xdigit:]]{8}(-[[:xdigit:]]{4}){3}-[[:xdigit:]]{12}$`)
 
@@ -53,10 +54,17 @@ func (s *Subject) Value(g Guard) string { return LabelValue(s.Labels[g.Label]) }
 
 // Guards returns the guards that are set, OncePer first. s can be nil.
 func (s *Subject) Guards() []Guard {
-	if s == nil {
-		return nil
+	return s.appendGuards(make([]Guard, 0, 2)) // The slice can stay on the caller's stack.
+}
+
+func (s *Subject) appendGuards(guards []Guard) []Guard {
+	if s != nil && s.OncePer != (Guard{}) {
+		guards = append(guards, s.OncePer)
 	}
-	return slices.DeleteFunc([]Guard{s.OncePer, s.OneAtATime}, func(g Guard) bool { return g == Guard{} })
+	if s != nil && s.OneAtATime != (Guard{}) {
+		guards = append(guards, s.OneAtATime)
+	}
+	return guards
 }
 
 // IsGuarded reports whether s has a guard. s can be nil.
@@ -66,13 +74,20 @@ func (s *Subject) IsGuarded() bool {
 
 // Digest identifies the name and the value of one of the guards. It is stored, so it must never change.
 func (s *Subject) Digest(g Guard) string {
-	sum := sha256.Sum256([]byte("onced guard v1\n" + g.Name + "\n" + s.Value(g)))
+	text := append(append(make([]byte, 0, 128), "onced guard v1\n"...), g.Name...)
+	sum := sha256.Sum256(append(append(text, '\n'), s.Value(g)...))
 	return base64.RawURLEncoding.EncodeToString(sum[:18])
 }
 
 // LabelNames returns the names of the labels in order.
 func (s *Subject) LabelNames() []string {
-	names := slices.AppendSeq(make([]string, 0, len(s.Labels)), maps.Keys(s.Labels))
+	return s.appendNames(make([]string, 0, MaxLabels)) // The slice can stay on the caller's stack.
+}
+
+func (s *Subject) appendNames(names []string) []string {
+	for name := range s.Labels {
+		names = append(names, name)
+	}
 	slices.Sort(names)
 	return names
 }

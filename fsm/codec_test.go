@@ -54,7 +54,7 @@ var guardedRow = func() fsm.Row {
 		Labels:  map[string]string{"b": "1", "a": "2"},
 		OncePer: onced.Guard{Label: "a", Name: "n", AcrossAccounts: true}, OneAtATime: onced.Guard{Label: "b", Name: "m"},
 	}
-	e.Standing = fsm.Standing{Declined: true, Allowed: true, RanOutsideSteps: true, LateResponse: true, Overrode: fsm.OutcomeGuardDone}
+	e.Standing = fsm.Standing{Declined: true, Allowed: true, RanOutsideSteps: true, LateResponse: true, Shared: true, Overrode: fsm.OutcomeGuardDone}
 	e.Members, e.Asked.Wanted = []onced.ID{testID("k"), fsm.GuardID("t", e.Subject, e.Subject.OncePer)}, true
 	row.Extra = &e
 	return row

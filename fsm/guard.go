@@ -16,8 +16,11 @@ type Standing struct {
 	Allowed  bool
 	// RanOutsideSteps keeps Row.EarlierMayHaveRun from before the first step, which sets that in any case.
 	RanOutsideSteps bool
-	LateResponse    bool    // see expectLateResponse
-	Overrode        Outcome // the refusal that the reserve has ignored, or 0
+	LateResponse    bool // see expectLateResponse
+	// Shared means that a guard of the record may have other members, or may have dropped it. Otherwise, the record can leave
+	// its guards without reading them, which would be the largest cost of its expiration.
+	Shared   bool
+	Overrode Outcome // the refusal that the reserve has ignored, or 0
 }
 
 // passGuards gives next, a new row that is about to run, its subject. Unless the outcome is OutcomeDone, a guard refuses it.

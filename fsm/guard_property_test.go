@@ -70,6 +70,18 @@ func isBlocked(table *fsmtest.Table, c *command.Reserve, now int64) bool {
 	})
 }
 
+// checkSoleMembers verifies that a record that is not Shared is the only member of its guards.
+func checkSoleMembers(t *rapid.T, table *fsmtest.Table) {
+	for _, key := range guardedKeys {
+		row, _ := table.Row(testID(key))
+		for _, id := range row.GuardIDs(testID(key)) {
+			if guard, _ := table.Row(id); !row.Extra.Standing.Shared && (guard == nil || !slices.Equal(guard.Extra.Members, []onced.ID{testID(key)})) {
+				t.Fatalf("%s is not shared, but its guard is %+v", key, guard)
+			}
+		}
+	}
+}
+
 // TestGuardsMatchTheRecords runs random commands, and expires rows at random times. Each reserve of an unused key must be refused
 // exactly if a record says so, and no row may remain in the end.
 func TestGuardsMatchTheRecords(t *testing.T) {
@@ -89,6 +101,7 @@ func TestGuardsMatchTheRecords(t *testing.T) {
 				t.Fatalf("%v: got %v, but the records say blocked=%t", c, got, want)
 			}
 			checkCounts(t, table)
+			checkSoleMembers(t, table)
 		}
 		for _, key := range guardedKeys {
 			if row, _ := table.Row(testID(key)); row != nil {

@@ -78,7 +78,7 @@ func (x executor) members(guard, except onced.ID) (members []member, err error) 
 	return members, nil
 }
 
-// updateGuards keeps the guards up to date after row has replaced old. Either can be nil.
+// updateGuards keeps the guards up to date before row replaces old. Either can be nil. It can mark row as Shared.
 func (x executor) updateGuards(id onced.ID, old, row *Row) error {
 	was, is := old.isCounted(), row.isCounted()
 	if !was && !is || was && is && old.subject() == row.subject() && !mayBeMissing(old, row) {
@@ -87,7 +87,7 @@ func (x executor) updateGuards(id onced.ID, old, row *Row) error {
 	guards := row.GuardIDs(id)
 	for _, guard := range old.GuardIDs(id) {
 		if !slices.Contains(guards, guard) {
-			if err := x.leave(guard, id); err != nil {
+			if err := x.leave(guard, member{id: id, row: old}); err != nil {
 				return err
 			}
 		}
@@ -102,11 +102,22 @@ func (x executor) updateGuards(id onced.ID, old, row *Row) error {
 
 // mayBeMissing reports whether join can have left out or dropped the record old, although its guards must count row.
 func mayBeMissing(old, row *Row) bool {
-	return old.Token != row.Token || old.IsOpen() && row.Settled() && (old.Imported || old.Extra.Standing.Overrode != 0)
+	return old.Extra.Standing.Shared && (old.Token != row.Token || old.IsOpen() && row.Settled())
 }
 
 // join adds a member to a guard, and drops those that no longer matter.
 func (x executor) join(guard onced.ID, joining member) error {
+	g, err := x.Row(guard)
+	if err != nil {
+		return err
+	}
+	if g == nil {
+		x.PutRow(guard, nil, guardRow([]onced.ID{joining.id}))
+		return nil
+	}
+	if err := x.share(g, joining.id); err != nil {
+		return err
+	}
 	others, err := x.members(guard, joining.id)
 	if err != nil {
 		return err
@@ -124,6 +135,9 @@ func (x executor) join(guard onced.ID, joining member) error {
 			open = append(open, m)
 		}
 	}
+	if len(open)+len(settled) > 1 {
+		joining.row.edit().Standing.Shared = true
+	}
 	end := func(m member) int64 { return m.row.ExpiresAt() + m.row.Tombstone }
 	slices.SortStableFunc(settled, func(a, b member) int { return cmp.Compare(end(b), end(a)) })
 	var ids []onced.ID
@@ -133,11 +147,35 @@ func (x executor) join(guard onced.ID, joining member) error {
 	return x.editMembers(guard, func([]onced.ID) []onced.ID { return ids })
 }
 
-// leave removes a record from a guard.
-func (x executor) leave(guard, id onced.ID) error {
+// share marks the members of a guard as Shared, except for one. That includes those that have ended but are not deleted yet.
+func (x executor) share(guard *Row, except onced.ID) error {
+	for _, id := range guard.Extra.Members {
+		row, err := x.Row(id)
+		if err != nil {
+			return err
+		}
+		if id != except && !row.extra().Standing.Shared {
+			shared := *row
+			shared.edit().Standing.Shared = true
+			x.PutRow(id, row, &shared)
+		}
+	}
+	return nil
+}
+
+// leave removes a member from a guard.
+func (x executor) leave(guard onced.ID, m member) error {
+	if !m.row.Extra.Standing.Shared {
+		x.PutRow(guard, guardRow([]onced.ID{m.id}), nil)
+		return nil
+	}
 	return x.editMembers(guard, func(ids []onced.ID) []onced.ID {
-		return slices.DeleteFunc(slices.Clone(ids), func(other onced.ID) bool { return other == id })
+		return slices.DeleteFunc(slices.Clone(ids), func(other onced.ID) bool { return other == m.id })
 	})
+}
+
+func guardRow(members []onced.ID) *Row {
+	return &Row{Phase: PhaseFree, Extra: &Extra{Members: members}}
 }
 
 // editMembers replaces the members of a guard. edit must not modify its argument.
@@ -151,7 +189,7 @@ func (x executor) editMembers(guard onced.ID, edit func([]onced.ID) []onced.ID) 
 	case len(ids) == 0:
 		x.PutRow(guard, old, nil)
 	default:
-		x.PutRow(guard, old, &Row{Phase: PhaseFree, Extra: &Extra{Members: ids}})
+		x.PutRow(guard, old, guardRow(ids))
 	}
 	return nil
 }

@@ -188,9 +188,12 @@ func (x executor) put(id onced.ID, old, row *Row) error {
 		}
 		x.PutCounts(id.Tenant, Counts{Keys: counts.Keys + keys - oldKeys, Open: counts.Open + open - oldOpen})
 	}
+	if err := x.updateGuards(id, old, row); err != nil {
+		return err
+	}
 	x.PutRow(id, old, row)
 	x.keepLive(row)
-	return x.updateGuards(id, old, row)
+	return nil
 }
 
 // countOf returns what the row adds to its tenant's counts.

@@ -148,7 +148,7 @@ func (r *Row) settle(response *command.Response, now int64) *Row {
 		if !r.isUsual() || r.hasSteps() || e.Step != nil || e.Subject != nil {
 			next.Extra = &Extra{
 				Attempts: e.Attempts, Steps: e.Steps, Step: e.Step, OperationAttempt: e.OperationAttempt, EndsAt: e.EndsAt,
-				Subject: e.Subject, Standing: Standing{Overrode: e.Standing.Overrode},
+				Subject: e.Subject, Standing: Standing{Shared: e.Standing.Shared, Overrode: e.Standing.Overrode},
 			}
 		}
 	}

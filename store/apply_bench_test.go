@@ -29,6 +29,7 @@ type applied struct {
 	keys      int64 // that arrive within one retention
 	retention int64 // in milliseconds
 	body      int   // the size of a response
+	guarded   bool  // give each key a label and once_per
 	values    bool  // use the commands of Redis clients instead of reserves and completes
 }
 
@@ -90,6 +91,12 @@ func (a *applied) pairs(n, batch int) [][]byte {
 			Id: key, Token: a.token, Response: &command.Response{Status: 201, Body: base64.StdEncoding.AppendEncode(nil, raw),
 				Headers: []*command.Header{{Name: []byte("Content-Type"), Value: []byte("application/json")}}},
 		}}})
+		if a.guarded {
+			reserves[len(reserves)-1].GetReserve().Subject = &command.Subject{
+				Labels:  []*command.Setting{{Name: "order", Value: fmt.Sprintf("ord_%x", raw[50:62])}},
+				OncePer: &command.Guard{Label: "order", Name: "POST /orders/{}/pay"},
+			}
+		}
 		if a.values {
 			a.replaceByValues(key, reserves, completes)
 		}
@@ -167,13 +174,15 @@ func BenchmarkSteady(b *testing.B) {
 	for _, c := range []struct {
 		body      int
 		retention time.Duration // below an hour, each key leaves a canceled owner
-	}{{300, 24 * time.Hour}, {3000, 24 * time.Hour}, {300, 30 * time.Second}} {
+		guarded   bool
+	}{{300, 24 * time.Hour, false}, {3000, 24 * time.Hour, false}, {300, 30 * time.Second, false}, {300, 24 * time.Hour, true}} {
 		var a *applied
 		outer := b
-		b.Run(fmt.Sprintf("body=%d,retention=%s", c.body, c.retention), func(b *testing.B) {
+		b.Run(fmt.Sprintf("body=%d,retention=%s,guarded=%t", c.body, c.retention, c.guarded), func(b *testing.B) {
 			if a == nil {
 				a = newApplied(outer)
 				a.b, a.body, a.retention, a.keys = b, c.body, c.retention.Milliseconds(), int64(keys)
+				a.guarded = c.guarded
 				a.run(keys, 100)
 			}
 			a.b = b
