@@ -179,11 +179,11 @@ func CheckLabelName(name string) error {
 
 // CheckLabelValue returns a CodeInvalidRequest problem unless value can be that of the label name.
 func CheckLabelValue(name, value string) error {
-	what := strings.TrimSpace("the value of the label " + name)
-	if strings.Trim(value, " ") != value {
-		return Problemf(CodeInvalidRequest, "%s begins or ends with a space", what)
+	if strings.Trim(value, " ") == value && checkLine("", value, MaxLabelValue) == nil {
+		return nil
 	}
-	return checkLine(what, value, MaxLabelValue)
+	what := strings.TrimSpace("the value of the label " + name)
+	return firstError(checkLine(what, value, MaxLabelValue), Problemf(CodeInvalidRequest, "%s begins or ends with a space", what))
 }
 
 // checkLine returns a problem unless text consists of 1 to max bytes of UTF-8 without control characters.

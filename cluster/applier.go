@@ -192,7 +192,9 @@ func (a *applier) apply(logs []*raft.Log, responses []any) error {
 	}
 	a.index.store(last.Index)
 	a.appliedAt.Store(&started)
-	a.watchers.Wake(tx.Touched())
+	if a.watchers.Len() > 0 { // The IDs of guards are expensive.
+		a.watchers.Wake(tx.Touched())
+	}
 	took := time.Since(started)
 	for _, response := range responses {
 		if entry, ok := response.(*appliedEntry); ok {

@@ -132,6 +132,7 @@ type executor struct {
 	now      int64
 	index    uint64            // of the log entry
 	decision *command.Decision // nil unless an operator sent the command
+	reserved *reservedSubject  // nil unless the command is a reserve with labels
 }
 
 func (x executor) run(c *command.Command) (*Row, Outcome, error) {

@@ -29,8 +29,9 @@ func (x executor) passGuards(id onced.ID, next *Row, s *onced.Subject, observe b
 		return nil, OutcomeDone, nil
 	}
 	var worst obstacle
-	for _, g := range s.Guards() {
-		others, err := x.members(GuardID(id.Tenant, s, g), id)
+	for i, guard := range x.guardIDs(id.Tenant, s) {
+		g := s.Guards()[i]
+		others, err := x.members(guard, id)
 		if err != nil {
 			return nil, 0, err
 		}

@@ -2,7 +2,10 @@ package fsm
 
 import (
 	"cmp"
+	"encoding/binary"
 	"slices"
+
+	"github.com/cespare/xxhash/v2"
 
 	"github.com/onced/onced"
 )
@@ -22,15 +25,25 @@ const (
 	maxOpenMembers    = 64 // only imports and observed operations can be open together
 )
 
-// GuardID returns the ID of the row for the guard g of a subject.
+// LabelPrefixBytes is the length of a LabelPrefix.
+const LabelPrefixBytes = 8
+
+// LabelPrefix returns a short digest of a label's value, which has no zero bytes. It is stored, so it must never change.
+func LabelPrefix(value string) string {
+	var prefix [LabelPrefixBytes]byte
+	binary.BigEndian.PutUint64(prefix[:], xxhash.Sum64String(onced.LabelValue(value))|0x8080808080808080)
+	return string(prefix[:])
+}
+
+// GuardID returns the ID of the row for the guard g of a subject. Its key begins with the LabelPrefix of the value.
 func GuardID(tenant string, s *onced.Subject, g onced.Guard) onced.ID {
 	if g.AcrossAccounts {
 		tenant = allAccounts
 	}
-	return onced.ID{Tenant: tenant, Scope: GuardScope, Key: onced.Key(s.Digest(g))}
+	return onced.ID{Tenant: tenant, Scope: GuardScope, Key: onced.Key(LabelPrefix(s.Labels[g.Label]) + s.Digest(g))}
 }
 
-// GuardIDs returns the GuardID of each guard of a subject, which can be nil.
+// GuardIDs returns the GuardID of each guard of a subject, which can be nil. If both guards are equal, it returns one.
 func GuardIDs(tenant string, s *onced.Subject) (ids []onced.ID) {
 	for _, g := range s.Guards() {
 		ids = append(ids, GuardID(tenant, s, g))
@@ -44,6 +57,20 @@ func (r *Row) GuardIDs(id onced.ID) []onced.ID {
 		return nil
 	}
 	return GuardIDs(id.Tenant, r.subject())
+}
+
+// reservedSubject is the subject of a reserve. It saves computing the IDs of its guards twice.
+type reservedSubject struct {
+	subject *onced.Subject
+	guards  []onced.ID
+}
+
+// guardIDs is like GuardIDs.
+func (x executor) guardIDs(tenant string, s *onced.Subject) []onced.ID {
+	if x.reserved != nil && x.reserved.subject == s {
+		return x.reserved.guards
+	}
+	return GuardIDs(tenant, s)
 }
 
 // isCounted reports whether the row has a guard that counts it, whatever the time. r can be nil.
@@ -84,7 +111,10 @@ func (x executor) updateGuards(id onced.ID, old, row *Row) error {
 	if !was && !is || was && is && old.subject() == row.subject() && !mayBeMissing(old, row) {
 		return nil
 	}
-	guards := row.GuardIDs(id)
+	var guards []onced.ID
+	if is {
+		guards = x.guardIDs(id.Tenant, row.subject())
+	}
 	for _, guard := range old.GuardIDs(id) {
 		if !slices.Contains(guards, guard) {
 			if err := x.leave(guard, member{id: id, row: old}); err != nil {

@@ -27,6 +27,9 @@ func (x executor) reserveKey(id onced.ID, c *command.Reserve, step *Row) (*Row, 
 		return nil, 0, err
 	}
 	state, subject := row.StateAt(x.now), subjectOf(c.Subject)
+	if subject != nil {
+		x.reserved = &reservedSubject{subject, GuardIDs(id.Tenant, subject)}
+	}
 	if (state == onced.StateCompleted || state == onced.StateUnknown) && row.AnyFingerprint {
 		if requestsDiffer(row.Request, c.Request) {
 			return row, OutcomeConflict, nil

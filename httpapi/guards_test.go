@@ -67,6 +67,7 @@ func TestInvalidLabelsAndGuards(t *testing.T) {
 		{reserve, guardedBody(`7,"order":8`), "duplicate"},
 		{reserve, guardedBody(`7,"a":1,"b":1,"c":1,"d":1,"e":1,"f":1,"g":1,"h":1`), "9 labels"},
 		{reserve, guardedBody(`7,"my order":1`), "the name of the label"},
+		{reserve, with(`"labels":["order"]`), "expected an object"},
 		{reserve, with(`"route":"r","once_per":"order"`), `needs the label`},
 		{reserve, with(`"labels":{"order":7},"once_per":"order"`), `requires a \"name\"`},
 		{reserve, with(`"labels":{"order":7},"once_per":""`), "expected the name of a label"},

@@ -21,8 +21,8 @@ import (
 //	b at(8) tenant 0 scope 0 key                  the response of that row, if it is detached
 //	d at(8) tenant 0 scope 0 key 0 owner          empty; exists while a canceled owner is due at a time
 //	x tenant 0 scope 0 key 0 owner                the time until which the owner is remembered as canceled
-//	u tenant 0 scope 0 key                        the row of a guard; see fsm.GuardID
-//	i digest(8) tenant 0 scope 0 key              empty; exists while the row has a label whose value has the digest
+//	i prefix(8) tenant 0 scope 0 key              empty; exists while the row has a label whose value has the prefix
+//	i prefix(8) 255 tenant 0 digest               the row of a guard; see labels.go
 //	n tenant                                      counts
 //	a number(8)                                   a decision of an operator
 //	k tenant 0 scope 0 key 0 number(8)            a copy of the decision, to list those about a key
@@ -43,7 +43,6 @@ const (
 	spaceDue          = 'd'
 	spaceResponse     = 'b'
 	spaceCancel       = 'x'
-	spaceGuard        = 'u'
 	spaceLabel        = 'i'
 	spaceCounts       = 'n'
 	spaceDecision     = 'a'
@@ -70,14 +69,6 @@ func appendID(b []byte, id onced.ID) []byte {
 
 // idKey returns the key of a row, or of an open row.
 func idKey(b []byte, space byte, id onced.ID) []byte { return appendID(append(b, space), id) }
-
-// rowSpace returns the space of a row. Guards have their own, so that lists and exports need not read them.
-func rowSpace(id onced.ID) byte {
-	if id.Scope == fsm.GuardScope {
-		return spaceGuard
-	}
-	return spaceRow
-}
 
 // appendTime begins a key in a space that is ordered by time. It inverts the sign bit, so that the keys have that order.
 func appendTime(b []byte, space byte, at int64) []byte {

@@ -14,8 +14,8 @@ import (
 	"github.com/cockroachdb/pebble/v2"
 )
 
-// filteredSpaces are the spaces in which most lookups find nothing.
-const filteredSpaces = string(spaceRow) + string(spaceValue) + string(spaceCancel) + string(spaceGuard)
+// filteredSpaces are the spaces in which most lookups find nothing. Of spaceLabel, only the guards count.
+const filteredSpaces = string(spaceRow) + string(spaceValue) + string(spaceCancel) + string(spaceLabel)
 
 const (
 	// filterBitsPerKey applies to a new filter. It is replaced before it has twice as many keys. Until then, it lets 0.2 to 2
@@ -66,7 +66,7 @@ func (s *bitset) add(key []byte) bool {
 }
 
 func isFiltered(key []byte) bool {
-	return strings.IndexByte(filteredSpaces, key[0]) >= 0
+	return strings.IndexByte(filteredSpaces, key[0]) >= 0 && (key[0] != spaceLabel || isGuardKey(key))
 }
 
 // lacks reports whether the table certainly does not have a key now.
@@ -127,7 +127,12 @@ func (d *db) rebuildFilter() {
 	f.mu.Unlock()
 	for _, space := range []byte(filteredSpaces) {
 		if err == nil {
-			err = d.scan(space, func(key, _ []byte) error { next.add(key); return nil })
+			err = d.scan(space, func(key, _ []byte) error {
+				if isFiltered(key) {
+					next.add(key)
+				}
+				return nil
+			})
 		}
 	}
 	f.mu.Lock()
@@ -145,8 +150,13 @@ func (d *db) countFiltered() (keys int, err error) {
 	if keys, err = d.countKeys(); err != nil {
 		return 0, err
 	}
-	count := func(_, _ []byte) error { keys++; return nil }
-	err = errors.Join(d.scan(spaceCancel, count), d.scan(spaceGuard, count))
+	count := func(key, _ []byte) error {
+		if isFiltered(key) {
+			keys++
+		}
+		return nil
+	}
+	err = errors.Join(d.scan(spaceCancel, count), d.scan(spaceLabel, count))
 	return keys, err
 }
 

@@ -1,21 +1,50 @@
 package store
 
 import (
-	"crypto/sha256"
 	"maps"
 
 	"github.com/onced/onced"
+	"github.com/onced/onced/fsm"
 )
 
 // This file keeps the index of labels. It has only their values, so that a search needs no name. Readers compare the row,
 // so a short digest is enough.
+//
+// The rows of guards follow the entries for their value. Lists and exports then need not read them, and Pebble finds the place
+// of both keys with one search.
 
-const labelPrefixBytes = 1 + 8
+const (
+	labelPrefixBytes = 1 + fsm.LabelPrefixBytes
+	guardMark        = 0xff // no tenant begins with it
+)
 
 // appendLabelPrefix appends what precedes the IDs of the rows with a value.
 func appendLabelPrefix(b []byte, value string) []byte {
-	sum := sha256.Sum256([]byte(onced.LabelValue(value)))
-	return append(append(b, spaceLabel), sum[:labelPrefixBytes-1]...)
+	return append(append(b, spaceLabel), fsm.LabelPrefix(value)...)
+}
+
+// rowKey returns the key of the row of a record or a guard.
+func rowKey(b []byte, id onced.ID) []byte {
+	if id.Scope != fsm.GuardScope || len(id.Key) < fsm.LabelPrefixBytes {
+		return idKey(b, spaceRow, id)
+	}
+	b = append(append(append(b, spaceLabel), id.Key[:fsm.LabelPrefixBytes]...), guardMark)
+	return append(append(append(b, id.Tenant...), 0), id.Key[fsm.LabelPrefixBytes:]...)
+}
+
+func isGuardKey(key []byte) bool {
+	return key[0] == spaceLabel && len(key) > labelPrefixBytes && key[labelPrefixBytes] == guardMark
+}
+
+// putGuard writes the row of a guard, which is never open or due.
+func (w *batchWriter) putGuard(r *txRow) {
+	switch {
+	case r.row != nil:
+		w.val = r.row.Append(w.val[:0])
+		w.set(rowKey(w.key[:0], r.id), w.val)
+	case r.old != nil:
+		w.delete(rowKey(w.key[:0], r.id))
+	}
 }
 
 // putLabels updates the index for a row. The deletions come first, so a value that stays is written again.

@@ -57,3 +57,30 @@ func TestIndexOfLabels(t *testing.T) {
 		}
 	})
 }
+
+// TestGuardsAreNoRecords verifies that the row of a guard passes the filter and the verification, and that no list has it.
+func TestGuardsAreNoRecords(t *testing.T) {
+	table := mustOpenMem(t, vfs.NewMem()).Table()
+	s := &onced.Subject{Labels: map[string]string{"order": "7"}, OncePer: onced.Guard{Label: "order", Name: "pay"}}
+	guard, key := fsm.GuardID("t", s, s.OncePer), id("t", "", "k")
+	commit(t, table, 1, func(tx *Tx) {
+		raise(tx)
+		row := running(1)
+		row.Extra = &fsm.Extra{Subject: s}
+		tx.PutRow(key, nil, row)
+		tx.PutRow(guard, nil, &fsm.Row{Phase: fsm.PhaseFree, Extra: &fsm.Extra{Members: []onced.ID{key}}})
+	})
+	table.db.filter.builds.Wait()
+	table.db.rebuildFilter()
+	if row, err := table.Row(guard); err != nil || row == nil || !table.db.filter.lacks(rowKey(nil, fsm.GuardID("u", s, s.OncePer))) {
+		t.Errorf("got the guard %+v, %v, or the filter does not cover guards", row, err)
+	}
+	for _, q := range []ListQuery{{Limit: 9}, {Limit: 9, LabelValue: "7"}, {Limit: 9, LabelValue: "7", Account: "t"}} {
+		if got := listAll(t, table, q); !slices.Equal(got, []onced.ID{key}) {
+			t.Errorf("%+v: got %q", q, got)
+		}
+	}
+	if records, err := table.verify(noProgress{}); records != 1 || err != nil {
+		t.Errorf("verified %d records, %v", records, err)
+	}
+}

@@ -103,7 +103,7 @@ func readRow(from source, id onced.ID) (row *fsm.Row, err error) {
 	if err := checkID(id); err != nil {
 		return nil, err
 	}
-	err = from.get(idKey(make([]byte, 0, 96), rowSpace(id), id), func(b []byte) (err error) {
+	err = from.get(rowKey(make([]byte, 0, 96), id), func(b []byte) (err error) {
 		row, err = followRow(from, id, b)
 		return err
 	})
@@ -144,6 +144,10 @@ func hasLargeResponse(r *fsm.Row) bool {
 // putRow writes a row, and updates the indexes of open rows, due rows, and labels.
 func (w *batchWriter) putRow(r *txRow) {
 	w.fail(checkID(r.id))
+	if r.id.Scope == fsm.GuardScope {
+		w.putGuard(r)
+		return
+	}
 	row, was, is := r.row, dueTime(r.old), dueTime(r.row)
 	if hasLargeResponse(r.old) && w.pointers { // If the old row is in place, there is no such key.
 		w.delete(responseKey(w.key[:0], was, r.id))
@@ -162,7 +166,7 @@ func (w *batchWriter) putRow(r *txRow) {
 		encoded = w.val
 	}
 	if r.old != nil || row != nil {
-		w.putStored(rowSpace(r.id), fsm.DueItem{ID: r.id}, was, is, encoded, point)
+		w.putStored(spaceRow, fsm.DueItem{ID: r.id}, was, is, encoded, point)
 	}
 	w.setListed(spaceOpen, r.id, r.old.IsOpen(), r.row.IsOpen())
 	w.putLabels(r.id, r.old.Labels(), r.row.Labels())

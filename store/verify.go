@@ -80,10 +80,12 @@ func (d *db) decodeAny(key, value []byte) (err error) {
 		}
 	case spaceOpen:
 		_, _, err = decodeID(key[1:])
-	case spaceGuard:
-		_, err = fsm.DecodeRow(value)
 	case spaceLabel:
-		_, _, err = decodeID(key[min(len(key), labelPrefixBytes):])
+		if isGuardKey(key) {
+			_, err = fsm.DecodeRow(value)
+		} else {
+			_, _, err = decodeID(key[min(len(key), labelPrefixBytes):])
+		}
 	case spaceMarker:
 		_, err = decodeValueID(key[1:])
 	case spaceMeta, spaceRoutes, spaceCounts: // They were decoded before.

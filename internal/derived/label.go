@@ -2,6 +2,7 @@ package derived
 
 import (
 	"regexp"
+	"slices"
 	"strings"
 
 	"github.com/go-json-experiment/json/jsontext"
@@ -34,10 +35,14 @@ func Label(name string, value []byte) (string, error) {
 
 var joinedPlaceholder = regexp.MustCompile(`(?:^|[^[:alnum:]])(?:undefined|None|\[object Object\])(?:$|[^[:alnum:]])`)
 
+// placeholderParts has a part of every placeholder. Most values have none, and need no regular expression.
+var placeholderParts = []string{"undefined", "null", "None", "nil", "NaN", "[", "<", "{"}
+
 // HasPlaceholder is like IsPlaceholder, but also finds a missing ID that a program has joined with other text, as in
 // order-undefined.
 func HasPlaceholder(value string) bool {
-	return IsPlaceholder(value) || joinedPlaceholder.MatchString(value)
+	isSuspect := slices.ContainsFunc(placeholderParts, func(part string) bool { return strings.Contains(value, part) })
+	return isSuspect && (IsPlaceholder(value) || joinedPlaceholder.MatchString(value))
 }
 
 // CheckGuards returns a CodeInvalidRequest problem if the value of a guard has a placeholder. All orders would share it, so

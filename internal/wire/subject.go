@@ -1,9 +1,8 @@
 package wire
 
 import (
+	"cmp"
 	"errors"
-	"maps"
-	"slices"
 
 	"github.com/go-json-experiment/json"
 	"github.com/go-json-experiment/json/jsontext"
@@ -39,20 +38,30 @@ type labels map[string]string
 // MarshalJSONTo implements json.MarshalerTo. It sorts the labels, so that equal records have equal exports.
 func (l labels) MarshalJSONTo(enc *jsontext.Encoder) error {
 	err := enc.WriteToken(jsontext.BeginObject)
-	for _, name := range slices.Sorted(maps.Keys(l)) {
-		err = errors.Join(err, enc.WriteToken(jsontext.String(name)), enc.WriteToken(jsontext.String(l[name])))
+	for _, name := range (&onced.Subject{Labels: l}).LabelNames() {
+		err = cmp.Or(err, enc.WriteToken(jsontext.String(name)), enc.WriteToken(jsontext.String(l[name])))
 	}
-	return errors.Join(err, enc.WriteToken(jsontext.EndObject))
+	return cmp.Or(err, enc.WriteToken(jsontext.EndObject))
 }
 
 // UnmarshalJSONFrom implements json.UnmarshalerFrom. A label that is null is missing.
 func (l *labels) UnmarshalJSONFrom(dec *jsontext.Decoder) error {
-	var values map[string]jsontext.Value
-	if err := json.UnmarshalDecode(dec, &values); err != nil {
+	switch first, err := dec.ReadToken(); {
+	case err != nil || first.Kind() == 'n':
 		return err
+	case first.Kind() != '{':
+		return errors.New(`expected an object, such as {"order": "A-1042"}`)
 	}
-	*l = make(labels, len(values))
-	for name, value := range values {
+	for *l = (labels{}); dec.PeekKind() != '}'; {
+		token, err := dec.ReadToken()
+		if err != nil {
+			return err
+		}
+		name := token.String()
+		value, err := dec.ReadValue()
+		if err != nil {
+			return err
+		}
 		text, err := derived.Label(name, value)
 		if err != nil {
 			return errors.New(onced.AsProblem(err).Detail)
@@ -61,7 +70,8 @@ func (l *labels) UnmarshalJSONFrom(dec *jsontext.Decoder) error {
 			(*l)[name] = text
 		}
 	}
-	return nil
+	_, err := dec.ReadToken()
+	return err
 }
 
 // guardBody is an object, or only the name of the label.
