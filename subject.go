@@ -85,6 +85,9 @@ func (s *Subject) LabelNames() []string {
 }
 
 func (s *Subject) appendNames(names []string) []string {
+	if _, ok := s.Labels[s.OncePer.Label]; ok && len(s.Labels) == 1 { // This is much faster than an iterator.
+		return append(names, s.OncePer.Label)
+	}
 	for name := range s.Labels {
 		names = append(names, name)
 	}

@@ -145,7 +145,7 @@ func (r *Row) describe(c *command.Reserve) {
 		r.Route, r.Request, r.Service = c.Route, c.Request, c.Service
 	}
 	r.Timeout, r.ProbeAfter = c.TimeoutMs, c.ProbeAfterMs
-	if r.Extra == nil && c.Lookup == nil && !c.Steps {
+	if was := r.extra(); was.Lookup == nil && was.Asked == (Asked{}) && !was.Resumable && !was.Worked && c.Lookup == nil && !c.Steps {
 		return
 	}
 	e := r.edit()

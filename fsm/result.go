@@ -99,13 +99,16 @@ func (o Outcome) String() string {
 }
 
 // EncodeResult returns r as a message for another node. It includes the stored response only in a
-// replay, because no other result needs it.
+// replay, because no other result needs it. A new reservation has no labels, which its caller knows.
 func EncodeResult(r Result) *command.Result {
 	m := &command.Result{Outcome: uint32(r.Outcome), NowMs: r.Now, Values: r.Values}
 	if r.Row != nil {
 		row := *r.Row
 		if r.Outcome != OutcomeReplayed {
 			row.Response = nil
+		}
+		if r.Outcome == OutcomeReserved && row.subject() != nil {
+			row.edit().Subject = nil
 		}
 		m.Row = row.Append(nil)
 	}

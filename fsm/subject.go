@@ -10,12 +10,12 @@ import (
 // subject returns the labels and guards of a row, or nil. r can be nil.
 func (r *Row) subject() *onced.Subject { return r.extra().Subject }
 
-// Labels returns the labels by which the row can be found. r can be nil.
-func (r *Row) Labels() map[string]string {
-	if r.subject() == nil || r.Phase == PhaseFree {
+// Labeled returns the subject by whose labels the row can be found, or nil. r can be nil.
+func (r *Row) Labeled() *onced.Subject {
+	if r == nil || r.Phase == PhaseFree {
 		return nil
 	}
-	return r.Extra.Subject.Labels
+	return r.subject()
 }
 
 // subjectMessage returns nil for a subject without labels. s can be nil.

@@ -1,7 +1,9 @@
 package store
 
 import (
-	"maps"
+	"slices"
+
+	"github.com/cockroachdb/pebble/v2"
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/fsm"
@@ -48,14 +50,24 @@ func (w *batchWriter) putGuard(r *txRow) {
 }
 
 // putLabels updates the index for a row. The deletions come first, so a value that stays is written again.
-func (w *batchWriter) putLabels(id onced.ID, was, is map[string]string) {
-	if maps.Equal(was, is) {
+func (w *batchWriter) putLabels(id onced.ID, was, is *onced.Subject) {
+	if was != is {
+		// Each entry is set only once, so that Pebble can drop its deletion together with it.
+		w.addLabels(pebble.InternalKeyKindSingleDelete, id, was)
+		w.addLabels(pebble.InternalKeyKindSet, id, is)
+	}
+}
+
+// addLabels adds one write for each entry of a subject, which can be nil.
+func (w *batchWriter) addLabels(kind pebble.InternalKeyKind, id onced.ID, s *onced.Subject) {
+	if s == nil {
 		return
 	}
-	for _, value := range was {
-		w.delete(appendID(appendLabelPrefix(w.key[:0], value), id))
-	}
-	for _, value := range is {
-		w.set(appendID(appendLabelPrefix(w.key[:0], value), id), nil)
+	prefixes := make([]string, 0, onced.MaxLabels)
+	for _, name := range s.LabelNames() {
+		if prefix := fsm.LabelPrefix(s.Labels[name]); !slices.Contains(prefixes, prefix) {
+			prefixes = append(prefixes, prefix)
+			w.add(kind, appendID(append(append(w.key[:0], spaceLabel), prefix...), id), nil)
+		}
 	}
 }

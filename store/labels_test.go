@@ -34,6 +34,11 @@ func TestIndexOfLabels(t *testing.T) {
 				rows[key] = row
 			}
 		})
+		if index%8 == 0 {
+			if err := table.Flush(); err != nil {
+				rt.Fatal(err)
+			}
+		}
 		q := ListQuery{
 			LabelValue: rapid.SampledFrom(append(values, "")).Draw(rt, "value"), Account: rapid.SampledFrom(append(accounts, "")).Draw(rt, "account"),
 			Tenant: rapid.SampledFrom([]string{"", "", "ann"}).Draw(rt, "listed"), Limit: rapid.IntRange(1, 3).Draw(rt, "limit"), Work: rapid.IntRange(1, 5).Draw(rt, "work"),
@@ -42,7 +47,7 @@ func TestIndexOfLabels(t *testing.T) {
 		entries := 0
 		for _, tenant := range tenants {
 			row := rows[id(tenant, "", "k")]
-			s := &onced.Subject{Labels: row.Labels()}
+			s := row.Labeled()
 			entries += len(slices.DeleteFunc(slices.Clone(values), func(v string) bool { return !s.HasLabel("", v) }))
 			if row != nil && (q.LabelValue == "" || s.HasLabel("", q.LabelValue)) && (q.Account == "" || onced.IsTenantOf(tenant, q.Account)) &&
 				(q.Tenant == "" || q.Tenant == tenant) {

@@ -169,7 +169,7 @@ func (w *batchWriter) putRow(r *txRow) {
 		w.putStored(spaceRow, fsm.DueItem{ID: r.id}, was, is, encoded, point)
 	}
 	w.setListed(spaceOpen, r.id, r.old.IsOpen(), r.row.IsOpen())
-	w.putLabels(r.id, r.old.Labels(), r.row.Labels())
+	w.putLabels(r.id, r.old.Labeled(), r.row.Labeled())
 }
 
 // putStored writes an encoded row or value, and updates the due index. If encoded is nil, it deletes the item.
