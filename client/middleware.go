@@ -306,7 +306,7 @@ func (o *operation) run(next http.Handler, body []byte, granted onced.ReserveRes
 	ctx, cancel := context.WithCancelCause(context.WithValue(detached, reservationKey{}, reservation))
 	defer cancel(nil)
 	o.cancel, o.attempt = cancel, reservation.Attempt
-	o.keepsMarks = o.subject != nil || reservation.Subject != nil
+	o.keepsMarks = o.subject != nil || reservation.Attempt > 1 // An earlier attempt can have set labels.
 	renewing := detached
 	if o.Timeout > 0 {
 		var stop context.CancelFunc

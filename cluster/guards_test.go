@@ -90,18 +90,19 @@ func TestUUIDIsFoundInAnyCase(t *testing.T) {
 	})
 }
 
-// TestRequestsWaitForTheirTurn sends refunds to all nodes at once. Each must start as soon as the previous one has ended.
+// TestRequestsWaitForTheirTurn sends refunds at once. Each must start as soon as the previous one has ended. They go to the
+// leader, because an idle follower learns of that only with the next heartbeat.
 func TestRequestsWaitForTheirTurn(t *testing.T) {
 	inVirtualTime(t, slowHeartbeats, func(c *virtualCluster) {
 		const count, work = 9, 300 * time.Millisecond
 		var running atomic.Int32
 		var refunds sync.WaitGroup
-		start := time.Now()
+		leader, start := c.nodes[c.leader()], time.Now()
 		for i := range count {
 			refunds.Go(func() {
 				r := payment(fmt.Sprint(i), "A-1")
 				r.Wait, r.Subject.OncePer, r.Subject.OneAtATime = time.Minute, onced.Guard{}, r.Subject.OncePer
-				granted, err := c.nodes[i%3].Reserve(c.t.Context(), r)
+				granted, err := leader.Reserve(c.t.Context(), r)
 				if others := running.Add(1) - 1; err != nil || others != 0 {
 					c.t.Errorf("refund %d: got %v while %d others run", i, err, others)
 				}
@@ -111,7 +112,7 @@ func TestRequestsWaitForTheirTurn(t *testing.T) {
 			})
 		}
 		refunds.Wait()
-		if took := time.Since(start); took > 2*count*work {
+		if took := time.Since(start); took > (count+1)*work {
 			c.t.Errorf("the refunds took %v of virtual time, so they were not woken", took)
 		}
 	})
