@@ -104,7 +104,7 @@ func TestRegisteredLookup(t *testing.T) {
 			t.Fatal(err)
 		}
 		other := newClient(t, n)
-		defer finish(t, other, n)
+		defer other.Close(context.Background()) // finish would wait for the network while c still polls.
 		if _, err := client.RegisterLookup(t.Context(), other, "billing/invoice", "eu", func(context.Context, client.Question) (int64, error) { return 0, nil }); err == nil {
 			t.Error("the name was registered twice")
 		}
