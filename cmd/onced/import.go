@@ -30,7 +30,7 @@ type conversionFlags struct {
 	For               string `required:"" enum:"gateway,middleware,redis-port" placeholder:"TARGET" group:"Keys" help:"What will receive the retries: gateway, middleware, or redis-port."`
 	Config            string `placeholder:"FILE" group:"Keys" help:"The gateway's configuration, which determines tenants and scopes. For redis-port, a node's, with redis_in_flight."`
 	GatewaySecretFile string `placeholder:"FILE" group:"Keys" help:"Copy of the gateway's secret, for tenant: authorization or cookie:NAME (the file that --config names)."`
-	Account           string `placeholder:"NAME" group:"Keys" help:"Account of the entries that do not contain one."`
+	Account           string `env:"ONCED_ACCOUNT" placeholder:"NAME" group:"Keys" help:"Account of the entries that do not contain one."`
 	Request           string `placeholder:"'METHOD PATH'" group:"Keys" help:"Request of the entries that do not contain one."`
 	Scope             string `placeholder:"SCOPE" group:"Keys" help:"The middleware's scope, for the entries that do not contain one."`
 	SkipUnprotected   bool   `group:"Keys" help:"Skip the entries whose request no route of the gateway protects. Their retries run again."`
