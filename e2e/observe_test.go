@@ -75,7 +75,7 @@ func TestObserveAndSwitch(t *testing.T) {
 	})
 	status := run(t, "status", "--nodes", c.URLs()[0])
 	status.text = strings.Join(strings.Fields(status.text), " ")
-	status.want(t, 0, "These routes only observe", "1 2 0 0 0 0 "+route, "2 POST /order/{id}/pay")
+	status.want(t, 0, "These routes only observe", "1 2 0 0 0 0 0 "+route, "2 POST /order/{id}/pay")
 
 	node.Kill()
 	pay(g, "/orders/4/pay", 1)
