@@ -196,16 +196,13 @@ func (x executor) share(guard *Row, except onced.ID) error {
 // leave removes a member from a guard.
 func (x executor) leave(guard onced.ID, m member) error {
 	if !m.row.Extra.Standing.Shared {
-		x.PutRow(guard, unreadGuard, nil)
+		x.PutRow(guard, guardRow([]onced.ID{m.id}), nil)
 		return nil
 	}
 	return x.editMembers(guard, func(ids []onced.ID) []onced.ID {
 		return slices.DeleteFunc(slices.Clone(ids), func(other onced.ID) bool { return other == m.id })
 	})
 }
-
-// unreadGuard stands for the row of a guard that is deleted. A table only needs to know that it exists.
-var unreadGuard = guardRow(nil)
 
 func guardRow(members []onced.ID) *Row {
 	return &Row{Phase: PhaseFree, Extra: &Extra{Members: members}}

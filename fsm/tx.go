@@ -61,7 +61,7 @@ type View interface {
 // Tx reads and writes the table. Reads see the transaction's writes.
 type Tx interface {
 	View
-	// PutRow replaces old, which Row returned, with row. Either can be nil. The table also updates
+	// PutRow replaces old, which is equal to what Row returns, with row. Either can be nil. The table also updates
 	// its indexes of due and open records.
 	PutRow(id onced.ID, old, row *Row)
 	// PutCancel cancels an owner until the given time. 0 removes the cancellation. old is the value

@@ -83,7 +83,7 @@ func (c *orderEncoder) encodeRow(record uint8) {
 	}
 	e := cmp.Or(row.Extra, &fsm.Extra{})
 	c.put(byte(row.Phase), c.tokens.name(uint8(row.Token)), c.owners.name(ownerNumber(row.Owner)), byte(e.Standing.Overrode))
-	c.flags(e.Subject != nil, e.Standing.Declined, e.Standing.Allowed, e.Standing.RanOutsideSteps, e.Standing.LateResponse)
+	c.flags(e.Subject != nil, e.Standing.Declined, e.Standing.Allowed, e.Standing.RanOutsideSteps, e.Standing.LateResponse, e.Standing.Shared)
 	c.flags(row.EarlierMayHaveRun, row.ReportedUnknownAt != 0, e.Lookup != nil, row.GapQuietAt != 0)
 	c.put(row.Response...)
 	if row.Settled() {
