@@ -22,7 +22,7 @@ after(async () => {
   await node.stop()
 })
 
-const withRecentNode = { ...withPackages, skip: withPackages.skip || !isRecentNode }
+const withRecentNode = { ...withPackages, skip: withPackages.skip || !isRecentNode && 'not in this run: needs Node.js 20' }
 const labels = (_, { order }) => ({ order })
 const guard = options => onced({ client, labels, oncePer: 'order', ...options })
 const routes = Object.fromEntries(['pay', 'refund'].map(name => [`POST /orders/:order/${name}`, { labels, oncePer: 'order' }]))
