@@ -37,6 +37,8 @@ func TestTraces(t *testing.T) {
 	})
 	leader := c.leader()
 	follower := c.Except(leader)[0]
+	claimRoutes(t, leader)
+	claimRoutes(t, follower)
 	wantTree := func(trace, want string) {
 		t.Helper()
 		eventually(t, func() error {
@@ -85,6 +87,7 @@ func TestTraces(t *testing.T) {
 	gateway.Kill()
 	gateway.Env = append(env, "ONCED_NODES=http://"+leader.API, "OTEL_BSP_SCHEDULE_DELAY=3600000")
 	c.restartGateway(gateway)
+	claimRoutes(t, gateway)
 	trace = sendTraced(t, gateway.Gateway, "/private-5")
 	c.must(gateway.Stop(timeout))
 	wantTree(trace, "request(request("+local+") upstream request("+local+"))")
@@ -95,6 +98,15 @@ func TestTraces(t *testing.T) {
 		}
 	}
 	wantNested(t, received.Spans())
+}
+
+// claimRoutes runs an operation that is not traced. A gateway's first one reserves twice if it arrives before the cluster
+// has judged the routes.
+func claimRoutes(t *testing.T, n *nodes.Node) {
+	t.Helper()
+	if r := charge(n.Gateway, "/first-"+n.Name); r.status != http.StatusCreated {
+		t.Fatalf("the first request to %s: %s", n.Name, r)
+	}
 }
 
 func traceparent(trace string) string { return "00-" + trace + "-" + clientSpan + "-01" }
