@@ -5,7 +5,6 @@ import (
 	"net/http"
 
 	"github.com/onced/onced"
-	"github.com/onced/onced/protect"
 )
 
 var declinedMark = onced.Header{Name: onced.OutcomeHeader, Value: onced.OutcomeDeclined}
@@ -36,14 +35,6 @@ func isDeclined[T any](result T, declined func(T) bool, log *slog.Logger) bool {
 
 // declinesByStatus reports whether a guard counts an unmarked response as one without an effect.
 func declinesByStatus(status int) bool { return (&onced.Response{Status: status}).Declines() }
-
-// markOf returns the outcome that a handler has reported if guards need it, and otherwise "".
-func markOf(h http.Header) string {
-	if outcome, _ := protect.ReportedOutcome(h); outcome != Executed {
-		return ""
-	}
-	return h.Get(onced.OutcomeHeader)
-}
 
 // passMark keeps the mark of a response that a guard in front of the service would otherwise mistake for a decline.
 func passMark(h http.Header, status int, mark string) {

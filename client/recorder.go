@@ -24,7 +24,7 @@ type recorder struct {
 	size   int64 // of the whole body
 	limit  int64 // how much of the body is kept; 0 = all
 
-	mark string // set by finish, see markOf
+	mark string // set by finish, see protect.ReportedMark
 
 	recovered   bool // middleware that recovers from a panic has set the status
 	interrupted bool // such middleware tried to, but the handler had already begun its response
@@ -90,7 +90,7 @@ func (r *recorder) truncated(announced string) bool {
 
 // finish completes the headers, so that the first response and its replays have the same ones.
 func (r *recorder) finish() {
-	r.mark = markOf(r.sent)
+	r.mark = protect.ReportedMark(r.sent)
 	removeHopByHop(r.sent)
 	delete(r.sent, "Content-Length")
 	delete(r.sent, protect.OutcomeHeader)

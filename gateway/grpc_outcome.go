@@ -70,7 +70,7 @@ func (o *operation) classifyCall(resp *http.Response, hasMessage bool) *response
 		r.reason = "the service responded with the gRPC status " + code.String()
 	}
 	if outcome, report := reportedCallOutcome(resp); report != "" {
-		r.outcome, r.retention, r.mark = outcome, 0, cmp.Or(reportedMark(resp.Trailer), reportedMark(resp.Header))
+		r.outcome, r.retention, r.mark = outcome, 0, cmp.Or(protect.ReportedMark(resp.Trailer), protect.ReportedMark(resp.Header))
 		r.reason += " and " + protect.OutcomeHeader + ": " + report
 	}
 	r.store = !r.replaced && o.storesCalls()

@@ -227,9 +227,9 @@ func (o *operation) foundResponse(resp *http.Response, body []byte) (*onced.Resp
 		status = o.policy.Contract.ExecutedStatus(status)
 	}
 	if outcome, store := o.policy.Outcome(status, nil); outcome == protect.Executed && !store || int64(len(body)) > o.policy.MaxResponse || o.mayBeTruncated(resp, body) {
-		return o.marked(&onced.Response{Status: status, BodyOmitted: true}, reportedMark(resp.Header)), nil
+		return o.marked(&onced.Response{Status: status, BodyOmitted: true}, protect.ReportedMark(resp.Header)), nil
 	}
-	return o.marked(&onced.Response{Status: status, Headers: storedHeader(o.policy, header), Body: body}, reportedMark(resp.Header)), nil
+	return o.marked(&onced.Response{Status: status, Headers: storedHeader(o.policy, header), Body: body}, protect.ReportedMark(resp.Header)), nil
 }
 
 // storeFound completes the record with the response that the lookup found. If another response has been

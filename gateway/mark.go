@@ -1,22 +1,12 @@
 package gateway
 
 import (
-	"net/http"
-
 	"github.com/onced/onced"
 	"github.com/onced/onced/protect"
 )
 
 // This file stores what guards cannot tell from the status of a response: whether its operation had an effect (spec §3.16).
 // Replays do not contain the mark, because clientHeader removes it.
-
-// reportedMark returns onced.OutcomeExecuted or onced.OutcomeDeclined if the service reports that in h, and otherwise "".
-func reportedMark(h http.Header) string {
-	if outcome, _ := protect.ReportedOutcome(h); outcome == protect.Executed {
-		return h.Get(onced.OutcomeHeader)
-	}
-	return ""
-}
 
 // marked adds a mark, which can be "", to a response for the operation's record if that can have labels.
 func (o *operation) marked(r *onced.Response, mark string) *onced.Response {

@@ -206,7 +206,7 @@ func (o *operation) receive(ctx context.Context, resp *http.Response, timeout *t
 
 // classify returns what the status and the headers of a response say about the operation.
 func (o *operation) classify(resp *http.Response) *response {
-	r := &response{status: resp.StatusCode, meaning: resp.StatusCode, header: clientHeader(resp.Header), mark: reportedMark(resp.Header)}
+	r := &response{status: resp.StatusCode, meaning: resp.StatusCode, header: clientHeader(resp.Header), mark: protect.ReportedMark(resp.Header)}
 	r.outcome, r.store = o.policy.Outcome(resp.StatusCode, resp.Header)
 	if _, reported := protect.ReportedOutcome(resp.Header); !reported {
 		r.retention = o.policy.RetentionFor(r.status)

@@ -38,6 +38,15 @@ func ReportedOutcome(h http.Header) (outcome Outcome, reported bool) {
 	return Unknown, len(lines) > 0
 }
 
+// ReportedMark returns onced.OutcomeExecuted or onced.OutcomeDeclined if a service reports that in h, and otherwise "".
+// Guards need the mark where the status does not tell whether the operation had an effect.
+func ReportedMark(h http.Header) string {
+	if outcome, _ := ReportedOutcome(h); outcome != Executed {
+		return ""
+	}
+	return h.Get(OutcomeHeader)
+}
+
 // Misleads reports whether clients would mistake a response for the final result, although the operation may have
 // happened. They must receive an outcome_unknown problem instead. earlier means that an earlier attempt may have
 // happened.
