@@ -26,7 +26,10 @@ func (l *RouteList) ExplainRefusal(c RouteClaim) string {
 		undo += " (gateway_secret_file must have the old secret, or be unset if there was none)"
 	}
 	if slices.ContainsFunc(hidden, func(s *RouteState) bool { return s.Name != c.Name && c.IsGuarded() && c.DropsGuard(&s.Route) }) {
-		undo += ", give the guard its old name"
+		undo += ", give the guard its old name, use another service if other gateways are to keep the old route"
+		if c.Purpose != ClaimUse && c.Purpose != ClaimStart {
+			effect += ", or responds with 503 where it had none"
+		}
 	}
 	return fmt.Sprintf("%s %s, because a change of %s would %s: %s, "+
 		"or accept it with onced routes accept, which first shows the consequences; see docs/changes.md", c.Title(), effect, changesFrom(&c.Route, hidden, false),

@@ -85,7 +85,8 @@ func (g *Gateway) claimOf(r claimedRoute, purpose onced.ClaimPurpose, cfg, old *
 		if !own || !superseded || !matters || s.ID == r.digest {
 			continue
 		}
-		takesOver := r.policy.Overlaps(s.Match) || !active && cfg.movesGuard(r, &s.Route, old.used[s.ID])
+		// Without a reload, s can also belong to gateways that have other routes. They keep it unless an order is at stake.
+		takesOver := r.policy.Overlaps(s.Match) || !active && (old.used[s.ID] || s.GuardedUntil > l.Now) && cfg.movesGuard(r, &s.Route)
 		if takesOver && (cfg.used[s.ID] || !cfg.keepsGuardsElsewhere(r, &s.Route)) {
 			c.Replaces = append(c.Replaces, s.ID)
 		}

@@ -2,10 +2,11 @@ package gateway
 
 import (
 	"fmt"
-	"path"
+	"net/http"
 	"slices"
 
 	"github.com/onced/onced"
+	"github.com/onced/onced/gateway/routes"
 )
 
 // This file has the parts of the claims that only routes with guards need (spec §3.11).
@@ -69,11 +70,26 @@ func (cfg *activeConfig) keepsGuardsElsewhere(r claimedRoute, s *onced.Route) bo
 	})
 }
 
-// movesGuard reports whether r, which is new, seems to be the guarded route s at another path. That changes the default name of
-// its guard. Without a reload, the gateway knows less: s can belong to gateways of the service that have other routes.
-func (cfg *activeConfig) movesGuard(r claimedRoute, s *onced.Route, reloaded bool) bool {
-	return r.IsGuarded() && s.IsGuarded() && (reloaded || path.Base(r.Name) == path.Base(s.Name)) &&
-		!slices.ContainsFunc(cfg.claimed, func(o claimedRoute) bool { return o.policy.Overlaps(s.Match) })
+// movesGuard reports whether r, which is new, may be the guarded route s at another path. That changes the default name of
+// its guard.
+func (cfg *activeConfig) movesGuard(r claimedRoute, s *onced.Route) bool {
+	return r.IsGuarded() && s.IsGuarded() && !slices.ContainsFunc(cfg.claimed, func(o claimedRoute) bool { return o.policy.Overlaps(s.Match) })
+}
+
+// refusedRoutes are the routes for which the cluster has refused a reload.
+type refusedRoutes struct {
+	settings *routes.Settings
+	matches  []string
+}
+
+// wouldGuard reports whether one of the routes has a guard for a request. If that route has moved, the old settings do not
+// protect the request at all, so it must not pass. refused can be nil.
+func (refused *refusedRoutes) wouldGuard(r *http.Request) bool {
+	if refused == nil {
+		return false
+	}
+	m, _ := refused.settings.Match(r) // An ambiguous request still has the route of its plain reading.
+	return m.Policy.IsGuarded() && m.Policy.Enforces() && slices.Contains(refused.matches, m.Policy.Match)
 }
 
 // losesGuardTo reports whether r takes over the requests of a guarded route of old that cfg lacks.

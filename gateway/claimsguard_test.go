@@ -18,7 +18,12 @@ func guardedPay(match string) Route {
 // payOrder is like post, for /orders/A/pay with a key.
 func (s *shop) payOrder(g *Gateway, key string, status int, charges int64) {
 	s.Helper()
-	r, w := httptest.NewRequest("POST", "/orders/A/pay", strings.NewReader("{}")), httptest.NewRecorder()
+	s.payAt(g, "/orders/A/pay", key, status, charges)
+}
+
+func (s *shop) payAt(g *Gateway, path, key string, status int, charges int64) {
+	s.Helper()
+	r, w := httptest.NewRequest("POST", path, strings.NewReader("{}")), httptest.NewRecorder()
 	r.Header.Set("Authorization", "Bearer a")
 	r.Header.Set("Idempotency-Key", key)
 	if g.ServeHTTP(w, r); w.Code != status || s.charges.Load() != charges {
@@ -36,6 +41,7 @@ func TestChangesThatLoseAGuard(t *testing.T) {
 		"source":           {[]Route{pay}, []Route{source}},
 		"wider match":      {[]Route{pay}, []Route{guardedPay("POST /orders/{order}/{action}")}},
 		"moved":            {[]Route{pay}, []Route{guardedPay("POST /v2/orders/{order}/pay")}},
+		"renamed":          {[]Route{pay}, []Route{guardedPay("POST /orders/{order}/charge")}},
 		"left to a parent": {[]Route{pay, broad}, []Route{broad}},
 	} {
 		for _, service := range []string{"pay", ""} {
@@ -60,6 +66,61 @@ func TestChangesThatLoseAGuard(t *testing.T) {
 			})
 		}
 	}
+}
+
+// TestMovedGuard verifies that a paid order stays paid at a new path, however the route gets there.
+func TestMovedGuard(t *testing.T) {
+	pay, moved := guardedPay("POST /orders/{order}/pay"), guardedPay("POST /orders/{order}/charge")
+	const path = "/orders/A/charge"
+	paid := func(t *testing.T) (*shop, *Gateway) {
+		s := newShop(t)
+		g := s.start(s.config("pay", pay), Deps{})
+		s.payOrder(g, "first", 201, 1)
+		return s, g
+	}
+	t.Run("restart", func(t *testing.T) {
+		s, _ := paid(t)
+		s.payAt(s.start(s.config("pay", moved), Deps{}), path, "second", 503, 1)
+	})
+	t.Run("reload", func(t *testing.T) {
+		s, g := paid(t)
+		s.refuseReload(g, s.config("pay", moved), "responds with 503 where it had none")
+		s.payAt(g, path, "second", 503, 1)
+		s.payAt(g, "/unprotected", "other", 201, 2)
+		if err := g.Reload(s.config("pay", pay)); err != nil {
+			t.Fatal(err)
+		}
+		s.payAt(g, path, "second", 201, 3) // The operator has given up the route.
+	})
+	t.Run("removed first", func(t *testing.T) {
+		s, g := paid(t)
+		if err := g.Reload(s.config("pay")); err != nil {
+			t.Fatal(err)
+		}
+		s.refuseReload(g, s.config("pay", moved), "paid orders could be paid again")
+		s.payAt(g, path, "second", 503, 1)
+	})
+	t.Run("with its old name", func(t *testing.T) {
+		s, _ := paid(t)
+		named := guardedPay(moved.Match)
+		named.OncePer.Name = "POST /orders/{}/pay"
+		s.payAt(s.start(s.config("pay", named), Deps{}), path, "second", 409, 1)
+	})
+	t.Run("another service", func(t *testing.T) {
+		s, g := paid(t)
+		s.payAt(s.start(s.config("other", moved), Deps{}), path, "second", 201, 2)
+		s.round(g)
+		s.payOrder(g, "third", 409, 2)
+	})
+	t.Run("gateways that start with different routes", func(t *testing.T) {
+		s := newShop(t)
+		a, b := s.start(s.config("pay", pay), Deps{}), s.start(s.config("pay", moved), Deps{})
+		s.round(a)
+		s.round(b)
+		s.payOrder(a, "first", 201, 1)
+		s.round(b)
+		s.payAt(b, path, "second", 201, 2)
+	})
 }
 
 func TestChangesThatAddAGuard(t *testing.T) {

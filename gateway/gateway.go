@@ -25,6 +25,7 @@ import (
 	"github.com/onced/onced/gateway/upstream"
 	"github.com/onced/onced/internal/textfile"
 	"github.com/onced/onced/internal/tracehook"
+	"github.com/onced/onced/protect"
 )
 
 // The configuration is defined in package routes.
@@ -136,6 +137,8 @@ type activeConfig struct {
 	proxy    *httputil.ReverseProxy    // for requests that are not protected
 	keyless  sync.Map                  // the routes for which noteKeyless has warned
 	limiters map[string]*limiter       // limit concurrent requests, by the route's match
+
+	refusedReload atomic.Pointer[refusedRoutes] // set when a reload of this configuration is refused
 }
 
 // New returns a Gateway. It returns the errors of Reload, and an error if there is no Keeper.
@@ -295,6 +298,9 @@ func (g *Gateway) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	}
 	if err == nil && !httpguts.ValidHostHeader(r.Host) { // net/http checks this only for HTTP/1
 		err = onced.Problemf(onced.CodeInvalidRequest, "invalid host %.80q: expected HOST or HOST:PORT", r.Host)
+	}
+	if err == nil && !match.Policy.Protected() && cfg.refusedReload.Load().wouldGuard(r) {
+		err = protect.ErrRouteRefused
 	}
 	if err == nil && match.Ambiguous != nil {
 		g.counts.observed(match.Ambiguous.Match, onced.ObservedRefused)

@@ -125,10 +125,11 @@ func (g *Gateway) switchTo(ctx context.Context, cfg *activeConfig) error {
 	}
 	if refused := slices.DeleteFunc(slices.Clone(all), list.Allows); len(refused) > 0 {
 		g.claims.waiting = &waitingReload{cfg, refused}
-		var reasons []string
+		var matches, reasons []string
 		for _, c := range refused {
-			reasons = append(reasons, list.ExplainRefusal(c))
+			matches, reasons = append(matches, c.Match), append(reasons, list.ExplainRefusal(c))
 		}
+		old.refusedReload.Store(&refusedRoutes{cfg.Settings, matches})
 		return fmt.Errorf("%w: %s", ErrHidesKeys, strings.Join(reasons, "; and "))
 	}
 	g.claims.admit(all...)
@@ -166,7 +167,7 @@ func (g *Gateway) switchUnchecked(changed []claimedRoute, cfg, old *activeConfig
 	for _, r := range changed {
 		for _, was := range old.claimed {
 			harmless := r.OnlyAddsGuards(&was.Route) || noGuards && r.ChangesOnlyGuards(&was.Route) || cfg.keepsGuardsElsewhere(r, &was.Route)
-			takesOver := r.policy.Overlaps(was.Match) || cfg.movesGuard(r, &was.Route, true)
+			takesOver := r.policy.Overlaps(was.Match) || cfg.movesGuard(r, &was.Route)
 			if names := r.Changes(&was.Route); len(names) > 0 && !cfg.used[was.digest] && takesOver && !harmless {
 				return fmt.Errorf("gateway: the route %q changes %s, and the cluster cannot say whether that hides live keys (%w): "+
 					"reload again when it can", r.Match, strings.Join(names, " and "), why)
