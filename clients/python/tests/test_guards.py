@@ -140,9 +140,12 @@ class Guarded(unittest.TestCase):
             self.assertIs(type(self.pay(lambda result=result: result, declined=lambda _: True)), type(result))
         self.assertEqual(self.pay(), "paid")
 
-    def test_predicate_that_is_not_awaited(self):
-        self.addCleanup((verdict := asyncio.sleep(0, False)).close)
-        self.assertEqual([self.pay(declined=lambda _: verdict), self.pay()], ["paid", "guard_already_done"])
+    def test_only_true_is_a_decline(self):
+        self.addCleanup((not_awaited := asyncio.sleep(0, False)).close)
+        for verdict in not_awaited, "succeeded", 200, {"status": "succeeded"}:
+            with self.subTest(verdict=verdict):
+                self.setUp()
+                self.assertEqual([self.pay(declined=lambda _, v=verdict: v), self.pay()], ["paid", "guard_already_done"])
 
     def test_mark_of_a_response_that_the_cluster_rejects(self):
         post = self.shop(lambda: ("x" * (3 << 20), 402, {"Onced-Outcome": "executed"}),

@@ -94,7 +94,7 @@ class Client:
         once_per: a Guard with a name. It refuses the call while another key with the same value of its label is running,
             is unknown, or may have succeeded. The code of the error starts with guard_, and the key stays unused.
         one_at_a_time: is like once_per, but refuses only while another key is running or unknown. wait applies to both.
-        declined: a function that says whether a result of function or lookup had no effect, such as a declined card. The
+        declined: a function that returns True if a result of function or lookup had no effect, such as a declined card. The
             result is still replayed, but once_per lets another key run.
         """
         if inspect.iscoroutinefunction(function):

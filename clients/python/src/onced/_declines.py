@@ -48,7 +48,7 @@ def _mark_if_declined(response: dict[str, Any], result: Any, declined: Callable[
         return response
     try:
         verdict = declined(result)
-        if inspect.isawaitable(verdict) or inspect.isgenerator(verdict):  # These are always true.
+        if verdict and verdict is not True:  # such as a status that was not compared, or a coroutine
             raise TypeError(f"declined returned a {type(verdict).__name__}; expected True or False")
         return {**response, "headers": [*response["headers"], [_MARK, "declined"]]} if verdict else response
     except Exception:
