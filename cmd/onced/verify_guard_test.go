@@ -65,6 +65,8 @@ func TestVerifyGuard(t *testing.T) {
 		{name: "once_per", route: oncePer, order: "{order}", charges: 3, text: "it is still unused"},
 		{name: "no tombstone", route: `labels: {order: "path:order"}, once_per: order`, order: "{order}", charges: 3,
 			want: "options note", text: "after 24h0m0s, a new key can run"},
+		{name: "short retention of a success", route: `labels: {order: "path:order"}, once_per: order, retention: 30d, retention_by_status: {2xx: 1h, 4xx: 1m}`,
+			order: "{order}", charges: 3, want: "options note", text: "after 1h0m0s, a new key can run"},
 		{name: "across accounts", route: inPath + "once_per: {label: order, across_accounts: true}, scope: route, contract: stripe", order: "{number}", charges: 3},
 		{name: "in the body", route: `labels: {order: "body:/order"}, once_per: order, tombstone: 90d, fingerprint: {ignore_fields: [/order]}`,
 			order: "any", body: `{"order":{order},"amount":5}`, charges: 3},

@@ -7,6 +7,7 @@ import (
 	"maps"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/go-json-experiment/json/jsontext"
 
@@ -53,6 +54,17 @@ func (p *Policy) IsGuarded() bool {
 
 // HasOncePer reports whether the route has that guard. p can be nil.
 func (p *Policy) HasOncePer() bool { return p != nil && p.oncePer != onced.Guard{} }
+
+// GuardLasts returns how long a success blocks other keys at least.
+func (p *Policy) GuardLasts() time.Duration {
+	retention := cmp.Or(p.retentionByStatus[2], p.Retention)
+	for status, d := range p.retentionByStatus {
+		if status == 3 || status/100 == 2 || status/100 == 3 { // Redirects count too, as after a form.
+			retention = min(retention, d)
+		}
+	}
+	return retention + p.Tombstone
+}
 
 // HasLabels reports whether the route has labels.
 func (p *Policy) HasLabels() bool { return len(p.labels) > 0 }

@@ -105,7 +105,7 @@ func (f File) routeFindings(p *routes.Policy) (findings []Check) {
 		findings = append(findings, result(Warning, "a retry after %s runs the operation again", p.Retention+p.Tombstone).
 			fix("set retention to more than any client retries, at least %s", retries))
 	}
-	if lasts := p.Retention + p.Tombstone; p.HasOncePer() && lasts <= onced.DefaultRetention {
+	if lasts := p.GuardLasts(); p.HasOncePer() && lasts <= onced.DefaultRetention {
 		findings = append(findings, result(Note, "after %s, a new key can run for the same value again", lasts).fix("set tombstone, such as 90d"))
 	}
 	if r.Key == "optional" {
