@@ -150,7 +150,8 @@ func (c *keysAllow) chooseGuard(a *app, records []onced.Record, name, value stri
 	switch {
 	case len(guards) == 0:
 		return nil, fmt.Errorf("nothing was changed, because no guard fits these flags; to see the keys, run onced keys list --all-tenants --label=%s", shellQuote(c.Label))
-	case len(guards) == 1 && !slices.ContainsFunc(records, isOther) && (c.Guard != "" || guards[0].once):
+	case len(guards) == 1 && !slices.ContainsFunc(records, isOther) &&
+		(c.Guard != "" || guards[0].once || slices.ContainsFunc(guards[0].members, isOpen)): // An open key must be settled first.
 		return guards[0], nil
 	}
 	for _, g := range guards[:min(len(guards), maxMatches)] {

@@ -176,6 +176,11 @@ func TestAllowByLabel(t *testing.T) {
 	o.finish(guarded("acme", "lost", "POST /pay", "A-1042"), 0)
 	o.fail("settle it first: onced keys get --tenant=acme lost", payment...)
 
+	serial := guarded("acme", "serial", "POST /refund", "S-1")
+	serial.Subject.OncePer, serial.Subject.OneAtATime = onced.Guard{}, serial.Subject.OncePer
+	o.finish(serial, 0)
+	o.fail("settle it first: onced keys get --tenant=acme serial", allow("--label=S-1")...)
+
 	unguarded := guarded("globex", "unguarded", "POST /pay", "B-1")
 	unguarded.Subject.OncePer = onced.Guard{}
 	o.finish(unguarded, http.StatusCreated)

@@ -119,7 +119,7 @@ func TestRestoreDescribesGap(t *testing.T) {
 	waitForRoute(t, node.api, "")
 	backup, dir := filepath.Join(t.TempDir(), "backup"), t.TempDir()
 	wantOutput(t, nil, "backup --nodes "+node.api+" "+backup, exitDone)
-	truth := []string{"wait for up to 10m8s", `the route "POST /refund", which has no lookup`, "onced import"}
+	truth := []string{"wait for up to 10m8s", `the route "POST /refund", which has no lookup`, "onced import", "can pay their orders"}
 	text := wantOutput(t, nil, "restore --node-id n1 --data-dir "+dir+" "+backup, exitDone, truth...)
 	if strings.Contains(text, "POST /charge") {
 		t.Errorf("the route with a lookup is listed:\n%s", text)
