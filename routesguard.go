@@ -26,6 +26,20 @@ func (r *Route) IsGuarded() bool {
 	return slices.ContainsFunc(r.Settings, func(s RouteSetting) bool { return IsGuardSetting(s.Name) })
 }
 
+// DescribeGuard returns the value of a guard's setting, which is stored. source says where its label comes from.
+func DescribeGuard(source string, g Guard) string {
+	text := fmt.Sprintf("%s, name %+q", source, g.Name)
+	if g.AcrossAccounts {
+		text += AcrossAccountsSuffix
+	}
+	return text
+}
+
+// HasGuard reports whether a guard of the route counts the records that have g.
+func (r *Route) HasGuard(g Guard) bool {
+	return slices.ContainsFunc(guardSettings, func(name string) bool { return strings.HasSuffix(r.Setting(name), DescribeGuard("", g)) })
+}
+
 // DropsGuard reports whether r changes or removes a guard of old.
 func (r *Route) DropsGuard(old *Route) bool {
 	return slices.ContainsFunc(guardSettings, func(name string) bool {

@@ -161,7 +161,7 @@ func (s *Subject) checkGuard(option string, g Guard) error {
 	case !ok:
 		return Problemf(CodeInvalidRequest, "%s needs the label %.80q, which the request lacks; nothing was started", option, g.Label)
 	case g.Name == "":
-		return Problemf(CodeInvalidRequest, `%s requires a "name", because the request has no "route"`, option)
+		return Problemf(CodeInvalidRequest, `%s requires a "name"; only a reserve with a "route" can omit it`, option)
 	}
 	return CheckGuardName(g.Name)
 }

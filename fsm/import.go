@@ -3,6 +3,7 @@ package fsm
 import (
 	"cmp"
 	"fmt"
+	"slices"
 	"strings"
 
 	"github.com/onced/onced"
@@ -90,6 +91,7 @@ func (x executor) mergeRow(id onced.ID, old, row *Row) (onced.ImportOutcome, err
 	case !old.AnyFingerprint && !row.AnyFingerprint && old.Fingerprint != row.Fingerprint,
 		old.Imported && requestsDiffer(old.Request, row.Request), // The source has used the key for two operations.
 		old.subject().Contradicts(row.subject()),
+		lacksGuard(old, row),
 		bothCompleted && string(old.Response) != string(row.Response),
 		old.Settled() && !row.Settled(),
 		!old.Imported && !old.Settled() && (row.Settled() || row.AnyFingerprint): // Both systems have started the operation.
@@ -124,6 +126,17 @@ func (x executor) mergeRow(id onced.ID, old, row *Row) (onced.ImportOutcome, err
 		return outcome, nil
 	}
 	return outcome, x.put(id, old, &next)
+}
+
+// lacksGuard reports whether mergeRow would drop a guard of row, which leaves its order open to another payment. Only an
+// imported record without labels can get them later.
+func lacksGuard(old, row *Row) bool {
+	if old.Imported && old.subject() == nil {
+		return false
+	}
+	return slices.ContainsFunc(row.subject().Guards(), func(g onced.Guard) bool {
+		return !slices.ContainsFunc(old.subject().Guards(), func(o onced.Guard) bool { return o.Name == g.Name && o.AcrossAccounts == g.AcrossAccounts })
+	})
 }
 
 // requestsDiffer reports whether two values of Row.Request are known to have different methods or paths. It ignores

@@ -231,9 +231,11 @@ func (c *importFlags) run(a *app, source importer.Source, errEmpty error, option
 			return err
 		}
 		defer cluster.Close(a.ctx)
-		job.Cluster, job.State = cluster, importer.NewState(c.StateFile, append(options, c.Tenant, clusterID, source.Version())...)
+		guards := &guardFinder{Transfer: cluster}
+		defer guards.warn(a.ctx, a.stderr, cluster)
+		job.Cluster, job.State = guards, importer.NewState(c.StateFile, append(options, c.Tenant, clusterID, source.Version())...)
 		if c.findRepeats {
-			repeats = newRepeatFinder(cluster)
+			repeats = newRepeatFinder(guards)
 			job.Cluster = repeats
 		}
 		if err := c.prepare(a, job); err != nil {

@@ -2,6 +2,7 @@ package main
 
 import (
 	"context"
+	"fmt"
 	"net/http"
 	"os/exec"
 	"path/filepath"
@@ -82,6 +83,29 @@ func TestTransferGuards(t *testing.T) {
 			o.want(onced.CodeGuardUnknown, serial("globex"))
 			o.wantListed("serial", "--label", "order="+odd)
 		})
+	}
+}
+
+func TestImportOfUnknownGuard(t *testing.T) {
+	t.Parallel()
+	upstream, _ := countingUpstream(t)
+	node := startNode(t, nil, "--config", writeFile(t, routes(upstream, "POST /refund")+
+		"    - {match: POST /charge, labels: {order: 'body:/order'}, once_per: order}\n"))
+	waitForRoute(t, node.api, "")
+	for guard, warns := range map[string]bool{
+		`"name":"POST /charge"`: false, `"name":"POST /charges"`: true, `"name":"POST /charge","across_accounts":true`: true,
+	} {
+		line := fmt.Sprintf(`{"tenant":"acme","key":"k%d","response":{"status":201},"labels":{"id":7},"once_per":{"label":"id",%s}}`, len(guard), guard)
+		stdout, stderr, code := invoke(t, nil, "import", "jsonl", writeFile(t, line), "--nodes", node.api, "--state-file", filepath.Join(t.TempDir(), "state"))
+		if code != exitDone || strings.Contains(stderr, "no gateway has the guard") != warns {
+			t.Errorf("%s: got the exit code %d, want a warning: %t\n%s%s", guard, code, warns, stdout, stderr)
+		}
+		corrected := writeFile(t, strings.Replace(line, guard, `"name":"POST /charge"`, 1))
+		if s := ordersAt(t, node.api, ""); warns { // The record keeps its guard, so the import must not count it as present.
+			s.fail("onced already has another", "import", "jsonl", corrected)
+		} else {
+			s.run("import", "jsonl", corrected)
+		}
 	}
 }
 

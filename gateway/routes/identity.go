@@ -107,10 +107,7 @@ func (p *Policy) describeGuard(g onced.Guard) string {
 	if part.Kind == fingerprint.InPath {
 		source = fmt.Sprintf("path segment %d", p.pattern.variable(part.Name)+1)
 	}
-	if source += fmt.Sprintf(", name %+q", g.Name); g.AcrossAccounts {
-		source += onced.AcrossAccountsSuffix
-	}
-	return source
+	return onced.DescribeGuard(source, g)
 }
 
 func escapePointer(pointer string) string { return (&url.URL{Path: pointer}).EscapedPath() }

@@ -38,7 +38,7 @@ type Import struct {
 }
 
 // ErrConflict is the error of an entry whose key has a different record in the cluster.
-var ErrConflict = errors.New("onced already has another operation or result for this key; " +
+var ErrConflict = errors.New("onced already has another operation, result, or guard for this key; " +
 	"check it with onced keys get, and if the source is right, delete it with onced keys forget")
 
 var (
