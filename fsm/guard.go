@@ -35,7 +35,11 @@ func (x executor) passGuards(id onced.ID, next *Row, s *onced.Subject, observe b
 		if err != nil {
 			return nil, 0, err
 		}
-		for _, other := range others {
+		more, err := x.membersOfTwin(guard, id)
+		if err != nil {
+			return nil, 0, err
+		}
+		for _, other := range append(others, more...) {
 			if outcome := other.refusal(x.now, g == s.OncePer); outcome > worst.outcome {
 				worst = obstacle{other, g, outcome}
 			}

@@ -25,7 +25,8 @@ func genGuarded(t *rapid.T, table *fsmtest.Table, owner string) *command.Command
 	}
 	response := rapid.SampledFrom([]*onced.Response{nil, {Status: 201}, {Status: 402}}).Draw(t, "response")
 	s := &onced.Subject{Labels: map[string]string{"order": rapid.SampledFrom([]string{"7", "7", "8"}).Draw(t, "order")}}
-	*rapid.SampledFrom([]*onced.Guard{&s.OncePer, &s.OncePer, &s.OneAtATime, {}}).Draw(t, "guard") = onced.Guard{Label: "order", Name: "pay"}
+	guard := onced.Guard{Label: "order", Name: "pay", AcrossAccounts: rapid.IntRange(0, 3).Draw(t, "across") == 3}
+	*rapid.SampledFrom([]*onced.Guard{&s.OncePer, &s.OncePer, &s.OneAtATime, {}}).Draw(t, "guard") = guard
 	tombstone := rapid.SampledFrom([]time.Duration{0, 10 * time.Millisecond}).Draw(t, "tombstone")
 	switch kind := rapid.IntRange(0, 11).Draw(t, "kind"); kind {
 	case 0, 1:

@@ -105,6 +105,31 @@ func (x executor) members(guard, except onced.ID) (members []member, err error) 
 	return members, nil
 }
 
+// membersOfTwin returns the other records of a tenant that have the same guard with the opposite AcrossAccounts. They count too,
+// so that neither a change of that option nor two routes that disagree about it let an account pay again.
+func (x executor) membersOfTwin(guard, own onced.ID) ([]member, error) {
+	if guard.Tenant == allAccounts {
+		guard.Tenant = own.Tenant
+	} else {
+		guard.Tenant = allAccounts
+	}
+	members, err := x.members(guard, own)
+	return slices.DeleteFunc(members, func(m member) bool { return m.id.Tenant != own.Tenant }), err
+}
+
+// deleteIdle deletes the idle ones among members. Their holders may only be slow, and must not start a step anymore.
+func (x executor) deleteIdle(members []member) error {
+	for _, m := range members {
+		if !m.idle {
+			continue
+		}
+		if err := cmp.Or(x.endSteps(m.id, m.row, x.now), x.put(m.id, m.row, nil)); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
 // updateGuards keeps the guards up to date before row replaces old. Either can be nil. It can mark row as Shared.
 func (x executor) updateGuards(id onced.ID, old, row *Row) error {
 	was, is := old.isCounted(), row.isCounted()
@@ -137,6 +162,13 @@ func mayBeMissing(old, row *Row) bool {
 
 // join adds a member to a guard, and drops those that no longer matter.
 func (x executor) join(guard onced.ID, joining member) error {
+	twins, err := x.membersOfTwin(guard, joining.id)
+	if err != nil {
+		return err
+	}
+	if err := x.deleteIdle(twins); err != nil {
+		return err
+	}
 	g, err := x.Row(guard)
 	if err != nil {
 		return err
@@ -152,13 +184,13 @@ func (x executor) join(guard onced.ID, joining member) error {
 	if err != nil {
 		return err
 	}
+	if err := x.deleteIdle(others); err != nil {
+		return err
+	}
 	var open, settled []member
 	for _, m := range append(others, joining) {
 		switch {
-		case m.idle: // Its holder may only be slow, and must not start a step anymore.
-			if err := cmp.Or(x.endSteps(m.id, m.row, x.now), x.put(m.id, m.row, nil)); err != nil {
-				return err
-			}
+		case m.idle:
 		case m.row.Settled():
 			settled = append(settled, m)
 		default:

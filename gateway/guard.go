@@ -124,7 +124,8 @@ func (o *operation) underGuard(ctx context.Context, g onced.Guard, list onced.Li
 		}
 		for _, rec := range page.Records {
 			same := func(other onced.Guard) bool {
-				return other.Name == g.Name && other.AcrossAccounts == g.AcrossAccounts && rec.Subject.Value(other) == list.LabelValue
+				isCounted := !list.AllTenants || rec.Tenant == o.id.Tenant || other.AcrossAccounts
+				return isCounted && other.Name == g.Name && rec.Subject.Value(other) == list.LabelValue
 			}
 			if rec.ID != o.id && slices.ContainsFunc(rec.Subject.Guards(), same) {
 				found = append(found, rec)

@@ -2989,9 +2989,6 @@ const contradicts = (a, b) => guardsOf(a).some(one => {
   return guardsOf(b).some(other => one.name === other.name && a?.labels[one.label] !== b?.labels[other.label])
 })
 
-/** @type {(tenant: string, subject: Subject, guard: Guard) => string} */
-const guardID = (tenant, { labels }, { label, name, acrossAccounts }) => JSON.stringify([acrossAccounts || tenant, name, labels[label]])
-
 /**
  * Returns the record that decides the refusal of a key, or undefined if its guards let it run.
  * @param {Entry[]} others
@@ -3002,7 +2999,8 @@ const guardID = (tenant, { labels }, { label, name, acrossAccounts }) => JSON.st
 function findObstacle(others, tenant, subject) {
   const obstacles = guardsOf(subject).flatMap(guard => others.flatMap(entry => {
     const { subject: theirs, record: { state, declined, tenant: owner } } = entry
-    const isMember = theirs && guardsOf(theirs).some(one => guardID(owner, theirs, one) === guardID(tenant, subject, guard))
+    const isMember = theirs && guardsOf(theirs).some(one => one.name === guard.name &&
+      theirs.labels[one.label] === subject.labels[guard.label] && (owner === tenant || one.acrossAccounts && guard.acrossAccounts))
     if (!isMember || declined || isIdle(entry) || state === 'completed' && guard !== subject.oncePer) return []
     const code = state === 'completed' ? 'guard_already_done' : state === 'unknown' ? 'guard_outcome_unknown' : 'guard_in_progress'
     return [{ entry, label: guard.label, code }]

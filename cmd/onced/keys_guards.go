@@ -37,14 +37,26 @@ func guardOf(r onced.Record, g onced.Guard) *guardUse {
 	return use
 }
 
-// guardsOf returns the guards that the records have for a value.
+// guardsOf returns the guards that the records have for a value. If a tenant has one both with and without across_accounts,
+// those are the same guard.
 func guardsOf(records []onced.Record, value string) (guards []*guardUse) {
+	spans := map[guardID]bool{}
+	for _, r := range records {
+		for _, g := range r.Subject.Guards() {
+			if g.AcrossAccounts {
+				spans[guardID{r.Tenant, g.Name, r.Subject.Labels[g.Label]}] = true
+			}
+		}
+	}
 	known := map[guardID]*guardUse{}
 	for _, r := range records {
 		for _, g := range slices.Compact(r.Subject.Guards()) {
 			use := guardOf(r, g)
 			if use.value != value {
 				continue
+			}
+			if spans[use.guardID] {
+				use.tenant = ""
 			}
 			if known[use.guardID] == nil {
 				known[use.guardID], guards = use, append(guards, use)
@@ -96,7 +108,7 @@ func (k keyClient) withValue(ctx context.Context, value string) (records []onced
 func (k keyClient) blockersOf(ctx context.Context, g *guardUse) ([]onced.Record, error) {
 	records, err := k.withValue(ctx, g.value)
 	for _, current := range guardsOf(records, g.value) {
-		if current.guardID == g.guardID {
+		if current.guardID == g.guardID || current.name == g.name && current.hasTenant(g.tenant) {
 			return current.blockers(), nil
 		}
 	}

@@ -215,3 +215,15 @@ func TestAllowAndForgetKey(t *testing.T) {
 	wantText(t, stderr, "has opened the guard POST /pay: a new key for order=A-1042 can run")
 	o.want("", guarded("acme", "new", "POST /pay", "A-1042"))
 }
+
+func TestAllowWithAndWithoutAcrossAccounts(t *testing.T) {
+	t.Parallel()
+	o := ordersAt(t, startNode(t, nil).api, "")
+	o.finish(guarded("acme", "a", "POST /pay", "7"), http.StatusCreated)
+	across := guarded("acme", "b", "POST /pay", "7")
+	across.Subject.OncePer.AcrossAccounts, across.ObserveGuards = true, true
+	o.finish(across, http.StatusCreated)
+	wantText(t, o.run("keys", "allow", "a", "--tenant=acme", "--reason=r"), "still refused because of 1 other key")
+	wantText(t, o.run("keys", "allow", "--label=7", "--reason=r"), "can run once")
+	o.want("", guarded("acme", "new", "POST /pay", "7"))
+}

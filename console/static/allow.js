@@ -52,7 +52,7 @@ async function otherBlockers(record, {label, name, across_accounts}) {
   const value = record.labels?.[label];
   /** @param {Operation} other */
   const isCounted = other => !other.declined && !other.allowed && keyLink(other) !== keyLink(record) && [other.once_per, other.one_at_a_time].some(
-    guard => guard?.name === name && guard.across_accounts === across_accounts && other.labels?.[guard.label] === value);
+    guard => guard?.name === name && (other.tenant === record.tenant || guard.across_accounts) && other.labels?.[guard.label] === value);
   /** @type {Operation[]} */
   const found = [];
   let cursor;

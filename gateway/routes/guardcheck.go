@@ -37,12 +37,12 @@ func (s *Settings) checkGuards(p *Policy) error {
 	return nil
 }
 
-// checkSharedNames returns an error if a guard of p has the name of one in routes[i], but would not see its operations.
+// checkSharedNames returns an error if a guard of p has the name of one in routes[i], but would not see all of its operations.
 func (p *Policy) checkSharedNames(other *Policy, i int) error {
 	for _, g := range p.guards() {
 		for _, o := range other.guards() {
 			if g.Name == o.Name && g.AcrossAccounts != o.AcrossAccounts {
-				return optionErr(g.option, fmt.Errorf("routes[%d] (%s) has the guard %q with across_accounts: %t, so the two would not exclude each other: "+
+				return optionErr(g.option, fmt.Errorf("routes[%d] (%s) has the guard %q with across_accounts: %t, so the two would not exclude each other across accounts: "+
 					"expected the same across_accounts", i, other.Match, g.Name, o.AcrossAccounts))
 			}
 		}

@@ -23,7 +23,12 @@ func (s *shop) record(id onced.ID) uint8 {
 }
 
 // Row implements fsm.View.
-func (s *shop) Row(id onced.ID) (*fsm.Row, error) { return s.row(s.record(id)), nil }
+func (s *shop) Row(id onced.ID) (*fsm.Row, error) {
+	if id.Scope == fsm.GuardScope && id.Tenant == "*" { // No guard of this world spans accounts.
+		return nil, nil
+	}
+	return s.row(s.record(id)), nil
+}
 
 // PutRow implements fsm.Tx.
 func (s *shop) PutRow(id onced.ID, old, row *fsm.Row) {

@@ -22,8 +22,11 @@ def _subject_of(fields: _Record) -> _Record:
     return {"labels": fields["labels"], **_guards_in(fields)} if "labels" in fields else {}
 
 
-def _guard_id(record: _Record, guard: _Record) -> tuple[str, str, str]:
-    return "*" if guard["across_accounts"] else record["tenant"], guard["name"], record["labels"][guard["label"]]
+def _guard_counts(record: _Record, guard: _Record, other: _Record) -> bool:
+    """Reports whether another record has the same guard for the same value."""
+    return any(theirs["name"] == guard["name"] and other["labels"][theirs["label"]] == record["labels"][guard["label"]]
+               and (other["tenant"] == record["tenant"] or guard["across_accounts"] and theirs["across_accounts"])
+               for theirs in _guards_in(other).values())
 
 
 def _contradicts(record: _Record, fields: _Record) -> bool:
@@ -43,8 +46,7 @@ def _guard_refusal(new: _Record, others: Iterable[_Record], is_idle: Callable[[_
     obstacles = []
     for other in others:
         for option, guard in _guards_in(new).items():
-            is_member = _guard_id(new, guard) in (_guard_id(other, theirs) for theirs in _guards_in(other).values())
-            if not is_member or other.get("declined") or is_idle(other):
+            if not _guard_counts(new, guard, other) or other.get("declined") or is_idle(other):
                 continue
             if other["state"] != "completed":
                 obstacles.append(("guard_outcome_unknown" if other["state"] == "unknown" else "guard_in_progress", guard, other))
