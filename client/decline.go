@@ -5,6 +5,7 @@ import (
 	"net/http"
 
 	"github.com/onced/onced"
+	"github.com/onced/onced/protect"
 )
 
 var declinedMark = onced.Header{Name: onced.OutcomeHeader, Value: onced.OutcomeDeclined}
@@ -36,9 +37,15 @@ func isDeclined[T any](result T, declined func(T) bool, log *slog.Logger) bool {
 // declinesByStatus reports whether a guard counts an unmarked response as one without an effect.
 func declinesByStatus(status int) bool { return (&onced.Response{Status: status}).Declines() }
 
-// passMark keeps the mark of a response that a guard in front of the service would otherwise mistake for a decline.
+// correctsStatus reports whether a guard would misjudge a response without its mark. A redirect that repeats the request
+// needs none.
+func correctsStatus(mark string, status int) bool {
+	return mark != "" && (mark == onced.OutcomeDeclined) != declinesByStatus(status) && !protect.IsRedirect(status)
+}
+
+// passMark keeps the mark of a response that a guard in front of the service would otherwise misjudge.
 func passMark(h http.Header, status int, mark string) {
-	if mark == onced.OutcomeExecuted && declinesByStatus(status) {
+	if correctsStatus(mark, status) {
 		h.Set(onced.OutcomeHeader, mark)
 	}
 }

@@ -2,6 +2,7 @@ package client_test
 
 import (
 	"context"
+	"fmt"
 	"io"
 	"net/http"
 	"strings"
@@ -54,7 +55,7 @@ func TestMarksAreStored(t *testing.T) {
 				}
 				h := shop(keeper, respondingWith(c.status, "body", headers...), func(o *client.Options) { o.MaxResponse = limit })
 				first, again := send(t, h, payOrder7, "k", c.status), do(h, requestTo(payOrder7, "k"))
-				if got := again.Header().Get("Onced-Outcome"); got != "" && got != first.Header().Get("Onced-Outcome") {
+				if got := again.Header().Get("Onced-Outcome"); again.Code == c.status && got != "" && got != first.Header().Get("Onced-Outcome") {
 					t.Errorf("only the replay has the mark %q", got)
 				}
 				expectBlock(t, keeper, c.blocks)
@@ -81,10 +82,23 @@ func TestMarksOfLookups(t *testing.T) {
 
 // TestMarkReachesOuterGuard has the guard in front of the service's own middleware, like that of a gateway.
 func TestMarkReachesOuterGuard(t *testing.T) {
-	keeper := newKeeper()
-	service := protect(newKeeper(), respondingWith(402, "", "Onced-Outcome", "executed"), func(o *client.Options) { o.Tenant = client.SingleTenant("all") })
-	send(t, shop(keeper, &charge{then: service.ServeHTTP}), payOrder7, "k", 402)
-	expectBlock(t, keeper, true)
+	for _, c := range marks[:6] {
+		for _, limit := range []int64{0, 1} {
+			handler := respondingWith(c.status, "body")
+			if c.mark != "" {
+				handler = respondingWith(c.status, "body", "Onced-Outcome", c.mark)
+			}
+			service := protect(newKeeper(), handler, func(o *client.Options) { o.Tenant, o.MaxResponse = client.SingleTenant("all"), limit })
+			for _, response := range []string{"first", "replay"} {
+				t.Run(fmt.Sprint(c, limit, response), func(t *testing.T) {
+					keeper := newKeeper()
+					do(shop(keeper, &charge{then: service.ServeHTTP}), requestTo(payOrder7, "k"))
+					expectBlock(t, keeper, c.blocks)
+				})
+			}
+			expectRuns(t, handler, 1)
+		}
+	}
 }
 
 func TestRecoveredPanicIsNoDecline(t *testing.T) {

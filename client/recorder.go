@@ -131,7 +131,7 @@ func (o *operation) storedResponse(r *recorder) *onced.Response {
 			}
 		}
 	}
-	if o.keepsMarks && r.mark != "" {
+	if o.keepsMarks && r.mark != "" || correctsStatus(r.mark, r.status) {
 		stored.Headers = append(stored.Headers, onced.Header{Name: protect.OutcomeHeader, Value: r.mark})
 	}
 	if r.size > o.MaxResponse {
@@ -151,6 +151,9 @@ func (o *operation) replay(record onced.Record) {
 		return
 	case stored.BodyOmitted || stored.Status < 200:
 		o.setMarkers(true, record.ExpiresAt)
+		if !stored.Declines() {
+			passMark(o.w.Header(), http.StatusConflict, onced.OutcomeExecuted)
+		}
 		o.fail(onced.Problemf(onced.CodeResponseNotKept, "the operation is done (status %d), but its response was too large to keep; do not send the request again", stored.Status))
 		return
 	}

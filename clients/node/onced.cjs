@@ -870,12 +870,15 @@ function markOf(status, report, mayHaveLabels) {
 }
 
 /**
- * Returns the header for a response that a guard in front of the service would otherwise mistake for a decline.
+ * Returns the header for a response that a guard in front of the service would otherwise misjudge.
  * @param {number} status
  * @param {unknown} mark
  * @returns {Record<string, string>}
  */
-const passedMark = (status, mark) => mark === 'executed' && declinesByStatus(status) ? { 'onced-outcome': mark } : {}
+function passedMark(status, mark) {
+  const correction = declinesByStatus(status) ? 'executed' : 'declined'
+  return mark === correction ? { 'onced-outcome': correction } : {}
+}
 
 /**
  * Returns the mark for the result of a function. A predicate that fails declines nothing, which is the safe side.

@@ -228,6 +228,14 @@ test('a guard rejects requests without a key or a value', async t => {
   assert.equal(summary(await send(app.url, form)), 'guard_already_done')
 })
 
+test('a decline reaches a guard in front of the service', async t => {
+  const [app, key] = [await serve(t, onced({ client }), obey), randomUUID()]
+  for (const replayed of ['false', 'true']) {
+    const response = await pay(app, '7', key, { status: 200, mark: 'declined' })
+    assert.deepEqual([header(response, 'idempotency-replayed'), header(response, 'onced-outcome')], [replayed, 'declined'])
+  }
+})
+
 test('a login cannot be the account of a guard', async t => {
   for (const [acrossAccounts, want] of [[false, 'unavailable'], [true, 201]]) {
     const app = await serve(t, guard({ account: req => req.headers.authorization, oncePer: { ...oncePer, acrossAccounts } }), obey)
