@@ -15,38 +15,10 @@ import (
 
 // This file gives the requests of Middleware their labels and guards.
 
-// checkGuards returns an error if the options for labels and guards do not fit together.
-func (o *Options) checkGuards() error {
-	fixed := guards{o.OncePer, o.OneAtATime}
-	switch {
-	case o.Guards != nil && fixed.exist():
-		return errors.New("the option Guards replaces OncePer and OneAtATime; remove them")
-	case o.Labels == nil && (o.Guards != nil || fixed.exist()):
-		return errors.New("a guard requires the option Labels, which returns the value of its label")
-	}
-	return fixed.named("the route").check()
-}
-
-// guardsOf returns the guards of a routed request, which can be nil. They may lack their names.
-func (m *middleware) guardsOf(r *http.Request) (g guards) {
-	switch {
-	case r == nil:
-	case m.Guards != nil:
-		g.oncePer, g.oneAtATime = m.Guards(r)
-	default:
-		g = guards{m.OncePer, m.OneAtATime}
-	}
-	return g
-}
-
-// isGuarded reports whether a request has a guard, so that it must not pass without protection. It also does
-// if Options.Guards panics, because that must not fail an observed request.
-func (m *middleware) isGuarded(r *http.Request, next http.Handler) (guarded bool) {
-	if m.Labels == nil {
-		return false
-	}
-	defer func() { guarded = recover() != nil || guarded }()
-	return m.guardsOf(routed(r, next)).exist()
+// isGuarded reports whether a request has a guard, so that it must not pass without protection.
+func (m *middleware) isGuarded(r *http.Request, next http.Handler) bool {
+	route, _ := m.routes.find(r, next)
+	return route.guards().exist()
 }
 
 // escapesGuard reports whether a request with a method that is not in Methods would get around a guard.
@@ -57,14 +29,11 @@ func (m *middleware) escapesGuard(r *http.Request, next http.Handler) bool {
 
 // findSubject determines the labels and guards of the request.
 func (o *operation) findSubject(next http.Handler, body []byte) (err error) {
-	if o.Labels == nil {
+	route, r := o.routes.find(o.r, next)
+	if route.Labels == nil {
 		return nil
 	}
-	r := routed(o.r, next)
-	if r == nil {
-		return nil
-	}
-	g, err := o.namedGuards(r)
+	g, err := o.namedGuards(route.guards(), r)
 	if err != nil {
 		return o.guardFailed(err)
 	}
@@ -72,7 +41,7 @@ func (o *operation) findSubject(next http.Handler, body []byte) (err error) {
 		return o.guardFailed(errors.New("the tenant is the header Authorization, so a new login could pay again; " +
 			"return the ID of the customer, or set AcrossAccounts"))
 	}
-	labels, err := o.labelsOf(r, body)
+	labels, err := labelsOf(route, r, body)
 	var problem *onced.Problem
 	switch {
 	case err != nil && !g.exist():
@@ -91,8 +60,7 @@ func (o *operation) findSubject(next http.Handler, body []byte) (err error) {
 }
 
 // namedGuards returns the valid guards of a routed request.
-func (m *middleware) namedGuards(r *http.Request) (guards, error) {
-	g := m.guardsOf(r)
+func (m *middleware) namedGuards(g guards, r *http.Request) (guards, error) {
 	if g.unnamed() {
 		name := templateOf(r)
 		if name == "" {
@@ -106,14 +74,14 @@ func (m *middleware) namedGuards(r *http.Request) (guards, error) {
 	return g, g.check()
 }
 
-// labelsOf calls Options.Labels. A panic is an error, because a label alone must not fail an operation.
-func (m *middleware) labelsOf(r *http.Request, body []byte) (labels Labels, err error) {
+// labelsOf calls route.Labels. A panic is an error, because a label alone must not fail an operation.
+func labelsOf(route Route, r *http.Request, body []byte) (labels Labels, err error) {
 	defer func() {
 		if cause := recover(); cause != nil {
 			err = fmt.Errorf("panic: %v", cause)
 		}
 	}()
-	return callWithCopy(m.Labels, r, body)
+	return callWithCopy(route.Labels, r, body)
 }
 
 // guardFailed logs why the service cannot apply a guard, and returns the problem for the client.
@@ -135,7 +103,7 @@ func (o *operation) checkOuterGuards() error {
 	if outer == nil || outer.Contradicts(o.subject) ||
 		cmp.Or(o.subject.OncePer, outer.OncePer) != outer.OncePer || cmp.Or(o.subject.OneAtATime, outer.OneAtATime) != outer.OneAtATime {
 		return o.guardFailed(errors.New("the request passes through the middleware twice, and the outer one lacks the guard; " +
-			"use it only once, with Options.Guards"))
+			"use it only once, with Options.Routes"))
 	}
 	return nil
 }

@@ -171,15 +171,41 @@ func TestEscapedPathValue(t *testing.T) {
 	send(t, h, "POST /orders/%37/pay", "b", 409, "guard_already_done")
 }
 
+// listing gives only these patterns a guard.
+func listing(guard onced.Guard, patterns ...string) func(*client.Options) {
+	return func(o *client.Options) {
+		oncePerOrder(o)
+		o.Routes = map[string]client.Route{}
+		for _, pattern := range patterns {
+			o.Routes[pattern] = client.Route{Labels: o.Labels, OncePer: guard}
+		}
+		o.Labels, o.OncePer = nil, onced.Guard{}
+	}
+}
+
+// TestRoutesNeedNoRouter has a handler whose routes the middleware cannot see, as behind middleware for logging.
+func TestRoutesNeedNoRouter(t *testing.T) {
+	for _, c := range []struct{ prefix, pattern string }{{"", payPattern}, {"/api", payPattern}, {"/api", "POST /api/orders/{order}/pay"}} {
+		handler := respondingWith(201, "")
+		h := http.StripPrefix(c.prefix, protect(newKeeper(), handler, listing(payment, c.pattern)))
+		send(t, h, "POST "+c.prefix+"/orders/7/pay", "a", 201)
+		for _, path := range []string{"/orders/7/pay", "/orders/7/pay/", "/orders//7/pay", "/%6Frders/%37/pay"} {
+			send(t, h, "POST "+c.prefix+path, "b", 409, "guard_already_done")
+		}
+		send(t, h, "POST "+c.prefix+"/orders/7/note", "b", 201)
+		expectRuns(t, handler, 2)
+	}
+}
+
+func TestRouteKeepsTheOtherOptions(t *testing.T) {
+	h := shop(newKeeper(), respondingWith(201, ""), func(o *client.Options) { o.Routes = map[string]client.Route{payPattern: {OneAtATime: payment}} })
+	send(t, h, payOrder7, "a", 201)
+	send(t, h, payOrder7, "b", 409, "guard_already_done")
+}
+
 func TestGuardsOfSeveralRoutes(t *testing.T) {
 	o := client.Options{Tenant: client.HeaderTenant("X-Account"), Optional: true}
-	oncePerOrder(&o)
-	o.OncePer, o.Guards = onced.Guard{}, func(r *http.Request) (oncePer, oneAtATime onced.Guard) {
-		if r.Pattern != "POST /orders" {
-			oncePer.Label = "order"
-		}
-		return oncePer, oneAtATime
-	}
+	listing(onced.Guard{Label: "order"}, payPattern, "POST /orders/{order}/refund", "POST /gifts/{order}/pay")(&o)
 	handler := respondingWith(201, "")
 	mux := muxOf(handler, "POST /orders", payPattern, "POST /orders/{order}/refund")
 	mux.Handle("/gifts/", muxOf(handler, "POST /gifts/{order}/pay"))
@@ -240,7 +266,10 @@ func TestMistakesInGuards(t *testing.T) {
 		"name of the label":          func(o *client.Options) { o.OncePer.Label = "path:order" },
 		"name of the guard":          func(o *client.Options) { o.OncePer.Name = "a\nb" },
 		"another name":               func(o *client.Options) { o.OneAtATime.Label = "customer" },
-		"Guards replaces":            func(o *client.Options) { o.Guards = func(*http.Request) (a, b onced.Guard) { return a, b } },
+		`has "POST /orders/:order"`:  listing(payment, "POST /orders/:order"),
+		`has "PUT /orders/{order}"`:  listing(payment, "PUT /orders/{order}"),
+		`has "/orders/{order}"`:      listing(payment, "/orders/{order}"),
+		`the route "POST /pay"`:      listing(onced.Guard{Name: "payment"}, "POST /pay"),
 	} {
 		t.Run(want, func(t *testing.T) {
 			defer func() { wantText(t, fmt.Sprint(recover()), want) }()

@@ -35,7 +35,11 @@ import (
 // breaks, and the operation can run twice.
 func Middleware(keeper onced.Keeper, options Options) func(http.Handler) http.Handler {
 	m := &middleware{keeper: keeper, Options: options.withDefaults()}
-	if err := m.startLookups(); err != nil {
+	var err error
+	if m.routes, err = newRouteTable(&m.Options); err == nil {
+		err = m.startLookups()
+	}
+	if err != nil {
 		panic("client: Middleware: " + err.Error())
 	}
 	handle := m.protect
@@ -59,6 +63,7 @@ func Middleware(keeper onced.Keeper, options Options) func(http.Handler) http.Ha
 type middleware struct {
 	keeper onced.Keeper
 	Options
+	routes routeTable
 
 	answerer     *protect.Answerer // nil unless lookups are used
 	lookupScopes []string          // the scopes of the records that it is responsible for

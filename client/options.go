@@ -75,10 +75,9 @@ type Options struct {
 	OncePer onced.Guard
 	// OneAtATime is like OncePer, but refuses a new key only while another one is running or unknown.
 	OneAtATime onced.Guard
-	// Guards replaces OncePer and OneAtATime if the middleware covers several routes. It returns zero values for a request
-	// without guards, and must not read the body. If the middleware directly wraps an http.ServeMux, this function and
-	// Labels get the Pattern and the path values that the handler will get.
-	Guards func(*http.Request) (oncePer, oneAtATime onced.Guard)
+	// Routes has the labels and guards of single routes, for a middleware that covers several. Its keys are patterns of
+	// http.ServeMux with a method and the whole path, such as "POST /orders/{order}/pay", whatever router the service uses.
+	Routes map[string]Route
 
 	Lease     time.Duration // 0 = onced.DefaultLease
 	Retention time.Duration // 0 = onced.DefaultRetention
@@ -147,9 +146,6 @@ func (o Options) withDefaults() Options {
 	}
 	if o.Mode != "" && o.Mode != Protect && o.Mode != Observe {
 		panic(fmt.Sprintf("client: Options.Mode is %.80q; expected %q or %q", o.Mode, Protect, Observe))
-	}
-	if err := o.checkGuards(); err != nil {
-		panic("client: Middleware: " + err.Error())
 	}
 	if o.Outcome == nil {
 		o.Outcome = DefaultOutcome
