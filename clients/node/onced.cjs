@@ -4292,6 +4292,21 @@ function templateOf(call) {
 }
 
 /**
+ * Returns how many segments of a call's path can belong to the prefixes of its routers and plugins.
+ * @param {any} call
+ * @returns {number}
+ */
+function mountDepth({ framework, request, prefix = '' }) {
+  if (framework === 'fastify') return segmentsOf(request.server?.prefix ?? '').length
+  // The router of Koa puts its prefix into the path of each layer. That of router.use ends with a wildcard.
+  const layers = framework === 'koa' ? request.matched ?? [] : []
+  const depths = layers.map((/** @type {any} */ { methods, path, opts }) => {
+    return segmentsOf(String(methods.length > 0 ? opts?.prefix ?? '' : path).replace(/[({].*/, '')).length
+  })
+  return segmentsOf(prefix).length + Math.max(0, ...depths)
+}
+
+/**
  * Returns the path at which the router of Koa is mounted. koa-mount reveals only the innermost one.
  * @param {any} call
  * @returns {string | undefined}
@@ -4380,7 +4395,7 @@ function pathOfLayer({ rawPath, slash, regexp, keys }) {
  * @property {string} [template] of a route
  */
 
-/** @typedef {{ rule: Rule, params?: Record<string, string> }} Match */
+/** @typedef {{ rule: Rule, params?: Record<string, string>, isRelative?: boolean }} Match */
 
 const maxWarnings = 10 // of one rule
 const routePattern = /^(?!GET |HEAD |OPTIONS |TRACE )([A-Z]+) (\/|(?:\/(?::\w+|[^\s/:*?#%(){}]+))+\/?)$/
@@ -4411,7 +4426,7 @@ function readRules({ labels, oncePer, oneAtATime, routes = {}, scope }) {
 }
 
 /**
- * Returns the first rule that applies to a call.
+ * Returns the first rule that applies to a call. Its template can be relative to a prefix of the router.
  * @param {any} call the result of adapt
  * @param {Rule[]} rules
  * @returns {Match | undefined}
@@ -4426,6 +4441,12 @@ function matchRule(call, rules) {
     for (const path of paths ??= pathsOf(call)) {
       const params = matchPath(rule.template, path)
       if (params) return { rule, params }
+    }
+    for (let depth = mountDepth(call); depth > 0; depth--) {
+      for (const path of paths) {
+        const params = matchPath(rule.template, segmentsOf(path).slice(depth).join('/'))
+        if (params) return { rule, params, isRelative: true }
+      }
     }
   }
   return undefined
@@ -4445,7 +4466,7 @@ function fastifyParams(template, { route, request }) {
 
 /**
  * Returns the paths that a router can see in a request: that of the framework, the one that was sent, with and without
- * what follows a semicolon, that below the mount path of a router, and that of the class URL.
+ * what follows a semicolon, and that of the class URL.
  * A spelling that reaches a handler must not miss its guard.
  * @param {any} call
  * @returns {string[]}
@@ -4453,7 +4474,6 @@ function fastifyParams(template, { route, request }) {
 function pathsOf({ framework, request, req, prefix = '', url = req.originalUrl ?? req.url }) {
   const paths = [/#.*/, /[#;].*/].map(rest => splitURL(url)[0].replace(rest, ''))
   if (framework !== 'fastify' && typeof request.path === 'string') paths.unshift(`${prefix}/${request.path}`)
-  if (prefix && typeof request.path === 'string') paths.push(request.path)
   try {
     return [...paths, new URL(url, 'http://localhost').pathname]
   } catch {
@@ -4490,13 +4510,14 @@ function matchPath(template, path) {
  * @returns {Promise<Subject | undefined>}
  */
 async function subjectOfCall(call, bytes, settings) {
-  const { rule, params = call.request.params ?? {} } = /** @type {Match} */ (call.match)
+  const { rule, isRelative, params = call.request.params ?? {} } = /** @type {Match} */ (call.match)
   const route = () => {
+    if (isRelative) return undefined // A router with another prefix can have the same template.
     // The names of parameters are left out. Otherwise, renaming one would make the guard forget all orders.
     const template = (rule.template ?? templateOf(call))?.replace(/\/:[\w$]+/g, '/{}')
     return template && [rule.scope, call.req.method, template].filter(Boolean).join(' ')
   }
-  const guards = nameGuards(rule, route, 'because the template of the route is not certain here; or list the route in the option routes')
+  const guards = nameGuards(rule, route, 'because the template of the route is not certain here; or list its whole path in the option routes')
   const warn = (/** @type {string} */ mistake) => warnOfLabels(rule, settings.log, mistake)
   const malformed = () => new OncedError('invalid_request', 'the body cannot be parsed, so the label ' +
     `${guardsOf(rule)[0]?.label} cannot be read; nothing was started`)

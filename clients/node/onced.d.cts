@@ -171,7 +171,7 @@ export interface MiddlewareOptions<Request = any>
   /**
    * The labels and guards of single routes, for a middleware that covers many. The names have the method and the whole
    * path, such as `"POST /orders/:order/pay"`. The first match applies, whatever the case and the slashes of the URL.
-   * What an entry does not set is as for the middleware.
+   * What an entry does not set is as for the middleware. If a path lacks the prefix of its router, its guard needs a name.
    */
   routes?: Record<string, RouteOptions<Request>>
   /** The client to use, such as a `MemoryClient`. Not with `nodes`, `token`, or `clusterId`. */

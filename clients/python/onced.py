@@ -3710,6 +3710,7 @@ class _Labeler:
         if self.function is not None and not callable(self.function):
             raise ValueError(f"labels is {self.function!r}; expected a function of the request that returns a dictionary")
         guards = [guard for option in ("once_per", "one_at_a_time") if (guard := _guard_of(option, options[option]))]
+        self.unnamed = route if any(not guard.name for guard in guards) else None
         is_vague = route.can_be_several({guard.label for guard in guards})
         default = None if is_vague else f"{scope} {route.template()}".lstrip()
         self.guards = _named_guards(options, default, "the pattern can match several routes, such as a payment and its refund")
@@ -3742,12 +3743,19 @@ class _Labeler:
             raise TypeError(f"the labels function returned a {type(found).__name__}; expected a dictionary")
         return found or {}
 
-    def check_account(self, request: Request, account: str) -> None:
-        """Refuses a request whose account is its login, because the next login would get around a guard."""
-        if account == request.header("authorization") and not all(guard.across_accounts for guard in self.guards.values()):
-            self.log.error("a request was refused, because its account is the header Authorization, so a new login could pay "
-                           "again; return the ID of the customer, or give the guard across_accounts=True")
-            raise OncedError("unavailable", "the guard of this route cannot be applied, so nothing was started", retry_after=1)
+    def check_request(self, request: Request, account: Any) -> None:
+        """Refuses a request for which a guard would count the wrong operations."""
+        login = request.header("authorization")
+        if login and account == login and not all(guard.across_accounts for guard in self.guards.values()):
+            mistake = ("its account is the header Authorization, so a new login could pay again; return the ID of the "
+                       "customer, or give the guard across_accounts=True")
+        elif self.unnamed and _is_relative(self.unnamed, request):
+            mistake = (f"{self.unnamed.text!r} lacks the path at which the application is mounted, so another one can have the "
+                       'same pattern; give the guard a name, as in onced.Guard("order", name="payment")')
+        else:
+            return
+        self.log.error("a request was refused, because %s", mistake)
+        raise OncedError("unavailable", "the guard of this route cannot be applied, so nothing was started", retry_after=1)
 
     def fields(self, request: Request, found: Mapping[Any, Any]) -> dict[str, Any]:
         """Returns the fields of the reserve."""
@@ -3757,6 +3765,19 @@ class _Labeler:
         parameters = request.path_params
         from_path = {guard.label: parameters.get(guard.label) for guard in self.guards.values()}
         return _label_fields({**from_path, **found}, self.guards, self.log)
+
+
+def _mount_of(request: Request) -> str:
+    """Returns the part of the root that can distinguish applications of one service. Starlette tells it from the prefix of a
+    proxy, and WSGI does not. A process has only one application of Django."""
+    context = request.context if isinstance(request.context, dict) else {}
+    return request.root.removeprefix("" if "wsgi.version" in context else context.get("app_root_path", request.root))
+
+
+def _is_relative(route: _Route, request: Request) -> bool:
+    """Reports whether a route matches a request only without the path at which its application is mounted."""
+    mount = _mount_of(request)
+    return bool(mount) and not any(route.matches(_segments(root + request.path)) for root in (mount, request.root))
 
 
 def _routes_of(protect: Iterable[str | Route], scope: str, log: logging.Logger, **defaults: Any) -> list[_Route]:
@@ -4397,7 +4418,8 @@ class _Middleware:
         may_pass = not self.key and (self.optional and not keys or self.is_inside(keys))
         if may_pass and not self.has_guards:
             return None
-        request.paths = tuple(dict.fromkeys(root + path for path in (*aliases, request.path) for root in ("", request.root)))
+        roots = "", request.root, _mount_of(request) if self.has_guards else ""
+        request.paths = tuple(dict.fromkeys(root + path for path in (*aliases, request.path) for root in roots))
         paths = [_segments(path) for path in request.paths]
         methods = {request.method.upper()}
         for name in "x-http-method-override", "x-http-method", "x-method-override":
@@ -4458,8 +4480,8 @@ class _Middleware:
             if self.account:
                 self.check_account(account)
             parse_key(keys)
-        if labeler and isinstance(account, str):
-            labeler.check_account(request, account)
+        if labeler:
+            labeler.check_request(request, account)
         return labeler
 
     def find_account(self, request: Request) -> Any:

@@ -6,7 +6,7 @@ const { withBody } = require('./keys.cjs')
 const { readOptions } = require('./options.cjs')
 const { splitURL } = require('./request.cjs')
 const { guardsOf, isPlainObject, nameGuards, readGuards, subjectOf } = require('./subject.cjs')
-const { segmentsOf, templateOf } = require('./templates.cjs')
+const { mountDepth, segmentsOf, templateOf } = require('./templates.cjs')
 
 /** @import { Guard, Log, Subject } from './types.cjs' */
 
@@ -22,7 +22,7 @@ const { segmentsOf, templateOf } = require('./templates.cjs')
  * @property {string} [template] of a route
  */
 
-/** @typedef {{ rule: Rule, params?: Record<string, string> }} Match */
+/** @typedef {{ rule: Rule, params?: Record<string, string>, isRelative?: boolean }} Match */
 
 const maxWarnings = 10 // of one rule
 const routePattern = /^(?!GET |HEAD |OPTIONS |TRACE )([A-Z]+) (\/|(?:\/(?::\w+|[^\s/:*?#%(){}]+))+\/?)$/
@@ -53,7 +53,7 @@ function readRules({ labels, oncePer, oneAtATime, routes = {}, scope }) {
 }
 
 /**
- * Returns the first rule that applies to a call.
+ * Returns the first rule that applies to a call. Its template can be relative to a prefix of the router.
  * @param {any} call the result of adapt
  * @param {Rule[]} rules
  * @returns {Match | undefined}
@@ -68,6 +68,12 @@ function matchRule(call, rules) {
     for (const path of paths ??= pathsOf(call)) {
       const params = matchPath(rule.template, path)
       if (params) return { rule, params }
+    }
+    for (let depth = mountDepth(call); depth > 0; depth--) {
+      for (const path of paths) {
+        const params = matchPath(rule.template, segmentsOf(path).slice(depth).join('/'))
+        if (params) return { rule, params, isRelative: true }
+      }
     }
   }
   return undefined
@@ -87,7 +93,7 @@ function fastifyParams(template, { route, request }) {
 
 /**
  * Returns the paths that a router can see in a request: that of the framework, the one that was sent, with and without
- * what follows a semicolon, that below the mount path of a router, and that of the class URL.
+ * what follows a semicolon, and that of the class URL.
  * A spelling that reaches a handler must not miss its guard.
  * @param {any} call
  * @returns {string[]}
@@ -95,7 +101,6 @@ function fastifyParams(template, { route, request }) {
 function pathsOf({ framework, request, req, prefix = '', url = req.originalUrl ?? req.url }) {
   const paths = [/#.*/, /[#;].*/].map(rest => splitURL(url)[0].replace(rest, ''))
   if (framework !== 'fastify' && typeof request.path === 'string') paths.unshift(`${prefix}/${request.path}`)
-  if (prefix && typeof request.path === 'string') paths.push(request.path)
   try {
     return [...paths, new URL(url, 'http://localhost').pathname]
   } catch {
@@ -132,13 +137,14 @@ function matchPath(template, path) {
  * @returns {Promise<Subject | undefined>}
  */
 async function subjectOfCall(call, bytes, settings) {
-  const { rule, params = call.request.params ?? {} } = /** @type {Match} */ (call.match)
+  const { rule, isRelative, params = call.request.params ?? {} } = /** @type {Match} */ (call.match)
   const route = () => {
+    if (isRelative) return undefined // A router with another prefix can have the same template.
     // The names of parameters are left out. Otherwise, renaming one would make the guard forget all orders.
     const template = (rule.template ?? templateOf(call))?.replace(/\/:[\w$]+/g, '/{}')
     return template && [rule.scope, call.req.method, template].filter(Boolean).join(' ')
   }
-  const guards = nameGuards(rule, route, 'because the template of the route is not certain here; or list the route in the option routes')
+  const guards = nameGuards(rule, route, 'because the template of the route is not certain here; or list its whole path in the option routes')
   const warn = (/** @type {string} */ mistake) => warnOfLabels(rule, settings.log, mistake)
   const malformed = () => new OncedError('invalid_request', 'the body cannot be parsed, so the label ' +
     `${guardsOf(rule)[0]?.label} cannot be read; nothing was started`)

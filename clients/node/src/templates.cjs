@@ -23,6 +23,21 @@ function templateOf(call) {
 }
 
 /**
+ * Returns how many segments of a call's path can belong to the prefixes of its routers and plugins.
+ * @param {any} call
+ * @returns {number}
+ */
+function mountDepth({ framework, request, prefix = '' }) {
+  if (framework === 'fastify') return segmentsOf(request.server?.prefix ?? '').length
+  // The router of Koa puts its prefix into the path of each layer. That of router.use ends with a wildcard.
+  const layers = framework === 'koa' ? request.matched ?? [] : []
+  const depths = layers.map((/** @type {any} */ { methods, path, opts }) => {
+    return segmentsOf(String(methods.length > 0 ? opts?.prefix ?? '' : path).replace(/[({].*/, '')).length
+  })
+  return segmentsOf(prefix).length + Math.max(0, ...depths)
+}
+
+/**
  * Returns the path at which the router of Koa is mounted. koa-mount reveals only the innermost one.
  * @param {any} call
  * @returns {string | undefined}
@@ -93,4 +108,4 @@ function pathOfLayer({ rawPath, slash, regexp, keys }) {
   return path !== undefined && /^[\w/:.~@-]*$/.test(path) ? path : undefined
 }
 
-module.exports = { segmentsOf, templateOf }
+module.exports = { mountDepth, segmentsOf, templateOf }

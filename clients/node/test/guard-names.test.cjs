@@ -173,6 +173,33 @@ test('Koa: app.use with routes', withPackages, async t => {
   await checkSpellings(await listen(app.callback(), t), payment, ...spellings)
 })
 
+const pay = '/orders/:order/pay'
+const koaWith = (router, t) => listen(newKoa().use(router.routes()).callback(), t)
+const fastifyWith = (app, t, plugin) => listenFastify(app.register(async inner => { plugin(inner) }, { prefix: '/shops/:shop' }), t)
+
+/** Each starts an application that has the middleware and the payment below /shops/a. */
+const prefixed = {
+  Express(once, t) {
+    const express = optional('express')
+    return listen(express().use('/shops/:shop', express.Router().use('/orders', once).post(pay, end)), t)
+  },
+  'a plugin of Fastify': (once, t) => fastifyWith(optional('fastify')(), t, app => app.addHook('preHandler', once).post(pay, async () => 'done')),
+  'a global hook of Fastify': (once, t) => fastifyWith(optional('fastify')().addHook('onRequest', once), t, app => app.post(pay, async () => 'done')),
+  '@koa/router': (once, t) => koaWith(newRouter().prefix('/shops/:shop').use(once).post(pay, done), t),
+  '@koa/router 13': (once, t) => koaWith(new (optional('koa-router13'))({ prefix: '/shops/a' }).use(once).post(pay, done), t),
+  'nested routers of Koa': (once, t) => koaWith(newRouter().use('/shops/a', newRouter().use(once).post(pay, done).routes()), t),
+  'koa-mount': (once, t) => listen(newKoa().use(optional('koa-mount')('/shops/a', newKoa().use(once).use(done))).callback(), t),
+}
+
+for (const [name, start] of Object.entries(prefixed)) {
+  test(`${name}: routes without the prefix match, and need a name`, withRecentNode, async t => {
+    const path = `/shops/a/orders/${randomUUID()}/pay`
+    await checkNeedsName(await start(onced({ client, routes }), t), path)
+    const app = await start(onced({ client, routes: { [`POST ${pay}`]: { labels, oncePer: { label: 'order', name: 'payment' } } } }), t)
+    assert.deepEqual([await attempt(app, path), await attempt(app, path)], ['payment', 'guard_already_done'])
+  })
+}
+
 /** Starts Nest with a controller for payments and refunds. */
 async function startNest(t, platform, configure) {
   optional('reflect-metadata')

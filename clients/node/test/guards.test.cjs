@@ -257,14 +257,6 @@ test('an error that becomes a 4xx is a decline only if it means one', withPackag
   }
 })
 
-test('routes also match below the mount path of a router', withPackages, async t => {
-  const express = optional('express')
-  const routes = { 'POST /orders/:order/charge': { labels: (req, { order }) => ({ order }), oncePer: 'order' } }
-  const app = await listen(express().use('/api', express.Router().use(onced({ client, routes })).post('/orders/:order/charge', obey)), t)
-  const shop = { url: `${app.url}/api/orders/${randomUUID()}` }
-  assert.deepEqual([summary(await pay(shop, '')), summary(await pay(shop, ''))], [201, 'guard_already_done'])
-})
-
 test('mistakes in labels fail only a request with a guard', async t => {
   const many = Object.fromEntries([...'abcdefghi', '?'].map(name => [name, 1]))
   for (const [labels, guarded] of [[() => assert.fail('broken'), 'unavailable'], [() => 'A-1', 'unavailable'], [() => ({ ...many, order: randomUUID() }), 201]]) {

@@ -21,6 +21,8 @@ async def labels_of_invoice(request):
 
 
 ORDER = onced.Guard("order", name="order")
+MOUNTED = [onced.Route("POST /{order}/pay", once_per="order"), onced.Route("POST /{order}/capture", once_per=ORDER),
+           onced.Route("POST /mounted/{order}/refund", once_per="order")]
 OPTIONS = {
     "protect": [
         "POST /orders",
@@ -63,6 +65,7 @@ def create_fastapi():
     app.add_middleware(onced.ASGIMiddleware, **OPTIONS)
     app.add_exception_handler(onced.OncedError, lambda _request, error: Response("", error.status))
     app.get("/runs")(lambda: len(runs))
+    app.mount("/mounted", onced.ASGIMiddleware(Response("", 201), MOUNTED))
 
     @app.post("/{path:path}")
     def post(body: dict):
@@ -73,9 +76,11 @@ def create_fastapi():
 
 def create_flask():
     import flask
+    from werkzeug.middleware.dispatcher import DispatcherMiddleware
 
     app = flask.Flask("shop")
     app.wsgi_app = onced.WSGIMiddleware(app.wsgi_app, **OPTIONS)
+    app.wsgi_app = DispatcherMiddleware(app.wsgi_app, {"/mounted": onced.WSGIMiddleware(flask.Response("", 201), MOUNTED)})
     app.register_error_handler(onced.OncedError, lambda error: ("", error.status))
     app.add_url_rule("/runs", "runs", lambda: str(len(runs)))
     app.add_url_rule("/<path:path>", "post", lambda path: handle(flask.request.get_json()), methods=["POST"])

@@ -198,14 +198,23 @@ def observed(name):
     return sum(float(line.split()[-1]) for line in lines if "observed" in line and f'result="{name}"' in line)
 
 
-class FastAPI(Shop, unittest.TestCase):
+class MountingShop(Shop):
+    def test_pattern_below_a_mount_needs_a_name(self):
+        self.assertEqual([result(self.post(f"/mounted/{self.order}/{action}")) for action in ("pay", "capture", "capture")],
+                         ["unavailable", 201, "guard_already_done"])
+
+    def test_pattern_with_the_mount(self):
+        self.assertEqual([result(self.post(f"/mounted/{self.order}/refund")) for _ in range(2)], [201, "guard_already_done"])
+
+
+class FastAPI(MountingShop, unittest.TestCase):
     @staticmethod
     def start(**environment):
         support.require("fastapi")
         return support.uvicorn("guard_apps:fastapi", node, "--root-path=/api", **environment)
 
 
-class Flask(Shop, unittest.TestCase):
+class Flask(MountingShop, unittest.TestCase):
     @staticmethod
     def start(**environment):
         support.require("flask")

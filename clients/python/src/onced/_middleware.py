@@ -17,7 +17,7 @@ from ._errors import OncedError, _GuardInside, _Unprotected, _is_guard_refusal, 
 from ._fingerprint import _form_type, fingerprint
 from ._hooks import _current, _install_hooks
 from ._keys import _account_name, _is_anonymous, _is_nobody, _plain_key, _text_of_id, parse_key
-from ._labeling import _Labeler, _guarded_matches, _routes_of
+from ._labeling import _Labeler, _guarded_matches, _mount_of, _routes_of
 from ._labels import _guards_in
 from ._limits import NAVIGATION_WAIT
 from ._lookups import _FoundResponses
@@ -169,7 +169,8 @@ class _Middleware:
         may_pass = not self.key and (self.optional and not keys or self.is_inside(keys))
         if may_pass and not self.has_guards:
             return None
-        request.paths = tuple(dict.fromkeys(root + path for path in (*aliases, request.path) for root in ("", request.root)))
+        roots = "", request.root, _mount_of(request) if self.has_guards else ""
+        request.paths = tuple(dict.fromkeys(root + path for path in (*aliases, request.path) for root in roots))
         paths = [_segments(path) for path in request.paths]
         methods = {request.method.upper()}
         for name in "x-http-method-override", "x-http-method", "x-method-override":
@@ -230,8 +231,8 @@ class _Middleware:
             if self.account:
                 self.check_account(account)
             parse_key(keys)
-        if labeler and isinstance(account, str):
-            labeler.check_account(request, account)
+        if labeler:
+            labeler.check_request(request, account)
         return labeler
 
     def find_account(self, request: Request) -> Any:
