@@ -37,7 +37,7 @@ func (o *operation) findSubject(next http.Handler, body []byte) (err error) {
 	if err != nil {
 		return o.guardFailed(err)
 	}
-	if g.isPerAccount() && r.Header.Get("Authorization") != "" && o.id.Tenant == onced.TenantOf(r.Header.Get("Authorization")) {
+	if g.isPerAccount() && isLogin(o.id.Tenant, r) {
 		return o.guardFailed(errors.New("the tenant is the header Authorization, so a new login could pay again; " +
 			"return the ID of the customer, or set AcrossAccounts"))
 	}
@@ -57,6 +57,13 @@ func (o *operation) findSubject(next http.Handler, body []byte) (err error) {
 	}
 	o.subject, err = unescaped(labels, r).subject(g)
 	return err
+}
+
+// isLogin reports whether a tenant stands for the header Authorization, with or without its scheme.
+func isLogin(tenant string, r *http.Request) bool {
+	login := r.Header.Get("Authorization")
+	_, token, _ := strings.Cut(login, " ")
+	return login != "" && tenant == onced.TenantOf(login) || token != "" && tenant == onced.TenantOf(token)
 }
 
 // namedGuards returns the valid guards of a routed request.

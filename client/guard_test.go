@@ -436,13 +436,13 @@ func TestRefusalBehindAnotherMiddleware(t *testing.T) {
 
 func TestLoginAsTheTenant(t *testing.T) {
 	for across, want := range map[bool]int{false: http.StatusServiceUnavailable, true: http.StatusCreated} {
-		r, w := requestTo(payOrder7, "k"), httptest.NewRecorder()
-		r.Header.Set("Authorization", "Bearer a")
-		shop(clienttest.NewMemoryClient(), respondingWith(201, ""), func(o *client.Options) {
-			o.Tenant, o.OncePer.AcrossAccounts = client.HeaderTenant("Authorization"), across
-		}).ServeHTTP(w, r)
-		if w.Code != want {
-			t.Errorf("across accounts %t: got %d %s, want %d", across, w.Code, w.Body, want)
+		for _, tenant := range []func(*http.Request) (string, error){client.HeaderTenant("Authorization"), client.SingleTenant("token")} {
+			r := requestTo(payOrder7, "k")
+			r.Header.Set("Authorization", "Bearer token")
+			h := shop(clienttest.NewMemoryClient(), respondingWith(201, ""), func(o *client.Options) { o.Tenant, o.OncePer.AcrossAccounts = tenant, across })
+			if w := do(h, r); w.Code != want {
+				t.Errorf("across accounts %t: got %d %s, want %d", across, w.Code, w.Body, want)
+			}
 		}
 	}
 }

@@ -3746,7 +3746,8 @@ class _Labeler:
     def check_request(self, request: Request, account: Any) -> None:
         """Refuses a request for which a guard would count the wrong operations."""
         login = request.header("authorization")
-        if login and account == login and not all(guard.across_accounts for guard in self.guards.values()):
+        is_login = login and account in (login, login.partition(" ")[2])
+        if is_login and not all(guard.across_accounts for guard in self.guards.values()):
             mistake = ("its account is the header Authorization, so a new login could pay again; return the ID of the "
                        "customer, or give the guard across_accounts=True")
         elif self.unnamed and _is_relative(self.unnamed, request):

@@ -25,7 +25,8 @@ async function identify(call, settings) {
   if (!key) return undefined
   if (mayPass) account = await findAccount(call, settings)
   const subject = call.match && await subjectOfCall(call, bytes, settings)
-  if (account && account === req.headers.authorization && guardsOf(subject).some(guard => !guard.acrossAccounts)) {
+  const login = req.headers.authorization
+  if (account && subject && [login, login?.split(' ')[1]].includes(account) && guardsOf(subject).some(guard => !guard.acrossAccounts)) {
     throw new TypeError('the account is the header Authorization, so a new login could pay again; return the ID of the ' +
       'customer, or give the guard acrossAccounts: true')
   }

@@ -237,8 +237,8 @@ test('a decline reaches a guard in front of the service', async t => {
 })
 
 test('a login cannot be the account of a guard', async t => {
-  for (const [acrossAccounts, want] of [[false, 'unavailable'], [true, 201]]) {
-    const app = await serve(t, guard({ account: req => req.headers.authorization, oncePer: { ...oncePer, acrossAccounts } }), obey)
+  for (const [acrossAccounts, skip, want] of [[false, 0, 'unavailable'], [false, 7, 'unavailable'], [true, 0, 201]]) {
+    const app = await serve(t, guard({ account: req => req.headers.authorization.slice(skip), oncePer: { ...oncePer, acrossAccounts } }), obey)
     assert.equal(summary(await pay(app, randomUUID(), randomUUID(), { authorization: 'Bearer a' })), want)
   }
 })

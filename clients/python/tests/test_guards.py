@@ -101,9 +101,9 @@ class Guarded(unittest.TestCase):
 
     def test_login_as_the_account(self):
         headers = {"Idempotency-Key": self.key, "Authorization": "Bearer a"}
-        for across, status in (False, 503), (True, 200):
+        for across, skip, status in (False, 0, 503), (False, 7, 503), (True, 0, 200):
             post = self.shop(lambda: "paid", {"once_per": onced.Guard("order", across_accounts=across),
-                                              "account": lambda request: request.header("Authorization")})
+                                              "account": lambda request, skip=skip: request.header("Authorization")[skip:]})
             self.assertEqual(post(headers).status_code, status)
 
     def test_exception_that_becomes_a_4xx(self):
