@@ -34,6 +34,18 @@ func TestOncePer(t *testing.T) {
 	})
 }
 
+func TestIntegerInThePath(t *testing.T) {
+	for _, match := range []string{"POST /orders/<int:order>/pay", "POST /orders/{order:int}/pay"} {
+		runTill(t, Config{Routes: []Route{with(payOnce, func(r *Route) { r.Match = match })}}, func(s *till) {
+			s.post("/orders/007/pay", "a").want(201)
+			s.pay("b").done()
+			s.post("/orders/+7/pay", "b").done()
+			s.post("/orders/7.0/pay", "b").want(400, "not an integer")
+			s.want(1, 0)
+		})
+	}
+}
+
 func TestLabelInACompressedBody(t *testing.T) {
 	route := with(payOnce, func(r *Route) { r.Labels = map[string]string{"order": "body:/order", "cart": "query:cart"} })
 	runTill(t, Config{Routes: []Route{route}}, func(s *till) {

@@ -45,6 +45,7 @@ type label struct {
 	fingerprint.Part
 	pointer []string // of a JSON field: the names and indexes that lead to it
 	guarded bool     // a guard needs its value
+	integer bool     // of a path variable: see segment
 }
 
 // IsGuarded reports whether the route has a guard. p can be nil.
@@ -118,6 +119,9 @@ func (p *Policy) setLabels(sources map[string]string) error {
 		l := label{name: name, Part: part}
 		if part.Kind == fingerprint.InBody {
 			l.pointer = slices.Collect(jsontext.Pointer(part.Name).Tokens())
+		}
+		if i := p.pattern.variable(part.Name); part.Kind == fingerprint.InPath && i < len(p.pattern.segments) {
+			l.integer = p.pattern.segments[i].integer
 		}
 		p.labels = append(p.labels, l)
 	}

@@ -107,6 +107,9 @@ func (p *Policy) describeGuard(g onced.Guard) string {
 	if part.Kind == fingerprint.InPath {
 		source = fmt.Sprintf("path segment %d", p.pattern.variable(part.Name)+1)
 	}
+	if p.label(g.Label).integer {
+		source += " as an integer"
+	}
 	return onced.DescribeGuard(source, g)
 }
 

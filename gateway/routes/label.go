@@ -3,6 +3,7 @@ package routes
 import (
 	"errors"
 	"fmt"
+	"math/big"
 	"net/http"
 	"slices"
 	"strings"
@@ -69,7 +70,15 @@ func (m Match) labelValue(l label, r fingerprint.Request) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	return s.value(l.name)
+	value, err := s.value(l.name)
+	if err != nil || !l.integer {
+		return value, err
+	}
+	number, ok := new(big.Int).SetString(value, 10)
+	if !ok {
+		return "", errors.New("it is not an integer")
+	}
+	return number.String(), nil
 }
 
 func (s *sighting) compareWith(other sighting) {

@@ -25,6 +25,7 @@ type pattern struct {
 type segment struct {
 	literal string // decoded
 	name    string // if not "", the segment matches any nonempty segment
+	integer bool   // the service reads it as a number, as with <int:name>
 }
 
 // parsePattern parses "METHOD /path/{name}/*".
@@ -74,7 +75,7 @@ func (p *pattern) add(part string, last bool) error {
 	case rest:
 		p.rest, p.restName = true, name
 	default:
-		p.segments = append(p.segments, segment{name: name})
+		p.segments = append(p.segments, segment{name: name, integer: strings.HasPrefix(part, "<int:") || strings.HasSuffix(part, ":int}")})
 	}
 	p.foreign = p.foreign || part[0] != '{' && part != "*"
 	return nil
