@@ -208,6 +208,7 @@ func (o *operation) receive(ctx context.Context, resp *http.Response, timeout *t
 func (o *operation) classify(resp *http.Response) *response {
 	r := &response{status: resp.StatusCode, meaning: resp.StatusCode, header: clientHeader(resp.Header), mark: protect.ReportedMark(resp.Header)}
 	r.outcome, r.store = o.policy.Outcome(resp.StatusCode, resp.Header)
+	o.noteInnerRefusal(resp)
 	if _, reported := protect.ReportedOutcome(resp.Header); !reported {
 		r.retention = o.policy.RetentionFor(r.status)
 	}

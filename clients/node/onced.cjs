@@ -4523,6 +4523,8 @@ async function subjectOfCall(call, bytes, settings) {
     `${guardsOf(rule)[0]?.label} cannot be read; nothing was started`)
   try {
     const values = await withBody(call, bytes, settings, { option: 'labels', malformed, read: () => rule.labels(call.request, params) })
+    const lacking = isPlainObject(values) && guardsOf(rule).find(({ label }) => !(label in Object(values)))
+    if (lacking) warn(`the function labels does not return ${lacking.label}, so its guard refuses the request`)
     return subjectOf(values ?? {}, guards, warn)
   } catch (error) {
     if (rule.isGuarded) throw error

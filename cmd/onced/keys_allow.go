@@ -148,8 +148,11 @@ func (c *keysAllow) chooseGuard(a *app, records []onced.Record, name, value stri
 		return c.Tenant == "" && guards[0].tenant != "" && r.Tenant != guards[0].tenant && r.Subject.HasLabel(name, value)
 	}
 	switch {
-	case len(guards) == 0:
-		return nil, fmt.Errorf("nothing was changed, because no guard fits these flags; to see the keys, run onced keys list --all-tenants --label=%s", shellQuote(c.Label))
+	case len(guards) == 0: // Routes that share a guard can have different names for its label.
+		if strings.Contains(value, "=") {
+			value = "=" + value
+		}
+		return nil, fmt.Errorf("nothing was changed, because no guard fits these flags; to see the keys, run onced keys list --all-tenants --label=%s", shellQuote(value))
 	case len(guards) == 1 && !slices.ContainsFunc(records, isOther) &&
 		(c.Guard != "" || guards[0].once || slices.ContainsFunc(guards[0].members, isOpen)): // An open key must be settled first.
 		return guards[0], nil

@@ -157,7 +157,7 @@ func TestAllowByLabel(t *testing.T) {
 	o.fail("--tenant=acme --guard='POST /refund'", allow("--label=order=A-1042", "--tenant=acme")...)
 	o.fail("--tenant=globex --guard='POST /pay'", allow("--label=order=A-1042", "--guard=POST /pay")...)
 	o.fail("no guard fits", allow("--label=customer=c-7", "--tenant=globex")...)
-	o.fail("no guard fits", allow("--label=invoice=A-1042", "--tenant=globex")...)
+	o.fail("keys list --all-tenants --label=A-1042", allow("--label=invoice=A-1042", "--tenant=globex")...)
 	o.fail("must not be empty", allow("--label=A-1042", "--tenant=")...)
 	o.fail("either KEY or --label", allow()...)
 	o.want(onced.CodeGuardDone, guarded("acme", "new", "POST /pay", "A-1042"))

@@ -257,6 +257,13 @@ test('an error that becomes a 4xx is a decline only if it means one', withPackag
   }
 })
 
+test('the log names a mistyped label', async t => {
+  const warnings = []
+  const options = { oncePer: { ...oncePer, label: 'orderId' }, log: { ...log, warn: message => warnings.push(message) } }
+  assert.equal(summary(await pay(await serve(t, guard(options), obey), '7')), 'invalid_request')
+  assert.match(warnings.join(), /does not return orderId/)
+})
+
 test('mistakes in labels fail only a request with a guard', async t => {
   const many = Object.fromEntries([...'abcdefghi', '?'].map(name => [name, 1]))
   for (const [labels, guarded] of [[() => assert.fail('broken'), 'unavailable'], [() => 'A-1', 'unavailable'], [() => ({ ...many, order: randomUUID() }), 201]]) {
