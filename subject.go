@@ -72,11 +72,11 @@ func (s *Subject) IsGuarded() bool {
 	return s != nil && (s.OncePer != Guard{} || s.OneAtATime != Guard{})
 }
 
-// Digest identifies the name and the value of one of the guards. It is stored, so it must never change.
-func (s *Subject) Digest(g Guard) string {
+// AppendDigest appends what identifies the name and the value of one of the guards. It is stored, so it must never change.
+func (s *Subject) AppendDigest(b []byte, g Guard) []byte {
 	text := append(append(make([]byte, 0, 128), "onced guard v1\n"...), g.Name...)
 	sum := sha256.Sum256(append(append(text, '\n'), s.Value(g)...))
-	return base64.RawURLEncoding.EncodeToString(sum[:18])
+	return base64.RawURLEncoding.AppendEncode(b, sum[:18])
 }
 
 // LabelNames returns the names of the labels in order.

@@ -29,10 +29,9 @@ const (
 const LabelPrefixBytes = 8
 
 // LabelPrefix returns a short digest of a label's value, which has no zero bytes. It is stored, so it must never change.
-func LabelPrefix(value string) string {
-	var prefix [LabelPrefixBytes]byte
+func LabelPrefix(value string) (prefix [LabelPrefixBytes]byte) {
 	binary.BigEndian.PutUint64(prefix[:], xxhash.Sum64String(onced.LabelValue(value))|0x8080808080808080)
-	return string(prefix[:])
+	return prefix
 }
 
 // GuardID returns the ID of the row for the guard g of a subject. Its key begins with the LabelPrefix of the value.
@@ -40,7 +39,8 @@ func GuardID(tenant string, s *onced.Subject, g onced.Guard) onced.ID {
 	if g.AcrossAccounts {
 		tenant = allAccounts
 	}
-	return onced.ID{Tenant: tenant, Scope: GuardScope, Key: onced.Key(LabelPrefix(s.Labels[g.Label]) + s.Digest(g))}
+	prefix := LabelPrefix(s.Labels[g.Label])
+	return onced.ID{Tenant: tenant, Scope: GuardScope, Key: onced.Key(s.AppendDigest(append(make([]byte, 0, 32), prefix[:]...), g))}
 }
 
 // GuardIDs returns the GuardID of each guard of a subject, which can be nil. If both guards are equal, it returns one.

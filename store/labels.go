@@ -22,7 +22,8 @@ const (
 
 // appendLabelPrefix appends what precedes the IDs of the rows with a value.
 func appendLabelPrefix(b []byte, value string) []byte {
-	return append(append(b, spaceLabel), fsm.LabelPrefix(value)...)
+	prefix := fsm.LabelPrefix(value)
+	return append(append(b, spaceLabel), prefix[:]...)
 }
 
 // rowKey returns the key of the row of a record or a guard.
@@ -63,11 +64,11 @@ func (w *batchWriter) addLabels(kind pebble.InternalKeyKind, id onced.ID, s *onc
 	if s == nil {
 		return
 	}
-	prefixes := make([]string, 0, onced.MaxLabels)
+	prefixes := make([][fsm.LabelPrefixBytes]byte, 0, onced.MaxLabels)
 	for _, name := range s.LabelNames() {
 		if prefix := fsm.LabelPrefix(s.Labels[name]); !slices.Contains(prefixes, prefix) {
 			prefixes = append(prefixes, prefix)
-			w.add(kind, appendID(append(append(w.key[:0], spaceLabel), prefix...), id), nil)
+			w.add(kind, appendID(append(append(w.key[:0], spaceLabel), prefix[:]...), id), nil)
 		}
 	}
 }

@@ -83,6 +83,9 @@ func (tx *Tx) Row(id onced.ID) (*fsm.Row, error) {
 	if r := tx.rows[id]; r != nil {
 		return r.row, nil
 	}
+	if id.Scope == fsm.GuardScope && tx.db.filter.lacks(rowKey(make([]byte, 0, 128), id)) {
+		return nil, nil // Most guards are new, and asking again is cheaper than remembering that.
+	}
 	r := &txRow{id: id, old: tx.db.cache.row(id)}
 	if r.old == nil {
 		err := tx.use(func(d *db) (err error) {
