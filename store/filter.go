@@ -34,6 +34,8 @@ const (
 type keyFilter struct {
 	maxBytes int64 // of one filter; there are two during a build
 	current  atomic.Pointer[bitset]
+	// guards is roughly the number of guards once there is a filter. Counting them would read the whole index of labels.
+	guards atomic.Int64
 
 	mu       sync.Mutex // held while a batch is committed
 	next     *bitset    // the filter that is being built, or nil
@@ -98,6 +100,7 @@ func (d *db) commit(b *pebble.Batch) error {
 		}
 		if kind != pebble.InternalKeyKindSet || current == nil || current.add(key) {
 			f.left--
+			f.countGuard(kind, key)
 		}
 		if kind == pebble.InternalKeyKindSet && f.next != nil {
 			f.next.add(key)
@@ -109,6 +112,17 @@ func (d *db) commit(b *pebble.Batch) error {
 		f.builds.Go(d.rebuildFilter)
 	}
 	return err
+}
+
+// countGuard counts a key that is added or deleted, if it is that of a guard.
+func (f *keyFilter) countGuard(kind pebble.InternalKeyKind, key []byte) {
+	switch {
+	case !isGuardKey(key):
+	case kind == pebble.InternalKeyKindSet:
+		f.guards.Add(1)
+	default:
+		f.guards.Add(-1)
+	}
 }
 
 // rebuildFilter replaces the filter. After an error, the old one stays, and lookups only get slower.
@@ -125,11 +139,15 @@ func (d *db) rebuildFilter() {
 	f.mu.Lock()
 	f.next, f.left = next, keys
 	f.mu.Unlock()
+	var guards int64
 	for _, space := range []byte(filteredSpaces) {
 		if err == nil {
 			err = d.scan(space, func(key, _ []byte) error {
 				if isFiltered(key) {
 					next.add(key)
+				}
+				if isGuardKey(key) {
+					guards++
 				}
 				return nil
 			})
@@ -140,6 +158,7 @@ func (d *db) rebuildFilter() {
 	f.next, f.building = nil, false
 	if err == nil {
 		f.current.Store(next)
+		f.guards.Store(guards)
 	} else if !f.closing.Load() {
 		d.log.Warn("could not build the filter of keys; new keys are slower until the next attempt", "error", err)
 	}
@@ -156,7 +175,12 @@ func (d *db) countFiltered() (keys int, err error) {
 		}
 		return nil
 	}
-	err = errors.Join(d.scan(spaceCancel, count), d.scan(spaceLabel, count))
+	if d.filter.current.Load() == nil {
+		err = d.scan(spaceLabel, count)
+	} else {
+		keys += int(max(d.filter.guards.Load(), 0))
+	}
+	err = errors.Join(err, d.scan(spaceCancel, count))
 	return keys, err
 }
 

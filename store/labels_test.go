@@ -89,3 +89,27 @@ func TestGuardsAreNoRecords(t *testing.T) {
 		t.Errorf("verified %d records, %v", records, err)
 	}
 }
+
+// TestFilterKnowsItsGuards verifies the number by which the next filter is sized, and that a transaction finds each guard.
+func TestFilterKnowsItsGuards(t *testing.T) {
+	table := mustOpenMem(t, vfs.NewMem()).Table()
+	s := &onced.Subject{Labels: map[string]string{"order": "7"}, OncePer: onced.Guard{Label: "order", Name: "pay"}}
+	for i, c := range []struct {
+		tenant string // its guard is added, or deleted if it exists
+		want   int
+	}{{"a", 1}, {"b", 2}, {"c", 3}, {"a", 2}, {"b", 1}} {
+		commit(t, table, uint64(i+1), func(tx *Tx) {
+			raise(tx)
+			guard := fsm.GuardID(c.tenant, s, s.OncePer)
+			if old, _ := tx.Row(guard); old != nil {
+				tx.PutRow(guard, old, nil)
+			} else {
+				tx.PutRow(guard, nil, &fsm.Row{Phase: fsm.PhaseFree, Extra: &fsm.Extra{Members: []onced.ID{id(c.tenant, "", "k")}}})
+			}
+		})
+		table.db.filter.builds.Wait()
+		if got, err := table.db.countFiltered(); got != c.want || err != nil {
+			t.Errorf("%+v: got %d keys, %v", c, got, err)
+		}
+	}
+}
