@@ -22,7 +22,7 @@ const { mountDepth, segmentsOf, templateOf } = require('./templates.cjs')
  * @property {string} [template] of a route
  */
 
-/** @typedef {{ rule: Rule, params?: Record<string, string>, isRelative?: boolean }} Match */
+/** @typedef {{ rule: Rule, params?: Record<string, string>, relativePath?: string }} Match */
 
 const maxWarnings = 10 // of one rule
 const routePattern = /^(?!GET |HEAD |OPTIONS |TRACE )([A-Z]+) (\/|(?:\/(?::\w+|[^\s/:*?#%(){}]+))+\/?)$/
@@ -53,30 +53,38 @@ function readRules({ labels, oncePer, oneAtATime, routes = {}, scope }) {
 }
 
 /**
- * Returns the first rule that applies to a call. Its template can be relative to a prefix of the router.
+ * Returns the first rule that applies to a call. If none has the whole path, it can lack a prefix of the router.
  * @param {any} call the result of adapt
  * @param {Rule[]} rules
  * @returns {Match | undefined}
  */
 function matchRule(call, rules) {
-  let paths
-  for (const rule of rules) {
-    if (!rule.template) return { rule }
-    if (rule.method !== call.req.method) continue
-    const routed = call.framework === 'fastify' && call.route && fastifyParams(rule.template, call)
-    if (routed) return { rule, params: routed }
-    for (const path of paths ??= pathsOf(call)) {
-      const params = matchPath(rule.template, path)
-      if (params) return { rule, params }
-    }
-    for (let depth = mountDepth(call); depth > 0; depth--) {
-      for (const path of paths) {
-        const params = matchPath(rule.template, segmentsOf(path).slice(depth).join('/'))
-        if (params) return { rule, params, isRelative: true }
+  const listed = rules.filter(rule => rule.method === call.req.method)
+  const [paths, maxDepth] = listed.length > 0 ? [pathsOf(call), mountDepth(call)] : [[], 0]
+  for (let depth = 0; depth <= maxDepth; depth++) {
+    for (const rule of listed) {
+      const template = /** @type {string} */ (rule.template)
+      const routed = depth === 0 && call.framework === 'fastify' && call.route && fastifyParams(template, call)
+      if (routed) return { rule, params: routed }
+      for (const path of paths.map(whole => '/' + segmentsOf(whole).slice(depth).join('/'))) {
+        const params = matchPath(template, path)
+        if (params) return { rule, params, relativePath: depth > 0 ? path : undefined }
       }
     }
   }
-  return undefined
+  const rule = rules.find(({ template }) => !template)
+  return rule && { rule }
+}
+
+/**
+ * Throws a TypeError if a guard matches below a prefix, but can be meant for a route without it. Fastify does not say
+ * in which plugin a hook was added.
+ * @param {any} call the result of adapt, with its match
+ */
+function checkRelative({ framework, request, route, match: { rule, relativePath: url } }) {
+  if (url && rule.isGuarded && framework === 'fastify' && request.server.findRoute?.({ method: rule.method, url })) {
+    throw new TypeError(`onced: ${rule.template} can also mean ${route}; list that whole path in the option routes too`)
+  }
 }
 
 /**
@@ -137,9 +145,10 @@ function matchPath(template, path) {
  * @returns {Promise<Subject | undefined>}
  */
 async function subjectOfCall(call, bytes, settings) {
-  const { rule, isRelative, params = call.request.params ?? {} } = /** @type {Match} */ (call.match)
+  const { rule, relativePath, params = call.request.params ?? {} } = /** @type {Match} */ (call.match)
+  checkRelative(call)
   const route = () => {
-    if (isRelative) return undefined // A router with another prefix can have the same template.
+    if (relativePath) return undefined // A router with another prefix can have the same template.
     // The names of parameters are left out. Otherwise, renaming one would make the guard forget all orders.
     const template = (rule.template ?? templateOf(call))?.replace(/\/:[\w$]+/g, '/{}')
     return template && [rule.scope, call.req.method, template].filter(Boolean).join(' ')

@@ -198,7 +198,21 @@ for (const [name, start] of Object.entries(prefixed)) {
     const app = await start(onced({ client, routes: { [`POST ${pay}`]: { labels, oncePer: { label: 'order', name: 'payment' } } } }), t)
     assert.deepEqual([await attempt(app, path), await attempt(app, path)], ['payment', 'guard_already_done'])
   })
+
+  test(`${name}: the whole path comes first`, withRecentNode, async t => {
+    const both = { [`POST ${pay}`]: { labels }, [`POST /shops/a${pay}`]: { labels, oncePer: 'order' } }
+    const app = await start(onced({ client, routes: both }), t)
+    assert.equal(await attempt(app, `/shops/a/orders/${randomUUID()}/pay`), 'POST /shops/a/orders/{}/pay')
+  })
 }
+
+test('Fastify: a template that fits two routes', withRecentNode, async t => {
+  const once = onced({ client, routes: { [`POST ${pay}`]: { labels, oncePer: { label: 'order', name: 'payment' } } } })
+  const addRoute = app => app.post(pay, async () => 'done')
+  const [app, path] = [await fastifyWith(addRoute(optional('fastify')().addHook('onRequest', once)), t, addRoute), `/orders/${randomUUID()}/pay`]
+  assert.deepEqual([await attempt(app, path), await attempt(app, '/shops/a' + path)], ['payment', 'unavailable'])
+  assert.match(errors.at(-1), /can also mean/)
+})
 
 /** Starts Nest with a controller for payments and refunds. */
 async function startNest(t, platform, configure) {
