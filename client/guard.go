@@ -17,8 +17,7 @@ import (
 
 // isGuarded reports whether a request has a guard, so that it must not pass without protection.
 func (m *middleware) isGuarded(r *http.Request, next http.Handler) bool {
-	route, _ := m.routes.find(r, next)
-	return route.guards().exist()
+	return m.routes.find(r, next).guards().exist()
 }
 
 // escapesGuard reports whether a request with a method that is not in Methods would get around a guard.
@@ -29,11 +28,12 @@ func (m *middleware) escapesGuard(r *http.Request, next http.Handler) bool {
 
 // findSubject determines the labels and guards of the request.
 func (o *operation) findSubject(next http.Handler, body []byte) (err error) {
-	route, r := o.routes.find(o.r, next)
+	route := o.routes.find(o.r, next)
 	if route.Labels == nil {
 		return nil
 	}
-	g, err := o.namedGuards(route.guards(), r)
+	r := route.request
+	g, err := o.namedGuards(route)
 	if err != nil {
 		return o.guardFailed(err)
 	}
@@ -41,7 +41,7 @@ func (o *operation) findSubject(next http.Handler, body []byte) (err error) {
 		return o.guardFailed(errors.New("the tenant is the header Authorization, so a new login could pay again; " +
 			"return the ID of the customer, or set AcrossAccounts"))
 	}
-	labels, err := labelsOf(route, r, body)
+	labels, err := labelsOf(route.Route, r, body)
 	var problem *onced.Problem
 	switch {
 	case err != nil && !g.exist():
@@ -67,10 +67,11 @@ func isLogin(tenant string, r *http.Request) bool {
 }
 
 // namedGuards returns the valid guards of a routed request.
-func (m *middleware) namedGuards(g guards, r *http.Request) (guards, error) {
+func (m *middleware) namedGuards(route foundRoute) (guards, error) {
+	g, r := route.guards(), route.request
 	if g.unnamed() {
 		name := templateOf(r)
-		if name == "" {
+		if name == "" || !route.isWhole {
 			return g, fmt.Errorf(`the pattern %q does not identify the route; give the guard a Name, such as "payment"`, r.Pattern)
 		}
 		if m.Scope != nil {

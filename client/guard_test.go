@@ -185,16 +185,38 @@ func listing(guard onced.Guard, patterns ...string) func(*client.Options) {
 
 // TestRoutesNeedNoRouter has a handler whose routes the middleware cannot see, as behind middleware for logging.
 func TestRoutesNeedNoRouter(t *testing.T) {
-	for _, c := range []struct{ prefix, pattern string }{{"", payPattern}, {"/api", payPattern}, {"/api", "POST /api/orders/{order}/pay"}} {
+	asChi := func(prefix string, h http.Handler) http.Handler {
+		return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { r.Pattern = prefix + "/*"; h.ServeHTTP(w, r) })
+	}
+	for _, c := range []struct {
+		prefix, pattern string
+		mount           func(string, http.Handler) http.Handler
+		needsName       bool
+	}{
+		{"", payPattern, http.StripPrefix, false},
+		{"/api", "POST /api/orders/{order}/pay", http.StripPrefix, false},
+		{"/api", payPattern, http.StripPrefix, true},
+		{"/api", payPattern, asChi, true},
+	} {
 		handler := respondingWith(201, "")
-		h := http.StripPrefix(c.prefix, protect(newKeeper(), handler, listing(payment, c.pattern)))
+		h := c.mount(c.prefix, protect(newKeeper(), handler, listing(onced.Guard{Label: "order"}, c.pattern)))
+		if c.needsName {
+			send(t, h, "POST /api/orders/7/pay", "a", 503)
+			h = c.mount(c.prefix, protect(newKeeper(), handler, listing(payment, c.pattern)))
+		}
 		send(t, h, "POST "+c.prefix+"/orders/7/pay", "a", 201)
-		for _, path := range []string{"/orders/7/pay", "/orders/7/pay/", "/orders//7/pay", "/%6Frders/%37/pay"} {
+		for _, path := range []string{"/orders/7/pay", "/orders/7/pay/", "/orders//7/pay", "/%6Frders/%37/pay", "/orders/7%2Fpay", "/orders/7/pay.json"} {
 			send(t, h, "POST "+c.prefix+path, "b", 409, "guard_already_done")
 		}
 		send(t, h, "POST "+c.prefix+"/orders/7/note", "b", 201)
 		expectRuns(t, handler, 2)
 	}
+}
+
+func TestRouteWithFinalSlash(t *testing.T) {
+	h := protect(newKeeper(), respondingWith(201, ""), listing(payment, payPattern+"/{$}"))
+	send(t, h, payOrder7+"/", "a", 201)
+	send(t, h, payOrder7, "b", 409, "guard_already_done")
 }
 
 func TestRouteKeepsTheOtherOptions(t *testing.T) {

@@ -9,6 +9,7 @@ import (
 	"path"
 	"regexp"
 	"slices"
+	"strings"
 
 	"github.com/onced/onced"
 )
@@ -60,34 +61,59 @@ func newRouteTable(o *Options) (routeTable, error) {
 	return t, t.others.check()
 }
 
-// find returns the Route of a request, and a copy of the request with its pattern and path values. The Route is zero if none
-// applies.
-func (t routeTable) find(r *http.Request, next http.Handler) (Route, *http.Request) {
-	if len(t.routes) == 0 && t.others.Labels == nil {
-		return Route{}, nil
-	}
-	if r = routed(r, next); r == nil {
-		return Route{}, nil
-	}
-	if len(t.routes) > 0 {
-		if listed := t.match(r); listed != nil {
-			return t.routes[listed.Pattern], listed
-		}
-	}
-	return t.others, r
+// foundRoute is the Route of a request. It is zero if none applies.
+type foundRoute struct {
+	Route
+	request *http.Request // a copy with the pattern and the path values
+	isWhole bool          // the pattern includes any prefix of the path
 }
 
-// match is like routed for the listed patterns. They can include a prefix that was stripped. Some routers ignore additional slashes.
-func (t routeTable) match(r *http.Request) *http.Request {
+// find returns the Route of a request. If no listed pattern has the whole path, it can lack the prefix of a mounted router.
+func (t routeTable) find(r *http.Request, next http.Handler) foundRoute {
+	if len(t.routes) == 0 && t.others.Labels == nil {
+		return foundRoute{}
+	}
+	inner := routed(r, next)
+	if inner == nil {
+		return foundRoute{}
+	}
 	whole, own := mountedPath(r), r.URL.EscapedPath()
-	for _, escaped := range slices.Compact([]string{whole, path.Clean("/" + whole), own, path.Clean("/" + own)}) {
-		plain, _ := url.PathUnescape(escaped) // The server has already decoded it once.
-		reading := r.WithContext(r.Context())
-		reading.URL = &url.URL{Path: plain, RawPath: escaped}
-		if listed := routed(reading, t.mux); listed != nil {
-			listed.URL = r.URL
-			return listed
+	for _, escaped := range slices.Compact([]string{whole, own, belowPattern(own, r.Pattern)}) {
+		if listed := t.match(inner, escaped); listed != nil {
+			return foundRoute{t.routes[listed.Pattern], listed, escaped == whole}
+		}
+	}
+	return foundRoute{t.others, inner, own == whole}
+}
+
+// belowPattern returns the rest of a path after the pattern of a subtree, such as /api/*. chi mounts routers in this way.
+func belowPattern(escaped, pattern string) string {
+	if !strings.HasSuffix(pattern, "/*") {
+		return escaped
+	}
+	parts := strings.SplitN(escaped, "/", strings.Count(pattern, "/")+1)
+	return "/" + parts[len(parts)-1]
+}
+
+// match is like routed for the listed patterns and another path. It also reads that as other routers do, which decode it
+// first, or ignore additional slashes or a suffix such as .json.
+func (t routeTable) match(r *http.Request, escaped string) *http.Request {
+	if len(t.routes) == 0 {
+		return nil
+	}
+	reading := r.WithContext(r.Context())
+	for _, text := range slices.Compact([]string{escaped, slashes.Replace(escaped)}) {
+		clean := path.Clean("/" + text)
+		for _, spelling := range slices.Compact([]string{text, clean, strings.TrimSuffix(clean, path.Ext(clean)), clean + "/"}) {
+			plain, _ := url.PathUnescape(spelling) // The server has already decoded it once.
+			reading.URL = &url.URL{Path: plain, RawPath: spelling}
+			if listed := routed(reading, t.mux); listed != nil {
+				listed.URL = r.URL
+				return listed
+			}
 		}
 	}
 	return nil
 }
+
+var slashes = strings.NewReplacer("%2F", "/", "%2f", "/")

@@ -68,10 +68,10 @@ func unescaped(labels Labels, r *http.Request) Labels {
 }
 
 // templateOf returns the method and the pattern of a routed request, such as "POST /orders/{}/pay". It returns "" if
-// other routes can have the same ones: if the pattern matches a subtree, or if a prefix was removed from the path.
+// the pattern matches a subtree, which can have other routes.
 func templateOf(r *http.Request) string {
 	parts := strings.Fields(r.Pattern)
-	if len(parts) == 0 || mountedPath(r) != r.URL.EscapedPath() {
+	if len(parts) == 0 {
 		return ""
 	}
 	path := parts[len(parts)-1]
