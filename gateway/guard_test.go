@@ -5,6 +5,7 @@ import (
 	"compress/gzip"
 	"fmt"
 	"slices"
+	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -43,6 +44,14 @@ func TestIntegerInThePath(t *testing.T) {
 			s.post("/orders/7.0/pay", "b").want(400, "not an integer")
 			s.want(1, 0)
 		})
+	}
+}
+
+func TestIntegerOnOnlyOneRoute(t *testing.T) {
+	card := Route{Match: "POST /cards/{order:int}", Labels: orderLabel, OncePer: &Guard{Label: "order", Name: "POST /orders/{}/pay"}}
+	_, err := New(Config{Upstream: "http://service", Tenant: "single", Routes: []Route{payOnce, card}}, Deps{Keeper: newHookedKeeper()})
+	if !strings.Contains(fmt.Sprint(err), "int in both") {
+		t.Errorf("got %v", err)
 	}
 }
 

@@ -41,6 +41,11 @@ func (s *Settings) checkGuards(p *Policy) error {
 func (p *Policy) checkSharedNames(other *Policy, i int) error {
 	for _, g := range p.guards() {
 		for _, o := range other.guards() {
+			a, b := p.label(g.Label), other.label(o.Label)
+			if g.Name == o.Name && a.Kind == b.Kind && a.integer != b.integer {
+				return optionErr(g.option, fmt.Errorf("routes[%d] (%s) also has the guard %q, but only one of the two reads 007 as 7: "+
+					"expected int in both placeholders or in neither", i, other.Match, g.Name))
+			}
 			if g.Name == o.Name && g.AcrossAccounts != o.AcrossAccounts {
 				return optionErr(g.option, fmt.Errorf("routes[%d] (%s) has the guard %q with across_accounts: %t, so the two would not exclude each other across accounts: "+
 					"expected the same across_accounts", i, other.Match, g.Name, o.AcrossAccounts))
