@@ -4609,7 +4609,8 @@ class _Middleware:
         stored = None
         if outcome == "executed" or outcome == "not-executed" and recorder.status in (307, 308):
             replayed = [line for line in _end_to_end(recorder.headers) if line[0].lower() not in self.not_replayed]
-            if outcome == "executed" and (request.route.labeler or _passed_marks(request, recorder.status, recorder.headers)):
+            if outcome == "executed" and (request.route.labeler or _passed_marks(request, recorder.status, recorder.headers)
+                                          or _values(recorder.headers, "onced-outcome") == ["declined"]):
                 replayed += _marks(recorder.headers)
             stored = _encode_response(recorder.status, replayed, recorder.kept())
         return outcome, stored, reason

@@ -123,6 +123,11 @@ class Shop:
             replies = self.post("/orders", body, headers=headers), self.post("/orders", body, self.key, headers=headers)
             self.assertEqual([reply.headers["Onced-Outcome"] for reply in replies], [mark, mark])
 
+    def test_decline_is_replayed_to_a_gateway(self):
+        body = {"status": 200, "headers": {"Onced-Outcome": "declined"}}
+        self.post("/orders", body)
+        self.assertEqual(self.post("/orders", body, self.key, headers={"Onced-Token": "7"}).headers["Onced-Outcome"], "declined")
+
     def test_route_without_labels_stores_no_mark(self):
         self.post("/orders", {"status": 402, "headers": {"Onced-Outcome": "executed"}})
         self.assertNotIn("onced-outcome", json.dumps(self.record()).lower())
