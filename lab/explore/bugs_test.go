@@ -119,7 +119,7 @@ var bugs = []bug{{
 	scenario: "order steps", broken: twoKeys,
 }, {
 	name: "an idle operation can continue after it has lost its guard",
-	file: "fsm/guardrow.go", old: "case m.idle:", new: "case m.idle && m.row.hasSteps():",
+	file: "fsm/guardrow.go", old: "if !m.idle {", new: "if !m.idle || !m.row.hasSteps() {",
 	scenario: "order steps", broken: overlap,
 }}
 
