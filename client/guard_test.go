@@ -208,6 +208,7 @@ func TestRoutesNeedNoRouter(t *testing.T) {
 		for _, path := range []string{"/orders/7/pay", "/orders/7/pay/", "/orders//7/pay", "/%6Frders/%37/pay", "/orders/7%2Fpay", "/orders/7/pay.json"} {
 			send(t, h, "POST "+c.prefix+path, "b", 409, "guard_already_done")
 		}
+		send(t, h, "post "+c.prefix+"/orders/7/pay", "c", 409, "guard_already_done")
 		send(t, h, "POST "+c.prefix+"/orders/7/note", "b", 201)
 		expectRuns(t, handler, 2)
 	}

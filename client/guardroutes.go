@@ -102,6 +102,7 @@ func (t routeTable) match(r *http.Request, escaped string) *http.Request {
 		return nil
 	}
 	reading := r.WithContext(r.Context())
+	reading.Method = strings.ToUpper(r.Method)
 	for _, text := range slices.Compact([]string{escaped, slashes.Replace(escaped)}) {
 		clean := path.Clean("/" + text)
 		for _, spelling := range slices.Compact([]string{text, clean, strings.TrimSuffix(clean, path.Ext(clean)), clean + "/"}) {
