@@ -65,12 +65,13 @@ type Options struct {
 
 	// Labels returns what a request is about, such as Labels{"order": r.PathValue("order")}. Like Key, the function gets a
 	// copy of the request. After an error, a request with a guard is refused as for Key, and others run without labels.
+	// If the middleware directly wraps an http.ServeMux, the copy has the path values that the handler will get.
 	Labels func(*http.Request) (Labels, error)
 	// OncePer refuses a new key while another key with the same value of the guard's label is running, is unknown, or may
 	// have succeeded. A response with a 4xx status, or with the header Onced-Outcome set to declined, lets a new key run.
 	//
 	// The default Name is the Scope, the method, and the pattern of the route. A Name is required without a pattern, for the
-	// pattern of a subtree, and behind http.StripPrefix. A guarded request needs a key even with Optional. Unless its method
+	// pattern of a subtree, and for one that lacks a prefix of the path. A guarded request needs a key even with Optional. Unless its method
 	// is safe, such as GET, that must be in Methods.
 	OncePer onced.Guard
 	// OneAtATime is like OncePer, but refuses a new key only while another one is running or unknown.
