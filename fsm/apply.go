@@ -12,7 +12,7 @@ import (
 // The feature levels of a cluster. The leader writes the cluster's level into each entry as its version.
 const (
 	BaseLevel = 2 // every release but the first supports this level; see internal/legacy
-	Version   = 7 // the highest level that this release supports
+	Version   = 8 // the highest level that this release supports
 )
 
 // LevelError means that a table or a log has a feature level that this release does not support. Its value is that level.
@@ -89,7 +89,7 @@ func Apply(tx Tx, index uint64, e *command.Entry) ([]Result, error) {
 	if e.Version > meta.FeatureLevel() {
 		meta.RaisedLevel = e.Version
 	}
-	routes := meta.Routes
+	routes, atRest := meta.Routes, meta.AtRest
 	meta.beginGap()
 	tx.PutMeta(meta)
 	results := make([]Result, len(e.Commands))
@@ -102,6 +102,9 @@ func Apply(tx Tx, index uint64, e *command.Entry) ([]Result, error) {
 	}
 	if meta = tx.Meta(); meta.Routes != routes {
 		sum.add(meta.Routes.Append(append(sum.buf[:0], 'g')))
+	}
+	if meta.AtRest != atRest {
+		sum.add(meta.AtRest.Append(append(sum.buf[:0], 'p')))
 	}
 	meta.History = sum.digest.Sum64()
 	tx.PutMeta(meta)
@@ -168,6 +171,9 @@ func (x executor) run(c *command.Command) (*Row, Outcome, error) {
 		return nil, OutcomeDone, x.initCluster(k.InitCluster)
 	case *command.Command_ChangeRoutes:
 		return nil, x.changeRoutes(k.ChangeRoutes), nil
+	case *command.Command_UseKey:
+		x.useKey(k.UseKey)
+		return nil, OutcomeDone, nil
 	case *command.Command_Tick:
 		return nil, OutcomeDone, nil // Apply has advanced the clock.
 	}

@@ -153,6 +153,7 @@ func allCommands() []*command.Command {
 		fsm.AskCommand(testID("k"), 1, "o"),
 		{Kind: &command.Command_Answer{Answer: &command.Answer{Id: id, Token: 1, Response: response, NotExecuted: true}}},
 		fsm.AllowCommand(onced.AllowRequest{ID: testID("k"), Token: 1, Who: "w", Reason: "r"}),
+		fsm.UseKeyCommand("o", "k"),
 	}
 }
 

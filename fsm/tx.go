@@ -13,6 +13,7 @@ type Meta struct {
 	MarkHistory uint64  // History before that entry
 	RaisedLevel uint32  // the feature level if it is above BaseLevel, or 0
 	Routes      *Routes // nil until a gateway claims a route or a gap opens
+	AtRest      AtRest
 }
 
 // FeatureLevel returns the cluster's feature level, which is the highest version of all entries so far.

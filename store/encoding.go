@@ -15,6 +15,7 @@ import (
 //
 //	m                                             the applied index and fsm.Meta
 //	g                                             fsm.Routes, which is written only when it changes
+//	p                                             fsm.AtRest, which is written only when it changes
 //	r tenant 0 scope 0 key                        a row, or a pointer to it; see layout.go
 //	o tenant 0 scope 0 key                        empty; exists while the row is open, which means not settled
 //	d at(8) tenant 0 scope 0 key                  exists while the row is due at a time; the row, if r has a pointer
@@ -38,6 +39,7 @@ import (
 const (
 	spaceMeta         = 'm'
 	spaceRoutes       = 'g'
+	spaceAtRest       = 'p'
 	spaceRow          = 'r'
 	spaceOpen         = 'o'
 	spaceDue          = 'd'
@@ -59,7 +61,7 @@ const (
 	dueDecision = 2
 )
 
-var metaKey, routesKey = []byte{spaceMeta}, []byte{spaceRoutes}
+var metaKey, routesKey, atRestKey = []byte{spaceMeta}, []byte{spaceRoutes}, []byte{spaceAtRest}
 
 func appendID(b []byte, id onced.ID) []byte {
 	b = append(append(b, id.Tenant...), 0)

@@ -98,6 +98,7 @@ func sharedEncodings(t *testing.T) string {
 		tx.PutValue(id("t", "s", "large"), nil, &fsm.Value{Data: []byte(strings.Repeat("v", maxCachedValue+1)), DueAt: 8})
 		meta := tx.Meta()
 		meta.Routes = filled[fsm.Routes]()
+		meta.AtRest = *filled[fsm.AtRest]()
 		tx.PutMeta(meta)
 		tx.PutCancel(key, "o", 0, 5)
 		tx.PutValue(key, nil, filled[fsm.Value]())

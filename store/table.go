@@ -92,6 +92,13 @@ func readState(from pebble.Reader) (state tableState, err error) {
 	if err != nil {
 		return state, err
 	}
+	err = get(from, atRestKey, func(v []byte) (err error) {
+		state.meta.AtRest, err = fsm.DecodeAtRest(v)
+		return err
+	})
+	if err != nil {
+		return state, err
+	}
 	err = get(from, routesKey, func(v []byte) (err error) {
 		state.meta.Routes, err = fsm.DecodeRoutes(v)
 		return err
@@ -263,6 +270,9 @@ func (t *Table) write(w *batchWriter, state tableState) error {
 	w.set(metaKey, state.append(w.val[:0]))
 	if routes := state.meta.Routes; routes != t.Meta().Routes {
 		w.set(routesKey, routes.Append(nil))
+	}
+	if atRest := state.meta.AtRest; atRest != t.Meta().AtRest {
+		w.set(atRestKey, atRest.Append(nil))
 	}
 	if err := w.commit(t.db); err != nil {
 		return fmt.Errorf("writing the table: %w", err)

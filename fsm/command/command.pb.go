@@ -178,6 +178,7 @@ type Command struct {
 	//	*Command_Ask
 	//	*Command_Answer
 	//	*Command_Allow
+	//	*Command_UseKey
 	Kind          isCommand_Kind `protobuf_oneof:"kind"`
 	Decision      *Decision      `protobuf:"bytes,15,opt,name=decision,proto3" json:"decision,omitempty"` // set if an operator sent the command
 	unknownFields protoimpl.UnknownFields
@@ -390,6 +391,15 @@ func (x *Command) GetAllow() *Allow {
 	return nil
 }
 
+func (x *Command) GetUseKey() *UseKey {
+	if x != nil {
+		if x, ok := x.Kind.(*Command_UseKey); ok {
+			return x.UseKey
+		}
+	}
+	return nil
+}
+
 func (x *Command) GetDecision() *Decision {
 	if x != nil {
 		return x.Decision
@@ -473,6 +483,10 @@ type Command_Allow struct {
 	Allow *Allow `protobuf:"bytes,20,opt,name=allow,proto3,oneof"`
 }
 
+type Command_UseKey struct {
+	UseKey *UseKey `protobuf:"bytes,21,opt,name=use_key,json=useKey,proto3,oneof"`
+}
+
 func (*Command_Reserve) isCommand_Kind() {}
 
 func (*Command_Complete) isCommand_Kind() {}
@@ -508,6 +522,8 @@ func (*Command_Ask) isCommand_Kind() {}
 func (*Command_Answer) isCommand_Kind() {}
 
 func (*Command_Allow) isCommand_Kind() {}
+
+func (*Command_UseKey) isCommand_Kind() {}
 
 // Decision says why an operator settles or deletes a record. The table keeps it if the command
 // changes the record.
@@ -1884,6 +1900,59 @@ func (x *InitCluster) GetFirstToken() uint64 {
 	return 0
 }
 
+// UseKey makes all nodes encrypt their files with another key. It needs feature level 8.
+type UseKey struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Id            string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`             // identifies the key, which is never in the log
+	Replaces      string                 `protobuf:"bytes,2,opt,name=replaces,proto3" json:"replaces,omitempty"` // the command has no effect unless the cluster uses this key; "" for none
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *UseKey) Reset() {
+	*x = UseKey{}
+	mi := &file_fsm_command_command_proto_msgTypes[22]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *UseKey) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*UseKey) ProtoMessage() {}
+
+func (x *UseKey) ProtoReflect() protoreflect.Message {
+	mi := &file_fsm_command_command_proto_msgTypes[22]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use UseKey.ProtoReflect.Descriptor instead.
+func (*UseKey) Descriptor() ([]byte, []int) {
+	return file_fsm_command_command_proto_rawDescGZIP(), []int{22}
+}
+
+func (x *UseKey) GetId() string {
+	if x != nil {
+		return x.Id
+	}
+	return ""
+}
+
+func (x *UseKey) GetReplaces() string {
+	if x != nil {
+		return x.Replaces
+	}
+	return ""
+}
+
 // Tick advances the table's clock and does nothing else.
 type Tick struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -1893,7 +1962,7 @@ type Tick struct {
 
 func (x *Tick) Reset() {
 	*x = Tick{}
-	mi := &file_fsm_command_command_proto_msgTypes[22]
+	mi := &file_fsm_command_command_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1905,7 +1974,7 @@ func (x *Tick) String() string {
 func (*Tick) ProtoMessage() {}
 
 func (x *Tick) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_command_command_proto_msgTypes[22]
+	mi := &file_fsm_command_command_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1918,7 +1987,7 @@ func (x *Tick) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Tick.ProtoReflect.Descriptor instead.
 func (*Tick) Descriptor() ([]byte, []int) {
-	return file_fsm_command_command_proto_rawDescGZIP(), []int{22}
+	return file_fsm_command_command_proto_rawDescGZIP(), []int{23}
 }
 
 // WriteValues changes values of the Redis port, in order and as one step. The session, lane, and sequence
@@ -1938,7 +2007,7 @@ type WriteValues struct {
 
 func (x *WriteValues) Reset() {
 	*x = WriteValues{}
-	mi := &file_fsm_command_command_proto_msgTypes[23]
+	mi := &file_fsm_command_command_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1950,7 +2019,7 @@ func (x *WriteValues) String() string {
 func (*WriteValues) ProtoMessage() {}
 
 func (x *WriteValues) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_command_command_proto_msgTypes[23]
+	mi := &file_fsm_command_command_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1963,7 +2032,7 @@ func (x *WriteValues) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WriteValues.ProtoReflect.Descriptor instead.
 func (*WriteValues) Descriptor() ([]byte, []int) {
-	return file_fsm_command_command_proto_rawDescGZIP(), []int{23}
+	return file_fsm_command_command_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *WriteValues) GetSession() string {
@@ -2037,7 +2106,7 @@ type ValueWrite struct {
 
 func (x *ValueWrite) Reset() {
 	*x = ValueWrite{}
-	mi := &file_fsm_command_command_proto_msgTypes[24]
+	mi := &file_fsm_command_command_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2049,7 +2118,7 @@ func (x *ValueWrite) String() string {
 func (*ValueWrite) ProtoMessage() {}
 
 func (x *ValueWrite) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_command_command_proto_msgTypes[24]
+	mi := &file_fsm_command_command_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2062,7 +2131,7 @@ func (x *ValueWrite) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ValueWrite.ProtoReflect.Descriptor instead.
 func (*ValueWrite) Descriptor() ([]byte, []int) {
-	return file_fsm_command_command_proto_rawDescGZIP(), []int{24}
+	return file_fsm_command_command_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *ValueWrite) GetKey() []byte {
@@ -2167,7 +2236,7 @@ type Import struct {
 
 func (x *Import) Reset() {
 	*x = Import{}
-	mi := &file_fsm_command_command_proto_msgTypes[25]
+	mi := &file_fsm_command_command_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2179,7 +2248,7 @@ func (x *Import) String() string {
 func (*Import) ProtoMessage() {}
 
 func (x *Import) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_command_command_proto_msgTypes[25]
+	mi := &file_fsm_command_command_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2192,7 +2261,7 @@ func (x *Import) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Import.ProtoReflect.Descriptor instead.
 func (*Import) Descriptor() ([]byte, []int) {
-	return file_fsm_command_command_proto_rawDescGZIP(), []int{25}
+	return file_fsm_command_command_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *Import) GetItems() []*Item {
@@ -2239,7 +2308,7 @@ type Item struct {
 
 func (x *Item) Reset() {
 	*x = Item{}
-	mi := &file_fsm_command_command_proto_msgTypes[26]
+	mi := &file_fsm_command_command_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2251,7 +2320,7 @@ func (x *Item) String() string {
 func (*Item) ProtoMessage() {}
 
 func (x *Item) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_command_command_proto_msgTypes[26]
+	mi := &file_fsm_command_command_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2264,7 +2333,7 @@ func (x *Item) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Item.ProtoReflect.Descriptor instead.
 func (*Item) Descriptor() ([]byte, []int) {
-	return file_fsm_command_command_proto_rawDescGZIP(), []int{26}
+	return file_fsm_command_command_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *Item) GetId() *ID {
@@ -2423,7 +2492,7 @@ type ChangeRoutes struct {
 
 func (x *ChangeRoutes) Reset() {
 	*x = ChangeRoutes{}
-	mi := &file_fsm_command_command_proto_msgTypes[27]
+	mi := &file_fsm_command_command_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2435,7 +2504,7 @@ func (x *ChangeRoutes) String() string {
 func (*ChangeRoutes) ProtoMessage() {}
 
 func (x *ChangeRoutes) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_command_command_proto_msgTypes[27]
+	mi := &file_fsm_command_command_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2448,7 +2517,7 @@ func (x *ChangeRoutes) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChangeRoutes.ProtoReflect.Descriptor instead.
 func (*ChangeRoutes) Descriptor() ([]byte, []int) {
-	return file_fsm_command_command_proto_rawDescGZIP(), []int{27}
+	return file_fsm_command_command_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *ChangeRoutes) GetClaims() []*Claim {
@@ -2515,7 +2584,7 @@ type Claim struct {
 
 func (x *Claim) Reset() {
 	*x = Claim{}
-	mi := &file_fsm_command_command_proto_msgTypes[28]
+	mi := &file_fsm_command_command_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2527,7 +2596,7 @@ func (x *Claim) String() string {
 func (*Claim) ProtoMessage() {}
 
 func (x *Claim) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_command_command_proto_msgTypes[28]
+	mi := &file_fsm_command_command_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2540,7 +2609,7 @@ func (x *Claim) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Claim.ProtoReflect.Descriptor instead.
 func (*Claim) Descriptor() ([]byte, []int) {
-	return file_fsm_command_command_proto_rawDescGZIP(), []int{28}
+	return file_fsm_command_command_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *Claim) GetService() string {
@@ -2645,7 +2714,7 @@ type Setting struct {
 
 func (x *Setting) Reset() {
 	*x = Setting{}
-	mi := &file_fsm_command_command_proto_msgTypes[29]
+	mi := &file_fsm_command_command_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2657,7 +2726,7 @@ func (x *Setting) String() string {
 func (*Setting) ProtoMessage() {}
 
 func (x *Setting) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_command_command_proto_msgTypes[29]
+	mi := &file_fsm_command_command_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2670,7 +2739,7 @@ func (x *Setting) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Setting.ProtoReflect.Descriptor instead.
 func (*Setting) Descriptor() ([]byte, []int) {
-	return file_fsm_command_command_proto_rawDescGZIP(), []int{29}
+	return file_fsm_command_command_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *Setting) GetName() string {
@@ -2701,7 +2770,7 @@ type Response struct {
 
 func (x *Response) Reset() {
 	*x = Response{}
-	mi := &file_fsm_command_command_proto_msgTypes[30]
+	mi := &file_fsm_command_command_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2713,7 +2782,7 @@ func (x *Response) String() string {
 func (*Response) ProtoMessage() {}
 
 func (x *Response) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_command_command_proto_msgTypes[30]
+	mi := &file_fsm_command_command_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2726,7 +2795,7 @@ func (x *Response) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Response.ProtoReflect.Descriptor instead.
 func (*Response) Descriptor() ([]byte, []int) {
-	return file_fsm_command_command_proto_rawDescGZIP(), []int{30}
+	return file_fsm_command_command_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *Response) GetStatus() int32 {
@@ -2775,7 +2844,7 @@ type Header struct {
 
 func (x *Header) Reset() {
 	*x = Header{}
-	mi := &file_fsm_command_command_proto_msgTypes[31]
+	mi := &file_fsm_command_command_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2787,7 +2856,7 @@ func (x *Header) String() string {
 func (*Header) ProtoMessage() {}
 
 func (x *Header) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_command_command_proto_msgTypes[31]
+	mi := &file_fsm_command_command_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2800,7 +2869,7 @@ func (x *Header) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Header.ProtoReflect.Descriptor instead.
 func (*Header) Descriptor() ([]byte, []int) {
-	return file_fsm_command_command_proto_rawDescGZIP(), []int{31}
+	return file_fsm_command_command_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *Header) GetName() []byte {
@@ -2828,7 +2897,7 @@ type Frame struct {
 
 func (x *Frame) Reset() {
 	*x = Frame{}
-	mi := &file_fsm_command_command_proto_msgTypes[32]
+	mi := &file_fsm_command_command_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2840,7 +2909,7 @@ func (x *Frame) String() string {
 func (*Frame) ProtoMessage() {}
 
 func (x *Frame) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_command_command_proto_msgTypes[32]
+	mi := &file_fsm_command_command_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2853,7 +2922,7 @@ func (x *Frame) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Frame.ProtoReflect.Descriptor instead.
 func (*Frame) Descriptor() ([]byte, []int) {
-	return file_fsm_command_command_proto_rawDescGZIP(), []int{32}
+	return file_fsm_command_command_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *Frame) GetTerm() uint64 {
@@ -2887,7 +2956,7 @@ type Results struct {
 
 func (x *Results) Reset() {
 	*x = Results{}
-	mi := &file_fsm_command_command_proto_msgTypes[33]
+	mi := &file_fsm_command_command_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2899,7 +2968,7 @@ func (x *Results) String() string {
 func (*Results) ProtoMessage() {}
 
 func (x *Results) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_command_command_proto_msgTypes[33]
+	mi := &file_fsm_command_command_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2912,7 +2981,7 @@ func (x *Results) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Results.ProtoReflect.Descriptor instead.
 func (*Results) Descriptor() ([]byte, []int) {
-	return file_fsm_command_command_proto_rawDescGZIP(), []int{33}
+	return file_fsm_command_command_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *Results) GetResults() []*Result {
@@ -2978,7 +3047,7 @@ type Result struct {
 
 func (x *Result) Reset() {
 	*x = Result{}
-	mi := &file_fsm_command_command_proto_msgTypes[34]
+	mi := &file_fsm_command_command_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2990,7 +3059,7 @@ func (x *Result) String() string {
 func (*Result) ProtoMessage() {}
 
 func (x *Result) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_command_command_proto_msgTypes[34]
+	mi := &file_fsm_command_command_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3003,7 +3072,7 @@ func (x *Result) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Result.ProtoReflect.Descriptor instead.
 func (*Result) Descriptor() ([]byte, []int) {
-	return file_fsm_command_command_proto_rawDescGZIP(), []int{34}
+	return file_fsm_command_command_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *Result) GetOutcome() uint32 {
@@ -3050,7 +3119,7 @@ const file_fsm_command_command_proto_rawDesc = "" +
 	"\aversion\x18\x01 \x01(\rR\aversion\x12\x19\n" +
 	"\bstamp_ms\x18\x02 \x01(\x03R\astampMs\x125\n" +
 	"\bcommands\x18\x03 \x03(\v2\x19.onced.command.v1.CommandR\bcommands\x12\x15\n" +
-	"\x06lag_ms\x18\x04 \x01(\x12R\x05lagMs\"\xef\b\n" +
+	"\x06lag_ms\x18\x04 \x01(\x12R\x05lagMs\"\xa4\t\n" +
 	"\aCommand\x12 \n" +
 	"\fnot_after_ms\x18\x01 \x01(\x03R\n" +
 	"notAfterMs\x125\n" +
@@ -3072,7 +3141,8 @@ const file_fsm_command_command_proto_rawDesc = "" +
 	"\rchange_routes\x18\x11 \x01(\v2\x1e.onced.command.v1.ChangeRoutesH\x00R\fchangeRoutes\x12)\n" +
 	"\x03ask\x18\x12 \x01(\v2\x15.onced.command.v1.AskH\x00R\x03ask\x122\n" +
 	"\x06answer\x18\x13 \x01(\v2\x18.onced.command.v1.AnswerH\x00R\x06answer\x12/\n" +
-	"\x05allow\x18\x14 \x01(\v2\x17.onced.command.v1.AllowH\x00R\x05allow\x126\n" +
+	"\x05allow\x18\x14 \x01(\v2\x17.onced.command.v1.AllowH\x00R\x05allow\x123\n" +
+	"\ause_key\x18\x15 \x01(\v2\x18.onced.command.v1.UseKeyH\x00R\x06useKey\x126\n" +
 	"\bdecision\x18\x0f \x01(\v2\x1a.onced.command.v1.DecisionR\bdecisionB\x06\n" +
 	"\x04kind\"r\n" +
 	"\bDecision\x12$\n" +
@@ -3183,7 +3253,10 @@ const file_fsm_command_command_proto_rawDesc = "" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\tR\tclusterId\x12\x1f\n" +
 	"\vfirst_token\x18\x02 \x01(\x04R\n" +
-	"firstToken\"\x06\n" +
+	"firstToken\"4\n" +
+	"\x06UseKey\x12\x0e\n" +
+	"\x02id\x18\x01 \x01(\tR\x02id\x12\x1a\n" +
+	"\breplaces\x18\x02 \x01(\tR\breplaces\"\x06\n" +
 	"\x04Tick\"\xd6\x01\n" +
 	"\vWriteValues\x12\x18\n" +
 	"\asession\x18\x01 \x01(\tR\asession\x12\x12\n" +
@@ -3317,7 +3390,7 @@ func file_fsm_command_command_proto_rawDescGZIP() []byte {
 }
 
 var file_fsm_command_command_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_fsm_command_command_proto_msgTypes = make([]protoimpl.MessageInfo, 35)
+var file_fsm_command_command_proto_msgTypes = make([]protoimpl.MessageInfo, 36)
 var file_fsm_command_command_proto_goTypes = []any{
 	(ProposalStatus)(0),     // 0: onced.command.v1.ProposalStatus
 	(*Entry)(nil),           // 1: onced.command.v1.Entry
@@ -3342,19 +3415,20 @@ var file_fsm_command_command_proto_goTypes = []any{
 	(*ChecksumMark)(nil),    // 20: onced.command.v1.ChecksumMark
 	(*ChecksumVerdict)(nil), // 21: onced.command.v1.ChecksumVerdict
 	(*InitCluster)(nil),     // 22: onced.command.v1.InitCluster
-	(*Tick)(nil),            // 23: onced.command.v1.Tick
-	(*WriteValues)(nil),     // 24: onced.command.v1.WriteValues
-	(*ValueWrite)(nil),      // 25: onced.command.v1.ValueWrite
-	(*Import)(nil),          // 26: onced.command.v1.Import
-	(*Item)(nil),            // 27: onced.command.v1.Item
-	(*ChangeRoutes)(nil),    // 28: onced.command.v1.ChangeRoutes
-	(*Claim)(nil),           // 29: onced.command.v1.Claim
-	(*Setting)(nil),         // 30: onced.command.v1.Setting
-	(*Response)(nil),        // 31: onced.command.v1.Response
-	(*Header)(nil),          // 32: onced.command.v1.Header
-	(*Frame)(nil),           // 33: onced.command.v1.Frame
-	(*Results)(nil),         // 34: onced.command.v1.Results
-	(*Result)(nil),          // 35: onced.command.v1.Result
+	(*UseKey)(nil),          // 23: onced.command.v1.UseKey
+	(*Tick)(nil),            // 24: onced.command.v1.Tick
+	(*WriteValues)(nil),     // 25: onced.command.v1.WriteValues
+	(*ValueWrite)(nil),      // 26: onced.command.v1.ValueWrite
+	(*Import)(nil),          // 27: onced.command.v1.Import
+	(*Item)(nil),            // 28: onced.command.v1.Item
+	(*ChangeRoutes)(nil),    // 29: onced.command.v1.ChangeRoutes
+	(*Claim)(nil),           // 30: onced.command.v1.Claim
+	(*Setting)(nil),         // 31: onced.command.v1.Setting
+	(*Response)(nil),        // 32: onced.command.v1.Response
+	(*Header)(nil),          // 33: onced.command.v1.Header
+	(*Frame)(nil),           // 34: onced.command.v1.Frame
+	(*Results)(nil),         // 35: onced.command.v1.Results
+	(*Result)(nil),          // 36: onced.command.v1.Result
 }
 var file_fsm_command_command_proto_depIdxs = []int32{
 	2,  // 0: onced.command.v1.Entry.commands:type_name -> onced.command.v1.Command
@@ -3369,50 +3443,51 @@ var file_fsm_command_command_proto_depIdxs = []int32{
 	20, // 9: onced.command.v1.Command.checksum_mark:type_name -> onced.command.v1.ChecksumMark
 	21, // 10: onced.command.v1.Command.checksum_verdict:type_name -> onced.command.v1.ChecksumVerdict
 	22, // 11: onced.command.v1.Command.init_cluster:type_name -> onced.command.v1.InitCluster
-	23, // 12: onced.command.v1.Command.tick:type_name -> onced.command.v1.Tick
-	24, // 13: onced.command.v1.Command.write_values:type_name -> onced.command.v1.WriteValues
-	26, // 14: onced.command.v1.Command.import:type_name -> onced.command.v1.Import
-	28, // 15: onced.command.v1.Command.change_routes:type_name -> onced.command.v1.ChangeRoutes
+	24, // 12: onced.command.v1.Command.tick:type_name -> onced.command.v1.Tick
+	25, // 13: onced.command.v1.Command.write_values:type_name -> onced.command.v1.WriteValues
+	27, // 14: onced.command.v1.Command.import:type_name -> onced.command.v1.Import
+	29, // 15: onced.command.v1.Command.change_routes:type_name -> onced.command.v1.ChangeRoutes
 	11, // 16: onced.command.v1.Command.ask:type_name -> onced.command.v1.Ask
 	12, // 17: onced.command.v1.Command.answer:type_name -> onced.command.v1.Answer
 	8,  // 18: onced.command.v1.Command.allow:type_name -> onced.command.v1.Allow
-	3,  // 19: onced.command.v1.Command.decision:type_name -> onced.command.v1.Decision
-	4,  // 20: onced.command.v1.Decision.id:type_name -> onced.command.v1.ID
-	4,  // 21: onced.command.v1.Reserve.id:type_name -> onced.command.v1.ID
-	9,  // 22: onced.command.v1.Reserve.lookup:type_name -> onced.command.v1.Lookup
-	10, // 23: onced.command.v1.Reserve.step:type_name -> onced.command.v1.Step
-	6,  // 24: onced.command.v1.Reserve.subject:type_name -> onced.command.v1.Subject
-	30, // 25: onced.command.v1.Subject.labels:type_name -> onced.command.v1.Setting
-	7,  // 26: onced.command.v1.Subject.once_per:type_name -> onced.command.v1.Guard
-	7,  // 27: onced.command.v1.Subject.one_at_a_time:type_name -> onced.command.v1.Guard
-	4,  // 28: onced.command.v1.Allow.id:type_name -> onced.command.v1.ID
-	4,  // 29: onced.command.v1.Ask.id:type_name -> onced.command.v1.ID
-	4,  // 30: onced.command.v1.Answer.id:type_name -> onced.command.v1.ID
-	31, // 31: onced.command.v1.Answer.response:type_name -> onced.command.v1.Response
-	4,  // 32: onced.command.v1.Complete.id:type_name -> onced.command.v1.ID
-	31, // 33: onced.command.v1.Complete.response:type_name -> onced.command.v1.Response
-	4,  // 34: onced.command.v1.Release.id:type_name -> onced.command.v1.ID
-	4,  // 35: onced.command.v1.Cancel.id:type_name -> onced.command.v1.ID
-	4,  // 36: onced.command.v1.Renew.id:type_name -> onced.command.v1.ID
-	4,  // 37: onced.command.v1.Resolve.id:type_name -> onced.command.v1.ID
-	31, // 38: onced.command.v1.Resolve.response:type_name -> onced.command.v1.Response
-	4,  // 39: onced.command.v1.Forget.id:type_name -> onced.command.v1.ID
-	25, // 40: onced.command.v1.WriteValues.writes:type_name -> onced.command.v1.ValueWrite
-	27, // 41: onced.command.v1.Import.items:type_name -> onced.command.v1.Item
-	4,  // 42: onced.command.v1.Item.id:type_name -> onced.command.v1.ID
-	31, // 43: onced.command.v1.Item.response:type_name -> onced.command.v1.Response
-	6,  // 44: onced.command.v1.Item.subject:type_name -> onced.command.v1.Subject
-	29, // 45: onced.command.v1.ChangeRoutes.claims:type_name -> onced.command.v1.Claim
-	30, // 46: onced.command.v1.Claim.settings:type_name -> onced.command.v1.Setting
-	32, // 47: onced.command.v1.Response.headers:type_name -> onced.command.v1.Header
-	2,  // 48: onced.command.v1.Frame.commands:type_name -> onced.command.v1.Command
-	35, // 49: onced.command.v1.Results.results:type_name -> onced.command.v1.Result
-	0,  // 50: onced.command.v1.Result.status:type_name -> onced.command.v1.ProposalStatus
-	51, // [51:51] is the sub-list for method output_type
-	51, // [51:51] is the sub-list for method input_type
-	51, // [51:51] is the sub-list for extension type_name
-	51, // [51:51] is the sub-list for extension extendee
-	0,  // [0:51] is the sub-list for field type_name
+	23, // 19: onced.command.v1.Command.use_key:type_name -> onced.command.v1.UseKey
+	3,  // 20: onced.command.v1.Command.decision:type_name -> onced.command.v1.Decision
+	4,  // 21: onced.command.v1.Decision.id:type_name -> onced.command.v1.ID
+	4,  // 22: onced.command.v1.Reserve.id:type_name -> onced.command.v1.ID
+	9,  // 23: onced.command.v1.Reserve.lookup:type_name -> onced.command.v1.Lookup
+	10, // 24: onced.command.v1.Reserve.step:type_name -> onced.command.v1.Step
+	6,  // 25: onced.command.v1.Reserve.subject:type_name -> onced.command.v1.Subject
+	31, // 26: onced.command.v1.Subject.labels:type_name -> onced.command.v1.Setting
+	7,  // 27: onced.command.v1.Subject.once_per:type_name -> onced.command.v1.Guard
+	7,  // 28: onced.command.v1.Subject.one_at_a_time:type_name -> onced.command.v1.Guard
+	4,  // 29: onced.command.v1.Allow.id:type_name -> onced.command.v1.ID
+	4,  // 30: onced.command.v1.Ask.id:type_name -> onced.command.v1.ID
+	4,  // 31: onced.command.v1.Answer.id:type_name -> onced.command.v1.ID
+	32, // 32: onced.command.v1.Answer.response:type_name -> onced.command.v1.Response
+	4,  // 33: onced.command.v1.Complete.id:type_name -> onced.command.v1.ID
+	32, // 34: onced.command.v1.Complete.response:type_name -> onced.command.v1.Response
+	4,  // 35: onced.command.v1.Release.id:type_name -> onced.command.v1.ID
+	4,  // 36: onced.command.v1.Cancel.id:type_name -> onced.command.v1.ID
+	4,  // 37: onced.command.v1.Renew.id:type_name -> onced.command.v1.ID
+	4,  // 38: onced.command.v1.Resolve.id:type_name -> onced.command.v1.ID
+	32, // 39: onced.command.v1.Resolve.response:type_name -> onced.command.v1.Response
+	4,  // 40: onced.command.v1.Forget.id:type_name -> onced.command.v1.ID
+	26, // 41: onced.command.v1.WriteValues.writes:type_name -> onced.command.v1.ValueWrite
+	28, // 42: onced.command.v1.Import.items:type_name -> onced.command.v1.Item
+	4,  // 43: onced.command.v1.Item.id:type_name -> onced.command.v1.ID
+	32, // 44: onced.command.v1.Item.response:type_name -> onced.command.v1.Response
+	6,  // 45: onced.command.v1.Item.subject:type_name -> onced.command.v1.Subject
+	30, // 46: onced.command.v1.ChangeRoutes.claims:type_name -> onced.command.v1.Claim
+	31, // 47: onced.command.v1.Claim.settings:type_name -> onced.command.v1.Setting
+	33, // 48: onced.command.v1.Response.headers:type_name -> onced.command.v1.Header
+	2,  // 49: onced.command.v1.Frame.commands:type_name -> onced.command.v1.Command
+	36, // 50: onced.command.v1.Results.results:type_name -> onced.command.v1.Result
+	0,  // 51: onced.command.v1.Result.status:type_name -> onced.command.v1.ProposalStatus
+	52, // [52:52] is the sub-list for method output_type
+	52, // [52:52] is the sub-list for method input_type
+	52, // [52:52] is the sub-list for extension type_name
+	52, // [52:52] is the sub-list for extension extendee
+	0,  // [0:52] is the sub-list for field type_name
 }
 
 func init() { file_fsm_command_command_proto_init() }
@@ -3439,6 +3514,7 @@ func file_fsm_command_command_proto_init() {
 		(*Command_Ask)(nil),
 		(*Command_Answer)(nil),
 		(*Command_Allow)(nil),
+		(*Command_UseKey)(nil),
 	}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
@@ -3446,7 +3522,7 @@ func file_fsm_command_command_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_fsm_command_command_proto_rawDesc), len(file_fsm_command_command_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   35,
+			NumMessages:   36,
 			NumExtensions: 0,
 			NumServices:   0,
 		},
