@@ -96,10 +96,10 @@ const batchPath = "/v1/batch"
 func (a *api) routes() map[string]methods {
 	scope, listParams := []string{"scope"}, []string{"all_tenants", "scope", "state", "prefix", "exact", "digest", "limit", "cursor"}
 	recordParams := []string{"unfinished", "label", "label_value", "account"}
-	use, settle := tokens.MayUseKeys, tokens.MaySettleKeys
+	read, use, settle := tokens.MayReadKeys, tokens.MayUseKeys, tokens.MaySettleKeys
 	routes := map[string]methods{
 		keyPath: {
-			"GET":    {name: "get", keyed: true, right: use, params: []string{"scope", "wait", "stale"}, serve: (*call).get},
+			"GET":    {name: "get", keyed: true, right: read, params: []string{"scope", "wait", "stale"}, serve: (*call).get},
 			"DELETE": {name: "forget", keyed: true, right: settle, params: []string{"scope", "force", "reason"}, serve: (*call).forget},
 		},
 		keyPath + "/reserve":  {"POST": {name: "reserve", keyed: true, right: use, params: scope, serve: (*call).reserve}},
@@ -107,11 +107,11 @@ func (a *api) routes() map[string]methods {
 		keyPath + "/release":  {"POST": {name: "release", keyed: true, right: use, params: scope, serve: (*call).release}},
 		keyPath + "/renew":    {"POST": {name: "renew", keyed: true, right: use, params: scope, serve: (*call).renew}},
 		keyPath + "/resolve":  {"POST": {name: "resolve", keyed: true, right: settle, params: scope, serve: (*call).resolve}},
-		"/v1/keys":            {"GET": {name: "list", right: use, params: append(recordParams, listParams...), serve: (*call).list}},
+		"/v1/keys":            {"GET": {name: "list", right: read, params: append(recordParams, listParams...), serve: (*call).list}},
 		batchPath:             {"POST": {name: "batch", right: use, serve: (*call).batch}},
-		"/v1/whoami":          {"GET": {name: "whoami", right: tokens.AllRoles, serve: (*call).whoami}},
-		"/v1/cluster":         {"GET": {name: "cluster", right: tokens.AllRoles, serve: (*call).cluster}},
-		"/v1/events":          {"GET": {name: "events", right: tokens.AllRoles, serve: (*call).events}},
+		"/v1/whoami":          {"GET": {name: "whoami", right: tokens.AnyRole, serve: (*call).whoami}},
+		"/v1/cluster":         {"GET": {name: "cluster", right: tokens.MayReadStatus, serve: (*call).cluster}},
+		"/v1/events":          {"GET": {name: "events", right: tokens.MayReadStatus, serve: (*call).events}},
 	}
 	if a.Admin != nil {
 		routes["/v1/cluster/members"] = methods{"POST": {name: "member_add", right: tokens.MayChangeMembers, serve: (*call).addMember}}
@@ -124,12 +124,12 @@ func (a *api) routes() map[string]methods {
 	}
 	if a.Searcher != nil {
 		routes["/v1/search"] = methods{
-			"GET": {name: "search", right: use, params: []string{"id", "all_tenants", "scope", "limit", "cursor"}, serve: (*call).search},
+			"GET": {name: "search", right: read, params: []string{"id", "all_tenants", "scope", "limit", "cursor"}, serve: (*call).search},
 		}
 	}
 	if a.Markers != nil {
 		routes["/v1/redis/markers"] = methods{
-			"GET":  {name: "marker_list", right: use, params: listParams, serve: (*call).listMarkers},
+			"GET":  {name: "marker_list", right: read, params: listParams, serve: (*call).listMarkers},
 			"POST": {name: "marker_resolve", right: settle, serve: (*call).resolveMarker},
 		}
 	}
@@ -151,15 +151,15 @@ func (a *api) routes() map[string]methods {
 		routes["/v1/reports"] = methods{"POST": {name: "report", right: use, serve: (*call).report}}
 	}
 	if a.History != nil {
-		routes[keyPath+"/history"] = methods{"GET": {name: "history", keyed: true, right: use, params: scope, serve: (*call).history}}
+		routes[keyPath+"/history"] = methods{"GET": {name: "history", keyed: true, right: read, params: scope, serve: (*call).history}}
 		routes["/v1/decisions"] = methods{
-			"GET": {name: "decisions", right: settle, params: []string{"id", "all_tenants", "limit", "cursor"}, serve: (*call).listDecisions},
+			"GET": {name: "decisions", right: tokens.MayReadDecisions, params: []string{"id", "all_tenants", "limit", "cursor"}, serve: (*call).listDecisions},
 		}
 	}
 	if a.Metrics != nil {
-		right := tokens.AllRoles
+		right := tokens.MayReadMetrics
 		if a.Metrics.ByTenant() {
-			right = tokens.MayReadTenantMetrics
+			right = tokens.MayReadAllMetrics
 		}
 		routes["/metrics"] = methods{"GET": {name: "metrics", right: right, serve: (*call).metrics}}
 	}

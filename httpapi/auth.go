@@ -1,6 +1,7 @@
 package httpapi
 
 import (
+	"cmp"
 	"net/http"
 	"net/netip"
 	"net/url"
@@ -23,6 +24,22 @@ type Caller struct {
 	Tenant string
 	Roles  tokens.Roles
 	home   string // the tenant of the credentials; "" if they have none
+
+	readsAllTenants bool // its role support is not limited to one tenant
+}
+
+// limitedSupport reports whether the caller may learn nothing about other tenants, not even sums that include them.
+func (c Caller) limitedSupport() bool { return c.Roles&tokens.AllRoles == 0 && !c.readsAllTenants }
+
+// requireAllTenants returns a problem unless the caller may name every tenant.
+func (c Caller) requireAllTenants() error {
+	switch {
+	case c.readsAllTenants:
+		return nil
+	case c.Roles&tokens.RoleSupport != 0 && c.Roles&tokens.MayChooseTenant == 0:
+		return onced.Problemf(onced.CodeForbidden, "the token is limited to the tenant %s", c.home)
+	}
+	return c.require(tokens.MayChooseTenant)
 }
 
 // Authenticator identifies callers.
@@ -115,15 +132,16 @@ func (a *TokenAuth) Identify(token, tenant string) (Caller, error) {
 	if !ok {
 		return Caller{}, onced.Problemf(onced.CodeUnauthenticated, "the token is unknown")
 	}
-	switch {
-	case tenant == "":
-		tenant = entry.Tenant
-	case tenant != entry.Tenant:
-		if err := entry.Roles.Check(tokens.MayChooseTenant); err != nil {
-			return Caller{}, onced.Problemf(onced.CodeForbidden, "the token does not belong to the tenant %s: %s", tenant, err)
+	caller := Caller{Name: entry.Name, Roles: entry.Roles, home: entry.Tenant}
+	if entry.Tenant == tokens.AllTenants {
+		caller.home, caller.readsAllTenants = DefaultTenant, true
+	}
+	if caller.Tenant = cmp.Or(tenant, caller.home); caller.Tenant != caller.home {
+		if err := caller.requireAllTenants(); err != nil {
+			return Caller{}, onced.Problemf(onced.CodeForbidden, "the token does not belong to the tenant %s: %s", tenant, onced.AsProblem(err).Detail)
 		}
 	}
-	return Caller{Name: entry.Name, Tenant: tenant, Roles: entry.Roles, home: entry.Tenant}, nil
+	return caller, nil
 }
 
 // bearerToken returns the token in the Authorization header (RFC 6750).

@@ -4,7 +4,6 @@ import (
 	"fmt"
 	"net/http"
 	"net/http/httptest"
-	"slices"
 	"strings"
 	"testing"
 
@@ -42,66 +41,11 @@ func (k *keyring) table() *tokens.Table {
 	return table
 }
 
-// calls contains a valid request for each call, and the roles that allow it.
-var calls = []struct{ name, method, path, body, roles string }{
-	{"reserve", "POST", "/v1/keys/k/reserve", `{"fingerprint":"f"}`, "client gateway operator"},
-	{"complete", "POST", "/v1/keys/k/complete", `{"token":1,"response":{"status":200}}`, "client gateway operator"},
-	{"release", "POST", "/v1/keys/k/release", `{"owner":"o"}`, "client gateway operator"},
-	{"renew", "POST", "/v1/keys/k/renew", `{"token":1}`, "client gateway operator"},
-	{"get", "GET", "/v1/keys/k", "", "client gateway operator"},
-	{"list", "GET", "/v1/keys", "", "client gateway operator"},
-	{"answer", "POST", "/v1/keys/k/answer", `{"token":1,"outcome":"not_executed"}`, "client gateway operator"},
-	{"allow", "POST", "/v1/keys/k/allow", `{"reason":"r"}`, "operator"},
-	{"questions", "POST", "/v1/lookups", `{"name":"n"}`, "client gateway operator"},
-	{"search", "GET", "/v1/search?id=k", "", "client gateway operator"},
-	{"batch", "POST", "/v1/batch", `{"operations":[{"op":"reserve","key":"k","fingerprint":"f"}]}`, "client gateway operator"},
-	{"report", "POST", "/v1/reports", `{}`, "client gateway operator"},
-	{"resolve", "POST", "/v1/keys/k/resolve", `{"outcome":"released","reason":"r","force":true}`, "operator"},
-	{"forget", "DELETE", "/v1/keys/k?force=true", "", "operator"},
-	{"list markers", "GET", "/v1/redis/markers", "", "client gateway operator"},
-	{"resolve a marker", "POST", "/v1/redis/markers", `{"scope":"s","key":"k","token":1,"outcome":"released","reason":"r"}`, "operator"},
-	{"history", "GET", "/v1/keys/k/history", "", "client gateway operator"},
-	{"decisions", "GET", "/v1/decisions", "", "operator"},
-	{"add a member", "POST", "/v1/cluster/members", `{"id":"n4","address":"h:1"}`, "admin"},
-	{"remove a member", "DELETE", "/v1/cluster/members/n4", "", "admin"},
-	{"diagnosis", "GET", "/v1/cluster/diagnosis", "", "admin"},
-	{"profile", "GET", "/debug/pprof/goroutine", "", "admin"},
-	{"backup", "GET", "/v1/backup", "", "backup"},
-	{"whoami", "GET", "/v1/whoami", "", "client gateway operator admin backup"},
-	{"cluster", "GET", "/v1/cluster", "", "client gateway operator admin backup"},
-	{"metrics", "GET", "/metrics", "", "client gateway operator admin backup"},
-}
-
 func secured(k *keyring, keeper onced.Keeper, byTenant bool) Config {
 	cfg := config(keeper)
 	cfg.Authenticator = NewTokenAuth(k.table())
 	cfg.Metrics = metrics.New(metrics.Options{Registry: prometheus.NewRegistry(), ByTenant: byTenant})
 	return cfg
-}
-
-// TestRoles sends every call with every combination of roles. A refused call must not reach the cluster, and its error
-// names the required roles.
-func TestRoles(t *testing.T) {
-	for _, c := range calls {
-		for roles := tokens.Roles(1); roles <= tokens.AllRoles; roles++ {
-			ring, keeper, admin := &keyring{t: t}, &scripted{record: running, result: onced.ReserveResult{Record: running}}, &admin{backup: backupOf("all", 3)}
-			token := ring.add("acme", roles, "")
-			cfg := secured(ring, keeper, false)
-			cfg.Admin = admin
-			w := do(cfg, c.method, c.path, c.body, "Authorization", "Bearer "+token)
-			if slices.ContainsFunc(strings.Split(roles.String(), ","), func(role string) bool { return strings.Contains(c.roles, role) }) {
-				if w.Code >= 300 {
-					t.Errorf("%s with %s: %d %s", c.name, roles, w.Code, w.Body)
-				}
-				continue
-			}
-			want := fmt.Sprintf("this call requires the role %s; the token has %s", strings.ReplaceAll(c.roles, " ", " or "), roles)
-			checkProblem(t, w, 403, onced.CodeForbidden, want)
-			if keeper.calls != 0 || admin.asked != "" {
-				t.Errorf("%s with %s reached the cluster", c.name, roles)
-			}
-		}
-	}
 }
 
 // TestTenantOfToken verifies which tenant's keys each role can use.
@@ -142,9 +86,7 @@ func TestTenantOfToken(t *testing.T) {
 func TestCredentialsRequired(t *testing.T) {
 	for _, c := range calls {
 		for _, headers := range [][]string{nil, {TenantHeader, "acme"}, {"Authorization", "Bearer onced_" + strings.Repeat("a", 52)}} {
-			cfg := secured(&keyring{t: t}, &scripted{}, false)
-			cfg.Admin = &admin{}
-			checkProblem(t, do(cfg, c.method, c.path, c.body, headers...), 401, onced.CodeUnauthenticated, "")
+			checkProblem(t, do(newEverything(&keyring{t: t}).Config, c.method, c.path, c.body, headers...), 401, onced.CodeUnauthenticated, "")
 		}
 	}
 }
@@ -203,6 +145,7 @@ func TestMetricsByTenant(t *testing.T) {
 	ring := &keyring{t: t}
 	for role, status := range map[tokens.Roles]int{
 		tokens.RoleClient: 403, tokens.RoleGateway: 200, tokens.RoleOperator: 200, tokens.RoleAdmin: 200, tokens.RoleBackup: 403,
+		tokens.RoleSupport: 403, tokens.RoleMetrics: 200,
 	} {
 		token := ring.add("acme", role, "")
 		if w := do(secured(ring, &scripted{}, true), "GET", "/metrics", "", "Authorization", "Bearer "+token); w.Code != status {

@@ -43,7 +43,7 @@ type Admin interface {
 }
 
 func (c *call) cluster() error {
-	return c.replyJSON(visibleTo(c.caller.Roles, c.clusterStatus(c.r.Context())))
+	return c.replyJSON(visibleTo(c.caller, c.clusterStatus(c.r.Context())))
 }
 
 func (a *api) clusterStatus(ctx context.Context) onced.ClusterStatus {
@@ -63,7 +63,9 @@ func (c *call) whoami() error {
 		Name   string   `json:"name"`
 		Tenant string   `json:"tenant"`
 		Roles  []string `json:"roles"`
-	}{c.caller.Name, c.caller.Tenant, c.caller.Roles.Names()})
+
+		ReadsAllTenants bool `json:"reads_all_tenants,omitempty"`
+	}{c.caller.Name, c.caller.Tenant, c.caller.Roles.Names(), c.caller.readsAllTenants})
 }
 
 func (c *call) replyJSON(v any) error {
@@ -77,7 +79,7 @@ func (c *call) replyJSON(v any) error {
 
 func (c *call) metrics() error {
 	c.info.outcome = "ok"
-	if c.caller.Roles.Check(tokens.MayReadTenantMetrics) == nil {
+	if c.caller.Roles.Check(tokens.MayReadAllMetrics) == nil {
 		c.Metrics.Handler().ServeHTTP(c.w, c.r)
 	} else {
 		c.Metrics.HandlerWithoutPaths().ServeHTTP(c.w, c.r)

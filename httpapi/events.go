@@ -40,6 +40,7 @@ type messages struct {
 	round            int
 	cluster, notices string // for the roles that may see all tenants
 	public           string // replaces them for the other roles
+	health           string // replaces them for support staff who are limited to one tenant
 }
 
 // join returns the current poll. The caller must call leave.
@@ -77,7 +78,7 @@ func (p *poll) run(ctx context.Context, a *api) {
 		}
 		p.messages.Set(messages{
 			round, message("cluster", status), message("notices", map[string][]onced.Notice{"notices": notices}),
-			message("cluster", visibleTo(tokens.RoleClient, status)),
+			message("cluster", withoutTenants(status)), message("cluster", healthOnly(status)),
 		})
 		select {
 		case <-ticker.C:
@@ -117,14 +118,17 @@ func (c *call) events() error {
 	for {
 		next, changed := poll.messages.Get()
 		// The token may have been revoked in the meantime.
-		caller, err := c.Authenticator.Authenticate(c.r)
+		caller, err := c.authenticate(endpoint{right: tokens.MayReadStatus})
 		if err != nil {
 			return nil
 		}
 		text := next.cluster
-		if caller.Roles.Check(tokens.MayReadTenantMetrics) != nil {
+		switch {
+		case caller.limitedSupport():
+			text = next.health
+		case caller.Roles.Check(tokens.MayReadTenantMetrics) != nil:
 			text = next.public
-		} else if next.notices != sent.notices {
+		case next.notices != sent.notices:
 			text += next.notices
 		}
 		if err := c.sendNow(control, text); err != nil {

@@ -204,7 +204,7 @@ func (c *call) listedTenant() (tenant string, all bool, err error) {
 	if err != nil || !all {
 		return c.id.Tenant, false, err
 	}
-	return "", true, c.caller.require(tokens.MayChooseTenant)
+	return "", true, c.caller.requireAllTenants()
 }
 
 func (c *call) resolve() error {
@@ -287,7 +287,7 @@ func (c *call) history() error {
 	if err != nil {
 		return err
 	}
-	c.reply(http.StatusOK, "ok", wire.EncodeKeyHistory(history, c.caller.require(tokens.MaySettleKeys) == nil))
+	c.reply(http.StatusOK, "ok", wire.EncodeKeyHistory(history, c.caller.require(tokens.MayReadDecisions) == nil))
 	return nil
 }
 

@@ -40,13 +40,39 @@ func sumReports(status *onced.ClusterStatus) {
 	status.Reported = reports.Sum(all...)
 }
 
-// visibleTo returns the part of the status that the roles may see.
-func visibleTo(roles tokens.Roles, status onced.ClusterStatus) onced.ClusterStatus {
-	if roles.Check(tokens.MayReadTenantMetrics) != nil {
-		status.Unmatched, status.Members = nil, slices.Clone(status.Members)
-		for i := range status.Members {
-			status.Members[i].Redis = nil
-		}
+// visibleTo returns the part of the status that the caller may see.
+func visibleTo(caller Caller, status onced.ClusterStatus) onced.ClusterStatus {
+	switch {
+	case caller.limitedSupport():
+		return healthOnly(status)
+	case caller.Roles.Check(tokens.MayReadTenantMetrics) != nil:
+		return withoutTenants(status)
 	}
 	return status
+}
+
+// withoutTenants removes the parts of a status that can name tenants or their customers.
+func withoutTenants(status onced.ClusterStatus) onced.ClusterStatus {
+	status.Unmatched, status.Members = nil, slices.Clone(status.Members)
+	for i := range status.Members {
+		status.Members[i].Redis = nil
+	}
+	return status
+}
+
+// healthOnly returns whether the cluster works, without routes, counts, or texts. It lists the fields that it keeps, so that
+// a new one stays hidden.
+func healthOnly(s onced.ClusterStatus) onced.ClusterStatus {
+	visible := onced.ClusterStatus{
+		ClusterID: s.ClusterID, NodeID: s.NodeID, Role: s.Role, Leader: s.Leader, Term: s.Term, Health: s.Health,
+		Members: []onced.Member{}, Problems: []string{},
+	}
+	for _, m := range s.Members {
+		info := onced.MemberInfo{API: m.API}
+		visible.Members = append(visible.Members, onced.Member{ID: m.ID, Address: m.Address, Voter: m.Voter, Role: m.Role, MemberInfo: info})
+	}
+	if len(s.Problems) > 0 {
+		visible.Problems = []string{"the cluster has a problem, which an operator can see"}
+	}
+	return visible
 }

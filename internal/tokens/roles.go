@@ -16,8 +16,12 @@ const (
 	RoleOperator
 	RoleAdmin
 	RoleBackup
+	RoleSupport
+	RoleMetrics
 
+	// AllRoles has every right. The roles support and metrics would add nothing to it.
 	AllRoles = RoleClient | RoleGateway | RoleOperator | RoleAdmin | RoleBackup
+	AnyRole  = AllRoles | RoleSupport | RoleMetrics
 )
 
 // Each right is the set of roles that have it.
@@ -25,16 +29,22 @@ const (
 	MayUseKeys           = RoleClient | RoleGateway | RoleOperator // reserve, complete, release, renew, and read keys
 	MayChooseTenant      = RoleGateway | RoleOperator              // use the other rights for every tenant
 	MaySettleKeys        = RoleOperator                            // resolve and delete keys
-	MayReadTenantMetrics = RoleGateway | RoleOperator | RoleAdmin  // read metrics that name all tenants
+	MayReadTenantMetrics = RoleGateway | RoleOperator | RoleAdmin  // read the parts of the status that name tenants
 	MayReadRoutes        = RoleGateway | RoleOperator | RoleAdmin
 	MayChangeMembers     = RoleAdmin
 	MayDiagnose          = RoleAdmin
 	MayBackUp            = RoleBackup
 	MayImport            = RoleOperator
 	MayExport            = RoleOperator | RoleBackup
+	MayReadKeys          = MayUseKeys | RoleSupport
+	MayReadDecisions     = RoleOperator | RoleSupport
+	MayReadStatus        = AllRoles | RoleSupport
+	MayReadMetrics       = AllRoles | RoleMetrics
+	MayReadAllMetrics    = MayReadTenantMetrics | RoleMetrics
+	MayManageTokens      = RoleAdmin
 )
 
-var roleNames = []string{"client", "gateway", "operator", "admin", "backup"} // in the order of their bits
+var roleNames = []string{"client", "gateway", "operator", "admin", "backup", "support", "metrics"} // in the order of their bits
 
 // ParseRoles parses a list such as "operator,admin".
 func ParseRoles(text string) (Roles, error) {
@@ -42,7 +52,7 @@ func ParseRoles(text string) (Roles, error) {
 	for name := range strings.SplitSeq(text, ",") {
 		i := slices.Index(roleNames, strings.ToLower(strings.TrimSpace(name)))
 		if i < 0 {
-			return 0, fmt.Errorf("%.40q is not a role: expected client, gateway, operator, admin, or backup, or several separated by commas", name)
+			return 0, fmt.Errorf("%.40q is not a role: expected client, gateway, operator, admin, backup, support, or metrics, or several separated by commas", name)
 		}
 		roles |= 1 << i
 	}

@@ -28,6 +28,20 @@ func checkName(name string) error {
 	return nil
 }
 
+// AllTenants is the tenant of a token whose role support is not limited to one tenant.
+const AllTenants = "*"
+
+func checkTenant(tenant string, roles Roles) error {
+	if tenant != AllTenants {
+		if err := onced.CheckTenant(tenant); err != nil {
+			return errors.New(onced.AsProblem(err).Detail)
+		}
+	} else if roles&RoleSupport == 0 || roles&RoleClient != 0 {
+		return errors.New(`the tenant "*" requires the role support, without the role client; name one tenant`)
+	}
+	return nil
+}
+
 const (
 	// Prefix begins every token, so that people and secret scanners recognize it.
 	Prefix       = "onced_"
@@ -37,8 +51,8 @@ const (
 // New creates a token with 256 bits of entropy. line is its line for the tokens file. The name, which can be empty,
 // identifies the owner in the audit log.
 func New(tenant string, roles Roles, name string) (token, line string, err error) {
-	if err := onced.CheckTenant(tenant); err != nil {
-		return "", "", fmt.Errorf("tenant: %s", onced.AsProblem(err).Detail)
+	if err := checkTenant(tenant, roles); err != nil {
+		return "", "", fmt.Errorf("tenant: %w", err)
 	}
 	if name != "" {
 		if err := checkName(name); err != nil {
@@ -56,7 +70,7 @@ func New(tenant string, roles Roles, name string) (token, line string, err error
 // Credential describes the owner of a token.
 type Credential struct {
 	Name   string // for the audit log
-	Tenant string
+	Tenant string // can be AllTenants
 	Roles  Roles
 }
 
@@ -135,10 +149,10 @@ func parseLine(fields []string) (digest [sha256.Size]byte, c Credential, err err
 	}
 	digest = [sha256.Size]byte(raw)
 	c = Credential{Tenant: fields[1]}
-	if err := onced.CheckTenant(c.Tenant); err != nil {
-		return digest, c, errors.New(onced.AsProblem(err).Detail)
-	}
 	if c.Roles, err = ParseRoles(fields[2]); err != nil {
+		return digest, c, err
+	}
+	if err := checkTenant(c.Tenant, c.Roles); err != nil {
 		return digest, c, err
 	}
 	if len(fields) == 4 {
