@@ -191,7 +191,8 @@ type RouteList struct {
 	Routes  []RouteState `json:"routes"`       // ordered by ID
 	Gap     Gap          `json:"gap,omitzero"` // of the whole cluster, with the latest times of its routes
 
-	Guards bool `json:"guards,omitempty"` // the cluster has feature level 7, so a route can add a guard
+	Guards  bool `json:"guards,omitempty"`  // the cluster has feature level 7, so a route can add a guard
+	Secrets bool `json:"secrets,omitempty"` // the cluster has feature level 8, so gateways encrypt large responses
 }
 
 // A gateway repeats its claims more often than ClaimInterval. The cluster then keeps these promises.

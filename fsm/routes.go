@@ -42,7 +42,7 @@ func (r *Routes) find(digest string) *onced.RouteState {
 // RouteList returns the routes. The caller must not modify them.
 func (m Meta) RouteList() onced.RouteList {
 	l := onced.RouteList{Now: onced.Instant(m.Clock), Checked: m.FeatureLevel() >= RouteLevel, Routes: []onced.RouteState{}}
-	l.Guards = m.FeatureLevel() >= GuardLevel
+	l.Guards, l.Secrets = m.FeatureLevel() >= GuardLevel, m.FeatureLevel() >= SecretsLevel
 	if m.Routes != nil {
 		l.Routes = append(l.Routes, m.Routes.List...)
 		l.Gap = clusterGap(m.Routes.Gap, &l)

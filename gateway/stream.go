@@ -125,6 +125,7 @@ const (
 	blobSlack     = time.Hour
 	sweepInterval = time.Hour
 	sweepTimeout  = 30 * time.Minute
+	levelTimeout  = 2 * time.Second // of awaitsUpgrade, which delays a response
 )
 
 // openBlobs connects to the blob store. It returns nil if there is none.
@@ -145,7 +146,26 @@ func (o *operation) upload(ctx context.Context, wanted bool, retention time.Dura
 	if !wanted || o.cfg.blobs == nil {
 		return nil
 	}
-	return o.cfg.blobs.Upload(context.WithoutCancel(ctx), time.Now().Add(retention+blobSlack), length)
+	start := o.cfg.blobs.UploadEncrypted
+	if o.g.awaitsUpgrade() {
+		start = o.cfg.blobs.Upload
+	}
+	return start(context.WithoutCancel(ctx), time.Now().Add(retention+blobSlack), length)
+}
+
+// awaitsUpgrade reports whether the cluster says now that it is below feature level 8. The gateways of its older nodes could
+// not replay an encrypted blob. Without a response, awaitsUpgrade returns false.
+func (g *Gateway) awaitsUpgrade() bool {
+	if g.Routes == nil || g.upgraded.Load() {
+		return false
+	}
+	ctx, cancel := context.WithTimeout(g.background, levelTimeout)
+	defer cancel()
+	list, err := g.Routes.ListRoutes(ctx)
+	if err == nil && list.Secrets {
+		g.upgraded.Store(true)
+	}
+	return err == nil && !list.Secrets
 }
 
 // commit completes a blob and adds its reference to e, unless the store fails. retention is that of the blob.

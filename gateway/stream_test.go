@@ -295,7 +295,7 @@ func TestReplayFromBlobStore(t *testing.T) {
 					}
 				}
 				rec := gw.record("k")
-				if r := rec.Response; !r.BodyOmitted || len(r.Body) != 0 || !strings.HasPrefix(r.Reference, "onced-blob:1:") || rec.ExpiresAt.Sub(rec.CompletedAt) != 2*time.Hour {
+				if r := rec.Response; !r.BodyOmitted || len(r.Body) != 0 || !strings.HasPrefix(r.Reference, "onced-blob:2:") || rec.ExpiresAt.Sub(rec.CompletedAt) != 2*time.Hour {
 					t.Fatalf("the record is %+v %+v", rec, r)
 				}
 				if got := blobFiles(t, dir); len(got) != 1 || m.count("kept") != 1 || m.count("replayed") != 2 {
@@ -306,6 +306,9 @@ func TestReplayFromBlobStore(t *testing.T) {
 		}
 	}
 }
+
+// encryptedSize is the size of the blob for a body of 100,000 bytes.
+const encryptedSize = 100_000 + 2*32
 
 // TestBlobIsStoredBeforeRecord verifies the order: the body is durable, then the record refers to it, then
 // the client receives the last byte.
@@ -323,7 +326,7 @@ func TestBlobIsStoredBeforeRecord(t *testing.T) {
 	if len(names) != 1 {
 		t.Fatalf("the blobs are %v", names)
 	}
-	if kept, err := os.ReadFile(names[0]); err != nil || string(kept) != body {
+	if kept, err := os.ReadFile(names[0]); err != nil || len(kept) != encryptedSize {
 		t.Fatalf("the blob has %d bytes (error: %v)", len(kept), err)
 	}
 	select {
@@ -343,9 +346,9 @@ func TestDamagedBlob(t *testing.T) {
 		damage func(t *testing.T, path, other string) error
 	}{
 		"missing":      {"missing", func(_ *testing.T, path, _ string) error { return os.Remove(path) }},
-		"truncated":    {"damaged", func(_ *testing.T, path, _ string) error { return os.Truncate(path, 99_999) }},
+		"truncated":    {"damaged", func(_ *testing.T, path, _ string) error { return os.Truncate(path, encryptedSize-1) }},
 		"empty":        {"damaged", func(_ *testing.T, path, _ string) error { return os.Truncate(path, 0) }},
-		"longer":       {"damaged", func(_ *testing.T, path, _ string) error { return os.Truncate(path, 100_001) }},
+		"longer":       {"damaged", func(_ *testing.T, path, _ string) error { return os.Truncate(path, encryptedSize+1) }},
 		"another blob": {"damaged", func(_ *testing.T, path, other string) error { return os.Rename(other, path) }},
 		"one bit": {"damaged", func(t *testing.T, path, _ string) error {
 			raw, err := os.ReadFile(path)
@@ -558,14 +561,19 @@ func (c *changingBlob) Close() error { return nil }
 // while it is sent.
 func TestBlobChangesDuringReplay(t *testing.T) {
 	body := randomBody(100_000)
-	for name, then := range map[string]string{"changed": body[:99_999] + "!", "truncated": body[:90_000], "truncated earlier": body[:40_000]} {
+	for name, change := range map[string]func([]byte) []byte{
+		"changed":           func(b []byte) []byte { b[len(b)-1] ^= 1; return b },
+		"truncated":         func(b []byte) []byte { return b[:90_000] },
+		"truncated earlier": func(b []byte) []byte { return b[:1<<16+32] }, // between two encrypted packages
+	} {
 		t.Run(name, func(t *testing.T) {
 			m := &countingMeter{}
 			up := startUpstream(t, respondWith(largeResponse("length", body)))
-			gw, _ := startBlobGateway(t, up, m, "")
+			gw, dir := startBlobGateway(t, up, m, "")
 			gw.send(charge("k", "x")).expect(t, 201, "")
 			gw.useStore(&scriptedStore{open: func(blob.Name) (io.ReadSeekCloser, error) {
-				return &changingBlob{bytes.NewReader([]byte(body)), []byte(then)}, nil
+				content, err := os.ReadFile(blobFiles(t, dir)[0])
+				return &changingBlob{bytes.NewReader(content), change(bytes.Clone(content))}, err
 			}}, time.Second)
 			if r := gw.send(charge("k", "x")); r.bodyErr == nil {
 				t.Fatalf("the client received all %d bytes", len(r.body))

@@ -139,7 +139,7 @@ func nextStep(r onced.Record, now time.Time) string {
 func summary(r *onced.Response) string {
 	switch {
 	case r.BodyOmitted && r.Reference != "":
-		return fmt.Sprintf("status %d, body stored at %s", r.Status, printable(r.Reference))
+		return fmt.Sprintf("status %d, body stored at %s", r.Status, printable(r.PrintableReference()))
 	case r.BodyOmitted:
 		return fmt.Sprintf("status %d, body not stored", r.Status)
 	}

@@ -13,13 +13,18 @@ export function responseView({status, headers = [], body = '', body_base64, body
   return element('div', {class: 'response'},
     element('p', {}, element('span', {class: `status s${Math.floor(status / 100)}`}, status),
       body_omitted ? ' The body was not stored.' : ` ${binary ? 'Binary data, ' : ''}${bytes(data.length)}`,
-      reference && [' It is available at ', element('code', {}, reference), '.']),
+      reference && [' It is available at ', element('code', {}, withoutKey(reference)), '.']),
     headers.length > 0 && element('dl', {class: 'facts'}, headers.map(([name, value, encoding]) =>
       element('div', {}, element('dt', {}, name), element('dd', {}, element('code', {}, value), encoding && ` (${encoding})`)))),
     data.length > 0 && [
       textView(binary ? hexDump(data.subarray(0, maxDump)) : indentJSON(body), binary && 'dump'),
       element('button', {click: () => download(data)}, 'Download the body'),
     ]);
+}
+
+// withoutKey is Response.PrintableReference in Go.
+function withoutKey(reference) {
+  return reference.replace(/^(onced-blob:2:[^:]*).*/s, '$1');
 }
 
 function textView(text, style) {

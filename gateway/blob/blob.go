@@ -14,6 +14,9 @@
 //     a store at the same time.
 //   - The content of a store is not trusted. The record has a [Reference] with the length and the digest of
 //     the body, against which the body is verified.
+//   - Each blob has its own random key, which only its Reference contains. Whatever protects or erases the record
+//     therefore does the same for the blob. A [Store] receives only encrypted bytes, in the DARE format of
+//     github.com/minio/sio, except from [Client.Upload].
 package blob
 
 import (

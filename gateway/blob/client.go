@@ -52,7 +52,7 @@ func (c *Client) ReadTimeout(r Reference) time.Duration {
 	return c.Timeout + time.Duration(r.Length>>20)*time.Second
 }
 
-// OpenVerified verifies that a blob matches its reference, and opens it. The error can be ErrNotFound or
+// OpenVerified verifies that a blob matches its reference, and opens its body. The error can be ErrNotFound or
 // ErrDamaged. OpenVerified returns when ctx ends, even if the store hangs.
 func (c *Client) OpenVerified(ctx context.Context, r Reference) (io.ReadCloser, error) {
 	type result struct {
@@ -80,18 +80,28 @@ func (c *Client) OpenVerified(ctx context.Context, r Reference) (io.ReadCloser, 
 }
 
 func (c *Client) openVerified(ctx context.Context, r Reference) (io.ReadCloser, error) {
-	body, err := c.Open(ctx, r.Name)
+	content, err := c.Open(ctx, r.Name)
 	if err != nil {
 		return nil, err
 	}
-	if err = r.Copy(body, func([]byte) error { return nil }); err == nil {
-		_, err = body.Seek(0, io.SeekStart)
+	body, err := r.decrypt(content)
+	if err == nil {
+		err = r.Copy(body, func([]byte) error { return nil })
+	}
+	if err == nil {
+		_, err = content.Seek(0, io.SeekStart)
+	}
+	if err == nil {
+		body, err = r.decrypt(content)
 	}
 	if err != nil {
-		body.Close()
+		content.Close()
 		return nil, err
 	}
-	return body, nil
+	return struct {
+		io.Reader
+		io.Closer
+	}{body, content}, nil
 }
 
 // Upload writes a blob while its body is sent to a client. A separate goroutine calls the store. If the
@@ -107,11 +117,20 @@ type Upload struct {
 	err    error         // valid after done
 }
 
-// Upload starts a blob that can be deleted after due. length is the length of the body, or -1 if it is not
+// UploadEncrypted starts a blob that can be deleted after due. length is the length of the body, or -1 if it is not
 // known.
+func (c *Client) UploadEncrypted(ctx context.Context, due time.Time, length int64) *Upload {
+	return c.upload(ctx, Reference{Name: NewName(due), key: newKey()}, length)
+}
+
+// Upload is like UploadEncrypted, but stores the body in plain text, so that earlier releases can read it.
 func (c *Client) Upload(ctx context.Context, due time.Time, length int64) *Upload {
+	return c.upload(ctx, Reference{Name: NewName(due)}, length)
+}
+
+func (c *Client) upload(ctx context.Context, ref Reference, length int64) *Upload {
 	in, out := io.Pipe()
-	u := &Upload{client: c, body: out, done: make(chan struct{}), ref: Reference{Name: NewName(due)}}
+	u := &Upload{client: c, body: out, done: make(chan struct{}), ref: ref}
 	u.ctx, u.cancel = context.WithCancel(ctx)
 	err := errTooLarge
 	if length <= c.MaxSize {
@@ -136,12 +155,15 @@ func (u *Upload) store(body io.Reader) error {
 		return err
 	}
 	defer w.Abort()
-	sum := sha256.New()
-	u.ref.Length, err = io.Copy(io.MultiWriter(sum, w), io.LimitReader(body, u.client.MaxSize+1))
+	sum, limited := sha256.New(), &io.LimitedReader{R: body, N: u.client.MaxSize + 1}
+	content, err := u.ref.encrypt(io.TeeReader(limited, sum))
+	if err == nil {
+		_, err = io.Copy(w, content)
+	}
 	if err != nil {
 		return err
 	}
-	if u.ref.Length > u.client.MaxSize {
+	if u.ref.Length = u.client.MaxSize + 1 - limited.N; u.ref.Length > u.client.MaxSize {
 		return errTooLarge
 	}
 	u.ref.Sum = [sha256.Size]byte(sum.Sum(nil))

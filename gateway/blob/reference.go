@@ -22,33 +22,55 @@ type Reference struct {
 	Name   Name
 	Length int64
 	Sum    [sha256.Size]byte
+
+	key string // "" if the blob is not encrypted
 }
 
-// referencePrefix distinguishes the gateway's references from those that other clients of the HTTP API store.
-const referencePrefix = "onced-blob:1:"
+// The prefixes distinguish the gateway's references from those that other clients of the HTTP API store.
+const (
+	plainPrefix     = "onced-blob:1:"           // NAME:LENGTH:SUM:MAC
+	encryptedPrefix = onced.EncryptedBlobPrefix // NAME:LENGTH:SUM:KEY:MAC
+)
 
 // Seal returns the reference as text, for the record with this ID. The text contains a MAC with the cluster's secret,
-// so that a caller who can write records of one tenant cannot refer to another tenant's blobs.
+// so that a caller who can write records of one tenant cannot refer to another tenant's blobs. The text is as confidential as the body.
 func (r Reference) Seal(secret []byte, id onced.ID) string {
-	text := referencePrefix + string(r.Name) + ":" + strconv.FormatInt(r.Length, 10) + ":" + base64.RawURLEncoding.EncodeToString(r.Sum[:])
+	fields := string(r.Name) + ":" + strconv.FormatInt(r.Length, 10) + ":" + base64.RawURLEncoding.EncodeToString(r.Sum[:])
+	text := plainPrefix + fields
+	if r.Encrypted() {
+		text = encryptedPrefix + fields + ":" + base64.RawURLEncoding.EncodeToString([]byte(r.key))
+	}
 	return text + ":" + mac(secret, id, text)
 }
 
 // Unseal is the inverse of Seal. It returns false if the text was not sealed for the record with this ID.
 func Unseal(secret []byte, id onced.ID, sealed string) (Reference, bool) {
-	text, ours := strings.CutPrefix(sealed, referencePrefix)
-	parts := strings.Split(text, ":")
-	if !ours || len(parts) != 4 {
+	end := strings.LastIndexByte(sealed, ':')
+	if end < 0 || !hmac.Equal([]byte(mac(secret, id, sealed[:end])), []byte(sealed[end+1:])) {
 		return Reference{}, false
 	}
-	signed := strings.TrimSuffix(sealed, ":"+parts[3])
+	var parts []string
+	var key []byte
+	if text, ok := strings.CutPrefix(sealed[:end], plainPrefix); ok {
+		parts = strings.Split(text, ":")
+	} else if text, ok := strings.CutPrefix(sealed[:end], encryptedPrefix); ok {
+		parts = strings.Split(text, ":")
+		var err error
+		if key, err = base64.RawURLEncoding.DecodeString(parts[len(parts)-1]); err != nil || len(key) != keySize {
+			return Reference{}, false
+		}
+		parts = parts[:len(parts)-1]
+	}
+	if len(parts) != 3 {
+		return Reference{}, false
+	}
 	name, err1 := ParseName(parts[0])
 	length, err2 := strconv.ParseInt(parts[1], 10, 64)
 	sum, err3 := base64.RawURLEncoding.DecodeString(parts[2])
-	if errors.Join(err1, err2, err3) != nil || length < 0 || len(sum) != sha256.Size || !hmac.Equal([]byte(mac(secret, id, signed)), []byte(parts[3])) {
+	if errors.Join(err1, err2, err3) != nil || length < 0 || len(sum) != sha256.Size {
 		return Reference{}, false
 	}
-	return Reference{Name: name, Length: length, Sum: [sha256.Size]byte(sum)}, true
+	return Reference{Name: name, Length: length, Sum: [sha256.Size]byte(sum), key: string(key)}, true
 }
 
 func mac(secret []byte, id onced.ID, text string) string {
@@ -61,7 +83,7 @@ func mac(secret []byte, id onced.ID, text string) string {
 	return base64.RawURLEncoding.EncodeToString(h.Sum(nil))
 }
 
-// String describes the blob for a log.
+// String describes the blob for a log, without its key.
 func (r Reference) String() string { return fmt.Sprintf("%s (%d bytes)", r.Name, r.Length) }
 
 const pieceSize = 32 << 10
@@ -86,7 +108,7 @@ func (r Reference) Copy(body io.Reader, write func([]byte) error) error {
 			return err
 		}
 	}
-	if n, _ := io.CopyN(io.Discard, body, 1); n > 0 {
+	if n, err := io.CopyN(io.Discard, body, 1); n > 0 || errors.Is(err, ErrDamaged) {
 		return ErrDamaged
 	}
 	return nil
