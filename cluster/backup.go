@@ -30,10 +30,15 @@ func (n *Node) Backup(ctx context.Context, stale bool) (*onced.Backup, error) {
 }
 
 func (n *Node) openBackup(ctx context.Context, stale bool) (*onced.Backup, error) {
-	ctx, cancel := n.withRequestTimeout(ctx)
-	defer cancel()
 	if !stale {
+		ctx, cancel := n.withRequestTimeout(ctx)
+		defer cancel()
 		if _, err := n.waitForLeaderIndex(ctx); err != nil {
+			return nil, err
+		}
+	}
+	if !n.hasPurged(n.table.Meta().AtRest.Erasures) { // A backup is a copy of the table's files.
+		if err := n.table.Purge(ctx, func(string) {}); err != nil {
 			return nil, err
 		}
 	}

@@ -51,6 +51,7 @@ type Node struct {
 	dueLookups    dueLookups
 	findings      *findings.Board
 	disk          diskWatch
+	purger        purger
 	laggards      *catchup.Tracker
 	receiver      *catchup.Receiver
 	history       *committedHistory // set before raft

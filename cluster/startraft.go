@@ -35,7 +35,7 @@ func (n *Node) run() error {
 		return nil
 	}
 	n.tasks.Go(n.syncCommitMark)
-	for _, task := range []func(*raft.Raft){n.runTerms, n.trackLeader, n.watchHeartbeats, n.takeSnapshots, n.watchLaggards, n.watchDiskSpace, n.watchDiskSpeed} {
+	for _, task := range []func(*raft.Raft){n.runTerms, n.trackLeader, n.watchHeartbeats, n.takeSnapshots, n.watchLaggards, n.watchDiskSpace, n.watchDiskSpeed, n.keepFiles} {
 		n.tasks.Go(func() { task(r) })
 	}
 	for _, task := range []func(){n.catchUpOnce, n.checkPeers, n.watchRemoval, n.watchUnknown, n.watchClaims} {

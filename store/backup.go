@@ -35,10 +35,12 @@ func (t *Table) OpenBackup() (*Backup, error) {
 	return &Backup{ReadCloser: st, Size: st.size, Index: s.applied}, nil
 }
 
+const checkpointPrefix = "checkpoint-"
+
 // stream streams a checkpoint of the table, whose files are hard links. The checkpoint is removed when the stream is
 // closed, or by the next Open.
 func (t *Table) stream(l label) (*stream, error) {
-	dir := t.files.path(snapshotsDir, fmt.Sprintf("checkpoint-%d%s", t.checkpoints.Add(1), tmpSuffix))
+	dir := t.files.path(snapshotsDir, fmt.Sprint(checkpointPrefix, t.checkpoints.Add(1), tmpSuffix))
 	if err := t.Flush(); err != nil { // a checkpoint contains only flushed data
 		return nil, err
 	}

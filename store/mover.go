@@ -13,6 +13,7 @@ import (
 // The mover changes no content. Whatever it skips is left to Pebble's own compactions.
 type mover struct {
 	flushes chan []pebble.TableInfo // the files of each flush
+	ctx     context.Context         // ends when the database is closed
 	stop    context.CancelFunc
 	running sync.WaitGroup
 }
@@ -33,6 +34,7 @@ func newMover(o *pebble.Options) *mover {
 func (m *mover) start(d *db, minBytes uint64) {
 	var ctx context.Context
 	ctx, m.stop = context.WithCancel(context.Background())
+	m.ctx = ctx
 	m.running.Go(func() {
 		// A file waits for the next flush. If it overlaps the memtable, moving it would force that flush early.
 		var waiting []pebble.TableInfo

@@ -17,6 +17,7 @@ const (
 	NoteTerms       Note = "terms"        // the terms of the entries that Raft's log no longer has
 	NoteLostEntries Note = "lost-entries" // exists if the node has committed entries that its cluster lacks
 	NoteLossReports Note = "loss-reports" // the other members that have such entries
+	NotePurged      Note = "purged"       // what the last purge has removed, and when the next one is due
 )
 
 func (d *Dir) notePath(note Note) string {
@@ -46,11 +47,13 @@ func (d *Dir) WriteNote(note Note, v any) error {
 	return d.files.replace(d.notePath(note), data)
 }
 
+const keptPrefix, keptSuffix = "kept-", ".backup"
+
 // KeepTable durably saves a backup of the table in the data directory, unless it has one for the same entry, and returns
 // its path. Nothing ever deletes it.
 func (d *Dir) KeepTable() (string, error) {
 	index, term := d.table.LastApplied()
-	path := d.files.path(fmt.Sprintf("kept-%d-%d.backup", term, index))
+	path := d.files.path(fmt.Sprintf("%s%d-%d%s", keptPrefix, term, index, keptSuffix))
 	if exists, err := d.files.exists(path); exists || err != nil {
 		return path, err
 	}

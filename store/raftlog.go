@@ -390,6 +390,23 @@ func (l *LogStore) addSegment(frame int64) error {
 	return nil
 }
 
+// StartSegment ends the current segment, and returns the index of the last entry, or 0. Deleting the entries up to that index
+// then removes all that was written so far from the disk.
+func (l *LogStore) StartSegment() (last uint64, err error) {
+	l.writes.Lock()
+	if l.closed {
+		l.writes.Unlock()
+		return 0, ErrClosed
+	}
+	if l.current().end > segmentHeader {
+		err = l.files.guard.do("writing Raft's log", func() error { return l.addSegment(0) })
+	}
+	last, _ = l.LastIndex() // It cannot fail.
+	unused := l.takeUnused()
+	l.writes.Unlock()
+	return last, errors.Join(err, l.removeSegments(unused))
+}
+
 // takeUnused returns the segments whose entries have all been deleted, and drops them from l.segments. The caller holds
 // writes, and must pass the result to removeSegments after releasing it.
 func (l *LogStore) takeUnused() []*segment {

@@ -1,0 +1,234 @@
+package store
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/cockroachdb/pebble/v2"
+)
+
+// This file removes overwritten and deleted bytes from the table's files.
+//
+// Pebble keeps an old value until a compaction merges its file with the one that has the new value. So an old value is
+// either in a file that a newer one overlaps, or in the same file as the new value, because a reader needed both when the
+// file was written. A purge compacts such files until none is left. Most responses are in files that nothing overlaps,
+// because they are in the order of time, and it does not touch those.
+
+const (
+	// purgeStepBytes is the size of the files that one step compacts. A step needs that much free space.
+	purgeStepBytes = 256 << 20
+	// purgePause is the time between two looks at something that a purge waits for.
+	purgePause = 20 * time.Millisecond
+)
+
+// Purge removes all that was overwritten or deleted before the call from the table's files. The table remains in use
+// meanwhile. Purge regularly tells report what it is doing.
+func (t *Table) Purge(ctx context.Context, report func(string)) error {
+	err := t.maintain(ctx, func(ctx context.Context, d *db) error {
+		if err := d.compactGarbage(ctx, t.files, report); err != nil {
+			return err
+		}
+		report("waiting for Pebble to delete the replaced files")
+		return d.awaitDeletions(ctx, t.files)
+	})
+	if err != nil {
+		return fmt.Errorf("purging the table: %w", err)
+	}
+	return nil
+}
+
+// maintain is like use, for long work. It does not delay a restore or Close, which end the context instead.
+func (t *Table) maintain(ctx context.Context, work func(context.Context, *db) error) error {
+	var d *db
+	err := t.use(func(current *db) error {
+		d = current
+		d.mover.running.Add(1)
+		return nil
+	})
+	if err != nil {
+		return err
+	}
+	defer d.mover.running.Done()
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	defer context.AfterFunc(d.mover.ctx, cancel)()
+	return work(ctx, d)
+}
+
+// Generation returns a name that changes when a snapshot replaces the table's files.
+func (t *Table) Generation() (name string) {
+	_ = t.use(func(d *db) error { // A closed table has no name.
+		name = d.name
+		return nil
+	})
+	return name
+}
+
+func (d *db) compactGarbage(ctx context.Context, f files, report func(string)) error {
+	if err := d.flush(); err != nil {
+		return err
+	}
+	var horizon pebble.SeqNum // Later writes need not be merged. Otherwise, a busy table would never be done.
+	for pass := 0; ; pass++ {
+		levels, err := d.SSTables(pebble.WithProperties())
+		if err != nil {
+			return pebbleError(err)
+		}
+		if pass == 0 {
+			for _, file := range slices.Concat(levels...) {
+				horizon = max(horizon, file.LargestSeqNum)
+			}
+		}
+		steps, left := purgeSteps(levels, horizon)
+		if len(steps) == 0 {
+			return nil
+		}
+		for _, step := range steps {
+			report(fmt.Sprintf("rewriting the table, about %d MiB to go", left>>20+1))
+			if err := errors.Join(f.reserveSpace(int64(step.bytes)), ctx.Err()); err != nil {
+				return err
+			}
+			if err := d.compactStep(ctx, step); err != nil {
+				return err
+			}
+			left -= step.bytes
+		}
+		if pass > len(levels) && !pause(ctx) { // A reader still needs old values.
+			return ctx.Err()
+		}
+	}
+}
+
+// purgeStep is a range of keys to compact.
+type purgeStep struct {
+	first, last []byte
+	bytes       uint64
+	pinned      bool // a file has several values of one key
+}
+
+// purgeSteps returns the steps for the lowest level that can have old values, and the size of such files in all levels.
+// Compacting that level takes the overlapping files of the others along.
+func purgeSteps(levels [][]pebble.SSTableInfo, horizon pebble.SeqNum) (steps []purgeStep, total uint64) {
+	var above []pebble.SSTableInfo
+	for n, level := range levels {
+		level = slices.DeleteFunc(slices.Clone(level), func(file pebble.SSTableInfo) bool { return file.SmallestSeqNum > horizon })
+		if n == 0 { // Its files can overlap each other.
+			above = level
+		}
+		var found []purgeStep
+		adjacent := false
+		for _, file := range level {
+			pinned := file.Properties.SnapshotPinnedKeys > 0
+			if !pinned && !slices.ContainsFunc(above, func(other pebble.SSTableInfo) bool { return overlap(file, other) }) {
+				adjacent = false
+				continue
+			}
+			if !adjacent || found[len(found)-1].bytes >= purgeStepBytes {
+				found = append(found, purgeStep{first: file.Smallest.UserKey, last: file.Largest.UserKey})
+			}
+			step := &found[len(found)-1]
+			step.first = slices.MinFunc([][]byte{step.first, file.Smallest.UserKey}, bytes.Compare)
+			step.last = slices.MaxFunc([][]byte{step.last, file.Largest.UserKey}, bytes.Compare)
+			step.bytes, step.pinned = step.bytes+file.Size, step.pinned || pinned
+			total, adjacent = total+file.Size, true
+		}
+		if len(found) > 0 {
+			steps = found
+		}
+		if n > 0 {
+			above = append(above, level...)
+		}
+	}
+	return steps, total
+}
+
+// overlap reports whether a and b are two files that can have the same key.
+func overlap(a, b pebble.SSTableInfo) bool {
+	reaches := func(file pebble.SSTableInfo, key []byte) bool {
+		order := bytes.Compare(file.Largest.UserKey, key)
+		return order > 0 || order == 0 && !file.Largest.IsExclusiveSentinel()
+	}
+	return a.FileNum != b.FileNum && reaches(a, b.Smallest.UserKey) && reaches(b, a.Smallest.UserKey)
+}
+
+func (d *db) compactStep(ctx context.Context, step purgeStep) error {
+	end := append(slices.Clone(step.last), 0)
+	if step.pinned {
+		// Pebble rewrites a file only if another one overlaps it. The table has no range keys, so deleting them changes nothing,
+		// but it creates such a file.
+		if err := d.RangeKeyDelete(step.first, end, pebble.NoSync); err != nil {
+			return err
+		}
+	}
+	return d.Compact(ctx, step.first, end, false)
+}
+
+// awaitDeletions waits until each file in the table's directory has been deleted, or has become a part of the table.
+func (d *db) awaitDeletions(ctx context.Context, f files) error {
+	dir := f.path(d.name)
+	waiting, err := f.List(dir)
+	if err != nil {
+		return err
+	}
+	for {
+		levels, errLevels := d.SSTables()
+		present, errList := f.List(dir)
+		if err := errors.Join(errLevels, errList); err != nil {
+			return err
+		}
+		unused := map[string]bool{}
+		for _, name := range present {
+			unused[name] = strings.HasSuffix(name, ".sst")
+		}
+		for _, file := range slices.Concat(levels...) {
+			delete(unused, file.BackingSSTNum.String()+".sst")
+		}
+		if waiting = slices.DeleteFunc(waiting, func(name string) bool { return !unused[name] }); len(waiting) == 0 {
+			return f.syncDir(dir)
+		}
+		if !pause(ctx) {
+			return ctx.Err()
+		}
+	}
+}
+
+// pause waits for purgePause. It returns false if ctx ends first.
+func pause(ctx context.Context) bool {
+	timer := time.NewTimer(purgePause)
+	defer timer.Stop()
+	select {
+	case <-timer.C:
+		return true
+	case <-ctx.Done():
+		return false
+	}
+}
+
+// Copies returns the paths of the copies of the table in the data directory, which a purge does not change. The temporary
+// ones are being read for a backup or for another member. Only an operator deletes the kept ones; see KeepTable.
+func (d *Dir) Copies() (temporary, kept []string, err error) {
+	if temporary, err = d.files.glob(d.files.path(snapshotsDir), checkpointPrefix, tmpSuffix); err == nil {
+		kept, err = d.files.glob(d.files.root, keptPrefix, keptSuffix)
+	}
+	return temporary, kept, err
+}
+
+// glob returns the sorted paths of the files in dir whose names have a prefix and a suffix.
+func (f files) glob(dir, prefix, suffix string) (paths []string, err error) {
+	names, err := f.List(dir)
+	if err != nil {
+		return nil, fmt.Errorf("listing %s: %w", dir, err)
+	}
+	slices.Sort(names)
+	for _, name := range names {
+		if strings.HasPrefix(name, prefix) && strings.HasSuffix(name, suffix) {
+			paths = append(paths, f.PathJoin(dir, name))
+		}
+	}
+	return paths, nil
+}
