@@ -79,6 +79,7 @@ type MemberInfo struct {
 	DiskFreeBytes   uint64        `json:"disk_free_bytes,omitempty"`
 	DiskMinBytes    uint64        `json:"disk_min_bytes,omitempty"` // with less free space, the member is not ready
 	Certificates    []Certificate `json:"certificates,omitempty"`
+	Trust           *Trust        `json:"trust,omitempty"` // nil if the cluster port uses cleartext
 	Traffic         *Traffic      `json:"traffic,omitempty"`
 	Backup          *BackupStatus `json:"backup,omitempty"`   // nil unless it schedules backups
 	Notifies        bool          `json:"notifies,omitempty"` // it sends notifications while it is the leader
@@ -92,6 +93,9 @@ type Certificate struct {
 	Name      string  `json:"name"` // the setting that names the file
 	IssuedAt  Instant `json:"issued_at"`
 	ExpiresAt Instant `json:"expires_at"`
+
+	Fingerprint string `json:"fingerprint,omitempty"` // the first 8 hexadecimal digits of its SHA-256 fingerprint
+	Issuer      string `json:"issuer,omitempty"`
 }
 
 // Traffic counts the calls to a member's API and gateway since it started.

@@ -209,11 +209,11 @@ func (n *Node) waitFuture(f raft.Future) error {
 	}
 }
 
-// ReloadTLS reloads the certificates of the cluster port. After an error, the old ones remain in
-// use.
+// ReloadTLS reloads the secrets or the certificates of the cluster port, unless that would cut this node off from other
+// members. After an error, the old ones remain in use.
 func (n *Node) ReloadTLS() error {
 	if port, ok := n.link.(*peer.Port); ok {
-		return port.ReloadTLS()
+		return port.ReloadTLSAmong(n.memberList())
 	}
 	return nil
 }

@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"github.com/onced/onced"
+	"github.com/onced/onced/internal/textfile"
 )
 
 // chooseSecret switches to the secret that the live keys were written with, if that is another reading of the same file, or
@@ -66,4 +67,11 @@ func (g *Gateway) sealingSecret(cfg *activeConfig) []byte {
 		return g.Secret
 	}
 	return cfg.secret
+}
+
+// KeepsSecret reports whether the gateway would still find its records if it started with this content of its secret's file.
+func (g *Gateway) KeepsSecret(secret, verbatim []byte) bool {
+	inUse := g.sealingSecret(g.config.Load())
+	readings := textfile.Secret{Value: secret, Verbatim: verbatim}.Readings()
+	return slices.ContainsFunc(readings, func(reading []byte) bool { return bytes.Equal(reading, inUse) })
 }

@@ -1598,6 +1598,14 @@ components:
         disk_free_bytes: {type: integer, minimum: 0}
         disk_min_bytes: {type: integer, minimum: 0, description: The free disk space below which the member is not ready.}
         certificates: {type: array, items: {$ref: '#/components/schemas/Certificate'}, description: The certificates that the operator must renew. Absent if there are none.}
+        trust:
+          type: object
+          description: The secrets or the certificate authorities of the member's cluster port, each as 8 hexadecimal digits. Absent for cleartext.
+          required: [setting, accepts, uses]
+          properties:
+            setting: {type: string, description: '`cluster_secret_file` or `cluster_tls_ca`.'}
+            accepts: {type: array, items: {type: string}}
+            uses: {type: string, description: "The newest secret, or the authority of the member's certificate."}
         traffic: {$ref: '#/components/schemas/Traffic'}
         notifies: {type: boolean, description: "Absent unless the member has a `notify_url`."}
         backup:
@@ -1657,6 +1665,8 @@ components:
         name: {type: string, description: 'The setting that names the file: `http_tls_cert`, `cluster_tls_cert`, `cluster_tls_ca`, or `gateway.tls_cert`.'}
         issued_at: {$ref: '#/components/schemas/Time'}
         expires_at: {$ref: '#/components/schemas/Time'}
+        fingerprint: {type: string, description: The first 8 hexadecimal digits of its SHA-256 fingerprint.}
+        issuer: {type: string}
     Traffic:
       type: object
       description: The reserves at the member's API and gateway since it started, and how long it took to store outcomes.

@@ -15,6 +15,7 @@ import (
 const (
 	handshakeTimeout = 5 * time.Second  // for TLS and the preface
 	dialTimeout      = 5 * time.Second  // for the connection of a call, including the handshake
+	trialTimeout     = 3 * time.Second  // for a connection that tests new credentials
 	writeTimeout     = 30 * time.Second // for a write of a call
 )
 

@@ -24,6 +24,16 @@ func (p *Port) CheckDial(ctx context.Context, addr string) error {
 // dial opens a connection to the node at addr. It returns after the other node has accepted the
 // connection. The server ID or name to is the expected node, or "" for any.
 func (p *Port) dial(ctx context.Context, kind byte, addr, to string) (*conn, error) {
+	c, err := p.dialWith(ctx, p.cfg.TLS, kind, addr, to)
+	if err == nil && !p.track(c) {
+		c.Close()
+		return nil, fmt.Errorf("dialing %s: %w", addr, net.ErrClosed)
+	}
+	return c, err
+}
+
+// dialWith is like dial, but uses the given credentials and does not register the connection.
+func (p *Port) dialWith(ctx context.Context, t *TLS, kind byte, addr, to string) (*conn, error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	defer context.AfterFunc(p.ctx, cancel)()
@@ -32,7 +42,7 @@ func (p *Port) dial(ctx context.Context, kind byte, addr, to string) (*conn, err
 	if err != nil {
 		return nil, fmt.Errorf("dialing %s: %w", addr, oserr.Explain(err))
 	}
-	c, err := p.introduce(ctx, raw, kind, addr, to)
+	c, err := p.introduce(ctx, t, raw, kind, addr, to)
 	if err != nil {
 		raw.Close()
 		if cause := context.Cause(ctx); cause != nil {
@@ -44,12 +54,12 @@ func (p *Port) dial(ctx context.Context, kind byte, addr, to string) (*conn, err
 }
 
 // introduce performs the client's side of the handshake.
-func (p *Port) introduce(ctx context.Context, raw net.Conn, kind byte, addr, to string) (*conn, error) {
+func (p *Port) introduce(ctx context.Context, t *TLS, raw net.Conn, kind byte, addr, to string) (*conn, error) {
 	defer context.AfterFunc(ctx, func() { raw.Close() })()
 	if err := raw.SetDeadline(time.Now().Add(p.cfg.handshakeTimeout)); err != nil {
 		return nil, err
 	}
-	secured, err := p.cfg.TLS.dial(ctx, raw, addr)
+	secured, err := t.dial(ctx, raw, addr)
 	if err != nil {
 		return nil, err
 	}
@@ -62,7 +72,7 @@ func (p *Port) introduce(ctx context.Context, raw net.Conn, kind byte, addr, to 
 	}
 	refusal, err := readAcceptance(secured)
 	if err != nil {
-		return nil, p.cfg.TLS.explain(explainEOF(err), addr)
+		return nil, t.explain(explainEOF(err), addr)
 	}
 	if refusal != "" {
 		return nil, &RefusedError{Addr: addr, Reason: printable(refusal)}
@@ -73,9 +83,6 @@ func (p *Port) introduce(ctx context.Context, raw net.Conn, kind byte, addr, to 
 	c := &conn{Conn: secured, port: p, raft: kind == kindRaft}
 	if kind == kindCalls {
 		c.writeTimeout = writeTimeout
-	}
-	if !p.track(c) {
-		return nil, net.ErrClosed
 	}
 	return c, nil
 }

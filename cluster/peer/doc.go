@@ -19,6 +19,8 @@
 //     IP address.
 //   - Connections that have not finished their handshake cannot keep members out: newer ones
 //     replace them.
+//   - A reload never cuts a node off from a member that it could connect to. After a reload, no connection
+//     relies on a secret or an authority that it has removed.
 //   - Raft's main loop handles heartbeats (hashicorp/raft#695).
 //   - Close leaves no connection and no goroutine behind.
 package peer

@@ -37,6 +37,8 @@ type Port struct {
 	members atomic.Pointer[map[string]string]        // names by address, see SetMembers
 	moved   atomic.Pointer[map[raft.ServerID]string] // see SetMoved
 
+	reloading sync.Mutex // held during a reload
+
 	mu        sync.Mutex
 	closed    bool               // guarded by mu
 	claim     Claim              // guarded by mu
@@ -93,27 +95,6 @@ func (p *Port) SetMembers(nameByAddr map[string]string) {
 	p.members.Store(&m)
 }
 
-// ReloadTLS reloads the certificate files. If they have changed, it closes the connections of Raft
-// and idle ones, so that new ones use the new certificates. After an error, the old certificates
-// remain in use.
-func (p *Port) ReloadTLS() error {
-	if p.cfg.TLS == nil {
-		return nil
-	}
-	if changed, err := p.cfg.TLS.reload(); err != nil || !changed {
-		return err
-	}
-	p.client.CloseIdleConnections()
-	p.anyClient.CloseIdleConnections()
-	p.mu.Lock()
-	t := p.raft
-	p.mu.Unlock()
-	if t != nil {
-		t.closeConns()
-	}
-	return nil
-}
-
 // Close implements [Link].
 func (p *Port) Close() error {
 	p.mu.Lock()
@@ -145,7 +126,7 @@ func (p *Port) Close() error {
 func (p *Port) track(c *conn) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if p.closed || c.raft && p.suspended {
+	if p.closed || c.raft && p.suspended || !p.cfg.TLS.trusts(c) { // A reload can overtake a handshake.
 		return false
 	}
 	p.conns[c] = struct{}{}

@@ -9,6 +9,8 @@ import (
 	"crypto/tls"
 	"crypto/x509"
 	"crypto/x509/pkix"
+	"encoding/hex"
+	"errors"
 	"fmt"
 	"math/big"
 	"slices"
@@ -27,6 +29,8 @@ const (
 
 	// textReading is offered as an application protocol. Earlier releases ignore it.
 	textReading = "onced-text-secret"
+	// hasAuthority and an ID are offered in the same way, once for each of the caller's secrets.
+	hasAuthority = "onced-authority-"
 )
 
 // The certificates are always valid, so that they do not depend on the nodes' clocks.
@@ -45,62 +49,109 @@ func SecretTLS(secret []byte, nodeID string) (*TLS, error) {
 // SavedSecretTLS is like SecretTLS, but also connects to nodes of earlier releases. They used the file's bytes unchanged as
 // the secret, which verbatim contains. verbatim can be nil.
 func SavedSecretTLS(secret, verbatim []byte, nodeID string) (*TLS, error) {
-	secret = bytes.TrimRight(secret, " \t\r\n")
+	return RotatingSecretTLS(func() ([]Secret, error) { return []Secret{{secret, verbatim}}, nil }, nodeID)
+}
+
+// Secret contains the arguments of SavedSecretTLS.
+type Secret struct{ Value, Verbatim []byte }
+
+// RotatingSecretTLS is like SavedSecretTLS for the secrets that read returns, newest first. It calls read now and at each
+// reload. Two nodes connect if they have any secret in common, so a new one can be added to them in any order.
+func RotatingSecretTLS(read func() ([]Secret, error), nodeID string) (*TLS, error) {
+	return newTLS("cluster secret", peerName, func() (*credentials, error) {
+		secrets, err := read()
+		if err != nil {
+			return nil, err
+		}
+		if len(secrets) == 0 {
+			return nil, errors.New("cluster secret: there is none")
+		}
+		c := &credentials{roots: x509.NewCertPool()}
+		for _, s := range secrets {
+			if err := c.addSecret(s, nodeID); err != nil {
+				return nil, err
+			}
+		}
+		c.cert = *c.issued[0]
+		return c, nil
+	})
+}
+
+// SecretID returns the name under which Trust lists a secret.
+func SecretID(s Secret) (string, error) {
+	c := &credentials{roots: x509.NewCertPool()}
+	if err := c.addSecret(s, ""); err != nil {
+		return "", err
+	}
+	return c.ids[0], nil
+}
+
+// addSecret adds a secret that is older than those before it.
+func (c *credentials) addSecret(s Secret, nodeID string) (err error) {
+	secret, verbatim := bytes.TrimRight(s.Value, " \t\r\n"), s.Verbatim
 	if err := CheckSecret(secret); err != nil {
 		if CheckSecret(verbatim) != nil {
-			return nil, fmt.Errorf("cluster secret: %w", err)
+			return fmt.Errorf("cluster secret: %w", err)
 		}
 		secret, verbatim = verbatim, nil // What looks like a comment is what makes it hard to guess.
 	}
-	c := &credentials{roots: x509.NewCertPool()}
-	var err error
-	if c.cert, err = c.trust(secret, nodeID); err == nil && verbatim != nil {
-		c.verbatim = new(tls.Certificate)
-		*c.verbatim, err = c.trust(verbatim, nodeID)
+	if c.oldest, err = c.trust(secret, nodeID); err != nil {
+		return err
 	}
-	if err != nil {
-		return nil, err
+	c.ids, c.verbatim = append(c.ids, issuerID(c.oldest.Leaf)), c.oldest
+	if verbatim != nil {
+		c.verbatim, err = c.trust(verbatim, nodeID)
 	}
-	t := &TLS{sharedName: "cluster secret", serverName: peerName}
-	t.creds.Store(c)
-	return t, nil
+	return err
 }
 
 // trust adds the authority of a secret to the roots, and returns a certificate from it.
-func (c *credentials) trust(secret []byte, nodeID string) (tls.Certificate, error) {
+func (c *credentials) trust(secret []byte, nodeID string) (*tls.Certificate, error) {
 	ca, key, err := authority(secret)
 	if err != nil {
-		return tls.Certificate{}, fmt.Errorf("deriving the certificate authority from the cluster secret: %w", err)
+		return nil, fmt.Errorf("deriving the certificate authority from the cluster secret: %w", err)
 	}
-	c.roots.AddCert(ca)
 	cert, err := issue(ca, key, nodeID)
 	if err == nil {
 		cert.Leaf, err = x509.ParseCertificate(cert.Certificate[0])
 	}
 	if err != nil {
-		return tls.Certificate{}, fmt.Errorf("creating the certificate of node %s: %w", nodeID, err)
+		return nil, fmt.Errorf("creating the certificate of node %s: %w", nodeID, err)
 	}
-	return cert, nil
+	c.roots.AddCert(ca)
+	c.accepted, c.issued = append(c.accepted, ca), append(c.issued, &cert)
+	return &cert, nil
 }
 
-// negotiateReading chooses between the certificates for the two readings of the secret. A caller that reads its file as
-// text says so, and answers with a certificate from the authority of the node that it has called.
-func (c *credentials) negotiateReading(cfg *tls.Config) {
+// issuerID identifies the secret behind a certificate, with a part of what every caller can read in it.
+func issuerID(leaf *x509.Certificate) string { return hex.EncodeToString(leaf.AuthorityKeyId[:4]) }
+
+// negotiate chooses between the certificates for the secrets and their readings. The caller lists its authorities, the other
+// node picks the newest that it has too, and the caller responds with a certificate from the same one. The list only guides the
+// choice: TLS verifies both certificates as always.
+func (c *credentials) negotiate(cfg *tls.Config) {
 	cfg.NextProtos = []string{textReading}
-	if c.verbatim == nil {
-		return
+	for _, cert := range c.issued {
+		cfg.NextProtos = append(cfg.NextProtos, hasAuthority+issuerID(cert.Leaf))
 	}
 	cfg.Certificates = nil
 	cfg.GetCertificate = func(hello *tls.ClientHelloInfo) (*tls.Certificate, error) {
-		if slices.Contains(hello.SupportedProtos, textReading) {
-			return &c.cert, nil
+		for _, cert := range c.issued {
+			if slices.Contains(hello.SupportedProtos, hasAuthority+issuerID(cert.Leaf)) {
+				return cert, nil
+			}
+		}
+		if slices.Contains(hello.SupportedProtos, textReading) { // A release without rotation has only the oldest secret.
+			return c.oldest, nil
 		}
 		return c.verbatim, nil
 	}
 	answer := &c.cert
 	cfg.VerifyConnection = func(s tls.ConnectionState) error {
-		if bytes.Equal(s.PeerCertificates[0].AuthorityKeyId, c.verbatim.Leaf.AuthorityKeyId) {
-			answer = c.verbatim
+		for _, cert := range c.issued {
+			if bytes.Equal(s.PeerCertificates[0].AuthorityKeyId, cert.Leaf.AuthorityKeyId) {
+				answer = cert
+			}
 		}
 		return nil
 	}

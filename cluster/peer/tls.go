@@ -1,7 +1,6 @@
 package peer
 
 import (
-	"bytes"
 	"context"
 	"crypto/tls"
 	"crypto/x509"
@@ -20,17 +19,34 @@ import (
 // the same authority. SecretTLS and FileTLS create it. A nil *TLS means cleartext.
 type TLS struct {
 	creds      atomic.Pointer[credentials]
-	load       func() (*credentials, error) // reloads the files; nil if there are none
+	load       func() (*credentials, error) // reads the files
 	sharedName string                       // what the nodes must have in common, for error messages
 	serverName string                       // the name in every certificate; "" if it is the host of the node's address
 }
 
 // credentials are what a single handshake uses.
 type credentials struct {
-	cert      tls.Certificate
-	roots     *x509.CertPool
-	authority *x509.Certificate // the root that cert chains to; nil without files
-	verbatim  *tls.Certificate  // for nodes that read the secret's file in another way; can be nil
+	cert     tls.Certificate
+	roots    *x509.CertPool
+	accepted []*x509.Certificate // the content of roots
+	ids      []string            // see Trust
+
+	authority *x509.Certificate // the root that cert chains to; nil with secrets
+
+	// These are set only with secrets.
+	issued   []*tls.Certificate // one from each authority in accepted, newest first
+	oldest   *tls.Certificate   // from the oldest secret
+	verbatim *tls.Certificate   // from the same secret, as earlier releases read its file
+}
+
+func newTLS(sharedName, serverName string, load func() (*credentials, error)) (*TLS, error) {
+	c, err := load()
+	if err != nil {
+		return nil, err
+	}
+	t := &TLS{sharedName: sharedName, serverName: serverName, load: load}
+	t.creds.Store(c)
+	return t, nil
 }
 
 // FileTLS returns the settings for mutual TLS with PEM files: this node's certificate, including
@@ -41,11 +57,7 @@ type credentials struct {
 // name at which the other nodes reach it. FileTLS verifies that, so that the error names the file
 // instead of a failed handshake.
 func FileTLS(cert, key, ca string) (*TLS, error) {
-	t := &TLS{sharedName: "certificate authority", load: func() (*credentials, error) { return loadFiles(cert, key, ca) }}
-	if _, err := t.reload(); err != nil {
-		return nil, err
-	}
-	return t, nil
+	return newTLS("certificate authority", "", func() (*credentials, error) { return loadFiles(cert, key, ca) })
 }
 
 func loadFiles(certFile, keyFile, caFile string) (*credentials, error) {
@@ -53,15 +65,20 @@ func loadFiles(certFile, keyFile, caFile string) (*credentials, error) {
 	if err != nil {
 		return nil, fmt.Errorf("reading the cluster certificate %s and its key %s: %w", certFile, keyFile, oserr.Explain(err))
 	}
-	roots, err := certificate.Roots(caFile)
+	accepted, err := certificate.Authorities(caFile)
 	if err != nil {
 		return nil, fmt.Errorf("the cluster's certificate authority: %w", oserr.Explain(err))
 	}
+	roots := certificate.Pool(accepted)
 	authority, err := checkCertificate(cert, roots)
 	if err != nil {
 		return nil, fmt.Errorf("checking the cluster certificate %s against %s: %w", certFile, caFile, err)
 	}
-	return &credentials{cert: cert, roots: roots, authority: authority}, nil
+	c := &credentials{cert: cert, roots: roots, accepted: accepted, authority: authority}
+	for _, ca := range accepted {
+		c.ids = append(c.ids, certificate.Fingerprint(ca))
+	}
+	return c, nil
 }
 
 // checkCertificate verifies a certificate the way the other nodes do. It returns its root authority, or the one
@@ -100,18 +117,14 @@ func (t *TLS) Authority() *x509.Certificate { return t.creds.Load().authority }
 // Leaf returns this node's certificate.
 func (t *TLS) Leaf() *x509.Certificate { return t.creds.Load().cert.Leaf }
 
-// reload reloads the files and reports whether they have changed. After an error, the old ones
-// remain in use.
-func (t *TLS) reload() (changed bool, err error) {
-	if t.load == nil {
-		return false, nil
+// Trust returns the IDs of the secrets or authorities that this node accepts, and of the one that it prefers or has its
+// certificate from. See SecretID and certificate.Fingerprint.
+func (t *TLS) Trust() (accepts []string, uses string) {
+	c := t.creds.Load()
+	if c.authority != nil {
+		return slices.Clone(c.ids), certificate.Fingerprint(c.authority)
 	}
-	c, err := t.load()
-	if err != nil {
-		return false, err
-	}
-	old := t.creds.Swap(c)
-	return old == nil || !slices.EqualFunc(c.cert.Certificate, old.cert.Certificate, bytes.Equal) || !c.roots.Equal(old.roots), nil
+	return slices.Clone(c.ids), c.ids[0]
 }
 
 // config returns the settings for one handshake.
@@ -127,7 +140,7 @@ func (t *TLS) config() *tls.Config {
 		DynamicRecordSizingDisabled: true, // frames are large
 	}
 	if t.serverName != "" {
-		c.negotiateReading(cfg)
+		c.negotiate(cfg)
 	}
 	return cfg
 }

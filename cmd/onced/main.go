@@ -56,7 +56,7 @@ type commands struct {
 	Serve   serveCommand   `cmd:"" group:"Run onced" help:"Run a node. It includes a gateway if routes are configured."`
 	Gateway gatewayCommand `cmd:"" group:"Run onced" help:"Run a gateway without a node, next to the service that it protects."`
 	Verify  verifyCommand  `cmd:"" group:"Run onced" help:"Check a configuration file, and test its gateway and service with a sample request."`
-	Secret  secretCommand  `cmd:"" group:"Run onced" help:"Create the secret that the nodes of a cluster share."`
+	Secret  secretCommand  `cmd:"" group:"Run onced" help:"Create or rotate the secret that the nodes of a cluster share."`
 	Token   tokenCommand   `cmd:"" group:"Run onced" help:"Create a token for the API."`
 
 	Status  statusCommand  `cmd:"" group:"Operate a cluster" help:"Show the health of the cluster and the state of its nodes."`

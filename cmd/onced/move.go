@@ -7,7 +7,6 @@ import (
 	"github.com/alecthomas/kong"
 
 	"github.com/onced/onced/cluster"
-	"github.com/onced/onced/cluster/peer"
 	"github.com/onced/onced/cmd/onced/internal/config"
 )
 
@@ -29,13 +28,11 @@ func (c *moveCommand) Run(a *app, parsed *kong.Context) error {
 		return refusal{err}
 	}
 	cfg := cluster.Config{
-		NodeID: s.NodeID, DataDir: s.DataDir, ClusterAdvertise: s.ClusterAdvertise, Secret: s.Secret.Value, VerbatimSecret: s.Secret.Verbatim,
+		NodeID: s.NodeID, DataDir: s.DataDir, ClusterAdvertise: s.ClusterAdvertise,
 		Logger: a.newLogger("warn", "text"),
 	}
-	if s.ClusterTLSCert != "" {
-		if cfg.TLS, err = peer.FileTLS(s.ClusterTLSCert, s.ClusterTLSKey, s.ClusterTLSCA); err != nil {
-			return refusal{err}
-		}
+	if cfg.TLS, err = s.ClusterTLS(nil); err != nil {
+		return refusal{err}
 	}
 	from, err := cluster.Move(a.ctx, cfg)
 	switch {

@@ -1,19 +1,95 @@
 package main
 
 import (
-	"crypto/rand"
 	"errors"
 	"fmt"
 	"io/fs"
 	"os"
+
+	"github.com/dustin/go-humanize/english"
+
+	"github.com/onced/onced/cluster/peer"
+	"github.com/onced/onced/cmd/onced/internal/config"
+	"github.com/onced/onced/cmd/onced/internal/secretfile"
+	"github.com/onced/onced/cmd/onced/internal/trust"
+	"github.com/onced/onced/internal/oserr"
 )
 
 type secretCommand struct {
-	File string `arg:"" help:"File to create. An existing file is kept."`
+	File      string `arg:"" help:"File to create or to rotate. An existing secret is never overwritten."`
+	AddNew    bool   `xor:"step" env:"-" group:"Rotation" help:"Add a new secret to a cluster_secret_file, next to the old one."`
+	RemoveOld bool   `xor:"step" env:"-" group:"Rotation" help:"Remove the old secret, if all members of the cluster at --nodes have the new one."`
+	Force     bool   `env:"-" group:"Rotation" help:"With --remove-old, do not ask the cluster. A node without the new secret then cannot connect."`
+	clusterFlags
 }
 
-// Run writes 256 random bits to the file in hexadecimal.
+// Help returns the details for --help.
+func (*secretCommand) Help() string {
+	return "To rotate the cluster's secret, run it with --add-new, and then with --remove-old. After each step, copy the file to all nodes, " +
+		"and send SIGHUP. Gateways keep the secret that they have. See docs/rotation.md."
+}
+
+// Run creates the file, or takes one step of a rotation.
 func (c *secretCommand) Run(a *app) error {
+	if c.Force && !c.RemoveOld {
+		return refusal{errors.New("--force: it requires --remove-old")}
+	}
+	if !c.AddNew && !c.RemoveOld {
+		return c.create(a)
+	}
+	file, err := config.ReadClusterSecrets(c.File)
+	switch {
+	case c.File == "":
+		return refusal{errors.New("the name of the file is empty")}
+	case err != nil:
+		return refusal{err}
+	case c.AddNew && file.Rotating():
+		fmt.Fprintf(a.stdout, "%s already has a new secret and was not changed\n", c.File)
+		return nil
+	case c.RemoveOld && !file.Rotating():
+		fmt.Fprintf(a.stdout, "%s has no old secret and was not changed\n", c.File)
+		return nil
+	case c.AddNew:
+		file = file.WithNew()
+	default:
+		file = file.WithoutOld()
+	}
+	id, err := peer.SecretID(peer.Secret(file.Cluster[0]))
+	if err == nil && c.RemoveOld && !c.Force {
+		err = c.checkMembers(a, id)
+	}
+	if err != nil {
+		return err
+	}
+	if err := file.Replace(c.File); err != nil {
+		return fmt.Errorf("replacing %s: %w", c.File, oserr.Explain(err))
+	}
+	done := "Added the secret " + id + "."
+	if c.RemoveOld {
+		done = "Removed the old secret, and kept " + id + "."
+	}
+	fmt.Fprintf(a.stdout, "%s Copy %s to all nodes, send SIGHUP to each, and check onced status.\n", done, c.File)
+	return nil
+}
+
+// checkMembers returns an error unless all members accept a secret.
+func (c *secretCommand) checkMembers(a *app, id string) error {
+	nodes, err := c.nodes()
+	if err != nil {
+		return err
+	}
+	status, err := fetchStatus(a, nodes)
+	if err != nil {
+		return fmt.Errorf("%s was not changed, because the cluster cannot say whether it has the new secret; check --nodes: %w", c.File, err)
+	}
+	if names := trust.Lacking(status.Members, id); len(names) > 0 {
+		return fmt.Errorf("%s was not changed, because the new secret %s is not confirmed for %s: copy the file there, and send SIGHUP; "+
+			"to leave out a node that is down, add --force", c.File, id, printable(english.OxfordWordSeries(names, "and")))
+	}
+	return nil
+}
+
+func (c *secretCommand) create(a *app) error {
 	file, err := os.OpenFile(c.File, os.O_CREATE|os.O_EXCL|os.O_WRONLY, 0o600)
 	if errors.Is(err, fs.ErrExist) {
 		if info, err := os.Stat(c.File); err == nil && info.Mode().IsRegular() && info.Size() == 0 {
@@ -25,8 +101,6 @@ func (c *secretCommand) Run(a *app) error {
 	if err != nil {
 		return refusal{err}
 	}
-	secret := make([]byte, 32)
-	rand.Read(secret) // It never returns an error.
-	_, err = fmt.Fprintf(file, "%x\n", secret)
+	_, err = file.Write(secretfile.Generate())
 	return errors.Join(err, file.Sync(), file.Close())
 }

@@ -18,7 +18,8 @@ import (
 )
 
 type statusCommand struct {
-	Ready bool `help:"Only check whether each node in --nodes is ready. The exit code is 1 unless all are. No token is required."`
+	Ready        bool `help:"Only check whether each node in --nodes is ready. The exit code is 1 unless all are. No token is required."`
+	Certificates bool `help:"Also list the certificates that each node uses."`
 	clusterFlags
 }
 
@@ -42,8 +43,8 @@ func (c *statusCommand) Run(a *app) error {
 	}
 	if c.json() {
 		err = json.NewEncoder(a.stdout).Encode(r)
-	} else {
-		err = r.print(a.stdout)
+	} else if err = r.print(a.stdout); err == nil && c.Certificates {
+		err = r.printCertificates(a.stdout)
 	}
 	if err != nil {
 		return err
@@ -215,6 +216,7 @@ func (r *statusReport) print(w io.Writer) error {
 			m.ID, m.Role, yesNo(m.Voter), cmp.Or(printable(m.Address), "-"), applied, lag, formatSize(m.DiskFreeBytes), cmp.Or(printable(m.Version), "-"))
 	}
 	err := t.Flush()
+	r.printTrust(w)
 	r.printBackup(w)
 	r.printUnknownKeys(w)
 	r.printReports(w)

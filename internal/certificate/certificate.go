@@ -1,12 +1,18 @@
-// Package certificate loads TLS certificates from PEM files, and reloads a server's certificate while it runs.
+// Package certificate loads TLS certificates from PEM files, and reloads a server's certificate and a client's authorities
+// while they run.
 package certificate
 
 import (
+	"bytes"
+	"crypto/sha256"
 	"crypto/tls"
 	"crypto/x509"
+	"encoding/hex"
+	"encoding/pem"
 	"errors"
 	"fmt"
 	"regexp"
+	"slices"
 	"sync/atomic"
 	"time"
 
@@ -40,15 +46,62 @@ func Roots(file string) (*x509.CertPool, error) {
 	if file == "" {
 		return nil, nil
 	}
-	pem, err := readPEM(file)
+	authorities, err := Authorities(file)
+	if err != nil {
+		return nil, err
+	}
+	return Pool(authorities), nil
+}
+
+// Authorities returns the certificates in a PEM file, each once. Like x509.CertPool, it skips other blocks.
+func Authorities(file string) (all []*x509.Certificate, _ error) {
+	text, err := readPEM(file)
 	if err != nil {
 		return nil, fmt.Errorf("reading certificate authorities: %w", err)
 	}
-	roots := x509.NewCertPool()
-	if !roots.AppendCertsFromPEM(pem) {
+	// Joining two files glues their lines together if the first does not end with a line break.
+	text = bytes.ReplaceAll(text, []byte("----------BEGIN"), []byte("-----\n-----BEGIN"))
+	for block, rest := pem.Decode(text); block != nil; block, rest = pem.Decode(rest) {
+		if block.Type != "CERTIFICATE" || len(block.Headers) > 0 {
+			continue
+		}
+		if c, err := x509.ParseCertificate(block.Bytes); err == nil && !slices.ContainsFunc(all, c.Equal) {
+			all = append(all, c)
+		}
+	}
+	if len(all) == 0 {
 		return nil, fmt.Errorf("reading certificate authorities: %s contains no PEM certificate", file)
 	}
-	return roots, nil
+	return all, nil
+}
+
+// Pool returns a pool with the given authorities.
+func Pool(authorities []*x509.Certificate) *x509.CertPool {
+	pool := x509.NewCertPool()
+	for _, c := range authorities {
+		pool.AddCert(c)
+	}
+	return pool
+}
+
+// Fingerprint returns the first 8 hexadecimal digits of a certificate's SHA-256 fingerprint, to tell certificates apart.
+func Fingerprint(c *x509.Certificate) string {
+	sum := sha256.Sum256(c.Raw)
+	return hex.EncodeToString(sum[:4])
+}
+
+// Includes reports whether one of the authorities has the key of ca, so that it accepts the same certificates.
+func Includes(authorities []*x509.Certificate, ca *x509.Certificate) bool {
+	return slices.ContainsFunc(authorities, func(c *x509.Certificate) bool {
+		return bytes.Equal(c.RawSubjectPublicKeyInfo, ca.RawSubjectPublicKeyInfo)
+	})
+}
+
+// Vouch reports whether the other side of a connection has proved its identity with one of the authorities.
+func Vouch(authorities []*x509.Certificate, c *tls.Conn) bool {
+	return slices.ContainsFunc(c.ConnectionState().VerifiedChains, func(chain []*x509.Certificate) bool {
+		return Includes(authorities, chain[len(chain)-1])
+	})
 }
 
 // Pair is a certificate chain with its private key. It is safe for concurrent use.

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/onced/onced/cmd/onced/internal/notify"
+	"github.com/onced/onced/cmd/onced/internal/secretfile"
 	"github.com/onced/onced/gateway"
 	"github.com/onced/onced/internal/marker"
 	"github.com/onced/onced/internal/s3"
@@ -81,7 +82,9 @@ type Serve struct {
 	// Gateway is the gateway block of the file, or nil.
 	Gateway *gateway.Config `kong:"-" yaml:"gateway"`
 
-	// Secret and GatewaySecret are the contents of the files. Without a file of its own, the gateway uses Secret.
+	// Secrets is the content of ClusterSecretFile, and Secret its newest one. Without a file of its own, GatewaySecret is
+	// Secrets.Gateway.
+	Secrets       secretfile.File `kong:"-" yaml:"-"`
 	Secret        textfile.Secret `kong:"-" yaml:"-"`
 	GatewaySecret textfile.Secret `kong:"-" yaml:"-"`
 	// Receiver contains NotifyURL and the content of NotifySecretFile. It is nil if notifications are off.
@@ -110,14 +113,8 @@ func Load(parsed Serve, isSet func(flag string) bool) (_ Serve, err error) {
 	if s.ClusterAdvertise == "" {
 		s.ClusterAdvertise = s.ClusterAddr
 	}
-	if s.Secret, err = readClusterSecret(s.ClusterSecretFile); err != nil {
+	if err := s.readSecretFiles(); err != nil {
 		return Serve{}, err
-	}
-	if s.GatewaySecret, err = readSecret("gateway_secret_file", s.GatewaySecretFile); err != nil {
-		return Serve{}, err
-	}
-	if s.GatewaySecret.Value == nil {
-		s.GatewaySecret = s.Secret
 	}
 	if s.Receiver, err = s.readReceiver(); err != nil {
 		return Serve{}, err

@@ -138,7 +138,7 @@ func TestSecretsAsPeopleSaveThem(t *testing.T) {
 		}
 	})
 	const passphrase = "x9 #Kq7vLm2pZr8wYt4uHs6bNd"
-	if got, err := readClusterSecret(write(t, passphrase)); string(got.Value) != passphrase {
+	if got, err := ReadClusterSecrets(write(t, passphrase)); err != nil || string(got.Cluster[0].Value) != passphrase {
 		t.Errorf("got %q, %v", got, err)
 	}
 }

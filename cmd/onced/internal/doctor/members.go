@@ -151,6 +151,7 @@ func (f *Facts) checkCertificates(c *Check) {
 	if len(expiries) > 0 {
 		c.summarize("%s, valid until %s or later", count(len(expiries), "certificate"), formatTime(slices.Min(expiries)))
 	}
+	f.checkTrust(c)
 }
 
 func formatTime(t onced.Instant) string { return t.Time().Format(time.RFC3339) }
@@ -163,7 +164,7 @@ var differences = map[string]Finding{
 	"gateway.tenant":      {Level: Error, Fix: "set the same value on all nodes, and send SIGHUP; until then, a retry at another gateway fails or RUNS AGAIN"},
 	"gateway.routes":      {Level: Error, Fix: "copy the same routes to all nodes, and send SIGHUP; until then, a retry at another gateway can RUN AGAIN"},
 	"tokens_file":         {Level: Error, Fix: "copy the same file to all nodes, and send SIGHUP; until then, a revoked token can work, and a new one can fail"},
-	"cluster_secret_file": {Level: Error, Fix: "copy the same file to all nodes, and restart those whose file has changed"},
+	"cluster_secret_file": {Level: Error, Fix: "copy the same file to all nodes, and send SIGHUP; see docs/rotation.md"},
 	"redis_in_flight":     {Level: Error, Fix: "set the same value on all nodes, and restart them one at a time; until then, unknown outcomes can be missed"},
 	"notify_url":          {Level: Warning, Fix: "set the same value on all nodes, and restart them one at a time, because only the leader sends notifications"},
 	"backup destination":  {Level: Warning, Fix: "set the same backup_dir or backup_s3 on all nodes, because only the leader makes backups"},

@@ -8,12 +8,14 @@ import (
 	"github.com/onced/onced/cmd/onced/internal/config"
 	"github.com/onced/onced/cmd/onced/internal/resources"
 	"github.com/onced/onced/gateway"
+	"github.com/onced/onced/internal/certificate"
 	"github.com/onced/onced/internal/tokens"
 )
 
 // describe returns what the status of the cluster shows about this node. The node can call it before start returns.
 func (s *nodeServer) describe() onced.MemberInfo {
 	info := onced.MemberInfo{Version: s.process.Version, Notifies: s.settings.Receiver != nil}
+	info.Trust = s.trust()
 	if !s.serving.Load() {
 		return info
 	}
@@ -37,7 +39,7 @@ func (s *nodeServer) certificates() (list []onced.Certificate) {
 	if s.certificate != nil {
 		list = append(list, describeCertificate("http_tls_cert", s.certificate.Leaf()))
 	}
-	if s.clusterTLS != nil {
+	if s.clusterTLS != nil && s.clusterTLS.Authority() != nil {
 		list = append(list, describeCertificate("cluster_tls_cert", s.clusterTLS.Leaf()))
 		list = append(list, describeCertificate("cluster_tls_ca", s.clusterTLS.Authority()))
 	}
@@ -55,7 +57,10 @@ func (l *listeners) gatewayCertificates() []onced.Certificate {
 }
 
 func describeCertificate(setting string, c *x509.Certificate) onced.Certificate {
-	return onced.Certificate{Name: setting, IssuedAt: onced.InstantOf(c.NotBefore), ExpiresAt: onced.InstantOf(c.NotAfter)}
+	return onced.Certificate{
+		Name: setting, IssuedAt: onced.InstantOf(c.NotBefore), ExpiresAt: onced.InstantOf(c.NotAfter),
+		Fingerprint: certificate.Fingerprint(c), Issuer: c.Issuer.String(),
+	}
 }
 
 // inspect returns the settings and resources for onced doctor. The node can call it before start returns.
@@ -71,7 +76,9 @@ func (s *nodeServer) inspect() (map[string]string, onced.Resources) {
 	if s.credentials != nil {
 		table = s.credentials.Table()
 	}
-	return s.settings.Shared(routes, table), resources.Read()
+	settings := s.settings
+	settings.Secret = s.clusterSecret()
+	return settings.Shared(routes, table), resources.Read()
 }
 
 // publicURL returns the base URL of the API. If the API listens on all addresses, the URL contains the

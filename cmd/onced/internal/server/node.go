@@ -11,6 +11,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/onced/onced"
@@ -27,6 +28,7 @@ import (
 	"github.com/onced/onced/internal/notices"
 	"github.com/onced/onced/internal/oserr"
 	"github.com/onced/onced/internal/reports"
+	"github.com/onced/onced/internal/textfile"
 	"github.com/onced/onced/internal/tokens"
 	"github.com/onced/onced/metrics"
 	"github.com/onced/onced/tracing"
@@ -86,11 +88,14 @@ type nodeServer struct {
 	certificate *certificate.Pair  // of the API; nil for plain HTTP
 	notices     *notices.Log
 	reports     reports.Store
-	clusterTLS  *peer.TLS // nil unless the cluster port uses certificate files
+	clusterTLS  *peer.TLS // nil if the cluster port uses cleartext
 	node        node
 	limited     onced.Keeper      // the node with the limits of the tenants, which the API and the gateway share
 	backups     *backup.Scheduler // nil unless backups are scheduled
 	notifier    *notify.Notifier
+
+	nextSecret     textfile.Secret                 // what the running reload has read
+	reloadedSecret atomic.Pointer[textfile.Secret] // see clusterSecret
 }
 
 func newNodeServer(p Process, n Node) *nodeServer {
@@ -165,8 +170,6 @@ func openNode(ctx context.Context, s *nodeServer) (node, error) {
 		Join:             s.settings.Join,
 		Replace:          s.settings.Replace,
 		ClusterID:        s.settings.ClusterID,
-		Secret:           s.settings.Secret.Value,
-		VerbatimSecret:   s.settings.Secret.Verbatim,
 		ElectionTimeout:  s.settings.ElectionTimeout,
 		RequestTimeout:   s.settings.RequestTimeout,
 		Describe:         s.describe,
@@ -182,13 +185,10 @@ func openNode(ctx context.Context, s *nodeServer) (node, error) {
 	for _, p := range s.settings.Peers {
 		c.Peers = append(c.Peers, cluster.Peer{ID: p.ID, Address: p.Addr})
 	}
-	if s.settings.ClusterTLSCert != "" {
-		var err error
-		if c.TLS, err = peer.FileTLS(s.settings.ClusterTLSCert, s.settings.ClusterTLSKey, s.settings.ClusterTLSCA); err != nil {
-			return nil, refusal{oserr.Explain(err)}
-		}
-		s.clusterTLS = c.TLS
+	if c.TLS, err = s.settings.ClusterTLS(s.checkSecrets); err != nil {
+		return nil, refusal{oserr.Explain(err)}
 	}
+	s.clusterTLS = c.TLS
 	n, err := openCluster(ctx, c)
 	if cluster.Refused(err) {
 		return nil, refusal{err}

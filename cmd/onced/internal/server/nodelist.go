@@ -5,7 +5,6 @@ import (
 	"time"
 
 	"github.com/onced/onced"
-	"github.com/onced/onced/client"
 	"github.com/onced/onced/cmd/onced/internal/nodelist"
 )
 
@@ -18,7 +17,7 @@ const (
 
 // watchNodeList keeps the finding about the list of nodes up to date until the context ends.
 func (g *standaloneGateway) watchNodeList(ctx context.Context) {
-	list := nodelist.New(g.settings.NodeList, client.NewTransport(g.roots), func() string { return *g.token.Load() })
+	list := nodelist.New(g.settings.NodeList, g.newTransport(), func() string { return *g.token.Load() })
 	reported, confirming := false, false
 	for {
 		problem, seen := g.checkNodeList(ctx, list)

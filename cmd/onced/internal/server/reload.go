@@ -47,11 +47,12 @@ const (
 	oldTokens       = "its tokens, so revoked tokens still work"
 	oldToken        = "its token"
 	oldCertificates = "its certificates, so it keeps the old ones"
+	oldAuthorities  = "its certificate authorities, so it keeps the old ones"
 	oldSettings     = "its settings, so new routes are not protected"
 )
 
 func (s *nodeServer) reload() {
-	tokensRead, certificatesRead := s.reloadTokens(), s.reloadCertificates()
+	tokensRead, certificatesRead := s.reloadTokens(), s.reloadCertificate()
 	next, err := s.load()
 	if err == nil && next.TokensFile != s.settings.TokensFile {
 		s.log.Error("reload failed: restart to use another tokens_file", "in_use", s.settings.TokensFile)
@@ -62,8 +63,10 @@ func (s *nodeServer) reload() {
 		s.log.Warn("restart to use the new secret in notify_secret_file")
 	}
 	valid := s.useRoutes(next.Gateway, s.settings, next, err)
+	clusterRead := s.reloadClusterTLS() // It comes last, because it waits for members that do not respond.
 	s.node.SetFinding(onced.FindingReloadFailed,
-		describeReload(s.settings.NodeID, map[string]bool{oldTokens: tokensRead, oldCertificates: certificatesRead, oldSettings: valid}))
+		describeReload(s.settings.NodeID, map[string]bool{oldTokens: tokensRead, oldCertificates: certificatesRead,
+			s.oldClusterTLS(): clusterRead, oldSettings: valid}))
 }
 
 // reloadTokens does not depend on the other settings: an error in one of them must not keep a revoked token valid.
@@ -91,22 +94,18 @@ func (s *nodeServer) warnNoTokens(tokens int) {
 	}
 }
 
-// reloadCertificates reloads the certificates of the cluster port and of the API. The node reconnects to the other
-// nodes if its certificate has changed.
-func (s *nodeServer) reloadCertificates() (ok bool) {
-	clusterErr := s.node.ReloadTLS()
-	if clusterErr != nil {
-		s.log.Error("reload failed: keeping the old cluster certificates", "error", oserr.Explain(clusterErr))
+// reloadCertificate reloads the certificate of the API.
+func (s *nodeServer) reloadCertificate() (ok bool) {
+	if s.certificate == nil {
+		return true
 	}
-	if s.certificate != nil {
-		if err := s.certificate.Reload(); err != nil {
-			s.log.Error("reload failed: keeping the old API certificate", "error", oserr.Explain(err))
-			return false
-		}
-		s.log.Info("reloaded the API certificate")
-		s.warnCertificate()
+	if err := s.certificate.Reload(); err != nil {
+		s.log.Error("reload failed: keeping the old API certificate", "error", oserr.Explain(err))
+		return false
 	}
-	return clusterErr == nil
+	s.log.Info("reloaded the API certificate")
+	s.warnCertificate()
+	return true
 }
 
 func (s *nodeServer) warnCertificate() {

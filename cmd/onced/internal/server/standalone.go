@@ -2,8 +2,8 @@ package server
 
 import (
 	"context"
-	"crypto/x509"
 	"fmt"
+	"net/http"
 	"os"
 	"sync"
 	"sync/atomic"
@@ -34,11 +34,12 @@ type standaloneGateway struct {
 	settings config.Gateway
 	load     func() (config.Gateway, error)
 
-	token    atomic.Pointer[string]
-	findings *findings.Board
-	roots    *x509.CertPool
-	cluster  *client.Client
-	reports  *reports.Sender // nil until the gateway serves
+	token     atomic.Pointer[string]
+	findings  *findings.Board
+	dialer    *certificate.Dialer // nil without ca
+	transport *http.Transport     // of cluster
+	cluster   *client.Client
+	reports   *reports.Sender // nil until the gateway serves
 
 	readiness struct {
 		sync.Mutex
@@ -71,7 +72,10 @@ func (g *standaloneGateway) readCredentials() (err error) {
 		return err
 	}
 	g.token.Store(&token)
-	if g.roots, err = certificate.Roots(g.settings.CA); err != nil {
+	if g.settings.CA == "" {
+		return nil
+	}
+	if g.dialer, err = certificate.NewDialer(g.settings.CA); err != nil {
 		return fmt.Errorf("ca: %w", err)
 	}
 	return nil
@@ -80,8 +84,9 @@ func (g *standaloneGateway) readCredentials() (err error) {
 func (g *standaloneGateway) certificates() []onced.Certificate { return g.gatewayCertificates() }
 
 func (g *standaloneGateway) open(context.Context) (err error) {
+	g.transport = g.newTransport()
 	g.cluster, err = client.New(client.Config{
-		Nodes: g.settings.NodeList, ClusterID: g.settings.ClusterID, Token: *g.token.Load(), RootCAs: g.roots, Logger: g.log,
+		Nodes: g.settings.NodeList, ClusterID: g.settings.ClusterID, Token: *g.token.Load(), Transport: g.transport, Logger: g.log,
 		Timeout:    g.settings.RequestTimeout,
 		TryTimeout: g.settings.RequestTimeout / 3, // leaves time for the other nodes
 	})
@@ -142,6 +147,7 @@ func (g *standaloneGateway) close(ctx context.Context) error {
 	if err := g.cluster.Close(ctx); err != nil {
 		g.log.Warn("some reservations could not be canceled and will expire", "error", err)
 	}
+	g.transport.CloseIdleConnections()
 	return nil
 }
 
@@ -181,12 +187,14 @@ func (g *standaloneGateway) logReadiness(ctx context.Context) {
 	}
 }
 
-// reload tries a new token last, so that nodes that do not respond cannot delay the routes.
+// reload tries new authorities and a new token last, so that nodes that do not respond cannot delay the routes.
 func (g *standaloneGateway) reload() {
 	tokenRead := g.reloadToken()
 	next, err := g.load()
 	valid := g.useRoutes(next.Gateway, g.settings, next, err)
-	g.findings.Set(onced.FindingReloadFailed, describeReload("this gateway", map[string]bool{oldToken: tokenRead, oldSettings: valid}))
+	authoritiesRead := g.reloadAuthorities()
+	g.findings.Set(onced.FindingReloadFailed, describeReload("this gateway",
+		map[string]bool{oldAuthorities: authoritiesRead, oldToken: tokenRead, oldSettings: valid}))
 	if tokenRead && g.settings.TokenFile != "" {
 		g.logReadiness(context.Background())
 	}
