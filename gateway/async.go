@@ -22,9 +22,9 @@ type preference struct {
 }
 
 // preference returns the preferences that apply to the request. A sender of events has none, because it would take
-// the 202 for proof that its event was processed.
+// the 202 for proof that its event was processed. With omit_response, a client that has received 202 could never fetch its response.
 func (o *operation) preference() preference {
-	if o.policy.Contract.Acknowledges {
+	if o.policy.Contract.Acknowledges || o.policy.OmitsResponse {
 		return preference{}
 	}
 	return parsePrefer(o.req.Header)
@@ -95,6 +95,9 @@ func withoutAsync(h http.Header) http.Header {
 // start runs a reserved operation. If the client prefers an asynchronous response, it receives 202 while
 // the operation continues. If too many such operations are running, start ignores the preference.
 func (o *operation) start() {
+	if o.policy.OmitsResponse && parsePrefer(o.req.Header).async {
+		o.dropAsync()
+	}
 	if o.prefer.async {
 		select {
 		case o.g.async <- struct{}{}:
@@ -106,12 +109,17 @@ func (o *operation) start() {
 	o.run()
 }
 
+// dropAsync applies withoutAsync to a copy of the request.
+func (o *operation) dropAsync() {
+	o.req = o.req.WithContext(o.req.Context())
+	o.req.Header = withoutAsync(o.req.Header)
+}
+
 // runAsync runs the operation in a goroutine. It sends 202 unless the operation ends within the time that
 // the client is willing to wait.
 func (o *operation) runAsync() {
 	o.async = true
-	o.req = o.req.WithContext(o.req.Context())
-	o.req.Header = withoutAsync(o.req.Header)
+	o.dropAsync()
 	if o.prefer.wait == 0 {
 		o.accept(true)
 	}

@@ -83,7 +83,7 @@ func (o *operation) classifyCall(resp *http.Response, hasMessage bool) *response
 // storesCalls reports whether the route stores the results of gRPC calls, whose HTTP status is always 200.
 func (o *operation) storesCalls() bool {
 	_, store := o.policy.Outcome(http.StatusOK, nil)
-	return store
+	return store && !o.policy.OmitsResponse
 }
 
 // reportedCallOutcome returns the outcome that the service reports, and the report as text, which is "" if there is

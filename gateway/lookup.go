@@ -226,7 +226,8 @@ func (o *operation) foundResponse(resp *http.Response, body []byte) (*onced.Resp
 		delete(header, originalStatusHeader)
 		status = o.policy.Contract.ExecutedStatus(status)
 	}
-	if outcome, store := o.policy.Outcome(status, nil); outcome == protect.Executed && !store || int64(len(body)) > o.policy.MaxResponse || o.mayBeTruncated(resp, body) {
+	outcome, store := o.policy.Outcome(status, nil)
+	if outcome == protect.Executed && !store || o.policy.OmitsResponse || int64(len(body)) > o.policy.MaxResponse || o.mayBeTruncated(resp, body) {
 		return o.marked(&onced.Response{Status: status, BodyOmitted: true}, protect.ReportedMark(resp.Header)), nil
 	}
 	return o.marked(&onced.Response{Status: status, Headers: storedHeader(o.policy, header), Body: body}, protect.ReportedMark(resp.Header)), nil

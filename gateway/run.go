@@ -158,6 +158,7 @@ type response struct {
 	outcome protect.Outcome
 	reason  string // why the outcome is unknown
 	store   bool   // the response is stored if the operation was executed
+	repeats bool   // it is a redirect that asks the client to repeat the request at another URL
 	// retention is the retention_by_status of the response. 0 means the route's retention. It is 0 if the service
 	// reported the outcome, because the status then has no meaning.
 	retention time.Duration
@@ -212,7 +213,7 @@ func (o *operation) classify(resp *http.Response) *response {
 	if _, reported := protect.ReportedOutcome(resp.Header); !reported {
 		r.retention = o.policy.RetentionFor(r.status)
 	}
-	if r.outcome == protect.NotExecuted && protect.IsRedirect(r.status) {
+	if r.repeats = r.outcome == protect.NotExecuted && protect.IsRedirect(r.status); r.repeats {
 		if o.policy.StoresClass(r.status) && !o.keepsKey(r.header.Get("Location")) {
 			r.outcome, r.store = protect.Executed, true
 		}
@@ -294,13 +295,16 @@ func isCompleteJSON(codings string, body []byte) bool {
 // which the client can fetch later.
 func (o *operation) ending(r *response, body []byte, complete bool) (e protect.Ending, released *onced.Response) {
 	e = protect.Ending{Outcome: r.outcome, Reason: r.reason, Retention: r.retention}
-	if r.outcome == protect.Executed && !r.store {
+	if r.outcome == protect.Executed && (!r.store || o.policy.OmitsResponse && !r.repeats) {
 		e.Response = o.marked(&onced.Response{Status: r.status, BodyOmitted: true}, r.mark)
 		return e, nil
 	}
 	stored := &onced.Response{Status: r.status, Headers: storedHeader(o.policy, r.header), BodyOmitted: !complete}
 	if complete {
 		stored.Body = body
+	}
+	if o.policy.OmitsResponse {
+		stored = protect.BareRedirect(stored)
 	}
 	switch {
 	case r.outcome == protect.Executed:

@@ -26,7 +26,7 @@ func (o *operation) stream(ctx context.Context, resp *http.Response, timeout *ti
 	header := r.header.Clone()
 	o.client.mark(r.status, header, false, 0)
 	o.client.start(r.status, header, resp.ContentLength)
-	stored := r.outcome == protect.Executed && r.store
+	stored := r.outcome == protect.Executed && r.store && !o.policy.OmitsResponse
 	upload := o.upload(ctx, large && stored, o.retention(r.status), resp.ContentLength)
 	defer upload.Cancel()
 	upload.Write(start)

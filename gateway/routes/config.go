@@ -56,6 +56,7 @@ type Route struct {
 	Release           []string            `yaml:"release"`     // by default, the contract's
 	Fingerprint       Fingerprint         `yaml:"fingerprint"`
 	KeepHeaders       []string            `yaml:"keep_headers"`        // headers to replay that are left out by default
+	OmitResponse      bool                `yaml:"omit_response"`       // stores only the status of a response
 	MaxRequest        Size                `yaml:"max_request"`         // 1MiB
 	MaxResponse       Size                `yaml:"max_response"`        // 1MiB
 	MaxConcurrent     Count               `yaml:"max_concurrent"`      // 1024 requests at the upstream

@@ -54,6 +54,7 @@ type Policy struct {
 	MaxConcurrent    int64
 	IgnoresBody      bool // the fingerprint does not include the body, or only some of its fields
 	ReuseConnections bool
+	OmitsResponse    bool // only the status of a response is stored
 	Observes         bool // mode: observe
 	ProbeByAccount   bool // the lookup tells accounts apart
 
@@ -95,7 +96,7 @@ func compileRoute(r Route, secret []byte) (*Policy, error) {
 	if err != nil {
 		return nil, optionErr("contract", err)
 	}
-	p := &Policy{Match: r.Match, Contract: ct, ReuseConnections: r.ReuseConnections}
+	p := &Policy{Match: r.Match, Contract: ct, ReuseConnections: r.ReuseConnections, OmitsResponse: r.OmitResponse}
 	var c checker
 	p.pattern, err = parsePattern(r.Match)
 	c.check("match", err)
@@ -161,6 +162,9 @@ func (p *Policy) setKeepHeaders(names []string) error {
 			return elementErr(i, fmt.Errorf("invalid value %q: expected Set-Cookie, WWW-Authenticate, or Date; other end-to-end headers are always replayed", name))
 		}
 		p.keepHeaders[canonical] = true
+	}
+	if p.OmitsResponse && len(names) > 0 {
+		return errors.New("the option has no effect with omit_response, which stores no headers: remove one of them")
 	}
 	return nil
 }
@@ -238,6 +242,9 @@ func (p *Policy) checkContract(r *Route) error {
 		c.check("on_unknown", fmt.Errorf("contract %s requires this option, because your service may have processed an event before it failed; "+
 			"choose what the next delivery does: probe asks your service with a lookup, so the event runs once; "+
 			"retry runs it again, so it can run twice; hold refuses it until you settle the key, so the sender may give up first", ct.Name))
+	}
+	if p.OmitsResponse && len(ct.AlwaysStored) > 0 && !ct.Acknowledges { // A sender of events reads only the status.
+		broken("omit_response", "always replays successful responses")
 	}
 	always, _ := parseStatuses(ct.AlwaysStored, nil)
 	for status := 200; status <= 599; status++ {
