@@ -141,7 +141,7 @@ func (m *middleware) foundResponse(found *Response) (*onced.Response, error) {
 	r.WriteHeader(found.Status)
 	_, _ = r.Write(body) // It fails only if the status has no body.
 	r.finish()
-	return (&operation{middleware: m, keepsMarks: true}).storedResponse(r), nil // The record may have labels.
+	return (&operation{middleware: m, keepsMarks: true}).storedResponse(r, false), nil // The record may have labels.
 }
 
 // bodyOf encodes Response.Body. For JSON, it sets the content type unless h has one.

@@ -62,6 +62,9 @@ type Options struct {
 	Outcome func(status int) Outcome
 	// KeepHeaders lists headers to replay that are left out by default: Set-Cookie, WWW-Authenticate, and Date.
 	KeepHeaders []string
+	// OmitResponse stores only the status of a response, without its body and headers. The first client still gets all
+	// of it. A retry does not run, and gets response_not_kept. The results of steps are still stored.
+	OmitResponse bool
 
 	// Labels returns what a request is about, such as Labels{"order": r.PathValue("order")}. Like Key, the function gets a
 	// copy of the request. After an error, a request with a guard is refused as for Key, and others run without labels.
@@ -147,6 +150,9 @@ func (o Options) withDefaults() Options {
 	}
 	if o.Mode != "" && o.Mode != Protect && o.Mode != Observe {
 		panic(fmt.Sprintf("client: Options.Mode is %.80q; expected %q or %q", o.Mode, Protect, Observe))
+	}
+	if o.OmitResponse && len(o.KeepHeaders) > 0 {
+		panic("client: Options.KeepHeaders has no effect with OmitResponse, which stores no headers; remove one of them")
 	}
 	if o.Outcome == nil {
 		o.Outcome = DefaultOutcome

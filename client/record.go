@@ -53,17 +53,18 @@ func (o *operation) endingOf(r *recorder) protect.Ending {
 		outcome, reason = Unknown, fmt.Sprintf("the handler wrote %d of %s bytes", r.size, announced)
 	}
 	r.finish()
-	if outcome == NotExecuted && protect.IsRedirect(r.status) && !o.keepsScope(r.sent.Get("Location")) {
+	repeats := outcome == NotExecuted && protect.IsRedirect(r.status)
+	if repeats && !o.keepsScope(r.sent.Get("Location")) {
 		outcome, r.mark = Executed, onced.OutcomeDeclined // Nothing has run, so it must not block the order.
 	}
 	e := protect.Ending{Outcome: outcome}
 	switch {
 	case outcome == Executed:
-		e.Response = o.storedResponse(r)
+		e.Response = o.storedResponse(r, repeats)
 	case outcome == Unknown:
 		e.Reason = reason
-	case protect.IsRedirect(r.status):
-		e.Redirect = o.storedResponse(r)
+	case repeats:
+		e.Redirect = o.storedResponse(r, true)
 	}
 	return e
 }

@@ -122,7 +122,9 @@ func (o *operation) replayable(name string) bool {
 		slices.ContainsFunc(o.KeepHeaders, func(keep string) bool { return strings.EqualFold(keep, name) })
 }
 
-func (o *operation) storedResponse(r *recorder) *onced.Response {
+// storedResponse returns what is stored of a response. repeats means that it asks the client to repeat the request at
+// another URL.
+func (o *operation) storedResponse(r *recorder, repeats bool) *onced.Response {
 	stored := &onced.Response{Status: r.status}
 	for _, name := range slices.Sorted(maps.Keys(r.sent)) {
 		for _, value := range r.sent[name] {
@@ -134,9 +136,14 @@ func (o *operation) storedResponse(r *recorder) *onced.Response {
 	if o.keepsMarks && r.mark != "" || correctsStatus(r.mark, r.status) {
 		stored.Headers = append(stored.Headers, onced.Header{Name: protect.OutcomeHeader, Value: r.mark})
 	}
-	if r.size > o.MaxResponse {
+	switch {
+	case o.OmitResponse && repeats:
+		return protect.BareRedirect(stored)
+	case o.OmitResponse:
+		return protect.Omitted(stored)
+	case r.size > o.MaxResponse:
 		stored.BodyOmitted = true
-	} else {
+	default:
 		stored.Body = r.body.Bytes()
 	}
 	return stored
@@ -154,7 +161,7 @@ func (o *operation) replay(record onced.Record) {
 		if !stored.Declines() {
 			passMark(o.w.Header(), http.StatusConflict, onced.OutcomeExecuted)
 		}
-		o.fail(onced.Problemf(onced.CodeResponseNotKept, "the operation is done (status %d), but its response was too large to keep; do not send the request again", stored.Status))
+		o.fail(onced.Problemf(onced.CodeResponseNotKept, "the operation is done (status %d), but its response was not kept; do not send the request again", stored.Status))
 		return
 	}
 	h := http.Header{}

@@ -124,7 +124,7 @@ const clientOptions = {
 const middlewareOptions = {
   ...clientOptions, ...operationOptions, account: undefined, key: undefined, optional: false, timeout: '10m',
   maxRequest: 1 << 20, maxResponse: 1 << 20, keepHeaders: [], mode: 'protect', lookupName: undefined, client: undefined,
-  routes: undefined,
+  routes: undefined, omitResponse: false,
 }
 
 const day = 24 * 3600_000
@@ -157,12 +157,16 @@ function readOptions(options = {}, defaults) {
       onUnknown: [typeof value === 'function', 'a function'],
       steps: [typeof value === 'boolean', 'true or false'],
       lookupByAccount: [typeof value === 'boolean', 'true or false'],
+      omitResponse: [typeof value === 'boolean', 'true or false'],
       keepHeaders: [Array.isArray(value), 'an array of header names'],
       maxRequest: [value >= 0, 'a number of bytes'],
       maxResponse: [value >= 0, 'a number of bytes'],
     }[name] ?? [true]
     if (!isValid) throw new TypeError(`onced: ${name} is ${JSON.stringify(value)}; expected ${expected}`)
     if (name in durations) settings[name] = milliseconds(name, value)
+  }
+  if (settings.omitResponse && settings.keepHeaders.length > 0) {
+    throw new TypeError('onced: keepHeaders has no effect with omitResponse, which stores no headers; remove one of them')
   }
   return settings
 }
@@ -859,6 +863,17 @@ const declinesByStatus = status => status >= 400 && status < 500 && status !== 4
 const withMark = (response, mark) => mark ? { ...response, headers: { ...response.headers, 'onced-outcome': mark } } : response
 
 /**
+ * Returns what a middleware stores of a response. With omitResponse, that is only the status and the mark.
+ * @param {Response} response
+ * @param {string | undefined} mark
+ * @param {{ omitResponse?: boolean }} settings
+ * @returns {Response}
+ */
+function toStore(response, mark, { omitResponse }) {
+  return withMark(omitResponse ? { status: response.status, headers: {}, body_omitted: true } : response, mark)
+}
+
+/**
  * Returns the mark for the header of a handler's response. Without labels, the mark executed is kept only to be passed on.
  * @param {number} status
  * @param {unknown} report
@@ -1422,7 +1437,7 @@ function markers(replayed, expires) {
 async function replay({ response, expires_at: expires }, req, settings) {
   const { status } = response
   if (response.body_omitted) {
-    const detail = `the operation is done (status ${status}), but its response was too large to keep`
+    const detail = `the operation is done (status ${status}), but its response was not kept`
     const mark = passedMark(codes.response_not_kept[0], declines(response) ? undefined : 'executed')
     return problem(new OncedError('response_not_kept', detail), req, { ...mark, ...markers(true, expires) })
   }
@@ -1784,7 +1799,7 @@ function flawOfFinding(found) {
 /**
  * Returns the response that the lookup of a middleware has found, as it is stored.
  * @param {any} found
- * @param {{ maxResponse: number, keepHeaders: string[] }} settings
+ * @param {{ maxResponse: number, keepHeaders: string[], omitResponse?: boolean }} settings
  * @param {boolean} mayHaveLabels
  * @returns {Response}
  */
@@ -1812,7 +1827,7 @@ function foundResponse(found, settings, mayHaveLabels) {
   if (isJSON) headers['content-type'] ??= 'application/json'
   const bytes = Buffer.from(isJSON ? JSON.stringify(body) : body)
   const response = { status, headers: replayable(headers, settings), body: bytes, body_omitted: bytes.length > settings.maxResponse }
-  return withMark(response, markOf(status, headers['onced-outcome'], mayHaveLabels))
+  return toStore(response, markOf(status, headers['onced-outcome'], mayHaveLabels), settings)
 }
 
 // ---- perform.cjs ----------------------------------------------------------------------------------------------------
@@ -3904,7 +3919,7 @@ class HeldResponse {
   stored(settings) {
     const headers = storedHeaders(this.#headers, this.#call, settings)
     const body = Buffer.concat([...this.#events, ...this.#chunks])
-    return withMark({ status: this.status, headers, body, body_omitted: this.#size > this.#maxBody }, this.#mark)
+    return toStore({ status: this.status, headers, body, body_omitted: this.#size > this.#maxBody }, this.#mark, settings)
   }
 
   get #mark() {
@@ -4991,10 +5006,11 @@ class TappedResponse {
     const headers = storedHeaders(this.#headers, this.#call, this.#settings)
     const isOmitted = this.#size > this.#settings.maxResponse
     const report = this.#headers['onced-outcome']
+    const response = { status, headers, body: Buffer.concat(this.#chunks), body_omitted: isOmitted }
     return {
       outcome: this.watch.outcome(status, report),
       reason: `the handler responded with status ${status}`,
-      response: withMark({ status, headers, body: Buffer.concat(this.#chunks), body_omitted: isOmitted }, this.watch.mark(status, report)),
+      response: toStore(response, this.watch.mark(status, report), this.#settings),
     }
   }
 }

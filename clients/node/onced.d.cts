@@ -213,6 +213,11 @@ export interface MiddlewareOptions<Request = any>
   maxResponse?: number
   /** Headers to replay that are left out by default: `Set-Cookie`, `WWW-Authenticate`, and `Date`. */
   keepHeaders?: string[]
+  /**
+   * Stores only the status of a response, without its body and headers. The first client still gets all of it. A retry
+   * does not run, and gets `response_not_kept`. The results of steps are still stored.
+   */
+  omitResponse?: boolean
 }
 
 /** A middleware for Express, Nest, Koa, and plain `http`, and a hook for Fastify. */
@@ -263,7 +268,7 @@ export interface StoredResponse {
   /** The body, if it is text. Otherwise, it is in `body_base64`. */
   body?: string
   body_base64?: string
-  /** Whether the body was too large to keep. */
+  /** Whether the body was not kept. */
   body_omitted?: boolean
 }
 

@@ -1878,7 +1878,7 @@ def _marks(headers: Sequence[Sequence[str]]) -> list[list[str]]:
 
 
 def _only_mark(response: dict[str, Any]) -> dict[str, Any]:
-    """Returns what must remain of a response that is too large. Without its mark, a 4xx would count as a decline."""
+    """Returns what must remain of a response that is not kept. Without its mark, a 4xx would count as a decline."""
     return {"status": response["status"], "headers": _marks(response["headers"]), "body_omitted": True}
 
 
@@ -2179,6 +2179,7 @@ class _FoundResponses:
 
     limit: int
     not_replayed: frozenset[str]
+    omit: bool
 
     def __call__(self, found: Any) -> dict[str, Any]:
         if not isinstance(found, Mapping) or "status" not in found or set(found) - {"status", "headers", "body"}:
@@ -2203,7 +2204,8 @@ class _FoundResponses:
             headers.append(("content-type", kind))
         replayed = [line for line in _end_to_end(headers) if line[0].lower() not in self.not_replayed]
         # A question does not say whether its record has a guard, so the mark is always kept.
-        return _encode_response(int(status), replayed + _marks(headers), data if len(data) <= self.limit else None)
+        response = _encode_response(int(status), replayed + _marks(headers), data if len(data) <= self.limit else None)
+        return _only_mark(response) if self.omit else response
 
 
 def _is_empty(found: Any) -> bool:
@@ -4345,6 +4347,8 @@ class _Middleware:
         request runs it again.
     max_request, max_response: the largest bodies, in bytes. A larger response is sent, but not stored.
     keep_headers: headers to replay that are left out by default: Set-Cookie, WWW-Authenticate, and Date.
+    omit_response: stores only the status of a response, without its body and headers. The first client still gets all
+        of it. A retry does not run, and gets response_not_kept. The results of steps are still stored.
     log: a logging.Logger. The default is the logger "onced".
     lookup: a function of a Question that says whether an operation with an unknown outcome has happened. It returns the
         response, such as {"status": 201, "body": charge} with optional "headers", or NOT_FOUND. It runs for duplicates
@@ -4368,10 +4372,14 @@ class _Middleware:
                  retention=24 * 3600, tombstone=0, wait=None, timeout=None, on_lapse="hold", max_request=1 << 20,
                  max_response=1 << 20, keep_headers=(), log=None, cluster_id=None, mode="protect", key=None,
                  lookup=None, lookup_name=None, lookup_by_account=False, steps=False, on_unknown=None, client=None,
-                 labels=None, once_per=None, one_at_a_time=None):
+                 labels=None, once_per=None, one_at_a_time=None, omit_response=False):
         for name, value in ("protect", protect), ("keep_headers", keep_headers):
             if isinstance(value, str):
                 raise ValueError(f"{name} is {value!r}; expected a list")
+        if not isinstance(omit_response, bool):
+            raise ValueError(f"omit_response is {omit_response!r}; expected True or False")
+        if omit_response and keep_headers:
+            raise ValueError("keep_headers has no effect with omit_response, which stores no headers; remove one of them")
         if on_lapse not in ("hold", "retry"):
             raise ValueError(f'on_lapse is {on_lapse!r}; expected "hold" or "retry"')
         if mode not in ("protect", "observe"):
@@ -4396,8 +4404,10 @@ class _Middleware:
         self.wait, self.timeout, self.max_request, self.max_response = wait or 0, timeout, max_request, max_response
         self.options = _in_seconds({"lease": lease, "retention": retention, "tombstone": tombstone, "on_lapse": on_lapse})
         self.not_replayed = {"set-cookie", "www-authenticate", "date"} - {name.lower() for name in keep_headers}
+        self.omit_response = omit_response
+        found_responses = _FoundResponses(max_response, frozenset(self.not_replayed), omit_response)
         self.policy = _middleware_policy(
-            self.client, scope or "", _FoundResponses(max_response, frozenset(self.not_replayed)), observes=self.observes,
+            self.client, scope or "", found_responses, observes=self.observes,
             on_lapse=on_lapse, timeout=timeout, lookup=lookup, lookup_name=lookup_name, by_account=lookup_by_account,
             steps=steps, on_unknown=on_unknown)
         self.poller = self.policy.lookup
@@ -4613,6 +4623,10 @@ class _Middleware:
                                           or _values(recorder.headers, "onced-outcome") == ["declined"]):
                 replayed += _marks(recorder.headers)
             stored = _encode_response(recorder.status, replayed, recorder.kept())
+            if self.omit_response and outcome == "executed":
+                stored = _only_mark(stored)
+            elif self.omit_response:  # A retry must still learn where to repeat its request.
+                stored = _encode_response(recorder.status, [line for line in replayed if line[0].lower() == "location"], b"")
         return outcome, stored, reason
 
     def observer(self) -> _Observer:
@@ -4667,7 +4681,7 @@ class _Middleware:
         done = [("onced-outcome", "executed")] if request.passes_mark and not _declines(stored["response"]) else []
         if body is None:
             error = OncedError("response_not_kept", f"the operation is done (status {status}), but its response was "
-                               "too large to keep; do not send the request again")
+                               "not kept; do not send the request again")
             return self.refuse(error, markers + done, request)
         headers = [header for header in _end_to_end(headers) if header[0].lower() not in self.not_replayed]
         try:

@@ -178,11 +178,12 @@ func TestAdvice(t *testing.T) {
 type responseCase struct {
 	Name    string
 	Options struct {
-		KeepHeaders []string `json:"keep_headers"`
-		MaxRequest  int64    `json:"max_request"`
-		MaxResponse int64    `json:"max_response"`
-		OnLapse     string   `json:"on_lapse"`
-		Optional    bool
+		KeepHeaders  []string `json:"keep_headers"`
+		MaxRequest   int64    `json:"max_request"`
+		MaxResponse  int64    `json:"max_response"`
+		OmitResponse bool     `json:"omit_response"`
+		OnLapse      string   `json:"on_lapse"`
+		Optional     bool
 	}
 	Client  *message // the request
 	Reserve reply
@@ -248,7 +249,7 @@ func TestResponses(t *testing.T) {
 		defer keeper.Close(t.Context())
 		options := client.Options{
 			Tenant: client.SingleTenant("acme"), KeepHeaders: c.Options.KeepHeaders, Optional: c.Options.Optional,
-			MaxRequest: c.Options.MaxRequest, MaxResponse: c.Options.MaxResponse,
+			MaxRequest: c.Options.MaxRequest, MaxResponse: c.Options.MaxResponse, OmitResponse: c.Options.OmitResponse,
 		}
 		if c.Options.OnLapse == "retry" {
 			options.OnLapse = onced.Retry

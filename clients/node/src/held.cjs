@@ -1,7 +1,7 @@
 // Holds back the response of a handler until its outcome is stored.
 'use strict'
 
-const { passedMark, withMark } = require('./marks.cjs')
+const { passedMark, toStore } = require('./marks.cjs')
 const {
   endToEnd, headerEntries, markers, misleads, omit, respond, setHeaders, storedHeaders,
 } = require('./responses.cjs')
@@ -105,7 +105,7 @@ class HeldResponse {
   stored(settings) {
     const headers = storedHeaders(this.#headers, this.#call, settings)
     const body = Buffer.concat([...this.#events, ...this.#chunks])
-    return withMark({ status: this.status, headers, body, body_omitted: this.#size > this.#maxBody }, this.#mark)
+    return toStore({ status: this.status, headers, body, body_omitted: this.#size > this.#maxBody }, this.#mark, settings)
   }
 
   get #mark() {

@@ -7,7 +7,7 @@
 const http = require('node:http')
 const { types: is } = require('node:util')
 const { NotExecuted, OncedError } = require('./errors.cjs')
-const { markOf, markOfResult, shorten, withMark } = require('./marks.cjs')
+const { markOf, markOfResult, shorten, toStore, withMark } = require('./marks.cjs')
 const { parseDuration } = require('./options.cjs')
 const { outcomeOf, replayable } = require('./responses.cjs')
 const { responseOf } = require('./results.cjs')
@@ -131,7 +131,7 @@ function flawOfFinding(found) {
 /**
  * Returns the response that the lookup of a middleware has found, as it is stored.
  * @param {any} found
- * @param {{ maxResponse: number, keepHeaders: string[] }} settings
+ * @param {{ maxResponse: number, keepHeaders: string[], omitResponse?: boolean }} settings
  * @param {boolean} mayHaveLabels
  * @returns {Response}
  */
@@ -159,7 +159,7 @@ function foundResponse(found, settings, mayHaveLabels) {
   if (isJSON) headers['content-type'] ??= 'application/json'
   const bytes = Buffer.from(isJSON ? JSON.stringify(body) : body)
   const response = { status, headers: replayable(headers, settings), body: bytes, body_omitted: bytes.length > settings.maxResponse }
-  return withMark(response, markOf(status, headers['onced-outcome'], mayHaveLabels))
+  return toStore(response, markOf(status, headers['onced-outcome'], mayHaveLabels), settings)
 }
 
 module.exports = { Lookup, foundResponse }

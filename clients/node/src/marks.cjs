@@ -11,6 +11,17 @@ const declinesByStatus = status => status >= 400 && status < 500 && status !== 4
 const withMark = (response, mark) => mark ? { ...response, headers: { ...response.headers, 'onced-outcome': mark } } : response
 
 /**
+ * Returns what a middleware stores of a response. With omitResponse, that is only the status and the mark.
+ * @param {Response} response
+ * @param {string | undefined} mark
+ * @param {{ omitResponse?: boolean }} settings
+ * @returns {Response}
+ */
+function toStore(response, mark, { omitResponse }) {
+  return withMark(omitResponse ? { status: response.status, headers: {}, body_omitted: true } : response, mark)
+}
+
+/**
  * Returns the mark for the header of a handler's response. Without labels, the mark executed is kept only to be passed on.
  * @param {number} status
  * @param {unknown} report
@@ -75,4 +86,4 @@ function declines({ status, headers = [] }) {
   return marks.length > 0 ? marks.length === 1 && marks[0][1] === 'declined' : declinesByStatus(status)
 }
 
-module.exports = { declines, declinesByStatus, markOf, markOfResult, passedMark, shorten, withMark }
+module.exports = { declines, declinesByStatus, markOf, markOfResult, passedMark, shorten, toStore, withMark }

@@ -9,7 +9,7 @@ const { OncedError } = require('./errors.cjs')
 const { hasEvents } = require('./held.cjs')
 const { identify } = require('./identify.cjs')
 const { callTimeout, recordTimeout, sleep, within } = require('./limits.cjs')
-const { withMark } = require('./marks.cjs')
+const { toStore } = require('./marks.cjs')
 const { Operation } = require('./operation.cjs')
 const { headerEntries, storedHeaders } = require('./responses.cjs')
 const { delayClose, shutdown } = require('./shutdown.cjs')
@@ -296,10 +296,11 @@ class TappedResponse {
     const headers = storedHeaders(this.#headers, this.#call, this.#settings)
     const isOmitted = this.#size > this.#settings.maxResponse
     const report = this.#headers['onced-outcome']
+    const response = { status, headers, body: Buffer.concat(this.#chunks), body_omitted: isOmitted }
     return {
       outcome: this.watch.outcome(status, report),
       reason: `the handler responded with status ${status}`,
-      response: withMark({ status, headers, body: Buffer.concat(this.#chunks), body_omitted: isOmitted }, this.watch.mark(status, report)),
+      response: toStore(response, this.watch.mark(status, report), this.#settings),
     }
   }
 }

@@ -12,7 +12,7 @@ const clientOptions = {
 const middlewareOptions = {
   ...clientOptions, ...operationOptions, account: undefined, key: undefined, optional: false, timeout: '10m',
   maxRequest: 1 << 20, maxResponse: 1 << 20, keepHeaders: [], mode: 'protect', lookupName: undefined, client: undefined,
-  routes: undefined,
+  routes: undefined, omitResponse: false,
 }
 
 const day = 24 * 3600_000
@@ -45,12 +45,16 @@ function readOptions(options = {}, defaults) {
       onUnknown: [typeof value === 'function', 'a function'],
       steps: [typeof value === 'boolean', 'true or false'],
       lookupByAccount: [typeof value === 'boolean', 'true or false'],
+      omitResponse: [typeof value === 'boolean', 'true or false'],
       keepHeaders: [Array.isArray(value), 'an array of header names'],
       maxRequest: [value >= 0, 'a number of bytes'],
       maxResponse: [value >= 0, 'a number of bytes'],
     }[name] ?? [true]
     if (!isValid) throw new TypeError(`onced: ${name} is ${JSON.stringify(value)}; expected ${expected}`)
     if (name in durations) settings[name] = milliseconds(name, value)
+  }
+  if (settings.omitResponse && settings.keepHeaders.length > 0) {
+    throw new TypeError('onced: keepHeaders has no effect with omitResponse, which stores no headers; remove one of them')
   }
   return settings
 }

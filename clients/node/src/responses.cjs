@@ -35,7 +35,7 @@ function markers(replayed, expires) {
 async function replay({ response, expires_at: expires }, req, settings) {
   const { status } = response
   if (response.body_omitted) {
-    const detail = `the operation is done (status ${status}), but its response was too large to keep`
+    const detail = `the operation is done (status ${status}), but its response was not kept`
     const mark = passedMark(codes.response_not_kept[0], declines(response) ? undefined : 'executed')
     return problem(new OncedError('response_not_kept', detail), req, { ...mark, ...markers(true, expires) })
   }

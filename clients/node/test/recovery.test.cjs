@@ -328,6 +328,9 @@ test('what a query returns for no match settles nothing', async () => {
     assert.throws(() => foundResponse(found, settings), /return null if/)
   }
   assert.equal(foundResponse({ status: 204 }, settings).status, 204)
+  const declined = { status: 200, headers: { 'X-Card': '4242', 'Onced-Outcome': 'declined' }, body: '4242' }
+  assert.deepEqual(foundResponse(declined, { ...settings, omitResponse: true }),
+    { status: 200, headers: { 'onced-outcome': 'declined' }, body_omitted: true })
 })
 
 test('a timeout that was probably meant as seconds is refused', async () => {

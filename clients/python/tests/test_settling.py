@@ -196,6 +196,7 @@ class Lookups(Base):
             self.assertEqual((reply.status_code, reply.content_type, reply.data, self.runs), (201, kind, data, []))
             self.assertEqual((reply.location, reply.headers.get("Set-Cookie")), ("/1", None))
         self.assertEqual(self.look_up({"status": 201, "body": "large"}, max_response=4).json["code"], "response_not_kept")
+        self.assertEqual(self.look_up({"status": 201, "body": "card"}, omit_response=True).json["code"], "response_not_kept")
 
     def test_results_that_settle_nothing(self):
         for found in (None, False, [], {"id": "ch_1"}, {"status": "succeeded"}, {"status": 200, "id": "ch_1"},

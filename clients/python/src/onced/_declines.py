@@ -20,7 +20,7 @@ def _marks(headers: Sequence[Sequence[str]]) -> list[list[str]]:
 
 
 def _only_mark(response: dict[str, Any]) -> dict[str, Any]:
-    """Returns what must remain of a response that is too large. Without its mark, a 4xx would count as a decline."""
+    """Returns what must remain of a response that is not kept. Without its mark, a 4xx would count as a decline."""
     return {"status": response["status"], "headers": _marks(response["headers"]), "body_omitted": True}
 
 

@@ -126,6 +126,7 @@ class _FoundResponses:
 
     limit: int
     not_replayed: frozenset[str]
+    omit: bool
 
     def __call__(self, found: Any) -> dict[str, Any]:
         if not isinstance(found, Mapping) or "status" not in found or set(found) - {"status", "headers", "body"}:
@@ -150,7 +151,8 @@ class _FoundResponses:
             headers.append(("content-type", kind))
         replayed = [line for line in _end_to_end(headers) if line[0].lower() not in self.not_replayed]
         # A question does not say whether its record has a guard, so the mark is always kept.
-        return _encode_response(int(status), replayed + _marks(headers), data if len(data) <= self.limit else None)
+        response = _encode_response(int(status), replayed + _marks(headers), data if len(data) <= self.limit else None)
+        return _only_mark(response) if self.omit else response
 
 
 def _is_empty(found: Any) -> bool:

@@ -11,7 +11,7 @@ from typing import Any
 from urllib.parse import quote, unquote
 
 from ._client import AsyncClient, Client
-from ._declines import _declines, _marks, _passed_marks
+from ._declines import _declines, _marks, _only_mark, _passed_marks
 from ._durations import _in_seconds, _seconds
 from ._errors import OncedError, _GuardInside, _Unprotected, _is_guard_refusal, _too_large, _unreadable_body
 from ._fingerprint import _form_type, fingerprint
@@ -95,6 +95,8 @@ class _Middleware:
         request runs it again.
     max_request, max_response: the largest bodies, in bytes. A larger response is sent, but not stored.
     keep_headers: headers to replay that are left out by default: Set-Cookie, WWW-Authenticate, and Date.
+    omit_response: stores only the status of a response, without its body and headers. The first client still gets all
+        of it. A retry does not run, and gets response_not_kept. The results of steps are still stored.
     log: a logging.Logger. The default is the logger "onced".
     lookup: a function of a Question that says whether an operation with an unknown outcome has happened. It returns the
         response, such as {"status": 201, "body": charge} with optional "headers", or NOT_FOUND. It runs for duplicates
@@ -118,10 +120,14 @@ class _Middleware:
                  retention=24 * 3600, tombstone=0, wait=None, timeout=None, on_lapse="hold", max_request=1 << 20,
                  max_response=1 << 20, keep_headers=(), log=None, cluster_id=None, mode="protect", key=None,
                  lookup=None, lookup_name=None, lookup_by_account=False, steps=False, on_unknown=None, client=None,
-                 labels=None, once_per=None, one_at_a_time=None):
+                 labels=None, once_per=None, one_at_a_time=None, omit_response=False):
         for name, value in ("protect", protect), ("keep_headers", keep_headers):
             if isinstance(value, str):
                 raise ValueError(f"{name} is {value!r}; expected a list")
+        if not isinstance(omit_response, bool):
+            raise ValueError(f"omit_response is {omit_response!r}; expected True or False")
+        if omit_response and keep_headers:
+            raise ValueError("keep_headers has no effect with omit_response, which stores no headers; remove one of them")
         if on_lapse not in ("hold", "retry"):
             raise ValueError(f'on_lapse is {on_lapse!r}; expected "hold" or "retry"')
         if mode not in ("protect", "observe"):
@@ -146,8 +152,10 @@ class _Middleware:
         self.wait, self.timeout, self.max_request, self.max_response = wait or 0, timeout, max_request, max_response
         self.options = _in_seconds({"lease": lease, "retention": retention, "tombstone": tombstone, "on_lapse": on_lapse})
         self.not_replayed = {"set-cookie", "www-authenticate", "date"} - {name.lower() for name in keep_headers}
+        self.omit_response = omit_response
+        found_responses = _FoundResponses(max_response, frozenset(self.not_replayed), omit_response)
         self.policy = _middleware_policy(
-            self.client, scope or "", _FoundResponses(max_response, frozenset(self.not_replayed)), observes=self.observes,
+            self.client, scope or "", found_responses, observes=self.observes,
             on_lapse=on_lapse, timeout=timeout, lookup=lookup, lookup_name=lookup_name, by_account=lookup_by_account,
             steps=steps, on_unknown=on_unknown)
         self.poller = self.policy.lookup
@@ -363,6 +371,10 @@ class _Middleware:
                                           or _values(recorder.headers, "onced-outcome") == ["declined"]):
                 replayed += _marks(recorder.headers)
             stored = _encode_response(recorder.status, replayed, recorder.kept())
+            if self.omit_response and outcome == "executed":
+                stored = _only_mark(stored)
+            elif self.omit_response:  # A retry must still learn where to repeat its request.
+                stored = _encode_response(recorder.status, [line for line in replayed if line[0].lower() == "location"], b"")
         return outcome, stored, reason
 
     def observer(self) -> _Observer:
@@ -417,7 +429,7 @@ class _Middleware:
         done = [("onced-outcome", "executed")] if request.passes_mark and not _declines(stored["response"]) else []
         if body is None:
             error = OncedError("response_not_kept", f"the operation is done (status {status}), but its response was "
-                               "too large to keep; do not send the request again")
+                               "not kept; do not send the request again")
             return self.refuse(error, markers + done, request)
         headers = [header for header in _end_to_end(headers) if header[0].lower() not in self.not_replayed]
         try:
