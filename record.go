@@ -60,6 +60,10 @@ type Record struct {
 	// WouldRefuse is the refusal of a guard that the reserve has overridden with ObserveGuards, or "".
 	WouldRefuse Code
 	Repeats     *Repeat // only in a list by label; see MarkRepeats
+
+	// ErasedAt is when an operator erased the content of the record, or 0. It then has no Fingerprint, Request, Checkpoint, or
+	// Lookup, its labels are digests, and its Response is erased.
+	ErasedAt Instant
 }
 
 // UnknownSince returns when the outcome of an unknown record became unknown: when the holder reported it, or when the

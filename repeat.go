@@ -21,6 +21,7 @@ const (
 	RepeatAfterUnknown RepeatCause = "after_unknown"
 	RepeatWhileRunning RepeatCause = "while_running"
 	RepeatOtherAccount RepeatCause = "other_account"
+	RepeatErased       RepeatCause = "erased"
 	RepeatSameRequest  RepeatCause = "same_request"
 	RepeatOtherRequest RepeatCause = "other_request"
 )
@@ -31,6 +32,7 @@ var repeatTexts = map[RepeatCause]string{
 	RepeatAfterUnknown: "The outcome of the earlier request was unknown, and the client retried with a new key.",
 	RepeatWhileRunning: "The earlier request was still running: probably a second click, a reload, or a retry with a new key.",
 	RepeatOtherAccount: "It comes from another account or login than the earlier request.",
+	RepeatErased:       "One of the two requests was erased, so they cannot be compared.",
 	RepeatSameRequest:  "The same request was sent again with a new key, perhaps because the response was lost.",
 	RepeatOtherRequest: "It differs from the earlier request, so it may be a separate operation.",
 }
@@ -65,15 +67,15 @@ func (r *Record) isLike(other *Record, value string) bool {
 	}
 	a, b := r.Subject, other.Subject
 	if a.OncePer != (Guard{}) && b.OncePer != (Guard{}) {
-		return a.OncePer.Name == b.OncePer.Name && a.Labels[a.OncePer.Label] == b.Labels[b.OncePer.Label] &&
+		return a.OncePer.Name == b.OncePer.Name && SameLabelValue(a.Labels[a.OncePer.Label], b.Labels[b.OncePer.Label]) &&
 			(r.Tenant == other.Tenant || a.OncePer.AcrossAccounts)
 	}
 	shared := false
 	for name, v := range a.Labels {
-		if w, ok := b.Labels[name]; ok && v != w {
+		if w, ok := b.Labels[name]; ok && !SameLabelValue(v, w) {
 			return false
 		}
-		shared = shared || v == value && b.Labels[name] == value
+		shared = shared || SameLabelValue(v, value) && SameLabelValue(b.Labels[name], value)
 	}
 	sameKind := r.Route == other.Route && (r.Route != "" || r.Request == other.Request && r.Scope == other.Scope)
 	return shared && sameKind && (r.Tenant == other.Tenant || r.Request != "" && r.Request == other.Request)
@@ -93,6 +95,8 @@ func (r *Record) causeAfter(earlier *Record) RepeatCause {
 		return RepeatWhileRunning
 	case r.Tenant != earlier.Tenant:
 		return RepeatOtherAccount
+	case r.ErasedAt != 0 || earlier.ErasedAt != 0:
+		return RepeatErased
 	case r.Fingerprint == earlier.Fingerprint:
 		return RepeatSameRequest
 	}

@@ -21,7 +21,7 @@ const (
 // Subject says what an operation is about, such as an order, and which other keys with the same order it excludes
 // (spec §3.16).
 type Subject struct {
-	Labels map[string]string
+	Labels map[string]string // in an erased record, the values are digests; see LabelDigests
 	// OncePer refuses a new key while another one is running, is unknown, or may have succeeded.
 	OncePer Guard
 	// OneAtATime refuses a new key while another one is running or unknown.
@@ -74,6 +74,9 @@ func (s *Subject) IsGuarded() bool {
 
 // AppendDigest appends what identifies the name and the value of one of the guards. It is stored, so it must never change.
 func (s *Subject) AppendDigest(b []byte, g Guard) []byte {
+	if digest, erased := s.erasedGuardDigest(g); erased {
+		return append(b, digest...)
+	}
 	text := append(append(make([]byte, 0, 128), "onced guard v1\n"...), g.Name...)
 	sum := sha256.Sum256(append(append(text, '\n'), s.Value(g)...))
 	return base64.RawURLEncoding.AppendEncode(b, sum[:18])
@@ -101,7 +104,7 @@ func (s *Subject) HasLabel(name, value string) bool {
 		return false
 	}
 	for n, v := range s.Labels {
-		if LabelValue(v) == LabelValue(value) && (name == "" || n == name) {
+		if SameLabelValue(v, value) && (name == "" || n == name) {
 			return true
 		}
 	}
@@ -113,7 +116,7 @@ func (s *Subject) HasLabel(name, value string) bool {
 func (s *Subject) Contradicts(other *Subject) bool {
 	for _, g := range s.Guards() {
 		for _, o := range other.Guards() {
-			if g.Name == o.Name && s.Value(g) != other.Value(o) {
+			if g.Name == o.Name && !SameLabelValue(s.Labels[g.Label], other.Labels[o.Label]) {
 				return true
 			}
 		}

@@ -32,6 +32,8 @@ type Item struct {
 	// StateCompleted.
 	State State
 	Value *string // nil if the item is a record
+	// Erased means that an operator has erased the content. The import drops what the item still has of it.
+	Erased bool
 
 	CreatedAt Instant // 0 = the time of the import
 	ExpiresAt Instant // 0 = Retention decides
@@ -163,8 +165,15 @@ func (i *Item) validateRecord() error {
 		checkCheckpoint(i.Checkpoint),
 		i.Response.validate(),
 		i.checkMatchable(),
-		i.Subject.Validate(),
+		i.validateSubject(),
 	)
+}
+
+func (i *Item) validateSubject() error {
+	if i.Erased {
+		return i.Subject.validateErased()
+	}
+	return i.Subject.Validate()
 }
 
 // checkDatabase returns a problem unless Redis clients can select the scope.

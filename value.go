@@ -91,6 +91,8 @@ type ValueResult struct {
 	OverQuota bool   // the conditions were met, but the tenant cannot have more keys
 	Existed   bool   // the key had a value before the write
 	Old       []byte // that value, if ReturnOld was set
+	// Erased means that the write had no effect, because it would have returned or compared a value that is erased.
+	Erased bool
 }
 
 // ReadValuesRequest contains the arguments of Values.ReadValues.
@@ -111,6 +113,7 @@ type ReadValuesResult struct {
 type Value struct {
 	Data      []byte
 	ExpiresAt Instant // 0 = never
+	Erased    bool    // an operator has erased Data, so only the existence and the expiration are known
 }
 
 // Validate returns a problem if the request is invalid.

@@ -49,7 +49,7 @@ func (n *Node) ResolveMarker(ctx context.Context, r onced.ResolveMarkerRequest) 
 		if err != nil {
 			return err
 		}
-		if v := current.Values[0]; v != nil {
+		if v := current.Values[0]; v != nil && !v.Erased {
 			if err := n.cfg.CheckResult(write.Key, v.Data, []byte(*r.Value), current.Now.Time()); err != nil {
 				return onced.Problemf(onced.CodeInvalidRequest, "%s", err)
 			}

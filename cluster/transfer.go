@@ -27,6 +27,11 @@ func (n *Node) Import(ctx context.Context, r onced.ImportRequest) ([]onced.Impor
 			return nil, err
 		}
 	}
+	if slices.ContainsFunc(r.Items, func(i onced.Item) bool { return i.Erased }) {
+		if err := n.awaitLevel(ctx, fsm.SecretsLevel, "an import of erased items"); err != nil {
+			return nil, err
+		}
+	}
 	result, err := n.submit(ctx, fsm.ImportCommand(r), propose.CallerOwner)
 	if err != nil {
 		return nil, err

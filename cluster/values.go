@@ -46,6 +46,9 @@ func (n *Node) writeValues(ctx context.Context, r onced.WriteValuesRequest, deci
 	if err != nil {
 		return nil, onced.Problemf(onced.CodeOutcomeUnknown, "%v", err)
 	}
+	if slices.ContainsFunc(results, func(r onced.ValueResult) bool { return r.Erased && r.Applied }) {
+		return nil, onced.Problemf(onced.CodeOutcomeUnknown, "the write was repeated, and an erasure had removed its result in the meantime")
+	}
 	return results, nil
 }
 

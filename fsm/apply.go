@@ -160,6 +160,8 @@ func (x executor) run(c *command.Command) (*Row, Outcome, error) {
 		return x.answer(k.Answer)
 	case *command.Command_Allow:
 		return x.allow(k.Allow)
+	case *command.Command_Erase:
+		return nil, OutcomeDone, x.erase(k.Erase)
 	case *command.Command_Expire:
 		return nil, OutcomeDone, x.expire(k.Expire)
 	case *command.Command_ChecksumMark:

@@ -13,6 +13,7 @@ import (
 const (
 	rowVersion      = 1
 	extraVersion    = 2 // of a row that ends with an Extra
+	erasedVersion   = 3 // of a row that ends with an Extra, and then with the fields of an erasure
 	decisionVersion = 1
 	responseVersion = 1
 )
@@ -60,6 +61,9 @@ func (r *Row) Append(b []byte) []byte {
 	if r.Extra != nil {
 		version = extraVersion
 	}
+	if r.IsErased() {
+		version = erasedVersion
+	}
 	b = append(b, version, byte(r.Phase), flags)
 	b = binary.AppendUvarint(b, uint64(r.Attempt))
 	b = binary.AppendUvarint(b, r.Token)
@@ -88,6 +92,9 @@ func (r *Row) Append(b []byte) []byte {
 	b = appendBytes(appendBytes(b, r.Checkpoint), r.Response)
 	if r.Extra != nil {
 		b = r.Extra.append(b)
+	}
+	if r.IsErased() {
+		b = appendBytes(appendInts(b, r.Extra.ErasedAt), r.Extra.StepSeed)
 	}
 	return b
 }
@@ -119,8 +126,11 @@ func DecodeRow(b []byte) (*Row, error) {
 	}
 	r.Checkpoint, r.Response = slices.Clone(d.bytes()), slices.Clone(d.bytes())
 	last := PhaseTombstone
-	if version == extraVersion {
+	if erased := version == erasedVersion; erased || version == extraVersion {
 		r.Extra, version, last = d.extra(), rowVersion, PhaseFree
+		if erased {
+			r.Extra.ErasedAt, r.Extra.StepSeed = d.varint(), d.text()
+		}
 	}
 	if err := d.finish("row", version, rowVersion); err != nil {
 		return nil, err

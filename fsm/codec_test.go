@@ -60,16 +60,24 @@ var guardedRow = func() fsm.Row {
 	return row
 }()
 
+// erasedRow also has the fields of feature level 8.
+var erasedRow = func() fsm.Row {
+	row, e := guardedRow, *guardedRow.Extra
+	e.ErasedAt, e.StepSeed = 1_800_000_070_000, "seed"
+	row.Extra = &e
+	return row
+}()
+
 func TestRowCodec(t *testing.T) {
-	e := guardedRow.Extra
-	for _, part := range []any{guardedRow, *e, e.Attempts[0], *e.Lookup, e.Asked, *e.Subject, e.Subject.OncePer, e.Standing} {
+	e := erasedRow.Extra
+	for _, part := range []any{erasedRow, *e, e.Attempts[0], *e.Lookup, e.Asked, *e.Subject, e.Subject.OncePer, e.Standing} {
 		for field, value := range reflect.ValueOf(part).Fields() {
 			if value.IsZero() && field.Name != "Detached" {
-				t.Errorf("set %s in guardedRow, so that this test verifies its encoding", field.Name)
+				t.Errorf("set %s in erasedRow, so that this test verifies its encoding", field.Name)
 			}
 		}
 	}
-	for name, row := range map[string]fsm.Row{"full": fullRow, "routed": routedRow, "extra": extraRow, "guarded": guardedRow, "free": {Phase: fsm.PhaseFree, Extra: &fsm.Extra{}}, "detached": *(&fsm.Row{Phase: fsm.PhaseCompleted}).Detach(), "small": {Phase: fsm.PhaseRunning, Token: 1}} {
+	for name, row := range map[string]fsm.Row{"full": fullRow, "routed": routedRow, "extra": extraRow, "guarded": guardedRow, "erased": erasedRow, "free": {Phase: fsm.PhaseFree, Extra: &fsm.Extra{}}, "detached": *(&fsm.Row{Phase: fsm.PhaseCompleted}).Detach(), "small": {Phase: fsm.PhaseRunning, Token: 1}} {
 		got, err := fsm.DecodeRow(row.Append(nil))
 		if err != nil {
 			t.Fatalf("%s: %v", name, err)
@@ -89,6 +97,7 @@ func TestRowEncoding(t *testing.T) {
 	compareGolden(t, "imported_row.golden", fullRow.Append(nil))
 	compareGolden(t, "extra_row.golden", extraRow.Append(nil))
 	compareGolden(t, "guarded_row.golden", guardedRow.Append(nil))
+	compareGolden(t, "erased_row.golden", erasedRow.Append(nil))
 }
 
 func TestDecisionCodec(t *testing.T) {
@@ -154,6 +163,9 @@ func allCommands() []*command.Command {
 		{Kind: &command.Command_Answer{Answer: &command.Answer{Id: id, Token: 1, Response: response, NotExecuted: true}}},
 		fsm.AllowCommand(onced.AllowRequest{ID: testID("k"), Token: 1, Who: "w", Reason: "r"}),
 		fsm.UseKeyCommand("o", "k"),
+		{Kind: &command.Command_Erase{Erase: &command.Erase{Records: []*command.ID{id}, Values: []*command.ID{id}, Sessions: []string{"s"}, Who: "w", Reason: "r",
+			Decisions: []*command.ErasedDecision{{Number: 1, AtMs: 2, Decision: decision, Route: "o", Attempt: 3}},
+			Notes:     []*command.ErasedNote{{Id: id, Body: []byte("b")}}}}},
 	}
 }
 

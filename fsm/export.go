@@ -8,7 +8,7 @@ func ExportRow(id onced.ID, r *Row, now int64) (item onced.Item, err error) {
 	item = onced.Item{
 		ID: id, State: r.StateAt(now), Attempt: r.Attempt, CreatedAt: onced.Instant(r.CreatedAt), Tombstone: duration(r.Tombstone),
 		Route: r.Route, Request: r.Request, UnknownReason: r.UnknownReason, Checkpoint: r.Checkpoint,
-		Subject: r.subject(), Declined: r.extra().Standing.Declined, Allowed: r.extra().Standing.Allowed,
+		Subject: r.subject(), Declined: r.extra().Standing.Declined, Allowed: r.extra().Standing.Allowed, Erased: r.IsErased(),
 	}
 	if !r.AnyFingerprint {
 		item.Fingerprint = new(r.Fingerprint)
@@ -31,7 +31,7 @@ func ExportRow(id onced.ID, r *Row, now int64) (item onced.Item, err error) {
 // ExportValue returns a value as an item. Its state is StateAbsent if the value has expired.
 func ExportValue(id onced.ID, v *Value, now int64) onced.Item {
 	item := onced.Item{
-		ID: id, State: onced.StateCompleted, Value: new(string(v.Data)),
+		ID: id, State: onced.StateCompleted, Value: new(string(v.Data)), Erased: v.Erased,
 		CreatedAt: onced.Instant(v.WrittenAt), ExpiresAt: min(onced.Instant(v.ExpiresAt), onced.MaxInstant),
 	}
 	switch {

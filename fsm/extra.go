@@ -35,6 +35,10 @@ type Extra struct {
 	Subject  *onced.Subject
 	Standing Standing
 	Members  []onced.ID // the row is a guard; see GuardID
+
+	// These fields need SecretsLevel.
+	ErasedAt int64  // when an operator erased the row, or 0; see erase.go
+	StepSeed string // of an erased operation with steps, because it cannot be computed anymore
 }
 
 // Asked describes the lookups for the current attempt. It is zero before the first one.

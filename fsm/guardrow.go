@@ -29,7 +29,11 @@ const (
 const LabelPrefixBytes = 8
 
 // LabelPrefix returns a short digest of a label's value, which has no zero bytes. It is stored, so it must never change.
+// An erased value has the same one as before.
 func LabelPrefix(value string) (prefix [LabelPrefixBytes]byte) {
+	if digest, erased := onced.LabelIndexDigest(value); erased {
+		return digest
+	}
 	binary.BigEndian.PutUint64(prefix[:], xxhash.Sum64String(onced.LabelValue(value))|0x8080808080808080)
 	return prefix
 }

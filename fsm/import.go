@@ -68,6 +68,9 @@ func importedRow(item *command.Item, now int64) *Row {
 	if item.Subject != nil || item.Declined || item.Allowed {
 		row.Extra = &Extra{Subject: subjectOf(item.Subject), Standing: Standing{Declined: item.Declined, Allowed: item.Allowed}}
 	}
+	if item.Erased { // put removes its content.
+		row.edit().ErasedAt = now
+	}
 	if item.Unknown {
 		row.Phase, row.LeaseUntil, row.ReportedUnknownAt = PhaseUnknown, now, now
 		row.UnknownReason, row.Checkpoint = item.UnknownReason, item.Checkpoint
@@ -86,6 +89,9 @@ func importedRow(item *command.Item, now int64) *Row {
 // A running operation conflicts with a result. Either the application has started the key again, and the result expires
 // too early, or the item is a delayed copy, and the result must stay. The table cannot tell which.
 func (x executor) mergeRow(id onced.ID, old, row *Row) (onced.ImportOutcome, error) {
+	if old.IsErased() || row.IsErased() {
+		return x.mergeErased(id, old, row)
+	}
 	bothCompleted := old.Phase == PhaseCompleted && row.Phase == PhaseCompleted
 	switch {
 	case !old.AnyFingerprint && !row.AnyFingerprint && old.Fingerprint != row.Fingerprint,
@@ -211,6 +217,12 @@ func (x executor) importValue(id onced.ID, item *command.Item, maxKeys int64) (o
 		return onced.ImportExpired, nil
 	case old == nil:
 		outcome = onced.ImportAdded
+	case old.Erased || v.Erased: // An import neither restores nor erases content.
+		outcome = onced.ImportPresent
+		if !old.Imported || old.ExpiresAt == 0 || v.ExpiresAt != 0 && v.ExpiresAt <= old.ExpiresAt {
+			return outcome, nil
+		}
+		v.Data, v.Erased, v.WrittenAt, v.Lease = old.Data, old.Erased, old.WrittenAt, old.Lease
 	case !same && (!old.Imported || item.Unknown && old.Lease == 0): // A marker conflicts with a result, as in mergeRow.
 		return onced.ImportConflict, nil
 	case !old.Imported:
@@ -232,6 +244,9 @@ func (x executor) importValue(id onced.ID, item *command.Item, maxKeys int64) (o
 
 func importedValue(item *command.Item, now int64) *Value {
 	v := &Value{Imported: true, Data: item.Value, WrittenAt: cmp.Or(item.CreatedAtMs, now), ExpiresAt: item.ExpiresAtMs}
+	if item.Erased {
+		v.Data, v.Erased = nil, true
+	}
 	if v.ExpiresAt == 0 && item.RetentionMs != 0 {
 		v.ExpiresAt = now + item.RetentionMs
 	}
@@ -251,7 +266,7 @@ func ImportCommand(r onced.ImportRequest) *command.Command {
 			RetentionMs: item.Retention.Milliseconds(), TombstoneMs: item.Tombstone.Milliseconds(),
 			Attempt: item.Attempt, Route: item.Route, Request: item.Request, UnknownReason: item.UnknownReason,
 			Checkpoint: item.Checkpoint, Response: responseMessage(item.Response),
-			Subject: subjectMessage(item.Subject), Declined: item.Declined, Allowed: item.Allowed,
+			Subject: subjectMessage(item.Subject), Declined: item.Declined, Allowed: item.Allowed, Erased: item.Erased,
 		}
 		if item.Fingerprint != nil {
 			m.Fingerprint = []byte(*item.Fingerprint)

@@ -190,6 +190,9 @@ func RecordOf(id onced.ID, r *Row, now int64) onced.Record {
 		record.Lookup, record.Step, record.Steps = e.Lookup, e.Step, r.stepNames(now)
 		record.Unfinished, record.Attempts = r.Unfinished(now), r.AttemptsAt(now)
 		record.Subject, record.Declined, record.Allowed = e.Subject, e.Standing.Declined, e.Standing.Allowed
+		if r.IsErased() {
+			record.ErasedAt, record.Fingerprint = onced.Instant(e.ErasedAt), ""
+		}
 		if e.Standing.Overrode != 0 {
 			record.WouldRefuse = onced.Code(e.Standing.Overrode.String())
 		}

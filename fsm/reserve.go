@@ -56,12 +56,16 @@ func (x executor) reserveKey(id onced.ID, c *command.Reserve, step *Row) (*Row, 
 		return x.grant(id, row, next, c, route)
 	case state == onced.StateExpired:
 		return row, OutcomeKeyExpired, nil
-	case row.Fingerprint != string(c.Fingerprint) || row.subject().Contradicts(subject):
+	case !row.hasFingerprint(id, string(c.Fingerprint)) || row.subject().Contradicts(subject):
 		return row, x.conflict(row, route), nil
 	case row.extra().Resumable && onced.TagsDiffer(row.Owner, c.Owner): // After a takeover, the caller could not notice.
 		return row, OutcomeConflict, nil
 	case state == onced.StateCompleted:
 		return row, OutcomeReplayed, nil
+	case row.IsErased() && state == onced.StateInProgress: // Even its owner would miss the checkpoint.
+		return row, OutcomeInProgress, nil
+	case row.IsErased():
+		return x.expectLateResponse(id, row, c), OutcomeUnknown, nil
 	case row.HeldBy(c.Owner): // The owner repeats its reserve and gets a new lease.
 		next := *row
 		next.Lease, next.LeaseUntil = c.LeaseMs, x.now+c.LeaseMs
@@ -177,6 +181,9 @@ func (x executor) nextToken() (uint64, error) {
 
 // put replaces old with row, cancels an owner that loses the record, and updates the tenant's counts and the guards.
 func (x executor) put(id onced.ID, old, row *Row) error {
+	if err := x.keepErased(id, old, row); err != nil {
+		return err
+	}
 	if old != nil && (row == nil || row.Owner != old.Owner) {
 		if err := x.cancelOwner(id, old.Owner, old.ownerCanceledUntil(x.now)); err != nil {
 			return err

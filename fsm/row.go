@@ -145,10 +145,11 @@ func (r *Row) settle(response *command.Response, now int64) *Row {
 	next.Timeout, next.ProbeAfter = 0, 0
 	if e := r.Extra; e != nil {
 		next.Extra = nil
-		if !r.isUsual() || r.hasSteps() || e.Step != nil || e.Subject != nil {
+		if !r.isUsual() || r.hasSteps() || e.Step != nil || e.Subject != nil || r.IsErased() {
 			next.Extra = &Extra{
 				Attempts: e.Attempts, Steps: e.Steps, Step: e.Step, OperationAttempt: e.OperationAttempt, EndsAt: e.EndsAt,
 				Subject: e.Subject, Standing: Standing{Shared: e.Standing.Shared, Overrode: e.Standing.Overrode},
+				ErasedAt: e.ErasedAt, StepSeed: e.StepSeed,
 			}
 		}
 	}
@@ -161,6 +162,9 @@ func (r *Row) hasResponse(response *command.Response) bool {
 		return false
 	}
 	encoded := appendResponse(nil, response)
+	if r.IsErased() {
+		return r.hadResponse(encoded)
+	}
 	if r.Phase == PhaseTombstone || r.Detached {
 		encoded = responseChecksum(encoded)
 	}

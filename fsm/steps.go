@@ -13,15 +13,25 @@ import (
 // hasSteps reports whether the row is an operation that has started a step.
 func (r *Row) hasSteps() bool { return len(r.extra().Steps) > 0 }
 
-// Unfinished reports whether the row is an operation that stopped after it had started a step. r can be nil.
-func (r *Row) Unfinished(now int64) bool { return r.hasSteps() && r.StateAt(now) == onced.StateUnknown }
+// Unfinished reports whether the row is an operation that stopped after it had started a step, and can be resumed. r can
+// be nil.
+func (r *Row) Unfinished(now int64) bool {
+	return r.hasSteps() && !r.IsErased() && r.StateAt(now) == onced.StateUnknown
+}
 
 // stepName returns the name of a row that is a step.
 func (r *Row) stepName() string { return cmp.Or(r.extra().Step, &onced.Step{}).Name }
 
 // stepID returns the ID of a step of the operation with this ID and row.
 func (r *Row) stepID(operation onced.ID, name string) onced.ID {
-	return onced.ID{Tenant: operation.Tenant, Scope: onced.StepScope, Key: onced.StepKey(onced.StepSeed(operation, r.Fingerprint), name)}
+	return onced.ID{Tenant: operation.Tenant, Scope: onced.StepScope, Key: onced.StepKey(r.stepSeed(operation), name)}
+}
+
+func (r *Row) stepSeed(operation onced.ID) string {
+	if seed := r.extra().StepSeed; seed != "" {
+		return seed
+	}
+	return onced.StepSeed(operation, r.Fingerprint)
 }
 
 // reserveStep reserves a step for the current attempt of its operation.
@@ -61,7 +71,7 @@ func (x executor) reserveStep(id onced.ID, c *command.Reserve) (*Row, Outcome, e
 		}
 	}
 	step := &Row{CreatedAt: op.CreatedAt, Retention: op.Retention, Route: op.Route, Request: op.Request, Extra: &Extra{
-		Step: &onced.Step{Name: name, Scope: opID.Scope, Key: opID.Key}, OperationAttempt: op.attemptNumber(),
+		Step: &onced.Step{Name: name, Scope: opID.Scope, Key: opID.Key}, OperationAttempt: op.attemptNumber(), ErasedAt: op.Extra.ErasedAt,
 	}}
 	if row != nil && row.extra().Step == nil && row.Fingerprint == "" { // It comes from an import.
 		adopted := *row
@@ -125,6 +135,7 @@ func (r *Row) joinOperation(step *Row) {
 	if step != nil {
 		e := r.edit()
 		e.Step, e.OperationAttempt, e.EndsAt = step.Extra.Step, step.Extra.OperationAttempt, 0
+		e.ErasedAt = step.Extra.ErasedAt
 		r.Retention, r.Tombstone, r.Route, r.Request = step.Retention, 0, step.Route, step.Request
 	}
 }

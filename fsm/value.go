@@ -17,6 +17,7 @@ type Value struct {
 	ExpiresAt int64 // 0 = never
 	Lease     int64 // for a value that marks an operation in progress: how long that can take; otherwise 0
 	Imported  bool  // the last write was an import; later imports change only such values
+	Erased    bool  // an operator has erased Data; it needs SecretsLevel
 
 	// DueAt is the value's time in the index of due items, or 0. It can be earlier than ExpiresAt, because a write that
 	// postpones the expiration does not change the index.
@@ -106,6 +107,9 @@ func (x executor) writeValue(c *command.WriteValues, w *command.ValueWrite) (onc
 	}
 	old := stored.At(x.now)
 	result := onced.ValueResult{Existed: old != nil}
+	if result.Erased, err = x.needsErased(c, w, old); err != nil || result.Erased {
+		return result, err
+	}
 	if w.ReturnOld && old != nil {
 		result.Old = old.Data
 	}
@@ -133,6 +137,18 @@ func (x executor) writeValue(c *command.WriteValues, w *command.ValueWrite) (onc
 		err = x.addDecision(old.MarkerRow())
 	}
 	return result, err
+}
+
+// needsErased reports whether a write would return or compare an erased value. old is the current value, or nil.
+func (x executor) needsErased(c *command.WriteValues, w *command.ValueWrite, old *Value) (bool, error) {
+	if w.ReturnOld && old != nil && old.Erased {
+		return true, nil
+	}
+	if onced.ValueConditions(w.Conditions)&(onced.IfEqual|onced.IfEqualOrAbsent) == 0 {
+		return false, nil
+	}
+	compared, err := x.Value(valueID(c, w.EqualKey))
+	return compared.At(x.now) != nil && compared.Erased, err
 }
 
 func valueID(c *command.WriteValues, key []byte) onced.ID {
@@ -247,6 +263,7 @@ func (x executor) expireSession(item DueItem) error {
 const (
 	valueVersion  = 1
 	valueImported = 0x80 // a flag in the same byte as the version
+	valueErased   = 0x40 // likewise
 )
 
 // Append appends the encoding of v to b.
@@ -254,6 +271,9 @@ func (v *Value) Append(b []byte) []byte {
 	version := byte(valueVersion)
 	if v.Imported {
 		version |= valueImported
+	}
+	if v.Erased {
+		version |= valueErased
 	}
 	b = binary.AppendVarint(append(b, version), v.WrittenAt)
 	b = binary.AppendVarint(b, v.ExpiresAt)
@@ -266,10 +286,10 @@ func (v *Value) Append(b []byte) []byte {
 func DecodeValue(b []byte) (*Value, error) {
 	d := decoder{b: b}
 	version := d.byte()
-	v := &Value{Imported: version&valueImported != 0, WrittenAt: d.varint(), ExpiresAt: d.varint()}
+	v := &Value{Imported: version&valueImported != 0, Erased: version&valueErased != 0, WrittenAt: d.varint(), ExpiresAt: d.varint()}
 	v.DueAt, v.Lease = v.ExpiresAt-d.varint(), d.varint()
 	v.Data, d.b = slices.Clone(d.b), nil
-	if err := d.finish("value", version&^valueImported, valueVersion); err != nil {
+	if err := d.finish("value", version&^(valueImported|valueErased), valueVersion); err != nil {
 		return nil, err
 	}
 	return v, nil
@@ -307,6 +327,7 @@ const (
 	flagApplied = 1 << iota
 	flagOverQuota
 	flagExisted
+	flagErased
 )
 
 func appendValueResult(b []byte, r onced.ValueResult) []byte {
@@ -320,6 +341,9 @@ func appendValueResult(b []byte, r onced.ValueResult) []byte {
 	if r.Existed {
 		flags |= flagExisted
 	}
+	if r.Erased {
+		flags |= flagErased
+	}
 	return appendBytes(append(b, flags), r.Old)
 }
 
@@ -331,6 +355,7 @@ func ValueResults(r Result, n int) ([]onced.ValueResult, error) {
 		flags := d.byte()
 		results[i] = onced.ValueResult{
 			Applied: flags&flagApplied != 0, OverQuota: flags&flagOverQuota != 0, Existed: flags&flagExisted != 0, Old: d.bytes(),
+			Erased: flags&flagErased != 0,
 		}
 	}
 	return results, d.finish("the results of writing values", valueVersion, valueVersion)
@@ -355,7 +380,7 @@ func ReadValues(from interface {
 				return onced.ReadValuesResult{}, onced.Problemf(onced.CodeInvalidRequest,
 					"the values have more than %d bytes together; read fewer keys at a time", onced.MaxReadBytes)
 			}
-			result.Values[i] = &onced.Value{Data: v.Data, ExpiresAt: onced.Instant(v.ExpiresAt)}
+			result.Values[i] = &onced.Value{Data: v.Data, ExpiresAt: onced.Instant(v.ExpiresAt), Erased: v.Erased}
 		}
 	}
 	return result, nil

@@ -179,6 +179,7 @@ type Command struct {
 	//	*Command_Answer
 	//	*Command_Allow
 	//	*Command_UseKey
+	//	*Command_Erase
 	Kind          isCommand_Kind `protobuf_oneof:"kind"`
 	Decision      *Decision      `protobuf:"bytes,15,opt,name=decision,proto3" json:"decision,omitempty"` // set if an operator sent the command
 	unknownFields protoimpl.UnknownFields
@@ -400,6 +401,15 @@ func (x *Command) GetUseKey() *UseKey {
 	return nil
 }
 
+func (x *Command) GetErase() *Erase {
+	if x != nil {
+		if x, ok := x.Kind.(*Command_Erase); ok {
+			return x.Erase
+		}
+	}
+	return nil
+}
+
 func (x *Command) GetDecision() *Decision {
 	if x != nil {
 		return x.Decision
@@ -487,6 +497,10 @@ type Command_UseKey struct {
 	UseKey *UseKey `protobuf:"bytes,21,opt,name=use_key,json=useKey,proto3,oneof"`
 }
 
+type Command_Erase struct {
+	Erase *Erase `protobuf:"bytes,22,opt,name=erase,proto3,oneof"`
+}
+
 func (*Command_Reserve) isCommand_Kind() {}
 
 func (*Command_Complete) isCommand_Kind() {}
@@ -524,6 +538,8 @@ func (*Command_Answer) isCommand_Kind() {}
 func (*Command_Allow) isCommand_Kind() {}
 
 func (*Command_UseKey) isCommand_Kind() {}
+
+func (*Command_Erase) isCommand_Kind() {}
 
 // Decision says why an operator settles or deletes a record. The table keeps it if the command
 // changes the record.
@@ -1712,6 +1728,229 @@ func (x *Forget) GetForce() bool {
 	return false
 }
 
+// Erase removes stored content for an operator (spec §3.17). It needs feature level 8.
+type Erase struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Records       []*ID                  `protobuf:"bytes,1,rep,name=records,proto3" json:"records,omitempty"` // with their steps
+	Values        []*ID                  `protobuf:"bytes,2,rep,name=values,proto3" json:"values,omitempty"`
+	Sessions      []string               `protobuf:"bytes,3,rep,name=sessions,proto3" json:"sessions,omitempty"` // whose results have old values
+	Decisions     []*ErasedDecision      `protobuf:"bytes,4,rep,name=decisions,proto3" json:"decisions,omitempty"`
+	Notes         []*ErasedNote          `protobuf:"bytes,5,rep,name=notes,proto3" json:"notes,omitempty"`
+	Who           string                 `protobuf:"bytes,6,opt,name=who,proto3" json:"who,omitempty"`
+	Reason        string                 `protobuf:"bytes,7,opt,name=reason,proto3" json:"reason,omitempty"` // "" = the table stores no decisions about the records
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Erase) Reset() {
+	*x = Erase{}
+	mi := &file_fsm_command_command_proto_msgTypes[18]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Erase) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Erase) ProtoMessage() {}
+
+func (x *Erase) ProtoReflect() protoreflect.Message {
+	mi := &file_fsm_command_command_proto_msgTypes[18]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Erase.ProtoReflect.Descriptor instead.
+func (*Erase) Descriptor() ([]byte, []int) {
+	return file_fsm_command_command_proto_rawDescGZIP(), []int{18}
+}
+
+func (x *Erase) GetRecords() []*ID {
+	if x != nil {
+		return x.Records
+	}
+	return nil
+}
+
+func (x *Erase) GetValues() []*ID {
+	if x != nil {
+		return x.Values
+	}
+	return nil
+}
+
+func (x *Erase) GetSessions() []string {
+	if x != nil {
+		return x.Sessions
+	}
+	return nil
+}
+
+func (x *Erase) GetDecisions() []*ErasedDecision {
+	if x != nil {
+		return x.Decisions
+	}
+	return nil
+}
+
+func (x *Erase) GetNotes() []*ErasedNote {
+	if x != nil {
+		return x.Notes
+	}
+	return nil
+}
+
+func (x *Erase) GetWho() string {
+	if x != nil {
+		return x.Who
+	}
+	return ""
+}
+
+func (x *Erase) GetReason() string {
+	if x != nil {
+		return x.Reason
+	}
+	return ""
+}
+
+// ErasedDecision is a stored decision without its request.
+type ErasedDecision struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Number        uint64                 `protobuf:"varint,1,opt,name=number,proto3" json:"number,omitempty"`
+	AtMs          int64                  `protobuf:"varint,2,opt,name=at_ms,json=atMs,proto3" json:"at_ms,omitempty"`
+	Decision      *Decision              `protobuf:"bytes,3,opt,name=decision,proto3" json:"decision,omitempty"`
+	Route         string                 `protobuf:"bytes,4,opt,name=route,proto3" json:"route,omitempty"`
+	Attempt       uint32                 `protobuf:"varint,5,opt,name=attempt,proto3" json:"attempt,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ErasedDecision) Reset() {
+	*x = ErasedDecision{}
+	mi := &file_fsm_command_command_proto_msgTypes[19]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ErasedDecision) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ErasedDecision) ProtoMessage() {}
+
+func (x *ErasedDecision) ProtoReflect() protoreflect.Message {
+	mi := &file_fsm_command_command_proto_msgTypes[19]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ErasedDecision.ProtoReflect.Descriptor instead.
+func (*ErasedDecision) Descriptor() ([]byte, []int) {
+	return file_fsm_command_command_proto_rawDescGZIP(), []int{19}
+}
+
+func (x *ErasedDecision) GetNumber() uint64 {
+	if x != nil {
+		return x.Number
+	}
+	return 0
+}
+
+func (x *ErasedDecision) GetAtMs() int64 {
+	if x != nil {
+		return x.AtMs
+	}
+	return 0
+}
+
+func (x *ErasedDecision) GetDecision() *Decision {
+	if x != nil {
+		return x.Decision
+	}
+	return nil
+}
+
+func (x *ErasedDecision) GetRoute() string {
+	if x != nil {
+		return x.Route
+	}
+	return ""
+}
+
+func (x *ErasedDecision) GetAttempt() uint32 {
+	if x != nil {
+		return x.Attempt
+	}
+	return 0
+}
+
+// ErasedNote is what remains of the body of an internal record.
+type ErasedNote struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Id            *ID                    `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
+	Body          []byte                 `protobuf:"bytes,2,opt,name=body,proto3" json:"body,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ErasedNote) Reset() {
+	*x = ErasedNote{}
+	mi := &file_fsm_command_command_proto_msgTypes[20]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ErasedNote) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ErasedNote) ProtoMessage() {}
+
+func (x *ErasedNote) ProtoReflect() protoreflect.Message {
+	mi := &file_fsm_command_command_proto_msgTypes[20]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ErasedNote.ProtoReflect.Descriptor instead.
+func (*ErasedNote) Descriptor() ([]byte, []int) {
+	return file_fsm_command_command_proto_rawDescGZIP(), []int{20}
+}
+
+func (x *ErasedNote) GetId() *ID {
+	if x != nil {
+		return x.Id
+	}
+	return nil
+}
+
+func (x *ErasedNote) GetBody() []byte {
+	if x != nil {
+		return x.Body
+	}
+	return nil
+}
+
 // Expire deletes up to limit records whose time is over. It is the only command of its entry.
 type Expire struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -1722,7 +1961,7 @@ type Expire struct {
 
 func (x *Expire) Reset() {
 	*x = Expire{}
-	mi := &file_fsm_command_command_proto_msgTypes[18]
+	mi := &file_fsm_command_command_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1734,7 +1973,7 @@ func (x *Expire) String() string {
 func (*Expire) ProtoMessage() {}
 
 func (x *Expire) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_command_command_proto_msgTypes[18]
+	mi := &file_fsm_command_command_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1747,7 +1986,7 @@ func (x *Expire) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Expire.ProtoReflect.Descriptor instead.
 func (*Expire) Descriptor() ([]byte, []int) {
-	return file_fsm_command_command_proto_rawDescGZIP(), []int{18}
+	return file_fsm_command_command_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *Expire) GetLimit() uint32 {
@@ -1766,7 +2005,7 @@ type ChecksumMark struct {
 
 func (x *ChecksumMark) Reset() {
 	*x = ChecksumMark{}
-	mi := &file_fsm_command_command_proto_msgTypes[19]
+	mi := &file_fsm_command_command_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1778,7 +2017,7 @@ func (x *ChecksumMark) String() string {
 func (*ChecksumMark) ProtoMessage() {}
 
 func (x *ChecksumMark) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_command_command_proto_msgTypes[19]
+	mi := &file_fsm_command_command_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1791,7 +2030,7 @@ func (x *ChecksumMark) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChecksumMark.ProtoReflect.Descriptor instead.
 func (*ChecksumMark) Descriptor() ([]byte, []int) {
-	return file_fsm_command_command_proto_rawDescGZIP(), []int{19}
+	return file_fsm_command_command_proto_rawDescGZIP(), []int{22}
 }
 
 // ChecksumVerdict contains the checksum that a majority had at a mark. A node with another one stops.
@@ -1805,7 +2044,7 @@ type ChecksumVerdict struct {
 
 func (x *ChecksumVerdict) Reset() {
 	*x = ChecksumVerdict{}
-	mi := &file_fsm_command_command_proto_msgTypes[20]
+	mi := &file_fsm_command_command_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1817,7 +2056,7 @@ func (x *ChecksumVerdict) String() string {
 func (*ChecksumVerdict) ProtoMessage() {}
 
 func (x *ChecksumVerdict) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_command_command_proto_msgTypes[20]
+	mi := &file_fsm_command_command_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1830,7 +2069,7 @@ func (x *ChecksumVerdict) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChecksumVerdict.ProtoReflect.Descriptor instead.
 func (*ChecksumVerdict) Descriptor() ([]byte, []int) {
-	return file_fsm_command_command_proto_rawDescGZIP(), []int{20}
+	return file_fsm_command_command_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *ChecksumVerdict) GetMarkIndex() uint64 {
@@ -1858,7 +2097,7 @@ type InitCluster struct {
 
 func (x *InitCluster) Reset() {
 	*x = InitCluster{}
-	mi := &file_fsm_command_command_proto_msgTypes[21]
+	mi := &file_fsm_command_command_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1870,7 +2109,7 @@ func (x *InitCluster) String() string {
 func (*InitCluster) ProtoMessage() {}
 
 func (x *InitCluster) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_command_command_proto_msgTypes[21]
+	mi := &file_fsm_command_command_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1883,7 +2122,7 @@ func (x *InitCluster) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use InitCluster.ProtoReflect.Descriptor instead.
 func (*InitCluster) Descriptor() ([]byte, []int) {
-	return file_fsm_command_command_proto_rawDescGZIP(), []int{21}
+	return file_fsm_command_command_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *InitCluster) GetClusterId() string {
@@ -1911,7 +2150,7 @@ type UseKey struct {
 
 func (x *UseKey) Reset() {
 	*x = UseKey{}
-	mi := &file_fsm_command_command_proto_msgTypes[22]
+	mi := &file_fsm_command_command_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1923,7 +2162,7 @@ func (x *UseKey) String() string {
 func (*UseKey) ProtoMessage() {}
 
 func (x *UseKey) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_command_command_proto_msgTypes[22]
+	mi := &file_fsm_command_command_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1936,7 +2175,7 @@ func (x *UseKey) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UseKey.ProtoReflect.Descriptor instead.
 func (*UseKey) Descriptor() ([]byte, []int) {
-	return file_fsm_command_command_proto_rawDescGZIP(), []int{22}
+	return file_fsm_command_command_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *UseKey) GetId() string {
@@ -1962,7 +2201,7 @@ type Tick struct {
 
 func (x *Tick) Reset() {
 	*x = Tick{}
-	mi := &file_fsm_command_command_proto_msgTypes[23]
+	mi := &file_fsm_command_command_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1974,7 +2213,7 @@ func (x *Tick) String() string {
 func (*Tick) ProtoMessage() {}
 
 func (x *Tick) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_command_command_proto_msgTypes[23]
+	mi := &file_fsm_command_command_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1987,7 +2226,7 @@ func (x *Tick) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Tick.ProtoReflect.Descriptor instead.
 func (*Tick) Descriptor() ([]byte, []int) {
-	return file_fsm_command_command_proto_rawDescGZIP(), []int{23}
+	return file_fsm_command_command_proto_rawDescGZIP(), []int{26}
 }
 
 // WriteValues changes values of the Redis port, in order and as one step. The session, lane, and sequence
@@ -2007,7 +2246,7 @@ type WriteValues struct {
 
 func (x *WriteValues) Reset() {
 	*x = WriteValues{}
-	mi := &file_fsm_command_command_proto_msgTypes[24]
+	mi := &file_fsm_command_command_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2019,7 +2258,7 @@ func (x *WriteValues) String() string {
 func (*WriteValues) ProtoMessage() {}
 
 func (x *WriteValues) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_command_command_proto_msgTypes[24]
+	mi := &file_fsm_command_command_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2032,7 +2271,7 @@ func (x *WriteValues) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WriteValues.ProtoReflect.Descriptor instead.
 func (*WriteValues) Descriptor() ([]byte, []int) {
-	return file_fsm_command_command_proto_rawDescGZIP(), []int{24}
+	return file_fsm_command_command_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *WriteValues) GetSession() string {
@@ -2106,7 +2345,7 @@ type ValueWrite struct {
 
 func (x *ValueWrite) Reset() {
 	*x = ValueWrite{}
-	mi := &file_fsm_command_command_proto_msgTypes[25]
+	mi := &file_fsm_command_command_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2118,7 +2357,7 @@ func (x *ValueWrite) String() string {
 func (*ValueWrite) ProtoMessage() {}
 
 func (x *ValueWrite) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_command_command_proto_msgTypes[25]
+	mi := &file_fsm_command_command_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2131,7 +2370,7 @@ func (x *ValueWrite) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ValueWrite.ProtoReflect.Descriptor instead.
 func (*ValueWrite) Descriptor() ([]byte, []int) {
-	return file_fsm_command_command_proto_rawDescGZIP(), []int{25}
+	return file_fsm_command_command_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *ValueWrite) GetKey() []byte {
@@ -2236,7 +2475,7 @@ type Import struct {
 
 func (x *Import) Reset() {
 	*x = Import{}
-	mi := &file_fsm_command_command_proto_msgTypes[26]
+	mi := &file_fsm_command_command_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2248,7 +2487,7 @@ func (x *Import) String() string {
 func (*Import) ProtoMessage() {}
 
 func (x *Import) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_command_command_proto_msgTypes[26]
+	mi := &file_fsm_command_command_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2261,7 +2500,7 @@ func (x *Import) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Import.ProtoReflect.Descriptor instead.
 func (*Import) Descriptor() ([]byte, []int) {
-	return file_fsm_command_command_proto_rawDescGZIP(), []int{26}
+	return file_fsm_command_command_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *Import) GetItems() []*Item {
@@ -2302,13 +2541,14 @@ type Item struct {
 	Subject       *Subject `protobuf:"bytes,18,opt,name=subject,proto3" json:"subject,omitempty"`
 	Declined      bool     `protobuf:"varint,19,opt,name=declined,proto3" json:"declined,omitempty"`
 	Allowed       bool     `protobuf:"varint,20,opt,name=allowed,proto3" json:"allowed,omitempty"`
+	Erased        bool     `protobuf:"varint,21,opt,name=erased,proto3" json:"erased,omitempty"` // needs feature level 8
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Item) Reset() {
 	*x = Item{}
-	mi := &file_fsm_command_command_proto_msgTypes[27]
+	mi := &file_fsm_command_command_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2320,7 +2560,7 @@ func (x *Item) String() string {
 func (*Item) ProtoMessage() {}
 
 func (x *Item) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_command_command_proto_msgTypes[27]
+	mi := &file_fsm_command_command_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2333,7 +2573,7 @@ func (x *Item) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Item.ProtoReflect.Descriptor instead.
 func (*Item) Descriptor() ([]byte, []int) {
-	return file_fsm_command_command_proto_rawDescGZIP(), []int{27}
+	return file_fsm_command_command_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *Item) GetId() *ID {
@@ -2476,6 +2716,13 @@ func (x *Item) GetAllowed() bool {
 	return false
 }
 
+func (x *Item) GetErased() bool {
+	if x != nil {
+		return x.Erased
+	}
+	return false
+}
+
 // ChangeRoutes changes what the table remembers about the routes of gateways (spec §3.11 and §3.12). It needs
 // feature level 4.
 type ChangeRoutes struct {
@@ -2492,7 +2739,7 @@ type ChangeRoutes struct {
 
 func (x *ChangeRoutes) Reset() {
 	*x = ChangeRoutes{}
-	mi := &file_fsm_command_command_proto_msgTypes[28]
+	mi := &file_fsm_command_command_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2504,7 +2751,7 @@ func (x *ChangeRoutes) String() string {
 func (*ChangeRoutes) ProtoMessage() {}
 
 func (x *ChangeRoutes) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_command_command_proto_msgTypes[28]
+	mi := &file_fsm_command_command_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2517,7 +2764,7 @@ func (x *ChangeRoutes) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChangeRoutes.ProtoReflect.Descriptor instead.
 func (*ChangeRoutes) Descriptor() ([]byte, []int) {
-	return file_fsm_command_command_proto_rawDescGZIP(), []int{28}
+	return file_fsm_command_command_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *ChangeRoutes) GetClaims() []*Claim {
@@ -2584,7 +2831,7 @@ type Claim struct {
 
 func (x *Claim) Reset() {
 	*x = Claim{}
-	mi := &file_fsm_command_command_proto_msgTypes[29]
+	mi := &file_fsm_command_command_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2596,7 +2843,7 @@ func (x *Claim) String() string {
 func (*Claim) ProtoMessage() {}
 
 func (x *Claim) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_command_command_proto_msgTypes[29]
+	mi := &file_fsm_command_command_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2609,7 +2856,7 @@ func (x *Claim) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Claim.ProtoReflect.Descriptor instead.
 func (*Claim) Descriptor() ([]byte, []int) {
-	return file_fsm_command_command_proto_rawDescGZIP(), []int{29}
+	return file_fsm_command_command_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *Claim) GetService() string {
@@ -2714,7 +2961,7 @@ type Setting struct {
 
 func (x *Setting) Reset() {
 	*x = Setting{}
-	mi := &file_fsm_command_command_proto_msgTypes[30]
+	mi := &file_fsm_command_command_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2726,7 +2973,7 @@ func (x *Setting) String() string {
 func (*Setting) ProtoMessage() {}
 
 func (x *Setting) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_command_command_proto_msgTypes[30]
+	mi := &file_fsm_command_command_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2739,7 +2986,7 @@ func (x *Setting) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Setting.ProtoReflect.Descriptor instead.
 func (*Setting) Descriptor() ([]byte, []int) {
-	return file_fsm_command_command_proto_rawDescGZIP(), []int{30}
+	return file_fsm_command_command_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *Setting) GetName() string {
@@ -2770,7 +3017,7 @@ type Response struct {
 
 func (x *Response) Reset() {
 	*x = Response{}
-	mi := &file_fsm_command_command_proto_msgTypes[31]
+	mi := &file_fsm_command_command_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2782,7 +3029,7 @@ func (x *Response) String() string {
 func (*Response) ProtoMessage() {}
 
 func (x *Response) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_command_command_proto_msgTypes[31]
+	mi := &file_fsm_command_command_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2795,7 +3042,7 @@ func (x *Response) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Response.ProtoReflect.Descriptor instead.
 func (*Response) Descriptor() ([]byte, []int) {
-	return file_fsm_command_command_proto_rawDescGZIP(), []int{31}
+	return file_fsm_command_command_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *Response) GetStatus() int32 {
@@ -2844,7 +3091,7 @@ type Header struct {
 
 func (x *Header) Reset() {
 	*x = Header{}
-	mi := &file_fsm_command_command_proto_msgTypes[32]
+	mi := &file_fsm_command_command_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2856,7 +3103,7 @@ func (x *Header) String() string {
 func (*Header) ProtoMessage() {}
 
 func (x *Header) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_command_command_proto_msgTypes[32]
+	mi := &file_fsm_command_command_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2869,7 +3116,7 @@ func (x *Header) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Header.ProtoReflect.Descriptor instead.
 func (*Header) Descriptor() ([]byte, []int) {
-	return file_fsm_command_command_proto_rawDescGZIP(), []int{32}
+	return file_fsm_command_command_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *Header) GetName() []byte {
@@ -2897,7 +3144,7 @@ type Frame struct {
 
 func (x *Frame) Reset() {
 	*x = Frame{}
-	mi := &file_fsm_command_command_proto_msgTypes[33]
+	mi := &file_fsm_command_command_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2909,7 +3156,7 @@ func (x *Frame) String() string {
 func (*Frame) ProtoMessage() {}
 
 func (x *Frame) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_command_command_proto_msgTypes[33]
+	mi := &file_fsm_command_command_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2922,7 +3169,7 @@ func (x *Frame) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Frame.ProtoReflect.Descriptor instead.
 func (*Frame) Descriptor() ([]byte, []int) {
-	return file_fsm_command_command_proto_rawDescGZIP(), []int{33}
+	return file_fsm_command_command_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *Frame) GetTerm() uint64 {
@@ -2956,7 +3203,7 @@ type Results struct {
 
 func (x *Results) Reset() {
 	*x = Results{}
-	mi := &file_fsm_command_command_proto_msgTypes[34]
+	mi := &file_fsm_command_command_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2968,7 +3215,7 @@ func (x *Results) String() string {
 func (*Results) ProtoMessage() {}
 
 func (x *Results) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_command_command_proto_msgTypes[34]
+	mi := &file_fsm_command_command_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2981,7 +3228,7 @@ func (x *Results) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Results.ProtoReflect.Descriptor instead.
 func (*Results) Descriptor() ([]byte, []int) {
-	return file_fsm_command_command_proto_rawDescGZIP(), []int{34}
+	return file_fsm_command_command_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *Results) GetResults() []*Result {
@@ -3047,7 +3294,7 @@ type Result struct {
 
 func (x *Result) Reset() {
 	*x = Result{}
-	mi := &file_fsm_command_command_proto_msgTypes[35]
+	mi := &file_fsm_command_command_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3059,7 +3306,7 @@ func (x *Result) String() string {
 func (*Result) ProtoMessage() {}
 
 func (x *Result) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_command_command_proto_msgTypes[35]
+	mi := &file_fsm_command_command_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3072,7 +3319,7 @@ func (x *Result) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Result.ProtoReflect.Descriptor instead.
 func (*Result) Descriptor() ([]byte, []int) {
-	return file_fsm_command_command_proto_rawDescGZIP(), []int{35}
+	return file_fsm_command_command_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *Result) GetOutcome() uint32 {
@@ -3119,7 +3366,7 @@ const file_fsm_command_command_proto_rawDesc = "" +
 	"\aversion\x18\x01 \x01(\rR\aversion\x12\x19\n" +
 	"\bstamp_ms\x18\x02 \x01(\x03R\astampMs\x125\n" +
 	"\bcommands\x18\x03 \x03(\v2\x19.onced.command.v1.CommandR\bcommands\x12\x15\n" +
-	"\x06lag_ms\x18\x04 \x01(\x12R\x05lagMs\"\xa4\t\n" +
+	"\x06lag_ms\x18\x04 \x01(\x12R\x05lagMs\"\xd5\t\n" +
 	"\aCommand\x12 \n" +
 	"\fnot_after_ms\x18\x01 \x01(\x03R\n" +
 	"notAfterMs\x125\n" +
@@ -3142,7 +3389,8 @@ const file_fsm_command_command_proto_rawDesc = "" +
 	"\x03ask\x18\x12 \x01(\v2\x15.onced.command.v1.AskH\x00R\x03ask\x122\n" +
 	"\x06answer\x18\x13 \x01(\v2\x18.onced.command.v1.AnswerH\x00R\x06answer\x12/\n" +
 	"\x05allow\x18\x14 \x01(\v2\x17.onced.command.v1.AllowH\x00R\x05allow\x123\n" +
-	"\ause_key\x18\x15 \x01(\v2\x18.onced.command.v1.UseKeyH\x00R\x06useKey\x126\n" +
+	"\ause_key\x18\x15 \x01(\v2\x18.onced.command.v1.UseKeyH\x00R\x06useKey\x12/\n" +
+	"\x05erase\x18\x16 \x01(\v2\x17.onced.command.v1.EraseH\x00R\x05erase\x126\n" +
 	"\bdecision\x18\x0f \x01(\v2\x1a.onced.command.v1.DecisionR\bdecisionB\x06\n" +
 	"\x04kind\"r\n" +
 	"\bDecision\x12$\n" +
@@ -3241,7 +3489,25 @@ const file_fsm_command_command_proto_rawDesc = "" +
 	"\x06Forget\x12$\n" +
 	"\x02id\x18\x01 \x01(\v2\x14.onced.command.v1.IDR\x02id\x12%\n" +
 	"\x0eexpected_token\x18\x02 \x01(\x04R\rexpectedToken\x12\x14\n" +
-	"\x05force\x18\x03 \x01(\bR\x05force\"\x1e\n" +
+	"\x05force\x18\x03 \x01(\bR\x05force\"\x9f\x02\n" +
+	"\x05Erase\x12.\n" +
+	"\arecords\x18\x01 \x03(\v2\x14.onced.command.v1.IDR\arecords\x12,\n" +
+	"\x06values\x18\x02 \x03(\v2\x14.onced.command.v1.IDR\x06values\x12\x1a\n" +
+	"\bsessions\x18\x03 \x03(\tR\bsessions\x12>\n" +
+	"\tdecisions\x18\x04 \x03(\v2 .onced.command.v1.ErasedDecisionR\tdecisions\x122\n" +
+	"\x05notes\x18\x05 \x03(\v2\x1c.onced.command.v1.ErasedNoteR\x05notes\x12\x10\n" +
+	"\x03who\x18\x06 \x01(\tR\x03who\x12\x16\n" +
+	"\x06reason\x18\a \x01(\tR\x06reason\"\xa5\x01\n" +
+	"\x0eErasedDecision\x12\x16\n" +
+	"\x06number\x18\x01 \x01(\x04R\x06number\x12\x13\n" +
+	"\x05at_ms\x18\x02 \x01(\x03R\x04atMs\x126\n" +
+	"\bdecision\x18\x03 \x01(\v2\x1a.onced.command.v1.DecisionR\bdecision\x12\x14\n" +
+	"\x05route\x18\x04 \x01(\tR\x05route\x12\x18\n" +
+	"\aattempt\x18\x05 \x01(\rR\aattempt\"F\n" +
+	"\n" +
+	"ErasedNote\x12$\n" +
+	"\x02id\x18\x01 \x01(\v2\x14.onced.command.v1.IDR\x02id\x12\x12\n" +
+	"\x04body\x18\x02 \x01(\fR\x04body\"\x1e\n" +
 	"\x06Expire\x12\x14\n" +
 	"\x05limit\x18\x01 \x01(\rR\x05limit\"\x0e\n" +
 	"\fChecksumMark\"J\n" +
@@ -3290,7 +3556,7 @@ const file_fsm_command_command_proto_rawDesc = "" +
 	"\rextend_expiry\x18\r \x01(\bR\fextendExpiry\"Q\n" +
 	"\x06Import\x12,\n" +
 	"\x05items\x18\x01 \x03(\v2\x16.onced.command.v1.ItemR\x05items\x12\x19\n" +
-	"\bmax_keys\x18\x02 \x01(\x03R\amaxKeys\"\xac\x05\n" +
+	"\bmax_keys\x18\x02 \x01(\x03R\amaxKeys\"\xc4\x05\n" +
 	"\x04Item\x12$\n" +
 	"\x02id\x18\x01 \x01(\v2\x14.onced.command.v1.IDR\x02id\x12\x18\n" +
 	"\aunknown\x18\x02 \x01(\bR\aunknown\x126\n" +
@@ -3314,7 +3580,8 @@ const file_fsm_command_command_proto_rawDesc = "" +
 	"checkpoint\x123\n" +
 	"\asubject\x18\x12 \x01(\v2\x19.onced.command.v1.SubjectR\asubject\x12\x1a\n" +
 	"\bdeclined\x18\x13 \x01(\bR\bdeclined\x12\x18\n" +
-	"\aallowed\x18\x14 \x01(\bR\aallowed\"\xd8\x01\n" +
+	"\aallowed\x18\x14 \x01(\bR\aallowed\x12\x16\n" +
+	"\x06erased\x18\x15 \x01(\bR\x06erased\"\xd8\x01\n" +
 	"\fChangeRoutes\x12/\n" +
 	"\x06claims\x18\x01 \x03(\v2\x17.onced.command.v1.ClaimR\x06claims\x12\"\n" +
 	"\rhas_live_keys\x18\x02 \x03(\tR\vhasLiveKeys\x12\x16\n" +
@@ -3390,7 +3657,7 @@ func file_fsm_command_command_proto_rawDescGZIP() []byte {
 }
 
 var file_fsm_command_command_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_fsm_command_command_proto_msgTypes = make([]protoimpl.MessageInfo, 36)
+var file_fsm_command_command_proto_msgTypes = make([]protoimpl.MessageInfo, 39)
 var file_fsm_command_command_proto_goTypes = []any{
 	(ProposalStatus)(0),     // 0: onced.command.v1.ProposalStatus
 	(*Entry)(nil),           // 1: onced.command.v1.Entry
@@ -3411,24 +3678,27 @@ var file_fsm_command_command_proto_goTypes = []any{
 	(*Renew)(nil),           // 16: onced.command.v1.Renew
 	(*Resolve)(nil),         // 17: onced.command.v1.Resolve
 	(*Forget)(nil),          // 18: onced.command.v1.Forget
-	(*Expire)(nil),          // 19: onced.command.v1.Expire
-	(*ChecksumMark)(nil),    // 20: onced.command.v1.ChecksumMark
-	(*ChecksumVerdict)(nil), // 21: onced.command.v1.ChecksumVerdict
-	(*InitCluster)(nil),     // 22: onced.command.v1.InitCluster
-	(*UseKey)(nil),          // 23: onced.command.v1.UseKey
-	(*Tick)(nil),            // 24: onced.command.v1.Tick
-	(*WriteValues)(nil),     // 25: onced.command.v1.WriteValues
-	(*ValueWrite)(nil),      // 26: onced.command.v1.ValueWrite
-	(*Import)(nil),          // 27: onced.command.v1.Import
-	(*Item)(nil),            // 28: onced.command.v1.Item
-	(*ChangeRoutes)(nil),    // 29: onced.command.v1.ChangeRoutes
-	(*Claim)(nil),           // 30: onced.command.v1.Claim
-	(*Setting)(nil),         // 31: onced.command.v1.Setting
-	(*Response)(nil),        // 32: onced.command.v1.Response
-	(*Header)(nil),          // 33: onced.command.v1.Header
-	(*Frame)(nil),           // 34: onced.command.v1.Frame
-	(*Results)(nil),         // 35: onced.command.v1.Results
-	(*Result)(nil),          // 36: onced.command.v1.Result
+	(*Erase)(nil),           // 19: onced.command.v1.Erase
+	(*ErasedDecision)(nil),  // 20: onced.command.v1.ErasedDecision
+	(*ErasedNote)(nil),      // 21: onced.command.v1.ErasedNote
+	(*Expire)(nil),          // 22: onced.command.v1.Expire
+	(*ChecksumMark)(nil),    // 23: onced.command.v1.ChecksumMark
+	(*ChecksumVerdict)(nil), // 24: onced.command.v1.ChecksumVerdict
+	(*InitCluster)(nil),     // 25: onced.command.v1.InitCluster
+	(*UseKey)(nil),          // 26: onced.command.v1.UseKey
+	(*Tick)(nil),            // 27: onced.command.v1.Tick
+	(*WriteValues)(nil),     // 28: onced.command.v1.WriteValues
+	(*ValueWrite)(nil),      // 29: onced.command.v1.ValueWrite
+	(*Import)(nil),          // 30: onced.command.v1.Import
+	(*Item)(nil),            // 31: onced.command.v1.Item
+	(*ChangeRoutes)(nil),    // 32: onced.command.v1.ChangeRoutes
+	(*Claim)(nil),           // 33: onced.command.v1.Claim
+	(*Setting)(nil),         // 34: onced.command.v1.Setting
+	(*Response)(nil),        // 35: onced.command.v1.Response
+	(*Header)(nil),          // 36: onced.command.v1.Header
+	(*Frame)(nil),           // 37: onced.command.v1.Frame
+	(*Results)(nil),         // 38: onced.command.v1.Results
+	(*Result)(nil),          // 39: onced.command.v1.Result
 }
 var file_fsm_command_command_proto_depIdxs = []int32{
 	2,  // 0: onced.command.v1.Entry.commands:type_name -> onced.command.v1.Command
@@ -3439,55 +3709,62 @@ var file_fsm_command_command_proto_depIdxs = []int32{
 	16, // 5: onced.command.v1.Command.renew:type_name -> onced.command.v1.Renew
 	17, // 6: onced.command.v1.Command.resolve:type_name -> onced.command.v1.Resolve
 	18, // 7: onced.command.v1.Command.forget:type_name -> onced.command.v1.Forget
-	19, // 8: onced.command.v1.Command.expire:type_name -> onced.command.v1.Expire
-	20, // 9: onced.command.v1.Command.checksum_mark:type_name -> onced.command.v1.ChecksumMark
-	21, // 10: onced.command.v1.Command.checksum_verdict:type_name -> onced.command.v1.ChecksumVerdict
-	22, // 11: onced.command.v1.Command.init_cluster:type_name -> onced.command.v1.InitCluster
-	24, // 12: onced.command.v1.Command.tick:type_name -> onced.command.v1.Tick
-	25, // 13: onced.command.v1.Command.write_values:type_name -> onced.command.v1.WriteValues
-	27, // 14: onced.command.v1.Command.import:type_name -> onced.command.v1.Import
-	29, // 15: onced.command.v1.Command.change_routes:type_name -> onced.command.v1.ChangeRoutes
+	22, // 8: onced.command.v1.Command.expire:type_name -> onced.command.v1.Expire
+	23, // 9: onced.command.v1.Command.checksum_mark:type_name -> onced.command.v1.ChecksumMark
+	24, // 10: onced.command.v1.Command.checksum_verdict:type_name -> onced.command.v1.ChecksumVerdict
+	25, // 11: onced.command.v1.Command.init_cluster:type_name -> onced.command.v1.InitCluster
+	27, // 12: onced.command.v1.Command.tick:type_name -> onced.command.v1.Tick
+	28, // 13: onced.command.v1.Command.write_values:type_name -> onced.command.v1.WriteValues
+	30, // 14: onced.command.v1.Command.import:type_name -> onced.command.v1.Import
+	32, // 15: onced.command.v1.Command.change_routes:type_name -> onced.command.v1.ChangeRoutes
 	11, // 16: onced.command.v1.Command.ask:type_name -> onced.command.v1.Ask
 	12, // 17: onced.command.v1.Command.answer:type_name -> onced.command.v1.Answer
 	8,  // 18: onced.command.v1.Command.allow:type_name -> onced.command.v1.Allow
-	23, // 19: onced.command.v1.Command.use_key:type_name -> onced.command.v1.UseKey
-	3,  // 20: onced.command.v1.Command.decision:type_name -> onced.command.v1.Decision
-	4,  // 21: onced.command.v1.Decision.id:type_name -> onced.command.v1.ID
-	4,  // 22: onced.command.v1.Reserve.id:type_name -> onced.command.v1.ID
-	9,  // 23: onced.command.v1.Reserve.lookup:type_name -> onced.command.v1.Lookup
-	10, // 24: onced.command.v1.Reserve.step:type_name -> onced.command.v1.Step
-	6,  // 25: onced.command.v1.Reserve.subject:type_name -> onced.command.v1.Subject
-	31, // 26: onced.command.v1.Subject.labels:type_name -> onced.command.v1.Setting
-	7,  // 27: onced.command.v1.Subject.once_per:type_name -> onced.command.v1.Guard
-	7,  // 28: onced.command.v1.Subject.one_at_a_time:type_name -> onced.command.v1.Guard
-	4,  // 29: onced.command.v1.Allow.id:type_name -> onced.command.v1.ID
-	4,  // 30: onced.command.v1.Ask.id:type_name -> onced.command.v1.ID
-	4,  // 31: onced.command.v1.Answer.id:type_name -> onced.command.v1.ID
-	32, // 32: onced.command.v1.Answer.response:type_name -> onced.command.v1.Response
-	4,  // 33: onced.command.v1.Complete.id:type_name -> onced.command.v1.ID
-	32, // 34: onced.command.v1.Complete.response:type_name -> onced.command.v1.Response
-	4,  // 35: onced.command.v1.Release.id:type_name -> onced.command.v1.ID
-	4,  // 36: onced.command.v1.Cancel.id:type_name -> onced.command.v1.ID
-	4,  // 37: onced.command.v1.Renew.id:type_name -> onced.command.v1.ID
-	4,  // 38: onced.command.v1.Resolve.id:type_name -> onced.command.v1.ID
-	32, // 39: onced.command.v1.Resolve.response:type_name -> onced.command.v1.Response
-	4,  // 40: onced.command.v1.Forget.id:type_name -> onced.command.v1.ID
-	26, // 41: onced.command.v1.WriteValues.writes:type_name -> onced.command.v1.ValueWrite
-	28, // 42: onced.command.v1.Import.items:type_name -> onced.command.v1.Item
-	4,  // 43: onced.command.v1.Item.id:type_name -> onced.command.v1.ID
-	32, // 44: onced.command.v1.Item.response:type_name -> onced.command.v1.Response
-	6,  // 45: onced.command.v1.Item.subject:type_name -> onced.command.v1.Subject
-	30, // 46: onced.command.v1.ChangeRoutes.claims:type_name -> onced.command.v1.Claim
-	31, // 47: onced.command.v1.Claim.settings:type_name -> onced.command.v1.Setting
-	33, // 48: onced.command.v1.Response.headers:type_name -> onced.command.v1.Header
-	2,  // 49: onced.command.v1.Frame.commands:type_name -> onced.command.v1.Command
-	36, // 50: onced.command.v1.Results.results:type_name -> onced.command.v1.Result
-	0,  // 51: onced.command.v1.Result.status:type_name -> onced.command.v1.ProposalStatus
-	52, // [52:52] is the sub-list for method output_type
-	52, // [52:52] is the sub-list for method input_type
-	52, // [52:52] is the sub-list for extension type_name
-	52, // [52:52] is the sub-list for extension extendee
-	0,  // [0:52] is the sub-list for field type_name
+	26, // 19: onced.command.v1.Command.use_key:type_name -> onced.command.v1.UseKey
+	19, // 20: onced.command.v1.Command.erase:type_name -> onced.command.v1.Erase
+	3,  // 21: onced.command.v1.Command.decision:type_name -> onced.command.v1.Decision
+	4,  // 22: onced.command.v1.Decision.id:type_name -> onced.command.v1.ID
+	4,  // 23: onced.command.v1.Reserve.id:type_name -> onced.command.v1.ID
+	9,  // 24: onced.command.v1.Reserve.lookup:type_name -> onced.command.v1.Lookup
+	10, // 25: onced.command.v1.Reserve.step:type_name -> onced.command.v1.Step
+	6,  // 26: onced.command.v1.Reserve.subject:type_name -> onced.command.v1.Subject
+	34, // 27: onced.command.v1.Subject.labels:type_name -> onced.command.v1.Setting
+	7,  // 28: onced.command.v1.Subject.once_per:type_name -> onced.command.v1.Guard
+	7,  // 29: onced.command.v1.Subject.one_at_a_time:type_name -> onced.command.v1.Guard
+	4,  // 30: onced.command.v1.Allow.id:type_name -> onced.command.v1.ID
+	4,  // 31: onced.command.v1.Ask.id:type_name -> onced.command.v1.ID
+	4,  // 32: onced.command.v1.Answer.id:type_name -> onced.command.v1.ID
+	35, // 33: onced.command.v1.Answer.response:type_name -> onced.command.v1.Response
+	4,  // 34: onced.command.v1.Complete.id:type_name -> onced.command.v1.ID
+	35, // 35: onced.command.v1.Complete.response:type_name -> onced.command.v1.Response
+	4,  // 36: onced.command.v1.Release.id:type_name -> onced.command.v1.ID
+	4,  // 37: onced.command.v1.Cancel.id:type_name -> onced.command.v1.ID
+	4,  // 38: onced.command.v1.Renew.id:type_name -> onced.command.v1.ID
+	4,  // 39: onced.command.v1.Resolve.id:type_name -> onced.command.v1.ID
+	35, // 40: onced.command.v1.Resolve.response:type_name -> onced.command.v1.Response
+	4,  // 41: onced.command.v1.Forget.id:type_name -> onced.command.v1.ID
+	4,  // 42: onced.command.v1.Erase.records:type_name -> onced.command.v1.ID
+	4,  // 43: onced.command.v1.Erase.values:type_name -> onced.command.v1.ID
+	20, // 44: onced.command.v1.Erase.decisions:type_name -> onced.command.v1.ErasedDecision
+	21, // 45: onced.command.v1.Erase.notes:type_name -> onced.command.v1.ErasedNote
+	3,  // 46: onced.command.v1.ErasedDecision.decision:type_name -> onced.command.v1.Decision
+	4,  // 47: onced.command.v1.ErasedNote.id:type_name -> onced.command.v1.ID
+	29, // 48: onced.command.v1.WriteValues.writes:type_name -> onced.command.v1.ValueWrite
+	31, // 49: onced.command.v1.Import.items:type_name -> onced.command.v1.Item
+	4,  // 50: onced.command.v1.Item.id:type_name -> onced.command.v1.ID
+	35, // 51: onced.command.v1.Item.response:type_name -> onced.command.v1.Response
+	6,  // 52: onced.command.v1.Item.subject:type_name -> onced.command.v1.Subject
+	33, // 53: onced.command.v1.ChangeRoutes.claims:type_name -> onced.command.v1.Claim
+	34, // 54: onced.command.v1.Claim.settings:type_name -> onced.command.v1.Setting
+	36, // 55: onced.command.v1.Response.headers:type_name -> onced.command.v1.Header
+	2,  // 56: onced.command.v1.Frame.commands:type_name -> onced.command.v1.Command
+	39, // 57: onced.command.v1.Results.results:type_name -> onced.command.v1.Result
+	0,  // 58: onced.command.v1.Result.status:type_name -> onced.command.v1.ProposalStatus
+	59, // [59:59] is the sub-list for method output_type
+	59, // [59:59] is the sub-list for method input_type
+	59, // [59:59] is the sub-list for extension type_name
+	59, // [59:59] is the sub-list for extension extendee
+	0,  // [0:59] is the sub-list for field type_name
 }
 
 func init() { file_fsm_command_command_proto_init() }
@@ -3515,6 +3792,7 @@ func file_fsm_command_command_proto_init() {
 		(*Command_Answer)(nil),
 		(*Command_Allow)(nil),
 		(*Command_UseKey)(nil),
+		(*Command_Erase)(nil),
 	}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
@@ -3522,7 +3800,7 @@ func file_fsm_command_command_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_fsm_command_command_proto_rawDesc), len(file_fsm_command_command_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   36,
+			NumMessages:   39,
 			NumExtensions: 0,
 			NumServices:   0,
 		},
