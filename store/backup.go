@@ -2,6 +2,7 @@ package store
 
 import (
 	"cmp"
+	"context"
 	"errors"
 	"fmt"
 	"io"
@@ -14,6 +15,7 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 
+	"github.com/onced/onced/internal/crypt"
 	"github.com/onced/onced/internal/legacy"
 )
 
@@ -48,6 +50,10 @@ func (t *Table) stream(l label) (*stream, error) {
 		return nil, fmt.Errorf("creating a checkpoint of the table: %w", err)
 	}
 	remove := func() error { return t.files.RemoveAll(dir) }
+	// While the table's files get a new key, the copy must have neither plain files nor need two keys.
+	if err := t.encryptDir(context.Background(), dir, func(string) {}); err != nil {
+		return nil, errors.Join(err, remove())
+	}
 	st, err := newStream(t.files, l, dir, remove)
 	if err != nil {
 		return nil, errors.Join(err, remove())
@@ -99,7 +105,8 @@ type RestoreOptions struct {
 	Logger   *slog.Logger
 	FS       vfs.FS // see Options
 	Progress Progress
-	Naming   Naming // replaces ClusterID; optional
+	Keys     crypt.Ring // see Options
+	Naming   Naming     // replaces ClusterID; optional
 }
 
 // Naming derives the ID of a restored cluster from that of the cluster in the backup.
@@ -120,7 +127,7 @@ func RestoreBackup(path string, backup io.Reader, o RestoreOptions) (Origin, err
 	}
 	var mu sync.Mutex
 	var failure error
-	open := Options{StallLimit: offlineStallLimit, Logger: o.Logger, FS: o.FS, Work: WorkRestore, Fatal: func(err error) {
+	open := Options{StallLimit: offlineStallLimit, Logger: o.Logger, FS: o.FS, Keys: o.Keys, Work: WorkRestore, Fatal: func(err error) {
 		mu.Lock()
 		defer mu.Unlock()
 		failure = err

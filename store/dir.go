@@ -17,6 +17,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"golang.org/x/sys/unix"
 
+	"github.com/onced/onced/internal/crypt"
 	"github.com/onced/onced/internal/datafile"
 	"github.com/onced/onced/internal/durable"
 	"github.com/onced/onced/internal/legacy"
@@ -57,6 +58,9 @@ type Options struct {
 	// FS is the file system for everything except LOCK and Raft's term and vote. It defaults to the operating
 	// system's.
 	FS vfs.FS
+	// Keys decrypt the table and the log. A new directory writes with the first one, and any other with the one that it had;
+	// see Dir.UseKey. Open returns a *crypt.MissingKeyError if a file needs another one.
+	Keys crypt.Ring
 }
 
 // Dir is an open data directory.
@@ -72,6 +76,8 @@ type Dir struct {
 	work      Work
 
 	segmentSize int64 // of Raft's log
+
+	keysMu sync.Mutex // held while the keys change
 
 	identityMu sync.Mutex
 	identity   *Identity // nil for a new directory
@@ -106,7 +112,8 @@ func openLocked(path string, o Options, lock io.Closer) (*Dir, error) {
 	g := newGuard(o.StallLimit, o.Fatal)
 	g.explain = func(err error) error { return explain(path, o.Work, err) }
 	disk, health := vfs.WithDiskHealthChecks(o.FS, o.StallLimit, nil, g.slow)
-	d := &Dir{files: files{yieldingFS{disk}, path, g}, log: o.Logger, lock: lock, health: health, work: o.Work, segmentSize: segmentBytes}
+	d := &Dir{files: newFiles(yieldingFS{disk}, path, g), log: o.Logger, lock: lock, health: health, work: o.Work, segmentSize: segmentBytes}
+	d.files.crypt.SetRing(o.Keys)
 	if err := d.open(dbOptions{o.CacheBytes, tableMemtableBytes, o.Logger}); err != nil {
 		return nil, errors.Join(g.explain(err), d.Close())
 	}

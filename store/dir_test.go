@@ -88,7 +88,7 @@ func TestIdentityIsDurable(t *testing.T) {
 		t.Errorf("Identity = %+v, %v", got, ok)
 	}
 	for _, bad := range []Identity{
-		{FormatVersion: migratedFormat + 1, ClusterID: "c", NodeID: "n", ServerID: "n/1", Phase: "p"},
+		{FormatVersion: encryptedFormat + 1, ClusterID: "c", NodeID: "n", ServerID: "n/1", Phase: "p"},
 		{NodeID: "n", ServerID: "n/1", Phase: "p"},
 		{ClusterID: "c", ServerID: "n/1", Phase: "p"},
 		{ClusterID: "c", NodeID: "n", Phase: "p"},
@@ -106,7 +106,7 @@ func TestIdentityIsDurable(t *testing.T) {
 
 func TestDamagedDirectoriesAreRefused(t *testing.T) {
 	t.Parallel()
-	later, err := datafile.Seal(Identity{FormatVersion: migratedFormat + 1, ClusterID: "c", NodeID: "n", ServerID: "n/1", Phase: "p"})
+	later, err := datafile.Seal(Identity{FormatVersion: encryptedFormat + 1, ClusterID: "c", NodeID: "n", ServerID: "n/1", Phase: "p"})
 	if err != nil {
 		t.Fatal(err)
 	}

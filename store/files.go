@@ -8,6 +8,8 @@ import (
 	"strings"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
+
+	"github.com/onced/onced/store/internal/cryptfs"
 )
 
 // tmpSuffix marks unfinished files. They are never read, and the next Open removes them.
@@ -19,6 +21,7 @@ type files struct {
 	vfs.FS
 	root  string
 	guard *guard
+	crypt *cryptfs.FS // has the keys, and encrypts on top of FS
 }
 
 func (f files) path(elem ...string) string {

@@ -12,8 +12,12 @@ import (
 const FormatVersion = 1
 
 // migratedFormat is the version of a directory that was migrated from feature level 1. Its log can have entries of that
-// level, which earlier releases cannot apply. The next format is 3.
+// level, which earlier releases cannot apply.
 const migratedFormat = 2
+
+// encryptedFormat is the version of a directory that can have encrypted files, which earlier releases would take for damaged.
+// Otherwise, it is like migratedFormat. The next format is 4.
+const encryptedFormat = 3
 
 // Identity describes the node that a data directory belongs to.
 type Identity struct {
@@ -51,7 +55,29 @@ func (d *Dir) Identity() (Identity, bool) {
 // SetIdentity replaces the identity. The new one is durable when SetIdentity returns nil. After an
 // error, the next Open finds either the old or the new one.
 func (d *Dir) SetIdentity(id Identity) error {
-	if id.FormatVersion == 0 {
+	d.identityMu.Lock()
+	defer d.identityMu.Unlock()
+	return d.setIdentity(id)
+}
+
+// markEncrypted gives the directory encryptedFormat, if it has an identity.
+func (d *Dir) markEncrypted() error {
+	d.identityMu.Lock()
+	defer d.identityMu.Unlock()
+	if d.identity == nil || d.identity.FormatVersion == encryptedFormat {
+		return nil
+	}
+	id := *d.identity
+	id.FormatVersion = encryptedFormat
+	return d.setIdentity(id)
+}
+
+// setIdentity implements SetIdentity. The caller holds identityMu.
+func (d *Dir) setIdentity(id Identity) error {
+	switch {
+	case d.files.crypt.WriteKey() != nil:
+		id.FormatVersion = encryptedFormat
+	case id.FormatVersion == 0:
 		id.FormatVersion = FormatVersion
 	}
 	if err := id.check(); err != nil {
@@ -61,8 +87,6 @@ func (d *Dir) SetIdentity(id Identity) error {
 	if err != nil {
 		return fmt.Errorf("encoding the identity: %w", err)
 	}
-	d.identityMu.Lock()
-	defer d.identityMu.Unlock()
 	if err := d.files.replace(d.files.path(identityFile), data); err != nil {
 		return fmt.Errorf("setting the identity: %w", err)
 	}
@@ -72,8 +96,8 @@ func (d *Dir) SetIdentity(id Identity) error {
 
 func (id Identity) check() error {
 	switch {
-	case id.FormatVersion != FormatVersion && id.FormatVersion != migratedFormat:
-		return fmt.Errorf("the data directory has format version %d; this release reads versions up to %d", id.FormatVersion, migratedFormat)
+	case id.FormatVersion < FormatVersion || id.FormatVersion > encryptedFormat:
+		return fmt.Errorf("the data directory has format version %d; this release reads versions up to %d", id.FormatVersion, encryptedFormat)
 	case id.ClusterID == "", id.NodeID == "", id.ServerID == "", id.Phase == "":
 		return errors.New("the identity is incomplete")
 	}

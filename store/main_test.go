@@ -50,7 +50,7 @@ func openMem(t testing.TB, fs vfs.FS, fatal func(error)) (*Dir, error) {
 		t.Fatal(err)
 	}
 	log := slog.New(slog.DiscardHandler)
-	d := &Dir{files: files{fs, "data", newGuard(time.Minute, fatal)}, log: log, segmentSize: 64 << 10}
+	d := &Dir{files: newFiles(fs, "data", newGuard(time.Minute, fatal)), log: log, segmentSize: 64 << 10}
 	root, err := fs.OpenDir("/")
 	if err != nil {
 		t.Fatal(err)

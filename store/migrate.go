@@ -74,7 +74,7 @@ func PlanMigration(path string, o MigrateOptions) (_ *Migration, err error) {
 		o.FS = vfs.Default
 	}
 	o.Progress = cmp.Or[Progress](o.Progress, noProgress{})
-	m := &Migration{files: files{FS: o.FS, root: path}, opts: o}
+	m := &Migration{files: newFiles(o.FS, path, nil), opts: o}
 	_, err = os.Stat(m.files.path(unfinishedFile))
 	if errors.Is(err, fs.ErrNotExist) {
 		_, err = os.Stat(m.files.path(raftDir))
@@ -107,7 +107,7 @@ func (m *Migration) state() (MigrationState, error) {
 		return MigrationPending, nil
 	}
 	id, err := readIdentity(m.files)
-	if id != nil && id.FormatVersion == migratedFormat {
+	if id != nil && id.FormatVersion >= migratedFormat {
 		return MigrationDone, nil
 	}
 	return MigrationUnneeded, err

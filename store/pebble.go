@@ -35,7 +35,7 @@ func (o dbOptions) filterBytes() int64 { return (o.cacheBytes - o.blockBytes()) 
 // pebbleOptions returns settings that limit memory to the cache and four memtables, regardless of the number of keys.
 func pebbleOptions(f files, d dbOptions) *pebble.Options {
 	o := &pebble.Options{
-		FS:                          f.FS,
+		FS:                          f.tableFS(),
 		FormatMajorVersion:          pebbleFormat,
 		CacheSize:                   d.blockBytes() + 2*int64(d.memtableBytes), // Pebble counts its memtables, of which it keeps two
 		MaxOpenFiles:                512,

@@ -43,6 +43,7 @@ type LogStore struct {
 	writes   sync.Mutex     // held while the log is changed
 	sequence uint64         // of the next frame
 	encoded  []byte         // buffer for the entries of a frame
+	sealed   []byte         // buffer for the data of an encrypted entry
 	buffer   []byte         // buffer for an encoded frame
 	removals sync.WaitGroup // the calls of removeSegments in progress; takeUnused adds them
 
@@ -102,7 +103,10 @@ func (l *LogStore) open() error {
 	if err := l.write("writing Raft's log", frame{first: l.bounds.first, next: l.bounds.next}); err != nil {
 		return err
 	}
-	return l.removeSegments(l.takeUnused())
+	if err := l.removeSegments(l.takeUnused()); err != nil {
+		return err
+	}
+	return l.requireKeys()
 }
 
 // segmentNumbers returns the numbers of the log's segments in ascending order.
@@ -199,6 +203,7 @@ func (l *LogStore) apply(f frame, offset int64) error {
 		length := entryHeader + int64(binary.BigEndian.Uint32(entries))
 		l.offsets = append(l.offsets, entryOffset{uint32(s.number), uint32(offset + frameHeader + int64(len(f.entries)-len(entries)))})
 		l.size.add(f.next+uint64(i), length)
+		s.noteKey(entries[entryHeader:min(length, int64(len(entries)))])
 		entries = entries[min(length, int64(len(entries))):]
 	}
 	l.offsets = l.offsets[f.first-l.bounds.first:]
@@ -257,7 +262,10 @@ func (l *LogStore) read(index uint64, entry *raft.Log) error {
 		return raft.ErrLogNotFound
 	}
 	at := l.offsets[index-l.bounds.first]
-	return l.segments[uint64(at.segment)-l.segments[0].number].readEntry(index, int64(at.offset), entry)
+	if err := l.segments[uint64(at.segment)-l.segments[0].number].readEntry(index, int64(at.offset), entry); err != nil {
+		return err
+	}
+	return l.unseal(entry)
 }
 
 // StoreLog implements raft.LogStore.
@@ -287,7 +295,7 @@ func (l *LogStore) append(entries []*raft.Log) (unused []*segment, err error) {
 	}
 	l.encoded = l.encoded[:0]
 	for _, entry := range entries {
-		l.encoded = appendEntry(l.encoded, entry)
+		l.encoded = l.appendSealed(l.encoded, entry, l.files.crypt.WriteKey())
 	}
 	f := frame{first: first, next: entries[0].Index, count: uint32(len(entries)), entries: l.encoded}
 	if err := l.write("writing Raft's log", f); err != nil {

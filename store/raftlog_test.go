@@ -54,7 +54,7 @@ func newTestLog(t testing.TB, disk vfs.FS) *testLog {
 }
 
 func (l *testLog) open() (err error) {
-	f := files{l.disk, "data", newGuard(time.Minute, l.fatal)}
+	f := newFiles(l.disk, "data", newGuard(time.Minute, l.fatal))
 	l.LogStore, err = openLog(f, l.segment, func() uint64 { return l.covered })
 	return err
 }

@@ -12,6 +12,8 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/hashicorp/raft"
 	"golang.org/x/sys/unix"
+
+	"github.com/onced/onced/internal/crypt"
 )
 
 // segment is one of the files that contain Raft's log. Its size is allocated in advance, so that appends do not
@@ -31,6 +33,8 @@ type segment struct {
 	salt   []byte
 	end    int64 // where the next frame begins
 	sealed bool  // whether another segment follows
+
+	keys []crypt.ID // of its entries, including deleted ones
 }
 
 const (

@@ -79,7 +79,7 @@ func newVote(t *testing.T) (path string, raw []byte) {
 // newStable creates a store in a new directory.
 func newStable(t *testing.T) (*StableStore, string) {
 	t.Helper()
-	f := files{vfs.Default, t.TempDir(), newGuard(time.Minute, noFatal(t))}
+	f := newFiles(vfs.Default, t.TempDir(), newGuard(time.Minute, noFatal(t)))
 	if err := f.makeDir(raftDir); err != nil {
 		t.Fatal(err)
 	}

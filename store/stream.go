@@ -277,6 +277,10 @@ func (f files) unpack(r io.Reader, dir string) error {
 		return fmt.Errorf("creating %s: %w", dir, err)
 	}
 	err := readBody(r, f.reserveSpace, func(file streamFile, content io.Reader) error {
+		content, err := f.requireKey(file, content)
+		if err != nil {
+			return err
+		}
 		return f.unpackFile(f.PathJoin(dir, file.name), content, file.size)
 	})
 	if err != nil {

@@ -33,6 +33,7 @@ type Table struct {
 	state atomic.Pointer[tableState] // changes after the batch that contains it is committed
 
 	checkpoints atomic.Uint64 // the number of checkpoints so far, for their names
+	rewrites    atomic.Uint64 // the same for the files that were encrypted again
 }
 
 // tableMemtableBytes is a compromise. With smaller memtables, fewer reservations are completed before they are flushed,
@@ -154,6 +155,9 @@ func (d *db) Close() error {
 func openTable(f files, o dbOptions) (*Table, error) {
 	name, err := f.current()
 	if err != nil {
+		return nil, err
+	}
+	if err := f.chooseKey(name); err != nil {
 		return nil, err
 	}
 	d, state, err := openDB(f, o, name)

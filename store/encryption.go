@@ -1,0 +1,187 @@
+package store
+
+import (
+	"bufio"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"slices"
+
+	"github.com/cockroachdb/pebble/v2/vfs"
+
+	"github.com/onced/onced/internal/crypt"
+	"github.com/onced/onced/store/internal/cryptfs"
+)
+
+// This file decides which key encrypts the files of a data directory. Package cryptfs encrypts the table, and logcrypt.go
+// the log. Snapshots and backups consist of the table's files as they are on disk.
+
+// newFiles returns the files of a data directory, without keys.
+func newFiles(disk vfs.FS, root string, g *guard) files {
+	return files{FS: disk, root: root, guard: g, crypt: cryptfs.New(disk)}
+}
+
+// tableFS returns the file system for Pebble.
+func (f files) tableFS() vfs.FS {
+	if len(f.crypt.Ring()) == 0 {
+		return f.FS
+	}
+	return f.crypt
+}
+
+// chooseKey verifies that all files of a table can be read, before Pebble could take them for damaged. A table keeps the key of
+// its manifest, and a new one gets the first key.
+func (f files) chooseKey(table string) error {
+	list, err := f.crypt.Files(f.path(table))
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return err
+	}
+	if len(list) == 0 {
+		f.crypt.SetWriteKey(f.crypt.Ring().First())
+	}
+	for _, file := range list {
+		key, err := f.crypt.Ring().Require(file.Key, "the data directory "+f.root)
+		if err != nil {
+			return err
+		}
+		if key != nil && cryptfs.IsManifest(f.PathBase(file.Path)) {
+			f.crypt.SetWriteKey(key)
+		}
+	}
+	return nil
+}
+
+// requireKey returns a reader for a file of a snapshot or a backup, or an error if this node could not read that file.
+func (f files) requireKey(file streamFile, content io.Reader) (io.Reader, error) {
+	buffered := bufio.NewReader(io.LimitReader(content, file.size))
+	id, err := keyOfStreamed(file, buffered)
+	if err == nil {
+		_, err = f.crypt.Ring().Require(id, "the copy of the table")
+	}
+	return buffered, err
+}
+
+func keyOfStreamed(file streamFile, content *bufio.Reader) (crypt.ID, error) {
+	if !cryptfs.Covers(file.name) {
+		return crypt.None, nil
+	}
+	start, err := content.Peek(int(min(file.size, int64(cryptfs.HeaderBytes))))
+	if err != nil {
+		return crypt.None, streamError(err)
+	}
+	return cryptfs.KeyOf(start)
+}
+
+// BackupKey returns the ID of the key that a backup needs, or "" if it is not encrypted. It reads only the beginning, because
+// all of its files have the same key.
+func BackupKey(r io.Reader) (string, error) {
+	if _, err := readLabel(r); err != nil {
+		return "", err
+	}
+	list, err := readFileList(r)
+	if err != nil {
+		return "", err
+	}
+	for _, file := range list {
+		if cryptfs.Covers(file.name) && file.size > 0 {
+			id, err := keyOfStreamed(file, bufio.NewReaderSize(r, cryptfs.HeaderBytes))
+			return string(id), err
+		}
+		if _, err := io.CopyN(io.Discard, r, file.size); err != nil {
+			return "", streamError(err)
+		}
+	}
+	return "", nil
+}
+
+// Keys returns the keys with which the directory can read, and the ID of the one with which it writes.
+func (d *Dir) Keys() (ring crypt.Ring, write crypt.ID) {
+	return d.files.crypt.Ring(), d.files.crypt.WriteKey().ID()
+}
+
+// SetKeys replaces the keys of a directory that was opened with some. It refuses if a file needs one that would be missing.
+func (d *Dir) SetKeys(ring crypt.Ring) error {
+	d.keysMu.Lock()
+	defer d.keysMu.Unlock()
+	if len(ring) == 0 || len(d.files.crypt.Ring()) == 0 {
+		return errors.New("restart the node to add or remove its encryption key file")
+	}
+	used, err := d.KeysInUse()
+	if err != nil {
+		return err
+	}
+	for _, id := range used {
+		if _, err := ring.Require(id, "the data directory "+d.files.root); err != nil {
+			return err
+		}
+	}
+	d.files.crypt.SetRing(ring)
+	return nil
+}
+
+// UseKey makes the directory encrypt new data with one of its keys. Older data keeps its key until Table.Encrypt rewrites it,
+// or until it is deleted from the log.
+func (d *Dir) UseKey(id crypt.ID) error {
+	d.keysMu.Lock()
+	defer d.keysMu.Unlock()
+	key, err := d.files.crypt.Ring().Require(id, "the cluster")
+	if err != nil || key == nil || id == d.files.crypt.WriteKey().ID() {
+		return err
+	}
+	if err := d.markEncrypted(); err != nil {
+		return err
+	}
+	d.files.crypt.SetWriteKey(key)
+	return nil
+}
+
+// KeysInUse returns the sorted IDs of the keys that the table and the log need, including the one for new data. They include
+// crypt.None if some data is not encrypted.
+func (d *Dir) KeysInUse() ([]crypt.ID, error) {
+	ids := append(d.logs.keysInUse(), d.files.crypt.WriteKey().ID())
+	list, err := d.files.crypt.Files(d.files.path(d.table.Generation()))
+	for _, file := range list {
+		ids = append(ids, file.Key)
+	}
+	slices.Sort(ids)
+	return slices.Compact(ids), err
+}
+
+// LogHasOtherKeys reports whether the log has entries whose key is not the one for new data.
+func (d *Dir) LogHasOtherKeys() bool {
+	write := d.files.crypt.WriteKey().ID()
+	return slices.ContainsFunc(d.logs.keysInUse(), func(id crypt.ID) bool { return id != write })
+}
+
+// Encrypt rewrites the table's files that do not have the key for new data. The table remains in use meanwhile. Encrypt regularly
+// tells report what it is doing.
+func (t *Table) Encrypt(ctx context.Context, report func(string)) error {
+	return t.maintain(ctx, func(ctx context.Context, d *db) error {
+		return t.encryptDir(ctx, t.files.path(d.name), report)
+	})
+}
+
+func (t *Table) encryptDir(ctx context.Context, dir string, report func(string)) error {
+	f, key := t.files, t.files.crypt.WriteKey()
+	for key != nil {
+		list, err := f.crypt.Files(dir)
+		if list = slices.DeleteFunc(list, func(file cryptfs.File) bool { return file.Key == key.ID() }); len(list) == 0 || err != nil {
+			return err
+		}
+		for i, file := range list {
+			report(fmt.Sprintf("encrypting the table, %d files to go", len(list)-i))
+			if err := errors.Join(ctx.Err(), f.guard.err(), f.reserveSpace(file.Bytes)); err != nil {
+				return err
+			}
+			if file.Writing {
+				pause(ctx)
+			} else if err := f.crypt.Rewrite(file.Path, f.path(fmt.Sprint("encrypting-", t.rewrites.Add(1), tmpSuffix)), key); err != nil {
+				return err
+			}
+		}
+		key = f.crypt.WriteKey() // It can have changed again.
+	}
+	return nil
+}
