@@ -20,6 +20,8 @@ type ClusterStatus struct {
 
 	Routes *RouteList `json:"routes,omitempty"` // without the digests of secrets; nil if there is no route and no gap
 
+	Encryption *Encryption `json:"encryption,omitempty"` // nil if no member has an encryption key
+
 	// Assess sets these fields.
 	Health   Health   `json:"health"`
 	Problems []string `json:"problems"` // each problem and how to fix it
@@ -72,20 +74,21 @@ const NotMigrated = "it runs the first release"
 // MemberInfo is what a member reports about its process and its machine. Fields are zero if the member does not respond,
 // or if its release does not report them.
 type MemberInfo struct {
-	Version         string        `json:"version,omitempty"`
-	MaxFeatureLevel uint32        `json:"max_feature_level,omitempty"` // the highest one that its release supports
-	API             string        `json:"api,omitempty"`               // the base URL of its HTTP API, or "" if other machines cannot reach it
-	StartedAt       Instant       `json:"started_at,omitempty"`
-	DiskFreeBytes   uint64        `json:"disk_free_bytes,omitempty"`
-	DiskMinBytes    uint64        `json:"disk_min_bytes,omitempty"` // with less free space, the member is not ready
-	Certificates    []Certificate `json:"certificates,omitempty"`
-	Trust           *Trust        `json:"trust,omitempty"` // nil if the cluster port uses cleartext
-	Traffic         *Traffic      `json:"traffic,omitempty"`
-	Backup          *BackupStatus `json:"backup,omitempty"`   // nil unless it schedules backups
-	Notifies        bool          `json:"notifies,omitempty"` // it sends notifications while it is the leader
-	Findings        []Finding     `json:"findings,omitempty"`
-	Redis           *RedisReport  `json:"redis,omitempty"`    // nil without a Redis port; only for the roles that may see all tenants
-	Reported        *Reported     `json:"reported,omitempty"` // only between nodes; the API shows the sum
+	Version         string            `json:"version,omitempty"`
+	MaxFeatureLevel uint32            `json:"max_feature_level,omitempty"` // the highest one that its release supports
+	API             string            `json:"api,omitempty"`               // the base URL of its HTTP API, or "" if other machines cannot reach it
+	StartedAt       Instant           `json:"started_at,omitempty"`
+	DiskFreeBytes   uint64            `json:"disk_free_bytes,omitempty"`
+	DiskMinBytes    uint64            `json:"disk_min_bytes,omitempty"` // with less free space, the member is not ready
+	Certificates    []Certificate     `json:"certificates,omitempty"`
+	Trust           *Trust            `json:"trust,omitempty"` // nil if the cluster port uses cleartext
+	Traffic         *Traffic          `json:"traffic,omitempty"`
+	Backup          *BackupStatus     `json:"backup,omitempty"`     // nil unless it schedules backups
+	Notifies        bool              `json:"notifies,omitempty"`   // it sends notifications while it is the leader
+	Encryption      *MemberEncryption `json:"encryption,omitempty"` // nil without a key file
+	Findings        []Finding         `json:"findings,omitempty"`
+	Redis           *RedisReport      `json:"redis,omitempty"`    // nil without a Redis port; only for the roles that may see all tenants
+	Reported        *Reported         `json:"reported,omitempty"` // only between nodes; the API shows the sum
 }
 
 // Certificate describes a TLS certificate that the operator must renew.

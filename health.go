@@ -50,6 +50,7 @@ func (s *ClusterStatus) Assess(now time.Time) {
 	s.checkReloads()
 	s.checkNotifiers()
 	s.AssessBackups(now)
+	s.assessEncryption()
 	switch {
 	case !majority:
 		s.Health = NoMajority

@@ -21,7 +21,7 @@ type Node interface {
 	Backup(ctx context.Context, stale bool) (*onced.Backup, error)
 }
 
-// Config contains the settings of a Scheduler. All fields are required.
+// Config contains the settings of a Scheduler. All fields but ListKeys are required.
 type Config struct {
 	Node        Node
 	Destination Destination
@@ -29,6 +29,7 @@ type Config struct {
 	Keep        int           // the number of backups to keep
 	Logger      *slog.Logger
 	Registry    prometheus.Registerer
+	ListKeys    bool // find out which encryption key each backup needs; see Scheduler.Keys
 }
 
 const (
@@ -44,6 +45,7 @@ type Scheduler struct {
 
 	mu     sync.Mutex
 	status onced.BackupStatus
+	keys   map[name]string // the encryption key of each backup
 }
 
 // NewScheduler returns a Scheduler and registers its metrics.
@@ -94,6 +96,7 @@ func (s *Scheduler) Run(ctx context.Context) {
 		checked = time.Now()
 		err := s.check(ctx)
 		wasDue = s.due()
+		s.updateKeys(ctx)
 		switch {
 		case err == nil:
 			backoff = 0

@@ -13,6 +13,7 @@ import (
 	"github.com/onced/onced/cluster/bootstrap"
 	"github.com/onced/onced/cluster/peer"
 	"github.com/onced/onced/fsm"
+	"github.com/onced/onced/internal/crypt"
 	"github.com/onced/onced/internal/marker"
 	"github.com/onced/onced/internal/notices"
 )
@@ -34,6 +35,9 @@ type Config struct {
 	Secret         []byte    // the cluster secret, for mutual TLS
 	VerbatimSecret []byte    // what earlier releases took for Secret in the same file, or nil
 	TLS            *peer.TLS // replaces Secret; without either, the cluster port uses cleartext on loopback
+
+	// EncryptionKeys encrypt the data directory, as soon as all members have the same first one. See SetEncryptionKeys.
+	EncryptionKeys crypt.Ring
 
 	// ElectionTimeout defaults to 400 ms. It should be the same on all nodes: a leader sends heartbeats
 	// every 10 to 20 percent of its own timeout, which is too late for followers with a much shorter one.

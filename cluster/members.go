@@ -34,6 +34,7 @@ type memberRequest struct {
 	// A node that joins sets these fields, see bootstrap.JoinRequest.
 	Replace  string `json:"replace,omitempty"`
 	MaxLevel uint32 `json:"max_level,omitempty"`
+	Keys     string `json:"keys,omitempty"`
 }
 
 // memberHandler adapts a function with a decoded request.
@@ -111,7 +112,7 @@ func (n *Node) RemoveMember(ctx context.Context, id string, force bool) error {
 
 // admit has the leader add a node that wants to join the cluster.
 func (n *Node) admit(ctx context.Context, r bootstrap.JoinRequest) error {
-	request := memberRequest{ID: r.ServerID, Address: r.Address, Replace: r.Replace, MaxLevel: r.MaxLevel}
+	request := memberRequest{ID: r.ServerID, Address: r.Address, Replace: r.Replace, MaxLevel: r.MaxLevel, Keys: r.Keys}
 	_, _, err := n.callLeaderForMember(ctx, pathAddMember, request)
 	return err
 }
@@ -160,6 +161,9 @@ func (n *Node) handleAddMember(ctx context.Context, req memberRequest) (any, err
 		if supported, level := max(req.MaxLevel, fsm.BaseLevel), n.entryVersion(); fromNode && supported < level {
 			return onced.MembershipErrorf(http.StatusConflict, "the cluster has feature level %d, but node %s supports "+
 				"only levels up to %d: install a newer release", level, name, supported)
+		}
+		if err := n.checkJoinKeys(req); fromNode && err != nil {
+			return err
 		}
 		var replaced, placeholder *raft.Server
 		for _, m := range n.memberList() {

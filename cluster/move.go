@@ -25,7 +25,7 @@ func Move(ctx context.Context, cfg Config) (from []string, err error) {
 	}
 	dir, err := store.Open(cfg.DataDir, store.Options{
 		Fatal:      func(error) {}, // each write also returns its error
-		StallLimit: time.Minute, Logger: cfg.Logger, FS: cfg.FS,
+		StallLimit: time.Minute, Logger: cfg.Logger, FS: cfg.FS, Keys: cfg.EncryptionKeys,
 	})
 	if err != nil {
 		return nil, bootstrap.Refusef("%w", err)

@@ -51,6 +51,7 @@ type Node struct {
 	dueLookups    dueLookups
 	findings      *findings.Board
 	disk          diskWatch
+	keys          keyState
 	purger        purger
 	laggards      *catchup.Tracker
 	receiver      *catchup.Receiver

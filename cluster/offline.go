@@ -18,6 +18,7 @@ import (
 	"github.com/onced/onced/cluster/clock"
 	"github.com/onced/onced/cluster/peer"
 	"github.com/onced/onced/cluster/watch"
+	"github.com/onced/onced/internal/crypt"
 	"github.com/onced/onced/internal/legacy"
 	"github.com/onced/onced/internal/oserr"
 	"github.com/onced/onced/internal/wire"
@@ -31,6 +32,8 @@ type OfflineConfig struct {
 	Address string // of the node's cluster port, host:port; the node corrects it when it becomes the leader
 	Logger  *slog.Logger
 	FS      vfs.FS // see store.Options
+
+	EncryptionKeys crypt.Ring // see Config
 
 	Progress store.Progress // of a restore; optional
 }
@@ -68,7 +71,7 @@ func Restore(c OfflineConfig, backup io.Reader) (clusterID string, origin store.
 		return "", origin, err
 	}
 	cluster := c.newCluster(onced.GapRestore)
-	options := store.RestoreOptions{NewCluster: cluster, Logger: c.Logger, FS: c.FS, Progress: c.Progress}
+	options := store.RestoreOptions{NewCluster: cluster, Logger: c.Logger, FS: c.FS, Progress: c.Progress, Keys: c.EncryptionKeys}
 	options.Naming = successor(cluster.ClusterID)
 	origin, err = store.RestoreBackup(c.DataDir, backup, options)
 	return options.Naming.ClusterIDAfter(origin.ClusterID), origin, err
@@ -116,7 +119,7 @@ func PlanRecovery(c OfflineConfig) (*Recovery, error) {
 	}
 	dir, err := store.Open(c.DataDir, store.Options{
 		Fatal:      func(error) {}, // each write also returns its error
-		StallLimit: time.Minute, Logger: c.Logger, FS: c.FS, Work: store.WorkRecover,
+		StallLimit: time.Minute, Logger: c.Logger, FS: c.FS, Keys: c.EncryptionKeys, Work: store.WorkRecover,
 	})
 	if err != nil {
 		return nil, bootstrap.Refusef("%w", err)

@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -78,6 +79,7 @@ func (n *Node) keepFiles(r *raft.Raft) {
 		if erasures := n.table.Meta().AtRest.Erasures; erasures != seen {
 			seen, seenAt = erasures, time.Now()
 		}
+		errKeys := n.keepEncrypted(r)
 		var err error
 		switch next := n.purger.note.Load().Next; {
 		case !n.hasPurged(seen) && (!n.hasPurged(n.purger.wanted.Load()) || time.Since(seenAt) >= erasureQuiet):
@@ -85,7 +87,7 @@ func (n *Node) keepFiles(r *raft.Raft) {
 		case !n.cfg.Wall().Before(next) || next.Sub(n.cfg.Wall()) > purgeInterval: // The clock can have been set back.
 			err = n.purge(r, false)
 		}
-		n.reportUpkeep(err)
+		n.reportUpkeep(cmp.Or(err, errKeys))
 	})
 }
 
@@ -137,11 +139,7 @@ func (n *Node) purge(r *raft.Raft, wholeLog bool) error {
 	if err := n.trimLog(r, through); err != nil {
 		return err
 	}
-	err = n.waitUntil("waiting for a backup or a copy for another member that began earlier", func() (bool, error) {
-		left, _, err := n.dir.Copies()
-		return !slices.ContainsFunc(left, func(path string) bool { return slices.Contains(copies, path) }), err
-	})
-	if err != nil {
+	if err := n.awaitCopies(copies); err != nil {
 		return err
 	}
 	note.Next, note.LogIndex = n.nextPurge(), last
@@ -189,6 +187,14 @@ func (n *Node) trimLog(r *raft.Raft, through uint64) error {
 		}
 		first, err := logs.FirstIndex()
 		return first == 0 || first > through, err
+	})
+}
+
+// awaitCopies waits until the given temporary copies of the table are gone.
+func (n *Node) awaitCopies(copies []string) error {
+	return n.waitUntil("waiting for a backup or a copy for another member that began earlier", func() (bool, error) {
+		left, _, err := n.dir.Copies()
+		return !slices.ContainsFunc(left, func(path string) bool { return slices.Contains(copies, path) }), err
 	})
 }
 

@@ -61,11 +61,15 @@ func (n *Node) open() error {
 	}
 	dir, err := store.Open(n.cfg.DataDir, store.Options{
 		Fatal: n.fail, StallLimit: n.cfg.StallLimit, CacheBytes: n.cfg.CacheBytes, Logger: n.log, FS: n.cfg.FS,
+		Keys: n.cfg.EncryptionKeys,
 	})
 	if err != nil {
 		return bootstrap.Refusef("%w", err)
 	}
 	n.dir, n.table = dir, dir.Table()
+	if err := n.refusePlainNode(); err != nil {
+		return errors.Join(err, dir.Close())
+	}
 	n.checkDiskSpace()
 	if err := n.listen(); err != nil {
 		return errors.Join(err, dir.Close())
@@ -139,7 +143,7 @@ func (n *Node) assemble() error {
 	n.bootstrapper, err = bootstrap.New(bootstrap.Config{
 		ServerID: string(n.serverID), Addr: n.link.Addr(), Peers: n.cfg.Peers, Join: n.cfg.Join, Link: n.link, Storage: n.dir,
 		Replace: n.cfg.Replace, ClusterID: n.cfg.ClusterID, MaxLevel: n.cfg.maxLevel, Seat: guard,
-		Logger: n.log, HasState: n.hasRaftState, Members: n.memberList, Admit: n.admit,
+		Logger: n.log, HasState: n.hasRaftState, Members: n.memberList, Admit: n.admit, Keys: n.joinKeys,
 	})
 	if err != nil {
 		return err

@@ -107,6 +107,7 @@ func (n *Node) state() memberState {
 		s.MemberInfo = n.cfg.Describe()
 	}
 	s.MaxFeatureLevel, s.Findings = n.cfg.maxLevel, n.findings.List()
+	s.Encryption = n.describeKeys(s.Encryption)
 	space := n.diskSpace()
 	s.StartedAt, s.DiskFreeBytes, s.DiskMinBytes = n.startedAt, space.Free, space.Min
 	if err := n.Ready(); err != nil {
@@ -190,6 +191,9 @@ func (n *Node) localStatus() onced.ClusterStatus {
 	s := onced.ClusterStatus{
 		ClusterID: n.ClusterID(), NodeID: n.cfg.NodeID, Role: "starting", Members: []onced.Member{},
 		AppliedIndex: n.applier.index.load(), LastSnapshotIndex: n.dir.Snapshots().LastIndex(), FeatureLevel: n.featureLevel(),
+	}
+	if atRest := n.table.Meta().AtRest; atRest.KeyID != "" {
+		s.Encryption = &onced.Encryption{Key: atRest.KeyID, Since: onced.Instant(atRest.KeySince)}
 	}
 	if unknown := n.unknown.Load(); unknown != nil {
 		s.UnknownKeys = *unknown

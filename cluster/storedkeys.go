@@ -13,6 +13,7 @@ import (
 	"github.com/onced/onced/cluster/bootstrap"
 	"github.com/onced/onced/cluster/clock"
 	"github.com/onced/onced/cluster/watch"
+	"github.com/onced/onced/internal/crypt"
 	"github.com/onced/onced/store"
 )
 
@@ -22,12 +23,17 @@ type StoredKeys struct{ dir *store.Dir }
 // OpenStoredKeys opens a data directory, and updates its table from its log as the node would at its next start. The
 // caller must close the result.
 func OpenStoredKeys(ctx context.Context, dataDir string, log *slog.Logger) (*StoredKeys, error) {
+	return OpenEncryptedKeys(ctx, dataDir, nil, log)
+}
+
+// OpenEncryptedKeys is like OpenStoredKeys for a data directory that can be encrypted.
+func OpenEncryptedKeys(ctx context.Context, dataDir string, encryption crypt.Ring, log *slog.Logger) (*StoredKeys, error) {
 	if err := checkDataDir(dataDir); err != nil {
 		return nil, err
 	}
 	dir, err := store.Open(dataDir, store.Options{
 		Fatal:      func(error) {}, // each write also returns its error
-		StallLimit: time.Minute, Logger: log,
+		StallLimit: time.Minute, Logger: log, Keys: encryption,
 	})
 	if err != nil {
 		return nil, bootstrap.Refusef("%w", err)

@@ -13,7 +13,8 @@ const SecretsLevel = 8
 // depends on it.
 type AtRest struct {
 	// KeyID identifies the key that encrypts new files, or is "" if the cluster does not encrypt them. It is no secret.
-	KeyID string
+	KeyID    string
+	KeySince int64 // when KeyID was set
 	// Erasures counts the commands that have erased content. When it changes, each node purges its files.
 	Erasures uint64
 }
@@ -22,14 +23,14 @@ const atRestVersion = 1
 
 // Append appends the encoding of a to b.
 func (a AtRest) Append(b []byte) []byte {
-	return binary.AppendUvarint(appendBytes(append(b, atRestVersion), a.KeyID), a.Erasures)
+	return binary.AppendUvarint(appendInts(appendBytes(append(b, atRestVersion), a.KeyID), a.KeySince), a.Erasures)
 }
 
 // DecodeAtRest is the inverse of AtRest.Append.
 func DecodeAtRest(b []byte) (AtRest, error) {
 	d := decoder{b: b}
 	version := d.byte()
-	a := AtRest{KeyID: d.text(), Erasures: d.uvarint()}
+	a := AtRest{KeyID: d.text(), KeySince: d.varint(), Erasures: d.uvarint()}
 	return a, d.finish("the requirements for files", version, atRestVersion)
 }
 
@@ -40,7 +41,7 @@ func UseKeyCommand(old, id string) *command.Command {
 
 func (x executor) useKey(c *command.UseKey) {
 	if meta := x.Meta(); meta.AtRest.KeyID == c.Replaces && c.Id != "" {
-		meta.AtRest.KeyID = c.Id
+		meta.AtRest.KeyID, meta.AtRest.KeySince = c.Id, x.now
 		x.PutMeta(meta)
 	}
 }

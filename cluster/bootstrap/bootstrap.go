@@ -43,6 +43,7 @@ type Config struct {
 	Seat      *seat.Guard // decides whether a returning node may take part in Raft; optional
 	Logger    *slog.Logger
 
+	Keys     func() string        // returns JoinRequest.Keys; optional
 	HasState func() bool          // reports whether the directory contains a Raft log entry or a snapshot
 	Members  func() []raft.Server // returns the cluster's members, or none before Raft runs
 	// Admit has the leader add a learner. A *onced.MembershipError is final unless its status is 425.

@@ -58,6 +58,7 @@ type JoinRequest struct {
 	ClusterID string `json:"cluster_id"`
 	Replace   string `json:"replace,omitempty"`   // the name of the member that the node replaces
 	MaxLevel  uint32 `json:"max_level,omitempty"` // the highest feature level that the node supports
+	Keys      string `json:"keys,omitempty"`      // the IDs of its encryption keys, separated by commas
 }
 
 // hello returns the description of this node.

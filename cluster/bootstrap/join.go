@@ -112,7 +112,11 @@ func (b *Bootstrapper) sendJoin(ctx context.Context, addr, clusterID string) err
 	}
 	ctx, cancel := context.WithTimeout(ctx, joinTimeout)
 	defer cancel()
-	return b.call(ctx, addr, pathJoin, JoinRequest{
+	request := JoinRequest{
 		ServerID: b.cfg.ServerID, Address: b.cfg.Addr, ClusterID: clusterID, Replace: b.cfg.Replace, MaxLevel: b.cfg.MaxLevel,
-	}, nil)
+	}
+	if b.cfg.Keys != nil {
+		request.Keys = b.cfg.Keys()
+	}
+	return b.call(ctx, addr, pathJoin, request, nil)
 }

@@ -31,6 +31,7 @@ type backupInfo struct {
 	Cluster string `json:"cluster_id"`
 	Index   uint64 `json:"index"`
 	Node    string `json:"node"`
+	Key     string `json:"encryption_key,omitempty"`
 }
 
 // Run writes the backup to a temporary file and renames it after it has been verified and synced.
@@ -62,6 +63,9 @@ func (c *backupCommand) Run(a *app) error {
 	}
 	fmt.Fprintf(a.stdout, "%s: %s with all records of cluster %s up to log entry %d, from %s\n",
 		info.File, humanize.IBytes(uint64(info.Bytes)), info.Cluster, info.Index, info.Node)
+	if info.Key != "" {
+		fmt.Fprintf(a.stdout, "It is encrypted, and can be restored only with the key %s.\n", info.Key)
+	}
 	return nil
 }
 
@@ -96,6 +100,9 @@ func (c *backupCommand) download(a *app, n nodeAPI, file *os.File, info *backupI
 		return finalError{error: writeErr}
 	case err != nil:
 		return fmt.Errorf("%s: %w", n.url, err)
+	}
+	if info.Key, err = store.BackupKey(io.NewSectionReader(file, 0, backup.Bytes)); err != nil {
+		return finalError{error: err}
 	}
 	info.Bytes, info.Index, info.Node = backup.Bytes, backup.Index, n.url
 	info.Cluster = response.Header.Get(httpapi.BackupClusterHeader)

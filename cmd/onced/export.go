@@ -15,6 +15,7 @@ import (
 	"github.com/onced/onced"
 	"github.com/onced/onced/client"
 	"github.com/onced/onced/cluster"
+	"github.com/onced/onced/cmd/onced/internal/config"
 	"github.com/onced/onced/internal/progress"
 	"github.com/onced/onced/internal/wire"
 )
@@ -22,7 +23,8 @@ import (
 type exportCommand struct {
 	clusterFlags
 	DataDir string `placeholder:"DIR" help:"Read the data directory of a stopped node instead of the cluster."`
-	File    string `arg:"" help:"File to create, or - for standard output. It contains the keys of all tenants, unless --tenant is set."`
+	keyFileFlag
+	File string `arg:"" help:"File to create, or - for standard output. It contains the keys of all tenants, unless --tenant is set."`
 }
 
 // Run writes the export. A file gets its name only when it is complete.
@@ -58,7 +60,11 @@ func (c *exportCommand) Run(a *app) error {
 // write writes one line for each key, and returns their number.
 func (c *exportCommand) write(a *app, to io.Writer) (keys int, err error) {
 	if c.DataDir != "" {
-		stored, err := cluster.OpenStoredKeys(a.ctx, c.DataDir, a.newLogger("warn", "text"))
+		encryption, err := config.ReadEncryptionKeys(c.EncryptionKeyFile)
+		if err != nil {
+			return 0, refusal{err}
+		}
+		stored, err := cluster.OpenEncryptedKeys(a.ctx, c.DataDir, encryption, a.newLogger("warn", "text"))
 		if err != nil {
 			return 0, offlineError(err)
 		}

@@ -29,7 +29,7 @@ func (c *moveCommand) Run(a *app, parsed *kong.Context) error {
 	}
 	cfg := cluster.Config{
 		NodeID: s.NodeID, DataDir: s.DataDir, ClusterAdvertise: s.ClusterAdvertise,
-		Logger: a.newLogger("warn", "text"),
+		EncryptionKeys: s.EncryptionKeys, Logger: a.newLogger("warn", "text"),
 	}
 	if cfg.TLS, err = s.ClusterTLS(nil); err != nil {
 		return refusal{err}

@@ -5,6 +5,8 @@ import (
 	"errors"
 
 	"github.com/onced/onced/cluster"
+	"github.com/onced/onced/cmd/onced/internal/config"
+	"github.com/onced/onced/internal/crypt"
 	"github.com/onced/onced/internal/progress"
 	"github.com/onced/onced/store"
 )
@@ -14,18 +16,29 @@ type offlineFlags struct {
 	DataDir string `required:"" placeholder:"DIR" help:"Data directory of the node."`
 	NodeID  string `required:"" placeholder:"NAME" help:"Name of the node."`
 	Address string `name:"cluster-advertise" default:"127.0.0.1:8481" placeholder:"HOST:PORT" help:"Address at which other nodes reach it. The node corrects the address when it becomes the leader (${default})."`
+	keyFileFlag
 }
 
-func (f offlineFlags) config(a *app) cluster.OfflineConfig {
-	return cluster.OfflineConfig{
-		NodeID: f.NodeID, DataDir: f.DataDir, Address: f.Address,
-		Logger: a.newLogger("warn", "text"),
+// keyFileFlag is the flag of commands that open a data directory or a backup.
+type keyFileFlag struct {
+	EncryptionKeyFile string `placeholder:"FILE" help:"The nodes' key file, if the data is encrypted."`
+}
+
+func (f offlineFlags) config(a *app) (cluster.OfflineConfig, error) {
+	keys, err := config.ReadEncryptionKeys(f.EncryptionKeyFile, f.DataDir)
+	if err != nil {
+		return cluster.OfflineConfig{}, refusal{err}
 	}
+	return cluster.OfflineConfig{
+		NodeID: f.NodeID, DataDir: f.DataDir, Address: f.Address, EncryptionKeys: keys,
+		Logger: a.newLogger("warn", "text"),
+	}, nil
 }
 
 // offlineError returns a refusal if the data directory was not changed because of its state.
 func offlineError(err error) error {
-	if cluster.Refused(err) || errors.Is(err, store.ErrNotEmpty) || errors.Is(err, store.ErrLocked) {
+	if cluster.Refused(err) || errors.Is(err, store.ErrNotEmpty) || errors.Is(err, store.ErrLocked) ||
+		errors.As(err, new(*crypt.MissingKeyError)) {
 		return refusal{err}
 	}
 	return err

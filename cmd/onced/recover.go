@@ -19,7 +19,11 @@ type recoverCommand struct {
 
 // Run describes the consequences, asks for confirmation, and creates the new cluster.
 func (c *recoverCommand) Run(a *app) (err error) {
-	recovery, err := cluster.PlanRecovery(c.config(a))
+	settings, err := c.config(a)
+	if err != nil {
+		return err
+	}
+	recovery, err := cluster.PlanRecovery(settings)
 	if err != nil {
 		return offlineError(err)
 	}

@@ -63,8 +63,11 @@ func (c *restoreCommand) Run(a *app) error {
 
 // restore reads a backup of size bytes. The size is 0 if it is unknown.
 func (c *restoreCommand) restore(a *app, name string, file io.Reader, size int64) error {
+	settings, err := c.config(a)
+	if err != nil {
+		return err
+	}
 	bar := newByteProgress(a.stderr, "restore", size)
-	settings := c.config(a)
 	settings.Progress = recordProgress{bar.Bar, a.ctx}
 	id, origin, err := cluster.Restore(settings, io.TeeReader(contextReader{a.ctx, file}, bar))
 	bar.Finish()

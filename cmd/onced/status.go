@@ -218,6 +218,7 @@ func (r *statusReport) print(w io.Writer) error {
 	err := t.Flush()
 	r.printTrust(w)
 	r.printBackup(w)
+	r.printEncryption(w)
 	r.printUnknownKeys(w)
 	r.printReports(w)
 	if len(r.Hints)+len(r.notes) > 0 {

@@ -15,6 +15,7 @@ import (
 	"github.com/onced/onced/cmd/onced/internal/notify"
 	"github.com/onced/onced/cmd/onced/internal/secretfile"
 	"github.com/onced/onced/gateway"
+	"github.com/onced/onced/internal/crypt"
 	"github.com/onced/onced/internal/marker"
 	"github.com/onced/onced/internal/s3"
 	"github.com/onced/onced/internal/textfile"
@@ -24,9 +25,10 @@ import (
 type Serve struct {
 	Config string `name:"config" yaml:"-" placeholder:"FILE" help:"YAML file with the gateway's routes and any of these settings, with _ instead of - in their names."`
 
-	NodeID    string `name:"node-id" yaml:"node_id" placeholder:"NAME" help:"Name of this node in the cluster (host name)."`
-	DataDir   string `name:"data-dir" yaml:"data_dir" placeholder:"DIR" default:"./onced-data" help:"Directory for this node's log and key table (${default})."`
-	CacheSize Bytes  `name:"cache-size" yaml:"cache_size" placeholder:"SIZE" help:"Most memory for finding keys, of which a key needs up to 6 bytes (a quarter of the memory that the process may use)."`
+	NodeID            string `name:"node-id" yaml:"node_id" placeholder:"NAME" help:"Name of this node in the cluster (host name)."`
+	DataDir           string `name:"data-dir" yaml:"data_dir" placeholder:"DIR" default:"./onced-data" help:"Directory for this node's log and key table (${default})."`
+	CacheSize         Bytes  `name:"cache-size" yaml:"cache_size" placeholder:"SIZE" help:"Most memory for finding keys, of which a key needs up to 6 bytes (a quarter of the memory that the process may use)."`
+	EncryptionKeyFile string `name:"encryption-key-file" yaml:"encryption_key_file" placeholder:"FILE" help:"Keys that encrypt the data directory and backups, one from onced secret on each line. The first one writes once all nodes have it. SIGHUP reloads it (off)."`
 	// LogStore has no effect. In the first release, it selected the kind of log.
 	LogStore string `name:"log-store" yaml:"log_store" placeholder:"KIND" help:"Has no effect, because there is only one kind of log."`
 
@@ -87,6 +89,8 @@ type Serve struct {
 	Secrets       secretfile.File `kong:"-" yaml:"-"`
 	Secret        textfile.Secret `kong:"-" yaml:"-"`
 	GatewaySecret textfile.Secret `kong:"-" yaml:"-"`
+	// EncryptionKeys is the content of EncryptionKeyFile.
+	EncryptionKeys crypt.Ring `kong:"-" yaml:"-"`
 	// Receiver contains NotifyURL and the content of NotifySecretFile. It is nil if notifications are off.
 	Receiver *notify.Receiver `kong:"-" yaml:"-"`
 }
@@ -114,6 +118,9 @@ func Load(parsed Serve, isSet func(flag string) bool) (_ Serve, err error) {
 		s.ClusterAdvertise = s.ClusterAddr
 	}
 	if err := s.readSecretFiles(); err != nil {
+		return Serve{}, err
+	}
+	if s.EncryptionKeys, err = ReadEncryptionKeys(s.EncryptionKeyFile, s.DataDir, s.BackupDir); err != nil {
 		return Serve{}, err
 	}
 	if s.Receiver, err = s.readReceiver(); err != nil {

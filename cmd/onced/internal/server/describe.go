@@ -30,6 +30,7 @@ func (s *nodeServer) describe() onced.MemberInfo {
 	if !config.IsLoopback(s.settings.HTTPAddr) || config.IsLoopback(s.settings.ClusterAdvertise) { // Otherwise, other machines cannot reach it.
 		info.API = s.publicURL()
 	}
+	info.Encryption = s.describeBackupKeys()
 	info.Certificates = s.certificates()
 	return info
 }

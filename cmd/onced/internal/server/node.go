@@ -24,6 +24,7 @@ import (
 	"github.com/onced/onced/gateway"
 	"github.com/onced/onced/httpapi"
 	"github.com/onced/onced/internal/certificate"
+	"github.com/onced/onced/internal/crypt"
 	"github.com/onced/onced/internal/limits"
 	"github.com/onced/onced/internal/notices"
 	"github.com/onced/onced/internal/oserr"
@@ -56,6 +57,7 @@ type node interface {
 	Err() error            // returns why it has stopped
 	SetFinding(kind onced.FindingKind, text string)
 	ReloadTLS() error
+	SetEncryptionKeys(crypt.Ring) error
 	Shutdown(context.Context) error // hands over leadership and closes the node
 }
 
@@ -170,6 +172,7 @@ func openNode(ctx context.Context, s *nodeServer) (node, error) {
 		Join:             s.settings.Join,
 		Replace:          s.settings.Replace,
 		ClusterID:        s.settings.ClusterID,
+		EncryptionKeys:   s.settings.EncryptionKeys,
 		ElectionTimeout:  s.settings.ElectionTimeout,
 		RequestTimeout:   s.settings.RequestTimeout,
 		Describe:         s.describe,

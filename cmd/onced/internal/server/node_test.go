@@ -14,6 +14,7 @@ import (
 	"github.com/onced/onced/cmd/onced/internal/config"
 	"github.com/onced/onced/fsm/fsmtest"
 	"github.com/onced/onced/httpapi"
+	"github.com/onced/onced/internal/crypt"
 )
 
 // fakeNode is an in-memory node that stops when the test says so.
@@ -44,6 +45,7 @@ func (n *fakeNode) Role() string                         { return "leader" }
 func (n *fakeNode) Done() <-chan struct{}                { return n.done }
 func (n *fakeNode) Err() error                           { return n.err }
 func (n *fakeNode) SetFinding(onced.FindingKind, string) {}
+func (n *fakeNode) SetEncryptionKeys(crypt.Ring) error   { return nil }
 func (n *fakeNode) ReloadTLS() error                     { return nil }
 func (n *fakeNode) Shutdown(ctx context.Context) error {
 	if n.shutdown == nil {

@@ -53,6 +53,7 @@ const (
 
 func (s *nodeServer) reload() {
 	tokensRead, certificatesRead := s.reloadTokens(), s.reloadCertificate()
+	keysRead := s.reloadEncryptionKeys()
 	next, err := s.load()
 	if err == nil && next.TokensFile != s.settings.TokensFile {
 		s.log.Error("reload failed: restart to use another tokens_file", "in_use", s.settings.TokensFile)
@@ -66,7 +67,7 @@ func (s *nodeServer) reload() {
 	clusterRead := s.reloadClusterTLS() // It comes last, because it waits for members that do not respond.
 	s.node.SetFinding(onced.FindingReloadFailed,
 		describeReload(s.settings.NodeID, map[string]bool{oldTokens: tokensRead, oldCertificates: certificatesRead,
-			s.oldClusterTLS(): clusterRead, oldSettings: valid}))
+			s.oldClusterTLS(): clusterRead, oldSettings: valid, oldEncryptionKeys: keysRead}))
 }
 
 // reloadTokens does not depend on the other settings: an error in one of them must not keep a revoked token valid.

@@ -15,7 +15,7 @@ func (s *nodeServer) openBackups() error {
 	}
 	s.backups = backup.NewScheduler(backup.Config{
 		Node: s.node, Destination: destination, Interval: s.settings.BackupInterval, Keep: int(s.settings.BackupKeep),
-		Logger: s.log, Registry: s.registry,
+		Logger: s.log, Registry: s.registry, ListKeys: s.settings.EncryptionKeyFile != "",
 	})
 	return nil
 }

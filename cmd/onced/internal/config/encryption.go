@@ -1,0 +1,39 @@
+package config
+
+import (
+	"fmt"
+	"path/filepath"
+
+	"github.com/onced/onced/internal/crypt"
+	"github.com/onced/onced/internal/oserr"
+)
+
+// ReadEncryptionKeys returns the keys in a file, or none if path is empty. It refuses a file in one of the directories that
+// it protects, because every copy of that directory would include the keys.
+func ReadEncryptionKeys(path string, protected ...string) (crypt.Ring, error) {
+	ring, err := crypt.Load(path)
+	if err != nil {
+		return nil, fmt.Errorf("encryption_key_file: %w", oserr.Explain(err))
+	}
+	for _, dir := range protected {
+		if path != "" && dir != "" && isInside(path, dir) {
+			return nil, fmt.Errorf("encryption_key_file: %s is inside %s, so whoever has the encrypted files also has the keys; move it elsewhere", path, dir)
+		}
+	}
+	return ring, nil
+}
+
+// isInside reports whether an existing file is below a directory, after following links.
+func isInside(path, dir string) bool {
+	for _, p := range []*string{&path, &dir} {
+		absolute, err := filepath.Abs(*p)
+		if err == nil {
+			*p, err = filepath.EvalSymlinks(absolute)
+		}
+		if err != nil {
+			return false
+		}
+	}
+	relative, err := filepath.Rel(dir, path)
+	return err == nil && filepath.IsLocal(relative)
+}
