@@ -49,14 +49,20 @@ func (a *Authority) IssueClient(t testing.TB, certFile, keyFile, name string, no
 	a.issue(t, certFile, keyFile, name, notAfter, x509.ExtKeyUsageClientAuth)
 }
 
-func (a *Authority) issue(t testing.TB, certFile, keyFile, name string, notAfter time.Time, usage x509.ExtKeyUsage) {
+// IssueNode writes a certificate for a cluster port on loopback, which is both server and client, and its key.
+func (a *Authority) IssueNode(t testing.TB, certFile, keyFile, name string, notAfter time.Time) {
+	t.Helper()
+	a.issue(t, certFile, keyFile, name, notAfter, x509.ExtKeyUsageServerAuth, x509.ExtKeyUsageClientAuth)
+}
+
+func (a *Authority) issue(t testing.TB, certFile, keyFile, name string, notAfter time.Time, usage ...x509.ExtKeyUsage) {
 	t.Helper()
 	key := newKey(t)
 	cert := a.sign(t, &x509.Certificate{
 		SerialNumber: big.NewInt(time.Now().UnixNano()), Subject: pkix.Name{CommonName: name},
 		NotBefore: time.Now().Add(-2 * time.Hour), NotAfter: notAfter,
 		IPAddresses: []net.IP{net.IPv4(127, 0, 0, 1)}, DNSNames: []string{"localhost"},
-		ExtKeyUsage: []x509.ExtKeyUsage{usage},
+		ExtKeyUsage: usage,
 	}, a.cert, &key.PublicKey)
 	der, err := x509.MarshalPKCS8PrivateKey(key)
 	if err != nil {

@@ -1,0 +1,139 @@
+//go:build linux
+
+package e2e
+
+import (
+	"crypto/tls"
+	"fmt"
+	"regexp"
+	"strings"
+	"testing"
+
+	"github.com/onced/onced/cluster/peer"
+	"github.com/onced/onced/internal/certificate"
+	"github.com/onced/onced/internal/certificate/certtest"
+	"github.com/onced/onced/lab/nodes"
+)
+
+// TestRotationUnderLoad follows each documented rotation while customers pay through four gateways. The leader is killed
+// in every step. With ONCED_LONG=1, each rotation runs five times, with more orders between its steps.
+func TestRotationUnderLoad(t *testing.T) {
+	t.Parallel()
+	for _, rotation := range []struct {
+		name      string
+		configure func(*rotationSite, *nodes.Node)
+		rotate    func(*rotationSite)
+	}{
+		{"cluster secret", nil, (*rotationSite).rotateSecret},
+		{"certificates", (*rotationSite).useClusterCertificates, (*rotationSite).rotateAuthority},
+	} {
+		t.Run(rotation.name, func(t *testing.T) {
+			s := startRotationSite(t, rotation.configure)
+			finish := s.shop.start()
+			s.shop.awaitOrders()
+			for range rounds(1, maxRotations) {
+				rotation.rotate(s)
+				s.shop.awaitOrders()
+			}
+			finish()
+			for _, n := range s.processes() {
+				if failed := regexp.MustCompile(`reload failed.*`).FindString(s.read(n.Log)); failed != "" {
+					t.Errorf("%s: %s", n.Name, failed)
+				}
+			}
+		})
+	}
+}
+
+var (
+	secretID   = regexp.MustCompile(`\b[0-9a-f]{8}\b`)
+	longSecret = regexp.MustCompile(`[0-9a-f]{64}`)
+)
+
+func (s *rotationSite) rotateSecret() {
+	file := s.file(nil, "secret")
+	distribute := func(n *nodes.Node) { s.save(s.file(n, "secret"), s.read(file)) }
+	old := longSecret.FindString(s.read(file))
+	intruder, err := peer.SecretTLS([]byte(old), "old")
+	s.must(err)
+
+	id := secretID.FindString(run(s.t, "secret", "--add-new", file).want(s.t, 0).text)
+	s.step(distribute)
+	s.awaitStatus("cluster secret: all nodes use " + id + ", and also accept ")
+	s.wantAccepted(intruder, true)
+
+	s.command("secret", "--remove-old", file).want(s.t, 0, id)
+	s.step(distribute)
+	s.awaitStatus("cluster secret: all nodes accept only " + id)
+	s.wantAccepted(intruder, false)
+}
+
+// wantAccepted connects to the cluster port of each node.
+func (s *rotationSite) wantAccepted(credentials *peer.TLS, want bool) {
+	s.t.Helper()
+	port, err := peer.Listen(peer.Config{ServerID: "old", Addr: "127.0.0.1:0", TLS: credentials})
+	s.must(err)
+	defer port.Close()
+	for _, n := range s.Nodes {
+		if err := port.CheckDial(s.t.Context(), n.Peer); want && err != nil || !want && !strings.Contains(fmt.Sprint(err), "differs") {
+			s.t.Errorf("connecting to %s with the old credentials: got the error %v, want a connection: %v", n.Name, err, want)
+		}
+	}
+}
+
+func (s *rotationSite) useClusterCertificates(n *nodes.Node) {
+	n.Settings["cluster_tls_cert"], n.Settings["cluster_tls_key"], n.Settings["cluster_tls_ca"] = s.file(n, "cert"), s.file(n, "key"), s.file(n, "ca")
+}
+
+// rotateAuthority replaces the authority of the cluster ports, the APIs, and the gateways.
+func (s *rotationSite) rotateAuthority() {
+	const reloaded = "reloaded the certificate authorities"
+	old, next := s.authority, s.future[0]
+	s.future = s.future[1:]
+	oldID, nextID := s.fingerprint(old), s.fingerprint(next)
+	s.save(s.file(nil, "both"), s.read(old.File)+s.read(next.File))
+	// This caller has an old certificate, but accepts the new ones of the nodes.
+	intruder, err := peer.FileTLS(s.file(s.edge, "cert"), s.file(s.edge, "key"), s.file(nil, "both"))
+	s.must(err)
+
+	addNext := func(n *nodes.Node) { s.save(s.file(n, "ca"), s.read(s.file(nil, "both"))) }
+	addNext(s.edge)
+	s.reloadEdge(reloaded)
+	s.step(addNext)
+	s.awaitStatus("cluster authority: all nodes use " + oldID + ", and also accept " + nextID)
+
+	s.authority = next
+	s.issue(s.edge)
+	s.reloadEdge(reloaded)
+	s.step(s.issue)
+	s.awaitStatus("cluster authority: all nodes use " + nextID + ", and also accept " + oldID)
+	s.wantAccepted(intruder, true)
+
+	removeOld := func(n *nodes.Node) { s.save(s.file(n, "ca"), s.read(next.File)) }
+	removeOld(s.edge)
+	s.reloadEdge(reloaded)
+	s.step(removeOld)
+	status := s.awaitStatus("cluster authority: all nodes accept only "+nextID, "--certificates")
+	s.wantAccepted(intruder, false)
+
+	for _, n := range s.processes() {
+		addrs := []string{n.Gateway, n.API}
+		if n == s.edge {
+			addrs = addrs[:1]
+		}
+		for _, addr := range addrs {
+			c, err := tls.Dial("tcp", addr, &tls.Config{RootCAs: next.Pool()})
+			s.must(err)
+			served := certificate.Fingerprint(c.ConnectionState().PeerCertificates[0])
+			if c.Close(); n != s.edge && strings.Count(status, served) != 3 {
+				s.t.Errorf("the status does not list %s for the three ports of %s:\n%s", served, n.Name, status)
+			}
+		}
+	}
+}
+
+func (s *rotationSite) fingerprint(a *certtest.Authority) string {
+	all, err := certificate.Authorities(a.File)
+	s.must(err)
+	return certificate.Fingerprint(all[0])
+}
