@@ -23,15 +23,16 @@ const (
 	FindingJWTKeys      FindingKind = "jwt_keys"      // a gateway cannot fetch the keys of the identity provider
 	FindingCatchUp      FindingKind = "catch_up"      // the leader cannot bring a member up to date
 
-	FindingNotifications FindingKind = "notifications" // the leader cannot deliver an event to notify_url
-	FindingOldBytes      FindingKind = "old_bytes"     // the node cannot purge its files, or rewrite them with the cluster's key
-	FindingEncryption    FindingKind = "encryption"    // the members have different encryption keys
+	FindingNotifications   FindingKind = "notifications"    // the leader cannot deliver an event to notify_url
+	FindingSuspendedTokens FindingKind = "suspended_tokens" // a restore or a recovery has left API tokens that nobody has confirmed
+	FindingOldBytes        FindingKind = "old_bytes"        // the node cannot purge its files, or rewrite them with the cluster's key
+	FindingEncryption      FindingKind = "encryption"       // the members have different encryption keys
 )
 
 // FindingKinds contains the kinds of this release. It must not be modified.
 var FindingKinds = []FindingKind{
 	FindingSlowDisk, FindingCopiedNode, FindingMovedNode, FindingStrayNode, FindingLostEntries, FindingNodeList, FindingReloadFailed,
-	FindingJWTKeys, FindingCatchUp, FindingNotifications, FindingOldBytes, FindingEncryption,
+	FindingJWTKeys, FindingCatchUp, FindingNotifications, FindingSuspendedTokens, FindingOldBytes, FindingEncryption,
 }
 
 // Reports reports whether the member has a finding of the given kind.

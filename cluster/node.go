@@ -49,6 +49,7 @@ type Node struct {
 	diskSpeed     sharedCall[onced.DiskDiagnosis]
 	replays       *replayCounter
 	dueLookups    dueLookups
+	tokenView     tokenView
 	findings      *findings.Board
 	disk          diskWatch
 	keys          keyState

@@ -89,7 +89,7 @@ func Apply(tx Tx, index uint64, e *command.Entry) ([]Result, error) {
 	if e.Version > meta.FeatureLevel() {
 		meta.RaisedLevel = e.Version
 	}
-	routes, atRest := meta.Routes, meta.AtRest
+	routes, atRest, apiTokens := meta.Routes, meta.AtRest, meta.APITokens
 	meta.beginGap()
 	tx.PutMeta(meta)
 	results := make([]Result, len(e.Commands))
@@ -105,6 +105,9 @@ func Apply(tx Tx, index uint64, e *command.Entry) ([]Result, error) {
 	}
 	if meta.AtRest != atRest {
 		sum.add(meta.AtRest.Append(append(sum.buf[:0], 'p')))
+	}
+	if meta.APITokens != apiTokens {
+		sum.add(meta.APITokens.Append(append(sum.buf[:0], 't')))
 	}
 	meta.History = sum.digest.Sum64()
 	tx.PutMeta(meta)
@@ -175,6 +178,9 @@ func (x executor) run(c *command.Command) (*Row, Outcome, error) {
 		return nil, x.changeRoutes(k.ChangeRoutes), nil
 	case *command.Command_UseKey:
 		x.useKey(k.UseKey)
+		return nil, OutcomeDone, nil
+	case *command.Command_ChangeApiTokens:
+		x.changeAPITokens(k.ChangeApiTokens)
 		return nil, OutcomeDone, nil
 	case *command.Command_Tick:
 		return nil, OutcomeDone, nil // Apply has advanced the clock.

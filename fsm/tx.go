@@ -14,6 +14,7 @@ type Meta struct {
 	RaisedLevel uint32  // the feature level if it is above BaseLevel, or 0
 	Routes      *Routes // nil until a gateway claims a route or a gap opens
 	AtRest      AtRest
+	APITokens   *APITokens // nil until the first one is created
 }
 
 // FeatureLevel returns the cluster's feature level, which is the highest version of all entries so far.

@@ -4,11 +4,13 @@ import (
 	"log/slog"
 	"net/http"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/gorilla/mux"
 
 	"github.com/onced/onced"
+	"github.com/onced/onced/internal/audit"
 	"github.com/onced/onced/internal/tokens"
 	"github.com/onced/onced/internal/tracehook"
 	"github.com/onced/onced/metrics"
@@ -36,6 +38,7 @@ type Config struct {
 	Transfer      onced.Transfer   // nil = no endpoints for imports and exports
 	Routes        onced.RouteTable // nil = no endpoints for routes and gaps
 	Reporter      onced.Reporter   // nil = no endpoint for reports
+	Tokens        onced.APITokens  // nil = no endpoints for them
 	Metrics       *metrics.Metrics // nil = none
 	Tracer        tracehook.Tracer // nil = none
 	Logger        *slog.Logger     // nil = none
@@ -79,6 +82,9 @@ type api struct {
 	Config
 	limits batchLimits
 	source eventSource
+
+	auditLog   *audit.Log
+	flushAudit sync.Once // arranges the last flush of auditLog
 }
 
 // New returns the handler of the API.
@@ -147,6 +153,9 @@ func (a *api) routes() map[string]methods {
 	if a.Routes != nil {
 		addRouteTable(routes)
 	}
+	if a.Tokens != nil {
+		addTokens(routes)
+	}
 	if a.Reporter != nil {
 		routes["/v1/reports"] = methods{"POST": {name: "report", right: use, serve: (*call).report}}
 	}
@@ -167,6 +176,7 @@ func (a *api) routes() map[string]methods {
 }
 
 func (a *api) handler() http.Handler {
+	a.auditLog = audit.New(a.Logger)
 	r := newRouter()
 	calls := frequentCalls{keyed: map[string]http.Handler{}, others: r}
 	for path, m := range a.routes() {

@@ -2,11 +2,13 @@ package httpapi
 
 import (
 	"cmp"
+	"context"
 	"net/http"
 	"net/netip"
 	"net/url"
 	"strings"
 	"sync/atomic"
+	"time"
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/internal/tokens"
@@ -25,7 +27,10 @@ type Caller struct {
 	Roles  tokens.Roles
 	home   string // the tenant of the credentials; "" if they have none
 
-	readsAllTenants bool // its role support is not limited to one tenant
+	readsAllTenants bool          // its role support is not limited to one tenant
+	anonymous       bool          // the node requires no credentials
+	suspended       bool          // its token waits for a confirmation
+	expiresAt       onced.Instant // of its token; 0 = never
 }
 
 // limitedSupport reports whether the caller may learn nothing about other tenants, not even sums that include them.
@@ -45,7 +50,8 @@ func (c Caller) requireAllTenants() error {
 // Authenticator identifies callers.
 type Authenticator interface {
 	// Authenticate returns the sender of r. It must not read the body. Its problems are
-	// CodeUnauthenticated, CodeForbidden, and CodeInvalidRequest.
+	// CodeUnauthenticated, CodeForbidden, CodeInvalidRequest, and CodeUnavailable. With a problem, the Caller can
+	// have a Name for the audit log.
 	Authenticate(r *http.Request) (Caller, error)
 }
 
@@ -68,7 +74,7 @@ func (a NoAuth) Authenticate(r *http.Request) (Caller, error) {
 	if tenant == "" {
 		tenant = DefaultTenant
 	}
-	return Caller{Name: "anonymous", Tenant: tenant, Roles: tokens.AllRoles}, err
+	return Caller{Name: "anonymous", Tenant: tenant, Roles: tokens.AllRoles, anonymous: true}, err
 }
 
 // trusts reports whether the host's name cannot belong to a website. Browsers never send an empty name.
@@ -92,9 +98,10 @@ func requestedTenant(r *http.Request) (string, error) {
 	}
 }
 
-// TokenAuth identifies callers by the tokens of a tokens file. It is safe for concurrent use.
+// TokenAuth identifies callers by the tokens of a tokens file and of the cluster. It is safe for concurrent use.
 type TokenAuth struct {
-	table atomic.Pointer[tokens.Table]
+	table   atomic.Pointer[tokens.Table]
+	cluster onced.APITokens // nil = only the file
 }
 
 // NewTokenAuth returns an Authenticator for the tokens in table.
@@ -104,7 +111,10 @@ func NewTokenAuth(table *tokens.Table) *TokenAuth {
 	return a
 }
 
-// Use replaces the tokens.
+// UseCluster also accepts the tokens that the cluster stores. Call it before the first request.
+func (a *TokenAuth) UseCluster(cluster onced.APITokens) { a.cluster = cluster }
+
+// Use replaces the tokens of the file.
 func (a *TokenAuth) Use(table *tokens.Table) { a.table.Store(table) }
 
 // Table returns the tokens in use.
@@ -123,25 +133,56 @@ func (a *TokenAuth) Authenticate(r *http.Request) (Caller, error) {
 	if err != nil {
 		return Caller{}, err
 	}
-	return a.Identify(token, tenant)
+	return a.IdentifyContext(r.Context(), token, tenant)
 }
 
 // Identify returns the caller with a token. An empty tenant means the token's own.
 func (a *TokenAuth) Identify(token, tenant string) (Caller, error) {
-	entry, ok := a.table.Load().Lookup(token)
-	if !ok {
+	return a.IdentifyContext(context.Background(), token, tenant)
+}
+
+// IdentifyContext is like Identify. The context limits the wait for the cluster.
+func (a *TokenAuth) IdentifyContext(ctx context.Context, token, tenant string) (Caller, error) {
+	var entry tokens.Credential
+	var expiresAt onced.Instant
+	known := false
+	if a.cluster != nil && tokens.InCluster(token) {
+		switch t, err := a.cluster.FindAPIToken(ctx, tokens.Digest(token)); {
+		case err != nil:
+			return Caller{}, err
+		case t != nil && t.State != onced.APITokenActive:
+			return Caller{Name: t.Name, suspended: t.State == onced.APITokenSuspended}, refuseToken(t)
+		case t != nil:
+			entry, expiresAt, known = tokens.CredentialOf(*t), t.ExpiresAt, true
+		}
+	} else {
+		entry, known = a.table.Load().Lookup(token)
+	}
+	if !known {
 		return Caller{}, onced.Problemf(onced.CodeUnauthenticated, "the token is unknown")
 	}
-	caller := Caller{Name: entry.Name, Roles: entry.Roles, home: entry.Tenant}
+	caller := Caller{Name: entry.Name, Roles: entry.Roles, home: entry.Tenant, expiresAt: expiresAt}
 	if entry.Tenant == tokens.AllTenants {
 		caller.home, caller.readsAllTenants = DefaultTenant, true
 	}
 	if caller.Tenant = cmp.Or(tenant, caller.home); caller.Tenant != caller.home {
 		if err := caller.requireAllTenants(); err != nil {
-			return Caller{}, onced.Problemf(onced.CodeForbidden, "the token does not belong to the tenant %s: %s", tenant, onced.AsProblem(err).Detail)
+			return Caller{Name: caller.Name}, onced.Problemf(onced.CodeForbidden, "the token does not belong to the tenant %s: %s", tenant, onced.AsProblem(err).Detail)
 		}
 	}
 	return caller, nil
+}
+
+// refuseToken returns the problem for a token that is not active. That of a suspended one is temporary, so that holders keep
+// trying to complete their operations until an operator confirms it.
+func refuseToken(t *onced.APIToken) error {
+	switch t.State {
+	case onced.APITokenSuspended:
+		return onced.Problemf(onced.CodeUnavailable, "the token is suspended after a restore or a recovery, until an administrator runs onced token confirm")
+	case onced.APITokenExpired:
+		return onced.Problemf(onced.CodeUnauthenticated, "the token expired at %s", t.ExpiresAt.Time().UTC().Format(time.RFC3339))
+	}
+	return onced.Problemf(onced.CodeUnauthenticated, "the token was revoked")
 }
 
 // bearerToken returns the token in the Authorization header (RFC 6750).
@@ -162,9 +203,15 @@ func (c *call) authenticate(e endpoint) (Caller, error) {
 	}
 	caller, err := c.Authenticator.Authenticate(c.r)
 	if err != nil {
-		return Caller{}, err
+		return caller, err
 	}
 	return caller, caller.require(e.right)
+}
+
+// authenticateAgain returns a problem if the caller's token has ended during the call.
+func (c *call) authenticateAgain() error {
+	_, err := c.Authenticator.Authenticate(c.r)
+	return err
 }
 
 // require returns a problem if the caller's roles do not have a right.

@@ -172,6 +172,8 @@ func (b *batch) serve(request any) (status int, outcome string, body []byte, err
 		body = wire.EncodeReserveResult(result)
 		if result.Replayed && b.replays.Add(int64(len(body))) > b.limits.replays {
 			err = onced.Problemf(onced.CodeUnavailable, "the stored responses in this batch exceed %d bytes; reserve this key in another call", b.limits.replays)
+		} else {
+			b.auditRead("reserve", r.ID, result.Record)
 		}
 	case onced.CompleteRequest:
 		if err = b.checkResponse(r.Response); err != nil {
@@ -209,6 +211,7 @@ func describeRequest(request any) (name string, id onced.ID) {
 
 // fail sets the result of an operation to an error. name is "" if the operation is invalid.
 func (b *batch) fail(i int, name string, err error) {
+	b.auditRefusal(err)
 	p := problemOf(err)
 	b.results[i] = wire.EncodeProblem(p, wire.ProblemForm{})
 	if name != "" {

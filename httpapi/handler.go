@@ -2,7 +2,6 @@ package httpapi
 
 import (
 	"context"
-	"log/slog"
 	"maps"
 	"net/http"
 	"net/url"
@@ -62,6 +61,7 @@ func (a *api) route(m methods) http.Handler {
 			c.r = r.WithContext(tracehook.With(r.Context(), c.info.trace))
 		}
 		if err := c.run(e); err != nil {
+			c.auditRefusal(err)
 			c.fail(err)
 		}
 	})
@@ -159,18 +159,6 @@ func problemOf(err error) *onced.Problem {
 		p.RetryAfter = time.Second
 	}
 	return &p
-}
-
-// audit logs an operator's call, whether it succeeded or not. After CodeUnavailable, the call may have
-// taken effect.
-func (c *call) audit(action string, err error, attrs ...slog.Attr) {
-	outcome := "ok"
-	if err != nil {
-		outcome = string(onced.CodeOf(err))
-	}
-	who := []slog.Attr{slog.String("who", c.caller.Name), slog.String("remote", c.r.RemoteAddr), slog.String("verb", action)}
-	attrs = append(attrs, slog.String("outcome", outcome), slog.String("request_id", c.info.requestID))
-	c.Logger.LogAttrs(c.r.Context(), slog.LevelInfo, "audit", append(who, attrs...)...)
 }
 
 // notFound responds to an unknown path. The code is not CodeKeyNotFound, so that a client cannot mistake

@@ -30,6 +30,12 @@ func (c *call) reserve() error {
 	if err != nil {
 		return err
 	}
+	if r.Wait > 0 && result.Replayed {
+		if err := c.authenticateAgain(); err != nil {
+			return err
+		}
+	}
+	c.auditRead("reserve", c.id, result.Record)
 	status, outcome := reserveStatus(result)
 	c.reply(status, outcome, wire.EncodeReserveResult(result))
 	return nil
@@ -145,9 +151,13 @@ func (c *call) get() error {
 	ctx, cancel := c.context(wait, false)
 	defer cancel()
 	record, err := c.Keeper.Get(ctx, onced.GetRequest{ID: c.id, Wait: wait, Stale: stale})
+	if err == nil && wait > 0 {
+		err = c.authenticateAgain()
+	}
 	if err != nil {
 		return err
 	}
+	c.auditRead("get", c.id, record)
 	c.reply(http.StatusOK, "ok", wire.EncodeRecord(record))
 	return nil
 }

@@ -154,7 +154,9 @@ func (a *api) rejectUnsafe(next http.Handler) http.Handler {
 			return
 		}
 		if err := browser.Check(r); err != nil {
-			wire.WriteProblem(w, onced.Problemf(onced.CodeForbidden, "cross-origin requests from browsers are not allowed"), 0)
+			p := onced.Problemf(onced.CodeForbidden, "cross-origin requests from browsers are not allowed")
+			a.auditLog.Refusal(r.Context(), actorOf(r, ""), "cross_origin", p)
+			wire.WriteProblem(w, p, 0)
 			return
 		}
 		next.ServeHTTP(w, r)

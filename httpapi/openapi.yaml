@@ -21,7 +21,8 @@ info:
     Errors are `application/problem+json` with a `code` and with `retry`, which tells the caller what to do
     next: `same_key` (send the same request again after `Retry-After`), `fix`, or `stop`.
     `GET /problems/{code}` explains each code. After `503 unavailable`, a reserve has not started anything.
-    Other calls may have taken effect. Repeat them to find out.
+    Other calls may have taken effect. Repeat them to find out. Every call with a token that the cluster stores
+    can get this error.
   license:
     name: Apache-2.0
     identifier: Apache-2.0
@@ -38,7 +39,7 @@ tags:
   - name: operator
     description: Calls for the role `operator`. Each call is written to the audit log.
   - name: admin
-    description: Membership changes, for the role `admin`, and backups, for the role `backup`. Each call is written to the audit log.
+    description: Members and tokens, for the role `admin`, and backups, for the role `backup`. Each change is written to the audit log.
   - name: node
     description: Calls about the node and its cluster.
 
@@ -610,6 +611,105 @@ paths:
         '200':
           description: The gaps have ended.
           content: {application/json: {schema: {type: object}}}
+        '400': {$ref: '#/components/responses/BadCall'}
+        '401': {$ref: '#/components/responses/Unauthenticated'}
+        '403': {$ref: '#/components/responses/Forbidden'}
+        '413': {$ref: '#/components/responses/RequestTooLarge'}
+        '503': {$ref: '#/components/responses/Unavailable'}
+  /v1/tokens:
+    parameters: [{$ref: '#/components/parameters/requestID'}]
+    get:
+      operationId: token_list
+      tags: [admin]
+      summary: List the tokens that the cluster stores.
+      responses:
+        '200':
+          description: The tokens, oldest first.
+          content: {application/json: {schema: {$ref: '#/components/schemas/APITokenList'}}}
+        '400': {$ref: '#/components/responses/BadCall'}
+        '401': {$ref: '#/components/responses/Unauthenticated'}
+        '403': {$ref: '#/components/responses/Forbidden'}
+        '503': {$ref: '#/components/responses/Unavailable'}
+    post:
+      operationId: token_create
+      tags: [admin]
+      summary: Create a token that has at most the caller's rights and lifetime.
+      requestBody:
+        required: true
+        content:
+          application/json:
+            schema:
+              type: object
+              additionalProperties: false
+              required: [name, roles]
+              properties:
+                name: {type: string}
+                roles: {type: array, items: {type: string, enum: [client, gateway, operator, admin, backup, support, metrics]}}
+                tenant: {type: string, description: Required for the role `client`. It limits the role `support` to one tenant.}
+                expires_in: {type: string, description: "A duration, such as `90d`. By default, the token never expires."}
+                token: {type: string, pattern: '^onced_c_[a-z2-7]{52}$', description: A random token from the caller. It makes the call safe to repeat.}
+            examples:
+              one: {value: {name: bob, roles: [support], tenant: acme, expires_in: 90d}}
+      responses:
+        '200':
+          description: The token. No other response contains it.
+          content: {application/json: {schema: {$ref: '#/components/schemas/APIToken'}}}
+        '400': {$ref: '#/components/responses/BadCall'}
+        '401': {$ref: '#/components/responses/Unauthenticated'}
+        '403': {$ref: '#/components/responses/Forbidden'}
+        '413': {$ref: '#/components/responses/RequestTooLarge'}
+        '503': {$ref: '#/components/responses/Unavailable'}
+  /v1/tokens/revoke:
+    parameters: [{$ref: '#/components/parameters/requestID'}]
+    post:
+      operationId: token_revoke
+      tags: [admin]
+      summary: Revoke tokens.
+      requestBody:
+        required: true
+        content:
+          application/json:
+            schema:
+              type: object
+              additionalProperties: false
+              required: [names]
+              properties:
+                names: {type: array, items: {type: string}}
+                force: {type: boolean, description: Also revoke the last token with the role `admin`.}
+                reason: {type: string}
+            examples:
+              one: {value: {names: [shop], reason: leaked}}
+      responses:
+        '200':
+          description: The revoked tokens.
+          content: {application/json: {schema: {$ref: '#/components/schemas/APITokenList'}}}
+        '400': {$ref: '#/components/responses/BadCall'}
+        '401': {$ref: '#/components/responses/Unauthenticated'}
+        '403': {$ref: '#/components/responses/Forbidden'}
+        '413': {$ref: '#/components/responses/RequestTooLarge'}
+        '503': {$ref: '#/components/responses/Unavailable'}
+  /v1/tokens/confirm:
+    parameters: [{$ref: '#/components/parameters/requestID'}]
+    post:
+      operationId: token_confirm
+      tags: [admin]
+      summary: Let tokens work again that a restore or a recovery has suspended.
+      requestBody:
+        required: true
+        content:
+          application/json:
+            schema:
+              type: object
+              additionalProperties: false
+              properties:
+                names: {type: array, items: {type: string}}
+                all: {type: boolean}
+            examples:
+              one: {value: {names: [shop]}}
+      responses:
+        '200':
+          description: The confirmed tokens.
+          content: {application/json: {schema: {$ref: '#/components/schemas/APITokenList'}}}
         '400': {$ref: '#/components/responses/BadCall'}
         '401': {$ref: '#/components/responses/Unauthenticated'}
         '403': {$ref: '#/components/responses/Forbidden'}
@@ -1444,13 +1544,34 @@ components:
       required: [status]
       properties:
         status: {type: integer, minimum: 200, maximum: 299}
+    APIToken:
+      type: object
+      required: [name, tenant, roles, state, created_at, created_by]
+      properties:
+        token: {type: string, description: Only in the response that creates it.}
+        name: {type: string}
+        tenant: {type: string, description: "`*` if the role `support` covers all tenants."}
+        roles: {type: array, items: {type: string}}
+        state: {type: string, enum: [active, suspended, expired, revoked]}
+        created_at: {type: string, format: date-time}
+        created_by: {type: string}
+        expires_at: {type: string, format: date-time}
+        revoked_at: {type: string, format: date-time}
+        revoked_by: {type: string}
+    APITokenList:
+      type: object
+      required: [now, tokens]
+      properties:
+        now: {type: string, format: date-time}
+        tokens: {type: array, items: {$ref: '#/components/schemas/APIToken'}}
     Caller:
       type: object
       required: [name, tenant, roles]
       properties:
         name: {type: string, description: 'The name of the token, or `""` if it has none.'}
         tenant: {type: string, description: 'The tenant of the `Onced-Tenant` header or, without this header, of the token.'}
-        roles: {type: array, items: {type: string, enum: [client, gateway, operator, admin, backup]}}
+        roles: {type: array, items: {type: string, enum: [client, gateway, operator, admin, backup, support, metrics]}}
+        reads_all_tenants: {type: boolean, description: The role `support` is not limited to one tenant.}
     Cluster:
       type: object
       required: [cluster_id, node_id, role, leader, term, members, commit_index, applied_index, last_snapshot_index, health, problems]

@@ -215,6 +215,11 @@ func (c *conn) write(reply writeReply, writes ...onced.ValueWrite) error {
 		if marker, ok := c.server.markers.Find(w.Data); ok {
 			w.LeaseMs = marker.Lease.Milliseconds()
 		}
+		if c.server.Admit != nil && startsOperation(w) {
+			if err := c.server.Admit(c.tenant); err != nil {
+				return replyError("TRYAGAIN " + onced.AsProblem(err).Detail)
+			}
+		}
 	}
 	if len(c.keys) > 0 || len(c.writes)+len(writes) > onced.MaxValueWrites {
 		c.run()
@@ -225,6 +230,12 @@ func (c *conn) write(reply writeReply, writes ...onced.ValueWrite) error {
 		c.run()
 	}
 	return nil
+}
+
+// startsOperation reports whether a write is like a reserve, which takes a key only if it is free. Every other write can be
+// that of a holder (spec §3.8).
+func startsOperation(w *onced.ValueWrite) bool {
+	return w.Action == onced.SetValue && w.If&onced.IfAbsent != 0
 }
 
 // read adds a command to the batch.
@@ -262,6 +273,7 @@ func (c *conn) run() {
 			Tenant: c.tenant, Scope: c.database, Keys: c.keys, NoData: c.noData,
 		})
 	}
+	c.auditReads(results, read.Values)
 	batchFailure := c.failure(err)
 	for _, command := range c.commands {
 		failure := batchFailure

@@ -11,38 +11,6 @@ import (
 // redisVersion is the version whose behavior this package follows. Some clients use it to decide what to send.
 const redisVersion = "7.0.15"
 
-// login contains what a client has authenticated with.
-type login struct {
-	user, password string
-	version        int64 // of Server.credentials
-}
-
-func (c *conn) authenticate(user, password string) error {
-	c.run() // for the previous tenant
-	version := c.server.credentials.Load()
-	tenant, err := c.server.Authenticate(user, password)
-	if err != nil {
-		return replyErrorf("WRONGPASS %s", onced.AsProblem(err).Detail)
-	}
-	c.tenant, c.parser.anonymous = tenant, false
-	c.login = &login{user, password, version}
-	return nil
-}
-
-// checkLogin returns an error if the client has not authenticated, or if its credentials have been revoked.
-func (c *conn) checkLogin() error {
-	if c.login != nil && c.login.version != c.server.credentials.Load() {
-		if err := c.authenticate(c.login.user, c.login.password); err != nil {
-			c.tenant, c.parser.anonymous = "", true
-			return err
-		}
-	}
-	if c.tenant == "" {
-		return replyError("NOAUTH Authentication required.")
-	}
-	return nil
-}
-
 func auth(c *conn, args [][]byte) error {
 	user := DefaultUser
 	switch len(args) {

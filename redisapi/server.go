@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/onced/onced"
+	"github.com/onced/onced/internal/audit"
 	"github.com/onced/onced/internal/marker"
 	"github.com/onced/onced/metrics"
 )
@@ -32,7 +33,12 @@ const DefaultUser = "default"
 type Config struct {
 	Values onced.Values
 	// Authenticate returns the tenant of a client. Clients without AUTH are the tenant DefaultUser.
-	Authenticate  func(user, password string) (tenant string, err error)
+	Authenticate func(user, password string) (tenant string, err error)
+	// Identify replaces Authenticate if it is set. Its problem CodeUnavailable is temporary. With an error, the Caller can have
+	// a Name for the audit log.
+	Identify func(ctx context.Context, user, password string) (Caller, error)
+	// Admit returns an error if a tenant may not start another operation now. nil = no limit.
+	Admit         func(tenant string) error
 	AuthRequired  bool        // clients must authenticate before other commands
 	TLS           *tls.Config // nil = no encryption
 	MaxKeys       int64       // the quota of each tenant; 0 = no limit
@@ -58,6 +64,7 @@ type Server struct {
 	maxBatchReads int             // the number of values that one request can read, whatever their size
 	ctx           context.Context // ends when Shutdown stops waiting
 	cancel        context.CancelFunc
+	audit         *audit.Log
 	refusals      refusals
 	markers       marker.List
 	scripts       scripts
@@ -79,6 +86,13 @@ func NewServer(c Config) *Server {
 		c.Logger = slog.New(slog.DiscardHandler)
 	}
 	s := &Server{Config: c, conns: map[*conn]struct{}{}, maxBatchReads: max(1, onced.MaxReadBytes/c.MaxValueBytes)}
+	s.audit = audit.New(c.Logger)
+	if s.Identify == nil {
+		s.Identify = func(_ context.Context, user, password string) (Caller, error) {
+			tenant, err := s.Authenticate(user, password)
+			return Caller{Tenant: tenant}, err
+		}
+	}
 	for _, f := range append([]InFlight{c.InFlight}, c.MoreInFlight...) {
 		if f != (InFlight{}) {
 			s.markers = append(s.markers, marker.Pattern(f))
@@ -167,6 +181,7 @@ func (s *Server) Shutdown(ctx context.Context) error {
 		close(done)
 	}()
 	defer s.cancel()
+	defer s.audit.Flush()
 	select {
 	case <-done:
 		return nil

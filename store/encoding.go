@@ -16,6 +16,7 @@ import (
 //	m                                             the applied index and fsm.Meta
 //	g                                             fsm.Routes, which is written only when it changes
 //	p                                             fsm.AtRest, which is written only when it changes
+//	t                                             fsm.APITokens, which is written only when it changes
 //	r tenant 0 scope 0 key                        a row, or a pointer to it; see layout.go
 //	o tenant 0 scope 0 key                        empty; exists while the row is open, which means not settled
 //	d at(8) tenant 0 scope 0 key                  exists while the row is due at a time; the row, if r has a pointer
@@ -40,6 +41,7 @@ const (
 	spaceMeta         = 'm'
 	spaceRoutes       = 'g'
 	spaceAtRest       = 'p'
+	spaceAPITokens    = 't'
 	spaceRow          = 'r'
 	spaceOpen         = 'o'
 	spaceDue          = 'd'
@@ -62,6 +64,8 @@ const (
 )
 
 var metaKey, routesKey, atRestKey = []byte{spaceMeta}, []byte{spaceRoutes}, []byte{spaceAtRest}
+
+var apiTokensKey = []byte{spaceAPITokens}
 
 func appendID(b []byte, id onced.ID) []byte {
 	b = append(append(b, id.Tenant...), 0)

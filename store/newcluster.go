@@ -34,6 +34,8 @@ type Origin struct {
 
 	Routes *onced.RouteList // with the gaps that they get when the new cluster starts; nil if there are none
 
+	SuspendedTokens int // the API tokens that wait for a confirmation
+
 	// RestoreBackup sets these fields.
 	Records   int  // the number of records and values
 	Converted bool // the backup has feature level 1
@@ -43,7 +45,8 @@ type Origin struct {
 // table must contain all entries of the Raft log. The directory must have been opened with Options.Work, which keeps
 // nodes from using it until Finish. After a crash, the steps can be repeated:
 //
-//  1. The table gets the new cluster's ID and its gap, and its last token is increased by TokenGap.
+//  1. The table gets the new cluster's ID and its gap, and its last token is increased by TokenGap. Its API tokens
+//     are suspended.
 //  2. The Raft term becomes at least that of the table's last entry.
 //  3. A snapshot of the table is taken, with a configuration that has one member.
 //  4. The Raft log is deleted.
@@ -100,6 +103,8 @@ func (t *Table) changeCluster(clusterID string, gap onced.GapCause) (Origin, err
 	}
 	state.meta.ClusterID, state.meta.LastToken = clusterID, origin.TokensFrom
 	state.meta.MarkIndex, state.meta.MarkHistory = 0, 0 // they refer to the old log
+	state.meta.APITokens = state.meta.APITokens.Suspended()
+	origin.SuspendedTokens = state.meta.APITokens.Count(onced.APITokenSuspended, onced.Instant(state.meta.Clock))
 	if gap != "" {
 		state.meta = state.meta.WithGap(gap)
 		origin.Routes = state.meta.RoutesAtStart()

@@ -58,6 +58,8 @@ func filled[T any]() *T {
 		case v.Kind() == reflect.Slice:
 			v.Set(reflect.MakeSlice(v.Type(), 1, 1))
 			set(v.Index(0), n)
+		case v.Kind() == reflect.Array:
+			set(v.Index(0), n)
 		case v.Kind() == reflect.Map:
 			v.Set(reflect.ValueOf(map[string]string{"f": fmt.Sprint("f", n)}))
 		case v.Kind() == reflect.Bool:
@@ -99,6 +101,7 @@ func sharedEncodings(t *testing.T) string {
 		meta := tx.Meta()
 		meta.Routes = filled[fsm.Routes]()
 		meta.AtRest = *filled[fsm.AtRest]()
+		meta.APITokens = filled[fsm.APITokens]()
 		tx.PutMeta(meta)
 		tx.PutCancel(key, "o", 0, 5)
 		tx.PutValue(key, nil, filled[fsm.Value]())

@@ -100,6 +100,13 @@ func readState(from pebble.Reader) (state tableState, err error) {
 	if err != nil {
 		return state, err
 	}
+	err = get(from, apiTokensKey, func(v []byte) (err error) {
+		state.meta.APITokens, err = fsm.DecodeAPITokens(v)
+		return err
+	})
+	if err != nil {
+		return state, err
+	}
 	err = get(from, routesKey, func(v []byte) (err error) {
 		state.meta.Routes, err = fsm.DecodeRoutes(v)
 		return err
@@ -272,6 +279,9 @@ func (t *Table) Flush() error { return t.use((*db).flush) }
 func (t *Table) write(w *batchWriter, state tableState) error {
 	w.fail(t.files.guard.err())
 	w.set(metaKey, state.append(w.val[:0]))
+	if tokens := state.meta.APITokens; tokens != t.Meta().APITokens {
+		w.set(apiTokensKey, tokens.Append(nil))
+	}
 	if routes := state.meta.Routes; routes != t.Meta().Routes {
 		w.set(routesKey, routes.Append(nil))
 	}

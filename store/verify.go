@@ -88,7 +88,7 @@ func (d *db) decodeAny(key, value []byte) (err error) {
 		}
 	case spaceMarker:
 		_, err = decodeValueID(key[1:])
-	case spaceMeta, spaceRoutes, spaceAtRest, spaceCounts: // They were decoded before.
+	case spaceMeta, spaceRoutes, spaceAPITokens, spaceAtRest, spaceCounts: // They were decoded before.
 	default:
 		err = errors.New("this release does not know such keys")
 	}

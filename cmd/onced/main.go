@@ -57,7 +57,7 @@ type commands struct {
 	Gateway gatewayCommand `cmd:"" group:"Run onced" help:"Run a gateway without a node, next to the service that it protects."`
 	Verify  verifyCommand  `cmd:"" group:"Run onced" help:"Check a configuration file, and test its gateway and service with a sample request."`
 	Secret  secretCommand  `cmd:"" group:"Run onced" help:"Create or rotate the secret that the nodes of a cluster share."`
-	Token   tokenCommand   `cmd:"" group:"Run onced" help:"Create a token for the API."`
+	Token   tokenCommand   `cmd:"" group:"Run onced" help:"Create, list, and revoke tokens for the API."`
 
 	Status  statusCommand  `cmd:"" group:"Operate a cluster" help:"Show the health of the cluster and the state of its nodes."`
 	Doctor  doctorCommand  `cmd:"" group:"Operate a cluster" help:"Check the machines and settings of the nodes, and say what to change."`

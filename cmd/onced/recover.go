@@ -52,6 +52,7 @@ docs/backup.md#bring-back-lost-keys.
 	}
 	fmt.Fprintf(a.stdout, "\nCreated the new cluster %s with node %s as its only member.\n", id, c.NodeID)
 	printNewGap(a.stdout, origin.Routes)
+	printSuspendedTokens(a, origin.SuspendedTokens)
 	fmt.Fprint(a.stdout, nextSteps)
 	return nil
 }

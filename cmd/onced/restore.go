@@ -84,6 +84,7 @@ It has the records of cluster %s up to log entry %d, written at %s.
 Records written after the backup are missing.
 `, id, c.NodeID, c.DataDir, origin.ClusterID, origin.Index, time.UnixMilli(origin.Clock).UTC().Format(time.RFC3339))
 	printNewGap(a.stdout, origin.Routes)
+	printSuspendedTokens(a, origin.SuspendedTokens)
 	fmt.Fprint(a.stdout, nextSteps)
 	if origin.Converted {
 		fmt.Fprint(a.stdout, tokensAdvice)

@@ -7,12 +7,16 @@ import (
 )
 
 type tokenCommand struct {
-	New tokenNewCommand `cmd:"" help:"Create a token. The first line of the output is the token, the second is its line for the tokens file."`
+	Create  tokenCreateCommand  `cmd:"" help:"Create a token in a running cluster, and print it."`
+	List    tokenListCommand    `cmd:"" help:"Show the tokens in the cluster."`
+	Revoke  tokenRevokeCommand  `cmd:"" help:"Revoke tokens in the cluster. They stop working on all nodes within a second."`
+	Confirm tokenConfirmCommand `cmd:"" help:"Let tokens work again that a restore or a recovery has suspended."`
+	New     tokenNewCommand     `cmd:"" help:"Create a token for the tokens file. The first line of the output is the token, the second is its line for the file."`
 }
 
 type tokenNewCommand struct {
-	Tenant string `required:"" placeholder:"NAME" help:"Tenant that the token belongs to."`
-	Role   string `required:"" placeholder:"ROLE,..." help:"client: use the tenant's keys. gateway: use the keys of all tenants. operator: also settle and delete them. admin: add and remove nodes. backup: make backups."`
+	Tenant string `required:"" placeholder:"NAME" help:"Tenant that the token belongs to. With the role support, * stands for all tenants."`
+	Role   string `required:"" placeholder:"ROLE,..." help:"client: use the tenant's keys. gateway: use the keys of all tenants. operator: also settle and delete them. admin: manage nodes and tokens. backup: make backups. support: only read keys. metrics: only read metrics."`
 	Name   string `placeholder:"NAME" help:"Owner of the token, for the audit log."`
 }
 

@@ -180,6 +180,7 @@ type Command struct {
 	//	*Command_Allow
 	//	*Command_UseKey
 	//	*Command_Erase
+	//	*Command_ChangeApiTokens
 	Kind          isCommand_Kind `protobuf_oneof:"kind"`
 	Decision      *Decision      `protobuf:"bytes,15,opt,name=decision,proto3" json:"decision,omitempty"` // set if an operator sent the command
 	unknownFields protoimpl.UnknownFields
@@ -410,6 +411,15 @@ func (x *Command) GetErase() *Erase {
 	return nil
 }
 
+func (x *Command) GetChangeApiTokens() *ChangeAPITokens {
+	if x != nil {
+		if x, ok := x.Kind.(*Command_ChangeApiTokens); ok {
+			return x.ChangeApiTokens
+		}
+	}
+	return nil
+}
+
 func (x *Command) GetDecision() *Decision {
 	if x != nil {
 		return x.Decision
@@ -501,6 +511,10 @@ type Command_Erase struct {
 	Erase *Erase `protobuf:"bytes,22,opt,name=erase,proto3,oneof"`
 }
 
+type Command_ChangeApiTokens struct {
+	ChangeApiTokens *ChangeAPITokens `protobuf:"bytes,23,opt,name=change_api_tokens,json=changeApiTokens,proto3,oneof"`
+}
+
 func (*Command_Reserve) isCommand_Kind() {}
 
 func (*Command_Complete) isCommand_Kind() {}
@@ -541,6 +555,154 @@ func (*Command_UseKey) isCommand_Kind() {}
 
 func (*Command_Erase) isCommand_Kind() {}
 
+func (*Command_ChangeApiTokens) isCommand_Kind() {}
+
+// ChangeAPITokens changes the tokens of the API. It is safe to repeat. It needs feature level 8.
+type ChangeAPITokens struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Who           string                 `protobuf:"bytes,1,opt,name=who,proto3" json:"who,omitempty"`
+	Create        *APIToken              `protobuf:"bytes,2,opt,name=create,proto3" json:"create,omitempty"`   // has no effect if a live token has the name, or if there are too many
+	Revoke        [][]byte               `protobuf:"bytes,3,rep,name=revoke,proto3" json:"revoke,omitempty"`   // digests
+	Confirm       [][]byte               `protobuf:"bytes,4,rep,name=confirm,proto3" json:"confirm,omitempty"` // digests
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ChangeAPITokens) Reset() {
+	*x = ChangeAPITokens{}
+	mi := &file_fsm_command_command_proto_msgTypes[2]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ChangeAPITokens) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ChangeAPITokens) ProtoMessage() {}
+
+func (x *ChangeAPITokens) ProtoReflect() protoreflect.Message {
+	mi := &file_fsm_command_command_proto_msgTypes[2]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ChangeAPITokens.ProtoReflect.Descriptor instead.
+func (*ChangeAPITokens) Descriptor() ([]byte, []int) {
+	return file_fsm_command_command_proto_rawDescGZIP(), []int{2}
+}
+
+func (x *ChangeAPITokens) GetWho() string {
+	if x != nil {
+		return x.Who
+	}
+	return ""
+}
+
+func (x *ChangeAPITokens) GetCreate() *APIToken {
+	if x != nil {
+		return x.Create
+	}
+	return nil
+}
+
+func (x *ChangeAPITokens) GetRevoke() [][]byte {
+	if x != nil {
+		return x.Revoke
+	}
+	return nil
+}
+
+func (x *ChangeAPITokens) GetConfirm() [][]byte {
+	if x != nil {
+		return x.Confirm
+	}
+	return nil
+}
+
+// APIToken describes a new token of the API.
+type APIToken struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Digest        []byte                 `protobuf:"bytes,1,opt,name=digest,proto3" json:"digest,omitempty"` // SHA-256 of the token
+	Name          string                 `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`
+	Tenant        string                 `protobuf:"bytes,3,opt,name=tenant,proto3" json:"tenant,omitempty"`
+	Roles         []string               `protobuf:"bytes,4,rep,name=roles,proto3" json:"roles,omitempty"`
+	ExpiresAtMs   int64                  `protobuf:"varint,5,opt,name=expires_at_ms,json=expiresAtMs,proto3" json:"expires_at_ms,omitempty"` // 0 = never
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *APIToken) Reset() {
+	*x = APIToken{}
+	mi := &file_fsm_command_command_proto_msgTypes[3]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *APIToken) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*APIToken) ProtoMessage() {}
+
+func (x *APIToken) ProtoReflect() protoreflect.Message {
+	mi := &file_fsm_command_command_proto_msgTypes[3]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use APIToken.ProtoReflect.Descriptor instead.
+func (*APIToken) Descriptor() ([]byte, []int) {
+	return file_fsm_command_command_proto_rawDescGZIP(), []int{3}
+}
+
+func (x *APIToken) GetDigest() []byte {
+	if x != nil {
+		return x.Digest
+	}
+	return nil
+}
+
+func (x *APIToken) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *APIToken) GetTenant() string {
+	if x != nil {
+		return x.Tenant
+	}
+	return ""
+}
+
+func (x *APIToken) GetRoles() []string {
+	if x != nil {
+		return x.Roles
+	}
+	return nil
+}
+
+func (x *APIToken) GetExpiresAtMs() int64 {
+	if x != nil {
+		return x.ExpiresAtMs
+	}
+	return 0
+}
+
 // Decision says why an operator settles or deletes a record. The table keeps it if the command
 // changes the record.
 type Decision struct {
@@ -555,7 +717,7 @@ type Decision struct {
 
 func (x *Decision) Reset() {
 	*x = Decision{}
-	mi := &file_fsm_command_command_proto_msgTypes[2]
+	mi := &file_fsm_command_command_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -567,7 +729,7 @@ func (x *Decision) String() string {
 func (*Decision) ProtoMessage() {}
 
 func (x *Decision) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_command_command_proto_msgTypes[2]
+	mi := &file_fsm_command_command_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -580,7 +742,7 @@ func (x *Decision) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Decision.ProtoReflect.Descriptor instead.
 func (*Decision) Descriptor() ([]byte, []int) {
-	return file_fsm_command_command_proto_rawDescGZIP(), []int{2}
+	return file_fsm_command_command_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *Decision) GetId() *ID {
@@ -623,7 +785,7 @@ type ID struct {
 
 func (x *ID) Reset() {
 	*x = ID{}
-	mi := &file_fsm_command_command_proto_msgTypes[3]
+	mi := &file_fsm_command_command_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -635,7 +797,7 @@ func (x *ID) String() string {
 func (*ID) ProtoMessage() {}
 
 func (x *ID) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_command_command_proto_msgTypes[3]
+	mi := &file_fsm_command_command_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -648,7 +810,7 @@ func (x *ID) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ID.ProtoReflect.Descriptor instead.
 func (*ID) Descriptor() ([]byte, []int) {
-	return file_fsm_command_command_proto_rawDescGZIP(), []int{3}
+	return file_fsm_command_command_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *ID) GetTenant() string {
@@ -703,7 +865,7 @@ type Reserve struct {
 
 func (x *Reserve) Reset() {
 	*x = Reserve{}
-	mi := &file_fsm_command_command_proto_msgTypes[4]
+	mi := &file_fsm_command_command_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -715,7 +877,7 @@ func (x *Reserve) String() string {
 func (*Reserve) ProtoMessage() {}
 
 func (x *Reserve) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_command_command_proto_msgTypes[4]
+	mi := &file_fsm_command_command_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -728,7 +890,7 @@ func (x *Reserve) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Reserve.ProtoReflect.Descriptor instead.
 func (*Reserve) Descriptor() ([]byte, []int) {
-	return file_fsm_command_command_proto_rawDescGZIP(), []int{4}
+	return file_fsm_command_command_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *Reserve) GetId() *ID {
@@ -883,7 +1045,7 @@ type Subject struct {
 
 func (x *Subject) Reset() {
 	*x = Subject{}
-	mi := &file_fsm_command_command_proto_msgTypes[5]
+	mi := &file_fsm_command_command_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -895,7 +1057,7 @@ func (x *Subject) String() string {
 func (*Subject) ProtoMessage() {}
 
 func (x *Subject) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_command_command_proto_msgTypes[5]
+	mi := &file_fsm_command_command_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -908,7 +1070,7 @@ func (x *Subject) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Subject.ProtoReflect.Descriptor instead.
 func (*Subject) Descriptor() ([]byte, []int) {
-	return file_fsm_command_command_proto_rawDescGZIP(), []int{5}
+	return file_fsm_command_command_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *Subject) GetLabels() []*Setting {
@@ -944,7 +1106,7 @@ type Guard struct {
 
 func (x *Guard) Reset() {
 	*x = Guard{}
-	mi := &file_fsm_command_command_proto_msgTypes[6]
+	mi := &file_fsm_command_command_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -956,7 +1118,7 @@ func (x *Guard) String() string {
 func (*Guard) ProtoMessage() {}
 
 func (x *Guard) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_command_command_proto_msgTypes[6]
+	mi := &file_fsm_command_command_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -969,7 +1131,7 @@ func (x *Guard) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Guard.ProtoReflect.Descriptor instead.
 func (*Guard) Descriptor() ([]byte, []int) {
-	return file_fsm_command_command_proto_rawDescGZIP(), []int{6}
+	return file_fsm_command_command_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *Guard) GetLabel() string {
@@ -1004,7 +1166,7 @@ type Allow struct {
 
 func (x *Allow) Reset() {
 	*x = Allow{}
-	mi := &file_fsm_command_command_proto_msgTypes[7]
+	mi := &file_fsm_command_command_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1016,7 +1178,7 @@ func (x *Allow) String() string {
 func (*Allow) ProtoMessage() {}
 
 func (x *Allow) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_command_command_proto_msgTypes[7]
+	mi := &file_fsm_command_command_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1029,7 +1191,7 @@ func (x *Allow) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Allow.ProtoReflect.Descriptor instead.
 func (*Allow) Descriptor() ([]byte, []int) {
-	return file_fsm_command_command_proto_rawDescGZIP(), []int{7}
+	return file_fsm_command_command_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *Allow) GetId() *ID {
@@ -1059,7 +1221,7 @@ type Lookup struct {
 
 func (x *Lookup) Reset() {
 	*x = Lookup{}
-	mi := &file_fsm_command_command_proto_msgTypes[8]
+	mi := &file_fsm_command_command_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1071,7 +1233,7 @@ func (x *Lookup) String() string {
 func (*Lookup) ProtoMessage() {}
 
 func (x *Lookup) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_command_command_proto_msgTypes[8]
+	mi := &file_fsm_command_command_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1084,7 +1246,7 @@ func (x *Lookup) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Lookup.ProtoReflect.Descriptor instead.
 func (*Lookup) Descriptor() ([]byte, []int) {
-	return file_fsm_command_command_proto_rawDescGZIP(), []int{8}
+	return file_fsm_command_command_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *Lookup) GetName() string {
@@ -1128,7 +1290,7 @@ type Step struct {
 
 func (x *Step) Reset() {
 	*x = Step{}
-	mi := &file_fsm_command_command_proto_msgTypes[9]
+	mi := &file_fsm_command_command_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1140,7 +1302,7 @@ func (x *Step) String() string {
 func (*Step) ProtoMessage() {}
 
 func (x *Step) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_command_command_proto_msgTypes[9]
+	mi := &file_fsm_command_command_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1153,7 +1315,7 @@ func (x *Step) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Step.ProtoReflect.Descriptor instead.
 func (*Step) Descriptor() ([]byte, []int) {
-	return file_fsm_command_command_proto_rawDescGZIP(), []int{9}
+	return file_fsm_command_command_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *Step) GetName() string {
@@ -1196,7 +1358,7 @@ type Ask struct {
 
 func (x *Ask) Reset() {
 	*x = Ask{}
-	mi := &file_fsm_command_command_proto_msgTypes[10]
+	mi := &file_fsm_command_command_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1208,7 +1370,7 @@ func (x *Ask) String() string {
 func (*Ask) ProtoMessage() {}
 
 func (x *Ask) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_command_command_proto_msgTypes[10]
+	mi := &file_fsm_command_command_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1221,7 +1383,7 @@ func (x *Ask) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Ask.ProtoReflect.Descriptor instead.
 func (*Ask) Descriptor() ([]byte, []int) {
-	return file_fsm_command_command_proto_rawDescGZIP(), []int{10}
+	return file_fsm_command_command_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *Ask) GetId() *ID {
@@ -1258,7 +1420,7 @@ type Answer struct {
 
 func (x *Answer) Reset() {
 	*x = Answer{}
-	mi := &file_fsm_command_command_proto_msgTypes[11]
+	mi := &file_fsm_command_command_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1270,7 +1432,7 @@ func (x *Answer) String() string {
 func (*Answer) ProtoMessage() {}
 
 func (x *Answer) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_command_command_proto_msgTypes[11]
+	mi := &file_fsm_command_command_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1283,7 +1445,7 @@ func (x *Answer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Answer.ProtoReflect.Descriptor instead.
 func (*Answer) Descriptor() ([]byte, []int) {
-	return file_fsm_command_command_proto_rawDescGZIP(), []int{11}
+	return file_fsm_command_command_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *Answer) GetId() *ID {
@@ -1329,7 +1491,7 @@ type Complete struct {
 
 func (x *Complete) Reset() {
 	*x = Complete{}
-	mi := &file_fsm_command_command_proto_msgTypes[12]
+	mi := &file_fsm_command_command_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1341,7 +1503,7 @@ func (x *Complete) String() string {
 func (*Complete) ProtoMessage() {}
 
 func (x *Complete) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_command_command_proto_msgTypes[12]
+	mi := &file_fsm_command_command_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1354,7 +1516,7 @@ func (x *Complete) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Complete.ProtoReflect.Descriptor instead.
 func (*Complete) Descriptor() ([]byte, []int) {
-	return file_fsm_command_command_proto_rawDescGZIP(), []int{12}
+	return file_fsm_command_command_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *Complete) GetId() *ID {
@@ -1411,7 +1573,7 @@ type Release struct {
 
 func (x *Release) Reset() {
 	*x = Release{}
-	mi := &file_fsm_command_command_proto_msgTypes[13]
+	mi := &file_fsm_command_command_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1423,7 +1585,7 @@ func (x *Release) String() string {
 func (*Release) ProtoMessage() {}
 
 func (x *Release) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_command_command_proto_msgTypes[13]
+	mi := &file_fsm_command_command_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1436,7 +1598,7 @@ func (x *Release) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Release.ProtoReflect.Descriptor instead.
 func (*Release) Descriptor() ([]byte, []int) {
-	return file_fsm_command_command_proto_rawDescGZIP(), []int{13}
+	return file_fsm_command_command_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *Release) GetId() *ID {
@@ -1472,7 +1634,7 @@ type Cancel struct {
 
 func (x *Cancel) Reset() {
 	*x = Cancel{}
-	mi := &file_fsm_command_command_proto_msgTypes[14]
+	mi := &file_fsm_command_command_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1484,7 +1646,7 @@ func (x *Cancel) String() string {
 func (*Cancel) ProtoMessage() {}
 
 func (x *Cancel) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_command_command_proto_msgTypes[14]
+	mi := &file_fsm_command_command_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1497,7 +1659,7 @@ func (x *Cancel) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Cancel.ProtoReflect.Descriptor instead.
 func (*Cancel) Descriptor() ([]byte, []int) {
-	return file_fsm_command_command_proto_rawDescGZIP(), []int{14}
+	return file_fsm_command_command_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *Cancel) GetId() *ID {
@@ -1535,7 +1697,7 @@ type Renew struct {
 
 func (x *Renew) Reset() {
 	*x = Renew{}
-	mi := &file_fsm_command_command_proto_msgTypes[15]
+	mi := &file_fsm_command_command_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1547,7 +1709,7 @@ func (x *Renew) String() string {
 func (*Renew) ProtoMessage() {}
 
 func (x *Renew) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_command_command_proto_msgTypes[15]
+	mi := &file_fsm_command_command_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1560,7 +1722,7 @@ func (x *Renew) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Renew.ProtoReflect.Descriptor instead.
 func (*Renew) Descriptor() ([]byte, []int) {
-	return file_fsm_command_command_proto_rawDescGZIP(), []int{15}
+	return file_fsm_command_command_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *Renew) GetId() *ID {
@@ -1611,7 +1773,7 @@ type Resolve struct {
 
 func (x *Resolve) Reset() {
 	*x = Resolve{}
-	mi := &file_fsm_command_command_proto_msgTypes[16]
+	mi := &file_fsm_command_command_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1623,7 +1785,7 @@ func (x *Resolve) String() string {
 func (*Resolve) ProtoMessage() {}
 
 func (x *Resolve) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_command_command_proto_msgTypes[16]
+	mi := &file_fsm_command_command_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1636,7 +1798,7 @@ func (x *Resolve) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Resolve.ProtoReflect.Descriptor instead.
 func (*Resolve) Descriptor() ([]byte, []int) {
-	return file_fsm_command_command_proto_rawDescGZIP(), []int{16}
+	return file_fsm_command_command_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *Resolve) GetId() *ID {
@@ -1679,7 +1841,7 @@ type Forget struct {
 
 func (x *Forget) Reset() {
 	*x = Forget{}
-	mi := &file_fsm_command_command_proto_msgTypes[17]
+	mi := &file_fsm_command_command_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1691,7 +1853,7 @@ func (x *Forget) String() string {
 func (*Forget) ProtoMessage() {}
 
 func (x *Forget) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_command_command_proto_msgTypes[17]
+	mi := &file_fsm_command_command_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1704,7 +1866,7 @@ func (x *Forget) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Forget.ProtoReflect.Descriptor instead.
 func (*Forget) Descriptor() ([]byte, []int) {
-	return file_fsm_command_command_proto_rawDescGZIP(), []int{17}
+	return file_fsm_command_command_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *Forget) GetId() *ID {
@@ -1744,7 +1906,7 @@ type Erase struct {
 
 func (x *Erase) Reset() {
 	*x = Erase{}
-	mi := &file_fsm_command_command_proto_msgTypes[18]
+	mi := &file_fsm_command_command_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1756,7 +1918,7 @@ func (x *Erase) String() string {
 func (*Erase) ProtoMessage() {}
 
 func (x *Erase) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_command_command_proto_msgTypes[18]
+	mi := &file_fsm_command_command_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1769,7 +1931,7 @@ func (x *Erase) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Erase.ProtoReflect.Descriptor instead.
 func (*Erase) Descriptor() ([]byte, []int) {
-	return file_fsm_command_command_proto_rawDescGZIP(), []int{18}
+	return file_fsm_command_command_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *Erase) GetRecords() []*ID {
@@ -1835,7 +1997,7 @@ type ErasedDecision struct {
 
 func (x *ErasedDecision) Reset() {
 	*x = ErasedDecision{}
-	mi := &file_fsm_command_command_proto_msgTypes[19]
+	mi := &file_fsm_command_command_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1847,7 +2009,7 @@ func (x *ErasedDecision) String() string {
 func (*ErasedDecision) ProtoMessage() {}
 
 func (x *ErasedDecision) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_command_command_proto_msgTypes[19]
+	mi := &file_fsm_command_command_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1860,7 +2022,7 @@ func (x *ErasedDecision) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ErasedDecision.ProtoReflect.Descriptor instead.
 func (*ErasedDecision) Descriptor() ([]byte, []int) {
-	return file_fsm_command_command_proto_rawDescGZIP(), []int{19}
+	return file_fsm_command_command_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *ErasedDecision) GetNumber() uint64 {
@@ -1909,7 +2071,7 @@ type ErasedNote struct {
 
 func (x *ErasedNote) Reset() {
 	*x = ErasedNote{}
-	mi := &file_fsm_command_command_proto_msgTypes[20]
+	mi := &file_fsm_command_command_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1921,7 +2083,7 @@ func (x *ErasedNote) String() string {
 func (*ErasedNote) ProtoMessage() {}
 
 func (x *ErasedNote) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_command_command_proto_msgTypes[20]
+	mi := &file_fsm_command_command_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1934,7 +2096,7 @@ func (x *ErasedNote) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ErasedNote.ProtoReflect.Descriptor instead.
 func (*ErasedNote) Descriptor() ([]byte, []int) {
-	return file_fsm_command_command_proto_rawDescGZIP(), []int{20}
+	return file_fsm_command_command_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *ErasedNote) GetId() *ID {
@@ -1961,7 +2123,7 @@ type Expire struct {
 
 func (x *Expire) Reset() {
 	*x = Expire{}
-	mi := &file_fsm_command_command_proto_msgTypes[21]
+	mi := &file_fsm_command_command_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1973,7 +2135,7 @@ func (x *Expire) String() string {
 func (*Expire) ProtoMessage() {}
 
 func (x *Expire) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_command_command_proto_msgTypes[21]
+	mi := &file_fsm_command_command_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1986,7 +2148,7 @@ func (x *Expire) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Expire.ProtoReflect.Descriptor instead.
 func (*Expire) Descriptor() ([]byte, []int) {
-	return file_fsm_command_command_proto_rawDescGZIP(), []int{21}
+	return file_fsm_command_command_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *Expire) GetLimit() uint32 {
@@ -2005,7 +2167,7 @@ type ChecksumMark struct {
 
 func (x *ChecksumMark) Reset() {
 	*x = ChecksumMark{}
-	mi := &file_fsm_command_command_proto_msgTypes[22]
+	mi := &file_fsm_command_command_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2017,7 +2179,7 @@ func (x *ChecksumMark) String() string {
 func (*ChecksumMark) ProtoMessage() {}
 
 func (x *ChecksumMark) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_command_command_proto_msgTypes[22]
+	mi := &file_fsm_command_command_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2030,7 +2192,7 @@ func (x *ChecksumMark) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChecksumMark.ProtoReflect.Descriptor instead.
 func (*ChecksumMark) Descriptor() ([]byte, []int) {
-	return file_fsm_command_command_proto_rawDescGZIP(), []int{22}
+	return file_fsm_command_command_proto_rawDescGZIP(), []int{24}
 }
 
 // ChecksumVerdict contains the checksum that a majority had at a mark. A node with another one stops.
@@ -2044,7 +2206,7 @@ type ChecksumVerdict struct {
 
 func (x *ChecksumVerdict) Reset() {
 	*x = ChecksumVerdict{}
-	mi := &file_fsm_command_command_proto_msgTypes[23]
+	mi := &file_fsm_command_command_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2056,7 +2218,7 @@ func (x *ChecksumVerdict) String() string {
 func (*ChecksumVerdict) ProtoMessage() {}
 
 func (x *ChecksumVerdict) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_command_command_proto_msgTypes[23]
+	mi := &file_fsm_command_command_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2069,7 +2231,7 @@ func (x *ChecksumVerdict) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChecksumVerdict.ProtoReflect.Descriptor instead.
 func (*ChecksumVerdict) Descriptor() ([]byte, []int) {
-	return file_fsm_command_command_proto_rawDescGZIP(), []int{23}
+	return file_fsm_command_command_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *ChecksumVerdict) GetMarkIndex() uint64 {
@@ -2097,7 +2259,7 @@ type InitCluster struct {
 
 func (x *InitCluster) Reset() {
 	*x = InitCluster{}
-	mi := &file_fsm_command_command_proto_msgTypes[24]
+	mi := &file_fsm_command_command_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2109,7 +2271,7 @@ func (x *InitCluster) String() string {
 func (*InitCluster) ProtoMessage() {}
 
 func (x *InitCluster) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_command_command_proto_msgTypes[24]
+	mi := &file_fsm_command_command_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2122,7 +2284,7 @@ func (x *InitCluster) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use InitCluster.ProtoReflect.Descriptor instead.
 func (*InitCluster) Descriptor() ([]byte, []int) {
-	return file_fsm_command_command_proto_rawDescGZIP(), []int{24}
+	return file_fsm_command_command_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *InitCluster) GetClusterId() string {
@@ -2150,7 +2312,7 @@ type UseKey struct {
 
 func (x *UseKey) Reset() {
 	*x = UseKey{}
-	mi := &file_fsm_command_command_proto_msgTypes[25]
+	mi := &file_fsm_command_command_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2162,7 +2324,7 @@ func (x *UseKey) String() string {
 func (*UseKey) ProtoMessage() {}
 
 func (x *UseKey) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_command_command_proto_msgTypes[25]
+	mi := &file_fsm_command_command_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2175,7 +2337,7 @@ func (x *UseKey) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UseKey.ProtoReflect.Descriptor instead.
 func (*UseKey) Descriptor() ([]byte, []int) {
-	return file_fsm_command_command_proto_rawDescGZIP(), []int{25}
+	return file_fsm_command_command_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *UseKey) GetId() string {
@@ -2201,7 +2363,7 @@ type Tick struct {
 
 func (x *Tick) Reset() {
 	*x = Tick{}
-	mi := &file_fsm_command_command_proto_msgTypes[26]
+	mi := &file_fsm_command_command_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2213,7 +2375,7 @@ func (x *Tick) String() string {
 func (*Tick) ProtoMessage() {}
 
 func (x *Tick) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_command_command_proto_msgTypes[26]
+	mi := &file_fsm_command_command_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2226,7 +2388,7 @@ func (x *Tick) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Tick.ProtoReflect.Descriptor instead.
 func (*Tick) Descriptor() ([]byte, []int) {
-	return file_fsm_command_command_proto_rawDescGZIP(), []int{26}
+	return file_fsm_command_command_proto_rawDescGZIP(), []int{28}
 }
 
 // WriteValues changes values of the Redis port, in order and as one step. The session, lane, and sequence
@@ -2246,7 +2408,7 @@ type WriteValues struct {
 
 func (x *WriteValues) Reset() {
 	*x = WriteValues{}
-	mi := &file_fsm_command_command_proto_msgTypes[27]
+	mi := &file_fsm_command_command_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2258,7 +2420,7 @@ func (x *WriteValues) String() string {
 func (*WriteValues) ProtoMessage() {}
 
 func (x *WriteValues) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_command_command_proto_msgTypes[27]
+	mi := &file_fsm_command_command_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2271,7 +2433,7 @@ func (x *WriteValues) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WriteValues.ProtoReflect.Descriptor instead.
 func (*WriteValues) Descriptor() ([]byte, []int) {
-	return file_fsm_command_command_proto_rawDescGZIP(), []int{27}
+	return file_fsm_command_command_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *WriteValues) GetSession() string {
@@ -2345,7 +2507,7 @@ type ValueWrite struct {
 
 func (x *ValueWrite) Reset() {
 	*x = ValueWrite{}
-	mi := &file_fsm_command_command_proto_msgTypes[28]
+	mi := &file_fsm_command_command_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2357,7 +2519,7 @@ func (x *ValueWrite) String() string {
 func (*ValueWrite) ProtoMessage() {}
 
 func (x *ValueWrite) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_command_command_proto_msgTypes[28]
+	mi := &file_fsm_command_command_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2370,7 +2532,7 @@ func (x *ValueWrite) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ValueWrite.ProtoReflect.Descriptor instead.
 func (*ValueWrite) Descriptor() ([]byte, []int) {
-	return file_fsm_command_command_proto_rawDescGZIP(), []int{28}
+	return file_fsm_command_command_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *ValueWrite) GetKey() []byte {
@@ -2475,7 +2637,7 @@ type Import struct {
 
 func (x *Import) Reset() {
 	*x = Import{}
-	mi := &file_fsm_command_command_proto_msgTypes[29]
+	mi := &file_fsm_command_command_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2487,7 +2649,7 @@ func (x *Import) String() string {
 func (*Import) ProtoMessage() {}
 
 func (x *Import) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_command_command_proto_msgTypes[29]
+	mi := &file_fsm_command_command_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2500,7 +2662,7 @@ func (x *Import) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Import.ProtoReflect.Descriptor instead.
 func (*Import) Descriptor() ([]byte, []int) {
-	return file_fsm_command_command_proto_rawDescGZIP(), []int{29}
+	return file_fsm_command_command_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *Import) GetItems() []*Item {
@@ -2548,7 +2710,7 @@ type Item struct {
 
 func (x *Item) Reset() {
 	*x = Item{}
-	mi := &file_fsm_command_command_proto_msgTypes[30]
+	mi := &file_fsm_command_command_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2560,7 +2722,7 @@ func (x *Item) String() string {
 func (*Item) ProtoMessage() {}
 
 func (x *Item) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_command_command_proto_msgTypes[30]
+	mi := &file_fsm_command_command_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2573,7 +2735,7 @@ func (x *Item) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Item.ProtoReflect.Descriptor instead.
 func (*Item) Descriptor() ([]byte, []int) {
-	return file_fsm_command_command_proto_rawDescGZIP(), []int{30}
+	return file_fsm_command_command_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *Item) GetId() *ID {
@@ -2739,7 +2901,7 @@ type ChangeRoutes struct {
 
 func (x *ChangeRoutes) Reset() {
 	*x = ChangeRoutes{}
-	mi := &file_fsm_command_command_proto_msgTypes[31]
+	mi := &file_fsm_command_command_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2751,7 +2913,7 @@ func (x *ChangeRoutes) String() string {
 func (*ChangeRoutes) ProtoMessage() {}
 
 func (x *ChangeRoutes) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_command_command_proto_msgTypes[31]
+	mi := &file_fsm_command_command_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2764,7 +2926,7 @@ func (x *ChangeRoutes) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChangeRoutes.ProtoReflect.Descriptor instead.
 func (*ChangeRoutes) Descriptor() ([]byte, []int) {
-	return file_fsm_command_command_proto_rawDescGZIP(), []int{31}
+	return file_fsm_command_command_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *ChangeRoutes) GetClaims() []*Claim {
@@ -2831,7 +2993,7 @@ type Claim struct {
 
 func (x *Claim) Reset() {
 	*x = Claim{}
-	mi := &file_fsm_command_command_proto_msgTypes[32]
+	mi := &file_fsm_command_command_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2843,7 +3005,7 @@ func (x *Claim) String() string {
 func (*Claim) ProtoMessage() {}
 
 func (x *Claim) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_command_command_proto_msgTypes[32]
+	mi := &file_fsm_command_command_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2856,7 +3018,7 @@ func (x *Claim) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Claim.ProtoReflect.Descriptor instead.
 func (*Claim) Descriptor() ([]byte, []int) {
-	return file_fsm_command_command_proto_rawDescGZIP(), []int{32}
+	return file_fsm_command_command_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *Claim) GetService() string {
@@ -2961,7 +3123,7 @@ type Setting struct {
 
 func (x *Setting) Reset() {
 	*x = Setting{}
-	mi := &file_fsm_command_command_proto_msgTypes[33]
+	mi := &file_fsm_command_command_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2973,7 +3135,7 @@ func (x *Setting) String() string {
 func (*Setting) ProtoMessage() {}
 
 func (x *Setting) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_command_command_proto_msgTypes[33]
+	mi := &file_fsm_command_command_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2986,7 +3148,7 @@ func (x *Setting) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Setting.ProtoReflect.Descriptor instead.
 func (*Setting) Descriptor() ([]byte, []int) {
-	return file_fsm_command_command_proto_rawDescGZIP(), []int{33}
+	return file_fsm_command_command_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *Setting) GetName() string {
@@ -3017,7 +3179,7 @@ type Response struct {
 
 func (x *Response) Reset() {
 	*x = Response{}
-	mi := &file_fsm_command_command_proto_msgTypes[34]
+	mi := &file_fsm_command_command_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3029,7 +3191,7 @@ func (x *Response) String() string {
 func (*Response) ProtoMessage() {}
 
 func (x *Response) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_command_command_proto_msgTypes[34]
+	mi := &file_fsm_command_command_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3042,7 +3204,7 @@ func (x *Response) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Response.ProtoReflect.Descriptor instead.
 func (*Response) Descriptor() ([]byte, []int) {
-	return file_fsm_command_command_proto_rawDescGZIP(), []int{34}
+	return file_fsm_command_command_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *Response) GetStatus() int32 {
@@ -3091,7 +3253,7 @@ type Header struct {
 
 func (x *Header) Reset() {
 	*x = Header{}
-	mi := &file_fsm_command_command_proto_msgTypes[35]
+	mi := &file_fsm_command_command_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3103,7 +3265,7 @@ func (x *Header) String() string {
 func (*Header) ProtoMessage() {}
 
 func (x *Header) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_command_command_proto_msgTypes[35]
+	mi := &file_fsm_command_command_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3116,7 +3278,7 @@ func (x *Header) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Header.ProtoReflect.Descriptor instead.
 func (*Header) Descriptor() ([]byte, []int) {
-	return file_fsm_command_command_proto_rawDescGZIP(), []int{35}
+	return file_fsm_command_command_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *Header) GetName() []byte {
@@ -3144,7 +3306,7 @@ type Frame struct {
 
 func (x *Frame) Reset() {
 	*x = Frame{}
-	mi := &file_fsm_command_command_proto_msgTypes[36]
+	mi := &file_fsm_command_command_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3156,7 +3318,7 @@ func (x *Frame) String() string {
 func (*Frame) ProtoMessage() {}
 
 func (x *Frame) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_command_command_proto_msgTypes[36]
+	mi := &file_fsm_command_command_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3169,7 +3331,7 @@ func (x *Frame) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Frame.ProtoReflect.Descriptor instead.
 func (*Frame) Descriptor() ([]byte, []int) {
-	return file_fsm_command_command_proto_rawDescGZIP(), []int{36}
+	return file_fsm_command_command_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *Frame) GetTerm() uint64 {
@@ -3203,7 +3365,7 @@ type Results struct {
 
 func (x *Results) Reset() {
 	*x = Results{}
-	mi := &file_fsm_command_command_proto_msgTypes[37]
+	mi := &file_fsm_command_command_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3215,7 +3377,7 @@ func (x *Results) String() string {
 func (*Results) ProtoMessage() {}
 
 func (x *Results) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_command_command_proto_msgTypes[37]
+	mi := &file_fsm_command_command_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3228,7 +3390,7 @@ func (x *Results) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Results.ProtoReflect.Descriptor instead.
 func (*Results) Descriptor() ([]byte, []int) {
-	return file_fsm_command_command_proto_rawDescGZIP(), []int{37}
+	return file_fsm_command_command_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *Results) GetResults() []*Result {
@@ -3294,7 +3456,7 @@ type Result struct {
 
 func (x *Result) Reset() {
 	*x = Result{}
-	mi := &file_fsm_command_command_proto_msgTypes[38]
+	mi := &file_fsm_command_command_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3306,7 +3468,7 @@ func (x *Result) String() string {
 func (*Result) ProtoMessage() {}
 
 func (x *Result) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_command_command_proto_msgTypes[38]
+	mi := &file_fsm_command_command_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3319,7 +3481,7 @@ func (x *Result) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Result.ProtoReflect.Descriptor instead.
 func (*Result) Descriptor() ([]byte, []int) {
-	return file_fsm_command_command_proto_rawDescGZIP(), []int{38}
+	return file_fsm_command_command_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *Result) GetOutcome() uint32 {
@@ -3366,7 +3528,8 @@ const file_fsm_command_command_proto_rawDesc = "" +
 	"\aversion\x18\x01 \x01(\rR\aversion\x12\x19\n" +
 	"\bstamp_ms\x18\x02 \x01(\x03R\astampMs\x125\n" +
 	"\bcommands\x18\x03 \x03(\v2\x19.onced.command.v1.CommandR\bcommands\x12\x15\n" +
-	"\x06lag_ms\x18\x04 \x01(\x12R\x05lagMs\"\xd5\t\n" +
+	"\x06lag_ms\x18\x04 \x01(\x12R\x05lagMs\"\xa6\n" +
+	"\n" +
 	"\aCommand\x12 \n" +
 	"\fnot_after_ms\x18\x01 \x01(\x03R\n" +
 	"notAfterMs\x125\n" +
@@ -3390,9 +3553,21 @@ const file_fsm_command_command_proto_rawDesc = "" +
 	"\x06answer\x18\x13 \x01(\v2\x18.onced.command.v1.AnswerH\x00R\x06answer\x12/\n" +
 	"\x05allow\x18\x14 \x01(\v2\x17.onced.command.v1.AllowH\x00R\x05allow\x123\n" +
 	"\ause_key\x18\x15 \x01(\v2\x18.onced.command.v1.UseKeyH\x00R\x06useKey\x12/\n" +
-	"\x05erase\x18\x16 \x01(\v2\x17.onced.command.v1.EraseH\x00R\x05erase\x126\n" +
+	"\x05erase\x18\x16 \x01(\v2\x17.onced.command.v1.EraseH\x00R\x05erase\x12O\n" +
+	"\x11change_api_tokens\x18\x17 \x01(\v2!.onced.command.v1.ChangeAPITokensH\x00R\x0fchangeApiTokens\x126\n" +
 	"\bdecision\x18\x0f \x01(\v2\x1a.onced.command.v1.DecisionR\bdecisionB\x06\n" +
-	"\x04kind\"r\n" +
+	"\x04kind\"\x89\x01\n" +
+	"\x0fChangeAPITokens\x12\x10\n" +
+	"\x03who\x18\x01 \x01(\tR\x03who\x122\n" +
+	"\x06create\x18\x02 \x01(\v2\x1a.onced.command.v1.APITokenR\x06create\x12\x16\n" +
+	"\x06revoke\x18\x03 \x03(\fR\x06revoke\x12\x18\n" +
+	"\aconfirm\x18\x04 \x03(\fR\aconfirm\"\x88\x01\n" +
+	"\bAPIToken\x12\x16\n" +
+	"\x06digest\x18\x01 \x01(\fR\x06digest\x12\x12\n" +
+	"\x04name\x18\x02 \x01(\tR\x04name\x12\x16\n" +
+	"\x06tenant\x18\x03 \x01(\tR\x06tenant\x12\x14\n" +
+	"\x05roles\x18\x04 \x03(\tR\x05roles\x12\"\n" +
+	"\rexpires_at_ms\x18\x05 \x01(\x03R\vexpiresAtMs\"r\n" +
 	"\bDecision\x12$\n" +
 	"\x02id\x18\x01 \x01(\v2\x14.onced.command.v1.IDR\x02id\x12\x16\n" +
 	"\x06action\x18\x02 \x01(\tR\x06action\x12\x10\n" +
@@ -3657,114 +3832,118 @@ func file_fsm_command_command_proto_rawDescGZIP() []byte {
 }
 
 var file_fsm_command_command_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_fsm_command_command_proto_msgTypes = make([]protoimpl.MessageInfo, 39)
+var file_fsm_command_command_proto_msgTypes = make([]protoimpl.MessageInfo, 41)
 var file_fsm_command_command_proto_goTypes = []any{
 	(ProposalStatus)(0),     // 0: onced.command.v1.ProposalStatus
 	(*Entry)(nil),           // 1: onced.command.v1.Entry
 	(*Command)(nil),         // 2: onced.command.v1.Command
-	(*Decision)(nil),        // 3: onced.command.v1.Decision
-	(*ID)(nil),              // 4: onced.command.v1.ID
-	(*Reserve)(nil),         // 5: onced.command.v1.Reserve
-	(*Subject)(nil),         // 6: onced.command.v1.Subject
-	(*Guard)(nil),           // 7: onced.command.v1.Guard
-	(*Allow)(nil),           // 8: onced.command.v1.Allow
-	(*Lookup)(nil),          // 9: onced.command.v1.Lookup
-	(*Step)(nil),            // 10: onced.command.v1.Step
-	(*Ask)(nil),             // 11: onced.command.v1.Ask
-	(*Answer)(nil),          // 12: onced.command.v1.Answer
-	(*Complete)(nil),        // 13: onced.command.v1.Complete
-	(*Release)(nil),         // 14: onced.command.v1.Release
-	(*Cancel)(nil),          // 15: onced.command.v1.Cancel
-	(*Renew)(nil),           // 16: onced.command.v1.Renew
-	(*Resolve)(nil),         // 17: onced.command.v1.Resolve
-	(*Forget)(nil),          // 18: onced.command.v1.Forget
-	(*Erase)(nil),           // 19: onced.command.v1.Erase
-	(*ErasedDecision)(nil),  // 20: onced.command.v1.ErasedDecision
-	(*ErasedNote)(nil),      // 21: onced.command.v1.ErasedNote
-	(*Expire)(nil),          // 22: onced.command.v1.Expire
-	(*ChecksumMark)(nil),    // 23: onced.command.v1.ChecksumMark
-	(*ChecksumVerdict)(nil), // 24: onced.command.v1.ChecksumVerdict
-	(*InitCluster)(nil),     // 25: onced.command.v1.InitCluster
-	(*UseKey)(nil),          // 26: onced.command.v1.UseKey
-	(*Tick)(nil),            // 27: onced.command.v1.Tick
-	(*WriteValues)(nil),     // 28: onced.command.v1.WriteValues
-	(*ValueWrite)(nil),      // 29: onced.command.v1.ValueWrite
-	(*Import)(nil),          // 30: onced.command.v1.Import
-	(*Item)(nil),            // 31: onced.command.v1.Item
-	(*ChangeRoutes)(nil),    // 32: onced.command.v1.ChangeRoutes
-	(*Claim)(nil),           // 33: onced.command.v1.Claim
-	(*Setting)(nil),         // 34: onced.command.v1.Setting
-	(*Response)(nil),        // 35: onced.command.v1.Response
-	(*Header)(nil),          // 36: onced.command.v1.Header
-	(*Frame)(nil),           // 37: onced.command.v1.Frame
-	(*Results)(nil),         // 38: onced.command.v1.Results
-	(*Result)(nil),          // 39: onced.command.v1.Result
+	(*ChangeAPITokens)(nil), // 3: onced.command.v1.ChangeAPITokens
+	(*APIToken)(nil),        // 4: onced.command.v1.APIToken
+	(*Decision)(nil),        // 5: onced.command.v1.Decision
+	(*ID)(nil),              // 6: onced.command.v1.ID
+	(*Reserve)(nil),         // 7: onced.command.v1.Reserve
+	(*Subject)(nil),         // 8: onced.command.v1.Subject
+	(*Guard)(nil),           // 9: onced.command.v1.Guard
+	(*Allow)(nil),           // 10: onced.command.v1.Allow
+	(*Lookup)(nil),          // 11: onced.command.v1.Lookup
+	(*Step)(nil),            // 12: onced.command.v1.Step
+	(*Ask)(nil),             // 13: onced.command.v1.Ask
+	(*Answer)(nil),          // 14: onced.command.v1.Answer
+	(*Complete)(nil),        // 15: onced.command.v1.Complete
+	(*Release)(nil),         // 16: onced.command.v1.Release
+	(*Cancel)(nil),          // 17: onced.command.v1.Cancel
+	(*Renew)(nil),           // 18: onced.command.v1.Renew
+	(*Resolve)(nil),         // 19: onced.command.v1.Resolve
+	(*Forget)(nil),          // 20: onced.command.v1.Forget
+	(*Erase)(nil),           // 21: onced.command.v1.Erase
+	(*ErasedDecision)(nil),  // 22: onced.command.v1.ErasedDecision
+	(*ErasedNote)(nil),      // 23: onced.command.v1.ErasedNote
+	(*Expire)(nil),          // 24: onced.command.v1.Expire
+	(*ChecksumMark)(nil),    // 25: onced.command.v1.ChecksumMark
+	(*ChecksumVerdict)(nil), // 26: onced.command.v1.ChecksumVerdict
+	(*InitCluster)(nil),     // 27: onced.command.v1.InitCluster
+	(*UseKey)(nil),          // 28: onced.command.v1.UseKey
+	(*Tick)(nil),            // 29: onced.command.v1.Tick
+	(*WriteValues)(nil),     // 30: onced.command.v1.WriteValues
+	(*ValueWrite)(nil),      // 31: onced.command.v1.ValueWrite
+	(*Import)(nil),          // 32: onced.command.v1.Import
+	(*Item)(nil),            // 33: onced.command.v1.Item
+	(*ChangeRoutes)(nil),    // 34: onced.command.v1.ChangeRoutes
+	(*Claim)(nil),           // 35: onced.command.v1.Claim
+	(*Setting)(nil),         // 36: onced.command.v1.Setting
+	(*Response)(nil),        // 37: onced.command.v1.Response
+	(*Header)(nil),          // 38: onced.command.v1.Header
+	(*Frame)(nil),           // 39: onced.command.v1.Frame
+	(*Results)(nil),         // 40: onced.command.v1.Results
+	(*Result)(nil),          // 41: onced.command.v1.Result
 }
 var file_fsm_command_command_proto_depIdxs = []int32{
 	2,  // 0: onced.command.v1.Entry.commands:type_name -> onced.command.v1.Command
-	5,  // 1: onced.command.v1.Command.reserve:type_name -> onced.command.v1.Reserve
-	13, // 2: onced.command.v1.Command.complete:type_name -> onced.command.v1.Complete
-	14, // 3: onced.command.v1.Command.release:type_name -> onced.command.v1.Release
-	15, // 4: onced.command.v1.Command.cancel:type_name -> onced.command.v1.Cancel
-	16, // 5: onced.command.v1.Command.renew:type_name -> onced.command.v1.Renew
-	17, // 6: onced.command.v1.Command.resolve:type_name -> onced.command.v1.Resolve
-	18, // 7: onced.command.v1.Command.forget:type_name -> onced.command.v1.Forget
-	22, // 8: onced.command.v1.Command.expire:type_name -> onced.command.v1.Expire
-	23, // 9: onced.command.v1.Command.checksum_mark:type_name -> onced.command.v1.ChecksumMark
-	24, // 10: onced.command.v1.Command.checksum_verdict:type_name -> onced.command.v1.ChecksumVerdict
-	25, // 11: onced.command.v1.Command.init_cluster:type_name -> onced.command.v1.InitCluster
-	27, // 12: onced.command.v1.Command.tick:type_name -> onced.command.v1.Tick
-	28, // 13: onced.command.v1.Command.write_values:type_name -> onced.command.v1.WriteValues
-	30, // 14: onced.command.v1.Command.import:type_name -> onced.command.v1.Import
-	32, // 15: onced.command.v1.Command.change_routes:type_name -> onced.command.v1.ChangeRoutes
-	11, // 16: onced.command.v1.Command.ask:type_name -> onced.command.v1.Ask
-	12, // 17: onced.command.v1.Command.answer:type_name -> onced.command.v1.Answer
-	8,  // 18: onced.command.v1.Command.allow:type_name -> onced.command.v1.Allow
-	26, // 19: onced.command.v1.Command.use_key:type_name -> onced.command.v1.UseKey
-	19, // 20: onced.command.v1.Command.erase:type_name -> onced.command.v1.Erase
-	3,  // 21: onced.command.v1.Command.decision:type_name -> onced.command.v1.Decision
-	4,  // 22: onced.command.v1.Decision.id:type_name -> onced.command.v1.ID
-	4,  // 23: onced.command.v1.Reserve.id:type_name -> onced.command.v1.ID
-	9,  // 24: onced.command.v1.Reserve.lookup:type_name -> onced.command.v1.Lookup
-	10, // 25: onced.command.v1.Reserve.step:type_name -> onced.command.v1.Step
-	6,  // 26: onced.command.v1.Reserve.subject:type_name -> onced.command.v1.Subject
-	34, // 27: onced.command.v1.Subject.labels:type_name -> onced.command.v1.Setting
-	7,  // 28: onced.command.v1.Subject.once_per:type_name -> onced.command.v1.Guard
-	7,  // 29: onced.command.v1.Subject.one_at_a_time:type_name -> onced.command.v1.Guard
-	4,  // 30: onced.command.v1.Allow.id:type_name -> onced.command.v1.ID
-	4,  // 31: onced.command.v1.Ask.id:type_name -> onced.command.v1.ID
-	4,  // 32: onced.command.v1.Answer.id:type_name -> onced.command.v1.ID
-	35, // 33: onced.command.v1.Answer.response:type_name -> onced.command.v1.Response
-	4,  // 34: onced.command.v1.Complete.id:type_name -> onced.command.v1.ID
-	35, // 35: onced.command.v1.Complete.response:type_name -> onced.command.v1.Response
-	4,  // 36: onced.command.v1.Release.id:type_name -> onced.command.v1.ID
-	4,  // 37: onced.command.v1.Cancel.id:type_name -> onced.command.v1.ID
-	4,  // 38: onced.command.v1.Renew.id:type_name -> onced.command.v1.ID
-	4,  // 39: onced.command.v1.Resolve.id:type_name -> onced.command.v1.ID
-	35, // 40: onced.command.v1.Resolve.response:type_name -> onced.command.v1.Response
-	4,  // 41: onced.command.v1.Forget.id:type_name -> onced.command.v1.ID
-	4,  // 42: onced.command.v1.Erase.records:type_name -> onced.command.v1.ID
-	4,  // 43: onced.command.v1.Erase.values:type_name -> onced.command.v1.ID
-	20, // 44: onced.command.v1.Erase.decisions:type_name -> onced.command.v1.ErasedDecision
-	21, // 45: onced.command.v1.Erase.notes:type_name -> onced.command.v1.ErasedNote
-	3,  // 46: onced.command.v1.ErasedDecision.decision:type_name -> onced.command.v1.Decision
-	4,  // 47: onced.command.v1.ErasedNote.id:type_name -> onced.command.v1.ID
-	29, // 48: onced.command.v1.WriteValues.writes:type_name -> onced.command.v1.ValueWrite
-	31, // 49: onced.command.v1.Import.items:type_name -> onced.command.v1.Item
-	4,  // 50: onced.command.v1.Item.id:type_name -> onced.command.v1.ID
-	35, // 51: onced.command.v1.Item.response:type_name -> onced.command.v1.Response
-	6,  // 52: onced.command.v1.Item.subject:type_name -> onced.command.v1.Subject
-	33, // 53: onced.command.v1.ChangeRoutes.claims:type_name -> onced.command.v1.Claim
-	34, // 54: onced.command.v1.Claim.settings:type_name -> onced.command.v1.Setting
-	36, // 55: onced.command.v1.Response.headers:type_name -> onced.command.v1.Header
-	2,  // 56: onced.command.v1.Frame.commands:type_name -> onced.command.v1.Command
-	39, // 57: onced.command.v1.Results.results:type_name -> onced.command.v1.Result
-	0,  // 58: onced.command.v1.Result.status:type_name -> onced.command.v1.ProposalStatus
-	59, // [59:59] is the sub-list for method output_type
-	59, // [59:59] is the sub-list for method input_type
-	59, // [59:59] is the sub-list for extension type_name
-	59, // [59:59] is the sub-list for extension extendee
-	0,  // [0:59] is the sub-list for field type_name
+	7,  // 1: onced.command.v1.Command.reserve:type_name -> onced.command.v1.Reserve
+	15, // 2: onced.command.v1.Command.complete:type_name -> onced.command.v1.Complete
+	16, // 3: onced.command.v1.Command.release:type_name -> onced.command.v1.Release
+	17, // 4: onced.command.v1.Command.cancel:type_name -> onced.command.v1.Cancel
+	18, // 5: onced.command.v1.Command.renew:type_name -> onced.command.v1.Renew
+	19, // 6: onced.command.v1.Command.resolve:type_name -> onced.command.v1.Resolve
+	20, // 7: onced.command.v1.Command.forget:type_name -> onced.command.v1.Forget
+	24, // 8: onced.command.v1.Command.expire:type_name -> onced.command.v1.Expire
+	25, // 9: onced.command.v1.Command.checksum_mark:type_name -> onced.command.v1.ChecksumMark
+	26, // 10: onced.command.v1.Command.checksum_verdict:type_name -> onced.command.v1.ChecksumVerdict
+	27, // 11: onced.command.v1.Command.init_cluster:type_name -> onced.command.v1.InitCluster
+	29, // 12: onced.command.v1.Command.tick:type_name -> onced.command.v1.Tick
+	30, // 13: onced.command.v1.Command.write_values:type_name -> onced.command.v1.WriteValues
+	32, // 14: onced.command.v1.Command.import:type_name -> onced.command.v1.Import
+	34, // 15: onced.command.v1.Command.change_routes:type_name -> onced.command.v1.ChangeRoutes
+	13, // 16: onced.command.v1.Command.ask:type_name -> onced.command.v1.Ask
+	14, // 17: onced.command.v1.Command.answer:type_name -> onced.command.v1.Answer
+	10, // 18: onced.command.v1.Command.allow:type_name -> onced.command.v1.Allow
+	28, // 19: onced.command.v1.Command.use_key:type_name -> onced.command.v1.UseKey
+	21, // 20: onced.command.v1.Command.erase:type_name -> onced.command.v1.Erase
+	3,  // 21: onced.command.v1.Command.change_api_tokens:type_name -> onced.command.v1.ChangeAPITokens
+	5,  // 22: onced.command.v1.Command.decision:type_name -> onced.command.v1.Decision
+	4,  // 23: onced.command.v1.ChangeAPITokens.create:type_name -> onced.command.v1.APIToken
+	6,  // 24: onced.command.v1.Decision.id:type_name -> onced.command.v1.ID
+	6,  // 25: onced.command.v1.Reserve.id:type_name -> onced.command.v1.ID
+	11, // 26: onced.command.v1.Reserve.lookup:type_name -> onced.command.v1.Lookup
+	12, // 27: onced.command.v1.Reserve.step:type_name -> onced.command.v1.Step
+	8,  // 28: onced.command.v1.Reserve.subject:type_name -> onced.command.v1.Subject
+	36, // 29: onced.command.v1.Subject.labels:type_name -> onced.command.v1.Setting
+	9,  // 30: onced.command.v1.Subject.once_per:type_name -> onced.command.v1.Guard
+	9,  // 31: onced.command.v1.Subject.one_at_a_time:type_name -> onced.command.v1.Guard
+	6,  // 32: onced.command.v1.Allow.id:type_name -> onced.command.v1.ID
+	6,  // 33: onced.command.v1.Ask.id:type_name -> onced.command.v1.ID
+	6,  // 34: onced.command.v1.Answer.id:type_name -> onced.command.v1.ID
+	37, // 35: onced.command.v1.Answer.response:type_name -> onced.command.v1.Response
+	6,  // 36: onced.command.v1.Complete.id:type_name -> onced.command.v1.ID
+	37, // 37: onced.command.v1.Complete.response:type_name -> onced.command.v1.Response
+	6,  // 38: onced.command.v1.Release.id:type_name -> onced.command.v1.ID
+	6,  // 39: onced.command.v1.Cancel.id:type_name -> onced.command.v1.ID
+	6,  // 40: onced.command.v1.Renew.id:type_name -> onced.command.v1.ID
+	6,  // 41: onced.command.v1.Resolve.id:type_name -> onced.command.v1.ID
+	37, // 42: onced.command.v1.Resolve.response:type_name -> onced.command.v1.Response
+	6,  // 43: onced.command.v1.Forget.id:type_name -> onced.command.v1.ID
+	6,  // 44: onced.command.v1.Erase.records:type_name -> onced.command.v1.ID
+	6,  // 45: onced.command.v1.Erase.values:type_name -> onced.command.v1.ID
+	22, // 46: onced.command.v1.Erase.decisions:type_name -> onced.command.v1.ErasedDecision
+	23, // 47: onced.command.v1.Erase.notes:type_name -> onced.command.v1.ErasedNote
+	5,  // 48: onced.command.v1.ErasedDecision.decision:type_name -> onced.command.v1.Decision
+	6,  // 49: onced.command.v1.ErasedNote.id:type_name -> onced.command.v1.ID
+	31, // 50: onced.command.v1.WriteValues.writes:type_name -> onced.command.v1.ValueWrite
+	33, // 51: onced.command.v1.Import.items:type_name -> onced.command.v1.Item
+	6,  // 52: onced.command.v1.Item.id:type_name -> onced.command.v1.ID
+	37, // 53: onced.command.v1.Item.response:type_name -> onced.command.v1.Response
+	8,  // 54: onced.command.v1.Item.subject:type_name -> onced.command.v1.Subject
+	35, // 55: onced.command.v1.ChangeRoutes.claims:type_name -> onced.command.v1.Claim
+	36, // 56: onced.command.v1.Claim.settings:type_name -> onced.command.v1.Setting
+	38, // 57: onced.command.v1.Response.headers:type_name -> onced.command.v1.Header
+	2,  // 58: onced.command.v1.Frame.commands:type_name -> onced.command.v1.Command
+	41, // 59: onced.command.v1.Results.results:type_name -> onced.command.v1.Result
+	0,  // 60: onced.command.v1.Result.status:type_name -> onced.command.v1.ProposalStatus
+	61, // [61:61] is the sub-list for method output_type
+	61, // [61:61] is the sub-list for method input_type
+	61, // [61:61] is the sub-list for extension type_name
+	61, // [61:61] is the sub-list for extension extendee
+	0,  // [0:61] is the sub-list for field type_name
 }
 
 func init() { file_fsm_command_command_proto_init() }
@@ -3793,6 +3972,7 @@ func file_fsm_command_command_proto_init() {
 		(*Command_Allow)(nil),
 		(*Command_UseKey)(nil),
 		(*Command_Erase)(nil),
+		(*Command_ChangeApiTokens)(nil),
 	}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
@@ -3800,7 +3980,7 @@ func file_fsm_command_command_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_fsm_command_command_proto_rawDesc), len(file_fsm_command_command_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   39,
+			NumMessages:   41,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -43,7 +43,7 @@ func (k *Keeper) Save() (restore func()) {
 		k.mu.Lock()
 		defer k.mu.Unlock()
 		meta := backup.Meta().WithGap(onced.GapRestore)
-		meta.LastToken = k.table.Meta().LastToken
+		meta.LastToken, meta.APITokens = k.table.Meta().LastToken, meta.APITokens.Suspended()
 		k.table = backup.Clone()
 		k.table.PutMeta(meta)
 	}

@@ -22,35 +22,59 @@ type Config struct {
 	MaxKeys int64   // records
 }
 
-// Keeper returns k with limits. The API and the gateway of a node share it, so that a tenant has one limit.
-func Keeper(k onced.Keeper, c Config) onced.Keeper {
-	if c.Rate <= 0 && c.MaxKeys <= 0 {
-		return k
-	}
-	l := &limitedKeeper{Keeper: k, maxKeys: c.MaxKeys}
+// Limits enforces a Config. The API, the gateway, and the Redis port of a node share it, so that a tenant has one limit.
+type Limits struct {
+	limiter *limiter // nil without a rate
+	maxKeys int64
+}
+
+// New returns limits of which no tenant has used anything.
+func New(c Config) *Limits {
+	l := &Limits{maxKeys: c.MaxKeys}
 	if c.Rate > 0 {
 		l.limiter = newLimiter(c.Rate, c.Burst)
 	}
 	return l
 }
 
+// Admit counts the start of an operation, or returns the problem rate_limited.
+func (l *Limits) Admit(tenant string) error {
+	if l.limiter == nil {
+		return nil
+	}
+	if wait := l.limiter.take(tenant, time.Now()); wait > 0 {
+		p := onced.Problemf(onced.CodeRateLimited, "the tenant exceeded its limit of %g reserves per second on this node", l.limiter.rate)
+		p.RetryAfter = wait
+		return p
+	}
+	return nil
+}
+
+// Keeper returns k with the limits.
+func (l *Limits) Keeper(k onced.Keeper) onced.Keeper {
+	if l.limiter == nil && l.maxKeys <= 0 {
+		return k
+	}
+	return &limitedKeeper{k, l}
+}
+
+// Keeper returns k with limits of its own.
+func Keeper(k onced.Keeper, c Config) onced.Keeper { return New(c).Keeper(k) }
+
 type limitedKeeper struct {
 	onced.Keeper
-	limiter *limiter // nil without a rate
-	maxKeys int64
+	limits *Limits
 }
 
 // Reserve implements onced.Keeper. It can also return rate_limited and quota_exceeded.
 func (l *limitedKeeper) Reserve(ctx context.Context, r onced.ReserveRequest) (onced.ReserveResult, error) {
-	if l.limiter != nil && r.Step == nil { // A step belongs to an operation that has started.
-		if wait := l.limiter.take(r.Tenant, time.Now()); wait > 0 {
-			p := onced.Problemf(onced.CodeRateLimited, "the tenant exceeded its limit of %g reserves per second on this node", l.limiter.rate)
-			p.RetryAfter = wait
-			return onced.ReserveResult{}, p
+	if r.Step == nil { // A step belongs to an operation that has started.
+		if err := l.limits.Admit(r.Tenant); err != nil {
+			return onced.ReserveResult{}, err
 		}
 	}
-	if l.maxKeys > 0 && (r.MaxKeys == 0 || r.MaxKeys > l.maxKeys) {
-		r.MaxKeys = l.maxKeys
+	if most := l.limits.maxKeys; most > 0 && (r.MaxKeys == 0 || r.MaxKeys > most) {
+		r.MaxKeys = most
 	}
 	return l.Keeper.Reserve(ctx, r)
 }

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/onced/onced"
+	"github.com/onced/onced/internal/audit"
 )
 
 const (
@@ -132,7 +133,7 @@ func (h *handler) Handle(ctx context.Context, r slog.Record) error {
 		}
 		h.log.warn(r, attrs)
 	}
-	if !h.next.Enabled(ctx, r.Level) {
+	if r.Message != audit.Message && !h.next.Enabled(ctx, r.Level) {
 		return nil
 	}
 	return h.next.Handle(ctx, r)

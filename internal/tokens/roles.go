@@ -44,6 +44,9 @@ const (
 	MayManageTokens      = RoleAdmin
 )
 
+// ReadsAreAudited contains the roles of people. The audit log records the responses that they receive.
+const ReadsAreAudited = RoleOperator | RoleSupport
+
 var roleNames = []string{"client", "gateway", "operator", "admin", "backup", "support", "metrics"} // in the order of their bits
 
 // ParseRoles parses a list such as "operator,admin".

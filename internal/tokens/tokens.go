@@ -1,7 +1,7 @@
 // Package tokens creates and verifies the tokens of the HTTP API.
 //
-// The tokens file contains SHA-256 digests of the tokens, not the tokens themselves. Errors name a line of the file
-// by its number, so that no secret ends up in a log.
+// The tokens file and the cluster contain SHA-256 digests of the tokens, not the tokens themselves. Errors name a line
+// of the file by its number, so that no secret ends up in a log.
 package tokens
 
 import (
@@ -11,6 +11,7 @@ import (
 	"encoding/hex"
 	"errors"
 	"fmt"
+	"maps"
 	"regexp"
 	"slices"
 	"strings"
@@ -59,12 +60,20 @@ func New(tenant string, roles Roles, name string) (token, line string, err error
 			return "", "", fmt.Errorf("name: %w", err)
 		}
 	}
-	secret := make([]byte, 32)
-	rand.Read(secret) // It never returns an error.
-	// Lowercase letters and digits can be selected with a double-click and read aloud.
-	token = Prefix + strings.ToLower(base32.StdEncoding.WithPadding(base32.NoPadding).EncodeToString(secret))
+	token = Prefix + newSecret()
 	line = fmt.Sprintf("%s%x %s %s %s", digestPrefix, sha256.Sum256([]byte(token)), tenant, roles, name)
 	return token, strings.TrimSpace(line), nil
+}
+
+const secretBytes = 32
+
+// secretEncoding has only lowercase letters and digits, which can be selected with a double-click and read aloud.
+var secretEncoding = base32.NewEncoding("abcdefghijklmnopqrstuvwxyz234567").WithPadding(base32.NoPadding)
+
+func newSecret() string {
+	secret := make([]byte, secretBytes)
+	rand.Read(secret) // It never returns an error.
+	return secretEncoding.EncodeToString(secret)
 }
 
 // Credential describes the owner of a token.
@@ -81,6 +90,9 @@ type Table struct {
 
 // Len returns the number of credentials.
 func (t *Table) Len() int { return len(t.credentials) }
+
+// Credentials returns the credentials in no particular order.
+func (t *Table) Credentials() []Credential { return slices.Collect(maps.Values(t.credentials)) }
 
 // Grants returns the digest, tenant, and roles of each token, sorted. Tables with equal grants allow the same calls.
 func (t *Table) Grants() (grants []string) {

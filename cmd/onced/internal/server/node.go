@@ -45,6 +45,7 @@ type node interface {
 	onced.Lookups
 	onced.Guards
 	onced.Transfer
+	onced.APITokens
 	httpapi.Admin
 	Routes() onced.RouteTable
 	Discard(context.Context, onced.ID, onced.Token) error
@@ -92,6 +93,7 @@ type nodeServer struct {
 	reports     reports.Store
 	clusterTLS  *peer.TLS // nil if the cluster port uses cleartext
 	node        node
+	limits      *limits.Limits
 	limited     onced.Keeper      // the node with the limits of the tenants, which the API and the gateway share
 	backups     *backup.Scheduler // nil unless backups are scheduled
 	notifier    *notify.Notifier
@@ -205,9 +207,11 @@ func openNode(ctx context.Context, s *nodeServer) (node, error) {
 
 // openHandlers creates the API, the Redis port, the notifier, and the scheduler of backups on top of the node.
 func (s *nodeServer) openHandlers() error {
-	s.limited = limits.Keeper(s.node, limits.Config{Rate: s.settings.TenantRate, Burst: int(s.settings.TenantBurst), MaxKeys: int64(s.settings.TenantMaxKeys)})
+	s.limits = limits.New(limits.Config{Rate: s.settings.TenantRate, Burst: int(s.settings.TenantBurst), MaxKeys: int64(s.settings.TenantMaxKeys)})
+	s.limited = s.limits.Keeper(s.node)
 	var authority httpapi.Authenticator = httpapi.NoAuth{IsHost: s.hostCheck()}
 	if s.credentials != nil {
+		s.credentials.UseCluster(s.node)
 		authority = s.credentials
 	}
 	var tlsConfig *tls.Config
@@ -234,6 +238,7 @@ func (s *nodeServer) openHandlers() error {
 			Lookups:          s.node,
 			Guards:           s.node,
 			Routes:           s.node.Routes(),
+			Tokens:           s.clusterTokens(),
 			Reporter:         &s.reports,
 			Metrics:          s.metrics,
 			Tracer:           s.tracer,

@@ -23,6 +23,7 @@ type fakeNode struct {
 	onced.Markers
 	onced.Searcher
 	onced.History
+	onced.APITokens
 	httpapi.Admin
 	done     chan struct{}
 	err      error

@@ -2,6 +2,7 @@ package server
 
 import (
 	"cmp"
+	"context"
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/internal/tokens"
@@ -13,7 +14,8 @@ import (
 func (s *nodeServer) newRedisServer(m *metrics.Metrics) *redisapi.Server {
 	c := redisapi.Config{
 		Values:        s.node,
-		Authenticate:  s.authenticateRedis,
+		Identify:      s.identifyRedis,
+		Admit:         s.limits.Admit,
 		AuthRequired:  s.credentials != nil,
 		MaxKeys:       int64(s.settings.TenantMaxKeys),
 		MaxValueBytes: int(s.settings.MaxResponseBytes),
@@ -30,25 +32,28 @@ func (s *nodeServer) newRedisServer(m *metrics.Metrics) *redisapi.Server {
 	return redisapi.NewServer(c)
 }
 
-// authenticateRedis returns the tenant of a Redis client. The user names it, like the Onced-Tenant header of the HTTP
+// identifyRedis identifies a Redis client. The user names its tenant, like the Onced-Tenant header of the HTTP
 // API, and the password is a token. The default user stands for the tenant of the token.
-func (s *nodeServer) authenticateRedis(user, password string) (tenant string, err error) {
+func (s *nodeServer) identifyRedis(ctx context.Context, user, password string) (redisapi.Caller, error) {
 	user = cmp.Or(user, redisapi.DefaultUser) // The URL redis://:TOKEN@host has no user.
-	if err := onced.CheckTenant(user); err != nil {
-		return "", err
+	if onced.CheckTenant(user) != nil {       // Its error would repeat the user, which can be a password.
+		return redisapi.Caller{}, onced.Problemf(onced.CodeInvalidRequest,
+			"the tenant in the user name is invalid; expected 1 to %d characters from A-Z a-z 0-9 . _ : @ -", onced.MaxTenantBytes)
 	}
 	if s.credentials == nil {
-		return user, nil
+		return redisapi.Caller{Tenant: user}, nil
 	}
 	if user == redisapi.DefaultUser {
 		user = ""
 	}
-	caller, err := s.credentials.Identify(password, user)
+	caller, err := s.credentials.IdentifyContext(ctx, password, user)
 	if err != nil {
-		return "", err
+		return redisapi.Caller{Name: caller.Name}, err
 	}
 	if err := caller.Roles.Check(tokens.MayUseKeys); err != nil {
-		return "", onced.Problemf(onced.CodeForbidden, "%s", err)
+		return redisapi.Caller{Name: caller.Name}, onced.Problemf(onced.CodeForbidden, "%s", err)
 	}
-	return caller.Tenant, nil
+	return redisapi.Caller{
+		Name: caller.Name, Tenant: caller.Tenant, AuditReads: caller.Roles&tokens.ReadsAreAudited != 0, Volatile: tokens.InCluster(password),
+	}, nil
 }

@@ -91,7 +91,7 @@ func (s *nodeServer) reloadTokens() (ok bool) {
 
 func (s *nodeServer) warnNoTokens(tokens int) {
 	if tokens == 0 {
-		s.log.Warn("tokens_file: the file contains no tokens, so every call is refused")
+		s.log.Warn("tokens_file: the file contains no tokens, so every call is refused unless the cluster stores its token")
 	}
 }
 

@@ -1,0 +1,153 @@
+package cluster
+
+import (
+	"context"
+	"fmt"
+	"sync/atomic"
+	"time"
+
+	"github.com/onced/onced"
+	"github.com/onced/onced/cluster/propose"
+	"github.com/onced/onced/fsm"
+	"github.com/onced/onced/internal/watchable"
+)
+
+// A node checks API tokens in its own table, so it must know how current that table is. One goroutine regularly confirms it
+// with a linearizable read. Requests only wait for that goroutine, so that no number of them causes more calls to the leader.
+const (
+	tokenStaleness = time.Second            // how old the last confirmation can be for an active token
+	tokenRefresh   = 200 * time.Millisecond // between confirmations while the cluster has tokens
+	tokenPause     = 20 * time.Millisecond  // between confirmations while requests wait
+	// minTokenPatience is how long requests wait for a confirmation that fails. It is longer than an election.
+	minTokenPatience = 5 * time.Second
+)
+
+var _ onced.APITokens = (*Node)(nil)
+
+// tokenView says how current the tokens in this node's table are.
+type tokenView struct {
+	confirmed watchable.Value[confirmation]
+	requests  atomic.Uint64           // those that have had to wait
+	wanted    watchable.Value[uint64] // changes when one begins to wait
+}
+
+// confirmation is the result of a linearizable read. The zero value means that there is none yet.
+type confirmation struct {
+	requests uint64        // the read began after this number of requests
+	started  time.Time     // the table has all changes from before this time
+	now      onced.Instant // the cluster's time during the read
+	overdue  bool          // no read has succeeded for a long time; the other fields are zero
+}
+
+func (c confirmation) clusterTime() onced.Instant {
+	return c.now + onced.Instant(time.Since(c.started).Milliseconds())
+}
+
+func (n *Node) tokenPatience() time.Duration { return max(minTokenPatience, 10*n.cfg.ElectionTimeout) }
+
+// FindAPIToken implements onced.APITokens.
+func (n *Node) FindAPIToken(ctx context.Context, digest onced.TokenDigest) (*onced.APIToken, error) {
+	arrived := time.Now()
+	var giveUp <-chan time.Time
+	var request uint64 // 0 until it waits
+	for {
+		c, changed := n.tokenView.confirmed.Get()
+		if current := request != 0 && c.requests >= request; current || arrived.Sub(c.started) < tokenStaleness {
+			// Any other token may have been created or confirmed on another node a moment ago.
+			if t := n.table.Meta().APITokens.Find(digest, c.clusterTime()); current || t != nil && t.State == onced.APITokenActive {
+				return t, nil
+			}
+		}
+		if c.overdue || n.raft.Load() == nil {
+			return nil, errTokenNotChecked()
+		}
+		if request == 0 {
+			request, giveUp = n.tokenView.requests.Add(1), time.After(n.tokenPatience())
+			n.tokenView.wanted.Set(request)
+		}
+		select {
+		case <-changed:
+			continue
+		case <-giveUp:
+		case <-ctx.Done():
+		case <-n.ctx.Done():
+		}
+		return nil, errTokenNotChecked()
+	}
+}
+
+func errTokenNotChecked() error {
+	return unavailable(fmt.Errorf("checking the token: %w", errNotConfirmed))
+}
+
+// watchAPITokens confirms the table while it has tokens or requests wait.
+func (n *Node) watchAPITokens() {
+	var last confirmation
+	for n.ctx.Err() == nil {
+		_, changed := n.tokenView.wanted.Get()
+		if last.overdue || n.tokenView.requests.Load() > last.requests || n.table.Meta().APITokens != nil && time.Since(last.started) >= tokenRefresh {
+			last = n.confirmTokens()
+			n.tokenView.confirmed.Set(last)
+			n.reportSuspendedTokens(last)
+			sleep(n.ctx, tokenPause)
+			continue
+		}
+		pause := tokenStaleness
+		if n.table.Meta().APITokens != nil {
+			pause = tokenRefresh - time.Since(last.started)
+		}
+		select {
+		case <-changed:
+		case <-time.After(pause):
+		case <-n.ctx.Done():
+		}
+	}
+}
+
+func (n *Node) confirmTokens() confirmation {
+	ctx, cancel := context.WithTimeout(n.ctx, n.tokenPatience())
+	defer cancel()
+	for {
+		requests, started := n.tokenView.requests.Load(), time.Now()
+		if now, err := n.waitForLeaderIndex(ctx); err == nil {
+			return confirmation{requests: requests, started: started, now: now}
+		}
+		if !sleep(ctx, tokenPause) {
+			return confirmation{overdue: true}
+		}
+	}
+}
+
+func (n *Node) reportSuspendedTokens(c confirmation) {
+	if c.overdue {
+		return
+	}
+	text := ""
+	if count := n.table.Meta().APITokens.Count(onced.APITokenSuspended, c.now); count > 0 {
+		text = fmt.Sprintf("a restore or a recovery has suspended API tokens (%d), because it may have lost their revocation: "+
+			"check them with onced token list, and run onced token confirm or onced token revoke", count)
+	}
+	n.findings.Set(onced.FindingSuspendedTokens, text)
+}
+
+// ListAPITokens implements onced.APITokens.
+func (n *Node) ListAPITokens(ctx context.Context) (onced.APITokenList, error) {
+	ctx, cancel := n.withRequestTimeout(ctx)
+	defer cancel()
+	now, err := n.waitForLeaderIndex(ctx)
+	if err != nil {
+		return onced.APITokenList{}, unavailable(fmt.Errorf("reading the tokens: %w", err))
+	}
+	return n.table.Meta().APITokens.At(now), nil
+}
+
+// ChangeAPITokens implements onced.APITokens.
+func (n *Node) ChangeAPITokens(ctx context.Context, change onced.APITokenChange) (onced.APITokenList, error) {
+	if err := n.awaitLevel(ctx, fsm.SecretsLevel, "a token in the cluster"); err != nil {
+		return onced.APITokenList{}, err
+	}
+	if _, err := n.submit(ctx, fsm.APITokensCommand(change), propose.CallerOwner); err != nil {
+		return onced.APITokenList{}, err
+	}
+	return n.ListAPITokens(ctx)
+}

@@ -1,0 +1,31 @@
+package wire
+
+import "github.com/onced/onced"
+
+// TokenCreate is the body of POST /v1/tokens.
+type TokenCreate struct {
+	Name      string   `json:"name"`
+	Roles     []string `json:"roles"`
+	Tenant    string   `json:"tenant,omitempty"`
+	ExpiresIn string   `json:"expires_in,omitempty"`
+	Token     string   `json:"token,omitempty"` // chosen by the caller, so that the call is safe to repeat
+}
+
+// TokenCreated is the response of POST /v1/tokens.
+type TokenCreated struct {
+	Token string `json:"token"`
+	onced.APIToken
+}
+
+// TokenRevoke is the body of POST /v1/tokens/revoke.
+type TokenRevoke struct {
+	Names  []string `json:"names"`
+	Force  bool     `json:"force,omitzero"`
+	Reason string   `json:"reason,omitempty"`
+}
+
+// TokenConfirm is the body of POST /v1/tokens/confirm.
+type TokenConfirm struct {
+	Names []string `json:"names,omitempty"`
+	All   bool     `json:"all,omitzero"`
+}
