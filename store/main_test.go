@@ -14,6 +14,7 @@ import (
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/fsm"
+	"github.com/onced/onced/internal/crypt"
 )
 
 func TestMain(m *testing.M) {
@@ -44,13 +45,14 @@ func noFatal(t testing.TB) func(error) {
 }
 
 // openMem opens everything except Raft's term and vote on a file system in memory.
-func openMem(t testing.TB, fs vfs.FS, fatal func(error)) (*Dir, error) {
+func openMem(t testing.TB, fs vfs.FS, fatal func(error), keys ...*crypt.Key) (*Dir, error) {
 	t.Helper()
 	if err := fs.MkdirAll("data", 0o700); err != nil {
 		t.Fatal(err)
 	}
 	log := slog.New(slog.DiscardHandler)
 	d := &Dir{files: newFiles(fs, "data", newGuard(time.Minute, fatal)), log: log, segmentSize: 64 << 10}
+	d.files.crypt.SetRing(keys)
 	root, err := fs.OpenDir("/")
 	if err != nil {
 		t.Fatal(err)

@@ -118,6 +118,7 @@ func purgeSteps(levels [][]pebble.SSTableInfo, horizon pebble.SeqNum) (steps []p
 	for n, level := range levels {
 		level = slices.DeleteFunc(slices.Clone(level), func(file pebble.SSTableInfo) bool { return file.SmallestSeqNum > horizon })
 		if n == 0 { // Its files can overlap each other.
+			slices.SortFunc(level, func(a, b pebble.SSTableInfo) int { return bytes.Compare(a.Smallest.UserKey, b.Smallest.UserKey) })
 			above = level
 		}
 		var found []purgeStep
@@ -132,7 +133,6 @@ func purgeSteps(levels [][]pebble.SSTableInfo, horizon pebble.SeqNum) (steps []p
 				found = append(found, purgeStep{first: file.Smallest.UserKey, last: file.Largest.UserKey})
 			}
 			step := &found[len(found)-1]
-			step.first = slices.MinFunc([][]byte{step.first, file.Smallest.UserKey}, bytes.Compare)
 			step.last = slices.MaxFunc([][]byte{step.last, file.Largest.UserKey}, bytes.Compare)
 			step.bytes, step.pinned = step.bytes+file.Size, step.pinned || pinned
 			total, adjacent = total+file.Size, true
