@@ -41,6 +41,7 @@ catchup long
 orders long binary npm pip
 checkout long npm pip
 guards long binary
+rotation long binary
 labels long binary
 resending long npm pip
 upgrade long binary npm pip
