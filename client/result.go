@@ -39,6 +39,8 @@ func resultOf[T any](r *onced.Response) (T, error) {
 	switch {
 	case r == nil:
 		return none, unavailable("the operation is completed, but its result could not be read")
+	case r.IsErased():
+		return none, onced.Problemf(onced.CodeResponseNotKept, "the operation is done, but its result was erased")
 	case r.BodyOmitted && slices.Contains(r.Headers, unencodable):
 		return none, onced.Problemf(onced.CodeResponseNotKept, "the operation is done, but its result could not be encoded as JSON")
 	case r.BodyOmitted:

@@ -1654,7 +1654,8 @@ function responseOf(result) {
 function resultOf(response) {
   const types = response.headers?.find(([name]) => name.toLowerCase() === 'onced-types')?.[1]
   if (response.body_omitted) {
-    const reason = types === 'none' ? 'could not be encoded; check it for cycles' : 'was too large to keep'
+    const isErased = response.headers?.some(([name]) => name.toLowerCase() === 'onced-erased')
+    const reason = isErased ? 'was erased' : types === 'none' ? 'could not be encoded; check it for cycles' : 'was too large to keep'
     throw new OncedError('response_not_kept', `the operation is done, but its result ${reason}`)
   }
   const text = bytesOf(response).toString()

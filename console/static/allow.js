@@ -50,9 +50,11 @@ export function allow(record, guard, done) {
  */
 async function otherBlockers(record, {label, name, across_accounts}) {
   const value = record.labels?.[label];
+  if (value === undefined) throw new Error('the value of the label is erased; if you know it, search for it.');
   /** @param {Operation} other */
   const isCounted = other => !other.declined && !other.allowed && keyLink(other) !== keyLink(record) && [other.once_per, other.one_at_a_time].some(
-    guard => guard?.name === name && (other.tenant === record.tenant || guard.across_accounts) && other.labels?.[guard.label] === value);
+    guard => guard?.name === name && (other.tenant === record.tenant || guard.across_accounts) &&
+      (other.erased_labels !== undefined || other.labels?.[guard.label] === value)); // The search has compared the digests.
   /** @type {Operation[]} */
   const found = [];
   let cursor;

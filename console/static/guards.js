@@ -4,16 +4,18 @@ import {element} from './dom.js';
 
 /**
  * @typedef {{label: string, name: string, across_accounts?: boolean}} Guard
- * @typedef {import('./history.js').KeyRecord & {labels?: Record<string, string>, once_per?: Guard, one_at_a_time?: Guard, declined?: boolean,
+ * @typedef {import('./history.js').KeyRecord & {labels?: Record<string, string>, erased_labels?: Record<string, string>, erased_at?: string,
+ *   once_per?: Guard, one_at_a_time?: Guard, declined?: boolean,
  *   allowed?: boolean, blocks?: boolean, would_refuse?: string, repeats?: import('./history.js').ID & {text: string}, token?: number,
  *   route?: string, request?: string, created_at?: string, response?: {status: number}}} Operation
  */
 
 /**
- * labelLinks returns a link to the search for each label of a record.
+ * labelLinks returns a link to the search for each label of a record. An erased one has only its name.
  * @param {Operation} record
  */
-export function labelLinks({labels = {}}) {
+export function labelLinks({labels = {}, erased_labels}) {
+  if (erased_labels) return Object.keys(erased_labels).map(name => element('span', {class: 'label'}, `${name} (erased)`));
   return Object.entries(labels).map(([name, value]) =>
     element('a', {class: 'label', href: `#key?${new URLSearchParams({key: `${name}=${value}`})}`}, `${name}=`, element('bdi', {}, value)));
 }
@@ -23,7 +25,7 @@ export function labelLinks({labels = {}}) {
  * @param {Operation} record
  * @param {Guard} guard
  */
-export function guardedThing({labels = {}}, {label}) { return [`${label} `, element('bdi', {}, labels[label])]; }
+export function guardedThing({labels = {}}, {label}) { return [`${label} `, element('bdi', {}, labels[label] ?? '(erased)')]; }
 
 /** @param {Operation} record */
 export function hasEnded({state}) { return state === 'completed' || state === 'expired'; }
@@ -61,7 +63,7 @@ export function subjectCard(record) {
   const fact = (name, ...value) => element('div', {}, element('dt', {}, name), element('dd', {}, value));
   /** @type {(kind: string, guard?: Guard) => HTMLElement | undefined} */
   const guardFact = (kind, guard) => guard && fact(kind, guard.label, guard.across_accounts && ', across accounts', ', under the name ', element('code', {}, guard.name));
-  return record.labels !== undefined && element('section', {class: 'card subject'}, element('h2', {}, 'Labels and guards'), element('dl', {class: 'facts'},
+  return (record.labels ?? record.erased_labels) !== undefined && element('section', {class: 'card subject'}, element('h2', {}, 'Labels and guards'), element('dl', {class: 'facts'},
     fact('Labels', labelLinks(record)), guardFact('Once per', record.once_per), guardFact('One at a time', record.one_at_a_time)));
 }
 

@@ -74,7 +74,7 @@ function settleButtons(record, {steps}, refresh) {
   const button = (label, target, style) => element('button', {class: style, click: () => settle([target], refresh)}, label);
   if (record.blocks && hasEnded(record)) return element('button', {click: () => allow(record, record.once_per, refresh)}, 'Allow another…');
   if (record.state !== 'unknown') return [];
-  if (!record.unfinished) return button('Settle…', record, 'primary');
+  if (!record.unfinished && !record.steps) return button('Settle…', record, 'primary');
   const blocking = blockingSteps(steps);
   if (blocking.length === 0) return button('Mark as completed…', record);
   return blocking.filter(step => step.record.state === 'unknown').map(step => button(`Settle the step ${step.name}…`, step.record, 'primary'));
@@ -98,7 +98,8 @@ function attemptNumber(record, {attempts}) { return attempts.at(-1)?.number ?? r
 // explain returns what the state of a record means, and what a retry receives.
 function explain(record, history) {
   const {headline, details, retry} = record.unfinished ? explainUnfinished(history.steps) : explainState(record, history);
-  return {headline, details: [...doubts(record, history), ...stepDoubts(history.steps), ...details].filter(Boolean), retry};
+  const erased = record.erased_at && ['Its content was erased on ', time(record.erased_at), '.'];
+  return {headline, details: [...doubts(record, history), ...stepDoubts(history.steps), erased, ...details].filter(Boolean), retry};
 }
 
 function explainState(record, history) {
@@ -113,7 +114,7 @@ function explainState(record, history) {
           detail && `Reason: ${detail}`, record.steps && history.attempts.length > 1 && 'It was interrupted, and a retry resumed it.',
           expires_at ? ['The record is kept until ', time(expires_at), '.'] : 'The record is kept as long as its operation.',
         ],
-        retry: omitted ? `receives 409 response_not_kept, because the body of the response was not stored. The ${it} does not run again.` :
+        retry: record.erased_at ? `receives 409 response_not_kept. The ${it} does not run again.` : omitted ? `receives 409 response_not_kept, because the body of the response was not stored. The ${it} does not run again.` :
           `receives the same ${step ? 'result' : 'response'}. The ${it} does not run again.`,
       };
     }
@@ -124,7 +125,7 @@ function explainState(record, history) {
         retry: 'receives 409 request_in_progress. The client can try again later with the same key.',
       };
     case 'unknown': {
-      const unless = record.lookup ? ', unless a lookup finds out what happened' : record.service ? ', unless the gateway finds out what happened' : '';
+      const unless = record.erased_at ? '' : record.lookup ? ', unless a lookup finds out what happened' : record.service ? ', unless the gateway finds out what happened' : '';
       return {
         headline: `The ${it} may or may not have happened`,
         details: [`Reason: ${unknown_reason}`, Date.parse(may_run_until) > Date.now() && ['It may still be running until ', time(may_run_until), '.']],
@@ -175,7 +176,9 @@ function timeline(record, history) {
   const stored = isStep(record) ? 'The result' : response ? `Response ${response.status}` : 'The response';
   add('good', record.completed_at, `${stored} was stored`, attempt > 1 && `Attempt ${attempt}`);
   for (const decision of decisions) add('person', decision.at, decisionTitle(decision), decision.reason);
-  add('good', replays.last_at, `A retry received the stored ${isStep(record) ? 'result' : 'response'}`, replays.count > 1 && `The last of ${number(replays.count)} replays`);
+  if (!decisions.some(({at}) => at === record.erased_at)) add('person', record.erased_at, 'The content was erased');
+  const replayed = replays.last_at > record.erased_at ? 'A retry was told that the operation is done' : `A retry received the stored ${isStep(record) ? 'result' : 'response'}`;
+  add('good', replays.last_at, replayed, replays.count > 1 && `The last of ${number(replays.count)} replays`);
   if (state === 'completed') add('next', expires_at, 'The record expires');
   if (events.length === 0) return element('li', {}, 'Nothing is recorded about this key.');
   return events.sort((a, b) => Date.parse(a.at) - Date.parse(b.at)).map(({kind, at, title, detail}) =>

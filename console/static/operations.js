@@ -118,7 +118,8 @@ function result(record) {
 function resultView(record) {
   const {response, blocks, allowed, would_refuse} = record, text = result(record);
   return element('span', {}, element('strong', {class: `result ${text.replaceAll(' ', '-')}`}, text), response && ` (${response.status})`,
-    [blocks && 'blocks new keys', allowed && 'another was allowed', would_refuse && 'would have been refused'].map(note => note && element('small', {class: 'line'}, note)));
+    [blocks && 'blocks new keys', allowed && 'another was allowed', would_refuse && 'would have been refused', record.erased_at && 'erased']
+      .map(note => note && element('small', {class: 'line'}, note)));
 }
 
 /**
@@ -152,6 +153,6 @@ function repeatCard(group) {
 function operationTable(records) {
   return element('div', {class: 'card'}, table(['Key', 'Started', 'Request', 'Result', 'Labels'], records.map(record => [
     [element('a', {href: keyLink(record)}, record.key), element('small', {}, record.tenant, record.scope && record.scope !== record.route && ` · scope ${record.scope}`)],
-    time(record.created_at), requestLine({request: undefined, route: '', ...record}) || '–', resultView(record), element('span', {}, record.labels ? labelLinks(record) : '–'),
+    time(record.created_at), requestLine({request: undefined, route: '', ...record}) || '–', resultView(record), element('span', {}, record.labels ?? record.erased_labels ? labelLinks(record) : '–'),
   ])));
 }

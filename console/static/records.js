@@ -23,7 +23,7 @@ export function isInternal({scope}) { return scope === 'onced:gateway'; }
 // operation runs. Markers have no page.
 export function isMarker({scope}) { return scope.startsWith('onced:redis:'); }
 
-const actions = {completed: 'Marked as completed', released: 'Released', deleted: 'Deleted', allowed: 'Another operation allowed'};
+const actions = {completed: 'Marked as completed', released: 'Released', erased: 'Erased', deleted: 'Deleted', allowed: 'Another operation allowed'};
 
 // decisionTitle returns what an operator decided about a key, such as "Released by alice".
 export function decisionTitle({action, who}) { return `${actions[action]} by ${who}`; }

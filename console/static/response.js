@@ -8,11 +8,13 @@ const maxDump = 4096; // bytes of binary data that are shown
 
 // responseView returns the status, headers, and body of a response.
 export function responseView({status, headers = [], body = '', body_base64, body_omitted, reference}) {
+  const erased = body_omitted && headers.some(([name]) => name === 'Onced-Erased');
+  if (erased) [headers, reference] = [[], undefined];
   const binary = body_base64 !== undefined;
   const data = binary ? Uint8Array.from(atob(body_base64), c => c.charCodeAt(0)) : new TextEncoder().encode(body);
   return element('div', {class: 'response'},
     element('p', {}, element('span', {class: `status s${Math.floor(status / 100)}`}, status),
-      body_omitted ? ' The body was not stored.' : ` ${binary ? 'Binary data, ' : ''}${bytes(data.length)}`,
+      erased ? ' The headers and the body were erased.' : body_omitted ? ' The body was not stored.' : ` ${binary ? 'Binary data, ' : ''}${bytes(data.length)}`,
       reference && [' It is available at ', element('code', {}, withoutKey(reference)), '.']),
     headers.length > 0 && element('dl', {class: 'facts'}, headers.map(([name, value, encoding]) =>
       element('div', {}, element('dt', {}, name), element('dd', {}, element('code', {}, value), encoding && ` (${encoding})`)))),

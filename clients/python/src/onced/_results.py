@@ -76,6 +76,8 @@ def _encode_result(result: Any) -> dict[str, Any]:
 def _stored_result(stored: dict) -> Any:
     """Returns the result of once in a replay."""
     _, headers, body = _decode_response(stored["response"])
+    if body is None and _values(headers, "onced-erased"):
+        raise OncedError("response_not_kept", "the operation is done, but its result was erased")
     if body is None:
         raise OncedError("response_not_kept", "the operation is done, but its result was not kept, because it was too "
                          "large or had a type that cannot be stored")
