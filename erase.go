@@ -15,6 +15,10 @@ type Eraser interface {
 	// Erase erases one page of what a request selects. It is safe to repeat. The erasure is complete after the page whose
 	// NextCursor is "", but the content stays in the files of a node until that node has purged them.
 	Erase(ctx context.Context, r EraseRequest) (EraseResult, error)
+
+	// AwaitPurge waits until all members that respond have removed the erased content from their files. If it returns earlier,
+	// such as when ctx ends, the status has the nodes that are still working.
+	AwaitPurge(ctx context.Context) (PurgeStatus, error)
 }
 
 // EraseRequest contains the arguments of Eraser.Erase. Exactly one of Key, LabelValue, and Everything is set.

@@ -113,7 +113,7 @@ type ReadValuesResult struct {
 type Value struct {
 	Data      []byte
 	ExpiresAt Instant // 0 = never
-	Erased    bool    // an operator has erased Data, so only the existence and the expiration are known
+	Erased    bool    // an operator has erased Data, so the read has failed; it is never set with NoData
 }
 
 // Validate returns a problem if the request is invalid.

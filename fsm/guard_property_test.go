@@ -28,7 +28,7 @@ func genGuarded(t *rapid.T, table *fsmtest.Table, owner string) *command.Command
 	guard := onced.Guard{Label: "order", Name: "pay", AcrossAccounts: rapid.IntRange(0, 3).Draw(t, "across") == 3}
 	*rapid.SampledFrom([]*onced.Guard{&s.OncePer, &s.OncePer, &s.OneAtATime, {}}).Draw(t, "guard") = guard
 	tombstone := rapid.SampledFrom([]time.Duration{0, 10 * time.Millisecond}).Draw(t, "tombstone")
-	switch kind := rapid.IntRange(0, 11).Draw(t, "kind"); kind {
+	switch kind := rapid.IntRange(0, 12).Draw(t, "kind"); kind {
 	case 0, 1:
 		return fsm.CompleteCommand(onced.CompleteRequest{ID: id, Token: token, Response: response})
 	case 2:
@@ -45,6 +45,8 @@ func genGuarded(t *rapid.T, table *fsmtest.Table, owner string) *command.Command
 			item.State, item.Response = onced.StateCompleted, response
 		}
 		return fsm.ImportCommand(onced.ImportRequest{Items: []onced.Item{item}})
+	case 12:
+		return eraseCommand(id)
 	default:
 		r := onced.ReserveRequest{
 			ID: id, Owner: owner, Subject: s, Lease: 5 * time.Millisecond, Retention: 10 * time.Millisecond, Tombstone: tombstone,

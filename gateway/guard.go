@@ -125,7 +125,7 @@ func (o *operation) underGuard(ctx context.Context, g onced.Guard, list onced.Li
 		for _, rec := range page.Records {
 			same := func(other onced.Guard) bool {
 				isCounted := !list.AllTenants || rec.Tenant == o.id.Tenant || other.AcrossAccounts
-				return isCounted && other.Name == g.Name && rec.Subject.Value(other) == list.LabelValue
+				return isCounted && other.Name == g.Name && onced.SameLabelValue(rec.Subject.Value(other), list.LabelValue)
 			}
 			if rec.ID != o.id && slices.ContainsFunc(rec.Subject.Guards(), same) {
 				found = append(found, rec)

@@ -2,12 +2,11 @@ package gateway
 
 import (
 	"context"
-	"crypto/sha256"
-	"encoding/base64"
 	"fmt"
 	"time"
 
 	"github.com/onced/onced"
+	"github.com/onced/onced/internal/notes"
 	"github.com/onced/onced/protect"
 )
 
@@ -27,12 +26,8 @@ const (
 	releasedRetryPause = 100 * time.Millisecond
 )
 
-// internalID returns the ID of an internal record about the operation. It contains a digest of the key,
-// because the key itself can be too long.
-func (o *operation) internalID(kind string) onced.ID {
-	sum := sha256.Sum256([]byte(o.id.Scope + "\x00" + string(o.id.Key)))
-	return onced.ID{Tenant: o.id.Tenant, Scope: protect.InternalScope, Key: onced.Key(kind + "." + base64.RawURLEncoding.EncodeToString(sum[:]))}
-}
+// internalID returns the ID of an internal record about the operation.
+func (o *operation) internalID(kind string) onced.ID { return notes.ID(kind, o.id) }
 
 // lookupLock is the right to look up an operation.
 type lookupLock struct {
@@ -85,7 +80,7 @@ func (o *operation) setNextTurn(ctx context.Context, pause time.Duration) {
 // storeReleased stores the response of an operation that was not executed, so that the client can fetch it
 // after the operation's record is gone. It must be called before the key is released.
 func (o *operation) storeReleased(response *onced.Response) {
-	id := o.internalID("released")
+	id := o.internalID(notes.Released)
 	id.Key += onced.Key(fmt.Sprintf(".%016d", uint64(o.token))) // sorted by attempt
 	for {
 		ctx, cancel := context.WithTimeout(o.background(), o.g.RequestTimeout)
@@ -109,9 +104,9 @@ func (o *operation) storeReleased(response *onced.Response) {
 // if there is none.
 func (o *operation) releasedResponse(ctx context.Context) (onced.Record, error) {
 	scope := protect.InternalScope
-	for _, kind := range []string{"released", "freed"} { // The first release used the second name.
+	for _, prefix := range notes.ReleasedPrefixes(o.id) {
 		page, err := o.g.Internal.List(ctx, onced.ListRequest{
-			Tenant: o.id.Tenant, Scope: &scope, State: onced.StateCompleted, Prefix: string(o.internalID(kind).Key) + ".", Limit: onced.MaxListLimit,
+			Tenant: o.id.Tenant, Scope: &scope, State: onced.StateCompleted, Prefix: prefix, Limit: onced.MaxListLimit,
 		})
 		if err != nil {
 			return onced.Record{}, err

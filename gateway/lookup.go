@@ -25,7 +25,7 @@ const originalStatusHeader = "Onced-Original-Status"
 // (docs/lookups.md). rec is the operation's record, and refusal is the client's error if the lookup does not settle the
 // outcome. Like a reserve, lookUp returns a replay, a reservation, or an error.
 func (o *operation) lookUp(rec onced.Record, refusal error) (onced.ReserveResult, error) {
-	if o.awaitsOperator(rec) {
+	if o.awaitsOperator(rec) || rec.ErasedAt != 0 { // The cluster would refuse to take an erased record over.
 		return onced.ReserveResult{}, adviseUnknown(refusal, 0, 0)
 	}
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(o.req.Context()), 2*o.g.RequestTimeout+o.wait+maxLookupRequests*o.lookupTimeout())

@@ -46,6 +46,8 @@ func (o *operation) sendNotKept(rec onced.Record) {
 		e.Problem.Detail = fmt.Sprintf("the operation was executed and returned status %d, but its response cannot be read now; "+
 			"to get it, repeat the request later with the same key", rec.Response.Status)
 		e.Problem.Retry, e.Problem.RetryAfter = onced.RetrySameKey, blobRetryAfter
+	} else if rec.Response.IsErased() && !o.client.grpc {
+		e.Problem.Detail = fmt.Sprintf("the operation was executed and returned status %d, but its response was erased; do not send the request again", rec.Response.Status)
 	} else if o.client.grpc { // its errors have status 200, too
 		e.Problem.Detail = "the call was executed, but its result was not kept and may have been an error; do not send the call again"
 	}

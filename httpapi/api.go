@@ -35,6 +35,7 @@ type Config struct {
 	History       onced.History    // nil = no endpoints for it
 	Lookups       onced.Lookups    // nil = no endpoints for them
 	Guards        onced.Guards     // nil = no endpoint for it
+	Eraser        onced.Eraser     // nil = no endpoints for it
 	Transfer      onced.Transfer   // nil = no endpoints for imports and exports
 	Routes        onced.RouteTable // nil = no endpoints for routes and gaps
 	Reporter      onced.Reporter   // nil = no endpoint for reports
@@ -149,6 +150,9 @@ func (a *api) routes() map[string]methods {
 	}
 	if a.Guards != nil {
 		routes[keyPath+"/allow"] = methods{"POST": {name: "allow", keyed: true, right: settle, params: scope, serve: (*call).allow}}
+	}
+	if a.Eraser != nil {
+		addErasure(routes)
 	}
 	if a.Routes != nil {
 		addRouteTable(routes)

@@ -127,9 +127,10 @@ func config(k onced.Keeper) Config {
 	routes, _ := k.(onced.RouteTable)
 	lookups, _ := k.(onced.Lookups)
 	guards, _ := k.(onced.Guards)
+	eraser, _ := k.(onced.Eraser)
 	apiTokens, _ := k.(onced.APITokens)
 	isHost := func(name string) bool { return strings.EqualFold(name, "example.com") } // the host of requests from httptest.NewRequest
-	return Config{Keeper: k, Cluster: fixed{}, Authenticator: NoAuth{isHost}, Markers: markers, Searcher: searcher, History: history, Transfer: transfer, Routes: routes, Lookups: lookups, Guards: guards, Tokens: apiTokens, Reporter: &reports.Store{}}
+	return Config{Keeper: k, Cluster: fixed{}, Authenticator: NoAuth{isHost}, Markers: markers, Searcher: searcher, History: history, Transfer: transfer, Routes: routes, Lookups: lookups, Guards: guards, Eraser: eraser, Tokens: apiTokens, Reporter: &reports.Store{}}
 }
 
 var (

@@ -436,6 +436,79 @@ paths:
         '409': {$ref: '#/components/responses/MarkerChanged'}
         '413': {$ref: '#/components/responses/RequestTooLarge'}
         '503': {$ref: '#/components/responses/Unavailable'}
+  /v1/erase:
+    parameters: [{$ref: '#/components/parameters/tenant'}, {$ref: '#/components/parameters/requestID'}]
+    post:
+      operationId: erase
+      tags: [operator]
+      summary: Erase the content of a key, a label, or a tenant, and keep the fact that the operations ran.
+      description: Repeat the call with each `next_cursor` until that is empty, and then call `/v1/purge`. It is safe to repeat.
+      requestBody:
+        required: true
+        content:
+          application/json:
+            schema: {$ref: '#/components/schemas/Erase'}
+            examples:
+              key: {value: {key: order-42, reason: request 17 of the privacy team}}
+      responses:
+        '200':
+          description: One page. The counts include what had been erased before, and do not include steps.
+          content:
+            application/json:
+              schema:
+                type: object
+                required: [records, open, values, already_erased, tenants, external, next_cursor]
+                properties:
+                  records: {type: integer}
+                  open: {type: integer, description: Those of the records that are running or unknown.}
+                  values: {type: integer, description: Values of the Redis port.}
+                  already_erased: {type: integer}
+                  tenants: {type: array, items: {type: string}}
+                  external:
+                    description: The bodies outside of the cluster that stay readable. Delete them where they are stored.
+                    type: array
+                    items:
+                      type: object
+                      properties:
+                        blob: {type: string, description: The name of an unencrypted large response of a gateway.}
+                        reference: {type: string, description: 'A reference that a client has stored. It is erased, so only a dry run can repeat it.'}
+                  next_cursor: {type: string, description: '"" on the last page.'}
+        '400': {$ref: '#/components/responses/BadCall'}
+        '401': {$ref: '#/components/responses/Unauthenticated'}
+        '403': {$ref: '#/components/responses/Forbidden'}
+        '413': {$ref: '#/components/responses/RequestTooLarge'}
+        '503': {$ref: '#/components/responses/Unavailable'}
+  /v1/purge:
+    parameters: [{$ref: '#/components/parameters/requestID'}]
+    get:
+      operationId: purge
+      tags: [operator]
+      summary: List the nodes whose files may still have erased content.
+      parameters:
+        - {name: wait, in: query, description: 'How long to wait for the nodes that are working, at least 1s.', schema: {$ref: '#/components/schemas/Wait'}, example: 10s}
+      responses:
+        '200':
+          description: The list is empty once the content has left all nodes.
+          content:
+            application/json:
+              schema:
+                type: object
+                required: [pending]
+                properties:
+                  pending:
+                    type: array
+                    items:
+                      type: object
+                      required: [node, reason]
+                      properties:
+                        node: {type: string}
+                        down: {type: boolean, description: The node does not respond.}
+                        stuck: {type: boolean, description: The node cannot finish until an operator does what the reason says.}
+                        reason: {type: string}
+        '400': {$ref: '#/components/responses/BadCall'}
+        '401': {$ref: '#/components/responses/Unauthenticated'}
+        '403': {$ref: '#/components/responses/Forbidden'}
+        '503': {$ref: '#/components/responses/Unavailable'}
   /v1/import:
     parameters: [{$ref: '#/components/parameters/requestID'}]
     post:
@@ -1172,6 +1245,25 @@ components:
             label: {$ref: '#/components/schemas/LabelName'}
             name: {type: string, description: 'Only operations under the same name count. At most 512 bytes. In a reserve, the default is its `route`.'}
             across_accounts: {type: boolean, description: 'The value is unique across tenants, and the guard spans them. Requires the role `gateway` or `operator`.'}
+    ErasedLabels:
+      description: The digests that remain of erased labels, by their names. Only an erased item can have them in an import.
+      type: object
+      additionalProperties: {type: string}
+    Erase:
+      description: Exactly one of `key`, `label_value`, and `everything` is required.
+      type: object
+      additionalProperties: false
+      properties:
+        key: {type: string, minLength: 1, description: 'One record with its steps. With a scope such as `onced:redis:0`, a value of the Redis port.'}
+        scope: {$ref: '#/components/schemas/Scope'}
+        label: {$ref: '#/components/schemas/LabelName', description: The name of the label with `label_value`. The default is any.}
+        label_value: {type: string, minLength: 1, maxLength: 255}
+        everything: {type: boolean, description: All records and values of the tenant.}
+        all_tenants: {type: boolean, description: Requires `label_value` or `account`.}
+        account: {type: string, minLength: 1, description: 'With `all_tenants`, only the tenants that can be derived from this account.'}
+        reason: {type: string, maxLength: 1024, description: For the history and the audit log. Only a dry run can omit it.}
+        dry_run: {type: boolean, description: 'Count, and change nothing.'}
+        cursor: {type: string, description: The `next_cursor` of the previous page.}
     Allow:
       type: object
       additionalProperties: false
@@ -1422,6 +1514,8 @@ components:
         one_at_a_time: {$ref: '#/components/schemas/Guard', description: Refuses a new key while another one is running or unknown.}
         declined: {type: boolean, description: 'The operation is completed without any effect, so guards ignore it.'}
         allowed: {type: boolean, description: An operator has told the guards to ignore the record.}
+        erased_labels: {$ref: '#/components/schemas/ErasedLabels'}
+        erased_at: {$ref: '#/components/schemas/Time', description: When an operator erased the content.}
         blocks: {type: boolean, description: A guard refuses other keys because of this record.}
         would_refuse: {type: string, enum: [guard_in_progress, guard_outcome_unknown, guard_already_done], description: The refusal that `observe_guards` has overridden.}
         repeats:
@@ -1432,7 +1526,7 @@ components:
             key: {type: string}
             scope: {type: string}
             tenant: {type: string}
-            cause: {type: string, enum: [allowed, after_decline, after_unknown, while_running, other_account, same_request, other_request]}
+            cause: {type: string, enum: [allowed, after_decline, after_unknown, while_running, other_account, erased, same_request, other_request]}
             text: {type: string}
     Page:
       type: object
@@ -1475,6 +1569,9 @@ components:
         allowed: {type: boolean, description: An operator has told the guards to ignore the record.}
         value: {type: string}
         value_base64: {type: string, contentEncoding: base64}
+        erased_labels: {$ref: '#/components/schemas/ErasedLabels'}
+        erased: {type: boolean, description: An operator has erased the record. The import drops what the item still has of its content.}
+        value_erased: {type: boolean, description: Makes the item an erased value.}
     History:
       type: object
       required: [replays]
@@ -1516,7 +1613,7 @@ components:
       properties:
         at: {$ref: '#/components/schemas/Time'}
         who: {type: string, description: The name of the operator's token.}
-        action: {type: string, enum: [completed, released, deleted, allowed]}
+        action: {type: string, enum: [completed, released, deleted, allowed, erased]}
         reason: {type: string}
         tenant: {type: string}
         scope: {type: string}

@@ -30,6 +30,8 @@ var calls = []struct{ name, method, path, body, roles string }{
 	{"report", "POST", "/v1/reports", `{}`, "client gateway operator"},
 	{"resolve", "POST", "/v1/keys/k/resolve", `{"outcome":"released","reason":"r","force":true}`, "operator"},
 	{"forget", "DELETE", "/v1/keys/k?force=true", "", "operator"},
+	{"erase", "POST", "/v1/erase", `{"key":"k","reason":"r"}`, "operator"},
+	{"purge", "GET", "/v1/purge", "", "operator"},
 	{"marker_list", "GET", "/v1/redis/markers", "", "client gateway operator support"},
 	{"marker_resolve", "POST", "/v1/redis/markers", `{"scope":"s","key":"k","token":1,"outcome":"released","reason":"r"}`, "operator"},
 	{"history", "GET", "/v1/keys/k/history", "", "client gateway operator support"},

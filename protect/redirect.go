@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/onced/onced"
+	"github.com/onced/onced/internal/notes"
 )
 
 // A service can redirect a request with 307 or 308, for example to add a slash to the path. Nothing has
@@ -89,7 +90,7 @@ func (o *Operation) ReplayRedirect(ctx context.Context, conflict error) (onced.R
 func (o *Operation) redirectID() onced.ID {
 	r := o.Request
 	sum := sha256.Sum256(fmt.Appendf(nil, "%q %q %q", r.Scope, r.Key, r.Fingerprint))
-	return onced.ID{Tenant: r.Tenant, Scope: InternalScope, Key: onced.Key("redirect." + base64.RawURLEncoding.EncodeToString(sum[:]) + ".")}
+	return onced.ID{Tenant: r.Tenant, Scope: InternalScope, Key: onced.Key(notes.Redirect + "." + base64.RawURLEncoding.EncodeToString(sum[:]) + ".")}
 }
 
 func (o *Operation) internal() onced.Keeper {

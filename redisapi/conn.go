@@ -8,6 +8,7 @@ import (
 	"net"
 	"os"
 	"runtime/debug"
+	"slices"
 	"strings"
 	"sync/atomic"
 	"time"
@@ -281,9 +282,13 @@ func (c *conn) run() {
 		case c.err != nil:
 			return
 		case err != nil:
+		case command.readReply != nil && slices.ContainsFunc(read.Values[:n], isErased):
+			failure, read.Values = erasedReply, read.Values[n:]
 		case command.readReply != nil:
 			command.readReply(&c.out, read.Values[:n], read.Now)
 			read.Values = read.Values[n:]
+		case results[0].Erased: // Only commands with one write need a value.
+			failure, results = erasedReply, results[n:]
 		case results[0].OverQuota: // Only commands with one write can create a key.
 			failure = fmt.Sprintf("OOM the tenant has reached its quota of %d keys", c.server.MaxKeys)
 			results = results[n:]
@@ -301,6 +306,12 @@ func (c *conn) run() {
 	}
 	c.batch = batch{commands: reuse(c.commands), writes: reuse(c.writes), keys: reuse(c.keys)}
 }
+
+// erasedReply is the error for a command that needs an erased value. A null would make the application run its operation again.
+const erasedReply = "ERASED an operator has erased the value of a key; the key still exists, and the command changed nothing"
+
+// isErased reports whether a read has failed to return the data of a value. v can be nil.
+func isErased(v *onced.Value) bool { return v != nil && v.Erased }
 
 // failure returns the reply for an error of the batch. If the outcome is unknown, it ends the connection instead.
 func (c *conn) failure(err error) string {

@@ -19,6 +19,7 @@ type keysCommand struct {
 	List    keysList    `cmd:"" help:"List the records of one tenant or of all tenants."`
 	Resolve keysResolve `cmd:"" help:"Settle records whose outcome is unknown, after you have found out what happened."`
 	Allow   keysAllow   `cmd:"" help:"Let one more operation pass a guard, such as a second payment for an order."`
+	Erase   keysErase   `cmd:"" help:"Remove the stored content of a key, a label, or a tenant from all nodes. Retries still do not run."`
 	Forget  keysForget  `cmd:"" help:"Delete a record, so that its key can be used again. It then no longer blocks other keys either."`
 }
 
@@ -148,6 +149,11 @@ type keysForget struct {
 	Force  bool   `help:"Delete a record that is in progress or unknown. Its operation can then run a second time."`
 }
 
+// Help returns the details for --help.
+func (*keysForget) Help() string {
+	return "A retry then runs the operation again, and the response stays in the files of the nodes for a while. To remove a customer's data, use onced keys erase."
+}
+
 // Run deletes a record.
 func (c *keysForget) Run(a *app, parsed *kong.Context) error {
 	search, err := c.search(&c.clusterFlags, a, parsed)
@@ -168,6 +174,9 @@ func (c *keysForget) Run(a *app, parsed *kong.Context) error {
 			return suggestFlag(err)
 		}
 		noteOpenedGuard(a.stderr, record, "has opened")
+		if record.State == onced.StateCompleted && record.ErasedAt == 0 && !c.json() {
+			fmt.Fprintln(a.stderr, "note: a retry now runs the operation again; to remove a customer's data without that, use onced keys erase")
+		}
 		return c.printRecord(a, onced.Record{ID: id, State: onced.StateAbsent}, onced.KeyHistory{})
 	})
 }

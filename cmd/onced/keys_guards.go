@@ -2,6 +2,7 @@ package main
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"slices"
@@ -100,12 +101,22 @@ func (k keyClient) withValue(ctx context.Context, value string) (records []onced
 			return nil, fmt.Errorf("more than %d records have this value; name a KEY instead", maxListRecords)
 		}
 	}
+	for _, r := range records { // The guards are compared by their values, which the caller knows even if they are erased.
+		for name, stored := range r.Subject.Labels {
+			if onced.SameLabelValue(stored, value) {
+				r.Subject.Labels[name] = onced.LabelValue(value)
+			}
+		}
+	}
 	sortByStart(records)
 	return records, nil
 }
 
 // blockersOf returns the current blockers of a guard.
 func (k keyClient) blockersOf(ctx context.Context, g *guardUse) ([]onced.Record, error) {
+	if _, erased := onced.LabelDigests(g.value); erased {
+		return nil, errors.New("the value is erased; if you know it, run onced keys list --label")
+	}
 	records, err := k.withValue(ctx, g.value)
 	for _, current := range guardsOf(records, g.value) {
 		if current.guardID == g.guardID || current.name == g.name && current.hasTenant(g.tenant) {

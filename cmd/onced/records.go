@@ -70,6 +70,7 @@ func (c *clusterFlags) printRecord(a *app, r onced.Record, h onced.KeyHistory) e
 		}
 		date("completed", r.CompletedAt)
 		date("expires", r.ExpiresAt)
+		date("erased", r.ErasedAt)
 	}
 	if r.State == onced.StateCompleted && hasHistory(h) {
 		row("replays", replaySummary(h.Replays, now))
@@ -83,7 +84,7 @@ func (c *clusterFlags) printRecord(a *app, r onced.Record, h onced.KeyHistory) e
 	} else {
 		row("next", nextStep(r, now))
 	}
-	if err := t.Flush(); err != nil || r.Response == nil {
+	if err := t.Flush(); err != nil || r.Response == nil || r.Response.IsErased() {
 		return err
 	}
 	return printResponse(a.stdout, r.Response)
@@ -118,10 +119,14 @@ func nextStep(r onced.Record, now time.Time) string {
 		return "the step is free, so a retry of its operation runs it, unless the operation is completed"
 	case r.State == onced.StateAbsent:
 		return "the key is free, so the next retry runs the operation"
+	case r.State == onced.StateCompleted && r.ErasedAt != 0:
+		return "a retry gets response_not_kept, and does not run"
 	case r.State == onced.StateCompleted && r.Step != nil && r.ExpiresAt == 0:
 		return "the operation is not completed yet; the next retry with its key receives this step's result"
 	case r.State != onced.StateUnknown:
 		return ""
+	case r.ErasedAt != 0 && r.Step == nil && !mayRun(r, now):
+		return "no retry or lookup continues an erased operation; " + settle
 	case r.Step != nil:
 		return stepAdvice(r, now)
 	case mayRun(r, now):
@@ -138,6 +143,8 @@ func nextStep(r onced.Record, now time.Time) string {
 
 func summary(r *onced.Response) string {
 	switch {
+	case r.IsErased():
+		return fmt.Sprintf("status %d, headers and body erased", r.Status)
 	case r.BodyOmitted && r.Reference != "":
 		return fmt.Sprintf("status %d, body stored at %s", r.Status, printable(r.PrintableReference()))
 	case r.BodyOmitted:
@@ -250,6 +257,9 @@ func (l *recordList) row(r onced.Record, now time.Time) []string {
 	}
 	if !l.oneState {
 		state = stateName(r)
+	}
+	if r.ErasedAt != 0 {
+		state = strings.TrimPrefix(state+", erased", ", ")
 	}
 	if n := attemptNumber(r); n > 1 {
 		attempt = fmt.Sprint(n)

@@ -12,6 +12,9 @@ import (
 
 // labelText returns a label as NAME=VALUE. A value cannot pass for several labels.
 func labelText(s *onced.Subject, name string) string {
+	if _, erased := onced.LabelDigests(s.Labels[name]); erased {
+		return name + "=(erased)"
+	}
 	if value := s.Labels[name]; strings.Contains(value, " ") {
 		return name + "=" + strconv.Quote(value)
 	}
@@ -49,6 +52,9 @@ func standing(r onced.Record) []string {
 	words := []string{stateName(r)}
 	if r.Declined {
 		words[0] = "declined"
+	}
+	if r.ErasedAt != 0 {
+		words = append(words, "erased")
 	}
 	if r.Blocks() {
 		words = append(words, "blocks")

@@ -96,7 +96,7 @@ var explanations = map[onced.Code]explanation{
 		sameKey,
 	},
 	onced.CodeResponseNotKept: {
-		"The operation is done. It ran once, but its response was not kept, because it was too large or the service stores no responses for this request.",
+		"The operation is done. It ran once, but its response was not kept, because it was too large, it was erased, or the service stores no responses for this request.",
 		"There is no need to. Look up the result in the application, for example in the list of payments.",
 		noKey,
 	},

@@ -52,6 +52,8 @@ type recordDetails struct {
 	Blocks            bool            `json:"blocks,omitzero"` // follows from the other fields
 	WouldRefuse       onced.Code      `json:"would_refuse,omitzero"`
 	Repeats           *repeatBody     `json:"repeats,omitzero"`
+	ErasedAt          onced.Instant   `json:"erased_at,omitzero"`
+	ErasedLabels      labels          `json:"erased_labels,omitzero"`
 }
 
 func newRecord(r onced.Record) *recordBody {
@@ -65,7 +67,7 @@ func newRecord(r onced.Record) *recordBody {
 			duration(r.Timeout), duration(r.ProbeAfter), onLapse(r.OnLapse), r.CreatedAt,
 			lease, r.LeaseExpiresAt, r.ReportedUnknownAt, r.UnknownReason, protect.MayRunUntil(r), r.GapQuietAt, r.CompletedAt, r.ExpiresAt, newResponse(r.Response),
 			r.Lookup, r.Step, r.Steps, r.Unfinished, r.Attempts,
-			newSubject(r.Subject), r.Declined, r.Allowed, r.Blocks(), r.WouldRefuse, newRepeat(r.Repeats)}
+			newSubject(r.Subject), r.Declined, r.Allowed, r.Blocks(), r.WouldRefuse, newRepeat(r.Repeats), r.ErasedAt, erasedLabels(r.Subject)}
 	}
 	return b
 }
@@ -84,9 +86,9 @@ func (b *recordBody) record() (onced.Record, error) {
 	r.Timeout, r.ProbeAfter, r.OnLapse = time.Duration(d.Timeout), time.Duration(d.ProbeAfter), onced.OnLapse(d.OnLapse)
 	r.CreatedAt, r.Lease, r.LeaseExpiresAt = d.CreatedAt, time.Duration(d.Lease), d.LeaseExpiresAt
 	r.ReportedUnknownAt, r.Imported, r.GapQuietAt = d.ReportedUnknownAt, d.Imported, d.GapQuietAt
-	r.CompletedAt, r.ExpiresAt = d.CompletedAt, d.ExpiresAt
+	r.CompletedAt, r.ExpiresAt, r.ErasedAt = d.CompletedAt, d.ExpiresAt, d.ErasedAt
 	r.Lookup, r.Step, r.Steps, r.Unfinished, r.Attempts = d.Lookup, d.Step, d.Steps, d.Unfinished, d.Attempts
-	r.Subject, r.Declined, r.Allowed, r.WouldRefuse, r.Repeats = d.Subject.subject(), d.Declined, d.Allowed, d.WouldRefuse, d.Repeats.repeat()
+	r.Subject, r.Declined, r.Allowed, r.WouldRefuse, r.Repeats = d.Subject.withErased(d.ErasedLabels), d.Declined, d.Allowed, d.WouldRefuse, d.Repeats.repeat()
 	var err error
 	r.Response, err = d.Response.response()
 	return r, err

@@ -133,7 +133,12 @@ func TestAllFieldsOfRecord(t *testing.T) {
 	}
 	want.Declined, want.Allowed, want.WouldRefuse = true, true, onced.CodeGuardDone
 	want.Repeats = &onced.Repeat{Of: id, Cause: onced.RepeatWhileRunning}
-	for field, value := range reflect.ValueOf(*newRecord(want).Details).Fields() {
+	erased := want
+	erased.ErasedAt, erased.Subject = at+4, want.Subject.Erased(func(string) [8]byte { return [8]byte{1} })
+	if got, err := DecodeRecord(EncodeRecord(erased)); err != nil || !cmp.Equal(erased, got) {
+		t.Errorf("%v\n%s", err, cmp.Diff(erased, got))
+	}
+	for field, value := range reflect.ValueOf(*newRecord(erased).Details).Fields() {
 		if value.IsZero() {
 			t.Errorf("%s is not encoded, or not set in this test", field.Name)
 		}

@@ -19,8 +19,11 @@ type subjectBody struct {
 }
 
 func newSubject(s *onced.Subject) subjectBody {
-	if s == nil || len(s.Labels) == 0 {
+	switch {
+	case s == nil || len(s.Labels) == 0:
 		return subjectBody{}
+	case s.HasErasedLabel(): // An erasure changes all labels; see erasedLabels.
+		return subjectBody{nil, guardBody(s.OncePer), guardBody(s.OneAtATime)}
 	}
 	return subjectBody{s.Labels, guardBody(s.OncePer), guardBody(s.OneAtATime)}
 }

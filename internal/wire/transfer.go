@@ -37,6 +37,10 @@ type itemBody struct {
 	Allowed       bool             `json:"allowed,omitzero"`
 	Value         *string          `json:"value,omitzero"`
 	ValueBase64   []byte           `json:"value_base64,omitzero"`
+	Erased        bool             `json:"erased,omitzero"`
+	ErasedLabels  labels           `json:"erased_labels,omitzero"`
+	// ValueErased replaces both "value" and "erased", so that a program that ignores it does not see an empty value.
+	ValueErased bool `json:"value_erased,omitzero"`
 }
 
 // eventTime and expiryTime are written like any other time, but also read in the forms of PostgreSQL.
@@ -64,10 +68,15 @@ func newItem(i onced.Item) itemBody {
 		CreatedAt: eventTime{i.CreatedAt}, CompletedAt: eventTime{i.CompletedAt}, ExpiresAt: expiryTime{i.ExpiresAt},
 		Retention: positiveDuration(i.Retention), Tombstone: duration(i.Tombstone),
 		UnknownReason: i.UnknownReason, Checkpoint: i.Checkpoint, Response: newResponse(i.Response),
-		Subject: newSubject(i.Subject), Declined: i.Declined, Allowed: i.Allowed,
+		Subject: newSubject(i.Subject), ErasedLabels: erasedLabels(i.Subject), Declined: i.Declined, Allowed: i.Allowed,
 	}
 	b.Key, b.KeyBase64 = textOrBytes(string(i.Key))
-	if i.Value != nil {
+	switch {
+	case i.Value == nil:
+		b.Erased = i.Erased
+	case i.Erased:
+		b.ValueErased = true
+	default:
 		b.Value, b.ValueBase64 = textOrBytes(*i.Value)
 	}
 	return b
@@ -108,6 +117,10 @@ func (b *itemBody) item() (onced.Item, error) {
 		return onced.Item{}, invalid(`expected either "key" or "key_base64"`)
 	case b.Value != nil && b.ValueBase64 != nil:
 		return onced.Item{}, invalid(`expected only one of "value" and "value_base64"`)
+	case b.ValueErased && (b.Value != nil || b.ValueBase64 != nil):
+		return onced.Item{}, invalid(`expected either a value or "value_erased"`)
+	case b.ValueErased:
+		b.Value = new("")
 	}
 	response, err := b.Response.response()
 	return onced.Item{
@@ -117,7 +130,7 @@ func (b *itemBody) item() (onced.Item, error) {
 		Retention: time.Duration(b.Retention), Tombstone: time.Duration(b.Tombstone),
 		Fingerprint: b.Fingerprint, Attempt: b.Attempt, Route: b.Route, Request: b.Request,
 		UnknownReason: b.UnknownReason, Checkpoint: b.Checkpoint, Response: response,
-		Subject: b.Subject.subject(), Declined: b.Declined, Allowed: b.Allowed,
+		Subject: b.Subject.withErased(b.ErasedLabels), Declined: b.Declined, Allowed: b.Allowed, Erased: b.Erased || b.ValueErased,
 	}, err
 }
 

@@ -123,10 +123,10 @@ func (e *ended) settledAttempt(h onced.KeyHistory) *onced.Attempt {
 	return nil
 }
 
-// firstDecision returns the first decision of an operator since the incident began, or nil.
+// firstDecision returns the first decision of an operator since the incident began, or nil. An erasure settles nothing.
 func (e *ended) firstDecision(h onced.KeyHistory) *onced.Decision {
 	for _, d := range slices.Backward(h.Decisions) {
-		if d.At > e.UnknownSince {
+		if d.At > e.UnknownSince && d.Action != onced.DecisionErased {
 			return &d
 		}
 	}

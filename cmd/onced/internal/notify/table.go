@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/onced/onced"
+	"github.com/onced/onced/internal/notes"
 	"github.com/onced/onced/protect"
 )
 
@@ -16,7 +17,7 @@ import (
 // count toward no user's quota. They are written by an import, which stores several records in one command, keeps a record
 // that already exists, and has no limit on retention.
 const (
-	tenant       = "onced:notifications"
+	tenant       = notes.NotificationTenant
 	notePrefix   = "open/"   // followed by the incident
 	outboxPrefix = "outbox/" // followed by the ID of the event
 	retention    = 100 * 365 * 24 * time.Hour

@@ -44,6 +44,7 @@ type node interface {
 	onced.History
 	onced.Lookups
 	onced.Guards
+	onced.Eraser
 	onced.Transfer
 	onced.APITokens
 	httpapi.Admin
@@ -236,6 +237,7 @@ func (s *nodeServer) openHandlers() error {
 			ImportMaxKeys:    int64(s.settings.TenantMaxKeys),
 			History:          s.node,
 			Lookups:          s.node,
+			Eraser:           s.node,
 			Guards:           s.node,
 			Routes:           s.node.Routes(),
 			Tokens:           s.clusterTokens(),

@@ -1,0 +1,34 @@
+package client
+
+import (
+	"context"
+	"net/http"
+
+	"github.com/onced/onced"
+	"github.com/onced/onced/internal/wire"
+)
+
+var _ onced.Eraser = (*Client)(nil)
+
+// Erase implements onced.Eraser. It needs the role operator.
+func (c *Client) Erase(ctx context.Context, r onced.EraseRequest) (onced.EraseResult, error) {
+	tenant, err := c.tenantOf(r.Tenant)
+	switch {
+	case err != nil:
+		return onced.EraseResult{}, err
+	case r.AllTenants && r.Tenant != "":
+		return onced.EraseResult{}, r.Validate()
+	case r.AllTenants:
+		tenant = ""
+	}
+	q := &request{method: http.MethodPost, path: "/v1/erase", tenant: tenant, body: wire.EncodeErase(r)}
+	result, _, err := doAndDecode(ctx, c, q, wire.DecodeErased)
+	return result, err
+}
+
+// AwaitPurge implements onced.Eraser, but returns after about a second even if nodes are still working. It needs the role
+// operator.
+func (c *Client) AwaitPurge(ctx context.Context) (onced.PurgeStatus, error) {
+	status, _, err := doAndDecode(ctx, c, &request{method: http.MethodGet, path: "/v1/purge"}, wire.DecodePurge)
+	return status, err
+}

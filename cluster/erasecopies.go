@@ -1,0 +1,123 @@
+package cluster
+
+import (
+
+	"github.com/onced/onced"
+	"github.com/onced/onced/fsm"
+	"github.com/onced/onced/internal/notes"
+	"github.com/onced/onced/store"
+)
+
+// This file erases the copies of content that the table has outside of records and values.
+
+// copiesOf erases the decisions about an operation and its steps, and the responses of its released attempts. The operation is
+// the first ID.
+func (e *erasure) copiesOf(ids []onced.ID) error {
+	if e.DryRun {
+		return nil
+	}
+	for _, id := range ids {
+		q := store.ListQuery{Tenant: id.Tenant, Scope: &id.Scope, Prefix: string(id.Key), Exact: true, Limit: erasePage}
+		for more := true; more; more = q.After != (onced.ID{}) {
+			var err error
+			if q.After, err = e.decisionPage(q); err != nil {
+				return err
+			}
+		}
+	}
+	for _, prefix := range notes.ReleasedPrefixes(ids[0]) {
+		q := store.ListQuery{Tenant: ids[0].Tenant, Scope: new(onced.InternalScope), Prefix: prefix}
+		if err := e.n.table.ListAll(q, func(r store.ListRow) error { e.internalRecord(r.ID, r.Row); return nil }); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// internalRecord deletes an internal record if it is the copy of a response. The others are locks and notes, which the gateways
+// need to prevent operations. row can be nil.
+func (e *erasure) internalRecord(id onced.ID, row *fsm.Row) {
+	if row != nil && row.Settled() && notes.IsResponse(id.Key) {
+		e.next.AddRecord(id)
+		e.added(1, len(row.Response))
+	}
+}
+
+// decisions erases a page of the decisions of whole tenants, which includes those whose records are gone.
+func (e *erasure) decisions(after onced.ID) (onced.ID, error) {
+	if !e.Everything || e.DryRun {
+		return onced.ID{}, nil
+	}
+	return e.decisionPage(e.query(after))
+}
+
+func (e *erasure) decisionPage(q store.ListQuery) (onced.ID, error) {
+	var numbers []uint64
+	var found []*onced.Decision
+	next, err := e.n.table.ScanDecisions(q, func(number uint64, d *onced.Decision) {
+		if d.Request != "" {
+			numbers, found = append(numbers, number), append(found, d)
+		}
+	})
+	for i, d := range found {
+		e.next.AddDecision(numbers[i], d)
+		e.added(1, 0)
+	}
+	return next, err
+}
+
+// notes erases the request and the reason in a page of the notes and undelivered events about unknown outcomes.
+func (e *erasure) notes(after onced.ID) (onced.ID, error) {
+	if e.DryRun {
+		return onced.ID{}, nil
+	}
+	page, err := e.n.table.List(store.ListQuery{Tenant: notes.NotificationTenant, Scope: new(onced.InternalScope), After: after, Limit: erasePage})
+	for _, r := range page.Rows {
+		if err == nil && r.Row.Phase == fsm.PhaseCompleted {
+			err = e.note(r.ID, r.Row)
+		}
+	}
+	if !page.More {
+		page.Next = onced.ID{}
+	}
+	return page.Next, err
+}
+
+func (e *erasure) note(id onced.ID, row *fsm.Row) error {
+	response, err := fsm.DecodeResponse(row.Response)
+	if err != nil {
+		return err
+	}
+	about, erased, ok := notes.EraseNotification(response.Body)
+	if !ok {
+		return nil
+	}
+	record, err := e.n.table.Row(about)
+	if err == nil && (record.IsErased() || e.names(about)) {
+		e.next.AddNote(id, erased)
+		e.added(1, len(erased))
+	}
+	return err
+}
+
+// names reports whether the request selects an ID even if that has no record.
+func (e *erasure) names(id onced.ID) bool {
+	if e.AllTenants {
+		return e.Everything && onced.IsTenantOf(id.Tenant, e.Account)
+	}
+	return id.Tenant == e.Tenant && (e.Everything || id.Scope == e.Scope && id.Key == e.Key)
+}
+
+// sessions erases the values that sessions of the Redis port have returned, such as by GETDEL. There are about as many such
+// sessions as concurrent commands, so they have only one page.
+func (e *erasure) sessions(onced.ID) (onced.ID, error) {
+	if _, isValue := e.database(); e.DryRun || !isValue && !e.Everything {
+		return onced.ID{}, nil
+	}
+	names, err := e.n.table.SessionsWithValues()
+	for _, name := range names {
+		e.next.AddSession(name)
+		e.added(eraseWork/8, 0) // Its value can be large.
+	}
+	return onced.ID{}, err
+}
