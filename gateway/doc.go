@@ -7,7 +7,7 @@
 //     other requests ([routes.Settings.Match]). pass forwards requests that are not protected
 //     (pass.go).
 //  2. protect handles a protected request (operation.go). identify reads the body and determines
-//     the tenant, the key, and the fingerprint.
+//     the tenant, the key, and the fingerprint. With authorize, it first asks the service about the caller (authorize.go).
 //  3. admit takes one of the route's slots and reserves the key (admission.go). If the outcome of
 //     an earlier attempt is unknown, it may look up the operation (lookup.go). During a gap, it
 //     also asks the service before a reservation counts (gap.go). If a token identifies the account,
@@ -26,7 +26,7 @@
 //
 // Subpackages handle the configuration (routes), the connections to the service (upstream), the
 // format of errors and replays (contract), gRPC's protocol (grpcwire), the keys and the issuers of tokens (jwks,
-// issuers), and the storage of large responses (blob). Package
+// issuers), the calls that identify a caller (authorize), and the storage of large responses (blob). Package
 // protect decides when an operation may run and how its outcome is recorded. The Go middleware uses
 // it too.
 //
@@ -34,6 +34,7 @@
 //
 //   - A protected request is forwarded only with a reservation for exactly this attempt. If the cluster cannot
 //     decide, the client receives 503, and nothing is forwarded.
+//   - With authorize, a caller learns nothing about a key, and reserves none, unless the service has accepted it.
 //   - During a gap, a route with a lookup forwards a request only if the service has not found its operation, at a time
 //     when no attempt from before the gap could be running.
 //   - A reservation allows one request to the upstream. Neither this package nor net/http retries it.

@@ -19,6 +19,7 @@ import (
 	"golang.org/x/net/http/httpguts"
 
 	"github.com/onced/onced"
+	"github.com/onced/onced/gateway/authorize"
 	"github.com/onced/onced/gateway/blob"
 	"github.com/onced/onced/gateway/contract"
 	"github.com/onced/onced/gateway/routes"
@@ -139,6 +140,8 @@ type activeConfig struct {
 	keyless  sync.Map                  // the routes for which noteKeyless has warned
 	limiters map[string]*limiter       // limit concurrent requests, by the route's match
 
+	authorizer *authorize.Client // A reload empties its cache.
+
 	refusedReload atomic.Pointer[refusedRoutes] // set when a reload of this configuration is refused
 }
 
@@ -195,8 +198,10 @@ func (g *Gateway) Config() *Config { return &g.config.Load().source }
 // warn logs settings that are allowed but can surprise an operator.
 func (g *Gateway) warn(cfg *activeConfig) {
 	c, s := cfg.source, cfg.Settings
-	if s.Account.Single() {
+	if s.Account.Single() && len(s.Authorization.Endpoints) == 0 {
 		g.Logger.Warn("gateway: tenant is single: all callers share one set of keys, and the upstream does not authorize replays")
+	} else if s.Account.Single() {
+		g.Logger.Warn("gateway: tenant is single: all callers that the service accepts share one set of keys")
 	}
 	if onced.TenantUsesSecret(c.Tenant) {
 		g.Logger.Warn("gateway: tenant is " + c.Tenant + ": a refreshed credential is a different account, which does not see the old keys")

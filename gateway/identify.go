@@ -19,8 +19,12 @@ var errUnprotected = errors.New("the request has no key")
 // identify reads the request body and determines the request's tenant, key, and fingerprint.
 func (o *operation) identify(w http.ResponseWriter) (err error) {
 	keyInBody := o.policy.KeyInBody(o.req.Header)
-	mayPass := keyInBody && o.policy.KeyOptional() // a request without a key needs no account
-	accountErr := o.identifyCaller()
+	mayPass := keyInBody && o.policy.KeyOptional()       // a request without a key needs no account
+	asksLater := mayPass && !o.policy.Authorize.IsZero() // nor does it wait for the service
+	var accountErr error
+	if !asksLater {
+		accountErr = o.identifyCaller()
+	}
 	if accountErr != nil && !mayPass {
 		return accountErr
 	}
@@ -36,6 +40,9 @@ func (o *operation) identify(w http.ResponseWriter) (err error) {
 	}
 	if mayPass && onced.CodeOf(err) == onced.CodeKeyRequired {
 		return errUnprotected
+	}
+	if err == nil && asksLater {
+		accountErr = o.identifyCaller()
 	}
 	if err = cmp.Or(err, accountErr); err != nil {
 		return err

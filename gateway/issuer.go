@@ -168,10 +168,3 @@ func (o *operation) getAcrossIssuers(wait time.Duration) (onced.Record, error) {
 	}
 	return rec, err
 }
-
-// identifyCaller sets the operation's caller and its tenant.
-func (o *operation) identifyCaller() (err error) {
-	o.caller, err = o.cfg.Account.Caller(o.req.Header)
-	o.id.Tenant = o.caller.Tenant
-	return err
-}

@@ -2,6 +2,7 @@ package gateway
 
 import (
 	"bytes"
+	"cmp"
 	"errors"
 	"io"
 	"log/slog"
@@ -29,6 +30,7 @@ type operation struct {
 	started time.Time
 
 	caller      routes.Caller
+	authorized  time.Time // when the gateway began to check the caller
 	id          onced.ID
 	fingerprint string
 	body        []byte // as sent
@@ -91,6 +93,9 @@ func (g *Gateway) protect(w http.ResponseWriter, r *http.Request, cfg *activeCon
 	granted, err := o.admitAcrossIssuers()
 	if err == nil && !granted.Replayed {
 		err = o.checkOtherCookies()
+	}
+	if err != nil || granted.Replayed {
+		err = cmp.Or(o.mayLearn(err), err)
 	}
 	switch {
 	case errors.Is(err, protect.ErrRouteRefused) && !bytes.Equal(g.config.Load().secret, cfg.secret):
@@ -198,6 +203,9 @@ func (o *operation) refuse(err error) {
 	o.code, o.reason = p.Code, p.Detail
 	if p.Record != nil && p.Record.UnknownReason != "" {
 		o.reason = p.Record.UnknownReason
+	}
+	if o.relayRefusal(err) {
+		return
 	}
 	o.noteRefusal(p)
 	e := contract.Error{Problem: p}

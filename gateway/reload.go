@@ -56,7 +56,7 @@ func (g *Gateway) compile(c Config, secret []byte) (*activeConfig, error) {
 	if cfg.blobs, err = openBlobs(settings.Blobs); err != nil {
 		return nil, fmt.Errorf("gateway: blobs: %w", err)
 	}
-	cfg.proxy = g.newProxy(cfg)
+	cfg.proxy, cfg.authorizer = g.newProxy(cfg), g.newAuthorizer(settings)
 	g.describeRoutes(cfg)
 	return cfg, nil
 }

@@ -154,6 +154,11 @@ func (c *responder) send(status int, h http.Header, body []byte) {
 // sendError sends an error response.
 func (c *responder) sendError(e contract.Error) {
 	status, h, body := c.renderError(e)
+	c.sendRefusal(status, h, body)
+}
+
+// sendRefusal sends a complete response to a request whose body may not have been read.
+func (c *responder) sendRefusal(status int, h http.Header, body []byte) {
 	exposeMarkers(h, c.contract.ReplayedHeader)
 	c.mu.Lock()
 	if !c.detached { // the connection is not used for another request yet

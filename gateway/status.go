@@ -33,6 +33,10 @@ func (g *Gateway) serveOwn(w http.ResponseWriter, r *http.Request, cfg *activeCo
 		confirmGuards(w, cfg, digest)
 		return
 	}
+	if digest, ok := strings.CutPrefix(r.URL.Path, AuthorizePath); ok && r.Method == http.MethodGet {
+		confirm(w, cfg, func(p *routes.Policy) bool { return p.Enforces() && cfg.AuthorizeDigest(p) == digest })
+		return
+	}
 	query, queryErr := url.ParseQuery(r.URL.RawQuery)
 	policy := cfg.StatusPolicy(query.Get("contract"), query.Get("scope"))
 	o := &operation{
@@ -87,7 +91,7 @@ func (o *operation) sendStatus(key string, query url.Values) {
 		o.refuse(err)
 		return
 	}
-	rec, err := o.findRecord()
+	rec, err := o.findAuthorizedRecord()
 	switch {
 	case err != nil:
 		o.refuse(err)

@@ -40,6 +40,9 @@ func confirm(w http.ResponseWriter, cfg *activeConfig, has func(*routes.Policy) 
 	}
 }
 
+// AuthorizePath, followed by a routes.Settings.AuthorizeDigest, responds like LookupsPath.
+const AuthorizePath = "/.onced/authorize/"
+
 // GuardsPath, followed by a GuardDigest, responds like LookupsPath. onced verify sends a second key for an order only to a gateway
 // that enforces the guard.
 const GuardsPath = "/.onced/guards/"
@@ -63,10 +66,11 @@ func (t *Trial) Send(ctx context.Context) (*http.Response, error) {
 	return o.g.upstream.Send(o.upstreamRequest(ctx), false, nil)
 }
 
-// LookUp sends the route's lookup. It returns the response that a gateway would store, nil if the upstream reports
-// that the operation never happened, or an error if the upstream's response settles nothing.
+// LookUp sends the route's lookup. It returns the response that a gateway would store without omit_response, nil if the upstream
+// reports that the operation never happened, or an error if the upstream's response settles nothing.
 func (t *Trial) LookUp(ctx context.Context) (*onced.Response, error) {
-	o := t.operation()
+	o, policy := t.operation(), *t.Match.Policy
+	o.policy, policy.OmitsResponse = &policy, false
 	return o.sendLookup(ctx, onced.Record{ID: o.id, Token: o.token, Attempt: o.attempt})
 }
 

@@ -63,6 +63,9 @@ func requireFramework(t *testing.T, examples string) {
 	if strings.Contains(examples, "\nimport grpc\n") {
 		testenv.Python(t, "grpc")
 	}
+	if strings.Contains(examples, "\nfrom rest_framework") {
+		testenv.Python(t, "rest_framework")
+	}
 	for _, framework := range []string{"uvicorn", "django", "gunicorn"} {
 		if strings.Contains(examples, "\npython3 -m "+framework) {
 			testenv.Python(t, framework)

@@ -13,6 +13,7 @@ import (
 	"golang.org/x/net/http/httpguts"
 
 	"github.com/onced/onced"
+	"github.com/onced/onced/gateway/authorize"
 	"github.com/onced/onced/gateway/upstream"
 )
 
@@ -22,6 +23,11 @@ type Account struct {
 	cookie string         // if not "", only the cookie with this name counts
 	key    []byte         // if not nil, the tenant is a hash of the header's or the cookie's value with this key
 	tokens *tokenVerifier // if not nil, the header contains a token that identifies the account
+
+	// Source is where the response of endpoint names the account. If it is not nil, the credentials can be in any header,
+	// and Header is only the usual one.
+	Source   *authorize.Source
+	endpoint authorize.Endpoint
 }
 
 // singleTenant is the tenant of all requests with tenant: single.
@@ -32,13 +38,13 @@ func (a Account) Single() bool { return a.Header == "" }
 
 // FromCredentials reports whether the client's credentials determine the tenant. The gateway cannot restore them from
 // the tenant.
-func (a Account) FromCredentials() bool { return a.key != nil || a.tokens != nil }
+func (a Account) FromCredentials() bool { return a.key != nil || a.tokens != nil || a.FromService() }
 
 // FromToken reports whether a claim of the client's bearer token determines the tenant.
 func (a Account) FromToken() bool { return a.tokens != nil }
 
 func parseAccount(text string, tokens *tokenVerifier, secret []byte) (Account, error) {
-	const expected = "expected header:NAME, jwt:CLAIM, cookie:NAME, authorization, or single"
+	const expected = "expected header:NAME, jwt:CLAIM, cookie:NAME, authorization, authorize:header:NAME, authorize:body:POINTER, or single"
 	name, isHeader := strings.CutPrefix(text, "header:")
 	cookie, isCookie := strings.CutPrefix(text, "cookie:")
 	switch {
@@ -48,6 +54,8 @@ func parseAccount(text string, tokens *tokenVerifier, secret []byte) (Account, e
 		return Account{}, nil
 	case tokens != nil && tokens.claim != "":
 		return Account{Header: "Authorization", tokens: tokens}, nil
+	case strings.HasPrefix(text+":", accountPrefix):
+		return parseServiceAccount(text)
 	case text == "authorization":
 		return Account{Header: "Authorization", key: keyedHash(secret, "onced gateway account v1")}, nil
 	case isCookie:
@@ -73,13 +81,15 @@ func (a Account) SetTenant(h http.Header, tenant string) bool {
 // Caller is the sender of a request.
 type Caller struct {
 	Tenant string
-	// The other fields are set only if a token determines the tenant.
-	Issuer string // the first in jwt_issuer, or else the token's
-	Name   string // the value of the claim
+	Issuer string // if a token determines the tenant: the first in jwt_issuer, or else the token's
+	Name   string // the value of the claim, or the account that the service has named; otherwise ""
 }
 
 // Caller is like Tenant, but also returns what the tenant is derived from.
 func (a Account) Caller(h http.Header) (Caller, error) {
+	if a.FromService() {
+		return Caller{}, errors.New("only the service knows the account of a request")
+	}
 	if a.tokens == nil {
 		tenant, err := a.tenantWithoutToken(h)
 		return Caller{Tenant: tenant}, err

@@ -12,7 +12,7 @@ import (
 type Config struct {
 	Addr     string  `yaml:"addr"`     // host:port; the command listens there
 	Upstream string  `yaml:"upstream"` // http://host:port, https://host:port, or h2c://host:port
-	Tenant   string  `yaml:"tenant"`   // required: header:NAME, jwt:CLAIM, cookie:NAME, authorization, or single
+	Tenant   string  `yaml:"tenant"`   // required: header:NAME, jwt:CLAIM, cookie:NAME, authorization, authorize:PART, or single
 	Routes   []Route `yaml:"routes"`   // the first match applies
 	Service  string  `yaml:"service"`  // the name of the service, the same on all its gateways
 
@@ -20,6 +20,10 @@ type Config struct {
 	JWTSecretFile string `yaml:"jwt_secret_file"` // the secret that verifies tokens, instead of JWTKeys
 	JWTIssuer     string `yaml:"jwt_issuer"`      // the iss of valid tokens, or several, one on each line; "" means any
 	JWTAudience   string `yaml:"jwt_audience"`    // an aud of valid tokens; "" means any
+
+	Authorize        string   `yaml:"authorize"`         // the default of the routes' option
+	AuthorizeCache   Duration `yaml:"authorize_cache"`   // 5s, how long the service's grant counts
+	AuthorizeTimeout Duration `yaml:"authorize_timeout"` // 5s
 
 	TLSCert     string   `yaml:"tls_cert"`     // PEM file with the listener's certificate
 	TLSKey      string   `yaml:"tls_key"`      // PEM file with its key
@@ -42,6 +46,7 @@ type Route struct {
 	Key               string              `yaml:"key"`         // required (default), optional, or off
 	KeyFrom           []KeySource         `yaml:"key_from"`    // the first source that is present; by default, header:Idempotency-Key
 	KeyPattern        string              `yaml:"key_pattern"` // a regular expression for the whole key
+	Authorize         string              `yaml:"authorize"`   // asks the service about the caller, such as GET /whoami; off, or by default the gateway's
 	Scope             string              `yaml:"scope"`       // account or route; by default, the contract's
 	Contract          string              `yaml:"contract"`    // default, ietf, stripe, realtime, acp, or webhook
 	Lease             Duration            `yaml:"lease"`       // 30s

@@ -143,6 +143,8 @@ func (a Account) describe() string {
 	switch {
 	case a.Single():
 		return "single"
+	case a.FromService():
+		return a.describeService()
 	case a.tokens != nil:
 		return limit("jwt:" + url.PathEscape(a.tokens.claim))
 	case a.FromCookie():

@@ -18,9 +18,12 @@ import (
 // This file determines where the gateway will look for a key that another system has stored. If that is not certain,
 // the result is an error, because a retry that does not find its key runs again.
 
-// TenantOf returns the tenant of the requests of an account. name is the value of the account's header, cookie, or claim.
+// TenantOf returns the tenant of the requests of an account. name is the value of the account's header, cookie, or claim,
+// or what the service names.
 func (a Account) TenantOf(name string) (string, error) {
 	switch {
+	case a.FromService():
+		return onced.TenantOf(name), nil
 	case a.tokens != nil && a.tokens.expected.Issuer == "":
 		return "", errors.New("the tenant depends on the issuer of the tokens: set jwt_issuer in the gateway's configuration")
 	case a.tokens != nil:

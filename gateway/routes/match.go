@@ -212,6 +212,7 @@ func (m Match) EarlierFingerprints(r *http.Request, c fingerprint.Request) []str
 // keep_headers are also unknown, so a replay includes the headers that any route keeps.
 func (s *Settings) StatusPolicy(contractName, scope string) *Policy {
 	p := &Policy{Match: "GET /.onced/operations/{key}", Contract: contract.Default, keepHeaders: map[string]bool{}}
+	p.Authorize = s.commonAuthorize()
 	var used []*contract.Contract
 	for _, route := range s.Policies {
 		maps.Copy(p.keepHeaders, route.keepHeaders)

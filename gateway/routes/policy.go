@@ -12,6 +12,7 @@ import (
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/fingerprint"
+	"github.com/onced/onced/gateway/authorize"
 	"github.com/onced/onced/gateway/contract"
 	"github.com/onced/onced/protect"
 )
@@ -57,6 +58,8 @@ type Policy struct {
 	OmitsResponse    bool // only the status of a response is stored
 	Observes         bool // mode: observe
 	ProbeByAccount   bool // the lookup tells accounts apart
+
+	Authorize authorize.Endpoint // must accept the caller, unless it is zero
 
 	keyRules
 	comparison

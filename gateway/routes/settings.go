@@ -29,12 +29,13 @@ const (
 
 // Settings is a valid configuration with its defaults. It is immutable.
 type Settings struct {
-	Service     string // the service option; can be ""
-	Upstream    *url.URL
-	Roots       *x509.CertPool   // for an https upstream; nil means the system's
-	Certificate *tls.Certificate // for the listener; nil means no TLS
-	CORSOrigins []string         // origins whose pages can read errors and replays, or "*"
-	Account     Account
+	Service       string // the service option; can be ""
+	Upstream      *url.URL
+	Roots         *x509.CertPool   // for an https upstream; nil means the system's
+	Certificate   *tls.Certificate // for the listener; nil means no TLS
+	CORSOrigins   []string         // origins whose pages can read errors and replays, or "*"
+	Account       Account
+	Authorization Authorization
 	// ProbeHeaders authorize lookups that cannot use the client's headers.
 	ProbeHeaders http.Header // nil if the option is not set
 	Policies     []*Policy   // one for each route
@@ -78,6 +79,7 @@ func Compile(config Config, secret []byte) (*Settings, error) {
 	c.check("cors_origins", checkOrigins(config.CORSOrigins))
 	s.Account, err = parseAccount(config.Tenant, c.tokens(config), secret)
 	c.check("tenant", err)
+	s.setAuthorization(&c, config)
 	s.ProbeHeaders, err = s.parseProbeHeaders(config.ProbeHeaders)
 	c.check("probe_headers", err)
 	s.Blobs, err = compileBlobs(config.Blobs)
@@ -127,6 +129,9 @@ func (s *Settings) addRoute(r Route, secret []byte) error {
 	}
 	if err := s.checkGuards(p); err != nil {
 		return err
+	}
+	if err := s.setAuthorize(p, r.Authorize); err != nil {
+		return optionErr("authorize", err)
 	}
 	if p.Protected() && p.OnLapse == onced.Hold {
 		p.services = s.servicesOf(secret, p)

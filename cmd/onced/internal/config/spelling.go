@@ -17,7 +17,7 @@ import (
 
 // spellings contains the settings that people write in several ways, with the function that returns the clean one.
 var spellings = map[string]func(string) string{
-	"match": CleanRequest, "probe": CleanRequest, "tenant": cleanSource,
+	"match": CleanRequest, "probe": CleanRequest, "authorize": cleanAuthorize, "tenant": cleanSource,
 	"key": strings.ToLower, "scope": strings.ToLower, "contract": strings.ToLower, "on_unknown": strings.ToLower,
 	"mode": strings.ToLower, "body": strings.ToLower,
 }
@@ -28,6 +28,14 @@ func CleanRequest(text string) string {
 		return strings.ToUpper(words[0]) + " " + words[1]
 	}
 	return text
+}
+
+// cleanAuthorize is CleanRequest, but also turns "OFF" and "false" into "off".
+func cleanAuthorize(text string) string {
+	if strings.EqualFold(text, "off") || strings.EqualFold(text, "false") {
+		return "off"
+	}
+	return CleanRequest(text)
 }
 
 // cleanSource turns "Header:X-Account" into "header:X-Account".

@@ -122,7 +122,7 @@ func (t Target) placeInGateway(item *onced.Item, r Request) error {
 		item.Retention, item.Tombstone = max(item.Retention, retention), max(item.Tombstone, p.Tombstone)
 	}
 	item.Scope, item.Key = location.Scope, location.Key
-	if !t.Gateway.Account.FromToken() { // A header has no outer spaces, but a claim can.
+	if a := t.Gateway.Account; !a.FromToken() && !a.Source.InBody() { // A header has no outer spaces, but a claim or a field can.
 		r.Account = strings.Trim(r.Account, " \t")
 	}
 	if err := onced.CheckStoredText("account", r.Account); err != nil && !t.Gateway.Account.Single() {
@@ -134,5 +134,5 @@ func (t Target) placeInGateway(item *onced.Item, r Request) error {
 
 // secretAccounts reports whether accounts are the credentials of clients, which must not appear in messages.
 func (t Target) secretAccounts() bool {
-	return t.Gateway != nil && t.Gateway.Account.FromCredentials() && !t.Gateway.Account.FromToken()
+	return t.Gateway != nil && t.Gateway.Account.FromCredentials() && !t.Gateway.Account.FromToken() && !t.Gateway.Account.FromService()
 }

@@ -54,6 +54,7 @@ func (f File) checkGateway() []Check {
 	case account.Single():
 		tenant = result(Note, "all callers share their keys and stored responses").
 			fix("if they have separate accounts, set tenant to header:NAME or jwt:CLAIM")
+	case account.FromService():
 	case account.FromToken() && f.Config.JWTAudience == "":
 		tenant = result(Note, "tokens for other services also give access to stored responses").fix("if the issuer serves any, set jwt_audience")
 	case account.FromCookie():
@@ -61,7 +62,7 @@ func (f File) checkGateway() []Check {
 			fix("if your service replaces this cookie, name one that keeps its value")
 	case account.FromCredentials() && !account.FromToken():
 		tenant = result(Note, "a retry with refreshed credentials runs the operation again").
-			fix("if credentials can change, set tenant to jwt:CLAIM or header:NAME")
+			fix("if credentials can change, set tenant to jwt:CLAIM or header:NAME, or let the service name the account with authorize")
 	}
 	return []Check{service.named("service"), tenant.named("tenant")}
 }

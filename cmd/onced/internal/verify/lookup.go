@@ -115,7 +115,7 @@ func (r *run) checkLookupAfter(ctx context.Context) Check {
 	case w.found.Status != r.response.status:
 		return result(Warning, "it finds the operation, but clients would get status %d instead of %d", w.found.Status, r.response.status).
 			fix("add Onced-Original-Status: %d to the lookup's response", r.response.status)
-	case !sameBody(w.found.Body, r.response.body):
+	case !r.policy.OmitsResponse && !sameBody(w.found.Body, r.response.body):
 		return result(Note, "it finds the operation, but clients would get another body than the first response had").fix("make sure that they understand both")
 	}
 	return found

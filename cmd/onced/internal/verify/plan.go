@@ -57,7 +57,7 @@ func NewPlan(o Options) (*Plan, error) {
 		p.unprotected = &c
 		return p, nil
 	}
-	if _, err := o.Settings.Account.Tenant(r.Header); err != nil {
+	if _, err := o.Settings.Account.Tenant(r.Header); err != nil && !o.Settings.Account.FromService() {
 		return nil, fmt.Errorf("the sample has no account: %w; set it with --header, even if a proxy adds it for your clients", err)
 	}
 	if p.Sample, err = o.Sample.withNewKeys(o.Settings, keyHeaders(o.route(p.policy))); err != nil {
@@ -132,11 +132,11 @@ func (p *Plan) otherOperation(values placeholders) (*gateway.Trial, error) {
 	first, _ := account.Tenant(p.first.Request.Header)
 	second, err := account.Tenant(other.Request.Header)
 	switch {
-	case err != nil:
+	case err != nil && !account.FromService():
 		return nil, err
 	case origin(other) != origin(p.first) || other.Match.Policy != p.policy || other.Key != p.first.Key:
 		return nil, errors.New("it must have the same gateway, route, and key as the sample")
-	case first == second && p.OtherHeader[account.Header] != nil && !account.FromToken():
+	case first == second && p.OtherHeader[account.Header] != nil && !account.FromToken() && !account.FromService():
 		return nil, fmt.Errorf("it has the same %s as the sample; set --other-account to that of another account", account.Header)
 	}
 	return other, nil

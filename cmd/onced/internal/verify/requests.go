@@ -21,6 +21,9 @@ func (r *run) noResponse(err error) Check {
 func (r *run) checkProtected(ctx context.Context) Check {
 	var err error
 	r.response, err = r.send(ctx, r.first, r.first.Body)
+	if c, ok := r.judgeUnauthorized(r.response); ok && err == nil {
+		return c
+	}
 	switch y := r.response; {
 	case err != nil:
 		return r.noResponse(err)
@@ -79,6 +82,8 @@ func (r *run) checkDuplicate(ctx context.Context) Check {
 	switch c := r.policy.Contract; {
 	case err != nil:
 		return r.noResponse(err)
+	case r.policy.OmitsResponse && (y.problem(string(onced.CodeResponseNotKept)) || c.Acknowledges && y.replayed(c) && len(y.body) == 0):
+		return result(OK, "it did not run again, and only its status was stored")
 	case y.problem(string(onced.CodeResponseNotKept)):
 		return result(Warning, "it did not run again, but the first response was not kept").
 			fix("add status %d to store, raise max_response, or let the service send a Content-Length", r.response.status)
@@ -87,6 +92,8 @@ func (r *run) checkDuplicate(ctx context.Context) Check {
 	case !y.replayed(c):
 		return result(Error, "it reached the service again").
 			fix("send Onced-Outcome: not-executed only if nothing happened, raise retention, and give all gateways the same cluster and secret")
+	case r.policy.OmitsResponse:
+		return result(Error, "it got a stored response, although this file has omit_response").fix(fixStale)
 	case y.status != r.response.status || !bytes.Equal(y.body, c.EditReplay(r.response.header.Clone(), r.response.body)):
 		return result(Error, "the replay %s differs from the first response", y).fix("let no proxy in front of the gateway change or cache responses")
 	}

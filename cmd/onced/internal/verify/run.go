@@ -13,6 +13,7 @@ const (
 	lookupBefore  = "lookup before"
 	route         = "route"
 	sameLookup    = "same lookup"
+	authorize     = "authorize"
 	operation     = "operation"
 	duplicate     = "duplicate"
 	changedBody   = "changed body"
@@ -62,6 +63,7 @@ var steps = []step{
 	{name: lookupBefore, lookup: true, check: (*run).checkLookupBefore},
 	{name: route, check: (*run).checkProtected},
 	{name: sameLookup, needs: []string{route}, lookup: true, check: (*run).checkSameLookup},
+	{name: authorize, needs: []string{route}, guard: (*Plan).authorizes, check: (*run).checkAuthorize},
 	{name: operation, needs: []string{route}, check: (*run).checkOperation},
 	{name: duplicate, needs: []string{operation}, check: (*run).checkDuplicate},
 	{name: changedBody, needs: []string{operation, duplicate}, check: (*run).checkChangedBody},

@@ -35,6 +35,10 @@ type shop struct {
 
 func (s *shop) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	io.Copy(io.Discard, r.Body)
+	if r.URL.Path == "/whoami" {
+		fmt.Fprintf(w, `{"id":%q}`, r.Header.Get("X-Account"))
+		return
+	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	id := r.Header.Get("X-Account") + " " + cmp.Or(r.URL.Query().Get("key"), r.Header.Get("Idempotency-Key"))
@@ -60,10 +64,10 @@ func (s *shop) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 // TestRun tests installations that differ from the Express example, which cmd/onced tests.
 func TestRun(t *testing.T) {
 	for _, c := range []struct {
-		name, protocol, key, body string
-		route                     routes.Route
-		forgets                   bool
-		want                      string // the checks that do not pass
+		name, protocol, key, body, tenant string
+		route                             routes.Route
+		forgets                           bool
+		want                              string // the checks that do not pass
 	}{
 		{name: "stripe", route: routes.Route{Contract: "stripe"}, body: "amount=1"},
 		{name: "ietf", route: routes.Route{Contract: "ietf", KeyPattern: `"o-[0-9]+"`}, key: `"o-{number}"`},
@@ -71,6 +75,8 @@ func TestRun(t *testing.T) {
 		{name: "realtime", route: routes.Route{Contract: "realtime", OnUnknown: "retry"}, body: "{}",
 			want: "options warning, lookup before skipped, same lookup skipped, lookup after skipped, lookup account skipped, cut connection skipped"},
 		{name: "key in the body", route: routes.Route{KeyFrom: []routes.KeySource{{"body:/id"}}}, body: `{"id":{number},"amount":5}`},
+		{name: "omit_response", route: routes.Route{OmitResponse: true}, body: "{}"},
+		{name: "authorize", tenant: "authorize:body:/id", route: routes.Route{Authorize: "GET /whoami"}, body: "{}"},
 		{name: "large body", body: strings.Repeat("x", 100_000)},
 		{name: "TLS", protocol: "https", body: "{}"},
 		{name: "h2c", protocol: "h2c", body: "{}"},
@@ -87,7 +93,7 @@ func TestRun(t *testing.T) {
 			defer service.Close()
 			c.route.Match, c.route.Probe, c.route.OnUnknown = "POST /charge", "GET /charges?key={key}", cmp.Or(c.route.OnUnknown, "probe")
 			c.route.ProbeByAccount = c.route.OnUnknown == "probe"
-			config := routes.Config{Service: "shop", Tenant: "header:X-Account", Routes: []routes.Route{c.route}}
+			config := routes.Config{Service: "shop", Tenant: cmp.Or(c.tenant, "header:X-Account"), Routes: []routes.Route{c.route}}
 			if c.protocol == "https" {
 				service.StartTLS()
 				config.UpstreamCA = writeCertificate(t, service.Certificate())
