@@ -103,6 +103,11 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations: {summary: "{{ $labels.instance }} could not reload its settings, tokens, or certificates."}
+      - alert: OncedTokensSuspended
+        expr: onced_finding{kind="suspended_tokens"} == 1
+        for: 5m
+        labels: {severity: warning}
+        annotations: {summary: "{{ $labels.instance }} refuses tokens that nobody has confirmed after a restore."}
       - alert: OncedJWTKeys
         expr: onced_finding{kind="jwt_keys"} == 1
         for: 5m

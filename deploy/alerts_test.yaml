@@ -424,6 +424,7 @@ tests:
       - {series: 'onced_finding{instance="n1", kind="slow_disk"}', values: 0x9 1x9}
       - {series: 'onced_finding{instance="n1", kind="catch_up"}', values: 0x9 1x9}
       - {series: 'onced_finding{instance="n1", kind="moved_node"}', values: 0x9 1x9}
+      - {series: 'onced_finding{instance="n1", kind="suspended_tokens"}', values: 0x9 1x9}
       - {series: 'onced_finding{instance="n1", kind="jwt_keys"}', values: 0x9 1x9}
       - {series: 'onced_finding{instance="n1", kind="node_list"}', values: 0x9 1x9}
       - {series: 'onced_finding{instance="n1", kind="reload_failed"}', values: 0x9 1x9}
@@ -459,6 +460,12 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, instance: n1, kind: moved_node}
             exp_annotations: {summary: "n1 reports a member at the wrong address."}
+      - {alertname: OncedTokensSuspended, eval_time: 9m, exp_alerts: []}
+      - alertname: OncedTokensSuspended
+        eval_time: 16m
+        exp_alerts:
+          - exp_labels: {severity: warning, instance: n1, kind: suspended_tokens}
+            exp_annotations: {summary: "n1 refuses tokens that nobody has confirmed after a restore."}
       - {alertname: OncedJWTKeys, eval_time: 9m, exp_alerts: []}
       - alertname: OncedJWTKeys
         eval_time: 16m

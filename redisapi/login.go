@@ -55,9 +55,10 @@ func (c *conn) authenticate(user, password string) error {
 	case err == nil:
 		c.use(l)
 	case temporary:
-		// Some clients send their commands although AUTH has failed. These must get TRYAGAIN too, and not NOAUTH.
-		l.Caller = Caller{Volatile: true}
-		c.use(l)
+		// The commands that follow must not get NOAUTH. And if its handshake has an error but the connection stays open, ioredis
+		// fails its waiting commands instead of sending them again.
+		c.fail(err)
+		c.end(err)
 	}
 	return err
 }

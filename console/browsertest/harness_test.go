@@ -97,6 +97,7 @@ type cluster struct {
 	tokensFile     string
 	operator       string // a token
 	user           string // a token with the role client
+	root           string // a token that can create others
 }
 
 // startCluster starts a cluster with a payment service, and waits until it is ready. Both end with the test.
@@ -109,8 +110,10 @@ func startCluster(t *testing.T) *cluster {
 	c.must(err)
 	user, userLine, err := tokens.New("acme", tokens.RoleClient, "checkout")
 	c.must(err)
-	c.operator, c.user = operator, user
-	c.must(os.WriteFile(c.tokensFile, []byte(operatorLine+"\n"+userLine+"\n"), 0o600))
+	root, rootLine, err := tokens.New("acme", tokens.FirstOperator, "root")
+	c.must(err)
+	c.operator, c.user, c.root = operator, user, root
+	c.must(os.WriteFile(c.tokensFile, []byte(operatorLine+"\n"+userLine+"\n"+rootLine+"\n"), 0o600))
 	secret := filepath.Join(dir, "secret")
 	c.must(os.WriteFile(secret, []byte(operator), 0o600)) // any random text
 	c.Cluster, err = nodes.New(nodes.Options{Binary: binary, Dir: dir, Count: 3, Configure: func(n *nodes.Node) {

@@ -5,7 +5,7 @@ import {element, number} from './dom.js';
 import {keyPage} from './key.js';
 import {follow, live, unfollow} from './live.js';
 import {overview, unknownCount} from './overview.js';
-import {mayChooseTenant, mayReadKeys, resume, session, signInPage} from './session.js';
+import {mayChooseTenant, mayReadHealth, mayReadKeys, resume, session, signInPage} from './session.js';
 import {unknownPage} from './unknown.js';
 
 const pages = new Map(Object.entries({overview, key: keyPage, unknown: unknownPage}));
@@ -27,7 +27,7 @@ async function show(event) {
   const waiting = setTimeout(() => main.replaceChildren(element('p', {class: 'hint'}, 'Loading…')), 300);
   let page;
   try {
-    page = await (pages.get(name) ?? overview)(parameters, signal);
+    page = await (mayReadHealth() ? pages.get(name) ?? overview : noAccessPage)(parameters, signal);
   } catch (error) {
     if (error.status === 401) return resumeOrSignIn();
     page = element('div', {class: 'card'}, element('h1', {}, 'The page could not be loaded'), element('p', {}, error.message),
@@ -43,12 +43,19 @@ async function show(event) {
   if (event?.type === 'hashchange' && !isSearching()) main.focus({preventScroll: true}); // for screen readers and the keyboard
 }
 
+function noAccessPage() {
+  return element('div', {class: 'card'}, element('h1', {}, 'This token cannot use the console'), element('p', {}, 'The role metrics can read only /metrics.'));
+}
+
 // isSearching reports whether the user may be typing a key, possibly while the previous page is still loading.
 function isSearching() { return search.contains(document.activeElement); }
 
 // resumeOrSignIn continues with the session of another tab, or asks for a token.
 function resumeOrSignIn() {
-  resume().then(signedIn => signedIn ? start() : signIn(), error => main.replaceChildren(element('p', {class: 'problem'}, error.message)));
+  resume().then(signedIn => signedIn ? start() : signIn(), error => main.replaceChildren(
+    element('p', {class: 'problem'}, error.message),
+    element('div', {class: 'actions'}, element('button', {click: resumeOrSignIn}, 'Try again'),
+      hasSession() && element('button', {click: () => signOut().then(signIn)}, 'Use another token'))));
 }
 
 function signIn() {
@@ -67,7 +74,7 @@ function start() {
   account.replaceChildren(...hasSession() ? [
     element('span', {title: `Roles: ${session.roles.join(', ')}`}, session.name),
     element('button', {click: () => signOut().then(signIn)}, 'Sign out')] : []);
-  follow(resumeOrSignIn);
+  if (mayReadHealth()) follow(resumeOrSignIn);
   show();
 }
 

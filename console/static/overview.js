@@ -5,7 +5,7 @@ import {chart} from './chart.js';
 import {live} from './live.js';
 import {digestLink, unfinishedLink} from './records.js';
 import {showReports} from './reports.js';
-import {mayChooseTenant} from './session.js';
+import {mayChooseTenant, mayReadTraffic, session} from './session.js';
 
 const maxNotices = 12;
 const maxUnknownAge = 5 * 60_000; // milliseconds; by then, a lookup has usually settled the outcome
@@ -78,6 +78,10 @@ export function overview(_parameters, signal) {
   live.addEventListener('notices', showNotices, {signal});
   showCluster();
   showNotices();
+  if (!mayReadTraffic()) {
+    return element('div', {class: 'overview'}, health,
+      element('p', {class: 'hint'}, `You can look up the keys of the tenant ${session.tenant}, but not change them. The audit log records the responses that you open.`));
+  }
   return element('div', {class: 'overview'}, health, figures, reports, element('div', {class: 'charts'}, requests, latency),
     element('section', {class: 'card'}, element('h2', {}, 'Nodes'), nodes),
     events);

@@ -5,7 +5,7 @@ import {element} from './dom.js';
 import {get} from './api.js';
 import {accountQuery, findOperations, labelQueries} from './operations.js';
 import {isInternal, isStep, keyLink, keyName, stateName, summary} from './records.js';
-import {mayChooseTenant, maySettle, session} from './session.js';
+import {mayChooseTenant, mayReadDecisions, session} from './session.js';
 
 const maxMatches = 50;
 const validKey = /^[ -~]{0,255}$/;
@@ -99,7 +99,7 @@ async function find(path, parameters, tenant, signal) {
 
 // decided returns the keys of an ID that operators have settled or deleted.
 async function decided(id) {
-  if (!maySettle()) return [];
-  const {decisions} = await get('decisions', {id, all_tenants: true, limit: 1000});
+  if (!mayReadDecisions()) return [];
+  const {decisions} = await get('decisions', {id, all_tenants: mayChooseTenant() || undefined, limit: 1000});
   return [...new Map(decisions.map(decision => [keyLink(decision), decision])).values()];
 }

@@ -3,19 +3,24 @@
 import {element} from './dom.js';
 import {get, resumeSession, signIn} from './api.js';
 
-export const session = {name: '', tenant: '', roles: []};
+export const session = {name: '', tenant: '', roles: [], reads_all_tenants: false};
 
 const has = (...roles) => session.roles.some(role => roles.includes(role));
 
 export function maySettle() { return has('operator'); }
-export function mayChooseTenant() { return has('operator', 'gateway'); }
-export function mayReadKeys() { return has('client', 'operator', 'gateway'); }
+export function mayChooseTenant() { return has('operator', 'gateway') || session.reads_all_tenants; }
+export function mayReadKeys() { return has('client', 'operator', 'gateway', 'support'); }
+export function mayReadDecisions() { return has('operator', 'support'); }
+export function mayReadHealth() { return session.roles.some(role => role !== 'metrics'); }
+export function mayReadTraffic() { return has('client', 'operator', 'gateway', 'admin', 'backup') || session.reads_all_tenants; }
+
+function use(caller) { Object.assign(session, {reads_all_tenants: false}, caller); }
 
 // resume reports whether the browser is signed in or the node needs no token.
 export async function resume() {
   resumeSession();
   try {
-    Object.assign(session, await get('whoami'));
+    use(await get('whoami'));
     return true;
   } catch (error) {
     if (error.status === 401) return false;
@@ -30,7 +35,7 @@ export function signInPage(done) {
   return element('form', {class: 'card sign-in', submit: async event => {
     event.preventDefault();
     try {
-      Object.assign(session, await signIn(token.value.trim()));
+      use(await signIn(token.value.trim()));
       done();
     } catch (error) {
       problem.textContent = error.status === 401 ? 'This node does not accept the token.' : error.message;
@@ -40,5 +45,5 @@ export function signInPage(done) {
     element('input', {name: 'username', autocomplete: 'username', value: 'onced', hidden: true}), // for password managers
     element('label', {for: 'token'}, 'API token'), token, problem,
     element('button', {class: 'primary'}, 'Sign in'),
-    element('p', {class: 'hint'}, 'Administrators create tokens with ', element('code', {}, 'onced token new'), '. To settle keys, you need the role operator.'));
+    element('p', {class: 'hint'}, 'Administrators create tokens with ', element('code', {}, 'onced token create'), '. To settle keys, you need the role operator.'));
 }

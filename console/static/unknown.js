@@ -6,7 +6,7 @@ import {loadHistory} from './history.js';
 import {live} from './live.js';
 import {unfinishedCount, unknownCount} from './overview.js';
 import {decisionTitle, isInternal, isMarker, isStep, keyLink, keyName, requestLine, unfinishedLink} from './records.js';
-import {maySettle, mayChooseTenant} from './session.js';
+import {maySettle, mayChooseTenant, mayReadDecisions} from './session.js';
 import {settle} from './settle.js';
 
 const pageSize = 200;
@@ -53,7 +53,7 @@ export async function unknownPage(parameters, signal) {
     list.clear();
     lists = onlyUnfinished ? [['keys']] : [['keys'], ['redis/markers']];
     do await loadMore(); while (lists.length > 0 && list.count() < shown);
-    if (maySettle()) decisions.replaceChildren(...decisionList(await loadDecisions()));
+    if (mayReadDecisions()) decisions.replaceChildren(...decisionList(await loadDecisions()));
   }
   function reload() { load().catch(() => total = undefined); } // The next event tries again.
   await load();
@@ -134,7 +134,7 @@ const stepNames = new Map(); // the operation and name of steps, by their link; 
 
 // loadDecisions returns the recent decisions. Those about a step have its name and operation, as long as it is kept.
 async function loadDecisions() {
-  const {decisions} = await get('decisions', {all_tenants: true, limit: maxDecisions});
+  const {decisions} = await get('decisions', {all_tenants: mayChooseTenant() || undefined, limit: maxDecisions});
   await Promise.all(decisions.filter(isStep).map(async decision => {
     const link = keyLink(decision);
     if (!stepNames.has(link)) await loadHistory(decision).then(({step}) => stepNames.set(link, step), () => {}); // It then shows the key.

@@ -57,7 +57,7 @@ type Serve struct {
 	GatewayAddr       string `group:"Gateway" name:"gateway-addr" yaml:"gateway_addr" placeholder:"HOST:PORT" help:"Address for the gateway, if there are routes (gateway.addr in the file, or 127.0.0.1:8080)."`
 	GatewaySecretFile string `group:"Gateway" name:"gateway-secret-file" yaml:"gateway_secret_file" placeholder:"FILE" help:"Secret for fingerprints, the same for all gateways of a service (the cluster's secret)."`
 
-	TenantRate    float64 `group:"Limits for each tenant" name:"tenant-rate" yaml:"tenant_rate" placeholder:"N" help:"Reserves per second on this node (unlimited)."`
+	TenantRate    float64 `group:"Limits for each tenant" name:"tenant-rate" yaml:"tenant_rate" placeholder:"N" help:"Reserves per second on this node, including SET NX on the Redis port (unlimited)."`
 	TenantBurst   Count   `group:"Limits for each tenant" name:"tenant-burst" yaml:"tenant_burst" placeholder:"N" help:"Reserves at once after a pause (one second's worth)."`
 	TenantMaxKeys Count   `group:"Limits for each tenant" name:"tenant-max-keys" yaml:"tenant_max_keys" placeholder:"N" help:"Records in the table. Set the same value on every node (unlimited)."`
 
