@@ -5,6 +5,8 @@ package e2e
 import (
 	"crypto/tls"
 	"fmt"
+	"math/rand/v2"
+	"os"
 	"regexp"
 	"strings"
 	"testing"
@@ -26,6 +28,8 @@ func TestRotationUnderLoad(t *testing.T) {
 	}{
 		{"cluster secret", nil, (*rotationSite).rotateSecret},
 		{"certificates", (*rotationSite).useClusterCertificates, (*rotationSite).rotateAuthority},
+		{"encryption key", nil, (*rotationSite).rotateEncryptionKey},
+		{"gateway token", nil, (*rotationSite).rotateGatewayToken},
 	} {
 		t.Run(rotation.name, func(t *testing.T) {
 			s := startRotationSite(t, rotation.configure)
@@ -47,6 +51,7 @@ func TestRotationUnderLoad(t *testing.T) {
 
 var (
 	secretID   = regexp.MustCompile(`\b[0-9a-f]{8}\b`)
+	anyToken   = regexp.MustCompile(`(?m)^\S{30,}$`)
 	longSecret = regexp.MustCompile(`[0-9a-f]{64}`)
 )
 
@@ -136,4 +141,58 @@ func (s *rotationSite) fingerprint(a *certtest.Authority) string {
 	all, err := certificate.Authorities(a.File)
 	s.must(err)
 	return certificate.Fingerprint(all[0])
+}
+
+// rotateEncryptionKey turns encryption on if it is off, and then replaces its key.
+func (s *rotationSite) rotateEncryptionKey() {
+	const complete = "encryption at rest: on, and all files of the nodes have the current key"
+	file := s.file(nil, "encryption")
+	if s.Nodes[0].Settings["encryption_key_file"] == nil {
+		run(s.t, "secret", file).want(s.t, 0)
+		for _, n := range s.Nodes {
+			s.shop.close(n)
+			s.must(n.Stop(nodes.StopTimeout))
+			s.save(s.file(n, "encryption"), s.read(file))
+			n.Settings["encryption_key_file"] = s.file(n, "encryption")
+			s.restart(n)
+			s.shop.awaitOrders()
+		}
+		s.restart(s.killLeader())
+		s.awaitStatus(complete)
+	}
+	old := s.read(file)
+	s.must(os.Remove(file))
+	run(s.t, "secret", file).want(s.t, 0)
+	s.step(func(n *nodes.Node) { s.save(s.file(n, "encryption"), s.read(file)+old) })
+	s.restart(s.killLeader()) // while the nodes rewrite their files
+	s.awaitStatus("can be removed from the key files")
+	s.step(func(n *nodes.Node) { s.save(s.file(n, "encryption"), s.read(file)) })
+	eventually(s.t, func() error {
+		if text := s.awaitStatus(complete); strings.Contains(text, "can be removed") {
+			return fmt.Errorf("a node still has the old key:\n%s", text)
+		}
+		return nil
+	})
+}
+
+// rotateGatewayToken replaces a token of the cluster that the standalone gateway uses.
+func (s *rotationSite) rotateGatewayToken() {
+	use := func() (name, token string) {
+		name = fmt.Sprint("edge-", rand.Int32())
+		token = anyToken.FindString(s.command("token", "create", "--tenant", "edge", "--role", "gateway", "--name", name).want(s.t, 0).text)
+		killed := s.killLeader()
+		s.save(s.file(s.edge, "token"), token)
+		s.reloadEdge("reloaded the token")
+		s.restart(killed)
+		return name, token
+	}
+	name, old := use()
+	use()
+	s.command("token", "revoke", name).want(s.t, 0)
+	s.restart(s.killLeader())
+	for _, n := range s.Nodes {
+		if o := run(s.t, "status", "--nodes", "https://"+n.API, "--ca", s.file(nil, "ca"), "--token", old); !strings.Contains(o.text, "ONCED_TOKEN") {
+			s.t.Errorf("%s does not refuse the revoked token: %s", n.Name, o.text)
+		}
+	}
 }
