@@ -36,6 +36,9 @@ func (s *ClusterStatus) Assess(now time.Time) {
 			s.checkMember(m, now)
 		case m.NotReady == NotMigrated:
 			s.addProblem("%s still runs the first release: stop it, and run onced migrate; see docs/migrate.md", m.ID)
+		case m.NotReady == NotTrusted:
+			s.addProblem("%s and %s cannot connect, because their cluster secrets or authorities differ, or a certificate is invalid: "+
+				"restart no other node, and see docs/rotation.md#if-a-step-is-wrong", s.NodeID, m.ID)
 		case !majority, m.Reports(FindingLostEntries): // checkCluster or checkFindings has already reported it.
 		case s.anyReports(FindingMovedNode): // It may be running elsewhere, so a replacement would do harm.
 			s.addProblem("%s does not respond at %s", m.ID, m.Address)
@@ -97,7 +100,8 @@ func (s *ClusterStatus) checkCluster(majority bool) {
 			"if it was a member before, check the mount of its data directory", s.NodeID)
 	case !majority && slices.ContainsFunc(s.Members, func(m Member) bool { return m.NotReady == NotMigrated }):
 		s.addProblem("protected requests are refused until a majority of the nodes is migrated")
-	case !majority && s.anyReports(FindingMovedNode): // The members are not lost, so a recovery would do harm.
+	case !majority && (s.anyReports(FindingMovedNode) || slices.ContainsFunc(s.Members, func(m Member) bool { return m.NotReady == NotTrusted })):
+		// The members are not lost, so a recovery would do harm.
 		s.addProblem("protected requests are refused until a majority of the members can reach each other")
 	case !majority && s.anyReports(FindingLostEntries):
 		s.addProblem("protected requests are refused, because too few members are running and replicating: start those that are down, " +

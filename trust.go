@@ -8,6 +8,9 @@ type Trust struct {
 	Uses    string   `json:"uses"` // the newest secret, or the authority of the member's certificate
 }
 
+// NotTrusted is the NotReady of a member that is running, but whose TLS handshake with the reporting node fails.
+const NotTrusted = "it has another cluster secret or authority, or an invalid certificate"
+
 // The values of Trust.Setting.
 const (
 	TrustSecret    = "cluster_secret_file"

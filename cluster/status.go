@@ -178,6 +178,9 @@ func (n *Node) memberStates(ctx context.Context) map[string]memberState {
 				s.NotReady = onced.NotMigrated
 			}
 		}
+		if peer.IsCertificateError(r.err) {
+			s.NotReady = onced.NotTrusted
+		}
 		if s.down = r.err != nil; s.down {
 			s.Findings = n.losses.of(r.from.ID)
 		}

@@ -99,6 +99,11 @@ func TestRotationMistakes(t *testing.T) {
 	output{n1.LogTail(20), 0}.want(t, 0, "no longer has the secret that the gateway uses")
 	s.wantPaid(s.Nodes...)
 
+	n1.Kill()
+	s.must(n1.Start())
+	s.awaitStatus(3, "and n1 cannot connect, because their cluster secrets or authorities differ", "restart no other node")
+	s.wantPaid(s.Except(n1)...)
+
 	s.Kill()
 	s.start()
 	for _, n := range s.Nodes {

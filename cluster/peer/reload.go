@@ -149,7 +149,7 @@ func (t *TLS) judge(trials []trial, harmless bool) error {
 		case r.err == nil:
 		case r.before == nil:
 			cut, cause = append(cut, NodeName(r.member.ID)), r.err
-		case r.member.Suffrage == raft.Voter && !isCertificateError(r.before): // Otherwise, the reload may be the repair.
+		case r.member.Suffrage == raft.Voter && !IsCertificateError(r.before): // Otherwise, the reload may be the repair.
 			silent = append(silent, NodeName(r.member.ID))
 		}
 	}
@@ -164,7 +164,7 @@ func (t *TLS) judge(trials []trial, harmless bool) error {
 	return nil
 }
 
-// isCertificateError reports whether one side of a handshake has rejected the other's certificate.
-func isCertificateError(err error) bool {
-	return errors.As(err, new(*tls.CertificateVerificationError)) || strings.Contains(err.Error(), "remote error: tls:")
+// IsCertificateError reports whether one side of a handshake has rejected the other's certificate.
+func IsCertificateError(err error) bool {
+	return errors.As(err, new(*tls.CertificateVerificationError)) || err != nil && strings.Contains(err.Error(), "remote error: tls:")
 }
