@@ -26,9 +26,9 @@ func (c *Client) Erase(ctx context.Context, r onced.EraseRequest) (onced.EraseRe
 	return result, err
 }
 
-// AwaitPurge implements onced.Eraser, but returns after about a second even if nodes are still working. It needs the role
+// AwaitPurge implements onced.Eraser, but returns after two seconds even if nodes are still working. It needs the role
 // operator.
 func (c *Client) AwaitPurge(ctx context.Context) (onced.PurgeStatus, error) {
-	status, _, err := doAndDecode(ctx, c, &request{method: http.MethodGet, path: "/v1/purge"}, wire.DecodePurge)
+	status, _, err := doAndDecode(ctx, c, &request{method: http.MethodGet, path: "/v1/purge?wait=2s"}, wire.DecodePurge)
 	return status, err
 }

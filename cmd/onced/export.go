@@ -114,8 +114,13 @@ func (c *exportCommand) writeFrom(a *app, source exporter, to io.Writer) (keys i
 
 var unknownSubject = regexp.MustCompile(`\b(labels|once_per|one_at_a_time|declined|allowed)" is unknown`)
 
+var unknownErasure = regexp.MustCompile(`\b(erased|erased_labels|value_erased)" is unknown`)
+
 // explainOldNode replaces the error of a node that does not have the endpoints for imports and exports, or labels.
 func explainOldNode(err error) error {
+	if onced.CodeOf(err) == onced.CodeInvalidRequest && unknownErasure.MatchString(err.Error()) {
+		return errors.New("entries are erased, which needs feature level 8, but the node runs an earlier release; upgrade all nodes")
+	}
 	if onced.CodeOf(err) == onced.CodeInvalidRequest && unknownSubject.MatchString(err.Error()) {
 		return errors.New("entries have labels or guards, which need feature level 7, but the node runs an earlier release; upgrade all nodes")
 	}

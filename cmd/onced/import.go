@@ -389,6 +389,8 @@ func describeItem(item onced.Item) string {
 		kept = "until " + item.ExpiresAt.Time().Format(time.RFC3339)
 	}
 	switch {
+	case item.Erased && item.State == onced.StateCompleted:
+		return fmt.Sprintf("erased, kept %s: retries get an error, and do not run", kept)
 	case item.Value != nil && item.State == onced.StateUnknown:
 		return fmt.Sprintf("marker in database %s, kept %s: %s", item.Scope, kept, excerpt(*item.Value))
 	case item.Value != nil:

@@ -243,6 +243,22 @@ func printExternal(w io.Writer, bodies []onced.ExternalBody) {
 
 const eraseProgressInterval = 2 * time.Second
 
+// outlastElection repeats a call while the cluster is briefly unavailable, unless it is the first call of the command. That one
+// fails quickly, because --nodes is probably wrong.
+func outlastElection(ctx context.Context, repeat bool, call func() error) error {
+	for deadline := time.Now().Add(writeTimeout); ; {
+		err := call()
+		if !repeat || onced.CodeOf(err) != onced.CodeUnavailable || onced.AsProblem(err).Advice() == onced.RetryStop || time.Now().After(deadline) {
+			return err
+		}
+		select {
+		case <-ctx.Done():
+			return err
+		case <-time.After(time.Second):
+		}
+	}
+}
+
 // erasePages runs all pages of a request, and returns their sum, also after an error.
 func erasePages(ctx context.Context, a *app, k keyClient, r onced.EraseRequest) (total onced.EraseResult, _ error) {
 	verb := "erased"
@@ -250,7 +266,11 @@ func erasePages(ctx context.Context, a *app, k keyClient, r onced.EraseRequest) 
 		verb = "counted"
 	}
 	for reported := time.Now(); ; r.Cursor = total.NextCursor {
-		page, err := k.Erase(ctx, r)
+		var page onced.EraseResult
+		err := outlastElection(ctx, r.Cursor != "" || !r.DryRun, func() (err error) {
+			page, err = k.Erase(ctx, r)
+			return err
+		})
 		if err != nil && strings.Contains(err.Error(), `"/v1/erase" does not exist`) {
 			err = errors.New("the node is too old to erase; upgrade all nodes")
 		}
@@ -271,7 +291,11 @@ func erasePages(ctx context.Context, a *app, k keyClient, r onced.EraseRequest) 
 func awaitPurge(ctx context.Context, a *app, k keyClient) ([]onced.PendingPurge, error) {
 	start := time.Now()
 	for reported := start; ; {
-		status, err := k.AwaitPurge(ctx) // It waits for a moment.
+		var status onced.PurgeStatus
+		err := outlastElection(ctx, true, func() (err error) {
+			status, err = k.AwaitPurge(ctx) // It waits for a moment.
+			return err
+		})
 		if err != nil {
 			return nil, err
 		}

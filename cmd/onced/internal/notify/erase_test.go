@@ -1,0 +1,32 @@
+package notify
+
+import (
+	"testing"
+
+	"github.com/onced/onced"
+)
+
+// TestErasure verifies that waiting events and notes lose the content of an erased record, and are still delivered.
+func TestErasure(t *testing.T) {
+	inVirtualTime(t, func(f *fixture) {
+		f.setReceiver(refuse)
+		for _, key := range []string{"erased", "kept"} {
+			f.end(f.reserve(onced.ReserveRequest{ID: id(key), Request: "POST /cards/4242"}).Record, nil)
+		}
+		f.want(after + soon)
+		r := onced.EraseRequest{Tenant: "acme", Key: "erased", Who: "privacy", Reason: "r"}
+		for more := true; more; more = r.Cursor != "" {
+			page, err := f.Erase(f.ctx, r)
+			f.must(err)
+			r.Cursor = page.NextCursor
+		}
+		f.want(soon)
+		f.resolve(id("erased"), nil)
+		f.setReceiver(nil)
+		for _, e := range f.want(lastRetry+soon, "unknown erased", "unknown kept", "settled erased not_executed operator ops checked") {
+			if isErased := e.Data.Request == "" && e.Data.Reason == onced.ErasedReason; isErased != (e.Data.Key == "erased") {
+				t.Errorf("got %+v", e)
+			}
+		}
+	})
+}

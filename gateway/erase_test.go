@@ -1,0 +1,26 @@
+package gateway
+
+import (
+	"testing"
+
+	"github.com/onced/onced"
+)
+
+// TestErasedRecordOfAnotherIssuer covers the comparisons that the gateway makes itself, because the record is in another tenant.
+func TestErasedRecordOfAnotherIssuer(t *testing.T) {
+	p := newProvider(t)
+	start := func(issuers ...string) *testGateway {
+		c := p.config(issuers...)
+		c.Routes = []Route{payOnce}
+		return startGatewayWith(t, p.up, c, Deps{Keeper: p.keeper})
+	}
+	start(customDomain).send(post("/orders/7/pay", "a", "x", p.token(customDomain, "alice"))).expect(t, 201, "")
+	if err := p.keeper.EraseAll(t.Context()); err != nil {
+		t.Fatal(err)
+	}
+	gw, token := start(domain, customDomain), p.token(domain, "alice")
+	gw.send(post("/orders/7/pay", "b", "x", token)).expect(t, 409, onced.CodeGuardDone)
+	gw.send(post("/orders/7/pay", "a", "x", token)).expect(t, 409, onced.CodeResponseNotKept)
+	gw.send(post("/orders/7/pay", "a", "y", token)).expect(t, 409, onced.CodeConflict)
+	gw.expectRuns(1)
+}
