@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/alecthomas/kong"
+	"github.com/dustin/go-humanize"
 	"github.com/dustin/go-humanize/english"
 
 	"github.com/onced/onced"
@@ -139,13 +140,13 @@ func (c *keysErase) confirmErasure(a *app, found onced.EraseResult) (bool, error
 	}
 	text := fmt.Sprintf("This erases the content of %s. Retries then get an error, and do not run. It cannot be undone.\n", describeErased(found))
 	if found.Open > 0 {
-		text += fmt.Sprintf("%s running or unknown. No retry or lookup will continue them, so you may have to settle them yourself.\n",
+		text += fmt.Sprintf("%s running or unknown. No retry or lookup continues an erased operation, so you may have to settle it yourself.\n",
 			english.Plural(int(found.Open), "record is", "records are"))
 	}
 	if found.Records+found.Values == 0 {
 		text = "No record or value matches.\n"
 	}
-	return c.confirm(a, &c.clusterFlags, text, "erase them")
+	return c.confirm(a, &c.clusterFlags, text, "erase the content")
 }
 
 func describeErased(r onced.EraseResult) string {
@@ -161,7 +162,7 @@ func describeErased(r onced.EraseResult) string {
 		text = strings.Join(parts, " and ") + " of the tenant " + printable(r.Tenants[0])
 	}
 	if r.Already > 0 {
-		text += fmt.Sprintf(" (%d already erased)", r.Already)
+		text += " (" + humanize.Comma(r.Already) + " already erased)"
 	}
 	return text
 }
@@ -185,7 +186,7 @@ func (c *keysErase) erase(ctx context.Context, a *app, k keyClient, r onced.Eras
 		fmt.Fprintf(a.stdout, "Erased %s.\n", describeErased(result))
 	}
 	if result.Open > 0 {
-		fmt.Fprintf(a.stderr, "note: %s running or unknown, and no retry or lookup will settle them; to see those that need you, run onced keys list --all-tenants --state unknown\n",
+		fmt.Fprintf(a.stderr, "note: %s running or unknown, which no retry or lookup will change; to see what you must settle, run onced keys list --all-tenants --state unknown\n",
 			english.Plural(int(result.Open), "erased record is", "erased records are"))
 	}
 	pending, err := awaitPurge(ctx, a, k)
@@ -281,7 +282,7 @@ func erasePages(ctx context.Context, a *app, k keyClient, r onced.EraseRequest) 
 			return total, nil
 		}
 		if time.Since(reported) >= eraseProgressInterval {
-			fmt.Fprintf(a.stderr, "%s %d records and %d Redis values so far\n", verb, total.Records, total.Values)
+			fmt.Fprintf(a.stderr, "%s %s records and %s Redis values so far\n", verb, humanize.Comma(total.Records), humanize.Comma(total.Values))
 			reported = time.Now()
 		}
 	}

@@ -98,7 +98,7 @@ function attemptNumber(record, {attempts}) { return attempts.at(-1)?.number ?? r
 // explain returns what the state of a record means, and what a retry receives.
 function explain(record, history) {
   const {headline, details, retry} = record.unfinished ? explainUnfinished(history.steps) : explainState(record, history);
-  const erased = record.erased_at && ['Its content was erased on ', time(record.erased_at), '.'];
+  const erased = record.erased_at && ['Its content was erased at ', time(record.erased_at), '.'];
   return {headline, details: [...doubts(record, history), ...stepDoubts(history.steps), erased, ...details].filter(Boolean), retry};
 }
 
