@@ -191,3 +191,16 @@ func TestRateOfRedisPort(t *testing.T) {
 	redis("DEL a", ":1")
 	c.redisSession(c.Nodes[0], c.root)("SET c running NX", "+OK")
 }
+
+// TestSupportCommands verifies that commands that search beyond a tenant cause no forbidden call for a token that has only one.
+func TestSupportCommands(t *testing.T) {
+	t.Parallel()
+	c := startSecuredCluster(t, 1, nil)
+	flags := []string{"--nodes", c.URLs()[0], "--token", c.create("bob", "--role", "support", "--tenant", "acme")}
+	run(t, append([]string{"keys", "get", "missing"}, flags...)...).want(t, 1, "key_not_found")
+	run(t, append([]string{"keys", "list", "--label", "order=1"}, flags...)...).want(t, 0)
+	run(t, append([]string{"keys", "list", "--all-tenants"}, flags...)...).want(t, 1, "limited to the tenant acme")
+	if log := c.Nodes[0].LogTail(100); strings.Count(log, "outcome=forbidden") != 1 {
+		t.Errorf("want one forbidden call:\n%s", log)
+	}
+}

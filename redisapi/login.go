@@ -31,17 +31,19 @@ func (c *conn) identify(verb, user, password string) (l login, temporary bool, e
 		return l, false, nil
 	}
 	p := *onced.AsProblem(err)
-	word := "WRONGPASS"
+	word, detail := "WRONGPASS", p.Detail
 	switch _, isProblem := err.(*onced.Problem); {
 	case isProblem && p.Code == onced.CodeUnavailable:
 		word, temporary = "TRYAGAIN", true
+	case p.Code == onced.CodeInvalidRequest: // Its detail repeats the user name, which can be a password.
+		p.Code, p.Detail = onced.CodeUnauthenticated, "the user name is not a tenant"
 	case p.Code != onced.CodeForbidden:
 		p.Code = onced.CodeUnauthenticated
 	}
 	if !temporary || l.Name != "" { // It is known, but suspended.
 		c.server.audit.Refusal(c.server.ctx, c.actor(l.Name), verb, &p)
 	}
-	return l, temporary, replyErrorf("%s %s", word, p.Detail)
+	return l, temporary, replyErrorf("%s %s", word, detail)
 }
 
 func (c *conn) actor(name string) audit.Actor {

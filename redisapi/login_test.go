@@ -57,6 +57,8 @@ func TestAuditLog(t *testing.T) {
 			switch password {
 			case "guessed":
 				return Caller{}, onced.Problemf(onced.CodeUnauthenticated, "unknown")
+			case "swapped":
+				return Caller{}, onced.CheckTenant("guessed!")
 			case "scraper":
 				return Caller{Name: password}, onced.Problemf(onced.CodeForbidden, "no")
 			}
@@ -64,7 +66,8 @@ func TestAuditLog(t *testing.T) {
 		},
 	})
 	c := dial(t, "tcp", addr)
-	for range 25 {
+	c.begins("-WRONGPASS", "AUTH swapped")
+	for range 24 {
 		c.begins("-WRONGPASS", "AUTH guessed")
 	}
 	c.begins("-WRONGPASS", "AUTH scraper")

@@ -69,7 +69,7 @@ func (c *clusterFlags) withClient(a *app, do func(ctx context.Context, k keyClie
 		return refusal{err}
 	}
 	defer k.Close(a.ctx) // Only reserves leave anything to clean up.
-	return a.callError(do(a.ctx, keyClient{k}))
+	return a.callError(do(a.ctx, keyClient{k, sync.OnceValue(func() tokenLimits { return c.limits(a) })}))
 }
 
 // callError returns the error of a call in one line, or says that the call was interrupted.

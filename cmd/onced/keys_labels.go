@@ -44,6 +44,7 @@ func refuseEmptyFlags(parsed *kong.Context, values map[string]string) error {
 
 // listReadable returns a page. If the token cannot list all tenants, it changes r to list the token's own.
 func (k keyClient) listReadable(ctx context.Context, r *onced.ListRequest) (onced.ListResult, error) {
+	r.AllTenants = r.AllTenants && !k.limits().oneTenant
 	page, err := k.Client.List(ctx, *r) // Markers have neither labels nor accounts.
 	if r.AllTenants && onced.CodeOf(err) == onced.CodeForbidden {
 		r.AllTenants = false
@@ -73,7 +74,7 @@ func (c *keysList) listOperations(a *app, parsed *kong.Context, r onced.ListRequ
 			case err != nil:
 				return err
 			case c.AllTenants && !r.AllTenants:
-				return errors.New("--all-tenants requires a token with the role operator or gateway")
+				return errors.New("--all-tenants requires a token with the role operator or gateway, or support for all tenants")
 			}
 			records = append(records, slices.DeleteFunc(page.Records, func(r onced.Record) bool { return !inScope(r, c.Scope) })...)
 			r.Cursor = page.NextCursor

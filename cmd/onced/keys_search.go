@@ -65,7 +65,7 @@ func (s *keySearch) run(ctx context.Context) error {
 	err := s.find(ctx, s.scope(), false)
 	if s.elsewhere = err == nil && len(s.matches) == 0; s.elsewhere {
 		hashedScope := s.hashedScope
-		if err = s.find(ctx, nil, true); hasStatus(err, http.StatusForbidden) { // The token has only one tenant.
+		if err = s.find(ctx, nil, !s.flags.limits(s.app).oneTenant); hasStatus(err, http.StatusForbidden) { // The token has only one tenant.
 			err = s.find(ctx, nil, false)
 		}
 		if s.scope() != nil {
@@ -130,9 +130,13 @@ func searchPage(ctx context.Context, nodes []nodeAPI, query url.Values) (page on
 	return page, err
 }
 
-// findDecided adds the keys of the ID that operators have recently released or deleted. Only operators can read them.
+// findDecided adds the keys of the ID that operators have recently released or deleted. Only operators and support staff
+// can read them.
 func (s *keySearch) findDecided(ctx context.Context, k keyClient) {
-	page, _ := k.ListDecisions(ctx, onced.ListDecisionsRequest{AllTenants: true, Limit: onced.MaxListLimit})
+	if k.limits().noDecisions {
+		return
+	}
+	page, _ := k.ListDecisions(ctx, onced.ListDecisionsRequest{AllTenants: !k.limits().oneTenant, Limit: onced.MaxListLimit})
 	matcher := plainid.New(s.Key)
 	for _, d := range page.Decisions {
 		listed := slices.ContainsFunc(s.matches, func(r onced.Record) bool { return r.ID == d.ID })

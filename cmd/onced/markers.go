@@ -10,7 +10,10 @@ import (
 )
 
 // keyClient is a client for operators. For them, the markers of the Redis port are records like all others.
-type keyClient struct{ *client.Client }
+type keyClient struct {
+	*client.Client
+	limits func() tokenLimits
+}
 
 func isMarker(scope string) bool { return strings.HasPrefix(scope, onced.MarkerScope) }
 

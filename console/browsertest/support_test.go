@@ -55,7 +55,7 @@ func TestSupport(t *testing.T) {
 	b.waitText("h1", "Sign in")
 	log, err := os.ReadFile(c.Nodes[0].Log)
 	c.must(err)
-	if !regexp.MustCompile(`msg=audit who=bob remote=127.* verb=read .* key=order-2001 .* via=console`).Match(log) {
+	if !regexp.MustCompile(`msg=audit .*who=bob remote=127.* verb=read .* key=order-2001 .* via=console`).Match(log) {
 		t.Errorf("the read is not in the audit log:\n%s", log)
 	}
 

@@ -36,9 +36,8 @@ func (s *nodeServer) newRedisServer(m *metrics.Metrics) *redisapi.Server {
 // API, and the password is a token. The default user stands for the tenant of the token.
 func (s *nodeServer) identifyRedis(ctx context.Context, user, password string) (redisapi.Caller, error) {
 	user = cmp.Or(user, redisapi.DefaultUser) // The URL redis://:TOKEN@host has no user.
-	if onced.CheckTenant(user) != nil {       // Its error would repeat the user, which can be a password.
-		return redisapi.Caller{}, onced.Problemf(onced.CodeInvalidRequest,
-			"the tenant in the user name is invalid; expected 1 to %d characters from A-Z a-z 0-9 . _ : @ -", onced.MaxTenantBytes)
+	if err := onced.CheckTenant(user); err != nil {
+		return redisapi.Caller{}, err
 	}
 	if s.credentials == nil {
 		return redisapi.Caller{Tenant: user}, nil
