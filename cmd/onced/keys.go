@@ -20,7 +20,7 @@ type keysCommand struct {
 	Resolve keysResolve `cmd:"" help:"Settle records whose outcome is unknown, after you have found out what happened."`
 	Allow   keysAllow   `cmd:"" help:"Let one more operation pass a guard, such as a second payment for an order."`
 	Erase   keysErase   `cmd:"" help:"Remove the stored content of a key, a label, or a tenant from all nodes. Retries still do not run."`
-	Forget  keysForget  `cmd:"" help:"Delete a record, so that its key can be used again. It then no longer blocks other keys either."`
+	Forget  keysForget  `cmd:"" help:"Delete a record, so that its key can be used again. It then no longer blocks other keys either. To remove a customer's data, use erase."`
 }
 
 // keyArgument identifies a record.
@@ -151,7 +151,7 @@ type keysForget struct {
 
 // Help returns the details for --help.
 func (*keysForget) Help() string {
-	return "A retry then runs the operation again, and the response stays in the files of the nodes for a while. To remove a customer's data, use onced keys erase."
+	return "A retry then runs the operation again, and the response stays in the files of the nodes for a while. onced keys erase has neither effect."
 }
 
 // Run deletes a record.
@@ -174,9 +174,6 @@ func (c *keysForget) Run(a *app, parsed *kong.Context) error {
 			return suggestFlag(err)
 		}
 		noteOpenedGuard(a.stderr, record, "has opened")
-		if record.State == onced.StateCompleted && record.ErasedAt == 0 && !c.json() {
-			fmt.Fprintln(a.stderr, "note: a retry now runs the operation again; to remove a customer's data without that, use onced keys erase")
-		}
 		return c.printRecord(a, onced.Record{ID: id, State: onced.StateAbsent}, onced.KeyHistory{})
 	})
 }
