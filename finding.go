@@ -26,13 +26,14 @@ const (
 	FindingNotifications   FindingKind = "notifications"    // the leader cannot deliver an event to notify_url
 	FindingSuspendedTokens FindingKind = "suspended_tokens" // a restore or a recovery has left API tokens that nobody has confirmed
 	FindingOldBytes        FindingKind = "old_bytes"        // the node cannot purge its files, or rewrite them with the cluster's key
+	FindingMissingKey      FindingKind = "missing_key"      // the node's files need an encryption key that it has only in memory
 	FindingEncryption      FindingKind = "encryption"       // the members have different encryption keys
 )
 
 // FindingKinds contains the kinds of this release. It must not be modified.
 var FindingKinds = []FindingKind{
 	FindingSlowDisk, FindingCopiedNode, FindingMovedNode, FindingStrayNode, FindingLostEntries, FindingNodeList, FindingReloadFailed,
-	FindingJWTKeys, FindingCatchUp, FindingNotifications, FindingSuspendedTokens, FindingOldBytes, FindingEncryption,
+	FindingJWTKeys, FindingCatchUp, FindingNotifications, FindingSuspendedTokens, FindingOldBytes, FindingMissingKey, FindingEncryption,
 }
 
 // Reports reports whether the member has a finding of the given kind.

@@ -2,6 +2,7 @@ package cluster
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"net/http"
 	"slices"
@@ -26,78 +27,106 @@ import (
 // healthy cluster must get through.
 const keyPatience = 15 * time.Minute
 
-// keyState is what a node knows about the keys of its files.
+// keyState is what a node knows about its keys.
 type keyState struct {
-	scanning sync.Mutex // held while files is replaced
-	files    atomic.Pointer[fileKeys]
+	// inFile has the keys of the key file. The data directory also keeps those that were removed from it since the start.
+	inFile atomic.Pointer[crypt.Ring]
+	kept   atomic.Pointer[[]onced.BackupsFor] // see store.Dir.KeptBackups
+
+	scanning sync.Mutex // held while used is replaced
+	used     atomic.Pointer[usedKeys]
 }
 
-// fileKeys is the result of a look at all files, which is too slow for each status.
-type fileKeys struct {
+// usedKeys is the result of a look at all files, which is too slow for each status.
+type usedKeys struct {
 	table string   // its Generation
 	write crypt.ID // the key for new data at that time
-	inUse []crypt.ID
+	ids   []crypt.ID
 }
 
-// scanKeys updates n.keys.
+// keyFile returns the keys of the node's key file.
+func (n *Node) keyFile() crypt.Ring {
+	if ring := n.keys.inFile.Load(); ring != nil {
+		return *ring
+	}
+	return n.cfg.EncryptionKeys
+}
+
+// scanKeys finds out which keys the node's files need, and reports those that it would lack after a restart.
 func (n *Node) scanKeys() error {
 	n.keys.scanning.Lock()
 	defer n.keys.scanning.Unlock()
-	found := fileKeys{table: n.table.Generation()}
+	found := usedKeys{table: n.table.Generation()}
 	_, found.write = n.dir.Keys()
 	var err error
-	if found.inUse, err = n.dir.KeysInUse(); err == nil {
-		n.keys.files.Store(&found)
+	if found.ids, err = n.dir.KeysInUse(); err != nil {
+		return err
 	}
-	return err
+	n.keys.used.Store(&found)
+	problem := ""
+	for _, id := range found.ids {
+		if id != crypt.None && n.keyFile().Find(id) == nil {
+			problem = fmt.Sprintf("the files of %s need the encryption key %s, which is no longer in its key file, so it could not start again: "+
+				"add that key as a later line, and send SIGHUP; if it is lost, stop no node, and give all of them the same new key, "+
+				"with which they rewrite their files", n.cfg.NodeID, id)
+		}
+	}
+	n.findings.Set(onced.FindingMissingKey, problem)
+	return nil
 }
 
 // scannedKeys returns the keys of the files. If they may have changed since scanKeys, it returns all that they can be, and false.
-func (n *Node) scannedKeys() (inUse []crypt.ID, exact bool) {
+func (n *Node) scannedKeys() (ids []crypt.ID, exact bool) {
 	ring, write := n.dir.Keys()
-	if f := n.keys.files.Load(); f != nil && f.write == write && f.table == n.table.Generation() {
-		return f.inUse, true
+	if used := n.keys.used.Load(); used != nil && used.write == write && used.table == n.table.Generation() {
+		return used.ids, true
 	}
-	inUse = []crypt.ID{crypt.None}
+	ids = []crypt.ID{crypt.None}
 	for _, key := range ring {
-		inUse = append(inUse, key.ID())
+		ids = append(ids, key.ID())
 	}
-	return inUse, false
+	return ids, false
 }
 
-// describeKeys returns nil for a node without a key file.
+// describeKeys returns nil for a node without a key file. It does not use the disk, which may hang.
 func (n *Node) describeKeys(described *onced.MemberEncryption) *onced.MemberEncryption {
-	ring, _ := n.dir.Keys()
-	if len(ring) == 0 {
+	if len(n.keyFile()) == 0 {
 		return nil
 	}
-	e := &onced.MemberEncryption{Keys: ring.IDs(), Backups: n.dir.KeptBackups()}
+	e := &onced.MemberEncryption{Keys: n.keyFile().IDs()}
 	if described != nil {
-		e.Backups = append(e.Backups, described.Backups...)
+		e.Backups = described.Backups
 	}
-	inUse, _ := n.scannedKeys()
-	for _, id := range inUse {
+	if kept := n.keys.kept.Load(); kept != nil {
+		e.Backups = slices.Concat(e.Backups, *kept)
+	}
+	ids, _ := n.scannedKeys()
+	for _, id := range ids {
 		e.InUse = append(e.InUse, string(id))
 	}
 	return e
 }
 
-// SetEncryptionKeys replaces Config.EncryptionKeys. It keeps the old ones if the node's files or the cluster need one of them.
+// SetEncryptionKeys replaces Config.EncryptionKeys, unless they were empty. The node keeps the old keys in memory, which may be
+// their last copy. If its files need one, it reports onced.FindingMissingKey until they are rewritten.
 func (n *Node) SetEncryptionKeys(ring crypt.Ring) error {
-	if n.caughtUp.Load() {
-		if _, err := ring.Require(crypt.ID(n.table.Meta().AtRest.KeyID), "the cluster"); err != nil {
-			return err
-		}
+	if len(ring) == 0 {
+		return errors.New("a node cannot stop encrypting its files")
 	}
-	return n.dir.SetKeys(ring)
+	if err := n.dir.AddKeys(ring); err != nil {
+		return err
+	}
+	n.keys.inFile.Store(&ring)
+	return n.scanKeys()
 }
 
 // refusePlainNode returns an error if this node has no keys, although its cluster encrypts its files.
 func (n *Node) refusePlainNode() error {
-	if ring, _ := n.dir.Keys(); len(ring) == 0 {
-		if _, err := ring.Require(crypt.ID(n.table.Meta().AtRest.KeyID), "the cluster"); err != nil {
-			return bootstrap.Refusef("%w", err)
-		}
+	if len(n.keyFile()) > 0 {
+		return nil
+	}
+	if _, err := n.keyFile().Require(crypt.ID(n.table.Meta().AtRest.KeyID), "the cluster"); err != nil {
+		return bootstrap.Refusef("%w", err)
 	}
 	return nil
 }
@@ -116,9 +145,10 @@ func (n *Node) keepEncrypted(r *raft.Raft) error {
 		n.fail(err)
 		return err
 	}
-	if ring, _ := n.dir.Keys(); len(ring) == 0 {
+	if len(n.keyFile()) == 0 {
 		return nil
 	}
+	n.keys.kept.Store(new(n.dir.KeptBackups()))
 	if err := n.useClusterKey(); err != nil {
 		return err
 	}
@@ -137,7 +167,7 @@ func (n *Node) keepEncrypted(r *raft.Raft) error {
 	if err != nil {
 		return err
 	}
-	if err := n.table.Encrypt(n.ctx, func(doing string) { n.purger.doing.Set(doing) }); err != nil {
+	if err := n.table.Encrypt(n.ctx, n.purger.doing.Set); err != nil {
 		return err
 	}
 	if n.dir.LogHasOtherKeys() {
@@ -162,8 +192,7 @@ func (n *Node) agreeOnKey(ctx context.Context) {
 	var waitingSince, asked time.Time
 	every(ctx, upkeepInterval, func() {
 		current := n.table.Meta().AtRest.KeyID
-		ring, _ := n.dir.Keys()
-		if string(ring.First().ID()) == current && time.Since(asked) < time.Minute { // No key can take over, so there is no hurry.
+		if string(n.keyFile().First().ID()) == current && time.Since(asked) < time.Minute { // No key can take over, so there is no hurry.
 			return
 		}
 		asked = time.Now()
@@ -202,10 +231,7 @@ func (n *Node) membersWithKeys(ctx context.Context) (members []onced.Member) {
 }
 
 // joinKeys returns this node's keys for bootstrap.JoinRequest.
-func (n *Node) joinKeys() string {
-	ring, _ := n.dir.Keys()
-	return strings.Join(ring.IDs(), ",")
-}
+func (n *Node) joinKeys() string { return strings.Join(n.keyFile().IDs(), ",") }
 
 // checkJoinKeys refuses a node that would store the cluster's data without encryption, or could not read it.
 func (n *Node) checkJoinKeys(req memberRequest) error {

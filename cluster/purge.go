@@ -29,6 +29,9 @@ const (
 	// purgeInterval is the longest time between two regular purges. Each one deletes the log from before the previous one,
 	// so that a member that was down for a while still needs no copy of the table.
 	purgeInterval = time.Hour
+	// purgeBudget limits what regular purges rewrite in each purgeInterval, on average. A larger table is purged as a whole less
+	// often, and in between only of what has expired.
+	purgeBudget = 1 << 30
 	// erasureQuiet is how long a node waits for further erasures, unless a caller waits for the purge.
 	erasureQuiet = 5 * time.Second
 	// memberPatience is how long a purge keeps the log for a member that is running, but behind.
@@ -48,6 +51,7 @@ type purgeNote struct {
 	Table    string    `json:"table"`     // the Generation that was purged
 	Next     time.Time `json:"next"`      // when the next regular purge is due
 	LogIndex uint64    `json:"log_index"` // the last entry that it deletes
+	Partial  uint64    `json:"partial"`   // the purges since the last one of the whole table
 }
 
 // purger is the state of a node's purges.
@@ -117,8 +121,8 @@ func (n *Node) hasPurged(erasures uint64) bool {
 	return erasures == 0 || note != nil && note.Erasures >= erasures && note.Table == n.table.Generation()
 }
 
-// purge purges the table. With wholeLog, it deletes all entries so far, and otherwise those before the previous purge.
-func (n *Node) purge(r *raft.Raft, wholeLog bool) error {
+// purge runs a regular purge, or with erased, one of the whole table and the whole log.
+func (n *Node) purge(r *raft.Raft, erased bool) error {
 	start, note := time.Now(), *n.purger.note.Load()
 	table, erasures := n.table.Generation(), n.table.Meta().AtRest.Erasures
 	last, err := n.dir.Logs().StartSegment()
@@ -126,10 +130,18 @@ func (n *Node) purge(r *raft.Raft, wholeLog bool) error {
 		return err
 	}
 	through := min(note.LogIndex, last)
-	if wholeLog {
+	if erased {
 		through, note.Table, note.Erasures = last, table, erasures
 	}
-	if err := n.table.Purge(n.ctx, func(doing string) { n.purger.doing.Set(doing) }); err != nil {
+	cost, err := n.table.PurgeCost()
+	if err != nil {
+		return err
+	}
+	purgeTable := n.table.PurgeExpired
+	if note.Partial++; erased || cost <= note.Partial*purgeBudget {
+		purgeTable, note.Partial = n.table.Purge, 0
+	}
+	if err := purgeTable(n.ctx, n.purger.doing.Set); err != nil {
 		return err
 	}
 	copies, _, err := n.dir.Copies()
@@ -148,7 +160,8 @@ func (n *Node) purge(r *raft.Raft, wholeLog bool) error {
 	}
 	n.purger.note.Store(&note)
 	n.purger.doing.Set("")
-	n.log.Info("purged old data from the files", "log_index", through, "duration", time.Since(start).Round(time.Millisecond))
+	n.log.Info("purged old data from the files", "whole_table", note.Partial == 0, "log_index", through,
+		"duration", time.Since(start).Round(time.Millisecond))
 	return nil
 }
 
@@ -178,8 +191,11 @@ func (n *Node) trimLog(r *raft.Raft, through uint64) error {
 			return false, errLeftRaft
 		}
 		if n.dir.Snapshots().LastIndex() <= through {
-			if err := n.takeSnapshot(r); err != nil || n.dir.Snapshots().LastIndex() <= through {
-				return false, err
+			if err := n.takeSnapshot(r); err != nil { // Raft refuses while the members change. A failing disk stops the node.
+				n.log.Debug("taking a snapshot", "error", err)
+			}
+			if n.dir.Snapshots().LastIndex() <= through {
+				return false, nil
 			}
 		}
 		if err := logs.DeleteRange(0, through); err != nil {

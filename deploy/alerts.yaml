@@ -108,6 +108,21 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations: {summary: "{{ $labels.instance }} refuses tokens that nobody has confirmed after a restore."}
+      - alert: OncedEncryptionKeyMissing
+        expr: onced_finding{kind="missing_key"} == 1
+        for: 5m
+        labels: {severity: critical}
+        annotations: {summary: "{{ $labels.instance }} needs an encryption key that is no longer in its key file."}
+      - alert: OncedEncryptionKeysDiffer
+        expr: onced_finding{kind="encryption"} == 1
+        for: 5m
+        labels: {severity: warning}
+        annotations: {summary: "{{ $labels.instance }} reports that the members have different encryption keys."}
+      - alert: OncedOldBytesRemain
+        expr: onced_finding{kind="old_bytes"} == 1
+        for: 5m
+        labels: {severity: warning}
+        annotations: {summary: "{{ $labels.instance }} cannot remove old data from its files."}
       - alert: OncedJWTKeys
         expr: onced_finding{kind="jwt_keys"} == 1
         for: 5m

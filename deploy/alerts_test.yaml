@@ -425,6 +425,9 @@ tests:
       - {series: 'onced_finding{instance="n1", kind="catch_up"}', values: 0x9 1x9}
       - {series: 'onced_finding{instance="n1", kind="moved_node"}', values: 0x9 1x9}
       - {series: 'onced_finding{instance="n1", kind="suspended_tokens"}', values: 0x9 1x9}
+      - {series: 'onced_finding{instance="n1", kind="missing_key"}', values: 0x9 1x9}
+      - {series: 'onced_finding{instance="n1", kind="encryption"}', values: 0x9 1x9}
+      - {series: 'onced_finding{instance="n1", kind="old_bytes"}', values: 0x9 1x9}
       - {series: 'onced_finding{instance="n1", kind="jwt_keys"}', values: 0x9 1x9}
       - {series: 'onced_finding{instance="n1", kind="node_list"}', values: 0x9 1x9}
       - {series: 'onced_finding{instance="n1", kind="reload_failed"}', values: 0x9 1x9}
@@ -466,6 +469,24 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, instance: n1, kind: suspended_tokens}
             exp_annotations: {summary: "n1 refuses tokens that nobody has confirmed after a restore."}
+      - {alertname: OncedEncryptionKeyMissing, eval_time: 9m, exp_alerts: []}
+      - alertname: OncedEncryptionKeyMissing
+        eval_time: 16m
+        exp_alerts:
+          - exp_labels: {severity: critical, instance: n1, kind: missing_key}
+            exp_annotations: {summary: "n1 needs an encryption key that is no longer in its key file."}
+      - {alertname: OncedEncryptionKeysDiffer, eval_time: 9m, exp_alerts: []}
+      - alertname: OncedEncryptionKeysDiffer
+        eval_time: 16m
+        exp_alerts:
+          - exp_labels: {severity: warning, instance: n1, kind: encryption}
+            exp_annotations: {summary: "n1 reports that the members have different encryption keys."}
+      - {alertname: OncedOldBytesRemain, eval_time: 9m, exp_alerts: []}
+      - alertname: OncedOldBytesRemain
+        eval_time: 16m
+        exp_alerts:
+          - exp_labels: {severity: warning, instance: n1, kind: old_bytes}
+            exp_annotations: {summary: "n1 cannot remove old data from its files."}
       - {alertname: OncedJWTKeys, eval_time: 9m, exp_alerts: []}
       - alertname: OncedJWTKeys
         eval_time: 16m

@@ -8,7 +8,7 @@
 //	identity.json     the node that the directory belongs to
 //	address.json      where the node may run; see AddressRecord
 //	COMMITTED         the last entry that is known to be committed; see CommitMark
-//	<note>-<id>.json  the terms of compacted entries, and whether the cluster has lost entries; see Note
+//	<note>-<id>.json  the terms of compacted entries, the last purge, and whether the cluster has lost entries; see Note
 //	kept-*.backup     a table that a snapshot has replaced without proof that it has the same keys
 //	CURRENT           the name of the current table
 //	table-<n>/        the key table (Pebble, without a write-ahead log)
@@ -26,6 +26,9 @@
 //
 // Taking a snapshot copies no data. It flushes the table and records its index, so that Raft can delete older entries
 // from the log. The table's files are sent only when another node needs the snapshot.
+//
+// With Options.Keys, the table's files and the log's entries are encrypted; see encryption.go. Table.Purge and
+// LogStore.StartSegment remove the bytes of what was overwritten or deleted.
 //
 // # Durability
 //

@@ -102,20 +102,17 @@ func (d *Dir) Keys() (ring crypt.Ring, write crypt.ID) {
 	return d.files.crypt.Ring(), d.files.crypt.WriteKey().ID()
 }
 
-// SetKeys replaces the keys of a directory that was opened with some. It refuses if a file needs one that would be missing.
-func (d *Dir) SetKeys(ring crypt.Ring) error {
+// AddKeys adds keys to a directory that was opened with some. It keeps the others, which its files may need.
+func (d *Dir) AddKeys(added crypt.Ring) error {
 	d.keysMu.Lock()
 	defer d.keysMu.Unlock()
-	if len(ring) == 0 || len(d.files.crypt.Ring()) == 0 {
-		return errors.New("restart the node to add or remove its encryption key file")
+	ring := slices.Clone(d.files.crypt.Ring())
+	if len(ring) == 0 {
+		return errors.New("restart the node to give it an encryption key file")
 	}
-	used, err := d.KeysInUse()
-	if err != nil {
-		return err
-	}
-	for _, id := range used {
-		if _, err := ring.Require(id, "the data directory "+d.files.root); err != nil {
-			return err
+	for _, key := range added {
+		if ring.Find(key.ID()) == nil {
+			ring = append(ring, key)
 		}
 	}
 	d.files.crypt.SetRing(ring)

@@ -138,7 +138,6 @@ func TestMissingKeyIsNoDamage(t *testing.T) {
 	_, backup := saveBackup(t, d)
 	must(t, d.UseKey(keyB.ID()))
 	storeCards(t, d, 1, 3) // Only the log has the second key.
-	wantMissing(t, d.SetKeys(crypt.Ring{keyB}), keyA)
 	mustClose(t, d)
 	for _, c := range []struct {
 		has   crypt.Ring
@@ -172,7 +171,8 @@ func TestNewKeyWhileInUse(t *testing.T) {
 	commitCards(t, d, 1, 30)
 	must(t, d.SetIdentity(Identity{ClusterID: "c", NodeID: "n", ServerID: "n/1", Phase: PhaseMember}))
 	mustClose(t, d)
-	d = mustOpenWith(t, path, keyA, keyB)
+	d = mustOpenWith(t, path, keyA)
+	must(t, d.AddKeys(crypt.Ring{keyB}))
 	wantKeysInUse(t, d, crypt.None)
 	last := uint64(30)
 	for _, key := range []*crypt.Key{keyA, keyB} {
@@ -203,7 +203,6 @@ func TestNewKeyWhileInUse(t *testing.T) {
 	if id, _ := d.Identity(); id.FormatVersion != encryptedFormat {
 		t.Errorf("the directory has the format %d, which earlier releases would open", id.FormatVersion)
 	}
-	must(t, d.SetKeys(crypt.Ring{keyB}))
 	mustClose(t, d)
 	checkCards(t, mustOpenWith(t, path, keyB), last)
 }

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"sort"
 	"strings"
 	"time"
 
@@ -29,8 +30,36 @@ const (
 // Purge removes all that was overwritten or deleted before the call from the table's files. The table remains in use
 // meanwhile. Purge regularly tells report what it is doing.
 func (t *Table) Purge(ctx context.Context, report func(string)) error {
+	return t.purge(ctx, func(pebble.SSTableInfo) bool { return true }, report)
+}
+
+// PurgeExpired is like Purge, but only for the rows, responses, and values that have expired from the due index. Its cost does not
+// grow with the table.
+func (t *Table) PurgeExpired(ctx context.Context, report func(string)) error {
+	now := t.Meta().Clock
+	return t.purge(ctx, func(file pebble.SSTableInfo) bool {
+		return slices.ContainsFunc([]byte{spaceResponse, spaceDue}, func(space byte) bool {
+			return reaches(file, []byte{space}) && bytes.Compare(file.Smallest.UserKey, appendTime(nil, space, now+1)) < 0
+		})
+	}, report)
+}
+
+// PurgeCost returns about how many bytes Purge would rewrite. Most of them are the pointers under the keys of all records.
+func (t *Table) PurgeCost() (bytes uint64, err error) {
+	err = t.maintain(context.Background(), func(_ context.Context, d *db) error {
+		levels, err := d.SSTables(pebble.WithProperties())
+		if err == nil {
+			_, bytes = purgeSteps(levels)
+		}
+		return err
+	})
+	return bytes, err
+}
+
+// purge purges the files that are selected.
+func (t *Table) purge(ctx context.Context, selected func(pebble.SSTableInfo) bool, report func(string)) error {
 	err := t.maintain(ctx, func(ctx context.Context, d *db) error {
-		if err := d.compactGarbage(ctx, t.files, report); err != nil {
+		if err := d.compactGarbage(ctx, t.files, selected, report); err != nil {
 			return err
 		}
 		report("waiting for Pebble to delete the replaced files")
@@ -69,7 +98,7 @@ func (t *Table) Generation() (name string) {
 	return name
 }
 
-func (d *db) compactGarbage(ctx context.Context, f files, report func(string)) error {
+func (d *db) compactGarbage(ctx context.Context, f files, selected func(pebble.SSTableInfo) bool, report func(string)) error {
 	if err := d.flush(); err != nil {
 		return err
 	}
@@ -84,7 +113,10 @@ func (d *db) compactGarbage(ctx context.Context, f files, report func(string)) e
 				horizon = max(horizon, file.LargestSeqNum)
 			}
 		}
-		steps, left := purgeSteps(levels, horizon)
+		for n := range levels {
+			levels[n] = slices.DeleteFunc(levels[n], func(file pebble.SSTableInfo) bool { return file.SmallestSeqNum > horizon || !selected(file) })
+		}
+		steps, left := purgeSteps(levels)
 		if len(steps) == 0 {
 			return nil
 		}
@@ -113,19 +145,20 @@ type purgeStep struct {
 
 // purgeSteps returns the steps for the lowest level that can have old values, and the size of such files in all levels.
 // Compacting that level takes the overlapping files of the others along.
-func purgeSteps(levels [][]pebble.SSTableInfo, horizon pebble.SeqNum) (steps []purgeStep, total uint64) {
-	var above []pebble.SSTableInfo
+func purgeSteps(levels [][]pebble.SSTableInfo) (steps []purgeStep, total uint64) {
 	for n, level := range levels {
-		level = slices.DeleteFunc(slices.Clone(level), func(file pebble.SSTableInfo) bool { return file.SmallestSeqNum > horizon })
-		if n == 0 { // Its files can overlap each other.
+		if n == 0 { // Its files are in the order of their age, and can overlap each other.
 			slices.SortFunc(level, func(a, b pebble.SSTableInfo) int { return bytes.Compare(a.Smallest.UserKey, b.Smallest.UserKey) })
-			above = level
 		}
 		var found []purgeStep
 		adjacent := false
 		for _, file := range level {
 			pinned := file.Properties.SnapshotPinnedKeys > 0
-			if !pinned && !slices.ContainsFunc(above, func(other pebble.SSTableInfo) bool { return overlap(file, other) }) {
+			covered := false
+			for above := range max(n, 1) {
+				covered = covered || overlaps(file, above, levels[above])
+			}
+			if !pinned && !covered {
 				adjacent = false
 				continue
 			}
@@ -140,20 +173,25 @@ func purgeSteps(levels [][]pebble.SSTableInfo, horizon pebble.SeqNum) (steps []p
 		if len(found) > 0 {
 			steps = found
 		}
-		if n > 0 {
-			above = append(above, level...)
-		}
 	}
 	return steps, total
 }
 
-// overlap reports whether a and b are two files that can have the same key.
-func overlap(a, b pebble.SSTableInfo) bool {
-	reaches := func(file pebble.SSTableInfo, key []byte) bool {
-		order := bytes.Compare(file.Largest.UserKey, key)
-		return order > 0 || order == 0 && !file.Largest.IsExclusiveSentinel()
+// overlaps reports whether another file in a level can have a key of file. Unless it is level 0, its files are ordered and apart.
+func overlaps(file pebble.SSTableInfo, n int, level []pebble.SSTableInfo) bool {
+	if n > 0 {
+		first := sort.Search(len(level), func(i int) bool { return reaches(level[i], file.Smallest.UserKey) })
+		level = level[first:min(first+1, len(level))]
 	}
-	return a.FileNum != b.FileNum && reaches(a, b.Smallest.UserKey) && reaches(b, a.Smallest.UserKey)
+	return slices.ContainsFunc(level, func(other pebble.SSTableInfo) bool {
+		return other.FileNum != file.FileNum && reaches(other, file.Smallest.UserKey) && reaches(file, other.Smallest.UserKey)
+	})
+}
+
+// reaches reports whether a file can have key or a larger one.
+func reaches(file pebble.SSTableInfo, key []byte) bool {
+	order := bytes.Compare(file.Largest.UserKey, key)
+	return order > 0 || order == 0 && !file.Largest.IsExclusiveSentinel()
 }
 
 func (d *db) compactStep(ctx context.Context, step purgeStep) error {

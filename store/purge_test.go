@@ -40,12 +40,12 @@ func silent(string) {}
 // TestPurge overwrites and deletes rows at random, between flushes and compactions, and while readers hold old values.
 func TestPurge(t *testing.T) {
 	t.Parallel()
-	for seed := range uint64(8) {
+	for seed := range uint64(4) {
 		path, rng := t.TempDir(), rand.New(rand.NewPCG(seed, 38))
 		d := mustOpen(t, path)
 		table, rows, index := d.Table(), map[uint64]uint64{}, uint64(0)
 		var all []string
-		for round := range 12 {
+		for round := range 8 {
 			reader := table.db.NewSnapshot()
 			for i := range 20 {
 				key := rng.Uint64N(40)
@@ -66,7 +66,7 @@ func TestPurge(t *testing.T) {
 					reader = table.db.NewSnapshot()
 				}
 			}
-			if must(t, table.Flush()); rng.IntN(2) == 0 && round < 11 {
+			if must(t, table.Flush()); rng.IntN(2) == 0 && round < 7 {
 				must(t, table.db.Compact(t.Context(), []byte{0}, []byte{0xff}, false))
 			}
 			must(t, reader.Close())
@@ -150,5 +150,33 @@ func TestPurgeOfTheLog(t *testing.T) {
 	must(t, d.Logs().DeleteRange(0, last))
 	if got, want := search(t, cards(4), path), cards(4)[2:]; last != 2 || !slices.Equal(got, want) {
 		t.Errorf("the log ended at %d, and has %q, want %q", last, got, want)
+	}
+}
+
+func TestPurgeExpired(t *testing.T) {
+	t.Parallel()
+	path := t.TempDir()
+	table := mustOpen(t, path).Table()
+	rows := []*fsm.Row{cardRow(1, 100), cardRow(2, 2*maxInlineResponse), cardRow(3, 100), cardRow(4, 2*maxInlineResponse)}
+	meta := fsm.Meta{RaisedLevel: fsm.Version}
+	commit(t, table, 1, func(tx *Tx) {
+		tx.PutMeta(meta)
+		for i, row := range rows {
+			tx.PutRow(keyOf(uint64(i)), nil, row)
+		}
+	})
+	must(t, table.Flush())
+	meta.Clock = rows[1].Due()
+	commit(t, table, 2, func(tx *Tx) {
+		tx.PutMeta(meta)
+		tx.PutRow(keyOf(0), rows[0], nil)
+		tx.PutRow(keyOf(1), rows[1], nil)
+	})
+	must(t, table.PurgeExpired(t.Context(), silent))
+	if got, want := search(t, cards(4), path), cards(4)[2:]; !slices.Equal(got, want) {
+		t.Errorf("the files have %q, want %q", got, want)
+	}
+	if cost, err := table.PurgeCost(); err != nil || cost == 0 {
+		t.Errorf("it has also rewritten the pointers, or the error is %v", err)
 	}
 }

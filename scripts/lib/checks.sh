@@ -4,7 +4,7 @@
 : "${scratch:?}"
 
 readonly staticcheck=honnef.co/go/tools/cmd/staticcheck@v0.8.2
-readonly virtual='^(TestLongLeases|TestLongRetention|TestRenewals|TestTimeAfterRestart|TestTimeOfIdleCluster|TestRandom|TestCatchUp.*)$'
+readonly virtual='^(TestLongLeases|TestLongRetention|TestLongIdlePurge|TestRenewals|TestTimeAfterRestart|TestTimeOfIdleCluster|TestRandom|TestCatchUp.*)$'
 
 check_format() {
 	local file list files=() unformatted
@@ -256,7 +256,7 @@ check_chaos() { campaign --duration 45s --round 22s --seed 20; }
 
 check_planted() { campaign --prove --seed 12; }
 
-check_campaign() { campaign --duration 20m; }
+check_campaign() { campaign --duration 20m --encrypt; }
 
 # Each fuzz target gets a number of inputs instead of a time limit, because Go sometimes reports a run
 # that reaches its time limit as failed (golang/go#75804).

@@ -1,0 +1,214 @@
+package cluster_test
+
+import (
+	"context"
+	"crypto/sha256"
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/onced/onced"
+	"github.com/onced/onced/cluster"
+	"github.com/onced/onced/internal/crypt"
+	"github.com/onced/onced/lab/leaks"
+)
+
+var keyA, keyB = crypt.NewKey(sha256.Sum256([]byte("a"))), crypt.NewKey(sha256.Sum256([]byte("b")))
+
+// keyFiles has the keys with which each node starts.
+type keyFiles map[string]crypt.Ring
+
+func (k keyFiles) adjust(cfg *cluster.Config) {
+	slowHeartbeats(cfg)
+	cfg.EncryptionKeys = k[cfg.NodeID]
+}
+
+// pay stores a response with a card number.
+func (c *virtualCluster) pay(key, card string, retention time.Duration) {
+	c.t.Helper()
+	n := c.nodes[c.leader()]
+	r, err := n.Reserve(context.Background(), onced.ReserveRequest{ID: id(key), Fingerprint: "f", Retention: retention})
+	if err == nil {
+		_, err = n.Complete(context.Background(), onced.CompleteRequest{ID: id(key), Token: r.Record.Token, Response: response(card)})
+	}
+	if err != nil {
+		c.t.Fatal(err)
+	}
+}
+
+// nodesWith returns the nodes whose files have a text.
+func (c *virtualCluster) nodesWith(text string) (names []string) {
+	c.t.Helper()
+	for i, dir := range c.dirs[:3] {
+		found, err := leaks.Search([]string{text}, dir)
+		if err != nil {
+			c.t.Fatal(err)
+		}
+		if len(found) > 0 {
+			names = append(names, c.peers[i].ID)
+		}
+	}
+	return names
+}
+
+func (c *virtualCluster) wantNodesWith(text string, want ...string) {
+	c.t.Helper()
+	if got := c.nodesWith(text); !slices.Equal(got, want) {
+		c.t.Fatalf("%s is in the files of %v, want %v", text, got, want)
+	}
+}
+
+func (c *virtualCluster) assessed() onced.ClusterStatus {
+	s := c.nodes[c.leader()].Status(context.Background())
+	s.Assess(time.Now())
+	return s
+}
+
+// waitKeys waits until the keys have the given states, in the order of the status.
+func (c *virtualCluster) waitKeys(want ...string) {
+	c.t.Helper()
+	names := map[string]string{"": "plain", keyA.String(): "A", keyB.String(): "B"}
+	waitFor(c.t, "the keys", func() error {
+		var got []string
+		if e := c.assessed().Encryption; e != nil {
+			for _, key := range e.Keys {
+				got = append(got, fmt.Sprint(names[key.ID], " ", key.State))
+			}
+		}
+		if !slices.Equal(got, want) {
+			return fmt.Errorf("got %q, want %q", got, want)
+		}
+		return nil
+	})
+}
+
+func TestEncryptionWaitsForAllMembers(t *testing.T) {
+	const before, during, after = "4242424242420001", "4242424242420002", "4242424242420003"
+	keys := keyFiles{}
+	inVirtualTime(t, keys.adjust, func(c *virtualCluster) {
+		c.pay("before", before, 0)
+		c.waitKeys()
+		keys["n1"], keys["n2"] = crypt.Ring{keyA}, crypt.Ring{keyA}
+		c.restart(0)
+		c.restart(1)
+		time.Sleep(time.Minute)
+		c.pay("during", during, 0)
+		c.waitKeys("plain writes", "A waiting")
+		if s := c.assessed(); s.Health != onced.Healthy || !strings.Contains(s.Encryption.Waiting, "n3 has no encryption_key_file") {
+			t.Errorf("a rolling restart must go on, but the cluster is %s, and waits because %q", s.Health, s.Encryption.Waiting)
+		}
+		c.wantNodesWith(during, "n1", "n2", "n3")
+
+		keys["n3"] = crypt.Ring{keyA}
+		c.restart(2)
+		c.waitKeys("A writes")
+		c.pay("after", after, 0)
+		for _, card := range []string{before, during, after} {
+			c.wantNodesWith(card)
+		}
+
+		for i := range c.nodes {
+			if i > 0 {
+				time.Sleep(5 * time.Second)
+				c.waitKeys("A writes", "B waiting")
+			}
+			keys[c.peers[i].ID] = crypt.Ring{keyB}
+			if err := c.nodes[i].SetEncryptionKeys(crypt.Ring{keyB, keyA}); err != nil {
+				t.Fatal(err)
+			}
+		}
+		c.waitKeys("B writes", "A removable")
+		down := c.follower()
+		c.stop(down)
+		c.waitKeys("B writes", "A needed")
+		c.start(down)
+		for i := range c.nodes {
+			c.restart(i)
+		}
+		c.waitKeys("B writes")
+		for i, key := range []string{"before", "during", "after"} {
+			c.checkReserve(i, key, "replayed")
+		}
+	})
+}
+
+func TestNodeWithoutTheKeyIsRefused(t *testing.T) {
+	const card = "4242424242420001"
+	keys := keyFiles{"n1": {keyA}, "n2": {keyA}, "n3": {keyA}, "n5": {keyB}, "n6": {keyB, keyA}}
+	inVirtualTime(t, keys.adjust, func(c *virtualCluster) {
+		c.pay("k", card, 0)
+		c.wantNodesWith(card) // A new cluster never writes plain data.
+		c.waitKeys("A writes")
+		c.wantRefusal(c.addNode("n4", 0), "node n4 has no --encryption-key-file")
+		c.wantRefusal(c.addNode("n5", 0), "node n5 has only "+keyB.String())
+
+		// This node starts with its own first key, and receives a snapshot with that of the cluster.
+		c.erase("other")
+		joined := c.addNode("n6", 0)
+		c.start(joined)
+		c.waitReady()
+		waitFor(t, "n6 to use the cluster's key", func() error {
+			if e := c.assessed().Encryption; !e.Complete {
+				return fmt.Errorf("got %+v", e)
+			}
+			return nil
+		})
+		if got, err := c.nodes[joined].Get(context.Background(), onced.GetRequest{ID: id("k"), Stale: true}); err != nil || !got.Response.Equal(response(card)) {
+			t.Errorf("got %+v, %v", got, err)
+		}
+
+		c.stop(2)
+		for _, ring := range []crypt.Ring{nil, {keyB}} {
+			keys["n3"] = ring
+			if _, err := cluster.Open(context.Background(), c.config(2)); !cluster.Refused(err) || !strings.Contains(err.Error(), "encrypted with the key "+keyA.String()) {
+				t.Errorf("starting with the keys %v: got the error %v", ring, err)
+			}
+		}
+	})
+}
+
+func TestDifferentKeysBecomeAProblem(t *testing.T) {
+	keys := keyFiles{"n1": {keyA}, "n2": {keyA}, "n3": {keyB}}
+	inVirtualTime(t, keys.adjust, func(c *virtualCluster) {
+		time.Sleep(17 * time.Minute)
+		want := "n1 and n2 have the first key " + keyA.String() + ", and n3 has the first key " + keyB.String()
+		if s := c.assessed(); len(s.Problems) != 1 || !strings.Contains(s.Problems[0], want) {
+			t.Fatalf("got the problems %q", s.Problems)
+		}
+		if err := c.nodes[2].SetEncryptionKeys(crypt.Ring{keyA, keyB}); err != nil {
+			t.Fatal(err)
+		}
+		c.waitKeys("A writes", "B removable")
+		if s := c.assessed(); s.Health != onced.Healthy {
+			t.Errorf("got the problems %q", s.Problems)
+		}
+	})
+}
+
+// TestOverwrittenKey replaces the only copy of a key, instead of adding one.
+func TestOverwrittenKey(t *testing.T) {
+	keys := keyFiles{"n1": {keyA}, "n2": {keyA}, "n3": {keyA}}
+	inVirtualTime(t, keys.adjust, func(c *virtualCluster) {
+		c.pay("k", "4242424242420001", 0)
+		c.waitKeys("A writes")
+		for i, n := range c.nodes {
+			keys[c.peers[i].ID] = crypt.Ring{keyB}
+			if err := n.SetEncryptionKeys(crypt.Ring{keyB}); err != nil {
+				t.Fatal(err)
+			}
+			if s := c.assessed(); len(s.Problems) != i+1 || !strings.Contains(s.Problems[i], keyA.String()+", which is no longer in its key file") {
+				t.Fatalf("got the problems %q", s.Problems)
+			}
+		}
+		c.waitKeys("B writes")
+		if s := c.assessed(); s.Health != onced.Healthy {
+			t.Errorf("got the problems %q", s.Problems)
+		}
+		for i := range c.nodes {
+			c.restart(i)
+			c.checkReserve(i, "k", "replayed")
+		}
+	})
+}
