@@ -70,6 +70,7 @@ func parse(args []string) (o options, err error) {
 	usual := slices.DeleteFunc(workloadNames(), func(name string) bool { return name == "growth" })
 	f := flag.NewFlagSet("lab/bench/run", flag.ContinueOnError)
 	systems := f.String("systems", strings.Join(system.Names, ","), "systems to compare")
+	encrypted := f.Bool("encrypted", false, "also measure onced with encryption at rest, as the system encrypted")
 	guarded := f.Bool("guarded", false, "also measure onced with a label and once_per for each pair, as the system guarded")
 	selected := f.String("workloads", strings.Join(usual, ","), "workloads to measure; there is also growth")
 	quick := f.Bool("quick", false, "get a rough comparison of onced and Redis from one short run (two minutes)")
@@ -116,6 +117,9 @@ func parse(args []string) (o options, err error) {
 	errs = append(errs, o.validate())
 	if o.baseline != "" {
 		o.systems = append([]string{system.Baseline}, o.systems...)
+	}
+	if *encrypted {
+		o.systems = append(o.systems, system.Encrypted)
 	}
 	if *guarded {
 		o.systems = append(o.systems, system.Guarded)

@@ -29,7 +29,7 @@ type workload struct {
 }
 
 var (
-	onlyOnced   = []string{"onced", system.Baseline}
+	onlyOnced   = []string{"onced", system.Baseline, system.Encrypted}
 	withRedis   = append([]string{"redis"}, onlyOnced...)
 	withReplays = append([]string{"etcd", "postgres", "memory"}, withRedis...)
 

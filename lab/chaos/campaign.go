@@ -98,6 +98,11 @@ func (c *campaign) log(text string) {
 // round injects faults while the clients work, and then checks everything.
 func (c *campaign) round(ctx context.Context, injector *nemesis.Nemesis) error {
 	c.report.Rounds++
+	if c.Encrypt {
+		if err := c.beginEncryptedRound(ctx); err != nil {
+			return err
+		}
+	}
 	h := history.New(c.start)
 	users := &clients.Clients{
 		APIs: c.cluster.URLs(), Gateways: c.cluster.Gateways(), Redis: c.cluster.RedisAddrs(), Seat: c.cluster.Seat, History: h,
@@ -114,6 +119,9 @@ func (c *campaign) round(ctx context.Context, injector *nemesis.Nemesis) error {
 	var working sync.WaitGroup
 	working.Go(func() { users.Run(work) })
 	working.Go(func() { h.WatchStalls(work) })
+	if c.Encrypt {
+		working.Go(func() { c.report.Erasures += eraseRegularly(work, users.APIs) })
+	}
 	found := injector.Run(round, h)
 	endWork()
 	working.Wait()
@@ -160,6 +168,9 @@ func (c *campaign) check(ctx context.Context, users *clients.Clients) (found []c
 		add(check.Tables, c.compareTables(ctx))
 		for _, n := range c.cluster.Nodes() {
 			add(check.Records, c.readAll(ctx, n, h))
+		}
+		if c.Encrypt {
+			add(check.Nodes, c.cluster.CheckEncrypted(plantedCard))
 		}
 		charges, err := c.cluster.Charges(ctx)
 		if add(check.Charges, err); err == nil {

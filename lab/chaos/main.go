@@ -37,6 +37,7 @@ type options struct {
 	List     bool          `help:"List all faults."`
 	Isolated bool          `help:"Exit with code 77 if this machine has no network namespaces, instead of skipping some faults."`
 	Compose  bool          `help:"Test containers of the shipped image instead of processes."`
+	Encrypt  bool          `help:"Encrypt the files of the nodes, rotate the key in each round, and make the nodes purge their files."`
 	Prove    bool          `help:"Add each known bug to the nodes, one at a time, and verify that the campaign finds it."`
 	Bug      string        `placeholder:"NAME" help:"Add a known bug to the nodes. The bugs are in lab/chaos/bugs."`
 	Out      string        `placeholder:"DIR" type:"path" help:"Write the report to DIR/campaign.md and DIR/campaign.json."`
@@ -85,6 +86,8 @@ func run(ctx context.Context, o options) error {
 		return errors.New("--duration and --round must be positive")
 	case o.Compose && (o.Prove || o.Bug != ""):
 		return errors.New("--compose tests the shipped image, which has no known bugs")
+	case o.Encrypt && (o.Compose || o.Prove):
+		return errors.New("--encrypt works with neither --compose nor --prove")
 	case o.isFullLoad() && (o.Prove || o.Out != ""):
 		return errors.New("--faults none prints its result, and works with neither --prove nor --out")
 	case o.Isolated && !cluster.Isolated():
@@ -100,7 +103,7 @@ func run(ctx context.Context, o options) error {
 		return err
 	}
 	c := &campaign{options: o, dir: dir}
-	c.report = report{Seed: o.Seed, Containers: o.Compose, Effects: map[string][]interruption{}}
+	c.report = report{Seed: o.Seed, Containers: o.Compose, Encrypted: o.Encrypt, Effects: map[string][]interruption{}}
 	if o.isFullLoad() {
 		err = c.fullLoad(ctx)
 	} else {
@@ -127,6 +130,9 @@ func (o options) repeatCommand() string {
 	if o.Bug != "" {
 		command += " --bug " + o.Bug
 	}
+	if o.Encrypt {
+		command += " --encrypt"
+	}
 	if o.Compose {
 		command += " --compose"
 	}
@@ -135,7 +141,7 @@ func (o options) repeatCommand() string {
 
 // newCluster builds the nodes and creates a cluster.
 func newCluster(ctx context.Context, o options, dir string) (*cluster.Cluster, error) {
-	settings := cluster.Options{Dir: dir, Seed: o.Seed, Binary: filepath.Join(dir, "onced"), Plain: o.isFullLoad()}
+	settings := cluster.Options{Dir: dir, Seed: o.Seed, Binary: filepath.Join(dir, "onced"), Plain: o.isFullLoad(), Encrypt: o.Encrypt}
 	if o.Compose {
 		if out, err := exec.CommandContext(ctx, "docker", "info").CombinedOutput(); err != nil {
 			return nil, fmt.Errorf("containers are %w: %w: %s", errUnsupported, err, out)

@@ -22,6 +22,9 @@ type report struct {
 	Start       time.Time                 `json:"start"`
 	Seconds     float64                   `json:"seconds"`
 	Containers  bool                      `json:"containers"`
+	Encrypted   bool                      `json:"encrypted,omitempty"`
+	RemovedKeys int                       `json:"removed_keys,omitempty"` // encryption keys whose rotation was completed
+	Erasures    int                       `json:"erasures,omitempty"`
 	Rounds      int                       `json:"rounds"`
 	Calls       int                       `json:"calls"`
 	Writes      int                       `json:"acknowledged_writes"`
@@ -86,6 +89,9 @@ func (r *report) markdown() string {
 	}
 	fmt.Fprintf(&b, "# Fault injection\n\nSeed %d, started %s, %d rounds in %s, 3 nodes as %s.\n\n",
 		r.Seed, r.Start.Format(time.RFC3339), r.Rounds, time.Duration(r.Seconds*float64(time.Second)), nodes)
+	if r.Encrypted {
+		fmt.Fprintf(&b, "The nodes were encrypted, with %d completed rotations of the key and %d erasures.\n\n", r.RemovedKeys, r.Erasures)
+	}
 	fmt.Fprintf(&b, "- %s calls, %s acknowledged writes\n- %d faults, %d of them combined with a second one\n",
 		thousands(r.Calls), thousands(r.Writes), r.Faults, r.Combined)
 	c := r.Checked

@@ -8,6 +8,7 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
+	"os/exec"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -24,7 +25,10 @@ const Baseline = "baseline"
 // Guarded is the name of onced with callers that give each key an order of its own, and once_per.
 const Guarded = "guarded"
 
-// Names lists the names of all systems except Baseline and Guarded.
+// Encrypted is the name of onced with encryption at rest.
+const Encrypted = "encrypted"
+
+// Names lists the names of all systems except Baseline, Guarded, and Encrypted.
 var Names = []string{"onced", "etcd", "redis", "postgres", "raft", "memory"}
 
 // ErrUnavailable is returned if a system is not installed.
@@ -50,6 +54,15 @@ type Options struct {
 	// GoMaxProcs is the GOMAXPROCS of each server that is written in Go. 0 selects Go's default. It
 	// does not apply to separate frontends.
 	GoMaxProcs int
+
+	keyFile string // the encryption_key_file of onced, or ""
+}
+
+// configure sets what all nodes of onced share.
+func (o Options) configure(n *nodes.Node) {
+	if n.Env = o.env(); o.keyFile != "" {
+		n.Settings["encryption_key_file"] = o.keyFile
+	}
 }
 
 // env returns environment variables for a server.
@@ -83,6 +96,11 @@ func Start(ctx context.Context, name string, o Options) (s *System, err error) {
 	switch name {
 	case "onced", Guarded:
 		s, err = startOnced(o, o.Onced)
+	case Encrypted:
+		o.keyFile = filepath.Join(o.Dir, "encryption-keys")
+		if err = exec.CommandContext(ctx, o.Onced, "secret", o.keyFile).Run(); err == nil {
+			s, err = startOnced(o, o.Onced)
+		}
 	case Baseline:
 		s, err = startOnced(o, o.Baseline)
 	case "etcd":
@@ -122,7 +140,7 @@ func startOnced(o Options, binary string) (*System, error) {
 	}
 	// All settings that affect the speed have their defaults.
 	s.Cluster, err = nodes.New(nodes.Options{Binary: binary, Dir: o.Dir, Count: 3, Configure: func(n *nodes.Node) {
-		n.Env = o.env()
+		o.configure(n)
 		n.Settings["redis_addr"] = n.Redis
 		n.Settings["gateway"] = map[string]any{
 			"addr": n.Gateway, "upstream": s.charges, "tenant": "header:" + AccountHeader,
@@ -139,7 +157,7 @@ func startOnced(o Options, binary string) (*System, error) {
 }
 
 func startOneNode(o Options, binary string) (*System, error) {
-	cluster, err := nodes.New(nodes.Options{Binary: binary, Dir: o.Dir, Count: 1, Configure: func(n *nodes.Node) { n.Env = o.env() }})
+	cluster, err := nodes.New(nodes.Options{Binary: binary, Dir: o.Dir, Count: 1, Configure: o.configure})
 	if err != nil {
 		return nil, err
 	}

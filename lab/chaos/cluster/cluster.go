@@ -29,6 +29,7 @@ import (
 	"time"
 
 	"github.com/onced/onced"
+	"github.com/onced/onced/internal/crypt"
 	"github.com/onced/onced/internal/provider"
 	"github.com/onced/onced/lab/chaos/shop"
 	"github.com/onced/onced/lab/nodes"
@@ -52,6 +53,8 @@ type Options struct {
 	// Plain gives the nodes their default settings, and keeps their data on the disk of Dir. Faults of disks and clocks
 	// then do not work.
 	Plain bool
+	// Encrypt gives the nodes an encryption key.
+	Encrypt bool
 }
 
 // Cluster is the cluster under test. Only one goroutine may use it, except for Seat.
@@ -64,6 +67,8 @@ type Cluster struct {
 	gateway  *gateway   // nil if the nodes are containers
 	shop     *shop.Shop // likewise
 	close    func()     // stops the provider and the shop
+
+	keys [][crypt.KeyBytes]byte // the content of keyFile
 
 	mu             sync.Mutex
 	seats          [Size]*Node
@@ -94,6 +99,9 @@ func New(o Options) (*Cluster, error) {
 	}
 	c.close = func() { c.shop.Close(); payments.Close() }
 	if err := os.WriteFile(c.secretFile(), []byte(rand.Text()+rand.Text()), 0o600); err != nil {
+		return c, err
+	}
+	if err := c.addKey(); err != nil {
 		return c, err
 	}
 	c.nodes, err = nodes.New(nodes.Options{Binary: o.Binary, Dir: o.Dir, Count: Size, Command: c.command})

@@ -64,6 +64,9 @@ func (c *Cluster) newNode(n *nodes.Node, seat int) (*Node, error) {
 		"cluster_secret_file": c.secretFile(), "request_timeout": requestTimeout.String(), "drain_timeout": "3s",
 		"gateway_secret_file": c.secretFile(), "gateway": c.gatewaySettings(n.Gateway), "redis_addr": n.Redis,
 	}
+	if c.options.Encrypt {
+		n.Settings["encryption_key_file"] = c.keyFile()
+	}
 	if c.options.Plain {
 		n.Env = nil
 		delete(n.Settings, "request_timeout")
