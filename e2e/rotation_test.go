@@ -18,7 +18,7 @@ import (
 )
 
 // TestRotationUnderLoad follows each documented rotation while customers pay through four gateways. The leader is killed
-// in every step. With ONCED_LONG=1, each rotation runs five times, with more orders between its steps.
+// in every step. With ONCED_LONG=1, each rotation runs three times, with more orders between its steps.
 func TestRotationUnderLoad(t *testing.T) {
 	t.Parallel()
 	for _, rotation := range []struct {

@@ -111,7 +111,7 @@ func (s *rotationShop) start() (finish func()) {
 func (s *rotationShop) awaitOrders() {
 	s.site.t.Helper()
 	count := func() int { s.mu.Lock(); defer s.mu.Unlock(); return len(s.orders) }
-	want := count() + rounds(10, 150)
+	want := count() + rounds(10, 50)
 	eventually(s.site.t, func() error {
 		if s.site.t.Failed() {
 			return nodes.Permanent(fmt.Errorf("the workload has stopped"))

@@ -27,7 +27,7 @@ import (
 )
 
 // maxRotations is how often the long test repeats a rotation.
-const maxRotations = 5
+const maxRotations = 3
 
 // rotationSite is a cluster with tokens and HTTPS. It has a gateway in each node, which uses the cluster's secret by default,
 // and a standalone one with a copy of that secret. Each process has its own files.

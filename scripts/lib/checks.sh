@@ -91,7 +91,7 @@ check_checkout() {
 # 3,000 orders are each paid with three keys, with and without once_per, while the service and the leader are killed.
 check_guards() { ONCED_LONG=1 go_test -count=1 -v -timeout 45m -run '^TestOneChargePerOrder$' ./e2e; }
 
-# Each secret, authority, key, and token is replaced five times under load, while the leader is killed.
+# Each secret, authority, key, and token is replaced three times under load, while the leader is killed.
 check_rotation() { ONCED_LONG=1 go_test -count=1 -v -timeout 45m -run '^TestRotationUnderLoad$' ./e2e; }
 
 # Backups and large responses go to a real SeaweedFS. The test with a backup of 2 GiB needs 10 GiB of disk space.
