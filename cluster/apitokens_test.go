@@ -81,6 +81,7 @@ func TestAPITokensWhileCutOff(t *testing.T) {
 				alone = c.follower()
 			}
 			other := (alone + 1) % 3
+			c.checkToken(alone, 0, onced.APITokenActive)
 			c.cutOff(alone)
 			var calls sync.WaitGroup
 			calls.Go(func() { c.checkToken(alone, 1, "unavailable") })
