@@ -70,11 +70,11 @@ func TestTemporaryErrors(t *testing.T) {
 	t.Run("ioredis", func(t *testing.T) {
 		modules := testenv.NodeModules(t, "ioredis")
 		retrying(t, func(url string) {
-			run(t, exec.Command("node", "temporary.cjs", filepath.Join(modules, "ioredis"), url))
+			run(t, exec.Command("node", "test/temporary.cjs", filepath.Join(modules, "ioredis"), url))
 		})
 	})
 	t.Run("redis-py", func(t *testing.T) {
 		testenv.Python(t, "redis")
-		retrying(t, func(url string) { run(t, exec.Command("python3", "temporary.py", url)) })
+		retrying(t, func(url string) { run(t, exec.Command("python3", "test/temporary.py", url)) })
 	})
 }

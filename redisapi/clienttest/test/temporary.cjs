@@ -2,7 +2,7 @@
 const assert = require('node:assert/strict')
 const Redis = require(process.argv[2])
 
-const redis = new Redis(process.argv[3], { reconnectOnError: (/** @type {Error} */ e) => /^TRYAGAIN/.test(e.message) && 2 })
+const redis = new Redis(process.argv[3], { reconnectOnError: (e) => /^TRYAGAIN/.test(e.message) && 2 })
 redis.on('error', () => {})
 
 async function main() {
