@@ -32,8 +32,9 @@ const (
 	// purgeBudget limits what regular purges rewrite in each purgeInterval, on average. A larger table is purged as a whole less
 	// often, and in between only of what has expired.
 	purgeBudget = 1 << 30
-	// erasureQuiet is how long a node waits for further erasures, unless a caller waits for the purge.
-	erasureQuiet = 5 * time.Second
+	// erasureQuiet is how long a node waits for further erasures, unless a caller waits for the purge. If they keep
+	// coming, it begins after erasurePatience.
+	erasureQuiet, erasurePatience = 5 * time.Second, time.Minute
 	// memberPatience is how long a purge keeps the log for a member that is running, but behind.
 	memberPatience = 30 * time.Second
 
@@ -75,18 +76,22 @@ func (n *Node) keepFiles(r *raft.Raft) {
 	}
 	n.purger.note.Store(&note)
 	var seen uint64
-	var seenAt time.Time
+	var seenAt, unpurgedSince time.Time
 	every(n.ctx, upkeepInterval, func() {
 		if !n.caughtUp.Load() || n.hasLeftRaft() {
 			return
 		}
 		if erasures := n.table.Meta().AtRest.Erasures; erasures != seen {
-			seen, seenAt = erasures, time.Now()
+			if seenAt = time.Now(); n.hasPurged(seen) {
+				unpurgedSince = seenAt
+			}
+			seen = erasures
 		}
+		overdue := time.Since(seenAt) >= erasureQuiet || time.Since(unpurgedSince) >= erasurePatience
 		errKeys := n.keepEncrypted(r)
 		var err error
 		switch next := n.purger.note.Load().Next; {
-		case !n.hasPurged(seen) && (!n.hasPurged(n.purger.wanted.Load()) || time.Since(seenAt) >= erasureQuiet):
+		case !n.hasPurged(seen) && (!n.hasPurged(n.purger.wanted.Load()) || overdue):
 			err = n.purge(r, true)
 		case !n.cfg.Wall().Before(next) || next.Sub(n.cfg.Wall()) > purgeInterval: // The clock can have been set back.
 			err = n.purge(r, false)

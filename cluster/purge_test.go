@@ -133,3 +133,15 @@ func TestLongIdlePurge(t *testing.T) {
 		c.wantNodesWith(kept, "n1", "n2", "n3")
 	})
 }
+
+func TestPurgeWhileErasuresKeepComing(t *testing.T) {
+	const card = "4242424242420001"
+	inVirtualTime(t, slowHeartbeats, func(c *virtualCluster) {
+		c.pay("k", card, 0)
+		for range 45 {
+			c.eraseOnly("k")
+			time.Sleep(2 * time.Second)
+		}
+		c.wantNodesWith(card)
+	})
+}
