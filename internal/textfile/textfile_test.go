@@ -69,8 +69,8 @@ func TestValues(t *testing.T) {
 			if string(verbatim) == value {
 				verbatim = nil
 			}
-			if got, err := ReadSecret(path); string(got.Value) != value || !bytes.Equal(got.Verbatim, verbatim) || err != nil {
-				t.Errorf("the secret is %q, %v", got, err)
+			if got := ParseSecret(content); string(got.Value) != value || !bytes.Equal(got.Verbatim, verbatim) {
+				t.Errorf("the secret is %q", got)
 			}
 		})
 	}

@@ -11,9 +11,6 @@ import (
 	"unicode/utf8"
 )
 
-// maxValue is the size of the largest file with a single value, in bytes.
-const maxValue = 1 << 20
-
 var comment = regexp.MustCompile(`(?m)(^|[ \t])#.*$`)
 
 // Lines returns the lines of a decoded text without their comments and outer spaces. A comment begins with # at the start of
@@ -80,16 +77,7 @@ func (s Secret) Readings() [][]byte {
 	return readings
 }
 
-// ReadSecret reads a secret. It can have several lines, or be random bytes instead of text.
-func ReadSecret(path string) (Secret, error) {
-	content, err := ReadBytes(path, maxValue)
-	if err != nil {
-		return Secret{}, err
-	}
-	return ParseSecret(content), nil
-}
-
-// ParseSecret returns the secret in the content of a file.
+// ParseSecret returns the secret in the content of a file. It can have several lines, or be random bytes instead of text.
 func ParseSecret(content []byte) Secret {
 	verbatim := bytes.TrimSpace(content)
 	text, err := Decode(content)
