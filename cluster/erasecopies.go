@@ -1,7 +1,6 @@
 package cluster
 
 import (
-
 	"github.com/onced/onced"
 	"github.com/onced/onced/fsm"
 	"github.com/onced/onced/internal/notes"

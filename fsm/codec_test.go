@@ -166,6 +166,8 @@ func allCommands() []*command.Command {
 		{Kind: &command.Command_Erase{Erase: &command.Erase{Records: []*command.ID{id}, Values: []*command.ID{id}, Sessions: []string{"s"}, Who: "w", Reason: "r",
 			Decisions: []*command.ErasedDecision{{Number: 1, AtMs: 2, Decision: decision, Route: "o", Attempt: 3}},
 			Notes:     []*command.ErasedNote{{Id: id, Body: []byte("b")}}}}},
+		fsm.APITokensCommand(onced.APITokenChange{Who: "w", Revoke: []onced.TokenDigest{{2}}, Confirm: []onced.TokenDigest{{3}},
+			Create: &onced.APIToken{Digest: onced.TokenDigest{1}, Name: "n", Tenant: "t", Roles: []string{"client"}, ExpiresAt: 4}}),
 	}
 }
 

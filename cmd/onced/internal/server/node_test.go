@@ -24,6 +24,7 @@ type fakeNode struct {
 	onced.Searcher
 	onced.History
 	onced.APITokens
+	onced.Eraser
 	httpapi.Admin
 	done     chan struct{}
 	err      error
