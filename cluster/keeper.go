@@ -115,7 +115,7 @@ func (n *Node) awaited(err error) *onced.Record {
 
 // reserveOnce replays the response from this node's table, or proposes the reserve.
 func (n *Node) reserveOnce(ctx context.Context, r onced.ReserveRequest) (onced.ReserveResult, error) {
-	if result, ok, err := n.replay(r); ok || err != nil {
+	if result, ok, err := n.replay(r); ok && !n.isReturning(ctx) || err != nil {
 		return result, err
 	}
 	if r.Subject != nil {
@@ -140,6 +140,30 @@ func (n *Node) reserveOnce(ctx context.Context, r onced.ReserveRequest) (onced.R
 		n.logOldGateway(r.Route, result.Now)
 	}
 	return fsm.ReserveResult(r.ID, result)
+}
+
+// returnGrace is how long after its start a node looks for a leader before it replays without one.
+const returnGrace = 5 * time.Second
+
+// isReturning reports whether this node had not caught up since its start, but can ask a leader instead of its own table. While
+// it was down, an operator may have erased the response. isReturning waits for a leader until returnGrace is over.
+func (n *Node) isReturning(ctx context.Context) bool {
+	if n.caughtUp.Load() {
+		return false
+	}
+	ctx, cancel := context.WithDeadline(ctx, n.startedAt.Time().Add(min(returnGrace, n.cfg.RequestTimeout/2)))
+	defer cancel()
+	for {
+		leader, changed := n.leader.Get()
+		if leader.Name != "" || leader.Elsewhere {
+			return !leader.Elsewhere
+		}
+		select {
+		case <-changed:
+		case <-ctx.Done():
+			return false
+		}
+	}
 }
 
 // replay returns the response of a completed record in this node's table, until the table's clock

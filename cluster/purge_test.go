@@ -58,6 +58,10 @@ func TestPurgeNamesMembersThatAreDown(t *testing.T) {
 		c.wantNodesWith(erased, c.peers[down].ID)
 
 		c.start(down)
+		retry, err := c.nodes[down].Reserve(context.Background(), onced.ReserveRequest{ID: id("erased"), Fingerprint: "f"})
+		if err != nil || !retry.Replayed || !retry.Record.Response.IsErased() {
+			t.Errorf("a retry at the node that has just started got %+v, %v", retry.Record.Response, err)
+		}
 		c.waitReady()
 		time.Sleep(time.Minute) // Nobody asks it to purge.
 		c.wantNodesWith(erased)
