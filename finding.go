@@ -26,6 +26,7 @@ const (
 	FindingNotifications   FindingKind = "notifications"    // the leader cannot deliver an event to notify_url
 	FindingSuspendedTokens FindingKind = "suspended_tokens" // a restore or a recovery has left API tokens that nobody has confirmed
 	FindingOldBytes        FindingKind = "old_bytes"        // the node cannot purge its files, or rewrite them with the cluster's key
+	FindingAuthorize       FindingKind = "authorize"        // a gateway's authorize endpoint neither accepts nor refuses callers
 	FindingMissingKey      FindingKind = "missing_key"      // the node's files need an encryption key that it has only in memory
 	FindingEncryption      FindingKind = "encryption"       // the members have different encryption keys
 )
@@ -34,6 +35,7 @@ const (
 var FindingKinds = []FindingKind{
 	FindingSlowDisk, FindingCopiedNode, FindingMovedNode, FindingStrayNode, FindingLostEntries, FindingNodeList, FindingReloadFailed,
 	FindingJWTKeys, FindingCatchUp, FindingNotifications, FindingSuspendedTokens, FindingOldBytes, FindingMissingKey, FindingEncryption,
+	FindingAuthorize,
 }
 
 // Reports reports whether the member has a finding of the given kind.

@@ -123,6 +123,11 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations: {summary: "{{ $labels.instance }} cannot remove old data from its files."}
+      - alert: OncedAuthorizeFailing
+        expr: onced_finding{kind="authorize"} == 1
+        for: 5m
+        labels: {severity: critical}
+        annotations: {summary: "{{ $labels.instance }} cannot find out who its callers are."}
       - alert: OncedJWTKeys
         expr: onced_finding{kind="jwt_keys"} == 1
         for: 5m

@@ -428,6 +428,7 @@ tests:
       - {series: 'onced_finding{instance="n1", kind="missing_key"}', values: 0x9 1x9}
       - {series: 'onced_finding{instance="n1", kind="encryption"}', values: 0x9 1x9}
       - {series: 'onced_finding{instance="n1", kind="old_bytes"}', values: 0x9 1x9}
+      - {series: 'onced_finding{instance="n1", kind="authorize"}', values: 0x9 1x9}
       - {series: 'onced_finding{instance="n1", kind="jwt_keys"}', values: 0x9 1x9}
       - {series: 'onced_finding{instance="n1", kind="node_list"}', values: 0x9 1x9}
       - {series: 'onced_finding{instance="n1", kind="reload_failed"}', values: 0x9 1x9}
@@ -487,6 +488,12 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, instance: n1, kind: old_bytes}
             exp_annotations: {summary: "n1 cannot remove old data from its files."}
+      - {alertname: OncedAuthorizeFailing, eval_time: 9m, exp_alerts: []}
+      - alertname: OncedAuthorizeFailing
+        eval_time: 16m
+        exp_alerts:
+          - exp_labels: {severity: critical, instance: n1, kind: authorize}
+            exp_annotations: {summary: "n1 cannot find out who its callers are."}
       - {alertname: OncedJWTKeys, eval_time: 9m, exp_alerts: []}
       - alertname: OncedJWTKeys
         eval_time: 16m

@@ -85,6 +85,9 @@ func (o *operation) ask(e authorize.Endpoint) (account string, err error) {
 		return "", nil
 	}
 	result, err := o.cfg.authorizer.Check(o.req.Context(), e, o.callerForService())
+	if !errors.Is(err, context.Canceled) {
+		o.g.authorizeHealth.note(e, err)
+	}
 	switch {
 	case err != nil:
 		if !errors.Is(err, context.Canceled) && o.g.logLimit.due(e.String(), "authorize") {

@@ -12,6 +12,7 @@ import (
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/gateway/routes"
+	"github.com/onced/onced/internal/findings"
 )
 
 // loginService accepts the tokens acme-1, acme-2, and other-1, whose accounts are acme and other. Only acme-1 passes /admin.
@@ -209,6 +210,27 @@ func TestUnconfirmedCallerReservesNothing(t *testing.T) {
 }
 
 // TestOpenVirtualHost verifies that a revoked caller gets no replay through another Host, which the fingerprint ignores.
+func TestBrokenEndpointIsAFinding(t *testing.T) {
+	board := findings.New(slog.New(slog.DiscardHandler))
+	config := Config{Tenant: "single", Routes: []Route{{Match: "POST /charge", Authorize: "GET /whoami"}}}
+	gw, s := startAuthorizing(t, config, Deps{Report: board.Set})
+	s.with(func() { s.whoami = http.RedirectHandler("/login", 302).ServeHTTP })
+	for range authorizeFailures {
+		if got := board.List(); len(got) != 0 {
+			t.Fatalf("got %v too early", got)
+		}
+		gw.send(charge("k", "x", as("acme-1"))).expect(t, 503, onced.CodeUnavailable)
+	}
+	if got := board.List(); len(got) != 1 || got[0].Kind != onced.FindingAuthorize || !strings.Contains(got[0].Text, "login page") {
+		t.Fatalf("got the findings %v", got)
+	}
+	s.with(func() { s.whoami = nil })
+	gw.send(charge("k", "x", as("acme-1"))).expect(t, 201, "")
+	if got := board.List(); len(got) != 0 {
+		t.Errorf("got %v after the repair", got)
+	}
+}
+
 func TestOpenVirtualHost(t *testing.T) {
 	gw, s := startAuthorizing(t, Config{Tenant: "authorization", Authorize: "GET /whoami", Routes: []Route{{Match: "POST /charge"}}}, Deps{})
 	request := charge("k", "x", as("acme-1"))

@@ -106,14 +106,15 @@ type Gateway struct {
 	counts   counts
 	sweeping sync.Once // starts the deletion of old blobs
 
-	config         atomic.Pointer[activeConfig]
-	running        runningOperations
-	resolver       *resolver
-	blockerLookups blockerLookups
-	claims         claims
-	logLimit       logLimit
-	async          chan struct{} // one element for each running asynchronous operation
-	decoding       chan struct{} // has an element while earlierFingerprints decodes a body
+	config          atomic.Pointer[activeConfig]
+	running         runningOperations
+	resolver        *resolver
+	blockerLookups  blockerLookups
+	claims          claims
+	logLimit        logLimit
+	authorizeHealth authorizeHealth
+	async           chan struct{} // one element for each running asynchronous operation
+	decoding        chan struct{} // has an element while earlierFingerprints decodes a body
 
 	upgraded      atomic.Bool // the cluster has feature level 8, so blobs are encrypted
 	cookieChanges atomic.Bool // the response to a protected request has replaced the account's cookie (cookie.go)

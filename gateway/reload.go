@@ -75,6 +75,10 @@ func (g *Gateway) activate(cfg *activeConfig) {
 	g.bodies.setLimit(cfg.BodyMemory)
 	g.upstream.SetRoots(cfg.Roots)
 	g.followKeys(old, cfg, g.Report)
+	if old == nil {
+		g.authorizeHealth.report = g.Report
+	}
+	g.authorizeHealth.reset()
 	g.config.Store(cfg)
 	g.warn(cfg)
 	if old != nil {

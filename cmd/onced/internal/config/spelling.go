@@ -129,7 +129,9 @@ func (s speller) cleanBlock(node *yaml.Node, t reflect.Type) error {
 			return fmt.Errorf("line %d: the path has a control character; %s", value.Line, backslashAdvice)
 		}
 		if spell := spellings[name]; spell != nil && value.Kind == yaml.ScalarNode {
-			value.Value = spell(value.Value)
+			if clean := spell(value.Value); clean != value.Value {
+				value.SetString(clean) // It may have been a boolean.
+			}
 		}
 	}
 	node.Content = kept

@@ -31,6 +31,7 @@ gateway:
       contract: stripe
       on_unknown: probe
       probe: GET /Find/{key}
+      authorize: "off"
       fingerprint: {body: raw}
 `
 
@@ -63,6 +64,7 @@ gateway:
       contract: Stripe
       on_unknown: PROBE
       probe: get /Find/{key}
+      authorize: false
       retention: null
       fingerprint: {body: Raw, headers: null}
 `
