@@ -60,6 +60,9 @@ func (c *keysErase) Run(a *app, parsed *kong.Context) error {
 	return c.withClient(a, func(ctx context.Context, k keyClient) error {
 		if search != nil && !isMarker(c.Scope) {
 			if err := search.refuseGuess(ctx, k, func(onced.Record) bool { return true }); err != nil {
+				if slices.ContainsFunc(search.matches, func(m onced.Record) bool { return m.Tenant != search.exact.Tenant }) {
+					return fmt.Errorf("%w; a record in another tenant can belong to another customer, and an erasure cannot be undone", err)
+				}
 				return err
 			}
 		}
@@ -83,8 +86,29 @@ func (c *keysErase) Run(a *app, parsed *kong.Context) error {
 			return err
 		}
 		r.DryRun = false
-		return c.erase(ctx, a, k, r, found.External)
+		err = c.erase(ctx, a, k, r, found.External)
+		if search != nil && !isMarker(c.Scope) {
+			search.warnOtherScopes(ctx, k)
+		}
+		return err
 	})
+}
+
+// warnOtherScopes names the records of the same tenant and key that still have content. A gateway in front of a middleware
+// stores one response twice.
+func (s *keySearch) warnOtherScopes(ctx context.Context, k keyClient) {
+	page, err := k.List(ctx, onced.ListRequest{Tenant: s.exact.Tenant, Prefix: string(s.exact.Key), Exact: true, Limit: maxMatches})
+	if err != nil {
+		fmt.Fprintf(s.app.stderr, "warning: cannot tell whether other scopes have this key too: %s\n", errorLine(err))
+		return
+	}
+	others := slices.DeleteFunc(page.Records, func(r onced.Record) bool { return r.ErasedAt != 0 || r.Scope == s.exact.Scope })
+	if len(others) > 0 {
+		fmt.Fprintln(s.app.stderr, "warning: other scopes of this tenant have the same key, and can have the same content; to erase that too:")
+	}
+	for _, r := range others {
+		s.printMatch(s.app.stderr, r)
+	}
 }
 
 // request returns what the flags select.
@@ -189,6 +213,9 @@ func (c *keysErase) erase(ctx context.Context, a *app, k keyClient, r onced.Eras
 		fmt.Fprintf(a.stderr, "note: %s running or unknown, which no retry or lookup will change; to see what you must settle, run onced keys list --all-tenants --state unknown\n",
 			english.Plural(int(result.Open), "erased record is", "erased records are"))
 	}
+	if result.Values > result.Already {
+		fmt.Fprintln(a.stderr, "note: an operation that is still running can store its result in a Redis value again; if so, repeat the command when it has ended")
+	}
 	pending, err := awaitPurge(ctx, a, k)
 	if err != nil {
 		fmt.Fprintln(a.stderr, "The content may still be in the files of the nodes. They remove it by themselves; to check, run the command again.")
@@ -206,14 +233,14 @@ func (c *keysErase) erase(ctx context.Context, a *app, k keyClient, r onced.Eras
 func unfinishedErasure(r onced.EraseResult, pending []onced.PendingPurge) error {
 	var problems []string
 	if r.Records+r.Values == 0 {
-		problems = append(problems, "no record or value matches (check --tenant and --scope)")
+		problems = append(problems, "nothing was erased, because no record or value matches: check the key or the label, which are case-sensitive, and --tenant and --scope")
 		if len(pending) == 0 {
-			problems = append(problems, "content that was deleted or has expired has left the files of all nodes")
+			problems = append(problems, "if the record has already been deleted or has expired, its content has now left the files of all nodes")
 		}
 	}
 	for _, p := range pending {
 		if p.Down {
-			problems = append(problems, fmt.Sprintf("%s is down, so its files still have the content until it is back", printable(p.Node)))
+			problems = append(problems, fmt.Sprintf("%s is down or cut off, so it still has the content, and can replay it, until it is back in the cluster", printable(p.Node)))
 		} else {
 			problems = append(problems, fmt.Sprintf("the files of %s still have the content: %s", printable(p.Node), oneLine(p.Reason)))
 		}

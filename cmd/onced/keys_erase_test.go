@@ -145,6 +145,18 @@ func TestEraseTenant(t *testing.T) {
 	}
 }
 
+func TestEraseKeyOfSeveralScopes(t *testing.T) {
+	t.Parallel()
+	o := ordersAt(t, startNode(t, nil).api, "")
+	o.charge(onced.ReserveRequest{ID: onced.ID{Key: "k"}}, receipt)
+	o.charge(onced.ReserveRequest{ID: onced.ID{Scope: "shop", Key: "k"}}, receipt)
+	o.erase(exitFailed, "can belong to another customer", "k", "--tenant", "acme", "--reason", "r")
+	o.erase(exitDone, "--scope=shop k", "k", "--reason", "r")
+	if _, stderr, _ := invoke(t, []string{"ONCED_NODES=" + o.api}, "keys", "erase", "k", "--scope", "shop", "--reason", "r"); stderr != "" {
+		t.Errorf("after both are erased, the command prints %q", stderr)
+	}
+}
+
 func TestEraseValue(t *testing.T) {
 	t.Parallel()
 	node := startNode(t, nil, "--redis-addr", "127.0.0.1:0")

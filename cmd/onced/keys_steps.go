@@ -118,7 +118,8 @@ func (c *keysResolve) checkSteps(ctx context.Context, k keyClient, request onced
 		return fmt.Errorf("the outcome of the step %s is unknown, so settle it first: add --step=%s", printable(step.Name), shellQuote(step.Name))
 	}
 	if request.Response == nil {
-		return errors.New("an operation that has started a step cannot be released; a retry with its key resumes it")
+		return errors.New("an operation that has started a step cannot be released; a retry with its key resumes it, unless it was erased: " +
+			"then settle it with --outcome completed")
 	}
 	return nil
 }

@@ -81,7 +81,8 @@ func (c *restoreCommand) restore(a *app, name string, file io.Reader, size int64
 	fmt.Fprintf(a.stdout, `Created the new cluster %s with node %s in %s.
 
 It has the records of cluster %s up to log entry %d, written at %s.
-Records written after the backup are missing.
+Records written after the backup are missing. Content that was erased after
+the backup is back, so repeat those erasures.
 `, id, c.NodeID, c.DataDir, origin.ClusterID, origin.Index, time.UnixMilli(origin.Clock).UTC().Format(time.RFC3339))
 	printNewGap(a.stdout, origin.Routes)
 	printSuspendedTokens(a, origin.SuspendedTokens)
