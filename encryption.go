@@ -9,14 +9,15 @@ import (
 
 // Encryption describes the encryption at rest of a cluster. Keys appear only by their IDs.
 type Encryption struct {
-	Key   string  `json:"key,omitempty"`  // encrypts new data; "" until all members have the same first key
-	Since Instant `json:"since,omitzero"` // when Key took over
+	Key     string   `json:"key,omitempty"`     // encrypts new data; "" until all members have the same first key
+	Since   Instant  `json:"since,omitzero"`    // when Key took over
+	Earlier []string `json:"earlier,omitempty"` // the keys before it, newest first
 
 	// Assess sets the other fields.
 
 	// Complete means that every member is known to have only files with Key.
 	Complete bool `json:"complete"`
-	// Keys are those in the members' key files, and those that a backup needs. Key comes first.
+	// Keys are those in the members' key files, those that a scheduled backup needs, and the previous one. Key comes first.
 	Keys []EncryptionKey `json:"keys"`
 	// Waiting says why no key, or not the newest one, has taken over; "" if nothing is waiting.
 	Waiting string `json:"waiting,omitempty"`
@@ -26,7 +27,8 @@ type Encryption struct {
 type EncryptionKey struct {
 	ID      string       `json:"id"` // "" for data that is not encrypted
 	State   KeyState     `json:"state"`
-	Nodes   []string     `json:"nodes,omitempty"` // for KeyNeeded, the members whose files have it, or that are down
+	Nodes   []string     `json:"nodes,omitempty"` // for KeyNeeded, the members whose files may have it
+	Down    []string     `json:"down,omitempty"`  // for KeyNeeded, the members that cannot tell
 	Backups []BackupsFor `json:"backups,omitempty"`
 }
 
@@ -38,8 +40,9 @@ const (
 	KeyWrites    KeyState = "writes"    // it encrypts new data
 	KeyWaiting   KeyState = "waiting"   // it is the first key of some members, but not of all
 	KeyNeeded    KeyState = "needed"    // some members may have files with it
+	KeyUnused    KeyState = "unused"    // it is on a later line of a key file, and has never been the cluster's key
 	KeyRemovable KeyState = "removable" // it is in a key file, but no member needs it
-	KeyRemoved   KeyState = "removed"   // only backups need it
+	KeyRemoved   KeyState = "removed"   // only backups can need it
 )
 
 // MemberEncryption is what a member with a key file reports about it.
@@ -105,9 +108,9 @@ func NextEncryptionKey(members []Member, current string) (key, waiting string) {
 func (s *ClusterStatus) assessEncryption() {
 	e := Encryption{}
 	if s.Encryption != nil {
-		e.Key, e.Since = s.Encryption.Key, s.Encryption.Since
+		e.Key, e.Since, e.Earlier = s.Encryption.Key, s.Encryption.Since, s.Encryption.Earlier
 	}
-	ids := []string{e.Key}
+	ids := append([]string{e.Key}, e.Earlier[:min(len(e.Earlier), 1)]...)
 	for _, m := range s.Members {
 		if m.Encryption != nil {
 			ids = slices.Concat(ids, m.Encryption.Keys, m.Encryption.InUse)
@@ -124,7 +127,7 @@ func (s *ClusterStatus) assessEncryption() {
 	})
 	for i, id := range ids {
 		if slices.Index(ids, id) == i {
-			e.Keys = append(e.Keys, s.assessKey(id, e.Key))
+			e.Keys = append(e.Keys, s.assessKey(id, &e))
 		}
 	}
 	next, waiting := NextEncryptionKey(s.Members, e.Key)
@@ -134,12 +137,14 @@ func (s *ClusterStatus) assessEncryption() {
 	s.Encryption = &e
 }
 
-func (s *ClusterStatus) assessKey(id, current string) EncryptionKey {
+func (s *ClusterStatus) assessKey(id string, cluster *Encryption) EncryptionKey {
 	key, inFile, first := EncryptionKey{ID: id}, false, false
 	for _, m := range s.Members {
 		e := m.Encryption
 		if e == nil {
-			if m.Down() || id == "" {
+			if m.Down() {
+				key.Down = append(key.Down, m.ID)
+			} else if id == "" {
 				key.Nodes = append(key.Nodes, m.ID)
 			}
 			continue
@@ -155,13 +160,16 @@ func (s *ClusterStatus) assessKey(id, current string) EncryptionKey {
 		}
 	}
 	slices.Sort(key.Nodes)
+	slices.Sort(key.Down)
 	switch {
-	case id == current:
-		key.State, key.Nodes = KeyWrites, nil
+	case id == cluster.Key:
+		key.State, key.Nodes, key.Down = KeyWrites, nil, nil
 	case first:
-		key.State, key.Nodes = KeyWaiting, nil
-	case len(key.Nodes) > 0:
+		key.State, key.Nodes, key.Down = KeyWaiting, nil, nil
+	case len(key.Nodes)+len(key.Down) > 0:
 		key.State = KeyNeeded
+	case inFile && len(key.Backups) == 0 && !slices.Contains(cluster.Earlier, id):
+		key.State = KeyUnused
 	case inFile:
 		key.State = KeyRemovable
 	default:
@@ -180,6 +188,10 @@ func (e *Encryption) Describe(k EncryptionKey) string {
 		return "encrypts new data since " + since
 	case k.State == KeyWaiting:
 		return "waits until it is the first key on all members"
+	case k.State == KeyUnused:
+		return "has never been the cluster's key; to rotate to it, move it to the FIRST line"
+	case k.State == KeyNeeded && len(k.Nodes) == 0:
+		text = "cannot be checked until " + strings.Join(k.Down, ", ") + " responds again"
 	case k.State == KeyNeeded && k.ID == "":
 		text = "may still be in the files of " + nodes
 	case k.State == KeyNeeded:
@@ -201,7 +213,7 @@ func (e *Encryption) Describe(k EncryptionKey) string {
 	case len(backups) > 0:
 		text += "; keep a copy for these backups: " + strings.Join(backups, ", and ")
 	}
-	if k.ID != "" && e.Key != "" {
+	if slices.Contains(e.Earlier, k.ID) {
 		text += "; a manual backup from before " + since + " can need it"
 	}
 	return text

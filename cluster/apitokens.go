@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/onced/onced"
+	"github.com/onced/onced/cluster/bootstrap"
 	"github.com/onced/onced/cluster/propose"
 	"github.com/onced/onced/fsm"
 	"github.com/onced/onced/internal/watchable"
@@ -74,6 +75,15 @@ func (n *Node) FindAPIToken(ctx context.Context, digest onced.TokenDigest) (*onc
 		}
 		return nil, errTokenNotChecked()
 	}
+}
+
+// refuseOpenNode returns an error if this node would ignore the tokens of its cluster, and so accept revoked ones.
+func (n *Node) refuseOpenNode() error {
+	if n.cfg.ForgotTokens && n.table.Meta().APITokens != nil {
+		return bootstrap.Refusef("the cluster stores tokens, but this node has no tokens_file, and would give every caller all roles: " +
+			"set tokens_file, or no_auth if you intend that")
+	}
+	return nil
 }
 
 func errTokenNotChecked() error {

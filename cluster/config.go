@@ -39,6 +39,10 @@ type Config struct {
 	// EncryptionKeys encrypt the data directory, as soon as all members have the same first one. See SetEncryptionKeys.
 	EncryptionKeys crypt.Ring
 
+	// ForgotTokens means that the node accepts every caller, although nobody has asked for that. It then refuses to start in
+	// a cluster that stores tokens.
+	ForgotTokens bool
+
 	// ElectionTimeout defaults to 400 ms. It should be the same on all nodes: a leader sends heartbeats
 	// every 10 to 20 percent of its own timeout, which is too late for followers with a much shorter one.
 	ElectionTimeout time.Duration

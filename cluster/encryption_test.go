@@ -127,7 +127,7 @@ func TestEncryptionWaitsForAllMembers(t *testing.T) {
 		for i := range c.nodes {
 			c.restart(i)
 		}
-		c.waitKeys("B writes")
+		c.waitKeys("B writes", "A removed")
 		for i, key := range []string{"before", "during", "after"} {
 			c.checkReserve(i, key, "replayed")
 		}
@@ -180,7 +180,7 @@ func TestDifferentKeysBecomeAProblem(t *testing.T) {
 		if err := c.nodes[2].SetEncryptionKeys(crypt.Ring{keyA, keyB}); err != nil {
 			t.Fatal(err)
 		}
-		c.waitKeys("A writes", "B removable")
+		c.waitKeys("A writes", "B unused")
 		if s := c.assessed(); s.Health != onced.Healthy {
 			t.Errorf("got the problems %q", s.Problems)
 		}
@@ -202,7 +202,7 @@ func TestOverwrittenKey(t *testing.T) {
 				t.Fatalf("got the problems %q", s.Problems)
 			}
 		}
-		c.waitKeys("B writes")
+		c.waitKeys("B writes", "A removed")
 		if s := c.assessed(); s.Health != onced.Healthy {
 			t.Errorf("got the problems %q", s.Problems)
 		}

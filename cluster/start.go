@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"time"
@@ -67,7 +68,7 @@ func (n *Node) open() error {
 		return bootstrap.Refusef("%w", err)
 	}
 	n.dir, n.table = dir, dir.Table()
-	if err := n.refusePlainNode(); err != nil {
+	if err := cmp.Or(n.refusePlainNode(), n.refuseOpenNode()); err != nil {
 		return errors.Join(err, dir.Close())
 	}
 	n.checkDiskSpace()

@@ -196,7 +196,7 @@ func (n *Node) localStatus() onced.ClusterStatus {
 		AppliedIndex: n.applier.index.load(), LastSnapshotIndex: n.dir.Snapshots().LastIndex(), FeatureLevel: n.featureLevel(),
 	}
 	if atRest := n.table.Meta().AtRest; atRest.KeyID != "" {
-		s.Encryption = &onced.Encryption{Key: atRest.KeyID, Since: onced.Instant(atRest.KeySince)}
+		s.Encryption = &onced.Encryption{Key: atRest.KeyID, Since: onced.Instant(atRest.KeySince), Earlier: strings.Fields(atRest.EarlierKeys)}
 	}
 	if unknown := n.unknown.Load(); unknown != nil {
 		s.UnknownKeys = *unknown

@@ -279,7 +279,7 @@ func TestCardsInNewEncryptedCluster(t *testing.T) {
 	run(t, "restore", backup, "--data-dir", restored.Nodes[0].Data, "--node-id", "n1", "--encryption-key-file", v.keyFile).want(t, 0)
 	restored.start()
 	record, err := restored.Get(t.Context(), onced.GetRequest{ID: id("unknown")})
-	if err != nil || !strings.Contains(string(record.Checkpoint), cardIn("checkpoint")) || len(v.leaked(restored.dir)) > 0 {
+	if err != nil || !strings.Contains(record.UnknownReason, cardIn("reason")) || len(v.leaked(restored.dir)) > 0 {
 		t.Errorf("after a restore, got %+v, %v, and the files have %q", record, err, v.leaked(restored.dir))
 	}
 }

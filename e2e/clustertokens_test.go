@@ -170,6 +170,23 @@ func TestNoTokenWithoutTokensFile(t *testing.T) {
 	run(t, "token", "create", "--name", "planted", "--role", "admin", "--nodes", c.URLs()[0]).want(t, 1, "set tokens_file")
 }
 
+// TestTokensThatLookLimited covers two mistakes that would give a caller more than the operator thinks.
+func TestTokensThatLookLimited(t *testing.T) {
+	t.Parallel()
+	c := startSecuredCluster(t, 1, nodes.Settings{})
+	for _, role := range []string{"operator", "gateway", "client,backup"} {
+		c.asRoot("token", "create", "--name", "carol", "--role", role, "--tenant", "acme").want(t, 1, "cannot be limited to one")
+	}
+	c.create("shop", "--role", "client", "--tenant", "acme")
+	n := c.Nodes[0]
+	c.must(n.Stop(nodes.StopTimeout))
+	n.Settings = nodes.Settings{"no_auth": false}
+	c.must(n.Start())
+	wantExit(t, &n.Process, 2, "this node has no tokens_file")
+	n.Settings["no_auth"] = true
+	c.start(n)
+}
+
 // TestRateOfRedisPort verifies that the API and the Redis port share a tenant's rate, and that holders can finish.
 func TestRateOfRedisPort(t *testing.T) {
 	t.Parallel()

@@ -78,7 +78,7 @@ func TestDoctor(t *testing.T) {
 	})
 
 	n3.Kill()
-	doctor().want(t, 1, "n3 is down", "n1 and n2 cannot reach n3", "fix: start the node", "14 of 14 are equal on 2 nodes")
+	doctor().want(t, 1, "n3 is down", "n1 and n2 cannot reach n3", "fix: start the node", "15 of 15 are equal on 2 nodes")
 	c.Nodes[1].Kill()
 	doctor().want(t, 1, "error: protected requests are refused", "0 of 2 connections", "a sync takes")
 	c.Kill()

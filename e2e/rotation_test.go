@@ -179,7 +179,7 @@ func (s *rotationSite) rotateEncryptionKey() {
 func (s *rotationSite) rotateGatewayToken() {
 	use := func() (name, token string) {
 		name = fmt.Sprint("edge-", rand.Int32())
-		token = anyToken.FindString(s.command("token", "create", "--tenant", "edge", "--role", "gateway", "--name", name).want(s.t, 0).text)
+		token = anyToken.FindString(s.command("token", "create", "--role", "gateway", "--name", name).want(s.t, 0).text)
 		killed := s.killLeader()
 		s.save(s.file(s.edge, "token"), token)
 		s.reloadEdge("reloaded the token")

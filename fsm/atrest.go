@@ -2,6 +2,7 @@ package fsm
 
 import (
 	"encoding/binary"
+	"strings"
 
 	"github.com/onced/onced/fsm/command"
 )
@@ -15,22 +16,27 @@ type AtRest struct {
 	// KeyID identifies the key that encrypts new files, or is "" if the cluster does not encrypt them. It is no secret.
 	KeyID    string
 	KeySince int64 // when KeyID was set
+	// EarlierKeys are the IDs of the keys before it, newest first, separated by spaces. Older backups need them.
+	EarlierKeys string
 	// Erasures counts the commands that have erased content. When it changes, each node purges its files.
 	Erasures uint64
 }
 
-const atRestVersion = 1
+const (
+	atRestVersion  = 1
+	maxEarlierKeys = 256
+)
 
 // Append appends the encoding of a to b.
 func (a AtRest) Append(b []byte) []byte {
-	return binary.AppendUvarint(appendInts(appendBytes(append(b, atRestVersion), a.KeyID), a.KeySince), a.Erasures)
+	return binary.AppendUvarint(appendBytes(appendInts(appendBytes(append(b, atRestVersion), a.KeyID), a.KeySince), a.EarlierKeys), a.Erasures)
 }
 
 // DecodeAtRest is the inverse of AtRest.Append.
 func DecodeAtRest(b []byte) (AtRest, error) {
 	d := decoder{b: b}
 	version := d.byte()
-	a := AtRest{KeyID: d.text(), KeySince: d.varint(), Erasures: d.uvarint()}
+	a := AtRest{KeyID: d.text(), KeySince: d.varint(), EarlierKeys: d.text(), Erasures: d.uvarint()}
 	return a, d.finish("the requirements for files", version, atRestVersion)
 }
 
@@ -41,6 +47,10 @@ func UseKeyCommand(old, id string) *command.Command {
 
 func (x executor) useKey(c *command.UseKey) {
 	if meta := x.Meta(); meta.AtRest.KeyID == c.Replaces && c.Id != "" {
+		if c.Replaces != "" {
+			earlier := strings.Fields(c.Replaces + " " + meta.AtRest.EarlierKeys)
+			meta.AtRest.EarlierKeys = strings.Join(earlier[:min(len(earlier), maxEarlierKeys)], " ")
+		}
 		meta.AtRest.KeyID, meta.AtRest.KeySince = c.Id, x.now
 		x.PutMeta(meta)
 	}

@@ -1683,6 +1683,7 @@ components:
         applied_index: {type: integer}
         last_snapshot_index: {type: integer}
         feature_level: {type: integer, description: It rises when all members support a higher level. Releases that do not support it cannot run in the cluster.}
+        encryption: {$ref: '#/components/schemas/Encryption'}
         health: {type: string, enum: [healthy, degraded, no_majority], description: '`degraded` means that there are problems. With `no_majority`, protected requests are refused.'}
         problems: {type: array, items: {type: string}, description: Each problem and how to fix it. Empty if the cluster is healthy.}
         routes: {description: Numbers replace the digests of secrets. Absent without routes and gaps., $ref: '#/components/schemas/Routes'}
@@ -1781,6 +1782,36 @@ components:
         count: {type: integer, minimum: 1}
         since: {$ref: '#/components/schemas/Time', description: When the outcome of the oldest one became unknown.}
         unfinished: {type: integer, minimum: 1, description: How many of them are operations that a retry would resume.}
+    Encryption:
+      type: object
+      description: Absent if no member has an encryption key. Keys appear only by their IDs.
+      required: [complete, keys]
+      properties:
+        key: {type: string, description: The key that encrypts new data. Absent until all members have the same first key.}
+        since: {$ref: '#/components/schemas/Time'}
+        earlier: {type: array, items: {type: string}, description: 'The keys before it, newest first.'}
+        complete: {type: boolean, description: Every member is known to have only files with `key`.}
+        waiting: {type: string, description: Why a new key has not taken over.}
+        keys:
+          type: array
+          items:
+            type: object
+            required: [id, state]
+            properties:
+              id: {type: string, description: Empty for data that is not encrypted.}
+              state: {type: string, enum: [writes, waiting, needed, unused, removable, removed]}
+              nodes: {type: array, items: {type: string}, description: The members whose files can need the key.}
+              down: {type: array, items: {type: string}, description: The members that cannot tell.}
+              backups: {type: array, items: {$ref: '#/components/schemas/BackupsFor'}}
+    BackupsFor:
+      type: object
+      description: The backups in one place that need one encryption key.
+      required: [key, location, count, newest]
+      properties:
+        key: {type: string, description: Empty if they are not encrypted.}
+        location: {type: string}
+        count: {type: integer, minimum: 1}
+        newest: {type: string, description: The name of a file.}
     Member:
       type: object
       required: [id, address, voter, role]
@@ -1824,6 +1855,14 @@ components:
             setting: {type: string, description: '`cluster_secret_file` or `cluster_tls_ca`.'}
             accepts: {type: array, items: {type: string}}
             uses: {type: string, description: "The newest secret, or the authority of the member's certificate."}
+        encryption:
+          type: object
+          description: Absent unless the member has an `encryption_key_file`. Keys appear only by their IDs.
+          required: [keys, in_use]
+          properties:
+            keys: {type: array, items: {type: string}, description: In the order of its file.}
+            in_use: {type: array, items: {type: string}, description: The keys that its files can need. An empty one stands for data that is not encrypted.}
+            backups: {type: array, items: {$ref: '#/components/schemas/BackupsFor'}}
         traffic: {$ref: '#/components/schemas/Traffic'}
         notifies: {type: boolean, description: "Absent unless the member has a `notify_url`."}
         backup:

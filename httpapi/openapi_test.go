@@ -300,8 +300,9 @@ func (d description) exercise(t *testing.T, o described, status string, code onc
 	cfg := secured(ring, keeper, false)
 	cfg.Admin = whole(keeper, nil).Admin
 	info := onced.MemberInfo{Version: "v1", API: "http://h:2", StartedAt: at, DiskFreeBytes: 2, DiskMinBytes: 1, Certificates: []onced.Certificate{{Name: "http_tls_cert", IssuedAt: at, ExpiresAt: at}},
-		Backup:  &onced.BackupStatus{IntervalMs: 1, NewestAt: at, RunningSince: at, Error: "so"},
-		Traffic: &onced.Traffic{WriteLatency: []onced.LatencyBucket{{LeMs: 0.5, Count: 1}}}}
+		Backup:     &onced.BackupStatus{IntervalMs: 1, NewestAt: at, RunningSince: at, Error: "so"},
+		Encryption: &onced.MemberEncryption{Keys: []string{"a"}, InUse: []string{""}, Backups: []onced.BackupsFor{{Key: "b", Location: "/b", Count: 1, Newest: "n"}}},
+		Traffic:    &onced.Traffic{WriteLatency: []onced.LatencyBucket{{LeMs: 0.5, Count: 1}}}}
 	cfg.Cluster = fixed{status: onced.ClusterStatus{NodeID: "n1", Role: "leader", Leader: "n1", Members: []onced.Member{{ID: "n1", Address: "h:1", Voter: true, Role: "leader", AppliedIndex: 1, NotReady: "so", MemberInfo: info}},
 		UnknownKeys: []onced.UnknownKeys{{Route: "POST /pay", Count: 2, Since: 1500}}, Hints: []string{"so"}}}
 	headers := []string{"Authorization", "Bearer " + all}

@@ -60,6 +60,10 @@ func (c *call) createToken() error {
 		if err := c.checkGrant(t); err != nil {
 			return err
 		}
+		if wide := tokens.CredentialOf(t).Roles & tokens.ReachAllTenants; wide != 0 && body.Tenant != "" && body.Tenant != tokens.AllTenants {
+			return onced.Problemf(onced.CodeInvalidRequest, "a token with the role %s reaches all tenants, and cannot be limited to one: "+
+				"leave the tenant out, or use the role client or support", wide)
+		}
 		if slices.ContainsFunc(c.fileTokens(), func(f tokens.Credential) bool { return f.Name == t.Name }) {
 			return onced.Problemf(onced.CodeInvalidRequest, "a token in the tokens file has the name %s; choose another one", t.Name)
 		}
@@ -71,7 +75,11 @@ func (c *call) createToken() error {
 		if at := cmp.Or(stored.ExpiresAt, t.ExpiresAt); at != 0 {
 			expires = at.Time().UTC().Format(time.RFC3339)
 		}
-		c.audit("token_create", err, slog.String("name", t.Name), slog.String("tenant", t.Tenant),
+		reach := t.Tenant
+		if tokens.CredentialOf(t).Roles&tokens.ReachAllTenants != 0 {
+			reach = tokens.AllTenants
+		}
+		c.audit("token_create", err, slog.String("name", t.Name), slog.String("tenant", reach),
 			slog.String("roles", strings.Join(t.Roles, ",")), slog.String("expires", expires))
 		return c.replyPlain(wire.TokenCreated{Token: secret, APIToken: stored}, err)
 	})

@@ -26,7 +26,8 @@ type secretCommand struct {
 // Help returns the details for --help.
 func (*secretCommand) Help() string {
 	return "To rotate the cluster's secret, run it with --add-new, and then with --remove-old. After each step, copy the file to all nodes, " +
-		"and send SIGHUP. Gateways keep the secret that they have. See docs/rotation.md."
+		"and send SIGHUP. Gateways keep the secret that they have. See docs/rotation.md.\n\n" +
+		"The command also creates a key for encryption_key_file. Do not use --add-new on such a file; see docs/encryption.md."
 }
 
 // Run creates the file, or takes one step of a rotation.

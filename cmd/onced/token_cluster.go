@@ -69,7 +69,7 @@ func (c *tokenCreateCommand) Run(a *app) error {
 // tenantOfToken returns whose keys a token can reach.
 func tenantOfToken(t onced.APIToken) string {
 	switch roles := tokens.CredentialOf(t).Roles; {
-	case t.Tenant == tokens.AllTenants, roles&(tokens.MayChooseTenant|tokens.MayBackUp) != 0:
+	case t.Tenant == tokens.AllTenants, roles&tokens.ReachAllTenants != 0:
 		return "(all)"
 	case roles&tokens.MayReadKeys == 0:
 		return "(none)"

@@ -61,12 +61,13 @@ func TestBadKeyFiles(t *testing.T) {
 		fmt.Fprintf(&many, "%s%02x\n", first[:62], i)
 	}
 	for content, want := range map[string]string{
-		"# nothing\n":                          "contains no key",
-		first + "\n" + second[:62]:             "line 2: its 62 characters are not 32 bytes",
-		first + second:                         "line 1: its 128 characters",
-		"correct horse battery staple, please": "line 1: its 36 characters",
-		strings.Repeat("12345678", 8):          "the key is not random",
-		many.String():                          "more than 64 keys",
+		"# nothing\n":                                  "contains no key",
+		first + "\n" + second[:62]:                     "line 2: its 62 characters are not 32 bytes",
+		first + second:                                 "line 1: its 128 characters",
+		"correct horse battery staple, please":         "line 1: its 36 characters",
+		strings.Repeat("12345678", 8):                  "the key is not random",
+		"# A list\nonced-secrets v1\ngateway " + first: "the old key follows the word gateway",
+		many.String():                                  "more than 64 keys",
 	} {
 		_, err := load(t, content)
 		if err == nil || !strings.Contains(err.Error(), want) || strings.Contains(err.Error(), content[:9]) {

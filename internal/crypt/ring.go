@@ -30,6 +30,10 @@ func Load(path string) (Ring, error) {
 		if line == "" {
 			continue
 		}
+		if strings.HasPrefix(line, "onced-secrets ") {
+			return nil, fmt.Errorf("%s is a list of cluster secrets; if onced secret --add-new has changed a file of encryption keys, "+
+				"the old key follows the word gateway: keep only that, and rotate as in docs/encryption.md", path)
+		}
 		secret, problem := parseSecret(line)
 		if problem != "" {
 			return nil, fmt.Errorf("%s, line %d: %s; expected one key on each line, as onced secret or openssl rand -base64 32 creates it", path, i+1, problem)

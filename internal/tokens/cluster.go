@@ -59,10 +59,13 @@ func (c Credential) CheckGrant(other Credential) error {
 		covered |= RoleMetrics
 	}
 	if missing := other.Roles &^ covered; missing != 0 {
-		return fmt.Errorf("a token with the roles %s cannot grant %s; use a token with the roles operator,admin,backup", c.Roles, missing)
+		return fmt.Errorf("a token with the roles %s cannot grant %s; use one that also has those rights, such as one with operator,admin,backup, which can grant everything", c.Roles, missing)
 	}
 	if other.Roles&MayReadKeys != 0 && c.Roles&MayChooseTenant == 0 && c.Tenant != AllTenants && other.Tenant != c.Tenant {
 		return fmt.Errorf("a token that is limited to the tenant %s cannot grant access to the tenant %s", c.Tenant, other.Tenant)
 	}
 	return nil
 }
+
+// ReachAllTenants are the roles that can read the responses of all tenants, whatever the tenant of their token.
+const ReachAllTenants = MayChooseTenant | MayBackUp

@@ -49,7 +49,7 @@ func (c *Cluster) RotateKey(ctx context.Context) (removed int, err error) {
 	before := len(c.keys)
 	c.keys = slices.DeleteFunc(c.keys, func(secret [crypt.KeyBytes]byte) bool {
 		return slices.ContainsFunc(status.Encryption.Keys, func(key onced.EncryptionKey) bool {
-			return key.State == onced.KeyRemovable && key.ID == crypt.NewKey(secret).String()
+			return (key.State == onced.KeyRemovable || key.State == onced.KeyUnused) && key.ID == crypt.NewKey(secret).String()
 		})
 	})
 	removed, err = before-len(c.keys), c.addKey()

@@ -1,8 +1,10 @@
 package config
 
 import (
+	"cmp"
 	"crypto/sha256"
 	"fmt"
+	"strings"
 
 	"github.com/go-json-experiment/json"
 
@@ -24,6 +26,7 @@ func (s *Serve) Shared(g *gateway.Config, table *tokens.Table) map[string]string
 		"tenant_burst":        fmt.Sprint(s.TenantBurst),
 		"tenant_max_keys":     fmt.Sprint(s.TenantMaxKeys),
 		"cluster_secret_file": secretDigest(s.Secret.Value),
+		"encryption_key_file": cmp.Or(strings.Join(s.EncryptionKeys.IDs(), " and "), notSet),
 		"tokens_file":         notSet,
 		"backup destination":  notSet,
 	}

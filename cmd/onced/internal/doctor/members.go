@@ -165,6 +165,7 @@ var differences = map[string]Finding{
 	"gateway.routes":      {Level: Error, Fix: "copy the same routes to all nodes, and send SIGHUP; until then, a retry at another gateway can RUN AGAIN"},
 	"tokens_file":         {Level: Error, Fix: "copy the same file to all nodes, and send SIGHUP; until then, a revoked token can work, and a new one can fail"},
 	"cluster_secret_file": {Level: Error, Fix: "copy the same file to all nodes, and send SIGHUP; see docs/rotation.md"},
+	"encryption_key_file": {Level: Error, Fix: "give all nodes the same file, with every key that one of them has; until then, encryption is not on, or an old key writes"},
 	"redis_in_flight":     {Level: Error, Fix: "set the same value on all nodes, and restart them one at a time; until then, unknown outcomes can be missed"},
 	"notify_url":          {Level: Warning, Fix: "set the same value on all nodes, and restart them one at a time, because only the leader sends notifications"},
 	"backup destination":  {Level: Warning, Fix: "set the same backup_dir or backup_s3 on all nodes, because only the leader makes backups"},

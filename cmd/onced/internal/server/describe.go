@@ -79,6 +79,9 @@ func (s *nodeServer) inspect() (map[string]string, onced.Resources) {
 	}
 	settings := s.settings
 	settings.Secret = s.clusterSecret()
+	if reloaded := s.encryptionKeys.Load(); reloaded != nil {
+		settings.EncryptionKeys = *reloaded
+	}
 	return settings.Shared(routes, table), resources.Read()
 }
 

@@ -21,6 +21,7 @@ func (s *nodeServer) reloadEncryptionKeys() (ok bool) {
 		s.log.Error("reload failed: keeping the old encryption keys", "error", err)
 		return false
 	}
+	s.encryptionKeys.Store(&ring)
 	s.log.Info("reloaded the encryption keys", "keys", ring.IDs())
 	return true
 }

@@ -88,16 +88,17 @@ type nodeServer struct {
 	onReady  func(consoleURL string)
 	openNode func(context.Context, *nodeServer) (node, error)
 
-	credentials *httpapi.TokenAuth // nil if the API does not require tokens
-	certificate *certificate.Pair  // of the API; nil for plain HTTP
-	notices     *notices.Log
-	reports     reports.Store
-	clusterTLS  *peer.TLS // nil if the cluster port uses cleartext
-	node        node
-	limits      *limits.Limits
-	limited     onced.Keeper      // the node with the limits of the tenants, which the API and the gateway share
-	backups     *backup.Scheduler // nil unless backups are scheduled
-	notifier    *notify.Notifier
+	credentials    *httpapi.TokenAuth // nil if the API does not require tokens
+	certificate    *certificate.Pair  // of the API; nil for plain HTTP
+	notices        *notices.Log
+	reports        reports.Store
+	clusterTLS     *peer.TLS // nil if the cluster port uses cleartext
+	node           node
+	limits         *limits.Limits
+	limited        onced.Keeper               // the node with the limits of the tenants, which the API and the gateway share
+	backups        *backup.Scheduler          // nil unless backups are scheduled
+	encryptionKeys atomic.Pointer[crypt.Ring] // nil until they are reloaded
+	notifier       *notify.Notifier
 
 	nextSecret     textfile.Secret                 // what the running reload has read
 	reloadedSecret atomic.Pointer[textfile.Secret] // see clusterSecret
@@ -176,6 +177,7 @@ func openNode(ctx context.Context, s *nodeServer) (node, error) {
 		Replace:          s.settings.Replace,
 		ClusterID:        s.settings.ClusterID,
 		EncryptionKeys:   s.settings.EncryptionKeys,
+		ForgotTokens:     s.settings.TokensFile == "" && !s.settings.NoAuth,
 		ElectionTimeout:  s.settings.ElectionTimeout,
 		RequestTimeout:   s.settings.RequestTimeout,
 		Describe:         s.describe,
