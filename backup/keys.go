@@ -13,14 +13,13 @@ import (
 // Keys returns which encryption keys the verified backups at the destination need, including those of other clusters, from which
 // this one may have been restored. It is nil unless Config.ListKeys is set, and does not wait for the destination.
 func (s *Scheduler) Keys() []onced.BackupsFor {
-	s.mu.Lock()
-	defer s.mu.Unlock()
+	keys := *s.keys.Load()
 	var groups []onced.BackupsFor
 	oldestFirst := func(a, b name) int { return cmp.Or(a.time.Compare(b.time), a.compare(b)) }
-	for _, n := range slices.SortedFunc(maps.Keys(s.keys), oldestFirst) {
-		i := slices.IndexFunc(groups, func(g onced.BackupsFor) bool { return g.Key == s.keys[n] })
+	for _, n := range slices.SortedFunc(maps.Keys(keys), oldestFirst) {
+		i := slices.IndexFunc(groups, func(g onced.BackupsFor) bool { return g.Key == keys[n] })
 		if i < 0 {
-			i, groups = len(groups), append(groups, onced.BackupsFor{Key: s.keys[n], Location: s.cfg.Destination.String()})
+			i, groups = len(groups), append(groups, onced.BackupsFor{Key: keys[n], Location: s.cfg.Destination.String()})
 		}
 		groups[i].Count, groups[i].Newest = groups[i].Count+1, n.String()
 	}
@@ -39,7 +38,7 @@ func (s *Scheduler) updateKeys(ctx context.Context) {
 	keys := map[name]string{}
 	for _, found := range clusters {
 		for _, n := range found.verified {
-			key, known := s.keys[n] // Only this goroutine replaces the map.
+			key, known := (*s.keys.Load())[n]
 			if !known {
 				if key, err = s.readKey(ctx, n); err != nil {
 					s.cfg.Logger.Warn("cannot tell which encryption key a backup needs", "file", n.String(), "error", err)
@@ -49,9 +48,7 @@ func (s *Scheduler) updateKeys(ctx context.Context) {
 			keys[n] = key
 		}
 	}
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	s.keys = keys
+	s.keys.Store(&keys)
 }
 
 func (s *Scheduler) readKey(ctx context.Context, n name) (string, error) {

@@ -6,6 +6,7 @@ import (
 	"log/slog"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -45,12 +46,14 @@ type Scheduler struct {
 
 	mu     sync.Mutex
 	status onced.BackupStatus
-	keys   map[name]string // the encryption key of each backup
+
+	keys atomic.Pointer[map[name]string] // the encryption key of each backup; never nil
 }
 
 // NewScheduler returns a Scheduler and registers its metrics.
 func NewScheduler(c Config) *Scheduler {
 	s := &Scheduler{cfg: c, status: onced.BackupStatus{IntervalMs: c.Interval.Milliseconds()}}
+	s.keys.Store(&map[name]string{})
 	s.failures = prometheus.NewCounter(prometheus.CounterOpts{
 		Name: "onced_backup_failures_total", Help: "Failed attempts to make, list, or delete scheduled backups.",
 	})

@@ -33,7 +33,7 @@ type OfflineConfig struct {
 	Logger  *slog.Logger
 	FS      vfs.FS // see store.Options
 
-	EncryptionKeys crypt.Ring // see Config
+	EncryptionKeys *crypt.Ring // see Config; optional
 
 	Progress store.Progress // of a restore; optional
 }
@@ -119,7 +119,7 @@ func PlanRecovery(c OfflineConfig) (*Recovery, error) {
 	}
 	dir, err := store.Open(c.DataDir, store.Options{
 		Fatal:      func(error) {}, // each write also returns its error
-		StallLimit: time.Minute, Logger: c.Logger, FS: c.FS, Keys: c.EncryptionKeys, Work: store.WorkRecover,
+		StallLimit: time.Minute, Logger: c.Logger, FS: c.FS, Keys: crypt.Optional(c.EncryptionKeys), Work: store.WorkRecover,
 	})
 	if err != nil {
 		return nil, bootstrap.Refusef("%w", err)

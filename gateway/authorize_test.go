@@ -182,7 +182,7 @@ func TestUnconfirmedCallerReservesNothing(t *testing.T) {
 		"missing":    {status(404), "single", "status 404"},
 		"limited":    {status(429), "single", "status 429"},
 		"odd":        {status(202), "single", "status 202"},
-		"login page": {http.RedirectHandler("/login", 302).ServeHTTP, "single", "login page"},
+		"login page": {http.RedirectHandler("/login", http.StatusFound).ServeHTTP, "single", "login page"},
 		"down":       {func(http.ResponseWriter, *http.Request) { panic(http.ErrAbortHandler) }, "single", "EOF"},
 		"open":       {status(200), "single", "would also accept revoked credentials"},
 		"guest":      {func(w http.ResponseWriter, _ *http.Request) { io.WriteString(w, `{"id":"guest"}`) }, "authorize:body:/id", "would also accept"},
@@ -214,7 +214,7 @@ func TestBrokenEndpointIsAFinding(t *testing.T) {
 	board := findings.New(slog.New(slog.DiscardHandler))
 	config := Config{Tenant: "single", Routes: []Route{{Match: "POST /charge", Authorize: "GET /whoami"}}}
 	gw, s := startAuthorizing(t, config, Deps{Report: board.Set})
-	s.with(func() { s.whoami = http.RedirectHandler("/login", 302).ServeHTTP })
+	s.with(func() { s.whoami = http.RedirectHandler("/login", http.StatusFound).ServeHTTP })
 	for range authorizeFailures {
 		if got := board.List(); len(got) != 0 {
 			t.Fatalf("got %v too early", got)

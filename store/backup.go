@@ -105,8 +105,8 @@ type RestoreOptions struct {
 	Logger   *slog.Logger
 	FS       vfs.FS // see Options
 	Progress Progress
-	Keys     crypt.Ring // see Options
-	Naming   Naming     // replaces ClusterID; optional
+	Keys     *crypt.Ring // see Options; optional
+	Naming   Naming      // replaces ClusterID; optional
 }
 
 // Naming derives the ID of a restored cluster from that of the cluster in the backup.
@@ -127,7 +127,7 @@ func RestoreBackup(path string, backup io.Reader, o RestoreOptions) (Origin, err
 	}
 	var mu sync.Mutex
 	var failure error
-	open := Options{StallLimit: offlineStallLimit, Logger: o.Logger, FS: o.FS, Keys: o.Keys, Work: WorkRestore, Fatal: func(err error) {
+	open := Options{StallLimit: offlineStallLimit, Logger: o.Logger, FS: o.FS, Keys: crypt.Optional(o.Keys), Work: WorkRestore, Fatal: func(err error) {
 		mu.Lock()
 		defer mu.Unlock()
 		failure = err

@@ -139,7 +139,7 @@ func TestDamagedDirectoriesAreRefused(t *testing.T) {
 		"identity cut short":          {cut(identityFile, 2), "identity.json: damaged"},
 		"identity empty":              {write(identityFile, nil), "identity.json: damaged"},
 		"identity changed":            {write(identityFile, []byte(`{"body":{"format_version":1,"cluster_id":"x"},"crc32c":"00000000"}`)), "checksum"},
-		"identity of a later release": {write(identityFile, later), "format version 3; this release reads versions up to 2"},
+		"identity of a later release": {write(identityFile, later), "format version 4; this release reads versions up to 3"},
 		"CURRENT empty":               {write(currentFile, nil), "CURRENT: damaged"},
 		"CURRENT outside":             {write(currentFile, []byte("table-../x\n")), "CURRENT: damaged"},
 		"CURRENT missing":             {remove(currentFile), "no CURRENT"},

@@ -149,9 +149,9 @@ func TestMissingKeyIsNoDamage(t *testing.T) {
 	checkCards(t, mustOpenWith(t, path, keyB, keyA), 3)
 
 	restored := filepath.Join(t.TempDir(), "restored")
-	_, err := RestoreBackup(restored, bytes.NewReader(backup), RestoreOptions{NewCluster: newCluster, Keys: crypt.Ring{keyB}})
+	_, err := RestoreBackup(restored, bytes.NewReader(backup), RestoreOptions{NewCluster: newCluster, Keys: &crypt.Ring{keyB}})
 	wantMissing(t, err, keyA)
-	_, err = RestoreBackup(restored, bytes.NewReader(backup), RestoreOptions{NewCluster: newCluster, Keys: crypt.Ring{keyB, keyA}})
+	_, err = RestoreBackup(restored, bytes.NewReader(backup), RestoreOptions{NewCluster: newCluster, Keys: &crypt.Ring{keyB, keyA}})
 	must(t, err)
 	checkCards(t, mustOpenWith(t, restored, keyB, keyA), 3)
 
@@ -295,7 +295,7 @@ func TestEncryptedFormat(t *testing.T) {
 	backup, err1 := os.ReadFile(backupFile)
 	value, err2 := os.ReadFile(entryFile)
 	path := filepath.Join(t.TempDir(), "restored")
-	origin, err3 := RestoreBackup(path, bytes.NewReader(backup), RestoreOptions{NewCluster: newCluster, Keys: crypt.Ring{keyA}})
+	origin, err3 := RestoreBackup(path, bytes.NewReader(backup), RestoreOptions{NewCluster: newCluster, Keys: &crypt.Ring{keyA}})
 	must(t, errors.Join(err1, err2, err3))
 	var entry raft.Log
 	must(t, errors.Join(decodeEntry(value, &entry), mustOpenWith(t, path, keyA).logs.unseal(&entry)))

@@ -23,7 +23,7 @@ type keysErase struct {
 	Label      string  `env:"-" placeholder:"[NAME=]VALUE" help:"Instead of KEY, all operations with this label, such as customer=c-17."`
 	Everything bool    `env:"-" help:"Instead of KEY, all records and Redis values of --tenant or --account."`
 	Account    string  `env:"-" placeholder:"NAME" help:"Instead of --tenant, the tenant that is derived from this account."` // ONCED_ACCOUNT is for imports.
-	AllTenants bool    `env:"-" help:"Erase in every tenant that --label or --account finds, even if there are several."`
+	AllTenants bool    `help:"Erase in every tenant that --label or --account finds, even if there are several."`
 	clusterFlags
 	Reason string `placeholder:"TEXT" help:"Reason for the history and the audit log (required). It is kept, so leave personal data out."`
 	confirmFlags
@@ -47,6 +47,7 @@ type eraseReport struct {
 
 // Run counts, asks for confirmation, erases, and waits for the nodes.
 func (c *keysErase) Run(a *app, parsed *kong.Context) error {
+	c.AllTenants = c.AllTenants && onCommandLine(parsed, "all-tenants") // ONCED_ALL_TENANTS is meant for lists.
 	r, err := c.request(parsed)
 	if err != nil {
 		return err

@@ -151,6 +151,9 @@ func TestEraseKeyOfSeveralScopes(t *testing.T) {
 	o.charge(onced.ReserveRequest{ID: onced.ID{Key: "k"}}, receipt)
 	o.charge(onced.ReserveRequest{ID: onced.ID{Scope: "shop", Key: "k"}}, receipt)
 	o.erase(exitFailed, "can belong to another customer", "k", "--tenant", "acme", "--reason", "r")
+	if _, stderr, code := invoke(t, []string{"ONCED_NODES=" + o.api, "ONCED_ALL_TENANTS=true"}, "keys", "erase", "k", "--dry-run"); code != exitDone {
+		t.Errorf("the environment has widened the erasure: %s", stderr)
+	}
 	o.erase(exitDone, "--scope=shop k", "k", "--reason", "r")
 	if _, stderr, _ := invoke(t, []string{"ONCED_NODES=" + o.api}, "keys", "erase", "k", "--scope", "shop", "--reason", "r"); stderr != "" {
 		t.Errorf("after both are erased, the command prints %q", stderr)

@@ -30,7 +30,7 @@ func (f offlineFlags) config(a *app) (cluster.OfflineConfig, error) {
 		return cluster.OfflineConfig{}, refusal{err}
 	}
 	return cluster.OfflineConfig{
-		NodeID: f.NodeID, DataDir: f.DataDir, Address: f.Address, EncryptionKeys: keys,
+		NodeID: f.NodeID, DataDir: f.DataDir, Address: f.Address, EncryptionKeys: &keys,
 		Logger: a.newLogger("warn", "text"),
 	}, nil
 }

@@ -6,6 +6,7 @@ import (
 	"io/fs"
 	"os"
 
+	"github.com/alecthomas/kong"
 	"github.com/dustin/go-humanize/english"
 
 	"github.com/onced/onced/cluster/peer"
@@ -19,7 +20,7 @@ type secretCommand struct {
 	File      string `arg:"" help:"File to create or to rotate. An existing secret is never overwritten."`
 	AddNew    bool   `xor:"step" env:"-" group:"Rotation" help:"Add a new secret to a cluster_secret_file, next to the old one."`
 	RemoveOld bool   `xor:"step" env:"-" group:"Rotation" help:"Remove the old secret, if all members of the cluster at --nodes have the new one."`
-	Force     bool   `env:"-" group:"Rotation" help:"With --remove-old, do not ask the cluster. A node without the new secret then cannot connect."`
+	Force     bool   `group:"Rotation" help:"With --remove-old, do not ask the cluster. A node without the new secret then cannot connect."`
 	clusterFlags
 }
 
@@ -31,7 +32,8 @@ func (*secretCommand) Help() string {
 }
 
 // Run creates the file, or takes one step of a rotation.
-func (c *secretCommand) Run(a *app) error {
+func (c *secretCommand) Run(a *app, parsed *kong.Context) error {
+	c.Force = c.Force && onCommandLine(parsed, "force") // ONCED_FORCE is meant for other commands.
 	if c.Force && !c.RemoveOld {
 		return refusal{errors.New("--force: it requires --remove-old")}
 	}

@@ -67,7 +67,7 @@ func TestGrantCountsFromStartOfCall(t *testing.T) {
 		revoked.Store(true)
 		time.Sleep(2*time.Second - 1)
 		expect(true, 1)
-		time.Sleep(1)
+		time.Sleep(time.Nanosecond)
 		expect(false, 2)
 		revoked.Store(false)
 		expect(true, 3) // A refusal is not cached.

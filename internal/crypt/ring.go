@@ -119,3 +119,11 @@ func (e *MissingKeyError) Error() string {
 	return fmt.Sprintf("%s is encrypted with the key %s, but the encryption key file has only %s: add that key as another line",
 		e.What, e.Needs, strings.Join(e.Has, ", "))
 }
+
+// Optional returns the keys of a setting that can be nil. A pointer keeps a struct of settings comparable.
+func Optional(r *Ring) Ring {
+	if r == nil {
+		return nil
+	}
+	return *r
+}
