@@ -85,6 +85,9 @@ func TestPurgeAndBackups(t *testing.T) {
 		c.pay("k", card, 0)
 		time.Sleep(5 * time.Second) // until the followers have applied it
 		leader, follower := c.leader(), c.follower()
+		if err := c.nodes[leader].TakeSnapshot(); err != nil { // Now a file of its table has the card.
+			t.Fatal(err)
+		}
 		earlier, err := c.nodes[follower].Backup(context.Background(), false)
 		if err != nil {
 			t.Fatal(err)

@@ -99,12 +99,14 @@ func TestPurgeOfALastFile(t *testing.T) {
 	table, row := mustOpen(t, path).Table(), cardRow(1, 100)
 	commit(t, table, 1, func(tx *Tx) { tx.PutRow(keyOf(1), nil, row) })
 	reader := table.db.NewSnapshot()
-	commit(t, table, 2, func(tx *Tx) { tx.PutRow(keyOf(1), row, nil) })
+	erased := *row // Pebble would clean up after a deletion by itself.
+	erased.Response = []byte(encodedResponse)
+	commit(t, table, 2, func(tx *Tx) { tx.PutRow(keyOf(1), row, &erased) })
 	must(t, table.db.Compact(t.Context(), []byte{0}, []byte{0xff}, false))
 	must(t, reader.Close())
 	must(t, table.Purge(t.Context(), silent))
 	if got := search(t, []string{card(1)}, path); got != nil {
-		t.Error("the deleted row is still in a file")
+		t.Error("the old row is still in a file")
 	}
 }
 
