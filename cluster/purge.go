@@ -138,12 +138,17 @@ func (n *Node) purge(r *raft.Raft, erased bool) error {
 	if erased {
 		through, note.Table, note.Erasures = last, table, erasures
 	}
-	cost, err := n.table.PurgeCost()
-	if err != nil {
-		return err
+	note.Partial++
+	whole := erased
+	if !whole {
+		cost, err := n.table.PurgeCost()
+		if err != nil {
+			return err
+		}
+		whole = cost <= note.Partial*purgeBudget
 	}
 	purgeTable := n.table.PurgeExpired
-	if note.Partial++; erased || cost <= note.Partial*purgeBudget {
+	if whole {
 		purgeTable, note.Partial = n.table.Purge, 0
 	}
 	if err := purgeTable(n.ctx, n.purger.doing.Set); err != nil {
@@ -165,17 +170,17 @@ func (n *Node) purge(r *raft.Raft, erased bool) error {
 	}
 	n.purger.note.Store(&note)
 	n.purger.doing.Set("")
-	n.log.Info("purged old data from the files", "whole_table", note.Partial == 0, "log_index", through,
+	n.log.Info("purged old data from the files", "whole_table", whole, "log_index", through,
 		"duration", time.Since(start).Round(time.Millisecond))
 	return nil
 }
 
 // trimLog deletes the log up to an entry, as soon as this node and the running members have a later one.
 func (n *Node) trimLog(r *raft.Raft, through uint64) error {
-	logs := n.laggards.Logs(n.dir.Logs())
 	if through == 0 {
 		return nil
 	}
+	logs := n.laggards.Logs(n.dir.Logs())
 	if err := n.waitUntil("waiting for the leader", func() (bool, error) { return n.applier.index.load() > through, nil }); err != nil {
 		return err
 	}
