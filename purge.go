@@ -12,3 +12,6 @@ type PendingPurge struct {
 	Stuck  bool   `json:"stuck,omitempty"` // it cannot finish until an operator does what Reason says
 	Reason string `json:"reason"`          // what it is doing, or waiting for
 }
+
+// Working reports whether the node will finish without help, so that it is worth waiting for.
+func (p PendingPurge) Working() bool { return !p.Down && !p.Stuck }

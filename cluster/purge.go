@@ -277,7 +277,7 @@ func (n *Node) AwaitPurge(ctx context.Context) (onced.PurgeStatus, error) {
 	erasures := n.table.Meta().AtRest.Erasures
 	for {
 		status := n.purgeStatus(erasures)
-		working := slices.ContainsFunc(status.Pending, func(p onced.PendingPurge) bool { return !p.Down && !p.Stuck })
+		working := slices.ContainsFunc(status.Pending, onced.PendingPurge.Working)
 		if !working || !sleep(ctx, purgePoll) || n.ctx.Err() != nil {
 			return status, nil
 		}

@@ -60,7 +60,8 @@ func (c *call) createToken() error {
 		if err := c.checkGrant(t); err != nil {
 			return err
 		}
-		if wide := tokens.CredentialOf(t).Roles & tokens.ReachAllTenants; wide != 0 && body.Tenant != "" && body.Tenant != tokens.AllTenants {
+		wide := tokens.CredentialOf(t).Roles & tokens.ReachAllTenants
+		if wide != 0 && body.Tenant != "" && body.Tenant != tokens.AllTenants {
 			return onced.Problemf(onced.CodeInvalidRequest, "a token with the role %s reaches all tenants, and cannot be limited to one: "+
 				"leave the tenant out, or use the role client or support", wide)
 		}
@@ -76,7 +77,7 @@ func (c *call) createToken() error {
 			expires = at.Time().UTC().Format(time.RFC3339)
 		}
 		reach := t.Tenant
-		if tokens.CredentialOf(t).Roles&tokens.ReachAllTenants != 0 {
+		if wide != 0 {
 			reach = tokens.AllTenants
 		}
 		c.audit("token_create", err, slog.String("name", t.Name), slog.String("tenant", reach),

@@ -58,8 +58,9 @@ func (c *keysErase) Run(a *app, parsed *kong.Context) error {
 			return err
 		}
 	}
+	isRecordKey := c.Key != nil && !isMarker(c.Scope)
 	return c.withClient(a, func(ctx context.Context, k keyClient) error {
-		if search != nil && !isMarker(c.Scope) {
+		if isRecordKey {
 			if err := search.refuseGuess(ctx, k, func(onced.Record) bool { return true }); err != nil {
 				if slices.ContainsFunc(search.matches, func(m onced.Record) bool { return m.Tenant != search.exact.Tenant }) {
 					return fmt.Errorf("%w; a record in another tenant can belong to another customer, and an erasure cannot be undone", err)
@@ -88,7 +89,7 @@ func (c *keysErase) Run(a *app, parsed *kong.Context) error {
 		}
 		r.DryRun = false
 		err = c.erase(ctx, a, k, r, found.External)
-		if search != nil && !isMarker(c.Scope) {
+		if isRecordKey {
 			search.warnOtherScopes(ctx, k)
 		}
 		return err
@@ -330,7 +331,7 @@ func awaitPurge(ctx context.Context, a *app, k keyClient) ([]onced.PendingPurge,
 		}
 		var working []string
 		for _, p := range status.Pending {
-			if !p.Down && !p.Stuck {
+			if p.Working() {
 				working = append(working, printable(p.Node)+" ("+oneLine(p.Reason)+")")
 			}
 		}

@@ -20,7 +20,7 @@ func (c clusterFlags) callTokens(a *app, method, path string, body, response any
 	c.Tenant = "" // It describes a new token, not the caller.
 	return c.tryNodes(a, func(n nodeAPI) error {
 		err := n.callWithin(a.ctx, writeTimeout, method, "/v1/tokens"+path, body, response)
-		if final := (finalError{}); errors.As(err, &final) && final.status == http.StatusNotFound {
+		if hasStatus(err, http.StatusNotFound) {
 			return fmt.Errorf("%s cannot store tokens: upgrade it", n.url)
 		}
 		return err

@@ -93,12 +93,7 @@ type Keys struct {
 }
 
 // Ring returns the keys that can read.
-func (k *Keys) Ring() crypt.Ring {
-	if ring := k.ring.Load(); ring != nil {
-		return *ring
-	}
-	return nil
-}
+func (k *Keys) Ring() crypt.Ring { return crypt.Optional(k.ring.Load()) }
 
 // SetRing replaces the keys that can read. Open files keep theirs.
 func (k *Keys) SetRing(ring crypt.Ring) { k.ring.Store(&ring) }
