@@ -68,10 +68,9 @@ func (m Member) firstKey() string {
 	return m.Encryption.Keys[0]
 }
 
-// NextEncryptionKey returns the key that all members have as their first one. Otherwise, it says why there is none, unless no
-// member that responds has a first key other than current.
+// NextEncryptionKey returns the first key of the members if they all have the same one. If they differ and one of them has a
+// new first key, waiting explains what keeps it from replacing current.
 func NextEncryptionKey(members []Member, current string) (key, waiting string) {
-	var firsts, parts []string
 	nodes, wanted := map[string][]string{}, false
 	for _, m := range members {
 		has := "no encryption_key_file"
@@ -81,23 +80,21 @@ func NextEncryptionKey(members []Member, current string) (key, waiting string) {
 		case key != "":
 			has, wanted = "the first key "+key, wanted || key != current
 		}
-		if nodes[has] == nil {
-			firsts = append(firsts, has)
-		}
 		nodes[has] = append(nodes[has], m.ID)
 	}
-	if len(firsts) == 1 {
+	if len(nodes) == 1 {
 		return key, ""
 	}
 	if !wanted {
 		return "", ""
 	}
-	for _, has := range firsts {
+	var parts []string
+	for has, ids := range nodes {
 		verb := " has "
-		if slices.Sort(nodes[has]); len(nodes[has]) > 1 {
+		if slices.Sort(ids); len(ids) > 1 {
 			verb = " have "
 		}
-		parts = append(parts, strings.Join(nodes[has], " and ")+verb+has)
+		parts = append(parts, strings.Join(ids, " and ")+verb+has)
 	}
 	slices.Sort(parts)
 	return "", fmt.Sprintf("a key takes over once it is the first one on all members, but %s; "+

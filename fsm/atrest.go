@@ -29,7 +29,10 @@ const (
 
 // Append appends the encoding of a to b.
 func (a AtRest) Append(b []byte) []byte {
-	return binary.AppendUvarint(appendBytes(appendInts(appendBytes(append(b, atRestVersion), a.KeyID), a.KeySince), a.EarlierKeys), a.Erasures)
+	b = appendBytes(append(b, atRestVersion), a.KeyID)
+	b = appendInts(b, a.KeySince)
+	b = appendBytes(b, a.EarlierKeys)
+	return binary.AppendUvarint(b, a.Erasures)
 }
 
 // DecodeAtRest is the inverse of AtRest.Append.
