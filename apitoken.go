@@ -8,8 +8,8 @@ import (
 // APITokens contains the tokens of the API that the cluster stores (docs/tokens.md). It knows only their digests, and does
 // not check what a caller may do. Every error is a *[Problem], and every call is safe to repeat.
 type APITokens interface {
-	// FindAPIToken returns the token with a digest, or nil if there is none. An active token can have been revoked for up to
-	// a second. Every other result is linearizable. If the node cannot be sure, the error is CodeUnavailable.
+	// FindAPIToken returns the token with this digest, or nil. A revoked token can still appear active for up to a second.
+	// Every other result is linearizable. If the node cannot be sure, the error is CodeUnavailable.
 	FindAPIToken(ctx context.Context, digest TokenDigest) (*APIToken, error)
 	// ListAPITokens returns all tokens, oldest first. The read is linearizable.
 	ListAPITokens(ctx context.Context) (APITokenList, error)

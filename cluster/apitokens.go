@@ -32,7 +32,7 @@ type tokenView struct {
 	wanted    watchable.Value[uint64] // changes when one begins to wait
 }
 
-// confirmation is the result of a linearizable read. The zero value means that there is none yet.
+// confirmation is the result of a linearizable read. It is zero until the first read finishes.
 type confirmation struct {
 	requests uint64        // the read began after this number of requests
 	started  time.Time     // the table has all changes from before this time

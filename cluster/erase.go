@@ -119,7 +119,7 @@ func (e *erasure) propose() {
 	}
 }
 
-// database returns the database of the request's key, if that is the key of a value.
+// database returns the Redis database that the request's scope names. isValue is false for the scope of a record.
 func (e *erasure) database() (database string, isValue bool) {
 	return strings.CutPrefix(e.Scope, onced.MarkerScope)
 }

@@ -16,7 +16,7 @@ type AtRest struct {
 	// KeyID identifies the key that encrypts new files, or is "" if the cluster does not encrypt them. It is no secret.
 	KeyID    string
 	KeySince int64 // when KeyID was set
-	// EarlierKeys are the IDs of the keys before it, newest first, separated by spaces. Older backups need them.
+	// EarlierKeys lists the IDs of the previous keys, newest first and separated by spaces. Older backups need those keys.
 	EarlierKeys string
 	// Erasures counts the commands that have erased content. When it changes, each node purges its files.
 	Erasures uint64

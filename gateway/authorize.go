@@ -72,14 +72,14 @@ func (o *operation) namedCaller(account string) (routes.Caller, error) {
 	}
 	for name, values := range o.req.Header {
 		if o.cfg.Account.Source.IsHeader(name) && (len(values) != 1 || values[0] != account) {
-			return routes.Caller{}, onced.Problemf(onced.CodeInvalidRequest, "the %s header does not name the account of the credentials; leave it out", name)
+			return routes.Caller{}, onced.Problemf(onced.CodeInvalidRequest, "the %s header does not match the authenticated account; remove the header", name)
 		}
 	}
 	return routes.Caller{Tenant: onced.TenantOf(account), Name: account}, nil
 }
 
-// ask returns an error unless an endpoint accepts the caller, or there is none. account is "" unless the tenant comes from
-// the service.
+// ask returns an error unless the endpoint accepts the caller. The zero endpoint accepts everyone. account is set only if the
+// tenant comes from the service.
 func (o *operation) ask(e authorize.Endpoint) (account string, err error) {
 	if e.IsZero() {
 		return "", nil

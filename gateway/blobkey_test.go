@@ -14,7 +14,7 @@ import (
 	"github.com/onced/onced/gateway/routes"
 )
 
-// upgradingCluster is a RouteTable that reports another feature level, which is 0 while it cannot be reached.
+// upgradingCluster is a RouteTable whose feature level a test can change. Level 0 makes it unreachable.
 type upgradingCluster struct {
 	onced.RouteTable
 	level atomic.Int64

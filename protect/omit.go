@@ -15,8 +15,8 @@ func Omitted(r *onced.Response) *onced.Response {
 	return omitted
 }
 
-// BareRedirect is Omitted for a redirect that asks the client to repeat its request at another URL. It keeps that URL,
-// because response_not_kept would tell a retry that the operation is done, although it may never have started.
+// BareRedirect is Omitted for a redirect that asks the client to repeat its request at another URL. It keeps that URL.
+// Without it, a retry would get response_not_kept, which means "done", for an operation that may never have started.
 func BareRedirect(r *onced.Response) *onced.Response {
 	bare := Omitted(r)
 	bare.BodyOmitted = false

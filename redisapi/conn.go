@@ -233,8 +233,8 @@ func (c *conn) write(reply writeReply, writes ...onced.ValueWrite) error {
 	return nil
 }
 
-// startsOperation reports whether a write is like a reserve, which takes a key only if it is free. Every other write can be
-// that of a holder (spec §3.8).
+// startsOperation reports whether a write takes a key only if it is free, like a reserve. Any other write may come from
+// an operation that is already running (spec §3.8).
 func startsOperation(w *onced.ValueWrite) bool {
 	return w.Action == onced.SetValue && w.If&onced.IfAbsent != 0
 }

@@ -64,7 +64,7 @@ func RotatingSecretTLS(read func() ([]Secret, error), nodeID string) (*TLS, erro
 			return nil, err
 		}
 		if len(secrets) == 0 {
-			return nil, errors.New("cluster secret: there is none")
+			return nil, errors.New("cluster secret: at least one is required")
 		}
 		c := &credentials{roots: x509.NewCertPool()}
 		for _, s := range secrets {

@@ -289,7 +289,7 @@ func outlastElection(ctx context.Context, repeat bool, call func() error) error 
 	}
 }
 
-// erasePages runs all pages of a request, and returns their sum, also after an error.
+// erasePages runs a request page by page, and adds up the results. After an error, it returns the total so far.
 func erasePages(ctx context.Context, a *app, k keyClient, r onced.EraseRequest) (total onced.EraseResult, _ error) {
 	verb := "erased"
 	if r.DryRun {

@@ -7,8 +7,8 @@ import (
 	"github.com/onced/onced/internal/tokens"
 )
 
-// tokenLimits says what the command's token cannot read. Commands that look as far as they may ask for it first, so that
-// the audit log gets no forbidden calls that the user has not made.
+// tokenLimits says what the command's token cannot read. A command checks it before it widens a search, so that
+// the audit log does not show forbidden calls that the user never asked for.
 type tokenLimits struct {
 	oneTenant, noDecisions bool
 }

@@ -154,7 +154,7 @@ func (c *Client) call(ctx context.Context, e Endpoint, caller Caller) (response,
 	return response{resp.StatusCode, fmt.Sprint("status ", resp.StatusCode), resp.Header, body, len(body) <= maxBody}, nil
 }
 
-// callStatuses contains the gRPC codes that decide about a caller.
+// callStatuses maps gRPC codes to HTTP statuses. Any other code counts as 502.
 var callStatuses = map[grpcwire.Code]int{
 	grpcwire.OK: http.StatusOK, grpcwire.Unauthenticated: http.StatusUnauthorized, grpcwire.PermissionDenied: http.StatusForbidden,
 	grpcwire.InvalidArgument: http.StatusBadRequest,

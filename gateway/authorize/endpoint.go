@@ -46,7 +46,7 @@ func (e Endpoint) IsZero() bool { return e == Endpoint{} }
 // IsGRPC reports whether the endpoint is a gRPC method.
 func (e Endpoint) IsGRPC() bool { return e.grpc }
 
-// String returns the endpoint in canonical form, or "" if there is none.
+// String returns the endpoint in canonical form, or "" for the zero value.
 func (e Endpoint) String() string {
 	switch {
 	case e.IsZero():

@@ -13,7 +13,7 @@ import (
 
 const (
 	authorizeOff = "off"
-	// accountPrefix begins a tenant option that takes the account from the response of the authorize endpoint.
+	// A tenant option that starts with accountPrefix reads the account from the authorize endpoint's response.
 	accountPrefix = "authorize:"
 
 	defaultAuthorizeCache   = 5 * time.Second

@@ -7,7 +7,7 @@ import (
 	"time"
 )
 
-// otherSources stands for the sources that a throttle has no room for.
+// otherSources is the name under which a full throttle reports all further sources.
 const otherSources = "others"
 
 // throttle admits a number of events for each source in a window, which begins with its first event.

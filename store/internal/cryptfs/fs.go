@@ -130,7 +130,7 @@ func (f *FS) Create(path string, category vfs.DiskWriteCategory) (vfs.File, erro
 	if err != nil || !Covers(f.PathBase(path)) {
 		return file, err
 	}
-	f.mu.Lock() // before the key is read, so that KeysIn sees every file with an earlier one
+	f.mu.Lock() // before the key is read, so that Files sees every file with an earlier one
 	defer f.mu.Unlock()
 	if isTable(path) {
 		w, err := newTableWriter(file, f.WriteKey())

@@ -17,7 +17,7 @@ func ReadEncryptionKeys(path string, protected ...string) (crypt.Ring, error) {
 	}
 	for _, dir := range protected {
 		if path != "" && dir != "" && isInside(path, dir) {
-			return nil, fmt.Errorf("encryption_key_file: %s is inside %s, so whoever has the encrypted files also has the keys; move it elsewhere", path, dir)
+			return nil, fmt.Errorf("encryption_key_file: %s is inside %s, so a copy of that directory also has the keys to decrypt it; move the file elsewhere", path, dir)
 		}
 	}
 	return ring, nil
