@@ -172,12 +172,14 @@ func (b *passBody) expired() bool {
 	return !b.deadline.IsZero() && !time.Now().Before(b.deadline)
 }
 
-// removeLimit ends the limit.
+// removeLimit ends the limit. It holds the lock throughout, because nothing would remove a deadline that Read sets in between.
 func (b *passBody) removeLimit() {
-	b.setDeadline(time.Time{})
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	b.unlimited = true
+	if !b.unlimited {
+		b.unlimited, b.deadline = true, time.Time{}
+		b.rc.SetReadDeadline(b.deadline)
+	}
 }
 
 // end limits how long net/http waits for the rest of the body after the response is complete.
