@@ -38,6 +38,12 @@ func (n *Node) LogLength() uint64 {
 	return last - first + 1
 }
 
+// LogEntry returns an entry of the log.
+func (n *Node) LogEntry(index uint64) (entry raft.Log, err error) {
+	err = n.dir.Logs().GetLog(index, &entry)
+	return entry, err
+}
+
 // TransferLeadership calls transferLeadership.
 func (n *Node) TransferLeadership() error { return n.transferLeadership(n.raft.Load(), nil) }
 

@@ -125,8 +125,10 @@ func TestDifferentTable(t *testing.T) {
 	c := startCluster(t, 3, nil)
 	changed := c.follower()
 	write(t, c.nodes[changed], "k")
+	c.waitEqualTables()
 	c.stop(changed)
-	changeTable(t, c.dirs[changed])
+	write(t, c.nodes[c.leader()], "skipped")
+	changeTable(t, c.dirs[changed], c.nodes[c.leader()])
 	c.start(changed)
 	c.waitReady()
 	write(t, c.nodes[c.leader()], "after")
@@ -148,8 +150,9 @@ func TestDifferentTable(t *testing.T) {
 	write(t, c.nodes[c.leader()], "k2")
 }
 
-// changeTable makes a change to a table that is not in the log.
-func changeTable(t *testing.T, path string) {
+// changeTable makes a change to a table that is not in the log. The change takes the place of the leader's next entry.
+// With another index or term, the node would conclude that the cluster has lost an entry.
+func changeTable(t *testing.T, path string, leader *cluster.Node) {
 	t.Helper()
 	dir, err := store.Open(path, store.Options{Fatal: func(err error) { t.Error(err) }})
 	if err != nil {
@@ -157,11 +160,15 @@ func changeTable(t *testing.T, path string) {
 	}
 	defer dir.Close()
 	table := dir.Table()
+	next, err := leader.LogEntry(table.Applied() + 1)
+	if err != nil {
+		t.Fatal(err)
+	}
 	tx := table.Begin()
 	meta := tx.Meta()
 	meta.History++
 	tx.PutMeta(meta)
-	if err := tx.Commit(table.Applied()+1, table.AppliedTerm()); err != nil {
+	if err := tx.Commit(next.Index, next.Term); err != nil {
 		t.Fatal(err)
 	}
 	if err := table.Flush(); err != nil {
