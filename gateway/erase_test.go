@@ -6,6 +6,19 @@ import (
 	"github.com/onced/onced"
 )
 
+// TestErasedWebhook verifies that the sender of an erased event stops delivering it.
+func TestErasedWebhook(t *testing.T) {
+	gw := startGateway(t, startUpstream(t, respondWith(created)), Deps{}, webhookRoute("retry"))
+	gw.send(charge("k", "x")).expect(t, 201, "")
+	if err := gw.keeper.EraseAll(t.Context()); err != nil {
+		t.Fatal(err)
+	}
+	if again := gw.send(charge("k", "x")).expect(t, 200, ""); len(again.body) > 0 {
+		t.Errorf("the second delivery got\n%v", again)
+	}
+	gw.expectRuns(1)
+}
+
 // TestErasedRecordOfAnotherIssuer covers the comparisons that the gateway makes itself, because the record is in another tenant.
 func TestErasedRecordOfAnotherIssuer(t *testing.T) {
 	p := newProvider(t)

@@ -58,8 +58,7 @@ func TestRollingUpgrade(t *testing.T) {
 	gateway := m.add("gateway", addr)
 	must(t, os.CopyFS(filepath.Join(source, "e2e/service"), os.DirFS("../frameworks/services/go")))
 	m.addService("Go", source, goBuild(t, source, "./e2e/service"))
-	m.addService("Node.js", source, "node", "../frameworks/services/node/express.cjs", "express")
-	m.addService("Python", source, "python3", "../frameworks/services/python/fastapi_service.py")
+	m.addScriptServices(source)
 	stop := m.open()
 	defer stop()
 	m.step("all nodes run " + string(r))
@@ -166,6 +165,12 @@ func (m *market) addService(name, source string, args ...string) {
 	m.add(name, addr)
 }
 
+// addScriptServices starts a service for the Node.js client in source, and one for the Python client.
+func (m *market) addScriptServices(source string) {
+	m.addService("Node.js", source, "node", "../frameworks/services/node/express.cjs", "express")
+	m.addService("Python", source, "python3", "../frameworks/services/python/fastapi_service.py")
+}
+
 // open sends orders until stop is called. Each is sent twice at the same time, and then once more.
 func (m *market) open() (stop func()) {
 	var closed atomic.Bool
@@ -189,11 +194,17 @@ func (m *market) open() (stop func()) {
 	}
 }
 
-// pay repeats the payment of an order until it has the receipt, which must name the only charge. The shops take turns.
+// payment returns the request that pays an order. The shops take turns.
+func (m *market) payment(order int64) (s *shop, key string, r request) {
+	s = m.shops[int(order)%len(m.shops)]
+	key = fmt.Sprint(s.name, "-", order)
+	return s, key, charge("").at("POST /json").with("Host: localhost", "Idempotency-Key: "+key,
+		"Authorization: Bearer "+signed(`"sub":"ann"`), "X-Account: ann")
+}
+
+// pay repeats the payment of an order until it has the receipt, which must name the only charge.
 func (m *market) pay(order int64) (got response) {
-	s := m.shops[int(order)%len(m.shops)]
-	key := fmt.Sprint(s.name, "-", order)
-	r := charge("").at("POST /json").with("Host: localhost", "Idempotency-Key: "+key, "Authorization: Bearer "+signed(`"sub":"ann"`))
+	s, key, r := m.payment(order)
 	ctx, cancel := context.WithTimeout(m.Context(), timeout)
 	defer cancel()
 	err := nodes.Poll(ctx, func() (err error) {

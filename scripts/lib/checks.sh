@@ -105,7 +105,7 @@ check_releases() { go_test -count=1 -timeout 10m ./e2e/releases; }
 check_upgrade() {
 	want_npm_packages
 	want_pip_packages
-	ONCED_LONG=1 go_test -count=1 -v -timeout 45m -run '^(TestRollingUpgrade|TestRandomRetries|TestSecretFromWindows)$' ./e2e/releases
+	ONCED_LONG=1 go_test -count=1 -v -timeout 45m -run '^(TestRollingUpgrade|TestErasedResponses|TestRandomRetries|TestSecretFromWindows)$' ./e2e/releases
 }
 
 check_packages() {

@@ -1,0 +1,75 @@
+//go:build linux
+
+package releases
+
+import (
+	"context"
+	"encoding/json"
+	"net/http"
+	"strings"
+	"testing"
+
+	"github.com/onced/onced/lab/nodes"
+	"github.com/onced/onced/lab/testenv"
+)
+
+// TestErasedResponses erases what the gateway and the clients of each release have stored in a current cluster. They know
+// nothing of erasure, and must still refuse the retries.
+func TestErasedResponses(t *testing.T) {
+	requireLong(t)
+	testenv.NodeModules(t, "express")
+	testenv.Python(t, "fastapi")
+	for _, r := range released {
+		t.Run(string(r), func(t *testing.T) {
+			next := current(t).onced
+			cluster, err := nodes.New(nodes.Options{Dir: t.TempDir(), Count: 1,
+				Command: func(_ *nodes.Node, args []string) []string { return append([]string{next}, args[1:]...) },
+			})
+			must(t, err)
+			t.Cleanup(func() { cluster.Kill() })
+			must(t, cluster.Start())
+			ctx, cancel := context.WithTimeout(t.Context(), timeout)
+			defer cancel()
+			must(t, cluster.WaitReady(ctx))
+
+			m, source := newMarket(t, cluster.URLs()[0]), r.source(t)
+			old := r.build(t, source)
+			_, addr := m.startGateway(old.onced)
+			m.add("gateway", addr)
+			addr = freeAddr(t)
+			middleware := spawn(t, old.middleware, "-addr", addr, "-node", m.nodes, "-service", strings.TrimPrefix(m.provider, "http://"))
+			awaitReady(t, middleware, addr, "/readyz")
+			m.add("Go", addr)
+			if r != first { // which has only the Go client
+				m.addScriptServices(source)
+			}
+
+			for order := range int64(len(m.shops)) {
+				m.pay(order)
+			}
+			m.eraseAll(next)
+			for order := range int64(len(m.shops)) {
+				s, key, retry := m.payment(order)
+				got, err := retry.send(s.addr.Load().(string))
+				must(t, err)
+				m.mu.Lock()
+				if charges := m.charges[key]; got.Status != http.StatusConflict || got.code() != "response_not_kept" || len(charges) != 1 {
+					t.Errorf("%s has the charges %v, and got %s", key, charges, got)
+				}
+				m.mu.Unlock()
+			}
+		})
+	}
+}
+
+// eraseAll erases each tenant that has a record.
+func (m *market) eraseAll(onced string) {
+	out, err := run(".", onced, "keys", "list", "--all-tenants", "--output", "json", "--nodes", m.nodes)
+	must(m.T, err)
+	var list struct{ Records []struct{ Tenant string } }
+	must(m.T, json.Unmarshal([]byte(out), &list))
+	for _, rec := range list.Records {
+		_, err := run(".", onced, "keys", "erase", "--everything", "--tenant", rec.Tenant, "--reason", "a test", "--yes", "--nodes", m.nodes)
+		must(m.T, err)
+	}
+}
