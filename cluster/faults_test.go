@@ -150,8 +150,8 @@ func TestDifferentTable(t *testing.T) {
 	write(t, c.nodes[c.leader()], "k2")
 }
 
-// changeTable makes a change to a table that is not in the log. The change takes the place of the leader's next entry.
-// With another index or term, the node would conclude that the cluster has lost an entry.
+// changeTable changes a table without going through the log. It uses the index and term of the next entry in the
+// leader's log. Otherwise, the node would conclude that the cluster has lost an entry.
 func changeTable(t *testing.T, path string, leader *cluster.Node) {
 	t.Helper()
 	dir, err := store.Open(path, store.Options{Fatal: func(err error) { t.Error(err) }})

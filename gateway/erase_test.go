@@ -6,7 +6,7 @@ import (
 	"github.com/onced/onced"
 )
 
-// TestErasedWebhook verifies that the sender of an erased event stops delivering it.
+// TestErasedWebhook verifies that a repeated delivery of an erased event gets 200 and does not run.
 func TestErasedWebhook(t *testing.T) {
 	gw := startGateway(t, startUpstream(t, respondWith(created)), Deps{}, webhookRoute("retry"))
 	gw.send(charge("k", "x")).expect(t, 201, "")

@@ -172,7 +172,7 @@ func (b *passBody) expired() bool {
 	return !b.deadline.IsZero() && !time.Now().Before(b.deadline)
 }
 
-// removeLimit ends the limit. It holds the lock throughout, because nothing would remove a deadline that Read sets in between.
+// removeLimit ends the limit and clears the deadline in one step. Otherwise, Read could set a deadline that is never cleared.
 func (b *passBody) removeLimit() {
 	b.mu.Lock()
 	defer b.mu.Unlock()

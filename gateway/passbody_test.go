@@ -25,8 +25,8 @@ type readerFunc func([]byte) (int, error)
 
 func (f readerFunc) Read(p []byte) (int, error) { return f(p) }
 
-// TestResponseBeginsDuringRead verifies that no deadline remains if a read starts just as the response begins. It would
-// end a bidirectional stream.
+// TestResponseBeginsDuringRead verifies that no deadline remains if a read starts just as the response begins. A leftover
+// deadline would end a bidirectional stream.
 func TestResponseBeginsDuringRead(t *testing.T) {
 	for round := range 1000 {
 		w := &lastDeadline{}

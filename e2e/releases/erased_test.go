@@ -13,8 +13,8 @@ import (
 	"github.com/onced/onced/lab/testenv"
 )
 
-// TestErasedResponses erases what the gateway and the clients of each release have stored in a current cluster. They know
-// nothing of erasure, and must still refuse the retries.
+// TestErasedResponses verifies that the gateway and the clients of each release refuse a retry whose response was erased,
+// even though they predate erasure. The cluster runs the current code.
 func TestErasedResponses(t *testing.T) {
 	requireLong(t)
 	testenv.NodeModules(t, "express")
@@ -22,9 +22,7 @@ func TestErasedResponses(t *testing.T) {
 	for _, r := range released {
 		t.Run(string(r), func(t *testing.T) {
 			next := current(t).onced
-			cluster, err := nodes.New(nodes.Options{Dir: t.TempDir(), Count: 1,
-				Command: func(_ *nodes.Node, args []string) []string { return append([]string{next}, args[1:]...) },
-			})
+			cluster, err := nodes.New(nodes.Options{Binary: next, Dir: t.TempDir(), Count: 1})
 			must(t, err)
 			t.Cleanup(func() { cluster.Kill() })
 			must(t, cluster.Start())
@@ -40,7 +38,7 @@ func TestErasedResponses(t *testing.T) {
 			middleware := spawn(t, old.middleware, "-addr", addr, "-node", m.nodes, "-service", strings.TrimPrefix(m.provider, "http://"))
 			awaitReady(t, middleware, addr, "/readyz")
 			m.add("Go", addr)
-			if r != first { // which has only the Go client
+			if r != first { // The first release has only the Go client.
 				m.addScriptServices(source)
 			}
 
