@@ -16,7 +16,8 @@
 //
 // The test makes the same lists for the working tree, and names each line of a release that is missing. Additions
 // pass. An item also counts if it works without being advertised, such as a hidden flag or an alias. For the Go
-// packages, apidiff compares the release's source with the working tree.
+// packages, apidiff compares the release's source with the working tree. It compares method sets, so a method can
+// move to an embedded type.
 //
 // To record a release, run this command with its tag or commit, and commit the new directory:
 //

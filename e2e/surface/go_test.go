@@ -77,10 +77,12 @@ func incompatibleChanges(old, today []*packages.Package) (changes []string) {
 				changes = append(changes, o.PkgPath+": "+change.Message)
 			}
 		}
-		offered := internalMembers(today[i].Types)
-		for _, member := range internalMembers(o.Types) {
-			if !slices.Contains(offered, member) {
-				changes = append(changes, o.PkgPath+": "+member+": removed from an internal type")
+		offered := members(today[i].Types)
+		for name, old := range members(o.Types) {
+			for _, member := range old.names {
+				if now := offered[name]; (old.internal || now.internal) && !slices.Contains(now.names, member) {
+					changes = append(changes, o.PkgPath+": "+name+"."+member+": removed from an internal type")
+				}
 			}
 		}
 	}
@@ -90,17 +92,24 @@ func incompatibleChanges(old, today []*packages.Package) (changes []string) {
 // internalPath matches the qualifier of a type in an internal package. Users cannot name such a type, so it can move.
 var internalPath = regexp.MustCompile(`[\w./-]*/internal/[\w/]+\.`)
 
-// internalMembers returns the exported fields and methods of the internal types that a package hands to its users.
-// apidiff compares only the names of such types.
-func internalMembers(p *types.Package) (members []string) {
-	seen := map[*types.Named]bool{}
+// A memberList contains the exported fields and methods of a type, including the methods that it gets by embedding.
+type memberList struct {
+	names    []string
+	internal bool // whether an internal package declares the type
+}
+
+// members returns the members of the package's types, and of the internal types that it hands to its users, by the name
+// of the type. apidiff compares only the name of a type that is internal, or that has become an alias of an internal one.
+func members(p *types.Package) map[string]memberList {
+	lists, seen := map[string]memberList{}, map[*types.Named]bool{}
 	var visit func(types.Type)
 	visitObject := func(owner *types.Named, o types.Object) {
 		if !o.Exported() {
 			return
 		}
-		if owner != nil && owner.Obj().Pkg() != p {
-			members = append(members, owner.Obj().Name()+"."+o.Name())
+		if owner != nil {
+			list := lists[owner.Obj().Name()]
+			lists[owner.Obj().Name()] = memberList{append(list.names, o.Name()), list.internal}
 		}
 		visit(o.Type())
 	}
@@ -117,6 +126,9 @@ func internalMembers(p *types.Package) (members []string) {
 				return
 			}
 			seen[t] = true
+			if t.Obj().Pkg() != p {
+				lists[t.Obj().Name()] = memberList{lists[t.Obj().Name()].names, true}
+			}
 			for _, method := range typeutil.IntuitiveMethodSet(t, nil) {
 				visitObject(t, method.Obj())
 			}
@@ -130,7 +142,7 @@ func internalMembers(p *types.Package) (members []string) {
 	for _, name := range p.Scope().Names() {
 		visitObject(nil, p.Scope().Lookup(name))
 	}
-	return members
+	return lists
 }
 
 // program returns the packages of the module that are part of the onced command.
@@ -161,18 +173,28 @@ func (b *build) structs(t *testing.T) (structs []*types.Struct) {
 	return structs
 }
 
-func TestIncompatibleChangeIsNamed(t *testing.T) {
-	// load returns a package with the source, and with a variable whose type is in an internal package.
-	load := func(source, internal, field string) []*packages.Package {
+// importOnly is a types.Importer that has one package.
+type importOnly struct{ *types.Package }
+
+func (i importOnly) Import(string) (*types.Package, error) { return i.Package, nil }
+
+// packageOf returns the package m/p with the source. It can use m/internal/NAME as i, whose source is internal.
+func packageOf(t *testing.T, source, name, internal string) []*packages.Package {
+	check := func(path, source string, imported *types.Package) *types.Package {
 		files := token.NewFileSet()
-		file, err := parser.ParseFile(files, "", "package p; "+source, 0)
+		file, err := parser.ParseFile(files, "", source, 0)
 		must(t, err)
-		p, err := new(types.Config).Check("m/p", files, []*ast.File{file}, nil)
+		p, err := (&types.Config{Importer: importOnly{imported}, DisableUnusedImportCheck: true}).Check(path, files, []*ast.File{file}, nil)
 		must(t, err)
-		other := types.NewPackage("m/internal/"+internal, internal)
-		fields := types.NewStruct([]*types.Var{types.NewField(token.NoPos, other, field, types.Typ[types.Int], false)}, nil)
-		p.Scope().Insert(types.NewVar(token.NoPos, p, "V", types.NewNamed(types.NewTypeName(token.NoPos, other, "T", nil), fields, nil)))
-		return []*packages.Package{{PkgPath: "m/p", Types: p}}
+		return p
+	}
+	other := check("m/internal/"+name, "package "+name+"; "+internal, nil)
+	return []*packages.Package{{PkgPath: "m/p", Types: check("m/p", `package p; import i "`+other.Path()+`"; `+source, other)}}
+}
+
+func TestIncompatibleChangeIsNamed(t *testing.T) {
+	load := func(source, internal, field string) []*packages.Package {
+		return packageOf(t, "var V i.T; "+source, internal, "type T struct{ "+field+" int }")
 	}
 	const released = `const N, S = 1, "a"; func F(int) {}`
 	for _, c := range []struct{ source, internal, field, want string }{
@@ -185,6 +207,24 @@ func TestIncompatibleChangeIsNamed(t *testing.T) {
 		changes := incompatibleChanges(load(released, "a", "A"), load(c.source, c.internal, c.field))
 		if got := strings.Join(changes, "\n"); got != c.want {
 			t.Errorf("%s: got %q, want %q", c.source, got, c.want)
+		}
+	}
+}
+
+func TestMethodCanMoveButNotVanish(t *testing.T) {
+	old := packageOf(t, `type Node struct{ _ func() }; func (*Node) Get(int) {}`, "a", "")
+	const embedded, alias = `type keys = i.Keys; type Node struct{ *keys }`, `type Node = i.Node`
+	for _, c := range []struct{ source, internal, want string }{
+		{embedded, `type Keys struct{}; func (*Keys) Get(int) {}`, ``},
+		{embedded, `type Keys struct{}`, `m/p: (*Node).Get: removed`},
+		{embedded, `type Keys struct{}; func (*Keys) Get() {}`, `m/p: (*Node).Get: changed from func(int) to func()`},
+		{`type Node struct{ keys *i.Keys }`, `type Keys struct{}; func (*Keys) Get(int) {}`, `m/p: (*Node).Get: removed`},
+		{`type Node struct{ *i.A; *i.B }`, `type A struct{}; type B struct{}; func (*A) Get(int) {}; func (*B) Get(int) {}`, `m/p: (*Node).Get: removed`},
+		{alias, `type Node struct{}; func (*Node) Get(int) {}`, ``},
+		{alias, `type Node struct{}`, `m/p: Node.Get: removed from an internal type`},
+	} {
+		if got := strings.Join(incompatibleChanges(old, packageOf(t, c.source, "a", c.internal)), "\n"); got != c.want {
+			t.Errorf("%s with %s: got %q, want %q", c.source, c.internal, got, c.want)
 		}
 	}
 }

@@ -5,6 +5,7 @@ import (
 	"go/ast"
 	"net/http"
 	"net/http/httptest"
+	"path"
 	"path/filepath"
 	"regexp"
 	"slices"
@@ -29,6 +30,8 @@ func listMetrics(t *testing.T, b *build) (items []string) {
 	service.causeEvents(t, "http://"+gatewayAddr, "a")
 	service.causeEvents(t, routes, "b")
 	call(t, "POST", node.url+"/v1/batch", `{"operations":[{"op":"reserve","key":"k","fingerprint":""}]}`)
+	call(t, "POST", node.url+"/v1/reports", // A gateway would send its counts only after 10 seconds.
+		`{"observed":[{"route":"POST /observed","result":"replayed","count":1}],"unmatched":[{"request":"PUT /unmatched","count":1}]}`)
 	if node.redis != "" {
 		_, err := dialRedis(t, node).Do("set", "k", "v")
 		must(t, err)
@@ -100,19 +103,19 @@ func scrape(t *testing.T, name string, s server) (items []string) {
 // A service is the upstream of the gateways.
 type service struct {
 	url             string
-	arrived, finish chan struct{} // for requests to /slow
+	arrived, finish chan struct{} // for paths that end with /slow
 }
 
 func newService(t *testing.T) *service {
 	s := &service{arrived: make(chan struct{}), finish: make(chan struct{})}
 	upstream := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		switch r.URL.Path {
-		case "/large":
+		switch path.Base(r.URL.Path) {
+		case "large":
 			w.Write(make([]byte, 8<<10))
-		case "/slow":
+		case "slow":
 			s.arrived <- struct{}{}
 			<-s.finish
-		case "/lost", "/probed":
+		case "lost", "probed":
 			panic(http.ErrAbortHandler)
 		}
 	}))
@@ -129,6 +132,9 @@ func (s *service) block(t *testing.T) map[string]any {
 			{"match": "POST /large", "max_response": "1KiB"},
 			{"match": "POST /slow", "max_concurrent": 1, "timeout": "5m"},
 			{"match": "POST /probed", "on_unknown": "probe", "probe": "GET /lookup?key={key}", "timeout": "1s"},
+			{"match": "POST /observed", "mode": "observe"},
+			{"match": "POST /only", "fingerprint": map[string]any{"only_fields": []string{"/amount"}}},
+			{"match": "POST /orders/{order}", "labels": map[string]any{"order": "path:order"}, "once_per": "order", "timeout": "5m"},
 			{"match": "POST /*"},
 		},
 	}
@@ -152,15 +158,29 @@ func (s *service) causeEvents(t *testing.T, gateway, account string) {
 		post("/lost", "lost", "1")
 		post("/probed", "probed", "1")
 	}
-	var running sync.WaitGroup
-	defer running.Wait()
-	running.Go(func() { post("/slow", "slow", "1") })
-	select {
-	case <-s.arrived:
-	case <-time.After(patience):
-		t.Fatal("the request to /slow has not reached the service")
+	post("/observed", "observed", "1")
+	post("/only", "only", `{"amount":1,"note":1}`)
+	post("/only", "only", `{"amount":1,"note":2}`)
+	call(t, "PUT", gateway+"/unmatched", "1", "Idempotency-Key", "unmatched")
+	for _, order := range []string{"paid", "lost"} {
+		post("/orders/"+order, order+"-order", "1")
+		post("/orders/"+order, "refused", "1")
 	}
-	post("/slow", "slow", "1")       // in progress
-	post("/slow", "overloaded", "2") // beyond max_concurrent
-	s.finish <- struct{}{}
+	whileRunning := func(path, key string, f func()) {
+		var running sync.WaitGroup
+		defer running.Wait()
+		running.Go(func() { post(path, key, "1") })
+		select {
+		case <-s.arrived:
+		case <-time.After(patience):
+			t.Fatalf("the request to %s has not reached the service", path)
+		}
+		f()
+		s.finish <- struct{}{}
+	}
+	whileRunning("/orders/slow", "slow-order", func() { post("/orders/slow", "refused", "1") })
+	whileRunning("/slow", "slow", func() {
+		post("/slow", "slow", "1")       // in progress
+		post("/slow", "overloaded", "2") // beyond max_concurrent
+	})
 }
