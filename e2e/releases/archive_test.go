@@ -19,8 +19,8 @@ func pack(t *testing.T, dir, archive string) {
 	t.Helper()
 	host, err := os.Hostname()
 	must(t, err)
-	private := []string{filepath.Dir(dir)}
-	if len(host) > 5 { // Any file can contain a shorter name by chance.
+	private := []string{filepath.Join(os.TempDir(), t.Name())} // All directories of the test and its subtests begin with this.
+	if len(host) > 5 {                                         // Any file can contain a shorter name by chance.
 		private = append(private, host)
 	}
 	var packed bytes.Buffer

@@ -14,7 +14,7 @@ import (
 )
 
 // TestErasedResponses verifies that the gateway and the clients of each release refuse a retry whose response was erased,
-// even though they predate erasure. The cluster runs the current code.
+// even those that predate erasure. The cluster runs the current code.
 func TestErasedResponses(t *testing.T) {
 	requireLong(t)
 	testenv.NodeModules(t, "express")
@@ -30,7 +30,7 @@ func TestErasedResponses(t *testing.T) {
 			defer cancel()
 			must(t, cluster.WaitReady(ctx))
 
-			m, source := newMarket(t, cluster.URLs()[0]), r.source(t)
+			m, source := newMarket(t, r, cluster.URLs()[0]), r.source(t)
 			old := r.build(t, source)
 			_, addr := m.startGateway(old.onced)
 			m.add("gateway", addr)
@@ -55,6 +55,7 @@ func TestErasedResponses(t *testing.T) {
 					t.Errorf("%s has the charges %v, and got %s", key, charges, got)
 				}
 				m.mu.Unlock()
+				m.payWithNewKey(order)
 			}
 		})
 	}

@@ -3,6 +3,7 @@
 package releases
 
 import (
+	"bytes"
 	"encoding/json"
 	"fmt"
 	"os"
@@ -11,6 +12,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/onced/onced"
 )
 
 // TestRecordings opens every recorded site with the current programs, and compares it with what its release reported.
@@ -49,13 +52,16 @@ func open(t *testing.T, r release, dir string) *opened {
 	o.site = newSite(t, current(t), dir, o.Peers)
 	switch {
 	case o.has("backup"):
-		o.command("restore", o.path("backup"), "--data-dir", o.path("n1"), "--node-id", "n1")
+		o.command(o.withKeys("restore", o.path("backup"), "--data-dir", o.path("n1"), "--node-id", "n1")...)
 	case r == first:
 		o.migrate()
 	}
 	o.startNodes()
 	if o.has("backup") { // Nothing ran after the backup. In the gap, unknown records would wait for an operator.
 		o.operate("gap", "end", "--yes")
+	}
+	if o.has("backup") && !o.imported && r.since(level8) {
+		o.operate("token", "confirm", "--all")
 	}
 	if o.imported {
 		o.operate("import", "jsonl", o.path("export.jsonl"))
@@ -95,6 +101,9 @@ func (o *opened) check() {
 			o.Errorf("the value %q is %q, want %q", v.Key, got, v.Reply)
 		}
 	}
+	if o.release.since(level8) {
+		o.checkFeatures()
+	}
 	o.service.recovered.Store(true)
 	o.startFrontends()
 	for _, e := range o.Exchanges {
@@ -103,6 +112,9 @@ func (o *opened) check() {
 	if !o.imported {
 		o.continueOperations("")
 		o.continueOperations("after a restart")
+		if o.release.since(level8) {
+			o.answerQuestion()
+		}
 	}
 }
 
@@ -136,10 +148,21 @@ func (o *opened) checkExport() {
 		o.Fatalf("the export has %d items, want %d", len(got), len(want))
 	}
 	for i := range want {
+		// A step of an unfinished operation has no end, so each export gives it the longest retention from that moment.
+		if want[i]["scope"] == "onced:step" && lifetime(want[i]) >= onced.MaxRetention && lifetime(got[i]) >= onced.MaxRetention {
+			delete(want[i], "expires_at")
+		}
 		if !contains(got[i], want[i]) {
 			o.Errorf("the export has\n%.1000s\nwant\n%.1000s", encode(got[i]), encode(want[i]))
 		}
 	}
+}
+
+// lifetime returns how long an exported record is kept after its completion, or 0 if it is not completed.
+func lifetime(item object) time.Duration {
+	from, _ := time.Parse(time.RFC3339, fmt.Sprint(item["completed_at"]))
+	until, _ := time.Parse(time.RFC3339, fmt.Sprint(item["expires_at"]))
+	return until.Sub(from)
 }
 
 // refused lists the requests of a release that are now invalid, with their error. They must never run again.
@@ -147,28 +170,34 @@ var refused = map[string]string{"padded-key": "idempotency_key_invalid"}
 
 // repeat sends a recorded request again.
 func (o *opened) repeat(e exchange) {
-	if o.imported && slices.Contains([]string{"canceled", "decisions", "markers"}, e.Name) {
+	if o.imported && slices.Contains([]string{"canceled", "decisions", "markers", "token"}, e.Name) {
+		return
+	}
+	if e.Name == "gap" && o.has("backup") { // open has ended the gaps.
 		return
 	}
 	before := o.service.charges.Load()
 	got := o.send(e.Request)
 	ok, charges := false, int64(0)
 	want := e.Response.String()
+	resumes := strings.HasPrefix(e.Name, "steps") && e.Expect == runsAgain
 	switch {
 	case refused[e.Name] != "":
 		ok, want = got.code() == refused[e.Name], refused[e.Name]
-	case o.imported && (strings.Contains(e.Name, "running") || strings.HasPrefix(e.Name, "lapsed")):
-		ok, want = got.code() == "outcome_unknown", "outcome_unknown"
+	case o.imported && (strings.Contains(e.Name, "running") || strings.HasPrefix(e.Name, "lapsed") || resumes):
+		if want = "outcome_unknown"; e.Response.code() == "guard_in_progress" {
+			want = "guard_outcome_unknown"
+		}
+		ok = got.code() == want
+	case o.imported && e.Name == "form" && !bytes.HasPrefix(e.Request.Body, []byte("amount")): // Only the owner's tag ignores the order.
+		ok, want = got.code() == "idempotency_conflict" || got.matches(e.Response), "a conflict or "+want
 	case e.Expect == runsAgain:
-		e.Request = e.Request.with("Prefer: wait=0")
-		eventually(o.T, func() error { // An asynchronous operation may still be running.
-			if got = o.send(e.Request); got.code() == "request_in_progress" {
-				return fmt.Errorf("%s: %s", e.Name, got)
-			}
-			return nil
-		})
+		got = o.settled(e.Request.with("Prefer: wait=0")) // An asynchronous operation may still be running.
 		ok, charges, want = got.Status == 201 && got.replayed(), 1, "a replay of the new attempt"
 	case e.Expect == isFound:
+		if e.Request.To == toMiddleware && got.code() == "request_in_progress" { // Its lookup runs in the background.
+			got = o.settled(e.Request)
+		}
 		ok, want = got.replayed() && string(got.Body) == lookedUp, "a replay of "+lookedUp
 	case e.Request.To == toAPI && e.Response.code() == "":
 		var result, old any
@@ -187,6 +216,17 @@ func (o *opened) repeat(e exchange) {
 	if !ok {
 		o.Errorf("%s\n%s\ngot  %s\nwant %s", e.Name, e.Request, got, want)
 	}
+}
+
+// settled sends a request until its operation is no longer in progress.
+func (o *opened) settled(r request) (got response) {
+	eventually(o.T, func() error {
+		if got = o.send(r); got.code() == "request_in_progress" {
+			return fmt.Errorf("%s: %s", r, got)
+		}
+		return nil
+	})
+	return got
 }
 
 // continueOperations finishes two operations that the release has left, which shows the parts of their records that the

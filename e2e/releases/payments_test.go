@@ -16,6 +16,7 @@ type payment struct {
 	name    string
 	first   request
 	second  *request  // can be nil
+	next    *request  // a request with a new key that only the test sends, and that must run; can be nil
 	retries []request // besides the first request; they may be equivalent to it, or conflict with it
 	expect  expectation
 }
@@ -32,6 +33,12 @@ func (p payment) that(e expectation) payment {
 // then adds a request that the recorder sends once after the first one.
 func (p payment) then(second request) payment {
 	p.second, p.retries = &second, append(p.retries, second)
+	return p
+}
+
+// admits adds a request with a new key that the payment's guard lets run.
+func (p payment) admits(next request) payment {
+	p.next = &next
 	return p
 }
 
@@ -83,6 +90,9 @@ func payments(r release) []payment {
 	if r == first { // Later releases refuse this key, and do not store a 307.
 		shop := charge("shop")
 		return append(all, pay("padded-key", shop.with(`Idempotency-Key: " padded "`)), pay("redirect", shop.with("X-Then: redirect")))
+	}
+	if r.since(level8) {
+		all = append(all, featurePayments()...)
 	}
 	return append(all, laterPayments()...)
 }

@@ -39,12 +39,20 @@ func TestRecord(t *testing.T) {
 	} else {
 		kinds = append(kinds, "export")
 	}
-	for _, name := range kinds {
-		if !t.Run(name, func(t *testing.T) { record(t, r, p, filepath.Join(dir, name)) }) {
-			return
-		}
+	if r.since(level8) {
+		kinds = append(kinds, "killed-encrypted", "backup-encrypted")
 	}
-	pack(t, dir, r.archive())
+	t.Run("sites", func(t *testing.T) {
+		for _, name := range kinds {
+			t.Run(name, func(t *testing.T) {
+				t.Parallel()
+				record(t, r, p, filepath.Join(dir, name))
+			})
+		}
+	})
+	if !t.Failed() {
+		pack(t, dir, r.archive())
+	}
 }
 
 // recorder fills a site with data.
@@ -57,7 +65,7 @@ type recorder struct {
 
 // record records one site. The name of its directory says how the data is saved.
 func record(t *testing.T, r release, p programs, dir string) {
-	kind, logStore, _ := strings.Cut(filepath.Base(dir), "-")
+	kind, variant, _ := strings.Cut(filepath.Base(dir), "-")
 	rec := &recorder{release: r}
 	if kind == "cluster" {
 		for i := range 3 { // The ports of FreeAddr and of outgoing connections are higher.
@@ -65,16 +73,22 @@ func record(t *testing.T, r release, p programs, dir string) {
 		}
 	}
 	rec.site = newSite(t, p, dir, rec.Peers)
-	rec.configure(logStore)
+	rec.configure(variant)
 	rec.startNodes()
 	if kind == "export" { // The cluster that imports the file needs this one's time.
 		rec.operate("backup", rec.path("backup"))
+	}
+	if r.since(level8) {
+		rec.erase()
 	}
 	rec.useAPI("")
 	rec.interrupt(kind)
 	rec.useAPI("after a restart")
 	rec.startFrontends()
 	rec.usePayments()
+	if r.since(level8) {
+		rec.useFeatures()
+	}
 	if r != first {
 		rec.useLaterFeatures()
 	}
@@ -85,9 +99,7 @@ func record(t *testing.T, r release, p programs, dir string) {
 	if kind == "backup" {
 		rec.operate("backup", rec.path("backup"))
 	}
-	for _, p := range rec.frontends {
-		p.Kill()
-	}
+	rec.killFrontends()
 	for _, n := range rec.nodes {
 		if kind == "killed" || kind == "snapshot" {
 			n.Kill()
@@ -104,8 +116,8 @@ func record(t *testing.T, r release, p programs, dir string) {
 }
 
 // configure writes the secrets, the tokens, and the configuration files. The files of each release in testdata/settings
-// are appended to those of the earlier ones.
-func (r *recorder) configure(logStore string) {
+// are appended to those of the earlier ones. variant is "", "encrypted", or a log store of the first release.
+func (r *recorder) configure(variant string) {
 	files := map[string]string{
 		"cluster.secret": "9b2e51c7a04df8361e7c5a92d0b4f3687ac1e905d32f64b8\n",
 		"gateway.secret": "  47d0e9a3b18c62f5d7409be1c3a85f26091db7e4c8a3f520\r\n",
@@ -120,10 +132,13 @@ func (r *recorder) configure(logStore string) {
 			files[filepath.Base(path)] += string(text)
 		}
 	}
+	if variant == "encrypted" {
+		files[keyFile] = encryptionKey
+	}
 	roles := map[string]string{"client": "client", "gateway": "gateway", "operator": "operator,admin,backup"}
 	if r.release == first {
 		roles["operator"] = "operator"
-		files["node.yaml"] += "log_store: " + cmp.Or(logStore, "wal") + "\n"
+		files["node.yaml"] += "log_store: " + cmp.Or(variant, "wal") + "\n"
 	}
 	for name, role := range roles {
 		token, line, _ := strings.Cut(r.command("token", "new", "--tenant", "acme", "--role", role, "--name", name), "\n")
@@ -154,6 +169,9 @@ func (r *recorder) interrupt(kind string) {
 	}
 	if kind != "cluster" {
 		r.startNodes()
+	}
+	if kind == "restored" && r.release.since(level8) { // In the gap, new keys would wait for a lookup.
+		r.operate("gap", "end", "--yes")
 	}
 }
 
@@ -267,9 +285,7 @@ func (r *recorder) usePayments() {
 		}
 	}
 	r.awaitTime(time.Second) // Asynchronous operations end in the meantime.
-	for _, p := range r.frontends {
-		p.Kill()
-	}
+	r.killFrontends()
 	r.awaitTime(6 * time.Second)
 	r.startFrontends()
 	for _, p := range all {
@@ -280,6 +296,9 @@ func (r *recorder) usePayments() {
 			r.keep(p.name, p.keyed(p.first))
 		} else {
 			r.Exchanges = append(r.Exchanges, exchange{p.name, p.keyed(p.first), p.expect, firsts[p.name]})
+		}
+		if p.next != nil {
+			r.Exchanges = append(r.Exchanges, exchange{Name: p.name, Request: *p.next, Expect: runsAgain})
 		}
 	}
 }
@@ -340,6 +359,11 @@ func (r *recorder) useLaterFeatures() {
 // readRecords reads all records, and takes the last token.
 func (r *recorder) readRecords() {
 	r.noteTenants()
+	if r.release != first { // The metrics leave out the tenants of onced's own records.
+		for _, rec := range r.list("") {
+			r.tenants = append(r.tenants, rec["tenant"].(string))
+		}
+	}
 	for _, tenant := range slices.Compact(slices.Sorted(slices.Values(r.tenants))) {
 		for _, rec := range r.list(tenant) {
 			r.Records = append(r.Records, r.call(r.get(rec)))

@@ -9,6 +9,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -20,10 +21,18 @@ import (
 type release string
 
 // released lists all releases, oldest first. Each one has a recording in testdata.
-var released = []release{first, "fafb2f4"}
+var released = []release{first, "fafb2f4", level8}
 
 // first is the release whose data directories need onced migrate. It has no Redis port, decisions, import, or export.
 const first release = "1021528"
+
+// level8 is the first release with the feature levels 4 to 8: routes, named lookups, steps, guards, encryption, and erasure.
+const level8 release = "8b49351"
+
+// since reports whether the release is the other one, or a later one.
+func (r release) since(other release) bool {
+	return slices.Index(released, r) >= slices.Index(released, other)
+}
 
 func (r release) archive() string { return filepath.Join("testdata", string(r)+".tar.zst") }
 
@@ -41,10 +50,16 @@ func (r release) build(t *testing.T, source string, flags ...string) programs {
 	t.Logf("building %s", r)
 	module, err := run(source, "go", "list", "-m")
 	must(t, err)
-	text, err := os.ReadFile("middleware/main.go")
-	must(t, err)
-	text = bytes.ReplaceAll(text, []byte("github.com/onced/onced"), []byte(strings.TrimSpace(module)))
-	write(t, filepath.Join(source, "e2e/middleware/main.go"), string(text))
+	files := []string{"middleware/main.go"}
+	if r.since(level8) {
+		files = append(files, "middleware/features.go")
+	}
+	for _, file := range files {
+		text, err := os.ReadFile(file)
+		must(t, err)
+		text = bytes.ReplaceAll(text, []byte("github.com/onced/onced"), []byte(strings.TrimSpace(module)))
+		write(t, filepath.Join(source, "e2e", file), string(text))
+	}
 	p := programs{middleware: goBuild(t, source, "./e2e/middleware", flags...)}
 	if *binaries == "" {
 		p.onced = goBuild(t, source, "./cmd/onced", flags...)

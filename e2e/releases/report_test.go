@@ -10,6 +10,7 @@ type report struct {
 	LastToken float64  // no reservation has had a larger token
 	Exchanges []exchange
 	Values    []value
+	Routes    []object // see site.routes
 }
 
 // exchange is a request that a client can repeat after an upgrade.
@@ -27,7 +28,7 @@ type expectation string
 
 const (
 	sameResponse expectation = ""           // It gets exchange.Response, and does not reach the service.
-	runsAgain    expectation = "runs again" // Its key was released, or its route retries unknown outcomes.
+	runsAgain    expectation = "runs again" // It runs once: its key is unused, its route retries unknown outcomes, or one step remains.
 	isFound      expectation = "is found"   // A lookup finds its response.
 )
 

@@ -1,3 +1,5 @@
+//go:build linux
+
 package releases
 
 import (
@@ -10,14 +12,18 @@ import (
 	"github.com/onced/onced/lab/nodes"
 )
 
-// TestSecretFromWindows upgrades a cluster whose release took the byte order mark for a part of the secret, one node at a
-// time, and then corrects the file in the same way, and imports a key. The secret determines the tenants, so a mistake
-// would charge again.
+// TestSecretFromWindows upgrades a cluster whose secret's file has a byte order mark, one node at a time, and then corrects
+// the file in the same way, and imports a key. Commit fafb2f4 took the mark for a part of the secret. The secret determines
+// the tenants, so a mistake would charge again.
 func TestSecretFromWindows(t *testing.T) {
 	requireLong(t)
+	for _, r := range released[1:] { // The first release needs a migration.
+		t.Run(string(r), func(t *testing.T) { upgradeSecret(t, r.build(t, r.source(t)).onced) })
+	}
+}
+
+func upgradeSecret(t *testing.T, old string) {
 	const secret = "5c1f0b6e9d3a4782b1e6c09f7a2d8354\n"
-	latest := released[len(released)-1]
-	old := latest.build(t, latest.source(t)).onced
 	for _, form := range []string{"Notepad", "PowerShell"} {
 		t.Run(form, func(t *testing.T) {
 			dir, shop := t.TempDir(), newService(t)

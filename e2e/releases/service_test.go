@@ -33,7 +33,7 @@ type service struct {
 const lookedUp = `{"charge":"found"}`
 
 // foundKeys are the keys that a lookup finds. An earlier process can have charged for them.
-var foundKeys = []string{"found", "lookup-reported", "lookup-lapsed", "lookup-brotli"}
+var foundKeys = []string{"found", "lookup-reported", "lookup-lapsed", "lookup-brotli", "hidden"}
 
 func newService(t *testing.T) *service {
 	s := &service{}
@@ -48,6 +48,13 @@ func (s *service) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	h := w.Header()
 	h.Set("Content-Type", "application/json")
 	then := r.Header.Get("X-Then")
+	if r.URL.Path == "/whoami" {
+		if login := r.Header.Get("Authorization"); login != "Bearer first" && login != "Bearer second" {
+			w.WriteHeader(http.StatusUnauthorized)
+		}
+		_, _ = io.WriteString(w, `{"id":17}`)
+		return
+	}
 	if r.Method == http.MethodGet {
 		if !s.recovered.Load() && then != "find" {
 			w.WriteHeader(http.StatusBadGateway)

@@ -102,7 +102,7 @@ func (s *site) spawnNodes() {
 		} else {
 			args = append(args, "--cluster-addr", s.peers[i], "--peers", strings.Join(peers, ","))
 		}
-		s.nodes[i] = &node{spawn(s.T, args...), s.addrs[toAPI]}
+		s.nodes[i] = &node{spawn(s.T, s.withKeys(args...)...), s.addrs[toAPI]}
 	}
 }
 
@@ -136,6 +136,25 @@ func (s *site) startFrontends() {
 	for name, p := range s.frontends {
 		awaitReady(s.T, p, health[name], "/readyz")
 	}
+}
+
+func (s *site) killFrontends() {
+	for _, p := range s.frontends {
+		p.Kill()
+	}
+}
+
+// keyFile is the name of the file with the encryption keys, if the site has one.
+const keyFile = "encryption.keys"
+
+const encryptionKey = "c41f7a09d2e85b36a7c0491ed83f65b2097ae4c1d5b8f3206e9a7d14c0b35f82\n"
+
+// withKeys adds the site's encryption keys, if any, to the arguments of a command.
+func (s *site) withKeys(args ...string) []string {
+	if s.has(keyFile) {
+		return append(args, "--encryption-key-file", s.path(keyFile))
+	}
+	return args
 }
 
 // command runs a command of onced, and returns its output.
@@ -239,6 +258,9 @@ func (s *site) askRedis(db int, args ...string) string {
 		must(s.T, err)
 		reply, err = replies.ReadString('\n')
 		must(s.T, err)
+		if strings.HasPrefix(reply, "-ERASED") {
+			return "-ERASED" // The text of an error may change.
+		}
 		if reply[0] == '-' {
 			s.Fatalf("%q: %s", command, reply)
 		}

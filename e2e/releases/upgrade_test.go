@@ -28,19 +28,31 @@ const (
 	customers     = 16  // who order at the same time
 )
 
-// TestRollingUpgrade upgrades a cluster of the latest release node by node, and then its gateway. The release's gateway
-// and its clients for Go, Node.js, and Python take orders all the time. Every order must be charged once.
+// TestRollingUpgrade upgrades a cluster of each release node by node, and then its gateway. The release's gateway and
+// its clients for Go, Node.js, and Python take orders all the time. Every order must be charged once. If the release
+// can, its nodes encrypt their data, and its gateway guards each order against a second key.
 func TestRollingUpgrade(t *testing.T) {
 	requireLong(t)
 	testenv.NodeModules(t, "express")
 	testenv.Python(t, "fastapi")
-	r := released[len(released)-1]
-	source := r.source(t)
+	for _, r := range released[1:] { // The first release needs a migration.
+		t.Run(string(r), func(t *testing.T) { upgrade(t, r) })
+	}
+}
+
+func upgrade(t *testing.T, r release) {
+	source, keys := r.source(t), filepath.Join(t.TempDir(), keyFile)
+	write(t, keys, encryptionKey)
 	old, next := r.build(t, source).onced, current(t).onced
 	installed := map[string]string{}
 	cluster, err := nodes.New(nodes.Options{Dir: t.TempDir(), Count: 3,
-		Configure: func(n *nodes.Node) { installed[n.Name] = old },
-		Command:   func(n *nodes.Node, args []string) []string { return append([]string{installed[n.Name]}, args[1:]...) },
+		Configure: func(n *nodes.Node) {
+			installed[n.Name] = old
+			if r.since(level8) {
+				n.Settings = nodes.Settings{"encryption_key_file": keys}
+			}
+		},
+		Command: func(n *nodes.Node, args []string) []string { return append([]string{installed[n.Name]}, args[1:]...) },
 	})
 	must(t, err)
 	t.Cleanup(func() { cluster.Kill() })
@@ -53,7 +65,7 @@ func TestRollingUpgrade(t *testing.T) {
 	must(t, cluster.Start())
 	within(func(ctx context.Context) error { return cluster.WaitReady(ctx) })
 
-	m := newMarket(t, strings.Join(cluster.URLs(), ","))
+	m := newMarket(t, r, strings.Join(cluster.URLs(), ","))
 	oldGateway, addr := m.startGateway(old)
 	gateway := m.add("gateway", addr)
 	must(t, os.CopyFS(filepath.Join(source, "e2e/service"), os.DirFS("../frameworks/services/go")))
@@ -95,8 +107,9 @@ func TestRollingUpgrade(t *testing.T) {
 // market is a payment provider that counts its charges, and the shops that use it.
 type market struct {
 	*testing.T
-	nodes    string // the URLs of the cluster
-	provider string // the URL
+	release  release // of the shops
+	nodes    string  // the URLs of the cluster
+	provider string  // the URL
 	shops    []*shop
 
 	begun, served atomic.Int64 // orders
@@ -111,8 +124,8 @@ type shop struct {
 	addr atomic.Value // string
 }
 
-func newMarket(t *testing.T, nodes string) *market {
-	m := &market{T: t, nodes: nodes, charges: map[string][]string{}}
+func newMarket(t *testing.T, r release, nodes string) *market {
+	m := &market{T: t, release: r, nodes: nodes, charges: map[string][]string{}}
 	charge := func(key string) string {
 		m.mu.Lock()
 		defer m.mu.Unlock()
@@ -145,7 +158,11 @@ func (m *market) add(name, addr string) *shop {
 func (m *market) startGateway(onced string) (p *nodes.Process, addr string) {
 	dir, addr, health := m.TempDir(), freeAddr(m.T), freeAddr(m.T)
 	write(m.T, filepath.Join(dir, "secret"), jwtSecret)
-	write(m.T, filepath.Join(dir, "config"), "gateway: {upstream: '"+m.provider+"', tenant: authorization, routes: [{match: POST /json}]}")
+	route := "match: POST /json"
+	if m.release.since(level8) {
+		route += ", labels: {order: 'header:X-Order'}, once_per: {label: order, across_accounts: true}"
+	}
+	write(m.T, filepath.Join(dir, "config"), "gateway: {upstream: '"+m.provider+"', tenant: authorization, routes: [{"+route+"}]}")
 	p = spawn(m.T, onced, "gateway", "--config", filepath.Join(dir, "config"), "--gateway-secret-file", filepath.Join(dir, "secret"),
 		"--nodes", m.nodes, "--gateway-addr", addr, "--http-addr", health)
 	awaitReady(m.T, p, health, "/readyz")
@@ -156,11 +173,15 @@ func (m *market) startGateway(onced string) (p *nodes.Process, addr string) {
 func (m *market) addService(name, source string, args ...string) {
 	addr := freeAddr(m.T)
 	_, port, _ := strings.Cut(addr, ":")
-	p := start(m.T, &nodes.Process{Args: args, Env: []string{
-		"PORT=" + port, "ONCED_NODES=" + m.nodes, "CLIENTS=" + filepath.Join(source, "clients"), "OLD_CLIENT=1",
+	env := []string{
+		"PORT=" + port, "ONCED_NODES=" + m.nodes, "CLIENTS=" + filepath.Join(source, "clients"),
 		"PROVIDER=" + m.provider, "JWT_SECRET=" + jwtSecret, "LEASE=30",
 		"NODE_PATH=" + os.Getenv("ONCED_NODE_MODULES"), "PYTHONDONTWRITEBYTECODE=1", "no_proxy=127.0.0.1",
-	}})
+	}
+	if !m.release.since(level8) {
+		env = append(env, "OLD_CLIENT=1")
+	}
+	p := start(m.T, &nodes.Process{Args: args, Env: env})
 	awaitReady(m.T, p, addr, "/ready")
 	m.add(name, addr)
 }
@@ -184,6 +205,7 @@ func (m *market) open() (stop func()) {
 				m.pay(order)
 				duplicate.Wait()
 				m.pay(order)
+				m.payWithNewKey(order)
 				m.served.Add(1)
 			}
 		})
@@ -199,23 +221,13 @@ func (m *market) payment(order int64) (s *shop, key string, r request) {
 	s = m.shops[int(order)%len(m.shops)]
 	key = fmt.Sprint(s.name, "-", order)
 	return s, key, charge("").at("POST /json").with("Host: localhost", "Idempotency-Key: "+key,
-		"Authorization: Bearer "+signed(`"sub":"ann"`), "X-Account: ann")
+		"Authorization: Bearer "+signed(`"sub":"ann"`), "X-Account: ann", "X-Order: "+key)
 }
 
 // pay repeats the payment of an order until it has the receipt, which must name the only charge.
-func (m *market) pay(order int64) (got response) {
+func (m *market) pay(order int64) response {
 	s, key, r := m.payment(order)
-	ctx, cancel := context.WithTimeout(m.Context(), timeout)
-	defer cancel()
-	err := nodes.Poll(ctx, func() (err error) {
-		if got, err = r.send(s.addr.Load().(string)); err != nil {
-			return err
-		}
-		if slices.Contains([]string{"request_in_progress", "unavailable", "outcome_unknown"}, got.code()) {
-			return errors.New(got.String())
-		}
-		return nil
-	})
+	got, err := m.persist(s, r)
 	var receipt struct{ Charge string }
 	err = errors.Join(err, json.Unmarshal(got.Body, &receipt))
 	m.mu.Lock()
@@ -224,6 +236,31 @@ func (m *market) pay(order int64) (got response) {
 		m.Errorf("%s has the charges %v, and got %s (error: %v)", key, m.charges[key], got, err)
 	}
 	return got
+}
+
+// payWithNewKey verifies that the gateway's guard, if it has one, refuses a second payment of a paid order.
+func (m *market) payWithNewKey(order int64) {
+	if s, key, r := m.payment(order); s.name == "gateway" && m.release.since(level8) {
+		if got, err := m.persist(s, r.with("Idempotency-Key: new-"+key)); err != nil || got.code() != "guard_already_done" {
+			m.Errorf("a new key for %s got %s (error: %v)", key, got, err)
+		}
+	}
+}
+
+// persist repeats a request until it has a final response.
+func (m *market) persist(s *shop, r request) (got response, err error) {
+	ctx, cancel := context.WithTimeout(m.Context(), timeout)
+	defer cancel()
+	err = nodes.Poll(ctx, func() (err error) {
+		if got, err = r.send(s.addr.Load().(string)); err != nil {
+			return err
+		}
+		if slices.Contains([]string{"request_in_progress", "unavailable", "outcome_unknown"}, got.code()) {
+			return errors.New(got.String())
+		}
+		return nil
+	})
+	return got, err
 }
 
 // step waits until more orders are complete, and logs the progress.
@@ -251,6 +288,7 @@ func (m *market) replayAll() {
 				if got := m.pay(order); !got.replayed() {
 					m.Errorf("order %d is not replayed: %s", order, got)
 				}
+				m.payWithNewKey(order)
 			}
 		})
 	}

@@ -1,5 +1,5 @@
 // This command forwards requests to a service through the net/http middleware. The tests also build it with the source
-// of each release, so it uses only what the first one offers.
+// of each release, so this file uses only what the first one offers.
 package main
 
 import (
@@ -12,6 +12,9 @@ import (
 
 	"github.com/onced/onced/client"
 )
+
+// addFeatures adds the routes that need a later release.
+var addFeatures = func(mux *http.ServeMux, cluster *client.Client, service string, proxy http.Handler) {}
 
 func main() {
 	addr := flag.String("addr", "", "the address to listen on")
@@ -38,6 +41,7 @@ func main() {
 		r.FormValue("csrf") // reads the body, as a check for forged requests does
 		protected.ServeHTTP(w, r)
 	})
+	addFeatures(mux, cluster, *service, proxy)
 	mux.HandleFunc("/readyz", func(http.ResponseWriter, *http.Request) {})
 	log.Fatal(http.ListenAndServe(*addr, mux))
 }
