@@ -222,11 +222,11 @@ func TestEntryFromOlderLeader(t *testing.T) {
 // TestPurity verifies that the state machine cannot read a clock, do I/O, or use random numbers.
 func TestPurity(t *testing.T) {
 	allowedImports := map[string]bool{"cmp": true, "encoding/binary": true, "errors": true, "fmt": true, "slices": true, "strings": true,
-		"time": true, "github.com/onced/onced": true, "github.com/onced/onced/fsm/command": true,
+		"time": true, "github.com/onced/onced": true, "github.com/onced/onced/fsm/command": true, "github.com/onced/onced/internal/stored": true,
 		"github.com/cespare/xxhash/v2": true, "google.golang.org/protobuf/proto": true}
 	allowedFromTime := map[string]bool{"Duration": true, "Millisecond": true, "Second": true}
 	files, _ := filepath.Glob("*.go")
-	for _, file := range files {
+	for _, file := range append(files, "../internal/stored/stored.go") {
 		if strings.HasSuffix(file, "_test.go") {
 			continue
 		}

@@ -1,11 +1,11 @@
 package fsm
 
 import (
-	"fmt"
 	"slices"
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/fsm/command"
+	"github.com/onced/onced/internal/stored"
 )
 
 // This file implements spec §3.12. The table only marks the reservations that it grants during a gap. Their holders ask
@@ -131,7 +131,7 @@ func (x executor) quietAt(id onced.ID, route *onced.RouteState, c *command.Reser
 	if route == nil || !route.Gap.OpenAt(onced.Instant(x.now)) {
 		return 0, nil
 	}
-	if until, err := x.CanceledUntil(id, releasedMark(route)); err != nil || x.now < until {
+	if until, err := x.CanceledUntil(id, stored.ReleasedInGap(route.Gap.Since)); err != nil || x.now < until {
 		return 0, err
 	}
 	return int64(max(route.Gap.QuietAt, route.Gap.Since+attemptTime(c.TimeoutMs, c.ProbeAfterMs))), nil
@@ -183,11 +183,5 @@ func (x executor) exemptFromGap(id onced.ID, row *Row) error {
 	if x.Meta().InGap(row).GapQuietAt == 0 || route == nil {
 		return nil
 	}
-	return x.cancelOwner(id, releasedMark(route), int64(route.Gap.Until))
-}
-
-// releasedMark returns the name under which exemptFromGap stores its mark among the canceled owners. It is longer than
-// that of any owner, and differs for each gap.
-func releasedMark(route *onced.RouteState) string {
-	return fmt.Sprintf("an operator has released this key during the gap that began at millisecond %d", route.Gap.Since)
+	return x.cancelOwner(id, stored.ReleasedInGap(route.Gap.Since), int64(route.Gap.Until))
 }

@@ -5,6 +5,7 @@ import (
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/fsm/command"
+	"github.com/onced/onced/internal/stored"
 )
 
 // This file implements spec §3.13: when a service may look an operation up, and when its answer counts.
@@ -22,10 +23,6 @@ const (
 	// adviceTime is how long clients keep retrying once a lookup could have settled the outcome.
 	adviceTime = 35_000
 )
-
-// ambiguousReason is the UnknownReason of a key whose operation may belong to another account.
-const ambiguousReason = "during a gap, the lookup found this key, perhaps for another account; check the operation and " +
-	"resolve or release the key, or declare that the lookup tells accounts apart"
 
 // lookupTime returns the time limit for a lookup of the row.
 func (r *Row) lookupTime() int64 { return min(max(r.Timeout, minLookupTime), maxLookupTime) }
@@ -78,7 +75,7 @@ func (x executor) askInGap(id onced.ID, old *Row, next Row, c *command.Reserve, 
 // askAbout handles a reserve with a lookup for an unknown record.
 func (x executor) askAbout(id onced.ID, row *Row, c *command.Reserve) (*Row, Outcome, error) {
 	outcome := x.turn(row, c.Owner)
-	if row.UnknownReason == ambiguousReason && !c.Lookup.ByAccount {
+	if row.UnknownReason == stored.AmbiguousInTable && !c.Lookup.ByAccount {
 		outcome = OutcomeUnknown
 	}
 	if outcome != OutcomeAsk {
@@ -122,7 +119,7 @@ func (x executor) putQuestion(id onced.ID, old *Row, next Row, owner string, byA
 // LookupDue reports whether the row should be looked up in the background at the table's time.
 func (m Meta) LookupDue(r *Row) bool {
 	l, a := r.extra().Lookup, r.extra().Asked
-	if l == nil || l.Name == "" || r.StateAt(m.Clock) != onced.StateUnknown || r.UnknownReason == ambiguousReason {
+	if l == nil || l.Name == "" || r.StateAt(m.Clock) != onced.StateUnknown || r.UnknownReason == stored.AmbiguousInTable {
 		return false
 	}
 	since := r.unknownSince()
@@ -203,14 +200,14 @@ func (x executor) leaveToOperator(next *Row, asked Asked) {
 	if next.Phase == PhaseFree {
 		next.Token, next.Owner, next.Attempt = asked.Token, asked.Owner, next.Attempt+1
 	}
-	next.Phase, next.UnknownReason = PhaseUnknown, ambiguousReason
+	next.Phase, next.UnknownReason = PhaseUnknown, stored.AmbiguousInTable
 	next.ReportedUnknownAt = cmp.Or(next.ReportedUnknownAt, x.now)
 }
 
 // adviceLeft returns how long clients should keep retrying an unknown row, in milliseconds.
 func (r *Row) adviceLeft(now int64) int64 {
 	switch e := r.extra(); {
-	case r.UnknownReason == ambiguousReason || r.UnknownReason == lostStepReason:
+	case r.UnknownReason == stored.AmbiguousInTable || r.UnknownReason == stored.LostStep:
 		return 0
 	case e.Lookup == nil && e.Asked.Count == 0:
 		return r.unknownSince() + settleTime.Milliseconds() - now

@@ -3,12 +3,10 @@ package fsm
 import (
 	"github.com/onced/onced"
 	"github.com/onced/onced/fsm/command"
+	"github.com/onced/onced/internal/stored"
 )
 
 // This file protects the steps without a lookup during a gap (spec §3.14).
-
-// lostStepReason is the UnknownReason of a step that holdLostStep has made unknown.
-const lostStepReason = "the operation was running before a gap, so this step may have run without a record, and it has no lookup"
 
 // holdLostStep makes an unused step unknown if its operation is known to have run before a gap. It returns the new row, or
 // nil.
@@ -24,7 +22,7 @@ func (x executor) holdLostStep(id onced.ID, c *command.Reserve, step *Row, opID 
 	next := newRow(c, x.now)
 	next.inherit(old, x.now)
 	next.joinOperation(step)
-	next.Phase, next.Attempt, next.UnknownReason = PhaseUnknown, next.Attempt+1, lostStepReason
+	next.Phase, next.Attempt, next.UnknownReason = PhaseUnknown, next.Attempt+1, stored.LostStep
 	next.LeaseUntil, next.ReportedUnknownAt = x.now, x.now
 	if next.Token, err = x.nextToken(); err != nil {
 		return nil, err

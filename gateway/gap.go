@@ -6,15 +6,12 @@ import (
 	"time"
 
 	"github.com/onced/onced"
+	"github.com/onced/onced/internal/stored"
 	"github.com/onced/onced/protect"
 )
 
 // This file handles reservations that the cluster grants during a gap, in which it may lack the records of operations
 // that ran (spec §3.12).
-
-// ambiguousReason is the UnknownReason of a key whose operation may belong to another account.
-const ambiguousReason = "during a gap, the lookup found this key, perhaps for another account; check the operation and " +
-	"resolve or release the key, or set probe_by_account if the lookup tells accounts apart"
 
 func (o *operation) sharesLookup() bool { return o.cfg.SharesLookup(o.policy) }
 
@@ -54,10 +51,10 @@ func (o *operation) askInGap(granted onced.ReserveResult) (onced.ReserveResult, 
 	case protect.Report:
 		o.probe = ProbeAmbiguous
 		o.logAmbiguous(rec)
-		if result := o.settle(protect.Ending{Outcome: protect.Unknown, Reason: ambiguousReason}, nil); result.Other != nil {
+		if result := o.settle(protect.Ending{Outcome: protect.Unknown, Reason: stored.AmbiguousAtGateway}, nil); result.Other != nil {
 			return onced.ReserveResult{Replayed: true, Record: *result.Other}, nil
 		}
-		rec.State, rec.UnknownReason = onced.StateUnknown, ambiguousReason
+		rec.State, rec.UnknownReason = onced.StateUnknown, stored.AmbiguousAtGateway
 		return onced.ReserveResult{}, adviseUnknown(&onced.Problem{Code: onced.CodeOutcomeUnknown, Record: &rec}, 0, 0)
 	}
 	o.settle(protect.Ending{Outcome: protect.NotExecuted}, nil)
@@ -94,17 +91,17 @@ func gapProblem(reason string, left time.Duration) error {
 
 // awaitsOperator reports whether a lookup for an unknown record would only be ambiguous again.
 func (o *operation) awaitsOperator(rec onced.Record) bool {
-	return rec.UnknownReason == ambiguousReason && !protect.OwnsFound(rec, o.sharesLookup())
+	return rec.UnknownReason == stored.AmbiguousAtGateway && !protect.OwnsFound(rec, o.sharesLookup())
 }
 
-// leaveToOperator gives ambiguousReason to a record whose holder failed before it had asked the service.
+// leaveToOperator gives stored.AmbiguousAtGateway to a record whose holder failed before it had asked the service.
 func (o *operation) leaveToOperator(ctx context.Context, rec onced.Record) {
 	o.logAmbiguous(rec)
-	if _, err := o.g.Keeper.Complete(ctx, onced.CompleteRequest{ID: o.id, Token: rec.Token, Unknown: true, Reason: ambiguousReason}); err != nil {
+	if _, err := o.g.Keeper.Complete(ctx, onced.CompleteRequest{ID: o.id, Token: rec.Token, Unknown: true, Reason: stored.AmbiguousAtGateway}); err != nil {
 		o.log.Debug("gateway: storing the reason for an unknown outcome failed; the next lookup tries again", "error", err)
 	}
 }
 
 func (o *operation) logAmbiguous(rec onced.Record) {
-	o.recordLog(rec).Warn("gateway: the outcome of the operation is unknown", "reason", ambiguousReason, o.consoleLink())
+	o.recordLog(rec).Warn("gateway: the outcome of the operation is unknown", "reason", stored.AmbiguousAtGateway, o.consoleLink())
 }

@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/onced/onced"
+	"github.com/onced/onced/internal/stored"
 	"github.com/onced/onced/protect"
 )
 
@@ -345,7 +346,7 @@ func TestGapWithFailingHolder(t *testing.T) {
 					s.expectRecord(c.account, c.state)
 				}
 				s.expect(c.account, c.want, c.charges)
-				if rec := s.expectRecord(c.account, c.state); cmp.Or(rec.UnknownReason, ambiguousReason) != ambiguousReason {
+				if rec := s.expectRecord(c.account, c.state); cmp.Or(rec.UnknownReason, stored.AmbiguousAtGateway) != stored.AmbiguousAtGateway {
 					s.Errorf("the reason is %q", rec.UnknownReason)
 				}
 				time.Sleep(time.Minute) // until the dead gateway has given up

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/onced/onced"
+	"github.com/onced/onced/internal/stored"
 	"github.com/onced/onced/protect"
 )
 
@@ -60,7 +61,7 @@ func (o *operation) timeToSettle(rec onced.Record, ours bool, refusal error) tim
 		return lookupsEnd - time.Since(rec.UnknownSince().Time())
 	case policy == nil: // The node knows more about the operations of other callers.
 		return onced.AsProblem(refusal).RetryAfter
-	case rec.UnknownReason == ambiguousReason:
+	case rec.UnknownReason == stored.AmbiguousAtGateway:
 		return 0
 	case policy.CanProbe(): // The gateway that ran it has the credentials for a lookup.
 		return time.Until(policy.AttemptWindow(rec).RetryUntil(rec).Time())

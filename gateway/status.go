@@ -11,6 +11,7 @@ import (
 	"github.com/onced/onced/gateway/contract"
 	"github.com/onced/onced/gateway/routes"
 	"github.com/onced/onced/internal/explain"
+	"github.com/onced/onced/internal/stored"
 	"github.com/onced/onced/internal/units"
 	"github.com/onced/onced/protect"
 )
@@ -123,7 +124,7 @@ func (o *operation) unknownStatus(rec onced.Record) error {
 		return p
 	}
 	policy := o.cfg.PolicyForLookup(rec)
-	if policy == nil || rec.UnknownReason == ambiguousReason && !policy.ProbeByAccount {
+	if policy == nil || rec.UnknownReason == stored.AmbiguousAtGateway && !policy.ProbeByAccount {
 		return o.adviseWithoutLookup(p)
 	}
 	return adviseWithLookup(p, policy, rec, onced.InstantOf(time.Now()))

@@ -1,0 +1,30 @@
+// Package stored names the sentences that serve as state: they are kept in the table, and code compares them.
+//
+// Never reword one. Records of earlier releases would no longer match, and nodes of two releases would compute
+// different tables from the same log. [onced.NotMigrated] and [onced.NotTrusted] are compared too, but they are only
+// sent, and they are released names of the root package.
+package stored
+
+import (
+	"fmt"
+
+	"github.com/onced/onced"
+)
+
+// The values of UnknownReason that keep a key from being settled automatically.
+const (
+	// AmbiguousInTable is the reason of a key whose operation may belong to another account, after the lookup of a client.
+	AmbiguousInTable = "during a gap, the lookup found this key, perhaps for another account; check the operation and " +
+		"resolve or release the key, or declare that the lookup tells accounts apart"
+	// AmbiguousAtGateway means the same after the lookup of a gateway, whose setting it names.
+	AmbiguousAtGateway = "during a gap, the lookup found this key, perhaps for another account; check the operation and " +
+		"resolve or release the key, or set probe_by_account if the lookup tells accounts apart"
+	// LostStep is the reason of an unused step whose operation is known to have run before a gap.
+	LostStep = "the operation was running before a gap, so this step may have run without a record, and it has no lookup"
+)
+
+// ReleasedInGap returns the name of the mark, among the canceled owners, of a key that an operator has released during
+// the gap that began at since. It is longer than that of any owner, and differs for each gap.
+func ReleasedInGap(since onced.Instant) string {
+	return fmt.Sprintf("an operator has released this key during the gap that began at millisecond %d", since)
+}
