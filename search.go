@@ -1,6 +1,9 @@
 package onced
 
-import "context"
+import (
+	"context"
+	"strings"
+)
 
 // MaxSearchIDBytes is the maximum length of SearchRequest.ID.
 const MaxSearchIDBytes = 4096
@@ -37,4 +40,17 @@ func CheckSearchID(id string) error {
 		return Problemf(CodeInvalidRequest, "the ID is %d bytes long; expected 1 to %d", len(id), MaxSearchIDBytes)
 	}
 	return nil
+}
+
+// EncryptedBlobPrefix begins a Response.Reference with the name and the key of a body that a gateway has encrypted.
+const EncryptedBlobPrefix = "onced-blob:2:"
+
+// PrintableReference returns the reference without the key that it may contain.
+func (r *Response) PrintableReference() string {
+	rest, ok := strings.CutPrefix(r.Reference, EncryptedBlobPrefix)
+	if !ok {
+		return r.Reference
+	}
+	name, _, _ := strings.Cut(rest, ":")
+	return EncryptedBlobPrefix + name
 }

@@ -1,4 +1,4 @@
-package onced_test
+package repotest
 
 import (
 	"io/fs"
@@ -30,6 +30,7 @@ func headingsOf(path string) (headings []string, err error) {
 
 // TestCitations verifies that the sections of the specification, and the pages that comments and messages name, exist.
 func TestCitations(t *testing.T) {
+	t.Chdir("../..")
 	sections := map[string]bool{"5": true} // all of docs/api.md
 	for _, page := range []string{"docs/spec.md", "docs/api.md"} {
 		headings, err := headingsOf(page)

@@ -1,4 +1,5 @@
-package onced_test
+// Package repotest has the tests of the repository as a whole.
+package repotest
 
 import (
 	"os/exec"
@@ -32,6 +33,7 @@ var upwardImports = map[string]string{
 
 // TestImportsPointDownward checks the imports of all packages, except those of their tests.
 func TestImportsPointDownward(t *testing.T) {
+	t.Chdir("../..")
 	const module = "github.com/onced/onced"
 	out, err := exec.CommandContext(t.Context(), "go", "list", "-f", `{{.ImportPath}} {{join .Imports " "}}`, "./...").Output()
 	if err != nil {
