@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"errors"
 	"fmt"
+	"regexp"
 	"strings"
 )
 
@@ -17,6 +18,8 @@ const commonPairs = "qwertyuiop asdfghjkl zxcvbnm " +
 	"hi ho ic id ie if ig il im in is it ke la ld le li lo lt lu ly ma mb me mi mo mp na nc nd ne ng ni no " +
 	"ns nt oc od of ol om on or os ot ou ow pa pe pl po pr pt pu qu ra re ri ro rs ru ry sa se sh si so sp " +
 	"st su ta tc te th ti to tr ts ue ul un up ur us ut va ve vi wa wh wi yp "
+
+var uuid = regexp.MustCompile(`^[[:xdigit:]]{8}(-[[:xdigit:]]{4}){3}-[[:xdigit:]]{12}$`)
 
 // CheckSecret returns an error if a secret is easy to guess, because it is short or at least half
 // of it is predictable. A node sends its certificate to every caller, who can then test guesses
@@ -33,7 +36,11 @@ func CheckSecret(secret []byte) error {
 			n++
 		}
 	}
-	if 2*n >= len(secret) {
+	length := len(secret)
+	if uuid.Match(secret) { // Its four hyphens belong to the format, and do not separate words.
+		n, length = n-4, length-4
+	}
+	if 2*n >= length {
 		return errors.New("the secret can be guessed, because it consists of words, repetitions, or sequences; " +
 			"expected a random one, such as the output of `openssl rand -hex 32`")
 	}

@@ -2,10 +2,10 @@ package peer
 
 import (
 	"bytes"
-	"crypto/rand"
 	"encoding/base64"
 	"encoding/hex"
 	"fmt"
+	"math/rand/v2"
 	"strings"
 	"testing"
 )
@@ -22,6 +22,9 @@ func TestGuessableSecretsAreRefused(t *testing.T) {
 		strings.Repeat("5c1f0b6e", 8),
 		"12345678901234567890123456789012",
 		"00112233445566778899aabbccddeeff",
+		"00112233-4455-6677-8899-aabbccddeeff",
+		"00000000-0000-0000-0000-000000000000",
+		"12345678-1234-1234-1234-123456789abc",
 		"abcdefghijklmnopqrstuvwxyz",
 		"qwertyuiopasdfghjklzxcvbnm",
 		"correct horse battery staple",
@@ -43,9 +46,14 @@ func TestGuessableSecretsAreRefused(t *testing.T) {
 }
 
 func TestRandomSecretsAreAccepted(t *testing.T) {
+	// With its hyphens, half of this UUID is predictable.
+	if err := CheckSecret([]byte("5fbcd4ca-ffcc-4c55-8880-777bbcd22222")); err != nil {
+		t.Error(err)
+	}
+	var source *rand.ChaCha8
 	random := func(n int) []byte {
 		b := make([]byte, n)
-		_, _ = rand.Read(b) // never fails
+		_, _ = source.Read(b) // never fails
 		return b
 	}
 	for name, generate := range map[string]func() string{
@@ -60,6 +68,7 @@ func TestRandomSecretsAreAccepted(t *testing.T) {
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
+			source = rand.NewChaCha8([32]byte{})
 			for range 30_000 {
 				if secret := generate(); CheckSecret([]byte(secret)) != nil {
 					t.Fatalf("%q is refused", secret)
