@@ -12,7 +12,7 @@ import (
 // the service.
 
 const (
-	sendWithin = 1_000 // milliseconds; see protect.SendWithin
+	sendWithin = 1_000 // milliseconds; TestTimingAgreesWithProtect compares it with protect.SendWithin
 	maxLosses  = 32
 )
 

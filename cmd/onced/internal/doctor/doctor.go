@@ -78,6 +78,13 @@ func (c *Check) add(level Level, problem, fix string) {
 	c.Level, c.Findings = worse(c.Level, level), append(c.Findings, Finding{level, problem, fix})
 }
 
+// addOnce adds a problem that says what to do, unless the check already has it. Several members can report the same one.
+func (c *Check) addOnce(level Level, problem string) {
+	if !slices.ContainsFunc(c.Findings, func(f Finding) bool { return f.Problem == problem }) {
+		c.add(level, problem, "")
+	}
+}
+
 // Examine runs all checks.
 func Examine(f Facts) Report {
 	r := Report{Level: OK, Nodes: f.Nodes}
@@ -108,7 +115,7 @@ func (f *Facts) AddFindings(statuses []onced.ClusterStatus) {
 		isNode := func(m onced.Member) bool { return m.ID == s.NodeID }
 		from, to := slices.IndexFunc(s.Members, isNode), slices.IndexFunc(f.Status.Members, isNode)
 		if s.ClusterID == f.Status.ClusterID && from >= 0 && to >= 0 {
-			// Assess reports each text once.
+			// checkCluster reports each text once.
 			f.Status.Members[to].Findings = slices.Concat(f.Status.Members[to].Findings, s.Members[from].Findings)
 			f.Status.Members[to].Redis = cmp.Or(s.Members[from].Redis, f.Status.Members[to].Redis)
 		}

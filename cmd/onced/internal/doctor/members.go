@@ -38,12 +38,13 @@ func (f *Facts) checkCluster(c *Check) {
 	if s.Leader == "" || s.Health == onced.NoMajority {
 		level = Error
 	}
-	for _, problem := range s.Problems {
-		if endangersKeys(s, problem) {
-			c.add(Error, problem, "")
-		} else {
-			c.add(level, problem, "")
+	for _, m := range s.Members {
+		for _, finding := range m.Findings {
+			c.addOnce(worse(level, findingLevels[finding.Kind]), finding.Text)
 		}
+	}
+	for _, problem := range s.Problems { // They begin with the findings.
+		c.addOnce(level, problem)
 	}
 	if f.Twins != "" {
 		c.add(Error, f.Twins, "")
@@ -59,13 +60,8 @@ func (f *Facts) checkCluster(c *Check) {
 	f.checkClusterIDs(c)
 }
 
-// endangersKeys reports whether a problem is a member's finding after which an operation can run twice.
-func endangersKeys(s onced.ClusterStatus, problem string) bool {
-	return slices.ContainsFunc(s.Members, func(m onced.Member) bool {
-		return slices.Contains(m.Findings, onced.Finding{Kind: onced.FindingLostEntries, Text: problem}) ||
-			slices.Contains(m.Findings, onced.Finding{Kind: onced.FindingCopiedNode, Text: problem})
-	})
-}
+// findingLevels contains the findings after which an operation can run twice.
+var findingLevels = map[onced.FindingKind]Level{onced.FindingLostEntries: Error, onced.FindingCopiedNode: Error}
 
 // checkClusterIDs finds nodes that belong to another cluster or could create one.
 func (f *Facts) checkClusterIDs(c *Check) {
