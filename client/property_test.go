@@ -12,15 +12,17 @@ import (
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/client"
+	"github.com/onced/onced/internal/seeded"
+	"github.com/onced/onced/lab/seeds"
 )
 
 // TestOnce sends many reserves for a few keys, each with its own client, over a network that loses,
 // delays, and changes messages. Each key must be granted at most once, and no reservation without a
 // holder may remain.
 func TestOnce(t *testing.T) {
-	for round := range 10 {
-		t.Run(fmt.Sprint(round), func(t *testing.T) {
-			synctest.Test(t, once)
+	for seed := range seeds.All(t, 10) {
+		t.Run(fmt.Sprint(seed), func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) { once(t, seeded.New(seed)) })
 		})
 	}
 }
@@ -31,16 +33,16 @@ const (
 	faultChance = 0.6
 )
 
-func once(t *testing.T) {
+func once(t *testing.T, random *rand.Rand) {
 	faults := []act{refuse, cut, lose, later, hang, shed, garble, gateway502}
 	n := newNetwork(func(*http.Request) act { // under the network's lock
-		if rand.Float64() < faultChance {
-			return faults[rand.IntN(len(faults))]
+		if random.Float64() < faultChance {
+			return faults[random.IntN(len(faults))]
 		}
 		return deliver
 	})
 	n.elect("n2")
-	n.delay = func() time.Duration { return rand.N(10 * time.Second) }
+	n.delay = func() time.Duration { return time.Duration(random.Int64N(int64(10 * time.Second))) }
 	var clients []*client.Client
 	for range 3 {
 		clients = append(clients, newClient(t, n))
@@ -50,7 +52,7 @@ func once(t *testing.T) {
 	var callers sync.WaitGroup
 	for i := range onceKeys * oncePerKey {
 		key, c := fmt.Sprintf("key-%d", i%onceKeys), clients[i%len(clients)]
-		start, patience := time.Duration(rand.IntN(3000))*time.Millisecond, time.Duration(rand.IntN(6000))*time.Millisecond
+		start, patience := time.Duration(random.IntN(3000))*time.Millisecond, time.Duration(random.IntN(6000))*time.Millisecond
 		callers.Go(func() {
 			time.Sleep(start)
 			ctx, cancel := context.WithTimeout(context.Background(), patience)

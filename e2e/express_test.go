@@ -6,7 +6,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"math/rand/v2"
 	"net/http"
 	"os"
 	"path/filepath"
@@ -135,7 +134,7 @@ func (s *shop) pay(key string) reply {
 // meantime. The customers do not retry after an error.
 func (s *shop) open() {
 	count := s.orders * 3 / 2
-	orders := rand.Perm(count)
+	orders := choices.Perm(count)
 	load.Run(s.t.Context(), load.Options{Callers: 32, Count: count}, func(_ context.Context, _, i int) error {
 		if i == count/3 || i == count*2/3 {
 			s.crash()

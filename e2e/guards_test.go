@@ -6,7 +6,6 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
-	"math/rand/v2"
 	"net"
 	"os"
 	"path/filepath"
@@ -105,7 +104,7 @@ func (s *payShop) sell(waves int) map[string]int {
 			charges[order] = 0
 			customers.Go(func() { s.pay(ctx, order, time.Duration(i)*10*time.Millisecond) })
 		}
-		s.waitOpen(int(before)+payWave, payWave-1-rand.N(payWave/4))
+		s.waitOpen(int(before)+payWave, payWave-1-choices.IntN(payWave/4))
 		if wave%5 == 1 {
 			leader.Kill()
 			leaderKills++
@@ -147,7 +146,7 @@ func (s *payShop) pay(ctx context.Context, order string, delay time.Duration) {
 	defer s.finished.Add(1)
 	var tabs sync.WaitGroup
 	defer tabs.Wait()
-	first := rand.N(len(s.Nodes))
+	first := choices.IntN(len(s.Nodes))
 	for tab := range 3 {
 		tabs.Go(func() {
 			key := fmt.Sprint(order, "-", tab)

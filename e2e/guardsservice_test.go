@@ -8,6 +8,8 @@ const payService = `
 const fs = require('node:fs')
 const { setTimeout: pause } = require('node:timers/promises')
 const { LEDGER, PORT } = process.env
+let seed = 1
+const nextPause = () => (seed = seed * 48271 % 2147483647) % 30
 const byKey = new Map(), tried = new Set()
 const remember = entry => { byKey.set(entry.key, entry); tried.add(entry.order) }
 fs.readFileSync(LEDGER, 'utf8').split('\n').filter(Boolean).map(line => JSON.parse(line)).forEach(remember)
@@ -19,11 +21,11 @@ require('node:http').createServer(async (req, res) => {
     res.writeHead(found ? 200 : 404, found ? { 'Onced-Original-Status': found.status } : { 'Onced-Outcome': 'not-executed' })
     return res.end(JSON.stringify(found))
   }
-  await pause(Math.random() * 30)
+  await pause(nextPause())
   const entry = { order: id, key: req.headers['idempotency-key'], status: id.endsWith('9') && !tried.has(id) ? 402 : 201 }
   fs.appendFileSync(LEDGER, JSON.stringify(entry) + '\n')
   remember(entry)
-  await pause(Math.random() * 30)
+  await pause(nextPause())
   res.writeHead(entry.status).end(JSON.stringify(entry))
 }).listen(PORT, '127.0.0.1')
 `

@@ -10,7 +10,6 @@ import (
 	"fmt"
 	"io"
 	"maps"
-	"math/rand/v2"
 	"net/http"
 	"net/http/httptest"
 	"slices"
@@ -61,7 +60,7 @@ func (p payment) receipt() string { return fmt.Sprintf("charge 1 for %s of %s", 
 // settle repeats the payment, on one gateway after the other, until a response is final.
 func (p payment) settle(gateways ...*nodes.Node) reply {
 	end := time.Now().Add(timeout)
-	for i := rand.N(len(gateways)); ; i++ {
+	for i := choices.IntN(len(gateways)); ; i++ {
 		r := p.send(gateways[i%len(gateways)])
 		if open := r.err != nil || r.status >= 500 || r.advice() == "same_key"; !open || time.Now().After(end) {
 			return r
@@ -265,7 +264,7 @@ func (b *bank) startCrowd(path string, gateways ...*nodes.Node) *crowd {
 func (c *crowd) pay(p payment) {
 	c.mu.Lock()
 	c.begun = append(c.begun, p)
-	earlier := c.begun[rand.N(len(c.begun))]
+	earlier := c.begun[choices.IntN(len(c.begun))]
 	c.mu.Unlock()
 	for _, p := range []payment{p, earlier} {
 		r := p.settle(c.gateways...)

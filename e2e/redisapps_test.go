@@ -7,7 +7,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"math/rand/v2"
 	"net"
 	"os"
 	"os/exec"
@@ -195,7 +194,7 @@ func (a *redisApp) charge(o *redisOrder) (result string) {
 		switch {
 		case lock && len(o.charges) > 0:
 			result = o.charges[0]
-		case rand.N(10) == 0:
+		case choices.IntN(10) == 0:
 			result = "declined"
 		default:
 			result = fmt.Sprintf("%s-charge-%d", o.name, len(o.charges))

@@ -141,7 +141,7 @@ func (s *rotationShop) buy(order int) error {
 	}
 	s.mu.Lock()
 	s.orders = append(s.orders, order)
-	older := s.orders[rand.N(len(s.orders))]
+	older := s.orders[choices.IntN(len(s.orders))]
 	s.mu.Unlock()
 	return s.repeat(older)
 }
@@ -174,7 +174,7 @@ func (s *rotationShop) send(order int, path, key string) reply {
 
 func (s *rotationShop) sendOnce(order int, path, key string) reply {
 	for gateways := s.site.processes(); ; {
-		n := gateways[rand.N(len(gateways))]
+		n := gateways[choices.IntN(len(gateways))]
 		g := s.gates[n]
 		if !g.TryRLock() {
 			continue

@@ -9,7 +9,6 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"math/rand/v2"
 	"net/http"
 	"os"
 	"path/filepath"
@@ -205,7 +204,7 @@ func (s *rotationSite) killLeader() (leader *nodes.Node) {
 	s.t.Helper()
 	eventually(s.t, func() error {
 		var status onced.ClusterStatus
-		err := s.get(s.Nodes[rand.N(len(s.Nodes))], "/v1/cluster", &status)
+		err := s.get(s.Nodes[choices.IntN(len(s.Nodes))], "/v1/cluster", &status)
 		i := slices.IndexFunc(s.Nodes, func(n *nodes.Node) bool { return n.Name == status.Leader })
 		if i < 0 {
 			return errors.Join(errors.New("there is no leader"), err)
@@ -230,7 +229,7 @@ func (s *rotationSite) hangUp(n *nodes.Node) {
 func (s *rotationSite) step(change func(*nodes.Node)) {
 	s.t.Helper()
 	var killed *nodes.Node
-	for i, at := range rand.Perm(len(s.Nodes)) {
+	for i, at := range choices.Perm(len(s.Nodes)) {
 		change(s.Nodes[at])
 		s.hangUp(s.Nodes[at])
 		s.shop.awaitOrders()

@@ -302,9 +302,10 @@ func TestFloorIsNeverAhead(t *testing.T) {
 	leader, follower := newBench(), newBench()
 	leader.leadAt(t, noon)
 	leader.Check(1, leader.walls(noon-hour), 1)
+	random := rand.New(rand.NewPCG(1, 0))
 	for range 1000 {
 		follower.Heard(1, leader.now(t))
-		step := time.Duration(rand.Int64N(int64(time.Minute)))
+		step := time.Duration(random.Int64N(int64(time.Minute)))
 		leader.mono += step
 		follower.mono += step
 		if floor, now := follower.Answer().Floor, leader.now(t); floor > now {

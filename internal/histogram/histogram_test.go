@@ -10,10 +10,11 @@ import (
 
 // TestHistogram compares the quantiles with those of the sorted durations.
 func TestHistogram(t *testing.T) {
+	random := rand.New(rand.NewPCG(1, 0))
 	var h Histogram
 	var all []time.Duration
 	for range 20_000 {
-		d := time.Duration(math.Exp(rand.Float64()*20)) * time.Microsecond // up to 8 minutes
+		d := time.Duration(math.Exp(random.Float64()*20)) * time.Microsecond // up to 8 minutes
 		h.Add(d)
 		all = append(all, d)
 	}

@@ -25,9 +25,11 @@ after(() => node.stop())
 const protect = options => onced({ nodes: node.url, log: { warn() {}, error() {} }, ...options })
 const summary = response => `${response.status} ${header(response, 'Idempotency-Replayed') ?? JSON.parse(response.body).code}`
 
+let uploads = 0
+
 /** Returns a request with a form. Its boundary is new, and has another length each time. */
 function upload(key, content, amount = '1') {
-  const boundary = randomBytes(8 + Math.floor(Math.random() * 20)).toString('hex')
+  const boundary = randomBytes(8 + uploads++ % 20).toString('hex')
   const part = (parameters, value) => `--${boundary}\r\nContent-Disposition: form-data; ${parameters}\r\n\r\n${value}\r\n`
   const body = part('name="amount"', amount) + part('name="receipt"; filename="a.txt"', content) + `--${boundary}--\r\n`
   return charge(key, body, { 'Content-Type': `multipart/form-data; boundary=${boundary}` })
