@@ -53,6 +53,7 @@ func TestResults(t *testing.T) {
 		{"skipped test", "skip_part TestA 'no disk'", "TestA: no disk", partial, rejected},
 		{"failure beside a skip", "skip_part TestA 'needs Docker: engine'; false", "FAILED", rejected, rejected},
 		{"Docker", "skip_check 'needs Docker: no engine'", "no engine", skipped, skipped},
+		{"slow tests", `printf '9\ta.TestA\n70\tb.TestB\n' >"$scratch/times"`, "70s  b.TestB\n     9s  a.TestA", passed, passed},
 		{"test of another check", "skip_part TestA 'not in this run: long'", "ok", passed, passed},
 	} {
 		t.Run(c.name, func(t *testing.T) {
@@ -64,6 +65,24 @@ func TestResults(t *testing.T) {
 				}
 			}
 		})
+	}
+}
+
+// TestQuickChecks verifies that a run without arguments installs no packages, keeps its exit code, and ends with what it
+// left out.
+func TestQuickChecks(t *testing.T) {
+	dir := checkout(t)
+	for demo, counts := range map[string]string{"true": "4 passed, 0 failed", "false": "3 passed, 1 failed"} {
+		checks := "setup_binary() { :; }; check_format() { :; }; check_vet() { :; }; check_short() { :; }; check_demo() { " + demo + "; }"
+		if err := os.WriteFile(filepath.Join(dir, "scripts/lib/checks.sh"), []byte(checks), 0o600); err != nil {
+			t.Fatal(err)
+		}
+		out, err := exec.Command("bash", filepath.Join(dir, "scripts/test")).CombinedOutput()
+		ran, leftOut, _ := strings.Cut(string(out), "Left out:")
+		if (err == nil) != (demo == "true") || !strings.Contains(ran, counts) || strings.Count(ran, "[setup]") != 1 ||
+			!strings.Contains(leftOut, "e2e") || !strings.Contains(leftOut, "fuzz") || strings.Contains(leftOut, "demo") {
+			t.Errorf("want %q; the error is %v, and the output is:\n%s", counts, err, out)
+		}
 	}
 }
 

@@ -1,11 +1,11 @@
 // Command gotest reads the output of go test -json for scripts/test. It prints what go test prints
-// without -json, and records the skipped tests, which go test does not mention.
+// without -json, and records the skipped and the slow tests, which go test does not mention.
 //
-//	go test -json ./... | go run ./scripts/gotest -skips FILE
+//	go test -json ./... | go run ./scripts/gotest -dir DIR
 //
-// It appends a line to FILE for each skip: the test, a tab, and the reason. It fails if a package
-// has no tests to run, because that happens when a test is renamed. The exit code of go test
-// reports all other failures.
+// It appends to the files DIR/skips and DIR/times, which scripts/lib/runner.sh describes. It fails
+// if a package has no tests to run, because that happens when a test is renamed. The exit code of
+// go test reports all other failures.
 package main
 
 import (
@@ -18,6 +18,7 @@ import (
 	"maps"
 	"os"
 	"path"
+	"path/filepath"
 	"regexp"
 	"slices"
 	"strings"
@@ -25,11 +26,14 @@ import (
 
 func main() {
 	verbose := flag.Bool("v", false, "print the output of all tests as it arrives")
-	name := flag.String("skips", "", "the `file` that receives the skipped tests")
+	dir := flag.String("dir", "", "the `directory` that receives the skipped and the slow tests")
 	flag.Parse()
-	skips, err := os.OpenFile(*name, os.O_WRONLY|os.O_APPEND|os.O_CREATE, 0o600)
+	const mode = os.O_WRONLY | os.O_APPEND | os.O_CREATE
+	skips, skipsErr := os.OpenFile(filepath.Join(*dir, "skips"), mode, 0o600)
+	times, timesErr := os.OpenFile(filepath.Join(*dir, "times"), mode, 0o600)
+	err := errors.Join(skipsErr, timesErr)
 	if err == nil {
-		err = errors.Join(filter(os.Stdin, os.Stdout, skips, *verbose), skips.Close())
+		err = errors.Join(filter(os.Stdin, os.Stdout, skips, times, *verbose), skips.Close(), times.Close())
 	}
 	if err != nil {
 		fmt.Fprintln(os.Stderr, err)
@@ -38,11 +42,14 @@ func main() {
 }
 
 // event is a line of go test -json. Test is empty in the events of a package.
-type event struct{ Action, Package, Test, Output string }
+type event struct {
+	Action, Package, Test, Output string
+	Elapsed                       float64 // seconds
+}
 
 // filter reads events from in, writes the text for the reader to out, and writes the skipped tests
-// to skips.
-func filter(in io.Reader, out, skips io.Writer, verbose bool) error {
+// to skips and the slow ones to times.
+func filter(in io.Reader, out, skips, times io.Writer, verbose bool) error {
 	show := out // receives output that was held back until its test had ended
 	if verbose {
 		show = io.Discard
@@ -77,6 +84,10 @@ func filter(in io.Reader, out, skips io.Writer, verbose bool) error {
 				fmt.Fprint(out, e.Output)
 			}
 		case "pass", "fail", "skip":
+			if e.Test != "" && e.Elapsed >= 1 && !strings.Contains(e.Test, "/") {
+				_, err := fmt.Fprintf(times, "%.0f\t%s.%s\n", e.Elapsed, path.Base(e.Package), e.Test)
+				problems = errors.Join(problems, err)
+			}
 			output := strings.Join(tests[e.Test], "")
 			switch {
 			case e.Test == "" && e.Action == "fail":

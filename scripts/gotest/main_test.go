@@ -2,6 +2,7 @@ package main
 
 import (
 	"bytes"
+	"io"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -66,7 +67,7 @@ func TestFilter(t *testing.T) {
 				t.Fatalf("go test printed nothing: %v", err)
 			}
 			var out, skips strings.Builder
-			err = filter(bytes.NewReader(events), &out, &skips, c.verbose)
+			err = filter(bytes.NewReader(events), &out, &skips, io.Discard, c.verbose)
 			if (err != nil) != (c.err != "") || err != nil && !strings.Contains(err.Error(), c.err) {
 				t.Errorf("got the error %v, want %q", err, c.err)
 			}
@@ -77,5 +78,18 @@ func TestFilter(t *testing.T) {
 				t.Errorf("got the skips %q, want %q", skips.String(), c.skips)
 			}
 		})
+	}
+}
+
+func TestTimes(t *testing.T) {
+	const events = `{"Action":"pass","Package":"a/b","Test":"TestQuick","Elapsed":0.9}
+{"Action":"pass","Package":"a/b","Test":"TestSlow/part","Elapsed":12}
+{"Action":"fail","Package":"a/b","Test":"TestSlow","Elapsed":12.7}
+{"Action":"fail","Package":"a/b","Elapsed":14}
+`
+	var times strings.Builder
+	err := filter(strings.NewReader(events), io.Discard, io.Discard, &times, false)
+	if want := "13\tb.TestSlow\n"; err != nil || times.String() != want {
+		t.Errorf("got %q and the error %v, want %q", times.String(), err, want)
 	}
 }

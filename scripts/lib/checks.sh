@@ -21,6 +21,9 @@ check_staticcheck() {
 	"$scratch/staticcheck" ./...
 }
 
+# The flag -short leaves out the tests that start processes or take long.
+check_short() { go_test -short -timeout 15m ./...; }
+
 # Tests that have a check of their own are left out.
 check_unit() {
 	local all package selected=()

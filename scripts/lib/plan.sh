@@ -16,6 +16,7 @@ systemd background
 manifests background
 pure background
 virtual background
+short busy
 unit busy binary
 stripe busy binary
 grpc busy binary pip
@@ -50,6 +51,9 @@ fuzz long binary
 planted long
 campaign long'
 
+# These checks run without arguments. They must need only Go, Git, and Bash, and download nothing but Go modules.
+readonly quick_checks='format vet short demo'
+
 # checks_of KINDS prints the names of the checks of these kinds on one line.
 checks_of() {
 	local name kind
@@ -60,11 +64,20 @@ checks_of() {
 
 usual_checks() { checks_of 'background busy waiting'; }
 
+# other_checks prints the usual checks that are not quick.
+other_checks() {
+	local name
+	for name in $(usual_checks); do
+		[[ " $quick_checks " == *" $name "* ]] || printf '%s ' "$name"
+	done
+}
+
 long_checks() { checks_of long; }
 
 list_checks() {
 	local name
-	for name in $(usual_checks); do echo "$name"; done
+	for name in $quick_checks; do echo "$name"; done
+	for name in $(other_checks); do echo "$name (--all)"; done
 	for name in $(long_checks); do echo "$name (--long)"; done
 }
 

@@ -83,8 +83,24 @@ report_job() {
 	if [[ $2 == setup ]]; then report_setup "$1" "$3" "$4"; else report_check "$1" "$3" "$4"; fi
 }
 
+# report_slowest prints the ten Go tests that took longest.
+report_slowest() {
+	local seconds test lines=0
+	while ((lines < 10)) && IFS=$'\t' read -r seconds test && [[ -n $test ]]; do
+		((lines++ > 0)) || printf '\nSlowest Go tests:\n'
+		printf '  %4ds  %s\n' "$seconds" "$test"
+	done <<<"$(sort -rn "$ONCED_TEST_DIR"/*/times)"
+}
+
+# report_left_out USUAL LONG names the checks that a run without arguments does not include.
+report_left_out() {
+	printf '\nLeft out: the race detector, most tests with processes, and all that needs more than Go.\n'
+	printf '%s\n' "scripts/test --all adds: ${1% }" "scripts/test --long also adds: ${2% }" | fold -s -w 100
+}
+
 # finish_report prints the summary, and fails if a check has failed.
 finish_report() {
+	report_slowest
 	[[ -z $skip_list ]] || printf '\nSkipped:\n%s' "$skip_list"
 	printf '\n%d checks in %dm%02ds%s\n' "$total" $((SECONDS / 60)) $((SECONDS % 60)) "${failed_names:+, FAILED:$failed_names}"
 	printf '%d passed, %d failed, %d skipped\n' "$passed" "$failed" "$skipped"

@@ -4,6 +4,7 @@
 #
 #   output   its standard output and standard error
 #   skips    a line for each skip: the skipped part or "all", a tab, and the reason
+#   times    a line for each Go test that took a second or more: the seconds, a tab, and the test
 
 names=() kinds=() pids=() starts=() # indexed by job; pids has the running jobs, and starts has all that have started
 
@@ -36,6 +37,7 @@ start_job() {
 	mkdir "$dir"
 	: >"$dir/output"
 	: >"$dir/skips"
+	: >"$dir/times"
 	set -m # Without job control, the job would share this process group and ignore SIGINT.
 	nice -n "$niceness" scripts/lib/job "${names[job]}" "${kinds[job]}" >"$dir/output" 2>&1 </dev/null &
 	set +m

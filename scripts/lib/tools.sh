@@ -86,7 +86,7 @@ wait_parts() {
 go_test() {
 	local verbose=false
 	[[ " $* " != *' -v '* ]] || verbose=true
-	go test -json -vet=off "$@" | CGO_ENABLED=0 go run -C "$root" ./scripts/gotest -v="$verbose" -skips "$scratch/skips"
+	go test -json -vet=off "$@" | CGO_ENABLED=0 go run -C "$root" ./scripts/gotest -v="$verbose" -dir "$scratch"
 }
 
 # go_test_race ARGUMENT... runs go test with the race detector if the machine can compile C.
