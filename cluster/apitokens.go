@@ -8,6 +8,7 @@ import (
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/cluster/bootstrap"
+	"github.com/onced/onced/cluster/internal/keys"
 	"github.com/onced/onced/cluster/propose"
 	"github.com/onced/onced/fsm"
 	"github.com/onced/onced/internal/watchable"
@@ -87,7 +88,7 @@ func (n *Node) refuseOpenNode() error {
 }
 
 func errTokenNotChecked() error {
-	return unavailable(fmt.Errorf("checking the token: %w", errNotConfirmed))
+	return keys.Unavailable(fmt.Errorf("checking the token: %w", errNotConfirmed))
 }
 
 // watchAPITokens confirms the table while it has tokens or requests wait.
@@ -146,17 +147,17 @@ func (n *Node) ListAPITokens(ctx context.Context) (onced.APITokenList, error) {
 	defer cancel()
 	now, err := n.waitForLeaderIndex(ctx)
 	if err != nil {
-		return onced.APITokenList{}, unavailable(fmt.Errorf("reading the tokens: %w", err))
+		return onced.APITokenList{}, keys.Unavailable(fmt.Errorf("reading the tokens: %w", err))
 	}
 	return n.table.Meta().APITokens.At(now), nil
 }
 
 // ChangeAPITokens implements onced.APITokens.
 func (n *Node) ChangeAPITokens(ctx context.Context, change onced.APITokenChange) (onced.APITokenList, error) {
-	if err := n.awaitLevel(ctx, fsm.SecretsLevel, "a token in the cluster"); err != nil {
+	if err := (keysNode{n}).AwaitLevel(ctx, fsm.SecretsLevel, "a token in the cluster"); err != nil {
 		return onced.APITokenList{}, err
 	}
-	if _, err := n.submit(ctx, fsm.APITokensCommand(change), propose.CallerOwner); err != nil {
+	if _, _, err := (keysNode{n}).Submit(ctx, fsm.APITokensCommand(change), propose.CallerOwner); err != nil {
 		return onced.APITokenList{}, err
 	}
 	return n.ListAPITokens(ctx)

@@ -8,6 +8,7 @@ import (
 	"sync"
 
 	"github.com/onced/onced"
+	"github.com/onced/onced/cluster/internal/keys"
 )
 
 // Backup opens a copy of the table that contains every write acknowledged before the call. With
@@ -17,13 +18,13 @@ import (
 // The error is the problem unavailable.
 func (n *Node) Backup(ctx context.Context, stale bool) (*onced.Backup, error) {
 	if !n.backingUp.CompareAndSwap(false, true) {
-		return nil, unavailable(errors.New("another backup of this node is running"))
+		return nil, keys.Unavailable(errors.New("another backup of this node is running"))
 	}
 	finish := sync.OnceFunc(func() { n.backingUp.Store(false) })
 	b, err := n.openBackup(ctx, stale)
 	if err != nil {
 		finish()
-		return nil, unavailable(fmt.Errorf("backing up: %w", err))
+		return nil, keys.Unavailable(fmt.Errorf("backing up: %w", err))
 	}
 	b.ReadCloser = &backupReader{b.ReadCloser, finish}
 	return b, nil

@@ -2,6 +2,10 @@
 // the values of the Redis port, with Raft. It implements [onced.Keeper] and [onced.Values], and accepts
 // every call, whether or not it is the leader.
 //
+// The calls of the key table, such as Reserve and Complete, are in package internal/keys, which knows nothing
+// of Raft. Node embeds them, and its documentation lists them. A new call belongs there. Any other feature gets a
+// type of its own with explicit inputs, instead of methods on Node.
+//
 // # Writes
 //
 // A call becomes a command (package fsm). The Retrier (package propose) repeats the command until

@@ -59,8 +59,10 @@ func (c *Config) SetMaxLevel(level uint32) { c.maxLevel = level }
 // AgreeOnLevel makes the leader write entries of the given version.
 func (n *Node) AgreeOnLevel(level uint32) { n.agreedLevel.Store(level) }
 
-// RequireLevel calls requireLevel.
-func (n *Node) RequireLevel(level uint32) error { return n.requireLevel(level, "this feature") }
+// RequireLevel calls keysNode.RequireLevel.
+func (n *Node) RequireLevel(level uint32) error {
+	return keysNode{n}.RequireLevel(level, "this feature")
+}
 
 // Memberships returns the names of the members after each change in the log. Learners are in parentheses.
 func (n *Node) Memberships() (all []string) {

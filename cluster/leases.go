@@ -3,6 +3,7 @@ package cluster
 import (
 	"fmt"
 	"sync"
+	"time"
 
 	"github.com/onced/onced/fsm"
 	"github.com/onced/onced/store"
@@ -11,6 +12,9 @@ import (
 // leaseSlot is the length of the intervals in which leases are counted, in milliseconds of cluster
 // time.
 const leaseSlot = 50
+
+// leaseTolerance is the time within which the leader writes the end of a lease to the log.
+const leaseTolerance = 2 * leaseSlot * time.Millisecond
 
 // leases counts the reservations by the interval in which their lease ends. It tells an idle leader
 // when to write a time stamp. It is safe for concurrent use.

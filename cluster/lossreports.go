@@ -7,6 +7,7 @@ import (
 	"io/fs"
 	"maps"
 	"net/http"
+	"slices"
 	"sync"
 	"time"
 
@@ -14,6 +15,8 @@ import (
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/cluster/peer"
+	"github.com/onced/onced/fsm"
+	"github.com/onced/onced/fsm/command"
 	"github.com/onced/onced/store"
 )
 
@@ -105,4 +108,19 @@ func (n *Node) announceLoss() {
 		}
 		cancel()
 	}
+}
+
+// openGapsForLosses opens a gap for each member that reports lost keys. It runs on the leader.
+func (n *Node) openGapsForLosses(ctx context.Context) {
+	every(ctx, lossInterval/10, func() {
+		for _, member := range n.losses.members() {
+			meta := n.table.Meta()
+			if meta.FeatureLevel() < fsm.RouteLevel || meta.Routes != nil && slices.Contains(meta.Routes.Losses, member) {
+				continue
+			}
+			if n.writeCommand(ctx, fsm.RoutesCommand(&command.ChangeRoutes{LostKeysOf: member})) == nil {
+				n.log.Warn("the cluster has a gap, because it has lost keys: routes with a lookup ask their service before they run a key")
+			}
+		}
+	})
 }

@@ -14,6 +14,7 @@ import (
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/cluster/bootstrap"
+	"github.com/onced/onced/cluster/internal/keys"
 	"github.com/onced/onced/cluster/peer"
 	"github.com/onced/onced/cluster/propose"
 	"github.com/onced/onced/fsm"
@@ -62,7 +63,7 @@ func (n *Node) callLeaderForMember(ctx context.Context, path string, r memberReq
 	}
 	var refused *onced.MembershipError
 	if err != nil && !errors.As(err, &refused) {
-		err = unavailable(fmt.Errorf("changing the membership: %w", err))
+		err = keys.Unavailable(fmt.Errorf("changing the membership: %w", err))
 	}
 	return response, repeated, err
 }
@@ -90,7 +91,7 @@ func (n *Node) AddMember(ctx context.Context, id, addr string) (onced.Member, er
 		return m, err
 	}
 	if err := json.Unmarshal(response, &m); err != nil {
-		return m, unavailable(fmt.Errorf("decoding the leader's response: %w", err))
+		return m, keys.Unavailable(fmt.Errorf("decoding the leader's response: %w", err))
 	}
 	return m, nil
 }

@@ -14,6 +14,7 @@ import (
 	"github.com/onced/onced/cluster/bootstrap"
 	"github.com/onced/onced/cluster/catchup"
 	"github.com/onced/onced/cluster/clock"
+	"github.com/onced/onced/cluster/internal/keys"
 	"github.com/onced/onced/cluster/peer"
 	"github.com/onced/onced/cluster/propose"
 	"github.com/onced/onced/cluster/watch"
@@ -22,10 +23,25 @@ import (
 	"github.com/onced/onced/store"
 )
 
-var _ onced.Keeper = (*Node)(nil)
-
 // Node is a node of the cluster.
+//
+// Besides the methods below, it has those of [keys.Calls], which are the calls of the key table:
+//
+//   - [onced.Keeper]: Reserve, Complete, Renew, Release, Get, List, Resolve, and Forget
+//   - [onced.Guards]: Allow
+//   - [onced.Lookups]: Questions and Answer
+//   - [onced.History]: KeyHistory and ListDecisions
+//   - [onced.Searcher]: Search
+//   - [onced.Eraser]: Erase, which works with [Node.AwaitPurge]
+//   - [onced.Transfer]: Import and Export
+//   - [onced.Values]: ReadValues and WriteValues
+//   - [onced.Markers]: ListMarkers and ResolveMarker
+//   - [keys.Calls.Routes] and [keys.Calls.Discard]
+//
+// To read about them, run go doc github.com/onced/onced/cluster/internal/keys.Calls.
 type Node struct {
+	keyCalls
+
 	cfg       Config
 	log       *slog.Logger
 	serverID  raft.ServerID // see peer.NewServerID
@@ -42,13 +58,10 @@ type Node struct {
 	counters      *propose.Counters
 	proposer      *propose.Proposer
 	retrier       *propose.Retrier
-	lanes         *lanes                  // for writes of the Redis port
-	largeLanes    *lanes                  // for those that return the old value, which can be large
 	readIndex     sharedCall[leaderIndex] // asks the leader for its index
 	verifiedIndex sharedCall[uint64]      // on the leader, returns the index after it has verified its leadership
 	diskSpeed     sharedCall[onced.DiskDiagnosis]
-	replays       *replayCounter
-	dueLookups    dueLookups
+	replays       *keys.ReplayCounter
 	tokenView     tokenView
 	findings      *findings.Board
 	disk          diskWatch
@@ -81,9 +94,7 @@ type Node struct {
 
 	lost   atomic.Pointer[lostNote] // nil unless the node has left Raft
 	losses lossReports
-
-	oldGatewayLogged atomic.Int64          // the cluster's time of the last warning of logOldGateway
-	left             watchable.Value[bool] // true after lost is set
+	left   watchable.Value[bool] // true after lost is set
 
 	ctx         context.Context // ends when the node fails or is shut down
 	cancel      context.CancelFunc
@@ -196,6 +207,17 @@ func waitTimeout(timeout time.Duration, f func()) bool {
 		return true
 	case <-timer.C:
 		return false
+	}
+}
+
+// withRequestTimeout returns a context that ends after the request timeout, or when this node
+// stops.
+func (n *Node) withRequestTimeout(ctx context.Context) (context.Context, context.CancelFunc) {
+	ctx, cancel := context.WithTimeout(ctx, n.cfg.RequestTimeout)
+	stop := context.AfterFunc(n.ctx, cancel)
+	return ctx, func() {
+		stop()
+		cancel()
 	}
 }
 

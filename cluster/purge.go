@@ -16,6 +16,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/onced/onced"
+	"github.com/onced/onced/cluster/internal/keys"
 	"github.com/onced/onced/cluster/peer"
 	"github.com/onced/onced/internal/watchable"
 	"github.com/onced/onced/store"
@@ -266,13 +267,15 @@ func (n *Node) handlePurge(_ context.Context, request []byte) ([]byte, error) {
 	return json.Marshal(n.pendingPurge(v[0]))
 }
 
+var _ onced.Eraser = (*Node)(nil)
+
 // AwaitPurge waits until all that was erased before the call has left the files of the members, except for those that are down
 // or stuck. If ctx ends first, it returns the last status. The error is the problem unavailable.
 func (n *Node) AwaitPurge(ctx context.Context) (onced.PurgeStatus, error) {
 	read, cancel := n.withRequestTimeout(ctx)
 	defer cancel()
 	if _, err := n.waitForLeaderIndex(read); err != nil {
-		return onced.PurgeStatus{}, unavailable(fmt.Errorf("checking the purge: %w", err))
+		return onced.PurgeStatus{}, keys.Unavailable(fmt.Errorf("checking the purge: %w", err))
 	}
 	erasures := n.table.Meta().AtRest.Erasures
 	for {

@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"iter"
 	"net/http"
 	"slices"
 	"time"
@@ -54,7 +55,7 @@ func (n *Node) registerHandlers() {
 	n.handle(pathChecksum, n.handleChecksum)
 	n.handle(pathState, func(_ context.Context, request []byte) ([]byte, error) { return json.Marshal(n.stateFor(request)) })
 	n.handle(pathPurge, n.handlePurge)
-	n.handle(pathReplays, n.handleReplays)
+	n.handle(pathReplays, n.replays.Handle)
 	n.handle(pathAddMember, memberHandler(n.handleAddMember))
 	n.handle(pathRemoveMember, memberHandler(n.handleRemoveMember))
 	n.handle(pathIsMember, memberHandler(n.handleIsMember))
@@ -163,6 +164,24 @@ func (n *Node) callAll(ctx context.Context, members []raft.Server, path string, 
 		}()
 	}
 	return replies
+}
+
+// callOthers sends a request to all other members at once. The result yields the name and the response of each, which is nil
+// after an error. It can be used only once.
+func (n *Node) callOthers(ctx context.Context, path string, request []byte) iter.Seq2[string, []byte] {
+	others := n.otherMembers()
+	replies := n.callAll(ctx, others, path, request)
+	return func(yield func(string, []byte) bool) {
+		for range others {
+			r := <-replies
+			if r.err != nil {
+				r.body = nil
+			}
+			if !yield(peer.NodeName(r.from.ID), r.body) {
+				return
+			}
+		}
+	}
 }
 
 // forwarder implements propose.Forwarder.

@@ -11,10 +11,10 @@ import (
 	"github.com/onced/onced"
 	"github.com/onced/onced/cluster/bootstrap"
 	"github.com/onced/onced/cluster/clock"
+	"github.com/onced/onced/cluster/internal/keys"
 	"github.com/onced/onced/cluster/peer"
 	"github.com/onced/onced/cluster/propose"
 	"github.com/onced/onced/cluster/watch"
-	"github.com/onced/onced/fsm"
 	"github.com/onced/onced/internal/findings"
 	"github.com/onced/onced/store"
 )
@@ -36,10 +36,9 @@ func Open(ctx context.Context, cfg Config) (*Node, error) {
 	n := &Node{
 		cfg: cfg, log: cfg.Logger, handlers: make(map[string]peer.Handler), clock: clock.New(clock.Config{Wall: cfg.Wall}),
 		watchers: watch.New(maxWatchers), counters: &propose.Counters{}, memberChange: make(chan struct{}, 1),
-		lanes: newLanes(fsm.Lanes), largeLanes: newLanes(1),
 		raftStopped: make(chan struct{}), done: make(chan struct{}), startedAt: onced.InstantOf(time.Now()),
 	}
-	n.replays = newReplayCounter(onced.Instant(n.clock.Wall()))
+	n.replays = keys.NewReplayCounter(onced.Instant(n.clock.Wall()))
 	n.findings = findings.New(n.log)
 	n.readIndex.run, n.verifiedIndex.run = n.callReadIndex, n.verifyLeadership
 	n.diskSpeed.run = n.measureDisk
@@ -161,6 +160,10 @@ func (n *Node) assemble() error {
 	context.AfterFunc(n.ctx, n.proposer.Close) // so that no call waits for a node that has failed
 	n.retrier = propose.NewRetrier(propose.RetrierConfig{
 		Doer: n.proposer, Leader: &n.leader, CancelTimeout: n.cfg.RequestTimeout, Counters: n.counters, Logger: n.log,
+	})
+	n.keyCalls = keys.New(n.ctx, keys.Config{
+		Node: keysNode{n}, Table: n.table, Watchers: n.watchers, Replays: n.replays, Log: n.log,
+		Wall: n.clock.Wall, LeaseTolerance: leaseTolerance, CheckResult: n.cfg.CheckResult,
 	})
 	n.registerHandlers()
 	return nil

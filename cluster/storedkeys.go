@@ -2,16 +2,15 @@ package cluster
 
 import (
 	"context"
-	"encoding/base64"
 	"errors"
 	"fmt"
 	"log/slog"
-	"slices"
 	"time"
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/cluster/bootstrap"
 	"github.com/onced/onced/cluster/clock"
+	"github.com/onced/onced/cluster/internal/keys"
 	"github.com/onced/onced/cluster/watch"
 	"github.com/onced/onced/internal/crypt"
 	"github.com/onced/onced/store"
@@ -63,15 +62,15 @@ func updateTable(ctx context.Context, dir *store.Dir, log *slog.Logger) error {
 
 // Export is like the method of onced.Transfer.
 func (s *StoredKeys) Export(ctx context.Context, cursor string) (onced.ExportResult, error) {
-	from, err := base64.RawURLEncoding.DecodeString(cursor)
+	from, err := keys.ParseExportCursor(cursor)
 	if err != nil {
-		return onced.ExportResult{}, invalidCursor(cursor)
+		return onced.ExportResult{}, err
 	}
 	items, next, err := s.dir.Table().Export(from)
 	if err = errors.Join(err, ctx.Err()); err != nil {
 		return onced.ExportResult{}, fmt.Errorf("reading the data directory: %w", err)
 	}
-	return onced.ExportResult{Items: slices.DeleteFunc(items, isGatewayLock), NextCursor: base64.RawURLEncoding.EncodeToString(next)}, nil
+	return keys.ExportPage(items, next), nil
 }
 
 // Close closes the data directory.

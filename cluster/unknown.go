@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/onced/onced"
+	"github.com/onced/onced/cluster/internal/keys"
 	"github.com/onced/onced/fsm"
 	"github.com/onced/onced/protect"
 	"github.com/onced/onced/store"
@@ -38,7 +39,7 @@ func (n *Node) watchUnknown() {
 		err := n.table.ListAll(store.ListQuery{Open: true}, add)
 		if err == nil {
 			err = n.table.ListAll(store.ListQuery{Markers: true}, func(marker store.ListRow) error {
-				marker.ID = markerID(marker.ID)
+				marker.ID = keys.MarkerID(marker.ID)
 				return add(marker)
 			})
 		}
@@ -80,15 +81,15 @@ func (s *unknownScan) add(row store.ListRow) {
 	if _, ok := s.routes[name]; !ok && len(s.routes) >= maxUnknownRoutes {
 		name = otherRoutes
 	}
-	keys, ok := s.routes[name]
-	if !ok || since < keys.Since {
-		keys.Route, keys.Since = name, since
+	route, ok := s.routes[name]
+	if !ok || since < route.Since {
+		route.Route, route.Since = name, since
 	}
-	keys.Count++
+	route.Count++
 	if record.Unfinished {
-		keys.Unfinished++
+		route.Unfinished++
 	}
-	s.routes[name] = keys
+	s.routes[name] = route
 
 	// Log entries that are not applied yet can have the time now, so the next scan covers it.
 	if since < s.from || since >= s.now {

@@ -1,4 +1,4 @@
-package cluster
+package keys
 
 import (
 	"fmt"
@@ -15,7 +15,7 @@ func TestReplayCounter(t *testing.T) {
 	var before, after runtime.MemStats
 	runtime.GC()
 	runtime.ReadMemStats(&before)
-	c, last := newReplayCounter(1), 5*maxReplayedKeys/2
+	c, last := NewReplayCounter(1), 5*maxReplayedKeys/2
 	for i := range last {
 		now := onced.Instant(i + 2)
 		c.add(replayedID(i), now)
@@ -46,7 +46,7 @@ func TestReplayCounter(t *testing.T) {
 }
 
 func BenchmarkReplayCounter(b *testing.B) {
-	c := newReplayCounter(1)
+	c := NewReplayCounter(1)
 	ids := make([]onced.ID, 1<<16)
 	for i := range ids {
 		ids[i] = onced.ID{Tenant: "tenant", Scope: "POST /charge", Key: onced.Key(fmt.Sprintf("0c6b1b0e-3b3f-4c5e-9b1e-%012d", i))}

@@ -1,4 +1,4 @@
-package cluster
+package keys
 
 import (
 	"github.com/onced/onced"
@@ -26,7 +26,7 @@ func (e *erasure) copiesOf(ids []onced.ID) error {
 	}
 	for _, prefix := range notes.ReleasedPrefixes(ids[0]) {
 		q := store.ListQuery{Tenant: ids[0].Tenant, Scope: new(onced.InternalScope), Prefix: prefix}
-		if err := e.n.table.ListAll(q, func(r store.ListRow) error { e.internalRecord(r.ID, r.Row); return nil }); err != nil {
+		if err := e.k.table.ListAll(q, func(r store.ListRow) error { e.internalRecord(r.ID, r.Row); return nil }); err != nil {
 			return err
 		}
 	}
@@ -53,7 +53,7 @@ func (e *erasure) decisions(after onced.ID) (onced.ID, error) {
 func (e *erasure) decisionPage(q store.ListQuery) (onced.ID, error) {
 	var numbers []uint64
 	var found []*onced.Decision
-	next, err := e.n.table.ScanDecisions(q, func(number uint64, d *onced.Decision) {
+	next, err := e.k.table.ScanDecisions(q, func(number uint64, d *onced.Decision) {
 		if d.Request != "" {
 			numbers, found = append(numbers, number), append(found, d)
 		}
@@ -70,7 +70,7 @@ func (e *erasure) notes(after onced.ID) (onced.ID, error) {
 	if e.DryRun {
 		return onced.ID{}, nil
 	}
-	page, err := e.n.table.List(store.ListQuery{Tenant: notes.NotificationTenant, Scope: new(onced.InternalScope), After: after, Limit: erasePage})
+	page, err := e.k.table.List(store.ListQuery{Tenant: notes.NotificationTenant, Scope: new(onced.InternalScope), After: after, Limit: erasePage})
 	for _, r := range page.Rows {
 		if err == nil && r.Row.Phase == fsm.PhaseCompleted {
 			err = e.note(r.ID, r.Row)
@@ -91,7 +91,7 @@ func (e *erasure) note(id onced.ID, row *fsm.Row) error {
 	if !ok {
 		return nil
 	}
-	record, err := e.n.table.Row(about)
+	record, err := e.k.table.Row(about)
 	if err == nil && (record.IsErased() || e.names(about)) {
 		e.next.AddNote(id, erased)
 		e.added(1, len(erased))
@@ -113,7 +113,7 @@ func (e *erasure) sessions(onced.ID) (onced.ID, error) {
 	if _, isValue := e.database(); e.DryRun || !isValue && !e.Everything {
 		return onced.ID{}, nil
 	}
-	names, err := e.n.table.SessionsWithValues()
+	names, err := e.k.table.SessionsWithValues()
 	for _, name := range names {
 		e.next.AddSession(name)
 		e.added(eraseWork/8, 0) // Its value can be large.

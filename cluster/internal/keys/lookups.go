@@ -1,4 +1,4 @@
-package cluster
+package keys
 
 import (
 	"cmp"
@@ -13,7 +13,7 @@ import (
 	"github.com/onced/onced/store"
 )
 
-var _ onced.Lookups = (*Node)(nil)
+var _ onced.Lookups = (*Calls)(nil)
 
 const (
 	pollInterval     = time.Second
@@ -23,42 +23,42 @@ const (
 )
 
 // awaitLookupLevel returns a problem unless the cluster supports lookups and steps, or does so in a moment.
-func (n *Node) awaitLookupLevel(ctx context.Context) error {
-	return n.awaitLevel(ctx, fsm.LookupLevel, "an operation with a lookup or with steps")
+func (k *Calls) awaitLookupLevel(ctx context.Context) error {
+	return k.node.AwaitLevel(ctx, fsm.LookupLevel, "an operation with a lookup or with steps")
 }
 
 // Answer implements onced.Lookups.
-func (n *Node) Answer(ctx context.Context, r onced.AnswerRequest) (onced.Record, error) {
+func (k *Calls) Answer(ctx context.Context, r onced.AnswerRequest) (onced.Record, error) {
 	if err := r.Validate(); err != nil {
 		return onced.Record{}, err
 	}
-	if err := n.awaitLookupLevel(ctx); err != nil {
+	if err := k.awaitLookupLevel(ctx); err != nil {
 		return onced.Record{}, err
 	}
-	record, err := n.submitForRecord(ctx, r.ID, fsm.AnswerCommand(r))
+	record, err := k.submitForRecord(ctx, r.ID, fsm.AnswerCommand(r))
 	if record.State == onced.StateUnknown && r.Reason != "" {
-		n.log.Warn("a lookup did not settle the outcome", "tenant", r.Tenant, "scope", r.Scope, "key_digest", r.Digest(), "route", record.Route, "reason", r.Reason)
+		k.log.Warn("a lookup did not settle the outcome", "tenant", r.Tenant, "scope", r.Scope, "key_digest", r.Digest(), "route", record.Route, "reason", r.Reason)
 	}
 	return record, err
 }
 
 // Questions implements onced.Lookups. This node's table only suggests the records. The log decides who gets a question.
-func (n *Node) Questions(ctx context.Context, r onced.QuestionsRequest) (onced.QuestionsResult, error) {
+func (k *Calls) Questions(ctx context.Context, r onced.QuestionsRequest) (onced.QuestionsResult, error) {
 	if err := r.Validate(); err != nil {
 		return onced.QuestionsResult{}, err
 	}
-	if err := n.Ready(); err != nil { // Its table may be old, and the caller would never try another node.
-		return onced.QuestionsResult{}, unavailable(err)
+	if err := k.node.Ready(); err != nil { // Its table may be old, and the caller would never try another node.
+		return onced.QuestionsResult{}, Unavailable(err)
 	}
-	due, more, err := n.dueLookups.take(n.table, r)
+	due, more, err := k.dueLookups.take(k.table, r)
 	if err != nil {
-		return onced.QuestionsResult{}, unavailable(err)
+		return onced.QuestionsResult{}, Unavailable(err)
 	}
 	results, errs := make([]fsm.Result, len(due)), make([]error, len(due))
 	var asking sync.WaitGroup
 	for i, d := range due {
 		asking.Go(func() {
-			results[i], errs[i] = n.submit(ctx, fsm.AskCommand(d.ID, onced.Token(d.Row.Token), rand.Text()), propose.CallerOwner)
+			results[i], errs[i] = k.submit(ctx, fsm.AskCommand(d.ID, onced.Token(d.Row.Token), rand.Text()), propose.CallerOwner)
 		})
 	}
 	asking.Wait()

@@ -1,4 +1,4 @@
-package cluster
+package keys
 
 import (
 	"cmp"
@@ -17,18 +17,18 @@ import (
 // §3.9).
 
 // Resolve implements onced.Keeper.
-func (n *Node) Resolve(ctx context.Context, r onced.ResolveRequest) (onced.Record, error) {
+func (k *Calls) Resolve(ctx context.Context, r onced.ResolveRequest) (onced.Record, error) {
 	if err := r.Validate(); err != nil {
 		return onced.Record{}, err
 	}
 	if r.Token == 0 {
-		found, err := n.Get(ctx, onced.GetRequest{ID: r.ID})
+		found, err := k.Get(ctx, onced.GetRequest{ID: r.ID})
 		if err != nil {
 			return onced.Record{}, err
 		}
 		r.Token = found.Token
 	}
-	result, err := n.submit(ctx, fsm.ResolveCommand(r), propose.CallerOwner)
+	result, err := k.submit(ctx, fsm.ResolveCommand(r), propose.CallerOwner)
 	switch {
 	case err != nil:
 		return onced.Record{}, err
@@ -39,15 +39,15 @@ func (n *Node) Resolve(ctx context.Context, r onced.ResolveRequest) (onced.Recor
 }
 
 // Forget implements onced.Keeper.
-func (n *Node) Forget(ctx context.Context, r onced.ForgetRequest) error {
+func (k *Calls) Forget(ctx context.Context, r onced.ForgetRequest) error {
 	if err := r.Validate(); err != nil {
 		return err
 	}
-	found, err := n.Get(ctx, onced.GetRequest{ID: r.ID})
+	found, err := k.Get(ctx, onced.GetRequest{ID: r.ID})
 	if err != nil {
 		return err
 	}
-	result, err := n.submit(ctx, fsm.ForgetCommand(r, found.Token), propose.CallerOwner)
+	result, err := k.submit(ctx, fsm.ForgetCommand(r, found.Token), propose.CallerOwner)
 	switch {
 	case err != nil:
 		return err
@@ -59,12 +59,12 @@ func (n *Node) Forget(ctx context.Context, r onced.ForgetRequest) error {
 }
 
 // List implements onced.Keeper.
-func (n *Node) List(ctx context.Context, r onced.ListRequest) (onced.ListResult, error) {
-	return n.list(ctx, r, store.ListQuery{})
+func (k *Calls) List(ctx context.Context, r onced.ListRequest) (onced.ListResult, error) {
+	return k.list(ctx, r, store.ListQuery{})
 }
 
 // list returns a page of records or of the markers of values. It uses only Markers and NextKey of kind.
-func (n *Node) list(ctx context.Context, r onced.ListRequest, kind store.ListQuery) (onced.ListResult, error) {
+func (k *Calls) list(ctx context.Context, r onced.ListRequest, kind store.ListQuery) (onced.ListResult, error) {
 	markers := kind.Markers
 	limit, err := checkPage(r.Tenant, r.AllTenants, r.Limit)
 	if err != nil {
@@ -77,12 +77,12 @@ func (n *Node) list(ctx context.Context, r onced.ListRequest, kind store.ListQue
 	if err != nil {
 		return onced.ListResult{}, err
 	}
-	ctx, cancel := n.withRequestTimeout(ctx)
+	ctx, cancel := k.node.WithRequestTimeout(ctx)
 	defer cancel()
-	if _, err := n.waitForLeaderIndex(ctx); err != nil {
-		return onced.ListResult{}, unavailable(fmt.Errorf("listing: %w", err))
+	if _, err := k.node.WaitForLeaderIndex(ctx); err != nil {
+		return onced.ListResult{}, Unavailable(fmt.Errorf("listing: %w", err))
 	}
-	now := n.table.Meta().Clock
+	now := k.table.Meta().Clock
 	query := store.ListQuery{
 		Tenant: r.Tenant, Scope: r.Scope, Prefix: r.Prefix, Exact: r.Exact, After: after, Limit: limit, LabelValue: r.LabelValue, Account: r.Account,
 		Open: r.State == onced.StateInProgress || r.State == onced.StateUnknown || r.Unfinished, Markers: markers, NextKey: kind.NextKey,
@@ -100,7 +100,7 @@ func (n *Node) list(ctx context.Context, r onced.ListRequest, kind store.ListQue
 	if r.Digest != "" {
 		query.MatchID = func(id onced.ID) bool {
 			if markers {
-				id = markerID(id)
+				id = MarkerID(id)
 			}
 			return id.Digest() == r.Digest
 		}
@@ -109,13 +109,13 @@ func (n *Node) list(ctx context.Context, r onced.ListRequest, kind store.ListQue
 	// match. Otherwise, a rare match would block it for a long time.
 	result := onced.ListResult{Records: []onced.Record{}}
 	for {
-		page, err := n.table.List(query)
+		page, err := k.table.List(query)
 		if err != nil {
-			n.fail(err)
-			return onced.ListResult{}, unavailable(err)
+			k.node.Fail(err)
+			return onced.ListResult{}, Unavailable(err)
 		}
 		for _, row := range page.Rows {
-			result.Records = append(result.Records, fsm.RecordOf(row.ID, n.table.Meta().InGap(row.Row), now))
+			result.Records = append(result.Records, fsm.RecordOf(row.ID, k.table.Meta().InGap(row.Row), now))
 		}
 		switch {
 		case !page.More, r.Digest != "" && len(result.Records) > 0: // Only one record has the digest.

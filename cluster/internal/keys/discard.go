@@ -1,4 +1,4 @@
-package cluster
+package keys
 
 import (
 	"context"
@@ -10,9 +10,9 @@ import (
 
 // Discard deletes a completed record that onced has written for itself. Unlike Forget, it adds no decision to the history.
 // It does nothing if the record is gone or has another token.
-func (n *Node) Discard(ctx context.Context, id onced.ID, token onced.Token) error {
+func (k *Calls) Discard(ctx context.Context, id onced.ID, token onced.Token) error {
 	forget := fsm.ForgetCommand(onced.ForgetRequest{ID: id}, token)
 	forget.Decision = nil
-	_, err := n.submit(ctx, forget, propose.CallerOwner)
+	_, err := k.submit(ctx, forget, propose.CallerOwner)
 	return err
 }

@@ -1,4 +1,4 @@
-package cluster
+package keys
 
 import (
 	"context"
@@ -12,10 +12,10 @@ import (
 	"github.com/onced/onced/store"
 )
 
-var _ onced.Markers = (*Node)(nil)
+var _ onced.Markers = (*Calls)(nil)
 
 // ListMarkers implements onced.Markers.
-func (n *Node) ListMarkers(ctx context.Context, r onced.ListRequest) (onced.ListResult, error) {
+func (k *Calls) ListMarkers(ctx context.Context, r onced.ListRequest) (onced.ListResult, error) {
 	if r.Scope != nil {
 		database, err := markerDatabase(*r.Scope)
 		if err != nil {
@@ -24,16 +24,16 @@ func (n *Node) ListMarkers(ctx context.Context, r onced.ListRequest) (onced.List
 		r.Scope = &database
 	}
 	r.Prefix = unescapeKey(r.Prefix)
-	result, err := n.list(ctx, r, store.ListQuery{Markers: true})
+	result, err := k.list(ctx, r, store.ListQuery{Markers: true})
 	for i := range result.Records {
 		record := &result.Records[i]
-		record.ID = markerID(record.ID)
+		record.ID = MarkerID(record.ID)
 	}
 	return result, err
 }
 
 // ResolveMarker implements onced.Markers.
-func (n *Node) ResolveMarker(ctx context.Context, r onced.ResolveMarkerRequest) error {
+func (k *Calls) ResolveMarker(ctx context.Context, r onced.ResolveMarkerRequest) error {
 	if err := r.Validate(); err != nil {
 		return err
 	}
@@ -45,12 +45,12 @@ func (n *Node) ResolveMarker(ctx context.Context, r onced.ResolveMarkerRequest) 
 		Key: unescapeKey(string(r.Key)), Action: onced.DeleteValue, If: onced.IfMarker | onced.IfWrittenAt, WrittenAt: onced.Instant(r.Token),
 	}
 	if r.Value != nil {
-		current, err := n.ReadValues(ctx, onced.ReadValuesRequest{Tenant: r.Tenant, Scope: database, Keys: []string{write.Key}})
+		current, err := k.ReadValues(ctx, onced.ReadValuesRequest{Tenant: r.Tenant, Scope: database, Keys: []string{write.Key}})
 		if err != nil {
 			return err
 		}
 		if v := current.Values[0]; v != nil && !v.Erased {
-			if err := n.cfg.CheckResult(write.Key, v.Data, []byte(*r.Value), current.Now.Time()); err != nil {
+			if err := k.checkResult(write.Key, v.Data, []byte(*r.Value), current.Now.Time()); err != nil {
 				return onced.Problemf(onced.CodeInvalidRequest, "%s", err)
 			}
 		}
@@ -60,12 +60,12 @@ func (n *Node) ResolveMarker(ctx context.Context, r onced.ResolveMarkerRequest) 
 			write.Expiry = onced.ExpiryTime{AfterMs: onced.DefaultRetention.Milliseconds()}
 		}
 	}
-	id := markerID(onced.ID{Tenant: r.Tenant, Scope: database, Key: onced.Key(write.Key)}) // The operator may have escaped more bytes.
-	results, err := n.writeValues(ctx, onced.WriteValuesRequest{Tenant: r.Tenant, Scope: database, Writes: []onced.ValueWrite{write}},
+	id := MarkerID(onced.ID{Tenant: r.Tenant, Scope: database, Key: onced.Key(write.Key)}) // The operator may have escaped more bytes.
+	results, err := k.writeValues(ctx, onced.WriteValuesRequest{Tenant: r.Tenant, Scope: database, Writes: []onced.ValueWrite{write}},
 		fsm.ResolveDecision(id, r.Value != nil, r.Who, r.Reason))
 	switch {
 	case onced.CodeOf(err) == onced.CodeOutcomeUnknown: // This code is about operations, not about calls.
-		return unavailable(err)
+		return Unavailable(err)
 	case err != nil:
 		return err
 	case !results[0].Existed:
@@ -76,8 +76,8 @@ func (n *Node) ResolveMarker(ctx context.Context, r onced.ResolveMarkerRequest) 
 	return nil
 }
 
-// markerID returns the ID of the record that shows a marker, given the ID of the value.
-func markerID(value onced.ID) onced.ID {
+// MarkerID returns the ID of the record that shows a marker, given the ID of the value.
+func MarkerID(value onced.ID) onced.ID {
 	return onced.ID{Tenant: value.Tenant, Scope: onced.MarkerScope + value.Scope, Key: onced.Key(escapeKey(string(value.Key)))}
 }
 

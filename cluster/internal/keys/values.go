@@ -1,4 +1,4 @@
-package cluster
+package keys
 
 import (
 	"context"
@@ -14,28 +14,28 @@ import (
 	"github.com/onced/onced/fsm/command"
 )
 
-var _ onced.Values = (*Node)(nil)
+var _ onced.Values = (*Calls)(nil)
 
 // WriteValues implements onced.Values.
-func (n *Node) WriteValues(ctx context.Context, r onced.WriteValuesRequest) ([]onced.ValueResult, error) {
-	return n.writeValues(ctx, r, nil)
+func (k *Calls) WriteValues(ctx context.Context, r onced.WriteValuesRequest) ([]onced.ValueResult, error) {
+	return k.writeValues(ctx, r, nil)
 }
 
 // writeValues is like WriteValues. decision is nil unless an operator requests the write.
-func (n *Node) writeValues(ctx context.Context, r onced.WriteValuesRequest, decision *command.Decision) ([]onced.ValueResult, error) {
+func (k *Calls) writeValues(ctx context.Context, r onced.WriteValuesRequest, decision *command.Decision) ([]onced.ValueResult, error) {
 	if err := r.Validate(); err != nil {
 		return nil, err
 	}
-	lanes := n.lanes
+	lanes := k.lanes
 	if slices.ContainsFunc(r.Writes, func(w onced.ValueWrite) bool { return w.ReturnOld }) {
-		lanes = n.largeLanes
+		lanes = k.largeLanes
 	}
 	lane := lanes.take()
 	defer lanes.put(lane)
 	lane.sequence++
 	c := fsm.WriteValuesCommand(r, lane.session, lane.number, lane.sequence)
 	c.Decision = decision
-	result, unknown, err := n.trySubmit(ctx, c, propose.CallerOwner)
+	result, unknown, err := k.node.Submit(ctx, c, propose.CallerOwner)
 	if unknown {
 		return nil, onced.Problemf(onced.CodeOutcomeUnknown, "%v", err)
 	}
@@ -53,24 +53,24 @@ func (n *Node) writeValues(ctx context.Context, r onced.WriteValuesRequest, deci
 }
 
 // ReadValues implements onced.Values.
-func (n *Node) ReadValues(ctx context.Context, r onced.ReadValuesRequest) (onced.ReadValuesResult, error) {
+func (k *Calls) ReadValues(ctx context.Context, r onced.ReadValuesRequest) (onced.ReadValuesResult, error) {
 	if err := r.Validate(); err != nil {
 		return onced.ReadValuesResult{}, err
 	}
-	ctx, cancel := n.withRequestTimeout(ctx)
+	ctx, cancel := k.node.WithRequestTimeout(ctx)
 	defer cancel()
 	for {
-		now, err := n.waitForLeaderIndex(ctx)
+		now, err := k.node.WaitForLeaderIndex(ctx)
 		if err != nil {
-			return onced.ReadValuesResult{}, unavailable(fmt.Errorf("reading: %w", err))
+			return onced.ReadValuesResult{}, Unavailable(fmt.Errorf("reading: %w", err))
 		}
-		result, err := n.table.ReadValues(r)
+		result, err := k.table.ReadValues(r)
 		if onced.CodeOf(err) == onced.CodeInvalidRequest {
 			return onced.ReadValuesResult{}, onced.AsProblem(err)
 		}
 		if err != nil {
-			n.fail(err)
-			return onced.ReadValuesResult{}, unavailable(err)
+			k.node.Fail(err)
+			return onced.ReadValuesResult{}, Unavailable(err)
 		}
 		if !anyExpired(result.Values, now) {
 			result.Now = max(result.Now, now)
@@ -78,8 +78,8 @@ func (n *Node) ReadValues(ctx context.Context, r onced.ReadValuesRequest) (onced
 		}
 		// The table's clock stands still between two entries. A value that has expired since the last one must not
 		// be returned. It must not be left out either, because the next leader's clock may be slightly behind.
-		if _, err := n.submit(ctx, &command.Command{Kind: &command.Command_Tick{Tick: &command.Tick{}}}, propose.CallerOwner); err != nil {
-			return onced.ReadValuesResult{}, unavailable(fmt.Errorf("reading: %w", err))
+		if _, err := k.submit(ctx, &command.Command{Kind: &command.Command_Tick{Tick: &command.Tick{}}}, propose.CallerOwner); err != nil {
+			return onced.ReadValuesResult{}, Unavailable(fmt.Errorf("reading: %w", err))
 		}
 	}
 }

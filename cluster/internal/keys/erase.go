@@ -1,4 +1,4 @@
-package cluster
+package keys
 
 import (
 	"context"
@@ -17,8 +17,6 @@ import (
 // that name what it has found. The records come first, because the later phases remove copies of their content, and an
 // erased record gets no new ones.
 
-var _ onced.Eraser = (*Node)(nil)
-
 const (
 	erasePage = 500 // rows, values, or decisions that one call reads
 	// A command ends once it has this much work, so that it delays other requests only briefly. The unit is a small row.
@@ -35,7 +33,7 @@ var erasePhases = []func(e *erasure, after onced.ID) (onced.ID, error){
 // erasure is one call of Erase.
 type erasure struct {
 	onced.EraseRequest
-	n      *Node
+	k      *Calls
 	ctx    context.Context
 	result onced.EraseResult
 
@@ -44,8 +42,8 @@ type erasure struct {
 	err  error        // of a command; no further one is proposed
 }
 
-// Erase implements onced.Eraser.
-func (n *Node) Erase(ctx context.Context, r onced.EraseRequest) (onced.EraseResult, error) {
+// Erase implements onced.Eraser, together with AwaitPurge of cluster.Node.
+func (k *Calls) Erase(ctx context.Context, r onced.EraseRequest) (onced.EraseResult, error) {
 	if err := r.Validate(); err != nil {
 		return onced.EraseResult{}, err
 	}
@@ -53,18 +51,18 @@ func (n *Node) Erase(ctx context.Context, r onced.EraseRequest) (onced.EraseResu
 	if err != nil {
 		return onced.EraseResult{}, err
 	}
-	if err := n.awaitLevel(ctx, fsm.SecretsLevel, "an erasure"); err != nil {
+	if err := k.node.AwaitLevel(ctx, fsm.SecretsLevel, "an erasure"); err != nil {
 		return onced.EraseResult{}, err
 	}
-	ctx, cancel := n.withRequestTimeout(ctx)
+	ctx, cancel := k.node.WithRequestTimeout(ctx)
 	defer cancel()
-	if _, err := n.waitForLeaderIndex(ctx); err != nil {
-		return onced.EraseResult{}, unavailable(fmt.Errorf("erasing: %w", err))
+	if _, err := k.node.WaitForLeaderIndex(ctx); err != nil {
+		return onced.EraseResult{}, Unavailable(fmt.Errorf("erasing: %w", err))
 	}
-	e := &erasure{EraseRequest: r, n: n, ctx: ctx, next: new(fsm.Erasure)}
+	e := &erasure{EraseRequest: r, k: k, ctx: ctx, next: new(fsm.Erasure)}
 	if after, err = erasePhases[phase](e, after); err != nil {
-		n.fail(err)
-		return onced.EraseResult{}, unavailable(err)
+		k.node.Fail(err)
+		return onced.EraseResult{}, Unavailable(err)
 	}
 	if after == (onced.ID{}) {
 		phase++
@@ -113,7 +111,7 @@ func (e *erasure) propose() {
 	if e.Everything { // Millions of decisions would hide all others, and keep their keys for more than a year.
 		reason = ""
 	}
-	result, err := e.n.submit(e.ctx, next.Command(e.Who, reason), propose.CallerOwner)
+	result, err := e.k.submit(e.ctx, next.Command(e.Who, reason), propose.CallerOwner)
 	if e.err = err; err == nil {
 		_, e.err = fsm.RecordResult(onced.ID{}, result)
 	}
@@ -145,7 +143,7 @@ func (e *erasure) records(after onced.ID) (onced.ID, error) {
 	}
 	if e.Key != "" {
 		id := onced.ID{Tenant: e.Tenant, Scope: e.Scope, Key: e.Key}
-		row, err := e.n.table.Row(id)
+		row, err := e.k.table.Row(id)
 		if err == nil {
 			err = e.record(id, row)
 		}
@@ -155,7 +153,7 @@ func (e *erasure) records(after onced.ID) (onced.ID, error) {
 	if q.LabelValue = e.LabelValue; !e.Everything {
 		q.Match = func(row *fsm.Row) bool { return row.Labeled().HasLabel(e.Label, e.LabelValue) }
 	}
-	page, err := e.n.table.List(q)
+	page, err := e.k.table.List(q)
 	for _, r := range page.Rows {
 		if err == nil {
 			err = e.record(r.ID, r.Row)
@@ -175,7 +173,7 @@ func (e *erasure) record(id onced.ID, row *fsm.Row) error {
 	}
 	ids, bytes := []onced.ID{id}, 0
 	if row != nil {
-		state := row.StateAt(e.n.table.Meta().Clock)
+		state := row.StateAt(e.k.table.Meta().Clock)
 		isStep := id.Scope == onced.StepScope && e.Everything // It is erased with its operation, but may have lost that.
 		if state != onced.StateAbsent && !isStep {
 			if e.count(id.Tenant, row.IsErased(), &e.result.Records); row.IsOpen() {
@@ -188,7 +186,7 @@ func (e *erasure) record(id onced.ID, row *fsm.Row) error {
 		ids, bytes = append(ids, row.StepIDs(id)...), len(row.Response)
 	}
 	for _, stepID := range ids[1:] {
-		step, err := e.n.table.Row(stepID)
+		step, err := e.k.table.Row(stepID)
 		if step != nil {
 			bytes, err = bytes+len(step.Response), e.noteExternal(step)
 		}
@@ -233,8 +231,8 @@ func (e *erasure) values(after onced.ID) (onced.ID, error) {
 		bytes int
 	}
 	var values []found // A command cannot be proposed while the table is in use.
-	now := e.n.table.Meta().Clock
-	next, err := e.n.table.ScanValues(q, func(id onced.ID, v *fsm.Value) {
+	now := e.k.table.Meta().Clock
+	next, err := e.k.table.ScanValues(q, func(id onced.ID, v *fsm.Value) {
 		if v.At(now) != nil {
 			e.count(id.Tenant, v.Erased, &e.result.Values)
 		}

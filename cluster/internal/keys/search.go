@@ -1,4 +1,4 @@
-package cluster
+package keys
 
 import (
 	"context"
@@ -9,12 +9,12 @@ import (
 )
 
 // Search implements onced.Searcher.
-func (n *Node) Search(ctx context.Context, r onced.SearchRequest) (onced.SearchResult, error) {
+func (k *Calls) Search(ctx context.Context, r onced.SearchRequest) (onced.SearchResult, error) {
 	if err := onced.CheckSearchID(r.ID); err != nil {
 		return onced.SearchResult{}, err
 	}
 	matcher := plainid.New(r.ID)
 	list := onced.ListRequest{Tenant: r.Tenant, AllTenants: r.AllTenants, Scope: r.Scope, Limit: r.Limit, Cursor: r.Cursor}
-	page, err := n.list(ctx, list, store.ListQuery{NextKey: matcher.Next})
+	page, err := k.list(ctx, list, store.ListQuery{NextKey: matcher.Next})
 	return onced.SearchResult{ListResult: page, HashedScope: matcher.HashedScope()}, err
 }

@@ -1,0 +1,64 @@
+package keys
+
+import (
+	"context"
+	"fmt"
+	"strconv"
+
+	"github.com/onced/onced"
+	"github.com/onced/onced/fsm"
+	"github.com/onced/onced/store"
+)
+
+var _ onced.History = (*Calls)(nil)
+
+// KeyHistory implements onced.History.
+func (k *Calls) KeyHistory(ctx context.Context, id onced.ID) (onced.KeyHistory, error) {
+	page, err := k.decisions(ctx, store.DecisionQuery{ID: &id, Limit: onced.DefaultListLimit})
+	if err != nil {
+		return onced.KeyHistory{}, err
+	}
+	history, err := fsm.HistoryOf(id, k.table.Meta(), k.table.Row)
+	if err != nil {
+		return onced.KeyHistory{}, Unavailable(err)
+	}
+	history.Replays, history.Decisions = k.countReplays(ctx, id), page.Decisions
+	return history, nil
+}
+
+// ListDecisions implements onced.History.
+func (k *Calls) ListDecisions(ctx context.Context, r onced.ListDecisionsRequest) (onced.ListDecisionsResult, error) {
+	limit, err := checkPage(r.Tenant, r.AllTenants, r.Limit)
+	if err != nil {
+		return onced.ListDecisionsResult{}, err
+	}
+	query := store.DecisionQuery{Tenant: r.Tenant, Limit: limit}
+	if r.Cursor != "" {
+		if query.Before, err = strconv.ParseUint(r.Cursor, 10, 64); err != nil || query.Before == 0 {
+			return onced.ListDecisionsResult{}, invalidCursor(r.Cursor)
+		}
+	}
+	page, err := k.decisions(ctx, query)
+	if err != nil {
+		return onced.ListDecisionsResult{}, err
+	}
+	result := onced.ListDecisionsResult{Decisions: page.Decisions}
+	if page.Next != 0 {
+		result.NextCursor = strconv.FormatUint(page.Next, 10)
+	}
+	return result, nil
+}
+
+func (k *Calls) decisions(ctx context.Context, q store.DecisionQuery) (store.DecisionPage, error) {
+	ctx, cancel := k.node.WithRequestTimeout(ctx)
+	defer cancel()
+	if _, err := k.node.WaitForLeaderIndex(ctx); err != nil {
+		return store.DecisionPage{}, Unavailable(fmt.Errorf("listing decisions: %w", err))
+	}
+	page, err := k.table.Decisions(q)
+	if err != nil {
+		k.node.Fail(err)
+		return store.DecisionPage{}, Unavailable(err)
+	}
+	return page, nil
+}

@@ -1,0 +1,59 @@
+package keys
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/onced/onced"
+	"github.com/onced/onced/cluster/propose"
+	"github.com/onced/onced/fsm"
+	"github.com/onced/onced/fsm/command"
+	"github.com/onced/onced/fsm/routetable"
+	"github.com/onced/onced/store"
+)
+
+// Routes returns what the cluster remembers about the routes of gateways.
+func (k *Calls) Routes() onced.RouteTable {
+	return routetable.Table{Read: k.readMeta, Submit: k.submitRoutes, Scan: k.scanRows}
+}
+
+// readMeta is a linearizable read of the table's metadata.
+func (k *Calls) readMeta(ctx context.Context) (fsm.Meta, error) {
+	ctx, cancel := k.node.WithRequestTimeout(ctx)
+	defer cancel()
+	if _, err := k.node.WaitForLeaderIndex(ctx); err != nil {
+		return fsm.Meta{}, Unavailable(fmt.Errorf("reading the routes: %w", err))
+	}
+	return k.table.Meta(), nil
+}
+
+func (k *Calls) submitRoutes(ctx context.Context, c *command.Command) (fsm.Result, error) {
+	if err := k.node.RequireLevel(fsm.RouteLevel, "a change of routes or gaps"); err != nil {
+		return fsm.Result{}, err
+	}
+	return k.submit(ctx, c, propose.CallerOwner)
+}
+
+// logOldGateway warns at most once a minute. Such a gateway claims no routes, so the status cannot show it.
+func (k *Calls) logOldGateway(route string, now int64) {
+	if last := k.oldGatewayLogged.Load(); now-last >= time.Minute.Milliseconds() && k.oldGatewayLogged.CompareAndSwap(last, now) {
+		k.log.Warn("refusing a gateway of an earlier release, because a change of its route was accepted: upgrade it", "route", route)
+	}
+}
+
+var errScanEnded = errors.New("the scan has ended")
+
+func (k *Calls) scanRows(openOnly bool, visit func(*fsm.Row) bool) error {
+	err := k.table.ListAll(store.ListQuery{Open: openOnly}, func(r store.ListRow) error {
+		if !visit(r.Row) {
+			return errScanEnded
+		}
+		return nil
+	})
+	if err == nil || errors.Is(err, errScanEnded) {
+		return nil
+	}
+	return Unavailable(err)
+}

@@ -1,0 +1,78 @@
+package keys
+
+import (
+	"context"
+	"encoding/base64"
+	"fmt"
+	"slices"
+
+	"github.com/onced/onced"
+	"github.com/onced/onced/cluster/propose"
+	"github.com/onced/onced/fsm"
+	"github.com/onced/onced/protect"
+)
+
+var _ onced.Transfer = (*Calls)(nil)
+
+// Import implements onced.Transfer.
+func (k *Calls) Import(ctx context.Context, r onced.ImportRequest) ([]onced.ImportOutcome, error) {
+	if err := r.Validate(); err != nil {
+		return nil, err
+	}
+	if err := k.node.RequireLevel(fsm.ImportLevel, "an import"); err != nil {
+		return nil, err
+	}
+	if slices.ContainsFunc(r.Items, func(i onced.Item) bool { return i.Subject != nil || i.Declined || i.Allowed }) {
+		if err := k.awaitGuardLevel(ctx); err != nil {
+			return nil, err
+		}
+	}
+	if slices.ContainsFunc(r.Items, func(i onced.Item) bool { return i.Erased }) {
+		if err := k.node.AwaitLevel(ctx, fsm.SecretsLevel, "an import of erased items"); err != nil {
+			return nil, err
+		}
+	}
+	result, err := k.submit(ctx, fsm.ImportCommand(r), propose.CallerOwner)
+	if err != nil {
+		return nil, err
+	}
+	return fsm.ImportResult(result)
+}
+
+// Export implements onced.Transfer.
+func (k *Calls) Export(ctx context.Context, cursor string) (onced.ExportResult, error) {
+	from, err := ParseExportCursor(cursor)
+	if err != nil {
+		return onced.ExportResult{}, err
+	}
+	ctx, cancel := k.node.WithRequestTimeout(ctx)
+	defer cancel()
+	if _, err := k.node.WaitForLeaderIndex(ctx); err != nil {
+		return onced.ExportResult{}, Unavailable(fmt.Errorf("exporting: %w", err))
+	}
+	items, next, err := k.table.Export(from)
+	if err != nil {
+		k.node.Fail(err)
+		return onced.ExportResult{}, Unavailable(err)
+	}
+	return ExportPage(items, next), nil
+}
+
+// ParseExportCursor returns the argument for store.Table.Export.
+func ParseExportCursor(cursor string) (from []byte, _ error) {
+	from, err := base64.RawURLEncoding.DecodeString(cursor)
+	if err != nil {
+		return nil, invalidCursor(cursor)
+	}
+	return from, nil
+}
+
+// ExportPage returns the page for the results of store.Table.Export.
+func ExportPage(items []onced.Item, next []byte) onced.ExportResult {
+	return onced.ExportResult{Items: slices.DeleteFunc(items, isGatewayLock), NextCursor: base64.RawURLEncoding.EncodeToString(next)}
+}
+
+// isGatewayLock reports whether the item is a lock for a lookup. After an import, it would never expire.
+func isGatewayLock(item onced.Item) bool {
+	return item.Scope == protect.InternalScope && item.State == onced.StateUnknown
+}

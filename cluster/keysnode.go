@@ -1,0 +1,115 @@
+package cluster
+
+import (
+	"context"
+	"errors"
+	"time"
+
+	"github.com/onced/onced"
+	"github.com/onced/onced/cluster/internal/keys"
+	"github.com/onced/onced/cluster/propose"
+	"github.com/onced/onced/fsm"
+	"github.com/onced/onced/fsm/command"
+)
+
+// keyCalls lets Node embed keys.Calls without an exported field.
+type keyCalls = keys.Calls
+
+// keysNode implements keys.Node. Node cannot, because the methods would be public.
+type keysNode struct{ n *Node }
+
+func (h keysNode) Submit(ctx context.Context, c *command.Command, source propose.OwnerSource) (_ fsm.Result, unknown bool, _ error) {
+	// Most callers have a deadline already. The proposer itself ends the call when this node stops.
+	if deadline, ok := ctx.Deadline(); !ok || time.Until(deadline) > h.n.cfg.RequestTimeout {
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithTimeout(ctx, h.n.cfg.RequestTimeout)
+		defer cancel()
+	}
+	result, err := h.n.retrier.Submit(ctx, c, source)
+	var gaveUp *propose.GaveUpError
+	unknown = errors.As(err, &gaveUp) && gaveUp.Unknown
+	switch {
+	case err == nil:
+		decoded, err := fsm.DecodeResult(result.Result)
+		if err != nil {
+			return fsm.Result{}, true, keys.Unavailable(err)
+		}
+		return decoded, false, nil
+	case h.n.Err() != nil:
+		err = errors.New("this node has stopped")
+	case gaveUp != nil && errors.Is(err, propose.ErrNoLeader):
+		err = errors.New("no leader is known; a majority of the nodes may be down or unreachable")
+	case unknown:
+		err = errors.New("the connection to the leader was lost during the call")
+	}
+	return fsm.Result{}, unknown, keys.Unavailable(err)
+}
+
+func (h keysNode) WaitForLeaderIndex(ctx context.Context) (onced.Instant, error) {
+	return h.n.waitForLeaderIndex(ctx)
+}
+
+func (h keysNode) WithRequestTimeout(ctx context.Context) (context.Context, context.CancelFunc) {
+	return h.n.withRequestTimeout(ctx)
+}
+
+func (h keysNode) RequireLevel(level uint32, feature string) error {
+	current := h.n.featureLevel()
+	if current >= level {
+		return nil
+	}
+	if err := h.n.Ready(); err != nil { // The table may be out of date.
+		return keys.Unavailable(err)
+	}
+	problem := onced.Problemf(onced.CodeUnavailable, "%s needs feature level %d, but the cluster has level %d: "+
+		"upgrade all nodes, and make sure that all of them are running", feature, level, current)
+	problem.Retry = onced.RetryStop
+	return problem
+}
+
+// levelWait is enough for a new cluster to raise its feature level.
+const levelWait = 2 * time.Second
+
+func (h keysNode) AwaitLevel(ctx context.Context, level uint32, feature string) error {
+	const pause = 20 * time.Millisecond
+	for waited := time.Duration(0); h.n.featureLevel() < level && waited < levelWait && sleep(ctx, pause); {
+		waited += pause
+	}
+	return h.RequireLevel(level, feature)
+}
+
+func (h keysNode) Ready() error { return h.n.Ready() }
+
+// returnGrace is how long after its start a node looks for a leader before it replays without one.
+const returnGrace = 5 * time.Second
+
+// IsReturning waits for a leader until returnGrace is over.
+func (h keysNode) IsReturning(ctx context.Context) bool {
+	if h.n.caughtUp.Load() {
+		return false
+	}
+	ctx, cancel := context.WithDeadline(ctx, h.n.startedAt.Time().Add(min(returnGrace, h.n.cfg.RequestTimeout/2)))
+	defer cancel()
+	for {
+		leader, changed := h.n.leader.Get()
+		if leader.Name != "" || leader.Elsewhere {
+			return !leader.Elsewhere
+		}
+		select {
+		case <-changed:
+		case <-ctx.Done():
+			return false
+		}
+	}
+}
+
+func (h keysNode) Fail(err error) { h.n.fail(err) }
+
+func (h keysNode) CallReplays(ctx context.Context, request []byte) (responses [][]byte) {
+	ctx, cancel := context.WithTimeout(ctx, statusTimeout)
+	defer cancel()
+	for _, response := range h.n.callOthers(ctx, pathReplays, request) {
+		responses = append(responses, response)
+	}
+	return responses
+}
