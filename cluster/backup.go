@@ -38,10 +38,10 @@ func (n *Node) openBackup(ctx context.Context, stale bool) (*onced.Backup, error
 			return nil, err
 		}
 	}
-	if err := n.useClusterKey(); err != nil { // The cluster may have changed it a moment ago.
+	if err := n.upkeep.useClusterKey(); err != nil { // The cluster may have changed it a moment ago.
 		return nil, err
 	}
-	if !n.hasPurged(n.table.Meta().AtRest.Erasures) { // A backup is a copy of the table's files.
+	if !n.upkeep.hasPurged(n.table.Meta().AtRest.Erasures) { // A backup is a copy of the table's files.
 		if err := n.table.Purge(ctx, func(string) {}); err != nil {
 			return nil, err
 		}

@@ -11,8 +11,6 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/hashicorp/raft"
-
 	"github.com/onced/onced"
 	"github.com/onced/onced/cluster/bootstrap"
 	"github.com/onced/onced/cluster/peer"
@@ -45,40 +43,35 @@ type usedKeys struct {
 }
 
 // keyFile returns the keys of the node's key file.
-func (n *Node) keyFile() crypt.Ring {
-	if ring := n.keys.inFile.Load(); ring != nil {
-		return *ring
-	}
-	return n.cfg.EncryptionKeys
-}
+func (u *upkeep) keyFile() crypt.Ring { return *u.keys.inFile.Load() }
 
 // scanKeys finds out which keys the node's files need, and reports those that it would lack after a restart.
-func (n *Node) scanKeys() error {
-	n.keys.scanning.Lock()
-	defer n.keys.scanning.Unlock()
-	found := usedKeys{table: n.table.Generation()}
-	_, found.write = n.dir.Keys()
+func (u *upkeep) scanKeys() error {
+	u.keys.scanning.Lock()
+	defer u.keys.scanning.Unlock()
+	found := usedKeys{table: u.table.Generation()}
+	_, found.write = u.dir.Keys()
 	var err error
-	if found.ids, err = n.dir.KeysInUse(); err != nil {
+	if found.ids, err = u.dir.KeysInUse(); err != nil {
 		return err
 	}
-	n.keys.used.Store(&found)
+	u.keys.used.Store(&found)
 	problem := ""
 	for _, id := range found.ids {
-		if id != crypt.None && n.keyFile().Find(id) == nil {
+		if id != crypt.None && u.keyFile().Find(id) == nil {
 			problem = fmt.Sprintf("the files of %s need the encryption key %s, which is no longer in its key file, so it could not start again: "+
 				"add that key as a later line, and send SIGHUP; if it is lost, stop no node, and give all of them the same new key, "+
-				"with which they rewrite their files", n.cfg.NodeID, id)
+				"with which they rewrite their files", u.nodeID, id)
 		}
 	}
-	n.findings.Set(onced.FindingMissingKey, problem)
+	u.findings.Set(onced.FindingMissingKey, problem)
 	return nil
 }
 
 // scannedKeys returns the keys of the files. If they may have changed since scanKeys, it returns all that they can be, and false.
-func (n *Node) scannedKeys() (ids []crypt.ID, exact bool) {
-	ring, write := n.dir.Keys()
-	if used := n.keys.used.Load(); used != nil && used.write == write && used.table == n.table.Generation() {
+func (u *upkeep) scannedKeys() (ids []crypt.ID, exact bool) {
+	ring, write := u.dir.Keys()
+	if used := u.keys.used.Load(); used != nil && used.write == write && used.table == u.table.Generation() {
 		return used.ids, true
 	}
 	ids = []crypt.ID{crypt.None}
@@ -89,138 +82,137 @@ func (n *Node) scannedKeys() (ids []crypt.ID, exact bool) {
 }
 
 // describeKeys returns nil for a node without a key file. It does not use the disk, which may hang.
-func (n *Node) describeKeys(described *onced.MemberEncryption) *onced.MemberEncryption {
-	if len(n.keyFile()) == 0 {
+func (u *upkeep) describeKeys(described *onced.MemberEncryption) *onced.MemberEncryption {
+	if len(u.keyFile()) == 0 {
 		return nil
 	}
-	e := &onced.MemberEncryption{Keys: n.keyFile().IDs()}
+	e := &onced.MemberEncryption{Keys: u.keyFile().IDs()}
 	if described != nil {
 		e.Backups = described.Backups
 	}
-	if kept := n.keys.kept.Load(); kept != nil {
+	if kept := u.keys.kept.Load(); kept != nil {
 		e.Backups = slices.Concat(e.Backups, *kept)
 	}
-	ids, _ := n.scannedKeys()
+	ids, _ := u.scannedKeys()
 	for _, id := range ids {
 		e.InUse = append(e.InUse, string(id))
 	}
 	return e
 }
 
-// SetEncryptionKeys replaces Config.EncryptionKeys, unless they were empty. The node keeps the old keys in memory, which may be
-// their last copy. If its files need one, it reports onced.FindingMissingKey until they are rewritten.
-func (n *Node) SetEncryptionKeys(ring crypt.Ring) error {
+// setKeys replaces the keys of the key file.
+func (u *upkeep) setKeys(ring crypt.Ring) error {
 	if len(ring) == 0 {
 		return errors.New("a node cannot stop encrypting its files")
 	}
-	if err := n.dir.AddKeys(ring); err != nil {
+	if err := u.dir.AddKeys(ring); err != nil {
 		return err
 	}
-	n.keys.inFile.Store(&ring)
-	return n.scanKeys()
+	u.keys.inFile.Store(&ring)
+	return u.scanKeys()
 }
 
 // refusePlainNode returns an error if this node has no keys, although its cluster encrypts its files.
-func (n *Node) refusePlainNode() error {
-	if len(n.keyFile()) > 0 {
+func (u *upkeep) refusePlainNode() error {
+	if len(u.keyFile()) > 0 {
 		return nil
 	}
-	if _, err := n.keyFile().Require(crypt.ID(n.table.Meta().AtRest.KeyID), "the cluster"); err != nil {
+	if _, err := u.keyFile().Require(crypt.ID(u.table.Meta().AtRest.KeyID), "the cluster"); err != nil {
 		return bootstrap.Refusef("%w", err)
 	}
 	return nil
 }
 
 // useClusterKey makes the cluster's key that of new data. A node that is still catching up may see an outdated one.
-func (n *Node) useClusterKey() error {
-	if !n.caughtUp.Load() {
+func (u *upkeep) useClusterKey() error {
+	if !u.caughtUp() {
 		return nil
 	}
-	return n.dir.UseKey(crypt.ID(n.table.Meta().AtRest.KeyID))
+	return u.dir.UseKey(crypt.ID(u.table.Meta().AtRest.KeyID))
 }
 
 // keepEncrypted makes sure that all of this node's files have the cluster's key.
-func (n *Node) keepEncrypted(r *raft.Raft) error {
-	if err := n.refusePlainNode(); err != nil {
-		n.fail(err)
+func (u *upkeep) keepEncrypted() error {
+	if err := u.refusePlainNode(); err != nil {
+		u.fail(err)
 		return err
 	}
-	if len(n.keyFile()) == 0 {
+	if len(u.keyFile()) == 0 {
 		return nil
 	}
-	n.keys.kept.Store(new(n.dir.KeptBackups()))
-	if err := n.useClusterKey(); err != nil {
+	u.keys.kept.Store(new(u.dir.KeptBackups()))
+	if err := u.useClusterKey(); err != nil {
 		return err
 	}
-	_, write := n.dir.Keys()
-	if _, exact := n.scannedKeys(); !exact {
-		if err := n.scanKeys(); err != nil {
+	_, write := u.dir.Keys()
+	if _, exact := u.scannedKeys(); !exact {
+		if err := u.scanKeys(); err != nil {
 			return err
 		}
 	}
-	if inUse, _ := n.scannedKeys(); write == crypt.None || slices.Equal(inUse, []crypt.ID{write}) {
+	if inUse, _ := u.scannedKeys(); write == crypt.None || slices.Equal(inUse, []crypt.ID{write}) {
 		return nil
 	}
 	start := time.Now()
-	n.log.Info("encrypting the older files", "key", write)
-	copies, _, err := n.dir.Copies()
+	u.log.Info("encrypting the older files", "key", write)
+	copies, _, err := u.dir.Copies()
 	if err != nil {
 		return err
 	}
-	if err := n.table.Encrypt(n.ctx, n.purger.doing.Set); err != nil {
+	if err := u.table.Encrypt(u.ctx, u.purger.doing.Set); err != nil {
 		return err
 	}
-	if n.dir.LogHasOtherKeys() {
-		last, err := n.dir.Logs().StartSegment()
+	if u.dir.LogHasOtherKeys() {
+		last, err := u.dir.Logs().StartSegment()
 		if err == nil {
-			err = n.trimLog(r, last)
+			err = u.trimLog(last)
 		}
 		if err != nil {
 			return err
 		}
 	}
-	if err := n.awaitCopies(copies); err != nil {
+	if err := u.awaitCopies(copies); err != nil {
 		return err
 	}
-	n.log.Info("encrypted the older files", "key", write, "duration", time.Since(start).Round(time.Millisecond))
-	return n.scanKeys()
+	u.log.Info("encrypted the older files", "key", write, "duration", time.Since(start).Round(time.Millisecond))
+	return u.scanKeys()
 }
 
 // agreeOnKey lets a key take over as soon as it is the first one on all members.
-func (n *Node) agreeOnKey(ctx context.Context) {
-	defer n.findings.Set(onced.FindingEncryption, "")
+func (u *upkeep) agreeOnKey(ctx context.Context) {
+	defer u.findings.Set(onced.FindingEncryption, "")
 	var waitingSince, asked time.Time
 	every(ctx, upkeepInterval, func() {
-		current := n.table.Meta().AtRest.KeyID
-		if string(n.keyFile().First().ID()) == current && time.Since(asked) < time.Minute { // No key can take over, so there is no hurry.
+		current := u.table.Meta().AtRest.KeyID
+		if string(u.keyFile().First().ID()) == current && time.Since(asked) < time.Minute { // No key can take over, so there is no hurry.
 			return
 		}
 		asked = time.Now()
-		next, waiting := onced.NextEncryptionKey(n.membersWithKeys(ctx), current)
+		next, waiting := onced.NextEncryptionKey(u.membersWithKeys(ctx), current)
 		if waiting == "" || waitingSince.IsZero() {
 			waitingSince = time.Now()
 		}
 		if time.Since(waitingSince) < keyPatience {
 			waiting = ""
 		}
-		n.findings.Set(onced.FindingEncryption, waiting)
-		if next == "" || next == current || n.featureLevel() < fsm.SecretsLevel {
+		u.findings.Set(onced.FindingEncryption, waiting)
+		if next == "" || next == current || u.table.Meta().FeatureLevel() < fsm.SecretsLevel {
 			return
 		}
 		// No member can be added between the calls and the change. After an error, the loop tries again.
-		_ = n.changeMembers(ctx, func(*raft.Raft) error {
-			if again, _ := onced.NextEncryptionKey(n.membersWithKeys(ctx), current); again != next {
+		_ = u.holdMembers(ctx, func() error {
+			if again, _ := onced.NextEncryptionKey(u.membersWithKeys(ctx), current); again != next {
 				return nil
 			}
-			n.log.Info("a new encryption key takes over, because all members have it", "key", next)
-			return n.writeCommand(ctx, fsm.UseKeyCommand(current, next))
+			u.log.Info("a new encryption key takes over, because all members have it", "key", next)
+			return u.writeCommand(ctx, fsm.UseKeyCommand(current, next))
 		})
 	})
 }
 
 // membersWithKeys returns the members as far as onced.NextEncryptionKey needs them.
-func (n *Node) membersWithKeys(ctx context.Context) (members []onced.Member) {
-	for name, s := range n.memberStates(ctx) {
+func (u *upkeep) membersWithKeys(ctx context.Context) (members []onced.Member) {
+	for name, s := range u.memberStates(ctx) {
 		m := onced.Member{ID: name, MemberInfo: s.MemberInfo}
 		if s.down {
 			m.Role = "down"
@@ -231,11 +223,11 @@ func (n *Node) membersWithKeys(ctx context.Context) (members []onced.Member) {
 }
 
 // joinKeys returns this node's keys for bootstrap.JoinRequest.
-func (n *Node) joinKeys() string { return strings.Join(n.keyFile().IDs(), ",") }
+func (u *upkeep) joinKeys() string { return strings.Join(u.keyFile().IDs(), ",") }
 
 // checkJoinKeys refuses a node that would store the cluster's data without encryption, or could not read it.
-func (n *Node) checkJoinKeys(req memberRequest) error {
-	key := n.table.Meta().AtRest.KeyID
+func (u *upkeep) checkJoinKeys(req memberRequest) error {
+	key := u.table.Meta().AtRest.KeyID
 	if key == "" || slices.Contains(strings.Split(req.Keys, ","), key) {
 		return nil
 	}

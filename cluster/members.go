@@ -163,7 +163,7 @@ func (n *Node) handleAddMember(ctx context.Context, req memberRequest) (any, err
 			return onced.MembershipErrorf(http.StatusConflict, "the cluster has feature level %d, but node %s supports "+
 				"only levels up to %d: install a newer release", level, name, supported)
 		}
-		if err := n.checkJoinKeys(req); fromNode && err != nil {
+		if err := n.upkeep.checkJoinKeys(req); fromNode && err != nil {
 			return err
 		}
 		var replaced, placeholder *raft.Server

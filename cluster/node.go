@@ -65,8 +65,7 @@ type Node struct {
 	tokenView     tokenView
 	findings      *findings.Board
 	disk          diskWatch
-	keys          keyState
-	purger        purger
+	upkeep        *upkeep
 	laggards      *catchup.Tracker
 	receiver      *catchup.Receiver
 	history       *committedHistory // set before raft

@@ -54,7 +54,7 @@ func (n *Node) registerHandlers() {
 	})
 	n.handle(pathChecksum, n.handleChecksum)
 	n.handle(pathState, func(_ context.Context, request []byte) ([]byte, error) { return json.Marshal(n.stateFor(request)) })
-	n.handle(pathPurge, n.handlePurge)
+	n.handle(pathPurge, n.upkeep.handlePurge)
 	n.handle(pathReplays, n.replays.Handle)
 	n.handle(pathAddMember, memberHandler(n.handleAddMember))
 	n.handle(pathRemoveMember, memberHandler(n.handleRemoveMember))

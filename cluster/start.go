@@ -67,7 +67,8 @@ func (n *Node) open() error {
 		return bootstrap.Refusef("%w", err)
 	}
 	n.dir, n.table = dir, dir.Table()
-	if err := cmp.Or(n.refusePlainNode(), n.refuseOpenNode()); err != nil {
+	n.upkeep = newUpkeep(n)
+	if err := cmp.Or(n.upkeep.refusePlainNode(), n.refuseOpenNode()); err != nil {
 		return errors.Join(err, dir.Close())
 	}
 	n.checkDiskSpace()
@@ -143,7 +144,7 @@ func (n *Node) assemble() error {
 	n.bootstrapper, err = bootstrap.New(bootstrap.Config{
 		ServerID: string(n.serverID), Addr: n.link.Addr(), Peers: n.cfg.Peers, Join: n.cfg.Join, Link: n.link, Storage: n.dir,
 		Replace: n.cfg.Replace, ClusterID: n.cfg.ClusterID, MaxLevel: n.cfg.maxLevel, Seat: guard,
-		Logger: n.log, HasState: n.hasRaftState, Members: n.memberList, Admit: n.admit, Keys: n.joinKeys,
+		Logger: n.log, HasState: n.hasRaftState, Members: n.memberList, Admit: n.admit, Keys: n.upkeep.joinKeys,
 	})
 	if err != nil {
 		return err

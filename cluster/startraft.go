@@ -35,10 +35,10 @@ func (n *Node) run() error {
 		return nil
 	}
 	n.tasks.Go(n.syncCommitMark)
-	for _, task := range []func(*raft.Raft){n.runTerms, n.trackLeader, n.watchHeartbeats, n.takeSnapshots, n.watchLaggards, n.watchDiskSpace, n.watchDiskSpeed, n.keepFiles} {
+	for _, task := range []func(*raft.Raft){n.runTerms, n.trackLeader, n.watchHeartbeats, n.takeSnapshots, n.watchLaggards, n.watchDiskSpace, n.watchDiskSpeed} {
 		n.tasks.Go(func() { task(r) })
 	}
-	for _, task := range []func(){n.catchUpOnce, n.checkPeers, n.watchRemoval, n.watchUnknown, n.watchClaims, n.watchAPITokens} {
+	for _, task := range []func(){n.catchUpOnce, n.checkPeers, n.watchRemoval, n.watchUnknown, n.watchClaims, n.watchAPITokens, n.upkeep.keepFiles} {
 		n.tasks.Go(task)
 	}
 	return nil

@@ -107,7 +107,7 @@ func (n *Node) state() memberState {
 		s.MemberInfo = n.cfg.Describe()
 	}
 	s.MaxFeatureLevel, s.Findings = n.cfg.maxLevel, n.findings.List()
-	s.Encryption = n.describeKeys(s.Encryption)
+	s.Encryption = n.upkeep.describeKeys(s.Encryption)
 	space := n.diskSpace()
 	s.StartedAt, s.DiskFreeBytes, s.DiskMinBytes = n.startedAt, space.Free, space.Min
 	if err := n.Ready(); err != nil {
