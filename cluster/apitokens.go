@@ -11,7 +11,9 @@ import (
 	"github.com/onced/onced/cluster/internal/keys"
 	"github.com/onced/onced/cluster/propose"
 	"github.com/onced/onced/fsm"
+	"github.com/onced/onced/internal/findings"
 	"github.com/onced/onced/internal/watchable"
+	"github.com/onced/onced/store"
 )
 
 // A node checks API tokens in its own table, so it must know how current that table is. One goroutine regularly confirms it
@@ -24,10 +26,18 @@ const (
 	minTokenPatience = 5 * time.Second
 )
 
-var _ onced.APITokens = (*Node)(nil)
+var _ onced.APITokens = (*tokenView)(nil)
 
-// tokenView says how current the tokens in this node's table are.
+// tokenView has the calls about API tokens, and knows how current the tokens in this node's table are. Node embeds it, so its
+// exported methods are public.
 type tokenView struct {
+	ctx        context.Context // ends when the node stops
+	node       keys.Node
+	table      *store.Table
+	findings   *findings.Board
+	hasCluster func() bool   // reports whether the node has found its cluster
+	patience   time.Duration // see minTokenPatience
+
 	confirmed watchable.Value[confirmation]
 	requests  atomic.Uint64           // those that have had to wait
 	wanted    watchable.Value[uint64] // changes when one begins to wait
@@ -45,39 +55,6 @@ func (c confirmation) clusterTime() onced.Instant {
 	return c.now + onced.Instant(time.Since(c.started).Milliseconds())
 }
 
-func (n *Node) tokenPatience() time.Duration { return max(minTokenPatience, 10*n.cfg.ElectionTimeout) }
-
-// FindAPIToken implements onced.APITokens.
-func (n *Node) FindAPIToken(ctx context.Context, digest onced.TokenDigest) (*onced.APIToken, error) {
-	arrived := time.Now()
-	var giveUp <-chan time.Time
-	var request uint64 // 0 until it waits
-	for {
-		c, changed := n.tokenView.confirmed.Get()
-		if current := request != 0 && c.requests >= request; current || arrived.Sub(c.started) < tokenStaleness {
-			// Any other token may have been created or confirmed on another node a moment ago.
-			if t := n.table.Meta().APITokens.Find(digest, c.clusterTime()); current || t != nil && t.State == onced.APITokenActive {
-				return t, nil
-			}
-		}
-		if c.overdue || n.raft.Load() == nil {
-			return nil, errTokenNotChecked()
-		}
-		if request == 0 {
-			request, giveUp = n.tokenView.requests.Add(1), time.After(n.tokenPatience())
-			n.tokenView.wanted.Set(request)
-		}
-		select {
-		case <-changed:
-			continue
-		case <-giveUp:
-		case <-ctx.Done():
-		case <-n.ctx.Done():
-		}
-		return nil, errTokenNotChecked()
-	}
-}
-
 // refuseOpenNode returns an error if this node would ignore the tokens of its cluster, and so accept revoked ones.
 func (n *Node) refuseOpenNode() error {
 	if n.cfg.ForgotTokens && n.table.Meta().APITokens != nil {
@@ -87,40 +64,71 @@ func (n *Node) refuseOpenNode() error {
 	return nil
 }
 
+// FindAPIToken implements onced.APITokens.
+func (v *tokenView) FindAPIToken(ctx context.Context, digest onced.TokenDigest) (*onced.APIToken, error) {
+	arrived := time.Now()
+	var giveUp <-chan time.Time
+	var request uint64 // 0 until it waits
+	for {
+		c, changed := v.confirmed.Get()
+		if current := request != 0 && c.requests >= request; current || arrived.Sub(c.started) < tokenStaleness {
+			// Any other token may have been created or confirmed on another node a moment ago.
+			if t := v.table.Meta().APITokens.Find(digest, c.clusterTime()); current || t != nil && t.State == onced.APITokenActive {
+				return t, nil
+			}
+		}
+		if c.overdue || !v.hasCluster() {
+			return nil, errTokenNotChecked()
+		}
+		if request == 0 {
+			request, giveUp = v.requests.Add(1), time.After(v.patience)
+			v.wanted.Set(request)
+		}
+		select {
+		case <-changed:
+			continue
+		case <-giveUp:
+		case <-ctx.Done():
+		case <-v.ctx.Done():
+		}
+		return nil, errTokenNotChecked()
+	}
+}
+
 func errTokenNotChecked() error {
 	return keys.Unavailable(fmt.Errorf("checking the token: %w", errNotConfirmed))
 }
 
 // watchAPITokens confirms the table while it has tokens or requests wait.
-func (n *Node) watchAPITokens() {
+func (v *tokenView) watchAPITokens() {
 	var last confirmation
-	for n.ctx.Err() == nil {
-		_, changed := n.tokenView.wanted.Get()
-		if last.overdue || n.tokenView.requests.Load() > last.requests || n.table.Meta().APITokens != nil && time.Since(last.started) >= tokenRefresh {
-			last = n.confirmTokens()
-			n.tokenView.confirmed.Set(last)
-			n.reportSuspendedTokens(last)
-			sleep(n.ctx, tokenPause)
+	for v.ctx.Err() == nil {
+		_, changed := v.wanted.Get()
+		if last.overdue || v.requests.Load() > last.requests || v.table.Meta().APITokens != nil && time.Since(last.started) >= tokenRefresh {
+			last = v.confirmTokens()
+			v.confirmed.Set(last)
+			v.reportSuspendedTokens(last)
+			sleep(v.ctx, tokenPause)
 			continue
 		}
 		pause := tokenStaleness
-		if n.table.Meta().APITokens != nil {
+		if v.table.Meta().APITokens != nil {
 			pause = tokenRefresh - time.Since(last.started)
 		}
 		select {
 		case <-changed:
 		case <-time.After(pause):
-		case <-n.ctx.Done():
+		case <-v.ctx.Done():
 		}
 	}
 }
 
-func (n *Node) confirmTokens() confirmation {
-	ctx, cancel := context.WithTimeout(n.ctx, n.tokenPatience())
+func (v *tokenView) confirmTokens() confirmation {
+	ctx, cancel := context.WithTimeout(v.ctx, v.patience)
 	defer cancel()
 	for {
-		requests, started := n.tokenView.requests.Load(), time.Now()
-		if now, err := n.waitForLeaderIndex(ctx); err == nil {
+		requests, started := v.requests.Load(), time.Now()
+		if now, err := v.node.WaitForLeaderIndex(ctx); err == nil {
 			return confirmation{requests: requests, started: started, now: now}
 		}
 		if !sleep(ctx, tokenPause) {
@@ -129,36 +137,36 @@ func (n *Node) confirmTokens() confirmation {
 	}
 }
 
-func (n *Node) reportSuspendedTokens(c confirmation) {
+func (v *tokenView) reportSuspendedTokens(c confirmation) {
 	if c.overdue {
 		return
 	}
 	text := ""
-	if count := n.table.Meta().APITokens.Count(onced.APITokenSuspended, c.now); count > 0 {
+	if count := v.table.Meta().APITokens.Count(onced.APITokenSuspended, c.now); count > 0 {
 		text = fmt.Sprintf("a restore or a recovery has suspended API tokens (%d), because it may have lost their revocation: "+
 			"check them with onced token list, and run onced token confirm or onced token revoke", count)
 	}
-	n.findings.Set(onced.FindingSuspendedTokens, text)
+	v.findings.Set(onced.FindingSuspendedTokens, text)
 }
 
 // ListAPITokens implements onced.APITokens.
-func (n *Node) ListAPITokens(ctx context.Context) (onced.APITokenList, error) {
-	ctx, cancel := n.withRequestTimeout(ctx)
+func (v *tokenView) ListAPITokens(ctx context.Context) (onced.APITokenList, error) {
+	ctx, cancel := v.node.WithRequestTimeout(ctx)
 	defer cancel()
-	now, err := n.waitForLeaderIndex(ctx)
+	now, err := v.node.WaitForLeaderIndex(ctx)
 	if err != nil {
 		return onced.APITokenList{}, keys.Unavailable(fmt.Errorf("reading the tokens: %w", err))
 	}
-	return n.table.Meta().APITokens.At(now), nil
+	return v.table.Meta().APITokens.At(now), nil
 }
 
 // ChangeAPITokens implements onced.APITokens.
-func (n *Node) ChangeAPITokens(ctx context.Context, change onced.APITokenChange) (onced.APITokenList, error) {
-	if err := (keysNode{n}).AwaitLevel(ctx, fsm.SecretsLevel, "a token in the cluster"); err != nil {
+func (v *tokenView) ChangeAPITokens(ctx context.Context, change onced.APITokenChange) (onced.APITokenList, error) {
+	if err := v.node.AwaitLevel(ctx, fsm.SecretsLevel, "a token in the cluster"); err != nil {
 		return onced.APITokenList{}, err
 	}
-	if _, _, err := (keysNode{n}).Submit(ctx, fsm.APITokensCommand(change), propose.CallerOwner); err != nil {
+	if _, _, err := v.node.Submit(ctx, fsm.APITokensCommand(change), propose.CallerOwner); err != nil {
 		return onced.APITokenList{}, err
 	}
-	return n.ListAPITokens(ctx)
+	return v.ListAPITokens(ctx)
 }

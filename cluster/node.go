@@ -41,6 +41,7 @@ import (
 // To read about them, run go doc github.com/onced/onced/cluster/internal/keys.Calls.
 type Node struct {
 	keyCalls
+	tokenView
 
 	cfg       Config
 	log       *slog.Logger
@@ -62,7 +63,6 @@ type Node struct {
 	verifiedIndex sharedCall[uint64]      // on the leader, returns the index after it has verified its leadership
 	diskSpeed     sharedCall[onced.DiskDiagnosis]
 	replays       *keys.ReplayCounter
-	tokenView     tokenView
 	findings      *findings.Board
 	disk          diskWatch
 	upkeep        *upkeep

@@ -166,6 +166,10 @@ func (n *Node) assemble() error {
 		Node: keysNode{n}, Table: n.table, Watchers: n.watchers, Replays: n.replays, Log: n.log,
 		Wall: n.clock.Wall, LeaseTolerance: leaseTolerance, CheckResult: n.cfg.CheckResult,
 	})
+	n.tokenView = tokenView{
+		ctx: n.ctx, node: keysNode{n}, table: n.table, findings: n.findings,
+		hasCluster: func() bool { return n.raft.Load() != nil }, patience: max(minTokenPatience, 10*n.cfg.ElectionTimeout),
+	}
 	n.registerHandlers()
 	return nil
 }
