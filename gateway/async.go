@@ -7,13 +7,11 @@ import (
 	"net/url"
 	"runtime/debug"
 	"strconv"
-	"strings"
 	"time"
 
 	"github.com/onced/onced"
+	"github.com/onced/onced/gateway/internal/outbound"
 )
-
-const preferHeader = "Prefer"
 
 // preference contains the supported preferences of a Prefer header (RFC 7240).
 type preference struct {
@@ -35,8 +33,8 @@ func (o *operation) preference() preference {
 func parsePrefer(h http.Header) preference {
 	var p preference
 	seen := map[string]bool{}
-	for _, item := range preferences(h) {
-		name, value := parsePreference(item)
+	for _, item := range outbound.Preferences(h) {
+		name, value := outbound.ParsePreference(item)
 		if name == "respond-async" {
 			p.async = true
 		}
@@ -49,47 +47,6 @@ func parsePrefer(h http.Header) preference {
 		return preference{}
 	}
 	return p
-}
-
-// preferences returns the elements of all Prefer headers.
-func preferences(h http.Header) []string {
-	var items []string
-	for _, line := range h[preferHeader] {
-		quoted, start := false, 0
-		for i := 0; i < len(line); i++ {
-			switch {
-			case quoted && line[i] == '\\':
-				i++
-			case line[i] == '"':
-				quoted = !quoted
-			case line[i] == ',' && !quoted:
-				items = append(items, line[start:i])
-				start = i + 1
-			}
-		}
-		items = append(items, line[start:])
-	}
-	return items
-}
-
-// parsePreference returns the name of a preference in lower case, and its value.
-func parsePreference(item string) (name, value string) {
-	item, _, _ = strings.Cut(item, ";") // parameters
-	name, value, _ = strings.Cut(item, "=")
-	return strings.ToLower(strings.TrimSpace(name)), strings.Trim(strings.TrimSpace(value), `"`)
-}
-
-// withoutAsync returns the headers without the preferences that the gateway applies. The upstream must
-// not respond with 202, because its response determines the outcome.
-func withoutAsync(h http.Header) http.Header {
-	out := h.Clone()
-	delete(out, preferHeader)
-	for _, item := range preferences(h) {
-		if name, _ := parsePreference(item); name != "respond-async" && name != "wait" {
-			out.Add(preferHeader, strings.TrimSpace(item))
-		}
-	}
-	return out
 }
 
 // start runs a reserved operation. If the client prefers an asynchronous response, it receives 202 while
@@ -109,10 +66,10 @@ func (o *operation) start() {
 	o.run()
 }
 
-// dropAsync applies withoutAsync to a copy of the request.
+// dropAsync applies outbound.WithoutAsync to a copy of the request.
 func (o *operation) dropAsync() {
 	o.req = o.req.WithContext(o.req.Context())
-	o.req.Header = withoutAsync(o.req.Header)
+	o.req.Header = outbound.WithoutAsync(o.req.Header)
 }
 
 // runAsync runs the operation in a goroutine. It sends 202 unless the operation ends within the time that

@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"github.com/onced/onced"
+	"github.com/onced/onced/gateway/internal/outbound"
 )
 
 func TestParsePrefer(t *testing.T) {
@@ -44,7 +45,7 @@ func TestParsePrefer(t *testing.T) {
 		if got := parsePrefer(h); got != tc.want {
 			t.Errorf("%q: %+v, want %+v", tc.lines, got, tc.want)
 		}
-		out := withoutAsync(h)
+		out := outbound.WithoutAsync(h)
 		if got := strings.Join(out["Prefer"], "|"); got != tc.left || out.Get("X") != "y" || len(h["Prefer"]) != len(tc.lines) {
 			t.Errorf("%q: %q remains, want %q", tc.lines, got, tc.left)
 		}

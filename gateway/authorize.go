@@ -11,6 +11,7 @@ import (
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/gateway/authorize"
+	"github.com/onced/onced/gateway/internal/outbound"
 	"github.com/onced/onced/gateway/routes"
 	"github.com/onced/onced/gateway/upstream"
 )
@@ -104,16 +105,16 @@ func (o *operation) ask(e authorize.Endpoint) (account string, err error) {
 
 // perRequest contains headers that do not identify a caller, and that would defeat the cache or change the response.
 var perRequest = map[string]bool{
-	onced.KeyHeader: true, "X-Idempotency-Key": true, requestIDHeader: true, "X-Correlation-Id": true, "Date": true, "Digest": true,
+	onced.KeyHeader: true, "X-Idempotency-Key": true, outbound.RequestIDHeader: true, "X-Correlation-Id": true, "Date": true, "Digest": true,
 	"Traceparent": true, "Tracestate": true, "Baggage": true, "B3": true, "Sentry-Trace": true, "X-Amzn-Trace-Id": true, "X-Cloud-Trace-Context": true,
-	"Accept": true, "Accept-Encoding": true, "Cache-Control": true, "Expect": true, "Range": true, preferHeader: true,
+	"Accept": true, "Accept-Encoding": true, "Cache-Control": true, "Expect": true, "Range": true, outbound.PreferHeader: true,
 }
 
 // callerForService returns what the service sees of the request when the gateway asks about its caller. Any other header can
 // have the credentials.
 func (o *operation) callerForService() authorize.Caller {
 	h := upstream.EndToEnd(o.req.Header, o.cfg.Account.Header)
-	o.cfg.setGatewayHeaders(h, o.req)
+	outbound.SetGatewayHeaders(o.cfg.Settings, h, o.req)
 	maps.DeleteFunc(h, func(name string, _ []string) bool {
 		prefix, _, _ := strings.Cut(name, "-")
 		return perRequest[name] || prefix == "Content" || prefix == "If" || prefix == "Grpc" || strings.HasPrefix(name, "X-B3-") ||
@@ -194,7 +195,7 @@ func (o *operation) relayRefusal(err error) bool {
 	if !errors.As(err, &r) || o.client.grpc {
 		return false
 	}
-	h := clientHeader(r.Header.Clone())
+	h := outbound.ClientHeader(r.Header.Clone())
 	if o.client.page || !r.Whole {
 		if challenge := h["Www-Authenticate"]; challenge != nil {
 			o.client.extra = http.Header{"Www-Authenticate": challenge}
@@ -202,7 +203,7 @@ func (o *operation) relayRefusal(err error) bool {
 		return false
 	}
 	delete(h, "Set-Cookie")
-	h["Cache-Control"], h[requestIDHeader] = []string{"no-store"}, []string{o.client.requestID}
+	h["Cache-Control"], h[outbound.RequestIDHeader] = []string{"no-store"}, []string{o.client.requestID}
 	o.client.addCORS(h)
 	o.observe(Refused, r.Status)
 	o.client.sendRefusal(r.Status, h, r.Body)

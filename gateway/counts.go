@@ -5,6 +5,7 @@ import (
 	"strings"
 
 	"github.com/onced/onced"
+	"github.com/onced/onced/gateway/internal/outbound"
 	"github.com/onced/onced/internal/reports"
 )
 
@@ -25,7 +26,7 @@ func reportName(name string) string {
 	if len(name) <= onced.MaxReportNameBytes {
 		return name
 	}
-	return strings.ToValidUTF8(name[:onced.MaxReportNameBytes-len(cutMark)], "") + cutMark
+	return strings.ToValidUTF8(name[:onced.MaxReportNameBytes-len(outbound.CutMark)], "") + outbound.CutMark
 }
 
 // RecentCounts returns the observed and the unmatched requests of the last 24 hours, and the routes that observe now.

@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/onced/onced"
+	"github.com/onced/onced/gateway/internal/outbound"
 	"github.com/onced/onced/internal/stored"
 	"github.com/onced/onced/protect"
 )
@@ -242,8 +243,8 @@ func TestGapKeepsTheLease(t *testing.T) {
 		s.openQuietGap()
 		duplicate := make(chan int, 1)
 		s.on(http.MethodGet, func(r *http.Request) {
-			if rec := s.expectRecord("a", onced.StateInProgress); r.Header.Get(tokenHeader) != strconv.Itoa(int(max(rec.Token, 2)-1)) {
-				s.Errorf("the lookup has the token %s, and the operation has %d", r.Header.Get(tokenHeader), rec.Token)
+			if rec := s.expectRecord("a", onced.StateInProgress); r.Header.Get(outbound.TokenHeader) != strconv.Itoa(int(max(rec.Token, 2)-1)) {
+				s.Errorf("the lookup has the token %s, and the operation has %d", r.Header.Get(outbound.TokenHeader), rec.Token)
 			}
 			go func() { duplicate <- pay(s.g, "a", "shop", "k", nil) }()
 			time.Sleep(8 * time.Second)

@@ -22,6 +22,7 @@ import (
 	"github.com/onced/onced/gateway/authorize"
 	"github.com/onced/onced/gateway/blob"
 	"github.com/onced/onced/gateway/contract"
+	"github.com/onced/onced/gateway/internal/outbound"
 	"github.com/onced/onced/gateway/routes"
 	"github.com/onced/onced/gateway/upstream"
 	"github.com/onced/onced/internal/textfile"
@@ -293,7 +294,7 @@ func (l listener) Accept() (net.Conn, error) {
 
 // ServeHTTP protects the requests of protected routes and forwards all others.
 func (g *Gateway) ServeHTTP(w http.ResponseWriter, r *http.Request) {
-	r = withRequestID(r)
+	r = outbound.WithRequestID(r)
 	cfg := g.config.Load()
 	if routes.IsReserved(routes.Segments(r.URL.EscapedPath())) {
 		g.serveOwn(w, r, cfg)

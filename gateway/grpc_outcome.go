@@ -10,14 +10,11 @@ import (
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/gateway/grpcwire"
+	"github.com/onced/onced/gateway/internal/outbound"
 	"github.com/onced/onced/protect"
 )
 
 // This file decides what the response to a gRPC call says about its operation (docs/grpc.md#outcomes).
-
-// trailerPrefix marks the trailers of a gRPC response among its headers, in memory and in the record. The responder
-// sends them as trailers. An earlier release replays them as headers, so its clients get no status, which is an error.
-const trailerPrefix = "Onced-Trailer-"
 
 // callResults contains the codes that are the result of an operation, with the HTTP statuses that mean the same. Only a
 // service or its middleware sends them.
@@ -99,11 +96,11 @@ func reportedCallOutcome(resp *http.Response) (protect.Outcome, string) {
 
 // callResponseHeader returns the headers of a gRPC response for the client, and the trailers that have arrived.
 func callResponseHeader(resp *http.Response) http.Header {
-	h := clientHeader(resp.Header)
-	maps.DeleteFunc(h, func(name string, _ []string) bool { return strings.HasPrefix(name, trailerPrefix) })
-	for name, values := range clientHeader(resp.Trailer) {
+	h := outbound.ClientHeader(resp.Header)
+	maps.DeleteFunc(h, func(name string, _ []string) bool { return strings.HasPrefix(name, outbound.TrailerPrefix) })
+	for name, values := range outbound.ClientHeader(resp.Trailer) {
 		delete(h, grpcwire.StatusHeader) // it counts only in a response without trailers
-		h[trailerPrefix+name] = values
+		h[outbound.TrailerPrefix+name] = values
 	}
 	return h
 }
@@ -111,7 +108,7 @@ func callResponseHeader(resp *http.Response) http.Header {
 // callStatus returns the status of a gRPC response whose trailers are among its headers. It returns false if there is
 // none.
 func callStatus(h http.Header, hasMessage bool) (grpcwire.Code, bool) {
-	lines := h[trailerPrefix+grpcwire.StatusHeader]
+	lines := h[outbound.TrailerPrefix+grpcwire.StatusHeader]
 	if lines == nil && !hasMessage {
 		lines = h[grpcwire.StatusHeader]
 	}

@@ -75,13 +75,3 @@ func (o *operation) uncompressedFingerprint(r fingerprint.Request, sent string) 
 	}
 	return o.policy.Compare(r).Fingerprint, nil
 }
-
-// callHeader returns the headers of a gRPC call as the upstream receives them. It can modify h.
-func callHeader(h http.Header) http.Header {
-	if h[preferHeader] != nil {
-		h = withoutAsync(h)
-	}
-	h["Te"] = []string{"trailers"}
-	delete(h, grpcwire.TimeoutHeader) // the service would cancel the operation halfway; the route's timeout applies instead
-	return h
-}

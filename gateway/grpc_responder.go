@@ -9,6 +9,7 @@ import (
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/gateway/grpcwire"
+	"github.com/onced/onced/gateway/internal/outbound"
 )
 
 // This file contains what a responder does differently for a gRPC client (docs/grpc.md#errors).
@@ -66,7 +67,7 @@ func (c *responder) sendCall(status int, h http.Header, body []byte) {
 	}
 	onlyStatus := h[grpcwire.StatusHeader] != nil
 	for name, values := range h {
-		if name, isTrailer := strings.CutPrefix(name, trailerPrefix); isTrailer || onlyStatus && name != "Content-Type" {
+		if name, isTrailer := strings.CutPrefix(name, outbound.TrailerPrefix); isTrailer || onlyStatus && name != "Content-Type" {
 			c.w.Header()[http.TrailerPrefix+name] = values
 		}
 	}
@@ -78,7 +79,7 @@ func markTrailers(h http.Header) {
 	h["Content-Length"] = nil // without this, net/http adds it, and some proxies do not wait for the trailers
 	trailers := http.Header{}
 	for name, values := range h {
-		if trailer, ok := strings.CutPrefix(name, trailerPrefix); ok {
+		if trailer, ok := strings.CutPrefix(name, outbound.TrailerPrefix); ok {
 			trailers[http.TrailerPrefix+trailer] = values
 			delete(h, name)
 		}

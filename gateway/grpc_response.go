@@ -9,6 +9,7 @@ import (
 	"github.com/onced/onced"
 	"github.com/onced/onced/gateway/contract"
 	"github.com/onced/onced/gateway/grpcwire"
+	"github.com/onced/onced/gateway/internal/outbound"
 	"github.com/onced/onced/internal/coding"
 	"github.com/onced/onced/protect"
 )
@@ -144,7 +145,7 @@ func (o *operation) discardStream(resp *http.Response, timeout *timeout) {
 // trailers, and lookups and operators usually store plain HTTP.
 func (o *operation) answersCall(r *onced.Response) bool {
 	hasMessage := r.BodyOmitted || len(r.Body) > 0
-	_, ok := callStatus(replayedHeader(o.policy, r.Headers), hasMessage)
+	_, ok := callStatus(outbound.ReplayedHeader(o.policy, r.Headers), hasMessage)
 	return ok && r.Status == http.StatusOK && (len(r.Body) == 0 || grpcwire.IsUnary(r.Body))
 }
 

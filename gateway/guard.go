@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/onced/onced"
+	"github.com/onced/onced/protect"
 )
 
 // This file admits the requests of a route with a guard (docs/guards.md). They wait here, and not in the reserve: that would
@@ -136,6 +137,19 @@ func (o *operation) underGuard(ctx context.Context, g onced.Guard, list onced.Li
 		}
 	}
 	return nil, onced.Problemf(onced.CodeUnavailable, "too many operations have the same label")
+}
+
+// followGuard handles a redirect that asks the client to repeat a request with once_per at another URL. Nothing has
+// happened here, so a stored redirect must not block the request there. But if no guard applies there, the stored
+// redirect is all that stops a new key.
+func (o *operation) followGuard(r *response) {
+	switch match, _ := o.matchLocation(r.header.Get("Location")); {
+	case match.Policy.HasOncePer():
+		r.mark = onced.OutcomeDeclined
+	case r.outcome == protect.NotExecuted && o.g.logLimit.due(o.policy.Match, "unguarded redirect"):
+		o.log.Warn("gateway: the upstream redirects a request with once_per to a path without that guard, where a new key can run the operation again; "+
+			"give the route of that path the guard too", "route", o.policy.Match)
+	}
 }
 
 // noteGuarded logs the refusal of a guard. Like the key, the label's value can be confidential.

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/onced/onced"
+	"github.com/onced/onced/gateway/internal/outbound"
 	"github.com/onced/onced/internal/stored"
 	"github.com/onced/onced/protect"
 )
@@ -95,22 +96,22 @@ func (o *operation) blockerLookup(rec onced.Record) *operation {
 // borrowedLookup returns an operation that looks up rec with the headers of this request, or nil. Both must belong to the
 // same account and the same service, and agree in the headers that distinguish operations.
 func (o *operation) borrowedLookup(rec onced.Record) *operation {
-	policy, own := o.cfg.PolicyOf(rec), targetOf(o.req)
-	t, ok := parseTarget(rec.Request)
+	policy, own := o.cfg.PolicyOf(rec), outbound.TargetOf(o.req)
+	t, ok := outbound.ParseTarget(rec.Request)
 	switch {
 	case policy == nil, rec.Tenant != o.id.Tenant, !ok, t.String() != rec.Request:
 		return nil
-	case o.cfg.PolicyForLookup(rec) != policy && (t.url.Host != own.url.Host || !reflect.DeepEqual(t.forwarded, own.forwarded)):
+	case o.cfg.PolicyForLookup(rec) != policy && (t.URL.Host != own.URL.Host || !reflect.DeepEqual(t.Forwarded, own.Forwarded)):
 		return nil
 	case policy.ComparesHeaders() && rec.Fingerprint != o.fingerprint:
 		return nil
 	}
 	request := &http.Request{
-		Method: t.method, URL: &url.URL{Path: t.url.Path, RawPath: t.url.RawPath}, Header: maps.Clone(o.req.Header), RemoteAddr: o.req.RemoteAddr, TLS: o.req.TLS,
+		Method: t.Method, URL: &url.URL{Path: t.URL.Path, RawPath: t.URL.RawPath}, Header: maps.Clone(o.req.Header), RemoteAddr: o.req.RemoteAddr, TLS: o.req.TLS,
 	}
 	o.policy.DeleteKey(request.Header)
 	policy.DeleteKey(request.Header)
-	lookup := o.g.lookupOperation(rec, t.addressed(request.WithContext(o.req.Context())))
+	lookup := o.g.lookupOperation(rec, t.Addressed(request.WithContext(o.req.Context())))
 	if lookup == nil || lookup.policy.Match != rec.Route {
 		return nil
 	}

@@ -9,6 +9,7 @@ import (
 	"github.com/onced/onced"
 	"github.com/onced/onced/fingerprint"
 	"github.com/onced/onced/gateway/grpcwire"
+	"github.com/onced/onced/gateway/internal/outbound"
 	"github.com/onced/onced/internal/errorpage"
 	"github.com/onced/onced/protect"
 )
@@ -64,7 +65,7 @@ func (o *operation) identify(w http.ResponseWriter) (err error) {
 		Request: onced.ReserveRequest{
 			ID: o.id, Fingerprint: o.fingerprint, OwnerSuffix: ownerSuffix(sums), Lease: o.policy.Lease, Retention: o.policy.Retention,
 			Tombstone: o.policy.Tombstone, OnLapse: o.policy.OnLapse,
-			Route: o.policy.Match, Request: targetOf(o.req).String(), Service: o.policy.Service,
+			Route: o.policy.Match, Request: outbound.TargetOf(o.req).String(), Service: o.policy.Service,
 			Timeout: o.policy.Timeout, ProbeAfter: o.policy.ProbeAfter, RouteDigest: o.cfg.digests[o.policy],
 			Subject: subject, ObserveGuards: o.policy.Observes && subject.IsGuarded(),
 		},

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/onced/onced"
+	"github.com/onced/onced/gateway/internal/outbound"
 	"github.com/onced/onced/gateway/routes"
 	"github.com/onced/onced/internal/coding"
 	"github.com/onced/onced/protect"
@@ -148,14 +149,14 @@ func (o *operation) fetchLookup(ctx context.Context, rec onced.Record) (*http.Re
 	if err != nil {
 		return nil, nil, err
 	}
-	trace := traceUpstream(out, true)
-	defer trace.end()
+	trace := outbound.StartTrace(out, true)
+	defer trace.End()
 	resp, err := o.g.upstream.Send(out, false, nil)
 	if err != nil {
 		return nil, nil, err
 	}
 	defer resp.Body.Close()
-	trace.status = resp.StatusCode
+	trace.Status = resp.StatusCode
 	if checkLookup(resp) != nil {
 		return resp, nil, nil
 	}
@@ -197,17 +198,17 @@ func (o *operation) lookupRequest(ctx context.Context, rec onced.Record) (*http.
 	}
 	unknown := *o
 	unknown.token, unknown.attempt, unknown.body = rec.Token, rec.Attempt, nil
-	if rec.Service != "" && rec.Request != targetOf(o.req).String() { // the attempt may have had another host
-		t, ok := parseTarget(rec.Request)
+	if rec.Service != "" && rec.Request != outbound.TargetOf(o.req).String() { // the attempt may have had another host
+		t, ok := outbound.ParseTarget(rec.Request)
 		if !ok {
 			return nil, fmt.Errorf("the host of the operation is not known: its request was %q", rec.Request)
 		}
-		unknown.req = t.addressed(o.req)
+		unknown.req = t.Addressed(o.req)
 	}
 	out := unknown.upstreamRequest(ctx)
-	out.Method, out.URL = http.MethodGet, upstreamURL(o.cfg.Upstream, lookup)
+	out.Method, out.URL = http.MethodGet, outbound.URL(o.cfg.Upstream, lookup)
 	maps.DeleteFunc(out.Header, func(name string, _ []string) bool {
-		return strings.HasPrefix(name, "Content-") || strings.HasPrefix(name, "If-") || name == "Range" || name == preferHeader ||
+		return strings.HasPrefix(name, "Content-") || strings.HasPrefix(name, "If-") || name == "Range" || name == outbound.PreferHeader ||
 			name == "Accept-Encoding" || routes.NamesTarget(name)
 	})
 	out.Header["Cache-Control"] = []string{"no-cache"} // an earlier "not found" proves nothing
@@ -216,7 +217,7 @@ func (o *operation) lookupRequest(ctx context.Context, rec onced.Record) (*http.
 
 // foundResponse converts the response to a lookup to the operation's stored response.
 func (o *operation) foundResponse(resp *http.Response, body []byte) (*onced.Response, error) {
-	header, status := clientHeader(resp.Header), http.StatusOK
+	header, status := outbound.ClientHeader(resp.Header), http.StatusOK
 	if lines := header[originalStatusHeader]; len(lines) > 0 {
 		var err error
 		status, err = strconv.Atoi(lines[0])
@@ -227,10 +228,10 @@ func (o *operation) foundResponse(resp *http.Response, body []byte) (*onced.Resp
 		status = o.policy.Contract.ExecutedStatus(status)
 	}
 	outcome, store := o.policy.Outcome(status, nil)
-	if outcome == protect.Executed && !store || o.policy.OmitsResponse || int64(len(body)) > o.policy.MaxResponse || o.mayBeTruncated(resp, body) {
-		return o.marked(&onced.Response{Status: status, BodyOmitted: true}, protect.ReportedMark(resp.Header)), nil
+	if outcome == protect.Executed && !store || o.policy.OmitsResponse || int64(len(body)) > o.policy.MaxResponse || outbound.MayBeTruncated(o.log, resp, body) {
+		return outbound.Marked(o.policy, o.hadLabels, &onced.Response{Status: status, BodyOmitted: true}, protect.ReportedMark(resp.Header)), nil
 	}
-	return o.marked(&onced.Response{Status: status, Headers: storedHeader(o.policy, header), Body: body}, protect.ReportedMark(resp.Header)), nil
+	return outbound.Marked(o.policy, o.hadLabels, &onced.Response{Status: status, Headers: outbound.StoredHeader(o.policy, header), Body: body}, protect.ReportedMark(resp.Header)), nil
 }
 
 // storeFound completes the record with the response that the lookup found. If another response has been

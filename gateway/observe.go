@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/onced/onced"
+	"github.com/onced/onced/gateway/internal/outbound"
 	"github.com/onced/onced/gateway/routes"
 	"github.com/onced/onced/internal/reports"
 	"github.com/onced/onced/protect"
@@ -40,7 +41,7 @@ func (g *Gateway) observe(w http.ResponseWriter, r *http.Request, cfg *activeCon
 	ob := &observation{
 		op: &operation{
 			g: g, cfg: cfg, policy: match.Policy, match: match, req: r.WithContext(context.WithoutCancel(r.Context())),
-			client: &responder{}, log: g.Logger.With("request_id", requestIDOf(r), "mode", "observe"), started: time.Now(),
+			client: &responder{}, log: g.Logger.With("request_id", outbound.RequestIDOf(r), "mode", "observe"), started: time.Now(),
 		},
 		copied: make(chan struct{}), begun: make(chan struct{}), reserved: make(chan struct{}),
 		recorded: make(chan struct{}), ended: make(chan struct{}),

@@ -12,6 +12,7 @@ import (
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/gateway/grpcwire"
+	"github.com/onced/onced/gateway/internal/outbound"
 	"github.com/onced/onced/gateway/upstream"
 	"github.com/onced/onced/protect"
 )
@@ -179,7 +180,7 @@ func (f exchange) ending(o *operation) protect.Ending {
 		e, _ := o.ending(o.classifyCall(f.resp, f.hasMessage), f.body, f.complete)
 		return e
 	}
-	e, _ := o.ending(o.classify(f.resp), f.body, f.complete && !o.mayBeTruncated(f.resp, f.body))
+	e, _ := o.ending(o.classify(f.resp), f.body, f.complete && !outbound.MayBeTruncated(o.log, f.resp, f.body))
 	return e
 }
 

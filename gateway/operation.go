@@ -12,6 +12,7 @@ import (
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/gateway/contract"
+	"github.com/onced/onced/gateway/internal/outbound"
 	"github.com/onced/onced/gateway/routes"
 	"github.com/onced/onced/internal/tracehook"
 	"github.com/onced/onced/protect"
@@ -53,7 +54,7 @@ type operation struct {
 	admitted  bool  // the operation counts toward max_concurrent
 	bodyBytes int64 // what the operation has added to Gateway.bodies
 
-	upstreamTrace upstreamTrace // settle ends it, so that it includes the body of the response
+	upstreamTrace outbound.Trace // settle ends it, so that it includes the body of the response
 }
 
 // protect reserves the key of a request, runs the operation or replays it, and responds.
@@ -65,7 +66,7 @@ func (g *Gateway) protect(w http.ResponseWriter, r *http.Request, cfg *activeCon
 	}
 	o := &operation{
 		g: g, cfg: cfg, policy: match.Policy, match: match, req: r, client: newResponder(w, r, cfg, match.Contract()),
-		log: g.Logger.With("request_id", requestIDOf(r)), started: time.Now(),
+		log: g.Logger.With("request_id", outbound.RequestIDOf(r)), started: time.Now(),
 	}
 	if !g.running.start() {
 		o.refuse(onced.Problemf(onced.CodeUnavailable, "the gateway is shutting down; nothing was started"))

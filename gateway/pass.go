@@ -15,6 +15,7 @@ import (
 	"github.com/onced/onced"
 	"github.com/onced/onced/gateway/contract"
 	"github.com/onced/onced/gateway/grpcwire"
+	"github.com/onced/onced/gateway/internal/outbound"
 	"github.com/onced/onced/gateway/routes"
 	"github.com/onced/onced/gateway/upstream"
 	"github.com/onced/onced/protect"
@@ -77,7 +78,7 @@ func (g *Gateway) newProxy(cfg *activeConfig) *httputil.ReverseProxy {
 
 // rewrite prepares an unprotected request for the upstream.
 func (cfg *activeConfig) rewrite(p *httputil.ProxyRequest) {
-	p.Out.URL, p.Out.Host = upstreamURL(cfg.Upstream, p.In.URL), p.In.Host
+	p.Out.URL, p.Out.Host = outbound.URL(cfg.Upstream, p.In.URL), p.In.Host
 	for _, name := range []string{cfg.Account.Header, onced.KeyHeader} {
 		if values := p.In.Header[name]; values != nil { // ReverseProxy removes them if the Connection header names them
 			p.Out.Header[name] = values
@@ -87,7 +88,7 @@ func (cfg *activeConfig) rewrite(p *httputil.ProxyRequest) {
 		delete(p.Out.Header, "Upgrade")
 		delete(p.Out.Header, "Connection")
 	}
-	cfg.setGatewayHeaders(p.Out.Header, p.In)
+	outbound.SetGatewayHeaders(cfg.Settings, p.Out.Header, p.In)
 }
 
 // carriesHTTP reports whether an upgraded connection could carry further HTTP requests, which would bypass the
@@ -109,7 +110,7 @@ func (g *Gateway) passFailed(w http.ResponseWriter, r *http.Request, cfg *active
 	if r.Context().Err() != nil && !idle {
 		panic(http.ErrAbortHandler) // the client has disconnected
 	}
-	g.Logger.Debug("gateway: forwarding an unprotected request failed", "request_id", requestIDOf(r), "method", r.Method, "error", err)
+	g.Logger.Debug("gateway: forwarding an unprotected request failed", "request_id", outbound.RequestIDOf(r), "method", r.Method, "error", err)
 	c := newResponder(w, r, cfg, contract.Default)
 	if notSent := (*upstream.NotSentError)(nil); errors.As(err, &notSent) {
 		c.sendError(contract.Error{Problem: onced.Problemf(onced.CodeUpstreamUnavailable, "the service behind the gateway cannot be reached; nothing was started")})

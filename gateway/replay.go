@@ -12,6 +12,7 @@ import (
 	"github.com/onced/onced"
 	"github.com/onced/onced/gateway/blob"
 	"github.com/onced/onced/gateway/contract"
+	"github.com/onced/onced/gateway/internal/outbound"
 	"github.com/onced/onced/internal/coding"
 )
 
@@ -31,7 +32,7 @@ func (o *operation) replay(rec onced.Record) {
 	case r.BodyOmitted || r.Status < 200:
 		o.sendNotKept(rec)
 	default:
-		o.sendReplay(rec, replayedHeader(o.policy, r.Headers), r.Body)
+		o.sendReplay(rec, outbound.ReplayedHeader(o.policy, r.Headers), r.Body)
 	}
 }
 
@@ -89,7 +90,7 @@ func (o *operation) replayBlob(rec onced.Record) bool {
 		return false
 	}
 	defer body.Close()
-	h := replayedHeader(o.policy, rec.Response.Headers)
+	h := outbound.ReplayedHeader(o.policy, rec.Response.Headers)
 	codings := coding.List(strings.Join(h["Content-Encoding"], ","))
 	readable := coding.Accepts(o.req.Header["Accept-Encoding"], codings) && o.acceptsMessage(h)
 	if ref.Length <= contract.MaxEdited && (o.policy.Contract.ChangesReplay(h) || !readable) {

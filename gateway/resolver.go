@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/onced/onced"
+	"github.com/onced/onced/gateway/internal/outbound"
 	"github.com/onced/onced/gateway/routes"
 	"github.com/onced/onced/protect"
 )
@@ -66,11 +67,7 @@ func newResolver(g *Gateway) *resolver {
 
 // add schedules lookups for an operation of this gateway that ends with an unknown outcome.
 func (r *resolver) add(o *operation) {
-	request := &http.Request{
-		Method: o.req.Method, URL: o.req.URL, Host: o.req.Host, Header: o.req.Header, RemoteAddr: o.req.RemoteAddr, TLS: o.req.TLS,
-	}
-	ctx := context.WithValue(context.Background(), requestIDKey{}, requestIDOf(o.req))
-	r.schedule(&unknownOperation{id: o.id, token: o.token, request: request.WithContext(ctx), next: time.Now().Add(minLookupPause)})
+	r.schedule(&unknownOperation{id: o.id, token: o.token, request: outbound.Detach(o.req), next: time.Now().Add(minLookupPause)})
 }
 
 // schedule adds an operation. One that search found is added only if its attempt is new and there is room for it.
@@ -308,7 +305,7 @@ func (g *Gateway) lookupOperation(rec onced.Record, request *http.Request) *oper
 	if match.Policy.Observes { // Duplicates reach the service, so "not found" can be wrong a moment later.
 		return nil
 	}
-	o := &operation{g: g, cfg: cfg, policy: match.Policy, match: match, req: request, id: rec.ID, log: g.Logger.With("request_id", requestIDOf(request))}
+	o := &operation{g: g, cfg: cfg, policy: match.Policy, match: match, req: request, id: rec.ID, log: g.Logger.With("request_id", outbound.RequestIDOf(request))}
 	if o.awaitsOperator(rec) {
 		return nil
 	}
@@ -318,7 +315,7 @@ func (g *Gateway) lookupOperation(rec onced.Record, request *http.Request) *oper
 // requestOf returns a request with the target and the account of a record, and the credentials in probe_headers. It
 // returns nil if the account's header is not known, or if the record does not contain the complete URL.
 func (cfg *activeConfig) requestOf(rec onced.Record) *http.Request {
-	t, ok := parseTarget(rec.Request)
+	t, ok := outbound.ParseTarget(rec.Request)
 	if !ok || t.String() != rec.Request {
 		return nil
 	}
@@ -327,5 +324,5 @@ func (cfg *activeConfig) requestOf(rec onced.Record) *http.Request {
 	if !cfg.Account.SetTenant(h, rec.Tenant) {
 		return nil
 	}
-	return withRequestID(t.addressed(&http.Request{Method: t.method, URL: &url.URL{Path: t.url.Path, RawPath: t.url.RawPath}, Header: h}))
+	return outbound.WithRequestID(t.Addressed(&http.Request{Method: t.Method, URL: &url.URL{Path: t.URL.Path, RawPath: t.URL.RawPath}, Header: h}))
 }

@@ -1,19 +1,17 @@
 package gateway
 
 import (
-	"context"
-	"crypto/rand"
 	"errors"
 	"net/http"
 	"slices"
 	"strconv"
-	"strings"
 	"sync"
 	"time"
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/gateway/contract"
 	"github.com/onced/onced/gateway/grpcwire"
+	"github.com/onced/onced/gateway/internal/outbound"
 	"github.com/onced/onced/internal/coding"
 	"github.com/onced/onced/internal/errorpage"
 )
@@ -53,7 +51,7 @@ type responder struct {
 
 func newResponder(w http.ResponseWriter, r *http.Request, cfg *activeConfig, ct *contract.Contract) *responder {
 	c := &responder{
-		w: w, rc: http.NewResponseController(w), http10: !r.ProtoAtLeast(1, 1), contract: ct, requestID: requestIDOf(r),
+		w: w, rc: http.NewResponseController(w), http10: !r.ProtoAtLeast(1, 1), contract: ct, requestID: outbound.RequestIDOf(r),
 		page: errorpage.Wanted(r.Header), grpc: grpcwire.Is(r.Header), bearer: cfg.Account.FromToken(), unreadTimeout: unreadTimeout,
 	}
 	if origin := r.Header["Origin"]; len(origin) == 1 && slices.Contains(cfg.CORSOrigins, origin[0]) {
@@ -75,7 +73,7 @@ func (c *responder) sendInformational(status int, h http.Header) {
 	if c.started || c.http10 || c.err != nil || status == http.StatusContinue {
 		return
 	}
-	c.setHeader(clientHeader(h))
+	c.setHeader(outbound.ClientHeader(h))
 	c.rc.SetWriteDeadline(time.Now().Add(writeTimeout))
 	c.w.WriteHeader(status)
 	clear(c.w.Header())
@@ -183,7 +181,7 @@ func (c *responder) renderError(e contract.Error) (status int, h http.Header, bo
 	} else if c.page {
 		body = errorpage.Render(h, e.Problem, c.requestID)
 	}
-	h[requestIDHeader] = []string{c.requestID}
+	h[outbound.RequestIDHeader] = []string{c.requestID}
 	if c.bearer && e.Problem.Code == onced.CodeUnauthenticated {
 		h.Set("WWW-Authenticate", "Bearer") // required (RFC 9110 §15.5.2); Java's HttpClient can fail without it
 	}
@@ -258,31 +256,4 @@ func (c *responder) sendPreflight(r *http.Request) bool {
 	c.addCORS(h)
 	c.send(http.StatusNoContent, h, nil)
 	return true
-}
-
-// requestIDHeader is the header with the ID of a request. The gateway adds it to requests for the upstream and
-// to its own responses, but not to the upstream's.
-const requestIDHeader = "X-Request-Id"
-
-type requestIDKey struct{}
-
-// withRequestID returns r with its ID in the context: the client's ID if it is valid, and otherwise a new one.
-// The headers of r do not change, because fingerprints and accounts can depend on them.
-func withRequestID(r *http.Request) *http.Request {
-	id := rand.Text()
-	if lines := r.Header[requestIDHeader]; len(lines) == 1 && isRequestID(lines[0]) {
-		id = lines[0]
-	}
-	return r.WithContext(context.WithValue(r.Context(), requestIDKey{}, id))
-}
-
-func requestIDOf(r *http.Request) string {
-	id, _ := r.Context().Value(requestIDKey{}).(string)
-	return id
-}
-
-// isRequestID reports whether an ID is safe in a log and in a header.
-func isRequestID(id string) bool {
-	const allowed = "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789._:@/+=-"
-	return id != "" && len(id) <= 128 && strings.Trim(id, allowed) == ""
 }

@@ -1,9 +1,7 @@
 package gateway
 
 import (
-	"bytes"
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
@@ -11,13 +9,12 @@ import (
 	"net/http/httptrace"
 	"net/textproto"
 	"net/url"
-	"strconv"
 	"strings"
 	"time"
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/gateway/contract"
-	"github.com/onced/onced/gateway/grpcwire"
+	"github.com/onced/onced/gateway/internal/outbound"
 	"github.com/onced/onced/gateway/routes"
 	"github.com/onced/onced/gateway/upstream"
 	"github.com/onced/onced/internal/coding"
@@ -47,12 +44,12 @@ func (o *operation) run() {
 	case err != nil:
 		o.finishUnknown(err)
 	case o.client.grpc:
-		o.upstreamTrace.status = resp.StatusCode
+		o.upstreamTrace.Status = resp.StatusCode
 		if discards = o.receiveCall(ctx, resp, timeout); discards {
 			o.discardStream(resp, timeout)
 		}
 	default:
-		o.upstreamTrace.status = resp.StatusCode
+		o.upstreamTrace.Status = resp.StatusCode
 		o.receive(ctx, resp, timeout)
 	}
 }
@@ -104,7 +101,7 @@ func (o *operation) forward(ctx context.Context) (*http.Response, error) {
 	})
 	ready := func() error { return o.reservation.Ready(ctx) } // connecting may have taken longer than the lease
 	out := o.upstreamRequest(ctx)
-	o.upstreamTrace = traceUpstream(out, false)
+	o.upstreamTrace = outbound.StartTrace(out, false)
 	resp, err := o.g.upstream.Send(out, o.policy.ReuseConnections, ready)
 	if notSent := (*upstream.NotSentError)(nil); err != nil && !errors.As(err, &notSent) {
 		return nil, brokenBy(ctx, err)
@@ -122,33 +119,7 @@ func brokenBy(ctx context.Context, err error) error {
 
 // upstreamRequest returns the client's request as the upstream receives it.
 func (o *operation) upstreamRequest(ctx context.Context) *http.Request {
-	out := (&http.Request{
-		Method: o.req.Method, URL: upstreamURL(o.cfg.Upstream, o.req.URL), Host: o.req.Host, ContentLength: int64(len(o.body)),
-		Proto: "HTTP/1.1", ProtoMajor: 1, ProtoMinor: 1,
-		Header: upstream.EndToEnd(o.req.Header, o.cfg.Account.Header),
-	}).WithContext(ctx)
-	o.cfg.setGatewayHeaders(out.Header, o.req)
-	delete(out.Header, "Expect")
-	out.Header[onced.KeyHeader] = []string{string(o.id.Key)} // without quotes, so that a service finds the {key} of a lookup
-	out.Header[attemptHeader] = []string{strconv.FormatUint(uint64(o.attempt), 10)}
-	out.Header[tokenHeader] = []string{strconv.FormatUint(uint64(o.token), 10)}
-	if out.Header["User-Agent"] == nil {
-		out.Header["User-Agent"] = []string{""} // without this, net/http adds its own
-	}
-	if len(o.body) > 0 && grpcwire.Is(out.Header) { // a lookup has no body
-		out.Header = callHeader(out.Header)
-	}
-	if len(o.body) > 0 {
-		out.Body = io.NopCloser(bytes.NewReader(o.body)) // without GetBody, net/http cannot send it again
-	}
-	return out
-}
-
-// upstreamURL returns the URL of a request at the upstream, with the path and the query as sent.
-func upstreamURL(upstream, in *url.URL) *url.URL {
-	return &url.URL{
-		Scheme: upstream.Scheme, Host: upstream.Host, Path: in.Path, RawPath: in.RawPath, RawQuery: in.RawQuery, ForceQuery: in.ForceQuery,
-	}
+	return outbound.Request(ctx, o.cfg.Settings, o.req, outbound.Attempt{Key: o.id.Key, Token: o.token, Number: o.attempt, Body: o.body})
 }
 
 // response is the upstream's response without its body.
@@ -202,12 +173,12 @@ func (o *operation) receive(ctx context.Context, resp *http.Response, timeout *t
 		o.stream(ctx, resp, timeout, r, body, true)
 		return
 	}
-	o.finish(r, body, !o.mayBeTruncated(resp, body))
+	o.finish(r, body, !outbound.MayBeTruncated(o.log, resp, body))
 }
 
 // classify returns what the status and the headers of a response say about the operation.
 func (o *operation) classify(resp *http.Response) *response {
-	r := &response{status: resp.StatusCode, meaning: resp.StatusCode, header: clientHeader(resp.Header), mark: protect.ReportedMark(resp.Header)}
+	r := &response{status: resp.StatusCode, meaning: resp.StatusCode, header: outbound.ClientHeader(resp.Header), mark: protect.ReportedMark(resp.Header)}
 	r.outcome, r.store = o.policy.Outcome(resp.StatusCode, resp.Header)
 	o.noteInnerRefusal(resp)
 	if _, reported := protect.ReportedOutcome(resp.Header); !reported {
@@ -267,39 +238,16 @@ func (o *operation) matchLocation(location string) (routes.Match, *url.URL) {
 	return match, target
 }
 
-// mayBeTruncated reports whether the body of a response that has been read to its end may be incomplete. A
-// body without a marked end must be one complete JSON value, or be empty in a response that announces no
-// content.
-func (o *operation) mayBeTruncated(resp *http.Response, body []byte) bool {
-	if upstream.HasMarkedEnd(resp) || len(body) == 0 && resp.Header["Content-Type"] == nil ||
-		coding.IsJSON(resp.Header) && isCompleteJSON(strings.Join(resp.Header["Content-Encoding"], ","), body) {
-		return false
-	}
-	o.log.Warn("gateway: the upstream's response has no length and may be truncated; its body is not stored", "status", resp.StatusCode)
-	return true
-}
-
-// isCompleteJSON reports whether a body is a complete JSON value. A number does not count, because it could
-// be the start of a longer one.
-func isCompleteJSON(codings string, body []byte) bool {
-	plain, err := coding.Decode(codings, body, contract.MaxEdited)
-	if err != nil || !json.Valid(plain) {
-		return false
-	}
-	last := plain[len(plain)-1]
-	return last < '0' || last > '9'
-}
-
 // ending returns how the operation ended, according to the response. The stored response includes the body
 // only if complete is set. released is the response of an asynchronous operation that was not executed,
 // which the client can fetch later.
 func (o *operation) ending(r *response, body []byte, complete bool) (e protect.Ending, released *onced.Response) {
 	e = protect.Ending{Outcome: r.outcome, Reason: r.reason, Retention: r.retention}
 	if r.outcome == protect.Executed && (!r.store || o.policy.OmitsResponse && !r.repeats) {
-		e.Response = o.marked(&onced.Response{Status: r.status, BodyOmitted: true}, r.mark)
+		e.Response = outbound.Marked(o.policy, o.hadLabels, &onced.Response{Status: r.status, BodyOmitted: true}, r.mark)
 		return e, nil
 	}
-	stored := &onced.Response{Status: r.status, Headers: storedHeader(o.policy, r.header), BodyOmitted: !complete}
+	stored := &onced.Response{Status: r.status, Headers: outbound.StoredHeader(o.policy, r.header), BodyOmitted: !complete}
 	if complete {
 		stored.Body = body
 	}
@@ -308,7 +256,7 @@ func (o *operation) ending(r *response, body []byte, complete bool) (e protect.E
 	}
 	switch {
 	case r.outcome == protect.Executed:
-		e.Response = o.marked(stored, r.mark)
+		e.Response = outbound.Marked(o.policy, o.hadLabels, stored, r.mark)
 	case r.outcome == protect.NotExecuted && protect.IsRedirect(r.status):
 		e.Redirect = stored
 	}
@@ -367,7 +315,7 @@ func (o *operation) finishNotSent(err error) {
 	var released *onced.Response
 	if o.async {
 		status, h, body := o.policy.Contract.Render(contract.Error{Problem: problem})
-		released = &onced.Response{Status: status, Headers: storedHeader(o.policy, h), Body: body}
+		released = &onced.Response{Status: status, Headers: outbound.StoredHeader(o.policy, h), Body: body}
 	}
 	switch result := o.settle(protect.Ending{Outcome: protect.NotExecuted}, released); {
 	case result.Other != nil:
@@ -414,7 +362,7 @@ func (o *operation) sendUnknown(settles bool) {
 // (see storeReleased).
 func (o *operation) settle(e protect.Ending, released *onced.Response) protect.Result {
 	o.settled, o.reason = true, e.Reason
-	o.upstreamTrace.end()
+	o.upstreamTrace.End()
 	o.reservation.End(e)
 	if e.Outcome == protect.Unknown && o.policy.CanProbe() {
 		o.g.resolver.add(o)

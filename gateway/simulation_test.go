@@ -20,6 +20,7 @@ import (
 	"time"
 
 	"github.com/onced/onced"
+	"github.com/onced/onced/gateway/internal/outbound"
 	"github.com/onced/onced/lab/seeds"
 )
 
@@ -220,7 +221,7 @@ func (s *simulation) serve(w http.ResponseWriter, r *http.Request) {
 
 func (s *simulation) execute(w http.ResponseWriter, r *http.Request) {
 	if r.Method == http.MethodPost {
-		s.log.Info("simulation: charge", "key_digest", chargeID(r).Digest(), "host", r.Host, "token", r.Header.Get(tokenHeader))
+		s.log.Info("simulation: charge", "key_digest", chargeID(r).Digest(), "host", r.Host, "token", r.Header.Get(outbound.TokenHeader))
 	}
 	s.ledger.ServeHTTP(w, r)
 }

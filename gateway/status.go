@@ -9,6 +9,7 @@ import (
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/gateway/contract"
+	"github.com/onced/onced/gateway/internal/outbound"
 	"github.com/onced/onced/gateway/routes"
 	"github.com/onced/onced/internal/explain"
 	"github.com/onced/onced/internal/stored"
@@ -97,7 +98,7 @@ func (o *operation) sendStatus(key string, query url.Values) {
 	case err != nil:
 		o.refuse(err)
 	case rec.State == onced.StateCompleted && o.cfg.AsksToRepeat(rec): // the client would follow the redirect with GET
-		location := replayedHeader(o.policy, rec.Response.Headers).Get("Location")
+		location := outbound.ReplayedHeader(o.policy, rec.Response.Headers).Get("Location")
 		o.refuse(onced.Problemf(onced.CodeInvalidRequest, "nothing has happened yet, because the service redirected the request; send the original request with the same key to %s", location))
 	case rec.State == onced.StateCompleted:
 		o.replay(rec)

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/onced/onced/gateway/blob"
+	"github.com/onced/onced/gateway/internal/outbound"
 	"github.com/onced/onced/gateway/routes"
 	"github.com/onced/onced/gateway/upstream"
 	"github.com/onced/onced/protect"
@@ -48,7 +49,7 @@ func (o *operation) stream(ctx context.Context, resp *http.Response, timeout *ti
 		o.abort(r.status)
 	}
 	timeout.pause()
-	e, released := o.ending(r, events.data, events.whole && !o.mayBeTruncated(resp, events.data))
+	e, released := o.ending(r, events.data, events.whole && !outbound.MayBeTruncated(o.log, resp, events.data))
 	if upload != nil && upstream.HasMarkedEnd(resp) {
 		o.commit(upload, &e, o.retention(r.status))
 	}

@@ -7,6 +7,7 @@ import (
 	"slices"
 
 	"github.com/onced/onced"
+	"github.com/onced/onced/gateway/internal/outbound"
 	"github.com/onced/onced/gateway/routes"
 	"github.com/onced/onced/gateway/upstream"
 )
@@ -80,7 +81,7 @@ func (t *Trial) operation() *operation {
 	g := &Gateway{Deps: Deps{Logger: log, RequestTimeout: DefaultRequestTimeout, Meter: noMeter{}}, upstream: upstream.NewClient(t.Dial)}
 	g.upstream.SetRoots(t.Settings.Roots)
 	return &operation{
-		g: g, cfg: &activeConfig{Settings: t.Settings}, policy: t.Match.Policy, match: t.Match, req: withRequestID(t.Request), log: log,
+		g: g, cfg: &activeConfig{Settings: t.Settings}, policy: t.Match.Policy, match: t.Match, req: outbound.WithRequestID(t.Request), log: log,
 		id: onced.ID{Key: t.Key}, body: t.Body, token: 1, attempt: 1,
 	}
 }

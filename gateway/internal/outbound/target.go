@@ -1,4 +1,4 @@
-package gateway
+package outbound
 
 import (
 	"cmp"
@@ -11,29 +11,31 @@ import (
 	"github.com/onced/onced"
 )
 
-// target is the method and URL of a protected request. The record contains it, so that a lookup can have the same host
+// Target is the method and URL of a protected request. The record contains it, so that a lookup can have the same host
 // as the unknown attempt. The service may find the operation only there.
-type target struct {
-	method string
-	url    url.URL // with the Host header, and without the query, which can contain secrets
-	// forwarded contains the X-Forwarded-Host and Forwarded headers if proxies have set them. Some services use the
+type Target struct {
+	Method string
+	URL    url.URL // with the Host header, and without the query, which can contain secrets
+	// Forwarded contains the X-Forwarded-Host and Forwarded headers if proxies have set them. Some services use the
 	// first host and scheme there instead of the Host header.
-	forwarded http.Header
+	Forwarded http.Header
 }
 
-const cutMark = "…" // at the end of a path that is too long for the record
+// CutMark is at the end of a path that is too long for the record.
+const CutMark = "…"
 
-func targetOf(r *http.Request) target {
-	t := target{method: r.Method, url: url.URL{Scheme: "http", Host: r.Host, Path: r.URL.Path, RawPath: r.URL.RawPath}, forwarded: http.Header{}}
+// TargetOf returns the target of a request.
+func TargetOf(r *http.Request) Target {
+	t := Target{Method: r.Method, URL: url.URL{Scheme: "http", Host: r.Host, Path: r.URL.Path, RawPath: r.URL.RawPath}, Forwarded: http.Header{}}
 	proto, _, _ := strings.Cut(strings.Join(r.Header["X-Forwarded-Proto"], ","), ",")
 	if strings.EqualFold(strings.TrimSpace(proto), "https") || proto == "" && r.TLS != nil {
-		t.url.Scheme = "https"
+		t.URL.Scheme = "https"
 	}
 	if host := strings.Join(r.Header["X-Forwarded-Host"], ", "); host != "" && host != r.Host {
-		t.forwarded["X-Forwarded-Host"] = []string{host}
+		t.Forwarded["X-Forwarded-Host"] = []string{host}
 	}
 	if first := firstForwarded(r.Header["Forwarded"]); first != "" {
-		t.forwarded["Forwarded"] = []string{first}
+		t.Forwarded["Forwarded"] = []string{first}
 	}
 	return t
 }
@@ -51,53 +53,53 @@ func firstForwarded(lines []string) string {
 
 // String returns the target for the record, such as "POST https://api.example.com/charge". If a proxy has changed the
 // host, "(X-Forwarded-Host: shop.example.com)" follows. A path that is too long for the record is cut.
-func (t target) String() string {
+func (t Target) String() string {
 	notes := ""
 	for _, name := range []string{"X-Forwarded-Host", "Forwarded"} {
-		if value := t.forwarded.Get(name); value != "" {
+		if value := t.Forwarded.Get(name); value != "" {
 			notes += " (" + name + ": " + url.PathEscape(value) + ")"
 		}
 	}
-	line := t.method + " " + t.url.Scheme + "://" + t.url.Host + t.url.EscapedPath()
+	line := t.Method + " " + t.URL.Scheme + "://" + t.URL.Host + t.URL.EscapedPath()
 	if limit := onced.MaxRequestLine - len(notes); len(line) > limit {
-		line = line[:max(limit-len(cutMark), 0)] + cutMark
+		line = line[:max(limit-len(CutMark), 0)] + CutMark
 	}
 	return line + notes
 }
 
 var targetText = regexp.MustCompile(`^(\S+) (\S+)((?: \([A-Za-z-]+: [^()]+\))*)$`)
 
-// parseTarget is the inverse of String, except for a path that was cut. It returns false if text does not contain all
+// ParseTarget is the inverse of String, except for a path that was cut. It returns false if text does not contain all
 // hosts.
-func parseTarget(text string) (target, bool) {
+func ParseTarget(text string) (Target, bool) {
 	parts := targetText.FindStringSubmatch(text)
 	if parts == nil {
-		return target{}, false
+		return Target{}, false
 	}
 	u, err := url.Parse(parts[2])
-	if err != nil || u.Host == "" || strings.HasSuffix(u.Host, cutMark) {
-		return target{}, false
+	if err != nil || u.Host == "" || strings.HasSuffix(u.Host, CutMark) {
+		return Target{}, false
 	}
-	t := target{method: parts[1], url: *u, forwarded: http.Header{}}
+	t := Target{Method: parts[1], URL: *u, Forwarded: http.Header{}}
 	for note := range strings.SplitSeq(strings.TrimSuffix(parts[3], ")"), ")") {
 		name, value, _ := strings.Cut(strings.TrimPrefix(note, " ("), ": ")
 		if value, err = url.PathUnescape(value); err != nil {
-			return target{}, false
+			return Target{}, false
 		}
 		if name != "" {
-			t.forwarded[name] = []string{value}
+			t.Forwarded[name] = []string{value}
 		}
 	}
 	return t, true
 }
 
-// addressed returns a copy of r with the hosts and the scheme of t.
-func (t target) addressed(r *http.Request) *http.Request {
+// Addressed returns a copy of r with the hosts and the scheme of t.
+func (t Target) Addressed(r *http.Request) *http.Request {
 	out := r.WithContext(r.Context())
-	out.Host, out.Header = t.url.Host, maps.Clone(r.Header)
+	out.Host, out.Header = t.URL.Host, maps.Clone(r.Header)
 	delete(out.Header, "X-Forwarded-Host")
 	delete(out.Header, "Forwarded")
-	maps.Copy(out.Header, t.forwarded)
-	out.Header["X-Forwarded-Proto"] = []string{t.url.Scheme}
+	maps.Copy(out.Header, t.Forwarded)
+	out.Header["X-Forwarded-Proto"] = []string{t.URL.Scheme}
 	return out
 }

@@ -1,4 +1,4 @@
-package gateway
+package outbound
 
 import (
 	"maps"
@@ -19,32 +19,36 @@ import (
 // The headers that the gateway sends to the upstream (docs/gateway-http.md#requests-to-your-service).
 const (
 	attemptHeader = "Onced-Attempt"
-	tokenHeader   = "Onced-Token"
+	TokenHeader   = "Onced-Token"
 )
 
-// setGatewayHeaders prepares the headers of a request for the upstream. It removes headers that
+// TrailerPrefix marks the trailers of a gRPC response among its headers, in memory and in the record. The responder
+// sends them as trailers. An earlier release replays them as headers, so its clients get no status, which is an error.
+const TrailerPrefix = "Onced-Trailer-"
+
+// SetGatewayHeaders prepares the headers of a request for the upstream. It removes headers that
 // only the gateway may send, and those that an upstream could mistake for the key or the account:
 // CGI-like upstreams cannot tell an underscore from a dash. Then it adds the headers that describe
 // the client's request.
-func (cfg *activeConfig) setGatewayHeaders(h http.Header, in *http.Request) {
+func SetGatewayHeaders(s *routes.Settings, h http.Header, in *http.Request) {
 	for name := range h {
 		switch dashed := textproto.CanonicalMIMEHeaderKey(strings.ReplaceAll(name, "_", "-")); dashed {
-		case attemptHeader, tokenHeader, protect.OutcomeHeader:
+		case attemptHeader, TokenHeader, protect.OutcomeHeader:
 			delete(h, name)
-		case onced.KeyHeader, cfg.Account.Header:
+		case onced.KeyHeader, s.Account.Header:
 			if name != dashed {
 				delete(h, name)
 			}
 		}
 	}
 	upstream.SetForwarded(h, in)
-	if len(in.Header[requestIDHeader]) == 0 { // the upstream may understand an ID that is not valid here
-		h[requestIDHeader] = []string{requestIDOf(in)}
+	if len(in.Header[RequestIDHeader]) == 0 { // the upstream may understand an ID that is not valid here
+		h[RequestIDHeader] = []string{RequestIDOf(in)}
 	}
 }
 
-// clientHeader returns the headers of an upstream's response that the client receives.
-func clientHeader(h http.Header) http.Header {
+// ClientHeader returns the headers of an upstream's response that the client receives.
+func ClientHeader(h http.Header) http.Header {
 	out := upstream.EndToEnd(h)
 	for _, name := range []string{contract.ReplayedHeader, contract.ExpiresHeader, protect.OutcomeHeader} {
 		delete(out, name)
@@ -52,12 +56,12 @@ func clientHeader(h http.Header) http.Header {
 	return out
 }
 
-// storedHeader returns the headers that are stored for a replay, sorted by name.
-func storedHeader(p *routes.Policy, h http.Header) []onced.Header {
+// StoredHeader returns the headers that are stored for a replay, sorted by name.
+func StoredHeader(p *routes.Policy, h http.Header) []onced.Header {
 	var lines []onced.Header
 	for _, name := range slices.Sorted(maps.Keys(h)) {
 		for _, value := range h[name] {
-			if plain := strings.TrimPrefix(name, trailerPrefix); p.Replays(plain) && !p.SetsAccount(plain, value) {
+			if plain := strings.TrimPrefix(name, TrailerPrefix); p.Replays(plain) && !p.SetsAccount(plain, value) {
 				lines = append(lines, onced.Header{Name: name, Value: value})
 			}
 		}
@@ -65,16 +69,16 @@ func storedHeader(p *routes.Policy, h http.Header) []onced.Header {
 	return lines
 }
 
-// replayedHeader returns the headers of a replay. It filters them again, because a caller other
+// ReplayedHeader returns the headers of a replay. It filters them again, because a caller other
 // than the gateway may have stored the response.
-func replayedHeader(p *routes.Policy, lines []onced.Header) http.Header {
+func ReplayedHeader(p *routes.Policy, lines []onced.Header) http.Header {
 	h := make(http.Header, len(lines))
 	for _, l := range lines {
 		if httpguts.ValidHeaderFieldName(l.Name) {
 			h.Add(l.Name, l.Value)
 		}
 	}
-	h = clientHeader(h)
+	h = ClientHeader(h)
 	maps.DeleteFunc(h, func(name string, _ []string) bool { return !p.Replays(name) })
 	return h
 }
