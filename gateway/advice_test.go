@@ -17,6 +17,7 @@ import (
 	"time"
 
 	"github.com/onced/onced"
+	"github.com/onced/onced/gateway/internal/lookup"
 )
 
 // adviceTest is a service behind two gateways with the same Keeper. Its first charge fails, and all others succeed.
@@ -57,7 +58,9 @@ func dies(a *adviceTest, _ http.ResponseWriter, r *http.Request) {
 func breaks(*adviceTest, http.ResponseWriter, *http.Request) { panic(http.ErrAbortHandler) }
 
 // These functions handle lookups.
-func found(w http.ResponseWriter, _ *http.Request) { w.Header().Set(originalStatusHeader, "201") }
+func found(w http.ResponseWriter, _ *http.Request) {
+	w.Header().Set(lookup.OriginalStatusHeader, "201")
+}
 
 func notExecuted(w http.ResponseWriter, _ *http.Request) {
 	w.Header().Set("Onced-Outcome", "not-executed")

@@ -354,7 +354,7 @@ func TestLookupWithNamedAccount(t *testing.T) {
 	}, Deps{})
 	s.with(func() { s.running = func() { panic(http.ErrAbortHandler) } })
 	gw.send(charge("k", "x", as("acme-1"))).expect(t, 504, onced.CodeOutcomeUnknown)
-	if gw.g.lookupOperation(gw.record("k"), nil) != nil {
+	if gw.g.resolver.QueryFor(gw.record("k"), nil) != nil {
 		t.Error("the gateway would look up the key with the credentials of another account")
 	}
 	s.revoke("acme-1")

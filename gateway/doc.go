@@ -24,7 +24,12 @@
 // A route with mode: observe has none of the invariants below. Its requests pass like unprotected ones, while
 // another goroutine records them (observe.go).
 //
-// Subpackages handle the configuration (routes), the connections to the service (upstream), the
+// Package internal/lookup sends lookups and settles unknown outcomes, also in the background and for the operations that
+// block a guard. It receives only the values that it needs, and never an operation or the Gateway. What needs the
+// reservation stays here: the takeover by a duplicate (lookup.go), and the question during a gap (gap.go). Package
+// internal/outbound builds the requests to the upstream for both, and filters the headers of its responses.
+//
+// Other subpackages handle the configuration (routes), the connections to the service (upstream), the
 // format of errors and replays (contract), gRPC's protocol (grpcwire), the keys and the issuers of tokens (jwks,
 // issuers), the calls that identify a caller (authorize), and the storage of large responses (blob). Package
 // protect decides when an operation may run and how its outcome is recorded. The Go middleware uses

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/onced/onced"
+	"github.com/onced/onced/gateway/internal/lookup"
 )
 
 // Outcome is the result of a request in an Event.
@@ -29,12 +30,12 @@ type ProbeResult string
 
 // The results of a lookup.
 const (
-	ProbeFound    ProbeResult = "found"     // the operation happened
-	ProbeNotFound ProbeResult = "not_found" // it never happened, so the key can be used again
-	ProbeTooEarly ProbeResult = "too_early" // it was not found, but may still be running
-	ProbeFailed   ProbeResult = "failed"    // the lookup did not settle the outcome
+	ProbeFound    = ProbeResult(lookup.Found)    // the operation happened
+	ProbeNotFound = ProbeResult(lookup.NotFound) // it never happened, so the key can be used again
+	ProbeTooEarly = ProbeResult(lookup.TooEarly) // it was not found, but may still be running
+	ProbeFailed   = ProbeResult(lookup.Failed)   // the lookup did not settle the outcome
 	// ProbeAmbiguous means that a lookup found an operation from before a gap, which may belong to another account.
-	ProbeAmbiguous ProbeResult = "ambiguous"
+	ProbeAmbiguous = ProbeResult(lookup.Ambiguous)
 )
 
 // Event describes the result of a request, or of a lookup in the background.

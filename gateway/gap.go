@@ -6,14 +6,13 @@ import (
 	"time"
 
 	"github.com/onced/onced"
+	"github.com/onced/onced/gateway/internal/lookup"
 	"github.com/onced/onced/internal/stored"
 	"github.com/onced/onced/protect"
 )
 
 // This file handles reservations that the cluster grants during a gap, in which it may lack the records of operations
 // that ran (spec §3.12).
-
-func (o *operation) sharesLookup() bool { return o.cfg.SharesLookup(o.policy) }
 
 // onlyAsks reports whether the holder that caused a refusal is still asking the service. Its operation may never start,
 // so a duplicate must not receive 202.
@@ -31,7 +30,7 @@ func (o *operation) askInGap(granted onced.ReserveResult) (onced.ReserveResult, 
 	unconfirmed := o.reservation.Ask(o.background(), rec, func() protect.Outcome {
 		// The lookup is about earlier attempts. A service that rejects the token of a lookup from then on must accept ours.
 		earlier := onced.Record{Token: max(rec.Token, 2) - 1, Attempt: max(rec.Attempt, 2) - 1}
-		switch response, failure = o.sendLookup(context.WithoutCancel(o.req.Context()), earlier); {
+		switch response, failure = o.query().Send(context.WithoutCancel(o.req.Context()), earlier, o.hadLabels); {
 		case failure != nil:
 			return protect.Unknown
 		case response != nil:
@@ -47,10 +46,10 @@ func (o *operation) askInGap(granted onced.ReserveResult) (onced.ReserveResult, 
 		o.probe = ProbeFound
 		o.recordLog(rec).Info("gateway: the lookup found that the operation happened before the gap", "status", response.Status)
 		o.reservation.StartRenewing(o.background())
-		return o.replayFound(o.settle(o.foundEnding(response), nil), gapProblem("its result could not be stored yet", 0))
+		return o.replayFound(o.settle(lookup.FoundEnding(o.policy, response), nil), gapProblem("its result could not be stored yet", 0))
 	case protect.Report:
 		o.probe = ProbeAmbiguous
-		o.logAmbiguous(rec)
+		o.g.settler().LogAmbiguous(o.query(), rec)
 		if result := o.settle(protect.Ending{Outcome: protect.Unknown, Reason: stored.AmbiguousAtGateway}, nil); result.Other != nil {
 			return onced.ReserveResult{Replayed: true, Record: *result.Other}, nil
 		}
@@ -87,21 +86,4 @@ func (o *operation) undecided(rec onced.Record, failure error) error {
 func gapProblem(reason string, left time.Duration) error {
 	return &onced.Problem{Code: onced.CodeUnavailable, RetryAfter: max(left, time.Second),
 		Detail: "records are missing, so this operation may have run before, and " + reason + "; nothing was started; retry with the same key"}
-}
-
-// awaitsOperator reports whether a lookup for an unknown record would only be ambiguous again.
-func (o *operation) awaitsOperator(rec onced.Record) bool {
-	return rec.UnknownReason == stored.AmbiguousAtGateway && !protect.OwnsFound(rec, o.sharesLookup())
-}
-
-// leaveToOperator gives stored.AmbiguousAtGateway to a record whose holder failed before it had asked the service.
-func (o *operation) leaveToOperator(ctx context.Context, rec onced.Record) {
-	o.logAmbiguous(rec)
-	if _, err := o.g.Keeper.Complete(ctx, onced.CompleteRequest{ID: o.id, Token: rec.Token, Unknown: true, Reason: stored.AmbiguousAtGateway}); err != nil {
-		o.log.Debug("gateway: storing the reason for an unknown outcome failed; the next lookup tries again", "error", err)
-	}
-}
-
-func (o *operation) logAmbiguous(rec onced.Record) {
-	o.recordLog(rec).Warn("gateway: the outcome of the operation is unknown", "reason", stored.AmbiguousAtGateway, o.consoleLink())
 }

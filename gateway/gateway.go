@@ -22,6 +22,7 @@ import (
 	"github.com/onced/onced/gateway/authorize"
 	"github.com/onced/onced/gateway/blob"
 	"github.com/onced/onced/gateway/contract"
+	"github.com/onced/onced/gateway/internal/lookup"
 	"github.com/onced/onced/gateway/internal/outbound"
 	"github.com/onced/onced/gateway/routes"
 	"github.com/onced/onced/gateway/upstream"
@@ -109,8 +110,7 @@ type Gateway struct {
 
 	config          atomic.Pointer[activeConfig]
 	running         runningOperations
-	resolver        *resolver
-	blockerLookups  blockerLookups
+	resolver        *lookup.Resolver
 	claims          claims
 	logLimit        logLimit
 	authorizeHealth authorizeHealth
@@ -172,7 +172,6 @@ func New(c Config, d Deps) (*Gateway, error) {
 	g := &Gateway{Deps: d, upstream: upstream.NewClient(d.Dial), async: make(chan struct{}, cmp.Or(d.MaxAsync, DefaultMaxAsync))}
 	g.bodies.meter = d.Meter
 	g.decoding = make(chan struct{}, 1)
-	g.resolver = newResolver(g)
 	g.closing, g.close = context.WithCancel(context.Background())
 	g.background, g.giveUp = context.WithCancel(context.Background())
 	g.claims.turn, g.claims.wake = make(chan struct{}, 1), make(chan struct{}, 1)
@@ -185,6 +184,7 @@ func New(c Config, d Deps) (*Gateway, error) {
 	if g.Routes != nil {
 		g.Keeper = claimingKeeper{g.Keeper, g}
 	}
+	g.resolver = g.newResolver()
 	g.activate(cfg)
 	if g.Routes != nil {
 		<-g.claims.wake

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/onced/onced"
+	"github.com/onced/onced/gateway/internal/lookup"
 	"github.com/onced/onced/protect"
 )
 
@@ -44,11 +45,11 @@ func (o *operation) admitGuarded() (granted onced.ReserveResult, err error) {
 		case onced.CodeGuardUnknown:
 			var changed bool
 			changed, err = o.lookUpBlockers(err, lookups == 0)
-			if lookups++; changed && lookups <= maxBlockerLookups {
+			if lookups++; changed && lookups <= lookup.MaxBlockerLookups {
 				continue
 			}
 			lookups = 0
-			again = onced.AsProblem(err).Advice() == onced.RetrySameKey && o.pause(time.Until(end), minLookupPause)
+			again = onced.AsProblem(err).Advice() == onced.RetrySameKey && o.pause(time.Until(end), lookup.MinPause)
 		}
 		if !again {
 			return granted, err

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/onced/onced"
+	"github.com/onced/onced/gateway/internal/lookup"
 )
 
 // guardUnderOtherIssuers returns the refusal of a guard for the operations that the request's account has under another
@@ -45,7 +46,7 @@ func (o *operation) refusalFor(rec onced.Record, g onced.Guard, once bool) *once
 		return onced.GuardProblem(onced.CodeGuardInProgress, g.Label)
 	case rec.State == onced.StateUnknown:
 		p := onced.GuardProblem(onced.CodeGuardUnknown, g.Label)
-		p.AdviseGuard(time.Since(rec.UnknownSince().Time()), o.timeToSettle(rec, false, p))
+		p.AdviseGuard(time.Since(rec.UnknownSince().Time()), lookup.TimeToSettle(o.cfg.Settings, rec, false, p))
 		return p
 	case once && rec.Blocks():
 		return onced.GuardProblem(onced.CodeGuardDone, g.Label)

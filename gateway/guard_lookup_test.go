@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/onced/onced"
+	"github.com/onced/onced/gateway/internal/lookup"
 	"github.com/onced/onced/gateway/routes"
 )
 
@@ -61,7 +62,7 @@ func TestMarkOfALookup(t *testing.T) {
 	}{{"402", "", 201}, {"402", "executed", 409}, {"200", "declined", 201}} {
 		for _, limit := range []routes.Size{"", "1"} {
 			runTill(t, Config{Routes: []Route{with(payWithLookup, func(r *Route) { r.MaxResponse = limit })}}, func(s *till) {
-				if s.found = (http.Header{originalStatusHeader: {c.status}}); c.mark != "" {
+				if s.found = (http.Header{lookup.OriginalStatusHeader: {c.status}}); c.mark != "" {
 					s.found.Set(onced.OutcomeHeader, c.mark)
 				}
 				s.pay("a", "Status", "502").want(502)
@@ -132,7 +133,7 @@ func TestLookupsOfABlockerAreLimited(t *testing.T) {
 			s.pay(fmt.Sprint("k", i)).unknown(onced.RetrySameKey)
 		}
 		s.want(1, 1)
-		time.Sleep(lookupsEnd - time.Minute)
+		time.Sleep(lookup.MaxAge - time.Minute)
 		s.pay("b").unknown(onced.RetrySameKey)
 		time.Sleep(2 * time.Minute)
 		s.pay("b").unknown(onced.RetryStop)

@@ -72,9 +72,7 @@ func (s *till) restart() {
 	if s.g, err = New(s.config, Deps{Keeper: s.keeper, Dial: s.listener.dial, Logger: slog.New(slog.DiscardHandler), Observe: observe}); err != nil {
 		s.t.Fatal(err)
 	}
-	s.g.resolver.mu.Lock()
-	defer s.g.resolver.mu.Unlock()
-	s.g.resolver.maxInFlight = 0
+	s.g.resolver.Suspend()
 }
 
 func (s *till) stop() {

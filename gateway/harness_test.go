@@ -249,9 +249,7 @@ func startGatewayWith(t *testing.T, up *fakeUpstream, c Config, d Deps) *testGat
 		t.Fatal(err)
 	}
 	// Tests in real time count lookups. They must not meet those in the background, which have tests in virtual time.
-	gw.g.resolver.mu.Lock()
-	gw.g.resolver.maxInFlight = 0
-	gw.g.resolver.mu.Unlock()
+	gw.g.resolver.Suspend()
 	ln, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)

@@ -7,11 +7,11 @@ import (
 	"io"
 	"log/slog"
 	"net/http"
-	"net/url"
 	"time"
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/gateway/contract"
+	"github.com/onced/onced/gateway/internal/logattr"
 	"github.com/onced/onced/gateway/internal/outbound"
 	"github.com/onced/onced/gateway/routes"
 	"github.com/onced/onced/internal/tracehook"
@@ -146,7 +146,7 @@ func (o *operation) release() {
 
 // recordLog returns a logger that identifies a record.
 func (o *operation) recordLog(rec onced.Record) *slog.Logger {
-	return o.log.With("tenant", o.id.Tenant, "scope", o.id.Scope, "key_digest", o.id.Digest(), "token", uint64(rec.Token), "attempt", rec.Attempt)
+	return logattr.WithRecord(o.log, o.id, rec)
 }
 
 // logUnknown logs that the operation may have happened.
@@ -154,21 +154,14 @@ func (o *operation) logUnknown(reason string) {
 	o.log.Warn("gateway: the outcome of the operation is unknown", "reason", reason, o.consoleLink())
 }
 
-// consoleLink returns a log attribute with the address of the key in the web console, or none without a console. The
-// address contains the digest, because keys can be confidential.
-func (o *operation) consoleLink() slog.Attr {
-	if o.g.Console == "" {
-		return slog.Attr{}
-	}
-	id := url.Values{"tenant": {o.id.Tenant}, "scope": {o.id.Scope}, "digest": {o.id.Digest()}}
-	return slog.String("console", o.g.Console+"#key?"+id.Encode())
-}
+// consoleLink returns a log attribute with the address of the key in the web console, or none without a console.
+func (o *operation) consoleLink() slog.Attr { return logattr.ConsoleLink(o.g.Console, o.id) }
 
 // reserve reserves the key. If the outcome of an earlier attempt is unknown and the route has a lookup, it
 // looks up the operation. During a gap, it does so before it returns a reservation.
 func (o *operation) reserve(wait time.Duration) (onced.ReserveResult, error) {
 	o.reservation.State = protect.State{
-		CanLookUp: o.policy.CanProbe(), AsksInGap: o.policy.AsksInGap(), SharedLookup: o.sharesLookup(),
+		CanLookUp: o.policy.CanProbe(), AsksInGap: o.policy.AsksInGap(), SharedLookup: o.cfg.SharesLookup(o.policy),
 	}
 	granted, err := o.reservation.Reserve(o.req.Context(), wait)
 	if o.reservation.State.Step == protect.LookUp {

@@ -88,7 +88,7 @@ func (g *Gateway) activate(cfg *activeConfig) {
 		g.sweeping.Do(func() { go g.sweepBlobs() })
 	}
 	if slices.ContainsFunc(cfg.Policies, (*routes.Policy).CanProbe) {
-		g.resolver.start.Do(func() { go g.resolver.run(g.closing) })
+		g.resolver.Start(g.closing)
 	}
 	select {
 	case g.claims.wake <- struct{}{}:

@@ -3,15 +3,14 @@ package gateway
 import (
 	"context"
 	"net/http"
-	"net/http/httptest"
 	"strconv"
-	"strings"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	"github.com/onced/onced"
+	"github.com/onced/onced/gateway/internal/lookup"
 )
 
 // recordOf returns the record of the charge, as the second gateway sees it.
@@ -180,7 +179,7 @@ func TestFailingLookupsEnd(t *testing.T) {
 		if total < 200 || total > 400 {
 			t.Errorf("%d lookups of two gateways in a day", total)
 		}
-		time.Sleep(2 * maxLookupPause)
+		time.Sleep(2 * lookup.MaxPause)
 		if n := lookUps.Load(); n != total {
 			t.Errorf("%d more lookups after a day", n-total)
 		}
@@ -217,31 +216,6 @@ func TestLookupOfAnotherAttempt(t *testing.T) {
 	})
 }
 
-// TestManyUnknownOperations verifies that operations that cannot be settled do not prevent lookups for new ones.
-func TestManyUnknownOperations(t *testing.T) {
-	r := newResolver(nil)
-	for i := range maxUnknown + 1 {
-		r.schedule(&unknownOperation{id: onced.ID{Key: onced.Key(strconv.Itoa(i))}})
-	}
-	own := &unknownOperation{id: onced.ID{Key: "own"}, request: httptest.NewRequest("POST", "/charge", nil)}
-	r.schedule(own)
-	if r.unknown[own.id] != own || len(r.unknown) != maxUnknown {
-		t.Errorf("the resolver has %d operations, expected %d, including the new one", len(r.unknown), maxUnknown)
-	}
-}
-
-// TestLaterAttempt verifies that an earlier attempt, whose next lookup can be minutes away, does not delay the lookup for a
-// later one.
-func TestLaterAttempt(t *testing.T) {
-	r, id := newResolver(nil), onced.ID{Key: "k"}
-	for _, token := range []onced.Token{5, 7, 6} {
-		r.schedule(&unknownOperation{id: id, token: token})
-	}
-	if got := r.unknown[id].token; got != 7 {
-		t.Errorf("the resolver looks up the attempt with the token %d, want 7", got)
-	}
-}
-
 // TestLookupsDoNotQueue verifies that an outcome is settled quickly even if the lookups of many others hang.
 func TestLookupsDoNotQueue(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
@@ -265,7 +239,7 @@ func TestLookupsDoNotQueue(t *testing.T) {
 		time.Sleep(time.Minute)
 		most.Store(0)
 		time.Sleep(time.Minute)
-		if n := most.Load(); n > 2*2*minLookups { // the service notices the end of a lookup a moment later
+		if n := most.Load(); n > 2*2*lookup.MinLookups { // the service notices the end of a lookup a moment later
 			t.Errorf("%d lookups of two gateways at the same time, although all fail", n)
 		}
 		a.send()
@@ -293,24 +267,6 @@ func TestOneGatewayLooksUp(t *testing.T) {
 	}
 	if one, ten := lookUps(1), lookUps(10); one < 30 || ten > one+one/2 {
 		t.Errorf("one gateway sent %d lookups, and ten sent %d", one, ten)
-	}
-}
-
-// TestResolverMemory verifies that the requests in memory are limited, even if most of their size is the query.
-func TestResolverMemory(t *testing.T) {
-	r, kept := newResolver(nil), 0
-	query := strings.Repeat("x", 60<<10)
-	for i := range 2000 {
-		request := httptest.NewRequest("POST", "/charge?"+query, nil)
-		r.schedule(&unknownOperation{id: onced.ID{Key: onced.Key(strconv.Itoa(i))}, request: request})
-	}
-	for _, u := range r.unknown {
-		if u.request != nil {
-			kept += len(u.request.URL.RawQuery)
-		}
-	}
-	if kept == 0 || kept > maxResolverHeaders {
-		t.Errorf("the resolver keeps %d bytes, expected at most %d", kept, maxResolverHeaders)
 	}
 }
 

@@ -365,7 +365,7 @@ func (o *operation) settle(e protect.Ending, released *onced.Response) protect.R
 	o.upstreamTrace.End()
 	o.reservation.End(e)
 	if e.Outcome == protect.Unknown && o.policy.CanProbe() {
-		o.g.resolver.add(o)
+		o.g.resolver.Add(o.id, o.token, o.req)
 	}
 	ctx, recorded := o.background(), make(chan protect.Result, 1)
 	o.g.running.add()

@@ -7,6 +7,7 @@ import (
 	"slices"
 
 	"github.com/onced/onced"
+	"github.com/onced/onced/gateway/internal/lookup"
 	"github.com/onced/onced/gateway/internal/outbound"
 	"github.com/onced/onced/gateway/routes"
 	"github.com/onced/onced/gateway/upstream"
@@ -63,25 +64,24 @@ func confirmGuards(w http.ResponseWriter, cfg *activeConfig, digest string) {
 
 // Send runs the operation at the upstream. The caller must close the body of the response.
 func (t *Trial) Send(ctx context.Context) (*http.Response, error) {
-	o := t.operation()
-	return o.g.upstream.Send(o.upstreamRequest(ctx), false, nil)
+	first := outbound.Attempt{Key: t.Key, Token: 1, Number: 1, Body: t.Body}
+	return t.client().Send(outbound.Request(ctx, t.Settings, outbound.WithRequestID(t.Request), first), false, nil)
 }
 
 // LookUp sends the route's lookup. It returns the response that a gateway would store without omit_response, nil if the upstream
 // reports that the operation never happened, or an error if the upstream's response settles nothing.
 func (t *Trial) LookUp(ctx context.Context) (*onced.Response, error) {
-	o, policy := t.operation(), *t.Match.Policy
-	o.policy, policy.OmitsResponse = &policy, false
-	return o.sendLookup(ctx, onced.Record{ID: o.id, Token: o.token, Attempt: o.attempt})
+	match, policy := t.Match, *t.Match.Policy
+	match.Policy, policy.OmitsResponse = &policy, false
+	q := lookup.Query{
+		Upstream: t.client(), Settings: t.Settings, Match: match, ID: onced.ID{Key: t.Key}, Request: outbound.WithRequestID(t.Request),
+		RequestTimeout: DefaultRequestTimeout, Log: slog.New(slog.DiscardHandler),
+	}
+	return q.Send(ctx, onced.Record{ID: q.ID, Token: 1, Attempt: 1}, false)
 }
 
-// operation returns the first attempt of the operation.
-func (t *Trial) operation() *operation {
-	log := slog.New(slog.DiscardHandler)
-	g := &Gateway{Deps: Deps{Logger: log, RequestTimeout: DefaultRequestTimeout, Meter: noMeter{}}, upstream: upstream.NewClient(t.Dial)}
-	g.upstream.SetRoots(t.Settings.Roots)
-	return &operation{
-		g: g, cfg: &activeConfig{Settings: t.Settings}, policy: t.Match.Policy, match: t.Match, req: outbound.WithRequestID(t.Request), log: log,
-		id: onced.ID{Key: t.Key}, body: t.Body, token: 1, attempt: 1,
-	}
+func (t *Trial) client() *upstream.Client {
+	c := upstream.NewClient(t.Dial)
+	c.SetRoots(t.Settings.Roots)
+	return c
 }

@@ -1,4 +1,4 @@
-package gateway
+package lookup
 
 import (
 	"cmp"
@@ -24,24 +24,24 @@ var errFindsAnyKey = errors.New("the lookup also returns 200 for a key that does
 	"check the path and the query in probe, and let the service respond to an unknown key with 404 and Onced-Outcome: not-executed")
 
 // checkFound returns an error unless the lookup for rec tells the operation's key apart from a decoy.
-func (o *operation) checkFound(ctx context.Context, rec onced.Record) error {
-	decoy, short := o.decoys()
-	status, err := o.missesKey(ctx, rec, decoy)
+func (q *Query) checkFound(ctx context.Context, rec onced.Record) error {
+	decoy, short := q.decoys()
+	status, err := q.missesKey(ctx, rec, decoy)
 	if short == "" || status == http.StatusNotFound || status == http.StatusOK || status == 0 {
 		return err
 	}
 	// The service may have rejected the decoy for its length, without looking for it.
-	if _, err = o.missesKey(ctx, rec, short); errors.Is(err, errFindsAnyKey) {
+	if _, err = q.missesKey(ctx, rec, short); errors.Is(err, errFindsAnyKey) {
 		return fmt.Errorf("the service rejects long keys, and a random key of the same length exists: either the keys are too short, or %w", err)
 	}
 	return err
 }
 
 // decoys is decoyKeys for the operation's key. If the lookup names the parts of a derived key, each of them gets a decoy.
-func (o *operation) decoys() (decoy, short onced.Key) {
-	texts, ok := derived.Texts(o.id.Key)
-	if !ok || !o.policy.LooksUpParts() {
-		return decoyKeys(o.id.Key)
+func (q *Query) decoys() (decoy, short onced.Key) {
+	texts, ok := derived.Texts(q.ID.Key)
+	if !ok || !q.Match.Policy.LooksUpParts() {
+		return decoyKeys(q.ID.Key)
 	}
 	var long, sameLength []string
 	for _, text := range texts {
@@ -56,9 +56,9 @@ func (o *operation) decoys() (decoy, short onced.Key) {
 
 // missesKey repeats the lookup for another key, and returns an error unless the service does not find it. The status is
 // 0 if there is no response.
-func (o *operation) missesKey(ctx context.Context, rec onced.Record, key onced.Key) (status int, err error) {
-	other := *o
-	other.id.Key = key
+func (q *Query) missesKey(ctx context.Context, rec onced.Record, key onced.Key) (status int, err error) {
+	other := *q
+	other.ID.Key = key
 	resp, body, err := other.fetchLookup(ctx, rec)
 	if err != nil {
 		return 0, fmt.Errorf("the lookup found the operation, but failed for a key that does not exist: %w", err)

@@ -1,8 +1,9 @@
-package gateway
+package lookup
 
 import (
 	"cmp"
 	"context"
+	"log/slog"
 	"maps"
 	"math/rand/v2"
 	"net/http"
@@ -14,18 +15,32 @@ import (
 	"github.com/onced/onced"
 	"github.com/onced/onced/gateway/internal/outbound"
 	"github.com/onced/onced/gateway/routes"
-	"github.com/onced/onced/protect"
+	"github.com/onced/onced/gateway/upstream"
 )
 
-// resolver looks up operations with an unknown outcome in the background, so that they are settled even if the client
+// Deps are the dependencies of a Resolver. All are required.
+type Deps struct {
+	Settler
+	Upstream *upstream.Client
+	Logger   *slog.Logger
+	Settings func() *routes.Settings           // returns the active settings
+	Observe  func(route string, result Result) // is called for each lookup in the background
+	// Start counts a lookup in the background, so that a shutdown can wait for its Done. It returns false if a shutdown has
+	// begun.
+	Start func() bool
+	Done  func()
+}
+
+// Resolver looks up operations with an unknown outcome in the background, so that they are settled even if the client
 // does not retry. It completes or releases their records, but never runs an operation.
 //
 // The gateway that ran an operation uses the headers of its request, which it keeps only in memory. If that gateway
 // has failed, the other gateways of the service find the record in the cluster and use probe_headers.
-type resolver struct {
-	g       *Gateway
-	start   sync.Once
-	changed chan struct{} // has a value if a lookup may be due earlier than expected
+type Resolver struct {
+	deps     Deps
+	blockers blockerLookups
+	start    sync.Once
+	changed  chan struct{} // has a value if a lookup may be due earlier than expected
 
 	mu       sync.Mutex
 	unknown  map[onced.ID]*unknownOperation
@@ -33,7 +48,7 @@ type resolver struct {
 	inFlight int // lookups
 	started  int // lookups
 
-	maxInFlight int // minLookups if the last lookup did not settle an outcome, otherwise maxLookups
+	maxInFlight int // MinLookups if the last lookup did not settle an outcome, otherwise maxLookups
 }
 
 // unknownOperation is an operation that the resolver looks up. The mutex of the resolver protects it.
@@ -46,9 +61,10 @@ type unknownOperation struct {
 	busy    bool          // a lookup is in flight
 }
 
+// The limits of a Resolver.
 const (
 	maxLookups         = 8        // at the same time
-	minLookups         = 2        // one for the newest operation, and one for the longest wait
+	MinLookups         = 2        // one for the newest operation, and one for the longest wait
 	maxUnknown         = 10_000   // operations in memory
 	maxResolverHeaders = 64 << 20 // bytes
 	searchInterval     = 10 * time.Second
@@ -56,22 +72,33 @@ const (
 	senderFirst = 30 * time.Second
 
 	// The pause after a failed lookup is half of the time since the outcome became unknown, within these limits.
-	minLookupPause = time.Second
-	maxLookupPause = 10 * time.Minute
-	lookupsEnd     = 24 * time.Hour // after this time, only a duplicate or an operator can settle the outcome
+	MinPause = time.Second
+	MaxPause = 10 * time.Minute
+	MaxAge   = 24 * time.Hour // after this time, only a duplicate or an operator can settle the outcome
 )
 
-func newResolver(g *Gateway) *resolver {
-	return &resolver{g: g, changed: make(chan struct{}, 1), unknown: map[onced.ID]*unknownOperation{}, maxInFlight: maxLookups}
+// NewResolver returns a Resolver. It sends no lookups in the background before Start.
+func NewResolver(d Deps) *Resolver {
+	return &Resolver{deps: d, changed: make(chan struct{}, 1), unknown: map[onced.ID]*unknownOperation{}, maxInFlight: maxLookups}
 }
 
-// add schedules lookups for an operation of this gateway that ends with an unknown outcome.
-func (r *resolver) add(o *operation) {
-	r.schedule(&unknownOperation{id: o.id, token: o.token, request: outbound.Detach(o.req), next: time.Now().Add(minLookupPause)})
+// Start starts the lookups in the background, which continue until ctx ends. Later calls have no effect.
+func (r *Resolver) Start(ctx context.Context) { r.start.Do(func() { go r.run(ctx) }) }
+
+// Suspend prevents lookups in the background, for tests that count lookups. It must be called before the first one.
+func (r *Resolver) Suspend() {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.maxInFlight = 0
+}
+
+// Add schedules lookups for an attempt of this gateway that ends with an unknown outcome.
+func (r *Resolver) Add(id onced.ID, token onced.Token, request *http.Request) {
+	r.schedule(&unknownOperation{id: id, token: token, request: outbound.Detach(request), next: time.Now().Add(MinPause)})
 }
 
 // schedule adds an operation. One that search found is added only if its attempt is new and there is room for it.
-func (r *resolver) schedule(u *unknownOperation) {
+func (r *Resolver) schedule(u *unknownOperation) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	known, full := r.unknown[u.id], len(r.unknown) >= maxUnknown
@@ -96,7 +123,7 @@ func (r *resolver) schedule(u *unknownOperation) {
 }
 
 // forget removes an operation. The caller holds mu.
-func (r *resolver) forget(u *unknownOperation) {
+func (r *Resolver) forget(u *unknownOperation) {
 	if r.unknown[u.id] == u {
 		delete(r.unknown, u.id)
 		r.headers -= headerSize(u.request)
@@ -114,7 +141,7 @@ func headerSize(r *http.Request) int {
 	return size
 }
 
-func (r *resolver) wake() {
+func (r *Resolver) wake() {
 	select {
 	case r.changed <- struct{}{}:
 	default:
@@ -122,7 +149,7 @@ func (r *resolver) wake() {
 }
 
 // run looks up operations until ctx ends.
-func (r *resolver) run(ctx context.Context) {
+func (r *Resolver) run(ctx context.Context) {
 	for search := time.Now(); ctx.Err() == nil; {
 		if !time.Now().Before(search) {
 			pause := r.search(ctx)
@@ -141,7 +168,7 @@ func (r *resolver) run(ctx context.Context) {
 // startLookups starts the lookups that are due. It alternates between the newest operation, because its client may
 // still be waiting, and the one that has waited longest. It returns when the next lookup is due, or limit if that is
 // earlier.
-func (r *resolver) startLookups(ctx context.Context, limit time.Time) time.Time {
+func (r *Resolver) startLookups(ctx context.Context, limit time.Time) time.Time {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	for now := time.Now(); r.inFlight < r.maxInFlight; { // the end of a lookup wakes run
@@ -156,7 +183,7 @@ func (r *resolver) startLookups(ctx context.Context, limit time.Time) time.Time 
 				first = u
 			}
 		}
-		if first == nil || !r.g.running.start() {
+		if first == nil || !r.deps.Start() {
 			break
 		}
 		first.busy = true
@@ -168,14 +195,14 @@ func (r *resolver) startLookups(ctx context.Context, limit time.Time) time.Time 
 }
 
 // lookUp looks up an operation once.
-func (r *resolver) lookUp(ctx context.Context, u *unknownOperation) {
-	defer r.g.running.done()
-	next := r.g.resolve(ctx, u)
+func (r *Resolver) lookUp(ctx context.Context, u *unknownOperation) {
+	defer r.deps.Done()
+	next := r.resolve(ctx, u)
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	u.busy, u.next = false, next
 	r.inFlight--
-	r.maxInFlight = minLookups // while the service cannot respond, spare it and the cluster
+	r.maxInFlight = MinLookups // while the service cannot respond, spare it and the cluster
 	if next.IsZero() {
 		r.maxInFlight = maxLookups
 		r.forget(u)
@@ -185,22 +212,22 @@ func (r *resolver) lookUp(ctx context.Context, u *unknownOperation) {
 
 // search schedules lookups for the operations of gateways that have failed. It returns the pause until the next search. The
 // pause grows with the duration of the search, to spare the cluster.
-func (r *resolver) search(ctx context.Context) (pause time.Duration) {
+func (r *Resolver) search(ctx context.Context) (pause time.Duration) {
 	start := time.Now()
 	list := onced.ListRequest{AllTenants: true, State: onced.StateUnknown, Limit: onced.MaxListLimit}
 	for more := true; more; more = list.Cursor != "" {
-		call, cancel := context.WithTimeout(ctx, r.g.RequestTimeout)
-		page, err := r.g.Internal.List(call, list)
+		call, cancel := context.WithTimeout(ctx, r.deps.RequestTimeout)
+		page, err := r.deps.Internal.List(call, list)
 		cancel()
 		if err != nil {
 			if ctx.Err() == nil {
-				r.g.Logger.Debug("gateway: listing unknown operations failed", "error", err)
+				r.deps.Logger.Debug("gateway: listing unknown operations failed", "error", err)
 			}
 			return searchInterval
 		}
 		for _, rec := range page.Records {
 			age := time.Since(rec.UnknownSince().Time())
-			if age > lookupsEnd || rec.ReportedUnknownAt != 0 && age >= 0 && age < senderFirst || r.g.lookupOperation(rec, nil) == nil {
+			if age > MaxAge || rec.ReportedUnknownAt != 0 && age >= 0 && age < senderFirst || r.QueryFor(rec, nil) == nil {
 				continue
 			}
 			r.schedule(&unknownOperation{id: rec.ID, token: rec.Token, next: time.Now()})
@@ -212,15 +239,15 @@ func (r *resolver) search(ctx context.Context) (pause time.Duration) {
 
 // resolve looks up an operation once and records the outcome. It returns when to try again, or the zero time if there
 // is nothing left to do.
-func (g *Gateway) resolve(ctx context.Context, u *unknownOperation) (next time.Time) {
+func (r *Resolver) resolve(ctx context.Context, u *unknownOperation) (next time.Time) {
 	age := time.Since(u.since)
-	again := func() time.Time { return time.Now().Add(min(max(age/2, minLookupPause), maxLookupPause)) }
-	if age > lookupsEnd {
+	again := func() time.Time { return time.Now().Add(min(max(age/2, MinPause), MaxPause)) }
+	if age > MaxAge {
 		return time.Time{}
 	}
-	ctx, cancel := context.WithTimeout(ctx, (3+maxLookupRequests)*g.RequestTimeout)
+	ctx, cancel := context.WithTimeout(ctx, (3+maxLookupRequests)*r.deps.RequestTimeout)
 	defer cancel()
-	rec, err := g.Keeper.Get(ctx, onced.GetRequest{ID: u.id})
+	rec, err := r.deps.Keeper.Get(ctx, onced.GetRequest{ID: u.id})
 	switch {
 	case onced.CodeOf(err) == onced.CodeKeyNotFound:
 		return time.Time{}
@@ -233,49 +260,39 @@ func (g *Gateway) resolve(ctx context.Context, u *unknownOperation) (next time.T
 	case rec.State != onced.StateUnknown:
 		return time.Time{}
 	}
-	o := g.lookupOperation(rec, u.request)
-	if age > senderFirst && len(g.config.Load().ProbeHeaders) > 0 { // the client's credentials can have expired
-		o = cmp.Or(g.lookupOperation(rec, nil), o)
+	q := r.QueryFor(rec, u.request)
+	if age > senderFirst && len(r.deps.Settings().ProbeHeaders) > 0 { // the client's credentials can have expired
+		q = cmp.Or(r.QueryFor(rec, nil), q)
 	}
-	if o == nil {
+	if q == nil {
 		return time.Time{}
 	}
 	if u.request == nil {
-		if turn := o.nextTurn(ctx); time.Now().Before(turn) {
+		if turn := r.deps.nextTurn(ctx, q); time.Now().Before(turn) {
 			return turn.Add(rand.N(time.Second)) // otherwise, the gateway next to the leader would always be first
 		}
 	}
-	lock, err := o.lockLookup(ctx)
+	err = r.deps.Settle(ctx, q, rec, Options{}, func(f Finding) {
+		r.deps.Observe(q.Match.Policy.Match, f.Result)
+		if r.deps.record(ctx, rec, f) {
+			return
+		}
+		// After Ambiguous, the next turn ends without a lookup.
+		next = again()
+		if f.Result == TooEarly { // the next lookup can settle the outcome
+			next = earlier(next, time.Now().Add(q.Match.Policy.AttemptWindow(rec).Ends(rec).Sub(f.Now)))
+		}
+		if pause := time.Until(next); u.request == nil && pause > 0 {
+			r.deps.setNextTurn(ctx, q, pause)
+			if f.Result == Failed {
+				next = next.Add(pause / 4) // another gateway may be able to reach the service
+			}
+		}
+	})
 	if err != nil { // a duplicate or another gateway is looking up the operation
 		return again()
 	}
-	defer o.unlockLookup(ctx, lock)
-	response, result := o.findOutcome(ctx, rec, lock.now)
-	g.Observe(Event{Route: o.policy.Match, Probe: result})
-	if u.request == nil {
-		defer func() {
-			if pause := time.Until(next); pause > 0 {
-				o.setNextTurn(ctx, pause)
-				if result == ProbeFailed {
-					next = next.Add(pause / 4) // another gateway may be able to reach the service
-				}
-			}
-		}()
-	}
-	ending := protect.Ending{Outcome: protect.NotExecuted}
-	switch result {
-	case ProbeFound:
-		ending = o.foundEnding(response)
-	case ProbeTooEarly: // the next lookup can settle the outcome
-		return earlier(again(), time.Now().Add(o.policy.AttemptWindow(rec).Ends(rec).Sub(lock.now)))
-	case ProbeFailed, ProbeAmbiguous: // after the second, the next turn ends without a lookup
-		return again()
-	}
-	err = protect.Settle(ctx, g.Keeper, rec.ID, rec.Token, ending)
-	if err != nil && !protect.Lost(onced.CodeOf(err)) {
-		return again()
-	}
-	return time.Time{}
+	return next
 }
 
 func earlier(a, b time.Time) time.Time {
@@ -285,16 +302,16 @@ func earlier(a, b time.Time) time.Time {
 	return b
 }
 
-// lookupOperation returns an operation that can only look up the unknown attempt of rec. request is the client's
+// QueryFor returns the query for the unknown attempt of rec. request is the client's
 // request, or nil to create one from the record. It returns nil if no route of this gateway can settle the outcome.
-func (g *Gateway) lookupOperation(rec onced.Record, request *http.Request) *operation {
-	cfg := g.config.Load()
+func (r *Resolver) QueryFor(rec onced.Record, request *http.Request) *Query {
+	cfg := r.deps.Settings()
 	var policy *routes.Policy // nil if the client's request decides, as for a duplicate
 	if request == nil {
 		if policy = cfg.PolicyForLookup(rec); policy == nil {
 			return nil
 		}
-		if request = cfg.requestOf(rec); request == nil {
+		if request = requestOf(cfg, rec); request == nil {
 			return nil
 		}
 	}
@@ -305,16 +322,19 @@ func (g *Gateway) lookupOperation(rec onced.Record, request *http.Request) *oper
 	if match.Policy.Observes { // Duplicates reach the service, so "not found" can be wrong a moment later.
 		return nil
 	}
-	o := &operation{g: g, cfg: cfg, policy: match.Policy, match: match, req: request, id: rec.ID, log: g.Logger.With("request_id", outbound.RequestIDOf(request))}
-	if o.awaitsOperator(rec) {
+	q := &Query{
+		Upstream: r.deps.Upstream, Settings: cfg, Match: match, ID: rec.ID, Request: request, RequestTimeout: r.deps.RequestTimeout,
+		Log: r.deps.Logger.With("request_id", outbound.RequestIDOf(request)),
+	}
+	if q.AwaitsOperator(rec) {
 		return nil
 	}
-	return o
+	return q
 }
 
 // requestOf returns a request with the target and the account of a record, and the credentials in probe_headers. It
 // returns nil if the account's header is not known, or if the record does not contain the complete URL.
-func (cfg *activeConfig) requestOf(rec onced.Record) *http.Request {
+func requestOf(cfg *routes.Settings, rec onced.Record) *http.Request {
 	t, ok := outbound.ParseTarget(rec.Request)
 	if !ok || t.String() != rec.Request {
 		return nil
