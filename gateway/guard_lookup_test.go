@@ -9,6 +9,7 @@ import (
 	"github.com/onced/onced"
 	"github.com/onced/onced/gateway/internal/lookup"
 	"github.com/onced/onced/gateway/routes"
+	"github.com/onced/onced/internal/notes"
 )
 
 var payWithLookup = with(payOnce, addLookup)
@@ -52,6 +53,27 @@ func TestBlockerBecomesUnknownDuringTheWait(t *testing.T) {
 			s.t.Errorf("the request waited for %s, want the first one's 3s and probe_after", r.took)
 		}
 		(<-first).want(502)
+	})
+}
+
+// TestBlockerIsSettledByAnotherLookup verifies that a request waits for the lookup of another gateway, and does not repeat it.
+func TestBlockerIsSettledByAnotherLookup(t *testing.T) {
+	runTill(t, Config{Routes: []Route{payWithLookup}}, func(s *till) {
+		s.pay("a", "Status", "502").want(502)
+		ctx, id := s.t.Context(), onced.ID{Tenant: "acme", Key: "a"}
+		lock, err := s.keeper.Reserve(ctx, onced.ReserveRequest{ID: notes.ID("lookup", id), Lease: time.Minute})
+		if err != nil {
+			s.t.Fatal(err)
+		}
+		second := s.begin(func() tillReply { return s.pay("b") })
+		if _, err := s.keeper.Resolve(ctx, onced.ResolveRequest{ID: id, Response: &onced.Response{Status: 201}, Reason: "found"}); err != nil {
+			s.t.Fatal(err)
+		}
+		if err := s.keeper.Release(ctx, onced.ReleaseRequest{ID: lock.Record.ID, Token: lock.Record.Token}); err != nil {
+			s.t.Fatal(err)
+		}
+		(<-second).done()
+		s.want(1, 0)
 	})
 }
 
