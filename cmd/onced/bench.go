@@ -8,13 +8,14 @@ import (
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/client"
+	"github.com/onced/onced/cmd/onced/internal/cli"
 	"github.com/onced/onced/cmd/onced/internal/config"
 	"github.com/onced/onced/internal/progress"
 	"github.com/onced/onced/lab/load"
 )
 
 type benchCommand struct {
-	clusterFlags
+	cli.ClusterFlags
 	Mode        string        `enum:"pairs,replays,mixed" default:"pairs" placeholder:"MODE" help:"pairs: reserve and complete new keys. replays: reserve completed keys. mixed: both in turn (${default})."`
 	Duration    time.Duration `default:"10s" placeholder:"DURATION" help:"Length of the run (${default})."`
 	Concurrency int           `default:"64" placeholder:"N" help:"Number of concurrent callers (${default})."`
@@ -23,15 +24,15 @@ type benchCommand struct {
 }
 
 // Run puts load on the cluster and prints the result, even if it is interrupted.
-func (c *benchCommand) Run(a *app) error {
+func (c *benchCommand) Run(a *cli.App) error {
 	b := &load.Bench{
 		Tenant: c.Tenant, Mode: c.Mode, Duration: c.Duration, Callers: c.Concurrency, BodyBytes: int(c.BodyBytes), Retention: c.Retention,
 	}
 	if err := b.Validate(); err != nil {
-		return refusal{err}
+		return cli.Refuse(err)
 	}
 	// A single call reports an unreachable cluster or a wrong token at once.
-	err := c.withClient(a, func(ctx context.Context, k keyClient) error {
+	err := c.WithClient(a, func(ctx context.Context, k cli.KeyClient) error {
 		_, err := k.List(ctx, onced.ListRequest{Tenant: c.Tenant, Limit: 1})
 		return err
 	})
@@ -40,30 +41,30 @@ func (c *benchCommand) Run(a *app) error {
 	}
 	closeClient, err := c.connect(b)
 	if err != nil {
-		return refusal{err}
+		return cli.Refuse(err)
 	}
 	defer closeClient()
-	report, err := b.Run(a.ctx, progress.New(a.stderr))
-	interrupted := errors.Is(err, context.Canceled) && a.ctx.Err() != nil
+	report, err := b.Run(a.Ctx, progress.New(a.Stderr))
+	interrupted := errors.Is(err, context.Canceled) && a.Ctx.Err() != nil
 	if err != nil && !interrupted {
-		return a.callError(err)
+		return a.CallError(err)
 	}
 	write := report.WriteTable
-	if c.json() {
+	if c.JSON() {
 		write = report.WriteJSON
 	}
-	if err := write(a.stdout); err != nil {
+	if err := write(a.Stdout); err != nil {
 		return err
 	}
 	if interrupted {
 		return fmt.Errorf("interrupted after %.1f s", report.Seconds)
 	}
-	return a.callError(report.Err())
+	return a.CallError(report.Err())
 }
 
 // connect sets the client of b. It is a normal client, so that b measures what applications get.
 func (c *benchCommand) connect(b *load.Bench) (closeClient func(), err error) {
-	cfg, err := c.clientConfig()
+	cfg, err := c.ClientConfig()
 	if err != nil {
 		return nil, err
 	}
@@ -76,7 +77,7 @@ func (c *benchCommand) connect(b *load.Bench) (closeClient func(), err error) {
 	}
 	b.Keeper, b.Nodes = k, len(cfg.Nodes)
 	return func() {
-		ctx, cancel := context.WithTimeout(context.Background(), readTimeout)
+		ctx, cancel := context.WithTimeout(context.Background(), cli.ReadTimeout)
 		defer cancel()
 		_ = k.Close(ctx) // a reservation that could not be canceled expires
 		transport.CloseIdleConnections()

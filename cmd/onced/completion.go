@@ -5,6 +5,7 @@ import (
 
 	"github.com/alecthomas/kong"
 
+	"github.com/onced/onced/cmd/onced/internal/cli"
 	"github.com/onced/onced/cmd/onced/internal/completion"
 )
 
@@ -23,11 +24,11 @@ func (*completionCommand) Help() string {
 }
 
 // Run prints the script for a shell, or responds to a call from that script.
-func (c *completionCommand) Run(a *app, parsed *kong.Context) error {
+func (c *completionCommand) Run(a *cli.App, parsed *kong.Context) error {
 	text := completion.Script(c.Shell)
 	if len(c.Word) > 0 {
 		text = completion.Complete(parsed.Model.Node, c.Word)
 	}
-	_, err := io.WriteString(a.stdout, text)
+	_, err := io.WriteString(a.Stdout, text)
 	return err
 }

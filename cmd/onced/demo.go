@@ -9,6 +9,7 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/onced/onced/cmd/onced/internal/cli"
 	"github.com/onced/onced/cmd/onced/internal/demo"
 	"github.com/onced/onced/internal/terminal"
 )
@@ -23,7 +24,7 @@ type demoCommand struct {
 }
 
 // Run runs the demo. The nodes run the same binary.
-func (c *demoCommand) Run(a *app) error {
+func (c *demoCommand) Run(a *cli.App) error {
 	binary, err := os.Executable()
 	if err != nil {
 		return fmt.Errorf("finding this binary: %w", err)
@@ -33,11 +34,11 @@ func (c *demoCommand) Run(a *app) error {
 		Concurrency: c.Concurrency, Kill: c.Kill, Keep: c.Keep,
 	}
 	if err := o.Validate(); err != nil {
-		return refusal{err}
+		return cli.Refuse(err)
 	}
-	ctx, stop := signal.NotifyContext(a.ctx, syscall.SIGHUP) // stops the nodes if the terminal is closed
+	ctx, stop := signal.NotifyContext(a.Ctx, syscall.SIGHUP) // stops the nodes if the terminal is closed
 	defer stop()
-	err = demo.Run(ctx, o, terminal.Raw(a.stdout), a.stderr) // The report has colors, and only its own texts.
+	err = demo.Run(ctx, o, terminal.Raw(a.Stdout), a.Stderr) // The report has colors, and only its own texts.
 	if errors.Is(err, context.Canceled) && ctx.Err() != nil {
 		return errors.New("interrupted; the nodes are stopped")
 	}

@@ -17,6 +17,7 @@ import (
 
 	"github.com/alecthomas/kong"
 
+	"github.com/onced/onced/cmd/onced/internal/cli"
 	"github.com/onced/onced/cmd/onced/internal/config"
 	"github.com/onced/onced/cmd/onced/internal/server"
 	"github.com/onced/onced/gateway"
@@ -32,21 +33,21 @@ type devCommand struct {
 }
 
 // Run runs a node with a gateway until a signal arrives. Its data directory is temporary.
-func (c *devCommand) Run(a *app) error {
+func (c *devCommand) Run(a *cli.App) error {
 	// The directory must be removed even if the terminal is closed, or if the reader of the output has exited.
-	ctx, stop := signal.NotifyContext(a.ctx, syscall.SIGHUP)
+	ctx, stop := signal.NotifyContext(a.Ctx, syscall.SIGHUP)
 	defer stop()
 	signal.Ignore(syscall.SIGPIPE)
 	settings, err := c.settings()
 	if err != nil {
-		return refusal{err}
+		return cli.Refuse(err)
 	}
 	if settings.DataDir, err = os.MkdirTemp("", "onced-dev-"); err != nil {
-		return refusal{oserr.Explain(err)}
+		return cli.Refuse(oserr.Explain(err))
 	}
 	defer os.RemoveAll(settings.DataDir)
-	requests := &requestLog{w: a.ending.guard(terminal.Raw(a.stdout)), color: progress.SupportsColor(a.stdout), hints: map[string]bool{}}
-	p := a.process(a.newLogger("error", settings.LogFormat), nil) // Warnings and other messages are for the operator of a cluster.
+	requests := &requestLog{w: a.Guard(terminal.Raw(a.Stdout)), color: progress.SupportsColor(a.Stdout), hints: map[string]bool{}}
+	p := serverProcess(a, a.NewLogger("error", settings.LogFormat), nil) // Warnings and other messages are for the operator of a cluster.
 	exit := p.Exit
 	p.Exit = func(err error) {
 		os.RemoveAll(settings.DataDir)
@@ -54,7 +55,7 @@ func (c *devCommand) Run(a *app) error {
 	}
 	listener, err := listenForGateway(defaultGatewayPort, c.Upstream)
 	if err != nil {
-		return refusal{oserr.Explain(err)}
+		return cli.Refuse(oserr.Explain(err))
 	}
 	settings.GatewayAddr, settings.Gateway.Addr = listener.Addr().String(), listener.Addr().String()
 	err = server.RunNode(ctx, p, server.Node{
@@ -62,7 +63,7 @@ func (c *devCommand) Run(a *app) error {
 		GatewayListener: listener,
 		Observe:         requests.print,
 		Ready: func(consoleURL string) {
-			c.welcome(a.ending.guard(a.stdout), listener.Addr().(*net.TCPAddr), consoleURL)
+			c.welcome(a.Guard(a.Stdout), listener.Addr().(*net.TCPAddr), consoleURL)
 		},
 	})
 	if ctx.Err() != nil {
@@ -206,17 +207,17 @@ func (l *requestLog) print(e gateway.Event) {
 	case gateway.InProgress, gateway.Conflict:
 		outcome = string(gateway.Refused)
 	}
-	reason, _, _ = strings.Cut(oneLine(reason), "; ") // The client receives the rest, which is advice.
+	reason, _, _ = strings.Cut(cli.OneLine(reason), "; ") // The client receives the rest, which is advice.
 	if reason == "" {
 		reason = max(e.Duration.Round(time.Millisecond), time.Millisecond).String()
 	}
 	fmt.Fprintf(l.w, "%s  %s  %s  %s  %d  %s\n", now, column(request, &l.request), column(cmp.Or(string(e.Key), "-"), &l.key),
-		l.paint(color, fmt.Sprintf("%-8s", outcome)), e.Status, printable(reason))
+		l.paint(color, fmt.Sprintf("%-8s", outcome)), e.Status, cli.Printable(reason))
 }
 
 // column shortens a long text, and pads a short one to the width of its column. It adjusts the width.
 func column(text string, width *int) string {
-	text = shorten(text, maxKeyWidth, maxKeyWidth/3)
+	text = cli.ShortenKey(text)
 	*width = max(*width, utf8.RuneCountInString(text))
 	return fmt.Sprintf("%-*s", *width, text)
 }

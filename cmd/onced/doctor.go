@@ -15,11 +15,12 @@ import (
 	"github.com/dustin/go-humanize/english"
 
 	"github.com/onced/onced"
+	"github.com/onced/onced/cmd/onced/internal/cli"
 	"github.com/onced/onced/cmd/onced/internal/doctor"
 )
 
 type doctorCommand struct {
-	clusterFlags
+	cli.ClusterFlags
 }
 
 // Help returns the details for --help.
@@ -29,75 +30,75 @@ func (*doctorCommand) Help() string {
 }
 
 // Run prints the result of each check, followed by what to change.
-func (c *doctorCommand) Run(a *app) error {
-	nodes, err := c.nodes()
+func (c *doctorCommand) Run(a *cli.App) error {
+	nodes, err := c.NodeAPIs()
 	if err != nil {
 		return err
 	}
-	report := doctor.Examine(collectFacts(a.ctx, nodes))
+	report := doctor.Examine(collectFacts(a.Ctx, nodes))
 	switch {
-	case a.ctx.Err() != nil:
+	case a.Ctx.Err() != nil:
 		return errors.New("interrupted")
-	case c.json():
-		err = json.NewEncoder(a.stdout).Encode(report)
+	case c.JSON():
+		err = json.NewEncoder(a.Stdout).Encode(report)
 	default:
-		err = printDoctorReport(a.stdout, report)
+		err = printDoctorReport(a.Stdout, report)
 	}
 	return cmp.Or(err, doctorExit[report.Level])
 }
 
 // doctorExit contains the errors that set the exit code of onced doctor.
-var doctorExit = map[doctor.Level]error{doctor.Warning: exitCode(exitDegraded), doctor.Error: exitCode(exitFailed)}
+var doctorExit = map[doctor.Level]error{doctor.Warning: cli.ExitCode(cli.ExitDegraded), doctor.Error: cli.ExitCode(cli.ExitFailed)}
 
 // collectFacts requests a diagnosis from each node that is not covered yet. The first one usually covers all nodes.
-func collectFacts(ctx context.Context, nodes []nodeAPI) doctor.Facts {
-	statuses, errs := getAll[onced.ClusterStatus](ctx, nodes, "/v1/cluster")
+func collectFacts(ctx context.Context, nodes []cli.NodeAPI) doctor.Facts {
+	statuses, errs := cli.GetAll[onced.ClusterStatus](ctx, nodes, "/v1/cluster")
 	status, _ := newStatusReport(nodes, statuses, errs)
 	f := doctor.Facts{Now: time.Now(), Status: status.ClusterStatus}
 	f.AddFindings(statuses)
-	f.Twins = findTwins(status.ClusterID, nodes, statuses, errs)
+	f.Twins = cli.FindTwins(status.ClusterID, nodes, statuses, errs)
 	for i, node := range nodes {
 		var d onced.Diagnosis
 		if errs[i] == nil && !f.HasNode(statuses[i].ClusterID, statuses[i].NodeID) {
-			d, errs[i] = node.diagnose(ctx)
+			d, errs[i] = diagnose(ctx, node)
 		}
 		for _, n := range d.Nodes {
 			if !f.HasNode(n.ClusterID, n.NodeID) {
 				f.Nodes = append(f.Nodes, n)
 			}
 		}
-		f.APIs = append(f.APIs, doctor.API{URL: node.url, Err: withoutURL(errs[i])})
+		f.APIs = append(f.APIs, doctor.API{URL: node.URL, Err: withoutURL(errs[i])})
 	}
 	slices.SortStableFunc(f.Nodes, func(a, b onced.NodeDiagnosis) int { return cmp.Compare(a.NodeID, b.NodeID) })
 
-	var others []nodeAPI
+	var others []cli.NodeAPI
 	for _, m := range f.Status.Members {
 		listed := slices.ContainsFunc(statuses, func(s onced.ClusterStatus) bool { return s.NodeID == m.ID }) ||
-			slices.ContainsFunc(nodes, func(n nodeAPI) bool { return n.url == m.API })
+			slices.ContainsFunc(nodes, func(n cli.NodeAPI) bool { return n.URL == m.API })
 		if m.API != "" && !listed {
-			others = append(others, nodeAPI{m.API, &clusterFlags{}, nodes[0].client}) // The token goes only to --nodes.
+			others = append(others, nodes[0].Other(m.API)) // The token goes only to --nodes.
 		}
 	}
-	_, errs = getAll[struct{}](ctx, others, "/healthz")
+	_, errs = cli.GetAll[struct{}](ctx, others, "/healthz")
 	for i, node := range others {
-		f.APIs = append(f.APIs, doctor.API{URL: node.url, Err: withoutURL(errs[i]), Discovered: true})
+		f.APIs = append(f.APIs, doctor.API{URL: node.URL, Err: withoutURL(errs[i]), Discovered: true})
 	}
 	return f
 }
 
 // diagnose returns an empty diagnosis if the node's release does not have the call.
-func (n nodeAPI) diagnose(ctx context.Context) (d onced.Diagnosis, err error) {
+func diagnose(ctx context.Context, n cli.NodeAPI) (d onced.Diagnosis, err error) {
 	ctx, cancel := context.WithTimeout(ctx, 10*time.Second) // twice the node's own limit
 	defer cancel()
-	response, err := n.open(ctx, http.MethodGet, "/v1/cluster/diagnosis", nil)
-	if final := (finalError{}); errors.As(err, &final) && final.status == http.StatusNotFound {
+	response, err := n.Open(ctx, http.MethodGet, "/v1/cluster/diagnosis", nil)
+	if cli.HasStatus(err, http.StatusNotFound) {
 		return d, nil
 	}
 	if err != nil {
 		return d, err
 	}
 	defer response.Body.Close()
-	err = n.decode(response, &d)
+	err = n.Decode(response, &d)
 	return d, err
 }
 
@@ -113,10 +114,10 @@ func withoutURL(err error) error {
 }
 
 func printDoctorReport(w io.Writer, r doctor.Report) error {
-	t := newTable(w)
+	t := cli.NewTable(w)
 	findings := map[doctor.Level][]doctor.Finding{}
 	for _, c := range r.Checks {
-		fmt.Fprintf(t, "%s\t%s\t%s\n", c.Name, c.Level, printable(c.Summary))
+		fmt.Fprintf(t, "%s\t%s\t%s\n", c.Name, c.Level, cli.Printable(c.Summary))
 		for _, f := range c.Findings {
 			findings[f.Level] = append(findings[f.Level], f)
 		}
@@ -124,9 +125,9 @@ func printDoctorReport(w io.Writer, r doctor.Report) error {
 	t.Flush()
 	errs, warnings := findings[doctor.Error], findings[doctor.Warning]
 	for _, f := range slices.Concat(errs, warnings) {
-		fmt.Fprintf(w, "\n%s: %s\n", f.Level, printable(oneLine(f.Problem)))
+		fmt.Fprintf(w, "\n%s: %s\n", f.Level, cli.Printable(cli.OneLine(f.Problem)))
 		if f.Fix != "" {
-			fmt.Fprintf(w, "  fix: %s\n", oneLine(f.Fix))
+			fmt.Fprintf(w, "  fix: %s\n", cli.OneLine(f.Fix))
 		}
 	}
 	_, err := fmt.Fprintf(w, "\n%s, %s\n", english.Plural(len(errs), "error", ""), english.Plural(len(warnings), "warning", ""))

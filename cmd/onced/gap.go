@@ -9,6 +9,7 @@ import (
 	"strings"
 
 	"github.com/onced/onced"
+	"github.com/onced/onced/cmd/onced/internal/cli"
 )
 
 type gapCommand struct {
@@ -16,19 +17,19 @@ type gapCommand struct {
 }
 
 type gapEnd struct {
-	clusterFlags
-	confirmFlags
+	cli.ClusterFlags
+	cli.ConfirmFlags
 	Digests []string `arg:"" optional:"" name:"digest" help:"The routes whose gap ends, from onced routes. Without them, all gaps end."`
 }
 
 // Run describes the consequences, asks for confirmation, and ends the gaps.
-func (c *gapEnd) Run(a *app) error {
-	return c.withRoutes(a, func(ctx context.Context, table onced.RouteTable, l *onced.RouteList) error {
+func (c *gapEnd) Run(a *cli.App) error {
+	return withRoutes(a, &c.ClusterFlags, func(ctx context.Context, table onced.RouteTable, l *onced.RouteList) error {
 		routes, err := c.choose(l)
 		if err != nil {
 			return err
 		}
-		confirmed, err := c.confirm(a, &c.clusterFlags, describeGapEnd(l, routes), "end the gap")
+		confirmed, err := c.Confirm(a, &c.ClusterFlags, describeGapEnd(l, routes), "end the gap")
 		if err != nil {
 			return err
 		}
@@ -38,10 +39,10 @@ func (c *gapEnd) Run(a *app) error {
 			}
 		}
 		switch {
-		case c.json():
-			return json.NewEncoder(a.stdout).Encode(map[string]any{"ended": confirmed, "digests": append([]string{}, digestsOf(routes)...)})
+		case c.JSON():
+			return json.NewEncoder(a.Stdout).Encode(map[string]any{"ended": confirmed, "digests": append([]string{}, digestsOf(routes)...)})
 		case confirmed:
-			fmt.Fprintln(a.stdout, "\nThe gap has ended.")
+			fmt.Fprintln(a.Stdout, "\nThe gap has ended.")
 		}
 		return nil
 	})
@@ -52,14 +53,14 @@ func (c *gapEnd) choose(l *onced.RouteList) ([]*onced.RouteState, error) {
 	if len(c.Digests) == 0 {
 		routes := l.InGap()
 		if len(routes) == 0 && l.Gap.Cause == "" {
-			return nil, refusal{errors.New("nothing to end: the cluster has no gap")}
+			return nil, cli.Refuse(errors.New("nothing to end: the cluster has no gap"))
 		}
 		return routes, nil
 	}
 	routes, err := routesByDigest(l, c.Digests)
 	for _, s := range routes {
 		if !s.Gap.OpenAt(l.Now) {
-			return nil, refusal{fmt.Errorf("nothing was changed, because %s has no gap: onced routes shows which routes have one", s.ID)}
+			return nil, cli.Refuse(fmt.Errorf("nothing was changed, because %s has no gap: onced routes shows which routes have one", s.ID))
 		}
 	}
 	return routes, err
@@ -72,7 +73,7 @@ func (c *gapEnd) end(ctx context.Context, table onced.RouteTable, seen *onced.Ro
 		return err
 	}
 	if l.Gap.Since > seen.Now || slices.ContainsFunc(l.Routes, func(s onced.RouteState) bool { return s.Gap.Since > seen.Now }) {
-		return refusal{errors.New("nothing was changed, because another gap has opened in the meantime: run the command again")}
+		return cli.Refuse(errors.New("nothing was changed, because another gap has opened in the meantime: run the command again"))
 	}
 	return table.EndGaps(ctx, c.Digests)
 }
@@ -83,10 +84,10 @@ func describeGapEnd(l *onced.RouteList, routes []*onced.RouteState) string {
 	if len(routes) == 0 {
 		return "No route has the gap at the moment. After it ends, routes that gateways announce later\ndo not get it either, so their lookups do not protect keys that the cluster lacks.\n"
 	}
-	t := newTable(&w)
+	t := cli.NewTable(&w)
 	fmt.Fprintln(t, "DIGEST\tROUTE\tCAUSE\tGAP\tLOOKUP")
 	for _, s := range routes {
-		fmt.Fprintf(t, "%s\t%s\t%s\t%s\t%s\n", s.ID, printable(s.Match), s.Gap.Cause, remaining(l, s.Gap.Until), yesNo(s.Lookup))
+		fmt.Fprintf(t, "%s\t%s\t%s\t%s\t%s\n", s.ID, cli.Printable(s.Match), s.Gap.Cause, remaining(l, s.Gap.Until), yesNo(s.Lookup))
 	}
 	t.Flush()
 	if !slices.ContainsFunc(routes, func(s *onced.RouteState) bool { return s.Lookup }) {

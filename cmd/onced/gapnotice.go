@@ -5,6 +5,7 @@ import (
 	"io"
 
 	"github.com/onced/onced"
+	"github.com/onced/onced/cmd/onced/internal/cli"
 )
 
 // printNewGap says what happens to the retries of the keys that a restored or recovered cluster lacks. l lists the
@@ -27,7 +28,7 @@ a key. `)
 	const limit = 20
 	var titles []string
 	for _, s := range routes {
-		if title := printable(s.Title()); !s.Lookup && (len(titles) == 0 || titles[len(titles)-1] != title) {
+		if title := cli.Printable(s.Title()); !s.Lookup && (len(titles) == 0 || titles[len(titles)-1] != title) {
 			titles = append(titles, title)
 		}
 	}

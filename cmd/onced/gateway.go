@@ -3,6 +3,7 @@ package main
 import (
 	"github.com/alecthomas/kong"
 
+	"github.com/onced/onced/cmd/onced/internal/cli"
 	"github.com/onced/onced/cmd/onced/internal/config"
 	"github.com/onced/onced/cmd/onced/internal/server"
 )
@@ -12,14 +13,14 @@ type gatewayCommand struct {
 }
 
 // Run protects an upstream until a signal arrives.
-func (c *gatewayCommand) Run(a *app, parsed *kong.Context) error {
+func (c *gatewayCommand) Run(a *cli.App, parsed *kong.Context) error {
 	server.LimitMemory()
 	hangups := server.PrepareSignals()
 	load := func() (config.Gateway, error) { return config.LoadGateway(c.Gateway, isSet(parsed)) }
 	settings, err := load()
 	if err != nil {
-		return restartable(refusal{err})
+		return restartable(cli.Refuse(err))
 	}
-	log := a.newLogger(settings.LogLevel, settings.LogFormat)
-	return restartable(server.RunGateway(a.ctx, a.process(log, hangups), settings, load))
+	log := a.NewLogger(settings.LogLevel, settings.LogFormat)
+	return restartable(server.RunGateway(a.Ctx, serverProcess(a, log, hangups), settings, load))
 }

@@ -21,6 +21,7 @@ import (
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/client"
+	"github.com/onced/onced/cmd/onced/internal/cli"
 	"github.com/onced/onced/internal/wire"
 	"github.com/onced/onced/lab/testenv"
 )
@@ -244,7 +245,7 @@ func TestShellComment(t *testing.T) {
 	for text, want := range map[string]string{
 		"unknown, POST /charge": "# unknown, POST /charge", "unknown, a; date": "# 'unknown, a; date'", "a\nb": `# '"a'\\'nb"'`,
 	} {
-		if got := shellComment(text); got != want {
+		if got := cli.ShellComment(text); got != want {
 			t.Errorf("%q is %s, want %s", text, got, want)
 		}
 	}

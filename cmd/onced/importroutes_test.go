@@ -9,7 +9,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/onced/onced"
 	"github.com/onced/onced/lab/nodes"
 	"github.com/onced/onced/lab/testenv"
 )
@@ -64,29 +63,4 @@ func TestImportUsesAnnouncedSettings(t *testing.T) {
 	wantOutput(t, account, command+writeFile(t, "gateway_secret_file: "+secret+"\n"+settings), exitRefused, "the secret (there was none)")
 	wantOutput(t, account, command+writeFile(t, settings), exitDone, "1 added")
 	charge(node.gateway, "old")
-}
-
-func TestCheckAnnounced(t *testing.T) {
-	stopped := changeOf("", "POST /pay", "scope", "route")
-	stopped[0].SeenAt, stopped[1].SeenAt, stopped[1].Status = -1_000_000, 1000, onced.RouteActive
-	a, b := changeOf("a", "POST /pay", "scope", "route"), changeOf("b", "POST /pay", "scope", "route")
-	for name, c := range map[string]struct {
-		list *onced.RouteList
-		file onced.Route
-		ok   bool
-	}{
-		"a new route":                    {listOf(), a[0].Route, true},
-		"the running settings":           {listOf(a), a[0].Route, true},
-		"another fingerprint":            {listOf(a), changeOf("a", "POST /pay", "fingerprint", "x")[1].Route, true},
-		"another service":                {listOf(a), b[1].Route, true},
-		"a refused change":               {listOf(a), a[1].Route, false},
-		"a file without the name":        {listOf(a), stopped[1].Route, false},
-		"an unnamed service that fits":   {listOf(a, stopped), a[1].Route, false},
-		"the file of a stopped gateway":  {listOf(stopped), stopped[0].Route, false},
-		"the file of the one that is up": {listOf(stopped), stopped[1].Route, true},
-	} {
-		if err := checkAnnounced(c.list, &c.file); (err == nil) != c.ok {
-			t.Errorf("%s: got the error %v", name, err)
-		}
-	}
 }

@@ -115,7 +115,7 @@ func TestEraseTenant(t *testing.T) {
 
 	args := []string{"--everything", "--account", "ann+shop@example.com", "--reason", "r", "--yes", "--output", "json"}
 	for _, already := range []int64{0, 1203} {
-		var got eraseReport
+		var got onced.EraseResult
 		err := json.Unmarshal([]byte(o.erase(exitDone, "in the gateway's store: 2026010100/ab", args...)), &got)
 		if err != nil || got.Records != 603 || got.Values != 600 || got.Open != 1 || got.Already != already || len(got.External) != 1 {
 			t.Errorf("got %+v, %v", got, err)

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/onced/onced"
+	"github.com/onced/onced/cmd/onced/internal/cli"
 	"github.com/onced/onced/internal/wire"
 )
 
@@ -103,7 +104,7 @@ func TestKeysWithSteps(t *testing.T) {
 	got = runOK(t, s.api, "keys", "get", "order-1")
 	wantFields(t, got, "state unfinished\nstep stock done\nstep charge unknown\noutcome unknown 2")
 	wantText(t, got, fmt.Sprintf("onced keys resolve --tenant=default order-1 --step=charge --if-token %d\n", charge.Token))
-	wantText(t, runOK(t, s.api, "keys", "get", "order-2"), "--step="+shellQuote(odd))
+	wantText(t, runOK(t, s.api, "keys", "get", "order-2"), "--step="+cli.ShellQuote(odd))
 	wantFields(t, runOK(t, s.api, "keys", "get", "order-1", "--step", "charge"), "key "+string(charge.id.Key)+"\nstep charge\noperation order-1\nstate unknown")
 	s.fail(`only "stock", "charge"`, "keys", "get", "order-1", "--step", "chrge")
 
@@ -176,7 +177,7 @@ func TestStatusUnfinished(t *testing.T) {
 	status := onced.ClusterStatus{NodeID: "n1", Role: "leader", Leader: "n1", Members: []onced.Member{{ID: "n1", Role: "leader", Voter: true}},
 		UnknownKeys: []onced.UnknownKeys{{Route: "POST /checkout", Count: 3, Unfinished: 3, Since: onced.InstantOf(time.Now().Add(-10 * time.Minute))}}}
 	show := func() string {
-		r, _ := newStatusReport(make([]nodeAPI, 1), []onced.ClusterStatus{status}, make([]error, 1))
+		r, _ := newStatusReport(make([]cli.NodeAPI, 1), []onced.ClusterStatus{status}, make([]error, 1))
 		var out strings.Builder
 		if err := r.print(&out); err != nil {
 			t.Fatal(err)

@@ -87,7 +87,7 @@ func (o orders) run(args ...string) string {
 // wantListed checks the keys in the JSON of a list. A repeat is written as KEY:CAUSE.
 func (o orders) wantListed(want string, args ...string) {
 	o.t.Helper()
-	page, err := wire.DecodeSavedList([]byte(o.run(slices.Concat([]string{"keys", "list", "--output=json"}, args)...)), maxListRecords)
+	page, err := wire.DecodeSavedList([]byte(o.run(slices.Concat([]string{"keys", "list", "--output=json"}, args)...)), onced.MaxListLimit)
 	var got []string
 	for _, r := range page.Records {
 		if got = append(got, string(r.Key)); r.Repeats != nil {

@@ -157,6 +157,7 @@ func TestSeveralRecordsOfAnID(t *testing.T) {
 		_, stderr = w.keys(exitFailed, "get", flag, id)
 		w.commands(stderr, 2)
 	}
+	const maxMatches = 20
 	for i := range maxMatches + 1 {
 		w.deliver("/parts", fmt.Sprintf(`{"shop":"busy","id":%d}`, i))
 	}

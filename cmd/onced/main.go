@@ -7,50 +7,21 @@ package main
 
 import (
 	"context"
-	"errors"
-	"fmt"
-	"io"
 	"log"
 	"log/slog"
 	"os"
 	"os/signal"
-	"slices"
-	"strings"
 	"syscall"
 
 	"github.com/alecthomas/kong"
 
+	"github.com/onced/onced/cmd/onced/internal/cli"
 	"github.com/onced/onced/cmd/onced/internal/config"
+	"github.com/onced/onced/cmd/onced/internal/keyscmd"
 	"github.com/onced/onced/cmd/onced/internal/server"
-	"github.com/onced/onced/internal/oserr"
+	"github.com/onced/onced/cmd/onced/internal/transfercmd"
 	"github.com/onced/onced/internal/terminal"
 )
-
-const (
-	exitDone     = 0
-	exitFailed   = 1
-	exitRefused  = 2
-	exitDegraded = 3 // from onced status and onced doctor
-)
-
-// exitCode is the error of a command that has already printed its output.
-type exitCode int
-
-func (c exitCode) Error() string { return fmt.Sprintf("exit code %d", int(c)) }
-
-// refusal is an error that kept a command from starting.
-type refusal struct{ err error }
-
-func (r refusal) Error() string { return r.err.Error() }
-func (r refusal) Unwrap() error { return r.err }
-
-// app is the environment of a command.
-type app struct {
-	ctx            context.Context
-	stdin          io.Reader
-	stdout, stderr io.Writer
-	ending         ending // guards the output of goroutines that outlive the command
-}
 
 type commands struct {
 	Serve   serveCommand   `cmd:"" group:"Run onced" help:"Run a node. It includes a gateway if routes are configured."`
@@ -59,20 +30,20 @@ type commands struct {
 	Secret  secretCommand  `cmd:"" group:"Run onced" help:"Create or rotate the secret that the nodes of a cluster share."`
 	Token   tokenCommand   `cmd:"" group:"Run onced" help:"Create, list, and revoke tokens for the API."`
 
-	Status  statusCommand  `cmd:"" group:"Operate a cluster" help:"Show the health of the cluster and the state of its nodes."`
-	Doctor  doctorCommand  `cmd:"" group:"Operate a cluster" help:"Check the machines and settings of the nodes, and say what to change."`
-	Keys    keysCommand    `cmd:"" group:"Operate a cluster" help:"Inspect records, settle unknown outcomes, and delete records."`
-	Routes  routesCommand  `cmd:"" group:"Operate a cluster" help:"List the routes of the gateways, and accept changes that hide live keys."`
-	Gap     gapCommand     `cmd:"" group:"Operate a cluster" help:"End the period in which routes ask their service before they run a key."`
-	Members membersCommand `cmd:"" group:"Operate a cluster" help:"List, add, and remove nodes."`
-	Move    moveCommand    `cmd:"" group:"Operate a cluster" help:"Let a stopped node start at a new address, with its data."`
-	Upgrade upgradeCommand `cmd:"" group:"Operate a cluster" help:"Prepare a rolling upgrade."`
-	Migrate migrateCommand `cmd:"" group:"Operate a cluster" help:"Convert the data directory of a stopped node from the first release."`
-	Backup  backupCommand  `cmd:"" group:"Operate a cluster" help:"Save all records to a file."`
-	Import  importCommand  `cmd:"" group:"Operate a cluster" help:"Copy idempotency keys from Redis, PostgreSQL, or a file."`
-	Export  exportCommand  `cmd:"" group:"Operate a cluster" help:"Write all keys to a file as JSON lines."`
-	Restore restoreCommand `cmd:"" group:"Operate a cluster" help:"Create a new cluster from a backup."`
-	Recover recoverCommand `cmd:"" group:"Operate a cluster" help:"Create a new cluster from one node, after a majority is lost for good."`
+	Status  statusCommand      `cmd:"" group:"Operate a cluster" help:"Show the health of the cluster and the state of its nodes."`
+	Doctor  doctorCommand      `cmd:"" group:"Operate a cluster" help:"Check the machines and settings of the nodes, and say what to change."`
+	Keys    keyscmd.Command    `cmd:"" group:"Operate a cluster" help:"Inspect records, settle unknown outcomes, and delete records."`
+	Routes  routesCommand      `cmd:"" group:"Operate a cluster" help:"List the routes of the gateways, and accept changes that hide live keys."`
+	Gap     gapCommand         `cmd:"" group:"Operate a cluster" help:"End the period in which routes ask their service before they run a key."`
+	Members membersCommand     `cmd:"" group:"Operate a cluster" help:"List, add, and remove nodes."`
+	Move    moveCommand        `cmd:"" group:"Operate a cluster" help:"Let a stopped node start at a new address, with its data."`
+	Upgrade upgradeCommand     `cmd:"" group:"Operate a cluster" help:"Prepare a rolling upgrade."`
+	Migrate migrateCommand     `cmd:"" group:"Operate a cluster" help:"Convert the data directory of a stopped node from the first release."`
+	Backup  backupCommand      `cmd:"" group:"Operate a cluster" help:"Save all records to a file."`
+	Import  transfercmd.Import `cmd:"" group:"Operate a cluster" help:"Copy idempotency keys from Redis, PostgreSQL, or a file."`
+	Export  transfercmd.Export `cmd:"" group:"Operate a cluster" help:"Write all keys to a file as JSON lines."`
+	Restore restoreCommand     `cmd:"" group:"Operate a cluster" help:"Create a new cluster from a backup."`
+	Recover recoverCommand     `cmd:"" group:"Operate a cluster" help:"Create a new cluster from one node, after a majority is lost for good."`
 
 	Dev      devCommand      `cmd:"" group:"Try it" help:"Run a gateway for a service on this machine. Its keys are deleted when it stops."`
 	Demo     demoCommand     `cmd:"" group:"Try it" help:"Send payments with and without onced, and compare what was charged."`
@@ -90,7 +61,7 @@ Every flag is also an environment variable, such as ONCED_NODE_ID for --node-id.
 func main() {
 	if len(os.Args) > 1 && (os.Args[1] == "serve" || os.Args[1] == "gateway") {
 		if err := server.SetTimerSlack(); err != nil {
-			os.Exit((&app{stderr: os.Stderr}).exit(err))
+			os.Exit((&cli.App{Stderr: os.Stderr}).Exit(err))
 		}
 	}
 	ctx, cancel := context.WithCancel(context.Background())
@@ -99,63 +70,42 @@ func main() {
 		restore() // The next signal ends the process immediately.
 		cancel()
 	})
-	a := &app{ctx: ctx, stdin: os.Stdin, stdout: terminal.NewWriter(os.Stdout), stderr: terminal.NewWriter(os.Stderr)}
-	os.Exit(a.run(os.Args[1:]))
+	a := &cli.App{Ctx: ctx, Stdin: os.Stdin, Stdout: terminal.NewWriter(os.Stdout), Stderr: terminal.NewWriter(os.Stderr)}
+	os.Exit(run(a, os.Args[1:]))
 }
 
 // run parses the arguments, runs the command, and returns its exit code.
-func (a *app) run(args []string) int {
+func run(a *cli.App, args []string) int {
 	config.CleanEnvironment()
 	if len(args) > 0 && args[0] == "help" {
 		args = append(args[1:], "--help")
 	}
-	log.SetOutput(a.ending.guard(a.stderr)) // Libraries use the standard logger.
+	log.SetOutput(a.Guard(a.Stderr)) // Libraries use the standard logger.
 	parser, err := kong.New(&commands{}, append(config.FlagSpellings(),
 		kong.Name("onced"), kong.Description(description), kong.DefaultEnvars("ONCED"),
 		kong.ConfigureHelp(kong.HelpOptions{Compact: true}),
 		kong.ValueFormatter(func(v *kong.Value) string { return v.Help }), // without the environment variables
 	)...)
 	if err != nil {
-		return a.exit(err)
+		return a.Exit(err)
 	}
 	parsed, err := parser.Parse(args)
 	if err != nil {
-		return a.exit(refusal{err})
+		return a.Exit(cli.Refuse(err))
 	}
-	return a.exit(parsed.Run(a, parsed))
+	return a.Exit(parsed.Run(a, parsed))
 }
 
-// process returns the environment of a server that writes to log.
-func (a *app) process(log *slog.Logger, hangups <-chan os.Signal) server.Process {
+// serverProcess returns the environment of a server that writes to log.
+func serverProcess(a *cli.App, log *slog.Logger, hangups <-chan os.Signal) server.Process {
 	version, commit := build()
-	return server.Process{Log: log, Version: version, Commit: commit, Hangups: hangups, Exit: func(err error) { os.Exit(a.exit(err)) }}
+	return server.Process{Log: log, Version: version, Commit: commit, Hangups: hangups, Exit: func(err error) { os.Exit(a.Exit(err)) }}
 }
 
 // isSet returns a function that reports whether a flag was set, on the command line or in the environment.
 func isSet(parsed *kong.Context) func(flag string) bool {
 	return func(flag string) bool {
 		_, inEnvironment := os.LookupEnv(config.EnvName(flag))
-		return inEnvironment || onCommandLine(parsed, flag)
+		return inEnvironment || cli.OnCommandLine(parsed, flag)
 	}
 }
-
-// onCommandLine reports whether a flag was set on the command line.
-func onCommandLine(parsed *kong.Context, flag string) bool {
-	return slices.ContainsFunc(parsed.Path, func(p *kong.Path) bool { return p.Flag != nil && p.Flag.Name == flag })
-}
-
-// exit prints an error as the last output, and returns the exit code. It is safe for concurrent use.
-func (a *app) exit(err error) int {
-	var code exitCode
-	switch err = oserr.Explain(err); {
-	case err == nil:
-		return exitDone
-	case errors.As(err, &code):
-		return int(code)
-	case errors.As(err, new(refusal)), server.Refused(err):
-		return a.ending.fail(a.stderr, oneLine(err.Error()), exitRefused)
-	}
-	return a.ending.fail(a.stderr, err.Error(), exitFailed)
-}
-
-func oneLine(text string) string { return strings.Join(strings.Fields(text), " ") }

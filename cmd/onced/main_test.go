@@ -26,6 +26,14 @@ import (
 // timeout limits the waits in a test. It allows for a busy machine.
 const timeout = 50 * time.Second
 
+// The exit codes that the documentation promises.
+const (
+	exitDone     = 0
+	exitFailed   = 1
+	exitRefused  = 2
+	exitDegraded = 3
+)
+
 // binary is the path of the command. It is empty with -short.
 var binary string
 

@@ -9,6 +9,7 @@ import (
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/cluster/peer"
+	"github.com/onced/onced/cmd/onced/internal/cli"
 )
 
 type membersCommand struct {
@@ -18,67 +19,67 @@ type membersCommand struct {
 }
 
 type membersList struct {
-	clusterFlags
+	cli.ClusterFlags
 }
 
 // Run prints the members.
-func (c *membersList) Run(a *app) error {
+func (c *membersList) Run(a *cli.App) error {
 	var status onced.ClusterStatus
-	err := c.tryNodes(a, func(n nodeAPI) error { return n.call(a.ctx, http.MethodGet, "/v1/cluster", nil, &status) })
+	err := c.TryNodes(a, func(n cli.NodeAPI) error { return n.Call(a.Ctx, http.MethodGet, "/v1/cluster", nil, &status) })
 	if err != nil {
 		return err
 	}
-	if c.json() {
-		return json.NewEncoder(a.stdout).Encode(map[string][]onced.Member{"members": status.Members})
+	if c.JSON() {
+		return json.NewEncoder(a.Stdout).Encode(map[string][]onced.Member{"members": status.Members})
 	}
-	t := newTable(a.stdout)
+	t := cli.NewTable(a.Stdout)
 	fmt.Fprintln(t, "NODE\tROLE\tVOTER\tADDRESS")
 	for _, m := range status.Members {
-		fmt.Fprintf(t, "%s\t%s\t%s\t%s\n", m.ID, m.Role, yesNo(m.Voter), printable(m.Address))
+		fmt.Fprintf(t, "%s\t%s\t%s\t%s\n", m.ID, m.Role, yesNo(m.Voter), cli.Printable(m.Address))
 	}
 	return t.Flush()
 }
 
 type membersAdd struct {
-	clusterFlags
+	cli.ClusterFlags
 	ID      string `arg:"" help:"The new node's --node-id."`
 	Address string `arg:"" help:"HOST:PORT at which the other nodes reach its cluster port."`
 }
 
 // Run adds a member.
-func (c *membersAdd) Run(a *app) error {
+func (c *membersAdd) Run(a *cli.App) error {
 	if err := errors.Join(peer.CheckNodeID(c.ID), peer.CheckAddr(c.Address)); err != nil {
-		return refusal{err}
+		return cli.Refuse(err)
 	}
 	var m onced.Member
-	err := c.tryNodes(a, func(n nodeAPI) error {
-		return n.call(a.ctx, http.MethodPost, "/v1/cluster/members", map[string]string{"id": c.ID, "address": c.Address}, &m)
+	err := c.TryNodes(a, func(n cli.NodeAPI) error {
+		return n.Call(a.Ctx, http.MethodPost, "/v1/cluster/members", map[string]string{"id": c.ID, "address": c.Address}, &m)
 	})
 	switch {
 	case err != nil:
 		return err
-	case c.json():
-		return json.NewEncoder(a.stdout).Encode(m)
+	case c.JSON():
+		return json.NewEncoder(a.Stdout).Encode(m)
 	case m.Voter:
-		fmt.Fprintf(a.stdout, "%s at %s is already a member.\n", m.ID, m.Address)
+		fmt.Fprintf(a.Stdout, "%s at %s is already a member.\n", m.ID, m.Address)
 	default:
-		fmt.Fprintf(a.stdout, "%s at %s was added. Start it with --join and the cluster address of any member.\n"+
+		fmt.Fprintf(a.Stdout, "%s at %s was added. Start it with --join and the cluster address of any member.\n"+
 			"It can vote as soon as it has all records.\n", m.ID, m.Address)
 	}
 	return nil
 }
 
 type membersRemove struct {
-	clusterFlags
+	cli.ClusterFlags
 	ID     string `arg:"" help:"Name of the node to remove."`
 	Force  bool   `help:"Remove it even if no majority of the remaining nodes responds. The cluster then stops until one does."`
 	Reason string `placeholder:"TEXT" help:"Reason for the audit log."`
 }
 
 // Run removes a member.
-func (c *membersRemove) Run(a *app) error {
+func (c *membersRemove) Run(a *cli.App) error {
 	if err := peer.CheckNodeID(c.ID); err != nil {
-		return refusal{err}
+		return cli.Refuse(err)
 	}
 	query := url.Values{}
 	if c.Force {
@@ -89,11 +90,10 @@ func (c *membersRemove) Run(a *app) error {
 	}
 	path := (&url.URL{Path: "/v1/cluster/members/" + c.ID, RawQuery: query.Encode()}).String()
 	attempts := 0
-	err := c.tryNodes(a, func(n nodeAPI) error {
+	err := c.TryNodes(a, func(n cli.NodeAPI) error {
 		attempts++
-		err := n.call(a.ctx, http.MethodDelete, path, nil, nil)
-		var final finalError
-		if attempts > 1 && errors.As(err, &final) && final.status == http.StatusNotFound {
+		err := n.Call(a.Ctx, http.MethodDelete, path, nil, nil)
+		if attempts > 1 && cli.HasStatus(err, http.StatusNotFound) {
 			return nil // An earlier attempt, whose response was lost, removed the node.
 		}
 		return err
@@ -101,6 +101,6 @@ func (c *membersRemove) Run(a *app) error {
 	if err != nil {
 		return err
 	}
-	fmt.Fprintf(a.stdout, "%s was removed.\n", c.ID)
+	fmt.Fprintf(a.Stdout, "%s was removed.\n", c.ID)
 	return nil
 }

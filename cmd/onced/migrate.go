@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 
+	"github.com/onced/onced/cmd/onced/internal/cli"
 	"github.com/onced/onced/internal/progress"
 	"github.com/onced/onced/store"
 )
@@ -22,39 +23,39 @@ func (*migrateCommand) Help() string {
 
 // line returns the command as it is typed in a shell.
 func (c migrateCommand) line() string {
-	line := "onced migrate --data-dir " + shellQuote(c.DataDir)
+	line := "onced migrate --data-dir " + cli.ShellQuote(c.DataDir)
 	if c.TokensFile != "" {
-		line += " --tokens-file " + shellQuote(c.TokensFile)
+		line += " --tokens-file " + cli.ShellQuote(c.TokensFile)
 	}
 	return line
 }
 
 // Run migrates the directory and then the tokens file, because the first release cannot read the new roles.
-func (c *migrateCommand) Run(a *app) (err error) {
+func (c *migrateCommand) Run(a *cli.App) (err error) {
 	if c.DataDir == "" && c.TokensFile == "" {
-		return refusal{errors.New("missing flags: --data-dir=DIR")}
+		return cli.Refuse(errors.New("missing flags: --data-dir=DIR"))
 	}
-	bar := progress.New(a.stderr)
+	bar := progress.New(a.Stderr)
 	defer bar.Finish()
 	var dir *store.Migration
 	if c.DataDir != "" {
-		dir, err = store.PlanMigration(c.DataDir, store.MigrateOptions{Logger: a.newLogger("warn", "text"), Progress: recordProgress{bar, a.ctx}})
+		dir, err = store.PlanMigration(c.DataDir, store.MigrateOptions{Logger: a.NewLogger("warn", "text"), Progress: recordProgress{bar, a.Ctx}})
 		if errors.Is(err, store.ErrLocked) {
 			err = fmt.Errorf("%w; stop the node first", err)
 		}
 		if err != nil {
-			return refusal{err}
+			return cli.Refuse(err)
 		}
 		defer func() { err = errors.Join(err, dir.Close()) }()
 		if dir.State == store.MigrationUnneeded { // Its operator tokens never had the other rights.
-			fmt.Fprintf(a.stdout, "%s is not from the first release and needs no migration. Nothing was changed.\n", c.DataDir)
+			fmt.Fprintf(a.Stdout, "%s is not from the first release and needs no migration. Nothing was changed.\n", c.DataDir)
 			return nil
 		}
 	}
 	var roles *tokensChange
 	if c.TokensFile != "" {
-		if roles, err = planTokens(a.stdout, c.TokensFile); err != nil {
-			return refusal{fmt.Errorf("--tokens-file: %w", err)}
+		if roles, err = planTokens(a.Stdout, c.TokensFile); err != nil {
+			return cli.Refuse(fmt.Errorf("--tokens-file: %w", err))
 		}
 	}
 	if dir != nil {
@@ -66,29 +67,29 @@ func (c *migrateCommand) Run(a *app) (err error) {
 		if err := roles.write(); err != nil {
 			return fmt.Errorf("changing the roles: %w; repeat the command", err)
 		}
-		fmt.Fprintf(a.stdout, "Changed the roles in %s. A running node needs a SIGHUP to use them.\n", c.TokensFile)
+		fmt.Fprintf(a.Stdout, "Changed the roles in %s. A running node needs a SIGHUP to use them.\n", c.TokensFile)
 	}
 	if c.TokensFile == "" {
-		fmt.Fprint(a.stdout, tokensAdvice)
+		fmt.Fprint(a.Stdout, tokensAdvice)
 	}
 	if c.DryRun {
-		fmt.Fprintln(a.stdout, "\nThis was a dry run. Nothing was changed.")
+		fmt.Fprintln(a.Stdout, "\nThis was a dry run. Nothing was changed.")
 	}
 	return nil
 }
 
-func (c *migrateCommand) migrateDir(a *app, m *store.Migration) error {
+func (c *migrateCommand) migrateDir(a *cli.App, m *store.Migration) error {
 	switch {
 	case m.State == store.MigrationDone:
-		fmt.Fprintf(a.stdout, "%s is already migrated.\n", c.DataDir)
+		fmt.Fprintf(a.Stdout, "%s is already migrated.\n", c.DataDir)
 		return nil
 	case c.DryRun:
-		fmt.Fprintf(a.stdout, "%s is from the first release, and must be migrated.\n", c.DataDir)
+		fmt.Fprintf(a.Stdout, "%s is from the first release, and must be migrated.\n", c.DataDir)
 		return nil
 	}
 	switch err := m.Run(); {
 	case err == nil:
-		fmt.Fprintf(a.stdout, "Migrated %s. Migrate the other nodes too, and then start all of them.\n", c.DataDir)
+		fmt.Fprintf(a.Stdout, "Migrated %s. Migrate the other nodes too, and then start all of them.\n", c.DataDir)
 		return nil
 	case errors.Is(err, store.ErrDamaged):
 		return fmt.Errorf("%s was not migrated: %w; keep this directory. If the other nodes can be migrated, replace this one; "+

@@ -7,6 +7,7 @@ import (
 	"github.com/alecthomas/kong"
 
 	"github.com/onced/onced/cluster"
+	"github.com/onced/onced/cmd/onced/internal/cli"
 	"github.com/onced/onced/cmd/onced/internal/config"
 )
 
@@ -22,28 +23,28 @@ func (*moveCommand) Help() string {
 }
 
 // Run allows the node to start at the address in its settings.
-func (c *moveCommand) Run(a *app, parsed *kong.Context) error {
+func (c *moveCommand) Run(a *cli.App, parsed *kong.Context) error {
 	s, err := config.Load(c.Serve, isSet(parsed))
 	if err != nil {
-		return refusal{err}
+		return cli.Refuse(err)
 	}
 	cfg := cluster.Config{
 		NodeID: s.NodeID, DataDir: s.DataDir, ClusterAdvertise: s.ClusterAdvertise,
-		EncryptionKeys: s.EncryptionKeys, Logger: a.newLogger("warn", "text"),
+		EncryptionKeys: s.EncryptionKeys, Logger: a.NewLogger("warn", "text"),
 	}
 	if cfg.TLS, err = s.ClusterTLS(nil); err != nil {
-		return refusal{err}
+		return cli.Refuse(err)
 	}
-	from, err := cluster.Move(a.ctx, cfg)
+	from, err := cluster.Move(a.Ctx, cfg)
 	switch {
 	case cluster.Refused(err):
-		return refusal{err}
+		return cli.Refuse(err)
 	case err != nil:
 		return err
 	case len(from) == 0:
-		fmt.Fprintf(a.stdout, "%s is already at %s. To move it, first put the new address into peers, or into cluster_advertise if it has no peers.\n", s.NodeID, s.ClusterAdvertise)
+		fmt.Fprintf(a.Stdout, "%s is already at %s. To move it, first put the new address into peers, or into cluster_advertise if it has no peers.\n", s.NodeID, s.ClusterAdvertise)
 	default:
-		fmt.Fprintf(a.stdout, "%s moves from %s to %s when you start it.\n", s.NodeID, strings.Join(from, " or "), s.ClusterAdvertise)
+		fmt.Fprintf(a.Stdout, "%s moves from %s to %s when you start it.\n", s.NodeID, strings.Join(from, " or "), s.ClusterAdvertise)
 	}
 	return nil
 }

@@ -5,10 +5,9 @@ import (
 	"errors"
 
 	"github.com/onced/onced/cluster"
+	"github.com/onced/onced/cmd/onced/internal/cli"
 	"github.com/onced/onced/cmd/onced/internal/config"
-	"github.com/onced/onced/internal/crypt"
 	"github.com/onced/onced/internal/progress"
-	"github.com/onced/onced/store"
 )
 
 // offlineFlags are the flags of commands that change a data directory while no node uses it.
@@ -16,32 +15,18 @@ type offlineFlags struct {
 	DataDir string `required:"" placeholder:"DIR" help:"Data directory of the node."`
 	NodeID  string `required:"" placeholder:"NAME" help:"Name of the node."`
 	Address string `name:"cluster-advertise" default:"127.0.0.1:8481" placeholder:"HOST:PORT" help:"Address at which other nodes reach it. The node corrects the address when it becomes the leader (${default})."`
-	keyFileFlag
+	cli.KeyFileFlag
 }
 
-// keyFileFlag is the flag of commands that open a data directory or a backup.
-type keyFileFlag struct {
-	EncryptionKeyFile string `placeholder:"FILE" help:"The nodes' key file, if the data is encrypted."`
-}
-
-func (f offlineFlags) config(a *app) (cluster.OfflineConfig, error) {
+func (f offlineFlags) config(a *cli.App) (cluster.OfflineConfig, error) {
 	keys, err := config.ReadEncryptionKeys(f.EncryptionKeyFile, f.DataDir)
 	if err != nil {
-		return cluster.OfflineConfig{}, refusal{err}
+		return cluster.OfflineConfig{}, cli.Refuse(err)
 	}
 	return cluster.OfflineConfig{
 		NodeID: f.NodeID, DataDir: f.DataDir, Address: f.Address, EncryptionKeys: &keys,
-		Logger: a.newLogger("warn", "text"),
+		Logger: a.NewLogger("warn", "text"),
 	}, nil
-}
-
-// offlineError returns a refusal if the data directory was not changed because of its state.
-func offlineError(err error) error {
-	if cluster.Refused(err) || errors.Is(err, store.ErrNotEmpty) || errors.Is(err, store.ErrLocked) ||
-		errors.As(err, new(*crypt.MissingKeyError)) {
-		return refusal{err}
-	}
-	return err
 }
 
 // nextSteps is printed after a command has created a new cluster.

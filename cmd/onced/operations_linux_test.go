@@ -14,6 +14,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/onced/onced/cmd/onced/internal/cli"
 	"github.com/onced/onced/lab/testenv"
 )
 
@@ -190,11 +191,11 @@ func newGuide(t *testing.T) *guide {
 	}
 	for _, block := range g.blocks("sh") {
 		for line := range strings.Lines(strings.ReplaceAll(block, "\\\n", "")) {
-			g.commands = append(g.commands, oneLine(line))
+			g.commands = append(g.commands, cli.OneLine(line))
 		}
 	}
 	for _, m := range regexp.MustCompile("`((?:onced|curl)\\s[^`]+)`").FindAllStringSubmatch(g.pages, -1) {
-		g.commands = append(g.commands, oneLine(m[1]))
+		g.commands = append(g.commands, cli.OneLine(m[1]))
 	}
 	slices.Sort(g.commands)
 	return g

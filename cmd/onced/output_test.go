@@ -12,6 +12,8 @@ import (
 	"strings"
 	"syscall"
 	"testing"
+
+	"github.com/onced/onced/cmd/onced/internal/cli"
 )
 
 // TestErrorIsLastLine reports a fatal error while a command runs, as the goroutine of a failed disk does. The command
@@ -32,18 +34,18 @@ func TestErrorIsLastLine(t *testing.T) {
 			ctx, cancel := context.WithCancel(t.Context())
 			defer cancel()
 			reader, writer := io.Pipe()
-			a := &app{ctx: ctx, stdout: writer, stderr: writer}
+			a := &cli.App{Ctx: ctx, Stdout: writer, Stderr: writer}
 			p := &process{done: make(chan struct{}), more: make(chan struct{})}
 			go func() { p.read(reader); close(p.done) }()
-			go func() { a.run(tc.args); writer.Close() }()
+			go func() { run(a, tc.args); writer.Close() }()
 			line := p.waitLine(t, tc.started)
 			gateway := regexp.MustCompile(`(?:gateway=|POST )(http://[\d.:]+)`).FindStringSubmatch(line)[1]
 
-			a.exit(errors.New("no space left on device"))
+			a.Exit(errors.New("no space left on device"))
 
 			sendCharge(t, gateway, "acme", "", "{}").want(t, "request without a key", http.StatusBadRequest, "")
 			log.Print("a library logs")
-			if code := a.exit(refusal{errors.New("a consequence")}); code != exitFailed {
+			if code := a.Exit(cli.Refuse(errors.New("a consequence"))); code != exitFailed {
 				t.Errorf("a second error changed the exit code to %d", code)
 			}
 			cancel()

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/onced/onced/cmd/onced/internal/cli"
 	"github.com/onced/onced/internal/provider"
 )
 
@@ -13,13 +14,13 @@ type providerCommand struct {
 }
 
 // Run runs a payment provider until a signal arrives.
-func (c *providerCommand) Run(a *app) error {
+func (c *providerCommand) Run(a *cli.App) error {
 	p, err := provider.New(c.Addr, c.Charge)
 	if err != nil {
-		return refusal{err}
+		return cli.Refuse(err)
 	}
 	defer p.Close()
-	fmt.Fprintf(a.stdout, "POST %s/charge charges a customer, GET %s/charges counts the charges\n", p.URL(), p.URL())
-	<-a.ctx.Done()
+	fmt.Fprintf(a.Stdout, "POST %s/charge charges a customer, GET %s/charges counts the charges\n", p.URL(), p.URL())
+	<-a.Ctx.Done()
 	return nil
 }

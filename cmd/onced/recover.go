@@ -1,7 +1,6 @@
 package main
 
 import (
-	"bufio"
 	"errors"
 	"fmt"
 	"io"
@@ -9,7 +8,7 @@ import (
 	"time"
 
 	"github.com/onced/onced/cluster"
-	"github.com/onced/onced/internal/textfile"
+	"github.com/onced/onced/cmd/onced/internal/cli"
 )
 
 type recoverCommand struct {
@@ -18,21 +17,21 @@ type recoverCommand struct {
 }
 
 // Run describes the consequences, asks for confirmation, and creates the new cluster.
-func (c *recoverCommand) Run(a *app) (err error) {
+func (c *recoverCommand) Run(a *cli.App) (err error) {
 	settings, err := c.config(a)
 	if err != nil {
 		return err
 	}
 	recovery, err := cluster.PlanRecovery(settings)
 	if err != nil {
-		return offlineError(err)
+		return cli.OfflineError(err)
 	}
 	defer func() { err = errors.Join(err, recovery.Close()) }()
-	printPlan(a.stdout, recovery.Plan)
+	printPlan(a.Stdout, recovery.Plan)
 	if lost, err := recovery.HasLostEntries(); err != nil {
 		return err
 	} else if lost {
-		fmt.Fprint(a.stdout, `
+		fmt.Fprint(a.Stdout, `
 WARNING: This node has keys that its cluster has lost, and lacks the cluster's
 later keys. If the cluster still runs, do not recover this node. See
 docs/backup.md#bring-back-lost-keys.
@@ -40,38 +39,21 @@ docs/backup.md#bring-back-lost-keys.
 	}
 	confirmed := c.Yes
 	if confirmed == "" {
-		fmt.Fprint(a.stdout, "\nType the cluster's ID to continue: ")
-		confirmed = a.readLine()
+		fmt.Fprint(a.Stdout, "\nType the cluster's ID to continue: ")
+		confirmed = a.ReadLine()
 	}
 	if confirmed != recovery.Plan.ClusterID {
-		return refusal{fmt.Errorf("nothing was changed, because %.80q is not the cluster's ID", confirmed)}
+		return cli.Refuse(fmt.Errorf("nothing was changed, because %.80q is not the cluster's ID", confirmed))
 	}
 	id, origin, err := recovery.Run()
 	if err != nil {
 		return err
 	}
-	fmt.Fprintf(a.stdout, "\nCreated the new cluster %s with node %s as its only member.\n", id, c.NodeID)
-	printNewGap(a.stdout, origin.Routes)
+	fmt.Fprintf(a.Stdout, "\nCreated the new cluster %s with node %s as its only member.\n", id, c.NodeID)
+	printNewGap(a.Stdout, origin.Routes)
 	printSuspendedTokens(a, origin.SuspendedTokens)
-	fmt.Fprint(a.stdout, nextSteps)
+	fmt.Fprint(a.Stdout, nextSteps)
 	return nil
-}
-
-const maxAnswer = 1 << 10 // bytes
-
-// readLine reads a line from the standard input. It returns "" if the command is interrupted.
-func (a *app) readLine() string {
-	lines := make(chan string, 1)
-	go func() {
-		line, _ := bufio.NewReader(io.LimitReader(a.stdin, maxAnswer)).ReadString('\n')
-		lines <- strings.TrimSpace(strings.TrimPrefix(line, textfile.Mark)) // PowerShell's pipes can add the mark
-	}()
-	select {
-	case line := <-lines:
-		return line
-	case <-a.ctx.Done():
-		return ""
-	}
 }
 
 // printPlan prints what a person must know before a recovery.
@@ -80,7 +62,7 @@ func printPlan(w io.Writer, p cluster.RecoveryPlan) {
 	for _, m := range p.Members {
 		members = append(members, m.ID+" at "+m.Address)
 	}
-	t := newTable(w)
+	t := cli.NewTable(w)
 	fmt.Fprintf(t, "cluster\t%s\n", p.ClusterID)
 	fmt.Fprintf(t, "this node\t%s\n", p.NodeID)
 	fmt.Fprintf(t, "last known members\t%s\n", strings.Join(members, ", "))

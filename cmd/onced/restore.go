@@ -12,6 +12,7 @@ import (
 
 	"github.com/onced/onced/backup"
 	"github.com/onced/onced/cluster"
+	"github.com/onced/onced/cmd/onced/internal/cli"
 	"github.com/onced/onced/cmd/onced/internal/config"
 	"github.com/onced/onced/internal/progress"
 	"github.com/onced/onced/store"
@@ -45,50 +46,50 @@ func (c *restoreCommand) find(ctx context.Context) (source backup.Destination, n
 }
 
 // Run creates the data directory of a new cluster's first node.
-func (c *restoreCommand) Run(a *app) error {
+func (c *restoreCommand) Run(a *cli.App) error {
 	if c.File == "-" && c.From == "" {
-		return c.restore(a, "the standard input", a.stdin, 0)
+		return c.restore(a, "the standard input", a.Stdin, 0)
 	}
-	source, name, err := c.find(a.ctx)
+	source, name, err := c.find(a.Ctx)
 	if err != nil {
-		return refusal{err}
+		return cli.Refuse(err)
 	}
-	file, size, err := source.Open(a.ctx, name)
+	file, size, err := source.Open(a.Ctx, name)
 	if err != nil {
-		return refusal{err}
+		return cli.Refuse(err)
 	}
 	defer file.Close()
 	return c.restore(a, name, file, size)
 }
 
 // restore reads a backup of size bytes. The size is 0 if it is unknown.
-func (c *restoreCommand) restore(a *app, name string, file io.Reader, size int64) error {
+func (c *restoreCommand) restore(a *cli.App, name string, file io.Reader, size int64) error {
 	settings, err := c.config(a)
 	if err != nil {
 		return err
 	}
-	bar := newByteProgress(a.stderr, "restore", size)
-	settings.Progress = recordProgress{bar.Bar, a.ctx}
-	id, origin, err := cluster.Restore(settings, io.TeeReader(contextReader{a.ctx, file}, bar))
+	bar := newByteProgress(a.Stderr, "restore", size)
+	settings.Progress = recordProgress{bar.Bar, a.Ctx}
+	id, origin, err := cluster.Restore(settings, io.TeeReader(contextReader{a.Ctx, file}, bar))
 	bar.Finish()
 	if errors.Is(err, store.ErrDamaged) {
 		return fmt.Errorf("%s is not a complete backup: %w", name, err)
 	}
 	if err != nil {
-		return offlineError(err)
+		return cli.OfflineError(err)
 	}
-	fmt.Fprintf(a.stdout, "Restored %s. Verified records: %s.\n", name, progress.Thousands(origin.Records))
-	fmt.Fprintf(a.stdout, `Created the new cluster %s with node %s in %s.
+	fmt.Fprintf(a.Stdout, "Restored %s. Verified records: %s.\n", name, progress.Thousands(origin.Records))
+	fmt.Fprintf(a.Stdout, `Created the new cluster %s with node %s in %s.
 
 It has the records of cluster %s up to log entry %d, written at %s.
 Records written after the backup are missing. Content that was erased after
 the backup is back, so repeat those erasures.
 `, id, c.NodeID, c.DataDir, origin.ClusterID, origin.Index, time.UnixMilli(origin.Clock).UTC().Format(time.RFC3339))
-	printNewGap(a.stdout, origin.Routes)
+	printNewGap(a.Stdout, origin.Routes)
 	printSuspendedTokens(a, origin.SuspendedTokens)
-	fmt.Fprint(a.stdout, nextSteps)
+	fmt.Fprint(a.Stdout, nextSteps)
 	if origin.Converted {
-		fmt.Fprint(a.stdout, tokensAdvice)
+		fmt.Fprint(a.Stdout, tokensAdvice)
 	}
 	return nil
 }

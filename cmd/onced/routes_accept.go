@@ -12,19 +12,20 @@ import (
 	"github.com/dustin/go-humanize/english"
 
 	"github.com/onced/onced"
+	"github.com/onced/onced/cmd/onced/internal/cli"
 	"github.com/onced/onced/internal/progress"
 )
 
 type routesAccept struct {
-	clusterFlags
-	confirmFlags
+	cli.ClusterFlags
+	cli.ConfirmFlags
 	Digests []string `arg:"" optional:"" name:"digest" help:"The settings to accept, from onced routes. Without them, all changes that gateways ask for, except a return to retired settings."`
 	Service string   `placeholder:"NAME" help:"Only the changes of this service."`
 }
 
 // Run describes the consequences, asks for confirmation, and accepts the changes.
-func (c *routesAccept) Run(a *app) error {
-	return c.withRoutes(a, func(ctx context.Context, table onced.RouteTable, l *onced.RouteList) error {
+func (c *routesAccept) Run(a *cli.App) error {
+	return withRoutes(a, &c.ClusterFlags, func(ctx context.Context, table onced.RouteTable, l *onced.RouteList) error {
 		routes, err := c.choose(l)
 		if err != nil {
 			return err
@@ -41,7 +42,7 @@ func (c *routesAccept) Run(a *app) error {
 		for i, s := range routes {
 			describeAcceptance(&text, l, s, plan[i])
 		}
-		confirmed, err := c.confirm(a, &c.clusterFlags, strings.TrimPrefix(text.String(), "\n"), "accept "+english.Plural(len(plan), "change", ""))
+		confirmed, err := c.Confirm(a, &c.ClusterFlags, strings.TrimPrefix(text.String(), "\n"), "accept "+english.Plural(len(plan), "change", ""))
 		if err != nil {
 			return err
 		}
@@ -51,17 +52,17 @@ func (c *routesAccept) Run(a *app) error {
 			}
 		}
 		switch {
-		case c.json():
+		case c.JSON():
 			for i := range plan {
 				plan[i].Route.Settings = routes[i].Settings // without the digest of the secret
 			}
-			return json.NewEncoder(a.stdout).Encode(map[string]any{"accepted": confirmed, "routes": plan})
+			return json.NewEncoder(a.Stdout).Encode(map[string]any{"accepted": confirmed, "routes": plan})
 		case confirmed:
 			rest := "."
 			if slices.ContainsFunc(routes, func(s *onced.RouteState) bool { return opensGap(s, l.Hides(s.Claim())) }) {
 				rest = afterGap
 			}
-			fmt.Fprintf(a.stdout, afterAcceptance, english.Plural(len(plan), "change", ""), rest)
+			fmt.Fprintf(a.Stdout, afterAcceptance, english.Plural(len(plan), "change", ""), rest)
 		}
 		return nil
 	})
@@ -89,7 +90,7 @@ func acceptPlan(ctx context.Context, table onced.RouteTable, before *onced.Route
 		if s == nil || s.Lookup != was.Lookup || slices.ContainsFunc(now.Hides(s.Claim()), func(h *onced.RouteState) bool {
 			return !slices.Contains(digestsOf(shown), h.ID)
 		}) {
-			return refusal{fmt.Errorf("nothing was changed, because %s has changed in the meantime: run the command again", printable(was.Title()))}
+			return cli.Refuse(fmt.Errorf("nothing was changed, because %s has changed in the meantime: run the command again", cli.Printable(was.Title())))
 		}
 	}
 	accepted, err := table.AcceptRoutes(ctx, onced.AcceptRequest{Digests: digestsOf(routes)})
@@ -104,21 +105,21 @@ func (c *routesAccept) choose(l *onced.RouteList) ([]*onced.RouteState, error) {
 	if len(c.Digests) > 0 {
 		return c.chooseByDigest(l)
 	}
-	requested := routesWhere(l, func(s *onced.RouteState) bool { return l.Requested(s) && (c.Service == "" || s.Service == c.Service) })
+	requested := cli.RoutesWhere(l, func(s *onced.RouteState) bool { return l.Requested(s) && (c.Service == "" || s.Service == c.Service) })
 	routes := slices.DeleteFunc(slices.Clone(requested), func(s *onced.RouteState) bool { return s.Status == onced.RouteRetired })
 	switch {
 	case len(requested) == 0 && c.Service != "":
-		return nil, refusal{fmt.Errorf("nothing to accept: no gateway of the service %.80q asks for a change; onced routes lists the services", c.Service)}
+		return nil, cli.Refuse(fmt.Errorf("nothing to accept: no gateway of the service %.80q asks for a change; onced routes lists the services", c.Service))
 	case len(requested) == 0:
-		return nil, refusal{errors.New("nothing to accept: no gateway asks for a change that hides live keys; first reload or restart one with the new settings")}
+		return nil, cli.Refuse(errors.New("nothing to accept: no gateway asks for a change that hides live keys; first reload or restart one with the new settings"))
 	case len(routes) == 0:
-		return nil, refusal{fmt.Errorf("nothing to accept: gateways ask only for retired settings, so give them the new ones; "+
-			"to go back instead, name the digests after onced routes accept: %s", listChoices(requested))}
+		return nil, cli.Refuse(fmt.Errorf("nothing to accept: gateways ask only for retired settings, so give them the new ones; "+
+			"to go back instead, name the digests after onced routes accept: %s", listChoices(requested)))
 	case slices.ContainsFunc(routes, func(s *onced.RouteState) bool { return s.Service != routes[0].Service }):
-		return nil, refusal{fmt.Errorf("several services ask for changes, so choose with --service NAME, or name the digests: %s", listChoices(routes))}
+		return nil, cli.Refuse(fmt.Errorf("several services ask for changes, so choose with --service NAME, or name the digests: %s", listChoices(routes)))
 	case routes[0].Service == "" && len(routes) > 1:
-		return nil, refusal{fmt.Errorf("gateways without a service name ask for several changes, which may belong to different services, "+
-			"so name the digests: %s", listChoices(routes))}
+		return nil, cli.Refuse(fmt.Errorf("gateways without a service name ask for several changes, which may belong to different services, "+
+			"so name the digests: %s", listChoices(routes)))
 	}
 	return routes, checkCompeting(routes)
 }
@@ -131,9 +132,9 @@ func (c *routesAccept) chooseByDigest(l *onced.RouteList) ([]*onced.RouteState, 
 	for _, s := range routes {
 		switch {
 		case c.Service != "" && s.Service != c.Service:
-			return nil, refusal{fmt.Errorf("%s does not belong to the service %.80q", s.ID, c.Service)}
+			return nil, cli.Refuse(fmt.Errorf("%s does not belong to the service %.80q", s.ID, c.Service))
 		case len(l.Hides(s.Claim())) == 0:
-			return nil, refusal{fmt.Errorf("nothing to accept for %s: it is already accepted, or hides no live keys, so gateways can use it", s.ID)}
+			return nil, cli.Refuse(fmt.Errorf("nothing to accept for %s: it is already accepted, or hides no live keys, so gateways can use it", s.ID))
 		}
 	}
 	return routes, checkCompeting(routes)
@@ -143,9 +144,9 @@ func (c *routesAccept) chooseByDigest(l *onced.RouteList) ([]*onced.RouteState, 
 func checkCompeting(routes []*onced.RouteState) error {
 	for i, s := range routes[1:] {
 		if other := routes[i]; s.Service == other.Service && s.Name == other.Name && s.Service != "" {
-			return refusal{fmt.Errorf("%s has competing changes, %s and %s, which differ in %s: give all its gateways the same settings, "+
+			return cli.Refuse(fmt.Errorf("%s has competing changes, %s and %s, which differ in %s: give all its gateways the same settings, "+
 				"or name only one digest; onced routes --settings shows them",
-				printable(s.Title()), other.ID, s.ID, printable(strings.Join(s.Changes(&other.Route), " and ")))}
+				cli.Printable(s.Title()), other.ID, s.ID, cli.Printable(strings.Join(s.Changes(&other.Route), " and "))))
 		}
 	}
 	return nil
@@ -156,7 +157,7 @@ func listChoices(routes []*onced.RouteState) string {
 	const limit = 10
 	var texts []string
 	for _, s := range routes[:min(len(routes), limit)] {
-		texts = append(texts, s.ID+" for "+printable(s.Title()))
+		texts = append(texts, s.ID+" for "+cli.Printable(s.Title()))
 	}
 	if len(routes) > limit {
 		texts = append(texts, "and more, which onced routes lists")
@@ -170,7 +171,7 @@ func describeAcceptance(w io.Writer, l *onced.RouteList, s *onced.RouteState, a 
 	var changes []string
 	for _, old := range hidden {
 		for _, name := range s.Changes(&old.Route) {
-			if text := printable(onced.DescribeChange(name, &old.Route, &s.Route)); !slices.Contains(changes, text) {
+			if text := cli.Printable(onced.DescribeChange(name, &old.Route, &s.Route)); !slices.Contains(changes, text) {
 				changes = append(changes, text)
 			}
 		}
@@ -179,8 +180,8 @@ func describeAcceptance(w io.Writer, l *onced.RouteList, s *onced.RouteState, a 
 	if a.AtLeast {
 		keys = "at least " + keys
 	}
-	fmt.Fprintf(w, "\n%s: %s\n", s.ID, printable(s.Title()))
-	t := newTable(w)
+	fmt.Fprintf(w, "\n%s: %s\n", s.ID, cli.Printable(s.Title()))
+	t := cli.NewTable(w)
 	row := func(name string, lines ...string) {
 		for _, line := range lines {
 			fmt.Fprintf(t, "  %s\t%s\n", name, line)
@@ -196,7 +197,7 @@ func describeAcceptance(w io.Writer, l *onced.RouteList, s *onced.RouteState, a 
 	if gap := a.Route.Gap; s.Lookup && opensGap(s, hidden) {
 		atStart := onced.RouteList{Now: gap.Since}
 		row("new keys", "wait for "+atStart.Wait(&a.Route).String()+" (they get 503), until no attempt with the old settings can be running")
-		row("gap", "for "+formatDuration(gap.Until.Sub(gap.Since))+", the gateway asks the lookup before it runs a key")
+		row("gap", "for "+cli.FormatDuration(gap.Until.Sub(gap.Since))+", the gateway asks the lookup before it runs a key")
 	} else {
 		row("new keys", "do not wait")
 	}

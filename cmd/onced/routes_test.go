@@ -16,6 +16,7 @@ import (
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/client"
+	"github.com/onced/onced/cmd/onced/internal/cli"
 	"github.com/onced/onced/internal/tokens"
 	"github.com/onced/onced/internal/wire"
 )
@@ -48,7 +49,11 @@ func waitForRoute(t *testing.T, api, token string) {
 
 func wantMetrics(t *testing.T, api, token string, lines ...string) {
 	t.Helper()
-	response, err := nodeAPI{api, &clusterFlags{Token: token}, http.DefaultClient}.open(t.Context(), http.MethodGet, "/metrics", nil)
+	apis, err := (&cli.ClusterFlags{Nodes: api, Token: token}).NodeAPIs()
+	if err != nil {
+		t.Fatal(err)
+	}
+	response, err := apis[0].Open(t.Context(), http.MethodGet, "/metrics", nil)
 	if err != nil {
 		t.Fatal(err)
 	}

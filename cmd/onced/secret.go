@@ -10,6 +10,7 @@ import (
 	"github.com/dustin/go-humanize/english"
 
 	"github.com/onced/onced/cluster/peer"
+	"github.com/onced/onced/cmd/onced/internal/cli"
 	"github.com/onced/onced/cmd/onced/internal/config"
 	"github.com/onced/onced/cmd/onced/internal/secretfile"
 	"github.com/onced/onced/cmd/onced/internal/trust"
@@ -21,7 +22,7 @@ type secretCommand struct {
 	AddNew    bool   `xor:"step" env:"-" group:"Rotation" help:"Add a new secret to a cluster_secret_file, next to the old one."`
 	RemoveOld bool   `xor:"step" env:"-" group:"Rotation" help:"Remove the old secret, if all members of the cluster at --nodes have the new one."`
 	Force     bool   `group:"Rotation" help:"With --remove-old, do not ask the cluster. A node without the new secret then cannot connect."`
-	clusterFlags
+	cli.ClusterFlags
 }
 
 // Help returns the details for --help.
@@ -32,10 +33,10 @@ func (*secretCommand) Help() string {
 }
 
 // Run creates the file, or takes one step of a rotation.
-func (c *secretCommand) Run(a *app, parsed *kong.Context) error {
-	c.Force = c.Force && onCommandLine(parsed, "force") // ONCED_FORCE is meant for other commands.
+func (c *secretCommand) Run(a *cli.App, parsed *kong.Context) error {
+	c.Force = c.Force && cli.OnCommandLine(parsed, "force") // ONCED_FORCE is meant for other commands.
 	if c.Force && !c.RemoveOld {
-		return refusal{errors.New("--force: it requires --remove-old")}
+		return cli.Refuse(errors.New("--force: it requires --remove-old"))
 	}
 	if !c.AddNew && !c.RemoveOld {
 		return c.create(a)
@@ -43,14 +44,14 @@ func (c *secretCommand) Run(a *app, parsed *kong.Context) error {
 	file, err := config.ReadClusterSecrets(c.File)
 	switch {
 	case c.File == "":
-		return refusal{errors.New("the name of the file is empty")}
+		return cli.Refuse(errors.New("the name of the file is empty"))
 	case err != nil:
-		return refusal{err}
+		return cli.Refuse(err)
 	case c.AddNew && file.Rotating():
-		fmt.Fprintf(a.stdout, "%s already has a new secret and was not changed\n", c.File)
+		fmt.Fprintf(a.Stdout, "%s already has a new secret and was not changed\n", c.File)
 		return nil
 	case c.RemoveOld && !file.Rotating():
-		fmt.Fprintf(a.stdout, "%s has no old secret and was not changed\n", c.File)
+		fmt.Fprintf(a.Stdout, "%s has no old secret and was not changed\n", c.File)
 		return nil
 	case c.AddNew:
 		file = file.WithNew()
@@ -71,13 +72,13 @@ func (c *secretCommand) Run(a *app, parsed *kong.Context) error {
 	if c.RemoveOld {
 		done = "Removed the old secret, and kept " + id + "."
 	}
-	fmt.Fprintf(a.stdout, "%s Copy %s to all nodes, send SIGHUP to each, and check onced status.\n", done, c.File)
+	fmt.Fprintf(a.Stdout, "%s Copy %s to all nodes, send SIGHUP to each, and check onced status.\n", done, c.File)
 	return nil
 }
 
 // checkMembers returns an error unless all members accept a secret.
-func (c *secretCommand) checkMembers(a *app, id string) error {
-	nodes, err := c.nodes()
+func (c *secretCommand) checkMembers(a *cli.App, id string) error {
+	nodes, err := c.NodeAPIs()
 	if err != nil {
 		return err
 	}
@@ -87,22 +88,22 @@ func (c *secretCommand) checkMembers(a *app, id string) error {
 	}
 	if names := trust.Lacking(status.Members, id); len(names) > 0 {
 		return fmt.Errorf("%s was not changed, because the new secret %s is not confirmed for %s: copy the file there, and send SIGHUP; "+
-			"to leave out a node that is down, add --force", c.File, id, printable(english.OxfordWordSeries(names, "and")))
+			"to leave out a node that is down, add --force", c.File, id, cli.Printable(english.OxfordWordSeries(names, "and")))
 	}
 	return nil
 }
 
-func (c *secretCommand) create(a *app) error {
+func (c *secretCommand) create(a *cli.App) error {
 	file, err := os.OpenFile(c.File, os.O_CREATE|os.O_EXCL|os.O_WRONLY, 0o600)
 	if errors.Is(err, fs.ErrExist) {
 		if info, err := os.Stat(c.File); err == nil && info.Mode().IsRegular() && info.Size() == 0 {
-			return refusal{fmt.Errorf("%s exists, but is empty; delete it, and run the command again", c.File)}
+			return cli.Refuse(fmt.Errorf("%s exists, but is empty; delete it, and run the command again", c.File))
 		}
-		fmt.Fprintf(a.stdout, "%s already exists and was not changed\n", c.File)
+		fmt.Fprintf(a.Stdout, "%s already exists and was not changed\n", c.File)
 		return nil
 	}
 	if err != nil {
-		return refusal{err}
+		return cli.Refuse(err)
 	}
 	_, err = file.Write(secretfile.Generate())
 	return errors.Join(err, file.Sync(), file.Close())

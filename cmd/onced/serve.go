@@ -8,6 +8,7 @@ import (
 	// The container image has no root certificates. This package provides them if the system has none.
 	_ "golang.org/x/crypto/x509roots/fallback"
 
+	"github.com/onced/onced/cmd/onced/internal/cli"
 	"github.com/onced/onced/cmd/onced/internal/config"
 	"github.com/onced/onced/cmd/onced/internal/server"
 	"github.com/onced/onced/internal/oserr"
@@ -19,21 +20,21 @@ type serveCommand struct {
 }
 
 // Run serves until a signal arrives or the node fails.
-func (c *serveCommand) Run(a *app, parsed *kong.Context) error {
+func (c *serveCommand) Run(a *cli.App, parsed *kong.Context) error {
 	server.LimitMemory()
 	hangups := server.PrepareSignals()
 	load := func() (config.Serve, error) { return config.Load(c.Serve, isSet(parsed)) }
 	settings, err := load()
 	if err != nil {
-		return restartable(refusal{err})
+		return restartable(cli.Refuse(err))
 	}
-	log := a.newLogger(settings.LogLevel, settings.LogFormat).With("node", settings.NodeID)
-	process := a.process(log, hangups)
+	log := a.NewLogger(settings.LogLevel, settings.LogFormat).With("node", settings.NodeID)
+	process := serverProcess(a, log, hangups)
 	exit := process.Exit
 	process.Exit = func(err error) { exit(oserr.ExplainIn(settings.DataDir, err)) }
-	err = oserr.Explain(server.RunNode(a.ctx, process, server.Node{Settings: settings, Load: load}))
+	err = oserr.Explain(server.RunNode(a.Ctx, process, server.Node{Settings: settings, Load: load}))
 	if errors.Is(err, store.ErrNeedsMigration) {
-		return refusal{fmt.Errorf("%w; for this node: %s", err, migrateCommand{DataDir: settings.DataDir, TokensFile: settings.TokensFile}.line())}
+		return cli.Refuse(fmt.Errorf("%w; for this node: %s", err, migrateCommand{DataDir: settings.DataDir, TokensFile: settings.TokensFile}.line()))
 	}
 	return restartable(err)
 }
@@ -42,7 +43,7 @@ func (c *serveCommand) Run(a *app, parsed *kong.Context) error {
 // server stopped, even when the port is free or the disk has space again.
 func restartable(err error) error {
 	if oserr.Passing(err) || errors.Is(err, store.ErrLocked) {
-		return errors.New(oneLine(oserr.Explain(err).Error()))
+		return errors.New(cli.OneLine(oserr.Explain(err).Error()))
 	}
 	return err
 }

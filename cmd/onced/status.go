@@ -15,12 +15,13 @@ import (
 	"github.com/dustin/go-humanize/english"
 
 	"github.com/onced/onced"
+	"github.com/onced/onced/cmd/onced/internal/cli"
 )
 
 type statusCommand struct {
 	Ready        bool `help:"Only check whether each node in --nodes is ready. The exit code is 1 unless all are. No token is required."`
 	Certificates bool `help:"Also list the certificates that each node uses."`
-	clusterFlags
+	cli.ClusterFlags
 }
 
 // Help returns the details for --help.
@@ -29,8 +30,8 @@ func (*statusCommand) Help() string {
 }
 
 // Run prints the health of the cluster, followed by its members.
-func (c *statusCommand) Run(a *app) error {
-	nodes, err := c.nodes()
+func (c *statusCommand) Run(a *cli.App) error {
+	nodes, err := c.NodeAPIs()
 	if err != nil {
 		return err
 	}
@@ -41,10 +42,10 @@ func (c *statusCommand) Run(a *app) error {
 	if err != nil {
 		return err
 	}
-	if c.json() {
-		err = json.NewEncoder(a.stdout).Encode(r)
-	} else if err = r.print(a.stdout); err == nil && c.Certificates {
-		err = r.printCertificates(a.stdout)
+	if c.JSON() {
+		err = json.NewEncoder(a.Stdout).Encode(r)
+	} else if err = r.print(a.Stdout); err == nil && c.Certificates {
+		err = r.printCertificates(a.Stdout)
 	}
 	if err != nil {
 		return err
@@ -53,15 +54,15 @@ func (c *statusCommand) Run(a *app) error {
 }
 
 // fetchStatus returns the status according to the best-informed node of the cluster that most nodes belong to.
-func fetchStatus(a *app, nodes []nodeAPI) (statusReport, error) {
-	ctx, cancel := context.WithTimeout(a.ctx, statusTimeout)
+func fetchStatus(a *cli.App, nodes []cli.NodeAPI) (statusReport, error) {
+	ctx, cancel := context.WithTimeout(a.Ctx, cli.StatusTimeout)
 	defer cancel()
-	statuses, errs := getAll[onced.ClusterStatus](ctx, nodes, "/v1/cluster")
+	statuses, errs := cli.GetAll[onced.ClusterStatus](ctx, nodes, "/v1/cluster")
 	r, ok := newStatusReport(nodes, statuses, errs)
 	if !ok {
 		for _, err := range errs {
-			if errors.As(err, new(finalError)) {
-				return r, a.callError(err)
+			if cli.IsFinal(err) {
+				return r, a.CallError(err)
 			}
 		}
 		return r, fmt.Errorf("NO NODE RESPONDS\n%w", errors.Join(errs...))
@@ -69,11 +70,8 @@ func fetchStatus(a *app, nodes []nodeAPI) (statusReport, error) {
 	return r, nil
 }
 
-// statusTimeout is longer than the time that a node waits for the other nodes.
-const statusTimeout = 1500 * time.Millisecond
-
 // healthExit contains the errors with which onced status ends.
-var healthExit = map[onced.Health]error{onced.Degraded: exitCode(exitDegraded), onced.NoMajority: exitCode(exitFailed)}
+var healthExit = map[onced.Health]error{onced.Degraded: cli.ExitCode(cli.ExitDegraded), onced.NoMajority: cli.ExitCode(cli.ExitFailed)}
 
 // statusReport is the output of onced status.
 type statusReport struct {
@@ -83,13 +81,13 @@ type statusReport struct {
 }
 
 // newStatusReport returns false if no node has responded.
-func newStatusReport(nodes []nodeAPI, statuses []onced.ClusterStatus, errs []error) (r statusReport, ok bool) {
-	chosen := chooseCluster(nodes, statuses, errs)
+func newStatusReport(nodes []cli.NodeAPI, statuses []onced.ClusterStatus, errs []error) (r statusReport, ok bool) {
+	chosen := cli.ChooseCluster(nodes, statuses, errs)
 	for i, s := range statuses {
 		if s.Health == "" { // from an older release
 			s.Assess(time.Now())
 		}
-		if errs[i] == nil && s.ClusterID == chosen.clusterID && (!ok || knowledge(s) > knowledge(r.ClusterStatus)) {
+		if errs[i] == nil && s.ClusterID == chosen.ClusterID && (!ok || knowledge(s) > knowledge(r.ClusterStatus)) {
 			r.ClusterStatus, ok = s, true
 		}
 	}
@@ -99,7 +97,7 @@ func newStatusReport(nodes []nodeAPI, statuses []onced.ClusterStatus, errs []err
 	if len(r.Members) == 0 {
 		r.Members = []onced.Member{{ID: r.NodeID, Role: r.Role}}
 	}
-	for _, problem := range []string{chosen.tie, findTwins(chosen.clusterID, nodes, statuses, errs)} {
+	for _, problem := range []string{chosen.Tie, cli.FindTwins(chosen.ClusterID, nodes, statuses, errs)} {
 		if problem != "" {
 			r.Problems = slices.Insert(r.Problems, 0, problem)
 		}
@@ -107,19 +105,19 @@ func newStatusReport(nodes []nodeAPI, statuses []onced.ClusterStatus, errs []err
 	for i, s := range statuses {
 		switch {
 		case errs[i] != nil:
-			r.notes = append(r.notes, "no response: "+errorLine(errs[i]))
+			r.notes = append(r.notes, "no response: "+cli.ErrorLine(errs[i]))
 			if !slices.ContainsFunc(r.Members, onced.Member.Down) { // otherwise, it is probably the address of that member
-				r.Problems = append(r.Problems, nodes[i].url+" does not respond")
+				r.Problems = append(r.Problems, nodes[i].URL+" does not respond")
 			}
-		case s.ClusterID == r.ClusterID && isVoter(s, s.NodeID) && !slices.ContainsFunc(r.Members, named(s.NodeID)):
+		case s.ClusterID == r.ClusterID && isVoter(s, s.NodeID) && !slices.ContainsFunc(r.Members, cli.Named(s.NodeID)):
 			r.Problems = append(r.Problems, fmt.Sprintf("%s at %s counts itself as a member, but %s does not: unless %[1]s was just removed, "+
-				"%[3]s has returned with old data; keep all data directories", s.NodeID, nodes[i].url, r.NodeID))
-		case s.ClusterID == r.ClusterID, chosen.tie != "":
+				"%[3]s has returned with old data; keep all data directories", s.NodeID, nodes[i].URL, r.NodeID))
+		case s.ClusterID == r.ClusterID, chosen.Tie != "":
 		case s.ClusterID == "":
-			r.Problems = append(r.Problems, fmt.Sprintf("%s at %s belongs to no cluster yet: its log says what it is waiting for", s.NodeID, nodes[i].url))
+			r.Problems = append(r.Problems, fmt.Sprintf("%s at %s belongs to no cluster yet: its log says what it is waiting for", s.NodeID, nodes[i].URL))
 		default:
 			r.Problems = append(r.Problems, fmt.Sprintf("%s at %s belongs to another cluster, %s: check the address; if it is right, "+
-				"stop that node, and keep its data directory, because it may hold keys that this cluster lacks", s.NodeID, nodes[i].url, s.ClusterID))
+				"stop that node, and keep its data directory, because it may hold keys that this cluster lacks", s.NodeID, nodes[i].URL, s.ClusterID))
 		}
 	}
 	r.addNewerFields(statuses)
@@ -130,10 +128,8 @@ func newStatusReport(nodes []nodeAPI, statuses []onced.ClusterStatus, errs []err
 	return r, true
 }
 
-func named(id string) func(onced.Member) bool { return func(m onced.Member) bool { return m.ID == id } }
-
 func isVoter(s onced.ClusterStatus, id string) bool {
-	i := slices.IndexFunc(s.Members, named(id))
+	i := slices.IndexFunc(s.Members, cli.Named(id))
 	return i >= 0 && s.Members[i].Voter
 }
 
@@ -192,10 +188,10 @@ func (r *statusReport) print(w io.Writer) error {
 	case onced.NoMajority:
 		fmt.Fprintln(w, "NO MAJORITY: protected requests are refused")
 		for _, problem := range r.Problems {
-			fmt.Fprintln(w, oneLine(problem))
+			fmt.Fprintln(w, cli.OneLine(problem))
 		}
 	case onced.Degraded:
-		fmt.Fprintf(w, "degraded: %s\n", oneLine(strings.Join(r.Problems, "; ")))
+		fmt.Fprintf(w, "degraded: %s\n", cli.OneLine(strings.Join(r.Problems, "; ")))
 	default:
 		fmt.Fprint(w, "healthy")
 		if stuck := r.stuckKeys(); len(stuck) > 0 {
@@ -205,7 +201,7 @@ func (r *statusReport) print(w io.Writer) error {
 	}
 	fmt.Fprintf(w, "\ncluster %s · leader %s · term %d · seen by %s\n\n",
 		cmp.Or(r.ClusterID, "unknown"), cmp.Or(r.Leader, "none"), r.Term, r.NodeID)
-	t := newTable(w)
+	t := cli.NewTable(w)
 	fmt.Fprintln(t, "NODE\tROLE\tVOTER\tADDRESS\tAPPLIED\tLAG\tDISK FREE\tVERSION")
 	for _, m := range r.Members {
 		applied, lag := "-", "-"
@@ -213,7 +209,7 @@ func (r *statusReport) print(w io.Writer) error {
 			applied, lag = fmt.Sprint(m.AppliedIndex), fmt.Sprint(r.Lag(m))
 		}
 		fmt.Fprintf(t, "%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\n",
-			m.ID, m.Role, yesNo(m.Voter), cmp.Or(printable(m.Address), "-"), applied, lag, formatSize(m.DiskFreeBytes), cmp.Or(printable(m.Version), "-"))
+			m.ID, m.Role, yesNo(m.Voter), cmp.Or(cli.Printable(m.Address), "-"), applied, lag, formatSize(m.DiskFreeBytes), cmp.Or(cli.Printable(m.Version), "-"))
 	}
 	err := t.Flush()
 	r.printTrust(w)
@@ -228,7 +224,7 @@ func (r *statusReport) print(w io.Writer) error {
 		if !strings.HasPrefix(hint, onced.HintWarning) {
 			fmt.Fprint(w, "hint: ")
 		}
-		fmt.Fprintln(w, oneLine(hint))
+		fmt.Fprintln(w, cli.OneLine(hint))
 	}
 	for _, note := range r.notes {
 		fmt.Fprintln(w, note)
@@ -248,7 +244,7 @@ func formatSize(bytes uint64) string {
 func (r *statusReport) printBackup(w io.Writer) {
 	switch at, interval := r.NewestBackup(); {
 	case at != 0:
-		fmt.Fprintf(w, "\nnewest backup: %s ago\n", formatDuration(max(0, time.Since(at.Time()))))
+		fmt.Fprintf(w, "\nnewest backup: %s ago\n", cli.FormatDuration(max(0, time.Since(at.Time()))))
 	case interval != 0:
 		fmt.Fprintln(w, "\nnewest backup: none yet")
 	}
@@ -269,14 +265,14 @@ func (r *statusReport) printByRoute(w io.Writer, title string, count func(onced.
 		return
 	}
 	fmt.Fprintln(w)
-	t := newTable(w)
+	t := cli.NewTable(w)
 	fmt.Fprintf(t, "%s\tOLDEST\tROUTE\n", title)
 	for _, keys := range routes {
-		age := formatDuration(time.Since(keys.Since.Time()))
+		age := cli.FormatDuration(time.Since(keys.Since.Time()))
 		if count(keys) < keys.Count { // The oldest key of the route can be of the other kind.
 			age = "up to " + age
 		}
-		fmt.Fprintf(t, "%d\t%s\t%s\n", count(keys), age, cmp.Or(printable(keys.Route), "-"))
+		fmt.Fprintf(t, "%d\t%s\t%s\n", count(keys), age, cmp.Or(cli.Printable(keys.Route), "-"))
 	}
 	t.Flush()
 	fmt.Fprintf(w, "\n%s The numbers can be 10 seconds old. To list them:\n\n  onced keys list %s --all-tenants\n", meaning, filter)
@@ -290,22 +286,22 @@ type readiness struct {
 }
 
 // printReadiness serves as the health check of containers, which have no shell.
-func (c *statusCommand) printReadiness(a *app, nodes []nodeAPI) error {
-	_, errs := getAll[struct{}](a.ctx, nodes, "/readyz")
+func (c *statusCommand) printReadiness(a *cli.App, nodes []cli.NodeAPI) error {
+	_, errs := cli.GetAll[struct{}](a.Ctx, nodes, "/readyz")
 	all, notReady := make([]readiness, len(nodes)), 0
 	for i, err := range errs {
-		all[i] = readiness{Node: nodes[i].url, Ready: err == nil}
+		all[i] = readiness{Node: nodes[i].URL, Ready: err == nil}
 		if err != nil {
-			all[i].Why = errorLine(err)
+			all[i].Why = cli.ErrorLine(err)
 			notReady++
 		}
 	}
-	if c.json() {
-		if err := json.NewEncoder(a.stdout).Encode(all); err != nil {
+	if c.JSON() {
+		if err := json.NewEncoder(a.Stdout).Encode(all); err != nil {
 			return err
 		}
 	} else {
-		t := newTable(a.stdout)
+		t := cli.NewTable(a.Stdout)
 		for _, r := range all {
 			if r.Ready {
 				fmt.Fprintf(t, "%s\tready\n", r.Node)

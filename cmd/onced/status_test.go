@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/onced/onced"
+	"github.com/onced/onced/cmd/onced/internal/cli"
 )
 
 // TestStatus checks a cluster of one, with and without an address that does not respond.
@@ -48,7 +49,7 @@ func TestStatusOfNodeFromBeforeGrowth(t *testing.T) {
 		{ClusterID: "c", NodeID: "n1", Role: "leader", Leader: "n1", Members: members[:1], Health: onced.Healthy},
 		{ClusterID: "c", NodeID: "n2", Role: "candidate", Members: members, Health: onced.Degraded},
 	}
-	r, _ := newStatusReport([]nodeAPI{{url: "a"}, {url: "b"}}, statuses, make([]error, 2))
+	r, _ := newStatusReport([]cli.NodeAPI{{URL: "a"}, {URL: "b"}}, statuses, make([]error, 2))
 	if r.Health != onced.Degraded || !strings.Contains(strings.Join(r.Problems, ""), "n1 has returned with old data") {
 		t.Errorf("%s: %q", r.Health, r.Problems)
 	}
@@ -88,7 +89,7 @@ func TestStatusUnknownKeys(t *testing.T) {
 	status := onced.ClusterStatus{NodeID: "n1", Role: "leader", Leader: "n1", Members: []onced.Member{{ID: "n1", Role: "leader", Voter: true}}}
 	show := func(first string, keys ...onced.UnknownKeys) string {
 		status.UnknownKeys = keys
-		r, _ := newStatusReport(make([]nodeAPI, 1), []onced.ClusterStatus{status}, make([]error, 1))
+		r, _ := newStatusReport(make([]cli.NodeAPI, 1), []onced.ClusterStatus{status}, make([]error, 1))
 		var out strings.Builder
 		if err := r.print(&out); err != nil || !strings.HasPrefix(out.String(), first+"\n") {
 			t.Errorf("%v, want the first line %q in\n%s", err, first, out.String())
@@ -130,7 +131,7 @@ func TestStatusProblems(t *testing.T) {
 		{"another cluster", "degraded: the nodes in --nodes belong to different clusters, and none has more", []onced.ClusterStatus{
 			{ClusterID: "a", NodeID: "n1", Role: "leader", Leader: "n1", Members: []onced.Member{member("n1", "leader")}}, {ClusterID: "b", NodeID: "n9"}}},
 	} {
-		r, ok := newStatusReport(make([]nodeAPI, len(tc.statuses)), tc.statuses, make([]error, len(tc.statuses)))
+		r, ok := newStatusReport(make([]cli.NodeAPI, len(tc.statuses)), tc.statuses, make([]error, len(tc.statuses)))
 		var out strings.Builder
 		if err := r.print(&out); err != nil || !ok || !strings.HasPrefix(out.String(), tc.want) {
 			t.Errorf("%s: %v, got\n%s\nwant %s", tc.name, err, out.String(), tc.want)

@@ -5,6 +5,8 @@ import (
 	"fmt"
 	"io"
 	"strings"
+
+	"github.com/onced/onced/cmd/onced/internal/cli"
 )
 
 // printEncryption prints the state of each encryption key, unless the cluster has none.
@@ -21,18 +23,18 @@ func (r *statusReport) printEncryption(w io.Writer) {
 	default:
 		fmt.Fprintln(w, "\nencryption at rest: on, but some nodes may still have older files")
 	}
-	t := newTable(w)
+	t := cli.NewTable(w)
 	for _, key := range e.Keys {
 		for i, line := range strings.Split(e.Describe(key), "; ") {
 			name := ""
 			if i == 0 {
-				name = cmp.Or(printable(key.ID), "plain data")
+				name = cmp.Or(cli.Printable(key.ID), "plain data")
 			}
-			fmt.Fprintf(t, "  %s\t%s\n", name, oneLine(line))
+			fmt.Fprintf(t, "  %s\t%s\n", name, cli.OneLine(line))
 		}
 	}
 	t.Flush()
 	if e.Waiting != "" {
-		fmt.Fprintln(w, oneLine(e.Waiting))
+		fmt.Fprintln(w, cli.OneLine(e.Waiting))
 	}
 }

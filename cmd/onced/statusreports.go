@@ -5,13 +5,14 @@ import (
 	"io"
 
 	"github.com/onced/onced"
+	"github.com/onced/onced/cmd/onced/internal/cli"
 )
 
 // printReports prints the routes that only observe, and the requests that match no route.
 func (r *statusReport) printReports(w io.Writer) {
 	if len(r.Observing) > 0 {
 		fmt.Fprint(w, "\nThese routes only observe (mode: observe), so duplicates reach the service. Their requests in the last 24 hours:\n\n")
-		t := newTable(w)
+		t := cli.NewTable(w)
 		fmt.Fprintln(t, "FIRST\tWOULD REPLAY\tSTILL RUNNING\tUNKNOWN\tWOULD REFUSE\tGUARD WOULD REFUSE\tNOT RECORDED\tROUTE")
 		for _, route := range r.Observing {
 			count := func(result onced.ObservedResult) (n uint64) {
@@ -23,16 +24,16 @@ func (r *statusReport) printReports(w io.Writer) {
 				return n
 			}
 			fmt.Fprintf(t, "%d\t%d\t%d\t%d\t%d\t%d\t%d\t%s\n", count(onced.ObservedFirst), count(onced.ObservedReplayed), count(onced.ObservedRunning),
-				count(onced.ObservedUnknown), count(onced.ObservedRefused), count(onced.ObservedGuarded), count(onced.ObservedUnrecorded), printable(route))
+				count(onced.ObservedUnknown), count(onced.ObservedRefused), count(onced.ObservedGuarded), count(onced.ObservedUnrecorded), cli.Printable(route))
 		}
 		t.Flush()
 	}
 	if len(r.Unmatched) > 0 {
 		fmt.Fprint(w, "\nIn the last 24 hours, these requests had an Idempotency-Key, but matched no route, so nothing protected them:\n\n")
-		t := newTable(w)
+		t := cli.NewTable(w)
 		fmt.Fprintln(t, "COUNT\tREQUEST")
 		for _, u := range r.Unmatched {
-			fmt.Fprintf(t, "%d\t%s\n", u.Count, printable(u.Request))
+			fmt.Fprintf(t, "%d\t%s\n", u.Count, cli.Printable(u.Request))
 		}
 		t.Flush()
 	}

@@ -6,6 +6,7 @@ import (
 	"io"
 	"time"
 
+	"github.com/onced/onced/cmd/onced/internal/cli"
 	"github.com/onced/onced/cmd/onced/internal/trust"
 )
 
@@ -15,16 +16,16 @@ func (r *statusReport) printTrust(w io.Writer) {
 	if !ok {
 		return
 	}
-	fmt.Fprintf(w, "\n%s: %s\n", s.Title, oneLine(s.Text))
+	fmt.Fprintf(w, "\n%s: %s\n", s.Title, cli.OneLine(s.Text))
 	if s.Next != "" {
-		fmt.Fprintf(w, "to continue the rotation, %s\n", oneLine(s.Next))
+		fmt.Fprintf(w, "to continue the rotation, %s\n", cli.OneLine(s.Next))
 	}
 }
 
 // printCertificates prints the certificates that the members use.
 func (r *statusReport) printCertificates(w io.Writer) error {
 	fmt.Fprintln(w)
-	t := newTable(w)
+	t := cli.NewTable(w)
 	fmt.Fprintln(t, "NODE\tCERTIFICATE\tFINGERPRINT\tEXPIRES\tISSUER")
 	for _, m := range r.Members {
 		switch {
@@ -34,8 +35,8 @@ func (r *statusReport) printCertificates(w io.Writer) error {
 			fmt.Fprintf(t, "%s\tnone\t-\t-\t-\n", m.ID)
 		}
 		for _, c := range m.Certificates {
-			fmt.Fprintf(t, "%s\t%s\t%s\t%s\t%s\n", m.ID, printable(c.Name), cmp.Or(printable(c.Fingerprint), "-"),
-				c.ExpiresAt.Time().Format(time.RFC3339), cmp.Or(printable(c.Issuer), "-"))
+			fmt.Fprintf(t, "%s\t%s\t%s\t%s\t%s\n", m.ID, cli.Printable(c.Name), cmp.Or(cli.Printable(c.Fingerprint), "-"),
+				c.ExpiresAt.Time().Format(time.RFC3339), cmp.Or(cli.Printable(c.Issuer), "-"))
 		}
 	}
 	return t.Flush()

@@ -3,6 +3,7 @@ package main
 import (
 	"fmt"
 
+	"github.com/onced/onced/cmd/onced/internal/cli"
 	"github.com/onced/onced/internal/tokens"
 )
 
@@ -21,15 +22,15 @@ type tokenNewCommand struct {
 }
 
 // Run prints the token, which is not stored anywhere, and the line for the tokens file.
-func (c *tokenNewCommand) Run(a *app) error {
+func (c *tokenNewCommand) Run(a *cli.App) error {
 	roles, err := tokens.ParseRoles(c.Role)
 	if err != nil {
-		return refusal{fmt.Errorf("role: %w", err)}
+		return cli.Refuse(fmt.Errorf("role: %w", err))
 	}
 	token, line, err := tokens.New(c.Tenant, roles, c.Name)
 	if err != nil {
-		return refusal{err}
+		return cli.Refuse(err)
 	}
-	_, err = fmt.Fprintf(a.stdout, "%s\n%s\n", token, line)
+	_, err = fmt.Fprintf(a.Stdout, "%s\n%s\n", token, line)
 	return err
 }

@@ -10,58 +10,59 @@ import (
 	"time"
 
 	"github.com/onced/onced"
+	"github.com/onced/onced/cmd/onced/internal/cli"
 	"github.com/onced/onced/internal/tokens"
 	"github.com/onced/onced/internal/units"
 	"github.com/onced/onced/internal/wire"
 )
 
 // callTokens calls an endpoint for the cluster's tokens on one node after the other.
-func (c clusterFlags) callTokens(a *app, method, path string, body, response any) error {
+func callTokens(a *cli.App, c cli.ClusterFlags, method, path string, body, response any) error {
 	c.Tenant = "" // It describes a new token, not the caller.
-	return c.tryNodes(a, func(n nodeAPI) error {
-		err := n.callWithin(a.ctx, writeTimeout, method, "/v1/tokens"+path, body, response)
-		if hasStatus(err, http.StatusNotFound) {
-			return fmt.Errorf("%s cannot store tokens: upgrade it", n.url)
+	return c.TryNodes(a, func(n cli.NodeAPI) error {
+		err := n.CallWithin(a.Ctx, cli.WriteTimeout, method, "/v1/tokens"+path, body, response)
+		if cli.HasStatus(err, http.StatusNotFound) {
+			return fmt.Errorf("%s cannot store tokens: upgrade it", n.URL)
 		}
 		return err
 	})
 }
 
 type tokenCreateCommand struct {
-	clusterFlags
+	cli.ClusterFlags
 	Name    string `required:"" placeholder:"NAME" help:"Owner of the token, for the list and the audit log."`
 	Role    string `required:"" placeholder:"ROLE,..." help:"client, gateway, operator, admin, backup, support, or metrics. --tenant is required for client, and limits support to one tenant."`
 	Expires string `placeholder:"DURATION" help:"Time after which the token stops working, such as 12h or 90d (never)."`
 }
 
 // Run prints the token, of which the cluster stores only a digest.
-func (c *tokenCreateCommand) Run(a *app) error {
+func (c *tokenCreateCommand) Run(a *cli.App) error {
 	roles, err := tokens.ParseRoles(c.Role)
 	if err != nil {
-		return refusal{fmt.Errorf("--role: %w", err)}
+		return cli.Refuse(fmt.Errorf("--role: %w", err))
 	}
 	if roles&tokens.RoleClient != 0 && c.Tenant == "" {
-		return refusal{errors.New("--tenant is required for the role client")}
+		return cli.Refuse(errors.New("--tenant is required for the role client"))
 	}
 	if c.Expires == "never" {
 		c.Expires = ""
 	}
 	if _, err := units.ParseDuration(c.Expires); err != nil && c.Expires != "" {
-		return refusal{fmt.Errorf("--expires: %w", err)}
+		return cli.Refuse(fmt.Errorf("--expires: %w", err))
 	}
 	// Every attempt sends the same token, so that a lost response does no harm.
 	request := wire.TokenCreate{Name: c.Name, Roles: roles.Names(), Tenant: c.Tenant, ExpiresIn: c.Expires, Token: tokens.NewForCluster()}
 	var created wire.TokenCreated
-	if err := c.callTokens(a, http.MethodPost, "", request, &created); err != nil {
+	if err := callTokens(a, c.ClusterFlags, http.MethodPost, "", request, &created); err != nil {
 		return err
 	}
-	if c.json() {
-		return json.NewEncoder(a.stdout).Encode(created)
+	if c.JSON() {
+		return json.NewEncoder(a.Stdout).Encode(created)
 	}
-	if _, err := fmt.Fprintln(a.stdout, request.Token); err != nil {
+	if _, err := fmt.Fprintln(a.Stdout, request.Token); err != nil {
 		return err
 	}
-	fmt.Fprintf(a.stderr, "Created the token %s. Roles: %s. Tenant: %s. Expires: %s.\nIt cannot be shown again.\n",
+	fmt.Fprintf(a.Stderr, "Created the token %s. Roles: %s. Tenant: %s. Expires: %s.\nIt cannot be shown again.\n",
 		c.Name, roles, tenantOfToken(created.APIToken), tokenTime(created.ExpiresAt))
 	return nil
 }
@@ -74,7 +75,7 @@ func tenantOfToken(t onced.APIToken) string {
 	case roles&tokens.MayReadKeys == 0:
 		return "(none)"
 	}
-	return printable(t.Tenant)
+	return cli.Printable(t.Tenant)
 }
 
 func tokenTime(at onced.Instant) string {
@@ -85,77 +86,77 @@ func tokenTime(at onced.Instant) string {
 }
 
 type tokenListCommand struct {
-	clusterFlags
+	cli.ClusterFlags
 }
 
 // Run prints the tokens in the cluster.
-func (c *tokenListCommand) Run(a *app) error {
+func (c *tokenListCommand) Run(a *cli.App) error {
 	var list onced.APITokenList
-	if err := c.callTokens(a, http.MethodGet, "", nil, &list); err != nil {
+	if err := callTokens(a, c.ClusterFlags, http.MethodGet, "", nil, &list); err != nil {
 		return err
 	}
 	if c.Tenant != "" {
 		list.Tokens = slices.DeleteFunc(list.Tokens, func(t onced.APIToken) bool { return t.Tenant != c.Tenant })
 	}
-	return c.printTokens(a, list, "No tokens found. The list does not include those in the tokens file.")
+	return printTokens(a, &c.ClusterFlags, list, "No tokens found. The list does not include those in the tokens file.")
 }
 
 // printTokens prints a list, or the text none if it is empty.
-func (c *clusterFlags) printTokens(a *app, list onced.APITokenList, none string) error {
-	if c.json() {
-		return json.NewEncoder(a.stdout).Encode(list)
+func printTokens(a *cli.App, c *cli.ClusterFlags, list onced.APITokenList, none string) error {
+	if c.JSON() {
+		return json.NewEncoder(a.Stdout).Encode(list)
 	}
 	if len(list.Tokens) == 0 {
-		_, err := fmt.Fprintln(a.stdout, none)
+		_, err := fmt.Fprintln(a.Stdout, none)
 		return err
 	}
-	w := newTable(a.stdout)
+	w := cli.NewTable(a.Stdout)
 	fmt.Fprintln(w, "NAME\tSTATE\tROLES\tTENANT\tEXPIRES\tCREATED\tBY")
 	for _, t := range list.Tokens {
-		fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s\t%s\t%s\n", printable(t.Name), printable(string(t.State)), printable(strings.Join(t.Roles, ",")),
-			tenantOfToken(t), tokenTime(t.ExpiresAt), tokenTime(t.CreatedAt), printable(t.CreatedBy))
+		fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s\t%s\t%s\n", cli.Printable(t.Name), cli.Printable(string(t.State)), cli.Printable(strings.Join(t.Roles, ",")),
+			tenantOfToken(t), tokenTime(t.ExpiresAt), tokenTime(t.CreatedAt), cli.Printable(t.CreatedBy))
 	}
 	return w.Flush()
 }
 
 type tokenRevokeCommand struct {
-	clusterFlags
+	cli.ClusterFlags
 	Names  []string `arg:"" name:"name" help:"Names of the tokens."`
 	Force  bool     `help:"Also revoke the last token with the role admin."`
 	Reason string   `placeholder:"TEXT" help:"Reason for the audit log."`
 }
 
 // Run revokes tokens.
-func (c *tokenRevokeCommand) Run(a *app) error {
+func (c *tokenRevokeCommand) Run(a *cli.App) error {
 	var list onced.APITokenList
-	if err := c.callTokens(a, http.MethodPost, "/revoke", wire.TokenRevoke{Names: c.Names, Force: c.Force, Reason: c.Reason}, &list); err != nil {
+	if err := callTokens(a, c.ClusterFlags, http.MethodPost, "/revoke", wire.TokenRevoke{Names: c.Names, Force: c.Force, Reason: c.Reason}, &list); err != nil {
 		return err
 	}
-	return c.printTokens(a, list, "No token was revoked.")
+	return printTokens(a, &c.ClusterFlags, list, "No token was revoked.")
 }
 
 type tokenConfirmCommand struct {
-	clusterFlags
+	cli.ClusterFlags
 	Names []string `arg:"" optional:"" name:"name" help:"Names of the tokens."`
 	All   bool     `help:"Confirm all suspended tokens. First revoke those that were revoked after the backup."`
 }
 
 // Run makes suspended tokens work again.
-func (c *tokenConfirmCommand) Run(a *app) error {
+func (c *tokenConfirmCommand) Run(a *cli.App) error {
 	if c.All == (len(c.Names) > 0) {
-		return refusal{errors.New("name the tokens or set --all, but not both")}
+		return cli.Refuse(errors.New("name the tokens or set --all, but not both"))
 	}
 	var list onced.APITokenList
-	if err := c.callTokens(a, http.MethodPost, "/confirm", wire.TokenConfirm{Names: c.Names, All: c.All}, &list); err != nil {
+	if err := callTokens(a, c.ClusterFlags, http.MethodPost, "/confirm", wire.TokenConfirm{Names: c.Names, All: c.All}, &list); err != nil {
 		return err
 	}
-	return c.printTokens(a, list, "No token is suspended.")
+	return printTokens(a, &c.ClusterFlags, list, "No token is suspended.")
 }
 
 // printSuspendedTokens tells the operator of a new cluster about its tokens.
-func printSuspendedTokens(a *app, count int) {
+func printSuspendedTokens(a *cli.App, count int) {
 	if count > 0 {
-		fmt.Fprintf(a.stdout, `
+		fmt.Fprintf(a.Stdout, `
 Suspended API tokens: %d. A later revocation may be missing, so they get the status 503 until you confirm them.
 With a token from the tokens file, run onced token list, and then onced token revoke or onced token confirm.
 `, count)

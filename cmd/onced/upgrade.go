@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/onced/onced"
+	"github.com/onced/onced/cmd/onced/internal/cli"
 	"github.com/onced/onced/fsm"
 )
 
@@ -20,7 +21,7 @@ type upgradeCommand struct {
 type upgradeCheckCommand struct {
 	Node string        `arg:"" optional:"" help:"The node that you want to stop. It does not have to be healthy."`
 	Wait time.Duration `placeholder:"DURATION" help:"How long to wait for the check to pass."`
-	clusterFlags
+	cli.ClusterFlags
 }
 
 // Help returns the details for --help.
@@ -30,25 +31,25 @@ func (*upgradeCheckCommand) Help() string {
 }
 
 // Run prints whether a node can be upgraded to the release of this binary.
-func (c *upgradeCheckCommand) Run(a *app) error {
+func (c *upgradeCheckCommand) Run(a *cli.App) error {
 	r, err := c.waitUntilSafe(a)
 	if err != nil {
 		return err
 	}
-	if c.json() {
-		err = json.NewEncoder(a.stdout).Encode(r)
+	if c.JSON() {
+		err = json.NewEncoder(a.Stdout).Encode(r)
 	} else {
-		err = r.print(a.stdout, c.Node)
+		err = r.print(a.Stdout, c.Node)
 	}
 	if err == nil && !r.Safe {
-		return exitCode(exitFailed)
+		return cli.ExitCode(cli.ExitFailed)
 	}
 	return err
 }
 
 // waitUntilSafe repeats the check until it passes or --wait has elapsed, and returns the last result.
-func (c *upgradeCheckCommand) waitUntilSafe(a *app) (upgradeReport, error) {
-	nodes, err := c.nodes()
+func (c *upgradeCheckCommand) waitUntilSafe(a *cli.App) (upgradeReport, error) {
+	nodes, err := c.NodeAPIs()
 	if err != nil {
 		return upgradeReport{}, err
 	}
@@ -59,19 +60,19 @@ func (c *upgradeCheckCommand) waitUntilSafe(a *app) (upgradeReport, error) {
 			return upgradeReport{}, err
 		}
 		if c.Node != "" && !slices.ContainsFunc(status.Members, func(m onced.Member) bool { return m.ID == c.Node }) {
-			return upgradeReport{}, refusal{fmt.Errorf("the cluster has no member %q; onced members list shows their names", c.Node)}
+			return upgradeReport{}, cli.Refuse(fmt.Errorf("the cluster has no member %q; onced members list shows their names", c.Node))
 		}
 		r := checkUpgrade(status.ClusterStatus, c.Node)
 		if r.Safe || time.Now().After(deadline) {
 			return r, nil
 		}
 		if problems := strings.Join(r.Problems, "; "); problems != shown {
-			fmt.Fprintln(a.stderr, "waiting:", problems)
+			fmt.Fprintln(a.Stderr, "waiting:", problems)
 			shown = problems
 		}
 		select {
 		case <-time.After(250 * time.Millisecond):
-		case <-a.ctx.Done():
+		case <-a.Ctx.Done():
 			return r, nil
 		}
 	}
@@ -128,7 +129,7 @@ func unknownReleases(s onced.ClusterStatus) (problems []string) {
 	}
 	for _, m := range s.Members {
 		if !m.Down() && (m.MaxFeatureLevel < fsm.BaseLevel || m.MaxFeatureLevel > fsm.Version) {
-			problems = append(problems, fmt.Sprintf("%s runs a release that this binary does not know (%s)", m.ID, cmp.Or(printable(m.Version), "no version")))
+			problems = append(problems, fmt.Sprintf("%s runs a release that this binary does not know (%s)", m.ID, cmp.Or(cli.Printable(m.Version), "no version")))
 		}
 	}
 	return problems
@@ -139,16 +140,16 @@ func (r *upgradeReport) print(w io.Writer, node string) error {
 	if r.Safe {
 		fmt.Fprintf(w, "safe: you can stop %s now, and start it with onced %s\n", cmp.Or(node, "one node"), r.Version)
 	} else {
-		fmt.Fprintf(w, "NOT SAFE: %s\n", oneLine(strings.Join(r.Problems, "; ")))
+		fmt.Fprintf(w, "NOT SAFE: %s\n", cli.OneLine(strings.Join(r.Problems, "; ")))
 	}
-	t := newTable(w)
+	t := cli.NewTable(w)
 	fmt.Fprintln(t, "\nNODE\tROLE\tVERSION\tSUPPORTS LEVEL")
 	for _, m := range r.members {
 		level := "-"
 		if m.MaxFeatureLevel != 0 {
 			level = fmt.Sprint(m.MaxFeatureLevel)
 		}
-		fmt.Fprintf(t, "%s\t%s\t%s\t%s\n", m.ID, m.Role, cmp.Or(printable(m.Version), "-"), level)
+		fmt.Fprintf(t, "%s\t%s\t%s\t%s\n", m.ID, m.Role, cmp.Or(cli.Printable(m.Version), "-"), level)
 	}
 	err := t.Flush()
 	fmt.Fprintf(w, "\nThe cluster has feature level %d.\n", r.FeatureLevel)

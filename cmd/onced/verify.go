@@ -11,6 +11,7 @@ import (
 
 	"github.com/dustin/go-humanize/english"
 
+	"github.com/onced/onced/cmd/onced/internal/cli"
 	"github.com/onced/onced/cmd/onced/internal/config"
 	"github.com/onced/onced/cmd/onced/internal/verify"
 	"github.com/onced/onced/internal/certificate"
@@ -48,31 +49,31 @@ func (*verifyCommand) Help() string {
 }
 
 // verifyExit contains the errors that set the exit code of onced verify.
-var verifyExit = map[verify.Level]error{verify.Skipped: exitCode(exitDegraded), verify.Warning: exitCode(exitDegraded), verify.Error: exitCode(exitFailed)}
+var verifyExit = map[verify.Level]error{verify.Skipped: cli.ExitCode(cli.ExitDegraded), verify.Warning: cli.ExitCode(cli.ExitDegraded), verify.Error: cli.ExitCode(cli.ExitFailed)}
 
 // Run checks the file and, after a confirmation, the installation.
-func (c *verifyCommand) Run(a *app) error {
+func (c *verifyCommand) Run(a *cli.App) error {
 	var file verify.File
 	var err error
 	if file.Config, file.Settings, err = config.CheckBlock(c.Config); err != nil {
-		return refusal{err}
+		return cli.Refuse(err)
 	}
-	report := &verifyReport{out: a.stdout, json: c.Output == "json", width: len("cut connection")}
+	report := &verifyReport{out: a.Stdout, json: c.Output == "json", width: len("cut connection")}
 	if c.URL == "" {
 		if len(c.Header)+len(c.OtherAccount)+len(c.Data)+len(c.Order) > 0 || c.JSON+c.OtherURL != "" {
-			return refusal{errors.New("the sample request has no URL; add one at the gateway, such as http://127.0.0.1:8080/charge")}
+			return cli.Refuse(errors.New("the sample request has no URL; add one at the gateway, such as http://127.0.0.1:8080/charge"))
 		}
 		return report.printFile(file.Check())
 	}
 	plan, err := c.plan(file)
 	if err != nil {
-		return refusal{oserr.Explain(err)}
+		return cli.Refuse(oserr.Explain(err))
 	}
 	if err := c.confirm(a, plan.Effects()); err != nil {
 		return err
 	}
-	bar, waiting := progress.New(a.stderr), ""
-	plan.Run(a.ctx, verify.Observer{
+	bar, waiting := progress.New(a.Stderr), ""
+	plan.Run(a.Ctx, verify.Observer{
 		Checked: func(check verify.Check) {
 			bar.Finish()
 			report.add(check)
@@ -85,7 +86,7 @@ func (c *verifyCommand) Run(a *app) error {
 			bar.Show(elapsed.Seconds()/limit.Seconds(), fmt.Sprintf("looking for the operation for up to %s", limit.Round(time.Second)))
 		},
 	})
-	if bar.Finish(); a.ctx.Err() != nil {
+	if bar.Finish(); a.Ctx.Err() != nil {
 		return errors.New("interrupted")
 	}
 	return report.end()
@@ -118,26 +119,26 @@ func (c *verifyCommand) plan(file verify.File) (_ *verify.Plan, err error) {
 }
 
 // confirm prints the effects of a test, and returns an error unless they are accepted.
-func (c *verifyCommand) confirm(a *app, effects []string) error {
+func (c *verifyCommand) confirm(a *cli.App, effects []string) error {
 	if len(effects) == 0 {
 		return nil
 	}
-	w := a.stdout
+	w := a.Stdout
 	if c.Output == "json" {
-		w = a.stderr
+		w = a.Stderr
 	}
 	fmt.Fprintf(w, "%s\n\n", strings.Join(effects, "\n"))
 	if c.Yes {
 		return nil
 	}
-	if !isTerminal(a.stdin) {
-		return refusal{errors.New("nothing was sent, because there is no terminal for the confirmation; to accept these operations, add --yes")}
+	if !cli.IsTerminal(a.Stdin) {
+		return cli.Refuse(errors.New("nothing was sent, because there is no terminal for the confirmation; to accept these operations, add --yes"))
 	}
-	fmt.Fprint(a.stderr, "Type yes to run them: ")
-	if answer := a.readLine(); answer != "yes" {
-		return refusal{fmt.Errorf("nothing was sent, because %.80q is not yes", answer)}
+	fmt.Fprint(a.Stderr, "Type yes to run them: ")
+	if answer := a.ReadLine(); answer != "yes" {
+		return cli.Refuse(fmt.Errorf("nothing was sent, because %.80q is not yes", answer))
 	}
-	fmt.Fprintln(a.stderr)
+	fmt.Fprintln(a.Stderr)
 	return nil
 }
 
@@ -171,9 +172,9 @@ func (r *verifyReport) add(c verify.Check) {
 	if r.json {
 		return
 	}
-	fmt.Fprintf(r.out, "%-*s  %-7s  %s\n", r.width, printable(c.Name), c.Level, printable(c.Summary))
+	fmt.Fprintf(r.out, "%-*s  %-7s  %s\n", r.width, cli.Printable(c.Name), c.Level, cli.Printable(c.Summary))
 	if c.Fix != "" {
-		fmt.Fprintf(r.out, "%*s  %-7s  %s\n", r.width, "", "fix:", printable(c.Fix))
+		fmt.Fprintf(r.out, "%*s  %-7s  %s\n", r.width, "", "fix:", cli.Printable(c.Fix))
 	}
 }
 

@@ -8,6 +8,7 @@ import (
 
 	"golang.org/x/net/http/httpguts"
 
+	"github.com/onced/onced/cmd/onced/internal/cli"
 	"github.com/onced/onced/cmd/onced/internal/verify"
 	"github.com/onced/onced/internal/textfile"
 )
@@ -27,7 +28,7 @@ func (c *verifyCommand) sample() (s verify.Sample, err error) {
 	}
 	for i, part := range parts {
 		if path, ok := strings.CutPrefix(part, "@"); ok {
-			body, err := readBodyFile(path, s.Header)
+			body, err := cli.ReadBodyFile(path, s.Header)
 			if err != nil {
 				return s, fmt.Errorf("the sample's body: %w", err)
 			}

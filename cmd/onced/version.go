@@ -7,6 +7,7 @@ import (
 	"runtime/debug"
 	"sync"
 
+	"github.com/onced/onced/cmd/onced/internal/cli"
 	"github.com/onced/onced/fsm"
 )
 
@@ -33,9 +34,9 @@ var build = sync.OnceValues(func() (string, string) {
 type versionCommand struct{}
 
 // Run prints the version.
-func (*versionCommand) Run(a *app) error {
+func (*versionCommand) Run(a *cli.App) error {
 	version, commit := build()
-	_, err := fmt.Fprintf(a.stdout, "onced %s\ncommit %s\ngo %s %s/%s\nfeature level %d\n",
+	_, err := fmt.Fprintf(a.Stdout, "onced %s\ncommit %s\ngo %s %s/%s\nfeature level %d\n",
 		version, commit, runtime.Version(), runtime.GOOS, runtime.GOARCH, fsm.Version)
 	return err
 }

@@ -1,0 +1,392 @@
+package keyscmd
+
+import (
+	"cmp"
+	"encoding/json"
+	"fmt"
+	"io"
+	"strings"
+	"time"
+	"unicode/utf8"
+
+	"github.com/dustin/go-humanize/english"
+
+	"github.com/onced/onced"
+	"github.com/onced/onced/cmd/onced/internal/cli"
+	"github.com/onced/onced/internal/wire"
+	"github.com/onced/onced/protect"
+)
+
+// printRecord prints a record and its history as a table or as JSON.
+func printRecord(a *cli.App, c *cli.ClusterFlags, r onced.Record, h onced.KeyHistory) error {
+	if c.JSON() {
+		_, err := fmt.Fprintf(a.Stdout, "%s\n", recordJSON(r, h))
+		return err
+	}
+	now := time.Now()
+	t := cli.NewTable(a.Stdout)
+	row := func(name, value string) {
+		if value != "" {
+			fmt.Fprintf(t, "%s\t%s\n", name, value)
+		}
+	}
+	date := func(name string, i onced.Instant) {
+		if i != 0 {
+			row(name, formatInstant(i, now))
+		}
+	}
+	row("key", cli.Printable(string(r.Key)))
+	row("scope", cli.Printable(r.Scope))
+	row("tenant", cli.Printable(r.Tenant))
+	if s := r.Step; s != nil {
+		row("step", cli.Printable(s.Name))
+		row("operation", cli.Printable(string(s.Key))+"; to see it, run "+keyCommand("get", onced.ID{Tenant: r.Tenant, Scope: s.Scope, Key: s.Key}, ""))
+	}
+	row("state", stateName(r))
+	if r.State != onced.StateAbsent {
+		row("attempt", fmt.Sprint(attemptNumber(r)))
+		row("token", fmt.Sprint(uint64(r.Token)))
+		row("owner", cli.Printable(r.Owner))
+		row("route", cli.Printable(r.Route))
+		row("request", cli.Printable(r.Request))
+		row("fingerprint", cli.Printable(r.Fingerprint))
+		if r.Lookup != nil {
+			row("lookup", cli.Printable(r.Lookup.Name))
+			row("account", cli.Printable(r.Lookup.Account))
+		}
+		cli.PrintSubject(r, row)
+		if r.Imported {
+			row("imported", "yes")
+		}
+		date("created", r.CreatedAt)
+		switch {
+		case r.Unfinished:
+			row("interrupted", formatInstant(r.UnknownSince(), now)+": "+cli.Printable(r.UnknownReason))
+		case r.State == onced.StateUnknown:
+			date("unknown since", r.UnknownSince())
+			row("reason", cli.Printable(r.UnknownReason))
+		default:
+			date("lease ends", r.LeaseExpiresAt)
+		}
+		date("completed", r.CompletedAt)
+		date("expires", r.ExpiresAt)
+		date("erased", r.ErasedAt)
+	}
+	if r.State == onced.StateCompleted && hasHistory(h) {
+		row("replays", replaySummary(h.Replays, now))
+	}
+	printHistory(t, r, h, now)
+	if r.Response != nil {
+		row("response", summary(r.Response))
+	}
+	if r.Unfinished {
+		row("next", unfinishedAdvice(r, h, now))
+	} else {
+		row("next", nextStep(r, now))
+	}
+	if err := t.Flush(); err != nil || r.Response == nil || r.Response.IsErased() {
+		return err
+	}
+	return printResponse(a.Stdout, r.Response)
+}
+
+// stateName returns the state of a record for people. An unfinished operation is known to have started.
+func stateName(r onced.Record) string {
+	if r.Unfinished {
+		return "unfinished"
+	}
+	return r.State.String()
+}
+
+// replaySummary returns how often a response was replayed, and since when the nodes have counted.
+func replaySummary(r onced.Replays, now time.Time) string {
+	text := fmt.Sprintf("%d since %s", r.Count, formatInstant(r.Since, now))
+	if r.Count > 0 {
+		text += ", the last one " + relative(r.LastAt, now)
+	}
+	if !r.Complete {
+		text += "; a node does not respond, so there may be more"
+	}
+	return text
+}
+
+// nextStep returns what the operator should do about an unknown record, or what happens to a free key. It never advises
+// to release a key too early, because the operation could then run twice.
+func nextStep(r onced.Record, now time.Time) string {
+	settle := fmt.Sprintf("check whether the operation happened, and run onced keys resolve --if-token %d", r.Token)
+	switch {
+	case r.State == onced.StateAbsent && isStep(r.ID):
+		return "the step is free, so a retry of its operation runs it, unless the operation is completed"
+	case r.State == onced.StateAbsent:
+		return "the key is free, so the next retry runs the operation"
+	case r.State == onced.StateCompleted && r.ErasedAt != 0:
+		return "a retry gets response_not_kept, and does not run"
+	case r.State == onced.StateCompleted && r.Step != nil && r.ExpiresAt == 0:
+		return "the operation is not completed yet; the next retry with its key receives this step's result"
+	case r.State != onced.StateUnknown:
+		return ""
+	case r.ErasedAt != 0 && r.Step == nil && !mayRun(r, now):
+		return "no retry or lookup continues an erased operation; " + settle
+	case r.Step != nil:
+		return stepAdvice(r, now)
+	case mayRun(r, now):
+		return "wait until " + formatInstant(protect.MayRunUntil(r), now) + ", because the operation may still be running"
+	case r.Service != "" && r.GapQuietAt == 0 && !onced.StaysUnknown(r.UnknownSince(), now): // a gateway ran the operation
+		return "wait a few minutes if the route has a lookup; otherwise, " + settle
+	case r.Lookup != nil && r.Lookup.Name != "" && (r.GapQuietAt == 0 || r.Lookup.ByAccount) && !onced.StaysUnknown(r.UnknownSince(), now):
+		return "wait a few minutes for the service's lookup; if that does not settle it, " + settle
+	case r.Timeout == 0: // the holder did not say how long the operation can take
+		return "make sure that no process is still running the operation, then " + settle
+	}
+	return settle
+}
+
+func summary(r *onced.Response) string {
+	switch {
+	case r.IsErased():
+		return fmt.Sprintf("status %d, headers and body erased", r.Status)
+	case r.BodyOmitted && r.Reference != "":
+		return fmt.Sprintf("status %d, body stored at %s", r.Status, cli.Printable(r.PrintableReference()))
+	case r.BodyOmitted:
+		return fmt.Sprintf("status %d, body not stored", r.Status)
+	}
+	return fmt.Sprintf("status %d, body of %d bytes", r.Status, len(r.Body))
+}
+
+// printResponse prints the headers and the beginning of the body.
+func printResponse(w io.Writer, r *onced.Response) error {
+	var b strings.Builder
+	const maxHeaders, maxBody = 100, 4 << 10
+	for i, h := range r.Headers {
+		if i == 0 {
+			b.WriteString("\n")
+		}
+		if i == maxHeaders {
+			fmt.Fprintf(&b, "(%d more headers, shown by --output json)\n", len(r.Headers)-i)
+			break
+		}
+		fmt.Fprintln(&b, cli.Shorten(cli.Printable(h.Name)+": "+cli.Printable(h.Value), cli.MaxPrinted, cli.MaxPrinted/4))
+	}
+	body, rest := r.Body, 0
+	if len(body) > maxBody {
+		end := maxBody
+		for end > maxBody-utf8.UTFMax && !utf8.RuneStart(body[end]) {
+			end--
+		}
+		body, rest = body[:end], len(body)-end
+	}
+	text := strings.ReplaceAll(string(body), "\r\n", "\n")
+	switch {
+	case len(body) == 0:
+	case !cli.IsVisible(strings.NewReplacer("\n", "", "\r", "", "\t", "").Replace(text)):
+		b.WriteString("\n(binary body, shown by --output json)\n")
+	default:
+		fmt.Fprintf(&b, "\n%s\n", strings.TrimSuffix(text, "\n"))
+		if rest > 0 {
+			fmt.Fprintf(&b, "(%d more bytes, shown by --output json)\n", rest)
+		}
+	}
+	_, err := io.WriteString(w, b.String())
+	return err
+}
+
+// recordList prints records page by page. As JSON, it has the format of the API. A list that fails in the middle is not
+// valid JSON, so that no program takes it for complete.
+type recordList struct {
+	w        io.Writer
+	json     bool
+	tenants  bool // show the tenants
+	oneState bool // all records have the same state, so it is not shown
+	count    int
+	header   string // the last line with column names
+}
+
+func (l *recordList) print(records []onced.Record) error {
+	if !l.json {
+		l.count += len(records)
+		return l.printTable(records)
+	}
+	for _, r := range records {
+		separator := ",\n"
+		if l.count == 0 {
+			separator = `{"records":[` + "\n"
+		}
+		l.count++
+		if _, err := fmt.Fprintf(l.w, "%s%s", separator, wire.EncodeRecord(r)); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// Widths of the table in characters. JSON contains the full texts.
+const (
+	tableWidth    = 120
+	maxRouteWidth = 24
+	minLastWidth  = 20
+)
+
+// printTable prints the header again if the columns differ from those of the previous page.
+func (l *recordList) printTable(records []onced.Record) error {
+	if len(records) == 0 {
+		return nil
+	}
+	rows := [][]string{{"TENANT", "KEY", "STEP", "SCOPE", "ROUTE", "STATE", "SINCE (UTC)", "ATTEMPT", "DETAILS"}}
+	now := time.Now()
+	for _, r := range records {
+		rows = append(rows, l.row(r, now))
+	}
+	lines := tableLines(rows)
+	if lines[0] == l.header {
+		lines = lines[1:]
+	} else {
+		l.header = lines[0]
+	}
+	t := cli.NewTable(l.w)
+	for _, line := range lines {
+		fmt.Fprintln(t, line)
+	}
+	return t.Flush()
+}
+
+func (l *recordList) row(r onced.Record, now time.Time) []string {
+	var tenant, step, state, attempt string
+	if l.tenants {
+		tenant = cli.Printable(r.Tenant)
+	}
+	if !l.oneState {
+		state = stateName(r)
+	}
+	if r.ErasedAt != 0 {
+		state = strings.TrimPrefix(state+", erased", ", ")
+	}
+	if n := attemptNumber(r); n > 1 {
+		attempt = fmt.Sprint(n)
+	}
+	key, scope := r.Key, r.Scope
+	if s := r.Step; s != nil { // The commands find it with the key and scope of its operation, and --step.
+		key, scope, step = s.Key, s.Scope, cli.Shorten(cli.Printable(s.Name), maxRouteWidth, maxRouteWidth/3)
+	}
+	return []string{tenant, cli.ShortenKey(cli.Printable(string(key))), step, cli.Printable(scope),
+		cli.Shorten(cli.Printable(routeOf(r)), maxRouteWidth, maxRouteWidth/3), state, since(r, now), attempt, details(r, now)}
+}
+
+// tableLines returns the rows with a tab after each cell. It leaves out the columns that are empty below the header,
+// and shortens the last column to fit into tableWidth.
+func tableLines(rows [][]string) []string {
+	lines := make([]string, len(rows))
+	width, last := 0, len(rows[0])-1
+	for column, name := range rows[0] {
+		longest := 0
+		for _, row := range rows[1:] {
+			longest = max(longest, utf8.RuneCountInString(row[column]))
+		}
+		if longest == 0 {
+			continue
+		}
+		for i, row := range rows {
+			cell := cmp.Or(row[column], "-")
+			if column == last {
+				lines[i] += cli.Shorten(cell, max(tableWidth-width, minLastWidth), 0)
+			} else {
+				lines[i] += cell + "\t"
+			}
+		}
+		width += max(longest, len(name)) + cli.ColumnGap
+	}
+	return lines
+}
+
+// routeOf returns the record's route or, if it has none, its request.
+func routeOf(r onced.Record) string { return cmp.Or(r.Route, r.Request) }
+
+// since returns when a record entered its state: the time if that was less than a day ago, and otherwise the date.
+func since(r onced.Record, now time.Time) string {
+	at := r.CreatedAt
+	switch r.State {
+	case onced.StateAbsent:
+		return ""
+	case onced.StateUnknown:
+		at = r.UnknownSince()
+	case onced.StateCompleted:
+		at = r.CompletedAt
+	case onced.StateExpired:
+		at = r.ExpiresAt
+	}
+	age, layout := now.Sub(at.Time()), "15:04"
+	if age >= 24*time.Hour {
+		layout = time.DateOnly
+	}
+	return at.Time().Format(layout) + " (" + cli.FormatDuration(age) + ")"
+}
+
+// end completes the list. cursor is empty if there are no more records.
+func (l *recordList) end(cursor string) (err error) {
+	switch {
+	case l.json:
+		start := ""
+		if l.count == 0 {
+			start = `{"records":[`
+		}
+		quoted, _ := json.Marshal(cursor)
+		_, err = fmt.Fprintf(l.w, "%s\n],\"next_cursor\":%s}\n", start, quoted)
+	case cursor != "":
+		_, err = fmt.Fprintf(l.w, "\n%s. For more, use --all or --cursor %s\n", english.Plural(l.count, "record", ""), cursor)
+	case l.count == 0 && !l.tenants:
+		_, err = fmt.Fprintln(l.w, "\n0 records of this tenant. To list all tenants, add --all-tenants")
+	default:
+		_, err = fmt.Fprintf(l.w, "\n%s\n", english.Plural(l.count, "record", ""))
+	}
+	return err
+}
+
+// details returns why the outcome of a record is unknown, or what will happen to the record without any further call.
+func details(r onced.Record, now time.Time) string {
+	switch r.State {
+	case onced.StateInProgress:
+		return "lease ends " + relative(r.LeaseExpiresAt, now)
+	case onced.StateUnknown:
+		if r.Unfinished {
+			return "unfinished: " + cli.Printable(r.UnknownReason)
+		}
+		return cli.Printable(r.UnknownReason)
+	case onced.StateCompleted:
+		if r.ExpiresAt == 0 {
+			return "expires with its operation"
+		}
+		return "expires " + relative(r.ExpiresAt, now)
+	}
+	return ""
+}
+
+func formatInstant(i onced.Instant, now time.Time) string {
+	return i.Time().Format("2006-01-02 15:04:05 UTC") + " (" + relative(i, now) + ")"
+}
+
+func relative(i onced.Instant, now time.Time) string {
+	if d := i.Time().Sub(now); d >= 0 {
+		return "in " + cli.FormatDuration(d)
+	}
+	return cli.FormatDuration(now.Sub(i.Time())) + " ago"
+}
+
+// standing returns the state of a record, and how guards treat it, in a few words each.
+func standing(r onced.Record) []string {
+	words := []string{stateName(r)}
+	if r.Declined {
+		words[0] = "declined"
+	}
+	if r.ErasedAt != 0 {
+		words = append(words, "erased")
+	}
+	if r.Blocks() {
+		words = append(words, "blocks")
+	}
+	if r.Allowed {
+		words = append(words, "another allowed")
+	}
+	if r.WouldRefuse != "" {
+		words = append(words, "would be refused")
+	}
+	return words
+}

@@ -1,0 +1,416 @@
+package keyscmd
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"strconv"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/alecthomas/kong"
+	"github.com/dustin/go-humanize/english"
+
+	"github.com/onced/onced"
+	"github.com/onced/onced/cmd/onced/internal/cli"
+	"github.com/onced/onced/internal/progress"
+	"github.com/onced/onced/protect"
+)
+
+type keysResolve struct {
+	Key   *string `arg:"" optional:"" help:"The key, without quotes or percent-encoding. Without it, the command settles all unknown keys that the flags select. It asks for confirmation first."`
+	Scope *string `placeholder:"NAME" help:"Scope of the key, such as 'POST /charge'. Without KEY, the default is all scopes."`
+	Step  string  `placeholder:"NAME" help:"Settle this step of the operation KEY. Without KEY, select only the steps with this name."`
+	manyKeys
+	cli.ClusterFlags
+	Outcome  string   `required:"" enum:"completed,released" placeholder:"OUTCOME" help:"completed: the operation happened, and retries get the response. released: it did not happen, and the key is free."`
+	Reason   string   `required:"" placeholder:"TEXT" help:"Reason for the history and the audit log."`
+	Force    bool     `help:"Resolve KEY even if its operation may still be running."`
+	IfToken  uint64   `placeholder:"N" help:"Resolve KEY only if it still has this token, so that a later attempt is not affected. onced keys get shows the token."`
+	Response string   `placeholder:"FILE" help:"Response of a completed operation: {\"status\":201,\"headers\":[[\"Name\",\"value\"]],\"body\":\"...\"}."`
+	Status   int      `placeholder:"N" help:"Status of the response, instead of --response."`
+	Header   []string `sep:"none" placeholder:"'NAME: VALUE'" help:"Header of the response, with --status. Can be repeated."`
+	Body     string   `xor:"body" placeholder:"TEXT" help:"Body of the response, with --status."`
+	BodyFile string   `xor:"body" placeholder:"FILE" help:"Like --body, from a file. JSON is stored in UTF-8 without a byte order mark, and other content as it is."`
+	Result   *string  `placeholder:"JSON" help:"For a completed step, instead of a response: what its function would have returned, or null."`
+	Value    *string  `placeholder:"TEXT" help:"For a completed operation of the Redis port, instead of a response: the value that the application would have stored."`
+}
+
+// manyKeys are the flags of keysResolve that cannot be used with a key.
+type manyKeys struct {
+	AllTenants bool          `group:"Many keys" help:"Select keys of all tenants."`
+	Route      string        `group:"Many keys" placeholder:"ROUTE" help:"Only keys of this route, such as 'POST /charge'. onced keys list shows the routes."`
+	Prefix     string        `group:"Many keys" placeholder:"TEXT" help:"Only keys that begin with this text."`
+	OlderThan  time.Duration `group:"Many keys" placeholder:"DURATION" help:"Only keys whose outcome has been unknown for at least this long, such as 10m."`
+	From       string        `group:"Many keys" placeholder:"FILE" help:"Select keys from this file instead of the cluster: the output of 'onced keys list --output json'. - means standard input."`
+	DryRun     bool          `group:"Many keys" help:"Only show the selected keys."`
+	Yes        bool          `group:"Many keys" help:"Do not ask for confirmation. A single key needs it only if it belongs to the Redis port."`
+}
+
+// Run settles one record or many.
+func (c *keysResolve) Run(a *cli.App, parsed *kong.Context) error {
+	err := errors.Join(checkReason(c.Reason), checkScopeFlag(c.Scope), checkTenantFlags(parsed, c.AllTenants), c.checkEmptyFlags(parsed))
+	if err != nil {
+		return err
+	}
+	if c.Reason == "" {
+		return cli.Refuse(errors.New("--reason: the text must not be empty"))
+	}
+	response, err := c.response()
+	if err != nil {
+		return cli.Refuse(err)
+	}
+	request := onced.ResolveRequest{Reason: c.Reason, Force: c.Force, Response: response}
+	if c.Key == nil && c.Result != nil && c.Step == "" {
+		return cli.Refuse(errors.New("--result: name the steps that get this result with --step"))
+	}
+	if c.Step != "" && response != nil {
+		if err := checkStepResponse(response); err != nil {
+			return err
+		}
+	}
+	if c.Key == nil {
+		return c.resolveMany(a, request)
+	}
+	marker := c.Scope != nil && cli.IsMarker(*c.Scope)
+	many := c.manyKeys
+	if marker {
+		many.Yes, many.DryRun = false, false
+	}
+	switch {
+	case many != manyKeys{}:
+		return cli.Refuse(errors.New("KEY cannot be used with the flags for many keys, such as --all-tenants and --prefix"))
+	case response != nil && marker != (c.Value != nil):
+		return cli.Refuse(errors.New("--value: required for a key of the Redis port, and not allowed for other keys"))
+	case marker: // Its application may still be running, so the command shows it and asks.
+		return c.resolveMany(a, request)
+	}
+	k := keyArgument{Key: *c.Key}
+	if c.Scope != nil {
+		k.Scope = *c.Scope
+	}
+	search, err := k.search(&c.ClusterFlags, a, parsed)
+	if err != nil {
+		return err
+	}
+	request.ID, request.Token = search.exact, onced.Token(c.IfToken)
+	var keep func(onced.Record) bool
+	if c.Outcome == "released" && c.Force && c.IfToken != 0 && c.Step == "" { // This succeeds without a record, so that it can be repeated.
+		keep = func(r onced.Record) bool { return r.Key != request.Key || r.Token == request.Token }
+	}
+	return c.WithClient(a, func(ctx context.Context, k cli.KeyClient) error {
+		if err := search.refuseGuess(ctx, k, keep); err != nil {
+			return err
+		}
+		if c.Step != "" {
+			if request.ID, err = findStep(ctx, k, request.ID, c.Step); err != nil {
+				return err
+			}
+		}
+		if err := c.checkSteps(ctx, k, request); err != nil {
+			return err
+		}
+		if c.Outcome == "released" && !c.Force {
+			record, err := k.Get(ctx, onced.GetRequest{ID: request.ID})
+			if err != nil {
+				return suggestFlag(err)
+			}
+			if now := time.Now(); mayRun(record, now) {
+				return fmt.Errorf("the operation may still be running until %s; wait until then (with --force, it can run a second time)", formatInstant(protect.MayRunUntil(record), now))
+			}
+			request.Token = cmp.Or(request.Token, record.Token)
+		}
+		record, err := k.Resolve(ctx, request)
+		if err != nil {
+			return suggestFlag(err)
+		}
+		return printRecord(a, &c.ClusterFlags, record, onced.KeyHistory{})
+	})
+}
+
+// checkEmptyFlags returns an error if a flag that selects keys has an empty value, for example from an unset variable
+// in a script. The command would otherwise settle more keys than intended.
+func (c *keysResolve) checkEmptyFlags(parsed *kong.Context) error {
+	return refuseEmptyFlags(parsed, map[string]string{"tenant": c.Tenant, "route": c.Route, "prefix": c.Prefix, "from": c.From, "body-file": c.BodyFile, "step": c.Step})
+}
+
+// response returns the response that retries will get, or nil for a released key.
+func (c *keysResolve) response() (*onced.Response, error) {
+	parts := c.Status != 0 || len(c.Header) > 0 || c.Body != "" || c.BodyFile != ""
+	switch {
+	case c.Outcome == "released":
+		if parts || c.Response != "" || c.Value != nil || c.Result != nil {
+			return nil, errors.New("--outcome: a released key has no response")
+		}
+		return nil, nil
+	case c.Result != nil:
+		if parts || c.Response != "" || c.Value != nil {
+			return nil, errors.New("--result: not allowed together with --response, --status, --header, --body, or --value")
+		}
+		return resultResponse(*c.Result)
+	case c.Value != nil:
+		if parts || c.Response != "" {
+			return nil, errors.New("--value: not allowed together with --response, --status, --header, or --body")
+		}
+		return &onced.Response{Body: []byte(*c.Value)}, nil
+	case (c.Response != "") == parts:
+		return nil, errors.New("--outcome: set the response of the completed operation, with either --response or --status, --result for a step, or --value for a key of the Redis port")
+	case c.Response != "":
+		response, err := readResponse(c.Response)
+		if err != nil {
+			return nil, fmt.Errorf("--response: %w", err)
+		}
+		return response, nil
+	case c.Status < 100 || c.Status > 599:
+		return nil, fmt.Errorf("--status: %d is out of range; use 100 to 599", c.Status)
+	}
+	response := &onced.Response{Status: c.Status}
+	for _, line := range c.Header {
+		name, value, ok := strings.Cut(line, ":")
+		if !ok || strings.TrimSpace(name) == "" {
+			return nil, fmt.Errorf("--header: %.80q is not of the form 'NAME: VALUE'", line)
+		}
+		response.Headers = append(response.Headers, onced.Header{Name: strings.TrimSpace(name), Value: strings.TrimSpace(value)})
+	}
+	var err error
+	response.Body, err = c.body(response.Headers)
+	return response, err
+}
+
+// resolveMany asks for confirmation and settles the selected records. It skips those that have changed since they were
+// selected.
+func (c *keysResolve) resolveMany(a *cli.App, request onced.ResolveRequest) error {
+	switch {
+	case c.Force && c.Key != nil:
+		return cli.Refuse(errors.New("--force: not allowed for a key of the Redis port; wait until its lease ends"))
+	case c.Force:
+		return cli.Refuse(errors.New("--force: only allowed with KEY"))
+	case c.IfToken != 0 && c.Key == nil:
+		return cli.Refuse(errors.New("--if-token: only allowed with KEY"))
+	case !c.Yes && !c.DryRun && (c.JSON() || !cli.IsTerminal(a.Stdin)):
+		return cli.Refuse(errors.New("--yes: required without a terminal or with --output json; to only show the keys, use --dry-run"))
+	}
+	return c.WithClient(a, func(ctx context.Context, k cli.KeyClient) error {
+		records, err := c.find(ctx, a, k)
+		if err != nil {
+			return err
+		}
+		records = c.leaveOutSteps(a, records)
+		if c.Outcome == "released" {
+			records = c.leaveOutRunning(a, records)
+		}
+		if c.Key != nil && len(records) == 0 {
+			return errors.New("this key does not have the state unknown, or it has another token; to see its state, run onced keys get")
+		}
+		if c.DryRun || !c.JSON() {
+			if err := c.review(a, records); err != nil {
+				return err
+			}
+		}
+		if c.DryRun || len(records) == 0 {
+			return nil
+		}
+		if !c.Yes {
+			if err := c.confirm(a, len(records)); err != nil {
+				return err
+			}
+		}
+		return c.settle(ctx, a, k, request, records)
+	})
+}
+
+// mayRun reports whether the operation of an unknown record may still be running. Releasing its key could run it twice.
+func mayRun(r onced.Record, now time.Time) bool {
+	return now.Before(protect.MayRunUntil(r).Time())
+}
+
+// leaveOutSteps returns the records without unfinished operations, which a retry resumes, and without steps unless the
+// command names them. It prints the number of the others.
+func (c *keysResolve) leaveOutSteps(a *cli.App, records []onced.Record) []onced.Record {
+	all := len(records)
+	records = slices.DeleteFunc(records, func(r onced.Record) bool { return r.Unfinished })
+	if n := all - len(records); n > 0 {
+		fmt.Fprintf(a.Stderr, "skipped %s; to see what one needs, run onced keys get KEY\n", english.Plural(n, "unfinished operation", ""))
+	}
+	all = len(records)
+	records = slices.DeleteFunc(records, func(r onced.Record) bool { return isStep(r.ID) && c.Step == "" })
+	if n := all - len(records); n > 0 {
+		fmt.Fprintf(a.Stderr, "skipped %s; to settle steps, add --step NAME\n", english.Plural(n, "step", ""))
+	}
+	return records
+}
+
+// leaveOutRunning returns the records whose operations have ended, and prints the number of the others.
+func (c *keysResolve) leaveOutRunning(a *cli.App, records []onced.Record) []onced.Record {
+	now := time.Now()
+	ended := slices.DeleteFunc(slices.Clone(records), func(r onced.Record) bool { return mayRun(r, now) })
+	if n := len(records) - len(ended); n > 0 {
+		fmt.Fprintf(a.Stderr, "skipped %s whose operation may still be running; to see how long to wait, run onced keys get KEY\n", english.Plural(n, "key", ""))
+	}
+	if slices.ContainsFunc(ended, func(r onced.Record) bool { return cli.IsMarker(r.Scope) }) {
+		fmt.Fprintln(a.Stderr, "Applications may still be running the operations of the Redis port. Make sure that they are not.")
+	}
+	return ended
+}
+
+// find returns the selected records.
+func (c *keysResolve) find(ctx context.Context, a *cli.App, k cli.KeyClient) (found []onced.Record, err error) {
+	now := time.Now()
+	add := func(page onced.ListResult) {
+		for _, r := range page.Records {
+			if c.selects(r, now) {
+				found = append(found, r)
+			}
+		}
+	}
+	if c.From != "" {
+		page, err := readList(a.Stdin, c.From)
+		if err != nil {
+			return nil, cli.Refuse(fmt.Errorf("--from: %w", err))
+		}
+		add(page)
+		return found, nil
+	}
+	r := onced.ListRequest{AllTenants: c.AllTenants, State: onced.StateUnknown, Scope: c.Scope, Prefix: c.Prefix, Limit: onced.MaxListLimit}
+	if c.Key != nil {
+		r.Prefix = *c.Key
+	}
+	for {
+		page, err := k.List(ctx, r)
+		if err != nil {
+			return nil, err
+		}
+		add(page)
+		if r.Cursor = page.NextCursor; r.Cursor == "" {
+			return found, nil
+		}
+	}
+}
+
+func (c *keysResolve) selects(r onced.Record, now time.Time) bool {
+	return r.State == onced.StateUnknown &&
+		(c.Key == nil || string(r.Key) == *c.Key && (c.IfToken == 0 || uint64(r.Token) == c.IfToken)) &&
+		(c.Outcome == "released" || cli.IsMarker(r.Scope) == (c.Value != nil)) &&
+		(c.AllTenants || c.Tenant == "" || r.Tenant == c.Tenant) &&
+		inScope(r, c.Scope) &&
+		(c.Step == "" || r.Step != nil && r.Step.Name == c.Step) &&
+		(c.Route == "" || sameRoute(routeOf(r), c.Route)) &&
+		strings.HasPrefix(string(r.Key), c.Prefix) &&
+		(c.OlderThan == 0 || now.Sub(r.UnknownSince().Time()) >= c.OlderThan) // this machine's clock can be behind
+}
+
+// review prints the selected records and the number for each route. With --output json, --from can read the output.
+func (c *keysResolve) review(a *cli.App, records []onced.Record) error {
+	list := recordList{w: a.Stdout, json: c.JSON(), tenants: c.AllTenants || c.From != "", oneState: true}
+	if err := list.print(records); err != nil {
+		return err
+	}
+	if c.JSON() {
+		return list.end("")
+	}
+	if len(records) == 0 {
+		_, err := fmt.Fprintln(a.Stdout, "No unknown keys match.")
+		return err
+	}
+	byRoute, tenants := map[string]int{}, map[string]bool{}
+	for _, r := range records {
+		byRoute[cmp.Or(routeOf(r), "(no route)")]++
+		tenants[r.Tenant] = true
+	}
+	t := cli.NewTable(a.Stdout)
+	fmt.Fprintf(t, "\n%s of %s:\n", english.Plural(len(records), "unknown key", ""), english.Plural(len(tenants), "tenant", ""))
+	for _, route := range slices.Sorted(maps.Keys(byRoute)) {
+		fmt.Fprintf(t, "  %s\t%s\n", cli.Printable(route), progress.Thousands(byRoute[route]))
+	}
+	return t.Flush()
+}
+
+// confirm asks whether to settle n records.
+func (c *keysResolve) confirm(a *cli.App, n int) error {
+	effect := "Retries will run these operations again."
+	if c.Outcome == "completed" {
+		effect = "Retries will all receive the same response."
+	}
+	fmt.Fprintf(a.Stdout, "\n%s Type yes or %d to settle the keys as %s: ", effect, n, c.Outcome)
+	if answer := a.ReadLine(); answer != "yes" && answer != strconv.Itoa(n) {
+		return cli.Refuse(fmt.Errorf("nothing was changed, because %.80q is neither yes nor %d", answer, n))
+	}
+	return nil
+}
+
+// maxResolves limits the resolve calls in flight. After this many failures, the command stops.
+const maxResolves = 16
+
+// settlement settles many records and counts the results. The JSON is the output of the command.
+type settlement struct {
+	Settled int `json:"settled"`
+	Changed int `json:"changed"` // since the records were selected
+	Failed  int `json:"failed"`
+
+	mu  sync.Mutex
+	bar *progress.Bar
+}
+
+// settle settles the records that still have the same token.
+func (c *keysResolve) settle(ctx context.Context, a *cli.App, k cli.KeyClient, request onced.ResolveRequest, records []onced.Record) error {
+	s := &settlement{bar: progress.New(a.Stderr)}
+	s.bar.Begin("settling", "keys")
+	var running sync.WaitGroup
+	free := make(chan struct{}, maxResolves)
+	for _, r := range records {
+		free <- struct{}{}
+		if ctx.Err() != nil || s.failures() >= maxResolves {
+			break
+		}
+		running.Go(func() {
+			defer func() { <-free }()
+			request := request
+			request.ID, request.Token = r.ID, r.Token
+			_, err := k.Resolve(ctx, request)
+			s.add(r, err, len(records))
+		})
+	}
+	running.Wait()
+	s.bar.Finish()
+	s.Failed = len(records) - s.Settled - s.Changed // including those that were not tried
+	if c.JSON() {
+		if err := json.NewEncoder(a.Stdout).Encode(s); err != nil {
+			return err
+		}
+	} else {
+		fmt.Fprintf(a.Stdout, "\n%s settled, %s changed in the meantime, %s failed\n",
+			progress.Thousands(s.Settled), progress.Thousands(s.Changed), progress.Thousands(s.Failed))
+	}
+	if s.Failed > 0 {
+		return fmt.Errorf("%s could not be settled; fix the errors above, and run the command again", english.Plural(s.Failed, "key", ""))
+	}
+	return nil
+}
+
+func (s *settlement) failures() int {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.Failed
+}
+
+// add counts the result of a call.
+func (s *settlement) add(r onced.Record, err error, total int) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	switch onced.CodeOf(err) {
+	case "":
+		s.Settled++
+	case onced.CodeStaleToken, onced.CodeAlreadyCompleted, onced.CodeKeyNotFound, onced.CodeRequestInProgress:
+		s.Changed++
+		s.bar.Printf("skipped %s of %s, because it has changed: %s", cli.Printable(string(r.Key)), cli.Printable(r.Tenant), cli.ErrorLine(err))
+	default:
+		s.Failed++
+		s.bar.Printf("could not settle %s of %s: %s", cli.Printable(string(r.Key)), cli.Printable(r.Tenant), cli.ErrorLine(err))
+	}
+	s.bar.Step(s.Settled+s.Changed+s.Failed, total)
+}

@@ -1,0 +1,153 @@
+package transfercmd
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"os"
+	"regexp"
+	"strings"
+	"time"
+
+	"github.com/onced/onced"
+	"github.com/onced/onced/client"
+	"github.com/onced/onced/cluster"
+	"github.com/onced/onced/cmd/onced/internal/cli"
+	"github.com/onced/onced/cmd/onced/internal/config"
+	"github.com/onced/onced/internal/progress"
+	"github.com/onced/onced/internal/wire"
+)
+
+// Export is onced export.
+type Export struct {
+	cli.ClusterFlags
+	DataDir string `placeholder:"DIR" help:"Read the data directory of a stopped node instead of the cluster."`
+	cli.KeyFileFlag
+	File string `arg:"" help:"File to create, or - for standard output. It contains the keys of all tenants, unless --tenant is set."`
+}
+
+// Run writes the export. A file gets its name only when it is complete.
+func (c *Export) Run(a *cli.App) error {
+	if c.File == "-" {
+		_, err := c.write(a, a.Stdout)
+		return err
+	}
+	file, err := cli.CreateDraft(c.File)
+	if err != nil {
+		return cli.Refuse(err)
+	}
+	defer os.Remove(file.Name())
+	defer file.Close()
+	keys, err := c.write(a, file)
+	if err != nil {
+		return fmt.Errorf("%s was not created: %w", c.File, err)
+	}
+	if err := cli.Publish(file, c.File); err != nil {
+		return err
+	}
+	if c.JSON() {
+		return json.NewEncoder(a.Stdout).Encode(map[string]any{"file": c.File, "keys": keys})
+	}
+	owner := "all tenants"
+	if c.Tenant != "" {
+		owner = "the tenant " + c.Tenant
+	}
+	fmt.Fprintf(a.Stdout, "%s: the keys of %s, %s in total\n", c.File, owner, progress.Thousands(keys))
+	return nil
+}
+
+// write writes one line for each key, and returns their number.
+func (c *Export) write(a *cli.App, to io.Writer) (keys int, err error) {
+	if c.DataDir != "" {
+		encryption, err := config.ReadEncryptionKeys(c.EncryptionKeyFile)
+		if err != nil {
+			return 0, cli.Refuse(err)
+		}
+		stored, err := cluster.OpenEncryptedKeys(a.Ctx, c.DataDir, encryption, a.NewLogger("warn", "text"))
+		if err != nil {
+			return 0, cli.OfflineError(err)
+		}
+		keys, err = c.writeFrom(a, stored, to)
+		return keys, errors.Join(err, stored.Close())
+	}
+	nodes, _, err := transferClient(a, c.ClusterFlags)
+	if err != nil {
+		return 0, err
+	}
+	defer nodes.Close(a.Ctx)
+	return c.writeFrom(a, nodes, to)
+}
+
+// exporter is the part of onced.Transfer that an export needs.
+type exporter interface {
+	Export(ctx context.Context, cursor string) (onced.ExportResult, error)
+}
+
+func (c *Export) writeFrom(a *cli.App, source exporter, to io.Writer) (keys int, err error) {
+	bar := progress.New(a.Stderr)
+	bar.Begin("export", "keys")
+	defer bar.Finish()
+	var page onced.ExportResult
+	for more := true; more; more = page.NextCursor != "" {
+		if page, err = source.Export(a.Ctx, page.NextCursor); err != nil {
+			return 0, explainOldNode(err)
+		}
+		var lines []byte
+		for _, item := range page.Items {
+			if c.Tenant == "" || item.Tenant == c.Tenant {
+				line := wire.EncodeItem(item)
+				if c.File == "-" {
+					line = []byte(escapeInvisible(string(line)))
+				}
+				lines = append(append(lines, line...), '\n')
+				keys++
+			}
+		}
+		if _, err := to.Write(lines); err != nil {
+			return 0, err
+		}
+		bar.Show(0, progress.Thousands(keys)+" keys") // The total is not known.
+	}
+	return keys, nil
+}
+
+var unknownSubject = regexp.MustCompile(`\b(labels|once_per|one_at_a_time|declined|allowed)" is unknown`)
+
+var unknownErasure = regexp.MustCompile(`\b(erased|erased_labels|value_erased)" is unknown`)
+
+// explainOldNode replaces the error of a node that does not have the endpoints for imports and exports, or labels.
+func explainOldNode(err error) error {
+	if onced.CodeOf(err) == onced.CodeInvalidRequest && unknownErasure.MatchString(err.Error()) {
+		return errors.New("entries are erased, which needs feature level 8, but the node runs an earlier release; upgrade all nodes")
+	}
+	if onced.CodeOf(err) == onced.CodeInvalidRequest && unknownSubject.MatchString(err.Error()) {
+		return errors.New("entries have labels or guards, which need feature level 7, but the node runs an earlier release; upgrade all nodes")
+	}
+	if onced.CodeOf(err) == onced.CodeInvalidRequest && strings.Contains(err.Error(), "does not exist") {
+		return errors.New("the node runs a release without imports and exports; upgrade all nodes, starting with onced upgrade check")
+	}
+	return err
+}
+
+// transferClient returns a client that repeats its calls during an election, and the ID of the cluster. It fails
+// immediately if no node responds.
+func transferClient(a *cli.App, c cli.ClusterFlags) (_ *client.Client, clusterID string, _ error) {
+	c.Tenant = "" // Each item names its tenant.
+	var status onced.ClusterStatus
+	if err := c.TryNodes(a, func(n cli.NodeAPI) error { return n.Call(a.Ctx, http.MethodGet, "/v1/cluster", nil, &status) }); err != nil {
+		return nil, "", err
+	}
+	cfg, err := c.ClientConfig()
+	if err != nil {
+		return nil, "", err
+	}
+	cfg.Rounds, cfg.Timeout, cfg.TryTimeout = 0, time.Minute, cli.KeyTimeout
+	k, err := client.New(cfg)
+	if err != nil {
+		return nil, "", cli.Refuse(err)
+	}
+	return k, status.ClusterID, nil
+}

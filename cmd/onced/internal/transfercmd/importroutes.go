@@ -1,0 +1,113 @@
+package transfercmd
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/onced/onced"
+	"github.com/onced/onced/cmd/onced/internal/cli"
+	"github.com/onced/onced/cmd/onced/internal/config"
+	gatewayroutes "github.com/onced/onced/gateway/routes"
+)
+
+// gatewayRoutes returns the settings with which the gateways look for the keys of an import. It refuses a file with other
+// settings than the gateways have announced, because no retry would find its keys.
+func (c *conversionFlags) gatewayRoutes(a *cli.App, f *importFlags) (*gatewayroutes.Settings, error) {
+	file, err := config.ReadRouteFile(c.Config)
+	if err != nil {
+		return nil, cli.Refuse(err)
+	}
+	settings, err := file.Compile(nil)
+	if err != nil {
+		return nil, cli.Refuse(err)
+	}
+	var l onced.RouteList
+	var search gatewayroutes.SecretSearch
+	if !f.DryRun {
+		cluster, _, err := transferClient(a, f.ClusterFlags)
+		if err != nil {
+			return nil, err
+		}
+		defer cluster.Close(a.Ctx)
+		search.Records = cluster
+		if l, err = cluster.ListRoutes(a.Ctx); err != nil {
+			return nil, fmt.Errorf("reading the routes of the cluster: %w", a.CallError(err))
+		}
+	}
+	if c.GatewaySecretFile != "" || file.HasOwnSecret() || !haveNoSecret(&l, settings) {
+		if search.File, err = file.TenantSecret(c.GatewaySecretFile); err != nil {
+			return nil, cli.Refuse(err)
+		}
+		secret := search.File.Value
+		if secret != nil && !f.DryRun {
+			if secret, err = search.Find(a.Ctx, settings, settings.Service, &l); err != nil {
+				return nil, fmt.Errorf("finding out how the gateways read their secret: %w", a.CallError(err))
+			}
+		}
+		if settings, err = file.Compile(secret); err != nil {
+			return nil, cli.Refuse(err)
+		}
+	}
+	for _, r := range describeRoutes(settings) {
+		if err := checkAnnounced(&l, &r); err != nil {
+			return nil, cli.Refuse(err)
+		}
+	}
+	return settings, nil
+}
+
+func describeRoutes(s *gatewayroutes.Settings) (all []onced.Route) {
+	for _, p := range s.Policies {
+		if p.Protected() {
+			all = append(all, s.Describe(p, s.Service))
+		}
+	}
+	return all
+}
+
+// haveNoSecret reports whether the gateways of a file run without a secret. Those in the nodes can do so although the
+// cluster has one.
+func haveNoSecret(l *onced.RouteList, settings *gatewayroutes.Settings) bool {
+	var known []*onced.RouteState
+	for _, r := range describeRoutes(settings) {
+		known = append(known, announced(l, &r)...)
+	}
+	if len(known) == 0 { // The file's routes are new, but a reload keeps the secret.
+		service := cmp.Or(settings.Service, onced.NodesService)
+		known = cli.RoutesWhere(l, func(s *onced.RouteState) bool { return s.Service == service && l.Running(s) })
+	}
+	return len(known) > 0 && !slices.ContainsFunc(known, func(s *onced.RouteState) bool { return s.Setting(onced.SettingSecret) != onced.NoSecret })
+}
+
+// announced returns the settings with which gateways may handle the requests of r. It prefers those of a named service,
+// and then those that are in use.
+func announced(l *onced.RouteList, r *onced.Route) []*onced.RouteState {
+	all := cli.RoutesWhere(l, func(s *onced.RouteState) bool {
+		return s.Status == onced.RouteActive && s.Name == r.Name && s.MayShareService(r)
+	})
+	for _, prefer := range []func(*onced.RouteState) bool{func(s *onced.RouteState) bool { return s.Named() && s.Service == r.Service }, l.Running} {
+		if slices.ContainsFunc(all, prefer) {
+			all = slices.DeleteFunc(all, func(s *onced.RouteState) bool { return !prefer(s) })
+		}
+	}
+	return all
+}
+
+// checkAnnounced returns an error if the cluster knows a route only with settings that look for its keys elsewhere.
+func checkAnnounced(l *onced.RouteList, r *onced.Route) error {
+	known := announced(l, r)
+	if len(known) == 0 || slices.ContainsFunc(known, func(s *onced.RouteState) bool { return !r.MovesKeys(&s.Route) }) {
+		return nil
+	}
+	var changes []string
+	for _, name := range r.Changes(&known[0].Route) {
+		if name != onced.SettingSecret || onced.TenantUsesSecret(r.Setting("tenant")) { // Otherwise, the secret was not read.
+			changes = append(changes, cli.Printable(onced.DescribeChange(name, &known[0].Route, r)))
+		}
+	}
+	return fmt.Errorf("--config: retries would not find the imported keys, because the file changes %s of %s: "+
+		"use the file and the secret that the gateways run with, or first run a gateway with these settings and accept them; "+
+		"if the file is for another service, set service in the files of both", strings.Join(changes, " and "), cli.Printable(known[0].Title()))
+}
