@@ -4,11 +4,15 @@ import (
 	"cmp"
 	"context"
 	"net/http"
+	"net/netip"
+	"net/url"
 	"slices"
+	"strings"
 	"sync"
 	"time"
 
 	"github.com/onced/onced"
+	"github.com/onced/onced/internal/choice"
 	"github.com/onced/onced/internal/wire"
 )
 
@@ -66,6 +70,16 @@ func newBinding(pin string, nodes []string) *binding {
 	}
 }
 
+// onlyLoopback reports whether the list consists of one address on this machine.
+func onlyLoopback(nodes []string) bool {
+	u, err := url.Parse(nodes[0])
+	if err != nil || len(nodes) > 1 {
+		return false
+	}
+	ip, _ := netip.ParseAddr(u.Hostname())
+	return ip.IsLoopback() || strings.EqualFold(u.Hostname(), "localhost")
+}
+
 // ClusterID returns the ID of the cluster that the Client uses, or "" if it has not chosen one yet.
 func (c *Client) ClusterID() string {
 	id, _ := c.binding.progress()
@@ -86,7 +100,7 @@ func (c *Client) rebind(ctx context.Context, node string, r *refusal) (changed b
 		if b.pinned || b.name() != r.named || r.by.Members == 0 || time.Now().Before(b.calmUntil) {
 			return false
 		}
-		if b.cluster != "" && !mayReplace(r.by, b.cluster, b.local()) {
+		if b.cluster != "" && !choice.MayReplace(r.by, b.cluster, b.local()) {
 			return false
 		}
 		if b.heard == nil {
@@ -267,7 +281,7 @@ func (b *binding) takeHeard() (heard map[string]wire.Identity) {
 }
 
 // start records the result of chooseFirst.
-func (b *binding) start(cluster string, s sightings, mute bool) {
+func (b *binding) start(cluster string, s choice.Sightings, mute bool) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	b.mute = mute
@@ -275,7 +289,7 @@ func (b *binding) start(cluster string, s sightings, mute bool) {
 }
 
 // use makes cluster the current one. The caller must hold mu.
-func (b *binding) use(cluster string, s sightings) {
+func (b *binding) use(cluster string, s choice.Sightings) {
 	b.cluster, b.heard = cluster, nil
 	for _, id := range slices.Concat(s...) {
 		if id.Cluster == cluster {
@@ -286,14 +300,14 @@ func (b *binding) use(cluster string, s sightings) {
 
 // replace switches to the cluster in s that replaces the current one, and returns it. It returns "" if there is none,
 // or if the current one has responded since progress returned responses.
-func (b *binding) replace(s sightings, responses uint64) string {
+func (b *binding) replace(s choice.Sightings, responses uint64) string {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	if b.responses != responses {
 		b.calmUntil = time.Now().Add(calmTime)
 		return ""
 	}
-	next := s.next(b.cluster, b.local())
+	next := s.Next(b.cluster, b.local())
 	if next == "" {
 		return ""
 	}

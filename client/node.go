@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/onced/onced"
+	"github.com/onced/onced/internal/choice"
 )
 
 func checkNodes(urls []string) ([]string, error) {
@@ -120,7 +121,7 @@ func (c *Client) nodeReady(ctx context.Context, node string, allTenants bool) *o
 	for _, r := range []*request{{method: http.MethodGet, path: "/readyz"}, whoami} {
 		_, f := c.send(ctx, node, r, readyTimeout, 0, nil)
 		// Behind a load balancer, the next try can reach the right cluster.
-		for try := 1; f != nil && f.refusal != nil && try < samples; try++ {
+		for try := 1; f != nil && f.refusal != nil && try < choice.Samples; try++ {
 			changed, p := c.rebind(ctx, node, f.refusal)
 			if p != nil {
 				return p

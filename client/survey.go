@@ -4,18 +4,15 @@ import (
 	"context"
 	"encoding/json"
 	"net/http"
-	"slices"
 	"sync"
 	"time"
 
 	"github.com/onced/onced"
+	"github.com/onced/onced/internal/choice"
 	"github.com/onced/onced/internal/wire"
 )
 
 const (
-	// samples is how often an address is asked before a cluster with one member counts. The address can be a load
-	// balancer with a stray node behind it.
-	samples = 8
 	// silence is how long the Client looks for its cluster before it switches to another one.
 	silence = 2 * time.Second
 	// calmTime is the pause after the Client has found its cluster. Without it, the probes could take every turn of that
@@ -62,29 +59,15 @@ func (c *Client) probe(ctx context.Context, node string, timeout time.Duration, 
 	return p, nil
 }
 
-// sighted adds id to seen, unless its node does not know its cluster yet.
-func sighted(seen []wire.Identity, id wire.Identity) []wire.Identity {
-	if id.Cluster == "" || id.Members == 0 || slices.Contains(seen, id) {
-		return seen
-	}
-	return append(seen, id)
-}
-
-// sample returns the clusters at an address. A cluster with several members hides those with one. heard is what the
-// address has said when it refused a call, in case a proxy does not pass the probes.
+// sample returns the clusters at an address. heard is what the address has said when it refused a call, in case a proxy
+// does not pass the probes.
 func (c *Client) sample(ctx context.Context, node string, heard wire.Identity) (seen []wire.Identity, mute bool) {
-	seen = sighted(nil, heard)
-	for range samples {
+	seen = choice.Sample(choice.Add(nil, heard), func() wire.Identity {
 		p, _ := c.probe(ctx, node, checkTimeout, nil)
-		seen = sighted(seen, p.Identity)
-		if len(seen) == 0 {
-			return nil, p.mute
-		}
-		if i := slices.IndexFunc(seen, func(id wire.Identity) bool { return id.Members > 1 }); i >= 0 {
-			return seen[i : i+1], false
-		}
-	}
-	return seen, false
+		mute = p.mute
+		return p.Identity
+	})
+	return seen, mute && len(seen) == 0
 }
 
 // chooseFirst asks all addresses, and chooses the cluster that the Client starts with. It returns a problem if nodes
@@ -107,26 +90,26 @@ func (c *Client) chooseFirst(ctx context.Context) *onced.Problem {
 			results <- result{i, seen, mute}
 		})
 	}
-	s, named, mute := make(sightings, len(c.nodes)), false, 0
+	s, named, mute := make(choice.Sightings, len(c.nodes)), false, 0
 	for range c.nodes {
 		r := <-results
 		s[r.index], named = r.seen, named || len(r.seen) > 0
 		if r.mute {
 			mute++
 		}
-		if len(s.clusters(s.hasMajority)) > 0 || !named && len(heard) == 0 && 2*mute > len(s) {
+		if s.Decided() || !named && len(heard) == 0 && 2*mute > len(s) {
 			break
 		}
 	}
 	if ctx.Err() != nil { // The samples are incomplete.
 		return unavailable("choosing a cluster: the client is closed")
 	}
-	id := s.first()
+	id := s.First()
 	c.binding.start(id, s, !named && mute > 0)
 	if id != "" || !named {
 		return nil
 	}
-	p := unavailable("cannot tell which cluster to use: %s; correct the list of nodes, start the missing nodes, or set the cluster ID", s.describe(c.nodes))
+	p := unavailable("cannot tell which cluster to use: %s; correct the list of nodes, start the missing nodes, or set the cluster ID", s.Describe(c.nodes))
 	p.RetryAfter = time.Second
 	return p
 }
@@ -137,19 +120,19 @@ func (c *Client) chooseNext(parent context.Context) {
 	current, responses := c.binding.progress()
 	ctx, cancel := context.WithCancel(parent)
 	defer cancel()
-	s, heard := make(sightings, len(c.nodes)), c.binding.takeHeard()
+	s, heard := make(choice.Sightings, len(c.nodes)), c.binding.takeHeard()
 	end := time.Now().Add(silence)
 	var probes sync.WaitGroup
 	for i, node := range c.nodes {
 		probes.Go(func() {
-			s[i] = sighted(nil, heard[node])
-			for n := 0; ctx.Err() == nil && (time.Now().Before(end) || n < samples && len(s[i]) > 0); n++ {
+			s[i] = choice.Add(nil, heard[node])
+			for n := 0; ctx.Err() == nil && (time.Now().Before(end) || n < choice.Samples && len(s[i]) > 0); n++ {
 				p, _ := c.probe(ctx, node, checkTimeout, nil)
 				if p.Cluster == current {
 					cancel()
 				}
-				s[i] = sighted(s[i], p.Identity)
-				sleep(ctx, silence/(2*samples))
+				s[i] = choice.Add(s[i], p.Identity)
+				sleep(ctx, silence/(2*choice.Samples))
 			}
 		})
 	}

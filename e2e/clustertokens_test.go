@@ -12,6 +12,7 @@ import (
 	"net/http"
 	"os"
 	"path/filepath"
+	"regexp"
 	"strings"
 	"testing"
 	"time"
@@ -135,16 +136,17 @@ func TestClusterTokens(t *testing.T) {
 
 	c.Kill()
 	first.Data, first.Settings["peers"] = filepath.Join(c.dir, "restored"), ""
-	run(t, "restore", "--data-dir", first.Data, "--node-id", first.Name, backup).want(t, 0, "Suspended API tokens: 2")
+	restored := run(t, "restore", "--data-dir", first.Data, "--node-id", first.Name, backup).want(t, 0, "Suspended API tokens: 2")
+	id := "--cluster-id=" + regexp.MustCompile(`[0-9a-f]{32}`).FindString(restored.text) // Only one of three addresses responds.
 	c.start(first)
 	c.wantStatus(first, shop, http.StatusServiceUnavailable)
 	if r := charge(g.Gateway, "/payment-0"); r.status != http.StatusServiceUnavailable {
 		t.Errorf("a gateway with a suspended token responds with %s", r)
 	}
 	c.asRoot("status").want(t, 3, "onced token confirm")
-	c.asRoot("token", "list").want(t, 0, "edge  suspended", "shop  suspended")
-	c.asRoot("token", "revoke", "shop").want(t, 0)
-	c.asRoot("token", "confirm", "--all").want(t, 0, "edge  active")
+	c.asRoot("token", "list", id).want(t, 0, "edge  suspended", "shop  suspended")
+	c.asRoot("token", "revoke", "shop", id).want(t, 0)
+	c.asRoot("token", "confirm", "--all", id).want(t, 0, "edge  active")
 	chargeTen(t, u, g)
 	c.wantStatus(first, shop, http.StatusUnauthorized)
 

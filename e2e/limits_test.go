@@ -118,6 +118,7 @@ func (n *cappedNode) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	case r.URL.Path == "/v1/cluster": // a wrong address in --nodes
 		unending(`{"node_id":"`, "a").writeTo(w)
 		return
+	case r.URL.Path == "/healthz": // the same command asks for the cluster first
 	case !accepted:
 		n.refused.Add(1)
 	case shape == "headers":

@@ -414,6 +414,6 @@ func TestCommandsSideWithMajority(t *testing.T) {
 	s.command("backup", all, filepath.Join(s.dir, "backup")).want(t, 0, "records of cluster "+s.id)
 
 	other := startSeats(t, 1).Nodes[0]
-	s.command("status", nodesFlag(stray, other)).want(t, 3, "none has more of them")
-	s.command("members", "remove", nodesFlag(stray, other), "n1").want(t, 2, "none has more of them")
+	s.command("status", nodesFlag(stray, other)).want(t, 3, "cannot tell which cluster to use")
+	s.command("members", "remove", nodesFlag(stray, other), "n1").want(t, 2, "cannot tell which cluster to use")
 }

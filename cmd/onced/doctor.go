@@ -31,11 +31,14 @@ func (*doctorCommand) Help() string {
 
 // Run prints the result of each check, followed by what to change.
 func (c *doctorCommand) Run(a *cli.App) error {
-	nodes, err := c.NodeAPIs()
+	survey, err := c.Survey(a.Ctx)
 	if err != nil {
 		return err
 	}
-	report := doctor.Examine(collectFacts(a.Ctx, nodes))
+	report := doctor.Examine(collectFacts(a.Ctx, survey))
+	if _, refusal := survey.Choose(); refusal != nil {
+		warnOfChoice(&report, refusal.Error())
+	}
 	switch {
 	case a.Ctx.Err() != nil:
 		return errors.New("interrupted")
@@ -47,16 +50,27 @@ func (c *doctorCommand) Run(a *cli.App) error {
 	return cmp.Or(err, doctorExit[report.Level])
 }
 
+// warnOfChoice adds to the check of the cluster that other commands refuse to use it.
+func warnOfChoice(r *doctor.Report, problem string) {
+	c := &r.Checks[slices.IndexFunc(r.Checks, func(c doctor.Check) bool { return c.Name == "cluster" })]
+	c.Findings = slices.Insert(c.Findings, 0, doctor.Finding{Level: doctor.Warning, Problem: problem})
+	for _, level := range []*doctor.Level{&c.Level, &r.Level} {
+		if *level != doctor.Error {
+			*level = doctor.Warning
+		}
+	}
+}
+
 // doctorExit contains the errors that set the exit code of onced doctor.
 var doctorExit = map[doctor.Level]error{doctor.Warning: cli.ExitCode(cli.ExitDegraded), doctor.Error: cli.ExitCode(cli.ExitFailed)}
 
 // collectFacts requests a diagnosis from each node that is not covered yet. The first one usually covers all nodes.
-func collectFacts(ctx context.Context, nodes []cli.NodeAPI) doctor.Facts {
-	statuses, errs := cli.GetAll[onced.ClusterStatus](ctx, nodes, "/v1/cluster")
-	status, _ := newStatusReport(nodes, statuses, errs)
+func collectFacts(ctx context.Context, survey cli.Survey) doctor.Facts {
+	nodes, statuses, errs := survey.Nodes, survey.Statuses, slices.Clone(survey.Errs)
+	status, _ := newStatusReport(survey)
 	f := doctor.Facts{Now: time.Now(), Status: status.ClusterStatus}
 	f.AddFindings(statuses)
-	f.Twins = cli.FindTwins(status.ClusterID, nodes, statuses, errs)
+	f.Twins = survey.Twins(status.ClusterID)
 	for i, node := range nodes {
 		var d onced.Diagnosis
 		if errs[i] == nil && !f.HasNode(statuses[i].ClusterID, statuses[i].NodeID) {

@@ -177,7 +177,7 @@ func TestStatusUnfinished(t *testing.T) {
 	status := onced.ClusterStatus{NodeID: "n1", Role: "leader", Leader: "n1", Members: []onced.Member{{ID: "n1", Role: "leader", Voter: true}},
 		UnknownKeys: []onced.UnknownKeys{{Route: "POST /checkout", Count: 3, Unfinished: 3, Since: onced.InstantOf(time.Now().Add(-10 * time.Minute))}}}
 	show := func() string {
-		r, _ := newStatusReport(make([]cli.NodeAPI, 1), []onced.ClusterStatus{status}, make([]error, 1))
+		r, _ := newStatusReport(surveyOf(status))
 		var out strings.Builder
 		if err := r.print(&out); err != nil {
 			t.Fatal(err)

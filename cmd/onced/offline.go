@@ -34,7 +34,8 @@ const nextSteps = `
 Next steps:
   1. Wherever cluster_id is set, in nodes, gateways, or clients, change it to the
      new ID. Other gateways and clients switch by themselves.
-  2. Start this node as usual.
+  2. Start this node as usual. Until most of --nodes have joined it, commands
+     need the new ID in --cluster-id or ONCED_CLUSTER_ID.
   3. Move the data directory of each other node aside, and keep it: it may have
      keys that this node lacks. Start that node with --replace and its own name.
 `

@@ -296,10 +296,15 @@ func (g *guide) startAll() {
 // rebuildFrom starts the only member of a new cluster, and adds the other nodes to it.
 func (g *guide) rebuildFrom(first int) {
 	waitReady(g.t, g.serve(first, serveNode).api)
+	if out, err := g.shell(1, "onced members list"); err == nil || !strings.Contains(out, "cannot tell which cluster to use") {
+		g.t.Errorf("one of three addresses must not be enough, but got the error %v:\n%s", err, out)
+	}
+	g.run(1, "onced keys list --cluster-id", "order-42", "NEW_ID", g.clusterID)
 	for _, machine := range []int{first%3 + 1, (first+1)%3 + 1} {
 		waitReady(g.t, g.serve(machine, serveNode, "--replace", fmt.Sprint("n", machine)).api)
 	}
 	g.run(1, "onced status", "healthy")
+	g.run(1, "onced members list", "n3")
 	g.charge("true")
 }
 

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -78,12 +79,8 @@ func (c *secretCommand) Run(a *cli.App, parsed *kong.Context) error {
 
 // checkMembers returns an error unless all members accept a secret.
 func (c *secretCommand) checkMembers(a *cli.App, id string) error {
-	nodes, err := c.NodeAPIs()
-	if err != nil {
-		return err
-	}
-	status, err := fetchStatus(a, nodes)
-	if err != nil {
+	status, err := fetchStatus(a, &c.ClusterFlags)
+	if err = cmp.Or(err, status.refusal); err != nil {
 		return fmt.Errorf("%s was not changed, because the cluster cannot say whether it has the new secret; check --nodes: %w", c.File, err)
 	}
 	if names := trust.Lacking(status.Members, id); len(names) > 0 {

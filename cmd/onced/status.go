@@ -31,14 +31,10 @@ func (*statusCommand) Help() string {
 
 // Run prints the health of the cluster, followed by its members.
 func (c *statusCommand) Run(a *cli.App) error {
-	nodes, err := c.NodeAPIs()
-	if err != nil {
-		return err
-	}
 	if c.Ready {
-		return c.printReadiness(a, nodes)
+		return c.printReadiness(a)
 	}
-	r, err := fetchStatus(a, nodes)
+	r, err := fetchStatus(a, &c.ClusterFlags)
 	if err != nil {
 		return err
 	}
@@ -53,21 +49,26 @@ func (c *statusCommand) Run(a *cli.App) error {
 	return healthExit[r.Health]
 }
 
-// fetchStatus returns the status according to the best-informed node of the cluster that most nodes belong to.
-func fetchStatus(a *cli.App, nodes []cli.NodeAPI) (statusReport, error) {
+// fetchStatus returns the status according to the best-informed node of the chosen cluster.
+func fetchStatus(a *cli.App, c *cli.ClusterFlags) (statusReport, error) {
 	ctx, cancel := context.WithTimeout(a.Ctx, cli.StatusTimeout)
 	defer cancel()
-	statuses, errs := cli.GetAll[onced.ClusterStatus](ctx, nodes, "/v1/cluster")
-	r, ok := newStatusReport(nodes, statuses, errs)
-	if !ok {
-		for _, err := range errs {
-			if cli.IsFinal(err) {
-				return r, a.CallError(err)
-			}
-		}
-		return r, fmt.Errorf("NO NODE RESPONDS\n%w", errors.Join(errs...))
+	survey, err := c.Survey(ctx)
+	if err != nil {
+		return statusReport{}, err
 	}
-	return r, nil
+	r, ok := newStatusReport(survey)
+	if ok {
+		return r, nil
+	}
+	for i, err := range survey.Errs {
+		if cli.IsFinal(err) {
+			return r, a.CallError(err)
+		} else if s := survey.Statuses[i]; err == nil {
+			survey.Errs[i] = fmt.Errorf("%s at %s does not belong to the cluster", s.NodeID, survey.Nodes[i].URL)
+		}
+	}
+	return r, fmt.Errorf("NO NODE RESPONDS\n%w", errors.Join(survey.Errs...))
 }
 
 // healthExit contains the errors with which onced status ends.
@@ -77,17 +78,23 @@ var healthExit = map[onced.Health]error{onced.Degraded: cli.ExitCode(cli.ExitDeg
 type statusReport struct {
 	onced.ClusterStatus
 
-	notes []string // why nodes did not respond
+	notes   []string // why nodes did not respond
+	refusal error    // why other commands refuse to choose a cluster; the status may then be that of a stray node
 }
 
-// newStatusReport returns false if no node has responded.
-func newStatusReport(nodes []cli.NodeAPI, statuses []onced.ClusterStatus, errs []error) (r statusReport, ok bool) {
-	chosen := cli.ChooseCluster(nodes, statuses, errs)
+// newStatusReport returns false if no node of the chosen cluster has responded. Without a choice, it shows the first cluster.
+func newStatusReport(survey cli.Survey) (r statusReport, ok bool) {
+	nodes, statuses, errs := survey.Nodes, survey.Statuses, survey.Errs
+	var shown string
+	shown, r.refusal = survey.Choose()
+	for _, s := range statuses {
+		shown = cmp.Or(shown, s.ClusterID)
+	}
 	for i, s := range statuses {
 		if s.Health == "" { // from an older release
 			s.Assess(time.Now())
 		}
-		if errs[i] == nil && s.ClusterID == chosen.ClusterID && (!ok || knowledge(s) > knowledge(r.ClusterStatus)) {
+		if errs[i] == nil && s.ClusterID == shown && (!ok || knowledge(s) > knowledge(r.ClusterStatus)) {
 			r.ClusterStatus, ok = s, true
 		}
 	}
@@ -97,10 +104,11 @@ func newStatusReport(nodes []cli.NodeAPI, statuses []onced.ClusterStatus, errs [
 	if len(r.Members) == 0 {
 		r.Members = []onced.Member{{ID: r.NodeID, Role: r.Role}}
 	}
-	for _, problem := range []string{chosen.Tie, cli.FindTwins(chosen.ClusterID, nodes, statuses, errs)} {
-		if problem != "" {
-			r.Problems = slices.Insert(r.Problems, 0, problem)
-		}
+	if r.refusal != nil {
+		r.Problems = slices.Insert(r.Problems, 0, r.refusal.Error())
+	}
+	if twins := survey.Twins(shown); twins != "" {
+		r.Problems = slices.Insert(r.Problems, 0, twins)
 	}
 	for i, s := range statuses {
 		switch {
@@ -112,7 +120,7 @@ func newStatusReport(nodes []cli.NodeAPI, statuses []onced.ClusterStatus, errs [
 		case s.ClusterID == r.ClusterID && isVoter(s, s.NodeID) && !slices.ContainsFunc(r.Members, cli.Named(s.NodeID)):
 			r.Problems = append(r.Problems, fmt.Sprintf("%s at %s counts itself as a member, but %s does not: unless %[1]s was just removed, "+
 				"%[3]s has returned with old data; keep all data directories", s.NodeID, nodes[i].URL, r.NodeID))
-		case s.ClusterID == r.ClusterID, chosen.Tie != "":
+		case s.ClusterID == r.ClusterID, r.refusal != nil:
 		case s.ClusterID == "":
 			r.Problems = append(r.Problems, fmt.Sprintf("%s at %s belongs to no cluster yet: its log says what it is waiting for", s.NodeID, nodes[i].URL))
 		default:
@@ -286,7 +294,11 @@ type readiness struct {
 }
 
 // printReadiness serves as the health check of containers, which have no shell.
-func (c *statusCommand) printReadiness(a *cli.App, nodes []cli.NodeAPI) error {
+func (c *statusCommand) printReadiness(a *cli.App) error {
+	nodes, err := c.NodeAPIs()
+	if err != nil {
+		return err
+	}
 	_, errs := cli.GetAll[struct{}](a.Ctx, nodes, "/readyz")
 	all, notReady := make([]readiness, len(nodes)), 0
 	for i, err := range errs {

@@ -14,6 +14,15 @@ import (
 	"github.com/onced/onced/cmd/onced/internal/cli"
 )
 
+// surveyOf returns a survey in which each node has responded.
+func surveyOf(statuses ...onced.ClusterStatus) cli.Survey {
+	s := cli.Survey{Statuses: statuses, Errs: make([]error, len(statuses))}
+	for _, status := range statuses {
+		s.Nodes = append(s.Nodes, cli.NodeAPI{URL: "http://" + status.NodeID})
+	}
+	return s
+}
+
 // TestStatus checks a cluster of one, with and without an address that does not respond.
 func TestStatus(t *testing.T) {
 	t.Parallel()
@@ -25,7 +34,7 @@ func TestStatus(t *testing.T) {
 	}
 	wantFields(t, stdout, "NODE ROLE VOTER ADDRESS APPLIED LAG DISK FREE VERSION\nn1 leader yes")
 
-	stdout, stderr, code = invoke(t, nil, "status", "--nodes", unused+","+r.api)
+	stdout, stderr, code = invoke(t, nil, "status", "--nodes", unused+","+r.api, "--cluster-id", clusterOf(t, r.api))
 	if code != exitDegraded || stderr != "" || !strings.HasPrefix(stdout, "degraded: "+unused+" does not respond\n") {
 		t.Errorf("exit code %d, stderr %q, stdout\n%s", code, stderr, stdout)
 	}
@@ -49,7 +58,7 @@ func TestStatusOfNodeFromBeforeGrowth(t *testing.T) {
 		{ClusterID: "c", NodeID: "n1", Role: "leader", Leader: "n1", Members: members[:1], Health: onced.Healthy},
 		{ClusterID: "c", NodeID: "n2", Role: "candidate", Members: members, Health: onced.Degraded},
 	}
-	r, _ := newStatusReport([]cli.NodeAPI{{URL: "a"}, {URL: "b"}}, statuses, make([]error, 2))
+	r, _ := newStatusReport(surveyOf(statuses...))
 	if r.Health != onced.Degraded || !strings.Contains(strings.Join(r.Problems, ""), "n1 has returned with old data") {
 		t.Errorf("%s: %q", r.Health, r.Problems)
 	}
@@ -89,7 +98,7 @@ func TestStatusUnknownKeys(t *testing.T) {
 	status := onced.ClusterStatus{NodeID: "n1", Role: "leader", Leader: "n1", Members: []onced.Member{{ID: "n1", Role: "leader", Voter: true}}}
 	show := func(first string, keys ...onced.UnknownKeys) string {
 		status.UnknownKeys = keys
-		r, _ := newStatusReport(make([]cli.NodeAPI, 1), []onced.ClusterStatus{status}, make([]error, 1))
+		r, _ := newStatusReport(surveyOf(status))
 		var out strings.Builder
 		if err := r.print(&out); err != nil || !strings.HasPrefix(out.String(), first+"\n") {
 			t.Errorf("%v, want the first line %q in\n%s", err, first, out.String())
@@ -128,10 +137,10 @@ func TestStatusProblems(t *testing.T) {
 		{"leader without backups", "degraded: a backup is overdue", []onced.ClusterStatus{
 			{NodeID: "n1", Role: "leader", Leader: "n1", Members: []onced.Member{member("n1", "leader"), member("n2", "follower")}},
 			{NodeID: "n2", Members: []onced.Member{{ID: "n2", MemberInfo: onced.MemberInfo{MaxFeatureLevel: 3, Backup: &onced.BackupStatus{IntervalMs: 1000, NewestAt: 1}}}}}}},
-		{"another cluster", "degraded: the nodes in --nodes belong to different clusters, and none has more", []onced.ClusterStatus{
+		{"another cluster", "degraded: cannot tell which cluster to use: http://n1 is in cluster a", []onced.ClusterStatus{
 			{ClusterID: "a", NodeID: "n1", Role: "leader", Leader: "n1", Members: []onced.Member{member("n1", "leader")}}, {ClusterID: "b", NodeID: "n9"}}},
 	} {
-		r, ok := newStatusReport(make([]cli.NodeAPI, len(tc.statuses)), tc.statuses, make([]error, len(tc.statuses)))
+		r, ok := newStatusReport(surveyOf(tc.statuses...))
 		var out strings.Builder
 		if err := r.print(&out); err != nil || !ok || !strings.HasPrefix(out.String(), tc.want) {
 			t.Errorf("%s: %v, got\n%s\nwant %s", tc.name, err, out.String(), tc.want)

@@ -94,7 +94,8 @@ func TestInvalidCertificateIsSkipped(t *testing.T) {
 	t.Parallel()
 	s := startTLSNode(t)
 	invalid := startTLSNode(t) // has another certificate authority
-	_, stderr, code := invoke(t, nil, "keys", "forget", "--nodes", invalid.api+","+s.api, "--ca", s.authority.File, "none")
+	id := clusterOf(t, s.api, "--ca", s.authority.File)
+	_, stderr, code := invoke(t, nil, "keys", "forget", "--nodes", invalid.api+","+s.api, "--ca", s.authority.File, "--cluster-id", id, "none")
 	if code != exitFailed || !strings.Contains(stderr, "key_not_found") {
 		t.Errorf("exit code %d, stderr %q", code, stderr)
 	}

@@ -49,14 +49,10 @@ func (c *upgradeCheckCommand) Run(a *cli.App) error {
 
 // waitUntilSafe repeats the check until it passes or --wait has elapsed, and returns the last result.
 func (c *upgradeCheckCommand) waitUntilSafe(a *cli.App) (upgradeReport, error) {
-	nodes, err := c.NodeAPIs()
-	if err != nil {
-		return upgradeReport{}, err
-	}
 	deadline, shown := time.Now().Add(c.Wait), ""
 	for {
-		status, err := fetchStatus(a, nodes)
-		if err != nil {
+		status, err := fetchStatus(a, &c.ClusterFlags)
+		if err = cmp.Or(err, status.refusal); err != nil {
 			return upgradeReport{}, err
 		}
 		if c.Node != "" && !slices.ContainsFunc(status.Members, func(m onced.Member) bool { return m.ID == c.Node }) {

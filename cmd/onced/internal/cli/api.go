@@ -17,6 +17,7 @@ import (
 	"github.com/onced/onced/client"
 	"github.com/onced/onced/internal/certificate"
 	"github.com/onced/onced/internal/oserr"
+	"github.com/onced/onced/internal/wire"
 )
 
 // The time limits of calls.
@@ -28,11 +29,15 @@ const (
 
 // ClusterFlags are the flags of all commands that use a running cluster.
 type ClusterFlags struct {
-	Nodes  string `default:"http://127.0.0.1:8480" placeholder:"URL,..." group:"Connection" help:"API addresses of the nodes, in the order in which they are tried (${default})."`
-	CA     string `name:"ca" placeholder:"FILE" group:"Connection" help:"Certificate authorities for https:// nodes, in PEM (the system's)."`
-	Token  string `placeholder:"TOKEN" group:"Connection" help:"Token for the API. Set ONCED_TOKEN instead, because other users can see a command's flags."`
-	Tenant string `placeholder:"NAME" group:"Connection" help:"Tenant, if the token does not determine it."`
-	Output string `enum:"table,json" default:"table" placeholder:"FORMAT" group:"Connection" help:"table or json (${default})."`
+	Nodes     string `default:"http://127.0.0.1:8480" placeholder:"URL,..." group:"Connection" help:"API addresses of the nodes, in the order in which they are tried (${default})."`
+	ClusterID string `name:"cluster-id" placeholder:"ID" group:"Connection" help:"The cluster's ID, from onced status. With it, the command never uses another cluster, not even a restored one."`
+	CA        string `name:"ca" placeholder:"FILE" group:"Connection" help:"Certificate authorities for https:// nodes, in PEM (the system's)."`
+	Token     string `placeholder:"TOKEN" group:"Connection" help:"Token for the API. Set ONCED_TOKEN instead, because other users can see a command's flags."`
+	Tenant    string `placeholder:"NAME" group:"Connection" help:"Tenant, if the token does not determine it."`
+	Output    string `enum:"table,json" default:"table" placeholder:"FORMAT" group:"Connection" help:"table or json (${default})."`
+
+	bound bool   // the cluster is chosen
+	named string // the value of wire.ClusterHeader in each call, or ""
 }
 
 // JSON reports whether the output is JSON.
@@ -51,15 +56,16 @@ func (c *ClusterFlags) connection() ([]string, *x509.CertPool, error) {
 	return nodes, roots, nil
 }
 
-// ClientConfig returns the configuration of a client that tries every node once.
+// ClientConfig returns the configuration of a client that tries every node once. After WithClient or TryNodes, it is for
+// the cluster that they have chosen.
 func (c *ClusterFlags) ClientConfig() (client.Config, error) {
 	nodes, roots, err := c.connection()
-	return client.Config{Nodes: nodes, Token: c.Token, RootCAs: roots, Tenant: c.Tenant, Rounds: 1, Timeout: KeyTimeout}, err
+	return client.Config{Nodes: nodes, ClusterID: c.ClusterID, Token: c.Token, RootCAs: roots, Tenant: c.Tenant, Rounds: 1, Timeout: KeyTimeout}, err
 }
 
 // WithClient calls do with a client of the cluster.
 func (c *ClusterFlags) WithClient(a *App, do func(ctx context.Context, k KeyClient) error) error {
-	if err := c.dropStrays(a); err != nil {
+	if err := c.bind(a); err != nil {
 		return err
 	}
 	cfg, err := c.ClientConfig()
@@ -150,6 +156,9 @@ func (n NodeAPI) Open(ctx context.Context, method, path string, body any) (*http
 	if n.flags.Tenant != "" {
 		request.Header.Set("Onced-Tenant", n.flags.Tenant)
 	}
+	if n.flags.named != "" {
+		request.Header.Set(wire.ClusterHeader, n.flags.named)
+	}
 	response, err := n.client.Do(request)
 	if err != nil || response.StatusCode < 300 {
 		return response, oserr.Explain(err)
@@ -208,7 +217,7 @@ func (n NodeAPI) Decode(response *http.Response, v any) error {
 
 // TryNodes calls do with one node after the other until one succeeds or its error is final.
 func (c *ClusterFlags) TryNodes(a *App, do func(NodeAPI) error) error {
-	if err := c.dropStrays(a); err != nil {
+	if err := c.bind(a); err != nil {
 		return err
 	}
 	nodes, err := c.NodeAPIs()

@@ -1,71 +1,169 @@
 package cli
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
+	"net/http"
 	"slices"
 	"strings"
+	"sync"
 	"time"
 
-	"github.com/dustin/go-humanize/english"
-
 	"github.com/onced/onced"
+	"github.com/onced/onced/internal/choice"
+	"github.com/onced/onced/internal/wire"
 )
 
-// choice is the cluster that the addresses in --nodes stand for.
-type choice struct {
-	ClusterID string // "" if no node has one
-	Tie       string // says why there is no clear choice; clusterID is then only the first candidate
+// Survey is what the addresses in --nodes say about their clusters. All slices are in the order of Nodes.
+type Survey struct {
+	Nodes    []NodeAPI
+	Statuses []onced.ClusterStatus
+	Errs     []error // why an address has not sent its status
+
+	pin  string           // --cluster-id
+	seen choice.Sightings // from the headers of responses, which need no token; nil = not sampled
 }
 
-// ChooseCluster returns the cluster that most of the responding nodes belong to. Among equals, it prefers the only one
-// that has a member for each address. A node that is listed twice counts once.
-func ChooseCluster(nodes []NodeAPI, statuses []onced.ClusterStatus, errs []error) choice {
-	var ids []string
-	names, urls, size := map[string][]string{}, map[string][]string{}, map[string]int{}
-	most := 0
-	for i, s := range statuses {
-		id := s.ClusterID
-		if errs[i] != nil || id == "" || slices.Contains(names[id], s.NodeID) {
+// Survey asks all addresses for their cluster and their status.
+func (c *ClusterFlags) Survey(ctx context.Context) (Survey, error) { return c.survey(ctx, true) }
+
+func (c *ClusterFlags) survey(ctx context.Context, withStatus bool) (Survey, error) {
+	nodes, err := c.NodeAPIs()
+	if err != nil {
+		return Survey{}, err
+	}
+	if c.ClusterID != "" && !wire.IsClusterID(c.ClusterID) {
+		return Survey{}, Refuse(fmt.Errorf("--cluster-id: %.80q is invalid; use the 32 hexadecimal digits that onced status shows", c.ClusterID))
+	}
+	s := Survey{nodes, make([]onced.ClusterStatus, len(nodes)), make([]error, len(nodes)), c.ClusterID, make(choice.Sightings, len(nodes))}
+	var probes sync.WaitGroup
+	for i, node := range nodes {
+		probes.Go(func() { s.seen[i] = choice.Sample(nil, func() wire.Identity { return node.probe(ctx) }) })
+	}
+	if withStatus {
+		s.Statuses, s.Errs = GetAll[onced.ClusterStatus](ctx, nodes, "/v1/cluster")
+	}
+	probes.Wait()
+	return s, nil
+}
+
+// probe returns the identity in the headers of a response, if any. It does not reuse the connection, so that a load
+// balancer picks another node the next time.
+func (n NodeAPI) probe(ctx context.Context) (id wire.Identity) {
+	ctx, cancel := context.WithTimeout(ctx, ReadTimeout)
+	defer cancel()
+	request, err := http.NewRequestWithContext(ctx, http.MethodGet, n.URL+"/healthz", nil)
+	if err != nil {
+		return id
+	}
+	request.Close = true
+	if response, err := n.client.Do(request); err == nil {
+		response.Body.Close()
+		id, _ = wire.IdentityOf(response.Header)
+	}
+	return id
+}
+
+// clustersAt returns the clusters at the address with index i. Earlier releases name theirs only in the status.
+func (s Survey) clustersAt(i int) []wire.Identity {
+	if s.seen != nil && len(s.seen[i]) > 0 {
+		return s.seen[i]
+	}
+	if s.Errs[i] != nil {
+		return nil
+	}
+	return choice.Add(nil, wire.Identity{Cluster: s.Statuses[i].ClusterID, Members: len(s.Statuses[i].Members)})
+}
+
+// Choose returns the cluster that a client with the same list would use, or "" if no address names a cluster. It returns
+// a refusal if addresses name clusters, but none of them may be used.
+func (s Survey) Choose() (clusterID string, _ error) {
+	var seen choice.Sightings
+	var urls []string
+	var silent []error
+	for i, node := range s.Nodes {
+		if slices.Contains(urls, node.URL) { // An address that is listed twice counts once.
 			continue
 		}
-		if names[id] == nil {
-			ids = append(ids, id)
+		urls, seen = append(urls, node.URL), append(seen, s.clustersAt(i))
+		if len(s.clustersAt(i)) == 0 && s.Errs[i] != nil {
+			silent = append(silent, s.Errs[i])
 		}
-		names[id], urls[id] = append(names[id], s.NodeID), append(urls[id], s.NodeID+" at "+nodes[i].URL)
-		size[id], most = max(size[id], len(s.Members)), max(most, len(names[id]))
 	}
-	ids = slices.DeleteFunc(ids, func(id string) bool { return len(names[id]) < most })
-	if large := slices.DeleteFunc(slices.Clone(ids), func(id string) bool { return size[id] < len(nodes) }); len(large) == 1 {
-		ids = large
+	all, id := slices.Concat(seen...), cmp.Or(s.pin, seen.First())
+	if len(all) == 0 || hasCluster(all, id) {
+		return id, nil
 	}
-	switch len(ids) {
-	case 0:
-		return choice{}
-	case 1:
-		return choice{ClusterID: ids[0]}
+	text := fmt.Sprintf("cannot tell which cluster to use: %s; correct --nodes, start the missing nodes, "+
+		"or set --cluster-id to the cluster that has your keys", seen.Describe(urls))
+	if s.pin != "" {
+		text = fmt.Sprintf("no node of cluster %s (--cluster-id) responds: %s; correct --nodes, start the missing nodes, "+
+			"or set the new ID after a restore or a recovery", s.pin, seen.Describe(urls))
 	}
-	var parts []string
-	for _, id := range ids {
-		parts = append(parts, fmt.Sprintf("cluster %s has %s", id, english.WordSeries(urls[id], "and")))
+	if len(silent) > 0 {
+		text += " (no response: " + joinErrors(silent) + ")"
 	}
-	return choice{ids[0], "the nodes in --nodes belong to different clusters, and none has more of them than the others (" +
-		strings.Join(parts, ", ") + "): find out which cluster has your keys, and list only its nodes"}
+	return "", Refuse(errors.New(text))
 }
 
-// FindTwins describes two addresses at which different processes run as the same node of the cluster, or returns "".
-func FindTwins(clusterID string, nodes []NodeAPI, statuses []onced.ClusterStatus, errs []error) string {
+func hasCluster(seen []wire.Identity, clusterID string) bool {
+	return slices.ContainsFunc(seen, func(id wire.Identity) bool { return id.Cluster == clusterID })
+}
+
+// bind chooses the cluster once, so that a command does not read or change the wrong one. It removes all other addresses
+// from --nodes, and makes each later call name the cluster, because another node can take an address at any time.
+func (c *ClusterFlags) bind(a *App) error {
+	if c.bound {
+		return nil // The shortened list could lead to another choice.
+	}
+	ctx, cancel := context.WithTimeout(a.Ctx, StatusTimeout)
+	defer cancel()
+	several := strings.Contains(c.Nodes, ",")
+	s, err := c.survey(ctx, several || c.ClusterID != "") // A status takes a second if a member is down.
+	if err != nil {
+		return err
+	}
+	id, err := s.Choose()
+	if err != nil {
+		return err
+	}
+	if twins := s.Twins(id); twins != "" {
+		return Refuse(errors.New(twins))
+	}
+	var urls []string
+	for i, node := range s.Nodes {
+		// An address that names no cluster could belong to any when it responds again.
+		if seen := s.clustersAt(i); hasCluster(seen, id) {
+			urls = append(urls, node.URL)
+		} else if len(seen) > 0 {
+			fmt.Fprintf(a.Stderr, "onced: skipping %s at %s, which belongs to cluster %s instead of %s\n",
+				cmp.Or(s.Statuses[i].NodeID, "the node"), node.URL, seen[0].Cluster, id)
+		}
+	}
+	if len(urls) > 0 { // Otherwise, the command reports why no node can serve it.
+		c.Nodes = strings.Join(urls, ",")
+	}
+	c.ClusterID, c.named, c.bound = id, id, true
+	if id == "" && several {
+		c.named = wire.UnknownCluster // A node that responds late refuses the calls.
+	}
+	return nil
+}
+
+// Twins describes two addresses at which different processes run as the same node of the cluster, or returns "".
+func (s Survey) Twins(clusterID string) string {
 	first := map[string]int{} // by the node's name
-	for i, s := range statuses {
-		if errs[i] != nil || s.ClusterID != clusterID || startedAt(s) == 0 {
+	for i, status := range s.Statuses {
+		if s.Errs[i] != nil || status.ClusterID != clusterID || startedAt(status) == 0 {
 			continue
 		}
-		if j, ok := first[s.NodeID]; !ok {
-			first[s.NodeID] = i
-		} else if startedAt(statuses[j]) != startedAt(s) {
+		if j, ok := first[status.NodeID]; !ok {
+			first[status.NodeID] = i
+		} else if startedAt(s.Statuses[j]) != startedAt(status) {
 			return fmt.Sprintf("%s and %s are different processes that both run as %s: one of them uses a copy of the data directory, "+
-				"and retries that reach it can run again; stop the copy, and keep its directory", nodes[j].URL, nodes[i].URL, s.NodeID)
+				"and retries that reach it can run again; stop the copy, and keep its directory", s.Nodes[j].URL, s.Nodes[i].URL, status.NodeID)
 		}
 	}
 	return ""
@@ -77,41 +175,6 @@ func startedAt(s onced.ClusterStatus) onced.Instant {
 		return s.Members[i].StartedAt
 	}
 	return 0
-}
-
-// dropStrays removes the nodes of other clusters from --nodes, so that a command does not read or change the wrong one. It
-// refuses if it cannot tell which one is meant.
-func (c *ClusterFlags) dropStrays(a *App) error {
-	nodes, err := c.NodeAPIs()
-	if err != nil || len(nodes) == 1 {
-		return err
-	}
-	ctx, cancel := context.WithTimeout(a.Ctx, StatusTimeout)
-	defer cancel()
-	statuses, errs := GetAll[onced.ClusterStatus](ctx, nodes, "/v1/cluster")
-	chosen := ChooseCluster(nodes, statuses, errs)
-	if chosen.Tie != "" {
-		return Refuse(errors.New(chosen.Tie))
-	}
-	if twins := FindTwins(chosen.ClusterID, nodes, statuses, errs); twins != "" {
-		return Refuse(errors.New(twins))
-	}
-	if chosen.ClusterID == "" {
-		return nil // The command reports why no node can serve it.
-	}
-	var urls []string
-	for i, s := range statuses {
-		switch {
-		case errs[i] != nil: // It could belong to any cluster when it responds again.
-		case s.ClusterID == chosen.ClusterID:
-			urls = append(urls, nodes[i].URL)
-		case s.ClusterID != "":
-			fmt.Fprintf(a.Stderr, "onced: skipping %s at %s, which belongs to cluster %s instead of %s\n",
-				s.NodeID, nodes[i].URL, s.ClusterID, chosen.ClusterID)
-		}
-	}
-	c.Nodes = strings.Join(urls, ",")
-	return nil
 }
 
 // StatusTimeout is longer than the time that a node waits for the other nodes.
