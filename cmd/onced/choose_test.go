@@ -69,10 +69,10 @@ func TestStrayNodeAlone(t *testing.T) {
 
 	single := []string{"ONCED_NODES=" + stray.api, "ONCED_CLUSTER_ID=" + ours}
 	wantOutput(t, single, "backup "+dir+"/backup", exitRefused, "no node of cluster "+ours)
-	wantOutput(t, single, "status", exitDegraded, "degraded: no node of cluster "+ours)
+	wantOutput(t, single, "status", exitFailed, "NO MAJORITY", "no node of cluster "+ours)
 	wantOutput(t, single, "status --cluster-id production", exitRefused, "32 hexadecimal digits")
 
-	pinned := append(list, "ONCED_CLUSTER_ID="+theirs)
+	pinned := append(list, "ONCED_CLUSTER_ID="+theirs+" \n") // Clients trim it too.
 	wantOutput(t, pinned, "backup "+dir+"/backup", exitDone, "records of cluster "+theirs)
 	wantOutput(t, pinned, "export "+dir+"/export", exitDone, "0 in total")
 	wantOutput(t, pinned, "keys get paid", exitFailed, "key_not_found")

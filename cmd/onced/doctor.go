@@ -36,9 +36,6 @@ func (c *doctorCommand) Run(a *cli.App) error {
 		return err
 	}
 	report := doctor.Examine(collectFacts(a.Ctx, survey))
-	if _, refusal := survey.Choose(); refusal != nil {
-		warnOfChoice(&report, refusal.Error())
-	}
 	switch {
 	case a.Ctx.Err() != nil:
 		return errors.New("interrupted")
@@ -50,17 +47,6 @@ func (c *doctorCommand) Run(a *cli.App) error {
 	return cmp.Or(err, doctorExit[report.Level])
 }
 
-// warnOfChoice adds to the check of the cluster that other commands refuse to use it.
-func warnOfChoice(r *doctor.Report, problem string) {
-	c := &r.Checks[slices.IndexFunc(r.Checks, func(c doctor.Check) bool { return c.Name == "cluster" })]
-	c.Findings = slices.Insert(c.Findings, 0, doctor.Finding{Level: doctor.Warning, Problem: problem})
-	for _, level := range []*doctor.Level{&c.Level, &r.Level} {
-		if *level != doctor.Error {
-			*level = doctor.Warning
-		}
-	}
-}
-
 // doctorExit contains the errors that set the exit code of onced doctor.
 var doctorExit = map[doctor.Level]error{doctor.Warning: cli.ExitCode(cli.ExitDegraded), doctor.Error: cli.ExitCode(cli.ExitFailed)}
 
@@ -69,6 +55,7 @@ func collectFacts(ctx context.Context, survey cli.Survey) doctor.Facts {
 	nodes, statuses, errs := survey.Nodes, survey.Statuses, slices.Clone(survey.Errs)
 	status, _ := newStatusReport(survey)
 	f := doctor.Facts{Now: time.Now(), Status: status.ClusterStatus}
+	_, f.NoChoice = survey.Choose()
 	f.AddFindings(statuses)
 	f.Twins = survey.Twins(status.ClusterID)
 	for i, node := range nodes {

@@ -106,6 +106,9 @@ func newStatusReport(survey cli.Survey) (r statusReport, ok bool) {
 	}
 	if r.refusal != nil {
 		r.Problems = slices.Insert(r.Problems, 0, r.refusal.Error())
+		if survey.Pin != "" { // The cluster is known, and none of its nodes responds.
+			r.Health = onced.NoMajority
+		}
 	}
 	if twins := survey.Twins(shown); twins != "" {
 		r.Problems = slices.Insert(r.Problems, 0, twins)

@@ -27,7 +27,7 @@ type upgradeCheckCommand struct {
 // Help returns the details for --help.
 func (*upgradeCheckCommand) Help() string {
 	return "Run this command with the binary that you want to install. The exit code is 0 if this binary can run in the " +
-		"cluster and the cluster keeps working while one node is stopped. Otherwise, it is 1."
+		"cluster and the cluster keeps working while one node is stopped. Otherwise, it is 1, or 2 if the command cannot tell which cluster to use."
 }
 
 // Run prints whether a node can be upgraded to the release of this binary.

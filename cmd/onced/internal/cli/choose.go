@@ -21,8 +21,8 @@ type Survey struct {
 	Nodes    []NodeAPI
 	Statuses []onced.ClusterStatus
 	Errs     []error // why an address has not sent its status
+	Pin      string  // --cluster-id
 
-	pin  string           // --cluster-id
 	seen choice.Sightings // from the headers of responses, which need no token; nil = not sampled
 }
 
@@ -34,8 +34,8 @@ func (c *ClusterFlags) survey(ctx context.Context, withStatus bool) (Survey, err
 	if err != nil {
 		return Survey{}, err
 	}
-	if c.ClusterID != "" && !wire.IsClusterID(c.ClusterID) {
-		return Survey{}, Refuse(fmt.Errorf("--cluster-id: %.80q is invalid; use the 32 hexadecimal digits that onced status shows", c.ClusterID))
+	if c.ClusterID = strings.TrimSpace(c.ClusterID); c.ClusterID != "" && !wire.IsClusterID(c.ClusterID) {
+		return Survey{}, Refuse(fmt.Errorf("--cluster-id or ONCED_CLUSTER_ID: %.80q is invalid; use the 32 hexadecimal digits exactly as onced status shows them", c.ClusterID))
 	}
 	s := Survey{nodes, make([]onced.ClusterStatus, len(nodes)), make([]error, len(nodes)), c.ClusterID, make(choice.Sightings, len(nodes))}
 	var probes sync.WaitGroup
@@ -92,15 +92,15 @@ func (s Survey) Choose() (clusterID string, _ error) {
 			silent = append(silent, s.Errs[i])
 		}
 	}
-	all, id := slices.Concat(seen...), cmp.Or(s.pin, seen.First())
+	all, id := slices.Concat(seen...), cmp.Or(s.Pin, seen.First())
 	if len(all) == 0 || hasCluster(all, id) {
 		return id, nil
 	}
 	text := fmt.Sprintf("cannot tell which cluster to use: %s; correct --nodes, start the missing nodes, "+
-		"or set --cluster-id to the cluster that has your keys", seen.Describe(urls))
-	if s.pin != "" {
-		text = fmt.Sprintf("no node of cluster %s (--cluster-id) responds: %s; correct --nodes, start the missing nodes, "+
-			"or set the new ID after a restore or a recovery", s.pin, seen.Describe(urls))
+		"or set --cluster-id to the ID that a restore or a recovery has printed", seen.Describe(urls))
+	if s.Pin != "" {
+		text = fmt.Sprintf("no node of cluster %s (--cluster-id or ONCED_CLUSTER_ID) responds: %s; correct --nodes, start the missing nodes, "+
+			"or set the new ID after a restore or a recovery", s.Pin, seen.Describe(urls))
 	}
 	if len(silent) > 0 {
 		text += " (no response: " + joinErrors(silent) + ")"

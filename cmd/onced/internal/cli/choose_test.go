@@ -33,7 +33,7 @@ func TestChoiceFollowsVectors(t *testing.T) {
 		t.Fatalf("found %d cases, error %v", len(vectors.Cases), err)
 	}
 	for _, c := range vectors.Cases {
-		step, s := c.Steps[0], Survey{pin: c.Pin}
+		step, s := c.Steps[0], Survey{Pin: c.Pin}
 		for i, nodes := range step.Nodes {
 			calls := 0
 			s.seen = append(s.seen, choice.Sample(nil, func() wire.Identity {

@@ -22,6 +22,8 @@ type Facts struct {
 	Nodes  []onced.NodeDiagnosis
 	APIs   []API
 	Twins  string // describes two processes that run as the same node, or is ""
+	// NoChoice says why other commands refuse to use a cluster. Status may then be that of a stray node.
+	NoChoice error
 }
 
 // API is the result of calling the API of a node.

@@ -66,6 +66,7 @@ func TestFindings(t *testing.T) {
 		{func() {}, "ok$"},
 		{func() { f.Status.Members[2].Role, f.Nodes = "down", f.Nodes[:2] }, "warning cluster: n3 is down"},
 		{func() { n1.CanCreate = true }, "warning cluster: cluster_id is not set on n1.*set cluster_id to a"},
+		{func() { n1.CanCreate, f.NoChoice = true, errors.New("cannot tell") }, "warning cluster: cannot tell"}, // a may be a stray node
 		{func() { f.Status.Members[0].Backup = &onced.BackupStatus{Error: "denied"} }, "warning cluster: backups are failing on n1: denied"},
 		{func() { f.Status.Leader = "" }, "error cluster: there is no leader"},
 		{func() { f.Status.Members[2].Voter = false }, "warning cluster: .*add nodes"},

@@ -13,6 +13,9 @@ import (
 
 // checkCluster reports the problems of onced status, except for those that have their own check.
 func (f *Facts) checkCluster(c *Check) {
+	if f.NoChoice != nil {
+		c.add(Warning, f.NoChoice.Error(), "")
+	}
 	s := f.Status
 	if s.NodeID == "" {
 		return
@@ -75,7 +78,7 @@ func (f *Facts) checkClusterIDs(c *Check) {
 			c.add(Warning, n.NodeID+" has not joined the cluster", "its log says what it is waiting for")
 		}
 	}
-	if nodes := unprotected[f.Status.ClusterID]; len(nodes) > 0 && len(clusters) == 1 {
+	if nodes := unprotected[f.Status.ClusterID]; len(nodes) > 0 && len(clusters) == 1 && f.NoChoice == nil {
 		c.add(Warning, "cluster_id is not set on "+series(nodes)+", so a wrong mount path could start an empty cluster",
 			"set cluster_id to "+f.Status.ClusterID+", and restart the nodes one at a time")
 	}
