@@ -49,7 +49,7 @@ func (o *operation) askInGap(granted onced.ReserveResult) (onced.ReserveResult, 
 		return o.replayFound(o.settle(lookup.FoundEnding(o.policy, response), nil), gapProblem("its result could not be stored yet", 0))
 	case protect.Report:
 		o.probe = ProbeAmbiguous
-		o.g.settler().LogAmbiguous(o.query(), rec)
+		o.recordLog(rec).Warn("gateway: the outcome of the operation is unknown", "reason", stored.AmbiguousAtGateway, o.consoleLink())
 		if result := o.settle(protect.Ending{Outcome: protect.Unknown, Reason: stored.AmbiguousAtGateway}, nil); result.Other != nil {
 			return onced.ReserveResult{Replayed: true, Record: *result.Other}, nil
 		}

@@ -127,14 +127,9 @@ func (q *Query) AwaitsOperator(rec onced.Record) bool {
 
 // leaveToOperator gives stored.AmbiguousAtGateway to a record whose holder failed before it had asked the service.
 func (s Settler) leaveToOperator(ctx context.Context, q *Query, rec onced.Record) {
-	s.LogAmbiguous(q, rec)
+	log := logattr.WithRecord(q.Log, q.ID, rec)
+	log.Warn("gateway: the outcome of the operation is unknown", "reason", stored.AmbiguousAtGateway, logattr.ConsoleLink(s.Console, q.ID))
 	if _, err := s.Keeper.Complete(ctx, onced.CompleteRequest{ID: q.ID, Token: rec.Token, Unknown: true, Reason: stored.AmbiguousAtGateway}); err != nil {
 		q.Log.Debug("gateway: storing the reason for an unknown outcome failed; the next lookup tries again", "error", err)
 	}
-}
-
-// LogAmbiguous logs that the lookup has found an operation that may belong to another account.
-func (s Settler) LogAmbiguous(q *Query, rec onced.Record) {
-	log := logattr.WithRecord(q.Log, q.ID, rec)
-	log.Warn("gateway: the outcome of the operation is unknown", "reason", stored.AmbiguousAtGateway, logattr.ConsoleLink(s.Console, q.ID))
 }
