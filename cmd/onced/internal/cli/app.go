@@ -11,7 +11,6 @@ import (
 
 	"github.com/alecthomas/kong"
 
-	"github.com/onced/onced/cmd/onced/internal/server"
 	"github.com/onced/onced/internal/oserr"
 )
 
@@ -37,6 +36,9 @@ func (r refusal) Unwrap() error { return r.err }
 // Refuse marks an error that kept a command from starting, so that it exits with ExitRefused.
 func Refuse(err error) error { return refusal{err} }
 
+// Refused reports whether err was marked by Refuse.
+func Refused(err error) bool { return errors.As(err, new(refusal)) }
+
 // App is the environment of a command.
 type App struct {
 	Ctx            context.Context
@@ -58,7 +60,7 @@ func (a *App) Exit(err error) int {
 		return ExitDone
 	case errors.As(err, &code):
 		return int(code)
-	case errors.As(err, new(refusal)), server.Refused(err):
+	case Refused(err):
 		return a.ending.fail(a.Stderr, OneLine(err.Error()), ExitRefused)
 	}
 	return a.ending.fail(a.Stderr, err.Error(), ExitFailed)

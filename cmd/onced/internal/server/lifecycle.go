@@ -23,6 +23,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/onced/onced"
+	"github.com/onced/onced/cmd/onced/internal/cli"
 	"github.com/onced/onced/cmd/onced/internal/config"
 	"github.com/onced/onced/gateway"
 	"github.com/onced/onced/internal/oserr"
@@ -107,13 +108,13 @@ func (c *lifeCycle) start(ctx context.Context) (err error) {
 	}()
 
 	if err := c.backend.readCredentials(); err != nil {
-		return refusal{oserr.Explain(err)}
+		return cli.Refuse(oserr.Explain(err))
 	}
 	if err := c.startTracing(ctx, p.tracing); err != nil {
-		return refusal{err}
+		return cli.Refuse(err)
 	}
 	if err := c.listen(p.httpAddr, p.gatewayAddr, p.redisAddr); err != nil {
-		return refusal{err}
+		return cli.Refuse(err)
 	}
 
 	c.registry = c.newRegistry(c.backend.certificates)
@@ -126,7 +127,7 @@ func (c *lifeCycle) start(ctx context.Context) (err error) {
 		err = c.openGateway(*p.routes, c.backend.gatewayDeps())
 	}
 	if err != nil {
-		return errors.Join(refusal{oserr.Explain(err)}, c.closeBackend(ctx))
+		return errors.Join(cli.Refuse(oserr.Explain(err)), c.closeBackend(ctx))
 	}
 	if c.gateway != nil {
 		c.registry.MustRegister(metrics.GatewayCounts(c.gateway.TotalCounts))
@@ -149,7 +150,7 @@ func (c *lifeCycle) wait(ctx context.Context) error {
 		c.log.Info("stopping", "drain_timeout", c.backend.plan().drainTimeout)
 		failure = c.delayShutdown()
 	}
-	if failure != nil && !Refused(failure) {
+	if failure != nil && !cli.Refused(failure) {
 		c.log.Error("stopping after a failure", "error", failure)
 	}
 	return failure

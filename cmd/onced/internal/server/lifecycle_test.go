@@ -18,6 +18,7 @@ import (
 	"time"
 
 	"github.com/onced/onced"
+	"github.com/onced/onced/cmd/onced/internal/cli"
 	"github.com/onced/onced/cmd/onced/internal/config"
 	"github.com/onced/onced/gateway"
 	"github.com/onced/onced/internal/wire"
@@ -123,7 +124,7 @@ func TestListenerFails(t *testing.T) {
 			t.Fatal(err)
 		}
 		c.api.listener.Close()
-		if err := c.wait(t.Context()); err == nil || !strings.Contains(err.Error(), "serving the "+c.api.name) || Refused(err) {
+		if err := c.wait(t.Context()); err == nil || !strings.Contains(err.Error(), "serving the "+c.api.name) || cli.Refused(err) {
 			t.Errorf("got error %v", err)
 		}
 		if err := c.stop(t.Context()); err != nil {
@@ -161,7 +162,7 @@ func TestStateAtClose(t *testing.T) {
 func TestLateRefusal(t *testing.T) {
 	withBothBackends(t, func(t *testing.T, c *lifeCycle, w *watched) {
 		w.plan().routes.Routes[0].Match = "GET /charge"
-		if err := c.run(t.Context()); !Refused(err) || !slices.Equal(w.steps, []string{"close"}) {
+		if err := c.run(t.Context()); !cli.Refused(err) || !slices.Equal(w.steps, []string{"close"}) {
 			t.Errorf("got error %v after the steps %q", err, w.steps)
 		}
 		wantClosedPorts(t, c)

@@ -18,6 +18,7 @@ import (
 	"github.com/onced/onced/backup"
 	"github.com/onced/onced/cluster"
 	"github.com/onced/onced/cluster/peer"
+	"github.com/onced/onced/cmd/onced/internal/cli"
 	"github.com/onced/onced/cmd/onced/internal/config"
 	"github.com/onced/onced/cmd/onced/internal/notify"
 	"github.com/onced/onced/console"
@@ -144,7 +145,7 @@ func (s *nodeServer) readCredentials() error {
 
 func (s *nodeServer) open(ctx context.Context) (err error) {
 	if err := s.checkFree("cluster_addr", s.settings.ClusterAddr); err != nil {
-		return refusal{err}
+		return cli.Refuse(err)
 	}
 	s.notices = notices.New()
 	s.log = slog.New(s.notices.Handler(s.log.Handler()))
@@ -165,7 +166,7 @@ func (l *listeners) checkFree(setting, addr string) error {
 func openNode(ctx context.Context, s *nodeServer) (node, error) {
 	cache, err := cacheSize(s.settings.CacheSize, usableMemory())
 	if err != nil {
-		return nil, refusal{err}
+		return nil, cli.Refuse(err)
 	}
 	c := cluster.Config{
 		CacheBytes:       cache,
@@ -194,12 +195,12 @@ func openNode(ctx context.Context, s *nodeServer) (node, error) {
 		c.Peers = append(c.Peers, cluster.Peer{ID: p.ID, Address: p.Addr})
 	}
 	if c.TLS, err = s.settings.ClusterTLS(s.checkSecrets); err != nil {
-		return nil, refusal{oserr.Explain(err)}
+		return nil, cli.Refuse(oserr.Explain(err))
 	}
 	s.clusterTLS = c.TLS
 	n, err := openCluster(ctx, c)
 	if cluster.Refused(err) {
-		return nil, refusal{err}
+		return nil, cli.Refuse(err)
 	}
 	if err != nil {
 		return nil, err
@@ -357,7 +358,7 @@ func (s *nodeServer) done() <-chan struct{} { return s.node.Done() }
 func (s *nodeServer) err() error {
 	err := s.node.Err()
 	if cluster.Refused(err) { // The cluster can refuse a node only after the node has connected.
-		return refusal{err}
+		return cli.Refuse(err)
 	}
 	return fmt.Errorf("the node stopped: %w", err)
 }

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/onced/onced"
+	"github.com/onced/onced/cmd/onced/internal/cli"
 	"github.com/onced/onced/cmd/onced/internal/config"
 	"github.com/onced/onced/fsm/fsmtest"
 	"github.com/onced/onced/httpapi"
@@ -75,14 +76,14 @@ func TestNodeFails(t *testing.T) {
 	n := &fakeNode{done: make(chan struct{}), err: errors.New("the disk is gone")}
 	close(n.done)
 	err := newServer(n, nil).run(t.Context())
-	if err == nil || !strings.Contains(err.Error(), "the disk is gone") || errors.As(err, new(refusal)) {
+	if err == nil || !strings.Contains(err.Error(), "the disk is gone") || cli.Refused(err) {
 		t.Errorf("got error %v", err)
 	}
 }
 
 func TestNodeIsRefused(t *testing.T) {
-	s := newServer(&fakeNode{}, refusal{errors.New("this node was wiped")})
-	if err := s.run(t.Context()); !errors.As(err, new(refusal)) {
+	s := newServer(&fakeNode{}, cli.Refuse(errors.New("this node was wiped")))
+	if err := s.run(t.Context()); !cli.Refused(err) {
 		t.Errorf("got error %v", err)
 	}
 	if _, err := s.api.listener.Accept(); err == nil {

@@ -6,6 +6,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/onced/onced/cmd/onced/internal/cli"
 	"github.com/onced/onced/cmd/onced/internal/config"
 	"github.com/onced/onced/internal/oserr"
 )
@@ -26,7 +27,7 @@ func TestStartExplainsSystemErrors(t *testing.T) {
 		g := newGateway(io.Discard, "http://"+used.Addr().String())
 		change(&g.settings)
 		err := g.run(t.Context())
-		if !Refused(err) || !strings.HasPrefix(err.Error(), setting+": ") || !strings.Contains(err.Error(), "; ") || oserr.Explain(err).Error() != err.Error() {
+		if !cli.Refused(err) || !strings.HasPrefix(err.Error(), setting+": ") || !strings.Contains(err.Error(), "; ") || oserr.Explain(err).Error() != err.Error() {
 			t.Errorf("%s: got error %v", setting, err)
 		}
 	}

@@ -11,6 +11,7 @@ import (
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/client"
+	"github.com/onced/onced/cmd/onced/internal/cli"
 	"github.com/onced/onced/cmd/onced/internal/config"
 	"github.com/onced/onced/console"
 	"github.com/onced/onced/gateway"
@@ -91,7 +92,7 @@ func (g *standaloneGateway) open(context.Context) (err error) {
 		TryTimeout: g.settings.RequestTimeout / 3, // leaves time for the other nodes
 	})
 	if err != nil {
-		return refusal{err}
+		return cli.Refuse(err)
 	}
 	return nil
 }

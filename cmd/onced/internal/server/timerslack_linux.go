@@ -8,6 +8,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/onced/onced/cmd/onced/internal/cli"
 	"github.com/onced/onced/internal/units"
 )
 
@@ -30,7 +31,7 @@ func SetTimerSlack() error {
 	if value := os.Getenv(timerSlackVar); value != "" {
 		var err error
 		if slack, err = units.ParseDuration(value); err != nil || slack < 0 || slack > maxTimerSlack {
-			return refusal{fmt.Errorf("%s is %q; use a duration from 0 to %s, where 0 keeps the system's", timerSlackVar, value, maxTimerSlack)}
+			return cli.Refuse(fmt.Errorf("%s is %q; use a duration from 0 to %s, where 0 keeps the system's", timerSlackVar, value, maxTimerSlack))
 		}
 	}
 	current, err := unix.PrctlRetInt(unix.PR_GET_TIMERSLACK, 0, 0, 0, 0)
