@@ -79,7 +79,7 @@ func Python(t testing.TB, modules ...string) {
 	Programs(t, "python3")
 	list := strings.Join(modules, ", ")
 	if out, err := exec.Command("python3", "-c", "import "+list).CombinedOutput(); err != nil {
-		t.Skipf("needs the Python modules %s, which scripts/test installs (Debian package python3-venv): %s", list, out)
+		t.Skipf("needs the Python modules %s, which scripts/test --all installs (Debian package python3-venv): %s", list, out)
 	}
 }
 
@@ -91,7 +91,7 @@ func NodeModules(t testing.TB, packages ...string) string {
 	dir := os.Getenv("ONCED_NODE_MODULES")
 	for _, name := range packages {
 		if _, err := os.Stat(filepath.Join(dir, name)); dir == "" || err != nil {
-			t.Skipf("needs %s in ONCED_NODE_MODULES, which scripts/test installs (Debian package npm)", name)
+			t.Skipf("needs %s in ONCED_NODE_MODULES, which scripts/test --all installs (Debian package npm)", name)
 		}
 	}
 	dir, err := filepath.Abs(dir)

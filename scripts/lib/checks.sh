@@ -21,8 +21,8 @@ check_staticcheck() {
 	"$scratch/staticcheck" ./...
 }
 
-# The flag -short leaves out the tests that start processes or take long.
-check_short() { go_test -short -timeout 15m ./...; }
+# The flag -short leaves out the tests that start processes or take long. Those in virtual time have their own check.
+check_short() { go_test -short -skip "$virtual" -timeout 15m ./...; }
 
 # Tests that have a check of their own are left out.
 check_unit() {
@@ -31,17 +31,19 @@ check_unit() {
 	all=$(go list ./...) || return
 	for package in $all; do
 		case $package in
-		*/e2e | */e2e/* | */cmd/onced | */lab/explore | */internal/coding) ;;
+		*/e2e | */e2e/* | */cmd/onced | */lab/explore | */internal/coding | */internal/repotest) ;;
 		*) selected+=("$package") ;;
 		esac
 	done
-	go_test_race -skip "$virtual" -timeout 15m "${selected[@]}"
+	go_test_race -skip "$virtual|^TestInterruptedMigration$" -timeout 15m "${selected[@]}"
 }
 
-# These tests run without the race detector. It would only slow down those without goroutines, and it does not allow the
-# way in which bbolt reads damaged pages. The timeouts of background checks include the time spent waiting for a core.
+# These tests run without the race detector. It would only slow down those without goroutines and the repetitions of a
+# migration, and it does not allow the way in which bbolt reads damaged pages. The timeouts of background checks include
+# the time spent waiting for a core.
 check_pure() {
-	go_test -timeout 30m ./lab/explore ./internal/coding && go_test -timeout 30m -run TestChangedVoteIsRefused ./store
+	go_test -timeout 30m ./lab/explore ./internal/coding &&
+		go_test -timeout 30m -run '^(TestChangedVoteIsRefused|TestInterruptedMigration)$' ./store ./internal/legacy
 }
 
 # Hours of leases pass in virtual time, and random calls meet random faults.
@@ -126,7 +128,7 @@ check_clients() {
 	is_ready npm || is_ready pip || skip_check "$(why_not_ready npm); $(why_not_ready pip)"
 	if want_setup npm 'the Node.js client'; then
 		[[ -n ${ONCED_NODE_VERSIONS:-} ]] || skip_part 'other versions of Node.js' 'ONCED_NODE_VERSIONS is not set'
-		IFS=: read -ra nodes <<<"node:${ONCED_NODE_VERSIONS:-}"
+		IFS=: read -ra nodes <<<"${ONCED_NODE_VERSIONS:-node}"
 		for node in "${nodes[@]}"; do start_part node_test "$node" clients/node/test/*.test.*js; done
 	fi
 	if want_setup pip 'the Python client'; then

@@ -5,7 +5,8 @@
 # their kind allows:
 #
 #   background  does not depend on time, so it runs at a low priority beside the others, one at a time
-#   busy        depends on time and uses all cores, so only a background check runs beside it
+#   busy        depends on time and uses all cores, so only a background check runs beside it; those that leave the
+#               most time to it come first
 #   waiting     depends on time but mostly waits, so two run at a time; the longest come first
 #   long        runs alone, and only with --long or by name
 readonly check_table='format background
@@ -17,14 +18,14 @@ manifests background
 pure background
 virtual background
 short busy
-unit busy binary
-stripe busy binary
-grpc busy binary pip
-redis busy binary npm pip
-bench busy binary
 demo busy binary
-compose busy
 chaos busy
+bench busy binary
+redis busy binary npm pip
+grpc busy binary pip
+stripe busy binary
+compose busy
+unit busy binary
 e2e waiting binary npm pip
 frameworks waiting binary npm pip
 clients waiting binary npm pip
