@@ -26,12 +26,12 @@ check_short() { go_test -short -skip "$virtual" -timeout 15m ./...; }
 
 # Tests that have a check of their own are left out.
 check_unit() {
-	local all package selected=()
+	local all package selected=(./store ./cluster) # They take longest, and would otherwise run alone at the end.
 	want redis-server redis-server
 	all=$(go list ./...) || return
 	for package in $all; do
 		case $package in
-		*/e2e | */e2e/* | */cmd/onced | */lab/explore | */internal/coding | */internal/repotest) ;;
+		*/store | */onced/cluster | */e2e | */e2e/* | */cmd/onced | */lab/explore | */internal/coding | */internal/repotest) ;;
 		*) selected+=("$package") ;;
 		esac
 	done
