@@ -159,7 +159,7 @@ func (r *Response) External() (body ExternalBody, ok bool) {
 	return body, body != ExternalBody{}
 }
 
-// In Subject.Labels, an erased value is erasedLabel, followed by four digests with dots between them. No request can
+// In Subject.Labels, an erased value is erasedLabel, followed by four or five digests with dots between them. No request can
 // have such a value, because it begins with a control character.
 const erasedLabel = "\x7f"
 
@@ -169,9 +169,10 @@ const (
 	valueDigest        // says whether the label has a value
 	oncePerDigest
 	oneAtATimeDigest
+	orderDigest // only the label of an order has it
 )
 
-var labelDigests = regexp.MustCompile(`^[0-9a-f]{16}\.[\w-]{24}(\.([\w-]{24})?){2}$`)
+var labelDigests = regexp.MustCompile(`^[0-9a-f]{16}\.[\w-]{24}(\.([\w-]{24})?){2,3}$`)
 
 // ErasedLabel returns the erased value with the result of [LabelDigests].
 func ErasedLabel(digests string) string { return erasedLabel + digests }
@@ -249,6 +250,9 @@ func (s *Subject) Erased(index func(value string) [8]byte) *Subject {
 					b = s.AppendDigest(b, g)
 				}
 			}
+			if s.Pays.Label == name {
+				b = s.AppendDigest(append(b, '.'), s.Pays.Guard())
+			}
 			value, changed = string(b), true
 		}
 		erased.Labels[name] = value
@@ -261,8 +265,11 @@ func (s *Subject) Erased(index func(value string) [8]byte) *Subject {
 
 // erasedGuardDigest returns the stored result of AppendDigest, if the value of the guard is erased.
 func (s *Subject) erasedGuardDigest(g Guard) (digest string, erased bool) {
-	if g == s.OncePer {
+	switch g {
+	case s.OncePer:
 		return storedDigest(s.Labels[g.Label], oncePerDigest)
+	case s.Pays.Guard():
+		return storedDigest(s.Labels[g.Label], orderDigest)
 	}
 	return storedDigest(s.Labels[g.Label], oneAtATimeDigest)
 }

@@ -104,10 +104,10 @@ func (p *Problem) AdviseGuard(age, left time.Duration) {
 	}
 }
 
-// Blocks reports whether a guard refuses other keys because of the record. After its completion, only OncePer does.
+// Blocks reports whether a guard refuses other keys because of the record. After its completion, only OncePer and Pays do.
 func (r *Record) Blocks() bool {
 	if r.State == StateCompleted || r.State == StateExpired {
-		return r.Subject != nil && r.Subject.OncePer != Guard{} && !r.Declined && !r.Allowed
+		return r.Subject != nil && (r.Subject.OncePer != Guard{} || r.Subject.HasOrder() && r.OrderStatus != OrderFailed) && !r.Declined && !r.Allowed
 	}
 	return r.State != StateAbsent && r.Subject.IsGuarded()
 }
@@ -128,6 +128,8 @@ type Subject struct {
 	OncePer Guard
 	// OneAtATime refuses a new key while another one is running or unknown.
 	OneAtATime Guard
+	// Pays is the order that the operation pays. A reserve gets it from ReserveRequest.Pays.
+	Pays OrderGuard
 }
 
 // Guard relates the operations that have the same Name and the same value of their Label. The zero Guard is none.
@@ -154,9 +156,9 @@ var uuid = regexp.MustCompile(`^[[:xdigit:]]{8}(-[[:xdigit:]]{4}){3}-[[:xdigit:]
 // Value returns the LabelValue of a guard's label.
 func (s *Subject) Value(g Guard) string { return LabelValue(s.Labels[g.Label]) }
 
-// Guards returns the guards that are set, OncePer first. s can be nil.
+// Guards returns the guards that are set, in the order of their fields. s can be nil.
 func (s *Subject) Guards() []Guard {
-	return s.appendGuards(make([]Guard, 0, 2)) // The slice can stay on the caller's stack.
+	return s.appendGuards(make([]Guard, 0, 3)) // The slice can stay on the caller's stack.
 }
 
 func (s *Subject) appendGuards(guards []Guard) []Guard {
@@ -166,12 +168,15 @@ func (s *Subject) appendGuards(guards []Guard) []Guard {
 	if s != nil && s.OneAtATime != (Guard{}) {
 		guards = append(guards, s.OneAtATime)
 	}
+	if s.HasOrder() {
+		guards = append(guards, s.Pays.Guard())
+	}
 	return guards
 }
 
 // IsGuarded reports whether s has a guard. s can be nil.
 func (s *Subject) IsGuarded() bool {
-	return s != nil && (s.OncePer != Guard{} || s.OneAtATime != Guard{})
+	return s != nil && (s.OncePer != Guard{} || s.OneAtATime != Guard{} || s.HasOrder())
 }
 
 // AppendDigest appends what identifies the name and the value of one of the guards. It is stored, so it must never change.
@@ -256,7 +261,7 @@ func (s *Subject) Validate() error {
 	if a, b := s.OncePer, s.OneAtATime; a.Name != "" && a.Name == b.Name && a != b {
 		return Problemf(CodeInvalidRequest, "once_per and one_at_a_time both have the name %.80q, but they differ; give one of them another name", a.Name)
 	}
-	return firstError(s.checkGuard("once_per", s.OncePer), s.checkGuard("one_at_a_time", s.OneAtATime))
+	return firstError(s.checkGuard("once_per", s.OncePer), s.checkGuard("one_at_a_time", s.OneAtATime), s.checkOrder())
 }
 
 func (s *Subject) checkGuard(option string, g Guard) error {
@@ -385,6 +390,9 @@ func (r *Record) isLike(other *Record, value string) bool {
 		return false
 	}
 	a, b := r.Subject, other.Subject
+	if a.HasOrder() && b.HasOrder() {
+		return a.Pays.Name == b.Pays.Name && SameLabelValue(a.Labels[a.Pays.Label], b.Labels[b.Pays.Label])
+	}
 	if a.OncePer != (Guard{}) && b.OncePer != (Guard{}) {
 		return a.OncePer.Name == b.OncePer.Name && SameLabelValue(a.Labels[a.OncePer.Label], b.Labels[b.OncePer.Label]) &&
 			(r.Tenant == other.Tenant || a.OncePer.AcrossAccounts)
@@ -406,7 +414,7 @@ func (r *Record) causeAfter(earlier *Record) RepeatCause {
 	switch {
 	case earlier.Allowed && hadEnded:
 		return RepeatAllowed
-	case earlier.Declined && hadEnded:
+	case (earlier.Declined || earlier.OrderStatus == OrderFailed) && hadEnded:
 		return RepeatAfterDecline
 	case earlier.State == StateUnknown && earlier.UnknownSince() <= r.CreatedAt, !hadEnded && slices.ContainsFunc(earlier.Attempts, wasUnknown):
 		return RepeatAfterUnknown

@@ -105,9 +105,10 @@ type ReserveRequest struct {
 	// ObserveGuards grants the reservation even if a guard refuses it, because the operation runs anyway, or has run. See
 	// Record.WouldRefuse.
 	ObserveGuards bool
+	Pays          *Payment // the operation pays an order; requires Timeout
 }
 
-// ReserveResult is a reservation or a replay. For a request with a Lookup, it can also be a question.
+// ReserveResult is a reservation or a replay. For a request with a Lookup or Pays, it can also be a question.
 type ReserveResult struct {
 	Replayed bool // the operation is completed, and Record contains its response
 	Repeated bool // this owner already had the reservation
@@ -194,9 +195,10 @@ type ListResult struct {
 	NextCursor string // "" on the last page
 }
 
-// WithDefaults returns r with the default lease, retention, and names of guards if they are zero.
+// WithDefaults returns r with the default lease, retention, and names of guards if they are zero. Its Subject has the
+// order of Pays.
 func (r ReserveRequest) WithDefaults() ReserveRequest {
-	r.Subject = r.Subject.named(r.Route)
+	r.Subject = r.Subject.named(r.Route).paying(r.Pays)
 	if r.Lease == 0 {
 		r.Lease = DefaultLease
 	}
@@ -226,6 +228,7 @@ func (r ReserveRequest) Validate() error {
 		checkToken("takeover", r.Takeover, true),
 		r.validateLookup(),
 		r.validateStep(),
+		r.validatePayment(),
 		r.validateSubject(),
 	)
 }

@@ -34,6 +34,8 @@ type Question struct {
 	Request string // see Record
 	// Within is the time limit of the lookup. Soon after it, someone else can get a question for the key.
 	Within time.Duration
+	// Order means that the question is about the order of a Payment. The next reserve carries the answer.
+	Order bool
 }
 
 // Lookups lets a service settle its own unknown outcomes.

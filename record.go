@@ -58,6 +58,9 @@ type Record struct {
 	// with a Subject, and steps, can have it.
 	Declined bool
 	Allowed  bool // an operator has told the guards to ignore the record
+	// OrderStatus is OrderPaid if the lookup of the order has completed the record, which then has no response to replay. It is
+	// OrderFailed if the record no longer blocks its order, although it is not Declined. Otherwise, it is "".
+	OrderStatus OrderStatus
 	// WouldRefuse is the refusal of a guard that the reserve has overridden with ObserveGuards, or "".
 	WouldRefuse Code
 	Repeats     *Repeat // only in a list by label; see MarkRepeats

@@ -58,6 +58,7 @@ type Item struct {
 	Subject       *Subject
 	Declined      bool
 	Allowed       bool
+	OrderStatus   OrderStatus
 }
 
 // ImportRequest contains the arguments of Transfer.Import.
@@ -90,7 +91,7 @@ func (i *Item) Size() int {
 	const otherFields = 64
 	size := otherFields + len(i.Tenant) + len(i.Scope) + len(i.Key) + len(i.Request) + len(i.UnknownReason) + len(i.Checkpoint) + i.BodySize()
 	if s := i.Subject; s != nil {
-		size += len(s.OncePer.Label) + len(s.OncePer.Name) + len(s.OneAtATime.Label) + len(s.OneAtATime.Name)
+		size += len(s.OncePer.Label) + len(s.OncePer.Name) + len(s.OneAtATime.Label) + len(s.OneAtATime.Name) + len(s.Pays.Label) + len(s.Pays.Name)
 		for name, value := range s.Labels {
 			size += len(name) + len(value)
 		}
@@ -140,7 +141,7 @@ func (i *Item) Validate() error {
 		return i.validateRecord()
 	case i.Response != nil || i.State == StateExpired:
 		return Problemf(CodeInvalidRequest, `a value cannot have a "response" or the state expired`)
-	case i.Subject != nil || i.Declined || i.Allowed:
+	case i.Subject != nil || i.Declined || i.Allowed || i.OrderStatus != "":
 		return Problemf(CodeInvalidRequest, "a value cannot have labels or guards")
 	}
 	return firstError(CheckTenant(i.Tenant), checkDatabase(i.Scope), checkValueKey(string(i.Key)))
@@ -152,6 +153,8 @@ func (i *Item) validateRecord() error {
 		return Problemf(CodeInvalidRequest, `a completed record requires a "response", and other records cannot have one`)
 	case i.State == StateExpired && (i.ExpiresAt == 0 || i.Tombstone == 0):
 		return Problemf(CodeInvalidRequest, `an expired record requires "expires_at" and "tombstone"`)
+	case i.OrderStatus != "" && (i.OrderStatus != OrderPaid && i.OrderStatus != OrderFailed || i.State == StateUnknown || !i.Subject.HasOrder()):
+		return Problemf(CodeInvalidRequest, `"order_status" can only be "paid" or "failed", in a finished record with "pays"`)
 	case i.State == StateUnknown && (i.Declined || i.Allowed):
 		return Problemf(CodeInvalidRequest, `an unknown record cannot be "declined" or "allowed"`)
 	}

@@ -12,7 +12,7 @@ import (
 // The feature levels of a cluster. The leader writes the cluster's level into each entry as its version.
 const (
 	BaseLevel = 2 // every release but the first supports this level; see internal/legacy
-	Version   = 8 // the highest level that this release supports
+	Version   = 9 // the highest level that this release supports
 )
 
 // LevelError means that a table or a log has a feature level that this release does not support. Its value is that level.
@@ -139,6 +139,7 @@ type executor struct {
 	index    uint64            // of the log entry
 	decision *command.Decision // nil unless an operator sent the command
 	reserved *reservedSubject  // nil unless the command is a reserve with labels
+	payment  *payment          // nil unless the command is a reserve whose order has yet to let it run
 }
 
 func (x executor) run(c *command.Command) (*Row, Outcome, error) {

@@ -3,7 +3,7 @@
 // table. docs/spec.md §2 has the state diagram of a key.
 //
 // [Apply] runs the commands of a log entry. Each command reads and writes the table through a [Tx],
-// and returns a [Result]. The table consists of a [Row] for each key, step, and guard, the decisions of operators,
+// and returns a [Result]. The table consists of a [Row] for each key, step, guard, and order in question, the decisions of operators,
 // counters for each tenant, and [Meta] with the [Routes] of gateways. For the Redis port, it has a [Value] for each key, and each
 // [Session] makes the writes of a node safe to repeat. keeper.go converts the requests of a
 // [onced.Keeper] to commands, and the results back. Package store implements Tx on disk, and package
@@ -17,8 +17,8 @@
 //     a retention period, or a tombstone has ended.
 //   - Encodings are canonical: equal rows have equal bytes.
 //   - A command that is refused does not change the table, except that a reserve sets the missing
-//     fingerprint of an imported record, makes an imported record a step, makes a step unknown during a gap, or
-//     marks an unknown record for its guard.
+//     fingerprint of an imported record, makes an imported record a step, makes a step unknown during a gap,
+//     marks an unknown record for its guard, or applies the answer about an order.
 //   - An error, as opposed to a refusal, means that the node must stop, because its table could
 //     differ from the others.
 //

@@ -117,7 +117,7 @@ func (e *Extra) append(b []byte) []byte {
 		b = appendSubject(b, e.Subject)
 	}
 	if s := e.Standing; s != (Standing{}) {
-		b = append(b, bits(s.Declined, s.Allowed, s.RanOutsideSteps, s.LateResponse, s.Shared), byte(s.Overrode))
+		b = append(b, bits(s.Declined, s.Allowed, s.RanOutsideSteps, s.LateResponse, s.Shared, s.OrderPaid, s.OrderFailed), byte(s.Overrode))
 	}
 	if len(e.Members) > 0 {
 		b = appendInts(b, int64(len(e.Members)))
@@ -167,7 +167,7 @@ func (d *decoder) extra() *Extra {
 		set := d.byte()
 		e.Standing = Standing{
 			Declined: set&1 != 0, Allowed: set&2 != 0, RanOutsideSteps: set&4 != 0, LateResponse: set&8 != 0, Shared: set&16 != 0,
-			Overrode: Outcome(d.byte()),
+			OrderPaid: set&32 != 0, OrderFailed: set&64 != 0, Overrode: Outcome(d.byte()),
 		}
 	}
 	if flags&extraMembers != 0 {

@@ -1,6 +1,8 @@
 package fsm
 
 import (
+	"slices"
+
 	"github.com/onced/onced"
 	"github.com/onced/onced/fsm/command"
 )
@@ -21,6 +23,8 @@ type Standing struct {
 	// its guards without reading them, which would be the largest cost of its expiration.
 	Shared   bool
 	Overrode Outcome // the refusal that the reserve has ignored, or 0
+
+	OrderPaid, OrderFailed bool // see onced.Record.OrderStatus; they need OrderLevel
 }
 
 // passGuards gives next, a new row that is about to run, its subject. Unless the outcome is OutcomeDone, a guard refuses it.
@@ -30,7 +34,10 @@ func (x executor) passGuards(id onced.ID, next *Row, s *onced.Subject, observe b
 	}
 	var worst obstacle
 	for i, guard := range x.guardIDs(id.Tenant, s) {
-		g := s.Guards()[i]
+		g := slices.Compact(s.Guards())[i]
+		if x.payment != nil && guard == x.payment.guard {
+			continue
+		}
 		others, err := x.members(guard, id)
 		if err != nil {
 			return nil, 0, err
@@ -40,23 +47,34 @@ func (x executor) passGuards(id onced.ID, next *Row, s *onced.Subject, observe b
 			return nil, 0, err
 		}
 		for _, other := range append(others, more...) {
-			if outcome := other.refusal(x.now, g == s.OncePer); outcome > worst.outcome {
+			if outcome := other.refusal(x.now, g == s.OncePer || g != s.OneAtATime); outcome > worst.outcome {
 				worst = obstacle{other, g, outcome}
 			}
 		}
 	}
-	if worst.outcome != 0 && !observe {
+	if x.payment != nil && observe {
+		v, err := x.judgeOrder(id)
+		if err != nil {
+			return nil, 0, err
+		}
+		worst.outcome = max(worst.outcome, v.outcome.ofGuard())
+	}
+	mayBeSettled := x.payment != nil && worst.outcome == OutcomeGuardUnknown // The guards are checked again after the answer.
+	if worst.outcome != 0 && !observe && !mayBeSettled {
 		return x.refuse(worst)
 	}
 	e := next.edit()
-	e.Subject, e.Standing.Overrode, e.Standing.LateResponse = s, worst.outcome, false
+	e.Subject, e.Standing.Overrode, e.Standing.LateResponse = s, 0, false
+	if observe {
+		e.Standing.Overrode = worst.outcome
+	}
 	return nil, OutcomeDone, nil
 }
 
 // passGuardsAgain is passGuards for next, which takes over from old.
 func (x executor) passGuardsAgain(id onced.ID, old, next *Row, s *onced.Subject, c *command.Reserve) (*Row, Outcome, error) {
 	switch {
-	case old.subject().IsGuarded():
+	case old.subject().IsGuarded() && (old.subject().HasOrder() || !s.HasOrder()): // An attempt must not run outside its order.
 		s = old.subject()
 	case s != nil && old.subject() == nil: // Nothing has recorded what happened before its first step.
 		next.edit().Standing.RanOutsideSteps = old.hasSteps()
@@ -124,18 +142,22 @@ func (x executor) judge(id onced.ID, old, next *Row, response *command.Response)
 	}
 	ran, err := x.mayHaveHadEffect(id, old)
 	next.edit().Standing.Declined = !ran
+	next.Extra.Standing.OrderFailed = ran && old.undidSteps(response)
 	return err
 }
 
 // declines is onced.Response.Declines for a command.
-func declines(response *command.Response) bool {
-	r := onced.Response{Status: int(response.Status)}
+func declines(response *command.Response) bool { return statusAndMark(response).Declines() }
+
+// statusAndMark returns the parts of a response that guards read.
+func statusAndMark(response *command.Response) *onced.Response {
+	r := &onced.Response{Status: int(response.Status)}
 	for _, h := range response.Headers {
 		if len(h.Name) == len(onced.OutcomeHeader) {
 			r.Headers = append(r.Headers, onced.Header{Name: string(h.Name), Value: string(h.Value)})
 		}
 	}
-	return r.Declines()
+	return r
 }
 
 // mayHaveHadEffect reports whether an earlier attempt or a step of an operation may have had an effect.

@@ -60,7 +60,15 @@ func (r *Row) GuardIDs(id onced.ID) []onced.ID {
 	if !r.isCounted() {
 		return nil
 	}
-	return GuardIDs(id.Tenant, r.subject())
+	return r.withoutFailedOrder(GuardIDs(id.Tenant, r.subject()))
+}
+
+// withoutFailedOrder removes the order, which is the last of the row's guards, if the row no longer blocks it.
+func (r *Row) withoutFailedOrder(guards []onced.ID) []onced.ID {
+	if r.Extra.Standing.OrderFailed {
+		return guards[:len(guards)-1]
+	}
+	return guards
 }
 
 // reservedSubject is the subject of a reserve. It saves computing the IDs of its guards twice.
@@ -137,12 +145,12 @@ func (x executor) deleteIdle(members []member) error {
 // updateGuards keeps the guards up to date before row replaces old. Either can be nil. It can mark row as Shared.
 func (x executor) updateGuards(id onced.ID, old, row *Row) error {
 	was, is := old.isCounted(), row.isCounted()
-	if !was && !is || was && is && old.subject() == row.subject() && !mayBeMissing(old, row) {
+	if !was && !is || was && is && old.subject() == row.subject() && !mayBeMissing(old, row) && old.orderStatus() == row.orderStatus() {
 		return nil
 	}
 	var guards []onced.ID
 	if is {
-		guards = x.guardIDs(id.Tenant, row.subject())
+		guards = row.withoutFailedOrder(x.guardIDs(id.Tenant, row.subject()))
 	}
 	for _, guard := range old.GuardIDs(id) {
 		if !slices.Contains(guards, guard) {

@@ -25,6 +25,8 @@ func (x executor) complete(c *command.Complete) (*Row, Outcome, error) {
 		return nil, 0, err
 	case row == nil || row.Token != c.Token:
 		return row, OutcomeStaleToken, nil
+	case row.awaitsResponse(x.now) && c.Response != nil:
+		return x.storeLateResponse(id, row, c.Response)
 	case row.Settled() && row.hasResponse(c.Response):
 		return row, OutcomeDone, nil
 	case row.Settled():

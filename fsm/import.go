@@ -66,7 +66,10 @@ func importedRow(item *command.Item, now int64) *Row {
 		CreatedAt: cmp.Or(item.CreatedAtMs, now), Retention: item.RetentionMs, Tombstone: item.TombstoneMs,
 	}
 	if item.Subject != nil || item.Declined || item.Allowed {
-		row.Extra = &Extra{Subject: subjectOf(item.Subject), Standing: Standing{Declined: item.Declined, Allowed: item.Allowed}}
+		row.Extra = &Extra{Subject: subjectOf(item.Subject), Standing: Standing{
+			Declined: item.Declined, Allowed: item.Allowed,
+			OrderPaid: item.OrderStatus == string(onced.OrderPaid), OrderFailed: item.OrderStatus == string(onced.OrderFailed),
+		}}
 	}
 	if item.Erased { // put removes its content.
 		row.edit().ErasedAt = now
@@ -267,6 +270,7 @@ func ImportCommand(r onced.ImportRequest) *command.Command {
 			Attempt: item.Attempt, Route: item.Route, Request: item.Request, UnknownReason: item.UnknownReason,
 			Checkpoint: item.Checkpoint, Response: responseMessage(item.Response),
 			Subject: subjectMessage(item.Subject), Declined: item.Declined, Allowed: item.Allowed, Erased: item.Erased,
+			OrderStatus: string(item.OrderStatus),
 		}
 		if item.Fingerprint != nil {
 			m.Fingerprint = []byte(*item.Fingerprint)

@@ -34,6 +34,9 @@ func ReserveCommand(r onced.ReserveRequest) *command.Command {
 	if l := r.Lookup; l != nil {
 		c.Lookup = &command.Lookup{Name: l.Name, Account: l.Account, ByAccount: l.ByAccount, Caller: l.Caller}
 	}
+	if p := r.Pays; p != nil {
+		c.Pays = &command.Payment{Probes: p.Probes, Token: uint64(p.Answer.Token), Status: string(p.Answer.Status)}
+	}
 	if s := r.Step; s != nil {
 		c.Step = &command.Step{Name: s.Name, Scope: s.Scope, Key: []byte(s.Key), Token: uint64(s.Token)}
 	}
@@ -141,8 +144,10 @@ func ReserveResult(id onced.ID, r Result) (onced.ReserveResult, error) {
 			granted.StepSeed = onced.StepSeed(id, r.Row.Fingerprint)
 		}
 		return granted, nil
-	case OutcomeAsk:
-		return onced.ReserveResult{Question: new(QuestionOf(id, r.Row))}, nil
+	case OutcomeAsk, OutcomeAskOrder:
+		q := QuestionOf(id, r.Row)
+		q.Order = r.Outcome == OutcomeAskOrder
+		return onced.ReserveResult{Question: &q}, nil
 	case OutcomeReplayed:
 		record, err := RecordWithResponse(id, r.Row, r.Now)
 		if err != nil {
@@ -190,6 +195,7 @@ func RecordOf(id onced.ID, r *Row, now int64) onced.Record {
 		record.Lookup, record.Step, record.Steps = e.Lookup, e.Step, r.stepNames(now)
 		record.Unfinished, record.Attempts = r.Unfinished(now), r.AttemptsAt(now)
 		record.Subject, record.Declined, record.Allowed = e.Subject, e.Standing.Declined, e.Standing.Allowed
+		record.OrderStatus = r.orderStatus()
 		if r.IsErased() {
 			record.ErasedAt, record.Fingerprint = onced.Instant(e.ErasedAt), ""
 		}

@@ -29,14 +29,16 @@ func (r *Row) lookupTime() int64 { return min(max(r.Timeout, minLookupTime), max
 
 // mayRunUntil returns the time from which "not found" proves that the unknown attempt of a row never happened, apart from
 // a gap. Its timeout counts from when the attempt was last heard of, because a handler does not stop when it is given up.
-// The result is 0 if no time is enough: only a caller with a lookup has promised that its timeout is true.
+// The result is 0 if no time is enough: only a caller with a lookup or an order has promised that its timeout is true.
 func (r *Row) mayRunUntil() int64 {
-	if r.extra().Lookup == nil || r.Imported {
+	if r.extra().Lookup == nil && !r.subject().HasOrder() || r.Imported {
 		return 0
 	}
 	heard, d := r.ReportedUnknownAt, r.Timeout+r.ProbeAfter
 	if heard == 0 {
 		heard, d = r.LeaseUntil-r.Lease, d+min(r.Lease, sendWithin)
+	} else if r.extra().Lookup == nil && r.Service != "" { // A gateway has closed its connection.
+		d = r.ProbeAfter
 	}
 	return heard + withClockError(d)
 }

@@ -62,6 +62,8 @@ func ProblemOf(id onced.ID, r Result) *onced.Problem {
 		return p
 	case OutcomeGuardRunning, OutcomeGuardUnknown, OutcomeGuardDone:
 		return guardProblem(r) // The record is not that of id, and can belong to another caller.
+	case OutcomeOrderPaid, OutcomeOrderDisagrees, OutcomeOrderPending, OutcomeOrderGap:
+		return orderProblem(r)
 	case OutcomeBlocksNothing:
 		p = onced.Problemf(onced.CodeInvalidRequest, "the record blocks no other key, because it has no guard or was declined; nothing was changed")
 	case OutcomeStepSkipped:
@@ -119,6 +121,21 @@ func guardProblem(r Result) *onced.Problem {
 			left = 0
 		}
 		p.AdviseGuard(duration(r.Now-r.Row.unknownSince()), duration(left))
+	}
+	return p
+}
+
+// orderProblem returns the problem for the refusal of an order. Its detail is suitable for the caller's customers.
+func orderProblem(r Result) *onced.Problem {
+	p := onced.GuardProblem(onced.Code(r.Outcome.ofGuard().String()), "order")
+	switch r.Outcome {
+	case OutcomeOrderPaid:
+		p.Detail = "The order is already paid. Do not send this request again, even with a new key."
+	case OutcomeOrderGap:
+		p.RetryAfter = max(duration(r.Row.GapQuietAt-r.Now), retryRunning)
+		fallthrough
+	case OutcomeOrderPending:
+		p.Detail = "It is not known yet whether the order is paid. This request was not started. Send it again in a moment."
 	}
 	return p
 }

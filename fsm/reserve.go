@@ -12,6 +12,9 @@ func (x executor) reserve(c *command.Reserve) (*Row, Outcome, error) {
 	if c.Step != nil {
 		return x.reserveStep(recordID(c.Id), c)
 	}
+	if c.Pays != nil {
+		return x.reservePayment(recordID(c.Id), c)
+	}
 	return x.reserveKey(recordID(c.Id), c, nil)
 }
 
@@ -53,13 +56,15 @@ func (x executor) reserveKey(id onced.ID, c *command.Reserve, step *Row) (*Row, 
 				return asking, outcome, err
 			}
 		}
-		return x.grant(id, row, next, c, route)
+		return x.start(id, row, next, c, route)
 	case state == onced.StateExpired:
 		return row, OutcomeKeyExpired, nil
 	case !row.hasFingerprint(id, string(c.Fingerprint)) || row.subject().Contradicts(subject):
 		return row, x.conflict(row, route), nil
 	case row.extra().Resumable && onced.TagsDiffer(row.Owner, c.Owner): // After a takeover, the caller could not notice.
 		return row, OutcomeConflict, nil
+	case row.extra().Standing.OrderPaid:
+		return nil, OutcomeOrderPaid, nil
 	case state == onced.StateCompleted:
 		return row, OutcomeReplayed, nil
 	case row.IsErased() && state == onced.StateInProgress: // Even its owner would miss the checkpoint.
@@ -77,8 +82,13 @@ func (x executor) reserveKey(id onced.ID, c *command.Reserve, step *Row) (*Row, 
 	case row.hasSteps() && !c.Steps: // This caller would repeat the steps.
 		return row, OutcomeUnknown, nil
 	case row.hasSteps():
+		if x.payment, err = x.paymentOfResume(id, row); err != nil {
+			return nil, 0, err
+		}
 	case state == onced.StateUnknown && c.Takeover == 0 && c.Lookup != nil:
 		return x.askAbout(id, row, c)
+	case state == onced.StateUnknown && c.Takeover == 0 && x.asksAboutOrder(c) && !c.Pays.Probes && row.subject().HasOrder():
+		return x.passOrder(id, row, c)
 	case state == onced.StateUnknown && c.Takeover == 0:
 		return x.Meta().InGap(x.expectLateResponse(id, row, c)), OutcomeUnknown, nil
 	case row.Imported: // A lookup may not find operations from before the import, so it cannot justify a takeover.
@@ -95,7 +105,15 @@ func (x executor) reserveKey(id onced.ID, c *command.Reserve, step *Row) (*Row, 
 	}
 	x.noteTakeover(id, row, &next, c.Takeover != 0 && !row.hasSteps())
 	next.joinOperation(step)
-	return x.grant(id, row, next, c, route)
+	return x.start(id, row, next, c, route)
+}
+
+// start is like grant, but a payment must pass its order first.
+func (x executor) start(id onced.ID, old *Row, next Row, c *command.Reserve, route *onced.RouteState) (*Row, Outcome, error) {
+	if x.asksAboutOrder(c) {
+		return x.passOrder(id, nil, c)
+	}
+	return x.grant(id, old, next, c, route)
 }
 
 // newRow returns the row for the first reservation of a key.
@@ -199,6 +217,9 @@ func (x executor) put(id onced.ID, old, row *Row) error {
 		x.PutCounts(id.Tenant, Counts{Keys: counts.Keys + keys - oldKeys, Open: counts.Open + open - oldOpen})
 	}
 	if err := x.updateGuards(id, old, row); err != nil {
+		return err
+	}
+	if err := x.outdateQuestion(old, row); err != nil {
 		return err
 	}
 	x.PutRow(id, old, row)

@@ -24,6 +24,7 @@ const (
 	OutcomeReplayed Outcome = 3 // the operation is completed, and the row has its response
 	OutcomeDone     Outcome = 4 // the command took effect now or earlier
 	OutcomeAsk      Outcome = 5 // the caller must look the operation up, and the row has the question
+	OutcomeAskOrder Outcome = 6 // likewise, for the order of a payment
 
 	// Refusals. The record does not change.
 	OutcomeInProgress       Outcome = 10
@@ -54,6 +55,12 @@ const (
 	OutcomeGuardDone    Outcome = 34
 
 	OutcomeBlocksNothing Outcome = 35 // no guard counts the record, so there is nothing to allow
+
+	// Refusals of an order.
+	OutcomeOrderPaid      Outcome = 36
+	OutcomeOrderDisagrees Outcome = 37 // the only member of Result.Row is a stored success that the answer contradicts
+	OutcomeOrderPending   Outcome = 38
+	OutcomeOrderGap       Outcome = 39 // the question was asked before the GapQuietAt of Result.Row
 )
 
 var outcomeNames = map[Outcome]string{
@@ -88,6 +95,11 @@ var outcomeNames = map[Outcome]string{
 	OutcomeGuardUnknown:     "guard_outcome_unknown",
 	OutcomeGuardDone:        "guard_already_done",
 	OutcomeBlocksNothing:    "blocks_nothing",
+	OutcomeAskOrder:         "order_lookup",
+	OutcomeOrderPaid:        "order_paid",
+	OutcomeOrderDisagrees:   "order_disagrees",
+	OutcomeOrderPending:     "order_pending",
+	OutcomeOrderGap:         "order_gap",
 }
 
 // String returns the outcome's name. For most refusals, it is the problem code.

@@ -24,6 +24,9 @@ func subjectMessage(s *onced.Subject) *command.Subject {
 		return nil
 	}
 	m := &command.Subject{OncePer: guardMessage(s.OncePer), OneAtATime: guardMessage(s.OneAtATime)}
+	if s.HasOrder() {
+		m.Pays = &command.OrderGuard{Label: s.Pays.Label, Name: s.Pays.Name, Proof: s.Pays.Proof}
+	}
 	for _, name := range s.LabelNames() {
 		m.Labels = append(m.Labels, &command.Setting{Name: name, Value: onced.LabelValue(s.Labels[name])})
 	}
@@ -43,6 +46,7 @@ func subjectOf(m *command.Subject) *onced.Subject {
 		return nil
 	}
 	s := &onced.Subject{Labels: make(map[string]string, len(m.Labels)), OncePer: guardOf(m.OncePer), OneAtATime: guardOf(m.OneAtATime)}
+	s.Pays = onced.OrderGuard{Label: m.Pays.GetLabel(), Name: m.Pays.GetName(), Proof: m.Pays.GetProof()}
 	for _, label := range m.Labels {
 		s.Labels[label.Name] = label.Value
 	}
@@ -54,23 +58,29 @@ func guardOf(m *command.Guard) onced.Guard {
 }
 
 func appendSubject(b []byte, s *onced.Subject) []byte {
-	b = appendInts(append(b, bits(s.OncePer.AcrossAccounts, s.OneAtATime.AcrossAccounts)), int64(len(s.Labels)))
+	b = appendInts(append(b, bits(s.OncePer.AcrossAccounts, s.OneAtATime.AcrossAccounts, s.HasOrder(), s.Pays.Proof)), int64(len(s.Labels)))
 	for _, name := range s.LabelNames() {
 		b = appendBytes(appendBytes(b, name), s.Labels[name])
 	}
 	for _, g := range [...]onced.Guard{s.OncePer, s.OneAtATime} {
 		b = appendBytes(appendBytes(b, g.Label), g.Name)
 	}
+	if s.HasOrder() {
+		b = appendBytes(appendBytes(b, s.Pays.Label), s.Pays.Name)
+	}
 	return b
 }
 
 func (d *decoder) subject() *onced.Subject {
-	across, s := d.byte(), &onced.Subject{Labels: map[string]string{}}
+	set, s := d.byte(), &onced.Subject{Labels: map[string]string{}}
 	for labels := d.varint(); labels > 0 && !d.failed; labels-- {
 		name := d.text()
 		s.Labels[name] = d.text()
 	}
-	s.OncePer = onced.Guard{Label: d.text(), Name: d.text(), AcrossAccounts: across&1 != 0}
-	s.OneAtATime = onced.Guard{Label: d.text(), Name: d.text(), AcrossAccounts: across&2 != 0}
+	s.OncePer = onced.Guard{Label: d.text(), Name: d.text(), AcrossAccounts: set&1 != 0}
+	s.OneAtATime = onced.Guard{Label: d.text(), Name: d.text(), AcrossAccounts: set&2 != 0}
+	if set&4 != 0 {
+		s.Pays = onced.OrderGuard{Label: d.text(), Name: d.text(), Proof: set&8 != 0}
+	}
 	return s
 }

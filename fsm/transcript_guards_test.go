@@ -4,6 +4,8 @@ import (
 	"cmp"
 	"strconv"
 	"strings"
+	"testing"
+	"time"
 
 	"github.com/onced/onced"
 )
@@ -26,6 +28,30 @@ func (a arguments) addGuards(r *onced.ReserveRequest) {
 	r.Subject, r.ObserveGuards = s, a.has("observe")
 }
 
+// addPayment reads the arguments pays=ORDER, proof, probes, gateway, and says=STATUS with the token of its question. The
+// timeout is 10 seconds.
+func (a arguments) addPayment(r *onced.ReserveRequest) {
+	if !a.has("pays") {
+		return
+	}
+	r.Timeout, r.Pays = 10*time.Second, &onced.Payment{
+		Order: strings.Split(a.values["pays"], ","), Proof: a.has("proof"), Probes: a.has("probes"),
+		Answer: onced.OrderAnswer{Token: onced.Token(a.number("token")), Status: onced.OrderStatus(a.values["says"])},
+	}
+	if a.has("gateway") {
+		r.Service, r.ProbeAfter = "s", 2*time.Second
+	}
+}
+
+// pay runs a reserve with a new owner. If that gets a question about its order, it runs the reserve with the answer.
+func (s *session) pay(t *testing.T, words []string) string {
+	words = append([]string{words[0], "reserve", "owner=o" + strconv.FormatUint(s.index, 10)}, words[2:]...)
+	if out := s.run(t, words); !strings.HasPrefix(out, "order_lookup") {
+		return "without a question, " + out
+	}
+	return s.run(t, append(words, "token=last"))
+}
+
 // responseWith returns the response for the arguments response=BODY, status=STATUS, and mark=VALUE.
 func (a arguments) responseWith(body string) *onced.Response {
 	status, _ := strconv.Atoi(cmp.Or(a.values["status"], "201"))
@@ -44,6 +70,9 @@ func describeStanding(r onced.Record) string {
 	}
 	if r.Allowed {
 		s += " allowed"
+	}
+	if r.OrderStatus != "" {
+		s += " order=" + string(r.OrderStatus)
 	}
 	if r.WouldRefuse != "" {
 		s += " would_refuse=" + string(r.WouldRefuse)

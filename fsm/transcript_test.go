@@ -67,12 +67,20 @@ type session struct {
 }
 
 func (s *session) run(t *testing.T, words []string) string {
+	if words[1] == "pay" {
+		return s.pay(t, words)
+	}
 	now := parseMillis(t, words[0])
 	args := arguments{t, map[string]string{}}
 	for _, w := range words[2:] {
 		name, value, ok := strings.Cut(w, "=")
 		if !ok && args.values["key"] == "" {
 			name, value = "key", w
+		}
+		if row, _ := s.table.Row(testID(strings.TrimPrefix(value, "@"))); strings.HasPrefix(value, "@") { // the token of that key
+			value = fmt.Sprint(row.Token)
+		} else if value == "last" {
+			value = fmt.Sprint(s.table.Meta().LastToken)
 		}
 		args.values[name] = value
 	}
@@ -105,7 +113,7 @@ func (s *session) run(t *testing.T, words []string) string {
 	}
 	out := results[0].Outcome.String()
 	switch r := results[0]; {
-	case r.Outcome == fsm.OutcomeAsk:
+	case r.Outcome == fsm.OutcomeAsk || r.Outcome == fsm.OutcomeAskOrder:
 		out += fmt.Sprintf(": token=%d within=%v", fsm.QuestionOf(id, r.Row).Token, fsm.QuestionOf(id, r.Row).Within)
 	case r.Outcome >= fsm.OutcomeLookingUp || r.Outcome == fsm.OutcomeUnknown && r.Row.Extra != nil && r.Row.StateAt(r.Now) == onced.StateUnknown:
 		p := fsm.ProblemOf(id, r)
@@ -176,6 +184,7 @@ func (a arguments) command(name string, id onced.ID) *command.Command {
 		}
 		a.addLookupAndSteps(&r)
 		a.addGuards(&r)
+		a.addPayment(&r)
 		return fsm.ReserveCommand(r.WithDefaults())
 	case "ask":
 		return fsm.AskCommand(id, token, a.values["owner"])

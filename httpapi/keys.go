@@ -53,6 +53,9 @@ func (c *call) reserveKey(ctx context.Context, r onced.ReserveRequest) (onced.Re
 	if s := r.Subject; s != nil && (s.OncePer.AcrossAccounts || s.OneAtATime.AcrossAccounts) && c.caller.require(tokens.MayChooseTenant) != nil {
 		return onced.ReserveResult{}, onced.Problemf(onced.CodeForbidden, `a guard with "across_accounts" requires a token with the role gateway`)
 	}
+	if r.Pays != nil && c.caller.require(tokens.MayChooseTenant) != nil {
+		return onced.ReserveResult{}, onced.Problemf(onced.CodeForbidden, `"pays" requires a token with the role gateway, because an order spans all accounts`)
+	}
 	if r.Lookup != nil {
 		r.Lookup.Caller = c.caller.home
 	}

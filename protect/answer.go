@@ -27,7 +27,7 @@ type Answerer struct {
 
 // Answer looks up the operation of q, and reports the result. It logs failures, after which the cluster asks again.
 func (a *Answerer) Answer(ctx context.Context, q onced.Question) {
-	response, failure := a.find(ctx, q)
+	response, failure := callWithin(ctx, q.Within, func(ctx context.Context) (*onced.Response, error) { return a.Find(ctx, q) })
 	if ctx.Err() != nil {
 		return
 	}
@@ -64,11 +64,11 @@ func AnswerTo(q onced.Question, response *onced.Response, err error) onced.Answe
 	return r
 }
 
-// find calls Find, but does not wait for it after the time limit of the question.
-func (a *Answerer) find(ctx context.Context, q onced.Question) (*onced.Response, error) {
-	ctx, cancel := context.WithTimeout(ctx, q.Within)
+// callWithin calls a lookup, but does not wait for it after the time limit of its question.
+func callWithin[T any](ctx context.Context, limit time.Duration, lookUp func(context.Context) (T, error)) (T, error) {
+	ctx, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
-	var response *onced.Response
+	var response, none T
 	done := make(chan error, 1)
 	go func() {
 		err := errors.New("the lookup called runtime.Goexit")
@@ -78,7 +78,7 @@ func (a *Answerer) find(ctx context.Context, q onced.Question) (*onced.Response,
 			}
 			done <- err
 		}()
-		response, err = a.Find(ctx, q)
+		response, err = lookUp(ctx)
 	}()
 	select {
 	case err := <-done:
@@ -87,7 +87,7 @@ func (a *Answerer) find(ctx context.Context, q onced.Question) (*onced.Response,
 		}
 	case <-ctx.Done():
 	}
-	return nil, ctx.Err()
+	return none, ctx.Err()
 }
 
 // unanswered returns the problem of an operation that stops after the question q.

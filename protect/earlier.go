@@ -24,7 +24,7 @@ func (o *Operation) KeepEarlier() { o.Request.Request, o.Request.Service = "", "
 func (o *Operation) reserveEarlier(ctx context.Context, wait time.Duration) (onced.ReserveResult, error) {
 	for {
 		r := o.Request
-		r.Wait, r.Takeover = wait, o.State.Takeover
+		r.Wait, r.Takeover, r.Pays = wait, o.State.Takeover, o.payment()
 		if o.State.Outcome == Executed { // Only the response remains to be stored, so there is nothing to look up or to refuse.
 			r.Lookup, r.ObserveGuards = nil, true
 		}

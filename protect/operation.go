@@ -34,8 +34,13 @@ type Operation struct {
 	// Answerer answers the questions of the Keeper. It is required if Request has a Lookup.
 	Answerer *Answerer
 
+	// LookUpOrder returns the status of the order. It is required if Request has Pays. Another goroutine calls it, and is not
+	// awaited once ctx has ended. An error is logged, and means onced.OrderUnknown.
+	LookUpOrder func(ctx context.Context) (onced.OrderStatus, error)
+
 	State State
 
+	answer  onced.OrderAnswer // for the next reserve
 	ending  Ending
 	refused bool         // the Keeper has refused the response, so the outcome is reported as unknown instead
 	stop    func()       // ends the renewals; nil before StartRenewing
@@ -54,15 +59,25 @@ var errExpired = onced.Problemf(onced.CodeUnavailable, "the reservation's lease 
 // It ignores the cancellation of ctx, because an operation runs even if its client disconnects.
 func (o *Operation) Reserve(ctx context.Context, wait time.Duration) (onced.ReserveResult, error) {
 	o.State.HasSteps, o.State.IsStep = o.Request.Steps, o.Request.Step != nil
-	for {
+	for late := 0; ; {
 		began := time.Now()
 		granted, err := o.reserveAndConfirm(ctx, wait)
+		o.answer = onced.OrderAnswer{}
 		if o.State.Step != Answer {
 			return granted, err
 		}
-		o.Answerer.Answer(context.WithoutCancel(ctx), *granted.Question)
-		if o.State = o.State.Next(Event{}); o.State.Step == Done {
-			return onced.ReserveResult{}, unanswered(*granted.Question)
+		if q := *granted.Question; q.Order {
+			if wait == 0 {
+				late++
+			}
+			if err := o.answerAboutOrder(ctx, q, late); err != nil {
+				return onced.ReserveResult{}, err
+			}
+		} else {
+			o.Answerer.Answer(context.WithoutCancel(ctx), q)
+			if o.State = o.State.Next(Event{}); o.State.Step == Done {
+				return onced.ReserveResult{}, unanswered(q)
+			}
 		}
 		wait = max(wait-time.Since(began), 0)
 	}

@@ -203,6 +203,8 @@ func (o *Operation) currentAttempt(ctx context.Context) (Result, bool) {
 		return Result{}, onced.CodeOf(err) == onced.CodeKeyNotFound
 	case !isSameRequest(rec, o.Request):
 		return Result{}, true
+	case rec.OrderStatus == onced.OrderPaid:
+		return Result{Refusal: onced.GuardProblem(onced.CodeGuardDone, "order")}, true
 	case rec.State == onced.StateCompleted && rec.Response != nil:
 		return Result{Other: &rec}, true
 	case rec.Token == o.State.Token:

@@ -203,7 +203,8 @@ func Lost(code onced.Code) bool {
 // refusesReserve reports whether code means that the key is not available to the caller.
 func refusesReserve(code onced.Code) bool {
 	switch code {
-	case onced.CodeRequestInProgress, onced.CodeConflict, onced.CodeKeyExpired, onced.CodeOutcomeUnknown, onced.CodeRouteChanged:
+	case onced.CodeRequestInProgress, onced.CodeConflict, onced.CodeKeyExpired, onced.CodeOutcomeUnknown, onced.CodeRouteChanged,
+		onced.CodeGuardDone:
 		return true
 	}
 	return false

@@ -42,7 +42,8 @@ func MayRunUntil(rec onced.Record) onced.Instant {
 		return 0
 	}
 	window := AttemptWindow{Timeout: rec.Timeout, After: rec.ProbeAfter}
-	if rec.Lookup != nil && rec.ReportedUnknownAt != 0 { // A handler can continue after its outcome was reported (spec §3.13).
+	isHandler := rec.Lookup != nil || rec.Subject.HasOrder() && rec.Service == ""
+	if isHandler && rec.ReportedUnknownAt != 0 { // A handler can continue after its outcome was reported (spec §3.13).
 		window.After += rec.Timeout
 	}
 	return max(window.Ends(rec), rec.GapQuietAt)

@@ -859,6 +859,7 @@ type Reserve struct {
 	// These fields need feature level 7.
 	Subject       *Subject `protobuf:"bytes,19,opt,name=subject,proto3" json:"subject,omitempty"`
 	ObserveGuards bool     `protobuf:"varint,20,opt,name=observe_guards,json=observeGuards,proto3" json:"observe_guards,omitempty"`
+	Pays          *Payment `protobuf:"bytes,21,opt,name=pays,proto3" json:"pays,omitempty"` // needs feature level 9
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1033,19 +1034,149 @@ func (x *Reserve) GetObserveGuards() bool {
 	return false
 }
 
+func (x *Reserve) GetPays() *Payment {
+	if x != nil {
+		return x.Pays
+	}
+	return nil
+}
+
+// Payment is what a onced.Payment adds to the order in the Subject (spec §3.19).
+type Payment struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Probes        bool                   `protobuf:"varint,1,opt,name=probes,proto3" json:"probes,omitempty"`
+	Token         uint64                 `protobuf:"varint,2,opt,name=token,proto3" json:"token,omitempty"`  // of the question
+	Status        string                 `protobuf:"bytes,3,opt,name=status,proto3" json:"status,omitempty"` // "" = no answer
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Payment) Reset() {
+	*x = Payment{}
+	mi := &file_fsm_command_command_proto_msgTypes[7]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Payment) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Payment) ProtoMessage() {}
+
+func (x *Payment) ProtoReflect() protoreflect.Message {
+	mi := &file_fsm_command_command_proto_msgTypes[7]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Payment.ProtoReflect.Descriptor instead.
+func (*Payment) Descriptor() ([]byte, []int) {
+	return file_fsm_command_command_proto_rawDescGZIP(), []int{7}
+}
+
+func (x *Payment) GetProbes() bool {
+	if x != nil {
+		return x.Probes
+	}
+	return false
+}
+
+func (x *Payment) GetToken() uint64 {
+	if x != nil {
+		return x.Token
+	}
+	return 0
+}
+
+func (x *Payment) GetStatus() string {
+	if x != nil {
+		return x.Status
+	}
+	return ""
+}
+
+// OrderGuard is a onced.OrderGuard.
+type OrderGuard struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Label         string                 `protobuf:"bytes,1,opt,name=label,proto3" json:"label,omitempty"`
+	Name          string                 `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`
+	Proof         bool                   `protobuf:"varint,3,opt,name=proof,proto3" json:"proof,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *OrderGuard) Reset() {
+	*x = OrderGuard{}
+	mi := &file_fsm_command_command_proto_msgTypes[8]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *OrderGuard) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*OrderGuard) ProtoMessage() {}
+
+func (x *OrderGuard) ProtoReflect() protoreflect.Message {
+	mi := &file_fsm_command_command_proto_msgTypes[8]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use OrderGuard.ProtoReflect.Descriptor instead.
+func (*OrderGuard) Descriptor() ([]byte, []int) {
+	return file_fsm_command_command_proto_rawDescGZIP(), []int{8}
+}
+
+func (x *OrderGuard) GetLabel() string {
+	if x != nil {
+		return x.Label
+	}
+	return ""
+}
+
+func (x *OrderGuard) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *OrderGuard) GetProof() bool {
+	if x != nil {
+		return x.Proof
+	}
+	return false
+}
+
 // Subject is a onced.Subject.
 type Subject struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Labels        []*Setting             `protobuf:"bytes,1,rep,name=labels,proto3" json:"labels,omitempty"` // ordered by name
 	OncePer       *Guard                 `protobuf:"bytes,2,opt,name=once_per,json=oncePer,proto3" json:"once_per,omitempty"`
 	OneAtATime    *Guard                 `protobuf:"bytes,3,opt,name=one_at_a_time,json=oneAtATime,proto3" json:"one_at_a_time,omitempty"`
+	Pays          *OrderGuard            `protobuf:"bytes,4,opt,name=pays,proto3" json:"pays,omitempty"` // needs feature level 9
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Subject) Reset() {
 	*x = Subject{}
-	mi := &file_fsm_command_command_proto_msgTypes[7]
+	mi := &file_fsm_command_command_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1057,7 +1188,7 @@ func (x *Subject) String() string {
 func (*Subject) ProtoMessage() {}
 
 func (x *Subject) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_command_command_proto_msgTypes[7]
+	mi := &file_fsm_command_command_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1070,7 +1201,7 @@ func (x *Subject) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Subject.ProtoReflect.Descriptor instead.
 func (*Subject) Descriptor() ([]byte, []int) {
-	return file_fsm_command_command_proto_rawDescGZIP(), []int{7}
+	return file_fsm_command_command_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *Subject) GetLabels() []*Setting {
@@ -1094,6 +1225,13 @@ func (x *Subject) GetOneAtATime() *Guard {
 	return nil
 }
 
+func (x *Subject) GetPays() *OrderGuard {
+	if x != nil {
+		return x.Pays
+	}
+	return nil
+}
+
 // Guard is a onced.Guard.
 type Guard struct {
 	state          protoimpl.MessageState `protogen:"open.v1"`
@@ -1106,7 +1244,7 @@ type Guard struct {
 
 func (x *Guard) Reset() {
 	*x = Guard{}
-	mi := &file_fsm_command_command_proto_msgTypes[8]
+	mi := &file_fsm_command_command_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1118,7 +1256,7 @@ func (x *Guard) String() string {
 func (*Guard) ProtoMessage() {}
 
 func (x *Guard) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_command_command_proto_msgTypes[8]
+	mi := &file_fsm_command_command_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1131,7 +1269,7 @@ func (x *Guard) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Guard.ProtoReflect.Descriptor instead.
 func (*Guard) Descriptor() ([]byte, []int) {
-	return file_fsm_command_command_proto_rawDescGZIP(), []int{8}
+	return file_fsm_command_command_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *Guard) GetLabel() string {
@@ -1166,7 +1304,7 @@ type Allow struct {
 
 func (x *Allow) Reset() {
 	*x = Allow{}
-	mi := &file_fsm_command_command_proto_msgTypes[9]
+	mi := &file_fsm_command_command_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1178,7 +1316,7 @@ func (x *Allow) String() string {
 func (*Allow) ProtoMessage() {}
 
 func (x *Allow) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_command_command_proto_msgTypes[9]
+	mi := &file_fsm_command_command_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1191,7 +1329,7 @@ func (x *Allow) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Allow.ProtoReflect.Descriptor instead.
 func (*Allow) Descriptor() ([]byte, []int) {
-	return file_fsm_command_command_proto_rawDescGZIP(), []int{9}
+	return file_fsm_command_command_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *Allow) GetId() *ID {
@@ -1221,7 +1359,7 @@ type Lookup struct {
 
 func (x *Lookup) Reset() {
 	*x = Lookup{}
-	mi := &file_fsm_command_command_proto_msgTypes[10]
+	mi := &file_fsm_command_command_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1233,7 +1371,7 @@ func (x *Lookup) String() string {
 func (*Lookup) ProtoMessage() {}
 
 func (x *Lookup) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_command_command_proto_msgTypes[10]
+	mi := &file_fsm_command_command_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1246,7 +1384,7 @@ func (x *Lookup) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Lookup.ProtoReflect.Descriptor instead.
 func (*Lookup) Descriptor() ([]byte, []int) {
-	return file_fsm_command_command_proto_rawDescGZIP(), []int{10}
+	return file_fsm_command_command_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *Lookup) GetName() string {
@@ -1290,7 +1428,7 @@ type Step struct {
 
 func (x *Step) Reset() {
 	*x = Step{}
-	mi := &file_fsm_command_command_proto_msgTypes[11]
+	mi := &file_fsm_command_command_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1302,7 +1440,7 @@ func (x *Step) String() string {
 func (*Step) ProtoMessage() {}
 
 func (x *Step) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_command_command_proto_msgTypes[11]
+	mi := &file_fsm_command_command_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1315,7 +1453,7 @@ func (x *Step) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Step.ProtoReflect.Descriptor instead.
 func (*Step) Descriptor() ([]byte, []int) {
-	return file_fsm_command_command_proto_rawDescGZIP(), []int{11}
+	return file_fsm_command_command_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *Step) GetName() string {
@@ -1358,7 +1496,7 @@ type Ask struct {
 
 func (x *Ask) Reset() {
 	*x = Ask{}
-	mi := &file_fsm_command_command_proto_msgTypes[12]
+	mi := &file_fsm_command_command_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1370,7 +1508,7 @@ func (x *Ask) String() string {
 func (*Ask) ProtoMessage() {}
 
 func (x *Ask) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_command_command_proto_msgTypes[12]
+	mi := &file_fsm_command_command_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1383,7 +1521,7 @@ func (x *Ask) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Ask.ProtoReflect.Descriptor instead.
 func (*Ask) Descriptor() ([]byte, []int) {
-	return file_fsm_command_command_proto_rawDescGZIP(), []int{12}
+	return file_fsm_command_command_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *Ask) GetId() *ID {
@@ -1420,7 +1558,7 @@ type Answer struct {
 
 func (x *Answer) Reset() {
 	*x = Answer{}
-	mi := &file_fsm_command_command_proto_msgTypes[13]
+	mi := &file_fsm_command_command_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1432,7 +1570,7 @@ func (x *Answer) String() string {
 func (*Answer) ProtoMessage() {}
 
 func (x *Answer) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_command_command_proto_msgTypes[13]
+	mi := &file_fsm_command_command_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1445,7 +1583,7 @@ func (x *Answer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Answer.ProtoReflect.Descriptor instead.
 func (*Answer) Descriptor() ([]byte, []int) {
-	return file_fsm_command_command_proto_rawDescGZIP(), []int{13}
+	return file_fsm_command_command_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *Answer) GetId() *ID {
@@ -1491,7 +1629,7 @@ type Complete struct {
 
 func (x *Complete) Reset() {
 	*x = Complete{}
-	mi := &file_fsm_command_command_proto_msgTypes[14]
+	mi := &file_fsm_command_command_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1503,7 +1641,7 @@ func (x *Complete) String() string {
 func (*Complete) ProtoMessage() {}
 
 func (x *Complete) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_command_command_proto_msgTypes[14]
+	mi := &file_fsm_command_command_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1516,7 +1654,7 @@ func (x *Complete) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Complete.ProtoReflect.Descriptor instead.
 func (*Complete) Descriptor() ([]byte, []int) {
-	return file_fsm_command_command_proto_rawDescGZIP(), []int{14}
+	return file_fsm_command_command_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *Complete) GetId() *ID {
@@ -1573,7 +1711,7 @@ type Release struct {
 
 func (x *Release) Reset() {
 	*x = Release{}
-	mi := &file_fsm_command_command_proto_msgTypes[15]
+	mi := &file_fsm_command_command_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1585,7 +1723,7 @@ func (x *Release) String() string {
 func (*Release) ProtoMessage() {}
 
 func (x *Release) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_command_command_proto_msgTypes[15]
+	mi := &file_fsm_command_command_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1598,7 +1736,7 @@ func (x *Release) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Release.ProtoReflect.Descriptor instead.
 func (*Release) Descriptor() ([]byte, []int) {
-	return file_fsm_command_command_proto_rawDescGZIP(), []int{15}
+	return file_fsm_command_command_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *Release) GetId() *ID {
@@ -1634,7 +1772,7 @@ type Cancel struct {
 
 func (x *Cancel) Reset() {
 	*x = Cancel{}
-	mi := &file_fsm_command_command_proto_msgTypes[16]
+	mi := &file_fsm_command_command_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1646,7 +1784,7 @@ func (x *Cancel) String() string {
 func (*Cancel) ProtoMessage() {}
 
 func (x *Cancel) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_command_command_proto_msgTypes[16]
+	mi := &file_fsm_command_command_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1659,7 +1797,7 @@ func (x *Cancel) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Cancel.ProtoReflect.Descriptor instead.
 func (*Cancel) Descriptor() ([]byte, []int) {
-	return file_fsm_command_command_proto_rawDescGZIP(), []int{16}
+	return file_fsm_command_command_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *Cancel) GetId() *ID {
@@ -1697,7 +1835,7 @@ type Renew struct {
 
 func (x *Renew) Reset() {
 	*x = Renew{}
-	mi := &file_fsm_command_command_proto_msgTypes[17]
+	mi := &file_fsm_command_command_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1709,7 +1847,7 @@ func (x *Renew) String() string {
 func (*Renew) ProtoMessage() {}
 
 func (x *Renew) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_command_command_proto_msgTypes[17]
+	mi := &file_fsm_command_command_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1722,7 +1860,7 @@ func (x *Renew) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Renew.ProtoReflect.Descriptor instead.
 func (*Renew) Descriptor() ([]byte, []int) {
-	return file_fsm_command_command_proto_rawDescGZIP(), []int{17}
+	return file_fsm_command_command_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *Renew) GetId() *ID {
@@ -1773,7 +1911,7 @@ type Resolve struct {
 
 func (x *Resolve) Reset() {
 	*x = Resolve{}
-	mi := &file_fsm_command_command_proto_msgTypes[18]
+	mi := &file_fsm_command_command_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1785,7 +1923,7 @@ func (x *Resolve) String() string {
 func (*Resolve) ProtoMessage() {}
 
 func (x *Resolve) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_command_command_proto_msgTypes[18]
+	mi := &file_fsm_command_command_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1798,7 +1936,7 @@ func (x *Resolve) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Resolve.ProtoReflect.Descriptor instead.
 func (*Resolve) Descriptor() ([]byte, []int) {
-	return file_fsm_command_command_proto_rawDescGZIP(), []int{18}
+	return file_fsm_command_command_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *Resolve) GetId() *ID {
@@ -1841,7 +1979,7 @@ type Forget struct {
 
 func (x *Forget) Reset() {
 	*x = Forget{}
-	mi := &file_fsm_command_command_proto_msgTypes[19]
+	mi := &file_fsm_command_command_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1853,7 +1991,7 @@ func (x *Forget) String() string {
 func (*Forget) ProtoMessage() {}
 
 func (x *Forget) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_command_command_proto_msgTypes[19]
+	mi := &file_fsm_command_command_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1866,7 +2004,7 @@ func (x *Forget) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Forget.ProtoReflect.Descriptor instead.
 func (*Forget) Descriptor() ([]byte, []int) {
-	return file_fsm_command_command_proto_rawDescGZIP(), []int{19}
+	return file_fsm_command_command_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *Forget) GetId() *ID {
@@ -1906,7 +2044,7 @@ type Erase struct {
 
 func (x *Erase) Reset() {
 	*x = Erase{}
-	mi := &file_fsm_command_command_proto_msgTypes[20]
+	mi := &file_fsm_command_command_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1918,7 +2056,7 @@ func (x *Erase) String() string {
 func (*Erase) ProtoMessage() {}
 
 func (x *Erase) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_command_command_proto_msgTypes[20]
+	mi := &file_fsm_command_command_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1931,7 +2069,7 @@ func (x *Erase) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Erase.ProtoReflect.Descriptor instead.
 func (*Erase) Descriptor() ([]byte, []int) {
-	return file_fsm_command_command_proto_rawDescGZIP(), []int{20}
+	return file_fsm_command_command_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *Erase) GetRecords() []*ID {
@@ -1997,7 +2135,7 @@ type ErasedDecision struct {
 
 func (x *ErasedDecision) Reset() {
 	*x = ErasedDecision{}
-	mi := &file_fsm_command_command_proto_msgTypes[21]
+	mi := &file_fsm_command_command_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2009,7 +2147,7 @@ func (x *ErasedDecision) String() string {
 func (*ErasedDecision) ProtoMessage() {}
 
 func (x *ErasedDecision) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_command_command_proto_msgTypes[21]
+	mi := &file_fsm_command_command_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2022,7 +2160,7 @@ func (x *ErasedDecision) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ErasedDecision.ProtoReflect.Descriptor instead.
 func (*ErasedDecision) Descriptor() ([]byte, []int) {
-	return file_fsm_command_command_proto_rawDescGZIP(), []int{21}
+	return file_fsm_command_command_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *ErasedDecision) GetNumber() uint64 {
@@ -2071,7 +2209,7 @@ type ErasedNote struct {
 
 func (x *ErasedNote) Reset() {
 	*x = ErasedNote{}
-	mi := &file_fsm_command_command_proto_msgTypes[22]
+	mi := &file_fsm_command_command_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2083,7 +2221,7 @@ func (x *ErasedNote) String() string {
 func (*ErasedNote) ProtoMessage() {}
 
 func (x *ErasedNote) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_command_command_proto_msgTypes[22]
+	mi := &file_fsm_command_command_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2096,7 +2234,7 @@ func (x *ErasedNote) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ErasedNote.ProtoReflect.Descriptor instead.
 func (*ErasedNote) Descriptor() ([]byte, []int) {
-	return file_fsm_command_command_proto_rawDescGZIP(), []int{22}
+	return file_fsm_command_command_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *ErasedNote) GetId() *ID {
@@ -2123,7 +2261,7 @@ type Expire struct {
 
 func (x *Expire) Reset() {
 	*x = Expire{}
-	mi := &file_fsm_command_command_proto_msgTypes[23]
+	mi := &file_fsm_command_command_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2135,7 +2273,7 @@ func (x *Expire) String() string {
 func (*Expire) ProtoMessage() {}
 
 func (x *Expire) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_command_command_proto_msgTypes[23]
+	mi := &file_fsm_command_command_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2148,7 +2286,7 @@ func (x *Expire) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Expire.ProtoReflect.Descriptor instead.
 func (*Expire) Descriptor() ([]byte, []int) {
-	return file_fsm_command_command_proto_rawDescGZIP(), []int{23}
+	return file_fsm_command_command_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *Expire) GetLimit() uint32 {
@@ -2167,7 +2305,7 @@ type ChecksumMark struct {
 
 func (x *ChecksumMark) Reset() {
 	*x = ChecksumMark{}
-	mi := &file_fsm_command_command_proto_msgTypes[24]
+	mi := &file_fsm_command_command_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2179,7 +2317,7 @@ func (x *ChecksumMark) String() string {
 func (*ChecksumMark) ProtoMessage() {}
 
 func (x *ChecksumMark) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_command_command_proto_msgTypes[24]
+	mi := &file_fsm_command_command_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2192,7 +2330,7 @@ func (x *ChecksumMark) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChecksumMark.ProtoReflect.Descriptor instead.
 func (*ChecksumMark) Descriptor() ([]byte, []int) {
-	return file_fsm_command_command_proto_rawDescGZIP(), []int{24}
+	return file_fsm_command_command_proto_rawDescGZIP(), []int{26}
 }
 
 // ChecksumVerdict contains the checksum that a majority had at a mark. A node with another one stops.
@@ -2206,7 +2344,7 @@ type ChecksumVerdict struct {
 
 func (x *ChecksumVerdict) Reset() {
 	*x = ChecksumVerdict{}
-	mi := &file_fsm_command_command_proto_msgTypes[25]
+	mi := &file_fsm_command_command_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2218,7 +2356,7 @@ func (x *ChecksumVerdict) String() string {
 func (*ChecksumVerdict) ProtoMessage() {}
 
 func (x *ChecksumVerdict) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_command_command_proto_msgTypes[25]
+	mi := &file_fsm_command_command_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2231,7 +2369,7 @@ func (x *ChecksumVerdict) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChecksumVerdict.ProtoReflect.Descriptor instead.
 func (*ChecksumVerdict) Descriptor() ([]byte, []int) {
-	return file_fsm_command_command_proto_rawDescGZIP(), []int{25}
+	return file_fsm_command_command_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *ChecksumVerdict) GetMarkIndex() uint64 {
@@ -2259,7 +2397,7 @@ type InitCluster struct {
 
 func (x *InitCluster) Reset() {
 	*x = InitCluster{}
-	mi := &file_fsm_command_command_proto_msgTypes[26]
+	mi := &file_fsm_command_command_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2271,7 +2409,7 @@ func (x *InitCluster) String() string {
 func (*InitCluster) ProtoMessage() {}
 
 func (x *InitCluster) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_command_command_proto_msgTypes[26]
+	mi := &file_fsm_command_command_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2284,7 +2422,7 @@ func (x *InitCluster) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use InitCluster.ProtoReflect.Descriptor instead.
 func (*InitCluster) Descriptor() ([]byte, []int) {
-	return file_fsm_command_command_proto_rawDescGZIP(), []int{26}
+	return file_fsm_command_command_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *InitCluster) GetClusterId() string {
@@ -2312,7 +2450,7 @@ type UseKey struct {
 
 func (x *UseKey) Reset() {
 	*x = UseKey{}
-	mi := &file_fsm_command_command_proto_msgTypes[27]
+	mi := &file_fsm_command_command_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2324,7 +2462,7 @@ func (x *UseKey) String() string {
 func (*UseKey) ProtoMessage() {}
 
 func (x *UseKey) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_command_command_proto_msgTypes[27]
+	mi := &file_fsm_command_command_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2337,7 +2475,7 @@ func (x *UseKey) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UseKey.ProtoReflect.Descriptor instead.
 func (*UseKey) Descriptor() ([]byte, []int) {
-	return file_fsm_command_command_proto_rawDescGZIP(), []int{27}
+	return file_fsm_command_command_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *UseKey) GetId() string {
@@ -2363,7 +2501,7 @@ type Tick struct {
 
 func (x *Tick) Reset() {
 	*x = Tick{}
-	mi := &file_fsm_command_command_proto_msgTypes[28]
+	mi := &file_fsm_command_command_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2375,7 +2513,7 @@ func (x *Tick) String() string {
 func (*Tick) ProtoMessage() {}
 
 func (x *Tick) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_command_command_proto_msgTypes[28]
+	mi := &file_fsm_command_command_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2388,7 +2526,7 @@ func (x *Tick) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Tick.ProtoReflect.Descriptor instead.
 func (*Tick) Descriptor() ([]byte, []int) {
-	return file_fsm_command_command_proto_rawDescGZIP(), []int{28}
+	return file_fsm_command_command_proto_rawDescGZIP(), []int{30}
 }
 
 // WriteValues changes values of the Redis port, in order and as one step. The session, lane, and sequence
@@ -2408,7 +2546,7 @@ type WriteValues struct {
 
 func (x *WriteValues) Reset() {
 	*x = WriteValues{}
-	mi := &file_fsm_command_command_proto_msgTypes[29]
+	mi := &file_fsm_command_command_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2420,7 +2558,7 @@ func (x *WriteValues) String() string {
 func (*WriteValues) ProtoMessage() {}
 
 func (x *WriteValues) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_command_command_proto_msgTypes[29]
+	mi := &file_fsm_command_command_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2433,7 +2571,7 @@ func (x *WriteValues) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WriteValues.ProtoReflect.Descriptor instead.
 func (*WriteValues) Descriptor() ([]byte, []int) {
-	return file_fsm_command_command_proto_rawDescGZIP(), []int{29}
+	return file_fsm_command_command_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *WriteValues) GetSession() string {
@@ -2507,7 +2645,7 @@ type ValueWrite struct {
 
 func (x *ValueWrite) Reset() {
 	*x = ValueWrite{}
-	mi := &file_fsm_command_command_proto_msgTypes[30]
+	mi := &file_fsm_command_command_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2519,7 +2657,7 @@ func (x *ValueWrite) String() string {
 func (*ValueWrite) ProtoMessage() {}
 
 func (x *ValueWrite) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_command_command_proto_msgTypes[30]
+	mi := &file_fsm_command_command_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2532,7 +2670,7 @@ func (x *ValueWrite) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ValueWrite.ProtoReflect.Descriptor instead.
 func (*ValueWrite) Descriptor() ([]byte, []int) {
-	return file_fsm_command_command_proto_rawDescGZIP(), []int{30}
+	return file_fsm_command_command_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *ValueWrite) GetKey() []byte {
@@ -2637,7 +2775,7 @@ type Import struct {
 
 func (x *Import) Reset() {
 	*x = Import{}
-	mi := &file_fsm_command_command_proto_msgTypes[31]
+	mi := &file_fsm_command_command_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2649,7 +2787,7 @@ func (x *Import) String() string {
 func (*Import) ProtoMessage() {}
 
 func (x *Import) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_command_command_proto_msgTypes[31]
+	mi := &file_fsm_command_command_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2662,7 +2800,7 @@ func (x *Import) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Import.ProtoReflect.Descriptor instead.
 func (*Import) Descriptor() ([]byte, []int) {
-	return file_fsm_command_command_proto_rawDescGZIP(), []int{31}
+	return file_fsm_command_command_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *Import) GetItems() []*Item {
@@ -2703,14 +2841,15 @@ type Item struct {
 	Subject       *Subject `protobuf:"bytes,18,opt,name=subject,proto3" json:"subject,omitempty"`
 	Declined      bool     `protobuf:"varint,19,opt,name=declined,proto3" json:"declined,omitempty"`
 	Allowed       bool     `protobuf:"varint,20,opt,name=allowed,proto3" json:"allowed,omitempty"`
-	Erased        bool     `protobuf:"varint,21,opt,name=erased,proto3" json:"erased,omitempty"` // needs feature level 8
+	Erased        bool     `protobuf:"varint,21,opt,name=erased,proto3" json:"erased,omitempty"`                             // needs feature level 8
+	OrderStatus   string   `protobuf:"bytes,22,opt,name=order_status,json=orderStatus,proto3" json:"order_status,omitempty"` // needs feature level 9
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Item) Reset() {
 	*x = Item{}
-	mi := &file_fsm_command_command_proto_msgTypes[32]
+	mi := &file_fsm_command_command_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2722,7 +2861,7 @@ func (x *Item) String() string {
 func (*Item) ProtoMessage() {}
 
 func (x *Item) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_command_command_proto_msgTypes[32]
+	mi := &file_fsm_command_command_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2735,7 +2874,7 @@ func (x *Item) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Item.ProtoReflect.Descriptor instead.
 func (*Item) Descriptor() ([]byte, []int) {
-	return file_fsm_command_command_proto_rawDescGZIP(), []int{32}
+	return file_fsm_command_command_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *Item) GetId() *ID {
@@ -2885,6 +3024,13 @@ func (x *Item) GetErased() bool {
 	return false
 }
 
+func (x *Item) GetOrderStatus() string {
+	if x != nil {
+		return x.OrderStatus
+	}
+	return ""
+}
+
 // ChangeRoutes changes what the table remembers about the routes of gateways (spec §3.11 and §3.12). It needs
 // feature level 4.
 type ChangeRoutes struct {
@@ -2901,7 +3047,7 @@ type ChangeRoutes struct {
 
 func (x *ChangeRoutes) Reset() {
 	*x = ChangeRoutes{}
-	mi := &file_fsm_command_command_proto_msgTypes[33]
+	mi := &file_fsm_command_command_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2913,7 +3059,7 @@ func (x *ChangeRoutes) String() string {
 func (*ChangeRoutes) ProtoMessage() {}
 
 func (x *ChangeRoutes) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_command_command_proto_msgTypes[33]
+	mi := &file_fsm_command_command_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2926,7 +3072,7 @@ func (x *ChangeRoutes) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChangeRoutes.ProtoReflect.Descriptor instead.
 func (*ChangeRoutes) Descriptor() ([]byte, []int) {
-	return file_fsm_command_command_proto_rawDescGZIP(), []int{33}
+	return file_fsm_command_command_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *ChangeRoutes) GetClaims() []*Claim {
@@ -2993,7 +3139,7 @@ type Claim struct {
 
 func (x *Claim) Reset() {
 	*x = Claim{}
-	mi := &file_fsm_command_command_proto_msgTypes[34]
+	mi := &file_fsm_command_command_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3005,7 +3151,7 @@ func (x *Claim) String() string {
 func (*Claim) ProtoMessage() {}
 
 func (x *Claim) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_command_command_proto_msgTypes[34]
+	mi := &file_fsm_command_command_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3018,7 +3164,7 @@ func (x *Claim) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Claim.ProtoReflect.Descriptor instead.
 func (*Claim) Descriptor() ([]byte, []int) {
-	return file_fsm_command_command_proto_rawDescGZIP(), []int{34}
+	return file_fsm_command_command_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *Claim) GetService() string {
@@ -3123,7 +3269,7 @@ type Setting struct {
 
 func (x *Setting) Reset() {
 	*x = Setting{}
-	mi := &file_fsm_command_command_proto_msgTypes[35]
+	mi := &file_fsm_command_command_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3135,7 +3281,7 @@ func (x *Setting) String() string {
 func (*Setting) ProtoMessage() {}
 
 func (x *Setting) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_command_command_proto_msgTypes[35]
+	mi := &file_fsm_command_command_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3148,7 +3294,7 @@ func (x *Setting) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Setting.ProtoReflect.Descriptor instead.
 func (*Setting) Descriptor() ([]byte, []int) {
-	return file_fsm_command_command_proto_rawDescGZIP(), []int{35}
+	return file_fsm_command_command_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *Setting) GetName() string {
@@ -3179,7 +3325,7 @@ type Response struct {
 
 func (x *Response) Reset() {
 	*x = Response{}
-	mi := &file_fsm_command_command_proto_msgTypes[36]
+	mi := &file_fsm_command_command_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3191,7 +3337,7 @@ func (x *Response) String() string {
 func (*Response) ProtoMessage() {}
 
 func (x *Response) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_command_command_proto_msgTypes[36]
+	mi := &file_fsm_command_command_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3204,7 +3350,7 @@ func (x *Response) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Response.ProtoReflect.Descriptor instead.
 func (*Response) Descriptor() ([]byte, []int) {
-	return file_fsm_command_command_proto_rawDescGZIP(), []int{36}
+	return file_fsm_command_command_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *Response) GetStatus() int32 {
@@ -3253,7 +3399,7 @@ type Header struct {
 
 func (x *Header) Reset() {
 	*x = Header{}
-	mi := &file_fsm_command_command_proto_msgTypes[37]
+	mi := &file_fsm_command_command_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3265,7 +3411,7 @@ func (x *Header) String() string {
 func (*Header) ProtoMessage() {}
 
 func (x *Header) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_command_command_proto_msgTypes[37]
+	mi := &file_fsm_command_command_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3278,7 +3424,7 @@ func (x *Header) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Header.ProtoReflect.Descriptor instead.
 func (*Header) Descriptor() ([]byte, []int) {
-	return file_fsm_command_command_proto_rawDescGZIP(), []int{37}
+	return file_fsm_command_command_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *Header) GetName() []byte {
@@ -3306,7 +3452,7 @@ type Frame struct {
 
 func (x *Frame) Reset() {
 	*x = Frame{}
-	mi := &file_fsm_command_command_proto_msgTypes[38]
+	mi := &file_fsm_command_command_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3318,7 +3464,7 @@ func (x *Frame) String() string {
 func (*Frame) ProtoMessage() {}
 
 func (x *Frame) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_command_command_proto_msgTypes[38]
+	mi := &file_fsm_command_command_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3331,7 +3477,7 @@ func (x *Frame) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Frame.ProtoReflect.Descriptor instead.
 func (*Frame) Descriptor() ([]byte, []int) {
-	return file_fsm_command_command_proto_rawDescGZIP(), []int{38}
+	return file_fsm_command_command_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *Frame) GetTerm() uint64 {
@@ -3365,7 +3511,7 @@ type Results struct {
 
 func (x *Results) Reset() {
 	*x = Results{}
-	mi := &file_fsm_command_command_proto_msgTypes[39]
+	mi := &file_fsm_command_command_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3377,7 +3523,7 @@ func (x *Results) String() string {
 func (*Results) ProtoMessage() {}
 
 func (x *Results) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_command_command_proto_msgTypes[39]
+	mi := &file_fsm_command_command_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3390,7 +3536,7 @@ func (x *Results) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Results.ProtoReflect.Descriptor instead.
 func (*Results) Descriptor() ([]byte, []int) {
-	return file_fsm_command_command_proto_rawDescGZIP(), []int{39}
+	return file_fsm_command_command_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *Results) GetResults() []*Result {
@@ -3456,7 +3602,7 @@ type Result struct {
 
 func (x *Result) Reset() {
 	*x = Result{}
-	mi := &file_fsm_command_command_proto_msgTypes[40]
+	mi := &file_fsm_command_command_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3468,7 +3614,7 @@ func (x *Result) String() string {
 func (*Result) ProtoMessage() {}
 
 func (x *Result) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_command_command_proto_msgTypes[40]
+	mi := &file_fsm_command_command_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3481,7 +3627,7 @@ func (x *Result) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Result.ProtoReflect.Descriptor instead.
 func (*Result) Descriptor() ([]byte, []int) {
-	return file_fsm_command_command_proto_rawDescGZIP(), []int{40}
+	return file_fsm_command_command_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *Result) GetOutcome() uint32 {
@@ -3576,7 +3722,7 @@ const file_fsm_command_command_proto_rawDesc = "" +
 	"\x02ID\x12\x16\n" +
 	"\x06tenant\x18\x01 \x01(\tR\x06tenant\x12\x14\n" +
 	"\x05scope\x18\x02 \x01(\tR\x05scope\x12\x10\n" +
-	"\x03key\x18\x03 \x01(\fR\x03key\"\x97\x05\n" +
+	"\x03key\x18\x03 \x01(\fR\x03key\"\xc6\x05\n" +
 	"\aReserve\x12$\n" +
 	"\x02id\x18\x01 \x01(\v2\x14.onced.command.v1.IDR\x02id\x12 \n" +
 	"\vfingerprint\x18\x02 \x01(\fR\vfingerprint\x12\x14\n" +
@@ -3599,12 +3745,23 @@ const file_fsm_command_command_proto_rawDesc = "" +
 	"\x05steps\x18\x11 \x01(\bR\x05steps\x12*\n" +
 	"\x04step\x18\x12 \x01(\v2\x16.onced.command.v1.StepR\x04step\x123\n" +
 	"\asubject\x18\x13 \x01(\v2\x19.onced.command.v1.SubjectR\asubject\x12%\n" +
-	"\x0eobserve_guards\x18\x14 \x01(\bR\robserveGuards\"\xac\x01\n" +
+	"\x0eobserve_guards\x18\x14 \x01(\bR\robserveGuards\x12-\n" +
+	"\x04pays\x18\x15 \x01(\v2\x19.onced.command.v1.PaymentR\x04pays\"O\n" +
+	"\aPayment\x12\x16\n" +
+	"\x06probes\x18\x01 \x01(\bR\x06probes\x12\x14\n" +
+	"\x05token\x18\x02 \x01(\x04R\x05token\x12\x16\n" +
+	"\x06status\x18\x03 \x01(\tR\x06status\"L\n" +
+	"\n" +
+	"OrderGuard\x12\x14\n" +
+	"\x05label\x18\x01 \x01(\tR\x05label\x12\x12\n" +
+	"\x04name\x18\x02 \x01(\tR\x04name\x12\x14\n" +
+	"\x05proof\x18\x03 \x01(\bR\x05proof\"\xde\x01\n" +
 	"\aSubject\x121\n" +
 	"\x06labels\x18\x01 \x03(\v2\x19.onced.command.v1.SettingR\x06labels\x122\n" +
 	"\bonce_per\x18\x02 \x01(\v2\x17.onced.command.v1.GuardR\aoncePer\x12:\n" +
 	"\rone_at_a_time\x18\x03 \x01(\v2\x17.onced.command.v1.GuardR\n" +
-	"oneAtATime\"Z\n" +
+	"oneAtATime\x120\n" +
+	"\x04pays\x18\x04 \x01(\v2\x1c.onced.command.v1.OrderGuardR\x04pays\"Z\n" +
 	"\x05Guard\x12\x14\n" +
 	"\x05label\x18\x01 \x01(\tR\x05label\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12'\n" +
@@ -3731,7 +3888,7 @@ const file_fsm_command_command_proto_rawDesc = "" +
 	"\rextend_expiry\x18\r \x01(\bR\fextendExpiry\"Q\n" +
 	"\x06Import\x12,\n" +
 	"\x05items\x18\x01 \x03(\v2\x16.onced.command.v1.ItemR\x05items\x12\x19\n" +
-	"\bmax_keys\x18\x02 \x01(\x03R\amaxKeys\"\xc4\x05\n" +
+	"\bmax_keys\x18\x02 \x01(\x03R\amaxKeys\"\xe7\x05\n" +
 	"\x04Item\x12$\n" +
 	"\x02id\x18\x01 \x01(\v2\x14.onced.command.v1.IDR\x02id\x12\x18\n" +
 	"\aunknown\x18\x02 \x01(\bR\aunknown\x126\n" +
@@ -3756,7 +3913,8 @@ const file_fsm_command_command_proto_rawDesc = "" +
 	"\asubject\x18\x12 \x01(\v2\x19.onced.command.v1.SubjectR\asubject\x12\x1a\n" +
 	"\bdeclined\x18\x13 \x01(\bR\bdeclined\x12\x18\n" +
 	"\aallowed\x18\x14 \x01(\bR\aallowed\x12\x16\n" +
-	"\x06erased\x18\x15 \x01(\bR\x06erased\"\xd8\x01\n" +
+	"\x06erased\x18\x15 \x01(\bR\x06erased\x12!\n" +
+	"\forder_status\x18\x16 \x01(\tR\vorderStatus\"\xd8\x01\n" +
 	"\fChangeRoutes\x12/\n" +
 	"\x06claims\x18\x01 \x03(\v2\x17.onced.command.v1.ClaimR\x06claims\x12\"\n" +
 	"\rhas_live_keys\x18\x02 \x03(\tR\vhasLiveKeys\x12\x16\n" +
@@ -3832,7 +3990,7 @@ func file_fsm_command_command_proto_rawDescGZIP() []byte {
 }
 
 var file_fsm_command_command_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_fsm_command_command_proto_msgTypes = make([]protoimpl.MessageInfo, 41)
+var file_fsm_command_command_proto_msgTypes = make([]protoimpl.MessageInfo, 43)
 var file_fsm_command_command_proto_goTypes = []any{
 	(ProposalStatus)(0),     // 0: onced.command.v1.ProposalStatus
 	(*Entry)(nil),           // 1: onced.command.v1.Entry
@@ -3842,108 +4000,112 @@ var file_fsm_command_command_proto_goTypes = []any{
 	(*Decision)(nil),        // 5: onced.command.v1.Decision
 	(*ID)(nil),              // 6: onced.command.v1.ID
 	(*Reserve)(nil),         // 7: onced.command.v1.Reserve
-	(*Subject)(nil),         // 8: onced.command.v1.Subject
-	(*Guard)(nil),           // 9: onced.command.v1.Guard
-	(*Allow)(nil),           // 10: onced.command.v1.Allow
-	(*Lookup)(nil),          // 11: onced.command.v1.Lookup
-	(*Step)(nil),            // 12: onced.command.v1.Step
-	(*Ask)(nil),             // 13: onced.command.v1.Ask
-	(*Answer)(nil),          // 14: onced.command.v1.Answer
-	(*Complete)(nil),        // 15: onced.command.v1.Complete
-	(*Release)(nil),         // 16: onced.command.v1.Release
-	(*Cancel)(nil),          // 17: onced.command.v1.Cancel
-	(*Renew)(nil),           // 18: onced.command.v1.Renew
-	(*Resolve)(nil),         // 19: onced.command.v1.Resolve
-	(*Forget)(nil),          // 20: onced.command.v1.Forget
-	(*Erase)(nil),           // 21: onced.command.v1.Erase
-	(*ErasedDecision)(nil),  // 22: onced.command.v1.ErasedDecision
-	(*ErasedNote)(nil),      // 23: onced.command.v1.ErasedNote
-	(*Expire)(nil),          // 24: onced.command.v1.Expire
-	(*ChecksumMark)(nil),    // 25: onced.command.v1.ChecksumMark
-	(*ChecksumVerdict)(nil), // 26: onced.command.v1.ChecksumVerdict
-	(*InitCluster)(nil),     // 27: onced.command.v1.InitCluster
-	(*UseKey)(nil),          // 28: onced.command.v1.UseKey
-	(*Tick)(nil),            // 29: onced.command.v1.Tick
-	(*WriteValues)(nil),     // 30: onced.command.v1.WriteValues
-	(*ValueWrite)(nil),      // 31: onced.command.v1.ValueWrite
-	(*Import)(nil),          // 32: onced.command.v1.Import
-	(*Item)(nil),            // 33: onced.command.v1.Item
-	(*ChangeRoutes)(nil),    // 34: onced.command.v1.ChangeRoutes
-	(*Claim)(nil),           // 35: onced.command.v1.Claim
-	(*Setting)(nil),         // 36: onced.command.v1.Setting
-	(*Response)(nil),        // 37: onced.command.v1.Response
-	(*Header)(nil),          // 38: onced.command.v1.Header
-	(*Frame)(nil),           // 39: onced.command.v1.Frame
-	(*Results)(nil),         // 40: onced.command.v1.Results
-	(*Result)(nil),          // 41: onced.command.v1.Result
+	(*Payment)(nil),         // 8: onced.command.v1.Payment
+	(*OrderGuard)(nil),      // 9: onced.command.v1.OrderGuard
+	(*Subject)(nil),         // 10: onced.command.v1.Subject
+	(*Guard)(nil),           // 11: onced.command.v1.Guard
+	(*Allow)(nil),           // 12: onced.command.v1.Allow
+	(*Lookup)(nil),          // 13: onced.command.v1.Lookup
+	(*Step)(nil),            // 14: onced.command.v1.Step
+	(*Ask)(nil),             // 15: onced.command.v1.Ask
+	(*Answer)(nil),          // 16: onced.command.v1.Answer
+	(*Complete)(nil),        // 17: onced.command.v1.Complete
+	(*Release)(nil),         // 18: onced.command.v1.Release
+	(*Cancel)(nil),          // 19: onced.command.v1.Cancel
+	(*Renew)(nil),           // 20: onced.command.v1.Renew
+	(*Resolve)(nil),         // 21: onced.command.v1.Resolve
+	(*Forget)(nil),          // 22: onced.command.v1.Forget
+	(*Erase)(nil),           // 23: onced.command.v1.Erase
+	(*ErasedDecision)(nil),  // 24: onced.command.v1.ErasedDecision
+	(*ErasedNote)(nil),      // 25: onced.command.v1.ErasedNote
+	(*Expire)(nil),          // 26: onced.command.v1.Expire
+	(*ChecksumMark)(nil),    // 27: onced.command.v1.ChecksumMark
+	(*ChecksumVerdict)(nil), // 28: onced.command.v1.ChecksumVerdict
+	(*InitCluster)(nil),     // 29: onced.command.v1.InitCluster
+	(*UseKey)(nil),          // 30: onced.command.v1.UseKey
+	(*Tick)(nil),            // 31: onced.command.v1.Tick
+	(*WriteValues)(nil),     // 32: onced.command.v1.WriteValues
+	(*ValueWrite)(nil),      // 33: onced.command.v1.ValueWrite
+	(*Import)(nil),          // 34: onced.command.v1.Import
+	(*Item)(nil),            // 35: onced.command.v1.Item
+	(*ChangeRoutes)(nil),    // 36: onced.command.v1.ChangeRoutes
+	(*Claim)(nil),           // 37: onced.command.v1.Claim
+	(*Setting)(nil),         // 38: onced.command.v1.Setting
+	(*Response)(nil),        // 39: onced.command.v1.Response
+	(*Header)(nil),          // 40: onced.command.v1.Header
+	(*Frame)(nil),           // 41: onced.command.v1.Frame
+	(*Results)(nil),         // 42: onced.command.v1.Results
+	(*Result)(nil),          // 43: onced.command.v1.Result
 }
 var file_fsm_command_command_proto_depIdxs = []int32{
 	2,  // 0: onced.command.v1.Entry.commands:type_name -> onced.command.v1.Command
 	7,  // 1: onced.command.v1.Command.reserve:type_name -> onced.command.v1.Reserve
-	15, // 2: onced.command.v1.Command.complete:type_name -> onced.command.v1.Complete
-	16, // 3: onced.command.v1.Command.release:type_name -> onced.command.v1.Release
-	17, // 4: onced.command.v1.Command.cancel:type_name -> onced.command.v1.Cancel
-	18, // 5: onced.command.v1.Command.renew:type_name -> onced.command.v1.Renew
-	19, // 6: onced.command.v1.Command.resolve:type_name -> onced.command.v1.Resolve
-	20, // 7: onced.command.v1.Command.forget:type_name -> onced.command.v1.Forget
-	24, // 8: onced.command.v1.Command.expire:type_name -> onced.command.v1.Expire
-	25, // 9: onced.command.v1.Command.checksum_mark:type_name -> onced.command.v1.ChecksumMark
-	26, // 10: onced.command.v1.Command.checksum_verdict:type_name -> onced.command.v1.ChecksumVerdict
-	27, // 11: onced.command.v1.Command.init_cluster:type_name -> onced.command.v1.InitCluster
-	29, // 12: onced.command.v1.Command.tick:type_name -> onced.command.v1.Tick
-	30, // 13: onced.command.v1.Command.write_values:type_name -> onced.command.v1.WriteValues
-	32, // 14: onced.command.v1.Command.import:type_name -> onced.command.v1.Import
-	34, // 15: onced.command.v1.Command.change_routes:type_name -> onced.command.v1.ChangeRoutes
-	13, // 16: onced.command.v1.Command.ask:type_name -> onced.command.v1.Ask
-	14, // 17: onced.command.v1.Command.answer:type_name -> onced.command.v1.Answer
-	10, // 18: onced.command.v1.Command.allow:type_name -> onced.command.v1.Allow
-	28, // 19: onced.command.v1.Command.use_key:type_name -> onced.command.v1.UseKey
-	21, // 20: onced.command.v1.Command.erase:type_name -> onced.command.v1.Erase
+	17, // 2: onced.command.v1.Command.complete:type_name -> onced.command.v1.Complete
+	18, // 3: onced.command.v1.Command.release:type_name -> onced.command.v1.Release
+	19, // 4: onced.command.v1.Command.cancel:type_name -> onced.command.v1.Cancel
+	20, // 5: onced.command.v1.Command.renew:type_name -> onced.command.v1.Renew
+	21, // 6: onced.command.v1.Command.resolve:type_name -> onced.command.v1.Resolve
+	22, // 7: onced.command.v1.Command.forget:type_name -> onced.command.v1.Forget
+	26, // 8: onced.command.v1.Command.expire:type_name -> onced.command.v1.Expire
+	27, // 9: onced.command.v1.Command.checksum_mark:type_name -> onced.command.v1.ChecksumMark
+	28, // 10: onced.command.v1.Command.checksum_verdict:type_name -> onced.command.v1.ChecksumVerdict
+	29, // 11: onced.command.v1.Command.init_cluster:type_name -> onced.command.v1.InitCluster
+	31, // 12: onced.command.v1.Command.tick:type_name -> onced.command.v1.Tick
+	32, // 13: onced.command.v1.Command.write_values:type_name -> onced.command.v1.WriteValues
+	34, // 14: onced.command.v1.Command.import:type_name -> onced.command.v1.Import
+	36, // 15: onced.command.v1.Command.change_routes:type_name -> onced.command.v1.ChangeRoutes
+	15, // 16: onced.command.v1.Command.ask:type_name -> onced.command.v1.Ask
+	16, // 17: onced.command.v1.Command.answer:type_name -> onced.command.v1.Answer
+	12, // 18: onced.command.v1.Command.allow:type_name -> onced.command.v1.Allow
+	30, // 19: onced.command.v1.Command.use_key:type_name -> onced.command.v1.UseKey
+	23, // 20: onced.command.v1.Command.erase:type_name -> onced.command.v1.Erase
 	3,  // 21: onced.command.v1.Command.change_api_tokens:type_name -> onced.command.v1.ChangeAPITokens
 	5,  // 22: onced.command.v1.Command.decision:type_name -> onced.command.v1.Decision
 	4,  // 23: onced.command.v1.ChangeAPITokens.create:type_name -> onced.command.v1.APIToken
 	6,  // 24: onced.command.v1.Decision.id:type_name -> onced.command.v1.ID
 	6,  // 25: onced.command.v1.Reserve.id:type_name -> onced.command.v1.ID
-	11, // 26: onced.command.v1.Reserve.lookup:type_name -> onced.command.v1.Lookup
-	12, // 27: onced.command.v1.Reserve.step:type_name -> onced.command.v1.Step
-	8,  // 28: onced.command.v1.Reserve.subject:type_name -> onced.command.v1.Subject
-	36, // 29: onced.command.v1.Subject.labels:type_name -> onced.command.v1.Setting
-	9,  // 30: onced.command.v1.Subject.once_per:type_name -> onced.command.v1.Guard
-	9,  // 31: onced.command.v1.Subject.one_at_a_time:type_name -> onced.command.v1.Guard
-	6,  // 32: onced.command.v1.Allow.id:type_name -> onced.command.v1.ID
-	6,  // 33: onced.command.v1.Ask.id:type_name -> onced.command.v1.ID
-	6,  // 34: onced.command.v1.Answer.id:type_name -> onced.command.v1.ID
-	37, // 35: onced.command.v1.Answer.response:type_name -> onced.command.v1.Response
-	6,  // 36: onced.command.v1.Complete.id:type_name -> onced.command.v1.ID
-	37, // 37: onced.command.v1.Complete.response:type_name -> onced.command.v1.Response
-	6,  // 38: onced.command.v1.Release.id:type_name -> onced.command.v1.ID
-	6,  // 39: onced.command.v1.Cancel.id:type_name -> onced.command.v1.ID
-	6,  // 40: onced.command.v1.Renew.id:type_name -> onced.command.v1.ID
-	6,  // 41: onced.command.v1.Resolve.id:type_name -> onced.command.v1.ID
-	37, // 42: onced.command.v1.Resolve.response:type_name -> onced.command.v1.Response
-	6,  // 43: onced.command.v1.Forget.id:type_name -> onced.command.v1.ID
-	6,  // 44: onced.command.v1.Erase.records:type_name -> onced.command.v1.ID
-	6,  // 45: onced.command.v1.Erase.values:type_name -> onced.command.v1.ID
-	22, // 46: onced.command.v1.Erase.decisions:type_name -> onced.command.v1.ErasedDecision
-	23, // 47: onced.command.v1.Erase.notes:type_name -> onced.command.v1.ErasedNote
-	5,  // 48: onced.command.v1.ErasedDecision.decision:type_name -> onced.command.v1.Decision
-	6,  // 49: onced.command.v1.ErasedNote.id:type_name -> onced.command.v1.ID
-	31, // 50: onced.command.v1.WriteValues.writes:type_name -> onced.command.v1.ValueWrite
-	33, // 51: onced.command.v1.Import.items:type_name -> onced.command.v1.Item
-	6,  // 52: onced.command.v1.Item.id:type_name -> onced.command.v1.ID
-	37, // 53: onced.command.v1.Item.response:type_name -> onced.command.v1.Response
-	8,  // 54: onced.command.v1.Item.subject:type_name -> onced.command.v1.Subject
-	35, // 55: onced.command.v1.ChangeRoutes.claims:type_name -> onced.command.v1.Claim
-	36, // 56: onced.command.v1.Claim.settings:type_name -> onced.command.v1.Setting
-	38, // 57: onced.command.v1.Response.headers:type_name -> onced.command.v1.Header
-	2,  // 58: onced.command.v1.Frame.commands:type_name -> onced.command.v1.Command
-	41, // 59: onced.command.v1.Results.results:type_name -> onced.command.v1.Result
-	0,  // 60: onced.command.v1.Result.status:type_name -> onced.command.v1.ProposalStatus
-	61, // [61:61] is the sub-list for method output_type
-	61, // [61:61] is the sub-list for method input_type
-	61, // [61:61] is the sub-list for extension type_name
-	61, // [61:61] is the sub-list for extension extendee
-	0,  // [0:61] is the sub-list for field type_name
+	13, // 26: onced.command.v1.Reserve.lookup:type_name -> onced.command.v1.Lookup
+	14, // 27: onced.command.v1.Reserve.step:type_name -> onced.command.v1.Step
+	10, // 28: onced.command.v1.Reserve.subject:type_name -> onced.command.v1.Subject
+	8,  // 29: onced.command.v1.Reserve.pays:type_name -> onced.command.v1.Payment
+	38, // 30: onced.command.v1.Subject.labels:type_name -> onced.command.v1.Setting
+	11, // 31: onced.command.v1.Subject.once_per:type_name -> onced.command.v1.Guard
+	11, // 32: onced.command.v1.Subject.one_at_a_time:type_name -> onced.command.v1.Guard
+	9,  // 33: onced.command.v1.Subject.pays:type_name -> onced.command.v1.OrderGuard
+	6,  // 34: onced.command.v1.Allow.id:type_name -> onced.command.v1.ID
+	6,  // 35: onced.command.v1.Ask.id:type_name -> onced.command.v1.ID
+	6,  // 36: onced.command.v1.Answer.id:type_name -> onced.command.v1.ID
+	39, // 37: onced.command.v1.Answer.response:type_name -> onced.command.v1.Response
+	6,  // 38: onced.command.v1.Complete.id:type_name -> onced.command.v1.ID
+	39, // 39: onced.command.v1.Complete.response:type_name -> onced.command.v1.Response
+	6,  // 40: onced.command.v1.Release.id:type_name -> onced.command.v1.ID
+	6,  // 41: onced.command.v1.Cancel.id:type_name -> onced.command.v1.ID
+	6,  // 42: onced.command.v1.Renew.id:type_name -> onced.command.v1.ID
+	6,  // 43: onced.command.v1.Resolve.id:type_name -> onced.command.v1.ID
+	39, // 44: onced.command.v1.Resolve.response:type_name -> onced.command.v1.Response
+	6,  // 45: onced.command.v1.Forget.id:type_name -> onced.command.v1.ID
+	6,  // 46: onced.command.v1.Erase.records:type_name -> onced.command.v1.ID
+	6,  // 47: onced.command.v1.Erase.values:type_name -> onced.command.v1.ID
+	24, // 48: onced.command.v1.Erase.decisions:type_name -> onced.command.v1.ErasedDecision
+	25, // 49: onced.command.v1.Erase.notes:type_name -> onced.command.v1.ErasedNote
+	5,  // 50: onced.command.v1.ErasedDecision.decision:type_name -> onced.command.v1.Decision
+	6,  // 51: onced.command.v1.ErasedNote.id:type_name -> onced.command.v1.ID
+	33, // 52: onced.command.v1.WriteValues.writes:type_name -> onced.command.v1.ValueWrite
+	35, // 53: onced.command.v1.Import.items:type_name -> onced.command.v1.Item
+	6,  // 54: onced.command.v1.Item.id:type_name -> onced.command.v1.ID
+	39, // 55: onced.command.v1.Item.response:type_name -> onced.command.v1.Response
+	10, // 56: onced.command.v1.Item.subject:type_name -> onced.command.v1.Subject
+	37, // 57: onced.command.v1.ChangeRoutes.claims:type_name -> onced.command.v1.Claim
+	38, // 58: onced.command.v1.Claim.settings:type_name -> onced.command.v1.Setting
+	40, // 59: onced.command.v1.Response.headers:type_name -> onced.command.v1.Header
+	2,  // 60: onced.command.v1.Frame.commands:type_name -> onced.command.v1.Command
+	43, // 61: onced.command.v1.Results.results:type_name -> onced.command.v1.Result
+	0,  // 62: onced.command.v1.Result.status:type_name -> onced.command.v1.ProposalStatus
+	63, // [63:63] is the sub-list for method output_type
+	63, // [63:63] is the sub-list for method input_type
+	63, // [63:63] is the sub-list for extension type_name
+	63, // [63:63] is the sub-list for extension extendee
+	0,  // [0:63] is the sub-list for field type_name
 }
 
 func init() { file_fsm_command_command_proto_init() }
@@ -3980,7 +4142,7 @@ func file_fsm_command_command_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_fsm_command_command_proto_rawDesc), len(file_fsm_command_command_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   41,
+			NumMessages:   43,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

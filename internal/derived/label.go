@@ -55,3 +55,11 @@ func CheckGuards(s *onced.Subject) error {
 	}
 	return nil
 }
+
+// CheckOrder is like CheckGuards, for the parts of an order. p can be nil.
+func CheckOrder(p *onced.Payment) error {
+	if p != nil && slices.ContainsFunc(p.Order, HasPlaceholder) {
+		return onced.Problemf(onced.CodeInvalidRequest, "the order is %.80q, which has a placeholder for a missing value; nothing was started", strings.Join(p.Order, "/"))
+	}
+	return nil
+}

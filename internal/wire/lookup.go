@@ -19,15 +19,16 @@ type questionBody struct {
 	Account string   `json:"account,omitzero"`
 	Request string   `json:"request,omitzero"`
 	Within  duration `json:"within"`
+	Order   bool     `json:"order,omitzero"`
 }
 
 func newQuestion(q onced.Question) questionBody {
-	return questionBody{q.Tenant, q.Scope, string(q.Key), token(q.Token), q.Attempt, q.Account, q.Request, duration(q.Within)}
+	return questionBody{q.Tenant, q.Scope, string(q.Key), token(q.Token), q.Attempt, q.Account, q.Request, duration(q.Within), q.Order}
 }
 
 func (b questionBody) question() onced.Question {
 	return onced.Question{ID: onced.ID{Tenant: b.Tenant, Scope: b.Scope, Key: onced.Key(b.Key)}, Token: onced.Token(b.Token),
-		Attempt: b.Attempt, Account: b.Account, Request: b.Request, Within: time.Duration(b.Within)}
+		Attempt: b.Attempt, Account: b.Account, Request: b.Request, Within: time.Duration(b.Within), Order: b.Order}
 }
 
 type questionsBody struct {

@@ -29,13 +29,15 @@ type reserveBody struct {
 	Step        *onced.Step      `json:"step,omitzero"`
 	Subject     subjectBody      `json:",embed"`
 	Observe     bool             `json:"observe_guards,omitzero"`
+	Pays        *paymentBody     `json:"pays,omitzero"`
 }
 
 // EncodeReserve returns the body of a reserve call.
 func EncodeReserve(r onced.ReserveRequest) []byte {
 	return encode(reserveBody{&r.Fingerprint, r.Owner, positiveDuration(r.Lease), positiveDuration(r.Retention),
 		duration(r.Tombstone), onLapse(r.OnLapse), duration(r.Wait), token(r.Takeover), r.Route, r.Request, r.Service,
-		duration(r.Timeout), duration(r.ProbeAfter), r.Lookup, r.Steps, r.Step, newSubject(r.Subject), r.ObserveGuards && r.Subject.IsGuarded()})
+		duration(r.Timeout), duration(r.ProbeAfter), r.Lookup, r.Steps, r.Step, newSubject(r.Subject),
+		r.ObserveGuards && (r.Subject.IsGuarded() || r.Pays != nil), newPayment(r.Pays)})
 }
 
 // DecodeReserve decodes the body of a reserve call for id.
@@ -56,8 +58,8 @@ func (b reserveBody) request(id onced.ID) (onced.ReserveRequest, error) {
 		Wait: time.Duration(b.Wait), Takeover: onced.Token(b.Takeover),
 		Route: b.Route, Request: b.Request, Service: b.Service,
 		Timeout: time.Duration(b.Timeout), ProbeAfter: time.Duration(b.ProbeAfter), Lookup: b.Lookup, Steps: b.Steps, Step: b.Step,
-		Subject: b.Subject.subject(), ObserveGuards: b.Observe}
-	return r, cmp.Or(r.WithDefaults().Validate(), derived.CheckGuards(r.Subject))
+		Subject: b.Subject.subject(), ObserveGuards: b.Observe, Pays: b.Pays.payment()}
+	return r, cmp.Or(r.WithDefaults().Validate(), derived.CheckGuards(r.Subject), derived.CheckOrder(r.Pays))
 }
 
 type completeBody struct {

@@ -20,40 +20,41 @@ type recordBody struct {
 }
 
 type recordDetails struct {
-	Fingerprint       string          `json:"fingerprint"`
-	Attempt           uint32          `json:"attempt"`
-	Token             uint64          `json:"token"`
-	Owner             string          `json:"owner"`
-	Route             string          `json:"route,omitzero"`
-	Request           string          `json:"request,omitzero"`
-	Service           string          `json:"service,omitzero"`
-	Imported          bool            `json:"imported,omitzero"`
-	Timeout           duration        `json:"timeout,omitzero"`
-	ProbeAfter        duration        `json:"probe_after,omitzero"`
-	OnLapse           onLapse         `json:"on_lapse,omitzero"`
-	CreatedAt         onced.Instant   `json:"created_at"`
-	Lease             duration        `json:"lease,omitzero"`
-	LeaseExpiresAt    onced.Instant   `json:"lease_expires_at,omitzero"`
-	ReportedUnknownAt onced.Instant   `json:"reported_unknown_at,omitzero"`
-	UnknownReason     string          `json:"unknown_reason,omitzero"`
-	MayRunUntil       onced.Instant   `json:"may_run_until,omitzero"` // follows from the other fields
-	GapQuietAt        onced.Instant   `json:"gap_quiet_at,omitzero"`
-	CompletedAt       onced.Instant   `json:"completed_at,omitzero"`
-	ExpiresAt         onced.Instant   `json:"expires_at,omitzero"`
-	Response          *responseBody   `json:"response,omitzero"`
-	Lookup            *onced.Lookup   `json:"lookup,omitzero"`
-	Step              *onced.Step     `json:"step,omitzero"`
-	Steps             []string        `json:"steps,omitempty"`
-	Unfinished        bool            `json:"unfinished,omitzero"`
-	Attempts          []onced.Attempt `json:"attempts,omitempty"`
-	Subject           subjectBody     `json:",embed"`
-	Declined          bool            `json:"declined,omitzero"`
-	Allowed           bool            `json:"allowed,omitzero"`
-	Blocks            bool            `json:"blocks,omitzero"` // follows from the other fields
-	WouldRefuse       onced.Code      `json:"would_refuse,omitzero"`
-	Repeats           *repeatBody     `json:"repeats,omitzero"`
-	ErasedAt          onced.Instant   `json:"erased_at,omitzero"`
-	ErasedLabels      labels          `json:"erased_labels,omitzero"`
+	Fingerprint       string            `json:"fingerprint"`
+	Attempt           uint32            `json:"attempt"`
+	Token             uint64            `json:"token"`
+	Owner             string            `json:"owner"`
+	Route             string            `json:"route,omitzero"`
+	Request           string            `json:"request,omitzero"`
+	Service           string            `json:"service,omitzero"`
+	Imported          bool              `json:"imported,omitzero"`
+	Timeout           duration          `json:"timeout,omitzero"`
+	ProbeAfter        duration          `json:"probe_after,omitzero"`
+	OnLapse           onLapse           `json:"on_lapse,omitzero"`
+	CreatedAt         onced.Instant     `json:"created_at"`
+	Lease             duration          `json:"lease,omitzero"`
+	LeaseExpiresAt    onced.Instant     `json:"lease_expires_at,omitzero"`
+	ReportedUnknownAt onced.Instant     `json:"reported_unknown_at,omitzero"`
+	UnknownReason     string            `json:"unknown_reason,omitzero"`
+	MayRunUntil       onced.Instant     `json:"may_run_until,omitzero"` // follows from the other fields
+	GapQuietAt        onced.Instant     `json:"gap_quiet_at,omitzero"`
+	CompletedAt       onced.Instant     `json:"completed_at,omitzero"`
+	ExpiresAt         onced.Instant     `json:"expires_at,omitzero"`
+	Response          *responseBody     `json:"response,omitzero"`
+	Lookup            *onced.Lookup     `json:"lookup,omitzero"`
+	Step              *onced.Step       `json:"step,omitzero"`
+	Steps             []string          `json:"steps,omitempty"`
+	Unfinished        bool              `json:"unfinished,omitzero"`
+	Attempts          []onced.Attempt   `json:"attempts,omitempty"`
+	Subject           subjectBody       `json:",embed"`
+	Declined          bool              `json:"declined,omitzero"`
+	Allowed           bool              `json:"allowed,omitzero"`
+	Blocks            bool              `json:"blocks,omitzero"` // follows from the other fields
+	WouldRefuse       onced.Code        `json:"would_refuse,omitzero"`
+	Repeats           *repeatBody       `json:"repeats,omitzero"`
+	ErasedAt          onced.Instant     `json:"erased_at,omitzero"`
+	ErasedLabels      labels            `json:"erased_labels,omitzero"`
+	OrderStatus       onced.OrderStatus `json:"order_status,omitzero"`
 }
 
 func newRecord(r onced.Record) *recordBody {
@@ -67,7 +68,7 @@ func newRecord(r onced.Record) *recordBody {
 			duration(r.Timeout), duration(r.ProbeAfter), onLapse(r.OnLapse), r.CreatedAt,
 			lease, r.LeaseExpiresAt, r.ReportedUnknownAt, r.UnknownReason, protect.MayRunUntil(r), r.GapQuietAt, r.CompletedAt, r.ExpiresAt, newResponse(r.Response),
 			r.Lookup, r.Step, r.Steps, r.Unfinished, r.Attempts,
-			newSubject(r.Subject), r.Declined, r.Allowed, r.Blocks(), r.WouldRefuse, newRepeat(r.Repeats), r.ErasedAt, erasedLabels(r.Subject)}
+			newSubject(r.Subject), r.Declined, r.Allowed, r.Blocks(), r.WouldRefuse, newRepeat(r.Repeats), r.ErasedAt, erasedLabels(r.Subject), r.OrderStatus}
 	}
 	return b
 }
@@ -86,7 +87,7 @@ func (b *recordBody) record() (onced.Record, error) {
 	r.Timeout, r.ProbeAfter, r.OnLapse = time.Duration(d.Timeout), time.Duration(d.ProbeAfter), onced.OnLapse(d.OnLapse)
 	r.CreatedAt, r.Lease, r.LeaseExpiresAt = d.CreatedAt, time.Duration(d.Lease), d.LeaseExpiresAt
 	r.ReportedUnknownAt, r.Imported, r.GapQuietAt = d.ReportedUnknownAt, d.Imported, d.GapQuietAt
-	r.CompletedAt, r.ExpiresAt, r.ErasedAt = d.CompletedAt, d.ExpiresAt, d.ErasedAt
+	r.CompletedAt, r.ExpiresAt, r.ErasedAt, r.OrderStatus = d.CompletedAt, d.ExpiresAt, d.ErasedAt, d.OrderStatus
 	r.Lookup, r.Step, r.Steps, r.Unfinished, r.Attempts = d.Lookup, d.Step, d.Steps, d.Unfinished, d.Attempts
 	r.Subject, r.Declined, r.Allowed, r.WouldRefuse, r.Repeats = d.Subject.withErased(d.ErasedLabels), d.Declined, d.Allowed, d.WouldRefuse, d.Repeats.repeat()
 	var err error

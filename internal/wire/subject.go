@@ -13,9 +13,10 @@ import (
 
 // subjectBody has the labels and guards of a reserve, a record, or an item (spec §3.16).
 type subjectBody struct {
-	Labels     labels    `json:"labels,omitzero"`
-	OncePer    guardBody `json:"once_per,omitzero"`
-	OneAtATime guardBody `json:"one_at_a_time,omitzero"`
+	Labels     labels           `json:"labels,omitzero"`
+	OncePer    guardBody        `json:"once_per,omitzero"`
+	OneAtATime guardBody        `json:"one_at_a_time,omitzero"`
+	Pays       onced.OrderGuard `json:"pays,omitzero"` // a reserve has a paymentBody instead
 }
 
 func newSubject(s *onced.Subject) subjectBody {
@@ -23,16 +24,16 @@ func newSubject(s *onced.Subject) subjectBody {
 	case s == nil || len(s.Labels) == 0:
 		return subjectBody{}
 	case s.HasErasedLabel(): // An erasure changes all labels; see erasedLabels.
-		return subjectBody{nil, guardBody(s.OncePer), guardBody(s.OneAtATime)}
+		return subjectBody{nil, guardBody(s.OncePer), guardBody(s.OneAtATime), s.Pays}
 	}
-	return subjectBody{s.Labels, guardBody(s.OncePer), guardBody(s.OneAtATime)}
+	return subjectBody{s.Labels, guardBody(s.OncePer), guardBody(s.OneAtATime), s.Pays}
 }
 
 func (b subjectBody) subject() *onced.Subject {
-	if len(b.Labels) == 0 && b.OncePer == (guardBody{}) && b.OneAtATime == (guardBody{}) {
+	if len(b.Labels) == 0 && b.OncePer == (guardBody{}) && b.OneAtATime == (guardBody{}) && b.Pays == (onced.OrderGuard{}) {
 		return nil
 	}
-	return &onced.Subject{Labels: b.Labels, OncePer: onced.Guard(b.OncePer), OneAtATime: onced.Guard(b.OneAtATime)}
+	return &onced.Subject{Labels: b.Labels, OncePer: onced.Guard(b.OncePer), OneAtATime: onced.Guard(b.OneAtATime), Pays: b.Pays}
 }
 
 // labels is an object whose values are strings or integers.

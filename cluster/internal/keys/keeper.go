@@ -25,9 +25,16 @@ func (k *Calls) Reserve(ctx context.Context, r onced.ReserveRequest) (onced.Rese
 	if r.Wait > 0 {
 		watched = append(watched, fsm.GuardIDs(r.Tenant, r.Subject)...)
 	}
+	switch {
+	case r.Wait == 0 || r.Pays == nil:
+	case r.Pays.Answer.Token == 0:
+		watched = append(watched, fsm.OrderID(r.Subject))
+	default: // The answer itself changes rows, and the service needs a pause before the next question.
+		watched = nil
+	}
 	err := k.repeatWhileRunning(ctx, watched, r.Wait, func() (running *onced.Record, err error) {
 		result, err = k.reserveOnce(ctx, r)
-		return k.awaited(err), err
+		return k.awaited(r, err), err
 	})
 	if result.Replayed {
 		k.replays.add(r.ID, onced.Instant(k.wall()))
@@ -37,11 +44,11 @@ func (k *Calls) Reserve(ctx context.Context, r onced.ReserveRequest) (onced.Rese
 
 // awaited returns the record that a reserve with this result can wait for, or nil. The refusal of a guard does not name the
 // other record, so the reserve is repeated regularly in case its lease ends.
-func (k *Calls) awaited(err error) *onced.Record {
+func (k *Calls) awaited(r onced.ReserveRequest, err error) *onced.Record {
 	switch code := onced.CodeOf(err); {
-	case code == onced.CodeRequestInProgress:
+	case code == onced.CodeRequestInProgress && (r.Pays == nil || onced.AsProblem(err).Record != nil):
 		return cmp.Or(onced.AsProblem(err).Record, &onced.Record{})
-	case code.IsGuard() && onced.AsProblem(err).Advice() == onced.RetrySameKey:
+	case (code.IsGuard() || awaitsOrder(r, code)) && onced.AsProblem(err).Advice() == onced.RetrySameKey:
 		return &onced.Record{LeaseExpiresAt: onced.Instant(k.table.Meta().Clock).Add(retryAfter)}
 	}
 	return nil
@@ -51,6 +58,11 @@ func (k *Calls) awaited(err error) *onced.Record {
 func (k *Calls) reserveOnce(ctx context.Context, r onced.ReserveRequest) (onced.ReserveResult, error) {
 	if result, ok, err := k.replay(r); ok && !k.node.IsReturning(ctx) || err != nil {
 		return result, err
+	}
+	if r.Pays != nil {
+		if err := k.awaitOrderLevel(ctx); err != nil {
+			return onced.ReserveResult{}, err
+		}
 	}
 	if r.Subject != nil {
 		if err := k.awaitGuardLevel(ctx); err != nil {
@@ -70,8 +82,11 @@ func (k *Calls) reserveOnce(ctx context.Context, r onced.ReserveRequest) (onced.
 	if err != nil {
 		return onced.ReserveResult{}, err
 	}
-	if result.Outcome == fsm.OutcomeOldGateway {
+	switch result.Outcome {
+	case fsm.OutcomeOldGateway:
 		k.logOldGateway(r.Route, result.Now)
+	case fsm.OutcomeOrderDisagrees:
+		k.logDisagreement(r, result.Row.Extra.Members[0])
 	}
 	return fsm.ReserveResult(r.ID, result)
 }
@@ -89,7 +104,8 @@ func (k *Calls) replay(r onced.ReserveRequest) (result onced.ReserveResult, ok b
 		return onced.ReserveResult{}, false, Unavailable(err)
 	}
 	now := k.table.Meta().Clock
-	if row == nil || row.AnyFingerprint || row.Fingerprint != r.Fingerprint || row.Extra != nil && row.Extra.Subject.Contradicts(r.Subject) ||
+	if row == nil || row.AnyFingerprint || row.Fingerprint != r.Fingerprint ||
+		row.Extra != nil && (row.Extra.Subject.Contradicts(r.Subject) || row.Extra.Standing.OrderPaid) ||
 		row.StateAt(max(now, k.wall())) != onced.StateCompleted {
 		return onced.ReserveResult{}, false, nil
 	}
@@ -127,6 +143,8 @@ func (k *Calls) repeatWhileRunning(ctx context.Context, watched []onced.ID, wait
 		case <-changed[0]:
 		case <-changed[1]:
 		case <-changed[2]:
+		case <-changed[3]:
+		case <-changed[4]:
 		case <-timer.C:
 		case <-ctx.Done():
 		case <-k.ctx.Done():
@@ -139,8 +157,8 @@ func (k *Calls) repeatWhileRunning(ctx context.Context, watched []onced.ID, wait
 	}
 }
 
-// changes has a channel for a record, and one for each of its guards. The others are nil.
-type changes [3]<-chan struct{}
+// changes has a channel for a record, one for each of its guards, and one for the question about its order. The others are nil.
+type changes [5]<-chan struct{}
 
 // watchAll is like Watchers.Watch for several rows.
 func (k *Calls) watchAll(ids []onced.ID) (changed changes, stop func(), err error) {
@@ -166,7 +184,9 @@ func (k *Calls) Complete(ctx context.Context, r onced.CompleteRequest) (onced.Re
 	if err := r.Validate(); err != nil {
 		return onced.Record{}, err
 	}
-	return k.submitForRecord(ctx, r.ID, fsm.CompleteCommand(r))
+	record, err := k.submitForRecord(ctx, r.ID, fsm.CompleteCommand(r))
+	k.logOverruledDecline(&record, r.Response)
+	return record, err
 }
 
 // Renew implements onced.Keeper.

@@ -32,6 +32,11 @@ func (k *Calls) Import(ctx context.Context, r onced.ImportRequest) ([]onced.Impo
 			return nil, err
 		}
 	}
+	if slices.ContainsFunc(r.Items, func(i onced.Item) bool { return i.Subject.HasOrder() }) {
+		if err := k.awaitOrderLevel(ctx); err != nil {
+			return nil, err
+		}
+	}
 	result, err := k.submit(ctx, fsm.ImportCommand(r), propose.CallerOwner)
 	if err != nil {
 		return nil, err

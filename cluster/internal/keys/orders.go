@@ -1,0 +1,45 @@
+package keys
+
+import (
+	"context"
+
+	"github.com/onced/onced"
+	"github.com/onced/onced/fsm"
+)
+
+// awaitOrderLevel returns a problem unless the cluster supports orders, or does so in a moment.
+func (k *Calls) awaitOrderLevel(ctx context.Context) error {
+	return k.node.AwaitLevel(ctx, fsm.OrderLevel, "an operation with pays")
+}
+
+// awaitsOrder reports whether a refusal of the payment's own key can end with the next question about its order.
+func awaitsOrder(r onced.ReserveRequest, code onced.Code) bool {
+	return r.Pays != nil && (code == onced.CodeRequestInProgress || code == onced.CodeOutcomeUnknown && r.Pays.Answer.Token != 0)
+}
+
+// logDisagreement explains why a payment was refused although its lookup would let it run. Like a key, the order can be
+// confidential.
+func (k *Calls) logDisagreement(r onced.ReserveRequest, success onced.ID) {
+	reason := "the lookup may lag; if the payment has failed, the lookup must say failed"
+	switch {
+	case r.Pays.Answer.Status == onced.OrderFailed:
+		reason = "failed overrides a success only if both requests have proof"
+	case success.Tenant != r.Tenant:
+		reason = "another account has paid an order with this number; if that is another order, add the shop to pays.order"
+	}
+	k.log.Warn("a payment was refused, because its order has a stored success, but the lookup disagrees", "reason", reason,
+		"lookup", string(r.Pays.Answer.Status), "route", r.Route, "tenant", success.Tenant, "scope", success.Scope, "key_digest", success.Digest())
+}
+
+// logOverruledDecline explains a record that blocks new keys although it was completed with a decline. response can be nil.
+func (k *Calls) logOverruledDecline(record *onced.Record, response *onced.Response) {
+	if len(record.Steps) == 0 || response == nil || !record.Blocks() || !response.Declines() {
+		return
+	}
+	reason := "once_per accepts a decline only if each step was released or declined; pays does not need that"
+	if record.Subject.OncePer == (onced.Guard{}) {
+		reason = "without proof, pays needs the header Onced-Outcome: declined"
+	}
+	k.log.Warn("an operation was declined, but its steps keep blocking new keys", "reason", reason,
+		"route", record.Route, "tenant", record.Tenant, "scope", record.Scope, "key_digest", record.Digest())
+}
