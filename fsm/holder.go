@@ -33,6 +33,8 @@ func (x executor) complete(c *command.Complete) (*Row, Outcome, error) {
 		return row, OutcomeAlreadyCompleted, nil
 	case c.Response == nil:
 		return x.reportUnknown(id, row, c.Reason)
+	case row.extra().Standing.LateResponse && !c.ByLookup && row.followsOrder():
+		return row, OutcomeDone, nil // The answer failed could override this response while the other attempt still runs.
 	case row.extra().Standing.LateResponse && !c.ByLookup && declines(c.Response):
 		return x.reportUnknown(id, row, "an attempt was declined, but another one may have had an effect")
 	}

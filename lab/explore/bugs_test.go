@@ -25,6 +25,7 @@ const (
 	noHolder    = "Nobody holds the reservation"
 	attemptSeen = "although its outcome is open"
 	twoKeys     = "The provider charges two keys for one order."
+	paidTwice   = "The provider is asked to charge an order that is paid, or may still be."
 	overlap     = "Two keys for one order run at the same time."
 )
 
@@ -58,7 +59,7 @@ var bugs = []bug{{
 	scenario: "hold", broken: noHolder,
 }, {
 	name: "a completion needs no token",
-	file: "fsm/holder.go", old: "case row == nil || row.Token != c.Token:\n		return row, OutcomeStaleToken, nil\n	case row.Settled() && row.hasResponse", new: "case row == nil:\n		return row, OutcomeStaleToken, nil\n	case row.Settled() && row.hasResponse",
+	file: "fsm/holder.go", old: "case row == nil || row.Token != c.Token:\n		return row, OutcomeStaleToken, nil\n	case row.awaitsResponse", new: "case row == nil:\n		return row, OutcomeStaleToken, nil\n	case row.awaitsResponse",
 	scenario: "retry", broken: "belongs to another payload",
 }, {
 	name: "a release needs no token",
@@ -121,6 +122,23 @@ var bugs = []bug{{
 	name: "an idle operation can continue after it has lost its guard",
 	file: "fsm/guardrow.go", old: "if !m.idle {", new: "if !m.idle || !m.row.hasSteps() {",
 	scenario: "order steps", broken: overlap,
+}, {
+	name: "a payment asks before it has taken the order",
+	file: "fsm/orderrow.go", old: "	if row.isAsked(x.now) && row.Extra.Asked.Token == c.Token && row.Extra.Members[0] == id {",
+	new:      "	if c.Status != \"\" {\n		x.askAboutOrder(id, &command.Reserve{})\n		row, _ = x.Row(order)",
+	scenario: "pays", broken: paidTwice,
+}, {
+	name: "the answer about an order counts although a late holder has ended since its question",
+	file: "fsm/orderrow.go", old: "if question.isAsked(x.now) {", new: "if false {",
+	scenario: "pays", broken: paidTwice,
+}, {
+	name: "the shop's own table frees an order",
+	file: "fsm/order.go", old: "p.subject.Pays.Proof && r.subject().Pays.Proof", new: "true",
+	scenario: "pays without proof", broken: paidTwice,
+}, {
+	name: "an order counts as unpaid before the gap is quiet",
+	file: "fsm/order.go", old: "case p.askedAt < p.quietAt:", new: "case false:",
+	scenario: "pays restore", broken: paidTwice,
 }}
 
 // TestSearchFindsBugs plants each bug in the real source and expects the search to find it.

@@ -53,6 +53,16 @@
 //   - Once all outcomes are settled, a new key runs if no key had an effect. That excludes declines after a takeover with
 //     on_lapse: retry, and after a restore.
 //
+// # Orders with a lookup
+//
+// A fourth world, in pays_test.go, has up to three requests with pays. Each can stop at any point for any time, and can
+// respond with a status that hides its charge. Payments can be pending and fail later. Package fsm decides each command, and
+// the caller is a model without steps. Instead of faults, the number of periods is limited. These are the invariants:
+//
+//   - No attempt reaches the provider while a payment stands or is pending.
+//   - A question or a refusal leaves an unused key unused, and a key that the answer paid has settled never replays.
+//   - With proof, one later request settles all outcomes, and runs unless the order is paid.
+//
 // # Running the search
 //
 // The ordinary tests search all histories with up to 3 faults, or about 2 in the other worlds. A gap counts as one.

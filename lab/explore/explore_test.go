@@ -52,6 +52,13 @@ var orders = []Order{
 	{Name: "refund steps", Keys: 2, Requests: 3, Client: true, Steps: 2, OneAtATime: true, Fewer: 2},
 }
 
+// payments are the scenarios with the lookup of an order.
+var payments = []Pays{
+	{Name: "pays", Requests: 3, Periods: 3, Proof: true},
+	{Name: "pays without proof", Requests: 3, Periods: 2},
+	{Name: "pays restore", Requests: 2, Periods: 3, Proof: true, Restore: true},
+}
+
 // maxStates keeps each search within about 4 GiB of memory.
 const maxStates = 10_000_000
 
@@ -71,6 +78,10 @@ func TestSearch(t *testing.T) {
 	for _, s := range orders {
 		s.Faults = Faults{Total: min(max(faults(t), s.Fewer), 4) - s.Fewer, Calls: 2, Breaks: 2, Refusals: 1, Others: 1}
 		t.Run(s.Name, func(t *testing.T) { checkSearch(t, newOrderModel(s)) })
+	}
+	for _, s := range payments {
+		s.Periods += int32(faults(t)) - 3
+		t.Run(s.Name, func(t *testing.T) { checkSearch(t, newPaysModel(s)) })
 	}
 }
 
