@@ -68,16 +68,25 @@ var erasedRow = func() fsm.Row {
 	return row
 }()
 
+// orderRow also has the fields of feature level 9.
+var orderRow = func() fsm.Row {
+	row, e, s := erasedRow, *erasedRow.Extra, *erasedRow.Extra.Subject
+	s.Pays = onced.OrderGuard{Label: "a", Name: "p", Proof: true}
+	e.Subject, e.Standing.OrderPaid, e.Standing.OrderFailed = &s, true, true
+	row.Extra = &e
+	return row
+}()
+
 func TestRowCodec(t *testing.T) {
-	e := erasedRow.Extra
-	for _, part := range []any{erasedRow, *e, e.Attempts[0], *e.Lookup, e.Asked, *e.Subject, e.Subject.OncePer, e.Standing} {
+	e := orderRow.Extra
+	for _, part := range []any{orderRow, *e, e.Attempts[0], *e.Lookup, e.Asked, *e.Subject, e.Subject.OncePer, e.Subject.Pays, e.Standing} {
 		for field, value := range reflect.ValueOf(part).Fields() {
 			if value.IsZero() && field.Name != "Detached" {
-				t.Errorf("set %s in erasedRow, so that this test verifies its encoding", field.Name)
+				t.Errorf("set %s in orderRow, so that this test verifies its encoding", field.Name)
 			}
 		}
 	}
-	for name, row := range map[string]fsm.Row{"full": fullRow, "routed": routedRow, "extra": extraRow, "guarded": guardedRow, "erased": erasedRow, "free": {Phase: fsm.PhaseFree, Extra: &fsm.Extra{}}, "detached": *(&fsm.Row{Phase: fsm.PhaseCompleted}).Detach(), "small": {Phase: fsm.PhaseRunning, Token: 1}} {
+	for name, row := range map[string]fsm.Row{"full": fullRow, "routed": routedRow, "extra": extraRow, "guarded": guardedRow, "erased": erasedRow, "order": orderRow, "free": {Phase: fsm.PhaseFree, Extra: &fsm.Extra{}}, "detached": *(&fsm.Row{Phase: fsm.PhaseCompleted}).Detach(), "small": {Phase: fsm.PhaseRunning, Token: 1}} {
 		got, err := fsm.DecodeRow(row.Append(nil))
 		if err != nil {
 			t.Fatalf("%s: %v", name, err)

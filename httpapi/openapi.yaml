@@ -1228,6 +1228,7 @@ components:
         labels: {$ref: '#/components/schemas/Labels'}
         once_per: {$ref: '#/components/schemas/Guard', description: 'Refuses a new key while another one is running, is unknown, or may have succeeded.'}
         one_at_a_time: {$ref: '#/components/schemas/Guard', description: Refuses a new key while another one is running or unknown.}
+        pays: {$ref: '#/components/schemas/Payment'}
         observe_guards: {type: boolean, description: 'Grant the reservation even if a guard refuses it, because the operation runs regardless, or has already run.'}
     Name: {type: string, minLength: 1, maxLength: 64, pattern: '^[ -~]+$'}
     LabelName: {type: string, pattern: '^[A-Za-z][A-Za-z0-9_.-]{0,63}$'}
@@ -1235,6 +1236,36 @@ components:
       description: Up to 8 labels, each with 1 to 255 bytes. An integer is the same as its digits in a string.
       type: object
       additionalProperties: {oneOf: [{type: string, minLength: 1, maxLength: 255}, {type: integer}]}
+    Payment:
+      description: The order that the operation pays. It requires `timeout` and the role `gateway`.
+      type: object
+      additionalProperties: false
+      required: [order]
+      properties:
+        order:
+          description: Its number, or up to four parts.
+          oneOf: [{type: string}, {type: integer}, {type: array, items: {oneOf: [{type: string}, {type: integer}]}}]
+        name: {$ref: '#/components/schemas/Name', description: Within which the order is unique. The default is `payment`.}
+        proof: {type: boolean, description: 'The lookup asks the provider, or the operation records its intent first.'}
+        probes: {type: boolean, description: The caller looks up an unknown outcome of this key by itself.}
+        answer:
+          type: object
+          additionalProperties: false
+          required: [status]
+          properties:
+            token: {$ref: '#/components/schemas/Token', description: Of the question.}
+            status: {type: string, enum: [paid, unpaid, failed, pending, unknown, denied]}
+    OrderGuard:
+      type: object
+      required: [label, name]
+      properties:
+        label: {$ref: '#/components/schemas/LabelName', description: Its value is the order.}
+        name: {$ref: '#/components/schemas/Name'}
+        proof: {type: boolean}
+    OrderStatus:
+      description: '`paid` if the lookup of the order has completed the record, which never replays. `failed` if it no longer blocks its order.'
+      type: string
+      enum: [paid, failed]
     Guard:
       oneOf:
         - {$ref: '#/components/schemas/LabelName'}
@@ -1308,6 +1339,7 @@ components:
         account: {type: string}
         request: {type: string}
         within: {$ref: '#/components/schemas/Duration', description: The time limit of the lookup.}
+        order: {type: boolean, description: The question is about the order. The next reserve carries the answer.}
     Answer:
       type: object
       additionalProperties: false
@@ -1431,6 +1463,7 @@ components:
         labels: {$ref: '#/components/schemas/Labels'}
         once_per: {$ref: '#/components/schemas/Guard', description: 'Refuses a new key while another one is running, is unknown, or may have succeeded.'}
         one_at_a_time: {$ref: '#/components/schemas/Guard', description: Refuses a new key while another one is running or unknown.}
+        pays: {$ref: '#/components/schemas/Payment'}
         observe_guards: {type: boolean, description: 'Grant the reservation even if a guard refuses it, because the operation runs regardless, or has already run.'}
         checkpoint: {$ref: '#/components/schemas/Checkpoint'}
     Reserved:
@@ -1513,6 +1546,8 @@ components:
         once_per: {$ref: '#/components/schemas/Guard', description: 'Refuses a new key while another one is running, is unknown, or may have succeeded.'}
         one_at_a_time: {$ref: '#/components/schemas/Guard', description: Refuses a new key while another one is running or unknown.}
         declined: {type: boolean, description: 'The operation is completed without any effect, so guards ignore it.'}
+        pays: {$ref: '#/components/schemas/OrderGuard'}
+        order_status: {$ref: '#/components/schemas/OrderStatus'}
         allowed: {type: boolean, description: An operator has told the guards to ignore the record.}
         erased_labels: {$ref: '#/components/schemas/ErasedLabels'}
         erased_at: {$ref: '#/components/schemas/Time', description: When an operator erased the content.}
@@ -1566,6 +1601,8 @@ components:
         once_per: {$ref: '#/components/schemas/Guard', description: 'Refuses a new key while another one is running, is unknown, or may have succeeded.'}
         one_at_a_time: {$ref: '#/components/schemas/Guard', description: Refuses a new key while another one is running or unknown.}
         declined: {type: boolean, description: 'The operation is completed without any effect, so guards ignore it.'}
+        pays: {$ref: '#/components/schemas/OrderGuard'}
+        order_status: {$ref: '#/components/schemas/OrderStatus'}
         allowed: {type: boolean, description: An operator has told the guards to ignore the record.}
         value: {type: string}
         value_base64: {type: string, contentEncoding: base64}

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"reflect"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -106,7 +107,7 @@ func describe(err error) string {
 func fieldNames(t reflect.Type) []string {
 	var names []string
 	for _, field := range reflect.VisibleFields(t) {
-		if name, option, _ := strings.Cut(field.Tag.Get("json"), ","); name != "" {
+		if name, option, _ := strings.Cut(field.Tag.Get("json"), ","); name != "" && !slices.Contains(names, name) {
 			names = append(names, name)
 		} else if option == "embed" && field.Type == reflect.TypeFor[subjectBody]() {
 			names = append(names, fieldNames(field.Type)...)

@@ -130,8 +130,10 @@ func TestAllFieldsOfRecord(t *testing.T) {
 	want.Subject = &onced.Subject{
 		Labels:  map[string]string{"order": "7", "user": "é"},
 		OncePer: onced.Guard{Label: "order", Name: "pay", AcrossAccounts: true}, OneAtATime: onced.Guard{Label: "user", Name: "wallet"},
+		Pays: onced.OrderGuard{Label: "order", Name: "payment", Proof: true},
 	}
 	want.Declined, want.Allowed, want.WouldRefuse = true, true, onced.CodeGuardDone
+	want.OrderStatus = onced.OrderFailed
 	want.Repeats = &onced.Repeat{Of: id, Cause: onced.RepeatWhileRunning}
 	erased := want
 	erased.ErasedAt, erased.Subject = at+4, want.Subject.Erased(func(string) [8]byte { return [8]byte{1} })
