@@ -116,7 +116,7 @@ var explanations = map[onced.Code]explanation{
 		noKey,
 	},
 	onced.CodeGuardInProgress: {
-		"Another request for the same thing, such as a payment for the same order, is still running. This request started nothing, and its key is still unused.",
+		"Another request for the same thing, such as a payment for the same order, is still running, or it is not known yet whether the order is paid. This request started nothing, and its key is still unused.",
 		"Yes. Wait for the time in Retry-After. Whether it runs then depends on how the other request ends.",
 		sameKey,
 	},
@@ -126,7 +126,7 @@ var explanations = map[onced.Code]explanation{
 		sameKey,
 	},
 	onced.CodeGuardDone: {
-		"Another request for the same thing, such as a payment for the same order, has already been processed. This request started nothing.",
+		"Another request for the same thing, such as a payment for the same order, has already been processed, or the order is paid. Nothing was started now.",
 		"No. Look up the result in the application, for example on the page of the order. If a second one is intended, an operator can allow it.",
 		"No key helps. A new one is refused in the same way.",
 	},
