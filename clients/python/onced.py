@@ -37,9 +37,9 @@ Retry-After.
 An unknown outcome needs an operator, unless the option lookup can settle it. With the option steps, a retry resumes an
 operation at the step where it was interrupted.
 
-A client that has lost its key sends a new one. A guard refuses that key if its order is already paid, or may be:
+A client that has lost its key sends a new one. With pays, that key is refused if its order is already paid, or may be:
 
-    protect=["POST /orders", onced.Route("POST /orders/{order}/pay", once_per="order")]
+    timeout=30, protect=[onced.Route("POST /orders/{order}/pay", pays=onced.Pays(order="order", lookup=payment_status))]
 
 This file also contains Client and AsyncClient, for operations that do not start with an HTTP request, MemoryClient, for
 unit tests, and send_once, for programs that call a protected service.
@@ -95,7 +95,7 @@ from uuid import UUID
 
 __all__ = ["ASGIMiddleware", "WSGIMiddleware", "DjangoMiddleware", "current_operation", "Client", "AsyncClient",
            "NotExecuted", "OncedError", "new_key", "send_once", "advise", "NOT_FOUND", "Question", "Lookup", "Step",
-           "Signal", "UnknownOutcome", "MemoryClient", "AsyncMemoryClient", "Guard", "Route"]
+           "Signal", "UnknownOutcome", "MemoryClient", "AsyncMemoryClient", "Guard", "Route", "Pays"]
 
 
 # ----------------------------------------------------------------------------------------------------------------
@@ -372,7 +372,7 @@ def _incomplete_body() -> OncedError:
 
 
 class _GuardInside(OncedError):
-    """Says that a guard cannot work, because an outer middleware has already reserved the key without it."""
+    """Says that a guard cannot work, because an outer middleware has reserved the key without it, or a gateway holds the order."""
 
 
 class NotExecuted(Exception):
@@ -1670,10 +1670,12 @@ def _guards_in(fields: Mapping[str, Any]) -> dict[str, Any]:
 
 
 def _explain_old_node(error: OncedError) -> OncedError:
-    """Replaces the error with which a node of an earlier release refuses labels."""
-    if error.code != "invalid_request" or '"labels" is unknown' not in error.detail:
+    """Replaces the error with which a node of an earlier release refuses labels or pays."""
+    unknown = error.code == "invalid_request" and re.search('"(labels|pays)" is unknown', error.detail)
+    if not unknown:
         return error
-    explained = OncedError("unavailable", "the nodes need an upgrade, because they do not support labels and guards "
+    feature = "pays" if unknown[1] == "pays" else "labels and guards"
+    explained = OncedError("unavailable", f"the nodes need an upgrade, because they do not support {feature} "
                            f"({error.detail})", retry_after=1)
     explained.uncertain = error.uncertain
     return explained
@@ -1718,7 +1720,7 @@ class _Route:
         return all(literal in (None, part) for literal, part in zip(self.segments, path))
 
     def is_guarded(self) -> bool:
-        return bool(self.labeler and self.labeler.guards)
+        return bool(self.labeler and (self.labeler.guards or self.labeler.pays))
 
     def covers(self, other: _Route) -> bool:
         """Reports whether the route matches all paths of another one, for one of its methods."""
@@ -1808,7 +1810,7 @@ def _segments(path) -> tuple:
 
 @dataclass
 class Request:
-    """A request, as the account, key, and labels functions of a middleware receive it."""
+    """A request, as the account, key, labels, and order functions of a middleware receive it."""
 
     context: dict  # the ASGI scope or WSGI environ, for example with the user that other middleware has set
     headers: list  # of (name, value), with names in lower case
@@ -1825,6 +1827,7 @@ class Request:
     is_ambiguous: bool = False  # Its methods lead to routes with different guards.
     passes_mark: bool = False  # It comes through a gateway or an outer middleware that can have a guard.
     label_fields: dict | None = None  # of its reserve, once they are known
+    _order: _Order | None = None  # that it pays, once that is known
 
     @property
     def path_params(self) -> dict[str, Any]:
@@ -2437,7 +2440,8 @@ class Operation:
         return self.attempt > 1 and self.options.get("on_lapse") == "retry"
 
     def has_once_per(self) -> bool:
-        return "once_per" in self.options
+        """Reports whether a success refuses other keys, and a decline does not."""
+        return "once_per" in self.options or "pays" in self.options
 
     def can_change(self) -> bool:
         """Reports whether a retry can get past an unknown outcome without an operator."""
@@ -2530,7 +2534,8 @@ class Operation:
     def reserve_again(self) -> bool:
         """Reserves the key again, because the reservation was lost before the response was stored. Returns True if
         another attempt has the key, so that there is nothing left to do."""
-        if _guards_in(self.options):  # The operation has run, so a guard must know it, and can no longer refuse it.
+        # The operation has run, so a guard must know it, and can no longer refuse it.
+        if _guards_in(self.options) or "pays" in self.options:
             self.options["observe_guards"] = True
         try:
             self.other = self.reserve()
@@ -2539,7 +2544,8 @@ class Operation:
             if error.code == "outcome_unknown" and error.record.get("token"):
                 self.token = error.record["token"]
                 return False
-            if error.code not in ("request_in_progress", "idempotency_conflict", "key_expired", "outcome_unknown"):
+            if error.code not in ("request_in_progress", "idempotency_conflict", "key_expired", "outcome_unknown",
+                                  "guard_already_done"):
                 raise
             self.client.log.warning("the reservation was lost before the response was stored: %s", error)
             return True
@@ -2669,6 +2675,106 @@ async def _run_async(operation: Operation | dict[str, Any], function: Callable[.
             raise
         raise own from error
     return await _in_thread(operation.succeed, *result)
+
+
+# ----------------------------------------------------------------------------------------------------------------
+# The option pays, and the lookup of an order.
+#
+# The cluster takes the order, and judges the answer (section 3.19 of the specification). A client only calls the lookup, and
+# repeats its reserve.
+
+_MAX_ORDER_PARTS = 4
+_ORDER_STATUSES = "paid", "unpaid", "failed", "pending"
+
+
+@dataclass(frozen=True)
+class Pays:
+    """The value of pays. Before every attempt, onced takes the order exclusively, and asks whether it is paid.
+
+    order: a string, an integer, a UUID, or a list of up to four, such as a shop and a number. In a middleware, it is a
+        function of the request that returns this, or the name of a placeholder, or a list of such names.
+    lookup: a function of the order that returns "paid", "unpaid", "pending", or "failed", which means that no payment
+        stands or is pending. It can be asynchronous. After an exception or any other value, the attempt has to wait.
+    proof: says that the lookup asks the provider, or that the operation records its intent first. Only then can the
+        lookup free an order after an unknown outcome, or "failed" override a stored success.
+    name: an order is unique within this name, whatever the route, the scope, or the account.
+
+    It requires timeout, and a token with the role "gateway".
+    """
+
+    order: Any
+    lookup: Callable[[Any], Any]
+    proof: bool = False
+    name: str = "payment"
+
+    def __post_init__(self) -> None:
+        if not callable(self.lookup):
+            raise ValueError(f"the lookup in pays is {self.lookup!r}; expected a function of the order")
+        if not isinstance(self.proof, bool):
+            raise ValueError(f"proof is {self.proof!r}; expected True or False")
+        _check_name("the name in pays", self.name)
+
+
+def _check_pays(pays: Any) -> None:
+    if pays is not None and not isinstance(pays, Pays):
+        raise ValueError(f"pays is {pays!r:.80}; expected onced.Pays(order=..., lookup=...)")
+
+
+def _parts_of(order: Any) -> list[Any]:
+    return list(order) if isinstance(order, (list, tuple)) else [order]
+
+
+def _invalid_order(problem: object) -> OncedError:
+    return OncedError("invalid_request", f"nothing was started, because the order is {problem}")
+
+
+def _call_in_loop(call: Callable[[], Any], limit: float) -> Any:
+    return _call_here(call, limit, _loop.get())
+
+
+class _Order:
+    """The order of one request, or of one call of once.
+
+    run calls the lookup, and awaits its result. With in_thread, that happens in another thread, so that the caller can stop
+    waiting. Otherwise, the lookup has the database connections of its caller.
+    """
+
+    def __init__(self, pays: Pays, value: Any, in_thread: bool,
+                 run: Callable[[Callable[[], Any], float], Any] = _call_in_loop) -> None:
+        self.pays, self.value, self.in_thread, self.run = pays, value, in_thread, run
+        parts = _parts_of(value)
+        if not 0 < len(parts) <= _MAX_ORDER_PARTS:
+            raise _invalid_order(f"a list of {len(parts)} parts; expected 1 to {_MAX_ORDER_PARTS}")
+        try:
+            self.parts = [_label_text(part) for part in parts]
+        except ValueError as problem:
+            raise _invalid_order(f"a list with a part that is {problem}" if len(parts) > 1 else problem) from None
+
+    def field(self, **answer: Any) -> dict[str, Any]:
+        """Returns the field "pays" of a reserve."""
+        return {"order": self.parts, "name": self.pays.name, "proof": self.pays.proof, **({"answer": answer} if answer else {})}
+
+    def status(self, client: Client, limit: float) -> str:
+        """Returns the result of the lookup, or "unknown" if it has none within limit seconds."""
+        context, deadline = contextvars.copy_context(), time.monotonic() + limit
+
+        def call() -> Any:
+            return self.run(lambda: self.pays.lookup(self.value), limit)
+
+        try:
+            if self.in_thread and not client._in_memory:  # The subject is new, so that a hung call does not block its order.
+                found = client._order_lookups.call(object(), lambda: context.run(call), limit, None)
+            else:
+                found = call()
+            if time.monotonic() > deadline:
+                raise TimeoutError(f"the lookup took more than {limit:g} seconds")
+            if isinstance(found, str) and found in _ORDER_STATUSES:
+                return found
+            shown = f"{found!r:.40}" if found is None or isinstance(found, (str, bool)) else f"a {type(found).__name__}"
+            raise TypeError(f'the lookup returned {shown}; expected "paid", "unpaid", "failed", or "pending"')
+        except (Exception, asyncio.CancelledError):
+            client.log.exception("the lookup of an order failed, so its status is unknown")
+            return "unknown"
 
 
 # ----------------------------------------------------------------------------------------------------------------
@@ -2907,7 +3013,7 @@ def _watch_threadpool() -> None:
 
 
 # ----------------------------------------------------------------------------------------------------------------
-# Operations that settle an unknown outcome with a lookup, or report it to on_unknown.
+# Operations that settle an unknown outcome with a lookup, report it to on_unknown, or pay an order.
 
 _MAX_QUESTIONS = 3  # for one request
 
@@ -2920,13 +3026,15 @@ class _SettlingOperation(Operation):
         super().__init__(client, key, scope, account, policy.timeout, options, corrected, tagged)
         self.policy, self.loop, self.declined = policy, _loop.get(), policy.declined
         # While this process knows that the operation is running, a lookup must not conclude that it never happened.
-        self.outlasts_timeout = not policy.for_requests or policy.lookup is not None
+        self.outlasts_timeout = not policy.for_requests or bool(policy.lookup or policy.order and not policy.steps)
         if policy.timeout and (self.outlasts_timeout or policy.steps):
             options["_limit"] = policy.timeout
         if policy.lookup:
             options["lookup"] = policy.lookup.describe(account, policy.by_account)
+        if policy.order:
+            options["pays"] = policy.order.field()
         self.in_threads: set[Future[None]] | None = None  # the running calls of an ASGI handler
-        if policy.lookup and policy.for_requests and self.loop:
+        if self.outlasts_timeout and policy.for_requests and self.loop:
             self.in_threads = set()
             _watch_threadpool()
 
@@ -2935,7 +3043,7 @@ class _SettlingOperation(Operation):
         wait_until = time.monotonic() + wait
         for _ in range(_MAX_QUESTIONS):
             try:
-                return super().reserve(max(wait_until - time.monotonic(), 0))
+                return self.reserve_with_order(wait_until)
             except _Asked as asked:
                 question = asked.question
             except OncedError as error:
@@ -2950,8 +3058,30 @@ class _SettlingOperation(Operation):
                 self.policy.lookup.settle(question, self.target["account"], self.loop)
         raise OncedError("outcome_unknown", "the lookup has not settled the outcome yet", retry_after=1)
 
+    def reserve_with_order(self, wait_until: float) -> dict[str, Any] | None:
+        """Reserves the key, and answers the questions about its order. It raises those about the key."""
+        order, status, late = self.policy.order, "", 0
+        while True:
+            wait = max(wait_until - time.monotonic(), 0)
+            try:
+                return super().reserve(wait)
+            except _Asked as asked:
+                question = asked.question
+                if not order or not question.get("order"):
+                    raise
+            finally:
+                if order and status:
+                    self.options["pays"] = order.field()
+            late += not wait
+            if late > _MAX_QUESTIONS:
+                raise OncedError("request_in_progress", "the order has changed during each of its lookups", retry_after=1)
+            if wait or status != "unknown":  # A lookup that has outlasted its question would only do so again.
+                status = order.status(self.client, _seconds("within", question["within"]))
+            self.options["pays"] = order.field(token=question["token"], status=status)
+
     def reserve_again(self) -> bool:
         self.options.pop("lookup", None)  # This process knows the outcome.
+        self.options.get("pays", {}).pop("answer", None)  # of the mode "observe"
         return super().reserve_again()
 
     def fail(self, error: BaseException) -> None:
@@ -2968,7 +3098,7 @@ class _SettlingOperation(Operation):
         _in_background(record_later)
 
     def can_change(self) -> bool:
-        return self.policy.lookup is not None or super().can_change()
+        return bool(self.policy.lookup or self.policy.order) or super().can_change()
 
     def record_once(self, timeout: float) -> None:
         super().record_once(timeout)
@@ -3295,10 +3425,12 @@ class _Policy:
     on_unknown: Callable[[UnknownOutcome], Any] | None = None
     for_requests: bool = False  # It belongs to a middleware.
     declined: Callable[[Any], Any] | None = None
+    order: _Order | None = None
 
     def is_plain(self) -> bool:
         """Reports whether Operation itself has all that the policy needs."""
-        return not (self.lookup or self.steps or self.on_unknown or self.declined or self.timeout and not self.for_requests)
+        return not (self.lookup or self.steps or self.on_unknown or self.declined or self.order
+                    or self.timeout and not self.for_requests)
 
     def operation(self, client: Client, key: str, scope: str, account: str | None, options: dict[str, Any],
                   corrected: str = "", tagged: str = "") -> Operation:
@@ -3318,12 +3450,19 @@ class _Policy:
         return _Policy(limit, finder, by_account=True, declined=declined)
 
 
-def _once_policy(client: Client, scope: str, options: dict[str, Any]) -> _Policy:
+def _once_policy(client: Client, scope: str, options: dict[str, Any], is_async: bool) -> _Policy:
     """Removes the options of once that are not those of reserve, and returns them."""
     timeout, lookup, by_account, steps, on_unknown, declined = (
         options.pop(name, None) for name in ("timeout", "lookup", "lookup_by_account", "steps", "on_unknown", "declined"))
     _check_declined(declined)
     _check_options(timeout, lookup, steps, options.get("on_lapse"), on_unknown)
+    order = None
+    if (pays := options.pop("pays", None)) is not None:
+        _check_pays(pays)
+        _check_payment_options(timeout, options.get("on_lapse"))
+        if callable(pays.order):
+            raise ValueError("the order in pays is a function; once expects the order itself, such as invoice.id")
+        order = _Order(pays, pays.order, in_thread=is_async)
     finder: _Finder | None = None
     if isinstance(lookup, Lookup):
         finder = poller = lookup._poller
@@ -3339,7 +3478,8 @@ def _once_policy(client: Client, scope: str, options: dict[str, Any]) -> _Policy
         poller.start()
     elif lookup is not None:
         finder = _Finder(client, lookup, declined=declined)
-    return _Policy(timeout, finder, bool(by_account), bool(steps), on_unknown or client._on_unknown, declined=declined)
+    return _Policy(timeout, finder, bool(by_account), bool(steps), on_unknown or client._on_unknown, declined=declined,
+                   order=order)
 
 
 def _middleware_policy(client: Client, scope: str, responses: _FoundResponses, *, observes: bool, on_lapse: str,
@@ -3359,6 +3499,14 @@ def _middleware_policy(client: Client, scope: str, responses: _FoundResponses, *
         return _Policy(timeout, for_requests=True)
     poller = None if lookup is None else _Poller(client, lookup_name or "", scope, lookup, responses)
     return _Policy(timeout, poller, by_account, steps, on_unknown or client._on_unknown, for_requests=True)
+
+
+def _check_payment_options(timeout: Any, on_lapse: str | None) -> None:
+    if timeout is None:
+        raise ValueError("pays requires timeout; set it to the longest time until the lookup can see a payment")
+    if on_lapse == "retry":
+        raise ValueError('pays cannot be used with on_lapse="retry", which pays again without proof; remove on_lapse')
+    _check_options(timeout, None, False, on_lapse, None)
 
 
 def _check_options(timeout: Any, lookup: Any, steps: Any, on_lapse: str | None, on_unknown: Any) -> None:
@@ -3404,7 +3552,7 @@ class Client:
 
     def __init__(self, nodes=None, token=None, *, log=None, cluster_id=None, on_unknown=None):
         _check_on_unknown(on_unknown)
-        self._on_unknown = on_unknown
+        self._on_unknown, self._order_lookups = on_unknown, _Callbacks()
         nodes = nodes or os.environ.get("ONCED_NODES") or "http://127.0.0.1:8480"
         self.nodes = [_Node(url) for url in (nodes.split(",") if isinstance(nodes, str) else nodes)]
         self.token = (os.environ.get("ONCED_TOKEN", "") if token is None else token).strip()
@@ -3437,12 +3585,14 @@ class Client:
         lookup_by_account: says that the lookup never finds the operation of another account.
         steps: passes the Operation to the function, which has effects only in Operation.step or Operation.astep.
         on_unknown: a function that receives an UnknownOutcome.
+        pays: a Pays with the order that the operation pays. It requires timeout. If the order is paid, or may be, the
+            code of the error starts with guard_.
         labels: a dictionary that says what the operation is about, such as {"order": order.id}. Operators search for it.
         once_per: a Guard with a name. It refuses the call while another key with the same value of its label is running,
             is unknown, or may have succeeded. The code of the error starts with guard_, and the key stays unused.
         one_at_a_time: is like once_per, but refuses only while another key is running or unknown. wait applies to both.
         declined: a function that returns True if a result of function or lookup had no effect, such as a declined card. The
-            result is still replayed, but once_per lets another key run.
+            result is still replayed, but pays and once_per let another key run.
         """
         if inspect.iscoroutinefunction(function):
             raise TypeError("Client.once cannot run an asynchronous function; use AsyncClient")
@@ -3461,6 +3611,8 @@ class Client:
                 _limit=None, **options):
         """Requests the right to run an operation. If "replayed" is true in the result, the operation is done.
         Otherwise, run it, and then call complete with the token. Section 5.3 of the specification lists the options."""
+        if isinstance(options.get("pays"), Pays):
+            raise ValueError("reserve does not call the lookup of an order; pass pays to once instead")
         lease = _seconds("lease", lease)
         fields = {"owner": secrets.token_hex(16) + _tag, "fingerprint": fingerprint, "lease": lease, "timeout": _limit,
                   **_with_label_fields(options, self.log)}
@@ -3522,11 +3674,11 @@ class Client:
             self._down_until = now + CALL_TIMEOUT
         return CALL_TIMEOUT
 
-    def _begin(self, key, function, request, scope, account, wait, options) -> Operation | dict:
+    def _begin(self, key, function, request, scope, account, wait, options, is_async=False) -> Operation | dict:
         """Performs the first steps of once. Returns the operation if it must run now, else the replay."""
         _check_function("once", function)
         wait, options = _seconds("wait", wait), _in_seconds(_with_label_fields(options, self.log))
-        policy = _once_policy(self, scope, options)
+        policy = _once_policy(self, scope, options, is_async)
         digest = fingerprint("", "", "", [("content-type", "application/json")], _to_json(request)[0].encode())
         account = None if account is None else _account_name(account)
         operation = policy.operation(self, key, scope, account, {"fingerprint": digest, **options})
@@ -3676,7 +3828,7 @@ class AsyncClient:
         _loop.set(asyncio.get_running_loop())
         if isinstance(options.get("lookup"), Lookup):
             options["lookup"]._poller.use()
-        begin = self._client._begin
+        begin = functools.partial(self._client._begin, is_async=True)
         operation = await _in_thread(begin, key, function, request, scope, account, wait, options, if_canceled=_abandon)
         return await _run_async(operation, function)
 
@@ -3687,14 +3839,14 @@ class AsyncClient:
 
 
 # ----------------------------------------------------------------------------------------------------------------
-# The labels and guards of a middleware's routes.
+# The labels, guards, and orders of a middleware's routes.
 
 
 @dataclass(frozen=True)
 class Route:
-    """An element of protect with its own labels or guards. Each option that is set replaces that of the middleware.
+    """An element of protect with its own labels, guards, or pays. Each option that is set replaces that of the middleware.
 
-        protect=["POST /orders", onced.Route("POST /orders/{order}/pay", once_per="order")]
+        protect=["POST /orders", onced.Route("POST /orders/{order}/ship", once_per="order")]
 
     The label of a guard is the placeholder with its name, unless labels returns it. If the handler reads a number or a
     UUID, write {order:int} or {order:uuid}, so that 7 and 007 are the same order.
@@ -3704,10 +3856,11 @@ class Route:
     labels: Callable[[Any], Any] | None = None
     once_per: str | Guard | None = None
     one_at_a_time: str | Guard | None = None
+    pays: Pays | None = None
 
 
 class _Labeler:
-    """Determines the labels of the requests of one route."""
+    """Determines the labels and the orders of the requests of one route."""
 
     def __init__(self, route: _Route, scope: str, options: Mapping[str, Any], log: logging.Logger) -> None:
         self.function, self.log = options["labels"], log
@@ -3722,6 +3875,9 @@ class _Labeler:
             if not self.function and guard.label not in route.placeholders():
                 raise ValueError(f"{option} needs the label {guard.label!r}; add the placeholder {{{guard.label}}}, or set "
                                  "labels. To guard only some routes, put onced.Route(match, ...) in protect for those")
+        self.pays: Pays | None = options["pays"]
+        _check_pays(self.pays)
+        self.order_function = self.pays and _order_function(self.pays.order, route)
 
     @contextlib.contextmanager
     def calling(self) -> Iterator[None]:
@@ -3729,8 +3885,7 @@ class _Labeler:
         try:
             yield
         except Exception as error:
-            is_lacking = (isinstance(error, (LookupError, json.JSONDecodeError, UnicodeDecodeError))
-                          or isinstance(error, OncedError) and error.code == "idempotency_key_invalid")
+            is_lacking = _is_lacking(error)
             if not is_lacking:
                 self.log.exception("the labels function failed")
             if self.guards and is_lacking:
@@ -3740,6 +3895,26 @@ class _Labeler:
             if self.guards:
                 raise OncedError("unavailable", "the labels could not be determined, so nothing was started",
                                  retry_after=1) from error
+
+    @contextlib.contextmanager
+    def finding_order(self) -> Iterator[None]:
+        """Surrounds order_function."""
+        try:
+            yield
+        except Exception as error:
+            if _is_lacking(error):
+                self.log.info("a request was refused, because the order function raised %r", error)
+                raise _invalid_order("missing, or the request cannot be parsed") from error
+            self.log.exception("the order function failed")
+            raise OncedError("unavailable", "the order could not be determined, so nothing was started",
+                             retry_after=1) from error
+
+    def check_gateway(self, request: Request) -> None:
+        """Refuses a request whose order a gateway holds, because it would wait for itself."""
+        if self.pays and self.pays.name in _values(request.headers, "onced-pays"):
+            mistake = "both the gateway and the middleware have pays for this request; remove it from one of them"
+            self.log.error("a request was refused, because %s", mistake)
+            raise _GuardInside("unavailable", mistake, retry_after=1)
 
     def check(self, found: Any) -> Mapping[Any, Any]:
         """Returns the labels, given the result of the function."""
@@ -3772,6 +3947,26 @@ class _Labeler:
         return _label_fields({**from_path, **found}, self.guards, self.log)
 
 
+def _is_lacking(error: Exception) -> bool:
+    """Reports whether a function has failed because its request lacks a value."""
+    return (isinstance(error, (LookupError, json.JSONDecodeError, UnicodeDecodeError))
+            or isinstance(error, OncedError) and error.code == "idempotency_key_invalid")
+
+
+def _order_function(order: Any, route: _Route) -> Any:
+    """Returns the function of a request for the order in pays."""
+    if callable(order):
+        return order
+    names = _parts_of(order)
+    if not 0 < len(names) <= _MAX_ORDER_PARTS or any(name not in list(route.placeholders()) for name in names):
+        raise ValueError(f"the order in pays is {order!r}; expected a function of the request, or the names of 1 to "
+                         f"{_MAX_ORDER_PARTS} placeholders of the pattern. If only some routes pay, put "
+                         "onced.Route(match, pays=...) in protect for those")
+    if isinstance(order, str):
+        return lambda request: request.path_params[order]
+    return lambda request: [request.path_params[name] for name in names]
+
+
 def _mount_of(request: Request) -> str:
     """Returns the part of the root that can distinguish applications of one service. Starlette tells it from the prefix of a
     proxy, and WSGI does not. A process has only one application of Django."""
@@ -3786,7 +3981,7 @@ def _is_relative(route: _Route, request: Request) -> bool:
 
 
 def _routes_of(protect: Iterable[str | Route], scope: str, log: logging.Logger, **defaults: Any) -> list[_Route]:
-    """Returns the routes of a middleware. defaults has its options labels, once_per, and one_at_a_time."""
+    """Returns the routes of a middleware. defaults has its options labels, once_per, one_at_a_time, and pays."""
     routes: list[_Route] = []
     for element in protect:
         own = vars(element) if isinstance(element, Route) else {}
@@ -3948,6 +4143,7 @@ def _misleads(status, outcome, follows_another) -> bool:
 # Steps 2 and 4 run in threads beside the handler. The results are counted, and reported to the cluster.
 
 _MAX_OBSERVE_DELAY = 0.25  # seconds before the handler, and before the end of its response
+_OBSERVED_LOOKUP_TIME = 1  # seconds for which the lookup of its order can delay a request
 _MAX_STALLED = 100  # reserves that are in flight while the cluster is slow
 _MAX_FOLLOWERS = 1000  # duplicates that wait for the end of the first attempt
 _FOLLOW_WAIT = 1  # seconds of one reserve of such a duplicate
@@ -3957,7 +4153,7 @@ _MAX_ENTRIES = 100  # of one report
 
 # What would have happened to a protected request after a refusal. After any other error, its key is not recorded.
 _OBSERVED_RESULTS = {"request_in_progress": "running", "outcome_unknown": "unknown", "idempotency_conflict": "refused",
-                     "key_expired": "refused"}
+                     "key_expired": "refused", "guard_already_done": "guarded"}
 
 
 class _Observer:
@@ -4018,6 +4214,9 @@ class _Observation:
             return  # The middleware is used twice.
         if observer.stalled and len(observer.reserving) >= _MAX_STALLED:
             return self.count("unrecorded")
+        if order := self.request._order:  # After the start of the handler, the lookup could find its payment.
+            operation.options["pays"] = order.field(status=order.status(operation.client, _OBSERVED_LOOKUP_TIME))
+            operation.start()
         _install_hooks()
         with self.lock:
             if self.ended_at:  # The request was canceled.
@@ -4322,7 +4521,7 @@ class _Middleware:
 
     protect: the requests that must happen once, such as "POST /charge" or "POST /accounts/{id}/*". {name} matches one
         segment of the path, and a final * the rest. Placeholders such as :id and <int:id> work too. All other requests
-        pass through. The first element that matches applies. A Route gives one element its own labels or guards.
+        pass through. The first element that matches applies. A Route gives one element its own labels, guards, or pays.
     mode: with "observe", every request passes as it would without the middleware, even if the cluster is down. The
         first one with each key is recorded, and the cluster counts the duplicates. The default is "protect".
     nodes: the URLs of the cluster's nodes. The default is ONCED_NODES, separated by commas, or http://127.0.0.1:8480.
@@ -4368,13 +4567,17 @@ class _Middleware:
         protect has its own guard. A 4xx response lets another key run, unless it has Onced-Outcome: executed. With
         Onced-Outcome: declined, any response does.
     one_at_a_time: is like once_per, but refuses only while another key is running or unknown. wait applies to both.
+    pays: a Pays, which says which order a request pays, and how to look it up. It is a guard, and requires timeout. With it,
+        the lease of a WSGI handler is renewed until the handler ends.
     """
+
+    _looks_up_in_thread = True  # see _Order
 
     def __init__(self, app, protect, *, nodes=None, token=None, account=None, scope="", optional=False, lease=30,
                  retention=24 * 3600, tombstone=0, wait=None, timeout=None, on_lapse="hold", max_request=1 << 20,
                  max_response=1 << 20, keep_headers=(), log=None, cluster_id=None, mode="protect", key=None,
                  lookup=None, lookup_name=None, lookup_by_account=False, steps=False, on_unknown=None, client=None,
-                 labels=None, once_per=None, one_at_a_time=None, omit_response=False):
+                 labels=None, once_per=None, one_at_a_time=None, omit_response=False, pays=None):
         for name, value in ("protect", protect), ("keep_headers", keep_headers):
             if isinstance(value, str):
                 raise ValueError(f"{name} is {value!r}; expected a list")
@@ -4401,7 +4604,9 @@ class _Middleware:
         self.app, self.client = app, _client_of(client, nodes, token, cluster_id, log)
         self.log, self.account, self.scope, self.optional = log or self.client.log, account, scope, optional
         self.routes = _routes_of(protect, guard_scope, self.log, labels=labels, once_per=once_per,
-                                 one_at_a_time=one_at_a_time)
+                                 one_at_a_time=one_at_a_time, pays=pays)
+        if any(route.labeler and route.labeler.pays for route in self.routes):
+            _check_payment_options(timeout, on_lapse)
         self.has_guards = any(route.is_guarded() for route in self.routes)
         self.wait, self.timeout, self.max_request, self.max_response = wait or 0, timeout, max_request, max_response
         self.options = _in_seconds({"lease": lease, "retention": retention, "tombstone": tombstone, "on_lapse": on_lapse})
@@ -4442,7 +4647,8 @@ class _Middleware:
         if may_pass and not guarded:
             return None
         route = request.route = guarded[0] if guarded else next(matches, None)
-        request.is_ambiguous = any(other.labeler.guards != route.labeler.guards for other in guarded[1:])
+        request.is_ambiguous = any(other.labeler.guards != route.labeler.guards or other.labeler.pays != route.labeler.pays
+                                   for other in guarded[1:])
         if route and self.warnings:
             self.warn_of_shared_keys(request)
         return route
@@ -4466,8 +4672,8 @@ class _Middleware:
         return self.account(request) if self.account else None
 
     def admit(self, request: Request) -> Any:
-        """Calls the key, account, and labels functions, and returns the account. An optional key comes first, because a
-        request without one needs no account."""
+        """Calls the key, account, labels, and order functions, and returns the account. An optional key comes first,
+        because a request without one needs no account."""
         if self.key and self.optional:
             self.find_key(request)
         account = self.find_account(request)
@@ -4481,11 +4687,24 @@ class _Middleware:
             with labeler.calling():
                 found = labeler.check(labeler.function and self.call_with_body(labeler.function, request))
             request.label_fields = labeler.fields(request, found)
+            if labeler.pays:
+                with labeler.finding_order():
+                    order = self.call_with_body(labeler.order_function, request)
+                self._use_order(request, order)
         return account
+
+    def _use_order(self, request: Request, order: Any) -> None:
+        request._order = _Order(request.route.labeler.pays, order, self._looks_up_in_thread or self.observes, self._run_lookup)
+
+    def _run_lookup(self, call: Callable[[], Any], limit: float) -> Any:
+        """Calls the lookup of an order with what the framework's code needs."""
+        return _call_in_loop(call, limit)
 
     def labeler_of(self, request: Request, account: Any) -> _Labeler | None:
         """Returns what determines the labels of a request. Errors about its account and its key come first."""
         labeler = request.route and request.route.labeler
+        if labeler and not self.observes:
+            labeler.check_gateway(request)
         if labeler and not self.key:
             keys = _values(request.headers, "idempotency-key")
             if self.is_inside(keys):
@@ -4542,9 +4761,11 @@ class _Middleware:
 
     def pass_inside(self, request: Request) -> None:
         """Leaves a request to the outer middleware that has reserved its key, unless that would bypass a guard."""
-        guards = request.route.labeler.guards if request.route.is_guarded() and not self.observes else {}
-        outer = _guards_in(current_operation().options)
-        if all(outer.get(option) == vars(guard) for option, guard in guards.items()):
+        if self.observes or not request.route.is_guarded():
+            raise _Unprotected
+        labeler, outer = request.route.labeler, current_operation().options
+        if (all(outer.get(option) == vars(guard) for option, guard in labeler.guards.items())
+                and (not labeler.pays or labeler.pays.name == outer.get("pays", {}).get("name"))):
             raise _Unprotected
         self.log.error("a request was refused, because an outer middleware has reserved its key without the guard of %r; "
                        "give it the same guard, or remove the route from it", request.route.text)
@@ -4575,9 +4796,10 @@ class _Middleware:
         is_form = _form_type(_values(request.headers, "content-type"))
         tagged = digest(request.headers, sort_form=True) if is_form else corrected
         outer = current_operation()
-        request.passes_mark = bool(outer and "labels" in outer.options or _values(request.headers, "onced-token"))
+        request.passes_mark = bool(outer and outer.options.keys() & {"labels", "pays"} or _values(request.headers, "onced-token"))
         observing = {"observe_guards": True} if self.observes and route.is_guarded() else {}
-        return self.policy.operation(self.client, key, self.scope, account, {
+        policy = replace(self.policy, order=request._order) if request._order else self.policy
+        return policy.operation(self.client, key, self.scope, account, {
             **self.options, **(request.label_fields or {}), **observing,
             "route": _shorten(f"{request.method} {route.path}", 256),
             "request": _shorten(f"{request.method} {path}", 1024),
@@ -4818,6 +5040,11 @@ class ASGIMiddleware(_Middleware):
             with labeler.calling():
                 found = labeler.check(labeler.function and await _awaited(await _in_thread(labeler.function, request)))
             request.label_fields = labeler.fields(request, found)
+            if labeler.pays:
+                _loop.set(asyncio.get_running_loop())
+                with labeler.finding_order():
+                    order = await _awaited(await _in_thread(labeler.order_function, request))
+                self._use_order(request, order)
         return account
 
     async def find_key_async(self, request: Request) -> None:
@@ -5219,6 +5446,10 @@ class WSGIMiddleware(_Middleware):
         result = function(request)
         return asyncio.run(_awaited(result)) if inspect.isawaitable(result) else result
 
+    def _run_lookup(self, call: Callable[[], Any], limit: float) -> Any:
+        with _app_context(self.app):
+            return super()._run_lookup(call, limit)
+
     def close_response(self, operation: Operation, result: Any) -> None:
         """Closes the application's response. After an exception, some servers would cut off the client's connection."""
         try:
@@ -5244,6 +5475,16 @@ class WSGIMiddleware(_Middleware):
         if length and left > 0:
             raise _incomplete_body()
         return b"".join(parts)
+
+
+def _app_context(app: Any) -> Any:
+    """Returns a new context of the Flask application inside app, which can be other middleware, or one without an effect."""
+    for _ in range(20):  # An object can refer to itself.
+        app = getattr(app, "__self__", app)
+        if hasattr(app, "app_context"):
+            return app.app_context()
+        app = next((getattr(app, name) for name in ("app", "wsgi_app", "application", "__wrapped__") if hasattr(app, name)), None)
+    return contextlib.nullcontext()
 
 
 class _WSGIResponse:
@@ -5357,11 +5598,13 @@ class DjangoMiddleware(_Middleware):
         def run_once(get_response):
             return onced.DjangoMiddleware(get_response, ["POST /charge"], account=lambda request: request.user.pk)
 
-    The options are those of ASGIMiddleware, but account, key, and labels receive Django's request. For labels, it has
-    path_params. If account finds none for a view of REST framework, it is called again with the user that the view's
+    The options are those of ASGIMiddleware, but account, key, labels, and order receive Django's request. For the last
+    two, it has path_params. If account finds none for a view of REST framework, it is called again with the user that the view's
     authentication classes find. A streamed response is sent when it is complete, unless it is an event stream. With
     ASGI, Django 5 cancels the view if the client disconnects, and the outcome is then unknown.
     """
+
+    _looks_up_in_thread = False  # Other middleware can have chosen a database or a schema for the thread of the request.
 
     def __init__(self, get_response, protect, *, account=None, **options):
         account = functools.partial(_django_account, account) if callable(account) else account
@@ -5424,6 +5667,11 @@ class DjangoMiddleware(_Middleware):
         if hasattr(request.context, "_body"):  # The function can have called read.
             request.context._stream = io.BytesIO(request.context._body)
         return result
+
+    def _run_lookup(self, call: Callable[[], Any], limit: float) -> Any:
+        from asgiref.sync import async_to_sync
+        result = call()
+        return async_to_sync(asyncio.wait_for)(_awaited(result), limit) if inspect.isawaitable(result) else result
 
     def start(self, recorder: _Recorder, request: Any, response: Any) -> None:
         cookies = [("Set-Cookie", cookie.OutputString()) for cookie in response.cookies.values()]
@@ -5667,8 +5915,9 @@ def _contradicts(record: _Record, fields: _Record) -> bool:
 
 def _blocks(record: _Record) -> bool:
     if record["state"] == "completed":
-        return "once_per" in record and not record.get("declined")
-    return bool(_guards_in(record))
+        is_success = "once_per" in record or "pays" in record and record.get("order_status") != "failed"
+        return is_success and not record.get("declined")
+    return bool(_guards_in(record)) or "pays" in record
 
 
 def _guard_refusal(new: _Record, others: Iterable[_Record], is_idle: Callable[[_Record], bool]) -> OncedError | None:
@@ -5686,8 +5935,42 @@ def _guard_refusal(new: _Record, others: Iterable[_Record], is_idle: Callable[[_
         return None
     code, guard, other = max(obstacles, key=lambda obstacle: list(_GUARD_DETAILS).index(obstacle[0]))
     stops = code == "guard_already_done" or code == "guard_outcome_unknown" and "lookup" not in other
-    return OncedError(code, f"Another request for the same {guard['label']} {_GUARD_DETAILS[code]}",
+    return _guard_error(code, guard["label"], stops)
+
+
+def _guard_error(code: str, label: str, stops: bool) -> OncedError:
+    return OncedError(code, f"Another request for the same {label} {_GUARD_DETAILS[code]}",
                       retry="stop" if stops else "same_key", retry_after=None if stops else 1)
+
+
+# ----------------------------------------------------------------------------------------------------------------
+# The orders of a client in memory. They follow section 3.19 of the specification, without its time limits.
+
+
+def _order_id(record: _Record) -> tuple[str, ...]:
+    """Returns the name and the parts of the order of a reserve or a record, or () if it has none."""
+    return (record["pays"]["name"], *record["pays"]["order"]) if "pays" in record else ()
+
+
+def _undid_steps(record: _Record) -> bool:
+    """Reports whether the response of an operation frees its order, although its steps had an effect."""
+    response = record["response"]
+    return ("pays" in record and not record["ran_before"] and _declines(response)
+            and bool(_marks(response["headers"]) or record["pays"]["proof"]))
+
+
+def _judge_order(status: str, proof: bool, members: list[_Record]) -> tuple[list[_Record], OncedError | None]:
+    """Returns the records of an order that an answer settles, and the refusal of the attempt, if any."""
+    if status not in ("paid", "unpaid", "failed") or any(member["state"] == "in_progress" for member in members):
+        return [], _guard_error("guard_in_progress", "order", stops=False)
+    unknown = [member for member in members if member["state"] == "unknown" and not member["resumable"]]
+    done = [member for member in members if member["state"] == "completed"]
+    if status == "paid":
+        return unknown, _guard_error("guard_already_done", "order", stops=True)
+    settled = [member for member in unknown + (done if status == "failed" else []) if proof and member["pays"]["proof"]]
+    if any(member not in settled for member in done):
+        return settled, _guard_error("guard_already_done", "order", stops=True)
+    return settled, _guard_error("guard_outcome_unknown", "order", stops=False) if len(settled) < len(members) else None
 
 
 # ----------------------------------------------------------------------------------------------------------------
@@ -5699,8 +5982,8 @@ _NEVER = "2999-01-01T00:00:00.000Z"
 class MemoryClient(Client):
     """A Client for unit tests that needs no cluster. Pass it as the client of a middleware, or call once.
 
-    It has no clock: nothing expires, a duplicate does not wait, "not found" counts at once, and lookups run only for
-    duplicates. on_unknown is called before the call or the request ends.
+    It has no clock: nothing expires, a duplicate does not wait, "not found" and "unpaid" count at once, and no lookup
+    runs in the background. on_unknown is called before the call or the request ends.
     """
 
     _in_memory = True
@@ -5759,6 +6042,7 @@ class _MemoryTable:
         self.records: dict[_ID, dict[str, Any]] = {}
         self.staged: set[tuple[str, str, str, str | None]] = set()  # IDs with the name of a step
         self.questions: dict[_ID, int] = {}  # the token of the running lookup, or 0 after one that settled nothing
+        self.orders: dict[tuple[str, ...], _ID] = {}  # the key for which an order is being looked up
 
     def reserve(self, place: _ID, fields: dict[str, Any]) -> dict[str, Any]:
         step, resumes = fields.get("step"), bool(fields.get("steps") or fields.get("on_lapse") == "retry")
@@ -5770,13 +6054,23 @@ class _MemoryTable:
         if self._unstage(parent, step and step["name"]):
             self.records[place] = {**self._new(place, fields), "state": "unknown", "unknown_reason": "staged by a test"}
             self._add_step(parent, step)
-        record = self.records.get(place)
-        if record and (record["fingerprint"] != fields["fingerprint"] or _contradicts(record, fields)):
+        record, order = self.records.get(place), _order_id(fields)
+        if order and "token" in fields["pays"].get("answer", ()):
+            self.orders.pop(order, None)
+        if record and (record["fingerprint"] != fields["fingerprint"] or _contradicts(record, fields)
+                       or order and _order_id(record) not in ((), order)):
             raise self._refusal("idempotency_conflict", record)
+        if record and record.get("settled_by_order"):
+            raise _guard_error("guard_already_done", "order", stops=True)
         if record and record["state"] == "completed":
             return {"replayed": True, "response": record["response"], "expires_at": _NEVER}
         if record and (record["state"] == "in_progress" or self.questions.get(place)):
             raise self._refusal("request_in_progress", record)
+        asks_by_key = "lookup" in fields and place not in self.questions
+        if order and not (record and (asks_by_key or self._may_have_had_effect(record))):
+            if question := self._pass_order(place, fields):
+                return {"replayed": False, "question": question}
+            record = self.records.get(place)
         if record and not (record["on_lapse"] == "retry" or record["resumable"] and resumes):
             if "lookup" not in fields or self.questions.pop(place, None) == 0:
                 raise self._refusal("outcome_unknown", record)
@@ -5838,7 +6132,37 @@ class _MemoryTable:
                 "token": next(self.tokens), "lease_expires_at": _NEVER, "on_lapse": "hold", "steps": [],
                 "resumable": bool(fields.get("steps")), "released": [], "skipped": [], "ran_before": False,
                 **_subject_of(fields),
-                **{name: fields[name] for name in ("fingerprint", "owner", "on_lapse", "lookup", "step") if name in fields}}
+                **{name: fields[name] for name in ("fingerprint", "owner", "on_lapse", "lookup", "step", "pays", "would_refuse")
+                   if name in fields}}
+
+    def _pass_order(self, place: _ID, fields: dict[str, Any]) -> dict[str, Any] | None:
+        """Returns a question about the order of a reserve, or applies its answer and raises the refusal, if any."""
+        order, status = _order_id(fields), fields["pays"].pop("answer", {}).get("status")
+        members = [other for other in self.records.values() if _order_id(other) == order and not other.get("declined")
+                   and other.get("order_status") != "failed" and not self._is_idle(other)]
+        settled, refusal = _judge_order(status or "unpaid", fields["pays"]["proof"], members)
+        if fields.get("observe_guards"):
+            fields.update({"would_refuse": refusal.code} if refusal else {})
+            return None
+        if not status:
+            if order in self.orders or refusal and refusal.code == "guard_in_progress":
+                raise (OncedError("request_in_progress", "the order is being looked up") if self.orders.get(order) == place
+                       else _guard_error("guard_in_progress", "order", stops=False))
+            self.orders[order] = place
+            return {"order": True, "token": next(self.tokens), "within": "10s"}
+        self.questions.pop(place, None)
+        for member in settled:
+            if status == "paid":
+                member.update(state="completed", order_status="paid", settled_by_order=True)
+            elif member["state"] == "completed":
+                member["order_status"] = "failed"
+            else:
+                del self.records[member["tenant"], member["scope"], member["key"]]
+        if refusal and refusal.code != "guard_already_done" and self.records.get(place) in members:
+            raise self._refusal("outcome_unknown", self.records[place])
+        if refusal:
+            raise refusal
+        return None
 
     def _pass_guards(self, old: dict[str, Any] | None, new: dict[str, Any], observes: bool) -> None:
         """Raises the refusal of a guard. An operation that may have had an effect can always continue under its guards."""
@@ -5856,8 +6180,10 @@ class _MemoryTable:
 
     def _finish(self, record: dict[str, Any], response: dict[str, Any]) -> None:
         record.update(state="completed", response={"headers": [], **response}, expires_at=_NEVER)
-        if ("labels" in record or "step" in record) and _declines(record["response"]) and not self._may_have_had_effect(record):
+        if record.keys() & {"labels", "step", "pays"} and _declines(record["response"]) and not self._may_have_had_effect(record):
             record["declined"] = True
+        elif _undid_steps(record):
+            record["order_status"] = "failed"
 
     def _may_have_had_effect(self, record: dict[str, Any]) -> bool:
         """Reports whether an earlier attempt or a step of an operation may have had an effect."""
@@ -5900,6 +6226,6 @@ class _MemoryTable:
                 raise OncedError(error.code, f"the step {name!r} is in the state {step['state']}", retry=error.retry)
 
     def _refusal(self, code: str, record: dict[str, Any]) -> OncedError:
-        stays_unknown = code == "outcome_unknown" and "lookup" not in record
+        stays_unknown = code == "outcome_unknown" and "lookup" not in record and "pays" not in record
         return OncedError(code, f"the key has a record in the state {record['state']}", retry="stop" if stays_unknown else None,
                           record={name: copy.deepcopy(value) for name, value in record.items() if name != "response"})

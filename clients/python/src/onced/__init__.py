@@ -34,9 +34,9 @@ Retry-After.
 An unknown outcome needs an operator, unless the option lookup can settle it. With the option steps, a retry resumes an
 operation at the step where it was interrupted.
 
-A client that has lost its key sends a new one. A guard refuses that key if its order is already paid, or may be:
+A client that has lost its key sends a new one. With pays, that key is refused if its order is already paid, or may be:
 
-    protect=["POST /orders", onced.Route("POST /orders/{order}/pay", once_per="order")]
+    timeout=30, protect=[onced.Route("POST /orders/{order}/pay", pays=onced.Pays(order="order", lookup=payment_status))]
 
 This file also contains Client and AsyncClient, for operations that do not start with an HTTP request, MemoryClient, for
 unit tests, and send_once, for programs that call a protected service.
@@ -67,6 +67,7 @@ from ._middleware import current_operation
 from ._notices import UnknownOutcome
 from ._operation import LOST as LOST
 from ._operation import Operation as Operation
+from ._orders import Pays
 from ._polling import Lookup
 from ._request import Request as Request
 from ._signal import Signal
@@ -75,4 +76,4 @@ from ._wsgi import WSGIMiddleware
 
 __all__ = ["ASGIMiddleware", "WSGIMiddleware", "DjangoMiddleware", "current_operation", "Client", "AsyncClient",
            "NotExecuted", "OncedError", "new_key", "send_once", "advise", "NOT_FOUND", "Question", "Lookup", "Step",
-           "Signal", "UnknownOutcome", "MemoryClient", "AsyncMemoryClient", "Guard", "Route"]
+           "Signal", "UnknownOutcome", "MemoryClient", "AsyncMemoryClient", "Guard", "Route", "Pays"]

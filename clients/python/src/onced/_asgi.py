@@ -109,6 +109,11 @@ class ASGIMiddleware(_Middleware):
             with labeler.calling():
                 found = labeler.check(labeler.function and await _awaited(await _in_thread(labeler.function, request)))
             request.label_fields = labeler.fields(request, found)
+            if labeler.pays:
+                _loop.set(asyncio.get_running_loop())
+                with labeler.finding_order():
+                    order = await _awaited(await _in_thread(labeler.order_function, request))
+                self._use_order(request, order)
         return account
 
     async def find_key_async(self, request: Request) -> None:

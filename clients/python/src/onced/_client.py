@@ -18,7 +18,7 @@ from typing import Any
 
 from ._background import _Cancels, _in_background, _in_thread, _shared
 from ._binding import _Binding, _OtherCluster
-from ._callbacks import _loop
+from ._callbacks import _Callbacks, _loop
 from ._durations import _in_seconds, _seconds
 from ._errors import OncedError, _Asked, _is_guard_refusal
 from ._fingerprint import fingerprint
@@ -30,6 +30,7 @@ from ._lookups import Question
 from ._notices import _check_on_unknown
 from ._once import _check_function, _run, _run_async
 from ._operation import Operation, _abandon
+from ._orders import Pays
 from ._policy import _once_policy
 from ._polling import Lookup, _Poller
 from ._results import _to_json
@@ -57,7 +58,7 @@ class Client:
 
     def __init__(self, nodes=None, token=None, *, log=None, cluster_id=None, on_unknown=None):
         _check_on_unknown(on_unknown)
-        self._on_unknown = on_unknown
+        self._on_unknown, self._order_lookups = on_unknown, _Callbacks()
         nodes = nodes or os.environ.get("ONCED_NODES") or "http://127.0.0.1:8480"
         self.nodes = [_Node(url) for url in (nodes.split(",") if isinstance(nodes, str) else nodes)]
         self.token = (os.environ.get("ONCED_TOKEN", "") if token is None else token).strip()
@@ -90,12 +91,14 @@ class Client:
         lookup_by_account: says that the lookup never finds the operation of another account.
         steps: passes the Operation to the function, which has effects only in Operation.step or Operation.astep.
         on_unknown: a function that receives an UnknownOutcome.
+        pays: a Pays with the order that the operation pays. It requires timeout. If the order is paid, or may be, the
+            code of the error starts with guard_.
         labels: a dictionary that says what the operation is about, such as {"order": order.id}. Operators search for it.
         once_per: a Guard with a name. It refuses the call while another key with the same value of its label is running,
             is unknown, or may have succeeded. The code of the error starts with guard_, and the key stays unused.
         one_at_a_time: is like once_per, but refuses only while another key is running or unknown. wait applies to both.
         declined: a function that returns True if a result of function or lookup had no effect, such as a declined card. The
-            result is still replayed, but once_per lets another key run.
+            result is still replayed, but pays and once_per let another key run.
         """
         if inspect.iscoroutinefunction(function):
             raise TypeError("Client.once cannot run an asynchronous function; use AsyncClient")
@@ -114,6 +117,8 @@ class Client:
                 _limit=None, **options):
         """Requests the right to run an operation. If "replayed" is true in the result, the operation is done.
         Otherwise, run it, and then call complete with the token. Section 5.3 of the specification lists the options."""
+        if isinstance(options.get("pays"), Pays):
+            raise ValueError("reserve does not call the lookup of an order; pass pays to once instead")
         lease = _seconds("lease", lease)
         fields = {"owner": secrets.token_hex(16) + _tag, "fingerprint": fingerprint, "lease": lease, "timeout": _limit,
                   **_with_label_fields(options, self.log)}
@@ -175,11 +180,11 @@ class Client:
             self._down_until = now + CALL_TIMEOUT
         return CALL_TIMEOUT
 
-    def _begin(self, key, function, request, scope, account, wait, options) -> Operation | dict:
+    def _begin(self, key, function, request, scope, account, wait, options, is_async=False) -> Operation | dict:
         """Performs the first steps of once. Returns the operation if it must run now, else the replay."""
         _check_function("once", function)
         wait, options = _seconds("wait", wait), _in_seconds(_with_label_fields(options, self.log))
-        policy = _once_policy(self, scope, options)
+        policy = _once_policy(self, scope, options, is_async)
         digest = fingerprint("", "", "", [("content-type", "application/json")], _to_json(request)[0].encode())
         account = None if account is None else _account_name(account)
         operation = policy.operation(self, key, scope, account, {"fingerprint": digest, **options})
@@ -329,7 +334,7 @@ class AsyncClient:
         _loop.set(asyncio.get_running_loop())
         if isinstance(options.get("lookup"), Lookup):
             options["lookup"]._poller.use()
-        begin = self._client._begin
+        begin = functools.partial(self._client._begin, is_async=True)
         operation = await _in_thread(begin, key, function, request, scope, account, wait, options, if_canceled=_abandon)
         return await _run_async(operation, function)
 

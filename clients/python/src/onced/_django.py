@@ -32,11 +32,13 @@ class DjangoMiddleware(_Middleware):
         def run_once(get_response):
             return onced.DjangoMiddleware(get_response, ["POST /charge"], account=lambda request: request.user.pk)
 
-    The options are those of ASGIMiddleware, but account, key, and labels receive Django's request. For labels, it has
-    path_params. If account finds none for a view of REST framework, it is called again with the user that the view's
+    The options are those of ASGIMiddleware, but account, key, labels, and order receive Django's request. For the last
+    two, it has path_params. If account finds none for a view of REST framework, it is called again with the user that the view's
     authentication classes find. A streamed response is sent when it is complete, unless it is an event stream. With
     ASGI, Django 5 cancels the view if the client disconnects, and the outcome is then unknown.
     """
+
+    _looks_up_in_thread = False  # Other middleware can have chosen a database or a schema for the thread of the request.
 
     def __init__(self, get_response, protect, *, account=None, **options):
         account = functools.partial(_django_account, account) if callable(account) else account
@@ -99,6 +101,11 @@ class DjangoMiddleware(_Middleware):
         if hasattr(request.context, "_body"):  # The function can have called read.
             request.context._stream = io.BytesIO(request.context._body)
         return result
+
+    def _run_lookup(self, call: Callable[[], Any], limit: float) -> Any:
+        from asgiref.sync import async_to_sync
+        result = call()
+        return async_to_sync(asyncio.wait_for)(_awaited(result), limit) if inspect.isawaitable(result) else result
 
     def start(self, recorder: _Recorder, request: Any, response: Any) -> None:
         cookies = [("Set-Cookie", cookie.OutputString()) for cookie in response.cookies.values()]

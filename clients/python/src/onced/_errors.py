@@ -68,7 +68,7 @@ def _incomplete_body() -> OncedError:
 
 
 class _GuardInside(OncedError):
-    """Says that a guard cannot work, because an outer middleware has already reserved the key without it."""
+    """Says that a guard cannot work, because an outer middleware has reserved the key without it, or a gateway holds the order."""
 
 
 class NotExecuted(Exception):

@@ -1,4 +1,4 @@
-"""The labels and guards of a middleware's routes."""
+"""The labels, guards, and orders of a middleware's routes."""
 
 from __future__ import annotations
 
@@ -9,17 +9,19 @@ from collections.abc import Callable, Iterable, Iterator, Mapping
 from dataclasses import dataclass
 from typing import Any
 
-from ._errors import OncedError
+from ._errors import OncedError, _GuardInside
 from ._labels import Guard, _guard_of, _invalid_label, _label_fields, _named_guards
+from ._orders import Pays, _MAX_ORDER_PARTS, _check_pays, _invalid_order, _parts_of
 from ._request import Request
+from ._responses import _values
 from ._routes import _Route, _segments
 
 
 @dataclass(frozen=True)
 class Route:
-    """An element of protect with its own labels or guards. Each option that is set replaces that of the middleware.
+    """An element of protect with its own labels, guards, or pays. Each option that is set replaces that of the middleware.
 
-        protect=["POST /orders", onced.Route("POST /orders/{order}/pay", once_per="order")]
+        protect=["POST /orders", onced.Route("POST /orders/{order}/ship", once_per="order")]
 
     The label of a guard is the placeholder with its name, unless labels returns it. If the handler reads a number or a
     UUID, write {order:int} or {order:uuid}, so that 7 and 007 are the same order.
@@ -29,10 +31,11 @@ class Route:
     labels: Callable[[Any], Any] | None = None
     once_per: str | Guard | None = None
     one_at_a_time: str | Guard | None = None
+    pays: Pays | None = None
 
 
 class _Labeler:
-    """Determines the labels of the requests of one route."""
+    """Determines the labels and the orders of the requests of one route."""
 
     def __init__(self, route: _Route, scope: str, options: Mapping[str, Any], log: logging.Logger) -> None:
         self.function, self.log = options["labels"], log
@@ -47,6 +50,9 @@ class _Labeler:
             if not self.function and guard.label not in route.placeholders():
                 raise ValueError(f"{option} needs the label {guard.label!r}; add the placeholder {{{guard.label}}}, or set "
                                  "labels. To guard only some routes, put onced.Route(match, ...) in protect for those")
+        self.pays: Pays | None = options["pays"]
+        _check_pays(self.pays)
+        self.order_function = self.pays and _order_function(self.pays.order, route)
 
     @contextlib.contextmanager
     def calling(self) -> Iterator[None]:
@@ -54,8 +60,7 @@ class _Labeler:
         try:
             yield
         except Exception as error:
-            is_lacking = (isinstance(error, (LookupError, json.JSONDecodeError, UnicodeDecodeError))
-                          or isinstance(error, OncedError) and error.code == "idempotency_key_invalid")
+            is_lacking = _is_lacking(error)
             if not is_lacking:
                 self.log.exception("the labels function failed")
             if self.guards and is_lacking:
@@ -65,6 +70,26 @@ class _Labeler:
             if self.guards:
                 raise OncedError("unavailable", "the labels could not be determined, so nothing was started",
                                  retry_after=1) from error
+
+    @contextlib.contextmanager
+    def finding_order(self) -> Iterator[None]:
+        """Surrounds order_function."""
+        try:
+            yield
+        except Exception as error:
+            if _is_lacking(error):
+                self.log.info("a request was refused, because the order function raised %r", error)
+                raise _invalid_order("missing, or the request cannot be parsed") from error
+            self.log.exception("the order function failed")
+            raise OncedError("unavailable", "the order could not be determined, so nothing was started",
+                             retry_after=1) from error
+
+    def check_gateway(self, request: Request) -> None:
+        """Refuses a request whose order a gateway holds, because it would wait for itself."""
+        if self.pays and self.pays.name in _values(request.headers, "onced-pays"):
+            mistake = "both the gateway and the middleware have pays for this request; remove it from one of them"
+            self.log.error("a request was refused, because %s", mistake)
+            raise _GuardInside("unavailable", mistake, retry_after=1)
 
     def check(self, found: Any) -> Mapping[Any, Any]:
         """Returns the labels, given the result of the function."""
@@ -97,6 +122,26 @@ class _Labeler:
         return _label_fields({**from_path, **found}, self.guards, self.log)
 
 
+def _is_lacking(error: Exception) -> bool:
+    """Reports whether a function has failed because its request lacks a value."""
+    return (isinstance(error, (LookupError, json.JSONDecodeError, UnicodeDecodeError))
+            or isinstance(error, OncedError) and error.code == "idempotency_key_invalid")
+
+
+def _order_function(order: Any, route: _Route) -> Any:
+    """Returns the function of a request for the order in pays."""
+    if callable(order):
+        return order
+    names = _parts_of(order)
+    if not 0 < len(names) <= _MAX_ORDER_PARTS or any(name not in list(route.placeholders()) for name in names):
+        raise ValueError(f"the order in pays is {order!r}; expected a function of the request, or the names of 1 to "
+                         f"{_MAX_ORDER_PARTS} placeholders of the pattern. If only some routes pay, put "
+                         "onced.Route(match, pays=...) in protect for those")
+    if isinstance(order, str):
+        return lambda request: request.path_params[order]
+    return lambda request: [request.path_params[name] for name in names]
+
+
 def _mount_of(request: Request) -> str:
     """Returns the part of the root that can distinguish applications of one service. Starlette tells it from the prefix of a
     proxy, and WSGI does not. A process has only one application of Django."""
@@ -111,7 +156,7 @@ def _is_relative(route: _Route, request: Request) -> bool:
 
 
 def _routes_of(protect: Iterable[str | Route], scope: str, log: logging.Logger, **defaults: Any) -> list[_Route]:
-    """Returns the routes of a middleware. defaults has its options labels, once_per, and one_at_a_time."""
+    """Returns the routes of a middleware. defaults has its options labels, once_per, one_at_a_time, and pays."""
     routes: list[_Route] = []
     for element in protect:
         own = vars(element) if isinstance(element, Route) else {}

@@ -149,10 +149,12 @@ def _guards_in(fields: Mapping[str, Any]) -> dict[str, Any]:
 
 
 def _explain_old_node(error: OncedError) -> OncedError:
-    """Replaces the error with which a node of an earlier release refuses labels."""
-    if error.code != "invalid_request" or '"labels" is unknown' not in error.detail:
+    """Replaces the error with which a node of an earlier release refuses labels or pays."""
+    unknown = error.code == "invalid_request" and re.search('"(labels|pays)" is unknown', error.detail)
+    if not unknown:
         return error
-    explained = OncedError("unavailable", "the nodes need an upgrade, because they do not support labels and guards "
+    feature = "pays" if unknown[1] == "pays" else "labels and guards"
+    explained = OncedError("unavailable", f"the nodes need an upgrade, because they do not support {feature} "
                            f"({error.detail})", retry_after=1)
     explained.uncertain = error.uncertain
     return explained

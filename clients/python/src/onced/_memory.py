@@ -18,7 +18,8 @@ from ._declines import _declines
 from ._errors import OncedError
 from ._keys import _account_name, tenant_of
 from ._labels import _guards_in
-from ._memoryguards import _blocks, _contradicts, _guard_refusal, _subject_of
+from ._memoryguards import _blocks, _contradicts, _guard_error, _guard_refusal, _subject_of
+from ._memoryorders import _judge_order, _order_id, _undid_steps
 from ._middleware import _FUNCTION_SCOPE
 from ._notices import UnknownOutcome
 from ._steps import _STEP_SCOPE, _step_key
@@ -29,8 +30,8 @@ _NEVER = "2999-01-01T00:00:00.000Z"
 class MemoryClient(Client):
     """A Client for unit tests that needs no cluster. Pass it as the client of a middleware, or call once.
 
-    It has no clock: nothing expires, a duplicate does not wait, "not found" counts at once, and lookups run only for
-    duplicates. on_unknown is called before the call or the request ends.
+    It has no clock: nothing expires, a duplicate does not wait, "not found" and "unpaid" count at once, and no lookup
+    runs in the background. on_unknown is called before the call or the request ends.
     """
 
     _in_memory = True
@@ -89,6 +90,7 @@ class _MemoryTable:
         self.records: dict[_ID, dict[str, Any]] = {}
         self.staged: set[tuple[str, str, str, str | None]] = set()  # IDs with the name of a step
         self.questions: dict[_ID, int] = {}  # the token of the running lookup, or 0 after one that settled nothing
+        self.orders: dict[tuple[str, ...], _ID] = {}  # the key for which an order is being looked up
 
     def reserve(self, place: _ID, fields: dict[str, Any]) -> dict[str, Any]:
         step, resumes = fields.get("step"), bool(fields.get("steps") or fields.get("on_lapse") == "retry")
@@ -100,13 +102,23 @@ class _MemoryTable:
         if self._unstage(parent, step and step["name"]):
             self.records[place] = {**self._new(place, fields), "state": "unknown", "unknown_reason": "staged by a test"}
             self._add_step(parent, step)
-        record = self.records.get(place)
-        if record and (record["fingerprint"] != fields["fingerprint"] or _contradicts(record, fields)):
+        record, order = self.records.get(place), _order_id(fields)
+        if order and "token" in fields["pays"].get("answer", ()):
+            self.orders.pop(order, None)
+        if record and (record["fingerprint"] != fields["fingerprint"] or _contradicts(record, fields)
+                       or order and _order_id(record) not in ((), order)):
             raise self._refusal("idempotency_conflict", record)
+        if record and record.get("settled_by_order"):
+            raise _guard_error("guard_already_done", "order", stops=True)
         if record and record["state"] == "completed":
             return {"replayed": True, "response": record["response"], "expires_at": _NEVER}
         if record and (record["state"] == "in_progress" or self.questions.get(place)):
             raise self._refusal("request_in_progress", record)
+        asks_by_key = "lookup" in fields and place not in self.questions
+        if order and not (record and (asks_by_key or self._may_have_had_effect(record))):
+            if question := self._pass_order(place, fields):
+                return {"replayed": False, "question": question}
+            record = self.records.get(place)
         if record and not (record["on_lapse"] == "retry" or record["resumable"] and resumes):
             if "lookup" not in fields or self.questions.pop(place, None) == 0:
                 raise self._refusal("outcome_unknown", record)
@@ -168,7 +180,37 @@ class _MemoryTable:
                 "token": next(self.tokens), "lease_expires_at": _NEVER, "on_lapse": "hold", "steps": [],
                 "resumable": bool(fields.get("steps")), "released": [], "skipped": [], "ran_before": False,
                 **_subject_of(fields),
-                **{name: fields[name] for name in ("fingerprint", "owner", "on_lapse", "lookup", "step") if name in fields}}
+                **{name: fields[name] for name in ("fingerprint", "owner", "on_lapse", "lookup", "step", "pays", "would_refuse")
+                   if name in fields}}
+
+    def _pass_order(self, place: _ID, fields: dict[str, Any]) -> dict[str, Any] | None:
+        """Returns a question about the order of a reserve, or applies its answer and raises the refusal, if any."""
+        order, status = _order_id(fields), fields["pays"].pop("answer", {}).get("status")
+        members = [other for other in self.records.values() if _order_id(other) == order and not other.get("declined")
+                   and other.get("order_status") != "failed" and not self._is_idle(other)]
+        settled, refusal = _judge_order(status or "unpaid", fields["pays"]["proof"], members)
+        if fields.get("observe_guards"):
+            fields.update({"would_refuse": refusal.code} if refusal else {})
+            return None
+        if not status:
+            if order in self.orders or refusal and refusal.code == "guard_in_progress":
+                raise (OncedError("request_in_progress", "the order is being looked up") if self.orders.get(order) == place
+                       else _guard_error("guard_in_progress", "order", stops=False))
+            self.orders[order] = place
+            return {"order": True, "token": next(self.tokens), "within": "10s"}
+        self.questions.pop(place, None)
+        for member in settled:
+            if status == "paid":
+                member.update(state="completed", order_status="paid", settled_by_order=True)
+            elif member["state"] == "completed":
+                member["order_status"] = "failed"
+            else:
+                del self.records[member["tenant"], member["scope"], member["key"]]
+        if refusal and refusal.code != "guard_already_done" and self.records.get(place) in members:
+            raise self._refusal("outcome_unknown", self.records[place])
+        if refusal:
+            raise refusal
+        return None
 
     def _pass_guards(self, old: dict[str, Any] | None, new: dict[str, Any], observes: bool) -> None:
         """Raises the refusal of a guard. An operation that may have had an effect can always continue under its guards."""
@@ -186,8 +228,10 @@ class _MemoryTable:
 
     def _finish(self, record: dict[str, Any], response: dict[str, Any]) -> None:
         record.update(state="completed", response={"headers": [], **response}, expires_at=_NEVER)
-        if ("labels" in record or "step" in record) and _declines(record["response"]) and not self._may_have_had_effect(record):
+        if record.keys() & {"labels", "step", "pays"} and _declines(record["response"]) and not self._may_have_had_effect(record):
             record["declined"] = True
+        elif _undid_steps(record):
+            record["order_status"] = "failed"
 
     def _may_have_had_effect(self, record: dict[str, Any]) -> bool:
         """Reports whether an earlier attempt or a step of an operation may have had an effect."""
@@ -230,6 +274,6 @@ class _MemoryTable:
                 raise OncedError(error.code, f"the step {name!r} is in the state {step['state']}", retry=error.retry)
 
     def _refusal(self, code: str, record: dict[str, Any]) -> OncedError:
-        stays_unknown = code == "outcome_unknown" and "lookup" not in record
+        stays_unknown = code == "outcome_unknown" and "lookup" not in record and "pays" not in record
         return OncedError(code, f"the key has a record in the state {record['state']}", retry="stop" if stays_unknown else None,
                           record={name: copy.deepcopy(value) for name, value in record.items() if name != "response"})

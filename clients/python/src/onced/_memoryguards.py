@@ -37,8 +37,9 @@ def _contradicts(record: _Record, fields: _Record) -> bool:
 
 def _blocks(record: _Record) -> bool:
     if record["state"] == "completed":
-        return "once_per" in record and not record.get("declined")
-    return bool(_guards_in(record))
+        is_success = "once_per" in record or "pays" in record and record.get("order_status") != "failed"
+        return is_success and not record.get("declined")
+    return bool(_guards_in(record)) or "pays" in record
 
 
 def _guard_refusal(new: _Record, others: Iterable[_Record], is_idle: Callable[[_Record], bool]) -> OncedError | None:
@@ -56,5 +57,9 @@ def _guard_refusal(new: _Record, others: Iterable[_Record], is_idle: Callable[[_
         return None
     code, guard, other = max(obstacles, key=lambda obstacle: list(_GUARD_DETAILS).index(obstacle[0]))
     stops = code == "guard_already_done" or code == "guard_outcome_unknown" and "lookup" not in other
-    return OncedError(code, f"Another request for the same {guard['label']} {_GUARD_DETAILS[code]}",
+    return _guard_error(code, guard["label"], stops)
+
+
+def _guard_error(code: str, label: str, stops: bool) -> OncedError:
+    return OncedError(code, f"Another request for the same {label} {_GUARD_DETAILS[code]}",
                       retry="stop" if stops else "same_key", retry_after=None if stops else 1)

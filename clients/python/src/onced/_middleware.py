@@ -7,6 +7,7 @@ import functools
 import json
 import re
 from collections.abc import Callable, Iterator
+from dataclasses import replace
 from typing import Any
 from urllib.parse import quote, unquote
 
@@ -18,13 +19,13 @@ from ._fingerprint import _form_type, fingerprint
 from ._hooks import _current, _install_hooks
 from ._keys import _account_name, _is_anonymous, _is_nobody, _plain_key, _text_of_id, parse_key
 from ._labeling import _Labeler, _guarded_matches, _mount_of, _routes_of
-from ._labels import _guards_in
 from ._limits import NAVIGATION_WAIT
 from ._lookups import _FoundResponses
 from ._observe import _Observation, _Observer
 from ._operation import Operation
+from ._orders import _Order, _call_in_loop
 from ._pages import _is_navigation, _page
-from ._policy import _middleware_policy
+from ._policy import _check_payment_options, _middleware_policy
 from ._recorder import _Recorder, _Reply, _misleads
 from ._request import Request
 from ._responses import _decode_response, _encode_response, _end_to_end, _markers, _readable, _values
@@ -68,7 +69,7 @@ class _Middleware:
 
     protect: the requests that must happen once, such as "POST /charge" or "POST /accounts/{id}/*". {name} matches one
         segment of the path, and a final * the rest. Placeholders such as :id and <int:id> work too. All other requests
-        pass through. The first element that matches applies. A Route gives one element its own labels or guards.
+        pass through. The first element that matches applies. A Route gives one element its own labels, guards, or pays.
     mode: with "observe", every request passes as it would without the middleware, even if the cluster is down. The
         first one with each key is recorded, and the cluster counts the duplicates. The default is "protect".
     nodes: the URLs of the cluster's nodes. The default is ONCED_NODES, separated by commas, or http://127.0.0.1:8480.
@@ -114,13 +115,17 @@ class _Middleware:
         protect has its own guard. A 4xx response lets another key run, unless it has Onced-Outcome: executed. With
         Onced-Outcome: declined, any response does.
     one_at_a_time: is like once_per, but refuses only while another key is running or unknown. wait applies to both.
+    pays: a Pays, which says which order a request pays, and how to look it up. It is a guard, and requires timeout. With it,
+        the lease of a WSGI handler is renewed until the handler ends.
     """
+
+    _looks_up_in_thread = True  # see _Order
 
     def __init__(self, app, protect, *, nodes=None, token=None, account=None, scope="", optional=False, lease=30,
                  retention=24 * 3600, tombstone=0, wait=None, timeout=None, on_lapse="hold", max_request=1 << 20,
                  max_response=1 << 20, keep_headers=(), log=None, cluster_id=None, mode="protect", key=None,
                  lookup=None, lookup_name=None, lookup_by_account=False, steps=False, on_unknown=None, client=None,
-                 labels=None, once_per=None, one_at_a_time=None, omit_response=False):
+                 labels=None, once_per=None, one_at_a_time=None, omit_response=False, pays=None):
         for name, value in ("protect", protect), ("keep_headers", keep_headers):
             if isinstance(value, str):
                 raise ValueError(f"{name} is {value!r}; expected a list")
@@ -147,7 +152,9 @@ class _Middleware:
         self.app, self.client = app, _client_of(client, nodes, token, cluster_id, log)
         self.log, self.account, self.scope, self.optional = log or self.client.log, account, scope, optional
         self.routes = _routes_of(protect, guard_scope, self.log, labels=labels, once_per=once_per,
-                                 one_at_a_time=one_at_a_time)
+                                 one_at_a_time=one_at_a_time, pays=pays)
+        if any(route.labeler and route.labeler.pays for route in self.routes):
+            _check_payment_options(timeout, on_lapse)
         self.has_guards = any(route.is_guarded() for route in self.routes)
         self.wait, self.timeout, self.max_request, self.max_response = wait or 0, timeout, max_request, max_response
         self.options = _in_seconds({"lease": lease, "retention": retention, "tombstone": tombstone, "on_lapse": on_lapse})
@@ -188,7 +195,8 @@ class _Middleware:
         if may_pass and not guarded:
             return None
         route = request.route = guarded[0] if guarded else next(matches, None)
-        request.is_ambiguous = any(other.labeler.guards != route.labeler.guards for other in guarded[1:])
+        request.is_ambiguous = any(other.labeler.guards != route.labeler.guards or other.labeler.pays != route.labeler.pays
+                                   for other in guarded[1:])
         if route and self.warnings:
             self.warn_of_shared_keys(request)
         return route
@@ -212,8 +220,8 @@ class _Middleware:
         return self.account(request) if self.account else None
 
     def admit(self, request: Request) -> Any:
-        """Calls the key, account, and labels functions, and returns the account. An optional key comes first, because a
-        request without one needs no account."""
+        """Calls the key, account, labels, and order functions, and returns the account. An optional key comes first,
+        because a request without one needs no account."""
         if self.key and self.optional:
             self.find_key(request)
         account = self.find_account(request)
@@ -227,11 +235,24 @@ class _Middleware:
             with labeler.calling():
                 found = labeler.check(labeler.function and self.call_with_body(labeler.function, request))
             request.label_fields = labeler.fields(request, found)
+            if labeler.pays:
+                with labeler.finding_order():
+                    order = self.call_with_body(labeler.order_function, request)
+                self._use_order(request, order)
         return account
+
+    def _use_order(self, request: Request, order: Any) -> None:
+        request._order = _Order(request.route.labeler.pays, order, self._looks_up_in_thread or self.observes, self._run_lookup)
+
+    def _run_lookup(self, call: Callable[[], Any], limit: float) -> Any:
+        """Calls the lookup of an order with what the framework's code needs."""
+        return _call_in_loop(call, limit)
 
     def labeler_of(self, request: Request, account: Any) -> _Labeler | None:
         """Returns what determines the labels of a request. Errors about its account and its key come first."""
         labeler = request.route and request.route.labeler
+        if labeler and not self.observes:
+            labeler.check_gateway(request)
         if labeler and not self.key:
             keys = _values(request.headers, "idempotency-key")
             if self.is_inside(keys):
@@ -288,9 +309,11 @@ class _Middleware:
 
     def pass_inside(self, request: Request) -> None:
         """Leaves a request to the outer middleware that has reserved its key, unless that would bypass a guard."""
-        guards = request.route.labeler.guards if request.route.is_guarded() and not self.observes else {}
-        outer = _guards_in(current_operation().options)
-        if all(outer.get(option) == vars(guard) for option, guard in guards.items()):
+        if self.observes or not request.route.is_guarded():
+            raise _Unprotected
+        labeler, outer = request.route.labeler, current_operation().options
+        if (all(outer.get(option) == vars(guard) for option, guard in labeler.guards.items())
+                and (not labeler.pays or labeler.pays.name == outer.get("pays", {}).get("name"))):
             raise _Unprotected
         self.log.error("a request was refused, because an outer middleware has reserved its key without the guard of %r; "
                        "give it the same guard, or remove the route from it", request.route.text)
@@ -321,9 +344,10 @@ class _Middleware:
         is_form = _form_type(_values(request.headers, "content-type"))
         tagged = digest(request.headers, sort_form=True) if is_form else corrected
         outer = current_operation()
-        request.passes_mark = bool(outer and "labels" in outer.options or _values(request.headers, "onced-token"))
+        request.passes_mark = bool(outer and outer.options.keys() & {"labels", "pays"} or _values(request.headers, "onced-token"))
         observing = {"observe_guards": True} if self.observes and route.is_guarded() else {}
-        return self.policy.operation(self.client, key, self.scope, account, {
+        policy = replace(self.policy, order=request._order) if request._order else self.policy
+        return policy.operation(self.client, key, self.scope, account, {
             **self.options, **(request.label_fields or {}), **observing,
             "route": _shorten(f"{request.method} {route.path}", 256),
             "request": _shorten(f"{request.method} {path}", 1024),

@@ -32,6 +32,7 @@ if TYPE_CHECKING:
     from ._middleware import _Middleware
 
 _MAX_OBSERVE_DELAY = 0.25  # seconds before the handler, and before the end of its response
+_OBSERVED_LOOKUP_TIME = 1  # seconds for which the lookup of its order can delay a request
 _MAX_STALLED = 100  # reserves that are in flight while the cluster is slow
 _MAX_FOLLOWERS = 1000  # duplicates that wait for the end of the first attempt
 _FOLLOW_WAIT = 1  # seconds of one reserve of such a duplicate
@@ -41,7 +42,7 @@ _MAX_ENTRIES = 100  # of one report
 
 # What would have happened to a protected request after a refusal. After any other error, its key is not recorded.
 _OBSERVED_RESULTS = {"request_in_progress": "running", "outcome_unknown": "unknown", "idempotency_conflict": "refused",
-                     "key_expired": "refused"}
+                     "key_expired": "refused", "guard_already_done": "guarded"}
 
 
 class _Observer:
@@ -102,6 +103,9 @@ class _Observation:
             return  # The middleware is used twice.
         if observer.stalled and len(observer.reserving) >= _MAX_STALLED:
             return self.count("unrecorded")
+        if order := self.request._order:  # After the start of the handler, the lookup could find its payment.
+            operation.options["pays"] = order.field(status=order.status(operation.client, _OBSERVED_LOOKUP_TIME))
+            operation.start()
         _install_hooks()
         with self.lock:
             if self.ended_at:  # The request was canceled.

@@ -176,7 +176,8 @@ class Operation:
         return self.attempt > 1 and self.options.get("on_lapse") == "retry"
 
     def has_once_per(self) -> bool:
-        return "once_per" in self.options
+        """Reports whether a success refuses other keys, and a decline does not."""
+        return "once_per" in self.options or "pays" in self.options
 
     def can_change(self) -> bool:
         """Reports whether a retry can get past an unknown outcome without an operator."""
@@ -269,7 +270,8 @@ class Operation:
     def reserve_again(self) -> bool:
         """Reserves the key again, because the reservation was lost before the response was stored. Returns True if
         another attempt has the key, so that there is nothing left to do."""
-        if _guards_in(self.options):  # The operation has run, so a guard must know it, and can no longer refuse it.
+        # The operation has run, so a guard must know it, and can no longer refuse it.
+        if _guards_in(self.options) or "pays" in self.options:
             self.options["observe_guards"] = True
         try:
             self.other = self.reserve()
@@ -278,7 +280,8 @@ class Operation:
             if error.code == "outcome_unknown" and error.record.get("token"):
                 self.token = error.record["token"]
                 return False
-            if error.code not in ("request_in_progress", "idempotency_conflict", "key_expired", "outcome_unknown"):
+            if error.code not in ("request_in_progress", "idempotency_conflict", "key_expired", "outcome_unknown",
+                                  "guard_already_done"):
                 raise
             self.client.log.warning("the reservation was lost before the response was stored: %s", error)
             return True

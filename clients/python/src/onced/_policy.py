@@ -12,6 +12,7 @@ from ._durations import _seconds
 from ._lookups import Question, _Finder, _FoundResponses
 from ._notices import UnknownOutcome, _check_on_unknown
 from ._operation import Operation
+from ._orders import _Order, _check_pays
 from ._polling import Lookup, _Poller
 from ._settling import _SettlingOperation
 from ._steps import _OperationWithSteps
@@ -31,10 +32,12 @@ class _Policy:
     on_unknown: Callable[[UnknownOutcome], Any] | None = None
     for_requests: bool = False  # It belongs to a middleware.
     declined: Callable[[Any], Any] | None = None
+    order: _Order | None = None
 
     def is_plain(self) -> bool:
         """Reports whether Operation itself has all that the policy needs."""
-        return not (self.lookup or self.steps or self.on_unknown or self.declined or self.timeout and not self.for_requests)
+        return not (self.lookup or self.steps or self.on_unknown or self.declined or self.order
+                    or self.timeout and not self.for_requests)
 
     def operation(self, client: Client, key: str, scope: str, account: str | None, options: dict[str, Any],
                   corrected: str = "", tagged: str = "") -> Operation:
@@ -54,12 +57,19 @@ class _Policy:
         return _Policy(limit, finder, by_account=True, declined=declined)
 
 
-def _once_policy(client: Client, scope: str, options: dict[str, Any]) -> _Policy:
+def _once_policy(client: Client, scope: str, options: dict[str, Any], is_async: bool) -> _Policy:
     """Removes the options of once that are not those of reserve, and returns them."""
     timeout, lookup, by_account, steps, on_unknown, declined = (
         options.pop(name, None) for name in ("timeout", "lookup", "lookup_by_account", "steps", "on_unknown", "declined"))
     _check_declined(declined)
     _check_options(timeout, lookup, steps, options.get("on_lapse"), on_unknown)
+    order = None
+    if (pays := options.pop("pays", None)) is not None:
+        _check_pays(pays)
+        _check_payment_options(timeout, options.get("on_lapse"))
+        if callable(pays.order):
+            raise ValueError("the order in pays is a function; once expects the order itself, such as invoice.id")
+        order = _Order(pays, pays.order, in_thread=is_async)
     finder: _Finder | None = None
     if isinstance(lookup, Lookup):
         finder = poller = lookup._poller
@@ -75,7 +85,8 @@ def _once_policy(client: Client, scope: str, options: dict[str, Any]) -> _Policy
         poller.start()
     elif lookup is not None:
         finder = _Finder(client, lookup, declined=declined)
-    return _Policy(timeout, finder, bool(by_account), bool(steps), on_unknown or client._on_unknown, declined=declined)
+    return _Policy(timeout, finder, bool(by_account), bool(steps), on_unknown or client._on_unknown, declined=declined,
+                   order=order)
 
 
 def _middleware_policy(client: Client, scope: str, responses: _FoundResponses, *, observes: bool, on_lapse: str,
@@ -95,6 +106,14 @@ def _middleware_policy(client: Client, scope: str, responses: _FoundResponses, *
         return _Policy(timeout, for_requests=True)
     poller = None if lookup is None else _Poller(client, lookup_name or "", scope, lookup, responses)
     return _Policy(timeout, poller, by_account, steps, on_unknown or client._on_unknown, for_requests=True)
+
+
+def _check_payment_options(timeout: Any, on_lapse: str | None) -> None:
+    if timeout is None:
+        raise ValueError("pays requires timeout; set it to the longest time until the lookup can see a payment")
+    if on_lapse == "retry":
+        raise ValueError('pays cannot be used with on_lapse="retry", which pays again without proof; remove on_lapse')
+    _check_options(timeout, None, False, on_lapse, None)
 
 
 def _check_options(timeout: Any, lookup: Any, steps: Any, on_lapse: str | None, on_unknown: Any) -> None:

@@ -4,17 +4,20 @@ from __future__ import annotations
 
 import json
 from dataclasses import dataclass
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from ._errors import _unreadable_body
 from ._fingerprint import _MAX_PART_HEAD, _PART_FILE, _form_fields, _form_type, _unescape
 from ._responses import _decompress, _values
 from ._routes import _Route
 
+if TYPE_CHECKING:
+    from ._orders import _Order
+
 
 @dataclass
 class Request:
-    """A request, as the account, key, and labels functions of a middleware receive it."""
+    """A request, as the account, key, labels, and order functions of a middleware receive it."""
 
     context: dict  # the ASGI scope or WSGI environ, for example with the user that other middleware has set
     headers: list  # of (name, value), with names in lower case
@@ -31,6 +34,7 @@ class Request:
     is_ambiguous: bool = False  # Its methods lead to routes with different guards.
     passes_mark: bool = False  # It comes through a gateway or an outer middleware that can have a guard.
     label_fields: dict | None = None  # of its reserve, once they are known
+    _order: _Order | None = None  # that it pays, once that is known
 
     @property
     def path_params(self) -> dict[str, Any]:

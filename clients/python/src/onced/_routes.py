@@ -46,7 +46,7 @@ class _Route:
         return all(literal in (None, part) for literal, part in zip(self.segments, path))
 
     def is_guarded(self) -> bool:
-        return bool(self.labeler and self.labeler.guards)
+        return bool(self.labeler and (self.labeler.guards or self.labeler.pays))
 
     def covers(self, other: _Route) -> bool:
         """Reports whether the route matches all paths of another one, for one of its methods."""

@@ -1,4 +1,4 @@
-"""Operations that settle an unknown outcome with a lookup, or report it to on_unknown."""
+"""Operations that settle an unknown outcome with a lookup, report it to on_unknown, or pay an order."""
 
 from __future__ import annotations
 
@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, Any
 
 from ._background import _in_background
 from ._callbacks import _loop
+from ._durations import _seconds
 from ._errors import OncedError, _Asked
 from ._limits import RECORD_TIMEOUT
 from ._notices import UnknownOutcome, _notify
@@ -29,13 +30,15 @@ class _SettlingOperation(Operation):
         super().__init__(client, key, scope, account, policy.timeout, options, corrected, tagged)
         self.policy, self.loop, self.declined = policy, _loop.get(), policy.declined
         # While this process knows that the operation is running, a lookup must not conclude that it never happened.
-        self.outlasts_timeout = not policy.for_requests or policy.lookup is not None
+        self.outlasts_timeout = not policy.for_requests or bool(policy.lookup or policy.order and not policy.steps)
         if policy.timeout and (self.outlasts_timeout or policy.steps):
             options["_limit"] = policy.timeout
         if policy.lookup:
             options["lookup"] = policy.lookup.describe(account, policy.by_account)
+        if policy.order:
+            options["pays"] = policy.order.field()
         self.in_threads: set[Future[None]] | None = None  # the running calls of an ASGI handler
-        if policy.lookup and policy.for_requests and self.loop:
+        if self.outlasts_timeout and policy.for_requests and self.loop:
             self.in_threads = set()
             _watch_threadpool()
 
@@ -44,7 +47,7 @@ class _SettlingOperation(Operation):
         wait_until = time.monotonic() + wait
         for _ in range(_MAX_QUESTIONS):
             try:
-                return super().reserve(max(wait_until - time.monotonic(), 0))
+                return self.reserve_with_order(wait_until)
             except _Asked as asked:
                 question = asked.question
             except OncedError as error:
@@ -59,8 +62,30 @@ class _SettlingOperation(Operation):
                 self.policy.lookup.settle(question, self.target["account"], self.loop)
         raise OncedError("outcome_unknown", "the lookup has not settled the outcome yet", retry_after=1)
 
+    def reserve_with_order(self, wait_until: float) -> dict[str, Any] | None:
+        """Reserves the key, and answers the questions about its order. It raises those about the key."""
+        order, status, late = self.policy.order, "", 0
+        while True:
+            wait = max(wait_until - time.monotonic(), 0)
+            try:
+                return super().reserve(wait)
+            except _Asked as asked:
+                question = asked.question
+                if not order or not question.get("order"):
+                    raise
+            finally:
+                if order and status:
+                    self.options["pays"] = order.field()
+            late += not wait
+            if late > _MAX_QUESTIONS:
+                raise OncedError("request_in_progress", "the order has changed during each of its lookups", retry_after=1)
+            if wait or status != "unknown":  # A lookup that has outlasted its question would only do so again.
+                status = order.status(self.client, _seconds("within", question["within"]))
+            self.options["pays"] = order.field(token=question["token"], status=status)
+
     def reserve_again(self) -> bool:
         self.options.pop("lookup", None)  # This process knows the outcome.
+        self.options.get("pays", {}).pop("answer", None)  # of the mode "observe"
         return super().reserve_again()
 
     def fail(self, error: BaseException) -> None:
@@ -77,7 +102,7 @@ class _SettlingOperation(Operation):
         _in_background(record_later)
 
     def can_change(self) -> bool:
-        return self.policy.lookup is not None or super().can_change()
+        return bool(self.policy.lookup or self.policy.order) or super().can_change()
 
     def record_once(self, timeout: float) -> None:
         super().record_once(timeout)

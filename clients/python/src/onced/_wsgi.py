@@ -95,6 +95,10 @@ class WSGIMiddleware(_Middleware):
         result = function(request)
         return asyncio.run(_awaited(result)) if inspect.isawaitable(result) else result
 
+    def _run_lookup(self, call: Callable[[], Any], limit: float) -> Any:
+        with _app_context(self.app):
+            return super()._run_lookup(call, limit)
+
     def close_response(self, operation: Operation, result: Any) -> None:
         """Closes the application's response. After an exception, some servers would cut off the client's connection."""
         try:
@@ -120,6 +124,16 @@ class WSGIMiddleware(_Middleware):
         if length and left > 0:
             raise _incomplete_body()
         return b"".join(parts)
+
+
+def _app_context(app: Any) -> Any:
+    """Returns a new context of the Flask application inside app, which can be other middleware, or one without an effect."""
+    for _ in range(20):  # An object can refer to itself.
+        app = getattr(app, "__self__", app)
+        if hasattr(app, "app_context"):
+            return app.app_context()
+        app = next((getattr(app, name) for name in ("app", "wsgi_app", "application", "__wrapped__") if hasattr(app, name)), None)
+    return contextlib.nullcontext()
 
 
 class _WSGIResponse:

@@ -1,0 +1,115 @@
+"""The option pays, and the lookup of an order.
+
+The cluster takes the order, and judges the answer (section 3.19 of the specification). A client only calls the lookup, and
+repeats its reserve.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextvars
+import time
+from collections.abc import Callable
+from dataclasses import dataclass
+from typing import TYPE_CHECKING, Any
+
+from ._callbacks import _call_here, _loop
+from ._errors import OncedError
+from ._labels import _label_text
+from ._lookups import _check_name
+
+if TYPE_CHECKING:
+    from ._client import Client
+
+_MAX_ORDER_PARTS = 4
+_ORDER_STATUSES = "paid", "unpaid", "failed", "pending"
+
+
+@dataclass(frozen=True)
+class Pays:
+    """The value of pays. Before every attempt, onced takes the order exclusively, and asks whether it is paid.
+
+    order: a string, an integer, a UUID, or a list of up to four, such as a shop and a number. In a middleware, it is a
+        function of the request that returns this, or the name of a placeholder, or a list of such names.
+    lookup: a function of the order that returns "paid", "unpaid", "pending", or "failed", which means that no payment
+        stands or is pending. It can be asynchronous. After an exception or any other value, the attempt has to wait.
+    proof: says that the lookup asks the provider, or that the operation records its intent first. Only then can the
+        lookup free an order after an unknown outcome, or "failed" override a stored success.
+    name: an order is unique within this name, whatever the route, the scope, or the account.
+
+    It requires timeout, and a token with the role "gateway".
+    """
+
+    order: Any
+    lookup: Callable[[Any], Any]
+    proof: bool = False
+    name: str = "payment"
+
+    def __post_init__(self) -> None:
+        if not callable(self.lookup):
+            raise ValueError(f"the lookup in pays is {self.lookup!r}; expected a function of the order")
+        if not isinstance(self.proof, bool):
+            raise ValueError(f"proof is {self.proof!r}; expected True or False")
+        _check_name("the name in pays", self.name)
+
+
+def _check_pays(pays: Any) -> None:
+    if pays is not None and not isinstance(pays, Pays):
+        raise ValueError(f"pays is {pays!r:.80}; expected onced.Pays(order=..., lookup=...)")
+
+
+def _parts_of(order: Any) -> list[Any]:
+    return list(order) if isinstance(order, (list, tuple)) else [order]
+
+
+def _invalid_order(problem: object) -> OncedError:
+    return OncedError("invalid_request", f"nothing was started, because the order is {problem}")
+
+
+def _call_in_loop(call: Callable[[], Any], limit: float) -> Any:
+    return _call_here(call, limit, _loop.get())
+
+
+class _Order:
+    """The order of one request, or of one call of once.
+
+    run calls the lookup, and awaits its result. With in_thread, that happens in another thread, so that the caller can stop
+    waiting. Otherwise, the lookup has the database connections of its caller.
+    """
+
+    def __init__(self, pays: Pays, value: Any, in_thread: bool,
+                 run: Callable[[Callable[[], Any], float], Any] = _call_in_loop) -> None:
+        self.pays, self.value, self.in_thread, self.run = pays, value, in_thread, run
+        parts = _parts_of(value)
+        if not 0 < len(parts) <= _MAX_ORDER_PARTS:
+            raise _invalid_order(f"a list of {len(parts)} parts; expected 1 to {_MAX_ORDER_PARTS}")
+        try:
+            self.parts = [_label_text(part) for part in parts]
+        except ValueError as problem:
+            raise _invalid_order(f"a list with a part that is {problem}" if len(parts) > 1 else problem) from None
+
+    def field(self, **answer: Any) -> dict[str, Any]:
+        """Returns the field "pays" of a reserve."""
+        return {"order": self.parts, "name": self.pays.name, "proof": self.pays.proof, **({"answer": answer} if answer else {})}
+
+    def status(self, client: Client, limit: float) -> str:
+        """Returns the result of the lookup, or "unknown" if it has none within limit seconds."""
+        context, deadline = contextvars.copy_context(), time.monotonic() + limit
+
+        def call() -> Any:
+            return self.run(lambda: self.pays.lookup(self.value), limit)
+
+        try:
+            if self.in_thread and not client._in_memory:  # The subject is new, so that a hung call does not block its order.
+                found = client._order_lookups.call(object(), lambda: context.run(call), limit, None)
+            else:
+                found = call()
+            if time.monotonic() > deadline:
+                raise TimeoutError(f"the lookup took more than {limit:g} seconds")
+            if isinstance(found, str) and found in _ORDER_STATUSES:
+                return found
+            shown = f"{found!r:.40}" if found is None or isinstance(found, (str, bool)) else f"a {type(found).__name__}"
+            raise TypeError(f'the lookup returned {shown}; expected "paid", "unpaid", "failed", or "pending"')
+        except (Exception, asyncio.CancelledError):
+            client.log.exception("the lookup of an order failed, so its status is unknown")
+            return "unknown"
