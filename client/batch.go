@@ -95,7 +95,7 @@ func (b *batch) run() {
 		l.pause(largePause)
 	}
 	if slices.ContainsFunc(b.results, func(r wire.Result) bool {
-		return r.Status == http.StatusCreated || !reserves && r.Status == http.StatusOK
+		return r.Status == http.StatusCreated || r.Status == http.StatusAccepted || !reserves && r.Status == http.StatusOK
 	}) {
 		l.node.writes.Add(1)
 	}

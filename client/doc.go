@@ -15,7 +15,8 @@
 // outcome is unknown, and the operation does not run again until it is settled. [Options.Lookup] does that without a
 // person. With [Options.Steps], a retry resumes the handler at the first [Step] that has not finished.
 //
-// A guard protects an order even if its client sends a new key. See [Options.OncePer] and [Options.OneAtATime].
+// [Pays] pays an order once, even if its client sends a new key. For other operations, see [Options.OncePer] and
+// [Options.OneAtATime].
 //
 // [Once] protects a function, for example in a worker that processes a queue. For unit tests, package clienttest has a
 // client that needs no node.

@@ -17,8 +17,12 @@ import (
 
 // isGuarded reports whether a request has a guard, so that it must not pass without protection.
 func (m *middleware) isGuarded(r *http.Request, next http.Handler) bool {
-	return m.routes.find(r, next).guards().exist()
+	route := m.routes.find(r, next)
+	return route.guards().exist() || route.Pays.isSet()
 }
+
+// hasGuard reports whether findSubject has found a guard or an order.
+func (o *operation) hasGuard() bool { return o.subject.IsGuarded() || o.payment.isSet() }
 
 // escapesGuard reports whether a request with a method that is not in Methods would get around a guard.
 func (m *middleware) escapesGuard(r *http.Request, next http.Handler) bool {
@@ -26,11 +30,11 @@ func (m *middleware) escapesGuard(r *http.Request, next http.Handler) bool {
 	return m.Mode != Observe && !slices.Contains(safe, strings.ToUpper(r.Method)) && m.isGuarded(r, next)
 }
 
-// findSubject determines the labels and guards of the request.
+// findSubject determines the order, the labels, and the guards of the request.
 func (o *operation) findSubject(next http.Handler, body []byte) (err error) {
 	route := o.routes.find(o.r, next)
-	if route.Labels == nil {
-		return nil
+	if err := o.findPayment(route, body); err != nil || route.Labels == nil {
+		return err
 	}
 	r := route.request
 	g, err := o.namedGuards(route)
@@ -41,7 +45,7 @@ func (o *operation) findSubject(next http.Handler, body []byte) (err error) {
 		return o.guardFailed(errors.New("the tenant is the header Authorization, so a new login could pay again; " +
 			"return the ID of the customer, or set AcrossAccounts"))
 	}
-	labels, err := labelsOf(route.Route, r, body)
+	labels, err := callRecovering(route.Labels, r, body)
 	var problem *onced.Problem
 	switch {
 	case err != nil && !g.exist():
@@ -55,7 +59,11 @@ func (o *operation) findSubject(next http.Handler, body []byte) (err error) {
 	if err := labels.check(); err != nil {
 		o.Logger.Warn("client: some results of Options.Labels are left out", "error", err)
 	}
-	o.subject, err = unescaped(labels, r).subject(g)
+	limit := onced.MaxLabels
+	if order := o.payment.subject(); order != nil {
+		limit -= len(order.Labels)
+	}
+	o.subject, err = unescaped(labels, r).subject(g, limit)
 	return err
 }
 
@@ -82,34 +90,40 @@ func (m *middleware) namedGuards(route foundRoute) (guards, error) {
 	return g, g.check()
 }
 
-// labelsOf calls route.Labels. A panic is an error, because a label alone must not fail an operation.
-func labelsOf(route Route, r *http.Request, body []byte) (labels Labels, err error) {
+// callRecovering is like callWithCopy. A panic is an error, because a label alone must not fail an operation, and a
+// refusal must say that nothing has run.
+func callRecovering[T any](option func(*http.Request) (T, error), r *http.Request, body []byte) (result T, err error) {
 	defer func() {
 		if cause := recover(); cause != nil {
 			err = fmt.Errorf("panic: %v", cause)
 		}
 	}()
-	return callWithCopy(route.Labels, r, body)
+	return callWithCopy(option, r, body)
+}
+
+// orDefaultLog returns slog.Default if log discards everything. It is for refusals whose cause nobody could find otherwise.
+func orDefaultLog(log *slog.Logger) *slog.Logger {
+	if log.Handler() == slog.DiscardHandler {
+		return slog.Default()
+	}
+	return log
 }
 
 // guardFailed logs why the service cannot apply a guard, and returns the problem for the client.
-func (m *middleware) guardFailed(cause error) error {
-	log := m.Logger
-	if log.Handler() == slog.DiscardHandler { // Otherwise, nobody could find the cause.
-		log = slog.Default()
-	}
-	log.Error("client: the guard of a request cannot be applied", "error", cause)
+func (m *middleware) guardFailed(cause error) *onced.Problem {
+	orDefaultLog(m.Logger).Error("client: the guard of a request cannot be applied", "error", cause)
 	return onced.Problemf(onced.CodeUnavailable, "the guard of this route cannot be applied, so nothing was started; see the log of the service")
 }
 
 // checkOuterGuards returns an error if an outer middleware has reserved the same key without the request's guards.
 func (o *operation) checkOuterGuards() error {
-	if !o.subject.IsGuarded() || !isProtected(o.r, o.id) {
+	if !o.hasGuard() || !isProtected(o.r, o.id) {
 		return nil
 	}
-	outer := o.r.Context().Value(operationKey{}).(*operation).subject
-	if outer == nil || outer.Contradicts(o.subject) ||
-		cmp.Or(o.subject.OncePer, outer.OncePer) != outer.OncePer || cmp.Or(o.subject.OneAtATime, outer.OneAtATime) != outer.OneAtATime {
+	outer := o.r.Context().Value(operationKey{}).(*operation)
+	own, held := cmp.Or(o.subject, &onced.Subject{}), cmp.Or(outer.subject, &onced.Subject{})
+	if !o.payment.isCoveredBy(outer.payment) || held.Contradicts(own) ||
+		cmp.Or(own.OncePer, held.OncePer) != held.OncePer || cmp.Or(own.OneAtATime, held.OneAtATime) != held.OneAtATime {
 		return o.guardFailed(errors.New("the request passes through the middleware twice, and the outer one lacks the guard; " +
 			"use it only once, with Options.Routes"))
 	}

@@ -365,17 +365,7 @@ func TestGuardInBatch(t *testing.T) {
 func TestOldNodeFailsClosed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := newNetwork(always(deliver))
-		node := n.handler
-		n.handler = http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-			body, _ := io.ReadAll(r.Body)
-			r.Body = io.NopCloser(bytes.NewReader(bytes.ReplaceAll(body, []byte(`"labels"`), []byte(`"Xabels"`))))
-			response := do(node, r)
-			for name, values := range response.Header() {
-				w.Header()[name] = values
-			}
-			w.WriteHeader(response.Code)
-			_, _ = w.Write(bytes.ReplaceAll(response.Body.Bytes(), []byte("Xabels"), []byte("labels")))
-		})
+		n.handler = withoutField(n.handler, "labels")
 		c := newCombining(t, n).fill()
 		defer c.finish()
 		var log bytes.Buffer
@@ -384,6 +374,21 @@ func TestOldNodeFailsClosed(t *testing.T) {
 		c.wantSent("once_per", "/v1/batch", "/v1/keys/k/reserve")
 		wantText(t, log.String(), "too old")
 		expectRuns(t, handler, 0)
+	})
+}
+
+// withoutField returns a node that does not know a field of requests.
+func withoutField(node http.Handler, field string) http.Handler {
+	other := "X" + field[1:]
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		body, _ := io.ReadAll(r.Body)
+		r.Body = io.NopCloser(bytes.NewReader(bytes.ReplaceAll(body, []byte(`"`+field+`"`), []byte(`"`+other+`"`))))
+		response := do(node, r)
+		for name, values := range response.Header() {
+			w.Header()[name] = values
+		}
+		w.WriteHeader(response.Code)
+		_, _ = w.Write(bytes.ReplaceAll(response.Body.Bytes(), []byte(other), []byte(field)))
 	})
 }
 

@@ -19,15 +19,16 @@ type Route struct {
 	Labels     func(*http.Request) (Labels, error) // its request has the path values of the pattern
 	OncePer    onced.Guard
 	OneAtATime onced.Guard
+	Pays       Pays
 }
 
 func (r Route) guards() guards { return guards{r.OncePer, r.OneAtATime} }
 
-func (r Route) check() error {
+func (r Route) check(o *Options) error {
 	if r.Labels == nil && r.guards().exist() {
 		return errors.New("a guard requires the option Labels, which returns the value of its label")
 	}
-	return r.guards().named("the route").check()
+	return cmp.Or(r.guards().named("the route").check(), r.Pays.check(o))
 }
 
 // routeTable finds the Route of a request. It matches the patterns itself, because other middleware can hide the router of the
@@ -43,7 +44,7 @@ var routePattern = regexp.MustCompile(`^([A-Z]+) +(?:/(?:[^/:*<\s][^/\s]*)?)+$`)
 
 // newRouteTable returns the table for options that have their defaults. Like a ServeMux, it panics if patterns conflict.
 func newRouteTable(o *Options) (routeTable, error) {
-	t := routeTable{http.NewServeMux(), map[string]Route{}, Route{o.Labels, o.OncePer, o.OneAtATime}}
+	t := routeTable{http.NewServeMux(), map[string]Route{}, Route{o.Labels, o.OncePer, o.OneAtATime, o.Pays}}
 	for pattern, route := range o.Routes {
 		if parts := routePattern.FindStringSubmatch(pattern); parts == nil || !slices.Contains(o.Methods, parts[1]) {
 			return t, fmt.Errorf(`the option Routes has %q; expected one of Options.Methods and a path, as in "POST /orders/{order}/pay"`, pattern)
@@ -52,13 +53,16 @@ func newRouteTable(o *Options) (routeTable, error) {
 			route.Labels = o.Labels
 		}
 		route.OncePer, route.OneAtATime = cmp.Or(route.OncePer, o.OncePer), cmp.Or(route.OneAtATime, o.OneAtATime)
-		if err := route.check(); err != nil {
+		if !route.Pays.isSet() {
+			route.Pays = o.Pays
+		}
+		if err := route.check(o); err != nil {
 			return t, fmt.Errorf("the route %q: %w", pattern, err)
 		}
 		t.routes[pattern] = route
 		t.mux.Handle(pattern, http.NotFoundHandler())
 	}
-	return t, t.others.check()
+	return t, t.others.check(o)
 }
 
 // foundRoute is the Route of a request. It is zero if none applies.
@@ -70,7 +74,7 @@ type foundRoute struct {
 
 // find returns the Route of a request. If no listed pattern has the whole path, it can lack the prefix of a mounted router.
 func (t routeTable) find(r *http.Request, next http.Handler) foundRoute {
-	if len(t.routes) == 0 && t.others.Labels == nil {
+	if len(t.routes) == 0 && t.others.Labels == nil && !t.others.Pays.isSet() {
 		return foundRoute{}
 	}
 	inner := routed(r, next)

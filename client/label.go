@@ -39,8 +39,8 @@ func (l Labels) check() error {
 }
 
 // subject returns the Subject with these labels and guards, or nil if it is empty. It fails only if a guard has no valid
-// value. It leaves out the other labels that a node would refuse.
-func (l Labels) subject(g guards) (*onced.Subject, error) {
+// value. It leaves out the other labels that a node would refuse, or that exceed the limit.
+func (l Labels) subject(g guards, limit int) (*onced.Subject, error) {
 	if len(l) == 0 && !g.exist() {
 		return nil, nil
 	}
@@ -53,7 +53,7 @@ func (l Labels) subject(g guards) (*onced.Subject, error) {
 		s.Labels[guard.Label] = text
 	}
 	for _, name := range slices.Sorted(maps.Keys(l)) {
-		if text, err := labelText(name, l[name]); err == nil && onced.CheckLabelName(name) == nil && len(s.Labels) < onced.MaxLabels {
+		if text, err := labelText(name, l[name]); err == nil && onced.CheckLabelName(name) == nil && len(s.Labels) < limit {
 			s.Labels[name] = text
 		}
 	}

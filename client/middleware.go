@@ -96,6 +96,7 @@ type operation struct {
 	fingerprint string
 	tag         string         // see protect.Tag
 	subject     *onced.Subject // nil without labels
+	payment     Payment        // zero without Pays
 	keepsMarks  bool           // the stored response has the handler's Onced-Outcome, for guards
 	attempt     uint32
 	steps       *steps // nil without Options.Steps
@@ -215,8 +216,11 @@ func (o *operation) newReservation(body []byte, next http.Handler) *protect.Oper
 		Request: onced.ReserveRequest{
 			ID: o.id, Fingerprint: o.fingerprint, Lease: o.Lease, Retention: o.Retention, Tombstone: o.Tombstone, OnLapse: o.OnLapse, Timeout: o.Timeout,
 			Route: routeOf(r, next), Request: r.Method + " " + mountedPath(r), OwnerSuffix: o.tag, Steps: o.Steps,
-			Subject: o.subject, ObserveGuards: o.Mode == Observe && o.subject.IsGuarded(),
+			Subject: o.subject, ObserveGuards: o.Mode == Observe && o.hasGuard(),
 		},
+	}
+	if o.payment.isSet() {
+		o.payment.addTo(reservation)
 	}
 	if reservation.Answerer = o.answerer; o.answerer != nil {
 		reservation.Request.Lookup = &onced.Lookup{Name: o.LookupName, Account: o.account, ByAccount: o.LookupByAccount}
@@ -311,7 +315,7 @@ func (o *operation) run(next http.Handler, body []byte, granted onced.ReserveRes
 	ctx, cancel := context.WithCancelCause(context.WithValue(detached, reservationKey{}, reservation))
 	defer cancel(nil)
 	o.cancel, o.attempt = cancel, reservation.Attempt
-	o.keepsMarks = o.subject != nil || reservation.Attempt > 1 // An earlier attempt can have set labels.
+	o.keepsMarks = o.subject != nil || o.hasGuard() || reservation.Attempt > 1 // An earlier attempt can have set labels.
 	renewing := detached
 	if o.Timeout > 0 {
 		var stop context.CancelFunc
@@ -361,7 +365,11 @@ func (o *operation) run(next http.Handler, body []byte, granted onced.ReserveRes
 func (o *operation) hideClusterProblem(err error) error {
 	switch onced.CodeOf(err) {
 	case onced.CodeUnauthenticated, onced.CodeForbidden, onced.CodeUnavailable:
-		o.Logger.Error("client: a request was refused because its key could not be reserved", "error", err)
+		log := o.Logger
+		if o.payment.isSet() { // Its token can lack the role.
+			log = orDefaultLog(log)
+		}
+		log.Error("client: a request was refused because its key could not be reserved", "error", err)
 		p := onced.Problemf(onced.CodeUnavailable, "the idempotency key could not be reserved, so nothing was started")
 		p.RetryAfter = onced.AsProblem(err).RetryAfter
 		return p

@@ -82,6 +82,7 @@ func (s *observer) observe(w http.ResponseWriter, r *http.Request, next http.Han
 		o.asked, o.r = o.id, inner.Clone(context.WithoutCancel(r.Context())) // The handler can change its request.
 		o.reservation = o.newReservation(body, next)
 		o.reservation.LeaseEnds = nil
+		o.reservation.ObserveOrder(r.Context())
 		o.run(w, inner, next)
 		return
 	}
@@ -99,7 +100,7 @@ func (o *observation) identify(next http.Handler) (body []byte, err error) {
 	if body, err = o.prepare(next, func() ([]byte, error) { return readAhead(o.r, o.MaxRequest) }); err == nil {
 		err = o.findSubject(next, body)
 	}
-	o.keepsMarks = o.subject != nil
+	o.keepsMarks = o.subject != nil || o.hasGuard()
 	return body, err
 }
 

@@ -33,12 +33,14 @@ type OnceOptions[T any] struct {
 	// Scope keeps the keys of services apart.
 	Scope string
 
+	// Pays pays each order once, whatever the keys of its calls. It requires Timeout, and refuses a call as OncePer does.
+	Pays   Payment
 	Labels Labels
 	// OncePer and OneAtATime each require a Name, such as "payment". If a guard refuses the call, nothing has run, and the
 	// error is an *onced.Problem for which Code.IsGuard is true.
 	OncePer, OneAtATime onced.Guard
 	// Declined reports whether a result of the function or of the lookup means that the operation had no effect, as for a
-	// declined card. The result is stored, but OncePer lets another key run. nil means that of RegisteredLookup.
+	// declined card. The result is stored, but OncePer and Pays let another key run. nil means that of RegisteredLookup.
 	Declined func(T) bool
 
 	Lease, Retention, Tombstone time.Duration
@@ -164,6 +166,12 @@ func (o OnceOptions[T]) newTask(keeper onced.Keeper, key string) (*task, error) 
 	if o.Account != "" {
 		t.Request.Tenant = onced.TenantOf(o.Account)
 	}
+	if o.Pays.isSet() {
+		if err := cmp.Or(o.Pays.checkOptions(o.OnLapse, o.Timeout), o.Pays.validate(o.Timeout)); err != nil {
+			return nil, err
+		}
+		o.Pays.addTo(t.Operation)
+	}
 	if o.Lookup != nil {
 		t.Request.Lookup = &onced.Lookup{Name: lookupName, Account: o.Account, ByAccount: o.LookupByAccount || o.Account == ""}
 		t.Answerer, err = newAnswerer(keeper, finder(o.Lookup, markingDeclines(foundResult[T], o.Declined, t.Log), nil), t.Timeout, t.Log)
@@ -183,7 +191,7 @@ func (o OnceOptions[T]) subject() (*onced.Subject, error) {
 	if err := cmp.Or(g.check(), o.Labels.check()); err != nil {
 		return nil, err
 	}
-	return o.Labels.subject(g)
+	return o.Labels.subject(g, onced.MaxLabels)
 }
 
 // loggerOf returns log or, if it is nil, the logger of the keeper.

@@ -66,9 +66,11 @@ type Options struct {
 	// of it. A retry does not run, and gets response_not_kept. The results of steps are still stored.
 	OmitResponse bool
 
+	// Pays pays each order once, whatever the keys of its requests. It requires Timeout, and a key even with Optional.
+	Pays Pays
 	// Labels returns what a request is about, such as Labels{"order": r.PathValue("order")}. Like Key, the function gets a
-	// copy of the request. After an error, a request with a guard is refused as for Key, and others run without labels.
-	// If the middleware directly wraps an http.ServeMux, the copy has the path values that the handler will get.
+	// copy of the request. After an error, a request with OncePer or OneAtATime is refused as for Key, and others run
+	// without labels. If the middleware directly wraps an http.ServeMux, the copy has the path values that the handler will get.
 	Labels func(*http.Request) (Labels, error)
 	// OncePer refuses a new key while another key with the same value of the guard's label is running, is unknown, or may
 	// have succeeded. A response with a 4xx status, or with the header Onced-Outcome set to declined, lets a new key run.
@@ -128,7 +130,7 @@ type Options struct {
 	// Lost is called at most once for a request, while its handler runs, if the reservation is lost or its
 	// lease is about to expire because it cannot be renewed.
 	Lost   func(r *http.Request, problem *onced.Problem)
-	Logger *slog.Logger // nil = none, but slog.Default reports why a guard cannot be applied
+	Logger *slog.Logger // nil = none, but slog.Default reports why a guard cannot be applied, and the failures of Pays
 }
 
 const (

@@ -45,7 +45,7 @@ func (o *operation) endingOf(r *recorder) protect.Ending {
 	if declines && o.releasesDecline() {
 		outcome = NotExecuted
 	}
-	frees := outcome == NotExecuted || r.status == http.StatusConflict || declines && o.subject.IsGuarded()
+	frees := outcome == NotExecuted || r.status == http.StatusConflict || declines && o.hasGuard()
 	if r.interrupted || r.recovered && !reported && frees {
 		outcome, reason = Unknown, fmt.Sprintf("the handler panicked, and the response had status %d", r.status)
 	}

@@ -37,12 +37,12 @@ func noteRefusal(ctx context.Context, err error) {
 }
 
 // releasesDecline reports whether a decline by its status only passes on the advice to wait, so that it must not be stored.
-// That requires a promise that the handler has had no effect before it, which Steps and OncePer make.
+// That requires a promise that the handler has had no effect before it, which Steps and OncePer make. With Pays, the retry asks first.
 func (o *operation) releasesDecline() bool {
 	switch {
 	case !o.innerWaits.Load():
 		return false
-	case o.Steps || o.subject != nil && o.subject.OncePer != onced.Guard{}:
+	case o.Steps || o.payment.isSet() || o.subject != nil && o.subject.OncePer != onced.Guard{}:
 		return true
 	}
 	o.Logger.Warn("client: a response is stored as final, although a guard in its handler has advised to wait; respond with WriteRefusal")

@@ -165,7 +165,7 @@ func (t *task) record(ctx context.Context, e protect.Ending) (result protect.Res
 // notStored returns the problem for an operation whose response is not stored. final says that it never will be.
 func notStored(r onced.ReserveRequest, result protect.Result, final bool, recordFor time.Duration) *onced.Problem {
 	p := &onced.Problem{Code: onced.CodeOutcomeUnknown}
-	recovers := r.OnLapse == onced.Retry || r.Steps || r.Lookup != nil
+	recovers := r.OnLapse == onced.Retry || r.Steps || r.Lookup != nil || r.Pays != nil
 	if final && !recovers && (result.Refusal == nil || result.Refusal.Advice() != onced.RetrySameKey) { // no other attempt is running or can take over
 		recordFor = 0
 	}

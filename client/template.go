@@ -56,15 +56,21 @@ func unescaped(labels Labels, r *http.Request) Labels {
 	if r.URL.RawPath == "" {
 		return labels
 	}
-	segments, labels := strings.Split(r.URL.RawPath, "/"), maps.Clone(labels)
+	labels = maps.Clone(labels)
 	for name, value := range labels {
-		if text, ok := value.(string); ok && slices.Contains(segments, text) {
-			if plain, err := url.PathUnescape(text); err == nil {
-				labels[name] = plain
-			}
+		if text, ok := value.(string); ok {
+			labels[name] = unescapedSegment(text, r)
 		}
 	}
 	return labels
+}
+
+// unescapedSegment is like unescaped for one value.
+func unescapedSegment(text string, r *http.Request) string {
+	if plain, err := url.PathUnescape(text); err == nil && slices.Contains(strings.Split(r.URL.RawPath, "/"), text) {
+		return plain
+	}
+	return text
 }
 
 // templateOf returns the method and the pattern of a routed request, such as "POST /orders/{}/pay". It returns "" if

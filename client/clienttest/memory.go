@@ -12,6 +12,7 @@ import (
 	"github.com/onced/onced"
 	"github.com/onced/onced/fsm/fsmtest"
 	"github.com/onced/onced/internal/derived"
+	"github.com/onced/onced/protect"
 )
 
 // defaultTenant is the tenant of calls that name none.
@@ -19,7 +20,7 @@ const defaultTenant = "default"
 
 // MemoryClient keeps its keys in memory. Pass it to client.Middleware, client.Once, and client.RegisterLookup instead of a
 // client.Client. It runs the state machine of a node, so it makes the same decisions, but a test never has to wait:
-// leases do not expire, "not found" counts at once, and lookups run only for duplicates. It is safe for concurrent use.
+// leases do not expire, "not found" and "unpaid" count at once, and no lookup runs in the background. It is safe for concurrent use.
 type MemoryClient struct {
 	table   *fsmtest.Keeper
 	skipped atomic.Int64 // how far the table's clock is ahead, in nanoseconds
@@ -87,9 +88,11 @@ func (m *MemoryClient) crash(ctx context.Context, r onced.ReserveRequest) {
 	}
 	delete(m.staged, s)
 	r.Owner, r.Wait = "", 0
+	r.ObserveGuards = r.ObserveGuards || r.Pays != nil // The staged attempt needs no lookup of its order.
+
 	_ = m.table.Forget(ctx, onced.ForgetRequest{ID: r.ID, Force: true}) // Usually, there is no record.
 	if granted, err := m.table.Reserve(ctx, r); err == nil {            // Otherwise, the caller gets the same error.
-		_, _ = m.table.Complete(ctx, onced.CompleteRequest{ID: r.ID, Token: granted.Record.Token, Unknown: true, Reason: "staged by a test"})
+		_, _ = m.Complete(ctx, onced.CompleteRequest{ID: r.ID, Token: granted.Record.Token, Unknown: true, Reason: "staged by a test"})
 	}
 }
 
@@ -99,7 +102,7 @@ func (m *MemoryClient) Reserve(ctx context.Context, r onced.ReserveRequest) (onc
 	if _, err := onced.KeyFromPath(string(r.Key)); err != nil {
 		return onced.ReserveResult{}, err
 	}
-	if err := cmp.Or(r.WithDefaults().Validate(), derived.CheckGuards(r.Subject)); err != nil {
+	if err := cmp.Or(r.WithDefaults().Validate(), derived.CheckGuards(r.Subject), derived.CheckOrder(r.Pays)); err != nil {
 		return onced.ReserveResult{}, err
 	}
 	r.Lease, r.Timeout = onced.MaxLease, min(r.Timeout, time.Millisecond)
@@ -108,13 +111,16 @@ func (m *MemoryClient) Reserve(ctx context.Context, r onced.ReserveRequest) (onc
 		return m.table.Reserve(ctx, r)
 	}
 	if _, ok := m.unsettled.LoadAndDelete(r.ID); ok {
-		r.Lookup = nil
+		if r.Lookup = nil; r.Pays != nil { // The lookup by key still comes before that of the order.
+			r.Pays = new(*r.Pays)
+			r.Pays.Probes = true
+		}
 	} else if _, running := m.asked.Load(r.ID); running {
 		return onced.ReserveResult{}, onced.Problemf(onced.CodeRequestInProgress, "the operation is being looked up")
 	}
 	m.skipped.Add(int64(time.Second)) // The attempt can no longer be running, and the pause after a lookup is over.
 	granted, err := m.table.Reserve(ctx, r)
-	if granted.Question != nil {
+	if granted.Question != nil && !granted.Question.Order {
 		m.asked.Store(r.ID, true)
 	}
 	return granted, err
@@ -129,7 +135,11 @@ func withTenant(id onced.ID) onced.ID {
 // Complete implements onced.Keeper.
 func (m *MemoryClient) Complete(ctx context.Context, r onced.CompleteRequest) (onced.Record, error) {
 	r.ID = withTenant(r.ID)
-	return m.table.Complete(ctx, r)
+	record, err := m.table.Complete(ctx, r)
+	if record.State == onced.StateUnknown && record.Subject.HasOrder() { // The next lookup of the order must count.
+		m.skipped.Add(int64(protect.MayRunUntil(record).Sub(record.ReportedUnknownAt)))
+	}
+	return record, err
 }
 
 // Release implements onced.Keeper.

@@ -1,0 +1,144 @@
+package client
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"net/http"
+	"slices"
+	"time"
+
+	"github.com/onced/onced"
+	"github.com/onced/onced/internal/wire"
+	"github.com/onced/onced/protect"
+)
+
+// Pays says which order a request pays. Before each attempt, with any key, the middleware takes the order exclusively, and
+// calls Lookup. The handler runs only if the order is unpaid, or if its payment has failed.
+//
+// Pays is a guard that spans all routes, services, and accounts, so it needs a token with the role gateway. It also requires a
+// Timeout by which Lookup can see a payment, or never will.
+type Pays struct {
+	// Order returns the number of the order, or up to four parts, such as a shop and a number. It gets a copy of the request, as
+	// Options.Labels does. After an error, nothing runs, and the client gets a 503, or the error if it is an *onced.Problem.
+	Order func(*http.Request) ([]string, error)
+	// Lookup returns onced.OrderPaid, OrderUnpaid, OrderFailed, or OrderPending. After an error or any other status, the
+	// payment has to wait. ctx has the values of the request's context.
+	Lookup func(ctx context.Context, order []string) (onced.OrderStatus, error)
+	// Proof declares that Lookup asks the provider, or that the handler records its intent before it charges. Without it, an
+	// unknown outcome blocks the order until Lookup returns OrderPaid, or a person settles it.
+	Proof bool
+	// Name is the name within which the order is unique. "" means "payment".
+	Name string
+}
+
+// Payment is like Pays, for a call of Once.
+type Payment struct {
+	Order  []string
+	Lookup func(ctx context.Context, order []string) (onced.OrderStatus, error)
+	Proof  bool
+	Name   string
+}
+
+func (p Pays) isSet() bool { return p.Order != nil || p.of(nil).isSet() }
+
+func (p Pays) of(order []string) Payment { return Payment{order, p.Lookup, p.Proof, p.Name} }
+
+// check returns an error if p is set, but incomplete, or does not fit the other options.
+func (p Pays) check(o *Options) error {
+	switch {
+	case !p.isSet():
+		return nil
+	case p.Order == nil:
+		return errors.New("the option Pays requires Order, which returns the order of a request")
+	}
+	return p.of(nil).checkOptions(o.OnLapse, o.Timeout)
+}
+
+func (p Payment) isSet() bool { return p.Order != nil || p.Lookup != nil || p.Proof || p.Name != "" }
+
+// checkOptions returns an error if no order can be paid with p. It is not a Problem, because no request can correct it.
+func (p Payment) checkOptions(onLapse onced.OnLapse, timeout time.Duration) error {
+	switch {
+	case p.Lookup == nil:
+		return errors.New("the option Pays requires Lookup, which says whether an order is paid")
+	case onLapse == onced.Retry:
+		return errors.New("the option Pays cannot be used if OnLapse is onced.Retry, which pays again without proof")
+	case timeout < time.Millisecond:
+		return fmt.Errorf("the option Pays requires Timeout, the longest time until its Lookup can see a payment, such as 30 * time.Second, but got %s", timeout)
+	}
+	p.Order = []string{"1"}
+	if err := p.validate(timeout); err != nil {
+		return errors.New(onced.AsProblem(err).Detail)
+	}
+	return nil
+}
+
+// validate returns a problem if a node would refuse the payment, or if a part of its order stands for a missing value.
+func (p Payment) validate(timeout time.Duration) error {
+	for _, part := range p.Order {
+		if _, err := labelText("order", part); err != nil {
+			return onced.Problemf(onced.CodeInvalidRequest, "%s; nothing was started", onced.AsProblem(err).Detail)
+		}
+	}
+	return onced.ReserveRequest{ID: onced.ID{Tenant: "-", Key: "-"}, Timeout: timeout, Pays: p.request()}.WithDefaults().Validate()
+}
+
+// request returns the Pays of a reserve, or nil unless p is set.
+func (p Payment) request() *onced.Payment {
+	if !p.isSet() {
+		return nil
+	}
+	return &onced.Payment{Order: slices.Clone(p.Order), Name: p.Name, Proof: p.Proof}
+}
+
+// subject returns the labels and the guard that a node adds for p, or nil unless p is set.
+func (p Payment) subject() *onced.Subject {
+	return onced.ReserveRequest{Pays: p.request()}.WithDefaults().Subject
+}
+
+// addTo makes an operation pay the order.
+func (p Payment) addTo(o *protect.Operation) {
+	pays := p.request()
+	o.Request.Pays, o.Log = pays, orDefaultLog(o.Log)
+	o.LookUpOrder = func(ctx context.Context) (onced.OrderStatus, error) {
+		status, err := p.Lookup(ctx, slices.Clone(pays.Order))
+		if err == nil && !slices.Contains([]onced.OrderStatus{onced.OrderPaid, onced.OrderUnpaid, onced.OrderFailed, onced.OrderPending}, status) {
+			err = fmt.Errorf("the lookup returned %.40q; expected paid, unpaid, failed, or pending", status)
+		}
+		return status, err
+	}
+}
+
+var errPaysTwice = errors.New("both the gateway and the middleware have pays for this request; remove it from one of them")
+
+// findPayment determines the order that the request pays, if its route has Pays.
+func (o *operation) findPayment(route foundRoute, body []byte) error {
+	if !route.Pays.isSet() {
+		return nil
+	}
+	if o.Mode != Observe && slices.Contains(o.r.Header[wire.PaysHeader], cmp.Or(route.Pays.Name, onced.DefaultPaymentName)) {
+		p := o.guardFailed(errPaysTwice)
+		p.Detail = errPaysTwice.Error()
+		return p
+	}
+	parts, err := callRecovering(route.Pays.Order, route.request, body)
+	if _, ok := errors.AsType[*onced.Problem](err); ok {
+		return err
+	} else if err != nil {
+		return o.guardFailed(fmt.Errorf("the function Pays.Order failed: %w", err))
+	}
+	order := make([]string, len(parts))
+	for i, part := range parts { // The lookup must be about the same order as the guard.
+		order[i] = unescapedSegment(part, route.request)
+	}
+	o.payment = route.Pays.of(order)
+	return o.payment.validate(o.Timeout)
+}
+
+// isCoveredBy reports whether an outer middleware with its payment has done all that p asks for.
+func (p Payment) isCoveredBy(outer Payment) bool {
+	own, other := p.subject(), outer.subject()
+	return own == nil || other != nil && own.Pays == other.Pays && !own.Contradicts(other)
+}

@@ -1,0 +1,336 @@
+package client_test
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"log"
+	"net/http"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/onced/onced"
+	"github.com/onced/onced/client"
+	"github.com/onced/onced/client/clienttest"
+)
+
+type orderLookup = func(context.Context, []string) (onced.OrderStatus, error)
+
+// saying returns a lookup that returns each status once, and then repeats the last one.
+func saying(statuses ...onced.OrderStatus) orderLookup {
+	var calls atomic.Int64
+	return func(context.Context, []string) (onced.OrderStatus, error) {
+		return statuses[min(int(calls.Add(1)), len(statuses))-1], nil
+	}
+}
+
+func orderInPath(r *http.Request) ([]string, error) { return []string{r.PathValue("order")}, nil }
+
+func paying(lookup orderLookup) func(*client.Options) {
+	return func(o *client.Options) {
+		o.Pays, o.Timeout = client.Pays{Order: orderInPath, Lookup: lookup, Proof: true}, time.Minute
+		logging(io.Discard)(o)
+	}
+}
+
+// payingShop is like shop, with Pays instead of OncePer.
+func payingShop(keeper onced.Keeper, c *charge, lookup orderLookup, tune ...func(*client.Options)) http.Handler {
+	return muxOf(protect(keeper, c, append([]func(*client.Options){paying(lookup)}, tune...)...), payPattern)
+}
+
+// payOrder pays order 7 with Once.
+func payOrder(ctx context.Context, keeper onced.Keeper, key string, lookup orderLookup) error {
+	_, err := client.Once(ctx, keeper, key, func(context.Context, client.Attempt) (string, error) { return "ch_1", nil },
+		&client.OnceOptions[string]{Account: "jobs", Timeout: time.Minute, Pays: client.Payment{Order: []string{"7"}, Lookup: lookup, Proof: true}})
+	return err
+}
+
+func TestPaysChecksOptions(t *testing.T) {
+	for want, tune := range map[string]func(*client.Options){
+		"requires Order":   func(o *client.Options) { o.Pays.Order = nil },
+		"requires Lookup":  func(o *client.Options) { o.Pays.Lookup = nil },
+		"requires Timeout": func(o *client.Options) { o.Timeout = 30 },
+		"onced.Retry":      func(o *client.Options) { o.OnLapse = onced.Retry },
+		"the name in pays": func(o *client.Options) { o.Pays.Name = "a\nb" },
+		payPattern: func(o *client.Options) {
+			o.Routes = map[string]client.Route{payPattern: {Pays: client.Pays{Proof: true}}}
+		},
+	} {
+		t.Run(want, func(t *testing.T) {
+			defer func() { wantText(t, fmt.Sprint(recover()), want) }()
+			payingShop(newKeeper(), nil, saying(onced.OrderUnpaid), tune)
+		})
+	}
+	wantText(t, fmt.Sprint(payOrder(t.Context(), newKeeper(), "k", nil)), "requires Lookup")
+}
+
+func TestPaysRejectsOrder(t *testing.T) {
+	for _, c := range []struct {
+		order  []string
+		err    error
+		status int
+		want   string
+	}{
+		{nil, nil, 400, "0 parts"},
+		{[]string{"a", "b", "c", "d", "e"}, nil, 400, "5 parts"},
+		{[]string{"shop", ""}, nil, 400, "is missing"},
+		{[]string{fmt.Sprint("order-", nil)}, nil, 400, "placeholder"},
+		{[]string{strings.Repeat("a", 200), strings.Repeat("b", 200)}, nil, 400, "255"},
+		{nil, errors.New("no database"), 503, "see the log"},
+		{nil, onced.Problemf(onced.CodeForbidden, "not your order"), 403, "not your order"},
+	} {
+		handler := respondingWith(201, "")
+		h := payingShop(newKeeper(), handler, saying(onced.OrderUnpaid), func(o *client.Options) {
+			o.Pays.Order = func(*http.Request) ([]string, error) { return c.order, c.err }
+		})
+		wantText(t, send(t, h, payOrder7, "k", c.status, c.want).Header().Get("Onced-Outcome"), "not-executed")
+		expectRuns(t, handler, 0)
+	}
+}
+
+func TestPaysInRoutes(t *testing.T) {
+	memory, handler := clienttest.NewMemoryClient(), respondingWith(201, "")
+	h := protect(memory, handler, paying(saying(onced.OrderUnpaid)), func(o *client.Options) {
+		o.Routes, o.Pays, o.Optional = map[string]client.Route{payPattern: {Pays: o.Pays}}, client.Pays{}, true
+		o.Labels = func(*http.Request) (client.Labels, error) { // They leave no room for the order.
+			return client.Labels{"a": 1, "b": 1, "c": 1, "d": 1, "e": 1, "f": 1, "g": 1, "h": 1}, nil
+		}
+	})
+	send(t, h, payOrder7, "", 400, "key_required")
+	send(t, h, "POST /other", "", 201)
+	send(t, h, payOrder7, "k", 201)
+	send(t, h, payOrder7+"/", "l", 409, "guard_already_done")
+	wantCode(t, payOrder(t.Context(), memory, "job", saying(onced.OrderUnpaid)), onced.CodeGuardDone)
+
+	inherits := protect(memory, handler, paying(saying(onced.OrderUnpaid)), func(o *client.Options) { o.Routes = map[string]client.Route{payPattern: {}} })
+	send(t, inherits, payOrder7, "l", 409, "guard_already_done")
+	send(t, inherits, "PUT /orders/7/pay", "l", 503)
+	expectRuns(t, handler, 2)
+}
+
+func TestPaysGivesLookupTheOrderOfTheGuard(t *testing.T) {
+	h := payingShop(newKeeper(), respondingWith(201, ""), func(_ context.Context, order []string) (onced.OrderStatus, error) {
+		wantText(t, fmt.Sprint(order), "[orders 7]")
+		order[1] = "changed"
+		return onced.OrderUnpaid, nil
+	}, func(o *client.Options) {
+		o.Pays.Order = func(r *http.Request) ([]string, error) { return strings.Split(r.URL.EscapedPath(), "/")[1:3], nil }
+	})
+	send(t, h, payOrder7, "k", 201)
+	send(t, h, "POST /orders/%37/pay", "l", 409, "guard_already_done")
+}
+
+func TestPaysLogsFailedLookupWithoutLogger(t *testing.T) {
+	defer log.SetOutput(log.Writer())
+	for want, lookup := range map[string]orderLookup{
+		"succeeded": saying("succeeded"),
+		"denied":    saying(onced.OrderDenied),
+		"no database": func(context.Context, []string) (onced.OrderStatus, error) {
+			return onced.OrderUnpaid, errors.New("no database")
+		},
+		"panicked": func(context.Context, []string) (onced.OrderStatus, error) { panic("oops") },
+		"deadline": func(ctx context.Context, _ []string) (onced.OrderStatus, error) {
+			<-ctx.Done()
+			return onced.OrderUnpaid, nil
+		},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			var logged bytes.Buffer
+			log.SetOutput(&logged)
+			keeper := newKeeper()
+			wantCode(t, payOrder(t.Context(), keeper, "k", lookup), onced.CodeGuardInProgress)
+			wantText(t, logged.String(), want)
+			wantCode(t, payOrder(t.Context(), keeper, "k", saying(onced.OrderUnpaid)), "")
+		})
+	}
+}
+
+func TestPaysBehindGateway(t *testing.T) {
+	for name, want := range map[string]string{"payment": "both the gateway and the middleware have pays", "deposit": "ch_1"} {
+		r := requestTo(payOrder7, "k")
+		r.Header.Set("Onced-Pays", name)
+		wantText(t, do(payingShop(newKeeper(), respondingWith(201, "ch_1"), saying(onced.OrderUnpaid)), r).Body.String(), want)
+	}
+}
+
+func TestPaysInNestedMiddleware(t *testing.T) {
+	for _, c := range []struct {
+		outer  func(*client.Options)
+		status int
+	}{
+		{func(*client.Options) {}, 201},
+		{func(o *client.Options) { o.Pays = client.Pays{} }, 503},
+		{func(o *client.Options) { o.Pays.Name = "deposit" }, 503},
+		{func(o *client.Options) {
+			o.Pays.Order = func(*http.Request) ([]string, error) { return []string{"8"}, nil }
+		}, 503},
+	} {
+		keeper, lookup := newKeeper(), saying(onced.OrderUnpaid)
+		inner := payingShop(keeper, respondingWith(201, ""), lookup)
+		send(t, payingShop(keeper, &charge{then: inner.ServeHTTP}, lookup, c.outer), payOrder7, "k", c.status)
+	}
+}
+
+func TestPaysAfterRecoveredPanic(t *testing.T) {
+	h := payingShop(clienttest.NewMemoryClient(), &charge{then: func(w http.ResponseWriter, _ *http.Request) {
+		defer func() {
+			_ = recover()
+			w.WriteHeader(http.StatusBadRequest)
+		}()
+		panic("after the charge")
+	}}, saying(onced.OrderUnpaid, onced.OrderPaid))
+	send(t, h, payOrder7, "k", 504, "same_key")
+	send(t, h, payOrder7, "k", 409, "guard_already_done")
+}
+
+func TestPaysKeepsExplicitDecline(t *testing.T) {
+	for second, decline := range map[int]*charge{402: respondingWith(402, "", "Onced-Outcome", "declined"), 409: respondingWith(402, "")} {
+		h := payingShop(newKeeper(), &charge{then: func(w http.ResponseWriter, r *http.Request) {
+			_, _ = client.Step(r.Context(), "hold", func(context.Context, client.Attempt) (int, error) { return 1, nil }, nil)
+			decline.ServeHTTP(w, r)
+		}}, saying(onced.OrderUnpaid), func(o *client.Options) { o.Steps, o.Pays.Proof = true, false })
+		send(t, h, payOrder7, "k", 402)
+		send(t, h, payOrder7, "l", second)
+	}
+}
+
+func TestPaysObserved(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		keeper, handler := newKeeper(), respondingWith(402, "") // Only the lookup knows of the payment.
+		h := payingShop(keeper, handler, func(context.Context, []string) (onced.OrderStatus, error) {
+			time.Sleep(900 * time.Millisecond)
+			if handler.runs.Load() > 0 {
+				return onced.OrderPaid, nil
+			}
+			return onced.OrderUnpaid, nil
+		}, func(o *client.Options) { o.Mode = client.Observe })
+		for i, want := range []onced.Code{"", onced.CodeGuardDone} {
+			key := fmt.Sprint("key-", i)
+			send(t, h, payOrder7, key, 402)
+			if record, err := keeper.Get(t.Context(), onced.GetRequest{ID: keyOf(key)}); err != nil || record.WouldRefuse != want {
+				t.Errorf("%s: got %q and %v, want %q", key, record.WouldRefuse, err, want)
+			}
+		}
+	})
+}
+
+func TestPaysAfterStagedUnknown(t *testing.T) {
+	byKey := func(err error) func(*client.Options) {
+		return func(o *client.Options) {
+			o.LookupName, o.Lookup = "shop", func(context.Context, client.Question) (*client.Response, error) { return nil, err }
+		}
+	}
+	for _, c := range []struct {
+		status onced.OrderStatus
+		tune   func(*client.Options)
+		want   string
+	}{
+		{onced.OrderUnpaid, func(*client.Options) {}, "ch_1"},
+		{onced.OrderPaid, func(*client.Options) {}, "guard_already_done"},
+		{onced.OrderUnpaid, func(o *client.Options) { o.Pays.Proof = false }, "outcome_unknown"},
+		{onced.OrderUnpaid, byKey(client.ErrNotFound), "ch_1"},
+		{onced.OrderPaid, byKey(errors.New("no database")), "outcome_unknown"},
+	} {
+		memory := clienttest.NewMemoryClient()
+		memory.StageUnknown("k", clienttest.Stage{Account: "acme"})
+		h := payingShop(memory, respondingWith(201, "ch_1"), saying(c.status), c.tune)
+		wantText(t, do(h, requestTo(payOrder7, "k")).Body.String(), c.want)
+	}
+}
+
+// TestPaysWithUnreliableNetwork disturbs each call of a payment. A second lookup would refuse it.
+func TestPaysWithUnreliableNetwork(t *testing.T) {
+	for _, fault := range []act{cut, lose, later, garble} {
+		for disturbed := range 3 {
+			synctest.Test(t, func(t *testing.T) {
+				calls := 0
+				n := newNetwork(func(*http.Request) act {
+					if calls++; calls-1 == disturbed {
+						return fault
+					}
+					return deliver
+				})
+				c := newClient(t, n)
+				defer finish(t, c, n)
+				wantCode(t, payOrder(t.Context(), c, "k", saying(onced.OrderUnpaid, onced.OrderPending)), "")
+			})
+		}
+	}
+}
+
+func TestPaysCancelsLostGrant(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n := newNetwork(always(deliver))
+		c := newClient(t, n)
+		defer finish(t, c, n)
+		wantCode(t, payOrder(t.Context(), c, "k", func(context.Context, []string) (onced.OrderStatus, error) {
+			n.become(always(lose))
+			return onced.OrderUnpaid, nil
+		}), onced.CodeUnavailable)
+		synctest.Wait()
+		n.become(always(deliver))
+		wantCode(t, payOrder(t.Context(), c, "l", saying(onced.OrderUnpaid)), "")
+	})
+}
+
+func TestPaysInBatches(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newCombining(t, newNetwork(always(deliver))).fill()
+		defer c.finish()
+		wantCode(t, payOrder(t.Context(), c.Client, "k", saying(onced.OrderUnpaid)), "")
+		c.wantSent(`"pays"`, "/v1/batch", "/v1/batch")
+	})
+}
+
+func TestPaysWithOldNode(t *testing.T) {
+	n := newNetwork(always(deliver))
+	n.handler = withoutField(n.handler, "pays")
+	c := newClient(t, n)
+	defer finish(t, c, n)
+	wantText(t, fmt.Sprint(payOrder(t.Context(), c, "k", saying(onced.OrderUnpaid))), "too old", "pays")
+}
+
+// TestPaysWaitsOnNode lets two requests with each of three keys wait for an order, until its pending payment fails.
+func TestPaysWaitsOnNode(t *testing.T) {
+	const waiters = 6
+	var lookups, running, succeeded atomic.Int64
+	handler := respondingWith(201, "")
+	h := payingShop(startNode(t), handler, func(context.Context, []string) (onced.OrderStatus, error) {
+		defer running.Add(-1)
+		if running.Add(1) > 1 {
+			t.Error("two lookups of the order overlap")
+		}
+		switch {
+		case lookups.Add(1) <= waiters+1:
+			return onced.OrderPending, nil
+		case handler.runs.Load() == 0:
+			return onced.OrderFailed, nil
+		}
+		return onced.OrderPaid, nil
+	}, func(o *client.Options) { o.Wait, o.CallTimeout = time.Minute, time.Minute })
+	began := time.Now()
+	var requests sync.WaitGroup
+	for i := range waiters {
+		requests.Go(func() {
+			if w := do(h, requestTo(payOrder7, fmt.Sprint("key-", i/2))); w.Code == 201 {
+				succeeded.Add(1)
+			} else {
+				wantText(t, w.Body.String(), "guard_already_done")
+			}
+		})
+	}
+	requests.Wait()
+	expectRuns(t, handler, 1)
+	if got := succeeded.Load(); got != 2 {
+		t.Errorf("%d requests have succeeded, want both with one key", got)
+	}
+	if took := time.Since(began); took < time.Second/2 {
+		t.Errorf("%d lookups took %s, want a pause before a request asks again", lookups.Load(), took)
+	}
+}
