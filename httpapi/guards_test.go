@@ -103,3 +103,13 @@ func TestOnlyGatewaysSpanAccounts(t *testing.T) {
 		}
 	}
 }
+
+func TestOnlyGatewaysPayOrders(t *testing.T) {
+	ring := &keyring{t: t}
+	for token, want := range map[string]int{ring.add("shop", tokens.RoleClient, ""): 403, ring.add("shop", tokens.RoleGateway, ""): 202} {
+		cfg := secured(ring, fsmtest.NewKeeper(func() onced.Instant { return at }), false)
+		if w := do(cfg, "POST", "/v1/keys/k/reserve", `{"fingerprint":"","timeout":"1s","pays":{"order":7}}`, "Authorization", "Bearer "+token); w.Code != want {
+			t.Errorf("got %d %s, want %d", w.Code, w.Body, want)
+		}
+	}
+}

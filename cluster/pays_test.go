@@ -1,0 +1,120 @@
+package cluster_test
+
+import (
+	"context"
+	"log/slog"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/onced/onced"
+	"github.com/onced/onced/cluster"
+	"github.com/onced/onced/fsm"
+	"github.com/onced/onced/protect"
+)
+
+// paying returns a reserve with pays and proof.
+func paying(key, order string) onced.ReserveRequest {
+	return onced.ReserveRequest{ID: id(key), Lease: 5 * time.Second, Timeout: 10 * time.Second, Pays: &onced.Payment{Order: []string{order}, Proof: true}}
+}
+
+// wantPayment reserves a key with a lookup that always says status. It returns the reservation and the number of lookups.
+func (c *virtualCluster) wantPayment(r onced.ReserveRequest, status onced.OrderStatus, want onced.Code) (_ onced.Record, lookups int) {
+	c.t.Helper()
+	o := protect.Operation{Keeper: c.nodes[(c.leader()+1)%3], Request: r, Timeout: 10 * time.Second, Log: testLogger(c.t)}
+	o.LookUpOrder = func(context.Context) (onced.OrderStatus, error) { lookups++; return status, nil }
+	granted, err := o.Reserve(c.t.Context(), r.Wait)
+	if onced.CodeOf(err) != want {
+		c.t.Fatalf("reserving %s: got %v, want %q", r.Key, err, want)
+	}
+	return granted.Record, lookups
+}
+
+// TestPaymentWaitsForItsTimeLimit lets a holder crash, and retries with a wait.
+func TestPaymentWaitsForItsTimeLimit(t *testing.T) {
+	inVirtualTime(t, slowHeartbeats, func(c *virtualCluster) {
+		c.wantPayment(paying("a", "7"), onced.OrderUnpaid, "")
+		for _, key := range []string{"a", "b"} {
+			r, start := paying(key, "7"), time.Now()
+			r.Wait = time.Minute
+			_, lookups := c.wantPayment(r, onced.OrderUnpaid, "")
+			if took := time.Since(start); took < 11*time.Second || took > 15*time.Second || lookups > 10 {
+				c.t.Errorf("%s ran after %v and %d lookups, want soon after 11s, with at most one lookup a second", key, took, lookups)
+			}
+		}
+	})
+}
+
+// TestOrderStatusSurvivesAnExport also verifies that no node replays a key that the answer paid has settled.
+func TestOrderStatusSurvivesAnExport(t *testing.T) {
+	var exported onced.ExportResult
+	check := func(c *virtualCluster) {
+		time.Sleep(5 * time.Second) // Each node has the records.
+		for i := range c.nodes {
+			c.wantReserve(i, paying("settled", "1"), onced.CodeGuardDone)
+		}
+		c.wantPayment(paying("new", "2"), onced.OrderUnpaid, "")
+	}
+	inVirtualTime(t, slowHeartbeats, func(c *virtualCluster) {
+		c.wantPayment(paying("settled", "1"), onced.OrderUnpaid, "")
+		time.Sleep(6 * time.Second)
+		c.wantPayment(paying("other", "1"), onced.OrderPaid, onced.CodeGuardDone)
+		failed, _ := c.wantPayment(paying("failed", "2"), onced.OrderUnpaid, "")
+		c.complete(failed, 200)
+		declined, _ := c.wantPayment(paying("declined", "2"), onced.OrderFailed, "")
+		c.complete(declined, 402)
+		exported, _ = c.nodes[0].Export(c.t.Context(), "")
+		check(c)
+	})
+	inVirtualTime(t, slowHeartbeats, func(c *virtualCluster) {
+		c.wantPayment(paying("first", "3"), onced.OrderUnpaid, "") // It waits for the feature level.
+		if outcomes, err := c.nodes[c.leader()].Import(c.t.Context(), onced.ImportRequest{Items: exported.Items}); err != nil || len(outcomes) != 3 {
+			c.t.Fatal(outcomes, err)
+		}
+		check(c)
+	})
+}
+
+func TestLogExplainsBlockedOrders(t *testing.T) {
+	log := &logBuffer{}
+	inVirtualTime(t, func(cfg *cluster.Config) {
+		slowHeartbeats(cfg)
+		cfg.Logger = slog.New(slog.NewTextHandler(log, nil))
+	}, func(c *virtualCluster) {
+		paid, _ := c.wantPayment(paying("a", "secret-7"), onced.OrderUnpaid, "")
+		c.complete(paid, 201)
+		other := paying("b", "secret-7")
+		other.Tenant = "other-shop"
+		c.wantPayment(other, onced.OrderUnpaid, onced.CodeGuardDone)
+
+		r := payment("c", "secret-8")
+		r.Steps = true
+		op := c.reserve(r)
+		step := onced.ID{Tenant: r.Tenant, Scope: onced.StepScope, Key: onced.StepKey(onced.StepSeed(r.ID, r.Fingerprint), "stock")}
+		held, _ := c.wantPayment(onced.ReserveRequest{Lease: time.Minute, ID: step, Step: &onced.Step{Name: "stock", Key: r.Key, Scope: r.Scope, Token: op.Token}}, "", "")
+		c.complete(held, 200)
+		c.complete(op, 402)
+	})
+	for text, want := range map[string]int{"add the shop to pays.order": 1, "its steps keep blocking": 1, "secret-": 0} {
+		if got := strings.Count(log.String(), text); got != want {
+			t.Errorf("the log has %q %d times, want %d:\n%s", text, got, want, log)
+		}
+	}
+}
+
+func TestPaysFailsClosedBeforeItsLevel(t *testing.T) {
+	inVirtualTime(t, func(cfg *cluster.Config) {
+		if slowHeartbeats(cfg); cfg.NodeID == "n3" {
+			cfg.SetMaxLevel(fsm.OrderLevel - 1)
+		}
+	}, func(c *virtualCluster) {
+		ctx, n, r := c.t.Context(), c.nodes[0], paying("a", "7").WithDefaults()
+		_, reserving := n.Reserve(ctx, r)
+		_, importing := n.Import(ctx, onced.ImportRequest{Items: []onced.Item{{ID: r.ID, State: onced.StateUnknown, Subject: r.Subject}}})
+		for _, err := range []error{reserving, importing} {
+			if onced.CodeOf(err) != onced.CodeUnavailable || !strings.Contains(err.Error(), "needs feature level 9") {
+				c.t.Errorf("got %v, want a refusal that names the level", err)
+			}
+		}
+	})
+}
