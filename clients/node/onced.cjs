@@ -116,7 +116,7 @@ const afterPossibleEffect = (error, canChange) => isGuardRefusal(error) ? Object
 const operationOptions = {
   scope: '', lease: '30s', retention: '24h', tombstone: '0s', wait: '0s', onLapse: 'hold', timeout: undefined,
   lookup: undefined, lookupByAccount: false, steps: false, onUnknown: undefined,
-  labels: undefined, oncePer: undefined, oneAtATime: undefined,
+  labels: undefined, oncePer: undefined, oneAtATime: undefined, pays: undefined,
 }
 const clientOptions = {
   nodes: undefined, token: undefined, clusterId: undefined, log: console, timeout: '30s', onUnknown: undefined,
@@ -296,7 +296,7 @@ const titleCase = name => name.replace(/(^|-)[a-z]/g, letter => letter.toUpperCa
 
 // ---- features.cjs ---------------------------------------------------------------------------------------------------
 //
-// Checks that the options for lookups and steps are safe together.
+// Checks that the options for lookups, steps, and payments are safe together.
 
 /** @import { Refusal } from './types.cjs' */
 
@@ -312,7 +312,8 @@ function readOperationOptions(options, defaults) {
   // A step inherits a number. The middleware's default is a text, and says nothing about how long a handler takes.
   const isExplicit = (options?.timeout ?? undefined) !== undefined || typeof defaults.timeout === 'number'
   settings.timeLimit = isExplicit ? timeout : undefined
-  if (!lookup && !steps) return settings
+  const pays = [settings, ...Object.values(settings.routes ?? {})].some(rule => rule?.pays)
+  if (!lookup && !steps && !pays) return settings
   const isTiny = typeof options?.timeout === 'number' && options.timeout < 1000 // Probably, seconds were meant.
   const [, flaw] = [
     [lookup && steps, 'steps cannot be combined with lookup; give each step its own lookup'],
@@ -321,6 +322,8 @@ function readOperationOptions(options, defaults) {
     [lookup && onLapse === 'retry', "lookup cannot be combined with onLapse: 'retry', which does not ask; remove one"],
     [lookup && !isExplicit, 'lookup requires timeout, because "not found" counts only when the operation cannot be ' +
       "running anymore; set the longest time that it can take, as in timeout: '30s'"],
+    [pays && onLapse === 'retry', "pays cannot be combined with onLapse: 'retry', which pays again without proof; remove onLapse"],
+    [pays && !isExplicit, "pays requires timeout, the longest time until its lookup can see a payment, as in timeout: '30s'"],
     [isTiny, `timeout is ${timeout}, which means milliseconds; add the unit, as in '${timeout}s' or '${timeout}ms'`],
   ].find(([applies]) => applies) ?? []
   if (flaw) throw new TypeError(`onced: ${flaw}`)
@@ -340,13 +343,14 @@ function checkName(what, name) {
 }
 
 /**
- * Adds the fix to the refusal of a node that does not know lookups and steps, or labels.
+ * Adds the fix to the refusal of a node that does not know lookups and steps, labels, or pays.
  * @param {Refusal} error
  * @returns {Error}
  */
 function explainRefusal(error) {
-  if (error.code === 'invalid_request' && /"(labels|once_per|one_at_a_time|observe_guards)" is unknown/.test(error.detail)) {
-    const detail = `the nodes need an upgrade for labels and guards; nothing was started: ${error.detail}`
+  const [, field] = /"(pays|labels|once_per|one_at_a_time|observe_guards)" is unknown/.exec(error.detail) ?? []
+  if (error.code === 'invalid_request' && field) {
+    const detail = `the nodes need an upgrade for ${field === 'pays' ? field : 'labels and guards'}; nothing was started: ${error.detail}`
     return Object.assign(new OncedError('unavailable', detail), { fromNode: true })
   }
   if (error.code !== 'invalid_request' || !/"(lookup|steps?)" is unknown/.test(error.detail)) return error
@@ -1831,6 +1835,277 @@ function foundResponse(found, settings, mayHaveLabels) {
   return toStore(response, markOf(status, headers['onced-outcome'], mayHaveLabels), settings)
 }
 
+// ---- subject.cjs ----------------------------------------------------------------------------------------------------
+//
+// Labels and guards (spec §3.16): checks their options, and turns them into the subject of a reserve.
+
+/** @import { Guard, Subject } from './types.cjs' */
+
+const maxLabels = 8
+const maxLabelValue = 255 // bytes
+const maxGuardName = 512 // bytes
+const labelName = /^[A-Za-z][\w.-]{0,63}$/
+const expectedLabelName = 'a letter, and then up to 63 letters, digits, dots, underscores, or hyphens'
+
+/** What programs write for a value that they lack. The Go package derived is the reference. */
+const placeholder = /^(?:undefined|null|None|nil|NaN|\[object Object\]|<no value>)$|^(?:\{\{|\$\{|<%|<\?)/
+const joinedPlaceholder = /(?<![A-Za-z0-9])(?:undefined|None|\[object Object\])(?![A-Za-z0-9])/
+
+/** @type {(value: unknown) => string} returns a valid value as the cluster stores it, which is a UUID in lowercase */
+const labelText = value => String(value).replace(/^[\da-f]{8}(-[\da-f]{4}){3}-[\da-f]{12}$/i, uuid => uuid.toLowerCase())
+
+/** @type {(value: unknown) => boolean} whether a value is an object that has only its members, unlike a promise or a Map */
+const isPlainObject = value => Object.prototype.toString.call(value) === '[object Object]'
+
+/** @type {(subject?: { oncePer?: Guard, oneAtATime?: Guard }) => Guard[]} */
+const guardsOf = ({ oncePer, oneAtATime } = {}) => [oncePer, oneAtATime].filter(guard => guard !== undefined)
+
+/** @type {(a: Guard, b: Guard) => boolean} */
+const isSameGuard = (a, b) => a.label === b.label && a.name === b.name && a.acrossAccounts === b.acrossAccounts
+
+/**
+ * Returns why a text is not one line of at most max bytes, or undefined if it is.
+ * @param {string} text
+ * @param {number} max
+ * @returns {string | undefined}
+ */
+function flawOfLine(text, max) {
+  if (text === '') return 'is empty'
+  if (Buffer.byteLength(text) > max) return `is longer than ${max} bytes`
+  if (/\p{Surrogate}/u.test(text)) return 'is not valid Unicode'
+  return /[^\x20-\x7e\x80-\uffff]/.test(text) ? 'contains a control character' : undefined
+}
+
+/**
+ * Returns why a value cannot be that of a label, or undefined if it can.
+ * @param {unknown} value
+ * @returns {string | undefined}
+ */
+function flawOfLabel(value) {
+  if (value === undefined || value === null) return 'is missing'
+  if (typeof value === 'number' && !Number.isSafeInteger(value)) return 'is a fraction or an imprecise number'
+  if (!['string', 'number', 'bigint'].includes(typeof value)) return 'is neither a string nor an integer'
+  const text = String(value)
+  if (placeholder.test(text) || joinedPlaceholder.test(text)) return 'is a placeholder, which all operations would share'
+  return /^ | $/.test(text) ? 'begins or ends with a space' : flawOfLine(text, maxLabelValue)
+}
+
+/**
+ * Returns the guard that an option describes. Throws a TypeError if it is invalid.
+ * @param {string} option
+ * @param {any} value
+ * @returns {Guard | undefined}
+ */
+function readGuard(option, value) {
+  if (value === undefined || value === null) return undefined
+  const invalid = (/** @type {string} */ flaw) => new TypeError(`onced: ${option} ${flaw}`)
+  const fields = typeof value === 'string' ? { label: value } : value
+  if (!isPlainObject(fields)) throw invalid('must be the name of a label, or { label, name, acrossAccounts }')
+  const { label, name, acrossAccounts = false, ...others } = fields
+  const [other] = Object.keys(others)
+  if (other !== undefined) throw invalid(`has no field ${other}; expected label, name, acrossAccounts`)
+  if (typeof label !== 'string' || !labelName.test(label)) throw invalid(`needs the name of a label: ${expectedLabelName}`)
+  if (typeof acrossAccounts !== 'boolean') throw invalid('has an acrossAccounts that is neither true nor false')
+  const flaw = name !== undefined && (typeof name === 'string' ? flawOfLine(name, maxGuardName) : 'is not a string')
+  if (flaw) throw invalid(`has a name that ${flaw}`)
+  return { label, name, acrossAccounts }
+}
+
+/**
+ * Returns the guards in the options of an operation. Throws a TypeError if they are invalid.
+ * @param {{ labels?: unknown, oncePer?: unknown, oneAtATime?: unknown }} options
+ * @returns {{ oncePer?: Guard, oneAtATime?: Guard }}
+ */
+function readGuards(options) {
+  const oncePer = readGuard('oncePer', options.oncePer)
+  const oneAtATime = readGuard('oneAtATime', options.oneAtATime)
+  const guard = oncePer ?? oneAtATime
+  if (guard && !options.labels) {
+    throw new TypeError(`onced: the guard needs the label ${guard.label}, but the option labels is not set`)
+  }
+  if (oncePer && oneAtATime && oncePer.name === oneAtATime.name && !isSameGuard(oncePer, oneAtATime)) {
+    throw new TypeError('onced: oncePer and oneAtATime have the same name, but they differ; give one of them another name')
+  }
+  return { oncePer, oneAtATime }
+}
+
+/**
+ * Returns the subject of an operation, or undefined if it has no valid label. Throws an OncedError if a guard lacks its
+ * value. Other labels must not fail an operation, so those without a valid value are left out.
+ * @param {any} values of the labels, by name
+ * @param {{ oncePer?: Guard, oneAtATime?: Guard }} guards with their names
+ * @param {(mistake: string) => void} onMistake is told about labels that are left out whatever their values
+ * @returns {Subject | undefined}
+ */
+function subjectOf(values, { oncePer, oneAtATime }, onMistake) {
+  if (!isPlainObject(values)) throw new TypeError("onced: the labels must be an object, such as { order: 'A-1042' }")
+  const given = new Map(Object.entries(values))
+  const needed = guardsOf({ oncePer, oneAtATime }).map(({ label }) => label)
+  for (const name of needed) {
+    const flaw = flawOfLabel(given.get(name))
+    if (flaw) throw new OncedError('invalid_request', `the value of the label ${name} ${flaw}; nothing was started`)
+  }
+  const names = [...new Set([...needed, ...given.keys()])]
+  const invalid = names.find(name => !labelName.test(name))
+  if (invalid !== undefined) onMistake(`the name of a label is ${JSON.stringify(invalid.slice(0, 80))}; expected ${expectedLabelName}`)
+  if (names.length > maxLabels) onMistake(`the operation has ${names.length} labels; the maximum is ${maxLabels}`)
+  const kept = names.filter(name => labelName.test(name) && !flawOfLabel(given.get(name))).slice(0, maxLabels)
+  if (kept.length === 0) return undefined
+  return { labels: Object.fromEntries(kept.map(name => [name, labelText(given.get(name))])), oncePer, oneAtATime }
+}
+
+/**
+ * Gives each guard without a name that of its route.
+ * @param {{ oncePer?: Guard, oneAtATime?: Guard }} guards
+ * @param {() => string | undefined} route
+ * @param {string} fix says what to do if the route is not known
+ * @returns {{ oncePer?: Guard, oneAtATime?: Guard }}
+ */
+function nameGuards({ oncePer, oneAtATime }, route, fix) {
+  /** @type {(option: string, guard?: Guard) => Guard | undefined} */
+  const named = (option, guard) => {
+    if (!guard || guard.name) return guard
+    const name = route()
+    if (name) return { ...guard, name }
+    throw new TypeError(`onced: ${option} requires a name, as in { label: '${guard.label}', name: 'payment' }, ${fix}`)
+  }
+  return { oncePer: named('oncePer', oncePer), oneAtATime: named('oneAtATime', oneAtATime) }
+}
+
+/**
+ * Returns the subject in the options of once or reserve.
+ * @param {{ labels?: unknown, oncePer?: unknown, oneAtATime?: unknown, route?: string }} options
+ * @returns {Subject | undefined}
+ */
+function readSubject(options) {
+  if (options.labels === undefined && options.oncePer === undefined && options.oneAtATime === undefined) return undefined
+  const guards = nameGuards(readGuards(options), () => options.route, 'because the operation has no route')
+  return subjectOf(options.labels ?? {}, guards, mistake => { throw new TypeError(`onced: ${mistake}`) })
+}
+
+/** @type {(subject?: Subject) => object | undefined} returns a subject as fields of the API */
+function subjectFields(subject) {
+  /** @type {(guard?: Guard) => object | undefined} */
+  const fields = guard => guard && { label: guard.label, name: guard.name, ...guard.acrossAccounts && { across_accounts: true } }
+  return subject && { labels: subject.labels, once_per: fields(subject.oncePer), one_at_a_time: fields(subject.oneAtATime) }
+}
+
+// ---- payment.cjs ----------------------------------------------------------------------------------------------------
+//
+// The option pays (spec §3.19).
+//
+// The node takes the order, and decides what its status means. This module only runs the user's lookup, and repeats the
+// reserve with the answer.
+
+/** @import { Log, PaymentField, Pays, Question } from './types.cjs' */
+
+const maxOrderParts = 4
+const observedLookupTime = 1000 // by which a lookup can delay a request that runs in any case
+const orderStatuses = ['paid', 'unpaid', 'failed', 'pending']
+
+/**
+ * Returns the option pays with its defaults. Throws a TypeError if it is invalid.
+ * @param {any} value
+ * @param {boolean} hasRequest whether the order is a function of a request
+ * @returns {Pays | undefined}
+ */
+function readPays(value, hasRequest) {
+  if (value === undefined) return undefined
+  if (!isPlainObject(value)) throw new TypeError('onced: pays must be an object, as in { order, lookup }')
+  const { order, lookup, proof = false, name = 'payment', ...others } = value
+  const [other] = Object.keys(others)
+  const [, flaw] = [
+    [other !== undefined, `pays has no field ${other}; expected order, lookup, proof, name`],
+    [hasRequest && typeof order !== 'function', 'pays.order must be a function of the request, as in req => req.params.order'],
+    [!hasRequest && typeof order === 'function', "pays.order is a function; once expects the order itself, such as 'A-1042'"],
+    [typeof lookup !== 'function', `pays.lookup must be a function of the order that returns one of ${orderStatuses.join(', ')}`],
+    [typeof proof !== 'boolean', 'pays.proof must be true or false'],
+  ].find(([applies]) => applies) ?? []
+  if (flaw) throw new TypeError(`onced: ${flaw}`)
+  return { order, lookup, proof, name: checkName('pays.name', name) }
+}
+
+/**
+ * Returns the parts of an order as text. Throws an OncedError if one is invalid.
+ * @param {unknown} order
+ * @returns {string[]}
+ */
+function partsOfOrder(order) {
+  const invalid = (/** @type {string} */ flaw) => new OncedError('invalid_request', `${flaw}; nothing was started`)
+  const parts = Array.isArray(order) ? order : [order]
+  if (parts.length === 0 || parts.length > maxOrderParts) throw invalid(`the order has ${parts.length} parts instead of 1 to ${maxOrderParts}`)
+  return Array.from(parts, (part, i) => {
+    const flaw = flawOfLabel(part)
+    if (flaw) throw invalid(`${parts.length > 1 ? `part ${i + 1} of ` : ''}the order ${flaw}`)
+    return labelText(part)
+  })
+}
+
+/** Payment is the order that one operation pays. */
+class Payment {
+  /**
+   * @param {Pays} pays whose order is a value
+   * @param {string | undefined} account
+   * @param {Log} log
+   */
+  constructor({ order, lookup, proof, name }, account, log) {
+    /** @type {PaymentField} for a reserve without an answer */
+    this.field = { order: partsOfOrder(order), name, proof }
+    this.find = (/** @type {AbortSignal} */ signal) => lookup(order, { signal, account })
+    this.log = log
+  }
+
+  /**
+   * Reserves a key, and answers the questions about its order. It returns a question about the key.
+   * @template {{ question?: Question }} Result
+   * @param {number} wait
+   * @param {(wait: number, pays: PaymentField, previous?: Result) => Promise<Result>} reserve makes one call, with a new owner
+   * @returns {Promise<Result>}
+   */
+  async reserve(wait, reserve) {
+    const waitUntil = performance.now() + wait
+    let result = await reserve(wait, this.field)
+    for (let late = 0; result.question?.order;) {
+      if (wait === 0 && ++late > maxQuestions) {
+        throw new OncedError('request_in_progress', 'the order has changed during each of its lookups', { retry_after: 1 })
+      }
+      const answer = { token: result.question.token, status: await this.#status(parseDuration(result.question.within)) }
+      wait = Math.max(waitUntil - performance.now(), 0)
+      result = await reserve(wait, { ...this.field, answer }, result)
+    }
+    return result
+  }
+
+  /** @returns {Promise<PaymentField>} the field for an operation that runs in any case, and therefore gets no question */
+  async observe() {
+    return { ...this.field, answer: { status: await this.#status(observedLookupTime) } }
+  }
+
+  /**
+   * Runs the lookup. After a failure, it logs the reason and returns "unknown".
+   * @param {number} limit in milliseconds
+   * @returns {Promise<string>}
+   */
+  async #status(limit) {
+    const controller = new AbortController()
+    const { signal } = controller
+    const aborted = new Promise((_, reject) => signal.addEventListener('abort', () => reject(signal.reason)))
+    const timer = setTimeout(() => controller.abort(new Error(`no result within ${limit} ms`)), limit)
+    try {
+      const status = await Promise.race([aborted, this.find(signal)])
+      if (orderStatuses.includes(status)) return status
+      const text = typeof status === 'string' ? JSON.stringify(status.slice(0, 40)) : status ? `a value of the type ${typeof status}` : status
+      throw new TypeError(`it returned ${text}; expected one of ${orderStatuses.join(', ')}`)
+    } catch (error) {
+      // The first argument of console.error is a format, so it must not contain the order.
+      this.log.error('onced: the lookup of an order failed:', JSON.stringify(this.field.order.join('/')), error)
+      return 'unknown'
+    } finally {
+      clearTimeout(timer)
+    }
+  }
+}
+
 // ---- perform.cjs ----------------------------------------------------------------------------------------------------
 //
 // Runs a function under a reservation, for Client.once and for steps.
@@ -1857,7 +2132,7 @@ function checkFunction(caller, fn) {
 async function perform(operation, fn) {
   const stored = await operation.reserve()
   if (stored) return resultOf(stored.response)
-  const { timeout, lookup, steps, onLapse, declined, log = operation.client.log } = operation.settings
+  const { timeout, steps, onLapse, declined, log = operation.client.log } = operation.settings
   const timer = timeout && setTimeout(() => operation.expire(), timeout)
   let value
   try {
@@ -1872,7 +2147,7 @@ async function perform(operation, fn) {
     await within(callTimeout, operation.record({ outcome, reason: String(error).slice(0, 200) }))
     if (stop) throw stop.error
     if (steps && !operation.mayHaveRunBefore) throw error
-    throw afterPossibleEffect(error, Boolean(lookup || steps) || onLapse === 'retry')
+    throw afterPossibleEffect(error, operation.canRecover || onLapse === 'retry')
   } finally {
     clearTimeout(timer)
   }
@@ -1881,7 +2156,7 @@ async function perform(operation, fn) {
   const result = await within(callTimeout, operation.record({ outcome: 'executed', response }))
   if (stop) throw stop.error
   if (result?.other) return resultOf(result.other.response)
-  if (!result?.recorded) throw outcomeUnknown(!result || Boolean(lookup || steps))
+  if (!result?.recorded) throw outcomeUnknown(!result || operation.canRecover)
   return response.body_omitted ? value : resultOf(/** @type {any} */ (completion)(response).response)
 }
 
@@ -1917,7 +2192,9 @@ function announceUnknown({ client, settings }, event, token) {
 const lostCodes = ['stale_token', 'already_completed', 'outcome_unknown']
 
 /** After these refusals, the outcome cannot be stored. A reserve gets stale_token only for a step. */
-const finalCodes = ['request_in_progress', 'idempotency_conflict', 'key_expired', 'outcome_unknown', 'stale_token']
+const finalCodes = [
+  'request_in_progress', 'idempotency_conflict', 'key_expired', 'outcome_unknown', 'stale_token', 'guard_already_done',
+]
 
 /** @type {(name: string, fn: any, options?: unknown) => Promise<unknown>} */
 const stepWithoutSteps = async () => {
@@ -1959,7 +2236,7 @@ class Operation {
 
   /** Step 2. Returns the stored response of a duplicate, or undefined if the operation can start now. */
   async reserve(wait = this.settings.wait) {
-    const { lease, lookup } = this.settings
+    const { lease } = this.settings
     const refuseIfStopping = () => {
       if (!shutdown.isStopping() || this.fields?.step) return // A running operation can finish its steps.
       throw new OncedError('unavailable', 'the service is shutting down; nothing was started')
@@ -1967,7 +2244,7 @@ class Operation {
     try {
       refuseIfStopping()
       shutdown.begin(this)
-      const granted = await (lookup ? this.#reserveWithLookup(wait) : this.#reserve(wait))
+      const granted = await this.#reserveAndAnswer(wait)
       if (granted.replayed) {
         this.stop()
         return granted
@@ -1997,14 +2274,15 @@ class Operation {
    * Step 2 of an operation that runs in any case, so that the age of its reservation does not matter. Returns whether
    * it has one. If not, the operation was completed before. After an error, the caller tries again or calls stop.
    * @param {number} wait
+   * @param {import('./types.cjs').PaymentField} [pays] the result of Payment.observe
    * @returns {Promise<boolean>}
    */
-  async claim(wait) {
+  async claim(wait, pays) {
     shutdown.begin(this)
     this.#ignoresGuards = true
     this.#owner = randomUUID() + this.id.tag // A reserve that fails can cancel its owner.
     this.#ending = { outcome: 'unknown', reason: 'the process ended before the operation' }
-    if (!(await this.#reserve(wait)).replayed) this.#renewAfter(this.settings.lease / 3)
+    if (!(await this.#reserve(wait, { pays })).replayed) this.#renewAfter(this.settings.lease / 3)
     return this.token > 0
   }
 
@@ -2017,6 +2295,11 @@ class Operation {
   /** @returns {boolean} whether something may have happened even if this attempt says that nothing has */
   get mayHaveRunBefore() {
     return this.settings.onLapse === 'retry' && this.attempt > 1
+  }
+
+  /** @returns {boolean} whether a retry can settle an unknown outcome, or resume the operation */
+  get canRecover() {
+    return Boolean(this.settings.lookup || this.settings.steps || this.id.payment)
   }
 
   /** Tells the operation that its timeout has passed. */
@@ -2100,14 +2383,22 @@ class Operation {
     }
   }
 
-  #reserveWithLookup(wait) {
-    return this.settings.lookup.reserve(this.client, this.options, wait, (wait, lookup) => {
+  /** Reserves the key, and answers the questions about it and about its order. */
+  #reserveAndAnswer(wait) {
+    const { settings, id: { payment } } = this
+    if (!settings.lookup && !payment) return this.#reserve(wait)
+    const call = (wait, fields) => {
       this.#owner = randomUUID() + this.id.tag
-      return this.#reserve(wait, lookup)
-    })
+      return this.#reserve(wait, fields)
+    }
+    // An answer needs the fingerprint that got its question, because a conflict would use it up.
+    const reserve = (wait, lookup) => payment
+      ? payment.reserve(wait, (wait, pays, asked) => call(wait, { lookup, pays, fingerprint: asked?.fingerprint }))
+      : call(wait, { lookup })
+    return settings.lookup ? settings.lookup.reserve(this.client, this.options, wait, reserve) : reserve(wait)
   }
 
-  async #reserve(wait, lookup, fingerprint = this.id.fingerprint) {
+  async #reserve(wait, { lookup, pays = this.id.payment?.field, fingerprint = this.id.fingerprint } = {}) {
     const { client, id, settings: { lease, retention, tombstone, onLapse, timeout } } = this
     const { key, route, request, subject } = id
     const sent = performance.now()
@@ -2115,8 +2406,8 @@ class Operation {
     try {
       granted = await client.reserve(key, {
         ...this.options, owner: this.#owner, fingerprint, route, request,
-        lease, retention, tombstone, onLapse, timeout, wait, lookup, ...this.fields,
-        ...subject, observeGuards: subject && this.#ignoresGuards || undefined,
+        lease, retention, tombstone, onLapse, timeout, wait, lookup, pays, ...this.fields,
+        ...subject, observeGuards: (subject || pays) && this.#ignoresGuards || undefined,
       })
     } catch (error) {
       const { code, record } = error
@@ -2126,9 +2417,9 @@ class Operation {
       if (!isRetry || fingerprint !== id.fingerprint || record.fingerprint === fingerprint) throw error
       // The fingerprint covers something that the client has not sent, such as the location of an uploaded file.
       this.#owner = randomUUID() + id.tag
-      return this.#reserve(wait, lookup, record.fingerprint)
+      return this.#reserve(wait, { lookup, pays: this.#ignoresGuards ? pays : undefined, fingerprint: record.fingerprint })
     }
-    if (granted.question) return granted
+    if (granted.question) return { ...granted, fingerprint }
     if (!granted.replayed) {
       this.seed = granted.step_seed
       this.token = granted.token
@@ -2427,161 +2718,6 @@ class SteppedOperation extends Operation {
  */
 const newOperation = (client, settings, id) => new (settings.steps ? SteppedOperation : Operation)(client, settings, id)
 
-// ---- subject.cjs ----------------------------------------------------------------------------------------------------
-//
-// Labels and guards (spec §3.16): checks their options, and turns them into the subject of a reserve.
-
-/** @import { Guard, Subject } from './types.cjs' */
-
-const maxLabels = 8
-const maxLabelValue = 255 // bytes
-const maxGuardName = 512 // bytes
-const labelName = /^[A-Za-z][\w.-]{0,63}$/
-const expectedLabelName = 'a letter, and then up to 63 letters, digits, dots, underscores, or hyphens'
-
-/** What programs write for a value that they lack. The Go package derived is the reference. */
-const placeholder = /^(?:undefined|null|None|nil|NaN|\[object Object\]|<no value>)$|^(?:\{\{|\$\{|<%|<\?)/
-const joinedPlaceholder = /(?<![A-Za-z0-9])(?:undefined|None|\[object Object\])(?![A-Za-z0-9])/
-
-/** @type {(value: unknown) => string} returns a valid value as the cluster stores it, which is a UUID in lowercase */
-const labelText = value => String(value).replace(/^[\da-f]{8}(-[\da-f]{4}){3}-[\da-f]{12}$/i, uuid => uuid.toLowerCase())
-
-/** @type {(value: unknown) => boolean} whether a value is an object that has only its members, unlike a promise or a Map */
-const isPlainObject = value => Object.prototype.toString.call(value) === '[object Object]'
-
-/** @type {(subject?: { oncePer?: Guard, oneAtATime?: Guard }) => Guard[]} */
-const guardsOf = ({ oncePer, oneAtATime } = {}) => [oncePer, oneAtATime].filter(guard => guard !== undefined)
-
-/** @type {(a: Guard, b: Guard) => boolean} */
-const isSameGuard = (a, b) => a.label === b.label && a.name === b.name && a.acrossAccounts === b.acrossAccounts
-
-/**
- * Returns why a text is not one line of at most max bytes, or undefined if it is.
- * @param {string} text
- * @param {number} max
- * @returns {string | undefined}
- */
-function flawOfLine(text, max) {
-  if (text === '') return 'is empty'
-  if (Buffer.byteLength(text) > max) return `is longer than ${max} bytes`
-  if (/\p{Surrogate}/u.test(text)) return 'is not valid Unicode'
-  return /[^\x20-\x7e\x80-\uffff]/.test(text) ? 'contains a control character' : undefined
-}
-
-/**
- * Returns why a value cannot be that of a label, or undefined if it can.
- * @param {unknown} value
- * @returns {string | undefined}
- */
-function flawOfLabel(value) {
-  if (value === undefined || value === null) return 'is missing'
-  if (typeof value === 'number' && !Number.isSafeInteger(value)) return 'is a fraction or an imprecise number'
-  if (!['string', 'number', 'bigint'].includes(typeof value)) return 'is neither a string nor an integer'
-  const text = String(value)
-  if (placeholder.test(text) || joinedPlaceholder.test(text)) return 'is a placeholder, which all operations would share'
-  return /^ | $/.test(text) ? 'begins or ends with a space' : flawOfLine(text, maxLabelValue)
-}
-
-/**
- * Returns the guard that an option describes. Throws a TypeError if it is invalid.
- * @param {string} option
- * @param {any} value
- * @returns {Guard | undefined}
- */
-function readGuard(option, value) {
-  if (value === undefined || value === null) return undefined
-  const invalid = (/** @type {string} */ flaw) => new TypeError(`onced: ${option} ${flaw}`)
-  const fields = typeof value === 'string' ? { label: value } : value
-  if (!isPlainObject(fields)) throw invalid('must be the name of a label, or { label, name, acrossAccounts }')
-  const { label, name, acrossAccounts = false, ...others } = fields
-  const [other] = Object.keys(others)
-  if (other !== undefined) throw invalid(`has no field ${other}; expected label, name, acrossAccounts`)
-  if (typeof label !== 'string' || !labelName.test(label)) throw invalid(`needs the name of a label: ${expectedLabelName}`)
-  if (typeof acrossAccounts !== 'boolean') throw invalid('has an acrossAccounts that is neither true nor false')
-  const flaw = name !== undefined && (typeof name === 'string' ? flawOfLine(name, maxGuardName) : 'is not a string')
-  if (flaw) throw invalid(`has a name that ${flaw}`)
-  return { label, name, acrossAccounts }
-}
-
-/**
- * Returns the guards in the options of an operation. Throws a TypeError if they are invalid.
- * @param {{ labels?: unknown, oncePer?: unknown, oneAtATime?: unknown }} options
- * @returns {{ oncePer?: Guard, oneAtATime?: Guard }}
- */
-function readGuards(options) {
-  const oncePer = readGuard('oncePer', options.oncePer)
-  const oneAtATime = readGuard('oneAtATime', options.oneAtATime)
-  const guard = oncePer ?? oneAtATime
-  if (guard && !options.labels) {
-    throw new TypeError(`onced: the guard needs the label ${guard.label}, but the option labels is not set`)
-  }
-  if (oncePer && oneAtATime && oncePer.name === oneAtATime.name && !isSameGuard(oncePer, oneAtATime)) {
-    throw new TypeError('onced: oncePer and oneAtATime have the same name, but they differ; give one of them another name')
-  }
-  return { oncePer, oneAtATime }
-}
-
-/**
- * Returns the subject of an operation, or undefined if it has no valid label. Throws an OncedError if a guard lacks its
- * value. Other labels must not fail an operation, so those without a valid value are left out.
- * @param {any} values of the labels, by name
- * @param {{ oncePer?: Guard, oneAtATime?: Guard }} guards with their names
- * @param {(mistake: string) => void} onMistake is told about labels that are left out whatever their values
- * @returns {Subject | undefined}
- */
-function subjectOf(values, { oncePer, oneAtATime }, onMistake) {
-  if (!isPlainObject(values)) throw new TypeError("onced: the labels must be an object, such as { order: 'A-1042' }")
-  const given = new Map(Object.entries(values))
-  const needed = guardsOf({ oncePer, oneAtATime }).map(({ label }) => label)
-  for (const name of needed) {
-    const flaw = flawOfLabel(given.get(name))
-    if (flaw) throw new OncedError('invalid_request', `the value of the label ${name} ${flaw}; nothing was started`)
-  }
-  const names = [...new Set([...needed, ...given.keys()])]
-  const invalid = names.find(name => !labelName.test(name))
-  if (invalid !== undefined) onMistake(`the name of a label is ${JSON.stringify(invalid.slice(0, 80))}; expected ${expectedLabelName}`)
-  if (names.length > maxLabels) onMistake(`the operation has ${names.length} labels; the maximum is ${maxLabels}`)
-  const kept = names.filter(name => labelName.test(name) && !flawOfLabel(given.get(name))).slice(0, maxLabels)
-  if (kept.length === 0) return undefined
-  return { labels: Object.fromEntries(kept.map(name => [name, labelText(given.get(name))])), oncePer, oneAtATime }
-}
-
-/**
- * Gives each guard without a name that of its route.
- * @param {{ oncePer?: Guard, oneAtATime?: Guard }} guards
- * @param {() => string | undefined} route
- * @param {string} fix says what to do if the route is not known
- * @returns {{ oncePer?: Guard, oneAtATime?: Guard }}
- */
-function nameGuards({ oncePer, oneAtATime }, route, fix) {
-  /** @type {(option: string, guard?: Guard) => Guard | undefined} */
-  const named = (option, guard) => {
-    if (!guard || guard.name) return guard
-    const name = route()
-    if (name) return { ...guard, name }
-    throw new TypeError(`onced: ${option} requires a name, as in { label: '${guard.label}', name: 'payment' }, ${fix}`)
-  }
-  return { oncePer: named('oncePer', oncePer), oneAtATime: named('oneAtATime', oneAtATime) }
-}
-
-/**
- * Returns the subject in the options of once or reserve.
- * @param {{ labels?: unknown, oncePer?: unknown, oneAtATime?: unknown, route?: string }} options
- * @returns {Subject | undefined}
- */
-function readSubject(options) {
-  if (options.labels === undefined && options.oncePer === undefined && options.oneAtATime === undefined) return undefined
-  const guards = nameGuards(readGuards(options), () => options.route, 'because the operation has no route')
-  return subjectOf(options.labels ?? {}, guards, mistake => { throw new TypeError(`onced: ${mistake}`) })
-}
-
-/** @type {(subject?: Subject) => object | undefined} returns a subject as fields of the API */
-function subjectFields(subject) {
-  /** @type {(guard?: Guard) => object | undefined} */
-  const fields = guard => guard && { label: guard.label, name: guard.name, ...guard.acrossAccounts && { across_accounts: true } }
-  return subject && { labels: subject.labels, once_per: fields(subject.oncePer), one_at_a_time: fields(subject.oneAtATime) }
-}
-
 // ---- tags.cjs -------------------------------------------------------------------------------------------------------
 //
 // Tags.
@@ -2643,6 +2779,8 @@ async function runOnce(client, key, fn, { request = null, account, ...options } 
   checkFunction('once', fn)
   const settings = readOperationOptions(options, onceOptions)
   const subject = readSubject(settings)
+  const pays = readPays(settings.pays, false)
+  const payment = pays && new Payment(pays, accountOf(account), client.log)
   if (settings.lookup) {
     const { name, scope = settings.scope, declined } = settings.lookup[registeredAs] ?? {}
     if (scope !== settings.scope) {
@@ -2657,7 +2795,7 @@ async function runOnce(client, key, fn, { request = null, account, ...options } 
       log: client.log, name, byAccount: settings.lookupByAccount, declined: settings.declined,
     })
   }
-  return perform(newOperation(client, settings, { key, account: accountOf(account), subject, ...identifyValue(request) }), fn)
+  return perform(newOperation(client, settings, { key, account: accountOf(account), subject, payment, ...identifyValue(request) }), fn)
 }
 
 /**
@@ -2719,7 +2857,7 @@ class Client {
     const subject = subjectFields(readSubject(more))
     const body = left => ({ fingerprint, owner, ...fields, ...subject, wait: `${left}ms` })
     const isValid = ({ token, replayed, response, question }) => {
-      return question ? more.lookup && question.token > 0 : replayed ? response : token > 0
+      return question ? (question.order ? more.pays : more.lookup) && question.token > 0 : replayed ? response : token > 0
     }
     try {
       const result = await this.#call(key, 'reserve', body, { scope, account }, isValid, { wait: maxWait })
@@ -3042,20 +3180,67 @@ function guardRefusal({ entry: { record, isResumable }, label, code }) {
   return Object.assign(new OncedError(code, detail, canChange ? { retry_after: 1 } : { retry: 'stop' }), { fromNode: true })
 }
 
+// ---- memory-orders.cjs ----------------------------------------------------------------------------------------------
+//
+// The orders of the client in memory. The Go package fsm is the reference.
+
+/** @import { Entry } from './memory.cjs' */
+
+/**
+ * @typedef {object} MemoryOrder
+ * @property {string} name
+ * @property {{ id: string, token: number }} [question] the open one, and the record that has it
+ * @property {(() => void)[]} waiters
+ */
+
+/** @type {(order: MemoryOrder) => void} */
+function endQuestion(order) {
+  order.question = undefined
+  for (const wake of order.waiters.splice(0)) wake()
+}
+
+/** @type {(code: string, retry?: string) => Error} */
+function orderRefusal(code, retry) {
+  const detail = code === 'guard_already_done' ? 'The order is already paid.' : 'It is not known yet whether the order is paid.'
+  return Object.assign(new OncedError(code, `${detail} This request was not started.`, { retry }), { fromNode: true })
+}
+
+/**
+ * Compares the result of a lookup with the records of its order. It changes nothing.
+ * @param {Entry[]} entries
+ * @param {string} status
+ * @param {boolean} proof
+ * @returns {{ code?: string, settled: Entry[] }} the refusal, and the records that the status changes
+ */
+function judgeOrder(entries, status, proof) {
+  const standing = entries.filter(entry => !entry.record.declined && entry.record.order_status !== 'failed' && !isIdle(entry))
+  if (standing.some(({ record }) => record.state === 'in_progress')) return { code: 'guard_in_progress', settled: [] }
+  const open = standing.filter(entry => entry.record.state === 'unknown' && !entry.isResumable)
+  if (status === 'paid') return { code: 'guard_already_done', settled: open }
+  if (status !== 'unpaid' && status !== 'failed') return { code: 'guard_in_progress', settled: [] }
+  const successes = standing.filter(({ record }) => record.state === 'completed')
+  const settled = [...open, ...status === 'failed' ? successes : []].filter(entry => proof && entry.hasProof)
+  if (settled.length === standing.length) return { settled }
+  return { code: successes.some(entry => !settled.includes(entry)) ? 'guard_already_done' : 'guard_outcome_unknown', settled }
+}
+
 // ---- memory.cjs -----------------------------------------------------------------------------------------------------
 //
 // A client for unit tests that keeps its records in memory.
 //
 // It replaces the calls of the API, so the middleware, once, lookups, and steps run the same code as with a cluster. No
-// time passes for it: leases and records do not expire, and "not found" counts at once.
+// time passes for it: leases and records do not expire, and "not found" and "unpaid" count at once.
 
-/** @import { Answer, KeyRecord, Place, Question, Subject } from './types.cjs' */
+/** @import { MemoryOrder } from './memory-orders.cjs' */
+/** @import { Answer, KeyRecord, PaymentField, Place, Question, Subject } from './types.cjs' */
 
 /**
  * @typedef {object} Entry
  * @property {KeyRecord} record
  * @property {boolean} [isResumable] It was reserved with steps.
  * @property {Subject} [subject]
+ * @property {MemoryOrder} [order]
+ * @property {boolean} [hasProof]
  * @property {boolean} [hasRunBefore] An earlier attempt without steps may have had an effect.
  * @property {boolean} [isAsked] A lookup is running.
  * @property {boolean} [hasFailed] A lookup has settled nothing, so the next reserve, which is its caller's, is refused.
@@ -3089,7 +3274,7 @@ function checkSteps({ steps = new Set() }, states, isExempt = () => false) {
   if (step) throw unsettled(step)
 }
 
-/** @type {(entry: Entry, wait: number) => Promise<boolean | undefined> | false} reports whether an entry changes in time */
+/** @type {(entry: Entry | MemoryOrder, wait: number) => Promise<boolean | undefined> | false} reports whether an entry changes in time */
 const changes = (entry, wait) => wait > 0 && within(wait, new Promise(resolve => entry.waiters.push(() => resolve(true))))
 
 /** @type {(account: unknown) => string} */
@@ -3103,6 +3288,8 @@ class MemoryClient extends Client {
   #entries = new Map()
   /** @type {Set<string>} */
   #staged = new Set()
+  /** @type {Map<string, MemoryOrder>} */
+  #orders = new Map()
   #lastToken = 0
 
   /** @param {unknown} [options] */
@@ -3129,7 +3316,17 @@ class MemoryClient extends Client {
    * @returns {Promise<any>}
    */
   async reserve(key, options = {}) {
-    const { scope = '', account, fingerprint = '', wait = 0, lookup, steps, step } = options
+    const { pays, observeGuards } = options
+    const order = pays && this.#orderOf(pays)
+    const isAnswered = order?.question && order.question.token === pays.answer?.token
+    if (isAnswered) endQuestion(order)
+    return this.#reserve(key, options, order && !observeGuards, isAnswered ? pays.answer.status : undefined)
+  }
+
+  /** @type {(key: string, options: any, mustAsk: boolean, status?: string) => Promise<any>} status is that of the order */
+  async #reserve(key, options, mustAsk, status) {
+    const { scope = '', account, fingerprint = '', wait = 0, lookup, steps, step, pays } = options
+    const order = pays && this.#orderOf(pays)
     const id = this.#idOf(key, options)
     const asked = readSubject(options)
     if (asked && step) throw memoryRefusal('invalid_request', 'a step cannot have labels or guards; give them to its operation')
@@ -3141,9 +3338,10 @@ class MemoryClient extends Client {
     const entry = this.#entries.get(id)
     if (entry) {
       const { record, record: { state, response, token, attempt, request } } = entry
-      if (record.fingerprint !== fingerprint || contradicts(entry.subject, asked)) {
+      if (record.fingerprint !== fingerprint || contradicts(entry.subject, asked) || entry.order !== order && entry.order?.name === order?.name) {
         throw memoryRefusal('idempotency_conflict', 'the key was first used for a different request', entry)
       }
+      if (record.order_status === 'paid') throw orderRefusal('guard_already_done')
       if (state === 'completed') return { outcome: 'replayed', replayed: true, response: structuredClone(response) }
       if (state === 'in_progress' || entry.isAsked) {
         if (await changes(entry, milliseconds('wait', wait))) return this.reserve(key, options)
@@ -3151,6 +3349,7 @@ class MemoryClient extends Client {
       }
       const isTakenOver = entry.isResumable ? steps : record.on_lapse === 'retry'
       if (!isTakenOver) {
+        if (mustAsk && entry.order === order && !lookup && !entry.isResumable) return this.#passOrder(key, options, status)
         const mayAsk = lookup && !entry.isResumable && !entry.hasFailed
         entry.hasFailed = false
         if (!mayAsk) throw unsettled(entry, Boolean(lookup))
@@ -3170,12 +3369,53 @@ class MemoryClient extends Client {
       if (refusal.retry !== 'same_key' || !await changes(obstacle.entry, limit)) throw refusal
       return this.reserve(key, { ...options, wait: Math.max(limit - (performance.now() - began), 0) })
     }
+    if (mustAsk && !(entry?.isResumable && !isIdle(entry))) return this.#passOrder(key, options, status)
+    const observed = order && options.observeGuards && judgeOrder(this.#entriesOf(order), pays.answer?.status ?? 'unpaid', pays.proof)
+    const code = obstacle?.code ?? observed?.code
     const { record } = this.#start(key, options, operation, subject)
-    const ignored = obstacle && { would_refuse: obstacle.code }
+    const ignored = code && { would_refuse: code }
     Object.assign(record, ignored)
     const { token, owner, attempt, tenant } = record
     const seed = steps && { step_seed: stepSeed(tenant, scope, String(key), fingerprint) }
     return { outcome: 'reserved', replayed: false, repeated: false, key, token, owner, attempt, ...seed, ...ignored }
+  }
+
+  /** @type {(key: string, options: any, status?: string) => Promise<any>} asks about the order, or applies the answer */
+  async #passOrder(key, options, status) {
+    const [id, order] = [this.#idOf(key, options), this.#orderOf(options.pays)]
+    const entries = this.#entriesOf(order)
+    if (order.question || entries.some(({ record }) => record.state === 'in_progress')) {
+      const [limit, began] = [milliseconds('wait', options.wait), performance.now()]
+      if (!await changes(order, limit)) throw orderRefusal(order.question?.id === id ? 'request_in_progress' : 'guard_in_progress')
+      return this.reserve(key, { ...options, wait: Math.max(limit - (performance.now() - began), 0) })
+    }
+    if (!status) {
+      order.question = { id, token: ++this.#lastToken }
+      return { outcome: 'lookup', replayed: false, question: { order: true, token: order.question.token, within: '10s' } }
+    }
+    const { code, settled } = judgeOrder(entries, status, options.pays.proof)
+    for (const [other, entry] of [...this.#entries].filter(([, one]) => settled.includes(one))) {
+      const isFreed = status !== 'paid' && entry.record.state === 'unknown'
+      if (isFreed) this.#entries.delete(other)
+      this.#change(entry, isFreed ? {} : { state: 'completed', order_status: status === 'paid' ? status : 'failed' })
+    }
+    if (!code) return this.#reserve(key, options, false)
+    const own = this.#entries.get(id)
+    if (own && !own.isResumable && code !== 'guard_already_done') throw unsettled(own, code === 'guard_in_progress')
+    throw orderRefusal(code, code === 'guard_outcome_unknown' && !entries.some(entry => entry.record.unfinished) ? 'stop' : undefined)
+  }
+
+  /** @type {(pays: PaymentField) => MemoryOrder} */
+  #orderOf({ name, order: parts }) {
+    const id = JSON.stringify([name, parts])
+    const order = this.#orders.get(id) ?? { name, waiters: [] }
+    this.#orders.set(id, order)
+    return order
+  }
+
+  /** @type {(order: MemoryOrder) => Entry[]} */
+  #entriesOf(order) {
+    return [...this.#entries.values()].filter(entry => entry.order === order)
   }
 
   /** @type {(key: string, token: number, response: any, place?: Place) => Promise<KeyRecord>} */
@@ -3184,7 +3424,9 @@ class MemoryClient extends Client {
     if (response.outcome) return this.#change(entry, { state: 'unknown', unknown_reason: response.reason })
     checkSteps(entry, ['in_progress', 'unknown'])
     const stored = /** @type {any} */ (completion(response)).response
-    const isDeclined = (entry.subject || entry.operation) && declines(stored) && !mayHaveHadEffect(entry)
+    const isDeclined = (entry.subject || entry.operation || entry.order) && declines(stored) && !mayHaveHadEffect(entry)
+    const hasUndoneSteps = entry.order && !isDeclined && declines(stored) && (entry.hasProof || response.headers?.['onced-outcome'])
+    if (hasUndoneSteps) entry.record.order_status = 'failed'
     const blocks = entry.subject && { blocks: entry.subject.oncePer && !isDeclined || undefined }
     return this.#change(entry, { state: 'completed', response: stored, ...isDeclined && { declined: true }, ...blocks })
   }
@@ -3260,6 +3502,7 @@ class MemoryClient extends Client {
       ...subjectFields(subject), ...guardsOf(subject).length > 0 && { blocks: true },
     }
     this.#entries.set(id, Object.assign(entry, { isResumable: steps, operation, subject, released: [] }))
+    if (options.pays) Object.assign(entry, { order: this.#orderOf(options.pays), hasProof: options.pays.proof })
     if (operation) {
       (operation.steps ??= new Set()).add(entry)
       operation.skipped = [...operation.skipped ?? [], ...operation.released ?? []]
@@ -3272,6 +3515,7 @@ class MemoryClient extends Client {
   #change(entry, fields) {
     const record = Object.assign(entry.record, fields)
     record.unfinished = entry.steps && record.state === 'unknown' || undefined
+    if (entry.order) endQuestion(entry.order) // Its lookup may have missed this change.
     for (const wake of entry.waiters.splice(0)) wake()
     return structuredClone(record)
   }
@@ -3719,7 +3963,7 @@ class Watch {
   }
 
   /**
-   * Reports whether a status would open once_per, although it comes from an error that does not mean a decline.
+   * Reports whether a status would open once_per or pays, although it comes from an error that does not mean a decline.
    * @param {number} status
    * @returns {boolean}
    */
@@ -4395,13 +4639,14 @@ function pathOfLayer({ rawPath, slash, regexp, keys }) {
 
 // ---- rules.cjs ------------------------------------------------------------------------------------------------------
 //
-// The labels and guards of a middleware: which ones apply to a request, and their values.
+// The labels, guards, and orders of a middleware: which ones apply to a request, and their values.
 
-/** @import { Guard, Log, Subject } from './types.cjs' */
+/** @import { Guard, Log, Pays, Subject } from './types.cjs' */
 
 /**
  * @typedef {object} Rule the labels and guards of a middleware, or of one of its routes
- * @property {(request: unknown, params: object) => unknown} labels
+ * @property {(request: unknown, params: object) => unknown} [labels]
+ * @property {Pays} [pays]
  * @property {Guard} [oncePer]
  * @property {Guard} [oneAtATime]
  * @property {boolean} isGuarded
@@ -4421,17 +4666,19 @@ const routePattern = /^(?!GET |HEAD |OPTIONS |TRACE )([A-Z]+) (\/|(?:\/(?::\w+|[
  * @param {any} settings
  * @returns {Rule[]}
  */
-function readRules({ labels, oncePer, oneAtATime, routes = {}, scope }) {
+function readRules({ labels, oncePer, oneAtATime, pays, routes = {}, scope }) {
   /** @type {(options: any, method?: string, template?: string) => Rule} */
   const read = (options, method, template) => {
     const guards = readGuards(options)
-    if (typeof options.labels !== 'function') {
+    const pays = readPays(options.pays, true)
+    if (typeof options.labels !== 'function' && !(pays && options.labels === undefined)) {
       throw new TypeError('onced: labels must be a function of the request, as in req => ({ order: req.params.order })')
     }
-    return { ...guards, labels: options.labels, isGuarded: guardsOf(guards).length > 0, scope, warnings: new Set(), method, template }
+    const isGuarded = guardsOf(guards).length > 0 || Boolean(pays)
+    return { ...guards, pays, labels: options.labels, isGuarded, scope, warnings: new Set(), method, template }
   }
   if (!isPlainObject(routes)) throw new TypeError("onced: routes must be an object, as in { 'POST /orders/:order/pay': { ... } }")
-  const own = { labels, oncePer, oneAtATime }
+  const own = { labels, oncePer, oneAtATime, pays }
   const rules = Object.entries(routes).map(([route, options]) => {
     const [, method, path] = routePattern.exec(route) ?? []
     if (path) return read(readOptions(options, own), method, '/' + segmentsOf(path).join('/'))
@@ -4547,22 +4794,44 @@ async function subjectOfCall(call, bytes, settings) {
   const malformed = () => new OncedError('invalid_request', 'the body cannot be parsed, so the label ' +
     `${guardsOf(rule)[0]?.label} cannot be read; nothing was started`)
   try {
-    const values = await withBody(call, bytes, settings, { option: 'labels', malformed, read: () => rule.labels(call.request, params) })
+    const values = await withBody(call, bytes, settings, { option: 'labels', malformed, read: () => rule.labels?.(call.request, params) })
     const lacking = isPlainObject(values) && guardsOf(rule).find(({ label }) => !(label in Object(values)))
     if (lacking) warn(`the function labels does not return ${lacking.label}, so its guard refuses the request`)
     return subjectOf(values ?? {}, guards, warn)
   } catch (error) {
-    if (rule.isGuarded) throw error
+    if (guardsOf(rule).length > 0) throw error
     if (!(error instanceof OncedError)) warn(String(/** @type {Error} */ (error).cause ?? error))
     return undefined
   }
 }
 
+/**
+ * Returns the payment of a call whose rule has pays.
+ * @param {any} call the result of adapt, with its match
+ * @param {Buffer | undefined} bytes the body, if no parser has consumed it
+ * @param {{ maxRequest: number, log: Log }} settings
+ * @param {string | undefined} account
+ * @returns {Promise<Payment>}
+ */
+async function paymentOfCall(call, bytes, settings, account) {
+  const { rule, params = call.request.params ?? {} } = call.match
+  const malformed = () => new OncedError('invalid_request', 'the body cannot be parsed, so the order cannot be read; nothing was started')
+  const order = await withBody(call, bytes, settings, { option: 'pays.order', malformed, read: () => rule.pays.order(call.request, params) })
+  if (!call.route && [order].flat().includes(undefined)) {
+    warnOfRule(rule, settings.log, 'pays.order has returned undefined. If the order is in the path, which the framework has not ' +
+      'parsed yet, list the route in the option routes, with order: (req, params) => params.order')
+  }
+  return new Payment({ ...rule.pays, order }, account, settings.log)
+}
+
+/** @type {(rule: Rule, log: Log, mistake: string) => void} */
+const warnOfLabels = (rule, log, mistake) => warnOfRule(rule, log, `labels are left out: ${mistake}`)
+
 /** @type {(rule: Rule, log: Log, mistake: string) => void} logs each mistake once */
-function warnOfLabels({ warnings }, log, mistake) {
+function warnOfRule({ warnings }, log, mistake) {
   if (warnings.has(mistake) || warnings.size >= maxWarnings) return
   warnings.add(mistake)
-  log.warn(`onced: labels are left out: ${mistake}`)
+  log.warn(`onced: ${mistake}`)
 }
 
 // ---- identify.cjs ---------------------------------------------------------------------------------------------------
@@ -4570,7 +4839,7 @@ function warnOfLabels({ warnings }, log, mistake) {
 // Step 1 of a protected request: determines what it is about.
 
 /**
- * Step 1: determines the account, the key, the labels, and the fingerprint. tags.cjs explains why there are two.
+ * Step 1: determines the account, the key, the labels, the order, and the fingerprint. tags.cjs explains why there are two.
  * Returns undefined if the request has no key, and needs none.
  */
 async function identify(call, settings) {
@@ -4583,6 +4852,7 @@ async function identify(call, settings) {
   if (!key) return undefined
   if (mayPass) account = await findAccount(call, settings)
   const subject = call.match && await subjectOfCall(call, bytes, settings)
+  const payment = call.match?.rule.pays && await paymentOfCall(call, bytes, settings, account)
   const login = req.headers.authorization
   if (account && subject && [login, login?.split(' ')[1]].includes(account) && guardsOf(subject).some(guard => !guard.acrossAccounts)) {
     throw new TypeError('the account is the header Authorization, so a new login could pay again; return the ID of the ' +
@@ -4599,7 +4869,7 @@ async function identify(call, settings) {
   const mayRewrite = ['koa', 'none'].includes(call.framework)
   const isParsedUpload = isConsumed && boundaryOf(req) !== undefined
   return {
-    key, account, subject, fingerprint: content,
+    key, account, subject, payment, fingerprint: content,
     tag: tagOf(isComplete && !isForm ? content : fingerprintOf(req, wholeURL, wholeBody, isForm)),
     needsTag: !isComplete || mayRewrite || isParsedUpload,
     route: typeof call.route === 'string' ? `${method} ${call.prefix ?? ''}${call.route}`.slice(0, 200) : undefined,
@@ -4791,6 +5061,7 @@ class Observation {
   #ending // how the operation ended
   #endedAt
   #isOver = false // The request has no reservation, and no longer tries to get one.
+  #pays // the field of its reserves
   #watch
 
   /**
@@ -4808,6 +5079,8 @@ class Observation {
    */
   async run(call) {
     const { observer, observer: { settings } } = this
+    const { payment } = this.operation.id
+    if (payment) this.#pays = await payment.observe() // A later lookup could find the handler's own payment.
     const counted = this.#count()
     if (!observer.isStalled && !await within(maxObserveDelay, counted)) observer.isStalled = true
     if (this.#isOver) return call.next()
@@ -4866,7 +5139,7 @@ class Observation {
    */
   async #claim(wait) {
     try {
-      if (!await this.operation.claim(wait)) return { result: 'replayed' }
+      if (!await this.operation.claim(wait, this.#pays)) return { result: 'replayed' }
       return { result: this.operation.wouldRefuse ? 'guarded' : 'first' }
     } catch (error) {
       const isRunning = error.code === 'request_in_progress' || error.record?.state === 'in_progress'
@@ -5068,9 +5341,11 @@ function checkOptions({ client, nodes, token, clusterId, lookup, lookupName }) {
  */
 function checkNesting(outer, inner, rule) {
   const { lookup, steps, mode } = inner
-  if (rule?.isGuarded && mode !== 'observe' && !outer.some(({ settings, id }) => settings === inner && guardsOf(id.subject).length > 0)) {
-    return new Error('the guard would have no effect, because an earlier onced() already protects this request; ' +
-      'move the guard to the option routes of the earlier one, or leave this route out of it')
+  const isApplied = outer.some(({ settings, id }) => settings === inner && (rule?.pays ? id.payment : guardsOf(id.subject).length > 0))
+  if (rule?.isGuarded && mode !== 'observe' && !isApplied) {
+    const option = rule.pays ? 'pays' : 'the guard'
+    return new Error(`${option} would have no effect, because an earlier onced() already protects this request; ` +
+      `move ${option} to the option routes of the earlier one, or leave this route out of it`)
   }
   if (!lookup && !steps || outer.length === 0) return undefined
   if (outer.some(({ settings }) => steps ? settings.steps : settings.lookup?.find === lookup?.find)) return undefined
@@ -5152,7 +5427,16 @@ function warnOfSharedKeys(req, log) {
   return true
 }
 
+/** Refuses a payment whose order the gateway already holds, so that it would wait for itself. */
+function refuseSecondPays(call, log) {
+  const detail = 'both the gateway and the middleware have pays for this request; remove it from one of them'
+  log.error(`onced: ${detail}`)
+  answer(call, problem(new OncedError('unavailable', detail), call.req, { 'onced-outcome': 'not-executed' }))
+}
+
 async function protect(call, client, settings) {
+  const pays = call.match?.rule.pays
+  if (pays && headerLines(call.req, 'onced-pays').includes(pays.name.trim())) return refuseSecondPays(call, settings.log)
   let operation
   try {
     const id = await identify(call, settings)
@@ -5182,11 +5466,11 @@ async function run(call, operation, settings) {
   const timer = setTimeout(() => {
     giveUp(`no response after ${timeout / 1000} seconds`)
     held.expire()
-    if (settings.lookup || settings.steps) operation.expire() // Another attempt can start.
+    if (operation.canRecover) operation.expire() // Another attempt can start.
   }, timeout).unref()
   const held = new HeldResponse(call, settings.maxResponse)
   if (settings.steps) held.isStopped = () => operation.stoppedBy
-  held.watch.hasOncePer = Boolean(call.match?.rule.oncePer) && !settings.steps
+  held.watch.hasOncePer = Boolean(call.match?.rule.oncePer || operation.id.payment) && !settings.steps
   held.onAbort = () => giveUp('the connection was closed before the end of the response')
   held.onEnd = () => {
     clearTimeout(timer)
@@ -5226,7 +5510,7 @@ async function finish(call, held, operation, settings) {
   } else if (result?.other) {
     held.replace(await replay(result.other, call.req, settings))
   } else if (misleads(status, outcome, mayHaveRunBefore) || outcome === 'executed' && !result?.recorded) {
-    const canRecover = settings.onLapse === 'retry' || settings.lookup || settings.steps
+    const canRecover = settings.onLapse === 'retry' || operation.canRecover
     const canChange = !result || canRecover || result.refusal?.retry === 'same_key'
     held.replace(problem(outcomeUnknown(canChange), call.req, markers(false)))
   } else {

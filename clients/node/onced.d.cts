@@ -52,6 +52,36 @@ export interface GuardOptions<Form> {
   oneAtATime?: Form
 }
 
+/** The number of an order, or up to four parts, such as a shop and a number. Each is like the value of a label. */
+export type Order = KeyID | readonly KeyID[]
+
+/**
+ * What a service knows about an order. With `"unpaid"`, it knows of no payment. With `"failed"`, no payment stands or is
+ * pending, and the order may be paid. With `"pending"`, a payment can still succeed.
+ */
+export type OrderStatus = 'paid' | 'unpaid' | 'failed' | 'pending'
+
+/**
+ * Pays an order once, whatever the keys, routes, and accounts. Requires `timeout`, and a token with the role `gateway`.
+ * Not with `onLapse: "retry"`.
+ */
+export interface Pays<Source = Order> {
+  /** One amount that is due. If it is missing or invalid, the operation is refused. */
+  order: Source
+  /**
+   * Is called before each attempt, while no other one can start. It gets the order unchanged. After an error, any other
+   * result, or the abort of `signal` within 10 seconds, nothing runs, and the caller is advised to retry.
+   */
+  lookup: (order: any, context: { signal: AbortSignal; account?: string }) => OrderStatus | Promise<OrderStatus>
+  /**
+   * Declares that the lookup asks the provider, or that the operation records its intent first. Only then do `"unpaid"`
+   * and `"failed"` free an unknown outcome, and does `"failed"` override a stored success. Default: `false`.
+   */
+  proof?: boolean
+  /** The name within which orders are unique. Default: `"payment"`. */
+  name?: string
+}
+
 /** The labels and guards of a call. It has no route, so its guards need names. */
 export interface LabelOptions extends GuardOptions<Guard & { name: string }> {
   labels?: Labels
@@ -69,6 +99,8 @@ export interface RouteOptions<Request = any> extends GuardOptions<string | Guard
    * those of the framework, which does not know them yet in `app.use`.
    */
   labels?: (request: Request, params: Record<string, string>) => Labels | null | undefined | Promise<Labels | null | undefined>
+  /** Its `order` has the same arguments as `labels`. A key is always required. */
+  pays?: Pays<(request: Request, params: Record<string, string>) => Order | null | undefined | Promise<Order | null | undefined>>
 }
 
 export interface DeclineOptions<Result> {
@@ -169,7 +201,7 @@ export interface ClientOptions {
 export interface MiddlewareOptions<Request = any>
   extends OperationOptions, RecoveryOptions<FoundResponse>, RouteOptions<Request>, Omit<ClientOptions, 'timeout'> {
   /**
-   * The labels and guards of single routes, for a middleware that covers many. The names have the method and the whole
+   * The labels, guards, and `pays` of single routes, for a middleware that covers many. The names have the method and the whole
    * path, such as `"POST /orders/:order/pay"`. The first match applies, whatever the case and the slashes of the URL.
    * What an entry does not set is as for the middleware. If a path lacks the prefix of its router, its guard needs a name.
    */
@@ -203,8 +235,8 @@ export interface MiddlewareOptions<Request = any>
   /** Whether POST and PATCH requests without a key run, without protection. Default: `false`. */
   optional?: boolean
   /**
-   * After this time without a response, the outcome is unknown until the handler responds. With `lookup` or `steps`, its
-   * signal is aborted. Default: `"10m"`, but a lookup requires that you set it.
+   * After this time without a response, the outcome is unknown until the handler responds. With `lookup`, `steps`, or
+   * `pays`, its signal is aborted. Default: `"10m"`, but `lookup` and `pays` require that you set it.
    */
   timeout?: Duration
   /** The largest request body in bytes. If a body parser runs first, only its limit applies. Default: 1 MiB. */
@@ -307,6 +339,9 @@ export interface KeyRecord {
   labels?: Record<string, string>
   once_per?: { label: string; name: string; across_accounts?: boolean }
   one_at_a_time?: KeyRecord['once_per']
+  pays?: { label: string; name: string; proof?: boolean }
+  /** With `"paid"`, the order's lookup has completed the record, and someone else may have paid. With `"failed"`, it is no payment. */
+  order_status?: 'paid' | 'failed'
   /** Whether the operation is completed, but had no effect. */
   declined?: boolean
   /** Whether an operator has allowed another operation. */
@@ -351,6 +386,7 @@ export class Client {
     fn: (reservation: OperationReservation) => Result | Promise<Result>,
     options?: OperationOptions & RecoveryOptions<Result> & LabelOptions & DeclineOptions<Result> & {
       account?: Account
+      pays?: Pays
       /** The longest time that `fn` can take. Its signal is then aborted, but the call waits for it. Default: none. */
       timeout?: Duration
       /** What the operation is about. The same key with another value is an error, so omit what changes in a retry. */
@@ -403,8 +439,8 @@ export class Client {
 }
 
 /**
- * A client for unit tests that needs no node. Its records never expire, "not found" counts at once, and lookups run only
- * for duplicates.
+ * A client for unit tests that needs no node. Its records never expire, "not found" and `"unpaid"` count at once, and
+ * lookups by key run only for duplicates.
  */
 export class MemoryClient extends Client {
   constructor(options?: Pick<ClientOptions, 'log' | 'onUnknown'>)

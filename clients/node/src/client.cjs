@@ -55,7 +55,7 @@ class Client {
     const subject = subjectFields(readSubject(more))
     const body = left => ({ fingerprint, owner, ...fields, ...subject, wait: `${left}ms` })
     const isValid = ({ token, replayed, response, question }) => {
-      return question ? more.lookup && question.token > 0 : replayed ? response : token > 0
+      return question ? (question.order ? more.pays : more.lookup) && question.token > 0 : replayed ? response : token > 0
     }
     try {
       const result = await this.#call(key, 'reserve', body, { scope, account }, isValid, { wait: maxWait })

@@ -1,4 +1,4 @@
-// Checks that the options for lookups and steps are safe together.
+// Checks that the options for lookups, steps, and payments are safe together.
 'use strict'
 
 const { OncedError } = require('./errors.cjs')
@@ -18,7 +18,8 @@ function readOperationOptions(options, defaults) {
   // A step inherits a number. The middleware's default is a text, and says nothing about how long a handler takes.
   const isExplicit = (options?.timeout ?? undefined) !== undefined || typeof defaults.timeout === 'number'
   settings.timeLimit = isExplicit ? timeout : undefined
-  if (!lookup && !steps) return settings
+  const pays = [settings, ...Object.values(settings.routes ?? {})].some(rule => rule?.pays)
+  if (!lookup && !steps && !pays) return settings
   const isTiny = typeof options?.timeout === 'number' && options.timeout < 1000 // Probably, seconds were meant.
   const [, flaw] = [
     [lookup && steps, 'steps cannot be combined with lookup; give each step its own lookup'],
@@ -27,6 +28,8 @@ function readOperationOptions(options, defaults) {
     [lookup && onLapse === 'retry', "lookup cannot be combined with onLapse: 'retry', which does not ask; remove one"],
     [lookup && !isExplicit, 'lookup requires timeout, because "not found" counts only when the operation cannot be ' +
       "running anymore; set the longest time that it can take, as in timeout: '30s'"],
+    [pays && onLapse === 'retry', "pays cannot be combined with onLapse: 'retry', which pays again without proof; remove onLapse"],
+    [pays && !isExplicit, "pays requires timeout, the longest time until its lookup can see a payment, as in timeout: '30s'"],
     [isTiny, `timeout is ${timeout}, which means milliseconds; add the unit, as in '${timeout}s' or '${timeout}ms'`],
   ].find(([applies]) => applies) ?? []
   if (flaw) throw new TypeError(`onced: ${flaw}`)
@@ -46,13 +49,14 @@ function checkName(what, name) {
 }
 
 /**
- * Adds the fix to the refusal of a node that does not know lookups and steps, or labels.
+ * Adds the fix to the refusal of a node that does not know lookups and steps, labels, or pays.
  * @param {Refusal} error
  * @returns {Error}
  */
 function explainRefusal(error) {
-  if (error.code === 'invalid_request' && /"(labels|once_per|one_at_a_time|observe_guards)" is unknown/.test(error.detail)) {
-    const detail = `the nodes need an upgrade for labels and guards; nothing was started: ${error.detail}`
+  const [, field] = /"(pays|labels|once_per|one_at_a_time|observe_guards)" is unknown/.exec(error.detail) ?? []
+  if (error.code === 'invalid_request' && field) {
+    const detail = `the nodes need an upgrade for ${field === 'pays' ? field : 'labels and guards'}; nothing was started: ${error.detail}`
     return Object.assign(new OncedError('unavailable', detail), { fromNode: true })
   }
   if (error.code !== 'invalid_request' || !/"(lookup|steps?)" is unknown/.test(error.detail)) return error

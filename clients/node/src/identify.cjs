@@ -7,12 +7,12 @@ const { OncedError } = require('./errors.cjs')
 const { byName, fingerprint, formType } = require('./fingerprint.cjs')
 const { keyFromFunction } = require('./keys.cjs')
 const { arrivals, boundaryOf, headerLines, parseKey, parsedBody, readBody, splitURL } = require('./request.cjs')
-const { subjectOfCall } = require('./rules.cjs')
+const { paymentOfCall, subjectOfCall } = require('./rules.cjs')
 const { guardsOf } = require('./subject.cjs')
 const { tagOf } = require('./tags.cjs')
 
 /**
- * Step 1: determines the account, the key, the labels, and the fingerprint. tags.cjs explains why there are two.
+ * Step 1: determines the account, the key, the labels, the order, and the fingerprint. tags.cjs explains why there are two.
  * Returns undefined if the request has no key, and needs none.
  */
 async function identify(call, settings) {
@@ -25,6 +25,7 @@ async function identify(call, settings) {
   if (!key) return undefined
   if (mayPass) account = await findAccount(call, settings)
   const subject = call.match && await subjectOfCall(call, bytes, settings)
+  const payment = call.match?.rule.pays && await paymentOfCall(call, bytes, settings, account)
   const login = req.headers.authorization
   if (account && subject && [login, login?.split(' ')[1]].includes(account) && guardsOf(subject).some(guard => !guard.acrossAccounts)) {
     throw new TypeError('the account is the header Authorization, so a new login could pay again; return the ID of the ' +
@@ -41,7 +42,7 @@ async function identify(call, settings) {
   const mayRewrite = ['koa', 'none'].includes(call.framework)
   const isParsedUpload = isConsumed && boundaryOf(req) !== undefined
   return {
-    key, account, subject, fingerprint: content,
+    key, account, subject, payment, fingerprint: content,
     tag: tagOf(isComplete && !isForm ? content : fingerprintOf(req, wholeURL, wholeBody, isForm)),
     needsTag: !isComplete || mayRewrite || isParsedUpload,
     route: typeof call.route === 'string' ? `${method} ${call.prefix ?? ''}${call.route}`.slice(0, 200) : undefined,

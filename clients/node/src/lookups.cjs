@@ -162,4 +162,4 @@ function foundResponse(found, settings, mayHaveLabels) {
   return toStore(response, markOf(status, headers['onced-outcome'], mayHaveLabels), settings)
 }
 
-module.exports = { Lookup, foundResponse }
+module.exports = { Lookup, foundResponse, maxQuestions }

@@ -1,7 +1,7 @@
 // A client for unit tests that keeps its records in memory.
 //
 // It replaces the calls of the API, so the middleware, once, lookups, and steps run the same code as with a cluster. No
-// time passes for it: leases and records do not expire, and "not found" counts at once.
+// time passes for it: leases and records do not expire, and "not found" and "unpaid" count at once.
 'use strict'
 
 const { createHash, randomUUID } = require('node:crypto')
@@ -12,16 +12,20 @@ const { checkName } = require('./features.cjs')
 const { within } = require('./limits.cjs')
 const { declines } = require('./marks.cjs')
 const { contradicts, findObstacle, guardRefusal, isIdle, mayHaveHadEffect } = require('./memory-guards.cjs')
+const { endQuestion, judgeOrder, orderRefusal } = require('./memory-orders.cjs')
 const { milliseconds, readOptions } = require('./options.cjs')
 const { guardsOf, readSubject, subjectFields } = require('./subject.cjs')
 
-/** @import { Answer, KeyRecord, Place, Question, Subject } from './types.cjs' */
+/** @import { MemoryOrder } from './memory-orders.cjs' */
+/** @import { Answer, KeyRecord, PaymentField, Place, Question, Subject } from './types.cjs' */
 
 /**
  * @typedef {object} Entry
  * @property {KeyRecord} record
  * @property {boolean} [isResumable] It was reserved with steps.
  * @property {Subject} [subject]
+ * @property {MemoryOrder} [order]
+ * @property {boolean} [hasProof]
  * @property {boolean} [hasRunBefore] An earlier attempt without steps may have had an effect.
  * @property {boolean} [isAsked] A lookup is running.
  * @property {boolean} [hasFailed] A lookup has settled nothing, so the next reserve, which is its caller's, is refused.
@@ -55,7 +59,7 @@ function checkSteps({ steps = new Set() }, states, isExempt = () => false) {
   if (step) throw unsettled(step)
 }
 
-/** @type {(entry: Entry, wait: number) => Promise<boolean | undefined> | false} reports whether an entry changes in time */
+/** @type {(entry: Entry | MemoryOrder, wait: number) => Promise<boolean | undefined> | false} reports whether an entry changes in time */
 const changes = (entry, wait) => wait > 0 && within(wait, new Promise(resolve => entry.waiters.push(() => resolve(true))))
 
 /** @type {(account: unknown) => string} */
@@ -69,6 +73,8 @@ class MemoryClient extends Client {
   #entries = new Map()
   /** @type {Set<string>} */
   #staged = new Set()
+  /** @type {Map<string, MemoryOrder>} */
+  #orders = new Map()
   #lastToken = 0
 
   /** @param {unknown} [options] */
@@ -95,7 +101,17 @@ class MemoryClient extends Client {
    * @returns {Promise<any>}
    */
   async reserve(key, options = {}) {
-    const { scope = '', account, fingerprint = '', wait = 0, lookup, steps, step } = options
+    const { pays, observeGuards } = options
+    const order = pays && this.#orderOf(pays)
+    const isAnswered = order?.question && order.question.token === pays.answer?.token
+    if (isAnswered) endQuestion(order)
+    return this.#reserve(key, options, order && !observeGuards, isAnswered ? pays.answer.status : undefined)
+  }
+
+  /** @type {(key: string, options: any, mustAsk: boolean, status?: string) => Promise<any>} status is that of the order */
+  async #reserve(key, options, mustAsk, status) {
+    const { scope = '', account, fingerprint = '', wait = 0, lookup, steps, step, pays } = options
+    const order = pays && this.#orderOf(pays)
     const id = this.#idOf(key, options)
     const asked = readSubject(options)
     if (asked && step) throw memoryRefusal('invalid_request', 'a step cannot have labels or guards; give them to its operation')
@@ -107,9 +123,10 @@ class MemoryClient extends Client {
     const entry = this.#entries.get(id)
     if (entry) {
       const { record, record: { state, response, token, attempt, request } } = entry
-      if (record.fingerprint !== fingerprint || contradicts(entry.subject, asked)) {
+      if (record.fingerprint !== fingerprint || contradicts(entry.subject, asked) || entry.order !== order && entry.order?.name === order?.name) {
         throw memoryRefusal('idempotency_conflict', 'the key was first used for a different request', entry)
       }
+      if (record.order_status === 'paid') throw orderRefusal('guard_already_done')
       if (state === 'completed') return { outcome: 'replayed', replayed: true, response: structuredClone(response) }
       if (state === 'in_progress' || entry.isAsked) {
         if (await changes(entry, milliseconds('wait', wait))) return this.reserve(key, options)
@@ -117,6 +134,7 @@ class MemoryClient extends Client {
       }
       const isTakenOver = entry.isResumable ? steps : record.on_lapse === 'retry'
       if (!isTakenOver) {
+        if (mustAsk && entry.order === order && !lookup && !entry.isResumable) return this.#passOrder(key, options, status)
         const mayAsk = lookup && !entry.isResumable && !entry.hasFailed
         entry.hasFailed = false
         if (!mayAsk) throw unsettled(entry, Boolean(lookup))
@@ -136,12 +154,53 @@ class MemoryClient extends Client {
       if (refusal.retry !== 'same_key' || !await changes(obstacle.entry, limit)) throw refusal
       return this.reserve(key, { ...options, wait: Math.max(limit - (performance.now() - began), 0) })
     }
+    if (mustAsk && !(entry?.isResumable && !isIdle(entry))) return this.#passOrder(key, options, status)
+    const observed = order && options.observeGuards && judgeOrder(this.#entriesOf(order), pays.answer?.status ?? 'unpaid', pays.proof)
+    const code = obstacle?.code ?? observed?.code
     const { record } = this.#start(key, options, operation, subject)
-    const ignored = obstacle && { would_refuse: obstacle.code }
+    const ignored = code && { would_refuse: code }
     Object.assign(record, ignored)
     const { token, owner, attempt, tenant } = record
     const seed = steps && { step_seed: stepSeed(tenant, scope, String(key), fingerprint) }
     return { outcome: 'reserved', replayed: false, repeated: false, key, token, owner, attempt, ...seed, ...ignored }
+  }
+
+  /** @type {(key: string, options: any, status?: string) => Promise<any>} asks about the order, or applies the answer */
+  async #passOrder(key, options, status) {
+    const [id, order] = [this.#idOf(key, options), this.#orderOf(options.pays)]
+    const entries = this.#entriesOf(order)
+    if (order.question || entries.some(({ record }) => record.state === 'in_progress')) {
+      const [limit, began] = [milliseconds('wait', options.wait), performance.now()]
+      if (!await changes(order, limit)) throw orderRefusal(order.question?.id === id ? 'request_in_progress' : 'guard_in_progress')
+      return this.reserve(key, { ...options, wait: Math.max(limit - (performance.now() - began), 0) })
+    }
+    if (!status) {
+      order.question = { id, token: ++this.#lastToken }
+      return { outcome: 'lookup', replayed: false, question: { order: true, token: order.question.token, within: '10s' } }
+    }
+    const { code, settled } = judgeOrder(entries, status, options.pays.proof)
+    for (const [other, entry] of [...this.#entries].filter(([, one]) => settled.includes(one))) {
+      const isFreed = status !== 'paid' && entry.record.state === 'unknown'
+      if (isFreed) this.#entries.delete(other)
+      this.#change(entry, isFreed ? {} : { state: 'completed', order_status: status === 'paid' ? status : 'failed' })
+    }
+    if (!code) return this.#reserve(key, options, false)
+    const own = this.#entries.get(id)
+    if (own && !own.isResumable && code !== 'guard_already_done') throw unsettled(own, code === 'guard_in_progress')
+    throw orderRefusal(code, code === 'guard_outcome_unknown' && !entries.some(entry => entry.record.unfinished) ? 'stop' : undefined)
+  }
+
+  /** @type {(pays: PaymentField) => MemoryOrder} */
+  #orderOf({ name, order: parts }) {
+    const id = JSON.stringify([name, parts])
+    const order = this.#orders.get(id) ?? { name, waiters: [] }
+    this.#orders.set(id, order)
+    return order
+  }
+
+  /** @type {(order: MemoryOrder) => Entry[]} */
+  #entriesOf(order) {
+    return [...this.#entries.values()].filter(entry => entry.order === order)
   }
 
   /** @type {(key: string, token: number, response: any, place?: Place) => Promise<KeyRecord>} */
@@ -150,7 +209,9 @@ class MemoryClient extends Client {
     if (response.outcome) return this.#change(entry, { state: 'unknown', unknown_reason: response.reason })
     checkSteps(entry, ['in_progress', 'unknown'])
     const stored = /** @type {any} */ (completion(response)).response
-    const isDeclined = (entry.subject || entry.operation) && declines(stored) && !mayHaveHadEffect(entry)
+    const isDeclined = (entry.subject || entry.operation || entry.order) && declines(stored) && !mayHaveHadEffect(entry)
+    const hasUndoneSteps = entry.order && !isDeclined && declines(stored) && (entry.hasProof || response.headers?.['onced-outcome'])
+    if (hasUndoneSteps) entry.record.order_status = 'failed'
     const blocks = entry.subject && { blocks: entry.subject.oncePer && !isDeclined || undefined }
     return this.#change(entry, { state: 'completed', response: stored, ...isDeclined && { declined: true }, ...blocks })
   }
@@ -226,6 +287,7 @@ class MemoryClient extends Client {
       ...subjectFields(subject), ...guardsOf(subject).length > 0 && { blocks: true },
     }
     this.#entries.set(id, Object.assign(entry, { isResumable: steps, operation, subject, released: [] }))
+    if (options.pays) Object.assign(entry, { order: this.#orderOf(options.pays), hasProof: options.pays.proof })
     if (operation) {
       (operation.steps ??= new Set()).add(entry)
       operation.skipped = [...operation.skipped ?? [], ...operation.released ?? []]
@@ -238,6 +300,7 @@ class MemoryClient extends Client {
   #change(entry, fields) {
     const record = Object.assign(entry.record, fields)
     record.unfinished = entry.steps && record.state === 'unknown' || undefined
+    if (entry.order) endQuestion(entry.order) // Its lookup may have missed this change.
     for (const wake of entry.waiters.splice(0)) wake()
     return structuredClone(record)
   }

@@ -2,7 +2,7 @@
 'use strict'
 
 const { adapt, hasLeft, isProtected, needsKey, protectors, serverOf } = require('./call.cjs')
-const { outcomeUnknown } = require('./errors.cjs')
+const { OncedError, outcomeUnknown } = require('./errors.cjs')
 const { HeldResponse } = require('./held.cjs')
 const { identify } = require('./identify.cjs')
 const { callTimeout, within } = require('./limits.cjs')
@@ -85,7 +85,16 @@ function warnOfSharedKeys(req, log) {
   return true
 }
 
+/** Refuses a payment whose order the gateway already holds, so that it would wait for itself. */
+function refuseSecondPays(call, log) {
+  const detail = 'both the gateway and the middleware have pays for this request; remove it from one of them'
+  log.error(`onced: ${detail}`)
+  answer(call, problem(new OncedError('unavailable', detail), call.req, { 'onced-outcome': 'not-executed' }))
+}
+
 async function protect(call, client, settings) {
+  const pays = call.match?.rule.pays
+  if (pays && headerLines(call.req, 'onced-pays').includes(pays.name.trim())) return refuseSecondPays(call, settings.log)
   let operation
   try {
     const id = await identify(call, settings)
@@ -115,11 +124,11 @@ async function run(call, operation, settings) {
   const timer = setTimeout(() => {
     giveUp(`no response after ${timeout / 1000} seconds`)
     held.expire()
-    if (settings.lookup || settings.steps) operation.expire() // Another attempt can start.
+    if (operation.canRecover) operation.expire() // Another attempt can start.
   }, timeout).unref()
   const held = new HeldResponse(call, settings.maxResponse)
   if (settings.steps) held.isStopped = () => operation.stoppedBy
-  held.watch.hasOncePer = Boolean(call.match?.rule.oncePer) && !settings.steps
+  held.watch.hasOncePer = Boolean(call.match?.rule.oncePer || operation.id.payment) && !settings.steps
   held.onAbort = () => giveUp('the connection was closed before the end of the response')
   held.onEnd = () => {
     clearTimeout(timer)
@@ -159,7 +168,7 @@ async function finish(call, held, operation, settings) {
   } else if (result?.other) {
     held.replace(await replay(result.other, call.req, settings))
   } else if (misleads(status, outcome, mayHaveRunBefore) || outcome === 'executed' && !result?.recorded) {
-    const canRecover = settings.onLapse === 'retry' || settings.lookup || settings.steps
+    const canRecover = settings.onLapse === 'retry' || operation.canRecover
     const canChange = !result || canRecover || result.refusal?.retry === 'same_key'
     held.replace(problem(outcomeUnknown(canChange), call.req, markers(false)))
   } else {

@@ -80,6 +80,7 @@ class Observation {
   #ending // how the operation ended
   #endedAt
   #isOver = false // The request has no reservation, and no longer tries to get one.
+  #pays // the field of its reserves
   #watch
 
   /**
@@ -97,6 +98,8 @@ class Observation {
    */
   async run(call) {
     const { observer, observer: { settings } } = this
+    const { payment } = this.operation.id
+    if (payment) this.#pays = await payment.observe() // A later lookup could find the handler's own payment.
     const counted = this.#count()
     if (!observer.isStalled && !await within(maxObserveDelay, counted)) observer.isStalled = true
     if (this.#isOver) return call.next()
@@ -155,7 +158,7 @@ class Observation {
    */
   async #claim(wait) {
     try {
-      if (!await this.operation.claim(wait)) return { result: 'replayed' }
+      if (!await this.operation.claim(wait, this.#pays)) return { result: 'replayed' }
       return { result: this.operation.wouldRefuse ? 'guarded' : 'first' }
     } catch (error) {
       const isRunning = error.code === 'request_in_progress' || error.record?.state === 'in_progress'

@@ -6,6 +6,7 @@ const { register } = require('./background.cjs')
 const { readOperationOptions } = require('./features.cjs')
 const { Lookup } = require('./lookups.cjs')
 const { operationOptions, readOptions } = require('./options.cjs')
+const { Payment, readPays } = require('./payment.cjs')
 const { checkFunction, perform } = require('./perform.cjs')
 const { newOperation } = require('./steps.cjs')
 const { readSubject } = require('./subject.cjs')
@@ -30,6 +31,8 @@ async function runOnce(client, key, fn, { request = null, account, ...options } 
   checkFunction('once', fn)
   const settings = readOperationOptions(options, onceOptions)
   const subject = readSubject(settings)
+  const pays = readPays(settings.pays, false)
+  const payment = pays && new Payment(pays, accountOf(account), client.log)
   if (settings.lookup) {
     const { name, scope = settings.scope, declined } = settings.lookup[registeredAs] ?? {}
     if (scope !== settings.scope) {
@@ -44,7 +47,7 @@ async function runOnce(client, key, fn, { request = null, account, ...options } 
       log: client.log, name, byAccount: settings.lookupByAccount, declined: settings.declined,
     })
   }
-  return perform(newOperation(client, settings, { key, account: accountOf(account), subject, ...identifyValue(request) }), fn)
+  return perform(newOperation(client, settings, { key, account: accountOf(account), subject, payment, ...identifyValue(request) }), fn)
 }
 
 /**

@@ -13,7 +13,9 @@ const { announceUnknown } = require('./unknown.cjs')
 const lostCodes = ['stale_token', 'already_completed', 'outcome_unknown']
 
 /** After these refusals, the outcome cannot be stored. A reserve gets stale_token only for a step. */
-const finalCodes = ['request_in_progress', 'idempotency_conflict', 'key_expired', 'outcome_unknown', 'stale_token']
+const finalCodes = [
+  'request_in_progress', 'idempotency_conflict', 'key_expired', 'outcome_unknown', 'stale_token', 'guard_already_done',
+]
 
 /** @type {(name: string, fn: any, options?: unknown) => Promise<unknown>} */
 const stepWithoutSteps = async () => {
@@ -55,7 +57,7 @@ class Operation {
 
   /** Step 2. Returns the stored response of a duplicate, or undefined if the operation can start now. */
   async reserve(wait = this.settings.wait) {
-    const { lease, lookup } = this.settings
+    const { lease } = this.settings
     const refuseIfStopping = () => {
       if (!shutdown.isStopping() || this.fields?.step) return // A running operation can finish its steps.
       throw new OncedError('unavailable', 'the service is shutting down; nothing was started')
@@ -63,7 +65,7 @@ class Operation {
     try {
       refuseIfStopping()
       shutdown.begin(this)
-      const granted = await (lookup ? this.#reserveWithLookup(wait) : this.#reserve(wait))
+      const granted = await this.#reserveAndAnswer(wait)
       if (granted.replayed) {
         this.stop()
         return granted
@@ -93,14 +95,15 @@ class Operation {
    * Step 2 of an operation that runs in any case, so that the age of its reservation does not matter. Returns whether
    * it has one. If not, the operation was completed before. After an error, the caller tries again or calls stop.
    * @param {number} wait
+   * @param {import('./types.cjs').PaymentField} [pays] the result of Payment.observe
    * @returns {Promise<boolean>}
    */
-  async claim(wait) {
+  async claim(wait, pays) {
     shutdown.begin(this)
     this.#ignoresGuards = true
     this.#owner = randomUUID() + this.id.tag // A reserve that fails can cancel its owner.
     this.#ending = { outcome: 'unknown', reason: 'the process ended before the operation' }
-    if (!(await this.#reserve(wait)).replayed) this.#renewAfter(this.settings.lease / 3)
+    if (!(await this.#reserve(wait, { pays })).replayed) this.#renewAfter(this.settings.lease / 3)
     return this.token > 0
   }
 
@@ -113,6 +116,11 @@ class Operation {
   /** @returns {boolean} whether something may have happened even if this attempt says that nothing has */
   get mayHaveRunBefore() {
     return this.settings.onLapse === 'retry' && this.attempt > 1
+  }
+
+  /** @returns {boolean} whether a retry can settle an unknown outcome, or resume the operation */
+  get canRecover() {
+    return Boolean(this.settings.lookup || this.settings.steps || this.id.payment)
   }
 
   /** Tells the operation that its timeout has passed. */
@@ -196,14 +204,22 @@ class Operation {
     }
   }
 
-  #reserveWithLookup(wait) {
-    return this.settings.lookup.reserve(this.client, this.options, wait, (wait, lookup) => {
+  /** Reserves the key, and answers the questions about it and about its order. */
+  #reserveAndAnswer(wait) {
+    const { settings, id: { payment } } = this
+    if (!settings.lookup && !payment) return this.#reserve(wait)
+    const call = (wait, fields) => {
       this.#owner = randomUUID() + this.id.tag
-      return this.#reserve(wait, lookup)
-    })
+      return this.#reserve(wait, fields)
+    }
+    // An answer needs the fingerprint that got its question, because a conflict would use it up.
+    const reserve = (wait, lookup) => payment
+      ? payment.reserve(wait, (wait, pays, asked) => call(wait, { lookup, pays, fingerprint: asked?.fingerprint }))
+      : call(wait, { lookup })
+    return settings.lookup ? settings.lookup.reserve(this.client, this.options, wait, reserve) : reserve(wait)
   }
 
-  async #reserve(wait, lookup, fingerprint = this.id.fingerprint) {
+  async #reserve(wait, { lookup, pays = this.id.payment?.field, fingerprint = this.id.fingerprint } = {}) {
     const { client, id, settings: { lease, retention, tombstone, onLapse, timeout } } = this
     const { key, route, request, subject } = id
     const sent = performance.now()
@@ -211,8 +227,8 @@ class Operation {
     try {
       granted = await client.reserve(key, {
         ...this.options, owner: this.#owner, fingerprint, route, request,
-        lease, retention, tombstone, onLapse, timeout, wait, lookup, ...this.fields,
-        ...subject, observeGuards: subject && this.#ignoresGuards || undefined,
+        lease, retention, tombstone, onLapse, timeout, wait, lookup, pays, ...this.fields,
+        ...subject, observeGuards: (subject || pays) && this.#ignoresGuards || undefined,
       })
     } catch (error) {
       const { code, record } = error
@@ -222,9 +238,9 @@ class Operation {
       if (!isRetry || fingerprint !== id.fingerprint || record.fingerprint === fingerprint) throw error
       // The fingerprint covers something that the client has not sent, such as the location of an uploaded file.
       this.#owner = randomUUID() + id.tag
-      return this.#reserve(wait, lookup, record.fingerprint)
+      return this.#reserve(wait, { lookup, pays: this.#ignoresGuards ? pays : undefined, fingerprint: record.fingerprint })
     }
-    if (granted.question) return granted
+    if (granted.question) return { ...granted, fingerprint }
     if (!granted.replayed) {
       this.seed = granted.step_seed
       this.token = granted.token

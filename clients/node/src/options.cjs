@@ -4,7 +4,7 @@
 const operationOptions = {
   scope: '', lease: '30s', retention: '24h', tombstone: '0s', wait: '0s', onLapse: 'hold', timeout: undefined,
   lookup: undefined, lookupByAccount: false, steps: false, onUnknown: undefined,
-  labels: undefined, oncePer: undefined, oneAtATime: undefined,
+  labels: undefined, oncePer: undefined, oneAtATime: undefined, pays: undefined,
 }
 const clientOptions = {
   nodes: undefined, token: undefined, clusterId: undefined, log: console, timeout: '30s', onUnknown: undefined,

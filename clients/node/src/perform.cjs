@@ -30,7 +30,7 @@ function checkFunction(caller, fn) {
 async function perform(operation, fn) {
   const stored = await operation.reserve()
   if (stored) return resultOf(stored.response)
-  const { timeout, lookup, steps, onLapse, declined, log = operation.client.log } = operation.settings
+  const { timeout, steps, onLapse, declined, log = operation.client.log } = operation.settings
   const timer = timeout && setTimeout(() => operation.expire(), timeout)
   let value
   try {
@@ -45,7 +45,7 @@ async function perform(operation, fn) {
     await within(callTimeout, operation.record({ outcome, reason: String(error).slice(0, 200) }))
     if (stop) throw stop.error
     if (steps && !operation.mayHaveRunBefore) throw error
-    throw afterPossibleEffect(error, Boolean(lookup || steps) || onLapse === 'retry')
+    throw afterPossibleEffect(error, operation.canRecover || onLapse === 'retry')
   } finally {
     clearTimeout(timer)
   }
@@ -54,7 +54,7 @@ async function perform(operation, fn) {
   const result = await within(callTimeout, operation.record({ outcome: 'executed', response }))
   if (stop) throw stop.error
   if (result?.other) return resultOf(result.other.response)
-  if (!result?.recorded) throw outcomeUnknown(!result || Boolean(lookup || steps))
+  if (!result?.recorded) throw outcomeUnknown(!result || operation.canRecover)
   return response.body_omitted ? value : resultOf(/** @type {any} */ (completion)(response).response)
 }
 

@@ -1,18 +1,20 @@
-// The labels and guards of a middleware: which ones apply to a request, and their values.
+// The labels, guards, and orders of a middleware: which ones apply to a request, and their values.
 'use strict'
 
 const { OncedError } = require('./errors.cjs')
 const { withBody } = require('./keys.cjs')
 const { readOptions } = require('./options.cjs')
+const { Payment, readPays } = require('./payment.cjs')
 const { splitURL } = require('./request.cjs')
 const { guardsOf, isPlainObject, nameGuards, readGuards, subjectOf } = require('./subject.cjs')
 const { mountDepth, segmentsOf, templateOf } = require('./templates.cjs')
 
-/** @import { Guard, Log, Subject } from './types.cjs' */
+/** @import { Guard, Log, Pays, Subject } from './types.cjs' */
 
 /**
  * @typedef {object} Rule the labels and guards of a middleware, or of one of its routes
- * @property {(request: unknown, params: object) => unknown} labels
+ * @property {(request: unknown, params: object) => unknown} [labels]
+ * @property {Pays} [pays]
  * @property {Guard} [oncePer]
  * @property {Guard} [oneAtATime]
  * @property {boolean} isGuarded
@@ -32,17 +34,19 @@ const routePattern = /^(?!GET |HEAD |OPTIONS |TRACE )([A-Z]+) (\/|(?:\/(?::\w+|[
  * @param {any} settings
  * @returns {Rule[]}
  */
-function readRules({ labels, oncePer, oneAtATime, routes = {}, scope }) {
+function readRules({ labels, oncePer, oneAtATime, pays, routes = {}, scope }) {
   /** @type {(options: any, method?: string, template?: string) => Rule} */
   const read = (options, method, template) => {
     const guards = readGuards(options)
-    if (typeof options.labels !== 'function') {
+    const pays = readPays(options.pays, true)
+    if (typeof options.labels !== 'function' && !(pays && options.labels === undefined)) {
       throw new TypeError('onced: labels must be a function of the request, as in req => ({ order: req.params.order })')
     }
-    return { ...guards, labels: options.labels, isGuarded: guardsOf(guards).length > 0, scope, warnings: new Set(), method, template }
+    const isGuarded = guardsOf(guards).length > 0 || Boolean(pays)
+    return { ...guards, pays, labels: options.labels, isGuarded, scope, warnings: new Set(), method, template }
   }
   if (!isPlainObject(routes)) throw new TypeError("onced: routes must be an object, as in { 'POST /orders/:order/pay': { ... } }")
-  const own = { labels, oncePer, oneAtATime }
+  const own = { labels, oncePer, oneAtATime, pays }
   const rules = Object.entries(routes).map(([route, options]) => {
     const [, method, path] = routePattern.exec(route) ?? []
     if (path) return read(readOptions(options, own), method, '/' + segmentsOf(path).join('/'))
@@ -158,22 +162,44 @@ async function subjectOfCall(call, bytes, settings) {
   const malformed = () => new OncedError('invalid_request', 'the body cannot be parsed, so the label ' +
     `${guardsOf(rule)[0]?.label} cannot be read; nothing was started`)
   try {
-    const values = await withBody(call, bytes, settings, { option: 'labels', malformed, read: () => rule.labels(call.request, params) })
+    const values = await withBody(call, bytes, settings, { option: 'labels', malformed, read: () => rule.labels?.(call.request, params) })
     const lacking = isPlainObject(values) && guardsOf(rule).find(({ label }) => !(label in Object(values)))
     if (lacking) warn(`the function labels does not return ${lacking.label}, so its guard refuses the request`)
     return subjectOf(values ?? {}, guards, warn)
   } catch (error) {
-    if (rule.isGuarded) throw error
+    if (guardsOf(rule).length > 0) throw error
     if (!(error instanceof OncedError)) warn(String(/** @type {Error} */ (error).cause ?? error))
     return undefined
   }
 }
 
-/** @type {(rule: Rule, log: Log, mistake: string) => void} logs each mistake once */
-function warnOfLabels({ warnings }, log, mistake) {
-  if (warnings.has(mistake) || warnings.size >= maxWarnings) return
-  warnings.add(mistake)
-  log.warn(`onced: labels are left out: ${mistake}`)
+/**
+ * Returns the payment of a call whose rule has pays.
+ * @param {any} call the result of adapt, with its match
+ * @param {Buffer | undefined} bytes the body, if no parser has consumed it
+ * @param {{ maxRequest: number, log: Log }} settings
+ * @param {string | undefined} account
+ * @returns {Promise<Payment>}
+ */
+async function paymentOfCall(call, bytes, settings, account) {
+  const { rule, params = call.request.params ?? {} } = call.match
+  const malformed = () => new OncedError('invalid_request', 'the body cannot be parsed, so the order cannot be read; nothing was started')
+  const order = await withBody(call, bytes, settings, { option: 'pays.order', malformed, read: () => rule.pays.order(call.request, params) })
+  if (!call.route && [order].flat().includes(undefined)) {
+    warnOfRule(rule, settings.log, 'pays.order has returned undefined. If the order is in the path, which the framework has not ' +
+      'parsed yet, list the route in the option routes, with order: (req, params) => params.order')
+  }
+  return new Payment({ ...rule.pays, order }, account, settings.log)
 }
 
-module.exports = { matchRule, readRules, subjectOfCall, warnOfLabels }
+/** @type {(rule: Rule, log: Log, mistake: string) => void} */
+const warnOfLabels = (rule, log, mistake) => warnOfRule(rule, log, `labels are left out: ${mistake}`)
+
+/** @type {(rule: Rule, log: Log, mistake: string) => void} logs each mistake once */
+function warnOfRule({ warnings }, log, mistake) {
+  if (warnings.has(mistake) || warnings.size >= maxWarnings) return
+  warnings.add(mistake)
+  log.warn(`onced: ${mistake}`)
+}
+
+module.exports = { matchRule, paymentOfCall, readRules, subjectOfCall, warnOfLabels }

@@ -60,9 +60,11 @@ function checkOptions({ client, nodes, token, clusterId, lookup, lookupName }) {
  */
 function checkNesting(outer, inner, rule) {
   const { lookup, steps, mode } = inner
-  if (rule?.isGuarded && mode !== 'observe' && !outer.some(({ settings, id }) => settings === inner && guardsOf(id.subject).length > 0)) {
-    return new Error('the guard would have no effect, because an earlier onced() already protects this request; ' +
-      'move the guard to the option routes of the earlier one, or leave this route out of it')
+  const isApplied = outer.some(({ settings, id }) => settings === inner && (rule?.pays ? id.payment : guardsOf(id.subject).length > 0))
+  if (rule?.isGuarded && mode !== 'observe' && !isApplied) {
+    const option = rule.pays ? 'pays' : 'the guard'
+    return new Error(`${option} would have no effect, because an earlier onced() already protects this request; ` +
+      `move ${option} to the option routes of the earlier one, or leave this route out of it`)
   }
   if (!lookup && !steps || outer.length === 0) return undefined
   if (outer.some(({ settings }) => steps ? settings.steps : settings.lookup?.find === lookup?.find)) return undefined

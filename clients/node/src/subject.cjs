@@ -154,4 +154,6 @@ function subjectFields(subject) {
   return subject && { labels: subject.labels, once_per: fields(subject.oncePer), one_at_a_time: fields(subject.oneAtATime) }
 }
 
-module.exports = { guardsOf, isPlainObject, nameGuards, placeholder, readGuards, readSubject, subjectFields, subjectOf }
+module.exports = {
+  flawOfLabel, guardsOf, isPlainObject, labelText, nameGuards, placeholder, readGuards, readSubject, subjectFields, subjectOf,
+}

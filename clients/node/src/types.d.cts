@@ -35,6 +35,8 @@ export interface Question {
   account?: string
   request?: string
   within: string
+  /** Whether it is about the order instead of the key. */
+  order?: boolean
 }
 
 /** What a lookup has found out. */
@@ -62,9 +64,26 @@ export interface Subject {
   oneAtATime?: Guard
 }
 
+/** The option pays, with its defaults. */
+export interface Pays {
+  order: unknown
+  lookup: (order: unknown, context: { signal: AbortSignal; account?: string }) => unknown
+  proof: boolean
+  name: string
+}
+
+/** The field pays of a reserve. */
+export interface PaymentField {
+  order: string[]
+  name: string
+  proof: boolean
+  answer?: { token?: number; status: string }
+}
+
 /** What an operation is about. */
 export interface Identity {
   subject?: Subject
+  payment?: import('./payment.cjs').Payment
   key: string
   account?: string
   fingerprint: string

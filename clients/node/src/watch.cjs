@@ -92,7 +92,7 @@ class Watch {
   }
 
   /**
-   * Reports whether a status would open once_per, although it comes from an error that does not mean a decline.
+   * Reports whether a status would open once_per or pays, although it comes from an error that does not mean a decline.
    * @param {number} status
    * @returns {boolean}
    */

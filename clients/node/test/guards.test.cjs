@@ -382,9 +382,9 @@ test('a browser gets a page', async t => {
 })
 
 const readme = fs.readFileSync(require.resolve('../README.md'), 'utf8')
-const examples = [...readme.matchAll(/```js\n(.*?)```/gs)].map(([, code]) => code).filter(code => code.includes('oncePer'))
+const examples = [...readme.matchAll(/```js\n(.*?)```/gs)].map(([, code]) => code).filter(code => code.includes('pays:'))
 
-test('the example of a guard in the README prints what it says', patient, async () => {
+test('the example of pays in the README prints what it says', patient, async () => {
   const code = examples[0].replace("'onced'", JSON.stringify(pathToFileURL(require.resolve('../onced.cjs'))))
   const env = { ...process.env, ONCED_NODES: node.url }
   const { stdout } = await promisify(execFile)(process.execPath, ['--input-type=module', '-e', code], { env })
@@ -395,7 +395,7 @@ test('the examples for Express in the README charge once', withPackages, async t
   assert.equal(examples.length, 3)
   for (const code of examples.slice(1)) {
     const app = optional('express')()
-    new Function('app', 'onced', 'handler', code)(app, options => onced({ client, ...options }), obey)
+    new Function('app', 'onced', 'handler', 'account', 'lookup', code)(app, options => onced({ client, ...options }), obey, () => 1, () => 'unpaid')
     const { url } = await listen(app, t)
     const path = `/orders/${randomUUID()}/pay`
     for (const expected of [201, 'guard_already_done']) assert.equal(summary(await send(url, { ...charge(randomUUID()), path })), expected)

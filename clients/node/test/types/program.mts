@@ -55,6 +55,13 @@ await client.once('pay-3', () => 1, { labels: { order: 7 }, oncePer: 'order' })
 // @ts-expect-error: The labels of a middleware depend on the request.
 onced({ labels: { order: 7 } })
 
+const paymentStatus = async (order: string) => order ? 'paid' : 'unpaid'
+express().post('/orders/:order/pay', onced({ timeout: '30s', pays: { order: req => req.params.order, lookup: order => paymentStatus(order), proof: true } }))
+onced<Request>({ timeout: '30s', routes: { 'POST /:order': { pays: { order: req => req.params.order, lookup: paymentStatus } } } })
+await client.once('pay-4', () => 1, { timeout: '30s', pays: { order: ['shop', 7], lookup: async ([shop], { account }) => shop === account ? 'paid' : 'failed' } })
+// @ts-expect-error: The lookup returns one of four words.
+await client.once('pay-5', () => 1, { timeout: '30s', pays: { order: 7, lookup: () => 'succeeded' } })
+
 try {
   const { paidAt } = await new Client().once('order-42', ({ signal }) => {
     if (signal.aborted) throw new NotExecuted('the reservation is lost')
