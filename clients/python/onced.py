@@ -5599,7 +5599,9 @@ class DjangoMiddleware(_Middleware):
             return onced.DjangoMiddleware(get_response, ["POST /charge"], account=lambda request: request.user.pk)
 
     The options are those of ASGIMiddleware, but account, key, labels, and order receive Django's request. For the last
-    two, it has path_params. If account finds none for a view of REST framework, it is called again with the user that the view's
+    two, it has path_params.
+
+    If account finds none for a view of REST framework, it is called again with the user that the view's
     authentication classes find. A streamed response is sent when it is complete, unless it is an event stream. With
     ASGI, Django 5 cancels the view if the client disconnects, and the outcome is then unknown.
     """

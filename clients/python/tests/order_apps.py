@@ -22,7 +22,6 @@ django.setup()
 from django.contrib.auth.models import Group  # noqa: E402 (These need the settings.)
 from rest_framework.decorators import api_view  # noqa: E402
 from rest_framework.exceptions import ValidationError  # noqa: E402
-from rest_framework.response import Response  # noqa: E402
 
 
 def choose_shop(get_response):

@@ -2,7 +2,6 @@
 
 import asyncio
 import logging
-import re
 import unittest
 import uuid
 from unittest import mock
@@ -222,18 +221,6 @@ class Guarded(unittest.TestCase):
                          "guard_already_done")
         self.assertEqual(self.shop(self.fail, {"protect": [put, PAY], "once_per": "order"})(headers).json["code"],
                          "invalid_request")
-
-    def test_readme(self):
-        from fastapi.testclient import TestClient
-        example, psp = {}, mock.Mock()
-        exec(re.findall("(?s)```python\n(.*?)```", (support.TESTS.parent / "README.md").read_text(encoding="utf-8"))[2], example)
-        for client in self.client, onced.MemoryClient():
-            psp.charge.side_effect = [{"status": status} for status in ("paid", "declined", "paid")]
-            shop = TestClient(example["create_shop"](psp, client))
-            self.assertEqual([shop.post(f"/orders/{order}/pay", headers={"Idempotency-Key": onced.new_key()}).status_code
-                              for order in ("7", "007")], [200, 409])
-            self.assertEqual([code_of(lambda client=client: example["pay_invoice"](client, psp, onced.new_key(), 7))
-                              for _ in range(3)], [{"status": "declined"}, {"status": "paid"}, "guard_already_done"])
 
 
 if __name__ == "__main__":

@@ -4,6 +4,7 @@ import asyncio
 import contextlib
 import contextvars
 import logging
+import re
 import sqlite3
 import tempfile
 import threading
@@ -152,6 +153,16 @@ class Rule:
             return self.pay("b") + " again"
 
         self.assertEqual([self.pay("a", function=lose), self.pay("a"), self.record("a")["would_refuse"]], ["ran again"] * 2 + [DONE])
+
+    def test_readme(self):
+        from fastapi.testclient import TestClient
+        example, psp = {}, mock.Mock()
+        exec(re.findall("(?s)```python\n(.*?)```", (support.TESTS.parent / "README.md").read_text(encoding="utf-8"))[2], example)
+        psp.status.return_value, psp.charge.side_effect = "unpaid", [{"status": "declined"}, {"status": "paid"}]
+        self.assertEqual(example["renew"](self.client, psp, "monday", 7), {"status": "declined"})
+        shop = TestClient(example["create_shop"](psp, self.client))
+        self.assertEqual(shop.post("/orders/007/pay", headers={"Idempotency-Key": "click"}).status_code, 200)
+        self.assertRaisesRegex(onced.OncedError, DONE, example["renew"], self.client, psp, "friday", 7)
 
     def test_asyncio(self):
         client, shop = self.async_client(), contextvars.ContextVar("shop")

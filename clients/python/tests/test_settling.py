@@ -424,7 +424,7 @@ class Memory(Base):
     def test_readme(self):
         blocks = re.findall("(?s)```python\n(.*?)```", (support.TESTS.parent / "README.md").read_text(encoding="utf-8"))
         self.assertEqual(len(blocks), 4)
-        exec(blocks[1] + blocks[3], {})  # e2e/packaging runs the first, and test_guards the third.
+        exec(blocks[1] + blocks[3], {})  # e2e/packaging runs the first, and test_orders the third.
 
     def test_redirect(self):
         self.assertEqual([self.flask(lambda: ("", 307, {"Location": "/charge/"}))().status_code for _ in range(2)], [307] * 2)
