@@ -62,6 +62,7 @@ const (
 	// A route can add these without hiding anything.
 	SettingOncePer    = "once_per"
 	SettingOneAtATime = "one_at_a_time"
+	SettingPays       = "pays" // needs RouteList.Orders, because earlier releases do not take it for a guard
 
 	NoSecret = "none"
 )
@@ -193,6 +194,7 @@ type RouteList struct {
 
 	Guards  bool `json:"guards,omitempty"`  // the cluster has feature level 7, so a route can add a guard
 	Secrets bool `json:"secrets,omitempty"` // the cluster has feature level 8, so gateways encrypt large responses
+	Orders  bool `json:"orders,omitempty"`  // the cluster has feature level 9, so a route can have pays
 }
 
 // A gateway repeats its claims more often than ClaimInterval. The cluster then keeps these promises.

@@ -17,10 +17,10 @@ const RolloutTime = 15 * time.Minute
 // AcrossAccountsSuffix ends the value of a guard's setting if the guard spans all tenants.
 const AcrossAccountsSuffix = ", across accounts"
 
-var guardSettings = []string{SettingOncePer, SettingOneAtATime}
+var guardSettings = []string{SettingOncePer, SettingOneAtATime, SettingPays}
 
 // IsGuardSetting reports whether a setting describes a guard.
-func IsGuardSetting(name string) bool { return name == SettingOncePer || name == SettingOneAtATime }
+func IsGuardSetting(name string) bool { return slices.Contains(guardSettings, name) }
 
 // IsGuarded reports whether the route has a guard.
 func (r *Route) IsGuarded() bool {
@@ -127,12 +127,18 @@ func (l *RouteList) ExplainUnguarded(s *RouteState) string {
 func (r *Route) GuardHarm(hidden []*RouteState) string {
 	harm := ""
 	for _, old := range hidden {
+		losesOncePer := old.Setting(SettingOncePer) != "" && (r.Setting(SettingOncePer) != old.Setting(SettingOncePer) || !r.ChangesOnlyGuards(&old.Route))
+		losesPays := old.Setting(SettingPays) != "" && r.Setting(SettingPays) != old.Setting(SettingPays)
 		switch {
 		case !r.EscapesGuard(&old.Route):
-		case old.Setting(SettingOncePer) != "" && (r.Setting(SettingOncePer) != old.Setting(SettingOncePer) || !r.ChangesOnlyGuards(&old.Route)):
+		case !losesOncePer && !losesPays:
+			harm = cmp.Or(harm, "a new key could run while another one for the same order is running or unknown")
+		case r.Setting(SettingPays) == "":
 			return "paid orders could be paid again with a new key"
+		case losesPays:
+			return "paid orders could be paid again with a new key, unless the lookup says paid"
 		default:
-			harm = "a new key could run while another one for the same order is running or unknown"
+			harm = "orders from before the route had pays could be paid again with a new key, unless the lookup says paid"
 		}
 	}
 	return harm

@@ -43,6 +43,7 @@ func (r *Routes) find(digest string) *onced.RouteState {
 func (m Meta) RouteList() onced.RouteList {
 	l := onced.RouteList{Now: onced.Instant(m.Clock), Checked: m.FeatureLevel() >= RouteLevel, Routes: []onced.RouteState{}}
 	l.Guards, l.Secrets = m.FeatureLevel() >= GuardLevel, m.FeatureLevel() >= SecretsLevel
+	l.Orders = m.FeatureLevel() >= OrderLevel
 	if m.Routes != nil {
 		l.Routes = append(l.Routes, m.Routes.List...)
 		l.Gap = clusterGap(m.Routes.Gap, &l)

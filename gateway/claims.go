@@ -31,7 +31,7 @@ type claims struct {
 	reading    routes.SecretSearch
 
 	admitted      map[string]bool // the digests that the cluster has allowed since the gateway started
-	withoutGuards int             // the rounds in a row in which the cluster did not support guards
+	withoutGuards int             // the rounds in a row in which the cluster did not support the guards of the routes
 }
 
 // Pauses between two rounds.

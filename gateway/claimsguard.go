@@ -3,6 +3,7 @@ package gateway
 import (
 	"fmt"
 	"net/http"
+	"regexp"
 	"slices"
 
 	"github.com/onced/onced"
@@ -45,17 +46,22 @@ func (c *claims) untilJudged(r onced.ReserveRequest) onced.ReserveRequest {
 // claimable returns the routes of cfg that the cluster can judge, and warnings about the others. A cluster without guards
 // refuses their reserves anyway, and would take a new guard for a change that hides keys. The caller has the turn.
 func (c *claims) claimable(cfg *activeConfig, l *onced.RouteList) (all []claimedRoute, warnings []string) {
-	if c.withoutGuards++; l.Guards {
+	if c.withoutGuards++; supportsGuards(l, cfg.claimed...) {
 		c.withoutGuards = 0
 	}
 	for _, r := range cfg.claimed {
-		if l.Guards || !r.IsGuarded() {
+		if supportsGuards(l, r) {
 			all = append(all, r)
 		} else if c.withoutGuards > quietRounds {
 			warnings = append(warnings, fmt.Sprintf("gateway: %s has a guard, so it responds with 503 until all nodes are upgraded and running", r.Title()))
 		}
 	}
 	return all, warnings
+}
+
+// supportsGuards reports whether all nodes know the guards of the routes. Otherwise, they could disagree about a claim.
+func supportsGuards(l *onced.RouteList, all ...claimedRoute) bool {
+	return !slices.ContainsFunc(all, func(r claimedRoute) bool { return r.IsGuarded() && !l.Guards || r.policy.HasPays() && !l.Orders })
 }
 
 // awaitsGuards reports whether a route waits for the cluster to support guards. The caller has the turn.
@@ -66,14 +72,26 @@ func (g *Gateway) awaitsGuards() bool {
 // keepsGuardsElsewhere reports whether another route of cfg than r succeeds the guarded route s.
 func (cfg *activeConfig) keepsGuardsElsewhere(r claimedRoute, s *onced.Route) bool {
 	return s.IsGuarded() && r.Name != s.Name && slices.ContainsFunc(cfg.claimed, func(o claimedRoute) bool {
-		return o.digest != r.digest && (o.Name == s.Name || !o.DropsGuard(s))
+		return o.digest != r.digest && (o.Name == s.Name || !o.DropsGuard(s) || !r.policy.Overlaps(s.Match) && o.paysLike(s))
 	})
 }
 
 // movesGuard reports whether r, which is new, may be the guarded route s at another path. That changes the default name of
 // its guard.
 func (cfg *activeConfig) movesGuard(r claimedRoute, s *onced.Route) bool {
+	if r.paysLike(s) && len(r.Changes(s)) > 0 { // The orders do not depend on the path. With equal settings, r inherits the keys.
+		return false
+	}
 	return r.IsGuarded() && s.IsGuarded() && !slices.ContainsFunc(cfg.claimed, func(o claimedRoute) bool { return o.policy.Overlaps(s.Match) })
+}
+
+var pathSegment = regexp.MustCompile(`path segment \d+`)
+
+// paysLike reports whether s has pays, and r has all its guards, wherever their values are in the path.
+func (r claimedRoute) paysLike(s *onced.Route) bool {
+	return s.Setting(onced.SettingPays) != "" && !slices.ContainsFunc(s.Settings, func(old onced.RouteSetting) bool {
+		return onced.IsGuardSetting(old.Name) && pathSegment.ReplaceAllString(old.Value, "") != pathSegment.ReplaceAllString(r.Setting(old.Name), "")
+	})
 }
 
 // refusedRoutes are the routes for which the cluster has refused a reload.

@@ -73,7 +73,7 @@ func (d *detector) check(id onced.ID, fingerprint string, window time.Duration) 
 // and those whose fingerprint includes nothing of it or only some fields, because two orders can have the same amount.
 // A request that has passed once_per follows a decline, or is for another order.
 func (o *operation) detectRetry() {
-	if o.cfg.DetectWindow == 0 || len(o.body) == 0 || o.policy.IgnoresBody || o.policy.HasOncePer() {
+	if o.cfg.DetectWindow == 0 || len(o.body) == 0 || o.policy.IgnoresBody || o.policy.HasOncePer() || o.policy.HasPays() {
 		return
 	}
 	earlier, log := o.g.detector.check(o.id, o.fingerprint, o.cfg.DetectWindow)

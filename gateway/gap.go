@@ -18,7 +18,10 @@ import (
 // so a duplicate must not receive 202.
 func (o *operation) onlyAsks(refusal error) bool {
 	rec := onced.AsProblem(refusal).Record
-	return rec != nil && rec.GapQuietAt != 0 && o.policy.AsksInGap()
+	if rec == nil { // The lookup of an order has no record.
+		return o.policy.HasPays()
+	}
+	return rec.GapQuietAt != 0 && o.policy.AsksInGap()
 }
 
 // askInGap asks the service whether the operation has run before the gap. Like a reserve, it returns a replay, the

@@ -39,6 +39,8 @@ type (
 	Route = routes.Route
 	// Guard is a guard of a Route.
 	Guard = routes.Guard
+	// Pays is the option pays of a Route.
+	Pays = routes.Pays
 	// Duration is a duration in a Config, such as "30s".
 	Duration = routes.Duration
 )
@@ -218,7 +220,7 @@ func (g *Gateway) warn(cfg *activeConfig) {
 		g.Logger.Warn("gateway: " + hint)
 	}
 	for _, r := range c.Routes {
-		if r.OnUnknown != "probe" && (r.Probe != "" || r.ProbeAfter != "") {
+		if r.OnUnknown != "probe" && (r.Probe != "" || r.ProbeAfter != "" && r.Pays == nil) {
 			g.Logger.Warn("gateway: probe and probe_after have no effect without on_unknown: probe", "route", r.Match)
 		}
 	}

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"math/rand/v2"
+	"net/http"
 	"slices"
 	"time"
 
@@ -36,13 +37,22 @@ func (o *operation) admitGuarded() (granted onced.ReserveResult, err error) {
 			return granted, nil
 		}
 		o.leave()
+		asked, denial := o.order.Conclude(err)
 		again := false
-		switch onced.CodeOf(err) {
-		case onced.CodeRequestInProgress:
+		switch code := onced.CodeOf(err); {
+		case err != nil && denial != nil:
+			o.noteDenial(denial)
+			return granted, denial
+		case asked && (code == onced.CodeGuardInProgress || code == onced.CodeOutcomeUnknown): // Each reserve costs the service a lookup.
+			p := onced.AsProblem(err)
+			again = p.Advice() == onced.RetrySameKey && o.pause(time.Until(end), max(p.RetryAfter, lookup.MinPause))
+		case code == onced.CodeRequestInProgress && onced.AsProblem(err).Record == nil: // Another request is looking up the order.
+			again = o.pause(time.Until(end), guardPause)
+		case code == onced.CodeRequestInProgress:
 			again = time.Now().Before(end) && o.awaitEnd(time.Until(end))
-		case onced.CodeGuardInProgress:
+		case code == onced.CodeGuardInProgress:
 			again = time.Now().Before(end) && o.awaitBlocker(time.Until(end))
-		case onced.CodeGuardUnknown:
+		case code == onced.CodeGuardUnknown:
 			var changed bool
 			changed, err = o.lookUpBlockers(err, lookups == 0)
 			if lookups++; changed && lookups <= lookup.MaxBlockerLookups {
@@ -97,7 +107,7 @@ func (o *operation) awaitBlocker(left time.Duration) bool {
 
 // blockers returns the records in a state that share a guard with the request.
 func (o *operation) blockers(ctx context.Context, state onced.State) (all []onced.Record, err error) {
-	for _, g := range slices.Compact(o.reservation.Request.Subject.Guards()) {
+	for _, g := range slices.Compact(o.reservation.Request.WithDefaults().Subject.Guards()) {
 		list := onced.ListRequest{Tenant: o.id.Tenant, State: state}
 		if g.AcrossAccounts {
 			list.Tenant, list.AllTenants = "", true
@@ -118,7 +128,7 @@ func (o *operation) blockers(ctx context.Context, state onced.State) (all []once
 // underGuard returns the other records of a list that have one of the request's guards with the same value. Their labels can
 // have other names.
 func (o *operation) underGuard(ctx context.Context, g onced.Guard, list onced.ListRequest) (found []onced.Record, err error) {
-	list.LabelValue, list.Limit = o.reservation.Request.Subject.Value(g), onced.MaxListLimit
+	list.LabelValue, list.Limit = o.reservation.Request.WithDefaults().Subject.Value(g), onced.MaxListLimit
 	for range maxBlockerPages {
 		page, err := o.g.Internal.List(ctx, list)
 		if err != nil {
@@ -140,15 +150,15 @@ func (o *operation) underGuard(ctx context.Context, g onced.Guard, list onced.Li
 	return nil, onced.Problemf(onced.CodeUnavailable, "too many operations have the same label")
 }
 
-// followGuard handles a redirect that asks the client to repeat a request with once_per at another URL. Nothing has
+// followGuard handles a redirect that asks the client to repeat a request with once_per or pays at another URL. Nothing has
 // happened here, so a stored redirect must not block the request there. But if no guard applies there, the stored
 // redirect is all that stops a new key.
 func (o *operation) followGuard(r *response) {
 	switch match, _ := o.matchLocation(r.header.Get("Location")); {
-	case match.Policy.HasOncePer():
+	case match.Policy.HasOncePer(), match.Policy.HasPays():
 		r.mark = onced.OutcomeDeclined
 	case r.outcome == protect.NotExecuted && o.g.logLimit.due(o.policy.Match, "unguarded redirect"):
-		o.log.Warn("gateway: the upstream redirects a request with once_per to a path without that guard, where a new key can run the operation again; "+
+		o.log.Warn("gateway: the upstream redirects a request with once_per or pays to a path without that guard, where a new key can run the operation again; "+
 			"give the route of that path the guard too", "route", o.policy.Match)
 	}
 }
@@ -156,11 +166,19 @@ func (o *operation) followGuard(r *response) {
 // noteGuarded logs the refusal of a guard. Like the key, the label's value can be confidential.
 func (o *operation) noteGuarded(p *onced.Problem) {
 	switch {
-	case p.Code == onced.CodeGuardDone && o.policy.Contract.WarnsOfConflicts:
+	case p.Code == onced.CodeGuardDone && o.policy.Contract.WarnsOfConflicts && !o.policy.HasPays():
 		o.log.Warn("gateway: once_per refused a delivery with a new key; if it is another event, use one_at_a_time or another label", o.keyAttrs()...)
 	case p.Code == onced.CodeGuardUnknown && p.Advice() == onced.RetryStop && o.g.logLimit.due(o.policy.Match, "blocked"):
 		o.log.Warn("gateway: an unknown outcome blocks new keys until an operator settles it; see onced keys list --state unknown", "route", o.policy.Match)
 	case o.g.logLimit.due(o.policy.Match, string(p.Code)):
 		o.log.Info("gateway: a guard refused a new key", "route", o.policy.Match, "code", string(p.Code), "tenant", o.id.Tenant, "key_digest", o.id.Digest())
+	}
+}
+
+// noteDenial logs that the lookup of an order has refused a client. A mistake in its path looks the same.
+func (o *operation) noteDenial(d *lookup.Denial) {
+	if d != nil && o.g.logLimit.due(o.policy.Match, http.StatusText(d.Status)) {
+		o.log.Warn("gateway: the lookup does not show an order to its client; if that affects all payments, check the path in pays.lookup, "+
+			"which must accept the client's headers, and respond with 200 even if the order has no payment yet", "route", o.policy.Match, "status", d.Status)
 	}
 }

@@ -25,6 +25,7 @@ type till struct {
 	keeper   *hookedKeeper
 	listener *pipeListener
 	g        *Gateway
+	log      *logBuffer
 
 	mu          sync.Mutex
 	runs        int
@@ -33,6 +34,8 @@ type till struct {
 	found       http.Header        // added to the response of a lookup that finds a charge
 	lookupFails bool
 	outcomes    []Outcome
+	order       http.HandlerFunc // responds to the lookup of pays; nil means that any charge has paid every order
+	last        http.Header      // of the last operation
 }
 
 var (
@@ -54,7 +57,7 @@ func runTill(t *testing.T, c Config, test func(*till)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
 		c.Upstream, c.Tenant = "http://service", cmp.Or(c.Tenant, "header:X-Account")
-		s := &till{t: t, config: c, keeper: newHookedKeeper(), listener: newPipeListener(), charged: map[[2]string]bool{}}
+		s := &till{t: t, config: c, log: newLogBuffer(), keeper: newHookedKeeper(), listener: newPipeListener(), charged: map[[2]string]bool{}}
 		service := &http.Server{Handler: s}
 		go service.Serve(s.listener)
 		defer service.Close()
@@ -69,7 +72,7 @@ func (s *till) restart() {
 	s.stop()
 	observe := func(e Event) { s.locked(func() { s.outcomes = append(s.outcomes, e.Outcome) }) }
 	var err error
-	if s.g, err = New(s.config, Deps{Keeper: s.keeper, Dial: s.listener.dial, Logger: slog.New(slog.DiscardHandler), Observe: observe}); err != nil {
+	if s.g, err = New(s.config, Deps{Keeper: s.keeper, Dial: s.listener.dial, Logger: slog.New(slog.NewTextHandler(s.log, nil)), Observe: observe}); err != nil {
 		s.t.Fatal(err)
 	}
 	s.g.resolver.Suspend()
@@ -94,11 +97,15 @@ func (s *till) locked(f func()) {
 func (s *till) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	io.Copy(io.Discard, r.Body)
 	charge := [2]string{r.Header.Get("Authorization"), r.Header.Get(onced.KeyHeader)}
+	if strings.HasSuffix(r.URL.Path, "/payment") {
+		s.lookUpOrder(w, r)
+		return
+	}
 	if r.Method == http.MethodGet {
 		s.locked(func() { s.lookUp(w, r, charge) })
 		return
 	}
-	s.locked(func() { s.runs, s.charged[charge] = s.runs+1, r.Header.Get("Charges") != "no" })
+	s.locked(func() { s.runs, s.last, s.charged[charge] = s.runs+1, r.Header, r.Header.Get("Charges") != "no" })
 	takes, _ := time.ParseDuration(r.Header.Get("Takes"))
 	time.Sleep(takes)
 	w.Header()[onced.OutcomeHeader], w.Header()["Location"] = r.Header["Outcome"], r.Header["Location"]

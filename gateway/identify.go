@@ -9,6 +9,7 @@ import (
 	"github.com/onced/onced"
 	"github.com/onced/onced/fingerprint"
 	"github.com/onced/onced/gateway/grpcwire"
+	"github.com/onced/onced/gateway/internal/lookup"
 	"github.com/onced/onced/gateway/internal/outbound"
 	"github.com/onced/onced/internal/errorpage"
 	"github.com/onced/onced/protect"
@@ -52,6 +53,10 @@ func (o *operation) identify(w http.ResponseWriter) (err error) {
 	if err != nil {
 		return err
 	}
+	payment, orderURL, err := o.match.Payment(compared)
+	if err != nil {
+		return err
+	}
 	sums := o.policy.Compare(compared)
 	if grpcwire.Is(o.req.Header) {
 		if sums.Corrected, err = o.uncompressedFingerprint(compared, sums.Fingerprint); err != nil {
@@ -67,8 +72,12 @@ func (o *operation) identify(w http.ResponseWriter) (err error) {
 			Tombstone: o.policy.Tombstone, OnLapse: o.policy.OnLapse,
 			Route: o.policy.Match, Request: outbound.TargetOf(o.req).String(), Service: o.policy.Service,
 			Timeout: o.policy.Timeout, ProbeAfter: o.policy.ProbeAfter, RouteDigest: o.cfg.digests[o.policy],
-			Subject: subject, ObserveGuards: o.policy.Observes && subject.IsGuarded(),
+			Subject: subject, Pays: payment, ObserveGuards: o.policy.Observes && o.policy.IsGuarded(),
 		},
+	}
+	if payment != nil {
+		o.order = lookup.NewOrder(o.g.upstream, o.cfg.Settings, o.policy, o.req, orderURL)
+		o.reservation.LookUpOrder = o.order.Send
 	}
 	return nil
 }

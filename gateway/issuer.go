@@ -141,7 +141,7 @@ func (o *operation) abandon(request onced.ReserveRequest) {
 	r := o.reservation
 	o.reservation = &protect.Operation{
 		Keeper: r.Keeper, Internal: r.Internal, Timeout: r.Timeout, Log: r.Log, LeaseEnds: r.LeaseEnds,
-		EarlierFingerprints: r.EarlierFingerprints, Request: request,
+		EarlierFingerprints: r.EarlierFingerprints, LookUpOrder: r.LookUpOrder, Request: request,
 	}
 }
 

@@ -97,11 +97,14 @@ func (o *operation) lookUpBlockers(refusal error, first bool) (changed bool, _ e
 	if len(blockers) == 0 { // They have just been settled, or only a retry of their key can do that.
 		return first, refusal
 	}
-	changed, last, refusal := o.g.resolver.SettleBlockers(o.background(), lookup.Blocked{
+	changed, last, advised := o.g.resolver.SettleBlockers(o.background(), lookup.Blocked{
 		Settings: o.cfg.Settings, Policy: o.policy, Tenant: o.id.Tenant, Fingerprint: o.fingerprint, Request: o.req,
 	}, blockers, refusal)
 	o.probe = cmp.Or(ProbeResult(last), o.probe)
-	return changed, refusal
+	if o.policy.HasPays() && onced.AsProblem(refusal).Advice() == onced.RetrySameKey { // The lookup of the order can settle them, too.
+		return changed, refusal
+	}
+	return changed, advised
 }
 
 // adviseUnknown returns an outcome_unknown problem with the advice for the client, see [onced.Problem.AdviseUnknown].

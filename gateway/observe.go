@@ -22,9 +22,11 @@ import (
 type observation struct {
 	op *operation // belongs to the recording goroutine
 
+	body     *copiedBody   // of the request; nil if it is not copied
 	copyErr  error         // why there is no copy of the request's body; immutable once copied is closed
 	copied   chan struct{} // closed when the request's body has ended
 	begun    chan struct{} // closed when the recording goroutine has started
+	asked    chan struct{} // closed when the order of a payment has been looked up, or never will be
 	reserved chan struct{} // closed when the reserve has ended
 	recorded chan struct{} // closed when the client need not wait any longer
 
@@ -44,7 +46,7 @@ func (g *Gateway) observe(w http.ResponseWriter, r *http.Request, cfg *activeCon
 			client: &responder{}, log: g.Logger.With("request_id", outbound.RequestIDOf(r), "mode", "observe"), started: time.Now(),
 		},
 		copied: make(chan struct{}), begun: make(chan struct{}), reserved: make(chan struct{}),
-		recorded: make(chan struct{}), ended: make(chan struct{}),
+		asked: make(chan struct{}), recorded: make(chan struct{}), ended: make(chan struct{}),
 	}
 	ob.forward(w, r)
 }
@@ -71,6 +73,12 @@ func (ob *observation) begin(body []byte) {
 		}()
 		ob.record(body)
 	}()
+	if ob.op.policy.HasPays() { // The lookup must not find this payment.
+		select {
+		case <-ob.asked:
+		case <-time.After(orderPatience):
+		}
+	}
 	g.observer.await(ob.reserved)
 }
 
@@ -81,6 +89,12 @@ func (ob *observation) record(body []byte) {
 	defer o.release()
 	o.req.Body = io.NopCloser(bytes.NewReader(body))
 	err := o.identify(nil)
+	if err == nil {
+		o.reservation.ObserveOrder(o.req.Context())
+		_, denial := o.order.Conclude(nil)
+		o.noteDenial(denial)
+	}
+	close(ob.asked)
 	if errors.Is(err, errUnprotected) {
 		close(ob.reserved)
 		close(ob.recorded)

@@ -1,6 +1,7 @@
 package gateway
 
 import (
+	"bytes"
 	"cmp"
 	"context"
 	"errors"
@@ -31,7 +32,7 @@ func (ob *observation) forward(w http.ResponseWriter, r *http.Request) {
 	default:
 		body := o.g.copyBody(r.Body, r.ContentLength, o.policy.MaxRequest, ob.requestEnded)
 		defer body.end(io.ErrUnexpectedEOF)
-		r.Body = body
+		r.Body, ob.body = body, body
 	}
 	o.g.forward(w, r, o.cfg, &proxy)
 }
@@ -64,6 +65,12 @@ func (ob *observation) finish() {
 // RoundTrip implements http.RoundTripper for the proxy.
 func (ob *observation) RoundTrip(r *http.Request) (*http.Response, error) {
 	o := ob.op
+	if o.policy.HasPays() && ob.body != nil && !grpcwire.Is(r.Header) { // A unary call starts only with its message.
+		r = r.WithContext(r.Context())
+		if err := ob.readAhead(r); err != nil {
+			return nil, err
+		}
+	}
 	resp, err := o.g.upstream.RoundTrip(r)
 	if err != nil {
 		ob.end(exchange{err: exchangeError(r.Context(), err), unsent: errors.As(err, new(*upstream.NotSentError))})
@@ -84,6 +91,24 @@ func (ob *observation) RoundTrip(r *http.Request) (*http.Response, error) {
 		})
 	}
 	return resp, nil
+}
+
+// readAhead reads the body of a payment while it is being copied, and puts it back. The order is then looked up before the
+// service has the headers, which can be all that it needs to charge.
+func (ob *observation) readAhead(r *http.Request) error {
+	var ahead bytes.Buffer
+	for ob.body.isCopying() {
+		if _, err := io.CopyN(&ahead, r.Body, maxPiece); err == io.EOF {
+			break
+		} else if err != nil {
+			return err
+		}
+	}
+	r.Body = struct {
+		io.Reader
+		io.Closer
+	}{io.MultiReader(&ahead, r.Body), r.Body}
+	return nil
 }
 
 // copiedExchange returns the exchange whose response has ended with the copy and the error of a copiedBody.
@@ -224,6 +249,13 @@ func (b *copiedBody) Read(p []byte) (int, error) {
 func (b *copiedBody) Close() error {
 	b.end(io.ErrUnexpectedEOF)
 	return b.ReadCloser.Close()
+}
+
+// isCopying reports whether the body has neither ended nor exceeded a limit.
+func (b *copiedBody) isCopying() bool {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	return !b.done && b.dropped == nil
 }
 
 // keep copies a piece, and reports whether the body has reached its length.

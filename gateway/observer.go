@@ -13,6 +13,8 @@ const (
 	// patience is how long an observed request waits for each of its two calls to the cluster. A slower call continues in
 	// the background.
 	patience = 100 * time.Millisecond
+	// orderPatience is how long an observed payment waits for the lookup of its order.
+	orderPatience = time.Second
 	// maxObservations limits the goroutines that record observed requests, and with them the memory while the cluster hangs.
 	maxObservations = 4096
 )

@@ -12,6 +12,7 @@ import (
 	"github.com/onced/onced"
 	"github.com/onced/onced/gateway/contract"
 	"github.com/onced/onced/gateway/internal/logattr"
+	"github.com/onced/onced/gateway/internal/lookup"
 	"github.com/onced/onced/gateway/internal/outbound"
 	"github.com/onced/onced/gateway/routes"
 	"github.com/onced/onced/internal/tracehook"
@@ -39,7 +40,8 @@ type operation struct {
 	wait        time.Duration // how long a duplicate waits for the running operation
 
 	reservation *protect.Operation
-	token       onced.Token // 0 until the key is reserved
+	order       *lookup.Order // nil without pays
+	token       onced.Token   // 0 until the key is reserved
 	attempt     uint32
 	settled     bool        // settle was called
 	async       bool        // the operation runs in its own goroutine, which releases its resources
@@ -166,7 +168,7 @@ func (o *operation) reserve(wait time.Duration) (onced.ReserveResult, error) {
 	granted, err := o.reservation.Reserve(o.req.Context(), wait)
 	if o.reservation.State.Step == protect.LookUp {
 		granted, err = o.lookUp(*onced.AsProblem(err).Record, err)
-	} else if onced.CodeOf(err) == onced.CodeOutcomeUnknown {
+	} else if onced.CodeOf(err) == onced.CodeOutcomeUnknown && !o.policy.HasPays() { // The node knows what the lookup of an order can settle.
 		err = o.adviseWithoutLookup(err)
 	}
 	o.hadLabels = o.hadLabels || granted.Record.Attempt > 1
@@ -203,6 +205,9 @@ func (o *operation) refuse(err error) {
 	}
 	o.noteRefusal(p)
 	e := contract.Error{Problem: p}
+	if denial, ok := errors.AsType[*lookup.Denial](err); ok {
+		e.Status, o.client.challenge = denial.Status, denial.Challenge
+	}
 	o.observe(errorOutcome(p.Code), o.policy.Contract.Status(e))
 	o.client.sendError(e)
 }

@@ -143,7 +143,7 @@ func (g *Gateway) switchTo(ctx context.Context, cfg *activeConfig) error {
 
 // canJudge reports whether the cluster's feature level is high enough for the claims of the routes.
 func canJudge(l *onced.RouteList, all []claimedRoute) bool {
-	return l.Checked && (l.Guards || !slices.ContainsFunc(all, func(r claimedRoute) bool { return r.IsGuarded() }))
+	return l.Checked && supportsGuards(l, all...)
 }
 
 // claimChanged claims the routes that a reload changes. It claims the old ones first, because the cluster may not know them

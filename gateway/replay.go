@@ -20,6 +20,8 @@ import (
 func (o *operation) replay(rec onced.Record) {
 	r := rec.Response
 	switch {
+	case rec.OrderStatus == onced.OrderPaid: // Someone else may have paid.
+		o.refuse(onced.GuardProblem(onced.CodeGuardDone, "order"))
 	case r == nil: // a Keeper must return the response
 		o.refuse(onced.Problemf(onced.CodeUnavailable, "the stored response could not be read; nothing was started"))
 	case o.client.grpc && !o.answersCall(r):

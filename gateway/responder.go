@@ -42,6 +42,7 @@ type responder struct {
 	allowOrigin   string // the request's origin, or "*", if cors_origins allows it
 	unreadTimeout time.Duration
 	extra         http.Header // added to every response
+	challenge     []string    // the WWW-Authenticate of the service, for an error
 
 	mu       sync.Mutex // 1xx responses come from a goroutine of net/http
 	started  bool
@@ -182,7 +183,9 @@ func (c *responder) renderError(e contract.Error) (status int, h http.Header, bo
 		body = errorpage.Render(h, e.Problem, c.requestID)
 	}
 	h[outbound.RequestIDHeader] = []string{c.requestID}
-	if c.bearer && e.Problem.Code == onced.CodeUnauthenticated {
+	if c.challenge != nil {
+		h["Www-Authenticate"] = c.challenge
+	} else if c.bearer && e.Problem.Code == onced.CodeUnauthenticated {
 		h.Set("WWW-Authenticate", "Bearer") // required (RFC 9110 §15.5.2); Java's HttpClient can fail without it
 	}
 	c.addCORS(h)

@@ -119,7 +119,7 @@ func brokenBy(ctx context.Context, err error) error {
 
 // upstreamRequest returns the client's request as the upstream receives it.
 func (o *operation) upstreamRequest(ctx context.Context) *http.Request {
-	return outbound.Request(ctx, o.cfg.Settings, o.req, outbound.Attempt{Key: o.id.Key, Token: o.token, Number: o.attempt, Body: o.body})
+	return outbound.Request(ctx, o.cfg.Settings, o.req, outbound.Attempt{Key: o.id.Key, Token: o.token, Number: o.attempt, Body: o.body, Pays: o.policy.PaymentName()})
 }
 
 // response is the upstream's response without its body.
@@ -188,7 +188,7 @@ func (o *operation) classify(resp *http.Response) *response {
 		if o.policy.StoresClass(r.status) && !o.keepsKey(r.header.Get("Location")) {
 			r.outcome, r.store = protect.Executed, true
 		}
-		if o.policy.HasOncePer() {
+		if o.policy.HasOncePer() || o.policy.HasPays() {
 			o.followGuard(r)
 		}
 	}
@@ -340,7 +340,7 @@ func (o *operation) finishUnknown(err error) {
 
 // mayBeSettled reports whether an unknown outcome may soon be settled automatically. result is that of settle.
 func (o *operation) mayBeSettled(result protect.Result) bool {
-	return !result.Recorded || o.policy.CanProbe() || o.policy.OnLapse == onced.Retry
+	return !result.Recorded || o.policy.CanProbe() || o.policy.HasPays() || o.policy.OnLapse == onced.Retry
 }
 
 // sendUnknown responds to the first request of an operation whose outcome is unknown or not recorded.

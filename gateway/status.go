@@ -125,6 +125,11 @@ func (o *operation) unknownStatus(rec onced.Record) error {
 		return p
 	}
 	policy := o.cfg.PolicyForLookup(rec)
+	if policy == nil && rec.Subject.HasOrder() { // Only an attempt looks up the order.
+		p.AdviseUnknown(0, time.Minute)
+		p.Detail = "This payment may have happened. To find out, send the original request with the same key."
+		return p
+	}
 	if policy == nil || rec.UnknownReason == stored.AmbiguousAtGateway && !policy.ProbeByAccount {
 		return o.adviseWithoutLookup(p)
 	}

@@ -64,7 +64,7 @@ func confirmGuards(w http.ResponseWriter, cfg *activeConfig, digest string) {
 
 // Send runs the operation at the upstream. The caller must close the body of the response.
 func (t *Trial) Send(ctx context.Context) (*http.Response, error) {
-	first := outbound.Attempt{Key: t.Key, Token: 1, Number: 1, Body: t.Body}
+	first := outbound.Attempt{Key: t.Key, Token: 1, Number: 1, Body: t.Body, Pays: t.Match.Policy.PaymentName()}
 	return t.client().Send(outbound.Request(ctx, t.Settings, outbound.WithRequestID(t.Request), first), false, nil)
 }
 

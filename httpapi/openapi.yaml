@@ -1767,6 +1767,7 @@ components:
         checked: {type: boolean, description: The cluster has feature level 4.}
         guards: {type: boolean, description: 'The cluster has feature level 7, so a route can add a guard.'}
         secrets: {type: boolean, description: 'The cluster has feature level 8, so gateways encrypt large responses.'}
+        orders: {type: boolean, description: 'The cluster has feature level 9, so a route can have `pays`.'}
         routes: {type: array, items: {$ref: '#/components/schemas/RouteState'}}
         gap: {description: 'The gap of the whole cluster, with the latest times of its routes.', $ref: '#/components/schemas/Gap'}
     Route:

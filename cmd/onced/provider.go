@@ -21,6 +21,7 @@ func (c *providerCommand) Run(a *cli.App) error {
 	}
 	defer p.Close()
 	fmt.Fprintf(a.Stdout, "POST %s/charge charges a customer, GET %s/charges counts the charges\n", p.URL(), p.URL())
+	fmt.Fprintln(a.Stdout, "POST /orders/{order}/pay charges for an order, GET /orders/{order}/payment says whether it is paid")
 	<-a.Ctx.Done()
 	return nil
 }

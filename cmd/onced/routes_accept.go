@@ -191,12 +191,18 @@ func describeAcceptance(w io.Writer, l *onced.RouteList, s *onced.RouteState, a 
 	row("changes", changes...)
 	row("hides", keys)
 	row("their retries", fateOfRetries(s, hidden, a)...)
-	if harm := s.GuardHarm(hidden); harm != "" {
+	if harm := s.GuardHarm(hidden); harm != "" && s.Setting(onced.SettingPays) != "" {
+		row("their guard", "IS LOST: "+harm)
+	} else if harm != "" {
 		row("their guard", "IS LOST: "+harm, "no lookup prevents that, because the service has never seen a new key")
 	}
 	if gap := a.Route.Gap; s.Lookup && opensGap(s, hidden) {
 		atStart := onced.RouteList{Now: gap.Since}
-		row("new keys", "wait for "+atStart.Wait(&a.Route).String()+" (they get 503), until no attempt with the old settings can be running")
+		status := "503"
+		if s.Setting(onced.SettingPays) != "" {
+			status = "409"
+		}
+		row("new keys", "wait for "+atStart.Wait(&a.Route).String()+" (they get "+status+"), until no attempt with the old settings can be running")
 		row("gap", "for "+cli.FormatDuration(gap.Until.Sub(gap.Since))+", the gateway asks the lookup before it runs a key")
 	} else {
 		row("new keys", "do not wait")
@@ -217,6 +223,8 @@ func fateOfRetries(s *onced.RouteState, hidden []*onced.RouteState, a onced.Acce
 	case !slices.ContainsFunc(hidden, func(old *onced.RouteState) bool { return s.MovesKeys(&old.Route) }):
 		return []string{"do not run again, because they still find their records",
 			"if the fingerprint differs now, they are refused with the advice to stop"}
+	case s.Lookup && s.Setting(onced.SettingPays) != "":
+		return []string{"do not run again if the lookup says that their order is paid"}
 	case slices.Contains(a.Changes, onced.SettingKeyFrom):
 		return []string{"RUN AGAIN: no lookup protects them after a change of key_from"}
 	case !a.Route.Lookup:

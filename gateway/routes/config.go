@@ -72,6 +72,7 @@ type Route struct {
 	Labels            map[string]string   `yaml:"labels"`              // the part of a request that has each value, such as path:order
 	OncePer           *Guard              `yaml:"once_per"`            // refuses a new key while another one is running, is unknown, or may have succeeded
 	OneAtATime        *Guard              `yaml:"one_at_a_time"`       // refuses a new key while another one is running or unknown
+	Pays              *Pays               `yaml:"pays"`                // asks the service whether the order is paid before each attempt
 }
 
 // Fingerprint determines which parts of two requests are compared.

@@ -33,10 +33,11 @@ func (g *Guard) UnmarshalYAML(unmarshal func(any) error) error {
 	return unmarshal((*block)(g))
 }
 
-// subjectRules are the compiled options labels, once_per, and one_at_a_time.
+// subjectRules are the compiled options labels, once_per, one_at_a_time, and pays.
 type subjectRules struct {
 	labels              []label     // sorted by name
 	oncePer, oneAtATime onced.Guard // with their names
+	pays                paymentRules
 }
 
 // label is an entry of the option labels.
@@ -48,9 +49,9 @@ type label struct {
 	integer bool     // of a path variable: see segment
 }
 
-// IsGuarded reports whether the route has a guard. p can be nil.
+// IsGuarded reports whether the route has a guard or pays. p can be nil.
 func (p *Policy) IsGuarded() bool {
-	return p != nil && (p.oncePer != onced.Guard{} || p.oneAtATime != onced.Guard{})
+	return p != nil && (p.oncePer != onced.Guard{} || p.oneAtATime != onced.Guard{} || p.HasPays())
 }
 
 // HasOncePer reports whether the route has that guard. p can be nil.
@@ -74,12 +75,21 @@ func (p *Policy) HasLabels() bool { return len(p.labels) > 0 }
 type guardOption struct {
 	option string
 	onced.Guard
+	sources []label // of its value
 }
 
 // guards returns the guards that are set.
-func (p *Policy) guards() []guardOption {
-	all := []guardOption{{onced.SettingOncePer, p.oncePer}, {onced.SettingOneAtATime, p.oneAtATime}}
-	return slices.DeleteFunc(all, func(g guardOption) bool { return g.Label == "" })
+func (p *Policy) guards() (all []guardOption) {
+	if l := p.label(p.oncePer.Label); l != nil {
+		all = append(all, guardOption{onced.SettingOncePer, p.oncePer, []label{*l}})
+	}
+	if l := p.label(p.oneAtATime.Label); l != nil {
+		all = append(all, guardOption{onced.SettingOneAtATime, p.oneAtATime, []label{*l}})
+	}
+	if p.HasPays() {
+		all = append(all, guardOption{onced.SettingPays, p.pays.guard.Guard(), p.pays.order})
+	}
+	return all
 }
 
 // setSubject compiles the labels and the guards. The options match and key must be compiled.
@@ -97,6 +107,9 @@ func (p *Policy) setSubject(r *Route) (err error) {
 		return optionErr(onced.SettingOneAtATime, fmt.Errorf("once_per has the same name, %q, but another label or across_accounts: "+
 			"give one of them its own name, such as {label: %s, name: per-%[2]s}", a.Name, b.Label))
 	}
+	if err := p.setPays(r.Pays); err != nil {
+		return optionErr(onced.SettingPays, err)
+	}
 	if p.IsGuarded() && p.KeyOptional() {
 		return optionErr("key", fmt.Errorf("a request without a key would escape %s: expected key: required; "+
 			"mode: observe counts such requests without refusing them", p.guards()[0].option))
@@ -112,20 +125,28 @@ func (p *Policy) setLabels(sources map[string]string) error {
 		if err := onced.CheckLabelName(name); err != nil {
 			return elementErr(name, errors.New(onced.AsProblem(err).Detail))
 		}
-		part, err := p.parseLabelSource(sources[name])
+		l, err := p.compileLabel(name, sources[name])
 		if err != nil {
 			return optionErr(name, err)
-		}
-		l := label{name: name, Part: part}
-		if part.Kind == fingerprint.InBody {
-			l.pointer = slices.Collect(jsontext.Pointer(part.Name).Tokens())
-		}
-		if i := p.pattern.variable(part.Name); part.Kind == fingerprint.InPath && i < len(p.pattern.segments) {
-			l.integer = p.pattern.segments[i].integer
 		}
 		p.labels = append(p.labels, l)
 	}
 	return nil
+}
+
+func (p *Policy) compileLabel(name, source string) (label, error) {
+	part, err := p.parseLabelSource(source)
+	if err != nil {
+		return label{}, err
+	}
+	l := label{name: name, Part: part}
+	if part.Kind == fingerprint.InBody {
+		l.pointer = slices.Collect(jsontext.Pointer(part.Name).Tokens())
+	}
+	if i := p.pattern.variable(part.Name); part.Kind == fingerprint.InPath && i < len(p.pattern.segments) {
+		l.integer = p.pattern.segments[i].integer
+	}
+	return l, nil
 }
 
 // credentialHeaders must not become labels, which everyone who can list keys can read.

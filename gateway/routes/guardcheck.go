@@ -41,8 +41,8 @@ func (s *Settings) checkGuards(p *Policy) error {
 func (p *Policy) checkSharedNames(other *Policy, i int) error {
 	for _, g := range p.guards() {
 		for _, o := range other.guards() {
-			a, b := p.label(g.Label), other.label(o.Label)
-			if g.Name == o.Name && a.Kind == b.Kind && a.integer != b.integer {
+			readAlike := func(a, b label) bool { return a.Kind != b.Kind || a.integer == b.integer }
+			if g.Name == o.Name && len(g.sources) == len(o.sources) && !slices.EqualFunc(g.sources, o.sources, readAlike) {
 				return optionErr(g.option, fmt.Errorf("routes[%d] (%s) also has the guard %q, but only one of the two reads 007 as 7: "+
 					"expected int in both placeholders or in neither", i, other.Match, g.Name))
 			}
@@ -59,15 +59,15 @@ func (p *Policy) checkSharedNames(other *Policy, i int) error {
 // route for another endpoint does not. It has a word in place of the guard's value, as in /orders/search, or after the last
 // word of guarded, as /orders/{order}/refund has for /orders/{order}/*.
 func (p *Policy) bypasses(guarded *Policy, g guardOption) bool {
-	if !p.pattern.overlaps(&guarded.pattern) || p.HasOncePer() || p.IsGuarded() && g.option == onced.SettingOneAtATime {
+	hasGuard := p.HasPays() || p.HasOncePer() && g.option == onced.SettingOncePer || p.IsGuarded() && g.option == onced.SettingOneAtATime
+	if !p.pattern.overlaps(&guarded.pattern) || hasGuard {
 		return false
 	}
-	if part := guarded.label(g.Label).Part; part.Kind == fingerprint.InPath {
-		if i := guarded.pattern.variable(part.Name); i < len(p.pattern.segments) && p.pattern.segments[i].name == "" {
-			return false
-		}
+	hasValue := func(l label) bool {
+		i := guarded.pattern.variable(l.Name)
+		return l.Kind != fingerprint.InPath || i >= len(p.pattern.segments) || p.pattern.segments[i].name != ""
 	}
-	return p.pattern.lastLiteral() <= guarded.pattern.lastLiteral()
+	return slices.ContainsFunc(g.sources, hasValue) && p.pattern.lastLiteral() <= guarded.pattern.lastLiteral()
 }
 
 // lastLiteral returns the index of the last segment that is not a variable, or -1.

@@ -40,11 +40,11 @@ func (s *Settings) Describe(p *Policy, service string) onced.Route {
 		settings = append(settings, setting("overlapping routes", strings.Join(exceptions, ", ")))
 	}
 	for _, g := range p.guards() {
-		settings = append(settings, setting(g.option, p.describeGuard(g.Guard)))
+		settings = append(settings, setting(g.option, p.describeGuard(g)))
 	}
 	return onced.Route{
-		Service: service, Name: limit(p.pattern.name()), Match: p.Match, Settings: settings, Lookup: p.AsksInGap(),
-		SharedLookup: s.SharesLookup(p), RetentionMs: p.LongestRetention().Milliseconds(), LeaseMs: p.Lease.Milliseconds(),
+		Service: service, Name: limit(p.pattern.name()), Match: p.Match, Settings: settings, Lookup: p.AsksInGap() || p.HasPays() && !p.Observes,
+		SharedLookup: s.SharesLookup(p) && !p.HasPays(), RetentionMs: p.LongestRetention().Milliseconds(), LeaseMs: p.Lease.Milliseconds(),
 		TimeoutMs: p.Timeout.Milliseconds(), ProbeAfterMs: p.ProbeAfter.Milliseconds(),
 	}
 }
@@ -60,7 +60,11 @@ func (p *Policy) LongestRetention() time.Duration {
 
 // LookupDigest identifies the options of a route that determine what its lookup proves.
 func (p *Policy) LookupDigest() string {
-	return shortDigest(nil, fmt.Sprintf("%q %q %d %d %t", p.pattern.name(), p.probe, p.Timeout, p.ProbeAfter, p.ProbeByAccount))
+	text := fmt.Sprintf("%q %q %d %d %t", p.pattern.name(), p.probe, p.Timeout, p.ProbeAfter, p.ProbeByAccount)
+	if r := p.pays; p.HasPays() {
+		text += fmt.Sprintf(" %q %q %q %q %t", r.lookup, p.describeSources(r.sources), r.field, r.statuses, r.guard.Proof)
+	}
+	return shortDigest(nil, text)
 }
 
 // Overlaps reports whether a request can match both the route and the match option of another one.
@@ -101,16 +105,23 @@ func (p *Policy) setIdentity(f Fingerprint) {
 
 // describeGuard describes a guard by its effect, so without the names of its label and of a path variable. Guards are no part
 // of Policy.identity, because they do not change which record a key finds.
-func (p *Policy) describeGuard(g onced.Guard) string {
-	part := p.label(g.Label).Part
-	source := part.String()
-	if part.Kind == fingerprint.InPath {
-		source = fmt.Sprintf("path segment %d", p.pattern.variable(part.Name)+1)
+func (p *Policy) describeGuard(g guardOption) string {
+	return onced.DescribeGuard(p.describeSources(g.sources), g.Guard)
+}
+
+func (p *Policy) describeSources(sources []label) string {
+	var texts []string
+	for _, l := range sources {
+		source := l.String()
+		if l.Kind == fingerprint.InPath {
+			source = fmt.Sprintf("path segment %d", p.pattern.variable(l.Name)+1)
+		}
+		if l.integer {
+			source += " as an integer"
+		}
+		texts = append(texts, source)
 	}
-	if p.label(g.Label).integer {
-		source += " as an integer"
-	}
-	return onced.DescribeGuard(source, g)
+	return strings.Join(texts, " and ")
 }
 
 func escapePointer(pointer string) string { return (&url.URL{Path: pointer}).EscapedPath() }

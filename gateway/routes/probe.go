@@ -56,7 +56,7 @@ var probeVariable = regexp.MustCompile(`{([^{}]*)}`)
 // parseProbe returns the path and query of a lookup, such as "GET /charges?key={key}". The variables are
 // {key}, the parts of the key, and those of the route's match.
 func (p *Policy) parseProbe(text string) (string, error) {
-	method, target, ok := strings.Cut(text, " ")
+	method, target, _ := strings.Cut(text, " ")
 	if strings.Contains(target, "{"+partMark) {
 		return "", errors.New("the name of a variable cannot begin with " + partMark)
 	}
@@ -67,26 +67,32 @@ func (p *Policy) parseProbe(text string) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	unknown := ""
+	var unknown error
 	for _, v := range probeVariable.FindAllStringSubmatch(target, -1) {
 		if !namesKey(v[1]) && p.pattern.variable(v[1]) < 0 {
-			unknown = v[0]
+			unknown = fmt.Errorf("unknown variable %s: expected {key}, a part of the key such as {body:/id}, or a {name} of the route's match", v[0])
 		}
 	}
-	_, err = renderProbe(target, func(string) string { return "x" })
+	return target, checkLookup(method, target, "GET /charges?key={key}", unknown)
+}
+
+// checkLookup returns an error unless a lookup, whose variables are in braces, is a valid request. unknown is the error for one
+// of its variables, or nil.
+func checkLookup(method, target, example string, unknown error) error {
+	_, err := renderProbe(target, func(string) string { return "x" })
 	switch {
-	case !ok || !strings.HasPrefix(target, "/"):
-		err = errors.New(`expected one such as "GET /charges?key={key}"`)
+	case !strings.HasPrefix(target, "/"):
+		err = fmt.Errorf("expected one such as %q", example)
 	case method != http.MethodGet:
 		err = errors.New("the method must be GET")
 	case strings.ContainsAny(target, " #\\"):
 		err = errors.New(`spaces, "#", and "\" must be percent-encoded`)
-	case unknown != "":
-		err = fmt.Errorf("unknown variable %s: expected {key}, a part of the key such as {body:/id}, or a {name} of the route's match", unknown)
+	case unknown != nil:
+		err = unknown
 	case strings.ContainsAny(probeVariable.ReplaceAllString(target, ""), "{}"):
 		err = errors.New("braces are allowed only around a variable")
 	}
-	return target, err
+	return err
 }
 
 // namesKey reports whether the value of a variable in a compiled lookup comes from the key.
@@ -198,7 +204,7 @@ func (s *Settings) Hints() (hints []string) {
 		hints = append(hints, "jwt_secret_file: "+v.hint)
 	}
 	for i, p := range s.Policies {
-		if p.Protected() && !p.CanProbe() && p.OnLapse == onced.Hold {
+		if p.Protected() && !p.CanProbe() && !p.HasPays() && p.OnLapse == onced.Hold {
 			hints = append(hints, fmt.Sprintf("unknown outcomes of the route %q must be settled by hand; to let the gateway settle them, set on_unknown: probe", p.Match))
 		}
 		if strings.Contains(p.probe, "{key}") && p.derivesForLookup() {

@@ -3,6 +3,7 @@
 package provider
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"fmt"
@@ -26,11 +27,12 @@ type Provider struct {
 
 	losesResponses atomic.Bool
 
-	mu      sync.Mutex
-	settled *sync.Cond // signals that Running is 0
-	total   int
-	ledger  Ledger
-	orders  map[string]map[string]received // by idempotency key and account
+	mu       sync.Mutex
+	settled  *sync.Cond // signals that Running is 0
+	total    int
+	ledger   Ledger
+	orders   map[string]map[string]received // by idempotency key and account
+	payments map[string]string              // by order: pending or paid
 }
 
 // accountHeader identifies the account of a request. Two accounts can use the same key.
@@ -61,9 +63,15 @@ func New(addr string, delay time.Duration) (*Provider, error) {
 		return nil, fmt.Errorf("starting the payment provider: %w", err)
 	}
 	p := &Provider{delay: delay, addr: listener.Addr().String(), ledger: Ledger{Charges: map[string][]string{}}, orders: map[string]map[string]received{}}
-	p.settled = sync.NewCond(&p.mu)
+	p.settled, p.payments = sync.NewCond(&p.mu), map[string]string{}
 	mux := http.NewServeMux()
 	mux.HandleFunc("POST /charge", p.serveCharge)
+	mux.HandleFunc("POST /orders/{order}/pay", p.serveCharge)
+	mux.HandleFunc("GET /orders/{order}/payment", func(w http.ResponseWriter, r *http.Request) {
+		p.mu.Lock()
+		defer p.mu.Unlock()
+		writeJSON(w, map[string]string{"status": cmp.Or(p.payments[r.PathValue("order")], "unpaid")})
+	})
 	mux.HandleFunc("GET /charges", func(w http.ResponseWriter, _ *http.Request) {
 		p.mu.Lock()
 		defer p.mu.Unlock()
@@ -99,7 +107,9 @@ func (p *Provider) LoseResponses() { p.losesResponses.Store(true) }
 
 func (p *Provider) serveCharge(w http.ResponseWriter, r *http.Request) {
 	var o Order
-	if err := json.NewDecoder(io.LimitReader(r.Body, 1<<16)).Decode(&o); err != nil {
+	err := json.NewDecoder(io.LimitReader(r.Body, 1<<16)).Decode(&o)
+	o.Order = cmp.Or(r.PathValue("order"), o.Order)
+	if err != nil && (err != io.EOF || o.Order == "") { // An order in the path needs no body.
 		http.Error(w, `expected a body like {"order":"o-1","amount":1299}`, http.StatusBadRequest)
 		return
 	}
@@ -138,6 +148,7 @@ func writeCharge(w http.ResponseWriter, status int, id string, o Order) {
 func (p *Provider) charge(account, key string, o Order) (id string) {
 	p.mu.Lock()
 	p.ledger.Running++
+	p.payments[o.Order] = cmp.Or(p.payments[o.Order], "pending")
 	if p.orders[key] == nil {
 		p.orders[key] = map[string]received{}
 	}
@@ -153,6 +164,7 @@ func (p *Provider) charge(account, key string, o Order) (id string) {
 		p.settled.Broadcast()
 	}
 	p.total++
+	p.payments[o.Order] = "paid"
 	id = fmt.Sprintf("ch_%06d", p.total)
 	p.ledger.Charges[key] = append(p.ledger.Charges[key], id)
 	if orders[account].charge == "" {
@@ -165,6 +177,9 @@ func (p *Provider) charge(account, key string, o Order) (id string) {
 func (p *Provider) Forget(key string) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
+	for _, first := range p.orders[key] {
+		delete(p.payments, first.order.Order)
+	}
 	delete(p.orders, key)
 	delete(p.ledger.Charges, key)
 }

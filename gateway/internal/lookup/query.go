@@ -9,6 +9,7 @@ import (
 	"log/slog"
 	"maps"
 	"net/http"
+	"net/url"
 	"strconv"
 	"strings"
 	"time"
@@ -133,13 +134,18 @@ func (q *Query) lookupRequest(ctx context.Context, rec onced.Record) (*http.Requ
 		in = t.Addressed(q.Request)
 	}
 	out := outbound.Request(ctx, q.Settings, in, outbound.Attempt{Key: q.ID.Key, Token: rec.Token, Number: rec.Attempt})
-	out.Method, out.URL = http.MethodGet, outbound.URL(q.Settings.Upstream, lookup)
+	makeLookup(out, q.Settings, lookup)
+	return out, nil
+}
+
+// makeLookup turns the request for an operation, without its body, into that for a lookup.
+func makeLookup(out *http.Request, s *routes.Settings, target *url.URL) {
+	out.Method, out.URL = http.MethodGet, outbound.URL(s.Upstream, target)
 	maps.DeleteFunc(out.Header, func(name string, _ []string) bool {
 		return strings.HasPrefix(name, "Content-") || strings.HasPrefix(name, "If-") || name == "Range" || name == outbound.PreferHeader ||
 			name == "Accept-Encoding" || routes.NamesTarget(name)
 	})
 	out.Header["Cache-Control"] = []string{"no-cache"} // an earlier "not found" proves nothing
-	return out, nil
 }
 
 // foundResponse converts the response to a lookup to the operation's stored response.

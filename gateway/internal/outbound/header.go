@@ -13,12 +13,13 @@ import (
 	"github.com/onced/onced/gateway/contract"
 	"github.com/onced/onced/gateway/routes"
 	"github.com/onced/onced/gateway/upstream"
+	"github.com/onced/onced/internal/wire"
 	"github.com/onced/onced/protect"
 )
 
 // The headers that the gateway sends to the upstream (docs/gateway-http.md#requests-to-your-service).
 const (
-	attemptHeader = "Onced-Attempt"
+	AttemptHeader = "Onced-Attempt"
 	TokenHeader   = "Onced-Token"
 )
 
@@ -33,7 +34,7 @@ const TrailerPrefix = "Onced-Trailer-"
 func SetGatewayHeaders(s *routes.Settings, h http.Header, in *http.Request) {
 	for name := range h {
 		switch dashed := textproto.CanonicalMIMEHeaderKey(strings.ReplaceAll(name, "_", "-")); dashed {
-		case attemptHeader, TokenHeader, protect.OutcomeHeader:
+		case AttemptHeader, TokenHeader, wire.PaysHeader, protect.OutcomeHeader:
 			delete(h, name)
 		case onced.KeyHeader, s.Account.Header:
 			if name != dashed {

@@ -12,6 +12,7 @@ import (
 	"github.com/onced/onced/gateway/grpcwire"
 	"github.com/onced/onced/gateway/routes"
 	"github.com/onced/onced/gateway/upstream"
+	"github.com/onced/onced/internal/wire"
 )
 
 // Attempt is one attempt of an operation.
@@ -20,6 +21,7 @@ type Attempt struct {
 	Token  onced.Token
 	Number uint32
 	Body   []byte // as the client sent it; nil for a lookup
+	Pays   string // the name of the payment; "" if the gateway holds no order
 }
 
 // Request returns the client's request as the upstream receives it.
@@ -32,8 +34,11 @@ func Request(ctx context.Context, s *routes.Settings, in *http.Request, a Attemp
 	SetGatewayHeaders(s, out.Header, in)
 	delete(out.Header, "Expect")
 	out.Header[onced.KeyHeader] = []string{string(a.Key)} // without quotes, so that a service finds the {key} of a lookup
-	out.Header[attemptHeader] = []string{strconv.FormatUint(uint64(a.Number), 10)}
+	out.Header[AttemptHeader] = []string{strconv.FormatUint(uint64(a.Number), 10)}
 	out.Header[TokenHeader] = []string{strconv.FormatUint(uint64(a.Token), 10)}
+	if a.Pays != "" {
+		out.Header[wire.PaysHeader] = []string{a.Pays}
+	}
 	if out.Header["User-Agent"] == nil {
 		out.Header["User-Agent"] = []string{""} // without this, net/http adds its own
 	}

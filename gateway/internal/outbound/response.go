@@ -42,7 +42,7 @@ func isCompleteJSON(codings string, body []byte) bool {
 // The mark stores what guards cannot tell from the status of a response: whether its operation had an effect (spec §3.16).
 // Replays do not contain it, because ClientHeader removes it.
 func Marked(p *routes.Policy, hadLabels bool, r *onced.Response, mark string) *onced.Response {
-	if mark != "" && (p.HasLabels() || hadLabels) {
+	if mark != "" && (p.HasLabels() || p.HasPays() || hadLabels) {
 		r.Headers = append(r.Headers, onced.Header{Name: onced.OutcomeHeader, Value: mark})
 	}
 	return r

@@ -12,12 +12,13 @@ import (
 
 	"go.yaml.in/yaml/v3"
 
+	"github.com/onced/onced/gateway/routes"
 	"github.com/onced/onced/internal/units"
 )
 
 // spellings contains the settings that people write in several ways, with the function that returns the clean one.
 var spellings = map[string]func(string) string{
-	"match": CleanRequest, "probe": CleanRequest, "authorize": cleanAuthorize, "tenant": cleanSource,
+	"match": CleanRequest, "probe": CleanRequest, "lookup": CleanRequest, "authorize": cleanAuthorize, "tenant": cleanSource,
 	"key": strings.ToLower, "scope": strings.ToLower, "contract": strings.ToLower, "on_unknown": strings.ToLower,
 	"mode": strings.ToLower, "body": strings.ToLower,
 }
@@ -122,6 +123,9 @@ func (s speller) cleanBlock(node *yaml.Node, t reflect.Type) error {
 		if strings.HasSuffix(field.Tag.Get("placeholder"), ",...") {
 			joinList(value)
 		}
+		if t == reflect.TypeFor[routes.Pays]() && field.Type == reflect.TypeFor[[]string]() {
+			cleanJSONValues(value)
+		}
 		if err := s.clean(value, field.Type); err != nil {
 			return err
 		}
@@ -172,6 +176,19 @@ func cleanScalar(node *yaml.Node, t reflect.Type) error {
 		node.Tag, node.Style, node.Value = "", 0, leadingZeros.ReplaceAllString(node.Value, "$1") // without its quotes
 	}
 	return nil
+}
+
+// cleanJSONValues rewrites booleans and null in a list as their text in JSON. The decoder would leave out null.
+func cleanJSONValues(list *yaml.Node) {
+	for _, item := range list.Content {
+		switch tag := item.ShortTag(); {
+		case item.Kind != yaml.ScalarNode:
+		case tag == "!!bool":
+			item.SetString(strings.ToLower(item.Value))
+		case tag == "!!null" && item.Value != "":
+			item.SetString("null")
+		}
+	}
 }
 
 // joinList rewrites a list as one text with commas. A block, such as n1: HOST:PORT, becomes NAME=VALUE.

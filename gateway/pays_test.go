@@ -1,0 +1,257 @@
+package gateway
+
+import (
+	"fmt"
+	"io"
+	"maps"
+	"net/http"
+	"net/http/httptest"
+	"slices"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/onced/onced"
+)
+
+// paysRoute returns the route of docs/routes.md#payments with changes.
+func paysRoute(changes ...func(*Route)) Route {
+	r := Route{Match: "POST /orders/{order}/pay", Pays: &Pays{Order: []string{"path:order"}, Lookup: "GET /orders/{order}/payment", Proof: true}}
+	for _, change := range changes {
+		change(&r)
+	}
+	return r
+}
+
+func withoutProof(r *Route) { r.Pays.Proof = false }
+
+func runPays(t *testing.T, r Route, test func(*till)) {
+	t.Helper()
+	runTill(t, Config{Routes: []Route{r}}, test)
+}
+
+// lookUpOrder responds after the time in the header Lookup-Takes.
+func (s *till) lookUpOrder(w http.ResponseWriter, r *http.Request) {
+	takes, _ := time.ParseDuration(r.Header.Get("Lookup-Takes"))
+	select {
+	case <-time.After(takes):
+	case <-r.Context().Done():
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	switch s.lookups = append(s.lookups, r.Header); {
+	case s.order != nil:
+		s.order(w, r)
+	case slices.Contains(slices.Collect(maps.Values(s.charged)), true):
+		io.WriteString(w, `{"status":"paid","receipt":1}`)
+	default:
+		io.WriteString(w, `{"status":"unpaid"}`)
+	}
+}
+
+// responds sets the response to the lookups of orders. headers are names and values.
+func (s *till) responds(status int, body string, headers ...string) {
+	s.locked(func() {
+		s.order = func(w http.ResponseWriter, _ *http.Request) {
+			for pair := range slices.Chunk(headers, 2) {
+				w.Header().Set(pair[0], pair[1])
+			}
+			w.WriteHeader(status)
+			io.WriteString(w, body)
+		}
+	})
+}
+
+func (s *till) says(status string) { s.responds(200, `{"status":"`+status+`"}`) }
+
+func (s *till) logged(text string, times int) {
+	s.t.Helper()
+	if log := s.log.String(); strings.Count(log, text) != times {
+		s.t.Fatalf("want %q %d times in the log:\n%s", text, times, log)
+	}
+}
+
+func (s *till) statusOf(key string) tillReply {
+	w, r := httptest.NewRecorder(), httptest.NewRequest(http.MethodGet, statusPath+key, nil)
+	r.Header.Set("X-Account", "acme")
+	s.g.ServeHTTP(w, r)
+	return tillReply{ResponseRecorder: w, t: s.t}
+}
+
+func TestPaysWithEachTenant(t *testing.T) {
+	for _, tenant := range []string{"single", "header:X-Account", "authorization", "cookie:id"} {
+		runTill(t, Config{Tenant: tenant, Routes: []Route{paysRoute()}}, func(s *till) {
+			s.pay("a", "Cookie", "id=1", "Status", "402", "Charges", "no").want(402)
+			s.pay("b", "Cookie", "id=1", "Status", "400").want(400)
+			s.pay("c", "Cookie", "id=2", "X-Account", "other", "Authorization", "Bearer two").done()
+			s.pay("a", "Cookie", "id=1").want(402)
+			s.want(2, 3)
+			s.logged("by hand", 0)
+		})
+	}
+}
+
+func TestPaysAfterASuccess(t *testing.T) {
+	runPays(t, paysRoute(), func(s *till) {
+		s.says("unpaid")
+		s.pay("a", "Outcome", "declined").want(201)
+		s.pay("b").want(201)
+		s.pay("c").done()
+		s.says("failed")
+		s.pay("c").want(201)
+	})
+}
+
+func TestPaysHeaders(t *testing.T) {
+	runPays(t, paysRoute(), func(s *till) {
+		dropped := []string{"Onced-Pays", "x", "Onced_pays", "x", "If-None-Match", "*", "Range", "bytes=1-", "Content-Type", "text/plain", "X-Idempotency-Key", "a", "Onced-Token", "1"}
+		s.pay("a", append(dropped, "Cache-Control", "max-stale", "Accept", "text/plain")...).want(201)
+		h := s.lookups[0]
+		for pair := range slices.Chunk(append(dropped, onced.KeyHeader), 2) {
+			if h[pair[0]] != nil {
+				s.t.Errorf("the lookup has %s", pair[0])
+			}
+		}
+		if got := fmt.Sprint(h["Authorization"], h["Cache-Control"], h["Accept"], s.last["Onced-Pays"]); got != "[Bearer one] [no-cache] [application/json] [payment]" {
+			s.t.Errorf("got %s", got)
+		}
+		if s.post("/unprotected", "b", dropped...).want(201); s.last["Onced-Pays"] != nil || s.last["Onced_pays"] != nil {
+			s.t.Errorf("the service has received %v", s.last)
+		}
+		s.says("failed")
+		s.pay("c", "Status", "500", "Outcome", "not-executed").want(500)
+		s.logged("the middleware have pays", 1)
+	})
+}
+
+func TestPaysWithAnUnreadableLookup(t *testing.T) {
+	const unpaid = `{"status":"unpaid","receipt":1}`
+	for reason, c := range map[string]struct {
+		status  int
+		body    string
+		headers []string
+	}{
+		"status 500":           {500, unpaid, nil},
+		"status 202":           {202, unpaid, nil},
+		"follows no redirects": {302, unpaid, []string{"Location", "/orders/8/payment"}},
+		"from a cache":         {200, unpaid, []string{"Age", "3"}},
+		"larger than":          {200, unpaid + strings.Repeat(" ", 1<<20), nil},
+		"decoding":             {200, unpaid, []string{"Content-Encoding", "gzip"}},
+		"not valid JSON":       {200, "<p>receipt", nil},
+		"another value":        {200, `{"status":"receipt 1"}`, nil},
+	} {
+		runPays(t, paysRoute(), func(s *till) {
+			s.responds(c.status, c.body, c.headers...)
+			s.pay("a").refused(onced.CodeGuardInProgress, onced.RetrySameKey)
+			s.logged(reason, 1)
+			s.logged("receipt", 0)
+			s.says("unpaid")
+			s.pay("a", "Lookup-Takes", "1h").refused(onced.CodeGuardInProgress, onced.RetrySameKey)
+			synctest.Wait()
+			s.pay("a").want(201)
+			s.want(1, 3)
+		})
+	}
+}
+
+func TestPaysWithADeniedLookup(t *testing.T) {
+	for status, code := range map[int]string{401: "unauthenticated", 403: "forbidden", 404: "invalid_request"} {
+		runPays(t, paysRoute(func(r *Route) { r.Wait = "10s" }), func(s *till) {
+			s.responds(status, "receipt", "WWW-Authenticate", "Basic", "Set-Cookie", "receipt=1")
+			r := s.pay("a").want(status, code)
+			if r.took > 0 || r.Header().Get("WWW-Authenticate") != "Basic" || strings.Contains(fmt.Sprint(r.Header(), r.Body), "receipt") {
+				s.t.Errorf("got %v %s after %s", r.Header(), r.Body, r.took)
+			}
+			s.says("unpaid")
+			s.pay("a", "Status", "500").want(500)
+			s.responds(status, "")
+			s.pay("a").want(status, "may have paid")
+			s.logged("check the path in pays.lookup", 1)
+			s.want(1, 3)
+		})
+	}
+}
+
+func TestPaysAfterAnUnknownOutcome(t *testing.T) {
+	for _, key := range []string{"a", "b"} {
+		code := map[string]onced.Code{"a": onced.CodeOutcomeUnknown, "b": onced.CodeGuardUnknown}[key]
+		for after, d := range map[Duration]time.Duration{"": 30 * time.Second, "5s": 5 * time.Second} {
+			runPays(t, paysRoute(func(r *Route) { r.ProbeAfter = after }), func(s *till) {
+				s.pay("a", "Outcome", "unknown", "Charges", "no").want(504, "same_key")
+				s.statusOf("a").want(409, "send the original request")
+				time.Sleep(d - time.Second)
+				s.pay(key).refused(code, onced.RetrySameKey)
+				time.Sleep(2 * time.Second)
+				s.pay(key).want(201)
+				s.want(2, 3)
+				s.logged("no effect", 0)
+			})
+		}
+		runPays(t, paysRoute(withoutProof, func(r *Route) { r.MaxConcurrent = "1" }), func(s *till) {
+			s.pay("a", "Status", "500", "Charges", "no").want(500)
+			time.Sleep(time.Hour)
+			s.pay(key).refused(code, onced.RetryStop)
+			s.says("paid")
+			s.pay(key).done()
+			s.pay("a").done()
+			s.statusOf("a").done()
+			busy := s.begin(func() tillReply { return s.post("/orders/8/pay", "c", "Lookup-Takes", "1s") })
+			s.pay("a").done() // without a slot
+			<-busy
+			s.want(1, 4)
+		})
+	}
+}
+
+func TestPaysWithALookupByKey(t *testing.T) {
+	route := paysRoute(withoutProof, addLookup)
+	runPays(t, route, func(s *till) {
+		s.pay("a", "Status", "500").want(500)
+		s.pay("a").want(200, "receipt")
+	})
+	for _, key := range []string{"a", "b"} {
+		runPays(t, route, func(s *till) {
+			s.pay("a", "Status", "500", "Charges", "no").want(500)
+			time.Sleep(6 * time.Second)
+			s.says("pending")
+			s.pay(key).want(409, "same_key")
+			s.says("unpaid")
+			s.pay(key).want(201)
+		})
+	}
+}
+
+func TestPaysWaits(t *testing.T) {
+	route := paysRoute(func(r *Route) { r.Wait, r.ProbeAfter = "10s", "3s" })
+	runPays(t, route, func(s *till) {
+		first := s.begin(func() tillReply { return s.pay("a", "Lookup-Takes", "1s", "Takes", "3s") })
+		s.pay("a", "Prefer", "respond-async").want(409, "request_in_progress")
+		same := s.begin(func() tillReply { return s.pay("a") })
+		s.pay("b").done()
+		(<-first).want(201)
+		(<-same).want(201)
+		s.want(1, 2)
+	})
+	runPays(t, route, func(s *till) {
+		s.says("pending")
+		if r := s.pay("a").refused(onced.CodeGuardInProgress, onced.RetrySameKey); r.took != 10*time.Second || len(s.lookups) > 11 {
+			s.t.Errorf("got %d lookups in %s", len(s.lookups), r.took)
+		}
+		waiting := s.begin(func() tillReply { return s.pay("a", "Status", "500") })
+		s.says("failed")
+		(<-waiting).want(500)
+		s.pay("a", "Status", "502").want(502)
+		s.pay("b").want(201)
+	})
+}
+
+func TestPaysAfterARedirect(t *testing.T) {
+	old := paysRoute(func(r *Route) { r.Scope = "route" })
+	moved := with(old, func(r *Route) { r.Match = "POST /v2/orders/{order}/pay" })
+	runTill(t, Config{Routes: []Route{old, moved}}, func(s *till) {
+		s.pay("a", "Status", "307", "Location", "/v2/orders/7/pay", "Charges", "no").want(307)
+		s.post("/v2/orders/7/pay", "a").want(201)
+		s.pay("b").done()
+	})
+}

@@ -1,0 +1,194 @@
+package routes
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"net/url"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/onced/onced"
+	"github.com/onced/onced/fingerprint"
+)
+
+// This file compiles the option pays (docs/routes.md#payments), and finds the order of a request.
+
+// Pays is the option pays.
+type Pays struct {
+	Order  KeySource `yaml:"order"`  // the parts of a request that name the order, such as path:order
+	Lookup string    `yaml:"lookup"` // such as GET /orders/{order}/payment
+	Proof  bool      `yaml:"proof"`  // the lookup asks the provider, or the service records its intent first
+	Name   string    `yaml:"name"`   // within which an order is unique; payment by default
+	Field  string    `yaml:"field"`  // the JSON pointer of the status in the lookup's response; /status by default
+
+	// The values of Field that mean each status, as text. If all lists are nil, each has its own name.
+	Paid    []string `yaml:"paid"`
+	Unpaid  []string `yaml:"unpaid"`
+	Failed  []string `yaml:"failed"`
+	Pending []string `yaml:"pending"`
+}
+
+// paymentRules is the compiled option pays. The zero value means that the route lacks it.
+type paymentRules struct {
+	guard    onced.OrderGuard
+	order    []label
+	sources  []label // of the lookup's variables; they begin with order
+	lookup   string  // path and query, in which {@0} is sources[0]
+	field    string
+	statuses map[string]onced.OrderStatus // by the value of field
+}
+
+// HasPays reports whether the route has that option. p can be nil.
+func (p *Policy) HasPays() bool { return p != nil && p.pays.order != nil }
+
+// PaymentName returns the name within which the route's orders are unique, or "" without pays.
+func (p *Policy) PaymentName() string { return p.pays.guard.Name }
+
+// setPays compiles the option pays, which can be nil. The labels and the other guards must be compiled.
+func (p *Policy) setPays(c *Pays) error {
+	switch {
+	case c == nil:
+		return nil
+	case p.OnLapse == onced.Retry:
+		return errors.New("the route or its contract has on_unknown: retry, which pays again without proof: expected hold or probe")
+	case c.Lookup == "":
+		return optionErr("lookup", fmt.Errorf("required: expected a request for the status of the order, such as %q", exampleOrderLookup))
+	}
+	p.pays.guard = onced.OrderGuard{Label: "order", Name: cmp.Or(c.Name, onced.DefaultPaymentName), Proof: c.Proof}
+	if err := p.setOrder(c.Order); err != nil {
+		return optionErr("order", err)
+	}
+	if err := p.checkPayment(); err != nil {
+		return err
+	}
+	if err := p.setOrderLookup(c.Lookup); err != nil {
+		return optionErr("lookup", fmt.Errorf("invalid lookup %q: %w", c.Lookup, err))
+	}
+	return p.pays.setStatuses(c)
+}
+
+const exampleOrderLookup = "GET /orders/{order}/payment"
+
+func (p *Policy) setOrder(sources []string) error {
+	if len(sources) == 0 {
+		return errors.New("required: expected the part of a request that names the order, such as path:order or body:/order, or a list of parts")
+	}
+	for i, text := range sources {
+		switch n, err := p.addOrderSource(text); {
+		case err != nil:
+			return elementErr(i, err)
+		case n != i:
+			return elementErr(i, fmt.Errorf("%s is listed twice", text))
+		}
+	}
+	p.pays.order = p.pays.sources
+	return nil
+}
+
+// addOrderSource returns the index of a source in paymentRules.sources, to which it adds a new one.
+func (p *Policy) addOrderSource(text string) (int, error) {
+	l, err := p.compileLabel("order", text)
+	if i := slices.IndexFunc(p.pays.sources, func(other label) bool { return other.Part == l.Part }); i >= 0 || err != nil {
+		return i, err
+	}
+	p.pays.sources = append(p.pays.sources, l)
+	return len(p.pays.sources) - 1, nil
+}
+
+// checkPayment returns an error if a node would refuse the route's reserves, for example because of the name.
+func (p *Policy) checkPayment() error {
+	r := onced.ReserveRequest{
+		ID: onced.ID{Tenant: "example", Key: "example"}, Timeout: p.Timeout, Pays: &onced.Payment{Name: p.PaymentName()},
+		Subject: &onced.Subject{Labels: map[string]string{}, OncePer: p.oncePer, OneAtATime: p.oneAtATime},
+	}
+	for _, l := range p.labels {
+		r.Subject.Labels[l.name] = shortDigest(nil, l.String())
+	}
+	for _, l := range p.pays.order {
+		r.Pays.Order = append(r.Pays.Order, shortDigest(nil, l.String()))
+	}
+	r = r.WithDefaults()
+	if n := len(r.Subject.Labels); n > onced.MaxLabels {
+		return fmt.Errorf("with those of the order, the route has %d labels: expected at most %d", n, onced.MaxLabels)
+	}
+	if err := r.Validate(); err != nil {
+		return errors.New(onced.AsProblem(err).Detail)
+	}
+	return nil
+}
+
+// setOrderLookup compiles the lookup, and verifies that it identifies the order.
+func (p *Policy) setOrderLookup(text string) error {
+	method, target, _ := strings.Cut(text, " ")
+	var unknown error
+	number := func(variable string) string {
+		i, err := p.orderVariable(variable[1 : len(variable)-1])
+		unknown = cmp.Or(unknown, err)
+		return numberedPart(i)
+	}
+	// A JSON pointer has slashes, so the variables in braces get their numbers before withBraces splits the path.
+	target, err := withBraces(probeVariable.ReplaceAllStringFunc(target, number), &p.pattern)
+	target = probeVariable.ReplaceAllStringFunc(target, func(variable string) string {
+		if strings.HasPrefix(variable, "{"+partMark) {
+			return variable
+		}
+		return number(variable)
+	})
+	if err = cmp.Or(err, checkLookup(method, target, exampleOrderLookup, unknown)); err != nil {
+		return err
+	}
+	var missing []label
+	for i, l := range p.pays.order {
+		if !strings.Contains(target, numberedPart(i)) {
+			missing = append(missing, l)
+		}
+	}
+	for _, l := range missing {
+		if l.Kind != fingerprint.InHeader || len(missing) == len(p.pays.order) { // The lookup has the client's headers, such as that of a shop.
+			return fmt.Errorf("it must contain {%s}, which names the order; otherwise, it could report another order", strings.TrimPrefix(string(l.Kind)+":"+l.Name, "path:"))
+		}
+	}
+	p.pays.lookup = target
+	return nil
+}
+
+// orderVariable returns the index in paymentRules.sources for a variable of the lookup.
+func (p *Policy) orderVariable(name string) (int, error) {
+	switch {
+	case partVariable.MatchString("{"+name+"}") && !slices.Contains(p.pattern.names(), name):
+		return p.addOrderSource(name)
+	case p.pattern.variable(name) >= 0:
+		return p.addOrderSource("path:" + name)
+	case name == "order" && len(p.pays.order) == 1:
+		return 0, nil
+	}
+	return 0, fmt.Errorf("unknown variable {%s}: expected a {name} of the route's match, a part such as {body:/order}, or {order} if the order has one part", name)
+}
+
+// Payment returns the payment of a request, and the path and query of its lookup. Both are nil without pays. The body of r
+// must be decoded. The error is an invalid_request problem.
+func (m Match) Payment(r fingerprint.Request) (*onced.Payment, *url.URL, error) {
+	if !m.Policy.HasPays() {
+		return nil, nil, nil
+	}
+	rules := &m.Policy.pays
+	var values []string
+	for _, l := range rules.sources {
+		value, err := m.labelValue(l, r)
+		if err != nil {
+			return nil, nil, onced.Problemf(onced.CodeInvalidRequest, "this payment needs the %s to find its order, but %v; nothing was started", l.Describe(), err)
+		}
+		values = append(values, value)
+	}
+	lookup, err := renderProbe(rules.lookup, func(name string) string {
+		i, _ := strconv.Atoi(name[len(partMark):])
+		return values[i]
+	})
+	if err != nil {
+		return nil, nil, onced.Problemf(onced.CodeInvalidRequest,
+			`the order cannot be part of the path of its lookup, because it contains one of / \ ; %% ? #, or ends with a dot; nothing was started`)
+	}
+	return &onced.Payment{Order: values[:len(rules.order)], Name: rules.guard.Name, Proof: rules.guard.Proof, Probes: m.Policy.CanProbe()}, lookup, nil
+}
