@@ -1,9 +1,9 @@
 // Plays a payment provider that also sends receipts. It does not look for duplicates: every POST is a new charge or
-// receipt, and takes effect even if its caller has disconnected. GET lists them, and ?key= selects those with a key.
+// receipt, and takes effect even if its caller has disconnected. GET lists them, and ?key= or ?order= selects some.
 import { setTimeout as sleep } from 'node:timers/promises'
 import express from 'express'
 
-/** @type {{ charges: { key: string }[], receipts: { key: string }[] }} */
+/** @type {Record<'charges' | 'receipts', { key: string, order: string }[]>} */
 const ledger = { charges: [], receipts: [] }
 
 const app = express()
@@ -24,7 +24,9 @@ app.post('/receipts', (req, res) => {
 })
 
 for (const [name, entries] of Object.entries(ledger)) {
-  app.get(`/${name}`, (req, res) => res.json(entries.filter(({ key }) => key === (req.query.key ?? key))))
+  app.get(`/${name}`, ({ query }, res) => {
+    res.json(entries.filter(({ key, order }) => key === (query.key ?? key) && order === (query.order ?? order)))
+  })
 }
 
 app.listen(Number(new URL(process.env.PROVIDER ?? 'http://127.0.0.1:4000').port), '127.0.0.1')

@@ -17,6 +17,7 @@ const once = onced({
   account: (/** @type {express.Request} */ req) => customers.get(req.get('Authorization') ?? ''),
   scope: 'checkout',
   steps: true,
+  pays: { order: (req) => req.body?.id, lookup: (id, { signal }) => paymentStatus(id, signal), proof: true },
   lease: `${LEASE}s`, // how long a crash goes unnoticed
   timeout: `${TIMEOUT}s`, // by then, a step has taken effect, or it never will
 })
@@ -72,6 +73,13 @@ function chargeCard(order, key, signal) {
 async function findCharge(key, signal) {
   const [charge = null] = await call(`/charges?key=${key}`, signal)
   return charge
+}
+
+/** @type {(id: string, signal: AbortSignal) => Promise<'paid' | 'unpaid'>} */
+async function paymentStatus(id, signal) {
+  /** @type {Charge[]} */
+  const charges = await call(`/charges?order=${encodeURIComponent(id)}`, signal)
+  return charges.some((charge) => charge.paid) ? 'paid' : 'unpaid'
 }
 
 /**
