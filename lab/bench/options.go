@@ -67,12 +67,12 @@ var presets = map[string]map[string]string{
 
 func parse(args []string) (o options, err error) {
 	o.callers, o.chargeCallers, o.steadyBytes = numbers{1, 16, mainCallers, 256}, numbers{16, mainCallers}, numbers{300, 3000}
-	usual := slices.DeleteFunc(workloadNames(), func(name string) bool { return name == "growth" })
+	usual := slices.DeleteFunc(workloadNames(), func(name string) bool { return name == "growth" || name == "entries" })
 	f := flag.NewFlagSet("lab/bench/run", flag.ContinueOnError)
 	systems := f.String("systems", strings.Join(system.Names, ","), "systems to compare")
 	encrypted := f.Bool("encrypted", false, "also measure onced with encryption at rest, as the system encrypted")
-	guarded := f.Bool("guarded", false, "also measure onced with a label and once_per for each pair, as the system guarded")
-	selected := f.String("workloads", strings.Join(usual, ","), "workloads to measure; there is also growth")
+	guarded := f.Bool("guarded", false, "also measure onced with once_per and with pays for each pair, as the systems guarded and paying")
+	selected := f.String("workloads", strings.Join(usual, ","), "workloads to measure; there are also entries and growth")
 	quick := f.Bool("quick", false, "get a rough comparison of onced and Redis from one short run (two minutes)")
 	targets := f.Bool("targets", false, "measure only the targets that need three nodes or Redis, in five runs (22 minutes)")
 	f.BoolVar(&o.large, "large", false, "also measure the size with 5 million keys in onced (12 minutes, 10 GiB of disk space)")
@@ -122,7 +122,7 @@ func parse(args []string) (o options, err error) {
 		o.systems = append(o.systems, system.Encrypted)
 	}
 	if *guarded {
-		o.systems = append(o.systems, system.Guarded)
+		o.systems = append(o.systems, system.Guarded, system.Paying)
 	}
 	return o, errors.Join(errs...)
 }

@@ -33,8 +33,11 @@ var (
 	withRedis   = append([]string{"redis"}, onlyOnced...)
 	withReplays = append([]string{"etcd", "postgres", "memory"}, withRedis...)
 
-	// guardedWorkloads are those whose callers can send guards.
-	guardedWorkloads = []string{"rate", "pairs", "batch", "size", "steady"}
+	// guardedWorkloads are those whose callers can send the guard of a system.
+	guardedWorkloads = map[string][]string{
+		system.Guarded: {"rate", "pairs", "batch", "entries", "size", "steady"},
+		system.Paying:  {"rate", "pairs", "entries"},
+	}
 )
 
 // timeToFill returns roughly how long it takes to write keys in batches.
@@ -61,6 +64,7 @@ func (o options) allWorkloads() []workload {
 		{name: "cutoff", run: (*workloadRun).cutOff, expected: 7 * time.Second, table: shared, systems: onlyOnced},
 		{name: "snapshot", run: (*workloadRun).snapshot, expected: snapshotDuration, table: shared, systems: onlyOnced},
 		{name: "catchup", run: (*workloadRun).catchUp, expected: timeToFill(o.missed) + o.short, table: shared, once: true, systems: onlyOnced},
+		{name: "entries", run: (*workloadRun).entries, expected: o.short, table: empty, once: true, systems: onlyOnced},
 		sizeWorkload(o.sizeKeys - o.sizeKeys%sizeUnit),
 		{name: "growth", run: (*workloadRun).growth, expected: timeToFill(o.growthKeys), table: oneNode, once: true, systems: onlyOnced},
 	}
@@ -98,8 +102,8 @@ func (o options) plan() (turns []turn) {
 		for _, group := range o.groups() {
 			for _, s := range systems {
 				supported := slices.DeleteFunc(slices.Clone(group), func(w workload) bool {
-					if s == system.Guarded {
-						return !slices.Contains(guardedWorkloads, w.name) || w.once && run > 0
+					if names, ok := guardedWorkloads[s]; ok {
+						return !slices.Contains(names, w.name) || w.once && run > 0
 					}
 					return w.once && run > 0 || w.systems != nil && !slices.Contains(w.systems, s)
 				})

@@ -20,6 +20,8 @@ import (
 // under test.
 type Client struct {
 	Guarded bool // each new key has a label with a random order, and once_per
+	Pays    bool // a pair outside of a batch has pays instead
+	Lookups int  // how many questions about orders it has answered
 
 	hosts     []*fasthttp.HostClient // shared by the clients of a Group
 	leader    *atomic.Int64          // the index of the leader, also shared; -1 if it is not known

@@ -44,9 +44,9 @@ func (k Keys) Keep(retention time.Duration) Keys {
 func (k Keys) Key(i int) string { return k.data.Key(i) }
 
 // appendReserve appends the fields of a reserve, without braces. Its owner allows it to be repeated.
-func (k Keys) appendReserve(b []byte, i int) []byte {
+func (k Keys) appendReserve(b []byte, i int, ownerPrefix string) []byte {
 	b = k.data.Append(append(b, `"fingerprint":"`...), load.Fingerprint, i)
-	b = k.data.Append(append(b, `","owner":"`...), load.Owner, i)
+	b = k.data.Append(append(append(b, `","owner":"`...), ownerPrefix...), load.Owner, i)
 	if k.Tombstone > 0 {
 		b = append(strconv.AppendInt(append(b, `","tombstone":"`...), k.Tombstone.Milliseconds(), 10), "ms"...)
 	}
@@ -59,7 +59,7 @@ func (k Keys) appendNew(c *Client, b []byte, i int) []byte {
 		b = k.data.Append(append(b, `"once_per":{"label":"order","name":"POST /orders/{}/pay"},"labels":{"order":"`...), load.Order, i)
 		b = append(b, `"},`...)
 	}
-	return k.appendReserve(b, i)
+	return k.appendReserve(b, i, "")
 }
 
 // appendComplete appends the fields of a complete, without braces.
@@ -87,10 +87,16 @@ func (c *Client) call(key, verb string, fields []byte, want int) ([]byte, error)
 func (c *Client) begin(text string) []byte { return append(c.buffer[:0], text...) }
 
 // Pair reserves key i, which must be unused, and completes it.
-func (k Keys) Pair(c *Client, i int) error {
+func (k Keys) Pair(c *Client, i int) (err error) {
 	c.useLeader()
 	key := k.Key(i)
-	raw, err := c.call(key, "reserve", k.appendNew(c, c.begin("{"), i), fasthttp.StatusCreated)
+	var fields []byte
+	if !c.Pays {
+		fields = k.appendNew(c, c.begin("{"), i)
+	} else if fields, err = k.askAboutOrder(c, key, i); err != nil {
+		return err
+	}
+	raw, err := c.call(key, "reserve", fields, fasthttp.StatusCreated)
 	c.findLeader()
 	if err != nil {
 		return err
@@ -106,7 +112,7 @@ func (k Keys) Pair(c *Client, i int) error {
 // Replay reserves key i, which must be completed, and verifies the replayed response. The client
 // stays at its node, because every node can replay.
 func (k Keys) Replay(c *Client, i int) error {
-	raw, err := c.call(k.Key(i), "reserve", k.appendReserve(c.begin("{"), i), fasthttp.StatusOK)
+	raw, err := c.call(k.Key(i), "reserve", k.appendReserve(c.begin("{"), i, ""), fasthttp.StatusOK)
 	if err == nil && !(bytes.Contains(raw, []byte(`"replayed":true`)) && bytes.Contains(raw, k.appendBody(c.buffer[:0], i))) {
 		err = fmt.Errorf("%s was not replayed with the stored response", k.Key(i))
 	}

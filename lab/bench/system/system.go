@@ -25,10 +25,13 @@ const Baseline = "baseline"
 // Guarded is the name of onced with callers that give each key an order of its own, and once_per.
 const Guarded = "guarded"
 
+// Paying is like Guarded, with pays instead of once_per.
+const Paying = "paying"
+
 // Encrypted is the name of onced with encryption at rest.
 const Encrypted = "encrypted"
 
-// Names lists the names of all systems except Baseline, Guarded, and Encrypted.
+// Names lists the names of all systems except Baseline, Guarded, Paying, and Encrypted.
 var Names = []string{"onced", "etcd", "redis", "postgres", "raft", "memory"}
 
 // ErrUnavailable is returned if a system is not installed.
@@ -94,7 +97,7 @@ type System struct {
 // nil.
 func Start(ctx context.Context, name string, o Options) (s *System, err error) {
 	switch name {
-	case "onced", Guarded:
+	case "onced", Guarded, Paying:
 		s, err = startOnced(o, o.Onced)
 	case Encrypted:
 		o.keyFile = filepath.Join(o.Dir, "encryption-keys")
