@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io"
 	"reflect"
+	"slices"
 	"strings"
 	"unicode/utf8"
 
@@ -130,6 +131,9 @@ func emptyValue(name, value *yaml.Node) *yaml.Node {
 	}
 	for i := range value.Content {
 		item := value.Content[i]
+		if item.Value != "" && slices.Contains(statusLists, name.Value) { // There, null is a value.
+			continue
+		}
 		name := &yaml.Node{Line: item.Line}
 		if value.Kind == yaml.MappingNode {
 			if i%2 == 0 {

@@ -12,7 +12,6 @@ import (
 
 	"go.yaml.in/yaml/v3"
 
-	"github.com/onced/onced/gateway/routes"
 	"github.com/onced/onced/internal/units"
 )
 
@@ -123,7 +122,7 @@ func (s speller) cleanBlock(node *yaml.Node, t reflect.Type) error {
 		if strings.HasSuffix(field.Tag.Get("placeholder"), ",...") {
 			joinList(value)
 		}
-		if t == reflect.TypeFor[routes.Pays]() && field.Type == reflect.TypeFor[[]string]() {
+		if slices.Contains(statusLists, name) {
 			cleanJSONValues(value)
 		}
 		if err := s.clean(value, field.Type); err != nil {
@@ -177,6 +176,9 @@ func cleanScalar(node *yaml.Node, t reflect.Type) error {
 	}
 	return nil
 }
+
+// statusLists are the options of pays that list values of a JSON field.
+var statusLists = []string{"paid", "unpaid", "failed", "pending"}
 
 // cleanJSONValues rewrites booleans and null in a list as their text in JSON. The decoder would leave out null.
 func cleanJSONValues(list *yaml.Node) {
