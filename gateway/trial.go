@@ -2,11 +2,14 @@ package gateway
 
 import (
 	"context"
+	"fmt"
 	"log/slog"
 	"net/http"
 	"slices"
+	"time"
 
 	"github.com/onced/onced"
+	"github.com/onced/onced/fingerprint"
 	"github.com/onced/onced/gateway/internal/lookup"
 	"github.com/onced/onced/gateway/internal/outbound"
 	"github.com/onced/onced/gateway/routes"
@@ -78,6 +81,22 @@ func (t *Trial) LookUp(ctx context.Context) (*onced.Response, error) {
 		RequestTimeout: DefaultRequestTimeout, Log: slog.New(slog.DiscardHandler),
 	}
 	return q.Send(ctx, onced.Record{ID: q.ID, Token: 1, Attempt: 1}, false)
+}
+
+// LookUpOrder sends the lookup of the route's pays, which it must have. It returns paid, unpaid, failed, or pending, or an error.
+func (t *Trial) LookUpOrder(ctx context.Context) (onced.OrderStatus, error) {
+	_, target, err := t.Match.Payment(fingerprint.Request{Header: t.Request.Header, Body: t.Body})
+	if err != nil {
+		return "", err
+	}
+	ctx, cancel := context.WithTimeout(ctx, min(max(t.Match.Policy.Timeout, time.Second), DefaultRequestTimeout))
+	defer cancel()
+	order := lookup.NewOrder(t.client(), t.Settings, t.Match.Policy, outbound.WithRequestID(t.Request), target)
+	status, err := order.Send(ctx)
+	if _, denial := order.Conclude(nil); denial != nil {
+		return "", fmt.Errorf("the upstream returned status %d", denial.Status)
+	}
+	return status, err
 }
 
 func (t *Trial) client() *upstream.Client {

@@ -102,10 +102,23 @@ func (r *run) checkCut(ctx context.Context) Check {
 	case <-time.After(r.policy.Timeout + time.Second):
 		return result(Skipped, "the service did not read the request within the route's timeout")
 	}
-	w := r.watch(ctx, r.cut, since)
+	var byKey, byOrder watched
+	if r.policy.CanProbe() {
+		byKey = r.watch(ctx, lookUp, r.cut, since)
+	}
+	if r.pays() {
+		byOrder = r.watch(ctx, lookUpOrder, r.cut, since)
+	}
 	cancel()
 	<-ended
-	verdict := r.judgeCut(w, y)
+	var verdicts []Check
+	if r.policy.CanProbe() {
+		verdicts = append(verdicts, r.judgeCut(byKey, y))
+	}
+	if r.pays() {
+		verdicts = append(verdicts, r.judgeCutPayment(byOrder, y))
+	}
+	verdict := combine(verdicts, "")
 	if verdict.Level == OK && c.delay > 0 && y.status != 0 && y.took < c.delay {
 		return result(Note, "the service responded before the cut, and the lookup agrees with it")
 	}
@@ -114,20 +127,29 @@ func (r *run) checkCut(ctx context.Context) Check {
 
 // judgeCut compares the lookups after a cut with the service's response, whose status is 0 if there was none.
 func (r *run) judgeCut(w watched, y reply) Check {
-	outcome, _ := r.policy.Outcome(y.status, y.header)
-	// A handler that gives up without a response can result in an empty 200.
-	succeeded := y.status == r.response.status && (len(y.body) > 0) == (len(r.response.body) > 0)
 	switch {
-	case w.found != nil || succeeded:
+	case w.found != nil || r.repeatsSuccess(y):
 		return r.judgeExecuted(w)
 	case w.err != nil:
 		return result(Warning, "the lookup has not settled the operation after %s: %v", w.elapsed.Round(time.Second), w.err).
 			fix("let the service finish or undo an operation whose client has disconnected; otherwise, its key needs an operator")
-	case outcome == protect.NotExecuted && y.header.Get(protect.OutcomeHeader) != "":
+	case r.gaveUp(y):
 		return result(OK, "the service gave up, and the lookup says not-executed")
 	case y.status >= 400 && y.status < 499:
 		return result(Skipped, "the service rejected the operation with %s", y).fix("use a sample that can run more than once; {key} and {number} are new for each operation")
 	}
 	return result(Warning, "the lookup says not-executed, and the service did not say whether that is true").
 		fix("look for the key %s at your payment provider; if it ran, record operations even if the client has disconnected, or raise probe_after", r.cut.Key)
+}
+
+// repeatsSuccess reports whether y is like the first response. A handler that gives up without a response can result in an
+// empty 200.
+func (r *run) repeatsSuccess(y reply) bool {
+	return y.status == r.response.status && (len(y.body) > 0) == (len(r.response.body) > 0)
+}
+
+// gaveUp reports whether the service says that nothing has happened.
+func (r *run) gaveUp(y reply) bool {
+	outcome, _ := r.policy.Outcome(y.status, y.header)
+	return outcome == protect.NotExecuted && y.header.Get(protect.OutcomeHeader) != ""
 }

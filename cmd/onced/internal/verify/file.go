@@ -90,6 +90,7 @@ func (f File) routeFindings(p *routes.Policy) (findings []Check) {
 	case p.CanProbe():
 	case r.Probe != "":
 		findings = append(findings, result(Warning, "the lookup is never used").fix("set on_unknown: probe"))
+	case p.HasPays():
 	case p.OnLapse == onced.Retry:
 		findings = append(findings, result(Warning, "an operation whose outcome is unknown runs again").
 			fix("unless the service deduplicates by key, set on_unknown: probe and a probe"))
@@ -101,12 +102,15 @@ func (f File) routeFindings(p *routes.Policy) (findings []Check) {
 		findings = append(findings, result(Warning, "it has no lookup, so unknown outcomes need an operator, and a restore can repeat operations").
 			fix(`set on_unknown: probe and a probe, such as "GET /charges/%s"`, variable))
 	}
+	if p.HasPays() && !r.Pays.Proof {
+		findings = append(findings, withoutProof(p))
+	}
 	// onced's own clients can retry for this long (docs/lookups.md).
 	if retries := p.Timeout + p.ProbeAfter + time.Minute; p.Retention+p.Tombstone < retries {
 		findings = append(findings, result(Warning, "a retry after %s runs the operation again", p.Retention+p.Tombstone).
 			fix("set retention to more than any client retries, at least %s", retries))
 	}
-	if lasts := p.GuardLasts(); p.HasOncePer() && lasts <= onced.DefaultRetention {
+	if lasts := p.GuardLasts(); p.HasOncePer() && !p.HasPays() && lasts <= onced.DefaultRetention {
 		findings = append(findings, result(Note, "after %s, a new key can run for the same value again", lasts).fix("set tombstone, such as 90d"))
 	}
 	if r.Key == "optional" {

@@ -62,7 +62,7 @@ func (r *run) checkSecondKey(ctx context.Context) Check {
 	return result(OK, "it runs after the first operation for the same %s", r.guardLabels())
 }
 
-// judgeOncePer returns an error unless once_per has refused the second key for good.
+// judgeOncePer returns an error unless once_per or pays has refused the second key for good.
 func (r *run) judgeOncePer(y reply) Check {
 	switch {
 	case y.problem(string(onced.CodeGuardDone)):

@@ -40,13 +40,13 @@ type watched struct {
 
 // watch repeats a lookup until it finds the operation, or until well after probe_after. since is when a gateway would
 // have given up on the operation.
-func (r *run) watch(ctx context.Context, t *gateway.Trial, since time.Time) (w watched) {
+func (r *run) watch(ctx context.Context, ask func(context.Context, *gateway.Trial) answer, t *gateway.Trial, since time.Time) (w watched) {
 	rec := onced.Record{ReportedUnknownAt: onced.InstantOf(since)}
 	window := r.policy.AttemptWindow(rec).Ends(rec).Sub(rec.ReportedUnknownAt)
 	limit := window + max(r.Watch, 2*r.response.took)
 	for pause := 50 * time.Millisecond; ; pause = min(2*pause, time.Second) {
 		w.elapsed = time.Since(since)
-		w.answer = lookUp(ctx, t)
+		w.answer = ask(ctx, t)
 		w.freed = w.freed || w.answer == answer{} && w.elapsed >= window
 		if w.found != nil || w.elapsed >= limit {
 			return w
@@ -101,7 +101,7 @@ func (r *run) checkLookupBefore(ctx context.Context) Check {
 }
 
 func (r *run) checkLookupAfter(ctx context.Context) Check {
-	w := r.watch(ctx, r.first, r.response.at)
+	w := r.watch(ctx, lookUp, r.first, r.response.at)
 	r.found = w.found
 	found := r.judgeExecuted(w)
 	if !found.passed() {
@@ -139,7 +139,7 @@ func (r *run) checkLookupAccount(ctx context.Context) Check {
 	case a.err != nil:
 		return result(Error, "the second account's lookup does not settle a key that only the first has used: %v", a.err).fix(fixAbsent)
 	}
-	second := r.watch(ctx, r.other, r.otherResponse.at)
+	second := r.watch(ctx, lookUp, r.other, r.otherResponse.at)
 	if c := r.judgeExecuted(second); !c.passed() {
 		c.Summary = "for the second account, " + c.Summary
 		return c

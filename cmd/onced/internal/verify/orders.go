@@ -12,7 +12,7 @@ import (
 	"github.com/onced/onced/gateway"
 )
 
-// This file chooses the orders of the operations, which are the values of the route's guards. With once_per, no two
+// This file chooses the orders of the operations, which are the values of the route's guards. With once_per or pays, no two
 // operations that are meant to run have the same one.
 
 const fixOrder = "write {order} in the sample, which is new for each operation; if orders must exist, name an unpaid one for each with --order"
@@ -73,7 +73,7 @@ func (p *Plan) planGuard(values placeholders) error {
 	return nil
 }
 
-// otherOrder is like otherOperation, but prefers an operation for another order if the route has once_per.
+// otherOrder is like otherOperation, but prefers an operation for another order if the route has once_per or pays.
 func (p *Plan) otherOrder(values placeholders) (*gateway.Trial, error) {
 	same, err := p.otherOperation(values)
 	if err != nil || len(p.Orders) < 2 && !p.paysAgain(same, p.first) {
@@ -90,7 +90,16 @@ func (p *Plan) otherOrder(values placeholders) (*gateway.Trial, error) {
 // readSubject returns the labels and the guards that a gateway finds in an operation with the given body.
 func readSubject(t *gateway.Trial, body []byte) (*onced.Subject, error) {
 	r := t.Request
-	return t.Match.Subject(fingerprint.Request{Method: r.Method, RawQuery: r.URL.RawQuery, Header: r.Header, Body: body, Raw: body})
+	request := fingerprint.Request{Method: r.Method, RawQuery: r.URL.RawQuery, Header: r.Header, Body: body, Raw: body}
+	subject, err := t.Match.Subject(request)
+	if err != nil {
+		return nil, err
+	}
+	payment, _, err := t.Match.Payment(request)
+	if err != nil {
+		return nil, err
+	}
+	return onced.ReserveRequest{Subject: subject, Pays: payment}.WithDefaults().Subject, nil
 }
 
 // subjectOf returns the labels and the guards of an operation, or nil if it has none or lacks a value.
@@ -103,10 +112,13 @@ func (p *Plan) isGuarded() bool { return p.policy.IsGuarded() }
 
 func (p *Plan) refusesSecondKey() bool { return p.oncePer() != "" }
 
-// oncePer returns the label of the route's once_per, or "".
+// oncePer returns the label of the route's once_per or pays, or "".
 func (p *Plan) oncePer() string {
 	if g := p.route(p.policy).OncePer; g != nil {
 		return g.Label
+	}
+	if s := subjectOf(p.first); s.HasOrder() {
+		return s.Pays.Label
 	}
 	return ""
 }
@@ -120,7 +132,7 @@ func (p *Plan) guardLabels() string {
 	return strings.Join(slices.Compact(names), " and ")
 }
 
-// paysAgain reports whether once_per applies, and t has the order of an earlier operation, which can be nil. Even for
+// paysAgain reports whether once_per or pays applies, and t has the order of an earlier operation, which can be nil. Even for
 // another account, the service could take that for the same order.
 func (p *Plan) paysAgain(t, earlier *gateway.Trial) bool {
 	label := p.oncePer()
@@ -128,7 +140,7 @@ func (p *Plan) paysAgain(t, earlier *gateway.Trial) bool {
 		return false
 	}
 	s := subjectOf(t)
-	return s != nil && subjectOf(earlier).HasLabel(label, s.Labels[label])
+	return s != nil && subjectOf(earlier).HasLabel(label, s.Labels[label]) || s.HasOrder() && orderOf(t) == orderOf(earlier)
 }
 
 // cutPaysAgain reports whether the cut operation lacks an order of its own. No guard would stop it.
@@ -140,7 +152,7 @@ func (p *Plan) cutPaysAgain() bool {
 func (p *Plan) needsOrder() Check {
 	skipped := result(Skipped, "it needs an order of its own, so that none is paid twice")
 	if p.second == nil && p.other != nil && p.paysAgain(p.other, p.first) {
-		return skipped.fix("the key depends on the order, so two accounts cannot share one; test the accounts on a route without once_per")
+		return skipped.fix("the key depends on the order, so two accounts cannot share one; test the accounts on a route without once_per or pays")
 	}
 	if len(p.Orders) > 0 {
 		return skipped.fix("name one more unpaid order with --order")

@@ -164,7 +164,7 @@ func (p *Plan) Effects() []string {
 	case p.second != nil:
 		operations = append(operations, fmt.Sprintf("  %s with the key %s, for the same %s as the first", target(origin(p.second), p.second), p.second.Key, p.guardLabels()))
 	}
-	if p.policy.CanProbe() {
+	if p.policy.CanProbe() || p.pays() {
 		service := p.Settings.Upstream.String()
 		if !p.cutPaysAgain() {
 			operations = append(operations, fmt.Sprintf("  %s with the key %s, directly, and cuts the connection", target(service, p.cut), p.cut.Key))

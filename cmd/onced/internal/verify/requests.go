@@ -64,7 +64,7 @@ func (r *run) checkSameLookup(ctx context.Context) Check {
 	case y.status == http.StatusNoContent:
 		return result(OK, "the running gateway has the lookup of this file")
 	case y.status == http.StatusConflict:
-		return result(Error, "the running gateway has another probe, probe_after, timeout, or probe_by_account than this file").fix(fixStale)
+		return result(Error, "the running gateway has another pays, probe, probe_after, timeout, or probe_by_account than this file").fix(fixStale)
 	}
 	return result(Skipped, "the running gateway does not say which lookup it has").fix("upgrade it, and let proxies forward /.onced/ to it")
 }
@@ -102,7 +102,7 @@ func (r *run) checkDuplicate(ctx context.Context) Check {
 
 // checkAccounts sends the second account's operation, which has the same key as the first.
 func (r *run) checkAccounts(ctx context.Context) Check {
-	if r.results[lookupAfter].passed() { // Only now can the lookup show whether it confuses the accounts.
+	if r.policy.CanProbe() && r.results[lookupAfter].passed() { // Only now can the lookup show whether it confuses the accounts.
 		r.otherBefore = lookUp(ctx, r.other)
 	}
 	y, err := r.send(ctx, r.other, r.other.Body)

@@ -25,6 +25,8 @@ const (
 	sameGuard     = "same guard"
 	secondKey     = "second key"
 	refusedKey    = "refused key"
+	orderBefore   = "order before"
+	orderAfter    = "order after"
 )
 
 // Observer follows a test.
@@ -50,32 +52,37 @@ type run struct {
 // step is a check and what it builds on.
 type step struct {
 	name   string
-	needs  []string         // checks that must have passed
-	lookup bool             // it needs a lookup
+	needs  []string         // checks that must have passed, if the route has them
+	lookup bool             // it needs a lookup, by key or of the order
 	other  bool             // it needs a second account
 	guard  func(*Plan) bool // if it is set, the check exists only for the routes for which it is true
 	check  func(*run, context.Context) Check
 }
 
-// steps lists the checks in their order. The operation that is sent directly needs lookupAfter, which proves that the
-// service is the one behind the gateway.
+// steps lists the checks in their order. The operation that is sent directly needs lookupAfter or orderAfter, which
+// prove that the service is the one behind the gateway.
 var steps = []step{
-	{name: lookupBefore, lookup: true, check: (*run).checkLookupBefore},
+	{name: lookupBefore, lookup: true, guard: (*Plan).expectsProbe, check: (*run).checkLookupBefore},
+	{name: orderBefore, guard: (*Plan).pays, check: (*run).checkOrderBefore},
 	{name: route, check: (*run).checkProtected},
 	{name: sameLookup, needs: []string{route}, lookup: true, check: (*run).checkSameLookup},
 	{name: authorize, needs: []string{route}, guard: (*Plan).authorizes, check: (*run).checkAuthorize},
 	{name: operation, needs: []string{route}, check: (*run).checkOperation},
+	{name: orderAfter, needs: []string{operation, orderBefore}, guard: (*Plan).pays, check: (*run).checkOrderAfter},
 	{name: duplicate, needs: []string{operation}, check: (*run).checkDuplicate},
 	{name: changedBody, needs: []string{operation, duplicate}, check: (*run).checkChangedBody},
-	{name: lookupAfter, needs: []string{operation, lookupBefore}, lookup: true, check: (*run).checkLookupAfter},
+	{name: lookupAfter, needs: []string{operation, lookupBefore}, lookup: true, guard: (*Plan).expectsProbe, check: (*run).checkLookupAfter},
 	{name: accounts, needs: []string{operation}, other: true, check: (*run).checkAccounts},
-	{name: lookupAccount, needs: []string{lookupAfter, accounts}, lookup: true, other: true, check: (*run).checkLookupAccount},
+	{name: lookupAccount, needs: []string{lookupAfter, accounts}, lookup: true, other: true, guard: (*Plan).expectsProbe, check: (*run).checkLookupAccount},
 	{name: guardValue, guard: (*Plan).isGuarded, check: (*run).checkGuardValue},
 	{name: sameGuard, needs: []string{route}, guard: (*Plan).isGuarded, check: (*run).checkSameGuard},
-	{name: secondKey, needs: []string{sameGuard, operation, duplicate}, guard: (*Plan).isGuarded, check: (*run).checkSecondKey},
+	{name: secondKey, needs: []string{sameGuard, operation, duplicate, orderAfter}, guard: (*Plan).isGuarded, check: (*run).checkSecondKey},
 	{name: refusedKey, needs: []string{secondKey}, guard: (*Plan).refusesSecondKey, check: (*run).checkRefusedKey},
-	{name: cutConnection, needs: []string{lookupAfter}, lookup: true, check: (*run).checkCut},
+	{name: cutConnection, needs: []string{lookupAfter, orderAfter}, lookup: true, check: (*run).checkCut},
 }
+
+// expectsProbe reports whether the route has a lookup by key, or lacks one. With pays, it needs none.
+func (p *Plan) expectsProbe() bool { return p.policy.CanProbe() || !p.pays() }
 
 // Run sends the requests and reports the checks. It returns early if ctx ends.
 func (p *Plan) Run(ctx context.Context, o Observer) {
@@ -91,7 +98,7 @@ func (p *Plan) Run(ctx context.Context, o Observer) {
 		if s.other && len(p.OtherHeader) == 0 && p.Settings.Account.Single() {
 			continue // There are no accounts to separate.
 		}
-		if s.guard != nil && (p.unprotected != nil || !s.guard(p)) {
+		if s.guard != nil && (p.unprotected != nil && !s.lookup || !s.guard(p)) {
 			continue
 		}
 		r.current = s.name
@@ -111,7 +118,7 @@ func (r *run) take(ctx context.Context, s step) Check {
 		return *r.unprotected
 	case r.unprotected != nil:
 		return result(Skipped, "the request is not protected")
-	case s.lookup && !r.policy.CanProbe():
+	case s.lookup && !r.policy.CanProbe() && !r.pays():
 		return result(Skipped, "the route has no lookup")
 	case s.other && r.other == nil:
 		return result(Skipped, "there is no second account").fix("add --other-account '%s: …'", r.Settings.Account.Header)
@@ -120,7 +127,7 @@ func (r *run) take(ctx context.Context, s step) Check {
 		return r.needsOrder()
 	}
 	for _, name := range s.needs {
-		if !r.results[name].passed() {
+		if c, ok := r.results[name]; ok && !c.passed() {
 			return result(Skipped, "the check %q did not pass", name)
 		}
 	}
