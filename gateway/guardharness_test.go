@@ -18,7 +18,7 @@ import (
 )
 
 // till is a service behind a gateway, in virtual time. The headers of a request determine what it does: Takes, Status,
-// Outcome, Location, and Size. It charges unless Charges is no. Its lookup finds only the charges of the caller's login.
+// Outcome, Location, Size, and Reads. It charges unless Charges is no. Its lookup finds only the charges of the caller's login.
 type till struct {
 	t        *testing.T
 	config   Config
@@ -95,7 +95,9 @@ func (s *till) locked(f func()) {
 
 // ServeHTTP implements the service.
 func (s *till) ServeHTTP(w http.ResponseWriter, r *http.Request) {
-	io.Copy(io.Discard, r.Body)
+	if r.Header.Get("Reads") != "no" {
+		io.Copy(io.Discard, r.Body)
+	}
 	charge := [2]string{r.Header.Get("Authorization"), r.Header.Get(onced.KeyHeader)}
 	if strings.HasSuffix(r.URL.Path, "/payment") {
 		s.lookUpOrder(w, r)

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"io"
 	"maps"
+	"net"
 	"net/http"
 	"net/http/httptest"
 	"slices"
@@ -253,5 +254,40 @@ func TestPaysAfterARedirect(t *testing.T) {
 		s.pay("a", "Status", "307", "Location", "/v2/orders/7/pay", "Charges", "no").want(307)
 		s.post("/v2/orders/7/pay", "a").want(201)
 		s.pay("b").done()
+	})
+}
+
+func TestPaysUnderAnotherIssuer(t *testing.T) {
+	p := newProvider(t)
+	p.up = startUpstream(t, func(n int, r *http.Request, c net.Conn) bool {
+		if r.Method == http.MethodGet {
+			return respondWith("HTTP/1.1 200 OK\r\nContent-Length: 19\r\n\r\n"+`{"status":"unpaid"}`)(n, r, c)
+		}
+		return respondWith(created)(n, r, c)
+	})
+	start := func(issuers ...string) *testGateway {
+		c := p.config(issuers...)
+		c.Routes = []Route{paysRoute()}
+		return startGatewayWith(t, p.up, c, Deps{Keeper: p.keeper})
+	}
+	start(customDomain).send(post("/orders/7/pay", "a", "x", p.token(customDomain, "alice"))).expect(t, 201, "")
+	gw, token := start(domain, customDomain), p.token(domain, "alice")
+	gw.send(post("/orders/7/pay", "b", "x", token)).expect(t, 409, onced.CodeGuardDone)
+	gw.send(post("/orders/7/pay", "a", "x", token)).expect(t, 201, "").replayed(t, "true")
+}
+
+func TestPaysObserves(t *testing.T) {
+	runPays(t, paysRoute(func(r *Route) { r.Mode = "observe" }), func(s *till) {
+		s.pay("a", "Lookup-Takes", "500ms", "Status", "400", "Reads", "no", "Body", strings.Repeat("x", 100<<10))
+		s.pay("b").want(201)
+		if r := s.post("/orders/8/pay", "c", "Lookup-Takes", "1h").want(201); r.took != time.Second {
+			s.t.Errorf("the request took %s", r.took)
+		}
+		s.post("/orders/undefined/pay", "d").want(201)
+		synctest.Wait()
+		if got := observedCounts(s.g); got != "first=1 guarded=2 refused=1" || s.last["Onced-Pays"] != nil {
+			s.t.Errorf("got the counts %s, and the headers %v", got, s.last)
+		}
+		s.want(4, 3)
 	})
 }

@@ -25,7 +25,11 @@ type shop struct {
 
 func newShop(t *testing.T) *shop {
 	s := &shop{T: t, keeper: newHookedKeeper(), log: newLogBuffer()}
-	service := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+	service := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if strings.HasSuffix(r.URL.Path, "/payment") { // Only the records can refuse a payment.
+			io.WriteString(w, `{"status":"unpaid"}`)
+			return
+		}
 		s.charges.Add(1)
 		w.WriteHeader(http.StatusCreated)
 		io.WriteString(w, "charged")

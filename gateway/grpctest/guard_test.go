@@ -2,6 +2,8 @@ package grpctest
 
 import (
 	"context"
+	"io"
+	"net/http"
 	"testing"
 
 	"google.golang.org/grpc"
@@ -93,4 +95,24 @@ func TestRetryPolicyWaitsForItsTurn(t *testing.T) {
 		(<-results).expectValue("refund", false)
 	}
 	gw.charge().expect(codes.InvalidArgument, onced.CodeInvalidRequest).mentions("X-Order")
+}
+
+func TestPays(t *testing.T) {
+	s := &service{}
+	server := s.server()
+	upstream := startHTTP(t, func(w http.ResponseWriter, r *http.Request) {
+		switch {
+		case r.Method == http.MethodPost:
+			server.ServeHTTP(w, r)
+		case r.URL.Path != "/orders/7":
+			w.WriteHeader(http.StatusForbidden)
+		default:
+			io.WriteString(w, `{"status":"unpaid"}`)
+		}
+	})
+	gw := start(t, upstream, gateway.Route{Pays: &gateway.Pays{Order: []string{"header:x-order"}, Lookup: "GET /orders/{order}"}})
+	gw.pay("a").expectValue("receipt 1", false)
+	gw.pay("b").expect(codes.FailedPrecondition, onced.CodeGuardDone)
+	gw.call(withMetadata(t, "x-account", "acme", "idempotency-key", "c", "x-order", "8"), "order 8").expect(codes.PermissionDenied, onced.CodeForbidden)
+	s.expectRuns(t, 1)
 }

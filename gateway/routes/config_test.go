@@ -374,7 +374,7 @@ func testDefaults(t *testing.T, documented map[string]string) {
 	for i := range v.NumField() {
 		switch name := v.Type().Field(i).Tag.Get("yaml"); name {
 		case "key_pattern", "probe", "fingerprint", "keep_headers", "reuse_connections", "retention_by_status", "probe_by_account",
-			"labels", "once_per", "one_at_a_time", "authorize", "omit_response": // empty by default
+			"labels", "once_per", "one_at_a_time", "pays", "authorize", "omit_response": // empty by default
 		default:
 			if v.Field(i).IsZero() {
 				t.Errorf("docs/routes.md has no default for %s", name)
