@@ -28,6 +28,11 @@ async def lifespan(_: FastAPI) -> AsyncIterator[None]:
         yield
 
 
+async def payment_status(order: str) -> str:
+    response = await provider.get("/charges", params={"order": order})
+    return "paid" if any(charge["paid"] for charge in response.raise_for_status().json()) else "unpaid"
+
+
 app = FastAPI(lifespan=lifespan)
 app.add_middleware(
     onced.ASGIMiddleware,  # type: ignore[arg-type]
@@ -35,6 +40,7 @@ app.add_middleware(
     account=lambda request: CUSTOMERS.get(request.header("Authorization")),
     scope="checkout",
     steps=True,
+    pays=onced.Pays(order=lambda request: request.json()["id"], lookup=payment_status, proof=True),
     lease=int(os.environ.get("LEASE", 10)),  # how long a crash goes unnoticed
     timeout=int(os.environ.get("TIMEOUT", 30)),  # by then, a step has taken effect, or it never will
 )
