@@ -179,7 +179,7 @@ func (x executor) refuseOrder(o obstacle, unknown *Row) (*Row, Outcome, error) {
 	case unknown != nil:
 		return x.withAdvice(*x.Meta().InGap(unknown), o), OutcomeUnknown, nil
 	case o.outcome == OutcomeOrderPending || o.outcome == OutcomeOrderGap:
-		return &Row{Phase: PhaseFree, GapQuietAt: x.payment.quietAt}, o.outcome, nil
+		return &Row{Phase: PhaseFree, GapQuietAt: x.payment.quietAt, Extra: &Extra{}}, o.outcome, nil
 	}
 	o.guard.Label = "order"
 	shown, outcome, err := x.refuse(o)

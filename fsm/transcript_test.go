@@ -111,6 +111,9 @@ func (s *session) run(t *testing.T, words []string) string {
 	if err != nil {
 		return "FATAL " + err.Error()
 	}
+	if _, err := fsm.DecodeResult(fsm.EncodeResult(results[0])); err != nil {
+		t.Errorf("%s: the result cannot reach its caller: %v", words, err)
+	}
 	out := results[0].Outcome.String()
 	switch r := results[0]; {
 	case r.Outcome == fsm.OutcomeAsk || r.Outcome == fsm.OutcomeAskOrder:
