@@ -21,7 +21,7 @@ import (
 	"github.com/onced/onced/lab/testenv"
 )
 
-// faultyExample lists the changes to examples/express/server.js. The charges survive a crash, every hundredth
+// faultyExample lists the changes to cmd/onced/test/charges/server.js. The charges survive a crash, every hundredth
 // request fails before the charge, and a charge takes long enough to be interrupted.
 var faultyExample = strings.NewReplacer(
 	"const app =", `import { appendFileSync, readFileSync } from 'node:fs'
@@ -100,7 +100,7 @@ type span struct{ start, end time.Time }
 func startShop(t *testing.T, c *cluster, name string, route nodes.Settings) *shop {
 	dir := filepath.Join(c.dir, name)
 	c.must(os.Mkdir(dir, 0o700))
-	source, err := os.ReadFile("../examples/express/server.js")
+	source, err := os.ReadFile("../cmd/onced/test/charges/server.js")
 	c.must(err)
 	server, ledger := filepath.Join(dir, "server.mjs"), filepath.Join(dir, "ledger")
 	c.must(os.WriteFile(server, []byte(faultyExample.Replace(string(source))), 0o600))

@@ -36,7 +36,7 @@ func startExpressExample(t *testing.T, changes []string) (addr string, charges f
 	testenv.Processes(t)
 	dir, addr := t.TempDir(), freeAddr(t)
 	ledger := writeFile(t, "")
-	source := "import { appendFileSync } from 'node:fs'\n" + editExample(t, readFile(t, root+"/examples/express/server.js"),
+	source := "import { appendFileSync } from 'node:fs'\n" + editExample(t, readFile(t, "test/charges/server.js"),
 		append([]string{"  const charge = { id:", "  appendFileSync(process.env.LEDGER, '.')\n  const charge = { id:"}, changes...)...)
 	if err := os.WriteFile(filepath.Join(dir, "server.mjs"), []byte(source), 0o600); err != nil {
 		t.Fatal(err)
@@ -52,7 +52,7 @@ func startExpressExample(t *testing.T, changes []string) (addr string, charges f
 	return addr, func() int { return len(readFile(t, ledger)) }
 }
 
-// TestVerifyExpressExample plants mistakes in the Express example. Each must be reported by its check and no other.
+// TestVerifyExpressExample plants mistakes in an Express service with a probe. Each must be reported by its check and no other.
 func TestVerifyExpressExample(t *testing.T) {
 	t.Parallel()
 	const (
@@ -116,7 +116,7 @@ func TestVerifyExpressExample(t *testing.T) {
 		t.Run(c.name, func(t *testing.T) {
 			t.Parallel()
 			service, charges := startExpressExample(t, c.server)
-			file := editExample(t, readFile(t, root+"/examples/express/onced.yaml"), append([]string{"127.0.0.1:3000", service, ":8080", ":0"}, c.file...)...)
+			file := editExample(t, readFile(t, "test/charges/onced.yaml"), append([]string{"127.0.0.1:3000", service, ":8080", ":0"}, c.file...)...)
 			address := startNode(t, nil, "--config", writeFile(t, editExample(t, file, c.running...))).gateway
 			if c.elsewhere {
 				file, c.args = editExample(t, file, service, freeAddr(t)), []string{"--upstream", "http://" + service}
