@@ -106,7 +106,7 @@ class Payment {
     const timer = setTimeout(() => controller.abort(new Error(`no result within ${limit} ms`)), limit)
     try {
       const status = await Promise.race([aborted, this.find(signal)])
-      if (orderStatuses.includes(status)) return status
+      if (typeof status === 'string' && orderStatuses.includes(status)) return status
       const text = typeof status === 'string' ? JSON.stringify(status.slice(0, 40)) : status ? `a value of the type ${typeof status}` : status
       throw new TypeError(`it returned ${text}; expected one of ${orderStatuses.join(', ')}`)
     } catch (error) {
