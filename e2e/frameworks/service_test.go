@@ -31,6 +31,7 @@ type options struct {
 	lease   int      // in seconds; 0 = longer than any test
 	close   bool     // a Node.js service handles SIGTERM itself
 	observe bool
+	env     []string // more variables
 }
 
 // start starts a service, and waits until it is ready.
@@ -40,7 +41,7 @@ func (f framework) start(t *testing.T, p *provider, o options) *service {
 	source, err := c.source()
 	must(t, err)
 	program := cmp.Or(f.program, f.runtime)
-	if f.runtime == "go" {
+	if program == "go" {
 		program, err = c.goService()
 		must(t, err)
 	}
@@ -63,20 +64,33 @@ func (f framework) start(t *testing.T, p *provider, o options) *service {
 	if o.clients == released {
 		s.Env = append(s.Env, "OLD_CLIENT=1")
 	}
-	must(t, s.Start())
+	s.Env = append(s.Env, o.env...)
+	s.launch(t)
+	return s
+}
+
+// launch starts the process for the rest of a test.
+func (s *service) launch(t *testing.T) {
+	t.Helper()
 	t.Cleanup(func() {
 		s.crash()
 		if t.Failed() {
-			t.Logf("the log of %s ends with:\n%s", f.name, s.LogTail(25))
+			t.Logf("the log of %s ends with:\n%s", s.framework.name, s.LogTail(25))
 		}
 	})
+	s.restart(t)
+}
+
+// restart starts the process, which must not be running, and waits until it is ready.
+func (s *service) restart(t *testing.T) {
+	t.Helper()
+	must(t, s.Start())
 	eventually(t, func() error {
 		if !s.Running() {
 			return nodes.Permanent(fmt.Errorf("the service has ended: %w", s.Err()))
 		}
 		return s.ready()
 	})
-	return s
 }
 
 // ready returns nil if the service responds.

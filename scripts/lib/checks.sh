@@ -84,6 +84,13 @@ check_orders() {
 	ONCED_LONG=1 go_test -count=1 -v -timeout 45m -run '^TestOrders$' ./e2e/frameworks
 }
 
+# 3,000 orders are paid with pays, while the services and the leader are killed and backups are restored.
+check_payments() {
+	want_npm_packages
+	want_pip_packages
+	ONCED_LONG=1 go_test -count=1 -v -timeout 45m -run '^TestPayments$' ./e2e/frameworks
+}
+
 # Each service of examples/checkout gets 1,000 checkouts while it and the leader are killed.
 check_checkout() {
 	want_npm_packages

@@ -41,6 +41,7 @@ import long binary
 s3 long binary
 catchup long
 orders long binary npm pip
+payments long binary npm pip
 checkout long npm pip
 guards long binary
 rotation long binary
