@@ -1,5 +1,5 @@
-// A payment service without any protection of its own: every request that reaches POST /charge is
-// a new charge. The gateway in front of it makes each charge happen once.
+// A shop without any protection of its own: every request that reaches its payment route is a new
+// charge. The gateway in front of it lets each order be paid once.
 package main
 
 import (
@@ -7,11 +7,12 @@ import (
 	"fmt"
 	"log"
 	"net/http"
+	"slices"
 	"strings"
 	"sync"
 )
 
-type Order struct {
+type Payment struct {
 	Card   string `json:"card"`
 	Amount int    `json:"amount"`
 	Email  string `json:"email"`
@@ -19,70 +20,50 @@ type Order struct {
 
 type Charge struct {
 	ID     string `json:"id"`
+	Order  string `json:"order"`
 	Amount int    `json:"amount"`
 }
 
-// Your service would keep its charges in a database. This example loses them when it restarts. The
-// lookup then reports that they never happened.
 var (
 	mu      sync.Mutex
-	charges = map[operation]Charge{}
+	charges []Charge // plays your payment provider, until a restart
 )
 
-// operation identifies a charge: two accounts can use the same key.
-type operation struct{ account, key string }
-
 func main() {
-	http.HandleFunc("POST /charge", charge)
-	http.HandleFunc("GET /charges/{key}", findCharge)
+	http.HandleFunc("POST /orders/{order}/pay", pay)
+	http.HandleFunc("GET /orders/{order}/payment", paymentStatus)
 	log.Fatal(http.ListenAndServe("127.0.0.1:3000", nil))
 }
 
-func charge(w http.ResponseWriter, r *http.Request) {
-	order, err := readOrder(r)
-	if err != nil {
-		w.Header().Set("Onced-Outcome", "not-executed") // the key stays free
-		http.Error(w, err.Error(), http.StatusInternalServerError)
+func pay(w http.ResponseWriter, r *http.Request) {
+	var payment Payment
+	if err := json.NewDecoder(r.Body).Decode(&payment); err != nil {
+		http.Error(w, err.Error(), http.StatusBadRequest)
+		return
+	}
+	if payment.Card != "4242424242424242" {
+		http.Error(w, "the card was declined", http.StatusPaymentRequired)
 		return
 	}
 
-	// From here on, an error or a panic leaves the outcome unknown.
 	mu.Lock()
-	charge := Charge{ID: fmt.Sprintf("ch_%d", len(charges)+1), Amount: order.Amount}
-	charges[operation{r.Header.Get("X-Account"), r.Header.Get("Idempotency-Key")}] = charge
+	charge := Charge{ID: fmt.Sprintf("ch_%d", len(charges)+1), Order: r.PathValue("order"), Amount: payment.Amount}
+	charges = append(charges, charge)
 	mu.Unlock()
 
-	domain := strings.Split(order.Email, "@")[1] // panics if the address is missing
-	log.Printf("%s: sending a receipt to %s", charge.ID, domain)
+	domain := strings.Split(payment.Email, "@")[1] // panics if the address is missing
+	log.Printf("%s: sending a receipt to %q", charge.ID, domain)
 	w.WriteHeader(http.StatusCreated)
 	json.NewEncoder(w).Encode(charge)
 }
 
-// readOrder does everything that comes before the charge. It returns a panic as an error.
-func readOrder(r *http.Request) (order Order, err error) {
-	defer func() {
-		if p := recover(); p != nil {
-			err = fmt.Errorf("reading the order: %v", p)
-		}
-	}()
-	if err := json.NewDecoder(r.Body).Decode(&order); err != nil {
-		return order, err
-	}
-	digits := order.Card[len(order.Card)-4:] // panics if the card is missing
-	log.Printf("charging %d to the card that ends in %s", order.Amount, digits)
-	return order, nil
-}
-
-// findCharge tells the gateway whether a charge happened.
-func findCharge(w http.ResponseWriter, r *http.Request) {
+// paymentStatus responds to the gateway before each attempt to pay.
+func paymentStatus(w http.ResponseWriter, r *http.Request) {
+	status := "unpaid"
 	mu.Lock()
-	charge, ok := charges[operation{r.Header.Get("X-Account"), r.PathValue("key")}]
-	mu.Unlock()
-	if !ok {
-		w.Header().Set("Onced-Outcome", "not-executed")
-		http.Error(w, "no such charge", http.StatusNotFound)
-		return
+	if slices.ContainsFunc(charges, func(c Charge) bool { return c.Order == r.PathValue("order") }) {
+		status = "paid"
 	}
-	w.Header().Set("Onced-Original-Status", "201")
-	json.NewEncoder(w).Encode(charge)
+	mu.Unlock()
+	json.NewEncoder(w).Encode(map[string]string{"status": status})
 }

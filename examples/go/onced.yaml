@@ -4,7 +4,12 @@ gateway:
   upstream: http://127.0.0.1:3000
   tenant: header:X-Account            # set by your authentication layer, never by the client
   routes:
-    - match: POST /charge
+    - match: POST /orders/{order}/pay
+      pays:
+        order: path:order
+        lookup: GET /orders/{order}/payment
+        proof: true                   # the lookup asks the provider
+    - match: POST /charge             # for the nginx example, which shares this file
       on_unknown: probe
       probe: "GET /charges/{key}"     # 200: the charge exists
       probe_by_account: true          # it finds only the charges of the request's account

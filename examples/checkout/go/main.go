@@ -11,8 +11,10 @@ import (
 	"log"
 	"log/slog"
 	"net/http"
+	"net/url"
 	"os"
 	"os/signal"
+	"slices"
 	"syscall"
 	"time"
 
@@ -52,6 +54,7 @@ func main() {
 		Tenant:  func(r *http.Request) (string, error) { return customers[r.Header.Get("Authorization")], nil },
 		Scope:   func(*http.Request) string { return "checkout" },
 		Steps:   true,
+		Pays:    client.Pays{Order: orderOf, Lookup: s.paymentStatus, Proof: true},
 		Lease:   must(time.ParseDuration(env("LEASE", "10") + "s")),   // how long a crash goes unnoticed
 		Timeout: must(time.ParseDuration(env("TIMEOUT", "30") + "s")), // by then, a step has taken effect, or it never will
 		Logger:  slog.Default(),
@@ -132,6 +135,25 @@ func (s *shop) findCharge(ctx context.Context, q client.Question) (Charge, error
 		return Charge{}, cmp.Or(err, client.ErrNotFound)
 	}
 	return charges[0], nil
+}
+
+func orderOf(r *http.Request) ([]string, error) {
+	var order Order
+	if err := json.NewDecoder(r.Body).Decode(&order); err != nil {
+		return nil, onced.Problemf(onced.CodeInvalidRequest, "the body is not an order")
+	}
+	return []string{order.ID}, nil
+}
+
+func (s *shop) paymentStatus(ctx context.Context, order []string) (onced.OrderStatus, error) {
+	charges, err := call[[]Charge](ctx, s.provider+"/charges?order="+url.QueryEscape(order[0]), nil)
+	if err != nil {
+		return "", err
+	}
+	if slices.ContainsFunc(charges, func(c Charge) bool { return c.Paid }) {
+		return onced.OrderPaid, nil
+	}
+	return onced.OrderUnpaid, nil
 }
 
 // call calls the provider: with POST if there is a body, and otherwise with GET.
