@@ -235,11 +235,16 @@ func TestPaysAfterStagedUnknown(t *testing.T) {
 		{onced.OrderPaid, func(*client.Options) {}, "guard_already_done"},
 		{onced.OrderUnpaid, func(o *client.Options) { o.Pays.Proof = false }, "outcome_unknown"},
 		{onced.OrderUnpaid, byKey(client.ErrNotFound), "ch_1"},
-		{onced.OrderPaid, byKey(errors.New("no database")), "outcome_unknown"},
+		{"", byKey(errors.New("no database")), "outcome_unknown"},
 	} {
 		memory := clienttest.NewMemoryClient()
 		memory.StageUnknown("k", clienttest.Stage{Account: "acme"})
-		h := payingShop(memory, respondingWith(201, "ch_1"), saying(c.status), c.tune)
+		h := payingShop(memory, respondingWith(201, "ch_1"), func(context.Context, []string) (onced.OrderStatus, error) {
+			if c.status == "" {
+				t.Error("the order was looked up, although the lookup by key has settled nothing")
+			}
+			return c.status, nil
+		}, c.tune)
 		wantText(t, do(h, requestTo(payOrder7, "k")).Body.String(), c.want)
 	}
 }
