@@ -41,6 +41,7 @@ type EraseRequest struct {
 }
 
 // EraseResult is one page of an erasure. The counts include what had been erased before, and they do not include steps.
+// An unused key counts as a record if the cluster remembers that its payment was refused.
 type EraseResult struct {
 	Records int64    `json:"records"`
 	Open    int64    `json:"open"`           // those of the records that are running or unknown

@@ -57,6 +57,10 @@ func (x executor) eraseRecord(id onced.ID, c *command.Erase) error {
 	if id.Scope == onced.InternalScope { // Without its response, such a record would only mislead.
 		return x.put(id, row, nil)
 	}
+	if id.Scope == OrderScope { // It blocks nothing. A caller that loses its question gets another one.
+		x.PutRow(id, row, nil)
+		return nil
+	}
 	for _, each := range append(row.StepIDs(id), id) {
 		if err := x.eraseRow(each); err != nil {
 			return err
@@ -252,7 +256,7 @@ func (x executor) replaceNote(c *command.ErasedNote) error {
 // Erasure collects what one command erases.
 type Erasure struct{ c command.Erase }
 
-// AddRecord adds a record with its steps. An internal record is deleted instead.
+// AddRecord adds a record with its steps. An internal record or the row of an order is deleted instead.
 func (e *Erasure) AddRecord(id onced.ID) { e.c.Records = append(e.c.Records, idMessage(id)) }
 
 // AddValue adds a value of the Redis port.

@@ -2,6 +2,7 @@ package fsm
 
 import (
 	"cmp"
+	"strings"
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/fsm/command"
@@ -102,11 +103,26 @@ func (x executor) noteWait(outcome Outcome, c *command.Reserve) error {
 	var next *Row
 	if outcome == OutcomeOrderPending || outcome == OutcomeOrderDisagrees {
 		next = new(*old)
-		next.UnknownReason, next.Retention = string(p.status), c.RetentionMs
-		next.ReportedUnknownAt, next.LeaseUntil = cmp.Or(old.ReportedUnknownAt, x.now), x.now
-		label := p.subject.Pays.Label
-		next.edit().Subject = &onced.Subject{Labels: map[string]string{label: p.subject.Labels[label]}, Pays: p.subject.Pays}
+		was := onced.OrderStatus(old.UnknownReason)
+		if disagreed := was == onced.OrderUnpaid || was == onced.OrderFailed; was == "" || disagreed != (outcome == OutcomeOrderDisagrees) {
+			next.ReportedUnknownAt = x.now // A wait and a disagreement are separate incidents.
+		}
+		next.UnknownReason, next.Retention, next.LeaseUntil = string(p.status), c.RetentionMs, x.now
+		// An erasure needs the key and all its labels. The next question replaces the member, even if it is a stranger's.
+		id := recordID(c.Id)
+		next.Request, next.edit().Subject = id.Tenant+"\n"+id.Scope+"\n"+string(id.Key), p.subject
 	}
 	x.PutRow(order, old, next)
 	return nil
+}
+
+// RefusedPayment returns the latest attempt that the row of an order has kept, if any. Its OrderStatus is the answer. CreatedAt
+// is the time of the first such answer, and CompletedAt that of the latest.
+func (r *Row) RefusedPayment() (_ onced.Record, ok bool) {
+	tenant, rest, _ := strings.Cut(r.Request, "\n")
+	scope, key, ok := strings.Cut(rest, "\n")
+	return onced.Record{
+		ID: onced.ID{Tenant: tenant, Scope: scope, Key: onced.Key(key)}, Route: r.Route, Subject: r.subject(), Retention: duration(r.Retention),
+		OrderStatus: onced.OrderStatus(r.UnknownReason), CreatedAt: onced.Instant(r.ReportedUnknownAt), CompletedAt: onced.Instant(r.LeaseUntil),
+	}, ok
 }

@@ -12,7 +12,7 @@ import (
 	"github.com/onced/onced"
 )
 
-// NotificationTenant has the notes and events about unknown outcomes.
+// NotificationTenant has the notes and events of the notifier.
 const NotificationTenant = "onced:notifications"
 
 // The kinds of internal records that store a response.
@@ -40,9 +40,40 @@ func IsResponse(key onced.Key) bool {
 	return kind == Redirect || kind == Released || kind == Freed
 }
 
+// labelHeader precedes the name of a label in the headers of a stored note or event.
+const labelHeader = "Label-"
+
+// LabelHeaders returns headers with the digests of an erased subject, which can be nil. They let an erasure by label find a
+// note or an event whose key has no record. They are not sent.
+func LabelHeaders(erased *onced.Subject) (headers []onced.Header) {
+	if erased == nil {
+		return nil
+	}
+	for _, name := range erased.LabelNames() {
+		digests, _ := onced.LabelDigests(erased.Labels[name])
+		headers = append(headers, onced.Header{Name: labelHeader + name, Value: digests})
+	}
+	return headers
+}
+
+// Labels returns a subject with the labels in the result of LabelHeaders.
+func Labels(headers []onced.Header) *onced.Subject {
+	s := &onced.Subject{Labels: map[string]string{}}
+	for _, h := range headers {
+		s.Labels[strings.TrimPrefix(h.Name, labelHeader)] = onced.ErasedLabel(h.Value)
+	}
+	return s
+}
+
+// About is the key that a note or an event is about.
+type About struct {
+	onced.ID
+	Order string // "" unless it is a payment
+}
+
 // EraseNotification returns the record that a note or an event is about, and its JSON without the content of that record. ok is
 // false if it has no such content.
-func EraseNotification(body []byte) (about onced.ID, erased []byte, ok bool) {
+func EraseNotification(body []byte) (about About, erased []byte, ok bool) {
 	var members map[string]json.RawMessage
 	if json.Unmarshal(body, &members) != nil {
 		return about, nil, false
@@ -51,10 +82,13 @@ func EraseNotification(body []byte) (about onced.ID, erased []byte, ok bool) {
 		about, members["data"], ok = EraseNotification(data)
 	} else {
 		reason, _ := json.Marshal(onced.ErasedReason)
-		ok = members["request"] != nil || !bytes.Equal(members["unknown_reason"], reason)
+		if old := members["unknown_reason"]; old != nil && !bytes.Equal(old, reason) {
+			ok, members["unknown_reason"] = true, reason
+		}
+		ok = ok || members["request"] != nil || members["order"] != nil
 		ok = ok && json.Unmarshal(body, &about) == nil && about.Key != "" && onced.CheckTenant(about.Tenant) == nil
 		delete(members, "request")
-		members["unknown_reason"] = reason
+		delete(members, "order")
 	}
 	erased, err := json.Marshal(members)
 	return about, erased, ok && err == nil

@@ -65,8 +65,14 @@ func (e *erasure) decisionPage(q store.ListQuery) (onced.ID, error) {
 	return next, err
 }
 
-// notes erases the request and the reason in a page of the notes and undelivered events about unknown outcomes.
-func (e *erasure) notes(after onced.ID) (onced.ID, error) {
+// notes erases a page of the notifier's notes and undelivered events. The refused payments come first, because events are made
+// from them. They have no phase of their own, so that a cursor means the same to nodes of earlier releases.
+func (e *erasure) notes(after onced.ID) (_ onced.ID, err error) {
+	if after.Tenant != notes.NotificationTenant {
+		if after, err = e.refusedPayments(after); err != nil || after != (onced.ID{}) {
+			return after, err
+		}
+	}
 	if e.DryRun {
 		return onced.ID{}, nil
 	}
@@ -91,20 +97,27 @@ func (e *erasure) note(id onced.ID, row *fsm.Row) error {
 	if !ok {
 		return nil
 	}
-	record, err := e.k.table.Row(about)
-	if err == nil && (record.IsErased() || e.names(about)) {
+	record, err := e.k.table.Row(about.ID)
+	if err != nil {
+		return err
+	}
+	selected, err := e.selectsPayment(about.ID, notes.Labels(response.Headers), about.Order)
+	if selected || record.IsErased() {
 		e.next.AddNote(id, erased)
 		e.added(1, len(erased))
 	}
 	return err
 }
 
-// names reports whether the request selects an ID even if that has no record.
-func (e *erasure) names(id onced.ID) bool {
-	if e.AllTenants {
-		return e.Everything && onced.IsTenantOf(id.Tenant, e.Account)
+// selects reports whether the request selects a key with these labels, even if it has no record. s can be nil.
+func (e *erasure) selects(id onced.ID, s *onced.Subject) bool {
+	switch {
+	case !e.AllTenants && id.Tenant != e.Tenant, e.Account != "" && !onced.IsTenantOf(id.Tenant, e.Account):
+		return false
+	case e.LabelValue != "":
+		return s.HasLabel(e.Label, e.LabelValue)
 	}
-	return id.Tenant == e.Tenant && (e.Everything || id.Scope == e.Scope && id.Key == e.Key)
+	return e.Everything || id.Scope == e.Scope && id.Key == e.Key
 }
 
 // sessions erases the values that sessions of the Redis port have returned, such as by GETDEL. There are about as many such

@@ -14,12 +14,7 @@ func TestErasure(t *testing.T) {
 			f.end(f.reserve(onced.ReserveRequest{ID: id(key), Request: "POST /cards/4242"}).Record, nil)
 		}
 		f.want(after + soon)
-		r := onced.EraseRequest{Tenant: "acme", Key: "erased", Who: "privacy", Reason: "r"}
-		for more := true; more; more = r.Cursor != "" {
-			page, err := f.Erase(f.ctx, r)
-			f.must(err)
-			r.Cursor = page.NextCursor
-		}
+		f.erase(onced.EraseRequest{Tenant: "acme", Key: "erased"})
 		f.want(soon)
 		f.resolve(id("erased"), nil)
 		f.setReceiver(nil)

@@ -10,6 +10,7 @@ import (
 const (
 	kindUnknown = "unknown"
 	kindSettled = "settled"
+	kindBlocked = "blocked"
 )
 
 // event is the body of a webhook. Receivers depend on it, and notes contain its subject, so fields can only be added.
@@ -35,6 +36,7 @@ type subject struct {
 	Unfinished   bool          `json:"unfinished,omitzero"`
 	Route        string        `json:"route,omitzero"`
 	Request      string        `json:"request,omitzero"`
+	Order        string        `json:"order,omitzero"`
 	Attempt      uint32        `json:"attempt"` // like onced.Attempt.Number
 	UnknownSince onced.Instant `json:"unknown_since"`
 	Reason       string        `json:"unknown_reason"`
@@ -70,6 +72,6 @@ func predecessor(id string) string {
 }
 
 // eventItem returns the record that puts an event into the outbox.
-func eventItem(kind string, at onced.Instant, data eventData) onced.Item {
-	return item(outboxPrefix+eventID(data.Incident, kind), event{Type: "outcome." + kind, Timestamp: at, Data: data})
+func eventItem(kind string, at onced.Instant, data eventData, labels []onced.Header) onced.Item {
+	return item(outboxPrefix+eventID(data.Incident, kind), event{Type: "outcome." + kind, Timestamp: at, Data: data}, labels...)
 }

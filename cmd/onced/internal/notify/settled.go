@@ -86,7 +86,7 @@ func (n *Notifier) closeIncident(ctx context.Context, e *ended) error {
 		return err
 	}
 	s, at := e.settlement(history)
-	if err := n.write(ctx, eventItem(kindSettled, at, eventData{e.subject, s})); err != nil {
+	if err := n.write(ctx, eventItem(kindSettled, at, eventData{e.subject, s}, e.stored.Response.Headers)); err != nil {
 		return err
 	}
 	return n.Node.Discard(ctx, e.stored.ID, e.stored.Token)

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/onced/onced"
+	"github.com/onced/onced/fsm"
 	"github.com/onced/onced/internal/notes"
 	"github.com/onced/onced/protect"
 )
@@ -17,22 +18,28 @@ import (
 // count toward no user's quota. They are written by an import, which stores several records in one command, keeps a record
 // that already exists, and has no limit on retention.
 const (
-	tenant       = notes.NotificationTenant
-	notePrefix   = "open/"   // followed by the incident
-	outboxPrefix = "outbox/" // followed by the ID of the event
-	retention    = 100 * 365 * 24 * time.Hour
+	tenant         = notes.NotificationTenant
+	notePrefix     = "open/"     // followed by the incident
+	outboxPrefix   = "outbox/"   // followed by the ID of the event
+	reportedPrefix = "reported/" // followed by the incident of an order
+	retention      = 100 * 365 * 24 * time.Hour
 )
 
 func internalID(key string) onced.ID {
 	return onced.ID{Tenant: tenant, Scope: protect.InternalScope, Key: onced.Key(key)}
 }
 
+// labelsOf returns the labels for the items about a record.
+func labelsOf(r onced.Record) []onced.Header {
+	return notes.LabelHeaders(r.Subject.Erased(fsm.LabelPrefix))
+}
+
 // item returns an internal record that contains v as JSON.
-func item(key string, v any) onced.Item {
+func item(key string, v any, labels ...onced.Header) onced.Item {
 	body, _ := json.Marshal(v) // Notes and events contain only strings, numbers, and times.
 	return onced.Item{
 		ID: internalID(key), State: onced.StateCompleted, Fingerprint: new(""), Attempt: 1, Retention: retention,
-		Response: &onced.Response{Status: http.StatusOK, Body: body},
+		Response: &onced.Response{Status: http.StatusOK, Headers: labels, Body: body},
 	}
 }
 

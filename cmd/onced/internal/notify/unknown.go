@@ -71,13 +71,14 @@ func (n *Notifier) examineUnknown(ctx context.Context, r onced.Record, marker bo
 	s := subject{
 		Incident: incident, ClusterID: n.Node.ClusterID(), Tenant: r.Tenant, Scope: r.Scope, Key: r.Key, Step: r.Step,
 		Unfinished: r.Unfinished, Route: r.Route, Request: r.Request, Attempt: r.Attempt, UnknownSince: unknownSince(r),
-		Reason: r.UnknownReason, MayRunUntil: protect.MayRunUntil(r),
+		Order: orderOf(r), Reason: r.UnknownReason, MayRunUntil: protect.MayRunUntil(r),
 		Console: n.Console + "#key?" + url.Values{"tenant": {r.Tenant}, "scope": {r.Scope}, "digest": {r.Digest()}}.Encode(),
 	}
 	if len(r.Attempts) > 0 {
 		s.Attempt = r.Attempts[len(r.Attempts)-1].Number
 	}
 	return func(ctx context.Context) error {
-		return n.write(ctx, item(notePrefix+incident, note{s, marker}), eventItem(kindUnknown, s.UnknownSince, eventData{subject: s}))
+		labels := labelsOf(r)
+		return n.write(ctx, item(notePrefix+incident, note{s, marker}, labels...), eventItem(kindUnknown, s.UnknownSince, eventData{subject: s}, labels))
 	}, nil
 }

@@ -38,6 +38,10 @@ func (n *fakeNode) KeyHistory(ctx context.Context, id onced.ID) (onced.KeyHistor
 
 func (n *fakeNode) Discard(context.Context, onced.ID, onced.Token) error { return nil }
 
+func (n *fakeNode) ListRefusedPayments(context.Context, onced.ListRequest) (onced.ListResult, error) {
+	return onced.ListResult{}, nil
+}
+
 func (n *fakeNode) Status(context.Context) onced.ClusterStatus {
 	return onced.ClusterStatus{NodeID: "n1"}
 }

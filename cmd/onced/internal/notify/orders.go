@@ -1,0 +1,67 @@
+package notify
+
+import (
+	"context"
+	"time"
+
+	"github.com/onced/onced"
+	"github.com/onced/onced/fsm"
+)
+
+// reportedFor is how long a reported order is remembered, in addition to the retention of its route. If its attempts go on for
+// longer, the event is sent again, with the same ID.
+const reportedFor = 30 * 24 * time.Hour
+
+// orderEvent is the body of the event order.blocked. Fields can only be added.
+type orderEvent struct {
+	Type      string        `json:"type"`
+	Timestamp onced.Instant `json:"timestamp"` // of the first refusal
+	Data      blockedOrder  `json:"data"`
+}
+
+// blockedOrder describes the latest refused attempt to pay an order.
+type blockedOrder struct {
+	Incident  string            `json:"incident"`
+	ClusterID string            `json:"cluster_id"`
+	Tenant    string            `json:"tenant"`
+	Scope     string            `json:"scope"`
+	Key       onced.Key         `json:"key"`
+	Route     string            `json:"route,omitzero"`
+	Order     string            `json:"order"`
+	Lookup    onced.OrderStatus `json:"lookup"`
+}
+
+// orderOf returns the order that a record pays, or "" if it has none or is erased.
+func orderOf(r onced.Record) string {
+	if !r.Subject.HasOrder() || r.Subject.HasErasedLabel() {
+		return ""
+	}
+	return r.Subject.Labels[r.Subject.Pays.Label]
+}
+
+// reportOrders goes once through the orders whose lookups have caused a refusal.
+func (n *Notifier) reportOrders(ctx context.Context) error {
+	return n.scan(ctx, n.Node.ListRefusedPayments, onced.ListRequest{}, n.examineOrder)
+}
+
+// examineOrder returns the job that reports a refused payment, or nil if it is not due or has been reported.
+func (n *Notifier) examineOrder(ctx context.Context, r onced.Record) (job, error) {
+	lasted := r.CompletedAt.Sub(r.CreatedAt) // A wait usually ends without another attempt that would show it.
+	if r.OrderStatus == onced.OrderUnpaid || r.OrderStatus == onced.OrderFailed {
+		lasted = time.Since(r.CreatedAt.Time()) // The client was told to stop.
+	}
+	if lasted < n.After {
+		return nil, nil
+	}
+	incident := incidentOf(onced.Record{ID: fsm.OrderID(r.Subject), CreatedAt: r.CreatedAt})
+	reported := item(reportedPrefix+incident, nil)
+	reported.Retention = r.Retention + reportedFor
+	existing, err := n.get(ctx, onced.GetRequest{ID: reported.ID, Stale: true})
+	if err != nil || existing.State != onced.StateAbsent {
+		return nil, err
+	}
+	e := orderEvent{"order." + kindBlocked, r.CreatedAt, blockedOrder{incident, n.Node.ClusterID(), r.Tenant, r.Scope, r.Key, r.Route, orderOf(r), r.OrderStatus}}
+	return func(ctx context.Context) error {
+		return n.write(ctx, reported, item(outboxPrefix+eventID(incident, kindBlocked), e, labelsOf(r)...))
+	}, nil
+}
