@@ -235,7 +235,7 @@ func TestAllowAnother(t *testing.T) {
 	user.lookUp("A-1042")
 	user.waitTexts("tbody th a", "pay-z", "pay-m", "pay-a", "refund")
 	user.click("tbody a", "pay-m")
-	user.waitTexts(".standing", "It blocks new keys for order A-1042.")
+	user.waitText(".standing", "It blocks new keys for order A-1042. The block ends at ")
 	user.waitTexts(".answer button", "Copy link")
 
 	b.signIn(c.URLs()[0], c.operator)
@@ -285,7 +285,7 @@ func TestSettleGuarded(t *testing.T) {
 	b.waitTexts("h1", "1 operation for order "+order)
 	b.checkPage("operations")
 	b.click("tbody th a", "pay")
-	b.waitTexts(".standing", "It blocks new keys for order "+order+" while its outcome is unknown.")
+	b.waitTexts(".standing", "It blocks new keys for order "+order+" while its outcome is unknown. The block ends when this key is settled.")
 	b.checkPage("key")
 	b.waitTexts(".answer button", "Settle…", "Copy link")
 	b.click("button", "Settle…")

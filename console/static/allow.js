@@ -2,7 +2,7 @@
 
 import {element, plural} from './dom.js';
 import {get, keyPath, post} from './api.js';
-import {guardedThing} from './guards.js';
+import {guardedThing, guardsOf} from './guards.js';
 import {keyLink, summary} from './records.js';
 
 /** @typedef {import('./guards.js').Operation} Operation */
@@ -33,6 +33,7 @@ export function allow(record, guard, done) {
     element('p', {}, element('code', {}, record.key), ' ', element('small', {}, summary({request: '', route: '', ...record}))),
     element('p', {class: 'warning'}, 'The guard ', element('code', {}, guard.name),
       ' then ignores this key, so one more operation can succeed. This does not undo the first one, so a customer may pay twice. You cannot take it back.'),
+    record.pays && element('p', {}, 'The lookup of the order must also say unpaid or failed.'),
     element('label', {class: 'field'}, element('span', {}, 'Why is another one needed?'), reason), others, problem,
     element('div', {class: 'actions'}, submit, element('button', {type: 'button', click: () => dialog.close()}, 'Cancel'))));
   document.body.append(dialog);
@@ -52,8 +53,8 @@ async function otherBlockers(record, {label, name, across_accounts}) {
   const value = record.labels?.[label];
   if (value === undefined) throw new Error('the value of the label is erased; if you know it, search for it.');
   /** @param {Operation} other */
-  const isCounted = other => !other.declined && !other.allowed && keyLink(other) !== keyLink(record) && [other.once_per, other.one_at_a_time].some(
-    guard => guard?.name === name && (other.tenant === record.tenant || guard.across_accounts) &&
+  const isCounted = other => !other.declined && !other.allowed && keyLink(other) !== keyLink(record) && guardsOf(other).some(
+    guard => [name, record.once_per?.name].includes(guard.name) && (other.tenant === record.tenant || guard.across_accounts) &&
       (other.erased_labels !== undefined || other.labels?.[guard.label] === value)); // The search has compared the digests.
   /** @type {Operation[]} */
   const found = [];

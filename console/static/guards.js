@@ -1,11 +1,12 @@
 // Describes the labels and guards of a record, and what they mean for other keys.
 
-import {element} from './dom.js';
+import {element, time} from './dom.js';
 
 /**
  * @typedef {{label: string, name: string, across_accounts?: boolean}} Guard
  * @typedef {import('./history.js').KeyRecord & {labels?: Record<string, string>, erased_labels?: Record<string, string>, erased_at?: string,
- *   once_per?: Guard, one_at_a_time?: Guard, declined?: boolean,
+ *   once_per?: Guard, one_at_a_time?: Guard, declined?: boolean, pays?: {label: string, name: string, proof?: boolean},
+ *   expires_at?: string, may_run_until?: string,
  *   allowed?: boolean, blocks?: boolean, would_refuse?: string, repeats?: import('./history.js').ID & {text: string}, token?: number,
  *   route?: string, request?: string, created_at?: string, response?: {status: number}}} Operation
  */
@@ -30,6 +31,40 @@ export function guardedThing({labels = {}}, {label}) { return [`${label} `, elem
 /** @param {Operation} record */
 export function hasEnded({state}) { return state === 'completed' || state === 'expired'; }
 
+/**
+ * guardsOf returns the guards of a record, the strictest first. A failed payment no longer has that of its order.
+ * @param {Operation} record
+ * @returns {Guard[]}
+ */
+export function guardsOf({pays, order_status, once_per, one_at_a_time}) {
+  const order = pays && order_status !== 'failed' ? {label: pays.label, name: `pays:${pays.name}`, across_accounts: true} : undefined;
+  return [order, once_per, one_at_a_time].filter(guard => guard !== undefined);
+}
+
+/**
+ * followsOrder reports whether the lookup of its order can settle an unknown record.
+ * @param {Operation} record
+ */
+export function followsOrder({pays, imported, erased_at, steps}) { return Boolean(pays) && !imported && !erased_at && !steps; }
+
+/**
+ * blockEnd returns when a record that blocks new keys stops doing so.
+ * @param {Operation} record
+ */
+export function blockEnd(record) {
+  const {pays} = record;
+  if (hasEnded(record)) {
+    return ['at ', time(record.expires_at), ', plus any tombstone',
+      pays?.proof && !record.once_per && ', or when the lookup says failed', pays && '. After that, the lookup alone decides'];
+  }
+  if (record.state !== 'unknown') return 'no sooner than this attempt';
+  if (record.imported || record.erased_at) return 'when an operator settles this key';
+  if (record.unfinished) return 'when a retry with this key finishes the operation, or an operator settles it';
+  if (!followsOrder(record)) return 'when this key is settled';
+  if (pays?.proof) return ['at the next attempt after ', time(record.may_run_until), ', whose lookup decides'];
+  return 'when the lookup of another attempt says paid, or an operator settles this key';
+}
+
 /** @type {Record<string, string>} */
 const obstacles = {
   guard_in_progress: 'was still running', guard_outcome_unknown: 'had an unknown outcome', guard_already_done: 'had already completed',
@@ -40,17 +75,19 @@ const obstacles = {
  * @param {Operation} record
  */
 export function standing(record) {
-  const {once_per, one_at_a_time, blocks, declined, allowed, would_refuse} = record, guard = once_per ?? one_at_a_time;
+  const {pays, order_status, blocks, declined, allowed, would_refuse} = record, guard = guardsOf(record)[0] ?? pays;
   /** @type {(title: string, ...rest: unknown[]) => unknown[]} */
   const sentence = (title, ...rest) => [element('strong', {}, title), ' ', rest];
   if (!guard) return declined ? [sentence('It was declined,', 'so it had no effect.')] : [];
   const keys = ['new keys for ', guardedThing(record, guard)];
   const until = hasEnded(record) ? '' : record.state === 'unknown' ? ' while its outcome is unknown' : ' while it is running';
   return [
-    blocks && sentence('It blocks', keys, until, '.'),
+    blocks && sentence('It blocks', keys, until, '. The block ends ', blockEnd(record), '.'),
+    order_status === 'failed' && sentence('The payment has failed or was undone,', blocks ? 'but once_per still counts it.' : 'so it does not block its order.'),
     declined && sentence('It was declined,', 'so it does not block ', keys, '.'),
     allowed && sentence('An operator allowed another,', 'so it no longer blocks ', keys, '.'),
-    would_refuse && sentence('A guard would have refused it,', `because another key ${obstacles[would_refuse] ?? 'blocked it'}. It ran anyway.`),
+    would_refuse && sentence('A guard would have refused it,',
+      pays ? 'because of the lookup or another key' : `because another key ${obstacles[would_refuse] ?? 'blocked it'}`, '. It ran anyway.'),
   ].filter(Boolean);
 }
 
@@ -64,7 +101,8 @@ export function subjectCard(record) {
   /** @type {(kind: string, guard?: Guard) => HTMLElement | undefined} */
   const guardFact = (kind, guard) => guard && fact(kind, guard.label, guard.across_accounts && ', across accounts', ', under the name ', element('code', {}, guard.name));
   return (record.labels ?? record.erased_labels) !== undefined && element('section', {class: 'card subject'}, element('h2', {}, 'Labels and guards'), element('dl', {class: 'facts'},
-    fact('Labels', labelLinks(record)), guardFact('Once per', record.once_per), guardFact('One at a time', record.one_at_a_time)));
+    fact('Labels', labelLinks(record)), guardFact('Once per', record.once_per), guardFact('One at a time', record.one_at_a_time),
+    guardFact(record.pays?.proof ? 'Pays, with proof' : 'Pays, without proof', record.pays)));
 }
 
 /**
@@ -74,12 +112,13 @@ export function subjectCard(record) {
  * @returns {unknown[]}
  */
 export function settlingEffect(records, happened) {
-  const guarded = records.filter(record => record.once_per ?? record.one_at_a_time), [first] = guarded;
-  const guard = first?.once_per ?? first?.one_at_a_time;
+  const guarded = records.filter(record => guardsOf(record).length > 0), [first] = guarded;
+  const guard = first && guardsOf(first)[0];
   if (!guard) return [];
   const keys = records.length === 1 ? ['new keys for ', guardedThing(first, guard)] : 'new keys with the same labels';
   const it = records.length === 1 ? 'This key' : 'Each key that has a guard';
-  if (!happened || !guarded.some(record => record.once_per)) return [`${it} then no longer blocks `, keys, '.'];
-  return [`${it} `, guarded.every(record => record.once_per) ? '' : 'of the kind once_per ', 'then keeps blocking ', keys,
+  const lasting = guarded.filter(record => record.once_per ?? record.pays);
+  if (!happened || lasting.length === 0) return [`${it} then no longer blocks `, keys, '.'];
+  return [`${it} `, lasting.length === guarded.length ? '' : 'of the kind once_per or pays ', 'then keeps blocking ', keys,
     '. But a 4xx status other than 408 can count as a decline, which lets a new key run.'];
 }

@@ -10,7 +10,7 @@ import {decisionTitle, freesKey, isStep} from './records.js';
  *   outcome: 'running' | 'unknown' | 'executed' | 'not_executed', settled_by?: 'holder' | 'lookup' | 'operator', settled_at?: string}} Attempt
  * @typedef {ID & {at: string, who: string, action: string, reason: string}} Decision
  * @typedef {ID & {state: string, attempt?: number, on_lapse?: string, imported?: boolean, lookup?: object, steps?: string[],
- *   unfinished?: boolean, unknown_reason?: string, lease_expires_at?: string}} KeyRecord
+ *   unfinished?: boolean, unknown_reason?: string, lease_expires_at?: string, order_status?: string}} KeyRecord
  * @typedef {{name: string, record: KeyRecord, attempts: Attempt[], decisions?: Decision[]}} Step
  * @typedef {{attempts: Attempt[], steps: Step[], step?: object, decisions?: Decision[]}} History Only operators get the decisions.
  * @typedef {{kind: string, at?: string, title: string, detail?: string}} Event
@@ -67,7 +67,7 @@ export function attemptEvents(record, {attempts, steps, decisions}) {
     const {number, started_at, unknown_at, unknown_reason, operation_attempt, outcome, settled_by} = attempt;
     const started = steps.filter(step => step.attempts.some(a => a.operation_attempt === number)).map(({name}) => name);
     const detail = operation_attempt ? `In attempt ${operation_attempt} of the operation` : started.length > 0 ? `Steps that it started: ${started.join(', ')}` : undefined;
-    const shown = settled_by === 'operator' ? decisions : settled_by === 'holder' && outcome === 'executed' && record.state !== 'absent';
+    const shown = settled_by === 'operator' ? decisions : (settled_by === 'holder' || record.order_status === 'paid') && outcome === 'executed' && record.state !== 'absent';
     return [
       number > 0 && {kind: '', at: started_at, title: `Attempt ${number} started`, detail},
       {kind: 'bad', at: unknown_at, title: steps.length > 0 ? `Attempt ${number} was interrupted` : `The outcome of ${attemptName(attempt)} became unknown`, detail: unknown_reason},

@@ -3,7 +3,7 @@
 import {element, number, time} from './dom.js';
 import {get, keyPath} from './api.js';
 import {allow} from './allow.js';
-import {hasEnded, standing, subjectCard} from './guards.js';
+import {followsOrder, guardsOf, hasEnded, standing, subjectCard} from './guards.js';
 import {attemptEvents, doubts, loadHistory, settlement} from './history.js';
 import {live} from './live.js';
 import {decisionTitle, freesKey, isStep, keyLink, mayRepeat} from './records.js';
@@ -15,6 +15,7 @@ import {blockingSteps, explainUnfinished, stepDoubts, stepsView} from './steps.j
 
 const refreshInterval = 3000; // milliseconds
 const attemptsLevel = 6; // the feature level from which a cluster keeps earlier attempts
+const orderPaid = 'The lookup said that the order is paid';
 
 // keyPage returns the page of a key. If the parameters do not identify it completely, it searches for the key.
 export async function keyPage({tenant, scope, key, digest}, signal) {
@@ -30,6 +31,7 @@ export async function keyPage({tenant, scope, key, digest}, signal) {
       loadHistory({tenant, scope, key}),
     ]);
     record.step ??= history.step;
+    if (record.order_status === 'paid') delete record.response; // It is only a placeholder.
     const latest = JSON.stringify([record, history, mayRepeat(record), history.steps.map(step => mayRepeat(step.record)), keepsAttempts()]);
     updated = new Date().toISOString();
     warning.replaceChildren();
@@ -52,7 +54,7 @@ export async function keyPage({tenant, scope, key, digest}, signal) {
 // sections returns the content of the page. refresh updates the page after the key is settled.
 function sections(record, history, refresh) {
   const {headline, details, retry} = explain(record, history);
-  const failed = record.response?.status >= 400, {step, tenant} = record;
+  const failed = record.response?.status >= 400 || record.order_status === 'failed', {step, tenant} = record;
   return [
     element('section', {class: `answer ${failed ? 'failed' : record.unfinished ? 'unfinished' : record.state}`},
       element('p', {class: 'eyebrow'},
@@ -72,7 +74,7 @@ function sections(record, history, refresh) {
 // settleButtons returns a button for each decision that the cluster accepts now.
 function settleButtons(record, {steps}, refresh) {
   const button = (label, target, style) => element('button', {class: style, click: () => settle([target], refresh)}, label);
-  if (record.blocks && hasEnded(record)) return element('button', {click: () => allow(record, record.once_per, refresh)}, 'Allow another…');
+  if (record.blocks && hasEnded(record)) return element('button', {click: () => allow(record, guardsOf(record)[0], refresh)}, 'Allow another…');
   if (record.state !== 'unknown') return [];
   if (!record.unfinished && !record.steps) return button('Settle…', record, 'primary');
   const blocking = blockingSteps(steps);
@@ -107,6 +109,12 @@ function explainState(record, history) {
   const step = isStep(record), it = step ? 'step' : 'operation', unlessDone = step ? ', unless its operation is completed' : '';
   switch (state) {
     case 'completed': {
+      if (record.order_status === 'paid') {
+        return {
+          headline: orderPaid, details: ['This request or another one has paid it. No response is stored.'],
+          retry: 'receives 409 guard_already_done. The operation does not run again.',
+        };
+      }
       const omitted = response?.body_omitted && !response.reference, {title, detail} = completion(record, history);
       return {
         headline: title,
@@ -125,7 +133,7 @@ function explainState(record, history) {
         retry: 'receives 409 request_in_progress. The client can try again later with the same key.',
       };
     case 'unknown': {
-      const unless = record.erased_at ? '' : record.lookup ? ', unless a lookup finds out what happened' : record.service ? ', unless the gateway finds out what happened' : '';
+      const unless = record.erased_at ? '' : record.lookup || followsOrder(record) ? ', unless a lookup finds out what happened' : record.service ? ', unless the gateway finds out what happened' : '';
       return {
         headline: `The ${it} may or may not have happened`,
         details: [`Reason: ${unknown_reason}`, Date.parse(may_run_until) > Date.now() && ['It may still be running until ', time(may_run_until), '.']],
@@ -134,7 +142,8 @@ function explainState(record, history) {
     }
     case 'expired':
       return {
-        headline: `The ${it} ran, but its response is no longer stored`, details: [['The response was stored until ', time(expires_at), '.']],
+        headline: record.order_status === 'paid' ? orderPaid : `The ${it} ran, but its response is no longer stored`,
+        details: [record.order_status !== 'paid' && ['The response was stored until ', time(expires_at), '.']],
         retry: `receives 409 key_expired. The ${it} does not run again.`,
       };
   }
@@ -174,7 +183,7 @@ function timeline(record, history) {
   }
   if (running) add('next', lease_expires_at, 'The lease expires', `Attempt ${attempt}`);
   const stored = isStep(record) ? 'The result' : response ? `Response ${response.status}` : 'The response';
-  add('good', record.completed_at, `${stored} was stored`, attempt > 1 && `Attempt ${attempt}`);
+  add('good', record.completed_at, record.order_status === 'paid' ? orderPaid : `${stored} was stored`, attempt > 1 && `Attempt ${attempt}`);
   for (const decision of decisions) add('person', decision.at, decisionTitle(decision), decision.reason);
   if (!decisions.some(({at}) => at === record.erased_at)) add('person', record.erased_at, 'The content was erased');
   const replayed = replays.last_at > record.erased_at ? 'A retry was told that the operation is done' : `A retry received the stored ${isStep(record) ? 'result' : 'response'}`;

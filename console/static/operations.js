@@ -2,7 +2,7 @@
 
 import {element, number, plural, time} from './dom.js';
 import {get, keyPath} from './api.js';
-import {labelLinks} from './guards.js';
+import {blockEnd, guardedThing, guardsOf, labelLinks} from './guards.js';
 import {isInternal, isStep, keyLink, requestLine, stateName} from './records.js';
 import {table} from './reports.js';
 
@@ -15,6 +15,7 @@ import {table} from './reports.js';
 
 const pageSize = 200; // The API finds repeats only within a page.
 const maxResponses = 20; // of a page; lists have no responses, so each status takes a call
+const maxBlockNotes = 5; // With more, the label is probably not an order.
 
 /**
  * labelQueries returns the labels that a text can mean. A value can contain an equals sign too.
@@ -71,7 +72,7 @@ export async function findOperations({title, parameters}, {tenant, scope}, signa
     heading.replaceChildren(element('span', {}, cursor ? 'At least ' : '', plural(records.length, 'operation'), ' ', title));
     const similar = parameters.account && new Set(records.map(record => record.tenant)).size > 1;
     content.replaceChildren(...similar ? [element('p', {class: 'hint'}, 'Several tenants fit this account. Some may belong to an account with a similar name.')] : [],
-      ...repeatGroups(records).map(repeatCard), operationTable(records));
+      ...parameters.label_value ? blockNotes(records) : [], ...repeatGroups(records).map(repeatCard), operationTable(records));
     incomplete.hidden = !cursor;
   }
   async function showMore() {
@@ -96,7 +97,7 @@ const byStart = (a, b) => Date.parse(a.created_at ?? '') - Date.parse(b.created_
  * @param {Operation[]} records
  */
 async function addResponses(records) {
-  await Promise.allSettled(records.filter(({state}) => state === 'completed').sort(byStart).slice(-maxResponses).map(async record => {
+  await Promise.allSettled(records.filter(({state, order_status}) => state === 'completed' && order_status !== 'paid').sort(byStart).slice(-maxResponses).map(async record => {
     const {token, response} = await get(keyPath(record), {}, record.tenant);
     if (token === record.token && response) record.response = {status: response.status};
   }));
@@ -110,6 +111,7 @@ async function addResponses(records) {
 function result(record) {
   const status = record.response?.status ?? 0;
   if (record.declined) return 'declined';
+  if (record.order_status) return record.order_status === 'paid' ? 'order paid' : 'payment failed';
   if (status >= 400) return 'may have succeeded';
   return status >= 200 && status < 300 ? 'succeeded' : stateName({unfinished: false, ...record});
 }
@@ -120,6 +122,16 @@ function resultView(record) {
   return element('span', {}, element('strong', {class: `result ${text.replaceAll(' ', '-')}`}, text), response && ` (${response.status})`,
     [blocks && 'blocks new keys', allowed && 'another was allowed', would_refuse && 'would have been refused', record.erased_at && 'erased']
       .map(note => note && element('small', {class: 'line'}, note)));
+}
+
+/**
+ * blockNotes returns a paragraph for each record that blocks new keys.
+ * @param {Operation[]} records
+ */
+function blockNotes(records) {
+  const blocking = records.filter(record => record.blocks);
+  return blocking.length > maxBlockNotes ? [] : blocking.map(record => element('p', {class: 'block'},
+    element('code', {}, record.key), ' blocks new keys for ', guardedThing(record, guardsOf(record)[0]), '. The block ends ', blockEnd(record), '.'));
 }
 
 /**

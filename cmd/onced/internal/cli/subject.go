@@ -33,6 +33,14 @@ func LabelTexts(s *onced.Subject) (texts []string) {
 // guardTexts returns a line for each guard. s can be nil.
 func guardTexts(s *onced.Subject) (texts []string) {
 	for i, g := range s.Guards() {
+		if s.HasOrder() && g == s.Pays.Guard() {
+			proof := "without"
+			if s.Pays.Proof {
+				proof = "with"
+			}
+			texts = append(texts, fmt.Sprintf("pays %s, %s proof, under the name %s", g.Label, proof, Printable(s.Pays.Name)))
+			continue
+		}
 		kind, span := "one_at_a_time", ""
 		if i == 0 && g == s.OncePer {
 			kind = "once_per"
@@ -45,8 +53,16 @@ func guardTexts(s *onced.Subject) (texts []string) {
 	return texts
 }
 
-// PrintSubject passes the rows about the labels and guards of a record to row.
-func PrintSubject(r onced.Record, row func(name, value string)) {
+// MainGuard returns the guard to name for a guarded record: its order, unless that ignores the record, and otherwise its first.
+func MainGuard(r onced.Record) onced.Guard {
+	if r.Subject.HasOrder() && r.OrderStatus != onced.OrderFailed {
+		return r.Subject.Pays.Guard()
+	}
+	return r.Subject.Guards()[0]
+}
+
+// PrintSubject passes the rows about the labels and guards of a record to row. blockEnd says when its block ends, and can be "".
+func PrintSubject(r onced.Record, blockEnd string, row func(name, value string)) {
 	for _, text := range LabelTexts(r.Subject) {
 		row("label", text)
 	}
@@ -54,7 +70,16 @@ func PrintSubject(r onced.Record, row func(name, value string)) {
 		row("guard", text)
 	}
 	if r.Blocks() {
-		row("blocks", "new keys for "+LabelText(r.Subject, r.Subject.Guards()[0].Label))
+		row("blocks", "new keys for "+LabelText(r.Subject, MainGuard(r).Label))
+		if blockEnd != "" {
+			row("block ends", blockEnd)
+		}
+	}
+	switch r.OrderStatus {
+	case onced.OrderPaid:
+		row("payment", "the lookup said that the order is paid, by this request or another")
+	case onced.OrderFailed:
+		row("payment", "it has failed or was undone, so pays ignores this key")
 	}
 	if r.Declined {
 		row("declined", "yes, so it had no effect and blocks no other key")

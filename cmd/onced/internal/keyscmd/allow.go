@@ -18,7 +18,7 @@ type keysAllow struct {
 	Key   *string `arg:"" optional:"" help:"The key that blocks, without quotes or percent-encoding. Without it, --label finds the keys."`
 	Scope string  `placeholder:"NAME" help:"Scope of KEY, such as 'POST /charge' (the default scope)."`
 	Label string  `placeholder:"[NAME=]VALUE" help:"Instead of KEY, all keys that block this value, such as order=A-1042."`
-	Guard string  `placeholder:"NAME" help:"With --label, the name of the guard, which is usually its route. It is required if several guards have the value."`
+	Guard string  `placeholder:"NAME" help:"With --label, the name of the guard, which is usually its route, or pays:payment. It is required if several guards have the value."`
 	cli.ClusterFlags
 	Reason  string `required:"" placeholder:"TEXT" help:"Reason for the history and the audit log."`
 	IfToken uint64 `placeholder:"N" help:"Change KEY only if it still has this token. onced keys get shows the token."`
@@ -86,12 +86,15 @@ func (c *keysAllow) allowKey(a *cli.App, parsed *kong.Context) error {
 			return errors.New("nothing was changed, because this key has no guard or was declined, so it blocks no other key")
 		case isOpen(r):
 			return fmt.Errorf("nothing was changed, because this key is %s; wait for it, or settle it with onced keys resolve", stateName(r))
-		case r.Subject.OncePer == onced.Guard{}:
+		case r.Subject.OncePer == onced.Guard{} && r.OrderStatus == onced.OrderFailed:
+			return errors.New("nothing was changed, because the payment of this key has failed, so it does not block its order")
+		case r.Subject.OncePer == onced.Guard{} && !r.Subject.HasOrder():
 			return errors.New("nothing was changed, because this key has only one_at_a_time; if it blocks a once_per of the same name, use --label with --guard")
 		case c.IfToken != 0 && c.IfToken != uint64(r.Token):
 			return fmt.Errorf("nothing was changed, because this key has the token %d", r.Token)
 		}
-		g := guardOf(r, r.Subject.OncePer)
+		g := guardOf(r, cli.MainGuard(r))
+		g.members = []onced.Record{r}
 		if r.Allowed {
 			return c.allow(ctx, a, k, g, nil)
 		}
@@ -133,7 +136,7 @@ func (c *keysAllow) allow(ctx context.Context, a *cli.App, k cli.KeyClient, g *g
 			fmt.Fprintln(w, keyCommand("get", r.ID, ""))
 		}
 	case !c.JSON():
-		fmt.Fprintf(w, "A new key for %s can run once.\n", g.label)
+		fmt.Fprintf(w, "A new key for %s can run once%s.\n", g.label, ifPayable(g.members...))
 	}
 	return nil
 }

@@ -26,13 +26,15 @@ type guardUse struct {
 	guardID
 	label      string // as NAME=VALUE, for messages
 	labelNames []string
-	once       bool // a member uses it as once_per
+	once       bool // a member uses it as once_per or pays
+	pays       bool // it is an order
 	members    []onced.Record
 }
 
 // guardOf returns a guard of a record, without members.
 func guardOf(r onced.Record, g onced.Guard) *guardUse {
 	use := &guardUse{guardID: guardID{r.Tenant, g.Name, r.Subject.Labels[g.Label]}, label: cli.LabelText(r.Subject, g.Label)}
+	use.pays = r.Subject.HasOrder() && g == r.Subject.Pays.Guard()
 	if g.AcrossAccounts {
 		use.tenant = ""
 	}
@@ -64,15 +66,17 @@ func guardsOf(records []onced.Record, value string) (guards []*guardUse) {
 				known[use.guardID], guards = use, append(guards, use)
 			}
 			use = known[use.guardID]
-			use.members, use.labelNames, use.once = append(use.members, r), append(use.labelNames, g.Label), use.once || g == r.Subject.OncePer
+			use.members, use.labelNames, use.once = append(use.members, r), append(use.labelNames, g.Label), use.once || use.pays || g == r.Subject.OncePer
 		}
 	}
 	return guards
 }
 
-// blockers returns the members for which once_per refuses a new key.
+// blockers returns the members for which once_per or pays refuses a new key.
 func (g *guardUse) blockers() []onced.Record {
-	return slices.DeleteFunc(slices.Clone(g.members), func(r onced.Record) bool { return r.Declined || r.Allowed })
+	return slices.DeleteFunc(slices.Clone(g.members), func(r onced.Record) bool {
+		return r.Declined || r.Allowed || g.pays && r.OrderStatus == onced.OrderFailed
+	})
 }
 
 func (g *guardUse) hasTenant(tenant string) bool {
@@ -113,25 +117,39 @@ func withValue(ctx context.Context, k cli.KeyClient, value string) (records []on
 	return records, nil
 }
 
-// blockersOf returns the current blockers of a guard.
+// blockersOf returns the current blockers of a guard. If a route has both once_per and pays, a new key must pass both.
 func blockersOf(ctx context.Context, k cli.KeyClient, g *guardUse) ([]onced.Record, error) {
 	if _, erased := onced.LabelDigests(g.value); erased {
 		return nil, errors.New("the value is erased; if you know it, run onced keys list --label")
 	}
 	records, err := withValue(ctx, k, g.value)
+	blocks := map[onced.ID]bool{}
+	isShared := func(r onced.Record) bool {
+		return r.Subject.HasOrder() && slices.ContainsFunc(g.members, func(m onced.Record) bool { return m.ID == r.ID })
+	}
 	for _, current := range guardsOf(records, g.value) {
-		if current.guardID == g.guardID || current.name == g.name && current.hasTenant(g.tenant) {
-			return current.blockers(), nil
+		if current.guardID == g.guardID || current.name == g.name && current.hasTenant(g.tenant) || current.once && slices.ContainsFunc(current.members, isShared) {
+			for _, r := range current.blockers() {
+				blocks[r.ID] = true
+			}
 		}
 	}
-	return nil, err
+	return slices.DeleteFunc(records, func(r onced.Record) bool { return !blocks[r.ID] }), err
+}
+
+// ifPayable returns the condition under which a new key runs once the records no longer block it, or "" if there is none.
+func ifPayable(records ...onced.Record) string {
+	if slices.ContainsFunc(records, func(r onced.Record) bool { return r.Subject.HasOrder() }) {
+		return " if the lookup says unpaid or failed"
+	}
+	return ""
 }
 
 // noteOpenedGuard says what it means for other keys that a record is deleted. verb is "has opened" or "would open".
 func noteOpenedGuard(w io.Writer, r onced.Record, verb string) {
 	if r.Blocks() {
-		g := r.Subject.Guards()[0]
-		fmt.Fprintf(w, "note: deleting this record also %s the guard %s: a new key for %s can run, unless another key blocks it\n",
-			verb, cli.Printable(g.Name), cli.LabelText(r.Subject, g.Label))
+		g := cli.MainGuard(r)
+		fmt.Fprintf(w, "note: deleting this record also %s the guard %s: a new key for %s can run%s, unless another key blocks it\n",
+			verb, cli.Printable(g.Name), cli.LabelText(r.Subject, g.Label), ifPayable(r))
 	}
 }

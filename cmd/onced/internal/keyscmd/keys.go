@@ -19,7 +19,7 @@ import (
 
 // Command is onced keys.
 type Command struct {
-	Get     keysGet     `cmd:"" help:"Show one record with its attempts, steps, and response."`
+	Get     keysGet     `cmd:"" help:"Show one record with its attempts, steps, and response, or the keys of an order."`
 	List    keysList    `cmd:"" help:"List the records of one tenant or of all tenants."`
 	Resolve keysResolve `cmd:"" help:"Settle records whose outcome is unknown, after you have found out what happened."`
 	Allow   keysAllow   `cmd:"" help:"Let one more operation pass a guard, such as a second payment for an order."`
@@ -58,7 +58,8 @@ type keysGet struct {
 // Help returns the details for --help.
 func (*keysGet) Help() string {
 	return "KEY can also be the plain ID that a gateway took the key from, such as evt_1. For a key of several parts, pass one " +
-		"part, or all of them with a space between them. If no record has exactly this key, the command searches the scopes and tenants."
+		"part, or all of them with a space between them. If no record has exactly this key, the command searches the scopes and tenants. " +
+		"KEY can also be the number of an order, or one of its parts, if the route has pays or another guard."
 }
 
 // Run prints a record.
@@ -88,6 +89,14 @@ func (c *keysGet) Run(a *cli.App, parsed *kong.Context) error {
 		}
 		if decided && !search.elsewhere { // The search also finds the key whose history was just printed.
 			search.matches = slices.DeleteFunc(search.matches, func(r onced.Record) bool { return r.Key == search.exact.Key && r.Scope == search.exact.Scope })
+		}
+		order := search.findOrder(ctx, k)
+		switch {
+		case len(order) == 0:
+		case len(search.matches) == 0 && !decided:
+			return c.showOrder(ctx, a, k, order)
+		case len(order) > 1 || !slices.ContainsFunc(search.matches, func(r onced.Record) bool { return r.ID == order[0].ID }):
+			fmt.Fprintf(a.Stderr, "note: this is also the number of an order; to see its keys, run %s\n", listCommand(c.Key))
 		}
 		switch {
 		case len(search.matches) > 0:

@@ -19,6 +19,9 @@ import (
 
 // printRecord prints a record and its history as a table or as JSON.
 func printRecord(a *cli.App, c *cli.ClusterFlags, r onced.Record, h onced.KeyHistory) error {
+	if r.OrderStatus == onced.OrderPaid { // Its response is only a placeholder.
+		r.Response = nil
+	}
 	if c.JSON() {
 		_, err := fmt.Fprintf(a.Stdout, "%s\n", recordJSON(r, h))
 		return err
@@ -54,7 +57,7 @@ func printRecord(a *cli.App, c *cli.ClusterFlags, r onced.Record, h onced.KeyHis
 			row("lookup", cli.Printable(r.Lookup.Name))
 			row("account", cli.Printable(r.Lookup.Account))
 		}
-		cli.PrintSubject(r, row)
+		cli.PrintSubject(r, blockEnd(r, now), row)
 		if r.Imported {
 			row("imported", "yes")
 		}
@@ -119,6 +122,8 @@ func nextStep(r onced.Record, now time.Time) string {
 		return "the step is free, so a retry of its operation runs it, unless the operation is completed"
 	case r.State == onced.StateAbsent:
 		return "the key is free, so the next retry runs the operation"
+	case r.State == onced.StateCompleted && r.OrderStatus == onced.OrderPaid:
+		return "a retry gets guard_already_done, and does not run"
 	case r.State == onced.StateCompleted && r.ErasedAt != 0:
 		return "a retry gets response_not_kept, and does not run"
 	case r.State == onced.StateCompleted && r.Step != nil && r.ExpiresAt == 0:
@@ -131,6 +136,10 @@ func nextStep(r onced.Record, now time.Time) string {
 		return stepAdvice(r, now)
 	case mayRun(r, now):
 		return "wait until " + formatInstant(protect.MayRunUntil(r), now) + ", because the operation may still be running"
+	case followsOrder(r) && r.Subject.Pays.Proof:
+		return "wait for the next attempt to pay the order, or " + settle
+	case followsOrder(r) && r.Lookup == nil: // Nothing looks an order up in the background.
+		return settle
 	case r.Service != "" && r.GapQuietAt == 0 && !onced.StaysUnknown(r.UnknownSince(), now): // a gateway ran the operation
 		return "wait a few minutes if the route has a lookup; otherwise, " + settle
 	case r.Lookup != nil && r.Lookup.Name != "" && (r.GapQuietAt == 0 || r.Lookup.ByAccount) && !onced.StaysUnknown(r.UnknownSince(), now):
@@ -373,8 +382,13 @@ func relative(i onced.Instant, now time.Time) string {
 // standing returns the state of a record, and how guards treat it, in a few words each.
 func standing(r onced.Record) []string {
 	words := []string{stateName(r)}
-	if r.Declined {
+	switch {
+	case r.Declined:
 		words[0] = "declined"
+	case r.OrderStatus == onced.OrderPaid:
+		words[0] = "order paid"
+	case r.OrderStatus == onced.OrderFailed:
+		words[0] = "payment failed"
 	}
 	if r.ErasedAt != 0 {
 		words = append(words, "erased")

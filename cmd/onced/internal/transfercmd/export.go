@@ -118,8 +118,13 @@ var unknownSubject = regexp.MustCompile(`\b(labels|once_per|one_at_a_time|declin
 
 var unknownErasure = regexp.MustCompile(`\b(erased|erased_labels|value_erased)" is unknown`)
 
+var unknownOrder = regexp.MustCompile(`\b(pays|order_status)" is unknown`)
+
 // explainOldNode replaces the error of a node that does not have the endpoints for imports and exports, or labels.
 func explainOldNode(err error) error {
+	if onced.CodeOf(err) == onced.CodeInvalidRequest && unknownOrder.MatchString(err.Error()) {
+		return errors.New("entries have pays, which needs feature level 9, but the node runs an earlier release; upgrade all nodes")
+	}
 	if onced.CodeOf(err) == onced.CodeInvalidRequest && unknownErasure.MatchString(err.Error()) {
 		return errors.New("entries are erased, which needs feature level 8, but the node runs an earlier release; upgrade all nodes")
 	}

@@ -360,7 +360,7 @@ func (c *importFlags) report(w io.Writer, s *importer.State, samples []importer.
 	}
 	for _, e := range samples {
 		fmt.Fprintf(w, "%s\n  tenant %s, scope %q, key %q\n  %s\n", e.Name, e.Item.Tenant, e.Item.Scope, e.Item.Key, describeItem(e.Item))
-		cli.PrintSubject(onced.Record{State: e.Item.State, Subject: e.Item.Subject, Declined: e.Item.Declined, Allowed: e.Item.Allowed},
+		cli.PrintSubject(onced.Record{State: e.Item.State, Subject: e.Item.Subject, Declined: e.Item.Declined, Allowed: e.Item.Allowed, OrderStatus: e.Item.OrderStatus}, "",
 			func(name, value string) { fmt.Fprintf(w, "  %s: %s\n", name, value) })
 	}
 	n := progress.Thousands
@@ -392,6 +392,8 @@ func describeItem(item onced.Item) string {
 		kept = "until " + item.ExpiresAt.Time().Format(time.RFC3339)
 	}
 	switch {
+	case item.OrderStatus == onced.OrderPaid && item.State == onced.StateCompleted:
+		return fmt.Sprintf("order paid, kept %s: retries get guard_already_done, and do not run", kept)
 	case item.Erased && item.State == onced.StateCompleted:
 		return fmt.Sprintf("erased, kept %s: retries get an error, and do not run", kept)
 	case item.Value != nil && item.State == onced.StateUnknown:
