@@ -33,7 +33,7 @@ func (o *Operation) ObserveOrder(ctx context.Context) {
 func (o *Operation) orderStatus(ctx context.Context, limit time.Duration) onced.OrderStatus {
 	status, err := callWithin(context.WithoutCancel(ctx), limit, o.LookUpOrder)
 	if err != nil {
-		o.Log.Error("the lookup of an order failed, so its payment has to wait", "route", o.Request.Route, "error", err)
+		o.Log.Error("the lookup of an order failed, which counts as pending", "route", o.Request.Route, "error", err)
 		return onced.OrderUnknown
 	}
 	return status
