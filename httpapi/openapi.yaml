@@ -1551,6 +1551,7 @@ components:
         allowed: {type: boolean, description: An operator has told the guards to ignore the record.}
         erased_labels: {$ref: '#/components/schemas/ErasedLabels'}
         erased_at: {$ref: '#/components/schemas/Time', description: When an operator erased the content.}
+        tombstone_until: {$ref: '#/components/schemas/Time', description: When the tombstone of a completed or expired record ends.}
         blocks: {type: boolean, description: A guard refuses other keys because of this record.}
         would_refuse: {type: string, enum: [guard_in_progress, guard_outcome_unknown, guard_already_done], description: The refusal that `observe_guards` has overridden.}
         repeats:

@@ -48,7 +48,7 @@ func TestGetOrder(t *testing.T) {
 		"shop/A-1042": {"or when the lookup says failed; after that, the lookup alone decides"},
 		"Ü 2":         {"pays order, with proof, under the name payment", "at the next attempt after 20"},
 		"3":           {"without proof", "says paid, or an operator settles this key"},
-		"4":           {"at " + record.ExpiresAt.Time().Format(time.DateTime), "plus any tombstone"},
+		"4":           {"at " + record.ExpiresAt.Add(time.Hour).Time().Format(time.DateTime)},
 	} {
 		got := o.run("keys", "get", number)
 		for _, text := range texts {

@@ -6,7 +6,7 @@ import {element, time} from './dom.js';
  * @typedef {{label: string, name: string, across_accounts?: boolean}} Guard
  * @typedef {import('./history.js').KeyRecord & {labels?: Record<string, string>, erased_labels?: Record<string, string>, erased_at?: string,
  *   once_per?: Guard, one_at_a_time?: Guard, declined?: boolean, pays?: {label: string, name: string, proof?: boolean},
- *   expires_at?: string, may_run_until?: string,
+ *   expires_at?: string, tombstone_until?: string, may_run_until?: string,
  *   allowed?: boolean, blocks?: boolean, would_refuse?: string, repeats?: import('./history.js').ID & {text: string}, token?: number,
  *   route?: string, request?: string, created_at?: string, response?: {status: number}}} Operation
  */
@@ -54,7 +54,7 @@ export function followsOrder({pays, imported, erased_at, steps}) { return Boolea
 export function blockEnd(record) {
   const {pays} = record;
   if (hasEnded(record)) {
-    return ['at ', time(record.expires_at), ', plus any tombstone',
+    return ['at ', time(record.tombstone_until ?? record.expires_at),
       pays?.proof && !record.once_per && ', or when the lookup says failed', pays && '. After that, the lookup alone decides'];
   }
   if (record.state !== 'unknown') return 'no sooner than this attempt';

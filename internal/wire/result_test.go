@@ -133,7 +133,7 @@ func TestAllFieldsOfRecord(t *testing.T) {
 		Pays: onced.OrderGuard{Label: "order", Name: "payment", Proof: true},
 	}
 	want.Declined, want.Allowed, want.WouldRefuse = true, true, onced.CodeGuardDone
-	want.OrderStatus = onced.OrderFailed
+	want.OrderStatus, want.Tombstone = onced.OrderFailed, time.Hour
 	want.Repeats = &onced.Repeat{Of: id, Cause: onced.RepeatWhileRunning}
 	erased := want
 	erased.ErasedAt, erased.Subject = at+4, want.Subject.Erased(func(string) [8]byte { return [8]byte{1} })

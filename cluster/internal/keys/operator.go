@@ -77,6 +77,9 @@ func (k *Calls) list(ctx context.Context, r onced.ListRequest, kind store.ListQu
 	if err != nil {
 		return onced.ListResult{}, err
 	}
+	if r.Cursor == "" { // The rows of orders precede all tenants, and no cursor can name them.
+		after = onced.ID{Tenant: fsm.OrderID(&onced.Subject{}).Tenant, Scope: "\xff"}
+	}
 	ctx, cancel := k.node.WithRequestTimeout(ctx)
 	defer cancel()
 	if _, err := k.node.WaitForLeaderIndex(ctx); err != nil {

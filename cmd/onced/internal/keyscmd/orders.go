@@ -102,7 +102,7 @@ func blockEnd(r onced.Record, now time.Time) string {
 
 // successEnd is blockEnd for a stored success.
 func successEnd(r onced.Record, now time.Time) string {
-	end := "at " + formatInstant(r.ExpiresAt, now) + ", plus any tombstone"
+	end := "at " + formatInstant(r.ExpiresAt.Add(r.Tombstone), now)
 	switch {
 	case !r.Subject.HasOrder():
 		return end
