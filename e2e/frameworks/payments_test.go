@@ -146,11 +146,11 @@ func (s *sale) sell() {
 	for _, i := range s.random.Perm(len(s.sites)) {
 		victims = append(victims, s.sites[i].front)
 	}
-	start, backup := time.Now(), ""
+	var backup string
 	for wave := range saleOrders / saleWave {
 		first := wave * saleWave
 		s.awaitFinished(first - saleOpen)
-		s.Logf("%s: %d orders have started, and %d have finished", time.Since(start).Round(time.Second), first, s.finished.Load())
+		s.Logf("%d of %d orders", s.finished.Load(), saleOrders)
 		for i := range saleWave {
 			customers.Go(func() { s.buy(ctx, strconv.Itoa(first+i), time.Duration(i)*10*time.Millisecond) })
 		}
@@ -334,6 +334,6 @@ func (s *sale) report() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for _, event := range slices.Sorted(maps.Keys(s.counts)) {
-		s.Logf("%6d %s", s.counts[event], event)
+		s.Logf("counted %6d %s", s.counts[event], event)
 	}
 }

@@ -25,7 +25,7 @@ import (
 // These limits allow for a busy machine. Many orders wait for them at the same time, so they cost little.
 const (
 	payTimeout = 10 * time.Second // also in each shop
-	payLease   = 10               // seconds
+	payLease   = 6                // seconds; shorter, so that it cannot hide a missing wait for the timeout
 )
 
 // payers are the places that can have the option pays. The shop for Go also runs behind the gateway.

@@ -88,7 +88,8 @@ check_orders() {
 check_payments() {
 	want_npm_packages
 	want_pip_packages
-	ONCED_LONG=1 go_test -count=1 -v -timeout 45m -run '^TestPayments$' ./e2e/frameworks
+	ONCED_LONG=1 go_test -count=1 -v -timeout 45m -run '^TestPayments$' ./e2e/frameworks || return
+	sed -n 's/.* counted /    /p' "$scratch/output" >"$scratch/summary"
 }
 
 # Each service of examples/checkout gets 1,000 checkouts while it and the leader are killed.

@@ -75,6 +75,7 @@ report_check() {
 		cat "$output"
 		;;
 	esac
+	[[ ! -f $ONCED_TEST_DIR/$name/summary ]] || cat "$ONCED_TEST_DIR/$name/summary"
 }
 
 # report_job NAME KIND CODE SECONDS reports a job that has ended.

@@ -4,6 +4,7 @@
 #
 #   output   its standard output and standard error
 #   skips    a line for each skip: the skipped part or "all", a tab, and the reason
+#   summary  optional; printed below the result, whereas the output is printed only after a failure
 #   times    a line for each Go test that took a second or more: the seconds, a tab, and the test
 
 names=() kinds=() pids=() starts=() # indexed by job; pids has the running jobs, and starts has all that have started
