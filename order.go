@@ -120,7 +120,7 @@ func (r ReserveRequest) validatePayment() error {
 	case len(p.Order) == 0 || len(p.Order) > maxOrderParts:
 		return Problemf(CodeInvalidRequest, "the order has %d parts; expected 1 to %d", len(p.Order), maxOrderParts)
 	case r.Timeout < time.Millisecond:
-		return Problemf(CodeInvalidRequest, `"pays" requires "timeout", the longest time until the lookup can see a payment`)
+		return Problemf(CodeInvalidRequest, `"pays" requires "timeout", the longest time that a charge can take`)
 	case r.OnLapse == Retry:
 		return Problemf(CodeInvalidRequest, `"pays" cannot be used with "on_lapse":"retry", which pays again without proof`)
 	case p.Answer == OrderAnswer{}:

@@ -18,7 +18,7 @@ import (
 // calls Lookup. The handler runs only if the order is unpaid, or if its payment has failed.
 //
 // Pays is a guard that spans all routes, services, and accounts, so it needs a token with the role gateway. It also requires a
-// Timeout by which Lookup can see a payment, or never will.
+// Timeout, which is the longest time that a charge can take.
 type Pays struct {
 	// Order returns the number of the order, or up to four parts, such as a shop and a number. It gets a copy of the request, as
 	// Options.Labels does. After an error, nothing runs, and the client gets a 503, or the error if it is an *onced.Problem.
@@ -66,7 +66,7 @@ func (p Payment) checkOptions(onLapse onced.OnLapse, timeout time.Duration) erro
 	case onLapse == onced.Retry:
 		return errors.New("the option Pays cannot be used if OnLapse is onced.Retry, which pays again without proof")
 	case timeout < time.Millisecond:
-		return fmt.Errorf("the option Pays requires Timeout, the longest time until its Lookup can see a payment, such as 30 * time.Second, but got %s", timeout)
+		return fmt.Errorf("the option Pays requires Timeout, the longest time that a charge can take, such as 30 * time.Second, but got %s", timeout)
 	}
 	p.Order = []string{"1"}
 	if err := p.validate(timeout); err != nil {

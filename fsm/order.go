@@ -134,7 +134,7 @@ func (p *payment) hasProof(r *Row) bool { return p.subject.Pays.Proof && r.subje
 // disproves reports whether the answer unpaid or failed shows that no payment of the row stands, or ever will.
 func (p *payment) disproves(r *Row) bool {
 	if r.Settled() {
-		return p.hasProof(r) && p.status == onced.OrderFailed
+		return p.hasProof(r) && p.status == onced.OrderFailed && (!r.Extra.Standing.OrderPaid || p.askedAt >= r.LeaseUntil)
 	}
 	return p.hasProof(r) && r.followsOrder() && p.askedAt >= max(r.mayRunUntil(), r.GapQuietAt)
 }
@@ -155,8 +155,10 @@ func (x executor) applyAnswer(settled []member) error {
 		switch {
 		case x.payment.status == onced.OrderPaid:
 			next = row.settle(paidResponse, x.now)
-			next.Extra.Standing.OrderPaid = true
+			next.Extra.Standing.OrderPaid, next.LeaseUntil = true, row.mayRunUntil() // If someone else has paid, it can still charge.
 			x.noteCompletion(m.id, row, next, onced.ByLookup)
+		case row.Extra.Standing.OrderPaid: // It keeps that status, because it has no response to replay.
+			next.edit().Standing.Declined = true
 		case row.Settled():
 			next.edit().Standing.OrderFailed = true
 		default:
@@ -209,7 +211,7 @@ func (o Outcome) ofGuard() Outcome {
 
 // undidSteps reports whether a decline frees the order of an operation, although its steps had an effect.
 func (r *Row) undidSteps(decline *command.Response) bool {
-	if !r.subject().HasOrder() || !r.hasSteps() || r.Extra.Standing.RanOutsideSteps {
+	if !r.subject().HasOrder() || !r.Extra.Resumable || r.EarlierMayHaveRun && !r.hasSteps() || r.Extra.Standing.RanOutsideSteps {
 		return false
 	}
 	_, isExplicit := statusAndMark(decline).Mark()
@@ -218,7 +220,7 @@ func (r *Row) undidSteps(decline *command.Response) bool {
 
 // awaitsResponse reports whether the answer paid has completed a row whose holder may only have been slow.
 func (r *Row) awaitsResponse(now int64) bool {
-	return r.extra().Standing.OrderPaid && r.StateAt(now) == onced.StateCompleted
+	return r.extra().Standing.OrderPaid && r.isCounted() && r.StateAt(now) == onced.StateCompleted
 }
 
 // storeLateResponse gives such a row its real response. No node has replayed the other one.

@@ -323,7 +323,7 @@ function readOperationOptions(options, defaults) {
     [lookup && !isExplicit, 'lookup requires timeout, because "not found" counts only when the operation cannot be ' +
       "running anymore; set the longest time that it can take, as in timeout: '30s'"],
     [pays && onLapse === 'retry', "pays cannot be combined with onLapse: 'retry', which pays again without proof; remove onLapse"],
-    [pays && !isExplicit, "pays requires timeout, the longest time until its lookup can see a payment, as in timeout: '30s'"],
+    [pays && !isExplicit, "pays requires timeout, the longest time that a charge can take, as in timeout: '30s'"],
     [isTiny, `timeout is ${timeout}, which means milliseconds; add the unit, as in '${timeout}s' or '${timeout}ms'`],
   ].find(([applies]) => applies) ?? []
   if (flaw) throw new TypeError(`onced: ${flaw}`)

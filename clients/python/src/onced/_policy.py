@@ -110,7 +110,7 @@ def _middleware_policy(client: Client, scope: str, responses: _FoundResponses, *
 
 def _check_payment_options(timeout: Any, on_lapse: str | None) -> None:
     if timeout is None:
-        raise ValueError("pays requires timeout; set it to the longest time until the lookup can see a payment")
+        raise ValueError("pays requires timeout; set it to the longest time that a charge can take")
     if on_lapse == "retry":
         raise ValueError('pays cannot be used with on_lapse="retry", which pays again without proof; remove on_lapse')
     _check_options(timeout, None, False, on_lapse, None)
