@@ -90,7 +90,8 @@ func (r *Retrier) Submit(ctx context.Context, cmd *command.Command, source Owner
 	if unknown && source == GeneratedOwner && !granted {
 		r.startCancel(cmd.GetReserve())
 	}
-	if unknown && source == CallerOwner && err == nil && cmd.GetReserve() != nil && !granted && outcome != fsm.OutcomeReplayed && outcome != fsm.OutcomeAsk {
+	asked := outcome == fsm.OutcomeAsk || outcome == fsm.OutcomeAskOrder
+	if unknown && source == CallerOwner && err == nil && cmd.GetReserve() != nil && !granted && outcome != fsm.OutcomeReplayed && !asked {
 		return Result{}, r.gaveUp(true, errLaterRefusal, nil)
 	}
 	return result, err

@@ -181,6 +181,7 @@ func TestSubmit(t *testing.T) {
 		{"caller's owner: not applied, refused", []error{ErrNoLeader, nil}, fsm.OutcomeInProgress, CallerOwner, "result", false, false, time.Second},
 		{"caller's owner: unknown, granted", []error{ErrUnknown, nil}, fsm.OutcomeRepeated, CallerOwner, "result", false, false, time.Second},
 		{"caller's owner: unknown, replayed", []error{ErrUnknown, nil}, fsm.OutcomeReplayed, CallerOwner, "result", false, false, time.Second},
+		{"caller's owner: unknown, asked", []error{ErrUnknown, nil}, fsm.OutcomeAskOrder, CallerOwner, "result", false, false, time.Second},
 		{"overloaded", []error{ErrOverloaded}, 0, GeneratedOwner, "gave up", false, false, 0},
 		{"unknown, overloaded", []error{ErrUnknown, ErrOverloaded}, 0, GeneratedOwner, "gave up", true, true, time.Second},
 		{"unknown, shutting down", []error{errClosedInFlight, ErrClosed}, 0, GeneratedOwner, "gave up", true, true, time.Second},
