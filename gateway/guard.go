@@ -169,7 +169,7 @@ func (o *operation) noteGuarded(p *onced.Problem) {
 	case p.Code == onced.CodeGuardDone && o.policy.Contract.WarnsOfConflicts && !o.policy.HasPays():
 		o.log.Warn("gateway: once_per refused a delivery with a new key; if it is another event, use one_at_a_time or another label", o.keyAttrs()...)
 	case p.Code == onced.CodeGuardUnknown && p.Advice() == onced.RetryStop && o.g.logLimit.due(o.policy.Match, "blocked"):
-		o.log.Warn("gateway: an unknown outcome blocks new keys until an operator settles it; see onced keys list --state unknown", "route", o.policy.Match)
+		o.log.Warn("gateway: an unknown outcome blocks new keys until an operator settles it; see onced keys list --state unknown --all-tenants", "route", o.policy.Match)
 	case o.g.logLimit.due(o.policy.Match, string(p.Code)):
 		o.log.Info("gateway: a guard refused a new key", "route", o.policy.Match, "code", string(p.Code), "tenant", o.id.Tenant, "key_digest", o.id.Digest())
 	}

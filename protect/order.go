@@ -2,6 +2,8 @@ package protect
 
 import (
 	"context"
+	"errors"
+	"fmt"
 	"time"
 
 	"github.com/onced/onced"
@@ -32,6 +34,9 @@ func (o *Operation) ObserveOrder(ctx context.Context) {
 
 func (o *Operation) orderStatus(ctx context.Context, limit time.Duration) onced.OrderStatus {
 	status, err := callWithin(context.WithoutCancel(ctx), limit, o.LookUpOrder)
+	if errors.Is(err, context.DeadlineExceeded) {
+		err = fmt.Errorf("it has no result within %s: %w", limit, err)
+	}
 	if err != nil {
 		o.Log.Error("the lookup of an order failed, which counts as pending", "route", o.Request.Route, "error", err)
 		return onced.OrderUnknown

@@ -20,12 +20,9 @@ func awaitsOrder(r onced.ReserveRequest, code onced.Code) bool {
 // logDisagreement explains why a payment was refused although its lookup would let it run. Like a key, the order can be
 // confidential.
 func (k *Calls) logDisagreement(r onced.ReserveRequest, success onced.ID) {
-	reason := "the lookup may lag; if the payment has failed, the lookup must say failed"
-	switch {
-	case r.Pays.Answer.Status == onced.OrderFailed:
+	reason := "the lookup may lag; if the payment has failed, it must say failed; if two shops have this number, add the shop to pays.order"
+	if r.Pays.Answer.Status == onced.OrderFailed {
 		reason = "failed overrides a success only if both requests have proof"
-	case success.Tenant != r.Tenant:
-		reason = "another account has paid an order with this number; if that is another order, add the shop to pays.order"
 	}
 	k.log.Warn("a payment was refused, because its order has a stored success, but the lookup disagrees", "reason", reason,
 		"lookup", string(r.Pays.Answer.Status), "route", r.Route, "tenant", success.Tenant, "scope", success.Scope, "key_digest", success.Digest())

@@ -23,8 +23,8 @@ func (p *Plan) pays() bool { return p.policy.HasPays() }
 
 // withoutProof says what a route with pays does not cover if it lacks proof.
 func withoutProof(p *routes.Policy) Check {
-	const failure = "a payment that fails after a successful response blocks its order"
-	c := result(Warning, "without proof, an attempt that dies before the lookup says paid needs an operator, %s, and after a restore, a charge that the lookup misses can be repeated", failure)
+	const failure = "a payment that fails after a successful response blocks its order, and a charge that the lookup misses can be repeated after a 4xx or a restore"
+	c := result(Warning, "without proof, an attempt that dies before the lookup says paid needs an operator, %s", failure)
 	if p.CanProbe() {
 		c = result(Note, "without proof, %s", failure)
 	}
@@ -98,6 +98,8 @@ func (r *run) judgePaid(w watched) Check {
 		return result(Error, "%s, so a retry could have paid again", late).fix("say pending until the payment has ended, raise probe_after, or remove proof")
 	case w.freed:
 		return result(Note, "%s", late).fix("do not set proof with this lookup")
+	case r.route(r.policy).Pays.Proof:
+		return result(OK, "the lookup says paid; proof also needs that after a crash, which this test cannot show")
 	}
 	return result(OK, "the lookup says paid")
 }
