@@ -9,12 +9,6 @@ import (
 // noteInnerRefusal logs a response with which a middleware in the service refuses a key or a guard that is in use. If that is
 // the gateway's own, no request can ever pass, and neither side can see why.
 func (o *operation) noteInnerRefusal(resp *http.Response) {
-	if o.policy.HasPays() && resp.StatusCode == http.StatusInternalServerError {
-		if outcome, _ := protect.ReportedOutcome(resp.Header); outcome == protect.NotExecuted && o.g.logLimit.due(o.policy.Match, "inner pays") {
-			o.log.Warn("gateway: the upstream refused a payment as onced's middleware does; if both the gateway and the middleware have pays, remove it from one of them",
-				"route", o.policy.Match)
-		}
-	}
 	if resp.StatusCode != http.StatusConflict {
 		return
 	}

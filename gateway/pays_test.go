@@ -120,9 +120,6 @@ func TestPaysHeaders(t *testing.T) {
 		if s.post("/unprotected", "b", dropped...).want(201); s.last["Onced-Pays"] != nil || s.last["Onced_pays"] != nil {
 			s.t.Errorf("the service has received %v", s.last)
 		}
-		s.says("failed")
-		s.pay("c", "Status", "500", "Outcome", "not-executed").want(500)
-		s.logged("the middleware have pays", 1)
 	})
 }
 
