@@ -92,7 +92,7 @@ class Rule:
             (True, f"a paid {DONE}, a pending {BUSY}, a denied {BUSY}, a unpaid ran"),
             (False, f"a unpaid declined, b paid {DONE}, b unpaid ran, a paid declined"),
             (False, f"a unpaid crashed, a unpaid outcome_unknown, b failed guard_outcome_unknown, b paid {DONE}, a unpaid {DONE}"),
-            (True, f"a unpaid crashed, a pending outcome_unknown, a paid {DONE}, b unpaid {DONE}, b failed ran"),
+            (True, f"a unpaid crashed, a pending outcome_unknown, a paid {DONE}, b unpaid {DONE}"),
         ]:
             self.order = uuid.uuid4().hex
             for key, status, want in map(str.split, sequence.split(", ")):
@@ -104,6 +104,12 @@ class Rule:
             self.order = uuid.uuid4().hex
             self.pay("a", function=crash, proof=True, timeout=0.01)
             support.eventually(lambda key=key: self.pay(key, proof=True) == "ran")
+
+    def test_failed_overrides_paid_after_the_time_limit(self):
+        self.pay("a", function=crash, proof=True, timeout=0.01)
+        self.assertEqual(self.pay("a", "paid", proof=True), DONE)
+        support.eventually(lambda: self.pay("b", "failed", proof=True) == "ran")
+        self.assertEqual(self.pay("a", "failed", proof=True), DONE)
 
     def test_order_is_taken_during_its_lookup_and_its_payment(self):
         def others(*_):
