@@ -46,7 +46,7 @@ const (
 	OrderDenied  OrderStatus = "denied"  // the service does not show this order to the caller
 )
 
-// OrderGuard is the order in the Subject of a record. The zero OrderGuard is none.
+// OrderGuard is the order in the Subject of a record. It is zero if the record pays no order.
 type OrderGuard struct {
 	Label string `json:"label"`          // whose value is the order
 	Name  string `json:"name"`           // see Payment
@@ -97,7 +97,7 @@ func (s *Subject) paying(p *Payment) *Subject {
 	return &next
 }
 
-// checkOrder checks s.Pays.
+// checkOrder returns a problem if the name or the label in s.Pays is invalid.
 func (s *Subject) checkOrder() error {
 	if !s.HasOrder() {
 		return nil
