@@ -1,6 +1,7 @@
 package onced
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"time"
@@ -18,7 +19,8 @@ type Keeper interface {
 	// response if the operation is completed (spec §5.3).
 	//
 	// Problems: CodeRequestInProgress, CodeConflict, CodeOutcomeUnknown, CodeKeyExpired,
-	// CodeStaleToken, CodeRateLimited, CodeQuotaExceeded, CodeRouteChanged, CodeStepNotExecuted, and those of guards.
+	// CodeStaleToken, CodeRateLimited, CodeQuotaExceeded, CodeRouteChanged, CodeStepNotExecuted, CodePending,
+	// CodePaymentCanceled, and those of guards.
 	Reserve(ctx context.Context, r ReserveRequest) (ReserveResult, error)
 
 	// Complete stores the response of an operation, or reports that its outcome is unknown. It is safe to
@@ -106,6 +108,7 @@ type ReserveRequest struct {
 	// Record.WouldRefuse.
 	ObserveGuards bool
 	Pays          *Payment // the operation pays an order; requires Timeout
+	Operation     *Call    // the operation has a name; requires Steps and Timeout, and replaces Fingerprint
 }
 
 // ReserveResult is a reservation or a replay. For a request with a Lookup or Pays, it can also be a question.
@@ -128,6 +131,7 @@ type CompleteRequest struct {
 	Reason    string        // why the outcome is unknown; can be ""
 	Retention time.Duration // 0 = the record's
 	ByLookup  bool          // a lookup has found the response; for the record's Attempts
+	Stop      bool          // with Unknown: a named operation must wait for a person, because a resume would fail again
 }
 
 // ReleaseRequest contains the arguments of Keeper.Release. Either Token or Owner is set.
@@ -155,6 +159,7 @@ type ResolveRequest struct {
 	Who      string    // the operator, for the history; the HTTP API uses the name of the caller's token
 	Reason   string    // for the history and the audit log
 	Force    bool      // also settle a record that is in progress
+	Resume   bool      // resume a named operation instead of settling it
 }
 
 // ForgetRequest contains the arguments of Keeper.Forget.
@@ -198,7 +203,12 @@ type ListResult struct {
 // WithDefaults returns r with the default lease, retention, and names of guards if they are zero. Its Subject has the
 // order of Pays.
 func (r ReserveRequest) WithDefaults() ReserveRequest {
-	r.Subject = r.Subject.named(r.Route).paying(r.Pays)
+	if c := r.Operation; c != nil {
+		r.Fingerprint, r.Route = c.fingerprint(), cmp.Or(r.Route, c.Name)
+	}
+	if r.Subject = r.Subject.named(r.Route); r.Step == nil {
+		r.Subject = r.Subject.paying(r.Pays)
+	}
 	if r.Lease == 0 {
 		r.Lease = DefaultLease
 	}
@@ -226,6 +236,7 @@ func (r ReserveRequest) Validate() error {
 		checkDuration("timeout", r.Timeout, 0, MaxLease),
 		checkDuration("probe_after", r.ProbeAfter, 0, MaxLease),
 		checkToken("takeover", r.Takeover, true),
+		r.validateCall(),
 		r.validateLookup(),
 		r.validateStep(),
 		r.validatePayment(),
@@ -237,6 +248,9 @@ func (r ReserveRequest) Validate() error {
 func (r CompleteRequest) Validate() error {
 	if r.Unknown == (r.Response != nil) {
 		return Problemf(CodeInvalidRequest, `a complete call requires either "response" or "outcome":"unknown", not both`)
+	}
+	if r.Stop && !r.Unknown {
+		return Problemf(CodeInvalidRequest, `"stop" requires "outcome":"unknown"`)
 	}
 	if r.Reason != "" && !r.Unknown {
 		return Problemf(CodeInvalidRequest, `"reason" requires "outcome":"unknown"`)
@@ -270,6 +284,9 @@ func (r RenewRequest) Validate() error {
 
 // Validate returns a problem if an argument is invalid.
 func (r ResolveRequest) Validate() error {
+	if r.Resume && (r.Response != nil || r.Force) {
+		return Problemf(CodeInvalidRequest, `the outcome "resumed" cannot have a "response" or "force"`)
+	}
 	return firstError(checkID(r.ID), checkToken("token", r.Token, true), checkWhy(r.Who, r.Reason), r.Response.validate())
 }
 

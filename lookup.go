@@ -36,6 +36,8 @@ type Question struct {
 	Within time.Duration
 	// Order means that the question is about the order of a Payment. The next reserve carries the answer.
 	Order bool
+	// Input is set if the question offers a named operation. Instead of answering, its receiver reserves the key with Call.Resume.
+	Input string
 }
 
 // Lookups lets a service settle its own unknown outcomes.
@@ -55,6 +57,8 @@ type QuestionsRequest struct {
 	Name  string // see Lookup
 	Scope string
 	Limit int // 0 = 8
+	// Operations means that Name is that of a named operation, and requests those that are due for a resume.
+	Operations bool
 
 	// The HTTP API sets the other fields from the caller's token.
 	Tenant      string

@@ -17,6 +17,8 @@ type Payment struct {
 	// Probes means that the caller looks up an unknown outcome of this key by itself, as a gateway with a probe does.
 	Probes bool
 	Answer OrderAnswer // zero until the caller has received a Question
+	// Within is how long after the call of a named operation a resume may start this payment. It concerns only a step. 0 = 1 hour.
+	Within time.Duration
 }
 
 // DefaultPaymentName is the default of Payment.Name.
@@ -123,6 +125,8 @@ func (r ReserveRequest) validatePayment() error {
 		return Problemf(CodeInvalidRequest, `"pays" requires "timeout", the longest time that a charge can take`)
 	case r.OnLapse == Retry:
 		return Problemf(CodeInvalidRequest, `"pays" cannot be used with "on_lapse":"retry", which pays again without proof`)
+	case p.Within != 0 && (p.Within < time.Millisecond || p.Within > MaxRetention):
+		return checkDuration("within", p.Within, time.Millisecond, MaxRetention)
 	case p.Answer == OrderAnswer{}:
 		return nil
 	}

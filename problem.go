@@ -37,6 +37,8 @@ const (
 	CodeGuardInProgress     Code = "guard_in_progress"
 	CodeGuardUnknown        Code = "guard_outcome_unknown"
 	CodeGuardDone           Code = "guard_already_done"
+	CodePending             Code = "operation_pending"
+	CodePaymentCanceled     Code = "payment_canceled"
 )
 
 // Advice tells the caller what to do after a problem. It is the "retry" member of an error's JSON.
@@ -82,6 +84,8 @@ var Codes = []CodeInfo{
 	{CodeGuardInProgress, 409, RetrySameKey, "Another request for the same thing is still running"},
 	{CodeGuardUnknown, 409, RetrySameKey, "Another request for the same thing may have taken effect"},
 	{CodeGuardDone, 409, RetryStop, "Another request for the same thing has already been processed"},
+	{CodePending, 409, RetrySameKey, "The request is stored, but its operation has not ended yet"},
+	{CodePaymentCanceled, 409, RetryStop, "The operation was interrupted, and will not make its payment"},
 }
 
 // Info returns the description of c. If c is unknown, it returns that of CodeUnavailable.

@@ -49,6 +49,7 @@ type Record struct {
 	// Unfinished means that the state is unknown only because the operation stopped after it had started a step. The next
 	// retry resumes it.
 	Unfinished bool
+	Operation  *Progress // nil unless the record is a named operation that has not ended
 	// Attempts has the attempts that may have run, oldest first. It is nil if there was only one, and its holder has ended
 	// it in time or is still running it.
 	Attempts []Attempt
@@ -276,6 +277,7 @@ type Decision struct {
 const (
 	DecisionCompleted = "completed" // the operation happened, and the operator stored its response
 	DecisionReleased  = "released"  // the operation did not happen, and the key is free
+	DecisionResumed   = "resumed"   // a named operation goes on
 	DecisionDeleted   = "deleted"
 	DecisionAllowed   = "allowed" // the guards ignore the record, so that another key can run
 )

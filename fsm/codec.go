@@ -14,6 +14,7 @@ const (
 	rowVersion      = 1
 	extraVersion    = 2 // of a row that ends with an Extra
 	erasedVersion   = 3 // of a row that ends with an Extra, and then with the fields of an erasure
+	namedVersion    = 4 // like erasedVersion, and then with a Named
 	decisionVersion = 1
 	responseVersion = 1
 )
@@ -64,6 +65,9 @@ func (r *Row) Append(b []byte) []byte {
 	if r.IsErased() {
 		version = erasedVersion
 	}
+	if r.named() != nil {
+		version = namedVersion
+	}
 	b = append(b, version, byte(r.Phase), flags)
 	b = binary.AppendUvarint(b, uint64(r.Attempt))
 	b = binary.AppendUvarint(b, r.Token)
@@ -93,8 +97,11 @@ func (r *Row) Append(b []byte) []byte {
 	if r.Extra != nil {
 		b = r.Extra.append(b)
 	}
-	if r.IsErased() {
+	if version >= erasedVersion {
 		b = appendBytes(appendInts(b, r.Extra.ErasedAt), r.Extra.StepSeed)
+	}
+	if version == namedVersion {
+		b = r.named().append(b)
 	}
 	return b
 }
@@ -126,10 +133,13 @@ func DecodeRow(b []byte) (*Row, error) {
 	}
 	r.Checkpoint, r.Response = slices.Clone(d.bytes()), slices.Clone(d.bytes())
 	last := PhaseTombstone
-	if erased := version == erasedVersion; erased || version == extraVersion {
+	if v := version; v >= extraVersion && v <= namedVersion {
 		r.Extra, version, last = d.extra(), rowVersion, PhaseFree
-		if erased {
+		if v >= erasedVersion {
 			r.Extra.ErasedAt, r.Extra.StepSeed = d.varint(), d.text()
+		}
+		if v == namedVersion {
+			r.Extra.Named = d.named()
 		}
 	}
 	if err := d.finish("row", version, rowVersion); err != nil {

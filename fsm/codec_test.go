@@ -77,16 +77,27 @@ var orderRow = func() fsm.Row {
 	return row
 }()
 
+// namedRow also has the fields of feature level 10.
+var namedRow = func() fsm.Row {
+	row, e := orderRow, *orderRow.Extra
+	e.Named = &fsm.Named{
+		Name: "n", Account: "a", Caller: "c", Input: "[]", Since: 1, DueAt: 2, Errors: 3, Crashes: 4, Resumed: true, Wanted: true,
+		Stopped: onced.StoppedByCode, Payment: "p", Replaced: true, Canceled: fsm.OutcomeCanceledByAge,
+	}
+	row.Extra = &e
+	return row
+}()
+
 func TestRowCodec(t *testing.T) {
-	e := orderRow.Extra
-	for _, part := range []any{orderRow, *e, e.Attempts[0], *e.Lookup, e.Asked, *e.Subject, e.Subject.OncePer, e.Subject.Pays, e.Standing} {
+	e := namedRow.Extra
+	for _, part := range []any{namedRow, *e, *e.Named, e.Attempts[0], *e.Lookup, e.Asked, *e.Subject, e.Subject.OncePer, e.Subject.Pays, e.Standing} {
 		for field, value := range reflect.ValueOf(part).Fields() {
 			if value.IsZero() && field.Name != "Detached" {
-				t.Errorf("set %s in orderRow, so that this test verifies its encoding", field.Name)
+				t.Errorf("set %s in namedRow, so that this test verifies its encoding", field.Name)
 			}
 		}
 	}
-	for name, row := range map[string]fsm.Row{"full": fullRow, "routed": routedRow, "extra": extraRow, "guarded": guardedRow, "erased": erasedRow, "order": orderRow, "free": {Phase: fsm.PhaseFree, Extra: &fsm.Extra{}}, "detached": *(&fsm.Row{Phase: fsm.PhaseCompleted}).Detach(), "small": {Phase: fsm.PhaseRunning, Token: 1}} {
+	for name, row := range map[string]fsm.Row{"full": fullRow, "routed": routedRow, "extra": extraRow, "guarded": guardedRow, "erased": erasedRow, "order": orderRow, "named": namedRow, "free": {Phase: fsm.PhaseFree, Extra: &fsm.Extra{}}, "detached": *(&fsm.Row{Phase: fsm.PhaseCompleted}).Detach(), "small": {Phase: fsm.PhaseRunning, Token: 1}} {
 		got, err := fsm.DecodeRow(row.Append(nil))
 		if err != nil {
 			t.Fatalf("%s: %v", name, err)

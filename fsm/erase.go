@@ -129,6 +129,10 @@ func (r *Row) scrub(id onced.ID) error {
 	if r.IsOpen() {
 		r.Retry, e.Lookup = false, nil
 	}
+	if e.Named != nil {
+		n := r.editNamed()
+		n.Account, n.Input = "", ""
+	}
 	if r.Phase != PhaseCompleted {
 		return nil
 	}

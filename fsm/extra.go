@@ -39,6 +39,8 @@ type Extra struct {
 	// These fields need SecretsLevel.
 	ErasedAt int64  // when an operator erased the row, or 0; see erase.go
 	StepSeed string // of an erased operation with steps, because it cannot be computed anymore
+
+	Named *Named // needs NamedLevel
 }
 
 // Asked describes the lookups for the current attempt. It is zero before the first one.
@@ -176,6 +178,23 @@ func (d *decoder) extra() *Extra {
 		}
 	}
 	return e
+}
+
+func (n *Named) append(b []byte) []byte {
+	b = appendInts(append(b, bits(n.Resumed, n.Wanted, n.Replaced), byte(n.Canceled)), n.Since, n.DueAt, n.Errors, n.Crashes)
+	for _, text := range [...]string{n.Name, n.Account, n.Caller, n.Input, string(n.Stopped), n.Payment} {
+		b = appendBytes(b, text)
+	}
+	return b
+}
+
+func (d *decoder) named() *Named {
+	set := d.byte()
+	return &Named{
+		Resumed: set&1 != 0, Wanted: set&2 != 0, Replaced: set&4 != 0, Canceled: Outcome(d.byte()),
+		Since: d.varint(), DueAt: d.varint(), Errors: d.varint(), Crashes: d.varint(),
+		Name: d.text(), Account: d.text(), Caller: d.text(), Input: d.text(), Stopped: onced.StopReason(d.text()), Payment: d.text(),
+	}
 }
 
 // bits returns a byte whose lowest bit is the first argument.

@@ -91,8 +91,10 @@ func (e *routeEditor) merge(a, b onced.Gap) onced.Gap {
 }
 
 // endGaps returns false if a digest belongs to no route.
-func (e *routeEditor) endGaps(digests []string, all bool) bool {
-	if all {
+func (e *routeEditor) endGaps(digests []string, all bool, level uint32) bool {
+	if all && level >= NamedLevel { // The named operations from before the gap stay stopped.
+		e.Gap = onced.Gap{Since: e.Gap.Since}
+	} else if all {
 		e.Gap = onced.Gap{}
 	}
 	for i := range e.Routes {
@@ -107,7 +109,7 @@ func (e *routeEditor) endGaps(digests []string, all bool) bool {
 // assumes the default retention.
 func clusterGap(g onced.Gap, l *onced.RouteList) onced.Gap {
 	if g.Cause == "" || g.Since == 0 {
-		return g
+		return onced.Gap{Cause: g.Cause}
 	}
 	g.QuietAt = g.Since
 	if len(l.Routes) == 0 {

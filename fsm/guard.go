@@ -112,6 +112,7 @@ func (m member) refusal(now int64, once bool) Outcome {
 		return OutcomeGuardDone
 	case m.row.Settled():
 		return 0
+	case m.goesOn:
 	case m.row.Phase == PhaseUnknown || m.row.LeaseExpired(now):
 		return OutcomeGuardUnknown
 	}
@@ -127,6 +128,9 @@ func (x executor) refuse(o obstacle) (*Row, Outcome, error) {
 		wanted.edit().Asked.Wanted = true
 		x.PutRow(o.id, o.row, &wanted)
 	}
+	if e.Named != nil {
+		x.wakeObstacle(o.member)
+	}
 	shown := *x.Meta().InGap(o.row)
 	shown.edit().Subject = &onced.Subject{OncePer: o.guard}
 	return &shown, o.outcome, nil
@@ -137,12 +141,16 @@ func (x executor) judge(id onced.ID, old, next *Row, response *command.Response)
 	if old.subject() == nil && (old.extra().Step == nil || x.Meta().FeatureLevel() < GuardLevel) {
 		return nil
 	}
+	isCanceled := old.named() != nil && old.named().Canceled != 0
+	if isCanceled {
+		next.edit().Standing.OrderFailed = true
+	}
 	if !declines(response) {
 		return nil
 	}
 	ran, err := x.mayHaveHadEffect(id, old)
 	next.edit().Standing.Declined = !ran
-	next.Extra.Standing.OrderFailed = ran && old.undidSteps(response)
+	next.Extra.Standing.OrderFailed = ran && (isCanceled || old.undidSteps(response))
 	return err
 }
 
@@ -183,9 +191,9 @@ func (x executor) mayHaveHadEffect(id onced.ID, op *Row) (bool, error) {
 func (e *Extra) declined() bool { return e != nil && e.Standing.Declined }
 
 // isIdle reports whether a row is an operation with steps that has stopped before it had any effect. It blocks nothing,
-// and is deleted when another key takes its guard.
+// and is deleted when another key takes its guard. A named operation is resumed instead.
 func (x executor) isIdle(id onced.ID, row *Row) (bool, error) {
-	if !row.extra().Resumable || !row.LeaseExpired(x.now) {
+	if !row.extra().Resumable || row.named() != nil || !row.LeaseExpired(x.now) {
 		return false, nil
 	}
 	ran, err := x.mayHaveHadEffect(id, row)

@@ -93,9 +93,10 @@ func (r *Row) isCounted() bool {
 
 // member is a record in a guard.
 type member struct {
-	id   onced.ID
-	row  *Row
-	idle bool // see isIdle
+	id     onced.ID
+	row    *Row
+	idle   bool // see isIdle
+	goesOn bool // it is a named operation that needs no person
 }
 
 // members returns the members of a guard that have not ended, except for one.
@@ -107,7 +108,11 @@ func (x executor) members(guard, except onced.ID) (members []member, err error) 
 	for _, id := range g.extra().Members {
 		m := member{id: id}
 		if m.row, err = x.find(id); err == nil && m.row != nil && id != except {
-			m.idle, err = x.isIdle(id, m.row)
+			if m.row.named() != nil {
+				m.goesOn, err = x.goesOn(id, m.row)
+			} else {
+				m.idle, err = x.isIdle(id, m.row)
+			}
 			members = append(members, m)
 		}
 		if err != nil {

@@ -32,11 +32,11 @@ func (x executor) complete(c *command.Complete) (*Row, Outcome, error) {
 	case row.Settled():
 		return row, OutcomeAlreadyCompleted, nil
 	case c.Response == nil:
-		return x.reportUnknown(id, row, c.Reason)
+		return x.reportUnknown(id, row, c.Reason, c.Stop)
 	case row.extra().Standing.LateResponse && !c.ByLookup && row.followsOrder():
 		return row, OutcomeDone, nil // The answer failed could override this response while the other attempt still runs.
 	case row.extra().Standing.LateResponse && !c.ByLookup && declines(c.Response):
-		return x.reportUnknown(id, row, "an attempt was declined, but another one may have had an effect")
+		return x.reportUnknown(id, row, "an attempt was declined, but another one may have had an effect", false)
 	}
 	return x.finish(id, row, c.Response, c.RetentionMs, settler(c.ByLookup))
 }
@@ -62,8 +62,9 @@ func (x executor) finish(id onced.ID, row *Row, response *command.Response, rete
 }
 
 // reportUnknown runs a complete call without a response. Under Hold, the record stays unknown until
-// someone settles it. Under Retry, the lease ends immediately, and the next reserve takes over.
-func (x executor) reportUnknown(id onced.ID, row *Row, reason string) (*Row, Outcome, error) {
+// someone settles it. Under Retry, the lease ends immediately, and the next reserve takes over. For stop, see
+// onced.CompleteRequest.
+func (x executor) reportUnknown(id onced.ID, row *Row, reason string, stop bool) (*Row, Outcome, error) {
 	if row.ReportedUnknownAt != 0 {
 		return row, OutcomeDone, nil
 	}
@@ -73,6 +74,11 @@ func (x executor) reportUnknown(id onced.ID, row *Row, reason string) (*Row, Out
 		next.LeaseUntil = min(row.LeaseUntil, x.now)
 	} else {
 		next.Phase = PhaseUnknown
+	}
+	if row.named() != nil {
+		if err := x.planResume(id, &next, stop); err != nil {
+			return nil, 0, err
+		}
 	}
 	return &next, OutcomeDone, x.put(id, row, &next)
 }
@@ -108,6 +114,9 @@ func (x executor) cancel(c *command.Cancel) (*Row, Outcome, error) {
 		return nil, 0, err
 	}
 	if row != nil && row.HeldBy(c.Owner) {
+		if n := row.named(); n != nil && n.Resumed { // Its caller may have been told that it is pending.
+			return x.reportUnknown(id, row, "", false)
+		}
 		return x.undo(id, row, onced.ByHolder)
 	}
 	return row, OutcomeDone, nil
@@ -117,7 +126,7 @@ func (x executor) cancel(c *command.Cancel) (*Row, Outcome, error) {
 // may have run. In that case, the outcome is still unknown.
 func (x executor) undo(id onced.ID, row *Row, by string) (*Row, Outcome, error) {
 	if row.EarlierMayHaveRun {
-		return x.reportUnknown(id, row, "")
+		return x.reportUnknown(id, row, "", false)
 	}
 	return nil, OutcomeDone, x.put(id, row, x.freed(id, row, by))
 }

@@ -1,6 +1,7 @@
 package fsm
 
 import (
+	"cmp"
 	"time"
 
 	"github.com/onced/onced"
@@ -37,6 +38,15 @@ func ReserveCommand(r onced.ReserveRequest) *command.Command {
 	if p := r.Pays; p != nil {
 		c.Pays = &command.Payment{Probes: p.Probes, Token: uint64(p.Answer.Token), Status: string(p.Answer.Status)}
 	}
+	if r.Pays != nil && r.Step != nil {
+		c.Pays.WithinMs = cmp.Or(r.Pays.Within, time.Hour).Milliseconds()
+	}
+	if o := r.Operation; o != nil {
+		c.Operation = &command.Call{Name: o.Name, Resume: uint64(o.Resume)}
+		if o.Resume == 0 {
+			c.Operation.Account, c.Operation.Input, c.Operation.Caller = o.Account, o.Input, o.Caller
+		}
+	}
 	if s := r.Step; s != nil {
 		c.Step = &command.Step{Name: s.Name, Scope: s.Scope, Key: []byte(s.Key), Token: uint64(s.Token)}
 	}
@@ -52,6 +62,7 @@ func CompleteCommand(r onced.CompleteRequest) *command.Command {
 		RetentionMs: r.Retention.Milliseconds(),
 		Reason:      r.Reason,
 		ByLookup:    r.ByLookup,
+		Stop:        r.Stop,
 	}}}
 }
 
@@ -86,8 +97,11 @@ func RenewCommand(r onced.RenewRequest) *command.Command {
 // ResolveCommand returns the command for a resolve. It has no effect unless the record has the token of r.
 func ResolveCommand(r onced.ResolveRequest) *command.Command {
 	decision := ResolveDecision(r.ID, r.Response != nil, r.Who, r.Reason)
+	if r.Resume {
+		decision.Action = onced.DecisionResumed
+	}
 	return &command.Command{Decision: decision, Kind: &command.Command_Resolve{Resolve: &command.Resolve{
-		Id: idMessage(r.ID), ExpectedToken: uint64(r.Token), Response: responseMessage(r.Response), Force: r.Force,
+		Id: idMessage(r.ID), ExpectedToken: uint64(r.Token), Response: responseMessage(r.Response), Force: r.Force, Resume: r.Resume,
 	}}}
 }
 
@@ -148,6 +162,10 @@ func ReserveResult(id onced.ID, r Result) (onced.ReserveResult, error) {
 		q := QuestionOf(id, r.Row)
 		q.Order = r.Outcome == OutcomeAskOrder
 		return onced.ReserveResult{Question: &q}, nil
+	case OutcomeInProgress, OutcomeUnknown:
+		if r.Row.named() != nil && !r.Row.IsErased() {
+			return onced.ReserveResult{}, pendingProblem(RecordOf(id, r.Row, r.Now))
+		}
 	case OutcomeReplayed:
 		record, err := RecordWithResponse(id, r.Row, r.Now)
 		if err != nil {
@@ -195,7 +213,7 @@ func RecordOf(id onced.ID, r *Row, now int64) onced.Record {
 		record.Lookup, record.Step, record.Steps = e.Lookup, e.Step, r.stepNames(now)
 		record.Unfinished, record.Attempts = r.Unfinished(now), r.AttemptsAt(now)
 		record.Subject, record.Declined, record.Allowed = e.Subject, e.Standing.Declined, e.Standing.Allowed
-		record.OrderStatus = r.orderStatus()
+		record.OrderStatus, record.Operation = r.orderStatus(), r.progress(now)
 		if r.IsErased() {
 			record.ErasedAt, record.Fingerprint = onced.Instant(e.ErasedAt), ""
 		}

@@ -34,7 +34,7 @@ func TestAdviceAfterUnknownOutcome(t *testing.T) {
 
 // TestRecordOf verifies that every field of a record is copied from its row.
 func TestRecordOf(t *testing.T) {
-	unknown := orderRow
+	unknown := namedRow
 	unknown.Phase, unknown.Retry = fsm.PhaseRunning, false
 	now := fullRow.LeaseUntil
 	record := fsm.RecordOf(testID("k"), &unknown, now)

@@ -118,14 +118,17 @@ func (x executor) putQuestion(id onced.ID, old *Row, next Row, owner string, byA
 	return &next, OutcomeAsk, x.put(id, old, &next)
 }
 
-// LookupDue reports whether the row should be looked up in the background at the table's time.
+// LookupDue reports whether the row should be looked up or resumed in the background at the table's time.
 func (m Meta) LookupDue(r *Row) bool {
+	if r.named() != nil {
+		return m.Clock >= r.resumeAt() && m.stopReason(r) == ""
+	}
 	l, a := r.extra().Lookup, r.extra().Asked
 	if l == nil || l.Name == "" || r.StateAt(m.Clock) != onced.StateUnknown || r.UnknownReason == stored.AmbiguousInTable {
 		return false
 	}
 	since := r.unknownSince()
-	due := max(since, a.Until) + min(int64(lookupPause)<<min(a.Count, 20), maxPause)
+	due := max(since, a.Until) + growingPause(int64(a.Count))
 	if a.Wanted {
 		due = max(since, a.Until+lookupPause)
 	}
@@ -149,8 +152,11 @@ func (x executor) ask(c *command.Ask) (*Row, Outcome, error) {
 		return row, outcome, err
 	}
 	e := row.extra()
-	if isRepeated := e.Asked.Token != 0 && e.Asked.Owner == c.Owner && e.Lookup != nil; !isRepeated && !x.Meta().LookupDue(row) {
+	if isRepeated := e.Asked.Token != 0 && e.Asked.Owner == c.Owner && (e.Lookup != nil || e.Named != nil); !isRepeated && !x.Meta().LookupDue(row) {
 		return row, OutcomeLookingUp, nil
+	}
+	if e.Named != nil {
+		return x.offer(id, row, c.Owner)
 	}
 	return x.putQuestion(id, row, *row, c.Owner, e.Lookup.ByAccount)
 }
@@ -160,7 +166,7 @@ func (x executor) answer(c *command.Answer) (*Row, Outcome, error) {
 	id := recordID(c.Id)
 	row, err := x.Row(id)
 	asked, unused := row.extra().Asked, row.remembers(x.now)
-	if err != nil || asked.Token == 0 || asked.Token != c.Token || row.StateAt(x.now) == onced.StateAbsent && !unused {
+	if err != nil || asked.Token == 0 || asked.Token != c.Token || row.named() != nil || row.StateAt(x.now) == onced.StateAbsent && !unused {
 		return nil, OutcomeStaleToken, err
 	}
 	quiet := max(x.Meta().InGap(row).GapQuietAt, x.Meta().lookupQuietAt(row, asked.At))
@@ -209,7 +215,7 @@ func (x executor) leaveToOperator(next *Row, asked Asked) {
 // adviceLeft returns how long clients should keep retrying an unknown row, in milliseconds.
 func (r *Row) adviceLeft(now int64) int64 {
 	switch e := r.extra(); {
-	case r.UnknownReason == stored.AmbiguousInTable || r.UnknownReason == stored.LostStep:
+	case r.UnknownReason == stored.AmbiguousInTable || r.UnknownReason == stored.LostStep || e.Named != nil:
 		return 0
 	case e.Lookup == nil && e.Asked.Count == 0:
 		return r.unknownSince() + settleTime.Milliseconds() - now
@@ -223,6 +229,9 @@ func QuestionOf(id onced.ID, r *Row) onced.Question {
 	q := onced.Question{ID: id, Token: onced.Token(r.Extra.Asked.Token), Attempt: r.Attempt, Request: r.Request, Within: duration(r.lookupTime())}
 	if l := r.Extra.Lookup; l != nil {
 		q.Account = l.Account
+	}
+	if n := r.named(); n != nil {
+		q.Account, q.Input = n.Account, n.Input
 	}
 	return q
 }
@@ -239,9 +248,12 @@ func AnswerCommand(r onced.AnswerRequest) *command.Command {
 	}}}
 }
 
-// AsksFor reports whether the caller of r may look the row up in the background.
+// AsksFor reports whether the caller of r may look the row up, or resume it, in the background.
 func AsksFor(r onced.QuestionsRequest, id onced.ID, row *Row) bool {
-	l := row.extra().Lookup
-	return l != nil && l.Name == r.Name && l.Caller == r.Caller && id.Scope == r.Scope &&
+	l, n := row.extra().Lookup, row.named()
+	if n != nil {
+		l = &onced.Lookup{Name: n.Name, Account: n.Account, Caller: n.Caller}
+	}
+	return l != nil && r.Operations == (n != nil) && l.Name == r.Name && l.Caller == r.Caller && id.Scope == r.Scope &&
 		(id.Tenant == r.Tenant || r.AllAccounts && l.Account != "")
 }

@@ -28,6 +28,8 @@ func (x executor) resolve(c *command.Resolve) (*Row, Outcome, error) {
 	switch {
 	case err != nil || outcome != OutcomeDone:
 		return row, outcome, err
+	case c.Resume && !row.Settled():
+		return x.resumeForOperator(id, row)
 	case row.Settled() && row.hasResponse(c.Response):
 		return row, OutcomeDone, nil
 	case row.Settled():

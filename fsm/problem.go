@@ -64,6 +64,14 @@ func ProblemOf(id onced.ID, r Result) *onced.Problem {
 		return guardProblem(r) // The record is not that of id, and can belong to another caller.
 	case OutcomeOrderPaid, OutcomeOrderDisagrees, OutcomeOrderPending, OutcomeOrderGap:
 		return orderProblem(r)
+	case OutcomeCanceledAsPaid, OutcomeCanceledForKey, OutcomeCanceledByAge:
+		p = onced.Problemf(onced.CodePaymentCanceled, "%s This request has charged nothing.", cancelReasons[r.Outcome])
+	case OutcomeNoPayment:
+		p = onced.Problemf(onced.CodeInvalidRequest, `a step with "pays" requires a named operation that was called with "pays", `+
+			`and whose earlier steps with "pays" were declined or not executed`)
+		p.Retry = onced.RetryStop
+	case OutcomeNotResumable:
+		p = onced.Problemf(onced.CodeInvalidRequest, "only a named operation that still has its input can be resumed; nothing was changed")
 	case OutcomeBlocksNothing:
 		p = onced.Problemf(onced.CodeInvalidRequest, "the record blocks no other key, because it has no guard or was declined; nothing was changed")
 	case OutcomeStepSkipped:
@@ -71,7 +79,8 @@ func ProblemOf(id onced.ID, r Result) *onced.Problem {
 	case OutcomeNoSuchStep:
 		p = onced.Problemf(onced.CodeInvalidRequest, `the key is not that of this step, or its operation was reserved without "steps"`)
 	case OutcomeTooManySteps:
-		p = onced.Problemf(onced.CodeInvalidRequest, "the operation has reached the maximum of %d steps", onced.MaxSteps)
+		p = onced.Problemf(onced.CodeInvalidRequest, "the operation has reached the maximum of %d steps; give each item of a long list its own key", onced.MaxSteps)
+		p.Retry = onced.RetryStop
 	case OutcomeHasSteps:
 		p = onced.Problemf(onced.CodeInvalidRequest, "the operation has started a step, so it cannot be released; a retry resumes it, "+
 			"or settle it as completed")
@@ -96,6 +105,15 @@ func ProblemOf(id onced.ID, r Result) *onced.Problem {
 	}
 	if record.State != onced.StateAbsent {
 		p.Record = &record
+	}
+	return p
+}
+
+// pendingProblem returns the problem for the retry of a named operation that is running or has stopped.
+func pendingProblem(record onced.Record) *onced.Problem {
+	p := &onced.Problem{Code: onced.CodePending, Record: &record, RetryAfter: retryRunning, Detail: "The request is stored, and is being processed."}
+	if record.Operation.Stopped != "" {
+		p.Retry, p.RetryAfter, p.Detail = onced.RetryStop, 0, "The request is stored, and waits for a person. Do not send it again with a new key."
 	}
 	return p
 }

@@ -12,6 +12,9 @@ func (x executor) reserve(c *command.Reserve) (*Row, Outcome, error) {
 	if c.Step != nil {
 		return x.reserveStep(recordID(c.Id), c)
 	}
+	if c.Operation.GetResume() != 0 {
+		return x.followOffer(recordID(c.Id), c)
+	}
 	if c.Pays != nil {
 		return x.reservePayment(recordID(c.Id), c)
 	}
@@ -63,6 +66,8 @@ func (x executor) reserveKey(id onced.ID, c *command.Reserve, step *Row) (*Row, 
 		return row, x.conflict(row, route), nil
 	case row.extra().Resumable && onced.TagsDiffer(row.Owner, c.Owner): // After a takeover, the caller could not notice.
 		return row, OutcomeConflict, nil
+	case row.named() != nil && c.Operation == nil:
+		return row, OutcomeConflict, nil
 	case row.extra().Standing.OrderPaid:
 		return nil, OutcomeOrderPaid, nil
 	case state == onced.StateCompleted:
@@ -71,14 +76,14 @@ func (x executor) reserveKey(id onced.ID, c *command.Reserve, step *Row) (*Row, 
 		return row, OutcomeInProgress, nil
 	case row.IsErased():
 		return x.expectLateResponse(id, row, c), OutcomeUnknown, nil
-	case row.HeldBy(c.Owner): // The owner repeats its reserve and gets a new lease.
-		next := *row
-		next.Lease, next.LeaseUntil = c.LeaseMs, x.now+c.LeaseMs
-		return &next, OutcomeRepeated, x.put(id, row, &next)
+	case row.HeldBy(c.Owner):
+		return x.repeatReserve(id, row, c)
 	case c.Takeover != 0 && c.Takeover != row.Token:
 		return row, OutcomeStaleToken, nil
 	case state == onced.StateInProgress && !row.LeaseExpired(x.now):
 		return row, OutcomeInProgress, nil
+	case row.named() != nil:
+		return x.resume(id, row, c)
 	case row.hasSteps() && !c.Steps: // This caller would repeat the steps.
 		return row, OutcomeUnknown, nil
 	case row.hasSteps():
@@ -108,10 +113,25 @@ func (x executor) reserveKey(id onced.ID, c *command.Reserve, step *Row) (*Row, 
 	return x.start(id, row, next, c, route)
 }
 
+// repeatReserve gives a new lease to the owner of a row.
+func (x executor) repeatReserve(id onced.ID, row *Row, c *command.Reserve) (*Row, Outcome, error) {
+	next := *row
+	next.Lease, next.LeaseUntil = c.LeaseMs, x.now+c.LeaseMs
+	return &next, OutcomeRepeated, x.put(id, row, &next)
+}
+
 // start is like grant, but a payment must pass its order first.
 func (x executor) start(id onced.ID, old *Row, next Row, c *command.Reserve, route *onced.RouteState) (*Row, Outcome, error) {
 	if x.asksAboutOrder(c) {
 		return x.passOrder(id, nil, c)
+	}
+	if c.Step != nil && c.Pays != nil {
+		if question, outcome, err := x.passPayment(id.Tenant, c); outcome != OutcomeDone || err != nil {
+			return question, outcome, err
+		}
+	}
+	if o := c.Operation; o != nil {
+		next.edit().Named = &Named{Name: o.Name, Account: o.Account, Caller: o.Caller, Input: o.Input, Since: x.now}
 	}
 	return x.grant(id, old, next, c, route)
 }
@@ -220,6 +240,9 @@ func (x executor) put(id onced.ID, old, row *Row) error {
 		return err
 	}
 	if err := x.outdateQuestion(old, row); err != nil {
+		return err
+	}
+	if err := x.wakeAfterStep(id, old, row); err != nil {
 		return err
 	}
 	x.PutRow(id, old, row)

@@ -61,6 +61,13 @@ const (
 	OutcomeOrderDisagrees Outcome = 37 // the only member of Result.Row is a stored success that the answer contradicts
 	OutcomeOrderPending   Outcome = 38
 	OutcomeOrderGap       Outcome = 39 // the question was asked before the GapQuietAt of Result.Row
+
+	// Refusals for named operations. The first three are stored in Named.Canceled.
+	OutcomeCanceledAsPaid Outcome = 40
+	OutcomeCanceledForKey Outcome = 41
+	OutcomeCanceledByAge  Outcome = 42
+	OutcomeNoPayment      Outcome = 43 // the step cannot be the payment of its operation
+	OutcomeNotResumable   Outcome = 44
 )
 
 var outcomeNames = map[Outcome]string{
@@ -100,6 +107,11 @@ var outcomeNames = map[Outcome]string{
 	OutcomeOrderDisagrees:   "order_disagrees",
 	OutcomeOrderPending:     "order_pending",
 	OutcomeOrderGap:         "order_gap",
+	OutcomeCanceledAsPaid:   "canceled_as_paid",
+	OutcomeCanceledForKey:   "canceled_for_key",
+	OutcomeCanceledByAge:    "canceled_by_age",
+	OutcomeNoPayment:        "no_payment",
+	OutcomeNotResumable:     "not_resumable",
 }
 
 // String returns the outcome's name. For most refusals, it is the problem code.
@@ -121,6 +133,9 @@ func EncodeResult(r Result) *command.Result {
 		}
 		if r.Outcome == OutcomeReserved && row.subject() != nil {
 			row.edit().Subject = nil
+		}
+		if r.Outcome != OutcomeAsk && row.named() != nil {
+			row.editNamed().Input = ""
 		}
 		m.Row = row.Append(nil)
 	}

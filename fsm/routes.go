@@ -98,7 +98,7 @@ func (m Meta) ChangeRoutes(c *command.ChangeRoutes) (*Routes, Outcome) {
 			return m.Routes, OutcomeNoSuchRoute
 		}
 	}
-	if !e.endGaps(c.EndGap, c.EndAllGaps) {
+	if !e.endGaps(c.EndGap, c.EndAllGaps, m.FeatureLevel()) {
 		return m.Routes, OutcomeNoSuchRoute
 	}
 	e.reportLoss(c.LostKeysOf)

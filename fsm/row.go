@@ -82,7 +82,7 @@ func (r *Row) StateAt(now int64) onced.State {
 		return onced.StateUnknown
 	case r.Phase == PhaseRunning && now < r.LeaseUntil:
 		return onced.StateInProgress
-	case r.Phase == PhaseRunning && (!r.Retry || r.hasSteps()):
+	case r.Phase == PhaseRunning && (!r.Retry || r.mustEnd()):
 		return onced.StateUnknown
 	case r.Phase == PhaseRunning && (now < r.LeaseUntil+r.Retention || r.extra().Step != nil):
 		return onced.StateInProgress // The next reserve takes over.
@@ -129,7 +129,7 @@ func (r *Row) Due() int64 {
 		return r.ExpiresAt()
 	case r.Phase == PhaseTombstone:
 		return r.ExpiresAt() + r.Tombstone
-	case r.Phase == PhaseRunning && r.Retry && !r.hasSteps():
+	case r.Phase == PhaseRunning && r.Retry && !r.mustEnd():
 		return r.LeaseUntil + r.Retention
 	}
 	return 0

@@ -13,10 +13,10 @@ import (
 // hasSteps reports whether the row is an operation that has started a step.
 func (r *Row) hasSteps() bool { return len(r.extra().Steps) > 0 }
 
-// Unfinished reports whether the row is an operation that stopped after it had started a step, and can be resumed. r can
-// be nil.
+// Unfinished reports whether the row is an operation that has a name or has started a step, has no holder, and can be
+// resumed. r can be nil.
 func (r *Row) Unfinished(now int64) bool {
-	return r.hasSteps() && !r.IsErased() && r.StateAt(now) == onced.StateUnknown
+	return r.mustEnd() && !r.IsErased() && r.StateAt(now) == onced.StateUnknown
 }
 
 // stepName returns the name of a row that is a step.
@@ -60,6 +60,11 @@ func (x executor) reserveStep(id onced.ID, c *command.Reserve) (*Row, Outcome, e
 	case at >= 0 && steps[at].Skipped:
 		return nil, OutcomeStepSkipped, nil
 	}
+	if row != nil && c.Retry && row.extra().OperationAttempt != op.attemptNumber() {
+		if row, err = x.reopenWithoutResult(id, row); err != nil {
+			return nil, 0, err
+		}
+	}
 	if row == nil || row.Retry && row.LeaseExpired(x.now) { // It would start.
 		stops := func(i int, other *Row) bool {
 			// If the handler has caught this step's error and continued, it must get to the lookup of the later step again.
@@ -86,7 +91,7 @@ func (x executor) reserveStep(id onced.ID, c *command.Reserve) (*Row, Outcome, e
 		}
 	}
 	result, outcome, err := x.reserveKey(id, c, step)
-	worked := outcome == OutcomeReserved || outcome == OutcomeAsk
+	worked := outcome == OutcomeReserved || outcome == OutcomeAsk || cancelReasons[outcome] != ""
 	if err != nil || !worked && (at >= 0 || row == nil) {
 		return result, outcome, err
 	}
@@ -102,7 +107,24 @@ func (x executor) reserveStep(id onced.ID, c *command.Reserve) (*Row, Outcome, e
 	e := next.edit()
 	e.Standing.RanOutsideSteps = e.Standing.RanOutsideSteps || e.Subject != nil && op.EarlierMayHaveRun && !op.hasSteps()
 	e.Steps, e.Worked, next.EarlierMayHaveRun = steps, e.Worked || worked, true
+	if e.Named != nil {
+		next.editNamed().noteStep(c, outcome, at < 0)
+	}
 	return result, outcome, x.put(opID, op, &next)
+}
+
+// reopenWithoutResult lets a completed step run again if its result was too large to keep. It returns the step's row.
+func (x executor) reopenWithoutResult(id onced.ID, row *Row) (*Row, error) {
+	if row.Phase != PhaseCompleted || row.IsErased() || x.Meta().FeatureLevel() < NamedLevel {
+		return row, nil
+	}
+	if response, err := DecodeResponse(row.Response); err != nil || !response.BodyOmitted {
+		return row, err
+	}
+	next := *row
+	next.Phase, next.Retry, next.Imported, next.Response, next.CompletedAt = PhaseRunning, true, false, nil, 0
+	next.LeaseUntil, next.ReportedUnknownAt, next.UnknownReason = row.CompletedAt, row.CompletedAt, "its result was not kept"
+	return &next, x.put(id, row, &next)
 }
 
 // stepIndex returns the position of a step in its operation's row, or -1. r can be nil.

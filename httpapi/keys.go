@@ -59,6 +59,9 @@ func (c *call) reserveKey(ctx context.Context, r onced.ReserveRequest) (onced.Re
 	if r.Lookup != nil {
 		r.Lookup.Caller = c.caller.home
 	}
+	if r.Operation != nil {
+		r.Operation.Caller = c.caller.home
+	}
 	if r.Scope == protect.InternalScope && c.caller.require(tokens.MayChooseTenant) == nil {
 		return c.Internal.Reserve(ctx, r)
 	}
@@ -236,7 +239,11 @@ func (c *call) resolve() error {
 	defer cancel()
 	r.Who = c.caller.Name
 	record, err := c.Keeper.Resolve(ctx, r)
-	c.auditKey(resolveAction(r.Response != nil), err, r.Reason, r.Force)
+	action := resolveAction(r.Response != nil)
+	if r.Resume {
+		action = "resume"
+	}
+	c.auditKey(action, err, r.Reason, r.Force)
 	return c.replyRecord(record, err)
 }
 

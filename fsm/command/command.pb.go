@@ -859,7 +859,8 @@ type Reserve struct {
 	// These fields need feature level 7.
 	Subject       *Subject `protobuf:"bytes,19,opt,name=subject,proto3" json:"subject,omitempty"`
 	ObserveGuards bool     `protobuf:"varint,20,opt,name=observe_guards,json=observeGuards,proto3" json:"observe_guards,omitempty"`
-	Pays          *Payment `protobuf:"bytes,21,opt,name=pays,proto3" json:"pays,omitempty"` // needs feature level 9
+	Pays          *Payment `protobuf:"bytes,21,opt,name=pays,proto3" json:"pays,omitempty"`           // needs feature level 9
+	Operation     *Call    `protobuf:"bytes,22,opt,name=operation,proto3" json:"operation,omitempty"` // needs feature level 10
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1041,19 +1042,104 @@ func (x *Reserve) GetPays() *Payment {
 	return nil
 }
 
+func (x *Reserve) GetOperation() *Call {
+	if x != nil {
+		return x.Operation
+	}
+	return nil
+}
+
+// Call is a onced.Call.
+type Call struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	Account       string                 `protobuf:"bytes,2,opt,name=account,proto3" json:"account,omitempty"`
+	Input         string                 `protobuf:"bytes,3,opt,name=input,proto3" json:"input,omitempty"`
+	Resume        uint64                 `protobuf:"varint,4,opt,name=resume,proto3" json:"resume,omitempty"`
+	Caller        string                 `protobuf:"bytes,5,opt,name=caller,proto3" json:"caller,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Call) Reset() {
+	*x = Call{}
+	mi := &file_fsm_command_command_proto_msgTypes[7]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Call) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Call) ProtoMessage() {}
+
+func (x *Call) ProtoReflect() protoreflect.Message {
+	mi := &file_fsm_command_command_proto_msgTypes[7]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Call.ProtoReflect.Descriptor instead.
+func (*Call) Descriptor() ([]byte, []int) {
+	return file_fsm_command_command_proto_rawDescGZIP(), []int{7}
+}
+
+func (x *Call) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *Call) GetAccount() string {
+	if x != nil {
+		return x.Account
+	}
+	return ""
+}
+
+func (x *Call) GetInput() string {
+	if x != nil {
+		return x.Input
+	}
+	return ""
+}
+
+func (x *Call) GetResume() uint64 {
+	if x != nil {
+		return x.Resume
+	}
+	return 0
+}
+
+func (x *Call) GetCaller() string {
+	if x != nil {
+		return x.Caller
+	}
+	return ""
+}
+
 // Payment is what a onced.Payment adds to the order in the Subject (spec §3.19).
 type Payment struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Probes        bool                   `protobuf:"varint,1,opt,name=probes,proto3" json:"probes,omitempty"`
-	Token         uint64                 `protobuf:"varint,2,opt,name=token,proto3" json:"token,omitempty"`  // of the question
-	Status        string                 `protobuf:"bytes,3,opt,name=status,proto3" json:"status,omitempty"` // "" = no answer
+	Token         uint64                 `protobuf:"varint,2,opt,name=token,proto3" json:"token,omitempty"`                       // of the question
+	Status        string                 `protobuf:"bytes,3,opt,name=status,proto3" json:"status,omitempty"`                      // "" = no answer
+	WithinMs      int64                  `protobuf:"varint,4,opt,name=within_ms,json=withinMs,proto3" json:"within_ms,omitempty"` // of a step; needs feature level 10
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Payment) Reset() {
 	*x = Payment{}
-	mi := &file_fsm_command_command_proto_msgTypes[7]
+	mi := &file_fsm_command_command_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1065,7 +1151,7 @@ func (x *Payment) String() string {
 func (*Payment) ProtoMessage() {}
 
 func (x *Payment) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_command_command_proto_msgTypes[7]
+	mi := &file_fsm_command_command_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1078,7 +1164,7 @@ func (x *Payment) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Payment.ProtoReflect.Descriptor instead.
 func (*Payment) Descriptor() ([]byte, []int) {
-	return file_fsm_command_command_proto_rawDescGZIP(), []int{7}
+	return file_fsm_command_command_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *Payment) GetProbes() bool {
@@ -1102,6 +1188,13 @@ func (x *Payment) GetStatus() string {
 	return ""
 }
 
+func (x *Payment) GetWithinMs() int64 {
+	if x != nil {
+		return x.WithinMs
+	}
+	return 0
+}
+
 // OrderGuard is a onced.OrderGuard.
 type OrderGuard struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -1114,7 +1207,7 @@ type OrderGuard struct {
 
 func (x *OrderGuard) Reset() {
 	*x = OrderGuard{}
-	mi := &file_fsm_command_command_proto_msgTypes[8]
+	mi := &file_fsm_command_command_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1126,7 +1219,7 @@ func (x *OrderGuard) String() string {
 func (*OrderGuard) ProtoMessage() {}
 
 func (x *OrderGuard) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_command_command_proto_msgTypes[8]
+	mi := &file_fsm_command_command_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1139,7 +1232,7 @@ func (x *OrderGuard) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OrderGuard.ProtoReflect.Descriptor instead.
 func (*OrderGuard) Descriptor() ([]byte, []int) {
-	return file_fsm_command_command_proto_rawDescGZIP(), []int{8}
+	return file_fsm_command_command_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *OrderGuard) GetLabel() string {
@@ -1176,7 +1269,7 @@ type Subject struct {
 
 func (x *Subject) Reset() {
 	*x = Subject{}
-	mi := &file_fsm_command_command_proto_msgTypes[9]
+	mi := &file_fsm_command_command_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1188,7 +1281,7 @@ func (x *Subject) String() string {
 func (*Subject) ProtoMessage() {}
 
 func (x *Subject) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_command_command_proto_msgTypes[9]
+	mi := &file_fsm_command_command_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1201,7 +1294,7 @@ func (x *Subject) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Subject.ProtoReflect.Descriptor instead.
 func (*Subject) Descriptor() ([]byte, []int) {
-	return file_fsm_command_command_proto_rawDescGZIP(), []int{9}
+	return file_fsm_command_command_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *Subject) GetLabels() []*Setting {
@@ -1244,7 +1337,7 @@ type Guard struct {
 
 func (x *Guard) Reset() {
 	*x = Guard{}
-	mi := &file_fsm_command_command_proto_msgTypes[10]
+	mi := &file_fsm_command_command_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1256,7 +1349,7 @@ func (x *Guard) String() string {
 func (*Guard) ProtoMessage() {}
 
 func (x *Guard) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_command_command_proto_msgTypes[10]
+	mi := &file_fsm_command_command_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1269,7 +1362,7 @@ func (x *Guard) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Guard.ProtoReflect.Descriptor instead.
 func (*Guard) Descriptor() ([]byte, []int) {
-	return file_fsm_command_command_proto_rawDescGZIP(), []int{10}
+	return file_fsm_command_command_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *Guard) GetLabel() string {
@@ -1304,7 +1397,7 @@ type Allow struct {
 
 func (x *Allow) Reset() {
 	*x = Allow{}
-	mi := &file_fsm_command_command_proto_msgTypes[11]
+	mi := &file_fsm_command_command_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1316,7 +1409,7 @@ func (x *Allow) String() string {
 func (*Allow) ProtoMessage() {}
 
 func (x *Allow) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_command_command_proto_msgTypes[11]
+	mi := &file_fsm_command_command_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1329,7 +1422,7 @@ func (x *Allow) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Allow.ProtoReflect.Descriptor instead.
 func (*Allow) Descriptor() ([]byte, []int) {
-	return file_fsm_command_command_proto_rawDescGZIP(), []int{11}
+	return file_fsm_command_command_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *Allow) GetId() *ID {
@@ -1359,7 +1452,7 @@ type Lookup struct {
 
 func (x *Lookup) Reset() {
 	*x = Lookup{}
-	mi := &file_fsm_command_command_proto_msgTypes[12]
+	mi := &file_fsm_command_command_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1371,7 +1464,7 @@ func (x *Lookup) String() string {
 func (*Lookup) ProtoMessage() {}
 
 func (x *Lookup) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_command_command_proto_msgTypes[12]
+	mi := &file_fsm_command_command_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1384,7 +1477,7 @@ func (x *Lookup) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Lookup.ProtoReflect.Descriptor instead.
 func (*Lookup) Descriptor() ([]byte, []int) {
-	return file_fsm_command_command_proto_rawDescGZIP(), []int{12}
+	return file_fsm_command_command_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *Lookup) GetName() string {
@@ -1428,7 +1521,7 @@ type Step struct {
 
 func (x *Step) Reset() {
 	*x = Step{}
-	mi := &file_fsm_command_command_proto_msgTypes[13]
+	mi := &file_fsm_command_command_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1440,7 +1533,7 @@ func (x *Step) String() string {
 func (*Step) ProtoMessage() {}
 
 func (x *Step) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_command_command_proto_msgTypes[13]
+	mi := &file_fsm_command_command_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1453,7 +1546,7 @@ func (x *Step) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Step.ProtoReflect.Descriptor instead.
 func (*Step) Descriptor() ([]byte, []int) {
-	return file_fsm_command_command_proto_rawDescGZIP(), []int{13}
+	return file_fsm_command_command_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *Step) GetName() string {
@@ -1496,7 +1589,7 @@ type Ask struct {
 
 func (x *Ask) Reset() {
 	*x = Ask{}
-	mi := &file_fsm_command_command_proto_msgTypes[14]
+	mi := &file_fsm_command_command_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1508,7 +1601,7 @@ func (x *Ask) String() string {
 func (*Ask) ProtoMessage() {}
 
 func (x *Ask) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_command_command_proto_msgTypes[14]
+	mi := &file_fsm_command_command_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1521,7 +1614,7 @@ func (x *Ask) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Ask.ProtoReflect.Descriptor instead.
 func (*Ask) Descriptor() ([]byte, []int) {
-	return file_fsm_command_command_proto_rawDescGZIP(), []int{14}
+	return file_fsm_command_command_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *Ask) GetId() *ID {
@@ -1558,7 +1651,7 @@ type Answer struct {
 
 func (x *Answer) Reset() {
 	*x = Answer{}
-	mi := &file_fsm_command_command_proto_msgTypes[15]
+	mi := &file_fsm_command_command_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1570,7 +1663,7 @@ func (x *Answer) String() string {
 func (*Answer) ProtoMessage() {}
 
 func (x *Answer) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_command_command_proto_msgTypes[15]
+	mi := &file_fsm_command_command_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1583,7 +1676,7 @@ func (x *Answer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Answer.ProtoReflect.Descriptor instead.
 func (*Answer) Descriptor() ([]byte, []int) {
-	return file_fsm_command_command_proto_rawDescGZIP(), []int{15}
+	return file_fsm_command_command_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *Answer) GetId() *ID {
@@ -1623,13 +1716,14 @@ type Complete struct {
 	RetentionMs   int64                  `protobuf:"varint,4,opt,name=retention_ms,json=retentionMs,proto3" json:"retention_ms,omitempty"` // 0 = the record's
 	Reason        string                 `protobuf:"bytes,5,opt,name=reason,proto3" json:"reason,omitempty"`                               // why the outcome is unknown
 	ByLookup      bool                   `protobuf:"varint,6,opt,name=by_lookup,json=byLookup,proto3" json:"by_lookup,omitempty"`          // has an effect from feature level 6
+	Stop          bool                   `protobuf:"varint,7,opt,name=stop,proto3" json:"stop,omitempty"`                                  // has an effect only on a named operation
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Complete) Reset() {
 	*x = Complete{}
-	mi := &file_fsm_command_command_proto_msgTypes[16]
+	mi := &file_fsm_command_command_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1641,7 +1735,7 @@ func (x *Complete) String() string {
 func (*Complete) ProtoMessage() {}
 
 func (x *Complete) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_command_command_proto_msgTypes[16]
+	mi := &file_fsm_command_command_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1654,7 +1748,7 @@ func (x *Complete) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Complete.ProtoReflect.Descriptor instead.
 func (*Complete) Descriptor() ([]byte, []int) {
-	return file_fsm_command_command_proto_rawDescGZIP(), []int{16}
+	return file_fsm_command_command_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *Complete) GetId() *ID {
@@ -1699,6 +1793,13 @@ func (x *Complete) GetByLookup() bool {
 	return false
 }
 
+func (x *Complete) GetStop() bool {
+	if x != nil {
+		return x.Stop
+	}
+	return false
+}
+
 // Release gives a reservation back, because nothing was sent (spec §5.5).
 type Release struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -1711,7 +1812,7 @@ type Release struct {
 
 func (x *Release) Reset() {
 	*x = Release{}
-	mi := &file_fsm_command_command_proto_msgTypes[17]
+	mi := &file_fsm_command_command_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1723,7 +1824,7 @@ func (x *Release) String() string {
 func (*Release) ProtoMessage() {}
 
 func (x *Release) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_command_command_proto_msgTypes[17]
+	mi := &file_fsm_command_command_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1736,7 +1837,7 @@ func (x *Release) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Release.ProtoReflect.Descriptor instead.
 func (*Release) Descriptor() ([]byte, []int) {
-	return file_fsm_command_command_proto_rawDescGZIP(), []int{17}
+	return file_fsm_command_command_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *Release) GetId() *ID {
@@ -1772,7 +1873,7 @@ type Cancel struct {
 
 func (x *Cancel) Reset() {
 	*x = Cancel{}
-	mi := &file_fsm_command_command_proto_msgTypes[18]
+	mi := &file_fsm_command_command_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1784,7 +1885,7 @@ func (x *Cancel) String() string {
 func (*Cancel) ProtoMessage() {}
 
 func (x *Cancel) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_command_command_proto_msgTypes[18]
+	mi := &file_fsm_command_command_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1797,7 +1898,7 @@ func (x *Cancel) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Cancel.ProtoReflect.Descriptor instead.
 func (*Cancel) Descriptor() ([]byte, []int) {
-	return file_fsm_command_command_proto_rawDescGZIP(), []int{18}
+	return file_fsm_command_command_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *Cancel) GetId() *ID {
@@ -1835,7 +1936,7 @@ type Renew struct {
 
 func (x *Renew) Reset() {
 	*x = Renew{}
-	mi := &file_fsm_command_command_proto_msgTypes[19]
+	mi := &file_fsm_command_command_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1847,7 +1948,7 @@ func (x *Renew) String() string {
 func (*Renew) ProtoMessage() {}
 
 func (x *Renew) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_command_command_proto_msgTypes[19]
+	mi := &file_fsm_command_command_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1860,7 +1961,7 @@ func (x *Renew) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Renew.ProtoReflect.Descriptor instead.
 func (*Renew) Descriptor() ([]byte, []int) {
-	return file_fsm_command_command_proto_rawDescGZIP(), []int{19}
+	return file_fsm_command_command_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *Renew) GetId() *ID {
@@ -1905,13 +2006,14 @@ type Resolve struct {
 	ExpectedToken uint64                 `protobuf:"varint,2,opt,name=expected_token,json=expectedToken,proto3" json:"expected_token,omitempty"` // the token of the record that the operator wants to settle
 	Response      *Response              `protobuf:"bytes,3,opt,name=response,proto3" json:"response,omitempty"`                                 // absent to release the key
 	Force         bool                   `protobuf:"varint,4,opt,name=force,proto3" json:"force,omitempty"`
+	Resume        bool                   `protobuf:"varint,5,opt,name=resume,proto3" json:"resume,omitempty"` // needs feature level 10
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Resolve) Reset() {
 	*x = Resolve{}
-	mi := &file_fsm_command_command_proto_msgTypes[20]
+	mi := &file_fsm_command_command_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1923,7 +2025,7 @@ func (x *Resolve) String() string {
 func (*Resolve) ProtoMessage() {}
 
 func (x *Resolve) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_command_command_proto_msgTypes[20]
+	mi := &file_fsm_command_command_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1936,7 +2038,7 @@ func (x *Resolve) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Resolve.ProtoReflect.Descriptor instead.
 func (*Resolve) Descriptor() ([]byte, []int) {
-	return file_fsm_command_command_proto_rawDescGZIP(), []int{20}
+	return file_fsm_command_command_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *Resolve) GetId() *ID {
@@ -1967,6 +2069,13 @@ func (x *Resolve) GetForce() bool {
 	return false
 }
 
+func (x *Resolve) GetResume() bool {
+	if x != nil {
+		return x.Resume
+	}
+	return false
+}
+
 // Forget deletes a record for an operator (spec §5.9).
 type Forget struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -1979,7 +2088,7 @@ type Forget struct {
 
 func (x *Forget) Reset() {
 	*x = Forget{}
-	mi := &file_fsm_command_command_proto_msgTypes[21]
+	mi := &file_fsm_command_command_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1991,7 +2100,7 @@ func (x *Forget) String() string {
 func (*Forget) ProtoMessage() {}
 
 func (x *Forget) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_command_command_proto_msgTypes[21]
+	mi := &file_fsm_command_command_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2004,7 +2113,7 @@ func (x *Forget) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Forget.ProtoReflect.Descriptor instead.
 func (*Forget) Descriptor() ([]byte, []int) {
-	return file_fsm_command_command_proto_rawDescGZIP(), []int{21}
+	return file_fsm_command_command_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *Forget) GetId() *ID {
@@ -2044,7 +2153,7 @@ type Erase struct {
 
 func (x *Erase) Reset() {
 	*x = Erase{}
-	mi := &file_fsm_command_command_proto_msgTypes[22]
+	mi := &file_fsm_command_command_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2056,7 +2165,7 @@ func (x *Erase) String() string {
 func (*Erase) ProtoMessage() {}
 
 func (x *Erase) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_command_command_proto_msgTypes[22]
+	mi := &file_fsm_command_command_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2069,7 +2178,7 @@ func (x *Erase) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Erase.ProtoReflect.Descriptor instead.
 func (*Erase) Descriptor() ([]byte, []int) {
-	return file_fsm_command_command_proto_rawDescGZIP(), []int{22}
+	return file_fsm_command_command_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *Erase) GetRecords() []*ID {
@@ -2135,7 +2244,7 @@ type ErasedDecision struct {
 
 func (x *ErasedDecision) Reset() {
 	*x = ErasedDecision{}
-	mi := &file_fsm_command_command_proto_msgTypes[23]
+	mi := &file_fsm_command_command_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2147,7 +2256,7 @@ func (x *ErasedDecision) String() string {
 func (*ErasedDecision) ProtoMessage() {}
 
 func (x *ErasedDecision) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_command_command_proto_msgTypes[23]
+	mi := &file_fsm_command_command_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2160,7 +2269,7 @@ func (x *ErasedDecision) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ErasedDecision.ProtoReflect.Descriptor instead.
 func (*ErasedDecision) Descriptor() ([]byte, []int) {
-	return file_fsm_command_command_proto_rawDescGZIP(), []int{23}
+	return file_fsm_command_command_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *ErasedDecision) GetNumber() uint64 {
@@ -2209,7 +2318,7 @@ type ErasedNote struct {
 
 func (x *ErasedNote) Reset() {
 	*x = ErasedNote{}
-	mi := &file_fsm_command_command_proto_msgTypes[24]
+	mi := &file_fsm_command_command_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2221,7 +2330,7 @@ func (x *ErasedNote) String() string {
 func (*ErasedNote) ProtoMessage() {}
 
 func (x *ErasedNote) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_command_command_proto_msgTypes[24]
+	mi := &file_fsm_command_command_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2234,7 +2343,7 @@ func (x *ErasedNote) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ErasedNote.ProtoReflect.Descriptor instead.
 func (*ErasedNote) Descriptor() ([]byte, []int) {
-	return file_fsm_command_command_proto_rawDescGZIP(), []int{24}
+	return file_fsm_command_command_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *ErasedNote) GetId() *ID {
@@ -2261,7 +2370,7 @@ type Expire struct {
 
 func (x *Expire) Reset() {
 	*x = Expire{}
-	mi := &file_fsm_command_command_proto_msgTypes[25]
+	mi := &file_fsm_command_command_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2273,7 +2382,7 @@ func (x *Expire) String() string {
 func (*Expire) ProtoMessage() {}
 
 func (x *Expire) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_command_command_proto_msgTypes[25]
+	mi := &file_fsm_command_command_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2286,7 +2395,7 @@ func (x *Expire) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Expire.ProtoReflect.Descriptor instead.
 func (*Expire) Descriptor() ([]byte, []int) {
-	return file_fsm_command_command_proto_rawDescGZIP(), []int{25}
+	return file_fsm_command_command_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *Expire) GetLimit() uint32 {
@@ -2305,7 +2414,7 @@ type ChecksumMark struct {
 
 func (x *ChecksumMark) Reset() {
 	*x = ChecksumMark{}
-	mi := &file_fsm_command_command_proto_msgTypes[26]
+	mi := &file_fsm_command_command_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2317,7 +2426,7 @@ func (x *ChecksumMark) String() string {
 func (*ChecksumMark) ProtoMessage() {}
 
 func (x *ChecksumMark) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_command_command_proto_msgTypes[26]
+	mi := &file_fsm_command_command_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2330,7 +2439,7 @@ func (x *ChecksumMark) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChecksumMark.ProtoReflect.Descriptor instead.
 func (*ChecksumMark) Descriptor() ([]byte, []int) {
-	return file_fsm_command_command_proto_rawDescGZIP(), []int{26}
+	return file_fsm_command_command_proto_rawDescGZIP(), []int{27}
 }
 
 // ChecksumVerdict contains the checksum that a majority had at a mark. A node with another one stops.
@@ -2344,7 +2453,7 @@ type ChecksumVerdict struct {
 
 func (x *ChecksumVerdict) Reset() {
 	*x = ChecksumVerdict{}
-	mi := &file_fsm_command_command_proto_msgTypes[27]
+	mi := &file_fsm_command_command_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2356,7 +2465,7 @@ func (x *ChecksumVerdict) String() string {
 func (*ChecksumVerdict) ProtoMessage() {}
 
 func (x *ChecksumVerdict) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_command_command_proto_msgTypes[27]
+	mi := &file_fsm_command_command_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2369,7 +2478,7 @@ func (x *ChecksumVerdict) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChecksumVerdict.ProtoReflect.Descriptor instead.
 func (*ChecksumVerdict) Descriptor() ([]byte, []int) {
-	return file_fsm_command_command_proto_rawDescGZIP(), []int{27}
+	return file_fsm_command_command_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *ChecksumVerdict) GetMarkIndex() uint64 {
@@ -2397,7 +2506,7 @@ type InitCluster struct {
 
 func (x *InitCluster) Reset() {
 	*x = InitCluster{}
-	mi := &file_fsm_command_command_proto_msgTypes[28]
+	mi := &file_fsm_command_command_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2409,7 +2518,7 @@ func (x *InitCluster) String() string {
 func (*InitCluster) ProtoMessage() {}
 
 func (x *InitCluster) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_command_command_proto_msgTypes[28]
+	mi := &file_fsm_command_command_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2422,7 +2531,7 @@ func (x *InitCluster) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use InitCluster.ProtoReflect.Descriptor instead.
 func (*InitCluster) Descriptor() ([]byte, []int) {
-	return file_fsm_command_command_proto_rawDescGZIP(), []int{28}
+	return file_fsm_command_command_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *InitCluster) GetClusterId() string {
@@ -2450,7 +2559,7 @@ type UseKey struct {
 
 func (x *UseKey) Reset() {
 	*x = UseKey{}
-	mi := &file_fsm_command_command_proto_msgTypes[29]
+	mi := &file_fsm_command_command_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2462,7 +2571,7 @@ func (x *UseKey) String() string {
 func (*UseKey) ProtoMessage() {}
 
 func (x *UseKey) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_command_command_proto_msgTypes[29]
+	mi := &file_fsm_command_command_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2475,7 +2584,7 @@ func (x *UseKey) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UseKey.ProtoReflect.Descriptor instead.
 func (*UseKey) Descriptor() ([]byte, []int) {
-	return file_fsm_command_command_proto_rawDescGZIP(), []int{29}
+	return file_fsm_command_command_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *UseKey) GetId() string {
@@ -2501,7 +2610,7 @@ type Tick struct {
 
 func (x *Tick) Reset() {
 	*x = Tick{}
-	mi := &file_fsm_command_command_proto_msgTypes[30]
+	mi := &file_fsm_command_command_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2513,7 +2622,7 @@ func (x *Tick) String() string {
 func (*Tick) ProtoMessage() {}
 
 func (x *Tick) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_command_command_proto_msgTypes[30]
+	mi := &file_fsm_command_command_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2526,7 +2635,7 @@ func (x *Tick) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Tick.ProtoReflect.Descriptor instead.
 func (*Tick) Descriptor() ([]byte, []int) {
-	return file_fsm_command_command_proto_rawDescGZIP(), []int{30}
+	return file_fsm_command_command_proto_rawDescGZIP(), []int{31}
 }
 
 // WriteValues changes values of the Redis port, in order and as one step. The session, lane, and sequence
@@ -2546,7 +2655,7 @@ type WriteValues struct {
 
 func (x *WriteValues) Reset() {
 	*x = WriteValues{}
-	mi := &file_fsm_command_command_proto_msgTypes[31]
+	mi := &file_fsm_command_command_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2558,7 +2667,7 @@ func (x *WriteValues) String() string {
 func (*WriteValues) ProtoMessage() {}
 
 func (x *WriteValues) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_command_command_proto_msgTypes[31]
+	mi := &file_fsm_command_command_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2571,7 +2680,7 @@ func (x *WriteValues) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WriteValues.ProtoReflect.Descriptor instead.
 func (*WriteValues) Descriptor() ([]byte, []int) {
-	return file_fsm_command_command_proto_rawDescGZIP(), []int{31}
+	return file_fsm_command_command_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *WriteValues) GetSession() string {
@@ -2645,7 +2754,7 @@ type ValueWrite struct {
 
 func (x *ValueWrite) Reset() {
 	*x = ValueWrite{}
-	mi := &file_fsm_command_command_proto_msgTypes[32]
+	mi := &file_fsm_command_command_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2657,7 +2766,7 @@ func (x *ValueWrite) String() string {
 func (*ValueWrite) ProtoMessage() {}
 
 func (x *ValueWrite) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_command_command_proto_msgTypes[32]
+	mi := &file_fsm_command_command_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2670,7 +2779,7 @@ func (x *ValueWrite) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ValueWrite.ProtoReflect.Descriptor instead.
 func (*ValueWrite) Descriptor() ([]byte, []int) {
-	return file_fsm_command_command_proto_rawDescGZIP(), []int{32}
+	return file_fsm_command_command_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *ValueWrite) GetKey() []byte {
@@ -2775,7 +2884,7 @@ type Import struct {
 
 func (x *Import) Reset() {
 	*x = Import{}
-	mi := &file_fsm_command_command_proto_msgTypes[33]
+	mi := &file_fsm_command_command_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2787,7 +2896,7 @@ func (x *Import) String() string {
 func (*Import) ProtoMessage() {}
 
 func (x *Import) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_command_command_proto_msgTypes[33]
+	mi := &file_fsm_command_command_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2800,7 +2909,7 @@ func (x *Import) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Import.ProtoReflect.Descriptor instead.
 func (*Import) Descriptor() ([]byte, []int) {
-	return file_fsm_command_command_proto_rawDescGZIP(), []int{33}
+	return file_fsm_command_command_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *Import) GetItems() []*Item {
@@ -2849,7 +2958,7 @@ type Item struct {
 
 func (x *Item) Reset() {
 	*x = Item{}
-	mi := &file_fsm_command_command_proto_msgTypes[34]
+	mi := &file_fsm_command_command_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2861,7 +2970,7 @@ func (x *Item) String() string {
 func (*Item) ProtoMessage() {}
 
 func (x *Item) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_command_command_proto_msgTypes[34]
+	mi := &file_fsm_command_command_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2874,7 +2983,7 @@ func (x *Item) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Item.ProtoReflect.Descriptor instead.
 func (*Item) Descriptor() ([]byte, []int) {
-	return file_fsm_command_command_proto_rawDescGZIP(), []int{34}
+	return file_fsm_command_command_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *Item) GetId() *ID {
@@ -3047,7 +3156,7 @@ type ChangeRoutes struct {
 
 func (x *ChangeRoutes) Reset() {
 	*x = ChangeRoutes{}
-	mi := &file_fsm_command_command_proto_msgTypes[35]
+	mi := &file_fsm_command_command_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3059,7 +3168,7 @@ func (x *ChangeRoutes) String() string {
 func (*ChangeRoutes) ProtoMessage() {}
 
 func (x *ChangeRoutes) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_command_command_proto_msgTypes[35]
+	mi := &file_fsm_command_command_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3072,7 +3181,7 @@ func (x *ChangeRoutes) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChangeRoutes.ProtoReflect.Descriptor instead.
 func (*ChangeRoutes) Descriptor() ([]byte, []int) {
-	return file_fsm_command_command_proto_rawDescGZIP(), []int{35}
+	return file_fsm_command_command_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *ChangeRoutes) GetClaims() []*Claim {
@@ -3139,7 +3248,7 @@ type Claim struct {
 
 func (x *Claim) Reset() {
 	*x = Claim{}
-	mi := &file_fsm_command_command_proto_msgTypes[36]
+	mi := &file_fsm_command_command_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3151,7 +3260,7 @@ func (x *Claim) String() string {
 func (*Claim) ProtoMessage() {}
 
 func (x *Claim) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_command_command_proto_msgTypes[36]
+	mi := &file_fsm_command_command_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3164,7 +3273,7 @@ func (x *Claim) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Claim.ProtoReflect.Descriptor instead.
 func (*Claim) Descriptor() ([]byte, []int) {
-	return file_fsm_command_command_proto_rawDescGZIP(), []int{36}
+	return file_fsm_command_command_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *Claim) GetService() string {
@@ -3269,7 +3378,7 @@ type Setting struct {
 
 func (x *Setting) Reset() {
 	*x = Setting{}
-	mi := &file_fsm_command_command_proto_msgTypes[37]
+	mi := &file_fsm_command_command_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3281,7 +3390,7 @@ func (x *Setting) String() string {
 func (*Setting) ProtoMessage() {}
 
 func (x *Setting) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_command_command_proto_msgTypes[37]
+	mi := &file_fsm_command_command_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3294,7 +3403,7 @@ func (x *Setting) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Setting.ProtoReflect.Descriptor instead.
 func (*Setting) Descriptor() ([]byte, []int) {
-	return file_fsm_command_command_proto_rawDescGZIP(), []int{37}
+	return file_fsm_command_command_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *Setting) GetName() string {
@@ -3325,7 +3434,7 @@ type Response struct {
 
 func (x *Response) Reset() {
 	*x = Response{}
-	mi := &file_fsm_command_command_proto_msgTypes[38]
+	mi := &file_fsm_command_command_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3337,7 +3446,7 @@ func (x *Response) String() string {
 func (*Response) ProtoMessage() {}
 
 func (x *Response) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_command_command_proto_msgTypes[38]
+	mi := &file_fsm_command_command_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3350,7 +3459,7 @@ func (x *Response) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Response.ProtoReflect.Descriptor instead.
 func (*Response) Descriptor() ([]byte, []int) {
-	return file_fsm_command_command_proto_rawDescGZIP(), []int{38}
+	return file_fsm_command_command_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *Response) GetStatus() int32 {
@@ -3399,7 +3508,7 @@ type Header struct {
 
 func (x *Header) Reset() {
 	*x = Header{}
-	mi := &file_fsm_command_command_proto_msgTypes[39]
+	mi := &file_fsm_command_command_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3411,7 +3520,7 @@ func (x *Header) String() string {
 func (*Header) ProtoMessage() {}
 
 func (x *Header) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_command_command_proto_msgTypes[39]
+	mi := &file_fsm_command_command_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3424,7 +3533,7 @@ func (x *Header) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Header.ProtoReflect.Descriptor instead.
 func (*Header) Descriptor() ([]byte, []int) {
-	return file_fsm_command_command_proto_rawDescGZIP(), []int{39}
+	return file_fsm_command_command_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *Header) GetName() []byte {
@@ -3452,7 +3561,7 @@ type Frame struct {
 
 func (x *Frame) Reset() {
 	*x = Frame{}
-	mi := &file_fsm_command_command_proto_msgTypes[40]
+	mi := &file_fsm_command_command_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3464,7 +3573,7 @@ func (x *Frame) String() string {
 func (*Frame) ProtoMessage() {}
 
 func (x *Frame) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_command_command_proto_msgTypes[40]
+	mi := &file_fsm_command_command_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3477,7 +3586,7 @@ func (x *Frame) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Frame.ProtoReflect.Descriptor instead.
 func (*Frame) Descriptor() ([]byte, []int) {
-	return file_fsm_command_command_proto_rawDescGZIP(), []int{40}
+	return file_fsm_command_command_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *Frame) GetTerm() uint64 {
@@ -3511,7 +3620,7 @@ type Results struct {
 
 func (x *Results) Reset() {
 	*x = Results{}
-	mi := &file_fsm_command_command_proto_msgTypes[41]
+	mi := &file_fsm_command_command_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3523,7 +3632,7 @@ func (x *Results) String() string {
 func (*Results) ProtoMessage() {}
 
 func (x *Results) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_command_command_proto_msgTypes[41]
+	mi := &file_fsm_command_command_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3536,7 +3645,7 @@ func (x *Results) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Results.ProtoReflect.Descriptor instead.
 func (*Results) Descriptor() ([]byte, []int) {
-	return file_fsm_command_command_proto_rawDescGZIP(), []int{41}
+	return file_fsm_command_command_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *Results) GetResults() []*Result {
@@ -3602,7 +3711,7 @@ type Result struct {
 
 func (x *Result) Reset() {
 	*x = Result{}
-	mi := &file_fsm_command_command_proto_msgTypes[42]
+	mi := &file_fsm_command_command_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3614,7 +3723,7 @@ func (x *Result) String() string {
 func (*Result) ProtoMessage() {}
 
 func (x *Result) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_command_command_proto_msgTypes[42]
+	mi := &file_fsm_command_command_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3627,7 +3736,7 @@ func (x *Result) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Result.ProtoReflect.Descriptor instead.
 func (*Result) Descriptor() ([]byte, []int) {
-	return file_fsm_command_command_proto_rawDescGZIP(), []int{42}
+	return file_fsm_command_command_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *Result) GetOutcome() uint32 {
@@ -3722,7 +3831,7 @@ const file_fsm_command_command_proto_rawDesc = "" +
 	"\x02ID\x12\x16\n" +
 	"\x06tenant\x18\x01 \x01(\tR\x06tenant\x12\x14\n" +
 	"\x05scope\x18\x02 \x01(\tR\x05scope\x12\x10\n" +
-	"\x03key\x18\x03 \x01(\fR\x03key\"\xc6\x05\n" +
+	"\x03key\x18\x03 \x01(\fR\x03key\"\xfc\x05\n" +
 	"\aReserve\x12$\n" +
 	"\x02id\x18\x01 \x01(\v2\x14.onced.command.v1.IDR\x02id\x12 \n" +
 	"\vfingerprint\x18\x02 \x01(\fR\vfingerprint\x12\x14\n" +
@@ -3746,11 +3855,19 @@ const file_fsm_command_command_proto_rawDesc = "" +
 	"\x04step\x18\x12 \x01(\v2\x16.onced.command.v1.StepR\x04step\x123\n" +
 	"\asubject\x18\x13 \x01(\v2\x19.onced.command.v1.SubjectR\asubject\x12%\n" +
 	"\x0eobserve_guards\x18\x14 \x01(\bR\robserveGuards\x12-\n" +
-	"\x04pays\x18\x15 \x01(\v2\x19.onced.command.v1.PaymentR\x04pays\"O\n" +
+	"\x04pays\x18\x15 \x01(\v2\x19.onced.command.v1.PaymentR\x04pays\x124\n" +
+	"\toperation\x18\x16 \x01(\v2\x16.onced.command.v1.CallR\toperation\"z\n" +
+	"\x04Call\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x12\x18\n" +
+	"\aaccount\x18\x02 \x01(\tR\aaccount\x12\x14\n" +
+	"\x05input\x18\x03 \x01(\tR\x05input\x12\x16\n" +
+	"\x06resume\x18\x04 \x01(\x04R\x06resume\x12\x16\n" +
+	"\x06caller\x18\x05 \x01(\tR\x06caller\"l\n" +
 	"\aPayment\x12\x16\n" +
 	"\x06probes\x18\x01 \x01(\bR\x06probes\x12\x14\n" +
 	"\x05token\x18\x02 \x01(\x04R\x05token\x12\x16\n" +
-	"\x06status\x18\x03 \x01(\tR\x06status\"L\n" +
+	"\x06status\x18\x03 \x01(\tR\x06status\x12\x1b\n" +
+	"\twithin_ms\x18\x04 \x01(\x03R\bwithinMs\"L\n" +
 	"\n" +
 	"OrderGuard\x12\x14\n" +
 	"\x05label\x18\x01 \x01(\tR\x05label\x12\x12\n" +
@@ -3788,14 +3905,15 @@ const file_fsm_command_command_proto_rawDesc = "" +
 	"\x02id\x18\x01 \x01(\v2\x14.onced.command.v1.IDR\x02id\x12\x14\n" +
 	"\x05token\x18\x02 \x01(\x04R\x05token\x126\n" +
 	"\bresponse\x18\x03 \x01(\v2\x1a.onced.command.v1.ResponseR\bresponse\x12!\n" +
-	"\fnot_executed\x18\x04 \x01(\bR\vnotExecuted\"\xd6\x01\n" +
+	"\fnot_executed\x18\x04 \x01(\bR\vnotExecuted\"\xea\x01\n" +
 	"\bComplete\x12$\n" +
 	"\x02id\x18\x01 \x01(\v2\x14.onced.command.v1.IDR\x02id\x12\x14\n" +
 	"\x05token\x18\x02 \x01(\x04R\x05token\x126\n" +
 	"\bresponse\x18\x03 \x01(\v2\x1a.onced.command.v1.ResponseR\bresponse\x12!\n" +
 	"\fretention_ms\x18\x04 \x01(\x03R\vretentionMs\x12\x16\n" +
 	"\x06reason\x18\x05 \x01(\tR\x06reason\x12\x1b\n" +
-	"\tby_lookup\x18\x06 \x01(\bR\bbyLookup\"b\n" +
+	"\tby_lookup\x18\x06 \x01(\bR\bbyLookup\x12\x12\n" +
+	"\x04stop\x18\a \x01(\bR\x04stop\"b\n" +
 	"\aRelease\x12$\n" +
 	"\x02id\x18\x01 \x01(\v2\x14.onced.command.v1.IDR\x02id\x12\x14\n" +
 	"\x05token\x18\x02 \x01(\x04R\x05token\x12\x1b\n" +
@@ -3812,12 +3930,13 @@ const file_fsm_command_command_proto_rawDesc = "" +
 	"\n" +
 	"checkpoint\x18\x04 \x01(\fR\n" +
 	"checkpoint\x12%\n" +
-	"\x0eset_checkpoint\x18\x05 \x01(\bR\rsetCheckpoint\"\xa4\x01\n" +
+	"\x0eset_checkpoint\x18\x05 \x01(\bR\rsetCheckpoint\"\xbc\x01\n" +
 	"\aResolve\x12$\n" +
 	"\x02id\x18\x01 \x01(\v2\x14.onced.command.v1.IDR\x02id\x12%\n" +
 	"\x0eexpected_token\x18\x02 \x01(\x04R\rexpectedToken\x126\n" +
 	"\bresponse\x18\x03 \x01(\v2\x1a.onced.command.v1.ResponseR\bresponse\x12\x14\n" +
-	"\x05force\x18\x04 \x01(\bR\x05force\"k\n" +
+	"\x05force\x18\x04 \x01(\bR\x05force\x12\x16\n" +
+	"\x06resume\x18\x05 \x01(\bR\x06resume\"k\n" +
 	"\x06Forget\x12$\n" +
 	"\x02id\x18\x01 \x01(\v2\x14.onced.command.v1.IDR\x02id\x12%\n" +
 	"\x0eexpected_token\x18\x02 \x01(\x04R\rexpectedToken\x12\x14\n" +
@@ -3990,7 +4109,7 @@ func file_fsm_command_command_proto_rawDescGZIP() []byte {
 }
 
 var file_fsm_command_command_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_fsm_command_command_proto_msgTypes = make([]protoimpl.MessageInfo, 43)
+var file_fsm_command_command_proto_msgTypes = make([]protoimpl.MessageInfo, 44)
 var file_fsm_command_command_proto_goTypes = []any{
 	(ProposalStatus)(0),     // 0: onced.command.v1.ProposalStatus
 	(*Entry)(nil),           // 1: onced.command.v1.Entry
@@ -4000,112 +4119,114 @@ var file_fsm_command_command_proto_goTypes = []any{
 	(*Decision)(nil),        // 5: onced.command.v1.Decision
 	(*ID)(nil),              // 6: onced.command.v1.ID
 	(*Reserve)(nil),         // 7: onced.command.v1.Reserve
-	(*Payment)(nil),         // 8: onced.command.v1.Payment
-	(*OrderGuard)(nil),      // 9: onced.command.v1.OrderGuard
-	(*Subject)(nil),         // 10: onced.command.v1.Subject
-	(*Guard)(nil),           // 11: onced.command.v1.Guard
-	(*Allow)(nil),           // 12: onced.command.v1.Allow
-	(*Lookup)(nil),          // 13: onced.command.v1.Lookup
-	(*Step)(nil),            // 14: onced.command.v1.Step
-	(*Ask)(nil),             // 15: onced.command.v1.Ask
-	(*Answer)(nil),          // 16: onced.command.v1.Answer
-	(*Complete)(nil),        // 17: onced.command.v1.Complete
-	(*Release)(nil),         // 18: onced.command.v1.Release
-	(*Cancel)(nil),          // 19: onced.command.v1.Cancel
-	(*Renew)(nil),           // 20: onced.command.v1.Renew
-	(*Resolve)(nil),         // 21: onced.command.v1.Resolve
-	(*Forget)(nil),          // 22: onced.command.v1.Forget
-	(*Erase)(nil),           // 23: onced.command.v1.Erase
-	(*ErasedDecision)(nil),  // 24: onced.command.v1.ErasedDecision
-	(*ErasedNote)(nil),      // 25: onced.command.v1.ErasedNote
-	(*Expire)(nil),          // 26: onced.command.v1.Expire
-	(*ChecksumMark)(nil),    // 27: onced.command.v1.ChecksumMark
-	(*ChecksumVerdict)(nil), // 28: onced.command.v1.ChecksumVerdict
-	(*InitCluster)(nil),     // 29: onced.command.v1.InitCluster
-	(*UseKey)(nil),          // 30: onced.command.v1.UseKey
-	(*Tick)(nil),            // 31: onced.command.v1.Tick
-	(*WriteValues)(nil),     // 32: onced.command.v1.WriteValues
-	(*ValueWrite)(nil),      // 33: onced.command.v1.ValueWrite
-	(*Import)(nil),          // 34: onced.command.v1.Import
-	(*Item)(nil),            // 35: onced.command.v1.Item
-	(*ChangeRoutes)(nil),    // 36: onced.command.v1.ChangeRoutes
-	(*Claim)(nil),           // 37: onced.command.v1.Claim
-	(*Setting)(nil),         // 38: onced.command.v1.Setting
-	(*Response)(nil),        // 39: onced.command.v1.Response
-	(*Header)(nil),          // 40: onced.command.v1.Header
-	(*Frame)(nil),           // 41: onced.command.v1.Frame
-	(*Results)(nil),         // 42: onced.command.v1.Results
-	(*Result)(nil),          // 43: onced.command.v1.Result
+	(*Call)(nil),            // 8: onced.command.v1.Call
+	(*Payment)(nil),         // 9: onced.command.v1.Payment
+	(*OrderGuard)(nil),      // 10: onced.command.v1.OrderGuard
+	(*Subject)(nil),         // 11: onced.command.v1.Subject
+	(*Guard)(nil),           // 12: onced.command.v1.Guard
+	(*Allow)(nil),           // 13: onced.command.v1.Allow
+	(*Lookup)(nil),          // 14: onced.command.v1.Lookup
+	(*Step)(nil),            // 15: onced.command.v1.Step
+	(*Ask)(nil),             // 16: onced.command.v1.Ask
+	(*Answer)(nil),          // 17: onced.command.v1.Answer
+	(*Complete)(nil),        // 18: onced.command.v1.Complete
+	(*Release)(nil),         // 19: onced.command.v1.Release
+	(*Cancel)(nil),          // 20: onced.command.v1.Cancel
+	(*Renew)(nil),           // 21: onced.command.v1.Renew
+	(*Resolve)(nil),         // 22: onced.command.v1.Resolve
+	(*Forget)(nil),          // 23: onced.command.v1.Forget
+	(*Erase)(nil),           // 24: onced.command.v1.Erase
+	(*ErasedDecision)(nil),  // 25: onced.command.v1.ErasedDecision
+	(*ErasedNote)(nil),      // 26: onced.command.v1.ErasedNote
+	(*Expire)(nil),          // 27: onced.command.v1.Expire
+	(*ChecksumMark)(nil),    // 28: onced.command.v1.ChecksumMark
+	(*ChecksumVerdict)(nil), // 29: onced.command.v1.ChecksumVerdict
+	(*InitCluster)(nil),     // 30: onced.command.v1.InitCluster
+	(*UseKey)(nil),          // 31: onced.command.v1.UseKey
+	(*Tick)(nil),            // 32: onced.command.v1.Tick
+	(*WriteValues)(nil),     // 33: onced.command.v1.WriteValues
+	(*ValueWrite)(nil),      // 34: onced.command.v1.ValueWrite
+	(*Import)(nil),          // 35: onced.command.v1.Import
+	(*Item)(nil),            // 36: onced.command.v1.Item
+	(*ChangeRoutes)(nil),    // 37: onced.command.v1.ChangeRoutes
+	(*Claim)(nil),           // 38: onced.command.v1.Claim
+	(*Setting)(nil),         // 39: onced.command.v1.Setting
+	(*Response)(nil),        // 40: onced.command.v1.Response
+	(*Header)(nil),          // 41: onced.command.v1.Header
+	(*Frame)(nil),           // 42: onced.command.v1.Frame
+	(*Results)(nil),         // 43: onced.command.v1.Results
+	(*Result)(nil),          // 44: onced.command.v1.Result
 }
 var file_fsm_command_command_proto_depIdxs = []int32{
 	2,  // 0: onced.command.v1.Entry.commands:type_name -> onced.command.v1.Command
 	7,  // 1: onced.command.v1.Command.reserve:type_name -> onced.command.v1.Reserve
-	17, // 2: onced.command.v1.Command.complete:type_name -> onced.command.v1.Complete
-	18, // 3: onced.command.v1.Command.release:type_name -> onced.command.v1.Release
-	19, // 4: onced.command.v1.Command.cancel:type_name -> onced.command.v1.Cancel
-	20, // 5: onced.command.v1.Command.renew:type_name -> onced.command.v1.Renew
-	21, // 6: onced.command.v1.Command.resolve:type_name -> onced.command.v1.Resolve
-	22, // 7: onced.command.v1.Command.forget:type_name -> onced.command.v1.Forget
-	26, // 8: onced.command.v1.Command.expire:type_name -> onced.command.v1.Expire
-	27, // 9: onced.command.v1.Command.checksum_mark:type_name -> onced.command.v1.ChecksumMark
-	28, // 10: onced.command.v1.Command.checksum_verdict:type_name -> onced.command.v1.ChecksumVerdict
-	29, // 11: onced.command.v1.Command.init_cluster:type_name -> onced.command.v1.InitCluster
-	31, // 12: onced.command.v1.Command.tick:type_name -> onced.command.v1.Tick
-	32, // 13: onced.command.v1.Command.write_values:type_name -> onced.command.v1.WriteValues
-	34, // 14: onced.command.v1.Command.import:type_name -> onced.command.v1.Import
-	36, // 15: onced.command.v1.Command.change_routes:type_name -> onced.command.v1.ChangeRoutes
-	15, // 16: onced.command.v1.Command.ask:type_name -> onced.command.v1.Ask
-	16, // 17: onced.command.v1.Command.answer:type_name -> onced.command.v1.Answer
-	12, // 18: onced.command.v1.Command.allow:type_name -> onced.command.v1.Allow
-	30, // 19: onced.command.v1.Command.use_key:type_name -> onced.command.v1.UseKey
-	23, // 20: onced.command.v1.Command.erase:type_name -> onced.command.v1.Erase
+	18, // 2: onced.command.v1.Command.complete:type_name -> onced.command.v1.Complete
+	19, // 3: onced.command.v1.Command.release:type_name -> onced.command.v1.Release
+	20, // 4: onced.command.v1.Command.cancel:type_name -> onced.command.v1.Cancel
+	21, // 5: onced.command.v1.Command.renew:type_name -> onced.command.v1.Renew
+	22, // 6: onced.command.v1.Command.resolve:type_name -> onced.command.v1.Resolve
+	23, // 7: onced.command.v1.Command.forget:type_name -> onced.command.v1.Forget
+	27, // 8: onced.command.v1.Command.expire:type_name -> onced.command.v1.Expire
+	28, // 9: onced.command.v1.Command.checksum_mark:type_name -> onced.command.v1.ChecksumMark
+	29, // 10: onced.command.v1.Command.checksum_verdict:type_name -> onced.command.v1.ChecksumVerdict
+	30, // 11: onced.command.v1.Command.init_cluster:type_name -> onced.command.v1.InitCluster
+	32, // 12: onced.command.v1.Command.tick:type_name -> onced.command.v1.Tick
+	33, // 13: onced.command.v1.Command.write_values:type_name -> onced.command.v1.WriteValues
+	35, // 14: onced.command.v1.Command.import:type_name -> onced.command.v1.Import
+	37, // 15: onced.command.v1.Command.change_routes:type_name -> onced.command.v1.ChangeRoutes
+	16, // 16: onced.command.v1.Command.ask:type_name -> onced.command.v1.Ask
+	17, // 17: onced.command.v1.Command.answer:type_name -> onced.command.v1.Answer
+	13, // 18: onced.command.v1.Command.allow:type_name -> onced.command.v1.Allow
+	31, // 19: onced.command.v1.Command.use_key:type_name -> onced.command.v1.UseKey
+	24, // 20: onced.command.v1.Command.erase:type_name -> onced.command.v1.Erase
 	3,  // 21: onced.command.v1.Command.change_api_tokens:type_name -> onced.command.v1.ChangeAPITokens
 	5,  // 22: onced.command.v1.Command.decision:type_name -> onced.command.v1.Decision
 	4,  // 23: onced.command.v1.ChangeAPITokens.create:type_name -> onced.command.v1.APIToken
 	6,  // 24: onced.command.v1.Decision.id:type_name -> onced.command.v1.ID
 	6,  // 25: onced.command.v1.Reserve.id:type_name -> onced.command.v1.ID
-	13, // 26: onced.command.v1.Reserve.lookup:type_name -> onced.command.v1.Lookup
-	14, // 27: onced.command.v1.Reserve.step:type_name -> onced.command.v1.Step
-	10, // 28: onced.command.v1.Reserve.subject:type_name -> onced.command.v1.Subject
-	8,  // 29: onced.command.v1.Reserve.pays:type_name -> onced.command.v1.Payment
-	38, // 30: onced.command.v1.Subject.labels:type_name -> onced.command.v1.Setting
-	11, // 31: onced.command.v1.Subject.once_per:type_name -> onced.command.v1.Guard
-	11, // 32: onced.command.v1.Subject.one_at_a_time:type_name -> onced.command.v1.Guard
-	9,  // 33: onced.command.v1.Subject.pays:type_name -> onced.command.v1.OrderGuard
-	6,  // 34: onced.command.v1.Allow.id:type_name -> onced.command.v1.ID
-	6,  // 35: onced.command.v1.Ask.id:type_name -> onced.command.v1.ID
-	6,  // 36: onced.command.v1.Answer.id:type_name -> onced.command.v1.ID
-	39, // 37: onced.command.v1.Answer.response:type_name -> onced.command.v1.Response
-	6,  // 38: onced.command.v1.Complete.id:type_name -> onced.command.v1.ID
-	39, // 39: onced.command.v1.Complete.response:type_name -> onced.command.v1.Response
-	6,  // 40: onced.command.v1.Release.id:type_name -> onced.command.v1.ID
-	6,  // 41: onced.command.v1.Cancel.id:type_name -> onced.command.v1.ID
-	6,  // 42: onced.command.v1.Renew.id:type_name -> onced.command.v1.ID
-	6,  // 43: onced.command.v1.Resolve.id:type_name -> onced.command.v1.ID
-	39, // 44: onced.command.v1.Resolve.response:type_name -> onced.command.v1.Response
-	6,  // 45: onced.command.v1.Forget.id:type_name -> onced.command.v1.ID
-	6,  // 46: onced.command.v1.Erase.records:type_name -> onced.command.v1.ID
-	6,  // 47: onced.command.v1.Erase.values:type_name -> onced.command.v1.ID
-	24, // 48: onced.command.v1.Erase.decisions:type_name -> onced.command.v1.ErasedDecision
-	25, // 49: onced.command.v1.Erase.notes:type_name -> onced.command.v1.ErasedNote
-	5,  // 50: onced.command.v1.ErasedDecision.decision:type_name -> onced.command.v1.Decision
-	6,  // 51: onced.command.v1.ErasedNote.id:type_name -> onced.command.v1.ID
-	33, // 52: onced.command.v1.WriteValues.writes:type_name -> onced.command.v1.ValueWrite
-	35, // 53: onced.command.v1.Import.items:type_name -> onced.command.v1.Item
-	6,  // 54: onced.command.v1.Item.id:type_name -> onced.command.v1.ID
-	39, // 55: onced.command.v1.Item.response:type_name -> onced.command.v1.Response
-	10, // 56: onced.command.v1.Item.subject:type_name -> onced.command.v1.Subject
-	37, // 57: onced.command.v1.ChangeRoutes.claims:type_name -> onced.command.v1.Claim
-	38, // 58: onced.command.v1.Claim.settings:type_name -> onced.command.v1.Setting
-	40, // 59: onced.command.v1.Response.headers:type_name -> onced.command.v1.Header
-	2,  // 60: onced.command.v1.Frame.commands:type_name -> onced.command.v1.Command
-	43, // 61: onced.command.v1.Results.results:type_name -> onced.command.v1.Result
-	0,  // 62: onced.command.v1.Result.status:type_name -> onced.command.v1.ProposalStatus
-	63, // [63:63] is the sub-list for method output_type
-	63, // [63:63] is the sub-list for method input_type
-	63, // [63:63] is the sub-list for extension type_name
-	63, // [63:63] is the sub-list for extension extendee
-	0,  // [0:63] is the sub-list for field type_name
+	14, // 26: onced.command.v1.Reserve.lookup:type_name -> onced.command.v1.Lookup
+	15, // 27: onced.command.v1.Reserve.step:type_name -> onced.command.v1.Step
+	11, // 28: onced.command.v1.Reserve.subject:type_name -> onced.command.v1.Subject
+	9,  // 29: onced.command.v1.Reserve.pays:type_name -> onced.command.v1.Payment
+	8,  // 30: onced.command.v1.Reserve.operation:type_name -> onced.command.v1.Call
+	39, // 31: onced.command.v1.Subject.labels:type_name -> onced.command.v1.Setting
+	12, // 32: onced.command.v1.Subject.once_per:type_name -> onced.command.v1.Guard
+	12, // 33: onced.command.v1.Subject.one_at_a_time:type_name -> onced.command.v1.Guard
+	10, // 34: onced.command.v1.Subject.pays:type_name -> onced.command.v1.OrderGuard
+	6,  // 35: onced.command.v1.Allow.id:type_name -> onced.command.v1.ID
+	6,  // 36: onced.command.v1.Ask.id:type_name -> onced.command.v1.ID
+	6,  // 37: onced.command.v1.Answer.id:type_name -> onced.command.v1.ID
+	40, // 38: onced.command.v1.Answer.response:type_name -> onced.command.v1.Response
+	6,  // 39: onced.command.v1.Complete.id:type_name -> onced.command.v1.ID
+	40, // 40: onced.command.v1.Complete.response:type_name -> onced.command.v1.Response
+	6,  // 41: onced.command.v1.Release.id:type_name -> onced.command.v1.ID
+	6,  // 42: onced.command.v1.Cancel.id:type_name -> onced.command.v1.ID
+	6,  // 43: onced.command.v1.Renew.id:type_name -> onced.command.v1.ID
+	6,  // 44: onced.command.v1.Resolve.id:type_name -> onced.command.v1.ID
+	40, // 45: onced.command.v1.Resolve.response:type_name -> onced.command.v1.Response
+	6,  // 46: onced.command.v1.Forget.id:type_name -> onced.command.v1.ID
+	6,  // 47: onced.command.v1.Erase.records:type_name -> onced.command.v1.ID
+	6,  // 48: onced.command.v1.Erase.values:type_name -> onced.command.v1.ID
+	25, // 49: onced.command.v1.Erase.decisions:type_name -> onced.command.v1.ErasedDecision
+	26, // 50: onced.command.v1.Erase.notes:type_name -> onced.command.v1.ErasedNote
+	5,  // 51: onced.command.v1.ErasedDecision.decision:type_name -> onced.command.v1.Decision
+	6,  // 52: onced.command.v1.ErasedNote.id:type_name -> onced.command.v1.ID
+	34, // 53: onced.command.v1.WriteValues.writes:type_name -> onced.command.v1.ValueWrite
+	36, // 54: onced.command.v1.Import.items:type_name -> onced.command.v1.Item
+	6,  // 55: onced.command.v1.Item.id:type_name -> onced.command.v1.ID
+	40, // 56: onced.command.v1.Item.response:type_name -> onced.command.v1.Response
+	11, // 57: onced.command.v1.Item.subject:type_name -> onced.command.v1.Subject
+	38, // 58: onced.command.v1.ChangeRoutes.claims:type_name -> onced.command.v1.Claim
+	39, // 59: onced.command.v1.Claim.settings:type_name -> onced.command.v1.Setting
+	41, // 60: onced.command.v1.Response.headers:type_name -> onced.command.v1.Header
+	2,  // 61: onced.command.v1.Frame.commands:type_name -> onced.command.v1.Command
+	44, // 62: onced.command.v1.Results.results:type_name -> onced.command.v1.Result
+	0,  // 63: onced.command.v1.Result.status:type_name -> onced.command.v1.ProposalStatus
+	64, // [64:64] is the sub-list for method output_type
+	64, // [64:64] is the sub-list for method input_type
+	64, // [64:64] is the sub-list for extension type_name
+	64, // [64:64] is the sub-list for extension extendee
+	0,  // [0:64] is the sub-list for field type_name
 }
 
 func init() { file_fsm_command_command_proto_init() }
@@ -4142,7 +4263,7 @@ func file_fsm_command_command_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_fsm_command_command_proto_rawDesc), len(file_fsm_command_command_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   43,
+			NumMessages:   44,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -204,7 +204,10 @@ func (k *Keeper) read(id onced.ID) (onced.Record, <-chan struct{}, error) {
 	if k.down != nil {
 		return onced.Record{}, nil, k.down
 	}
-	rec, err := fsm.RecordWithResponse(id, k.table.meta.InGap(k.table.rows[id]), max(int64(k.now()), k.table.meta.Clock))
+	meta := k.table.meta
+	meta.Clock = max(int64(k.now()), meta.Clock)
+	shown, _ := meta.Shown(id, k.table.rows[id], k.table.Row) // This table cannot fail.
+	rec, err := fsm.RecordWithResponse(id, shown, meta.Clock)
 	if err == nil && rec.State == onced.StateAbsent {
 		err = onced.Problemf(onced.CodeKeyNotFound, "the key has no record")
 	}

@@ -68,7 +68,8 @@ type limitedKeeper struct {
 
 // Reserve implements onced.Keeper. It can also return rate_limited and quota_exceeded.
 func (l *limitedKeeper) Reserve(ctx context.Context, r onced.ReserveRequest) (onced.ReserveResult, error) {
-	if r.Step == nil && (r.Pays == nil || r.Pays.Answer.Token == 0) { // A step or an answer belongs to a request that was admitted.
+	// A step, an answer, or a resume belongs to a request that was admitted.
+	if r.Step == nil && (r.Pays == nil || r.Pays.Answer.Token == 0) && (r.Operation == nil || r.Operation.Resume == 0) {
 		if err := l.limits.Admit(r.Tenant); err != nil {
 			return onced.ReserveResult{}, err
 		}

@@ -23,6 +23,14 @@ const (
 	LostStep = "the operation was running before a gap, so this step may have run without a record, and it has no lookup"
 )
 
+// The values of UnknownReason that concern named operations.
+const (
+	// ProcessEnded is what a client reports while its process exits. It counts as a crash.
+	ProcessEnded = "the process ended before the operation"
+	// UnsettledStep is the format of the reason of an operation that waits for an operator to settle a step.
+	UnsettledStep = "the step %q may have happened, and has no lookup"
+)
+
 // ReleasedInGap returns the name of the mark, among the canceled owners, of a key that an operator has released during
 // the gap that began at since. It is longer than that of any owner, and differs for each gap.
 func ReleasedInGap(since onced.Instant) string {

@@ -20,26 +20,28 @@ type questionBody struct {
 	Request string   `json:"request,omitzero"`
 	Within  duration `json:"within"`
 	Order   bool     `json:"order,omitzero"`
+	Input   string   `json:"input,omitzero"`
 }
 
 func newQuestion(q onced.Question) questionBody {
-	return questionBody{q.Tenant, q.Scope, string(q.Key), token(q.Token), q.Attempt, q.Account, q.Request, duration(q.Within), q.Order}
+	return questionBody{q.Tenant, q.Scope, string(q.Key), token(q.Token), q.Attempt, q.Account, q.Request, duration(q.Within), q.Order, q.Input}
 }
 
 func (b questionBody) question() onced.Question {
 	return onced.Question{ID: onced.ID{Tenant: b.Tenant, Scope: b.Scope, Key: onced.Key(b.Key)}, Token: onced.Token(b.Token),
-		Attempt: b.Attempt, Account: b.Account, Request: b.Request, Within: time.Duration(b.Within), Order: b.Order}
+		Attempt: b.Attempt, Account: b.Account, Request: b.Request, Within: time.Duration(b.Within), Order: b.Order, Input: b.Input}
 }
 
 type questionsBody struct {
-	Name  string `json:"name"`
-	Scope string `json:"scope"`
-	Limit int    `json:"limit,omitzero"`
+	Name       string `json:"name"`
+	Scope      string `json:"scope"`
+	Limit      int    `json:"limit,omitzero"`
+	Operations bool   `json:"operations,omitzero"`
 }
 
 // EncodeQuestions returns the body of POST /v1/lookups.
 func EncodeQuestions(r onced.QuestionsRequest) []byte {
-	return encode(questionsBody{r.Name, r.Scope, r.Limit})
+	return encode(questionsBody{r.Name, r.Scope, r.Limit, r.Operations})
 }
 
 // DecodeQuestions decodes the body of POST /v1/lookups.
@@ -48,7 +50,7 @@ func DecodeQuestions(data []byte) (onced.QuestionsRequest, error) {
 	if err := decodeRequest(data, &b); err != nil {
 		return onced.QuestionsRequest{}, err
 	}
-	r := onced.QuestionsRequest{Name: b.Name, Scope: b.Scope, Limit: b.Limit}
+	r := onced.QuestionsRequest{Name: b.Name, Scope: b.Scope, Limit: b.Limit, Operations: b.Operations}
 	return r, r.Validate()
 }
 

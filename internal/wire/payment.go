@@ -2,6 +2,7 @@ package wire
 
 import (
 	"errors"
+	"time"
 
 	"github.com/go-json-experiment/json"
 	"github.com/go-json-experiment/json/jsontext"
@@ -20,20 +21,21 @@ type paymentBody struct {
 	Proof  bool              `json:"proof,omitzero"`
 	Probes bool              `json:"probes,omitzero"`
 	Answer onced.OrderAnswer `json:"answer,omitzero"`
+	Within positiveDuration  `json:"within,omitzero"`
 }
 
 func newPayment(p *onced.Payment) *paymentBody {
 	if p == nil {
 		return nil
 	}
-	return &paymentBody{p.Order, p.Name, p.Proof, p.Probes, p.Answer}
+	return &paymentBody{p.Order, p.Name, p.Proof, p.Probes, p.Answer, positiveDuration(p.Within)}
 }
 
 func (b *paymentBody) payment() *onced.Payment {
 	if b == nil {
 		return nil
 	}
-	return &onced.Payment{Order: b.Order, Name: b.Name, Proof: b.Proof, Probes: b.Probes, Answer: b.Answer}
+	return &onced.Payment{Order: b.Order, Name: b.Name, Proof: b.Proof, Probes: b.Probes, Answer: b.Answer, Within: time.Duration(b.Within)}
 }
 
 // orderParts is a string, an integer, or a list of them.

@@ -30,6 +30,7 @@ type reserveBody struct {
 	Subject     subjectBody      `json:",embed"`
 	Observe     bool             `json:"observe_guards,omitzero"`
 	Pays        *paymentBody     `json:"pays,omitzero"`
+	Operation   *onced.Call      `json:"operation,omitzero"`
 }
 
 // EncodeReserve returns the body of a reserve call.
@@ -37,7 +38,7 @@ func EncodeReserve(r onced.ReserveRequest) []byte {
 	return encode(reserveBody{&r.Fingerprint, r.Owner, positiveDuration(r.Lease), positiveDuration(r.Retention),
 		duration(r.Tombstone), onLapse(r.OnLapse), duration(r.Wait), token(r.Takeover), r.Route, r.Request, r.Service,
 		duration(r.Timeout), duration(r.ProbeAfter), r.Lookup, r.Steps, r.Step, newSubject(r.Subject),
-		r.ObserveGuards && (r.Subject.IsGuarded() || r.Pays != nil), newPayment(r.Pays)})
+		r.ObserveGuards && (r.Subject.IsGuarded() || r.Pays != nil), newPayment(r.Pays), r.Operation})
 }
 
 // DecodeReserve decodes the body of a reserve call for id.
@@ -58,7 +59,7 @@ func (b reserveBody) request(id onced.ID) (onced.ReserveRequest, error) {
 		Wait: time.Duration(b.Wait), Takeover: onced.Token(b.Takeover),
 		Route: b.Route, Request: b.Request, Service: b.Service,
 		Timeout: time.Duration(b.Timeout), ProbeAfter: time.Duration(b.ProbeAfter), Lookup: b.Lookup, Steps: b.Steps, Step: b.Step,
-		Subject: b.Subject.subject(), ObserveGuards: b.Observe, Pays: b.Pays.payment()}
+		Subject: b.Subject.subject(), ObserveGuards: b.Observe, Pays: b.Pays.payment(), Operation: b.Operation}
 	return r, cmp.Or(r.WithDefaults().Validate(), derived.CheckGuards(r.Subject), derived.CheckOrder(r.Pays))
 }
 
@@ -67,12 +68,13 @@ type completeBody struct {
 	Response  *responseBody    `json:"response,omitzero"`
 	Outcome   string           `json:"outcome,omitzero"`
 	Reason    string           `json:"reason,omitzero"`
+	Stop      bool             `json:"stop,omitzero"`
 	Retention positiveDuration `json:"retention,omitzero"`
 }
 
 // EncodeComplete returns the body of a complete call.
 func EncodeComplete(r onced.CompleteRequest) []byte {
-	b := completeBody{Token: token(r.Token), Response: newShortResponse(r.Response), Reason: r.Reason, Retention: positiveDuration(r.Retention)}
+	b := completeBody{Token: token(r.Token), Response: newShortResponse(r.Response), Reason: r.Reason, Stop: r.Stop, Retention: positiveDuration(r.Retention)}
 	if r.Unknown {
 		b.Outcome = "unknown"
 	}
@@ -98,7 +100,7 @@ func (b completeBody) request(id onced.ID) (onced.CompleteRequest, error) {
 		return onced.CompleteRequest{}, invalid(`the outcome is %.40q; expected "unknown", or a "response" instead`, b.Outcome)
 	}
 	r := onced.CompleteRequest{ID: id, Token: onced.Token(b.Token), Response: response, Unknown: b.Outcome != "",
-		Reason: b.Reason, Retention: time.Duration(b.Retention)}
+		Reason: b.Reason, Stop: b.Stop, Retention: time.Duration(b.Retention)}
 	return r, r.Validate()
 }
 
@@ -165,6 +167,9 @@ func EncodeResolve(r onced.ResolveRequest) []byte {
 	if r.Response != nil {
 		b.Outcome = "completed"
 	}
+	if r.Resume {
+		b.Outcome = onced.DecisionResumed
+	}
 	return encode(b)
 }
 
@@ -175,6 +180,10 @@ func DecodeResolve(data []byte, id onced.ID) (onced.ResolveRequest, error) {
 	if err := decodeRequest(data, &b); err != nil {
 		return onced.ResolveRequest{}, err
 	}
+	resume := b.Outcome == onced.DecisionResumed
+	if resume {
+		b.Outcome = "released" // It has the same fields.
+	}
 	response, err := b.Response.response()
 	if err == nil {
 		err = checkResolve(b.Outcome, "response", response != nil, b.Reason)
@@ -182,7 +191,7 @@ func DecodeResolve(data []byte, id onced.ID) (onced.ResolveRequest, error) {
 	if err != nil {
 		return onced.ResolveRequest{}, err
 	}
-	r := onced.ResolveRequest{ID: id, Token: onced.Token(b.Token), Response: response, Reason: b.Reason, Force: b.Force}
+	r := onced.ResolveRequest{ID: id, Token: onced.Token(b.Token), Response: response, Reason: b.Reason, Force: b.Force, Resume: resume}
 	return r, r.Validate()
 }
 

@@ -45,6 +45,7 @@ type recordDetails struct {
 	Step              *onced.Step       `json:"step,omitzero"`
 	Steps             []string          `json:"steps,omitempty"`
 	Unfinished        bool              `json:"unfinished,omitzero"`
+	Operation         *onced.Progress   `json:"operation,omitzero"`
 	Attempts          []onced.Attempt   `json:"attempts,omitempty"`
 	Subject           subjectBody       `json:",embed"`
 	Declined          bool              `json:"declined,omitzero"`
@@ -68,7 +69,7 @@ func newRecord(r onced.Record) *recordBody {
 		b.Details = &recordDetails{r.Fingerprint, r.Attempt, uint64(r.Token), r.Owner, r.Route, r.Request, r.Service, r.Imported,
 			duration(r.Timeout), duration(r.ProbeAfter), onLapse(r.OnLapse), r.CreatedAt,
 			lease, r.LeaseExpiresAt, r.ReportedUnknownAt, r.UnknownReason, protect.MayRunUntil(r), r.GapQuietAt, r.CompletedAt, r.ExpiresAt, newResponse(r.Response),
-			r.Lookup, r.Step, r.Steps, r.Unfinished, r.Attempts,
+			r.Lookup, r.Step, r.Steps, r.Unfinished, r.Operation, r.Attempts,
 			newSubject(r.Subject), r.Declined, r.Allowed, r.Blocks(), r.WouldRefuse, newRepeat(r.Repeats), r.ErasedAt, erasedLabels(r.Subject), r.OrderStatus, 0}
 		if r.ExpiresAt != 0 && r.Tombstone > 0 {
 			b.Details.TombstoneUntil = min(r.ExpiresAt.Add(r.Tombstone), onced.MaxInstant)
@@ -92,7 +93,7 @@ func (b *recordBody) record() (onced.Record, error) {
 	r.CreatedAt, r.Lease, r.LeaseExpiresAt = d.CreatedAt, time.Duration(d.Lease), d.LeaseExpiresAt
 	r.ReportedUnknownAt, r.Imported, r.GapQuietAt = d.ReportedUnknownAt, d.Imported, d.GapQuietAt
 	r.CompletedAt, r.ExpiresAt, r.ErasedAt, r.OrderStatus = d.CompletedAt, d.ExpiresAt, d.ErasedAt, d.OrderStatus
-	r.Lookup, r.Step, r.Steps, r.Unfinished, r.Attempts = d.Lookup, d.Step, d.Steps, d.Unfinished, d.Attempts
+	r.Lookup, r.Step, r.Steps, r.Unfinished, r.Operation, r.Attempts = d.Lookup, d.Step, d.Steps, d.Unfinished, d.Operation, d.Attempts
 	r.Subject, r.Declined, r.Allowed, r.WouldRefuse, r.Repeats = d.Subject.withErased(d.ErasedLabels), d.Declined, d.Allowed, d.WouldRefuse, d.Repeats.repeat()
 	r.Tombstone = max(d.TombstoneUntil, d.ExpiresAt).Sub(d.ExpiresAt)
 	var err error
@@ -173,6 +174,7 @@ type reservation struct {
 	Checkpoint     jsontext.Value `json:"checkpoint,omitzero"`
 	GapQuietAt     onced.Instant  `json:"gap_quiet_at,omitzero"`
 	StepSeed       string         `json:"step_seed,omitzero"`
+	Steps          []string       `json:"steps,omitempty"`
 	WouldRefuse    onced.Code     `json:"would_refuse,omitzero"`
 }
 
@@ -195,7 +197,7 @@ func EncodeReserveResult(r onced.ReserveResult) []byte {
 	}
 	return encode(reserveResult{Outcome: "reserved", Reservation: &reservation{
 		r.Repeated, string(record.Key), token(record.Token), record.Owner, record.Attempt, duration(record.Lease),
-		record.LeaseExpiresAt, record.Checkpoint, record.GapQuietAt, r.StepSeed, record.WouldRefuse,
+		record.LeaseExpiresAt, record.Checkpoint, record.GapQuietAt, r.StepSeed, record.Steps, record.WouldRefuse,
 	}})
 }
 
@@ -213,7 +215,7 @@ func DecodeReserveResult(data []byte, id onced.ID) (onced.ReserveResult, error) 
 		r := b.Reservation
 		return onced.ReserveResult{Repeated: r.Repeated, StepSeed: r.StepSeed, Record: onced.Record{ID: id, State: onced.StateInProgress,
 			Token: onced.Token(r.Token), Owner: r.Owner, Attempt: r.Attempt, Lease: time.Duration(r.Lease),
-			LeaseExpiresAt: r.LeaseExpiresAt, Checkpoint: r.Checkpoint, GapQuietAt: r.GapQuietAt, WouldRefuse: r.WouldRefuse}}, nil
+			LeaseExpiresAt: r.LeaseExpiresAt, Checkpoint: r.Checkpoint, GapQuietAt: r.GapQuietAt, Steps: r.Steps, WouldRefuse: r.WouldRefuse}}, nil
 	case b.Outcome == "replayed" && b.Replay != nil && b.Replay.Response != nil:
 		response, err := b.Replay.Response.response()
 		return onced.ReserveResult{Replayed: true, Record: onced.Record{ID: id, State: onced.StateCompleted, Response: response,

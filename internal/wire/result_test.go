@@ -125,6 +125,7 @@ func TestAllFieldsOfRecord(t *testing.T) {
 	want.Route, want.Request, want.Service, want.UnknownReason = "POST /{id}", "POST /7", "s", "timeout"
 	want.Imported, want.GapQuietAt = true, at+3
 	want.Lookup, want.Step = &onced.Lookup{Name: "n", Account: "a", ByAccount: true}, &onced.Step{Name: "n", Key: "k", Scope: "s"}
+	want.Operation = &onced.Progress{Name: "n", ResumeAt: at, Stopped: onced.StoppedByAge}
 	want.Steps, want.Unfinished = []string{"a", "b"}, true
 	want.Attempts = []onced.Attempt{{Number: 1, OperationAttempt: 2, StartedAt: at, UnknownAt: at + 1, UnknownReason: "r", Outcome: "executed", SettledBy: "lookup", SettledAt: at + 2}}
 	want.Subject = &onced.Subject{

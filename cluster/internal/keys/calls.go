@@ -79,6 +79,7 @@ type Calls struct {
 	lanes            *lanes // for writes of the Redis port
 	largeLanes       *lanes // for those that return the old value, which can be large
 	dueLookups       dueLookups
+	dueResumes       dueResumes
 	oldGatewayLogged atomic.Int64 // the cluster's time of the last warning of logOldGateway
 }
 

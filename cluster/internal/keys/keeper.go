@@ -26,7 +26,7 @@ func (k *Calls) Reserve(ctx context.Context, r onced.ReserveRequest) (onced.Rese
 		watched = append(watched, fsm.GuardIDs(r.Tenant, r.Subject)...)
 	}
 	switch {
-	case r.Wait == 0 || r.Pays == nil:
+	case r.Wait == 0 || r.Pays == nil || r.Step != nil:
 	case r.Pays.Answer.Token == 0:
 		watched = append(watched, fsm.OrderID(r.Subject))
 	default: // The answer itself changes rows, and the service needs a pause before the next question.
@@ -48,6 +48,8 @@ func (k *Calls) awaited(r onced.ReserveRequest, err error) *onced.Record {
 	switch code := onced.CodeOf(err); {
 	case code == onced.CodeRequestInProgress && (r.Pays == nil || onced.AsProblem(err).Record != nil):
 		return cmp.Or(onced.AsProblem(err).Record, &onced.Record{})
+	case code == onced.CodePending && onced.AsProblem(err).Advice() == onced.RetrySameKey:
+		return onced.AsProblem(err).Record
 	case (code.IsGuard() || awaitsOrder(r, code)) && onced.AsProblem(err).Advice() == onced.RetrySameKey:
 		return &onced.Record{LeaseExpiresAt: onced.Instant(k.table.Meta().Clock).Add(retryAfter)}
 	}
@@ -58,6 +60,11 @@ func (k *Calls) awaited(r onced.ReserveRequest, err error) *onced.Record {
 func (k *Calls) reserveOnce(ctx context.Context, r onced.ReserveRequest) (onced.ReserveResult, error) {
 	if result, ok, err := k.replay(r); ok && !k.node.IsReturning(ctx) || err != nil {
 		return result, err
+	}
+	if r.Operation != nil || r.Pays != nil && r.Step != nil {
+		if err := k.awaitNamedLevel(ctx); err != nil {
+			return onced.ReserveResult{}, err
+		}
 	}
 	if r.Pays != nil {
 		if err := k.awaitOrderLevel(ctx); err != nil {
@@ -232,12 +239,15 @@ func (k *Calls) getOnce(ctx context.Context, r onced.GetRequest) (onced.Record, 
 		}
 	}
 	row, err := k.table.Row(r.ID)
+	meta := k.table.Meta()
+	if err == nil {
+		row, err = meta.Shown(r.ID, row, k.table.Row)
+	}
 	if err != nil {
 		k.node.Fail(err)
 		return onced.Record{}, Unavailable(err)
 	}
-	meta := k.table.Meta()
-	record, err := fsm.RecordWithResponse(r.ID, meta.InGap(row), meta.Clock)
+	record, err := fsm.RecordWithResponse(r.ID, row, meta.Clock)
 	switch {
 	case err != nil:
 		k.node.Fail(err)

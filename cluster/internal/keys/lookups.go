@@ -50,7 +50,11 @@ func (k *Calls) Questions(ctx context.Context, r onced.QuestionsRequest) (onced.
 	if err := k.node.Ready(); err != nil { // Its table may be old, and the caller would never try another node.
 		return onced.QuestionsResult{}, Unavailable(err)
 	}
-	due, more, err := k.dueLookups.take(k.table, r)
+	take := k.dueLookups.take
+	if r.Operations {
+		take = k.dueResumes.take
+	}
+	due, after, err := take(k.table, r)
 	if err != nil {
 		return onced.QuestionsResult{}, Unavailable(err)
 	}
@@ -62,7 +66,7 @@ func (k *Calls) Questions(ctx context.Context, r onced.QuestionsRequest) (onced.
 		})
 	}
 	asking.Wait()
-	var granted onced.QuestionsResult
+	granted := onced.QuestionsResult{PollAfter: after}
 	for i, result := range results {
 		if result.Outcome == fsm.OutcomeAsk {
 			granted.Questions = append(granted.Questions, fsm.QuestionOf(due[i].ID, result.Row))
@@ -70,9 +74,6 @@ func (k *Calls) Questions(ctx context.Context, r onced.QuestionsRequest) (onced.
 	}
 	if len(granted.Questions) == 0 {
 		err = cmp.Or(errs...)
-	}
-	if !more {
-		granted.PollAfter = pollInterval
 	}
 	return granted, err
 }
@@ -86,42 +87,56 @@ type dueLookups struct {
 
 type lookupName struct{ name, scope, caller string }
 
-// take removes the records that the caller of r should look up now. It also reports whether there are more.
-func (d *dueLookups) take(table *store.Table, r onced.QuestionsRequest) (taken []store.ListRow, more bool, err error) {
+// take removes the records that the caller of r should look up now. It also returns when it should call again.
+func (d *dueLookups) take(table *store.Table, r onced.QuestionsRequest) (taken []store.ListRow, after time.Duration, err error) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	if !time.Now().Before(d.stale) {
 		if err := d.scan(table); err != nil {
-			return nil, false, err
+			return nil, 0, err
 		}
 	}
 	name := lookupName{r.Name, r.Scope, r.Caller}
-	var kept []store.ListRow
-	for _, row := range d.rows[name] {
+	taken, kept, more := takeRows(d.rows[name], r, cmp.Or(r.Limit, defaultQuestions))
+	if len(taken) > 0 {
+		d.rows[name] = kept
+	}
+	if !more {
+		after = pollInterval
+	}
+	return taken, after, nil
+}
+
+// takeRows separates up to limit rows that the caller of r may get. It also reports whether there are more of them.
+func takeRows(rows []store.ListRow, r onced.QuestionsRequest, limit int) (taken, kept []store.ListRow, more bool) {
+	for _, row := range rows {
 		mine := fsm.AsksFor(r, row.ID, row.Row)
-		if mine && len(taken) < cmp.Or(r.Limit, defaultQuestions) {
+		if mine && len(taken) < limit {
 			taken = append(taken, row)
 		} else {
 			kept, more = append(kept, row), more || mine
 		}
 	}
-	if len(taken) > 0 {
-		d.rows[name] = kept
-	}
-	return taken, more, nil
+	return taken, kept, more
 }
 
 func (d *dueLookups) scan(table *store.Table) error {
 	start, meta := time.Now(), table.Meta()
 	d.rows = map[lookupName][]store.ListRow{}
-	err := table.ListAll(store.ListQuery{Open: true, Match: meta.LookupDue}, func(row store.ListRow) error {
+	isDue := func(r *fsm.Row) bool { return meta.LookupDue(r) && r.Extra.Lookup != nil }
+	err := table.ListAll(store.ListQuery{Open: true, Match: isDue}, func(row store.ListRow) error {
 		l := row.Row.Extra.Lookup
 		if name := (lookupName{l.Name, row.ID.Scope, l.Caller}); len(d.rows[name]) < maxDueLookups {
 			d.rows[name] = append(d.rows[name], row)
 		}
 		return nil
 	})
-	// Even with millions of records, the scans use at most 5 percent of one CPU.
-	d.stale = time.Now().Add(max(pollInterval/2, 20*time.Since(start)))
+	d.stale = nextScan(start)
 	return err
+}
+
+// nextScan returns the time of the scan after one that has just ended. Even with millions of records, the scans use at most 5
+// percent of one CPU.
+func nextScan(start time.Time) time.Time {
+	return time.Now().Add(max(pollInterval/2, 20*time.Since(start)))
 }

@@ -21,6 +21,11 @@ func (k *Calls) Resolve(ctx context.Context, r onced.ResolveRequest) (onced.Reco
 	if err := r.Validate(); err != nil {
 		return onced.Record{}, err
 	}
+	if r.Resume { // An older node would release the key.
+		if err := k.awaitNamedLevel(ctx); err != nil {
+			return onced.Record{}, err
+		}
+	}
 	if r.Token == 0 {
 		found, err := k.Get(ctx, onced.GetRequest{ID: r.ID})
 		if err != nil {
@@ -32,7 +37,7 @@ func (k *Calls) Resolve(ctx context.Context, r onced.ResolveRequest) (onced.Reco
 	switch {
 	case err != nil:
 		return onced.Record{}, err
-	case result.Outcome == fsm.OutcomeKeyNotFound && r.Response == nil:
+	case result.Outcome == fsm.OutcomeKeyNotFound && r.Response == nil && !r.Resume:
 		return onced.Record{ID: r.ID}, nil // the key was released, possibly by an earlier attempt of this call
 	}
 	return fsm.RecordResult(r.ID, result)
@@ -118,7 +123,12 @@ func (k *Calls) list(ctx context.Context, r onced.ListRequest, kind store.ListQu
 			return onced.ListResult{}, Unavailable(err)
 		}
 		for _, row := range page.Rows {
-			result.Records = append(result.Records, fsm.RecordOf(row.ID, k.table.Meta().InGap(row.Row), now))
+			shown, err := k.table.Meta().Shown(row.ID, row.Row, k.table.Row)
+			if err != nil {
+				k.node.Fail(err)
+				return onced.ListResult{}, Unavailable(err)
+			}
+			result.Records = append(result.Records, fsm.RecordOf(row.ID, shown, now))
 		}
 		switch {
 		case !page.More, r.Digest != "" && len(result.Records) > 0: // Only one record has the digest.

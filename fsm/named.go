@@ -1,0 +1,252 @@
+package fsm
+
+import (
+	"cmp"
+	"fmt"
+
+	"github.com/onced/onced"
+	"github.com/onced/onced/fsm/command"
+	"github.com/onced/onced/internal/stored"
+)
+
+// This file implements spec §3.20: when a named operation is resumed, and when it stops. paystep.go decides about its payment.
+
+// NamedLevel is the feature level from which operations have names.
+const NamedLevel = 10
+
+// The limits after which a named operation waits for a person. Times are in milliseconds.
+const (
+	maxCrashes    = 5
+	maxNamedAge   = 24 * 3_600_000
+	unclaimedTime = 60_000
+)
+
+// Named is the part of an Extra that a named operation has until it ends.
+type Named struct {
+	Name, Account, Caller, Input string // see onced.Call
+
+	Since   int64            // of the call, or of an operator's resume
+	DueAt   int64            // of the next resume; 0 until the holder reports the end of its attempt
+	Errors  int64            // the attempts that have reported their end since the last new step or wake
+	Crashes int64            // the earlier attempts that have not, since the last new step
+	Resumed bool             // the current attempt is not the first
+	Wanted  bool             // someone has waited for it since its current attempt began
+	Stopped onced.StopReason // only the reasons that do not follow from other fields
+
+	Payment  string  // the name of the latest step that has started as the payment
+	Replaced bool    // another key has tried to pay the order
+	Canceled Outcome // why no payment starts anymore, or 0
+}
+
+// named returns nil unless the row is an open named operation. r can be nil.
+func (r *Row) named() *Named { return r.extra().Named }
+
+// editNamed is like edit.
+func (r *Row) editNamed() *Named {
+	e := r.edit()
+	e.Named = new(*e.Named)
+	return e.Named
+}
+
+// mustEnd reports whether an open row stays unknown without a holder, whatever its policy.
+func (r *Row) mustEnd() bool { return r.hasSteps() || r.named() != nil }
+
+// growingPause returns the pause after n earlier ones.
+func growingPause(n int64) int64 { return min(int64(lookupPause)<<min(n, 20), maxPause) }
+
+// Crashes counts how often the process of a named operation has ended under it since its last new step.
+func (r *Row) Crashes(now int64) int64 {
+	if r.LeaseExpired(now) && (r.ReportedUnknownAt == 0 || r.UnknownReason == stored.ProcessEnded) {
+		return r.named().Crashes + 1
+	}
+	return r.named().Crashes
+}
+
+// resumeAt returns when a named operation without a holder is offered to a process.
+func (r *Row) resumeAt() int64 {
+	n, offer := r.named(), r.Extra.Asked
+	due := cmp.Or(n.DueAt, r.LeaseUntil+growingPause(n.Crashes)-lookupPause)
+	if offer.Count > 0 { // A process has not followed its offer.
+		due = max(due, offer.Until+growingPause(int64(offer.Count-1)))
+	}
+	return max(due, r.LeaseUntil)
+}
+
+// stopReason returns why no process may take a named operation without a holder, or "".
+func (m Meta) stopReason(r *Row) onced.StopReason {
+	switch n := r.named(); {
+	case r.IsErased():
+		return onced.StoppedByErasure
+	case m.Routes != nil && n.Since < int64(m.Routes.Gap.Since):
+		return onced.StoppedByGap
+	case n.Stopped != "":
+		return n.Stopped
+	case r.Crashes(m.Clock) >= maxCrashes:
+		return onced.StoppedByCrashes
+	case m.Clock >= n.Since+maxNamedAge:
+		return onced.StoppedByAge
+	}
+	return ""
+}
+
+// nameID returns the ID of a row that exists while processes take the operations of a name. It tells a long queue from one
+// that nobody serves.
+func nameID(id onced.ID, n *Named) onced.ID {
+	name := onced.ID{Tenant: n.Caller, Scope: id.Scope, Key: onced.Key(n.Name)}
+	return onced.ID{Tenant: allAccounts, Scope: "\x7fname", Key: onced.Key(onced.StepSeed(name, ""))}
+}
+
+// Shown returns a row as callers see it: like InGap, and with any reason for which it has stopped. row can be nil. read
+// returns nil for a key without a row.
+func (m Meta) Shown(id onced.ID, row *Row, read func(onced.ID) (*Row, error)) (*Row, error) {
+	if row.named() == nil || row.StateAt(m.Clock) != onced.StateUnknown {
+		return m.InGap(row), nil
+	}
+	shown := *row
+	n := shown.editNamed()
+	if n.Stopped = m.stopReason(row); n.Stopped != "" || m.Clock < row.resumeAt()+unclaimedTime {
+		return &shown, nil
+	}
+	served, err := read(nameID(id, n))
+	if !served.remembers(m.Clock) {
+		n.Stopped = onced.StoppedUnclaimed
+	}
+	return &shown, err
+}
+
+// goesOn reports whether a named operation is running, or will be resumed.
+func (x executor) goesOn(id onced.ID, row *Row) (bool, error) {
+	shown, err := x.Meta().Shown(id, row, x.Row)
+	return shown.named().Stopped == "", err
+}
+
+// progress returns onced.Record.Operation.
+func (r *Row) progress(now int64) *onced.Progress {
+	n := r.named()
+	if n == nil {
+		return nil
+	}
+	p := &onced.Progress{Name: n.Name, Stopped: n.Stopped}
+	if n.Stopped == "" && r.StateAt(now) == onced.StateUnknown {
+		p.ResumeAt = onced.Instant(r.resumeAt())
+	}
+	return p
+}
+
+// offer grants the question that lets one process resume a named operation.
+func (x executor) offer(id onced.ID, row *Row, owner string) (*Row, Outcome, error) {
+	name := nameID(id, row.named())
+	old, err := x.Row(name)
+	if err != nil {
+		return nil, 0, err
+	}
+	x.PutRow(name, old, &Row{Phase: PhaseFree, LeaseUntil: x.now, Retention: unclaimedTime, Extra: &Extra{}})
+	return x.putQuestion(id, row, *row, owner, false)
+}
+
+// followOffer runs a reserve that has the token of an offer. It never starts an operation that has ended meanwhile.
+func (x executor) followOffer(id onced.ID, c *command.Reserve) (*Row, Outcome, error) {
+	row, err := x.find(id)
+	switch {
+	case err != nil || row.named() == nil || row.named().Name != c.Operation.Name || row.IsErased():
+		return nil, OutcomeStaleToken, err
+	case row.HeldBy(c.Owner):
+		return x.repeatReserve(id, row, c)
+	case row.Extra.Asked.Token != c.Operation.Resume || !row.LeaseExpired(x.now):
+		return nil, OutcomeStaleToken, nil
+	}
+	return x.resume(id, row, c)
+}
+
+// resume starts the next attempt of a named operation without a holder. It has kept its guards, so it passes none.
+func (x executor) resume(id onced.ID, row *Row, c *command.Reserve) (*Row, Outcome, error) {
+	next := *row
+	n := next.editNamed()
+	if n.Stopped = x.Meta().stopReason(row); n.Stopped != "" {
+		return &next, OutcomeUnknown, nil
+	}
+	n.Crashes, n.DueAt, n.Resumed, n.Wanted = row.Crashes(x.now), 0, true, false
+	if c.Operation.Resume == 0 { // The retries of a caller must not make the pauses longer.
+		n.Errors = 0
+	}
+	next.ReportedUnknownAt, next.UnknownReason = 0, ""
+	x.noteTakeover(id, row, &next, false)
+	return x.grant(id, row, next, c, nil)
+}
+
+// planResume decides how a new row goes on, whose holder has just reported the end of its attempt.
+func (x executor) planResume(id onced.ID, op *Row, stop bool) error {
+	n := op.editNamed()
+	n.DueAt, n.Errors = x.now+growingPause(n.Errors), n.Errors+1
+	if stop {
+		n.Stopped = onced.StoppedByCode
+		return nil
+	}
+	for _, stepID := range op.StepIDs(id) {
+		step, err := x.find(stepID)
+		if err != nil {
+			return err
+		}
+		if !step.IsOpen() {
+			continue
+		}
+		knownAt := step.LeaseUntil
+		if step.StateAt(x.now) == onced.StateUnknown {
+			knownAt = step.mayRunUntil()
+		}
+		if knownAt == 0 {
+			n.Stopped, op.UnknownReason = onced.StoppedByStep, fmt.Sprintf(stored.UnsettledStep, step.stepName())
+		} else if knownAt > x.now {
+			n.DueAt = min(n.DueAt, knownAt)
+		}
+	}
+	return nil
+}
+
+// wake makes a named operation due.
+func (n *Named) wake(now int64) {
+	n.DueAt, n.Errors, n.Wanted = min(cmp.Or(n.DueAt, now), now), 0, true
+}
+
+// wakeObstacle tells a named operation that it blocks the key of a reserve.
+func (x executor) wakeObstacle(m member) {
+	next, s := *m.row, m.row.subject()
+	n := next.editNamed()
+	n.wake(x.now)
+	n.Replaced = n.Replaced || x.payment != nil && s.HasOrder() && x.payment.guard == GuardID("", s, s.Pays.Guard())
+	if *n != *m.row.named() {
+		x.PutRow(m.id, m.row, &next)
+	}
+}
+
+// wakeAfterStep lets a named operation go on if row settles the unknown step old, for which it has stopped. Either can be nil.
+func (x executor) wakeAfterStep(id onced.ID, old, row *Row) error {
+	step := old.extra().Step
+	if step == nil || row.IsOpen() || old.StateAt(x.now) != onced.StateUnknown {
+		return nil
+	}
+	opID := onced.ID{Tenant: id.Tenant, Scope: step.Scope, Key: step.Key}
+	op, err := x.find(opID)
+	if op.named() != nil && op.named().Stopped == onced.StoppedByStep {
+		next := *op
+		n := next.editNamed()
+		n.Stopped, n.DueAt, n.Errors = "", x.now, 0
+		x.PutRow(opID, op, &next)
+	}
+	return err
+}
+
+// resumeForOperator gives a named operation a new day and new tries.
+func (x executor) resumeForOperator(id onced.ID, row *Row) (*Row, Outcome, error) {
+	switch {
+	case row.named() == nil || row.IsErased():
+		return row, OutcomeNotResumable, nil
+	case !row.LeaseExpired(x.now):
+		return row, OutcomeInProgress, nil
+	}
+	next := *row
+	next.ReportedUnknownAt, next.UnknownReason = row.unknownSince(), unknownReason(row) // Its last holder starts no further step.
+	n := next.editNamed()
+	n.Since, n.DueAt, n.Errors, n.Crashes, n.Stopped, next.Extra.Asked = x.now, x.now, 0, 0, "", Asked{}
+	return &next, OutcomeDone, x.decide(id, row, &next)
+}
