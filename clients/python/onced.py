@@ -35,7 +35,7 @@ later. In Django, put it earlier in the list. CORS middleware should expose the 
 Retry-After.
 
 An unknown outcome needs an operator, unless the option lookup can settle it. With the option steps, a retry resumes an
-operation at the step where it was interrupted.
+operation at the step where it was interrupted. One that is registered with Client.operation needs no retry.
 
 A client that has lost its key sends a new one. With pays, that key is refused if its order is already paid, or may be:
 
@@ -61,6 +61,7 @@ import hashlib
 import heapq
 import hmac
 import http.client
+import importlib
 import inspect
 import io
 import itertools
@@ -95,7 +96,8 @@ from uuid import UUID
 
 __all__ = ["ASGIMiddleware", "WSGIMiddleware", "DjangoMiddleware", "current_operation", "Client", "AsyncClient",
            "NotExecuted", "OncedError", "new_key", "send_once", "advise", "NOT_FOUND", "Question", "Lookup", "Step",
-           "Signal", "UnknownOutcome", "MemoryClient", "AsyncMemoryClient", "Guard", "Route", "Pays"]
+           "Signal", "UnknownOutcome", "MemoryClient", "AsyncMemoryClient", "Guard", "Route", "Pays",
+           "NamedOperation", "error_response"]
 
 
 # ----------------------------------------------------------------------------------------------------------------
@@ -242,6 +244,67 @@ def _in_background(function, *args, daemon=False):
 
 
 # ----------------------------------------------------------------------------------------------------------------
+# Django's database connections. A transaction around a step could roll back what the cluster has stored as finished.
+
+
+def _django_connections() -> Any:
+    """Returns Django's connections, or None if the program does not use them. It never imports Django."""
+    settings = getattr(sys.modules.get("django.conf"), "settings", None)
+    return getattr(sys.modules.get("django.db"), "connections", None) if getattr(settings, "configured", False) else None
+
+
+def _close_django_connections() -> None:
+    """Closes the connections of this thread. Django does that only for requests."""
+    with contextlib.suppress(Exception):
+        sys.modules["django.db"].connections.close_all()
+
+
+@contextlib.asynccontextmanager
+async def _own_django_thread() -> AsyncIterator[None]:
+    """Gives the queries of a task their own thread and connections, like those of a request."""
+    sync: Any = _django_connections() and sys.modules.get("asgiref.sync")
+    async with contextlib.AsyncExitStack() as stack:
+        if sync:
+            await stack.enter_async_context(sync.ThreadSensitiveContext())
+            stack.push_async_callback(sync.sync_to_async(_close_django_connections))
+        yield
+
+
+def _is_atomic(connection: Any) -> bool:
+    """Reports whether a connection is in an atomic block, other than those of Django's TestCase."""
+    if not connection.in_atomic_block:
+        return False
+    if not hasattr(connection, "atomic_blocks"):  # Old releases do not list them. Only tests have an outbox.
+        return not hasattr(sys.modules.get("django.core.mail"), "outbox")
+    return not all(getattr(block, "_from_testcase", False) for block in connection.atomic_blocks)
+
+
+def _atomic_database() -> str | None:
+    """Returns the alias of a database in which this thread has a transaction, or None."""
+    connections = _django_connections()
+    return next((found.alias for found in connections.all() if _is_atomic(found)), None) if connections else None
+
+
+async def _atomic_database_async() -> str | None:
+    """Is like _atomic_database. Below async_to_sync, the queries run in the thread that has called it."""
+    sync: Any = sys.modules.get("asgiref.sync")
+    executor = getattr(sync.AsyncToSync.executors, "current", None) if sync and _django_connections() else None
+    alias: str | None = None
+    if executor and not getattr(executor, "_broken", False):
+        with contextlib.suppress(RuntimeError):  # async_to_sync has just returned, so its thread runs no more queries.
+            alias = await sync.sync_to_async(_atomic_database)()
+    return alias
+
+
+def _refuse_transaction(step: str, alias: str | None) -> None:
+    if alias is not None:
+        raise RuntimeError(
+            f"the step {step!r:.80} cannot start in a transaction of the database {alias!r}, which could roll it back "
+            "after it is stored as finished; use transaction.atomic inside the step, not around it, and with "
+            f"ATOMIC_REQUESTS, put @transaction.non_atomic_requests(using={alias!r}) on the view")
+
+
+# ----------------------------------------------------------------------------------------------------------------
 # Calls to lookups and to on_unknown, which can be synchronous or asynchronous.
 #
 # An asynchronous function runs in the event loop of the application, because its connections belong to that loop. If the
@@ -294,8 +357,7 @@ class _Callbacks:
                 future.set_result(_call_here(call, limit, loop))
             except BaseException as error:
                 future.set_exception(error)
-            with contextlib.suppress(Exception):  # Django opens connections for each thread, if it is set up.
-                sys.modules["django.db"].connections.close_all()
+            _close_django_connections()
 
         threading.Thread(target=run, name="onced-callback", daemon=True).start()
         if not wait_for_all([future], limit).done:
@@ -326,6 +388,8 @@ CODES = {  # the status, the advice, and the title of each error (section 5.12 o
     "guard_in_progress": (409, "same_key", "Another request for the same thing is still running"),
     "guard_outcome_unknown": (409, "same_key", "Another request for the same thing may have taken effect"),
     "guard_already_done": (409, "stop", "Another request for the same thing has already been processed"),
+    "operation_pending": (409, "same_key", "The request is stored, but its operation has not ended yet"),
+    "payment_canceled": (409, "stop", "The operation was interrupted, and will not make its payment"),
     "response_too_large": (413, "fix", "The response is too large to store"),
     "request_too_large": (413, "fix", "The request is too large"),
     "rate_limited": (429, "same_key", "Too many requests"),
@@ -351,6 +415,9 @@ class OncedError(Exception):
         self.status, advice, self.title = CODES.get(code, CODES["unavailable"])
         self.code, self.detail, self.retry, self.retry_after = code, detail, retry or advice, retry_after
         self.record = record or {}  # the record that caused the error, without its response
+
+    def __reduce__(self) -> tuple[Any, ...]:
+        return type(self), (self.code, self.detail), self.__dict__
 
 
 def _is_guard_refusal(error: BaseException) -> bool:
@@ -1670,11 +1737,11 @@ def _guards_in(fields: Mapping[str, Any]) -> dict[str, Any]:
 
 
 def _explain_old_node(error: OncedError) -> OncedError:
-    """Replaces the error with which a node of an earlier release refuses labels or pays."""
-    unknown = error.code == "invalid_request" and re.search('"(labels|pays)" is unknown', error.detail)
+    """Replaces the error with which a node of an earlier release refuses labels, pays, or a named operation."""
+    unknown = error.code == "invalid_request" and re.search('"(labels|pays|operation)" is unknown', error.detail)
     if not unknown:
         return error
-    feature = "pays" if unknown[1] == "pays" else "labels and guards"
+    feature = {"labels": "labels and guards", "pays": "pays", "operation": "named operations"}[unknown[1]]
     explained = OncedError("unavailable", f"the nodes need an upgrade, because they do not support {feature} "
                            f"({error.detail})", retry_after=1)
     explained.uncertain = error.uncertain
@@ -1944,7 +2011,8 @@ class _NotRun(TypeError):
                 "work, and use AsyncClient if it is asynchronous")
 
 
-def _store_result(result: Any, log: logging.Logger) -> tuple[dict, Any]:
+def _store_result(result: Any, log: logging.Logger,
+                  not_kept: Callable[[Exception], None] = lambda _: None) -> tuple[dict, Any]:
     """Returns the response that stores the result of a function, and what the first call of once returns."""
     if inspect.isroutine(result) or isinstance(result, functools.partial):  # such as "lambda: charge"
         raise _NotRun(type(result).__name__)
@@ -1955,6 +2023,7 @@ def _store_result(result: Any, log: logging.Logger) -> tuple[dict, Any]:
         raise
     except Exception as error:  # noqa: BLE001 (The operation has happened, whatever is wrong with its result.)
         log.warning("the result of an operation cannot be stored, so a repeated call gets an error: %s", error)
+        not_kept(error)
         return _encode_response(200, [], None), result
 
 
@@ -1977,7 +2046,7 @@ def _stored_result(stored: dict) -> Any:
         raise OncedError("response_not_kept", "the operation is done, but its result was erased")
     if body is None:
         raise OncedError("response_not_kept", "the operation is done, but its result was not kept, because it was too "
-                         "large or had a type that cannot be stored")
+                         "large or had a type that cannot be stored, such as the response of a framework")
     language, _, types = "".join(_values(headers, "onced-types")).partition(" ")
     shape = None
     if language == "python":
@@ -2224,68 +2293,6 @@ def _check_name(what: str, name: Any) -> None:
 
 
 # ----------------------------------------------------------------------------------------------------------------
-# Calls to on_unknown, which tell a service about unknown outcomes.
-
-_MAX_NOTICED = 10_000  # attempts that a process remembers
-_NOTICE_TIMEOUT = 30  # seconds for which on_unknown can delay the end of the process
-
-
-@dataclass(frozen=True)
-class UnknownOutcome:
-    """An operation that may have happened, as on_unknown receives it."""
-
-    key: str
-    scope: str
-    account: str | None
-    step: str | None  # the name of the step that has stopped the operation
-    attempt: int
-    reason: str
-
-
-class _Notices:
-    """Calls on_unknown once for each attempt."""
-
-    def __init__(self) -> None:
-        self.noticed: dict[Hashable, None] = {}  # a set with an order
-        self.lock, self.callbacks = threading.Lock(), _Callbacks()
-
-    def is_new(self, attempt: Hashable) -> bool:
-        with self.lock:
-            if attempt in self.noticed:
-                return False
-            self.noticed[attempt] = None
-            if len(self.noticed) > _MAX_NOTICED:
-                del self.noticed[next(iter(self.noticed))]
-            return True
-
-
-def _notify(client: Client, on_unknown: Callable[[UnknownOutcome], Any], outcome: UnknownOutcome, token: int,
-            loop: asyncio.AbstractEventLoop | None) -> None:
-    """Calls on_unknown in the background, unless this process has done so for the attempt with the token."""
-    notices: _Notices = _shared(_Notices)
-    attempt = client.cluster_id, outcome.account, outcome.scope, outcome.key, token
-    call = functools.partial(on_unknown, outcome)
-
-    def deliver(make: Callable[..., Any]) -> None:
-        try:
-            make(call, _NOTICE_TIMEOUT, loop)
-        except (Exception, asyncio.CancelledError):
-            client.log.exception("on_unknown failed")
-
-    if not notices.is_new(attempt):
-        return
-    if client._in_memory:  # A unit test can then check the call without waiting.
-        deliver(_call_here)
-    else:  # In the context of an ASGI request, the middleware would wait for the thread.
-        contextvars.Context().run(_in_background, deliver, functools.partial(notices.callbacks.call, attempt))
-
-
-def _check_on_unknown(on_unknown: Any) -> None:
-    if on_unknown is not None and not callable(on_unknown):
-        raise ValueError(f"on_unknown is {on_unknown!r}; expected a function of an UnknownOutcome")
-
-
-# ----------------------------------------------------------------------------------------------------------------
 # One protected operation.
 
 LOST = "stale_token", "already_completed", "outcome_unknown"  # The caller no longer holds the reservation.
@@ -2301,6 +2308,7 @@ class Operation:
     """An operation that this process has reserved. A handler can use these attributes:
 
     key: the idempotency key.
+    account: its account as a string, or None.
     token: a number that is larger for every later reservation. Other services can use it to refuse older attempts.
     attempt: 1, unless on_lapse is "retry" and an earlier attempt may have happened.
     lost: whether the reservation is lost, so that another attempt can run at the same time.
@@ -2336,12 +2344,16 @@ class Operation:
         self.other = None  # the replay of another attempt, whose response counts instead
 
     @property
+    def account(self) -> str | None:
+        return self.target["account"]
+
+    @property
     def signal(self) -> Signal:
         return Signal(self.deadline)
 
     def step(self, name: str, function: Callable[[Step], Any], *, lookup: Callable[[Question], Any] | None = None,
              on_lapse: str = "hold", timeout: float | str | None = None,
-             declined: Callable[[Any], Any] | None = None) -> Any:
+             declined: Callable[[Any], Any] | None = None, pays: bool = False) -> Any:
         """Calls function with a Step, and returns its result. If an earlier attempt of the operation has finished the
         step with this name, it returns the stored result instead. The types of a result are those of Client.once.
 
@@ -2351,12 +2363,15 @@ class Operation:
 
         declined says whether a result of function or lookup had no effect. A guard lets another key run after an
         operation only if all of its steps were declined or not executed.
+
+        pays marks the step that charges the order of a named operation. If a resume must not charge anymore, the step
+        raises the error payment_canceled instead, and the function can undo its work in further steps.
         """
         raise RuntimeError(f"the operation cannot have the step {name!r}; pass steps=True to the middleware or to once")
 
     def astep(self, name: str, function: Callable[[Step], Any], *, lookup: Callable[[Question], Any] | None = None,
               on_lapse: str = "hold", timeout: float | str | None = None,
-              declined: Callable[[Any], Any] | None = None) -> Coroutine[Any, Any, Any]:
+              declined: Callable[[Any], Any] | None = None, pays: bool = False) -> Coroutine[Any, Any, Any]:
         """Is like step for asyncio. It awaits the result of function, and cancels it after the timeout."""
         return self.step(name, function)
 
@@ -2381,6 +2396,7 @@ class Operation:
         self.token, self.attempt = reserved["token"], reserved["attempt"]
         self.would_refuse = reserved.get("would_refuse")
         self.step_seed = reserved["step_seed"] if self.options.get("steps") else ""
+        self.earlier_steps = reserved.get("steps") or []
         self.renewed, self.lease_ends = sent, _parse_time(reserved["lease_expires_at"])
         return None
 
@@ -2525,11 +2541,14 @@ class Operation:
             if self.outcome == "not-executed":
                 self.client.release(self.key, self.token, **target)
             else:
-                self.client.complete(self.key, self.token, unknown=self.reason, **target)
+                self.report_unknown(target)
             self.recorded = True
         except OncedError as error:
             if error.code not in LOST:
                 raise
+
+    def report_unknown(self, target: dict[str, Any]) -> None:
+        self.client.complete(self.key, self.token, unknown=self.reason, **target)
 
     def reserve_again(self) -> bool:
         """Reserves the key again, because the reservation was lost before the response was stored. Returns True if
@@ -2678,304 +2697,65 @@ async def _run_async(operation: Operation | dict[str, Any], function: Callable[.
 
 
 # ----------------------------------------------------------------------------------------------------------------
-# The option pays, and the lookup of an order.
-#
-# The cluster takes the order, and judges the answer (section 3.19 of the specification). A client only calls the lookup, and
-# repeats its reserve.
+# Calls to on_unknown, which tell a service about unknown outcomes.
 
-_MAX_ORDER_PARTS = 4
-_ORDER_STATUSES = "paid", "unpaid", "failed", "pending"
+_MAX_NOTICED = 10_000  # attempts that a process remembers
+_NOTICE_TIMEOUT = 30  # seconds for which on_unknown can delay the end of the process
 
 
 @dataclass(frozen=True)
-class Pays:
-    """The value of pays. Before every attempt, onced takes the order exclusively, and asks whether it is paid.
+class UnknownOutcome:
+    """An operation that may have happened, as on_unknown receives it."""
 
-    order: a string, an integer, a UUID, or a list of up to four, such as a shop and a number. In a middleware, it is a
-        function of the request that returns this, or the name of a placeholder, or a list of such names.
-    lookup: a function of the order that returns "paid", "unpaid", "pending", or "failed", which means that no payment
-        stands or is pending. It can be asynchronous. After an exception or any other value, the attempt has to wait.
-    proof: says that the lookup asks the provider, or that the operation records its intent first. Only then can the
-        lookup free an order after an unknown outcome, or "failed" override a stored success.
-    name: an order is unique within this name, whatever the route, the scope, or the account.
-
-    It requires timeout, and a token with the role "gateway".
-    """
-
-    order: Any
-    lookup: Callable[[Any], Any]
-    proof: bool = False
-    name: str = "payment"
-
-    def __post_init__(self) -> None:
-        if not callable(self.lookup):
-            raise ValueError(f"the lookup in pays is {self.lookup!r}; expected a function of the order")
-        if not isinstance(self.proof, bool):
-            raise ValueError(f"proof is {self.proof!r}; expected True or False")
-        _check_name("the name in pays", self.name)
+    key: str
+    scope: str
+    account: str | None
+    step: str | None  # the name of the step that has stopped the operation
+    attempt: int
+    reason: str
 
 
-def _check_pays(pays: Any) -> None:
-    if pays is not None and not isinstance(pays, Pays):
-        raise ValueError(f"pays is {pays!r:.80}; expected onced.Pays(order=..., lookup=...)")
+class _Notices:
+    """Calls on_unknown once for each attempt."""
+
+    def __init__(self) -> None:
+        self.noticed: dict[Hashable, None] = {}  # a set with an order
+        self.lock, self.callbacks = threading.Lock(), _Callbacks()
+
+    def is_new(self, attempt: Hashable) -> bool:
+        with self.lock:
+            if attempt in self.noticed:
+                return False
+            self.noticed[attempt] = None
+            if len(self.noticed) > _MAX_NOTICED:
+                del self.noticed[next(iter(self.noticed))]
+            return True
 
 
-def _parts_of(order: Any) -> list[Any]:
-    return list(order) if isinstance(order, (list, tuple)) else [order]
+def _notify(client: Client, on_unknown: Callable[[UnknownOutcome], Any], outcome: UnknownOutcome, token: int,
+            loop: asyncio.AbstractEventLoop | None) -> None:
+    """Calls on_unknown in the background, unless this process has done so for the attempt with the token."""
+    notices: _Notices = _shared(_Notices)
+    attempt = client.cluster_id, outcome.account, outcome.scope, outcome.key, token
+    call = functools.partial(on_unknown, outcome)
 
-
-def _invalid_order(problem: object) -> OncedError:
-    return OncedError("invalid_request", f"nothing was started, because the order is {problem}")
-
-
-def _call_in_loop(call: Callable[[], Any], limit: float) -> Any:
-    return _call_here(call, limit, _loop.get())
-
-
-class _Order:
-    """The order of one request, or of one call of once.
-
-    run calls the lookup, and awaits its result. With in_thread, that happens in another thread, so that the caller can stop
-    waiting. Otherwise, the lookup has the database connections of its caller.
-    """
-
-    def __init__(self, pays: Pays, value: Any, in_thread: bool,
-                 run: Callable[[Callable[[], Any], float], Any] = _call_in_loop) -> None:
-        self.pays, self.value, self.in_thread, self.run = pays, value, in_thread, run
-        parts = _parts_of(value)
-        if not 0 < len(parts) <= _MAX_ORDER_PARTS:
-            raise _invalid_order(f"a list of {len(parts)} parts; expected 1 to {_MAX_ORDER_PARTS}")
+    def deliver(make: Callable[..., Any]) -> None:
         try:
-            self.parts = [_label_text(part) for part in parts]
-        except ValueError as problem:
-            raise _invalid_order(f"a list with a part that is {problem}" if len(parts) > 1 else problem) from None
-
-    def field(self, **answer: Any) -> dict[str, Any]:
-        """Returns the field "pays" of a reserve."""
-        return {"order": self.parts, "name": self.pays.name, "proof": self.pays.proof, **({"answer": answer} if answer else {})}
-
-    def status(self, client: Client, limit: float) -> str:
-        """Returns the result of the lookup, or "unknown" if it has none within limit seconds."""
-        context, deadline = contextvars.copy_context(), time.monotonic() + limit
-
-        def call() -> Any:
-            return self.run(lambda: self.pays.lookup(self.value), limit)
-
-        try:
-            if self.in_thread and not client._in_memory:  # The subject is new, so that a hung call does not block its order.
-                found = client._order_lookups.call(object(), lambda: context.run(call), limit, None)
-            else:
-                found = call()
-            if time.monotonic() > deadline:
-                raise TimeoutError(f"the lookup took more than {limit:g} seconds")
-            if isinstance(found, str) and found in _ORDER_STATUSES:
-                return found
-            shown = f"{found!r:.40}" if found is None or isinstance(found, (str, bool)) else f"a {type(found).__name__}"
-            raise TypeError(f'the lookup returned {shown}; expected "paid", "unpaid", "failed", or "pending"')
+            make(call, _NOTICE_TIMEOUT, loop)
         except (Exception, asyncio.CancelledError):
-            client.log.exception("the lookup of an order failed, so its status is unknown")
-            return "unknown"
+            client.log.exception("on_unknown failed")
+
+    if not notices.is_new(attempt):
+        return
+    if client._in_memory:  # A unit test can then check the call without waiting.
+        deliver(_call_here)
+    else:  # In the context of an ASGI request, the middleware would wait for the thread.
+        contextvars.Context().run(_in_background, deliver, functools.partial(notices.callbacks.call, attempt))
 
 
-# ----------------------------------------------------------------------------------------------------------------
-# Servers that load an application, and then fork their workers.
-#
-# Work in the background belongs in the workers. In their parent, it would open connections that later workers inherit
-# and share. For the same reason, it must not start in the processes of a pool.
-
-_POOLS = "multiprocessing", "billiard", "subprocess", "socketserver"  # packages whose children only do one job
-
-
-def _module_of(frame: FrameType) -> str:
-    return str(frame.f_globals.get("__name__", ""))
-
-
-def _callers() -> list[FrameType]:
-    return [frame for frame, _ in traceback.walk_stack(sys._getframe())]
-
-
-def _forker() -> FrameType | None:
-    """Returns the function that is calling fork. gevent wraps that call."""
-    return next((frame for frame in _callers() if _module_of(frame) not in (__name__, "gevent.os")), None)
-
-
-def _gunicorn_worker() -> Any:
-    """Returns the worker that gunicorn is forking, or None."""
-    forker = _forker()
-    return forker.f_locals.get("worker") if forker and _module_of(forker) == "gunicorn.arbiter" else None
-
-
-def _is_preloading() -> bool:
-    """Reports whether a server is loading the application before it forks its workers."""
-    uwsgi = sys.modules.get("uwsgi")
-    if uwsgi and hasattr(uwsgi, "worker_id"):
-        return bool(uwsgi.worker_id() == 0)
-    callers = [_module_of(frame) for frame in _callers()]
-    return "gunicorn.arbiter" in callers and not any(name.startswith("gunicorn.workers") for name in callers)
-
-
-def _follow_forks(start: Callable[[], None], stop: Callable[[], None]) -> None:
-    """Calls start in each new worker, and stop in the parent of gunicorn's workers."""
-
-    def then(first: Callable[[], Any], second: Callable[[], Any]) -> Callable[[], Any]:
-        return lambda: (first(), second())
-
-    def in_parent() -> None:
-        if _gunicorn_worker():
-            stop()
-
-    def in_child() -> None:
-        worker = _gunicorn_worker()
-        if worker:  # The worker can still replace the threads and sockets with those of gevent.
-            worker.run = then(start, worker.run)
-        elif (forker := _forker()) and _module_of(forker).partition(".")[0] not in _POOLS:
-            start()
-
-    if hasattr(os, "register_at_fork"):
-        os.register_at_fork(after_in_parent=in_parent, after_in_child=in_child)
-    uwsgi: Any = sys.modules.get("uwsgi")
-    if uwsgi:  # It forks without Python.
-        uwsgi.post_fork_hook = then(getattr(uwsgi, "post_fork_hook", int), start)
-
-
-# ----------------------------------------------------------------------------------------------------------------
-# Lookups in the background, which settle the operations that no client retries.
-
-_FIRST_POLL = 1  # seconds in which the application can finish its start
-_MAX_POLL_PAUSE = 30  # seconds after repeated errors
-_POLL_LIMIT = 8  # lookups of one name that run at the same time
-
-_pollers: list[_Poller] = []  # those that are open; a forked process inherits them
-
-
-class Lookup:
-    """A lookup that also runs in the background. Client.lookup returns it, for the option lookup of once."""
-
-    def __init__(self, poller: _Poller) -> None:
-        self._poller = poller
-
-    def close(self) -> None:
-        """Stops the lookups in the background, and frees the name."""
-        self._poller.close()
-
-
-class _Poller(_Finder):
-    """A lookup with a name. It fetches the questions for that name from the cluster."""
-
-    def __init__(self, client: Client, name: str, scope: str, function: Callable[[Question], Any],
-                 encode: Callable[[Any], dict[str, Any]] | None = None,
-                 declined: Callable[[Any], Any] | None = None) -> None:
-        super().__init__(client, function, encode, declined)
-        _check_name("the name of the lookup", name)
-        self.name, self.scope, self.loop = name, scope, _running_loop()
-        self.callbacks = None if client._in_memory else _Callbacks()
-        self.turn: tuple[int, object] | None = None  # the process of the thread that may poll, and its ticket
-        self.closed = True
-        self.open()
-
-    def open(self) -> None:
-        """Claims the name, and starts to poll."""
-        with _shared(_pollers_lock):
-            if not self.closed:
-                return
-            for twin in self.twins():
-                if not _same_function(twin.function, self.function) or type(twin.encode) is not type(self.encode):
-                    raise ValueError(f"another lookup has the name {self.name!r} and the scope {self.scope!r}, and "
-                                     "would not find the operations of this one; choose another name, or close the first")
-            for twin in self.twins():  # Django creates its middleware again for each test.
-                if twin.client.token == self.client.token:
-                    twin.stop()
-            self.closed = False
-            self.registry().append(self)
-        if not self.client._in_memory:
-            _restart_after_forks()
-            if not _is_preloading():
-                self.start()
-
-    def close(self) -> None:
-        with _shared(_pollers_lock):
-            if not self.closed:
-                self.closed = True
-                self.stop()
-                self.registry().remove(self)
-                for twin in self.twins()[-1:]:
-                    twin.start()
-
-    def registry(self) -> list[_Poller]:
-        return self.client._pollers if self.client._in_memory else _pollers
-
-    def twins(self) -> list[_Poller]:
-        """Returns the open lookups that get the same questions."""
-        return [other for other in self.registry() if (other.name, other.scope) == (self.name, self.scope)
-                and self.client._shares_cluster(other.client)]
-
-    def use(self) -> None:
-        """Notes that this process, and its event loop if there is one, run operations with the lookup."""
-        self.loop = _running_loop() or self.loop
-        self.start()
-
-    def start(self) -> None:
-        turn = self.turn
-        if self.closed or self.client._in_memory or turn and turn[0] == os.getpid():
-            return
-        self.turn = turn = os.getpid(), object()
-        try:
-            threading.Thread(target=self.run, args=(turn,), name="onced-lookups", daemon=True).start()
-        except RuntimeError:  # The process has too many threads. The next operation retries.
-            self.turn = None
-
-    def stop(self) -> None:
-        self.turn = None
-
-    def run(self, turn: tuple[int, object]) -> None:
-        running: list[threading.Thread] = []
-        pause, failures = float(_FIRST_POLL), 0
-        while True:
-            time.sleep(pause)
-            if self.turn is not turn or self.closed or turn[0] != os.getpid():  # A fork keeps greenlets.
-                return
-            running = [thread for thread in running if thread.is_alive()]
-            try:
-                pause, failures = self.poll(running) if len(running) < _POLL_LIMIT else 0.05, 0
-            except Exception as error:
-                if not failures:
-                    refused = isinstance(error, OncedError) and error.final and error.status not in (401, 403, 429)
-                    self.client.log.warning("the lookup %r cannot run in the background; trying again: %s%s", self.name,
-                                            error, "; nodes of older releases need an upgrade" if refused else "")
-                pause, failures = min(2.0 ** min(failures, 10), _MAX_POLL_PAUSE), failures + 1
-
-    def poll(self, running: list[threading.Thread]) -> float:
-        """Starts a thread for each question that is due. Returns the time until the next poll."""
-        fields = {"name": self.name, "scope": self.scope, "limit": _POLL_LIMIT - len(running)}
-        result = self.client._call("POST", "/v1/lookups", fields, "poll_after", timeout=CALL_TIMEOUT, quiet=True)
-        for asked in result.get("questions") or ():
-            if self.closed:
-                break
-            running.append(threading.Thread(target=self.settle, args=(asked, asked.get("account"), self.loop),
-                                            name="onced-lookups", daemon=True))
-            with contextlib.suppress(RuntimeError):  # The process has too many threads. The cluster asks again.
-                running[-1].start()
-        return max(float(_seconds("poll_after", result["poll_after"])), 0.01)
-
-
-def _pollers_lock() -> Any:
-    return threading.RLock()
-
-
-@functools.cache
-def _restart_after_forks() -> None:
-    def for_all(method: Callable[[_Poller], None]) -> None:
-        for poller in list(_pollers):
-            method(poller)
-
-    _follow_forks(lambda: for_all(_Poller.start), lambda: for_all(_Poller.stop))
-
-
-def _same_function(first: Any, second: Any) -> bool:
-    """Reports whether two functions are equal, or the same lambda with the same variables."""
-    return bool(first == second or getattr(first, "__code__", first) is getattr(second, "__code__", second) and all(
-        getattr(first, name, None) == getattr(second, name, None)
-        for name in ("__self__", "__closure__", "__defaults__", "__kwdefaults__")))
+def _check_on_unknown(on_unknown: Any) -> None:
+    if on_unknown is not None and not callable(on_unknown):
+        raise ValueError(f"on_unknown is {on_unknown!r}; expected a function of an UnknownOutcome")
 
 
 # ----------------------------------------------------------------------------------------------------------------
@@ -3120,50 +2900,6 @@ def _is_from_older_release(error: OncedError) -> bool:
 
 
 # ----------------------------------------------------------------------------------------------------------------
-# Transactions of Django around a step. They could roll back what the cluster has stored as finished.
-
-
-def _django_connections() -> Any:
-    """Returns Django's connections, or None if the program does not use them. It never imports Django."""
-    settings = getattr(sys.modules.get("django.conf"), "settings", None)
-    return getattr(sys.modules.get("django.db"), "connections", None) if getattr(settings, "configured", False) else None
-
-
-def _is_atomic(connection: Any) -> bool:
-    """Reports whether a connection is in an atomic block, other than those of Django's TestCase."""
-    if not connection.in_atomic_block:
-        return False
-    if not hasattr(connection, "atomic_blocks"):  # Old releases do not list them. Only tests have an outbox.
-        return not hasattr(sys.modules.get("django.core.mail"), "outbox")
-    return not all(getattr(block, "_from_testcase", False) for block in connection.atomic_blocks)
-
-
-def _atomic_database() -> str | None:
-    """Returns the alias of a database in which this thread has a transaction, or None."""
-    connections = _django_connections()
-    return next((found.alias for found in connections.all() if _is_atomic(found)), None) if connections else None
-
-
-async def _atomic_database_async() -> str | None:
-    """Is like _atomic_database. Below async_to_sync, the queries run in the thread that has called it."""
-    sync: Any = sys.modules.get("asgiref.sync")
-    executor = getattr(sync.AsyncToSync.executors, "current", None) if sync and _django_connections() else None
-    alias: str | None = None
-    if executor and not getattr(executor, "_broken", False):
-        with contextlib.suppress(RuntimeError):  # async_to_sync has just returned, so its thread runs no more queries.
-            alias = await sync.sync_to_async(_atomic_database)()
-    return alias
-
-
-def _refuse_transaction(step: str, alias: str | None) -> None:
-    if alias is not None:
-        raise RuntimeError(
-            f"the step {step!r:.80} cannot start in a transaction of the database {alias!r}, which could roll it back "
-            "after it is stored as finished; use transaction.atomic inside the step, not around it, and with "
-            f"ATOMIC_REQUESTS, put @transaction.non_atomic_requests(using={alias!r}) on the view")
-
-
-# ----------------------------------------------------------------------------------------------------------------
 # Operations with steps.
 #
 # A retry runs the handler again. Each step is a record of its own, so a finished one returns its stored result. If a step
@@ -3187,6 +2923,11 @@ def _step_key(seed: str, name: str) -> str:
     return str(UUID(bytes=hashlib.sha256(f"{seed}\n{name}".encode()).digest()[:16], version=4))
 
 
+def _fails_again(error: OncedError) -> bool:
+    """Reports whether every attempt would get this refusal of a step."""
+    return bool(error.code == "response_not_kept" or error.code == "invalid_request" and error.retry == "stop")
+
+
 class _OperationWithSteps(_SettlingOperation):
     """An operation that has effects only in its steps."""
 
@@ -3201,6 +2942,8 @@ class _OperationWithSteps(_SettlingOperation):
         self.running: list[str] = []
         self.unawaited: list[str] = []  # The handler has called astep, but not awaited it yet.
         self.closed = False
+        self.earlier_steps: list[str] = []  # that other attempts have begun
+        self.not_executed: dict[str, NotExecuted] = {}  # the errors of the steps that they have continued without
         self.started = False  # A step may have had an effect.
         self.cause: BaseException | None = None  # what once raises if the operation is stopped
         self.stopped_at: str | None = None  # the name of the step
@@ -3209,24 +2952,24 @@ class _OperationWithSteps(_SettlingOperation):
 
     def step(self, name: str, function: Callable[[Step], Any], *, lookup: Callable[[Question], Any] | None = None,
              on_lapse: str = "hold", timeout: float | str | None = None,
-             declined: Callable[[Any], Any] | None = None) -> Any:
+             declined: Callable[[Any], Any] | None = None, pays: bool = False) -> Any:
         with self.taking(name):
             with self.stopping_on_error(name):
                 if inspect.iscoroutinefunction(function):
                     raise TypeError("step cannot run an asynchronous function; use astep")
                 _refuse_transaction(name, _atomic_database())
-                step = self.begin_step(name, function, lookup, on_lapse, timeout, declined)
+                step = self.begin_step(name, function, lookup, on_lapse, timeout, declined, pays)
             return _run(step, function)
 
     def astep(self, name: str, function: Callable[[Step], Any], *, lookup: Callable[[Question], Any] | None = None,
               on_lapse: str = "hold", timeout: float | str | None = None,
-              declined: Callable[[Any], Any] | None = None) -> Coroutine[Any, Any, Any]:
+              declined: Callable[[Any], Any] | None = None, pays: bool = False) -> Coroutine[Any, Any, Any]:
         async def take() -> Any:
             _loop.set(_running_loop())
             with self.taking(name, awaited=True):
                 with self.stopping_on_error(name):
                     _refuse_transaction(name, await _atomic_database_async())
-                    step = await _in_thread(self.begin_step, name, function, lookup, on_lapse, timeout, declined,
+                    step = await _in_thread(self.begin_astep, name, function, lookup, on_lapse, timeout, declined, pays,
                                             if_canceled=_abandon)
                 return await _run_async(step, function)
 
@@ -3258,26 +3001,38 @@ class _OperationWithSteps(_SettlingOperation):
         try:
             yield
         except OncedError as error:
-            if error.code == "step_not_executed":
-                raise NotExecuted(f"the step {name!r} was not executed in an earlier attempt") from None
-            raise self.stop(name, error, refused=True) from error
+            if error is self.stopped:
+                raise
+            raise self.step_refused(name, error) from (self.stopped and self.stopped.__cause__ or error)
         except BaseException as error:
             self.stop(name, error)
             raise
 
+    def step_refused(self, name: str, error: OncedError) -> Exception:
+        """Returns what a step raises after the cluster has refused it."""
+        if error.code != "step_not_executed":
+            return self.stop(name, error, refused=True)
+        self.not_executed[name] = NotExecuted(f"the step {name!r} was not executed in an earlier attempt")
+        return self.not_executed[name]
+
+    def begin_astep(self, *arguments: Any) -> Operation | dict[str, Any]:
+        return self.begin_step(*arguments)
+
     def begin_step(self, name: str, function: Callable[[Step], Any], lookup: Callable[[Question], Any] | None,
                    on_lapse: str, timeout: float | str | None,
-                   declined: Callable[[Any], Any] | None) -> Operation | dict[str, Any]:
+                   declined: Callable[[Any], Any] | None, pays: bool) -> Operation | dict[str, Any]:
         """Returns the step if it must run now, else its replay."""
         _check_name("the name of the step", name)
         _check_function("a step", function)
+        if not isinstance(pays, bool):
+            raise ValueError(f"pays is {pays!r:.80}; a step expects True or False")
         policy = self.policy.of_step(self.client, lookup, on_lapse, timeout, declined)
         with self.changed:
             if name in self.names:
                 raise ValueError(f"the operation already has a step named {name!r}; give each step its own name")
             self.names.add(name)
         self.check_may_go_on()
-        step = _StepOperation(policy, self, name, on_lapse)
+        step = self.new_step(policy, name, on_lapse, pays)
         stored = step.reserve()
         self.started = True
         if stored:
@@ -3290,6 +3045,15 @@ class _OperationWithSteps(_SettlingOperation):
             _abandon(step)
             raise
         return step
+
+    def new_step(self, policy: _Policy, name: str, on_lapse: str, pays: bool) -> _StepOperation:
+        if pays:
+            raise ValueError(f"the step {name!r} has pays, which requires a named operation; use Client.operation")
+        return _StepOperation(policy, self, name, on_lapse)
+
+    def skipped_step(self) -> str | None:
+        """Returns a step that an earlier attempt has begun, and that this one has not reached."""
+        return next((name for name in self.earlier_steps if name not in self.names), None)
 
     def check_may_go_on(self) -> None:
         if self.stopped:
@@ -3304,7 +3068,7 @@ class _OperationWithSteps(_SettlingOperation):
         problem = OncedError("outcome_unknown", f"{where}; send the request again with the same key", retry_after=1)
         if not refused or not isinstance(error, OncedError):
             problem.status = 504
-        elif error.code == "response_not_kept" or error.code == "outcome_unknown" and error.retry == "stop":
+        elif _fails_again(error) or error.code == "outcome_unknown" and error.retry == "stop":
             problem = OncedError("outcome_unknown", f"{where}; do not repeat it until it has been checked", retry="stop")
         elif error.code in ("outcome_unknown", "request_in_progress", "unavailable"):
             problem = OncedError(error.code, problem.detail, retry_after=error.retry_after or 1)
@@ -3314,9 +3078,17 @@ class _OperationWithSteps(_SettlingOperation):
             self.stopped, self.stopped_at = problem, name
             self.cause = error if not refused and isinstance(error, Exception) else problem
             self.stop_reason = f"{where}: {type(error).__name__}: {error}"
-        problem.__cause__ = error
-        self.client.log.warning("%s", self.stop_reason)
+            problem.__cause__ = error
+            self.changed.notify_all()
+        self.log_stop()
         return problem
+
+    def log_stop(self) -> None:
+        self.client.log.warning("%s", self.stop_reason)
+
+    def stop_if_unawaited(self) -> None:
+        for name in self.unawaited[:1]:
+            self.stop(name, RuntimeError(f"the step {name!r} never ran; await the result of astep"))
 
     def end(self, outcome: str, response: dict[str, Any] | None = None, reason: str = "") -> None:
         """Waits for the running steps. A middleware waits only until its timeout, after which they go on by themselves."""
@@ -3325,10 +3097,13 @@ class _OperationWithSteps(_SettlingOperation):
             self.changed.wait_for(lambda: not self.running, None if self.outlasts_timeout else self.signal.remaining())
             for name in self.running[:1]:
                 self.stop(name, TimeoutError("the step was still running at the timeout of the operation"))
-            for name in self.unawaited[:1] if outcome == "executed" else ():
-                self.stop(name, RuntimeError(f"the step {name!r} never ran; await the result of astep"))
+            if outcome == "executed":
+                self.stop_if_unawaited()
         if self.stopped:
             outcome, response, reason = "unknown", None, self.stop_reason
+        elif outcome == "executed" and (skipped := self.skipped_step()):
+            self.client.log.warning("an earlier attempt began the step %r, but this one has skipped it; if it was renamed, "
+                                    "it has run twice", skipped)
         super().end(outcome, response, reason)
 
     def fail(self, error: BaseException) -> None:
@@ -3382,8 +3157,11 @@ class _StepOperation(_SettlingOperation):
 
     def start(self) -> tuple[Any, ...]:
         super().start()
-        self.deadline = min(self.deadline, self.parent.deadline)
+        self.limit_deadline()
         return (Step(self.key, self.attempt, self.token, self.signal),)
+
+    def limit_deadline(self) -> None:
+        self.deadline = min(self.deadline, self.parent.deadline)
 
     def fail(self, error: BaseException) -> None:
         if not isinstance(error, NotExecuted) and self.options["on_lapse"] == "hold":
@@ -3408,6 +3186,767 @@ class _StepOperation(_SettlingOperation):
 
     def notice(self, token: int, attempt: int, reason: str, step: str | None = None) -> None:
         self.parent.notice(token, attempt, reason, self.name)
+
+
+# ----------------------------------------------------------------------------------------------------------------
+# One attempt of a named operation (section 3.20 of the specification).
+#
+# It ends when its function does, or when the watchdog gives it up. Whichever is first sets the outcome, and reports it.
+
+_PROCESS_ENDED = "the process ended before the operation"  # The cluster counts this reason as a crash.
+_MEMORY_PATIENCE = 1  # seconds for which a client in memory, which has no watchdog, waits for a parallel branch
+
+
+class _InOneProcess(Operation):
+    """A reservation that a forked child leaves to its parent. It inherits the forking thread, and all greenlets."""
+
+    pid = 0
+
+    def is_inherited(self) -> bool:
+        return self.pid != os.getpid()
+
+    def record(self, timeout: float) -> bool:
+        return self.is_inherited() or super().record(timeout)
+
+    def renew_in_background(self) -> float | None:
+        return None if self.is_inherited() else super().renew_in_background()
+
+
+class _Attempt(_InOneProcess, _OperationWithSteps):
+    """What the function of a named operation receives."""
+
+    outcome: Any
+    response: Any
+
+    def __init__(self, named: _Registration, policy: _Policy, key: str, account: str, text: str,
+                 options: dict[str, Any]) -> None:
+        super().__init__(policy, named.client, key, named.scope, account, {"fingerprint": "", **options})
+        self.named, self.text, self.pid, self.order = named, text, os.getpid(), policy.order
+        self.idle = Signal(math.inf)  # is set when the watchdog fires
+        self.limits: dict[str, float] = {}  # the timeouts of the steps whose reserve may have been sent
+        self.reserving: set[str] = set()  # those whose reserve has not returned
+        self.waiting: list[str | None] = []  # the steps that wait for earlier ones; None is the end of the function
+        self.has_payment = self.needs_person = False
+        self.canceled: list[OncedError] = []  # the errors of its own payment
+        self.over: Future[None] = Future()  # is done when the next two are final
+        self.value: Any = None
+        self.error: BaseException | None = None
+
+    @property
+    def signal(self) -> Signal:
+        return self.idle
+
+    @contextlib.contextmanager
+    def as_current(self) -> Iterator[None]:
+        outer = _current.get()
+        _current.set(self)
+        try:
+            yield
+        finally:
+            _current.set(outer)
+
+    def reserve(self, wait: float = 0) -> dict[str, Any] | None:
+        with self.as_current():  # The lookup of the order can need the account.
+            return super().reserve(wait)
+
+    def confirm(self) -> None:
+        """Starts the watchdog, or ends the attempt. Only the steps need a fresh lease, because they have the effects."""
+        try:
+            self.order = self.order or self.named.order_of(self.text)
+            self.note_progress()
+            if not self.client._in_memory:
+                threading.Thread(target=self.watchdog, name="onced-watchdog", daemon=True).start()
+        except Exception as error:
+            self.interrupt(error)
+
+    def run(self) -> None:
+        """Calls a synchronous function, and ends the attempt."""
+        try:
+            self.check_may_go_on()
+            with self.as_current():
+                response = self.keep(self.named.function(self, json.loads(self.text)))
+        except BaseException as error:
+            self.finish(None, error)
+            if not isinstance(error, Exception):
+                raise
+        else:
+            self.finish(response, None)
+
+    async def run_async(self) -> asyncio.Future[None]:
+        """Is like run, in a task that outlasts a canceled caller. Returns the task, which is done unless it was given up."""
+        async def run() -> None:
+            try:
+                self.check_may_go_on()
+                with self.as_current():
+                    response = self.keep(await _awaited(self.named.function(self, json.loads(self.text))))
+                await asyncio.sleep(0)  # The function can have created tasks for steps, which must start before its end.
+            except GeneratorExit:  # The loop is gone.
+                raise
+            except BaseException as error:
+                await _in_thread(self.finish, None, error)
+                if isinstance(error, KeyboardInterrupt):
+                    raise
+            else:
+                await _in_thread(self.finish, response, None)
+
+        task, over = asyncio.ensure_future(run()), asyncio.wrap_future(self.over)
+        over.add_done_callback(lambda _: self.idle.is_set() and not self.running and task.cancel())
+        await asyncio.shield(over)
+        if not self.idle.is_set():
+            await asyncio.wait([task])
+        return task
+
+    def keep(self, returned: Any) -> dict[str, Any]:
+        """Returns the response that stores the result of the function."""
+        def not_kept(cause: Exception) -> None:
+            self.value = OncedError("response_not_kept", f"the operation is done, but its result was not kept: {cause}; "
+                                    "return plain data from its function")
+
+        response, value = _store_result(returned, self.client.log, not_kept)
+        self.value = self.value or value
+        return _mark_if_declined(response, returned, self.declined, self.client.log)
+
+    def result(self) -> Any:
+        """Waits for the end of the attempt. Returns or raises what its caller gets."""
+        self.over.result()
+        if self.error is not None:
+            raise self.error
+        return self.value
+
+    # Steps
+
+    @contextlib.contextmanager
+    def taking(self, name: str, awaited: bool = False) -> Iterator[None]:
+        with super().taking(name, awaited):
+            try:
+                yield
+            finally:
+                self.note_progress(ended=name)
+
+    def begin_astep(self, *arguments: Any) -> Operation | dict[str, Any]:
+        try:
+            return self.begin_step(*arguments)
+        finally:
+            _close_django_connections()  # of a synchronous lookup, because this thread belongs to a pool
+
+    def new_step(self, policy: _Policy, name: str, on_lapse: str, pays: bool) -> _StepOperation:
+        if pays and not self.order:
+            raise ValueError(f"the step {name!r} has pays, but its operation does not; pass it pays=onced.Pays(...)")
+        if pays and on_lapse == "retry":
+            raise ValueError(f'the step {name!r} cannot have pays with on_lapse="retry", which pays again without proof')
+        if name not in self.earlier_steps:
+            self.await_earlier_steps(name)
+        with self.changed:
+            self.check_may_go_on()
+            self.limits[name], self.has_payment = policy.timeout or 0, self.has_payment or pays
+            self.reserving.add(name)
+            self.note_progress()
+        return _AttemptStep(replace(policy, order=self.order) if pays else policy, self, name, on_lapse)
+
+    def await_earlier_steps(self, name: str | None) -> None:
+        """Waits until parallel branches have reached all steps of earlier attempts, or the attempt has stopped."""
+        with self.changed:
+            self.waiting.append(name)
+            while self.skipped_step() and not self.stopped:
+                if not self.changed.wait(_MEMORY_PATIENCE if self.client._in_memory else None):
+                    self.stop_if_skipped()
+            self.waiting.remove(name)
+
+    def stop_if_skipped(self) -> None:
+        if (name := self.skipped_step()) and self.waiting and all(step in self.waiting for step in self.running):
+            self.stop_for_person(name, RuntimeError(f"an earlier attempt began the step {name!r}, but the function has "
+                                                    "skipped it; call it again under that name"))
+
+    def stop_for_person(self, name: str, error: BaseException) -> None:
+        self.needs_person = self.needs_person or not self.stopped
+        self.stop(name, error)
+
+    def check_may_go_on(self) -> None:
+        if self.is_inherited():
+            raise RuntimeError("a forked process cannot continue the operation of its parent")
+        if self.stopped:
+            raise self.stopped
+
+    def step_refused(self, name: str, error: OncedError) -> Exception:
+        with self.changed:
+            if error.code == "payment_canceled":
+                self.canceled.append(OncedError(error.code, error.detail))
+                return self.canceled[-1]
+            self.needs_person = self.needs_person or not self.stopped and _fails_again(error)
+            return super().step_refused(name, error)
+
+    # The watchdog
+
+    def note_progress(self, ended: str | None = None) -> None:
+        with self.changed:
+            if not self.outcome and not self.client._in_memory:
+                limits = [limit for name, limit in self.limits.items() if name in self.running and name != ended]
+                self.idle._deadline = time.monotonic() + max([self.timeout, *limits])
+            self.changed.notify_all()
+
+    def watchdog(self) -> None:
+        with self.changed:
+            while not self.outcome and not self.idle.is_set():
+                self.changed.wait(self.idle.remaining())
+            if self.outcome:
+                return
+            self.stop_if_skipped()
+        self.interrupt(TimeoutError("no step has started or ended within the timeout"))
+
+    def interrupt(self, error: BaseException) -> None:
+        """Ends the attempt without waiting for its function. A running step can still store its result."""
+        with self.changed:
+            if self.outcome:
+                return
+            self.stop(next((name for name in self.running if name not in self.waiting), None), error)
+            self.idle._deadline = 0
+            self.end("unknown")
+        self.report(None)
+
+    # The end
+
+    def finish(self, response: dict[str, Any] | None, error: BaseException | None) -> None:
+        """Ends the attempt after its function has returned the response, or raised the error."""
+        if self.is_inherited():
+            self.interrupt(error or RuntimeError("the process has forked"))
+            return
+        if canceled := next((own for own in self.canceled if _is_caused_by(error, own)), None):
+            response, error, self.value = _canceled_response(canceled), None, canceled
+        if response:  # gather can fail before its other branches have reached their steps.
+            self.await_earlier_steps(None)
+        with self.changed:
+            self.closed = True
+            if error is not None and (self.earlier_steps or self.limits or not isinstance(error, Exception)):
+                self.stop_after(error)
+            self.changed.wait_for(lambda: self.outcome or not self.running)
+            if self.outcome:
+                return
+            if response:
+                self.stop_if_unawaited()
+            if error is None and self.stopped:
+                error = self.stopped.__cause__
+            if error is None:
+                self.end("executed", response)
+            elif isinstance(error, Exception) and not self.earlier_steps and not self.limits:
+                self.end("not-executed")
+            else:
+                self.stop_after(error)
+                self.end("unknown")
+        self.report(error)
+        if response and self.outcome == "executed" and self.recorded:
+            if canceled:
+                self.client.log.warning("the operation %r has ended without its payment: %s", self.named.name, canceled)
+            elif self.order and self.names and not self.has_payment and not _declines(response):
+                self.named.warn_of_unmarked_payment()
+
+    def stop_after(self, error: BaseException) -> None:
+        for name, refusal in self.not_executed.items():
+            if _is_caused_by(error, refusal):
+                self.stop_for_person(name, error)
+        self.stop(None, error)
+
+    def end(self, outcome: str, response: dict[str, Any] | None = None, reason: str = "") -> None:
+        with self.changed:
+            exits = self.stopped and isinstance(self.stopped.__cause__, (SystemExit, KeyboardInterrupt))
+            Operation.end(self, outcome, response, _PROCESS_ENDED if exits else reason or self.stop_reason)
+            if outcome == "unknown":  # If the report never arrives, the lease must end, even under a hung function.
+                self.outlasts_timeout, self.deadline = False, 0
+            self.changed.notify_all()
+
+    def report(self, error: BaseException | None) -> None:
+        """Records the outcome, and decides what the caller gets. error is that of the function."""
+        try:
+            if not self.record(CALL_TIMEOUT):
+                if self.outcome == "not-executed":  # The caller is told that the call is stored.
+                    self.end("unknown", reason="the function failed before its first step")
+                _in_background(self.record, RECORD_TIMEOUT)
+        finally:
+            if not self.recorded or self.outcome == "unknown":
+                self.error = self.pending(self.stopped.__cause__ if self.stopped else error)
+            else:
+                self.error = self.value if error is None and isinstance(self.value, OncedError) else error
+            self.over.set_result(None)
+
+    def report_unknown(self, target: dict[str, Any]) -> None:
+        fields = {"outcome": "unknown", "reason": _shorten(self.reason, 1024), "stop": self.needs_person}
+        record = self.client._post_as_holder(self.key, self.token, "complete", fields, "state", **target)
+        self.needs_person = self.needs_person or bool(record.get("operation", {}).get("stopped"))
+
+    def log_stop(self) -> None:
+        """Leaves that to pending."""
+
+    def pending(self, cause: BaseException | None) -> OncedError:
+        error = _pending_error(self.needs_person)
+        error.__cause__ = cause
+        if not self.is_inherited():
+            self.client.log.warning("the operation %r %s: %s", self.named.name,
+                                    "waits for a person" if self.needs_person else "will be resumed",
+                                    self.stop_reason or "its outcome is not stored yet", exc_info=cause)
+        return error
+
+
+class _AttemptStep(_InOneProcess, _StepOperation):
+    """A step whose time is not limited by that of its operation."""
+
+    parent: _Attempt
+
+    def is_inherited(self) -> bool:
+        return self.parent.is_inherited()
+
+    def limit_deadline(self) -> None:
+        self.parent.note_progress()
+
+    def reserve(self, wait: float = 0) -> dict[str, Any] | None:
+        try:
+            return super().reserve(wait)
+        finally:
+            with self.parent.changed:
+                self.parent.reserving.discard(self.name)
+                self.parent.changed.notify_all()
+
+    def end(self, outcome: str, response: dict[str, Any] | None = None, reason: str = "") -> None:
+        # Without a reason, its function has not run. If another step started after the release, it never would.
+        if outcome == "not-executed" and not reason:
+            with self.parent.changed:
+                self.parent.stop(self.name, TimeoutError("the lease of the step could not be renewed before its start"))
+                self.parent.changed.wait_for(lambda: not self.parent.reserving)
+        super().end(outcome, response, reason)
+
+    def reserve_again(self) -> bool:
+        self.options.pop("pays", None)  # The payment has happened, so it must not be canceled.
+        return super().reserve_again()
+
+
+def _pending_error(stopped: bool) -> OncedError:
+    if stopped:
+        return OncedError("operation_pending", "The request is stored, and waits for a person. Do not send it again with "
+                          "a new key.", retry="stop")
+    return OncedError("operation_pending", "The request is stored, and is being processed.", retry_after=1)
+
+
+def _is_caused_by(error: BaseException | None, cause: BaseException, depth: int = 10) -> bool:
+    """Reports whether an error is the cause, was raised from it, or is the group in which a TaskGroup has put it."""
+    if error is None or error is cause or not depth:
+        return error is cause
+    group = getattr(error, "exceptions", None)
+    return _is_caused_by(group[0] if isinstance(group, tuple) and len(group) == 1 else error.__cause__, cause, depth - 1)
+
+
+def _canceled_response(error: OncedError) -> dict[str, Any]:
+    return _encode_response(409, [("Content-Type", "application/problem+json"), (_MARK, "declined")],
+                            json.dumps({"code": error.code, "detail": error.detail}).encode())
+
+
+def _replayed_call(stored: dict[str, Any]) -> Any:
+    """Returns or raises what a named operation has ended with."""
+    status, _, body = _decode_response(stored["response"])
+    if status == 409 and (problem := _json_object(body or b"")).get("code") == "payment_canceled":
+        raise OncedError(problem["code"], problem.get("detail", ""))
+    return _stored_result(stored)
+
+
+# ----------------------------------------------------------------------------------------------------------------
+# Servers that load an application, and then fork their workers.
+#
+# Work in the background belongs in the workers. In their parent, it would open connections that later workers inherit
+# and share. For the same reason, it must not start in the processes of a pool.
+
+_POOLS = "multiprocessing", "billiard", "subprocess", "socketserver"  # packages whose children only do one job
+
+
+def _module_of(frame: FrameType) -> str:
+    return str(frame.f_globals.get("__name__", ""))
+
+
+def _callers() -> list[FrameType]:
+    return [frame for frame, _ in traceback.walk_stack(sys._getframe())]
+
+
+def _forker() -> FrameType | None:
+    """Returns the function that is calling fork. gevent wraps that call."""
+    return next((frame for frame in _callers() if _module_of(frame) not in (__name__, "gevent.os")), None)
+
+
+def _gunicorn_worker() -> Any:
+    """Returns the worker that gunicorn is forking, or None."""
+    forker = _forker()
+    return forker.f_locals.get("worker") if forker and _module_of(forker) == "gunicorn.arbiter" else None
+
+
+def _is_preloading() -> bool:
+    """Reports whether a server is loading the application before it forks its workers."""
+    uwsgi = sys.modules.get("uwsgi")
+    if uwsgi and hasattr(uwsgi, "worker_id"):
+        return bool(uwsgi.worker_id() == 0)
+    callers = [_module_of(frame) for frame in _callers()]
+    return "gunicorn.arbiter" in callers and not any(name.startswith("gunicorn.workers") for name in callers)
+
+
+def _follow_forks(start: Callable[[], None], stop: Callable[[], None]) -> None:
+    """Calls start in each new worker, and stop in the parent of gunicorn's workers."""
+
+    def then(first: Callable[[], Any], second: Callable[[], Any]) -> Callable[[], Any]:
+        return lambda: (first(), second())
+
+    def in_parent() -> None:
+        if _gunicorn_worker():
+            stop()
+
+    def in_child() -> None:
+        worker = _gunicorn_worker()
+        if worker:  # The worker can still replace the threads and sockets with those of gevent.
+            worker.run = then(start, worker.run)
+        elif (forker := _forker()) and _module_of(forker).partition(".")[0] not in _POOLS:
+            start()
+
+    if hasattr(os, "register_at_fork"):
+        os.register_at_fork(after_in_parent=in_parent, after_in_child=in_child)
+    uwsgi: Any = sys.modules.get("uwsgi")
+    if uwsgi:  # It forks without Python.
+        uwsgi.post_fork_hook = then(getattr(uwsgi, "post_fork_hook", int), start)
+
+
+def _is_loading_celery() -> bool:
+    """Reports whether a command of Celery is loading the application, and not yet running tasks."""
+    callers = {_module_of(frame) for frame in _callers()}
+    return "celery.bin.celery" in callers and callers.isdisjoint(("billiard.pool", "celery.worker.consumer.consumer"))
+
+
+def _follow_celery(start: Callable[[], None], stop: Callable[[], None]) -> None:
+    """Calls start in each process that runs Celery's tasks. Calls stop at its end, and in the parent before it forks."""
+
+    def ready(sender: Any, **_: Any) -> None:
+        if all(kind.__module__ != "celery.concurrency.prefork" for kind in type(sender.pool).__mro__):
+            start()
+
+    if "celery" in sys.modules:
+        signals = importlib.import_module("celery.signals")
+        for name, receiver in [("worker_init", lambda **_: stop()), ("worker_process_init", lambda **_: start()),
+                               ("worker_ready", ready), ("worker_process_shutdown", lambda **_: stop())]:
+            getattr(signals, name).connect(receiver, weak=False, dispatch_uid=__name__)
+
+
+# ----------------------------------------------------------------------------------------------------------------
+# The input of a named operation. It is plain JSON, so that a resume sees the same as the first attempt.
+
+_MAX_INPUT = 64 << 10  # bytes
+
+
+def _input_text(value: Any) -> str:
+    """Returns an input as JSON, or raises an OncedError if that would lose a part of it."""
+    try:
+        _check_plain(value, "input")
+        text = json.dumps(value, ensure_ascii=False, separators=(",", ":"))
+        size = len(text.encode())
+    except RecursionError:
+        raise _invalid_input("the input contains itself, or is nested too deeply") from None
+    except UnicodeError:
+        raise _invalid_input("the input is not valid Unicode") from None
+    if size > _MAX_INPUT:
+        raise OncedError("request_too_large", f"the input is {size} bytes long; the maximum is {_MAX_INPUT}, so pass an "
+                         "ID instead of large content")
+    return text
+
+
+def _check_plain(value: Any, path: str) -> None:
+    if isinstance(value, dict) and not hasattr(value, "getlist"):  # The fields of a form can have several values.
+        for name, member in value.items():
+            if not isinstance(name, str):
+                raise _invalid_input(f"{path} has a key of type {type(name).__name__}; expected a string")
+            _check_plain(member, f"{path}[{name!r:.40}]")
+    elif isinstance(value, list) or type(value) is tuple:
+        for index, element in enumerate(value):
+            _check_plain(element, f"{path}[{index}]")
+    elif isinstance(value, float) and not math.isfinite(value):
+        raise _invalid_input(f"{path} is {value}, which JSON cannot store")
+    elif value is not None and not isinstance(value, (str, int, float)):
+        raise _invalid_input(f"{path} has the type {type(value).__name__}; convert it to the types of JSON")
+
+
+def _invalid_input(problem: str) -> OncedError:
+    return OncedError("invalid_request", f"nothing was started, because {problem}")
+
+
+# ----------------------------------------------------------------------------------------------------------------
+# The option pays, and the lookup of an order.
+#
+# The cluster takes the order, and judges the answer (section 3.19 of the specification). A client only calls the lookup, and
+# repeats its reserve.
+
+_MAX_ORDER_PARTS = 4
+_ORDER_STATUSES = "paid", "unpaid", "failed", "pending"
+
+
+@dataclass(frozen=True)
+class Pays:
+    """The value of pays. Before every attempt, onced takes the order exclusively, and asks whether it is paid.
+
+    order: a string, an integer, a UUID, or a list of up to four, such as a shop and a number. In a middleware, it is a
+        function of the request that returns this, or the name of a placeholder, or a list of such names. In a named
+        operation, it is a function of the input.
+    lookup: a function of the order that returns "paid", "unpaid", "pending", or "failed", which means that no payment
+        stands or is pending. It can be asynchronous. After an exception or any other value, the attempt has to wait.
+    proof: says that the lookup asks the provider, or that the operation records its intent first. Only then can the
+        lookup free an order after an unknown outcome, or "failed" override a stored success.
+    name: an order is unique within this name, whatever the route, the scope, or the account.
+    within: how long after the call of a named operation a resume may start its payment. The default is one hour.
+
+    It requires timeout, and a token with the role "gateway".
+    """
+
+    order: Any
+    lookup: Callable[[Any], Any]
+    proof: bool = False
+    name: str = "payment"
+    within: float | str | None = None
+
+    def __post_init__(self) -> None:
+        if not callable(self.lookup):
+            raise ValueError(f"the lookup in pays is {self.lookup!r}; expected a function of the order")
+        if not isinstance(self.proof, bool):
+            raise ValueError(f"proof is {self.proof!r}; expected True or False")
+        _check_name("the name in pays", self.name)
+        within = _seconds("within", self.within)
+        if within is not None and (type(within) not in (int, float) or not 0.001 <= within < math.inf):
+            raise ValueError(f"within is {self.within!r}; expected a positive number of seconds, or a duration such as '1h'")
+
+
+def _check_pays(pays: Any, is_named: bool = False) -> None:
+    if pays is not None and not isinstance(pays, Pays):
+        raise ValueError(f"pays is {pays!r:.80}; expected onced.Pays(order=..., lookup=...)")
+    if pays and pays.within is not None and not is_named:
+        raise ValueError("within in pays limits the resumes of a named operation; remove it, or use Client.operation")
+
+
+def _parts_of(order: Any) -> list[Any]:
+    return list(order) if isinstance(order, (list, tuple)) else [order]
+
+
+def _invalid_order(problem: object) -> OncedError:
+    return OncedError("invalid_request", f"nothing was started, because the order is {problem}")
+
+
+def _call_in_loop(call: Callable[[], Any], limit: float) -> Any:
+    return _call_here(call, limit, _loop.get())
+
+
+class _Order:
+    """The order of one request, or of one call of once.
+
+    run calls the lookup, and awaits its result. With in_thread, that happens in another thread, so that the caller can stop
+    waiting. Otherwise, the lookup has the database connections of its caller.
+    """
+
+    def __init__(self, pays: Pays, value: Any, in_thread: bool,
+                 run: Callable[[Callable[[], Any], float], Any] = _call_in_loop) -> None:
+        self.pays, self.value, self.in_thread, self.run = pays, value, in_thread, run
+        parts = _parts_of(value)
+        if not 0 < len(parts) <= _MAX_ORDER_PARTS:
+            raise _invalid_order(f"a list of {len(parts)} parts; expected 1 to {_MAX_ORDER_PARTS}")
+        try:
+            self.parts = [_label_text(part) for part in parts]
+        except ValueError as problem:
+            raise _invalid_order(f"a list with a part that is {problem}" if len(parts) > 1 else problem) from None
+
+    def field(self, **answer: Any) -> dict[str, Any]:
+        """Returns the field "pays" of a reserve."""
+        within = {"within": f"{round(_seconds('within', self.pays.within) * 1000)}ms"} if self.pays.within else {}
+        return {"order": self.parts, "name": self.pays.name, "proof": self.pays.proof, **within,
+                **({"answer": answer} if answer else {})}
+
+    def status(self, client: Client, limit: float) -> str:
+        """Returns the result of the lookup, or "unknown" if it has none within limit seconds."""
+        context, deadline = contextvars.copy_context(), time.monotonic() + limit
+
+        def call() -> Any:
+            return self.run(lambda: self.pays.lookup(self.value), limit)
+
+        try:
+            if self.in_thread and not client._in_memory:  # The subject is new, so that a hung call does not block its order.
+                found = client._order_lookups.call(object(), lambda: context.run(call), limit, None)
+            else:
+                found = call()
+            if time.monotonic() > deadline:
+                raise TimeoutError(f"the lookup took more than {limit:g} seconds")
+            if isinstance(found, str) and found in _ORDER_STATUSES:
+                return found
+            shown = f"{found!r:.40}" if found is None or isinstance(found, (str, bool)) else f"a {type(found).__name__}"
+            raise TypeError(f'the lookup returned {shown}; expected "paid", "unpaid", "failed", or "pending"')
+        except (Exception, asyncio.CancelledError):
+            client.log.exception("the lookup of an order failed, so its status is unknown")
+            return "unknown"
+
+
+# ----------------------------------------------------------------------------------------------------------------
+# Polling for lookups and resumes, which end the operations that no client retries.
+
+_FIRST_POLL = 1  # seconds in which the application can finish its start
+
+_pollers: list[_Polling] = []  # those that are open; a forked process inherits them
+
+
+class Lookup:
+    """A lookup that also runs in the background. Client.lookup returns it, for the option lookup of once."""
+
+    def __init__(self, poller: _Poller) -> None:
+        self._poller = poller
+
+    def close(self) -> None:
+        """Stops the lookups in the background, and frees the name."""
+        self._poller.close()
+
+
+class _Polling:
+    """A function with a name. It fetches the questions for that name from the cluster."""
+
+    kind: str  # Each kind has its own names.
+    slots: int  # questions that are answered at the same time
+    max_pause: int  # seconds after repeated errors
+    poll_fields: dict[str, Any] = {}
+    client: Client
+    function: Callable[..., Any]
+
+    def answer(self, asked: dict[str, Any]) -> None:
+        """Handles a question, in a thread that occupies a slot."""
+        raise NotImplementedError
+
+    def is_like(self, twin: Any) -> bool:
+        return _same_function(twin.function, self.function)
+
+    def register(self, name: str, scope: str) -> None:
+        _check_name(f"the name of the {self.kind}", name)
+        self.name, self.scope, self.loop = name, scope, _running_loop()
+        self.turn: tuple[int, object] | None = None  # the process of the thread that may poll, and its ticket
+        self.closed = True
+        self.open()
+
+    def open(self) -> None:
+        """Claims the name, and starts to poll."""
+        with _shared(_pollers_lock):
+            if not self.closed:
+                return
+            for twin in self.twins():
+                if not self.is_like(twin):
+                    raise ValueError(f"another {self.kind} has the name {self.name!r} and the scope {self.scope!r}, and "
+                                     "would get the keys of this one; choose another name, or close the first")
+            for twin in self.twins():  # Django creates its middleware again for each test.
+                if twin.client.token == self.client.token:
+                    twin.stop()
+            self.closed = False
+            self.registry().append(self)
+        if not self.client._in_memory:
+            self.start_in_workers()
+
+    def start_in_workers(self) -> None:
+        _restart_after_forks()
+        if not self.is_preloading():
+            self.start()
+
+    def is_preloading(self) -> bool:
+        return _is_preloading()
+
+    def close(self) -> None:
+        with _shared(_pollers_lock):
+            if not self.closed:
+                self.closed = True
+                self.stop()
+                self.registry().remove(self)
+                for twin in self.twins()[-1:]:
+                    twin.start()
+
+    def registry(self) -> list[_Polling]:
+        return self.client._pollers if self.client._in_memory else _pollers
+
+    def twins(self) -> list[_Polling]:
+        """Returns the open ones that get the same questions."""
+        return [other for other in self.registry() if (other.kind, other.name, other.scope) == (self.kind, self.name, self.scope)
+                and self.client._shares_cluster(other.client)]
+
+    def start(self) -> None:
+        turn = self.turn
+        if self.closed or self.client._in_memory or turn and turn[0] == os.getpid():
+            return
+        self.turn = turn = os.getpid(), object()
+        try:
+            threading.Thread(target=self.run, args=(turn,), name="onced-lookups", daemon=True).start()
+        except RuntimeError:  # The process has too many threads. The next operation retries.
+            self.turn = None
+
+    def stop(self) -> None:
+        self.turn = None
+
+    def run(self, turn: tuple[int, object]) -> None:
+        running: list[threading.Thread] = []
+        pause, failures = float(_FIRST_POLL), 0
+        while True:
+            time.sleep(pause)
+            if self.turn is not turn or self.closed or turn[0] != os.getpid():  # A fork keeps greenlets.
+                return
+            running = [thread for thread in running if thread.is_alive()]
+            try:
+                pause, failures = self.poll(running) if len(running) < self.slots else 0.05, 0
+            except Exception as error:
+                if not failures:
+                    refused = isinstance(error, OncedError) and error.final and error.status not in (401, 403, 429)
+                    self.client.log.warning("the %s %r cannot run in the background; trying again: %s%s", self.kind, self.name,
+                                            error, "; nodes of older releases need an upgrade" if refused else "")
+                pause, failures = min(2.0 ** min(failures, 10), self.max_pause), failures + 1
+
+    def poll(self, running: list[threading.Thread]) -> float:
+        """Starts a thread for each question that is due. Returns the time until the next poll."""
+        fields = {"name": self.name, "scope": self.scope, "limit": self.slots - len(running), **self.poll_fields}
+        result = self.client._call("POST", "/v1/lookups", fields, "poll_after", timeout=CALL_TIMEOUT, quiet=True)
+        for asked in result.get("questions") or ():
+            if self.closed or not self.turn:
+                break
+            running.append(threading.Thread(target=self.answer, args=(asked,), name="onced-lookups", daemon=True))
+            with contextlib.suppress(RuntimeError):  # The process has too many threads. The cluster asks again.
+                running[-1].start()
+        return max(float(_seconds("poll_after", result["poll_after"])), 0.01)
+
+
+class _Poller(_Polling, _Finder):
+    """A lookup with a name."""
+
+    kind, slots, max_pause = "lookup", 8, 30
+
+    def __init__(self, client: Client, name: str, scope: str, function: Callable[[Question], Any],
+                 encode: Callable[[Any], dict[str, Any]] | None = None,
+                 declined: Callable[[Any], Any] | None = None) -> None:
+        super().__init__(client, function, encode, declined)
+        self.callbacks = None if client._in_memory else _Callbacks()
+        self.register(name, scope)
+
+    def answer(self, asked: dict[str, Any]) -> None:
+        self.settle(asked, asked.get("account"), self.loop)
+
+    def is_like(self, twin: Any) -> bool:
+        return super().is_like(twin) and type(twin.encode) is type(self.encode)
+
+    def use(self) -> None:
+        """Notes that this process, and its event loop if there is one, run operations with the lookup."""
+        self.loop = _running_loop() or self.loop
+        self.start()
+
+
+def _pollers_lock() -> Any:
+    return threading.RLock()
+
+
+@functools.cache
+def _restart_after_forks() -> None:
+    def for_all(method: Callable[[_Polling], None]) -> None:
+        for poller in list(_pollers):
+            method(poller)
+
+    _follow_forks(lambda: for_all(_Polling.start), lambda: for_all(_Polling.stop))
+
+
+def _same_function(first: Any, second: Any) -> bool:
+    """Reports whether two functions are equal, or the same lambda with the same variables."""
+    return bool(first == second or getattr(first, "__code__", first) is getattr(second, "__code__", second) and all(
+        getattr(first, name, None) == getattr(second, name, None)
+        for name in ("__self__", "__closure__", "__defaults__", "__kwdefaults__")))
 
 
 # ----------------------------------------------------------------------------------------------------------------
@@ -3528,6 +4067,218 @@ def _check_options(timeout: Any, lookup: Any, steps: Any, on_lapse: str | None, 
 
 
 # ----------------------------------------------------------------------------------------------------------------
+# Named operations: their registration, their calls, and their resumes in the background.
+
+_NAMED_DEFAULTS: dict[str, Any] = {"lease": 10, "wait": 10, "scope": "", **dict.fromkeys((
+    "timeout", "retention", "tombstone", "pays", "labels", "once_per", "one_at_a_time", "declined", "on_unknown"))}
+
+
+class NamedOperation:
+    """An operation that any process with its name can finish. The method operation of a client returns it."""
+
+    def __init__(self, named: _Registration) -> None:
+        self._named = named
+
+    def __call__(self, key: Any, input: Any, *, account: Any = None) -> Any:
+        """Runs the operation once for a key of an account, and returns its result. With an AsyncClient, await it.
+
+        The account is required. The input has only JSON's types, and up to 64 KiB. The error operation_pending says that
+        the call is stored, and is finished without a retry, unless its advice is "stop".
+        """
+        return (self._named.call_async if self._named.is_async else self._named.call)(key, input, account)
+
+    def close(self) -> None:
+        """Starts no more resumes in this process, and frees the name."""
+        self._named.close()
+
+
+class _Registration(_Polling):
+    """The function and the options of a named operation."""
+
+    kind, slots, max_pause, poll_fields = "operation", 16, 5, {"operations": True}
+
+    def __init__(self, client: Client, name: str, function: Callable[[Any, Any], Any], options: dict[str, Any],
+                 is_async: bool) -> None:
+        _check_function("operation", function)
+        if inspect.iscoroutinefunction(function) and not is_async:
+            raise TypeError("Client.operation cannot run an asynchronous function; use AsyncClient")
+        if is_async and not _running_loop() and not client._in_memory:
+            raise RuntimeError(f"the operation {name!r} needs a running event loop for its resumes; register it in the "
+                               "lifespan of the application, or in the function that asyncio.run calls")
+        options = _named_options(options)
+        self.client, self.function, self.is_async, self.loop_pid = client, function, is_async, os.getpid()
+        self.pays, self.labels, self.wait = options["pays"], options["labels"], options["wait"]
+        self.guards = _named_guards(options, name, "the operation has none")
+        if self.guards and not self.labels:
+            raise ValueError(f"{next(iter(self.guards))} requires labels, a function of the input that returns its label")
+        self.durations = {option: options[option] for option in ("lease", "retention", "tombstone")}
+        self.policy = _Policy(options["timeout"], steps=True, on_unknown=options["on_unknown"] or client._on_unknown,
+                              declined=options["declined"])
+        self.warned = False
+        self.register(name, options["scope"])
+
+    def order_of(self, text: str) -> _Order | None:
+        return _Order(self.pays, self.pays.order(json.loads(text)), in_thread=self.is_async) if self.pays else None
+
+    def warn_of_unmarked_payment(self) -> None:
+        if not self.warned:
+            self.warned = True
+            self.client.log.error("the operation %r has pays, but none of its steps does, so a resume could charge an order "
+                                  "that was paid meanwhile; pass pays=True to the step that charges", self.name)
+
+    # Calls
+
+    def call(self, key: Any, value: Any, account: Any) -> Any:
+        attempt = self.new_call(key, value, account)
+        if stored := self.client._take(attempt, self.wait):
+            return _replayed_call(stored)
+        attempt.run()
+        return attempt.result()
+
+    async def call_async(self, key: Any, value: Any, account: Any) -> Any:
+        _loop.set(_running_loop())
+        if not self.has_loop():
+            self.loop, self.loop_pid = _running_loop(), os.getpid()
+        attempt = self.new_call(key, value, account)
+        if stored := await _in_thread(self.client._take, attempt, self.wait, if_canceled=lambda stored: (
+                None if stored else attempt.interrupt(asyncio.CancelledError("the caller has left")))):
+            return _replayed_call(stored)
+        await attempt.run_async()
+        return attempt.result()
+
+    def new_call(self, key: Any, value: Any, account: Any) -> _Attempt:
+        if _is_nobody(account):
+            raise OncedError("unauthenticated", "nothing was started, because the call has no account")
+        if key is None or key == "":
+            raise OncedError("idempotency_key_required", "nothing was started, because the call has no idempotency key")
+        account, text = _account_name(account), _input_text(value)
+        options = {**self.durations, **self.guards, "labels": self.labels and self.labels(json.loads(text)),
+                   "operation": {"name": self.name, "account": account, "input": text}}
+        self.start()
+        return _Attempt(self, replace(self.policy, order=self.order_of(text)), _text_of_id(key), account, text, options)
+
+    # Resumes
+
+    def start_in_workers(self) -> None:
+        _drain_at_exit()
+        _follow_celery(_start_resumes, _drain_resumes)
+        super().start_in_workers()
+
+    def is_preloading(self) -> bool:
+        return super().is_preloading() or _is_loading_celery()
+
+    def has_loop(self) -> bool:
+        return bool(self.loop and self.loop.is_running() and self.loop_pid == os.getpid())
+
+    def poll(self, running: list[threading.Thread]) -> float:
+        if self.is_async and not self.has_loop():
+            raise RuntimeError("the event loop in which it was registered is not running in this process")
+        return super().poll(running)
+
+    def answer(self, asked: dict[str, Any]) -> None:
+        """Resumes an operation. Its function runs elsewhere, so that a hung one frees its slot."""
+        context = contextvars.Context()
+        attempt = context.run(self.follow_offer, asked, self.loop if self.is_async else None)
+        if not attempt:
+            return
+        _shared(_running_resumes).add(attempt)
+        try:
+            if attempt.loop:
+                context.run(asyncio.run_coroutine_threadsafe, _resume_in_loop(attempt), attempt.loop)
+            else:
+                threading.Thread(target=context.run, args=(_resume_in_thread, attempt), name="onced-resume",
+                                 daemon=True).start()
+        except RuntimeError as error:  # The loop is closed, or the process has too many threads.
+            attempt.interrupt(error)
+        _close_django_connections()  # of the function for the order
+        attempt.over.result()
+        _shared(_running_resumes).discard(attempt)
+
+    def follow_offer(self, asked: dict[str, Any], loop: asyncio.AbstractEventLoop | None) -> _Attempt | None:
+        """Returns the next attempt of an operation, or None if this process does not get it."""
+        def log_release(_: object) -> None:
+            if attempt.outcome == "not-executed" and attempt.recorded:
+                self.client.log.error("the operation %r has ended, because it failed before its first step", self.name,
+                                      exc_info=attempt.error)
+
+        _loop.set(loop)
+        attempt = _Attempt(self, self.policy, asked["key"], asked["account"], asked["input"],
+                           {**self.durations, "operation": {"name": self.name, "resume": asked["token"]}})
+        attempt.over.add_done_callback(log_release)
+        try:
+            return None if self.client._take(attempt, 0) else attempt
+        except OncedError as error:
+            if error.code not in ("stale_token", "operation_pending"):
+                self.client.log.warning("the operation %r cannot be resumed now: %s", self.name, error)
+            return None
+
+
+def _named_options(given: dict[str, Any]) -> dict[str, Any]:
+    """Returns the options of a named operation with their defaults, or raises an error."""
+    if unknown := sorted(given.keys() - _NAMED_DEFAULTS.keys()):
+        raise TypeError(f"a named operation has no option {unknown[0]}; expected {', '.join(sorted(_NAMED_DEFAULTS))}")
+    options = _in_seconds({**_NAMED_DEFAULTS, **{name: value for name, value in given.items() if value is not None}})
+    if options["timeout"] is None:
+        raise ValueError("a named operation requires timeout; set it to the longest time that one step can take")
+    for name, least in ("lease", 0.001), ("retention", 0.001), ("tombstone", 0), ("wait", 0):
+        if (value := options[name]) is not None and (type(value) not in (int, float) or not least <= value < math.inf):
+            raise ValueError(f"{name} is {value!r}; expected a positive number of seconds, or a duration such as '30s'")
+    if not isinstance(options["scope"], str):
+        raise ValueError(f"scope is {options['scope']!r}; expected a string")
+    _check_options(options["timeout"], None, True, None, options["on_unknown"])
+    _check_declined(options["declined"])
+    _check_pays(options["pays"], is_named=True)
+    if options["pays"]:
+        _check_input_function("the order in pays", options["pays"].order)
+    if options["labels"] is not None:
+        _check_input_function("labels", options["labels"])
+    return options
+
+
+def _check_input_function(what: str, function: Any) -> None:
+    if not callable(function) or inspect.iscoroutinefunction(function):
+        raise ValueError(f"{what} is {function!r:.80}; expected a synchronous function of the input")
+
+
+def _resume_in_thread(attempt: _Attempt) -> None:
+    try:
+        attempt.run()
+    finally:
+        _close_django_connections()
+
+
+async def _resume_in_loop(attempt: _Attempt) -> None:
+    async with _own_django_thread():
+        await asyncio.wait([await attempt.run_async()])
+
+
+def _running_resumes() -> set[_Attempt]:
+    return set()
+
+
+def _start_resumes() -> None:
+    for poller in list(_pollers):
+        if isinstance(poller, _Registration):
+            poller.start()
+
+
+def _drain_resumes() -> None:
+    """Starts no more resumes, and waits for those that are running. The watchdog limits that."""
+    for poller in list(_pollers):
+        if isinstance(poller, _Registration):
+            poller.stop()
+    for attempt in list(_shared(_running_resumes)):
+        if attempt.loop and not attempt.loop.is_running():
+            attempt.interrupt(SystemExit())
+        attempt.over.result()
+
+
+@functools.cache
+def _drain_at_exit() -> None:
+    atexit.register(_drain_resumes)
+
+
+# ----------------------------------------------------------------------------------------------------------------
 # The clients of the HTTP API, for operations that do not start with an HTTP request.
 
 
@@ -3548,7 +4299,7 @@ class Client:
     """
 
     _in_memory = False
-    _pollers: list[_Poller]  # only of a client in memory
+    _pollers: list[_Polling]  # only of a client in memory
 
     def __init__(self, nodes=None, token=None, *, log=None, cluster_id=None, on_unknown=None):
         _check_on_unknown(on_unknown)
@@ -3607,6 +4358,16 @@ class Client:
         """
         return Lookup(_Poller(self, name, scope or "", function, declined=declined))
 
+    def operation(self, name: str, function: Callable[[Operation, Any], Any], **options: Any) -> NamedOperation:
+        """Registers an operation that this process also resumes in the background. Call it when the process starts.
+
+        function receives the Operation and the input of a call, and has effects only in steps. All instances of the
+        service share the name. timeout is required, and limits each step. lease and wait are 10 seconds by default.
+        scope, retention, tombstone, pays, labels, once_per, one_at_a_time, declined, and on_unknown are those of once,
+        but labels and the order in pays are functions of the input. Lookups find the account in current_operation.
+        """
+        return NamedOperation(_Registration(self, name, function, options, is_async=False))
+
     def reserve(self, key, fingerprint="", *, lease=30, wait=0, scope="", account=None, timeout=30, _tag="",
                 _limit=None, **options):
         """Requests the right to run an operation. If "replayed" is true in the result, the operation is done.
@@ -3623,7 +4384,9 @@ class Client:
             while (not reserved["replayed"] and "question" not in reserved
                    and not self._binding.hold((scope or "", key, reserved.get("token")))):
                 # A holder on a replaced node has the same token. The next reservation gets another one.
-                self._post(key, "release", {"token": reserved["token"]}, "key", timeout=timeout, **target)
+                # By its owner, a release keeps a named operation that was already pending.
+                holder = {"owner": fields["owner"]} if "operation" in fields else {"token": reserved["token"]}
+                self._post(key, "release", holder, "key", timeout=timeout, **target)
                 fields["owner"] = "r" + fields["owner"]  # A node refuses an owner that has released the key.
                 reserved = self._post(key, "reserve", fields, "replayed", wait=wait, timeout=timeout, **target)
             if "question" in reserved:
@@ -3682,6 +4445,10 @@ class Client:
         digest = fingerprint("", "", "", [("content-type", "application/json")], _to_json(request)[0].encode())
         account = None if account is None else _account_name(account)
         operation = policy.operation(self, key, scope, account, {"fingerprint": digest, **options})
+        return self._take(operation, wait) or operation
+
+    def _take(self, operation: Operation, wait: float) -> dict | None:
+        """Returns the replay of an operation, or None if it must run now."""
         watch = (_current.get() or operation).watch  # of the handler that makes this call, if there is one
         watch.refusal = None
         try:
@@ -3689,10 +4456,9 @@ class Client:
         except OncedError as error:
             watch.refusal = error if _is_guard_refusal(error) else None
             raise
-        if stored:
-            return stored
-        operation.confirm()
-        return operation
+        if not stored:
+            operation.confirm()
+        return stored
 
     def _cancel(self, key, owner, target, deadline):
         try:
@@ -3836,6 +4602,10 @@ class AsyncClient:
                declined: Callable[[Any], Any] | None = None) -> Lookup:
         """Is like Client.lookup, and not asynchronous. Call it in the event loop that the function needs."""
         return self._client.lookup(name, function, scope=scope, declined=declined)
+
+    def operation(self, name: str, function: Callable[[Operation, Any], Any], **options: Any) -> NamedOperation:
+        """Is like Client.operation, and not asynchronous. Call it in the event loop in which the resumes must run."""
+        return NamedOperation(_Registration(self._client, name, function, options, is_async=True))
 
 
 # ----------------------------------------------------------------------------------------------------------------
@@ -4482,6 +5252,42 @@ def _page(error: OncedError) -> bytes:
 
 
 # ----------------------------------------------------------------------------------------------------------------
+# Errors as HTTP responses.
+
+
+def error_response(error: BaseException) -> tuple[bytes, int, dict[str, str]]:
+    """Returns the body, the status, and the headers that tell a client about an OncedError. It raises any other error.
+
+    It hides problems between this service and its cluster, and logs them instead.
+    """
+    if not isinstance(error, OncedError):
+        raise error
+    if error.code == "unavailable" or error.final and error.code in ("unauthenticated", "forbidden"):
+        logging.getLogger("onced").error("a request failed, because a call to the cluster did: %s", error)
+        error = OncedError("unavailable", "the request cannot be processed now; send it again with the same key",
+                           retry_after=error.retry_after or 1)
+    headers, body = _problem_response(error)
+    return body, error.status, dict(headers)
+
+
+def _problem_response(error: OncedError, markers: Sequence[tuple[str, str]] = ()) -> tuple[list[tuple[str, str]], bytes]:
+    """Returns an error as application/problem+json (RFC 9457). The first header is the content type."""
+    problem = {"type": f"/problems/{error.code}", "title": error.title, "status": error.status,
+               "detail": error.detail, "code": error.code, "retry": error.retry}
+    headers = [("content-type", "application/problem+json"), ("cache-control", "no-store"), *markers]
+    if error.retry_after:
+        problem["retry_after"] = error.retry_after
+        headers.append(("retry-after", str(error.retry_after)))
+    if error.code == "unauthenticated":
+        headers.append(("www-authenticate", "Bearer"))
+    if error.code in ("request_in_progress", "outcome_unknown", "operation_pending") and not markers:
+        headers.append(("onced-outcome", "unknown"))  # A gateway in front of this service must not store the error.
+    if _is_guard_refusal(error) or isinstance(error, _GuardInside):
+        headers.append(("onced-outcome", "not-executed"))  # The key must stay unused at such a gateway too.
+    return headers, json.dumps(problem).encode()
+
+
+# ----------------------------------------------------------------------------------------------------------------
 # What the middleware does in all frameworks.
 
 
@@ -4917,21 +5723,10 @@ class _Middleware:
 
     def refuse(self, error: OncedError, markers=(), request: Request | None = None) -> _Reply:
         """Returns an error as application/problem+json (RFC 9457) or, for a browser, as a page."""
-        problem = {"type": f"/problems/{error.code}", "title": error.title, "status": error.status,
-                   "detail": error.detail, "code": error.code, "retry": error.retry}
-        headers = [("content-type", "application/problem+json"), ("cache-control", "no-store"), *markers]
-        if error.retry_after:
-            problem["retry_after"] = error.retry_after
-            headers.append(("retry-after", str(error.retry_after)))
-        if error.code == "unauthenticated":
-            headers.append(("www-authenticate", "Bearer"))
-        if error.code in ("request_in_progress", "outcome_unknown") and not markers:
-            headers.append(("onced-outcome", "unknown"))  # A gateway in front of this service must not store the error.
-        if _is_guard_refusal(error) or isinstance(error, _GuardInside):
-            headers.append(("onced-outcome", "not-executed"))  # The key must stay unused at such a gateway too.
+        headers, body = _problem_response(error, markers)
         if request and _is_navigation(request):
             return _Reply(error.status, [("content-type", "text/html; charset=utf-8"), *headers[1:]], _page(error))
-        return _Reply(error.status, headers, json.dumps(problem).encode())
+        return _Reply(error.status, headers, body)
 
 
 @contextlib.contextmanager
@@ -5915,6 +6710,11 @@ def _contradicts(record: _Record, fields: _Record) -> bool:
                for old in _guards_in(record).values() for new in _guards_in(fields).values())
 
 
+def _goes_on(record: _Record) -> bool:
+    """Reports whether an operation is running, or will be resumed."""
+    return bool(record["state"] == "in_progress" or "operation" in record and not record["operation"].get("stopped"))
+
+
 def _blocks(record: _Record) -> bool:
     if record["state"] == "completed":
         is_success = "once_per" in record or "pays" in record and record.get("order_status") != "failed"
@@ -5930,7 +6730,7 @@ def _guard_refusal(new: _Record, others: Iterable[_Record], is_idle: Callable[[_
             if not _guard_counts(new, guard, other) or other.get("declined") or is_idle(other):
                 continue
             if other["state"] != "completed":
-                obstacles.append(("guard_outcome_unknown" if other["state"] == "unknown" else "guard_in_progress", guard, other))
+                obstacles.append(("guard_outcome_unknown" if not _goes_on(other) else "guard_in_progress", guard, other))
             elif option == "once_per":
                 obstacles.append(("guard_already_done", guard, other))
     if not obstacles:
@@ -5957,13 +6757,13 @@ def _order_id(record: _Record) -> tuple[str, ...]:
 def _undid_steps(record: _Record) -> bool:
     """Reports whether the response of an operation frees its order, although its steps had an effect."""
     response = record["response"]
-    return ("pays" in record and not record["ran_before"] and _declines(response)
-            and bool(_marks(response["headers"]) or record["pays"]["proof"]))
+    return "canceled" in record or ("pays" in record and not record["ran_before"] and _declines(response)
+                                    and bool(_marks(response["headers"]) or record["pays"]["proof"]))
 
 
 def _judge_order(status: str, proof: bool, members: list[_Record]) -> tuple[list[_Record], OncedError | None]:
     """Returns the records of an order that an answer settles, and the refusal of the attempt, if any."""
-    if status not in ("paid", "unpaid", "failed") or any(member["state"] == "in_progress" for member in members):
+    if status not in ("paid", "unpaid", "failed") or any(_goes_on(member) for member in members):
         return [], _guard_error("guard_in_progress", "order", stops=False)
     unknown = [member for member in members if member["state"] == "unknown" and not member["resumable"]]
     done = [member for member in members if member["state"] == "completed"]
@@ -5984,7 +6784,7 @@ _NEVER = "2999-01-01T00:00:00.000Z"
 class MemoryClient(Client):
     """A Client for unit tests that needs no cluster. Pass it as the client of a middleware, or call once.
 
-    It has no clock: nothing expires, a duplicate does not wait, "not found" and "unpaid" count at once, and no lookup
+    It has no clock: nothing expires, a duplicate does not wait, "not found" and "unpaid" count at once, and nothing
     runs in the background. on_unknown is called before the call or the request ends.
     """
 
@@ -5999,6 +6799,19 @@ class MemoryClient(Client):
         """Makes the next request with a key, or one step of it, find that an earlier attempt may have happened."""
         with self._table.lock:
             self._table.staged.add((_memory_tenant(account), scope, key, step))
+
+    def resume(self) -> None:
+        """Runs each unfinished named operation once, as the background of a real client would."""
+        for context, attempt in self._resumes(None):
+            context.run(attempt.run)
+
+    def _resumes(self, loop: asyncio.AbstractEventLoop | None) -> Iterator[tuple[contextvars.Context, _Attempt]]:
+        named = {(poller.name, poller.scope): poller for poller in self._pollers if isinstance(poller, _Registration)}
+        for record in list(self._table.records.values()):
+            call, context = record.get("operation", {}), contextvars.Context()
+            registered = named.get((call.get("name"), record["scope"]))
+            if registered and (attempt := context.run(registered.follow_offer, {**record, **call}, loop)):
+                yield context, attempt
 
     def _call(self, method: str, path: str, fields: Any, member: str, *, account: Any = None, **_: Any) -> dict[str, Any]:
         url = urlsplit(path)
@@ -6022,7 +6835,12 @@ class AsyncMemoryClient(AsyncClient):
     def __init__(self, *, log: logging.Logger | None = None,
                  on_unknown: Callable[[UnknownOutcome], Any] | None = None) -> None:
         self._client = memory = MemoryClient(log=log, on_unknown=on_unknown)
-        self.stage_unknown = memory.stage_unknown
+        self.stage_unknown, self._resumes = memory.stage_unknown, memory._resumes
+
+    async def resume(self) -> None:
+        """Is like MemoryClient.resume."""
+        for context, attempt in self._resumes(asyncio.get_running_loop()):
+            await context.run(asyncio.ensure_future, attempt.run_async())
 
 
 def _memory_tenant(account: Any) -> str:
@@ -6053,6 +6871,11 @@ class _MemoryTable:
             raise OncedError("stale_token", "the attempt of the step's operation has ended")
         if step and step["name"] in self.records[parent]["skipped"]:
             raise OncedError("step_not_executed", "the operation has continued without the step")
+        call, payment = fields.get("operation"), step and fields.pop("pays", None)
+        if call and "resume" in call:
+            return self._resume(place, self._held(place, call["resume"]))
+        if call:
+            fields["fingerprint"] = json.dumps([call["name"], json.loads(call["input"])], sort_keys=True)
         if self._unstage(parent, step and step["name"]):
             self.records[place] = {**self._new(place, fields), "state": "unknown", "unknown_reason": "staged by a test"}
             self._add_step(parent, step)
@@ -6064,6 +6887,10 @@ class _MemoryTable:
             raise self._refusal("idempotency_conflict", record)
         if record and record.get("settled_by_order"):
             raise _guard_error("guard_already_done", "order", stops=True)
+        if record and "operation" in record:
+            return self._resume(place, record)
+        if record and step and resumes and record.get("response", {}).get("body_omitted"):
+            record.update(state="unknown", on_lapse="retry")
         if record and record["state"] == "completed":
             return {"replayed": True, "response": record["response"], "expires_at": _NEVER}
         if record and (record["state"] == "in_progress" or self.questions.get(place)):
@@ -6082,6 +6909,8 @@ class _MemoryTable:
         if step:
             # A step that may be repeated must not keep a retry from the lookup of a later one.
             self._check_steps(parent, ["unknown"], except_lookups=bool(record))
+            if payment and (question := self._pass_payment(parent, place, step, payment.get("answer", {}).get("status"))):
+                return {"replayed": False, "question": question}
             self.records[parent]["skipped"] += self.records[parent]["released"]
             self._add_step(parent, step)
         new = self._new(place, fields)
@@ -6102,6 +6931,12 @@ class _MemoryTable:
             self._finish(record, fields["response"])
         else:
             record.update(state="unknown", unknown_reason=fields.get("reason", ""))
+            if "operation" in record:
+                try:
+                    self._check_steps(place, ["unknown"], except_lookups=True)
+                    record["operation"].update({"stopped": "code"} if fields.get("stop") else {})
+                except OncedError:
+                    record["operation"]["stopped"] = "step"
         return record
 
     def release(self, place: _ID, fields: dict[str, Any]) -> dict[str, Any]:
@@ -6134,8 +6969,31 @@ class _MemoryTable:
                 "token": next(self.tokens), "lease_expires_at": _NEVER, "on_lapse": "hold", "steps": [],
                 "resumable": bool(fields.get("steps")), "released": [], "skipped": [], "ran_before": False,
                 **_subject_of(fields),
-                **{name: fields[name] for name in ("fingerprint", "owner", "on_lapse", "lookup", "step", "pays", "would_refuse")
-                   if name in fields}}
+                **{name: fields[name] for name in ("fingerprint", "owner", "on_lapse", "lookup", "step", "pays", "would_refuse",
+                                                   "operation") if name in fields}}
+
+    def _resume(self, place: _ID, record: dict[str, Any]) -> dict[str, Any]:
+        if record["state"] == "in_progress" or "stopped" in record["operation"]:
+            raise _pending_error("stopped" in record["operation"])
+        record.update(state="in_progress", attempt=record["attempt"] + 1, token=next(self.tokens), released=[])
+        return {**record, "replayed": False, "step_seed": _step_seed(*place, record["fingerprint"])}
+
+    def _pass_payment(self, parent: _ID, place: _ID, step: dict[str, Any], status: str | None) -> dict[str, Any] | None:
+        """Is like _pass_order, for the step that pays."""
+        record = self.records[parent]
+        if (first := self.records.get(record.get("payment", place))) and not first.get("declined"):
+            raise OncedError("invalid_request", "another step has already paid the order", retry="stop")
+        if record["attempt"] > 1:
+            if status == "paid" or record.keys() & {"canceled", "replaced"}:
+                record["canceled"] = True
+                self._add_step(parent, step)
+                raise OncedError("payment_canceled", "The order was paid or requested again. This request has charged nothing.")
+            if not status:
+                return {"order": True, "token": record["token"], "within": "10s"}
+            if status not in ("unpaid", "failed"):
+                raise _guard_error("guard_in_progress", "order", stops=False)
+        record["payment"] = place
+        return None
 
     def _pass_order(self, place: _ID, fields: dict[str, Any]) -> dict[str, Any] | None:
         """Returns a question about the order of a reserve, or applies its answer and raises the refusal, if any."""
@@ -6146,6 +7004,8 @@ class _MemoryTable:
         if fields.get("observe_guards"):
             fields.update({"would_refuse": refusal.code} if refusal else {})
             return None
+        for member in members:
+            member.update({"replaced": True} if "operation" in member else {})
         if not status:
             if order in self.orders or refusal and refusal.code == "guard_in_progress":
                 raise (OncedError("request_in_progress", "the order is being looked up") if self.orders.get(order) == place
@@ -6182,6 +7042,7 @@ class _MemoryTable:
 
     def _finish(self, record: dict[str, Any], response: dict[str, Any]) -> None:
         record.update(state="completed", response={"headers": [], **response}, expires_at=_NEVER)
+        record.pop("operation", None)
         if record.keys() & {"labels", "step", "pays"} and _declines(record["response"]) and not self._may_have_had_effect(record):
             record["declined"] = True
         elif _undid_steps(record):
@@ -6195,7 +7056,8 @@ class _MemoryTable:
 
     def _is_idle(self, record: dict[str, Any]) -> bool:
         """Reports whether an operation with steps has stopped before it had any effect."""
-        return record["resumable"] and record["state"] == "unknown" and not self._may_have_had_effect(record)
+        return (record["resumable"] and record["state"] == "unknown" and "operation" not in record
+                and not self._may_have_had_effect(record))
 
     def _unstage(self, place: _ID, step: str | None) -> bool:
         """Reports whether an unknown outcome is staged, and removes it. A middleware can have extended the scope."""
@@ -6215,7 +7077,7 @@ class _MemoryTable:
     def _add_step(self, parent: _ID, step: dict[str, Any] | None) -> None:
         if step and step["name"] not in (names := self.records[parent]["steps"]):
             if len(names) == 64:
-                raise OncedError("invalid_request", "an operation can have at most 64 steps")
+                raise OncedError("invalid_request", "an operation can have at most 64 steps", retry="stop")
             names.append(step["name"])
 
     def _check_steps(self, place: _ID, states: list[str], except_lookups: bool = False) -> None:

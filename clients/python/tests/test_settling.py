@@ -423,8 +423,8 @@ class Memory(Base):
 
     def test_readme(self):
         blocks = re.findall("(?s)```python\n(.*?)```", (support.TESTS.parent / "README.md").read_text(encoding="utf-8"))
-        self.assertEqual(len(blocks), 4)
-        exec(blocks[1] + blocks[3], {})  # e2e/packaging runs the first, and test_orders the third.
+        self.assertEqual(len(blocks), 5)
+        exec(blocks[1] + blocks[4], {})  # e2e/packaging, test_orders, and test_named run the others.
 
     def test_redirect(self):
         self.assertEqual([self.flask(lambda: ("", 307, {"Location": "/charge/"}))().status_code for _ in range(2)], [307] * 2)

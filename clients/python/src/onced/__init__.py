@@ -32,7 +32,7 @@ later. In Django, put it earlier in the list. CORS middleware should expose the 
 Retry-After.
 
 An unknown outcome needs an operator, unless the option lookup can settle it. With the option steps, a retry resumes an
-operation at the step where it was interrupted.
+operation at the step where it was interrupted. One that is registered with Client.operation needs no retry.
 
 A client that has lost its key sends a new one. With pays, that key is refused if its order is already paid, or may be:
 
@@ -64,11 +64,13 @@ from ._limits import RECORD_TIMEOUT as RECORD_TIMEOUT
 from ._lookups import NOT_FOUND, Question
 from ._memory import AsyncMemoryClient, MemoryClient
 from ._middleware import current_operation
+from ._named import NamedOperation
 from ._notices import UnknownOutcome
 from ._operation import LOST as LOST
 from ._operation import Operation as Operation
 from ._orders import Pays
 from ._polling import Lookup
+from ._problems import error_response
 from ._request import Request as Request
 from ._signal import Signal
 from ._steps import Step
@@ -76,4 +78,5 @@ from ._wsgi import WSGIMiddleware
 
 __all__ = ["ASGIMiddleware", "WSGIMiddleware", "DjangoMiddleware", "current_operation", "Client", "AsyncClient",
            "NotExecuted", "OncedError", "new_key", "send_once", "advise", "NOT_FOUND", "Question", "Lookup", "Step",
-           "Signal", "UnknownOutcome", "MemoryClient", "AsyncMemoryClient", "Guard", "Route", "Pays"]
+           "Signal", "UnknownOutcome", "MemoryClient", "AsyncMemoryClient", "Guard", "Route", "Pays",
+           "NamedOperation", "error_response"]

@@ -7,16 +7,15 @@ application has none, the function gets a loop of its own.
 from __future__ import annotations
 
 import asyncio
-import contextlib
 import contextvars
 import inspect
-import sys
 import threading
 from collections.abc import Callable, Hashable
 from concurrent.futures import Future, wait as wait_for_all
 from typing import Any
 
 from ._background import _awaited
+from ._transactions import _close_django_connections
 
 _MAX_OVERDUE = 100  # calls of one kind that still occupy a thread after their time limit
 
@@ -65,8 +64,7 @@ class _Callbacks:
                 future.set_result(_call_here(call, limit, loop))
             except BaseException as error:
                 future.set_exception(error)
-            with contextlib.suppress(Exception):  # Django opens connections for each thread, if it is set up.
-                sys.modules["django.db"].connections.close_all()
+            _close_django_connections()
 
         threading.Thread(target=run, name="onced-callback", daemon=True).start()
         if not wait_for_all([future], limit).done:

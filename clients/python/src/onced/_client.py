@@ -27,12 +27,13 @@ from ._keys import _account_name, tenant_of
 from ._labels import _explain_old_node, _with_label_fields
 from ._limits import CALL_TIMEOUT, CANCEL_TIMEOUT
 from ._lookups import Question
+from ._named import NamedOperation, _Registration
 from ._notices import _check_on_unknown
 from ._once import _check_function, _run, _run_async
 from ._operation import Operation, _abandon
 from ._orders import Pays
 from ._policy import _once_policy
-from ._polling import Lookup, _Poller
+from ._polling import Lookup, _Poller, _Polling
 from ._results import _to_json
 from ._transport import _Node, _decode_result, _path, _shorten, _with_durations
 
@@ -54,7 +55,7 @@ class Client:
     """
 
     _in_memory = False
-    _pollers: list[_Poller]  # only of a client in memory
+    _pollers: list[_Polling]  # only of a client in memory
 
     def __init__(self, nodes=None, token=None, *, log=None, cluster_id=None, on_unknown=None):
         _check_on_unknown(on_unknown)
@@ -113,6 +114,16 @@ class Client:
         """
         return Lookup(_Poller(self, name, scope or "", function, declined=declined))
 
+    def operation(self, name: str, function: Callable[[Operation, Any], Any], **options: Any) -> NamedOperation:
+        """Registers an operation that this process also resumes in the background. Call it when the process starts.
+
+        function receives the Operation and the input of a call, and has effects only in steps. All instances of the
+        service share the name. timeout is required, and limits each step. lease and wait are 10 seconds by default.
+        scope, retention, tombstone, pays, labels, once_per, one_at_a_time, declined, and on_unknown are those of once,
+        but labels and the order in pays are functions of the input. Lookups find the account in current_operation.
+        """
+        return NamedOperation(_Registration(self, name, function, options, is_async=False))
+
     def reserve(self, key, fingerprint="", *, lease=30, wait=0, scope="", account=None, timeout=30, _tag="",
                 _limit=None, **options):
         """Requests the right to run an operation. If "replayed" is true in the result, the operation is done.
@@ -129,7 +140,9 @@ class Client:
             while (not reserved["replayed"] and "question" not in reserved
                    and not self._binding.hold((scope or "", key, reserved.get("token")))):
                 # A holder on a replaced node has the same token. The next reservation gets another one.
-                self._post(key, "release", {"token": reserved["token"]}, "key", timeout=timeout, **target)
+                # By its owner, a release keeps a named operation that was already pending.
+                holder = {"owner": fields["owner"]} if "operation" in fields else {"token": reserved["token"]}
+                self._post(key, "release", holder, "key", timeout=timeout, **target)
                 fields["owner"] = "r" + fields["owner"]  # A node refuses an owner that has released the key.
                 reserved = self._post(key, "reserve", fields, "replayed", wait=wait, timeout=timeout, **target)
             if "question" in reserved:
@@ -188,6 +201,10 @@ class Client:
         digest = fingerprint("", "", "", [("content-type", "application/json")], _to_json(request)[0].encode())
         account = None if account is None else _account_name(account)
         operation = policy.operation(self, key, scope, account, {"fingerprint": digest, **options})
+        return self._take(operation, wait) or operation
+
+    def _take(self, operation: Operation, wait: float) -> dict | None:
+        """Returns the replay of an operation, or None if it must run now."""
         watch = (_current.get() or operation).watch  # of the handler that makes this call, if there is one
         watch.refusal = None
         try:
@@ -195,10 +212,9 @@ class Client:
         except OncedError as error:
             watch.refusal = error if _is_guard_refusal(error) else None
             raise
-        if stored:
-            return stored
-        operation.confirm()
-        return operation
+        if not stored:
+            operation.confirm()
+        return stored
 
     def _cancel(self, key, owner, target, deadline):
         try:
@@ -342,3 +358,7 @@ class AsyncClient:
                declined: Callable[[Any], Any] | None = None) -> Lookup:
         """Is like Client.lookup, and not asynchronous. Call it in the event loop that the function needs."""
         return self._client.lookup(name, function, scope=scope, declined=declined)
+
+    def operation(self, name: str, function: Callable[[Operation, Any], Any], **options: Any) -> NamedOperation:
+        """Is like Client.operation, and not asynchronous. Call it in the event loop in which the resumes must run."""
+        return NamedOperation(_Registration(self._client, name, function, options, is_async=True))

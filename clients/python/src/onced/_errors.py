@@ -22,6 +22,8 @@ CODES = {  # the status, the advice, and the title of each error (section 5.12 o
     "guard_in_progress": (409, "same_key", "Another request for the same thing is still running"),
     "guard_outcome_unknown": (409, "same_key", "Another request for the same thing may have taken effect"),
     "guard_already_done": (409, "stop", "Another request for the same thing has already been processed"),
+    "operation_pending": (409, "same_key", "The request is stored, but its operation has not ended yet"),
+    "payment_canceled": (409, "stop", "The operation was interrupted, and will not make its payment"),
     "response_too_large": (413, "fix", "The response is too large to store"),
     "request_too_large": (413, "fix", "The request is too large"),
     "rate_limited": (429, "same_key", "Too many requests"),
@@ -47,6 +49,9 @@ class OncedError(Exception):
         self.status, advice, self.title = CODES.get(code, CODES["unavailable"])
         self.code, self.detail, self.retry, self.retry_after = code, detail, retry or advice, retry_after
         self.record = record or {}  # the record that caused the error, without its response
+
+    def __reduce__(self) -> tuple[Any, ...]:
+        return type(self), (self.code, self.detail), self.__dict__
 
 
 def _is_guard_refusal(error: BaseException) -> bool:

@@ -6,6 +6,7 @@ and share. For the same reason, it must not start in the processes of a pool.
 
 from __future__ import annotations
 
+import importlib
 import os
 import sys
 import traceback
@@ -66,3 +67,23 @@ def _follow_forks(start: Callable[[], None], stop: Callable[[], None]) -> None:
     uwsgi: Any = sys.modules.get("uwsgi")
     if uwsgi:  # It forks without Python.
         uwsgi.post_fork_hook = then(getattr(uwsgi, "post_fork_hook", int), start)
+
+
+def _is_loading_celery() -> bool:
+    """Reports whether a command of Celery is loading the application, and not yet running tasks."""
+    callers = {_module_of(frame) for frame in _callers()}
+    return "celery.bin.celery" in callers and callers.isdisjoint(("billiard.pool", "celery.worker.consumer.consumer"))
+
+
+def _follow_celery(start: Callable[[], None], stop: Callable[[], None]) -> None:
+    """Calls start in each process that runs Celery's tasks. Calls stop at its end, and in the parent before it forks."""
+
+    def ready(sender: Any, **_: Any) -> None:
+        if all(kind.__module__ != "celery.concurrency.prefork" for kind in type(sender.pool).__mro__):
+            start()
+
+    if "celery" in sys.modules:
+        signals = importlib.import_module("celery.signals")
+        for name, receiver in [("worker_init", lambda **_: stop()), ("worker_process_init", lambda **_: start()),
+                               ("worker_ready", ready), ("worker_process_shutdown", lambda **_: stop())]:
+            getattr(signals, name).connect(receiver, weak=False, dispatch_uid=__name__)

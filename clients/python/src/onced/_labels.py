@@ -149,11 +149,11 @@ def _guards_in(fields: Mapping[str, Any]) -> dict[str, Any]:
 
 
 def _explain_old_node(error: OncedError) -> OncedError:
-    """Replaces the error with which a node of an earlier release refuses labels or pays."""
-    unknown = error.code == "invalid_request" and re.search('"(labels|pays)" is unknown', error.detail)
+    """Replaces the error with which a node of an earlier release refuses labels, pays, or a named operation."""
+    unknown = error.code == "invalid_request" and re.search('"(labels|pays|operation)" is unknown', error.detail)
     if not unknown:
         return error
-    feature = "pays" if unknown[1] == "pays" else "labels and guards"
+    feature = {"labels": "labels and guards", "pays": "pays", "operation": "named operations"}[unknown[1]]
     explained = OncedError("unavailable", f"the nodes need an upgrade, because they do not support {feature} "
                            f"({error.detail})", retry_after=1)
     explained.uncertain = error.uncertain

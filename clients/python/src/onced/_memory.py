@@ -2,17 +2,21 @@
 
 from __future__ import annotations
 
+import asyncio
+import contextvars
 import copy
 import hashlib
 import itertools
+import json
 import logging
 import re
 import secrets
 import threading
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from typing import Any
 from urllib.parse import parse_qsl, unquote, urlsplit
 
+from ._attempt import _Attempt, _pending_error
 from ._client import AsyncClient, Client
 from ._declines import _declines
 from ._errors import OncedError
@@ -21,6 +25,7 @@ from ._labels import _guards_in
 from ._memoryguards import _blocks, _contradicts, _guard_error, _guard_refusal, _subject_of
 from ._memoryorders import _judge_order, _order_id, _undid_steps
 from ._middleware import _FUNCTION_SCOPE
+from ._named import _Registration
 from ._notices import UnknownOutcome
 from ._steps import _STEP_SCOPE, _step_key
 
@@ -30,7 +35,7 @@ _NEVER = "2999-01-01T00:00:00.000Z"
 class MemoryClient(Client):
     """A Client for unit tests that needs no cluster. Pass it as the client of a middleware, or call once.
 
-    It has no clock: nothing expires, a duplicate does not wait, "not found" and "unpaid" count at once, and no lookup
+    It has no clock: nothing expires, a duplicate does not wait, "not found" and "unpaid" count at once, and nothing
     runs in the background. on_unknown is called before the call or the request ends.
     """
 
@@ -45,6 +50,19 @@ class MemoryClient(Client):
         """Makes the next request with a key, or one step of it, find that an earlier attempt may have happened."""
         with self._table.lock:
             self._table.staged.add((_memory_tenant(account), scope, key, step))
+
+    def resume(self) -> None:
+        """Runs each unfinished named operation once, as the background of a real client would."""
+        for context, attempt in self._resumes(None):
+            context.run(attempt.run)
+
+    def _resumes(self, loop: asyncio.AbstractEventLoop | None) -> Iterator[tuple[contextvars.Context, _Attempt]]:
+        named = {(poller.name, poller.scope): poller for poller in self._pollers if isinstance(poller, _Registration)}
+        for record in list(self._table.records.values()):
+            call, context = record.get("operation", {}), contextvars.Context()
+            registered = named.get((call.get("name"), record["scope"]))
+            if registered and (attempt := context.run(registered.follow_offer, {**record, **call}, loop)):
+                yield context, attempt
 
     def _call(self, method: str, path: str, fields: Any, member: str, *, account: Any = None, **_: Any) -> dict[str, Any]:
         url = urlsplit(path)
@@ -68,7 +86,12 @@ class AsyncMemoryClient(AsyncClient):
     def __init__(self, *, log: logging.Logger | None = None,
                  on_unknown: Callable[[UnknownOutcome], Any] | None = None) -> None:
         self._client = memory = MemoryClient(log=log, on_unknown=on_unknown)
-        self.stage_unknown = memory.stage_unknown
+        self.stage_unknown, self._resumes = memory.stage_unknown, memory._resumes
+
+    async def resume(self) -> None:
+        """Is like MemoryClient.resume."""
+        for context, attempt in self._resumes(asyncio.get_running_loop()):
+            await context.run(asyncio.ensure_future, attempt.run_async())
 
 
 def _memory_tenant(account: Any) -> str:
@@ -99,6 +122,11 @@ class _MemoryTable:
             raise OncedError("stale_token", "the attempt of the step's operation has ended")
         if step and step["name"] in self.records[parent]["skipped"]:
             raise OncedError("step_not_executed", "the operation has continued without the step")
+        call, payment = fields.get("operation"), step and fields.pop("pays", None)
+        if call and "resume" in call:
+            return self._resume(place, self._held(place, call["resume"]))
+        if call:
+            fields["fingerprint"] = json.dumps([call["name"], json.loads(call["input"])], sort_keys=True)
         if self._unstage(parent, step and step["name"]):
             self.records[place] = {**self._new(place, fields), "state": "unknown", "unknown_reason": "staged by a test"}
             self._add_step(parent, step)
@@ -110,6 +138,10 @@ class _MemoryTable:
             raise self._refusal("idempotency_conflict", record)
         if record and record.get("settled_by_order"):
             raise _guard_error("guard_already_done", "order", stops=True)
+        if record and "operation" in record:
+            return self._resume(place, record)
+        if record and step and resumes and record.get("response", {}).get("body_omitted"):
+            record.update(state="unknown", on_lapse="retry")
         if record and record["state"] == "completed":
             return {"replayed": True, "response": record["response"], "expires_at": _NEVER}
         if record and (record["state"] == "in_progress" or self.questions.get(place)):
@@ -128,6 +160,8 @@ class _MemoryTable:
         if step:
             # A step that may be repeated must not keep a retry from the lookup of a later one.
             self._check_steps(parent, ["unknown"], except_lookups=bool(record))
+            if payment and (question := self._pass_payment(parent, place, step, payment.get("answer", {}).get("status"))):
+                return {"replayed": False, "question": question}
             self.records[parent]["skipped"] += self.records[parent]["released"]
             self._add_step(parent, step)
         new = self._new(place, fields)
@@ -148,6 +182,12 @@ class _MemoryTable:
             self._finish(record, fields["response"])
         else:
             record.update(state="unknown", unknown_reason=fields.get("reason", ""))
+            if "operation" in record:
+                try:
+                    self._check_steps(place, ["unknown"], except_lookups=True)
+                    record["operation"].update({"stopped": "code"} if fields.get("stop") else {})
+                except OncedError:
+                    record["operation"]["stopped"] = "step"
         return record
 
     def release(self, place: _ID, fields: dict[str, Any]) -> dict[str, Any]:
@@ -180,8 +220,31 @@ class _MemoryTable:
                 "token": next(self.tokens), "lease_expires_at": _NEVER, "on_lapse": "hold", "steps": [],
                 "resumable": bool(fields.get("steps")), "released": [], "skipped": [], "ran_before": False,
                 **_subject_of(fields),
-                **{name: fields[name] for name in ("fingerprint", "owner", "on_lapse", "lookup", "step", "pays", "would_refuse")
-                   if name in fields}}
+                **{name: fields[name] for name in ("fingerprint", "owner", "on_lapse", "lookup", "step", "pays", "would_refuse",
+                                                   "operation") if name in fields}}
+
+    def _resume(self, place: _ID, record: dict[str, Any]) -> dict[str, Any]:
+        if record["state"] == "in_progress" or "stopped" in record["operation"]:
+            raise _pending_error("stopped" in record["operation"])
+        record.update(state="in_progress", attempt=record["attempt"] + 1, token=next(self.tokens), released=[])
+        return {**record, "replayed": False, "step_seed": _step_seed(*place, record["fingerprint"])}
+
+    def _pass_payment(self, parent: _ID, place: _ID, step: dict[str, Any], status: str | None) -> dict[str, Any] | None:
+        """Is like _pass_order, for the step that pays."""
+        record = self.records[parent]
+        if (first := self.records.get(record.get("payment", place))) and not first.get("declined"):
+            raise OncedError("invalid_request", "another step has already paid the order", retry="stop")
+        if record["attempt"] > 1:
+            if status == "paid" or record.keys() & {"canceled", "replaced"}:
+                record["canceled"] = True
+                self._add_step(parent, step)
+                raise OncedError("payment_canceled", "The order was paid or requested again. This request has charged nothing.")
+            if not status:
+                return {"order": True, "token": record["token"], "within": "10s"}
+            if status not in ("unpaid", "failed"):
+                raise _guard_error("guard_in_progress", "order", stops=False)
+        record["payment"] = place
+        return None
 
     def _pass_order(self, place: _ID, fields: dict[str, Any]) -> dict[str, Any] | None:
         """Returns a question about the order of a reserve, or applies its answer and raises the refusal, if any."""
@@ -192,6 +255,8 @@ class _MemoryTable:
         if fields.get("observe_guards"):
             fields.update({"would_refuse": refusal.code} if refusal else {})
             return None
+        for member in members:
+            member.update({"replaced": True} if "operation" in member else {})
         if not status:
             if order in self.orders or refusal and refusal.code == "guard_in_progress":
                 raise (OncedError("request_in_progress", "the order is being looked up") if self.orders.get(order) == place
@@ -228,6 +293,7 @@ class _MemoryTable:
 
     def _finish(self, record: dict[str, Any], response: dict[str, Any]) -> None:
         record.update(state="completed", response={"headers": [], **response}, expires_at=_NEVER)
+        record.pop("operation", None)
         if record.keys() & {"labels", "step", "pays"} and _declines(record["response"]) and not self._may_have_had_effect(record):
             record["declined"] = True
         elif _undid_steps(record):
@@ -241,7 +307,8 @@ class _MemoryTable:
 
     def _is_idle(self, record: dict[str, Any]) -> bool:
         """Reports whether an operation with steps has stopped before it had any effect."""
-        return record["resumable"] and record["state"] == "unknown" and not self._may_have_had_effect(record)
+        return (record["resumable"] and record["state"] == "unknown" and "operation" not in record
+                and not self._may_have_had_effect(record))
 
     def _unstage(self, place: _ID, step: str | None) -> bool:
         """Reports whether an unknown outcome is staged, and removes it. A middleware can have extended the scope."""
@@ -261,7 +328,7 @@ class _MemoryTable:
     def _add_step(self, parent: _ID, step: dict[str, Any] | None) -> None:
         if step and step["name"] not in (names := self.records[parent]["steps"]):
             if len(names) == 64:
-                raise OncedError("invalid_request", "an operation can have at most 64 steps")
+                raise OncedError("invalid_request", "an operation can have at most 64 steps", retry="stop")
             names.append(step["name"])
 
     def _check_steps(self, place: _ID, states: list[str], except_lookups: bool = False) -> None:

@@ -35,6 +35,11 @@ def _contradicts(record: _Record, fields: _Record) -> bool:
                for old in _guards_in(record).values() for new in _guards_in(fields).values())
 
 
+def _goes_on(record: _Record) -> bool:
+    """Reports whether an operation is running, or will be resumed."""
+    return bool(record["state"] == "in_progress" or "operation" in record and not record["operation"].get("stopped"))
+
+
 def _blocks(record: _Record) -> bool:
     if record["state"] == "completed":
         is_success = "once_per" in record or "pays" in record and record.get("order_status") != "failed"
@@ -50,7 +55,7 @@ def _guard_refusal(new: _Record, others: Iterable[_Record], is_idle: Callable[[_
             if not _guard_counts(new, guard, other) or other.get("declined") or is_idle(other):
                 continue
             if other["state"] != "completed":
-                obstacles.append(("guard_outcome_unknown" if other["state"] == "unknown" else "guard_in_progress", guard, other))
+                obstacles.append(("guard_outcome_unknown" if not _goes_on(other) else "guard_in_progress", guard, other))
             elif option == "once_per":
                 obstacles.append(("guard_already_done", guard, other))
     if not obstacles:

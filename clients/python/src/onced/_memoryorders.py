@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from ._declines import _declines, _marks
 from ._errors import OncedError
-from ._memoryguards import _Record, _guard_error
+from ._memoryguards import _Record, _goes_on, _guard_error
 
 
 def _order_id(record: _Record) -> tuple[str, ...]:
@@ -15,13 +15,13 @@ def _order_id(record: _Record) -> tuple[str, ...]:
 def _undid_steps(record: _Record) -> bool:
     """Reports whether the response of an operation frees its order, although its steps had an effect."""
     response = record["response"]
-    return ("pays" in record and not record["ran_before"] and _declines(response)
-            and bool(_marks(response["headers"]) or record["pays"]["proof"]))
+    return "canceled" in record or ("pays" in record and not record["ran_before"] and _declines(response)
+                                    and bool(_marks(response["headers"]) or record["pays"]["proof"]))
 
 
 def _judge_order(status: str, proof: bool, members: list[_Record]) -> tuple[list[_Record], OncedError | None]:
     """Returns the records of an order that an answer settles, and the refusal of the attempt, if any."""
-    if status not in ("paid", "unpaid", "failed") or any(member["state"] == "in_progress" for member in members):
+    if status not in ("paid", "unpaid", "failed") or any(_goes_on(member) for member in members):
         return [], _guard_error("guard_in_progress", "order", stops=False)
     unknown = [member for member in members if member["state"] == "unknown" and not member["resumable"]]
     done = [member for member in members if member["state"] == "completed"]

@@ -14,7 +14,7 @@ from urllib.parse import quote, unquote
 from ._client import AsyncClient, Client
 from ._declines import _declines, _marks, _only_mark, _passed_marks
 from ._durations import _in_seconds, _seconds
-from ._errors import OncedError, _GuardInside, _Unprotected, _is_guard_refusal, _too_large, _unreadable_body
+from ._errors import OncedError, _GuardInside, _Unprotected, _too_large, _unreadable_body
 from ._fingerprint import _form_type, fingerprint
 from ._hooks import _current, _install_hooks
 from ._keys import _account_name, _is_anonymous, _is_nobody, _plain_key, _text_of_id, parse_key
@@ -26,6 +26,7 @@ from ._operation import Operation
 from ._orders import _Order, _call_in_loop
 from ._pages import _is_navigation, _page
 from ._policy import _check_payment_options, _middleware_policy
+from ._problems import _problem_response
 from ._recorder import _Recorder, _Reply, _misleads
 from ._request import Request
 from ._responses import _decode_response, _encode_response, _end_to_end, _markers, _readable, _values
@@ -465,21 +466,10 @@ class _Middleware:
 
     def refuse(self, error: OncedError, markers=(), request: Request | None = None) -> _Reply:
         """Returns an error as application/problem+json (RFC 9457) or, for a browser, as a page."""
-        problem = {"type": f"/problems/{error.code}", "title": error.title, "status": error.status,
-                   "detail": error.detail, "code": error.code, "retry": error.retry}
-        headers = [("content-type", "application/problem+json"), ("cache-control", "no-store"), *markers]
-        if error.retry_after:
-            problem["retry_after"] = error.retry_after
-            headers.append(("retry-after", str(error.retry_after)))
-        if error.code == "unauthenticated":
-            headers.append(("www-authenticate", "Bearer"))
-        if error.code in ("request_in_progress", "outcome_unknown") and not markers:
-            headers.append(("onced-outcome", "unknown"))  # A gateway in front of this service must not store the error.
-        if _is_guard_refusal(error) or isinstance(error, _GuardInside):
-            headers.append(("onced-outcome", "not-executed"))  # The key must stay unused at such a gateway too.
+        headers, body = _problem_response(error, markers)
         if request and _is_navigation(request):
             return _Reply(error.status, [("content-type", "text/html; charset=utf-8"), *headers[1:]], _page(error))
-        return _Reply(error.status, headers, json.dumps(problem).encode())
+        return _Reply(error.status, headers, body)
 
 
 @contextlib.contextmanager

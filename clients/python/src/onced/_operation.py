@@ -37,6 +37,7 @@ class Operation:
     """An operation that this process has reserved. A handler can use these attributes:
 
     key: the idempotency key.
+    account: its account as a string, or None.
     token: a number that is larger for every later reservation. Other services can use it to refuse older attempts.
     attempt: 1, unless on_lapse is "retry" and an earlier attempt may have happened.
     lost: whether the reservation is lost, so that another attempt can run at the same time.
@@ -72,12 +73,16 @@ class Operation:
         self.other = None  # the replay of another attempt, whose response counts instead
 
     @property
+    def account(self) -> str | None:
+        return self.target["account"]
+
+    @property
     def signal(self) -> Signal:
         return Signal(self.deadline)
 
     def step(self, name: str, function: Callable[[Step], Any], *, lookup: Callable[[Question], Any] | None = None,
              on_lapse: str = "hold", timeout: float | str | None = None,
-             declined: Callable[[Any], Any] | None = None) -> Any:
+             declined: Callable[[Any], Any] | None = None, pays: bool = False) -> Any:
         """Calls function with a Step, and returns its result. If an earlier attempt of the operation has finished the
         step with this name, it returns the stored result instead. The types of a result are those of Client.once.
 
@@ -87,12 +92,15 @@ class Operation:
 
         declined says whether a result of function or lookup had no effect. A guard lets another key run after an
         operation only if all of its steps were declined or not executed.
+
+        pays marks the step that charges the order of a named operation. If a resume must not charge anymore, the step
+        raises the error payment_canceled instead, and the function can undo its work in further steps.
         """
         raise RuntimeError(f"the operation cannot have the step {name!r}; pass steps=True to the middleware or to once")
 
     def astep(self, name: str, function: Callable[[Step], Any], *, lookup: Callable[[Question], Any] | None = None,
               on_lapse: str = "hold", timeout: float | str | None = None,
-              declined: Callable[[Any], Any] | None = None) -> Coroutine[Any, Any, Any]:
+              declined: Callable[[Any], Any] | None = None, pays: bool = False) -> Coroutine[Any, Any, Any]:
         """Is like step for asyncio. It awaits the result of function, and cancels it after the timeout."""
         return self.step(name, function)
 
@@ -117,6 +125,7 @@ class Operation:
         self.token, self.attempt = reserved["token"], reserved["attempt"]
         self.would_refuse = reserved.get("would_refuse")
         self.step_seed = reserved["step_seed"] if self.options.get("steps") else ""
+        self.earlier_steps = reserved.get("steps") or []
         self.renewed, self.lease_ends = sent, _parse_time(reserved["lease_expires_at"])
         return None
 
@@ -261,11 +270,14 @@ class Operation:
             if self.outcome == "not-executed":
                 self.client.release(self.key, self.token, **target)
             else:
-                self.client.complete(self.key, self.token, unknown=self.reason, **target)
+                self.report_unknown(target)
             self.recorded = True
         except OncedError as error:
             if error.code not in LOST:
                 raise
+
+    def report_unknown(self, target: dict[str, Any]) -> None:
+        self.client.complete(self.key, self.token, unknown=self.reason, **target)
 
     def reserve_again(self) -> bool:
         """Reserves the key again, because the reservation was lost before the response was stored. Returns True if

@@ -8,12 +8,14 @@ from __future__ import annotations
 
 import asyncio
 import contextvars
+import math
 import time
 from collections.abc import Callable
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any
 
 from ._callbacks import _call_here, _loop
+from ._durations import _seconds
 from ._errors import OncedError
 from ._labels import _label_text
 from ._lookups import _check_name
@@ -30,12 +32,14 @@ class Pays:
     """The value of pays. Before every attempt, onced takes the order exclusively, and asks whether it is paid.
 
     order: a string, an integer, a UUID, or a list of up to four, such as a shop and a number. In a middleware, it is a
-        function of the request that returns this, or the name of a placeholder, or a list of such names.
+        function of the request that returns this, or the name of a placeholder, or a list of such names. In a named
+        operation, it is a function of the input.
     lookup: a function of the order that returns "paid", "unpaid", "pending", or "failed", which means that no payment
         stands or is pending. It can be asynchronous. After an exception or any other value, the attempt has to wait.
     proof: says that the lookup asks the provider, or that the operation records its intent first. Only then can the
         lookup free an order after an unknown outcome, or "failed" override a stored success.
     name: an order is unique within this name, whatever the route, the scope, or the account.
+    within: how long after the call of a named operation a resume may start its payment. The default is one hour.
 
     It requires timeout, and a token with the role "gateway".
     """
@@ -44,6 +48,7 @@ class Pays:
     lookup: Callable[[Any], Any]
     proof: bool = False
     name: str = "payment"
+    within: float | str | None = None
 
     def __post_init__(self) -> None:
         if not callable(self.lookup):
@@ -51,11 +56,16 @@ class Pays:
         if not isinstance(self.proof, bool):
             raise ValueError(f"proof is {self.proof!r}; expected True or False")
         _check_name("the name in pays", self.name)
+        within = _seconds("within", self.within)
+        if within is not None and (type(within) not in (int, float) or not 0.001 <= within < math.inf):
+            raise ValueError(f"within is {self.within!r}; expected a positive number of seconds, or a duration such as '1h'")
 
 
-def _check_pays(pays: Any) -> None:
+def _check_pays(pays: Any, is_named: bool = False) -> None:
     if pays is not None and not isinstance(pays, Pays):
         raise ValueError(f"pays is {pays!r:.80}; expected onced.Pays(order=..., lookup=...)")
+    if pays and pays.within is not None and not is_named:
+        raise ValueError("within in pays limits the resumes of a named operation; remove it, or use Client.operation")
 
 
 def _parts_of(order: Any) -> list[Any]:
@@ -90,7 +100,9 @@ class _Order:
 
     def field(self, **answer: Any) -> dict[str, Any]:
         """Returns the field "pays" of a reserve."""
-        return {"order": self.parts, "name": self.pays.name, "proof": self.pays.proof, **({"answer": answer} if answer else {})}
+        within = {"within": f"{round(_seconds('within', self.pays.within) * 1000)}ms"} if self.pays.within else {}
+        return {"order": self.parts, "name": self.pays.name, "proof": self.pays.proof, **within,
+                **({"answer": answer} if answer else {})}
 
     def status(self, client: Client, limit: float) -> str:
         """Returns the result of the lookup, or "unknown" if it has none within limit seconds."""

@@ -1,4 +1,4 @@
-"""Lookups in the background, which settle the operations that no client retries."""
+"""Polling for lookups and resumes, which end the operations that no client retries."""
 
 from __future__ import annotations
 
@@ -22,10 +22,8 @@ if TYPE_CHECKING:
     from ._client import Client
 
 _FIRST_POLL = 1  # seconds in which the application can finish its start
-_MAX_POLL_PAUSE = 30  # seconds after repeated errors
-_POLL_LIMIT = 8  # lookups of one name that run at the same time
 
-_pollers: list[_Poller] = []  # those that are open; a forked process inherits them
+_pollers: list[_Polling] = []  # those that are open; a forked process inherits them
 
 
 class Lookup:
@@ -39,16 +37,26 @@ class Lookup:
         self._poller.close()
 
 
-class _Poller(_Finder):
-    """A lookup with a name. It fetches the questions for that name from the cluster."""
+class _Polling:
+    """A function with a name. It fetches the questions for that name from the cluster."""
 
-    def __init__(self, client: Client, name: str, scope: str, function: Callable[[Question], Any],
-                 encode: Callable[[Any], dict[str, Any]] | None = None,
-                 declined: Callable[[Any], Any] | None = None) -> None:
-        super().__init__(client, function, encode, declined)
-        _check_name("the name of the lookup", name)
+    kind: str  # Each kind has its own names.
+    slots: int  # questions that are answered at the same time
+    max_pause: int  # seconds after repeated errors
+    poll_fields: dict[str, Any] = {}
+    client: Client
+    function: Callable[..., Any]
+
+    def answer(self, asked: dict[str, Any]) -> None:
+        """Handles a question, in a thread that occupies a slot."""
+        raise NotImplementedError
+
+    def is_like(self, twin: Any) -> bool:
+        return _same_function(twin.function, self.function)
+
+    def register(self, name: str, scope: str) -> None:
+        _check_name(f"the name of the {self.kind}", name)
         self.name, self.scope, self.loop = name, scope, _running_loop()
-        self.callbacks = None if client._in_memory else _Callbacks()
         self.turn: tuple[int, object] | None = None  # the process of the thread that may poll, and its ticket
         self.closed = True
         self.open()
@@ -59,18 +67,24 @@ class _Poller(_Finder):
             if not self.closed:
                 return
             for twin in self.twins():
-                if not _same_function(twin.function, self.function) or type(twin.encode) is not type(self.encode):
-                    raise ValueError(f"another lookup has the name {self.name!r} and the scope {self.scope!r}, and "
-                                     "would not find the operations of this one; choose another name, or close the first")
+                if not self.is_like(twin):
+                    raise ValueError(f"another {self.kind} has the name {self.name!r} and the scope {self.scope!r}, and "
+                                     "would get the keys of this one; choose another name, or close the first")
             for twin in self.twins():  # Django creates its middleware again for each test.
                 if twin.client.token == self.client.token:
                     twin.stop()
             self.closed = False
             self.registry().append(self)
         if not self.client._in_memory:
-            _restart_after_forks()
-            if not _is_preloading():
-                self.start()
+            self.start_in_workers()
+
+    def start_in_workers(self) -> None:
+        _restart_after_forks()
+        if not self.is_preloading():
+            self.start()
+
+    def is_preloading(self) -> bool:
+        return _is_preloading()
 
     def close(self) -> None:
         with _shared(_pollers_lock):
@@ -81,18 +95,13 @@ class _Poller(_Finder):
                 for twin in self.twins()[-1:]:
                     twin.start()
 
-    def registry(self) -> list[_Poller]:
+    def registry(self) -> list[_Polling]:
         return self.client._pollers if self.client._in_memory else _pollers
 
-    def twins(self) -> list[_Poller]:
-        """Returns the open lookups that get the same questions."""
-        return [other for other in self.registry() if (other.name, other.scope) == (self.name, self.scope)
+    def twins(self) -> list[_Polling]:
+        """Returns the open ones that get the same questions."""
+        return [other for other in self.registry() if (other.kind, other.name, other.scope) == (self.kind, self.name, self.scope)
                 and self.client._shares_cluster(other.client)]
-
-    def use(self) -> None:
-        """Notes that this process, and its event loop if there is one, run operations with the lookup."""
-        self.loop = _running_loop() or self.loop
-        self.start()
 
     def start(self) -> None:
         turn = self.turn
@@ -116,26 +125,49 @@ class _Poller(_Finder):
                 return
             running = [thread for thread in running if thread.is_alive()]
             try:
-                pause, failures = self.poll(running) if len(running) < _POLL_LIMIT else 0.05, 0
+                pause, failures = self.poll(running) if len(running) < self.slots else 0.05, 0
             except Exception as error:
                 if not failures:
                     refused = isinstance(error, OncedError) and error.final and error.status not in (401, 403, 429)
-                    self.client.log.warning("the lookup %r cannot run in the background; trying again: %s%s", self.name,
+                    self.client.log.warning("the %s %r cannot run in the background; trying again: %s%s", self.kind, self.name,
                                             error, "; nodes of older releases need an upgrade" if refused else "")
-                pause, failures = min(2.0 ** min(failures, 10), _MAX_POLL_PAUSE), failures + 1
+                pause, failures = min(2.0 ** min(failures, 10), self.max_pause), failures + 1
 
     def poll(self, running: list[threading.Thread]) -> float:
         """Starts a thread for each question that is due. Returns the time until the next poll."""
-        fields = {"name": self.name, "scope": self.scope, "limit": _POLL_LIMIT - len(running)}
+        fields = {"name": self.name, "scope": self.scope, "limit": self.slots - len(running), **self.poll_fields}
         result = self.client._call("POST", "/v1/lookups", fields, "poll_after", timeout=CALL_TIMEOUT, quiet=True)
         for asked in result.get("questions") or ():
-            if self.closed:
+            if self.closed or not self.turn:
                 break
-            running.append(threading.Thread(target=self.settle, args=(asked, asked.get("account"), self.loop),
-                                            name="onced-lookups", daemon=True))
+            running.append(threading.Thread(target=self.answer, args=(asked,), name="onced-lookups", daemon=True))
             with contextlib.suppress(RuntimeError):  # The process has too many threads. The cluster asks again.
                 running[-1].start()
         return max(float(_seconds("poll_after", result["poll_after"])), 0.01)
+
+
+class _Poller(_Polling, _Finder):
+    """A lookup with a name."""
+
+    kind, slots, max_pause = "lookup", 8, 30
+
+    def __init__(self, client: Client, name: str, scope: str, function: Callable[[Question], Any],
+                 encode: Callable[[Any], dict[str, Any]] | None = None,
+                 declined: Callable[[Any], Any] | None = None) -> None:
+        super().__init__(client, function, encode, declined)
+        self.callbacks = None if client._in_memory else _Callbacks()
+        self.register(name, scope)
+
+    def answer(self, asked: dict[str, Any]) -> None:
+        self.settle(asked, asked.get("account"), self.loop)
+
+    def is_like(self, twin: Any) -> bool:
+        return super().is_like(twin) and type(twin.encode) is type(self.encode)
+
+    def use(self) -> None:
+        """Notes that this process, and its event loop if there is one, run operations with the lookup."""
+        self.loop = _running_loop() or self.loop
+        self.start()
 
 
 def _pollers_lock() -> Any:
@@ -144,11 +176,11 @@ def _pollers_lock() -> Any:
 
 @functools.cache
 def _restart_after_forks() -> None:
-    def for_all(method: Callable[[_Poller], None]) -> None:
+    def for_all(method: Callable[[_Polling], None]) -> None:
         for poller in list(_pollers):
             method(poller)
 
-    _follow_forks(lambda: for_all(_Poller.start), lambda: for_all(_Poller.stop))
+    _follow_forks(lambda: for_all(_Polling.start), lambda: for_all(_Polling.stop))
 
 
 def _same_function(first: Any, second: Any) -> bool:

@@ -47,7 +47,8 @@ class _NotRun(TypeError):
                 "work, and use AsyncClient if it is asynchronous")
 
 
-def _store_result(result: Any, log: logging.Logger) -> tuple[dict, Any]:
+def _store_result(result: Any, log: logging.Logger,
+                  not_kept: Callable[[Exception], None] = lambda _: None) -> tuple[dict, Any]:
     """Returns the response that stores the result of a function, and what the first call of once returns."""
     if inspect.isroutine(result) or isinstance(result, functools.partial):  # such as "lambda: charge"
         raise _NotRun(type(result).__name__)
@@ -58,6 +59,7 @@ def _store_result(result: Any, log: logging.Logger) -> tuple[dict, Any]:
         raise
     except Exception as error:  # noqa: BLE001 (The operation has happened, whatever is wrong with its result.)
         log.warning("the result of an operation cannot be stored, so a repeated call gets an error: %s", error)
+        not_kept(error)
         return _encode_response(200, [], None), result
 
 
@@ -80,7 +82,7 @@ def _stored_result(stored: dict) -> Any:
         raise OncedError("response_not_kept", "the operation is done, but its result was erased")
     if body is None:
         raise OncedError("response_not_kept", "the operation is done, but its result was not kept, because it was too "
-                         "large or had a type that cannot be stored")
+                         "large or had a type that cannot be stored, such as the response of a framework")
     language, _, types = "".join(_values(headers, "onced-types")).partition(" ")
     shape = None
     if language == "python":

@@ -47,6 +47,11 @@ def _step_key(seed: str, name: str) -> str:
     return str(UUID(bytes=hashlib.sha256(f"{seed}\n{name}".encode()).digest()[:16], version=4))
 
 
+def _fails_again(error: OncedError) -> bool:
+    """Reports whether every attempt would get this refusal of a step."""
+    return bool(error.code == "response_not_kept" or error.code == "invalid_request" and error.retry == "stop")
+
+
 class _OperationWithSteps(_SettlingOperation):
     """An operation that has effects only in its steps."""
 
@@ -61,6 +66,8 @@ class _OperationWithSteps(_SettlingOperation):
         self.running: list[str] = []
         self.unawaited: list[str] = []  # The handler has called astep, but not awaited it yet.
         self.closed = False
+        self.earlier_steps: list[str] = []  # that other attempts have begun
+        self.not_executed: dict[str, NotExecuted] = {}  # the errors of the steps that they have continued without
         self.started = False  # A step may have had an effect.
         self.cause: BaseException | None = None  # what once raises if the operation is stopped
         self.stopped_at: str | None = None  # the name of the step
@@ -69,24 +76,24 @@ class _OperationWithSteps(_SettlingOperation):
 
     def step(self, name: str, function: Callable[[Step], Any], *, lookup: Callable[[Question], Any] | None = None,
              on_lapse: str = "hold", timeout: float | str | None = None,
-             declined: Callable[[Any], Any] | None = None) -> Any:
+             declined: Callable[[Any], Any] | None = None, pays: bool = False) -> Any:
         with self.taking(name):
             with self.stopping_on_error(name):
                 if inspect.iscoroutinefunction(function):
                     raise TypeError("step cannot run an asynchronous function; use astep")
                 _refuse_transaction(name, _atomic_database())
-                step = self.begin_step(name, function, lookup, on_lapse, timeout, declined)
+                step = self.begin_step(name, function, lookup, on_lapse, timeout, declined, pays)
             return _run(step, function)
 
     def astep(self, name: str, function: Callable[[Step], Any], *, lookup: Callable[[Question], Any] | None = None,
               on_lapse: str = "hold", timeout: float | str | None = None,
-              declined: Callable[[Any], Any] | None = None) -> Coroutine[Any, Any, Any]:
+              declined: Callable[[Any], Any] | None = None, pays: bool = False) -> Coroutine[Any, Any, Any]:
         async def take() -> Any:
             _loop.set(_running_loop())
             with self.taking(name, awaited=True):
                 with self.stopping_on_error(name):
                     _refuse_transaction(name, await _atomic_database_async())
-                    step = await _in_thread(self.begin_step, name, function, lookup, on_lapse, timeout, declined,
+                    step = await _in_thread(self.begin_astep, name, function, lookup, on_lapse, timeout, declined, pays,
                                             if_canceled=_abandon)
                 return await _run_async(step, function)
 
@@ -118,26 +125,38 @@ class _OperationWithSteps(_SettlingOperation):
         try:
             yield
         except OncedError as error:
-            if error.code == "step_not_executed":
-                raise NotExecuted(f"the step {name!r} was not executed in an earlier attempt") from None
-            raise self.stop(name, error, refused=True) from error
+            if error is self.stopped:
+                raise
+            raise self.step_refused(name, error) from (self.stopped and self.stopped.__cause__ or error)
         except BaseException as error:
             self.stop(name, error)
             raise
 
+    def step_refused(self, name: str, error: OncedError) -> Exception:
+        """Returns what a step raises after the cluster has refused it."""
+        if error.code != "step_not_executed":
+            return self.stop(name, error, refused=True)
+        self.not_executed[name] = NotExecuted(f"the step {name!r} was not executed in an earlier attempt")
+        return self.not_executed[name]
+
+    def begin_astep(self, *arguments: Any) -> Operation | dict[str, Any]:
+        return self.begin_step(*arguments)
+
     def begin_step(self, name: str, function: Callable[[Step], Any], lookup: Callable[[Question], Any] | None,
                    on_lapse: str, timeout: float | str | None,
-                   declined: Callable[[Any], Any] | None) -> Operation | dict[str, Any]:
+                   declined: Callable[[Any], Any] | None, pays: bool) -> Operation | dict[str, Any]:
         """Returns the step if it must run now, else its replay."""
         _check_name("the name of the step", name)
         _check_function("a step", function)
+        if not isinstance(pays, bool):
+            raise ValueError(f"pays is {pays!r:.80}; a step expects True or False")
         policy = self.policy.of_step(self.client, lookup, on_lapse, timeout, declined)
         with self.changed:
             if name in self.names:
                 raise ValueError(f"the operation already has a step named {name!r}; give each step its own name")
             self.names.add(name)
         self.check_may_go_on()
-        step = _StepOperation(policy, self, name, on_lapse)
+        step = self.new_step(policy, name, on_lapse, pays)
         stored = step.reserve()
         self.started = True
         if stored:
@@ -150,6 +169,15 @@ class _OperationWithSteps(_SettlingOperation):
             _abandon(step)
             raise
         return step
+
+    def new_step(self, policy: _Policy, name: str, on_lapse: str, pays: bool) -> _StepOperation:
+        if pays:
+            raise ValueError(f"the step {name!r} has pays, which requires a named operation; use Client.operation")
+        return _StepOperation(policy, self, name, on_lapse)
+
+    def skipped_step(self) -> str | None:
+        """Returns a step that an earlier attempt has begun, and that this one has not reached."""
+        return next((name for name in self.earlier_steps if name not in self.names), None)
 
     def check_may_go_on(self) -> None:
         if self.stopped:
@@ -164,7 +192,7 @@ class _OperationWithSteps(_SettlingOperation):
         problem = OncedError("outcome_unknown", f"{where}; send the request again with the same key", retry_after=1)
         if not refused or not isinstance(error, OncedError):
             problem.status = 504
-        elif error.code == "response_not_kept" or error.code == "outcome_unknown" and error.retry == "stop":
+        elif _fails_again(error) or error.code == "outcome_unknown" and error.retry == "stop":
             problem = OncedError("outcome_unknown", f"{where}; do not repeat it until it has been checked", retry="stop")
         elif error.code in ("outcome_unknown", "request_in_progress", "unavailable"):
             problem = OncedError(error.code, problem.detail, retry_after=error.retry_after or 1)
@@ -174,9 +202,17 @@ class _OperationWithSteps(_SettlingOperation):
             self.stopped, self.stopped_at = problem, name
             self.cause = error if not refused and isinstance(error, Exception) else problem
             self.stop_reason = f"{where}: {type(error).__name__}: {error}"
-        problem.__cause__ = error
-        self.client.log.warning("%s", self.stop_reason)
+            problem.__cause__ = error
+            self.changed.notify_all()
+        self.log_stop()
         return problem
+
+    def log_stop(self) -> None:
+        self.client.log.warning("%s", self.stop_reason)
+
+    def stop_if_unawaited(self) -> None:
+        for name in self.unawaited[:1]:
+            self.stop(name, RuntimeError(f"the step {name!r} never ran; await the result of astep"))
 
     def end(self, outcome: str, response: dict[str, Any] | None = None, reason: str = "") -> None:
         """Waits for the running steps. A middleware waits only until its timeout, after which they go on by themselves."""
@@ -185,10 +221,13 @@ class _OperationWithSteps(_SettlingOperation):
             self.changed.wait_for(lambda: not self.running, None if self.outlasts_timeout else self.signal.remaining())
             for name in self.running[:1]:
                 self.stop(name, TimeoutError("the step was still running at the timeout of the operation"))
-            for name in self.unawaited[:1] if outcome == "executed" else ():
-                self.stop(name, RuntimeError(f"the step {name!r} never ran; await the result of astep"))
+            if outcome == "executed":
+                self.stop_if_unawaited()
         if self.stopped:
             outcome, response, reason = "unknown", None, self.stop_reason
+        elif outcome == "executed" and (skipped := self.skipped_step()):
+            self.client.log.warning("an earlier attempt began the step %r, but this one has skipped it; if it was renamed, "
+                                    "it has run twice", skipped)
         super().end(outcome, response, reason)
 
     def fail(self, error: BaseException) -> None:
@@ -242,8 +281,11 @@ class _StepOperation(_SettlingOperation):
 
     def start(self) -> tuple[Any, ...]:
         super().start()
-        self.deadline = min(self.deadline, self.parent.deadline)
+        self.limit_deadline()
         return (Step(self.key, self.attempt, self.token, self.signal),)
+
+    def limit_deadline(self) -> None:
+        self.deadline = min(self.deadline, self.parent.deadline)
 
     def fail(self, error: BaseException) -> None:
         if not isinstance(error, NotExecuted) and self.options["on_lapse"] == "hold":

@@ -1,9 +1,10 @@
-"""Transactions of Django around a step. They could roll back what the cluster has stored as finished."""
+"""Django's database connections. A transaction around a step could roll back what the cluster has stored as finished."""
 
 from __future__ import annotations
 
 import contextlib
 import sys
+from collections.abc import AsyncIterator
 from typing import Any
 
 
@@ -11,6 +12,23 @@ def _django_connections() -> Any:
     """Returns Django's connections, or None if the program does not use them. It never imports Django."""
     settings = getattr(sys.modules.get("django.conf"), "settings", None)
     return getattr(sys.modules.get("django.db"), "connections", None) if getattr(settings, "configured", False) else None
+
+
+def _close_django_connections() -> None:
+    """Closes the connections of this thread. Django does that only for requests."""
+    with contextlib.suppress(Exception):
+        sys.modules["django.db"].connections.close_all()
+
+
+@contextlib.asynccontextmanager
+async def _own_django_thread() -> AsyncIterator[None]:
+    """Gives the queries of a task their own thread and connections, like those of a request."""
+    sync: Any = _django_connections() and sys.modules.get("asgiref.sync")
+    async with contextlib.AsyncExitStack() as stack:
+        if sync:
+            await stack.enter_async_context(sync.ThreadSensitiveContext())
+            stack.push_async_callback(sync.sync_to_async(_close_django_connections))
+        yield
 
 
 def _is_atomic(connection: Any) -> bool:
