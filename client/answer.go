@@ -43,12 +43,13 @@ func (r *request) markByLookup(byLookup bool) {
 	}
 }
 
-var unknownField = regexp.MustCompile(`"(lookup|steps?|labels|observe_guards|pays)" is unknown`)
+var unknownField = regexp.MustCompile(`"(lookup|steps?|labels|observe_guards|pays|operation)" is unknown`)
 
-// explainOldNode replaces the error with which a node of an earlier release refuses a lookup, steps, labels, or pays.
+// explainOldNode replaces the error with which a node of an earlier release refuses a lookup, steps, labels, pays, or a
+// named operation.
 func explainOldNode(err error) error {
 	if onced.CodeOf(err) != onced.CodeInvalidRequest || !unknownField.MatchString(onced.AsProblem(err).Detail) {
 		return err
 	}
-	return unavailable("a node is too old for lookups, steps, labels, or pays, so nothing was started; upgrade all nodes")
+	return unavailable("a node is too old for lookups, steps, labels, pays, or named operations, so nothing was started; upgrade all nodes")
 }

@@ -65,7 +65,7 @@ type Config struct {
 	Transport http.RoundTripper
 	Logger    *slog.Logger // nil = none
 
-	// OnUnknown is the default for the option of Middleware and Once.
+	// OnUnknown is the default for the option of Middleware, Once, and RegisterOperation.
 	OnUnknown func(UnknownOutcome)
 }
 
@@ -172,6 +172,7 @@ type Client struct {
 
 	checks     []*nodeCheck // one for each node; nil = the nodes are not checked
 	background background   // the search for the leader and the checks
+	resumers   background   // the pollers of named operations
 	requests   running      // of the middleware
 	observed   tally        // of the middleware in the mode Observe
 
@@ -216,6 +217,7 @@ func New(cfg Config) (*Client, error) {
 	c.observed.reporter = c
 	c.cancelsCtx, c.stop = context.WithCancel(context.Background())
 	c.background.ctx, c.background.stop = context.WithCancel(context.Background())
+	c.resumers.ctx, c.resumers.stop = context.WithCancel(context.Background())
 	return c, nil
 }
 
@@ -230,10 +232,12 @@ func (c *Client) UseToken(token string) error {
 
 // Close waits until the operations of Middleware and Once with this Client have ended, and the Client has canceled all
 // reserves whose outcome is unknown, or until ctx ends. It reports the counts of observed requests, stops the lookups in
-// the background, and closes idle connections. It does not wait for other calls that are in progress.
+// the background, and closes idle connections. It does not wait for other calls that are in progress. It starts no
+// further resume of a named operation, and waits for the attempts that are running.
 //
 // Call Close after http.Server.Shutdown, which does not wait for a handler whose HTTP/2 connection is closed.
 func (c *Client) Close(ctx context.Context) error {
+	c.resumers.close()
 	err := c.requests.wait(ctx)
 	c.observed.close(ctx)
 	c.background.close()

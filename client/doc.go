@@ -18,6 +18,9 @@
 // [Pays] pays an order once, even if its client sends a new key. For other operations, see [Options.OncePer] and
 // [Options.OneAtATime].
 //
+// [RegisterOperation] gives a function with steps a name. Any process with that name finishes its calls after a crash, even
+// if the customer has left. It needs no middleware: a handler uses [Operation.Call] and [WriteError], as in its example.
+//
 // [Once] protects a function, for example in a worker that processes a queue. For unit tests, package clienttest has a
 // client that needs no node.
 //

@@ -29,7 +29,7 @@ func startNode(t *testing.T) *client.Client {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { _ = node.Shutdown(context.Background()) })
-	api := httptest.NewServer(httpapi.New(httpapi.Config{Keeper: node, Cluster: node, Authenticator: httpapi.NoAuth{}}))
+	api := httptest.NewServer(httpapi.New(httpapi.Config{Keeper: node, Lookups: node, Cluster: node, Authenticator: httpapi.NoAuth{}}))
 	t.Cleanup(api.Close)
 	c, err := client.New(client.Config{Nodes: []string{api.URL}})
 	if err != nil {

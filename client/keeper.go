@@ -58,7 +58,11 @@ func (c *Client) Reserve(ctx context.Context, r onced.ReserveRequest) (onced.Res
 	}
 	if err == nil && protect.GrantedLate(result, sent, cmp.Or(r.Lease, onced.DefaultLease)) {
 		result, uncertain = onced.ReserveResult{}, true
-		err = &onced.Problem{Code: onced.CodeUnavailable, Detail: "the reservation's lease may have expired before the call ended; nothing was started", RetryAfter: time.Second}
+		detail := "the reservation's lease may have expired before the call ended"
+		if r.Operation == nil { // Otherwise, another process may have resumed it.
+			detail += "; nothing was started"
+		}
+		err = &onced.Problem{Code: onced.CodeUnavailable, Detail: detail, RetryAfter: time.Second}
 	}
 	if err != nil && uncertain && generated {
 		c.cancelInBackground(id, r.Owner)

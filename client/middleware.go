@@ -11,7 +11,6 @@ import (
 	"slices"
 	"strings"
 	"sync/atomic"
-	"time"
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/protect"
@@ -378,20 +377,4 @@ func (o *operation) hideClusterProblem(err error) error {
 }
 
 // fail sends an error response.
-func (o *operation) fail(err error) {
-	p := *onced.AsProblem(err)
-	if p.Code == onced.CodeUnavailable && p.RetryAfter <= 0 {
-		p.RetryAfter = time.Second
-	}
-	if p.Code == onced.CodeUnauthenticated {
-		o.w.Header().Set("WWW-Authenticate", "Bearer")
-	}
-	if p.Code == onced.CodeRequestInProgress || p.Code == onced.CodeOutcomeUnknown {
-		o.w.Header().Set(protect.OutcomeHeader, "unknown") // A gateway in front of the service must not store the refusal.
-	}
-	if p.Code.IsGuard() {
-		o.w.Header().Set(protect.OutcomeHeader, "not-executed") // The key must stay unused there too.
-	}
-	p.Record = nil // The client must not see the token.
-	o.writeProblem(&p, 0)
-}
+func (o *operation) fail(err error) { o.writeProblem(publicProblem(o.w.Header(), err), 0) }

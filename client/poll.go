@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 	"math/rand/v2"
 	"reflect"
 	"slices"
@@ -21,7 +22,7 @@ const (
 	maxPollPause = 30 * time.Second // after errors
 )
 
-// pollers has the names under which this process looks keys up in the background.
+// pollers has the names under which this process looks keys up, or resumes them, in the background.
 var pollers = struct {
 	sync.Mutex
 	names map[lookupName]*poller
@@ -30,14 +31,18 @@ var pollers = struct {
 type lookupName struct {
 	table       any // see tableOf
 	name, scope string
+	operations  bool // the name is that of a named operation
 }
 
-// poller runs the background lookups for one name and scope. The cluster says when they are due.
+// poller fetches the background work for one name and scope: lookups or resumes. The cluster says when it is due.
 type poller struct {
 	lookupName
-	protect.Answerer
-	running   atomic.Int64       // the lookups that have not returned, even after their time limit
-	lifetimes [2]context.Context // the caller's and the Client's
+	// pollOnce returns the pause before its next call. A negative pause means that the keeper has no work in the background.
+	pollOnce   func(context.Context) (time.Duration, error)
+	firstPause time.Duration // likewise
+	maxPause   time.Duration // after errors
+	log        *slog.Logger
+	lifetimes  [2]context.Context // the caller's and the Client's
 }
 
 // tableOf returns a value that is the same for keepers that use the same keys.
@@ -54,37 +59,42 @@ func tableOf(keeper onced.Keeper) any {
 // poll answers the questions for a name in the background, until ctx ends or the keeper's Client is closed. It refuses a
 // name that is in use, because the wrong lookup would not find the operation, which would then run again.
 func poll(ctx context.Context, keeper onced.Keeper, a *protect.Answerer, name string, scopes []string) error {
-	table, open := tableOf(keeper), ctx
-	if c, ok := keeper.(*Client); ok {
-		open = c.background.ctx
-	}
+	table := tableOf(keeper)
 	pollers.Lock()
 	defer pollers.Unlock()
 	for _, scope := range scopes {
 		if err := (onced.QuestionsRequest{Name: name, Scope: scope}).Validate(); err != nil {
 			return errors.New(onced.AsProblem(err).Detail)
 		}
-		if p := pollers.names[lookupName{table, name, scope}]; p != nil && !p.stopped() {
+		if (lookupName{table, name, scope, false}).inUse() {
 			return fmt.Errorf("this process already has a lookup named %q in the scope %q; reuse it, or give each kind of operation its own name", name, scope)
 		}
 	}
 	for _, scope := range scopes {
-		p := &poller{lookupName: lookupName{table, name, scope}, Answerer: *a, lifetimes: [2]context.Context{ctx, open}}
-		p.Find = func(ctx context.Context, q onced.Question) (*onced.Response, error) {
-			p.running.Add(1)
-			defer p.running.Add(-1)
-			return a.Find(ctx, q)
-		}
-		pollers.names[p.lookupName] = p
-		context.AfterFunc(ctx, p.forget)
-		if c, ok := keeper.(*Client); ok {
-			context.AfterFunc(open, p.forget)
-			c.background.run(p.run)
-		} else {
-			go p.run()
-		}
+		p := &poller{lookupName: lookupName{table, name, scope, false}, pollOnce: answering(*a, name, scope), maxPause: maxPollPause, log: a.Log}
+		p.start(ctx, keeper)
 	}
 	return nil
+}
+
+// inUse reports whether the name has a poller. The caller must have locked pollers.
+func (n lookupName) inUse() bool { return pollers.names[n] != nil && !pollers.names[n].stopped() }
+
+// start takes the name, and polls until ctx ends or the keeper's Client is closed. The caller must have locked pollers.
+func (p *poller) start(ctx context.Context, keeper onced.Keeper) {
+	pollers.names[p.lookupName], p.lifetimes = p, [2]context.Context{ctx, ctx}
+	context.AfterFunc(ctx, p.forget)
+	if c, ok := keeper.(*Client); ok {
+		group := &c.background
+		if p.operations {
+			group = &c.resumers
+		}
+		p.lifetimes[1] = group.ctx
+		context.AfterFunc(group.ctx, p.forget)
+		group.run(p.run)
+	} else if p.firstPause >= 0 {
+		go p.run()
+	}
 }
 
 // forget removes a poller that has stopped, unless another one has replaced it.
@@ -102,6 +112,9 @@ func (p *poller) run() {
 	ctx, cancel := context.WithCancel(p.lifetimes[0])
 	defer cancel()
 	defer context.AfterFunc(p.lifetimes[1], cancel)()
+	if !sleep(ctx, p.firstPause) {
+		return
+	}
 	for failures := 0; !p.stopped(); {
 		pause, err := p.pollOnce(ctx)
 		switch {
@@ -111,10 +124,9 @@ func (p *poller) run() {
 			failures = 0
 		default:
 			if failures++; failures == 1 {
-				p.Log.Warn("client: lookups in the background have paused, because the cluster does not list them; lookups require nodes of this release",
-					"name", p.name, "error", err)
+				p.warn(err)
 			}
-			pause = min(minPollPause<<min(failures, 8), maxPollPause)
+			pause = min(minPollPause<<min(failures, 8), p.maxPause)
 			pause -= rand.N(pause / 2)
 		}
 		select {
@@ -124,20 +136,37 @@ func (p *poller) run() {
 	}
 }
 
-// pollOnce answers the questions that are due, and returns the pause before the next call. A negative pause means that
-// the keeper has no lookups in the background.
-func (p *poller) pollOnce(ctx context.Context) (time.Duration, error) {
-	limit := maxQuestions - int(p.running.Load())
-	if limit <= 0 {
-		return minPollPause, nil
+func (p *poller) warn(err error) {
+	work := "lookups"
+	if p.operations {
+		work = "resumes"
 	}
-	call, cancel := context.WithTimeout(ctx, p.Timeout)
-	defer cancel()
-	due, err := p.Lookups.Questions(call, onced.QuestionsRequest{Name: p.name, Scope: p.scope, Limit: limit})
-	var answers sync.WaitGroup
-	for _, q := range due.Questions {
-		answers.Go(func() { p.Answer(ctx, q) })
+	p.log.Warn("client: "+work+" in the background have paused, because the cluster does not list them; "+work+" require nodes of this release",
+		"name", p.name, "error", err)
+}
+
+// answering returns a pollOnce that answers the questions that are due.
+func answering(a protect.Answerer, name, scope string) func(context.Context) (time.Duration, error) {
+	var running atomic.Int64 // the lookups that have not returned, even after their time limit
+	find := a.Find
+	a.Find = func(ctx context.Context, q onced.Question) (*onced.Response, error) {
+		running.Add(1)
+		defer running.Add(-1)
+		return find(ctx, q)
 	}
-	answers.Wait()
-	return due.PollAfter, err
+	return func(ctx context.Context) (time.Duration, error) {
+		limit := maxQuestions - int(running.Load())
+		if limit <= 0 {
+			return minPollPause, nil
+		}
+		call, cancel := context.WithTimeout(ctx, a.Timeout)
+		defer cancel()
+		due, err := a.Lookups.Questions(call, onced.QuestionsRequest{Name: name, Scope: scope, Limit: limit})
+		var answers sync.WaitGroup
+		for _, q := range due.Questions {
+			answers.Go(func() { a.Answer(ctx, q) })
+		}
+		answers.Wait()
+		return due.PollAfter, err
+	}
 }

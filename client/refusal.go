@@ -2,10 +2,13 @@ package client
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"net/http"
+	"time"
 
 	"github.com/onced/onced"
+	"github.com/onced/onced/internal/wire"
 	"github.com/onced/onced/protect"
 )
 
@@ -18,6 +21,35 @@ func WriteRefusal(w http.ResponseWriter, r *http.Request, err error) bool {
 	}
 	(&operation{w: w, r: r}).fail(err)
 	return true
+}
+
+// WriteError responds with an error of [Operation.Call]. An *onced.Problem is sent as JSON, with the headers that Middleware
+// would send, and without its record or cause. Any other error can contain private data, so it becomes a plain 500.
+func WriteError(w http.ResponseWriter, err error) {
+	if _, ok := errors.AsType[*onced.Problem](err); !ok {
+		http.Error(w, http.StatusText(http.StatusInternalServerError), http.StatusInternalServerError)
+		return
+	}
+	wire.WriteProblem(w, publicProblem(w.Header(), err), 0)
+}
+
+// publicProblem returns the problem that the client of a service gets for err, and sets its headers in h.
+func publicProblem(h http.Header, err error) *onced.Problem {
+	p := *onced.AsProblem(err)
+	switch {
+	case p.Code == onced.CodeUnavailable && p.RetryAfter <= 0:
+		p.RetryAfter = time.Second
+	case p.Code == onced.CodeUnauthenticated:
+		h.Set("WWW-Authenticate", "Bearer")
+	case p.Code == onced.CodeRequestInProgress || p.Code == onced.CodeOutcomeUnknown || p.Code == onced.CodePending:
+		h.Set(protect.OutcomeHeader, "unknown") // A gateway in front of the service must not store the refusal.
+	case p.Code.IsGuard():
+		h.Set(protect.OutcomeHeader, "not-executed") // The key must stay unused there too.
+	case p.Code == onced.CodePaymentCanceled:
+		h.Set(protect.OutcomeHeader, onced.OutcomeDeclined)
+	}
+	p.Record = nil // The client must not see the token.
+	return &p
 }
 
 // ownError returns the error of a call of Once. If its function has failed with an inner refusal, the caller must not

@@ -6,6 +6,7 @@ import (
 	"crypto/rand"
 	"errors"
 	"fmt"
+	"slices"
 	"sync"
 	"time"
 
@@ -25,6 +26,9 @@ type StepOptions[T any] struct {
 	// Declined reports whether a result of the function or of Lookup means that the step had no effect. A guard counts an
 	// operation as declined only if each of its steps was declined or not executed.
 	Declined func(T) bool
+	// Pays marks the step that pays the order of a named operation. If a resume must no longer pay, Step fails with
+	// onced.CodePaymentCanceled instead. The operation can then undo its work in further steps, and return that error.
+	Pays bool
 }
 
 // Step runs fn once for each operation, and returns its result. ctx must derive from the context of a handler or of a
@@ -35,6 +39,8 @@ type StepOptions[T any] struct {
 // The handler can continue after two kinds of errors: ErrNotExecuted from fn, and any error from a function with
 // onced.Retry. Every other error stops the operation: later steps fail, and the handler's response is neither stored nor
 // sent. Its client gets a problem instead, and the next retry resumes the operation as soon as the step is settled.
+//
+// The function of [RegisterOperation] also takes steps. There, a step cannot contain another one.
 func Step[T any](ctx context.Context, name string, fn func(context.Context, Attempt) (T, error), options *StepOptions[T]) (result T, err error) {
 	s, _ := ctx.Value(stepsKey{}).(*steps)
 	if s == nil {
@@ -54,10 +60,18 @@ func Step[T any](ctx context.Context, name string, fn func(context.Context, Atte
 		return result, s.refuse(name, err)
 	case s.template.Keeper == nil:
 		return fn(ctx, Attempt{Key: string(t.Request.Key), Number: 1})
+	case s.named != nil:
+		return namedStep(ctx, s.named, t, fn, options.Declined)
 	}
+	return performStep(ctx, s, t, fn, options.Declined)
+}
+
+// performStep performs a step that s has admitted.
+func performStep[T any](ctx context.Context, s *steps, t *task, fn func(context.Context, Attempt) (T, error), declined func(T) bool) (result T, err error) {
+	name := t.Request.Step.Name
 	err = errors.New("the step panicked")
 	defer func() { s.stepEnded(name, t, err) }()
-	result, err = perform(ctx, t, fn, options.Declined)
+	result, err = perform(ctx, t, fn, declined)
 	if p, ok := err.(*onced.Problem); ok && !t.failed && p.Code == onced.CodeStepNotExecuted {
 		t.failed, t.ending.Outcome, err = true, NotExecuted, fmt.Errorf("client: step %q: %w in an earlier attempt", name, ErrNotExecuted)
 	}
@@ -75,6 +89,11 @@ func (o *StepOptions[T]) newTask(s *steps, name string) (*task, error) {
 		return nil, err
 	}
 	t := &task{Operation: &protect.Operation{Keeper: of.Keeper, Request: r, Timeout: of.Timeout, Log: of.Log}, recordFor: s.recordFor}
+	if o.Pays {
+		if err := s.named.markPayment(t); err != nil {
+			return nil, err
+		}
+	}
 	if o.Lookup == nil || of.Keeper == nil {
 		return t, nil
 	}
@@ -95,6 +114,8 @@ type steps struct {
 	account   string
 	recordFor time.Duration
 	running   sync.WaitGroup
+	earlier   []string      // the steps that earlier attempts have begun
+	named     *namedAttempt // nil unless the operation has a name
 
 	mu      sync.Mutex
 	names   map[string]bool
@@ -107,6 +128,7 @@ func newSteps(o *protect.Operation, granted onced.ReserveResult, account string,
 	return &steps{
 		template: &protect.Operation{Keeper: o.Keeper, Request: o.Request, Timeout: o.Timeout, Log: o.Log},
 		token:    granted.Record.Token, seed: granted.StepSeed, account: account, recordFor: recordFor, names: map[string]bool{},
+		earlier: granted.Record.Steps,
 	}
 }
 
@@ -126,11 +148,12 @@ func (s *steps) begin(name string) error {
 		return fmt.Errorf("client: step %q cannot start, because its operation has ended; wait for all steps in the handler", name)
 	case s.stop != nil:
 		defer s.mu.Unlock()
-		return fmt.Errorf("client: step %q cannot start, because step %q has stopped the operation: %w", name, s.stop.step, s.stop.problem())
+		return s.stop.prevents(name)
 	case s.names[name]:
 		misuse = errors.New("the name is already used in this operation; give each step its own name")
 	case len(s.names) == onced.MaxSteps:
-		misuse = fmt.Errorf("an operation can have at most %d steps", onced.MaxSteps)
+		misuse = &onced.Problem{Code: onced.CodeInvalidRequest, Retry: onced.RetryStop,
+			Detail: fmt.Sprintf("an operation can have at most %d steps; give each item of a long list its own key", onced.MaxSteps)}
 	case onced.CheckStepName(name) != nil:
 		misuse = fmt.Errorf("a name must have 1 to %d printable ASCII characters", onced.MaxStepName)
 	default:
@@ -148,7 +171,8 @@ func (s *steps) begin(name string) error {
 // refuse stops the operation because of a mistake in the call of a step, and returns the error.
 func (s *steps) refuse(name string, misuse error) error {
 	err := fmt.Errorf("client: step %.80q: %w", name, misuse)
-	s.halt(&stop{step: name, err: err})
+	refusal, _ := misuse.(*onced.Problem)
+	s.halt(&stop{step: name, err: err, refusal: refusal})
 	return err
 }
 
@@ -157,7 +181,7 @@ func (s *steps) stepEnded(name string, t *task, err error) {
 	s.mu.Lock()
 	s.started = s.started || t.held.Token != 0 || err == nil
 	s.mu.Unlock()
-	if err == nil || t.failed && mayContinue(t.ending.Outcome, t.Request.OnLapse) {
+	if err == nil || t.failed && mayContinue(t.ending.Outcome, t.Request.OnLapse) || t.isCanceled(err) {
 		return
 	}
 	cause := &stop{step: name, err: err, unknown: t.held}
@@ -180,6 +204,9 @@ func (s *steps) halt(cause *stop) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.stop = cmp.Or(s.stop, cause)
+	if s.named != nil {
+		s.named.endWaiting()
+	}
 }
 
 // stopped returns why the operation is stopped, or nil.
@@ -206,8 +233,19 @@ func (s *steps) end(e protect.Ending) protect.Ending {
 		return protect.Ending{Outcome: Unknown, Reason: s.stop.reason()}
 	case s.started && e.Outcome == NotExecuted:
 		return protect.Ending{Outcome: Unknown, Reason: "the operation gave up after a step had started"}
+	case e.Outcome == Executed && s.skipped() != "":
+		orDefaultLog(s.template.Log).Warn("client: an operation has skipped a step that an earlier attempt began; a renamed step runs again", "step", s.skipped())
 	}
 	return e
+}
+
+// skipped returns the first step of an earlier attempt that this one has not called, or "". The caller must hold mu unless
+// the operation has ended.
+func (s *steps) skipped() string {
+	if i := slices.IndexFunc(s.earlier, func(name string) bool { return !s.names[name] }); i >= 0 {
+		return s.earlier[i]
+	}
+	return ""
 }
 
 // stop says why an operation cannot continue.
@@ -225,6 +263,17 @@ func (s *stop) reason() string {
 	return fmt.Sprintf("step %.80q failed", s.step)
 }
 
+// prevents returns the error of a later step.
+func (s *stop) prevents(name string) error {
+	return fmt.Errorf("client: step %q cannot start, because step %q has stopped the operation: %w", name, s.step, s.problem())
+}
+
+// isFinal reports whether every later attempt would stop in the same way.
+func (s *stop) isFinal() bool {
+	p := s.refusal
+	return p != nil && p.Advice() == onced.RetryStop && (p.Code == onced.CodeInvalidRequest || p.Code == onced.CodeResponseNotKept)
+}
+
 // problem returns what the client of the operation gets. It must not say that the operation is done, or that the client
 // should correct its request, because other steps may have happened.
 func (s *stop) problem() *onced.Problem {
@@ -236,7 +285,7 @@ func (s *stop) problem() *onced.Problem {
 	switch s.refusal.Code {
 	case onced.CodeRequestInProgress, onced.CodeUnavailable:
 		p.Code, p.Detail = s.refusal.Code, "This operation has not finished. Repeat the request with the same key to resume it."
-	case onced.CodeOutcomeUnknown, onced.CodeResponseNotKept:
+	case onced.CodeOutcomeUnknown, onced.CodeResponseNotKept, onced.CodeInvalidRequest:
 		if s.refusal.Advice() == onced.RetryStop {
 			p.AdviseUnknown(0, 0)
 			return p

@@ -4,13 +4,14 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 	"time"
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/protect"
 )
 
-// task is a function that runs once: a call of Once or of Step.
+// task is a function that runs once: a call of Once or of Step, or an attempt of a named operation.
 type task struct {
 	*protect.Operation
 	account   string
@@ -40,10 +41,7 @@ func perform[T any](ctx context.Context, t *task, fn func(context.Context, Attem
 		if value, err = fn(ctx, a); err != nil {
 			return nil, err
 		}
-		if response, err = markingDeclines(responseOf[T], declined, t.Log)(value); err != nil {
-			t.Log.Error("client: the result of an operation has no JSON, so later calls get response_not_kept", "error", err)
-		}
-		return response, nil
+		return responseToStore(value, declined, t.Log), nil
 	})
 	switch {
 	case err != nil:
@@ -55,6 +53,15 @@ func perform[T any](ctx context.Context, t *task, fn func(context.Context, Attem
 		return stored, nil
 	}
 	return value, nil // The operation has happened, so its caller must get the result.
+}
+
+// responseToStore returns the response for the result of a function. declined can be nil.
+func responseToStore[T any](value T, declined func(T) bool, log *slog.Logger) *onced.Response {
+	response, err := markingDeclines(responseOf[T], declined, log)(value)
+	if err != nil {
+		log.Error("client: the result of an operation has no JSON, so later calls get response_not_kept", "error", err)
+	}
+	return response
 }
 
 // hold makes Close of the keeper's Client wait until release is called.
@@ -149,6 +156,9 @@ func (t *task) record(ctx context.Context, e protect.Ending) (result protect.Res
 		return result, true
 	}
 	t.Log.Warn("client: the outcome of an operation is not stored yet; trying again")
+	if t.Request.Operation != nil && e.Outcome == NotExecuted { // Its caller is told that it is pending.
+		t.End(protect.Ending{Outcome: Unknown, Reason: "the function failed before its first step"})
+	}
 	release := hold(t.Keeper)
 	go func() {
 		defer release()

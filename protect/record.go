@@ -16,6 +16,7 @@ type Ending struct {
 	Retention time.Duration   // of the response; 0 means the record's
 	Redirect  *onced.Response // if NotExecuted because the service redirected the request
 	ByLookup  bool            // if Executed: a lookup has found the response
+	Stop      bool            // if Unknown: a named operation must wait for a person
 }
 
 // Result is the result of recording an Ending. The zero value means that the Ending was not recorded,
@@ -25,6 +26,7 @@ type Result struct {
 	Expires  onced.Instant  // end of retention, if a response was stored
 	Other    *onced.Record  // the completed record of another attempt, whose response counts instead
 	Refusal  *onced.Problem // the state of the key, if it now belongs to another attempt
+	Stopped  bool           // the record is a named operation that now waits for a person
 }
 
 const (
@@ -133,6 +135,7 @@ func (o *Operation) recover(ctx context.Context) (Result, error) {
 
 // recordWithoutResponse releases the key if nothing was executed, and otherwise reports an unknown outcome.
 func (o *Operation) recordWithoutResponse(ctx context.Context) (Result, error) {
+	var rec onced.Record
 	var err error
 	if o.ending.Redirect != nil { // before the client can follow it
 		if err = o.storeRedirect(ctx); err != nil {
@@ -142,12 +145,14 @@ func (o *Operation) recordWithoutResponse(ctx context.Context) (Result, error) {
 	if o.State.Step == Release {
 		err = o.Keeper.Release(ctx, onced.ReleaseRequest{ID: o.Request.ID, Token: o.State.Token})
 	} else {
-		_, err = o.Keeper.Complete(ctx, onced.CompleteRequest{ID: o.Request.ID, Token: o.State.Token, Unknown: true, Reason: shorten(o.ending.Reason, onced.MaxReason)})
+		rec, err = o.Keeper.Complete(ctx, onced.CompleteRequest{
+			ID: o.Request.ID, Token: o.State.Token, Unknown: true, Reason: shorten(o.ending.Reason, onced.MaxReason), Stop: o.ending.Stop,
+		})
 	}
 	next := o.State.Next(Event{Code: onced.CodeOf(err)})
 	if err == nil || next.Step != Done {
 		o.State = next
-		return Result{Recorded: err == nil}, err
+		return Result{Recorded: err == nil, Stopped: rec.Operation != nil && rec.Operation.Stopped != ""}, err
 	}
 	result, decided := o.currentAttempt(ctx)
 	if decided {

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/onced/onced"
+	"github.com/onced/onced/client/internal/manual"
 	"github.com/onced/onced/fsm/fsmtest"
 	"github.com/onced/onced/internal/derived"
 	"github.com/onced/onced/protect"
@@ -18,10 +19,11 @@ import (
 // defaultTenant is the tenant of calls that name none.
 const defaultTenant = "default"
 
-// MemoryClient keeps its keys in memory. Pass it to client.Middleware, client.Once, and client.RegisterLookup instead of a
-// client.Client. It runs the state machine of a node, so it makes the same decisions, but a test never has to wait:
-// leases do not expire, "not found" and "unpaid" count at once, and no lookup runs in the background. It is safe for concurrent use.
+// MemoryClient keeps its keys in memory. Pass it to the functions of package client instead of a client.Client. It runs the
+// state machine of a node, so it makes the same decisions, but a test never has to wait: leases do not expire, "not found"
+// and "unpaid" count at once, and nothing runs in the background. It is safe for concurrent use.
 type MemoryClient struct {
+	operations
 	table   *fsmtest.Keeper
 	skipped atomic.Int64 // how far the table's clock is ahead, in nanoseconds
 
@@ -31,6 +33,9 @@ type MemoryClient struct {
 	// cannot say so, because the calls for other keys move its clock.
 	asked, unsettled sync.Map
 }
+
+// operations keeps the embedded field unexported.
+type operations = manual.Operations
 
 var (
 	_ onced.Keeper  = (*MemoryClient)(nil)
@@ -83,15 +88,21 @@ func (m *MemoryClient) crash(ctx context.Context, r onced.ReserveRequest) {
 	}
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if !m.staged[s] {
+	if !m.staged[s] || r.Operation != nil && r.Operation.Resume != 0 {
 		return
 	}
 	delete(m.staged, s)
 	r.Owner, r.Wait = "", 0
-	r.ObserveGuards = r.ObserveGuards || r.Pays != nil // The staged attempt needs no lookup of its order.
+	r.ObserveGuards = r.ObserveGuards || r.Pays != nil && r.Operation == nil && r.Step == nil // The staged attempt needs no lookup of its order.
 
 	_ = m.table.Forget(ctx, onced.ForgetRequest{ID: r.ID, Force: true}) // Usually, there is no record.
-	if granted, err := m.table.Reserve(ctx, r); err == nil {            // Otherwise, the caller gets the same error.
+	granted, err := m.table.Reserve(ctx, r)
+	if q := granted.Question; q != nil && q.Order { // A named operation cannot observe its guards.
+		r.Pays = new(*r.Pays)
+		r.Pays.Answer = onced.OrderAnswer{Token: q.Token, Status: onced.OrderUnpaid}
+		granted, err = m.table.Reserve(ctx, r)
+	}
+	if err == nil { // Otherwise, the caller gets the same error.
 		_, _ = m.Complete(ctx, onced.CompleteRequest{ID: r.ID, Token: granted.Record.Token, Unknown: true, Reason: "staged by a test"})
 	}
 }
@@ -107,6 +118,9 @@ func (m *MemoryClient) Reserve(ctx context.Context, r onced.ReserveRequest) (onc
 	}
 	r.Lease, r.Timeout = onced.MaxLease, min(r.Timeout, time.Millisecond)
 	m.crash(ctx, r)
+	if r.Operation != nil && len(m.resumable(ctx)) > 0 {
+		r.Wait = 0 // It could wait for an operation that nothing resumes meanwhile.
+	}
 	if rec, _ := m.table.Get(ctx, onced.GetRequest{ID: r.ID}); r.Lookup == nil || rec.State != onced.StateUnknown {
 		return m.table.Reserve(ctx, r)
 	}

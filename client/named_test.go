@@ -1,0 +1,389 @@
+package client_test
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"log/slog"
+	"net/http"
+	"runtime"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/onced/onced"
+	"github.com/onced/onced/client"
+)
+
+const stepLimit = 3 * time.Second
+
+// journal collects text from several goroutines.
+type journal struct {
+	mu   sync.Mutex
+	text string
+}
+
+func (j *journal) Write(p []byte) (int, error) {
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	j.text += string(p)
+	return len(p), nil
+}
+
+func (j *journal) String() string {
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	return strings.TrimSpace(j.text)
+}
+
+func (j *journal) logger() *slog.Logger { return slog.New(slog.NewTextHandler(j, nil)) }
+
+func register[In any](t *testing.T, k onced.Keeper, fn func(context.Context, In) (string, error), o client.OperationOptions[In, string]) *client.Operation[In, string] {
+	t.Helper()
+	o.Timeout, o.Logger = cmp.Or(o.Timeout, stepLimit), cmp.Or(o.Logger, new(journal).logger())
+	op, err := client.RegisterOperation(t.Context(), k, "shop/checkout", fn, o)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return op
+}
+
+// script is the function of a named operation that ignores its input.
+type script func(context.Context) error
+
+// registerScripts runs first in the first attempt, and later in all others.
+func registerScripts(t *testing.T, k onced.Keeper, first, later script) *client.Operation[int, string] {
+	return register(t, k, func(ctx context.Context, _ int) (string, error) {
+		if isFirstAttempt(ctx) {
+			return "done", first(ctx)
+		}
+		return "done", later(ctx)
+	}, client.OperationOptions[int, string]{})
+}
+
+func isFirstAttempt(ctx context.Context) bool {
+	r, _ := client.ReservationOf(ctx)
+	return r.Attempt == 1
+}
+
+func stepOf(name string, body script, o client.StepOptions[int]) script {
+	return func(ctx context.Context) error {
+		_, err := client.Step(ctx, name, func(ctx context.Context, _ client.Attempt) (int, error) { return 1, body(ctx) }, &o)
+		return err
+	}
+}
+
+func takes(name string, body ...script) script {
+	return stepOf(name, inTurn(body...), client.StepOptions[int]{})
+}
+func fails(err error) script          { return func(context.Context) error { return err } }
+func sleeps(d time.Duration) script   { return func(context.Context) error { time.Sleep(d); return nil } }
+func ignoring(s script) script        { return func(ctx context.Context) error { _ = s(ctx); return nil } }
+func panics(context.Context) error    { panic("oops") }
+func exits(context.Context) error     { runtime.Goexit(); return nil }
+func hangs(ctx context.Context) error { <-ctx.Done(); return nil }
+
+func inTurn(scripts ...script) script {
+	return func(ctx context.Context) (err error) {
+		for i := 0; i < len(scripts) && err == nil; i++ {
+			err = scripts[i](ctx)
+		}
+		return err
+	}
+}
+
+// inGroup runs scripts as an errgroup does.
+func inGroup(scripts ...script) script {
+	return func(ctx context.Context) error {
+		ctx, cancel := context.WithCancelCause(ctx)
+		defer cancel(nil)
+		var group sync.WaitGroup
+		for _, s := range scripts {
+			group.Go(func() {
+				if err := s(ctx); err != nil {
+					cancel(err)
+				}
+			})
+		}
+		group.Wait()
+		return context.Cause(ctx)
+	}
+}
+
+func detached(s script) script { return func(ctx context.Context) error { go s(ctx); return nil } }
+
+func paysSellers(ctx context.Context) (err error) {
+	for i := 0; i < 100 && err == nil; i++ {
+		err = takes(fmt.Sprint("seller ", i))(ctx)
+	}
+	return err
+}
+
+func rendersLargeResult(onLapse onced.OnLapse) script {
+	return func(ctx context.Context) error {
+		_, err := client.Step(ctx, "render", func(context.Context, client.Attempt) (string, error) {
+			return strings.Repeat("x", 1_200_000), nil
+		}, &client.StepOptions[string]{OnLapse: onLapse})
+		return err
+	}
+}
+
+// verdictOf returns the code and the advice of a problem, or the text of any other error.
+func verdictOf(result string, err error) string {
+	if p, ok := errors.AsType[*onced.Problem](err); ok {
+		return fmt.Sprint(p.Code, " ", p.Advice())
+	} else if err != nil {
+		return err.Error()
+	}
+	return result
+}
+
+const (
+	isPending  = "operation_pending same_key"
+	isStopped  = "operation_pending stop"
+	isCanceled = "payment_canceled stop"
+)
+
+func expectCall[In any](t *testing.T, op *client.Operation[In, string], key string, input In, want string) {
+	t.Helper()
+	if result, err := op.Call(t.Context(), "acme", key, input); !strings.Contains(verdictOf(result, err), want) {
+		t.Errorf("got %q (%v), want %q", verdictOf(result, err), err, want)
+	}
+}
+
+// expectFate checks what becomes of the key k without a retry.
+func expectFate(t *testing.T, k onced.Keeper, want string) {
+	t.Helper()
+	time.Sleep(time.Minute)
+	r := recordOf(t, k, "")
+	got := fmt.Sprint(r.State, r.Steps)
+	if r.Operation != nil {
+		got += fmt.Sprintf(" stopped=%s: %s", r.Operation.Stopped, r.UnknownReason)
+	}
+	if !strings.Contains(got, want) {
+		t.Errorf("the record is %q, want %q", got, want)
+	}
+}
+
+func TestNamedEndings(t *testing.T) {
+	a, b, fail, second := takes("a"), takes("b"), fails(io.EOF), sleeps(time.Second)
+	retry := client.StepOptions[int]{OnLapse: onced.Retry}
+	const skipped = `[a] stopped=code: the function has skipped step "a"`
+	for name, c := range map[string]struct {
+		first, later script
+		call, fate   string
+	}{
+		"error before a step":             {fail, a, "EOF", "absent"},
+		"panic before a step":             {panics, a, "panic: oops", "absent"},
+		"hang before a step":              {hangs, a, isPending, "completed [a]"},
+		"error of a resume before a step": {hangs, fail, isPending, "absent"},
+		"error after a step":              {inTurn(a, fail), inTurn(a, b), isPending, "completed [a b]"},
+		"not executed":                    {takes("a", fails(client.ErrNotExecuted)), a, isPending, "completed [a]"},
+		"panic of each attempt":           {inTurn(a, panics), panics, isPending, "stopped=: the function failed: panic"},
+		"Goexit of each attempt":          {inTurn(a, exits), exits, isPending, "stopped=: the function failed"},
+		"panic of a parallel step":        {inGroup(stepOf("a", panics, retry)), a, isPending, "completed [a]"},
+		"ignored unknown step":            {ignoring(takes("a", fail)), a, isStopped, "stopped=step"},
+		"sum above the timeout":           {inTurn(takes("a", second, second), takes("b", second, second)), fail, "done", "completed [a b]"},
+		"longer timeout of a step":        {stepOf("a", sleeps(8*time.Second), client.StepOptions[int]{Timeout: time.Minute}), fail, "done", "completed"},
+		"late result":                     {inTurn(takes("a", sleeps(8*time.Second)), takes("late")), inTurn(takes("a", fail), b), isPending, "completed [a b]"},
+		"step that is not awaited":        {inTurn(detached(takes("a", second, second)), second), fail, "done", "completed [a]"},
+		"renamed step":                    {inTurn(a, fail), b, isPending, skipped},
+		"removed step":                    {inTurn(a, fail), inTurn(), isPending, skipped},
+		"inserted step":                   {inTurn(a, fail), inTurn(ignoring(b), a), isPending, skipped},
+		"slow branch":                     {inTurn(a, fail), inGroup(b, inTurn(second, a)), isPending, "completed [a b]"},
+		"failing branch":                  {inTurn(a, fail), inGroup(b, inTurn(second, fail, a)), isPending, "[a] stopped=:"},
+		"hanging branch":                  {inTurn(ignoring(stepOf("c", fail, retry)), a, fail), inGroup(b, inTurn(stepOf("c", sleeps(8*time.Second), retry), a)), isPending, "completed [c a b]"},
+		"too many steps":                  {paysSellers, fail, isStopped, `stopped=code: step "seller 64"`},
+		"large result with retry":         {inTurn(rendersLargeResult(onced.Retry), fail), rendersLargeResult(onced.Retry), isPending, "completed"},
+		"large result":                    {inTurn(rendersLargeResult(onced.Hold), fail), rendersLargeResult(onced.Hold), isPending, `stopped=code: step "render"`},
+		"passed step":                     {inTurn(ignoring(takes("a", fails(client.ErrNotExecuted))), b, fail), a, isPending, `stopped=code: the function needs step "a"`},
+		"nested step":                     {takes("a", b), a, isStopped, "[a] stopped=step"},
+		"Pays without an order":           {stepOf("a", fail, client.StepOptions[int]{Pays: true}), a, "requires a named operation with the option Pays", "absent"},
+		"canceled inner call":             {inTurn(a, fails(onced.Problemf(onced.CodePaymentCanceled, "inner"))), a, isPending, "completed"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			withNodes(t, func(t *testing.T, k *client.Client, _ *network) {
+				expectCall(t, registerScripts(t, k, c.first, c.later), "k", 1, c.call)
+				expectFate(t, k, c.fate)
+			})
+		})
+	}
+}
+
+func TestNamedOutage(t *testing.T) {
+	slow := sleeps(2 * time.Second)
+	found := client.StepOptions[int]{Lookup: func(context.Context, client.Question) (int, error) { return 1, nil }}
+	for name, first := range map[string]script{
+		"in a step": stepOf("a", slow, found), "before a step": inTurn(slow, takes("a")),
+		"before the result": inTurn(takes("a"), slow), "before the release": inTurn(slow, fails(io.EOF)),
+	} {
+		t.Run(name, func(t *testing.T) {
+			withNodes(t, func(t *testing.T, c *client.Client, n *network) {
+				time.AfterFunc(time.Second, func() { n.become(always(refuse)) })
+				time.AfterFunc(21*time.Second, func() { n.become(always(deliver)) })
+				expectCall(t, registerScripts(t, c, first, stepOf("a", inTurn(), found)), "k", 1, isPending)
+				expectFate(t, c, "completed [a]")
+			})
+		})
+	}
+}
+
+func TestNamedCallerLeaves(t *testing.T) {
+	withNodes(t, func(t *testing.T, c *client.Client, _ *network) {
+		op := registerScripts(t, c, inTurn(takes("a", sleeps(2*time.Second)), takes("b")), fails(io.EOF))
+		_, err := op.Call(within(t, time.Second), "acme", "k", 1)
+		if wantCode(t, err, onced.CodePending); !errors.Is(err, context.DeadlineExceeded) {
+			t.Errorf("%v lacks its cause", err)
+		}
+		expectCall(t, op, "k", 1, "done") // It waits.
+		expectCall(t, op, "k", 2, "idempotency_conflict")
+	})
+}
+
+func TestNamedPendingDoesNotReleaseOuterKey(t *testing.T) {
+	withNodes(t, func(t *testing.T, c *client.Client, _ *network) {
+		_, err := registerScripts(t, c, takes("a", fails(client.ErrNotExecuted)), takes("a")).Call(t.Context(), "acme", "k", 1)
+		if wantCode(t, err, onced.CodePending); errors.Is(err, client.ErrNotExecuted) {
+			t.Errorf("%v says that nothing will happen", err)
+		}
+	})
+}
+
+// abandon leaves a call as a process does that is killed after its reserve.
+func abandon(t *testing.T, k onced.Keeper, key, input string) {
+	t.Helper()
+	_, err := k.Reserve(t.Context(), onced.ReserveRequest{
+		ID: keyOf(key), Steps: true, Timeout: stepLimit, Lease: time.Second, Operation: &onced.Call{Name: "shop/checkout", Account: "acme", Input: input},
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
+func TestNamedResumeAfterCrashes(t *testing.T) {
+	withNodes(t, func(t *testing.T, c *client.Client, _ *network) {
+		for range 5 {
+			abandon(t, c, "k", "1")
+			time.Sleep(2 * time.Second)
+		}
+		expectCall(t, registerScripts(t, c, nil, takes("a")), "k", 1, isStopped)
+		expectFate(t, c, "stopped=crashes")
+		_, err := c.Resolve(t.Context(), onced.ResolveRequest{ID: keyOf("k"), Resume: true, Reason: "fixed"})
+		wantCode(t, err, "")
+		expectFate(t, c, "completed [a]")
+	}, func(c *client.Config) { c.Tenant = "other" })
+}
+
+func TestNamedResumesAreLimited(t *testing.T) {
+	withNodes(t, func(t *testing.T, c *client.Client, n *network) {
+		for i := range 40 {
+			abandon(t, c, fmt.Sprint("k", i), "1")
+		}
+		var started atomic.Int64
+		proceed := make(chan struct{})
+		register(t, c, func(context.Context, int) (string, error) { started.Add(1); <-proceed; return "", nil }, client.OperationOptions[int, string]{Timeout: time.Hour})
+		expectStarted := func(want int64) {
+			t.Helper()
+			if time.Sleep(5 * time.Second); started.Load() != want {
+				t.Errorf("%d resumes have started, want %d", started.Load(), want)
+			}
+		}
+		expectStarted(16)
+		proceed <- struct{}{}
+		expectStarted(17)
+		var closed atomic.Bool
+		go func() { closed.Store(c.Close(t.Context()) == nil) }()
+		synctest.Wait()
+		proceed <- struct{}{}
+		if expectStarted(17); closed.Load() {
+			t.Error("Close has not waited for the resumes")
+		}
+		close(proceed)
+	})
+}
+
+func TestNamedReserveFails(t *testing.T) {
+	withNodes(t, func(t *testing.T, c *client.Client, n *network) {
+		n.handler = http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+			client.WriteError(w, onced.Problemf(onced.CodeInvalidRequest, `the field "operation" is unknown`))
+		})
+		op := registerScripts(t, c, panics, panics)
+		if _, err := op.Call(t.Context(), "acme", "k", 1); !strings.Contains(err.Error(), "upgrade all nodes") {
+			t.Errorf("an old node: got %v", err)
+		}
+		n.become(always(lose))
+		_, err := op.Call(t.Context(), "acme", "k", 1)
+		if wantCode(t, err, onced.CodeUnavailable); strings.Contains(err.Error(), "nothing was started") || strings.Contains(onced.AsProblem(err).Detail, "n1") {
+			t.Errorf("a lost response: got %v", err)
+		}
+	})
+}
+
+// TestNamedWithRealNode runs so many calls at once that the Client combines them.
+func TestNamedWithRealNode(t *testing.T) {
+	c := startNode(t)
+	var resumed, calls sync.WaitGroup
+	op := register(t, c, func(ctx context.Context, input string) (string, error) {
+		if isFirstAttempt(ctx) {
+			return "", inTurn(takes("a"), fails(io.EOF))(ctx)
+		}
+		defer resumed.Done()
+		if input == "skip" {
+			return "", nil
+		}
+		return fmt.Sprint(client.AccountOf(ctx), len(input)), takes("a", panics)(ctx)
+	}, client.OperationOptions[string, string]{Timeout: time.Minute, Lease: time.Minute})
+	resumed.Add(30)
+	for i := range 30 {
+		calls.Go(func() {
+			account, key := fmt.Sprintf("ann+%d@example.com", i), fmt.Sprint("k", i)
+			input := []string{"skip", "\x7f\x00é", strings.Repeat("<", onced.MaxInput-2)}[i%3]
+			if _, err := op.Call(t.Context(), account, key, input); onced.CodeOf(err) != onced.CodePending {
+				t.Errorf("call %d: %v", i, err)
+				resumed.Done()
+			}
+			resumed.Wait()
+			want := fmt.Sprint(account, len(input))
+			if input == "skip" {
+				want = isStopped
+			}
+			if got := verdictOf(op.Call(t.Context(), account, key, input)); got != want {
+				t.Errorf("got %q, want %q", got, want)
+			}
+		})
+	}
+	calls.Wait()
+}
+
+func TestStepsWithoutNameAfterRetry(t *testing.T) {
+	a, b := takes("a"), takes("b")
+	for name, c := range map[string]struct {
+		first, later script
+		want         string
+		warnings     int
+	}{
+		"renamed":        {a, b, "done", 1},
+		"parallel":       {a, inGroup(b, inTurn(sleeps(time.Second), a)), "done", 0},
+		"too many steps": {paysSellers, paysSellers, "outcome_unknown stop", 0},
+		"large result":   {rendersLargeResult(onced.Retry), rendersLargeResult(onced.Retry), "done", 0},
+	} {
+		t.Run(name, func(t *testing.T) {
+			withNodes(t, func(t *testing.T, k *client.Client, _ *network) {
+				log, got := &journal{}, ""
+				for _, s := range []script{inTurn(c.first, fails(io.EOF)), c.later} {
+					got = verdictOf(client.Once(t.Context(), k, "k", func(ctx context.Context, _ client.Attempt) (string, error) {
+						return "done", s(ctx)
+					}, &client.OnceOptions[string]{Steps: true, Logger: log.logger()}))
+				}
+				if got != c.want || strings.Count(log.String(), `runs again" step=a`) != c.warnings {
+					t.Errorf("got %q and the log %s", got, log)
+				}
+			})
+		})
+	}
+}
