@@ -1,4 +1,4 @@
-// A checkout with three steps. If it is interrupted, a retry resumes it at the right step.
+// A checkout with three steps. If it is interrupted, any instance of the service finishes it.
 package main
 
 import (
@@ -9,7 +9,6 @@ import (
 	"errors"
 	"fmt"
 	"log"
-	"log/slog"
 	"net/http"
 	"net/url"
 	"os"
@@ -37,7 +36,16 @@ type Charge struct {
 	Paid bool   `json:"paid"`
 }
 
+type Result struct {
+	Hold   int    `json:"hold"`
+	Charge string `json:"charge"`
+	Paid   bool   `json:"paid"`
+}
+
+var customers = map[string]string{"Bearer alice-token": "alice"} // plays your authentication
+
 type shop struct {
+	checkout *client.Operation[Order, Result]
 	db       *pgxpool.Pool
 	provider string // base URL
 }
@@ -48,18 +56,15 @@ func main() {
 	config.ConnConfig.RuntimeParams["statement_timeout"] = "1s"
 	s := &shop{db: must(pgxpool.NewWithConfig(context.Background(), config)), provider: env("PROVIDER", "http://127.0.0.1:4000")}
 
-	customers := map[string]string{"Bearer alice-token": "alice"} // plays your authentication
 	cluster := must(client.New(client.Config{}))
-	once := client.Middleware(cluster, client.Options{
-		Tenant:  func(r *http.Request) (string, error) { return customers[r.Header.Get("Authorization")], nil },
-		Scope:   func(*http.Request) string { return "checkout" },
-		Steps:   true,
-		Pays:    client.Pays{Order: orderOf, Lookup: s.paymentStatus, Proof: true},
-		Lease:   must(time.ParseDuration(env("LEASE", "10") + "s")),   // how long a crash goes unnoticed
-		Timeout: must(time.ParseDuration(env("TIMEOUT", "30") + "s")), // by then, a step has taken effect, or it never will
-		Logger:  slog.Default(),
-	})
-	http.Handle("POST /checkout", once(http.HandlerFunc(s.serveCheckout)))
+	s.checkout = must(client.RegisterOperation(context.Background(), cluster, "shop/checkout", s.runCheckout, client.OperationOptions[Order, Result]{
+		Scope:    "checkout",
+		Pays:     client.OperationPays[Order]{Order: func(o Order) []string { return []string{o.ID} }, Lookup: s.paymentStatus, Proof: true},
+		Declined: func(r Result) bool { return !r.Paid },
+		Lease:    must(time.ParseDuration(env("LEASE", "10") + "s")),   // how long a crash goes unnoticed
+		Timeout:  must(time.ParseDuration(env("TIMEOUT", "30") + "s")), // by then, a step has taken effect, or it never will
+	}))
+	http.HandleFunc("POST /checkout", s.serveCheckout)
 
 	server := &http.Server{Addr: "127.0.0.1:" + env("PORT", "3000")}
 	go func() {
@@ -76,49 +81,62 @@ func main() {
 }
 
 func (s *shop) serveCheckout(w http.ResponseWriter, r *http.Request) {
+	w.Header().Set("Idempotency-Replayed", "false") // Without this header, fetchOnce takes the route for unprotected.
 	var order Order
 	if err := json.NewDecoder(r.Body).Decode(&order); err != nil || order.ID == "" || order.Item == "" || order.Card == "" || order.Amount == 0 {
 		http.Error(w, "an order needs an id, an item, a card, and an amount", http.StatusUnprocessableEntity)
 		return
 	}
-	hold, charge, err := s.checkout(r.Context(), order)
-	if err != nil { // The operation stays unfinished, and the client repeats its request.
+	result, err := s.checkout.Call(r.Context(), customers[r.Header.Get("Authorization")], r.Header.Get("Idempotency-Key"), order)
+	if err != nil {
 		log.Printf("order %q: %v", order.ID, err)
-		http.Error(w, "the checkout was interrupted", http.StatusInternalServerError)
+		client.WriteError(w, err)
 		return
 	}
 	status := http.StatusCreated
-	if !charge.Paid {
+	if !result.Paid {
 		status = http.StatusPaymentRequired
 	}
 	w.Header().Set("Content-Type", "application/json")
 	w.WriteHeader(status)
-	json.NewEncoder(w).Encode(map[string]any{"hold": hold, "charge": charge.ID})
+	json.NewEncoder(w).Encode(map[string]any{"hold": result.Hold, "charge": result.Charge})
 }
 
-func (s *shop) checkout(ctx context.Context, order Order) (hold int, charge Charge, err error) {
-	hold, err = client.Step(ctx, "stock", func(ctx context.Context, a client.Attempt) (id int, err error) {
+func (s *shop) runCheckout(ctx context.Context, order Order) (Result, error) {
+	hold, err := client.Step(ctx, "stock", func(ctx context.Context, a client.Attempt) (id int, err error) {
 		const insert = "INSERT INTO holds (key, order_id, item) VALUES ($1, $2, $3) RETURNING id"
 		err = s.db.QueryRow(ctx, insert, a.Key, order.ID, order.Item).Scan(&id)
 		return id, err
 	}, &client.StepOptions[int]{Lookup: s.findHold})
 	if err != nil {
-		return hold, charge, err
+		return Result{}, err
 	}
 
-	// A declined card is a result, not an error. It is stored, so every retry takes the same branch.
-	charge, err = client.Step(ctx, "charge", func(ctx context.Context, a client.Attempt) (Charge, error) {
+	// A declined card is a result, not an error. It is stored, so every attempt takes the same branch.
+	charge, err := client.Step(ctx, "charge", func(ctx context.Context, a client.Attempt) (Charge, error) {
 		return call[Charge](ctx, s.provider+"/charges", map[string]any{"key": a.Key, "order": order.ID, "card": order.Card, "amount": order.Amount})
-	}, &client.StepOptions[Charge]{Lookup: s.findCharge})
-	if err != nil || !charge.Paid {
-		return hold, charge, err
+	}, &client.StepOptions[Charge]{Pays: true, Lookup: s.findCharge})
+	result := Result{Hold: hold, Charge: charge.ID, Paid: charge.Paid}
+	if err == nil && !charge.Paid || onced.CodeOf(err) == onced.CodePaymentCanceled {
+		return result, cmp.Or(s.freeStock(ctx, hold), err) // The operation must not end before the stock is free.
+	}
+	if err != nil {
+		return result, err
 	}
 
 	// A second receipt does no harm, so this step needs no lookup.
 	_, err = client.Step(ctx, "receipt", func(ctx context.Context, a client.Attempt) (any, error) {
 		return call[any](ctx, s.provider+"/receipts", map[string]any{"key": a.Key, "order": order.ID, "charge": charge.ID})
 	}, &client.StepOptions[any]{OnLapse: onced.Retry})
-	return hold, charge, err
+	return result, err
+}
+
+func (s *shop) freeStock(ctx context.Context, hold int) error {
+	_, err := client.Step(ctx, "free", func(ctx context.Context, _ client.Attempt) (any, error) {
+		_, err := s.db.Exec(ctx, "DELETE FROM holds WHERE id = $1", hold)
+		return nil, err
+	}, &client.StepOptions[any]{OnLapse: onced.Retry})
+	return err
 }
 
 func (s *shop) findHold(ctx context.Context, q client.Question) (id int, err error) {
@@ -135,14 +153,6 @@ func (s *shop) findCharge(ctx context.Context, q client.Question) (Charge, error
 		return Charge{}, cmp.Or(err, client.ErrNotFound)
 	}
 	return charges[0], nil
-}
-
-func orderOf(r *http.Request) ([]string, error) {
-	var order Order
-	if err := json.NewDecoder(r.Body).Decode(&order); err != nil {
-		return nil, onced.Problemf(onced.CodeInvalidRequest, "the body is not an order")
-	}
-	return []string{order.ID}, nil
 }
 
 func (s *shop) paymentStatus(ctx context.Context, order []string) (onced.OrderStatus, error) {
