@@ -141,8 +141,7 @@ func (x executor) judge(id onced.ID, old, next *Row, response *command.Response)
 	if old.subject() == nil && (old.extra().Step == nil || x.Meta().FeatureLevel() < GuardLevel) {
 		return nil
 	}
-	isCanceled := old.named() != nil && old.named().Canceled != 0
-	if isCanceled {
+	if old.isCanceled() {
 		next.edit().Standing.OrderFailed = true
 	}
 	if !declines(response) {
@@ -150,7 +149,7 @@ func (x executor) judge(id onced.ID, old, next *Row, response *command.Response)
 	}
 	ran, err := x.mayHaveHadEffect(id, old)
 	next.edit().Standing.Declined = !ran
-	next.Extra.Standing.OrderFailed = ran && (isCanceled || old.undidSteps(response))
+	next.Extra.Standing.OrderFailed = ran && (old.isCanceled() || old.undidSteps(response))
 	return err
 }
 

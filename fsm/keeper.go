@@ -39,7 +39,7 @@ func ReserveCommand(r onced.ReserveRequest) *command.Command {
 		c.Pays = &command.Payment{Probes: p.Probes, Token: uint64(p.Answer.Token), Status: string(p.Answer.Status)}
 	}
 	if r.Pays != nil && r.Step != nil {
-		c.Pays.WithinMs = cmp.Or(r.Pays.Within, time.Hour).Milliseconds()
+		c.Pays.WithinMs = cmp.Or(r.Pays.Within.Milliseconds(), defaultPayWithin)
 	}
 	if o := r.Operation; o != nil {
 		c.Operation = &command.Call{Name: o.Name, Resume: uint64(o.Resume)}

@@ -7,6 +7,9 @@ import (
 
 // This file implements spec §3.20 for the step that pays the order of a named operation.
 
+// defaultPayWithin is the default of onced.Payment.Within, in milliseconds.
+const defaultPayWithin = 3_600_000
+
 // passPayment returns OutcomeDone if such a step may start. It changes nothing.
 //
 // The operation holds its order, so its question needs no row. It has the token of the attempt.
@@ -46,6 +49,9 @@ var cancelReasons = map[Outcome]string{
 	OutcomeCanceledForKey: "A newer request for this order has replaced this one.",
 	OutcomeCanceledByAge:  "The request could not be processed in time.",
 }
+
+// isCanceled reports whether the row is a named operation whose payment was canceled.
+func (r *Row) isCanceled() bool { return r.named() != nil && r.named().Canceled != 0 }
 
 // noteStep records the outcome of a step's reserve in its named operation.
 func (n *Named) noteStep(c *command.Reserve, outcome Outcome, isNew bool) {

@@ -59,6 +59,8 @@ func (x executor) reserveStep(id onced.ID, c *command.Reserve) (*Row, Outcome, e
 		return nil, OutcomeTooManySteps, nil
 	case at >= 0 && steps[at].Skipped:
 		return nil, OutcomeStepSkipped, nil
+	case at >= 0 && row == nil && c.Pays != nil && op.isCanceled(): // The function must get to the steps that undo its work.
+		return nil, op.named().Canceled, nil
 	}
 	if row != nil && c.Retry && row.extra().OperationAttempt != op.attemptNumber() {
 		if row, err = x.reopenWithoutResult(id, row); err != nil {
@@ -68,7 +70,8 @@ func (x executor) reserveStep(id onced.ID, c *command.Reserve) (*Row, Outcome, e
 	if row == nil || row.Retry && row.LeaseExpired(x.now) { // It would start.
 		stops := func(i int, other *Row) bool {
 			// If the handler has caught this step's error and continued, it must get to the lookup of the later step again.
-			isOnTheWay := c.Retry && at >= 0 && i > at && other.extra().Lookup != nil
+			// A named operation must also get there if both steps began in parallel.
+			isOnTheWay := at >= 0 && (c.Retry && i > at || op.named() != nil) && other.extra().Lookup != nil
 			return other.StateAt(x.now) == onced.StateUnknown && !isOnTheWay
 		}
 		if other, outcome, err := x.unsettledStep(opID, op, steps, stops); other != nil || err != nil {

@@ -35,7 +35,7 @@ func (a arguments) addPayment(r *onced.ReserveRequest) {
 		return
 	}
 	r.Timeout, r.Pays = 10*time.Second, &onced.Payment{
-		Order: strings.Split(a.values["pays"], ","), Proof: a.has("proof"), Probes: a.has("probes"),
+		Order: strings.Split(a.values["pays"], ","), Proof: a.has("proof"), Probes: a.has("probes"), Within: a.duration("within"),
 		Answer: onced.OrderAnswer{Token: onced.Token(a.number("token")), Status: onced.OrderStatus(a.values["says"])},
 	}
 	if a.has("gateway") {
@@ -55,7 +55,7 @@ func (s *session) pay(t *testing.T, words []string) string {
 // responseWith returns the response for the arguments response=BODY, status=STATUS, and mark=VALUE.
 func (a arguments) responseWith(body string) *onced.Response {
 	status, _ := strconv.Atoi(cmp.Or(a.values["status"], "201"))
-	r := &onced.Response{Status: status, Body: []byte(body)}
+	r := &onced.Response{Status: status, Body: []byte(body), BodyOmitted: a.has("omitted")}
 	if a.has("mark") {
 		r.Headers = []onced.Header{{Name: "onced-outcome", Value: a.values["mark"]}}
 	}

@@ -16,9 +16,12 @@ func (a arguments) has(name string) bool {
 	return ok
 }
 
-// addLookupAndSteps reads the arguments lookup=TIMEOUT, by_account, steps, and for the key OPERATION/STEP, of=TOKEN.
+// addLookupAndSteps reads the arguments lookup=TIMEOUT, by_account, steps, named, offer=TOKEN, and for the key OPERATION/STEP, of=TOKEN.
 func (a arguments) addLookupAndSteps(r *onced.ReserveRequest) {
-	r.Steps = a.has("steps")
+	if a.has("named") || a.has("offer") {
+		r.Operation = &onced.Call{Name: "n", Account: "a", Resume: onced.Token(a.number("offer"))} // Its fingerprint is "".
+	}
+	r.Steps = a.has("steps") || r.Operation != nil
 	if r.Timeout = a.duration("lookup"); r.Timeout != 0 {
 		r.Lookup = &onced.Lookup{Name: "n", ByAccount: a.has("by_account")}
 	}
@@ -38,6 +41,17 @@ func (s *session) inspect(name string, id onced.ID, now int64) (string, bool) {
 	case "due":
 		meta.Clock = now
 		return fmt.Sprint(meta.LookupDue(row)), true
+	case "progress":
+		meta.Clock = now
+		shown, _ := meta.Shown(id, row, s.table.Row)
+		switch p := fsm.RecordOf(id, shown, now).Operation; {
+		case p == nil:
+			return "none", true
+		case p.Stopped != "":
+			return strings.TrimSpace(fmt.Sprintf("stopped=%s due=%v %s", p.Stopped, meta.LookupDue(row), row.UnknownReason)), true
+		default:
+			return fmt.Sprint("resume_at=", time.Duration(p.ResumeAt)*time.Millisecond), true
+		}
 	case "rows":
 		counts, _ := s.table.Counts(id.Tenant)
 		return fmt.Sprintf("%d, counted=%d open=%d", len(s.table.IDs()), counts.Keys, counts.Open), true

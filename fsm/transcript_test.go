@@ -119,7 +119,8 @@ func (s *session) run(t *testing.T, words []string) string {
 	case r.Outcome == fsm.OutcomeAsk || r.Outcome == fsm.OutcomeAskOrder:
 		out += fmt.Sprintf(": token=%d within=%v", fsm.QuestionOf(id, r.Row).Token, fsm.QuestionOf(id, r.Row).Within)
 	case r.Outcome >= fsm.OutcomeLookingUp || r.Outcome == fsm.OutcomeUnknown && r.Row.Extra != nil && r.Row.StateAt(r.Now) == onced.StateUnknown:
-		p := fsm.ProblemOf(id, r)
+		_, err := fsm.ReserveResult(id, r)
+		p := onced.AsProblem(err)
 		out += fmt.Sprintf(": %s %s", p.Code, p.Advice())
 	case r.Row != nil && r.Row.Phase != fsm.PhaseFree:
 		out += ": " + describe(r.Row, r.Now)
@@ -194,7 +195,7 @@ func (a arguments) command(name string, id onced.ID) *command.Command {
 	case "answer":
 		return fsm.AnswerCommand(onced.AnswerRequest{ID: id, Token: token, Response: response, NotExecuted: a.has("not_found")})
 	case "complete":
-		return fsm.CompleteCommand(onced.CompleteRequest{ID: id, Token: token, Response: response, Retention: a.duration("retention"), ByLookup: a.has("by_lookup")})
+		return fsm.CompleteCommand(onced.CompleteRequest{ID: id, Token: token, Response: response, Retention: a.duration("retention"), Reason: strings.ReplaceAll(reason, "_", " "), Stop: a.has("stop"), ByLookup: a.has("by_lookup")})
 	case "release":
 		return fsm.ReleaseCommand(onced.ReleaseRequest{ID: id, Token: token, ByLookup: a.has("by_lookup")})
 	case "cancel":
@@ -208,7 +209,9 @@ func (a arguments) command(name string, id onced.ID) *command.Command {
 		}
 		return fsm.RenewCommand(r)
 	case "resolve":
-		return fsm.ResolveCommand(onced.ResolveRequest{ID: id, Token: token, Response: response, Force: force, Who: who, Reason: reason})
+		return fsm.ResolveCommand(onced.ResolveRequest{ID: id, Token: token, Response: response, Force: force, Who: who, Reason: reason, Resume: a.has("resume")})
+	case "end_gap":
+		return &command.Command{Kind: &command.Command_ChangeRoutes{ChangeRoutes: &command.ChangeRoutes{EndAllGaps: true}}}
 	case "forget":
 		return fsm.ForgetCommand(onced.ForgetRequest{ID: id, Force: force, Who: who, Reason: reason}, token)
 	case "allow":

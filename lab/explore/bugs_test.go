@@ -139,6 +139,19 @@ var bugs = []bug{{
 	name: "an order counts as unpaid before the gap is quiet",
 	file: "fsm/order.go", old: "case p.askedAt < p.quietAt:", new: "case false:",
 	scenario: "pays restore", broken: paidTwice,
+}, {
+	name: "a frozen attempt continues beside its resume",
+	file: "fsm/steps.go", old: "op.Token != c.Step.Token || ", new: "",
+	scenario: "pays race", broken: notFenced,
+}, {
+	name: "a resume pays without asking about the order",
+	file: "fsm/paystep.go", old: "case !n.Resumed:", new: "case true:",
+	scenario: "pays resume", broken: paidTwice,
+}, {
+	name: "a payment is canceled before its interrupted step is looked up",
+	file: "fsm/steps.go", old: "	steps := slices.Clone(op.Extra.Steps)",
+	new:      "	if c.Pays != nil && op.named().Replaced {\n		return nil, OutcomeCanceledForKey, nil\n	}\n	steps := slices.Clone(op.Extra.Steps)",
+	scenario: "pays resume", broken: notFinished,
 }}
 
 // TestSearchFindsBugs plants each bug in the real source and expects the search to find it.

@@ -57,6 +57,8 @@ var payments = []Pays{
 	{Name: "pays", Requests: 3, Periods: 3, Proof: true},
 	{Name: "pays without proof", Requests: 3, Periods: 2},
 	{Name: "pays restore", Requests: 2, Periods: 3, Proof: true, Restore: true},
+	{Name: "pays resume", Requests: 2, Periods: 3, Proof: true, Named: true},
+	{Name: "pays race", Requests: 3, Periods: 1, Proof: true, Named: true}, // a first attempt, a resume, and a retry
 }
 
 // maxStates keeps each search within about 4 GiB of memory.

@@ -15,6 +15,7 @@ type Pays struct {
 	Periods  int32 // that can pass
 	Proof    bool  // the lookup asks the provider; otherwise, it reads a table that is updated late
 	Restore  bool  // an earlier table can be restored, once
+	Named    bool  // key A is a named operation; see resumeEvents
 }
 
 // paysWorld is one state of the search for a Pays. Any request can stop for any time, which includes a crash.
@@ -24,11 +25,12 @@ type paysWorld struct {
 	lastToken, arrived uint8
 	now                int32
 	requests           [3]paysRequest
-	provider, shop     uint8 // what they know of the order, as an index of statuses
+	provider, shop     uint8         // what they know of the order, as an index of statuses
+	effects            [noStep]uint8 // of each step
 }
 
 type paysTable struct {
-	rows   [5]uint32 // in the pool: three keys, the guard, and the order
+	rows   [8]uint32 // in the pool: three keys, the guard, the order, and three steps
 	routes uint32    // likewise
 }
 
@@ -46,6 +48,7 @@ type paysRequest struct {
 	stage, key, token uint8
 	status            uint8 // that its lookup has read, or that its call to the provider has caused
 	lastAt            int32 // the last moment at which that call can have its effect
+	attempt, step     uint8 // of a named operation: the token of its attempt, and its current step
 }
 
 // The stages of a paysRequest.
@@ -62,6 +65,7 @@ type till struct {
 	paysWorld
 	progress
 	rules   Pays
+	events  []paysEvent
 	pool    *pool
 	ids     []onced.ID
 	numbers map[paysWorld]uint64
@@ -77,10 +81,7 @@ type paysEvent struct {
 var paysEvents = []paysEvent{
 	{0, "A request with key A arrives.", func(t *till, _ *paysRequest) bool { return t.arrive(0) }},
 	{0, "A request with key B arrives.", func(t *till, _ *paysRequest) bool { return t.arrived > 0 && t.arrive(1) }},
-	{0, "A period passes.", func(t *till, _ *paysRequest) bool {
-		t.now += period
-		return t.arrived > 0 && t.now <= (1+t.rules.Periods)*period
-	}},
+	{0, "A period passes.", (*till).passPeriod},
 	{0, "The pending payment succeeds.", func(t *till, _ *paysRequest) bool { return t.conclude(isPaid) }},
 	{0, "The pending payment fails.", func(t *till, _ *paysRequest) bool { return t.conclude(hasFailed) }},
 	{0, "The shop updates its table.", func(t *till, _ *paysRequest) bool { t.shop = t.provider; return !t.rules.Proof }},
@@ -105,6 +106,11 @@ var paysEvents = []paysEvent{
 		*r = paysRequest{}
 		return t.rules.Proof
 	}},
+}
+
+func (t *till) passPeriod(*paysRequest) bool {
+	t.now += period
+	return t.arrived > 0 && t.now <= (1+t.rules.Periods)*period
 }
 
 func (t *till) arrive(key uint8) bool {
@@ -218,19 +224,26 @@ func (t *till) apply(c *command.Command) fsm.Result {
 }
 
 func newPaysModel(rules Pays) model[paysWorld] {
-	t := &till{rules: rules, pool: newPool(), numbers: map[paysWorld]uint64{}}
+	t := &till{rules: rules, events: paysEvents, pool: newPool(), numbers: map[paysWorld]uint64{}}
 	for k := range uint8(3) {
 		t.ids = append(t.ids, onced.ID{Tenant: name(k), Key: onced.Key(name(k))})
 	}
 	s := t.request(&paysRequest{}).Subject
 	t.ids = append(t.ids, fsm.GuardIDs("", s)[0], fsm.OrderID(s))
+	if rules.Named {
+		t.events = resumeEvents
+		seed := onced.StepSeed(t.ids[0], t.callRequest(&paysRequest{}).Fingerprint)
+		for _, step := range resumeSteps {
+			t.ids = append(t.ids, onced.ID{Tenant: name(0), Scope: onced.StepScope, Key: onced.StepKey(seed, step)})
+		}
+	}
 	return t
 }
 
 func (t *till) first() paysWorld { return paysWorld{now: period} }
 
 func (t *till) successors(w *paysWorld, visit func(successor[paysWorld]) bool) {
-	for k, e := range paysEvents {
+	for k, e := range t.events {
 		for i, r := range w.requests {
 			if e.stage == 0 && i > 0 || e.stage != 0 && e.stage != r.stage {
 				continue
@@ -254,11 +267,11 @@ func (t *till) identity() uint64 {
 
 func (t *till) describe(w *paysWorld, e event) string {
 	t.paysWorld, t.story = *w, &story{}
-	if paysEvents[e.kind].stage != 0 {
+	if t.events[e.kind].stage != 0 {
 		t.narrate("Request %d", e.index+1)
 	}
-	t.narrate("%s", paysEvents[e.kind].sentence)
-	paysEvents[e.kind].apply(t, &t.requests[e.index])
+	t.narrate("%s", t.events[e.kind].sentence)
+	t.events[e.kind].apply(t, &t.requests[e.index])
 	*w = t.paysWorld
 	return t.story.String()
 }
@@ -273,6 +286,9 @@ func (t *till) Row(id onced.ID) (*fsm.Row, error) {
 }
 
 func (t *till) PutRow(id onced.ID, old, row *fsm.Row) {
+	if id.Scope == "\x7fname" { // That row only matters after a minute.
+		return
+	}
 	n := &t.rows[slices.Index(t.ids, id)]
 	if t.pool.rows[*n] != old && t.pool.number(old) != *n {
 		t.fail("The state machine replaces another row than the one in the table, which corrupts the indexes.")
