@@ -60,6 +60,9 @@ func (c *call) reserveKey(ctx context.Context, r onced.ReserveRequest) (onced.Re
 		r.Lookup.Caller = c.caller.home
 	}
 	if r.Operation != nil {
+		if c.caller.require(tokens.MayChooseTenant) != nil {
+			return onced.ReserveResult{}, onced.Problemf(onced.CodeForbidden, "a named operation requires a token with the role gateway, because other processes trust its account")
+		}
 		r.Operation.Caller = c.caller.home
 	}
 	if r.Scope == protect.InternalScope && c.caller.require(tokens.MayChooseTenant) == nil {

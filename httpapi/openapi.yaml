@@ -205,6 +205,7 @@ paths:
                 name: {$ref: '#/components/schemas/Name'}
                 scope: {$ref: '#/components/schemas/Scope'}
                 limit: {type: integer, minimum: 1, maximum: 100, default: 8}
+                operations: {type: boolean, description: The name is that of a named operation. The questions offer those that are due for a resume.}
             examples:
               least: {value: {name: shop/charge}}
       responses:
@@ -1123,7 +1124,7 @@ components:
     ReserveRefused:
       description: The key cannot be reserved. The caller must not start the operation.
       headers: {Retry-After: {$ref: '#/components/headers/RetryAfter'}}
-      content: {application/problem+json: {schema: {allOf: [{$ref: '#/components/schemas/Problem'}, {properties: {code: {enum: [request_in_progress, idempotency_conflict, outcome_unknown, key_expired, stale_token, route_changed, step_not_executed, guard_in_progress, guard_outcome_unknown, guard_already_done]}}}]}}}
+      content: {application/problem+json: {schema: {allOf: [{$ref: '#/components/schemas/Problem'}, {properties: {code: {enum: [request_in_progress, idempotency_conflict, outcome_unknown, key_expired, stale_token, route_changed, step_not_executed, guard_in_progress, guard_outcome_unknown, guard_already_done, operation_pending, payment_canceled]}}}]}}}
     HolderRefused:
       description: The caller no longer holds the reservation, or the record is already completed.
       content: {application/problem+json: {schema: {allOf: [{$ref: '#/components/schemas/Problem'}, {properties: {code: {enum: [stale_token, already_completed]}}}]}}}
@@ -1183,7 +1184,8 @@ components:
       type: string
       enum: [idempotency_key_required, idempotency_key_invalid, invalid_request, unauthenticated, forbidden, key_not_found, request_in_progress, idempotency_conflict,
         outcome_unknown, key_expired, stale_token, already_completed, response_too_large, request_too_large, rate_limited, quota_exceeded, response_not_kept,
-        upstream_unavailable, unavailable, route_changed, step_not_executed, guard_in_progress, guard_outcome_unknown, guard_already_done]
+        upstream_unavailable, unavailable, route_changed, step_not_executed, guard_in_progress, guard_outcome_unknown, guard_already_done,
+        operation_pending, payment_canceled]
     Problem:
       description: An error (RFC 9457). `retry` tells the caller what to do next.
       type: object
@@ -1229,6 +1231,7 @@ components:
         once_per: {$ref: '#/components/schemas/Guard', description: 'Refuses a new key while another one is running, is unknown, or may have succeeded.'}
         one_at_a_time: {$ref: '#/components/schemas/Guard', description: Refuses a new key while another one is running or unknown.}
         pays: {$ref: '#/components/schemas/Payment'}
+        operation: {$ref: '#/components/schemas/NamedOperation'}
         observe_guards: {type: boolean, description: 'Grant the reservation even if a guard refuses it, because the operation runs regardless, or has already run.'}
     Name: {type: string, minLength: 1, maxLength: 64, pattern: '^[ -~]+$'}
     LabelName: {type: string, pattern: '^[A-Za-z][A-Za-z0-9_.-]{0,63}$'}
@@ -1236,6 +1239,16 @@ components:
       description: Up to 8 labels, each with 1 to 255 bytes. An integer is the same as its digits in a string.
       type: object
       additionalProperties: {oneOf: [{type: string, minLength: 1, maxLength: 255}, {type: integer}]}
+    NamedOperation:
+      description: Lets any process with the name resume the operation. It requires `steps`, `timeout`, and the role `gateway`, and replaces the fingerprint.
+      type: object
+      additionalProperties: false
+      required: [name]
+      properties:
+        name: {$ref: '#/components/schemas/Name'}
+        account: {type: string, description: Is handed back in each question. At most 1 KiB.}
+        input: {type: string, description: JSON text that is handed back in each question. At most 64 KiB.}
+        resume: {$ref: '#/components/schemas/Token', description: 'Of the question that has offered the operation. Without it, `account` and `input` are required.'}
     Payment:
       description: The order that the operation pays. It requires `timeout` and the role `gateway`.
       type: object
@@ -1248,6 +1261,7 @@ components:
         name: {$ref: '#/components/schemas/Name', description: Within which the order is unique. The default is `payment`.}
         proof: {type: boolean, description: 'The lookup asks the provider, or the operation records its intent first.'}
         probes: {type: boolean, description: The caller looks up an unknown outcome of this key by itself.}
+        within: {$ref: '#/components/schemas/Duration', description: How long after the call of a named operation a resume may start this step. The default is 1 hour.}
         answer:
           type: object
           additionalProperties: false
@@ -1340,6 +1354,7 @@ components:
         request: {type: string}
         within: {$ref: '#/components/schemas/Duration', description: The time limit of the lookup.}
         order: {type: boolean, description: The question is about the order. The next reserve carries the answer.}
+        input: {type: string, description: The question offers a named operation with this input. Reserve its key instead of answering.}
     Answer:
       type: object
       additionalProperties: false
@@ -1386,6 +1401,7 @@ components:
         response: {$ref: '#/components/schemas/Response'}
         outcome: {const: unknown}
         reason: {type: string, description: Why the outcome is unknown. At most 1 KiB.}
+        stop: {type: boolean, description: A named operation must wait for a person.}
         retention: {$ref: '#/components/schemas/Duration'}
     Release:
       description: Either `token` or `owner`.
@@ -1409,7 +1425,7 @@ components:
       required: [outcome, reason]
       properties:
         token: {description: Settle the record only if it still has this token. The default is its current token., $ref: '#/components/schemas/Token'}
-        outcome: {type: string, enum: [completed, released]}
+        outcome: {type: string, enum: [completed, released, resumed]}
         response: {$ref: '#/components/schemas/Response'}
         reason: {type: string, minLength: 1, description: For the history and the audit log. At most 1 KiB.}
         force: {type: boolean}
@@ -1452,6 +1468,7 @@ components:
         response: {$ref: '#/components/schemas/Response'}
         outcome: {const: unknown}
         reason: {type: string}
+        stop: {type: boolean}
         route: {type: string}
         request: {type: string}
         service: {type: string}
@@ -1464,6 +1481,7 @@ components:
         once_per: {$ref: '#/components/schemas/Guard', description: 'Refuses a new key while another one is running, is unknown, or may have succeeded.'}
         one_at_a_time: {$ref: '#/components/schemas/Guard', description: Refuses a new key while another one is running or unknown.}
         pays: {$ref: '#/components/schemas/Payment'}
+        operation: {$ref: '#/components/schemas/NamedOperation'}
         observe_guards: {type: boolean, description: 'Grant the reservation even if a guard refuses it, because the operation runs regardless, or has already run.'}
         checkpoint: {$ref: '#/components/schemas/Checkpoint'}
     Reserved:
@@ -1482,6 +1500,7 @@ components:
         checkpoint: {$ref: '#/components/schemas/Checkpoint'}
         gap_quiet_at: {description: 'Set if the operation may have run before a gap. From then on, no attempt from before the gap is running.', $ref: '#/components/schemas/Time'}
         step_seed: {type: string, description: 'With `steps`, the value from which the keys of the steps are derived.'}
+        steps: {type: array, items: {type: string}, description: The steps that earlier attempts have begun.}
         would_refuse: {type: string, enum: [guard_in_progress, guard_outcome_unknown, guard_already_done], description: The refusal that `observe_guards` has overridden.}
     Replayed:
       description: Only a step of an operation that is not completed lacks `expires_at`.
@@ -1541,6 +1560,14 @@ components:
         step: {$ref: '#/components/schemas/Step'}
         steps: {type: array, items: {type: string}, description: "The names of the operation's steps, in the order of their start."}
         unfinished: {type: boolean, description: The operation stopped after it had started a step. The next retry resumes it.}
+        operation:
+          description: How a named operation that has not ended goes on.
+          type: object
+          required: [name]
+          properties:
+            name: {$ref: '#/components/schemas/Name'}
+            resume_at: {type: string, format: date-time}
+            stopped: {type: string, enum: [step, code, no_process, crashes, age, gap, erased], description: Why it waits for a person.}
         attempts: {$ref: '#/components/schemas/Attempts'}
         labels: {$ref: '#/components/schemas/Labels'}
         once_per: {$ref: '#/components/schemas/Guard', description: 'Refuses a new key while another one is running, is unknown, or may have succeeded.'}
@@ -1651,7 +1678,7 @@ components:
       properties:
         at: {$ref: '#/components/schemas/Time'}
         who: {type: string, description: The name of the operator's token.}
-        action: {type: string, enum: [completed, released, deleted, allowed, erased]}
+        action: {type: string, enum: [completed, released, deleted, allowed, erased, resumed]}
         reason: {type: string}
         tenant: {type: string}
         scope: {type: string}

@@ -152,6 +152,8 @@ func TestOpenAPIWithRandomCalls(t *testing.T) {
 			delete(want, name) // only for gateways
 		case code == onced.CodeStepNotExecuted:
 			delete(want, name) // only with two steps
+		case code == onced.CodePending || code == onced.CodePaymentCanceled:
+			delete(want, name) // only for named operations
 		case name == "resolve stale_token" || name == "forget stale_token":
 			delete(want, name) // only where two meet
 		}
