@@ -113,3 +113,27 @@ func TestOnlyGatewaysPayOrders(t *testing.T) {
 		}
 	}
 }
+
+// TestCallsStayWithTheirService verifies who can store the call of a named operation, and who gets its input.
+func TestCallsStayWithTheirService(t *testing.T) {
+	ring, now := &keyring{t: t}, at
+	shop, client, other := ring.add("shop", tokens.RoleGateway, ""), ring.add("shop", tokens.RoleClient, ""), ring.add("other", tokens.RoleGateway, "")
+	keeper := fsmtest.NewKeeper(func() onced.Instant { return now })
+	cfg := secured(ring, keeper, false)
+	cfg.Lookups = keeper
+	const call = `{"fingerprint":"","steps":true,"timeout":"1s","operation":{"name":"n","account":"ann","input":"4242"}}`
+	const poll = `{"name":"n","operations":true}`
+	for _, c := range []struct{ token, tenant, path, body, want string }{
+		{client, "shop", "/v1/keys/k/reserve", call, "role gateway"},
+		{shop, "ann", "/v1/keys/k/reserve", call, `"reserved"`},
+		{client, "shop", "/v1/lookups", poll, `"questions":[]`},
+		{other, "other", "/v1/lookups", poll, `"questions":[]`},
+		{shop, "shop", "/v1/lookups", `{"name":"n"}`, `"questions":[]`},
+		{shop, "shop", "/v1/lookups", poll, `"input":"4242"`},
+	} {
+		now += 60_000
+		if w := do(cfg, "POST", c.path, c.body, "Authorization", "Bearer "+c.token, TenantHeader, c.tenant); !strings.Contains(w.Body.String(), c.want) {
+			t.Errorf("%s %s: got %s, want %s", c.path, c.body, w.Body, c.want)
+		}
+	}
+}
