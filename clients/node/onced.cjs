@@ -24,12 +24,14 @@
 // operations that are not HTTP requests.
 'use strict'
 
+const { AsyncResource } = require('node:async_hooks')
 const { createHash, createHmac, randomUUID } = require('node:crypto')
 const diagnostics = require('node:diagnostics_channel')
 const { errorMonitor, setMaxListeners } = require('node:events')
 const { readFile } = require('node:fs/promises')
 const http = require('node:http')
 const https = require('node:https')
+const { setImmediate: nextTurn } = require('node:timers/promises')
 const { promisify, types: is } = require('node:util')
 const { Worker } = require('node:worker_threads')
 const zlib = require('node:zlib')
@@ -57,6 +59,8 @@ const codes = {
   guard_in_progress: [409, 'same_key', 'Another request for the same thing is still running'],
   guard_outcome_unknown: [409, 'same_key', 'Another request for the same thing may have taken effect'],
   guard_already_done: [409, 'stop', 'Another request for the same thing has already been processed'],
+  operation_pending: [409, 'same_key', 'The request is stored, but its operation has not ended yet'],
+  payment_canceled: [409, 'stop', 'The operation was interrupted, and will not make its payment'],
   response_too_large: [413, 'fix', 'The response is too large to store'],
   request_too_large: [413, 'fix', 'The request is too large'],
   rate_limited: [429, 'same_key', 'Too many requests'],
@@ -90,6 +94,11 @@ function outcomeUnknown(canChange) {
   const error = new OncedError('outcome_unknown', `This operation may have happened. ${advice}`)
   return Object.assign(error, { status: 504, ...canChange ? { retryAfter: 1 } : { retry: 'stop' } })
 }
+
+/** @type {(isStopped: boolean) => OncedError} returns the error for a named operation that has not ended */
+const operationPending = isStopped => isStopped
+  ? new OncedError('operation_pending', 'The request is stored, and waits for a person. Do not send it again with a new key.', { retry: 'stop' })
+  : new OncedError('operation_pending', 'The request is stored, and is being processed.', { retry_after: 1 })
 
 /** @type {(code: unknown) => boolean} */
 const isGuardCode = code => ['guard_in_progress', 'guard_outcome_unknown', 'guard_already_done'].includes(String(code))
@@ -131,6 +140,7 @@ const day = 24 * 3600_000
 /** The smallest and the largest value of each duration. */
 const durations = {
   lease: [100, day], retention: [1000, 400 * day], tombstone: [0, 400 * day], wait: [0, 60_000], timeout: [1, day],
+  within: [1, 400 * day],
 }
 
 /**
@@ -271,8 +281,8 @@ function apiFields(options) {
 }
 
 /** Returns the fields of a complete call. */
-function completion({ outcome, reason, status, headers = {}, body = '', body_omitted }) {
-  if (outcome) return { outcome, reason }
+function completion({ outcome, reason, stop, status, headers = {}, body = '', body_omitted }) {
+  if (outcome) return { outcome, reason, stop }
   const linesOf = ([name, value]) => [value].flat().map(one => [titleCase(name), String(one)])
   const response = { status, headers: Object.entries(headers).flatMap(linesOf) }
   if (body_omitted) return { response: { ...response, body_omitted } }
@@ -282,6 +292,7 @@ function completion({ outcome, reason, status, headers = {}, body = '', body_omi
   return { response: { ...response, ...isText ? { body: text } : { body_base64: bytes.toString('base64') } } }
 }
 
+/** @type {(response: { body?: string, body_base64?: string }) => Buffer} */
 function bytesOf({ body = '', body_base64: base64 }) {
   return base64 === undefined ? Buffer.from(body) : Buffer.from(base64, 'base64')
 }
@@ -303,7 +314,7 @@ const titleCase = name => name.replace(/(^|-)[a-z]/g, letter => letter.toUpperCa
 /**
  * Returns the settings of a middleware, of a call of once, or of a step.
  * @param {any} options
- * @param {{ timeout?: unknown }} defaults
+ * @param {{ timeout?: unknown, steps?: boolean }} defaults
  * @returns {any}
  */
 function readOperationOptions(options, defaults) {
@@ -343,14 +354,15 @@ function checkName(what, name) {
 }
 
 /**
- * Adds the fix to the refusal of a node that does not know lookups and steps, labels, or pays.
+ * Adds the fix to the refusal of a node that does not know lookups and steps, labels, pays, or named operations.
  * @param {Refusal} error
  * @returns {Error}
  */
 function explainRefusal(error) {
-  const [, field] = /"(pays|labels|once_per|one_at_a_time|observe_guards)" is unknown/.exec(error.detail) ?? []
+  const [, field] = /"(operation|pays|labels|once_per|one_at_a_time|observe_guards)" is unknown/.exec(error.detail) ?? []
   if (error.code === 'invalid_request' && field) {
-    const detail = `the nodes need an upgrade for ${field === 'pays' ? field : 'labels and guards'}; nothing was started: ${error.detail}`
+    const feature = { operation: 'named operations', pays: 'pays' }[field] ?? 'labels and guards'
+    const detail = `the nodes need an upgrade for ${feature}; nothing was started: ${error.detail}`
     return Object.assign(new OncedError('unavailable', detail), { fromNode: true })
   }
   if (error.code !== 'invalid_request' || !/"(lookup|steps?)" is unknown/.test(error.detail)) return error
@@ -501,20 +513,30 @@ const tallies = new Set()
 
 // ---- background.cjs -------------------------------------------------------------------------------------------------
 //
-// Looks keys up in the background, so that an outcome is settled even if no client retries.
+// Looks keys up and resumes named operations in the background, so that they end even if no client retries.
 //
 // The node hands each question to one of the processes that poll with the name and the scope of its record.
 
-/** @import { Backend } from './types.cjs' */
+/** @import { Backend, Log, Question } from './types.cjs' */
 /** @import { Lookup } from './lookups.cjs' */
 
-/** @typedef {{ id: string, client: Backend, lookup: Lookup, close(): Promise<void> }} Registration */
+/**
+ * @typedef {object} Poller
+ * @property {Backend} client
+ * @property {{ name: string, scope: string, operations?: true }} query
+ * @property {{ find: unknown, log: Log }} lookup has the user's function; older copies of this file read it
+ * @property {(question: Question, signal?: AbortSignal) => Promise<void>} handle
+ */
 
-const maxConcurrentLookups = 8
-const maxPollPause = 30_000
+const lookupPolling = { noun: 'lookup', slots: 8, firstPause: 0, maxPause: 30_000 }
+// The first pause lets the service finish its start.
+const resumePolling = { noun: 'operation', slots: 16, firstPause: 1000, maxPause: 5000 }
 
-/** @type {Set<Registration>} the open ones of all copies of this file in the process */
+/** @type {Set<Poller & { id: string, close(): Promise<void> }>} the open ones of all copies of this file in the process */
 const registrations = /** @type {any} */ (process)[Symbol.for('onced.lookups')] ??= new Set()
+
+/** An operation can be registered during a request, whose AsyncLocalStorage its resumes must not see. */
+const startupContext = new AsyncResource('onced')
 
 /**
  * Starts to answer the questions for a lookup's name.
@@ -524,55 +546,81 @@ const registrations = /** @type {any} */ (process)[Symbol.for('onced.lookups')] 
  * @returns {() => Promise<void>} stops it
  */
 function register(client, lookup, scope) {
-  const name = checkName('the name of a lookup', lookup.name)
-  const id = JSON.stringify([client.realm, name, scope])
-  // The other function would not find this one's operations, so they would run again.
-  if ([...registrations].some(other => other.id === id && other.lookup.find !== lookup.find)) {
-    throw new TypeError(`onced: another function already has the lookup name ${JSON.stringify(name)} in this scope; ` +
-      'give each function its own name, or close the first one')
-  }
-  const controller = new AbortController()
-  setMaxListeners(2 * maxConcurrentLookups, controller.signal)
-  const close = async () => {
-    registrations.delete(registration)
-    controller.abort()
-  }
-  const registration = { id, client, lookup, close }
-  registrations.add(registration)
-  poll(client, lookup, { name, scope, limit: maxConcurrentLookups }, controller.signal)
-  return close
-}
-
-/** @type {(client: Backend) => void} */
-function stopLookups(client) {
-  for (const registration of registrations) if (registration.client === client) registration.close()
+  const query = { name: checkName('the name of a lookup', lookup.name), scope }
+  return startPoller({ client, query, lookup, handle: (question, signal) => lookup.settle(client, question, signal) }, lookupPolling)
 }
 
 /**
- * Asks for questions, and answers them, until the signal is aborted. It does not keep the process alive.
+ * Starts to resume the operations with a name.
  * @param {Backend} client
- * @param {Lookup} lookup
- * @param {{ name: string, scope: string, limit: number }} body
+ * @param {{ name: string, scope: string }} query
+ * @param {unknown} fn the user's function
+ * @param {Poller['handle']} handle
+ * @returns {() => Promise<void>} stops it, and waits for the resumes that are running
+ */
+function registerResumes(client, query, fn, handle) {
+  return startupContext.runInAsyncScope(() => {
+    return startPoller({ client, query: { ...query, operations: true }, lookup: { find: fn, log: client.log }, handle }, resumePolling)
+  })
+}
+
+/** @type {(poller: Poller, polling: typeof lookupPolling) => () => Promise<void>} */
+function startPoller(poller, polling) {
+  const { client, lookup, query: { name, scope, operations } } = poller
+  const id = JSON.stringify([client.realm, name, scope]) + (operations ? polling.noun : '')
+  // Each function would get the keys of the other one.
+  if ([...registrations].some(other => other.id === id && other.lookup.find !== lookup.find)) {
+    throw new TypeError(`onced: another function already has the ${polling.noun} name ${JSON.stringify(name)} in this scope; ` +
+      'give each function its own name, or close the first one')
+  }
+  const controller = new AbortController()
+  setMaxListeners(2 * polling.slots, controller.signal)
+  /** @type {Set<Promise<unknown>>} */
+  const running = new Set()
+  const close = async () => {
+    registrations.delete(registration)
+    controller.abort()
+    if (operations) await Promise.all(running)
+  }
+  const registration = { ...poller, id, close }
+  registrations.add(registration)
+  poll(poller, polling, running, controller.signal)
+  return close
+}
+
+/** @type {(client: unknown) => (Poller & { close(): Promise<void> })[]} */
+const pollersOf = client => [...registrations].filter(registration => registration.client === client)
+
+/**
+ * Asks for questions, and handles them, until the signal is aborted. It does not keep the process alive.
+ * @param {Poller} poller
+ * @param {typeof lookupPolling} polling
+ * @param {Set<Promise<unknown>>} running
  * @param {AbortSignal} signal
  * @returns {Promise<void>}
  */
-async function poll(client, lookup, body, signal) {
-  for (let pause = 0, failures = 0; client.questions;) {
+async function poll({ client, query, lookup: { log }, handle }, { noun, slots, firstPause, maxPause }, running, signal) {
+  for (let pause = firstPause, failures = 0; client.questions;) {
     await sleep(pause, true)
+    if (running.size >= slots) await Promise.race(running)
     if (signal.aborted || shutdown.isStopping()) return
     try {
-      const { questions, poll_after: after } = await client.questions(body, signal)
-      if (signal.aborted) return
-      await Promise.all((questions ?? []).map(question => lookup.settle(client, question, signal)))
+      const { questions, poll_after: after } = await client.questions({ ...query, limit: slots - running.size }, signal)
+      if (signal.aborted || shutdown.isStopping()) return
+      for (const question of questions ?? []) {
+        /** @type {Promise<unknown>} */
+        const task = Promise.allSettled([handle(question, signal)]).then(() => running.delete(task))
+        running.add(task)
+      }
       failures = 0
-      pause = Math.min(parseDuration(after), maxPollPause)
+      pause = Math.min(parseDuration(after), lookupPolling.maxPause)
     } catch (error) {
       if (signal.aborted) return
       if (failures === 0) {
-        lookup.log.warn(`onced: the background lookups of ${JSON.stringify(body.name)} have paused; check that the ` +
-          `nodes are up, and upgrade them if they do not know lookups: ${error}`)
+        log.warn(`onced: the background ${noun}s of ${JSON.stringify(query.name)} have paused; check that the ` +
+          `nodes are up, and upgrade them if they do not know ${noun}s: ${error}`)
       }
-      pause = Math.min(500 * 2 ** failures++, maxPollPause)
+      pause = Math.min(500 * 2 ** failures++, maxPause)
     }
   }
 }
@@ -940,6 +988,579 @@ function shorten(response) {
 function declines({ status, headers = [] }) {
   const marks = headers.filter(([name]) => name.toLowerCase() === 'onced-outcome')
   return marks.length > 0 ? marks.length === 1 && marks[0][1] === 'declined' : declinesByStatus(status)
+}
+
+// ---- unknown.cjs ----------------------------------------------------------------------------------------------------
+//
+// Calls onUnknown.
+
+/** @import { Backend, Settings, UnknownEvent } from './types.cjs' */
+
+/** @type {Set<string>} the attempts that a callback already knows */
+const announced = new Set()
+
+/**
+ * Calls onUnknown, unless this process has done so for the same attempt. It does not wait for the callback.
+ * @param {{ client: Backend, settings: Settings }} operation
+ * @param {UnknownEvent} event
+ * @param {number | undefined} token of the attempt, whose number starts again after a release
+ */
+function announceUnknown({ client, settings }, event, token) {
+  const { onUnknown = client.onUnknown, log = client.log } = settings
+  if (!onUnknown) return
+  const id = JSON.stringify([client.realm, event.account, event.scope, event.key, event.step, token])
+  if (announced.has(id)) return
+  addBounded(announced, id)
+  new Promise(resolve => resolve(onUnknown(event))).catch(error => log.error('onced: onUnknown failed:', error))
+}
+
+// ---- operation.cjs --------------------------------------------------------------------------------------------------
+//
+// Steps 2 and 4 of a protected request: reserves its key, and records its outcome.
+
+/** These refusals mean that the caller no longer holds its reservation. */
+const lostCodes = ['stale_token', 'already_completed', 'outcome_unknown']
+
+/** After these refusals, the outcome cannot be stored. A reserve gets stale_token only for a step. */
+const finalCodes = [
+  'request_in_progress', 'idempotency_conflict', 'key_expired', 'outcome_unknown', 'stale_token', 'guard_already_done',
+]
+
+/** The nodes count this reason as a crash. */
+const processEnded = { outcome: 'unknown', reason: 'the process ended before the operation' }
+
+/** @type {(name: string, fn: any, options?: unknown) => Promise<unknown>} */
+const stepWithoutSteps = async () => {
+  throw new TypeError('onced: step requires an operation with steps; set the option steps: true')
+}
+
+/** Operation reserves a key, renews the lease, and records the outcome. */
+class Operation {
+  token = 0 // 0 while there is no reservation
+  attempt = 0
+  wouldRefuse = '' // the refusal of a guard that the reserve has ignored
+  #ignoresGuards = false // The operation runs in any case, or has already run.
+  seed = '' // of the keys of its steps
+  /** @type {object | undefined} what its reserves have in addition */
+  fields
+  /** @type {string[]} the steps that earlier attempts have begun */
+  earlierSteps = []
+  /** @type {import('./types.cjs').KeyRecord | undefined} the node's response to the outcome */
+  lastRecord
+  unstarted = { outcome: 'not-executed' } // how it ends if the process exits between its reserve and its start
+  #owner // of the reservation
+  #onStop
+  stopped = new Promise(resolve => { this.#onStop = resolve }) // when nothing is left to record
+  #leaseEnds = 0 // in the cluster's time
+  #granted = 0 // when the last successful reserve or renew was sent, in this process's time
+  #expired = false // The lease had ended before it was renewed.
+  #ending // how the operation ended
+  #recording = Promise.resolve()
+  #timer // of the next renewal
+  #lost = new AbortController()
+
+  /**
+   * @param {import('./types.cjs').Backend} client
+   * @param {import('./types.cjs').Settings} settings
+   * @param {import('./types.cjs').Identity} id
+   */
+  constructor(client, settings, id) {
+    this.client = client
+    this.settings = settings
+    this.id = id
+    this.options = { account: id.account, scope: settings.scope } // of all calls
+    this.#owner = randomUUID() + id.tag
+  }
+
+  /** Step 2. Returns the stored response of a duplicate, or undefined if the operation can start now. */
+  async reserve(wait = this.settings.wait) {
+    const { lease } = this.settings
+    const refuseIfStopping = () => {
+      if (!shutdown.isStopping() || this.fields?.step) return // A running operation can finish its steps.
+      throw new OncedError('unavailable', 'the service is shutting down; nothing was started')
+    }
+    try {
+      refuseIfStopping()
+      shutdown.begin(this)
+      const granted = await this.#reserveAndAnswer(wait)
+      if (granted.replayed) {
+        this.stop()
+        return granted
+      }
+      // Others may conclude that an operation never happened if it does not start soon after its last renewal.
+      const isRecent = () => performance.now() - this.#granted < Math.min(lease, maxGrantAge)
+      for (let i = 0; i < 5 && !isRecent() && !this.#expired; i++) await this.#renew()
+      if (!isRecent() || this.#expired) throw new Error('the lease may have ended before the operation could start')
+      refuseIfStopping()
+    } catch (error) {
+      if (!this.token) {
+        if (error.code === 'outcome_unknown' && error.record) {
+          const { attempt, token, unknown_reason: reason } = error.record
+          this.announce({ attempt, token, reason: reason || 'the lease ended before the operation' })
+        }
+        this.stop()
+        throw error
+      }
+      throw await this.abandon(error)
+    }
+    this.#ending = processEnded
+    this.#renewAfter(Math.min(lease / 3, (this.#granted + lease - performance.now()) / 2))
+  }
+
+  /** @type {(cause: any) => Promise<unknown>} gives up a reservation before the start, and returns the error for the caller */
+  async abandon(cause) {
+    this.record({ outcome: 'not-executed' })
+    return new OncedError('unavailable', `nothing was started: ${cause.message}`)
+  }
+
+  /**
+   * Step 2 of an operation that runs in any case, so that the age of its reservation does not matter. Returns whether
+   * it has one. If not, the operation was completed before. After an error, the caller tries again or calls stop.
+   * @param {number} wait
+   * @param {import('./types.cjs').PaymentField} [pays] the result of Payment.observe
+   * @returns {Promise<boolean>}
+   */
+  async claim(wait, pays) {
+    shutdown.begin(this)
+    this.#ignoresGuards = true
+    this.#owner = randomUUID() + this.id.tag // A reserve that fails can cancel its owner.
+    this.#ending = processEnded
+    if (!(await this.#reserve(wait, { pays })).replayed) this.#renewAfter(this.settings.lease / 3)
+    return this.token > 0
+  }
+
+  /** Returns what the operation itself can use. */
+  reservation() {
+    const { id: { key }, token, attempt } = this
+    return { key, token, attempt, signal: this.#lost.signal, step: stepWithoutSteps }
+  }
+
+  /** @returns {boolean} whether something may have happened even if this attempt says that nothing has */
+  get mayHaveRunBefore() {
+    return this.settings.onLapse === 'retry' && this.attempt > 1
+  }
+
+  /** @returns {boolean} whether a retry can settle an unknown outcome, or resume the operation */
+  get canRecover() {
+    return Boolean(this.settings.lookup || this.settings.steps || this.id.payment)
+  }
+
+  /** Tells the operation that its timeout has passed. */
+  expire() {
+    this.#lost.abort(new DOMException(`the operation took more than ${this.settings.timeout} ms`, 'TimeoutError'))
+  }
+
+  /** @type {(limit?: number) => Promise<import('./steps.cjs').Stop | undefined> | undefined} see SteppedOperation */
+  endSteps() {}
+
+  /** @param {{ attempt: number, token?: number, reason: string }} unknown an attempt with an unknown outcome */
+  announce({ attempt, token, reason }) {
+    announceUnknown(this, { key: this.id.key, ...this.options, attempt, reason }, token)
+  }
+
+  /**
+   * Step 4. Sends the outcome to the cluster until it is accepted or refused. The result says whether it is recorded.
+   * If not, other is the response that another attempt has stored, and refusal is why the key is not available.
+   * @returns {Promise<{ recorded?: boolean, expires_at?: string, other?: any, refusal?: any }>}
+   */
+  record(ending) {
+    shutdown.begin(this)
+    this.#ending = ending
+    this.#recording = this.#recording.then(() => this.#record(ending)).then(result => {
+      if (ending.outcome === 'unknown' && !result.refusal && this.settings.onLapse !== 'retry') {
+        this.announce({ attempt: this.attempt, token: this.token, reason: ending.reason })
+      }
+      return result
+    }).finally(() => {
+      if (this.#ending === ending) this.stop()
+    })
+    return this.#recording
+  }
+
+  /** Notes that nothing is left to record. */
+  stop() {
+    this.#ending = undefined
+    clearTimeout(this.#timer)
+    this.#onStop()
+    shutdown.end(this)
+  }
+
+  async #record(ending) {
+    const { client, id: { key }, options } = this
+    const deadline = performance.now() + recordTimeout
+    for (let delay = 20; performance.now() < deadline; delay = Math.min(2 * delay, 2000)) {
+      try {
+        if (!this.token) { // The reservation was lost. Reserve the key again, only to store the response.
+          this.#ignoresGuards = true
+          this.#owner = randomUUID() + this.id.tag
+          const granted = await this.#reserve(0, this.fields?.step && { pays: null }) // A payment that has run needs no permission.
+          if (granted.replayed) return { other: granted }
+        }
+        this.lastRecord = ending.outcome === 'not-executed'
+          ? await client.release(key, this.token, options)
+          : await client.complete(key, this.token, ending.outcome === 'executed' ? ending.response : ending, options)
+        return { recorded: true, expires_at: this.lastRecord.expires_at }
+      } catch (error) {
+        client.log.warn(`onced: recording the outcome of an operation failed: ${error}`)
+        const result = this.#afterRefusal(error, ending)
+        if (result) return result
+        await sleep(delay)
+      }
+    }
+    client.log.error('onced: the outcome of an operation could not be stored')
+    return {}
+  }
+
+  /** Returns the final result, or undefined if the outcome must be sent again. */
+  #afterRefusal(error, ending) {
+    const isExecuted = ending.outcome === 'executed'
+    if (isExecuted && ['response_too_large', 'invalid_request'].includes(error.code)) {
+      ending.response = shorten(ending.response) ?? ending.response
+    } else if (this.token && lostCodes.includes(error.code)) {
+      if (!isExecuted || this.settings.steps) return { refusal: error } // With steps, a reserve would take over.
+      this.token = 0
+    } else if (error.code === 'outcome_unknown' && error.record && error.record.step?.name === this.fields?.step?.name) {
+      this.token = error.record.token // Another attempt has an unknown outcome. The outcome of this one is known.
+    } else if (finalCodes.includes(error.code)) {
+      return { refusal: error }
+    }
+  }
+
+  /** Reserves the key, and answers the questions about it and about its order. */
+  #reserveAndAnswer(wait) {
+    const { settings, id: { payment } } = this
+    if (!settings.lookup && !payment) return this.#reserve(wait)
+    const call = (wait, fields) => {
+      this.#owner = randomUUID() + this.id.tag
+      return this.#reserve(wait, fields)
+    }
+    // An answer needs the fingerprint that got its question, because a conflict would use it up.
+    const reserve = (wait, lookup) => payment
+      ? payment.reserve(wait, (wait, pays, asked) => call(wait, { lookup, pays, fingerprint: asked?.fingerprint }))
+      : call(wait, { lookup })
+    return settings.lookup ? settings.lookup.reserve(this.client, this.options, wait, reserve) : reserve(wait)
+  }
+
+  async #reserve(wait, { lookup, pays = this.id.payment?.field, fingerprint = this.id.fingerprint } = {}) {
+    const { client, id, settings: { lease, retention, tombstone, onLapse, timeout } } = this
+    const { key, route, request, subject } = id
+    const sent = performance.now()
+    let granted
+    try {
+      granted = await client.reserve(key, {
+        ...this.options, owner: this.#owner, fingerprint, route, request,
+        lease, retention, tombstone, onLapse, timeout, wait, lookup, pays: pays ?? undefined, ...this.fields,
+        ...subject, observeGuards: (subject || pays) && this.#ignoresGuards || undefined,
+      })
+    } catch (error) {
+      const { code, record } = error
+      if (['request_in_progress', 'outcome_unknown'].includes(code)) this.#compareTags(record)
+      const isRetry = code === 'idempotency_conflict' && id.tag && record?.owner?.endsWith(id.tag)
+      // If the fingerprints are equal, the values of a guard differ.
+      if (!isRetry || fingerprint !== id.fingerprint || record.fingerprint === fingerprint) throw error
+      // The fingerprint covers something that the client has not sent, such as the location of an uploaded file.
+      this.#owner = randomUUID() + id.tag
+      return this.#reserve(wait, { lookup, pays: this.#ignoresGuards ? pays : undefined, fingerprint: record.fingerprint })
+    }
+    if (granted.question) return { ...granted, fingerprint }
+    if (!granted.replayed) {
+      this.seed = granted.step_seed
+      this.earlierSteps = granted.steps ?? []
+      this.token = granted.token
+      this.attempt = granted.attempt
+      this.wouldRefuse = granted.would_refuse ?? ''
+      this.#extended(sent, granted)
+    } else if (id.needsTag) { // A replay does not contain the owner.
+      this.#compareTags(await client.get(key, this.options).catch(error => {
+        if (error.code !== 'key_not_found') throw error // Otherwise, the record has just expired.
+      }))
+    }
+    return granted
+  }
+
+  /**
+   * Throws a conflict if a record with this operation's fingerprint belongs to a different request.
+   * @param {{ owner?: string }} [record]
+   */
+  #compareTags({ owner = '' } = {}) {
+    if (!this.id.needsTag || !/~[\w-]{22}$/.test(owner) || owner.endsWith(this.id.tag)) return
+    throw new OncedError('idempotency_conflict', 'the key was first used for a different request')
+  }
+
+  async #renew(timeout) {
+    const sent = performance.now()
+    const { lease } = this.settings
+    this.#extended(sent, await this.client.renew(this.id.key, this.token, { ...this.options, lease, timeout }))
+  }
+
+  #extended(sent, { lease_expires_at: time }) {
+    const leaseEnds = Date.parse(time)
+    if (this.#leaseEnds && leaseEnds - this.settings.lease >= this.#leaseEnds) this.#expired = true
+    this.#leaseEnds = leaseEnds
+    this.#granted = sent
+  }
+
+  #renewAfter(delay) {
+    const { lease, onLapse, steps } = this.settings
+    this.#timer = setTimeout(async () => {
+      let next = lease / 3
+      try {
+        await this.#renew(lease / 3)
+      } catch (error) {
+        if (!this.#ending) return
+        this.client.log.warn(`onced: renewing the lease of a running operation failed: ${error}`)
+        const isLost = lostCodes.includes(error.code)
+        // With onLapse: 'retry' or steps, another attempt can start when the lease ends.
+        const isEnding = (onLapse === 'retry' || steps) && performance.now() > this.#granted + lease * 5 / 6
+        if (isLost || isEnding) this.#lost.abort(error)
+        if (isLost) return
+        next = lease / 12
+      }
+      if (this.#ending) this.#renewAfter(next)
+    }, Math.max(delay, 0)).unref()
+  }
+
+  /** Returns the requests that tell the cluster how the operation ended if the process exits now. */
+  lastCalls() {
+    const { outcome, reason, stop, response } = this.#ending ?? this.unstarted
+    const { token, options, id: { key } } = this
+    if (!token && outcome === 'executed') return []
+    if (!token) return this.client.lastRequests(key, 'release', { owner: this.#owner }, options)
+    if (outcome === 'not-executed') return this.client.lastRequests(key, 'release', { token }, options)
+    const fields = completion(outcome === 'executed' ? response : { outcome, reason, stop })
+    return this.client.lastRequests(key, 'complete', { token, ...fields }, options)
+  }
+}
+
+// ---- fetched.cjs ----------------------------------------------------------------------------------------------------
+//
+// A standard Response as the result of a function.
+//
+// The function has done its work when its Response is read. So a body that cannot be kept fails only those who read it.
+
+/** @typedef {{ status: number, headers: [string, string][], body_base64?: string, body_omitted?: string }} ResponseJSON */
+
+const maxKeptBody = 512 << 10 // In Base64, it fits into the default limit of a node.
+
+/** @type {WeakMap<Response, Pick<ResponseJSON, 'body_base64' | 'body_omitted'>>} */
+const keptBodies = new WeakMap()
+
+/**
+ * It avoids instanceof, because packages such as that of Hono replace the global class.
+ * @type {(value: any) => value is Response}
+ */
+const isResponse = value => value?.[Symbol.toStringTag] === 'Response'
+
+/** @type {(response: Response) => Promise<void>} reads the body for responseType */
+async function keepBody(response) {
+  if (keptBodies.has(response)) return
+  const read = async () => {
+    if (response.bodyUsed) return { body_omitted: 'the function had already read it' }
+    const chunks = []
+    let size = 0
+    for await (const chunk of response.body ?? []) {
+      size += chunk.length
+      if (size > maxKeptBody) return { body_omitted: `it exceeds ${maxKeptBody} bytes` }
+      chunks.push(chunk)
+    }
+    return { body_base64: Buffer.concat(chunks).toString('base64') }
+  }
+  keptBodies.set(response, await within(callTimeout, read().catch(() => {})) ?? { body_omitted: 'it broke off, or took too long' })
+}
+
+/** The entry of extraTypes. */
+const responseType = {
+  has: isResponse,
+
+  /** @type {(response: Response) => ResponseJSON} */
+  toJSON(response) {
+    const isDecoded = Boolean(response.url) // by fetch
+    const stale = ['connection', 'keep-alive', 'transfer-encoding', 'content-length', isDecoded && 'content-encoding']
+    const headers = [...response.headers].filter(([name]) => !stale.includes(name))
+    return { status: response.status, headers, ...keptBodies.get(response) ?? { body_omitted: 'the Response was inside another value' } }
+  },
+
+  /** @type {(json: ResponseJSON) => Response} */
+  from({ status, headers, body_base64: base64, body_omitted: reason }) {
+    if (status < 200 || status > 599) return Response.error() // The constructor refuses such a status.
+    if (base64 === '' || [204, 205, 304].includes(status)) return new Response(null, { status, headers })
+    if (base64) return new Response(Buffer.from(base64, 'base64'), { status, headers })
+    const error = new OncedError('response_not_kept', `the function is done, but the body of its Response was not kept, because ${reason}`)
+    return new Response(new ReadableStream({ start: stream => stream.error(error) }), { status, headers })
+  },
+}
+
+// ---- results.cjs ----------------------------------------------------------------------------------------------------
+//
+// The results of Client.once.
+//
+// The body is plain JSON, which every client can read. The header Onced-Types says which of its values stand for other
+// types. It is "js1:" and compressed JSON: a list of [distance, type, names], where distance counts the values since
+// the previous entry, in the order of the body, and names are the members of an object that are undefined. The header
+// is "none" if the result could not be encoded.
+
+const typesPrefix = 'js1:'
+const maxTypes = 128 << 10 // The cluster accepts 320 KiB of headers.
+
+/** @type {Record<string, { has(value: any): boolean, toJSON(value: any): unknown, from(json: any): unknown }>} */
+const extraTypes = {
+  undefined: { has: value => value === undefined, toJSON: () => null, from: () => undefined },
+  ...Object.fromEntries(['NaN', 'Infinity', '-Infinity', '-0'].map(name => {
+    const number = Number(name)
+    return [name, { has: value => Object.is(value, number), toJSON: () => number, from: () => number }]
+  })),
+  BigInt: { has: value => typeof value === 'bigint', toJSON: String, from: BigInt },
+  Date: { has: is.isDate, toJSON: date => date.toJSON(), from: text => new Date(text ?? NaN) },
+  Buffer: { has: Buffer.isBuffer, toJSON: bytes => bytes.toJSON(), from: ({ data }) => Buffer.from(data) },
+  Uint8Array: { has: is.isUint8Array, toJSON: Array.from, from: items => Uint8Array.from(items) },
+  Map: { has: is.isMap, toJSON: Array.from, from: entries => new Map(entries) },
+  Set: { has: is.isSet, toJSON: Array.from, from: items => new Set(items) },
+  Response: responseType,
+}
+
+/**
+ * Returns the name of a value's type in extraTypes, or undefined.
+ * @param {unknown} value
+ * @returns {string | undefined}
+ */
+function extraTypeOf(value) {
+  const isPlain = typeof value === 'string' || typeof value === 'number' && value !== 0 && Number.isFinite(value)
+  return isPlain ? undefined : Object.keys(extraTypes).find(name => extraTypes[name].has(value))
+}
+
+/**
+ * Returns the response that stores a result. If that is impossible, the response has no body.
+ * @param {unknown} result
+ * @returns {{ status: number, headers: Record<string, string>, body?: string, body_omitted?: boolean }}
+ */
+function responseOf(result) {
+  const headers = { 'content-type': 'application/json' }
+  const entries = []
+  let distance = 0
+  const note = (...entry) => {
+    entries.push([distance, ...entry])
+    distance = 0
+  }
+  function replace(name, json) { // json is the result of toJSON, if the value has this method.
+    const original = extraTypeOf(this[name]) ? this[name] : json
+    const type = extraTypeOf(original)
+    const isDropped = json === undefined || ['function', 'symbol'].includes(typeof json)
+    if (isDropped && !Array.isArray(this)) return undefined
+    if (type === 'Response') note(type, []) // With names, a client that lacks this type reads a plain object.
+    else if (type) note(type)
+    const value = type ? extraTypes[type].toJSON(original) : json
+    const isObject = typeof value === 'object' && value !== null && !Array.isArray(value)
+    const names = isObject ? Object.keys(value).filter(member => value[member] === undefined) : []
+    if (names.length > 0) note('Object', names)
+    distance++
+    return value
+  }
+  try {
+    const body = JSON.stringify(result, replace) ?? ''
+    if (entries.length === 0) return { status: 200, headers, body }
+    const list = Buffer.from(JSON.stringify(entries))
+    const types = typesPrefix + zlib.deflateRawSync(list).toString('base64')
+    if (types.length > maxTypes || list.length > maxDecoded) throw new RangeError('too many types')
+    return { status: 200, headers: { ...headers, 'onced-types': types }, body }
+  } catch {
+    return { status: 200, headers: { ...headers, 'onced-types': 'none' }, body_omitted: true }
+  }
+}
+
+/**
+ * Returns the result that a response stores.
+ * @param {{ headers?: string[][], body?: string, body_base64?: string, body_omitted?: boolean }} response
+ * @returns {unknown}
+ */
+function resultOf(response) {
+  const types = response.headers?.find(([name]) => name.toLowerCase() === 'onced-types')?.[1]
+  if (response.body_omitted) {
+    const isErased = response.headers?.some(([name]) => name.toLowerCase() === 'onced-erased')
+    const reason = isErased ? 'was erased' : types === 'none' ? 'could not be encoded; check it for cycles' : 'was too large to keep'
+    throw new OncedError('response_not_kept', `the operation is done, but its result ${reason}`)
+  }
+  const text = bytesOf(response).toString()
+  const json = text ? JSON.parse(text) : undefined
+  if (!types?.startsWith(typesPrefix)) return json // The types of another language do not apply.
+  const list = Buffer.from(types.slice(typesPrefix.length), 'base64')
+  const entries = JSON.parse(zlib.inflateRawSync(list, { maxOutputLength: maxDecoded })).reverse()
+  let distance = 0
+  const restore = value => {
+    const [, type, names] = entries.at(-1)?.[0] === distance ? entries.pop() : []
+    distance = type ? 1 : distance + 1
+    for (const name of typeof value === 'object' ? Object.keys(value ?? {}) : []) value[name] = restore(value[name])
+    if (names?.length) return { ...value, ...Object.fromEntries(names.map(name => [name, undefined])) }
+    return type ? extraTypes[type].from(value) : value
+  }
+  return restore(json)
+}
+
+// ---- perform.cjs ----------------------------------------------------------------------------------------------------
+//
+// Runs a function under a reservation, for Client.once and for steps.
+
+/** @import { Operation } from './operation.cjs' */
+/** @import { Response } from './types.cjs' */
+
+/**
+ * Throws an error unless a value is a function that can be an operation.
+ * @param {string} caller
+ * @param {unknown} fn
+ */
+function checkFunction(caller, fn) {
+  if (typeof fn !== 'function' || is.isGeneratorFunction(fn)) {
+    throw new TypeError(`onced: ${caller} requires a function that does its work when it is called`)
+  }
+}
+
+/** @type {(value: unknown) => unknown} returns a value unless it is code, such as the result of () => charge */
+function checkResult(value) {
+  if (typeof value !== 'function' && !is.isGeneratorObject(value)) return value
+  throw new TypeError('onced: the result is a function or a generator, so its work may not have run')
+}
+
+/** @type {(value: unknown, response: Response) => unknown} returns a result as its replays will */
+const asStored = (value, response) => response.body_omitted ? value : resultOf(/** @type {any} */ (completion)(response).response)
+
+/** @type {(value: unknown, operation: Operation) => Promise<Response>} returns the response that stores a result */
+async function encodeResult(value, { client, settings: { declined, log = client.log } }) {
+  if (isResponse(value)) await keepBody(value)
+  const response = responseOf(value)
+  return withMark(response, declined && await markOfResult(declined, isResponse(value) ? asStored(value, response) : value, log))
+}
+
+/**
+ * Returns the stored result of an operation, or runs fn and stores its result.
+ * @param {Operation} operation
+ * @param {(reservation: any) => unknown} fn
+ * @returns {Promise<unknown>}
+ */
+async function perform(operation, fn) {
+  const stored = await operation.reserve()
+  if (stored) return resultOf(stored.response)
+  const { timeout, steps, onLapse } = operation.settings
+  const timer = timeout && setTimeout(() => operation.expire(), timeout)
+  let value
+  try {
+    value = checkResult(await fn(operation.reservation()))
+  } catch (error) {
+    // The refusal of an inner call says nothing about what fn did before it. With steps, their records do.
+    const outcome = error instanceof NotExecuted || steps && isGuardRefusal(error) ? 'not-executed' : 'unknown'
+    const stop = await operation.endSteps()
+    await within(callTimeout, operation.record({ outcome, reason: String(error).slice(0, 200) }))
+    if (stop) throw stop.error
+    if (steps && !operation.mayHaveRunBefore) throw error
+    throw afterPossibleEffect(error, operation.canRecover || onLapse === 'retry')
+  } finally {
+    clearTimeout(timer)
+  }
+  const stop = await operation.endSteps()
+  const response = await encodeResult(value, operation)
+  const result = await within(callTimeout, operation.record({ outcome: 'executed', response }))
+  if (stop) throw stop.error
+  if (result?.other) return resultOf(result.other.response)
+  if (!result?.recorded) throw outcomeUnknown(!result || operation.canRecover)
+  return asStored(value, response)
 }
 
 // ---- fingerprint.cjs ------------------------------------------------------------------------------------------------
@@ -1502,12 +2123,27 @@ function endToEnd(headers) {
 
 const omit = (object, names) => Object.fromEntries(Object.entries(object).filter(([name]) => !names.includes(name)))
 
+/** Clients cannot do anything about the service's problems with the cluster, and must not see their details. */
+const isClusterProblem = ({ fromNode, code }) => fromNode && ['unauthenticated', 'forbidden', 'invalid_request', 'unavailable'].includes(code)
+
+/**
+ * Returns the standard Response for an error of onced, also from another copy of this file. Throws any other error.
+ * @param {any} error
+ * @returns {Response}
+ */
+function errorResponse(error) {
+  if (error?.name !== 'OncedError' || !Object.hasOwn(codes, error.code)) throw error
+  if (isClusterProblem(error)) {
+    console.error('onced: a request has failed:', String(error))
+    error = new OncedError('unavailable', 'the request could not be confirmed; send it again with the same key', { retry_after: error.retryAfter })
+  }
+  const { body, ...init } = problem(error)
+  return new Response(body, init)
+}
+
 /** Returns the response for an error before the handler has started. */
 function refusal(error, req, log) {
-  // Clients cannot do anything about a mistake of the service, or about its problems with the cluster.
-  const clusterProblems = ['unauthenticated', 'forbidden', 'invalid_request', 'unavailable']
-  const isHidden = !(error instanceof OncedError) || error.fromNode && clusterProblems.includes(error.code)
-  if (!isHidden) return problem(error, req)
+  if (error instanceof OncedError && !isClusterProblem(error)) return problem(error, req)
   log.error('onced: a request was refused because its key could not be reserved:', error)
   const detail = 'the idempotency key could not be reserved, so nothing was started'
   return problem(new OncedError('unavailable', detail, { retry_after: error?.retryAfter }), req)
@@ -1522,9 +2158,9 @@ function problem(error, req, headers = {}) {
   if (seconds) headers['retry-after'] = String(seconds)
   if (code === 'unauthenticated') headers['www-authenticate'] = 'Bearer'
   // A gateway in front of the service must not store these errors as results.
-  if (status === 409 && ['request_in_progress', 'outcome_unknown'].includes(code)) headers['onced-outcome'] = 'unknown'
+  if (status === 409 && ['request_in_progress', 'outcome_unknown', 'operation_pending'].includes(code)) headers['onced-outcome'] = 'unknown'
   if (isGuardCode(code)) headers['onced-outcome'] = 'not-executed'
-  if (!isNavigation(req)) return { status, headers, body: Buffer.from(JSON.stringify(body)) }
+  if (!req || !isNavigation(req)) return { status, headers, body: Buffer.from(JSON.stringify(body)) }
   return { status, headers: { ...headers, 'content-type': 'text/html; charset=utf-8' }, body: Buffer.from(pageOf(error)) }
 }
 
@@ -1573,109 +2209,6 @@ function headerEntries(headers) {
 function storedHeaders(headers, call, settings) {
   const isInherited = ([name, value]) => String(call.headers[name]) === String(value)
   return Object.fromEntries(Object.entries(replayable(headers, settings)).filter(header => !isInherited(header)))
-}
-
-// ---- results.cjs ----------------------------------------------------------------------------------------------------
-//
-// The results of Client.once.
-//
-// The body is plain JSON, which every client can read. The header Onced-Types says which of its values stand for other
-// types. It is "js1:" and compressed JSON: a list of [distance, type, names], where distance counts the values since
-// the previous entry, in the order of the body, and names are the members of an object that are undefined. The header
-// is "none" if the result could not be encoded.
-
-const typesPrefix = 'js1:'
-const maxTypes = 128 << 10 // The cluster accepts 320 KiB of headers.
-
-/** @type {Record<string, { has(value: any): boolean, toJSON(value: any): unknown, from(json: any): unknown }>} */
-const extraTypes = {
-  undefined: { has: value => value === undefined, toJSON: () => null, from: () => undefined },
-  ...Object.fromEntries(['NaN', 'Infinity', '-Infinity', '-0'].map(name => {
-    const number = Number(name)
-    return [name, { has: value => Object.is(value, number), toJSON: () => number, from: () => number }]
-  })),
-  BigInt: { has: value => typeof value === 'bigint', toJSON: String, from: BigInt },
-  Date: { has: is.isDate, toJSON: date => date.toJSON(), from: text => new Date(text ?? NaN) },
-  Buffer: { has: Buffer.isBuffer, toJSON: bytes => bytes.toJSON(), from: ({ data }) => Buffer.from(data) },
-  Uint8Array: { has: is.isUint8Array, toJSON: Array.from, from: items => Uint8Array.from(items) },
-  Map: { has: is.isMap, toJSON: Array.from, from: entries => new Map(entries) },
-  Set: { has: is.isSet, toJSON: Array.from, from: items => new Set(items) },
-}
-
-/**
- * Returns the name of a value's type in extraTypes, or undefined.
- * @param {unknown} value
- * @returns {string | undefined}
- */
-function extraTypeOf(value) {
-  const isPlain = typeof value === 'string' || typeof value === 'number' && value !== 0 && Number.isFinite(value)
-  return isPlain ? undefined : Object.keys(extraTypes).find(name => extraTypes[name].has(value))
-}
-
-/**
- * Returns the response that stores a result. If that is impossible, the response has no body.
- * @param {unknown} result
- * @returns {{ status: number, headers: Record<string, string>, body?: string, body_omitted?: boolean }}
- */
-function responseOf(result) {
-  const headers = { 'content-type': 'application/json' }
-  const entries = []
-  let distance = 0
-  const note = (...entry) => {
-    entries.push([distance, ...entry])
-    distance = 0
-  }
-  function replace(name, json) { // json is the result of toJSON, if the value has this method.
-    const original = extraTypeOf(this[name]) ? this[name] : json
-    const type = extraTypeOf(original)
-    const isDropped = json === undefined || ['function', 'symbol'].includes(typeof json)
-    if (isDropped && !Array.isArray(this)) return undefined
-    if (type) note(type)
-    const value = type ? extraTypes[type].toJSON(original) : json
-    const isObject = typeof value === 'object' && value !== null && !Array.isArray(value)
-    const names = isObject ? Object.keys(value).filter(member => value[member] === undefined) : []
-    if (names.length > 0) note('Object', names)
-    distance++
-    return value
-  }
-  try {
-    const body = JSON.stringify(result, replace) ?? ''
-    if (entries.length === 0) return { status: 200, headers, body }
-    const list = Buffer.from(JSON.stringify(entries))
-    const types = typesPrefix + zlib.deflateRawSync(list).toString('base64')
-    if (types.length > maxTypes || list.length > maxDecoded) throw new RangeError('too many types')
-    return { status: 200, headers: { ...headers, 'onced-types': types }, body }
-  } catch {
-    return { status: 200, headers: { ...headers, 'onced-types': 'none' }, body_omitted: true }
-  }
-}
-
-/**
- * Returns the result that a response stores.
- * @param {{ headers?: string[][], body?: string, body_base64?: string, body_omitted?: boolean }} response
- * @returns {unknown}
- */
-function resultOf(response) {
-  const types = response.headers?.find(([name]) => name.toLowerCase() === 'onced-types')?.[1]
-  if (response.body_omitted) {
-    const isErased = response.headers?.some(([name]) => name.toLowerCase() === 'onced-erased')
-    const reason = isErased ? 'was erased' : types === 'none' ? 'could not be encoded; check it for cycles' : 'was too large to keep'
-    throw new OncedError('response_not_kept', `the operation is done, but its result ${reason}`)
-  }
-  const text = bytesOf(response).toString()
-  const json = text ? JSON.parse(text) : undefined
-  if (!types?.startsWith(typesPrefix)) return json // The types of another language do not apply.
-  const list = Buffer.from(types.slice(typesPrefix.length), 'base64')
-  const entries = JSON.parse(zlib.inflateRawSync(list, { maxOutputLength: maxDecoded })).reverse()
-  let distance = 0
-  const restore = value => {
-    const [, type, names] = entries.at(-1)?.[0] === distance ? entries.pop() : []
-    distance = type ? 1 : distance + 1
-    for (const name of typeof value === 'object' ? Object.keys(value ?? {}) : []) value[name] = restore(value[name])
-    if (names) return { ...value, ...Object.fromEntries(names.map(name => [name, undefined])) }
-    return type ? extraTypes[type].from(value) : value
-  }
-  return restore(json)
 }
 
 // ---- lookups.cjs ----------------------------------------------------------------------------------------------------
@@ -1798,7 +2331,7 @@ function flawOfFinding(found) {
   if ([object.rows, object.data].some(list => Array.isArray(list) && list.length === 0)) return 'a search result without matches'
   if (typeof found === 'function' || typeof found === 'symbol' || is.isGeneratorObject(found)) return 'code instead of data'
   if (found instanceof Error || is.isNativeError(found)) return 'an error'
-  return Object.prototype.toString.call(found) === '[object Response]' ? 'the Response of fetch' : undefined
+  return isResponse(found) ? 'the Response of fetch' : undefined
 }
 
 /**
@@ -1833,6 +2366,516 @@ function foundResponse(found, settings, mayHaveLabels) {
   const bytes = Buffer.from(isJSON ? JSON.stringify(body) : body)
   const response = { status, headers: replayable(headers, settings), body: bytes, body_omitted: bytes.length > settings.maxResponse }
   return toStore(response, markOf(status, headers['onced-outcome'], mayHaveLabels), settings)
+}
+
+// ---- steps.cjs ------------------------------------------------------------------------------------------------------
+//
+// Steps.
+//
+// A retry of an operation with steps runs its function again. Each step is an ordinary record, so a finished one
+// returns its stored result. The node ties the steps to their operation, and refuses those of an older attempt.
+//
+// If a step may have happened, or onced cannot run it, the operation is stopped. The handler can catch the error, but
+// its response is discarded, because it would become the final result of an operation that is not finished.
+
+/** @import { Backend, Ending, Identity, Refusal, Settings } from './types.cjs' */
+
+/**
+ * @typedef {object} Stop why an operation is stopped
+ * @property {string} step
+ * @property {string} reason for the record
+ * @property {unknown} error for the caller of once
+ * @property {Error} problem for an HTTP client
+ * @property {number} [token] of the step's attempt, if its outcome is unknown
+ * @property {boolean} [isPermanent] Every later attempt would stop here, too.
+ */
+
+const stepScope = 'onced:step'
+const stepOptions = { lookup: undefined, onLapse: 'hold', timeout: undefined, declined: undefined, pays: false }
+
+/**
+ * Returns the key of a step. It has the form of a random UUID, which providers accept as an idempotency key.
+ * @param {string} seed
+ * @param {string} name
+ * @returns {string}
+ */
+function stepKey(seed, name) {
+  const bytes = createHash('sha256').update(`${seed}\n${name}`).digest().subarray(0, 16)
+  bytes[6] = bytes[6] & 0x0f | 0x40
+  bytes[8] = bytes[8] & 0x3f | 0x80
+  return bytes.toString('hex').replace(/^(.{8})(.{4})(.{4})(.{4})/, '$1-$2-$3-$4-')
+}
+
+/** Step is the record of one step. */
+class Step extends Operation {
+  /**
+   * @param {SteppedOperation} operation
+   * @param {string} name
+   * @param {unknown} options
+   */
+  constructor({ client, settings, id, token, seed, stepPayment }, name, options) {
+    const { lease, timeLimit, log = client.log } = settings
+    const { lookup, onLapse, timeout, declined, pays } = readOperationOptions(options, { ...stepOptions, timeout: timeLimit })
+    if (typeof pays !== 'boolean') throw new TypeError('onced: the option pays of a step must be true or false')
+    if (pays && !stepPayment) throw new TypeError('onced: a step with pays requires a named operation that has the option pays')
+    super(client, {
+      scope: stepScope, lease, wait: 0, onLapse, timeout, declined, log,
+      lookup: lookup && new Lookup(lookup, { log, byAccount: true, declined }),
+    }, { key: stepKey(seed, name), account: id.account, fingerprint: '', tag: '', payment: pays ? stepPayment : undefined })
+    this.fields = { step: { name, key: id.key, scope: settings.scope, token } }
+  }
+
+  /** The operation announces its unknown step. */
+  announce() {}
+}
+
+/** SteppedOperation is an operation that has effects only in its steps. */
+class SteppedOperation extends Operation {
+  /** @type {Stop | undefined} */
+  stoppedBy
+  /** @type {Identity['payment']} for the step that pays; only a named operation has it */
+  stepPayment
+  /** @type {Map<unknown, { name: string, refusal: Refusal }>} the steps that will never run, by the error that they threw */
+  refusedSteps = new Map()
+  /** @type {Set<string>} */
+  #names = new Set()
+  /** @type {Set<Promise<unknown>>} */
+  #running = new Set()
+  #hasEnded = false // The handler has ended, so no step can start.
+  #isDecided = false // A late step cannot stop the operation anymore.
+  #hasLeftBranch = false // The handler has ended during a step, whose branch may have had more.
+  #hasStarted = false // A step of this attempt has a record.
+
+  /**
+   * @param {Backend} client
+   * @param {Settings} settings
+   * @param {Identity} id
+   */
+  constructor(client, settings, id) {
+    super(client, settings, id)
+    this.fields = { steps: true, onLapse: undefined }
+  }
+
+  get mayHaveRunBefore() {
+    return this.#hasStarted || this.attempt > 1
+  }
+
+  /** @returns {string | undefined} a step that an earlier attempt began, and that this one has not reached */
+  get skippedStep() {
+    return this.earlierSteps.find(name => !this.#names.has(name))
+  }
+
+  reservation() {
+    return { ...super.reservation(), step: this.#step.bind(this) }
+  }
+
+  /**
+   * Waits for the steps that still run. Returns why the operation is stopped, if it is.
+   * @param {number} [limit] in milliseconds
+   * @returns {Promise<Stop | undefined>}
+   */
+  async endSteps(limit) {
+    this.#hasEnded = true
+    this.#hasLeftBranch = this.#running.size > 0
+    const ends = Promise.allSettled(this.#running)
+    await (limit === undefined ? ends : within(limit, ends))
+    this.closeSteps()
+    return this.stoppedBy
+  }
+
+  /** Refuses further steps, and ignores how the running ones end. */
+  closeSteps() {
+    this.#hasEnded = this.#isDecided = true
+  }
+
+  /** @param {Ending} ending */
+  async record(ending) {
+    if (this.stoppedBy) return super.record({ outcome: 'unknown', reason: this.stoppedBy.reason, stop: ending.stop })
+    if (ending.outcome === 'not-executed' && this.#hasStarted) {
+      return super.record({ outcome: 'unknown', reason: `the operation gave up after a step: ${ending.reason}` })
+    }
+    if (ending.outcome === 'executed' && this.skippedStep && !this.#hasLeftBranch) {
+      const { log = this.client.log } = this.settings
+      log.warn(`onced: the operation with the key ${JSON.stringify(this.id.key)} has skipped the step ` +
+        `${JSON.stringify(this.skippedStep)}, which an earlier attempt began; if the step was renamed, it may have run twice`)
+    }
+    const task = {} // delays a shutdown until the second call, too
+    shutdown.begin(task)
+    try {
+      const result = await super.record(ending)
+      // The node refuses a result while a step of any attempt may be running, or may have happened.
+      if (ending.outcome === 'executed' && ['outcome_unknown', 'request_in_progress'].includes(result.refusal?.code)) {
+        await super.record({ outcome: 'unknown', reason: 'the operation ended while a step was running or unknown' })
+      }
+      return result
+    } finally {
+      shutdown.end(task)
+    }
+  }
+
+  /** @param {{ attempt: number, token?: number, reason: string }} unknown */
+  announce(unknown) {
+    if (!this.stoppedBy) return super.announce(unknown)
+    const { step, token = unknown.token } = this.stoppedBy
+    announceUnknown(this, { key: this.id.key, ...this.options, step, attempt: unknown.attempt, reason: unknown.reason }, token)
+  }
+
+  /**
+   * @param {string} name
+   * @param {(reservation: object) => unknown} fn
+   * @param {unknown} [options]
+   * @returns {Promise<unknown>}
+   */
+  async #step(name, fn, options) {
+    if (this.stoppedBy) throw this.stoppedBy.error
+    let step
+    try {
+      checkName('the name of a step', name)
+      checkFunction('step', fn)
+      if (this.#hasEnded) throw new Error(`onced: the step "${name}" comes after the end of its operation; await it earlier`)
+      if (this.#names.has(name)) throw new Error(`onced: the step "${name}" is repeated; give each step its own name`)
+      this.#names.add(name)
+      step = new Step(this, name, options)
+    } catch (error) {
+      throw this.#stop(String(name).slice(0, 64), 'is not used correctly', error)
+    }
+    const running = this.runStep(step, name, fn)
+    this.#running.add(running)
+    return running.finally(() => this.#running.delete(running))
+  }
+
+  /**
+   * @param {Operation} step
+   * @param {string} name
+   * @param {(reservation: object) => unknown} fn
+   * @returns {Promise<unknown>}
+   */
+  async runStep(step, name, fn) {
+    let hasThrown = false
+    try {
+      const result = await perform(step, async ({ key, attempt, token, signal }) => {
+        this.#hasStarted = true
+        try {
+          return await fn({ key, attempt, token, signal })
+        } catch (error) {
+          hasThrown = true
+          const isUnknown = !(error instanceof NotExecuted) && step.settings.onLapse === 'hold'
+          if (!isUnknown) throw error
+          throw this.#stop(name, 'has failed, and may have happened', afterPossibleEffect(error, Boolean(step.settings.lookup)), { token })
+        }
+      })
+      this.#hasStarted = true
+      return result
+    } catch (error) {
+      if (hasThrown) throw error
+      if (!(error instanceof OncedError)) throw this.#stop(name, 'is not used correctly', error)
+      const refusal = /** @type {any} */ (error)
+      const isCanceled = refusal.code === 'payment_canceled'
+      if (!isCanceled && refusal.code !== 'step_not_executed') throw this.#stopAfterRefusal(name, refusal)
+      const thrown = isCanceled ? refusal : new NotExecuted(`the step "${name}" was not executed in an earlier attempt`)
+      this.refusedSteps.set(thrown, { name, refusal })
+      throw thrown
+    }
+  }
+
+  /**
+   * Stops the operation with an error that describes the operation, and not the record of a step.
+   * @param {string} name
+   * @param {Refusal} refusal
+   * @returns {unknown}
+   */
+  #stopAfterRefusal(name, refusal) {
+    const { code, record, retryAfter = 1 } = refusal
+    name = record?.step?.name ?? name // Another step can be the obstacle.
+    const isRunning = code === 'request_in_progress'
+    const isUnknown = code === 'outcome_unknown' && refusal.fromNode
+    const what = isRunning ? 'is still running' : isUnknown ? 'may have happened' : `could not finish (${code})`
+    const isPermanent = code === 'invalid_request' && refusal.retry === 'stop' || code === 'response_not_kept'
+    const isFinal = isUnknown && refusal.retry === 'stop' || isPermanent
+    const advice = isFinal ? { retry: 'stop' } : { retry: 'same_key', retry_after: retryAfter }
+    const error = new OncedError(isRunning ? code : 'outcome_unknown', `the step "${name}" ${what}`, advice)
+    Object.assign(error, { cause: refusal })
+    return this.#stop(name, code === 'invalid_request' && isPermanent ? `was refused: ${refusal.detail}` : what, error,
+      { problem: error, isPermanent, token: isUnknown ? record?.token : undefined })
+  }
+
+  /**
+   * Stops the operation, unless it is stopped already. Returns the error.
+   * @param {string} step
+   * @param {string} what has happened to the step
+   * @param {unknown} error
+   * @param {{ problem?: Error, token?: number, isPermanent?: boolean }} more
+   * @returns {unknown}
+   */
+  #stop(step, what, error, { problem = outcomeUnknown(true), token, isPermanent } = {}) {
+    if (this.stoppedBy || this.#isDecided) return error
+    const reason = `the step ${JSON.stringify(step)} ${what}`
+    this.stoppedBy = { step, reason, error, problem, token, isPermanent }
+    this.logStop(this.stoppedBy)
+    return error
+  }
+
+  /** @param {Stop} stop */
+  logStop({ reason, error, problem }) {
+    const { log = this.client.log } = this.settings
+    log.warn(`onced: the operation with the key ${JSON.stringify(this.id.key)} is stopped, because ${reason}:`,
+      error === problem ? String(problem.cause) : error)
+  }
+}
+
+/**
+ * @param {Backend} client
+ * @param {Settings} settings
+ * @param {Identity} id
+ * @returns {Operation}
+ */
+const newOperation = (client, settings, id) => new (settings.steps ? SteppedOperation : Operation)(client, settings, id)
+
+// ---- attempt.cjs ----------------------------------------------------------------------------------------------------
+//
+// One attempt of a named operation (spec §3.20), for a caller or in the background.
+//
+// It stores a result, or releases the key after an error that precedes all steps. In every other case, it reports an
+// unknown outcome, so that the node plans a resume, and its caller gets operation_pending.
+
+/** @import { Operation } from './operation.cjs' */
+/** @import { Backend, CallField, Identity, Response, Settings, StoredResponse } from './types.cjs' */
+
+/** @typedef {{ reason: string, cause?: unknown, stop?: boolean, isRejected?: boolean }} Failure isRejected releases the key. */
+/** @typedef {{ response: Response, value?: unknown, canceled?: unknown }} Finish */
+
+/** How long the branches of a function that has returned can take to reach their next step, unless a step has thrown. */
+const branchTime = 1000
+
+/** @type {WeakSet<Settings>} the operations whose lack of a payment step has been logged */
+const unmarked = new WeakSet()
+
+/** @type {(detail: string) => Response} */
+const canceledResponse = detail => ({
+  status: 409,
+  headers: { 'content-type': 'application/problem+json', 'onced-outcome': 'declined' },
+  body: JSON.stringify({ code: 'payment_canceled', detail }),
+})
+
+/** @type {(response: StoredResponse) => unknown} like resultOf, but throws the error of a canceledResponse */
+function replayCall(response) {
+  const { code, detail } = response.status === 409 && parseObject(bytesOf(response)) || {}
+  if (code === 'payment_canceled') throw new OncedError(code, detail)
+  return resultOf(response)
+}
+
+class Attempt extends SteppedOperation {
+  /** @type {Set<Operation>} the steps that have been sent to the node, and have not ended */
+  #active = new Set()
+  /** @type {(() => void)[]} those who wait for the next change */
+  #waiters = []
+  /** @type {{ error: unknown } | undefined} why no new step can start */
+  #barrier
+  /** @type {((failure: Failure) => void) | undefined} is set until the attempt is over */
+  #giveUp
+  /** @type {NodeJS.Timeout | undefined} */
+  #watchdog
+  #patience
+  #hasSentStep = false
+  #hasFailedStep = false
+  #hasPaymentStep = false
+
+  /**
+   * @param {Backend} client
+   * @param {Settings} settings
+   * @param {Identity} id
+   * @param {CallField} operation
+   * @param {Identity['payment']} payment for the step that pays
+   */
+  constructor(client, settings, id, operation, payment) {
+    super(client, settings, id)
+    Object.assign(this.fields, { operation })
+    this.stepPayment = payment
+    this.unstarted = processEnded
+    this.#patience = Number(settings.timeout)
+  }
+
+  /**
+   * Returns the stored result, or runs fn and stores its result.
+   * @param {(context: object) => unknown} fn
+   * @param {number} wait
+   * @returns {Promise<unknown>}
+   */
+  async run(fn, wait) {
+    const stored = await this.reserve(wait)
+    if (stored) return replayCall(stored.response)
+    const { signal } = this.reservation()
+    /** @type {Finish | Failure} */
+    const end = await new Promise(resolve => {
+      this.#giveUp = resolve
+      signal.addEventListener('abort', () => resolve({ reason: 'its lease was lost', cause: signal.reason }))
+      this.#noteProgress()
+      this.#call(fn).then(resolve, cause => resolve({ reason: 'its result could not be read', cause }))
+    })
+    this.#giveUp = undefined
+    this.#barrier ??= { error: new Error('onced: this attempt of the operation is over, so it starts no further step') }
+    this.#noteProgress()
+    this.closeSteps()
+    if ('response' in end) return this.#finish(end)
+    throw await this.#fail(end)
+  }
+
+  /** @type {(cause: unknown) => Promise<unknown>} */
+  abandon(cause) {
+    return this.#fail({ reason: 'its function could not start', cause })
+  }
+
+  /** The end of the attempt logs the cause. */
+  logStop() {}
+
+  /** @type {SteppedOperation['runStep']} */
+  async runStep(step, name, fn) {
+    if (!this.earlierSteps.includes(name)) { // It may be an earlier step with a new name.
+      if (this.skippedStep) await this.#until(() => !this.skippedStep || this.stoppedBy || this.#barrier)
+      const obstacle = this.stoppedBy ?? this.#barrier
+      if (obstacle) throw obstacle.error
+    }
+    this.#hasSentStep = true
+    this.#hasPaymentStep ||= Boolean(step.id.payment)
+    this.#active.add(step)
+    this.#noteProgress()
+    try {
+      return await super.runStep(step, name, reservation => this.#startStep(() => fn(reservation)))
+    } catch (error) {
+      this.#hasFailedStep = true
+      throw error
+    } finally {
+      this.#active.delete(step)
+      this.#noteProgress()
+    }
+  }
+
+  /** @type {(fn: () => unknown) => Promise<unknown>} gives a reserved step its whole timeout */
+  async #startStep(fn) {
+    if (!this.#giveUp) {
+      await this.stopped // If the node granted another step after the release of this one, this one would never run.
+      throw new NotExecuted('the attempt was over before the step could start')
+    }
+    this.#noteProgress()
+    try {
+      return await fn()
+    } finally {
+      this.#noteProgress()
+    }
+  }
+
+  /** @type {(fn: (context: object) => unknown) => Promise<Finish | Failure>} */
+  async #call(fn) {
+    const reservation = this.reservation()
+    /** @type {typeof reservation.step} */
+    const step = (...args) => {
+      const result = reservation.step(...args)
+      result.catch(() => {}) // A step can fail before the function awaits it, which would end the process.
+      return result
+    }
+    let value
+    try {
+      value = checkResult(await fn({ ...reservation, step, account: this.id.account }))
+    } catch (error) {
+      return this.#afterError(error)
+    }
+    if (!this.#hasFailedStep) this.#patience = Math.min(this.#patience, branchTime)
+    await this.#awaitBranches()
+    if (this.stoppedBy) return this.#afterError(this.stoppedBy.error)
+    return { value, response: await encodeResult(value, this) }
+  }
+
+  /** @type {(error: any) => Promise<Finish | Failure>} */
+  async #afterError(error) {
+    this.#barrier ??= { error }
+    const own = this.refusedSteps.get(error) ?? this.refusedSteps.get(error?.cause)
+    const isCanceled = own?.refusal.code === 'payment_canceled'
+    this.#noteProgress()
+    await (isCanceled ? this.#awaitBranches() : this.#until(() => this.#active.size === 0))
+    const { stoppedBy } = this
+    const isRejected = !this.#hasSentStep && this.earlierSteps.length === 0
+    if (stoppedBy && !isRejected) return { reason: stoppedBy.reason, cause: stoppedBy.error, stop: stoppedBy.isPermanent }
+    if (isCanceled) return { canceled: own.refusal, response: canceledResponse(own.refusal.detail) }
+    if (own) return { reason: `its function needs the step ${JSON.stringify(own.name)}, which cannot run anymore`, cause: error, stop: true }
+    return { reason: 'its function threw an error', cause: error, isRejected }
+  }
+
+  /** Waits until all earlier steps are reached, and none runs. Promise.all can reject while other branches go on. */
+  async #awaitBranches() {
+    this.#noteProgress()
+    do {
+      await this.#until(() => this.#active.size === 0 && (!this.skippedStep || this.stoppedBy))
+      await nextTurn() // A branch can now call its next step.
+    } while (this.#active.size > 0 && this.#giveUp)
+    this.#patience = Number(this.settings.timeout)
+    this.#noteProgress()
+    await this.endSteps()
+  }
+
+  /** @type {(condition: () => unknown) => Promise<void>} also returns when the attempt is over */
+  async #until(condition) {
+    while (this.#giveUp && !condition()) await new Promise(resolve => this.#waiters.push(() => resolve(undefined)))
+  }
+
+  /** Wakes those who wait, and restarts the watchdog. */
+  #noteProgress() {
+    for (const wake of this.#waiters.splice(0)) wake()
+    clearTimeout(this.#watchdog)
+    if (!this.#giveUp) return
+    const limits = [...this.#active].map(step => Math.max(Number(step.settings.timeout), Number(this.settings.timeout)))
+    const limit = Math.max(this.#patience, ...limits)
+    this.#watchdog = setTimeout(() => {
+      const stop = Boolean(this.skippedStep) && this.#waiters.length > 0 && this.#active.size === 0 && !this.stoppedBy
+      const reason = stop
+        ? `its function has skipped the step ${JSON.stringify(this.skippedStep)}, which an earlier attempt began`
+        : `no step has started or ended for ${limit} ms`
+      this.#giveUp?.({ reason, stop, cause: this.#barrier?.error })
+      this.expire()
+    }, limit)
+  }
+
+  /** @type {(finish: Finish) => Promise<unknown>} */
+  async #finish({ value, response, canceled }) {
+    const result = await within(callTimeout, this.record({ outcome: 'executed', response }))
+    if (!result?.recorded) throw this.#pending({ reason: 'its result could not be stored', cause: result?.refusal })
+    if (canceled) {
+      this.#log('warn', 'has ended without its payment:', String(canceled))
+      throw canceled
+    }
+    const isUnmarked = this.stepPayment && this.#hasSentStep && !this.#hasPaymentStep && !response.headers['onced-outcome']
+    if (isUnmarked && !unmarked.has(this.settings)) {
+      unmarked.add(this.settings)
+      this.#log('error', 'has pays, but none of its steps has { pays: true }, so a resume can charge an order that is already paid')
+    }
+    return asStored(value, response)
+  }
+
+  /** @type {(failure: Failure) => Promise<unknown>} records a failure, and returns the error for the caller */
+  async #fail(failure) {
+    const { reason, cause, stop, isRejected } = failure
+    if (isRejected) this.stoppedBy = undefined // A step that is not used correctly has not begun.
+    const outcome = isRejected ? 'not-executed' : 'unknown'
+    const result = await within(callTimeout, this.record({ outcome, reason, stop: stop || undefined }))
+    return isRejected && result?.recorded && this.lastRecord?.state !== 'unknown' ? cause : this.#pending(failure)
+  }
+
+  /** @type {(failure: Failure) => Error} */
+  #pending({ reason, stop, cause = new Error(reason) }) {
+    const isStopped = Boolean(stop || this.lastRecord?.operation?.stopped)
+    this.#log(isStopped ? 'error' : 'warn', `${isStopped ? 'waits for a person' : 'is pending'}, because ${reason}:`, cause)
+    return Object.assign(operationPending(isStopped), { cause })
+  }
+
+  /** @type {(level: 'warn' | 'error', what: string, ...more: unknown[]) => void} */
+  #log(level, what, ...more) {
+    logCall(this.client, level, String(this.settings.name), this.id.key, what, ...more)
+  }
+}
+
+/** @type {(client: Backend, level: 'warn' | 'error', name: string, key: string, what: string, ...more: unknown[]) => void} */
+function logCall({ log }, level, name, key, what, ...more) {
+  const message = `onced: the operation ${JSON.stringify(name)} with the key ${JSON.stringify(String(key))} ${what}`
+  log[level](more.length > 0 ? message.replaceAll('%', '%%') : message, ...more) // With more arguments, it is a format.
 }
 
 // ---- subject.cjs ----------------------------------------------------------------------------------------------------
@@ -1990,6 +3033,54 @@ function subjectFields(subject) {
   return subject && { labels: subject.labels, once_per: fields(subject.oncePer), one_at_a_time: fields(subject.oneAtATime) }
 }
 
+// ---- input.cjs ------------------------------------------------------------------------------------------------------
+//
+// The input of a named operation. It is plain JSON, so that a process in any language can resume the operation.
+
+const maxInput = 64 << 10 // bytes
+
+/**
+ * Returns what a value is if JSON would lose it, or undefined.
+ * @param {any} value
+ * @param {any} json the result of its toJSON, or otherwise the value
+ * @returns {string | undefined}
+ */
+function flawOfInput(value, json) {
+  if (is.isDate(value) && json === null) return 'an invalid Date'
+  if (ArrayBuffer.isView(value)) return 'binary data'
+  if (json === null || Array.isArray(json) || ['string', 'boolean'].includes(typeof json) || Number.isFinite(json)) return undefined
+  if (json === undefined || typeof json === 'number') return String(json)
+  if (typeof json !== 'object') return `a ${typeof json}`
+  if (typeof json.then === 'function') return 'a promise that was not awaited'
+  const hasOnlyPrivateFields = Object.keys(json).length === 0 && (json.constructor?.name ?? 'Object') !== 'Object'
+  return isPlainObject(json) && !hasOnlyPrivateFields ? undefined : `an object of the class ${json.constructor?.name}`
+}
+
+/**
+ * Returns an input as JSON. Throws an OncedError if it is too large, or if a part of it would be lost.
+ * @param {unknown} input
+ * @returns {string}
+ */
+function encodeInput(input) {
+  /** @type {(this: any, name: string, json: unknown) => unknown} */
+  function check(name, json) {
+    const isAbsentMember = name !== '' && this[name] === undefined && !Array.isArray(this)
+    const flaw = !isAbsentMember && flawOfInput(this[name], json)
+    if (flaw) throw new TypeError(`${name ? `its member ${JSON.stringify(name.slice(0, 64))}` : 'it'} is ${flaw}`)
+    return json
+  }
+  let text
+  try {
+    text = JSON.stringify(input, check)
+  } catch (error) {
+    const [reason] = String(/** @type {Error} */ (error).message).split('\n')
+    throw new OncedError('invalid_request', `the input cannot be stored as JSON: ${reason}`)
+  }
+  const size = Buffer.byteLength(text)
+  if (size <= maxInput) return text
+  throw new OncedError('request_too_large', `the input is ${size} bytes long; the maximum is ${maxInput}, so pass an ID instead of large content`)
+}
+
 // ---- payment.cjs ----------------------------------------------------------------------------------------------------
 //
 // The option pays (spec §3.19).
@@ -2007,15 +3098,16 @@ const orderStatuses = ['paid', 'unpaid', 'failed', 'pending']
  * Returns the option pays with its defaults. Throws a TypeError if it is invalid.
  * @param {any} value
  * @param {boolean} hasRequest whether the order is a function of a request
+ * @param {string[]} [more] the fields that the caller reads
  * @returns {Pays | undefined}
  */
-function readPays(value, hasRequest) {
+function readPays(value, hasRequest, more = []) {
   if (value === undefined) return undefined
   if (!isPlainObject(value)) throw new TypeError('onced: pays must be an object, as in { order, lookup }')
   const { order, lookup, proof = false, name = 'payment', ...others } = value
-  const [other] = Object.keys(others)
+  const other = Object.keys(others).find(field => !more.includes(field))
   const [, flaw] = [
-    [other !== undefined, `pays has no field ${other}; expected order, lookup, proof, name`],
+    [other !== undefined, `pays has no field ${other}; expected ${['order, lookup, proof, name', ...more].join(', ')}`],
     [hasRequest && typeof order !== 'function', 'pays.order must be a function of the request, as in req => req.params.order'],
     [!hasRequest && typeof order === 'function', "pays.order is a function; once expects the order itself, such as 'A-1042'"],
     [typeof lookup !== 'function', `pays.lookup must be a function of the order that returns one of ${orderStatuses.join(', ')}`],
@@ -2048,9 +3140,9 @@ class Payment {
    * @param {string | undefined} account
    * @param {Log} log
    */
-  constructor({ order, lookup, proof, name }, account, log) {
+  constructor({ order, lookup, proof, name, within }, account, log) {
     /** @type {PaymentField} for a reserve without an answer */
-    this.field = { order: partsOfOrder(order), name, proof }
+    this.field = { order: partsOfOrder(order), name, proof, within }
     this.find = (/** @type {AbortSignal} */ signal) => lookup(order, { signal, account })
     this.log = log
   }
@@ -2106,617 +3198,90 @@ class Payment {
   }
 }
 
-// ---- perform.cjs ----------------------------------------------------------------------------------------------------
+// ---- named.cjs ------------------------------------------------------------------------------------------------------
 //
-// Runs a function under a reservation, for Client.once and for steps.
+// Client.operation: checks the options and the calls of a named operation, and starts its attempts.
 
-/** @import { Operation } from './operation.cjs' */
+/** @import { Backend, Question, Refusal } from './types.cjs' */
 
-/**
- * Throws an error unless a value is a function that can be an operation.
- * @param {string} caller
- * @param {unknown} fn
- */
-function checkFunction(caller, fn) {
-  if (typeof fn !== 'function' || is.isGeneratorFunction(fn)) {
-    throw new TypeError(`onced: ${caller} requires a function that does its work when it is called`)
-  }
+const namedOptions = {
+  timeout: undefined, scope: '', lease: '10s', wait: '10s', retention: '24h', tombstone: '0s', declined: undefined,
+  onUnknown: undefined, labels: undefined, oncePer: undefined, oneAtATime: undefined, pays: undefined,
 }
 
-/**
- * Returns the stored result of an operation, or runs fn and stores its result.
- * @param {Operation} operation
- * @param {(reservation: any) => unknown} fn
- * @returns {Promise<unknown>}
- */
-async function perform(operation, fn) {
-  const stored = await operation.reserve()
-  if (stored) return resultOf(stored.response)
-  const { timeout, steps, onLapse, declined, log = operation.client.log } = operation.settings
-  const timer = timeout && setTimeout(() => operation.expire(), timeout)
-  let value
-  try {
-    value = await fn(operation.reservation())
-    if (typeof value === 'function' || is.isGeneratorObject(value)) { // such as the result of () => charge
-      throw new TypeError('onced: the result is a function or a generator, so its work may not have run')
-    }
-  } catch (error) {
-    // The refusal of an inner call says nothing about what fn did before it. With steps, their records do.
-    const outcome = error instanceof NotExecuted || steps && isGuardRefusal(error) ? 'not-executed' : 'unknown'
-    const stop = await operation.endSteps()
-    await within(callTimeout, operation.record({ outcome, reason: String(error).slice(0, 200) }))
-    if (stop) throw stop.error
-    if (steps && !operation.mayHaveRunBefore) throw error
-    throw afterPossibleEffect(error, operation.canRecover || onLapse === 'retry')
-  } finally {
-    clearTimeout(timer)
-  }
-  const stop = await operation.endSteps()
-  const response = withMark(responseOf(value), declined && await markOfResult(declined, value, log))
-  const result = await within(callTimeout, operation.record({ outcome: 'executed', response }))
-  if (stop) throw stop.error
-  if (result?.other) return resultOf(result.other.response)
-  if (!result?.recorded) throw outcomeUnknown(!result || operation.canRecover)
-  return response.body_omitted ? value : resultOf(/** @type {any} */ (completion)(response).response)
+/** @type {(options: any) => any} */
+function readNamedOptions(options) {
+  const { timeout, labels, pays, scope } = readOptions(options ?? {}, namedOptions)
+  const [, flaw] = [
+    [!timeout, "a named operation requires timeout, the longest time that a step can take, as in timeout: '30s'"],
+    [typeof scope !== 'string', 'scope must be a string'],
+    [labels !== undefined && typeof labels !== 'function', 'labels must be a function of the input, as in cart => ({ order: cart.order })'],
+    [isPlainObject(pays) && typeof pays.order !== 'function', 'pays.order must be a function of the input, as in cart => cart.order'],
+    [typeof pays?.within === 'number' && pays.within < 1000, "pays.within is a number, which means milliseconds; add the unit, as in '15m'"],
+  ].find(([applies]) => applies) ?? []
+  if (flaw) throw new TypeError(`onced: ${flaw}`)
+  const settings = readOperationOptions(options, { ...namedOptions, steps: true })
+  nameGuards(readGuards(settings), () => undefined, 'because the operation has no route')
+  const within = pays?.within === undefined ? undefined : `${milliseconds('within', pays.within)}ms`
+  return { ...settings, pays: readPays(pays, true, ['within']), within }
 }
 
-// ---- unknown.cjs ----------------------------------------------------------------------------------------------------
-//
-// Calls onUnknown.
-
-/** @import { Backend, Settings, UnknownEvent } from './types.cjs' */
-
-/** @type {Set<string>} the attempts that a callback already knows */
-const announced = new Set()
-
-/**
- * Calls onUnknown, unless this process has done so for the same attempt. It does not wait for the callback.
- * @param {{ client: Backend, settings: Settings }} operation
- * @param {UnknownEvent} event
- * @param {number | undefined} token of the attempt, whose number starts again after a release
- */
-function announceUnknown({ client, settings }, event, token) {
-  const { onUnknown = client.onUnknown, log = client.log } = settings
-  if (!onUnknown) return
-  const id = JSON.stringify([client.realm, event.account, event.scope, event.key, event.step, token])
-  if (announced.has(id)) return
-  addBounded(announced, id)
-  new Promise(resolve => resolve(onUnknown(event))).catch(error => log.error('onced: onUnknown failed:', error))
-}
-
-// ---- operation.cjs --------------------------------------------------------------------------------------------------
-//
-// Steps 2 and 4 of a protected request: reserves its key, and records its outcome.
-
-/** These refusals mean that the caller no longer holds its reservation. */
-const lostCodes = ['stale_token', 'already_completed', 'outcome_unknown']
-
-/** After these refusals, the outcome cannot be stored. A reserve gets stale_token only for a step. */
-const finalCodes = [
-  'request_in_progress', 'idempotency_conflict', 'key_expired', 'outcome_unknown', 'stale_token', 'guard_already_done',
-]
-
-/** @type {(name: string, fn: any, options?: unknown) => Promise<unknown>} */
-const stepWithoutSteps = async () => {
-  throw new TypeError('onced: step requires an operation with steps; set the option steps: true')
-}
-
-/** Operation reserves a key, renews the lease, and records the outcome. */
-class Operation {
-  token = 0 // 0 while there is no reservation
-  attempt = 0
-  wouldRefuse = '' // the refusal of a guard that the reserve has ignored
-  #ignoresGuards = false // The operation runs in any case, or has already run.
-  seed = '' // of the keys of its steps
-  /** @type {object | undefined} what its reserves have in addition */
-  fields
-  #owner // of the reservation
-  #onStop
-  stopped = new Promise(resolve => { this.#onStop = resolve }) // when nothing is left to record
-  #leaseEnds = 0 // in the cluster's time
-  #granted = 0 // when the last successful reserve or renew was sent, in this process's time
-  #expired = false // The lease had ended before it was renewed.
-  #ending // how the operation ended
-  #recording = Promise.resolve()
-  #timer // of the next renewal
-  #lost = new AbortController()
-
-  /**
-   * @param {import('./types.cjs').Backend} client
-   * @param {import('./types.cjs').Settings} settings
-   * @param {import('./types.cjs').Identity} id
-   */
-  constructor(client, settings, id) {
-    this.client = client
-    this.settings = settings
-    this.id = id
-    this.options = { account: id.account, scope: settings.scope } // of all calls
-    this.#owner = randomUUID() + id.tag
+/** @type {(options: any) => string} returns the account in the options of a call */
+function callerOf(options) {
+  if (!isPlainObject(options) || Object.keys(options).some(name => name !== 'account')) {
+    throw new TypeError('onced: the third argument of a named operation must be { account }, without other options')
   }
-
-  /** Step 2. Returns the stored response of a duplicate, or undefined if the operation can start now. */
-  async reserve(wait = this.settings.wait) {
-    const { lease } = this.settings
-    const refuseIfStopping = () => {
-      if (!shutdown.isStopping() || this.fields?.step) return // A running operation can finish its steps.
-      throw new OncedError('unavailable', 'the service is shutting down; nothing was started')
-    }
-    try {
-      refuseIfStopping()
-      shutdown.begin(this)
-      const granted = await this.#reserveAndAnswer(wait)
-      if (granted.replayed) {
-        this.stop()
-        return granted
-      }
-      // Others may conclude that an operation never happened if it does not start soon after its last renewal.
-      const isRecent = () => performance.now() - this.#granted < Math.min(lease, maxGrantAge)
-      for (let i = 0; i < 5 && !isRecent() && !this.#expired; i++) await this.#renew()
-      if (!isRecent() || this.#expired) throw new Error('the lease may have ended before the operation could start')
-      refuseIfStopping()
-    } catch (error) {
-      if (!this.token) {
-        if (error.code === 'outcome_unknown' && error.record) {
-          const { attempt, token, unknown_reason: reason } = error.record
-          this.announce({ attempt, token, reason: reason || 'the lease ended before the operation' })
-        }
-        this.stop()
-        throw error
-      }
-      this.record({ outcome: 'not-executed' })
-      throw new OncedError('unavailable', `nothing was started: ${error.message}`)
-    }
-    this.#ending = { outcome: 'unknown', reason: 'the process ended before the operation' }
-    this.#renewAfter(Math.min(lease / 3, (this.#granted + lease - performance.now()) / 2))
-  }
-
-  /**
-   * Step 2 of an operation that runs in any case, so that the age of its reservation does not matter. Returns whether
-   * it has one. If not, the operation was completed before. After an error, the caller tries again or calls stop.
-   * @param {number} wait
-   * @param {import('./types.cjs').PaymentField} [pays] the result of Payment.observe
-   * @returns {Promise<boolean>}
-   */
-  async claim(wait, pays) {
-    shutdown.begin(this)
-    this.#ignoresGuards = true
-    this.#owner = randomUUID() + this.id.tag // A reserve that fails can cancel its owner.
-    this.#ending = { outcome: 'unknown', reason: 'the process ended before the operation' }
-    if (!(await this.#reserve(wait, { pays })).replayed) this.#renewAfter(this.settings.lease / 3)
-    return this.token > 0
-  }
-
-  /** Returns what the operation itself can use. */
-  reservation() {
-    const { id: { key }, token, attempt } = this
-    return { key, token, attempt, signal: this.#lost.signal, step: stepWithoutSteps }
-  }
-
-  /** @returns {boolean} whether something may have happened even if this attempt says that nothing has */
-  get mayHaveRunBefore() {
-    return this.settings.onLapse === 'retry' && this.attempt > 1
-  }
-
-  /** @returns {boolean} whether a retry can settle an unknown outcome, or resume the operation */
-  get canRecover() {
-    return Boolean(this.settings.lookup || this.settings.steps || this.id.payment)
-  }
-
-  /** Tells the operation that its timeout has passed. */
-  expire() {
-    this.#lost.abort(new DOMException(`the operation took more than ${this.settings.timeout} ms`, 'TimeoutError'))
-  }
-
-  /** @type {(limit?: number) => Promise<import('./steps.cjs').Stop | undefined> | undefined} see SteppedOperation */
-  endSteps() {}
-
-  /** @param {{ attempt: number, token?: number, reason: string }} unknown an attempt with an unknown outcome */
-  announce({ attempt, token, reason }) {
-    announceUnknown(this, { key: this.id.key, ...this.options, attempt, reason }, token)
-  }
-
-  /**
-   * Step 4. Sends the outcome to the cluster until it is accepted or refused. The result says whether it is recorded.
-   * If not, other is the response that another attempt has stored, and refusal is why the key is not available.
-   * @returns {Promise<{ recorded?: boolean, expires_at?: string, other?: any, refusal?: any }>}
-   */
-  record(ending) {
-    shutdown.begin(this)
-    this.#ending = ending
-    this.#recording = this.#recording.then(() => this.#record(ending)).then(result => {
-      if (ending.outcome === 'unknown' && !result.refusal && this.settings.onLapse !== 'retry') {
-        this.announce({ attempt: this.attempt, token: this.token, reason: ending.reason })
-      }
-      return result
-    }).finally(() => {
-      if (this.#ending === ending) this.stop()
-    })
-    return this.#recording
-  }
-
-  /** Notes that nothing is left to record. */
-  stop() {
-    this.#ending = undefined
-    clearTimeout(this.#timer)
-    this.#onStop()
-    shutdown.end(this)
-  }
-
-  async #record(ending) {
-    const { client, id: { key }, options } = this
-    const deadline = performance.now() + recordTimeout
-    for (let delay = 20; performance.now() < deadline; delay = Math.min(2 * delay, 2000)) {
-      try {
-        if (!this.token) { // The reservation was lost. Reserve the key again, only to store the response.
-          this.#ignoresGuards = true
-          this.#owner = randomUUID() + this.id.tag
-          const granted = await this.#reserve(0)
-          if (granted.replayed) return { other: granted }
-        }
-        const { expires_at } = ending.outcome === 'not-executed'
-          ? await client.release(key, this.token, options)
-          : await client.complete(key, this.token, ending.outcome === 'executed' ? ending.response : ending, options)
-        return { recorded: true, expires_at }
-      } catch (error) {
-        client.log.warn(`onced: recording the outcome of an operation failed: ${error}`)
-        const result = this.#afterRefusal(error, ending)
-        if (result) return result
-        await sleep(delay)
-      }
-    }
-    client.log.error('onced: the outcome of an operation could not be stored')
-    return {}
-  }
-
-  /** Returns the final result, or undefined if the outcome must be sent again. */
-  #afterRefusal(error, ending) {
-    const isExecuted = ending.outcome === 'executed'
-    if (isExecuted && ['response_too_large', 'invalid_request'].includes(error.code)) {
-      ending.response = shorten(ending.response) ?? ending.response
-    } else if (this.token && lostCodes.includes(error.code)) {
-      if (!isExecuted || this.settings.steps) return { refusal: error } // With steps, a reserve would take over.
-      this.token = 0
-    } else if (error.code === 'outcome_unknown' && error.record && error.record.step?.name === this.fields?.step?.name) {
-      this.token = error.record.token // Another attempt has an unknown outcome. The outcome of this one is known.
-    } else if (finalCodes.includes(error.code)) {
-      return { refusal: error }
-    }
-  }
-
-  /** Reserves the key, and answers the questions about it and about its order. */
-  #reserveAndAnswer(wait) {
-    const { settings, id: { payment } } = this
-    if (!settings.lookup && !payment) return this.#reserve(wait)
-    const call = (wait, fields) => {
-      this.#owner = randomUUID() + this.id.tag
-      return this.#reserve(wait, fields)
-    }
-    // An answer needs the fingerprint that got its question, because a conflict would use it up.
-    const reserve = (wait, lookup) => payment
-      ? payment.reserve(wait, (wait, pays, asked) => call(wait, { lookup, pays, fingerprint: asked?.fingerprint }))
-      : call(wait, { lookup })
-    return settings.lookup ? settings.lookup.reserve(this.client, this.options, wait, reserve) : reserve(wait)
-  }
-
-  async #reserve(wait, { lookup, pays = this.id.payment?.field, fingerprint = this.id.fingerprint } = {}) {
-    const { client, id, settings: { lease, retention, tombstone, onLapse, timeout } } = this
-    const { key, route, request, subject } = id
-    const sent = performance.now()
-    let granted
-    try {
-      granted = await client.reserve(key, {
-        ...this.options, owner: this.#owner, fingerprint, route, request,
-        lease, retention, tombstone, onLapse, timeout, wait, lookup, pays, ...this.fields,
-        ...subject, observeGuards: (subject || pays) && this.#ignoresGuards || undefined,
-      })
-    } catch (error) {
-      const { code, record } = error
-      if (['request_in_progress', 'outcome_unknown'].includes(code)) this.#compareTags(record)
-      const isRetry = code === 'idempotency_conflict' && id.tag && record?.owner?.endsWith(id.tag)
-      // If the fingerprints are equal, the values of a guard differ.
-      if (!isRetry || fingerprint !== id.fingerprint || record.fingerprint === fingerprint) throw error
-      // The fingerprint covers something that the client has not sent, such as the location of an uploaded file.
-      this.#owner = randomUUID() + id.tag
-      return this.#reserve(wait, { lookup, pays: this.#ignoresGuards ? pays : undefined, fingerprint: record.fingerprint })
-    }
-    if (granted.question) return { ...granted, fingerprint }
-    if (!granted.replayed) {
-      this.seed = granted.step_seed
-      this.token = granted.token
-      this.attempt = granted.attempt
-      this.wouldRefuse = granted.would_refuse ?? ''
-      this.#extended(sent, granted)
-    } else if (id.needsTag) { // A replay does not contain the owner.
-      this.#compareTags(await client.get(key, this.options).catch(error => {
-        if (error.code !== 'key_not_found') throw error // Otherwise, the record has just expired.
-      }))
-    }
-    return granted
-  }
-
-  /**
-   * Throws a conflict if a record with this operation's fingerprint belongs to a different request.
-   * @param {{ owner?: string }} [record]
-   */
-  #compareTags({ owner = '' } = {}) {
-    if (!this.id.needsTag || !/~[\w-]{22}$/.test(owner) || owner.endsWith(this.id.tag)) return
-    throw new OncedError('idempotency_conflict', 'the key was first used for a different request')
-  }
-
-  async #renew(timeout) {
-    const sent = performance.now()
-    const { lease } = this.settings
-    this.#extended(sent, await this.client.renew(this.id.key, this.token, { ...this.options, lease, timeout }))
-  }
-
-  #extended(sent, { lease_expires_at: time }) {
-    const leaseEnds = Date.parse(time)
-    if (this.#leaseEnds && leaseEnds - this.settings.lease >= this.#leaseEnds) this.#expired = true
-    this.#leaseEnds = leaseEnds
-    this.#granted = sent
-  }
-
-  #renewAfter(delay) {
-    const { lease, onLapse, steps } = this.settings
-    this.#timer = setTimeout(async () => {
-      let next = lease / 3
-      try {
-        await this.#renew(lease / 3)
-      } catch (error) {
-        if (!this.#ending) return
-        this.client.log.warn(`onced: renewing the lease of a running operation failed: ${error}`)
-        const isLost = lostCodes.includes(error.code)
-        // With onLapse: 'retry' or steps, another attempt can start when the lease ends.
-        const isEnding = (onLapse === 'retry' || steps) && performance.now() > this.#granted + lease * 5 / 6
-        if (isLost || isEnding) this.#lost.abort(error)
-        if (isLost) return
-        next = lease / 12
-      }
-      if (this.#ending) this.#renewAfter(next)
-    }, Math.max(delay, 0)).unref()
-  }
-
-  /** Returns the requests that tell the cluster how the operation ended if the process exits now. */
-  lastCalls() {
-    const { outcome, reason, response } = this.#ending ?? { outcome: 'not-executed' }
-    const { token, options, id: { key } } = this
-    if (!token && outcome === 'executed') return []
-    if (!token) return this.client.lastRequests(key, 'release', { owner: this.#owner }, options)
-    if (outcome === 'not-executed') return this.client.lastRequests(key, 'release', { token }, options)
-    const fields = completion(outcome === 'executed' ? response : { outcome, reason })
-    return this.client.lastRequests(key, 'complete', { token, ...fields }, options)
-  }
-}
-
-// ---- steps.cjs ------------------------------------------------------------------------------------------------------
-//
-// Steps.
-//
-// A retry of an operation with steps runs its function again. Each step is an ordinary record, so a finished one
-// returns its stored result. The node ties the steps to their operation, and refuses those of an older attempt.
-//
-// If a step may have happened, or onced cannot run it, the operation is stopped. The handler can catch the error, but
-// its response is discarded, because it would become the final result of an operation that is not finished.
-
-/** @import { Backend, Ending, Identity, Refusal, Settings } from './types.cjs' */
-
-/**
- * @typedef {object} Stop why an operation is stopped
- * @property {string} step
- * @property {string} reason for the record
- * @property {unknown} error for the caller of once
- * @property {Error} problem for an HTTP client
- * @property {number} [token] of the step's attempt, if its outcome is unknown
- */
-
-const stepScope = 'onced:step'
-const stepOptions = { lookup: undefined, onLapse: 'hold', timeout: undefined, declined: undefined }
-
-/**
- * Returns the key of a step. It has the form of a random UUID, which providers accept as an idempotency key.
- * @param {string} seed
- * @param {string} name
- * @returns {string}
- */
-function stepKey(seed, name) {
-  const bytes = createHash('sha256').update(`${seed}\n${name}`).digest().subarray(0, 16)
-  bytes[6] = bytes[6] & 0x0f | 0x40
-  bytes[8] = bytes[8] & 0x3f | 0x80
-  return bytes.toString('hex').replace(/^(.{8})(.{4})(.{4})(.{4})/, '$1-$2-$3-$4-')
-}
-
-/** Step is the record of one step. */
-class Step extends Operation {
-  /**
-   * @param {SteppedOperation} operation
-   * @param {string} name
-   * @param {unknown} options
-   */
-  constructor({ client, settings, id, token, seed }, name, options) {
-    const { lease, timeLimit, log = client.log } = settings
-    const { lookup, onLapse, timeout, declined } = readOperationOptions(options, { ...stepOptions, timeout: timeLimit })
-    super(client, {
-      scope: stepScope, lease, wait: 0, onLapse, timeout, declined, log,
-      lookup: lookup && new Lookup(lookup, { log, byAccount: true, declined }),
-    }, { key: stepKey(seed, name), account: id.account, fingerprint: '', tag: '' })
-    this.fields = { step: { name, key: id.key, scope: settings.scope, token } }
-  }
-
-  /** The operation announces its unknown step. */
-  announce() {}
-}
-
-/** SteppedOperation is an operation that has effects only in its steps. */
-class SteppedOperation extends Operation {
-  /** @type {Stop | undefined} */
-  stoppedBy
-  /** @type {Set<string>} */
-  #names = new Set()
-  /** @type {Set<Promise<unknown>>} */
-  #running = new Set()
-  #hasEnded = false // The handler has ended, so no step can start.
-  #isDecided = false // A late step cannot stop the operation anymore.
-  #hasStarted = false // A step of this attempt has a record.
-
-  /**
-   * @param {Backend} client
-   * @param {Settings} settings
-   * @param {Identity} id
-   */
-  constructor(client, settings, id) {
-    super(client, settings, id)
-    this.fields = { steps: true, onLapse: undefined }
-  }
-
-  get mayHaveRunBefore() {
-    return this.#hasStarted || this.attempt > 1
-  }
-
-  reservation() {
-    return { ...super.reservation(), step: this.#step.bind(this) }
-  }
-
-  /**
-   * Waits for the steps that still run. Returns why the operation is stopped, if it is.
-   * @param {number} [limit] in milliseconds
-   * @returns {Promise<Stop | undefined>}
-   */
-  async endSteps(limit) {
-    this.#hasEnded = true
-    const ends = Promise.allSettled(this.#running)
-    await (limit === undefined ? ends : within(limit, ends))
-    this.#isDecided = true
-    return this.stoppedBy
-  }
-
-  /** @param {Ending} ending */
-  async record(ending) {
-    if (this.stoppedBy) return super.record({ outcome: 'unknown', reason: this.stoppedBy.reason })
-    if (ending.outcome === 'not-executed' && this.#hasStarted) {
-      return super.record({ outcome: 'unknown', reason: `the operation gave up after a step: ${ending.reason}` })
-    }
-    const task = {} // delays a shutdown until the second call, too
-    shutdown.begin(task)
-    try {
-      const result = await super.record(ending)
-      // The node refuses a result while a step of any attempt may be running, or may have happened.
-      if (ending.outcome === 'executed' && ['outcome_unknown', 'request_in_progress'].includes(result.refusal?.code)) {
-        await super.record({ outcome: 'unknown', reason: 'the operation ended while a step was running or unknown' })
-      }
-      return result
-    } finally {
-      shutdown.end(task)
-    }
-  }
-
-  /** @param {{ attempt: number, token?: number, reason: string }} unknown */
-  announce(unknown) {
-    if (!this.stoppedBy) return super.announce(unknown)
-    const { step, token = unknown.token } = this.stoppedBy
-    announceUnknown(this, { key: this.id.key, ...this.options, step, attempt: unknown.attempt, reason: unknown.reason }, token)
-  }
-
-  /**
-   * @param {string} name
-   * @param {(reservation: object) => unknown} fn
-   * @param {unknown} [options]
-   * @returns {Promise<unknown>}
-   */
-  async #step(name, fn, options) {
-    if (this.stoppedBy) throw this.stoppedBy.error
-    let step
-    try {
-      checkName('the name of a step', name)
-      checkFunction('step', fn)
-      if (this.#hasEnded) throw new Error(`onced: the step "${name}" comes after the end of its operation; await it earlier`)
-      if (this.#names.has(name)) throw new Error(`onced: the step "${name}" is repeated; give each step its own name`)
-      this.#names.add(name)
-      step = new Step(this, name, options)
-    } catch (error) {
-      throw this.#stop(String(name).slice(0, 64), 'is not used correctly', error)
-    }
-    const running = this.#run(step, name, fn)
-    this.#running.add(running)
-    return running.finally(() => this.#running.delete(running))
-  }
-
-  /**
-   * @param {Step} step
-   * @param {string} name
-   * @param {(reservation: object) => unknown} fn
-   * @returns {Promise<unknown>}
-   */
-  async #run(step, name, fn) {
-    let hasThrown = false
-    try {
-      const result = await perform(step, async ({ key, attempt, token, signal }) => {
-        this.#hasStarted = true
-        try {
-          return await fn({ key, attempt, token, signal })
-        } catch (error) {
-          hasThrown = true
-          const isUnknown = !(error instanceof NotExecuted) && step.settings.onLapse === 'hold'
-          if (!isUnknown) throw error
-          throw this.#stop(name, 'has failed, and may have happened', afterPossibleEffect(error, Boolean(step.settings.lookup)), { token })
-        }
-      })
-      this.#hasStarted = true
-      return result
-    } catch (error) {
-      if (hasThrown) throw error
-      if (!(error instanceof OncedError)) throw this.#stop(name, 'is not used correctly', error)
-      if (/** @type {any} */ (error).code === 'step_not_executed') {
-        throw new NotExecuted(`the step "${name}" was not executed in an earlier attempt`)
-      }
-      throw this.#stopAfterRefusal(name, /** @type {any} */ (error))
-    }
-  }
-
-  /**
-   * Stops the operation with an error that describes the operation, and not the record of a step.
-   * @param {string} name
-   * @param {Refusal} refusal
-   * @returns {unknown}
-   */
-  #stopAfterRefusal(name, refusal) {
-    const { code, record, retryAfter = 1 } = refusal
-    name = record?.step?.name ?? name // Another step can be the obstacle.
-    const isRunning = code === 'request_in_progress'
-    const isUnknown = code === 'outcome_unknown' && refusal.fromNode
-    const what = isRunning ? 'is still running' : isUnknown ? 'may have happened' : `could not finish (${code})`
-    const isFinal = isUnknown && refusal.retry === 'stop' || code === 'response_not_kept'
-    const advice = isFinal ? { retry: 'stop' } : { retry: 'same_key', retry_after: retryAfter }
-    const error = new OncedError(isRunning ? code : 'outcome_unknown', `the step "${name}" ${what}`, advice)
-    Object.assign(error, { cause: refusal })
-    return this.#stop(name, what, error, { problem: error, token: isUnknown ? record?.token : undefined })
-  }
-
-  /**
-   * Stops the operation, unless it is stopped already. Returns the error.
-   * @param {string} step
-   * @param {string} what has happened to the step
-   * @param {unknown} error
-   * @param {{ problem?: Error, token?: number }} more
-   * @returns {unknown}
-   */
-  #stop(step, what, error, { problem = outcomeUnknown(true), token } = {}) {
-    if (this.stoppedBy || this.#isDecided) return error
-    const reason = `the step ${JSON.stringify(step)} ${what}`
-    const { log = this.client.log } = this.settings
-    this.stoppedBy = { step, reason, error, problem, token }
-    log.warn(`onced: the operation with the key ${JSON.stringify(this.id.key)} is stopped, because ${reason}:`,
-      error === problem ? String(problem.cause) : error)
-    return error
-  }
+  const account = accountOf(options.account)
+  if (account && !/^(\s*|undefined|null)$/.test(account)) return account
+  throw new OncedError('unauthenticated', 'the request does not belong to an account')
 }
 
 /**
+ * Starts to resume the operations with a name, and returns the function that calls one.
  * @param {Backend} client
- * @param {Settings} settings
- * @param {Identity} id
- * @returns {Operation}
+ * @param {string} name
+ * @param {(context: object, input: unknown) => unknown} fn
+ * @param {unknown} options
+ * @returns {((key: string, input: unknown, options?: unknown) => Promise<unknown>) & { close(): Promise<void> }}
  */
-const newOperation = (client, settings, id) => new (settings.steps ? SteppedOperation : Operation)(client, settings, id)
+function registerOperation(client, name, fn, options) {
+  checkName('the name of an operation', name)
+  checkFunction('operation', fn)
+  const { pays, within, labels, oncePer, oneAtATime, ...settings } = { ...readNamedOptions(options), name }
+
+  /**
+   * Each of the user's functions gets its own copy of the input, so that none sees the changes of another.
+   * @type {(key: string, account: string, input: string, resume?: number) => Promise<unknown>}
+   */
+  async function attempt(key, account, input, resume) {
+    const order = await pays?.order(JSON.parse(input))
+    const payment = (/** @type {string=} */ within) => pays && new Payment({ ...pays, order, within }, account, client.log)
+    const subject = labels && !resume ? readSubject({ labels: await labels(JSON.parse(input)) ?? {}, oncePer, oneAtATime }) : undefined
+    const id = { key, account, fingerprint: '', tag: '', subject, payment: resume ? undefined : payment(undefined) }
+    const field = resume ? { name, resume } : { name, account, input }
+    return new Attempt(client, settings, id, field, payment(within)).run(context => fn(context, JSON.parse(input)), resume ? 0 : settings.wait)
+  }
+
+  /** @type {(question: Question) => Promise<void>} */
+  async function resume({ key, account = '', input = '', token }) {
+    try {
+      await attempt(key, account, input, token)
+    } catch (error) {
+      // Either someone else has the operation, or the attempt has logged its end.
+      if (['stale_token', 'operation_pending', 'payment_canceled'].includes(/** @type {Refusal} */ (error)?.code)) return
+      logCall(client, 'error', name, key, 'has failed in the background:', error)
+    }
+  }
+
+  /** @type {(key: string, input: unknown, options?: unknown) => Promise<unknown>} */
+  async function call(key, input, options) {
+    const account = callerOf(options ?? {})
+    if ((key ?? '') === '') throw new OncedError('idempotency_key_required', 'the request has no idempotency key')
+    return attempt(key, account, encodeInput(input))
+  }
+
+  return Object.assign(call, { close: registerResumes(client, { name, scope: settings.scope }, fn, resume) })
+}
 
 // ---- tags.cjs -------------------------------------------------------------------------------------------------------
 //
@@ -2864,7 +3429,8 @@ class Client {
       if (result.question) return result
       if (!result.replayed && !this.#binding.hold(reservationOf(key, result.token, { scope }))) {
         // A holder on a replaced node has the same token. The next reservation gets another one, and needs a new owner.
-        await this.#call(key, 'release', () => ({ token: result.token }), { scope, account })
+        const outcome = more.operation && 'unknown' // A release could drop a call that was promised to be stored.
+        await this.#call(key, outcome ? 'complete' : 'release', () => ({ token: result.token, outcome }), { scope, account })
         return await this.reserve(key, { ...more, scope, account, wait, fingerprint, owner: 'r' + owner })
       }
       if (result.repeated && performance.now() - sent > milliseconds('lease', more.lease ?? '30s') / 2) {
@@ -2917,6 +3483,11 @@ class Client {
     return registerLookup(this, name, find, options)
   }
 
+  /** Registers an operation that any process with its name can finish, and returns the function that calls it. */
+  operation(name, fn, options) {
+    return registerOperation(this, name, fn, options)
+  }
+
   /** Returns the keys that the cluster wants to be looked up. The signal ends the call. */
   questions(body, background) {
     const requests = () => this.#requestsTo('/v1/lookups', body)
@@ -2931,9 +3502,9 @@ class Client {
     return this.#call(key, 'answer', body, options, undefined, { background, timeout })
   }
 
-  /** Stops its lookups, waits for calls in the background, and closes the connections. */
+  /** Stops its lookups and resumes, waits for calls in the background, and closes the connections. */
   async close() {
-    stopLookups(this)
+    await Promise.all(pollersOf(this).map(poller => poller.close()))
     await Promise.all(this.#cancels)
     for (const agent of this.#agents) agent.destroy()
   }
@@ -3139,7 +3710,10 @@ const guardTexts = new Map([
 const mayHaveHadEffect = ({ hasRunBefore, steps = [] }) => hasRunBefore || [...steps].some(step => !step.record.declined)
 
 /** @type {(entry: Entry) => boolean} whether an operation with steps has stopped before it had any effect */
-const isIdle = entry => Boolean(entry.isResumable) && entry.record.state === 'unknown' && !mayHaveHadEffect(entry)
+const isIdle = entry => Boolean(entry.isResumable) && !entry.call && entry.record.state === 'unknown' && !mayHaveHadEffect(entry)
+
+/** @type {(entry: Entry) => boolean} whether it is a named operation that is running, or can be resumed */
+const goesOn = ({ record: { operation } }) => Boolean(operation && !operation.stopped)
 
 /** @type {(a: Subject | undefined, b: Subject | undefined) => boolean} whether guards of the same name have different values */
 const contradicts = (a, b) => guardsOf(a).some(one => {
@@ -3159,7 +3733,7 @@ function findObstacle(others, tenant, subject) {
     const isMember = theirs && guardsOf(theirs).some(one => one.name === guard.name &&
       theirs.labels[one.label] === subject.labels[guard.label] && (owner === tenant || one.acrossAccounts && guard.acrossAccounts))
     if (!isMember || declined || isIdle(entry) || state === 'completed' && guard !== subject.oncePer) return []
-    const code = state === 'completed' ? 'guard_already_done' : state === 'unknown' ? 'guard_outcome_unknown' : 'guard_in_progress'
+    const code = state === 'completed' ? 'guard_already_done' : state === 'unknown' && !goesOn(entry) ? 'guard_outcome_unknown' : 'guard_in_progress'
     return [{ entry, label: guard.label, code }]
   }))
   const order = [...guardTexts.keys()]
@@ -3224,6 +3798,28 @@ function judgeOrder(entries, status, proof) {
   return { code: successes.some(entry => !settled.includes(entry)) ? 'guard_already_done' : 'guard_outcome_unknown', settled }
 }
 
+/**
+ * Returns the question that precedes the payment of a named operation, or undefined if that step can start.
+ * @param {Entry} operation
+ * @param {string} step
+ * @param {string} [status] the answer
+ * @returns {object | undefined}
+ */
+function passPayment(operation, step, status) {
+  const { record: { attempt, token }, steps = [], payment } = operation
+  if (payment !== step && [...steps].some(({ record }) => record.step?.name === payment && !record.declined)) {
+    throw new OncedError('invalid_request', 'an earlier step with pays was not declined', { retry: 'stop' })
+  }
+  if (attempt > 1) {
+    if (status === 'paid') operation.canceled ??= 'The order was paid in another way.'
+    if (operation.isReplaced) operation.canceled ??= 'A newer request for this order has replaced this one.'
+    if (operation.canceled) throw new OncedError('payment_canceled', `${operation.canceled} This request has charged nothing.`)
+    if (!status) return { order: true, token, within: '10s' }
+    if (status !== 'unpaid' && status !== 'failed') throw orderRefusal('guard_in_progress')
+  }
+  operation.payment = step
+}
+
 // ---- memory.cjs -----------------------------------------------------------------------------------------------------
 //
 // A client for unit tests that keeps its records in memory.
@@ -3232,7 +3828,7 @@ function judgeOrder(entries, status, proof) {
 // time passes for it: leases and records do not expire, and "not found" and "unpaid" count at once.
 
 /** @import { MemoryOrder } from './memory-orders.cjs' */
-/** @import { Answer, KeyRecord, PaymentField, Place, Question, Subject } from './types.cjs' */
+/** @import { Answer, CallField, KeyRecord, PaymentField, Place, Question, Subject } from './types.cjs' */
 
 /**
  * @typedef {object} Entry
@@ -3248,6 +3844,10 @@ function judgeOrder(entries, status, proof) {
  * @property {string[]} [released] the steps that the current attempt has released
  * @property {string[]} [skipped] released steps after which their attempt has started another one
  * @property {Entry} [operation] of a step
+ * @property {CallField} [call] of a named operation
+ * @property {string} [payment] the step that has started as its payment
+ * @property {boolean} [isReplaced] Another key has tried to pay its order.
+ * @property {string} [canceled] why its payment does not start anymore
  * @property {(() => void)[]} waiters
  */
 
@@ -3261,6 +3861,7 @@ function memoryRefusal(code, detail, entry, retry) {
 
 /** @type {(entry: Entry, hasLookup?: boolean) => Error} returns the refusal for a record that is running or unknown */
 function unsettled(entry, hasLookup = Boolean(entry.record.lookup)) {
+  if (entry.call) return operationPending(!goesOn(entry))
   if (entry.record.state === 'in_progress' || entry.isAsked) {
     return memoryRefusal('request_in_progress', 'the first request with this key is still running', entry)
   }
@@ -3276,6 +3877,9 @@ function checkSteps({ steps = new Set() }, states, isExempt = () => false) {
 
 /** @type {(entry: Entry | MemoryOrder, wait: number) => Promise<boolean | undefined> | false} reports whether an entry changes in time */
 const changes = (entry, wait) => wait > 0 && within(wait, new Promise(resolve => entry.waiters.push(() => resolve(true))))
+
+/** @type {(entry: Entry) => boolean} Nothing resumes it in the background, so it is useless to wait for it. */
+const awaitsResume = entry => goesOn(entry) && entry.record.state === 'unknown'
 
 /** @type {(account: unknown) => string} */
 function tenantIn(account) {
@@ -3310,13 +3914,24 @@ class MemoryClient extends Client {
     this.#staged.add(this.#idOf(key, { scope, account }) + (step === undefined ? '' : checkName('the name of a step', step)))
   }
 
+  /** Runs each unfinished named operation once, as a cluster would in the background. */
+  async resume() {
+    for (const { call, record: { key, scope, token, attempt, state } } of [...this.#entries.values()].filter(goesOn)) {
+      const poller = pollersOf(this).find(({ query }) => query.operations && query.name === call?.name && query.scope === scope)
+      if (state === 'unknown') await poller?.handle({ ...call, key, scope, token, attempt, within: '10s' })
+    }
+  }
+
   /**
    * @param {string} key
    * @param {any} options the fields of the call
    * @returns {Promise<any>}
    */
   async reserve(key, options = {}) {
-    const { pays, observeGuards } = options
+    const { pays, observeGuards, step, operation: call } = options
+    if (step && pays) return this.#reserve(key, { ...options, pays: undefined, payment: pays }, false)
+    if (call?.resume) options = { ...options, fingerprint: this.#held(key, call.resume, options, ['unknown']).record.fingerprint }
+    else if (call) options = { ...options, fingerprint: 'call:' + identifyValue([call.name, JSON.parse(call.input)]).fingerprint }
     const order = pays && this.#orderOf(pays)
     const isAnswered = order?.question && order.question.token === pays.answer?.token
     if (isAnswered) endQuestion(order)
@@ -3347,6 +3962,7 @@ class MemoryClient extends Client {
         if (await changes(entry, milliseconds('wait', wait))) return this.reserve(key, options)
         throw unsettled(entry)
       }
+      if (record.operation?.stopped) throw unsettled(entry)
       const isTakenOver = entry.isResumable ? steps : record.on_lapse === 'retry'
       if (!isTakenOver) {
         if (mustAsk && entry.order === order && !lookup && !entry.isResumable) return this.#passOrder(key, options, status)
@@ -3359,6 +3975,8 @@ class MemoryClient extends Client {
     }
     // A step that may be repeated must not keep a retry from the lookup of a later one.
     if (operation) checkSteps(operation, ['unknown'], other => other === entry || Boolean(entry && other.record.lookup))
+    const question = options.payment && passPayment(operation, step.name, options.payment.answer?.status)
+    if (question) return { outcome: 'lookup', replayed: false, question }
     const isGuarded = guardsOf(entry?.subject).length > 0
     const subject = isGuarded ? entry?.subject : asked ?? entry?.subject
     // An operation that may have had an effect can always continue, or two of them could block each other for good.
@@ -3366,7 +3984,7 @@ class MemoryClient extends Client {
     const obstacle = mustPass ? findObstacle([...this.#entries.values()].filter(one => one !== entry), tenantIn(account), subject) : undefined
     if (obstacle && !options.observeGuards) {
       const [refusal, limit, began] = [guardRefusal(obstacle), milliseconds('wait', wait), performance.now()]
-      if (refusal.retry !== 'same_key' || !await changes(obstacle.entry, limit)) throw refusal
+      if (refusal.retry !== 'same_key' || awaitsResume(obstacle.entry) || !await changes(obstacle.entry, limit)) throw refusal
       return this.reserve(key, { ...options, wait: Math.max(limit - (performance.now() - began), 0) })
     }
     if (mustAsk && !(entry?.isResumable && !isIdle(entry))) return this.#passOrder(key, options, status)
@@ -3376,7 +3994,7 @@ class MemoryClient extends Client {
     const ignored = code && { would_refuse: code }
     Object.assign(record, ignored)
     const { token, owner, attempt, tenant } = record
-    const seed = steps && { step_seed: stepSeed(tenant, scope, String(key), fingerprint) }
+    const seed = steps && { step_seed: stepSeed(tenant, scope, String(key), fingerprint), steps: record.steps }
     return { outcome: 'reserved', replayed: false, repeated: false, key, token, owner, attempt, ...seed, ...ignored }
   }
 
@@ -3384,6 +4002,8 @@ class MemoryClient extends Client {
   async #passOrder(key, options, status) {
     const [id, order] = [this.#idOf(key, options), this.#orderOf(options.pays)]
     const entries = this.#entriesOf(order)
+    for (const entry of entries.filter(goesOn)) entry.isReplaced = true
+    if (entries.some(awaitsResume)) throw orderRefusal('guard_in_progress')
     if (order.question || entries.some(({ record }) => record.state === 'in_progress')) {
       const [limit, began] = [milliseconds('wait', options.wait), performance.now()]
       if (!await changes(order, limit)) throw orderRefusal(order.question?.id === id ? 'request_in_progress' : 'guard_in_progress')
@@ -3421,12 +4041,17 @@ class MemoryClient extends Client {
   /** @type {(key: string, token: number, response: any, place?: Place) => Promise<KeyRecord>} */
   async complete(key, token, response, place) {
     const entry = this.#held(key, token, place)
+    if (response.outcome && entry.record.operation) {
+      const isStuck = [...entry.steps ?? []].some(({ record }) => record.state === 'unknown' && record.on_lapse !== 'retry' && !record.lookup)
+      entry.record.operation.stopped = response.stop ? 'code' : isStuck ? 'step' : undefined
+    }
     if (response.outcome) return this.#change(entry, { state: 'unknown', unknown_reason: response.reason })
     checkSteps(entry, ['in_progress', 'unknown'])
     const stored = /** @type {any} */ (completion(response)).response
     const isDeclined = (entry.subject || entry.operation || entry.order) && declines(stored) && !mayHaveHadEffect(entry)
     const hasUndoneSteps = entry.order && !isDeclined && declines(stored) && (entry.hasProof || response.headers?.['onced-outcome'])
-    if (hasUndoneSteps) entry.record.order_status = 'failed'
+    if (hasUndoneSteps || entry.canceled) entry.record.order_status = 'failed'
+    delete entry.record.operation
     const blocks = entry.subject && { blocks: entry.subject.oncePer && !isDeclined || undefined }
     return this.#change(entry, { state: 'completed', response: stored, ...isDeclined && { declined: true }, ...blocks })
   }
@@ -3502,6 +4127,8 @@ class MemoryClient extends Client {
       ...subjectFields(subject), ...guardsOf(subject).length > 0 && { blocks: true },
     }
     this.#entries.set(id, Object.assign(entry, { isResumable: steps, operation, subject, released: [] }))
+    entry.call ??= options.operation
+    if (entry.call) entry.record.operation = { name: entry.call.name }
     if (options.pays) Object.assign(entry, { order: this.#orderOf(options.pays), hasProof: options.pays.proof })
     if (operation) {
       (operation.steps ??= new Set()).add(entry)
@@ -3514,7 +4141,7 @@ class MemoryClient extends Client {
   /** @type {(entry: Entry, fields: Partial<KeyRecord>) => KeyRecord} */
   #change(entry, fields) {
     const record = Object.assign(entry.record, fields)
-    record.unfinished = entry.steps && record.state === 'unknown' || undefined
+    record.unfinished = (entry.steps || entry.call) && record.state === 'unknown' || undefined
     if (entry.order) endQuestion(entry.order) // Its lookup may have missed this change.
     for (const wake of entry.waiters.splice(0)) wake()
     return structuredClone(record)
@@ -5519,4 +6146,4 @@ async function finish(call, held, operation, settings) {
   await within(settings.timeout, held.sent()) // A client that does not read must not prevent a shutdown.
 }
 
-module.exports = { onced, Client, MemoryClient, OncedError, NotExecuted }
+module.exports = { onced, Client, MemoryClient, OncedError, NotExecuted, errorResponse }

@@ -174,6 +174,41 @@ export interface StepOptions<Result> extends DeclineOptions<Result> {
   onLapse?: 'hold' | 'retry'
   /** The longest time that the step can take. Its signal is then aborted. Default: that of the operation, if it is set. */
   timeout?: Duration
+  /**
+   * Marks the step that pays the order of a named operation with `pays`. In a resume, it throws `payment_canceled` instead
+   * of running if the order is paid, a new key has tried to pay it, or `pays.within` has passed. Not with `onLapse: "retry"`.
+   */
+  pays?: boolean
+}
+
+export interface NamedOperationOptions<Input, Result>
+  extends Omit<OperationOptions, 'onLapse'>, GuardOptions<Guard & { name: string }>, DeclineOptions<Result> {
+  /** The longest time that a step can take. An attempt is given up if no step starts or ends for this long. */
+  timeout: Duration
+  /** How long a crash goes unnoticed. Default: `"10s"`. */
+  lease?: Duration
+  /** How long a duplicate waits for the running operation. Default: `"10s"`. */
+  wait?: Duration
+  labels?: (input: Input) => Labels | null | undefined | Promise<Labels | null | undefined>
+  pays?: Pays<(input: Input) => Order | Promise<Order>> & {
+    /** How long after the call a resume can start the payment. Default: `"1h"`. */
+    within?: Duration
+  }
+  /** Default: that of the client. */
+  onUnknown?: ClientOptions['onUnknown']
+}
+
+export interface NamedOperation<Input, Result> {
+  /**
+   * Runs the operation once for each account and key, and returns its result. A missing key or account is an `OncedError`.
+   * The input is stored as up to 64 KiB of JSON, so a `Date` becomes a string, and a value such as a `Map` is refused.
+   *
+   * An error before the first step frees the key, and is thrown unchanged. After any other failure, the call throws
+   * `operation_pending` with a `cause`, and the operation is resumed in the background.
+   */
+  (key: string | null | undefined, input: Input, options: { account: Account | null | undefined }): Promise<Result>
+  /** Stops resuming operations in this process, and waits for the resumes that are running. */
+  close(): Promise<void>
 }
 
 export interface ClientOptions {
@@ -336,6 +371,8 @@ export interface KeyRecord {
   steps?: string[]
   /** Whether a retry would resume the operation. */
   unfinished?: boolean
+  /** Of a named operation that has not ended. `stopped` says why it waits for a person. */
+  operation?: { name: string; resume_at?: string; stopped?: string }
   labels?: Record<string, string>
   once_per?: { label: string; name: string; across_accounts?: boolean }
   one_at_a_time?: KeyRecord['once_per']
@@ -380,6 +417,9 @@ export class Client {
    * Besides JSON, a result can contain `Date`, `BigInt`, `Buffer`, `Uint8Array`, `Map`, `Set`, `undefined`, `NaN`, and
    * `Infinity`. Other objects become what `JSON.stringify` makes of them. If a result cannot be stored, for example
    * because it has a cycle, the first call returns it, and later calls fail with `response_not_kept`.
+   *
+   * A standard `Response` is stored with its status, its headers, and up to 512 KiB of body. If the body is larger or was
+   * read before, or if the `Response` is inside another value, reading the body fails with `response_not_kept`.
    */
   once<Result>(
     key: string,
@@ -406,6 +446,16 @@ export class Client {
     fn: Lookup<Result>,
     options?: { scope?: string } & DeclineOptions<Result>,
   ): Lookup<Result> & { close(): Promise<void> }
+
+  /**
+   * Registers an operation that any process with its `name` finishes, even if its caller never retries. Call it at startup.
+   * `fn` runs again in each attempt, so it must have effects only in its steps. Its result is stored like that of `once`.
+   */
+  operation<Input, Result>(
+    name: string,
+    fn: (operation: OperationReservation & { account: string }, input: Input) => Result | Promise<Result>,
+    options: NamedOperationOptions<Input, Result>,
+  ): NamedOperation<Input, Result>
 
   /** Reserves a key. If `replayed` is true, the operation is completed, and the result contains its response. */
   reserve(key: string, options?: OperationOptions & KeyOptions & LabelOptions & {
@@ -434,7 +484,7 @@ export class Client {
   /** Returns the record of a key. */
   get(key: string, options?: KeyOptions): Promise<KeyRecord>
 
-  /** Stops its lookups, waits for calls in the background, and closes the connections. */
+  /** Stops its lookups and resumes, waits for calls in the background, and closes the connections. */
   close(): Promise<void>
 }
 
@@ -447,6 +497,9 @@ export class MemoryClient extends Client {
 
   /** Makes the next request with this key, or with that `step` of it, find an unknown outcome. */
   stageUnknown(key: string, options?: KeyOptions & { step?: string }): void
+
+  /** Runs each unfinished named operation once, as a cluster would in the background. */
+  resume(): Promise<void>
 }
 
 /** The refusal of a call. */
@@ -460,6 +513,12 @@ export class OncedError extends Error {
   retryAfter?: number
   detail: string
 }
+
+/**
+ * Returns the response that the middleware would send for an `OncedError`, and throws any other error. The details of a
+ * problem with the cluster go to the console instead of the client.
+ */
+export function errorResponse(error: unknown): typeof globalThis extends { Response: { prototype: infer Standard } } ? Standard : unknown
 
 /** Thrown by the function of `Client.once` to say that nothing happened, so that it can run again. */
 export class NotExecuted extends Error {}

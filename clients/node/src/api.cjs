@@ -66,8 +66,8 @@ function apiFields(options) {
 }
 
 /** Returns the fields of a complete call. */
-function completion({ outcome, reason, status, headers = {}, body = '', body_omitted }) {
-  if (outcome) return { outcome, reason }
+function completion({ outcome, reason, stop, status, headers = {}, body = '', body_omitted }) {
+  if (outcome) return { outcome, reason, stop }
   const linesOf = ([name, value]) => [value].flat().map(one => [titleCase(name), String(one)])
   const response = { status, headers: Object.entries(headers).flatMap(linesOf) }
   if (body_omitted) return { response: { ...response, body_omitted } }
@@ -77,6 +77,7 @@ function completion({ outcome, reason, status, headers = {}, body = '', body_omi
   return { response: { ...response, ...isText ? { body: text } : { body_base64: bytes.toString('base64') } } }
 }
 
+/** @type {(response: { body?: string, body_base64?: string }) => Buffer} */
 function bytesOf({ body = '', body_base64: base64 }) {
   return base64 === undefined ? Buffer.from(body) : Buffer.from(base64, 'base64')
 }

@@ -1,24 +1,35 @@
-// Looks keys up in the background, so that an outcome is settled even if no client retries.
+// Looks keys up and resumes named operations in the background, so that they end even if no client retries.
 //
 // The node hands each question to one of the processes that poll with the name and the scope of its record.
 'use strict'
 
+const { AsyncResource } = require('node:async_hooks')
 const { setMaxListeners } = require('node:events')
 const { checkName } = require('./features.cjs')
 const { sleep } = require('./limits.cjs')
 const { parseDuration } = require('./options.cjs')
 const { shutdown } = require('./shutdown.cjs')
 
-/** @import { Backend } from './types.cjs' */
+/** @import { Backend, Log, Question } from './types.cjs' */
 /** @import { Lookup } from './lookups.cjs' */
 
-/** @typedef {{ id: string, client: Backend, lookup: Lookup, close(): Promise<void> }} Registration */
+/**
+ * @typedef {object} Poller
+ * @property {Backend} client
+ * @property {{ name: string, scope: string, operations?: true }} query
+ * @property {{ find: unknown, log: Log }} lookup has the user's function; older copies of this file read it
+ * @property {(question: Question, signal?: AbortSignal) => Promise<void>} handle
+ */
 
-const maxConcurrentLookups = 8
-const maxPollPause = 30_000
+const lookupPolling = { noun: 'lookup', slots: 8, firstPause: 0, maxPause: 30_000 }
+// The first pause lets the service finish its start.
+const resumePolling = { noun: 'operation', slots: 16, firstPause: 1000, maxPause: 5000 }
 
-/** @type {Set<Registration>} the open ones of all copies of this file in the process */
+/** @type {Set<Poller & { id: string, close(): Promise<void> }>} the open ones of all copies of this file in the process */
 const registrations = /** @type {any} */ (process)[Symbol.for('onced.lookups')] ??= new Set()
+
+/** An operation can be registered during a request, whose AsyncLocalStorage its resumes must not see. */
+const startupContext = new AsyncResource('onced')
 
 /**
  * Starts to answer the questions for a lookup's name.
@@ -28,57 +39,83 @@ const registrations = /** @type {any} */ (process)[Symbol.for('onced.lookups')] 
  * @returns {() => Promise<void>} stops it
  */
 function register(client, lookup, scope) {
-  const name = checkName('the name of a lookup', lookup.name)
-  const id = JSON.stringify([client.realm, name, scope])
-  // The other function would not find this one's operations, so they would run again.
-  if ([...registrations].some(other => other.id === id && other.lookup.find !== lookup.find)) {
-    throw new TypeError(`onced: another function already has the lookup name ${JSON.stringify(name)} in this scope; ` +
-      'give each function its own name, or close the first one')
-  }
-  const controller = new AbortController()
-  setMaxListeners(2 * maxConcurrentLookups, controller.signal)
-  const close = async () => {
-    registrations.delete(registration)
-    controller.abort()
-  }
-  const registration = { id, client, lookup, close }
-  registrations.add(registration)
-  poll(client, lookup, { name, scope, limit: maxConcurrentLookups }, controller.signal)
-  return close
-}
-
-/** @type {(client: Backend) => void} */
-function stopLookups(client) {
-  for (const registration of registrations) if (registration.client === client) registration.close()
+  const query = { name: checkName('the name of a lookup', lookup.name), scope }
+  return startPoller({ client, query, lookup, handle: (question, signal) => lookup.settle(client, question, signal) }, lookupPolling)
 }
 
 /**
- * Asks for questions, and answers them, until the signal is aborted. It does not keep the process alive.
+ * Starts to resume the operations with a name.
  * @param {Backend} client
- * @param {Lookup} lookup
- * @param {{ name: string, scope: string, limit: number }} body
+ * @param {{ name: string, scope: string }} query
+ * @param {unknown} fn the user's function
+ * @param {Poller['handle']} handle
+ * @returns {() => Promise<void>} stops it, and waits for the resumes that are running
+ */
+function registerResumes(client, query, fn, handle) {
+  return startupContext.runInAsyncScope(() => {
+    return startPoller({ client, query: { ...query, operations: true }, lookup: { find: fn, log: client.log }, handle }, resumePolling)
+  })
+}
+
+/** @type {(poller: Poller, polling: typeof lookupPolling) => () => Promise<void>} */
+function startPoller(poller, polling) {
+  const { client, lookup, query: { name, scope, operations } } = poller
+  const id = JSON.stringify([client.realm, name, scope]) + (operations ? polling.noun : '')
+  // Each function would get the keys of the other one.
+  if ([...registrations].some(other => other.id === id && other.lookup.find !== lookup.find)) {
+    throw new TypeError(`onced: another function already has the ${polling.noun} name ${JSON.stringify(name)} in this scope; ` +
+      'give each function its own name, or close the first one')
+  }
+  const controller = new AbortController()
+  setMaxListeners(2 * polling.slots, controller.signal)
+  /** @type {Set<Promise<unknown>>} */
+  const running = new Set()
+  const close = async () => {
+    registrations.delete(registration)
+    controller.abort()
+    if (operations) await Promise.all(running)
+  }
+  const registration = { ...poller, id, close }
+  registrations.add(registration)
+  poll(poller, polling, running, controller.signal)
+  return close
+}
+
+/** @type {(client: unknown) => (Poller & { close(): Promise<void> })[]} */
+const pollersOf = client => [...registrations].filter(registration => registration.client === client)
+
+/**
+ * Asks for questions, and handles them, until the signal is aborted. It does not keep the process alive.
+ * @param {Poller} poller
+ * @param {typeof lookupPolling} polling
+ * @param {Set<Promise<unknown>>} running
  * @param {AbortSignal} signal
  * @returns {Promise<void>}
  */
-async function poll(client, lookup, body, signal) {
-  for (let pause = 0, failures = 0; client.questions;) {
+async function poll({ client, query, lookup: { log }, handle }, { noun, slots, firstPause, maxPause }, running, signal) {
+  for (let pause = firstPause, failures = 0; client.questions;) {
     await sleep(pause, true)
+    if (running.size >= slots) await Promise.race(running)
     if (signal.aborted || shutdown.isStopping()) return
     try {
-      const { questions, poll_after: after } = await client.questions(body, signal)
-      if (signal.aborted) return
-      await Promise.all((questions ?? []).map(question => lookup.settle(client, question, signal)))
+      const { questions, poll_after: after } = await client.questions({ ...query, limit: slots - running.size }, signal)
+      if (signal.aborted || shutdown.isStopping()) return
+      for (const question of questions ?? []) {
+        /** @type {Promise<unknown>} */
+        const task = Promise.allSettled([handle(question, signal)]).then(() => running.delete(task))
+        running.add(task)
+      }
       failures = 0
-      pause = Math.min(parseDuration(after), maxPollPause)
+      pause = Math.min(parseDuration(after), lookupPolling.maxPause)
     } catch (error) {
       if (signal.aborted) return
       if (failures === 0) {
-        lookup.log.warn(`onced: the background lookups of ${JSON.stringify(body.name)} have paused; check that the ` +
-          `nodes are up, and upgrade them if they do not know lookups: ${error}`)
+        log.warn(`onced: the background ${noun}s of ${JSON.stringify(query.name)} have paused; check that the ` +
+          `nodes are up, and upgrade them if they do not know ${noun}s: ${error}`)
       }
-      pause = Math.min(500 * 2 ** failures++, maxPollPause)
+      pause = Math.min(500 * 2 ** failures++, maxPause)
     }
   }
 }
 
-module.exports = { register, stopLookups }
+module.exports = { pollersOf, register, registerResumes }

@@ -5,11 +5,12 @@ const { randomUUID } = require('node:crypto')
 const http = require('node:http')
 const https = require('node:https')
 const { accountOf, apiFields, completion, errorOf, flawOf, parseObject, tenantOf } = require('./api.cjs')
-const { stopLookups } = require('./background.cjs')
+const { pollersOf } = require('./background.cjs')
 const { Binding, identityOf, reservationOf, unknownCluster } = require('./binding.cjs')
 const { OncedError } = require('./errors.cjs')
 const { explainRefusal } = require('./features.cjs')
 const { callTimeout, cancelTimeout, sleep, tryTimeout, within } = require('./limits.cjs')
+const { registerOperation } = require('./named.cjs')
 const { registerLookup, runOnce } = require('./once.cjs')
 const { clientOptions, milliseconds, parseDuration, parseNodes, readOptions } = require('./options.cjs')
 const { shutdown } = require('./shutdown.cjs')
@@ -62,7 +63,8 @@ class Client {
       if (result.question) return result
       if (!result.replayed && !this.#binding.hold(reservationOf(key, result.token, { scope }))) {
         // A holder on a replaced node has the same token. The next reservation gets another one, and needs a new owner.
-        await this.#call(key, 'release', () => ({ token: result.token }), { scope, account })
+        const outcome = more.operation && 'unknown' // A release could drop a call that was promised to be stored.
+        await this.#call(key, outcome ? 'complete' : 'release', () => ({ token: result.token, outcome }), { scope, account })
         return await this.reserve(key, { ...more, scope, account, wait, fingerprint, owner: 'r' + owner })
       }
       if (result.repeated && performance.now() - sent > milliseconds('lease', more.lease ?? '30s') / 2) {
@@ -115,6 +117,11 @@ class Client {
     return registerLookup(this, name, find, options)
   }
 
+  /** Registers an operation that any process with its name can finish, and returns the function that calls it. */
+  operation(name, fn, options) {
+    return registerOperation(this, name, fn, options)
+  }
+
   /** Returns the keys that the cluster wants to be looked up. The signal ends the call. */
   questions(body, background) {
     const requests = () => this.#requestsTo('/v1/lookups', body)
@@ -129,9 +136,9 @@ class Client {
     return this.#call(key, 'answer', body, options, undefined, { background, timeout })
   }
 
-  /** Stops its lookups, waits for calls in the background, and closes the connections. */
+  /** Stops its lookups and resumes, waits for calls in the background, and closes the connections. */
   async close() {
-    stopLookups(this)
+    await Promise.all(pollersOf(this).map(poller => poller.close()))
     await Promise.all(this.#cancels)
     for (const agent of this.#agents) agent.destroy()
   }

@@ -20,6 +20,8 @@ const codes = {
   guard_in_progress: [409, 'same_key', 'Another request for the same thing is still running'],
   guard_outcome_unknown: [409, 'same_key', 'Another request for the same thing may have taken effect'],
   guard_already_done: [409, 'stop', 'Another request for the same thing has already been processed'],
+  operation_pending: [409, 'same_key', 'The request is stored, but its operation has not ended yet'],
+  payment_canceled: [409, 'stop', 'The operation was interrupted, and will not make its payment'],
   response_too_large: [413, 'fix', 'The response is too large to store'],
   request_too_large: [413, 'fix', 'The request is too large'],
   rate_limited: [429, 'same_key', 'Too many requests'],
@@ -54,6 +56,11 @@ function outcomeUnknown(canChange) {
   return Object.assign(error, { status: 504, ...canChange ? { retryAfter: 1 } : { retry: 'stop' } })
 }
 
+/** @type {(isStopped: boolean) => OncedError} returns the error for a named operation that has not ended */
+const operationPending = isStopped => isStopped
+  ? new OncedError('operation_pending', 'The request is stored, and waits for a person. Do not send it again with a new key.', { retry: 'stop' })
+  : new OncedError('operation_pending', 'The request is stored, and is being processed.', { retry_after: 1 })
+
 /** @type {(code: unknown) => boolean} */
 const isGuardCode = code => ['guard_in_progress', 'guard_outcome_unknown', 'guard_already_done'].includes(String(code))
 
@@ -72,4 +79,4 @@ const isGuardRefusal = error => error?.name === 'OncedError' && isGuardCode(erro
  */
 const afterPossibleEffect = (error, canChange) => isGuardRefusal(error) ? Object.assign(outcomeUnknown(canChange), { cause: error }) : error
 
-module.exports = { NotExecuted, OncedError, afterPossibleEffect, codes, isGuardCode, isGuardRefusal, outcomeUnknown }
+module.exports = { NotExecuted, OncedError, afterPossibleEffect, codes, isGuardCode, isGuardRefusal, operationPending, outcomeUnknown }

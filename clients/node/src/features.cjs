@@ -9,7 +9,7 @@ const { readOptions } = require('./options.cjs')
 /**
  * Returns the settings of a middleware, of a call of once, or of a step.
  * @param {any} options
- * @param {{ timeout?: unknown }} defaults
+ * @param {{ timeout?: unknown, steps?: boolean }} defaults
  * @returns {any}
  */
 function readOperationOptions(options, defaults) {
@@ -49,14 +49,15 @@ function checkName(what, name) {
 }
 
 /**
- * Adds the fix to the refusal of a node that does not know lookups and steps, labels, or pays.
+ * Adds the fix to the refusal of a node that does not know lookups and steps, labels, pays, or named operations.
  * @param {Refusal} error
  * @returns {Error}
  */
 function explainRefusal(error) {
-  const [, field] = /"(pays|labels|once_per|one_at_a_time|observe_guards)" is unknown/.exec(error.detail) ?? []
+  const [, field] = /"(operation|pays|labels|once_per|one_at_a_time|observe_guards)" is unknown/.exec(error.detail) ?? []
   if (error.code === 'invalid_request' && field) {
-    const detail = `the nodes need an upgrade for ${field === 'pays' ? field : 'labels and guards'}; nothing was started: ${error.detail}`
+    const feature = { operation: 'named operations', pays: 'pays' }[field] ?? 'labels and guards'
+    const detail = `the nodes need an upgrade for ${feature}; nothing was started: ${error.detail}`
     return Object.assign(new OncedError('unavailable', detail), { fromNode: true })
   }
   if (error.code !== 'invalid_request' || !/"(lookup|steps?)" is unknown/.test(error.detail)) return error

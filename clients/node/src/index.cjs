@@ -26,5 +26,6 @@ const { Client } = require('./client.cjs')
 const { NotExecuted, OncedError } = require('./errors.cjs')
 const { MemoryClient } = require('./memory.cjs')
 const { onced } = require('./middleware.cjs')
+const { errorResponse } = require('./responses.cjs')
 
-module.exports = { onced, Client, MemoryClient, OncedError, NotExecuted }
+module.exports = { onced, Client, MemoryClient, OncedError, NotExecuted, errorResponse }

@@ -7,6 +7,7 @@
 const http = require('node:http')
 const { types: is } = require('node:util')
 const { NotExecuted, OncedError } = require('./errors.cjs')
+const { isResponse } = require('./fetched.cjs')
 const { markOf, markOfResult, shorten, toStore, withMark } = require('./marks.cjs')
 const { parseDuration } = require('./options.cjs')
 const { outcomeOf, replayable } = require('./responses.cjs')
@@ -125,7 +126,7 @@ function flawOfFinding(found) {
   if ([object.rows, object.data].some(list => Array.isArray(list) && list.length === 0)) return 'a search result without matches'
   if (typeof found === 'function' || typeof found === 'symbol' || is.isGeneratorObject(found)) return 'code instead of data'
   if (found instanceof Error || is.isNativeError(found)) return 'an error'
-  return Object.prototype.toString.call(found) === '[object Response]' ? 'the Response of fetch' : undefined
+  return isResponse(found) ? 'the Response of fetch' : undefined
 }
 
 /**

@@ -20,7 +20,10 @@ const guardTexts = new Map([
 const mayHaveHadEffect = ({ hasRunBefore, steps = [] }) => hasRunBefore || [...steps].some(step => !step.record.declined)
 
 /** @type {(entry: Entry) => boolean} whether an operation with steps has stopped before it had any effect */
-const isIdle = entry => Boolean(entry.isResumable) && entry.record.state === 'unknown' && !mayHaveHadEffect(entry)
+const isIdle = entry => Boolean(entry.isResumable) && !entry.call && entry.record.state === 'unknown' && !mayHaveHadEffect(entry)
+
+/** @type {(entry: Entry) => boolean} whether it is a named operation that is running, or can be resumed */
+const goesOn = ({ record: { operation } }) => Boolean(operation && !operation.stopped)
 
 /** @type {(a: Subject | undefined, b: Subject | undefined) => boolean} whether guards of the same name have different values */
 const contradicts = (a, b) => guardsOf(a).some(one => {
@@ -40,7 +43,7 @@ function findObstacle(others, tenant, subject) {
     const isMember = theirs && guardsOf(theirs).some(one => one.name === guard.name &&
       theirs.labels[one.label] === subject.labels[guard.label] && (owner === tenant || one.acrossAccounts && guard.acrossAccounts))
     if (!isMember || declined || isIdle(entry) || state === 'completed' && guard !== subject.oncePer) return []
-    const code = state === 'completed' ? 'guard_already_done' : state === 'unknown' ? 'guard_outcome_unknown' : 'guard_in_progress'
+    const code = state === 'completed' ? 'guard_already_done' : state === 'unknown' && !goesOn(entry) ? 'guard_outcome_unknown' : 'guard_in_progress'
     return [{ entry, label: guard.label, code }]
   }))
   const order = [...guardTexts.keys()]
@@ -61,4 +64,4 @@ function guardRefusal({ entry: { record, isResumable }, label, code }) {
   return Object.assign(new OncedError(code, detail, canChange ? { retry_after: 1 } : { retry: 'stop' }), { fromNode: true })
 }
 
-module.exports = { contradicts, findObstacle, guardRefusal, isIdle, mayHaveHadEffect }
+module.exports = { contradicts, findObstacle, goesOn, guardRefusal, isIdle, mayHaveHadEffect }

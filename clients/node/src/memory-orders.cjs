@@ -44,4 +44,26 @@ function judgeOrder(entries, status, proof) {
   return { code: successes.some(entry => !settled.includes(entry)) ? 'guard_already_done' : 'guard_outcome_unknown', settled }
 }
 
-module.exports = { endQuestion, judgeOrder, orderRefusal }
+/**
+ * Returns the question that precedes the payment of a named operation, or undefined if that step can start.
+ * @param {Entry} operation
+ * @param {string} step
+ * @param {string} [status] the answer
+ * @returns {object | undefined}
+ */
+function passPayment(operation, step, status) {
+  const { record: { attempt, token }, steps = [], payment } = operation
+  if (payment !== step && [...steps].some(({ record }) => record.step?.name === payment && !record.declined)) {
+    throw new OncedError('invalid_request', 'an earlier step with pays was not declined', { retry: 'stop' })
+  }
+  if (attempt > 1) {
+    if (status === 'paid') operation.canceled ??= 'The order was paid in another way.'
+    if (operation.isReplaced) operation.canceled ??= 'A newer request for this order has replaced this one.'
+    if (operation.canceled) throw new OncedError('payment_canceled', `${operation.canceled} This request has charged nothing.`)
+    if (!status) return { order: true, token, within: '10s' }
+    if (status !== 'unpaid' && status !== 'failed') throw orderRefusal('guard_in_progress')
+  }
+  operation.payment = step
+}
+
+module.exports = { endQuestion, judgeOrder, orderRefusal, passPayment }

@@ -6,18 +6,20 @@
 
 const { createHash, randomUUID } = require('node:crypto')
 const { accountOf, completion, tenantOf } = require('./api.cjs')
+const { pollersOf } = require('./background.cjs')
 const { Client } = require('./client.cjs')
-const { OncedError } = require('./errors.cjs')
+const { OncedError, operationPending } = require('./errors.cjs')
 const { checkName } = require('./features.cjs')
 const { within } = require('./limits.cjs')
 const { declines } = require('./marks.cjs')
-const { contradicts, findObstacle, guardRefusal, isIdle, mayHaveHadEffect } = require('./memory-guards.cjs')
-const { endQuestion, judgeOrder, orderRefusal } = require('./memory-orders.cjs')
+const { contradicts, findObstacle, goesOn, guardRefusal, isIdle, mayHaveHadEffect } = require('./memory-guards.cjs')
+const { endQuestion, judgeOrder, orderRefusal, passPayment } = require('./memory-orders.cjs')
 const { milliseconds, readOptions } = require('./options.cjs')
 const { guardsOf, readSubject, subjectFields } = require('./subject.cjs')
+const { identifyValue } = require('./tags.cjs')
 
 /** @import { MemoryOrder } from './memory-orders.cjs' */
-/** @import { Answer, KeyRecord, PaymentField, Place, Question, Subject } from './types.cjs' */
+/** @import { Answer, CallField, KeyRecord, PaymentField, Place, Question, Subject } from './types.cjs' */
 
 /**
  * @typedef {object} Entry
@@ -33,6 +35,10 @@ const { guardsOf, readSubject, subjectFields } = require('./subject.cjs')
  * @property {string[]} [released] the steps that the current attempt has released
  * @property {string[]} [skipped] released steps after which their attempt has started another one
  * @property {Entry} [operation] of a step
+ * @property {CallField} [call] of a named operation
+ * @property {string} [payment] the step that has started as its payment
+ * @property {boolean} [isReplaced] Another key has tried to pay its order.
+ * @property {string} [canceled] why its payment does not start anymore
  * @property {(() => void)[]} waiters
  */
 
@@ -46,6 +52,7 @@ function memoryRefusal(code, detail, entry, retry) {
 
 /** @type {(entry: Entry, hasLookup?: boolean) => Error} returns the refusal for a record that is running or unknown */
 function unsettled(entry, hasLookup = Boolean(entry.record.lookup)) {
+  if (entry.call) return operationPending(!goesOn(entry))
   if (entry.record.state === 'in_progress' || entry.isAsked) {
     return memoryRefusal('request_in_progress', 'the first request with this key is still running', entry)
   }
@@ -61,6 +68,9 @@ function checkSteps({ steps = new Set() }, states, isExempt = () => false) {
 
 /** @type {(entry: Entry | MemoryOrder, wait: number) => Promise<boolean | undefined> | false} reports whether an entry changes in time */
 const changes = (entry, wait) => wait > 0 && within(wait, new Promise(resolve => entry.waiters.push(() => resolve(true))))
+
+/** @type {(entry: Entry) => boolean} Nothing resumes it in the background, so it is useless to wait for it. */
+const awaitsResume = entry => goesOn(entry) && entry.record.state === 'unknown'
 
 /** @type {(account: unknown) => string} */
 function tenantIn(account) {
@@ -95,13 +105,24 @@ class MemoryClient extends Client {
     this.#staged.add(this.#idOf(key, { scope, account }) + (step === undefined ? '' : checkName('the name of a step', step)))
   }
 
+  /** Runs each unfinished named operation once, as a cluster would in the background. */
+  async resume() {
+    for (const { call, record: { key, scope, token, attempt, state } } of [...this.#entries.values()].filter(goesOn)) {
+      const poller = pollersOf(this).find(({ query }) => query.operations && query.name === call?.name && query.scope === scope)
+      if (state === 'unknown') await poller?.handle({ ...call, key, scope, token, attempt, within: '10s' })
+    }
+  }
+
   /**
    * @param {string} key
    * @param {any} options the fields of the call
    * @returns {Promise<any>}
    */
   async reserve(key, options = {}) {
-    const { pays, observeGuards } = options
+    const { pays, observeGuards, step, operation: call } = options
+    if (step && pays) return this.#reserve(key, { ...options, pays: undefined, payment: pays }, false)
+    if (call?.resume) options = { ...options, fingerprint: this.#held(key, call.resume, options, ['unknown']).record.fingerprint }
+    else if (call) options = { ...options, fingerprint: 'call:' + identifyValue([call.name, JSON.parse(call.input)]).fingerprint }
     const order = pays && this.#orderOf(pays)
     const isAnswered = order?.question && order.question.token === pays.answer?.token
     if (isAnswered) endQuestion(order)
@@ -132,6 +153,7 @@ class MemoryClient extends Client {
         if (await changes(entry, milliseconds('wait', wait))) return this.reserve(key, options)
         throw unsettled(entry)
       }
+      if (record.operation?.stopped) throw unsettled(entry)
       const isTakenOver = entry.isResumable ? steps : record.on_lapse === 'retry'
       if (!isTakenOver) {
         if (mustAsk && entry.order === order && !lookup && !entry.isResumable) return this.#passOrder(key, options, status)
@@ -144,6 +166,8 @@ class MemoryClient extends Client {
     }
     // A step that may be repeated must not keep a retry from the lookup of a later one.
     if (operation) checkSteps(operation, ['unknown'], other => other === entry || Boolean(entry && other.record.lookup))
+    const question = options.payment && passPayment(operation, step.name, options.payment.answer?.status)
+    if (question) return { outcome: 'lookup', replayed: false, question }
     const isGuarded = guardsOf(entry?.subject).length > 0
     const subject = isGuarded ? entry?.subject : asked ?? entry?.subject
     // An operation that may have had an effect can always continue, or two of them could block each other for good.
@@ -151,7 +175,7 @@ class MemoryClient extends Client {
     const obstacle = mustPass ? findObstacle([...this.#entries.values()].filter(one => one !== entry), tenantIn(account), subject) : undefined
     if (obstacle && !options.observeGuards) {
       const [refusal, limit, began] = [guardRefusal(obstacle), milliseconds('wait', wait), performance.now()]
-      if (refusal.retry !== 'same_key' || !await changes(obstacle.entry, limit)) throw refusal
+      if (refusal.retry !== 'same_key' || awaitsResume(obstacle.entry) || !await changes(obstacle.entry, limit)) throw refusal
       return this.reserve(key, { ...options, wait: Math.max(limit - (performance.now() - began), 0) })
     }
     if (mustAsk && !(entry?.isResumable && !isIdle(entry))) return this.#passOrder(key, options, status)
@@ -161,7 +185,7 @@ class MemoryClient extends Client {
     const ignored = code && { would_refuse: code }
     Object.assign(record, ignored)
     const { token, owner, attempt, tenant } = record
-    const seed = steps && { step_seed: stepSeed(tenant, scope, String(key), fingerprint) }
+    const seed = steps && { step_seed: stepSeed(tenant, scope, String(key), fingerprint), steps: record.steps }
     return { outcome: 'reserved', replayed: false, repeated: false, key, token, owner, attempt, ...seed, ...ignored }
   }
 
@@ -169,6 +193,8 @@ class MemoryClient extends Client {
   async #passOrder(key, options, status) {
     const [id, order] = [this.#idOf(key, options), this.#orderOf(options.pays)]
     const entries = this.#entriesOf(order)
+    for (const entry of entries.filter(goesOn)) entry.isReplaced = true
+    if (entries.some(awaitsResume)) throw orderRefusal('guard_in_progress')
     if (order.question || entries.some(({ record }) => record.state === 'in_progress')) {
       const [limit, began] = [milliseconds('wait', options.wait), performance.now()]
       if (!await changes(order, limit)) throw orderRefusal(order.question?.id === id ? 'request_in_progress' : 'guard_in_progress')
@@ -206,12 +232,17 @@ class MemoryClient extends Client {
   /** @type {(key: string, token: number, response: any, place?: Place) => Promise<KeyRecord>} */
   async complete(key, token, response, place) {
     const entry = this.#held(key, token, place)
+    if (response.outcome && entry.record.operation) {
+      const isStuck = [...entry.steps ?? []].some(({ record }) => record.state === 'unknown' && record.on_lapse !== 'retry' && !record.lookup)
+      entry.record.operation.stopped = response.stop ? 'code' : isStuck ? 'step' : undefined
+    }
     if (response.outcome) return this.#change(entry, { state: 'unknown', unknown_reason: response.reason })
     checkSteps(entry, ['in_progress', 'unknown'])
     const stored = /** @type {any} */ (completion(response)).response
     const isDeclined = (entry.subject || entry.operation || entry.order) && declines(stored) && !mayHaveHadEffect(entry)
     const hasUndoneSteps = entry.order && !isDeclined && declines(stored) && (entry.hasProof || response.headers?.['onced-outcome'])
-    if (hasUndoneSteps) entry.record.order_status = 'failed'
+    if (hasUndoneSteps || entry.canceled) entry.record.order_status = 'failed'
+    delete entry.record.operation
     const blocks = entry.subject && { blocks: entry.subject.oncePer && !isDeclined || undefined }
     return this.#change(entry, { state: 'completed', response: stored, ...isDeclined && { declined: true }, ...blocks })
   }
@@ -287,6 +318,8 @@ class MemoryClient extends Client {
       ...subjectFields(subject), ...guardsOf(subject).length > 0 && { blocks: true },
     }
     this.#entries.set(id, Object.assign(entry, { isResumable: steps, operation, subject, released: [] }))
+    entry.call ??= options.operation
+    if (entry.call) entry.record.operation = { name: entry.call.name }
     if (options.pays) Object.assign(entry, { order: this.#orderOf(options.pays), hasProof: options.pays.proof })
     if (operation) {
       (operation.steps ??= new Set()).add(entry)
@@ -299,7 +332,7 @@ class MemoryClient extends Client {
   /** @type {(entry: Entry, fields: Partial<KeyRecord>) => KeyRecord} */
   #change(entry, fields) {
     const record = Object.assign(entry.record, fields)
-    record.unfinished = entry.steps && record.state === 'unknown' || undefined
+    record.unfinished = (entry.steps || entry.call) && record.state === 'unknown' || undefined
     if (entry.order) endQuestion(entry.order) // Its lookup may have missed this change.
     for (const wake of entry.waiters.splice(0)) wake()
     return structuredClone(record)

@@ -17,6 +17,9 @@ const finalCodes = [
   'request_in_progress', 'idempotency_conflict', 'key_expired', 'outcome_unknown', 'stale_token', 'guard_already_done',
 ]
 
+/** The nodes count this reason as a crash. */
+const processEnded = { outcome: 'unknown', reason: 'the process ended before the operation' }
+
 /** @type {(name: string, fn: any, options?: unknown) => Promise<unknown>} */
 const stepWithoutSteps = async () => {
   throw new TypeError('onced: step requires an operation with steps; set the option steps: true')
@@ -31,6 +34,11 @@ class Operation {
   seed = '' // of the keys of its steps
   /** @type {object | undefined} what its reserves have in addition */
   fields
+  /** @type {string[]} the steps that earlier attempts have begun */
+  earlierSteps = []
+  /** @type {import('./types.cjs').KeyRecord | undefined} the node's response to the outcome */
+  lastRecord
+  unstarted = { outcome: 'not-executed' } // how it ends if the process exits between its reserve and its start
   #owner // of the reservation
   #onStop
   stopped = new Promise(resolve => { this.#onStop = resolve }) // when nothing is left to record
@@ -84,11 +92,16 @@ class Operation {
         this.stop()
         throw error
       }
-      this.record({ outcome: 'not-executed' })
-      throw new OncedError('unavailable', `nothing was started: ${error.message}`)
+      throw await this.abandon(error)
     }
-    this.#ending = { outcome: 'unknown', reason: 'the process ended before the operation' }
+    this.#ending = processEnded
     this.#renewAfter(Math.min(lease / 3, (this.#granted + lease - performance.now()) / 2))
+  }
+
+  /** @type {(cause: any) => Promise<unknown>} gives up a reservation before the start, and returns the error for the caller */
+  async abandon(cause) {
+    this.record({ outcome: 'not-executed' })
+    return new OncedError('unavailable', `nothing was started: ${cause.message}`)
   }
 
   /**
@@ -102,7 +115,7 @@ class Operation {
     shutdown.begin(this)
     this.#ignoresGuards = true
     this.#owner = randomUUID() + this.id.tag // A reserve that fails can cancel its owner.
-    this.#ending = { outcome: 'unknown', reason: 'the process ended before the operation' }
+    this.#ending = processEnded
     if (!(await this.#reserve(wait, { pays })).replayed) this.#renewAfter(this.settings.lease / 3)
     return this.token > 0
   }
@@ -171,13 +184,13 @@ class Operation {
         if (!this.token) { // The reservation was lost. Reserve the key again, only to store the response.
           this.#ignoresGuards = true
           this.#owner = randomUUID() + this.id.tag
-          const granted = await this.#reserve(0)
+          const granted = await this.#reserve(0, this.fields?.step && { pays: null }) // A payment that has run needs no permission.
           if (granted.replayed) return { other: granted }
         }
-        const { expires_at } = ending.outcome === 'not-executed'
+        this.lastRecord = ending.outcome === 'not-executed'
           ? await client.release(key, this.token, options)
           : await client.complete(key, this.token, ending.outcome === 'executed' ? ending.response : ending, options)
-        return { recorded: true, expires_at }
+        return { recorded: true, expires_at: this.lastRecord.expires_at }
       } catch (error) {
         client.log.warn(`onced: recording the outcome of an operation failed: ${error}`)
         const result = this.#afterRefusal(error, ending)
@@ -227,7 +240,7 @@ class Operation {
     try {
       granted = await client.reserve(key, {
         ...this.options, owner: this.#owner, fingerprint, route, request,
-        lease, retention, tombstone, onLapse, timeout, wait, lookup, pays, ...this.fields,
+        lease, retention, tombstone, onLapse, timeout, wait, lookup, pays: pays ?? undefined, ...this.fields,
         ...subject, observeGuards: (subject || pays) && this.#ignoresGuards || undefined,
       })
     } catch (error) {
@@ -243,6 +256,7 @@ class Operation {
     if (granted.question) return { ...granted, fingerprint }
     if (!granted.replayed) {
       this.seed = granted.step_seed
+      this.earlierSteps = granted.steps ?? []
       this.token = granted.token
       this.attempt = granted.attempt
       this.wouldRefuse = granted.would_refuse ?? ''
@@ -299,14 +313,14 @@ class Operation {
 
   /** Returns the requests that tell the cluster how the operation ended if the process exits now. */
   lastCalls() {
-    const { outcome, reason, response } = this.#ending ?? { outcome: 'not-executed' }
+    const { outcome, reason, stop, response } = this.#ending ?? this.unstarted
     const { token, options, id: { key } } = this
     if (!token && outcome === 'executed') return []
     if (!token) return this.client.lastRequests(key, 'release', { owner: this.#owner }, options)
     if (outcome === 'not-executed') return this.client.lastRequests(key, 'release', { token }, options)
-    const fields = completion(outcome === 'executed' ? response : { outcome, reason })
+    const fields = completion(outcome === 'executed' ? response : { outcome, reason, stop })
     return this.client.lastRequests(key, 'complete', { token, ...fields }, options)
   }
 }
 
-module.exports = { Operation }
+module.exports = { Operation, processEnded }

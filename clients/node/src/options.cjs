@@ -19,6 +19,7 @@ const day = 24 * 3600_000
 /** The smallest and the largest value of each duration. */
 const durations = {
   lease: [100, day], retention: [1000, 400 * day], tombstone: [0, 400 * day], wait: [0, 60_000], timeout: [1, day],
+  within: [1, 400 * day],
 }
 
 /**

@@ -20,15 +20,16 @@ const orderStatuses = ['paid', 'unpaid', 'failed', 'pending']
  * Returns the option pays with its defaults. Throws a TypeError if it is invalid.
  * @param {any} value
  * @param {boolean} hasRequest whether the order is a function of a request
+ * @param {string[]} [more] the fields that the caller reads
  * @returns {Pays | undefined}
  */
-function readPays(value, hasRequest) {
+function readPays(value, hasRequest, more = []) {
   if (value === undefined) return undefined
   if (!isPlainObject(value)) throw new TypeError('onced: pays must be an object, as in { order, lookup }')
   const { order, lookup, proof = false, name = 'payment', ...others } = value
-  const [other] = Object.keys(others)
+  const other = Object.keys(others).find(field => !more.includes(field))
   const [, flaw] = [
-    [other !== undefined, `pays has no field ${other}; expected order, lookup, proof, name`],
+    [other !== undefined, `pays has no field ${other}; expected ${['order, lookup, proof, name', ...more].join(', ')}`],
     [hasRequest && typeof order !== 'function', 'pays.order must be a function of the request, as in req => req.params.order'],
     [!hasRequest && typeof order === 'function', "pays.order is a function; once expects the order itself, such as 'A-1042'"],
     [typeof lookup !== 'function', `pays.lookup must be a function of the order that returns one of ${orderStatuses.join(', ')}`],
@@ -61,9 +62,9 @@ class Payment {
    * @param {string | undefined} account
    * @param {Log} log
    */
-  constructor({ order, lookup, proof, name }, account, log) {
+  constructor({ order, lookup, proof, name, within }, account, log) {
     /** @type {PaymentField} for a reserve without an answer */
-    this.field = { order: partsOfOrder(order), name, proof }
+    this.field = { order: partsOfOrder(order), name, proof, within }
     this.find = (/** @type {AbortSignal} */ signal) => lookup(order, { signal, account })
     this.log = log
   }

@@ -4,11 +4,13 @@
 const { types: is } = require('node:util')
 const { completion } = require('./api.cjs')
 const { NotExecuted, afterPossibleEffect, isGuardRefusal, outcomeUnknown } = require('./errors.cjs')
+const { isResponse, keepBody } = require('./fetched.cjs')
 const { callTimeout, within } = require('./limits.cjs')
 const { markOfResult, withMark } = require('./marks.cjs')
 const { responseOf, resultOf } = require('./results.cjs')
 
 /** @import { Operation } from './operation.cjs' */
+/** @import { Response } from './types.cjs' */
 
 /**
  * Throws an error unless a value is a function that can be an operation.
@@ -21,6 +23,22 @@ function checkFunction(caller, fn) {
   }
 }
 
+/** @type {(value: unknown) => unknown} returns a value unless it is code, such as the result of () => charge */
+function checkResult(value) {
+  if (typeof value !== 'function' && !is.isGeneratorObject(value)) return value
+  throw new TypeError('onced: the result is a function or a generator, so its work may not have run')
+}
+
+/** @type {(value: unknown, response: Response) => unknown} returns a result as its replays will */
+const asStored = (value, response) => response.body_omitted ? value : resultOf(/** @type {any} */ (completion)(response).response)
+
+/** @type {(value: unknown, operation: Operation) => Promise<Response>} returns the response that stores a result */
+async function encodeResult(value, { client, settings: { declined, log = client.log } }) {
+  if (isResponse(value)) await keepBody(value)
+  const response = responseOf(value)
+  return withMark(response, declined && await markOfResult(declined, isResponse(value) ? asStored(value, response) : value, log))
+}
+
 /**
  * Returns the stored result of an operation, or runs fn and stores its result.
  * @param {Operation} operation
@@ -30,14 +48,11 @@ function checkFunction(caller, fn) {
 async function perform(operation, fn) {
   const stored = await operation.reserve()
   if (stored) return resultOf(stored.response)
-  const { timeout, steps, onLapse, declined, log = operation.client.log } = operation.settings
+  const { timeout, steps, onLapse } = operation.settings
   const timer = timeout && setTimeout(() => operation.expire(), timeout)
   let value
   try {
-    value = await fn(operation.reservation())
-    if (typeof value === 'function' || is.isGeneratorObject(value)) { // such as the result of () => charge
-      throw new TypeError('onced: the result is a function or a generator, so its work may not have run')
-    }
+    value = checkResult(await fn(operation.reservation()))
   } catch (error) {
     // The refusal of an inner call says nothing about what fn did before it. With steps, their records do.
     const outcome = error instanceof NotExecuted || steps && isGuardRefusal(error) ? 'not-executed' : 'unknown'
@@ -50,12 +65,12 @@ async function perform(operation, fn) {
     clearTimeout(timer)
   }
   const stop = await operation.endSteps()
-  const response = withMark(responseOf(value), declined && await markOfResult(declined, value, log))
+  const response = await encodeResult(value, operation)
   const result = await within(callTimeout, operation.record({ outcome: 'executed', response }))
   if (stop) throw stop.error
   if (result?.other) return resultOf(result.other.response)
   if (!result?.recorded) throw outcomeUnknown(!result || operation.canRecover)
-  return response.body_omitted ? value : resultOf(/** @type {any} */ (completion)(response).response)
+  return asStored(value, response)
 }
 
-module.exports = { checkFunction, perform }
+module.exports = { asStored, checkFunction, checkResult, encodeResult, perform }

@@ -96,12 +96,27 @@ function endToEnd(headers) {
 
 const omit = (object, names) => Object.fromEntries(Object.entries(object).filter(([name]) => !names.includes(name)))
 
+/** Clients cannot do anything about the service's problems with the cluster, and must not see their details. */
+const isClusterProblem = ({ fromNode, code }) => fromNode && ['unauthenticated', 'forbidden', 'invalid_request', 'unavailable'].includes(code)
+
+/**
+ * Returns the standard Response for an error of onced, also from another copy of this file. Throws any other error.
+ * @param {any} error
+ * @returns {Response}
+ */
+function errorResponse(error) {
+  if (error?.name !== 'OncedError' || !Object.hasOwn(codes, error.code)) throw error
+  if (isClusterProblem(error)) {
+    console.error('onced: a request has failed:', String(error))
+    error = new OncedError('unavailable', 'the request could not be confirmed; send it again with the same key', { retry_after: error.retryAfter })
+  }
+  const { body, ...init } = problem(error)
+  return new Response(body, init)
+}
+
 /** Returns the response for an error before the handler has started. */
 function refusal(error, req, log) {
-  // Clients cannot do anything about a mistake of the service, or about its problems with the cluster.
-  const clusterProblems = ['unauthenticated', 'forbidden', 'invalid_request', 'unavailable']
-  const isHidden = !(error instanceof OncedError) || error.fromNode && clusterProblems.includes(error.code)
-  if (!isHidden) return problem(error, req)
+  if (error instanceof OncedError && !isClusterProblem(error)) return problem(error, req)
   log.error('onced: a request was refused because its key could not be reserved:', error)
   const detail = 'the idempotency key could not be reserved, so nothing was started'
   return problem(new OncedError('unavailable', detail, { retry_after: error?.retryAfter }), req)
@@ -116,9 +131,9 @@ function problem(error, req, headers = {}) {
   if (seconds) headers['retry-after'] = String(seconds)
   if (code === 'unauthenticated') headers['www-authenticate'] = 'Bearer'
   // A gateway in front of the service must not store these errors as results.
-  if (status === 409 && ['request_in_progress', 'outcome_unknown'].includes(code)) headers['onced-outcome'] = 'unknown'
+  if (status === 409 && ['request_in_progress', 'outcome_unknown', 'operation_pending'].includes(code)) headers['onced-outcome'] = 'unknown'
   if (isGuardCode(code)) headers['onced-outcome'] = 'not-executed'
-  if (!isNavigation(req)) return { status, headers, body: Buffer.from(JSON.stringify(body)) }
+  if (!req || !isNavigation(req)) return { status, headers, body: Buffer.from(JSON.stringify(body)) }
   return { status, headers: { ...headers, 'content-type': 'text/html; charset=utf-8' }, body: Buffer.from(pageOf(error)) }
 }
 
@@ -170,6 +185,6 @@ function storedHeaders(headers, call, settings) {
 }
 
 module.exports = {
-  answer, decoders, endToEnd, headerEntries, markers, misleads, omit, outcomeOf, problem, refusal, replay, replayable,
-  respond, setHeaders, storedHeaders,
+  answer, decoders, endToEnd, errorResponse, headerEntries, markers, misleads, omit, outcomeOf, problem, refusal,
+  replay, replayable, respond, setHeaders, storedHeaders,
 }

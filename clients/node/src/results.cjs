@@ -10,6 +10,7 @@ const { types: is } = require('node:util')
 const zlib = require('node:zlib')
 const { bytesOf } = require('./api.cjs')
 const { OncedError } = require('./errors.cjs')
+const { responseType } = require('./fetched.cjs')
 const { maxDecoded } = require('./limits.cjs')
 
 const typesPrefix = 'js1:'
@@ -28,6 +29,7 @@ const extraTypes = {
   Uint8Array: { has: is.isUint8Array, toJSON: Array.from, from: items => Uint8Array.from(items) },
   Map: { has: is.isMap, toJSON: Array.from, from: entries => new Map(entries) },
   Set: { has: is.isSet, toJSON: Array.from, from: items => new Set(items) },
+  Response: responseType,
 }
 
 /**
@@ -58,7 +60,8 @@ function responseOf(result) {
     const type = extraTypeOf(original)
     const isDropped = json === undefined || ['function', 'symbol'].includes(typeof json)
     if (isDropped && !Array.isArray(this)) return undefined
-    if (type) note(type)
+    if (type === 'Response') note(type, []) // With names, a client that lacks this type reads a plain object.
+    else if (type) note(type)
     const value = type ? extraTypes[type].toJSON(original) : json
     const isObject = typeof value === 'object' && value !== null && !Array.isArray(value)
     const names = isObject ? Object.keys(value).filter(member => value[member] === undefined) : []
@@ -100,7 +103,7 @@ function resultOf(response) {
     const [, type, names] = entries.at(-1)?.[0] === distance ? entries.pop() : []
     distance = type ? 1 : distance + 1
     for (const name of typeof value === 'object' ? Object.keys(value ?? {}) : []) value[name] = restore(value[name])
-    if (names) return { ...value, ...Object.fromEntries(names.map(name => [name, undefined])) }
+    if (names?.length) return { ...value, ...Object.fromEntries(names.map(name => [name, undefined])) }
     return type ? extraTypes[type].from(value) : value
   }
   return restore(json)

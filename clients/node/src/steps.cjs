@@ -26,10 +26,11 @@ const { announceUnknown } = require('./unknown.cjs')
  * @property {unknown} error for the caller of once
  * @property {Error} problem for an HTTP client
  * @property {number} [token] of the step's attempt, if its outcome is unknown
+ * @property {boolean} [isPermanent] Every later attempt would stop here, too.
  */
 
 const stepScope = 'onced:step'
-const stepOptions = { lookup: undefined, onLapse: 'hold', timeout: undefined, declined: undefined }
+const stepOptions = { lookup: undefined, onLapse: 'hold', timeout: undefined, declined: undefined, pays: false }
 
 /**
  * Returns the key of a step. It has the form of a random UUID, which providers accept as an idempotency key.
@@ -51,13 +52,15 @@ class Step extends Operation {
    * @param {string} name
    * @param {unknown} options
    */
-  constructor({ client, settings, id, token, seed }, name, options) {
+  constructor({ client, settings, id, token, seed, stepPayment }, name, options) {
     const { lease, timeLimit, log = client.log } = settings
-    const { lookup, onLapse, timeout, declined } = readOperationOptions(options, { ...stepOptions, timeout: timeLimit })
+    const { lookup, onLapse, timeout, declined, pays } = readOperationOptions(options, { ...stepOptions, timeout: timeLimit })
+    if (typeof pays !== 'boolean') throw new TypeError('onced: the option pays of a step must be true or false')
+    if (pays && !stepPayment) throw new TypeError('onced: a step with pays requires a named operation that has the option pays')
     super(client, {
       scope: stepScope, lease, wait: 0, onLapse, timeout, declined, log,
       lookup: lookup && new Lookup(lookup, { log, byAccount: true, declined }),
-    }, { key: stepKey(seed, name), account: id.account, fingerprint: '', tag: '' })
+    }, { key: stepKey(seed, name), account: id.account, fingerprint: '', tag: '', payment: pays ? stepPayment : undefined })
     this.fields = { step: { name, key: id.key, scope: settings.scope, token } }
   }
 
@@ -69,12 +72,17 @@ class Step extends Operation {
 class SteppedOperation extends Operation {
   /** @type {Stop | undefined} */
   stoppedBy
+  /** @type {Identity['payment']} for the step that pays; only a named operation has it */
+  stepPayment
+  /** @type {Map<unknown, { name: string, refusal: Refusal }>} the steps that will never run, by the error that they threw */
+  refusedSteps = new Map()
   /** @type {Set<string>} */
   #names = new Set()
   /** @type {Set<Promise<unknown>>} */
   #running = new Set()
   #hasEnded = false // The handler has ended, so no step can start.
   #isDecided = false // A late step cannot stop the operation anymore.
+  #hasLeftBranch = false // The handler has ended during a step, whose branch may have had more.
   #hasStarted = false // A step of this attempt has a record.
 
   /**
@@ -91,6 +99,11 @@ class SteppedOperation extends Operation {
     return this.#hasStarted || this.attempt > 1
   }
 
+  /** @returns {string | undefined} a step that an earlier attempt began, and that this one has not reached */
+  get skippedStep() {
+    return this.earlierSteps.find(name => !this.#names.has(name))
+  }
+
   reservation() {
     return { ...super.reservation(), step: this.#step.bind(this) }
   }
@@ -102,17 +115,28 @@ class SteppedOperation extends Operation {
    */
   async endSteps(limit) {
     this.#hasEnded = true
+    this.#hasLeftBranch = this.#running.size > 0
     const ends = Promise.allSettled(this.#running)
     await (limit === undefined ? ends : within(limit, ends))
-    this.#isDecided = true
+    this.closeSteps()
     return this.stoppedBy
+  }
+
+  /** Refuses further steps, and ignores how the running ones end. */
+  closeSteps() {
+    this.#hasEnded = this.#isDecided = true
   }
 
   /** @param {Ending} ending */
   async record(ending) {
-    if (this.stoppedBy) return super.record({ outcome: 'unknown', reason: this.stoppedBy.reason })
+    if (this.stoppedBy) return super.record({ outcome: 'unknown', reason: this.stoppedBy.reason, stop: ending.stop })
     if (ending.outcome === 'not-executed' && this.#hasStarted) {
       return super.record({ outcome: 'unknown', reason: `the operation gave up after a step: ${ending.reason}` })
+    }
+    if (ending.outcome === 'executed' && this.skippedStep && !this.#hasLeftBranch) {
+      const { log = this.client.log } = this.settings
+      log.warn(`onced: the operation with the key ${JSON.stringify(this.id.key)} has skipped the step ` +
+        `${JSON.stringify(this.skippedStep)}, which an earlier attempt began; if the step was renamed, it may have run twice`)
     }
     const task = {} // delays a shutdown until the second call, too
     shutdown.begin(task)
@@ -154,18 +178,18 @@ class SteppedOperation extends Operation {
     } catch (error) {
       throw this.#stop(String(name).slice(0, 64), 'is not used correctly', error)
     }
-    const running = this.#run(step, name, fn)
+    const running = this.runStep(step, name, fn)
     this.#running.add(running)
     return running.finally(() => this.#running.delete(running))
   }
 
   /**
-   * @param {Step} step
+   * @param {Operation} step
    * @param {string} name
    * @param {(reservation: object) => unknown} fn
    * @returns {Promise<unknown>}
    */
-  async #run(step, name, fn) {
+  async runStep(step, name, fn) {
     let hasThrown = false
     try {
       const result = await perform(step, async ({ key, attempt, token, signal }) => {
@@ -184,10 +208,12 @@ class SteppedOperation extends Operation {
     } catch (error) {
       if (hasThrown) throw error
       if (!(error instanceof OncedError)) throw this.#stop(name, 'is not used correctly', error)
-      if (/** @type {any} */ (error).code === 'step_not_executed') {
-        throw new NotExecuted(`the step "${name}" was not executed in an earlier attempt`)
-      }
-      throw this.#stopAfterRefusal(name, /** @type {any} */ (error))
+      const refusal = /** @type {any} */ (error)
+      const isCanceled = refusal.code === 'payment_canceled'
+      if (!isCanceled && refusal.code !== 'step_not_executed') throw this.#stopAfterRefusal(name, refusal)
+      const thrown = isCanceled ? refusal : new NotExecuted(`the step "${name}" was not executed in an earlier attempt`)
+      this.refusedSteps.set(thrown, { name, refusal })
+      throw thrown
     }
   }
 
@@ -203,11 +229,13 @@ class SteppedOperation extends Operation {
     const isRunning = code === 'request_in_progress'
     const isUnknown = code === 'outcome_unknown' && refusal.fromNode
     const what = isRunning ? 'is still running' : isUnknown ? 'may have happened' : `could not finish (${code})`
-    const isFinal = isUnknown && refusal.retry === 'stop' || code === 'response_not_kept'
+    const isPermanent = code === 'invalid_request' && refusal.retry === 'stop' || code === 'response_not_kept'
+    const isFinal = isUnknown && refusal.retry === 'stop' || isPermanent
     const advice = isFinal ? { retry: 'stop' } : { retry: 'same_key', retry_after: retryAfter }
     const error = new OncedError(isRunning ? code : 'outcome_unknown', `the step "${name}" ${what}`, advice)
     Object.assign(error, { cause: refusal })
-    return this.#stop(name, what, error, { problem: error, token: isUnknown ? record?.token : undefined })
+    return this.#stop(name, code === 'invalid_request' && isPermanent ? `was refused: ${refusal.detail}` : what, error,
+      { problem: error, isPermanent, token: isUnknown ? record?.token : undefined })
   }
 
   /**
@@ -215,17 +243,22 @@ class SteppedOperation extends Operation {
    * @param {string} step
    * @param {string} what has happened to the step
    * @param {unknown} error
-   * @param {{ problem?: Error, token?: number }} more
+   * @param {{ problem?: Error, token?: number, isPermanent?: boolean }} more
    * @returns {unknown}
    */
-  #stop(step, what, error, { problem = outcomeUnknown(true), token } = {}) {
+  #stop(step, what, error, { problem = outcomeUnknown(true), token, isPermanent } = {}) {
     if (this.stoppedBy || this.#isDecided) return error
     const reason = `the step ${JSON.stringify(step)} ${what}`
+    this.stoppedBy = { step, reason, error, problem, token, isPermanent }
+    this.logStop(this.stoppedBy)
+    return error
+  }
+
+  /** @param {Stop} stop */
+  logStop({ reason, error, problem }) {
     const { log = this.client.log } = this.settings
-    this.stoppedBy = { step, reason, error, problem, token }
     log.warn(`onced: the operation with the key ${JSON.stringify(this.id.key)} is stopped, because ${reason}:`,
       error === problem ? String(problem.cause) : error)
-    return error
   }
 }
 
@@ -237,4 +270,4 @@ class SteppedOperation extends Operation {
  */
 const newOperation = (client, settings, id) => new (settings.steps ? SteppedOperation : Operation)(client, settings, id)
 
-module.exports = { newOperation, stepKey }
+module.exports = { SteppedOperation, newOperation, stepKey }

@@ -24,6 +24,8 @@ export interface Ending {
   outcome: 'executed' | 'not-executed' | 'unknown'
   reason?: string
   response?: Response
+  /** Whether a named operation must wait for a person. */
+  stop?: boolean
 }
 
 /** A node's request to look an operation up. */
@@ -37,6 +39,16 @@ export interface Question {
   within: string
   /** Whether it is about the order instead of the key. */
   order?: boolean
+  /** Of a named operation that is offered for a resume. */
+  input?: string
+}
+
+/** The field operation of a reserve. */
+export interface CallField {
+  name: string
+  account?: string
+  input?: string
+  resume?: number
 }
 
 /** What a lookup has found out. */
@@ -70,6 +82,7 @@ export interface Pays {
   lookup: (order: unknown, context: { signal: AbortSignal; account?: string }) => unknown
   proof: boolean
   name: string
+  within?: string
 }
 
 /** The field pays of a reserve. */
@@ -77,6 +90,7 @@ export interface PaymentField {
   order: string[]
   name: string
   proof: boolean
+  within?: string
   answer?: { token?: number; status: string }
 }
 
@@ -93,6 +107,8 @@ export interface Identity {
 
 /** The options of an operation, with their defaults. Durations are in milliseconds. */
 export interface Settings {
+  /** Of a named operation. */
+  name?: string
   scope: string
   lease: number
   wait: number
@@ -128,7 +144,7 @@ export interface Backend {
   answer(question: Question, answer: Answer, place: Place, background?: AbortSignal): Promise<unknown>
   /** Is missing if the client has no background lookups. */
   questions?(
-    body: { name: string; scope: string; limit: number },
+    body: { name: string; scope: string; limit: number; operations?: true },
     background: AbortSignal,
   ): Promise<{ questions?: Question[]; poll_after: string }>
 }

@@ -1,0 +1,61 @@
+// A standard Response as the result of a function.
+//
+// The function has done its work when its Response is read. So a body that cannot be kept fails only those who read it.
+'use strict'
+
+const { OncedError } = require('./errors.cjs')
+const { callTimeout, within } = require('./limits.cjs')
+
+/** @typedef {{ status: number, headers: [string, string][], body_base64?: string, body_omitted?: string }} ResponseJSON */
+
+const maxKeptBody = 512 << 10 // In Base64, it fits into the default limit of a node.
+
+/** @type {WeakMap<Response, Pick<ResponseJSON, 'body_base64' | 'body_omitted'>>} */
+const keptBodies = new WeakMap()
+
+/**
+ * It avoids instanceof, because packages such as that of Hono replace the global class.
+ * @type {(value: any) => value is Response}
+ */
+const isResponse = value => value?.[Symbol.toStringTag] === 'Response'
+
+/** @type {(response: Response) => Promise<void>} reads the body for responseType */
+async function keepBody(response) {
+  if (keptBodies.has(response)) return
+  const read = async () => {
+    if (response.bodyUsed) return { body_omitted: 'the function had already read it' }
+    const chunks = []
+    let size = 0
+    for await (const chunk of response.body ?? []) {
+      size += chunk.length
+      if (size > maxKeptBody) return { body_omitted: `it exceeds ${maxKeptBody} bytes` }
+      chunks.push(chunk)
+    }
+    return { body_base64: Buffer.concat(chunks).toString('base64') }
+  }
+  keptBodies.set(response, await within(callTimeout, read().catch(() => {})) ?? { body_omitted: 'it broke off, or took too long' })
+}
+
+/** The entry of extraTypes. */
+const responseType = {
+  has: isResponse,
+
+  /** @type {(response: Response) => ResponseJSON} */
+  toJSON(response) {
+    const isDecoded = Boolean(response.url) // by fetch
+    const stale = ['connection', 'keep-alive', 'transfer-encoding', 'content-length', isDecoded && 'content-encoding']
+    const headers = [...response.headers].filter(([name]) => !stale.includes(name))
+    return { status: response.status, headers, ...keptBodies.get(response) ?? { body_omitted: 'the Response was inside another value' } }
+  },
+
+  /** @type {(json: ResponseJSON) => Response} */
+  from({ status, headers, body_base64: base64, body_omitted: reason }) {
+    if (status < 200 || status > 599) return Response.error() // The constructor refuses such a status.
+    if (base64 === '' || [204, 205, 304].includes(status)) return new Response(null, { status, headers })
+    if (base64) return new Response(Buffer.from(base64, 'base64'), { status, headers })
+    const error = new OncedError('response_not_kept', `the function is done, but the body of its Response was not kept, because ${reason}`)
+    return new Response(new ReadableStream({ start: stream => stream.error(error) }), { status, headers })
+  },
+}
+
+module.exports = { isResponse, keepBody, responseType }

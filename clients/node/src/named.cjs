@@ -1,0 +1,96 @@
+// Client.operation: checks the options and the calls of a named operation, and starts its attempts.
+'use strict'
+
+const { accountOf } = require('./api.cjs')
+const { Attempt, logCall } = require('./attempt.cjs')
+const { registerResumes } = require('./background.cjs')
+const { OncedError } = require('./errors.cjs')
+const { checkName, readOperationOptions } = require('./features.cjs')
+const { encodeInput } = require('./input.cjs')
+const { milliseconds, readOptions } = require('./options.cjs')
+const { Payment, readPays } = require('./payment.cjs')
+const { checkFunction } = require('./perform.cjs')
+const { isPlainObject, nameGuards, readGuards, readSubject } = require('./subject.cjs')
+
+/** @import { Backend, Question, Refusal } from './types.cjs' */
+
+const namedOptions = {
+  timeout: undefined, scope: '', lease: '10s', wait: '10s', retention: '24h', tombstone: '0s', declined: undefined,
+  onUnknown: undefined, labels: undefined, oncePer: undefined, oneAtATime: undefined, pays: undefined,
+}
+
+/** @type {(options: any) => any} */
+function readNamedOptions(options) {
+  const { timeout, labels, pays, scope } = readOptions(options ?? {}, namedOptions)
+  const [, flaw] = [
+    [!timeout, "a named operation requires timeout, the longest time that a step can take, as in timeout: '30s'"],
+    [typeof scope !== 'string', 'scope must be a string'],
+    [labels !== undefined && typeof labels !== 'function', 'labels must be a function of the input, as in cart => ({ order: cart.order })'],
+    [isPlainObject(pays) && typeof pays.order !== 'function', 'pays.order must be a function of the input, as in cart => cart.order'],
+    [typeof pays?.within === 'number' && pays.within < 1000, "pays.within is a number, which means milliseconds; add the unit, as in '15m'"],
+  ].find(([applies]) => applies) ?? []
+  if (flaw) throw new TypeError(`onced: ${flaw}`)
+  const settings = readOperationOptions(options, { ...namedOptions, steps: true })
+  nameGuards(readGuards(settings), () => undefined, 'because the operation has no route')
+  const within = pays?.within === undefined ? undefined : `${milliseconds('within', pays.within)}ms`
+  return { ...settings, pays: readPays(pays, true, ['within']), within }
+}
+
+/** @type {(options: any) => string} returns the account in the options of a call */
+function callerOf(options) {
+  if (!isPlainObject(options) || Object.keys(options).some(name => name !== 'account')) {
+    throw new TypeError('onced: the third argument of a named operation must be { account }, without other options')
+  }
+  const account = accountOf(options.account)
+  if (account && !/^(\s*|undefined|null)$/.test(account)) return account
+  throw new OncedError('unauthenticated', 'the request does not belong to an account')
+}
+
+/**
+ * Starts to resume the operations with a name, and returns the function that calls one.
+ * @param {Backend} client
+ * @param {string} name
+ * @param {(context: object, input: unknown) => unknown} fn
+ * @param {unknown} options
+ * @returns {((key: string, input: unknown, options?: unknown) => Promise<unknown>) & { close(): Promise<void> }}
+ */
+function registerOperation(client, name, fn, options) {
+  checkName('the name of an operation', name)
+  checkFunction('operation', fn)
+  const { pays, within, labels, oncePer, oneAtATime, ...settings } = { ...readNamedOptions(options), name }
+
+  /**
+   * Each of the user's functions gets its own copy of the input, so that none sees the changes of another.
+   * @type {(key: string, account: string, input: string, resume?: number) => Promise<unknown>}
+   */
+  async function attempt(key, account, input, resume) {
+    const order = await pays?.order(JSON.parse(input))
+    const payment = (/** @type {string=} */ within) => pays && new Payment({ ...pays, order, within }, account, client.log)
+    const subject = labels && !resume ? readSubject({ labels: await labels(JSON.parse(input)) ?? {}, oncePer, oneAtATime }) : undefined
+    const id = { key, account, fingerprint: '', tag: '', subject, payment: resume ? undefined : payment(undefined) }
+    const field = resume ? { name, resume } : { name, account, input }
+    return new Attempt(client, settings, id, field, payment(within)).run(context => fn(context, JSON.parse(input)), resume ? 0 : settings.wait)
+  }
+
+  /** @type {(question: Question) => Promise<void>} */
+  async function resume({ key, account = '', input = '', token }) {
+    try {
+      await attempt(key, account, input, token)
+    } catch (error) {
+      // Either someone else has the operation, or the attempt has logged its end.
+      if (['stale_token', 'operation_pending', 'payment_canceled'].includes(/** @type {Refusal} */ (error)?.code)) return
+      logCall(client, 'error', name, key, 'has failed in the background:', error)
+    }
+  }
+
+  /** @type {(key: string, input: unknown, options?: unknown) => Promise<unknown>} */
+  async function call(key, input, options) {
+    const account = callerOf(options ?? {})
+    if ((key ?? '') === '') throw new OncedError('idempotency_key_required', 'the request has no idempotency key')
+    return attempt(key, account, encodeInput(input))
+  }
+
+  return Object.assign(call, { close: registerResumes(client, { name, scope: settings.scope }, fn, resume) })
+}
+
+module.exports = { registerOperation }
