@@ -1,7 +1,7 @@
-// A checkout with three steps. If it is interrupted, a retry resumes it at the right step.
+// A checkout with three steps. If it is interrupted, any instance of the service finishes it.
 import express from 'express'
 import pg from 'pg'
-import { onced } from '../../clients/node/onced.cjs'
+import { Client, OncedError, errorResponse } from '../../clients/node/onced.cjs'
 
 /** @typedef {{ id: string, item: string, card: string, amount: number }} Order */
 /** @typedef {{ id: string, paid: boolean }} Charge */
@@ -13,35 +13,49 @@ const db = new pg.Pool({ connectionString: DATABASE_URL, connectionTimeoutMillis
 db.on('error', console.error)
 
 const customers = new Map([['Bearer alice-token', 'alice']]) // plays your authentication
-const once = onced({
-  account: (/** @type {express.Request} */ req) => customers.get(req.get('Authorization') ?? ''),
+
+const checkout = new Client().operation('shop/checkout', async ({ step }, /** @type {Order} */ order) => {
+  const hold = await step('stock', ({ key }) => holdStock(order, key), { lookup: ({ key }) => findHold(key) })
+  const undo = () => step('free', () => freeStock(hold), { onLapse: 'retry' })
+
+  // A declined card is a result, not an error. It is stored, so every attempt takes the same branch.
+  const charge = await step('charge', ({ key, signal }) => chargeCard(order, key, signal), {
+    pays: true,
+    lookup: ({ key, signal }) => findCharge(key, signal),
+  }).catch(async (error) => {
+    if (error instanceof OncedError && error.code === 'payment_canceled') await undo()
+    throw error
+  })
+
+  if (charge.paid) { // A second receipt does no harm, so this step needs no lookup.
+    await step('receipt', ({ key, signal }) => call('/receipts', signal, { key, order: order.id, charge: charge.id }), {
+      onLapse: 'retry',
+    })
+  } else {
+    await undo()
+  }
+  return { hold, charge: charge.id, paid: charge.paid }
+}, {
   scope: 'checkout',
-  steps: true,
-  pays: { order: (req) => req.body?.id, lookup: (id, { signal }) => paymentStatus(id, signal), proof: true },
+  pays: { order: (order) => order.id, lookup: (id, { signal }) => paymentStatus(id, signal), proof: true },
+  declined: ({ paid }) => !paid,
   lease: `${LEASE}s`, // how long a crash goes unnoticed
   timeout: `${TIMEOUT}s`, // by then, a step has taken effect, or it never will
 })
 
 const app = express()
 
-app.post('/checkout', express.json(), once, async (req, res) => {
-  const order = req.body
-  if (!isOrder(order)) return res.status(422).json({ error: 'an order needs an id, an item, a card, and an amount' })
-  const { step } = /** @type {import('../../clients/node/onced.cjs').OperationReservation} */ (req.onced)
-
-  const hold = await step('stock', ({ key }) => holdStock(order, key), { lookup: ({ key }) => findHold(key) })
-
-  // A declined card is a result, not an error. It is stored, so every retry takes the same branch.
-  const charge = await step('charge', ({ key, signal }) => chargeCard(order, key, signal), {
-    lookup: ({ key, signal }) => findCharge(key, signal),
-  })
-  if (!charge.paid) return res.status(402).json({ hold, charge: charge.id })
-
-  // A second receipt does no harm, so this step needs no lookup.
-  await step('receipt', ({ key, signal }) => call('/receipts', signal, { key, order: order.id, charge: charge.id }), {
-    onLapse: 'retry',
-  })
-  res.status(201).json({ hold, charge: charge.id })
+app.post('/checkout', express.json(), async (req, res) => {
+  res.set('Idempotency-Replayed', 'false') // Without this header, fetchOnce takes the route for unprotected.
+  if (!isOrder(req.body)) return res.status(422).json({ error: 'an order needs an id, an item, a card, and an amount' })
+  const account = customers.get(req.get('Authorization') ?? '')
+  try {
+    const { hold, charge, paid } = await checkout(req.get('Idempotency-Key'), req.body, { account })
+    res.status(paid ? 201 : 402).json({ hold, charge })
+  } catch (error) {
+    const problem = errorResponse(error)
+    res.status(problem.status).set(Object.fromEntries(problem.headers)).send(await problem.text())
+  }
 })
 
 app.listen(Number(PORT), '127.0.0.1')
@@ -56,6 +70,11 @@ async function holdStock(order, key) {
   const insert = 'INSERT INTO holds (key, order_id, item) VALUES ($1, $2, $3) RETURNING id'
   const { rows } = await db.query(insert, [key, order.id, order.item])
   return rows[0].id
+}
+
+/** @type {(hold: number) => Promise<void>} */
+async function freeStock(hold) {
+  await db.query('DELETE FROM holds WHERE id = $1', [hold])
 }
 
 /** @type {(key: string) => Promise<number | null>} */
