@@ -54,6 +54,13 @@ test('the example of steps in the README prints what it says', async t => {
   assert.equal((await promisify(execFile)(process.execPath, ['main.mjs'], { cwd })).stdout, output)
 })
 
+test('the example of a named operation in the README prints what it says', async t => {
+  const readme = fs.readFileSync(path.join(__dirname, '../README.md'), 'utf8')
+  const [, code, ...lines] = /```js\n(import \{ MemoryClient, errorResponse.*?\.code\) \/\/ (.*?\n).*? \/\/ (.*?\n))```/s.exec(readme)
+  const cwd = directoryWith(t, { 'onced.cjs': generated, 'main.mjs': code.replace("'onced'", "'./onced.cjs'") })
+  assert.equal((await promisify(execFile)(process.execPath, ['main.mjs'], { cwd })).stdout, lines.join(''))
+})
+
 test('modules that would behave differently in one file are refused', t => {
   const index = "'use strict'\nconst { a } = require('./a.cjs')\nconst { b } = require('./b.cjs')\n"
   for (const [a, error] of [

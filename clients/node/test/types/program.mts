@@ -3,7 +3,7 @@ import { createServer } from 'node:http'
 import express, { type Request } from 'express'
 import Fastify, { type FastifyRequest } from 'fastify'
 import Koa, { type Context } from 'koa'
-import { Client, MemoryClient, NotExecuted, OncedError, onced, type Reservation } from 'onced'
+import { Client, MemoryClient, NotExecuted, OncedError, errorResponse, onced, type Reservation } from 'onced'
 import { OnceError, fetchOnce } from 'onced/fetch-once'
 
 express().post('/charge', onced({ account: (req: Request) => req.get('X-Account'), lease: '10s' }), (req, res) => {
@@ -61,6 +61,15 @@ onced<Request>({ timeout: '30s', routes: { 'POST /:order': { pays: { order: req 
 await client.once('pay-4', () => 1, { timeout: '30s', pays: { order: ['shop', 7], lookup: async ([shop], { account }) => shop === account ? 'paid' : 'failed' } })
 // @ts-expect-error: The lookup returns one of four words.
 await client.once('pay-5', () => 1, { timeout: '30s', pays: { order: 7, lookup: () => 'succeeded' } })
+
+const checkout = client.operation('shop/checkout', ({ step, account }, cart: { order: string }) => {
+  return step('charge', () => ({ paid: account !== cart.order }), { pays: true })
+}, { timeout: '30s', pays: { order: cart => cart.order, lookup: paymentStatus, within: '15m' }, declined: ({ paid }) => !paid })
+console.log(await checkout('pay-6', { order: '7' }, { account: 42 }).catch(errorResponse) satisfies { paid: boolean } | Response)
+// @ts-expect-error: A call needs an account.
+await checkout('pay-7', { order: '7' })
+// @ts-expect-error: A named operation needs a timeout.
+client.operation('shop/refund', () => 1, {})
 
 try {
   const { paidAt } = await new Client().once('order-42', ({ signal }) => {
