@@ -53,7 +53,7 @@ func TestNamedInputs(t *testing.T) {
 		{echo(t, struct{}{}), "ran with {}"},
 		{echo(t, int64(1<<60+1)), "ran with 1152921504606846977"},
 		{echo[any](t, int64(1<<60+1)), "changes when it is decoded"},
-		{echo(t, []*item{{"a", 2}}), "input[].count is not exported"},
+		{echo(t, []*item{{SKU: "a", count: 2}}), "input[].count is not exported"},
 		{echo(t, map[string]any{"error": io.EOF}), "is not exported"},
 		{echo(t, stamped{time.Now(), 5}), "input.Amount is missing"},
 		{echo(t, ambiguous{cart: cart{Order: "7"}}), "input.cart.Order is missing"},
