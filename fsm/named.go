@@ -219,10 +219,11 @@ func (x executor) wakeObstacle(m member) {
 	}
 }
 
-// wakeAfterStep lets a named operation go on if row settles the unknown step old, for which it has stopped. Either can be nil.
+// wakeAfterStep lets a named operation go on if row settles or revives the unknown step old, for which it has stopped.
+// Either can be nil.
 func (x executor) wakeAfterStep(id onced.ID, old, row *Row) error {
 	step := old.extra().Step
-	if step == nil || row.IsOpen() || old.StateAt(x.now) != onced.StateUnknown {
+	if step == nil || old.StateAt(x.now) != onced.StateUnknown || row.StateAt(x.now) == onced.StateUnknown {
 		return nil
 	}
 	opID := onced.ID{Tenant: id.Tenant, Scope: step.Scope, Key: step.Key}
