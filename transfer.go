@@ -59,6 +59,22 @@ type Item struct {
 	Declined      bool
 	Allowed       bool
 	OrderStatus   OrderStatus
+	Operation     *OpenOperation // only for an unknown record
+}
+
+// OpenOperation is what another cluster needs to resume a named operation on the same path. See Call for its first fields.
+type OpenOperation struct {
+	Name    string `json:"name"`
+	Account string `json:"account"`
+	Caller  string `json:"caller"`
+	Input   string `json:"input"`
+
+	Steps    []string `json:"steps,omitempty"`    // the names of those that have begun
+	Skipped  []string `json:"skipped,omitempty"`  // the steps that never run again
+	Required []string `json:"required,omitempty"` // the steps that are unknown unless their own items have a result
+	Payment  string   `json:"payment,omitzero"`   // the step that has started as the payment
+	Replaced bool     `json:"replaced,omitzero"`  // another key has tried to pay the order
+	Canceled string   `json:"canceled,omitzero"`  // canceled_as_paid, canceled_for_key, or canceled_by_age
 }
 
 // ImportRequest contains the arguments of Transfer.Import.
@@ -95,6 +111,9 @@ func (i *Item) Size() int {
 		for name, value := range s.Labels {
 			size += len(name) + len(value)
 		}
+	}
+	if o := i.Operation; o != nil {
+		size += len(o.Name) + len(o.Account) + len(o.Caller) + len(o.Input) + 2*MaxStepName*len(o.Steps)
 	}
 	if i.Response != nil {
 		for _, h := range i.Response.Headers {
@@ -137,6 +156,8 @@ func (i *Item) Validate() error {
 		return Problemf(CodeInvalidRequest, "created_at, completed_at, or expires_at is out of range; expected a year from 1970 to 9999")
 	case i.Retention != 0 && i.Retention < time.Millisecond:
 		return Problemf(CodeInvalidRequest, "retention is %s; expected at least 1ms", i.Retention)
+	case i.Operation != nil && (i.Value != nil || i.State != StateUnknown || i.Erased || i.Scope == StepScope || i.Scope == InternalScope):
+		return Problemf(CodeInvalidRequest, `"operation" requires an unknown record that is neither erased nor a step`)
 	case i.Value == nil:
 		return i.validateRecord()
 	case i.Response != nil || i.State == StateExpired:
@@ -173,7 +194,40 @@ func (i *Item) validateRecord() error {
 		i.Response.validate(),
 		i.checkMatchable(),
 		i.validateSubject(),
+		i.validateOperation(),
 	)
+}
+
+func (i *Item) validateOperation() error {
+	o := i.Operation
+	if o == nil {
+		return nil
+	}
+	call := Call{Name: o.Name, Account: o.Account, Input: o.Input}
+	isForeign := func(name string) bool { return !slices.Contains(o.Steps, name) }
+	switch err := firstError(call.validate(), checkText("caller", o.Caller, MaxAccount)); {
+	case err != nil:
+		return err
+	case i.Fingerprint == nil || *i.Fingerprint != call.fingerprint(): // The keys of its steps depend on it.
+		return Problemf(CodeInvalidRequest, `the "fingerprint" is not that of the operation's name and input; import all three as they were exported`)
+	case max(len(o.Steps), len(o.Skipped)+len(o.Required)) > MaxSteps:
+		return Problemf(CodeInvalidRequest, "the operation has more than %d steps", MaxSteps)
+	case slices.ContainsFunc(slices.Concat(o.Skipped, o.Required), isForeign) || o.Payment != "" && isForeign(o.Payment):
+		return Problemf(CodeInvalidRequest, `"skipped", "required", and "payment" can only name the operation's "steps"`)
+	case !slices.Contains([]string{"", "canceled_as_paid", "canceled_for_key", "canceled_by_age"}, o.Canceled):
+		return Problemf(CodeInvalidRequest, `"canceled" is %.40q; expected canceled_as_paid, canceled_for_key, or canceled_by_age`, o.Canceled)
+	case (o.Payment != "" || o.Replaced || o.Canceled != "") && !i.Subject.HasOrder():
+		return Problemf(CodeInvalidRequest, `"payment", "replaced", and "canceled" require "pays"`)
+	}
+	for at, name := range o.Steps {
+		if err := CheckStepName(name); err != nil {
+			return err
+		}
+		if slices.Index(o.Steps, name) != at {
+			return Problemf(CodeInvalidRequest, "the operation has the step %q twice", name)
+		}
+	}
+	return nil
 }
 
 func (i *Item) validateSubject() error {

@@ -9,7 +9,7 @@ func ExportRow(id onced.ID, r *Row, now int64) (item onced.Item, err error) {
 		ID: id, State: r.StateAt(now), Attempt: r.Attempt, CreatedAt: onced.Instant(r.CreatedAt), Tombstone: duration(r.Tombstone),
 		Route: r.Route, Request: r.Request, UnknownReason: r.UnknownReason, Checkpoint: r.Checkpoint,
 		Subject: r.subject(), Declined: r.extra().Standing.Declined, Allowed: r.extra().Standing.Allowed, Erased: r.IsErased(),
-		OrderStatus: r.orderStatus(),
+		OrderStatus: r.orderStatus(), Operation: r.exportNamed(),
 	}
 	if !r.AnyFingerprint {
 		item.Fingerprint = new(r.Fingerprint)

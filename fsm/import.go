@@ -23,6 +23,9 @@ func (x executor) importItems(c *command.Import) ([]byte, error) {
 			store = x.importValue
 		}
 		outcome, err := store(recordID(item.Id), item, c.MaxKeys)
+		if err == nil && (outcome == onced.ImportAdded || outcome == onced.ImportUpdated) {
+			err = x.requireSteps(recordID(item.Id), item.Operation.GetRequired())
+		}
 		if err != nil {
 			return nil, fmt.Errorf("importing item %d: %w", i, err)
 		}
@@ -77,6 +80,7 @@ func importedRow(item *command.Item, now int64) *Row {
 	if item.Unknown {
 		row.Phase, row.LeaseUntil, row.ReportedUnknownAt = PhaseUnknown, now, now
 		row.UnknownReason, row.Checkpoint = item.UnknownReason, item.Checkpoint
+		row.importNamed(item.Operation, now)
 		return row
 	}
 	row.Phase, row.LeaseUntil, row.CompletedAt = PhaseTombstone, row.CreatedAt, cmp.Or(item.CompletedAtMs, row.CreatedAt)
@@ -103,9 +107,9 @@ func (x executor) mergeRow(id onced.ID, old, row *Row) (onced.ImportOutcome, err
 		lacksGuard(old, row),
 		bothCompleted && string(old.Response) != string(row.Response),
 		old.Settled() && !row.Settled(),
-		!old.Imported && !old.Settled() && (row.Settled() || row.AnyFingerprint): // Both systems have started the operation.
+		!old.followsImports() && !old.Settled() && (row.Settled() || row.AnyFingerprint || row.isAheadOf(old)): // Both systems have started the operation.
 		return onced.ImportConflict, nil
-	case !old.Imported:
+	case !old.followsImports():
 		return onced.ImportPresent, nil
 	}
 	next, outcome := *old, onced.ImportPresent
@@ -120,6 +124,9 @@ func (x executor) mergeRow(id onced.ID, old, row *Row) (onced.ImportOutcome, err
 		if !old.AnyFingerprint {
 			next.Fingerprint, next.AnyFingerprint = old.Fingerprint, false
 		}
+	case row.isAheadOf(old):
+		next, outcome = *row, onced.ImportUpdated
+		next.Token, next.Retention = old.Token, max(old.Retention, row.Retention)
 	default:
 		next.Retention = max(old.Retention, row.Retention)
 	}
@@ -270,7 +277,7 @@ func ImportCommand(r onced.ImportRequest) *command.Command {
 			Attempt: item.Attempt, Route: item.Route, Request: item.Request, UnknownReason: item.UnknownReason,
 			Checkpoint: item.Checkpoint, Response: responseMessage(item.Response),
 			Subject: subjectMessage(item.Subject), Declined: item.Declined, Allowed: item.Allowed, Erased: item.Erased,
-			OrderStatus: string(item.OrderStatus),
+			OrderStatus: string(item.OrderStatus), Operation: openOperationMessage(item.Operation),
 		}
 		if item.Fingerprint != nil {
 			m.Fingerprint = []byte(*item.Fingerprint)

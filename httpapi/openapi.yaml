@@ -1637,6 +1637,22 @@ components:
         erased_labels: {$ref: '#/components/schemas/ErasedLabels'}
         erased: {type: boolean, description: An operator has erased the record. The import drops what the item still has of its content.}
         value_erased: {type: boolean, description: Makes the item an erased value.}
+        operation:
+          description: Makes an unknown record a named operation, which waits for an operator after the import. It needs feature level 10.
+          type: object
+          additionalProperties: false
+          required: [name, account, caller, input]
+          properties:
+            name: {type: string}
+            account: {type: string}
+            caller: {type: string, description: The tenant of the tokens that can resume it.}
+            input: {type: string, description: JSON. It must match the fingerprint.}
+            steps: {type: array, items: {type: string}, description: The names of the steps that have begun.}
+            skipped: {type: array, items: {type: string}, description: The steps that never run again.}
+            required: {type: array, items: {type: string}, description: The steps that are unknown unless their own items have a result.}
+            payment: {type: string, description: The step that has started as the payment.}
+            replaced: {type: boolean, description: Another key has tried to pay the order.}
+            canceled: {type: string, enum: [canceled_as_paid, canceled_for_key, canceled_by_age]}
     History:
       type: object
       required: [replays]
@@ -1847,7 +1863,10 @@ components:
         route: {type: string, description: '`""` for keys without a route, and `other` for all routes after the first 100.'}
         count: {type: integer, minimum: 1}
         since: {$ref: '#/components/schemas/Time', description: When the outcome of the oldest one became unknown.}
-        unfinished: {type: integer, minimum: 1, description: How many of them are operations that a retry would resume.}
+        unfinished: {type: integer, minimum: 1, description: How many of them are operations that can be resumed.}
+        resuming: {type: integer, minimum: 1, description: How many of the unfinished ones are named operations that go on by themselves.}
+        stopped: {type: integer, minimum: 1, description: How many of the unfinished ones are named operations that wait for a person.}
+        stop_reason: {type: string, description: The most frequent reason of those stops.}
     Encryption:
       type: object
       description: Absent if no member has an encryption key. Keys appear only by their IDs.

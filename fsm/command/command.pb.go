@@ -2947,11 +2947,12 @@ type Item struct {
 	UnknownReason  string                 `protobuf:"bytes,16,opt,name=unknown_reason,json=unknownReason,proto3" json:"unknown_reason,omitempty"`
 	Checkpoint     []byte                 `protobuf:"bytes,17,opt,name=checkpoint,proto3" json:"checkpoint,omitempty"`
 	// These fields need feature level 7.
-	Subject       *Subject `protobuf:"bytes,18,opt,name=subject,proto3" json:"subject,omitempty"`
-	Declined      bool     `protobuf:"varint,19,opt,name=declined,proto3" json:"declined,omitempty"`
-	Allowed       bool     `protobuf:"varint,20,opt,name=allowed,proto3" json:"allowed,omitempty"`
-	Erased        bool     `protobuf:"varint,21,opt,name=erased,proto3" json:"erased,omitempty"`                             // needs feature level 8
-	OrderStatus   string   `protobuf:"bytes,22,opt,name=order_status,json=orderStatus,proto3" json:"order_status,omitempty"` // needs feature level 9
+	Subject       *Subject       `protobuf:"bytes,18,opt,name=subject,proto3" json:"subject,omitempty"`
+	Declined      bool           `protobuf:"varint,19,opt,name=declined,proto3" json:"declined,omitempty"`
+	Allowed       bool           `protobuf:"varint,20,opt,name=allowed,proto3" json:"allowed,omitempty"`
+	Erased        bool           `protobuf:"varint,21,opt,name=erased,proto3" json:"erased,omitempty"`                             // needs feature level 8
+	OrderStatus   string         `protobuf:"bytes,22,opt,name=order_status,json=orderStatus,proto3" json:"order_status,omitempty"` // needs feature level 9
+	Operation     *OpenOperation `protobuf:"bytes,23,opt,name=operation,proto3" json:"operation,omitempty"`                        // needs feature level 10
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3140,6 +3141,106 @@ func (x *Item) GetOrderStatus() string {
 	return ""
 }
 
+func (x *Item) GetOperation() *OpenOperation {
+	if x != nil {
+		return x.Operation
+	}
+	return nil
+}
+
+// OpenOperation is a onced.OpenOperation.
+type OpenOperation struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Call          *Call                  `protobuf:"bytes,1,opt,name=call,proto3" json:"call,omitempty"`
+	Steps         []string               `protobuf:"bytes,2,rep,name=steps,proto3" json:"steps,omitempty"`
+	Skipped       []string               `protobuf:"bytes,3,rep,name=skipped,proto3" json:"skipped,omitempty"`
+	Required      []string               `protobuf:"bytes,4,rep,name=required,proto3" json:"required,omitempty"`
+	Payment       string                 `protobuf:"bytes,5,opt,name=payment,proto3" json:"payment,omitempty"`
+	Replaced      bool                   `protobuf:"varint,6,opt,name=replaced,proto3" json:"replaced,omitempty"`
+	Canceled      uint32                 `protobuf:"varint,7,opt,name=canceled,proto3" json:"canceled,omitempty"` // an fsm.Outcome
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *OpenOperation) Reset() {
+	*x = OpenOperation{}
+	mi := &file_fsm_command_command_proto_msgTypes[36]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *OpenOperation) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*OpenOperation) ProtoMessage() {}
+
+func (x *OpenOperation) ProtoReflect() protoreflect.Message {
+	mi := &file_fsm_command_command_proto_msgTypes[36]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use OpenOperation.ProtoReflect.Descriptor instead.
+func (*OpenOperation) Descriptor() ([]byte, []int) {
+	return file_fsm_command_command_proto_rawDescGZIP(), []int{36}
+}
+
+func (x *OpenOperation) GetCall() *Call {
+	if x != nil {
+		return x.Call
+	}
+	return nil
+}
+
+func (x *OpenOperation) GetSteps() []string {
+	if x != nil {
+		return x.Steps
+	}
+	return nil
+}
+
+func (x *OpenOperation) GetSkipped() []string {
+	if x != nil {
+		return x.Skipped
+	}
+	return nil
+}
+
+func (x *OpenOperation) GetRequired() []string {
+	if x != nil {
+		return x.Required
+	}
+	return nil
+}
+
+func (x *OpenOperation) GetPayment() string {
+	if x != nil {
+		return x.Payment
+	}
+	return ""
+}
+
+func (x *OpenOperation) GetReplaced() bool {
+	if x != nil {
+		return x.Replaced
+	}
+	return false
+}
+
+func (x *OpenOperation) GetCanceled() uint32 {
+	if x != nil {
+		return x.Canceled
+	}
+	return 0
+}
+
 // ChangeRoutes changes what the table remembers about the routes of gateways (spec §3.11 and §3.12). It needs
 // feature level 4.
 type ChangeRoutes struct {
@@ -3156,7 +3257,7 @@ type ChangeRoutes struct {
 
 func (x *ChangeRoutes) Reset() {
 	*x = ChangeRoutes{}
-	mi := &file_fsm_command_command_proto_msgTypes[36]
+	mi := &file_fsm_command_command_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3168,7 +3269,7 @@ func (x *ChangeRoutes) String() string {
 func (*ChangeRoutes) ProtoMessage() {}
 
 func (x *ChangeRoutes) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_command_command_proto_msgTypes[36]
+	mi := &file_fsm_command_command_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3181,7 +3282,7 @@ func (x *ChangeRoutes) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChangeRoutes.ProtoReflect.Descriptor instead.
 func (*ChangeRoutes) Descriptor() ([]byte, []int) {
-	return file_fsm_command_command_proto_rawDescGZIP(), []int{36}
+	return file_fsm_command_command_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *ChangeRoutes) GetClaims() []*Claim {
@@ -3248,7 +3349,7 @@ type Claim struct {
 
 func (x *Claim) Reset() {
 	*x = Claim{}
-	mi := &file_fsm_command_command_proto_msgTypes[37]
+	mi := &file_fsm_command_command_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3260,7 +3361,7 @@ func (x *Claim) String() string {
 func (*Claim) ProtoMessage() {}
 
 func (x *Claim) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_command_command_proto_msgTypes[37]
+	mi := &file_fsm_command_command_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3273,7 +3374,7 @@ func (x *Claim) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Claim.ProtoReflect.Descriptor instead.
 func (*Claim) Descriptor() ([]byte, []int) {
-	return file_fsm_command_command_proto_rawDescGZIP(), []int{37}
+	return file_fsm_command_command_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *Claim) GetService() string {
@@ -3378,7 +3479,7 @@ type Setting struct {
 
 func (x *Setting) Reset() {
 	*x = Setting{}
-	mi := &file_fsm_command_command_proto_msgTypes[38]
+	mi := &file_fsm_command_command_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3390,7 +3491,7 @@ func (x *Setting) String() string {
 func (*Setting) ProtoMessage() {}
 
 func (x *Setting) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_command_command_proto_msgTypes[38]
+	mi := &file_fsm_command_command_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3403,7 +3504,7 @@ func (x *Setting) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Setting.ProtoReflect.Descriptor instead.
 func (*Setting) Descriptor() ([]byte, []int) {
-	return file_fsm_command_command_proto_rawDescGZIP(), []int{38}
+	return file_fsm_command_command_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *Setting) GetName() string {
@@ -3434,7 +3535,7 @@ type Response struct {
 
 func (x *Response) Reset() {
 	*x = Response{}
-	mi := &file_fsm_command_command_proto_msgTypes[39]
+	mi := &file_fsm_command_command_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3446,7 +3547,7 @@ func (x *Response) String() string {
 func (*Response) ProtoMessage() {}
 
 func (x *Response) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_command_command_proto_msgTypes[39]
+	mi := &file_fsm_command_command_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3459,7 +3560,7 @@ func (x *Response) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Response.ProtoReflect.Descriptor instead.
 func (*Response) Descriptor() ([]byte, []int) {
-	return file_fsm_command_command_proto_rawDescGZIP(), []int{39}
+	return file_fsm_command_command_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *Response) GetStatus() int32 {
@@ -3508,7 +3609,7 @@ type Header struct {
 
 func (x *Header) Reset() {
 	*x = Header{}
-	mi := &file_fsm_command_command_proto_msgTypes[40]
+	mi := &file_fsm_command_command_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3520,7 +3621,7 @@ func (x *Header) String() string {
 func (*Header) ProtoMessage() {}
 
 func (x *Header) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_command_command_proto_msgTypes[40]
+	mi := &file_fsm_command_command_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3533,7 +3634,7 @@ func (x *Header) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Header.ProtoReflect.Descriptor instead.
 func (*Header) Descriptor() ([]byte, []int) {
-	return file_fsm_command_command_proto_rawDescGZIP(), []int{40}
+	return file_fsm_command_command_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *Header) GetName() []byte {
@@ -3561,7 +3662,7 @@ type Frame struct {
 
 func (x *Frame) Reset() {
 	*x = Frame{}
-	mi := &file_fsm_command_command_proto_msgTypes[41]
+	mi := &file_fsm_command_command_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3573,7 +3674,7 @@ func (x *Frame) String() string {
 func (*Frame) ProtoMessage() {}
 
 func (x *Frame) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_command_command_proto_msgTypes[41]
+	mi := &file_fsm_command_command_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3586,7 +3687,7 @@ func (x *Frame) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Frame.ProtoReflect.Descriptor instead.
 func (*Frame) Descriptor() ([]byte, []int) {
-	return file_fsm_command_command_proto_rawDescGZIP(), []int{41}
+	return file_fsm_command_command_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *Frame) GetTerm() uint64 {
@@ -3620,7 +3721,7 @@ type Results struct {
 
 func (x *Results) Reset() {
 	*x = Results{}
-	mi := &file_fsm_command_command_proto_msgTypes[42]
+	mi := &file_fsm_command_command_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3632,7 +3733,7 @@ func (x *Results) String() string {
 func (*Results) ProtoMessage() {}
 
 func (x *Results) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_command_command_proto_msgTypes[42]
+	mi := &file_fsm_command_command_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3645,7 +3746,7 @@ func (x *Results) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Results.ProtoReflect.Descriptor instead.
 func (*Results) Descriptor() ([]byte, []int) {
-	return file_fsm_command_command_proto_rawDescGZIP(), []int{42}
+	return file_fsm_command_command_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *Results) GetResults() []*Result {
@@ -3711,7 +3812,7 @@ type Result struct {
 
 func (x *Result) Reset() {
 	*x = Result{}
-	mi := &file_fsm_command_command_proto_msgTypes[43]
+	mi := &file_fsm_command_command_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3723,7 +3824,7 @@ func (x *Result) String() string {
 func (*Result) ProtoMessage() {}
 
 func (x *Result) ProtoReflect() protoreflect.Message {
-	mi := &file_fsm_command_command_proto_msgTypes[43]
+	mi := &file_fsm_command_command_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3736,7 +3837,7 @@ func (x *Result) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Result.ProtoReflect.Descriptor instead.
 func (*Result) Descriptor() ([]byte, []int) {
-	return file_fsm_command_command_proto_rawDescGZIP(), []int{43}
+	return file_fsm_command_command_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *Result) GetOutcome() uint32 {
@@ -4007,7 +4108,7 @@ const file_fsm_command_command_proto_rawDesc = "" +
 	"\rextend_expiry\x18\r \x01(\bR\fextendExpiry\"Q\n" +
 	"\x06Import\x12,\n" +
 	"\x05items\x18\x01 \x03(\v2\x16.onced.command.v1.ItemR\x05items\x12\x19\n" +
-	"\bmax_keys\x18\x02 \x01(\x03R\amaxKeys\"\xe7\x05\n" +
+	"\bmax_keys\x18\x02 \x01(\x03R\amaxKeys\"\xa6\x06\n" +
 	"\x04Item\x12$\n" +
 	"\x02id\x18\x01 \x01(\v2\x14.onced.command.v1.IDR\x02id\x12\x18\n" +
 	"\aunknown\x18\x02 \x01(\bR\aunknown\x126\n" +
@@ -4033,7 +4134,16 @@ const file_fsm_command_command_proto_rawDesc = "" +
 	"\bdeclined\x18\x13 \x01(\bR\bdeclined\x12\x18\n" +
 	"\aallowed\x18\x14 \x01(\bR\aallowed\x12\x16\n" +
 	"\x06erased\x18\x15 \x01(\bR\x06erased\x12!\n" +
-	"\forder_status\x18\x16 \x01(\tR\vorderStatus\"\xd8\x01\n" +
+	"\forder_status\x18\x16 \x01(\tR\vorderStatus\x12=\n" +
+	"\toperation\x18\x17 \x01(\v2\x1f.onced.command.v1.OpenOperationR\toperation\"\xd9\x01\n" +
+	"\rOpenOperation\x12*\n" +
+	"\x04call\x18\x01 \x01(\v2\x16.onced.command.v1.CallR\x04call\x12\x14\n" +
+	"\x05steps\x18\x02 \x03(\tR\x05steps\x12\x18\n" +
+	"\askipped\x18\x03 \x03(\tR\askipped\x12\x1a\n" +
+	"\brequired\x18\x04 \x03(\tR\brequired\x12\x18\n" +
+	"\apayment\x18\x05 \x01(\tR\apayment\x12\x1a\n" +
+	"\breplaced\x18\x06 \x01(\bR\breplaced\x12\x1a\n" +
+	"\bcanceled\x18\a \x01(\rR\bcanceled\"\xd8\x01\n" +
 	"\fChangeRoutes\x12/\n" +
 	"\x06claims\x18\x01 \x03(\v2\x17.onced.command.v1.ClaimR\x06claims\x12\"\n" +
 	"\rhas_live_keys\x18\x02 \x03(\tR\vhasLiveKeys\x12\x16\n" +
@@ -4109,7 +4219,7 @@ func file_fsm_command_command_proto_rawDescGZIP() []byte {
 }
 
 var file_fsm_command_command_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_fsm_command_command_proto_msgTypes = make([]protoimpl.MessageInfo, 44)
+var file_fsm_command_command_proto_msgTypes = make([]protoimpl.MessageInfo, 45)
 var file_fsm_command_command_proto_goTypes = []any{
 	(ProposalStatus)(0),     // 0: onced.command.v1.ProposalStatus
 	(*Entry)(nil),           // 1: onced.command.v1.Entry
@@ -4148,14 +4258,15 @@ var file_fsm_command_command_proto_goTypes = []any{
 	(*ValueWrite)(nil),      // 34: onced.command.v1.ValueWrite
 	(*Import)(nil),          // 35: onced.command.v1.Import
 	(*Item)(nil),            // 36: onced.command.v1.Item
-	(*ChangeRoutes)(nil),    // 37: onced.command.v1.ChangeRoutes
-	(*Claim)(nil),           // 38: onced.command.v1.Claim
-	(*Setting)(nil),         // 39: onced.command.v1.Setting
-	(*Response)(nil),        // 40: onced.command.v1.Response
-	(*Header)(nil),          // 41: onced.command.v1.Header
-	(*Frame)(nil),           // 42: onced.command.v1.Frame
-	(*Results)(nil),         // 43: onced.command.v1.Results
-	(*Result)(nil),          // 44: onced.command.v1.Result
+	(*OpenOperation)(nil),   // 37: onced.command.v1.OpenOperation
+	(*ChangeRoutes)(nil),    // 38: onced.command.v1.ChangeRoutes
+	(*Claim)(nil),           // 39: onced.command.v1.Claim
+	(*Setting)(nil),         // 40: onced.command.v1.Setting
+	(*Response)(nil),        // 41: onced.command.v1.Response
+	(*Header)(nil),          // 42: onced.command.v1.Header
+	(*Frame)(nil),           // 43: onced.command.v1.Frame
+	(*Results)(nil),         // 44: onced.command.v1.Results
+	(*Result)(nil),          // 45: onced.command.v1.Result
 }
 var file_fsm_command_command_proto_depIdxs = []int32{
 	2,  // 0: onced.command.v1.Entry.commands:type_name -> onced.command.v1.Command
@@ -4173,7 +4284,7 @@ var file_fsm_command_command_proto_depIdxs = []int32{
 	32, // 12: onced.command.v1.Command.tick:type_name -> onced.command.v1.Tick
 	33, // 13: onced.command.v1.Command.write_values:type_name -> onced.command.v1.WriteValues
 	35, // 14: onced.command.v1.Command.import:type_name -> onced.command.v1.Import
-	37, // 15: onced.command.v1.Command.change_routes:type_name -> onced.command.v1.ChangeRoutes
+	38, // 15: onced.command.v1.Command.change_routes:type_name -> onced.command.v1.ChangeRoutes
 	16, // 16: onced.command.v1.Command.ask:type_name -> onced.command.v1.Ask
 	17, // 17: onced.command.v1.Command.answer:type_name -> onced.command.v1.Answer
 	13, // 18: onced.command.v1.Command.allow:type_name -> onced.command.v1.Allow
@@ -4189,21 +4300,21 @@ var file_fsm_command_command_proto_depIdxs = []int32{
 	11, // 28: onced.command.v1.Reserve.subject:type_name -> onced.command.v1.Subject
 	9,  // 29: onced.command.v1.Reserve.pays:type_name -> onced.command.v1.Payment
 	8,  // 30: onced.command.v1.Reserve.operation:type_name -> onced.command.v1.Call
-	39, // 31: onced.command.v1.Subject.labels:type_name -> onced.command.v1.Setting
+	40, // 31: onced.command.v1.Subject.labels:type_name -> onced.command.v1.Setting
 	12, // 32: onced.command.v1.Subject.once_per:type_name -> onced.command.v1.Guard
 	12, // 33: onced.command.v1.Subject.one_at_a_time:type_name -> onced.command.v1.Guard
 	10, // 34: onced.command.v1.Subject.pays:type_name -> onced.command.v1.OrderGuard
 	6,  // 35: onced.command.v1.Allow.id:type_name -> onced.command.v1.ID
 	6,  // 36: onced.command.v1.Ask.id:type_name -> onced.command.v1.ID
 	6,  // 37: onced.command.v1.Answer.id:type_name -> onced.command.v1.ID
-	40, // 38: onced.command.v1.Answer.response:type_name -> onced.command.v1.Response
+	41, // 38: onced.command.v1.Answer.response:type_name -> onced.command.v1.Response
 	6,  // 39: onced.command.v1.Complete.id:type_name -> onced.command.v1.ID
-	40, // 40: onced.command.v1.Complete.response:type_name -> onced.command.v1.Response
+	41, // 40: onced.command.v1.Complete.response:type_name -> onced.command.v1.Response
 	6,  // 41: onced.command.v1.Release.id:type_name -> onced.command.v1.ID
 	6,  // 42: onced.command.v1.Cancel.id:type_name -> onced.command.v1.ID
 	6,  // 43: onced.command.v1.Renew.id:type_name -> onced.command.v1.ID
 	6,  // 44: onced.command.v1.Resolve.id:type_name -> onced.command.v1.ID
-	40, // 45: onced.command.v1.Resolve.response:type_name -> onced.command.v1.Response
+	41, // 45: onced.command.v1.Resolve.response:type_name -> onced.command.v1.Response
 	6,  // 46: onced.command.v1.Forget.id:type_name -> onced.command.v1.ID
 	6,  // 47: onced.command.v1.Erase.records:type_name -> onced.command.v1.ID
 	6,  // 48: onced.command.v1.Erase.values:type_name -> onced.command.v1.ID
@@ -4214,19 +4325,21 @@ var file_fsm_command_command_proto_depIdxs = []int32{
 	34, // 53: onced.command.v1.WriteValues.writes:type_name -> onced.command.v1.ValueWrite
 	36, // 54: onced.command.v1.Import.items:type_name -> onced.command.v1.Item
 	6,  // 55: onced.command.v1.Item.id:type_name -> onced.command.v1.ID
-	40, // 56: onced.command.v1.Item.response:type_name -> onced.command.v1.Response
+	41, // 56: onced.command.v1.Item.response:type_name -> onced.command.v1.Response
 	11, // 57: onced.command.v1.Item.subject:type_name -> onced.command.v1.Subject
-	38, // 58: onced.command.v1.ChangeRoutes.claims:type_name -> onced.command.v1.Claim
-	39, // 59: onced.command.v1.Claim.settings:type_name -> onced.command.v1.Setting
-	41, // 60: onced.command.v1.Response.headers:type_name -> onced.command.v1.Header
-	2,  // 61: onced.command.v1.Frame.commands:type_name -> onced.command.v1.Command
-	44, // 62: onced.command.v1.Results.results:type_name -> onced.command.v1.Result
-	0,  // 63: onced.command.v1.Result.status:type_name -> onced.command.v1.ProposalStatus
-	64, // [64:64] is the sub-list for method output_type
-	64, // [64:64] is the sub-list for method input_type
-	64, // [64:64] is the sub-list for extension type_name
-	64, // [64:64] is the sub-list for extension extendee
-	0,  // [0:64] is the sub-list for field type_name
+	37, // 58: onced.command.v1.Item.operation:type_name -> onced.command.v1.OpenOperation
+	8,  // 59: onced.command.v1.OpenOperation.call:type_name -> onced.command.v1.Call
+	39, // 60: onced.command.v1.ChangeRoutes.claims:type_name -> onced.command.v1.Claim
+	40, // 61: onced.command.v1.Claim.settings:type_name -> onced.command.v1.Setting
+	42, // 62: onced.command.v1.Response.headers:type_name -> onced.command.v1.Header
+	2,  // 63: onced.command.v1.Frame.commands:type_name -> onced.command.v1.Command
+	45, // 64: onced.command.v1.Results.results:type_name -> onced.command.v1.Result
+	0,  // 65: onced.command.v1.Result.status:type_name -> onced.command.v1.ProposalStatus
+	66, // [66:66] is the sub-list for method output_type
+	66, // [66:66] is the sub-list for method input_type
+	66, // [66:66] is the sub-list for extension type_name
+	66, // [66:66] is the sub-list for extension extendee
+	0,  // [0:66] is the sub-list for field type_name
 }
 
 func init() { file_fsm_command_command_proto_init() }
@@ -4263,7 +4376,7 @@ func file_fsm_command_command_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_fsm_command_command_proto_rawDesc), len(file_fsm_command_command_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   44,
+			NumMessages:   45,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

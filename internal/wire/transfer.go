@@ -15,31 +15,32 @@ import (
 
 // itemBody is an item of an import or an export (spec §5.16).
 type itemBody struct {
-	Tenant        string            `json:"tenant"`
-	Scope         string            `json:"scope"`
-	Key           *string           `json:"key,omitzero"`
-	KeyBase64     []byte            `json:"key_base64,omitzero"`
-	State         *state            `json:"state"`
-	Fingerprint   *string           `json:"fingerprint,omitzero"`
-	Attempt       uint32            `json:"attempt,omitzero"`
-	Route         string            `json:"route,omitzero"`
-	Request       string            `json:"request,omitzero"`
-	CreatedAt     eventTime         `json:"created_at,omitzero"`
-	CompletedAt   eventTime         `json:"completed_at,omitzero"`
-	ExpiresAt     expiryTime        `json:"expires_at,omitzero"`
-	Retention     positiveDuration  `json:"retention,omitzero"`
-	Tombstone     duration          `json:"tombstone,omitzero"`
-	UnknownReason string            `json:"unknown_reason,omitzero"`
-	Checkpoint    jsontext.Value    `json:"checkpoint,omitzero"`
-	Response      *responseBody     `json:"response,omitzero"`
-	Subject       subjectBody       `json:",embed"`
-	Declined      bool              `json:"declined,omitzero"`
-	Allowed       bool              `json:"allowed,omitzero"`
-	OrderStatus   onced.OrderStatus `json:"order_status,omitzero"`
-	Value         *string           `json:"value,omitzero"`
-	ValueBase64   []byte            `json:"value_base64,omitzero"`
-	Erased        bool              `json:"erased,omitzero"`
-	ErasedLabels  labels            `json:"erased_labels,omitzero"`
+	Tenant        string               `json:"tenant"`
+	Scope         string               `json:"scope"`
+	Key           *string              `json:"key,omitzero"`
+	KeyBase64     []byte               `json:"key_base64,omitzero"`
+	State         *state               `json:"state"`
+	Fingerprint   *string              `json:"fingerprint,omitzero"`
+	Attempt       uint32               `json:"attempt,omitzero"`
+	Route         string               `json:"route,omitzero"`
+	Request       string               `json:"request,omitzero"`
+	CreatedAt     eventTime            `json:"created_at,omitzero"`
+	CompletedAt   eventTime            `json:"completed_at,omitzero"`
+	ExpiresAt     expiryTime           `json:"expires_at,omitzero"`
+	Retention     positiveDuration     `json:"retention,omitzero"`
+	Tombstone     duration             `json:"tombstone,omitzero"`
+	UnknownReason string               `json:"unknown_reason,omitzero"`
+	Checkpoint    jsontext.Value       `json:"checkpoint,omitzero"`
+	Response      *responseBody        `json:"response,omitzero"`
+	Subject       subjectBody          `json:",embed"`
+	Declined      bool                 `json:"declined,omitzero"`
+	Allowed       bool                 `json:"allowed,omitzero"`
+	OrderStatus   onced.OrderStatus    `json:"order_status,omitzero"`
+	Operation     *onced.OpenOperation `json:"operation,omitzero"`
+	Value         *string              `json:"value,omitzero"`
+	ValueBase64   []byte               `json:"value_base64,omitzero"`
+	Erased        bool                 `json:"erased,omitzero"`
+	ErasedLabels  labels               `json:"erased_labels,omitzero"`
 	// ValueErased replaces both "value" and "erased", so that a program that ignores it does not see an empty value.
 	ValueErased bool `json:"value_erased,omitzero"`
 }
@@ -70,6 +71,7 @@ func newItem(i onced.Item) itemBody {
 		Retention: positiveDuration(i.Retention), Tombstone: duration(i.Tombstone),
 		UnknownReason: i.UnknownReason, Checkpoint: i.Checkpoint, Response: newResponse(i.Response),
 		Subject: newSubject(i.Subject), ErasedLabels: erasedLabels(i.Subject), Declined: i.Declined, Allowed: i.Allowed, OrderStatus: i.OrderStatus,
+		Operation: i.Operation,
 	}
 	b.Key, b.KeyBase64 = textOrBytes(string(i.Key))
 	switch {
@@ -132,7 +134,7 @@ func (b *itemBody) item() (onced.Item, error) {
 		Fingerprint: b.Fingerprint, Attempt: b.Attempt, Route: b.Route, Request: b.Request,
 		UnknownReason: b.UnknownReason, Checkpoint: b.Checkpoint, Response: response,
 		Subject: b.Subject.withErased(b.ErasedLabels), Declined: b.Declined, Allowed: b.Allowed, Erased: b.Erased || b.ValueErased,
-		OrderStatus: b.OrderStatus,
+		OrderStatus: b.OrderStatus, Operation: b.Operation,
 	}, err
 }
 

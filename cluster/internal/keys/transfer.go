@@ -37,6 +37,11 @@ func (k *Calls) Import(ctx context.Context, r onced.ImportRequest) ([]onced.Impo
 			return nil, err
 		}
 	}
+	if slices.ContainsFunc(r.Items, func(i onced.Item) bool { return i.Operation != nil }) {
+		if err := k.awaitNamedLevel(ctx); err != nil {
+			return nil, err
+		}
+	}
 	result, err := k.submit(ctx, fsm.ImportCommand(r), propose.CallerOwner)
 	if err != nil {
 		return nil, err

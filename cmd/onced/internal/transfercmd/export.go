@@ -122,6 +122,9 @@ var unknownOrder = regexp.MustCompile(`\b(pays|order_status)" is unknown`)
 
 // explainOldNode replaces the error of a node that does not have the endpoints for imports and exports, or labels.
 func explainOldNode(err error) error {
+	if onced.CodeOf(err) == onced.CodeInvalidRequest && strings.Contains(err.Error(), `operation" is unknown`) {
+		return errors.New("entries are named operations, which need feature level 10, but the node runs an earlier release; upgrade all nodes")
+	}
 	if onced.CodeOf(err) == onced.CodeInvalidRequest && unknownOrder.MatchString(err.Error()) {
 		return errors.New("entries have pays, which needs feature level 9, but the node runs an earlier release; upgrade all nodes")
 	}
