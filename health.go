@@ -213,6 +213,7 @@ func (s *ClusterStatus) addHints(now time.Time) {
 		s.Hints = append(s.Hints, "add a lookup to the route, so that the gateway settles its unknown keys; "+
 			"if the route has one, the gateway's log says why it fails: see docs/gateway.md#lookups")
 	}
+	s.Hints = append(s.Hints, s.explainStops()...)
 	var versions []string
 	for _, m := range s.Members {
 		if m.Version != "" && !slices.Contains(versions, m.Version) {
@@ -222,6 +223,39 @@ func (s *ClusterStatus) addHints(now time.Time) {
 	if len(versions) > 1 {
 		s.Hints = append(s.Hints, fmt.Sprintf("the nodes run different versions (%s): finish the upgrade", strings.Join(versions, ", ")))
 	}
+}
+
+// explainStops returns a hint for each reason why named operations wait for a person.
+func (s *ClusterStatus) explainStops() (hints []string) {
+	for _, k := range s.UnknownKeys {
+		if k.Stopped > 0 {
+			hints = append(hints, "a named operation waits for a person, because "+k.StopReason.Explanation()+": "+k.StopReason.Remedy()+
+				"; see docs/troubleshooting.md#a-named-operation-has-stopped")
+		}
+	}
+	slices.Sort(hints)
+	return slices.Compact(hints)
+}
+
+// Remedy returns what an operator should do, as a clause.
+func (s StopReason) Remedy() string {
+	switch s {
+	case StoppedByStep:
+		return "find out whether the step happened, and settle it"
+	case StoppedByCode:
+		return "deploy a function that can continue, and resume it"
+	case StoppedUnclaimed:
+		return "start a process that registers its name, with the same scope and a token of the same tenant"
+	case StoppedByCrashes:
+		return "fix what ends the process, and resume it"
+	case StoppedByAge:
+		return "fix the error in the log of its service, and resume it"
+	case StoppedByGap:
+		return "resume it while the gap is open, or after you have checked that no further step has run"
+	case StoppedByErasure:
+		return "finish or undo it by hand, and settle it as completed"
+	}
+	return "remove the cause, and resume it"
 }
 
 // StaysUnknown reports whether an outcome has been unknown for so long that a lookup will probably not settle it.

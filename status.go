@@ -56,8 +56,12 @@ type UnknownKeys struct {
 	Route string  `json:"route"` // "" for records without a route, "other" for all routes after the first 100
 	Count int     `json:"count"`
 	Since Instant `json:"since"` // when the outcome of the oldest one became unknown
-	// Unfinished is how many of Count are operations that a retry would resume; see Record.Unfinished.
+	// Unfinished is how many of Count are operations that can be resumed; see Record.Unfinished.
 	Unfinished int `json:"unfinished,omitzero"`
+	// Resuming and Stopped are how many of Unfinished are named operations that go on by themselves, and that wait for a person.
+	Resuming   int        `json:"resuming,omitzero"`
+	Stopped    int        `json:"stopped,omitzero"`
+	StopReason StopReason `json:"stop_reason,omitzero"` // the most frequent one
 }
 
 // Member is a node that belongs to the cluster.

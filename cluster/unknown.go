@@ -9,6 +9,7 @@ import (
 	"github.com/onced/onced"
 	"github.com/onced/onced/cluster/internal/keys"
 	"github.com/onced/onced/fsm"
+	"github.com/onced/onced/internal/incident"
 	"github.com/onced/onced/protect"
 	"github.com/onced/onced/store"
 )
@@ -30,9 +31,13 @@ func (n *Node) watchUnknown() {
 		if serving := n.servingTerm.Load(); serving != term {
 			term, logged = serving, 0 // the previous leader may not have logged the last ones
 		}
-		now := onced.Instant(n.table.Meta().Clock)
-		scan := unknownScan{now: now, from: logged, routes: map[string]onced.UnknownKeys{}}
-		add := func(row store.ListRow) error {
+		meta := n.table.Meta()
+		now := onced.Instant(meta.Clock)
+		scan := unknownScan{now: now, from: logged, routes: map[string]onced.UnknownKeys{}, stops: map[routeStop]int{}}
+		add := func(row store.ListRow) (err error) {
+			if row.Row, err = meta.Shown(row.ID, row.Row, n.table.Row); err != nil {
+				return err
+			}
 			scan.add(row)
 			return n.ctx.Err()
 		}
@@ -67,16 +72,31 @@ func (n *Node) watchUnknown() {
 type unknownScan struct {
 	now, from onced.Instant // new records became unknown between from and now
 	routes    map[string]onced.UnknownKeys
+	stops     map[routeStop]int
 	newest    []onced.Record // at least the last maxUnknownLines of the new records
 	newCount  int
 }
 
+type routeStop struct {
+	route  string
+	reason onced.StopReason
+}
+
+// keepsFailing reports whether a row is a named operation that has begun no new step since an attempt failed. It counts even
+// while it runs, so that its alert does not end with each resume.
+func keepsFailing(r *fsm.Row) bool {
+	return r.Extra != nil && r.Extra.Named != nil && r.Extra.Named.Errors+r.Extra.Named.Crashes > 0 && !r.IsErased()
+}
+
 func (s *unknownScan) add(row store.ListRow) {
-	if row.Row.StateAt(int64(s.now)) != onced.StateUnknown || row.ID.Scope == protect.InternalScope {
+	if row.Row.StateAt(int64(s.now)) != onced.StateUnknown && !keepsFailing(row.Row) || row.ID.Scope == protect.InternalScope {
 		return
 	}
 	record := fsm.RecordOf(row.ID, row.Row, int64(s.now))
 	since := record.UnknownSince()
+	if record.Operation != nil {
+		since = incident.Since(record)
+	}
 	name := record.Route
 	if _, ok := s.routes[name]; !ok && len(s.routes) >= maxUnknownRoutes {
 		name = otherRoutes
@@ -86,18 +106,34 @@ func (s *unknownScan) add(row store.ListRow) {
 		route.Route, route.Since = name, since
 	}
 	route.Count++
-	if record.Unfinished {
+	if record.Operation != nil && record.ErasedAt == 0 {
+		s.countNamed(&route, record.Operation.Stopped)
+	} else if record.Unfinished {
 		route.Unfinished++
 	}
 	s.routes[name] = route
 
 	// Log entries that are not applied yet can have the time now, so the next scan covers it.
-	if since < s.from || since >= s.now {
+	// A named operation usually heals by itself, and its service logs why it fails.
+	if since < s.from || since >= s.now || record.Operation != nil {
 		return
 	}
 	s.newCount++
 	if s.newest = append(s.newest, record); len(s.newest) >= 2*maxUnknownLines {
 		s.newest = s.lines()
+	}
+}
+
+func (s *unknownScan) countNamed(route *onced.UnknownKeys, reason onced.StopReason) {
+	route.Unfinished++
+	if reason == "" {
+		route.Resuming++
+		return
+	}
+	route.Stopped++
+	stop := routeStop{route.Route, reason}
+	if s.stops[stop]++; s.stops[stop] > s.stops[routeStop{route.Route, route.StopReason}] {
+		route.StopReason = reason
 	}
 }
 

@@ -5,10 +5,12 @@ import (
 	"cmp"
 	"context"
 	"crypto/tls"
+	"fmt"
 	"io"
 	"net/http"
 	"net/http/cookiejar"
 	"net/http/httptest"
+	"os"
 	"strings"
 	"testing"
 
@@ -193,5 +195,19 @@ func TestStream(t *testing.T) {
 	defer response.Body.Close()
 	if line, err := bufio.NewReader(response.Body).ReadString('\n'); line != "event: cluster\n" {
 		t.Errorf("got %q, %v", line, err)
+	}
+}
+
+func TestStopTextsAreThoseOfTheCommands(t *testing.T) {
+	script, err := os.ReadFile("static/named.js")
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, s := range []onced.StopReason{
+		onced.StoppedByStep, onced.StoppedByCode, onced.StoppedUnclaimed, onced.StoppedByCrashes, onced.StoppedByAge, onced.StoppedByGap, onced.StoppedByErasure,
+	} {
+		if line := fmt.Sprintf("%s: ['%s', '%s'],", s, s.Explanation(), s.Remedy()); !strings.Contains(string(script), line) {
+			t.Errorf("named.js lacks the line %s", line)
+		}
 	}
 }

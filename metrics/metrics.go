@@ -88,6 +88,8 @@ func New(o Options) *Metrics {
 			onced.CodeGuardInProgress:   byTenant("onced_guard_in_progress_total", "Reserves that a guard refused because another key was running."),
 			onced.CodeGuardUnknown:      byTenant("onced_guard_unknown_total", "Reserves that a guard refused because the outcome of another key was unknown."),
 			onced.CodeGuardDone:         byTenant("onced_guard_already_done_total", "Reserves that a guard refused because another key had succeeded."),
+			onced.CodePending:           byTenant("onced_pending_total", "Reserves that were refused because their named operation was running or stopped."),
+			onced.CodePaymentCanceled:   byTenant("onced_payment_canceled_total", "Reserves of a payment step that were refused because its resumed operation must no longer pay."),
 		},
 		failed: register.NewCounter(prometheus.CounterOpts{
 			Name: "onced_unavailable_total", Help: "Reserves that failed because the cluster was unreachable or overloaded, or did not decide in time.",

@@ -177,11 +177,13 @@ func knowledge(s onced.ClusterStatus) int {
 
 // stuckKeys describes the unknown keys and the unfinished operations on routes where no lookup or retry ends them.
 func (r *statusReport) stuckKeys() (texts []string) {
-	unknown, unfinished := 0, 0
+	unknown, unfinished, resuming, stopped := 0, 0, 0, 0
 	for _, keys := range r.UnknownKeys {
+		stopped += keys.Stopped
 		if onced.StaysUnknown(keys.Since, time.Now()) {
 			unknown += keys.Count - keys.Unfinished
-			unfinished += keys.Unfinished
+			unfinished += awaitingRetry(keys)
+			resuming += keys.Resuming
 		}
 	}
 	if unknown > 0 {
@@ -190,8 +192,17 @@ func (r *statusReport) stuckKeys() (texts []string) {
 	if unfinished > 0 {
 		texts = append(texts, english.Plural(unfinished, "operation is", "operations are")+" unfinished")
 	}
+	if stopped > 0 {
+		texts = append(texts, english.Plural(stopped, "operation waits", "operations wait")+" for a person")
+	}
+	if resuming > 0 {
+		texts = append(texts, english.Plural(resuming, "operation is", "operations are")+" still being resumed")
+	}
 	return texts
 }
+
+// awaitingRetry counts the unfinished operations without a name.
+func awaitingRetry(k onced.UnknownKeys) int { return k.Unfinished - k.Resuming - k.Stopped }
 
 // print prints the report for people.
 func (r *statusReport) print(w io.Writer) error {
@@ -265,8 +276,12 @@ func (r *statusReport) printBackup(w io.Writer) {
 func (r *statusReport) printUnknownKeys(w io.Writer) {
 	r.printByRoute(w, "UNKNOWN KEYS", func(k onced.UnknownKeys) int { return k.Count - k.Unfinished },
 		"These operations may or may not have happened.", "--state unknown")
-	r.printByRoute(w, "UNFINISHED", func(k onced.UnknownKeys) int { return k.Unfinished },
+	r.printByRoute(w, "UNFINISHED", awaitingRetry,
 		"These operations have started some of their steps, and continue when a client retries.", "--unfinished")
+	r.printByRoute(w, "RESUMING", func(k onced.UnknownKeys) int { return k.Resuming },
+		"These operations are being resumed. If one keeps failing, the log of its service says why.", "--unfinished")
+	r.printByRoute(w, "STOPPED", func(k onced.UnknownKeys) int { return k.Stopped },
+		"These operations wait for a person, who can continue them with onced keys resume.", "--unfinished")
 }
 
 // printByRoute prints the routes whose count is not 0. filter is the flag with which onced keys list shows their keys.

@@ -4,7 +4,7 @@ import {hasSession, signOut} from './api.js';
 import {element, number} from './dom.js';
 import {keyPage} from './key.js';
 import {follow, live, unfollow} from './live.js';
-import {overview, unknownCount} from './overview.js';
+import {overview, stoppedCount, unknownCount} from './overview.js';
 import {mayChooseTenant, mayReadHealth, mayReadKeys, resume, session, signInPage} from './session.js';
 import {unknownPage} from './unknown.js';
 
@@ -92,7 +92,7 @@ addEventListener('keydown', event => {
 });
 
 live.addEventListener('cluster', () => {
-  const badge = document.querySelector('#unknown-count'), count = unknownCount(live.cluster);
+  const badge = document.querySelector('#unknown-count'), count = unknownCount(live.cluster) + stoppedCount(live.cluster);
   badge.hidden = count === 0 || !mayChooseTenant(); // The number includes the keys of all tenants.
   badge.textContent = number(count);
 });

@@ -58,6 +58,7 @@ export function blockEnd(record) {
       pays?.proof && !record.once_per && ', or when the lookup says failed', pays && '. After that, the lookup alone decides'];
   }
   if (record.state !== 'unknown') return 'no sooner than this attempt';
+  if (record.unfinished && record.operation) return `no sooner than the operation, which ${record.operation.stopped ? 'waits for a person' : 'is being resumed'}`;
   if (record.imported || record.erased_at) return 'when an operator settles this key';
   if (record.unfinished) return 'when a retry with this key finishes the operation, or an operator settles it';
   if (!followsOrder(record)) return 'when this key is settled';
@@ -80,7 +81,7 @@ export function standing(record) {
   const sentence = (title, ...rest) => [element('strong', {}, title), ' ', rest];
   if (!guard) return declined ? [sentence('It was declined,', 'so it had no effect.')] : [];
   const keys = ['new keys for ', guardedThing(record, guard)];
-  const until = hasEnded(record) ? '' : record.state === 'unknown' ? ' while its outcome is unknown' : ' while it is running';
+  const until = hasEnded(record) || record.operation ? '' : record.state === 'unknown' ? ' while its outcome is unknown' : ' while it is running';
   return [
     blocks && sentence('It blocks', keys, until, '. The block ends ', blockEnd(record), '.'),
     order_status === 'failed' && sentence('The payment has failed or was undone,', blocks ? 'but once_per still counts it.' : 'so it does not block its order.'),

@@ -9,8 +9,9 @@ import {decisionTitle, freesKey, isStep} from './records.js';
  * @typedef {{number: number, started_at?: string, unknown_at?: string, unknown_reason?: string, operation_attempt?: number,
  *   outcome: 'running' | 'unknown' | 'executed' | 'not_executed', settled_by?: 'holder' | 'lookup' | 'operator', settled_at?: string}} Attempt
  * @typedef {ID & {at: string, who: string, action: string, reason: string}} Decision
+ * @typedef {{name: string, resume_at?: string, stopped?: string}} Progress
  * @typedef {ID & {state: string, attempt?: number, on_lapse?: string, imported?: boolean, lookup?: object, steps?: string[],
- *   unfinished?: boolean, unknown_reason?: string, lease_expires_at?: string, order_status?: string}} KeyRecord
+ *   unfinished?: boolean, operation?: Progress, unknown_reason?: string, lease_expires_at?: string, order_status?: string}} KeyRecord
  * @typedef {{name: string, record: KeyRecord, attempts: Attempt[], decisions?: Decision[]}} Step
  * @typedef {{attempts: Attempt[], steps: Step[], step?: object, decisions?: Decision[]}} History Only operators get the decisions.
  * @typedef {{kind: string, at?: string, title: string, detail?: string}} Event

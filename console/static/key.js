@@ -6,6 +6,7 @@ import {allow} from './allow.js';
 import {followsOrder, guardsOf, hasEnded, standing, subjectCard} from './guards.js';
 import {attemptEvents, doubts, loadHistory, settlement} from './history.js';
 import {live} from './live.js';
+import {explainNamed, resume} from './named.js';
 import {decisionTitle, freesKey, isStep, keyLink, mayRepeat} from './records.js';
 import {responseView} from './response.js';
 import {maySettle} from './session.js';
@@ -78,8 +79,11 @@ function settleButtons(record, {steps}, refresh) {
   if (record.state !== 'unknown') return [];
   if (!record.unfinished && !record.steps) return button('Settle…', record, 'primary');
   const blocking = blockingSteps(steps);
-  if (blocking.length === 0) return button('Mark as completed…', record);
-  return blocking.filter(step => step.record.state === 'unknown').map(step => button(`Settle the step ${step.name}…`, step.record, 'primary'));
+  return [
+    ...blocking.filter(step => step.record.state === 'unknown').map(step => button(`Settle the step ${step.name}…`, step.record, 'primary')),
+    record.unfinished && record.operation && element('button', {class: record.operation.stopped && blocking.length === 0 && 'primary', click: () => resume(record, refresh)}, 'Resume…'),
+    blocking.length === 0 && button('Mark as completed…', record),
+  ];
 }
 
 async function copyLink({currentTarget: button}) {
@@ -99,7 +103,8 @@ function attemptNumber(record, {attempts}) { return attempts.at(-1)?.number ?? r
 
 // explain returns what the state of a record means, and what a retry receives.
 function explain(record, history) {
-  const {headline, details, retry} = record.unfinished ? explainUnfinished(history.steps) : explainState(record, history);
+  const {headline, details, retry} = !record.unfinished ? explainState(record, history) :
+    record.operation ? explainNamed(record.operation, record.unknown_reason) : explainUnfinished(history.steps);
   const erased = record.erased_at && ['Its content was erased at ', time(record.erased_at), '.'];
   return {headline, details: [...doubts(record, history), ...stepDoubts(history.steps), erased, ...details].filter(Boolean), retry};
 }
@@ -119,7 +124,7 @@ function explainState(record, history) {
       return {
         headline: title,
         details: [
-          detail && `Reason: ${detail}`, record.steps && history.attempts.length > 1 && 'It was interrupted, and a retry resumed it.',
+          detail && `Reason: ${detail}`, record.steps && history.attempts.length > 1 && 'It was interrupted, and then resumed.',
           expires_at ? ['The record is kept until ', time(expires_at), '.'] : 'The record is kept as long as its operation.',
         ],
         retry: record.erased_at ? `receives 409 response_not_kept. The ${it} does not run again.` : omitted ? `receives 409 response_not_kept, because the body of the response was not stored. The ${it} does not run again.` :
@@ -130,7 +135,8 @@ function explainState(record, history) {
       if (mayRepeat(record)) return {headline: 'The last attempt did not finish', details: [`The ${it} is marked as safe to repeat.`], retry: `runs the ${it} again${unlessDone}.`};
       return {
         headline: `The ${it} is running`, details: [['The lease expires at ', time(lease_expires_at), ' unless it is renewed.']],
-        retry: 'receives 409 request_in_progress. The client can try again later with the same key.',
+        retry: record.operation && !record.erased_at ? 'waits for the result, or receives 409 operation_pending.' :
+          'receives 409 request_in_progress. The client can try again later with the same key.',
       };
     case 'unknown': {
       const unless = record.erased_at ? '' : record.lookup || followsOrder(record) ? ', unless a lookup finds out what happened' : record.service ? ', unless the gateway finds out what happened' : '';
@@ -201,11 +207,12 @@ const labels = {
 
 function facts(record, history) {
   const {count, since, complete} = history.replays, values = {...record, attempt: record.attempt && attemptNumber(record, history)};
-  if (record.steps) values.on_lapse = 'resume';
+  if (record.steps || record.operation) values.on_lapse = 'resume';
   const fact = (label, ...value) => element('div', {}, element('dt', {}, label), element('dd', {}, value));
   return element('dl', {class: 'facts'},
     isStep(record) && fact('Key for the provider', element('code', {}, record.key)),
     Object.entries(labels).filter(([name]) => values[name]).map(([name, label]) => fact(label, element('code', {}, values[name]))),
+    record.operation && fact('Operation', element('code', {}, record.operation.name)),
     record.lookup?.name && fact('Lookup', element('code', {}, record.lookup.name)),
     record.lookup?.account && fact('Account', element('code', {}, record.lookup.account)),
     record.state === 'completed' && fact('Replays', `${complete ? '' : 'at least '}${number(count)} since `, time(since)));

@@ -113,7 +113,7 @@ function result(record) {
   if (record.declined) return 'declined';
   if (record.order_status) return record.order_status === 'paid' ? 'order paid' : 'payment failed';
   if (status >= 400) return 'may have succeeded';
-  return status >= 200 && status < 300 ? 'succeeded' : stateName({unfinished: false, ...record});
+  return status >= 200 && status < 300 ? 'succeeded' : stateName(record);
 }
 
 /** @param {Operation} record */

@@ -45,17 +45,22 @@ export function overview(_parameters, signal) {
     const {cluster, connected, samples} = live;
     if (!cluster) return;
     const stuck = unknownCount(cluster, maxUnknownAge), abandoned = unfinishedCount(cluster, maxUnknownAge);
+    const stopped = stoppedCount(cluster), resuming = sumRoutes(cluster, 0, keys => keys.resuming ?? 0);
     const details = [...cluster.problems, ...cluster.hints ?? []].map(text => sentence(text, cluster.members));
     if (connected && cluster.health === 'healthy' && stuck > 0) showHealth('degraded', `${plural(stuck, 'unknown outcome needs', 'unknown outcomes need')} to be settled`, details, '#unknown');
     else if (connected && cluster.members.some(hasLostKeys)) showHealth('no_majority', 'The cluster has lost keys', details);
+    else if (connected && cluster.health === 'healthy' && stopped > 0) showHealth('degraded', `${plural(stopped, 'operation waits', 'operations wait')} for a person`, details, unfinishedLink);
     else if (connected && cluster.health === 'healthy' && abandoned > 0) showHealth('degraded', `${plural(abandoned, 'operation is', 'operations are')} unfinished`, details, unfinishedLink);
     else if (connected) showHealth(cluster.health, headlines[cluster.health], details);
     else showHealth('unreachable', 'This node does not respond', ['This page shows the last state that the node reported.']);
-    const unknown = unknownCount(cluster), unfinished = unfinishedCount(cluster);
+    const unknown = unknownCount(cluster), unfinished = unfinishedCount(cluster) - stopped - resuming;
+    const unfinishedFigure = (title, count, text) => count > 0 ? figure(title, mayChooseTenant() ? element('a', {href: unfinishedLink}, number(count)) : number(count), text) : '';
     figures.replaceChildren(
       figure('Replays', number(live.replays), cluster.observed ? 'including duplicates that were only observed' : 'repeated requests that did not run again'),
       figure('Unknown outcomes', mayChooseTenant() ? element('a', {href: '#unknown'}, number(unknown)) : number(unknown), unknown ? 'operations that may have happened' : 'nothing to settle'),
-      unfinished > 0 ? figure('Unfinished', mayChooseTenant() ? element('a', {href: unfinishedLink}, number(unfinished)) : number(unfinished), 'operations that wait for a retry') : '',
+      unfinishedFigure('Unfinished', unfinished, 'operations that wait for a retry'),
+      unfinishedFigure('Resuming', resuming, 'operations that are being resumed'),
+      unfinishedFigure('Stopped', stopped, 'operations that wait for a person'),
       figure('Leader', cluster.leader || 'none', `term ${number(cluster.term)}`));
     showReports(reports, cluster);
     nodes.replaceChildren(nodeTable(cluster));
@@ -93,6 +98,9 @@ export function unknownCount(cluster, age) { return sumRoutes(cluster, age, ({co
 
 // unfinishedCount is like unknownCount, for unfinished operations.
 export function unfinishedCount(cluster, age) { return sumRoutes(cluster, age, ({unfinished = 0}) => unfinished); }
+
+// stoppedCount returns how many of the unfinished operations wait for a person.
+export function stoppedCount(cluster) { return sumRoutes(cluster, 0, ({stopped = 0}) => stopped); }
 
 function sumRoutes({unknown_keys = []}, age = 0, count) {
   return unknown_keys.filter(({since}) => Date.now() - Date.parse(since) >= age).reduce((sum, keys) => sum + count(keys), 0);

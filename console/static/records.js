@@ -3,7 +3,10 @@
 const stateNames = {absent: 'free', in_progress: 'running', completed: 'completed', unknown: 'unknown', expired: 'expired'};
 
 // stateName returns the state of a record in one word.
-export function stateName({state, unfinished}) { return unfinished ? 'unfinished' : stateNames[state]; }
+export function stateName(record) {
+  if (!record.unfinished) return stateNames[record.state];
+  return !record.operation ? 'unfinished' : record.operation.stopped ? 'stopped' : 'resuming';
+}
 
 // mayRepeat reports whether the next request runs the operation again, because it is marked as safe to repeat.
 export function mayRepeat(record) {
@@ -23,7 +26,7 @@ export function isInternal({scope}) { return scope === 'onced:gateway'; }
 // operation runs. Markers have no page.
 export function isMarker({scope}) { return scope.startsWith('onced:redis:'); }
 
-const actions = {completed: 'Marked as completed', released: 'Released', erased: 'Erased', deleted: 'Deleted', allowed: 'Another operation allowed'};
+const actions = {completed: 'Marked as completed', released: 'Released', resumed: 'Resumed', erased: 'Erased', deleted: 'Deleted', allowed: 'Another operation allowed'};
 
 // decisionTitle returns what an operator decided about a key, such as "Released by alice".
 export function decisionTitle({action, who}) { return `${actions[action]} by ${who}`; }

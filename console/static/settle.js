@@ -12,7 +12,7 @@ const shown = 5; // operations in the question
 // settle asks what happened to the operations of the records. done is called after some of them are settled. An
 // unfinished operation must be the only record, and can only be completed.
 export function settle(records, done) {
-  const one = records.length === 1, steps = records.filter(isStep), [{unfinished}] = records;
+  const one = records.length === 1, steps = records.filter(isStep), [{unfinished, operation}] = records;
   const it = steps.length === records.length ? 'step' : 'operation', these = one ? `this ${it}` : `these ${records.length} ${it}s`;
   const response = fieldset(one ? 'Retries receive this response' : 'Retries of all these requests receive this response', records.some(record => !isMarker(record) && !isStep(record)),
     field('Status', element('input', {name: 'status', type: 'number', min: 200, max: 599, required: true, placeholder: '201'})),
@@ -70,7 +70,8 @@ export function settle(records, done) {
         isStep(record) && element('small', {class: 'line'}, 'Key for the provider: ', element('code', {}, record.key)))),
       records.length > shown && element('li', {}, `and ${records.length - shown} more`)),
     unfinished ? [
-      element('p', {class: 'warning'}, 'The remaining steps will never run, and nothing undoes those that are done. To run the rest instead, repeat the request with its key.'),
+      element('p', {class: 'warning'}, 'The remaining steps will never run, and nothing undoes those that are done. To run the rest instead, ',
+        operation ? 'resume it.' : 'repeat the request with its key.'),
       choice('completed', 'Yes, I have finished or undone it', choose),
     ] : [
       choice('completed', one ? 'Yes, it happened' : 'Yes, all of them happened', choose),

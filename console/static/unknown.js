@@ -4,7 +4,8 @@ import {element, plural, since, time} from './dom.js';
 import {get} from './api.js';
 import {loadHistory} from './history.js';
 import {live} from './live.js';
-import {unfinishedCount, unknownCount} from './overview.js';
+import {progressText} from './named.js';
+import {stoppedCount, unfinishedCount, unknownCount} from './overview.js';
 import {decisionTitle, isInternal, isMarker, isStep, keyLink, keyName, requestLine, unfinishedLink} from './records.js';
 import {maySettle, mayChooseTenant, mayReadDecisions} from './session.js';
 import {settle} from './settle.js';
@@ -23,8 +24,8 @@ export async function unknownPage(parameters, signal) {
     'Find out what happened, for example from your payment provider, and settle the key.',
     !maySettle() && ' This requires a token with the role operator.');
   const aboutUnfinished = element('p', {class: 'hint'}, 'An unfinished operation has started some of its steps. ',
-    'It continues when a client repeats the request with the same key. Open it to see how far it got.');
-  const counts = () => live.cluster && `${unknownCount(live.cluster)} ${unfinishedCount(live.cluster)}`;
+    'A named one is resumed unless it waits for a person. Any other continues when a client repeats the request with the same key. Open it to see how far it got.');
+  const counts = () => live.cluster && `${unknownCount(live.cluster)} ${unfinishedCount(live.cluster)} ${stoppedCount(live.cluster)}`;
   const list = recordList(reload);
   const more = element('button', {click: loadMore}, 'Show more');
   const decisions = element('div');
@@ -95,18 +96,19 @@ function recordList(settled) {
     button.textContent = selected.size ? `Settle ${plural(selected.size, 'key')}…` : 'Select keys to settle them';
   }
   function row(record) {
-    const {key, tenant, attempt, attempts, step, unfinished, unknown_reason} = record, name = keyName(record), at = unknownSince(record);
+    const {key, tenant, attempt, attempts, step, unfinished, operation, unknown_reason} = record, name = keyName(record), at = unknownSince(record);
     const box = element('input', {type: 'checkbox', 'aria-label': `Select ${name}`, change: () => {
       if (box.checked) selected.set(box, record); else selected.delete(box);
       update();
     }});
     // What an unfinished operation needs depends on its steps, so it is settled on its own page.
-    return element('tr', {class: unfinished && 'unfinished'}, maySettle() && element('td', {class: 'select'}, !unfinished && box),
+    return element('tr', {class: unfinished && 'unfinished'}, maySettle() && element('td', {class: 'select'}, !unfinished && !operation && box),
       element('th', {scope: 'row'}, isMarker(record) ? key : element('a', {href: keyLink(record)}, name), element('small', {}, tenant, step && ` · ${key}`)),
       element('td', {'data-label': 'Request'}, requestLine(record) || '–'),
       element('td', {'data-label': 'Since', title: at}, since(at)),
       element('td', {'data-label': 'Attempts'}, attempts?.at(-1).number || attempt),
-      element('td', {'data-label': 'Reason'}, element('span', {}, unfinished && [element('strong', {}, 'Unfinished.'), ' Why it stopped: '], unknown_reason)));
+      element('td', {'data-label': 'Reason'}, element('span', {}, operation ? [element('strong', {}, progressText(operation)), ' Its last attempt: '] :
+        unfinished && [element('strong', {}, 'Unfinished.'), ' Why it stopped: '], unknown_reason)));
   }
   return {
     element: container,

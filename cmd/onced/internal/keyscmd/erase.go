@@ -32,7 +32,7 @@ type keysErase struct {
 
 // Help returns the details for --help.
 func (*keysErase) Help() string {
-	return "The command removes responses, results of steps, checkpoints, URLs, and the values of labels. Each key stays used until it " +
+	return "The command removes responses, inputs, results of steps, checkpoints, URLs, and the values of labels. Each key stays used until it " +
 		"expires, so a retry gets an error and does not run, and guards keep refusing other keys. This cannot be undone.\n\n" +
 		"It returns when the content has left the files of all nodes, or names the nodes that are down. It is safe to repeat. " +
 		"Without KEY, it counts first and asks for confirmation."

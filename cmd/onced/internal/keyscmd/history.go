@@ -69,7 +69,7 @@ func printHistory(w io.Writer, r onced.Record, h onced.KeyHistory, now time.Time
 		if r.OrderStatus == onced.OrderPaid && a.Outcome == onced.AttemptExecuted { // The lookup has not said which attempt paid.
 			a.SettledBy = ""
 		}
-		lines, decision := t.attemptLines(r.ID, a, len(r.Steps) > 0)
+		lines, decision := t.attemptLines(r.ID, a, len(r.Steps) > 0 || r.Operation != nil)
 		if a.Outcome == onced.AttemptUnknown && i < len(attempts)-1 && len(r.Steps) == 0 {
 			lines = append(lines, "never settled, so it may have run too")
 		}

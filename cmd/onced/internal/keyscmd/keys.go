@@ -22,6 +22,7 @@ type Command struct {
 	Get     keysGet     `cmd:"" help:"Show one record with its attempts, steps, and response, or the keys of an order."`
 	List    keysList    `cmd:"" help:"List the records of one tenant or of all tenants."`
 	Resolve keysResolve `cmd:"" help:"Settle records whose outcome is unknown, after you have found out what happened."`
+	Resume  keysResume  `cmd:"" help:"Continue named operations that wait for a person."`
 	Allow   keysAllow   `cmd:"" help:"Let one more operation pass a guard, such as a second payment for an order."`
 	Erase   keysErase   `cmd:"" help:"Remove the stored content of a key, a label, or a tenant from all nodes. Retries still do not run."`
 	Forget  keysForget  `cmd:"" help:"Delete a record, so that its key can be used again. It then no longer blocks other keys either. To remove a customer's data, use erase."`
@@ -213,7 +214,7 @@ type keysList struct {
 	cli.ClusterFlags
 	AllTenants bool    `help:"List the records of all tenants."`
 	State      string  `enum:",in_progress,completed,unknown,expired" default:"" placeholder:"STATE" help:"Only records in this state: in_progress, completed, unknown, or expired."`
-	Unfinished bool    `help:"Only operations that have started a step and wait for a retry."`
+	Unfinished bool    `help:"Only operations with steps or a name that were interrupted."`
 	Label      string  `placeholder:"[NAME=]VALUE" help:"Only operations with this label, such as order=A-1042, in the order of time. Without --tenant, it searches all tenants. For a value with an equals sign and any name, use =VALUE."`
 	Account    string  `env:"-" placeholder:"NAME" help:"Only keys of the tenants that are derived from this account, in the order of time."` // ONCED_ACCOUNT is for imports.
 	Prefix     string  `placeholder:"TEXT" help:"Only keys that begin with this text."`

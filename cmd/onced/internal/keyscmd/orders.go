@@ -88,6 +88,10 @@ func blockEnd(r onced.Record, now time.Time) string {
 		return "no sooner than this attempt"
 	case r.State != onced.StateUnknown:
 		return successEnd(r, now)
+	case r.Unfinished && stopReason(r) != "":
+		return "no sooner than the operation, which waits for a person, because " + cli.Printable(stopReason(r).Explanation())
+	case r.Unfinished && r.Operation != nil:
+		return "no sooner than the operation, which is being resumed"
 	case r.Imported || r.ErasedAt != 0:
 		return "when an operator settles this key"
 	case r.Unfinished:

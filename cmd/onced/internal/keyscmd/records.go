@@ -13,6 +13,7 @@ import (
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/cmd/onced/internal/cli"
+	"github.com/onced/onced/internal/incident"
 	"github.com/onced/onced/internal/wire"
 	"github.com/onced/onced/protect"
 )
@@ -50,6 +51,10 @@ func printRecord(a *cli.App, c *cli.ClusterFlags, r onced.Record, h onced.KeyHis
 		row("attempt", fmt.Sprint(attemptNumber(r)))
 		row("token", fmt.Sprint(uint64(r.Token)))
 		row("owner", cli.Printable(r.Owner))
+		if r.Operation != nil {
+			row("operation", cli.Printable(r.Operation.Name))
+			date("resume due", r.Operation.ResumeAt)
+		}
 		row("route", cli.Printable(r.Route))
 		row("request", cli.Printable(r.Request))
 		row("fingerprint", cli.Printable(r.Fingerprint))
@@ -82,9 +87,12 @@ func printRecord(a *cli.App, c *cli.ClusterFlags, r onced.Record, h onced.KeyHis
 	if r.Response != nil {
 		row("response", summary(r.Response))
 	}
-	if r.Unfinished {
+	switch {
+	case r.Operation != nil && r.State == onced.StateUnknown:
+		printNamedAdvice(row, r, h, now)
+	case r.Unfinished:
 		row("next", unfinishedAdvice(r, h, now))
-	} else {
+	default:
 		row("next", nextStep(r, now))
 	}
 	if err := t.Flush(); err != nil || r.Response == nil || r.Response.IsErased() {
@@ -95,7 +103,12 @@ func printRecord(a *cli.App, c *cli.ClusterFlags, r onced.Record, h onced.KeyHis
 
 // stateName returns the state of a record for people. An unfinished operation is known to have started.
 func stateName(r onced.Record) string {
-	if r.Unfinished {
+	switch {
+	case stopReason(r) != "":
+		return "stopped"
+	case r.Unfinished && r.Operation != nil:
+		return "resuming"
+	case r.Unfinished:
 		return "unfinished"
 	}
 	return r.State.String()
@@ -119,7 +132,7 @@ func nextStep(r onced.Record, now time.Time) string {
 	settle := fmt.Sprintf("check whether the operation happened, and run onced keys resolve --if-token %d", r.Token)
 	switch {
 	case r.State == onced.StateAbsent && isStep(r.ID):
-		return "the step is free, so a retry of its operation runs it, unless the operation is completed"
+		return "the step is free, so the next attempt of its operation runs it, unless the operation is completed"
 	case r.State == onced.StateAbsent:
 		return "the key is free, so the next retry runs the operation"
 	case r.State == onced.StateCompleted && r.OrderStatus == onced.OrderPaid:
@@ -127,7 +140,7 @@ func nextStep(r onced.Record, now time.Time) string {
 	case r.State == onced.StateCompleted && r.ErasedAt != 0:
 		return "a retry gets response_not_kept, and does not run"
 	case r.State == onced.StateCompleted && r.Step != nil && r.ExpiresAt == 0:
-		return "the operation is not completed yet; the next retry with its key receives this step's result"
+		return "the operation is not completed yet; its next attempt receives this step's result"
 	case r.State != onced.StateUnknown:
 		return ""
 	case r.ErasedAt != 0 && r.Step == nil && !mayRun(r, now):
@@ -316,7 +329,9 @@ func since(r onced.Record, now time.Time) string {
 	case onced.StateAbsent:
 		return ""
 	case onced.StateUnknown:
-		at = r.UnknownSince()
+		if at = r.UnknownSince(); r.Operation != nil {
+			at = incident.Since(r)
+		}
 	case onced.StateCompleted:
 		at = r.CompletedAt
 	case onced.StateExpired:
@@ -355,8 +370,11 @@ func details(r onced.Record, now time.Time) string {
 	case onced.StateInProgress:
 		return "lease ends " + relative(r.LeaseExpiresAt, now)
 	case onced.StateUnknown:
+		if reason := stopReason(r); reason != "" {
+			return "stopped: " + cli.Printable(reason.Explanation())
+		}
 		if r.Unfinished {
-			return "unfinished: " + cli.Printable(r.UnknownReason)
+			return stateName(r) + ": " + cli.Printable(r.UnknownReason)
 		}
 		return cli.Printable(r.UnknownReason)
 	case onced.StateCompleted:

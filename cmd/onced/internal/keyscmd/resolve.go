@@ -3,7 +3,6 @@ package keyscmd
 import (
 	"cmp"
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"maps"
@@ -229,11 +228,11 @@ func mayRun(r onced.Record, now time.Time) bool {
 	return now.Before(protect.MayRunUntil(r).Time())
 }
 
-// leaveOutSteps returns the records without unfinished operations, which a retry resumes, and without steps unless the
+// leaveOutSteps returns the records without unfinished operations, which can be resumed, and without steps unless the
 // command names them. It prints the number of the others.
 func (c *keysResolve) leaveOutSteps(a *cli.App, records []onced.Record) []onced.Record {
 	all := len(records)
-	records = slices.DeleteFunc(records, func(r onced.Record) bool { return r.Unfinished })
+	records = slices.DeleteFunc(records, func(r onced.Record) bool { return r.Unfinished || r.Operation != nil })
 	if n := all - len(records); n > 0 {
 		fmt.Fprintf(a.Stderr, "skipped %s; to see what one needs, run onced keys get KEY\n", english.Plural(n, "unfinished operation", ""))
 	}
@@ -274,7 +273,7 @@ func (c *keysResolve) find(ctx context.Context, a *cli.App, k cli.KeyClient) (fo
 			return nil, cli.Refuse(fmt.Errorf("--from: %w", err))
 		}
 		add(page)
-		return found, nil
+		return found, markNamed(ctx, k, found)
 	}
 	r := onced.ListRequest{AllTenants: c.AllTenants, State: onced.StateUnknown, Scope: c.Scope, Prefix: c.Prefix, Limit: onced.MaxListLimit}
 	if c.Key != nil {
@@ -290,6 +289,26 @@ func (c *keysResolve) find(ctx context.Context, a *cli.App, k cli.KeyClient) (fo
 			return found, nil
 		}
 	}
+}
+
+// markNamed sets the Operation of records from a file, from which a filter can have removed it.
+func markNamed(ctx context.Context, k cli.KeyClient, records []onced.Record) error {
+	named := map[onced.Token]*onced.Progress{}
+	r := onced.ListRequest{AllTenants: true, State: onced.StateUnknown, Limit: onced.MaxListLimit}
+	for more := true; more; more = r.Cursor != "" {
+		page, err := listReadable(ctx, k, &r)
+		if err != nil {
+			return err
+		}
+		for _, record := range page.Records {
+			named[record.Token] = record.Operation
+		}
+		r.Cursor = page.NextCursor
+	}
+	for i := range records {
+		records[i].Operation = named[records[i].Token]
+	}
+	return nil
 }
 
 func (c *keysResolve) selects(r onced.Record, now time.Time) bool {
@@ -346,20 +365,25 @@ func (c *keysResolve) confirm(a *cli.App, n int) error {
 // maxResolves limits the resolve calls in flight. After this many failures, the command stops.
 const maxResolves = 16
 
-// settlement settles many records and counts the results. The JSON is the output of the command.
+// settlement settles many records and counts the results.
 type settlement struct {
-	Settled int `json:"settled"`
-	Changed int `json:"changed"` // since the records were selected
-	Failed  int `json:"failed"`
+	Settled int
+	Changed int // since the records were selected
+	Failed  int
 
-	mu  sync.Mutex
-	bar *progress.Bar
+	verb string // settle or resume
+	mu   sync.Mutex
+	bar  *progress.Bar
 }
 
 // settle settles the records that still have the same token.
 func (c *keysResolve) settle(ctx context.Context, a *cli.App, k cli.KeyClient, request onced.ResolveRequest, records []onced.Record) error {
-	s := &settlement{bar: progress.New(a.Stderr)}
-	s.bar.Begin("settling", "keys")
+	s := &settlement{verb: "settle", bar: progress.New(a.Stderr)}
+	doing, done := "settling", "settled"
+	if request.Resume {
+		s.verb, doing, done = "resume", "resuming", "resumed"
+	}
+	s.bar.Begin(doing, "keys")
 	var running sync.WaitGroup
 	free := make(chan struct{}, maxResolves)
 	for _, r := range records {
@@ -379,15 +403,15 @@ func (c *keysResolve) settle(ctx context.Context, a *cli.App, k cli.KeyClient, r
 	s.bar.Finish()
 	s.Failed = len(records) - s.Settled - s.Changed // including those that were not tried
 	if c.JSON() {
-		if err := json.NewEncoder(a.Stdout).Encode(s); err != nil {
+		if _, err := fmt.Fprintf(a.Stdout, `{%q:%d,"changed":%d,"failed":%d}`+"\n", done, s.Settled, s.Changed, s.Failed); err != nil {
 			return err
 		}
 	} else {
-		fmt.Fprintf(a.Stdout, "\n%s settled, %s changed in the meantime, %s failed\n",
-			progress.Thousands(s.Settled), progress.Thousands(s.Changed), progress.Thousands(s.Failed))
+		fmt.Fprintf(a.Stdout, "\n%s %s, %s changed in the meantime, %s failed\n",
+			progress.Thousands(s.Settled), done, progress.Thousands(s.Changed), progress.Thousands(s.Failed))
 	}
 	if s.Failed > 0 {
-		return fmt.Errorf("%s could not be settled; fix the errors above, and run the command again", english.Plural(s.Failed, "key", ""))
+		return fmt.Errorf("%s could not be %s; fix the errors above, and run the command again", english.Plural(s.Failed, "key", ""), done)
 	}
 	return nil
 }
@@ -410,7 +434,7 @@ func (s *settlement) add(r onced.Record, err error, total int) {
 		s.bar.Printf("skipped %s of %s, because it has changed: %s", cli.Printable(string(r.Key)), cli.Printable(r.Tenant), cli.ErrorLine(err))
 	default:
 		s.Failed++
-		s.bar.Printf("could not settle %s of %s: %s", cli.Printable(string(r.Key)), cli.Printable(r.Tenant), cli.ErrorLine(err))
+		s.bar.Printf("could not %s %s of %s: %s", s.verb, cli.Printable(string(r.Key)), cli.Printable(r.Tenant), cli.ErrorLine(err))
 	}
 	s.bar.Step(s.Settled+s.Changed+s.Failed, total)
 }

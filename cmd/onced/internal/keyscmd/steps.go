@@ -85,7 +85,7 @@ func stepAdvice(r onced.Record, now time.Time) string {
 		keyCommand("resolve", operation, fmt.Sprintf(" --step=%s --if-token %d", cli.ShellQuote(r.Step.Name), r.Token)))
 	switch {
 	case r.Lookup != nil:
-		return fmt.Sprintf("repeat the request with its key, which looks up the step %s; if that does not settle it, %s", name, waitFirst(r, now, settle))
+		return fmt.Sprintf("a retry or a resume of the operation looks up the step %s; if that does not settle it, %s", name, waitFirst(r, now, settle))
 	case r.Timeout == 0:
 		return "make sure that no process is still running the operation, then " + settle
 	}
@@ -110,6 +110,12 @@ func (c *keysResolve) checkSteps(ctx context.Context, k cli.KeyClient, request o
 		return nil
 	case c.Result != nil:
 		return cli.Refuse(errors.New("--result: only allowed for a step; name it with --step, or set the operation's response with --status"))
+	}
+	if request.Response == nil {
+		if r, _ := k.Get(ctx, onced.GetRequest{ID: request.ID}); r.Operation != nil && r.ErasedAt == 0 && (!c.Force || len(r.Steps) > 0) {
+			return errors.New("a named operation is not released, because its caller expects it to end: resume it with onced keys resume, " +
+				"or finish it by hand and use --outcome completed; before its first step, --force drops it")
+		}
 	}
 	h, err := k.KeyHistory(ctx, request.ID)
 	if err != nil || len(h.Steps) == 0 { // The cluster enforces the rules. This only explains them.

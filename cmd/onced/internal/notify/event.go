@@ -27,21 +27,23 @@ type eventData struct {
 
 // subject describes an unknown outcome. It is the same in both events of an incident.
 type subject struct {
-	Incident     string        `json:"incident"`
-	ClusterID    string        `json:"cluster_id"`
-	Tenant       string        `json:"tenant"`
-	Scope        string        `json:"scope"`
-	Key          onced.Key     `json:"key"`
-	Step         *onced.Step   `json:"step,omitzero"`
-	Unfinished   bool          `json:"unfinished,omitzero"`
-	Route        string        `json:"route,omitzero"`
-	Request      string        `json:"request,omitzero"`
-	Order        string        `json:"order,omitzero"`
-	Attempt      uint32        `json:"attempt"` // like onced.Attempt.Number
-	UnknownSince onced.Instant `json:"unknown_since"`
-	Reason       string        `json:"unknown_reason"`
-	MayRunUntil  onced.Instant `json:"may_run_until,omitzero"`
-	Console      string        `json:"console,omitzero"`
+	Incident     string          `json:"incident"`
+	ClusterID    string          `json:"cluster_id"`
+	Tenant       string          `json:"tenant"`
+	Scope        string          `json:"scope"`
+	Key          onced.Key       `json:"key"`
+	Step         *onced.Step     `json:"step,omitzero"`
+	Unfinished   bool            `json:"unfinished,omitzero"`
+	Operation    *onced.Progress `json:"operation,omitzero"`
+	Advice       string          `json:"advice,omitzero"` // for a named operation
+	Route        string          `json:"route,omitzero"`
+	Request      string          `json:"request,omitzero"`
+	Order        string          `json:"order,omitzero"`
+	Attempt      uint32          `json:"attempt"` // like onced.Attempt.Number
+	UnknownSince onced.Instant   `json:"unknown_since"`
+	Reason       string          `json:"unknown_reason"`
+	MayRunUntil  onced.Instant   `json:"may_run_until,omitzero"`
+	Console      string          `json:"console,omitzero"`
 }
 
 func (s *subject) recordID() onced.ID { return onced.ID{Tenant: s.Tenant, Scope: s.Scope, Key: s.Key} }

@@ -14,9 +14,9 @@
 //   - The sender delivers the events in the outbox, and then deletes them.
 //
 // Invariants:
-//   - The ID of an event depends only on the record, so a step that is repeated causes at most a duplicate.
+//   - The ID of an event depends only on the record and its notes, so a step that is repeated causes at most a duplicate.
 //   - The event outcome.settled is not sent while the event outcome.unknown of its incident is in the outbox.
-//   - Responses and checkpoints are never part of an event.
+//   - Responses, inputs, and checkpoints are never part of an event.
 package notify
 
 import (

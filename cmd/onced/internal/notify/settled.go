@@ -36,7 +36,7 @@ func (n *Notifier) examineNote(ctx context.Context, listed onced.Record) (job, e
 	switch {
 	case err != nil:
 		return nil, err
-	case incidentOf(record) != e.Incident:
+	case !e.isAbout(record):
 	case record.State == onced.StateUnknown || record.State == onced.StateInProgress:
 		return nil, nil
 	default:
@@ -123,10 +123,10 @@ func (e *ended) settledAttempt(h onced.KeyHistory) *onced.Attempt {
 	return nil
 }
 
-// firstDecision returns the first decision of an operator since the incident began, or nil. An erasure settles nothing.
+// firstDecision returns the first decision of an operator since the incident began, or nil. An erasure or a resume settles nothing.
 func (e *ended) firstDecision(h onced.KeyHistory) *onced.Decision {
 	for _, d := range slices.Backward(h.Decisions) {
-		if d.At > e.UnknownSince && d.Action != onced.DecisionErased {
+		if d.At > e.UnknownSince && d.Action != onced.DecisionErased && d.Action != onced.DecisionResumed {
 			return &d
 		}
 	}

@@ -1,0 +1,73 @@
+// Says how an interrupted named operation goes on, and lets an operator resume it.
+
+import {element, time} from './dom.js';
+import {keyPath, post} from './api.js';
+
+/** @typedef {import('./guards.js').Operation} Operation */
+
+/**
+ * The explanation and the remedy for each reason of a stop. A test compares them with those of onced.StopReason.
+ * @type {Record<string, [string, string]>}
+ */
+const stops = {
+  step: ['a step may have happened, and no lookup can settle it', 'find out whether the step happened, and settle it'],
+  code: ['its function cannot continue from the steps that have begun', 'deploy a function that can continue, and resume it'],
+  no_process: ['no process with its name has taken it for a minute', 'start a process that registers its name, with the same scope and a token of the same tenant'],
+  crashes: ['its process has ended five times while running it', 'fix what ends the process, and resume it'],
+  age: ['it has not ended within a day', 'fix the error in the log of its service, and resume it'],
+  gap: ['it began before a restore, an import, or a loss of records', 'resume it while the gap is open, or after you have checked that no further step has run'],
+  erased: ['its input was erased', 'finish or undo it by hand, and settle it as completed'],
+};
+
+/**
+ * progressText returns a sentence that says whether an operation needs a person, and why.
+ * @param {import('./history.js').Progress} progress
+ */
+export function progressText({stopped}) { return stopped ? `It waits for a person, because ${stops[stopped]?.[0] ?? stopped}.` : 'It is being resumed.'; }
+
+/**
+ * explainNamed is like explainUnfinished.
+ * @param {import('./history.js').Progress} progress
+ * @param {string} reason why its last attempt has ended
+ */
+export function explainNamed({name, stopped, resume_at}, reason) {
+  const [explanation, remedy] = stops[stopped ?? ''] ?? [stopped];
+  return {
+    headline: stopped ? 'The operation waits for a person' : 'The operation is being resumed',
+    details: [
+      stopped ? `It has stopped, because ${explanation}.` : ['A process that has registered ', element('code', {}, name), ' continues it from ', time(resume_at), '.'],
+      ['Its last attempt was interrupted: ', element('bdi', {}, reason)],
+      remedy ? [element('strong', {}, 'What to do: '), `${remedy}.`] : 'If it keeps failing, the log of its service says why.',
+    ],
+    retry: stopped && stopped !== 'no_process' ? 'receives 409 operation_pending, and runs nothing.' : 'resumes it at once.',
+  };
+}
+
+/**
+ * resume asks for a reason, and resumes an operation. done is called after the record may have changed.
+ * @param {Operation} record
+ * @param {() => void} done
+ */
+export function resume(record, done) {
+  const reason = element('input', {name: 'reason', required: true, pattern: '.*\\S.*', maxlength: 1000, autocomplete: 'off', placeholder: 'The fix is deployed'});
+  const problem = element('p', {class: 'problem', role: 'alert'}), submit = element('button', {class: 'primary'}, 'Resume');
+  /** @param {SubmitEvent} event */
+  async function send(event) {
+    event.preventDefault();
+    submit.disabled = true;
+    await post(keyPath(record, '/resolve'), {token: record.token, outcome: 'resumed', reason: reason.value}, record.tenant).then(() => dialog.close(), error => {
+      submit.disabled = error.status === 404 || error.status === 409;
+      problem.textContent = submit.disabled ? 'Nothing was resumed, because the record has changed.' : error.message;
+    });
+    done();
+  }
+  const dialog = element('dialog', {'aria-labelledby': 'question', close: () => dialog.remove()}, element('form', {submit: send},
+    element('h2', {id: 'question'}, 'Resume this operation?'),
+    element('p', {}, 'The steps of ', element('code', {}, record.key), ' that are done return their stored results, and the others run.'),
+    record.operation?.stopped === 'gap' && element('p', {class: 'warning'},
+      'Unless the cluster has an open gap, a step that began after the backup or the export runs again, so a customer may pay twice.'),
+    element('label', {class: 'field'}, element('span', {}, 'Why can it continue?'), reason), problem,
+    element('div', {class: 'actions'}, submit, element('button', {type: 'button', click: () => dialog.close()}, 'Cancel'))));
+  document.body.append(dialog);
+  dialog.showModal();
+}
