@@ -26,7 +26,7 @@ import (
 // places are where a card number can reach a cluster. Each has its own number.
 var places = []string{
 	"response", "header", "response of 3 KB", "large response", "label", "URL", "checkpoint", "reason", "step", "forgotten response",
-	"small value", "large value", "replaced value",
+	"small value", "large value", "replaced value", "open input", "completed input", "released input",
 }
 
 func cardIn(place string) string {
@@ -120,6 +120,10 @@ func (v *vault) plant() {
 		Step: &onced.Step{Name: "pay", Key: checkout.Key, Token: operation.Record.Token},
 	}, `"`+cardIn("step")+`"`)
 
+	for _, place := range inputPlaces {
+		v.plantInput(id(place), place, cardIn(place))
+	}
+
 	conn, err := redis.Dial("tcp", v.Nodes[1].Redis, redis.DialUsername("acme"), redis.DialPassword("any"))
 	v.must(err)
 	defer conn.Close()
@@ -134,6 +138,27 @@ func (v *vault) plant() {
 	}
 }
 
+var inputPlaces = []string{"open input", "completed input", "released input"}
+
+// plantInput calls a named operation with a card, and leaves it in the state that its place names. Its label is its key.
+func (c *cluster) plantInput(id onced.ID, place, card string) {
+	ctx := c.t.Context()
+	r, err := c.Reserve(ctx, onced.ReserveRequest{
+		ID: id, Steps: true, Timeout: time.Second, Subject: &onced.Subject{Labels: map[string]string{"customer": string(id.Key)}},
+		Operation: &onced.Call{Name: "checkout", Account: "acme", Input: `{"card":"` + card + `"}`},
+	})
+	c.must(err)
+	switch place {
+	case "open input":
+		_, err = c.Complete(ctx, onced.CompleteRequest{ID: id, Token: r.Record.Token, Unknown: true})
+	case "completed input":
+		_, err = c.Complete(ctx, onced.CompleteRequest{ID: id, Token: r.Record.Token, Response: &onced.Response{Status: 200}})
+	default:
+		err = c.Release(ctx, onced.ReleaseRequest{ID: id, Token: r.Record.Token})
+	}
+	c.must(err)
+}
+
 func (v *vault) command(args ...string) output {
 	return run(v.t, append(args, "--nodes", strings.Join(v.URLs(), ","))...)
 }
@@ -141,7 +166,13 @@ func (v *vault) command(args ...string) output {
 // backUp saves a backup, which also moves a node's newest rows into compressed files.
 func (v *vault) backUp(n *nodes.Node) (path string, printed output) {
 	path = filepath.Join(v.backups, fmt.Sprint(time.Now().UnixNano()))
-	return path, run(v.t, "backup", path, "--nodes", "http://"+n.API).want(v.t, 0)
+	eventually(v.t, func() error {
+		if printed = run(v.t, "backup", path, "--nodes", "http://"+n.API); strings.Contains(printed.text, "another backup") { // a scheduled one
+			return fmt.Errorf("got %s", printed.text)
+		}
+		return nil
+	})
+	return path, printed.want(v.t, 0)
 }
 
 // leaked returns the places whose cards are below root.
@@ -171,7 +202,7 @@ func (v *vault) wantCards() {
 	v.t.Helper()
 	for _, n := range v.Nodes {
 		backup, _ := v.backUp(n)
-		for root, exceptions := range map[string][]string{n.Data: nil, backup: {"forgotten response", "replaced value"}} {
+		for root, exceptions := range map[string][]string{n.Data: nil, backup: {"forgotten response", "replaced value", "completed input", "released input"}} {
 			found := v.leaked(root)
 			for _, place := range places {
 				if found[place] == nil && place != "large response" && !slices.Contains(exceptions, place) {
@@ -243,6 +274,31 @@ func TestCardsAfterErasure(t *testing.T) {
 	}
 }
 
+// TestCardsInInputs erases inputs in each way. A released operation has no record, so only the log has its input.
+func TestCardsInInputs(t *testing.T) {
+	t.Parallel()
+	v := &vault{cluster: newCluster(t, 1, nil), backups: t.TempDir()}
+	v.start()
+	for _, way := range []string{"key", "label", "account"} {
+		for i, place := range inputPlaces {
+			name := fmt.Sprint(way, i)
+			v.plantInput(onced.ID{Tenant: onced.TenantOf(name), Key: onced.Key(name)}, place, cardIn(place))
+			if v.leaked(v.Nodes[0].Data)[place] == nil {
+				t.Errorf("the search does not find the %s", place)
+			}
+			selection := map[string]string{
+				"key": name + " --tenant " + onced.TenantOf(name), "label": "--label customer=" + name, "account": "--everything --account " + name,
+			}[way]
+			code := 0
+			if place == "released input" {
+				code = 1 // Nothing matches.
+			}
+			v.command(strings.Fields("keys erase --reason test --yes "+selection)...).want(t, code, "left the files of all nodes")
+			v.wantNoCards()
+		}
+	}
+}
+
 func TestCardsInNewEncryptedCluster(t *testing.T) {
 	t.Parallel()
 	v := startVault(t, true)
@@ -282,6 +338,12 @@ func TestCardsInNewEncryptedCluster(t *testing.T) {
 	if err != nil || !strings.Contains(record.UnknownReason, cardIn("reason")) || len(v.leaked(restored.dir)) > 0 {
 		t.Errorf("after a restore, got %+v, %v, and the files have %q", record, err, v.leaked(restored.dir))
 	}
+	v.cluster = restored
+	v.command("keys", "get", "open input", "--tenant", "acme").want(t, 0, onced.StoppedByGap.Explanation())
+	if resumed := v.command("keys", "resume", "--all-tenants", "--reason", "restored", "--yes").want(t, 0, "1 resumed"); strings.Contains(resumed.text, "WARNING") {
+		t.Errorf("the gap is open, but got:\n%s", resumed.text)
+	}
+	v.command("export", "-").want(t, 0, cardIn("open input"))
 }
 
 func TestCardsAfterTurningEncryptionOn(t *testing.T) {
