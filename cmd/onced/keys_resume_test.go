@@ -58,7 +58,7 @@ func TestKeysResume(t *testing.T) {
 	s.fail("is not released", "keys", "resolve", "one", "--outcome=released", "--reason=r")
 	const settleAll = "resolve --outcome completed --status 200 --reason r --yes"
 	wantText(t, keys(settleAll), "\n1 settled")
-	list := writeFile(t, fmt.Sprintf(`{"records":[{"tenant":"default","scope":"","key":"one","state":"unknown","token":%d}]}`, one.Token))
+	list := writeFile(t, fmt.Sprintf(`{"records":[{"tenant":"default","scope":"","key":"one","state":"unknown","token":%d}],"next_cursor":""}`, one.Token))
 	wantText(t, keys(settleAll+" --from "+list), "No unknown keys match")
 
 	keys("resume one --dry-run")
