@@ -1,4 +1,4 @@
-"""A checkout with three steps. If it is interrupted, a retry resumes it at the right step."""
+"""A checkout with three steps. If it is interrupted, any instance of the service finishes it."""
 
 import os
 from collections.abc import AsyncIterator
@@ -6,7 +6,7 @@ from contextlib import asynccontextmanager
 from typing import Any
 
 import httpx2
-from fastapi import FastAPI
+from fastapi import FastAPI, Request, Response
 from fastapi.responses import JSONResponse
 from psycopg_pool import AsyncConnectionPool
 from pydantic import BaseModel
@@ -21,31 +21,6 @@ db = AsyncConnectionPool(os.environ["DATABASE_URL"], open=False,
 provider = httpx2.AsyncClient(base_url=os.environ.get("PROVIDER", "http://127.0.0.1:4000"), timeout=None)
 
 
-@asynccontextmanager
-async def lifespan(_: FastAPI) -> AsyncIterator[None]:
-    async with db, provider:
-        await db.wait()
-        yield
-
-
-async def payment_status(order: str) -> str:
-    response = await provider.get("/charges", params={"order": order})
-    return "paid" if any(charge["paid"] for charge in response.raise_for_status().json()) else "unpaid"
-
-
-app = FastAPI(lifespan=lifespan)
-app.add_middleware(
-    onced.ASGIMiddleware,  # type: ignore[arg-type]
-    protect=["POST /checkout"],
-    account=lambda request: CUSTOMERS.get(request.header("Authorization")),
-    scope="checkout",
-    steps=True,
-    pays=onced.Pays(order=lambda request: request.json()["id"], lookup=payment_status, proof=True),
-    lease=int(os.environ.get("LEASE", 10)),  # how long a crash goes unnoticed
-    timeout=int(os.environ.get("TIMEOUT", 30)),  # by then, a step has taken effect, or it never will
-)
-
-
 class Order(BaseModel):
     id: str
     item: str
@@ -53,26 +28,66 @@ class Order(BaseModel):
     amount: int
 
 
-@app.post("/checkout")
-async def checkout(order: Order) -> JSONResponse:
-    operation = onced.current_operation()
-    assert operation is not None  # The middleware protects this route.
-
+async def run_checkout(operation: onced.Operation, fields: dict[str, Any]) -> dict[str, Any]:
+    order = Order(**fields)
     hold = await operation.astep("stock", lambda step: hold_stock(order, step.key), lookup=find_hold)
 
-    # A declined card is a result, not an error. It is stored, so every retry takes the same branch.
-    charge = await operation.astep("charge", lambda step: charge_card(order, step.key), lookup=find_charge)
-    if not charge["paid"]:
-        return JSONResponse({"hold": hold, "charge": charge["id"]}, 402)
+    async def undo() -> None:
+        await operation.astep("free", lambda _: free_stock(hold), on_lapse="retry")
 
-    # A second receipt does no harm, so this step needs no lookup.
-    await operation.astep("receipt", lambda step: send_receipt(order, charge["id"], step.key), on_lapse="retry")
-    return JSONResponse({"hold": hold, "charge": charge["id"]}, 201)
+    # A declined card is a result, not an error. It is stored, so every attempt takes the same branch.
+    try:
+        charge = await operation.astep("charge", lambda step: charge_card(order, step.key), pays=True, lookup=find_charge)
+    except onced.OncedError as error:
+        if error.code == "payment_canceled":
+            await undo()
+        raise
+
+    if charge["paid"]:  # A second receipt does no harm, so this step needs no lookup.
+        await operation.astep("receipt", lambda step: send_receipt(order, charge["id"], step.key), on_lapse="retry")
+    else:
+        await undo()
+    return {"hold": hold, "charge": charge["id"], "paid": charge["paid"]}
+
+
+@asynccontextmanager
+async def lifespan(app: FastAPI) -> AsyncIterator[None]:
+    async with db, provider:
+        await db.wait()
+        app.state.checkout = onced.AsyncClient().operation(
+            "shop/checkout",
+            run_checkout,
+            scope="checkout",
+            pays=onced.Pays(order=lambda fields: fields["id"], lookup=payment_status, proof=True),
+            declined=lambda result: not result["paid"],
+            lease=int(os.environ.get("LEASE", 10)),  # how long a crash goes unnoticed
+            timeout=int(os.environ.get("TIMEOUT", 30)),  # by then, a step has taken effect, or it never will
+        )
+        yield
+        app.state.checkout.close()
+
+
+app = FastAPI(lifespan=lifespan)
+
+
+@app.post("/checkout")
+async def checkout(order: Order, request: Request) -> Response:
+    account = CUSTOMERS.get(request.headers.get("Authorization", ""))
+    try:
+        result = await app.state.checkout(request.headers.get("Idempotency-Key"), order.model_dump(), account=account)
+    except onced.OncedError as error:
+        return Response(*onced.error_response(error))
+    headers = {"Idempotency-Replayed": "false"}  # Without this header, send_once takes the route for unprotected.
+    return JSONResponse({"hold": result["hold"], "charge": result["charge"]}, 201 if result["paid"] else 402, headers)
 
 
 async def hold_stock(order: Order, key: str) -> object:
     rows = await query("INSERT INTO holds (key, order_id, item) VALUES (%s, %s, %s) RETURNING id", key, order.id, order.item)
     return rows[0][0]
+
+
+async def free_stock(hold: int) -> None:
+    await query("DELETE FROM holds WHERE id = %s RETURNING id", hold)
 
 
 async def find_hold(question: onced.Question) -> object:
@@ -91,12 +106,17 @@ async def find_charge(question: onced.Question) -> object:
     return charges[0] if charges else onced.NOT_FOUND
 
 
+async def payment_status(order: str) -> str:
+    response = await provider.get("/charges", params={"order": order})
+    return "paid" if any(charge["paid"] for charge in response.raise_for_status().json()) else "unpaid"
+
+
 async def send_receipt(order: Order, charge: str, key: str) -> None:
     response = await provider.post("/receipts", json={"key": key, "order": order.id, "charge": charge})
     response.raise_for_status()
 
 
-async def query(statement: str, *values: str) -> list[tuple[Any, ...]]:
+async def query(statement: str, *values: object) -> list[tuple[Any, ...]]:
     async with db.connection() as connection:
         cursor = await connection.execute(statement, values)
         return await cursor.fetchall()
