@@ -129,7 +129,7 @@ class Shop:
             await self.step(operation, "charge", pays=True, lookup=lambda asked: self.charges.get(asked.key, onced.NOT_FOUND))
         except onced.OncedError as error:
             if error.code == "payment_canceled":
-                await self.step(operation, "free")
+                await self.step(operation, "free", lookup=lambda _: "free")
             raise
         await self.step(operation, "ship", on_lapse="retry")
         return [cart.pop("order"), operation.account]
@@ -178,7 +178,8 @@ class Rules(Shop):
         self.faults["after stock"] = OSError()
         self.register()
         self.pending()
-        self.status = "paid"
+        self.status, self.faults["in free"] = "paid", OSError()
+        self.pending()
         first, replay = (self.refused("payment_canceled", "stop") for _ in range(2))
         self.assertEqual((first.detail, self.effects), (replay.detail, ["stock", "free"]))
 

@@ -159,7 +159,8 @@ class _MemoryTable:
                                                     "attempt": record["attempt"], "request": fields.get("request", "")}}
         if step:
             # A step that may be repeated must not keep a retry from the lookup of a later one.
-            self._check_steps(parent, ["unknown"], except_lookups=bool(record))
+            has_begun = "operation" in self.records[parent] and step["name"] in self.records[parent]["steps"]
+            self._check_steps(parent, ["unknown"], except_lookups=bool(record) or has_begun)
             if payment and (question := self._pass_payment(parent, place, step, payment.get("answer", {}).get("status"))):
                 return {"replayed": False, "question": question}
             self.records[parent]["skipped"] += self.records[parent]["released"]
