@@ -165,7 +165,8 @@ class MemoryClient extends Client {
       }
     }
     // A step that may be repeated must not keep a retry from the lookup of a later one.
-    if (operation) checkSteps(operation, ['unknown'], other => other === entry || Boolean(entry && other.record.lookup))
+    const isRepeated = entry || operation?.call && operation.record.steps?.includes(step.name)
+    if (operation) checkSteps(operation, ['unknown'], other => other === entry || Boolean(isRepeated && other.record.lookup))
     const question = options.payment && passPayment(operation, step.name, options.payment.answer?.status)
     if (question) return { outcome: 'lookup', replayed: false, question }
     const isGuarded = guardsOf(entry?.subject).length > 0

@@ -153,7 +153,11 @@ describe('named operations', { concurrency: 6, timeout: 300_000 }, () => {
   withBoth('a charge that has happened is found, and a new key is told so', async shop => {
     const checkout = shop.define(async ({ step }) => {
       const lookup = ({ account }) => account
-      await step('order', shop.effect(await step('charge', () => (shop.status = 'paid') && fail(), { pays: true, lookup })))
+      const pay = () => {
+        shop.status = 'paid'
+        fail()
+      }
+      await step('order', shop.effect(await step('charge', pay, { pays: true, lookup })))
     }, { pays: shop.pays })
     await assert.rejects(checkout('k', {}, ann), error => error.cause.message === 'card 4242')
     await assert.rejects(checkout('new', {}, ann), { code: /guard_in_progress|guard_already_done/ })
@@ -198,6 +202,28 @@ describe('named operations', { concurrency: 6, timeout: 300_000 }, () => {
     await assert.rejects(checkout('k', {}, ann), pending)
     await assert.rejects(checkout('k', {}, ann), { ...canceled, detail: /in time/ })
     assert.deepEqual(effects, ['a', 'b'])
+  })
+
+  it('a canceled payment does not end an operation that has skipped a step', async t => {
+    const shop = newShop(t, { inMemory: true })
+    const checkout = shop.define(async ({ step, attempt }) => {
+      if (attempt === 1) await step('stock', () => { shop.status = 'paid' })
+      await step('charge', () => fail(new NotExecuted()), { pays: true })
+    }, { pays: shop.pays, timeout: '200ms' })
+    await assert.rejects(checkout('k', {}, ann), pending)
+    await assert.rejects(checkout('k', {}, ann), stopped)
+    assert.match((await shop.record()).unknown_reason, /skipped the step "stock"/)
+  })
+
+  withBoth('a step that was not executed does not keep a resume from the lookup of a later one', async ({ define, finished }) => {
+    const [a, b] = [deferred(), deferred()]
+    const checkout = define(async ({ step, attempt }) => {
+      const first = step('a', () => a.resolve() ?? b.then(() => attempt === 1 && fail(new NotExecuted())))
+      await (attempt === 1 ? a : first)
+      await step('b', () => b.resolve() ?? fail(), { lookup: () => 'found' })
+    })
+    await assert.rejects(checkout('k', {}, ann), pending)
+    await finished()
   })
 
   withBoth('a new step waits for the earlier steps of other branches', async ({ define, effect, effects }) => {
