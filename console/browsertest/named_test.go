@@ -10,6 +10,7 @@ import (
 
 func TestResume(t *testing.T) {
 	c, b := startCluster(t), startBrowser(t)
+	c.user = c.operator // The role client cannot call a named operation.
 	h := holder{c: c, id: onced.ID{Key: "order-1042"}}.call("reserve", object{
 		"fingerprint": "", "steps": true, "timeout": "30s", "operation": onced.Call{Name: "shop/checkout", Account: "a", Input: "7"},
 		"labels": object{"order": "A-1042"}, "once_per": object{"label": "order", "name": "pay"},
