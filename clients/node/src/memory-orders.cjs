@@ -59,7 +59,10 @@ function passPayment(operation, step, status) {
   if (attempt > 1) {
     if (status === 'paid') operation.canceled ??= 'The order was paid in another way.'
     if (operation.isReplaced) operation.canceled ??= 'A newer request for this order has replaced this one.'
-    if (operation.canceled) throw new OncedError('payment_canceled', `${operation.canceled} This request has charged nothing.`)
+    if (operation.canceled) {
+      operation.record.steps = [...new Set(operation.record.steps).add(step)] // A later attempt passes it on its way to an undo.
+      throw new OncedError('payment_canceled', `${operation.canceled} This request has charged nothing.`)
+    }
     if (!status) return { order: true, token, within: '10s' }
     if (status !== 'unpaid' && status !== 'failed') throw orderRefusal('guard_in_progress')
   }

@@ -183,7 +183,8 @@ describe('named operations', { concurrency: 6, timeout: 300_000 }, () => {
       await step('stock', shop.effect('stock'))
       shop.status = attempt < 3 ? 'pending' : 'paid'
       if (attempt === 1) fail()
-      return step('charge', shop.effect('charge'), { pays: true }).catch(error => step('undo', shop.effect(error.code)))
+      const undo = ({ code }) => step('undo', () => shop.effects.push(code) && fail(), { lookup: () => code })
+      return step('charge', shop.effect('charge'), { pays: true }).catch(undo)
     }, { pays: shop.pays })
     await assert.rejects(checkout('k', {}, ann), pending)
     await shop.finished()
