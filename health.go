@@ -251,7 +251,7 @@ func (s StopReason) Remedy() string {
 	case StoppedByAge:
 		return "fix the error in the log of its service, and resume it"
 	case StoppedByGap:
-		return "resume it while the gap is open, or after you have checked that no further step has run"
+		return "check that its remaining steps should still run, and resume it"
 	case StoppedByErasure:
 		return "finish or undo it by hand, and settle it as completed"
 	}

@@ -20,6 +20,7 @@ type movedCheckout struct {
 	node    *cluster.Node
 	id      onced.ID
 	attempt onced.ReserveResult
+	lookups int
 }
 
 func (m *movedCheckout) must(_ any, err error) {
@@ -35,6 +36,11 @@ func (m *movedCheckout) reserve(r onced.ReserveRequest, status onced.OrderStatus
 		r.Pays = &onced.Payment{Order: []string{m.id.Tenant}}
 	}
 	result, err := m.node.Reserve(context.Background(), r)
+	if q := result.Question; q != nil && !q.Order { // After an import, each further step is looked up.
+		m.lookups++
+		m.must(m.node.Answer(context.Background(), onced.AnswerRequest{ID: q.ID, Token: q.Token, NotExecuted: true}))
+		result, err = m.node.Reserve(context.Background(), r)
+	}
 	if result.Question == nil {
 		return result, err
 	}
@@ -65,7 +71,7 @@ func (m *movedCheckout) end(r onced.ReserveResult, response *onced.Response) {
 func (m *movedCheckout) step(name string, status onced.OrderStatus, want onced.Code) {
 	m.t.Helper()
 	id := onced.ID{Tenant: m.id.Tenant, Scope: onced.StepScope, Key: onced.StepKey(m.attempt.StepSeed, name)}
-	r, err := m.reserve(onced.ReserveRequest{ID: id, Step: &onced.Step{Name: name, Key: m.id.Key, Token: m.attempt.Record.Token}}, status)
+	r, err := m.reserve(onced.ReserveRequest{ID: id, Lookup: &onced.Lookup{}, Step: &onced.Step{Name: name, Key: m.id.Key, Token: m.attempt.Record.Token}}, status)
 	got := onced.CodeOf(err)
 	switch {
 	case err != nil:
@@ -147,6 +153,9 @@ var moves = map[string]func(m *movedCheckout){
 		m.step("wallet", onced.OrderUnpaid, "replayed")
 		m.step("voucher", onced.OrderUnpaid, onced.CodeInvalidRequest)
 		m.step("order", "", "ran")
+		if m.lookups != 2 {
+			m.t.Errorf("got %d lookups, want one for each step without a record", m.lookups)
+		}
 		m.end(m.attempt, &onced.Response{Status: 200})
 		if m.export()[0].Operation != nil {
 			m.t.Error("the export of a completed operation has its input")

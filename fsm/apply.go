@@ -140,6 +140,8 @@ type executor struct {
 	decision *command.Decision // nil unless an operator sent the command
 	reserved *reservedSubject  // nil unless the command is a reserve with labels
 	payment  *payment          // nil unless the command is a reserve whose order has yet to let it run
+
+	missedUntil int64 // see Meta.missedUntil; 0 unless the command reserves a step
 }
 
 func (x executor) run(c *command.Command) (*Row, Outcome, error) {

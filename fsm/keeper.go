@@ -232,7 +232,7 @@ func unknownReason(r *Row) string {
 	switch {
 	case r.UnknownReason != "":
 		return r.UnknownReason
-	case r.Imported:
+	case r.Imported && (r.named() == nil || !r.named().Resumed):
 		return "the operation was in progress when its key was imported"
 	case r.ReportedUnknownAt != 0:
 		return "the caller gave no reason"

@@ -58,6 +58,9 @@ func (x executor) askInGap(id onced.ID, old *Row, next Row, c *command.Reserve, 
 	next.Phase, next.LeaseUntil = PhaseFree, x.now
 	next.describe(c)
 	next.GapQuietAt = x.Meta().lookupQuietAt(&next, next.extra().ClearedAt)
+	if next.extra().ClearedAt < x.missedUntil {
+		next.GapQuietAt = x.missedUntil + int64(attemptTime(next.Timeout, next.ProbeAfter))
+	}
 	// The gap lasts for one retention period. For a step, it lasts as long as an operation that began in it, or before.
 	if next.GapQuietAt == 0 || cmp.Or(step, &next).CreatedAt >= next.GapQuietAt+next.Retention {
 		return nil, OutcomeDone, nil

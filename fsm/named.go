@@ -33,7 +33,7 @@ type Named struct {
 	Wanted  bool             // someone has waited for it since its current attempt began
 	Stopped onced.StopReason // only the reasons that do not follow from other fields
 
-	Payment  string  // the name of the latest step that has started as the payment
+	Payment  string  // the name of the latest step that has begun as the payment, even if it was canceled
 	Replaced bool    // another key has tried to pay the order
 	Canceled Outcome // why no payment starts anymore, or 0
 }
@@ -77,7 +77,7 @@ func (m Meta) stopReason(r *Row) onced.StopReason {
 	switch n := r.named(); {
 	case r.IsErased():
 		return onced.StoppedByErasure
-	case m.Routes != nil && n.Since < int64(m.Routes.Gap.Since):
+	case n.Since < m.gapSince():
 		return onced.StoppedByGap
 	case n.Stopped != "":
 		return n.Stopped
@@ -187,7 +187,7 @@ func (x executor) planResume(id onced.ID, op *Row, stop bool) error {
 		if err != nil {
 			return err
 		}
-		if !step.IsOpen() {
+		if !step.IsOpen() || step.extra().Step == nil { // No attempt has reached an imported step yet.
 			continue
 		}
 		knownAt := step.LeaseUntil

@@ -27,7 +27,7 @@ func (r *Row) exportNamed() *onced.OpenOperation {
 		switch {
 		case s.Skipped:
 			o.Skipped = append(o.Skipped, s.Name)
-		case s.Done || s.ReleasedIn == 0 && n.Canceled == 0: // A canceled payment has no record, and can be any other step.
+		case s.Done || s.ReleasedIn == 0 && (n.Canceled == 0 || s.Name != n.Payment): // A canceled payment has no record.
 			o.Required = append(o.Required, s.Name)
 		}
 	}

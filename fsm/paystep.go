@@ -60,7 +60,8 @@ func (n *Named) noteStep(c *command.Reserve, outcome Outcome, isNew bool) {
 	}
 	if cancelReasons[outcome] != "" {
 		n.Canceled = outcome
-	} else if c.Pays != nil {
+	}
+	if c.Pays != nil && (outcome != OutcomeAsk || n.Payment == "") { // During a gap, the question precedes passPayment.
 		n.Payment = c.Step.Name
 	}
 }

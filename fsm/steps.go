@@ -81,6 +81,7 @@ func (x executor) reserveStep(id onced.ID, c *command.Reserve) (*Row, Outcome, e
 	step := &Row{CreatedAt: op.CreatedAt, Retention: op.Retention, Route: op.Route, Request: op.Request, Extra: &Extra{
 		Step: &onced.Step{Name: name, Scope: opID.Scope, Key: opID.Key}, OperationAttempt: op.attemptNumber(), ErasedAt: op.Extra.ErasedAt,
 	}}
+	x.missedUntil = x.Meta().missedUntil(op)
 	if row != nil && row.extra().Step == nil && row.Fingerprint == "" { // It comes from an import.
 		adopted := *row
 		adopted.edit().Step = step.Extra.Step

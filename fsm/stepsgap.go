@@ -1,6 +1,8 @@
 package fsm
 
 import (
+	"cmp"
+
 	"github.com/onced/onced"
 	"github.com/onced/onced/fsm/command"
 	"github.com/onced/onced/internal/stored"
@@ -16,7 +18,7 @@ func (x executor) holdLostStep(id onced.ID, c *command.Reserve, step *Row, opID 
 		return nil, err
 	}
 	old, err := x.Row(id)
-	if err != nil || old.remembers(x.now) && old.Extra.ClearedAt >= int64(x.Meta().Routes.Gap.Since) {
+	if err != nil || old.remembers(x.now) && old.Extra.ClearedAt >= cmp.Or(x.missedUntil, x.Meta().gapSince()) {
 		return nil, err
 	}
 	next := newRow(c, x.now)
@@ -30,11 +32,33 @@ func (x executor) holdLostStep(id onced.ID, c *command.Reserve, step *Row, opID 
 	return &next, x.put(id, old, &next)
 }
 
+// gapSince returns when the cluster's latest gap began, or 0. From NamedLevel, that includes one that has ended.
+func (m Meta) gapSince() int64 {
+	if m.Routes == nil {
+		return 0
+	}
+	return int64(m.Routes.Gap.Since)
+}
+
+// missedUntil returns the time until which a named operation may have run steps that have no record, or 0. For its steps,
+// that gap never ends.
+func (m Meta) missedUntil(op *Row) int64 {
+	switch n := op.named(); {
+	case n != nil && op.Imported:
+		return n.Since
+	case n != nil && op.CreatedAt < m.gapSince():
+		return m.gapSince()
+	}
+	return 0
+}
+
 // ranBeforeGap reports whether an operation began before the cluster's gap, or a lookup has found one of its steps from
 // that time.
 func (x executor) ranBeforeGap(id onced.ID, op *Row) (bool, error) {
 	routes := x.Meta().Routes
 	switch {
+	case x.Meta().missedUntil(op) != 0:
+		return true, nil
 	case routes == nil || routes.Gap.Cause == "":
 		return false, nil
 	case op.CreatedAt < int64(routes.Gap.Since):

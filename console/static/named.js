@@ -15,7 +15,7 @@ const stops = {
   no_process: ['no process with its name has taken it for a minute', 'start a process that registers its name, with the same scope and a token of the same tenant'],
   crashes: ['its process has ended five times while running it', 'fix what ends the process, and resume it'],
   age: ['it has not ended within a day', 'fix the error in the log of its service, and resume it'],
-  gap: ['it began before a restore, an import, or a loss of records', 'resume it while the gap is open, or after you have checked that no further step has run'],
+  gap: ['it began before a restore, an import, or a loss of records', 'check that its remaining steps should still run, and resume it'],
   erased: ['its input was erased', 'finish or undo it by hand, and settle it as completed'],
 };
 
@@ -64,8 +64,6 @@ export function resume(record, done) {
   const dialog = element('dialog', {'aria-labelledby': 'question', close: () => dialog.remove()}, element('form', {submit: send},
     element('h2', {id: 'question'}, 'Resume this operation?'),
     element('p', {}, 'The steps of ', element('code', {}, record.key), ' that are done return their stored results, and the others run.'),
-    record.operation?.stopped === 'gap' && element('p', {class: 'warning'},
-      'Unless the cluster has an open gap, a step that began after the backup or the export runs again, so a customer may pay twice.'),
     element('label', {class: 'field'}, element('span', {}, 'Why can it continue?'), reason), problem,
     element('div', {class: 'actions'}, submit, element('button', {type: 'button', click: () => dialog.close()}, 'Cancel'))));
   document.body.append(dialog);

@@ -65,7 +65,7 @@ func (c *keysResume) resumeOne(ctx context.Context, a *cli.App, k cli.KeyClient,
 		return fmt.Errorf("only an interrupted named operation can be resumed, and this key is %s; to see what it needs, run %s",
 			strings.Join(standing(r), ", "), keyCommand("get", r.ID, ""))
 	}
-	if proceed, err := c.confirm(ctx, a, k, r); !proceed {
+	if proceed, err := c.confirm(a, 1); !proceed {
 		return err
 	}
 	if r, err = k.Resolve(ctx, onced.ResolveRequest{ID: id, Token: r.Token, Resume: true, Reason: c.Reason}); err != nil {
@@ -87,28 +87,18 @@ func (c *keysResume) resumeMany(ctx context.Context, a *cli.App, k cli.KeyClient
 			return err
 		}
 	}
-	if proceed, err := c.confirm(ctx, a, k, records...); !proceed {
+	if proceed, err := c.confirm(a, len(records)); !proceed {
 		return err
 	}
 	return many.settle(ctx, a, k, onced.ResolveRequest{Resume: true, Reason: c.Reason}, records)
 }
 
-// confirm reports whether to resume the records. For KEY, it asks only if a step could run again.
-func (c *keysResume) confirm(ctx context.Context, a *cli.App, k cli.KeyClient, records ...onced.Record) (bool, error) {
-	var warning string
-	if slices.ContainsFunc(records, func(r onced.Record) bool { return stopReason(r) == onced.StoppedByGap }) {
-		routes, err := k.ListRoutes(ctx)
-		if err != nil {
-			return false, err
-		}
-		if routes.Gap.Cause == "" {
-			warning = "WARNING: The cluster has no open gap, so a step that began after the backup or the export RUNS AGAIN, without a lookup.\n"
-		}
-	}
-	if c.Key != nil && warning == "" && !c.DryRun {
+// confirm reports whether to resume the operations. It does not ask for KEY.
+func (c *keysResume) confirm(a *cli.App, count int) (bool, error) {
+	if c.Key != nil && !c.DryRun {
 		return true, nil
 	}
-	return c.Confirm(a, &c.ClusterFlags, "This runs the remaining steps of "+english.Plural(len(records), "operation", "")+".\n"+warning, "resume")
+	return c.Confirm(a, &c.ClusterFlags, "This runs the remaining steps of "+english.Plural(count, "operation", "")+".\n", "resume")
 }
 
 // stopReason returns "" unless the record is a named operation that waits for a person.
