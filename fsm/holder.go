@@ -114,7 +114,7 @@ func (x executor) cancel(c *command.Cancel) (*Row, Outcome, error) {
 		return nil, 0, err
 	}
 	if row != nil && row.HeldBy(c.Owner) {
-		if n := row.named(); n != nil && n.Resumed { // Its caller may have been told that it is pending.
+		if n := row.named(); n != nil && (n.Resumed || n.Wanted) { // A caller may have been told that it is pending.
 			return x.reportUnknown(id, row, "", false)
 		}
 		return x.undo(id, row, onced.ByHolder)

@@ -208,6 +208,15 @@ func (n *Named) wake(now int64) {
 	n.DueAt, n.Errors, n.Wanted = min(cmp.Or(n.DueAt, now), now), 0, true
 }
 
+// noteWaiter records that a retry has been told that its operation is pending. It does nothing for a row without a name.
+func (x executor) noteWaiter(id onced.ID, row *Row) {
+	if n := row.named(); n != nil && !n.Wanted {
+		next := *row
+		next.editNamed().Wanted = true
+		x.PutRow(id, row, &next)
+	}
+}
+
 // wakeObstacle tells a named operation that it blocks the key of a reserve.
 func (x executor) wakeObstacle(m member) {
 	next, s := *m.row, m.row.subject()

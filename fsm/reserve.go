@@ -81,6 +81,7 @@ func (x executor) reserveKey(id onced.ID, c *command.Reserve, step *Row) (*Row, 
 	case c.Takeover != 0 && c.Takeover != row.Token:
 		return row, OutcomeStaleToken, nil
 	case state == onced.StateInProgress && !row.LeaseExpired(x.now):
+		x.noteWaiter(id, row)
 		return row, OutcomeInProgress, nil
 	case row.named() != nil:
 		return x.resume(id, row, c)

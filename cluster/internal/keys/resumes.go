@@ -116,7 +116,7 @@ func (q *resumeQueue) keepMostUrgent() {
 	q.rows = q.rows[:min(len(q.rows), maxDueLookups)]
 }
 
-// byUrgency puts the operations first that block a new key, and then those that have waited longest.
+// byUrgency puts the operations first that a caller has waited for, and then those that have waited longest.
 func byUrgency(a, b store.ListRow) int {
 	switch wanted := a.Row.Extra.Named.Wanted; {
 	case wanted == b.Row.Extra.Named.Wanted:
