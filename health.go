@@ -229,33 +229,12 @@ func (s *ClusterStatus) addHints(now time.Time) {
 func (s *ClusterStatus) explainStops() (hints []string) {
 	for _, k := range s.UnknownKeys {
 		if k.Stopped > 0 {
-			hints = append(hints, "a named operation waits for a person, because "+k.StopReason.Explanation()+": "+k.StopReason.Remedy()+
+			hints = append(hints, "a named operation waits for a person, because "+k.StopReason.Explanation()+
 				"; see docs/troubleshooting.md#a-named-operation-has-stopped")
 		}
 	}
 	slices.Sort(hints)
 	return slices.Compact(hints)
-}
-
-// Remedy returns what an operator should do, as a clause.
-func (s StopReason) Remedy() string {
-	switch s {
-	case StoppedByStep:
-		return "find out whether the step happened, and settle it"
-	case StoppedByCode:
-		return "deploy a function that can continue, and resume it"
-	case StoppedUnclaimed:
-		return "start a process that registers its name, with the same scope and a token of the same tenant"
-	case StoppedByCrashes:
-		return "fix what ends the process, and resume it"
-	case StoppedByAge:
-		return "fix the error in the log of its service, and resume it"
-	case StoppedByGap:
-		return "check that its remaining steps should still run, and resume it"
-	case StoppedByErasure:
-		return "finish or undo it by hand, and settle it as completed"
-	}
-	return "remove the cause, and resume it"
 }
 
 // StaysUnknown reports whether an outcome has been unknown for so long that a lookup will probably not settle it.

@@ -17,6 +17,7 @@ import (
 	"github.com/onced/onced"
 	"github.com/onced/onced/fsm/fsmtest"
 	"github.com/onced/onced/httpapi"
+	"github.com/onced/onced/internal/incident"
 	"github.com/onced/onced/internal/tokens"
 )
 
@@ -203,10 +204,8 @@ func TestStopTextsAreThoseOfTheCommands(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	for _, s := range []onced.StopReason{
-		onced.StoppedByStep, onced.StoppedByCode, onced.StoppedUnclaimed, onced.StoppedByCrashes, onced.StoppedByAge, onced.StoppedByGap, onced.StoppedByErasure,
-	} {
-		if line := fmt.Sprintf("%s: ['%s', '%s'],", s, s.Explanation(), s.Remedy()); !strings.Contains(string(script), line) {
+	for s, remedy := range incident.Remedies {
+		if line := fmt.Sprintf("%s: ['%s', '%s'],", s, s.Explanation(), remedy); !strings.Contains(string(script), line) {
 			t.Errorf("named.js lacks the line %s", line)
 		}
 	}

@@ -35,7 +35,7 @@ func (s shop) succeed(args ...string) string {
 func TestKeysResume(t *testing.T) {
 	t.Parallel()
 	s := shop{t: t, api: startNode(t, nil).api}
-	keys := func(args string) string { return s.succeed(strings.Fields("keys "+args)...) }
+	keys := func(args string) string { return s.succeed(strings.Fields("keys " + args)...) }
 	one := s.interrupt(s.startNamed("one"), true)
 	s.interrupt(s.startNamed("two"), true)
 	s.interrupt(s.startNamed("erased"), true)
@@ -43,10 +43,10 @@ func TestKeysResume(t *testing.T) {
 	unknown(t, s.api, "plain")
 	keys("erase erased --reason r")
 
-	for _, text := range []string{"the bank broke", "which waits for a person", onced.StoppedByCode.Remedy(), "onced keys resume --tenant=default one --reason"} {
+	for _, text := range []string{"the bank broke", "which waits for a person", "deploy a function", "onced keys resume --tenant=default one --reason"} {
 		wantText(t, keys("get A-one"), text)
 	}
-	wantText(t, keys("get erased"), onced.StoppedByErasure.Remedy())
+	wantText(t, keys("get erased"), "undo it by hand")
 	wantText(t, keys("list --unfinished"), "stopped: its function cannot")
 	for _, key := range []string{"plain", "running", "erased"} {
 		s.fail("only an interrupted named operation", "keys", "resume", key, "--reason=r")
@@ -83,8 +83,7 @@ func TestKeysResumeAfterImport(t *testing.T) {
 	wantFields(t, got, "state stopped\nstep stock done\nstep charge unknown")
 	wantText(t, got, "onced keys resolve --tenant=default k --step=charge")
 	runOK(t, s.api, "keys", "resolve", "k", "--step=charge", "--outcome=completed", "--result=null", "--reason=r")
-	wantText(t, s.fail("--yes", "keys", "resume", "k", "--reason=r"), "RUNS AGAIN")
-	runOK(t, s.api, "keys", "resume", "k", "--reason=r", "--yes")
+	runOK(t, s.api, "keys", "resume", "k", "--reason=r")
 	operation = s.startNamed("k")
 	for _, name := range []string{"stock", "charge"} {
 		if s.step(operation, name).Response.Body != "null" {

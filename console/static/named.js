@@ -6,7 +6,7 @@ import {keyPath, post} from './api.js';
 /** @typedef {import('./guards.js').Operation} Operation */
 
 /**
- * The explanation and the remedy for each reason of a stop. A test compares them with those of onced.StopReason.
+ * The explanation and the remedy for each reason of a stop. A test compares them with those of the commands.
  * @type {Record<string, [string, string]>}
  */
 const stops = {

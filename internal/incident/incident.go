@@ -2,6 +2,7 @@
 package incident
 
 import (
+	"cmp"
 	"slices"
 
 	"github.com/onced/onced"
@@ -24,5 +25,16 @@ func Advice(stopped onced.StopReason) string {
 	if stopped == "" {
 		return "the operation is being resumed; if it keeps failing, the log of its service says why"
 	}
-	return "the operation waits for a person, because " + stopped.Explanation() + ": " + stopped.Remedy()
+	return "the operation waits for a person, because " + stopped.Explanation() + ": " + cmp.Or(Remedies[stopped], "remove the cause, and resume it")
+}
+
+// Remedies says what an operator should do about each stop, as a clause.
+var Remedies = map[onced.StopReason]string{
+	onced.StoppedByStep:    "find out whether the step happened, and settle it",
+	onced.StoppedByCode:    "deploy a function that can continue, and resume it",
+	onced.StoppedUnclaimed: "start a process that registers its name, with the same scope and a token of the same tenant",
+	onced.StoppedByCrashes: "fix what ends the process, and resume it",
+	onced.StoppedByAge:     "fix the error in the log of its service, and resume it",
+	onced.StoppedByGap:     "check that its remaining steps should still run, and resume it",
+	onced.StoppedByErasure: "finish or undo it by hand, and settle it as completed",
 }

@@ -67,7 +67,7 @@ func TestNamedKeepsFailing(t *testing.T) {
 func TestNamedStops(t *testing.T) {
 	inVirtualTime(t, func(f *fixture) {
 		f.stopNamed("k")
-		f.wantAdvice(3*after, onced.StoppedByCode, onced.StoppedByCode.Remedy())
+		f.wantAdvice(3*after, onced.StoppedByCode, "deploy a function")
 		f.resumeNamed("k")
 		f.start(f.Node, maxWaiting)
 		f.want(2 * after)
