@@ -15,6 +15,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/onced/onced"
 	"github.com/onced/onced/lab/load"
 )
 
@@ -25,10 +26,11 @@ type providerLink struct {
 	*httptest.Server
 	t        *testing.T
 	provider string // URL
+	settings shopSettings
+	points   *pointWatcher
 
 	mu      sync.Mutex
-	changed chan struct{} // is closed and replaced when posts changes
-	posts   int
+	refused map[string]bool // the orders whose receipts fail
 	random  *rand.Rand
 	delayed map[string]*delayedCharge // by key
 	seen    evidence
@@ -41,10 +43,10 @@ type delayedCharge struct {
 	done    chan struct{}
 }
 
-func newProviderLink(t *testing.T, provider string, seed uint64) *providerLink {
+func newProviderLink(t *testing.T, provider string, settings shopSettings, points *pointWatcher) *providerLink {
 	l := &providerLink{
-		t: t, provider: provider, changed: make(chan struct{}), random: rand.New(rand.NewPCG(seed, 1)),
-		delayed: map[string]*delayedCharge{}, seen: evidence{},
+		t: t, provider: provider, settings: settings, points: points, random: rand.New(rand.NewPCG(settings.seed, 1)),
+		refused: map[string]bool{}, delayed: map[string]*delayedCharge{}, seen: evidence{},
 	}
 	mux := http.NewServeMux()
 	mux.HandleFunc("POST /", l.post)
@@ -55,24 +57,31 @@ func newProviderLink(t *testing.T, provider string, seed uint64) *providerLink {
 }
 
 func (l *providerLink) post(w http.ResponseWriter, r *http.Request) {
-	var fields struct{ Key string }
+	var fields struct{ Key, Order string }
 	body, err := io.ReadAll(r.Body)
 	if err != nil || json.Unmarshal(body, &fields) != nil {
 		http.Error(w, "the body is incomplete", http.StatusBadRequest)
 		return
 	}
 	charge := &delayedCharge{done: make(chan struct{})}
-	charge.held, charge.deliver = context.WithTimeout(l.t.Context(), checkoutTimeout-time.Second/2)
+	charge.held, charge.deliver = context.WithTimeout(l.t.Context(), l.settings.timeout-time.Second/2)
 	defer charge.deliver()
 	defer close(charge.done)
 
 	l.mu.Lock()
-	l.posts++
-	close(l.changed)
-	l.changed, l.delayed[fields.Key] = make(chan struct{}), charge
+	l.delayed[fields.Key] = charge
+	refused := l.refused[fields.Order] && r.URL.Path == "/receipts"
 	delay, lose := time.Duration(l.random.IntN(120))*time.Millisecond, l.random.IntN(2) == 0
 	l.mu.Unlock()
 
+	if refused {
+		http.Error(w, "the address is invalid", http.StatusInternalServerError)
+		return
+	}
+	if l.settings.fast {
+		delay = 0
+	}
+	l.points.reach(r.Context(), l.points.inStep("during", onced.Key(fields.Key)))
 	if gone := load.Sleep(r.Context(), delay) != nil; gone && r.URL.Path == "/charges" {
 		if lose {
 			return
@@ -139,26 +148,11 @@ func (l *providerLink) evidence() evidence {
 	return maps.Clone(l.seen)
 }
 
-// calls returns the number of POST requests so far.
-func (l *providerLink) calls() int {
+// refuseReceipts makes every receipt for these orders fail.
+func (l *providerLink) refuseReceipts(orders []*checkoutOrder) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	return l.posts
-}
-
-// waitCalls returns as soon as there have been count POST requests.
-func (l *providerLink) waitCalls(count int) {
-	for {
-		l.mu.Lock()
-		posts, changed := l.posts, l.changed
-		l.mu.Unlock()
-		if posts >= count {
-			return
-		}
-		select {
-		case <-changed:
-		case <-time.After(timeout):
-			l.t.Fatalf("the provider has had %d calls for %s, want %d", posts, timeout, count)
-		}
+	for _, order := range orders {
+		l.refused[order.ID] = true
 	}
 }

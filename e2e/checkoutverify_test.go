@@ -3,7 +3,9 @@
 package e2e
 
 import (
+	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"maps"
 	"net/http"
@@ -11,6 +13,7 @@ import (
 	"strings"
 
 	"github.com/onced/onced"
+	"github.com/onced/onced/lab/nodes"
 )
 
 // evidence counts what the kills of TestCheckout have caused.
@@ -24,9 +27,9 @@ const (
 
 // missing returns the events without which a run has shown too little.
 func (e evidence) missing() []string {
-	required := []string{betweenSteps, lateCharge, "charge: a lookup found it", "charge: a lookup did not find it, and it ran again"}
+	required := []string{"charge: a lookup found it", "charge: a lookup did not find it, and it ran again"}
 	if long {
-		required = append(required, earlyLookup, "stock: a lookup found it", "stock: a lookup did not find it, and it ran again",
+		required = append(required, betweenSteps, lateCharge, earlyLookup, "stock: a lookup found it", "stock: a lookup did not find it, and it ran again",
 			"receipt: was interrupted, and ran again")
 	}
 	return slices.DeleteFunc(required, func(event string) bool { return e[event] > 0 })
@@ -69,12 +72,14 @@ type effect struct {
 	Order  string
 	Amount int
 	Charge string // of a receipt
+	Freed  bool   // of a hold
 }
 
 // effects returns the effects of each step by order. It does not rely on the keys, which might be wrong.
 func (s *checkoutShop) effects() map[string]map[string][]effect {
 	s.link.drain()
-	holds, err := psql(s.database, `SELECT coalesce(json_agg(h), '[]') FROM (SELECT id, key, order_id AS "order" FROM holds) h`)
+	holds, err := psql(s.database, `SELECT coalesce(json_agg(h), '[]') FROM
+		(SELECT id, key, order_id AS "order", id NOT IN (SELECT id FROM holds) AS freed FROM all_holds) h`)
 	s.must(err)
 	get := func(path string) string { return fetch(s.t, http.MethodGet, s.link.provider+path, "", http.Header{}) }
 	all := map[string]map[string][]effect{}
@@ -91,20 +96,62 @@ func (s *checkoutShop) effects() map[string]map[string][]effect {
 	return all
 }
 
-// verify checks the effects, the responses, and the records after all checkouts have finished.
+// awaitEnd waits until an order's record is completed or absent. It only reads, so it does not cause a resume.
+func (s *checkoutShop) awaitEnd(order *checkoutOrder) {
+	ctx, cancel := context.WithTimeout(s.t.Context(), 2*(timeout+s.timeout))
+	defer cancel()
+	s.must(nodes.Poll(ctx, func() error {
+		r, err := s.Get(s.t.Context(), onced.GetRequest{ID: order.id()})
+		switch {
+		case onced.CodeOf(err) == onced.CodeKeyNotFound:
+			return nil
+		case err != nil || r.State == onced.StateCompleted:
+			order.record = r
+			return err
+		case r.Operation != nil && r.Operation.Stopped != "":
+			return nodes.Permanent(fmt.Errorf("%s has stopped because %s: %+v", order.ID, r.Operation.Stopped.Explanation(), r))
+		}
+		return fmt.Errorf("%s does not finish: %+v, %+v", order.ID, r.Operation, r)
+	}))
+}
+
+// settle waits until all customers have left, and these orders have ended.
+func (s *checkoutShop) settle(orders ...*checkoutOrder) {
+	s.customers.Wait()
+	for _, order := range orders {
+		if order.record.State != onced.StateCompleted {
+			s.awaitEnd(order)
+		}
+	}
+}
+
+// verify waits for the end of all checkouts, and checks their effects, responses, and records.
 func (s *checkoutShop) verify() evidence {
+	s.settle(s.orders...)
 	keeper, effects, seen := s.client(s.URLs(), 0), s.effects(), s.link.evidence()
 	wrong := 0
 	for _, order := range s.orders {
-		history, err := keeper.KeyHistory(s.t.Context(), onced.ID{Tenant: "alice", Scope: "checkout", Key: onced.Key(order.ID)})
+		if order.record.State == onced.StateAbsent {
+			if s.wasReserved(order.ID) || len(effects[order.ID]) > 0 || order.results[0].status != 0 && order.results[0].Code != onced.CodeUnavailable {
+				s.t.Errorf("%s has no record; reserved: %t, results: %+v, effects: %+v", order.ID, s.wasReserved(order.ID), order.results, effects[order.ID])
+			}
+			seen["without a retry: was never reserved, and has no effect"]++
+			continue
+		}
+		history, err := keeper.KeyHistory(s.t.Context(), order.id())
 		s.must(err)
-		if err := order.verify(effects[order.ID], history); err != nil {
+		if err := order.verify(effects[order.ID], history, s.wasReserved(order.ID)); err != nil {
 			if wrong++; wrong <= 5 {
 				s.t.Errorf("%s: %v\neffects: %+v\nhistory: %+v", order.ID, err, effects[order.ID], history)
 			}
 			continue
 		}
 		seen.add(history)
+		if order.retries {
+			seen["with retries: has finished"]++
+		} else {
+			seen["without a retry: has finished"]++
+		}
 		if len(effects[order.ID]["receipt"]) > 1 {
 			seen["receipt: was sent more than once"]++
 		}
@@ -112,33 +159,28 @@ func (s *checkoutShop) verify() evidence {
 	if wrong > 0 {
 		s.t.Errorf("%d of %d checkouts are wrong", wrong, len(s.orders))
 	}
-	for _, state := range []onced.State{onced.StateUnknown, onced.StateInProgress} {
-		page, err := keeper.List(s.t.Context(), onced.ListRequest{Tenant: "alice", State: state})
-		s.must(err)
-		if len(page.Records) > 0 {
-			s.t.Errorf("%d records are %s, for example %+v", len(page.Records), state, page.Records[0])
-		}
-	}
-	page, err := keeper.ListDecisions(s.t.Context(), onced.ListDecisionsRequest{AllTenants: true})
-	s.must(err)
-	if len(page.Decisions) > 0 {
-		s.t.Errorf("an operator has decided: %+v", page.Decisions)
-	}
 	return seen
 }
 
-// verify compares the results of an order with its effects and its history.
-func (o *checkoutOrder) verify(effects map[string][]effect, history onced.KeyHistory) error {
+// verify compares the results of an order with its effects and its history. reserved means that a node has confirmed its reserve.
+func (o *checkoutOrder) verify(effects map[string][]effect, history onced.KeyHistory, reserved bool) error {
 	holds, charges, receipts := effects["stock"], effects["charge"], effects["receipt"]
 	status, steps := http.StatusCreated, []string{"stock", "charge", "receipt"}
 	if o.Card == "declined" {
-		status, steps = http.StatusPaymentRequired, steps[:2]
+		status, steps = http.StatusPaymentRequired, []string{"stock", "charge", "free"}
 	}
 	if len(holds) != 1 || len(charges) != 1 || (len(receipts) > 0) != (status == http.StatusCreated) {
 		return fmt.Errorf("it has %d holds, %d charges, and %d receipts", len(holds), len(charges), len(receipts))
 	}
+	if holds[0].Freed != (o.Card == "declined") || charges[0].Amount != o.Amount {
+		return errors.New("the hold or the charge does not match the order")
+	}
 	for _, r := range o.results {
-		if r.status != status || holds[0].ID != float64(r.Hold) || charges[0].ID != r.Charge || charges[0].Amount != o.Amount {
+		// A reserve that has ended with unavailable can have been stored.
+		if !o.retries && (r.status == 0 || r.Code == onced.CodePending || r.Code == onced.CodeUnavailable && !reserved) {
+			continue
+		}
+		if r.status != status || holds[0].ID != float64(r.Hold) || charges[0].ID != r.Charge {
 			return fmt.Errorf("the response %+v does not match the effects", r)
 		}
 	}

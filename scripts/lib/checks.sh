@@ -92,13 +92,13 @@ check_payments() {
 	sed -n 's/.* counted /    /p' "$scratch/output" >"$scratch/summary"
 }
 
-# Each service of examples/checkout gets 1,000 checkouts while it and the leader are killed.
+# Each service of examples/checkout finishes 1,000 checkouts while it and the leader are killed, and 10,000 after an outage.
 check_checkout() {
 	want_npm_packages
 	want_pip_packages
 	want_postgres
 	(enter_module examples/checkout/go && go vet .) || return
-	ONCED_LONG=1 go_test -count=1 -v -timeout 45m -run '^TestCheckout$' ./e2e
+	ONCED_LONG=1 go_test -count=1 -v -timeout 60m -run '^TestCheckout' ./e2e
 }
 
 # 3,000 orders are each paid with three keys, with and without once_per, while the service and the leader are killed.
