@@ -18,6 +18,9 @@ import (
 
 // This file runs one attempt of a named operation, and decides how it ends.
 
+// functionFailed is a reason without the error, which can quote the input, because reasons reach notifications.
+const functionFailed = "the function failed"
+
 var errStalled = fmt.Errorf("no step has started or ended within the timeout: %w", context.DeadlineExceeded)
 
 // attempt runs the function under a reservation, and records how it has ended. It ignores the end of ctx.
@@ -122,7 +125,7 @@ func (a *namedAttempt) endingAfter(response *onced.Response, err error) (protect
 	switch {
 	case !a.hasInput:
 		return stopping("the stored input does not fit the function anymore; see the log of the service"), err
-	case err != nil && !a.begun:
+	case err != nil && !a.begun && onced.CodeOf(err) != onced.CodePending: // A nested call can be pending.
 		return protect.Ending{Outcome: NotExecuted}, err
 	case a.stop != nil:
 		e, cause := a.stop.ending()
@@ -136,7 +139,7 @@ func (a *namedAttempt) endingAfter(response *onced.Response, err error) (protect
 				return stopping(fmt.Sprintf("the function needs step %q, but an earlier attempt has continued without it", name)), err
 			}
 		}
-		return protect.Ending{Outcome: Unknown, Reason: fmt.Sprintf("the function failed: %.200s", err)}, err
+		return protect.Ending{Outcome: Unknown, Reason: functionFailed}, err
 	case a.skipped() != "":
 		return a.endingOfSkip()
 	case canceled != nil:
@@ -149,7 +152,7 @@ func (a *namedAttempt) endingAfter(response *onced.Response, err error) (protect
 func (a *namedAttempt) giveUp(cause error) (protect.Ending, error) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	a.ended = true
+	a.ended, a.givenUp = true, true
 	a.endWaiting()
 	switch {
 	case a.stop != nil:

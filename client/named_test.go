@@ -173,6 +173,7 @@ func expectFate(t *testing.T, k onced.Keeper, want string) {
 func TestNamedEndings(t *testing.T) {
 	a, b, fail, second := takes("a"), takes("b"), fails(io.EOF), sleeps(time.Second)
 	retry := client.StepOptions[int]{OnLapse: onced.Retry}
+	refused, branch := takes("a", second, fails(client.ErrNotExecuted)), inTurn(sleeps(time.Millisecond), takes("b", second, second), takes("c"))
 	const skipped = `[a] stopped=code: the function has skipped step "a"`
 	for name, c := range map[string]struct {
 		first, later script
@@ -184,7 +185,7 @@ func TestNamedEndings(t *testing.T) {
 		"error of a resume before a step": {hangs, fail, isPending, "absent"},
 		"error after a step":              {inTurn(a, fail), inTurn(a, b), isPending, "completed [a b]"},
 		"not executed":                    {takes("a", fails(client.ErrNotExecuted)), a, isPending, "completed [a]"},
-		"panic of each attempt":           {inTurn(a, panics), panics, isPending, "stopped=: the function failed: panic"},
+		"panic of each attempt":           {inTurn(a, panics), panics, isPending, "stopped=: the function failed"},
 		"Goexit of each attempt":          {inTurn(a, exits), exits, isPending, "stopped=: the function failed"},
 		"panic of a parallel step":        {inGroup(stepOf("a", panics, retry)), a, isPending, "completed [a]"},
 		"ignored unknown step":            {ignoring(takes("a", fail)), a, isStopped, "stopped=step"},
@@ -204,6 +205,9 @@ func TestNamedEndings(t *testing.T) {
 		"passed step":                     {inTurn(ignoring(takes("a", fails(client.ErrNotExecuted))), b, fail), a, isPending, `stopped=code: the function needs step "a"`},
 		"nested step":                     {takes("a", b), a, isStopped, "[a] stopped=step"},
 		"Pays without an order":           {stepOf("a", fail, client.StepOptions[int]{Pays: true}), a, "requires a named operation with the option Pays", "absent"},
+		"pending inner call":              {fails(onced.Problemf(onced.CodePending, "inner")), a, isPending, "completed [a]"},
+		"refusal beside a branch":         {inTurn(inGroup(ignoring(refused), branch), fail), inGroup(a, branch), isPending, "completed [a b c]"},
+		"caught parallel refusals":        {inTurn(inGroup(ignoring(refused), ignoring(takes("b", second, fails(client.ErrNotExecuted)))), takes("c")), fail, "done", "completed"},
 		"canceled inner call":             {inTurn(a, fails(onced.Problemf(onced.CodePaymentCanceled, "inner"))), a, isPending, "completed"},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -213,6 +217,43 @@ func TestNamedEndings(t *testing.T) {
 			})
 		})
 	}
+}
+
+// TestNamedReleaseDuringReserve cancels two steps while their reserves are in flight.
+func TestNamedReleaseDuringReserve(t *testing.T) {
+	withNodes(t, func(t *testing.T, c *client.Client, _ *network) {
+		both := inGroup(takes("a"), takes("b"))
+		expectCall(t, registerScripts(t, slowSteps{c}, inGroup(both, inTurn(sleeps(time.Millisecond), fails(io.EOF))), both), "k", 1, isPending)
+		expectFate(t, c, "completed [a b]")
+	})
+}
+
+type slowSteps struct{ *client.Client }
+
+func (s slowSteps) Reserve(ctx context.Context, r onced.ReserveRequest) (onced.ReserveResult, error) {
+	if r.Step != nil {
+		time.Sleep(map[string]time.Duration{"a": 10, "b": 900}[r.Step.Name] * time.Millisecond)
+	}
+	return s.Client.Reserve(ctx, r)
+}
+
+func TestNamedReasonsOmitErrors(t *testing.T) {
+	withNodes(t, func(t *testing.T, c *client.Client, _ *network) {
+		var step onced.Record
+		fail := fails(errors.New("card 4242"))
+		note := func(ctx context.Context) error { step, _ = client.ReservationOf(ctx); return nil }
+		for i, s := range []script{inTurn(takes("a"), fail), takes("a", note, fail)} {
+			op := fmt.Sprint("k", i)
+			checkout, _ := client.RegisterOperation(t.Context(), c, op, func(ctx context.Context, _ int) (string, error) { return "", s(ctx) },
+				client.OperationOptions[int, string]{Timeout: stepLimit, Logger: new(journal).logger()})
+			expectCall(t, checkout, op, 1, "operation_pending")
+		}
+		for _, id := range []onced.ID{keyOf("k0"), keyOf("k1"), step.ID} {
+			if r, err := c.Get(t.Context(), onced.GetRequest{ID: id}); r.UnknownReason == "" || strings.Contains(r.UnknownReason, "4242") {
+				t.Errorf("%s has the reason %q (%v)", id.Key, r.UnknownReason, err)
+			}
+		}
+	})
 }
 
 func TestNamedOutage(t *testing.T) {

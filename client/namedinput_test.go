@@ -93,6 +93,7 @@ func TestNamedRegistration(t *testing.T) {
 		"requires Order":             func(o *options) { o.Pays.Order = nil },
 		"requires Lookup":            func(o *options) { o.Pays.Lookup = nil },
 		"requires the option Labels": func(o *options) { o.OncePer.Label = "order" },
+		"requires a Name":            func(o *options) { o.OncePer.Label, o.Labels = "order", func(cart) client.Labels { return nil } },
 	} {
 		o := s.options()
 		o.Timeout = stepLimit

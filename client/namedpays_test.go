@@ -177,6 +177,19 @@ func TestNamedInMemory(t *testing.T) {
 		memory.Resume()
 		s.expect(t, "stock free")
 
+		memory, s = clienttest.NewMemoryClient(), &store{failsAt: "stock"}
+		op = register(t, memory, func(ctx context.Context, c cart) (string, error) {
+			result, err := s.checkout(ctx, c)
+			if r, _ := client.ReservationOf(ctx); r.Attempt == 2 { // after the undo
+				err = io.EOF
+			}
+			s.paid.Store(true)
+			return result, err
+		}, s.options())
+		for _, want := range []string{isPending, isPending, isCanceled} {
+			expectCall(t, op, "k", visa, want)
+		}
+
 		memory, resumes := clienttest.NewMemoryClient(), 0
 		failing := registerScripts(t, memory, inTurn(takes("a"), fails(io.EOF)), func(context.Context) error { resumes++; return io.EOF })
 		for i := range 20 {

@@ -11,6 +11,9 @@ import (
 	"github.com/onced/onced"
 )
 
+// quietTime is the time without a step after which the parallel branches count as ended.
+const quietTime = 250 * time.Millisecond
+
 // namedAttempt is what the steps of a named operation share in addition to those of any other.
 type namedAttempt struct {
 	*steps
@@ -26,12 +29,15 @@ type namedAttempt struct {
 	payment  Payment
 
 	// steps.mu protects these fields.
-	limits   map[string]time.Duration // the timeouts of the running steps
-	waiting  int                      // the goroutines that wait for noWaiting
-	begun    bool                     // this attempt or an earlier one may have begun a step
-	marked   bool                     // a step has Pays
-	canceled []error                  // of the steps whose payment was canceled
-	passed   map[string]error         // of the steps without which an earlier attempt has continued
+	limits     map[string]time.Duration // the timeouts of the running steps
+	unexecuted map[string]bool          // those of them that are to be released
+	parallel   bool                     // two steps have run at the same time
+	givenUp    bool                     // it has ended before its function or a step
+	waiting    int                      // the goroutines that wait for noWaiting
+	begun      bool                     // this attempt or an earlier one may have begun a step
+	marked     bool                     // a step has Pays
+	canceled   []error                  // of the steps whose payment was canceled
+	passed     map[string]error         // of the steps without which an earlier attempt has continued
 }
 
 // newNamedAttempt makes t the holder of a reservation.
@@ -39,7 +45,7 @@ func newNamedAttempt(t *task, granted onced.ReserveResult, within time.Duration)
 	t.held, t.steps = granted.Record, newSteps(t.Operation, granted, t.account, t.recordFor)
 	a := &namedAttempt{
 		steps: t.steps, watchdog: time.NewTimer(t.Request.Timeout), within: within, noWaiting: make(chan struct{}),
-		limits: map[string]time.Duration{}, begun: len(t.steps.earlier) > 0, passed: map[string]error{},
+		limits: map[string]time.Duration{}, unexecuted: map[string]bool{}, begun: len(t.steps.earlier) > 0, passed: map[string]error{},
 	}
 	a.named, a.endWaiting = a, sync.OnceFunc(func() { close(a.noWaiting) })
 	return a
@@ -129,8 +135,26 @@ func (a *namedAttempt) enter(t *task, isNew bool) error {
 		}
 		return err
 	}
+	a.parallel = a.parallel || len(a.limits) > 0
 	a.limits[name], a.begun, a.marked = t.Request.Timeout, true, a.marked || t.Request.Pays != nil
 	return nil
+}
+
+// beforeRelease lets the other branches take their steps first. A released step never runs again if its attempt then starts
+// another one.
+func (a *namedAttempt) beforeRelease(name string) {
+	a.restartWatchdog()
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	a.unexecuted[name] = true
+	for seen := 0; a.parallel && !a.givenUp && seen != len(a.names); {
+		if len(a.limits) == len(a.unexecuted) {
+			seen = len(a.names)
+		}
+		a.mu.Unlock()
+		time.Sleep(quietTime)
+		a.mu.Lock()
+	}
 }
 
 // leave notes that a step has returned err.
@@ -139,6 +163,7 @@ func (a *namedAttempt) leave(t *task, err error) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	delete(a.limits, t.Request.Step.Name)
+	delete(a.unexecuted, t.Request.Step.Name)
 	if t.isCanceled(err) {
 		a.canceled = append(a.canceled, err)
 	} else if t.held.Token == 0 && errors.Is(err, ErrNotExecuted) {

@@ -88,7 +88,7 @@ func (o *StepOptions[T]) newTask(s *steps, name string) (*task, error) {
 	if err := checkRecovery(o.Lookup != nil, false, r.OnLapse, r.Timeout); err != nil {
 		return nil, err
 	}
-	t := &task{Operation: &protect.Operation{Keeper: of.Keeper, Request: r, Timeout: of.Timeout, Log: of.Log}, recordFor: s.recordFor}
+	t := &task{Operation: &protect.Operation{Keeper: of.Keeper, Request: r, Timeout: of.Timeout, Log: of.Log}, recordFor: s.recordFor, partOf: s.named}
 	if o.Pays {
 		if err := s.named.markPayment(t); err != nil {
 			return nil, err

@@ -18,6 +18,7 @@ type task struct {
 	wait      time.Duration
 	recordFor time.Duration // see Options.RecordFor
 	notifier  *notifier     // nil for a step, because its operation reports it
+	partOf    *namedAttempt // nil unless it is a step of a named operation
 
 	held   onced.Record   // the reservation; its Token is 0 unless the function has started
 	failed bool           // the function has returned an error, or has not returned
@@ -84,6 +85,9 @@ func (t *task) reserve(ctx context.Context) (onced.ReserveResult, error) {
 		err = fmt.Errorf("nothing was started: %w", ctx.Err())
 	}
 	if err != nil && (t.State.Step == protect.Run || t.State.Step == protect.Release) {
+		if t.partOf != nil { // No other step may start during the release.
+			t.partOf.stepEnded(t.Request.Step.Name, t, err)
+		}
 		t.record(ctx, protect.Ending{Outcome: NotExecuted})
 	}
 	return granted, err
@@ -143,6 +147,11 @@ func endingAfter(response *onced.Response, err error) protect.Ending {
 
 // record records an ending. If that takes longer than one call may, it continues in the background, and final is false.
 func (t *task) record(ctx context.Context, e protect.Ending) (result protect.Result, final bool) {
+	if t.partOf != nil && e.Outcome == NotExecuted {
+		t.partOf.beforeRelease(t.Request.Step.Name)
+	} else if t.partOf != nil && e.Outcome == Unknown {
+		e.Reason = functionFailed
+	}
 	t.ending = e
 	t.End(e)
 	ctx = context.WithoutCancel(ctx)

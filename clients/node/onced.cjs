@@ -24,7 +24,7 @@
 // operations that are not HTTP requests.
 'use strict'
 
-const { AsyncResource } = require('node:async_hooks')
+const { AsyncLocalStorage, AsyncResource } = require('node:async_hooks')
 const { createHash, createHmac, randomUUID } = require('node:crypto')
 const diagnostics = require('node:diagnostics_channel')
 const { errorMonitor, setMaxListeners } = require('node:events')
@@ -1145,6 +1145,11 @@ class Operation {
     return Boolean(this.settings.lookup || this.settings.steps || this.id.payment)
   }
 
+  /** @type {(error: unknown) => string} returns what the record says about an error of the function */
+  reasonOf(error) {
+    return String(error).slice(0, 200)
+  }
+
   /** Tells the operation that its timeout has passed. */
   expire() {
     this.#lost.abort(new DOMException(`the operation took more than ${this.settings.timeout} ms`, 'TimeoutError'))
@@ -1547,7 +1552,7 @@ async function perform(operation, fn) {
     // The refusal of an inner call says nothing about what fn did before it. With steps, their records do.
     const outcome = error instanceof NotExecuted || steps && isGuardRefusal(error) ? 'not-executed' : 'unknown'
     const stop = await operation.endSteps()
-    await within(callTimeout, operation.record({ outcome, reason: String(error).slice(0, 200) }))
+    await within(callTimeout, operation.record({ outcome, reason: operation.reasonOf(error) }))
     if (stop) throw stop.error
     if (steps && !operation.mayHaveRunBefore) throw error
     throw afterPossibleEffect(error, operation.canRecover || onLapse === 'retry')
@@ -2413,7 +2418,8 @@ class Step extends Operation {
    * @param {string} name
    * @param {unknown} options
    */
-  constructor({ client, settings, id, token, seed, stepPayment }, name, options) {
+  constructor(operation, name, options) {
+    const { client, settings, id, token, seed, stepPayment } = operation
     const { lease, timeLimit, log = client.log } = settings
     const { lookup, onLapse, timeout, declined, pays } = readOperationOptions(options, { ...stepOptions, timeout: timeLimit })
     if (typeof pays !== 'boolean') throw new TypeError('onced: the option pays of a step must be true or false')
@@ -2423,6 +2429,14 @@ class Step extends Operation {
       lookup: lookup && new Lookup(lookup, { log, byAccount: true, declined }),
     }, { key: stepKey(seed, name), account: id.account, fingerprint: '', tag: '', payment: pays ? stepPayment : undefined })
     this.fields = { step: { name, key: id.key, scope: settings.scope, token } }
+    this.operation = operation
+    this.reasonOf = operation.reasonOf
+  }
+
+  /** @type {Operation['abandon']} */
+  async abandon(cause) {
+    await this.operation.beforeRelease(this)
+    return super.abandon(cause)
   }
 
   /** The operation announces its unknown step. */
@@ -2464,6 +2478,14 @@ class SteppedOperation extends Operation {
   get skippedStep() {
     return this.earlierSteps.find(name => !this.#names.has(name))
   }
+
+  /** Only a named operation refuses a step inside another one. */
+  get isInsideStep() {
+    return false
+  }
+
+  /** @type {(step: Operation) => Promise<void>} a named operation can delay the release of a step */
+  async beforeRelease() {}
 
   reservation() {
     return { ...super.reservation(), step: this.#step.bind(this) }
@@ -2534,6 +2556,7 @@ class SteppedOperation extends Operation {
       checkFunction('step', fn)
       if (this.#hasEnded) throw new Error(`onced: the step "${name}" comes after the end of its operation; await it earlier`)
       if (this.#names.has(name)) throw new Error(`onced: the step "${name}" is repeated; give each step its own name`)
+      if (this.isInsideStep) throw new Error(`onced: the step "${name}" is inside another step, where a resume would skip it`)
       this.#names.add(name)
       step = new Step(this, name, options)
     } catch (error) {
@@ -2559,6 +2582,7 @@ class SteppedOperation extends Operation {
           return await fn({ key, attempt, token, signal })
         } catch (error) {
           hasThrown = true
+          if (error instanceof NotExecuted) await this.beforeRelease(step)
           const isUnknown = !(error instanceof NotExecuted) && step.settings.onLapse === 'hold'
           if (!isUnknown) throw error
           throw this.#stop(name, 'has failed, and may have happened', afterPossibleEffect(error, Boolean(step.settings.lookup)), { token })
@@ -2647,6 +2671,12 @@ const newOperation = (client, settings, id) => new (settings.steps ? SteppedOper
 /** How long the branches of a function that has returned can take to reach their next step, unless a step has thrown. */
 const branchTime = 1000
 
+/** After this time without a step, the parallel branches count as ended. */
+const quietTime = 250
+
+/** @type {AsyncLocalStorage<Operation>} */
+const enclosingStep = new AsyncLocalStorage()
+
 /** @type {WeakSet<Settings>} the operations whose lack of a payment step has been logged */
 const unmarked = new WeakSet()
 
@@ -2667,6 +2697,8 @@ function replayCall(response) {
 class Attempt extends SteppedOperation {
   /** @type {Set<Operation>} the steps that have been sent to the node, and have not ended */
   #active = new Set()
+  /** @type {Set<Operation>} those that are to be released */
+  #unexecuted = new Set()
   /** @type {(() => void)[]} those who wait for the next change */
   #waiters = []
   /** @type {{ error: unknown } | undefined} why no new step can start */
@@ -2676,7 +2708,8 @@ class Attempt extends SteppedOperation {
   /** @type {NodeJS.Timeout | undefined} */
   #watchdog
   #patience
-  #hasSentStep = false
+  #sentSteps = 0
+  #isParallel = false
   #hasFailedStep = false
   #hasPaymentStep = false
 
@@ -2728,6 +2761,29 @@ class Attempt extends SteppedOperation {
   /** The end of the attempt logs the cause. */
   logStop() {}
 
+  get isInsideStep() {
+    return this.#active.has(/** @type {Operation} */ (enclosingStep.getStore()))
+  }
+
+  /** A message can quote the input, and reasons reach notifications. */
+  reasonOf() {
+    return 'its function threw an error'
+  }
+
+  /**
+   * Lets the other branches take their steps first. A released step never runs again if its attempt then starts another one.
+   * @param {Operation} step
+   */
+  async beforeRelease(step) {
+    this.#unexecuted.add(step)
+    this.#noteProgress()
+    for (let seen = 0; this.#isParallel && this.#giveUp && seen !== this.#sentSteps; await sleep(quietTime)) {
+      await this.#until(() => [...this.#active].every(other => this.#unexecuted.has(other)))
+      seen = this.#sentSteps
+    }
+    if (!this.#giveUp) await this.stopped // From then on, the node starts no step.
+  }
+
   /** @type {SteppedOperation['runStep']} */
   async runStep(step, name, fn) {
     if (!this.earlierSteps.includes(name)) { // It may be an earlier step with a new name.
@@ -2735,12 +2791,13 @@ class Attempt extends SteppedOperation {
       const obstacle = this.stoppedBy ?? this.#barrier
       if (obstacle) throw obstacle.error
     }
-    this.#hasSentStep = true
+    this.#sentSteps++
+    this.#isParallel ||= this.#active.size > 0
     this.#hasPaymentStep ||= Boolean(step.id.payment)
     this.#active.add(step)
     this.#noteProgress()
     try {
-      return await super.runStep(step, name, reservation => this.#startStep(() => fn(reservation)))
+      return await super.runStep(step, name, reservation => this.#startStep(() => enclosingStep.run(step, fn, reservation)))
     } catch (error) {
       this.#hasFailedStep = true
       throw error
@@ -2752,10 +2809,7 @@ class Attempt extends SteppedOperation {
 
   /** @type {(fn: () => unknown) => Promise<unknown>} gives a reserved step its whole timeout */
   async #startStep(fn) {
-    if (!this.#giveUp) {
-      await this.stopped // If the node granted another step after the release of this one, this one would never run.
-      throw new NotExecuted('the attempt was over before the step could start')
-    }
+    if (!this.#giveUp) throw new NotExecuted('the attempt was over before the step could start')
     this.#noteProgress()
     try {
       return await fn()
@@ -2793,11 +2847,11 @@ class Attempt extends SteppedOperation {
     this.#noteProgress()
     await (isCanceled ? this.#awaitBranches() : this.#until(() => this.#active.size === 0))
     const { stoppedBy } = this
-    const isRejected = !this.#hasSentStep && this.earlierSteps.length === 0
+    const isRejected = this.#sentSteps === 0 && this.earlierSteps.length === 0 && error?.code !== 'operation_pending' // of a nested call
     if (stoppedBy && !isRejected) return { reason: stoppedBy.reason, cause: stoppedBy.error, stop: stoppedBy.isPermanent }
     if (isCanceled) return { canceled: own.refusal, response: canceledResponse(own.refusal.detail) }
     if (own) return { reason: `its function needs the step ${JSON.stringify(own.name)}, which cannot run anymore`, cause: error, stop: true }
-    return { reason: 'its function threw an error', cause: error, isRejected }
+    return { reason: this.reasonOf(), cause: error, isRejected }
   }
 
   /** Waits until all earlier steps are reached, and none runs. Promise.all can reject while other branches go on. */
@@ -2842,7 +2896,7 @@ class Attempt extends SteppedOperation {
       this.#log('warn', 'has ended without its payment:', String(canceled))
       throw canceled
     }
-    const isUnmarked = this.stepPayment && this.#hasSentStep && !this.#hasPaymentStep && !response.headers['onced-outcome']
+    const isUnmarked = this.stepPayment && this.#sentSteps > 0 && !this.#hasPaymentStep && !response.headers['onced-outcome']
     if (isUnmarked && !unmarked.has(this.settings)) {
       unmarked.add(this.settings)
       this.#log('error', 'has pays, but none of its steps has { pays: true }, so a resume can charge an order that is already paid')

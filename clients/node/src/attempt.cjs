@@ -4,10 +4,11 @@
 // unknown outcome, so that the node plans a resume, and its caller gets operation_pending.
 'use strict'
 
+const { AsyncLocalStorage } = require('node:async_hooks')
 const { setImmediate: nextTurn } = require('node:timers/promises')
 const { bytesOf, parseObject } = require('./api.cjs')
 const { NotExecuted, OncedError, operationPending } = require('./errors.cjs')
-const { callTimeout, within } = require('./limits.cjs')
+const { callTimeout, sleep, within } = require('./limits.cjs')
 const { processEnded } = require('./operation.cjs')
 const { asStored, checkResult, encodeResult } = require('./perform.cjs')
 const { resultOf } = require('./results.cjs')
@@ -21,6 +22,12 @@ const { SteppedOperation } = require('./steps.cjs')
 
 /** How long the branches of a function that has returned can take to reach their next step, unless a step has thrown. */
 const branchTime = 1000
+
+/** After this time without a step, the parallel branches count as ended. */
+const quietTime = 250
+
+/** @type {AsyncLocalStorage<Operation>} */
+const enclosingStep = new AsyncLocalStorage()
 
 /** @type {WeakSet<Settings>} the operations whose lack of a payment step has been logged */
 const unmarked = new WeakSet()
@@ -42,6 +49,8 @@ function replayCall(response) {
 class Attempt extends SteppedOperation {
   /** @type {Set<Operation>} the steps that have been sent to the node, and have not ended */
   #active = new Set()
+  /** @type {Set<Operation>} those that are to be released */
+  #unexecuted = new Set()
   /** @type {(() => void)[]} those who wait for the next change */
   #waiters = []
   /** @type {{ error: unknown } | undefined} why no new step can start */
@@ -51,7 +60,8 @@ class Attempt extends SteppedOperation {
   /** @type {NodeJS.Timeout | undefined} */
   #watchdog
   #patience
-  #hasSentStep = false
+  #sentSteps = 0
+  #isParallel = false
   #hasFailedStep = false
   #hasPaymentStep = false
 
@@ -103,6 +113,29 @@ class Attempt extends SteppedOperation {
   /** The end of the attempt logs the cause. */
   logStop() {}
 
+  get isInsideStep() {
+    return this.#active.has(/** @type {Operation} */ (enclosingStep.getStore()))
+  }
+
+  /** A message can quote the input, and reasons reach notifications. */
+  reasonOf() {
+    return 'its function threw an error'
+  }
+
+  /**
+   * Lets the other branches take their steps first. A released step never runs again if its attempt then starts another one.
+   * @param {Operation} step
+   */
+  async beforeRelease(step) {
+    this.#unexecuted.add(step)
+    this.#noteProgress()
+    for (let seen = 0; this.#isParallel && this.#giveUp && seen !== this.#sentSteps; await sleep(quietTime)) {
+      await this.#until(() => [...this.#active].every(other => this.#unexecuted.has(other)))
+      seen = this.#sentSteps
+    }
+    if (!this.#giveUp) await this.stopped // From then on, the node starts no step.
+  }
+
   /** @type {SteppedOperation['runStep']} */
   async runStep(step, name, fn) {
     if (!this.earlierSteps.includes(name)) { // It may be an earlier step with a new name.
@@ -110,12 +143,13 @@ class Attempt extends SteppedOperation {
       const obstacle = this.stoppedBy ?? this.#barrier
       if (obstacle) throw obstacle.error
     }
-    this.#hasSentStep = true
+    this.#sentSteps++
+    this.#isParallel ||= this.#active.size > 0
     this.#hasPaymentStep ||= Boolean(step.id.payment)
     this.#active.add(step)
     this.#noteProgress()
     try {
-      return await super.runStep(step, name, reservation => this.#startStep(() => fn(reservation)))
+      return await super.runStep(step, name, reservation => this.#startStep(() => enclosingStep.run(step, fn, reservation)))
     } catch (error) {
       this.#hasFailedStep = true
       throw error
@@ -127,10 +161,7 @@ class Attempt extends SteppedOperation {
 
   /** @type {(fn: () => unknown) => Promise<unknown>} gives a reserved step its whole timeout */
   async #startStep(fn) {
-    if (!this.#giveUp) {
-      await this.stopped // If the node granted another step after the release of this one, this one would never run.
-      throw new NotExecuted('the attempt was over before the step could start')
-    }
+    if (!this.#giveUp) throw new NotExecuted('the attempt was over before the step could start')
     this.#noteProgress()
     try {
       return await fn()
@@ -168,11 +199,11 @@ class Attempt extends SteppedOperation {
     this.#noteProgress()
     await (isCanceled ? this.#awaitBranches() : this.#until(() => this.#active.size === 0))
     const { stoppedBy } = this
-    const isRejected = !this.#hasSentStep && this.earlierSteps.length === 0
+    const isRejected = this.#sentSteps === 0 && this.earlierSteps.length === 0 && error?.code !== 'operation_pending' // of a nested call
     if (stoppedBy && !isRejected) return { reason: stoppedBy.reason, cause: stoppedBy.error, stop: stoppedBy.isPermanent }
     if (isCanceled) return { canceled: own.refusal, response: canceledResponse(own.refusal.detail) }
     if (own) return { reason: `its function needs the step ${JSON.stringify(own.name)}, which cannot run anymore`, cause: error, stop: true }
-    return { reason: 'its function threw an error', cause: error, isRejected }
+    return { reason: this.reasonOf(), cause: error, isRejected }
   }
 
   /** Waits until all earlier steps are reached, and none runs. Promise.all can reject while other branches go on. */
@@ -217,7 +248,7 @@ class Attempt extends SteppedOperation {
       this.#log('warn', 'has ended without its payment:', String(canceled))
       throw canceled
     }
-    const isUnmarked = this.stepPayment && this.#hasSentStep && !this.#hasPaymentStep && !response.headers['onced-outcome']
+    const isUnmarked = this.stepPayment && this.#sentSteps > 0 && !this.#hasPaymentStep && !response.headers['onced-outcome']
     if (isUnmarked && !unmarked.has(this.settings)) {
       unmarked.add(this.settings)
       this.#log('error', 'has pays, but none of its steps has { pays: true }, so a resume can charge an order that is already paid')

@@ -136,6 +136,11 @@ class Operation {
     return Boolean(this.settings.lookup || this.settings.steps || this.id.payment)
   }
 
+  /** @type {(error: unknown) => string} returns what the record says about an error of the function */
+  reasonOf(error) {
+    return String(error).slice(0, 200)
+  }
+
   /** Tells the operation that its timeout has passed. */
   expire() {
     this.#lost.abort(new DOMException(`the operation took more than ${this.settings.timeout} ms`, 'TimeoutError'))

@@ -57,7 +57,7 @@ async function perform(operation, fn) {
     // The refusal of an inner call says nothing about what fn did before it. With steps, their records do.
     const outcome = error instanceof NotExecuted || steps && isGuardRefusal(error) ? 'not-executed' : 'unknown'
     const stop = await operation.endSteps()
-    await within(callTimeout, operation.record({ outcome, reason: String(error).slice(0, 200) }))
+    await within(callTimeout, operation.record({ outcome, reason: operation.reasonOf(error) }))
     if (stop) throw stop.error
     if (steps && !operation.mayHaveRunBefore) throw error
     throw afterPossibleEffect(error, operation.canRecover || onLapse === 'retry')

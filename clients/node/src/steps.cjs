@@ -52,7 +52,8 @@ class Step extends Operation {
    * @param {string} name
    * @param {unknown} options
    */
-  constructor({ client, settings, id, token, seed, stepPayment }, name, options) {
+  constructor(operation, name, options) {
+    const { client, settings, id, token, seed, stepPayment } = operation
     const { lease, timeLimit, log = client.log } = settings
     const { lookup, onLapse, timeout, declined, pays } = readOperationOptions(options, { ...stepOptions, timeout: timeLimit })
     if (typeof pays !== 'boolean') throw new TypeError('onced: the option pays of a step must be true or false')
@@ -62,6 +63,14 @@ class Step extends Operation {
       lookup: lookup && new Lookup(lookup, { log, byAccount: true, declined }),
     }, { key: stepKey(seed, name), account: id.account, fingerprint: '', tag: '', payment: pays ? stepPayment : undefined })
     this.fields = { step: { name, key: id.key, scope: settings.scope, token } }
+    this.operation = operation
+    this.reasonOf = operation.reasonOf
+  }
+
+  /** @type {Operation['abandon']} */
+  async abandon(cause) {
+    await this.operation.beforeRelease(this)
+    return super.abandon(cause)
   }
 
   /** The operation announces its unknown step. */
@@ -103,6 +112,14 @@ class SteppedOperation extends Operation {
   get skippedStep() {
     return this.earlierSteps.find(name => !this.#names.has(name))
   }
+
+  /** Only a named operation refuses a step inside another one. */
+  get isInsideStep() {
+    return false
+  }
+
+  /** @type {(step: Operation) => Promise<void>} a named operation can delay the release of a step */
+  async beforeRelease() {}
 
   reservation() {
     return { ...super.reservation(), step: this.#step.bind(this) }
@@ -173,6 +190,7 @@ class SteppedOperation extends Operation {
       checkFunction('step', fn)
       if (this.#hasEnded) throw new Error(`onced: the step "${name}" comes after the end of its operation; await it earlier`)
       if (this.#names.has(name)) throw new Error(`onced: the step "${name}" is repeated; give each step its own name`)
+      if (this.isInsideStep) throw new Error(`onced: the step "${name}" is inside another step, where a resume would skip it`)
       this.#names.add(name)
       step = new Step(this, name, options)
     } catch (error) {
@@ -198,6 +216,7 @@ class SteppedOperation extends Operation {
           return await fn({ key, attempt, token, signal })
         } catch (error) {
           hasThrown = true
+          if (error instanceof NotExecuted) await this.beforeRelease(step)
           const isUnknown = !(error instanceof NotExecuted) && step.settings.onLapse === 'hold'
           if (!isUnknown) throw error
           throw this.#stop(name, 'has failed, and may have happened', afterPossibleEffect(error, Boolean(step.settings.lookup)), { token })

@@ -237,6 +237,52 @@ describe('named operations', { concurrency: 6, timeout: 300_000 }, () => {
     assert.deepEqual(effects, ['a', 'b', 'new'])
   })
 
+  withBoth('a step inside a step is refused, but a nested call takes its own', async ({ client, define, effect, effects, scope }) => {
+    const inner = client.operation('inner', ({ step }) => step('a', effect('inner')), { scope, timeout: '30s' })
+    const checkout = define(({ step }) => step('a', () => inner('i', {}, ann).then(() => step('b', effect('b')))))
+    await assert.rejects(checkout('k', {}, ann), error => /"b" is inside another step/.test(error.cause.message))
+    assert.deepEqual(effects, ['inner'])
+  })
+
+  withBoth('a pending nested call keeps the key', async ({ define, finished }) => {
+    await assert.rejects(define(({ attempt }) => attempt > 1 || fail(new OncedError('operation_pending', '')))('k', {}, ann), pending)
+    await finished()
+  })
+
+  withBoth('no reason quotes an error', async ({ client, define, record }) => {
+    const keys = []
+    await assert.rejects(define(({ step }) => step('a', ({ key }) => keys.push(key) && fail()))('k', {}, ann), stopped)
+    for (const found of [await record(), await client.get(keys[0], { scope: 'onced:step', ...ann })]) assert.doesNotMatch(found.unknown_reason, /4242/)
+  })
+
+  withBoth('a refused step runs again although another branch goes on', async ({ define, effect, effects }) => {
+    const checkout = define(async ({ step, attempt }) => {
+      const branches = [
+        step('a', () => attempt === 1 ? fail(new NotExecuted()) : effects.push('a')),
+        step('b', () => sleep(500)).then(() => step('b2', effect('b2'))),
+      ]
+      await Promise.allSettled(branches)
+      await branches[0]
+      await Promise.allSettled(['c', 'd'].map(name => step(name, () => fail(new NotExecuted()))))
+    })
+    await assert.rejects(checkout('k', {}, ann), pending)
+    await checkout('k', {}, ann)
+    assert.deepEqual(effects, ['b2', 'a'])
+  })
+
+  it('a step whose grant is too old is not released during the reserve of another', async t => {
+    const { client, define } = newShop(t)
+    const [reserve, tooOld] = [client.reserve.bind(client), deferred()]
+    t.mock.method(client, 'renew').mock.mockImplementationOnce(async () => tooOld.resolve() ?? fail())
+    t.mock.method(client, 'reserve', async (key, options) => {
+      if (options.step) await (options.step.name === 'a' ? sleep(1100) : tooOld.then(() => sleep(500)))
+      return reserve(key, options)
+    })
+    const checkout = define(({ step }) => Promise.all(['a', 'b'].map(name => step(name, () => name))), { lease: '1m' })
+    await assert.rejects(checkout('k', {}, ann), pending)
+    await until(() => checkout('k', {}, ann).catch(error => assert.equal(error.retry, 'same_key')))
+  })
+
   withBoth('a step that fails before it is awaited ends only the attempt', async ({ define, finished }) => {
     const checkout = define(async ({ step }) => {
       const steps = ['a', 'b'].map(name => step(name, () => fail(), { lookup: () => name }))

@@ -10,6 +10,7 @@ import threading
 import time
 import unittest
 import uuid
+from concurrent.futures import ThreadPoolExecutor
 from decimal import Decimal
 from unittest import mock
 
@@ -197,6 +198,52 @@ class Rules(Shop):
         self.register()
         self.pending()
 
+    def test_pending_nested_call(self):
+        self.faults["start"] = onced.OncedError("operation_pending", "of a nested call")
+        self.register(polls=True)
+        self.pending()
+        self.await_resume()
+
+    def test_step_inside_a_step(self):
+        self.register(lambda operation, _: self.step(
+            operation, "a", lambda _: (operation.astep if self.is_async else operation.step)("b", self.effects.append)))
+        self.assertIn("'b' is inside another step", str(self.refused("operation_pending", "stop").__cause__))
+        self.assertEqual(self.effects, [])
+
+    def test_no_reason_quotes_an_error(self):
+        self.faults = {point: OSError("card 4242") for point in ("after stock", "in charge", "in ship")}
+        self.register()
+        with mock.patch.object(self.api, "_call", wraps=self.api._call) as sent:
+            while self.faults:
+                self.pending()
+        self.assertIn("OSError", str(sent.mock_calls))
+        self.assertNotIn("card 4242", str(sent.mock_calls))
+
+    def test_refused_step_beside_a_branch(self):
+        def refuse(_):
+            self.fault("a")
+            self.effects.append("a")
+
+        async def function(operation, _):
+            async def first():
+                await self.step(operation, "b", lambda _: began.set() or (asyncio if self.is_async else time).sleep(1))
+                await self.step(operation, "b2")
+
+            async def second():
+                await asyncio.to_thread(began.wait) if self.is_async else began.wait()
+                await self.step(operation, "a", refuse)
+
+            if not self.is_async:
+                with ThreadPoolExecutor() as pool:
+                    return list(pool.map(without_loop, [first(), second()]))
+            return [await task for task in [asyncio.ensure_future(first()), asyncio.ensure_future(second())]]
+
+        began, self.faults["a"] = threading.Event(), onced.NotExecuted()
+        self.register(function)
+        self.pending()
+        self.call()
+        self.assertEqual(self.effects, ["b2", "a"])
+
     def test_skipped_step(self):
         for deployed in lambda operation, _: self.step(operation, "payment"), lambda operation, _: self.step(operation, "stock"):
             self.setUp()
@@ -261,7 +308,8 @@ class Rules(Shop):
 
     def test_guard_and_decline(self):
         self.register(lambda operation, cart: self.step(operation, cart["card"], declined=lambda card: card == "bad"),
-                      labels=lambda cart: {"order": cart["order"]}, once_per="order", declined=lambda card: card == "bad")
+                      labels=lambda cart: {"order": cart["order"]}, once_per=onced.Guard("order", name="payment"),
+                      declined=lambda card: card == "bad")
         for card in "bad", "good":
             self.call(card + self.key, {**self.cart, "card": card})
         self.refused("guard_already_done", "stop")
@@ -339,6 +387,7 @@ class InMemory(Rules, unittest.TestCase):
         cycle.append(cycle)
         for key, cart, account, status, cause in [
             ("k", {}, None, 401, "no account"), ("k", {}, "", 401, "no account"), (None, {}, 7, 400, "no idempotency key"),
+            ("k", {}, " ", 401, "no account"), ("k", {}, "None", 401, "no account"),
             ("undefined", self.cart, 7, 400, "placeholder"), ("k", {"order": None}, 7, 400, "the order is missing"),
             ("k", {"a": [Decimal(1)]}, 7, 400, "input['a'][0] has the type Decimal"), ("k", {1}, 7, 400, "set"),
             ("k", {1: 2}, 7, 400, "key of type int"), ("k", float("nan"), 7, 400, "nan"), ("k", cycle, 7, 400, "itself"),
@@ -356,7 +405,8 @@ class InMemory(Rules, unittest.TestCase):
         self.addCleanup(self.client.lookup(self.key, print).close)
         for cause, options in [
             ("another operation", {}), ("requires timeout", {"timeout": None}), ("no option lookup", {"lookup": print}),
-            ("lease is -1", {"lease": -1}), ("labels is", {"labels": {}}), ("requires labels", {"once_per": "order"}),
+            ("lease is -1", {"lease": -1}), ("labels is", {"labels": {}}), ("requires a name", {"once_per": "order"}),
+            ("requires labels", {"once_per": onced.Guard("order", name="payment")}),
             ("function of the input", {"pays": onced.Pays("order", print)}), ("the name of the operation", {"name": ""}),
             ("use AsyncClient", {"function": self.checkout}),
         ]:

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import contextvars
 import json
 import math
 import os
@@ -36,6 +37,13 @@ if TYPE_CHECKING:
 
 _PROCESS_ENDED = "the process ended before the operation"  # The cluster counts this reason as a crash.
 _MEMORY_PATIENCE = 1  # seconds for which a client in memory, which has no watchdog, waits for a parallel branch
+_QUIET_TIME = 0.25  # seconds without a step, after which the parallel branches count as ended
+
+_enclosing_step: contextvars.ContextVar[tuple[object, str]] = contextvars.ContextVar("onced step", default=(None, ""))
+
+
+class _SkippedStep(RuntimeError):
+    """Says that a function has not reached a step of an earlier attempt."""
 
 
 class _InOneProcess(Operation):
@@ -67,7 +75,8 @@ class _Attempt(_InOneProcess, _OperationWithSteps):
         self.limits: dict[str, float] = {}  # the timeouts of the steps whose reserve may have been sent
         self.reserving: set[str] = set()  # those whose reserve has not returned
         self.waiting: list[str | None] = []  # the steps that wait for earlier ones; None is the end of the function
-        self.has_payment = self.needs_person = False
+        self.unexecuted: set[str] = set()  # the steps that are to be released
+        self.is_parallel = self.has_payment = self.needs_person = False
         self.canceled: list[OncedError] = []  # the errors of its own payment
         self.over: Future[None] = Future()  # is done when the next two are final
         self.value: Any = None
@@ -159,9 +168,15 @@ class _Attempt(_InOneProcess, _OperationWithSteps):
     @contextlib.contextmanager
     def taking(self, name: str, awaited: bool = False) -> Iterator[None]:
         with super().taking(name, awaited):
+            attempt, outer = _enclosing_step.get()
             try:
+                with self.stopping_on_error(name):
+                    if attempt is self and outer in self.running:
+                        raise RuntimeError(f"the step {name!r} is inside another step, where a resume would skip it")
+                _enclosing_step.set((self, name))
                 yield
             finally:
+                _enclosing_step.set((attempt, outer))
                 self.note_progress(ended=name)
 
     def begin_astep(self, *arguments: Any) -> Operation | dict[str, Any]:
@@ -181,6 +196,7 @@ class _Attempt(_InOneProcess, _OperationWithSteps):
             self.check_may_go_on()
             self.limits[name], self.has_payment = policy.timeout or 0, self.has_payment or pays
             self.reserving.add(name)
+            self.is_parallel = self.is_parallel or len(self.running) > 1
             self.note_progress()
         return _AttemptStep(replace(policy, order=self.order) if pays else policy, self, name, on_lapse)
 
@@ -193,9 +209,21 @@ class _Attempt(_InOneProcess, _OperationWithSteps):
                     self.stop_if_skipped()
             self.waiting.remove(name)
 
+    def before_release(self, name: str) -> None:
+        """Lets the other branches take their steps first. A released step never runs again if its attempt then starts one."""
+        with self.changed:
+            self.unexecuted.add(name)
+            self.note_progress()
+            seen = 0
+            while self.is_parallel and seen != len(self.limits):
+                self.changed.wait_for(lambda: self.stopped or self.limits.keys() & self.running <= self.unexecuted)
+                seen = len(self.limits)
+                self.changed.wait_for(lambda: self.stopped, _QUIET_TIME)
+            self.changed.wait_for(lambda: not self.reserving)
+
     def stop_if_skipped(self) -> None:
         if (name := self.skipped_step()) and self.waiting and all(step in self.waiting for step in self.running):
-            self.stop_for_person(name, RuntimeError(f"an earlier attempt began the step {name!r}, but the function has "
+            self.stop_for_person(name, _SkippedStep(f"an earlier attempt began the step {name!r}, but the function has "
                                                     "skipped it; call it again under that name"))
 
     def stop_for_person(self, name: str, error: BaseException) -> None:
@@ -257,7 +285,7 @@ class _Attempt(_InOneProcess, _OperationWithSteps):
             self.await_earlier_steps(None)
         with self.changed:
             self.closed = True
-            if error is not None and (self.earlier_steps or self.limits or not isinstance(error, Exception)):
+            if error is not None and not self.may_release(error):
                 self.stop_after(error)
             self.changed.wait_for(lambda: self.outcome or not self.running)
             if self.outcome:
@@ -268,7 +296,7 @@ class _Attempt(_InOneProcess, _OperationWithSteps):
                 error = self.stopped.__cause__
             if error is None:
                 self.end("executed", response)
-            elif isinstance(error, Exception) and not self.earlier_steps and not self.limits:
+            elif self.may_release(error):
                 self.end("not-executed")
             else:
                 self.stop_after(error)
@@ -279,6 +307,10 @@ class _Attempt(_InOneProcess, _OperationWithSteps):
                 self.client.log.warning("the operation %r has ended without its payment: %s", self.named.name, canceled)
             elif self.order and self.names and not self.has_payment and not _declines(response):
                 self.named.warn_of_unmarked_payment()
+
+    def may_release(self, error: BaseException) -> bool:
+        is_pending = isinstance(error, OncedError) and error.code == "operation_pending"  # of a nested call
+        return isinstance(error, Exception) and not (self.earlier_steps or self.limits or is_pending)
 
     def stop_after(self, error: BaseException) -> None:
         for name, refusal in self.not_executed.items():
@@ -313,6 +345,12 @@ class _Attempt(_InOneProcess, _OperationWithSteps):
         record = self.client._post_as_holder(self.key, self.token, "complete", fields, "state", **target)
         self.needs_person = self.needs_person or bool(record.get("operation", {}).get("stopped"))
 
+    def reason_of(self, error: BaseException) -> str:
+        """Omits the message, which can quote the input, because reasons reach notifications."""
+        if isinstance(error, _SkippedStep):
+            return str(error)
+        return str(error.code) if isinstance(error, OncedError) else type(error).__name__
+
     def log_stop(self) -> None:
         """Leaves that to pending."""
 
@@ -346,12 +384,11 @@ class _AttemptStep(_InOneProcess, _StepOperation):
                 self.parent.changed.notify_all()
 
     def end(self, outcome: str, response: dict[str, Any] | None = None, reason: str = "") -> None:
-        # Without a reason, its function has not run. If another step started after the release, it never would.
-        if outcome == "not-executed" and not reason:
-            with self.parent.changed:
+        if outcome == "not-executed":
+            if not reason:  # Its function has not run.
                 self.parent.stop(self.name, TimeoutError("the lease of the step could not be renewed before its start"))
-                self.parent.changed.wait_for(lambda: not self.parent.reserving)
-        super().end(outcome, response, reason)
+            self.parent.before_release(self.name)
+        super().end(outcome, response, reason and "the step failed")  # See reason_of.
 
     def reserve_again(self) -> bool:
         self.options.pop("pays", None)  # The payment has happened, so it must not be canceled.

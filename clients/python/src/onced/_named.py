@@ -73,7 +73,7 @@ class _Registration(_Polling):
         options = _named_options(options)
         self.client, self.function, self.is_async, self.loop_pid = client, function, is_async, os.getpid()
         self.pays, self.labels, self.wait = options["pays"], options["labels"], options["wait"]
-        self.guards = _named_guards(options, name, "the operation has none")
+        self.guards = _named_guards(options, None, "the operation has no route")
         if self.guards and not self.labels:
             raise ValueError(f"{next(iter(self.guards))} requires labels, a function of the input that returns its label")
         self.durations = {option: options[option] for option in ("lease", "retention", "tombstone")}
@@ -112,7 +112,7 @@ class _Registration(_Polling):
         return attempt.result()
 
     def new_call(self, key: Any, value: Any, account: Any) -> _Attempt:
-        if _is_nobody(account):
+        if _is_nobody(account) or _account_name(account).strip() in ("", "None"):
             raise OncedError("unauthenticated", "nothing was started, because the call has no account")
         if key is None or key == "":
             raise OncedError("idempotency_key_required", "nothing was started, because the call has no idempotency key")

@@ -201,11 +201,14 @@ class _OperationWithSteps(_SettlingOperation):
                 return self.stopped
             self.stopped, self.stopped_at = problem, name
             self.cause = error if not refused and isinstance(error, Exception) else problem
-            self.stop_reason = f"{where}: {type(error).__name__}: {error}"
+            self.stop_reason = f"{where}: {self.reason_of(error)}"
             problem.__cause__ = error
             self.changed.notify_all()
         self.log_stop()
         return problem
+
+    def reason_of(self, error: BaseException) -> str:
+        return f"{type(error).__name__}: {error}"
 
     def log_stop(self) -> None:
         self.client.log.warning("%s", self.stop_reason)
