@@ -81,7 +81,7 @@ var orderRow = func() fsm.Row {
 var namedRow = func() fsm.Row {
 	row, e := orderRow, *orderRow.Extra
 	e.Named = &fsm.Named{
-		Name: "n", Account: "a", Caller: "c", Input: "[]", Since: 1, DueAt: 2, Errors: 3, Crashes: 4, Resumed: true, Wanted: true,
+		Name: "n", Account: "a", Caller: "c", Input: "[]", Since: 1, DueAt: 2, Errors: 3, Crashes: 4, Resumed: true, Offered: true, Wanted: true,
 		Stopped: onced.StoppedByCode, Payment: "p", Replaced: true, Canceled: fsm.OutcomeCanceledByAge,
 	}
 	row.Extra = &e

@@ -181,7 +181,7 @@ func (d *decoder) extra() *Extra {
 }
 
 func (n *Named) append(b []byte) []byte {
-	b = appendInts(append(b, bits(n.Resumed, n.Wanted, n.Replaced), byte(n.Canceled)), n.Since, n.DueAt, n.Errors, n.Crashes)
+	b = appendInts(append(b, bits(n.Resumed, n.Wanted, n.Replaced, n.Offered), byte(n.Canceled)), n.Since, n.DueAt, n.Errors, n.Crashes)
 	for _, text := range [...]string{n.Name, n.Account, n.Caller, n.Input, string(n.Stopped), n.Payment} {
 		b = appendBytes(b, text)
 	}
@@ -191,7 +191,7 @@ func (n *Named) append(b []byte) []byte {
 func (d *decoder) named() *Named {
 	set := d.byte()
 	return &Named{
-		Resumed: set&1 != 0, Wanted: set&2 != 0, Replaced: set&4 != 0, Canceled: Outcome(d.byte()),
+		Resumed: set&1 != 0, Wanted: set&2 != 0, Replaced: set&4 != 0, Offered: set&8 != 0, Canceled: Outcome(d.byte()),
 		Since: d.varint(), DueAt: d.varint(), Errors: d.varint(), Crashes: d.varint(),
 		Name: d.text(), Account: d.text(), Caller: d.text(), Input: d.text(), Stopped: onced.StopReason(d.text()), Payment: d.text(),
 	}

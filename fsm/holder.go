@@ -96,6 +96,9 @@ func (x executor) release(c *command.Release) (*Row, Outcome, error) {
 	case row.Settled():
 		return row, OutcomeAlreadyCompleted, nil
 	}
+	if n := row.named(); n != nil && n.Offered && !n.Replaced { // Nobody would learn that the call has ended.
+		return x.reportUnknown(id, row, "its function failed before its first step", false)
+	}
 	if err := x.noteRelease(id, row); err != nil {
 		return nil, 0, err
 	}

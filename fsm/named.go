@@ -30,6 +30,7 @@ type Named struct {
 	Errors  int64            // the attempts that have reported their end since the last new step or wake
 	Crashes int64            // the earlier attempts that have not, since the last new step
 	Resumed bool             // the current attempt is not the first
+	Offered bool             // it has followed an offer, so no caller gets its error
 	Wanted  bool             // someone has waited for it since its current attempt began
 	Stopped onced.StopReason // only the reasons that do not follow from other fields
 
@@ -166,7 +167,7 @@ func (x executor) resume(id onced.ID, row *Row, c *command.Reserve) (*Row, Outco
 		return &next, OutcomeUnknown, nil
 	}
 	n.Crashes, n.DueAt, n.Resumed, n.Wanted = row.Crashes(x.now), 0, true, false
-	if c.Operation.Resume == 0 { // The retries of a caller must not make the pauses longer.
+	if n.Offered = c.Operation.Resume != 0; !n.Offered { // The retries of a caller must not make the pauses longer.
 		n.Errors = 0
 	}
 	next.ReportedUnknownAt, next.UnknownReason = 0, ""
