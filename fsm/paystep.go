@@ -1,6 +1,8 @@
 package fsm
 
 import (
+	"slices"
+
 	"github.com/onced/onced"
 	"github.com/onced/onced/fsm/command"
 )
@@ -13,11 +15,11 @@ const defaultPayWithin = 3_600_000
 // passPayment returns OutcomeDone if such a step may start. It changes nothing.
 //
 // The operation holds its order, so its question needs no row. It has the token of the attempt.
-func (x executor) passPayment(tenant string, c *command.Reserve) (*Row, Outcome, error) {
+func (x executor) passPayment(tenant string, step *Row, c *command.Reserve) (*Row, Outcome, error) {
 	id := onced.ID{Tenant: tenant, Scope: c.Step.Scope, Key: onced.Key(c.Step.Key)}
 	op, err := x.find(id)
 	n := op.named()
-	if err != nil || n == nil || !op.subject().HasOrder() {
+	if err != nil || n == nil || !op.subject().HasOrder() || step.EarlierMayHaveRun {
 		return nil, OutcomeNoPayment, err
 	}
 	if n.Payment != "" && n.Payment != c.Step.Name { // The lookup of the order could find that payment.
@@ -28,7 +30,8 @@ func (x executor) passPayment(tenant string, c *command.Reserve) (*Row, Outcome,
 	switch status := onced.OrderStatus(c.Pays.Status); {
 	case n.Canceled != 0:
 		return nil, n.Canceled, nil
-	case !n.Resumed:
+	case !n.Resumed && !op.LeaseExpired(x.now):
+		return nil, OutcomeDone, nil
 	case n.Replaced:
 		return nil, OutcomeCanceledForKey, nil
 	case x.now >= op.CreatedAt+c.Pays.WithinMs:
@@ -40,7 +43,15 @@ func (x executor) passPayment(tenant string, c *command.Reserve) (*Row, Outcome,
 	case status != onced.OrderUnpaid && status != onced.OrderFailed:
 		return nil, OutcomeOrderPending, nil
 	}
-	return nil, OutcomeDone, nil
+	// An import or an observed request can have joined the order meanwhile.
+	others, err := x.members(GuardID(tenant, op.subject(), op.subject().Pays.Guard()), id)
+	switch {
+	case slices.ContainsFunc(others, func(m member) bool { return m.row.Settled() }):
+		return nil, OutcomeCanceledAsPaid, nil
+	case len(others) > 0:
+		return nil, OutcomeOrderPending, nil
+	}
+	return nil, OutcomeDone, err
 }
 
 // cancelReasons explains the outcomes that cancel a payment, in words for the caller's customers.

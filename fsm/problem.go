@@ -68,7 +68,7 @@ func ProblemOf(id onced.ID, r Result) *onced.Problem {
 		p = onced.Problemf(onced.CodePaymentCanceled, "%s This request has charged nothing.", cancelReasons[r.Outcome])
 	case OutcomeNoPayment:
 		p = onced.Problemf(onced.CodeInvalidRequest, `a step with "pays" requires a named operation that was called with "pays", `+
-			`and whose earlier steps with "pays" were declined or not executed`)
+			`and whose earlier steps with "pays" were declined or not executed; it cannot have begun with the policy retry`)
 		p.Retry = onced.RetryStop
 	case OutcomeNotResumable:
 		p = onced.Problemf(onced.CodeInvalidRequest, "only a named operation that still has its input can be resumed; nothing was changed")

@@ -127,7 +127,7 @@ func (x executor) start(id onced.ID, old *Row, next Row, c *command.Reserve, rou
 		return x.passOrder(id, nil, c)
 	}
 	if c.Step != nil && c.Pays != nil {
-		if question, outcome, err := x.passPayment(id.Tenant, c); outcome != OutcomeDone || err != nil {
+		if question, outcome, err := x.passPayment(id.Tenant, &next, c); outcome != OutcomeDone || err != nil {
 			return question, outcome, err
 		}
 	}

@@ -59,8 +59,8 @@ func (x executor) reserveStep(id onced.ID, c *command.Reserve) (*Row, Outcome, e
 		return nil, OutcomeTooManySteps, nil
 	case at >= 0 && steps[at].Skipped:
 		return nil, OutcomeStepSkipped, nil
-	case at >= 0 && row == nil && c.Pays != nil && op.isCanceled(): // The function must get to the steps that undo its work.
-		return nil, op.named().Canceled, nil
+	case at >= 0 && row == nil && op.isCanceled() && (c.Pays != nil || name == op.named().Payment):
+		return nil, op.named().Canceled, nil // The function must get to the steps that undo its work.
 	}
 	if row != nil && c.Retry && row.extra().OperationAttempt != op.attemptNumber() {
 		if row, err = x.reopenWithoutResult(id, row); err != nil {
@@ -105,7 +105,7 @@ func (x executor) reserveStep(id onced.ID, c *command.Reserve) (*Row, Outcome, e
 		steps[at] = StepName{Name: name}
 	}
 	for i, s := range steps {
-		steps[i].Skipped = s.Skipped || outcome == OutcomeReserved && s.ReleasedIn == step.Extra.OperationAttempt
+		steps[i].Skipped = s.Skipped || (outcome == OutcomeReserved || cancelReasons[outcome] != "") && s.ReleasedIn == step.Extra.OperationAttempt
 	}
 	next := *op
 	e := next.edit()

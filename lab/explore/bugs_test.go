@@ -145,7 +145,7 @@ var bugs = []bug{{
 	scenario: "pays race", broken: notFenced,
 }, {
 	name: "a resume pays without asking about the order",
-	file: "fsm/paystep.go", old: "case !n.Resumed:", new: "case true:",
+	file: "fsm/paystep.go", old: "case !n.Resumed && !op.LeaseExpired(x.now):", new: "case true:",
 	scenario: "pays resume", broken: paidTwice,
 }, {
 	name: "a payment is canceled before its interrupted step is looked up",
