@@ -63,7 +63,7 @@ func (c *keysResume) resumeOne(ctx context.Context, a *cli.App, k cli.KeyClient,
 	}
 	if r.Operation == nil || !r.Unfinished {
 		return fmt.Errorf("only an interrupted named operation can be resumed, and this key is %s; to see what it needs, run %s",
-			strings.Join(standing(r), ", "), keyCommand("get", r.ID, ""))
+			r.State, keyCommand("get", r.ID, ""))
 	}
 	if proceed, err := c.confirm(a, 1); !proceed {
 		return err
@@ -71,7 +71,8 @@ func (c *keysResume) resumeOne(ctx context.Context, a *cli.App, k cli.KeyClient,
 	if r, err = k.Resolve(ctx, onced.ResolveRequest{ID: id, Token: r.Token, Resume: true, Reason: c.Reason}); err != nil {
 		return err
 	}
-	return printRecord(a, &c.ClusterFlags, r, onced.KeyHistory{})
+	history, _ := fullHistory(ctx, k, id) // Without it, only the states of the steps are missing.
+	return printRecord(a, &c.ClusterFlags, r, history)
 }
 
 func (c *keysResume) resumeMany(ctx context.Context, a *cli.App, k cli.KeyClient) error {
