@@ -182,7 +182,7 @@ func TestNamedEndings(t *testing.T) {
 		"error before a step":             {fail, a, "EOF", "absent"},
 		"panic before a step":             {panics, a, "panic: oops", "absent"},
 		"hang before a step":              {hangs, a, isPending, "completed [a]"},
-		"error of a resume before a step": {hangs, fail, isPending, "absent"},
+		"error of a resume before a step": {hangs, fail, isPending, "stopped=: its function failed before its first step"},
 		"error after a step":              {inTurn(a, fail), inTurn(a, b), isPending, "completed [a b]"},
 		"not executed":                    {takes("a", fails(client.ErrNotExecuted)), a, isPending, "completed [a]"},
 		"panic of each attempt":           {inTurn(a, panics), panics, isPending, "stopped=: the function failed"},

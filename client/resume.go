@@ -83,7 +83,7 @@ func (o *Operation[In, Out]) resume(q onced.Question) {
 	}
 }
 
-// logRelease logs the error of an attempt without a caller, if it has ended the operation.
+// logRelease logs the error of an attempt without a caller, if it preceded all steps.
 func (t *task) logRelease(err error) {
 	if t.ending.Outcome == NotExecuted {
 		t.Log.Error("client: a named operation has failed before its first step", "error", err)

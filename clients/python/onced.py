@@ -3519,7 +3519,7 @@ class _Attempt(_InOneProcess, _OperationWithSteps):
         error = _pending_error(self.needs_person)
         error.__cause__ = cause
         if not self.is_inherited():
-            self.client.log.warning("the operation %r %s: %s", self.named.name,
+            self.client.log.warning("the operation %r with the key %r %s: %s", self.named.name, self.key,
                                     "waits for a person" if self.needs_person else "will be resumed",
                                     self.stop_reason or "its outcome is not stored yet", exc_info=cause)
         return error
@@ -4237,8 +4237,8 @@ class _Registration(_Polling):
         """Returns the next attempt of an operation, or None if this process does not get it."""
         def log_release(_: object) -> None:
             if attempt.outcome == "not-executed" and attempt.recorded:
-                self.client.log.error("the operation %r has ended, because it failed before its first step", self.name,
-                                      exc_info=attempt.error)
+                self.client.log.error("the operation %r with the key %r has failed before its first step", self.name,
+                                      attempt.key, exc_info=attempt.error)
 
         _loop.set(loop)
         attempt = _Attempt(self, self.policy, asked["key"], asked["account"], asked["input"],
@@ -6912,7 +6912,7 @@ class _MemoryTable:
             raise OncedError("step_not_executed", "the operation has continued without the step")
         call, payment = fields.get("operation"), step and fields.pop("pays", None)
         if call and "resume" in call:
-            return self._resume(place, self._held(place, call["resume"]))
+            return self._resume(place, self._held(place, call["resume"]), offered=True)
         if call:
             fields["fingerprint"] = json.dumps([call["name"], json.loads(call["input"])], sort_keys=True)
         if self._unstage(parent, step and step["name"]):
@@ -6981,7 +6981,8 @@ class _MemoryTable:
 
     def release(self, place: _ID, fields: dict[str, Any]) -> dict[str, Any]:
         record = self._held(place, fields["token"]) if place in self.records else None
-        if record and (record["steps"] or record["on_lapse"] == "retry" and record["attempt"] > 1):
+        if record and (record["steps"] or record["on_lapse"] == "retry" and record["attempt"] > 1
+                       or record.get("offered") and "replaced" not in record):
             record["state"] = "unknown"
         elif record:
             del self.records[place]
@@ -7012,10 +7013,10 @@ class _MemoryTable:
                 **{name: fields[name] for name in ("fingerprint", "owner", "on_lapse", "lookup", "step", "pays", "would_refuse",
                                                    "operation") if name in fields}}
 
-    def _resume(self, place: _ID, record: dict[str, Any]) -> dict[str, Any]:
+    def _resume(self, place: _ID, record: dict[str, Any], offered: bool = False) -> dict[str, Any]:
         if record["state"] == "in_progress" or "stopped" in record["operation"]:
             raise _pending_error("stopped" in record["operation"])
-        record.update(state="in_progress", attempt=record["attempt"] + 1, token=next(self.tokens), released=[])
+        record.update(state="in_progress", attempt=record["attempt"] + 1, token=next(self.tokens), released=[], offered=offered)
         return {**record, "replayed": False, "step_seed": _step_seed(*place, record["fingerprint"])}
 
     def _pass_payment(self, parent: _ID, place: _ID, step: dict[str, Any], status: str | None) -> dict[str, Any] | None:

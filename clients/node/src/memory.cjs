@@ -37,6 +37,7 @@ const { identifyValue } = require('./tags.cjs')
  * @property {Entry} [operation] of a step
  * @property {CallField} [call] of a named operation
  * @property {string} [payment] the step that has started as its payment
+ * @property {boolean} [isOffered] Its attempt has no caller that would get an error.
  * @property {boolean} [isReplaced] Another key has tried to pay its order.
  * @property {string} [canceled] why its payment does not start anymore
  * @property {(() => void)[]} waiters
@@ -182,7 +183,7 @@ class MemoryClient extends Client {
     if (mustAsk && !(entry?.isResumable && !isIdle(entry))) return this.#passOrder(key, options, status)
     const observed = order && options.observeGuards && judgeOrder(this.#entriesOf(order), pays.answer?.status ?? 'unpaid', pays.proof)
     const code = obstacle?.code ?? observed?.code
-    const { record } = this.#start(key, options, operation, subject)
+    const { record } = Object.assign(this.#start(key, options, operation, subject), { isOffered: Boolean(options.operation?.resume) })
     const ignored = code && { would_refuse: code }
     Object.assign(record, ignored)
     const { token, owner, attempt, tenant } = record
@@ -252,6 +253,7 @@ class MemoryClient extends Client {
   async release(key, token, place) {
     const entry = this.#held(key, token, place)
     if (entry.steps) return this.#change(entry, { state: 'unknown', unknown_reason: 'it was released after a step' })
+    if (entry.isOffered && !entry.isReplaced) return this.#change(entry, { state: 'unknown', unknown_reason: 'its resume has failed' })
     this.#entries.delete(this.#idOf(key, place))
     entry.operation?.steps?.delete(entry)
     if (entry.record.state === 'in_progress') entry.operation?.released?.push(String(entry.record.step?.name))

@@ -479,3 +479,14 @@ describe('named operations', { concurrency: 6, timeout: 300_000 }, () => {
     assert.equal((await client.get('outer', { scope })).state, 'unknown')
   })
 })
+
+it('a resume in memory that fails before its first step keeps the call', async () => {
+  const client = new MemoryClient({ log: { warn() {}, error() {} } })
+  const attempts = [() => new Promise(() => {}), () => { throw new Error('not ready') }, () => 'done']
+  const call = client.operation('early', () => attempts.shift()(), { timeout: '200ms' })
+  await assert.rejects(call('k', 1, { account: 'ann' }), { code: 'operation_pending' })
+  await client.resume()
+  await client.resume()
+  assert.deepEqual(attempts, [])
+  await call.close()
+})

@@ -427,6 +427,16 @@ class InMemory(Rules, unittest.TestCase):
                 body, status, _ = onced.error_response(error)
             self.assertEqual((status, re.search(b"private|nothing was", body)), (503, None))
 
+    def test_resume_fails_before_its_first_step(self):
+        self.faults["start"] = SystemExit()
+        self.register(polls=True)
+        self.assertRaises(SystemExit, self.call)
+        self.faults["start"] = KeyError()
+        self.client.resume()
+        self.assertEqual(self.effects, [])
+        self.client.resume()
+        self.assertNotEqual(self.effects, [])
+
     def test_readme(self):
         support.require("flask")
         example, psp, mail = {}, mock.Mock(), mock.Mock()
@@ -467,7 +477,7 @@ class Synchronous(RulesWithNode, unittest.TestCase):
         self.faults["start"] = KeyError()
         self.register(polls=True)
         eventually(lambda: self.log.error.called)
-        self.refused("key_not_found", "fix", self.record)
+        eventually(lambda: self.record()["state"] == "completed")  # No caller has got that error, so the call stays.
 
     def test_older_node(self):
         self.register()

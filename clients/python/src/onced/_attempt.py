@@ -358,7 +358,7 @@ class _Attempt(_InOneProcess, _OperationWithSteps):
         error = _pending_error(self.needs_person)
         error.__cause__ = cause
         if not self.is_inherited():
-            self.client.log.warning("the operation %r %s: %s", self.named.name,
+            self.client.log.warning("the operation %r with the key %r %s: %s", self.named.name, self.key,
                                     "waits for a person" if self.needs_person else "will be resumed",
                                     self.stop_reason or "its outcome is not stored yet", exc_info=cause)
         return error

@@ -124,7 +124,7 @@ class _MemoryTable:
             raise OncedError("step_not_executed", "the operation has continued without the step")
         call, payment = fields.get("operation"), step and fields.pop("pays", None)
         if call and "resume" in call:
-            return self._resume(place, self._held(place, call["resume"]))
+            return self._resume(place, self._held(place, call["resume"]), offered=True)
         if call:
             fields["fingerprint"] = json.dumps([call["name"], json.loads(call["input"])], sort_keys=True)
         if self._unstage(parent, step and step["name"]):
@@ -193,7 +193,8 @@ class _MemoryTable:
 
     def release(self, place: _ID, fields: dict[str, Any]) -> dict[str, Any]:
         record = self._held(place, fields["token"]) if place in self.records else None
-        if record and (record["steps"] or record["on_lapse"] == "retry" and record["attempt"] > 1):
+        if record and (record["steps"] or record["on_lapse"] == "retry" and record["attempt"] > 1
+                       or record.get("offered") and "replaced" not in record):
             record["state"] = "unknown"
         elif record:
             del self.records[place]
@@ -224,10 +225,10 @@ class _MemoryTable:
                 **{name: fields[name] for name in ("fingerprint", "owner", "on_lapse", "lookup", "step", "pays", "would_refuse",
                                                    "operation") if name in fields}}
 
-    def _resume(self, place: _ID, record: dict[str, Any]) -> dict[str, Any]:
+    def _resume(self, place: _ID, record: dict[str, Any], offered: bool = False) -> dict[str, Any]:
         if record["state"] == "in_progress" or "stopped" in record["operation"]:
             raise _pending_error("stopped" in record["operation"])
-        record.update(state="in_progress", attempt=record["attempt"] + 1, token=next(self.tokens), released=[])
+        record.update(state="in_progress", attempt=record["attempt"] + 1, token=next(self.tokens), released=[], offered=offered)
         return {**record, "replayed": False, "step_seed": _step_seed(*place, record["fingerprint"])}
 
     def _pass_payment(self, parent: _ID, place: _ID, step: dict[str, Any], status: str | None) -> dict[str, Any] | None:

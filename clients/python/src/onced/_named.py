@@ -163,8 +163,8 @@ class _Registration(_Polling):
         """Returns the next attempt of an operation, or None if this process does not get it."""
         def log_release(_: object) -> None:
             if attempt.outcome == "not-executed" and attempt.recorded:
-                self.client.log.error("the operation %r has ended, because it failed before its first step", self.name,
-                                      exc_info=attempt.error)
+                self.client.log.error("the operation %r with the key %r has failed before its first step", self.name,
+                                      attempt.key, exc_info=attempt.error)
 
         _loop.set(loop)
         attempt = _Attempt(self, self.policy, asked["key"], asked["account"], asked["input"],
