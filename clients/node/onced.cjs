@@ -3628,7 +3628,7 @@ class Client {
     const nodes = this.nodes.map((_, i) => ({ index: (first + i) % this.nodes.length, tries: 0, notBefore: 0 }))
     let uncertain = false // An earlier try may have taken effect, or still can.
     let reason
-    let foreign // why a node of another cluster has refused, which says more than later failures
+    let foreign // a refusal by another cluster or for a low feature level, which says more than later failures
     const awaitChoice = async survey => {
       const detail = await within(deadline - performance.now(), survey, Boolean(background))
       if (!detail) return
@@ -3661,6 +3661,7 @@ class Client {
       if (error) throw Object.assign(error, { uncertain })
       uncertain ||= !result.unsent
       reason = `${request.host}:${request.port}: ${result.error ?? result.json?.detail ?? `status ${result.status}`}`
+      if (result.json?.retry === 'stop') foreign = reason
       if (result.refusal) {
         if (this.clusterId && result.refusal.identity.cluster) foreign = reason
         await awaitChoice(this.#binding.rebind(node.index, result.refusal))

@@ -4527,7 +4527,7 @@ class Client:
         deadline = wait_until + _seconds("timeout", timeout)
         count, problems, pause_until = len(self.nodes), {}, {}  # of the nodes that have failed
         uncertain = False  # An earlier try may have taken effect.
-        foreign = {}  # why nodes of other clusters have refused, which says more than later failures
+        foreign = {}  # refusals by other clusters or for a low feature level, which say more than later failures
         binding = self._binding
         undecided = binding.bind(deadline)  # why no cluster can be chosen
         for attempt in itertools.count():
@@ -4577,7 +4577,7 @@ class Client:
             pause = min(0.05 * 2 ** (attempt // count), 1) * random.uniform(0.5, 1)
             pause_until[index] = time.monotonic() + max(pause, error.retry_after or 0)
             problems[index] = f"{node.url}: {error.detail}"
-            if isinstance(error, _OtherCluster) and binding.cluster and error.identity.cluster:
+            if error.retry == "stop" or isinstance(error, _OtherCluster) and binding.cluster and error.identity.cluster:
                 foreign[index] = problems[index]
             if self._current == index and count > 1:
                 self._current = (index + 1) % count
