@@ -30,7 +30,8 @@ const (
 
 // TestRollingUpgrade upgrades a cluster of each release node by node, and then its gateway. The release's gateway and
 // its clients for Go, Node.js, and Python take orders all the time. Every order must be charged once. If the release
-// can, its nodes encrypt their data, and its gateway guards each order against a second key.
+// can, its nodes encrypt their data, and its gateway guards each order against a second key. Named operations
+// work only after the last node.
 func TestRollingUpgrade(t *testing.T) {
 	requireLong(t)
 	testenv.NodeModules(t, "express")
@@ -79,6 +80,9 @@ func upgrade(t *testing.T, r release) {
 	var leader *nodes.Node
 	within(func(ctx context.Context) (err error) { leader, err = cluster.WaitLeader(ctx); return err })
 	for _, n := range append([]*nodes.Node{leader}, cluster.Except(leader)...) {
+		if r == level8 {
+			wantNamedRefused(t, cluster.Nodes)
+		}
 		_, err := run(".", next, "upgrade", "check", n.Name, "--nodes", m.nodes, "--wait", timeout.String())
 		must(t, err)
 		must(t, n.Stop(nodes.StopTimeout))
@@ -92,6 +96,7 @@ func upgrade(t *testing.T, r release) {
 	gateway.addr.Store(addr)
 	must(t, oldGateway.Stop(nodes.StopTimeout))
 	m.step("the gateway is upgraded")
+	wantNamedRun(t, cluster.Nodes)
 
 	stop()
 	m.replayAll()
