@@ -18,7 +18,7 @@ import (
 const wavesAtOnce = 3
 
 // TestCheckout sends checkouts to the services in examples/checkout, while they and the leader are killed. With ONCED_LONG=1,
-// each service gets 1,100 checkouts whose customers never retry, and 550 whose customers follow the advice in the responses.
+// each service gets about 1,300 checkouts whose customers never retry, and 650 whose customers follow the advice in the responses.
 // ONCED_SEED determines the victims and the delays, but not how the processes are scheduled.
 func TestCheckout(t *testing.T) {
 	testenv.Processes(t)

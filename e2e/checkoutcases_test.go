@@ -49,14 +49,14 @@ func (s *checkoutShop) wantRefusal(order *checkoutOrder, key string, want onced.
 // restartAfterCharge leaves the order to a new process that never gets a request.
 func (s *checkoutShop) restartAfterCharge() {
 	s.instances[1].Kill()
-	s.interrupt(s.newOrder(), "before receipt", (*shopInstance).Kill)
+	s.interrupt(s.newOrder(), "before order", (*shopInstance).Kill)
 	s.revive(s.instances[0])
 	s.verify()
 }
 
 func (s *checkoutShop) reloadWithNewKey() {
 	order := s.newOrder()
-	s.interrupt(order, "before receipt", (*shopInstance).Kill)
+	s.interrupt(order, "before order", (*shopInstance).Kill)
 	s.wantRefusal(order, "new-"+order.ID, onced.CodeGuardDone)
 	s.verify()
 }
@@ -105,7 +105,7 @@ func (s *checkoutShop) payByTransfer() {
 	paid()
 	s.settle(order)
 	s.wantRefusal(order, order.ID, onced.CodePaymentCanceled)
-	if e := s.effects()[order.ID]; len(e["charge"]) != 1 || len(e["receipt"]) != 0 || len(e["stock"]) != 1 || !e["stock"][0].Freed {
+	if e := s.effects()[order.ID]; len(e["charge"]) != 1 || len(e["order"])+len(e["receipt"]) != 0 || len(e["stock"]) != 1 || !e["stock"][0].Freed {
 		s.t.Errorf("want only the transfer and a freed hold, but the effects are %+v", e)
 	}
 }

@@ -36,6 +36,7 @@ var checkoutPoints = []string{
 	beforeReserve, afterReserve,
 	"before stock", "at the start of stock", "at the end of stock",
 	"before charge", "at the start of charge", "during charge", "at the end of charge",
+	"before order", "at the start of order", "at the end of order",
 	"before receipt", "at the start of receipt", "during receipt", "at the end of receipt",
 	afterSteps, afterComplete,
 }

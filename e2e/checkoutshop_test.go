@@ -30,7 +30,8 @@ const checkoutScope = "checkout"
 
 // countedStock follows schema.sql. It lets a second execution add a second row, and remembers the rows that are deleted.
 const countedStock = `
-	DROP INDEX holds_key;
+	DROP INDEX holds_key, orders_key;
+	CREATE INDEX ON orders (key);
 	CREATE INDEX ON holds (key);
 	CREATE TABLE all_holds (LIKE holds);
 	CREATE FUNCTION remember() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN INSERT INTO all_holds SELECT NEW.*; RETURN NEW; END';
@@ -39,7 +40,8 @@ const countedStock = `
 // slowStock lets an insert commit after a kill.
 const slowStock = `
 	CREATE FUNCTION delay() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN PERFORM pg_sleep(random() * 0.06); RETURN NEW; END';
-	CREATE TRIGGER delay BEFORE INSERT ON holds FOR EACH ROW EXECUTE FUNCTION delay()`
+	CREATE TRIGGER delay BEFORE INSERT ON holds FOR EACH ROW EXECUTE FUNCTION delay();
+	CREATE TRIGGER delay BEFORE INSERT ON orders FOR EACH ROW EXECUTE FUNCTION delay()`
 
 // checkoutServices returns the command of each service in examples/checkout, given a copy of that directory.
 var checkoutServices = map[string]func(t *testing.T, example string) []string{

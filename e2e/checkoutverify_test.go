@@ -30,7 +30,7 @@ func (e evidence) missing() []string {
 	required := []string{"charge: a lookup found it", "charge: a lookup did not find it, and it ran again"}
 	if long {
 		required = append(required, betweenSteps, lateCharge, earlyLookup, "stock: a lookup found it", "stock: a lookup did not find it, and it ran again",
-			"receipt: was interrupted, and ran again")
+			"order: a lookup found it", "order: a lookup did not find it, and it ran again", "receipt: was interrupted, and ran again")
 	}
 	return slices.DeleteFunc(required, func(event string) bool { return e[event] > 0 })
 }
@@ -65,25 +65,29 @@ func (e evidence) add(h onced.KeyHistory) {
 	}
 }
 
-// effect is a row in the table holds, or a charge or a receipt at the provider.
+// effect is a row in the table holds or orders, or a charge or a receipt at the provider.
 type effect struct {
-	ID     any // a number for a hold
+	ID     any // a number for a row
 	Key    onced.Key
 	Order  string
 	Amount int
-	Charge string // of a receipt
+	Charge string // of an order or a receipt
 	Freed  bool   // of a hold
 }
 
 // effects returns the effects of each step by order. It does not rely on the keys, which might be wrong.
 func (s *checkoutShop) effects() map[string]map[string][]effect {
 	s.link.drain()
+	orders, err := psql(s.database, `SELECT coalesce(json_agg(o), '[]') FROM (SELECT id, key, order_id AS "order", charge FROM orders) o`)
+	if err != nil {
+		s.t.Fatal(err)
+	}
 	holds, err := psql(s.database, `SELECT coalesce(json_agg(h), '[]') FROM
 		(SELECT id, key, order_id AS "order", id NOT IN (SELECT id FROM holds) AS freed FROM all_holds) h`)
 	s.must(err)
 	get := func(path string) string { return fetch(s.t, http.MethodGet, s.link.provider+path, "", http.Header{}) }
 	all := map[string]map[string][]effect{}
-	for step, text := range map[string]string{"stock": holds, "charge": get("/charges"), "receipt": get("/receipts")} {
+	for step, text := range map[string]string{"stock": holds, "order": orders, "charge": get("/charges"), "receipt": get("/receipts")} {
 		var list []effect
 		s.must(json.Unmarshal([]byte(text), &list))
 		for _, e := range list {
@@ -165,12 +169,15 @@ func (s *checkoutShop) verify() evidence {
 // verify compares the results of an order with its effects and its history. reserved means that a node has confirmed its reserve.
 func (o *checkoutOrder) verify(effects map[string][]effect, history onced.KeyHistory, reserved bool) error {
 	holds, charges, receipts := effects["stock"], effects["charge"], effects["receipt"]
-	status, steps := http.StatusCreated, []string{"stock", "charge", "receipt"}
+	status, steps := http.StatusCreated, []string{"stock", "charge", "order", "receipt"}
 	if o.Card == "declined" {
 		status, steps = http.StatusPaymentRequired, []string{"stock", "charge", "free"}
 	}
 	if len(holds) != 1 || len(charges) != 1 || (len(receipts) > 0) != (status == http.StatusCreated) {
 		return fmt.Errorf("it has %d holds, %d charges, and %d receipts", len(holds), len(charges), len(receipts))
+	}
+	if orders := effects["order"]; len(orders) != min(len(receipts), 1) || len(orders) == 1 && orders[0].Charge != charges[0].ID {
+		return fmt.Errorf("it has the orders %+v for the charge %s", orders, charges[0].ID)
 	}
 	if holds[0].Freed != (o.Card == "declined") || charges[0].Amount != o.Amount {
 		return errors.New("the hold or the charge does not match the order")

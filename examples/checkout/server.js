@@ -1,4 +1,4 @@
-// A checkout with three steps. If it is interrupted, any instance of the service finishes it.
+// A checkout with four steps. If it is interrupted, any instance of the service finishes it.
 import express from 'express'
 import pg from 'pg'
 import { Client, OncedError, errorResponse } from '../../clients/node/onced.cjs'
@@ -15,7 +15,7 @@ db.on('error', console.error)
 const customers = new Map([['Bearer alice-token', 'alice']]) // plays your authentication
 
 const checkout = new Client().operation('shop/checkout', async ({ step }, /** @type {Order} */ order) => {
-  const hold = await step('stock', ({ key }) => holdStock(order, key), { lookup: ({ key }) => findHold(key) })
+  const hold = await step('stock', ({ key }) => holdStock(order, key), { lookup: ({ key }) => findRow('holds', key) })
   const undo = () => step('free', () => freeStock(hold), { onLapse: 'retry' })
 
   // A declined card is a result, not an error. It is stored, so every attempt takes the same branch.
@@ -27,7 +27,9 @@ const checkout = new Client().operation('shop/checkout', async ({ step }, /** @t
     throw error
   })
 
-  if (charge.paid) { // A second receipt does no harm, so this step needs no lookup.
+  if (charge.paid) {
+    await step('order', ({ key }) => createOrder(order, charge, key), { lookup: ({ key }) => findRow('orders', key) })
+    // A second receipt does no harm, so this step needs no lookup.
     await step('receipt', ({ key, signal }) => call('/receipts', signal, { key, order: order.id, charge: charge.id }), {
       onLapse: 'retry',
     })
@@ -77,9 +79,16 @@ async function freeStock(hold) {
   await db.query('DELETE FROM holds WHERE id = $1', [hold])
 }
 
-/** @type {(key: string) => Promise<number | null>} */
-async function findHold(key) {
-  const { rows } = await db.query('SELECT id FROM holds WHERE key = $1', [key])
+/** @type {(order: Order, charge: Charge, key: string) => Promise<number>} */
+async function createOrder(order, charge, key) {
+  const insert = 'INSERT INTO orders (key, order_id, charge) VALUES ($1, $2, $3) RETURNING id'
+  const { rows } = await db.query(insert, [key, order.id, charge.id])
+  return rows[0].id
+}
+
+/** @type {(table: 'holds' | 'orders', key: string) => Promise<number | null>} */
+async function findRow(table, key) {
+  const { rows } = await db.query(`SELECT id FROM ${table} WHERE key = $1`, [key])
   return rows[0]?.id ?? null // null means that the step has not happened
 }
 

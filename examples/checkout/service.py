@@ -1,4 +1,4 @@
-"""A checkout with three steps. If it is interrupted, any instance of the service finishes it."""
+"""A checkout with four steps. If it is interrupted, any instance of the service finishes it."""
 
 import os
 from collections.abc import AsyncIterator
@@ -43,7 +43,9 @@ async def run_checkout(operation: onced.Operation, fields: dict[str, Any]) -> di
             await undo()
         raise
 
-    if charge["paid"]:  # A second receipt does no harm, so this step needs no lookup.
+    if charge["paid"]:
+        await operation.astep("order", lambda step: create_order(order, charge["id"], step.key), lookup=find_order)
+        # A second receipt does no harm, so this step needs no lookup.
         await operation.astep("receipt", lambda step: send_receipt(order, charge["id"], step.key), on_lapse="retry")
     else:
         await undo()
@@ -92,6 +94,16 @@ async def free_stock(hold: int) -> None:
 
 async def find_hold(question: onced.Question) -> object:
     rows = await query("SELECT id FROM holds WHERE key = %s", question.key)
+    return rows[0][0] if rows else onced.NOT_FOUND
+
+
+async def create_order(order: Order, charge: str, key: str) -> object:
+    rows = await query("INSERT INTO orders (key, order_id, charge) VALUES (%s, %s, %s) RETURNING id", key, order.id, charge)
+    return rows[0][0]
+
+
+async def find_order(question: onced.Question) -> object:
+    rows = await query("SELECT id FROM orders WHERE key = %s", question.key)
     return rows[0][0] if rows else onced.NOT_FOUND
 
 

@@ -1,4 +1,4 @@
-// A checkout with three steps. If it is interrupted, any instance of the service finishes it.
+// A checkout with four steps. If it is interrupted, any instance of the service finishes it.
 package main
 
 import (
@@ -107,7 +107,7 @@ func (s *shop) runCheckout(ctx context.Context, order Order) (Result, error) {
 		const insert = "INSERT INTO holds (key, order_id, item) VALUES ($1, $2, $3) RETURNING id"
 		err = s.db.QueryRow(ctx, insert, a.Key, order.ID, order.Item).Scan(&id)
 		return id, err
-	}, &client.StepOptions[int]{Lookup: s.findHold})
+	}, &client.StepOptions[int]{Lookup: s.findRow("holds")})
 	if err != nil {
 		return Result{}, err
 	}
@@ -120,6 +120,15 @@ func (s *shop) runCheckout(ctx context.Context, order Order) (Result, error) {
 	if err == nil && !charge.Paid || onced.CodeOf(err) == onced.CodePaymentCanceled {
 		return result, cmp.Or(s.freeStock(ctx, hold), err) // The operation must not end before the stock is free.
 	}
+	if err != nil {
+		return result, err
+	}
+
+	_, err = client.Step(ctx, "order", func(ctx context.Context, a client.Attempt) (id int, err error) {
+		const insert = "INSERT INTO orders (key, order_id, charge) VALUES ($1, $2, $3) RETURNING id"
+		err = s.db.QueryRow(ctx, insert, a.Key, order.ID, charge.ID).Scan(&id)
+		return id, err
+	}, &client.StepOptions[int]{Lookup: s.findRow("orders")})
 	if err != nil {
 		return result, err
 	}
@@ -139,12 +148,15 @@ func (s *shop) freeStock(ctx context.Context, hold int) error {
 	return err
 }
 
-func (s *shop) findHold(ctx context.Context, q client.Question) (id int, err error) {
-	err = s.db.QueryRow(ctx, "SELECT id FROM holds WHERE key = $1", q.Key).Scan(&id)
-	if errors.Is(err, pgx.ErrNoRows) {
-		return 0, client.ErrNotFound // The step has not happened.
+// findRow returns the lookup of a step that inserts its key into a table.
+func (s *shop) findRow(table string) func(context.Context, client.Question) (int, error) {
+	return func(ctx context.Context, q client.Question) (id int, err error) {
+		err = s.db.QueryRow(ctx, "SELECT id FROM "+table+" WHERE key = $1", q.Key).Scan(&id)
+		if errors.Is(err, pgx.ErrNoRows) {
+			return 0, client.ErrNotFound // The step has not happened.
+		}
+		return id, err
 	}
-	return id, err
 }
 
 func (s *shop) findCharge(ctx context.Context, q client.Question) (Charge, error) {
