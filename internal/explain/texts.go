@@ -125,13 +125,23 @@ var explanations = map[onced.Code]explanation{
 		`While "retry" is "same_key", yes: the outcome can still be settled automatically. After "stop", someone must check the other request first.`,
 		sameKey,
 	},
+	onced.CodePending: {
+		"The request is stored, but its operation has not ended yet. It continues even if you do nothing.",
+		"Yes, after the time in Retry-After, to get the result. If the advice is stop, the operation waits for a person.",
+		"The same key. A new key can cancel the payment of this request.",
+	},
+	onced.CodePaymentCanceled: {
+		"The operation was interrupted, and has charged nothing. Its order was paid or requested again meanwhile, or too much time has passed.",
+		"No. Check the state of the order first.",
+		"A new key, if the order is still unpaid.",
+	},
 	onced.CodeGuardDone: {
 		"Another request for the same thing, such as a payment for the same order, has already been processed, or the order is paid. Nothing was started now.",
 		"No. Look up the result in the application, for example on the page of the order. If a second one is intended, an operator can allow it.",
 		"No key helps. A new one is refused in the same way.",
 	},
 	onced.CodeUnavailable: {
-		"onced, which makes sure that the operation does not run twice, is temporarily unavailable or overloaded. If you tried to start an operation, it was not started. Other calls, such as complete, may have taken effect.",
+		"onced, which makes sure that the operation does not run twice, is temporarily unavailable or overloaded. If you tried to start an operation, it was not started. Other calls, such as complete or the call of a named operation, may have taken effect.",
 		"Yes. Wait for the time in Retry-After.",
 		sameKey,
 	},
