@@ -88,13 +88,22 @@ func (g *guide) settleKeys() {
 	g.run(1, "onced keys get --tenant acme", "ch_1", "order-42", "order-0")
 }
 
-// settleStep settles the unknown step of an unfinished operation, and then the operation.
+// settleStep settles the unknown step of an unfinished operation, and then the operation. It also resumes two that have stopped.
 func (g *guide) settleStep() {
 	s := shop{t: g.t, api: g.nodes[1].api, header: http.Header{"Authorization": {"Bearer " + g.token}, "Onced-Tenant": {"acme"}}}
 	step := s.stopAt("order-43", "charge")
 	g.run(1, "onced keys list --unfinished", "order-43")
-	g.run(1, "onced keys resolve --tenant acme order-43", "the next retry", "21", fmt.Sprint(step.Token))
+	g.run(1, "onced keys resolve --tenant acme order-43", "its next attempt", "21", fmt.Sprint(step.Token))
 	s.complete(s.start("order-43"))
+
+	s.interrupt(s.startNamed("order-44"), true)
+	s.interrupt(s.startNamed("order-45"), true)
+	g.run(1, "onced keys resume --tenant acme", "resuming", "order-43", "order-44")
+	g.run(1, "onced keys resume --all-tenants --reason 'the fix", "order-45", "--reason", "--yes --reason")
+	s.interrupt(s.startNamed("order-45"), true)
+	g.run(1, "onced keys resume --all-tenants --reason 'restored", "order-45", "--reason", "--yes --reason")
+	s.complete(s.startNamed("order-44"))
+	s.complete(s.startNamed("order-45"))
 }
 
 // settleRedisKey starts an operation at the Redis port, and settles it after its lease has expired.
