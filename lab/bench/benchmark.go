@@ -28,6 +28,9 @@ func run(ctx context.Context, args []string) error {
 	if err != nil {
 		return err
 	}
+	if err := delaySyncs(o.syncDelay); err != nil {
+		return err
+	}
 	b := &benchmark{options: o, report: report.Report{Systems: o.systems, Skipped: map[string]string{}}}
 	fmt.Fprintf(os.Stderr, "expected time: about %s\n", total(b.plan()).Round(10*time.Second))
 	if b.scratch, err = os.MkdirTemp(o.dir, "onced-bench-"); err != nil {

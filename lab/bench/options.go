@@ -20,7 +20,7 @@ type options struct {
 	systems, workloads                  []string
 	runs                                int
 	duration, short                     time.Duration
-	tombstone                           time.Duration
+	tombstone, syncDelay                time.Duration
 	callers, chargeCallers, steadyBytes numbers
 	rate                                float64
 	fill, keys, missed                  int
@@ -80,6 +80,7 @@ func parse(args []string) (o options, err error) {
 	f.DurationVar(&o.duration, "duration", time.Minute, "duration of each measurement")
 	f.DurationVar(&o.short, "short", 0, "duration of the measurements other than pairs with 64 callers and steady; 0 selects --duration")
 	f.DurationVar(&o.tombstone, "tombstone", 0, "how long onced keeps a tombstone after the retention; its default is none")
+	f.DurationVar(&o.syncDelay, "sync-delay", 0, "delay each disk sync of all systems, to imitate a slower disk; needs strace")
 	f.Var(&o.callers, "callers", "`numbers` of callers in the pairs and protocol workloads")
 	f.Var(&o.chargeCallers, "charge-callers", "`numbers` of callers in the charge workload")
 	f.Var(&o.steadyBytes, "steady-bytes", "`sizes` of the responses in the steady workload")
@@ -147,7 +148,7 @@ func (o options) validate() error {
 		{"runs", o.runs >= 1, 1}, {"duration", o.duration >= shortest, shortest}, {"short", o.short >= shortest, shortest},
 		{"tombstone", o.tombstone >= 0, 0}, {"rate", o.rate > 0, "a fraction above 0"}, {"fill", o.fill >= 0, 0}, {"keys", o.keys >= 2, 2},
 		{"missed", o.missed >= clients.BatchSize, clients.BatchSize}, {"redis-pipelines", o.pipelines >= 1, 1}, {"gomaxprocs", o.goMaxProcs >= 0, 0},
-		{"size-keys", o.sizeKeys >= sizeUnit, sizeUnit},
+		{"sync-delay", o.syncDelay >= 0, 0}, {"size-keys", o.sizeKeys >= sizeUnit, sizeUnit},
 		{"growth-keys", o.growthKeys >= growthSteps*clients.BatchSize, growthSteps * clients.BatchSize},
 	} {
 		if !c.ok {
