@@ -32,9 +32,10 @@
 //
 // # Durability
 //
-// These calls return after their effect is durable: LogStore.StoreLogs and DeleteRange, StableStore.Set,
+// These calls return after their effect is durable: LogStore.StoreLogs, Append, and DeleteRange, StableStore.Set,
 // Dir.SetIdentity, Dir.Restore, and Close of a snapshot sink. Two writes become durable later: Tx.Commit with the
-// next flush, and the term of a vote together with its candidate (raft#661).
+// next flush, and the term of a vote together with its candidate (raft#661). Entries can be read while their sync is
+// running.
 //
 // If a write fails or takes longer than Options.StallLimit, the store calls Options.Fatal and stops writing. After a
 // failed fsync, the page cache cannot be trusted, and a leader with a stalled disk would prevent an election

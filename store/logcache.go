@@ -13,8 +13,8 @@ const logCacheLimit = 4 << 20
 // logCache keeps the end of Raft's log in memory. Raft reads each entry soon after storing it, to send it to
 // followers and to apply it.
 //
-// The cache contains the last entries of the log, without gaps, and only durable ones. Callers must not modify the
-// bytes of an entry, because they are shared.
+// The cache contains the last entries of the log, without gaps. Callers must not modify the bytes of an entry, because
+// they are shared.
 type logCache struct {
 	limit int64 // in bytes
 

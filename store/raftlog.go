@@ -40,7 +40,7 @@ type LogStore struct {
 	size        logSize
 	cache       logCache
 
-	writes   sync.Mutex     // held while the log is changed
+	writes   turn           // held while the log is changed, until the change is durable
 	sequence uint64         // of the next frame
 	encoded  []byte         // buffer for the entries of a frame
 	sealed   []byte         // buffer for the data of an encrypted entry
@@ -54,6 +54,13 @@ type LogStore struct {
 	segments []*segment    // numbered consecutively; the last one receives the next frame
 }
 
+// turn is a mutex. It is a channel, because virtual time stands still while a goroutine waits for a sync.Mutex, and a test
+// could then never end a slow sync.
+type turn chan struct{}
+
+func (t turn) Lock()   { t <- struct{}{} }
+func (t turn) Unlock() { <-t }
+
 // logBounds are the indexes of the first entry and of the next one to be appended. They are equal for an empty log.
 type logBounds struct{ first, next uint64 }
 
@@ -65,6 +72,7 @@ type entryOffset struct{ segment, offset uint32 }
 // openLog opens or creates the log. It verifies that all acknowledged entries are present and intact.
 func openLog(f files, segmentSize int64, snapshot func() uint64) (*LogStore, error) {
 	l := &LogStore{files: f, segmentSize: segmentSize, snapshot: snapshot, size: logSize{every: markEvery}, cache: logCache{limit: logCacheLimit}}
+	l.writes = make(turn, 1)
 	if err := l.open(); err != nil {
 		return nil, fmt.Errorf("opening %s: %w", f.path(logDir), errors.Join(err, l.close()))
 	}
@@ -100,7 +108,7 @@ func (l *LogStore) open() error {
 		}
 	}
 	// Another frame proves that the previous one was complete, so that later damage to it is detected.
-	if err := l.write("writing Raft's log", frame{first: l.bounds.first, next: l.bounds.next}); err != nil {
+	if err := l.write("writing Raft's log", frame{first: l.bounds.first, next: l.bounds.next}, nil); err != nil {
 		return err
 	}
 	if err := l.removeSegments(l.takeUnused()); err != nil {
@@ -177,7 +185,10 @@ func (l *LogStore) load(number uint64, newest bool) error {
 	// Write the frame again. If an earlier process failed to sync it, it is only in the page cache.
 	last := frames[len(frames)-1]
 	s.end -= last.length()
-	return s.write(last.encode(nil, s.salt))
+	if err := s.write(last.encode(nil, s.salt)); err != nil {
+		return err
+	}
+	return s.file.SyncData()
 }
 
 // apply updates the bounds and offsets after a frame was written to the current segment.
@@ -272,11 +283,15 @@ func (l *LogStore) read(index uint64, entry *raft.Log) error {
 func (l *LogStore) StoreLog(entry *raft.Log) error { return l.StoreLogs([]*raft.Log{entry}) }
 
 // StoreLogs implements raft.LogStore. The entries are durable when it returns nil.
-func (l *LogStore) StoreLogs(entries []*raft.Log) error {
+func (l *LogStore) StoreLogs(entries []*raft.Log) error { return l.Append(entries, func() {}) }
+
+// Append is like StoreLogs, but calls written when the entries can be read and their sync is about to begin. All other
+// changes to the log wait until that sync has ended.
+func (l *LogStore) Append(entries []*raft.Log, written func()) error {
 	if len(entries) == 0 {
 		return nil
 	}
-	unused, err := l.append(entries)
+	unused, err := l.append(entries, written)
 	if err != nil {
 		return err
 	}
@@ -285,7 +300,7 @@ func (l *LogStore) StoreLogs(entries []*raft.Log) error {
 
 // append appends entries and returns the segments that are no longer used. There are hardly any, unless the entries
 // replace the whole log.
-func (l *LogStore) append(entries []*raft.Log) (unused []*segment, err error) {
+func (l *LogStore) append(entries []*raft.Log, written func()) (unused []*segment, err error) {
 	l.writes.Lock()
 	defer l.writes.Unlock()
 	first, err := l.firstAfter(entries[0].Index)
@@ -298,10 +313,9 @@ func (l *LogStore) append(entries []*raft.Log) (unused []*segment, err error) {
 		l.encoded = l.appendSealed(l.encoded, entry, l.files.crypt.WriteKey())
 	}
 	f := frame{first: first, next: entries[0].Index, count: uint32(len(entries)), entries: l.encoded}
-	if err := l.write("writing Raft's log", f); err != nil {
+	if err := l.write("writing Raft's log", f, func() { l.cache.add(entries); written() }); err != nil {
 		return nil, err
 	}
-	l.cache.add(entries)
 	return l.takeUnused(), nil
 }
 
@@ -349,14 +363,15 @@ func (l *LogStore) deleteRange(first, last uint64) (unused []*segment, err error
 		return nil, fmt.Errorf("deleting entries %d to %d of %d to %d would leave a gap in Raft's log", first, last, b.first, b.next-1)
 	}
 	l.cache.drop(first, next-1)
-	if err := l.write("deleting from Raft's log", f); err != nil {
+	if err := l.write("deleting from Raft's log", f, nil); err != nil {
 		return nil, err
 	}
 	return l.takeUnused(), nil
 }
 
-// write durably appends a frame, to another segment if the current one is full. The caller holds writes.
-func (l *LogStore) write(doing string, f frame) error {
+// write durably appends a frame, to another segment if the current one is full. Unless written is nil, it is called
+// before the frame's sync. The caller holds writes.
+func (l *LogStore) write(doing string, f frame, written func()) error {
 	if l.closed {
 		return ErrClosed
 	}
@@ -366,11 +381,11 @@ func (l *LogStore) write(doing string, f frame) error {
 				return err
 			}
 		}
-		return l.writeFrame(f)
+		return l.writeFrame(f, written)
 	})
 }
 
-func (l *LogStore) writeFrame(f frame) error {
+func (l *LogStore) writeFrame(f frame, written func()) error {
 	s := l.current()
 	offset := s.end
 	f.sequence = l.sequence
@@ -379,7 +394,13 @@ func (l *LogStore) writeFrame(f frame) error {
 		return err
 	}
 	l.sequence++
-	return l.apply(f, offset)
+	if err := l.apply(f, offset); err != nil {
+		return err
+	}
+	if written != nil {
+		written()
+	}
+	return s.file.SyncData()
 }
 
 // addSegment creates a segment and then seals the current one. After a crash between the two steps, load removes the
@@ -389,7 +410,7 @@ func (l *LogStore) addSegment(frame int64) error {
 	if err != nil {
 		return err
 	}
-	if err := l.writeFrame(sealFrame); err != nil {
+	if err := l.writeFrame(sealFrame, nil); err != nil {
 		return errors.Join(err, next.file.Close())
 	}
 	l.mu.Lock()

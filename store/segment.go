@@ -167,12 +167,9 @@ func (f files) openSegment(number uint64) (s *segment, start segmentStart, frame
 	return s, start, frames, nil
 }
 
-// write durably appends a frame.
+// write appends a frame. The caller must sync the file before it writes the next one.
 func (s *segment) write(frame []byte) error {
 	if _, err := s.file.WriteAt(frame, s.end); err != nil {
-		return err
-	}
-	if err := s.file.SyncData(); err != nil {
 		return err
 	}
 	s.end += int64(len(frame))
