@@ -13,8 +13,8 @@ import (
 
 // forward sends a batch to the leader as one frame, in the background.
 func (p *Proposer) forward(batch []*proposal) {
-	commands, leader := len(batch), p.leader
-	p.frames.add(commands)
+	leader := p.leader
+	p.frames.Add(1)
 	deadline := batch[0].deadline
 	for _, c := range batch {
 		if c.deadline.After(deadline) {
@@ -27,7 +27,7 @@ func (p *Proposer) forward(batch []*proposal) {
 	p.wg.Go(func() {
 		defer cancel()
 		results, batch, err := p.sendFrame(ctx, leader, batch)
-		p.returned(&p.frames, commands)
+		p.returned(&p.frames)
 		if len(batch) > 0 {
 			p.finishBatch(batch, results, err)
 		}

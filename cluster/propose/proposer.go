@@ -20,9 +20,10 @@ type Proposer struct {
 	queue      queue
 	leaderTime leaderTime
 
-	wake    chan struct{} // wakes run after a proposal was queued or a batch has returned
-	entries inFlight
-	frames  inFlight
+	wake    chan struct{} // wakes run after a proposal was queued, or a batch was stored or has returned
+	entries atomic.Int32  // in flight
+	frames  atomic.Int32  // in flight
+	storing atomic.Bool   // an entry was appended since the last call of Stored
 
 	ctx    context.Context // ends when the Proposer is closed
 	cancel context.CancelFunc
@@ -34,22 +35,6 @@ type Proposer struct {
 	cancelLeader context.CancelFunc
 	ledCtx       context.Context // ends when another node is known to lead
 	cancelLed    context.CancelFunc
-}
-
-// inFlight counts the entries or frames in flight.
-type inFlight struct {
-	batches  atomic.Int32
-	commands atomic.Int32
-}
-
-func (f *inFlight) add(commands int) {
-	f.commands.Add(int32(commands))
-	f.batches.Add(1)
-}
-
-func (f *inFlight) remove(commands int) {
-	f.batches.Add(-1)
-	f.commands.Add(-int32(commands))
 }
 
 // New returns a running Proposer.
@@ -75,7 +60,7 @@ func (p *Proposer) Close() {
 func (p *Proposer) Wait() { p.wg.Wait() }
 
 // Writing reports whether an entry of this node is in flight.
-func (p *Proposer) Writing() bool { return p.entries.batches.Load() > 0 }
+func (p *Proposer) Writing() bool { return p.entries.Load() > 0 }
 
 // Do proposes cmd once and waits for the result. It returns early if ctx ends, another node becomes
 // the leader, or the Proposer is closed. The caller must not modify cmd afterwards, but can propose
@@ -194,7 +179,7 @@ func (p *Proposer) sendBatches() {
 	case !p.leader.Self:
 		sent, limit, send = &p.frames, int32(p.cfg.MaxFrames), p.forward
 	}
-	for sent.batches.Load() < limit && p.canSend(sent) {
+	for sent.Load() < limit && p.canSend(sent) {
 		batch := p.queue.take(p.cfg.MaxBatch, p.cfg.MaxBatchBytes)
 		if batch == nil {
 			return
@@ -213,12 +198,11 @@ const maxPartialBatches = 2
 // can be the first or the second in flight.
 //
 // A frame can always be the second, because it must not wait for one whose connection is stuck. An
-// entry can be the second if it has at least as many commands as the first: the callers of a small entry
-// would soon return and cause another small one, and because entries are applied in order, sending it
-// early saves little time.
-func (p *Proposer) canSend(sent *inFlight) bool {
+// entry can be the second once the first is stored. Until then, it would only wait for the disk, and
+// the commands that arrive in the meantime would need another sync.
+func (p *Proposer) canSend(sent *atomic.Int32) bool {
 	commands, bytes := p.queue.size()
-	batches := sent.batches.Load()
+	batches := sent.Load()
 	switch {
 	case commands == 0:
 		return false
@@ -227,7 +211,15 @@ func (p *Proposer) canSend(sent *inFlight) bool {
 	case batches >= maxPartialBatches:
 		return false
 	}
-	return batches == 0 || sent == &p.frames || commands >= int(sent.commands.Load())
+	return batches == 0 || sent == &p.frames || !p.storing.Load()
+}
+
+// Stored tells the Proposer that the log has finished a write to its disk. Without these calls, a
+// partial batch waits for the result of the entry before it.
+func (p *Proposer) Stored() {
+	if p.storing.Swap(false) {
+		p.wakeUp()
+	}
 }
 
 // appendEntry appends a batch to this node's log as one entry.
@@ -241,7 +233,8 @@ func (p *Proposer) appendEntry(batch []*proposal) {
 	if len(batch) == 0 {
 		return
 	}
-	p.entries.add(len(batch))
+	p.entries.Add(1)
+	p.storing.Store(true)
 	p.cfg.Counters.Entries.Add(1)
 	p.cfg.Counters.EntryCommands.Add(uint64(len(batch)))
 	p.cfg.Counters.EntryBytes.Add(uint64(len(entry)))
@@ -250,14 +243,14 @@ func (p *Proposer) appendEntry(batch []*proposal) {
 	p.wg.Go(func() {
 		results, err := future.Wait()
 		stop()
-		p.returned(&p.entries, len(batch))
+		p.returned(&p.entries)
 		p.finishBatch(batch, results, err)
 	})
 }
 
 // returned records that a batch is no longer in flight. Its callers will soon have their results.
-func (p *Proposer) returned(sent *inFlight, commands int) {
-	sent.remove(commands)
+func (p *Proposer) returned(sent *atomic.Int32) {
+	sent.Add(-1)
 	p.wakeUp()
 }
 

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -95,10 +96,10 @@ func TestPartialBatches(t *testing.T) {
 	for _, tc := range []struct {
 		name    string
 		leader  int // node 0 receives the commands
-		batches func(*node) *inFlight
+		batches func(*node) *atomic.Int32
 	}{
-		{"entries", 0, func(n *node) *inFlight { return &n.entries }},
-		{"frames", 1, func(n *node) *inFlight { return &n.frames }},
+		{"entries", 0, func(n *node) *atomic.Int32 { return &n.entries }},
+		{"frames", 1, func(n *node) *atomic.Int32 { return &n.frames }},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -118,7 +119,7 @@ func TestPartialBatches(t *testing.T) {
 						go n.Do(withTimeout(t, time.Minute), reserve(fmt.Sprint(total), fmt.Sprint(total)))
 						synctest.Wait()
 					}
-					if got := tc.batches(n).batches.Load(); got != int32(step.want) {
+					if got := tc.batches(n).Load(); got != int32(step.want) {
 						t.Errorf("after %d commands: got %d batches in flight, want %d", total, got, step.want)
 					}
 				}
@@ -126,7 +127,7 @@ func TestPartialBatches(t *testing.T) {
 				synctest.Wait()
 				s.resume()
 				synctest.Wait()
-				if got := tc.batches(n).batches.Load(); got != 0 {
+				if got := tc.batches(n).Load(); got != 0 {
 					t.Errorf("got %d batches in flight after all were applied", got)
 				}
 				if got := len(s.log()); got != total {
@@ -137,58 +138,42 @@ func TestPartialBatches(t *testing.T) {
 	}
 }
 
-// TestSecondBatch checks that a second entry is only sent if it has as many commands as the first,
-// but a second frame immediately.
-func TestSecondBatch(t *testing.T) {
-	for _, tc := range []struct {
-		name    string
-		leader  int // node 0 receives the commands
-		waiting int // the number of commands that wait while a batch of three is in flight
-		batches func(*node) *inFlight
-	}{
-		{"entries", 0, 2, func(n *node) *inFlight { return &n.entries }},
-		{"frames", 1, 0, func(n *node) *inFlight { return &n.frames }},
-	} {
-		t.Run(tc.name, func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
-				s := newSim(t, 2, nil)
-				defer s.close()
-				s.elect(tc.leader)
-				s.pause()
-				n, sent := s.nodes[0], tc.batches(s.nodes[0])
-				n.enqueue(newProposals(t, 3))
-				synctest.Wait()
-				for i := range tc.waiting + 1 {
-					if got := sent.batches.Load(); got != 1 {
-						t.Errorf("got %d batches in flight with %d commands waiting, want 1", got, i)
-					}
-					go n.Do(withTimeout(t, time.Minute), reserve(fmt.Sprint(i), "o"))
-					synctest.Wait()
-				}
-				total := 3 + tc.waiting + 1
-				if batches, commands := sent.batches.Load(), sent.commands.Load(); batches != 2 || int(commands) != total {
-					t.Errorf("got %d commands in %d batches in flight, want %d in 2", commands, batches, total)
-				}
-				s.resume()
-				synctest.Wait()
-				if batches, commands := sent.batches.Load(), sent.commands.Load(); batches != 0 || commands != 0 {
-					t.Errorf("got %d commands in %d batches in flight after all were applied", commands, batches)
-				}
-				if got := len(s.log()); got != total {
-					t.Errorf("got %d commands in the log, want %d", got, total)
-				}
-			})
-		})
-	}
+// TestSecondEntry checks that the commands that arrive during a sync share one entry, which does not wait for the result
+// of the first.
+func TestSecondEntry(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newSim(t, 1, nil)
+		defer s.close()
+		s.syncTime = 10 * time.Millisecond
+		s.elect(0)
+		s.pause()
+		n := s.nodes[0]
+		check := func(entries, commands uint64) {
+			t.Helper()
+			synctest.Wait()
+			if e, c := n.counters.Entries.Load(), n.counters.EntryCommands.Load(); e != entries || c != commands {
+				t.Errorf("got %d commands in %d entries, want %d in %d", c, e, commands, entries)
+			}
+		}
+		n.enqueue(newProposals(t, 3))
+		for i := range 2 {
+			check(1, 3)
+			go n.Do(withTimeout(t, time.Minute), reserve(fmt.Sprint(i), "o"))
+		}
+		check(1, 3)
+		time.Sleep(s.syncTime)
+		check(2, 5)
+		s.resume()
+	})
 }
 
-// TestSmallBatchAfterLargeOne checks that a single command waits for at most one entry before its
-// own.
+// TestSmallBatchAfterLargeOne checks that a single command waits only for the sync of the entry
+// before its own.
 func TestSmallBatchAfterLargeOne(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newSim(t, 1, nil)
 		defer s.close()
-		s.commitDelay = 2 * time.Millisecond
+		s.syncTime, s.commitDelay = 1500*time.Microsecond, 2*time.Millisecond
 		s.elect(0)
 		n := s.nodes[0]
 		n.enqueue(newProposals(t, 100))
@@ -197,8 +182,8 @@ func TestSmallBatchAfterLargeOne(t *testing.T) {
 		if _, err := n.Do(withTimeout(t, time.Minute), reserve("small", "o")); err != nil {
 			t.Fatal(err)
 		}
-		if took := time.Since(start); took != 2*s.commitDelay {
-			t.Errorf("Do took %s, want the time of two entries, %s", took, 2*s.commitDelay)
+		if took := time.Since(start); took != s.syncTime+s.commitDelay {
+			t.Errorf("Do took %s, want the time of a sync and an entry, %s", took, s.syncTime+s.commitDelay)
 		}
 	})
 }
@@ -434,7 +419,7 @@ func TestEntriesUnderLoad(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newSim(t, 3, nil)
 		defer s.close()
-		s.commitDelay = 2 * time.Millisecond
+		s.syncTime, s.commitDelay = 1500*time.Microsecond, 2*time.Millisecond
 		s.elect(0)
 		s.setLink(func(int, int) fault { return fault{delay: 100 * time.Microsecond} })
 		const callers, rounds = 63, 40

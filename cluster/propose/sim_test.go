@@ -38,7 +38,8 @@ type sim struct {
 	leader      int
 	pending     []*pendingEntry // appended, but not committed yet
 	commitDelay time.Duration
-	paused      bool // no entry is committed
+	syncTime    time.Duration // from an append to the call of Stored
+	paused      bool          // no entry is committed
 	link        func(from, to int) fault
 	applied     []appliedCommand
 }
@@ -152,6 +153,7 @@ func (n *node) Append(data []byte) Future {
 		return e
 	}
 	s.pending = append(s.pending, e)
+	time.AfterFunc(s.syncTime, n.Stored)
 	if s.commitDelay == 0 {
 		s.commit(e)
 	} else {
