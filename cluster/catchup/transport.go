@@ -30,6 +30,7 @@ type transport struct {
 // AppendEntries implements raft.Transport.
 func (t transport) AppendEntries(id raft.ServerID, addr raft.ServerAddress, request *raft.AppendEntriesRequest, response *raft.AppendEntriesResponse) error {
 	t.tracker.resize(request)
+	limitCommitIndex(request)
 	err := t.Transport.AppendEntries(id, addr, request, response)
 	if last := request.PrevLogEntry + uint64(len(request.Entries)); err == nil && response.Success && last > 0 {
 		t.tracker.confirm(id, last)
@@ -56,11 +57,18 @@ type pipeline struct {
 // the previous message, which saves a goroutine that watches the responses.
 func (p pipeline) AppendEntries(request *raft.AppendEntriesRequest, response *raft.AppendEntriesResponse) (raft.AppendFuture, error) {
 	p.tracker.resize(request)
+	limitCommitIndex(request)
 	future, err := p.AppendPipeline.AppendEntries(request, response)
 	if err == nil && len(request.Entries) > 0 {
 		p.tracker.confirm(p.id, request.PrevLogEntry)
 	}
 	return future, err
+}
+
+// limitCommitIndex keeps a message from committing entries beyond its own. The library's follower commits up to the end of
+// its log, where it can have entries of an earlier leader that are about to be replaced.
+func limitCommitIndex(request *raft.AppendEntriesRequest) {
+	request.LeaderCommitIndex = min(request.LeaderCommitIndex, request.PrevLogEntry+uint64(len(request.Entries)))
 }
 
 // resize limits a message by its size. The library puts a few entries into each one, whatever their size, and continues
