@@ -12,6 +12,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/onced/onced"
+	"github.com/onced/onced/cluster/internal/overlap"
 	"github.com/onced/onced/cluster/peer"
 	"github.com/onced/onced/cluster/propose"
 	"github.com/onced/onced/cluster/slowdisk"
@@ -62,17 +63,20 @@ func (n *Node) raftTransport() raft.Transport {
 }
 
 // raftLogs returns Raft's log. It must be called after raftTransport.
-func (n *Node) raftLogs() raft.LogStore { return timedLogs{n.dir.Logs(), n.disk.meter} }
-
-type timedLogs struct {
-	raft.LogStore
-	meter *slowdisk.Meter
+func (n *Node) raftLogs() *overlap.Log {
+	return overlap.NewLog(timedLogs{n.dir.Logs(), n.disk.meter, n.proposer.Stored}, n.serverID, n.raft.Load)
 }
 
-func (l timedLogs) StoreLog(entry *raft.Log) error { return l.StoreLogs([]*raft.Log{entry}) }
+// timedLogs times Append, through which an overlap.Log stores all entries.
+type timedLogs struct {
+	overlap.Store
+	meter  *slowdisk.Meter
+	stored func() // is called after each Append
+}
 
-func (l timedLogs) StoreLogs(entries []*raft.Log) error {
-	return l.meter.Time(func() error { return l.LogStore.StoreLogs(entries) })
+func (l timedLogs) Append(entries []*raft.Log, written func()) error {
+	defer l.stored()
+	return l.meter.Time(func() error { return l.Store.Append(entries, written) })
 }
 
 func (w *diskWatch) interval() time.Duration { return w.timeout / 4 }

@@ -80,9 +80,10 @@ func (n *Node) startRaft(d bootstrap.Decision) (*raft.Raft, <-chan bool, error) 
 	if !ok {
 		return nil, nil, errors.New("starting Raft: its transport must support pre-votes and closing")
 	}
+	logs := n.raftLogs()
 	transport := &historyGuard{
-		fullTransport: n.laggards.Transport(inner), history: n.history, link: n.link, log: n.log, timeout: n.cfg.ElectionTimeout, leave: n.leaveRaft,
-		passed: make(chan raft.RPC), receiver: n.receiver,
+		fullTransport: n.laggards.Transport(logs.Transport(inner)), history: n.history, link: n.link, log: n.log,
+		timeout: n.cfg.ElectionTimeout, leave: n.leaveRaft, passed: make(chan raft.RPC), receiver: n.receiver,
 	}
 	transport.ctx, transport.cancel = context.WithCancel(context.WithoutCancel(n.ctx))
 	if len(d.Bootstrap) > 0 {
@@ -90,7 +91,7 @@ func (n *Node) startRaft(d bootstrap.Decision) (*raft.Raft, <-chan bool, error) 
 			return nil, nil, fmt.Errorf("bootstrapping Raft: %w", err)
 		}
 	}
-	r, err := raft.NewRaft(conf, n.applier, n.laggards.Logs(n.raftLogs()), n.dir.Stable(), n.dir.Snapshots(), transport)
+	r, err := raft.NewRaft(conf, n.applier, n.laggards.Logs(logs), logs.Stable(n.dir.Stable()), n.dir.Snapshots(), transport)
 	if err != nil {
 		return nil, nil, fmt.Errorf("starting Raft: %w", err)
 	}
