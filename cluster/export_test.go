@@ -95,3 +95,9 @@ func (n *Node) Rows() (rows int) {
 	})
 	return rows
 }
+
+// LastLogIndex returns the index of the last entry that is written to the log.
+func (n *Node) LastLogIndex() uint64 {
+	last, _ := n.dir.Logs().LastIndex()
+	return last
+}

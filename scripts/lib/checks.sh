@@ -4,7 +4,7 @@
 : "${scratch:?}"
 
 readonly staticcheck=honnef.co/go/tools/cmd/staticcheck@v0.8.2
-readonly virtual='^(TestLongLeases|TestLongRetention|TestLongIdlePurge|TestRenewals|TestTimeAfterRestart|TestTimeOfIdleCluster|TestRandom|TestCatchUp.*)$'
+readonly virtual='^(TestLongLeases|TestLongRetention|TestLongIdlePurge|TestRenewals|TestTimeAfterRestart|TestTimeOfIdleCluster|TestRandom|TestPowerCut.*|TestCatchUp.*)$'
 
 check_format() {
 	local file list files=() unformatted
@@ -46,7 +46,7 @@ check_pure() {
 		go_test -timeout 30m -run '^(TestChangedVoteIsRefused|TestInterruptedMigration)$' ./store ./internal/legacy
 }
 
-# Hours of leases pass in virtual time, and random calls meet random faults.
+# Hours of leases pass in virtual time, random calls meet random faults, and leaders lose power.
 check_virtual() { ONCED_SEEDS=${SEEDS:-40} go_test -timeout 30m -run "$virtual" ./cluster; }
 
 # Checks that start onced use -count=1, because Go's test cache does not know the binary.
