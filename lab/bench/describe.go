@@ -32,6 +32,9 @@ func (b *benchmark) describe() error {
 	if b.runs > 1 {
 		b.report.Info = append(b.report.Info, fmt.Sprintf("Medians of %d runs (lowest–highest)", b.runs))
 	}
+	if b.syncDelay != 0 {
+		b.report.Info = append(b.report.Info, fmt.Sprintf("Each sync is delayed by %s, also in the measurement above", b.syncDelay))
+	}
 	if b.goMaxProcs != 0 {
 		b.report.Info = append(b.report.Info, fmt.Sprintf("GOMAXPROCS=%d for each onced, etcd, and raft server", b.goMaxProcs))
 	}

@@ -34,7 +34,7 @@ func TestPlan(t *testing.T) {
 func TestBadFlags(t *testing.T) {
 	for args, want := range map[string]string{
 		"--short 1ms": "--short is too small", "--growth-keys 10": "at least 3000", "--workloads pair": "unknown workload",
-		"--quick --targets": "either", "--callers 1 16": `unexpected argument "16"`,
+		"--sync-delay -1ms": "--sync-delay is too small", "--quick --targets": "either", "--callers 1 16": `unexpected argument "16"`,
 	} {
 		if _, err := parse(strings.Fields(args)); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%s: %v, want %q", args, err, want)

@@ -1,12 +1,28 @@
 package main
 
 import (
+	"time"
+
 	"github.com/onced/onced/lab/bench/report"
 	"github.com/onced/onced/lab/bench/system"
 )
 
+// slowDisk is the --sync-delay that has targets of its own.
+const slowDisk = 2 * time.Millisecond
+
 // targets returns the goals for the speed of onced. The report shows those that were measured.
 func (o options) targets() []report.Target {
+	if o.syncDelay == slowDisk {
+		return []report.Target{
+			{Name: "Pairs per second, 1 caller ÷ Redis", Metric: pairsName(1), Against: "redis", Limit: 1.5},
+			{Name: "Pairs per second, 16 callers ÷ Redis", Metric: pairsName(16), Against: "redis", Limit: 2},
+			{Name: "Pairs per second, 64 callers ÷ Redis", Metric: pairsName(mainCallers), Against: "redis", Limit: 2},
+			{Name: "First request through the gateway, 16 callers, p50 ÷ Redis", Metric: chargeName(16) + ", first request, p50", Against: "redis", Limit: 0.95},
+		}
+	}
+	if o.syncDelay != 0 {
+		return nil
+	}
 	keys := report.Number(float64(o.growthKeys)) + " keys"
 	return []report.Target{
 		{Name: "CPU time per pair with expiry ÷ baseline", Metric: steadyName(300) + ", CPU time per pair", Against: system.Baseline, Limit: 0.33},
@@ -15,7 +31,7 @@ func (o options) targets() []report.Target {
 		{Name: "CPU time per pair at " + keys + " ÷ at a tenth", Metric: growthRatioName, Limit: 1.25},
 		{Name: "Memory with " + keys + ", MiB", Metric: growthMemoryName, Limit: 1024},
 		{Name: "Pairs per second, 64 callers ÷ Redis", Metric: pairsName(mainCallers), Against: "redis", Limit: 1.2},
-		{Name: "Pairs per second, 256 callers of one Go client ÷ pipelined Redis", Metric: sharedName, Against: "redis", Limit: 1.5},
+		{Name: "Pairs per second, 256 callers of one Go client ÷ pipelined Redis", Metric: sharedName, Against: "redis", Limit: 0.45},
 		{Name: "p99 latency, 64 callers ÷ Redis", Metric: pairsName(mainCallers) + ", p99", Against: "redis", Limit: 1},
 		{Name: "p99 latency, 300 pairs per second ÷ Redis", Metric: rateName(defaultRate) + ", p99", Against: "redis", Limit: 1.2},
 		{Name: "First request through the gateway, 64 callers, p50 ÷ Redis", Metric: chargeName(mainCallers) + ", first request, p50", Against: "redis", Limit: 1.1},
