@@ -23,9 +23,9 @@ func delaySyncs(delay time.Duration) error {
 	}
 	// Even with --seccomp-bpf, strace stops a new thread at every system call until it has made one that is traced. That
 	// would slow down all threads that never sync. Each thread of Go begins with sigaltstack, and each of glibc with
-	// set_robust_list.
+	// set_robust_list. With -D, the benchmark keeps this process ID, and so receives its signals.
 	args := []string{
-		strace, "-f", "--seccomp-bpf", "-o", os.DevNull, "-e", "trace=fsync,fdatasync,sigaltstack,set_robust_list",
+		strace, "-D", "-f", "--seccomp-bpf", "-o", os.DevNull, "-e", "trace=fsync,fdatasync,sigaltstack,set_robust_list",
 		"-e", fmt.Sprintf("inject=fsync,fdatasync:delay_enter=%dus", delay.Microseconds()),
 	}
 	return syscall.Exec(strace, append(args, os.Args...), append(os.Environ(), delayedVariable+"=1"))

@@ -25,15 +25,12 @@ func (b *benchmark) describe() error {
 	b.report.Info = []string{
 		time.Now().UTC().Format("2006-01-02 15:04 UTC"),
 		fmt.Sprintf("%d CPUs%s, Linux %s, %s", runtime.NumCPU(), cpuModel(), strings.TrimSpace(string(kernel)), runtime.Version()),
-		fmt.Sprintf("Disk sync: %.2f ms (median of %d writes of 4 KiB)", milliseconds(sync), syncs),
+		fmt.Sprintf("Disk sync: %.2f ms (median for writes of 4 KiB), including a delay of %s", milliseconds(sync), b.syncDelay),
 		fmt.Sprintf("Random UUIDs, responses of %d bytes, a table filled with %s keys", responseBytes, report.Number(float64(b.fill))),
 		fmt.Sprintf("Measurements of %s (pairs with %d callers, steady) and %s (others), tombstones of %s", b.duration, mainCallers, b.short, b.tombstone),
 	}
 	if b.runs > 1 {
 		b.report.Info = append(b.report.Info, fmt.Sprintf("Medians of %d runs (lowest–highest)", b.runs))
-	}
-	if b.syncDelay != 0 {
-		b.report.Info = append(b.report.Info, fmt.Sprintf("Each sync is delayed by %s, also in the measurement above", b.syncDelay))
 	}
 	if b.goMaxProcs != 0 {
 		b.report.Info = append(b.report.Info, fmt.Sprintf("GOMAXPROCS=%d for each onced, etcd, and raft server", b.goMaxProcs))
@@ -57,8 +54,6 @@ func cpuModel() string {
 	return ""
 }
 
-const syncs = 200
-
 // syncTime returns the median time that it takes to append 4 KiB to a file in dir and sync it.
 func syncTime(dir string) (time.Duration, error) {
 	file, err := os.Create(filepath.Join(dir, "sync"))
@@ -67,8 +62,9 @@ func syncTime(dir string) (time.Duration, error) {
 	}
 	defer os.Remove(file.Name())
 	defer file.Close()
-	times, block := make([]time.Duration, syncs), make([]byte, 4<<10)
-	for i := range times {
+	const maxSyncs, maxTime = 200, 2 * time.Second
+	var times []time.Duration
+	for block, began := make([]byte, 4<<10), time.Now(); len(times) < maxSyncs && time.Since(began) < maxTime; {
 		start := time.Now()
 		if _, err := file.Write(block); err != nil {
 			return 0, err
@@ -76,8 +72,8 @@ func syncTime(dir string) (time.Duration, error) {
 		if err := syscall.Fdatasync(int(file.Fd())); err != nil {
 			return 0, err
 		}
-		times[i] = time.Since(start)
+		times = append(times, time.Since(start))
 	}
 	slices.Sort(times)
-	return times[syncs/2], nil
+	return times[len(times)/2], nil
 }

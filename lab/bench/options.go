@@ -79,7 +79,7 @@ func parse(args []string) (o options, err error) {
 	f.DurationVar(&o.duration, "duration", time.Minute, "duration of each measurement")
 	f.DurationVar(&o.short, "short", 0, "duration of the measurements other than pairs with 64 callers and steady; 0 selects --duration")
 	f.DurationVar(&o.tombstone, "tombstone", 0, "how long onced keeps a tombstone after the retention; its default is none")
-	f.DurationVar(&o.syncDelay, "sync-delay", 0, "delay each disk sync of all systems, to imitate a slower disk; needs strace")
+	f.DurationVar(&o.syncDelay, "sync-delay", 0, "delay each disk sync of all systems, such as by 2ms, to imitate a slower disk; needs strace")
 	f.Var(&o.callers, "callers", "`numbers` of callers in the pairs and protocol workloads")
 	f.Var(&o.chargeCallers, "charge-callers", "`numbers` of callers in the charge workload")
 	f.Var(&o.steadyBytes, "steady-bytes", "`sizes` of the responses in the steady workload")

@@ -7,12 +7,12 @@ import (
 	"github.com/onced/onced/lab/bench/system"
 )
 
-// slowDisk is the --sync-delay that has targets of its own.
-const slowDisk = 2 * time.Millisecond
+// slowSyncDelay is the --sync-delay that has targets of its own.
+const slowSyncDelay = 2 * time.Millisecond
 
 // targets returns the goals for the speed of onced. The report shows those that were measured.
 func (o options) targets() []report.Target {
-	if o.syncDelay == slowDisk {
+	if o.syncDelay == slowSyncDelay {
 		return []report.Target{
 			{Name: "Pairs per second, 1 caller ÷ Redis", Metric: pairsName(1), Against: "redis", Limit: 1.5},
 			{Name: "Pairs per second, 16 callers ÷ Redis", Metric: pairsName(16), Against: "redis", Limit: 2},
