@@ -2,6 +2,7 @@ package cluster
 
 import (
 	"context"
+	"errors"
 	"strings"
 	"time"
 
@@ -101,3 +102,6 @@ func (n *Node) LastLogIndex() uint64 {
 	last, _ := n.dir.Logs().LastIndex()
 	return last
 }
+
+// CloseFiles closes what Shutdown leaves open if Raft does not stop in time.
+func (n *Node) CloseFiles() error { return errors.Join(n.applier.closeMark(), n.dir.Close()) }

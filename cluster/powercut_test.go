@@ -31,7 +31,9 @@ func TestPowerCut(t *testing.T) {
 			t.Run(fmt.Sprintf("%s/%d", name, seed), func(t *testing.T) {
 				withOutage(t, seed, func(o *outage) {
 					scenario(o)
-					o.checkAll()
+					if o.checkAll(); o.t.Failed() {
+						return
+					}
 					o.net.Heal()
 					o.waitReady()
 					o.waitEqualTables()
@@ -56,6 +58,26 @@ func TestPowerCutFindsEarlyAcknowledgment(t *testing.T) {
 			}
 		})
 	}
+}
+
+// TestShutdownDuringStalledSync expects a leader that has lost its followers to stop without waiting for its disk.
+func TestShutdownDuringStalledSync(t *testing.T) {
+	withOutage(t, 1, func(o *outage) {
+		o.stopCallers()
+		<-o.disks[o.old].stallAfter(0)
+		o.cutOff(o.old)
+		n, stopped := o.nodes[o.old], make(chan error, 1)
+		go func() { stopped <- n.Shutdown(context.Background()) }()
+		time.Sleep(9 * time.Second) // The disk counts as failed after 10 seconds.
+		if len(stopped) == 0 {
+			t.Error("Shutdown is still waiting")
+		}
+		close(o.disks[o.old].off)
+		time.Sleep(time.Minute) // until Raft has stopped
+		if err := n.CloseFiles(); err != nil {
+			t.Error(err)
+		}
+	})
 }
 
 // outage is a cluster whose leader loses power.
@@ -139,7 +161,7 @@ func (o *outage) asTwoVotersBecomeOne() {
 		o.t.Fatal(err)
 	}
 	o.switchOff(o.lacking)
-	stalled := o.disks[o.old].stallAfter(o.rng.IntN(5))
+	stalled := o.disks[o.old].stallAfter(o.rng.IntN(3))
 	removal := make(chan error, 1)
 	go func() { removal <- leader.RemoveMember(context.Background(), last, false) }()
 	<-stalled

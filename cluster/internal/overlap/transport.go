@@ -35,6 +35,14 @@ func (t transport) AppendEntries(
 	return t.log.hold(request, response)
 }
 
+// Close implements raft.WithClose. Raft calls it last, so the running sync is a part of Raft's shutdown, and falls under the
+// time limit for that.
+func (t transport) Close() error {
+	err := t.Transport.Close()
+	_ = t.log.awaitAll() // The store reports its failure.
+	return err
+}
+
 // AppendEntriesPipeline implements raft.Transport.
 func (t transport) AppendEntriesPipeline(id raft.ServerID, addr raft.ServerAddress) (raft.AppendPipeline, error) {
 	inner, err := t.Transport.AppendEntriesPipeline(id, addr)
