@@ -40,7 +40,7 @@ type LogStore struct {
 	size        logSize
 	cache       logCache
 
-	writes   turn           // held while the log is changed, until the change is durable
+	writes   chanMutex      // held while the log is changed, until the change is durable
 	sequence uint64         // of the next frame
 	encoded  []byte         // buffer for the entries of a frame
 	sealed   []byte         // buffer for the data of an encrypted entry
@@ -54,12 +54,12 @@ type LogStore struct {
 	segments []*segment    // numbered consecutively; the last one receives the next frame
 }
 
-// turn is a mutex. It is a channel, because virtual time stands still while a goroutine waits for a sync.Mutex, and a test
-// could then never end a slow sync.
-type turn chan struct{}
+// chanMutex is a mutex that can be held during a slow sync in virtual time, which stands still while a goroutine waits for
+// a sync.Mutex.
+type chanMutex chan struct{}
 
-func (t turn) Lock()   { t <- struct{}{} }
-func (t turn) Unlock() { <-t }
+func (m chanMutex) Lock()   { m <- struct{}{} }
+func (m chanMutex) Unlock() { <-m }
 
 // logBounds are the indexes of the first entry and of the next one to be appended. They are equal for an empty log.
 type logBounds struct{ first, next uint64 }
@@ -72,7 +72,7 @@ type entryOffset struct{ segment, offset uint32 }
 // openLog opens or creates the log. It verifies that all acknowledged entries are present and intact.
 func openLog(f files, segmentSize int64, snapshot func() uint64) (*LogStore, error) {
 	l := &LogStore{files: f, segmentSize: segmentSize, snapshot: snapshot, size: logSize{every: markEvery}, cache: logCache{limit: logCacheLimit}}
-	l.writes = make(turn, 1)
+	l.writes = make(chanMutex, 1)
 	if err := l.open(); err != nil {
 		return nil, fmt.Errorf("opening %s: %w", f.path(logDir), errors.Join(err, l.close()))
 	}
@@ -108,7 +108,7 @@ func (l *LogStore) open() error {
 		}
 	}
 	// Another frame proves that the previous one was complete, so that later damage to it is detected.
-	if err := l.write("writing Raft's log", frame{first: l.bounds.first, next: l.bounds.next}, nil); err != nil {
+	if err := l.write("writing Raft's log", frame{first: l.bounds.first, next: l.bounds.next}, func() {}); err != nil {
 		return err
 	}
 	if err := l.removeSegments(l.takeUnused()); err != nil {
@@ -363,14 +363,14 @@ func (l *LogStore) deleteRange(first, last uint64) (unused []*segment, err error
 		return nil, fmt.Errorf("deleting entries %d to %d of %d to %d would leave a gap in Raft's log", first, last, b.first, b.next-1)
 	}
 	l.cache.drop(first, next-1)
-	if err := l.write("deleting from Raft's log", f, nil); err != nil {
+	if err := l.write("deleting from Raft's log", f, func() {}); err != nil {
 		return nil, err
 	}
 	return l.takeUnused(), nil
 }
 
-// write durably appends a frame, to another segment if the current one is full. Unless written is nil, it is called
-// before the frame's sync. The caller holds writes.
+// write durably appends a frame, to another segment if the current one is full. It calls written before the frame's
+// sync. The caller holds writes.
 func (l *LogStore) write(doing string, f frame, written func()) error {
 	if l.closed {
 		return ErrClosed
@@ -397,9 +397,7 @@ func (l *LogStore) writeFrame(f frame, written func()) error {
 	if err := l.apply(f, offset); err != nil {
 		return err
 	}
-	if written != nil {
-		written()
-	}
+	written()
 	return s.file.SyncData()
 }
 
@@ -410,7 +408,7 @@ func (l *LogStore) addSegment(frame int64) error {
 	if err != nil {
 		return err
 	}
-	if err := l.writeFrame(sealFrame, nil); err != nil {
+	if err := l.writeFrame(sealFrame, func() {}); err != nil {
 		return errors.Join(err, next.file.Close())
 	}
 	l.mu.Lock()

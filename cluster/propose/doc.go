@@ -18,9 +18,9 @@
 // Commands wait in a queue. The leader combines them into one log entry. A follower combines them
 // into a frame, which it forwards to the leader, whose queue they enter together. If nothing is in
 // flight, a command leaves immediately. Otherwise, a full batch can leave at any time, but a
-// partial one only while fewer than maxPartialBatches are in flight, and on the leader only while
-// its disk is idle. This makes the batches large under load and keeps the latency below that of two
-// entries.
+// partial one only while fewer than maxPartialBatches are in flight, and on the leader only after
+// the previous entry is stored. This makes the batches large under load and keeps the latency below
+// that of two entries.
 //
 // A leader accepts a frame only in the term that the frame was sent in, and never forwards its
 // commands again. An expire command is the only one of its entry. Reserves and the writes of Redis

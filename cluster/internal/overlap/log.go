@@ -2,7 +2,7 @@
 // of two.
 //
 // Raft must get all three parts of one [Log]: the Log itself, its Transport, and its Stable store. Together, they keep the
-// invariant that no entry is committed before it is durable on the leader. docs/internals/raft.md has the argument.
+// invariant that a leader never commits an entry before its own sync. docs/internals/raft.md has the argument.
 package overlap
 
 import (
@@ -61,9 +61,7 @@ func (l *Log) StoreLogs(entries []*raft.Log) error {
 		defer close(w.done)
 		w.err = l.Append(entries, func() {
 			close(written)
-			// Let Raft send first. The goroutine that was just woken waits for this thread, which the sync would block,
-			// and the followers' syncs end later than this one anyway.
-			runtime.Gosched()
+			runtime.Gosched() // lets Raft send the entries before the sync blocks this thread
 		})
 	}()
 	select {

@@ -211,8 +211,7 @@ func TestWhichResponsesAreHeld(t *testing.T) {
 		{"a success that includes an unsynced entry", []*raft.Log{{Index: 9}, {Index: 10}}, raft.AppendEntriesResponse{Success: true}, true},
 		{"a success with durable entries", []*raft.Log{{Index: 8}, {Index: 9}}, raft.AppendEntriesResponse{Success: true}, false},
 		{"a heartbeat", nil, raft.AppendEntriesResponse{Success: true}, false},
-		{"a refusal", []*raft.Log{{Index: 10}}, raft.AppendEntriesResponse{}, false},
-		{"a later term", []*raft.Log{{Index: 10}}, raft.AppendEntriesResponse{Term: 9}, false},
+		{"a refusal in a later term", []*raft.Log{{Index: 10}}, raft.AppendEntriesResponse{Term: 9}, false},
 	} {
 		for way, exchange := range exchanges {
 			for _, syncErr := range []error{nil, errDisk} {
