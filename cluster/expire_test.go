@@ -1,6 +1,7 @@
 package cluster_test
 
 import (
+	"strconv"
 	"testing"
 	"time"
 
@@ -46,6 +47,28 @@ func TestOnlyIdleLeaderWritesTime(t *testing.T) {
 		time.Sleep(10 * time.Second)
 		if idle, _ := c.nodes[i].TableMeta(); idle-busy < 8 {
 			c.t.Errorf("an idle leader wrote %d entries in ten seconds", idle-busy)
+		}
+	})
+}
+
+// TestExpiryGathersRecords lets a record expire during each write. An entry for each would keep the disk busy all the time.
+func TestExpiryGathersRecords(t *testing.T) {
+	inVirtualTime(t, slowHeartbeats, func(c *virtualCluster) {
+		leader := c.nodes[c.leader()]
+		c.net.SetHook(func(memnet.Message) memnet.Fault { return memnet.Fault{Delay: 2 * time.Millisecond} })
+		const records, retention = 200, 3 * time.Second
+		start := time.Now()
+		for i := range records {
+			key := strconv.Itoa(i)
+			c.checkComplete(key, c.reserve(onced.ReserveRequest{ID: id(key), Retention: retention}).Token, "")
+		}
+		took := time.Since(start)
+		before, _ := leader.TableMeta()
+		time.Sleep(retention + time.Second)
+		// The leader also writes the time once a second.
+		after, _ := leader.TableMeta()
+		if limit := 8 + uint64(took/(200*time.Millisecond)); after-before > limit || leader.Rows() > 0 {
+			c.t.Errorf("the leader wrote %d entries and has %d rows left, want at most %d entries and no row", after-before, leader.Rows(), limit)
 		}
 	})
 }

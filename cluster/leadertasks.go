@@ -19,6 +19,9 @@ const (
 	expireInterval = leaseSlot * time.Millisecond
 	stampInterval  = time.Second // how often an idle leader writes the time (spec §3.1)
 	expireBatch    = 256         // records per command, so that no write stalls
+	// expireDelay is how long expired records gather before they are removed. Without it, a steady trickle of them would
+	// keep the disk busy with small entries, and every call would wait for one.
+	expireDelay = 200 * time.Millisecond
 
 	clockInterval = 10 * time.Second
 	clockTimeout  = time.Second
@@ -49,8 +52,8 @@ func (n *Node) removeBatch(ctx context.Context) bool {
 		n.fail(err)
 		return false
 	}
-	if ok && due <= now {
-		return n.expire(ctx, time.Duration(now-due)*time.Millisecond)
+	if gathered := now - expireDelay.Milliseconds(); ok && due <= gathered {
+		return n.expire(ctx, time.Duration(gathered-due)*time.Millisecond)
 	}
 	if n.proposer.Writing() { // Every entry carries the time. On a slow disk, a tick would only delay the next write.
 		return false
