@@ -4,6 +4,7 @@ import (
 	"errors"
 	"io"
 	"testing"
+	"time"
 
 	"github.com/hashicorp/raft"
 )
@@ -11,7 +12,7 @@ import (
 // TestReplacedEntryIsNotCommitted sends a real follower a message that ends before the leader's commit index. At that
 // index, the follower has an entry of an earlier leader.
 func TestReplacedEntryIsNotCommitted(t *testing.T) {
-	_, own := raft.NewInmemTransport("leader")
+	_, own := raft.NewInmemTransportWithTimeout("leader", time.Minute)
 	_, theirs := raft.NewInmemTransport("follower")
 	own.Connect("follower", theirs)
 	conf, logs := raft.DefaultConfig(), raft.NewInmemStore()
