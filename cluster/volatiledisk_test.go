@@ -18,7 +18,7 @@ import (
 )
 
 // volatileDisk is a data directory in virtual time that knows which part of Raft's log is not synced. A sync of the log
-// takes 1 to 3 ms. The other files are synced in no time, so a power cut finds them complete.
+// takes 1 to 3 ms. The other files are synced instantly, so a power cut finds them complete.
 type volatileDisk struct {
 	vfs.FS
 	dir string

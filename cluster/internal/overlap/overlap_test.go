@@ -89,7 +89,7 @@ func connect(t *testing.T, respond func(request any) any) *raft.InmemTransport {
 	return own
 }
 
-// inBackground calls f, and returns its result as a channel after everything that can happen at once has happened.
+// inBackground starts f, waits until it has finished or is blocked, and returns a channel for its result.
 func inBackground(f func() error) chan error {
 	result := make(chan error, 1)
 	go func() { result <- f() }()
@@ -187,7 +187,7 @@ func TestWritesWaitForTheSync(t *testing.T) {
 	}
 }
 
-// exchanges send a message, and return the response as Raft sees it. After an error, it is no success.
+// exchanges are the ways to send a message. Each reports whether Raft sees a success, which an error never is.
 var exchanges = map[string]func(raft.Transport, *raft.AppendEntriesRequest) (success bool){
 	"alone": func(t raft.Transport, request *raft.AppendEntriesRequest) bool {
 		var response raft.AppendEntriesResponse
