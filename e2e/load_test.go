@@ -15,8 +15,9 @@ import (
 )
 
 // TestDuplicates sends many requests for the same keys to all nodes at the same time.
+//
+// It is not parallel, because its 200 callers can delay every other goroutine of this process by seconds.
 func TestDuplicates(t *testing.T) {
-	t.Parallel()
 	c := startCluster(t, nil)
 	t.Run("new key", func(t *testing.T) {
 		for i := range rounds(3, 10) {
