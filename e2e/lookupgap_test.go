@@ -20,8 +20,8 @@ import (
 	"github.com/onced/onced/lab/testenv"
 )
 
-// gapTimeout is the timeout of the operations in TestOnceInGap, and so about how long the gap takes to become quiet. On a
-// busy machine, it must cover the start of the workers, and all calls of an operation with two steps.
+// gapTimeout is the timeout of the operations in TestOnceInGap. The gap becomes quiet after about the same time. It must be
+// long enough for a busy machine to start the workers and to finish an operation with two steps.
 const gapTimeout = 10 * time.Second
 
 // A gapWorker calls once until it has a result, and returns that. A key that ends in "steps" has two steps, and others have

@@ -187,7 +187,7 @@ func TestWritesWaitForTheSync(t *testing.T) {
 	}
 }
 
-// exchanges are the ways to send a message. Each reports whether Raft sees a success, which an error never is.
+// exchanges are the ways to send a message. Each reports whether Raft sees a success. An error counts as a failure.
 var exchanges = map[string]func(raft.Transport, *raft.AppendEntriesRequest) (success bool){
 	"alone": func(t raft.Transport, request *raft.AppendEntriesRequest) bool {
 		var response raft.AppendEntriesResponse
