@@ -9,12 +9,14 @@ import (
 	"log/slog"
 	"net/http"
 	"os"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
 
 	"github.com/onced/onced"
+	"github.com/onced/onced/internal/certificate"
 	"github.com/onced/onced/internal/wire"
 )
 
@@ -41,8 +43,8 @@ type Config struct {
 	// one, not even after a restore. Without it, the Client starts with the cluster that most of Nodes belong to. If
 	// Nodes is nil, the default is the environment variable ONCED_CLUSTER_ID.
 	ClusterID string
-	// RootCAs are the certificate authorities for https URLs. The default is the system's pool. It cannot
-	// be combined with Transport.
+	// RootCAs are the certificate authorities for https URLs. If Nodes is nil, the default is the PEM file that the
+	// environment variable ONCED_CA names. Otherwise, it is the system's pool. RootCAs cannot be combined with Transport.
 	RootCAs *x509.CertPool
 	// Tenant is the tenant of requests that do not name one. The default is the token's tenant.
 	Tenant string
@@ -69,7 +71,8 @@ type Config struct {
 	OnUnknown func(UnknownOutcome)
 }
 
-// withEnvironment fills in Nodes, Token, and ClusterID from the environment, unless Nodes is set. An empty variable counts as unset.
+// withEnvironment fills in Nodes, Token, ClusterID, and RootCAs from the environment, unless Nodes is set. An empty variable
+// counts as unset.
 func (c Config) withEnvironment() (Config, error) {
 	if c.Nodes != nil {
 		return c, nil
@@ -88,6 +91,12 @@ func (c Config) withEnvironment() (Config, error) {
 		c.ClusterID = strings.TrimSpace(os.Getenv("ONCED_CLUSTER_ID"))
 		if err := checkClusterID(c.ClusterID); err != nil {
 			return c, fmt.Errorf("ONCED_CLUSTER_ID: %w", err)
+		}
+	}
+	usesTLS := slices.ContainsFunc(c.Nodes, func(url string) bool { return strings.HasPrefix(url, "https:") })
+	if file := os.Getenv("ONCED_CA"); file != "" && usesTLS && c.RootCAs == nil && c.Transport == nil {
+		if c.RootCAs, err = certificate.Roots(file); err != nil {
+			return c, fmt.Errorf("ONCED_CA: %w", err)
 		}
 	}
 	return c, nil

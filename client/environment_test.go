@@ -1,6 +1,7 @@
 package client_test
 
 import (
+	"crypto/x509"
 	"net/http"
 	"slices"
 	"strings"
@@ -8,6 +9,7 @@ import (
 	"testing/synctest"
 
 	"github.com/onced/onced/client"
+	"github.com/onced/onced/internal/certificate/certtest"
 )
 
 func TestEnvironment(t *testing.T) {
@@ -75,5 +77,30 @@ func TestInvalidEnvironment(t *testing.T) {
 		if err == nil || !strings.HasPrefix(err.Error(), c.want) || strings.Contains(err.Error(), "secret") {
 			t.Errorf("%q, %q: got %v, want %q without the token", c.nodes, c.token, err, c.want)
 		}
+	}
+}
+
+func TestAuthorityFromEnvironment(t *testing.T) {
+	authority := certtest.New(t)
+	for _, c := range []struct {
+		nodes, file string
+		cfg         client.Config
+		want        *x509.CertPool
+	}{
+		{"https://n1:1", authority.File, client.Config{}, authority.Pool()},
+		{"https://n1:1", "", client.Config{}, nil},
+		{"http://n1:1", "missing.crt", client.Config{}, nil},
+		{"https://n1:1", "missing.crt", client.Config{RootCAs: authority.Pool()}, authority.Pool()},
+		{"https://n1:1", "missing.crt", client.Config{Transport: http.DefaultTransport}, nil},
+		{"https://n1:1", "missing.crt", client.Config{Nodes: []string{"https://n2:1"}}, nil},
+	} {
+		t.Setenv("ONCED_NODES", c.nodes)
+		t.Setenv("ONCED_CA", c.file)
+		if k, err := client.New(c.cfg); err != nil || !k.RootCAs.Equal(c.want) {
+			t.Errorf("%+v: the client has other authorities; error: %v", c, err)
+		}
+	}
+	if _, err := client.New(client.Config{}); err == nil || !strings.HasPrefix(err.Error(), "ONCED_CA: ") {
+		t.Errorf("got %v for a missing file", err)
 	}
 }

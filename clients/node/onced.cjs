@@ -29,6 +29,7 @@ const { createHash, createHmac, randomUUID } = require('node:crypto')
 const diagnostics = require('node:diagnostics_channel')
 const { subscribe } = require('node:diagnostics_channel')
 const { errorMonitor, setMaxListeners } = require('node:events')
+const { readFileSync } = require('node:fs')
 const { readFile } = require('node:fs/promises')
 const http = require('node:http')
 const https = require('node:https')
@@ -210,12 +211,28 @@ function milliseconds(name, value) {
   throw new TypeError(`onced: ${name} is ${JSON.stringify(value)}; expected ${expected}`)
 }
 
+/** @returns {string | undefined} the certificate authorities in the file that ONCED_CA names */
+function readAuthorities() {
+  const file = process.env.ONCED_CA
+  if (!file) return undefined
+  try {
+    // PEM is ASCII, so dropping other bytes removes a byte order mark, and decodes UTF-16.
+    const pem = Buffer.from(readFileSync(file).filter(byte => byte > 0 && byte < 128)).toString()
+    if (!pem.includes('-----BEGIN CERTIFICATE-----')) throw new Error(`${file} contains no certificate in PEM`)
+    return pem
+  } catch (cause) {
+    throw new Error(`onced: ONCED_CA: ${cause.message}`, { cause })
+  }
+}
+
 /** Returns the addresses of the nodes for http.request. */
 function parseNodes(nodes) {
   return [nodes].flat().join().split(',').map(text => {
     const [, protocol, host, port] = /^\s*(https?:)\/\/([^/?#@\s]+?)(?::(\d+))?\/?\s*$/.exec(text) ?? []
     if (!host) throw new TypeError(`onced: ${JSON.stringify(text)} is not a node; expected http(s)://HOST:PORT`)
-    return { protocol, host: host.replace(/^\[|\]$/g, ''), port: port ?? (protocol === 'http:' ? 80 : 443) }
+    const node = { protocol, host: host.replace(/^\[|\]$/g, ''), port: port ?? (protocol === 'http:' ? 80 : 443) }
+    const ca = protocol === 'https:' && readAuthorities()
+    return ca ? { ...node, ca } : node
   })
 }
 
@@ -3874,7 +3891,7 @@ class Client {
     if (isProbe && this.token) options.headers = { authorization: `Bearer ${this.token}` }
     return new Promise(resolve => {
       let unsent = true
-      const advice = error => /CERT|UNABLE_TO_VERIFY/.test(error.code) ? "; set NODE_EXTRA_CA_CERTS to the authority of the node's certificate" : ''
+      const advice = error => /CERT|UNABLE_TO_VERIFY/.test(error.code) ? "; set ONCED_CA to the authority of the node's certificate" : ''
       const fail = error => resolve({ error: (error.message || error.code) + advice(error), unsent })
       const isSecure = options.protocol === 'https:'
       const agent = !isProbe && this.#agents[Number(isSecure)]

@@ -404,6 +404,22 @@ MAX_DECOMPRESSED = 32 << 20  # bytes to which stored data is decompressed at mos
 # Calls to the nodes.
 
 
+def _tls_context() -> ssl.SSLContext:
+    """Returns a context that trusts the authorities in the file that ONCED_CA names, or else those of the system."""
+    path = os.environ.get("ONCED_CA")
+    if not path:
+        return ssl.create_default_context()
+    try:
+        with open(path, "rb") as file:
+            # PEM is ASCII, so dropping other bytes removes a byte order mark, and decodes UTF-16.
+            pem = file.read().decode("ascii", "ignore").replace("\0", "")
+        if "-----BEGIN CERTIFICATE-----" not in pem:
+            raise ValueError(f"ONCED_CA: {path} contains no certificate in PEM")
+        return ssl.create_default_context(cadata=pem)
+    except OSError as error:
+        raise ValueError(f"ONCED_CA: {error}") from error
+
+
 class _Node:
     """The address of a node, and its idle connections. http.client never repeats a request by itself."""
 
@@ -413,7 +429,7 @@ class _Node:
         if parts.scheme not in ("http", "https") or not parts.hostname or parts.path or parts.query or parts.username:
             raise ValueError(f"{url!r} is not the URL of a node; expected http://HOST:PORT or https://HOST:PORT")
         self.host, self.port = parts.hostname, parts.port or (443 if parts.scheme == "https" else 80)
-        self.tls = ssl.create_default_context() if parts.scheme == "https" else None
+        self.tls = _tls_context() if parts.scheme == "https" else None
         self.idle = []  # (process, time, connection)
         self.enforces = False  # It refuses the calls for other clusters.
         self.trusted_until = 0.0  # It does not, but has recently named the right cluster.
@@ -5396,7 +5412,7 @@ class Client:
             except OncedError as reply:
                 error = reply
             except ssl.SSLCertVerificationError as cause:
-                error = OncedError("unavailable", f"{cause}; set SSL_CERT_FILE to the authority of the node's certificate")
+                error = OncedError("unavailable", f"{cause}; set ONCED_CA to the authority of the node's certificate")
             except (OSError, http.client.HTTPException) as cause:
                 error = OncedError("unavailable", str(cause) or type(cause).__name__)
             if error.final:

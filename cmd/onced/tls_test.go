@@ -113,22 +113,30 @@ func TestTLSMistakesAreExplained(t *testing.T) {
 	}
 }
 
-// TestClientsNameTheVariableForTheAuthority also follows the advice, after which the node responds.
-func TestClientsNameTheVariableForTheAuthority(t *testing.T) {
+// TestClientsReadTheAuthority also covers the variable of each language, which applies without ONCED_CA.
+func TestClientsReadTheAuthority(t *testing.T) {
 	t.Parallel()
 	testenv.Programs(t, "node", "python3")
 	s := startTLSNode(t)
+	utf16 := "\xff\xfe" + strings.Join(strings.Split(strings.ReplaceAll(readFile(t, s.authority.File), "\n", "\r\n"), ""), "\x00") + "\x00"
 	for variable, command := range map[string][]string{
 		"NODE_EXTRA_CA_CERTS": {"node", "-e", "new (require('../../clients/node/onced.cjs').Client)().get('k').catch(e => console.log(e.code, e.message))"},
 		"SSL_CERT_FILE":       {"python3", "-B", "-c", "import sys; sys.path.insert(0, '../../clients/python'); import onced; onced.Client().get('k')"},
 	} {
 		t.Run(command[0], func(t *testing.T) {
 			t.Parallel()
-			for want, env := range map[string][]string{"set " + variable: nil, "key_not_found": {variable + "=" + s.authority.File}} {
+			for env, want := range map[string]string{
+				"ONCED_CA=":                        "set ONCED_CA",
+				"ONCED_CA=" + s.authority.File:     "key_not_found",
+				"ONCED_CA=" + writeFile(t, utf16):  "key_not_found",
+				"ONCED_CA=" + writeFile(t, "text"): "contains no certificate",
+				"ONCED_CA=missing.crt":             "ONCED_CA: ",
+				variable + "=" + s.authority.File:  "key_not_found",
+			} {
 				cmd := exec.CommandContext(t.Context(), command[0], command[1:]...)
-				cmd.Env = append(append(os.Environ(), "ONCED_NODES="+s.api), env...)
+				cmd.Env = append(plainEnv(), "ONCED_NODES="+s.api, env)
 				if out, _ := cmd.CombinedOutput(); !strings.Contains(string(out), want) {
-					t.Errorf("want %q in\n%s", want, out)
+					t.Errorf("%s: want %q in\n%s", env, want, out)
 				}
 			}
 		})

@@ -293,7 +293,7 @@ class Client {
     if (isProbe && this.token) options.headers = { authorization: `Bearer ${this.token}` }
     return new Promise(resolve => {
       let unsent = true
-      const advice = error => /CERT|UNABLE_TO_VERIFY/.test(error.code) ? "; set NODE_EXTRA_CA_CERTS to the authority of the node's certificate" : ''
+      const advice = error => /CERT|UNABLE_TO_VERIFY/.test(error.code) ? "; set ONCED_CA to the authority of the node's certificate" : ''
       const fail = error => resolve({ error: (error.message || error.code) + advice(error), unsent })
       const isSecure = options.protocol === 'https:'
       const agent = !isProbe && this.#agents[Number(isSecure)]

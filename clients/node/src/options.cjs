@@ -1,6 +1,8 @@
 // The options, their defaults, and durations.
 'use strict'
 
+const { readFileSync } = require('node:fs')
+
 const operationOptions = {
   scope: '', lease: '30s', retention: '24h', tombstone: '0s', wait: '0s', onLapse: 'hold', timeout: undefined,
   lookup: undefined, lookupByAccount: false, steps: false, onUnknown: undefined,
@@ -86,12 +88,28 @@ function milliseconds(name, value) {
   throw new TypeError(`onced: ${name} is ${JSON.stringify(value)}; expected ${expected}`)
 }
 
+/** @returns {string | undefined} the certificate authorities in the file that ONCED_CA names */
+function readAuthorities() {
+  const file = process.env.ONCED_CA
+  if (!file) return undefined
+  try {
+    // PEM is ASCII, so dropping other bytes removes a byte order mark, and decodes UTF-16.
+    const pem = Buffer.from(readFileSync(file).filter(byte => byte > 0 && byte < 128)).toString()
+    if (!pem.includes('-----BEGIN CERTIFICATE-----')) throw new Error(`${file} contains no certificate in PEM`)
+    return pem
+  } catch (cause) {
+    throw new Error(`onced: ONCED_CA: ${cause.message}`, { cause })
+  }
+}
+
 /** Returns the addresses of the nodes for http.request. */
 function parseNodes(nodes) {
   return [nodes].flat().join().split(',').map(text => {
     const [, protocol, host, port] = /^\s*(https?:)\/\/([^/?#@\s]+?)(?::(\d+))?\/?\s*$/.exec(text) ?? []
     if (!host) throw new TypeError(`onced: ${JSON.stringify(text)} is not a node; expected http(s)://HOST:PORT`)
-    return { protocol, host: host.replace(/^\[|\]$/g, ''), port: port ?? (protocol === 'http:' ? 80 : 443) }
+    const node = { protocol, host: host.replace(/^\[|\]$/g, ''), port: port ?? (protocol === 'http:' ? 80 : 443) }
+    const ca = protocol === 'https:' && readAuthorities()
+    return ca ? { ...node, ca } : node
   })
 }
 

@@ -287,7 +287,7 @@ class Client:
             except OncedError as reply:
                 error = reply
             except ssl.SSLCertVerificationError as cause:
-                error = OncedError("unavailable", f"{cause}; set SSL_CERT_FILE to the authority of the node's certificate")
+                error = OncedError("unavailable", f"{cause}; set ONCED_CA to the authority of the node's certificate")
             except (OSError, http.client.HTTPException) as cause:
                 error = OncedError("unavailable", str(cause) or type(cause).__name__)
             if error.final:
