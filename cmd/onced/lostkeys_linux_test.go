@@ -5,7 +5,6 @@ import (
 	"strings"
 	"syscall"
 	"testing"
-	"time"
 )
 
 // bringBackKeys makes the cluster lose a key that only n3 keeps, and follows the guide.
@@ -23,23 +22,13 @@ func (g *guide) bringBackKeys() {
 			g.t.Fatal(err)
 		}
 	}
-	waitFor := func(script string) {
-		g.t.Helper()
-		for end := time.Now().Add(timeout); ; time.Sleep(50 * time.Millisecond) {
-			if out, err := g.shell(1, script); err == nil {
-				return
-			} else if time.Now().After(end) {
-				g.t.Fatalf("%s: %v\n%s", script, err, out)
-			}
-		}
-	}
 	second, third := g.on(2, "/var/lib/onced"), g.on(3, "/var/lib/onced")
 	g.stop(1)
 	g.stop(2)
 	must(os.CopyFS(second+".old", os.DirFS(second)))
 	waitReady(g.t, g.serve(2, serveNode).api)
 	pay("false")
-	waitFor("onced keys get --nodes " + g.nodes[3].api + " --tenant acme lost") // A follower may not know the commit yet.
+	g.waitFor("onced keys get --nodes " + g.nodes[3].api + " --tenant acme lost") // A follower may not know the commit yet.
 	for _, machine := range []int{3, 2} {
 		g.nodes[machine].signal(g.t, syscall.SIGKILL)
 		g.nodes[machine].exit(g.t)
@@ -49,7 +38,7 @@ func (g *guide) bringBackKeys() {
 	g.serve(1, serveNode)
 	waitReady(g.t, g.serve(2, serveNode).api)
 	g.serve(3, serveNode)
-	waitFor(`[[ $(onced status || true) == *"n3 has stopped replicating"* ]]`)
+	g.waitFor(`[[ $(onced status || true) == *"n3 has stopped replicating"* ]]`)
 
 	g.stop(3)
 	g.run(3, "onced export --data-dir", "in total")

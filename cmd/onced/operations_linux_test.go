@@ -38,23 +38,32 @@ func TestOperationsGuide(t *testing.T) {
 	g.checkCoverage()
 }
 
+// setUp starts a gateway that also has a route with a lookup by key, and that follows the cluster through a restore.
 func (g *guide) setUp() {
-	g.run(1, "onced secret /etc/onced/secret", "")
-	g.run(1, "onced secret /etc/onced/gateway-secret", "")
-	token, operator, _ := strings.Cut(g.run(1, "onced token new --tenant ops", "onced_"), "\n")
-	gatewayToken, gateway, _ := strings.Cut(g.run(1, "onced token new --tenant edge", "onced_"), "\n")
-	g.write(1, "/etc/onced/tokens", operator+gateway)
-	g.write(1, "/etc/onced/gateway-token", gatewayToken)
-	g.exports = g.command("export ONCED_NODES") + "\n" + strings.Replace(g.command("export ONCED_TOKEN"), "onced_whn5…", token, 1)
-	g.token = token
-	g.startAll()
-	g.clusterID = hexID.FindString(g.run(1, "onced status", "healthy"))
-
+	g.setUpNodes()
 	service := newUpstream(g.t)
 	close(service.release)
-	g.write(1, "/etc/onced/gateway.yaml", strings.Replace(g.settings("nodes:"), "http://127.0.0.1:3000", service.URL, 1))
+	g.gatewaySettings = strings.NewReplacer("http://127.0.0.1:3000", service.URL, "cluster_id:", "# cluster_id:").Replace(g.settings("nodes:")) +
+		"    - match: POST /charge\n      lookup: GET /charges/{key}\n"
+	g.write(1, "/etc/onced/gateway.yaml", g.gatewaySettings)
 	g.gateway = g.start(1, "onced gateway --config").gateway
 	g.charge("false")
+}
+
+// setUpNodes runs all commands of the checklist, except those that start onced, and then starts the nodes.
+func (g *guide) setUpNodes() {
+	for _, prefix := range []string{"umask", "onced secret secret", "onced secret gateway-secret", "openssl req", "cp tls.crt",
+		"onced token new --tenant ops", "onced token new --tenant shop", "tail ", "head "} {
+		g.run(1, prefix, "")
+	}
+	g.token, _, _ = strings.Cut(readFile(g.t, g.dir+"/alice.txt"), "\n")
+	g.exports = g.command("export ONCED_NODES") + "\n" + g.command("export ONCED_CA=$PWD")
+	for machine := 1; machine <= 3; machine++ {
+		g.serve(machine, serveNode)
+	}
+	g.waitFor("onced status --ready && onced status")
+	g.clusterID = hexID.FindString(g.run(1, "onced status", "healthy"))
+	g.serviceExports = hexID.ReplaceAllString(g.command("export ONCED_CA=/etc")+"\n"+g.command("export ONCED_CLUSTER_ID"), g.clusterID)
 }
 
 func (g *guide) inspect() {
@@ -178,11 +187,15 @@ type guide struct {
 	dir      string
 	network  string // the prefix of the machines' addresses
 
-	token     string // of the operator
-	exports   string // runs before each command
-	clusterID string
-	nodes     map[int]*process
-	gateway   string // URL
+	tls bool // Without it, the nodes serve plain HTTP, which the other helpers of these tests need.
+
+	token           string // of the operator
+	exports         string // runs before each command
+	serviceExports  string // runs after exports for a service
+	gatewaySettings string
+	clusterID       string
+	nodes           map[int]*process
+	gateway         string // URL
 }
 
 const serveNode = "onced serve --config /etc/onced/onced.yaml"
@@ -193,7 +206,7 @@ var (
 )
 
 func newGuide(t *testing.T) *guide {
-	testenv.Programs(t, "bash", "curl")
+	testenv.Programs(t, "bash", "curl", "openssl")
 	g := &guide{
 		t: t, pages: pagesWith(t, "\n<!-- guide -->\n"), dir: t.TempDir(), nodes: map[int]*process{},
 		network: fmt.Sprintf("127.%d.%d.", 1+rand.N(250), rand.N(250)),
@@ -243,6 +256,9 @@ func (g *guide) checkCoverage() {
 
 // on replaces the addresses and paths in text with those of a machine.
 func (g *guide) on(machine int, text string) string {
+	if !g.tls {
+		text = strings.NewReplacer("https://10.", "http://10.", "\nhttp_tls_", "\n# http_tls_", "\nca:", "\n# ca:").Replace(text)
+	}
 	own := fmt.Sprint(g.dir, "/n", machine)
 	return strings.NewReplacer("10.0.0.", g.network, "0.0.0.0", fmt.Sprint(g.network, machine),
 		"/etc/onced/onced.yaml", own+".yaml", "/var/lib/onced", own, "/etc/onced", g.dir, " /backups", " "+g.dir).Replace(text)
@@ -296,9 +312,15 @@ func (g *guide) serve(machine int, prefix string, args ...string) *process {
 	return g.nodes[machine]
 }
 
-func (g *guide) startAll() {
-	for _, node := range []*process{g.serve(1, serveNode), g.serve(2, serveNode), g.serve(3, serveNode)} {
-		waitReady(g.t, node.api)
+// waitFor repeats a script until it succeeds.
+func (g *guide) waitFor(script string) {
+	g.t.Helper()
+	for end := time.Now().Add(timeout); ; time.Sleep(50 * time.Millisecond) {
+		if out, err := g.shell(1, script); err == nil {
+			return
+		} else if time.Now().After(end) {
+			g.t.Fatalf("%s: %v\n%s", script, err, out)
+		}
 	}
 }
 

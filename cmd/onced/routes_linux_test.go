@@ -1,12 +1,10 @@
 package main
 
-import "strings"
-
 // changeRoute starts a second gateway with another scope, accepts the change, and ends its gap.
 func (g *guide) changeRoute() {
-	settings := strings.Replace(g.settings("nodes:"), "on_unknown: probe", "scope: route\n      probe_by_account: true\n      on_unknown: probe", 1)
+	settings := g.gatewaySettings + "      scope: route\n      lookup_by_account: true\n"
 	g.write(2, "/etc/onced/gateway.yaml", settings)
-	g.run(2, "onced verify", "0 errors")
+	g.run(2, "onced verify --config", "0 errors")
 	second := g.start(2, "onced gateway --config")
 	second.waitLine(g.t, "would hide its live keys")
 	g.run(1, "onced routes", "responds with 503")
