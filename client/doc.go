@@ -7,7 +7,7 @@
 //	if err != nil {
 //		log.Fatal(err)
 //	}
-//	once := client.Middleware(cluster, client.Options{Tenant: client.HeaderTenant("X-Account")})
+//	once := client.Middleware(cluster, client.Options{Account: client.HeaderAccount("X-Account")})
 //	http.Handle("/charge", once(charge))
 //
 // The middleware requires an Idempotency-Key header. It reserves the key, runs the handler, stores the

@@ -36,7 +36,9 @@ func TestOptionsAreDocumented(t *testing.T) {
 	python := find("../clients/python/onced.py", `(?s)\nclass _Middleware:.*?def __init__\(self, app(,.*?)\):\n`)
 	goOptions := []string{"Config.Nodes", "Config.Token", "Config.ClusterID"}
 	for _, field := range reflect.VisibleFields(reflect.TypeFor[client.Options]()) {
-		goOptions = append(goOptions, field.Name)
+		if field.Name != "Tenant" { // the old name of Account
+			goOptions = append(goOptions, field.Name)
+		}
 	}
 	table := find("../docs/middleware.md", `(?m)^\| Node\.js \| Python \| Go \|.*\n.*\n((?:\|.*\n)+)`)
 

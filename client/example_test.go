@@ -23,7 +23,7 @@ func post(h http.Handler, key string) {
 
 func ExampleMiddleware() {
 	cluster := clienttest.NewMemoryClient() // In a service, use client.New.
-	once := client.Middleware(cluster, client.Options{Tenant: client.HeaderTenant("X-Account")})
+	once := client.Middleware(cluster, client.Options{Account: client.HeaderAccount("X-Account")})
 	charges := 0
 	handler := once(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 		charges++
@@ -43,7 +43,7 @@ func ExampleMiddleware_lookup() {
 	cluster := clienttest.NewMemoryClient()
 	provider := map[string]string{} // the charges, by account and key
 	once := client.Middleware(cluster, client.Options{
-		Tenant: client.HeaderTenant("X-Account"), Timeout: 30 * time.Second,
+		Account: client.HeaderAccount("X-Account"), Timeout: 30 * time.Second,
 		LookupName: "shop/charge", LookupByAccount: true,
 		Lookup: func(_ context.Context, q client.Question) (*client.Response, error) {
 			charge, ok := provider[q.Account+" "+q.Key]
@@ -114,7 +114,7 @@ func ExampleRegisterLookup() {
 // A retry runs the handler again, but not its finished steps.
 func ExampleStep() {
 	cluster := clienttest.NewMemoryClient()
-	once := client.Middleware(cluster, client.Options{Tenant: client.HeaderTenant("X-Account"), Steps: true, Timeout: 30 * time.Second})
+	once := client.Middleware(cluster, client.Options{Account: client.HeaderAccount("X-Account"), Steps: true, Timeout: 30 * time.Second})
 	charges := map[string]string{} // at the provider, by key
 	charge := func(_ context.Context, a client.Attempt) (string, error) {
 		fmt.Println("charging")

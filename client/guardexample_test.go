@@ -15,7 +15,7 @@ import (
 func ExampleMiddleware_guard() {
 	cluster := clienttest.NewMemoryClient()
 	once := client.Middleware(cluster, client.Options{
-		Tenant:  client.HeaderTenant("X-Account"),
+		Account: client.HeaderAccount("X-Account"),
 		Labels:  func(r *http.Request) (client.Labels, error) { return client.Labels{"order": r.PathValue("order")}, nil },
 		OncePer: onced.Guard{Label: "order"},
 	})

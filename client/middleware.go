@@ -17,7 +17,7 @@ import (
 	"github.com/onced/onced/protect"
 )
 
-// Middleware makes the operations of an HTTP handler happen once. It panics if options.Tenant is nil, if
+// Middleware makes the operations of an HTTP handler happen once. It panics if options.Account is nil, if
 // options.Mode or one of options.Methods is mistyped, or if the options for lookups, steps, and guards do not fit
 // together.
 //
@@ -304,7 +304,7 @@ func (o *operation) prepare(next http.Handler, read func() ([]byte, error)) (bod
 }
 
 func (o *operation) findTenant() (err error) {
-	if o.account, err = o.Tenant(o.r); err != nil {
+	if o.account, err = o.Account(o.r); err != nil {
 		return err
 	}
 	if o.account == "" {

@@ -32,11 +32,13 @@ const (
 	Observe Mode = "observe"
 )
 
-// Options configures Middleware. Only Tenant is required.
+// Options configures Middleware. Only Account is required.
 type Options struct {
-	// Tenant returns the account that a request belongs to, such as an email address. It must not trust the
-	// client. Use the result of your authentication. An error or "" rejects the request. See HeaderTenant and
-	// SingleTenant.
+	// Account returns the account that a request belongs to, such as an email address. It must not trust the
+	// client. Use the result of your authentication. An error or "" rejects the request. See HeaderAccount and
+	// SingleAccount.
+	Account func(*http.Request) (string, error)
+	// Tenant is the old name of Account. Set only one of them.
 	Tenant func(*http.Request) (string, error)
 	// Key returns the ID of a request's operation, such as a form field or the ID of a webhook's event. nil means the
 	// Idempotency-Key header. The function gets a copy of the request, so it can read the body or call FormValue. ""
@@ -140,8 +142,13 @@ const (
 )
 
 func (o Options) withDefaults() Options {
-	if o.Tenant == nil {
-		panic("client: Middleware requires Options.Tenant")
+	switch {
+	case o.Account == nil && o.Tenant == nil:
+		panic("client: Middleware requires Options.Account")
+	case o.Account == nil:
+		o.Account, o.Tenant = o.Tenant, nil
+	case o.Tenant != nil:
+		panic("client: Options.Tenant is the old name of Options.Account, which is set too; remove one of them")
 	}
 	if o.Methods == nil {
 		o.Methods = []string{http.MethodPost, http.MethodPatch}
@@ -182,9 +189,9 @@ func setDefault[T ~int64](value *T, otherwise T) {
 // example, http.TimeoutHandler sends 503 while its handler is still running.
 func DefaultOutcome(status int) Outcome { return protect.StatusOutcome(status) }
 
-// HeaderTenant returns the value of a header as the tenant. Your authentication layer must set the header
+// HeaderAccount returns the value of a header as the account. Your authentication layer must set the header
 // before the middleware.
-func HeaderTenant(name string) func(*http.Request) (string, error) {
+func HeaderAccount(name string) func(*http.Request) (string, error) {
 	return func(r *http.Request) (string, error) {
 		switch values := r.Header.Values(name); len(values) {
 		case 0:
@@ -197,7 +204,13 @@ func HeaderTenant(name string) func(*http.Request) (string, error) {
 	}
 }
 
-// SingleTenant uses the same tenant for all requests.
-func SingleTenant(name string) func(*http.Request) (string, error) {
+// SingleAccount uses the same account for all requests.
+func SingleAccount(name string) func(*http.Request) (string, error) {
 	return func(*http.Request) (string, error) { return name, nil }
 }
+
+// HeaderTenant is the old name of [HeaderAccount].
+func HeaderTenant(name string) func(*http.Request) (string, error) { return HeaderAccount(name) }
+
+// SingleTenant is the old name of [SingleAccount].
+func SingleTenant(name string) func(*http.Request) (string, error) { return SingleAccount(name) }

@@ -219,9 +219,13 @@ func (g *Gateway) warn(cfg *activeConfig) {
 	for _, hint := range s.Hints() {
 		g.Logger.Warn("gateway: " + hint)
 	}
-	for _, r := range c.Routes {
-		if r.OnUnknown != "probe" && (r.Probe != "" || r.ProbeAfter != "" && r.Pays == nil) {
-			g.Logger.Warn("gateway: probe and probe_after have no effect without on_unknown: probe", "route", r.Match)
+	for i, r := range c.Routes {
+		switch {
+		case s.Policies[i].CanProbe():
+		case r.Probe != "": // Only its old name does not imply the policy.
+			g.Logger.Warn("gateway: probe, the old name of lookup, has no effect without on_unknown: lookup", "route", r.Match)
+		case r.ProbeAfter != "" && r.Pays == nil:
+			g.Logger.Warn("gateway: lookup_after (or probe_after) has no effect without lookup or pays", "route", r.Match)
 		}
 	}
 }

@@ -41,7 +41,11 @@ func settingsIn(path string, t types.Type) (paths []string) {
 		return append(paths, settingsIn(path+"[]", u.Elem())...)
 	case *types.Struct:
 		for i := range u.NumFields() {
-			switch name, options, _ := strings.Cut(reflect.StructTag(u.Tag(i)).Get("yaml"), ","); {
+			tag := reflect.StructTag(u.Tag(i))
+			if old := tag.Get("was"); old != "" { // Package routes also accepts this name.
+				paths = append(paths, settingsIn(path+"."+old, u.Field(i).Type())...)
+			}
+			switch name, options, _ := strings.Cut(tag.Get("yaml"), ","); {
 			case options == "inline":
 				paths = append(paths, settingsIn(path, u.Field(i).Type())...)
 			case name != "" && name != "-":

@@ -65,7 +65,7 @@ func parseAccount(text string, tokens *tokenVerifier, secret []byte) (Account, e
 	}
 	name = textproto.CanonicalMIMEHeaderKey(name)
 	if name == "Authorization" || name == onced.KeyHeader || upstream.IsHopByHop(name) {
-		return Account{}, fmt.Errorf("%s cannot identify an account: expected the header that your authentication layer sets, tenant: jwt:CLAIM, or tenant: authorization", name)
+		return Account{}, fmt.Errorf("%s cannot identify an account: expected the header that your authentication layer sets, account: jwt:CLAIM, or account: authorization", name)
 	}
 	return Account{Header: name}, nil
 }

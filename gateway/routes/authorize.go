@@ -50,7 +50,7 @@ func (s *Settings) setAuthorization(c *checker, config Config) {
 		}
 	}
 	if s.Account.FromService() {
-		c.check("tenant", unused)
+		c.check("account", unused)
 	}
 }
 
@@ -64,7 +64,7 @@ func (s *Settings) parseAuthorize(text string) (authorize.Endpoint, error) {
 	case s.Upstream != nil && s.Upstream.Scheme == "http":
 		err = errors.New("gRPC requires an upstream with h2c:// or https://")
 	case s.Account.Source.InBody():
-		err = errors.New("a gRPC method can name the account only in its metadata: expected tenant: authorize:header:NAME")
+		err = errors.New("a gRPC method can name the account only in its metadata: expected account: authorize:header:NAME")
 	}
 	return e, err
 }

@@ -10,11 +10,11 @@ import (
 // Config is the gateway block of the configuration file, as written. The file is decoded strictly, so that an
 // unknown option is an error. See docs/routes.md for the options.
 type Config struct {
-	Addr     string  `yaml:"addr"`     // host:port; the command listens there
-	Upstream string  `yaml:"upstream"` // http://host:port, https://host:port, or h2c://host:port
-	Tenant   string  `yaml:"tenant"`   // required: header:NAME, jwt:CLAIM, cookie:NAME, authorization, authorize:PART, or single
-	Routes   []Route `yaml:"routes"`   // the first match applies
-	Service  string  `yaml:"service"`  // the name of the service, the same on all its gateways
+	Addr     string  `yaml:"addr"`                 // host:port; the command listens there
+	Upstream string  `yaml:"upstream"`             // http://host:port, https://host:port, or h2c://host:port
+	Tenant   string  `yaml:"account" was:"tenant"` // required: header:NAME, jwt:CLAIM, cookie:NAME, authorization, authorize:PART, or single
+	Routes   []Route `yaml:"routes"`               // the first match applies
+	Service  string  `yaml:"service"`              // the name of the service, the same on all its gateways
 
 	JWTKeys       string `yaml:"jwt_keys"`        // URL or file with the public keys that verify tokens; for jwt:CLAIM
 	JWTSecretFile string `yaml:"jwt_secret_file"` // the secret that verifies tokens, instead of JWTKeys
@@ -30,7 +30,7 @@ type Config struct {
 	UpstreamCA  string   `yaml:"upstream_ca"`  // PEM file with the certificate authorities for an https upstream; "" means the system's
 	CORSOrigins []string `yaml:"cors_origins"` // origins whose pages can read errors and replays
 
-	ProbeHeaders map[string]string `yaml:"probe_headers"` // credentials for lookups that cannot use the client's headers
+	ProbeHeaders map[string]string `yaml:"lookup_headers" was:"probe_headers"` // credentials for lookups that cannot use the client's headers
 
 	Blobs         *Blobs   `yaml:"blobs"`           // where large responses are stored; nil means nowhere
 	DetectWindow  Duration `yaml:"detect_window"`   // 1m; 0s disables the detection of clients that change keys
@@ -42,37 +42,37 @@ type Config struct {
 
 // Route is an entry of Config.Routes.
 type Route struct {
-	Match             string              `yaml:"match"`       // METHOD /path/{name}/*; without a method, POST and PATCH
-	Key               string              `yaml:"key"`         // required (default), optional, or off
-	KeyFrom           []KeySource         `yaml:"key_from"`    // the first source that is present; by default, header:Idempotency-Key
-	KeyPattern        string              `yaml:"key_pattern"` // a regular expression for the whole key
-	Authorize         string              `yaml:"authorize"`   // asks the service about the caller, such as GET /whoami; off, or by default the gateway's
-	Scope             string              `yaml:"scope"`       // account or route; by default, the contract's
-	Contract          string              `yaml:"contract"`    // default, ietf, stripe, realtime, acp, or webhook
-	Lease             Duration            `yaml:"lease"`       // 30s
-	Timeout           Duration            `yaml:"timeout"`     // 30s, for the whole operation at the upstream
-	Retention         Duration            `yaml:"retention"`   // by default, the contract's
-	Tombstone         Duration            `yaml:"tombstone"`   // 0s
-	Wait              Duration            `yaml:"wait"`        // 0s
-	OnUnknown         string              `yaml:"on_unknown"`  // hold, retry, or probe; by default, the contract's
-	Probe             string              `yaml:"probe"`       // the lookup for on_unknown: probe
-	ProbeAfter        Duration            `yaml:"probe_after"` // by default, Timeout
-	Store             []string            `yaml:"store"`       // by default, the contract's
-	Release           []string            `yaml:"release"`     // by default, the contract's
+	Match             string              `yaml:"match"`                          // METHOD /path/{name}/*; without a method, POST and PATCH
+	Key               string              `yaml:"key"`                            // required (default), optional, or off
+	KeyFrom           []KeySource         `yaml:"key_from"`                       // the first source that is present; by default, header:Idempotency-Key
+	KeyPattern        string              `yaml:"key_pattern"`                    // a regular expression for the whole key
+	Authorize         string              `yaml:"authorize"`                      // asks the service about the caller, such as GET /whoami; off, or by default the gateway's
+	Scope             string              `yaml:"scope"`                          // account or route; by default, the contract's
+	Contract          string              `yaml:"contract"`                       // default, ietf, stripe, realtime, acp, or webhook
+	Lease             Duration            `yaml:"lease"`                          // 30s
+	Timeout           Duration            `yaml:"timeout"`                        // 30s, for the whole operation at the upstream
+	Retention         Duration            `yaml:"retention"`                      // by default, the contract's
+	Tombstone         Duration            `yaml:"tombstone"`                      // 0s
+	Wait              Duration            `yaml:"wait"`                           // 0s
+	OnUnknown         string              `yaml:"on_unknown"`                     // hold, retry, or probe; by default, the contract's
+	Probe             string              `yaml:"lookup" was:"probe"`             // the lookup for on_unknown: probe
+	ProbeAfter        Duration            `yaml:"lookup_after" was:"probe_after"` // by default, Timeout
+	Store             []string            `yaml:"store"`                          // by default, the contract's
+	Release           []string            `yaml:"release"`                        // by default, the contract's
 	Fingerprint       Fingerprint         `yaml:"fingerprint"`
-	KeepHeaders       []string            `yaml:"keep_headers"`        // headers to replay that are left out by default
-	OmitResponse      bool                `yaml:"omit_response"`       // stores only the status of a response
-	MaxRequest        Size                `yaml:"max_request"`         // 1MiB
-	MaxResponse       Size                `yaml:"max_response"`        // 1MiB
-	MaxConcurrent     Count               `yaml:"max_concurrent"`      // 1024 requests at the upstream
-	ReuseConnections  bool                `yaml:"reuse_connections"`   // to the upstream
-	RetentionByStatus map[string]Duration `yaml:"retention_by_status"` // by code or class; the code takes precedence
-	Mode              string              `yaml:"mode"`                // protect (default) or observe
-	ProbeByAccount    bool                `yaml:"probe_by_account"`    // the lookup finds only the operations of the request's account
-	Labels            map[string]string   `yaml:"labels"`              // the part of a request that has each value, such as path:order
-	OncePer           *Guard              `yaml:"once_per"`            // refuses a new key while another one is running, is unknown, or may have succeeded
-	OneAtATime        *Guard              `yaml:"one_at_a_time"`       // refuses a new key while another one is running or unknown
-	Pays              *Pays               `yaml:"pays"`                // asks the service whether the order is paid before each attempt
+	KeepHeaders       []string            `yaml:"keep_headers"`                             // headers to replay that are left out by default
+	OmitResponse      bool                `yaml:"omit_response"`                            // stores only the status of a response
+	MaxRequest        Size                `yaml:"max_request"`                              // 1MiB
+	MaxResponse       Size                `yaml:"max_response"`                             // 1MiB
+	MaxConcurrent     Count               `yaml:"max_concurrent"`                           // 1024 requests at the upstream
+	ReuseConnections  bool                `yaml:"reuse_connections"`                        // to the upstream
+	RetentionByStatus map[string]Duration `yaml:"retention_by_status"`                      // by code or class; the code takes precedence
+	Mode              string              `yaml:"mode"`                                     // protect (default) or observe
+	ProbeByAccount    bool                `yaml:"lookup_by_account" was:"probe_by_account"` // the lookup finds only the operations of the request's account
+	Labels            map[string]string   `yaml:"labels"`                                   // the part of a request that has each value, such as path:order
+	OncePer           *Guard              `yaml:"once_per"`                                 // refuses a new key while another one is running, is unknown, or may have succeeded
+	OneAtATime        *Guard              `yaml:"one_at_a_time"`                            // refuses a new key while another one is running or unknown
+	Pays              *Pays               `yaml:"pays"`                                     // asks the service whether the order is paid before each attempt
 }
 
 // Fingerprint determines which parts of two requests are compared.

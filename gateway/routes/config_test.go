@@ -50,15 +50,15 @@ func TestInvalidOptions(t *testing.T) {
 		"upstream: 'h2c://', tenant: single":                                      "expected http://host:port",
 		"upstream: 'http://u:99999', tenant: single":                              "the port must be between 1 and 65535",
 		"addr: 127.0.0.1:1, upstream: 'http://localhost:1', tenant: single":       "the gateway's own address",
-		"upstream: http://h":                                                      "tenant: required",
-		"upstream: http://h, tenant: everyone":                                    "tenant",
-		"upstream: http://h, tenant: 'header:'":                                   "tenant",
-		"upstream: http://h, tenant: 'header:A B'":                                "tenant",
-		"upstream: http://h, tenant: header:authorization":                        "tenant: authorization",
+		"upstream: http://h":                                                      "account: required",
+		"upstream: http://h, tenant: everyone":                                    "account",
+		"upstream: http://h, tenant: 'header:'":                                   "account",
+		"upstream: http://h, tenant: 'header:A B'":                                "account",
+		"upstream: http://h, tenant: header:authorization":                        "account: authorization",
 		"upstream: http://h, tenant: header:Connection":                           "cannot identify an account",
 		"upstream: http://h, tenant: single, cors_origins: [shop.example]":        `cors_origins: invalid origin "shop.example"`,
 		"upstream: http://h, tenant: single, route: []":                           "field route not found",
-		"upstream: http://h, tenant: header:X-A, probe_headers: {x-a: b}":         "probe_headers: the gateway sets X-A itself",
+		"upstream: http://h, tenant: header:X-A, probe_headers: {x-a: b}":         "lookup_headers: the gateway sets X-A itself",
 		"upstream: http://h, tenant: single, probe_headers: {Idempotency-Key: k}": "expected credentials",
 		"upstream: http://h, tenant: single, probe_headers: {'a b': c}":           `invalid header "a b"`,
 		route("keys: required"):                                                   "field keys not found",
@@ -66,7 +66,7 @@ func TestInvalidOptions(t *testing.T) {
 		route("key_pattern: '('"):                                                 "key_pattern",
 		route("scope: tenant"):                                                    "scope",
 		route("contract: other"):                                                  `contract: unknown contract "other": expected one of default, ietf, stripe, realtime, acp`,
-		route("on_unknown: probe"):                                                "probe: required with on_unknown: probe",
+		route("on_unknown: probe"):                                                "lookup: required with on_unknown: lookup",
 		route("on_unknown: free"):                                                 "on_unknown",
 		route("lease: 30"):                                                        `lease: invalid duration "30"`,
 		route("lease: 10ms"):                                                      "lease: 10ms is out of range",
@@ -365,7 +365,7 @@ func testDefaults(t *testing.T, documented map[string]string) {
 	}
 	long.Routes = []Route{{
 		Match: "POST /charge", Mode: route("mode"), Key: route("key"), Scope: route("scope"), Contract: route("contract"), OnUnknown: route("on_unknown"),
-		Lease: Duration(route("lease")), Timeout: Duration(route("timeout")), ProbeAfter: Duration(route("probe_after")),
+		Lease: Duration(route("lease")), Timeout: Duration(route("timeout")), ProbeAfter: Duration(route("lookup_after")),
 		Retention: Duration(route("retention")), Tombstone: Duration(route("tombstone")), Wait: Duration(route("wait")),
 		Store: list("store"), Release: list("release"), MaxRequest: Size(route("max_request")), MaxResponse: Size(route("max_response")),
 		MaxConcurrent: Count(route("max_concurrent")), KeyFrom: []KeySource{list("key_from")},
@@ -373,7 +373,7 @@ func testDefaults(t *testing.T, documented map[string]string) {
 	v := reflect.ValueOf(long.Routes[0])
 	for i := range v.NumField() {
 		switch name := v.Type().Field(i).Tag.Get("yaml"); name {
-		case "key_pattern", "probe", "fingerprint", "keep_headers", "reuse_connections", "retention_by_status", "probe_by_account",
+		case "key_pattern", "lookup", "fingerprint", "keep_headers", "reuse_connections", "retention_by_status", "lookup_by_account",
 			"labels", "once_per", "one_at_a_time", "pays", "authorize", "omit_response": // empty by default
 		default:
 			if v.Field(i).IsZero() {

@@ -32,7 +32,7 @@ func TestInvalidGuards(t *testing.T) {
 		{"single", payRoute("key: off"), "0 labels", "no effect with key: off"},
 		{"single", payRoute("once_per: order, one_at_a_time: {label: order, across_accounts: true}"), "0 one_at_a_time", "its own name"},
 		{"authorization", payRoute("once_per: order"), "0 once_per", "write once_per: {label: order, across_accounts: true}"},
-		{"cookie:sid", payRoute("one_at_a_time: order"), "0 one_at_a_time", "with tenant: cookie:sid, a new login is a new account"},
+		{"cookie:sid", payRoute("one_at_a_time: order"), "0 one_at_a_time", "with account: cookie:sid, a new login is a new account"},
 		{"single", labeled("1st: 'query:a'"), "0 labels 1st", "expected a letter"},
 		{"single", labeled("a: order"), "0 labels a", "expected header:NAME"},
 		{"single", labeled("a: 'path:order'"), "0 labels a", "not a variable"},

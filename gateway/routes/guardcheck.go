@@ -14,9 +14,9 @@ import (
 func (s *Settings) checkGuards(p *Policy) error {
 	for _, g := range p.guards() {
 		if s.Account.key != nil && !g.AcrossAccounts {
-			return optionErr(g.option, fmt.Errorf("with tenant: %s, a new login is a new account, which would escape the guard; "+
+			return optionErr(g.option, fmt.Errorf("with account: %s, a new login is a new account, which would escape the guard; "+
 				"if no two customers can have the same value of %s, write %s: {label: %[2]s, across_accounts: true}; "+
-				"otherwise, set tenant to header:NAME or jwt:CLAIM, or let the service name the account with authorize", s.Account.describe(), g.Label, g.option))
+				"otherwise, set account to header:NAME or jwt:CLAIM, or let the service name the account with authorize", s.Account.describe(), g.Label, g.option))
 		}
 	}
 	for i, earlier := range s.Policies {

@@ -29,11 +29,11 @@ func (a Account) TenantOf(name string) (string, error) {
 	case a.tokens != nil:
 		return a.tokens.tenant(a.tokens.expected.Issuer, name), nil
 	case a.FromCookie() && (strings.HasPrefix(name, a.cookie+"=") || strings.Contains(name, ";")):
-		return "", fmt.Errorf("with tenant: cookie:%s, the account must be the value of that cookie, without its name or other cookies", a.cookie)
+		return "", fmt.Errorf("with account: cookie:%s, the account must be the value of that cookie, without its name or other cookies", a.cookie)
 	case a.FromCookie():
 		name = a.cookie + "=" + name
 	case a.key != nil && !strings.Contains(name, " "):
-		return "", errors.New("with tenant: authorization, the account must be the whole value of the header, such as Bearer TOKEN")
+		return "", errors.New("with account: authorization, the account must be the whole value of the header, such as Bearer TOKEN")
 	}
 	return a.Tenant(http.Header{a.Header: {name}})
 }

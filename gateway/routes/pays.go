@@ -52,7 +52,7 @@ func (p *Policy) setPays(c *Pays) error {
 	case c == nil:
 		return nil
 	case p.OnLapse == onced.Retry:
-		return errors.New("the route or its contract has on_unknown: retry, which pays again without proof: expected hold or probe")
+		return errors.New("the route or its contract has on_unknown: retry, which pays again without proof: expected hold or lookup")
 	case c.Lookup == "":
 		return optionErr("lookup", fmt.Errorf("required: expected a request for the status of the order, such as %q", exampleOrderLookup))
 	}

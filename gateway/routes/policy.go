@@ -72,7 +72,7 @@ type Policy struct {
 	account           Account
 	key               string
 	scopeRoute        bool   // scope: route
-	probe             string // path and query of the lookup; "" unless on_unknown is probe
+	probe             string // path and query of the lookup; "" unless on_unknown is lookup
 	store, release    statusSet
 	neverStored       statusSet // by the contract
 	keepHeaders       map[string]bool
@@ -115,17 +115,17 @@ func compileRoute(r Route, secret []byte) (*Policy, error) {
 	p.scopeRoute = scope == "route"
 	p.Lease = c.duration("lease", r.Lease, onced.DefaultLease, onced.MinLease, onced.MaxLease)
 	p.Timeout = c.duration("timeout", r.Timeout, defaultTimeout, time.Millisecond, maxTimeout)
-	p.ProbeAfter = c.duration("probe_after", r.ProbeAfter, p.Timeout, 0, maxTimeout)
+	p.ProbeAfter = c.duration("lookup_after", r.ProbeAfter, p.Timeout, 0, maxTimeout)
 	p.Retention = c.duration("retention", r.Retention, ct.Retention, onced.MinRetention, onced.MaxRetention)
 	p.Tombstone = c.duration("tombstone", r.Tombstone, 0, 0, onced.MaxTombstone)
 	p.Wait = c.duration("wait", r.Wait, 0, 0, onced.MaxWait)
 	p.PageWait = c.duration("wait", r.Wait, defaultPageWait, 0, onced.MaxWait)
-	onUnknown, err := oneOf(cmp.Or(r.OnUnknown, ct.OnUnknown), "hold", "retry", "probe")
+	onUnknown, err := oneOf(r.onUnknown(ct.OnUnknown), "hold", "retry", policyLookup)
 	c.check("on_unknown", err)
 	if onUnknown == "retry" {
 		p.OnLapse = onced.Retry
 	}
-	c.check("probe", p.setProbe(r.Probe, onUnknown == "probe"))
+	c.check("lookup", p.setProbe(r.Probe, onUnknown == policyLookup))
 	p.store, err = parseStatuses(r.Store, ct.Store)
 	c.check("store", err)
 	p.release, err = parseStatuses(r.Release, ct.DefaultRelease(r.Store))
@@ -204,6 +204,9 @@ func (p *Policy) storesAny(status int) bool {
 // checkUnprotected returns an error if an option has no effect because of key: off. Such an option suggests
 // that the route was meant to protect requests.
 func checkUnprotected(r Route) error {
+	if r.Probe != "" { // It can have implied on_unknown, which the file then lacks.
+		r.OnUnknown = ""
+	}
 	v := reflect.ValueOf(r)
 	for i := range v.NumField() {
 		switch name := v.Type().Field(i).Tag.Get("yaml"); name {
@@ -239,11 +242,11 @@ func (p *Policy) checkContract(r *Route) error {
 		}
 	}
 	if ct.OnUnknownFixed && r.OnUnknown != "" && r.OnUnknown != ct.OnUnknown {
-		broken("on_unknown", "requires on_unknown: %s, not %s", ct.OnUnknown, r.OnUnknown)
+		broken("on_unknown", "requires on_unknown: %s, not %s", ct.OnUnknown, r.onUnknown(""))
 	}
 	if cmp.Or(r.OnUnknown, ct.OnUnknown) == "" && p.key != keyOff {
 		c.check("on_unknown", fmt.Errorf("contract %s requires this option, because your service may have processed an event before it failed; "+
-			"choose what the next delivery does: probe asks your service with a lookup, so the event runs once; "+
+			"choose what the next delivery does: lookup asks your service, so the event runs once; "+
 			"retry runs it again, so it can run twice; hold refuses it until you settle the key, so the sender may give up first", ct.Name))
 	}
 	if p.OmitsResponse && len(ct.AlwaysStored) > 0 && !ct.Acknowledges { // A sender of events reads only the status.

@@ -26,7 +26,7 @@ import (
 func (p *Policy) setProbe(text string, used bool) error {
 	if text == "" {
 		if used {
-			return errors.New(`required with on_unknown: probe: expected a lookup, such as "GET /charges?key={key}"`)
+			return errors.New(`required with on_unknown: lookup: expected a lookup, such as "GET /charges?key={key}"`)
 		}
 		return nil
 	}
@@ -205,7 +205,7 @@ func (s *Settings) Hints() (hints []string) {
 	}
 	for i, p := range s.Policies {
 		if p.Protected() && !p.CanProbe() && !p.HasPays() && p.OnLapse == onced.Hold {
-			hints = append(hints, fmt.Sprintf("unknown outcomes of the route %q must be settled by hand; to let the gateway settle them, set on_unknown: probe", p.Match))
+			hints = append(hints, fmt.Sprintf("unknown outcomes of the route %q must be settled by hand; to let the gateway settle them, set lookup", p.Match))
 		}
 		if strings.Contains(p.probe, "{key}") && p.derivesForLookup() {
 			hints = append(hints, fmt.Sprintf("in the lookup of the route %q, %s", p.Match, p.derivedKeyAdvice()))

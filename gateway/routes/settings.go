@@ -78,10 +78,10 @@ func Compile(config Config, secret []byte) (*Settings, error) {
 	c.check("tls_cert", err)
 	c.check("cors_origins", checkOrigins(config.CORSOrigins))
 	s.Account, err = parseAccount(config.Tenant, c.tokens(config), secret)
-	c.check("tenant", err)
+	c.check("account", err)
 	s.setAuthorization(&c, config)
 	s.ProbeHeaders, err = s.parseProbeHeaders(config.ProbeHeaders)
-	c.check("probe_headers", err)
+	c.check("lookup_headers", err)
 	s.Blobs, err = compileBlobs(config.Blobs)
 	c.check("blobs", err)
 	s.DetectWindow = c.duration("detect_window", config.DetectWindow, time.Minute, 0, time.Hour)
@@ -120,7 +120,7 @@ func (s *Settings) addRoute(r Route, secret []byte) error {
 			return optionErr("match", fmt.Errorf("routes[%d] (%s) matches all requests of this route, so move this route before it", i, earlier.Match))
 		}
 		if p.sharesLookupWith(earlier) && (p.LooksUpParts() || p.strictLookups() || earlier.strictLookups()) { // otherwise, see Hints
-			return optionErr("probe", errors.New(sharedLookupAdvice(earlier)))
+			return optionErr("lookup", errors.New(sharedLookupAdvice(earlier)))
 		}
 		if earlier.hidesKeysOf(p) {
 			return optionErr("match", fmt.Errorf("routes[%d] (%s) takes requests that earlier releases left to this route, and would not find their keys: "+

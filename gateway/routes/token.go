@@ -51,7 +51,7 @@ func (c *checker) tokens(config Config) *tokenVerifier {
 	if !ok {
 		for _, option := range [][2]string{{"jwt_keys", config.JWTKeys}, {"jwt_secret_file", config.JWTSecretFile}, {"jwt_issuer", config.JWTIssuer}, {"jwt_audience", config.JWTAudience}} {
 			if option[1] != "" {
-				c.check(option[0], errors.New("the option requires tenant: jwt:CLAIM"))
+				c.check(option[0], errors.New("the option requires account: jwt:CLAIM"))
 			}
 		}
 		return nil
@@ -59,7 +59,7 @@ func (c *checker) tokens(config Config) *tokenVerifier {
 	// All clients have the same iss, and every refreshed token has another jti. Of the claims in RFC 7519 §4.1, only sub
 	// identifies an account.
 	if slices.Contains([]string{"iss", "aud", "exp", "nbf", "iat", "jti"}, claim) {
-		c.check("tenant", fmt.Errorf("the claim %s does not identify an account: expected one that does, such as sub", claim))
+		c.check("account", fmt.Errorf("the claim %s does not identify an account: expected one that does, such as sub", claim))
 	}
 	v := &tokenVerifier{claim: claim, algorithms: publicKeyAlgorithms, registry: issuers.New(config.Service, claim)}
 	var err error

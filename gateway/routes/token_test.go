@@ -109,7 +109,7 @@ func publicPEM(t *testing.T, keys ...crypto.PublicKey) []byte {
 	return text
 }
 
-// tokenAccounts compiles a configuration with tenant: jwt:sub.
+// tokenAccounts compiles a configuration with account: jwt:sub.
 func tokenAccounts(t *testing.T, c Config) Account {
 	t.Helper()
 	c.Upstream = "http://h"
@@ -289,16 +289,16 @@ func TestInvalidTokenOptions(t *testing.T) {
 	for options, want := range map[string]string{
 		"tenant: 'jwt:sub', jwt_keys: " + cert: "",
 		"tenant: 'jwt:https://a.example/org', jwt_issuer: https://id, jwt_audience: pay, jwt_keys: " + cert: "",
-		"tenant: 'jwt:sub'":                                                                                               "jwt_keys: required with tenant: jwt:CLAIM",
-		"tenant: 'jwt:', jwt_keys: " + cert:                                                                               "tenant: invalid value",
-		"tenant: 'jwt:jti', jwt_keys: " + cert:                                                                            "tenant: the claim jti does not identify an account",
-		"tenant: single, jwt_keys: " + cert:                                                                               "jwt_keys: the option requires tenant: jwt:CLAIM",
-		"tenant: authorization, jwt_issuer: x":                                                                            "jwt_issuer: the option requires tenant: jwt:CLAIM",
-		"tenant: authorization, jwt_audience: x":                                                                          "jwt_audience: the option requires tenant: jwt:CLAIM",
+		"tenant: 'jwt:sub'":                                                                                               "jwt_keys: required with account: jwt:CLAIM",
+		"tenant: 'jwt:', jwt_keys: " + cert:                                                                               "account: invalid value",
+		"tenant: 'jwt:jti', jwt_keys: " + cert:                                                                            "account: the claim jti does not identify an account",
+		"tenant: single, jwt_keys: " + cert:                                                                               "jwt_keys: the option requires account: jwt:CLAIM",
+		"tenant: authorization, jwt_issuer: x":                                                                            "jwt_issuer: the option requires account: jwt:CLAIM",
+		"tenant: authorization, jwt_audience: x":                                                                          "jwt_audience: the option requires account: jwt:CLAIM",
 		"tenant: 'jwt:sub', jwt_secret_file: " + writeFile(t, []byte("secret\n")):                                         "the secret has 6 bytes: expected at least 32",
 		"tenant: 'jwt:sub', jwt_secret_file: " + cert:                                                                     "contains keys, not a secret: use jwt_keys",
 		"tenant: 'jwt:sub', jwt_secret_file: x, jwt_keys: " + cert:                                                        "cannot be combined with jwt_keys",
-		"tenant: single, jwt_secret_file: x":                                                                              "jwt_secret_file: the option requires tenant: jwt:CLAIM",
+		"tenant: single, jwt_secret_file: x":                                                                              "jwt_secret_file: the option requires account: jwt:CLAIM",
 		"tenant: 'jwt:sub', jwt_keys: /nonexistent":                                                                       "jwt_keys: open /nonexistent",
 		"tenant: 'jwt:sub', jwt_keys: " + private:                                                                         "contains a PRIVATE KEY: expected only public keys",
 		"tenant: 'jwt:sub', jwt_keys: " + writeSet(t):                                                                     "expected a PEM public key or certificate, or a JWKS",
@@ -308,7 +308,7 @@ func TestInvalidTokenOptions(t *testing.T) {
 		"tenant: 'jwt:sub', jwt_keys: " + writeSet(t, jose.JSONWebKey{Key: []byte("secret")}):                             "keys[0] is a secret key",
 		"tenant: 'jwt:sub', jwt_keys: " + writeSet(t, map[string]string{"kty": "RSA", "n": "!"}):                          "keys[0]: ",
 		"tenant: 'jwt:sub', probe_headers: {Authorization: Bearer x}, jwt_keys: " + cert:                                  "",
-		"tenant: 'jwt:sub', probe_headers: {Idempotency-Key: x}, jwt_keys: " + writeFile(t, publicPEM(t, s.key.Public())): "probe_headers",
+		"tenant: 'jwt:sub', probe_headers: {Idempotency-Key: x}, jwt_keys: " + writeFile(t, publicPEM(t, s.key.Public())): "lookup_headers",
 	} {
 		err := validate(options + ", upstream: http://h")
 		if want == "" && err != nil || want != "" && (err == nil || !strings.Contains(err.Error(), want)) {

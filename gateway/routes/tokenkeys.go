@@ -29,7 +29,7 @@ type tokenKeys struct {
 func readPublicKeys(source string) (k tokenKeys, err error) {
 	switch {
 	case source == "":
-		err = errors.New("required with tenant: jwt:CLAIM, unless jwt_secret_file is set: expected a URL or a file with the public keys of the tokens' issuer")
+		err = errors.New("required with account: jwt:CLAIM, unless jwt_secret_file is set: expected a URL or a file with the public keys of the tokens' issuer")
 	case jwks.IsURL(source):
 		k.remote, err = jwks.NewRemote(source)
 	default:

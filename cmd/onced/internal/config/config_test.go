@@ -184,7 +184,7 @@ func TestInvalidFiles(t *testing.T) {
 		{"bad size", "max_request_bytes: 1 XB\n", `onced.yaml:1: invalid size "1 XB"`},
 		{"a list of names", "node_id: [a, b]\n", "onced.yaml:1: expected a single value, got a list"},
 		{"bad peers", "peers: n1\n", `onced.yaml:1: "n1" is not a peer`},
-		{"invalid gateway", "gateway:\n  upstream: http://127.0.0.1:1\n", "gateway: tenant"},
+		{"invalid gateway", "gateway:\n  upstream: http://127.0.0.1:1\n", "gateway: account"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			s := defaults(t)

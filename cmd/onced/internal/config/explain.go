@@ -14,6 +14,7 @@ import (
 var (
 	errorLine    = regexp.MustCompile(`^(?:yaml: )?line (\d+): (.*)`)
 	unknownField = regexp.MustCompile(`^field (.*) not found in type .*`)
+	bothNames    = regexp.MustCompile(`^\w+ is the old name of `)
 	wrongType    = regexp.MustCompile("^cannot unmarshal !!(\\S+)(?: `(.*)`)? into (.*)")
 	syntaxError  = regexp.MustCompile("^did not find expected (key|node content|'-' indicator|',' or)")
 	unknownAlias = regexp.MustCompile("^yaml: unknown anchor '(.*)' referenced")

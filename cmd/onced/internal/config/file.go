@@ -97,12 +97,13 @@ func (d *document) decode(content []byte, settings any) error {
 }
 
 // findUnknown returns an error for the first setting that t does not have. The library finds those only in text, not in nodes.
+// It also reports a setting with both its names, because the rest of that block is not checked then.
 func findUnknown(content []byte, t reflect.Type) error {
 	decoder := yaml.NewDecoder(bytes.NewReader(content))
 	decoder.KnownFields(true)
 	if failed, ok := errors.AsType[*yaml.TypeError](decoder.Decode(reflect.New(t).Interface())); ok {
 		for _, message := range failed.Errors {
-			if m := errorLine.FindStringSubmatch(message); m != nil && unknownField.MatchString(m[2]) {
+			if m := errorLine.FindStringSubmatch(message); m != nil && (unknownField.MatchString(m[2]) || bothNames.MatchString(m[2])) {
 				return errors.New(message)
 			}
 		}
@@ -163,7 +164,8 @@ func (d *document) locate(err error) error {
 		}
 		path = []any{name}
 	}
-	return fmt.Errorf("config: %s:%d: %w", d.path, lineOf(d.settings, path), err)
+	line, note := lineOf(d.settings, path)
+	return fmt.Errorf("config: %s:%d: %w%s", d.path, line, err, note)
 }
 
 // has reports whether the file has a top-level setting.
@@ -177,9 +179,9 @@ func (d *document) has(name string) bool {
 }
 
 // lineOf returns the line of the setting at path, which consists of names and indexes. If the setting is missing, it
-// returns the line of the innermost block that exists.
-func lineOf(node *yaml.Node, path []any) int {
-	line := node.Line
+// returns the line of the innermost block that exists. If the file uses an old name, note explains that.
+func lineOf(node *yaml.Node, path []any) (line int, note string) {
+	line = node.Line
 	for _, step := range path {
 		if node.Kind == yaml.AliasNode {
 			node = node.Alias
@@ -190,10 +192,12 @@ func lineOf(node *yaml.Node, path []any) int {
 			next = node.Content[index]
 			line = next.Line
 		case !isIndex && node.Kind == yaml.MappingNode:
-			for i := 0; i < len(node.Content); i += 2 {
-				if node.Content[i].Value == step {
-					next = node.Content[i+1]
-					line = node.Content[i].Line
+			old := routes.OldName(fmt.Sprint(step))
+			for pair := range slices.Chunk(node.Content, 2) {
+				if name := pair[0]; name.Value == step {
+					next, line = pair[1], name.Line
+				} else if old != "" && name.Value == old {
+					next, line, note = pair[1], name.Line, fmt.Sprintf(" (%s is the old name of %s)", old, step)
 				}
 			}
 		}
@@ -202,5 +206,5 @@ func lineOf(node *yaml.Node, path []any) int {
 		}
 		node = next
 	}
-	return line
+	return line, note
 }

@@ -50,8 +50,8 @@ func TestGatewayErrorsHaveLines(t *testing.T) {
 	for _, c := range []struct{ old, new, want string }{
 		{"upstream: http://127.0.0.1:3000", "upstream: ftp://x", ":3: gateway: upstream: "},
 		{"upstream: http://127.0.0.1:3000", "upstream: http://localhost:9999", ":3: gateway: upstream: 127.0.0.1:9999 is the gateway's own address"},
-		{"tenant: header:X-Account", "tenant: everyone", ":4: gateway: tenant: "},
-		{"  tenant: header:X-Account\n", "", ":1: gateway: tenant: required"},
+		{"tenant: header:X-Account", "tenant: everyone", ":4: gateway: account: "},
+		{"  tenant: header:X-Account\n", "", ":1: gateway: account: required"},
 		{"detect_window: 1m", "detect_window: 2h", ":5: gateway: detect_window: "},
 		{"max_body_memory: 1GiB", "max_body_memory: 1KiB", ":6: gateway: max_body_memory: 1024 bytes are less than max_request of routes[0]"},
 		{"header_timeout: 10s", "header_timeout: 0s", ":7: gateway: header_timeout: "},

@@ -60,7 +60,7 @@ func TestInvalidGatewaySettings(t *testing.T) {
 		{"no time", "request_timeout: 0s\n" + block, "request_timeout: 0s is out of range"},
 		{"two tokens", "token: a\ntoken_file: b\n" + block, "token: token_file is set too"},
 		{"log", "log_level: loud\n" + block, "log_level: "},
-		{"route", "gateway:\n  upstream: http://127.0.0.1:1\n", "tenant"},
+		{"route", "gateway:\n  upstream: http://127.0.0.1:1\n", "account"},
 	} {
 		if _, err := LoadGateway(gatewayDefaults(write(t, c.content)), none); err == nil || !strings.Contains(err.Error(), c.want) || strings.Contains(err.Error(), "\n") {
 			t.Errorf("%s: %v, want one line with %q", c.name, err, c.want)

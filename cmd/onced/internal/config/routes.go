@@ -72,7 +72,7 @@ func chooseSecret(setting, settingFile, flagFile string) (none textfile.Secret, 
 	case err != nil:
 		return none, fmt.Errorf("%w; set --gateway-secret-file to a copy of that file", err)
 	case secret.Value == nil:
-		return none, errors.New("--gateway-secret-file: tenant: authorization or cookie:NAME requires the gateway's secret, and --config names none; " +
+		return none, errors.New("--gateway-secret-file: account: authorization or cookie:NAME requires the gateway's secret, and --config names none; " +
 			"use the gateway's own secret if it has one, and otherwise the cluster's")
 	case fromFlag.Value != nil && !bytes.Equal(secret.Value, fromFlag.Value):
 		return none, fmt.Errorf("--gateway-secret-file: the secret differs from %s in --config; "+

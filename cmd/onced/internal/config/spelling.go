@@ -17,7 +17,7 @@ import (
 
 // spellings contains the settings that people write in several ways, with the function that returns the clean one.
 var spellings = map[string]func(string) string{
-	"match": CleanRequest, "probe": CleanRequest, "lookup": CleanRequest, "authorize": cleanAuthorize, "tenant": cleanSource,
+	"match": CleanRequest, "lookup": CleanRequest, "authorize": cleanAuthorize, "account": cleanSource,
 	"key": strings.ToLower, "scope": strings.ToLower, "contract": strings.ToLower, "on_unknown": strings.ToLower,
 	"mode": strings.ToLower, "body": strings.ToLower,
 }
@@ -131,7 +131,7 @@ func (s speller) cleanBlock(node *yaml.Node, t reflect.Type) error {
 		if kind := field.Tag.Get("placeholder"); (kind == "FILE" || kind == "DIR") && strings.ContainsFunc(value.Value, unicode.IsControl) {
 			return fmt.Errorf("line %d: the path has a control character; %s", value.Line, backslashAdvice)
 		}
-		if spell := spellings[name]; spell != nil && value.Kind == yaml.ScalarNode {
+		if spell := spellings[nameOf(field)]; spell != nil && value.Kind == yaml.ScalarNode {
 			if clean := spell(value.Value); clean != value.Value {
 				value.SetString(clean) // It may have been a boolean.
 			}
@@ -147,11 +147,17 @@ func fieldNamed(t reflect.Type, name string) (reflect.StructField, bool) {
 		return reflect.StructField{}, false
 	}
 	for field := range t.Fields() {
-		if tag, _, _ := strings.Cut(field.Tag.Get("yaml"), ","); cmp.Or(tag, strings.ToLower(field.Name)) == name {
+		if old, ok := field.Tag.Lookup("was"); nameOf(field) == name || ok && old == name {
 			return field, true
 		}
 	}
 	return reflect.StructField{Type: t}, name == "<<"
+}
+
+// nameOf returns the present name of a field in the file.
+func nameOf(field reflect.StructField) string {
+	tag, _, _ := strings.Cut(field.Tag.Get("yaml"), ",")
+	return cmp.Or(tag, strings.ToLower(field.Name))
 }
 
 var (
