@@ -8,10 +8,9 @@ gateway:
   service: payments                 # the same on all gateways of this service
   addr: 0.0.0.0:8080
   upstream: http://127.0.0.1:3000   # the service to protect
-  tenant: header:X-Account          # set by the proxy or service that authenticates the client
+  account: header:X-Account         # set by the proxy or service that authenticates the client
   routes:
     - match: POST /charge
       timeout: 30s                  # for the whole operation
       wait: 10s                     # a retry waits this long for a request that is still running
-      on_unknown: probe
-      probe: "GET /charges/{key}"   # asks the service whether a charge happened
+      lookup: "GET /charges/{key}"  # asks the service whether a charge happened

@@ -14,15 +14,14 @@ gateway:
   service: payments
   addr: 0.0.0.0:8080
   upstream: http://provider:3000
-  tenant: header:X-Account
-  probe_headers: {}   # If a gateway fails, the others settle its charges. All of them protect the same service.
+  account: header:X-Account
+  lookup_headers: {}   # If a gateway fails, the others settle its charges. All of them protect the same service.
   routes:
     - match: POST /charge
       key: required
       lease: 5s      # If a node dies during a charge, the key becomes `unknown` after this time.
       timeout: 30s   # If you raise it, also raise stop_grace_period in docker-compose.yml.
       wait: 1s
-      on_unknown: probe
-      probe: GET /charges/{key}   # asks the service whether a charge happened
-      probe_by_account: true      # it finds only the charges of the request's account
-      probe_after: 10s            # how long the service can continue after the timeout
+      lookup: GET /charges/{key}   # asks the service whether a charge happened
+      lookup_by_account: true      # it finds only the charges of the request's account
+      lookup_after: 10s            # how long the service can continue after the timeout

@@ -2,7 +2,7 @@ gateway:
   service: payments                   # the same on all gateways of this service
   addr: 127.0.0.1:8080
   upstream: http://127.0.0.1:8000
-  tenant: header:X-Account            # set by your authentication layer, never by the client
+  account: header:X-Account           # set by your authentication layer, never by the client
   routes:
     - match: POST /orders/{order}/pay
       pays:

@@ -2,7 +2,7 @@ gateway:
   service: payments                   # the same on all gateways of this service
   addr: 127.0.0.1:8080
   upstream: http://127.0.0.1:3000
-  tenant: header:X-Account            # set by your authentication layer, never by the client
+  account: header:X-Account           # set by your authentication layer, never by the client
   routes:
     - match: POST /orders/{order}/pay
       pays:
@@ -10,6 +10,5 @@ gateway:
         lookup: GET /orders/{order}/payment
         proof: true                   # the lookup asks the provider
     - match: POST /charge             # for the nginx example, which shares this file
-      on_unknown: probe
-      probe: "GET /charges/{key}"     # 200: the charge exists
-      probe_by_account: true          # it finds only the charges of the request's account
+      lookup: "GET /charges/{key}"    # 200: the charge exists
+      lookup_by_account: true         # it finds only the charges of the request's account

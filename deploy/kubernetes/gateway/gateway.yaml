@@ -7,14 +7,13 @@ log_format: json
 shutdown_delay: 5s   # Requests arrive until the Service has removed the pod.
 
 gateway:
-  service: payments          # the same on all gateways of this service
+  service: payments           # the same on all gateways of this service
   addr: :8080
   upstream: http://127.0.0.1:3000
-  tenant: header:X-Account   # set by your ingress or authentication proxy, never by clients
-  probe_headers: {}          # lets the other pods settle the operations of a pod that has failed
+  account: header:X-Account   # set by your ingress or authentication proxy, never by clients
+  lookup_headers: {}          # lets the other pods settle the operations of a pod that has failed
   routes:
     - match: POST /charge
       key: required
       timeout: 30s   # If you raise it, also raise terminationGracePeriodSeconds in deployment.yaml.
-      on_unknown: probe
-      probe: GET /charges/{key}
+      lookup: GET /charges/{key}
