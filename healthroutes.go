@@ -75,7 +75,7 @@ func (r *Route) MovesKeys(old *Route) bool {
 	})
 }
 
-// TenantUsesSecret reports whether a value of the gateway's tenant option makes tenants depend on the gateway's secret.
+// TenantUsesSecret reports whether a value of the gateway's account option makes tenants depend on the gateway's secret.
 func TenantUsesSecret(option string) bool {
 	return option == "authorization" || strings.HasPrefix(option, "cookie:")
 }

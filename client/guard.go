@@ -45,7 +45,7 @@ func (o *operation) findSubject(next http.Handler, body []byte) (err error) {
 		return o.guardFailed(err)
 	}
 	if g.isPerAccount() && isLogin(o.id.Tenant, r) {
-		return o.guardFailed(errors.New("the tenant is the header Authorization, so a new login could pay again; " +
+		return o.guardFailed(errors.New("the account is the header Authorization, so a new login could pay again; " +
 			"return the ID of the customer, or set AcrossAccounts"))
 	}
 	labels, err := callRecovering(route.Labels, r, body)

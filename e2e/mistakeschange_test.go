@@ -97,7 +97,7 @@ func TestMistakeReload(t *testing.T) {
 		refused string // the option that the log names
 	}{
 		{"scope", changing("scope", "route"), "scope"},
-		{"tenant", with(original, nodes.Settings{"tenant": "single"}), "tenant"},
+		{"tenant", with(original, nodes.Settings{"tenant": "single"}), "account"},
 		{"key_from", changing("key_from", []string{"body:/order"}), "key_from"},
 		{"acp", changing("contract", "acp"), "contract"},
 		{"fingerprint", changing("fingerprint", nodes.Settings{"ignore_fields": []string{"/note"}}), "fingerprint"},

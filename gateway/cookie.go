@@ -10,7 +10,7 @@ import (
 	"github.com/onced/onced/protect"
 )
 
-// With tenant: cookie:NAME, a new value of the cookie is a new account, in which a resubmitted form would run again. Some
+// With account: cookie:NAME, a new value of the cookie is a new account, in which a resubmitted form would run again. Some
 // frameworks replace their session cookie with every response. Once the gateway has seen that happen, it notes which
 // tenant uses each key, and all gateways refuse the key for other tenants while that record exists. They cannot replay
 // it, because nothing proves that both cookies belong to the same person.
@@ -82,7 +82,7 @@ func (o *operation) watchCookie(h http.Header) {
 	}
 	if !o.g.cookieChanges.Swap(true) {
 		o.log.Warn("gateway: the service replaces the cookie that identifies the account, so a resubmitted form gets a conflict instead of its response; "+
-			"set tenant to a cookie that keeps its value; see docs/forms.md", "route", o.policy.Match)
+			"set account to a cookie that keeps its value; see docs/forms.md", "route", o.policy.Match)
 	}
 	ctx, cancel := context.WithTimeout(o.background(), o.g.RequestTimeout)
 	defer cancel()

@@ -41,7 +41,7 @@ func TestLookupThatFindsAnyKey(t *testing.T) {
 				s.expectRecord("a", onced.StateUnknown)
 			}
 			s.expectProbe(ProbeFailed)
-			if !strings.Contains(s.log.String(), "check the path and the query in probe") {
+			if !strings.Contains(s.log.String(), "check the path and the query in lookup") {
 				s.Errorf("the log does not name the fix:\n%s", s.log)
 			}
 			s.intercept.Store(nil)

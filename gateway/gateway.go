@@ -203,12 +203,12 @@ func (g *Gateway) Config() *Config { return &g.config.Load().source }
 func (g *Gateway) warn(cfg *activeConfig) {
 	c, s := cfg.source, cfg.Settings
 	if s.Account.Single() && len(s.Authorization.Endpoints) == 0 {
-		g.Logger.Warn("gateway: tenant is single: all callers share one set of keys, and the upstream does not authorize replays")
+		g.Logger.Warn("gateway: account is single: all callers share one set of keys, and the upstream does not authorize replays")
 	} else if s.Account.Single() {
-		g.Logger.Warn("gateway: tenant is single: all callers that the service accepts share one set of keys")
+		g.Logger.Warn("gateway: account is single: all callers that the service accepts share one set of keys")
 	}
 	if onced.TenantUsesSecret(c.Tenant) {
-		g.Logger.Warn("gateway: tenant is " + c.Tenant + ": a refreshed credential is a different account, which does not see the old keys")
+		g.Logger.Warn("gateway: account is " + c.Tenant + ": a refreshed credential is a different account, which does not see the old keys")
 	}
 	if strings.HasPrefix(c.Tenant, "jwt:") && c.JWTAudience == "" {
 		g.Logger.Warn("gateway: jwt_audience is not set: a token that was issued for another service also gives access to stored responses")

@@ -10,7 +10,7 @@ import (
 	"github.com/onced/onced/protect"
 )
 
-// With tenant: jwt:CLAIM, the tenant depends on the issuer, and a retry can have another one. So before an operation runs,
+// With account: jwt:CLAIM, the tenant depends on the issuer, and a retry can have another one. So before an operation runs,
 // the gateway looks for its key under the other issuers (see package issuers). If jwt_issuer lists that issuer, the request
 // continues with the record there. Otherwise, it is refused, because nothing proves that both tokens belong to the same person.
 

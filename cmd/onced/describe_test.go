@@ -65,7 +65,7 @@ func TestEventStream(t *testing.T) {
 	for _, notice := range list.Notices {
 		texts.WriteString(notice.Node + " " + notice.Level + " " + notice.Text + "\n")
 	}
-	if !strings.Contains(texts.String(), "n1 info n1 is the leader now\n") || !strings.Contains(texts.String(), "n1 warn gateway: tenant is single: ") {
+	if !strings.Contains(texts.String(), "n1 info n1 is the leader now\n") || !strings.Contains(texts.String(), "n1 warn gateway: account is single: ") {
 		t.Errorf("got the notices\n%s", &texts)
 	}
 

@@ -22,7 +22,7 @@ a key. `)
 	if wait := l.Wait(routes...); wait > 0 {
 		fmt.Fprintf(w, "Their new keys wait for up to %s after this node starts, until no attempt\nof the old cluster can be running. Stop that cluster first.\n", wait)
 	} else {
-		fmt.Fprint(w, "Their new keys wait for about timeout + probe_after + 1s after this node\nstarts (1m2s with the defaults). Stop the old cluster first.\n")
+		fmt.Fprint(w, "Their new keys wait for about timeout + lookup_after + 1s after this node\nstarts (1m2s with the defaults). Stop the old cluster first.\n")
 	}
 	fmt.Fprint(w, "\nRetries of the missing keys RUN AGAIN for:\n")
 	const limit = 20

@@ -118,7 +118,7 @@ func printSettings(w io.Writer, s *onced.RouteState) {
 	fmt.Fprintf(w, "\n%s has these settings:\n", s.ID)
 	t := cli.NewTable(w)
 	for _, setting := range s.Settings {
-		fmt.Fprintf(t, "  %s\t%s\n", cli.Printable(setting.Name), cli.Printable(setting.Value))
+		fmt.Fprintf(t, "  %s\t%s\n", cli.Printable(onced.SettingOption(setting.Name)), cli.Printable(setting.Value))
 	}
 	t.Flush()
 }

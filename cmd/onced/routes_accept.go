@@ -146,7 +146,7 @@ func checkCompeting(routes []*onced.RouteState) error {
 		if other := routes[i]; s.Service == other.Service && s.Name == other.Name && s.Service != "" {
 			return cli.Refuse(fmt.Errorf("%s has competing changes, %s and %s, which differ in %s: give all its gateways the same settings, "+
 				"or name only one digest; onced routes --settings shows them",
-				cli.Printable(s.Title()), other.ID, s.ID, cli.Printable(strings.Join(s.Changes(&other.Route), " and "))))
+				cli.Printable(s.Title()), other.ID, s.ID, cli.Printable(strings.Join(s.ChangedOptions(&other.Route), " and "))))
 		}
 	}
 	return nil
@@ -231,7 +231,7 @@ func fateOfRetries(s *onced.RouteState, hidden []*onced.RouteState, a onced.Acce
 		return []string{"RUN AGAIN: the route has no lookup that protects them", "to prevent that, add one before you accept; see docs/lookups.md"}
 	case s.SharedLookup:
 		return []string{"do not run again, because the route's lookup protects them",
-			"the keys that it finds become unknown, because the route lacks probe_by_account"}
+			"the keys that it finds become unknown, because the route lacks lookup_by_account"}
 	}
 	return []string{"do not run again, because the route's lookup protects them"}
 }

@@ -207,7 +207,7 @@ func TestFateOfRetries(t *testing.T) {
 		want            string
 	}{
 		{"scope", "single", true, "lookup protects them\n  new keys       wait for 1m1s"},
-		{"scope", "header:A", true, "probe_by_account"},
+		{"scope", "header:A", true, "lookup_by_account"},
 		{"scope", "single", false, "RUN AGAIN: the route has no lookup"},
 		{"key_from", "single", true, "RUN AGAIN: no lookup protects them after a change of key_from"},
 		{"fingerprint", "authorization", false, "the advice to stop"},

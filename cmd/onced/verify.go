@@ -155,7 +155,7 @@ type verifyReport struct {
 // printFile prints the result for a file alone.
 func (r *verifyReport) printFile(checks []verify.Check) error {
 	for _, c := range checks {
-		r.width = max(r.width, len(c.Name))
+		r.width = max(r.width, len(c.Title()))
 	}
 	for _, c := range checks {
 		r.add(c)
@@ -172,7 +172,7 @@ func (r *verifyReport) add(c verify.Check) {
 	if r.json {
 		return
 	}
-	fmt.Fprintf(r.out, "%-*s  %-7s  %s\n", r.width, cli.Printable(c.Name), c.Level, cli.Printable(c.Summary))
+	fmt.Fprintf(r.out, "%-*s  %-7s  %s\n", r.width, cli.Printable(c.Title()), c.Level, cli.Printable(c.Summary))
 	if c.Fix != "" {
 		fmt.Fprintf(r.out, "%*s  %-7s  %s\n", r.width, "", "fix:", cli.Printable(c.Fix))
 	}

@@ -86,15 +86,15 @@ func TestVerifyExpressExample(t *testing.T) {
 			check: "duplicate", text: "reached the service again", charges: 4},
 		{name: "amount ignored", file: option("fingerprint: {ignore_fields: [/amount]}"), check: "changed body", text: "/amount", charges: 3},
 		{name: "fingerprint not reloaded", running: option("fingerprint: {ignore_fields: [/email]}"), check: "changed body", text: "/email", charges: 3},
-		{name: "one tenant", file: []string{"header:X-Account", "single"}, check: "accounts", text: "set tenant", charges: 2},
+		{name: "one tenant", file: []string{"header:X-Account", "single"}, check: "accounts", text: "set account", charges: 2},
 		{name: "lookup ignores accounts", server: []string{"[req.get('X-Account'), key]", "[key]"},
-			check: "lookup account", text: "remove probe_by_account", charges: 3},
+			check: "lookup account", text: "remove lookup_by_account", charges: 3},
 		{name: "second account overwrites the first", server: []string{
 			"[req.get('X-Account'), key]", "[key]", record, record + "\n  owners.set(charge, req.get('X-Account'))",
 			"if (charge)", "if (owners.get(charge) === req.get('X-Account'))", "const charges =", "const owners = new Map()\nconst charges =",
 		}, check: "lookup account", text: "no longer finds", charges: 3},
 		{name: "catch-all page", file: []string{"/charges/{key}", "/chrages/{key}"}, server: []string{"const port", "app.use((req, res) => res.send('<h1>Shop</h1>'))\nconst port"},
-			check: "lookup before", text: "path in probe", charges: 2},
+			check: "lookup before", text: "path in lookup", charges: 2},
 		{name: "plain 404", server: []string{absent, "res.status(404)"}, check: "lookup before", text: "Onced-Outcome: not-executed", charges: 2},
 		{name: "lookup finds every key", server: []string{absent, "res"}, check: "lookup before", text: "never used", charges: 2},
 		{name: "lookup ignores the key", server: []string{find, "[...charges.values()].at(-1)"}, check: "lookup after", charges: 2},
@@ -104,14 +104,14 @@ func TestVerifyExpressExample(t *testing.T) {
 		{name: "probe_after too short", file: noWait, args: []string{"--watch", "1m"}, server: []string{
 			record, "if (charges.size < 2) " + record + "\n  else { let n = 0; commit = () => ++n === 4 && " + record + " }",
 			"  const charge = " + find, "  commit()\n  const charge = " + find, "const charges =", "let commit = () => {}\nconst charges =",
-		}, check: "cut connection", text: "raise probe_after", charges: 3},
+		}, check: "cut connection", text: "raise lookup_after", charges: 3},
 		{name: "charge not recorded after a disconnect", file: noWait, args: []string{"--watch", "0s"},
 			server: []string{record, "if (charges.size === 2) return // It gives up after the provider's call.\n  " + record},
 			check:  "cut connection", level: verify.Warning, text: "look for the key", charges: 3},
 		{name: "original status missing", server: []string{".set('Onced-Original-Status', '201')", ""},
 			check: "lookup after", level: verify.Warning, text: "Onced-Original-Status: 201", charges: 3},
 		{name: "lookup by account not declared", file: []string{lastOption, "#"},
-			check: "lookup account", level: verify.Warning, text: "set probe_by_account: true", charges: 3},
+			check: "lookup account", level: verify.Warning, text: "set lookup_by_account: true", charges: 3},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			t.Parallel()

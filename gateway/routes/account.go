@@ -19,7 +19,7 @@ import (
 
 // Account determines the tenant of a request (docs/gateway.md#accounts).
 type Account struct {
-	Header string         // the canonical name of the header that identifies the account; "" means tenant: single
+	Header string         // the canonical name of the header that identifies the account; "" means account: single
 	cookie string         // if not "", only the cookie with this name counts
 	key    []byte         // if not nil, the tenant is a hash of the header's or the cookie's value with this key
 	tokens *tokenVerifier // if not nil, the header contains a token that identifies the account
@@ -30,7 +30,7 @@ type Account struct {
 	endpoint authorize.Endpoint
 }
 
-// singleTenant is the tenant of all requests with tenant: single.
+// singleTenant is the tenant of all requests with account: single.
 const singleTenant = "default"
 
 // Single reports whether all requests have the same tenant.

@@ -13,7 +13,7 @@ import (
 
 const (
 	authorizeOff = "off"
-	// A tenant option that starts with accountPrefix reads the account from the authorize endpoint's response.
+	// An account option that starts with accountPrefix reads the account from the authorize endpoint's response.
 	accountPrefix = "authorize:"
 
 	defaultAuthorizeCache   = 5 * time.Second
@@ -85,9 +85,9 @@ func (s *Settings) setAuthorize(p *Policy, text string) (err error) {
 		}
 		switch {
 		case p.Authorize.IsZero():
-			return errors.New("required, because tenant takes the account from its response; set it for the route or for the gateway")
+			return errors.New("required, because the option account reads its response; set it for the route or for the gateway")
 		case p.Authorize != a.endpoint: // Two endpoints could give different callers the same name.
-			return fmt.Errorf("tenant takes the account from the response of %s, so all protected routes must ask it: got %s", a.endpoint, p.Authorize)
+			return fmt.Errorf("the option account reads the response of %s, so all protected routes must ask it: got %s", a.endpoint, p.Authorize)
 		}
 	}
 	for i, earlier := range s.Policies {
@@ -143,7 +143,7 @@ func (s *Settings) AuthorizeDigest(p *Policy) string {
 // FromService reports whether the response of the authorize endpoint names the account.
 func (a Account) FromService() bool { return a.Source != nil }
 
-// parseServiceAccount parses a tenant option that begins with accountPrefix.
+// parseServiceAccount parses an account option that begins with accountPrefix.
 func parseServiceAccount(text string) (Account, error) {
 	source, err := authorize.ParseSource(strings.TrimPrefix(text, accountPrefix))
 	if err != nil {

@@ -22,7 +22,7 @@ func TestAuthorizeErrors(t *testing.T) {
 		{`tenant: authorize, authorize: GET /whoami`, ``, `expected authorize:header:NAME`},
 		{`tenant: "authorize:body:id", authorize: GET /whoami`, ``, `such as authorize:body:/id`},
 		{`tenant: "authorize:header:Cookie", authorize: GET /whoami`, ``, `cannot name an account`},
-		{`tenant: "authorize:body:/id"`, ``, `tenant: the option requires authorize`},
+		{`tenant: "authorize:body:/id"`, ``, `account: the option requires authorize`},
 		{`tenant: "authorize:body:/id", authorize: GET /whoami`, `{match: /a, authorize: "off"}`, `authorize: required`},
 		{`tenant: "authorize:body:/id"`, `{match: /a, authorize: GET /me}, {match: /b, authorize: GET /org}`, `all protected routes must ask it`},
 		{`tenant: single`, `{match: "/a/{order}", authorize: GET /me, ` + guarded + `}, {match: "/b/{order}", ` + guarded + `}`, `in both routes or in neither`},

@@ -11,10 +11,10 @@ import (
 	"github.com/onced/onced"
 )
 
-// This file reads the cookie of tenant: cookie:NAME. It does not use the parser of net/http, which drops values that
+// This file reads the cookie of account: cookie:NAME. It does not use the parser of net/http, which drops values that
 // browsers send and frameworks accept, such as those with JSON or UTF-8. Errors never contain a value.
 
-// maxCookieName keeps the tenant option short enough for the cluster to store it as text.
+// maxCookieName keeps the account option short enough for the cluster to store it as text.
 const maxCookieName = 256
 
 func checkCookieName(name string) error {
@@ -49,7 +49,7 @@ func (a Account) cookieValue(lines []string) (string, error) {
 	case value[0] == '"': // The service may read on after a semicolon, where the values of two accounts differ.
 		return refuse("has an unclosed quote, or a semicolon between its quotes")
 	case chunkCount.MatchString(value):
-		return refuse("only counts the parts of a larger cookie, so other accounts have the same value: set tenant to another cookie")
+		return refuse("only counts the parts of a larger cookie, so other accounts have the same value: set account to another cookie")
 	}
 	return value, nil
 }

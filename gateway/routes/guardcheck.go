@@ -10,7 +10,7 @@ import (
 
 // This file refuses configurations in which a request could escape a guard through another account or another route.
 
-// checkGuards compares the guards of a new route with the tenant option and with the routes before it.
+// checkGuards compares the guards of a new route with the account option and with the routes before it.
 func (s *Settings) checkGuards(p *Policy) error {
 	for _, g := range p.guards() {
 		if s.Account.key != nil && !g.AcrossAccounts {

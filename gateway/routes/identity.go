@@ -149,7 +149,7 @@ func shortDigest(key []byte, text string) string {
 	return base64.RawURLEncoding.EncodeToString(keyedHash(key, text)[:6])
 }
 
-// describe returns the tenant option in canonical form.
+// describe returns the account option in canonical form.
 func (a Account) describe() string {
 	switch {
 	case a.Single():

@@ -22,7 +22,7 @@ import (
 	"github.com/onced/onced/protect"
 )
 
-// setProbe compiles the probe option. It also validates a lookup that is not used.
+// setProbe compiles the lookup option. It also validates a lookup that is not used.
 func (p *Policy) setProbe(text string, used bool) error {
 	if text == "" {
 		if used {
@@ -171,7 +171,7 @@ func (p *Policy) ProbeURL(key onced.Key, segments []string) (*url.URL, error) {
 // only the operations of their own service, because another one would respond that the operation never happened.
 //
 // An upstream identifies a service only on one machine, because the same address can lead to a different service
-// elsewhere, such as in a test environment. With probe_headers, the operator confirms that all gateways with the same
+// elsewhere, such as in a test environment. With lookup_headers, the operator confirms that all gateways with the same
 // secret, account header, and match protect the same service. The second identifier is then for operations from before
 // the option was set. The identifiers do not depend on the lookup, so that a corrected lookup also settles older
 // operations.
@@ -223,7 +223,7 @@ func (s *Settings) Hints() (hints []string) {
 	return hints
 }
 
-// parseProbeHeaders returns the probe_headers option in canonical form, or nil if it is not set.
+// parseProbeHeaders returns the lookup_headers option in canonical form, or nil if it is not set.
 func (s *Settings) parseProbeHeaders(headers map[string]string) (http.Header, error) {
 	if headers == nil {
 		return nil, nil

@@ -35,7 +35,7 @@ func TestInvalidProbes(t *testing.T) {
 		for _, onUnknown := range []string{"probe", "hold"} { // a lookup is checked even if it is not used
 			r := Route{Match: "POST /accounts/{account}/charge", OnUnknown: onUnknown, Probe: text}
 			err := Config{Upstream: "http://h", Tenant: "single", Routes: []Route{r}}.Validate()
-			if err == nil || !strings.Contains(err.Error(), "routes[0] (POST /accounts/{account}/charge): probe: ") || !strings.Contains(err.Error(), want) {
+			if err == nil || !strings.Contains(err.Error(), "routes[0] (POST /accounts/{account}/charge): lookup: ") || !strings.Contains(err.Error(), want) {
 				t.Errorf("%s: got error %v, want one with %q", text, err, want)
 			}
 		}

@@ -45,7 +45,7 @@ type expectedClaims struct {
 	Audience string
 }
 
-// tokens returns the verifier for tenant: jwt:CLAIM, or nil if tenant has another value.
+// tokens returns the verifier for account: jwt:CLAIM, or nil if account has another value.
 func (c *checker) tokens(config Config) *tokenVerifier {
 	claim, ok := strings.CutPrefix(config.Tenant, "jwt:")
 	if !ok {

@@ -16,7 +16,8 @@ const (
 	// AmbiguousInTable is the reason of a key whose operation may belong to another account, after the lookup of a client.
 	AmbiguousInTable = "during a gap, the lookup found this key, perhaps for another account; check the operation and " +
 		"resolve or release the key, or declare that the lookup tells accounts apart"
-	// AmbiguousAtGateway means the same after the lookup of a gateway, whose setting it names.
+	// AmbiguousAtGateway means the same after the lookup of a gateway, whose setting it names. Gateways of all releases
+	// compare this text, so it keeps the old name of lookup_by_account.
 	AmbiguousAtGateway = "during a gap, the lookup found this key, perhaps for another account; check the operation and " +
 		"resolve or release the key, or set probe_by_account if the lookup tells accounts apart"
 	// LostStep is the reason of an unused step whose operation is known to have run before a gap.

@@ -21,7 +21,7 @@ import (
 // has used. A lookup that finds that too, such as one that reaches a page for unknown paths, proves nothing.
 
 var errFindsAnyKey = errors.New("the lookup also returns 200 for a key that does not exist, so its 200 proves nothing; " +
-	"check the path and the query in probe, and let the service respond to an unknown key with 404 and Onced-Outcome: not-executed")
+	"check the path and the query in lookup, and let the service respond to an unknown key with 404 and Onced-Outcome: not-executed")
 
 // checkFound returns an error unless the lookup for rec tells the operation's key apart from a decoy.
 func (q *Query) checkFound(ctx context.Context, rec onced.Record) error {

@@ -35,7 +35,7 @@ type Deps struct {
 // does not retry. It completes or releases their records, but never runs an operation.
 //
 // The gateway that ran an operation uses the headers of its request, which it keeps only in memory. If that gateway
-// has failed, the other gateways of the service find the record in the cluster and use probe_headers.
+// has failed, the other gateways of the service find the record in the cluster and use lookup_headers.
 type Resolver struct {
 	deps     Deps
 	blockers blockerLookups
@@ -332,7 +332,7 @@ func (r *Resolver) QueryFor(rec onced.Record, request *http.Request) *Query {
 	return q
 }
 
-// requestOf returns a request with the target and the account of a record, and the credentials in probe_headers. It
+// requestOf returns a request with the target and the account of a record, and the credentials in lookup_headers. It
 // returns nil if the account's header is not known, or if the record does not contain the complete URL.
 func requestOf(cfg *routes.Settings, rec onced.Record) *http.Request {
 	t, ok := outbound.ParseTarget(rec.Request)

@@ -90,11 +90,11 @@ func Run(ctx context.Context, o Options, out, status io.Writer) (err error) {
 func (d *demo) newCluster() (*nodes.Cluster, error) {
 	return nodes.New(nodes.Options{Binary: d.Binary, Dir: d.dir, Count: 3, Configure: func(n *nodes.Node) {
 		n.Settings["gateway"] = nodes.Settings{
-			"service": "payments", "addr": n.Gateway, "upstream": d.provider.URL(), "tenant": "header:" + AccountHeader,
+			"service": "payments", "addr": n.Gateway, "upstream": d.provider.URL(), "account": "header:" + AccountHeader,
 			"routes": []nodes.Settings{{
-				"match": "POST /charge", "key": "required", "wait": "1s", "on_unknown": "probe", "probe": "GET /charges/{key}",
+				"match": "POST /charge", "key": "required", "wait": "1s", "lookup": "GET /charges/{key}",
 				// Short, so that a payment whose gateway was killed is settled during the demo.
-				"lease": "3s", "timeout": (d.Charge + 5*time.Second).String(), "probe_after": (d.Charge + time.Second).String(),
+				"lease": "3s", "timeout": (d.Charge + 5*time.Second).String(), "lookup_after": (d.Charge + time.Second).String(),
 			}},
 		}
 	}})

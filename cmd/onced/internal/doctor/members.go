@@ -187,7 +187,8 @@ func (f *Facts) checkSettings(c *Check) {
 	for _, name := range slices.Sorted(maps.Keys(settings)) {
 		if len(settings[name]) > 1 {
 			d := cmp.Or(differences[name], Finding{Level: Warning, Fix: "set the same value on all nodes, and restart them one at a time"})
-			c.add(d.Level, fmt.Sprintf("%s differs: %s", name, settings[name]), d.Fix)
+			option := strings.Replace(name, "gateway.tenant", "gateway.account", 1) // Nodes report it by its old name.
+			c.add(d.Level, fmt.Sprintf("%s differs: %s", option, settings[name]), d.Fix)
 		}
 	}
 	c.summarize("%d of %d are equal on %d nodes", len(settings)-len(c.Findings), len(settings), len(f.Nodes))

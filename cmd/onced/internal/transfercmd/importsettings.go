@@ -35,7 +35,7 @@ func (c *importFlags) importSettings(a *cli.App, routes []onced.RouteState) erro
 	}
 	for _, r := range routes {
 		for _, s := range announced(&before, &r.Route) {
-			if changes := s.Changes(&r.Route); len(changes) > 0 && !s.OnlyAddsGuards(&r.Route) {
+			if changes := s.ChangedOptions(&r.Route); len(changes) > 0 && !s.OnlyAddsGuards(&r.Route) {
 				fmt.Fprintf(a.Stderr, "warning: %s has other settings here than in the export (%s), so its gateways can miss the imported keys; "+
 					"compare them with onced routes --settings, and see docs/changes.md\n", cli.Printable(s.Title()), cli.Printable(strings.Join(changes, ", ")))
 			}

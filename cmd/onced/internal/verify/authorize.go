@@ -19,7 +19,7 @@ func (r *run) checkAuthorize(ctx context.Context) Check {
 	case y.status == http.StatusNoContent:
 		return result(OK, "%s accepts the sample, but not a caller without credentials", r.policy.Authorize)
 	case y.status == http.StatusConflict:
-		return result(Error, "the running gateway has another authorize or tenant than this file").fix(fixStale)
+		return result(Error, "the running gateway has another authorize or account than this file").fix(fixStale)
 	}
 	return result(Error, "the running gateway does not confirm that it asks %s", r.policy.Authorize).fix("upgrade it, and let proxies forward /.onced/ to it")
 }

@@ -143,7 +143,7 @@ func (r *run) judgeCut(w watched, y reply) Check {
 		return result(Skipped, "the service rejected the operation with %s", y).fix("use a sample that can run more than once; {key} and {number} are new for each operation")
 	}
 	return result(Warning, "the lookup says not-executed, and the service did not say whether that is true").
-		fix("look for the key %s at your payment provider; if it ran, record operations even if the client has disconnected, or raise probe_after", r.cut.Key)
+		fix("look for the key %s at your payment provider; if it ran, record operations even if the client has disconnected, or raise lookup_after", r.cut.Key)
 }
 
 // repeatsSuccess reports whether y is like the first response. A handler that gives up without a response can result in an

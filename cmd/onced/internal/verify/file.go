@@ -42,6 +42,17 @@ func (f File) route(p *routes.Policy) routes.Route {
 	return f.Config.Routes[slices.Index(f.Settings.Policies, p)]
 }
 
+// accountOption is the name that JSON has had for the check of the option account since its release. See Check.Title.
+const accountOption = "tenant"
+
+// Title returns the name of the check for people.
+func (c Check) Title() string {
+	if c.Name == accountOption {
+		return "account"
+	}
+	return c.Name
+}
+
 // checkGateway judges the options that all routes share.
 func (f File) checkGateway() []Check {
 	service := result(OK, "its name is %s", f.Config.Service)
@@ -53,7 +64,7 @@ func (f File) checkGateway() []Check {
 	switch account := f.Settings.Account; {
 	case account.Single():
 		tenant = result(Note, "all callers share their keys and stored responses").
-			fix("if they have separate accounts, set tenant to header:NAME or jwt:CLAIM")
+			fix("if they have separate accounts, set account to header:NAME or jwt:CLAIM")
 	case account.FromService():
 	case account.FromToken() && f.Config.JWTAudience == "":
 		tenant = result(Note, "tokens for other services also give access to stored responses").fix("if the issuer serves any, set jwt_audience")
@@ -62,9 +73,9 @@ func (f File) checkGateway() []Check {
 			fix("if your service replaces this cookie, name one that keeps its value")
 	case account.FromCredentials() && !account.FromToken():
 		tenant = result(Note, "a retry with refreshed credentials runs the operation again").
-			fix("if credentials can change, set tenant to jwt:CLAIM or header:NAME, or let the service name the account with authorize")
+			fix("if credentials can change, set account to jwt:CLAIM or header:NAME, or let the service name the account with authorize")
 	}
-	return []Check{service.named("service"), tenant.named("tenant")}
+	return []Check{service.named("service"), tenant.named(accountOption)}
 }
 
 // checkRoute judges the options of a route. The result has the level of the worst finding, and the texts of all.
@@ -72,7 +83,7 @@ func (f File) checkRoute(p *routes.Policy) Check {
 	findings := f.routeFindings(p)
 	if p.CanProbe() && !p.ProbeByAccount && !f.Settings.Account.Single() {
 		findings = append(findings, result(Warning, "after a restore, operations that the lookup finds become unknown").
-			fix("test the lookup with a sample request and --other-account, and then set probe_by_account: true"))
+			fix("test the lookup with a sample request and --other-account, and then set lookup_by_account: true"))
 	}
 	return combine(findings, "protected, with a lookup").named(p.Match)
 }
@@ -89,18 +100,18 @@ func (f File) routeFindings(p *routes.Policy) (findings []Check) {
 	switch {
 	case p.CanProbe():
 	case r.Probe != "":
-		findings = append(findings, result(Warning, "the lookup is never used").fix("set on_unknown: probe"))
+		findings = append(findings, result(Warning, "the lookup is never used").fix("set on_unknown: lookup, which the old name probe does not imply"))
 	case p.HasPays():
 	case p.OnLapse == onced.Retry:
 		findings = append(findings, result(Warning, "an operation whose outcome is unknown runs again").
-			fix("unless the service deduplicates by key, set on_unknown: probe and a probe"))
+			fix("unless the service deduplicates by key, remove on_unknown: retry, and set lookup"))
 	default:
 		variable := "{key}"
 		if len(r.KeyFrom) == 1 && !p.KeysInHeaders() {
 			variable = "{" + strings.Join(r.KeyFrom[0], "}/{") + "}"
 		}
 		findings = append(findings, result(Warning, "it has no lookup, so unknown outcomes need an operator, and a restore can repeat operations").
-			fix(`set on_unknown: probe and a probe, such as "GET /charges/%s"`, variable))
+			fix(`set lookup, such as "GET /charges/%s"`, variable))
 	}
 	if p.HasPays() && !r.Pays.Proof {
 		findings = append(findings, withoutProof(p))

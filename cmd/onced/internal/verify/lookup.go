@@ -17,7 +17,7 @@ import (
 
 const (
 	fixAbsent  = "respond with 404 and Onced-Outcome: not-executed if the account has no operation with this key"
-	fixFinding = "store the Idempotency-Key, or the ID that probe names, with the operation, and let the lookup find it by account and key"
+	fixFinding = "store the Idempotency-Key, or the ID that the lookup names, with the operation, and let the lookup find it by account and key"
 
 	fixUnreachable = "run this command next to the service, or set --upstream to its address"
 )
@@ -40,7 +40,7 @@ type watched struct {
 	freed   bool          // an earlier or the last answer would have let a retry run
 }
 
-// watch repeats a lookup until it finds the operation, or until well after probe_after. since is when a gateway would
+// watch repeats a lookup until it finds the operation, or until well after lookup_after. since is when a gateway would
 // have given up on the operation.
 func (r *run) watch(ctx context.Context, ask func(context.Context, *gateway.Trial) answer, t *gateway.Trial, since time.Time) (w watched) {
 	rec := onced.Record{ReportedUnknownAt: onced.InstantOf(since)}
@@ -75,9 +75,9 @@ func (r *run) judgeExecuted(w watched) Check {
 		return result(Error, "the operation happened, but the lookup says not-executed, so a retry would run it again").
 			fix("%s; check that %s is the service behind the gateway", fixFinding, r.Settings.Upstream)
 	case w.freed:
-		return result(Error, "the lookup said not-executed after probe_after (%s), but found the operation after %s, so a retry would have run it again",
+		return result(Error, "the lookup said not-executed after lookup_after (%s), but found the operation after %s, so a retry would have run it again",
 			r.policy.ProbeAfter, w.elapsed.Round(100*time.Millisecond)).
-			fix("raise probe_after to the longest time that the service can keep working, or respond with 409 until it is done")
+			fix("raise lookup_after to the longest time that the service can keep working, or respond with 409 until it is done")
 	}
 	return result(OK, "it finds the operation")
 }
@@ -89,9 +89,9 @@ func (r *run) judgeAbsent(a answer) Check {
 	case errors.As(a.err, new(*upstream.NotSentError)):
 		return result(Skipped, "the service cannot be reached: %v", a.err).fix(fixUnreachable)
 	case a.err != nil:
-		return result(Error, "the lookup does not settle a key that was never used: %v", a.err).fix("check the path in probe, and %s", fixAbsent)
+		return result(Error, "the lookup does not settle a key that was never used: %v", a.err).fix("check the path in lookup, and %s", fixAbsent)
 	case a.found != nil && slices.ContainsFunc(a.found.Headers, isHTML):
-		return result(Error, "the lookup gets an HTML page with status 200 for a key that was never used").fix("check the path in probe, which probably reaches a catch-all page")
+		return result(Error, "the lookup gets an HTML page with status 200 for a key that was never used").fix("check the path in lookup, which probably reaches a catch-all page")
 	case a.found != nil:
 		return result(Error, "the lookup finds an operation for a key that was never used").fix(fixAbsent)
 	}
@@ -133,7 +133,7 @@ func sameBody(a, b []byte) bool {
 func (r *run) checkLookupAccount(ctx context.Context) Check {
 	fix := "let the lookup find operations by account and key"
 	if r.policy.ProbeByAccount {
-		fix += "; until then, remove probe_by_account"
+		fix += "; until then, remove lookup_by_account"
 	}
 	switch a := r.otherBefore; {
 	case a.found != nil:
@@ -155,7 +155,7 @@ func (r *run) checkLookupAccount(ctx context.Context) Check {
 	}
 	if !r.policy.ProbeByAccount {
 		return result(Warning, "it tells the accounts apart, but the route does not declare that, so operations that it finds after a restore become unknown").
-			fix("set probe_by_account: true")
+			fix("set lookup_by_account: true")
 	}
 	return result(OK, "each account finds only its own operation")
 }

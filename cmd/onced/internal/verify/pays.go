@@ -83,10 +83,10 @@ func (r *run) checkOrderAfter(ctx context.Context) Check {
 // judgePaid returns an error unless the lookup was right about an order that has been paid.
 func (r *run) judgePaid(w watched) Check {
 	elapsed := w.elapsed.Round(100 * time.Millisecond)
-	late := fmt.Sprintf("the lookup missed the payment after probe_after (%s), and said paid only after %s", r.policy.ProbeAfter, elapsed)
+	late := fmt.Sprintf("the lookup missed the payment after lookup_after (%s), and said paid only after %s", r.policy.ProbeAfter, elapsed)
 	switch {
 	case w.freed && w.err != nil:
-		return result(Error, "the lookup missed the payment after probe_after (%s), and then: %v", r.policy.ProbeAfter, w.err).fix("say pending from the start of a payment")
+		return result(Error, "the lookup missed the payment after lookup_after (%s), and then: %v", r.policy.ProbeAfter, w.err).fix("say pending from the start of a payment")
 	case errors.Is(w.err, errPending):
 		return result(Skipped, "the lookup still says pending after %s", elapsed).fix("use a sample whose payment completes without the customer, or raise --watch")
 	case w.err != nil:
@@ -95,7 +95,7 @@ func (r *run) judgePaid(w watched) Check {
 		return result(Error, "the payment succeeded, but the lookup does not say paid, so the order can be paid again").
 			fix("let the lookup read the current payment of this order, without a cache; check that %s is the service behind the gateway", r.Settings.Upstream)
 	case w.freed && r.route(r.policy).Pays.Proof:
-		return result(Error, "%s, so a retry could have paid again", late).fix("say pending until the payment has ended, raise probe_after, or remove proof")
+		return result(Error, "%s, so a retry could have paid again", late).fix("say pending until the payment has ended, raise lookup_after, or remove proof")
 	case w.freed:
 		return result(Note, "%s", late).fix("do not set proof with this lookup")
 	case r.route(r.policy).Pays.Proof:

@@ -24,7 +24,7 @@ type Options struct {
 	OtherURL    string         // replaces its URL; can be ""
 	Orders      []string       // the values of {order}; without them, it stands for 15 new digits
 	Roots       *x509.CertPool // for the gateway; nil means the system's
-	Watch       time.Duration  // how long an operation has to appear after probe_after, at least
+	Watch       time.Duration  // how long an operation has to appear after lookup_after, at least
 }
 
 // Plan contains the requests of a test.

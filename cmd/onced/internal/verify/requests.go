@@ -67,7 +67,7 @@ func (r *run) checkSameLookup(ctx context.Context) Check {
 	case y.status == http.StatusNoContent:
 		return result(OK, "the running gateway has the lookup of this file")
 	case y.status == http.StatusConflict:
-		return result(Error, "the running gateway has another pays, probe, probe_after, timeout, or probe_by_account than this file").fix(fixStale)
+		return result(Error, "the running gateway has another pays, lookup, lookup_after, timeout, or lookup_by_account than this file").fix(fixStale)
 	}
 	return result(Skipped, "the running gateway does not say which lookup it has").fix("upgrade it, and let proxies forward /.onced/ to it")
 }
@@ -115,7 +115,7 @@ func (r *run) checkAccounts(ctx context.Context) Check {
 		return r.noResponse(err)
 	case y.replayed(c) || y.problem(string(onced.CodeConflict)):
 		return result(Error, "the second account shares the keys of the first, and got %s", y).
-			fix("set tenant to what tells the accounts apart, and make sure that the gateway uses this file")
+			fix("set account to what tells the accounts apart, and make sure that the gateway uses this file")
 	case y.problem(guardCodes):
 		return result(Skipped, "a guard refused the second account's request with %s", y).fix("use an order that has no operation yet: %s", fixOrder)
 	case y.problem("") || !y.marked(c):
