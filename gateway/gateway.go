@@ -203,12 +203,12 @@ func (g *Gateway) Config() *Config { return &g.config.Load().source }
 func (g *Gateway) warn(cfg *activeConfig) {
 	c, s := cfg.source, cfg.Settings
 	if s.Account.Single() && len(s.Authorization.Endpoints) == 0 {
-		g.Logger.Warn("gateway: tenant is single: all callers share one set of keys, and the upstream does not authorize replays")
+		g.Logger.Warn("gateway: account is single: all callers share one set of keys, and the upstream does not authorize replays")
 	} else if s.Account.Single() {
-		g.Logger.Warn("gateway: tenant is single: all callers that the service accepts share one set of keys")
+		g.Logger.Warn("gateway: account is single: all callers that the service accepts share one set of keys")
 	}
 	if onced.TenantUsesSecret(c.Tenant) {
-		g.Logger.Warn("gateway: tenant is " + c.Tenant + ": a refreshed credential is a different account, which does not see the old keys")
+		g.Logger.Warn("gateway: account is " + c.Tenant + ": a refreshed credential is a different account, which does not see the old keys")
 	}
 	if strings.HasPrefix(c.Tenant, "jwt:") && c.JWTAudience == "" {
 		g.Logger.Warn("gateway: jwt_audience is not set: a token that was issued for another service also gives access to stored responses")
@@ -219,9 +219,13 @@ func (g *Gateway) warn(cfg *activeConfig) {
 	for _, hint := range s.Hints() {
 		g.Logger.Warn("gateway: " + hint)
 	}
-	for _, r := range c.Routes {
-		if r.OnUnknown != "probe" && (r.Probe != "" || r.ProbeAfter != "" && r.Pays == nil) {
-			g.Logger.Warn("gateway: probe and probe_after have no effect without on_unknown: probe", "route", r.Match)
+	for i, r := range c.Routes {
+		switch {
+		case s.Policies[i].CanProbe():
+		case r.Probe != "": // Only its old name does not imply the policy.
+			g.Logger.Warn("gateway: probe, the old name of lookup, has no effect without on_unknown: lookup", "route", r.Match)
+		case r.ProbeAfter != "" && r.Pays == nil:
+			g.Logger.Warn("gateway: lookup_after (or probe_after) has no effect without lookup or pays", "route", r.Match)
 		}
 	}
 }

@@ -10,13 +10,13 @@ import (
 
 // This file refuses configurations in which a request could escape a guard through another account or another route.
 
-// checkGuards compares the guards of a new route with the tenant option and with the routes before it.
+// checkGuards compares the guards of a new route with the account option and with the routes before it.
 func (s *Settings) checkGuards(p *Policy) error {
 	for _, g := range p.guards() {
 		if s.Account.key != nil && !g.AcrossAccounts {
-			return optionErr(g.option, fmt.Errorf("with tenant: %s, a new login is a new account, which would escape the guard; "+
+			return optionErr(g.option, fmt.Errorf("with account: %s, a new login is a new account, which would escape the guard; "+
 				"if no two customers can have the same value of %s, write %s: {label: %[2]s, across_accounts: true}; "+
-				"otherwise, set tenant to header:NAME or jwt:CLAIM, or let the service name the account with authorize", s.Account.describe(), g.Label, g.option))
+				"otherwise, set account to header:NAME or jwt:CLAIM, or let the service name the account with authorize", s.Account.describe(), g.Label, g.option))
 		}
 	}
 	for i, earlier := range s.Policies {
