@@ -28,9 +28,9 @@ type entry struct {
 	Path  string
 }
 
-// Advice returns the possible values of "retry" in an error with this code.
+// Advice returns the usual values of "retry" in an error with this code.
 func (e entry) Advice() string {
-	if e.Code == onced.CodeOutcomeUnknown {
+	if e.Code == onced.CodeOutcomeUnknown || e.Code == onced.CodeGuardUnknown {
 		return string(onced.RetrySameKey + ", then " + onced.RetryStop)
 	}
 	return string(e.Retry)

@@ -2,7 +2,8 @@ package explain
 
 import "github.com/onced/onced"
 
-// explanation answers the questions that a person has after an error.
+// explanation answers the questions that a person has after an error. The texts are also in docs/errors.md, so run
+// scripts/reference after changing them.
 type explanation struct {
 	Happened string // What happened?
 	Again    string // Is it safe to try again?
@@ -10,7 +11,7 @@ type explanation struct {
 }
 
 const (
-	sameKey = "The same key. It guarantees that the operation does not run twice."
+	sameKey = "The same key. With another key, the operation could run twice."
 	noKey   = "None. Do not send this request again."
 )
 
@@ -42,7 +43,7 @@ var explanations = map[onced.Code]explanation{
 	},
 	onced.CodeKeyNotFound: {
 		"The key has no record. It was never used, it was released, or its record has expired.",
-		"Yes. The result stays the same until someone uses the key.",
+		"Yes, but you get the same error until someone uses the key.",
 		sameKey,
 	},
 	onced.CodeRequestInProgress: {
@@ -52,8 +53,8 @@ var explanations = map[onced.Code]explanation{
 	},
 	onced.CodeConflict: {
 		"The key was already used for a different request. This request started nothing.",
-		"Not without a change. If you are retrying the earlier request, send exactly the same content.",
-		"The same key for the earlier request. A new key only for a new operation.",
+		`Not without a change. If you are retrying the earlier request, send exactly the same content. If the error says "retry": "stop", do not send it again, even with a new key, until someone has checked what the earlier request did.`,
+		"The same key to retry the earlier request. Use a new key only for a new operation.",
 	},
 	onced.CodeOutcomeUnknown: {
 		"The operation was started, but it is not known whether it happened. For example, a payment may or may not have gone through. To be safe, the operation does not run again until this is known.",
@@ -97,8 +98,8 @@ var explanations = map[onced.Code]explanation{
 	},
 	onced.CodeResponseNotKept: {
 		"The operation is done. It ran once, but its response was not kept, because it was too large, it was erased, or the service stores no responses for this request.",
-		"There is no need to. Look up the result in the application, for example in the list of payments.",
-		noKey,
+		`There is usually no need to. Find the result in the application, for example in the list of payments. If the error says "retry": "same_key", the response cannot be loaded right now, so try again after the time in Retry-After.`,
+		"Only the same key. With another key, the operation could run twice.",
 	},
 	onced.CodeUpstreamUnavailable: {
 		"The gateway cannot reach the service that runs the operation, for example because the service is restarting. Nothing was started. onced itself is working.",
@@ -106,42 +107,42 @@ var explanations = map[onced.Code]explanation{
 		sameKey,
 	},
 	onced.CodeRouteChanged: {
-		"A gateway identifies requests in another way than the cluster expects, so it could miss the keys that are in use. Nothing was started. Only gateways get this error.",
+		"The settings of a gateway's route have changed, so that the gateway might not recognize the retry of an earlier request. Nothing was started. Only gateways get this error.",
 		"Yes, after an operator has corrected the gateway's settings or accepted the change.",
 		sameKey,
 	},
 	onced.CodeStepNotExecuted: {
-		"In an earlier attempt, this step did not happen, and the operation then started another step. Running it now could repeat or contradict that one. Only the service that runs the operation gets this error.",
+		"In an earlier attempt, this step did not happen, and the operation then started another step. Running the skipped step now could repeat or contradict the other step. Only the service that runs the operation gets this error.",
 		"No. Continue the operation as if the step had been refused again.",
 		noKey,
 	},
 	onced.CodeGuardInProgress: {
 		"Another request for the same thing, such as a payment for the same order, is still running, or it is not known yet whether the order is paid. This request started nothing, and its key is still unused.",
-		"Yes. Wait for the time in Retry-After. Whether it runs then depends on how the other request ends.",
+		"Yes. Wait for the time in Retry-After. Whether your request then runs depends on how the other one ends.",
 		sameKey,
 	},
 	onced.CodeGuardUnknown: {
 		"Another request for the same thing, such as a payment for the same order, was interrupted and may have taken effect. This request started nothing, and its key is still unused.",
-		`While "retry" is "same_key", yes: the outcome can still be settled automatically. After "stop", someone must check the other request first.`,
+		`Yes, if the error says "retry": "same_key", because the outcome of the other request can still be settled automatically. No, if it says "retry": "stop". Someone must first check whether the other request took effect.`,
 		sameKey,
 	},
 	onced.CodePending: {
 		"The request is stored, but its operation has not ended yet. It continues even if you do nothing.",
-		"Yes, after the time in Retry-After, to get the result. If the advice is stop, the operation waits for a person.",
+		`Yes. Wait for the time in Retry-After, and send the request again to get the result. If the error says "retry": "stop", the operation waits for a person, and a retry does not help.`,
 		"The same key. A new key can cancel the payment of this request.",
 	},
 	onced.CodePaymentCanceled: {
-		"The operation was interrupted, and has charged nothing. Its order was paid or requested again meanwhile, or too much time has passed.",
+		"The operation was interrupted, and has charged nothing. In the meantime, its order was paid in another way, a newer request for the order arrived, or too much time passed.",
 		"No. Check the state of the order first.",
 		"A new key, if the order is still unpaid.",
 	},
 	onced.CodeGuardDone: {
-		"Another request for the same thing, such as a payment for the same order, has already been processed, or the order is paid. Nothing was started now.",
-		"No. Look up the result in the application, for example on the page of the order. If a second one is intended, an operator can allow it.",
+		"Another request for the same thing, such as a payment for the same order, has already been processed, or the order is paid. This request started nothing.",
+		"No. Find the result in the application, for example on the page of the order. If the operation is meant to run a second time, an operator can allow that.",
 		"No key helps. A new one is refused in the same way.",
 	},
 	onced.CodeUnavailable: {
-		"onced, which makes sure that the operation does not run twice, is temporarily unavailable or overloaded. If you tried to start an operation, it was not started. Other calls, such as complete or the call of a named operation, may have taken effect.",
+		"onced, which makes sure that the operation does not run twice, is temporarily unavailable or overloaded. If you tried to start an operation, it was not started, unless it is a named operation, which may have been stored. Other calls, such as complete, may have taken effect.",
 		"Yes. Wait for the time in Retry-After.",
 		sameKey,
 	},
