@@ -1,58 +1,406 @@
 package httpapi
 
 import (
+	"cmp"
+	"encoding/json"
 	"fmt"
+	"maps"
 	"os"
+	"path"
 	"regexp"
+	"slices"
 	"strings"
 	"testing"
 
-	"github.com/google/go-cmp/cmp"
+	"go.yaml.in/yaml/v3"
 
-	"github.com/onced/onced"
+	"github.com/onced/onced/lab/reference"
 )
 
-func readAPIPage(t *testing.T) string {
-	t.Helper()
-	page, err := os.ReadFile("../docs/api.md")
-	if err != nil {
-		t.Fatal(err)
-	}
-	return string(page)
+// This file generates the calls and objects of docs/api.md from openapi.yaml and from the roles of the endpoints.
+
+const apiPage = "../docs/api.md"
+
+// pageParts lists the generated parts of the page, each with the IDs of its calls and the schemas that get a heading in it.
+// Any other schema with fields is shown in the one place that uses it.
+var pageParts = []struct{ name, calls, objects string }{
+	{"records", "", "Record Response Attempts Step Guard OrderGuard"},
+	{"reserve", "reserve", ""},
+	{"complete", "complete", ""},
+	{"release", "release", ""},
+	{"renew", "renew", ""},
+	{"get", "get", ""},
+	{"list", "list search", "Page"},
+	{"resolve", "resolve forget allow", ""},
+	{"batch", "batch", ""},
+	{"nodes", "healthz readyz metrics cluster events report diagnosis profile member_add member_remove backup " +
+		"whoami token_list token_create token_revoke token_confirm problems problem openapi",
+		"APITokenList APIToken ObservedCount UnmatchedCount Warning"},
+	{"errors", "", "Problem"},
+	{"markers", "marker_list marker_resolve", ""},
+	{"history", "history decisions", "Decision"},
+	{"import", "import export", "Item"},
+	{"routes", "route_list route_claim route_accept gap_end", "Routes Route RouteState Gap"},
+	{"lookups", "questions answer", "Lookup Question"},
+	{"erasure", "erase purge", ""},
 }
 
-// TestRoutesAreDocumented verifies that docs/api.md names exactly the calls of the OpenAPI description, which
-// TestOpenAPIRoutes compares with the router. The calls below /ui/ belong to the console.
-func TestRoutesAreDocumented(t *testing.T) {
-	d, err := readDescription()
-	if err != nil {
+var (
+	// commonErrors are the responses that most calls have. The page lists them once.
+	commonErrors = []string{"BadCall", "BadKeyCall", "Unauthenticated", "Forbidden", "RequestTooLarge", "Unavailable"}
+	// diagnostics are the schemas that the page leaves to openapi.yaml. They are long, and serve onced's own commands.
+	diagnostics = []string{"Member", "Encryption", "NodeDiagnosis"}
+)
+
+func TestReference(t *testing.T) {
+	p := newPageWriter(t)
+	reference.Check(t, apiPage, "parameters", p.commonParameters())
+	reference.Check(t, apiPage, "types", p.types())
+	reference.Check(t, apiPage, "common errors", p.commonErrors())
+	missing := maps.Clone(p.byID)
+	for _, part := range pageParts {
+		var blocks []string
+		for id := range strings.FieldsSeq(part.calls) {
+			blocks = append(blocks, p.call(p.byID[id])...)
+			delete(missing, id)
+		}
+		for name := range strings.FieldsSeq(part.objects) {
+			schema := p.component("schemas")[name].(node)
+			blocks = append(blocks, "### "+name, prose(schema["description"]), p.fieldTable("Field", name, schema))
+		}
+		reference.Check(t, apiPage, part.name, p.join(blocks))
+	}
+	for id := range missing {
+		t.Errorf("the call %s is not on the page; add it to pageParts", id)
+	}
+}
+
+// pageWriter renders the description as Markdown.
+type pageWriter struct {
+	description
+	t        *testing.T
+	routes   map[string]methods
+	sections map[string]string // the links to the sections of the specification, by their numbers
+	objects  map[string]bool   // the schemas that have a heading
+	shown    map[string]bool   // the other schemas whose fields are on the page
+}
+
+func newPageWriter(t *testing.T) *pageWriter {
+	p := &pageWriter{t: t, sections: map[string]string{}, objects: map[string]bool{}, shown: map[string]bool{}}
+	var document yaml.Node
+	if err := yaml.Unmarshal(openAPI, &document); err != nil {
 		t.Fatal(err)
 	}
-	served, documented := map[string]bool{}, map[string]bool{}
-	for _, o := range d.byID {
-		served[o.method+" "+o.path] = true
+	numberKeys(&document)
+	if err := document.Decode(&p.root); err != nil {
+		t.Fatal(err)
 	}
-	for _, call := range regexp.MustCompile("`([A-Z]+ /[^`]*)`").FindAllStringSubmatch(readAPIPage(t), -1) {
-		if !strings.Contains(call[1], " /ui/") {
-			documented[call[1]] = true
+	p.byID = p.operations()
+	p.routes = (&api{Config: newEverything(&keyring{t: t}).withDefaults()}).routes()
+	for _, part := range pageParts {
+		for name := range strings.FieldsSeq(part.objects) {
+			p.objects[name] = true
 		}
 	}
-	if diff := cmp.Diff(served, documented); diff != "" {
-		t.Errorf("served (-) and in docs/api.md (+):\n%s", diff)
+	for file, target := range map[string]string{apiPage: "", "../docs/spec.md": "spec.md"} {
+		content, err := os.ReadFile(file)
+		if err != nil {
+			t.Fatal(err)
+		}
+		for _, m := range regexp.MustCompile(`(?m)^#+ ((\d+(?:\.\d+)?)\.? .*)$`).FindAllStringSubmatch(string(content), -1) {
+			p.sections[m[2]] = target + "#" + strings.ToLower(strings.NewReplacer(" ", "-", ".", "", ",", "").Replace(m[1]))
+		}
+	}
+	return p
+}
+
+// numberKeys gives each parameter, schema, and field the key "position", because decoding into maps loses their order.
+func numberKeys(n *yaml.Node) {
+	for i, child := range n.Content {
+		numberKeys(child)
+		if i == 0 || child.Kind != yaml.MappingNode || !slices.Contains([]string{"parameters", "schemas", "properties"}, n.Content[i-1].Value) {
+			continue
+		}
+		for j := 1; j < len(child.Content); j += 2 {
+			child.Content[j].Content = append(child.Content[j].Content,
+				&yaml.Node{Kind: yaml.ScalarNode, Value: "position"}, &yaml.Node{Kind: yaml.ScalarNode, Value: fmt.Sprint(j)})
+		}
 	}
 }
 
-// TestErrorsAreDocumented compares the table of errors in docs/api.md with the codes, their status, and their advice.
-func TestErrorsAreDocumented(t *testing.T) {
-	want, documented := map[string]string{}, map[string]string{}
-	for _, info := range onced.Codes {
-		want[string(info.Code)] = fmt.Sprint(info.Status, " ", info.Retry)
+// inOrder returns the keys that numberKeys has numbered, in the order of the file.
+func inOrder(n node) []string {
+	position := func(key string) int { return n[key].(node)["position"].(int) }
+	return slices.SortedFunc(maps.Keys(n), func(a, b string) int { return position(a) - position(b) })
+}
+
+func (p *pageWriter) component(kind string) node { return p.root["components"].(node)[kind].(node) }
+
+// nameOf returns the name of the component that n refers to, or "".
+func nameOf(n node) string {
+	if ref, ok := n["$ref"].(string); ok {
+		return path.Base(ref)
 	}
-	row := regexp.MustCompile("(?m)^\\| (\\d+) \\| `(\\w+)` \\| [^|]+ \\| `(\\w+)`")
-	for _, m := range row.FindAllStringSubmatch(readAPIPage(t), -1) {
-		documented[m[2]] = m[1] + " " + m[3]
+	return ""
+}
+
+// prose joins the texts that are present into one.
+func prose(texts ...any) string {
+	var present []string
+	for _, text := range texts {
+		if s, _ := text.(string); s != "" {
+			present = append(present, strings.TrimSpace(s))
+		}
 	}
-	if diff := cmp.Diff(want, documented); diff != "" {
-		t.Errorf("defined (-) and in docs/api.md (+):\n%s", diff)
+	return strings.Join(present, " ")
+}
+
+// alternatives returns the values as a list with "or", each in the format.
+func alternatives[T any](format string, values []T) string {
+	var words []string
+	for _, value := range values {
+		words = append(words, fmt.Sprintf(format, value))
 	}
+	if len(words) < 3 {
+		return strings.Join(words, " or ")
+	}
+	return strings.Join(words[:len(words)-1], ", ") + ", or " + words[len(words)-1]
+}
+
+// join separates the blocks that are not empty with blank lines, and turns citations of the specification into links.
+func (p *pageWriter) join(blocks []string) string {
+	var page strings.Builder
+	for _, block := range blocks {
+		if block != "" {
+			page.WriteString(strings.TrimSpace(block) + "\n\n")
+		}
+	}
+	return regexp.MustCompile(`§\d+(\.\d+)?`).ReplaceAllStringFunc(page.String(), func(citation string) string {
+		return "[" + citation + "](" + p.sections[strings.TrimPrefix(citation, "§")] + ")"
+	})
+}
+
+func (p *pageWriter) commonParameters() string {
+	rows, all := [][]string{{"Parameter", "Type", "Description"}}, p.component("parameters")
+	for _, name := range inOrder(all) {
+		rows = append(rows, p.parameter(all[name].(node)))
+	}
+	return p.join([]string{reference.Table(rows)})
+}
+
+// types returns a table of the schemas with a title, which the other tables show as the type of a field.
+func (p *pageWriter) types() string {
+	rows, all := [][]string{{"Type", "Description"}}, p.component("schemas")
+	for _, name := range inOrder(all) {
+		if schema := all[name].(node); schema["title"] != nil {
+			rows = append(rows, []string{prose(schema["title"]), prose(schema["description"])})
+		}
+	}
+	return p.join([]string{reference.Table(rows)})
+}
+
+func (p *pageWriter) commonErrors() string {
+	rows := [][]string{{"Status", "`code`", "Description"}}
+	for _, name := range commonErrors {
+		response := p.component("responses")[name].(node)
+		rows = append(rows, []string{fmt.Sprint(p.codes(response)[0].Info().Status), p.codeLinks(response), prose(response["description"])})
+	}
+	return p.join([]string{reference.Table(rows)})
+}
+
+func (p *pageWriter) codeLinks(response node) string {
+	return alternatives("[`%[1]s`](errors.md#%[1]s)", p.codes(response))
+}
+
+// call returns the blocks of a call.
+func (p *pageWriter) call(o described) []string {
+	item := p.root["paths"].(node)[o.path].(node)
+	operation := item[strings.ToLower(o.method)].(node)
+	roles := "none. The call needs no API token."
+	if !o.open {
+		roles = alternatives("`%s`", p.routes[o.path][o.method].right.Names()) + "."
+	}
+	blocks := []string{"### `" + o.method + " " + o.path + "`", prose(operation["summary"]), "**Role:** " + roles, prose(operation["description"])}
+	rows := [][]string{{"Parameter", "Type", "Description"}}
+	for _, parameter := range slices.Concat(list(item["parameters"]), list(operation["parameters"])) {
+		if nameOf(parameter.(node)) == "" {
+			rows = append(rows, p.parameter(parameter.(node)))
+		}
+	}
+	if len(rows) > 1 {
+		blocks = append(blocks, reference.Table(rows))
+	}
+	if o.body != nil {
+		blocks = append(blocks, prose(p.follow(o.body)["description"]), p.fieldTable("Request field", o.id, o.body))
+		blocks = append(blocks, p.examples(operation)...)
+	}
+	responses := operation["responses"].(node)
+	for _, status := range slices.Sorted(maps.Keys(responses)) {
+		if response := responses[status].(node); !slices.Contains(commonErrors, nameOf(response)) {
+			blocks = append(blocks, p.response(o.id, status, p.follow(response))...)
+		}
+	}
+	return blocks
+}
+
+// examples returns the blocks of the example bodies that have a summary. TestOpenAPIFields sends each of them to the API.
+func (p *pageWriter) examples(operation node) (blocks []string) {
+	examples := operation["requestBody"].(node)["content"].(node)["application/json"].(node)["examples"].(node)
+	for _, name := range slices.Sorted(maps.Keys(examples)) {
+		if example := examples[name].(node); example["summary"] != nil {
+			body, err := json.Marshal(example["value"])
+			if err != nil {
+				p.t.Fatal(err)
+			}
+			blocks = append(blocks, prose(example["summary"]), "```json\n"+string(body)+"\n```")
+		}
+	}
+	return blocks
+}
+
+func (p *pageWriter) response(id, status string, response node) []string {
+	text := prose("**Response `"+status+"`:**", response["description"])
+	if p.codes(response) != nil {
+		return []string{text + " The code is " + p.codeLinks(response) + "."}
+	}
+	rows := [][]string{{"Response header", "Type", "Description"}}
+	for _, name := range slices.Sorted(maps.Keys(answerHeaders(response))) {
+		header := answerHeaders(response)[name].(node)
+		rows = append(rows, p.row(id, "`"+name+"`", header["schema"].(node), header["description"], false))
+	}
+	content, _ := response["content"].(node)
+	body, isJSON := content["application/json"].(node)
+	switch {
+	case len(rows) > 1:
+		return []string{text, reference.Table(rows)}
+	case !isJSON:
+		return []string{text}
+	case p.link(body["schema"].(node)) != "":
+		return []string{text + " See " + p.link(body["schema"].(node)) + "."}
+	}
+	return []string{prose(text, p.follow(body["schema"].(node))["description"]), p.fieldTable("Response field", id, body["schema"].(node))}
+}
+
+func (p *pageWriter) parameter(parameter node) []string {
+	name := fmt.Sprintf("`%s` (%s)", parameter["name"], parameter["in"])
+	return p.row("parameters", name, parameter["schema"].(node), parameter["description"], parameter["required"] == true)
+}
+
+// link returns a link to the place that describes a schema, or "" if the schema is shown where it is used.
+func (p *pageWriter) link(schema node) string {
+	switch name := nameOf(schema); {
+	case p.objects[name]:
+		return "[" + name + "](#" + strings.ToLower(name) + ")"
+	case slices.Contains(diagnostics, name):
+		return "`" + name + "` in [`openapi.yaml`](../httpapi/openapi.yaml)"
+	}
+	return ""
+}
+
+// fieldTable returns the fields of a schema as a table, or "" if it has none. Neighbors with the same type and description
+// share a row. owner names the schema in errors.
+func (p *pageWriter) fieldTable(header, owner string, schema node) string {
+	rows := [][]string{{header, "Type", "Description"}}
+	for _, row := range p.fields(owner, "", schema) {
+		if last := rows[len(rows)-1]; slices.Equal(last[1:], row[1:]) {
+			last[0] += ", " + row[0]
+		} else {
+			rows = append(rows, row)
+		}
+	}
+	if len(rows) == 1 {
+		return ""
+	}
+	return reference.Table(rows)
+}
+
+// fields returns a row for each field of a schema, followed by those of its own fields. prefix is the path to the schema.
+func (p *pageWriter) fields(owner, prefix string, schema node) (rows [][]string) {
+	if p.link(schema) != "" {
+		return nil
+	}
+	name, schema := nameOf(schema), p.follow(schema)
+	if items, ok := schema["items"].(node); ok {
+		if prefix != "" {
+			prefix = strings.TrimSuffix(prefix, ".") + "[]."
+		}
+		return p.fields(owner, prefix, items)
+	}
+	for _, part := range slices.Concat(list(schema["allOf"]), list(schema["oneOf"])) {
+		if link := p.link(part.(node)); link != "" {
+			rows = append(rows, []string{"`" + prefix + "…`", link, "All fields of that object."})
+		}
+		rows = append(rows, p.fields(owner, prefix, part.(node))...)
+	}
+	properties, _ := schema["properties"].(node)
+	for _, key := range inOrder(properties) {
+		field := properties[key].(node)
+		if name == "Operation" && field["description"] == nil { // A batch repeats the fields of four other calls.
+			continue
+		}
+		rows = append(rows, p.row(owner, "`"+prefix+key+"`", field, field["description"], slices.Contains(list(schema["required"]), any(key))))
+		rows = append(rows, p.fields(owner, prefix+key+".", field)...)
+	}
+	if name != "" && len(rows) > 0 {
+		if p.shown[name] {
+			p.t.Errorf("the page shows the schema %s twice; give it a heading in pageParts", name)
+		}
+		p.shown[name] = true
+	}
+	return rows
+}
+
+// row returns the name, the type, and the description of a field or a parameter.
+func (p *pageWriter) row(owner, name string, schema node, description any, required bool) []string {
+	target := p.follow(schema)
+	if target["title"] == nil && p.link(schema) == "" {
+		description = cmp.Or(description, target["description"])
+	}
+	text := prose(description)
+	if value, ok := target["const"]; ok && text == "" {
+		text = fmt.Sprintf("Always `%v`.", value)
+	}
+	if text == "" {
+		p.t.Errorf("openapi.yaml: %s of %s has no description", name, owner)
+	}
+	isMissing := func(value any) bool { return !strings.Contains(text, fmt.Sprintf("`%v`", value)) }
+	if values := list(schema["enum"]); slices.ContainsFunc(values, isMissing) {
+		text += " Can be " + alternatives("`%v`", values) + "."
+	}
+	for _, limit := range [][2]string{{"maximum", " At most %v."}, {"maxItems", " At most %v items."}, {"maxLength", " At most %v bytes."}} {
+		if value, ok := schema[limit[0]]; ok {
+			text += fmt.Sprintf(limit[1], value)
+		}
+	}
+	if value := schema["default"]; value != nil && value != false {
+		text += fmt.Sprintf(" The default is `%v`.", value)
+	}
+	if required {
+		return []string{name, p.typeOf(schema) + ", required", text}
+	}
+	return []string{name, p.typeOf(schema), text}
+}
+
+func (p *pageWriter) typeOf(schema node) string {
+	target := p.follow(schema)
+	if name := cmp.Or(p.link(schema), prose(target["title"])); name != "" {
+		return name
+	}
+	var choices []string
+	for _, choice := range list(target["oneOf"]) {
+		choices = append(choices, prose(p.follow(choice.(node))["type"]))
+	}
+	switch _, isBoolean := target["const"].(bool); {
+	case len(choices) > 0:
+		return alternatives("%s", choices)
+	case target["items"] != nil:
+		return "array of " + p.typeOf(target["items"].(node))
+	case target["format"] == "date-time":
+		return "time"
+	case isBoolean:
+		return "boolean"
+	case target["const"] != nil:
+		return "string"
+	}
+	return cmp.Or(prose(target["type"]), "object")
 }

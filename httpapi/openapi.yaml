@@ -4,11 +4,12 @@ info:
   version: "1"
   summary: Makes a sensitive HTTP operation happen once, however often the client sends the request.
   description: |
-    A client reserves a key before it runs the operation, and stores the response afterwards. A repeated
-    request gets the stored response.
+    A client reserves a key before it runs the operation, and stores the response afterward. A repeated
+    request gets the stored response. Numbers such as §3.7 are sections of the specification (docs/spec.md) and, from
+    §5, of the API's page in the manual (docs/api.md).
 
-    Every node of the cluster accepts every call. Durations are Go duration strings (`30s`, `24h`). Times are
-    RFC 3339 in UTC with milliseconds. Tokens are integers below 2^53. Unknown fields and query parameters are
+    Every node of the cluster accepts every call. Durations look like `30s`, `24h`, or `30d`. Times are
+    RFC 3339 in UTC with milliseconds. Fencing tokens are integers below 2^53. Unknown fields and query parameters are
     errors.
 
     The `Onced-Role` header of a response is `leader` or `follower`, and says whether the node leads the cluster. It
@@ -21,7 +22,7 @@ info:
     Errors are `application/problem+json` with a `code` and with `retry`, which tells the caller what to do
     next: `same_key` (send the same request again after `Retry-After`), `fix`, or `stop`.
     `GET /problems/{code}` explains each code. After `503 unavailable`, a reserve has not started anything.
-    Other calls may have taken effect. Repeat them to find out. Every call with a token that the cluster stores
+    Other calls may have taken effect. Repeat them to find out. Every call with an API token that the cluster stores
     can get this error.
   license:
     name: Apache-2.0
@@ -37,9 +38,9 @@ tags:
   - name: reader
     description: Calls for reading records.
   - name: operator
-    description: Calls for the role `operator`. Each call is written to the audit log.
+    description: Calls for operators. Changes to keys are written to the audit log.
   - name: admin
-    description: Members and tokens, for the role `admin`, and backups, for the role `backup`. Each change is written to the audit log.
+    description: Members and API tokens, for the role `admin`, and backups, for the role `backup`. Each change is written to the audit log.
   - name: node
     description: Calls about the node and its cluster.
 
@@ -51,32 +52,39 @@ paths:
       tags: [holder]
       summary: Request the right to run a key's operation.
       description: |
-        `201` is a reservation, which the token proves. `200` contains the stored response of an operation that has
-        already happened. If the same `owner` repeats its reserve, it gets the same reservation. A caller that
-        repeats reserves must supply the owner, and must cancel it (see release) after its last failed try. The
-        call ends if the client disconnects.
+        Run the operation only after the response `201`. The call ends if the client disconnects.
+
+        To repeat a reserve whose response was lost, supply the `owner`. An owner that repeats its reserve gets the same
+        token and attempt, a new lease, and `"repeated": true`. This works even after the lease has expired, until another
+        owner takes over, the record is settled, or the holder reports an unknown outcome. If your last try fails, you must
+        cancel the owner (§5.5), because the cluster may have granted the reservation (§3.7).
+
+        The first reserve of a record sets its `on_lapse`, `retention`, and `tombstone`. The latest reserve sets its
+        `route`, `request`, `service`, `timeout`, and `probe_after`.
       parameters:
-        - {name: Onced-Route, in: header, description: "The digest of a gateway's route. Requires the role `gateway` or `operator`.", schema: {type: string}}
+        - {name: Onced-Route, in: header, description: The digest of a gateway's route (§3.11). Requires the role `gateway` or `operator`., schema: {type: string}}
       requestBody:
         required: true
         content:
           application/json:
             schema: {$ref: '#/components/schemas/Reserve'}
             examples:
-              least: {value: {fingerprint: pay 12.99 to acme}}
+              least: {summary: 'The shortest reserve has only a fingerprint:', value: {fingerprint: pay 12.99 to acme}}
               everything:
                 value: {fingerprint: '', owner: 7QK4, lease: 30s, retention: 24h, tombstone: 1h, on_lapse: retry, wait: 5s, takeover: 7, route: 'POST /accounts/{account}/charge', request: 'POST https://api.example.com/accounts/7/charge', service: payments, timeout: 30s, probe_after: 30s}
               lookup: {value: {fingerprint: pay 12.99 to acme, timeout: 30s, lookup: {name: shop/charge, account: ann@example.com, by_account: true}}}
               steps: {value: {fingerprint: order 42, steps: true}}
       responses:
         '201':
-          description: Reserved. Only this caller can run the operation.
+          description: The key is reserved. Only this caller can run the operation.
           content: {application/json: {schema: {$ref: '#/components/schemas/Reserved'}}}
         '200':
-          description: The operation has already happened. The body contains its stored response.
+          description: The operation has already happened. Use its stored response.
           content: {application/json: {schema: {$ref: '#/components/schemas/Replayed'}}}
         '202':
-          description: Only with `lookup`. Do not run the operation. Look it up, send the answer, and reserve the key again with a new owner.
+          description: |
+            The cluster has a question, which happens only with `lookup` or `pays`. Do not run the operation. Look it up, send
+            the answer, and reserve the key again with a new owner (§5.18).
           content: {application/json: {schema: {$ref: '#/components/schemas/Asked'}}}
         '400': {$ref: '#/components/responses/BadKeyCall'}
         '401': {$ref: '#/components/responses/Unauthenticated'}
@@ -91,19 +99,19 @@ paths:
       operationId: complete
       tags: [holder]
       summary: Store the operation's response, or report that its outcome is unknown.
-      description: The call can be repeated. It continues if the client disconnects.
+      description: The call can be repeated as long as the record or its tombstone exists. It continues if the client disconnects.
       parameters:
-        - {name: Onced-Lookup, in: header, description: "A gateway's lookup has caused the call. The record's `attempts` say so.", schema: {const: 'true'}}
+        - {name: Onced-Lookup, in: header, description: 'A gateway sends `true` if its own lookup has caused the call, so that the record''s `attempts` say so.', schema: {const: 'true'}}
       requestBody:
         required: true
         content:
           application/json:
             schema: {$ref: '#/components/schemas/Complete'}
             examples:
-              answer: {value: {token: 1, response: {status: 201, headers: [[Content-Type, application/json]], body: '{"id":"ch_1"}'}, retention: 48h}}
+              answer: {summary: 'This body stores a response, and keeps it for 48 hours:', value: {token: 1, response: {status: 201, headers: [[Content-Type, application/json]], body: '{"id":"ch_1"}'}, retention: 48h}}
               binary: {value: {token: 1, response: {status: 200, body_base64: /w==}}}
               elsewhere: {value: {token: 1, response: {status: 200, body_omitted: true, reference: s3://answers/1}}}
-              unknown: {value: {token: 1, outcome: unknown, reason: the payment provider did not respond}}
+              unknown: {summary: 'This body reports that the operation may have happened:', value: {token: 1, outcome: unknown, reason: the payment provider did not respond}}
       responses:
         '200': {$ref: '#/components/responses/Settled'}
         '400': {$ref: '#/components/responses/BadKeyCall'}
@@ -118,9 +126,14 @@ paths:
       operationId: release
       tags: [holder]
       summary: Make the key unused again because nothing was sent, or cancel an owner.
-      description: Canceling an owner always returns `200`. That owner never gets a reservation again.
+      description: |
+        The call can be repeated.
+
+        With `on_lapse: retry`, an attempt can take over from an earlier one that may have run. Releasing the later attempt
+        then acts like reporting an unknown outcome, so the record keeps its fingerprint and attempt number. This does not
+        apply if the later attempt was reserved with `takeover`.
       parameters:
-        - {name: Onced-Lookup, in: header, description: "A gateway's lookup has caused the call. The record's `attempts` say so.", schema: {const: 'true'}}
+        - {name: Onced-Lookup, in: header, description: 'A gateway sends `true` if its own lookup has caused the call, so that the record''s `attempts` say so.', schema: {const: 'true'}}
       requestBody:
         required: true
         content:
@@ -131,7 +144,7 @@ paths:
               owner: {value: {owner: 7QK4}}
       responses:
         '200':
-          description: Released.
+          description: The reservation is released, or the owner is canceled.
           content: {application/json: {schema: {$ref: '#/components/schemas/Released'}}}
         '400': {$ref: '#/components/responses/BadKeyCall'}
         '401': {$ref: '#/components/responses/Unauthenticated'}
@@ -155,7 +168,7 @@ paths:
               everything: {value: {token: 1, lease: 1m, checkpoint: {step: 2}}}
       responses:
         '200':
-          description: Renewed.
+          description: The new lease has started.
           content: {application/json: {schema: {$ref: '#/components/schemas/Renewed'}}}
         '400': {$ref: '#/components/responses/BadKeyCall'}
         '401': {$ref: '#/components/responses/Unauthenticated'}
@@ -169,14 +182,16 @@ paths:
       operationId: answer
       tags: [holder]
       summary: Report what a lookup has found.
-      description: The cluster decides whether the answer counts. The call can be repeated, and then fails with `stale_token`.
+      description: |
+        The cluster decides whether the answer counts (§3.13). If the question has been answered or replaced, the call fails
+        with `stale_token`, which the caller can ignore.
       requestBody:
         required: true
         content:
           application/json:
             schema: {$ref: '#/components/schemas/Answer'}
             examples:
-              found: {value: {token: 2, outcome: executed, response: {status: 201, body: '{"id":"ch_1"}'}}}
+              found: {summary: 'This body reports that the lookup has found the operation:', value: {token: 2, outcome: executed, response: {status: 201, body: '{"id":"ch_1"}'}}}
               missing: {value: {token: 2, outcome: not_executed}}
               unknown: {value: {token: 2, outcome: unknown, reason: the payment provider did not respond}}
       responses:
@@ -192,7 +207,10 @@ paths:
     post:
       operationId: questions
       tags: [holder]
-      summary: Get the questions that are due for a lookup in the background.
+      summary: Get the questions that are due in the background.
+      description: |
+        With the role `gateway` or `operator`, the call includes the records of other tenants whose `lookup` has an
+        `account`.
       requestBody:
         required: true
         content:
@@ -202,10 +220,10 @@ paths:
               additionalProperties: false
               required: [name]
               properties:
-                name: {$ref: '#/components/schemas/Name'}
-                scope: {$ref: '#/components/schemas/Scope'}
-                limit: {type: integer, minimum: 1, maximum: 100, default: 8}
-                operations: {type: boolean, description: The name is that of a named operation. The questions offer those that are due for a resume.}
+                name: {$ref: '#/components/schemas/Name', description: 'The `name` of the lookup, as in the reserves.'}
+                scope: {$ref: '#/components/schemas/Scope', description: The scope of the keys.}
+                limit: {type: integer, minimum: 1, maximum: 100, default: 8, description: How many questions to return.}
+                operations: {type: boolean, description: Says that `name` is that of a named operation. Each question then offers an operation that is due for a resume (§3.20).}
             examples:
               least: {value: {name: shop/charge}}
       responses:
@@ -217,8 +235,8 @@ paths:
                 type: object
                 required: [questions, poll_after]
                 properties:
-                  questions: {type: array, items: {$ref: '#/components/schemas/Question'}}
-                  poll_after: {$ref: '#/components/schemas/Duration'}
+                  questions: {type: array, items: {$ref: '#/components/schemas/Question'}, description: The questions.}
+                  poll_after: {$ref: '#/components/schemas/Duration', description: When to call again.}
         '400': {$ref: '#/components/responses/BadCall'}
         '401': {$ref: '#/components/responses/Unauthenticated'}
         '403': {$ref: '#/components/responses/Forbidden'}
@@ -230,14 +248,16 @@ paths:
       operationId: resolve
       tags: [operator]
       summary: Settle a record whose outcome is unknown.
-      description: With `force`, the call also settles a record that is in progress, even if its holder is still running the operation.
+      description: |
+        An operation that has started a step can only be settled as `completed`, and only after its unknown steps are
+        settled.
       requestBody:
         required: true
         content:
           application/json:
             schema: {$ref: '#/components/schemas/Resolve'}
             examples:
-              completed: {value: {outcome: completed, reason: found as ch_1, response: {status: 201, body: '{"id":"ch_1"}'}}}
+              completed: {summary: 'This body records that the operation happened:', value: {outcome: completed, reason: found as ch_1, response: {status: 201, body: '{"id":"ch_1"}'}}}
               released: {value: {outcome: released, reason: never arrived, token: 1, force: true}}
       responses:
         '200': {$ref: '#/components/responses/Settled'}
@@ -253,7 +273,7 @@ paths:
     post:
       operationId: allow
       tags: [operator]
-      summary: Make the guards ignore a completed record, so that another key for the same value can run.
+      summary: Make the guards ignore a `completed` or `expired` record, so that another key for the same value can run (§3.16).
       description: The record still replays. The call is safe to repeat, and fails with `invalid_request` if the record has no guard or was declined.
       requestBody:
         required: true
@@ -279,8 +299,8 @@ paths:
       summary: Get a key's record, including the stored response of a completed one.
       description: The read is linearizable, unless `stale` is `true`.
       parameters:
-        - {name: wait, in: query, description: How long to wait for a running operation., schema: {$ref: '#/components/schemas/Wait'}, example: 10s}
-        - {name: stale, in: query, description: Read the node's own table. It can be out of date., schema: {type: boolean, default: false}, example: true}
+        - {name: wait, in: query, description: 'How long to wait for a running operation, up to 60 seconds.', schema: {$ref: '#/components/schemas/Wait'}, example: 10s}
+        - {name: stale, in: query, description: 'Reads the node''s own table, which can be out of date.', schema: {type: boolean, default: false}, example: true}
       responses:
         '200':
           description: The record.
@@ -295,8 +315,8 @@ paths:
       tags: [operator]
       summary: Delete a key's record, so that the next request with this key runs.
       parameters:
-        - {name: force, in: query, description: Also delete a record that is in progress or unknown., schema: {type: boolean, default: false}, example: true}
-        - {name: reason, in: query, description: For the audit log., schema: {type: string, maxLength: 1024}, example: requested by the customer}
+        - {name: force, in: query, description: Also deletes a record that is `in_progress` or `unknown`., schema: {type: boolean, default: false}, example: true}
+        - {name: reason, in: query, description: 'Why, for the audit log.', schema: {type: string, maxLength: 1024}, example: requested by the customer}
       responses:
         '204': {description: Deleted.}
         '400': {$ref: '#/components/responses/BadKeyCall'}
@@ -311,20 +331,22 @@ paths:
       operationId: list
       tags: [reader]
       summary: List records without their responses, ordered by tenant, scope, and key.
-      description: A record that exists from the first call to the last is on exactly one page.
+      description: |
+        The node first catches up with the writes from before the call. A record that exists from the first call to the last
+        is on exactly one page.
       parameters:
-        - {name: all_tenants, in: query, description: List the records of all tenants instead of one. This requires the role `operator` or `gateway`., schema: {type: boolean, default: false}, example: true}
+        - {name: all_tenants, in: query, description: Includes all tenants instead of one. Requires the right to choose `Onced-Tenant`., schema: {type: boolean, default: false}, example: true}
         - {name: scope, in: query, description: Only this scope. The default is all scopes., schema: {$ref: '#/components/schemas/Scope'}, example: POST /charge}
-        - {name: state, in: query, schema: {type: string, enum: [in_progress, completed, unknown, expired]}, example: unknown}
-        - {name: label_value, in: query, description: Only records that have a label with this value. An index finds them., schema: {type: string, minLength: 1, maxLength: 255}, example: A-1042}
-        - {name: label, in: query, description: The name of that label. The default is any., schema: {$ref: '#/components/schemas/LabelName'}, example: order}
-        - {name: account, in: query, description: 'Only the tenants that a gateway or a middleware can have derived from this account. Use it with `all_tenants`.', schema: {type: string, minLength: 1}, example: ann@example.com}
-        - {name: unfinished, in: query, description: Only operations that stopped after they had started a step., schema: {type: boolean, default: false}, example: true}
-        - {name: prefix, in: query, description: The start of the key., schema: {type: string, maxLength: 255}, example: order-}
-        - {name: exact, in: query, description: The `prefix` is the whole key., schema: {type: boolean, default: false}, example: true}
-        - {name: digest, in: query, description: 'Only the record with this `key_digest` from a log line. Each call searches a limited number of records, so a page can be empty and have a `next_cursor`.', schema: {type: string, pattern: '^[0-9a-f]{16}$'}, example: 0123456789abcdef}
-        - {name: limit, in: query, schema: {type: integer, minimum: 1, maximum: 1000, default: 100}, example: 10}
-        - {name: cursor, in: query, description: The `next_cursor` of the previous page., schema: {type: string}}
+        - {name: state, in: query, schema: {type: string, enum: [in_progress, completed, unknown, expired]}, example: unknown, description: Only records in this state.}
+        - {name: label_value, in: query, description: Only records that have a label with this value., schema: {type: string, minLength: 1, maxLength: 255}, example: A-1042}
+        - {name: label, in: query, description: The name of the label with `label_value`. The default is any label., schema: {$ref: '#/components/schemas/LabelName'}, example: order}
+        - {name: account, in: query, description: 'With `all_tenants`, only the tenants that a gateway or a middleware can have derived from this account.', schema: {type: string, minLength: 1}, example: ann@example.com}
+        - {name: unfinished, in: query, description: Only unfinished operations (§3.14)., schema: {type: boolean, default: false}, example: true}
+        - {name: prefix, in: query, description: Only keys that start with this text., schema: {type: string, maxLength: 255}, example: order-}
+        - {name: exact, in: query, description: Treats the `prefix` as the whole key., schema: {type: boolean, default: false}, example: true}
+        - {name: digest, in: query, description: 'Only the record with this `key_digest` from a log line. An unused key that has attempts is listed as `absent`. Each call searches a limited number of records, so a page can be empty and have a `next_cursor`.', schema: {type: string, pattern: '^[0-9a-f]{16}$'}, example: 0123456789abcdef}
+        - {name: limit, in: query, schema: {type: integer, minimum: 1, maximum: 1000, default: 100}, example: 10, description: The size of a page.}
+        - {name: cursor, in: query, description: The `next_cursor` of the previous page. A cursor that onced did not issue fails with `400`., schema: {type: string}}
       responses:
         '200':
           description: A page of records.
@@ -338,13 +360,15 @@ paths:
     get:
       operationId: search
       tags: [reader]
-      summary: List the records whose key is an ID, or was derived from it by a gateway.
-      description: The records have no responses. A page can be empty and have a `next_cursor`. A free key whose history has attempts is listed as `absent`.
+      summary: Find the records whose key is a given ID, or was derived from that ID by a gateway.
+      description: |
+        The records are listed without their responses. An unused key that has attempts is listed as `absent`. A page can be
+        empty and have a `next_cursor`.
       parameters:
         - {name: id, in: query, required: true, description: 'A key, one of its parts, or all of its parts with a space between them.', schema: {type: string, minLength: 1, maxLength: 4096}, example: evt_1}
-        - {name: all_tenants, in: query, description: Search all tenants instead of one. This requires the role `operator` or `gateway`., schema: {type: boolean, default: false}, example: true}
+        - {name: all_tenants, in: query, description: Includes all tenants instead of one. Requires the right to choose `Onced-Tenant`., schema: {type: boolean, default: false}, example: true}
         - {name: scope, in: query, description: Only this scope. The default is all scopes., schema: {$ref: '#/components/schemas/Scope'}, example: 'body:/id'}
-        - {name: limit, in: query, schema: {type: integer, minimum: 1, maximum: 1000, default: 100}, example: 10}
+        - {name: limit, in: query, schema: {type: integer, minimum: 1, maximum: 1000, default: 100}, example: 10, description: The size of a page.}
         - {name: cursor, in: query, description: The `next_cursor` of the previous page., schema: {type: string}}
       responses:
         '200':
@@ -359,8 +383,8 @@ paths:
     get:
       operationId: history
       tags: [reader]
-      summary: Get the attempts and steps of a key, how often its response was replayed, and, for the role `operator`, who settled or deleted the key.
-      description: The call also succeeds if the key has no record.
+      summary: Get the attempts and steps of a key, how often its response was replayed, and what operators have decided about it.
+      description: The call also succeeds if the key has no record, or is unused again.
       responses:
         '200':
           description: The history of the key.
@@ -374,12 +398,12 @@ paths:
     get:
       operationId: decisions
       tags: [operator]
-      summary: List who settled or deleted keys, newest first.
-      description: Decisions are kept for 400 days, even if the record is deleted earlier.
+      summary: List the decisions about all keys, newest first.
+      description: Decisions are kept for 400 days, even if the record is deleted earlier. They do not count toward a quota.
       parameters:
         - {name: id, in: query, description: 'Only the decisions about the keys of this ID, as in a search. A page can then be empty and have a `next_cursor`.', schema: {type: string, minLength: 1, maxLength: 4096}, example: evt_1}
-        - {name: all_tenants, in: query, description: List the decisions of all tenants instead of one., schema: {type: boolean, default: false}, example: true}
-        - {name: limit, in: query, schema: {type: integer, minimum: 1, maximum: 1000, default: 100}, example: 10}
+        - {name: all_tenants, in: query, description: Includes all tenants instead of one. Requires the right to choose `Onced-Tenant`., schema: {type: boolean, default: false}, example: true}
+        - {name: limit, in: query, schema: {type: integer, minimum: 1, maximum: 1000, default: 100}, example: 10, description: The size of a page.}
         - {name: cursor, in: query, description: The `next_cursor` of the previous page., schema: {type: string}}
       responses:
         '200':
@@ -396,16 +420,17 @@ paths:
       tags: [reader]
       summary: List the operations that applications have marked as in progress at the Redis port.
       description: |
-        Each record stands for a value. Its `scope` is `onced:redis:` followed by the number of the database. In its `key`, percent
-        signs, quotes, and all bytes other than visible ASCII characters are percent-encoded.
+        Each marker is listed as a record with the route `redis`. Its `scope` is `onced:redis:` followed by the number of
+        the database. In its `key`, percent signs, quotes, and all bytes other than visible ASCII characters are
+        percent-encoded.
       parameters:
-        - {name: all_tenants, in: query, description: List the markers of all tenants instead of one. This requires the role `operator` or `gateway`., schema: {type: boolean, default: false}, example: true}
+        - {name: all_tenants, in: query, description: Includes all tenants instead of one. Requires the right to choose `Onced-Tenant`., schema: {type: boolean, default: false}, example: true}
         - {name: scope, in: query, description: Only this scope. The default is all databases., schema: {$ref: '#/components/schemas/Scope'}, example: 'onced:redis:0'}
-        - {name: state, in: query, schema: {type: string, enum: [in_progress, unknown]}, example: unknown}
-        - {name: prefix, in: query, description: "The start of the key, encoded in the same way.", schema: {type: string}, example: 'idem:'}
-        - {name: exact, in: query, description: The `prefix` is the whole key., schema: {type: boolean, default: false}, example: true}
+        - {name: state, in: query, schema: {type: string, enum: [in_progress, unknown]}, example: unknown, description: Only markers in this state.}
+        - {name: prefix, in: query, description: 'Only keys that start with this text, which is percent-encoded like them.', schema: {type: string}, example: 'idem:'}
+        - {name: exact, in: query, description: Treats the `prefix` as the whole key., schema: {type: boolean, default: false}, example: true}
         - {name: digest, in: query, description: 'Only the record with this `key_digest` from a log line. Each call searches a limited number of records, so a page can be empty and have a `next_cursor`.', schema: {type: string, pattern: '^[0-9a-f]{16}$'}, example: 0123456789abcdef}
-        - {name: limit, in: query, schema: {type: integer, minimum: 1, maximum: 1000, default: 100}, example: 10}
+        - {name: limit, in: query, schema: {type: integer, minimum: 1, maximum: 1000, default: 100}, example: 10, description: The size of a page.}
         - {name: cursor, in: query, description: The `next_cursor` of the previous page., schema: {type: string}}
       responses:
         '200':
@@ -419,7 +444,7 @@ paths:
       operationId: marker_resolve
       tags: [operator]
       summary: Settle an operation that an application has marked as in progress at the Redis port.
-      description: The application may still be running the operation. Make sure that it is not.
+      description: First make sure that the application is no longer running the operation. The call is audited.
       requestBody:
         required: true
         content:
@@ -443,7 +468,9 @@ paths:
       operationId: erase
       tags: [operator]
       summary: Erase the content of a key, a label, or a tenant, and keep the fact that the operations ran.
-      description: Repeat the call with each `next_cursor` until that is empty, and then call `/v1/purge`. It is safe to repeat.
+      description: |
+        Each call handles one page. Repeat it with the `next_cursor` of the response as `cursor` until that is empty, and
+        then call `GET /v1/purge`. The call is safe to repeat, and is audited.
       requestBody:
         required: true
         content:
@@ -460,11 +487,11 @@ paths:
                 type: object
                 required: [records, open, values, already_erased, tenants, external, next_cursor]
                 properties:
-                  records: {type: integer}
-                  open: {type: integer, description: Those of the records that are running or unknown.}
-                  values: {type: integer, description: Values of the Redis port.}
-                  already_erased: {type: integer}
-                  tenants: {type: array, items: {type: string}}
+                  records: {type: integer, description: The number of records.}
+                  open: {type: integer, description: How many of the records are running or unknown.}
+                  values: {type: integer, description: The number of values of the Redis port.}
+                  already_erased: {type: integer, description: How many records and values had been erased before.}
+                  tenants: {type: array, items: {type: string}, description: The tenants of these records and values.}
                   external:
                     description: The bodies outside of the cluster that stay readable. Delete them where they are stored.
                     type: array
@@ -472,8 +499,8 @@ paths:
                       type: object
                       properties:
                         blob: {type: string, description: The name of an unencrypted large response of a gateway.}
-                        reference: {type: string, description: 'A reference that a client has stored. It is erased, so only a dry run can repeat it.'}
-                  next_cursor: {type: string, description: '"" on the last page.'}
+                        reference: {type: string, description: 'A reference that a client has stored. The call erases it, so a repeated call returns it only after a dry run.'}
+                  next_cursor: {type: string, description: 'The `cursor` for the next page, or `""` on the last page.'}
         '400': {$ref: '#/components/responses/BadCall'}
         '401': {$ref: '#/components/responses/Unauthenticated'}
         '403': {$ref: '#/components/responses/Forbidden'}
@@ -485,8 +512,9 @@ paths:
       operationId: purge
       tags: [operator]
       summary: List the nodes whose files may still have erased content.
+      description: After an erasure, repeat the call until the list is empty, or each node in it is `down` or `stuck`.
       parameters:
-        - {name: wait, in: query, description: 'How long to wait for the nodes that are working, at least 1s.', schema: {$ref: '#/components/schemas/Wait'}, example: 10s}
+        - {name: wait, in: query, description: 'How long to wait for the nodes that are still working, from 1 to 60 seconds.', schema: {$ref: '#/components/schemas/Wait'}, example: 10s}
       responses:
         '200':
           description: The list is empty once the content has left all nodes.
@@ -497,15 +525,16 @@ paths:
                 required: [pending]
                 properties:
                   pending:
+                    description: The nodes whose files may still have the content.
                     type: array
                     items:
                       type: object
                       required: [node, reason]
                       properties:
-                        node: {type: string}
+                        node: {type: string, description: The ID of the node.}
                         down: {type: boolean, description: The node does not respond.}
                         stuck: {type: boolean, description: The node cannot finish until an operator does what the reason says.}
-                        reason: {type: string}
+                        reason: {type: string, description: Why the node has not finished.}
         '400': {$ref: '#/components/responses/BadCall'}
         '401': {$ref: '#/components/responses/Unauthenticated'}
         '403': {$ref: '#/components/responses/Forbidden'}
@@ -515,8 +544,25 @@ paths:
     post:
       operationId: import
       tags: [operator]
-      summary: Store up to 1,000 records or values from another system.
-      description: The call never changes an outcome that the cluster has recorded since its last gap, and it is safe to repeat. It needs feature level 3.
+      summary: Store up to 1,000 records or values from another system or from an export.
+      description: |
+        The call is safe to repeat, and never changes an outcome that the cluster has recorded since its last gap. Its body
+        can have 1,000,000 JSON values. A node handles one import at a time. An item that is invalid or too large fails the
+        whole call. Otherwise, each item has one of these outcomes:
+
+        - `added`: The key was unused, or had only the tombstone of an earlier import.
+        - `updated`: The item replaced an `unknown` record or a value from an earlier import. The item is kept at least for
+          the `retention` or the TTL of what it replaced. An item of an export also replaces an earlier state from before a
+          gap (§3.12).
+        - `present`: The cluster already has the item. If the cluster stored the response itself, an item without a
+          `fingerprint` matches even if it lacks the response's headers. If the cluster's record comes from an import, it
+          gets the later expiration, the longer tombstone, and the item's `request` if it had none.
+        - `conflict`: The cluster has another request or result for the key, and keeps that. An `unknown` item conflicts
+          with any result.
+        - `expired` or `quota_exceeded`: The item is not stored.
+
+        An imported record has the policy `hold`, refuses a `takeover` with `outcome_unknown`, and is not looked up in the
+        background. This does not apply to an operation with steps or a name.
       requestBody:
         required: true
         content:
@@ -525,22 +571,22 @@ paths:
               type: object
               additionalProperties: false
               properties:
-                items: {type: array, maxItems: 1000, items: {$ref: '#/components/schemas/Item'}}
-                routes: {type: array, maxItems: 200, items: {$ref: '#/components/schemas/RouteState'}, description: Those of an export. They need feature level 10.}
+                items: {type: array, maxItems: 1000, items: {$ref: '#/components/schemas/Item'}, description: The records and values.}
+                routes: {type: array, maxItems: 200, items: {$ref: '#/components/schemas/RouteState'}, description: The `routes` of an export (§3.11).}
             examples:
-              completed: {value: {items: [{tenant: acme, key: order-42, response: {status: 201, body: charged}}]}}
+              completed: {summary: 'This body imports one completed record:', value: {items: [{tenant: acme, key: order-42, response: {status: 201, body: charged}}]}}
               unknown: {value: {items: [{tenant: acme, key: order-43, state: unknown}]}}
               value: {value: {items: [{tenant: acme, scope: '0', key: 'idem:order-44', value: charged, retention: 24h}]}}
       responses:
         '200':
-          description: The outcomes, in the order of the items.
+          description: The items have been processed.
           content:
             application/json:
               schema:
                 type: object
                 required: [outcomes]
                 properties:
-                  outcomes: {type: array, items: {type: string, enum: [added, updated, present, expired, conflict, quota_exceeded]}}
+                  outcomes: {type: array, items: {type: string, enum: [added, updated, present, expired, conflict, quota_exceeded]}, description: 'The outcome of each item, in the order of the items.'}
         '400': {$ref: '#/components/responses/BadCall'}
         '401': {$ref: '#/components/responses/Unauthenticated'}
         '403': {$ref: '#/components/responses/Forbidden'}
@@ -554,7 +600,9 @@ paths:
       operationId: export
       tags: [operator]
       summary: List the records and values of all tenants in the form that an import accepts.
-      description: The role `backup` can also use this call.
+      description: |
+        The pages have all records and then all values, ordered by tenant, scope, and key. Each page is a linearizable read.
+        A running operation is exported as `unknown`.
       parameters:
         - {name: cursor, in: query, description: The `next_cursor` of the previous page., schema: {type: string}}
       responses:
@@ -566,9 +614,9 @@ paths:
                 type: object
                 required: [items, next_cursor]
                 properties:
-                  items: {type: array, items: {$ref: '#/components/schemas/Item'}}
-                  next_cursor: {type: string, description: '"" on the last page.'}
-                  routes: {type: array, items: {$ref: '#/components/schemas/RouteState'}, description: 'The active settings of gateways, on the last page.'}
+                  items: {type: array, items: {$ref: '#/components/schemas/Item'}, description: The records and values.}
+                  next_cursor: {type: string, description: 'The `cursor` for the next page, or `""` on the last page.'}
+                  routes: {type: array, items: {$ref: '#/components/schemas/RouteState'}, description: The active settings of the gateways' routes. Only on the last page.}
         '400': {$ref: '#/components/responses/BadCall'}
         '401': {$ref: '#/components/responses/Unauthenticated'}
         '403': {$ref: '#/components/responses/Forbidden'}
@@ -578,11 +626,10 @@ paths:
     get:
       operationId: route_list
       tags: [operator]
-      summary: List the routes of all gateways.
-      description: The roles `gateway` and `admin` can also use this call.
+      summary: List the routes of all gateways, with their settings and gaps.
       responses:
         '200':
-          description: The routes.
+          description: The routes of all gateways.
           content: {application/json: {schema: {$ref: '#/components/schemas/Routes'}}}
         '400': {$ref: '#/components/responses/BadCall'}
         '401': {$ref: '#/components/responses/Unauthenticated'}
@@ -591,8 +638,10 @@ paths:
     post:
       operationId: route_claim
       tags: [operator]
-      summary: Announce how the routes of a gateway identify requests.
-      description: The role `gateway` can also use this call. Below feature level 4, it changes nothing.
+      summary: Claim up to 200 routes, by announcing the settings with which a gateway identifies their requests.
+      description: |
+        A gateway repeats this call every 5 seconds. A cluster remembers up to 10,000 routes. It forgets a route 30 days
+        after a gateway last claimed it, unless the route has live keys.
       requestBody:
         required: true
         content:
@@ -602,18 +651,19 @@ paths:
               additionalProperties: false
               properties:
                 routes:
+                  description: The claims.
                   type: array
                   items:
                     allOf:
                       - {$ref: '#/components/schemas/Route'}
                       - required: [purpose]
                         properties:
-                          purpose: {type: string, enum: [use, start, reload, wait, withdraw], description: 'The gateway runs with the route, has just started with it, wants to switch to it, waits for an operator, or no longer does.'}
+                          purpose: {type: string, enum: [use, start, reload, wait, withdraw], description: 'The gateway runs with the route (`use`), has just started with it (`start`), wants to switch to it (`reload`), waits for an operator to accept it (`wait`), or no longer waits (`withdraw`).'}
             examples:
               one: {value: {routes: [{service: payments, name: POST /charge, match: POST /charge, settings: [{name: scope, value: account}], purpose: use}]}}
       responses:
         '200':
-          description: The routes.
+          description: The routes of all gateways.
           content: {application/json: {schema: {$ref: '#/components/schemas/Routes'}}}
         '400': {$ref: '#/components/responses/BadCall'}
         '401': {$ref: '#/components/responses/Unauthenticated'}
@@ -625,7 +675,8 @@ paths:
     post:
       operationId: route_accept
       tags: [operator]
-      summary: Let settings hide the live keys of other settings, and open a gap.
+      summary: Accept new settings of routes although they hide live keys, and open a gap.
+      description: The call is audited, unless it is a dry run.
       requestBody:
         required: true
         content:
@@ -635,13 +686,13 @@ paths:
               additionalProperties: false
               required: [digests]
               properties:
-                digests: {type: array, items: {type: string}}
-                dry_run: {type: boolean, description: 'Count the keys, and change nothing.'}
+                digests: {type: array, items: {type: string}, description: The digests of the new settings.}
+                dry_run: {type: boolean, description: Only counts the keys that the settings would hide.}
             examples:
               count: {value: {digests: [k3v9q2xa], dry_run: true}}
       responses:
         '200':
-          description: The consequences, in the order of the digests.
+          description: The settings are accepted, or the dry run is done.
           content:
             application/json:
               schema:
@@ -649,15 +700,16 @@ paths:
                 required: [routes]
                 properties:
                   routes:
+                    description: The consequences, in the order of the digests.
                     type: array
                     items:
                       type: object
                       required: [route, changes, protected, hidden_keys]
                       properties:
-                        route: {$ref: '#/components/schemas/RouteState'}
+                        route: {$ref: '#/components/schemas/RouteState', description: The route with its new settings.}
                         changes: {type: array, items: {type: string}, description: The names of the settings that change.}
                         protected: {type: boolean, description: The route's lookup can find the operations of the hidden keys.}
-                        hidden_keys: {type: integer, description: Only a dry run counts them.}
+                        hidden_keys: {type: integer, description: How many live keys the settings hide. Only a dry run counts them.}
                         at_least: {type: boolean, description: The time ran out before all keys were counted.}
         '400': {$ref: '#/components/responses/BadCall'}
         '401': {$ref: '#/components/responses/Unauthenticated'}
@@ -670,6 +722,7 @@ paths:
       operationId: gap_end
       tags: [operator]
       summary: End the gaps of some routes, or all gaps.
+      description: Send either `digests` or `all`. The call is audited.
       requestBody:
         required: true
         content:
@@ -678,8 +731,8 @@ paths:
               type: object
               additionalProperties: false
               properties:
-                digests: {type: array, items: {type: string}}
-                all: {type: boolean}
+                digests: {type: array, items: {type: string}, description: The digests of the routes whose gaps end.}
+                all: {type: boolean, description: 'Ends all gaps, including that of the whole cluster.'}
             examples:
               all: {value: {all: true}}
               one: {value: {digests: [k3v9q2xa]}}
@@ -697,7 +750,7 @@ paths:
     get:
       operationId: token_list
       tags: [admin]
-      summary: List the tokens that the cluster stores.
+      summary: List the API tokens that the cluster stores.
       responses:
         '200':
           description: The tokens, oldest first.
@@ -709,7 +762,8 @@ paths:
     post:
       operationId: token_create
       tags: [admin]
-      summary: Create a token that has at most the caller's rights and lifetime.
+      summary: Create an API token that has at most the caller's rights and lifetime.
+      description: The call is audited.
       requestBody:
         required: true
         content:
@@ -719,11 +773,11 @@ paths:
               additionalProperties: false
               required: [name, roles]
               properties:
-                name: {type: string}
-                roles: {type: array, items: {type: string, enum: [client, gateway, operator, admin, backup, support, metrics]}}
+                name: {type: string, description: 'The name of the token, as the audit log shows it.'}
+                roles: {type: array, items: {type: string, enum: [client, gateway, operator, admin, backup, support, metrics]}, description: 'The roles of the token: `client`, `gateway`, `operator`, `admin`, `backup`, `support`, or `metrics`.'}
                 tenant: {type: string, description: Required for the role `client`. It limits the role `support` to one tenant.}
                 expires_in: {type: string, description: "A duration, such as `90d`. By default, the token never expires."}
-                token: {type: string, pattern: '^onced_c_[a-z2-7]{52}$', description: A random token from the caller. It makes the call safe to repeat.}
+                token: {type: string, pattern: '^onced_c_[a-z2-7]{52}$', description: 'The secret, if the caller generates it: `onced_c_` and 52 random characters from `a-z2-7`. It makes the call safe to repeat.'}
             examples:
               one: {value: {name: bob, roles: [support], tenant: acme, expires_in: 90d}}
       responses:
@@ -740,7 +794,8 @@ paths:
     post:
       operationId: token_revoke
       tags: [admin]
-      summary: Revoke tokens.
+      summary: Revoke API tokens.
+      description: The call is audited.
       requestBody:
         required: true
         content:
@@ -750,9 +805,9 @@ paths:
               additionalProperties: false
               required: [names]
               properties:
-                names: {type: array, items: {type: string}}
-                force: {type: boolean, description: Also revoke the last token with the role `admin`.}
-                reason: {type: string}
+                names: {type: array, items: {type: string}, description: The names of the tokens.}
+                force: {type: boolean, description: Also revokes the last token with the role `admin`.}
+                reason: {type: string, description: 'Why, for the audit log.'}
             examples:
               one: {value: {names: [shop], reason: leaked}}
       responses:
@@ -769,7 +824,8 @@ paths:
     post:
       operationId: token_confirm
       tags: [admin]
-      summary: Let tokens work again that a restore or a recovery has suspended.
+      summary: Confirm API tokens that a restore or a recovery has suspended, so that they work again.
+      description: Send either `names` or `all`. The call is audited.
       requestBody:
         required: true
         content:
@@ -778,8 +834,8 @@ paths:
               type: object
               additionalProperties: false
               properties:
-                names: {type: array, items: {type: string}}
-                all: {type: boolean}
+                names: {type: array, items: {type: string}, description: The names of the tokens.}
+                all: {type: boolean, description: Confirms all suspended tokens.}
             examples:
               one: {value: {names: [shop]}}
       responses:
@@ -796,11 +852,10 @@ paths:
     post:
       operationId: batch
       tags: [holder]
-      summary: Run up to 1,000 operations in one call.
+      summary: Run up to 1,000 reserves, completes, releases, and renews in one call.
       description: |
-        A batch is not a transaction: operations succeed or fail individually. Those on the same key run in order, all
-        others at the same time. `wait` is not allowed. An invalid operation gets a result with status 400. The
-        body can have up to 8 MiB.
+        A batch is not a transaction: its operations succeed or fail individually. Those on the same key run in order, and
+        all others at the same time. An invalid operation gets a result with the status 400.
       requestBody:
         required: true
         content:
@@ -830,7 +885,7 @@ paths:
       summary: Get the name, the tenant, and the roles of the caller.
       responses:
         '200':
-          description: The caller. Without tokens, its name is `anonymous`, and it has all roles.
+          description: The caller. With `--no-auth`, its name is `anonymous`, and it has all roles.
           content: {application/json: {schema: {$ref: '#/components/schemas/Caller'}}}
         '400': {$ref: '#/components/responses/BadCall'}
         '401': {$ref: '#/components/responses/Unauthenticated'}
@@ -843,7 +898,7 @@ paths:
       summary: Get the cluster's state as this node sees it.
       responses:
         '200':
-          description: The state. `leader` is a node ID, or "" if the leader is unknown.
+          description: The state.
           content: {application/json: {schema: {$ref: '#/components/schemas/Cluster'}}}
         '400': {$ref: '#/components/responses/BadCall'}
         '401': {$ref: '#/components/responses/Unauthenticated'}
@@ -857,14 +912,14 @@ paths:
       description: The call takes up to 5 seconds, and also works without a leader and before the cluster has formed.
       responses:
         '200':
-          description: This node, followed by the others that respond to it and support this call.
+          description: The measurements.
           content:
             application/json:
               schema:
                 type: object
                 required: [nodes]
                 properties:
-                  nodes: {type: array, items: {$ref: '#/components/schemas/NodeDiagnosis'}}
+                  nodes: {type: array, items: {$ref: '#/components/schemas/NodeDiagnosis'}, description: 'This node, followed by the others that respond to it.'}
         '400': {$ref: '#/components/responses/BadCall'}
         '401': {$ref: '#/components/responses/Unauthenticated'}
         '403': {$ref: '#/components/responses/Forbidden'}
@@ -875,13 +930,16 @@ paths:
       tags: [node]
       summary: Follow the state of the cluster.
       description: |
-        The response is a stream of server-sent events, which ends when the node shuts down or the token is revoked:
+        The response is a stream of server-sent events. It ends when the node shuts down or the API token is revoked.
 
-        - `cluster`, every second: the response of `GET /v1/cluster`.
-        - `notices`, when the stream starts and after each change, for the roles `gateway`, `operator`, and `admin`: an
-          object whose `notices` are the last 50 elections and warnings of all nodes, newest first. Each has the time
-          `at`, the `node`, the `level` (`info`, `warn`, or `error`), a `text`, how many `times` it happened, and
-          optional `details`.
+        - `cluster` is sent every second. It has the response of `GET /v1/cluster`.
+        - `notices` is sent when the stream starts and after each change, but only to the roles `gateway`, `operator`, and
+          `admin`, because a notice can name any tenant. It is an object whose `notices` are the last 50 elections, failed
+          nodes, and warnings of all nodes, newest first. Each has the time `at`, the `node`, the `level` (`info`, `warn`,
+          or `error`), a `text`, how many `times` it happened, and optional `details`.
+
+        Repetitions within a few minutes become one notice, with the `details` of the latest. A node loses its notices when
+        it restarts.
       responses:
         '200':
           description: The events.
@@ -895,7 +953,7 @@ paths:
     post:
       operationId: report
       tags: [node]
-      summary: Add the counts of a gateway or a middleware.
+      summary: Report the counts and warnings of a gateway or a middleware.
       description: |
         Senders report about every 10 seconds what they have counted since their previous report. The node keeps the
         counts in memory for 24 hours, and `GET /v1/cluster` shows their sum. The call also works without a leader.
@@ -919,8 +977,8 @@ paths:
       tags: [admin]
       summary: Add a node to the cluster.
       description: |
-        The node is a learner until it has caught up, and then becomes a voter. The call can be repeated, for example
-        after `503`, when the change may have taken effect.
+        The node is a learner until it has caught up, and then becomes a voter. The call is audited. It can be repeated, for
+        example after `503`, when the change may have taken effect.
       requestBody:
         required: true
         content:
@@ -947,10 +1005,10 @@ paths:
       operationId: member_remove
       tags: [admin]
       summary: Remove a node from the cluster. Its process stops.
-      description: No acknowledged write is lost. If the call is repeated after it succeeded, it returns `404`.
+      description: No acknowledged write is lost. The call is audited. If it is repeated after it has succeeded, it returns `404`.
       parameters:
-        - {name: force, in: query, description: Remove the node even if the remaining voters have no majority. The cluster then accepts no writes until enough of them are back., schema: {type: boolean, default: false}, example: true}
-        - {name: reason, in: query, description: For the audit log., schema: {type: string, maxLength: 1024}, example: hardware replaced}
+        - {name: force, in: query, description: Removes the node even if the remaining voters have no majority. The cluster then accepts no writes until enough of them are back., schema: {type: boolean, default: false}, example: true}
+        - {name: reason, in: query, description: 'Why, for the audit log.', schema: {type: string, maxLength: 1024}, example: hardware replaced}
       responses:
         '204': {description: Removed.}
         '400': {$ref: '#/components/responses/BadCall'}
@@ -966,11 +1024,11 @@ paths:
       tags: [admin]
       summary: Download a consistent copy of all records of all tenants, for `onced restore`.
       description: |
-        The backup contains every write that was acknowledged before the call. It ends with a checksum, which
-        `onced backup` verifies. A download that is shorter than `Content-Length` is incomplete. A node creates one
-        backup at a time and returns `503` for a second one.
+        The backup contains every write that was acknowledged before the call. It ends with a checksum, which `onced backup`
+        verifies. A download that is shorter than `Content-Length` is incomplete. A node creates one backup at a time, and
+        returns `503` for a second one. The call is audited.
       parameters:
-        - {name: stale, in: query, description: "Copy the node's own table, which can be out of date. This works without a leader.", schema: {type: boolean, default: false}, example: true}
+        - {name: stale, in: query, description: 'Copies the node''s own table, which can be out of date. This works without a leader.', schema: {type: boolean, default: false}, example: true}
       responses:
         '200':
           description: The backup.
@@ -988,9 +1046,9 @@ paths:
       operationId: profile
       tags: [admin]
       summary: Download a profile of this node, for `go tool pprof` or `go tool trace`.
-      description: A node records one CPU profile and one trace at a time, and returns `503` for a second one.
+      description: A node records one CPU profile and one trace at a time, and returns `503` for a second one. The call is audited.
       parameters:
-        - {name: name, in: path, required: true, description: "`profile` is the CPU profile.", schema: {type: string, enum: [profile, trace, heap, allocs, goroutine]}, example: trace}
+        - {name: name, in: path, required: true, description: The kind of profile. `profile` is the CPU profile., schema: {type: string, enum: [profile, trace, heap, allocs, goroutine]}, example: trace}
         - {name: seconds, in: query, description: "How long to record `profile` (by default 30) or `trace` (by default 1).", schema: {type: integer, minimum: 1, maximum: 60}, example: 1}
       responses:
         '200':
@@ -1006,7 +1064,7 @@ paths:
       operationId: metrics
       tags: [node]
       summary: Get the node's metrics for Prometheus.
-      description: With `--metrics-by-tenant`, the call requires the role `gateway`, `operator`, or `admin`.
+      description: With `--metrics-by-tenant`, the call requires the role `gateway`, `operator`, `admin`, or `metrics`.
       responses:
         '200':
           description: Metrics in Prometheus text format.
@@ -1030,6 +1088,7 @@ paths:
       operationId: readyz
       tags: [node]
       summary: Check that the node is a voter, has a leader, is caught up, and has disk space.
+      description: A node that is not ready responds with `503 unavailable`.
       security: []
       responses:
         '200':
@@ -1051,17 +1110,17 @@ paths:
       summary: Explain an error code, including whether it is safe to retry.
       security: []
       parameters:
-        - {name: code, in: path, required: true, schema: {$ref: '#/components/schemas/Code'}, example: outcome_unknown}
+        - {name: code, in: path, required: true, schema: {$ref: '#/components/schemas/Code'}, example: outcome_unknown, description: The code of an error.}
       responses:
         '200': {$ref: '#/components/responses/Page'}
         '404':
-          description: The code does not exist.
+          description: No error has this name.
           content: {application/problem+json: {schema: {allOf: [{$ref: '#/components/schemas/Problem'}, {properties: {code: {enum: [invalid_request]}}}]}}}
   /openapi.yaml:
     get:
       operationId: openapi
       tags: [node]
-      summary: Get this description.
+      summary: Get the OpenAPI description of this API.
       security: []
       responses:
         '200':
@@ -1073,52 +1132,58 @@ components:
     token:
       type: http
       scheme: bearer
-      description: A token that `onced token new` created, with one or more of the roles `client`, `gateway`, `operator`, `admin`, and `backup`. Nodes with `--no-auth` do not require one.
+      description: |
+        An API token with one or more of the roles `client`, `gateway`, `operator`, `admin`, `backup`, `support`, and
+        `metrics`. Nodes with `--no-auth` do not require one.
   parameters:
     key:
       name: key
       in: path
       required: true
-      description: The key, percent-encoded and without quotes. A `/` is `%2F`. A key has 1 to 255 bytes of printable ASCII.
+      description: |
+        The key, percent-encoded and without quotes, in the calls below `/v1/keys/{key}`. A `/` is `%2F`. A key consists of
+        printable ASCII.
       schema: {type: string, minLength: 1, maxLength: 255, pattern: '^[ -~]+$'}
       example: order-42
     scope:
       name: scope
       in: query
-      description: The scope of the key. The default is "".
+      description: The scope of the key in the path. The default is the empty scope.
       schema: {$ref: '#/components/schemas/Scope'}
       example: POST /charge
     tenant:
       name: Onced-Tenant
       in: header
-      description: The tenant. Only the roles `gateway` and `operator` and callers of nodes with `--no-auth` can choose it.
+      description: |
+        The tenant, if it is not that of the API token. The roles `gateway` and `operator` can choose it, and so can a
+        `support` token that is not limited to a tenant. A tenant's name has 1 to 128 characters from `A-Za-z0-9._:@-`.
       schema: {type: string, pattern: '^[A-Za-z0-9._:@-]{1,128}$'}
       example: acme
     requestID:
       name: X-Request-Id
       in: header
-      description: An ID for the request in the node's log. The response contains it, too. The default is a random ID.
+      description: An ID for the request in the node's log. The response has the same header. The default is a random ID.
       schema: {type: string, pattern: '^[A-Za-z0-9._:@/+=-]{1,128}$'}
       example: req-1
   responses:
     Settled:
-      description: The record, without its response.
+      description: The record, without its stored response.
       content: {application/json: {schema: {$ref: '#/components/schemas/Record'}}}
     Page:
       description: A page in HTML or, if the request accepts only that, plain text.
       content: {text/html: {schema: {type: string}}, text/plain: {schema: {type: string}}}
     BadKeyCall:
-      description: The key or the request is invalid. Nothing was changed.
+      description: The key in the path, or another part of the request, is invalid. Nothing was changed.
       content: {application/problem+json: {schema: {allOf: [{$ref: '#/components/schemas/Problem'}, {properties: {code: {enum: [idempotency_key_invalid, invalid_request]}}}]}}}
     BadCall:
       description: The request is invalid. Nothing was changed.
       content: {application/problem+json: {schema: {allOf: [{$ref: '#/components/schemas/Problem'}, {properties: {code: {enum: [invalid_request]}}}]}}}
     Unauthenticated:
-      description: The credentials are missing or unknown.
+      description: The API token is missing or not valid. The error does not reveal whether a key exists.
       headers: {WWW-Authenticate: {schema: {const: Bearer}}}
       content: {application/problem+json: {schema: {allOf: [{$ref: '#/components/schemas/Problem'}, {properties: {code: {enum: [unauthenticated]}}}]}}}
     Forbidden:
-      description: The credentials do not allow this call.
+      description: The API token does not allow this call. The error does not reveal whether a key exists.
       content: {application/problem+json: {schema: {allOf: [{$ref: '#/components/schemas/Problem'}, {properties: {code: {enum: [forbidden]}}}]}}}
     NotFound:
       description: The key has no record.
@@ -1137,8 +1202,10 @@ components:
       description: The question has been answered, or is no longer the latest.
       content: {application/problem+json: {schema: {allOf: [{$ref: '#/components/schemas/Problem'}, {properties: {code: {enum: [stale_token]}}}]}}}
     RenewRefused:
-      description: The caller no longer holds the reservation, the record is already completed, or its outcome was reported as unknown.
-      content: {application/problem+json: {schema: {allOf: [{$ref: '#/components/schemas/Problem'}, {properties: {code: {enum: [stale_token, already_completed, outcome_unknown]}}}]}}}
+      description: |
+        The caller no longer holds the reservation, the record is already completed, its outcome was reported as unknown, or
+        the settings of its route are retired (§3.12).
+      content: {application/problem+json: {schema: {allOf: [{$ref: '#/components/schemas/Problem'}, {properties: {code: {enum: [stale_token, already_completed, outcome_unknown, route_changed]}}}]}}}
     ResolveRefused:
       description: The operation is still running (see `force`), the record is already completed, another attempt has taken over, or one of its steps is unknown.
       content: {application/problem+json: {schema: {allOf: [{$ref: '#/components/schemas/Problem'}, {properties: {code: {enum: [request_in_progress, already_completed, stale_token, outcome_unknown]}}}]}}}
@@ -1161,14 +1228,16 @@ components:
       description: The body is too large. Nothing was changed.
       content: {application/problem+json: {schema: {allOf: [{$ref: '#/components/schemas/Problem'}, {properties: {code: {enum: [request_too_large]}}}]}}}
     ResponseTooLarge:
-      description: The response is too large to store. The caller still holds the reservation.
+      description: The response is too large to store. Nothing was changed, so a holder keeps its reservation.
       content: {application/problem+json: {schema: {allOf: [{$ref: '#/components/schemas/Problem'}, {properties: {code: {enum: [response_too_large]}}}]}}}
     Limited:
-      description: The tenant exceeds its rate or its number of keys. Nothing was changed. This only happens for reserves.
+      description: The tenant exceeds its rate or its number of keys. Nothing was changed.
       headers: {Retry-After: {$ref: '#/components/headers/RetryAfter'}}
       content: {application/problem+json: {schema: {allOf: [{$ref: '#/components/schemas/Problem'}, {properties: {code: {enum: [rate_limited, quota_exceeded]}}}]}}}
     Unavailable:
-      description: The cluster could not process the call in time. After a reserve, the caller must not start the operation. Other calls may have taken effect.
+      description: |
+        The cluster could not process the call in time. After a reserve, the caller must not start the operation. Other
+        calls may have taken effect, so repeat them (§3.7).
       headers: {Retry-After: {$ref: '#/components/headers/RetryAfter'}}
       content: {application/problem+json: {schema: {allOf: [{$ref: '#/components/schemas/Problem'}, {properties: {code: {enum: [unavailable]}}}]}}}
   headers:
@@ -1176,12 +1245,12 @@ components:
       description: When to send the request again, in seconds. The same value as `retry_after`.
       schema: {type: integer, minimum: 1}
   schemas:
-    Scope: {type: string, maxLength: 255, pattern: '^[ -~]*$'}
-    Duration: {type: string, description: A Go duration string., examples: [30s, 24h, 1h30m]}
-    Wait: {type: string, description: "A Go duration string, up to 60s.", examples: [10s]}
-    Time: {type: string, format: date-time, pattern: '^\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d\.\d{3}Z$'}
-    Token: {type: integer, minimum: 1, maximum: 9007199254740991}
-    Checkpoint: {description: Any JSON value of up to 4 KiB.}
+    Scope: {title: scope, type: string, maxLength: 255, pattern: '^[ -~]*$', description: A string of up to 255 bytes of printable ASCII. It names a part of a tenant's keys.}
+    Duration: {title: duration, type: string, description: 'A string such as `"30s"`, `"1h30m"`, or `"30d"`.', examples: [30s, 24h, 1h30m]}
+    Wait: {$ref: '#/components/schemas/Duration', description: At most 60 seconds.}
+    Time: {title: time, type: string, format: date-time, pattern: '^\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d\.\d{3}Z$', description: 'A string in RFC 3339, in UTC with milliseconds, such as `"2026-01-02T12:00:00.000Z"`.'}
+    Token: {title: fencing token, type: integer, minimum: 1, maximum: 9007199254740991, description: A positive integer below 2^53. It identifies one reservation (§3.2) or one question.}
+    Checkpoint: {title: checkpoint, description: Any JSON value of up to 4 KiB.}
     Code:
       type: string
       enum: [idempotency_key_required, idempotency_key_invalid, invalid_request, unauthenticated, forbidden, key_not_found, request_in_progress, idempotency_conflict,
@@ -1189,275 +1258,290 @@ components:
         upstream_unavailable, unavailable, route_changed, step_not_executed, guard_in_progress, guard_outcome_unknown, guard_already_done,
         operation_pending, payment_canceled]
     Problem:
-      description: An error (RFC 9457). `retry` tells the caller what to do next.
+      description: The body of an error.
       type: object
       required: [type, title, status, detail, code, retry]
       properties:
-        type: {type: string, pattern: '^/problems/[a-z_]+$'}
-        title: {type: string}
-        status: {type: integer}
-        detail: {type: string}
-        code: {$ref: '#/components/schemas/Code'}
-        retry: {type: string, enum: [fix, same_key, stop]}
-        retry_after: {type: integer, minimum: 1}
-        record: {$ref: '#/components/schemas/Record'}
+        type: {type: string, pattern: '^/problems/[a-z_]+$', description: 'The path of a page that explains the code: `/problems/{code}` on a node. A gateway uses `/.onced/problems/{code}`.'}
+        title: {type: string, description: A summary of the code.}
+        status: {type: integer, description: The HTTP status.}
+        detail: {type: string, description: What happened in this case.}
+        code: {$ref: '#/components/schemas/Code', description: Identifies the error for programs.}
+        retry: {type: string, enum: [fix, same_key, stop], description: 'The retry advice: `fix` the request, send it again with the `same_key`, or `stop`.'}
+        retry_after: {type: integer, minimum: 1, description: 'How many whole seconds to wait before a retry. It is at least 1, and for a running operation at most the remaining lease, rounded up. The header `Retry-After` has the same value.'}
+        record: {$ref: '#/components/schemas/Record', description: 'The record that caused the error, without its response. A gateway never shows it to clients.'}
         cluster:
           description: The node's own cluster, if the request names another one in `Onced-Cluster`.
           type: object
           required: [id, members]
           properties:
-            id: {type: string}
-            members: {type: integer}
+            id: {type: string, description: The ID of that cluster.}
+            members: {type: integer, description: The number of its members.}
     Reserve:
       type: object
       additionalProperties: false
       required: [fingerprint]
       properties:
-        fingerprint: {type: string, description: Identifies the content of the request. At most 256 bytes.}
-        owner: {type: string, description: "A nonce for this attempt, at most 64 bytes. The default is a random one."}
-        lease: {$ref: '#/components/schemas/Duration'}
-        retention: {$ref: '#/components/schemas/Duration'}
-        tombstone: {$ref: '#/components/schemas/Duration'}
-        on_lapse: {type: string, enum: [hold, retry], default: hold}
-        wait: {$ref: '#/components/schemas/Wait'}
-        takeover: {$ref: '#/components/schemas/Token'}
+        fingerprint: {type: string, description: 'Identifies the content of the request, in up to 256 bytes. It is compared as is, and can be `""`. A reserve with another fingerprint is a conflict (§3.6).'}
+        owner: {type: string, description: 'A nonce of up to 64 bytes, new for every attempt (§3.7). By default, the node generates one.'}
+        lease: {$ref: '#/components/schemas/Duration', default: 30s, description: 'How long the reservation is valid without a renewal, from 100 milliseconds to 24 hours.'}
+        retention: {$ref: '#/components/schemas/Duration', default: 24h, description: 'How long the record is kept after its completion, from 1 second to 400 days.'}
+        tombstone: {$ref: '#/components/schemas/Duration', default: 0s, description: 'How long the key is refused after the retention, up to 400 days.'}
+        on_lapse: {type: string, enum: [hold, retry], default: hold, description: 'What happens when the lease expires (§2.1). With `hold`, the record becomes unknown. With `retry`, the next reserve takes over.'}
+        wait: {$ref: '#/components/schemas/Wait', default: 0s, description: 'How long a duplicate waits for the running operation, or a new key for its guard, up to 60 seconds. After waiting, the reserve is treated as if it had just arrived.'}
+        takeover: {$ref: '#/components/schemas/Token', description: The token of an `unknown` record whose operation never happened. The reserve then starts the next attempt.}
         route: {type: string, description: "The kind of operation, such as `POST /accounts/{account}/charge`, for lists and metrics. At most 256 bytes."}
         request: {type: string, description: "The method and URL of the request without its query, such as `POST https://api.example.com/accounts/7/charge`. At most 1 KiB."}
         service: {type: string, description: Identifies the service that runs the operation. Only gateways of this service look it up. At most 64 bytes. Requires the role `gateway` or `operator`.}
         timeout: {description: How long the holder waits for the operation., $ref: '#/components/schemas/Duration'}
-        probe_after: {description: How long the service can continue after the timeout., $ref: '#/components/schemas/Duration'}
-        lookup: {$ref: '#/components/schemas/Lookup'}
-        steps: {type: boolean, description: 'The operation has effects only in its steps, so the next such reserve resumes it.'}
-        step: {$ref: '#/components/schemas/Step'}
-        labels: {$ref: '#/components/schemas/Labels'}
-        once_per: {$ref: '#/components/schemas/Guard', description: 'Refuses a new key while another one is running, is unknown, or may have succeeded.'}
-        one_at_a_time: {$ref: '#/components/schemas/Guard', description: Refuses a new key while another one is running or unknown.}
+        probe_after: {description: How long the service can continue after the `timeout`. A gateway sends the `lookup_after` of its route., $ref: '#/components/schemas/Duration'}
+        lookup: {$ref: '#/components/schemas/Lookup', description: Says that the caller can look the operation up (§3.13). Requires `timeout`.}
+        steps: {type: boolean, description: 'Says that the operation has effects only in its steps, so that the next reserve with `steps` can resume it (§3.14).'}
+        step: {$ref: '#/components/schemas/Step', description: Says that the key is that of a step (§3.14).}
+        labels: {$ref: '#/components/schemas/Labels', description: 'What the operation is about, such as its order.'}
+        once_per: {$ref: '#/components/schemas/Guard', description: 'Refuses this key if another key with the same value of a label is running, is unknown, or may have succeeded (§3.16).'}
+        one_at_a_time: {$ref: '#/components/schemas/Guard', description: Refuses this key while another key with the same value of a label is running or unknown (§3.16).}
         pays: {$ref: '#/components/schemas/Payment'}
         operation: {$ref: '#/components/schemas/NamedOperation'}
-        observe_guards: {type: boolean, description: 'Grant the reservation even if a guard refuses it, because the operation runs regardless, or has already run.'}
-    Name: {type: string, minLength: 1, maxLength: 64, pattern: '^[ -~]+$'}
-    LabelName: {type: string, pattern: '^[A-Za-z][A-Za-z0-9_.-]{0,63}$'}
+        observe_guards: {type: boolean, description: 'Grants the reservation even if a guard refuses it. Set it only if the operation runs regardless, or has already run (§3.16).'}
+    Name: {title: name, type: string, minLength: 1, maxLength: 64, pattern: '^[ -~]+$', description: A string of 1 to 64 bytes of printable ASCII.}
+    LabelName: {title: label name, type: string, pattern: '^[A-Za-z][A-Za-z0-9_.-]{0,63}$', description: 'A string of up to 64 letters, digits, and `_.-` that starts with a letter.'}
     Labels:
-      description: Up to 8 labels, each with 1 to 255 bytes. An integer is the same as its digits in a string.
+      title: labels
+      description: |
+        An object with up to 8 labels, such as `{"order": "A-1042"}`. Each value is a string of 1 to 255 bytes, or an
+        integer, which is the same as its digits in a string.
       type: object
       additionalProperties: {oneOf: [{type: string, minLength: 1, maxLength: 255}, {type: integer}]}
     NamedOperation:
-      description: Lets any process with the name resume the operation. It requires `steps`, `timeout`, and the role `gateway`, and replaces the fingerprint.
+      description: |
+        Makes this a named operation, which any process with its name can resume (§3.20). The node then computes the
+        fingerprint. Requires `steps`, `timeout`, and the role `gateway` or `operator`.
       type: object
       additionalProperties: false
       required: [name]
       properties:
-        name: {$ref: '#/components/schemas/Name'}
-        account: {type: string, description: Is handed back in each question. At most 1 KiB.}
-        input: {type: string, description: JSON text that is handed back in each question. At most 64 KiB.}
-        resume: {$ref: '#/components/schemas/Token', description: 'Of the question that has offered the operation. Without it, `account` and `input` are required.'}
+        name: {$ref: '#/components/schemas/Name', description: The name of the operation.}
+        account: {type: string, description: 'The account, in up to 1 KiB. Each question hands it back.'}
+        input: {type: string, description: 'The input as a string of JSON, in up to 64 KiB. Each question hands it back.'}
+        resume: {$ref: '#/components/schemas/Token', description: 'To resume the operation, the token of the question that has offered it. A resume has only `name` and `resume`. Any other reserve requires `account` and `input`.'}
     Payment:
-      description: The order that the operation pays. It requires `timeout` and the role `gateway`.
+      description: The order that the operation pays (§3.19). Requires `timeout`, and the role `gateway` or `operator`.
       type: object
       additionalProperties: false
       required: [order]
       properties:
         order:
-          description: Its number, or up to four parts.
+          description: The number of the order, or an array of up to four parts, each a string or an integer.
           oneOf: [{type: string}, {type: integer}, {type: array, items: {oneOf: [{type: string}, {type: integer}]}}]
-        name: {$ref: '#/components/schemas/Name', description: Within which the order is unique. The default is `payment`.}
-        proof: {type: boolean, description: 'The lookup asks the provider, or the operation records its intent first.'}
-        probes: {type: boolean, description: The caller looks up an unknown outcome of this key by itself.}
-        within: {$ref: '#/components/schemas/Duration', description: How long after the call of a named operation a resume may start this step. The default is 1 hour.}
+        name: {$ref: '#/components/schemas/Name', description: The name within which the order is unique., default: payment}
+        proof: {type: boolean, description: 'Declares that the lookup misses no charge, because it asks the provider, or because the operation records its intent first.'}
+        probes: {type: boolean, description: Says that the caller looks up an unknown outcome of this key by itself. The reserve of such a key then fails with `outcome_unknown`.}
+        within: {$ref: '#/components/schemas/Duration', description: 'For the step that pays: how long after the call of its named operation a resume may still start the step (§3.20).', default: 1h}
         answer:
+          description: The answer to a question about the order.
           type: object
           additionalProperties: false
           required: [status]
           properties:
-            token: {$ref: '#/components/schemas/Token', description: Of the question.}
-            status: {type: string, enum: [paid, unpaid, failed, pending, unknown, denied]}
+            token: {$ref: '#/components/schemas/Token', description: The token of the question.}
+            status: {type: string, enum: [paid, unpaid, failed, pending, unknown, denied], description: 'What the lookup says: `paid`, `unpaid`, `failed`, or `pending`. Send `unknown` if the lookup has failed, and `denied` if the service hides the order from this caller.'}
     OrderGuard:
+      description: The order of a payment (§3.19), as a record or an item shows it.
       type: object
       required: [label, name]
       properties:
-        label: {$ref: '#/components/schemas/LabelName', description: Its value is the order.}
-        name: {$ref: '#/components/schemas/Name'}
-        proof: {type: boolean}
+        label: {$ref: '#/components/schemas/LabelName', description: The label whose value is the order.}
+        name: {$ref: '#/components/schemas/Name', description: The name within which the order is unique.}
+        proof: {type: boolean, description: Whether the reserve had `proof`.}
     OrderStatus:
-      description: '`paid` if the lookup of the order has completed the record, which never replays. `failed` if it no longer blocks its order.'
+      description: |
+        `paid` if that answer about the order has completed the record, which then never replays. `failed` if the record no
+        longer blocks its order.
       type: string
       enum: [paid, failed]
     Guard:
+      description: A guard (§3.16) is either the name of a label, or an object with these fields.
       oneOf:
         - {$ref: '#/components/schemas/LabelName'}
         - type: object
           additionalProperties: false
           required: [label]
           properties:
-            label: {$ref: '#/components/schemas/LabelName'}
-            name: {type: string, description: 'Only operations under the same name count. At most 512 bytes. In a reserve, the default is its `route`.'}
+            label: {$ref: '#/components/schemas/LabelName', description: The label whose value the guard compares.}
+            name: {type: string, description: 'Only records whose guard has the same name count. At most 512 bytes. In a reserve, the default is its `route`.'}
             across_accounts: {type: boolean, description: 'The value is unique across tenants, and the guard spans them. Requires the role `gateway` or `operator`.'}
     ErasedLabels:
-      description: The digests that remain of erased labels, by their names. Only an erased item can have them in an import.
+      description: Replaces `labels` after an erasure. It has the digest of each value, by the label's name.
       type: object
       additionalProperties: {type: string}
     Erase:
-      description: Exactly one of `key`, `label_value`, and `everything` is required.
+      description: Send exactly one of `key`, `label_value`, and `everything`.
       type: object
       additionalProperties: false
       properties:
-        key: {type: string, minLength: 1, description: 'One record with its steps. With a scope such as `onced:redis:0`, a value of the Redis port.'}
-        scope: {$ref: '#/components/schemas/Scope'}
-        label: {$ref: '#/components/schemas/LabelName', description: The name of the label with `label_value`. The default is any.}
-        label_value: {type: string, minLength: 1, maxLength: 255}
-        everything: {type: boolean, description: All records and values of the tenant.}
-        all_tenants: {type: boolean, description: Requires `label_value` or `account`.}
+        key: {type: string, minLength: 1, description: 'Erases one record with its steps. With a scope such as `onced:redis:0`, it erases a value of the Redis port.'}
+        scope: {$ref: '#/components/schemas/Scope', description: The scope of the `key`.}
+        label: {$ref: '#/components/schemas/LabelName', description: The name of the label with `label_value`. The default is any label.}
+        label_value: {type: string, minLength: 1, maxLength: 255, description: Erases the records that have a label with this value.}
+        everything: {type: boolean, description: Erases all records and values of the tenant.}
+        all_tenants: {type: boolean, description: Includes all tenants instead of one. Requires `label_value` or `account`.}
         account: {type: string, minLength: 1, description: 'With `all_tenants`, only the tenants that can be derived from this account.'}
-        reason: {type: string, maxLength: 1024, description: For the history and the audit log. Only a dry run can omit it.}
-        dry_run: {type: boolean, description: 'Count, and change nothing.'}
+        reason: {type: string, maxLength: 1024, description: 'Why, for the history and the audit log. Only a dry run can omit it.'}
+        dry_run: {type: boolean, description: 'Only counts, and changes nothing.'}
         cursor: {type: string, description: The `next_cursor` of the previous page.}
     Allow:
       type: object
       additionalProperties: false
       required: [reason]
       properties:
-        reason: {type: string, minLength: 1, maxLength: 1024, description: For the history and the audit log.}
-        token: {$ref: '#/components/schemas/Token', description: Change the record only if it still has this token.}
+        reason: {type: string, minLength: 1, maxLength: 1024, description: 'Why, for the history and the audit log.'}
+        token: {$ref: '#/components/schemas/Token', description: Changes the record only if it still has this token.}
     Lookup:
-      description: The caller can ask its service whether the operation has happened. Requires `timeout`.
+      description: |
+        In a reserve, this object says that the caller can ask its service whether the operation has happened. It can be
+        empty.
       type: object
       additionalProperties: false
       properties:
-        name: {$ref: '#/components/schemas/Name', description: Callers with this name look the key up in the background.}
-        account: {type: string, description: Is handed back in each question. At most 1 KiB.}
+        name: {$ref: '#/components/schemas/Name', description: Callers with this name get questions about the key in the background.}
+        account: {type: string, description: 'The account, in up to 1 KiB. Each question hands it back.'}
         by_account: {type: boolean, description: The lookup never finds the operation of another account.}
     Step:
-      description: The record is a step of the operation with this key and scope.
+      description: Identifies a step (§3.14), and the operation that it belongs to.
       type: object
       additionalProperties: false
       required: [name, key]
       properties:
-        name: {$ref: '#/components/schemas/Name'}
-        key: {type: string}
-        scope: {$ref: '#/components/schemas/Scope'}
-        token: {$ref: '#/components/schemas/Token', description: "Required in a reserve: that of the operation's attempt."}
+        name: {$ref: '#/components/schemas/Name', description: The name of the step.}
+        key: {type: string, description: The key of the operation.}
+        scope: {$ref: '#/components/schemas/Scope', description: The scope of the operation.}
+        token: {$ref: '#/components/schemas/Token', description: The token of the operation's attempt. Required in a reserve.}
     Asked:
       type: object
       required: [outcome, replayed, question]
       properties:
         outcome: {const: lookup}
         replayed: {const: false}
-        question: {$ref: '#/components/schemas/Question'}
+        question: {$ref: '#/components/schemas/Question', description: What to look up.}
     Question:
+      description: |
+        A request of the cluster to look something up. Most questions are about the operation of a key, and get their answer
+        through `POST /v1/keys/{key}/answer`. The fields `order` and `input` mark the two other kinds.
       type: object
       required: [tenant, scope, key, token, attempt, within]
       properties:
-        tenant: {type: string}
-        scope: {type: string}
-        key: {type: string}
-        token: {$ref: '#/components/schemas/Token', description: For the answer.}
-        attempt: {type: integer, minimum: 0, description: The unknown attempt. 0 for an unused key during a gap.}
-        account: {type: string}
-        request: {type: string}
+        tenant: {type: string, description: 'Together, they identify the record.'}
+        scope: {type: string, description: 'Together, they identify the record.'}
+        key: {type: string, description: 'Together, they identify the record.'}
+        token: {$ref: '#/components/schemas/Token', description: Identifies the question in its answer.}
+        attempt: {type: integer, minimum: 0, description: 'The number of the unknown attempt, or 0 for an unused key during a gap.'}
+        account: {type: string, description: As in the reserve.}
+        request: {type: string, description: As in the reserve.}
         within: {$ref: '#/components/schemas/Duration', description: The time limit of the lookup.}
-        order: {type: boolean, description: The question is about the order. The next reserve carries the answer.}
-        input: {type: string, description: The question offers a named operation with this input. Reserve its key instead of answering.}
+        order: {type: boolean, description: 'The question is about the order of `pays` (§3.19). Answer it in the next reserve, with `"answer": {"token": 18, "status": "unpaid"}` in its `pays`.'}
+        input: {type: string, description: 'The question offers a named operation with this input (§3.20). Send no answer. Instead, reserve the key with `"operation": {"name": "shop/checkout", "resume": 18}`.'}
     Answer:
       type: object
       additionalProperties: false
       required: [token, outcome]
       properties:
-        token: {$ref: '#/components/schemas/Token'}
-        outcome: {type: string, enum: [executed, not_executed, unknown]}
-        response: {$ref: '#/components/schemas/Response', description: 'Required for `executed`, and only for it.'}
+        token: {$ref: '#/components/schemas/Token', description: The token of the question.}
+        outcome: {type: string, enum: [executed, not_executed, unknown], description: '`executed` if the operation happened, `not_executed` if it did not, and `unknown` if the lookup could not tell.'}
+        response: {$ref: '#/components/schemas/Response', description: 'The response that duplicates get. Required for `executed`, and valid only for it.'}
         reason: {type: string, description: "Why the lookup could not tell, for the node's log. At most 1 KiB."}
     Attempts:
-      description: The attempts that may have run, oldest first. Missing in the usual case of one attempt that its holder ended in time.
+      description: |
+        An array of the attempts that may have run, oldest first. It is missing in the usual case of one attempt that its
+        holder ended in time.
       type: array
       items:
         type: object
         required: [number, outcome]
         properties:
-          number: {type: integer, minimum: 0, description: Keeps counting after a release. 0 is an attempt from before a gap.}
+          number: {type: integer, minimum: 0, description: The number of the attempt. It keeps counting after a release. 0 is an attempt from before a gap.}
           operation_attempt: {type: integer, description: "For a step, the number of the operation's attempt that ran it."}
-          started_at: {$ref: '#/components/schemas/Time'}
-          unknown_at: {$ref: '#/components/schemas/Time'}
-          unknown_reason: {type: string}
-          outcome: {type: string, enum: [running, unknown, executed, not_executed]}
-          settled_by: {type: string, enum: [holder, lookup, operator]}
-          settled_at: {$ref: '#/components/schemas/Time'}
+          started_at: {$ref: '#/components/schemas/Time', description: When the attempt started.}
+          unknown_at: {$ref: '#/components/schemas/Time', description: When its outcome became unknown.}
+          unknown_reason: {type: string, description: Why its outcome became unknown.}
+          outcome: {type: string, enum: [running, unknown, executed, not_executed], description: What is known about the attempt.}
+          settled_by: {type: string, enum: [holder, lookup, operator], description: Who settled it.}
+          settled_at: {$ref: '#/components/schemas/Time', description: When it was settled.}
     Response:
-      description: A stored response. If the value of a header is not valid UTF-8, it is encoded in base64, and the header has "base64" as its third element.
+      description: The response of an operation, as the cluster stores and replays it.
       type: object
       additionalProperties: false
       required: [status]
       properties:
-        status: {type: integer, minimum: 100, maximum: 599}
-        headers: {type: array, items: {type: array, items: {type: string}}}
-        body: {type: string}
-        body_base64: {type: string, contentEncoding: base64}
-        body_omitted: {type: boolean}
-        reference: {type: string}
+        status: {type: integer, minimum: 100, maximum: 599, description: 'The HTTP status, at least 100.'}
+        headers: {type: array, items: {type: array, items: {type: string}}, description: 'Pairs of a name and a value. A value that is not valid UTF-8 is encoded in base64, and its pair has `"base64"` as a third element.'}
+        body: {type: string, description: 'The body, if it is UTF-8.'}
+        body_base64: {type: string, contentEncoding: base64, description: 'The body, if it is not UTF-8. A call can send any body in this form.'}
+        body_omitted: {type: boolean, description: The body is not kept.}
+        reference: {type: string, description: 'With `body_omitted`, where the body can be found.'}
     Complete:
-      description: Either `response` or `outcome`.
+      description: Send either `response` or `outcome`.
       type: object
       additionalProperties: false
       required: [token]
       properties:
-        token: {$ref: '#/components/schemas/Token'}
-        response: {$ref: '#/components/schemas/Response'}
-        outcome: {const: unknown}
+        token: {$ref: '#/components/schemas/Token', description: The token of the reservation.}
+        response: {$ref: '#/components/schemas/Response', description: The response that duplicates get.}
+        outcome: {const: unknown, description: '`unknown` reports that the operation may have happened.'}
         reason: {type: string, description: Why the outcome is unknown. At most 1 KiB.}
-        stop: {type: boolean, description: A named operation must wait for a person.}
-        retention: {$ref: '#/components/schemas/Duration'}
+        stop: {type: boolean, description: 'With an unknown outcome, makes a named operation wait for a person (§3.20).'}
+        retention: {$ref: '#/components/schemas/Duration', description: Replaces the retention of the record.}
     Release:
-      description: Either `token` or `owner`.
+      description: Send either `token` or `owner`.
       type: object
       additionalProperties: false
       properties:
-        token: {$ref: '#/components/schemas/Token'}
-        owner: {type: string}
+        token: {$ref: '#/components/schemas/Token', description: The token of the reservation.}
+        owner: {type: string, description: 'The owner to cancel after a reserve has failed (§3.7). The call releases that owner''s reservation if there is one, and makes its late reserves fail. Once the cluster has decided a cancel, it always returns `200`.'}
     Renew:
       type: object
       additionalProperties: false
       required: [token]
       properties:
-        token: {$ref: '#/components/schemas/Token'}
-        lease: {$ref: '#/components/schemas/Duration'}
-        checkpoint: {$ref: '#/components/schemas/Checkpoint'}
+        token: {$ref: '#/components/schemas/Token', description: The token of the reservation.}
+        lease: {$ref: '#/components/schemas/Duration', description: The length of the new lease. The default is the length of the previous one.}
+        checkpoint: {$ref: '#/components/schemas/Checkpoint', description: The progress so far. The reservation of the next attempt contains it.}
     Resolve:
-      description: The outcome `completed` requires a `response`.
       type: object
       additionalProperties: false
       required: [outcome, reason]
       properties:
-        token: {description: Settle the record only if it still has this token. The default is its current token., $ref: '#/components/schemas/Token'}
-        outcome: {type: string, enum: [completed, released, resumed]}
-        response: {$ref: '#/components/schemas/Response'}
-        reason: {type: string, minLength: 1, description: For the history and the audit log. At most 1 KiB.}
-        force: {type: boolean}
+        token: {description: Settles the record only if it still has this token. The default is its current token., $ref: '#/components/schemas/Token'}
+        outcome: {type: string, enum: [completed, released, resumed], description: '`completed` stores the `response`, and `released` makes the key unused. `resumed` settles nothing, but lets a stopped named operation go on (§3.20).'}
+        response: {$ref: '#/components/schemas/Response', description: The response that duplicates get. Required for `completed`.}
+        reason: {type: string, minLength: 1, description: 'Why, for the history and the audit log. At most 1 KiB.'}
+        force: {type: boolean, description: 'Also settles a record that is `in_progress`, although its holder may still be running the operation.'}
     ResolveMarker:
-      description: The outcome `completed` requires a `value`. `released` deletes the key.
       type: object
       additionalProperties: false
       required: [scope, key, token, outcome, reason]
       properties:
-        scope: {description: The scope in the list., $ref: '#/components/schemas/Scope'}
-        key: {type: string, description: The key in the list.}
-        token: {description: The token in the list., $ref: '#/components/schemas/Token'}
-        outcome: {type: string, enum: [completed, released]}
-        value: {type: string, description: The value that the application would have stored after the operation. The key then expires after 24 hours, or later if the marker did.}
-        reason: {type: string, minLength: 1, description: For the history and the audit log. At most 1 KiB.}
+        scope: {description: As in the list of markers., $ref: '#/components/schemas/Scope'}
+        key: {type: string, description: As in the list of markers.}
+        token: {description: As in the list of markers., $ref: '#/components/schemas/Token'}
+        outcome: {type: string, enum: [completed, released], description: '`completed` stores the `value`, and `released` deletes the key.'}
+        value: {type: string, description: 'Required for `completed`: the value that the application would have stored after the operation. The key then expires after 24 hours, or when the marker would have, if that is later.'}
+        reason: {type: string, minLength: 1, description: 'Why, for the history and the audit log. At most 1 KiB.'}
     Batch:
       type: object
       additionalProperties: false
       required: [operations]
       properties:
-        operations: {type: array, maxItems: 1000, items: {$ref: '#/components/schemas/Operation'}}
+        operations: {type: array, maxItems: 1000, items: {$ref: '#/components/schemas/Operation'}, description: 'Each has the following fields, and the request fields of the call that `op` names, except `wait`.'}
     Operation:
       description: The fields of the call that `op` names, except `wait`.
       type: object
       required: [op, key]
       properties:
-        op: {type: string, enum: [reserve, complete, release, renew]}
-        key: {type: string, minLength: 1, maxLength: 255, pattern: '^[ -~]+$'}
-        scope: {$ref: '#/components/schemas/Scope'}
-        tenant: {type: string, description: 'Like the header `Onced-Tenant`, for this operation. The default is the tenant of the batch.'}
+        op: {type: string, enum: [reserve, complete, release, renew], description: The call.}
+        key: {type: string, minLength: 1, maxLength: 255, pattern: '^[ -~]+$', description: 'The key, without percent-encoding.'}
+        scope: {$ref: '#/components/schemas/Scope', description: The scope of the key.}
+        tenant: {type: string, description: 'Like the header `Onced-Tenant`, and with the same rules. The default is the tenant of the batch.'}
         route_digest: {type: string, description: 'Like the header `Onced-Route` of a reserve. Requires the role `gateway` or `operator`.'}
         fingerprint: {type: string}
         owner: {type: string}
@@ -1477,14 +1561,14 @@ components:
         timeout: {$ref: '#/components/schemas/Duration'}
         probe_after: {$ref: '#/components/schemas/Duration'}
         lookup: {$ref: '#/components/schemas/Lookup'}
-        steps: {type: boolean, description: 'The operation has effects only in its steps, so the next such reserve resumes it.'}
+        steps: {type: boolean}
         step: {$ref: '#/components/schemas/Step'}
         labels: {$ref: '#/components/schemas/Labels'}
-        once_per: {$ref: '#/components/schemas/Guard', description: 'Refuses a new key while another one is running, is unknown, or may have succeeded.'}
-        one_at_a_time: {$ref: '#/components/schemas/Guard', description: Refuses a new key while another one is running or unknown.}
+        once_per: {$ref: '#/components/schemas/Guard'}
+        one_at_a_time: {$ref: '#/components/schemas/Guard'}
         pays: {$ref: '#/components/schemas/Payment'}
         operation: {$ref: '#/components/schemas/NamedOperation'}
-        observe_guards: {type: boolean, description: 'Grant the reservation even if a guard refuses it, because the operation runs regardless, or has already run.'}
+        observe_guards: {type: boolean}
         checkpoint: {$ref: '#/components/schemas/Checkpoint'}
     Reserved:
       type: object
@@ -1492,225 +1576,240 @@ components:
       properties:
         outcome: {const: reserved}
         replayed: {const: false}
-        repeated: {type: boolean, description: This owner already had the reservation.}
-        key: {type: string}
-        token: {$ref: '#/components/schemas/Token'}
-        owner: {type: string}
-        attempt: {type: integer, minimum: 1}
-        lease: {$ref: '#/components/schemas/Duration'}
-        lease_expires_at: {$ref: '#/components/schemas/Time'}
-        checkpoint: {$ref: '#/components/schemas/Checkpoint'}
-        gap_quiet_at: {description: 'Set if the operation may have run before a gap. From then on, no attempt from before the gap is running.', $ref: '#/components/schemas/Time'}
-        step_seed: {type: string, description: 'With `steps`, the value from which the keys of the steps are derived.'}
+        repeated: {type: boolean, description: Whether this owner already had the reservation.}
+        key: {type: string, description: The key.}
+        token: {$ref: '#/components/schemas/Token', description: 'Proves the reservation in a complete, a release, or a renew.'}
+        owner: {type: string, description: 'The owner that the caller supplied, or that the node generated.'}
+        attempt: {type: integer, minimum: 1, description: 'The number of the attempt: 1, plus 1 for each takeover.'}
+        lease: {$ref: '#/components/schemas/Duration', description: The length of the lease.}
+        lease_expires_at: {$ref: '#/components/schemas/Time', description: When the lease expires.}
+        checkpoint: {$ref: '#/components/schemas/Checkpoint', description: What an earlier attempt stored with a renew.}
+        gap_quiet_at: {description: 'Present if the operation may have run before a gap (§3.12). From this time on, no attempt from before the gap is running.', $ref: '#/components/schemas/Time'}
+        step_seed: {type: string, description: 'With `steps`, the value from which the keys of the steps are derived (§3.14).'}
         steps: {type: array, items: {type: string}, description: The steps that earlier attempts have begun.}
         would_refuse: {type: string, enum: [guard_in_progress, guard_outcome_unknown, guard_already_done], description: The refusal that `observe_guards` has overridden.}
     Replayed:
-      description: Only a step of an operation that is not completed lacks `expires_at`.
       type: object
       required: [outcome, replayed, response, completed_at]
       properties:
         outcome: {const: replayed}
         replayed: {const: true}
-        response: {$ref: '#/components/schemas/Response'}
-        completed_at: {$ref: '#/components/schemas/Time'}
-        expires_at: {$ref: '#/components/schemas/Time'}
+        response: {$ref: '#/components/schemas/Response', description: The stored response.}
+        completed_at: {$ref: '#/components/schemas/Time', description: When the record was completed.}
+        expires_at: {$ref: '#/components/schemas/Time', description: When the retention ends. Missing only for a step whose operation is not completed.}
     Released:
       type: object
       required: [key]
       properties:
-        key: {type: string}
+        key: {type: string, description: The key.}
     Renewed:
       type: object
       required: [lease_expires_at]
       properties:
-        lease_expires_at: {$ref: '#/components/schemas/Time'}
+        lease_expires_at: {$ref: '#/components/schemas/Time', description: When the lease expires.}
     Record:
-      description: A record. If its state is `absent`, it only has the required fields.
+      description: What the cluster holds for one key. If its state is `absent`, it has only the required fields.
       type: object
       required: [key, scope, tenant, state]
       properties:
-        key: {type: string}
-        scope: {type: string}
-        tenant: {type: string}
-        state: {type: string, enum: [absent, in_progress, completed, unknown, expired]}
-        fingerprint: {type: string}
-        attempt: {type: integer, minimum: 1}
-        token: {$ref: '#/components/schemas/Token'}
-        owner: {type: string}
-        route: {type: string}
-        request: {type: string}
-        service: {type: string}
-        timeout: {$ref: '#/components/schemas/Duration'}
-        probe_after: {$ref: '#/components/schemas/Duration'}
-        on_lapse: {type: string, enum: [hold, retry], default: hold}
-        created_at: {$ref: '#/components/schemas/Time'}
-        lease: {$ref: '#/components/schemas/Duration'}
-        lease_expires_at: {$ref: '#/components/schemas/Time'}
+        key: {type: string, description: 'Together, they identify the record.'}
+        scope: {type: string, description: 'Together, they identify the record.'}
+        tenant: {type: string, description: 'Together, they identify the record.'}
+        state: {type: string, enum: [absent, in_progress, completed, unknown, expired], description: The state (§2.1).}
+        fingerprint: {type: string, description: The fingerprint of the request that first used the key.}
+        attempt: {type: integer, minimum: 1, description: 'The number of the attempt: 1, plus 1 for each takeover.'}
+        token: {$ref: '#/components/schemas/Token', description: The token of the latest reservation.}
+        owner: {type: string, description: The owner of the latest reservation.}
+        route: {type: string, description: As in the latest reserve.}
+        request: {type: string, description: As in the latest reserve.}
+        service: {type: string, description: As in the latest reserve.}
+        timeout: {$ref: '#/components/schemas/Duration', description: As in the latest reserve.}
+        probe_after: {$ref: '#/components/schemas/Duration', description: As in the latest reserve.}
+        on_lapse: {type: string, enum: [hold, retry], default: hold, description: As in the first reserve.}
+        created_at: {$ref: '#/components/schemas/Time', description: When the key was first reserved.}
+        lease: {$ref: '#/components/schemas/Duration', description: The length of the lease. Only in an `in_progress` or `unknown` record.}
+        lease_expires_at: {$ref: '#/components/schemas/Time', description: When the lease expires. Only in an `in_progress` or `unknown` record.}
         reported_unknown_at:
           $ref: '#/components/schemas/Time'
           description: When the holder reported the outcome as unknown. Missing if the lease expired without a report.
-        imported: {type: boolean, description: 'The outcome, or that it is unknown, comes from an import.'}
+        imported: {type: boolean, description: 'The record''s outcome, which can be `unknown`, comes from an import.'}
         unknown_reason: {type: string, description: Why the outcome is unknown.}
-        gap_quiet_at: {description: 'Set if the operation may have run before a gap. From then on, no attempt from before the gap is running.', $ref: '#/components/schemas/Time'}
+        gap_quiet_at: {description: 'Present if the operation may have run before a gap (§3.12). From this time on, no attempt from before the gap is running.', $ref: '#/components/schemas/Time'}
         may_run_until:
           $ref: '#/components/schemas/Time'
-          description: The operation of an unknown record may still be running until then. Do not release the key earlier. Missing if the holder did not say how long the operation can take.
-        completed_at: {$ref: '#/components/schemas/Time'}
-        expires_at: {$ref: '#/components/schemas/Time'}
-        response: {$ref: '#/components/schemas/Response'}
-        lookup: {$ref: '#/components/schemas/Lookup'}
-        step: {$ref: '#/components/schemas/Step'}
+          description: |
+            The operation of an unknown record may still be running until this time. **Do not release the key earlier.** Missing
+            if the holder did not say how long the operation can take.
+        completed_at: {$ref: '#/components/schemas/Time', description: When the record was completed.}
+        expires_at: {$ref: '#/components/schemas/Time', description: When the retention of a completed record ends.}
+        response: {$ref: '#/components/schemas/Response', description: The stored response.}
+        lookup: {$ref: '#/components/schemas/Lookup', description: As in the latest reserve.}
+        step: {$ref: '#/components/schemas/Step', description: Present if the record is a step (§3.14).}
         steps: {type: array, items: {type: string}, description: "The names of the operation's steps, in the order of their start."}
-        unfinished: {type: boolean, description: The operation stopped after it had started a step. The next retry resumes it.}
+        unfinished: {type: boolean, description: 'The operation was interrupted after it had started a step, or it is a named operation without a holder. The next retry resumes it.'}
         operation:
-          description: How a named operation that has not ended goes on.
+          description: Present for a named operation that has not ended (§3.20).
           type: object
           required: [name]
           properties:
-            name: {$ref: '#/components/schemas/Name'}
-            resume_at: {type: string, format: date-time}
-            stopped: {type: string, enum: [step, code, no_process, crashes, age, gap, erased], description: Why it waits for a person.}
-        attempts: {$ref: '#/components/schemas/Attempts'}
-        labels: {$ref: '#/components/schemas/Labels'}
-        once_per: {$ref: '#/components/schemas/Guard', description: 'Refuses a new key while another one is running, is unknown, or may have succeeded.'}
-        one_at_a_time: {$ref: '#/components/schemas/Guard', description: Refuses a new key while another one is running or unknown.}
+            name: {$ref: '#/components/schemas/Name', description: The name of the operation.}
+            resume_at: {type: string, format: date-time, description: When the next resume is due.}
+            stopped: {type: string, enum: [step, code, no_process, crashes, age, gap, erased], description: Why the operation waits for a person.}
+        attempts: {$ref: '#/components/schemas/Attempts', description: The attempts that may have run (§3.15).}
+        labels: {$ref: '#/components/schemas/Labels', description: The labels of the reserve.}
+        once_per: {$ref: '#/components/schemas/Guard', description: The guards of the reserve (§3.16).}
+        one_at_a_time: {$ref: '#/components/schemas/Guard', description: The guards of the reserve (§3.16).}
         declined: {type: boolean, description: 'The operation is completed without any effect, so guards ignore it.'}
-        pays: {$ref: '#/components/schemas/OrderGuard'}
+        pays: {$ref: '#/components/schemas/OrderGuard', description: Present if the operation pays an order (§3.19).}
         order_status: {$ref: '#/components/schemas/OrderStatus'}
         allowed: {type: boolean, description: An operator has told the guards to ignore the record.}
         erased_labels: {$ref: '#/components/schemas/ErasedLabels'}
-        erased_at: {$ref: '#/components/schemas/Time', description: When an operator erased the content.}
+        erased_at: {$ref: '#/components/schemas/Time', description: When an operator erased the content (§3.17).}
         tombstone_until: {$ref: '#/components/schemas/Time', description: When the tombstone of a completed or expired record ends.}
         blocks: {type: boolean, description: A guard refuses other keys because of this record.}
         would_refuse: {type: string, enum: [guard_in_progress, guard_outcome_unknown, guard_already_done], description: The refusal that `observe_guards` has overridden.}
         repeats:
-          description: In a list by label, the previous operation of the same kind on this page, and the likely cause of the second key.
+          description: In a list by label, present if an earlier record on the same page is an operation of the same kind.
           type: object
           required: [key, scope, tenant, cause, text]
           properties:
-            key: {type: string}
-            scope: {type: string}
-            tenant: {type: string}
-            cause: {type: string, enum: [allowed, after_decline, after_unknown, while_running, other_account, erased, same_request, other_request]}
-            text: {type: string}
+            key: {type: string, description: 'Together, they identify the earlier record.'}
+            scope: {type: string, description: 'Together, they identify the earlier record.'}
+            tenant: {type: string, description: 'Together, they identify the earlier record.'}
+            cause: {type: string, enum: [allowed, after_decline, after_unknown, while_running, other_account, erased, same_request, other_request], description: The likely reason for the second key.}
+            text: {type: string, description: That reason as a sentence.}
     Page:
+      description: One page of a list.
       type: object
       required: [records, next_cursor]
       properties:
-        records: {type: array, items: {$ref: '#/components/schemas/Record'}}
-        next_cursor: {type: string, description: '"" on the last page.'}
+        records: {type: array, items: {$ref: '#/components/schemas/Record'}, description: 'The records, without their responses.'}
+        next_cursor: {type: string, description: 'The `cursor` for the next page, or `""` on the last page.'}
     Matches:
       allOf:
         - {$ref: '#/components/schemas/Page'}
         - properties:
-            hashed_scope: {type: string, description: 'A scope in which keys of several parts are stored as digests. One part cannot find them, so a record may exist that is not listed.'}
+            hashed_scope: {type: string, description: 'A scope in which keys of several parts are stored as digests. Only all parts together find such a key, so a record may exist that is not listed.'}
     Item:
-      description: A record or, with `value` or `value_base64`, a value of the Redis port, whose `scope` is the number of its database. An import takes `null` for a missing field, and also reads PostgreSQL's timestamps.
+      description: |
+        A record, or a value of the Redis port, in a form that does not depend on a cluster. An import takes `null` for a
+        missing field, and also reads times in PostgreSQL's form.
+
+        A record is invalid if its key, scope, request, or fingerprint shows that no retry would match it, for example
+        because of outer spaces, or a pattern such as `/orders/:id` instead of a path. To store such a record anyway, set
+        `attempt`, as every export does.
       type: object
       additionalProperties: false
       required: [tenant]
       properties:
-        tenant: {type: string}
-        scope: {$ref: '#/components/schemas/Scope'}
-        key: {type: string}
-        key_base64: {type: string, contentEncoding: base64}
-        state: {type: string, enum: [completed, unknown, expired], default: completed}
-        fingerprint: {type: string, description: The default is the fingerprint of the first retry.}
-        attempt: {type: integer}
-        route: {type: string}
-        request: {type: string}
-        created_at: {$ref: '#/components/schemas/Time'}
-        completed_at: {$ref: '#/components/schemas/Time'}
-        expires_at: {$ref: '#/components/schemas/Time'}
-        retention: {$ref: '#/components/schemas/Duration'}
-        tombstone: {$ref: '#/components/schemas/Duration'}
-        unknown_reason: {type: string}
-        checkpoint: {$ref: '#/components/schemas/Checkpoint'}
-        response: {$ref: '#/components/schemas/Response'}
-        labels: {$ref: '#/components/schemas/Labels'}
-        once_per: {$ref: '#/components/schemas/Guard', description: 'Refuses a new key while another one is running, is unknown, or may have succeeded.'}
-        one_at_a_time: {$ref: '#/components/schemas/Guard', description: Refuses a new key while another one is running or unknown.}
-        declined: {type: boolean, description: 'The operation is completed without any effect, so guards ignore it.'}
-        pays: {$ref: '#/components/schemas/OrderGuard'}
-        order_status: {$ref: '#/components/schemas/OrderStatus'}
+        tenant: {type: string, description: The tenant.}
+        scope: {$ref: '#/components/schemas/Scope', description: 'The scope. For a value, it is the number of its database.'}
+        key: {type: string, description: 'The key, if it is UTF-8.'}
+        key_base64: {type: string, contentEncoding: base64, description: 'The key, if it is not UTF-8.'}
+        state: {type: string, enum: [completed, unknown, expired], default: completed, description: '`completed`, `unknown`, or `expired`. An `unknown` value is a marker.'}
+        fingerprint: {type: string, description: 'If it is missing, the first reserve sets it. That reserve needs a majority of the nodes, unlike other replays.'}
+        attempt: {type: integer, description: As in a record.}
+        route: {type: string, description: As in a record.}
+        request: {type: string, description: 'The method and the path. Without a `fingerprint`, a reserve with another method or path is a conflict. Case, escapes, and a trailing slash are ignored.'}
+        created_at: {$ref: '#/components/schemas/Time', description: The default is the time of the import.}
+        completed_at: {$ref: '#/components/schemas/Time', description: The default is `created_at`.}
+        expires_at: {$ref: '#/components/schemas/Time', description: 'When the retention ends. It needs a time zone, and can be `infinity`. Ignored for an `unknown` record.'}
+        retention: {$ref: '#/components/schemas/Duration', description: 'Applies without `expires_at`. It counts from the import or, for an `unknown` record, from its later completion. The default is 24 hours for a record, and forever for a value.'}
+        tombstone: {$ref: '#/components/schemas/Duration', description: How long the key is refused after the retention. The default is none.}
+        unknown_reason: {type: string, description: As in a record.}
+        checkpoint: {$ref: '#/components/schemas/Checkpoint', description: The checkpoint of an `unknown` record.}
+        response: {$ref: '#/components/schemas/Response', description: Required for a completed record.}
+        labels: {$ref: '#/components/schemas/Labels', description: As in a reserve.}
+        once_per: {$ref: '#/components/schemas/Guard', description: 'As in a reserve, but each guard needs its `name`. Guards never refuse an import.'}
+        one_at_a_time: {$ref: '#/components/schemas/Guard', description: 'As in a reserve, but each guard needs its `name`. Guards never refuse an import.'}
+        declined: {type: boolean, description: 'The operation had no effect. Guards count a completed item unless it is `declined` or `allowed`, whatever its status.'}
+        pays: {$ref: '#/components/schemas/OrderGuard', description: As in a record.}
+        order_status: {$ref: '#/components/schemas/OrderStatus', description: As in a record.}
         allowed: {type: boolean, description: An operator has told the guards to ignore the record.}
-        value: {type: string}
-        value_base64: {type: string, contentEncoding: base64}
-        erased_labels: {$ref: '#/components/schemas/ErasedLabels'}
-        erased: {type: boolean, description: An operator has erased the record. The import drops what the item still has of its content.}
-        value_erased: {type: boolean, description: Makes the item an erased value.}
+        value: {type: string, description: Makes the item a value of the Redis port.}
+        value_base64: {type: string, contentEncoding: base64, description: The same for a value that is not UTF-8.}
+        erased_labels: {$ref: '#/components/schemas/ErasedLabels', description: 'Replaces `labels` in an erased item, and is valid only there.'}
+        erased: {type: boolean, description: 'An export sets this for an erased record. The record stays erased: the import drops any content that the item still has.'}
+        value_erased: {type: boolean, description: 'An export sets this for an erased value, which stays erased.'}
         operation:
-          description: Gives a record its steps. With a name, an unknown record waits for an operator after the import. It needs feature level 10.
+          description: |
+            Gives a record its steps, and makes an `unknown` record `unfinished` (§3.14). With a `name`, an `account`, a
+            `caller`, and an `input`, the record is a named operation, which is stopped with the reason `gap` (§3.20). After a
+            resume, imports no longer change the record.
           type: object
           additionalProperties: false
           properties:
-            name: {type: string}
-            account: {type: string}
-            caller: {type: string, description: The tenant of the tokens that can resume it.}
-            input: {type: string, description: JSON. It must match the fingerprint.}
+            name: {type: string, description: As in the reserve of a named operation.}
+            account: {type: string, description: As in the reserve of a named operation.}
+            caller: {type: string, description: The tenant of the API tokens that can resume the operation.}
+            input: {type: string, description: The input as a string of JSON. It must match the fingerprint.}
             steps: {type: array, items: {type: string}, description: The names of the steps that have begun.}
             skipped: {type: array, items: {type: string}, description: The steps that never run again.}
             required: {type: array, items: {type: string}, description: The steps that are unknown unless their own items have a result.}
             payment: {type: string, description: The step that has started as the payment.}
             replaced: {type: boolean, description: Another key has tried to pay the order.}
-            canceled: {type: string, enum: [canceled_as_paid, canceled_for_key, canceled_by_age]}
-            step_seed: {type: string, description: Only of an erased record.}
-            ran_outside_steps: {type: boolean, description: An attempt without steps may have had an effect.}
-            tag: {type: string, description: Tells requests with the same fingerprint apart.}
+            canceled: {type: string, enum: [canceled_as_paid, canceled_for_key, canceled_by_age], description: Why the payment was canceled.}
+            step_seed: {type: string, description: Only in an erased record. Keep it as it was exported.}
+            ran_outside_steps: {type: boolean, description: An attempt without steps may have had an effect. Keep it as it was exported.}
+            tag: {type: string, description: Tells requests with the same fingerprint apart. Keep it as it was exported.}
     History:
       type: object
       required: [replays]
       properties:
         replays: {$ref: '#/components/schemas/Replays'}
-        attempts: {$ref: '#/components/schemas/Attempts'}
-        step: {$ref: '#/components/schemas/Step'}
+        attempts: {$ref: '#/components/schemas/Attempts', description: The attempts that may have run (§3.15).}
+        step: {$ref: '#/components/schemas/Step', description: Present if the key is that of a step.}
         steps:
+          description: The steps of the operation.
           type: array
           items:
             type: object
             required: [name, record, attempts]
             properties:
-              name: {type: string}
-              record: {$ref: '#/components/schemas/Record'}
-              attempts: {$ref: '#/components/schemas/Attempts'}
+              name: {type: string, description: The name of the step.}
+              record: {$ref: '#/components/schemas/Record', description: The record of the step.}
+              attempts: {$ref: '#/components/schemas/Attempts', description: The attempts of the step.}
         decisions:
           type: array
-          description: The last 100 decisions about the key, newest first. Absent without the role `operator`.
+          description: The last 100 decisions about the key, newest first. Only for the roles `operator` and `support`.
           items: {$ref: '#/components/schemas/Decision'}
     Replays:
-      description: How often callers received the stored response. The nodes count this in memory.
+      description: |
+        How often callers received the stored response. The nodes count this in memory. They lose the counts when they
+        restart, and drop the oldest counts after many keys.
       type: object
       required: [count, since, complete]
       properties:
-        count: {type: integer, minimum: 0}
-        last_at: {$ref: '#/components/schemas/Time', description: Absent if the count is 0.}
+        count: {type: integer, minimum: 0, description: The number of replays.}
+        last_at: {$ref: '#/components/schemas/Time', description: The time of the last replay. Missing if the count is 0.}
         since: {$ref: '#/components/schemas/Time', description: The count includes all replays after this time. Earlier ones can be missing.}
         complete: {type: boolean, description: '`false` if a node did not respond. Its replays are missing.'}
     Decisions:
       type: object
       required: [decisions, next_cursor]
       properties:
-        decisions: {type: array, items: {$ref: '#/components/schemas/Decision'}}
-        next_cursor: {type: string, description: '"" on the last page.'}
+        decisions: {type: array, items: {$ref: '#/components/schemas/Decision'}, description: The decisions.}
+        next_cursor: {type: string, description: 'The `cursor` for the next page, or `""` on the last page.'}
     Decision:
+      description: Who settled, deleted, allowed, erased, or resumed a key, and why. A call that changes nothing is not a decision.
       type: object
       required: [at, who, action, reason, tenant, scope, key, attempt]
       properties:
-        at: {$ref: '#/components/schemas/Time'}
-        who: {type: string, description: The name of the operator's token.}
-        action: {type: string, enum: [completed, released, deleted, allowed, erased, resumed]}
-        reason: {type: string}
-        tenant: {type: string}
-        scope: {type: string}
-        key: {type: string}
-        route: {type: string, description: The `route` of the record. The `request` and the `attempt` are also those of the record.}
-        request: {type: string}
-        attempt: {type: integer, minimum: 1}
+        at: {$ref: '#/components/schemas/Time', description: When the operator decided.}
+        who: {type: string, description: The name of the operator's API token.}
+        action: {type: string, enum: [completed, released, deleted, allowed, erased, resumed], description: What the operator did.}
+        reason: {type: string, description: The reason that the operator gave.}
+        tenant: {type: string, description: 'Together, they identify the record.'}
+        scope: {type: string, description: 'Together, they identify the record.'}
+        key: {type: string, description: 'Together, they identify the record.'}
+        route: {type: string, description: As in the record.}
+        request: {type: string, description: As in the record.}
+        attempt: {type: integer, minimum: 1, description: As in the record.}
     Results:
       type: object
       required: [results]
       properties:
-        results: {type: array, items: {$ref: '#/components/schemas/Result'}}
+        results: {type: array, items: {$ref: '#/components/schemas/Result'}, description: 'Each is the body that the individual call would return, with its HTTP status in the field `status`.'}
     Result:
       description: The status and the body of the individual call.
       anyOf:
@@ -1727,63 +1826,67 @@ components:
       properties:
         status: {type: integer, minimum: 200, maximum: 299}
     APIToken:
+      description: An API token that the cluster stores.
       type: object
       required: [name, tenant, roles, state, created_at, created_by]
       properties:
-        token: {type: string, description: Only in the response that creates it.}
-        name: {type: string}
-        tenant: {type: string, description: "`*` if the role `support` covers all tenants."}
-        roles: {type: array, items: {type: string}}
-        state: {type: string, enum: [active, suspended, expired, revoked]}
-        created_at: {type: string, format: date-time}
-        created_by: {type: string}
-        expires_at: {type: string, format: date-time}
-        revoked_at: {type: string, format: date-time}
-        revoked_by: {type: string}
+        token: {type: string, description: The secret. Only the response that creates the token contains it.}
+        name: {type: string, description: 'The name of the token, as the audit log shows it.'}
+        tenant: {type: string, description: 'The tenant of the token, or `*` if the role `support` covers all tenants.'}
+        roles: {type: array, items: {type: string}, description: The roles of the token.}
+        state: {type: string, enum: [active, suspended, expired, revoked], description: Only an `active` token is accepted.}
+        created_at: {type: string, format: date-time, description: When the token was created.}
+        created_by: {type: string, description: The name of the token that created it.}
+        expires_at: {type: string, format: date-time, description: When the token expires. Missing if it never does.}
+        revoked_at: {type: string, format: date-time, description: When the token was revoked.}
+        revoked_by: {type: string, description: The name of the token that revoked it.}
     APITokenList:
+      description: A list of API tokens.
       type: object
       required: [now, tokens]
       properties:
-        now: {type: string, format: date-time}
-        tokens: {type: array, items: {$ref: '#/components/schemas/APIToken'}}
+        now: {type: string, format: date-time, description: The time of the cluster.}
+        tokens: {type: array, items: {$ref: '#/components/schemas/APIToken'}, description: The tokens.}
     Caller:
       type: object
       required: [name, tenant, roles]
       properties:
         name: {type: string, description: 'The name of the token, or `""` if it has none.'}
         tenant: {type: string, description: 'The tenant of the `Onced-Tenant` header or, without this header, of the token.'}
-        roles: {type: array, items: {type: string, enum: [client, gateway, operator, admin, backup, support, metrics]}}
+        roles: {type: array, items: {type: string, enum: [client, gateway, operator, admin, backup, support, metrics]}, description: The roles of the token.}
         reads_all_tenants: {type: boolean, description: The role `support` is not limited to one tenant.}
     Cluster:
       type: object
       required: [cluster_id, node_id, role, leader, term, members, commit_index, applied_index, last_snapshot_index, health, problems]
       properties:
-        cluster_id: {type: string}
-        node_id: {type: string}
-        role: {type: string, enum: [leader, follower, candidate, learner, starting]}
-        leader: {type: string}
-        term: {type: integer}
-        members: {type: array, items: {$ref: '#/components/schemas/Member'}}
-        commit_index: {type: integer}
-        applied_index: {type: integer}
-        last_snapshot_index: {type: integer}
-        feature_level: {type: integer, description: It rises when all members support a higher level. Releases that do not support it cannot run in the cluster.}
-        encryption: {$ref: '#/components/schemas/Encryption'}
-        health: {type: string, enum: [healthy, degraded, no_majority], description: '`degraded` means that there are problems. With `no_majority`, protected requests are refused.'}
+        cluster_id: {type: string, description: The ID of the cluster.}
+        node_id: {type: string, description: The ID of this node.}
+        role: {type: string, enum: [leader, follower, candidate, learner, starting], description: The role of this node in Raft.}
+        leader: {type: string, description: 'The ID of the leader, or `""` if this node knows none.'}
+        term: {type: integer, description: The current term of Raft.}
+        members: {type: array, items: {$ref: '#/components/schemas/Member'}, description: 'The members, with their versions, disks, certificates, and backups.'}
+        commit_index: {type: integer, description: 'The last log entry that is committed, that this node has applied, and that its latest snapshot contains.'}
+        applied_index: {type: integer, description: 'The last log entry that is committed, that this node has applied, and that its latest snapshot contains.'}
+        last_snapshot_index: {type: integer, description: 'The last log entry that is committed, that this node has applied, and that its latest snapshot contains.'}
+        feature_level: {type: integer, description: The feature level of the cluster. It rises when all members support a higher one. A release that does not support it cannot run in the cluster.}
+        encryption: {$ref: '#/components/schemas/Encryption', description: The encryption keys. Missing if no member has one.}
+        health: {type: string, enum: [healthy, degraded, no_majority], description: '`healthy`, `degraded` if there are `problems`, or `no_majority` if protected requests are refused.'}
         problems: {type: array, items: {type: string}, description: Each problem and how to fix it. Empty if the cluster is healthy.}
-        routes: {description: Numbers replace the digests of secrets. Absent without routes and gaps., $ref: '#/components/schemas/Routes'}
+        routes: {description: 'The routes of the gateways, with numbers instead of the digests of secrets. Missing without routes and gaps.', $ref: '#/components/schemas/Routes'}
         unknown_keys:
           type: array
-          description: The keys whose outcome is unknown, by route, as of the last count. Absent if there are none.
+          description: |
+            The keys whose outcome is unknown, by route. They are counted every 10 seconds, without onced's own records. Missing
+            if there are none.
           items: {$ref: '#/components/schemas/UnknownKeys'}
-        hints: {type: array, items: {type: string}, description: Advice for the operator that does not affect `health`. Absent if there is none.}
+        hints: {type: array, items: {type: string}, description: Advice for the operator that does not affect `health`. Missing if there is none.}
         observed:
           type: array
           description: The requests of routes that only observe, in the last 24 hours, summed over the members that respond.
           items: {$ref: '#/components/schemas/ObservedCount'}
         observing: {type: array, items: {type: string}, description: The routes that were in a report of the last 30 seconds.}
         failed_reloads: {type: array, items: {type: string}, description: The gateways without a node that have reported a failed reload in the last 30 seconds.}
-        warnings: {type: array, items: {$ref: '#/components/schemas/Warning'}, description: What middleware has reported in the last 30 seconds. `hints` explains each.}
+        warnings: {type: array, items: {$ref: '#/components/schemas/Warning'}, description: What middleware has reported in the last 30 seconds. `hints` explains each warning.}
         unmatched:
           type: array
           description: The write requests of the last 24 hours that had a key, but matched no route. Only for the roles `gateway`, `operator`, and `admin`.
@@ -1792,99 +1895,111 @@ components:
       type: object
       additionalProperties: false
       properties:
-        observed: {type: array, maxItems: 100, items: {$ref: '#/components/schemas/ObservedCount'}}
-        unmatched: {type: array, maxItems: 100, items: {$ref: '#/components/schemas/UnmatchedCount'}}
+        observed: {type: array, maxItems: 100, items: {$ref: '#/components/schemas/ObservedCount'}, description: The requests of routes that only observe.}
+        unmatched: {type: array, maxItems: 100, items: {$ref: '#/components/schemas/UnmatchedCount'}, description: 'The write requests that had a key, but matched no route.'}
         failed_reload: {type: string, description: 'The name of a gateway whose last reload has failed, in up to 256 bytes. Requires the role `gateway` or `operator`.'}
-        warnings: {type: array, maxItems: 100, items: {$ref: '#/components/schemas/Warning'}, description: Repeat them while they apply. A node keeps up to 50.}
+        warnings: {type: array, maxItems: 100, items: {$ref: '#/components/schemas/Warning'}, description: 'The warnings of a middleware, which repeats them while they apply. A node remembers up to 50 warnings.'}
     Warning:
+      description: A mistake that a middleware has found in its setup.
       type: object
       required: [kind, subject]
       properties:
         kind: {type: string, description: '`pattern` if a guard''s pattern matches no route, `transaction` if `once` ran inside one, or `hook` if the errors of a framework are not visible.'}
         subject: {type: string, description: 'The pattern, the function, or the framework, in 1 to 256 bytes.'}
     ObservedCount:
+      description: The requests with one result on a route that only observes.
       type: object
       required: [route, result, count]
       properties:
-        route: {type: string, description: 1 to 256 bytes. A node counts all routes after the first 200 as `other`.}
+        route: {type: string, description: 'The route, in 1 to 256 bytes. A node counts all routes after the first 200 as `other`.'}
         result: {type: string, enum: [first, replayed, running, unknown, refused, guarded, unrecorded], description: What would have happened if the route had protected the request.}
-        count: {type: integer, minimum: 0, description: 0 announces that the route observes.}
+        count: {type: integer, minimum: 0, description: The number of requests. 0 only announces that the route observes.}
     UnmatchedCount:
+      description: The requests that had a key, but matched no route.
       type: object
       required: [request, count]
       properties:
         request: {type: string, description: 'The method and the path, 1 to 256 bytes. A node counts all requests after the first 50 as `other`.'}
-        count: {type: integer, minimum: 0}
+        count: {type: integer, minimum: 0, description: The number of requests.}
     Routes:
+      description: The routes of all gateways.
       type: object
       required: [now, checked, routes]
       properties:
-        now: {$ref: '#/components/schemas/Time'}
-        checked: {type: boolean, description: The cluster has feature level 4.}
-        guards: {type: boolean, description: 'The cluster has feature level 7, so a route can add a guard.'}
-        secrets: {type: boolean, description: 'The cluster has feature level 8, so gateways encrypt large responses.'}
-        orders: {type: boolean, description: 'The cluster has feature level 9, so a route can have `pays`.'}
-        routes: {type: array, items: {$ref: '#/components/schemas/RouteState'}}
+        now: {$ref: '#/components/schemas/Time', description: The time of the cluster.}
+        checked: {type: boolean, description: The cluster checks the settings of routes (feature level 4).}
+        guards: {type: boolean, description: A route can add a guard (feature level 7).}
+        secrets: {type: boolean, description: Gateways encrypt large responses (feature level 8).}
+        orders: {type: boolean, description: A route can have `pays` (feature level 9).}
+        routes: {type: array, items: {$ref: '#/components/schemas/RouteState'}, description: The routes.}
         gap: {description: 'The gap of the whole cluster, with the latest times of its routes.', $ref: '#/components/schemas/Gap'}
     Route:
+      description: A route as a gateway claims it.
       type: object
       required: [name, match]
       properties:
-        service: {type: string, description: '`(nodes)` for gateways in nodes without a name, and empty for other gateways without one.'}
-        name: {type: string, description: The same for all spellings of `match`.}
-        match: {type: string}
+        service: {type: string, description: 'The name of the gateway''s service. Without a name, it is `(nodes)` for a gateway in a node, and empty for any other gateway.'}
+        name: {type: string, description: The pattern in a form that is the same for all spellings of `match`.}
+        match: {type: string, description: The pattern as it is configured.}
         settings:
           type: array
-          description: All that determines the ID and the fingerprint of a request.
-          items: {type: object, required: [name, value], properties: {name: {type: string}, value: {type: string}}}
+          description: Everything that determines the ID and the fingerprint of a request.
+          items:
+            type: object
+            required: [name, value]
+            properties:
+              name: {type: string, description: One setting.}
+              value: {type: string, description: One setting.}
         replaces: {type: array, items: {type: string}, description: The digests of routes whose requests this one takes over.}
-        lookup: {type: boolean, description: The route asks its service during a gap.}
+        lookup: {type: boolean, description: 'The route has a lookup, so it asks its service during a gap.'}
         shared_lookup: {type: boolean, description: That lookup may find the operation of another account.}
-        retention_ms: {type: integer}
-        lease_ms: {type: integer}
-        timeout_ms: {type: integer}
-        probe_after_ms: {type: integer}
+        retention_ms: {type: integer, description: 'The route''s retention, lease, timeout, and `lookup_after`, in milliseconds.'}
+        lease_ms: {type: integer, description: 'The route''s retention, lease, timeout, and `lookup_after`, in milliseconds.'}
+        timeout_ms: {type: integer, description: 'The route''s retention, lease, timeout, and `lookup_after`, in milliseconds.'}
+        probe_after_ms: {type: integer, description: 'The route''s retention, lease, timeout, and `lookup_after`, in milliseconds.'}
     RouteState:
+      description: A route with what the cluster knows about it.
       allOf:
         - {$ref: '#/components/schemas/Route'}
         - required: [digest, status]
           properties:
-            digest: {type: string}
+            digest: {type: string, description: 'Identifies the service, the pattern, and the settings. A gateway sends it with each reserve, in `Onced-Route`.'}
             status: {type: string, enum: [active, waiting, retired], description: Only the reserves of an active route are granted.}
             in_use: {type: boolean, description: The last refused claim came from a gateway that runs with these settings.}
-            gap: {$ref: '#/components/schemas/Gap'}
-            live_until: {description: 'Until then, its keys can be live.', $ref: '#/components/schemas/Time'}
+            gap: {$ref: '#/components/schemas/Gap', description: The gap of the route.}
+            live_until: {description: 'Until this time, the route can have live keys.', $ref: '#/components/schemas/Time'}
             seen_at: {description: 'About when a gateway last claimed it.', $ref: '#/components/schemas/Time'}
             refused_at: {description: 'About when a claim was last refused.', $ref: '#/components/schemas/Time'}
             accepted_at: {description: 'When an operator last accepted it.', $ref: '#/components/schemas/Time'}
-            guarded_until: {description: 'Until then, keys that its guards count can be live.', $ref: '#/components/schemas/Time'}
+            guarded_until: {description: 'Until this time, keys that the route''s guards count can be live.', $ref: '#/components/schemas/Time'}
             unguarded_at: {description: 'When gateways began to run the route with a guard that these settings lack.', $ref: '#/components/schemas/Time'}
-            busy_until: {description: 'Until then, attempts with earlier, longer timeouts can be running.', $ref: '#/components/schemas/Time'}
+            busy_until: {description: 'Until this time, attempts with earlier, longer timeouts can be running.', $ref: '#/components/schemas/Time'}
     Gap:
+      description: A period in which the cluster may lack the records of operations that ran (§3.12).
       type: object
       required: [cause]
       properties:
-        cause: {type: string, enum: [restore, recover, lost_keys, accepted_change]}
-        since: {$ref: '#/components/schemas/Time'}
-        quiet_at: {description: 'From then on, no attempt from before the gap is running.', $ref: '#/components/schemas/Time'}
-        until: {$ref: '#/components/schemas/Time'}
+        cause: {type: string, enum: [restore, recover, lost_keys, accepted_change], description: What opened the gap.}
+        since: {$ref: '#/components/schemas/Time', description: When the gap began.}
+        quiet_at: {description: 'From this time on, no attempt from before the gap is running.', $ref: '#/components/schemas/Time'}
+        until: {$ref: '#/components/schemas/Time', description: When the gap ends.}
     UnknownKeys:
       type: object
       required: [route, count, since]
       properties:
-        route: {type: string, description: '`""` for keys without a route, and `other` for all routes after the first 100.'}
-        count: {type: integer, minimum: 1}
-        since: {$ref: '#/components/schemas/Time', description: When the outcome of the oldest one became unknown.}
-        unfinished: {type: integer, minimum: 1, description: How many of them are operations that can be resumed.}
+        route: {type: string, description: 'The route. It is `""` for keys without a route, and `other` for all routes after the first 100.'}
+        count: {type: integer, minimum: 1, description: The number of keys.}
+        since: {$ref: '#/components/schemas/Time', description: When the outcome of the oldest key became unknown.}
+        unfinished: {type: integer, minimum: 1, description: 'How many of the keys are unfinished operations, which can be resumed.'}
         resuming: {type: integer, minimum: 1, description: How many of the unfinished ones are named operations that go on by themselves.}
         stopped: {type: integer, minimum: 1, description: How many of the unfinished ones are named operations that wait for a person.}
-        stop_reason: {type: string, description: The most frequent reason of those stops.}
+        stop_reason: {type: string, description: The most frequent reason why these named operations have stopped.}
     Encryption:
       type: object
-      description: Absent if no member has an encryption key. Keys appear only by their IDs.
+      description: Missing if no member has an encryption key. Keys appear only by their IDs.
       required: [complete, keys]
       properties:
-        key: {type: string, description: The key that encrypts new data. Absent until all members have the same first key.}
+        key: {type: string, description: The key that encrypts new data. Missing until all members have the same first key.}
         since: {$ref: '#/components/schemas/Time'}
         earlier: {type: array, items: {type: string}, description: 'The keys before it, newest first.'}
         complete: {type: boolean, description: Every member is known to have only files with `key`.}
@@ -1917,10 +2032,10 @@ components:
         address: {type: string}
         voter: {type: boolean}
         role: {type: string, enum: [leader, follower, learner, down], description: '`down` means that it does not respond to this node.'}
-        applied_index: {type: integer, description: The last log entry that it has applied. Absent if this is unknown.}
-        not_ready: {type: string, description: Why it is not ready. Absent if it is ready or down.}
-        version: {type: string, description: The version of onced that it runs. This field and the following ones are absent if the member is down or its release does not report them.}
-        api: {type: string, description: The base URL of its API. Absent if other machines cannot reach it.}
+        applied_index: {type: integer, description: The last log entry that it has applied. Missing if this is unknown.}
+        not_ready: {type: string, description: Why it is not ready. Missing if it is ready or down.}
+        version: {type: string, description: The version of onced that it runs. This field and the following ones are missing if the member is down.}
+        api: {type: string, description: The base URL of its API. Missing if other machines cannot reach it.}
         redis:
           type: object
           description: Missing if the member has no Redis port, and for the roles `client` and `backup`.
@@ -1943,10 +2058,10 @@ components:
         max_feature_level: {type: integer, description: The highest feature level that the member supports.}
         disk_free_bytes: {type: integer, minimum: 0}
         disk_min_bytes: {type: integer, minimum: 0, description: The free disk space below which the member is not ready.}
-        certificates: {type: array, items: {$ref: '#/components/schemas/Certificate'}, description: The certificates that the operator must renew. Absent if there are none.}
+        certificates: {type: array, items: {$ref: '#/components/schemas/Certificate'}, description: The certificates that the operator must renew. Missing if there are none.}
         trust:
           type: object
-          description: The secrets or the certificate authorities of the member's cluster port, each as 8 hexadecimal digits. Absent for cleartext.
+          description: The secrets or the certificate authorities of the member's cluster port, each as 8 hexadecimal digits. Missing for cleartext.
           required: [setting, accepts, uses]
           properties:
             setting: {type: string, description: '`cluster_secret_file` or `cluster_tls_ca`.'}
@@ -1954,21 +2069,21 @@ components:
             uses: {type: string, description: "The newest secret, or the authority of the member's certificate."}
         encryption:
           type: object
-          description: Absent unless the member has an `encryption_key_file`. Keys appear only by their IDs.
+          description: Missing unless the member has an `encryption_key_file`. Keys appear only by their IDs.
           required: [keys, in_use]
           properties:
             keys: {type: array, items: {type: string}, description: In the order of its file.}
             in_use: {type: array, items: {type: string}, description: The keys that its files can need. An empty one stands for data that is not encrypted.}
             backups: {type: array, items: {$ref: '#/components/schemas/BackupsFor'}}
         traffic: {$ref: '#/components/schemas/Traffic'}
-        notifies: {type: boolean, description: "Absent unless the member has a `notify_url`."}
+        notifies: {type: boolean, description: "Missing unless the member has a `notify_url`."}
         backup:
           type: object
-          description: Absent unless the member schedules backups.
+          description: Missing unless the member schedules backups.
           required: [interval_ms]
           properties:
             interval_ms: {type: integer}
-            newest_at: {$ref: '#/components/schemas/Time'}
+            newest_at: {$ref: '#/components/schemas/Time', description: When the newest backup at its destination started.}
             running_since: {$ref: '#/components/schemas/Time'}
             error: {type: string, description: Why its last attempt failed.}
     NodeDiagnosis:
@@ -2044,5 +2159,5 @@ components:
       additionalProperties: false
       required: [id, address]
       properties:
-        id: {type: string, description: 'The node''s name (`--node-id`), 1 to 64 characters from A-Z a-z 0-9 . _ -'}
-        address: {type: string, description: "The address at which the other nodes reach it, HOST:PORT."}
+        id: {type: string, description: 'The node''s name (`--node-id`), 1 to 64 characters from `A-Za-z0-9._-`.'}
+        address: {type: string, description: 'The address at which the other nodes reach it, as `HOST:PORT`.'}
