@@ -499,7 +499,7 @@ paths:
                       type: object
                       properties:
                         blob: {type: string, description: The name of an unencrypted large response of a gateway.}
-                        reference: {type: string, description: 'A reference that a client has stored. The call erases it, so a repeated call returns it only after a dry run.'}
+                        reference: {type: string, description: 'A reference that a client has stored. Unless the call is a dry run, it erases the reference, so no later call returns it.'}
                   next_cursor: {type: string, description: 'The `cursor` for the next page, or `""` on the last page.'}
         '400': {$ref: '#/components/responses/BadCall'}
         '401': {$ref: '#/components/responses/Unauthenticated'}
@@ -1295,7 +1295,7 @@ components:
         service: {type: string, description: Identifies the service that runs the operation. Only gateways of this service look it up. At most 64 bytes. Requires the role `gateway` or `operator`.}
         timeout: {description: How long the holder waits for the operation., $ref: '#/components/schemas/Duration'}
         probe_after: {description: How long the service can continue after the `timeout`. A gateway sends the `lookup_after` of its route., $ref: '#/components/schemas/Duration'}
-        lookup: {$ref: '#/components/schemas/Lookup', description: Says that the caller can look the operation up (§3.13). Requires `timeout`.}
+        lookup: {$ref: '#/components/schemas/Lookup', description: Says that the caller can look the operation up (§3.13). Requires `timeout`. Excludes `steps` and the policy `retry`.}
         steps: {type: boolean, description: 'Says that the operation has effects only in its steps, so that the next reserve with `steps` can resume it (§3.14).'}
         step: {$ref: '#/components/schemas/Step', description: Says that the key is that of a step (§3.14).}
         labels: {$ref: '#/components/schemas/Labels', description: 'What the operation is about, such as its order.'}
