@@ -1337,7 +1337,7 @@ components:
         name: {$ref: '#/components/schemas/Name', description: The name within which the order is unique., default: payment}
         proof: {type: boolean, description: 'Declares that the lookup misses no charge, because it asks the provider, or because the operation records its intent first.'}
         probes: {type: boolean, description: Says that the caller looks up an unknown outcome of this key by itself. The reserve of such a key then fails with `outcome_unknown`.}
-        within: {$ref: '#/components/schemas/Duration', description: 'For the step that pays: how long after the call of its named operation a resume may still start the step (§3.20).', default: 1h}
+        within: {$ref: '#/components/schemas/Duration', description: 'For the step that pays: how long after the call of its named operation a resume may still start the step (§3.20). The default is `1h`.'}
         answer:
           description: The answer to a question about the order.
           type: object
