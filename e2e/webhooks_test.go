@@ -263,12 +263,12 @@ func webhookRoutes(c *cluster, retrying ...string) (gateway nodes.Settings, send
 	for _, path := range retrying {
 		route := maps.Clone(recipe)
 		route["match"], route["on_unknown"] = "POST "+path, "retry"
-		delete(route, "probe")
+		delete(route, "lookup")
 		routes = append(routes, route)
 	}
 	for _, row := range regexp.MustCompile("(?m)^\\| ([^|]+) \\| (`key_from[^|]+) \\|").FindAllStringSubmatch(string(page), -1) {
 		route := nodes.Settings{"match": "POST " + senderPath(row[1]), "contract": "webhook", "scope": "route", "on_unknown": "retry"}
-		c.must(yaml.Unmarshal([]byte(strings.NewReplacer("`", "", "<br>", "\n").Replace(row[2])), &route))
+		c.must(yaml.Unmarshal([]byte(strings.NewReplacer("`, `", "\n", "`", "").Replace(row[2])), &route))
 		routes, senders = append(routes, route), append(senders, row[1])
 	}
 	file.Gateway["routes"] = routes
