@@ -68,7 +68,8 @@ func TestRedisResending(t *testing.T) {
 	}
 }
 
-// TestRedisAdvice runs each client with each setting during each kind of fault, and prints the table of the docs.
+// TestRedisAdvice runs each client with each setting during each kind of fault, and prints the counts. The table in
+// docs/redis.md has the sum of each row.
 func TestRedisAdvice(t *testing.T) {
 	if !long {
 		testenv.NotInThisRun(t, "ONCED_LONG is not set")
