@@ -59,7 +59,7 @@ func NewScheduler(c Config) *Scheduler {
 	})
 	started := onced.InstantOf(time.Now())
 	age := prometheus.NewGaugeFunc(prometheus.GaugeOpts{
-		Name: "onced_backup_age_seconds", Help: "Age of the newest backup at the destination, or the time since the node started if there is none.",
+		Name: "onced_backup_age_seconds", Help: "Age of the newest scheduled backup, or the time since the node started if there is none. Use the minimum across the nodes.",
 	}, func() float64 { return max(0, time.Since(cmp.Or(s.Status().NewestAt, started).Time()).Seconds()) })
 	interval := prometheus.NewGaugeFunc(prometheus.GaugeOpts{
 		Name: "onced_backup_interval_seconds", Help: "Time between scheduled backups.",

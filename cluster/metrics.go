@@ -13,18 +13,18 @@ func (n *Node) registerMetrics(registry prometheus.Registerer) error {
 	c := n.counters
 	for _, collector := range []prometheus.Collector{
 		counter("onced_log_entries_total", "Log entries that this node has written as the leader.", &c.Entries),
-		counter("onced_log_commands_total", "Commands in the log entries that this node has written.", &c.EntryCommands),
-		counter("onced_log_bytes_total", "Size of the log entries that this node has written.", &c.EntryBytes),
+		counter("onced_log_commands_total", "Commands in the log entries that this node has written as the leader.", &c.EntryCommands),
+		counter("onced_log_bytes_total", "Size of the log entries that this node has written as the leader.", &c.EntryBytes),
 		counter("onced_applied_entries_total", "Log entries that this node has applied since it started.", &n.applier.entries),
 		counter("onced_applied_commands_total", "Commands that this node has applied since it started.", &n.applier.commands),
 		counter("onced_forwarded_frames_total", "Batches of commands that this node has forwarded to the leader.", &c.Frames),
 		counter("onced_forwarded_commands_total", "Commands that this node has forwarded to the leader.", &c.FrameCommands),
 		counter("onced_overloaded_reserves_total", "Reserves and writes of Redis clients that were refused because of a full queue.", &c.RefusedReserves),
-		counter("onced_overloaded_holders_total", "Holders' commands that were delayed by a full queue.", &c.RefusedHolders),
-		counter("onced_unknown_tries_total", "Commands that were repeated because their outcome was unknown.", &c.Unknown),
-		counter("onced_undecided_calls_total", "Calls that ended without a result.", &c.GaveUp),
-		counter("onced_cancelled_owners_total", "Owners that were canceled after a reserve with an unknown outcome.", &c.Cancels),
-		gauge("onced_pending_cancels", "Owners that are waiting to be canceled.", c.CancelsPending.Load),
+		counter("onced_overloaded_holders_total", "Commands other than reserves and Redis writes that a full queue delayed.", &c.RefusedHolders),
+		counter("onced_unknown_tries_total", "Commands that were repeated because their result was lost, usually with the leader.", &c.Unknown),
+		counter("onced_undecided_calls_total", "Calls that failed with 503 because the cluster did not decide in time.", &c.GaveUp),
+		counter("onced_cancelled_owners_total", "Reservations that this node has canceled because their reserve had failed with 503.", &c.Cancels),
+		gauge("onced_pending_cancels", "Reservations that this node must still cancel because their reserve has failed with 503.", c.CancelsPending.Load),
 		gauge("onced_leader", "1 if this node is the leader.", func() int { return toInt(n.servingTerm.Load() != 0) }),
 		gauge("onced_ready", "1 if this node is ready.", func() int { return toInt(n.Ready() == nil) }),
 		gauge("onced_feature_level", "The cluster's feature level.", func() int { return int(n.featureLevel()) }),
@@ -35,18 +35,18 @@ func (n *Node) registerMetrics(registry prometheus.Registerer) error {
 		gauge("onced_commit_index", "Index of the last log entry that this node knows to be committed.",
 			func() uint64 { return n.localStatus().CommitIndex }),
 		gauge("onced_last_snapshot_index", "Index of the last log entry in the newest snapshot.", n.dir.Snapshots().LastIndex),
-		gauge("onced_catch_up_remaining_bytes", "Size of the table and the log that a member that is far behind still needs.", n.laggards.RemainingBytes),
+		gauge("onced_catch_up_remaining_bytes", "Size of the table and the log that a member that is catching up still needs from the leader.", n.laggards.RemainingBytes),
 		counter("onced_catch_up_abandoned_total", "Times that this node has given up on a member that was catching up.", &n.laggards.Abandoned),
-		gauge("onced_waiting_duplicates", "Calls that are waiting for a record to change.", n.watchers.Len),
-		gauge("onced_table_disk_bytes", "Size of the table on disk.",
+		gauge("onced_waiting_duplicates", "Calls that are waiting for a running operation.", n.watchers.Len),
+		gauge("onced_table_disk_bytes", "Size of the key table on disk.",
 			func() float64 { return float64(n.table.Metrics().DiskBytes) }),
-		gauge("onced_table_memory_bytes", "Size of the part of the table that is not on disk yet.",
+		gauge("onced_table_memory_bytes", "Size of the part of the key table that is not on disk yet.",
 			func() float64 { return float64(n.table.Metrics().MemtableBytes) }),
 		gauge("onced_disk_free_bytes", "Free space on the disk of the data directory.",
 			func() float64 { return float64(n.diskSpace().Free) }),
 		gauge("onced_disk_floor_bytes", "Free space below which this node is not ready and transfers leadership.",
 			func() float64 { return float64(n.diskSpace().Min) }),
-		gauge("onced_cluster_time_seconds", "The table's clock, in seconds since the Unix epoch.",
+		gauge("onced_cluster_time_seconds", "The cluster's time, in seconds since the Unix epoch. It advances only while there is a leader.",
 			func() float64 { return float64(n.table.Meta().Clock) / 1000 }),
 		checksumCollector{n.table.History},
 		unknownCollector{n},
@@ -81,9 +81,9 @@ type unknownCollector struct{ node *Node }
 
 var (
 	unknownCount = prometheus.NewDesc("onced_unknown_keys",
-		"Keys whose operation may or may not have happened, by route.", []string{"route"}, nil)
+		"Keys whose outcome is unknown: their operation may or may not have happened.", []string{"route"}, nil)
 	unknownOldest = prometheus.NewDesc("onced_unknown_oldest_seconds",
-		"How long the outcome of the oldest unknown key has been unknown, by route.", []string{"route"}, nil)
+		"Age of the oldest unknown outcome. A named operation counts from its first interruption.", []string{"route"}, nil)
 )
 
 func (c unknownCollector) Describe(descs chan<- *prometheus.Desc) {

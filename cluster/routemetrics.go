@@ -13,9 +13,9 @@ var (
 	gapOpen = prometheus.NewDesc("onced_gap_open",
 		"1 while the cluster or a route has a gap, in which operations may have run that the cluster has no record of.", nil, nil)
 	refusedRoutes = prometheus.NewDesc("onced_refused_routes",
-		"Routes whose settings would hide live keys, by what is refused: requests or reload.", []string{"refused"}, nil)
+		"Routes whose settings would hide live keys. The label says what is refused: requests or reload.", []string{"refused"}, nil)
 	unguardedRoutes = prometheus.NewDesc("onced_unguarded_routes",
-		"Routes that some gateways have run without their guard for longer than a rollout takes.", nil, nil)
+		"Routes that some gateways have run without their guard for 15 minutes.", nil, nil)
 )
 
 func (routeCollector) Describe(descs chan<- *prometheus.Desc) {

@@ -1,5 +1,6 @@
 # Each alert has a case in which it fires and one in which it does not. Samples are one minute apart.
-# Run the cases with: promtool test rules deploy/alerts_test.yaml
+# Run the cases with: go test -run TestAlertsFire ./e2e
+# That test removes the descriptions from the rules, so that the cases do not have to repeat them.
 rule_files: [alerts.yaml]
 tests:
   - name: an election, then a lost majority

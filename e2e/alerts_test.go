@@ -5,8 +5,8 @@ package e2e
 import (
 	"os"
 	"os/exec"
+	"path/filepath"
 	"regexp"
-	"strings"
 	"testing"
 
 	"go.yaml.in/yaml/v3"
@@ -21,8 +21,7 @@ const (
 
 type alertRule struct {
 	Alert, Expr string
-	Labels      struct{ Severity string }
-	Annotations struct{ Summary string }
+	Annotations struct{ Summary, Description string }
 }
 
 func contentOf(t *testing.T, path string) []byte {
@@ -46,15 +45,26 @@ func readAlerts(t *testing.T) (rules []alertRule) {
 	return rules
 }
 
+// TestAlertsFire runs the cases against the rules without their descriptions. promtool compares all annotations, so each
+// case would otherwise have to repeat one.
 func TestAlertsFire(t *testing.T) {
 	testenv.Programs(t, "promtool")
 	t.Parallel()
-	if out, err := exec.Command("promtool", "test", "rules", alertCasesFile).CombinedOutput(); err != nil {
-		t.Errorf("%v\n%s", err, out)
+	description := regexp.MustCompile(`(?m)^ {10}description: .*\n(?: {12}.*\n)*`)
+	dir := t.TempDir()
+	for _, path := range []string{alertsFile, alertCasesFile} {
+		if err := os.WriteFile(filepath.Join(dir, filepath.Base(path)), description.ReplaceAll(contentOf(t, path), nil), 0o600); err != nil {
+			t.Fatal(err)
+		}
+	}
+	for _, args := range [][]string{{"check", "rules", alertsFile}, {"test", "rules", filepath.Join(dir, filepath.Base(alertCasesFile))}} {
+		if out, err := exec.Command("promtool", args...).CombinedOutput(); err != nil {
+			t.Errorf("%v\n%s", err, out)
+		}
 	}
 }
 
-// TestAlertsAreComplete checks that each alert has a paragraph, a case that fires it, and one that does not.
+// TestAlertsAreComplete checks that each alert has its texts, a case that fires it, and one that does not.
 func TestAlertsAreComplete(t *testing.T) {
 	var file struct {
 		Tests []struct {
@@ -78,19 +88,16 @@ func TestAlertsAreComplete(t *testing.T) {
 			}
 		}
 	}
-	docs := string(contentOf(t, "../docs/alerts.md"))
-	for _, name := range regexp.MustCompile(`\bOnced[A-Z]\w+`).FindAllString(docs, -1) {
+	for _, name := range regexp.MustCompile(`\bOnced[A-Z]\w+`).FindAllString(string(contentOf(t, alertsFile)), -1) {
 		mentioned[name] = true
 	}
 	for _, r := range readAlerts(t) {
 		delete(mentioned, r.Alert)
-		_, section, _ := strings.Cut(strings.ToLower(docs), "\n## "+r.Labels.Severity+"\n")
-		section, _, _ = strings.Cut(section, "\n## ")
 		for what, ok := range map[string]bool{
-			"summary":                      r.Annotations.Summary != "",
-			"case that fires it":           fires[r.Alert],
-			"case that does not fire it":   silent[r.Alert],
-			"paragraph under its severity": regexp.MustCompile(`(?i)\n### ` + r.Alert + `\n\n[^#\n]`).MatchString(section),
+			"summary":                    r.Annotations.Summary != "",
+			"description":                r.Annotations.Description != "",
+			"case that fires it":         fires[r.Alert],
+			"case that does not fire it": silent[r.Alert],
 		} {
 			if !ok {
 				t.Errorf("%s has no %s", r.Alert, what)
@@ -98,6 +105,6 @@ func TestAlertsAreComplete(t *testing.T) {
 		}
 	}
 	for name := range mentioned {
-		t.Errorf("%s is documented or tested, but has no rule", name)
+		t.Errorf("%s is mentioned or tested, but has no rule", name)
 	}
 }

@@ -88,7 +88,7 @@ func New(o Options) *Metrics {
 			onced.CodeGuardInProgress:   byTenant("onced_guard_in_progress_total", "Reserves that a guard refused because another key was running."),
 			onced.CodeGuardUnknown:      byTenant("onced_guard_unknown_total", "Reserves that a guard refused because the outcome of another key was unknown."),
 			onced.CodeGuardDone:         byTenant("onced_guard_already_done_total", "Reserves that a guard refused because another key had succeeded."),
-			onced.CodePending:           byTenant("onced_pending_total", "Reserves that were refused because their named operation was running or stopped."),
+			onced.CodePending:           byTenant("onced_pending_total", "Reserves that were refused because their named operation had not ended."),
 			onced.CodePaymentCanceled:   byTenant("onced_payment_canceled_total", "Reserves of a payment step that were refused because its resumed operation must no longer pay."),
 		},
 		failed: register.NewCounter(prometheus.CounterOpts{
@@ -99,20 +99,20 @@ func New(o Options) *Metrics {
 		}),
 		requests:   histogram("onced_request_duration_seconds", "Duration of HTTP API calls, including waits.", "call", "outcome"),
 		operations: counter("onced_batch_operations_total", "Operations in batches. onced_request_duration_seconds counts the batch as one call.", "call", "outcome"),
-		gateway:    histogram("onced_gateway_request_duration_seconds", "Time until the gateway had a response, including the upstream's time, by the route's match.", "route", "outcome"),
-		probes:     counter("onced_gateway_probes_total", "Lookups at the upstream for operations whose outcome was unknown, by the route's match.", "route", "result"),
-		differing:  counter("onced_gateway_differing_replays_total", "Requests that were replayed although they differ from the first one outside only_fields, by the route's match.", "route"),
+		gateway:    histogram("onced_gateway_request_duration_seconds", "Time until the gateway had a response, including the service's time. The outcome is passed, executed, replayed, in_progress, conflict, released, unknown, accepted, guarded, or refused.", "route", "outcome"),
+		probes:     counter("onced_gateway_probes_total", "Lookups at the service. The result is found, not_found, too_early, ambiguous, or failed.", "route", "result"),
+		differing:  counter("onced_gateway_differing_replays_total", "Requests that were replayed although they differ from the first one outside only_fields.", "route"),
 		inFlight: register.NewGaugeVec(prometheus.GaugeOpts{
-			Name: "onced_gateway_under_way", Help: "Requests in flight to the upstream, by the route's match.",
+			Name: "onced_gateway_under_way", Help: "Requests in flight to the service.",
 		}, []string{"route"}),
-		overloaded: counter("onced_gateway_overloaded_total", "Requests that the gateway refused because of a limit, before anything was executed, by the route's match.", "route", "reason"),
+		overloaded: counter("onced_gateway_overloaded_total", "Requests that the gateway refused because of a limit, before anything ran. The reason is max_concurrent, max_body_memory, or slow_body.", "route", "reason"),
 		bodyBytes: register.NewGauge(prometheus.GaugeOpts{
 			Name: "onced_gateway_body_bytes", Help: "Memory that the gateway uses for the bodies of requests and responses.",
 		}),
-		suspected: byTenant("onced_suspected_key_regeneration_total", "Operations whose payload was recently sent with another key of the same tenant. The client may be creating a new key for every retry."),
-		blobs:     counter("onced_gateway_blobs_total", "Large responses that are stored outside of their records, by event.", "event"),
+		suspected: byTenant("onced_suspected_key_regeneration_total", "Operations whose payload was recently sent with another key of the same account. The client may be creating a new key for every retry."),
+		blobs:     counter("onced_gateway_blobs_total", "Large responses, which are stored outside their records. The event is kept, not_kept, replayed, missing, damaged, unreadable, or swept.", "event"),
 
-		redisCommands: counter("onced_redis_commands_total", "Commands of Redis clients. The outcome is ok, unknown, or the code of the error.", "command", "outcome"),
+		redisCommands: counter("onced_redis_commands_total", "Commands of Redis clients. The outcome is 'ok', 'unknown', or the code of the error.", "command", "outcome"),
 		redisConnections: register.NewGauge(prometheus.GaugeOpts{
 			Name: "onced_redis_connections", Help: "Connections of Redis clients.",
 		}),

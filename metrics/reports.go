@@ -19,19 +19,19 @@ type reportCollector struct {
 
 // GatewayCounts returns a collector for what the gateway of this process has counted.
 func GatewayCounts(totals func() onced.Reported) prometheus.Collector {
-	return newReportCollector("onced_gateway_observed_total", "onced_gateway_unmatched_total", "at this gateway", totals)
+	return newReportCollector("onced_gateway_observed_total", "onced_gateway_unmatched_total", "as counted by this gateway", totals)
 }
 
 // ReportedCounts returns a collector for what all gateways and middleware have reported to this node.
 func ReportedCounts(totals func() onced.Reported) prometheus.Collector {
-	return newReportCollector("onced_observed_total", "onced_unmatched_total", "that gateways and middleware have reported to this node", totals)
+	return newReportCollector("onced_observed_total", "onced_unmatched_total", "as gateways and middleware have reported them to this node", totals)
 }
 
 func newReportCollector(observed, unmatched, where string, totals func() onced.Reported) reportCollector {
 	return reportCollector{
-		observed: prometheus.NewDesc(observed, "Requests "+where+" whose route only observes, by what would have happened. "+
-			"The result unrecorded counts keys that could not be recorded.", []string{"route", "result"}, nil),
-		unmatched: prometheus.NewDesc(unmatched, "Write requests "+where+" that had an Idempotency-Key, but matched no route.", []string{"request"}, nil),
+		observed: prometheus.NewDesc(observed, "Requests on routes that only observe, "+where+". The result says what would have happened, "+
+			"or is 'unrecorded' if the key could not be recorded.", []string{"route", "result"}, nil),
+		unmatched: prometheus.NewDesc(unmatched, "Write requests that had an Idempotency-Key but matched no route, "+where+".", []string{"request"}, nil),
 		totals:    totals,
 	}
 }

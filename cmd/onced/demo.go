@@ -19,8 +19,13 @@ type demoCommand struct {
 	Repeats     int           `default:"4000" placeholder:"N" help:"Number of repeated requests (${default})."`
 	Charge      time.Duration `default:"30ms" placeholder:"DURATION" help:"How long the payment provider takes for a charge (${default})."`
 	Concurrency int           `default:"64" placeholder:"N" help:"Number of concurrent clients (${default})."`
-	Kill        bool          `help:"Kill the leader of the cluster halfway."`
-	Keep        bool          `help:"Keep the cluster running at the end, until Ctrl-C."`
+	Kill        bool          `help:"Kill the leader of the cluster halfway through, and restart it."`
+	Keep        bool          `help:"Continue with about 100 payments per second until Ctrl-C. A node that you kill restarts after 10 seconds."`
+}
+
+// Help returns the details for --help.
+func (*demoCommand) Help() string {
+	return "The demo runs three nodes with gateways as processes on loopback. The exit code is 1 if a payment through onced was charged twice."
 }
 
 // Run runs the demo. The nodes run the same binary.

@@ -5,13 +5,10 @@ import (
 	"maps"
 	"os"
 	"path/filepath"
-	"reflect"
 	"regexp"
 	"slices"
 	"strings"
 	"testing"
-
-	"github.com/onced/onced/cmd/onced/internal/config"
 )
 
 // root is the repository's root directory.
@@ -70,19 +67,6 @@ func TestIndex(t *testing.T) {
 		page, inDocs := strings.CutPrefix(path, root+"/docs/")
 		if inDocs && page != "README.md" && !strings.Contains(index, "]("+page+")") {
 			t.Errorf("docs/README.md does not link to %s", page)
-		}
-	}
-}
-
-// TestSettingsAreDocumented looks for the name of every setting on the pages that have a table of flags.
-func TestSettingsAreDocumented(t *testing.T) {
-	docs := pagesWith(t, "\n| Flag of `onced ")
-	for _, settings := range []reflect.Type{reflect.TypeFor[config.Serve](), reflect.TypeFor[config.Gateway]()} {
-		for _, field := range reflect.VisibleFields(settings) {
-			flag, key := field.Tag.Get("name"), field.Tag.Get("yaml")
-			if flag != "" && !strings.Contains(docs, "`--"+flag+"`") && !strings.Contains(docs, "`"+key+"`") {
-				t.Errorf("--%s is not documented", flag)
-			}
 		}
 	}
 }

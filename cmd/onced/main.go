@@ -28,17 +28,17 @@ type commands struct {
 	Gateway gatewayCommand `cmd:"" group:"Run onced" help:"Run a gateway without a node, next to the service that it protects."`
 	Verify  verifyCommand  `cmd:"" group:"Run onced" help:"Check a configuration file, and test its gateway and service with a sample request."`
 	Secret  secretCommand  `cmd:"" group:"Run onced" help:"Create or rotate the secret that the nodes of a cluster share."`
-	Token   tokenCommand   `cmd:"" group:"Run onced" help:"Create, list, and revoke tokens for the API."`
+	Token   tokenCommand   `cmd:"" group:"Run onced" help:"Create, list, and revoke API tokens."`
 
 	Status  statusCommand      `cmd:"" group:"Operate a cluster" help:"Show the health of the cluster and the state of its nodes."`
 	Doctor  doctorCommand      `cmd:"" group:"Operate a cluster" help:"Check the machines and settings of the nodes, and say what to change."`
 	Keys    keyscmd.Command    `cmd:"" group:"Operate a cluster" help:"Inspect records, settle unknown outcomes, and delete records."`
 	Routes  routesCommand      `cmd:"" group:"Operate a cluster" help:"List the routes of the gateways, and accept changes that hide live keys."`
-	Gap     gapCommand         `cmd:"" group:"Operate a cluster" help:"End the period in which routes ask their service before they run a key."`
+	Gap     gapCommand         `cmd:"" group:"Operate a cluster" help:"End a gap, the period in which routes look up each new key before they run it."`
 	Members membersCommand     `cmd:"" group:"Operate a cluster" help:"List, add, and remove nodes."`
 	Move    moveCommand        `cmd:"" group:"Operate a cluster" help:"Let a stopped node start at a new address, with its data."`
 	Upgrade upgradeCommand     `cmd:"" group:"Operate a cluster" help:"Prepare a rolling upgrade."`
-	Migrate migrateCommand     `cmd:"" group:"Operate a cluster" help:"Convert the data directory of a stopped node from the first release."`
+	Migrate migrateCommand     `cmd:"" group:"Operate a cluster" help:"Convert the data directory of a stopped node from release 0.1.0."`
 	Backup  backupCommand      `cmd:"" group:"Operate a cluster" help:"Save all records to a file."`
 	Import  transfercmd.Import `cmd:"" group:"Operate a cluster" help:"Copy idempotency keys from Redis, PostgreSQL, or a file."`
 	Export  transfercmd.Export `cmd:"" group:"Operate a cluster" help:"Write all keys to a file as JSON lines."`
@@ -81,11 +81,7 @@ func run(a *cli.App, args []string) int {
 		args = append(args[1:], "--help")
 	}
 	log.SetOutput(a.Guard(a.Stderr)) // Libraries use the standard logger.
-	parser, err := kong.New(&commands{}, append(config.FlagSpellings(),
-		kong.Name("onced"), kong.Description(description), kong.DefaultEnvars("ONCED"),
-		kong.ConfigureHelp(kong.HelpOptions{Compact: true}),
-		kong.ValueFormatter(func(v *kong.Value) string { return v.Help }), // without the environment variables
-	)...)
+	parser, err := newParser(&commands{})
 	if err != nil {
 		return a.Exit(err)
 	}
@@ -94,6 +90,14 @@ func run(a *cli.App, args []string) int {
 		return a.Exit(cli.Refuse(err))
 	}
 	return a.Exit(parsed.Run(a, parsed))
+}
+
+func newParser(grammar any) (*kong.Kong, error) {
+	return kong.New(grammar, append(config.FlagSpellings(),
+		kong.Name("onced"), kong.Description(description), kong.DefaultEnvars("ONCED"),
+		kong.ConfigureHelp(kong.HelpOptions{Compact: true}),
+		kong.ValueFormatter(func(v *kong.Value) string { return v.Help }), // without the environment variables
+	)...)
 }
 
 // serverProcess returns the environment of a server that writes to log.

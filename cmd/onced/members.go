@@ -43,7 +43,7 @@ func (c *membersList) Run(a *cli.App) error {
 type membersAdd struct {
 	cli.ClusterFlags
 	ID      string `arg:"" help:"The new node's --node-id."`
-	Address string `arg:"" help:"HOST:PORT at which the other nodes reach its cluster port."`
+	Address string `arg:"" help:"HOST:PORT at which the other nodes reach the new node's cluster port."`
 }
 
 // Run adds a member.
@@ -72,7 +72,7 @@ func (c *membersAdd) Run(a *cli.App) error {
 type membersRemove struct {
 	cli.ClusterFlags
 	ID     string `arg:"" help:"Name of the node to remove."`
-	Force  bool   `help:"Remove it even if no majority of the remaining nodes responds. The cluster then stops until one does."`
+	Force  bool   `help:"Remove the node even if no majority of the remaining nodes responds. The cluster then stops until a majority does."`
 	Reason string `placeholder:"TEXT" help:"Reason for the audit log."`
 }
 

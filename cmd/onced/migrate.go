@@ -11,13 +11,13 @@ import (
 
 type migrateCommand struct {
 	DataDir    string `placeholder:"DIR" help:"Data directory of the stopped node."`
-	TokensFile string `placeholder:"FILE" help:"Tokens file of the node. Its operator tokens get the roles operator,admin,backup."`
+	TokensFile string `placeholder:"FILE" help:"Tokens file of the node. Its tokens with the role operator also get the roles admin and backup."`
 	DryRun     bool   `help:"Show what would change, and change nothing."`
 }
 
 // Help returns the details for --help.
 func (*migrateCommand) Help() string {
-	return "The first release is commit 1021528, whose onced version prints \"log format 1\". Stop all nodes, and run this " +
+	return "In release 0.1.0, onced version prints 'log format 1'. Stop all nodes, and run this " +
 		"command for each one. It keeps the old files until it has succeeded. After an interruption, run it again."
 }
 

@@ -14,7 +14,7 @@ import (
 type offlineFlags struct {
 	DataDir string `required:"" placeholder:"DIR" help:"Data directory of the node."`
 	NodeID  string `required:"" placeholder:"NAME" help:"Name of the node."`
-	Address string `name:"cluster-advertise" default:"127.0.0.1:8481" placeholder:"HOST:PORT" help:"Address at which other nodes reach it. The node corrects the address when it becomes the leader (${default})."`
+	Address string `name:"cluster-advertise" default:"127.0.0.1:8481" placeholder:"HOST:PORT" help:"Address at which other nodes reach this node. The node corrects the address when it becomes the leader (${default})."`
 	cli.KeyFileFlag
 }
 

@@ -22,7 +22,7 @@ import (
 type restoreCommand struct {
 	offlineFlags
 	File string `arg:"" optional:"" help:"Backup file to restore, or - for standard input. For a directory, restore its newest scheduled backup."`
-	From string `placeholder:"CONFIG" help:"Take the backup from backup_s3 or backup_dir in this configuration file, and its key from encryption_key_file. Without <file>, take the newest one."`
+	From string `placeholder:"CONFIG" help:"Take the backup from backup_s3 or backup_dir in this configuration file, and its key from encryption_key_file. Without FILE, take the newest one."`
 }
 
 // find returns the location and the name of the backup.

@@ -21,8 +21,8 @@ import (
 type secretCommand struct {
 	File      string `arg:"" help:"File to create or to rotate. An existing secret is never overwritten."`
 	AddNew    bool   `xor:"step" env:"-" group:"Rotation" help:"Add a new secret to a cluster_secret_file or a notify_secret_file, next to the old one."`
-	RemoveOld bool   `xor:"step" env:"-" group:"Rotation" help:"Remove the old secret, if all members of the cluster at --nodes have the new one."`
-	Force     bool   `group:"Rotation" help:"Do not check the file or ask the cluster. After --remove-old, a node without the new secret then cannot connect."`
+	RemoveOld bool   `xor:"step" env:"-" group:"Rotation" help:"Remove the old secret, if all nodes of the cluster at --nodes have the new one."`
+	Force     bool   `group:"Rotation" help:"Do not check the file or the cluster. After --remove-old, a node without the new secret then cannot connect."`
 	cli.ClusterFlags
 }
 

@@ -19,14 +19,15 @@ import (
 )
 
 type statusCommand struct {
-	Ready        bool `help:"Only check whether each node in --nodes is ready. The exit code is 1 unless all are. No token is required."`
+	Ready        bool `help:"Only check whether each node in --nodes is ready. The exit code is 1 unless all are. No API token is required."`
 	Certificates bool `help:"Also list the certificates that each node uses."`
 	cli.ClusterFlags
 }
 
 // Help returns the details for --help.
 func (*statusCommand) Help() string {
-	return "The exit code is 0 if the cluster is healthy, 3 if it is degraded, and 1 if it has no majority or no node responds."
+	return "The output begins with 'healthy' (exit code 0), 'degraded:' (3), or 'NO MAJORITY:' (1). The exit code is also 1 if no node responds. " +
+		"With --output json, the output has the fields of 'GET /v1/cluster'."
 }
 
 // Run prints the health of the cluster, followed by its members.

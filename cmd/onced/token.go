@@ -8,11 +8,11 @@ import (
 )
 
 type tokenCommand struct {
-	Create  tokenCreateCommand  `cmd:"" help:"Create a token in a running cluster, and print it."`
-	List    tokenListCommand    `cmd:"" help:"Show the tokens in the cluster."`
-	Revoke  tokenRevokeCommand  `cmd:"" help:"Revoke tokens in the cluster. They stop working on all nodes within a second."`
-	Confirm tokenConfirmCommand `cmd:"" help:"Let tokens work again that a restore or a recovery has suspended."`
-	New     tokenNewCommand     `cmd:"" help:"Create a token for the tokens file. The first line of the output is the token, the second is its line for the file."`
+	Create  tokenCreateCommand  `cmd:"" help:"Create an API token in a running cluster, and print it."`
+	List    tokenListCommand    `cmd:"" help:"Show the API tokens in the cluster."`
+	Revoke  tokenRevokeCommand  `cmd:"" help:"Revoke API tokens in the cluster. They stop working on all nodes within a second."`
+	Confirm tokenConfirmCommand `cmd:"" help:"Reactivate API tokens that a restore or a recovery has suspended."`
+	New     tokenNewCommand     `cmd:"" help:"Create an API token for the tokens file. The first line of the output is the token, the second is its line for the file."`
 }
 
 type tokenNewCommand struct {

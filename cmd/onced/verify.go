@@ -23,19 +23,19 @@ type verifyCommand struct {
 	URL    string `arg:"" optional:"" help:"Where the sample request goes: the gateway of a staging service. Without it, only the file is checked."`
 	Config string `required:"" placeholder:"FILE" help:"The configuration file of the node or the gateway."`
 	Yes    bool   `help:"Do not ask for confirmation."`
-	Output string `enum:"table,json" default:"table" placeholder:"FORMAT" help:"table or json (${default})."`
+	Output string `enum:"table,json" default:"table" placeholder:"FORMAT" help:"Format of the output: table or json (${default})."`
 
-	Request      string   `group:"Sample request" short:"X" default:"POST" placeholder:"METHOD" help:"Its method (${default})."`
-	Header       []string `group:"Sample request" short:"H" sep:"none" placeholder:"'NAME: VALUE'" help:"A header, or @FILE with one in each line. Can be repeated."`
-	Data         []string `group:"Sample request" short:"d" xor:"body" sep:"none" placeholder:"BODY" help:"Its body, or @FILE. The default Content-Type is that of a form, and several are joined with &."`
-	JSON         string   `group:"Sample request" name:"json" xor:"body" placeholder:"BODY" help:"Like --data, with Content-Type: application/json."`
+	Request      string   `group:"Sample request" short:"X" default:"POST" placeholder:"METHOD" help:"Method of the sample request (${default})."`
+	Header       []string `group:"Sample request" short:"H" sep:"none" placeholder:"'NAME: VALUE'" help:"Header of the sample request, or @FILE with a header on each line. Can be repeated."`
+	Data         []string `group:"Sample request" short:"d" xor:"body" sep:"none" placeholder:"BODY" help:"Body of the sample request, or @FILE. Several values are joined with &. The default Content-Type is that of a form."`
+	JSON         string   `group:"Sample request" name:"json" xor:"body" placeholder:"BODY" help:"Like --data, with 'Content-Type: application/json'."`
 	OtherAccount []string `group:"Sample request" sep:"none" placeholder:"'NAME: VALUE'" help:"A header that differs for a second account, or @FILE. Can be repeated."`
 	OtherURL     string   `group:"Sample request" name:"other-url" placeholder:"URL" help:"The second account's URL, if the path names the account."`
 	Order        []string `group:"Sample request" sep:"none" placeholder:"VALUE" help:"An unpaid order for {order}, if the route has a guard. Repeat it for each operation."`
 
 	Upstream string        `group:"Connection" placeholder:"URL" help:"The service's address from this machine (upstream in the file)."`
 	CA       string        `group:"Connection" name:"ca" placeholder:"FILE" help:"Certificate authorities for an https:// gateway, in PEM (the system's)."`
-	Watch    time.Duration `group:"Connection" default:"10s" placeholder:"DURATION" help:"How long after probe_after a missing operation is still looked up (${default})."`
+	Watch    time.Duration `group:"Connection" default:"10s" placeholder:"DURATION" help:"How long after lookup_after the command keeps looking up an operation that was not found (${default})."`
 }
 
 // Help returns the details for --help.
@@ -43,7 +43,7 @@ func (*verifyCommand) Help() string {
 	return "With a URL, the command causes real operations, which it lists before it asks for confirmation:\n\n" +
 		"  onced verify --config onced.yaml http://127.0.0.1:8080/charge --json '{\"amount\":100}' \\\n" +
 		"    -H 'X-Account: test-1' --other-account 'X-Account: test-2'\n\n" +
-		"It sets the key's header itself. In the sample, {key} stands for a UUID and {number} for 15 digits, both new for each operation. " +
+		"The command sets the key's header itself. In the sample, {key} stands for a UUID and {number} for 15 digits, both new for each operation. " +
 		"For a route with a guard, write {order} for its value: that is the next --order, or 15 new digits.\n\n" +
 		"The exit code is 0 if all checks pass, 3 if some have warnings or were skipped, 1 if there are errors, and 2 if the file or a flag is invalid."
 }

@@ -55,7 +55,7 @@ func (b *Board) List() []onced.Finding {
 	return slices.Clone(b.list)
 }
 
-var gauge = prometheus.NewDesc("onced_finding", "1 while this process reports a problem of this kind.", []string{"kind"}, nil)
+var gauge = prometheus.NewDesc("onced_finding", "1 while this process reports a problem of this kind. Each kind has an alert.", []string{"kind"}, nil)
 
 // Describe implements prometheus.Collector.
 func (b *Board) Describe(descs chan<- *prometheus.Desc) { descs <- gauge }

@@ -32,9 +32,9 @@ type ClusterFlags struct {
 	Nodes     string `default:"http://127.0.0.1:8480" placeholder:"URL,..." group:"Connection" help:"API addresses of the nodes, in the order in which they are tried (${default})."`
 	ClusterID string `name:"cluster-id" placeholder:"ID" group:"Connection" help:"The cluster's ID, from onced status. With it, the command never uses another cluster, not even a restored one."`
 	CA        string `name:"ca" placeholder:"FILE" group:"Connection" help:"Certificate authorities for https:// nodes, in PEM (the system's)."`
-	Token     string `placeholder:"TOKEN" group:"Connection" help:"Token for the API. Set ONCED_TOKEN instead, because other users can see a command's flags."`
-	Tenant    string `placeholder:"NAME" group:"Connection" help:"Tenant, if the token does not determine it."`
-	Output    string `enum:"table,json" default:"table" placeholder:"FORMAT" group:"Connection" help:"table or json (${default})."`
+	Token     string `placeholder:"TOKEN" group:"Connection" help:"API token. Set ONCED_TOKEN instead, because other users can see a command's flags."`
+	Tenant    string `placeholder:"NAME" group:"Connection" help:"Tenant, if the API token does not determine it."`
+	Output    string `enum:"table,json" default:"table" placeholder:"FORMAT" group:"Connection" help:"Format of the output: table or json (${default})."`
 
 	bound bool   // the cluster is chosen
 	named string // the value of wire.ClusterHeader in each call, or ""

@@ -16,12 +16,12 @@ import (
 
 type keysAllow struct {
 	Key   *string `arg:"" optional:"" help:"The key that blocks, without quotes or percent-encoding. Without it, --label finds the keys."`
-	Scope string  `placeholder:"NAME" help:"Scope of KEY, such as 'POST /charge' (the default scope)."`
+	Scope string  `placeholder:"NAME" help:"Scope of KEY, such as 'POST /charge'. Without it, the key is in the default scope."`
 	Label string  `placeholder:"[NAME=]VALUE" help:"Instead of KEY, all keys that block this value, such as order=A-1042."`
 	Guard string  `placeholder:"NAME" help:"With --label, the name of the guard, which is usually its route, or pays:payment. It is required if several guards have the value."`
 	cli.ClusterFlags
 	Reason  string `required:"" placeholder:"TEXT" help:"Reason for the history and the audit log."`
-	IfToken uint64 `placeholder:"N" help:"Change KEY only if it still has this token. onced keys get shows the token."`
+	IfToken uint64 `placeholder:"N" help:"Change KEY only if it still has this fencing token, which onced keys get shows."`
 }
 
 // Help returns the details for --help.

@@ -20,7 +20,7 @@ import (
 
 type keysErase struct {
 	Key        *string `arg:"" optional:"" help:"The key, without quotes or percent-encoding."`
-	Scope      string  `placeholder:"NAME" help:"Scope of KEY, such as 'POST /charge' (the default scope). For a value of the Redis port in database 0, use onced:redis:0."`
+	Scope      string  `placeholder:"NAME" help:"Scope of KEY, such as 'POST /charge'. Without it, the key is in the default scope. For a value of the Redis port in database 0, use onced:redis:0."`
 	Label      string  `env:"-" placeholder:"[NAME=]VALUE" help:"Instead of KEY, all operations with this label, such as customer=c-17."`
 	Everything bool    `env:"-" help:"Instead of KEY, all records and Redis values of --tenant or --account."`
 	Account    string  `env:"-" placeholder:"NAME" help:"Instead of --tenant, the tenant that is derived from this account."` // ONCED_ACCOUNT is for imports.

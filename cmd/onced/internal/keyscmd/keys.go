@@ -31,7 +31,7 @@ type Command struct {
 // keyArgument identifies a record.
 type keyArgument struct {
 	Key   string `arg:"" help:"The key, without quotes or percent-encoding."`
-	Scope string `placeholder:"NAME" help:"Scope of the key, such as 'POST /charge' (the default scope)."`
+	Scope string `placeholder:"NAME" help:"Scope of the key, such as 'POST /charge'. Without it, the key is in the default scope."`
 }
 
 func (k *keyArgument) id(tenant string) (onced.ID, error) {
@@ -60,7 +60,8 @@ type keysGet struct {
 func (*keysGet) Help() string {
 	return "KEY can also be the plain ID that a gateway took the key from, such as evt_1. For a key of several parts, pass one " +
 		"part, or all of them with a space between them. If no record has exactly this key, the command searches the scopes and tenants. " +
-		"KEY can also be the number of an order, or one of its parts, if the route has pays or another guard."
+		"KEY can also be the number of an order, or one of its parts, if the route has 'pays' or another guard.\n\n" +
+		"The output includes the key's history, except with --output json. The exit code is 1 unless the command shows a record."
 }
 
 // Run prints a record.
@@ -214,7 +215,7 @@ type keysList struct {
 	cli.ClusterFlags
 	AllTenants bool    `help:"List the records of all tenants."`
 	State      string  `enum:",in_progress,completed,unknown,expired" default:"" placeholder:"STATE" help:"Only records in this state: in_progress, completed, unknown, or expired."`
-	Unfinished bool    `help:"Only operations with steps or a name that were interrupted."`
+	Unfinished bool    `help:"Only interrupted operations that have steps or a name."`
 	Label      string  `placeholder:"[NAME=]VALUE" help:"Only operations with this label, such as order=A-1042, in the order of time. Without --tenant, it searches all tenants. For a value with an equals sign and any name, use =VALUE."`
 	Account    string  `env:"-" placeholder:"NAME" help:"Only keys of the tenants that are derived from this account, in the order of time."` // ONCED_ACCOUNT is for imports.
 	Prefix     string  `placeholder:"TEXT" help:"Only keys that begin with this text."`

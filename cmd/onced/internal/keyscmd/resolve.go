@@ -27,10 +27,10 @@ type keysResolve struct {
 	Step  string  `placeholder:"NAME" help:"Settle this step of the operation KEY. Without KEY, select only the steps with this name."`
 	manyKeys
 	cli.ClusterFlags
-	Outcome  string   `required:"" enum:"completed,released" placeholder:"OUTCOME" help:"completed: the operation happened, and retries get the response. released: it did not happen, and the key is free."`
+	Outcome  string   `required:"" enum:"completed,released" placeholder:"OUTCOME" help:"completed: the operation happened, and retries get the response. released: it did not happen, so a retry runs it."`
 	Reason   string   `required:"" placeholder:"TEXT" help:"Reason for the history and the audit log."`
-	Force    bool     `help:"Resolve KEY even if its operation may still be running."`
-	IfToken  uint64   `placeholder:"N" help:"Resolve KEY only if it still has this token, so that a later attempt is not affected. onced keys get shows the token."`
+	Force    bool     `help:"Settle KEY even if its operation may still be running."`
+	IfToken  uint64   `placeholder:"N" help:"Settle KEY only if it still has this fencing token, so that a later attempt is not affected. onced keys get shows the token."`
 	Response string   `placeholder:"FILE" help:"Response of a completed operation: {\"status\":201,\"headers\":[[\"Name\",\"value\"]],\"body\":\"...\"}."`
 	Status   int      `placeholder:"N" help:"Status of the response, instead of --response."`
 	Header   []string `sep:"none" placeholder:"'NAME: VALUE'" help:"Header of the response, with --status. Can be repeated."`
@@ -46,9 +46,14 @@ type manyKeys struct {
 	Route      string        `group:"Many keys" placeholder:"ROUTE" help:"Only keys of this route, such as 'POST /charge'. onced keys list shows the routes."`
 	Prefix     string        `group:"Many keys" placeholder:"TEXT" help:"Only keys that begin with this text."`
 	OlderThan  time.Duration `group:"Many keys" placeholder:"DURATION" help:"Only keys whose outcome has been unknown for at least this long, such as 10m."`
-	From       string        `group:"Many keys" placeholder:"FILE" help:"Select keys from this file instead of the cluster: the output of 'onced keys list --output json'. - means standard input."`
+	From       string        `group:"Many keys" placeholder:"FILE" help:"Select keys from this file instead of the cluster: the output of 'onced keys list --output json'. For standard input, use -."`
 	DryRun     bool          `group:"Many keys" help:"Only show the selected keys."`
-	Yes        bool          `group:"Many keys" help:"Do not ask for confirmation. A single key needs it only if it belongs to the Redis port."`
+	Yes        bool          `group:"Many keys" help:"Do not ask for confirmation. For a single key, the command asks only if the key belongs to the Redis port."`
+}
+
+// Help returns the details for --help.
+func (*keysResolve) Help() string {
+	return "The exit code is 1 if a record could not be settled. The command is safe to repeat."
 }
 
 // Run settles one record or many.

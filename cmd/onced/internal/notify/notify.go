@@ -87,7 +87,7 @@ func New(c Config) *Notifier {
 		Name: "onced_notifications_waiting", Help: "Events that the receiver has not accepted yet. Only the leader counts them.",
 	}, func() float64 { return float64(n.waiting.Load()) })
 	deliveries := prometheus.NewCounterVec(prometheus.CounterOpts{
-		Name: "onced_notifications_total", Help: "Attempts to deliver an event, by outcome.",
+		Name: "onced_notifications_total", Help: "Attempts to deliver an event. The outcome is delivered or failed.",
 	}, []string{"outcome"})
 	n.delivered, n.failed = deliveries.WithLabelValues("delivered"), deliveries.WithLabelValues("failed")
 	c.Registry.MustRegister(enabled, waiting, deliveries)

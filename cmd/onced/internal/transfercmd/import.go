@@ -31,8 +31,8 @@ type Import struct {
 // conversionFlags describe how the entries of an application become records.
 type conversionFlags struct {
 	For               string `required:"" enum:"gateway,middleware,redis-port" placeholder:"TARGET" group:"Keys" help:"What will receive the retries: gateway, middleware, or redis-port."`
-	Config            string `placeholder:"FILE" group:"Keys" help:"The gateway's configuration, which determines tenants and scopes. For redis-port, a node's, with redis_in_flight."`
-	GatewaySecretFile string `placeholder:"FILE" group:"Keys" help:"Copy of the gateway's secret, for tenant: authorization or cookie:NAME (the file that --config names)."`
+	Config            string `placeholder:"FILE" group:"Keys" help:"The gateway's configuration, which determines tenants and scopes. For redis-port, pass a node's configuration with redis_in_flight."`
+	GatewaySecretFile string `placeholder:"FILE" group:"Keys" help:"Copy of the gateway's secret, for 'account: authorization' or 'account: cookie:NAME' (the file that --config names)."`
 	Account           string `env:"ONCED_ACCOUNT" placeholder:"NAME" group:"Keys" help:"Account of the entries that do not contain one."`
 	Request           string `placeholder:"'METHOD PATH'" group:"Keys" help:"Request of the entries that do not contain one."`
 	Scope             string `placeholder:"SCOPE" group:"Keys" help:"The middleware's scope, for the entries that do not contain one."`
@@ -143,7 +143,7 @@ func (c *importRedisCommand) Run(a *cli.App) error {
 type importPostgresCommand struct {
 	URL   string `arg:"" optional:"" env:"ONCED_SOURCE_URL" help:"postgres:// URL. If it has a password, set ONCED_SOURCE_URL instead."`
 	Table string `xor:"rows" required:"" placeholder:"NAME" group:"Keys" help:"Table with the columns key, response, status, and created_at."`
-	Query string `xor:"rows" required:"" placeholder:"SQL" group:"Keys" help:"Query that returns these columns, and optionally account, method, path, scope, expires_at, and the labels of the routes."`
+	Query string `xor:"rows" required:"" placeholder:"SQL" group:"Keys" help:"Query that returns the same columns as --table, and optionally account, method, path, scope, expires_at, and the labels of the routes."`
 	conversionFlags
 	importFlags
 }
@@ -210,7 +210,7 @@ func (c *importJSONLCommand) Run(a *cli.App) error {
 
 // importFlags are the flags of all sources.
 type importFlags struct {
-	DryRun      bool   `xor:"mode" help:"Read all entries and show how some of them are understood. It does not use the cluster."`
+	DryRun      bool   `xor:"mode" help:"Read all entries and show how some of them are understood. The cluster is not used."`
 	Resume      bool   `xor:"mode" help:"Continue an interrupted import instead of starting at the beginning."`
 	StateFile   string `default:"onced-import.json" placeholder:"FILE" help:"Where the import saves its position until it has ended (${default})."`
 	AllFailures bool   `help:"Show every entry that fails, instead of the first 20."`

@@ -1,0 +1,325 @@
+package main
+
+import (
+	"cmp"
+	"fmt"
+	"reflect"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/alecthomas/kong"
+	"go.yaml.in/yaml/v3"
+
+	"github.com/onced/onced/cmd/onced/internal/cli"
+	"github.com/onced/onced/cmd/onced/internal/config"
+	"github.com/onced/onced/lab/reference"
+)
+
+// TestReference checks the generated parts of the pages on commands, settings, and alerts.
+func TestReference(t *testing.T) {
+	m := manual{root: modelOf(t, &commands{}), connection: modelOf(t, &cli.ClusterFlags{}).Flags[1:]} // without --help
+	for _, c := range descendants(m.root) {
+		m.names = append(m.names, commandName(c))
+	}
+	t.Run("commands", m.checkCommands)
+	t.Run("settings", m.checkSettings)
+	t.Run("alerts", checkAlerts)
+}
+
+// manual renders the definitions of the command line as Markdown.
+type manual struct {
+	root       *kong.Node
+	connection []*kong.Flag // of all commands that use a running cluster
+	names      []string     // of all commands
+}
+
+// guides contains the page that explains when and how to use a command.
+var guides = map[string]string{
+	"serve": "cluster.md", "gateway": "gateway.md", "verify": "verify.md", "secret": "rotation.md#secrets", "token": "tokens.md",
+	"status": "cluster.md", "doctor": "cluster.md", "keys": "troubleshooting.md#a-key-is-stuck", "routes": "changes.md",
+	"gap": "changes.md#gaps", "members": "members.md", "move": "members.md#move-nodes", "upgrade": "upgrade.md", "migrate": "migrate.md",
+	"backup": "backup.md", "import": "import.md", "export": "import.md", "restore": "backup.md#restore-a-backup",
+	"recover": "backup.md#recover-from-a-lost-majority", "dev": "gateway.md#try-it",
+}
+
+func modelOf(t *testing.T, grammar any) *kong.Node {
+	t.Helper()
+	parser, err := newParser(grammar)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return parser.Model.Node
+}
+
+// descendants returns the commands below parent, each followed by its subcommands.
+func descendants(parent *kong.Node) (all []*kong.Node) {
+	for _, c := range parent.Children {
+		all = append(append(all, c), descendants(c)...)
+	}
+	return all
+}
+
+func commandName(c *kong.Node) string {
+	if c.Parent == nil {
+		return c.Name
+	}
+	return commandName(c.Parent) + " " + c.Name
+}
+
+func commandLink(c *kong.Node) string {
+	return fmt.Sprintf("[`%s`](#%s)", c.Name, strings.ReplaceAll(commandName(c), " ", "-"))
+}
+
+func (m manual) checkCommands(t *testing.T) {
+	var groups []string
+	rows := map[string][][]string{}
+	for _, c := range m.root.Children {
+		group, guide := c.Group.Title, ""
+		if rows[group] == nil {
+			groups, rows[group] = append(groups, group), [][]string{{group, "Purpose", "Guide"}}
+		}
+		if target, ok := guides[c.Name]; ok {
+			page, _, _ := strings.Cut(target, ".")
+			guide = fmt.Sprintf("[%s](%s)", page, target)
+		}
+		rows[group] = append(rows[group], []string{commandLink(c), m.markdown(c.Help), guide})
+	}
+	var overview, sections []string
+	for _, group := range groups {
+		overview = append(overview, reference.Table(rows[group]))
+		sections = append(sections, "## "+group)
+		for _, c := range m.root.Children {
+			if c.Group.Title == group {
+				sections = append(sections, m.command(c, nil)...)
+			}
+		}
+	}
+	const page = root + "/docs/commands.md"
+	reference.Check(t, page, "overview", strings.Join(overview, "\n"))
+	reference.Check(t, page, "connection", m.flagTable(nil, m.connection))
+	reference.Check(t, page, "commands", strings.Join(sections, "\n\n"))
+}
+
+// maxRepeatedFlags is the number of flags that a subcommand's table repeats from the first subcommand. With more, it links there.
+const maxRepeatedFlags = 4
+
+// command returns the paragraphs for c and its subcommands. They leave out the flags that c's parent has explained.
+func (m manual) command(c *kong.Node, explained []*kong.Flag) []string {
+	text := []string{strings.Repeat("#", 3+c.Depth()) + " " + commandName(c), m.markdown(c.Help)}
+	for paragraph := range strings.SplitSeq(c.Detail, "\n\n") {
+		if strings.HasPrefix(paragraph, "  ") {
+			text = append(text, "```text\n"+strings.ReplaceAll(paragraph[2:], "\n  ", "\n")+"\n```")
+		} else if paragraph != "" {
+			text = append(text, m.markdown(paragraph))
+		}
+	}
+	switch c.Target.Interface().(type) {
+	case serveCommand, moveCommand:
+		return append(text, "The flags are the [settings of a node](settings.md#settings-of-a-node).")
+	case gatewayCommand:
+		return append(text, "The flags are the [settings of a gateway](settings.md#settings-of-a-gateway).")
+	}
+
+	flags, subject := c.Flags, "The command takes"
+	if len(c.Children) > 1 {
+		flags, subject = c.Children[0].Flags, "Each subcommand takes"
+		var links []string
+		for _, sub := range c.Children {
+			flags, links = shared(flags, sub.Flags), append(links, commandLink(sub))
+		}
+		text = append(text, "Subcommands: "+strings.Join(links, ", ")+".")
+	}
+	own := without(flags, explained)
+	var takes []string
+	if len(without(m.connection, own)) == 0 {
+		own, takes = without(own, m.connection), append(takes, "the [connection flags](#connection-flags)")
+	}
+	var repeated string
+	if first := c.Parent.Children[0]; c != first && c.Parent != m.root && len(shared(own, first.Flags)) > maxRepeatedFlags {
+		repeated = fmt.Sprintf("The command also takes these flags of %s: %s.", commandLink(first), flagNames(shared(own, first.Flags)))
+		own = without(own, first.Flags)
+	}
+	table := m.flagTable(c.Positional, own)
+	if table != "" && (takes != nil || len(c.Children) > 0) {
+		takes = append(takes, "the following")
+	}
+	if takes != nil {
+		text = append(text, subject+" "+strings.Join(takes, " and ")+".")
+	}
+	if table != "" {
+		text = append(text, table)
+	}
+	if repeated != "" {
+		text = append(text, repeated)
+	}
+	for _, sub := range c.Children {
+		text = append(text, m.command(sub, flags)...)
+	}
+	return text
+}
+
+// without returns the flags that others does not have with the same meaning.
+func without(flags, others []*kong.Flag) []*kong.Flag {
+	return slices.DeleteFunc(slices.Clone(flags), func(f *kong.Flag) bool {
+		return slices.ContainsFunc(others, func(o *kong.Flag) bool { return o.Name == f.Name && o.Help == f.Help })
+	})
+}
+
+func shared(flags, others []*kong.Flag) []*kong.Flag { return without(flags, without(flags, others)) }
+
+func flagNames(flags []*kong.Flag) string {
+	var names []string
+	for _, f := range flags {
+		names = append(names, "`--"+f.Name+"`")
+	}
+	return strings.Join(names, ", ")
+}
+
+// flagTable returns "" if there is nothing to list.
+func (m manual) flagTable(arguments []*kong.Positional, flags []*kong.Flag) string {
+	rows := [][]string{{"Flag", "Description"}}
+	for _, a := range arguments {
+		rows[0][0] = "Argument or flag"
+		name := strings.ToUpper(a.Name)
+		if a.IsSlice() {
+			name += "..."
+		}
+		if !a.Required {
+			name = "[" + name + "]"
+		}
+		rows = append(rows, []string{"`" + name + "`", m.markdown(a.Help)})
+	}
+	for _, f := range flags {
+		if f.Hidden {
+			continue
+		}
+		name := "--" + f.Name
+		if f.Short != 0 {
+			name = fmt.Sprintf("-%c, %s", f.Short, name)
+		}
+		if !f.IsBool() {
+			name += " " + f.PlaceHolder
+		}
+		help, fallback := m.splitDefault(f.Help)
+		switch {
+		case fallback != "":
+			help += " Default: " + fallback + "."
+		case f.Required && len(f.Xor) > 0:
+			others := slices.DeleteFunc(slices.Clone(flags), func(o *kong.Flag) bool { return o == f || !slices.Equal(o.Xor, f.Xor) })
+			help += " Required without " + flagNames(others) + "."
+		case f.Required:
+			help += " Required."
+		}
+		if len(f.Envs) == 0 {
+			help += " No environment variable."
+		}
+		rows = append(rows, []string{"`" + name + "`", help})
+	}
+	if len(rows) == 1 {
+		return ""
+	}
+	return strings.TrimSpace(reference.Table(rows))
+}
+
+func (m manual) markdown(help string) string { return reference.Help(help, m.names...) }
+
+var defaultInHelp = regexp.MustCompile(`^(.*) \(([^()]+)\)\.$`)
+
+// splitDefault returns a help text and the default at its end, both as Markdown. The default is "" if there is none.
+func (m manual) splitDefault(help string) (text, fallback string) {
+	match := defaultInHelp.FindStringSubmatch(help)
+	if match == nil {
+		return m.markdown(help), ""
+	}
+	text, fallback = m.markdown(match[1]+"."), match[2]
+	switch {
+	case fallback == "required":
+		return text + " Required.", ""
+	case strings.Contains(fallback, " ") || slices.Contains([]string{"off", "unlimited", "never"}, fallback):
+		return text, m.markdown(fallback)
+	}
+	return text, "`" + fallback + "`"
+}
+
+func (m manual) checkSettings(t *testing.T) {
+	const page = root + "/docs/settings.md"
+	header := []string{"Key and flag", "Default", "Description"}
+	groups, ofNode := map[string][][]string{}, map[string][]string{}
+	for _, field := range reflect.VisibleFields(reflect.TypeFor[config.Serve]()) {
+		if row := m.setting(t, field); row != nil {
+			group := cmp.Or(field.Tag.Get("group"), "General")
+			groups[group], ofNode[field.Name] = append(groups[group], row), row
+		}
+	}
+	for group, rows := range groups {
+		reference.Check(t, page, group, reference.Table(slices.Insert(rows, 0, header)))
+	}
+
+	rows, same := [][]string{header}, []string{}
+	for _, field := range reflect.VisibleFields(reflect.TypeFor[config.Gateway]()) {
+		switch row := m.setting(t, field); {
+		case row == nil:
+		case slices.Equal(row, ofNode[field.Name]):
+			same = append(same, strings.Fields(row[0])[0])
+		default:
+			rows = append(rows, row)
+		}
+	}
+	reference.Check(t, page, "onced gateway", reference.Table(rows)+"\nThese settings are the same as for a node: "+strings.Join(same, ", ")+".")
+}
+
+// setting returns the row for a field of the configuration, or nil if the field is not a setting. It reads the tags itself,
+// because the parser does not know the settings that exist only in the file.
+func (m manual) setting(t *testing.T, field reflect.StructField) []string {
+	key, flag := "`"+field.Tag.Get("yaml")+"`", "`--"+field.Tag.Get("name")+"`"
+	name := key + " " + flag
+	switch noKey, noFlag := key == "`-`", field.Tag.Get("kong") == "-"; {
+	case noKey && noFlag:
+		return nil
+	case noKey:
+		name = flag + " (not in the file)"
+	case noFlag:
+		name = key + " (only in the file)"
+	}
+	help, fallback := m.splitDefault(strings.ReplaceAll(field.Tag.Get("help"), "${default}", field.Tag.Get("default")))
+	if value := field.Tag.Get("default"); help == "" || value != "" && fallback != "`"+value+"`" {
+		t.Errorf("%s needs a help text, with its default in parentheses at the end", name)
+	}
+	if field.Type.Kind() == reflect.Bool {
+		fallback = "`false`"
+	}
+	return []string{name, cmp.Or(fallback, "none"), help}
+}
+
+func checkAlerts(t *testing.T) {
+	var file struct {
+		Groups []struct {
+			Rules []struct {
+				Alert, Expr, For string
+				Labels           struct{ Severity string }
+				Annotations      struct{ Summary, Description string }
+			}
+		}
+	}
+	if err := yaml.Unmarshal([]byte(readFile(t, root+"/deploy/alerts.yaml")), &file); err != nil {
+		t.Fatal(err)
+	}
+	label := regexp.MustCompile(`\{\{ \$labels\.(\w+) \}\}`)
+	bySeverity := map[string]string{}
+	for _, group := range file.Groups {
+		for _, r := range group.Rules {
+			when := "as soon as this holds"
+			if r.For != "" {
+				when = "when this has held for `" + r.For + "`"
+			}
+			bySeverity[r.Labels.Severity] += fmt.Sprintf("### %s\n\n**%s**\n\n%s\n\nThe alert fires %s:\n\n```promql\n%s\n```\n\n", r.Alert,
+				reference.Help(label.ReplaceAllString(r.Annotations.Summary, "'<$1>'")),
+				strings.ReplaceAll(r.Annotations.Description, "](docs/", "]("), when, strings.TrimSpace(r.Expr))
+		}
+	}
+	for severity, text := range bySeverity {
+		reference.Check(t, root+"/docs/alerts.md", severity, text)
+	}
+}
