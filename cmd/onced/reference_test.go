@@ -42,6 +42,19 @@ var guides = map[string]string{
 	"gap": "changes.md#gaps", "members": "members.md", "move": "members.md#move-nodes", "upgrade": "upgrade.md", "migrate": "migrate.md",
 	"backup": "backup.md", "import": "import.md", "export": "import.md", "restore": "backup.md#restore-a-backup",
 	"recover": "backup.md#recover-from-a-lost-majority", "dev": "gateway.md#try-it",
+	"keys get": "troubleshooting.md#was-this-customer-charged", "keys list": "guards.md#labels",
+	"keys resolve": "troubleshooting.md#a-key-is-stuck", "keys resume": "troubleshooting.md#a-named-operation-has-stopped",
+	"keys allow": "guards.md#allow-another-payment", "keys erase": "erasure.md",
+}
+
+// guideLink returns "" if the command has no guide.
+func guideLink(c *kong.Node) string {
+	target, ok := guides[strings.TrimPrefix(commandName(c), "onced ")]
+	if !ok {
+		return ""
+	}
+	page, _, _ := strings.Cut(target, "#")
+	return fmt.Sprintf("[%s](%s)", page, target)
 }
 
 func modelOf(t *testing.T, grammar any) *kong.Node {
@@ -76,15 +89,11 @@ func (m manual) checkCommands(t *testing.T) {
 	var groups []string
 	rows := map[string][][]string{}
 	for _, c := range m.root.Children {
-		group, guide := c.Group.Title, ""
+		group := c.Group.Title
 		if rows[group] == nil {
 			groups, rows[group] = append(groups, group), [][]string{{group, "Purpose", "Guide"}}
 		}
-		if target, ok := guides[c.Name]; ok {
-			page, _, _ := strings.Cut(target, ".")
-			guide = fmt.Sprintf("[%s](%s)", page, target)
-		}
-		rows[group] = append(rows[group], []string{commandLink(c), m.markdown(c.Help), guide})
+		rows[group] = append(rows[group], []string{commandLink(c), m.markdown(c.Help), guideLink(c)})
 	}
 	var overview, sections []string
 	for _, group := range groups {
@@ -108,6 +117,9 @@ const maxRepeatedFlags = 4
 // command returns the paragraphs for c and its subcommands. They leave out the flags that c's parent has explained.
 func (m manual) command(c *kong.Node, explained []*kong.Flag) []string {
 	text := []string{strings.Repeat("#", 3+c.Depth()) + " " + commandName(c), m.markdown(c.Help)}
+	if link := guideLink(c); link != "" && c.Parent != m.root { // The overview has the others.
+		text[1] += " See " + link + "."
+	}
 	for paragraph := range strings.SplitSeq(c.Detail, "\n\n") {
 		if strings.HasPrefix(paragraph, "  ") {
 			text = append(text, "```text\n"+strings.ReplaceAll(paragraph[2:], "\n  ", "\n")+"\n```")

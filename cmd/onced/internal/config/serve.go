@@ -80,7 +80,7 @@ type Serve struct {
 	LogLevel        string        `group:"Operations" name:"log-level" yaml:"log_level" placeholder:"LEVEL" default:"info" help:"Lowest level that is logged: debug, info, warn, or error (${default})."`
 	LogFormat       string        `group:"Operations" name:"log-format" yaml:"log_format" placeholder:"FORMAT" default:"text" help:"Format of the log: text or json (${default})."`
 
-	RedisInFlight marker.List     `kong:"-" group:"API" name:"redis-in-flight" yaml:"redis_in_flight" help:"Describes the Redis values that mark a running operation, so that onced can find stuck keys. See docs/redis.md."`
+	RedisInFlight marker.List     `kong:"-" group:"API" name:"redis-in-flight" yaml:"redis_in_flight" help:"Describes the Redis values that mark a running operation, so that onced can find stuck keys."`
 	Gateway       *gateway.Config `kong:"-" group:"Gateway" yaml:"gateway" help:"The service to protect, and its routes. Without this block, the node runs no gateway. See docs/routes.md."`
 
 	// Secrets is the content of ClusterSecretFile, and Secret its newest one. Without a file of its own, GatewaySecret is
