@@ -68,7 +68,7 @@ func TestNotMigrated(t *testing.T) {
 		s := ClusterStatus{NodeID: "n3", Leader: "n3", Members: []Member{old("n1"), second, {ID: "n3", Voter: true, Role: "leader"}}}
 		s.Assess(time.Now())
 		got := strings.Join(s.Problems, "\n")
-		if s.Health == Healthy || !strings.Contains(got, "n1 still runs the first release") || strings.Contains(got, "recover") || strings.Contains(got, "replace") {
+		if s.Health == Healthy || !strings.Contains(got, "n1 still runs onced 0.1.0") || strings.Contains(got, "recover") || strings.Contains(got, "replace") {
 			t.Errorf("%s:\n%s", s.Health, got)
 		}
 	}

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"fmt"
 	"log"
 	"runtime"
@@ -20,18 +21,20 @@ func (r *release) writeNotes() error {
 		r.version, changes, r.commit, runtime.Version()))
 }
 
-// changesOf returns the version's section of the changelog. It falls back to the unreleased changes.
+// changesOf returns the version's section of the changelog. It falls back to the first section, which has the newest changes.
 func changesOf(changelog string, v version) (string, error) {
+	var newest string
 	sections := map[string]string{}
 	for _, section := range strings.Split(changelog, "\n## ")[1:] {
 		heading, text, _ := strings.Cut(section, "\n")
 		name, _, _ := strings.Cut(heading, " ") // a date can follow
-		sections[strings.Trim(name, "[]v")] = strings.TrimSpace(text)
+		name = strings.Trim(name, "[]v")
+		sections[name], newest = strings.TrimSpace(text), cmp.Or(newest, name)
 	}
 	changes, ok := sections[string(v)]
 	if !ok {
-		log.Printf("      CHANGELOG.md has no section for %s, so the notes list the unreleased changes.", v)
-		changes = sections["Unreleased"]
+		log.Printf("      CHANGELOG.md has no section for %s, so the notes repeat the section %q.", v, newest)
+		changes = sections[newest]
 	}
 	if changes == "" {
 		return "", fmt.Errorf("CHANGELOG.md lists no changes for this release; add them under the heading \"## %s\"", v)

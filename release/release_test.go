@@ -24,4 +24,7 @@ func TestChangesOf(t *testing.T) {
 			t.Errorf("%s: got %q, %v, want %q", v, got, err, want)
 		}
 	}
+	if got, err := changesOf("# Changelog\n\n## 1.0.0\n\n- one\n\n## 0.3.0\n\n- three\n", "1.0.0-rc.1"); got != "- one" || err != nil {
+		t.Errorf("a prerelease: got %q, %v, want the newest section", got, err)
+	}
 }

@@ -19,7 +19,7 @@ import (
 // Errors of migrations.
 var (
 	// ErrNeedsMigration means that the first release, whose feature level is 1, has written the data.
-	ErrNeedsMigration = errors.New("it was written by the first release of onced and must be migrated")
+	ErrNeedsMigration = errors.New("it was written by onced 0.1.0 and must be migrated")
 	// ErrNoData means that a directory is not the data directory of a node.
 	ErrNoData = errors.New("is not the data directory of a node")
 )

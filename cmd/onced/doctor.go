@@ -17,6 +17,7 @@ import (
 	"github.com/onced/onced"
 	"github.com/onced/onced/cmd/onced/internal/cli"
 	"github.com/onced/onced/cmd/onced/internal/doctor"
+	"github.com/onced/onced/internal/releases"
 )
 
 type doctorCommand struct {
@@ -64,6 +65,10 @@ func collectFacts(ctx context.Context, survey cli.Survey) doctor.Facts {
 			d, errs[i] = diagnose(ctx, node)
 		}
 		for _, n := range d.Nodes {
+			// Only the status has the feature level, which identifies an older release.
+			if m := slices.IndexFunc(status.Members, cli.Named(n.NodeID)); m >= 0 && n.ClusterID == status.ClusterID {
+				n.Version = releases.Name(n.Version, status.Members[m].MaxFeatureLevel)
+			}
 			if !f.HasNode(n.ClusterID, n.NodeID) {
 				f.Nodes = append(f.Nodes, n)
 			}

@@ -38,7 +38,7 @@ type commands struct {
 	Members membersCommand     `cmd:"" group:"Operate a cluster" help:"List, add, and remove nodes."`
 	Move    moveCommand        `cmd:"" group:"Operate a cluster" help:"Let a stopped node start at a new address, with its data."`
 	Upgrade upgradeCommand     `cmd:"" group:"Operate a cluster" help:"Prepare a rolling upgrade."`
-	Migrate migrateCommand     `cmd:"" group:"Operate a cluster" help:"Convert the data directory of a stopped node from the first release."`
+	Migrate migrateCommand     `cmd:"" group:"Operate a cluster" help:"Convert the data directory of a stopped node from onced 0.1.0."`
 	Backup  backupCommand      `cmd:"" group:"Operate a cluster" help:"Save all records to a file."`
 	Import  transfercmd.Import `cmd:"" group:"Operate a cluster" help:"Copy idempotency keys from Redis, PostgreSQL, or a file."`
 	Export  transfercmd.Export `cmd:"" group:"Operate a cluster" help:"Write all keys to a file as JSON lines."`

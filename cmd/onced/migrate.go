@@ -17,8 +17,8 @@ type migrateCommand struct {
 
 // Help returns the details for --help.
 func (*migrateCommand) Help() string {
-	return "The first release is commit 1021528, whose onced version prints \"log format 1\". Stop all nodes, and run this " +
-		"command for each one. It keeps the old files until it has succeeded. After an interruption, run it again."
+	return "Only the data of onced 0.1.0 needs a migration. In that release, onced version prints \"log format 1\". " +
+		"Stop all nodes, and run this command for each one. It keeps the old files until it has succeeded. After an interruption, run it again."
 }
 
 // line returns the command as it is typed in a shell.
@@ -30,7 +30,7 @@ func (c migrateCommand) line() string {
 	return line
 }
 
-// Run migrates the directory and then the tokens file, because the first release cannot read the new roles.
+// Run migrates the directory and then the tokens file, because 0.1.0 cannot read the new roles.
 func (c *migrateCommand) Run(a *cli.App) (err error) {
 	if c.DataDir == "" && c.TokensFile == "" {
 		return cli.Refuse(errors.New("missing flags: --data-dir=DIR"))
@@ -48,7 +48,7 @@ func (c *migrateCommand) Run(a *cli.App) (err error) {
 		}
 		defer func() { err = errors.Join(err, dir.Close()) }()
 		if dir.State == store.MigrationUnneeded { // Its operator tokens never had the other rights.
-			fmt.Fprintf(a.Stdout, "%s is not from the first release and needs no migration. Nothing was changed.\n", c.DataDir)
+			fmt.Fprintf(a.Stdout, "%s is not from onced 0.1.0 and needs no migration. Nothing was changed.\n", c.DataDir)
 			return nil
 		}
 	}
@@ -84,7 +84,7 @@ func (c *migrateCommand) migrateDir(a *cli.App, m *store.Migration) error {
 		fmt.Fprintf(a.Stdout, "%s is already migrated.\n", c.DataDir)
 		return nil
 	case c.DryRun:
-		fmt.Fprintf(a.Stdout, "%s is from the first release, and must be migrated.\n", c.DataDir)
+		fmt.Fprintf(a.Stdout, "%s is from onced 0.1.0, and must be migrated.\n", c.DataDir)
 		return nil
 	}
 	switch err := m.Run(); {

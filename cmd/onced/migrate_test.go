@@ -61,7 +61,7 @@ func TestMigrate(t *testing.T) {
 	dryRun, migrate := strings.Fields(examples[0][1]), strings.Fields(examples[1][1])
 
 	expectRun(t, dryRun, exitDone, "ALL TENANTS", "limited to the tenant t0", "must be migrated", "Nothing was changed")
-	expectRun(t, serve, exitRefused, "first release", "for this node: onced migrate --data-dir", "--tokens-file")
+	expectRun(t, serve, exitRefused, "written by onced 0.1.0", "for this node: onced migrate --data-dir", "--tokens-file")
 	expectRun(t, migrate, exitDone, "ALL TENANTS", "Migrated "+dir, "Changed the roles")
 	expectRun(t, migrate, exitDone, "stays as it is", "already migrated")
 	if info, err := os.Lstat(file); err != nil || info.Mode() != 0o640 || !strings.HasPrefix(readFile(t, file), "# people\n") {

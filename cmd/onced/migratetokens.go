@@ -15,8 +15,8 @@ import (
 
 // tokensAdvice is printed when data of the first release was converted without its tokens.
 const tokensAdvice = `
-The operator tokens of the first release can no longer make backups or change
-members. If the nodes have a tokens file, run this command to allow it again:
+The operator tokens of onced 0.1.0 can no longer make backups or change members.
+If the nodes have a tokens file, run this command to allow it again:
 
   onced migrate --tokens-file FILE
 `

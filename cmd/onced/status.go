@@ -16,6 +16,7 @@ import (
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/cmd/onced/internal/cli"
+	"github.com/onced/onced/internal/releases"
 )
 
 type statusCommand struct {
@@ -132,6 +133,7 @@ func newStatusReport(survey cli.Survey) (r statusReport, ok bool) {
 		}
 	}
 	r.addNewerFields(statuses)
+	r.nameReleases()
 	slices.SortFunc(r.Members, func(a, b onced.Member) int { return cmp.Compare(a.ID, b.ID) })
 	if len(r.Problems) > 0 && r.Health == onced.Healthy {
 		r.Health = onced.Degraded
@@ -159,6 +161,22 @@ func (r *statusReport) addNewerFields(statuses []onced.ClusterStatus) {
 		}
 	}
 	r.AssessBackups(time.Now())
+}
+
+// nameReleases replaces the versions that older releases report with their names, also in the hint that lists them.
+func (r *statusReport) nameReleases() {
+	var names []string // pairs of a reported version and its name
+	for i, m := range r.Members {
+		r.Members[i].Version = releases.Name(m.Version, m.MaxFeatureLevel)
+		if m.Version != "" {
+			names = append(names, m.Version, r.Members[i].Version)
+		}
+	}
+	for i, hint := range r.Hints {
+		if strings.HasPrefix(hint, "the nodes run different versions") {
+			r.Hints[i] = strings.NewReplacer(names...).Replace(hint)
+		}
+	}
 }
 
 // knowledge rates how much a node knows about the cluster. The leader knows most. A node that cannot reach the others

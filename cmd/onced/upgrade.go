@@ -110,14 +110,14 @@ func checkUpgrade(s onced.ClusterStatus, node string) upgradeReport {
 	return r
 }
 
-// firstLevel is the feature level of the first release, which does not report it.
+// firstLevel is the feature level of 0.1.0, which does not report it.
 const firstLevel = 1
 
 // unknownReleases returns a problem unless the cluster and each member that responds have reported a feature level that this
 // binary can run beside.
 func unknownReleases(s onced.ClusterStatus) (problems []string) {
 	if s.FeatureLevel < fsm.BaseLevel {
-		return []string{"the cluster runs the first release of onced, which cannot be upgraded node by node: " +
+		return []string{"the cluster runs onced 0.1.0, which cannot be upgraded node by node: " +
 			"stop all nodes, and run onced migrate for each one"}
 	}
 	if err := fsm.CheckLevel(s.FeatureLevel); err != nil {

@@ -5,30 +5,36 @@ import (
 	"fmt"
 	"runtime"
 	"runtime/debug"
+	"strings"
 	"sync"
 
 	"github.com/onced/onced/cmd/onced/internal/cli"
 	"github.com/onced/onced/fsm"
+	"github.com/onced/onced/internal/releases"
 )
 
-// A release build sets these with -ldflags "-X main.version=v1.2.3 -X main.commit=...". Other builds use what the Go
-// toolchain has recorded.
+// A release build sets these with -ldflags "-X main.version=v1.2.3 -X main.commit=...". Other builds have the version
+// [releases.Current], and the commit that the Go toolchain has recorded.
 var version, commit string
 
 // build returns the version and the commit of this binary.
 var build = sync.OnceValues(func() (string, string) {
-	version, commit := version, commit
+	commit := commit
 	if info, ok := debug.ReadBuildInfo(); ok {
 		settings := map[string]string{}
 		for _, s := range info.Settings {
 			settings[s.Key] = s.Value
 		}
-		version, commit = cmp.Or(version, info.Main.Version), cmp.Or(commit, settings["vcs.revision"])
+		commit = cmp.Or(commit, settings["vcs.revision"])
+		// After go install without a tag, only the end of the module's pseudo-version names the commit.
+		if parts := strings.Split(info.Main.Version, "-"); len(parts) == 3 {
+			commit = cmp.Or(commit, parts[2])
+		}
 		if settings["vcs.modified"] == "true" {
 			commit += " with changes"
 		}
 	}
-	return cmp.Or(version, "unknown"), cmp.Or(commit, "unknown")
+	return cmp.Or(version, releases.Current), cmp.Or(commit, "unknown")
 })
 
 type versionCommand struct{}

@@ -12,14 +12,13 @@ import (
 
 const (
 	nodeURLs  = "http://n1:8480,http://n2:8480,http://n3:8480"
-	nodeFiles = "/etc/onced/{secret,gateway-secret,tokens} /root/env"
+	nodeFiles = "/etc/onced/{secret,tokens,tls.crt,tls.key} /root/env"
 
 	nodeSettings = `
 data_dir: /var/lib/onced
 http_addr: 0.0.0.0:8480
 cluster_addr: 0.0.0.0:8481
 cluster_secret_file: /etc/onced/secret
-gateway_secret_file: /etc/onced/gateway-secret
 tokens_file: /etc/onced/tokens
 `
 	gatewaySettings = `
@@ -55,7 +54,9 @@ func (s *site) installCluster() *cluster {
 	first.await("systemctl is-failed onced || ! systemctl start onced")
 	first.expect("0", "ls -A /var/lib/onced; systemctl show --value --property NRestarts onced")
 
-	first.run(`onced secret /etc/onced/secret
+	// This cluster does not use TLS, but the documented commands set the owners and modes of its files.
+	first.run(`touch /etc/onced/{tls.crt,tls.key,ca.crt}
+		onced secret /etc/onced/secret
 		onced secret /etc/onced/gateway-secret
 		onced token new --tenant ops --role operator,admin,backup >operator
 		onced token new --tenant edge --role gateway >gateway
@@ -73,7 +74,7 @@ func (s *site) installCluster() *cluster {
 	c.gateways[0].run("systemd-run onced provider --addr 0.0.0.0:3000")
 	c.gateways[0].await(": </dev/tcp/127.0.0.1/3000")
 	for _, m := range c.gateways {
-		first.copyTo(m, "/etc/onced/gateway-{secret,token}")
+		first.copyTo(m, "/etc/onced/{gateway-secret,gateway-token,ca.crt}")
 		m.write("/etc/onced/gateway.yaml", gatewaySettings+"nodes: "+nodeURLs)
 		m.run("%s", s.documented("Start a gateway"))
 		m.awaitGateway()

@@ -34,7 +34,7 @@ func TestInstall(t *testing.T) {
 	c.checkCharges(load)
 
 	// The tests in e2e/packaging run these commands.
-	fromSource := []string{"Install with Go", "Node.js from Git", "Python from Git", "Go", "Go from a clone"}
+	fromSource := []string{"Build from a clone", "Install with Go", "Node.js from Git", "Python from Git", "Go", "Go from a clone"}
 	for heading := range s.commands {
 		if !s.used[heading] && !slices.Contains(fromSource, heading) {
 			t.Errorf("the commands under %q in docs/install.md were not run", heading)

@@ -8,6 +8,8 @@ import (
 	"testing"
 
 	"github.com/google/go-cmp/cmp"
+
+	"github.com/onced/onced/internal/releases"
 )
 
 const module = "github.com/onced/onced"
@@ -27,6 +29,13 @@ func goProject(t *testing.T, proxy string) shell {
 func gitProject(t *testing.T) (s shell, setup string) {
 	s = goProject(t, filepath.Join(moduleCache(t), "cache/download")).with("GOMODCACHE=" + t.TempDir())
 	return s, documentedForClone(t, "Go from a clone", "file:///path/to/onced") + "\n"
+}
+
+func TestBuildFromClone(t *testing.T) {
+	begin(t)
+	s := newProject(t)
+	s.run(t, `git clone "$1" .`, repository(t))
+	wantVersion(t, s.run(t, documented(t, "Build from a clone")))
 }
 
 func TestGoGetFromGit(t *testing.T) {
@@ -73,9 +82,7 @@ func TestGoFromProxy(t *testing.T) {
 			list=cache/download/$1/@v/list
 			if [ -f "$list" ]; then others=$(grep -vxF "$2" "$list") && echo "$others" >"$list" || rm -f "$list"; fi`, module, download.Version)
 	})
-	if got := installCommand(t, s, ""); got != download.Version {
-		t.Errorf("the command has version %s, want %s", got, download.Version)
-	}
+	installCommand(t, s, "")
 	useGoClient(t, s, "")
 }
 
@@ -88,16 +95,20 @@ func useGoClient(t *testing.T, s shell, setup string) {
 	s.chargeTwice(t, binary(t), "./shop")
 }
 
-// installCommand installs onced, uses it as a node and as a client, and returns its version.
-func installCommand(t *testing.T, s shell, setup string) (version string) {
+// installCommand installs onced, and uses it as a node and as a client.
+func installCommand(t *testing.T, s shell, setup string) {
 	t.Helper()
 	s.run(t, setup+documented(t, "Install with Go"))
 	installed := s.run(t, `echo "$GOBIN/onced"`)
 	s.with(startNode(t, installed)...).run(t, `"$1" status --ready`, installed)
-	line, _, _ := strings.Cut(s.run(t, `"$1" version`, installed), "\n")
-	version = strings.TrimPrefix(line, "onced ")
-	if commit := (shell{dir: repository(t)}).run(t, "git rev-parse HEAD"); !strings.HasSuffix(version, "-"+commit[:12]) {
-		t.Errorf("onced version printed %q, want a version that names commit %s", line, commit)
+	wantVersion(t, s.run(t, `"$1" version`, installed))
+}
+
+// wantVersion checks that the output of onced version names the release and the commit of a repository without tags.
+func wantVersion(t *testing.T, output string) {
+	t.Helper()
+	want := "onced " + releases.Current + "\ncommit " + shell{dir: repository(t)}.run(t, "git rev-parse HEAD")[:12]
+	if !strings.HasPrefix(output, want) {
+		t.Errorf("onced version printed %q, want it to begin with %q", output, want)
 	}
-	return version
 }
