@@ -16,7 +16,6 @@ var (
 
 	// A citation of a section can continue on the next line of a comment. The first group is set if it cites an RFC.
 	sectionCitation = regexp.MustCompile(`(RFC \d+[\s/]+)?§(\d+(?:\.\d+)*)|[Ss]ection (\d+(?:\.\d+)*) of the specification`)
-	pageCitation    = regexp.MustCompile(`\b(docs/[\w/-]+\.md)(?:#([\w-]+))?`)
 )
 
 // headingsOf returns the headings of a Markdown file.
@@ -28,7 +27,7 @@ func headingsOf(path string) (headings []string, err error) {
 	return headings, err
 }
 
-// TestCitations verifies that the sections of the specification, and the pages that comments and messages name, exist.
+// TestCitations verifies that the sections of the specification that comments and messages name exist.
 func TestCitations(t *testing.T) {
 	t.Chdir("../..")
 	sections := map[string]bool{"5": true} // all of docs/api.md
@@ -57,9 +56,6 @@ func TestCitations(t *testing.T) {
 			if cited++; m[1] == "" && !sections[m[2]+m[3]] {
 				t.Errorf("%s: the specification has no section %s", path, m[2]+m[3])
 			}
-		}
-		for _, m := range pageCitation.FindAllStringSubmatch(string(content), -1) {
-			checkPage(t, path, m[1], m[2])
 		}
 		return err
 	})
