@@ -33,7 +33,7 @@ func gitProject(t *testing.T) (s shell, setup string) {
 
 func TestBuildFromClone(t *testing.T) {
 	begin(t)
-	s := newProject(t)
+	s := newProject(t).with("GOFLAGS=-buildvcs=auto") // Go's default, which a developer may have changed
 	s.run(t, `git clone "$1" .`, repository(t))
 	wantVersion(t, s.run(t, documented(t, "Build from a clone")))
 }
