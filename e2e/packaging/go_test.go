@@ -32,6 +32,9 @@ func gitProject(t *testing.T) (s shell, setup string) {
 }
 
 func TestBuildFromClone(t *testing.T) {
+	if os.Getenv("ONCED_LONG") == "" {
+		t.Skip("not in this run: it compiles onced again; set ONCED_LONG=1")
+	}
 	begin(t)
 	s := newProject(t).with("GOFLAGS=-buildvcs=auto") // Go's default, which a developer may have changed
 	s.run(t, `git clone "$1" .`, repository(t))
