@@ -32,6 +32,9 @@ func TestFirstPagesPassVerify(t *testing.T) {
 	}
 }
 
+// sampleRequest begins the command of the checklist that tests a running gateway.
+const sampleRequest = "onced verify --config /etc/onced/gateway.yaml 'http"
+
 // TestProductionChecklist follows docs/production.md with TLS and tokens. It pays an order at the gateway, and then tries
 // to pay it with the jobs of docs/choose.md.
 func TestProductionChecklist(t *testing.T) {
@@ -49,6 +52,7 @@ func TestProductionChecklist(t *testing.T) {
 	g.write(1, "/etc/onced/gateway.yaml", strings.Replace(hexID.ReplaceAllString(g.settings("nodes:"), g.clusterID), "http://127.0.0.1:3000", service.URL(), 1))
 	g.run(1, "onced verify --config", "0 errors, 0 warnings")
 	gateway := g.start(1, "onced gateway --config").gateway
+	g.run(1, sampleRequest, "0 errors, 0 warnings, 0 skipped", "http://127.0.0.1:8080", gateway, "--json", "--yes --json")
 	want := func(script, text string) {
 		t.Helper()
 		if out, _ := g.shell(1, g.serviceExports+"\n"+script); !strings.Contains(out, text) {
@@ -56,7 +60,7 @@ func TestProductionChecklist(t *testing.T) {
 		}
 	}
 	pay := "curl -s -X POST " + gateway + "/orders/7/pay -H 'X-Account: ann' -H 'Idempotency-Key: %s'"
-	want(fmt.Sprintf(pay, "click-1"), "ch_000001")
+	want(fmt.Sprintf(pay, "click-1"), `"charge"`)
 	want(fmt.Sprintf(pay, "click-2"), "guard_already_done")
 
 	for _, name := range []string{"node/onced.cjs", "python/onced.py"} {
@@ -71,6 +75,6 @@ func TestProductionChecklist(t *testing.T) {
 		"charge = lambda order: print('charged', order)\n"+g.blocks("python")[0])
 	for i, job := range []string{"node job.mjs ", "python3 job.py "} {
 		want(job+"7", "guard_already_done")
-		want(fmt.Sprint(job, i), fmt.Sprint("charged ", i))
+		want(fmt.Sprint(job, 8+i), fmt.Sprint("charged ", 8+i))
 	}
 }

@@ -35,6 +35,7 @@ func TestOperationsGuide(t *testing.T) {
 	g.recover()
 	g.moveNode()
 	g.changeRoute()
+	g.command(sampleRequest) // TestProductionChecklist runs it.
 	g.checkCoverage()
 }
 
