@@ -8,87 +8,180 @@ import (
 )
 
 // Config is the gateway block of the configuration file, as written. The file is decoded strictly, so that an
-// unknown option is an error. See docs/routes.md for the options.
+// unknown option is an error. An empty field means its default.
+//
+// The comments of the options, also those in nested blocks, are Markdown. scripts/reference copies them to docs/routes.md.
 type Config struct {
-	Addr     string  `yaml:"addr"`                 // host:port; the command listens there
-	Upstream string  `yaml:"upstream"`             // http://host:port, https://host:port, or h2c://host:port
-	Tenant   string  `yaml:"account" was:"tenant"` // required: header:NAME, jwt:CLAIM, cookie:NAME, authorization, authorize:PART, or single
-	Routes   []Route `yaml:"routes"`               // the first match applies
-	Service  string  `yaml:"service"`              // the name of the service, the same on all its gateways
-
-	JWTKeys       string `yaml:"jwt_keys"`        // URL or file with the public keys that verify tokens; for jwt:CLAIM
-	JWTSecretFile string `yaml:"jwt_secret_file"` // the secret that verifies tokens, instead of JWTKeys
-	JWTIssuer     string `yaml:"jwt_issuer"`      // the iss of valid tokens, or several, one on each line; "" means any
-	JWTAudience   string `yaml:"jwt_audience"`    // an aud of valid tokens; "" means any
-
-	Authorize        string   `yaml:"authorize"`         // the default of the routes' option
-	AuthorizeCache   Duration `yaml:"authorize_cache"`   // 5s, how long the service's grant counts
-	AuthorizeTimeout Duration `yaml:"authorize_timeout"` // 5s
-
-	TLSCert     string   `yaml:"tls_cert"`     // PEM file with the listener's certificate
-	TLSKey      string   `yaml:"tls_key"`      // PEM file with its key
-	UpstreamCA  string   `yaml:"upstream_ca"`  // PEM file with the certificate authorities for an https upstream; "" means the system's
-	CORSOrigins []string `yaml:"cors_origins"` // origins whose pages can read errors and replays
-
-	ProbeHeaders map[string]string `yaml:"lookup_headers" was:"probe_headers"` // credentials for lookups that cannot use the client's headers
-
-	Blobs         *Blobs   `yaml:"blobs"`           // where large responses are stored; nil means nowhere
-	DetectWindow  Duration `yaml:"detect_window"`   // 1m; 0s disables the detection of clients that change keys
-	MaxBodyMemory Size     `yaml:"max_body_memory"` // 256MiB, for the bodies of all requests
-	HeaderTimeout Duration `yaml:"header_timeout"`  // 10s, for the headers of a request; changes require a restart
-	BodyTimeout   Duration `yaml:"body_timeout"`    // 10s, the longest pause in the body of a protected request
-	MinBodyRate   Size     `yaml:"min_body_rate"`   // 2KiB per second
+	// The address at which the gateway listens. `--gateway-addr` overrides it. A change requires a restart.
+	// Default: `127.0.0.1:8080`.
+	Addr string `yaml:"addr"`
+	// The address of your service, with `http://`, `https://`, or `h2c://`. Required.
+	Upstream string `yaml:"upstream"`
+	// Where the gateway finds the [account](gateway.md#accounts) of a request: `header:NAME`, `jwt:CLAIM`, `cookie:NAME`,
+	// `authorization`, `authorize:header:NAME`, `authorize:body:POINTER`, or `single`. Required.
+	Tenant string `yaml:"account" was:"tenant"`
+	// The list of [routes](#options-of-a-route). The first one that matches a request applies. Default: none.
+	Routes []Route `yaml:"routes"`
+	// A name for your service, the same on all its gateways. With a name, onced [notices changed settings](changes.md)
+	// even after a restart. Default: none.
+	Service string `yaml:"service"`
+	// A URL or a file with the [public keys](gateway.md#keys-of-the-issuer) that verify JWTs for `account: jwt:CLAIM`.
+	// Default: none.
+	JWTKeys string `yaml:"jwt_keys"`
+	// A file with the shared secret that verifies JWTs with HS256, HS384, or HS512. Use it instead of `jwt_keys`.
+	// Default: none.
+	JWTSecretFile string `yaml:"jwt_secret_file"`
+	// The `iss` that a JWT must have, or a [list](gateway.md#several-issuers) of up to 16 issuers that have the same
+	// accounts. Default: any.
+	JWTIssuer string `yaml:"jwt_issuer"`
+	// The `aud` that a JWT must have, or its `client_id` if it has no `aud`. Set it if the issuer also serves other
+	// services. Default: any.
+	JWTAudience string `yaml:"jwt_audience"`
+	// The endpoint of your service that [says who the caller is](authorize.md), such as `GET /whoami`. It applies to all
+	// protected routes. Default: none.
+	Authorize string `yaml:"authorize"`
+	// How long the gateway remembers that `authorize` has accepted a caller, up to 5 minutes. With `0s`, it calls the
+	// endpoint for every request. Default: `5s`.
+	AuthorizeCache Duration `yaml:"authorize_cache"`
+	// How long the gateway waits for the `authorize` endpoint, up to 1 minute. Default: `5s`.
+	AuthorizeTimeout Duration `yaml:"authorize_timeout"`
+	// A PEM file with the gateway's certificate. Default: no TLS.
+	TLSCert string `yaml:"tls_cert"`
+	// A PEM file with the private key for `tls_cert`. Default: no TLS.
+	TLSKey string `yaml:"tls_key"`
+	// A PEM file with the certificate authorities for an `https://` upstream. Default: the system's.
+	UpstreamCA string `yaml:"upstream_ca"`
+	// The origins whose [pages](gateway-http.md#browsers) can read the gateway's errors and replays. Default: none.
+	CORSOrigins []string `yaml:"cors_origins"`
+	// The credentials for [lookups](lookups.md#headers-of-a-lookup) that cannot use the client's headers. Default: none.
+	ProbeHeaders map[string]string `yaml:"lookup_headers" was:"probe_headers"`
+	// Where the gateway stores [large responses](#large-responses). Default: none.
+	Blobs *Blobs `yaml:"blobs"`
+	// How far back the gateway looks to detect [clients that change keys](gateway-http.md#clients-that-change-keys), up to
+	// 1 hour. `0s` turns the detection off. Default: `1m`.
+	DetectWindow Duration `yaml:"detect_window"`
+	// The memory for the bodies of all requests in flight. One account can use half of it, or all of it with `account:
+	// single`. Default: `256MiB`.
+	MaxBodyMemory Size `yaml:"max_body_memory"`
+	// How long a client can take to send the URL and the headers, which can have 64 KiB. (Your service's response headers
+	// can have 256 KiB.) A change requires a restart. Default: `10s`.
+	HeaderTimeout Duration `yaml:"header_timeout"`
+	// How long a client can pause while it sends a body. Unprotected requests get at least 30 seconds. Default: `10s`.
+	BodyTimeout Duration `yaml:"body_timeout"`
+	// The least that a client must send of a protected request's body per second. The default equals 16 kbit/s.
+	// Default: `2KiB`.
+	MinBodyRate Size `yaml:"min_body_rate"`
 }
 
-// Route is an entry of Config.Routes.
+// Route is an entry of Config.Routes. The names and the order of its fields must stay, because onced doctor compares a
+// digest of them between releases.
 type Route struct {
-	Match             string              `yaml:"match"`                          // METHOD /path/{name}/*; without a method, POST and PATCH
-	Key               string              `yaml:"key"`                            // required (default), optional, or off
-	KeyFrom           []KeySource         `yaml:"key_from"`                       // the first source that is present; by default, header:Idempotency-Key
-	KeyPattern        string              `yaml:"key_pattern"`                    // a regular expression for the whole key
-	Authorize         string              `yaml:"authorize"`                      // asks the service about the caller, such as GET /whoami; off, or by default the gateway's
-	Scope             string              `yaml:"scope"`                          // account or route; by default, the contract's
-	Contract          string              `yaml:"contract"`                       // default, ietf, stripe, realtime, acp, or webhook
-	Lease             Duration            `yaml:"lease"`                          // 30s
-	Timeout           Duration            `yaml:"timeout"`                        // 30s, for the whole operation at the upstream
-	Retention         Duration            `yaml:"retention"`                      // by default, the contract's
-	Tombstone         Duration            `yaml:"tombstone"`                      // 0s
-	Wait              Duration            `yaml:"wait"`                           // 0s
-	OnUnknown         string              `yaml:"on_unknown"`                     // hold, retry, or probe; by default, the contract's
-	Probe             string              `yaml:"lookup" was:"probe"`             // the lookup for on_unknown: probe
-	ProbeAfter        Duration            `yaml:"lookup_after" was:"probe_after"` // by default, Timeout
-	Store             []string            `yaml:"store"`                          // by default, the contract's
-	Release           []string            `yaml:"release"`                        // by default, the contract's
-	Fingerprint       Fingerprint         `yaml:"fingerprint"`
-	KeepHeaders       []string            `yaml:"keep_headers"`                             // headers to replay that are left out by default
-	OmitResponse      bool                `yaml:"omit_response"`                            // stores only the status of a response
-	MaxRequest        Size                `yaml:"max_request"`                              // 1MiB
-	MaxResponse       Size                `yaml:"max_response"`                             // 1MiB
-	MaxConcurrent     Count               `yaml:"max_concurrent"`                           // 1024 requests at the upstream
-	ReuseConnections  bool                `yaml:"reuse_connections"`                        // to the upstream
-	RetentionByStatus map[string]Duration `yaml:"retention_by_status"`                      // by code or class; the code takes precedence
-	Mode              string              `yaml:"mode"`                                     // protect (default) or observe
-	ProbeByAccount    bool                `yaml:"lookup_by_account" was:"probe_by_account"` // the lookup finds only the operations of the request's account
-	Labels            map[string]string   `yaml:"labels"`                                   // the part of a request that has each value, such as path:order
-	OncePer           *Guard              `yaml:"once_per"`                                 // refuses a new key while another one is running, is unknown, or may have succeeded
-	OneAtATime        *Guard              `yaml:"one_at_a_time"`                            // refuses a new key while another one is running or unknown
-	Pays              *Pays               `yaml:"pays"`                                     // asks the service whether the order is paid before each attempt
+	// The [method and path](#match-requests) of the route's requests, such as `POST /orders/{order}/pay`. Required.
+	Match string `yaml:"match"`
+	// Whether a request needs a key. With `optional`, requests without a key pass unprotected. With `off`, all requests
+	// do. Default: `required`.
+	Key string `yaml:"key"`
+	// The [parts of a request](#key-sources) that can hold the key. Default: `[header:Idempotency-Key]`.
+	KeyFrom []KeySource `yaml:"key_from"`
+	// A regular expression that the whole key must match. Default: any key.
+	KeyPattern string `yaml:"key_pattern"`
+	// Another [endpoint](authorize.md) that says who the caller is, or `off` to call none for this route. Default: the
+	// gateway's.
+	Authorize string `yaml:"authorize"`
+	// Within what a key is unique: the `account`, or also the `route`. With `route`, the same key with another method or
+	// path is a different key. Default: `account`.
+	Scope string `yaml:"scope"`
+	// The [format of errors, and some defaults](contracts.md): `default`, `ietf`, `stripe`, `realtime`, `acp`, or
+	// `webhook`. Default: `default`.
+	Contract string `yaml:"contract"`
+	// How long a key stays reserved if its gateway fails, from 100 ms to 24 hours. Default: `30s`.
+	Lease Duration `yaml:"lease"`
+	// How long the operation can take before its outcome is unknown, up to 24 hours. Default: `30s`.
+	Timeout Duration `yaml:"timeout"`
+	// How long a response is replayed, from 1 second to 400 days. It must be longer than any client retries, because a
+	// later retry can run again. Default: `24h`.
+	Retention Duration `yaml:"retention"`
+	// How long after the retention a retry fails with `key_expired` instead of running again, up to 400 days.
+	// Default: `0s`.
+	Tombstone Duration `yaml:"tombstone"`
+	// How long a duplicate waits for the running request, or a new key for its guard, up to 60 seconds. If it is not set,
+	// a browser that submits a [form](forms.md) waits 10 seconds. Default: `0s`.
+	Wait Duration `yaml:"wait"`
+	// What follows an [unknown outcome](lookups.md): `hold` keeps the key until an operator settles it, `lookup` asks your
+	// service, and `retry` lets a retry run the operation again. Default: `hold`.
+	OnUnknown string `yaml:"on_unknown"`
+	// The request that [asks your service](lookups.md) whether the operation with a key has happened, such as `GET
+	// /charges/{key}`. It implies `on_unknown: lookup`, and is refused with another policy. Default: none.
+	Probe string `yaml:"lookup" was:"probe"`
+	// How long your service [can keep working](lookups.md#choose-lookup_after) on a request after the gateway has given
+	// up. It applies to `lookup` and to `pays`. Default: the same as `timeout`.
+	ProbeAfter Duration `yaml:"lookup_after" was:"probe_after"`
+	// The statuses whose responses are [stored](gateway.md#outcomes). A code overrides its class. The classes exclude 307,
+	// 308, and 408. Default: `[2xx, 3xx, 4xx]`.
+	Store []string `yaml:"store"`
+	// The statuses that mean that nothing happened, so that a retry can run. Default: `[401, 421, 425, 429]`.
+	Release []string `yaml:"release"`
+	// How the gateway [compares a retry](#fingerprints) with the first request. Default: method, path, query, and body.
+	Fingerprint Fingerprint `yaml:"fingerprint"`
+	// Which of `Set-Cookie`, `WWW-Authenticate`, and `Date` a replay includes. Default: none.
+	KeepHeaders []string `yaml:"keep_headers"`
+	// Whether the route [stores only the status](#store-only-the-status) of a response, without the body and the headers.
+	// Default: `false`.
+	OmitResponse bool `yaml:"omit_response"`
+	// The largest request body, before and after decoding, up to 1 GiB. A larger request gets `413`, and reserves no key.
+	// Default: `1MiB`.
+	MaxRequest Size `yaml:"max_request"`
+	// The largest response that the cluster stores, up to 8 MiB. See [large responses](#large-responses). Default: `1MiB`.
+	MaxResponse Size `yaml:"max_response"`
+	// The most requests that can be in flight to your service. Replays do not count. With `key: off`, the default is no
+	// limit. Default: `1024`.
+	MaxConcurrent Count `yaml:"max_concurrent"`
+	// Whether the gateway reuses HTTP/1.1 connections to your service. If a reused connection breaks, the outcome is
+	// unknown. Default: `false`.
+	ReuseConnections bool `yaml:"reuse_connections"`
+	// Other retentions for some statuses or classes, such as `{4xx: 10s}`. A code overrides its class. Default: none.
+	RetentionByStatus map[string]Duration `yaml:"retention_by_status"`
+	// With [`observe`](observe.md), every request passes, and onced only counts the duplicates. Default: `protect`.
+	Mode string `yaml:"mode"`
+	// Declares that `lookup` finds only the operations of the request's account, which matters in a
+	// [gap](changes.md#gaps). Default: `false`.
+	ProbeByAccount bool `yaml:"lookup_by_account" was:"probe_by_account"`
+	// Up to 8 [labels](guards.md#labels), each with the [part of the request](#values-of-labels) that holds its value,
+	// such as `{order: "path:order"}`. Default: none.
+	Labels map[string]string `yaml:"labels"`
+	// A [guard](#options-of-a-guard) that lets only [one key succeed](guards.md#once_per) for each value of a label.
+	// Default: none.
+	OncePer *Guard `yaml:"once_per"`
+	// A [guard](#options-of-a-guard) that lets only [one key run at a time](guards.md#one_at_a_time) for each value of a
+	// label. Default: none.
+	OneAtATime *Guard `yaml:"one_at_a_time"`
+	// Makes the route a [payment](#payments), so that the gateway asks your service about the order before each attempt.
+	// Default: none.
+	Pays *Pays `yaml:"pays"`
 }
 
 // Fingerprint determines which parts of two requests are compared.
 type Fingerprint struct {
-	Body         fingerprint.Mode `yaml:"body"`          // auto (default), raw, or none
-	Headers      []string         `yaml:"headers"`       // request headers to include
-	IgnoreFields []string         `yaml:"ignore_fields"` // JSON pointers of fields to leave out
-	OnlyFields   []string         `yaml:"only_fields"`   // JSON pointers of the only fields to include
+	// How bodies are compared: `auto` (by their type), `raw` (byte by byte), or `none` (not at all). Default: `auto`.
+	Body fingerprint.Mode `yaml:"body"`
+	// The request headers that are compared, too. Default: none.
+	Headers []string `yaml:"headers"`
+	// The [parts](#parts-of-a-request) that are not compared, such as `body:/sent_at`. Default: none.
+	IgnoreFields []string `yaml:"ignore_fields"`
+	// The only parts that are compared. Use it instead of `ignore_fields`. Default: all.
+	OnlyFields []string `yaml:"only_fields"`
 }
 
 // Blobs configures where responses larger than max_response are stored. Exactly one of Dir and S3 is required.
 type Blobs struct {
-	Dir     string     `yaml:"dir"`      // a directory that all gateways share
-	S3      *s3.Config `yaml:"s3"`       // a bucket
-	MaxBlob Size       `yaml:"max_blob"` // 256MiB
-	Timeout Duration   `yaml:"timeout"`  // 30s, for storing and for opening a response
+	// A directory that all gateways share. Set either `dir` or `s3`. Default: none.
+	Dir string `yaml:"dir"`
+	// A bucket that all gateways share. Default: none.
+	S3 *s3.Config `yaml:"s3"`
+	// The largest response that is stored there, up to 64 GiB. Default: `256MiB`.
+	MaxBlob Size `yaml:"max_blob"`
+	// How long a client waits while a response is stored or opened. Default: `30s`.
+	Timeout Duration `yaml:"timeout"`
 }
 
 // Validate returns an error for the first option that is invalid. See [ErrorPath].

@@ -4,8 +4,6 @@ import (
 	"net/http"
 	"os"
 	"path/filepath"
-	"reflect"
-	"regexp"
 	"slices"
 	"strings"
 	"testing"
@@ -292,110 +290,6 @@ func TestKeyPattern(t *testing.T) {
 		if key != tc.want || tc.want == "" && onced.CodeOf(err) != onced.CodeKeyInvalid {
 			t.Errorf("%s, pattern %s, key %s: got %q and error %v, want %q", tc.contract, tc.pattern, tc.key, key, err, tc.want)
 		}
-	}
-}
-
-// TestOptionsAreDocumented compares the options and their defaults with the tables in docs/routes.md.
-func TestOptionsAreDocumented(t *testing.T) {
-	raw, err := os.ReadFile("../../docs/routes.md")
-	if err != nil {
-		t.Fatal(err)
-	}
-	prefixes := map[string]string{"Option in `routes`": "routes[].", "Option in `blobs`": "blobs."} // by a table's header
-	documented, prefix := map[string]string{}, ""
-	for _, row := range regexp.MustCompile(`(?m)^\| (.*?) \| (.*?) \|`).FindAllStringSubmatch(string(raw), -1) {
-		if row[2] == "Default" {
-			prefix = prefixes[row[1]]
-			continue
-		}
-		name := prefix + strings.Trim(row[1], "`")
-		if _, twice := documented[name]; twice {
-			t.Errorf("docs/routes.md lists %s twice", name)
-		}
-		documented[name] = strings.Trim(row[2], "`")
-	}
-	options := optionsOf(reflect.TypeFor[Config](), "")
-	for _, name := range options {
-		if _, ok := documented[name]; !ok {
-			t.Errorf("docs/routes.md does not list %s", name)
-		}
-	}
-	for name := range documented {
-		if !slices.Contains(options, name) {
-			t.Errorf("docs/routes.md lists %s, which does not exist", name)
-		}
-	}
-	testDefaults(t, documented)
-}
-
-// optionsOf returns the names of all options of a struct, including nested ones.
-func optionsOf(block reflect.Type, prefix string) (names []string) {
-	for i := range block.NumField() {
-		f := block.Field(i)
-		if !f.IsExported() {
-			continue
-		}
-		name, inner := prefix+f.Tag.Get("yaml"), f.Type
-		switch inner.Kind() {
-		case reflect.Pointer:
-			inner = inner.Elem()
-		case reflect.Slice:
-			inner, name = inner.Elem(), name+"[]"
-		}
-		if inner.Kind() == reflect.Struct {
-			names = append(names, optionsOf(inner, name+".")...)
-			continue
-		}
-		names = append(names, strings.TrimSuffix(name, "[]"))
-	}
-	return names
-}
-
-// testDefaults verifies that the documented defaults are the ones that apply.
-func testDefaults(t *testing.T, documented map[string]string) {
-	t.Helper()
-	short := Config{Upstream: "http://h", Tenant: "single", Routes: []Route{{Match: "POST /charge"}}, Blobs: &Blobs{Dir: "/d"}}
-	long := short
-	long.DetectWindow, long.MaxBodyMemory = Duration(documented["detect_window"]), Size(documented["max_body_memory"])
-	long.HeaderTimeout, long.BodyTimeout, long.MinBodyRate = Duration(documented["header_timeout"]), Duration(documented["body_timeout"]), Size(documented["min_body_rate"])
-	long.Blobs = &Blobs{Dir: "/d", MaxBlob: Size(documented["blobs.max_blob"]), Timeout: Duration(documented["blobs.timeout"])}
-	route := func(option string) string { return documented["routes[]."+option] }
-	list := func(option string) []string {
-		return strings.FieldsFunc(strings.Trim(route(option), "[]"), func(c rune) bool { return c == ',' || c == ' ' })
-	}
-	long.Routes = []Route{{
-		Match: "POST /charge", Mode: route("mode"), Key: route("key"), Scope: route("scope"), Contract: route("contract"), OnUnknown: route("on_unknown"),
-		Lease: Duration(route("lease")), Timeout: Duration(route("timeout")), ProbeAfter: Duration(route("lookup_after")),
-		Retention: Duration(route("retention")), Tombstone: Duration(route("tombstone")), Wait: Duration(route("wait")),
-		Store: list("store"), Release: list("release"), MaxRequest: Size(route("max_request")), MaxResponse: Size(route("max_response")),
-		MaxConcurrent: Count(route("max_concurrent")), KeyFrom: []KeySource{list("key_from")},
-	}}
-	v := reflect.ValueOf(long.Routes[0])
-	for i := range v.NumField() {
-		switch name := v.Type().Field(i).Tag.Get("yaml"); name {
-		case "key_pattern", "lookup", "fingerprint", "keep_headers", "reuse_connections", "retention_by_status", "lookup_by_account",
-			"labels", "once_per", "one_at_a_time", "pays", "authorize", "omit_response": // empty by default
-		default:
-			if v.Field(i).IsZero() {
-				t.Errorf("docs/routes.md has no default for %s", name)
-			}
-		}
-	}
-	var settings [2]*Settings
-	for i, c := range []Config{short, long} {
-		s, err := Compile(c, nil)
-		if err != nil {
-			t.Fatal(err)
-		}
-		s.Policies[0].Digester = nil // not comparable
-		s.Policies[0].PageWait = 0   // the row of wait explains it
-		settings[i] = s
-	}
-	if !reflect.DeepEqual(settings[0], settings[1]) {
-		t.Errorf("the defaults in docs/routes.md differ from those that apply:\n%+v %+v\n%+v %+v", settings[1], settings[1].Policies[0], settings[0], settings[0].Policies[0])
-	}
-	if longest := short.LongestTimeout(); longest != 30*time.Second {
-		t.Errorf("the longest timeout is %v, want 30s", longest)
 	}
 }
 

@@ -19,9 +19,14 @@ import (
 
 // Guard is the option once_per or one_at_a_time.
 type Guard struct {
-	Label          string `yaml:"label"`
-	Name           string `yaml:"name"`            // by default, that of the route
-	AcrossAccounts bool   `yaml:"across_accounts"` // no two accounts use a value for different things
+	// The label whose values the guard compares. Required.
+	Label string `yaml:"label"`
+	// Routes whose guards have the same name exclude each other. The default name looks like `POST /orders/{}/pay`.
+	// Default: the route's.
+	Name string `yaml:"name"`
+	// Declares that no two [accounts](guards.md#accounts) use the same value for different things. It is required with
+	// `account: authorization` and `account: cookie:NAME`. Default: `false`.
+	AcrossAccounts bool `yaml:"across_accounts"`
 }
 
 // UnmarshalYAML accepts the name of a label, or a block.

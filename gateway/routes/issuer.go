@@ -20,7 +20,7 @@ const maxIssuers = 16
 
 var joinedURLs = regexp.MustCompile(`[, ]https?://|https?://\S+, `)
 
-// parseIssuers returns the issuers in Config.JWTIssuer.
+// parseIssuers returns the issuers in Config.JWTIssuer, which has one on each line.
 func parseIssuers(text string) ([]string, error) {
 	if text == "" {
 		return nil, nil

@@ -17,16 +17,25 @@ import (
 
 // Pays is the option pays.
 type Pays struct {
-	Order  KeySource `yaml:"order"`  // the parts of a request that name the order, such as path:order
-	Lookup string    `yaml:"lookup"` // such as GET /orders/{order}/payment
-	Proof  bool      `yaml:"proof"`  // the lookup asks the provider, or the service records its intent first
-	Name   string    `yaml:"name"`   // within which an order is unique; payment by default
-	Field  string    `yaml:"field"`  // the JSON pointer of the status in the lookup's response; /status by default
-
-	// The values of Field that mean each status, as text. If all lists are nil, each has its own name.
-	Paid    []string `yaml:"paid"`
-	Unpaid  []string `yaml:"unpaid"`
-	Failed  []string `yaml:"failed"`
+	// The [part of the request](#values-of-labels) that names the order, such as `path:order`, or a list of up to 4 parts.
+	// Required.
+	Order KeySource `yaml:"order"`
+	// The request that returns the status of the order, such as `GET /orders/{order}/payment`. Required.
+	Lookup string `yaml:"lookup"`
+	// Declares that the lookup asks the payment provider, or that your service records each attempt before it charges. See
+	// [when to set it](how-it-works.md#when-to-set-proof). Default: `false`.
+	Proof bool `yaml:"proof"`
+	// An order is unique within this name, across all routes, services, and accounts. Default: `payment`.
+	Name string `yaml:"name"`
+	// The JSON pointer of the status in the lookup's response. Default: `/status`.
+	Field string `yaml:"field"`
+	// The [values](#read-an-existing-endpoint) of `field` for a paid order. Default: `[paid]`.
+	Paid []string `yaml:"paid"`
+	// The values for an order without a known payment. Default: `[unpaid]`.
+	Unpaid []string `yaml:"unpaid"`
+	// The values that confirm that no payment stands or is pending, and that the order may be paid. Default: `[failed]`.
+	Failed []string `yaml:"failed"`
+	// The values for a payment that can still succeed. Default: `[pending]`.
 	Pending []string `yaml:"pending"`
 }
 

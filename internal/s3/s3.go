@@ -11,19 +11,29 @@ import (
 	"strings"
 )
 
-// Config configures a bucket of an S3-compatible store.
+// Config configures a bucket of an S3-compatible store. scripts/reference copies the comments of its options to
+// docs/routes.md.
 type Config struct {
-	Endpoint string `yaml:"endpoint"` // https://host[:port]
-	Region   string `yaml:"region"`   // "" means that the client detects it
-	Bucket   string `yaml:"bucket"`   // must exist
-	Prefix   string `yaml:"prefix"`   // of the object names, for example onced/
+	// The URL of an S3-compatible store, without the bucket. Required.
+	Endpoint string `yaml:"endpoint"`
+	// The region of the bucket. Default: detected.
+	Region string `yaml:"region"`
+	// The name of an existing bucket. Required.
+	Bucket string `yaml:"bucket"`
+	// A folder in the bucket, such as `onced/`. Default: none.
+	Prefix string `yaml:"prefix"`
+	// A file that contains only the ID of the access key. Default: none.
+	AccessKeyFile string `yaml:"access_key_file"`
+	// A file that contains only the secret of the access key. Default: none.
+	SecretKeyFile string `yaml:"secret_key_file"`
+	// A file like `~/.aws/credentials`, whose [credentials can change](backup.md#s3-credentials) at any time. Use it
+	// instead of the other two files. Without any file, the credentials come from the environment. Default: none.
+	CredentialsFile string `yaml:"credentials_file"`
+	// `true` uses `https://host/bucket`. `false` uses `https://bucket.host`, except for an IP address, a host without a
+	// dot, or HTTPS with a dot in the bucket's name. If it is not set, it is `false` at Amazon, Google, and Alibaba, and
+	// `true` elsewhere. Default: by provider.
+	PathStyle bool `yaml:"path_style"`
 
-	// Without any of these files, the credentials come from the environment.
-	AccessKeyFile   string `yaml:"access_key_file"`  // contains only the ID of the access key
-	SecretKeyFile   string `yaml:"secret_key_file"`  // contains only its secret
-	CredentialsFile string `yaml:"credentials_file"` // in the format of ~/.aws/credentials; can change at any time
-
-	PathStyle   bool `yaml:"path_style"` // https://host/bucket instead of https://bucket.host
 	virtualHost bool // the file has path_style: false; without either, the provider decides
 }
 
