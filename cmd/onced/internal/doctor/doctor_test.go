@@ -110,6 +110,9 @@ func TestFindings(t *testing.T) {
 		{func() { f.Nodes = f.Nodes[:2] }, "warning versions: .*of n3 were not checked"},
 
 		{func() { n1.Settings["election_timeout"] = "2s" }, "warning settings: election_timeout differs: 2s on n1; 1s on n2 and n3"},
+		{func() {
+			n1.Settings["gateway.tenant"], f.Nodes[1].Settings["gateway.tenant"] = "single", "authorization"
+		}, "error settings: gateway.account differs: single on n1; authorization on n2"},
 		{func() { n1.Settings["gateway_secret_file"] = "y" }, "error settings: .*RUNS AGAIN"},
 		{func() { delete(n1.Settings, "gateway_secret_file") }, "ok$"},
 
