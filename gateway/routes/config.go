@@ -74,7 +74,8 @@ type Config struct {
 }
 
 // Route is an entry of Config.Routes. The names and the order of its fields must stay, because onced doctor compares a
-// digest of them between releases.
+// digest of them between releases. Only in a file does lookup imply its policy, so Go code that sets Probe also sets
+// OnUnknown.
 type Route struct {
 	// The [method and path](#match-requests) of the route's requests, such as `POST /orders/{order}/pay`. Required.
 	Match string `yaml:"match"`
