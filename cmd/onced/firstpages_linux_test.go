@@ -70,9 +70,9 @@ func TestProductionChecklist(t *testing.T) {
 	}
 	_, g.pages, _ = strings.Cut(readFile(t, root+"/docs/choose.md"), "\n## Jobs\n")
 	g.write(1, "/etc/onced/job.mjs", "const order = process.argv[2], runId = 'node-' + order, lookup = () => 'unpaid'\n"+
-		"const charge = order => console.log('charged', order)\n"+g.blocks("js")[0])
+		"const charge = order => console.log('charged', order) ?? {}\n"+g.blocks("js")[0])
 	g.write(1, "/etc/onced/job.py", "import onced, sys\norder = sys.argv[1]\nrun_id, lookup = 'python-' + order, lambda order: 'unpaid'\n"+
-		"charge = lambda order: print('charged', order)\n"+g.blocks("python")[0])
+		"charge = lambda order, key: {'status': print('charged', order)}\n"+g.blocks("python")[0])
 	for i, job := range []string{"node job.mjs ", "python3 job.py "} {
 		want(job+"7", "guard_already_done")
 		want(fmt.Sprint(job, 8+i), fmt.Sprint("charged ", 8+i))
