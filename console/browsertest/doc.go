@@ -17,6 +17,7 @@
 //	ONCED_BINARY       the onced command; by default, the tests build it
 //	ONCED_LONG         if set, TestFindOrder has a million keys instead of 3,000
 //	ONCED_SCREENSHOTS  a directory for screenshots; by default, the tests save none
+//	ONCED_SITE         a directory from scripts/site --base /manual/; TestSite reads the manual there
 //
 // It is a separate module, so that onced does not depend on chromedp.
 package browsertest

@@ -206,6 +206,13 @@ browser_test() {
 
 check_console() { browser_test -timeout 10m; }
 
+# The site is built for a path, as on GitHub Pages, where more links can break than at the root of a host.
+check_site() {
+	is_ready npm-site || skip_check "$(why_not_ready npm-site)"
+	scripts/site --base /manual/ --out "$scratch/manual" &&
+		ONCED_SITE=$scratch/manual browser_test -timeout 10m -run '^TestSite$'
+}
+
 # Finds the operations of one order among a million keys.
 check_labels() { ONCED_LONG=1 browser_test -v -timeout 45m -run '^TestFindOrder$'; }
 

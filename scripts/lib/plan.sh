@@ -10,7 +10,7 @@
 #   waiting     depends on time but mostly waits, so two run at a time; the longest come first
 #   long        runs alone, and only with --long or by name
 readonly check_table='format background
-lint background npm-lint pip-lint npm pip
+lint background npm-lint pip-lint npm pip npm-site
 vet background
 staticcheck background
 systemd background
@@ -24,6 +24,7 @@ bench busy binary
 redis busy binary npm pip
 grpc busy binary pip
 stripe busy binary
+site busy binary npm-site
 compose busy
 unit busy binary
 e2e waiting binary npm pip

@@ -17,6 +17,8 @@ setup_npm_lint() { install_npm scripts/lint lint-node; }
 
 setup_pip_lint() { install_pip scripts/lint lint-python; }
 
+setup_npm_site() { install_npm site site; }
+
 # install_once DIR INPUTS COMMAND... runs the command in an empty DIR, unless DIR was installed from the same inputs.
 # The inputs are recorded last and removed first, so an interrupted installation starts over.
 install_once() (

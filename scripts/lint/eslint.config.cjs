@@ -5,7 +5,7 @@ const js = require('@eslint/js')
 const globals = require('globals')
 const typescript = require('typescript-eslint')
 
-const browser = ['console/static/**']
+const browser = ['console/static/**', 'site/theme/**']
 
 module.exports = [
   js.configs.recommended,

@@ -9,7 +9,7 @@
 const path = require('node:path')
 const ts = require('typescript')
 
-const packages = [path.resolve('.packages/node'), path.resolve('.packages/lint-node')]
+const packages = ['node', 'lint-node', 'site'].map((name) => path.resolve('.packages', name))
 
 /** @type {ts.CompilerOptions} */
 const options = {
