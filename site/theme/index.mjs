@@ -2,6 +2,7 @@
 import { useData, withBase } from 'vitepress'
 import theme from 'vitepress/theme'
 import { defineComponent, h, onMounted, ref, watch } from 'vue'
+// @ts-expect-error Vite bundles the style sheet, which has no types.
 import './style.css'
 
 /** @typedef {{ initialize(config: object): void, render(id: string, source: string): Promise<{ svg: string }> }} Mermaid */
