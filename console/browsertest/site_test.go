@@ -73,7 +73,7 @@ func TestSite(t *testing.T) {
 	b.run(chromedp.SendKeys(chromedp.CSS("#localsearch-input"), "cache_size"))
 	b.waitText(".result .excerpt", "cache_size")
 	b.screenshot("site-search")
-	b.click("a.result", "Sizing")
+	b.click(`a.result[href$="performance.html#sizing"]`, "Sizing")
 	b.waitText("main h1", "Performance")
 }
 
