@@ -221,31 +221,16 @@ func changesFrom(r *Route, others []*RouteState, reverse bool) string {
 	return strings.Join(texts, " and ")
 }
 
-// SettingOption returns the option of the gateway that a setting describes. One setting is stored under its option's old name.
-func SettingOption(name string) string {
-	if name == "tenant" {
-		return "account"
-	}
-	return name
-}
-
-// ChangedOptions is like Changes, but names the settings for people.
-func (r *Route) ChangedOptions(old *Route) []string {
-	names := r.Changes(old)
-	for i, name := range names {
-		names[i] = SettingOption(name)
-	}
-	return names
-}
-
 // DescribeChange names a setting with its two values, such as `account ("single" to "authorization")`.
 func DescribeChange(name string, from, to *Route) string {
 	old, next := from.Setting(name), to.Setting(name)
 	switch {
 	case IsGuardSetting(name):
 		return fmt.Sprintf("%s (from [%s] to [%s])", name, cmp.Or(old, "none"), cmp.Or(next, "none"))
+	case name == "tenant": // It is stored under the old name of its option.
+		return fmt.Sprintf("account (%q to %q)", old, next)
 	case name != SettingSecret:
-		return fmt.Sprintf("%s (%q to %q)", SettingOption(name), old, next)
+		return fmt.Sprintf("%s (%q to %q)", name, old, next)
 	case old == NoSecret:
 		return "the secret (there was none)"
 	case next == NoSecret:

@@ -9,6 +9,7 @@ import (
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/gateway/routes"
+	"github.com/onced/onced/internal/stored"
 )
 
 // ErrHidesKeys is the error of a reload that waits for an operator.
@@ -172,9 +173,9 @@ func (g *Gateway) switchUnchecked(changed []claimedRoute, cfg, old *activeConfig
 		for _, was := range old.claimed {
 			harmless := r.OnlyAddsGuards(&was.Route) || noGuards && r.ChangesOnlyGuards(&was.Route) || cfg.keepsGuardsElsewhere(r, &was.Route)
 			takesOver := r.policy.Overlaps(was.Match) || cfg.movesGuard(r, &was.Route)
-			if names := r.ChangedOptions(&was.Route); len(names) > 0 && !cfg.used[was.digest] && takesOver && !harmless {
+			if names := r.Changes(&was.Route); len(names) > 0 && !cfg.used[was.digest] && takesOver && !harmless {
 				return fmt.Errorf("gateway: the route %q changes %s, and the cluster cannot say whether that hides live keys (%w): "+
-					"reload again when it can", r.Match, strings.Join(names, " and "), why)
+					"reload again when it can", r.Match, stored.Options(strings.Join(names, " and ")), why)
 			}
 		}
 	}

@@ -13,6 +13,7 @@ import (
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/cmd/onced/internal/cli"
+	"github.com/onced/onced/internal/stored"
 )
 
 type routesCommand struct {
@@ -118,7 +119,7 @@ func printSettings(w io.Writer, s *onced.RouteState) {
 	fmt.Fprintf(w, "\n%s has these settings:\n", s.ID)
 	t := cli.NewTable(w)
 	for _, setting := range s.Settings {
-		fmt.Fprintf(t, "  %s\t%s\n", cli.Printable(onced.SettingOption(setting.Name)), cli.Printable(setting.Value))
+		fmt.Fprintf(t, "  %s\t%s\n", cli.Printable(stored.Options(setting.Name)), cli.Printable(setting.Value))
 	}
 	t.Flush()
 }

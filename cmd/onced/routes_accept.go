@@ -14,6 +14,7 @@ import (
 	"github.com/onced/onced"
 	"github.com/onced/onced/cmd/onced/internal/cli"
 	"github.com/onced/onced/internal/progress"
+	"github.com/onced/onced/internal/stored"
 )
 
 type routesAccept struct {
@@ -146,7 +147,7 @@ func checkCompeting(routes []*onced.RouteState) error {
 		if other := routes[i]; s.Service == other.Service && s.Name == other.Name && s.Service != "" {
 			return cli.Refuse(fmt.Errorf("%s has competing changes, %s and %s, which differ in %s: give all its gateways the same settings, "+
 				"or name only one digest; onced routes --settings shows them",
-				cli.Printable(s.Title()), other.ID, s.ID, cli.Printable(strings.Join(s.ChangedOptions(&other.Route), " and "))))
+				cli.Printable(s.Title()), other.ID, s.ID, cli.Printable(stored.Options(strings.Join(s.Changes(&other.Route), " and ")))))
 		}
 	}
 	return nil

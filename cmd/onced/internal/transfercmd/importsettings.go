@@ -7,6 +7,7 @@ import (
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/cmd/onced/internal/cli"
+	"github.com/onced/onced/internal/stored"
 )
 
 // importSettings imports the routes of an export, and warns about gateways that do not find its keys.
@@ -35,9 +36,9 @@ func (c *importFlags) importSettings(a *cli.App, routes []onced.RouteState) erro
 	}
 	for _, r := range routes {
 		for _, s := range announced(&before, &r.Route) {
-			if changes := s.ChangedOptions(&r.Route); len(changes) > 0 && !s.OnlyAddsGuards(&r.Route) {
+			if changes := s.Changes(&r.Route); len(changes) > 0 && !s.OnlyAddsGuards(&r.Route) {
 				fmt.Fprintf(a.Stderr, "warning: %s has other settings here than in the export (%s), so its gateways can miss the imported keys; "+
-					"compare them with onced routes --settings, and see docs/changes.md\n", cli.Printable(s.Title()), cli.Printable(strings.Join(changes, ", ")))
+					"compare them with onced routes --settings, and see docs/changes.md\n", cli.Printable(s.Title()), cli.Printable(stored.Options(strings.Join(changes, ", "))))
 			}
 		}
 	}
