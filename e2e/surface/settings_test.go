@@ -42,8 +42,8 @@ func settingsIn(path string, t types.Type) (paths []string) {
 	case *types.Struct:
 		for i := range u.NumFields() {
 			tag := reflect.StructTag(u.Tag(i))
-			if old := tag.Get("was"); old != "" { // Package routes also accepts this name.
-				paths = append(paths, settingsIn(path+"."+old, u.Field(i).Type())...)
+			if now := tag.Get("now"); now != "" { // Package routes also accepts this name.
+				paths = append(paths, settingsIn(path+"."+now, u.Field(i).Type())...)
 			}
 			switch name, options, _ := strings.Cut(tag.Get("yaml"), ","); {
 			case options == "inline":

@@ -38,7 +38,7 @@ func parseIssuers(text string) ([]string, error) {
 	return list, nil
 }
 
-// UnmarshalYAML accepts the old names of options, and a list for jwt_issuer. It has the form with a function, because only
+// UnmarshalYAML accepts both names of options, and a list for jwt_issuer. It has the form with a function, because only
 // that keeps the decoder strict.
 func (c *Config) UnmarshalYAML(unmarshal func(any) error) error {
 	var block struct {
@@ -55,8 +55,7 @@ func (c *Config) UnmarshalYAML(unmarshal func(any) error) error {
 		defer func() { *node = written }()
 		node.Kind, node.Tag, node.Value, node.Content = yaml.ScalarNode, "!!str", strings.Join(list, "\n")+"\n", nil
 	}
-	_, err := unmarshalOptions(unmarshal, c)
-	return err
+	return c.unmarshalOptions(unmarshal)
 }
 
 // yamlNode refers to a node of the document that is being decoded.

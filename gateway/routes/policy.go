@@ -209,7 +209,7 @@ func checkUnprotected(r Route) error {
 	}
 	v := reflect.ValueOf(r)
 	for i := range v.NumField() {
-		switch name := v.Type().Field(i).Tag.Get("yaml"); name {
+		switch name := optionName(v.Type().Field(i)); name {
 		case "match", "key", "max_concurrent":
 		default:
 			if !v.Field(i).IsZero() {

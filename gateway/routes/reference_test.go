@@ -60,7 +60,7 @@ func optionsOf(t *testing.T, block reflect.Type) (options []documentedOption) {
 				if m == nil {
 					t.Fatalf(`%s.%s needs a comment that ends with "Required." or "Default: VALUE."`, block, f.Name)
 				}
-				options = append(options, documentedOption{f, f.Tag.Get("yaml"), m[1], m[2]})
+				options = append(options, documentedOption{f, optionName(f), m[1], m[2]})
 			}
 		}
 	}
@@ -79,7 +79,7 @@ func TestReference(t *testing.T) {
 			} else {
 				others = append(others, []string{name, o.byDefault, o.description})
 			}
-			if old := o.Tag.Get("was"); old != "" {
+			if old := o.Tag.Get("yaml"); old != o.name {
 				oldNames = append(oldNames, []string{"`" + o.name + "`", "`" + old + "`"})
 			}
 			inner := o.Type

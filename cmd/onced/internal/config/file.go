@@ -192,7 +192,7 @@ func lineOf(node *yaml.Node, path []any) (line int, note string) {
 			next = node.Content[index]
 			line = next.Line
 		case !isIndex && node.Kind == yaml.MappingNode:
-			old := routes.OldName(fmt.Sprint(step))
+			old := oldName(step)
 			for pair := range slices.Chunk(node.Content, 2) {
 				if name := pair[0]; name.Value == step {
 					next, line = pair[1], name.Line
@@ -207,4 +207,16 @@ func lineOf(node *yaml.Node, path []any) (line int, note string) {
 		node = next
 	}
 	return line, note
+}
+
+// oldName returns the name that an option of the gateway or of a route had in earlier releases, or "" if it had no other.
+func oldName(option any) string {
+	for _, block := range []reflect.Type{reflect.TypeFor[routes.Config](), reflect.TypeFor[routes.Route]()} {
+		for field := range block.Fields() {
+			if present, old := namesOf(field); present == option && old != present {
+				return old
+			}
+		}
+	}
+	return ""
 }

@@ -131,7 +131,8 @@ func (s speller) cleanBlock(node *yaml.Node, t reflect.Type) error {
 		if kind := field.Tag.Get("placeholder"); (kind == "FILE" || kind == "DIR") && strings.ContainsFunc(value.Value, unicode.IsControl) {
 			return fmt.Errorf("line %d: the path has a control character; %s", value.Line, backslashAdvice)
 		}
-		if spell := spellings[nameOf(field)]; spell != nil && value.Kind == yaml.ScalarNode {
+		present, _ := namesOf(field)
+		if spell := spellings[present]; spell != nil && value.Kind == yaml.ScalarNode {
 			if clean := spell(value.Value); clean != value.Value {
 				value.SetString(clean) // It may have been a boolean.
 			}
@@ -147,17 +148,18 @@ func fieldNamed(t reflect.Type, name string) (reflect.StructField, bool) {
 		return reflect.StructField{}, false
 	}
 	for field := range t.Fields() {
-		if old, ok := field.Tag.Lookup("was"); nameOf(field) == name || ok && old == name {
+		if present, old := namesOf(field); name == present || name == old {
 			return field, true
 		}
 	}
 	return reflect.StructField{Type: t}, name == "<<"
 }
 
-// nameOf returns the present name of a field in the file.
-func nameOf(field reflect.StructField) string {
+// namesOf returns the names of a field in the file. They are equal unless the option has been renamed.
+func namesOf(field reflect.StructField) (present, old string) {
 	tag, _, _ := strings.Cut(field.Tag.Get("yaml"), ",")
-	return cmp.Or(tag, strings.ToLower(field.Name))
+	old = cmp.Or(tag, strings.ToLower(field.Name))
+	return cmp.Or(field.Tag.Get("now"), old), old
 }
 
 var (
