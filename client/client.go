@@ -93,7 +93,7 @@ func (c Config) withEnvironment() (Config, error) {
 			return c, fmt.Errorf("ONCED_CLUSTER_ID: %w", err)
 		}
 	}
-	usesTLS := slices.ContainsFunc(c.Nodes, func(url string) bool { return strings.HasPrefix(url, "https:") })
+	usesTLS := slices.ContainsFunc(c.Nodes, func(url string) bool { return strings.HasPrefix(strings.ToLower(url), "https:") })
 	if file := os.Getenv("ONCED_CA"); file != "" && usesTLS && c.RootCAs == nil && c.Transport == nil {
 		if c.RootCAs, err = certificate.Roots(file); err != nil {
 			return c, fmt.Errorf("ONCED_CA: %w", err)

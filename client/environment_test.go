@@ -88,6 +88,7 @@ func TestAuthorityFromEnvironment(t *testing.T) {
 		want        *x509.CertPool
 	}{
 		{"https://n1:1", authority.File, client.Config{}, authority.Pool()},
+		{"HTTPS://n1:1", authority.File, client.Config{}, authority.Pool()},
 		{"https://n1:1", "", client.Config{}, nil},
 		{"http://n1:1", "missing.crt", client.Config{}, nil},
 		{"https://n1:1", "missing.crt", client.Config{RootCAs: authority.Pool()}, authority.Pool()},
