@@ -216,10 +216,11 @@ function readAuthorities() {
   const file = process.env.ONCED_CA
   if (!file) return undefined
   try {
-    // PEM is ASCII, so dropping other bytes removes a byte order mark, and decodes UTF-16.
-    const pem = Buffer.from(readFileSync(file).filter(byte => byte > 0 && byte < 128)).toString()
-    if (!pem.includes('-----BEGIN CERTIFICATE-----')) throw new Error(`${file} contains no certificate in PEM`)
-    return pem
+    // Like the commands, accept UTF-16, indented lines, and files that were joined without a line break.
+    const text = readFileSync(file, 'latin1').replaceAll('\0', '').replace(/^[ \t]+/gm, '')
+    const blocks = text.match(/-----BEGIN CERTIFICATE-----[^-]+-----END CERTIFICATE-----/g)
+    if (!blocks) throw new Error(`${file} contains no certificate in PEM`)
+    return blocks.join('\n')
   } catch (cause) {
     throw new Error(`onced: ONCED_CA: ${cause.message}`, { cause })
   }

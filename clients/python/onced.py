@@ -411,11 +411,12 @@ def _tls_context() -> ssl.SSLContext:
         return ssl.create_default_context()
     try:
         with open(path, "rb") as file:
-            # PEM is ASCII, so dropping other bytes removes a byte order mark, and decodes UTF-16.
-            pem = file.read().decode("ascii", "ignore").replace("\0", "")
-        if "-----BEGIN CERTIFICATE-----" not in pem:
+            # Like the commands, accept UTF-16, indented lines, and files that were joined without a line break.
+            text = re.sub(r"(?m)^[ \t]+", "", file.read().decode("ascii", "ignore").replace("\0", ""))
+        blocks = re.findall("-----BEGIN CERTIFICATE-----[^-]+-----END CERTIFICATE-----", text)
+        if not blocks:
             raise ValueError(f"ONCED_CA: {path} contains no certificate in PEM")
-        return ssl.create_default_context(cadata=pem)
+        return ssl.create_default_context(cadata="\n".join(blocks))
     except OSError as error:
         raise ValueError(f"ONCED_CA: {error}") from error
 

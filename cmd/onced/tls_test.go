@@ -119,6 +119,7 @@ func TestClientsReadTheAuthority(t *testing.T) {
 	testenv.Programs(t, "node", "python3")
 	s := startTLSNode(t)
 	utf16 := "\xff\xfe" + strings.Join(strings.Split(strings.ReplaceAll(readFile(t, s.authority.File), "\n", "\r\n"), ""), "\x00") + "\x00"
+	joined := strings.TrimSpace(readFile(t, certtest.New(t).File)) + strings.ReplaceAll(readFile(t, s.authority.File), "\n", "\n  ")
 	for variable, command := range map[string][]string{
 		"NODE_EXTRA_CA_CERTS": {"node", "-e", "new (require('../../clients/node/onced.cjs').Client)().get('k').catch(e => console.log(e.code, e.message))"},
 		"SSL_CERT_FILE":       {"python3", "-B", "-c", "import sys; sys.path.insert(0, '../../clients/python'); import onced; onced.Client().get('k')"},
@@ -130,6 +131,7 @@ func TestClientsReadTheAuthority(t *testing.T) {
 				"ONCED_CA=" + s.authority.File:     "key_not_found",
 				"ONCED_CA=" + writeFile(t, utf16):  "key_not_found",
 				"ONCED_CA=" + writeFile(t, "text"): "contains no certificate",
+				"ONCED_CA=" + writeFile(t, joined): "key_not_found",
 				"ONCED_CA=missing.crt":             "ONCED_CA: ",
 				variable + "=" + s.authority.File:  "key_not_found",
 			} {
