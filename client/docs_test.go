@@ -34,7 +34,7 @@ func TestOptionsAreDocumented(t *testing.T) {
 	}
 	node := find("../clients/node/onced.cjs", `(?m)^const (?:operation|client|middleware)Options = \{([^}]*)\}`)
 	python := find("../clients/python/onced.py", `(?s)\nclass _Middleware:.*?def __init__\(self, app(,.*?)\):\n`)
-	goOptions := []string{"Config.Nodes", "Config.Token", "Config.ClusterID"}
+	goOptions := []string{"Config.Nodes", "Config.Token", "Config.ClusterID", "Config.RootCAs"}
 	for _, field := range reflect.VisibleFields(reflect.TypeFor[client.Options]()) {
 		if field.Name != "Tenant" { // the old name of Account
 			goOptions = append(goOptions, field.Name)
