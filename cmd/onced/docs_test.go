@@ -44,14 +44,14 @@ func filesWith(t *testing.T, suffix string) map[string]string {
 	return files
 }
 
-// pagesWith returns the text of all Markdown files that contain mark, in the order of their paths.
+// pagesWith returns the text above mark in all Markdown files that contain it, in the order of their paths.
 func pagesWith(t *testing.T, mark string) string {
 	t.Helper()
 	var text strings.Builder
 	pages := filesWith(t, ".md")
 	for _, path := range slices.Sorted(maps.Keys(pages)) {
-		if strings.Contains(pages[path], mark) {
-			text.WriteString(pages[path])
+		if above, _, ok := strings.Cut(pages[path], mark); ok {
+			text.WriteString(above)
 		}
 	}
 	if text.Len() == 0 {

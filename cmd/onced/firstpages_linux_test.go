@@ -9,7 +9,6 @@ import (
 	"testing"
 
 	"github.com/onced/onced/internal/provider"
-	"github.com/onced/onced/lab/testenv"
 )
 
 // TestFirstPagesPassVerify checks each gateway block of the pages under "Start here" in the index.
@@ -39,7 +38,6 @@ const sampleRequest = "onced verify --config /etc/onced/gateway.yaml 'http"
 // to pay it with the jobs of docs/choose.md.
 func TestProductionChecklist(t *testing.T) {
 	t.Parallel()
-	testenv.Programs(t, "node", "python3")
 	g := newGuide(t)
 	g.tls = true
 	g.setUpNodes()

@@ -19,7 +19,7 @@ import (
 )
 
 // TestOperationsGuide follows the manual from the setup of a cluster to its recovery. It takes all commands and settings
-// from the pages with the comment <!-- guide -->, and fails if they have a command that it did not run.
+// from the text above the comment <!-- guide --> on each page, and fails if that has a command that it did not run.
 func TestOperationsGuide(t *testing.T) {
 	t.Parallel()
 	g := newGuide(t)
@@ -136,6 +136,12 @@ func (g *guide) settleRedisKey() {
 
 func (g *guide) upgrade() {
 	g.run(2, "onced version", "feature level")
+	clients, err := filepath.Abs(root + "/clients")
+	if err != nil {
+		g.t.Fatal(err)
+	}
+	g.run(2, "node -p", "1.0.0", "node -p", "cd "+cli.ShellQuote(clients+"/node")+" && node -p")
+	g.run(2, "python3 -c", "1.0.0", "python3 -c", "cd "+cli.ShellQuote(clients+"/python")+" && python3 -B -c")
 	g.stop(3)
 	if out, err := g.shell(2, "onced upgrade check n2"); err == nil || !strings.Contains(out, "NOT SAFE") {
 		g.t.Errorf("the check must fail while n3 is down, but got the error %v:\n%s", err, out)
@@ -207,7 +213,7 @@ var (
 )
 
 func newGuide(t *testing.T) *guide {
-	testenv.Programs(t, "bash", "curl", "openssl")
+	testenv.Programs(t, "bash", "curl", "node", "openssl", "python3")
 	g := &guide{
 		t: t, pages: pagesWith(t, "\n<!-- guide -->\n"), dir: t.TempDir(), nodes: map[int]*process{},
 		network: fmt.Sprintf("127.%d.%d.", 1+rand.N(250), rand.N(250)),
