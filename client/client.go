@@ -43,8 +43,8 @@ type Config struct {
 	// one, not even after a restore. Without it, the Client starts with the cluster that most of Nodes belong to. If
 	// Nodes is nil, the default is the environment variable ONCED_CLUSTER_ID.
 	ClusterID string
-	// RootCAs are the certificate authorities for https URLs. If Nodes is nil, the default is the PEM file that the
-	// environment variable ONCED_CA names. Otherwise, it is the system's pool. RootCAs cannot be combined with Transport.
+	// RootCAs are the certificate authorities for https URLs. The default is the system's pool. If Nodes is nil and the
+	// environment variable ONCED_CA names a PEM file, the default is that file. RootCAs cannot be combined with Transport.
 	RootCAs *x509.CertPool
 	// Tenant is the tenant of requests that do not name one. The default is the token's tenant.
 	Tenant string

@@ -51,7 +51,7 @@ func (g *guide) setUp() {
 	g.charge("false")
 }
 
-// setUpNodes runs all commands of the checklist, except those that start onced, and then starts the nodes.
+// setUpNodes creates the secrets, the certificate, and the tokens as the checklist does, and starts the nodes.
 func (g *guide) setUpNodes() {
 	for _, prefix := range []string{"umask", "onced secret secret", "onced secret gateway-secret", "openssl req", "cp tls.crt",
 		"onced token new --tenant ops", "onced token new --tenant shop", "tail ", "head "} {

@@ -155,10 +155,10 @@ func (m manual) command(c *kong.Node, explained []*kong.Flag) []string {
 	}
 	table := m.flagTable(c.Positional, own)
 	if table != "" && (takes != nil || len(c.Children) > 0) {
-		takes = append(takes, "the following")
+		takes = append(takes, "the arguments and flags in this table")
 	}
 	if takes != nil {
-		text = append(text, subject+" "+strings.Join(takes, " and ")+".")
+		text = append(text, subject+" "+strings.Join(takes, ", and ")+".")
 	}
 	if table != "" {
 		text = append(text, table)
@@ -239,7 +239,8 @@ func (m manual) markdown(help string) string { return reference.Help(help, m.nam
 
 var defaultInHelp = regexp.MustCompile(`^(.*) \(([^()]+)\)\.$`)
 
-// splitDefault returns a help text and the default at its end, both as Markdown. The default is "" if there is none.
+// splitDefault separates a help text from the default value in its final parentheses, and converts both to Markdown.
+// fallback is empty if the text names no default.
 func (m manual) splitDefault(help string) (text, fallback string) {
 	match := defaultInHelp.FindStringSubmatch(help)
 	if match == nil {

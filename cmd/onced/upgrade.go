@@ -110,7 +110,7 @@ func checkUpgrade(s onced.ClusterStatus, node string) upgradeReport {
 	return r
 }
 
-// firstLevel is the feature level of 0.1.0, which does not report it.
+// firstLevel is the feature level of 0.1.0. Nodes of that release do not report a level.
 const firstLevel = 1
 
 // unknownReleases returns a problem unless the cluster and each member that responds have reported a feature level that this

@@ -38,8 +38,8 @@ func parseIssuers(text string) ([]string, error) {
 	return list, nil
 }
 
-// UnmarshalYAML accepts both names of options, and a list for jwt_issuer. It has the form with a function, because only
-// that keeps the decoder strict.
+// UnmarshalYAML accepts both names of options, and a list for jwt_issuer. It takes a function instead of a
+// yaml.Node, because decoding a node would not reject unknown options.
 func (c *Config) UnmarshalYAML(unmarshal func(any) error) error {
 	var block struct {
 		Issuer yamlNode            `yaml:"jwt_issuer"`

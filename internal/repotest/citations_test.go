@@ -27,7 +27,7 @@ func headingsOf(path string) (headings []string, err error) {
 	return headings, err
 }
 
-// TestCitations verifies that the sections of the specification that comments and messages name exist.
+// TestCitations verifies that comments and messages cite only existing sections of the specification.
 func TestCitations(t *testing.T) {
 	t.Chdir("../..")
 	sections := map[string]bool{"5": true} // all of docs/api.md

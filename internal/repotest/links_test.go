@@ -32,7 +32,7 @@ func TestReleasedLinks(t *testing.T) {
 	}
 }
 
-// TestNamedPages verifies that the pages and headings that any file names by their full path exist, also in comments.
+// TestNamedPages verifies that every full path of a page, in any file or comment, leads to an existing page and heading.
 func TestNamedPages(t *testing.T) {
 	t.Chdir("../..")
 	const pattern = `docs/[A-Za-z0-9_/-]+\.md(#[A-Za-z0-9_-]+)?`
