@@ -7,6 +7,8 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"regexp"
+	"slices"
 	"strings"
 	"testing"
 )
@@ -83,6 +85,27 @@ func TestQuickChecks(t *testing.T) {
 			!strings.Contains(leftOut, "e2e") || !strings.Contains(leftOut, "fuzz") || strings.Contains(leftOut, "demo") {
 			t.Errorf("want %q; the error is %v, and the output is:\n%s", counts, err, out)
 		}
+	}
+}
+
+// TestTimings verifies that each run keeps its own file, also if it fails.
+func TestTimings(t *testing.T) {
+	dir := checkout(t)
+	for _, end := range []string{"true", "false"} {
+		run(t, dir, "", `printf '9\ta.TestA\n' >"$scratch/times"; `+end)
+	}
+	files, _ := filepath.Glob(filepath.Join(dir, ".timings/*.tsv"))
+	var results []string
+	for _, file := range files {
+		text, _ := os.ReadFile(file)
+		m := regexp.MustCompile(`^check\t.*\nvet\t\t\d+\t\d+\t(\w+)\nvet\ta.TestA\t9\t\t\n$`).FindSubmatch(text)
+		if m == nil {
+			t.Fatalf("%s contains %q", file, text)
+		}
+		results = append(results, string(m[1]))
+	}
+	if slices.Sort(results); !slices.Equal(results, []string{"FAILED", "ok"}) {
+		t.Errorf("the files have the results %q", results)
 	}
 }
 

@@ -1,12 +1,26 @@
 # shellcheck shell=bash
-# Decides the result of each check from its exit code and its skips, and prints the progress and the summary.
+# Decides the result of each check from its exit code and its skips, prints the progress and the summary, and keeps the
+# timings.
 
 readonly skipped_code=77 # exit code of a job that cannot run on this machine
 
-total=0 finished=0 passed=0 failed=0 skipped=0 failed_names='' skip_list=''
+total=0 finished=0 passed=0 failed=0 skipped=0 failed_names='' skip_list='' timings=''
 
 # start_report COUNT starts the report for this number of checks.
-start_report() { total=$1; }
+start_report() {
+	total=$1 timings=.timings/$(date -u +%Y%m%dT%H%M%SZ)-$$.tsv
+	mkdir -p .timings && printf 'check\ttest\tseconds\tcpu_seconds\tresult\n' >"$timings"
+}
+
+# keep_timings NAME RESULT SECONDS adds a row for the job to the timings, and one for each of its slow Go tests.
+keep_timings() {
+	local user=0 system=0 seconds test
+	[[ ! -s $ONCED_TEST_DIR/$1/cpu ]] || read -r user system <"$ONCED_TEST_DIR/$1/cpu"
+	printf '%s\t\t%d\t%d\t%s\n' "$1" "$3" $((user + system)) "$2"
+	while IFS=$'\t' read -r seconds test; do
+		printf '%s\t%s\t%d\t\t\n' "$1" "$test" "$seconds"
+	done <"$ONCED_TEST_DIR/$1/times"
+} >>"$timings"
 
 clear_progress() { [[ ! -t 1 ]] || printf '\r\033[K'; }
 
@@ -43,6 +57,7 @@ report_setup() {
 	(($2 == 0)) || result=FAILED
 	(($2 != skipped_code)) || result=skipped
 	printf '[setup] %-12s %-8s %4ds\n' "$1" "$result" "$3"
+	keep_timings "$1" "$result" "$3"
 	[[ $result != FAILED ]] || cat "$ONCED_TEST_DIR/$1/output"
 }
 
@@ -67,6 +82,7 @@ report_check() {
 
 	((finished += 1, skipped += skips))
 	printf '[%2d/%-2d] %-12s %-8s %4ds%s\n' "$finished" "$total" "$name" "$result" "$3" "$note"
+	keep_timings "$name" "$result" "$3"
 	case $result in
 	ok) ((passed += 1)) ;;
 	FAILED)
@@ -102,6 +118,7 @@ report_left_out() {
 # finish_report prints the summary, and fails if a check has failed.
 finish_report() {
 	report_slowest
+	printf '\nAll timings are in %s\n' "$timings"
 	[[ -z $skip_list ]] || printf '\nSkipped:\n%s' "$skip_list"
 	printf '\n%d checks in %dm%02ds%s\n' "$total" $((SECONDS / 60)) $((SECONDS % 60)) "${failed_names:+, FAILED:$failed_names}"
 	printf '%d passed, %d failed, %d skipped\n' "$passed" "$failed" "$skipped"

@@ -6,6 +6,7 @@
 #   skips    a line for each skip: the skipped part or "all", a tab, and the reason
 #   summary  optional; printed below the result, whereas the output is printed only after a failure
 #   times    a line for each Go test that took a second or more: the seconds, a tab, and the test
+#   cpu      the CPU time of the job and its processes, as seconds in user mode and seconds in the kernel
 
 names=() kinds=() pids=() starts=() # indexed by job; pids has the running jobs, and starts has all that have started
 
