@@ -5,6 +5,7 @@ import (
 	"net/http"
 	"os"
 	"os/exec"
+	"regexp"
 	"strings"
 	"testing"
 	"time"
@@ -21,6 +22,12 @@ func TestDemo(t *testing.T) {
 			stdout, stderr, code := invoke(t, nil, args...)
 			if code != exitDone || !strings.HasSuffix(stdout, "\nonced: 0 customers charged twice. Without it: 100.\n") {
 				t.Errorf("exit code %d\n%s\n%s", code, stdout, stderr)
+			}
+			if !strings.Contains(stdout, "one request at a time, onced adds ") {
+				t.Errorf("the report does not say what onced adds:\n%s", stdout)
+			}
+			if name == "plain" && !regexp.MustCompile(`\nCharges +300 +200\n`).MatchString(stdout) {
+				t.Errorf("the report counts other charges than those of the orders:\n%s", stdout)
 			}
 			if name == "leader killed" && !strings.Contains(stdout, "the demo killed n") {
 				t.Errorf("the report does not mention the killed node:\n%s", stdout)

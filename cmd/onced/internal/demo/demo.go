@@ -119,6 +119,9 @@ func (d *demo) run(ctx context.Context) error {
 	if err := d.withOnced(ctx, r); err != nil {
 		return err
 	}
+	if err := d.whenIdle(ctx, r); err != nil {
+		return err
+	}
 	if _, err := io.WriteString(d.out, r.String()); err != nil {
 		return err
 	}
@@ -184,6 +187,15 @@ func (d *demo) withOnced(ctx context.Context, r *report) error {
 	return ctx.Err()
 }
 
+// whenIdle measures the latency without load. It must run last, so that the report does not count its charges.
+func (d *demo) whenIdle(ctx context.Context, r *report) error {
+	d.progress.Printf("Measuring the latency of one request at a time")
+	direct, gateways := newCustomers([]string{d.provider.URL()}, d.Options), newCustomers(d.cluster.Gateways(), d.Options)
+	medians := idleLatencies(ctx, idleTime, direct, gateways)
+	r.without.idle, r.with.idle = medians[0], medians[1]
+	return ctx.Err()
+}
+
 func (d *demo) step(w *workload) func(done int) {
 	return func(done int) { d.progress.Step(done, len(w.requests)) }
 }
@@ -201,7 +213,7 @@ func (d *demo) killLeader(ctx context.Context, r *report) error {
 	}
 	leader.Kill()
 	start := time.Now()
-	d.progress.Printf("Killed %s, the leader of the cluster", leader.Name)
+	d.progress.Printf("Killed %s, the leader of the three nodes", leader.Name)
 	next, err := d.cluster.WaitLeader(ctx, leader)
 	if err != nil {
 		return err

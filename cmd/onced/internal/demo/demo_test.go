@@ -5,6 +5,7 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -109,6 +110,37 @@ func TestProviderChargesEveryRequest(t *testing.T) {
 	}
 }
 
+// TestIdleLatencies verifies that the targets take turns, that no request can be a replay, and that failures do not count.
+func TestIdleLatencies(t *testing.T) {
+	for limit, rounds := range map[time.Duration]int{time.Hour: idleRounds, 0: 1} {
+		var mu sync.Mutex
+		turns, keys := "", map[string]bool{}
+		target := func(name string, status int, body string) *customers {
+			server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+				mu.Lock()
+				defer mu.Unlock()
+				turns += name
+				keys[r.Header.Get("Idempotency-Key")] = true
+				time.Sleep(time.Millisecond) // so that the latency is not rounded to 0
+				w.WriteHeader(status)
+				w.Write([]byte(body))
+			}))
+			t.Cleanup(server.Close)
+			return newCustomers([]string{server.URL}, Options{Concurrency: 1})
+		}
+		got := idleLatencies(t.Context(), limit, target("a", 201, ""), target("b", 504, `{"code":"outcome_unknown","retry":"stop"}`))
+		if turns != strings.Repeat("ab", rounds) || len(keys) != 2*rounds || got[0] == 0 || got[1] != 0 {
+			t.Errorf("limit %s: turns %q, %d keys, medians %v", limit, turns, len(keys), got)
+		}
+	}
+}
+
+func TestMedian(t *testing.T) {
+	if got := median([]time.Duration{time.Second, time.Millisecond, 2460 * time.Microsecond, 0, time.Minute}); got != 2500*time.Microsecond {
+		t.Errorf("median %s, want 2.5ms", got)
+	}
+}
+
 // records is a Keeper that returns only these records.
 type records struct {
 	onced.Keeper
@@ -171,18 +203,19 @@ func TestReport(t *testing.T) {
 	}
 	r := &report{
 		Options: Options{Keys: 8000, Repeats: 4000, Charge: 30 * time.Millisecond, Concurrency: 64},
-		without: column{charges: 12000, chargedTwice: 4000, first: latency(31), repeat: latency(31)},
-		with:    column{charges: 7999, first: latency(35), repeat: latency(2)},
+		without: column{charges: 12000, chargedTwice: 4000, first: latency(31), repeat: latency(31), idle: 30400 * time.Microsecond},
+		with:    column{charges: 7999, first: latency(35), repeat: latency(2), idle: 32500 * time.Microsecond},
 		killed:  "n1", next: "n3", failover: 640 * time.Millisecond, reused: 80,
 		findings: &findings{unknownCharged: 6, unknownNotCharged: 1},
 	}
+	r.with.repeat.Add(4200 * time.Millisecond)
 	want := `
 8,000 customers pay for one order each, and 4,000 requests are repeats:
 a customer clicks twice, or a client retries because it lost the response.
 The payment provider charges for every request that reaches it.
 
 This demo sends the requests directly to the provider first, and then
-through a cluster of three onced nodes. It takes about 20 seconds.
+through a cluster of three onced nodes. It takes about 25 seconds.
 
 
                                   without onced          with onced
@@ -190,18 +223,21 @@ Orders                                    8,000               8,000
 Requests                                 12,000              12,000
 Charges                                  12,000               7,999
 Customers charged twice                   4,000                   0
-Latency (p50 / p99)
+Latency when idle (median)              30.4 ms             32.5 ms
+Latency under load (median / p99)
   first request                      31 / 31 ms          35 / 35 ms
-  repeated request                   31 / 31 ms        2.0 / 2.0 ms
+  repeated request                   31 / 31 ms      2.0 / 4,200 ms
 
-The nodes, the provider, and 64 concurrent clients share this machine, which
-adds to the latency with onced. For other loads, see docs/performance.md.
+When idle, with one request at a time, onced adds 2.1 ms.
+Under load, requests also wait for this machine's cores and disk, which the
+three nodes share with 64 concurrent clients. See docs/performance.md.
 
-Halfway, the demo killed n1, the leader of the cluster. n3 took over after
-0.6 s, and the clients retried their requests. The gateways asked the
-provider which of the interrupted payments had happened.
+Halfway, the demo killed n1, the leader of the three nodes. New payments
+paused until n3 took over, 0.6 s later. Interrupted payments waited longer:
+onced let them time out, and asked the provider whether they had happened.
+The latency under load includes these waits. The slowest request took 4.2 s.
 
-Unknown outcomes: 7. The gateways could not find out in time whether these
+Unknown outcomes: 7. The nodes could not find out in time whether these
 payments had happened. onced does not guess: it tells the clients to stop,
 and does not charge the customers again. According to the provider,
 6 of them were charged.
@@ -213,6 +249,10 @@ onced: 0 customers charged twice. Without it: 4,000.
 `
 	if diff := cmp.Diff(want, r.introduction()+r.String()); diff != "" {
 		t.Error(diff)
+	}
+	r.with.idle = 0
+	if text := r.String(); strings.Contains(text, "idle") {
+		t.Errorf("the report has a latency that was not measured:\n%s", text)
 	}
 	r.findings.add("k was charged 2 times")
 	r.with.chargedTwice = 1

@@ -18,11 +18,12 @@ import (
 // column contains the results of one run of the workload.
 type column struct {
 	charges, chargedTwice int
-	first, repeat         *histogram.Histogram // latencies
+	first, repeat         *histogram.Histogram // latencies under load
+	idle                  time.Duration        // median latency without load; 0 if it could not be measured
 }
 
 func newColumn(w *workload, results []result, l *provider.Ledger) column {
-	c := column{l.Total(), l.ChargedTwice(), new(histogram.Histogram), new(histogram.Histogram)}
+	c := column{charges: l.Total(), chargedTwice: l.ChargedTwice(), first: new(histogram.Histogram), repeat: new(histogram.Histogram)}
 	for i, r := range results {
 		switch {
 		case r.response == nil:
@@ -60,7 +61,7 @@ func (r *report) reuseKeys(ctx context.Context, c *customers, w *workload) {
 
 // introduction explains the demo before it starts.
 func (r *report) introduction() string {
-	estimate := 5*time.Second + 2*time.Duration((r.Keys+r.Repeats)/r.Concurrency)*(r.Charge+10*time.Millisecond)
+	estimate := 5*time.Second + idleTime + 2*time.Duration((r.Keys+r.Repeats)/r.Concurrency)*(r.Charge+10*time.Millisecond)
 	return fmt.Sprintf(`
 %s customers pay for one order each, and %s requests are repeats:
 a customer clicks twice, or a client retries because it lost the response.
@@ -78,10 +79,11 @@ func (r *report) String() string {
 	r.table(b)
 	if r.killed != "" {
 		fmt.Fprintf(b, `
-Halfway, the demo killed %s, the leader of the cluster. %s took over after
-%.1f s, and the clients retried their requests. The gateways asked the
-provider which of the interrupted payments had happened.
-`, r.killed, r.next, r.failover.Seconds())
+Halfway, the demo killed %s, the leader of the three nodes. New payments
+paused until %s took over, %.1f s later. Interrupted payments waited longer:
+onced let them time out, and asked the provider whether they had happened.
+The latency under load includes these waits. The slowest request took %.1f s.
+`, r.killed, r.next, r.failover.Seconds(), max(r.with.first.Max(), r.with.repeat.Max()).Seconds())
 	}
 	r.explainUnknown(b)
 	if len(r.findings.errors) > 0 {
@@ -107,13 +109,19 @@ func (r *report) table(b *strings.Builder) {
 	row("Charges", thousands(r.without.charges), thousands(r.with.charges))
 	twice := func(c column) string { return fmt.Sprintf("%20s", thousands(c.chargedTwice)) } // colors have no width
 	row("Customers charged twice", r.style.bad(twice(r.without)), r.style.good(twice(r.with)))
-	fmt.Fprintln(b, "Latency (p50 / p99)")
+	added := ""
+	if r.without.idle > 0 && r.with.idle > 0 {
+		ms := func(d time.Duration) string { return fmt.Sprintf("%.1f ms", d.Seconds()*1000) }
+		row("Latency when idle (median)", ms(r.without.idle), ms(r.with.idle))
+		added = fmt.Sprintf("When idle, with one request at a time, onced adds %s.\n", ms(r.with.idle-r.without.idle))
+	}
+	fmt.Fprintln(b, "Latency under load (median / p99)")
 	row("  first request", latencies(r.without.first), latencies(r.with.first))
 	row("  repeated request", latencies(r.without.repeat), latencies(r.with.repeat))
 	fmt.Fprintf(b, `
-The nodes, the provider, and %s concurrent clients share this machine, which
-adds to the latency with onced. For other loads, see docs/performance.md.
-`, thousands(r.Concurrency))
+%sUnder load, requests also wait for this machine's cores and disk, which the
+three nodes share with %s concurrent clients. See docs/performance.md.
+`, added, thousands(r.Concurrency))
 }
 
 // failure lists the violated guarantees.
@@ -133,7 +141,7 @@ func (r *report) explainUnknown(b *strings.Builder) {
 		return
 	}
 	fmt.Fprintf(b, `
-Unknown outcomes: %s. The gateways could not find out in time whether these
+Unknown outcomes: %s. The nodes could not find out in time whether these
 payments had happened. onced does not guess: it tells the clients to stop,
 and does not charge the customers again. According to the provider,
 %s of them were charged.
