@@ -679,7 +679,7 @@ def _reports_of(client: Client) -> _Reports:
 # A transaction around a step or an operation could roll back what the cluster has stored as finished. A step refuses to
 # start in one, and an operation reports a warning.
 
-_NON_ATOMIC_VIEWS = "https://github.com/onced/onced/blob/HEAD/docs/recipes.md#django-transactions"
+_NON_ATOMIC_VIEWS = "onced's docs/recipes.md#django-transactions"
 _IN_TRANSACTION = ("%s runs once inside a transaction of the database %r. If that is rolled back, a retry still gets the "
                    "stored result, but the writes are gone. Use transaction.atomic inside the operation, not around it. "
                    f"With ATOMIC_REQUESTS, exempt the view with non_atomic_requests, as in {_NON_ATOMIC_VIEWS}")

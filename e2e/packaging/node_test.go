@@ -45,7 +45,7 @@ func TestNode(t *testing.T) {
 			s.run(t, `npm pack "$1/clients/node" && npm install ./onced-*.tgz`, repository(t))
 		}},
 		{"Git", "clients/node", func(t *testing.T, s shell) {
-			s.run(t, documentedForClone(t, "Node.js from Git", homepage))
+			s.run(t, documentedForClone(t, "Node.js from Git", "file:///path/to/onced"))
 		}},
 	} {
 		t.Run(c.name, func(t *testing.T) {

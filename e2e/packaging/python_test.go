@@ -22,7 +22,7 @@ func TestPython(t *testing.T) {
 			// pip installs the build tools into a temporary environment. It finds only the locked versions.
 			s.write(t, "requirements.txt", read(t, "requirements.txt"))
 			s.run(t, "python3 -m pip download --require-hashes --requirement requirements.txt --dest tools")
-			s.with("PIP_NO_INDEX=1", "PIP_FIND_LINKS="+filepath.Join(s.dir, "tools")).run(t, documentedForClone(t, "Python from Git", homepage))
+			s.with("PIP_NO_INDEX=1", "PIP_FIND_LINKS="+filepath.Join(s.dir, "tools")).run(t, documentedForClone(t, "Python from Git", "file:///path/to/onced"))
 		},
 	} {
 		t.Run(name, func(t *testing.T) {

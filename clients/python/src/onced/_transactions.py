@@ -19,7 +19,7 @@ from ._reports import _reports_of
 if TYPE_CHECKING:
     from ._client import Client
 
-_NON_ATOMIC_VIEWS = "https://github.com/onced/onced/blob/HEAD/docs/recipes.md#django-transactions"
+_NON_ATOMIC_VIEWS = "onced's docs/recipes.md#django-transactions"
 _IN_TRANSACTION = ("%s runs once inside a transaction of the database %r. If that is rolled back, a retry still gets the "
                    "stored result, but the writes are gone. Use transaction.atomic inside the operation, not around it. "
                    f"With ATOMIC_REQUESTS, exempt the view with non_atomic_requests, as in {_NON_ATOMIC_VIEWS}")
