@@ -4,13 +4,17 @@
 package scripts
 
 import (
+	"context"
+	"errors"
 	"os"
 	"os/exec"
 	"path/filepath"
 	"regexp"
 	"slices"
 	"strings"
+	"syscall"
 	"testing"
+	"time"
 )
 
 // checkout copies the scripts into a new directory.
@@ -53,8 +57,7 @@ func TestResults(t *testing.T) {
 		{"exit code of a skip without a reason", "return 77", "FAILED", failed, failed},
 		{"missing program", "need no-such-program its-package", "install the package its-package", skipped, rejected},
 		{"skipped test", "skip_part TestA 'no disk'", "TestA: no disk", partial, rejected},
-		{"failure beside a skip", "skip_part TestA 'needs Docker: engine'; false", "FAILED", rejected, rejected},
-		{"Docker", "skip_check 'needs Docker: no engine'", "no engine", skipped, skipped},
+		{"failure beside a skip", "skip_part TestA 'no disk'; false", "FAILED", rejected, rejected},
 		{"slow tests", `printf '9\ta.TestA\n70\tb.TestB\n' >"$scratch/times"`, "70s  b.TestB\n     9s  a.TestA", passed, passed},
 		{"test of another check", "skip_part TestA 'not in this run: long'", "ok", passed, passed},
 	} {
@@ -85,6 +88,34 @@ func TestQuickChecks(t *testing.T) {
 			!strings.Contains(leftOut, "e2e") || !strings.Contains(leftOut, "fuzz") || strings.Contains(leftOut, "demo") {
 			t.Errorf("want %q; the error is %v, and the output is:\n%s", counts, err, out)
 		}
+	}
+}
+
+// TestSchedule verifies that untimed checks share the machine in pairs, and that a timed check has it alone.
+func TestSchedule(t *testing.T) {
+	dir := checkout(t)
+	// Opening the pipe waits for the other end, so format and vet pass only if they run at the same time.
+	checks := `
+		logged() { echo "+$1" >>log; "${@:2}"; echo "-$1" >>log; }
+		check_format() { logged untimed eval 'echo >pipe'; }
+		check_vet() { logged untimed cat pipe; }
+		check_systemd() { logged untimed ls; }
+		check_short() { logged timed ls; }
+		check_chaos() { logged timed ls; }`
+	err := errors.Join(os.WriteFile(filepath.Join(dir, "scripts/lib/checks.sh"), []byte(checks), 0o600), syscall.Mkfifo(filepath.Join(dir, "pipe"), 0o600))
+	if err != nil {
+		t.Fatal(err)
+	}
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+	defer cancel()
+	cmd := exec.CommandContext(ctx, "bash", filepath.Join(dir, "scripts/test"), "chaos", "short", "systemd", "vet", "format")
+	cmd.Cancel = func() error { return cmd.Process.Signal(syscall.SIGTERM) }
+	if out, err := cmd.CombinedOutput(); err != nil {
+		t.Fatalf("%v\n%s", err, out)
+	}
+	log, _ := os.ReadFile(filepath.Join(dir, "log"))
+	if !regexp.MustCompile(`^(\+untimed\n){2}-untimed\n(.untimed\n){3}(\+timed\n-timed\n){2}$`).Match(log) {
+		t.Errorf("the checks started and ended in this order:\n%s", log)
 	}
 }
 

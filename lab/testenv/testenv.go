@@ -1,8 +1,8 @@
 // Package testenv skips tests that cannot run on this machine, and provides the onced command to
 // those that start it.
 //
-// CI fails if a test is skipped, unless the message starts with "not in this run:" or "needs
-// Docker:". Every other message names what is missing and how to get it.
+// CI fails if a test is skipped, unless the message starts with "not in this run:". Every
+// other message names what is missing and how to get it.
 package testenv
 
 import (

@@ -63,7 +63,13 @@ check_e2e() {
 	want strace strace
 	want_laravel
 	want_postgres
-	go_test_race -count=1 -p 1 -timeout 30m ./e2e ./cmd/onced
+	go_test -count=1 -timeout 30m ./e2e
+}
+
+check_commands() {
+	want_npm_packages
+	want_pip_packages
+	go_test -count=1 -timeout 30m ./cmd/onced
 }
 
 # want_frameworks names what the tests in e2e/frameworks miss.
@@ -269,7 +275,8 @@ check_compose() {
 	need_docker
 	docker compose version >/dev/null 2>&1 || need docker-compose docker-compose
 	need curl curl
-	scripts/compose-test
+	# The test must run where the engine publishes its ports.
+	${ONCED_DOCKER_NETNS:+nsenter "--net=$ONCED_DOCKER_NETNS"} scripts/compose-test
 }
 
 check_services() { go_test -count=1 -timeout 10m ./e2e/compose; }

@@ -1,94 +1,89 @@
 # shellcheck shell=bash
 # Lists the checks, and selects the jobs of a run.
 
-# Each row has the name of a check, its kind, and the setup jobs that it needs. Checks start in this order, as soon as
-# their kind allows:
+# Each row has the name of a check, the first of --ci, --all, and --long that includes it, its kind, and the setup jobs
+# that it needs. Checks start in this order, as soon as their kind allows:
 #
-#   background  does not depend on time, so it runs at a low priority beside the others, one at a time
-#   busy        depends on time and uses all cores, so only a background check runs beside it; those that leave the
-#               most time to it come first
-#   waiting     depends on time but mostly waits, so two run at a time; the longest come first
-#   long        runs alone, and only with --long or by name
-readonly check_table='format background
-lint background npm-lint pip-lint npm pip npm-site
-vet background
-staticcheck background
-systemd background
-manifests background
-pure background
-virtual background
-short busy
-demo busy binary
-chaos busy
-bench busy binary
-redis busy binary npm pip
-grpc busy binary pip
-stripe busy binary
-site busy binary npm-site
-compose busy
-unit busy binary
-e2e waiting binary npm pip
-frameworks waiting binary npm pip
-clients waiting binary npm pip
-packages waiting binary npm pip
-surface waiting binary npm
-console waiting binary
-services waiting binary
-releases waiting binary
-release long
-install long
-goinstall long binary
-import long binary
-s3 long binary
-catchup long
-newest long binary
-orders long binary npm pip
-payments long binary npm pip
-checkout long npm pip
-guards long binary
-rotation long binary
-labels long binary
-resending long npm pip
-upgrade long binary npm pip
-kubernetes long
-fuzz long binary
-planted long
-campaign long'
+#   untimed  passes however slow the machine is, so two run at a time; the longest come first
+#   timed    has leases or timeouts in real time, so nothing runs beside it
+readonly check_table='format ci untimed
+staticcheck ci untimed
+lint ci untimed npm-lint pip-lint npm pip npm-site
+pure ci untimed
+virtual ci untimed
+vet ci untimed
+manifests ci untimed
+systemd ci untimed
+short long timed
+demo ci timed binary
+unit ci timed binary
+commands ci timed binary npm pip
+e2e ci timed binary npm pip
+frameworks ci timed binary npm pip
+clients ci timed binary npm pip
+releases ci timed binary
+surface ci timed binary npm
+compose ci timed
+chaos ci timed
+redis ci timed binary npm pip
+grpc ci timed binary pip
+stripe ci timed binary
+console ci timed binary
+packages all timed binary npm pip
+services all timed binary
+site all timed binary npm-site
+bench all timed binary
+release long timed
+install long timed
+goinstall long timed binary
+import long timed binary
+s3 long timed binary
+catchup long timed
+newest long timed binary
+orders long timed binary npm pip
+payments long timed binary npm pip
+checkout long timed npm pip
+guards long timed binary
+rotation long timed binary
+labels long timed binary
+resending long timed npm pip
+upgrade long timed binary npm pip
+kubernetes long timed
+fuzz long timed binary
+planted long timed
+campaign long timed'
 
 # These checks run without arguments. They must need only Go, Git, and Bash, and download nothing but Go modules.
 readonly quick_checks='format vet short demo'
 
-# checks_of KINDS prints the names of the checks of these kinds on one line.
+# checks_of SETS prints the names of the checks of these sets on one line.
 checks_of() {
-	local name kind
-	while read -r name kind _; do
-		[[ " $1 " != *" $kind "* ]] || printf '%s ' "$name"
+	local name set
+	while read -r name set _; do
+		[[ " $1 " != *" $set "* ]] || printf '%s ' "$name"
 	done <<<"$check_table"
 }
 
-usual_checks() { checks_of 'background busy waiting'; }
-
-# other_checks prints the usual checks that are not quick.
-other_checks() {
+# added_by SET prints the checks of the set that are not quick.
+added_by() {
 	local name
-	for name in $(usual_checks); do
+	for name in $(checks_of "$1"); do
 		[[ " $quick_checks " == *" $name "* ]] || printf '%s ' "$name"
 	done
 }
 
-long_checks() { checks_of long; }
-
 list_checks() {
-	local name
+	local name set
 	for name in $quick_checks; do echo "$name"; done
-	for name in $(other_checks); do echo "$name (--all)"; done
-	for name in $(long_checks); do echo "$name (--long)"; done
+	for set in ci all long; do
+		for name in $(added_by "$set"); do echo "$name (--$set)"; done
+	done
 }
 
 # plan NAMES prints the name and the kind of each job that these checks require, with the setup jobs first.
 plan() {
 	local name kind needs need setup='' checks=''
-	while read -r name kind needs; do
+	while read -r name _ kind needs; do
 		[[ " $1 " == *" $name "* ]] || continue
 		checks+="$name $kind"$'\n'
 		for need in $needs; do

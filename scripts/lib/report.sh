@@ -40,16 +40,6 @@ read_skips() {
 	done <"$ONCED_TEST_DIR/$1/skips"
 }
 
-# has_forbidden_skip NAME reports whether the check has a skip that CI does not allow.
-has_forbidden_skip() {
-	local reason
-	[[ ${ONCED_CI:-} == 1 ]] || return 1
-	while IFS=$'\t' read -r _ reason; do
-		[[ $reason == 'not in this run:'* || $reason == 'needs Docker:'* ]] || return 0
-	done <"$ONCED_TEST_DIR/$1/skips"
-	return 1
-}
-
 # report_setup NAME CODE SECONDS prints the result of a setup job. The checks that need the job fail or skip by
 # themselves.
 report_setup() {
@@ -73,7 +63,7 @@ report_check() {
 
 	if ((code != 0 && (code != skipped_code || skips == 0))); then
 		result=FAILED
-	elif has_forbidden_skip "$name"; then
+	elif [[ ${ONCED_CI:-} == 1 ]] && ((skips > 0)); then
 		result=FAILED note='  a skip is a failure in CI'
 		read_skips "$name" >"$output"
 	elif ((code == skipped_code)); then
@@ -109,10 +99,11 @@ report_slowest() {
 	done <<<"$(sort -rn "$ONCED_TEST_DIR"/*/times)"
 }
 
-# report_left_out USUAL LONG names the checks that a run without arguments does not include.
+# report_left_out CI ALL LONG names the checks that a run without arguments does not include.
 report_left_out() {
 	printf '\nLeft out: the race detector, most tests with processes, and all that needs more than Go.\n'
-	printf '%s\n' "scripts/test --all adds: ${1% }" "scripts/test --long also adds: ${2% }" | fold -s -w 100
+	printf '%s\n' "scripts/test --ci adds: ${1% }" "scripts/test --all also adds: ${2% }" \
+		"scripts/test --long also adds: ${3% }" | fold -s -w 100
 }
 
 # finish_report prints the summary, and fails if a check has failed.

@@ -10,38 +10,22 @@
 
 names=() kinds=() pids=() starts=() # indexed by job; pids has the running jobs, and starts has all that have started
 
-# count_running KIND prints the number of running jobs of a kind.
-count_running() {
-	local job count=0
-	for job in "${!pids[@]}"; do
-		[[ ${kinds[job]} != "$1" ]] || ((count += 1))
-	done
-	echo "$count"
-}
-
 # can_start KIND SERIAL reports whether a job of this kind may start now. plan.sh explains the kinds.
 can_start() {
+	local job
 	[[ $1 != setup && ${#pids[@]} -gt 0 ]] || return 0
-	[[ -z $2 ]] && (($(count_running setup) + $(count_running long) == 0)) || return 1
-	case $1 in
-	background) (($(count_running background) == 0)) ;;
-	busy) (($(count_running busy) + $(count_running waiting) == 0)) ;;
-	waiting) (($(count_running busy) == 0 && $(count_running waiting) < 2)) ;;
-	long) return 1 ;;
-	esac
+	[[ $1 == untimed && -z $2 && ${#pids[@]} -eq 1 ]] || return 1
+	for job in "${!pids[@]}"; do [[ ${kinds[job]} == untimed ]]; done
 }
 
 start_job() {
 	local -r job=$1 dir=$ONCED_TEST_DIR/${names[$1]}
-	local niceness=0
-	# A background check yields to checks that depend on time, but not so much that a busy machine starves it.
-	if [[ ${kinds[job]} == background && " ${kinds[*]} " =~ \ (busy|waiting)\  ]]; then niceness=10; fi
 	mkdir "$dir"
 	: >"$dir/output"
 	: >"$dir/skips"
 	: >"$dir/times"
 	set -m # Without job control, the job would share this process group and ignore SIGINT.
-	nice -n "$niceness" scripts/lib/job "${names[job]}" "${kinds[job]}" >"$dir/output" 2>&1 </dev/null &
+	scripts/lib/job "${names[job]}" "${kinds[job]}" >"$dir/output" 2>&1 </dev/null &
 	set +m
 	pids[job]=$! starts[job]=$SECONDS
 }

@@ -33,7 +33,7 @@ want_laravel() {
 		skip_part 'tests with Laravel' "$(absent 'Laravel or phpredis' 'php-laravel-framework, with php-cli and php-redis')"
 }
 
-need_docker() { docker info >/dev/null 2>&1 || skip_check 'needs Docker: no engine is running'; }
+need_docker() { docker info >/dev/null 2>&1 || skip_check 'no Docker engine is running'; }
 
 need_root() { ((EUID == 0)) || skip_check "needs root $1"; }
 
