@@ -1,4 +1,4 @@
-# Three onced nodes, each with a gateway in front of a payment service for testing.
+# Three onced nodes, each with a gateway in front of a test service. docs/quickstart.md shows how to use them.
 #
 #   docker compose up --build     builds onced in a container and starts everything
 #   scripts/compose-up            does the same with the local Go toolchain, waits until the nodes are ready, and prints
@@ -22,6 +22,8 @@ x-node: &node
   command: [serve, --config, /etc/onced/onced.yaml]
   restart: unless-stopped
   depends_on: {secret: {condition: service_completed_successfully}}
+  # Lets a gateway reach a service on the host. Only Docker Desktop defines this name by itself.
+  extra_hosts: ["host.docker.internal:host-gateway"]
   # shutdown_delay (8 s behind a load balancer), the longest route timeout, and 10 s to hand over leadership.
   stop_grace_period: 50s
 

@@ -10,6 +10,7 @@ gateway:
   upstream: http://127.0.0.1:3000   # the service to protect
   account: header:X-Account         # set by the proxy or service that authenticates the client
   routes:
+    - match: POST /messages         # a plain route
     - match: POST /charge
       timeout: 30s                  # for the whole operation
       wait: 10s                     # a retry waits this long for a request that is still running

@@ -17,6 +17,7 @@ gateway:
   account: header:X-Account
   lookup_headers: {}   # If a gateway fails, the others settle its charges. All of them protect the same service.
   routes:
+    - match: POST /messages   # a plain route
     - match: POST /charge
       key: required
       lease: 5s      # If a node dies during a charge, the key becomes `unknown` after this time.

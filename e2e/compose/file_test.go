@@ -34,12 +34,13 @@ type service struct {
 	Healthcheck     struct{ Test []string }
 	StopGracePeriod time.Duration `yaml:"stop_grace_period"`
 
-	// These settings have no effect on a process. Only TestContainers tests them.
+	// These settings have no effect on a process. Only the tests with containers cover them.
 	Image       string
 	Restart     string
 	ReadOnly    bool     `yaml:"read_only"`
 	CapDrop     []string `yaml:"cap_drop"`
 	SecurityOpt []string `yaml:"security_opt"`
+	ExtraHosts  []string `yaml:"extra_hosts"`
 
 	image image
 }

@@ -33,6 +33,8 @@ type Provider struct {
 	ledger   Ledger
 	orders   map[string]map[string]received // by idempotency key and account
 	payments map[string]string              // by order: pending or paid
+	messages int
+	failed   map[string]bool // the idempotency keys of the messages that have failed
 }
 
 // accountHeader identifies the account of a request. Two accounts can use the same key.
@@ -63,8 +65,9 @@ func New(addr string, delay time.Duration) (*Provider, error) {
 		return nil, fmt.Errorf("starting the payment provider: %w", err)
 	}
 	p := &Provider{delay: delay, addr: listener.Addr().String(), ledger: Ledger{Charges: map[string][]string{}}, orders: map[string]map[string]received{}}
-	p.settled, p.payments = sync.NewCond(&p.mu), map[string]string{}
+	p.settled, p.payments, p.failed = sync.NewCond(&p.mu), map[string]string{}, map[string]bool{}
 	mux := http.NewServeMux()
+	mux.HandleFunc("POST /messages", p.serveMessage)
 	mux.HandleFunc("POST /charge", p.serveCharge)
 	mux.HandleFunc("POST /orders/{order}/pay", p.serveCharge)
 	mux.HandleFunc("GET /orders/{order}/payment", func(w http.ResponseWriter, r *http.Request) {
@@ -104,6 +107,20 @@ func (p *Provider) Close() { p.server.Close() }
 
 // LoseResponses makes the provider close the connection without a response after one charge in 100.
 func (p *Provider) LoseResponses() { p.losesResponses.Store(true) }
+
+// serveMessage is the operation of docs/quickstart.md, which is not a payment and has no lookup. It
+// numbers the messages. With ?fail, the first request with each key gets a 500 and has no effect.
+func (p *Provider) serveMessage(w http.ResponseWriter, r *http.Request) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if key := r.Header.Get("Idempotency-Key"); r.URL.Query().Has("fail") && !p.failed[key] {
+		p.failed[key] = true
+		http.Error(w, "something went wrong", http.StatusInternalServerError)
+		return
+	}
+	p.messages++
+	writeJSON(w, map[string]int{"message": p.messages})
+}
 
 func (p *Provider) serveCharge(w http.ResponseWriter, r *http.Request) {
 	var o Order
