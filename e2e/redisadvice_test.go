@@ -69,7 +69,7 @@ func TestRedisResending(t *testing.T) {
 }
 
 // TestRedisAdvice runs each client with each setting during each kind of fault, and prints the counts. The table in
-// docs/redis.md has the sum of each row.
+// docs/redis.md has the sums over all clients.
 func TestRedisAdvice(t *testing.T) {
 	if !long {
 		testenv.NotInThisRun(t, "ONCED_LONG is not set")

@@ -11,22 +11,27 @@ import (
 	"github.com/onced/onced/internal/provider"
 )
 
-// TestFirstPagesPassVerify checks each gateway block of the pages under "Start here" in the index.
+// TestFirstPagesPassVerify checks each gateway block of the pages under "Start here" in the index, and of the
+// guide to payments. The only accepted warning is that a plain route has no lookup.
 func TestFirstPagesPassVerify(t *testing.T) {
 	t.Parallel()
 	_, group, _ := strings.Cut(readFile(t, root+"/docs/README.md"), "## Start here\n")
 	group, _, _ = strings.Cut(group, "\n## ")
 	found := 0
-	for _, link := range regexp.MustCompile(`\]\((.*?)\)`).FindAllStringSubmatch(group, -1) {
+	for _, link := range regexp.MustCompile(`\]\((.*?)\)`).FindAllStringSubmatch(group+"](payments.md)", -1) {
 		for _, block := range regexp.MustCompile("(?s)\n(gateway:\n.*?)```").FindAllStringSubmatch(readFile(t, root+"/docs/"+link[1]), -1) {
 			found++
 			stdout, stderr, code := invoke(t, nil, "verify", "--config", writeFile(t, block[1]))
-			if code != exitDone || !strings.Contains(stdout, "0 errors, 0 warnings") {
+			wantCode, want := exitDone, "0 errors, 0 warnings"
+			if !strings.Contains(block[1], "lookup:") {
+				wantCode, want = exitDegraded, "(?s)it has no lookup.*0 errors, 1 warning"
+			}
+			if code != wantCode || !regexp.MustCompile(want).MatchString(stdout) {
 				t.Errorf("%s: exit code %d\n%s%s", link[1], code, stdout, stderr)
 			}
 		}
 	}
-	if found < 4 {
+	if found < 5 {
 		t.Errorf("found only %d configurations", found)
 	}
 }
@@ -35,7 +40,7 @@ func TestFirstPagesPassVerify(t *testing.T) {
 const sampleRequest = "onced verify --config /etc/onced/gateway.yaml 'http"
 
 // TestProductionChecklist follows docs/production.md with TLS and tokens. It pays an order at the gateway, and then tries
-// to pay it with the jobs of docs/choose.md.
+// to pay it with the jobs of docs/payments.md.
 func TestProductionChecklist(t *testing.T) {
 	t.Parallel()
 	g := newGuide(t)
@@ -66,7 +71,7 @@ func TestProductionChecklist(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	_, g.pages, _ = strings.Cut(readFile(t, root+"/docs/choose.md"), "\n## Jobs\n")
+	_, g.pages, _ = strings.Cut(readFile(t, root+"/docs/payments.md"), "\n## Jobs\n")
 	g.write(1, "/etc/onced/job.mjs", "const order = process.argv[2], runId = 'node-' + order, lookup = () => 'unpaid'\n"+
 		"const charge = order => console.log('charged', order) ?? {}\n"+g.blocks("js")[0])
 	g.write(1, "/etc/onced/job.py", "import onced, sys\norder = sys.argv[1]\nrun_id, lookup = 'python-' + order, lambda order: 'unpaid'\n"+
