@@ -1,6 +1,6 @@
-// Package compose tests docker-compose.yml. TestContainers runs it the way its users do, and needs a
-// Docker engine; scripts/compose-test runs that test. TestServices runs the same services as
-// processes.
+// Package compose tests docker-compose.yml, and the commands of the README and the quick start.
+// TestContainers and TestQuickStartWithCompose need a Docker engine, and scripts/compose-test runs
+// them. TestServices runs the services of docker-compose.yml as processes.
 package compose
 
 import (
@@ -15,14 +15,13 @@ import (
 // everything with new IP addresses, all while clients send payments. No key may be charged twice,
 // and no response may be lost.
 func TestContainers(t *testing.T) {
-	if os.Getenv("ONCED_COMPOSE_TEST") == "" {
-		t.Skip("not in this run: scripts/compose-test runs this test")
-	}
+	needEngine(t)
 	useFreePorts(t)
 	t.Cleanup(func() {
 		if t.Failed() {
 			t.Log(run(t, "docker-compose logs --tail 40 || docker compose logs --tail 40"))
 		}
+		run(t, "docker-compose down --volumes --timeout 0 || docker compose down --volumes --timeout 0")
 	})
 
 	// The output of compose-up tells the user what to try.
@@ -81,6 +80,13 @@ func TestContainers(t *testing.T) {
 	}
 	if got := charges(t); got.Charges != 0 { // the restarted payment service counts from zero
 		t.Errorf("%d charges were repeated", got.Charges)
+	}
+}
+
+// needEngine skips a test unless scripts/compose-test has found a Docker engine for it.
+func needEngine(t *testing.T) {
+	if os.Getenv("ONCED_COMPOSE_TEST") == "" {
+		t.Skip("not in this run: scripts/compose-test runs this test")
 	}
 }
 
