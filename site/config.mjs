@@ -63,7 +63,7 @@ const links = new Map()
 
 export default defineConfig({
   title: 'onced',
-  description: 'Makes a sensitive HTTP operation happen once',
+  description: 'A self-hosted, Raft-replicated store for idempotency keys',
   head: [['link', { rel: 'icon', href: 'data:,' }]],
   ignoreDeadLinks: 'localhostLinks',
   vite: { build: { chunkSizeWarningLimit: 4000 } }, // The index of the search is one large file, loaded on demand.
