@@ -1,6 +1,6 @@
 # shellcheck shell=bash
-# Defines the check lint. It runs ESLint, ruff, shellcheck, and php -l on all files that exempt.txt does not list, and
-# checks the types of those that are not tests.
+# Defines the check lint. It runs ESLint, ruff, shellcheck, php -l, and actionlint on all files that exempt.txt does not
+# list, and checks the types of those that are not tests.
 
 : "${root:?}" "${scratch:?}" "${packages:?}"
 
@@ -14,6 +14,7 @@ language() {
 	*.py | *.pyi) echo python ;;
 	*.php) echo php ;;
 	*.sh | *.bash) echo shell ;;
+	.github/workflows/*) echo workflow ;;
 	*)
 		LC_ALL=C IFS= read -r -n 200 first <"$1"
 		[[ $first == '#!'* ]] || return 0
@@ -98,6 +99,11 @@ lint_shellcheck() {
 	shellcheck --norc --external-sources --format gcc "$@"
 }
 
+lint_actionlint() {
+	has actionlint || { skip_part actionlint "$(absent actionlint 'actionlint from conda-forge')"; return; }
+	actionlint "$@"
+}
+
 check_lint() {
 	local files code=0
 	verify_exemptions || code=1
@@ -110,5 +116,6 @@ check_lint() {
 	run_linter lint_mypy python source "$files" || code=1
 	run_linter lint_php php all "$files" || code=1
 	run_linter lint_shellcheck shell all "$files" || code=1
+	run_linter lint_actionlint workflow all "$files" || code=1
 	return $code
 }

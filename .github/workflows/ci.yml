@@ -1,0 +1,44 @@
+# Runs .ci/run for each push and pull request. nightly.yml calls it with other checks.
+name: CI
+
+on:
+  push:
+  pull_request:
+  workflow_call:
+    inputs:
+      checks:
+        description: The argument of scripts/test
+        type: string
+        required: true
+
+permissions:
+  contents: read
+
+jobs:
+  checks:
+    runs-on: ubuntu-latest
+    container:
+      image: golang:1.26-bookworm # .ci/run needs Debian.
+      options: --privileged --init # The checks create namespaces, and start a Docker engine.
+    steps:
+      - uses: actions/checkout@v4
+        with:
+          fetch-depth: 0 # The checks build earlier releases from their commits.
+          persist-credentials: false
+      - uses: actions/setup-node@v4
+        with:
+          node-version: 20
+      - uses: mamba-org/setup-micromamba@v2
+        with:
+          init-shell: none
+      - run: git config --system safe.directory '*' # The runner's user owns the clone, and root runs the checks.
+      - run: .ci/run "$CHECKS"
+        env:
+          CHECKS: ${{ inputs.checks || '--ci' }}
+          DOCKER_HOST: unix:///nonexistent # The runner's engine could not mount this container's files.
+      - uses: actions/upload-artifact@v4
+        if: always()
+        with:
+          name: timings
+          path: .timings
+          include-hidden-files: true
