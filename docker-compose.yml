@@ -1,8 +1,8 @@
 # Three onced nodes, each with a gateway in front of a test service. docs/quickstart.md shows how to use them.
 #
 #   docker compose up --build     builds onced in a container and starts everything
-#   scripts/compose-up            does the same with the local Go toolchain, waits until the nodes are ready, and prints
-#                                 requests to try; run it again to update one node at a time
+#   scripts/compose-up            does the same with the local Go toolchain, and waits until the nodes are ready;
+#                                 run it again to update one node at a time
 #   docker compose down           stops everything and keeps the data (--volumes deletes it)
 #
 # The API does not require tokens here, so every port is published on loopback only. See deploy/compose/onced.yaml.

@@ -24,20 +24,7 @@ func TestContainers(t *testing.T) {
 		run(t, "docker-compose down --volumes --timeout 0 || docker compose down --volumes --timeout 0")
 	})
 
-	// The output of compose-up tells the user what to try.
-	output := run(t, "scripts/compose-up")
-	var responses []string
-	for line := range strings.Lines(output) {
-		if command, ok := strings.CutPrefix(strings.TrimSpace(line), "curl "); ok {
-			responses = append(responses, run(t, "curl -sS "+command))
-		}
-	}
-	for i, want := range []string{"Idempotency-Replayed: false", "Idempotency-Replayed: true", `{"charges":1,"keys":1}`} {
-		if len(responses) != 3 || !strings.Contains(responses[i], want) {
-			t.Fatalf("got responses %q, want %q in response %d; compose-up printed:\n%s", responses, want, i+1, output)
-		}
-	}
-
+	run(t, "scripts/compose-up")
 	killed := startPayments("kill")
 	killed.wait(t, 50)
 	leader := container(t, currentLeader(t))

@@ -30,6 +30,9 @@ func TestReadme(t *testing.T) {
 	r := newReader(t, withoutDocker)
 	_, page, _ := strings.Cut(r.read("README.md"), "\n## ")
 	r.follow(regexp.MustCompile("(?s)```yaml\n.*?```").ReplaceAllString(page, ""))
+
+	// A second start must leave the running cluster as it is.
+	r.compare(r.run("! deploy/cluster/start\nkill -0 $(<deploy/cluster/data/n2.pid)\n"), "is already running")
 }
 
 func TestQuickStartWithoutDocker(t *testing.T) { testQuickStart(t, withoutDocker) }
