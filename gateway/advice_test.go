@@ -18,6 +18,7 @@ import (
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/gateway/internal/lookup"
+	"github.com/onced/onced/lab/memnet"
 )
 
 // adviceTest is a service behind two gateways with the same Keeper. Its first charge fails, and all others succeed.
@@ -69,7 +70,7 @@ func notExecuted(w http.ResponseWriter, _ *http.Request) {
 
 // start starts the service and the gateways. The returned function stops them.
 func (a *adviceTest) start(t *testing.T, route Route) (stop func()) {
-	listener := newPipeListener()
+	listener := memnet.Listen()
 	service := &http.Server{Handler: a}
 	go service.Serve(listener)
 	a.died = make(chan struct{})
@@ -77,7 +78,7 @@ func (a *adviceTest) start(t *testing.T, route Route) (stop func()) {
 	keepers := append([]onced.Keeper{&crashingKeeper{hookedKeeper: table, dead: a.died}, table}, slices.Repeat([]onced.Keeper{table}, a.more)...)
 	for _, keeper := range keepers {
 		config := Config{Upstream: "http://service", Tenant: "single", ProbeHeaders: a.probeHeaders, Routes: []Route{route}}
-		g, err := New(config, Deps{Keeper: keeper, Dial: listener.dial, Logger: slog.New(slog.DiscardHandler)})
+		g, err := New(config, Deps{Keeper: keeper, Dial: listener.Dial, Logger: slog.New(slog.DiscardHandler)})
 		if err != nil {
 			t.Fatal(err)
 		}

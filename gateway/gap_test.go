@@ -62,7 +62,7 @@ func runGapTest(t *testing.T, byAccount bool, test func(*gapTest)) {
 // start starts a gateway, and waits until it has claimed its route.
 func (s *gapTest) start(k onced.Keeper) *Gateway {
 	g, err := New(s.config, Deps{
-		Keeper: k, Routes: s.table.Routes(), Dial: s.ledger.dial, Logger: slog.New(slog.NewTextHandler(s.log, nil)),
+		Keeper: k, Routes: s.table.Routes(), Dial: s.ledger.Dial, Logger: slog.New(slog.NewTextHandler(s.log, nil)),
 		Observe: func(e Event) {
 			if e.Request != nil {
 				s.probe.Store(e.Probe)

@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/onced/onced"
+	"github.com/onced/onced/lab/memnet"
 )
 
 // till is a service behind a gateway, in virtual time. The headers of a request determine what it does: Takes, Status,
@@ -23,7 +24,7 @@ type till struct {
 	t        *testing.T
 	config   Config
 	keeper   *hookedKeeper
-	listener *pipeListener
+	listener *memnet.Listener
 	g        *Gateway
 	log      *logBuffer
 
@@ -57,7 +58,7 @@ func runTill(t *testing.T, c Config, test func(*till)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
 		c.Upstream, c.Tenant = "http://service", cmp.Or(c.Tenant, "header:X-Account")
-		s := &till{t: t, config: c, log: newLogBuffer(), keeper: newHookedKeeper(), listener: newPipeListener(), charged: map[[2]string]bool{}}
+		s := &till{t: t, config: c, log: newLogBuffer(), keeper: newHookedKeeper(), listener: memnet.Listen(), charged: map[[2]string]bool{}}
 		service := &http.Server{Handler: s}
 		go service.Serve(s.listener)
 		defer service.Close()
@@ -72,7 +73,7 @@ func (s *till) restart() {
 	s.stop()
 	observe := func(e Event) { s.locked(func() { s.outcomes = append(s.outcomes, e.Outcome) }) }
 	var err error
-	if s.g, err = New(s.config, Deps{Keeper: s.keeper, Dial: s.listener.dial, Logger: slog.New(slog.NewTextHandler(s.log, nil)), Observe: observe}); err != nil {
+	if s.g, err = New(s.config, Deps{Keeper: s.keeper, Dial: s.listener.Dial, Logger: slog.New(slog.NewTextHandler(s.log, nil)), Observe: observe}); err != nil {
 		s.t.Fatal(err)
 	}
 	s.g.resolver.Suspend()

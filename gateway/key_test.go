@@ -71,7 +71,7 @@ func TestLookupWithKeyFrom(t *testing.T) {
 			route.Scope, route.KeyFrom = scope, []routes.KeySource{{"header:X-Event"}, {"body:/id"}}
 			start := func() *Gateway {
 				g, err := New(Config{Upstream: "http://payments", Tenant: "header:X-Account", ProbeHeaders: map[string]string{}, Routes: []Route{route}},
-					Deps{Keeper: table, Dial: l.dial, Logger: slog.New(slog.DiscardHandler)})
+					Deps{Keeper: table, Dial: l.Dial, Logger: slog.New(slog.DiscardHandler)})
 				if err != nil {
 					t.Fatal(err)
 				}

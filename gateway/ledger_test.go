@@ -15,12 +15,13 @@ import (
 	"time"
 
 	"github.com/onced/onced"
+	"github.com/onced/onced/lab/memnet"
 )
 
 // ledger is a payment service with a database. It finds a charge only by its host, account, and key. Its responses
 // contain the account and the key.
 type ledger struct {
-	*pipeListener
+	*memnet.Listener
 	hostOf func(*http.Request) string              // r.Host if it is nil
 	fail   func(account, key string, n int) string // when charge n breaks: "before" or "after" it is stored; "" = never
 
@@ -39,7 +40,7 @@ func startLedger(t *testing.T, l *ledger) *ledger {
 
 // startLedgerBehind starts a ledger whose requests go to handler, which can pass them on to the ledger.
 func startLedgerBehind(t *testing.T, l *ledger, handler http.Handler) *ledger {
-	l.pipeListener, l.charges, l.counts = newPipeListener(), map[string]bool{}, map[onced.ID]int{}
+	l.Listener, l.charges, l.counts = memnet.Listen(), map[string]bool{}, map[onced.ID]int{}
 	server := &http.Server{Handler: handler}
 	go server.Serve(l)
 	t.Cleanup(func() { server.Close() })
@@ -109,7 +110,7 @@ func (l *ledger) closeLookups(d time.Duration) {
 func startLedgerGateway(t *testing.T, k onced.Keeper, l *ledger, dial func(context.Context, string, string) (net.Conn, error), probeHeaders map[string]string) *Gateway {
 	t.Helper()
 	if dial == nil {
-		dial = l.dial
+		dial = l.Dial
 	}
 	route := probing
 	route.Timeout, route.ProbeAfter = "10s", "1s"

@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"github.com/onced/onced"
+	"github.com/onced/onced/lab/memnet"
 )
 
 // observeTest is a service behind two gateways whose route observes. It runs in virtual time.
@@ -52,12 +53,12 @@ func runObserveTest(t *testing.T, route Route, test func(*observeTest)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
 		route.Match, route.Mode = "POST /charge", "observe"
-		o, listener := &observeTest{t: t, route: route, keeper: newHookedKeeper()}, newPipeListener()
+		o, listener := &observeTest{t: t, route: route, keeper: newHookedKeeper()}, memnet.Listen()
 		service := &http.Server{Handler: o}
 		go service.Serve(listener)
 		defer service.Close()
 		for i := range o.gateways {
-			g, err := New(o.config(route), Deps{Keeper: o.keeper, Dial: listener.dial, Logger: slog.New(slog.DiscardHandler)})
+			g, err := New(o.config(route), Deps{Keeper: o.keeper, Dial: listener.Dial, Logger: slog.New(slog.DiscardHandler)})
 			if err != nil {
 				t.Fatal(err)
 			}

@@ -17,6 +17,7 @@ import (
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/gateway/routes"
+	"github.com/onced/onced/lab/memnet"
 )
 
 const (
@@ -208,7 +209,7 @@ func TestLookupOfPlainID(t *testing.T) {
 		{`"evt 1"`, false, onced.StateUnknown}, // its key is a digest
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			store, listener, table := &eventStore{findsAll: tc.findsAll, credits: map[string]int{}}, newPipeListener(), newHookedKeeper()
+			store, listener, table := &eventStore{findsAll: tc.findsAll, credits: map[string]int{}}, memnet.Listen(), newHookedKeeper()
 			server := &http.Server{Handler: store}
 			go server.Serve(listener)
 			defer server.Close()
@@ -216,7 +217,7 @@ func TestLookupOfPlainID(t *testing.T) {
 			var status int
 			for range 2 {
 				g, err := New(Config{Upstream: "http://shop", Tenant: "single", ProbeHeaders: map[string]string{}, Routes: []Route{route}},
-					Deps{Keeper: table, Dial: listener.dial, Logger: slog.New(slog.DiscardHandler)})
+					Deps{Keeper: table, Dial: listener.Dial, Logger: slog.New(slog.DiscardHandler)})
 				if err != nil {
 					t.Fatal(err)
 				}

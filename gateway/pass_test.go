@@ -3,7 +3,6 @@ package gateway
 import (
 	"bufio"
 	"bytes"
-	"context"
 	"fmt"
 	"io"
 	"log/slog"
@@ -17,6 +16,7 @@ import (
 	"time"
 
 	"github.com/onced/onced"
+	"github.com/onced/onced/lab/memnet"
 )
 
 func TestUnprotectedRequests(t *testing.T) {
@@ -445,47 +445,17 @@ func TestSlowClients(t *testing.T) {
 	gw.server.Close() // closes the slow connections
 }
 
-// pipeListener is a listener in memory, so that a whole gateway can use the clock of a synctest bubble.
-type pipeListener struct {
-	conns  chan net.Conn
-	closed chan struct{}
-}
-
-func newPipeListener() *pipeListener { return &pipeListener{make(chan net.Conn), make(chan struct{})} }
-
-func (p *pipeListener) Accept() (net.Conn, error) {
-	select {
-	case c := <-p.conns:
-		return c, nil
-	case <-p.closed:
-		return nil, net.ErrClosed
-	}
-}
-
-func (p *pipeListener) Close() error   { close(p.closed); return nil }
-func (p *pipeListener) Addr() net.Addr { return &net.TCPAddr{IP: net.IPv4(127, 0, 0, 1), Port: 1} }
-
-func (p *pipeListener) dial(context.Context, string, string) (net.Conn, error) {
-	near, far := net.Pipe()
-	select {
-	case p.conns <- far:
-		return near, nil
-	case <-p.closed:
-		return nil, net.ErrClosed
-	}
-}
-
 // testInMemory runs a test with a client of a gateway with these routes, once for HTTP/1.1 and once for HTTP/2.
 func testInMemory(t *testing.T, upstream http.HandlerFunc, use func(t *testing.T, c *http.Client), routes ...Route) {
 	for _, name := range []string{"HTTP/1.1", "HTTP/2"} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				behind, before := newPipeListener(), newPipeListener()
+				behind, before := memnet.Listen(), memnet.Listen()
 				service := &http.Server{Handler: upstream}
 				go service.Serve(behind)
 				defer service.Close()
 				config := Config{Upstream: "http://service", Tenant: "single", Routes: routes}
-				g, err := New(config, Deps{Keeper: newHookedKeeper(), Dial: behind.dial, Logger: slog.New(slog.DiscardHandler)})
+				g, err := New(config, Deps{Keeper: newHookedKeeper(), Dial: behind.Dial, Logger: slog.New(slog.DiscardHandler)})
 				if err != nil {
 					t.Fatal(err)
 				}
@@ -493,7 +463,7 @@ func testInMemory(t *testing.T, upstream http.HandlerFunc, use func(t *testing.T
 				server := g.Server(config)
 				go server.Serve(g.Listener(before))
 				defer server.Close()
-				transport := &http.Transport{DialContext: before.dial, Protocols: new(http.Protocols)}
+				transport := &http.Transport{DialContext: before.Dial, Protocols: new(http.Protocols)}
 				transport.Protocols.SetHTTP1(name == "HTTP/1.1")
 				transport.Protocols.SetUnencryptedHTTP2(name == "HTTP/2")
 				defer transport.CloseIdleConnections()

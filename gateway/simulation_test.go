@@ -237,7 +237,7 @@ func (s *simulation) startGateway(i int) {
 	connected, disconnect := context.WithCancel(context.Background())
 	g := &simulatedGateway{disconnect: disconnect}
 	dial := func(ctx context.Context, network, address string) (net.Conn, error) {
-		conn, err := s.ledger.dial(ctx, network, address)
+		conn, err := s.ledger.Dial(ctx, network, address)
 		if err == nil {
 			context.AfterFunc(connected, func() { conn.Close() })
 		}
