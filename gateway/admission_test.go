@@ -9,6 +9,7 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/onced/onced"
@@ -80,17 +81,19 @@ func TestMaxConcurrent(t *testing.T) {
 // TestMaxConcurrentExpiredRecord verifies that a busy route does not replay a record that has expired by the
 // cluster's clock.
 func TestMaxConcurrentExpiredRecord(t *testing.T) {
-	u := startBlockingUpstream(t, "slow")
-	gw := startGateway(t, u.upstream, Deps{}, Route{Match: "POST /charge", MaxConcurrent: "1", Retention: "1s"})
-	gw.send(charge("done", "x")).expect(t, 201, "")
-	slow := gw.dial(charge("slow", "x"))
-	<-u.started
-	<-u.started
-	gw.keeper.clockAhead.Store(2_000) // expired by the cluster's clock
-	gw.send(charge("done", "x")).expect(t, 503, onced.CodeUnavailable)
-	gw.keeper.clockAhead.Store(0)
-	u.responses["slow"] <- created
-	gw.read(slow).expect(t, 201, "")
+	synctest.Test(t, func(t *testing.T) {
+		u := startBlockingUpstream(t, "slow")
+		gw := startGateway(t, u.upstream, Deps{}, Route{Match: "POST /charge", MaxConcurrent: "1", Retention: "1s"})
+		gw.send(charge("done", "x")).expect(t, 201, "")
+		slow := gw.dial(charge("slow", "x"))
+		<-u.started
+		<-u.started
+		gw.keeper.clockAhead.Store(2_000) // expired by the cluster's clock
+		gw.send(charge("done", "x")).expect(t, 503, onced.CodeUnavailable)
+		gw.keeper.clockAhead.Store(0)
+		u.responses["slow"] <- created
+		gw.read(slow).expect(t, 201, "")
+	})
 }
 
 // TestMaxConcurrentExpiredByOwnClock does the same for the gateway's own clock.
@@ -154,28 +157,29 @@ func TestWaitingDuplicatesTakeNoSlot(t *testing.T) {
 // TestWaitingDuplicateTakesOver verifies that a waiting duplicate takes over when the lease expires, but not
 // while it is renewed.
 func TestWaitingDuplicateTakesOver(t *testing.T) {
-	t.Parallel()
-	u := startBlockingUpstream(t)
-	gw := startGateway(t, u.upstream, Deps{}, Route{Match: "POST /charge", MaxConcurrent: "1", Wait: "60s", OnUnknown: "retry", Lease: "1s"})
-	id := onced.ID{Tenant: "acme", Key: "k"} // reserved by a gateway that has crashed
-	print := fingerprintOf(t, gw)
-	granted, err := gw.keeper.Keeper.Reserve(t.Context(), onced.ReserveRequest{ID: id, Fingerprint: print, Lease: time.Second, OnLapse: onced.Retry})
-	if err != nil {
-		t.Fatal(err)
-	}
-	looks := 0
-	gw.keeper.hook(&gw.keeper.get, func() error {
-		if looks++; looks <= 3 {
-			_, err := gw.keeper.Keeper.Renew(context.Background(), onced.RenewRequest{ID: id, Token: granted.Record.Token})
-			return err
+	synctest.Test(t, func(t *testing.T) {
+		u := startBlockingUpstream(t)
+		gw := startGateway(t, u.upstream, Deps{}, Route{Match: "POST /charge", MaxConcurrent: "1", Wait: "60s", OnUnknown: "retry", Lease: "1s"})
+		id := onced.ID{Tenant: "acme", Key: "k"} // reserved by a gateway that has crashed
+		print := fingerprintOf(t, gw)
+		granted, err := gw.keeper.Keeper.Reserve(t.Context(), onced.ReserveRequest{ID: id, Fingerprint: print, Lease: time.Second, OnLapse: onced.Retry})
+		if err != nil {
+			t.Fatal(err)
 		}
-		return nil
+		looks := 0
+		gw.keeper.hook(&gw.keeper.get, func() error {
+			if looks++; looks <= 3 {
+				_, err := gw.keeper.Keeper.Renew(context.Background(), onced.RenewRequest{ID: id, Token: granted.Record.Token})
+				return err
+			}
+			return nil
+		})
+		gw.send(charge("k", "x")).expect(t, 201, "").replayed(t, "false")
+		if looks < 4 || !strings.Contains(u.upstream.request(1), "Onced-Attempt: 2\r\n") {
+			t.Fatalf("after %d status calls, the upstream received\n%s", looks, u.upstream.request(1))
+		}
+		gw.expectRuns(1)
 	})
-	gw.send(charge("k", "x")).expect(t, 201, "").replayed(t, "false")
-	if looks < 4 || !strings.Contains(u.upstream.request(1), "Onced-Attempt: 2\r\n") {
-		t.Fatalf("after %d status calls, the upstream received\n%s", looks, u.upstream.request(1))
-	}
-	gw.expectRuns(1)
 }
 
 // fingerprintOf returns the fingerprint of charge(key, "x").
@@ -284,20 +288,21 @@ func TestMaxBodyMemoryDecoded(t *testing.T) {
 }
 
 func TestSlowBody(t *testing.T) {
-	t.Parallel()
-	u, m := startBlockingUpstream(t), &countingMeter{}
-	c := Config{Tenant: "header:X-Account", BodyTimeout: "1s", Routes: []Route{{Match: "POST /charge"}}}
-	gw := startGatewayWith(t, u.upstream, c, Deps{Meter: m})
-	request := charge("k", "0123456789")
-	r := gw.send(request[:len(request)-1]).expect(t, 400, onced.CodeInvalidRequest)
-	if !strings.Contains(r.body, "too slowly") || !strings.Contains(r.body, `"retry":"same_key"`) || m.count("slow_body POST /charge") != 1 || m.count("bodies") != 0 {
-		t.Fatalf("%v; the meter says %v", r, m)
-	}
-	if rec := gw.record("k"); rec.State != onced.StateAbsent {
-		t.Fatalf("the record is %+v", rec)
-	}
-	gw.expectRuns(0)
-	gw.send(request).expect(t, 201, "")
+	synctest.Test(t, func(t *testing.T) {
+		u, m := startBlockingUpstream(t), &countingMeter{}
+		c := Config{Tenant: "header:X-Account", BodyTimeout: "1s", Routes: []Route{{Match: "POST /charge"}}}
+		gw := startGatewayWith(t, u.upstream, c, Deps{Meter: m})
+		request := charge("k", "0123456789")
+		r := gw.send(request[:len(request)-1]).expect(t, 400, onced.CodeInvalidRequest)
+		if !strings.Contains(r.body, "too slowly") || !strings.Contains(r.body, `"retry":"same_key"`) || m.count("slow_body POST /charge") != 1 || m.count("bodies") != 0 {
+			t.Fatalf("%v; the meter says %v", r, m)
+		}
+		if rec := gw.record("k"); rec.State != onced.StateAbsent {
+			t.Fatalf("the record is %+v", rec)
+		}
+		gw.expectRuns(0)
+		gw.send(request).expect(t, 201, "")
+	})
 }
 
 // TestStalledProtectedUpload verifies that a client that sends most of a body quickly cannot occupy memory for

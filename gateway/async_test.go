@@ -13,6 +13,7 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/onced/onced"
@@ -379,11 +380,13 @@ func TestStatusWithoutMajority(t *testing.T) {
 }
 
 func TestStatusExpired(t *testing.T) {
-	gw := startGateway(t, startUpstream(t, respondWith(created)), Deps{}, Route{Match: "POST /charge", Retention: "1s", Tombstone: "1h", KeepHeaders: []string{"Date"}})
-	location := gw.send(charge("k", "x", async)).accepted(t)
-	gw.fetch(location+"?wait=20s", "acme").expect(t, 201, "")
-	gw.keeper.clockAhead.Store(2_000)
-	gw.fetch(location, "acme").expect(t, 409, onced.CodeKeyExpired)
+	synctest.Test(t, func(t *testing.T) {
+		gw := startGateway(t, startUpstream(t, respondWith(created)), Deps{}, Route{Match: "POST /charge", Retention: "1s", Tombstone: "1h", KeepHeaders: []string{"Date"}})
+		location := gw.send(charge("k", "x", async)).accepted(t)
+		gw.fetch(location+"?wait=20s", "acme").expect(t, 201, "")
+		gw.keeper.clockAhead.Store(2_000)
+		gw.fetch(location, "acme").expect(t, 409, onced.CodeKeyExpired)
+	})
 }
 
 // TestAsyncLeavesConnectionAlone verifies that an asynchronous operation does not use its client's

@@ -191,11 +191,11 @@ func startCrashingGateway(t *testing.T, k *crashingService, table *hookedKeeper,
 	m.hookedKeeper, m.dead = table, make(chan struct{})
 	var mu sync.Mutex
 	var conns []net.Conn
-	dial := func(ctx context.Context, network, addr string) (net.Conn, error) {
+	dial := func(ctx context.Context, _, _ string) (net.Conn, error) {
 		if m.isDead() != nil {
 			return nil, errors.New("the process is dead")
 		}
-		c, err := (&net.Dialer{}).DialContext(ctx, network, addr)
+		c, err := connect(ctx, k.ln)
 		mu.Lock()
 		defer mu.Unlock()
 		conns = append(conns, c)
@@ -234,7 +234,7 @@ func TestGatewayCrash(t *testing.T) {
 		{"before it responses", crashingKeeper{afterWrite: true}, "", false, true, map[string]int32{"hold": 1, "probe": 1, "retry": 1}},
 	} {
 		for _, name := range []string{"hold", "probe", "retry"} {
-			t.Run(tc.at+" "+name, func(t *testing.T) {
+			runInVirtualTime(t, tc.at+" "+name, func(t *testing.T) {
 				k, table := startDyingService(t, never), newHookedKeeper()
 				m := tc.mortal
 				gw := startCrashingGateway(t, k, table, &m, policy(name))

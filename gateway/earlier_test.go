@@ -2,6 +2,7 @@ package gateway
 
 import (
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/onced/onced"
@@ -42,13 +43,15 @@ func TestEarlierRuleIsOnlyForEarlierRecords(t *testing.T) {
 }
 
 func TestEarlierBodiesAreDecodedOneAtATime(t *testing.T) {
-	const brotliOfX = "\x0b\x00\x80x\x03"
-	gw := startGateway(t, startUpstream(t, respondWith(created)), Deps{RequestTimeout: time.Second}, Route{Match: "POST /charge"})
-	gw.send(charge("new", "x")).expect(t, 201, "")
-	gw.asEarlier(t, "old", "new")
-	gw.g.decoding <- struct{}{}
-	gw.send(charge("new", brotliOfX, "Content-Encoding: br")).expect(t, 409, onced.CodeConflict)
-	gw.send(charge("old", brotliOfX, "Content-Encoding: br")).expect(t, 503, onced.CodeUnavailable)
-	<-gw.g.decoding
-	gw.send(charge("old", brotliOfX, "Content-Encoding: br")).expect(t, 201, "").replayed(t, "true")
+	synctest.Test(t, func(t *testing.T) {
+		const brotliOfX = "\x0b\x00\x80x\x03"
+		gw := startGateway(t, startUpstream(t, respondWith(created)), Deps{RequestTimeout: time.Second}, Route{Match: "POST /charge"})
+		gw.send(charge("new", "x")).expect(t, 201, "")
+		gw.asEarlier(t, "old", "new")
+		gw.g.decoding <- struct{}{}
+		gw.send(charge("new", brotliOfX, "Content-Encoding: br")).expect(t, 409, onced.CodeConflict)
+		gw.send(charge("old", brotliOfX, "Content-Encoding: br")).expect(t, 503, onced.CodeUnavailable)
+		<-gw.g.decoding
+		gw.send(charge("old", brotliOfX, "Content-Encoding: br")).expect(t, 201, "").replayed(t, "true")
+	})
 }

@@ -15,13 +15,43 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"go.uber.org/goleak"
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/fsm/fsmtest"
+	"github.com/onced/onced/lab/memnet"
 )
+
+// runInVirtualTime runs a subtest in a synctest bubble.
+func runInVirtualTime(t *testing.T, name string, test func(t *testing.T)) {
+	t.Run(name, func(t *testing.T) { synctest.Test(t, test) })
+}
+
+// listen opens a loopback port. In a synctest bubble, whose clock starts in 2000 and stops while a goroutine waits
+// for a socket, it listens in memory instead.
+func listen(t *testing.T) net.Listener {
+	t.Helper()
+	if time.Now().Year() == 2000 {
+		t.Cleanup(func() { time.Sleep(time.Second) }) // net/http keeps a connection for a moment after an unread body
+		return memnet.Listen()
+	}
+	ln, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	return ln
+}
+
+// connect connects to a listener from listen.
+func connect(ctx context.Context, ln net.Listener) (net.Conn, error) {
+	if inMemory, ok := ln.(*memnet.Listener); ok {
+		return inMemory.Dial(ctx, "", "")
+	}
+	return new(net.Dialer).DialContext(ctx, "tcp", ln.Addr().String())
+}
 
 // fakeUpstream is a scripted HTTP/1 server that records every byte it receives.
 type fakeUpstream struct {
@@ -36,10 +66,7 @@ type fakeUpstream struct {
 
 func startUpstream(t *testing.T, script func(n int, r *http.Request, c net.Conn) bool) *fakeUpstream {
 	t.Helper()
-	ln, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
+	ln := listen(t)
 	u := &fakeUpstream{t: t, ln: ln, script: script}
 	var conns sync.WaitGroup
 	ctx, cancel := context.WithCancel(context.Background())
@@ -213,12 +240,13 @@ func (h *hookedKeeper) Get(ctx context.Context, r onced.GetRequest) (onced.Recor
 
 func unavailable() error { return onced.Problemf(onced.CodeUnavailable, "no majority") }
 
-// testGateway is a gateway on a loopback port.
+// testGateway is a gateway on a loopback port, or in memory in virtual time.
 type testGateway struct {
 	t        *testing.T
 	g        *Gateway
 	keeper   *hookedKeeper
 	upstream *fakeUpstream
+	ln       net.Listener
 	addr     string
 	server   *http.Server
 	contexts chan context.Context // receives the context of each request unless it is nil
@@ -243,18 +271,18 @@ func startGatewayWith(t *testing.T, up *fakeUpstream, c Config, d Deps) *testGat
 	d.Secret = []byte("a secret of thirty-two bytes, or so")
 	if c.Upstream == "" {
 		c.Upstream = "http://" + up.ln.Addr().String()
+		if inMemory, ok := up.ln.(*memnet.Listener); ok && d.Dial == nil {
+			d.Dial = inMemory.Dial
+		}
 	}
 	var err error
 	if gw.g, err = New(c, d); err != nil {
 		t.Fatal(err)
 	}
-	// Tests in real time count lookups. They must not meet those in the background, which have tests in virtual time.
+	// These tests count lookups. They must not meet those in the background, which have their own tests.
 	gw.g.resolver.Suspend()
-	ln, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
-	gw.addr = ln.Addr().String()
+	gw.ln = listen(t)
+	gw.addr = gw.ln.Addr().String()
 	gw.server = gw.g.Server(c)
 	gw.server.Handler = http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if gw.contexts != nil {
@@ -262,7 +290,7 @@ func startGatewayWith(t *testing.T, up *fakeUpstream, c Config, d Deps) *testGat
 		}
 		gw.g.ServeHTTP(w, r)
 	})
-	go gw.server.Serve(gw.g.Listener(ln))
+	go gw.server.Serve(gw.g.Listener(gw.ln))
 	t.Cleanup(func() {
 		gw.server.Close()
 		ctx, cancel := context.WithTimeout(context.Background(), 5*time.Second)
@@ -288,7 +316,7 @@ func (r reply) String() string {
 // dial connects to the gateway and sends text.
 func (gw *testGateway) dial(text string) net.Conn {
 	gw.t.Helper()
-	c, err := net.Dial("tcp", gw.addr)
+	c, err := connect(gw.t.Context(), gw.ln)
 	if err != nil {
 		gw.t.Fatal(err)
 	}

@@ -9,6 +9,7 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/google/go-cmp/cmp"
@@ -130,7 +131,7 @@ func TestProbeNotFound(t *testing.T) {
 		says   string
 		status int
 	}{"answered": {failed, 500}, "timed out": {"", 504}} {
-		t.Run(name, func(t *testing.T) {
+		runInVirtualTime(t, name, func(t *testing.T) {
 			l := startPaymentService(t)
 			l.setCharge(first.says)
 			if first.says == "" {
@@ -188,9 +189,8 @@ func TestProbeTooEarly(t *testing.T) {
 // TestProbeAfterExpiredLease verifies that an operation whose gateway has crashed is looked up as soon as its
 // lease has expired.
 func TestProbeAfterExpiredLease(t *testing.T) {
-	t.Parallel()
 	for _, found := range []bool{true, false} {
-		t.Run(fmt.Sprint(found), func(t *testing.T) {
+		runInVirtualTime(t, fmt.Sprint(found), func(t *testing.T) {
 			l := startPaymentService(t)
 			l.setLookUp(chargeNotFound)
 			route := probing
@@ -229,44 +229,45 @@ func TestProbeAfterExpiredLease(t *testing.T) {
 // TestProbeFails verifies that the outcome remains unknown unless the response to the lookup is a valid 200
 // or 404.
 func TestProbeFails(t *testing.T) {
-	t.Parallel()
-	with := func(line string) string { return strings.Replace(chargeFound, "Onced-Original-Status: 201", line, 1) }
-	l := startPaymentService(t)
-	l.setCharge(failed)
-	route := probing
-	route.Timeout, route.MaxResponse = "1s", "1KiB"
-	gw := startGateway(t, l.fakeUpstream, Deps{}, route)
-	gw.send(charge("k", "x")).expect(t, 500, "")
-	lookUps := 0
-	compressed := encode(t, "[]", "gzip")
-	for name, text := range map[string]string{
-		"compressed empty list": fmt.Sprintf("HTTP/1.1 200 OK\r\nContent-Encoding: gzip\r\nContent-Length: %d\r\n\r\n%s", len(compressed), compressed),
-		"404":                   strings.Replace(chargeNotFound, "Onced-Outcome: not-executed\r\n", "", 1), "404 with two outcomes": strings.Replace(chargeNotFound, "Onced", "Onced-Outcome: not-executed\r\nOnced", 1),
-		"empty list": "HTTP/1.1 200 OK\r\nContent-Length: 3\r\n\r\n[]\n", "null": "HTTP/1.1 200 OK\r\nContent-Length: 4\r\n\r\nnull",
-		"200 not executed": with("Onced-Outcome: not-executed"), "200 unknown": with("Onced-Outcome: unknown"),
-		"500": failed, "204": "HTTP/1.1 204 No Content\r\n\r\n", "410": "HTTP/1.1 410 Gone\r\nContent-Length: 0\r\n\r\n", "401": "HTTP/1.1 401 No\r\nContent-Length: 0\r\n\r\n",
-		"redirect": "HTTP/1.1 302 Found\r\nLocation: /\r\nContent-Length: 0\r\n\r\n", "206": strings.Replace(chargeFound, "200 OK", "206 Partial", 1),
-		"no response": "", "invalid HTTP": "hello", "truncated": chargeFound[:len(chargeFound)-1], "truncated 404": chargeNotFound[:len(chargeNotFound)-1], "truncated headers": chargeFound[:30],
-		"404 too large":  "HTTP/1.1 404 No\r\nContent-Length: 1025\r\n\r\n" + strings.Repeat("x", 1025),
-		"invalid status": with("Onced-Original-Status: 600"), "informational status": with("Onced-Original-Status: 199"), "text instead of a status": with("Onced-Original-Status: created"),
-		"empty status": with("Onced-Original-Status:"), "two statuses": with("Onced-Original-Status: 201\r\nOnced-Original-Status: 201"), "signed status": with("Onced-Original-Status: +20"),
-	} {
-		l.setLookUp(text)
-		gw.send(charge("k", "x")).expect(t, 409, onced.CodeOutcomeUnknown)
-		if lookUps++; l.lookUps() != lookUps || gw.record("k").State != onced.StateUnknown {
-			t.Fatalf("%s: %d lookups, and the record is %+v", name, l.lookUps(), gw.record("k"))
+	synctest.Test(t, func(t *testing.T) {
+		with := func(line string) string { return strings.Replace(chargeFound, "Onced-Original-Status: 201", line, 1) }
+		l := startPaymentService(t)
+		l.setCharge(failed)
+		route := probing
+		route.Timeout, route.MaxResponse = "1s", "1KiB"
+		gw := startGateway(t, l.fakeUpstream, Deps{}, route)
+		gw.send(charge("k", "x")).expect(t, 500, "")
+		lookUps := 0
+		compressed := encode(t, "[]", "gzip")
+		for name, text := range map[string]string{
+			"compressed empty list": fmt.Sprintf("HTTP/1.1 200 OK\r\nContent-Encoding: gzip\r\nContent-Length: %d\r\n\r\n%s", len(compressed), compressed),
+			"404":                   strings.Replace(chargeNotFound, "Onced-Outcome: not-executed\r\n", "", 1), "404 with two outcomes": strings.Replace(chargeNotFound, "Onced", "Onced-Outcome: not-executed\r\nOnced", 1),
+			"empty list": "HTTP/1.1 200 OK\r\nContent-Length: 3\r\n\r\n[]\n", "null": "HTTP/1.1 200 OK\r\nContent-Length: 4\r\n\r\nnull",
+			"200 not executed": with("Onced-Outcome: not-executed"), "200 unknown": with("Onced-Outcome: unknown"),
+			"500": failed, "204": "HTTP/1.1 204 No Content\r\n\r\n", "410": "HTTP/1.1 410 Gone\r\nContent-Length: 0\r\n\r\n", "401": "HTTP/1.1 401 No\r\nContent-Length: 0\r\n\r\n",
+			"redirect": "HTTP/1.1 302 Found\r\nLocation: /\r\nContent-Length: 0\r\n\r\n", "206": strings.Replace(chargeFound, "200 OK", "206 Partial", 1),
+			"no response": "", "invalid HTTP": "hello", "truncated": chargeFound[:len(chargeFound)-1], "truncated 404": chargeNotFound[:len(chargeNotFound)-1], "truncated headers": chargeFound[:30],
+			"404 too large":  "HTTP/1.1 404 No\r\nContent-Length: 1025\r\n\r\n" + strings.Repeat("x", 1025),
+			"invalid status": with("Onced-Original-Status: 600"), "informational status": with("Onced-Original-Status: 199"), "text instead of a status": with("Onced-Original-Status: created"),
+			"empty status": with("Onced-Original-Status:"), "two statuses": with("Onced-Original-Status: 201\r\nOnced-Original-Status: 201"), "signed status": with("Onced-Original-Status: +20"),
+		} {
+			l.setLookUp(text)
+			gw.send(charge("k", "x")).expect(t, 409, onced.CodeOutcomeUnknown)
+			if lookUps++; l.lookUps() != lookUps || gw.record("k").State != onced.StateUnknown {
+				t.Fatalf("%s: %d lookups, and the record is %+v", name, l.lookUps(), gw.record("k"))
+			}
 		}
-	}
-	slow := func(_ *http.Request, c net.Conn) { io.Copy(io.Discard, c) }
-	l.lookUp.Store(&slow)
-	began := time.Now()
-	gw.send(charge("k", "x")).expect(t, 409, onced.CodeOutcomeUnknown)
-	if took := time.Since(began); took > 5*time.Second {
-		t.Fatalf("a lookup without a response took %v", took)
-	}
-	l.setLookUp(chargeFound)
-	gw.send(charge("k", "x")).expect(t, 201, "").replayed(t, "true")
-	l.expect(1, lookUps+2)
+		slow := func(_ *http.Request, c net.Conn) { io.Copy(io.Discard, c) }
+		l.lookUp.Store(&slow)
+		began := time.Now()
+		gw.send(charge("k", "x")).expect(t, 409, onced.CodeOutcomeUnknown)
+		if took := time.Since(began); took > 5*time.Second {
+			t.Fatalf("a lookup without a response took %v", took)
+		}
+		l.setLookUp(chargeFound)
+		gw.send(charge("k", "x")).expect(t, 201, "").replayed(t, "true")
+		l.expect(1, lookUps+2)
+	})
 }
 
 // TestLargeLookup verifies that an operation is settled if its response is too large for the record.
@@ -513,20 +514,22 @@ func TestProbeResponseTooLarge(t *testing.T) {
 // TestProbeWithShorterTimeout verifies that "not found" does not count while an attempt of another gateway may still be
 // running, even if the route has a shorter timeout here.
 func TestProbeWithShorterTimeout(t *testing.T) {
-	l := startPaymentService(t)
-	l.setCharge(failed)
-	l.setLookUp(chargeNotFound)
-	patient, hasty := probing, probing
-	patient.Timeout, patient.ProbeAfter = "60s", "50s"
-	hasty.Timeout, hasty.ProbeAfter = "1s", "0s"
-	k := newHookedKeeper()
-	one, two := startGateway(t, l.fakeUpstream, Deps{Keeper: k}, patient), startGateway(t, l.fakeUpstream, Deps{Keeper: k}, hasty)
-	one.send(charge("k", "x")).expect(t, 500, "")
-	k.clockAhead.Store(49_000)
-	two.send(charge("k", "x")).expect(t, 409, onced.CodeOutcomeUnknown)
-	l.expect(1, 1)
-	k.clockAhead.Store(51_000)
-	l.setCharge(created)
-	two.send(charge("k", "x")).expect(t, 201, "")
-	l.expect(2, 2)
+	synctest.Test(t, func(t *testing.T) {
+		l := startPaymentService(t)
+		l.setCharge(failed)
+		l.setLookUp(chargeNotFound)
+		patient, hasty := probing, probing
+		patient.Timeout, patient.ProbeAfter = "60s", "50s"
+		hasty.Timeout, hasty.ProbeAfter = "1s", "0s"
+		k := newHookedKeeper()
+		one, two := startGateway(t, l.fakeUpstream, Deps{Keeper: k}, patient), startGateway(t, l.fakeUpstream, Deps{Keeper: k}, hasty)
+		one.send(charge("k", "x")).expect(t, 500, "")
+		k.clockAhead.Store(49_000)
+		two.send(charge("k", "x")).expect(t, 409, onced.CodeOutcomeUnknown)
+		l.expect(1, 1)
+		k.clockAhead.Store(51_000)
+		l.setCharge(created)
+		two.send(charge("k", "x")).expect(t, 201, "")
+		l.expect(2, 2)
+	})
 }

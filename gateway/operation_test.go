@@ -14,6 +14,7 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/google/go-cmp/cmp"
@@ -116,29 +117,30 @@ func TestFailClosed(t *testing.T) {
 }
 
 func TestHoldAfterExpiredLease(t *testing.T) {
-	t.Parallel()
-	up := startUpstream(t, respondWith(created))
-	gw := startGateway(t, up, Deps{RequestTimeout: time.Second}, Route{Match: "POST /charge"})
-	gw.keeper.hook(&gw.keeper.complete, unavailable)
-	first := gw.send(charge("k", "x")).expect(t, 504, onced.CodeOutcomeUnknown).replayed(t, "false")
-	if !strings.Contains(first.body, `"retry":"same_key"`) {
-		t.Fatalf("the error has no advice:\n%v", first)
-	}
-	gw.send(charge("k", "x")).expect(t, 409, onced.CodeRequestInProgress)
-	gw.keeper.clockAhead.Store(31_000)
-	gw.send(charge("k", "x")).expect(t, 409, onced.CodeOutcomeUnknown)
-	// The gateway continues to record the response in the background.
-	gw.keeper.hook(&gw.keeper.complete, nil)
-	ctx, cancel := context.WithTimeout(context.Background(), 10*time.Second)
-	defer cancel()
-	if err := gw.g.Drain(ctx); err != nil {
-		t.Fatal(err)
-	}
-	if rec := gw.record("k"); rec.State != onced.StateCompleted || rec.Response.Status != 201 {
-		t.Fatalf("the record is %+v", rec)
-	}
-	gw.send(charge("k", "x")).expect(t, 503, onced.CodeUnavailable) // draining
-	gw.expectRuns(1)
+	synctest.Test(t, func(t *testing.T) {
+		up := startUpstream(t, respondWith(created))
+		gw := startGateway(t, up, Deps{RequestTimeout: time.Second}, Route{Match: "POST /charge"})
+		gw.keeper.hook(&gw.keeper.complete, unavailable)
+		first := gw.send(charge("k", "x")).expect(t, 504, onced.CodeOutcomeUnknown).replayed(t, "false")
+		if !strings.Contains(first.body, `"retry":"same_key"`) {
+			t.Fatalf("the error has no advice:\n%v", first)
+		}
+		gw.send(charge("k", "x")).expect(t, 409, onced.CodeRequestInProgress)
+		gw.keeper.clockAhead.Store(31_000)
+		gw.send(charge("k", "x")).expect(t, 409, onced.CodeOutcomeUnknown)
+		// The gateway continues to record the response in the background.
+		gw.keeper.hook(&gw.keeper.complete, nil)
+		ctx, cancel := context.WithTimeout(context.Background(), 10*time.Second)
+		defer cancel()
+		if err := gw.g.Drain(ctx); err != nil {
+			t.Fatal(err)
+		}
+		if rec := gw.record("k"); rec.State != onced.StateCompleted || rec.Response.Status != 201 {
+			t.Fatalf("the record is %+v", rec)
+		}
+		gw.send(charge("k", "x")).expect(t, 503, onced.CodeUnavailable) // draining
+		gw.expectRuns(1)
+	})
 }
 
 func TestClientDisconnects(t *testing.T) {
@@ -183,40 +185,42 @@ func TestClientDisconnectsBeforeReserve(t *testing.T) {
 }
 
 func TestDrainGivesUp(t *testing.T) {
-	t.Parallel()
-	up := startUpstream(t, respondWith(created))
-	gw := startGateway(t, up, Deps{RequestTimeout: time.Second}, Route{Match: "POST /charge"})
-	gw.keeper.hook(&gw.keeper.complete, unavailable)
-	gw.send(charge("k", "x")).expect(t, 504, onced.CodeOutcomeUnknown)
-	short, cancel := context.WithTimeout(context.Background(), 30*time.Millisecond)
-	defer cancel()
-	if err := gw.g.Drain(short); err == nil || !strings.Contains(err.Error(), "still running") {
-		t.Fatalf("got %v", err)
-	}
-	long, cancel := context.WithTimeout(context.Background(), 5*time.Second)
-	defer cancel()
-	if err := gw.g.Drain(long); err != nil {
-		t.Fatal(err)
-	}
-	if rec := gw.record("k"); rec.State != onced.StateInProgress {
-		t.Fatalf("the record is %+v", rec)
-	}
+	synctest.Test(t, func(t *testing.T) {
+		up := startUpstream(t, respondWith(created))
+		gw := startGateway(t, up, Deps{RequestTimeout: time.Second}, Route{Match: "POST /charge"})
+		gw.keeper.hook(&gw.keeper.complete, unavailable)
+		gw.send(charge("k", "x")).expect(t, 504, onced.CodeOutcomeUnknown)
+		short, cancel := context.WithTimeout(context.Background(), 30*time.Millisecond)
+		defer cancel()
+		if err := gw.g.Drain(short); err == nil || !strings.Contains(err.Error(), "still running") {
+			t.Fatalf("got %v", err)
+		}
+		long, cancel := context.WithTimeout(context.Background(), 5*time.Second)
+		defer cancel()
+		if err := gw.g.Drain(long); err != nil {
+			t.Fatal(err)
+		}
+		if rec := gw.record("k"); rec.State != onced.StateInProgress {
+			t.Fatalf("the record is %+v", rec)
+		}
+	})
 }
 
 func TestLeaseIsRenewed(t *testing.T) {
-	t.Parallel()
-	renewed := make(chan struct{}, 100)
-	up := startUpstream(t, func(_ int, _ *http.Request, c net.Conn) bool {
-		for range 4 {
-			<-renewed
-		}
-		io.WriteString(c, created)
-		return false
+	synctest.Test(t, func(t *testing.T) {
+		renewed := make(chan struct{}, 100)
+		up := startUpstream(t, func(_ int, _ *http.Request, c net.Conn) bool {
+			for range 4 {
+				<-renewed
+			}
+			io.WriteString(c, created)
+			return false
+		})
+		gw := startGateway(t, up, Deps{}, Route{Match: "POST /charge", Lease: "1s"})
+		gw.keeper.hook(&gw.keeper.renew, func() error { renewed <- struct{}{}; return nil })
+		gw.send(charge("k", "x")).expect(t, 201, "").replayed(t, "false")
+		gw.expectRuns(1)
 	})
-	gw := startGateway(t, up, Deps{}, Route{Match: "POST /charge", Lease: "1s"})
-	gw.keeper.hook(&gw.keeper.renew, func() error { renewed <- struct{}{}; return nil })
-	gw.send(charge("k", "x")).expect(t, 201, "").replayed(t, "false")
-	gw.expectRuns(1)
 }
 
 // TestSlowAttemptIsTakenOver verifies that the client of a slow attempt receives the response of the attempt
@@ -275,56 +279,58 @@ func TestResponseOfAnotherRequest(t *testing.T) {
 // TestLateReservation verifies that a reservation that arrives after its lease is confirmed before anything
 // is sent.
 func TestLateReservation(t *testing.T) {
-	t.Parallel()
-	up := startUpstream(t, respondWith(created))
-	gw := startGateway(t, up, Deps{}, Route{Match: "POST /charge", Lease: "1s"})
-	gw.keeper.hook(&gw.keeper.reserve, func() error { time.Sleep(1200 * time.Millisecond); return nil })
-	gw.keeper.hook(&gw.keeper.renew, func() error { return onced.Problemf(onced.CodeStaleToken, "taken over") })
-	gw.send(charge("k", "x")).expect(t, 503, onced.CodeUnavailable)
-	gw.expectRuns(0)
-	if rec := gw.record("k"); rec.State != onced.StateAbsent {
-		t.Fatalf("the record is %+v, want none", rec)
-	}
-	gw.keeper.hook(&gw.keeper.renew, nil)
-	gw.send(charge("k", "x")).expect(t, 201, "")
+	synctest.Test(t, func(t *testing.T) {
+		up := startUpstream(t, respondWith(created))
+		gw := startGateway(t, up, Deps{}, Route{Match: "POST /charge", Lease: "1s"})
+		gw.keeper.hook(&gw.keeper.reserve, func() error { time.Sleep(1200 * time.Millisecond); return nil })
+		gw.keeper.hook(&gw.keeper.renew, func() error { return onced.Problemf(onced.CodeStaleToken, "taken over") })
+		gw.send(charge("k", "x")).expect(t, 503, onced.CodeUnavailable)
+		gw.expectRuns(0)
+		if rec := gw.record("k"); rec.State != onced.StateAbsent {
+			t.Fatalf("the record is %+v, want none", rec)
+		}
+		gw.keeper.hook(&gw.keeper.renew, nil)
+		gw.send(charge("k", "x")).expect(t, 201, "")
+	})
 }
 
 // TestLostReservation verifies that an attempt that was taken over stops renewing its lease, changes nothing,
 // and returns the response of the other attempt.
 func TestLostReservation(t *testing.T) {
-	t.Parallel()
-	gate := newGatedUpstream(t)
-	k := newHookedKeeper()
-	slow := startGateway(t, startUpstream(t, gate.script), Deps{Keeper: k}, Route{Match: "POST /charge", Lease: "3s", OnUnknown: "retry"})
-	log := newLogBuffer()
-	slow.g.Logger = slog.New(slog.NewTextHandler(log, nil))
-	lost := make(chan struct{})
-	k.hook(&k.renew, unavailable)
-	c := slow.dial(charge("k", "x"))
-	<-gate.started
-	k.clockAhead.Store(10_000)
-	other := startGateway(t, startUpstream(t, respondWith(created)), Deps{Keeper: k}, Route{Match: "POST /charge", OnUnknown: "retry"})
-	other.send(charge("k", "x")).expect(t, 201, "").replayed(t, "false")
-	var renewals atomic.Int32
-	k.hook(&k.renew, func() error {
-		if renewals.Add(1) == 1 {
-			close(lost)
+	synctest.Test(t, func(t *testing.T) {
+		gate := newGatedUpstream(t)
+		k := newHookedKeeper()
+		slow := startGateway(t, startUpstream(t, gate.script), Deps{Keeper: k}, Route{Match: "POST /charge", Lease: "3s", OnUnknown: "retry"})
+		log := newLogBuffer()
+		slow.g.Logger = slog.New(slog.NewTextHandler(log, nil))
+		lost := make(chan struct{})
+		k.hook(&k.renew, unavailable)
+		c := slow.dial(charge("k", "x"))
+		<-gate.started
+		k.clockAhead.Store(10_000)
+		other := startGateway(t, startUpstream(t, respondWith(created)), Deps{Keeper: k}, Route{Match: "POST /charge", OnUnknown: "retry"})
+		other.send(charge("k", "x")).expect(t, 201, "").replayed(t, "false")
+		var renewals atomic.Int32
+		k.hook(&k.renew, func() error {
+			if renewals.Add(1) == 1 {
+				close(lost)
+			}
+			return nil
+		})
+		<-lost
+		log.await("the reservation was lost while its operation runs")
+		before := renewals.Load()
+		gate.responses <- "HTTP/1.1 200 OK\r\nContent-Length: 3\r\n\r\nold"
+		if r := slow.read(c).expect(t, 201, "").replayed(t, "true"); r.body != `{"charge":7}` {
+			t.Fatalf("got\n%v", r)
 		}
-		return nil
+		if renewals.Load() != before || before != 1 {
+			t.Fatalf("the gateway sent %d renewals for the lost reservation, want 1", renewals.Load())
+		}
+		if rec := k.recordOf("k"); rec.Attempt != 2 || rec.Response.Status != 201 {
+			t.Fatalf("the record is %+v", rec)
+		}
 	})
-	<-lost
-	log.await("the reservation was lost while its operation runs")
-	before := renewals.Load()
-	gate.responses <- "HTTP/1.1 200 OK\r\nContent-Length: 3\r\n\r\nold"
-	if r := slow.read(c).expect(t, 201, "").replayed(t, "true"); r.body != `{"charge":7}` {
-		t.Fatalf("got\n%v", r)
-	}
-	if renewals.Load() != before || before != 1 {
-		t.Fatalf("the gateway sent %d renewals for the lost reservation, want 1", renewals.Load())
-	}
-	if rec := k.recordOf("k"); rec.Attempt != 2 || rec.Response.Status != 201 {
-		t.Fatalf("the record is %+v", rec)
-	}
 }
 
 func (h *hookedKeeper) recordOf(key onced.Key) onced.Record {
@@ -368,93 +374,98 @@ func TestLostReservationIsNotReleased(t *testing.T) {
 
 // TestFailingRenewals verifies that failing renewals are logged, and repeated until one succeeds.
 func TestFailingRenewals(t *testing.T) {
-	t.Parallel()
-	gate := newGatedUpstream(t)
-	gw := startGateway(t, startUpstream(t, gate.script), Deps{}, Route{Match: "POST /charge", Lease: "1s"})
-	log := newLogBuffer()
-	gw.g.Logger = slog.New(slog.NewTextHandler(log, nil))
-	gw.keeper.hook(&gw.keeper.renew, unavailable)
-	c := gw.dial(charge("k", "x"))
-	<-gate.started
-	log.await("renewing the lease failed; trying again")
-	log.await("the lease is about to end and cannot be renewed")
-	for gw.record("k").State != onced.StateUnknown {
-	}
-	gw.keeper.hook(&gw.keeper.renew, nil)
-	for gw.record("k").State != onced.StateInProgress { // a late renewal revives it
-	}
-	gate.responses <- created
-	gw.read(c).expect(t, 201, "").replayed(t, "false")
-	if n := log.count("the lease is about to end and cannot be renewed"); n != 1 {
-		t.Fatalf("the line occurs %d times, want 1", n)
-	}
+	synctest.Test(t, func(t *testing.T) {
+		gate := newGatedUpstream(t)
+		gw := startGateway(t, startUpstream(t, gate.script), Deps{}, Route{Match: "POST /charge", Lease: "1s"})
+		log := newLogBuffer()
+		gw.g.Logger = slog.New(slog.NewTextHandler(log, nil))
+		gw.keeper.hook(&gw.keeper.renew, unavailable)
+		c := gw.dial(charge("k", "x"))
+		<-gate.started
+		log.await("renewing the lease failed; trying again")
+		log.await("the lease is about to end and cannot be renewed")
+		for gw.record("k").State != onced.StateUnknown {
+			time.Sleep(time.Millisecond)
+		}
+		gw.keeper.hook(&gw.keeper.renew, nil)
+		for gw.record("k").State != onced.StateInProgress { // a late renewal revives it
+			time.Sleep(time.Millisecond)
+		}
+		gate.responses <- created
+		gw.read(c).expect(t, 201, "").replayed(t, "false")
+		if n := log.count("the lease is about to end and cannot be renewed"); n != 1 {
+			t.Fatalf("the line occurs %d times, want 1", n)
+		}
+	})
 }
 
 func TestDrainRecordsOutcome(t *testing.T) {
-	t.Parallel()
-	gw := startGateway(t, startUpstream(t, respondWith(created)), Deps{RequestTimeout: time.Second}, Route{Match: "POST /charge"})
-	refused := make(chan struct{}, 100)
-	gw.keeper.hook(&gw.keeper.complete, func() error { refused <- struct{}{}; return unavailable() })
-	gw.send(charge("k", "x")).expect(t, 504, onced.CodeOutcomeUnknown)
-	end := make(chan error, 1)
-	go func() { end <- gw.g.Drain(context.Background()) }()
-	for gw.g.closing.Err() == nil {
-		<-refused
-	}
-	<-refused // once more after the shutdown started
-	gw.keeper.hook(&gw.keeper.complete, nil)
-	if err := <-end; err != nil {
-		t.Fatal(err)
-	}
-	if rec := gw.record("k"); rec.State != onced.StateCompleted || rec.Response.Status != 201 {
-		t.Fatalf("the record is %+v", rec)
-	}
-	gw.expectRuns(1)
+	synctest.Test(t, func(t *testing.T) {
+		gw := startGateway(t, startUpstream(t, respondWith(created)), Deps{RequestTimeout: time.Second}, Route{Match: "POST /charge"})
+		refused := make(chan struct{}, 100)
+		gw.keeper.hook(&gw.keeper.complete, func() error { refused <- struct{}{}; return unavailable() })
+		gw.send(charge("k", "x")).expect(t, 504, onced.CodeOutcomeUnknown)
+		end := make(chan error, 1)
+		go func() { end <- gw.g.Drain(context.Background()) }()
+		for gw.g.closing.Err() == nil {
+			<-refused
+		}
+		<-refused // once more after the shutdown started
+		gw.keeper.hook(&gw.keeper.complete, nil)
+		if err := <-end; err != nil {
+			t.Fatal(err)
+		}
+		if rec := gw.record("k"); rec.State != onced.StateCompleted || rec.Response.Status != 201 {
+			t.Fatalf("the record is %+v", rec)
+		}
+		gw.expectRuns(1)
+	})
 }
 
 // TestTenantLimitsAllowCompletion verifies that a tenant that exceeds its rate and its quota can still finish
 // its operations, whatever their outcome.
 func TestTenantLimitsAllowCompletion(t *testing.T) {
-	t.Parallel()
-	started, proceed := make(chan struct{}, 10), make(chan struct{})
-	ends := map[string]string{"done": created, "freed": "HTTP/1.1 429 No\r\nContent-Length: 2\r\n\r\nno", "unknown": failed}
-	up := startUpstream(t, func(_ int, r *http.Request, c net.Conn) bool {
-		started <- struct{}{}
-		<-proceed
-		io.WriteString(c, ends[r.Header.Get("Idempotency-Key")])
-		return false
-	})
-	k := newHookedKeeper()
-	bounded := limits.Keeper(k, limits.Config{Rate: 0.0001, Burst: 4, MaxKeys: 3})
-	route := probing
-	route.Lease = "2s"
-	gw := startGateway(t, up, Deps{Keeper: bounded, Internal: k}, route)
-	renewed := make(chan struct{}, 9)
-	k.hook(&k.renew, func() error {
-		select {
-		case renewed <- struct{}{}:
-		default:
+	synctest.Test(t, func(t *testing.T) {
+		started, proceed := make(chan struct{}, 10), make(chan struct{})
+		ends := map[string]string{"done": created, "freed": "HTTP/1.1 429 No\r\nContent-Length: 2\r\n\r\nno", "unknown": failed}
+		up := startUpstream(t, func(_ int, r *http.Request, c net.Conn) bool {
+			started <- struct{}{}
+			<-proceed
+			io.WriteString(c, ends[r.Header.Get("Idempotency-Key")])
+			return false
+		})
+		k := newHookedKeeper()
+		bounded := limits.Keeper(k, limits.Config{Rate: 0.0001, Burst: 4, MaxKeys: 3})
+		route := probing
+		route.Lease = "2s"
+		gw := startGateway(t, up, Deps{Keeper: bounded, Internal: k}, route)
+		renewed := make(chan struct{}, 9)
+		k.hook(&k.renew, func() error {
+			select {
+			case renewed <- struct{}{}:
+			default:
+			}
+			return nil
+		})
+		location := map[string]string{}
+		for key := range ends {
+			location[key] = gw.send(charge(key, "x", async)).accepted(t)
+			<-started
 		}
-		return nil
+		gw.send(charge("one-more", "x")).expect(t, 429, onced.CodeQuotaExceeded)
+		gw.send(charge("too-fast", "x")).expect(t, 429, onced.CodeRateLimited)
+		for range 9 {
+			<-renewed
+		}
+		close(proceed)
+		gw.fetch(location["done"]+"?wait=20s", "acme").expect(t, 201, "")
+		gw.fetch(location["freed"]+"?wait=20s", "acme").expect(t, 429, "").replayed(t, "true")
+		gw.fetch(location["unknown"]+"?wait=20s", "acme").expect(t, 409, onced.CodeOutcomeUnknown)
+		if k.recordOf("unknown").ReportedUnknownAt == 0 {
+			t.Fatal("the record does not say when its outcome was reported as unknown")
+		}
+		gw.expectRuns(3)
 	})
-	location := map[string]string{}
-	for key := range ends {
-		location[key] = gw.send(charge(key, "x", async)).accepted(t)
-		<-started
-	}
-	gw.send(charge("one-more", "x")).expect(t, 429, onced.CodeQuotaExceeded)
-	gw.send(charge("too-fast", "x")).expect(t, 429, onced.CodeRateLimited)
-	for range 9 {
-		<-renewed
-	}
-	close(proceed)
-	gw.fetch(location["done"]+"?wait=20s", "acme").expect(t, 201, "")
-	gw.fetch(location["freed"]+"?wait=20s", "acme").expect(t, 429, "").replayed(t, "true")
-	gw.fetch(location["unknown"]+"?wait=20s", "acme").expect(t, 409, onced.CodeOutcomeUnknown)
-	if k.recordOf("unknown").ReportedUnknownAt == 0 {
-		t.Fatal("the record does not say when its outcome was reported as unknown")
-	}
-	gw.expectRuns(3)
 }
 
 func TestConcurrentDuplicates(t *testing.T) {
@@ -479,28 +490,29 @@ func TestConcurrentDuplicates(t *testing.T) {
 // TestLeaseEndsWhileConnecting verifies that the gateway does not send a request if another attempt takes
 // over while it connects to the upstream.
 func TestLeaseEndsWhileConnecting(t *testing.T) {
-	t.Parallel()
-	for _, reuse := range []bool{false, true} {
-		k := newHookedKeeper()
-		up := startUpstream(t, respondWith(created))
-		taken := false
-		dial := func(ctx context.Context, network, address string) (net.Conn, error) {
-			k.hook(&k.renew, unavailable)
-			time.Sleep(1200 * time.Millisecond) // longer than the lease
-			rec := k.recordOf("k")
-			k.clockAhead.Store(10_000)
-			_, err := k.Keeper.Reserve(ctx, onced.ReserveRequest{ID: rec.ID, Fingerprint: rec.Fingerprint})
-			taken = err == nil
-			k.hook(&k.renew, nil)
-			return new(net.Dialer).DialContext(ctx, network, address)
+	synctest.Test(t, func(t *testing.T) {
+		for _, reuse := range []bool{false, true} {
+			k := newHookedKeeper()
+			up := startUpstream(t, respondWith(created))
+			taken := false
+			dial := func(ctx context.Context, _, _ string) (net.Conn, error) {
+				k.hook(&k.renew, unavailable)
+				time.Sleep(1200 * time.Millisecond) // longer than the lease
+				rec := k.recordOf("k")
+				k.clockAhead.Store(10_000)
+				_, err := k.Keeper.Reserve(ctx, onced.ReserveRequest{ID: rec.ID, Fingerprint: rec.Fingerprint})
+				taken = err == nil
+				k.hook(&k.renew, nil)
+				return connect(ctx, up.ln)
+			}
+			gw := startGateway(t, up, Deps{Keeper: k, Dial: dial}, Route{Match: "POST /charge", OnUnknown: "retry", Lease: "1s", ReuseConnections: reuse})
+			gw.send(charge("k", "x")).expect(t, 409, onced.CodeRequestInProgress)
+			if !taken {
+				t.Fatal("no other attempt took over")
+			}
+			gw.expectRuns(0)
 		}
-		gw := startGateway(t, up, Deps{Keeper: k, Dial: dial}, Route{Match: "POST /charge", OnUnknown: "retry", Lease: "1s", ReuseConnections: reuse})
-		gw.send(charge("k", "x")).expect(t, 409, onced.CodeRequestInProgress)
-		if !taken {
-			t.Fatal("no other attempt took over")
-		}
-		gw.expectRuns(0)
-	}
+	})
 }
 
 func TestKeys(t *testing.T) {

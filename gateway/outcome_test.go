@@ -12,6 +12,7 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/onced/onced"
@@ -94,8 +95,7 @@ func TestIncompleteResponse(t *testing.T) {
 		"invalid status":                respondWith("HTTP/1.1 700 Odd\r\nContent-Length: 0\r\n\r\n"),
 		"headers too large":             respondWith("HTTP/1.1 200 OK\r\nX: " + strings.Repeat("x", 300<<10) + "\r\n\r\n"),
 	} {
-		t.Run(name, func(t *testing.T) {
-			t.Parallel()
+		runInVirtualTime(t, name, func(t *testing.T) {
 			up := startUpstream(t, script)
 			route, hangs := Route{Match: "POST /charge"}, strings.HasPrefix(name, "no response")
 			if hangs {
@@ -140,43 +140,47 @@ func TestRetryTakesOver(t *testing.T) {
 // TestRefusedConnection verifies that the key is released if the upstream refuses the connection, in the
 // background if necessary.
 func TestRefusedConnection(t *testing.T) {
-	t.Parallel()
-	up := startUpstream(t, respondWith(created))
-	var refuse atomic.Bool
-	refuse.Store(true)
-	dial := func(ctx context.Context, network, addr string) (net.Conn, error) {
-		if refuse.Load() {
-			return nil, &net.OpError{Op: "dial", Net: network, Err: errors.New("connection refused")}
+	synctest.Test(t, func(t *testing.T) {
+		up := startUpstream(t, respondWith(created))
+		var refuse atomic.Bool
+		refuse.Store(true)
+		dial := func(ctx context.Context, network, _ string) (net.Conn, error) {
+			if refuse.Load() {
+				return nil, &net.OpError{Op: "dial", Net: network, Err: errors.New("connection refused")}
+			}
+			return connect(ctx, up.ln)
 		}
-		return (&net.Dialer{}).DialContext(ctx, network, addr)
-	}
-	gw := startGateway(t, up, Deps{Dial: dial, RequestTimeout: time.Second}, Route{Match: "POST /charge"})
-	gw.send(charge("k", "x")).expect(t, 503, onced.CodeUpstreamUnavailable)
-	if rec := gw.record("k"); rec.State != onced.StateAbsent {
-		t.Fatalf("the record is %+v", rec)
-	}
-	// If the release fails, it continues in the background.
-	gw.keeper.hook(&gw.keeper.release, unavailable)
-	gw.send(charge("k", "x")).expect(t, 503, onced.CodeUpstreamUnavailable)
-	gw.send(charge("k", "x")).expect(t, 409, onced.CodeRequestInProgress)
-	freed := make(chan struct{}, 10)
-	gw.keeper.hook(&gw.keeper.release, func() error { freed <- struct{}{}; return nil })
-	<-freed
-	refuse.Store(false)
-	for gw.record("k").State != onced.StateAbsent { // the release follows immediately
-	}
-	gw.send(charge("k", "x")).expect(t, 201, "").replayed(t, "false")
-	gw.expectRuns(1)
+		gw := startGateway(t, up, Deps{Dial: dial, RequestTimeout: time.Second}, Route{Match: "POST /charge"})
+		gw.send(charge("k", "x")).expect(t, 503, onced.CodeUpstreamUnavailable)
+		if rec := gw.record("k"); rec.State != onced.StateAbsent {
+			t.Fatalf("the record is %+v", rec)
+		}
+		// If the release fails, it continues in the background.
+		gw.keeper.hook(&gw.keeper.release, unavailable)
+		gw.send(charge("k", "x")).expect(t, 503, onced.CodeUpstreamUnavailable)
+		gw.send(charge("k", "x")).expect(t, 409, onced.CodeRequestInProgress)
+		freed := make(chan struct{}, 10)
+		gw.keeper.hook(&gw.keeper.release, func() error { freed <- struct{}{}; return nil })
+		<-freed
+		refuse.Store(false)
+		for gw.record("k").State != onced.StateAbsent { // the release follows immediately
+			time.Sleep(time.Millisecond)
+		}
+		gw.send(charge("k", "x")).expect(t, 201, "").replayed(t, "false")
+		gw.expectRuns(1)
+	})
 }
 
 func TestConnectionTimeout(t *testing.T) {
-	up := startUpstream(t, respondWith(created))
-	dial := func(ctx context.Context, _, _ string) (net.Conn, error) { <-ctx.Done(); return nil, ctx.Err() }
-	gw := startGateway(t, up, Deps{Dial: dial}, Route{Match: "POST /charge", Timeout: "50ms"})
-	gw.send(charge("k", "x")).expect(t, 503, onced.CodeUpstreamUnavailable)
-	if rec := gw.record("k"); rec.State != onced.StateAbsent {
-		t.Fatalf("the record is %+v", rec)
-	}
+	synctest.Test(t, func(t *testing.T) {
+		up := startUpstream(t, respondWith(created))
+		dial := func(ctx context.Context, _, _ string) (net.Conn, error) { <-ctx.Done(); return nil, ctx.Err() }
+		gw := startGateway(t, up, Deps{Dial: dial}, Route{Match: "POST /charge", Timeout: "50ms"})
+		gw.send(charge("k", "x")).expect(t, 503, onced.CodeUpstreamUnavailable)
+		if rec := gw.record("k"); rec.State != onced.StateAbsent {
+			t.Fatalf("the record is %+v", rec)
+		}
+	})
 }
 
 // TestNeverSentTwice verifies that a request is not repeated if its connection fails. Go's transport repeats

@@ -1,6 +1,7 @@
 package gateway
 
 import (
+	"context"
 	"fmt"
 	"io"
 	"net"
@@ -46,7 +47,8 @@ func (gw *testGateway) follow(path, key, body string) *http.Response {
 	}
 	r.Header.Set("X-Account", "acme")
 	r.Header.Set("Idempotency-Key", key)
-	client := &http.Client{Transport: &http.Transport{DisableKeepAlives: true}}
+	dial := func(ctx context.Context, _, _ string) (net.Conn, error) { return connect(ctx, gw.ln) }
+	client := &http.Client{Transport: &http.Transport{DialContext: dial, DisableKeepAlives: true}}
 	resp, err := client.Do(r)
 	if err != nil {
 		gw.t.Fatal(err)
@@ -160,13 +162,12 @@ func TestStoredRedirect(t *testing.T) {
 
 // TestUnrecordedRedirect verifies that a client never receives a redirect that would lead to a conflict.
 func TestUnrecordedRedirect(t *testing.T) {
-	t.Parallel()
-	up := redirecting(t, "308 Permanent Redirect", map[string]string{"/charge": "/charge/"})
 	for name, broken := range map[string]func(*hookedKeeper) *func() error{
 		"stored":   func(k *hookedKeeper) *func() error { return &k.complete },
 		"released": func(k *hookedKeeper) *func() error { return &k.release },
 	} {
-		t.Run(name, func(t *testing.T) {
+		runInVirtualTime(t, name, func(t *testing.T) {
+			up := redirecting(t, "308 Permanent Redirect", map[string]string{"/charge": "/charge/"})
 			gw := startGateway(t, up, Deps{RequestTimeout: time.Second}, Route{Match: "POST /charge"})
 			gw.keeper.hook(broken(gw.keeper), unavailable)
 			if r := gw.send(charge("k", "x")); r.status < 500 {

@@ -17,6 +17,7 @@ import (
 	"runtime"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/google/go-cmp/cmp"
@@ -83,16 +84,17 @@ func TestTruncatedLargeResponse(t *testing.T) {
 // TestUnrecordedLargeResponse verifies that the client does not receive a complete response if its outcome
 // cannot be recorded.
 func TestUnrecordedLargeResponse(t *testing.T) {
-	t.Parallel()
-	up := startUpstream(t, respondWith("HTTP/1.1 200 OK\r\nContent-Length: 9000\r\n\r\n"+strings.Repeat("x", 9000)))
-	gw := startGateway(t, up, Deps{RequestTimeout: time.Second}, Route{Match: "POST /charge", MaxResponse: "1KiB"})
-	gw.keeper.hook(&gw.keeper.complete, unavailable)
-	defer gw.keeper.hook(&gw.keeper.complete, nil) // Otherwise, draining the gateway runs into its timeout.
-	if r := gw.send(charge("k", "x")); r.bodyErr == nil {
-		t.Fatalf("the client received all %d bytes of an unrecorded response", len(r.body))
-	}
-	gw.send(charge("k", "x")).expect(t, 409, onced.CodeRequestInProgress)
-	gw.expectRuns(1)
+	synctest.Test(t, func(t *testing.T) {
+		up := startUpstream(t, respondWith("HTTP/1.1 200 OK\r\nContent-Length: 9000\r\n\r\n"+strings.Repeat("x", 9000)))
+		gw := startGateway(t, up, Deps{RequestTimeout: time.Second}, Route{Match: "POST /charge", MaxResponse: "1KiB"})
+		gw.keeper.hook(&gw.keeper.complete, unavailable)
+		defer gw.keeper.hook(&gw.keeper.complete, nil) // Otherwise, draining the gateway runs into its timeout.
+		if r := gw.send(charge("k", "x")); r.bodyErr == nil {
+			t.Fatalf("the client received all %d bytes of an unrecorded response", len(r.body))
+		}
+		gw.send(charge("k", "x")).expect(t, 409, onced.CodeRequestInProgress)
+		gw.expectRuns(1)
+	})
 }
 
 func TestResponseOfMaximumSize(t *testing.T) {
@@ -467,16 +469,15 @@ func (gw *testGateway) useStore(s blob.Store, timeout time.Duration) {
 // whatever happens to the store.
 func TestFailingBlobStore(t *testing.T) {
 	fails := func(context.Context) error { return errors.New("scripted") }
-	over := make(chan struct{})
-	defer close(over)
-	hang := func(context.Context) error { <-over; return nil }
+	hang := func(context.Context) error { time.Sleep(time.Minute); return nil }
 	waits := func(ctx context.Context) error { <-ctx.Done(); return ctx.Err() }
 	for name, s := range map[string]*scriptedStore{
 		"create fails": {create: fails}, "write fails": {write: fails}, "commit fails": {commit: fails},
 		"create hangs": {create: hang}, "write hangs": {write: hang}, "commit hangs": {commit: hang},
 		"create waits": {create: waits}, "write waits": {write: waits}, "commit waits": {commit: waits},
 	} {
-		t.Run(name, func(t *testing.T) {
+		runInVirtualTime(t, name, func(t *testing.T) {
+			defer time.Sleep(time.Hour) // until the calls that hang have returned
 			body, m := randomBody(1_000_000), &countingMeter{}
 			up := startUpstream(t, respondWith(largeResponse("chunked", body)))
 			gw, _ := startBlobGateway(t, up, m, "")
@@ -567,7 +568,7 @@ func TestBlobChangesDuringReplay(t *testing.T) {
 		"truncated":         func(b []byte) []byte { return b[:90_000] },
 		"truncated earlier": func(b []byte) []byte { return b[:1<<16+32] }, // between two encrypted packages
 	} {
-		t.Run(name, func(t *testing.T) {
+		runInVirtualTime(t, name, func(t *testing.T) {
 			m := &countingMeter{}
 			up := startUpstream(t, respondWith(largeResponse("length", body)))
 			gw, dir := startBlobGateway(t, up, m, "")
@@ -587,16 +588,18 @@ func TestBlobChangesDuringReplay(t *testing.T) {
 }
 
 func TestSlowBlobRead(t *testing.T) {
-	up, m := startUpstream(t, respondWith(largeResponse("length", randomBody(2000)))), &countingMeter{}
-	gw, _ := startBlobGateway(t, up, m, "")
-	gw.send(charge("k", "x")).expect(t, 201, "")
-	over := make(chan struct{})
-	defer close(over)
-	gw.useStore(&scriptedStore{open: func(blob.Name) (io.ReadSeekCloser, error) { <-over; return nil, blob.ErrNotFound }}, 50*time.Millisecond)
-	gw.send(charge("k", "x")).expect(t, 409, onced.CodeResponseNotKept)
-	if m.count("unreadable") != 1 {
-		t.Fatalf("the meter says %v", m)
-	}
+	synctest.Test(t, func(t *testing.T) {
+		up, m := startUpstream(t, respondWith(largeResponse("length", randomBody(2000)))), &countingMeter{}
+		gw, _ := startBlobGateway(t, up, m, "")
+		gw.send(charge("k", "x")).expect(t, 201, "")
+		over := make(chan struct{})
+		defer close(over)
+		gw.useStore(&scriptedStore{open: func(blob.Name) (io.ReadSeekCloser, error) { <-over; return nil, blob.ErrNotFound }}, 50*time.Millisecond)
+		gw.send(charge("k", "x")).expect(t, 409, onced.CodeResponseNotKept)
+		if m.count("unreadable") != 1 {
+			t.Fatalf("the meter says %v", m)
+		}
+	})
 }
 
 func TestExpiredBlobsAreDeleted(t *testing.T) {
