@@ -6,12 +6,13 @@ import (
 	"io"
 	"log"
 	"net/http"
-	"net/http/httptest"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/client"
+	"github.com/onced/onced/lab/memnet"
 )
 
 // unstoring is a Keeper that cannot store outcomes.
@@ -49,42 +50,47 @@ func TestBrokenEventStreams(t *testing.T) {
 	} {
 		for _, protocol := range []string{"HTTP1", "HTTP2"} {
 			t.Run(c.name+" "+protocol, func(t *testing.T) {
-				var keeper onced.Keeper = newKeeper()
-				handler := &charge{then: func(w http.ResponseWriter, r *http.Request) {
-					w.Header().Set("Content-Type", "text/event-stream; charset=utf-8")
-					_, _ = io.WriteString(w, "data: 1\n\n")
-					c.rest(w, r)
-				}}
-				want := onced.StateUnknown
-				if c.down {
-					keeper, want = unstoring{keeper}, onced.StateInProgress
-				}
-				ended := make(chan struct{})
-				h := recovering(protect(keeper, handler, func(o *client.Options) {
-					if o.Timeout = c.timeout; c.down {
-						o.CallTimeout, o.RecordFor = 200*time.Millisecond, time.Millisecond
+				synctest.Test(t, func(t *testing.T) {
+					var keeper onced.Keeper = newKeeper()
+					handler := &charge{then: func(w http.ResponseWriter, r *http.Request) {
+						w.Header().Set("Content-Type", "text/event-stream; charset=utf-8")
+						_, _ = io.WriteString(w, "data: 1\n\n")
+						c.rest(w, r)
+					}}
+					want := onced.StateUnknown
+					if c.down {
+						keeper, want = unstoring{keeper}, onced.StateInProgress
 					}
-				}))
-				server := httptest.NewUnstartedServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-					defer close(ended)
-					h(w, r)
-				}))
-				server.EnableHTTP2, server.Config.ErrorLog = protocol == "HTTP2", log.New(io.Discard, "", 0)
-				server.StartTLS()
-				defer server.Close()
+					ended := make(chan struct{})
+					h := recovering(protect(keeper, handler, func(o *client.Options) {
+						if o.Timeout = c.timeout; c.down {
+							o.CallTimeout, o.RecordFor = 200*time.Millisecond, time.Millisecond
+						}
+					}))
+					listener, protocols := memnet.Listen(), new(http.Protocols)
+					protocols.SetHTTP1(protocol == "HTTP1")
+					protocols.SetUnencryptedHTTP2(protocol == "HTTP2")
+					server := &http.Server{Protocols: protocols, ErrorLog: log.New(io.Discard, "", 0)}
+					server.Handler = http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+						defer close(ended)
+						h(w, r)
+					})
+					go server.Serve(listener)
+					defer server.Close()
 
-				r, _ := http.NewRequestWithContext(t.Context(), http.MethodPost, server.URL, nil)
-				r.Header = chargeRequest(t.Context(), "k", "").Header
-				response, err := server.Client().Do(r)
-				if err == nil {
-					_, err = io.ReadAll(response.Body)
-					response.Body.Close()
-				}
-				<-ended
-				record, _ := keeper.Get(t.Context(), onced.GetRequest{ID: keyOf("k")})
-				if err == nil || record.State != want || handler.runs.Load() != 1 {
-					t.Errorf("the stream ends with the error %v, and the record is %s after %d runs", err, record.State, handler.runs.Load())
-				}
+					r, _ := http.NewRequestWithContext(t.Context(), http.MethodPost, "http://service", nil)
+					r.Header = chargeRequest(t.Context(), "k", "").Header
+					response, err := (&http.Transport{DialContext: listener.Dial, Protocols: protocols}).RoundTrip(r)
+					if err == nil {
+						_, err = io.ReadAll(response.Body)
+						response.Body.Close()
+					}
+					<-ended
+					record, _ := keeper.Get(t.Context(), onced.GetRequest{ID: keyOf("k")})
+					if err == nil || record.State != want || handler.runs.Load() != 1 {
+						t.Errorf("the stream ends with the error %v, and the record is %s after %d runs", err, record.State, handler.runs.Load())
+					}
+				})
 			})
 		}
 	}

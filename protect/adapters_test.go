@@ -10,12 +10,14 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/client"
 	"github.com/onced/onced/fsm/fsmtest"
 	"github.com/onced/onced/gateway"
+	"github.com/onced/onced/lab/memnet"
 	"github.com/onced/onced/protect"
 )
 
@@ -32,10 +34,11 @@ type adapter func(t *testing.T, k onced.Keeper, lease time.Duration, service htt
 
 var adapters = map[string]adapter{
 	"gateway": func(t *testing.T, k onced.Keeper, lease time.Duration, service http.Handler) http.Handler {
-		upstream := httptest.NewServer(service)
-		g, err := gateway.New(gateway.Config{Upstream: upstream.URL, Tenant: "single", Routes: []gateway.Route{
+		listener, upstream := memnet.Listen(), &http.Server{Handler: service}
+		go upstream.Serve(listener)
+		g, err := gateway.New(gateway.Config{Upstream: "http://service", Tenant: "single", Routes: []gateway.Route{
 			{Match: "POST /charge", OnUnknown: "retry", Lease: gateway.Duration(lease.String())},
-		}}, gateway.Deps{Keeper: k, RequestTimeout: callTimeout, Logger: slog.New(slog.DiscardHandler)})
+		}}, gateway.Deps{Keeper: k, Dial: listener.Dial, RequestTimeout: callTimeout, Logger: slog.New(slog.DiscardHandler)})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -56,13 +59,15 @@ var adapters = map[string]adapter{
 	},
 }
 
+// forEachAdapter runs a test in virtual time, once for each adapter.
 func forEachAdapter(t *testing.T, lease time.Duration, test func(t *testing.T, w *world)) {
 	for name, adapter := range adapters {
 		t.Run(name, func(t *testing.T) {
-			t.Parallel()
-			w := &world{adapter: adapter, keeper: &keeper{Keeper: fsmtest.NewKeeper(func() onced.Instant { return onced.InstantOf(time.Now()) })}}
-			w.handler = adapter(t, w.keeper, lease, w)
-			test(t, w)
+			synctest.Test(t, func(t *testing.T) {
+				w := &world{adapter: adapter, keeper: &keeper{Keeper: fsmtest.NewKeeper(func() onced.Instant { return onced.InstantOf(time.Now()) })}}
+				w.handler = adapter(t, w.keeper, lease, w)
+				test(t, w)
+			})
 		})
 	}
 }

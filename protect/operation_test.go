@@ -93,21 +93,23 @@ func TestStaleReserve(t *testing.T) {
 
 // TestLongDescriptions verifies that the Keeper accepts the description of any request, and any reason.
 func TestLongDescriptions(t *testing.T) {
-	long := strings.Repeat("é", 2000) + "\xff"
-	keeper := fsmtest.NewKeeper(func() onced.Instant { return onced.InstantOf(time.Now()) })
-	o := Operation{
-		Keeper: keeper, Timeout: time.Second, Log: slog.New(slog.DiscardHandler),
-		Request: onced.ReserveRequest{ID: onced.ID{Tenant: "t", Key: "k"}, Lease: time.Minute, Route: long, Request: long},
-	}
-	if _, err := o.Reserve(t.Context(), 0); err != nil {
-		t.Fatal(err)
-	}
-	o.End(Ending{Outcome: Unknown, Reason: long})
-	if result, _ := o.Record(t.Context()); !result.Recorded {
-		t.Error("the unknown outcome is not recorded")
-	}
-	rec, err := keeper.Get(t.Context(), onced.GetRequest{ID: o.Request.ID})
-	if err != nil || len(rec.Route) < onced.MaxRoute-1 || !strings.HasSuffix(rec.UnknownReason, "é…") {
-		t.Errorf("route of %d bytes, reason %q, error %v", len(rec.Route), rec.UnknownReason, err)
-	}
+	synctest.Test(t, func(t *testing.T) {
+		long := strings.Repeat("é", 2000) + "\xff"
+		keeper := fsmtest.NewKeeper(func() onced.Instant { return onced.InstantOf(time.Now()) })
+		o := Operation{
+			Keeper: keeper, Timeout: time.Second, Log: slog.New(slog.DiscardHandler),
+			Request: onced.ReserveRequest{ID: onced.ID{Tenant: "t", Key: "k"}, Lease: time.Minute, Route: long, Request: long},
+		}
+		if _, err := o.Reserve(t.Context(), 0); err != nil {
+			t.Fatal(err)
+		}
+		o.End(Ending{Outcome: Unknown, Reason: long})
+		if result, _ := o.Record(t.Context()); !result.Recorded {
+			t.Error("the unknown outcome is not recorded")
+		}
+		rec, err := keeper.Get(t.Context(), onced.GetRequest{ID: o.Request.ID})
+		if err != nil || len(rec.Route) < onced.MaxRoute-1 || !strings.HasSuffix(rec.UnknownReason, "é…") {
+			t.Errorf("route of %d bytes, reason %q, error %v", len(rec.Route), rec.UnknownReason, err)
+		}
+	})
 }
