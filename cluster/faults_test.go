@@ -23,16 +23,16 @@ import (
 // TestShutdownTransfersLeadership checks that the cluster does not need an election after the
 // leader was shut down.
 func TestShutdownTransfersLeadership(t *testing.T) {
-	t.Parallel()
 	const election = 3 * time.Second // the minimum duration of an election
-	c := startCluster(t, 3, func(_ int, c *cluster.Config) { c.ElectionTimeout = election })
-	leader := c.leader()
-	start := time.Now()
-	c.stop(leader)
-	write(t, c.nodes[c.leader()], "k")
-	if took := time.Since(start); took >= election {
-		t.Errorf("the first write took %v, which is as long as an election", took)
-	}
+	inVirtualTime(t, func(c *cluster.Config) { c.ElectionTimeout = election }, func(c *virtualCluster) {
+		leader := c.leader()
+		start := time.Now()
+		c.stop(leader)
+		write(c.t, c.nodes[c.leader()], "k")
+		if took := time.Since(start); took >= election {
+			c.t.Errorf("the first write took %v, which is as long as an election", took)
+		}
+	})
 }
 
 // stopUntilSnapshot stops a follower until the logs of the other nodes no longer contain the entries that it needs. Each
@@ -317,37 +317,40 @@ func TestNoSpaceForSnapshot(t *testing.T) {
 // TestWrongClock sets the clock of one node an hour forward or back. Leases must have the right
 // length, whichever node leads.
 func TestWrongClock(t *testing.T) {
-	t.Parallel()
 	const lease = time.Second
 	for _, offset := range []time.Duration{time.Hour, -time.Hour} {
 		t.Run(offset.String(), func(t *testing.T) {
-			t.Parallel()
-			c := startCluster(t, 3, func(i int, c *cluster.Config) {
-				if i == 0 {
+			adjust := func(c *cluster.Config) {
+				if c.NodeID == "n1" {
 					c.Wall = func() time.Time { return time.Now().Add(offset) }
 				}
-			})
-			for i := range 3 {
-				for c.leader() != i {
-					other := c.leader()
-					c.stop(other)
-					c.leader()
-					c.start(other)
-					c.waitReady()
-				}
-				key := id(fmt.Sprintf("led-by-n%d", i+1))
-				start := time.Now()
-				if _, err := c.nodes[i].Reserve(context.Background(), onced.ReserveRequest{ID: key, Fingerprint: "f", Lease: lease}); err != nil {
-					t.Fatal(err)
-				}
-				rec, err := c.nodes[(i+1)%3].Get(context.Background(), onced.GetRequest{ID: key, Wait: 20 * time.Second})
-				if err != nil || rec.State != onced.StateUnknown {
-					t.Fatalf("got %+v, %v; want the state unknown", rec, err)
-				}
-				if took := time.Since(start); took < lease*98/100 || took > lease+10*time.Second {
-					t.Errorf("led by n%d: the lease of %v ended after %v", i+1, lease, took)
-				}
 			}
+			inVirtualTime(t, adjust, func(c *virtualCluster) {
+				for i := range 3 {
+					for c.leader() != i {
+						other := c.leader()
+						c.stop(other)
+						c.leader()
+						c.start(other)
+						c.waitReady()
+						if c.leader() != i { // Shutdowns alone pass the leadership back and forth between two nodes.
+							c.changeLeader()
+						}
+					}
+					key := id(fmt.Sprintf("led-by-n%d", i+1))
+					start := time.Now()
+					if _, err := c.nodes[i].Reserve(context.Background(), onced.ReserveRequest{ID: key, Fingerprint: "f", Lease: lease}); err != nil {
+						c.t.Fatal(err)
+					}
+					rec, err := c.nodes[(i+1)%3].Get(context.Background(), onced.GetRequest{ID: key, Wait: 20 * time.Second})
+					if err != nil || rec.State != onced.StateUnknown {
+						c.t.Fatalf("got %+v, %v; want the state unknown", rec, err)
+					}
+					if took := time.Since(start); took < lease*98/100 || took > lease+10*time.Second {
+						c.t.Errorf("led by n%d: the lease of %v ended after %v", i+1, lease, took)
+					}
+				}
+			})
 		})
 	}
 }
@@ -356,40 +359,41 @@ func TestWrongClock(t *testing.T) {
 // another node is stopped, and again after that node has returned. A lease from the term in between
 // must not end early.
 func TestWrongClockAcrossTerms(t *testing.T) {
-	t.Parallel()
 	const idle, lease = 3 * time.Second, 4 * time.Second
-	c := startCluster(t, 3, func(i int, c *cluster.Config) {
-		if i == 0 {
+	adjust := func(c *cluster.Config) {
+		if c.NodeID == "n1" {
 			c.Wall = func() time.Time { return time.Now().Add(-time.Hour) }
 			return
 		}
 		c.ElectionTimeout = 1500 * time.Millisecond // so that n1 wins the elections
+	}
+	inVirtualTime(t, adjust, func(c *virtualCluster) {
+		c.stop(0)
+		first := c.leader()
+		c.start(0)
+		c.waitReady()
+		write(c.t, c.nodes[first], "before")
+		time.Sleep(idle) // so that the table's clock is old
+		c.stop(first)
+		second := c.leader()
+		if second != 0 {
+			c.t.Fatalf("%s is the leader, want n1", c.peers[second].ID)
+		}
+		reserve := onced.ReserveRequest{ID: id("k"), Fingerprint: "f", Lease: lease, OnLapse: onced.Retry}
+		start := time.Now()
+		if _, err := c.nodes[second].Reserve(context.Background(), reserve); err != nil {
+			c.t.Fatal(err)
+		}
+		c.start(first)
+		c.waitReady()
+		c.stop(second)
+		third := c.nodes[c.leader()]
+		waitFor(c.t, "the lease to end", func() error {
+			_, err := third.Reserve(context.Background(), reserve)
+			return err
+		})
+		if took := time.Since(start); took < lease*98/100 {
+			c.t.Errorf("the lease of %v was taken over after %v", lease, took)
+		}
 	})
-	c.stop(0)
-	first := c.leader()
-	c.start(0)
-	c.waitReady()
-	write(t, c.nodes[first], "before")
-	time.Sleep(idle) // so that the table's clock is old
-	c.stop(first)
-	second := c.leader()
-	if second != 0 {
-		t.Fatalf("%s is the leader, want n1", c.peers[second].ID)
-	}
-	reserve := onced.ReserveRequest{ID: id("k"), Fingerprint: "f", Lease: lease, OnLapse: onced.Retry}
-	start := time.Now()
-	if _, err := c.nodes[second].Reserve(context.Background(), reserve); err != nil {
-		t.Fatal(err)
-	}
-	c.start(first)
-	c.waitReady()
-	c.stop(second)
-	third := c.nodes[c.leader()]
-	waitFor(t, "the lease to end", func() error {
-		_, err := third.Reserve(context.Background(), reserve)
-		return err
-	})
-	if took := time.Since(start); took < lease*98/100 {
-		t.Errorf("the lease of %v was taken over after %v", lease, took)
-	}
 }
