@@ -37,15 +37,17 @@ func inVirtualTime(t *testing.T, adjust func(*cluster.Config), f func(c *virtual
 			c.peers = append(c.peers, cluster.Peer{ID: name, Address: name + ".test:8481"})
 			c.dirs = append(c.dirs, filepath.Join(root, name))
 		}
+		defer func() {
+			c.net.Heal()
+			c.stopAll()
+			c.net.Close()
+			time.Sleep(time.Hour) // until Raft's last messages have timed out
+		}()
 		for i := range c.nodes {
 			c.start(i)
 		}
 		c.waitReady()
 		f(c)
-		c.net.Heal()
-		c.stopAll()
-		c.net.Close()
-		time.Sleep(time.Hour) // until Raft's last messages have timed out
 	})
 }
 
