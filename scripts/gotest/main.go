@@ -56,6 +56,7 @@ func filter(in io.Reader, out, skips, times io.Writer, verbose bool) error {
 	}
 	var problems error
 	held := map[string]map[string][]string{} // output by package and test
+	subtests := map[string]float64{}         // the seconds of the subtests of each PACKAGE.TEST
 	for reader := bufio.NewReader(in); ; {
 		line, err := reader.ReadBytes('\n')
 		if len(line) == 0 {
@@ -84,7 +85,12 @@ func filter(in io.Reader, out, skips, times io.Writer, verbose bool) error {
 				fmt.Fprint(out, e.Output)
 			}
 		case "pass", "fail", "skip":
-			if e.Test != "" && e.Elapsed >= 1 && !strings.Contains(e.Test, "/") {
+			if e.Elapsed < 1 { // The time of a test does not include its parallel subtests.
+				e.Elapsed = max(e.Elapsed, subtests[e.Package+"."+e.Test])
+			}
+			if strings.Contains(e.Test, "/") {
+				subtests[e.Package+"."+e.Test[:strings.LastIndexByte(e.Test, '/')]] += e.Elapsed
+			} else if e.Test != "" && e.Elapsed >= 1 {
 				_, err := fmt.Fprintf(times, "%.0f\t%s.%s\n", e.Elapsed, path.Base(e.Package), e.Test)
 				problems = errors.Join(problems, err)
 			}

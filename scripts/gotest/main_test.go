@@ -85,11 +85,15 @@ func TestTimes(t *testing.T) {
 	const events = `{"Action":"pass","Package":"a/b","Test":"TestQuick","Elapsed":0.9}
 {"Action":"pass","Package":"a/b","Test":"TestSlow/part","Elapsed":12}
 {"Action":"fail","Package":"a/b","Test":"TestSlow","Elapsed":12.7}
+{"Action":"pass","Package":"a/b","Test":"TestParallel/a/1","Elapsed":3}
+{"Action":"pass","Package":"a/b","Test":"TestParallel/a","Elapsed":0}
+{"Action":"pass","Package":"a/b","Test":"TestParallel/b","Elapsed":4}
+{"Action":"pass","Package":"a/b","Test":"TestParallel","Elapsed":0.1}
 {"Action":"fail","Package":"a/b","Elapsed":14}
 `
 	var times strings.Builder
 	err := filter(strings.NewReader(events), io.Discard, io.Discard, &times, false)
-	if want := "13\tb.TestSlow\n"; err != nil || times.String() != want {
+	if want := "13\tb.TestSlow\n7\tb.TestParallel\n"; err != nil || times.String() != want {
 		t.Errorf("got %q and the error %v, want %q", times.String(), err, want)
 	}
 }
