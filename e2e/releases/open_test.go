@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strings"
 	"testing"
@@ -93,6 +94,9 @@ func (o *opened) check() {
 	if !o.imported {
 		o.checkRecords()
 	}
+	if o.peers != nil {
+		o.checkChecksums()
+	}
 	if o.has("export.jsonl") {
 		o.checkExport()
 	}
@@ -104,10 +108,16 @@ func (o *opened) check() {
 	if o.release.since(level8) {
 		o.checkFeatures()
 	}
+	if o.release.since(level10) && !o.imported {
+		o.checkRefusedAttempts()
+	}
 	o.service.recovered.Store(true)
 	o.startFrontends()
 	for _, e := range o.Exchanges {
 		o.repeat(e)
+	}
+	if o.release.since(level10) {
+		o.resumeOperations()
 	}
 	if !o.imported {
 		o.continueOperations("")
@@ -116,6 +126,25 @@ func (o *opened) check() {
 			o.answerQuestion()
 		}
 	}
+	if o.release.since(level10) {
+		o.checkOperations()
+	}
+}
+
+// checkChecksums compares the tables of a cluster. The release has written most of n1, but the current code has written the
+// same entries to the node that lagged behind. The checksum covers the bytes of every row that an entry writes.
+func (o *opened) checkChecksums() {
+	series := regexp.MustCompile(`(?m)^onced_table_history.*`)
+	eventually(o.T, func() error { // The nodes can be at different entries for a moment.
+		var sums []string
+		for _, n := range o.nodes {
+			sums = append(sums, strings.Join(series.FindAllString(string(o.sendTo(n.api, o.api("operator", "", "GET /metrics", "")).Body), -1), " "))
+		}
+		if sums[0] == "" || len(slices.Compact(slices.Clone(sums))) > 1 {
+			return fmt.Errorf("the tables of the nodes differ: %q", sums)
+		}
+		return nil
+	})
 }
 
 // checkRecords checks that every node has the records of the report, and no others.
@@ -123,7 +152,9 @@ func (o *opened) checkRecords() {
 	for _, old := range o.Records {
 		for i, n := range o.nodes {
 			var rec any
-			if got := o.sendTo(n.api, o.get(old)); json.Unmarshal(got.Body, &rec) != nil || !contains(rec, old) {
+			got := o.sendTo(n.api, o.get(old))
+			must(o.T, json.Unmarshal(got.Body, &rec))
+			if o.expectStop(old, rec); !contains(rec, old) {
 				o.Errorf("%s has the record\n%.1000s\nwant\n%.1000s", o.names()[i], got.Body, encode(old))
 			}
 		}
@@ -149,8 +180,18 @@ func (o *opened) checkExport() {
 	}
 	for i := range want {
 		// A step of an unfinished operation has no end, so each export gives it the longest retention from that moment.
-		if want[i]["scope"] == "onced:step" && lifetime(want[i]) >= onced.MaxRetention && lifetime(got[i]) >= onced.MaxRetention {
+		// The cluster that has imported it has the time at which the recording began.
+		isStep := want[i]["scope"] == "onced:step"
+		if isStep && lifetime(want[i]) >= onced.MaxRetention && lifetime(got[i]) >= onced.MaxRetention-time.Hour {
 			delete(want[i], "expires_at")
+		}
+		if isStep && o.imported && contains(want[i], object{"erased": true, "state": "unknown"}) { // It gets the time of its operation.
+			delete(want[i], "created_at")
+		}
+		if routes, ok := want[i]["route_settings"].([]any); ok && o.has("backup") && !o.imported { // open has ended the gaps.
+			for _, route := range routes {
+				delete(route.(object), "gap")
+			}
 		}
 		if !contains(got[i], want[i]) {
 			o.Errorf("the export has\n%.1000s\nwant\n%.1000s", encode(got[i]), encode(want[i]))
@@ -181,6 +222,9 @@ func (o *opened) repeat(e exchange) {
 	ok, charges := false, int64(0)
 	want := e.Response.String()
 	resumes := strings.HasPrefix(e.Name, "steps") && e.Expect == runsAgain
+	if o.release.since(level10) && e.Name == "steps-lookup" { // The export has its steps, and the unknown one has a lookup.
+		resumes = false
+	}
 	switch {
 	case refused[e.Name] != "":
 		ok, want = got.code() == refused[e.Name], refused[e.Name]

@@ -94,6 +94,9 @@ func payments(r release) []payment {
 	if r.since(level8) {
 		all = append(all, featurePayments()...)
 	}
+	if r.since(level10) {
+		all = append(all, orderPayments()...)
+	}
 	return append(all, laterPayments()...)
 }
 

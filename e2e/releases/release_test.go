@@ -21,13 +21,16 @@ import (
 type release string
 
 // released lists all releases, oldest first. Each one has a recording in testdata.
-var released = []release{first, "fafb2f4", level8}
+var released = []release{first, "fafb2f4", level8, level10}
 
 // first is the release whose data directories need onced migrate. It has no Redis port, decisions, import, or export.
 const first release = "1021528"
 
 // level8 is the first release with the feature levels 4 to 8: routes, named lookups, steps, guards, encryption, and erasure.
 const level8 release = "8b49351"
+
+// level10 is the first release with the feature levels 9 and 10: orders and named operations.
+const level10 release = "bdcaf73"
 
 // since reports whether the release is the other one, or a later one.
 func (r release) since(other release) bool {
@@ -53,6 +56,9 @@ func (r release) build(t *testing.T, source string, flags ...string) programs {
 	files := []string{"middleware/main.go"}
 	if r.since(level8) {
 		files = append(files, "middleware/features.go")
+	}
+	if r.since(level10) {
+		files = append(files, "middleware/operations.go")
 	}
 	for _, file := range files {
 		text, err := os.ReadFile(file)

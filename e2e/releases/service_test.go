@@ -4,15 +4,18 @@ package releases
 
 import (
 	"bytes"
+	"cmp"
 	"compress/gzip"
 	"compress/zlib"
 	"fmt"
 	"io"
 	"net/http"
 	"net/http/httptest"
+	"path"
 	"slices"
 	"strconv"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"testing"
 
@@ -27,6 +30,9 @@ type service struct {
 	charges atomic.Int64
 	// recovered makes the service ignore X-Then, and find the operations that are looked up.
 	recovered atomic.Bool
+
+	mu    sync.Mutex
+	steps []string // ACCOUNT/ORDER/NAME for each run of a step of the named operation; they are not among the charges
 }
 
 // lookedUp is the response that a lookup finds.
@@ -53,6 +59,14 @@ func (s *service) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 			w.WriteHeader(http.StatusUnauthorized)
 		}
 		_, _ = io.WriteString(w, `{"id":17}`)
+		return
+	}
+	if strings.HasPrefix(r.URL.Path, "/status/") {
+		fmt.Fprintf(w, `{"status":%q}`, cmp.Or(r.Header.Get("X-Status"), "unpaid"))
+		return
+	}
+	if step, ok := strings.CutPrefix(r.URL.Path, "/step/"); ok {
+		s.runStep(w, r, step)
 		return
 	}
 	if r.Method == http.MethodGet {
@@ -91,6 +105,30 @@ func (s *service) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	}
 	w.WriteHeader(status)
 	_, _ = io.WriteString(w, body) // fails if the status allows no body, or the caller was killed
+}
+
+// runStep responds with the name of the step, and whether it has run before or after the upgrade.
+func (s *service) runStep(w http.ResponseWriter, r *http.Request, step string) {
+	s.mu.Lock()
+	s.steps = append(s.steps, step)
+	s.mu.Unlock()
+	switch then := r.Header.Get("X-Then"); {
+	case s.recovered.Load():
+		fmt.Fprint(w, path.Base(step), " after")
+	case then == "":
+		fmt.Fprint(w, path.Base(step), " before")
+	case then == "hang":
+		<-r.Context().Done()
+	default:
+		w.WriteHeader(http.StatusInternalServerError)
+	}
+}
+
+// stepsRun returns a sorted copy of s.steps.
+func (s *service) stepsRun() []string {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return slices.Sorted(slices.Values(s.steps))
 }
 
 // compress applies content codings, such as "gzip, br". Writes to a bytes.Buffer do not fail.

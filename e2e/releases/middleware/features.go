@@ -16,26 +16,8 @@ import (
 func init() { addFeatures = addStepsAndGuards }
 
 func addStepsAndGuards(mux *http.ServeMux, cluster *client.Client, service string, proxy http.Handler) {
-	call := func(ctx context.Context, method, path, then string) (string, error) {
-		r, err := http.NewRequestWithContext(ctx, method, "http://"+service+path, nil)
-		if err != nil {
-			return "", err
-		}
-		r.Close = true
-		r.Header.Set("X-Then", then)
-		got, err := http.DefaultClient.Do(r)
-		if err != nil {
-			return "", err
-		}
-		defer got.Body.Close()
-		if got.StatusCode >= 300 {
-			return "", fmt.Errorf("%s %s: %s", method, path, got.Status)
-		}
-		body, err := io.ReadAll(got.Body)
-		return string(body), err
-	}
 	find := func(ctx context.Context, _ client.Question) (string, error) {
-		return call(ctx, http.MethodGet, "/lookup?key=found", "")
+		return callService(ctx, service, http.MethodGet, "/lookup?key=found", "")
 	}
 	base := client.Options{Tenant: client.HeaderTenant("X-Account"), Lease: 5 * time.Second, Timeout: time.Hour}
 
@@ -53,9 +35,9 @@ func addStepsAndGuards(mux *http.ServeMux, cluster *client.Client, service strin
 		} {
 			result, err := client.Step(r.Context(), step.name, func(ctx context.Context, _ client.Attempt) (string, error) {
 				if step.name != r.PathValue("step") { // Only the step in the path obeys X-Then.
-					return call(ctx, http.MethodPost, "/charge", "")
+					return callService(ctx, service, http.MethodPost, "/charge", "")
 				}
-				return call(ctx, http.MethodPost, "/charge", r.Header.Get("X-Then"))
+				return callService(ctx, service, http.MethodPost, "/charge", r.Header.Get("X-Then"))
 			}, &step.options)
 			if err != nil {
 				http.Error(w, err.Error(), http.StatusInternalServerError)
@@ -83,4 +65,24 @@ func addStepsAndGuards(mux *http.ServeMux, cluster *client.Client, service strin
 	options = base
 	options.Key = func(r *http.Request) (string, error) { return r.URL.Query().Get("id"), nil }
 	mux.Handle("POST /key/function", client.Middleware(cluster, options)(proxy))
+}
+
+// callService sends a request with the header X-Then, and returns the body of a successful response.
+func callService(ctx context.Context, service, method, path, then string) (string, error) {
+	r, err := http.NewRequestWithContext(ctx, method, "http://"+service+path, nil)
+	if err != nil {
+		return "", err
+	}
+	r.Close = true
+	r.Header.Set("X-Then", then)
+	got, err := http.DefaultClient.Do(r)
+	if err != nil {
+		return "", err
+	}
+	defer got.Body.Close()
+	if got.StatusCode >= 300 {
+		return "", fmt.Errorf("%s %s: %s", method, path, got.Status)
+	}
+	body, err := io.ReadAll(got.Body)
+	return string(body), err
 }

@@ -13,8 +13,11 @@ import (
 	"github.com/onced/onced/client"
 )
 
-// addFeatures adds the routes that need a later release.
-var addFeatures = func(mux *http.ServeMux, cluster *client.Client, service string, proxy http.Handler) {}
+// These functions add the routes that need a later release.
+var (
+	addFeatures   = func(mux *http.ServeMux, cluster *client.Client, service string, proxy http.Handler) {}
+	addOperations = func(mux *http.ServeMux, cluster *client.Client, service string) {}
+)
 
 func main() {
 	addr := flag.String("addr", "", "the address to listen on")
@@ -42,6 +45,7 @@ func main() {
 		protected.ServeHTTP(w, r)
 	})
 	addFeatures(mux, cluster, *service, proxy)
+	addOperations(mux, cluster, *service)
 	mux.HandleFunc("/readyz", func(http.ResponseWriter, *http.Request) {})
 	log.Fatal(http.ListenAndServe(*addr, mux))
 }
