@@ -2,6 +2,7 @@ package releases
 
 import (
 	"os"
+	"path/filepath"
 	"regexp"
 	"strings"
 	"testing"
@@ -33,19 +34,45 @@ func TestName(t *testing.T) {
 // TestVersionsAgree checks the files that repeat the version, because their readers cannot get it from Go.
 func TestVersionsAgree(t *testing.T) {
 	t.Chdir("../..")
-	want := strings.TrimPrefix(Current, "v")
 	for file, pattern := range map[string]string{
 		"package.json":                  `"version": "(.*)"`,
 		"clients/node/package.json":     `"version": "(.*)"`,
 		"clients/python/pyproject.toml": `\nversion = "(.*)"`,
 		"CHANGELOG.md":                  `\n## (\d\S*)`,
 	} {
+		want := strings.TrimPrefix(Current, "v")
+		if strings.HasSuffix(file, ".toml") {
+			want = strings.Replace(want, "-dev", ".dev0", 1) // PEP 440
+		}
 		content, err := os.ReadFile(file)
 		if err != nil {
 			t.Fatal(err)
 		}
 		if m := regexp.MustCompile(pattern).FindStringSubmatch(string(content)); m == nil || m[1] != want {
 			t.Errorf("%s has the version %q, want %s", file, m, want)
+		}
+	}
+}
+
+// TestCurrentIsNotReleased keeps later commits from calling themselves a release. A recording always follows the commit of
+// its release, and the table in docs/upgrade.md has the version for that commit.
+func TestCurrentIsNotReleased(t *testing.T) {
+	t.Chdir("../..")
+	page, err := os.ReadFile("docs/upgrade.md")
+	if err != nil {
+		t.Fatal(err)
+	}
+	recordings, err := filepath.Glob("e2e/releases/testdata/*.tar.zst")
+	if len(recordings) == 0 {
+		t.Fatalf("found no recordings (error: %v)", err)
+	}
+	for _, file := range recordings {
+		commit := strings.TrimSuffix(filepath.Base(file), ".tar.zst")
+		row := regexp.MustCompile(`\n\| (\S+) \|.*` + commit).FindSubmatch(page)
+		if row == nil {
+			t.Errorf("docs/upgrade.md does not list the release with the commit %s", commit)
+		} else if "v"+string(row[1]) == Current {
+			t.Errorf("%s is the release with the commit %s; set Current to the next version with the suffix -dev", Current, commit)
 		}
 	}
 }
