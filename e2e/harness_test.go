@@ -51,6 +51,7 @@ func buildAndRun(m *testing.M) int {
 	args := []string{"-o", binary, faults.Command}
 	if os.Getenv("ONCED_E2E_RACE") != "" {
 		args = append([]string{"-race"}, args...)
+		os.Setenv("CGO_ENABLED", "1")
 	} else {
 		os.Setenv("CGO_ENABLED", "0") // as in releases; it also shares compiled packages with the plain binary
 	}

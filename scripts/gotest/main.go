@@ -56,7 +56,8 @@ func filter(in io.Reader, out, skips, times io.Writer, verbose bool) error {
 	}
 	var problems error
 	held := map[string]map[string][]string{} // output by package and test
-	subtests := map[string]float64{}         // the seconds of the subtests of each PACKAGE.TEST
+	parallel := map[string]bool{}            // by PACKAGE.TEST
+	subtests := map[string]float64{}         // the seconds of the parallel subtests of each PACKAGE.TEST
 	for reader := bufio.NewReader(in); ; {
 		line, err := reader.ReadBytes('\n')
 		if len(line) == 0 {
@@ -84,13 +85,15 @@ func filter(in io.Reader, out, skips, times io.Writer, verbose bool) error {
 			if verbose {
 				fmt.Fprint(out, e.Output)
 			}
+		case "pause":
+			parallel[e.Package+"."+e.Test] = true
 		case "pass", "fail", "skip":
-			if e.Elapsed < 1 { // The time of a test does not include its parallel subtests.
-				e.Elapsed = max(e.Elapsed, subtests[e.Package+"."+e.Test])
-			}
-			if strings.Contains(e.Test, "/") {
-				subtests[e.Package+"."+e.Test[:strings.LastIndexByte(e.Test, '/')]] += e.Elapsed
-			} else if e.Test != "" && e.Elapsed >= 1 {
+			// The elapsed time of a test does not include its parallel subtests.
+			name := e.Package + "." + e.Test
+			e.Elapsed += subtests[name]
+			if i := strings.LastIndexByte(e.Test, '/'); i >= 0 && parallel[name] {
+				subtests[e.Package+"."+e.Test[:i]] += e.Elapsed
+			} else if i < 0 && e.Test != "" && e.Elapsed >= 1 {
 				_, err := fmt.Fprintf(times, "%.0f\t%s.%s\n", e.Elapsed, path.Base(e.Package), e.Test)
 				problems = errors.Join(problems, err)
 			}

@@ -85,10 +85,11 @@ func TestTimes(t *testing.T) {
 	const events = `{"Action":"pass","Package":"a/b","Test":"TestQuick","Elapsed":0.9}
 {"Action":"pass","Package":"a/b","Test":"TestSlow/part","Elapsed":12}
 {"Action":"fail","Package":"a/b","Test":"TestSlow","Elapsed":12.7}
+{"Action":"pause","Package":"a/b","Test":"TestParallel/a"}
+{"Action":"pause","Package":"a/b","Test":"TestParallel/a/1"}
 {"Action":"pass","Package":"a/b","Test":"TestParallel/a/1","Elapsed":3}
-{"Action":"pass","Package":"a/b","Test":"TestParallel/a","Elapsed":0}
-{"Action":"pass","Package":"a/b","Test":"TestParallel/b","Elapsed":4}
-{"Action":"pass","Package":"a/b","Test":"TestParallel","Elapsed":0.1}
+{"Action":"pass","Package":"a/b","Test":"TestParallel/a","Elapsed":2}
+{"Action":"pass","Package":"a/b","Test":"TestParallel","Elapsed":2}
 {"Action":"fail","Package":"a/b","Elapsed":14}
 `
 	var times strings.Builder

@@ -4,7 +4,20 @@
 : "${scratch:?}"
 
 readonly staticcheck=honnef.co/go/tools/cmd/staticcheck@v0.8.2
-readonly virtual='^(TestLongLeases|TestLongRetention|TestLongIdlePurge|TestRenewals|TestTimeAfterRestart|TestTimeOfIdleCluster|TestRandom|TestPowerCut.*|TestCatchUp.*)$'
+readonly virtual='^(TestLongLeases|TestLongRetention|TestLongIdlePurge|TestRenewals|TestTimeAfterRestart|TestTimeOfIdleCluster|TestRandom|TestPowerCut.*|TestCatchUp.*|TestLastCopyIsKept)$'
+
+# The packages that CI tests with the race detector.
+readonly core=(./store ./cluster/... ./fsm/... . ./protect ./gateway ./client ./httpapi ./redisapi)
+
+# These tests of the core repeat a sequence for each possible fault or input. The race detector would only slow them down,
+# and it does not allow the way in which bbolt reads damaged pages.
+readonly exhaustive='^(TestChanged(Byte|Vote)IsRefused|TestInterruptedRecovery|TestMovedKeysKeepTheirMeaning|TestPowerLossWhile.*|TestRestoreInterrupted|TestStablePowerLoss|TestSystemErrorIsNotDamage|Test(Table|Values)Model)$'
+
+# These tests compile onced with each planted bug.
+readonly planted_bugs='^(TestBugs|TestSearchFindsBugs)$'
+
+# These tests of the suites of processes do not fit into CI, because they run under load or compile an earlier release.
+readonly slow='^(TestOrders|TestRotationUnderLoad|TestBesideRelease|Test(Labels|Mistake)WithEarlierRelease)$'
 
 check_format() {
 	local file list files=() unformatted
@@ -24,55 +37,59 @@ check_staticcheck() {
 # The flag -short leaves out the tests that start processes or take long. Those in virtual time have their own check.
 check_short() { go_test -short -skip "$virtual" -timeout 15m ./...; }
 
-# Tests that have a check of their own are left out.
+# other_packages prints the packages that neither belong to the core nor have a check of their own.
+other_packages() { go list ./... | grep -vxFf <(go list "${core[@]}" ./cmd/onced ./e2e/... ./lab/explore); }
+
+# shellcheck disable=SC2086 # Import paths have no spaces.
 check_unit() {
-	local all package selected=(./store ./cluster) # They take longest, and would otherwise run alone at the end.
+	local others
 	want redis-server redis-server
-	all=$(go list ./...) || return
-	for package in $all; do
-		case $package in
-		*/store | */onced/cluster | */e2e | */e2e/* | */cmd/onced | */lab/explore | */internal/coding | */internal/repotest) ;;
-		*) selected+=("$package") ;;
-		esac
-	done
-	go_test_race -skip "$virtual|^TestInterruptedMigration$" -timeout 15m "${selected[@]}"
+	others=$(other_packages) && compile -race "${core[@]}" && compile $others || return
+	go_test_race -skip "$virtual|$exhaustive" -timeout 15m "${core[@]}" && go_test -skip "$planted_bugs" -timeout 15m $others
 }
 
-# These tests run without the race detector. It would only slow down those without goroutines and the repetitions of a
-# migration, and it does not allow the way in which bbolt reads damaged pages. The timeouts of background checks include
-# the time spent waiting for a core.
-check_pure() {
-	go_test -timeout 30m ./lab/explore ./internal/coding &&
-		go_test -timeout 30m -run '^(TestChangedVoteIsRefused|TestInterruptedMigration)$' ./store ./internal/legacy
+# The race detector would only slow down internal/coding and the repetitions of a migration.
+# shellcheck disable=SC2086
+check_race() {
+	local others
+	want redis-server redis-server
+	others=$(other_packages | grep -v /internal/coding) && compile -race $others || return
+	go_test_race -skip "$planted_bugs|^(TestChangedVoteIsRefused|TestInterruptedMigration)$" -timeout 15m $others
 }
+
+check_search() { go_test -skip "$planted_bugs" -timeout 30m ./lab/explore; }
+
+check_exhaustive() { go_test -run "$exhaustive" -timeout 30m ./store ./cluster ./fsm; }
+
+check_bugs() { go_test -run "$planted_bugs" -timeout 30m ./lab/explore ./lab/chaos; }
 
 # Hours of leases pass in virtual time, random calls meet random faults, and leaders lose power.
 check_virtual() { ONCED_SEEDS=${SEEDS:-40} go_test -timeout 30m -run "$virtual" ./cluster; }
 
-# Checks that start onced use -count=1, because Go's test cache does not know the binary.
+# Checks that start onced use -count=1, because Go's test cache does not know the binary. Their tests wait for about half
+# of the time, so more of them run at once than the machine has cores.
 check_e2e() {
-	want_npm_packages
-	want_pip_packages
+	want_frameworks
 	want curl curl
-	want fish fish
-	want zsh zsh
-	want haproxy haproxy
-	want nginx nginx-light
 	want prometheus prometheus
 	want redis-server redis-server
 	want strace strace
 	want_laravel
 	want_postgres
-	go_test -count=1 -timeout 30m ./e2e
+	go_test -count=1 -parallel 3 -skip "$slow" -timeout 30m ./e2e
 }
 
 check_commands() {
-	want_npm_packages
-	want_pip_packages
-	go_test -count=1 -timeout 30m ./cmd/onced
+	want_frameworks
+	want curl curl
+	want fish fish
+	want zsh zsh
+	want redis-server redis-server
+	want_postgres
+	go_test -count=1 -parallel 4 -skip "$slow" -timeout 30m ./cmd/onced
 }
 
-# want_frameworks names what the tests in e2e/frameworks miss.
+# want_frameworks names what the tests with web frameworks and proxies miss.
 want_frameworks() {
 	want_npm_packages
 	want_pip_packages
@@ -82,7 +99,12 @@ want_frameworks() {
 
 check_frameworks() {
 	want_frameworks
-	go_test -count=1 -timeout 20m ./e2e/frameworks
+	go_test -count=1 -parallel 3 -skip "$slow|^TestNodeVersions$" -timeout 20m ./e2e/frameworks
+}
+
+check_slow() {
+	want_frameworks
+	go_test -count=1 -p 1 -run "$slow" -timeout 20m ./e2e ./e2e/frameworks ./cmd/onced
 }
 
 # The middleware depends on the internals of frameworks, which any release can change. The newest packages can need the
@@ -153,17 +175,23 @@ check_goinstall() { ONCED_LONG=1 go_test -count=1 -timeout 30m -run '^(TestGoIns
 # The clients for Node.js and Python run the test vectors and talk to a real node. All runs happen at the same time,
 # because they wait most of the time.
 check_clients() {
-	local half node nodes=()
+	local half
 	is_ready npm || is_ready pip || skip_check "$(why_not_ready npm); $(why_not_ready pip)"
-	if want_setup npm 'the Node.js client'; then
-		[[ -n ${ONCED_NODE_VERSIONS:-} ]] || skip_part 'other versions of Node.js' 'ONCED_NODE_VERSIONS is not set'
-		IFS=: read -ra nodes <<<"${ONCED_NODE_VERSIONS:-node}"
-		for node in "${nodes[@]}"; do start_part node_test "$node" clients/node/test/*.test.*js; done
-	fi
+	if want_setup npm 'the Node.js client'; then start_part node_test node clients/node/test/*.test.*js; fi
 	if want_setup pip 'the Python client'; then
 		for half in 'a-l' '!a-l'; do start_part python_test clients/python/tests "test_[$half]*.py"; done
 	fi
 	wait_parts
+}
+
+# Repeats the tests of the client and the scenarios of the frameworks with the oldest and the newest Node.js.
+check_versions() {
+	local node nodes
+	is_ready npm || skip_check "$(why_not_ready npm)"
+	[[ -n ${ONCED_NODE_VERSIONS:-} ]] || skip_check 'ONCED_NODE_VERSIONS is not set'
+	IFS=: read -ra nodes <<<"$ONCED_NODE_VERSIONS"
+	for node in "${nodes[@]}"; do start_part node_test "$node" clients/node/test/*.test.*js; done
+	wait_parts && go_test -count=1 -run '^TestNodeVersions$' -timeout 20m ./e2e/frameworks
 }
 
 check_surface() {
@@ -275,11 +303,16 @@ check_compose() {
 	need_docker
 	docker compose version >/dev/null 2>&1 || need docker-compose docker-compose
 	need curl curl
+	need haproxy haproxy
 	# The test must run where the engine publishes its ports.
 	${ONCED_DOCKER_NETNS:+nsenter "--net=$ONCED_DOCKER_NETNS"} scripts/compose-test
 }
 
-check_services() { go_test -count=1 -timeout 10m ./e2e/compose; }
+check_services() {
+	want curl curl
+	want haproxy haproxy
+	go_test -count=1 -timeout 10m ./e2e/compose
+}
 
 # campaign OPTION... injects faults into a cluster in its own network namespaces.
 campaign() {

@@ -8,11 +8,13 @@
 #   timed    has leases or timeouts in real time, so nothing runs beside it
 readonly check_table='format ci untimed
 staticcheck ci untimed
+bugs all untimed
+exhaustive ci untimed
+search ci untimed
 lint ci untimed npm-lint pip-lint npm pip npm-site
-pure ci untimed
 virtual ci untimed
 vet ci untimed
-manifests ci untimed
+manifests all untimed
 systemd ci untimed
 short long timed
 demo ci timed binary
@@ -23,14 +25,17 @@ frameworks ci timed binary npm pip
 clients ci timed binary npm pip
 releases ci timed binary
 surface ci timed binary npm
-compose ci timed
+services ci timed binary
+compose ci timed binary
 chaos ci timed
-redis ci timed binary npm pip
-grpc ci timed binary pip
-stripe ci timed binary
-console ci timed binary
+race all timed binary
+slow all timed binary npm pip
+versions all timed binary npm pip
+redis all timed binary npm pip
+grpc all timed binary pip
+stripe all timed binary
+console all timed binary
 packages all timed binary npm pip
-services all timed binary
 site all timed binary npm-site
 bench all timed binary
 release long timed

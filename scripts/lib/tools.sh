@@ -89,13 +89,22 @@ go_test() {
 	go test -json -vet=off "$@" | CGO_ENABLED=0 go run -C "$root" ./scripts/gotest -v="$verbose" -dir "$scratch"
 }
 
+can_compile_c() { $(go env CC) -E - <<<'#include <stdlib.h>' >/dev/null 2>&1; }
+
+# compile [-race] PACKAGE... compiles the packages with their tests, so that the compiler does not run beside those tests.
+compile() {
+	if [[ $1 != -race ]]; then
+		go list -export -test -deps "$@" >/dev/null
+	elif can_compile_c; then
+		CGO_ENABLED=1 go list -export -test -deps "$@" >/dev/null
+	fi
+}
+
 # go_test_race ARGUMENT... runs go test with the race detector if the machine can compile C.
 go_test_race() {
-	if ! $(go env CC) -E - <<<'#include <stdlib.h>' >/dev/null 2>&1; then
+	if ! can_compile_c; then
 		skip_part 'the race detector' 'a C compiler is missing; install the packages gcc and libc6-dev'
 		go_test "$@"
-	elif [[ -n ${ONCED_E2E_RACE:-} ]]; then # The tests build onced with the race detector, which needs cgo.
-		CGO_ENABLED=1 go_test -race "$@"
 	else # A test that builds a program reuses the packages that were compiled without cgo.
 		CGO_ENABLED=1 go_test -race -exec 'env CGO_ENABLED=0' "$@"
 	fi
