@@ -19,7 +19,7 @@ jobs:
     runs-on: ubuntu-latest
     container:
       image: golang:1.26-bookworm # .ci/run needs Debian.
-      options: --privileged --init # The checks create namespaces, and start a Docker engine.
+      options: --privileged --init --cgroupns=host # The checks create namespaces, and start a Docker engine.
     steps:
       - uses: actions/checkout@v4
         with:

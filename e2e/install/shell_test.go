@@ -22,7 +22,7 @@ func requireOptIn(t *testing.T) {
 		t.Skip("not in this run: scripts/test release install runs this test")
 	}
 	if err := exec.Command("docker", "info").Run(); err != nil {
-		t.Skipf("needs Docker: docker info: %v", err)
+		t.Skipf("needs a Docker engine: docker info: %v", err)
 	}
 }
 

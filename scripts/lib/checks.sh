@@ -54,7 +54,7 @@ check_race() {
 	local others
 	want redis-server redis-server
 	others=$(other_packages | grep -v /internal/coding) && compile -race $others || return
-	go_test_race -skip "$planted_bugs|^(TestChangedVoteIsRefused|TestInterruptedMigration)$" -timeout 15m $others
+	go_test_race -skip "$planted_bugs|^TestInterruptedMigration$" -timeout 15m $others
 }
 
 check_search() { go_test -skip "$planted_bugs" -timeout 30m ./lab/explore; }
@@ -275,7 +275,7 @@ check_release() {
 }
 
 check_install() {
-	need_docker
+	need_docker_network
 	need_root 'to create a Debian system in a temporary directory'
 	need npm npm
 	need_debian debootstrap python3-venv
@@ -292,7 +292,7 @@ check_manifests() {
 }
 
 check_kubernetes() {
-	need_docker
+	need_docker_network
 	need_root 'to set the owner of volumes'
 	need kubectl kubernetes-client
 	enter_module deploy/kubetest

@@ -35,6 +35,12 @@ want_laravel() {
 
 need_docker() { docker info >/dev/null 2>&1 || skip_check 'no Docker engine is running'; }
 
+# need_docker_network also skips the check if the addresses of containers cannot be reached from here.
+need_docker_network() {
+	need_docker
+	[[ -z ${ONCED_DOCKER_NETNS:-} ]] || skip_check "needs a Docker engine on this machine's network; start one first"
+}
+
 need_root() { ((EUID == 0)) || skip_check "needs root $1"; }
 
 # need_debian PACKAGE... skips the check if one of the Debian packages is missing.
