@@ -24,10 +24,14 @@ import (
 // The two paths through the quick start, in the words of the page.
 const withCompose, withoutDocker = "with Compose", "without Docker"
 
-// TestReadme runs the commands of the README. The checks demo and short cover its first screen.
+// TestReadme runs the commands of the README, while another program has port 8080. The checks demo and short cover its
+// first screen.
 func TestReadme(t *testing.T) {
 	testenv.Programs(t, "curl")
 	r := newReader(t, withoutDocker)
+	other, err := net.Listen("tcp", r.movePorts("127.0.0.1:8080"))
+	must(t, err)
+	defer other.Close()
 	_, page, _ := strings.Cut(r.read("README.md"), "\n## ")
 	r.follow(regexp.MustCompile("(?s)```yaml\n.*?```").ReplaceAllString(page, ""))
 
