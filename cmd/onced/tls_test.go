@@ -121,8 +121,8 @@ func TestClientsReadTheAuthority(t *testing.T) {
 	utf16 := "\xff\xfe" + strings.Join(strings.Split(strings.ReplaceAll(readFile(t, s.authority.File), "\n", "\r\n"), ""), "\x00") + "\x00"
 	joined := strings.TrimSpace(readFile(t, certtest.New(t).File)) + strings.ReplaceAll(readFile(t, s.authority.File), "\n", "\n  ")
 	for variable, command := range map[string][]string{
-		"NODE_EXTRA_CA_CERTS": {"node", "-e", "new (require('../../clients/node/onced.cjs').Client)().get('k').catch(e => console.log(e.code, e.message))"},
-		"SSL_CERT_FILE":       {"python3", "-B", "-c", "import sys; sys.path.insert(0, '../../clients/python'); import onced; onced.Client().get('k')"},
+		"NODE_EXTRA_CA_CERTS": {"node", "-e", "new (require('../../clients/node/onced.cjs').Client)({ timeout: '5s' }).get('k').catch(e => console.log(e.code, e.message))"},
+		"SSL_CERT_FILE":       {"python3", "-B", "-c", "import sys; sys.path.insert(0, '../../clients/python'); import onced; onced.Client(timeout=5).get('k')"},
 	} {
 		t.Run(command[0], func(t *testing.T) {
 			t.Parallel()

@@ -31,7 +31,7 @@ check_vet() { go vet ./...; }
 
 check_staticcheck() {
 	GOBIN=$scratch go install "$staticcheck" || skip_check "$staticcheck cannot be downloaded or built"
-	"$scratch/staticcheck" ./...
+	STATICCHECK_CACHE=$(go env GOCACHE)/staticcheck "$scratch/staticcheck" ./...
 }
 
 # The flag -short leaves out the tests that start processes or take long. Those in virtual time have their own check.
@@ -76,7 +76,7 @@ check_e2e() {
 	want strace strace
 	want_laravel
 	want_postgres
-	go_test -count=1 -parallel 3 -skip "$slow" -timeout 30m ./e2e
+	go_test -count=1 -parallel 4 -skip "$slow" -timeout 30m ./e2e
 }
 
 check_commands() {
@@ -175,11 +175,11 @@ check_goinstall() { ONCED_LONG=1 go_test -count=1 -timeout 30m -run '^(TestGoIns
 # The clients for Node.js and Python run the test vectors and talk to a real node. All runs happen at the same time,
 # because they wait most of the time.
 check_clients() {
-	local half
+	local initials
 	is_ready npm || is_ready pip || skip_check "$(why_not_ready npm); $(why_not_ready pip)"
-	if want_setup npm 'the Node.js client'; then start_part node_test node clients/node/test/*.test.*js; fi
+	if want_setup npm 'the Node.js client'; then start_part node_test node --test-concurrency 2 clients/node/test/*.test.*js; fi
 	if want_setup pip 'the Python client'; then
-		for half in 'a-l' '!a-l'; do start_part python_test clients/python/tests "test_[$half]*.py"; done
+		for initials in a-l m-n o-r '!a-r'; do start_part python_test clients/python/tests "test_[$initials]*.py"; done
 	fi
 	wait_parts
 }

@@ -17,7 +17,7 @@ vet ci untimed
 manifests all untimed
 systemd ci untimed
 short long timed
-demo ci timed binary
+demo long timed binary
 unit ci timed binary
 commands ci timed binary npm pip
 e2e ci timed binary npm pip
@@ -27,7 +27,7 @@ releases ci timed binary
 surface ci timed binary npm
 services ci timed binary
 compose ci timed binary
-chaos ci timed
+chaos all timed
 race all timed binary
 slow all timed binary npm pip
 versions all timed binary npm pip

@@ -123,7 +123,7 @@ limited() {
 	timeout --foreground --verbose --signal "$1" --kill-after 10 25m "${@:2}"
 }
 
-# node_test NODE FILE... runs tests with this binary of Node.js.
+# node_test NODE ARGUMENT... runs tests with this binary of Node.js.
 node_test() {
 	local version report line code
 	version=$("$1" --version) && report=$(mktemp "$scratch/tap.XXXXXX") || return
