@@ -122,7 +122,7 @@ func TestClientsReadTheAuthority(t *testing.T) {
 	joined := strings.TrimSpace(readFile(t, certtest.New(t).File)) + strings.ReplaceAll(readFile(t, s.authority.File), "\n", "\n  ")
 	for variable, command := range map[string][]string{
 		"NODE_EXTRA_CA_CERTS": {"node", "-e", "new (require('../../clients/node/onced.cjs').Client)({ timeout: '5s' }).get('k').catch(e => console.log(e.code, e.message))"},
-		"SSL_CERT_FILE":       {"python3", "-B", "-c", "import sys; sys.path.insert(0, '../../clients/python'); import onced; onced.Client(timeout=5).get('k')"},
+		"SSL_CERT_FILE":       {"python3", "-B", "-c", "import sys; sys.path.insert(0, '../../clients/python'); import onced; onced.Client().get('k', timeout=5)"},
 	} {
 		t.Run(command[0], func(t *testing.T) {
 			t.Parallel()
