@@ -87,7 +87,7 @@ type reader struct {
 
 var (
 	pagePort  = regexp.MustCompile(`\b(3000|8000|808[0-3]|8482|849[1-3]|8888|948[1-3])\b`)
-	codeBlock = regexp.MustCompile("(?s)([^\n]*)\n\n```(\\w+)\n(.*?)```")
+	codeBlock = regexp.MustCompile("(?s)((?:[^\n]+\n)*)\n```(\\w+)\n(.*?)```")
 )
 
 func newReader(t *testing.T, path string) *reader {
