@@ -89,11 +89,11 @@ func filter(in io.Reader, out, skips, times io.Writer, verbose bool) error {
 			parallel[e.Package+"."+e.Test] = true
 		case "pass", "fail", "skip":
 			// The elapsed time of a test does not include its parallel subtests.
-			name := e.Package + "." + e.Test
-			e.Elapsed += subtests[name]
-			if i := strings.LastIndexByte(e.Test, '/'); i >= 0 && parallel[name] {
-				subtests[e.Package+"."+e.Test[:i]] += e.Elapsed
-			} else if i < 0 && e.Test != "" && e.Elapsed >= 1 {
+			top, _, isSubtest := strings.Cut(e.Test, "/")
+			if isSubtest && parallel[e.Package+"."+e.Test] {
+				subtests[e.Package+"."+top] += e.Elapsed
+			}
+			if e.Elapsed += subtests[e.Package+"."+e.Test]; !isSubtest && e.Test != "" && e.Elapsed >= 1 {
 				_, err := fmt.Fprintf(times, "%.0f\t%s.%s\n", e.Elapsed, path.Base(e.Package), e.Test)
 				problems = errors.Join(problems, err)
 			}

@@ -85,10 +85,10 @@ func TestTimes(t *testing.T) {
 	const events = `{"Action":"pass","Package":"a/b","Test":"TestQuick","Elapsed":0.9}
 {"Action":"pass","Package":"a/b","Test":"TestSlow/part","Elapsed":12}
 {"Action":"fail","Package":"a/b","Test":"TestSlow","Elapsed":12.7}
-{"Action":"pause","Package":"a/b","Test":"TestParallel/a"}
-{"Action":"pause","Package":"a/b","Test":"TestParallel/a/1"}
-{"Action":"pass","Package":"a/b","Test":"TestParallel/a/1","Elapsed":3}
-{"Action":"pass","Package":"a/b","Test":"TestParallel/a","Elapsed":2}
+{"Action":"pause","Package":"a/b","Test":"TestParallel/docs/a"}
+{"Action":"pause","Package":"a/b","Test":"TestParallel/docs/a/1"}
+{"Action":"pass","Package":"a/b","Test":"TestParallel/docs/a/1","Elapsed":3}
+{"Action":"pass","Package":"a/b","Test":"TestParallel/docs/a","Elapsed":2}
 {"Action":"pass","Package":"a/b","Test":"TestParallel","Elapsed":2}
 {"Action":"fail","Package":"a/b","Elapsed":14}
 `
