@@ -31,6 +31,7 @@ import (
 // Examples that use Express need a node_modules directory that contains it: ONCED_NODE_MODULES=/path/to/node_modules.
 // Those that use FastAPI, Django, or Flask need the Python packages fastapi and uvicorn, django, or flask and gunicorn.
 func TestExamples(t *testing.T) {
+	t.Parallel()
 	testenv.Programs(t, "curl")
 	for path, text := range filesWith(t, ".md") {
 		if !strings.Contains(text, "\n<!-- test") {

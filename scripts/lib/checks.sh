@@ -17,7 +17,7 @@ readonly exhaustive='^(TestChanged(Byte|Vote)IsRefused|TestInterruptedRecovery|T
 readonly planted_bugs='^(TestBugs|TestSearchFindsBugs)$'
 
 # These tests of the suites of processes do not fit into CI, because they run under load or compile an earlier release.
-readonly slow='^(TestOrders|TestRotationUnderLoad|TestBesideRelease|Test(Labels|Mistake)WithEarlierRelease)$'
+readonly slow='^(TestCheckout|TestOrders|TestRotationUnderLoad|TestBesideRelease|Test(Labels|Mistake)WithEarlierRelease)$'
 
 check_format() {
 	local file list files=() unformatted
@@ -40,12 +40,13 @@ check_short() { go_test -short -skip "$virtual" -timeout 15m ./...; }
 # other_packages prints the packages that neither belong to the core nor have a check of their own.
 other_packages() { go list ./... | grep -vxFf <(go list "${core[@]}" ./cmd/onced ./e2e/... ./lab/explore); }
 
+# The tests of the test tools are left to the check race.
 # shellcheck disable=SC2086 # Import paths have no spaces.
 check_unit() {
 	local others
 	want redis-server redis-server
-	others=$(other_packages) && compile -race "${core[@]}" && compile $others || return
-	go_test_race -skip "$virtual|$exhaustive" -timeout 15m "${core[@]}" && go_test -skip "$planted_bugs" -timeout 15m $others
+	others=$(other_packages | grep -vE '/onced/(lab|scripts)') && compile -race "${core[@]}" && compile $others || return
+	go_test_race -skip "$virtual|$exhaustive" -timeout 15m "${core[@]}" && go_test -timeout 15m $others
 }
 
 # The race detector would only slow down internal/coding and the repetitions of a migration.
@@ -104,6 +105,7 @@ check_frameworks() {
 
 check_slow() {
 	want_frameworks
+	want_postgres
 	go_test -count=1 -p 1 -run "$slow" -timeout 20m ./e2e ./e2e/frameworks ./cmd/onced
 }
 
