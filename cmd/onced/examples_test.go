@@ -142,16 +142,7 @@ func runExamples(t *testing.T, page string) {
 			}
 			output = string(out)
 		case "output":
-			remaining := output
-			for line := range strings.Lines(text) {
-				for part := range strings.SplitSeq(line, "...") {
-					_, after, ok := strings.Cut(remaining, strings.TrimSpace(part))
-					if !ok {
-						t.Fatalf("the output does not contain %q after the text before it:\n%s", part, output)
-					}
-					remaining = after
-				}
-			}
+			testenv.MatchOutput(t, output, text)
 		case "file":
 			if err := os.WriteFile(filepath.Join(dir, argument), []byte(text), 0o600); err != nil {
 				t.Fatal(err)

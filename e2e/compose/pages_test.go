@@ -36,7 +36,7 @@ func TestReadme(t *testing.T) {
 	r.follow(regexp.MustCompile("(?s)```yaml\n.*?```").ReplaceAllString(page, ""))
 
 	// A second start must leave the running cluster as it is.
-	r.compare(r.run("! deploy/cluster/start\nkill -0 $(<deploy/cluster/data/n2.pid)\n"), "is already running")
+	testenv.MatchOutput(t, r.run("! deploy/cluster/start\nkill -0 $(<deploy/cluster/data/n2.pid)\n"), "is already running")
 }
 
 func TestQuickStartWithoutDocker(t *testing.T) { testQuickStart(t, withoutDocker) }
@@ -138,7 +138,7 @@ func (r *reader) follow(page string) {
 		case "sh":
 			output = r.run(regexp.MustCompile("(?m)^.*# "+other+".*\n").ReplaceAllString(text, ""))
 		case "text":
-			r.compare(output, text)
+			testenv.MatchOutput(r.t, output, text)
 			compared++
 		case "yaml":
 			old, err := os.ReadFile(filepath.Join(r.dir, r.settings))
@@ -176,17 +176,6 @@ func (r *reader) run(commands string) (output string) {
 	const end = "end of the block"
 	fmt.Fprintf(r.stdin, "{ :\n%s} </dev/null\necho %s\n", commands, end)
 	return r.readUntil(r.stdout, end, commands)
-}
-
-// compare verifies that the output has the wanted lines in their order. ... stands for any text.
-func (r *reader) compare(output, want string) {
-	remaining := output
-	for part := range strings.SplitSeq(strings.ReplaceAll(want, "\n", "..."), "...") {
-		var ok bool
-		if _, remaining, ok = strings.Cut(remaining, strings.TrimSpace(part)); !ok {
-			r.t.Fatalf("the output does not contain %q after the text before it:\n%s", part, output)
-		}
-	}
 }
 
 // start runs a command until the test ends or calls stop.
