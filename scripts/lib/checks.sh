@@ -9,9 +9,9 @@ readonly virtual='^(TestLongLeases|TestLongRetention|TestLongIdlePurge|TestRenew
 # The packages that CI tests with the race detector.
 readonly core=(./store ./cluster/... ./fsm/... . ./protect ./gateway ./client ./httpapi ./redisapi)
 
-# These tests of the core repeat a sequence for each possible fault or input. The race detector would only slow them down,
+# These tests repeat a sequence for each possible fault or input. The race detector would only slow them down,
 # and it does not allow the way in which bbolt reads damaged pages.
-readonly exhaustive='^(TestChanged(Byte|Vote)IsRefused|TestInterruptedRecovery|TestMovedKeysKeepTheirMeaning|TestPowerLossWhile.*|TestRestoreInterrupted|TestStablePowerLoss|TestSystemErrorIsNotDamage|Test(Table|Values)Model)$'
+readonly exhaustive='^(TestChanged(Byte|Vote)IsRefused|TestInterrupted(Migration|Recovery)|TestMovedKeysKeepTheirMeaning|TestPowerLossWhile.*|TestRestoreInterrupted|TestStablePowerLoss|TestSystemErrorIsNotDamage|Test(Table|Values)Model)$'
 
 # These tests compile onced with each planted bug.
 readonly planted_bugs='^(TestBugs|TestSearchFindsBugs)$'
@@ -46,21 +46,21 @@ check_unit() {
 	local others
 	want redis-server redis-server
 	others=$(other_packages | grep -vE '/onced/(lab|scripts)') && compile -race "${core[@]}" && compile $others || return
-	go_test_race -skip "$virtual|$exhaustive" -timeout 15m "${core[@]}" && go_test -timeout 15m $others
+	go_test_race -skip "$virtual|$exhaustive" -timeout 15m "${core[@]}" && go_test -skip "$exhaustive" -timeout 15m $others
 }
 
-# The race detector would only slow down internal/coding and the repetitions of a migration.
+# The race detector would only slow down internal/coding.
 # shellcheck disable=SC2086
 check_race() {
 	local others
 	want redis-server redis-server
 	others=$(other_packages | grep -v /internal/coding) && compile -race $others || return
-	go_test_race -skip "$planted_bugs|^TestInterruptedMigration$" -timeout 15m $others
+	go_test_race -skip "$planted_bugs|$exhaustive" -timeout 15m $others
 }
 
 check_search() { go_test -skip "$planted_bugs" -timeout 30m ./lab/explore; }
 
-check_exhaustive() { go_test -run "$exhaustive" -timeout 30m ./store ./cluster ./fsm; }
+check_exhaustive() { go_test -run "$exhaustive" -timeout 30m ./store ./cluster ./fsm ./internal/legacy; }
 
 check_bugs() { go_test -run "$planted_bugs" -timeout 30m ./lab/explore ./lab/chaos; }
 
