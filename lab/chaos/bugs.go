@@ -110,8 +110,8 @@ func (b bug) apply(root, dir string) (overlay faults.Overlay, err error) {
 	return overlay, nil
 }
 
-// bugTimeout limits the campaign for each bug.
-const bugTimeout = 5 * time.Minute
+// bugTimeout limits the campaign for each bug. A campaign ends when it finds the bug, but the rarest can take five minutes.
+const bugTimeout = 10 * time.Minute
 
 // prove runs a campaign for each known bug and verifies that it finds the bug.
 func prove(ctx context.Context, seed uint64) error {
