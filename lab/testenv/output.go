@@ -10,7 +10,7 @@ import (
 func MatchOutput(t testing.TB, output, shown string) {
 	t.Helper()
 	remaining := output
-	for part := range strings.SplitSeq(strings.ReplaceAll(shown, "\n", "..."), "...") {
+	for _, part := range strings.Split(strings.ReplaceAll(shown, "...", "\n"), "\n") {
 		var ok bool
 		if _, remaining, ok = strings.Cut(remaining, strings.TrimSpace(part)); !ok {
 			t.Fatalf("the output does not contain %q after the text before it:\n%s", part, output)
