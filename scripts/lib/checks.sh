@@ -160,6 +160,8 @@ check_s3() {
 
 check_releases() { go_test -count=1 -timeout 10m ./e2e/releases; }
 
+check_differential() { ONCED_LONG=1 go_test -count=1 -v -timeout 45m ./e2e/differential; }
+
 check_upgrade() {
 	want_npm_packages
 	want_pip_packages

@@ -1,0 +1,110 @@
+// Package differential verifies that this code and a release apply random logs in the same way.
+//
+// The test compiles its own files in the release's source, so they can use only what that release exports. Both programs
+// generate a log from each seed, apply it to a real store, and write a transcript of the entries, the results, the stored
+// bytes, and what readers see. The first line that differs fails the test.
+package differential
+
+import (
+	"bufio"
+	"bytes"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"runtime/debug"
+	"strings"
+	"testing"
+
+	"github.com/google/go-cmp/cmp"
+
+	"github.com/onced/onced/fsm"
+	"github.com/onced/onced/fsm/command"
+	"github.com/onced/onced/lab/seeds"
+	"github.com/onced/onced/lab/testenv"
+)
+
+const (
+	release      = "bdcaf73" // 1.0.0
+	releaseLevel = 10
+	releaseField = 23 // the highest field number of its command.Command
+
+	logs           = 400
+	commandsPerLog = 2500
+)
+
+var kinds = new(command.Command).ProtoReflect().Descriptor().Oneofs().ByName("kind")
+
+func TestDifferential(t *testing.T) {
+	if os.Getenv("ONCED_LONG") == "" {
+		testenv.NotInThisRun(t, "the check differential sets ONCED_LONG=1")
+	}
+	debug.SetGCPercent(400)
+	seen, empty := map[string]int{}, t.TempDir()
+	must(t, openStore(t, nil, empty).Close())
+	if os.Getenv("ONCED_TRANSCRIPT") != "" { // This process is the release.
+		out := bufio.NewWriterSize(os.Stdout, 32<<10)
+		defer out.Flush()
+		for seed := range seeds.All(t, logs) {
+			runLog(openNode(t, empty, func(line []byte) { out.Write(append(line, '\n')) }), seed, seen)
+		}
+		return
+	}
+	theirs, done, commands := startRelease(t), 0, 0
+	compare := func(ours []byte) {
+		if !theirs.Scan() || !bytes.Equal(ours, theirs.Bytes()) {
+			must(t, theirs.Err())
+			t.Fatalf("the transcripts differ (-%s +this code):\n- %.3000s\n+ %.3000s\n%s", release, theirs.Text(), ours,
+				cmp.Diff(strings.Fields(theirs.Text()), strings.Fields(string(ours))))
+		}
+	}
+	for seed := range seeds.All(t, logs) {
+		commands += runLog(openNode(t, empty, compare), seed, seen)
+		if done++; done%40 == 0 {
+			t.Logf("%d logs with %d commands are equal", done, commands)
+		}
+	}
+	if done >= logs {
+		checkVariety(t, seen)
+	}
+}
+
+// startRelease runs this test in the source of the release, and returns its transcript.
+func startRelease(t *testing.T) *bufio.Scanner {
+	t.Logf("building %s", release)
+	dir := filepath.Join(testenv.Source(t, release), "e2e", "differential")
+	must(t, os.CopyFS(dir, os.DirFS(".")))
+	build := exec.Command("go", "test", "-c", "-trimpath", "-vet=off", "-o", "release.test")
+	build.Dir, build.Stderr = dir, os.Stderr
+	must(t, build.Run())
+	run := exec.CommandContext(t.Context(), filepath.Join(dir, "release.test"))
+	run.Env, run.Stderr = append(os.Environ(), "ONCED_TRANSCRIPT=1", "TMPDIR="+dir), os.Stderr
+	out, err := run.StdoutPipe()
+	must(t, err)
+	must(t, run.Start())
+	t.Cleanup(func() { _ = run.Wait() }) // The end of the test kills it.
+	lines := bufio.NewScanner(out)
+	lines.Buffer(make([]byte, 64<<10), 64<<20)
+	return lines
+}
+
+// checkVariety verifies that the logs had each kind of command and each outcome of the release.
+func checkVariety(t *testing.T, seen map[string]int) {
+	t.Logf("commands and outcomes: %v", seen)
+	for i := range kinds.Fields().Len() {
+		if kind := kinds.Fields().Get(i); kind.Number() <= releaseField && seen[string(kind.Name())] == 0 {
+			t.Errorf("no log has the command %s", kind.Name())
+		}
+	}
+	for o := fsm.OutcomeReserved; o <= fsm.OutcomeNotResumable; o++ {
+		if (o <= fsm.OutcomeAskOrder || o >= fsm.OutcomeInProgress) && seen[o.String()] == 0 {
+			t.Errorf("no command has the outcome %s", o)
+		}
+	}
+}
+
+func must(t *testing.T, err error) {
+	if err != nil {
+		t.Helper()
+		t.Fatal(err)
+	}
+}
