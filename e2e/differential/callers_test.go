@@ -120,15 +120,25 @@ func (g *generator) run(r onced.ReserveRequest) {
 		must(g.t, r.Validate())
 		result := g.send(fsm.ReserveCommand(r.WithDefaults()))
 		if g.interrupt(); g.chance("crash", 10) {
+			g.now += pick(g, 0, r.Lease.Milliseconds())
 			return
 		}
 		switch result.Outcome {
 		case fsm.OutcomeAskOrder:
+			if r.Step != nil && g.chance("rival", 20) {
+				rival := g.plainRequest(onced.ID{Tenant: "t1", Key: r.Step.Key + "-rival"})
+				rival.Pays, rival.ObserveGuards = &onced.Payment{Order: r.Pays.Order}, true
+				g.run(rival)
+			}
 			r.Pays.Answer = onced.OrderAnswer{Token: g.token(result.Row.Extra.Asked.Token), Status: g.orderStatus()}
 			continue
 		case fsm.OutcomeAsk:
 			g.answer(r.ID)
 			continue
+		case fsm.OutcomeUnknown:
+			if r.ObserveGuards { // The holder of an earlier attempt stores its response.
+				g.end(r.ID)
+			}
 		case fsm.OutcomeReserved, fsm.OutcomeRepeated:
 			for i := g.IntN(4); r.Steps && i > 0; i-- {
 				g.step(r.ID)
@@ -214,6 +224,9 @@ func (g *generator) ask(id onced.ID) {
 
 func (g *generator) answer(id onced.ID) {
 	id = g.orStep(id)
+	if g.chance("holder returns", 15) {
+		g.renew(id)
+	}
 	r := onced.AnswerRequest{ID: id, Token: g.token(extra(g.row(id)).Asked.Token), Response: either(g, "found", 30, g.response(), nil)}
 	r.NotExecuted = r.Response == nil && !g.chance("failed lookup", 15)
 	g.send(fsm.AnswerCommand(r))

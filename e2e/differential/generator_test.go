@@ -2,6 +2,7 @@ package differential
 
 import (
 	"fmt"
+	"maps"
 	"math/rand/v2"
 
 	"github.com/onced/onced"
@@ -17,6 +18,7 @@ type generator struct {
 	*node
 	*rand.Rand
 	level uint32
+	rises bool // the level rises during the log
 	now   int64
 	sent  []*command.Command
 	seen  map[string]int // counts the kinds of commands and the outcomes
@@ -34,6 +36,7 @@ func runLog(n *node, seed int, seen map[string]int) int {
 		node: n, Rand: rand.New(rand.NewPCG(uint64(seed), 0)), seen: seen, now: 1_800_000_000_000,
 		level: uint32(min(1+seed%(2*releaseLevel), releaseLevel)), bias: map[string]int{}, requests: map[onced.ID]onced.ReserveRequest{},
 	}
+	g.rises = g.IntN(2) == 0
 	finished := false
 	defer func() { // It also runs after a panic.
 		if !finished {
@@ -53,8 +56,25 @@ func runLog(n *node, seed int, seen map[string]int) int {
 	return len(g.sent)
 }
 
+// themes are biases that rarely come together by chance.
+var themes = []map[string]int{
+	// Named operations pay their orders after a resume.
+	{"named": 3, "pays": 3, "labels": 0, "unfinished": 3, "ask": 3, "crash": 2, "operate": 2, "resume": 3, "import": 0, "erase": 0},
+	// Named operations meet gaps and imports.
+	{"named": 3, "pays": 1, "unfinished": 1, "gap": 3, "operate": 3, "resume": 2, "export": 3, "wait": 1},
+	// Answers about orders settle unknown payments.
+	{"named": 0, "steps": 0, "pays": 3, "unknown in ": 2, "paid": 1, "wait": 3, "end": 1, "observe": 1, "import": 0},
+	// Guards meet operations with steps.
+	{"named": 0, "steps": 3, "labels": 3, "across accounts": 2, "unfinished": 1, "decline": 2},
+	// Lookups and late holders settle unknown records.
+	{"named": 0, "steps": 0, "pays": 0, "labels": 3, "lookup": 1, "crash": 4, "ask": 3, "observe": 3, "gateway": 2, "routes": 1},
+}
+
 func (g *generator) episode() {
 	clear(g.bias)
+	if g.IntN(2) == 0 {
+		maps.Copy(g.bias, pick(g, themes...))
+	}
 	if g.keys == nil || g.IntN(4) > 0 {
 		g.family, g.keys, g.exported = g.family+1, nil, nil
 		for i := range pick(g, 1, 2, 2, 3, 6) {
@@ -64,7 +84,7 @@ func (g *generator) episode() {
 		}
 	}
 	g.act(g.IntN(30))
-	if g.level < releaseLevel && g.IntN(8) == 0 {
+	if g.rises && g.IntN(8) == 0 {
 		g.level = min(g.level+pick[uint32](g, 1, 1, 2, 5), releaseLevel)
 	}
 	if g.IntN(8) == 0 {

@@ -86,7 +86,7 @@ func (n *node) apply(e *command.Entry) []fsm.Result {
 	n.note("entry", data)
 	e, err = fsm.DecodeEntry(data)
 	must(n.t, err)
-	if n.index%8 == 0 {
+	if n.index%4 == 0 {
 		n.tryFailures(e)
 	}
 	tx := &recordingTx{n.table.Begin(), map[string][]any{}}

@@ -1,6 +1,7 @@
 package differential
 
 import (
+	"errors"
 	"fmt"
 
 	"google.golang.org/protobuf/proto"
@@ -120,4 +121,9 @@ func (g *generator) invalidEntries() {
 		must(g.t, err)
 		g.note("DecodeEntry", all(fsm.DecodeEntry(data)), all(fsm.DecodeEntry(append(data, 15<<3, 1))))
 	}
+	_, malformed := fsm.DecodeEntry([]byte{255})
+	_, tooNew := fsm.DecodeEntry([]byte{1 << 3, 127})
+	// The text of these errors depends on the build.
+	g.note("DecodeEntry", errors.Is(malformed, fsm.ErrCorrupt), errors.Is(tooNew, fsm.ErrUnknownCommand))
+	g.note("undefined outcome", fsm.Outcome(0).String())
 }

@@ -96,6 +96,10 @@ func fieldNames(t reflect.Type) []string {
 func (n *node) noteViews(id onced.ID) {
 	r, m := n.row(id), n.table.Meta()
 	n.note("HistoryOf", id, all(fsm.HistoryOf(id, m, n.table.Row)))
+	tx := &failingTx{n.table.Begin(), int(n.index % 2)}
+	if _, err := fsm.HistoryOf(id, m, tx.Row); tx.reads < 0 && !errors.Is(err, errRead) {
+		n.t.Fatalf("a read failed, but HistoryOf returned %v", err)
+	}
 	if r.Phase == 0 {
 		return
 	}
