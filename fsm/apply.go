@@ -116,12 +116,12 @@ func Apply(tx Tx, index uint64, e *command.Entry) ([]Result, error) {
 
 // Step runs a single command at the table's current time.
 func Step(tx Tx, index uint64, c *command.Command) (Result, error) {
-	x := executor{Tx: tx, now: tx.Meta().Clock, index: index, decision: c.Decision}
+	x := executor{Tx: tx, now: tx.Meta().Clock}
 	if c.NotAfterMs != 0 && x.now > c.NotAfterMs {
 		return Result{Outcome: OutcomeLate, Now: x.now}, nil
 	}
 	if w := c.GetWriteValues(); w != nil {
-		values, outcome, err := x.writeValues(w)
+		values, outcome, err := x.writeValues(w, c.Decision)
 		return Result{Outcome: outcome, Values: values, Now: x.now}, err
 	}
 	if i := c.GetImport(); i != nil {
@@ -131,7 +131,7 @@ func Step(tx Tx, index uint64, c *command.Command) (Result, error) {
 		outcomes, err := x.importItems(i)
 		return Result{Outcome: OutcomeDone, Values: outcomes, Now: x.now}, err
 	}
-	row, outcome, err := x.run(c)
+	row, outcome, err := x.run(index, c)
 	return Result{Outcome: outcome, Row: row, Now: x.now}, err
 }
 
@@ -139,15 +139,14 @@ func Step(tx Tx, index uint64, c *command.Command) (Result, error) {
 type executor struct {
 	Tx
 	now      int64
-	index    uint64            // of the log entry
-	decision *command.Decision // nil unless an operator sent the command
-	reserved *reservedSubject  // nil unless the command is a reserve with labels
-	payment  *payment          // nil unless the command is a reserve whose order has yet to let it run
+	reserved *reservedSubject // nil unless the command is a reserve with labels
+	payment  *payment         // nil unless the command is a reserve whose order has yet to let it run
 
 	missedUntil int64 // see Meta.missedUntil; 0 unless the command reserves a step
 }
 
-func (x executor) run(c *command.Command) (*Row, Outcome, error) {
+// run returns the Row and the Outcome of a command's Result.
+func (x executor) run(index uint64, c *command.Command) (*Row, Outcome, error) {
 	switch k := c.Kind.(type) {
 	case *command.Command_Reserve:
 		return x.reserve(k.Reserve)
@@ -160,21 +159,21 @@ func (x executor) run(c *command.Command) (*Row, Outcome, error) {
 	case *command.Command_Renew:
 		return x.renew(k.Renew)
 	case *command.Command_Resolve:
-		return x.resolve(k.Resolve)
+		return x.resolve(k.Resolve, c.Decision)
 	case *command.Command_Forget:
-		return x.forget(k.Forget)
+		return x.forget(k.Forget, c.Decision)
 	case *command.Command_Ask:
 		return x.ask(k.Ask)
 	case *command.Command_Answer:
 		return x.answer(k.Answer)
 	case *command.Command_Allow:
-		return x.allow(k.Allow)
+		return x.allow(k.Allow, c.Decision)
 	case *command.Command_Erase:
 		return nil, OutcomeDone, x.erase(k.Erase)
 	case *command.Command_Expire:
 		return nil, OutcomeDone, x.expire(k.Expire)
 	case *command.Command_ChecksumMark:
-		x.markChecksum()
+		x.markChecksum(index)
 		return nil, OutcomeDone, nil
 	case *command.Command_ChecksumVerdict:
 		return nil, OutcomeDone, x.verifyChecksum(k.ChecksumVerdict)

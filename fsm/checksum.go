@@ -87,9 +87,9 @@ func appendID(b []byte, id onced.ID) []byte {
 }
 
 // markChecksum saves the current checksum, so that the nodes can compare it later.
-func (x executor) markChecksum() {
+func (x executor) markChecksum(index uint64) {
 	meta := x.Meta()
-	meta.MarkIndex, meta.MarkHistory = x.index, meta.History
+	meta.MarkIndex, meta.MarkHistory = index, meta.History
 	x.PutMeta(meta)
 }
 

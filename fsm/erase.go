@@ -69,8 +69,8 @@ func (x executor) eraseRecord(id onced.ID, c *command.Erase) error {
 	if c.Reason == "" || row.IsErased() {
 		return nil
 	}
-	x.decision = &command.Decision{Id: idMessage(id), Action: onced.DecisionErased, Who: c.Who, Reason: c.Reason}
-	return x.addDecision(&Row{Route: row.Route, Attempt: row.Attempt})
+	d := &command.Decision{Id: idMessage(id), Action: onced.DecisionErased, Who: c.Who, Reason: c.Reason}
+	return x.addDecision(d, &Row{Route: row.Route, Attempt: row.Attempt})
 }
 
 func (x executor) eraseRow(id onced.ID) error {

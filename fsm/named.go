@@ -248,7 +248,7 @@ func (x executor) wakeAfterStep(id onced.ID, old, row *Row) error {
 }
 
 // resumeForOperator gives a named operation a new day and new tries.
-func (x executor) resumeForOperator(id onced.ID, row *Row) (*Row, Outcome, error) {
+func (x executor) resumeForOperator(d *command.Decision, id onced.ID, row *Row) (*Row, Outcome, error) {
 	switch {
 	case row.named() == nil || row.IsErased():
 		return row, OutcomeNotResumable, nil
@@ -259,5 +259,5 @@ func (x executor) resumeForOperator(id onced.ID, row *Row) (*Row, Outcome, error
 	next.ReportedUnknownAt, next.UnknownReason = row.unknownSince(), unknownReason(row) // Its last holder starts no further step.
 	n := next.editNamed()
 	n.Since, n.DueAt, n.Errors, n.Crashes, n.Stopped, next.Extra.Asked = x.now, x.now, 0, 0, "", Asked{}
-	return &next, OutcomeDone, x.decide(id, row, &next)
+	return &next, OutcomeDone, x.decide(d, id, row, &next)
 }

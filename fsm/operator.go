@@ -22,14 +22,14 @@ func (x executor) findExpected(id onced.ID, token uint64) (*Row, Outcome, error)
 	return row, OutcomeDone, nil
 }
 
-func (x executor) resolve(c *command.Resolve) (*Row, Outcome, error) {
+func (x executor) resolve(c *command.Resolve, d *command.Decision) (*Row, Outcome, error) {
 	id := recordID(c.Id)
 	row, outcome, err := x.findExpected(id, c.ExpectedToken)
 	switch {
 	case err != nil || outcome != OutcomeDone:
 		return row, outcome, err
 	case c.Resume && !row.Settled():
-		return x.resumeForOperator(id, row)
+		return x.resumeForOperator(d, id, row)
 	case row.Settled() && row.hasResponse(c.Response):
 		return row, OutcomeDone, nil
 	case row.Settled():
@@ -42,16 +42,16 @@ func (x executor) resolve(c *command.Resolve) (*Row, Outcome, error) {
 		if err := x.exemptFromGap(id, row); err != nil {
 			return nil, 0, err
 		}
-		return nil, OutcomeDone, x.decide(id, row, x.freed(id, row, onced.ByOperator))
+		return nil, OutcomeDone, x.decide(d, id, row, x.freed(id, row, onced.ByOperator))
 	}
 	next, outcome, err := x.finish(id, row, c.Response, 0, onced.ByOperator)
 	if err != nil || outcome != OutcomeDone {
 		return next, outcome, err
 	}
-	return next, OutcomeDone, x.addDecision(row)
+	return next, OutcomeDone, x.addDecision(d, row)
 }
 
-func (x executor) forget(c *command.Forget) (*Row, Outcome, error) {
+func (x executor) forget(c *command.Forget, d *command.Decision) (*Row, Outcome, error) {
 	id := recordID(c.Id)
 	row, outcome, err := x.findExpected(id, c.ExpectedToken)
 	switch {
@@ -61,14 +61,14 @@ func (x executor) forget(c *command.Forget) (*Row, Outcome, error) {
 		if err := x.endSteps(id, row, x.now); err != nil {
 			return nil, 0, err
 		}
-		return nil, OutcomeDone, x.decide(id, row, nil)
+		return nil, OutcomeDone, x.decide(d, id, row, nil)
 	case row.StateAt(x.now) == onced.StateInProgress:
 		return row, OutcomeInProgress, nil
 	}
 	return row, OutcomeUnknown, nil
 }
 
-func (x executor) allow(c *command.Allow) (*Row, Outcome, error) {
+func (x executor) allow(c *command.Allow, d *command.Decision) (*Row, Outcome, error) {
 	id := recordID(c.Id)
 	row, outcome, err := x.findExpected(id, c.ExpectedToken)
 	switch {
@@ -85,15 +85,15 @@ func (x executor) allow(c *command.Allow) (*Row, Outcome, error) {
 	}
 	next := *row
 	next.edit().Standing.Allowed = true
-	return &next, OutcomeDone, x.decide(id, row, &next)
+	return &next, OutcomeDone, x.decide(d, id, row, &next)
 }
 
 // decide replaces old with row for an operator.
-func (x executor) decide(id onced.ID, old, row *Row) error {
+func (x executor) decide(d *command.Decision, id onced.ID, old, row *Row) error {
 	if err := x.put(id, old, row); err != nil {
 		return err
 	}
-	return x.addDecision(old)
+	return x.addDecision(d, old)
 }
 
 // decisionLifetime is how long a decision is kept, in milliseconds. No response is kept longer.
@@ -101,8 +101,7 @@ var decisionLifetime = onced.MaxRetention.Milliseconds()
 
 // addDecision stores the operator's decision about a record. row is the record before the command. Commands in older
 // logs have no decision, and add none.
-func (x executor) addDecision(row *Row) error {
-	c := x.decision
+func (x executor) addDecision(c *command.Decision, row *Row) error {
 	if c == nil {
 		return nil
 	}

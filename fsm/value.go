@@ -64,8 +64,8 @@ const maxTime = 1<<63 - 1
 // take, like CancelMemoryMs. To save writes, it is extended only after half of it.
 const sessionLifetime = CancelMemoryMs
 
-// writeValues returns the encoded results of a request.
-func (x executor) writeValues(c *command.WriteValues) ([]byte, Outcome, error) {
+// writeValues returns the encoded results of a request. d is nil unless an operator sent it.
+func (x executor) writeValues(c *command.WriteValues, d *command.Decision) ([]byte, Outcome, error) {
 	session, err := x.Session(c.Session)
 	if err != nil {
 		return nil, 0, err
@@ -85,7 +85,7 @@ func (x executor) writeValues(c *command.WriteValues) ([]byte, Outcome, error) {
 	}
 	var results []byte
 	for _, w := range c.Writes {
-		result, err := x.writeValue(c, w)
+		result, err := x.writeValue(c, w, d)
 		if err != nil {
 			return nil, 0, err
 		}
@@ -99,7 +99,7 @@ func (x executor) writeValues(c *command.WriteValues) ([]byte, Outcome, error) {
 	return results, OutcomeDone, nil
 }
 
-func (x executor) writeValue(c *command.WriteValues, w *command.ValueWrite) (onced.ValueResult, error) {
+func (x executor) writeValue(c *command.WriteValues, w *command.ValueWrite, d *command.Decision) (onced.ValueResult, error) {
 	id := valueID(c, w.Key)
 	stored, err := x.Value(id)
 	if err != nil {
@@ -133,8 +133,8 @@ func (x executor) writeValue(c *command.WriteValues, w *command.ValueWrite) (onc
 		return result, fmt.Errorf("action %d on a value: %w", w.Action, ErrUnknownCommand)
 	}
 	result.Applied, result.OverQuota, err = x.putValue(id, stored, next.At(x.now), c.MaxKeys)
-	if err == nil && result.Applied && old != nil && x.decision != nil {
-		err = x.addDecision(old.MarkerRow())
+	if err == nil && result.Applied && old != nil && d != nil {
+		err = x.addDecision(d, old.MarkerRow())
 	}
 	return result, err
 }
