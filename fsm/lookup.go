@@ -24,8 +24,8 @@ const (
 	adviceTime = 35_000
 )
 
-// lookupTime returns the time limit for a lookup of the row.
-func (r *Row) lookupTime() int64 { return min(max(r.Timeout, minLookupTime), maxLookupTime) }
+// lookupTime returns the time limit for the lookup of an operation with this timeout.
+func lookupTime(timeout int64) int64 { return min(max(timeout, minLookupTime), maxLookupTime) }
 
 // mayRunUntil returns the time from which "not found" proves that the unknown attempt of a row never happened, apart from
 // a gap. Its timeout counts from when the attempt was last heard of, because a handler does not stop when it is given up.
@@ -117,7 +117,7 @@ func (x executor) putQuestion(id onced.ID, old *Row, next Row, owner string, byA
 		}
 		*a = Asked{Count: a.Count + 1, FirstAt: cmp.Or(a.FirstAt, x.now), At: x.now, Token: token, Owner: owner, ByAccount: byAccount}
 	}
-	a.Until = x.now + next.lookupTime() + answerTime
+	a.Until = x.now + lookupTime(next.Timeout) + answerTime
 	return &next, OutcomeAsk, x.put(id, old, &next)
 }
 
@@ -229,7 +229,7 @@ func (r *Row) adviceLeft(now int64) int64 {
 
 // QuestionOf returns the question of a result with OutcomeAsk.
 func QuestionOf(id onced.ID, r *Row) onced.Question {
-	q := onced.Question{ID: id, Token: onced.Token(r.Extra.Asked.Token), Attempt: r.Attempt, Request: r.Request, Within: duration(r.lookupTime())}
+	q := onced.Question{ID: id, Token: onced.Token(r.Extra.Asked.Token), Attempt: r.Attempt, Request: r.Request, Within: duration(lookupTime(r.Timeout))}
 	if l := r.Extra.Lookup; l != nil {
 		q.Account = l.Account
 	}

@@ -90,13 +90,6 @@ func (m Meta) stopReason(r *Row) onced.StopReason {
 	return ""
 }
 
-// nameID returns the ID of a row that exists while processes take the operations of a name. It tells a long queue from one
-// that nobody serves.
-func nameID(id onced.ID, n *Named) onced.ID {
-	name := onced.ID{Tenant: n.Caller, Scope: id.Scope, Key: onced.Key(n.Name)}
-	return onced.ID{Tenant: allAccounts, Scope: "\x7fname", Key: onced.Key(onced.StepSeed(name, ""))}
-}
-
 // Shown returns a row as callers see it: like InGap, and with any reason for which it has stopped. row can be nil. read
 // returns nil for a key without a row.
 func (m Meta) Shown(id onced.ID, row *Row, read func(onced.ID) (*Row, error)) (*Row, error) {
@@ -108,8 +101,8 @@ func (m Meta) Shown(id onced.ID, row *Row, read func(onced.ID) (*Row, error)) (*
 	if n.Stopped = m.stopReason(row); n.Stopped != "" || m.Clock < row.resumeAt()+unclaimedTime {
 		return &shown, nil
 	}
-	served, err := read(nameID(id, n))
-	if !served.remembers(m.Clock) {
+	name, err := read(nameID(id, n))
+	if !decodeName(name).isServed(m.Clock) {
 		n.Stopped = onced.StoppedUnclaimed
 	}
 	return &shown, err
@@ -141,7 +134,7 @@ func (x executor) offer(id onced.ID, row *Row, owner string) (*Row, Outcome, err
 	if err != nil {
 		return nil, 0, err
 	}
-	x.PutRow(name, old, &Row{Phase: PhaseFree, LeaseUntil: x.now, Retention: unclaimedTime, Extra: &Extra{}})
+	x.PutRow(name, old, nameRow{offeredAt: x.now}.encode())
 	return x.putQuestion(id, row, *row, owner, false)
 }
 

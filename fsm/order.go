@@ -183,7 +183,7 @@ func (x executor) refuseOrder(o obstacle, unknown *Row) (*Row, Outcome, error) {
 	case o.outcome == OutcomeOrderPaid:
 		return nil, o.outcome, nil
 	case o.outcome == OutcomeOrderDisagrees:
-		return guardRow([]onced.ID{o.id}), o.outcome, nil
+		return newGuardRow(x.payment.guard, o.id).encoded, o.outcome, nil
 	case unknown != nil:
 		return x.withAdvice(*x.Meta().InGap(unknown), o), OutcomeUnknown, nil
 	case o.outcome == OutcomeOrderPending || o.outcome == OutcomeOrderGap:
