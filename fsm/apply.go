@@ -116,7 +116,7 @@ func Apply(tx Tx, index uint64, e *command.Entry) ([]Result, error) {
 
 // Step runs a single command at the table's current time.
 func Step(tx Tx, index uint64, c *command.Command) (Result, error) {
-	x := executor{Tx: tx, now: tx.Meta().Clock}
+	x := executor{tx, reader{tx, tx.Meta().Clock}}
 	if c.NotAfterMs != 0 && x.now > c.NotAfterMs {
 		return Result{Outcome: OutcomeLate, Now: x.now}, nil
 	}
@@ -133,16 +133,6 @@ func Step(tx Tx, index uint64, c *command.Command) (Result, error) {
 	}
 	row, outcome, err := x.run(index, c)
 	return Result{Outcome: outcome, Row: row, Now: x.now}, err
-}
-
-// executor runs one command. The methods for commands return the record as the command left it.
-type executor struct {
-	Tx
-	now      int64
-	reserved *reservedSubject // nil unless the command is a reserve with labels
-	payment  *payment         // nil unless the command is a reserve whose order has yet to let it run
-
-	missedUntil int64 // see Meta.missedUntil; 0 unless the command reserves a step
 }
 
 // run returns the Row and the Outcome of a command's Result.

@@ -10,7 +10,7 @@ import (
 // This file keeps the attempts of a record (spec §3.15).
 
 // keepsAttempts reports whether the table may store the attempts of a key.
-func (x executor) keepsAttempts(id onced.ID) bool {
+func (x reader) keepsAttempts(id onced.ID) bool {
 	return id.Scope != onced.InternalScope && x.Meta().FeatureLevel() >= LookupLevel
 }
 
@@ -65,21 +65,21 @@ func (r *Row) addAttempt(a onced.Attempt) {
 }
 
 // settled returns the current attempt of a row with its outcome.
-func (x executor) settled(row *Row, outcome, by string) onced.Attempt {
+func (x reader) settled(row *Row, outcome, by string) onced.Attempt {
 	a := row.currentAttempt(x.now)
 	a.Outcome, a.SettledBy, a.SettledAt = outcome, by, onced.Instant(x.now)
 	return a
 }
 
 // noteCompletion adds the last attempt to next, which is old with a response, unless that is the usual case.
-func (x executor) noteCompletion(id onced.ID, old, next *Row, by string) {
+func (x reader) noteCompletion(id onced.ID, old, next *Row, by string) {
 	if (by != onced.ByHolder || !old.isUsual() || old.StateAt(x.now) == onced.StateUnknown) && x.keepsAttempts(id) {
 		next.addAttempt(x.settled(old, onced.AttemptExecuted, by))
 	}
 }
 
 // noteTakeover prepares next, a copy of old, for another attempt. cleared means that a lookup has not found the last one.
-func (x executor) noteTakeover(id onced.ID, old, next *Row, cleared bool) {
+func (x reader) noteTakeover(id onced.ID, old, next *Row, cleared bool) {
 	switch e := old.extra(); {
 	case !x.keepsAttempts(id):
 		return
@@ -92,7 +92,7 @@ func (x executor) noteTakeover(id onced.ID, old, next *Row, cleared bool) {
 }
 
 // freed returns what remains of a row whose current attempt has not happened, or nil. The key is unused in both cases.
-func (x executor) freed(id onced.ID, row *Row, by string) *Row {
+func (x reader) freed(id onced.ID, row *Row, by string) *Row {
 	wasUnknown := by != onced.ByHolder || row.StateAt(x.now) == onced.StateUnknown
 	if !wasUnknown && len(row.extra().Attempts) == 0 || !x.keepsAttempts(id) {
 		return nil

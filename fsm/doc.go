@@ -2,12 +2,17 @@
 // deterministic state machine. Every node applies the same log entries, so every node has the same
 // table. docs/spec.md §2 has the state diagram of a key.
 //
-// [Apply] runs the commands of a log entry. Each command reads and writes the table through a [Tx],
-// and returns a [Result]. The table consists of a [Row] for each key, step, guard, and order in question, the decisions of operators,
-// counters for each tenant, and [Meta] with the [Routes] of gateways. For the Redis port, it has a [Value] for each key, and each
-// [Session] makes the writes of a node safe to repeat. keeper.go converts the requests of a
-// [onced.Keeper] to commands, and the results back. Package store implements Tx on disk, and package
-// fsmtest in memory.
+// [Apply] runs the commands of a log entry. Each command reads and writes the table through a [Tx], and returns a [Result].
+// Package store implements Tx on disk, and package fsmtest in memory. The table has:
+//
+//   - a [Row] for each key and step, a guardRow for each value of a guard, an orderRow for each order in question, and a nameRow
+//     for each name of operations that are being resumed;
+//   - the decisions of operators, counters for each tenant, and [Meta] with the [Routes] of gateways;
+//   - a [Value] for each key of the Redis port, and a [Session] for each node, which makes its writes safe to repeat.
+//
+// Start with the list of phases in reserve.go, which leads to every rule for starting an operation. holder.go has the calls that
+// end it, and operator.go those of operators. keeper.go converts the requests of a [onced.Keeper] to commands, and problem.go
+// converts refusals to errors.
 //
 // These rules keep the nodes identical:
 //
@@ -16,9 +21,10 @@
 //   - The time is the largest stamp of all entries so far. Nothing else determines whether a lease,
 //     a retention period, or a tombstone has ended.
 //   - Encodings are canonical: equal rows have equal bytes.
+//   - Nodes compare a checksum of all writes in their order, so even a redundant write is part of what a command does.
 //   - A command that is refused does not change the table, except that a reserve sets the missing
 //     fingerprint of an imported record, makes an imported record a step, makes a step unknown during a gap,
-//     marks an unknown record for its guard, or applies the answer about an order.
+//     marks a record that someone waits for, cancels a payment, or applies the answer about an order.
 //   - An error, as opposed to a refusal, means that the node must stop, because its table could
 //     differ from the others.
 //
@@ -31,6 +37,8 @@
 //   - Nodes do not propose a new kind of Command, or set a new field of Command itself, before the
 //     cluster has the new level. Older nodes would stop when they read it.
 //
-// Rows without the new field keep their encoding, and DecodeRow continues to read it: the field is
-// encoded only if a flag is set, as for ReportedUnknownAt. Fields that few rows need belong in [Extra].
+// Rows without the new field keep their encoding, and DecodeRow continues to read it. The flags of Row and Extra are all
+// in use, so a row with the field gets a new version, as for [Named]. Fields that few rows need belong in [Extra].
+//
+// The long check differential compares this package with its last release; see docs/internals/testing.md.
 package fsm

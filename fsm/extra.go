@@ -34,7 +34,7 @@ type Extra struct {
 	// The other fields need GuardLevel.
 	Subject  *onced.Subject
 	Standing Standing
-	Members  []onced.ID // the row is a guard; see GuardID
+	Members  []onced.ID // not in a record; see guardRow and orderRow
 
 	// These fields need SecretsLevel.
 	ErasedAt int64  // when an operator erased the row, or 0; see erase.go

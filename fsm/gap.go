@@ -129,7 +129,7 @@ func clusterGap(g onced.Gap, l *onced.RouteList) onced.Gap {
 }
 
 // quietAt returns the GapQuietAt for a new reservation. route can be nil.
-func (x executor) quietAt(id onced.ID, route *onced.RouteState, c *command.Reserve) (int64, error) {
+func (x reader) quietAt(id onced.ID, route *onced.RouteState, c *command.Reserve) (int64, error) {
 	if route == nil || !route.Gap.OpenAt(onced.Instant(x.now)) {
 		return 0, nil
 	}
@@ -151,7 +151,7 @@ func (m Meta) InGap(row *Row) *Row {
 			knownAt -= row.Retention
 		}
 		marked := *row
-		marked.GapQuietAt = max(row.GapQuietAt, m.lookupQuietAt(row, knownAt))
+		marked.GapQuietAt = max(row.GapQuietAt, m.lookupQuietAt(row.Timeout, row.ProbeAfter, knownAt))
 		return &marked
 	}
 	if row.Digest == "" && row.Service == "" {
@@ -173,7 +173,7 @@ func (m Meta) InGap(row *Row) *Row {
 
 // isRetired reports whether an operator has accepted other settings since a row was reserved. Its holder must not confirm
 // the reservation anymore: a series of slow renewals could delay its start for longer than holderTime allows.
-func (x executor) isRetired(row *Row) bool {
+func (x reader) isRetired(row *Row) bool {
 	route := x.Meta().Routes.find(row.Digest)
 	return route != nil && route.Status == onced.RouteRetired
 }

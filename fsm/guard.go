@@ -4,10 +4,9 @@ import (
 	"slices"
 
 	"github.com/onced/onced"
-	"github.com/onced/onced/fsm/command"
 )
 
-// This file implements spec §3.16: when a guard refuses a key. guardrow.go keeps the records that it has to look at.
+// This file implements spec §3.16: when a guard refuses a key. guardmembers.go keeps the records that it has to look at.
 
 // GuardLevel is the feature level from which rows have labels and guards.
 const GuardLevel = 7
@@ -27,72 +26,73 @@ type Standing struct {
 	OrderPaid, OrderFailed bool // see onced.Record.OrderStatus; they need OrderLevel
 }
 
-// passGuards gives next, a new row that is about to run, its subject. Unless the outcome is OutcomeDone, a guard refuses it.
-func (x executor) passGuards(id onced.ID, next *Row, s *onced.Subject, observe bool) (*Row, Outcome, error) {
-	if s == nil {
-		return nil, OutcomeDone, nil
+// checkGuards refuses a key that another record blocks. For a payment, it leaves the order to checkOrder. It also leaves all
+// unknown records to checkAfterAnswer, because the answer about the order may free them.
+func (x executor) checkGuards(r *request) (*Row, Outcome, error) {
+	if r.nextSubject() == nil || r.ObserveGuards || r.dependsOnOrder() {
+		return nil, proceed, nil
 	}
-	var worst obstacle
-	for i, guard := range x.guardIDs(id.Tenant, s) {
-		g := slices.Compact(s.Guards())[i]
-		if x.payment != nil && guard == x.payment.guard {
+	p, err := x.paymentToCheck(r)
+	if err != nil {
+		return nil, 0, err
+	}
+	o, err := x.findObstacle(r, p.order())
+	if err != nil || o.outcome == proceed || p != nil && o.outcome == OutcomeGuardUnknown {
+		return nil, proceed, err
+	}
+	return x.refuse(o, p.order()), o.outcome, nil
+}
+
+// wouldRefuse returns the refusal that a reserve ignores because it only observes its guards, or 0.
+func (x reader) wouldRefuse(r *request) (Outcome, error) {
+	if !r.ObserveGuards {
+		return 0, nil
+	}
+	p, err := x.paymentToCheck(r)
+	if err != nil {
+		return 0, err
+	}
+	o, err := x.findObstacle(r, p.order())
+	if err != nil || p == nil {
+		return o.outcome, err
+	}
+	v, err := x.judgeOrder(p, r.id)
+	return max(o.outcome, v.outcome.ofGuard()), err
+}
+
+// nextSubject returns the labels and guards for the next attempt, or nil. A record keeps its first guards, unless the reserve
+// adds an order, because an attempt must not run outside its order.
+func (r *request) nextSubject() *onced.Subject {
+	if was := r.row.subject(); !r.isUnused() && was.IsGuarded() && (was.HasOrder() || !r.guards.subject.HasOrder()) {
+		return was
+	}
+	return r.guards.subject
+}
+
+// findObstacle returns the record with the largest refusal in the guards of a reserve, except for one guard. Its outcome is
+// proceed if no record blocks the reserve.
+func (x reader) findObstacle(r *request, except onced.ID) (worst obstacle, _ error) {
+	s := r.nextSubject()
+	for i, guard := range r.guards.reuseFor(r.id.Tenant, s).ids {
+		if guard == except {
 			continue
 		}
-		others, err := x.members(guard, id)
+		others, err := x.members(guard, r.id)
 		if err != nil {
-			return nil, 0, err
+			return worst, err
 		}
-		more, err := x.membersOfTwin(guard, id)
+		more, err := x.membersOfTwin(guard, r.id)
 		if err != nil {
-			return nil, 0, err
+			return worst, err
 		}
 		for _, other := range append(others, more...) {
+			g := slices.Compact(s.Guards())[i]
 			if outcome := other.refusal(x.now, g == s.OncePer || g != s.OneAtATime); outcome > worst.outcome {
 				worst = obstacle{other, g, outcome}
 			}
 		}
 	}
-	if x.payment != nil && observe {
-		v, err := x.judgeOrder(id)
-		if err != nil {
-			return nil, 0, err
-		}
-		worst.outcome = max(worst.outcome, v.outcome.ofGuard())
-	}
-	mayBeSettled := x.payment != nil && worst.outcome == OutcomeGuardUnknown // The guards are checked again after the answer.
-	if worst.outcome != 0 && !observe && !mayBeSettled {
-		return x.refuse(worst)
-	}
-	e := next.edit()
-	e.Subject, e.Standing.Overrode, e.Standing.LateResponse = s, 0, false
-	if observe {
-		e.Standing.Overrode = worst.outcome
-	}
-	return nil, OutcomeDone, nil
-}
-
-// passGuardsAgain is passGuards for next, which takes over from old.
-func (x executor) passGuardsAgain(id onced.ID, old, next *Row, s *onced.Subject, c *command.Reserve) (*Row, Outcome, error) {
-	switch {
-	case old.subject().IsGuarded() && (old.subject().HasOrder() || !s.HasOrder()): // An attempt must not run outside its order.
-		s = old.subject()
-	case s != nil && old.subject() == nil: // Nothing has recorded what happened before its first step.
-		next.edit().Standing.RanOutsideSteps = old.hasSteps()
-	}
-	return x.passGuards(id, next, s, c.ObserveGuards)
-}
-
-// expectLateResponse handles a reserve for an unknown row. One that ignores guards can come from the holder of an earlier
-// attempt, who then stores its own response. If that is a decline, it says nothing about the unknown attempt, so
-// the row must stay unknown.
-func (x executor) expectLateResponse(id onced.ID, row *Row, c *command.Reserve) *Row {
-	if !c.ObserveGuards || row.subject() == nil || row.Extra.Standing.LateResponse {
-		return row
-	}
-	next := *row
-	next.edit().Standing.LateResponse = true
-	x.PutRow(id, row, &next)
-	return &next
+	return worst, nil
 }
 
 // obstacle is a record for which a guard refuses another key.
@@ -102,16 +102,16 @@ type obstacle struct {
 	outcome Outcome
 }
 
-// refusal returns the outcome of another key's reserve, or 0 if the member does not stop it. The larger the outcome, the less
-// there is to wait for.
+// refusal returns the outcome of another key's reserve, or proceed if the member does not stop it. The larger the outcome, the
+// less there is to wait for. once is false for one_at_a_time.
 func (m member) refusal(now int64, once bool) Outcome {
 	switch {
 	case m.idle:
-		return 0
+		return proceed
 	case m.row.Settled() && once:
 		return OutcomeGuardDone
 	case m.row.Settled():
-		return 0
+		return proceed
 	case m.goesOn:
 	case m.row.Phase == PhaseUnknown || m.row.LeaseExpired(now):
 		return OutcomeGuardUnknown
@@ -119,8 +119,9 @@ func (m member) refusal(now int64, once bool) Outcome {
 	return OutcomeGuardRunning
 }
 
-// refuse returns the result for an obstacle. If a service can look that up, it makes the lookup due.
-func (x executor) refuse(o obstacle) (*Row, Outcome, error) {
+// refuse returns the Result.Row for an obstacle, and makes the obstacle's lookup or resume due. paying is the guard of the
+// order that the refused key is waiting to pay, or noID.
+func (x executor) refuse(o obstacle, paying onced.ID) *Row {
 	e := o.row.extra()
 	beingAsked := e.Asked.Token != 0 && x.now < e.Asked.Until
 	if o.outcome == OutcomeGuardUnknown && e.Lookup != nil && !e.Asked.Wanted && !beingAsked {
@@ -129,78 +130,9 @@ func (x executor) refuse(o obstacle) (*Row, Outcome, error) {
 		x.PutRow(o.id, o.row, &wanted)
 	}
 	if e.Named != nil {
-		x.wakeObstacle(o.member)
+		x.wakeObstacle(o.member, paying)
 	}
 	shown := *x.Meta().InGap(o.row)
 	shown.edit().Subject = &onced.Subject{OncePer: o.guard}
-	return &shown, o.outcome, nil
-}
-
-// judge marks next, which is old with a response, as declined if nothing that old has done can have had an effect.
-func (x executor) judge(id onced.ID, old, next *Row, response *command.Response) error {
-	if old.subject() == nil && (old.extra().Step == nil || x.Meta().FeatureLevel() < GuardLevel) {
-		return nil
-	}
-	if old.isCanceled() {
-		next.edit().Standing.OrderFailed = true
-	}
-	if !declines(response) {
-		return nil
-	}
-	ran, err := x.mayHaveHadEffect(id, old)
-	next.edit().Standing.Declined = !ran
-	next.Extra.Standing.OrderFailed = ran && (old.isCanceled() || old.undidSteps(response))
-	return err
-}
-
-// declines is onced.Response.Declines for a command.
-func declines(response *command.Response) bool { return statusAndMark(response).Declines() }
-
-// statusAndMark returns the parts of a response that guards read.
-func statusAndMark(response *command.Response) *onced.Response {
-	r := &onced.Response{Status: int(response.Status)}
-	for _, h := range response.Headers {
-		if len(h.Name) == len(onced.OutcomeHeader) {
-			r.Headers = append(r.Headers, onced.Header{Name: string(h.Name), Value: string(h.Value)})
-		}
-	}
-	return r
-}
-
-// mayHaveHadEffect reports whether an earlier attempt or a step of an operation may have had an effect.
-func (x executor) mayHaveHadEffect(id onced.ID, op *Row) (bool, error) {
-	if op.Imported || op.extra().Standing.RanOutsideSteps { // An export does not have the attempts.
-		return true, nil
-	}
-	if op.extra().Resumable {
-		if ran, err := x.ranBeforeGap(id, op); ran || err != nil {
-			return true, err
-		}
-	}
-	ran, err := x.hasStepWithEffect(id, op)
-	return ran || op.EarlierMayHaveRun && !op.hasSteps(), err
-}
-
-// hasStepWithEffect reports whether an operation has a step that is neither released nor declined.
-func (x executor) hasStepWithEffect(id onced.ID, op *Row) (bool, error) {
-	for _, s := range op.extra().Steps {
-		step, err := x.find(op.stepID(id, s.Name))
-		if err != nil || step != nil && !step.Extra.declined() {
-			return true, err
-		}
-	}
-	return false, nil
-}
-
-// declined reports whether the row of e is declined. e can be nil.
-func (e *Extra) declined() bool { return e != nil && e.Standing.Declined }
-
-// isIdle reports whether a row is an operation with steps that has stopped before it had any effect. It blocks nothing,
-// and is deleted when another key takes its guard. A named operation is resumed instead.
-func (x executor) isIdle(id onced.ID, row *Row) (bool, error) {
-	if !row.extra().Resumable || row.named() != nil || !row.LeaseExpired(x.now) {
-		return false, nil
-	}
-	ran, err := x.mayHaveHadEffect(id, row)
-	return !ran, err
+	return &shown
 }

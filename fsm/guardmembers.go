@@ -15,6 +15,9 @@ const (
 	maxOpenMembers    = 64 // only imports and observed operations can be open together
 )
 
+// noID is the ID of no row.
+var noID onced.ID
+
 // member is a record in a guard.
 type member struct {
 	id     onced.ID
@@ -24,7 +27,7 @@ type member struct {
 }
 
 // members returns the members of a guard that have not ended, except for one.
-func (x executor) members(guard, except onced.ID) (members []member, err error) {
+func (x reader) members(guard, except onced.ID) (members []member, err error) {
 	g, err := x.readGuard(guard)
 	if err != nil {
 		return nil, err
@@ -48,7 +51,7 @@ func (x executor) members(guard, except onced.ID) (members []member, err error) 
 
 // membersOfTwin returns the other records of a tenant that have the same guard with the opposite AcrossAccounts. They count too,
 // so that neither a change of that option nor two routes that disagree about it let an account pay again.
-func (x executor) membersOfTwin(guard, own onced.ID) ([]member, error) {
+func (x reader) membersOfTwin(guard, own onced.ID) ([]member, error) {
 	if guard.Tenant == allAccounts {
 		guard.Tenant = own.Tenant
 	} else {
@@ -72,14 +75,14 @@ func (x executor) deleteIdle(members []member) error {
 }
 
 // updateGuards keeps the guards up to date before row replaces old. Either can be nil. It can mark row as Shared.
-func (x executor) updateGuards(id onced.ID, old, row *Row) error {
+func (x executor) updateGuards(id onced.ID, old, row *Row, known guardSet) error {
 	was, is := old.isCounted(), row.isCounted()
 	if !was && !is || was && is && old.subject() == row.subject() && !mayBeMissing(old, row) && old.orderStatus() == row.orderStatus() {
 		return nil
 	}
 	var guards []onced.ID
 	if is {
-		guards = row.withoutFailedOrder(x.guardIDs(id.Tenant, row.subject()))
+		guards = row.withoutFailedOrder(known.reuseFor(id.Tenant, row.subject()).ids)
 	}
 	for _, guard := range old.GuardIDs(id) {
 		if !slices.Contains(guards, guard) {

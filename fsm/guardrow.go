@@ -17,7 +17,7 @@ type guardRow struct {
 	members []onced.ID
 }
 
-func (x executor) readGuard(id onced.ID) (guardRow, error) {
+func (x reader) readGuard(id onced.ID) (guardRow, error) {
 	r, err := x.Row(id)
 	return guardRow{id: id, encoded: r, members: r.extra().Members}, err
 }
@@ -66,6 +66,9 @@ func GuardID(tenant string, s *onced.Subject, g onced.Guard) onced.ID {
 	return onced.ID{Tenant: tenant, Scope: GuardScope, Key: onced.Key(s.AppendDigest(append(make([]byte, 0, 32), prefix[:]...), g))}
 }
 
+// orderGuardID returns the GuardID of a subject's order, which spans all tenants.
+func orderGuardID(s *onced.Subject) onced.ID { return GuardID("", s, s.Pays.Guard()) }
+
 // GuardIDs returns the GuardID of each guard of a subject, which can be nil. If both guards are equal, it returns one.
 func GuardIDs(tenant string, s *onced.Subject) (ids []onced.ID) {
 	for _, g := range s.Guards() {
@@ -90,18 +93,29 @@ func (r *Row) withoutFailedOrder(guards []onced.ID) []onced.ID {
 	return guards
 }
 
-// reservedSubject is the subject of a reserve. It saves computing the IDs of its guards twice.
-type reservedSubject struct {
+// guardSet is a subject, which can be nil, with its GuardIDs. Each of them costs a SHA-256 digest, so a reserve computes
+// them once, and passes them on.
+type guardSet struct {
 	subject *onced.Subject
-	guards  []onced.ID
+	ids     []onced.ID
 }
 
-// guardIDs is like GuardIDs.
-func (x executor) guardIDs(tenant string, s *onced.Subject) []onced.ID {
-	if x.reserved != nil && x.reserved.subject == s {
-		return x.reserved.guards
+func newGuardSet(tenant string, s *onced.Subject) guardSet { return guardSet{s, GuardIDs(tenant, s)} }
+
+// reuseFor is like newGuardSet, but returns g if that has the same subject.
+func (g guardSet) reuseFor(tenant string, s *onced.Subject) guardSet {
+	if g.subject == s {
+		return g
 	}
-	return GuardIDs(tenant, s)
+	return newGuardSet(tenant, s)
+}
+
+// orderOf is like orderGuardID, but reuses g if that has the same subject.
+func (g guardSet) orderOf(s *onced.Subject) onced.ID {
+	if g.subject == s {
+		return g.ids[len(g.ids)-1]
+	}
+	return orderGuardID(s)
 }
 
 // isCounted reports whether the row has a guard that counts it, whatever the time. r can be nil.

@@ -7,16 +7,6 @@ import (
 	"github.com/onced/onced/fsm/command"
 )
 
-// find returns the record, or nil if there is none. A record that has ended is nil even if it has not
-// been deleted yet.
-func (x executor) find(id onced.ID) (*Row, error) {
-	row, err := x.Row(id)
-	if err != nil || row.StateAt(x.now) == onced.StateAbsent {
-		return nil, err
-	}
-	return row, nil
-}
-
 func (x executor) complete(c *command.Complete) (*Row, Outcome, error) {
 	id := recordID(c.Id)
 	row, err := x.find(id)
@@ -52,7 +42,7 @@ func (x executor) finish(id onced.ID, row *Row, response *command.Response, rete
 		next.Retention = retention
 	}
 	x.noteCompletion(id, row, next, by)
-	if err := x.judge(id, row, next, response); err != nil {
+	if err := x.noteDecline(id, row, next, response); err != nil {
 		return nil, 0, err
 	}
 	if err := x.endSteps(id, row, next.ExpiresAt()); err != nil {

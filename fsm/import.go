@@ -168,7 +168,7 @@ func (x executor) mergeRow(id onced.ID, old, row *Row) (onced.ImportOutcome, err
 
 // responsesDiffer compares two completed rows. From NamedLevel, the headers of the cluster's own response do not count against
 // the row of a table, which rarely stores them.
-func (x executor) responsesDiffer(old, row *Row) bool {
+func (x reader) responsesDiffer(old, row *Row) bool {
 	if old.Imported || !row.AnyFingerprint || x.Meta().FeatureLevel() < NamedLevel {
 		return string(old.Response) != string(row.Response)
 	}
@@ -238,13 +238,6 @@ func normalize(s string) string {
 		normalized = append(normalized, lower(c))
 	}
 	return string(normalized)
-}
-
-// adoptFingerprint gives an imported record the fingerprint of its first retry.
-func (x executor) adoptFingerprint(id onced.ID, row *Row, c *command.Reserve) (*Row, error) {
-	next := *row
-	next.Fingerprint, next.AnyFingerprint = string(c.Fingerprint), false
-	return &next, x.put(id, row, &next)
 }
 
 func (x executor) importValue(id onced.ID, item *command.Item, maxKeys int64) (onced.ImportOutcome, error) {

@@ -11,7 +11,7 @@ import (
 
 // isRestored reports whether a row was last reserved, renewed, or completed before the latest gap. The cluster may then have
 // missed what became of it.
-func (x executor) isRestored(r *Row) bool {
+func (x reader) isRestored(r *Row) bool {
 	heard := max(r.CreatedAt, r.CompletedAt, r.extra().StartedAt, r.LeaseUntil-r.Lease)
 	if n := r.named(); n != nil {
 		heard = max(heard, n.Since)
@@ -58,7 +58,7 @@ func (x executor) eraseImported(id onced.ID, row *Row) error {
 }
 
 // supersedes reports whether the row of an exported item is a later state of the key than old.
-func (x executor) supersedes(id onced.ID, old, row *Row) bool {
+func (x reader) supersedes(id onced.ID, old, row *Row) bool {
 	switch {
 	case old.isMissingStep():
 		return !row.isMissingStep()
@@ -76,7 +76,7 @@ func (x executor) supersedes(id onced.ID, old, row *Row) bool {
 		return true
 	case old.isAheadOf(row):
 		return false
-	case row.hasSteps() && row.named() == nil && row.subject().IsGuarded() && !old.Imported: // See isIdle and paymentOfResume.
+	case row.hasSteps() && row.named() == nil && row.subject().IsGuarded() && !old.Imported: // See isIdle and paymentToCheck.
 		return true
 	}
 	return row.Attempt > old.Attempt || row.isAheadOf(old) || !row.IsErased() && row.Checkpoint != nil && string(row.Checkpoint) != string(old.Checkpoint)

@@ -43,38 +43,61 @@ func (r *Row) mayRunUntil() int64 {
 	return heard + withClockError(d)
 }
 
-// lookupQuietAt returns when the cluster's gap is quiet for a row with a lookup, or 0 if the gap does not concern the row.
-// knownAt is the last time at which the row was known to be complete.
-func (m Meta) lookupQuietAt(r *Row, knownAt int64) int64 {
+// lookupQuietAt returns when the cluster's gap is quiet for a key with a lookup, or 0 if the gap does not concern the key.
+// knownAt is the last time at which its record was known to be complete.
+func (m Meta) lookupQuietAt(timeout, probeAfter, knownAt int64) int64 {
 	if m.Routes == nil || m.Routes.Gap.Cause == "" || knownAt >= int64(m.Routes.Gap.Since) {
 		return 0
 	}
-	return int64(m.Routes.Gap.Since + attemptTime(r.Timeout, r.ProbeAfter))
+	return int64(m.Routes.Gap.Since + attemptTime(timeout, probeAfter))
 }
 
-// askInGap handles a reserve with a lookup for an unused key. next is its new row, and step is as for joinOperation. The
-// outcome is OutcomeDone if the operation can run without a lookup.
-func (x executor) askInGap(id onced.ID, old *Row, next Row, c *command.Reserve, step *Row) (*Row, Outcome, error) {
-	next.Phase, next.LeaseUntil = PhaseFree, x.now
-	next.describe(c)
-	next.GapQuietAt = x.Meta().lookupQuietAt(&next, next.extra().ClearedAt)
-	if next.extra().ClearedAt < x.missedUntil {
-		next.GapQuietAt = x.missedUntil + int64(attemptTime(next.Timeout, next.ProbeAfter))
+// checkGap asks the caller to look an unused key up if its record may have been lost. For gateways, see gap.go.
+func (x executor) checkGap(r *request) (*Row, Outcome, error) {
+	quietAt := x.gapOfKey(r)
+	if quietAt == 0 {
+		return nil, proceed, nil
 	}
-	// The gap lasts for one retention period. For a step, it lasts as long as an operation that began in it, or before.
-	if next.GapQuietAt == 0 || cmp.Or(step, &next).CreatedAt >= next.GapQuietAt+next.Retention {
-		return nil, OutcomeDone, nil
-	}
-	if full, err := x.atQuota(id, old, c); full || err != nil {
+	if full, err := x.atQuota(r); full || err != nil {
 		return nil, OutcomeQuota, err
 	}
-	if old.remembers(x.now) {
-		next.edit().Asked = old.extra().Asked
+	next, err := x.nextRow(r) // It becomes the record if the lookup finds the operation.
+	if err != nil {
+		return nil, 0, err
 	}
-	if outcome := x.turn(&next, c.Owner); outcome != OutcomeAsk {
+	next.Phase, next.LeaseUntil, next.GapQuietAt = PhaseFree, x.now, quietAt
+	next.describe(r.Reserve)
+	if r.row.remembers(x.now) {
+		next.edit().Asked = r.row.extra().Asked
+	}
+	if outcome := x.turn(&next, r.Owner); outcome != OutcomeAsk {
 		return &next, cmp.Or(outcome, OutcomeGap), nil
 	}
-	return x.putQuestion(id, old, next, c.Owner, c.Lookup.ByAccount)
+	return x.putQuestion(r.id, r.row, next, r.Owner, r.Lookup.ByAccount)
+}
+
+// gapOfKey returns when the gap is quiet for the reserve of an unused key with a lookup, or 0 if no gap concerns the reserve.
+func (x reader) gapOfKey(r *request) (quietAt int64) {
+	if r.Lookup == nil || !r.isUnused() {
+		return 0
+	}
+	var clearedAt int64
+	if r.row.remembers(x.now) {
+		clearedAt = r.row.extra().ClearedAt
+	}
+	quietAt = x.Meta().lookupQuietAt(r.TimeoutMs, r.ProbeAfterMs, clearedAt)
+	// The gap lasts for one retention period. For a step, it lasts as long as an operation that began in it, or before.
+	began, retention := x.now, r.RetentionMs
+	if op := r.parent; op != nil {
+		began, retention = op.row.CreatedAt, op.row.Retention
+		if missed := x.Meta().missedUntil(op.row); clearedAt < missed {
+			quietAt = missed + int64(attemptTime(r.TimeoutMs, r.ProbeAfterMs))
+		}
+	}
+	if began >= quietAt+retention {
+		return 0
+	}
+	return quietAt
 }
 
 // askAbout handles a reserve with a lookup for an unknown record.
@@ -95,7 +118,7 @@ func (x executor) askAbout(id onced.ID, row *Row, c *command.Reserve) (*Row, Out
 
 // turn returns OutcomeAsk if the owner may look the row up now, OutcomeLookingUp if someone else is doing so, and 0 during
 // the pause after that.
-func (x executor) turn(row *Row, owner string) Outcome {
+func (x reader) turn(row *Row, owner string) Outcome {
 	switch a := row.extra().Asked; {
 	case a.Token != 0 && (a.Owner == owner || x.now >= a.Until):
 		return OutcomeAsk
@@ -172,7 +195,7 @@ func (x executor) answer(c *command.Answer) (*Row, Outcome, error) {
 	if err != nil || asked.Token == 0 || asked.Token != c.Token || row.named() != nil || row.StateAt(x.now) == onced.StateAbsent && !unused {
 		return nil, OutcomeStaleToken, err
 	}
-	quiet := max(x.Meta().InGap(row).GapQuietAt, x.Meta().lookupQuietAt(row, asked.At))
+	quiet := max(x.Meta().InGap(row).GapQuietAt, x.Meta().lookupQuietAt(row.Timeout, row.ProbeAfter, asked.At))
 	counts := row.mayRunUntil()
 	next := *row
 	a := &next.edit().Asked
@@ -184,7 +207,7 @@ func (x executor) answer(c *command.Answer) (*Row, Outcome, error) {
 	case c.Response != nil && unused:
 		next.Token, next.Owner, next.Attempt = asked.Token, asked.Owner, max(next.Attempt, 1)
 		next = *next.settle(c.Response, x.now)
-		if err := x.judge(id, row, &next, c.Response); err != nil {
+		if err := x.noteDecline(id, row, &next, c.Response); err != nil {
 			return nil, 0, err
 		}
 		next.addAttempt(onced.Attempt{Outcome: onced.AttemptExecuted, SettledBy: onced.ByLookup, SettledAt: onced.Instant(x.now)})
@@ -200,14 +223,14 @@ func (x executor) answer(c *command.Answer) (*Row, Outcome, error) {
 }
 
 // freedByAnswer is like freed, but the next reserve continues the numbers of the attempts.
-func (x executor) freedByAnswer(id onced.ID, row *Row) *Row {
+func (x reader) freedByAnswer(id onced.ID, row *Row) *Row {
 	free := x.freed(id, row, onced.ByLookup)
 	free.Attempt, free.edit().NumberOffset = row.Attempt, row.extra().NumberOffset
 	return free
 }
 
 // leaveToOperator makes a new row unknown until an operator or a lookup that tells accounts apart settles it.
-func (x executor) leaveToOperator(next *Row, asked Asked) {
+func (x reader) leaveToOperator(next *Row, asked Asked) {
 	if next.Phase == PhaseFree {
 		next.Token, next.Owner, next.Attempt = asked.Token, asked.Owner, next.Attempt+1
 	}

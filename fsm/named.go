@@ -109,7 +109,7 @@ func (m Meta) Shown(id onced.ID, row *Row, read func(onced.ID) (*Row, error)) (*
 }
 
 // goesOn reports whether a named operation is running, or will be resumed.
-func (x executor) goesOn(id onced.ID, row *Row) (bool, error) {
+func (x reader) goesOn(id onced.ID, row *Row) (bool, error) {
 	shown, err := x.Meta().Shown(id, row, x.Row)
 	return shown.named().Stopped == "", err
 }
@@ -139,37 +139,36 @@ func (x executor) offer(id onced.ID, row *Row, owner string) (*Row, Outcome, err
 }
 
 // followOffer runs a reserve that has the token of an offer. It never starts an operation that has ended meanwhile.
-func (x executor) followOffer(id onced.ID, c *command.Reserve) (*Row, Outcome, error) {
-	row, err := x.find(id)
-	switch {
-	case err != nil || row.named() == nil || row.named().Name != c.Operation.Name || row.IsErased():
-		return nil, OutcomeStaleToken, err
-	case row.HeldBy(c.Owner):
-		return x.repeatReserve(id, row, c)
-	case row.Extra.Asked.Token != c.Operation.Resume || !row.LeaseExpired(x.now):
+func (x executor) followOffer(r *request) (*Row, Outcome, error) {
+	switch row := r.row; {
+	case r.isUnused() || row.named() == nil || row.named().Name != r.Operation.Name || row.IsErased():
+		return nil, OutcomeStaleToken, nil
+	case row.HeldBy(r.Owner):
+		return x.repeatReserve(r)
+	case row.Extra.Asked.Token != r.Operation.Resume || !row.LeaseExpired(x.now):
 		return nil, OutcomeStaleToken, nil
 	}
-	return x.resume(id, row, c)
+	return x.resume(r)
 }
 
 // resume starts the next attempt of a named operation without a holder. It has kept its guards, so it passes none.
-func (x executor) resume(id onced.ID, row *Row, c *command.Reserve) (*Row, Outcome, error) {
-	next := *row
+func (x executor) resume(r *request) (*Row, Outcome, error) {
+	row, next := r.row, *r.row
 	n := next.editNamed()
 	if n.Stopped = x.Meta().stopReason(row); n.Stopped != "" {
 		return &next, OutcomeUnknown, nil
 	}
 	n.Crashes, n.DueAt, n.Resumed, n.Wanted = row.Crashes(x.now), 0, true, false
-	if n.Offered = c.Operation.Resume != 0; !n.Offered { // The retries of a caller must not make the pauses longer.
+	if n.Offered = r.Operation.Resume != 0; !n.Offered { // The retries of a caller must not make the pauses longer.
 		n.Errors = 0
 	}
 	next.ReportedUnknownAt, next.UnknownReason = 0, ""
-	x.noteTakeover(id, row, &next, false)
-	return x.grant(id, row, next, c, nil)
+	x.noteTakeover(r.id, row, &next, false)
+	return x.grant(r, next, nil)
 }
 
 // planResume decides how a new row goes on, whose holder has just reported the end of its attempt.
-func (x executor) planResume(id onced.ID, op *Row, stop bool) error {
+func (x reader) planResume(id onced.ID, op *Row, stop bool) error {
 	n := op.editNamed()
 	n.DueAt, n.Errors = x.now+growingPause(n.Errors), n.Errors+1
 	if stop {
@@ -211,12 +210,12 @@ func (x executor) noteWaiter(id onced.ID, row *Row) {
 	}
 }
 
-// wakeObstacle tells a named operation that it blocks the key of a reserve.
-func (x executor) wakeObstacle(m member) {
+// wakeObstacle tells a named operation that it blocks the key of a reserve. paying is as for refuse.
+func (x executor) wakeObstacle(m member, paying onced.ID) {
 	next, s := *m.row, m.row.subject()
 	n := next.editNamed()
 	n.wake(x.now)
-	n.Replaced = n.Replaced || x.payment != nil && s.HasOrder() && x.payment.guard == GuardID("", s, s.Pays.Guard())
+	n.Replaced = n.Replaced || s.HasOrder() && paying == orderGuardID(s)
 	if *n != *m.row.named() {
 		x.PutRow(m.id, m.row, &next)
 	}
@@ -229,7 +228,7 @@ func (x executor) wakeAfterStep(id onced.ID, old, row *Row) error {
 	if step == nil || old.StateAt(x.now) != onced.StateUnknown || row.StateAt(x.now) == onced.StateUnknown {
 		return nil
 	}
-	opID := onced.ID{Tenant: id.Tenant, Scope: step.Scope, Key: step.Key}
+	opID := operationID(id, step)
 	op, err := x.find(opID)
 	if op.named() != nil && op.named().Stopped == onced.StoppedByStep {
 		next := *op

@@ -9,7 +9,7 @@ import (
 
 // findExpected returns the record for an operator's command. The outcome is OutcomeDone if the
 // record still has the expected token (spec §3.9).
-func (x executor) findExpected(id onced.ID, token uint64) (*Row, Outcome, error) {
+func (x reader) findExpected(id onced.ID, token uint64) (*Row, Outcome, error) {
 	row, err := x.find(id)
 	switch {
 	case err != nil:

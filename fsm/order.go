@@ -4,202 +4,130 @@ import (
 	"cmp"
 
 	"github.com/onced/onced"
-	"github.com/onced/onced/fsm/command"
 )
 
-// This file implements spec §3.19: what the answer about an order proves. orderrow.go decides who may ask.
+// This file leads the reserve of a payment through spec §3.19. orderquestion.go decides who may ask about the order, and
+// orderanswer.go has the rules for what an answer proves. The step that pays for a named operation follows paystep.go instead.
 
 // OrderLevel is the feature level from which rows have orders.
 const OrderLevel = 9
 
-// payment is the order of a reserve.
+// payment is the order of a reserve, and what the caller's service has said about it.
 type payment struct {
-	subject *onced.Subject
-	guard   onced.ID
-	status  onced.OrderStatus // "" unless the reserve has an answer that counts
+	guard   onced.ID          // its members are the records of the order
+	proof   bool              // see onced.Payment
+	answer  onced.OrderStatus // "" unless the reserve has an answer that counts
 	askedAt int64
 	quietAt int64 // when no attempt from before a gap can be running anymore, or 0
 }
 
-// reservePayment is reserveKey for an operation that pays an order.
-func (x executor) reservePayment(id onced.ID, c *command.Reserve) (*Row, Outcome, error) {
-	s, meta := subjectOf(c.Subject), x.Meta()
-	p := &payment{subject: s, guard: GuardID(id.Tenant, s, s.Pays.Guard())}
-	p.quietAt = meta.lookupQuietAt(&Row{Timeout: c.TimeoutMs, ProbeAfter: c.ProbeAfterMs}, 0)
-	if route := meta.Routes.find(c.RouteDigest); route != nil {
-		p.quietAt = max(p.quietAt, int64(route.Gap.QuietAt))
+// order returns the guard of the order, or noID if p is nil.
+func (p *payment) order() onced.ID {
+	if p == nil {
+		return noID
 	}
-	x.payment = p
-	if c.ObserveGuards { // Without an answer, only the records count.
-		p.status, p.askedAt = cmp.Or(onced.OrderStatus(c.Pays.Status), onced.OrderUnpaid), x.now
-	} else if err := x.takeAnswer(id, c.Pays); err != nil {
+	return p.guard
+}
+
+// checkOrder gives a payment the question about its order. If the reserve has the answer, it applies that to the records of
+// the order, even if the attempt is then refused.
+func (x executor) checkOrder(r *request) (*Row, Outcome, error) {
+	if r.parent != nil && r.Pays != nil {
+		return x.checkPayingStep(r)
+	}
+	p, err := x.paymentToCheck(r)
+	if err != nil || p == nil || r.ObserveGuards {
+		return nil, proceed, err
+	}
+	except := r.id
+	if r.dependsOnOrder() {
+		except = noID
+	}
+	v, err := x.judgeOrder(p, except)
+	switch {
+	case err != nil:
+		return nil, 0, err
+	case p.answer == "" && v.outcome == OutcomeGuardRunning: // No answer would help.
+		return x.refuseOrder(r, v.obstacle)
+	case p.answer == "":
+		return x.askAboutOrder(r)
+	}
+	if err := cmp.Or(x.applyAnswer(p.answer, v.changed), x.storeRefusal(r, v.outcome), x.load(r)); err != nil {
 		return nil, 0, err
 	}
-	return x.reserveKey(id, c, nil)
+	if v.outcome != proceed {
+		return x.refuseOrder(r, v.obstacle)
+	}
+	return x.checkAfterAnswer(r)
 }
 
-// asksAboutOrder reports whether an attempt of the reserve needs passOrder.
-func (x executor) asksAboutOrder(c *command.Reserve) bool {
-	return x.payment != nil && !c.ObserveGuards
+// checkAfterAnswer makes the checks that depend on which records the answer has freed. They can include the key's own.
+func (x executor) checkAfterAnswer(r *request) (*Row, Outcome, error) {
+	switch {
+	case r.dependsOnOrder(): // Its record is still unknown, because this order does not count it.
+		return x.Meta().InGap(r.row), OutcomeUnknown, nil
+	case r.isUnused() && r.Takeover != 0: // Its record was idle, and has been deleted.
+		return nil, OutcomeStaleToken, nil
+	}
+	switch o, err := x.findObstacle(r, noID); {
+	case err != nil:
+		return nil, 0, err
+	case o.outcome != proceed:
+		return x.refuse(o, noID), o.outcome, nil
+	}
+	return x.checkGap(r)
 }
 
-// paymentOfResume returns nil if an operation with steps continues without a question, because it may have paid the order itself.
-func (x executor) paymentOfResume(id onced.ID, op *Row) (*payment, error) {
-	if x.payment == nil {
-		return nil, nil
+// dependsOnOrder reports whether the key's own record is unknown, and only the answer about its order can let it run again. A
+// lookup by key would come first.
+func (r *request) dependsOnOrder() bool {
+	if r.payment == nil || r.ObserveGuards || r.state != onced.StateUnknown {
+		return false
 	}
-	idle, err := x.isIdle(id, op)
-	if op.Imported && !op.Extra.Standing.RanOutsideSteps { // It blocks other keys in any case, but its export says what it has done.
-		var ran bool
-		ran, err = x.hasStepWithEffect(id, op)
-		idle = !ran
+	hasLookupByKey := r.Lookup != nil || r.Pays.Probes || r.Takeover != 0
+	return !hasLookupByKey && !r.row.hasSteps() && r.row.subject().HasOrder()
+}
+
+// paymentToCheck returns the payment of a reserve, or nil if it has none. It also returns nil for an operation whose steps may
+// have paid the order, because that continues without a question.
+func (x reader) paymentToCheck(r *request) (*payment, error) {
+	op := r.row
+	if r.payment == nil || r.isUnused() || !op.hasSteps() {
+		return r.payment, nil
 	}
-	if !idle || err != nil {
+	if op.Imported && !op.Extra.Standing.RanOutsideSteps { // It is never idle, but its export says what it has done.
+		if ran, err := x.hasStepWithEffect(r.id, op); ran || err != nil {
+			return nil, err
+		}
+	} else if idle, err := x.isIdle(r.id, op); !idle || err != nil {
 		return nil, err
 	}
-	return x.payment, nil
+	return r.payment, nil
 }
 
-// passOrder returns a question, a refusal, or the result of the reserve after its answer has been applied. unknown is the key's
-// own row if the answer has to settle that first, and otherwise nil.
-func (x executor) passOrder(id onced.ID, unknown *Row, c *command.Reserve) (*Row, Outcome, error) {
-	except := id
-	if unknown != nil {
-		except = onced.ID{}
-	}
-	v, err := x.judgeOrder(except)
-	if err != nil {
-		return nil, 0, err
-	}
-	if x.payment.status == "" && v.outcome != OutcomeGuardRunning {
-		question, outcome, err := x.askAboutOrder(id, c)
-		if outcome != OutcomeGuardRunning || err != nil {
-			return question, outcome, err
-		}
-		v.row, v.outcome = question, outcome
-	} else if err := cmp.Or(x.applyAnswer(v.settled), x.noteWait(v.outcome, c)); err != nil {
-		return nil, 0, err
-	}
-	if v.outcome == 0 {
-		x.payment = nil
-		return x.reserveKey(id, c, nil)
-	}
-	if unknown != nil {
-		if unknown, err = x.find(id); err != nil {
-			return nil, 0, err
-		}
-	}
-	return x.refuseOrder(v.obstacle, unknown)
-}
-
-// verdict is what follows from an answer. Its outcome is 0 if the attempt may run.
-type verdict struct {
-	obstacle
-	settled []member // the records that the answer changes
-}
-
-// judgeOrder compares the answer with the records of the order, except for one. It changes nothing.
-func (x executor) judgeOrder(except onced.ID) (v verdict, _ error) {
-	p := x.payment
-	members, err := x.members(p.guard, except)
-	switch {
-	case p.status == onced.OrderPaid:
-		v.outcome = OutcomeOrderPaid
-	case p.status != onced.OrderUnpaid && p.status != onced.OrderFailed:
-		v.outcome = OutcomeOrderPending
-	case p.askedAt < p.quietAt:
-		v.outcome = OutcomeOrderGap
-	}
-	isPayable := v.outcome == 0
-	for _, m := range members {
-		switch refusal := m.refusal(x.now, true); {
-		case refusal == 0:
-		case refusal == OutcomeGuardRunning:
-			return verdict{obstacle: obstacle{member: m, outcome: refusal}}, nil
-		case v.outcome == OutcomeOrderPaid && m.row.followsOrder(), isPayable && p.disproves(x.Meta().InGap(m.row)):
-			v.settled = append(v.settled, m)
-		case isPayable && refusal == OutcomeGuardDone:
-			v.member, v.outcome = m, OutcomeOrderDisagrees
-		case v.outcome == 0:
-			v.member, v.outcome = m, refusal
-		}
-	}
-	return v, err
-}
-
-// followsOrder reports whether the row is open, and an answer about its order can settle it. An import need not say whether
-// an operation has steps.
-func (r *Row) followsOrder() bool {
-	return r.IsOpen() && r.subject().HasOrder() && !r.Extra.Resumable && !r.Imported && !r.IsErased()
-}
-
-// hasProof reports whether the lookup can see every payment of the row. If only the reserve declares that, the operation of the
-// row may not have recorded its intent.
-func (p *payment) hasProof(r *Row) bool { return p.subject.Pays.Proof && r.subject().Pays.Proof }
-
-// disproves reports whether the answer unpaid or failed shows that no payment of the row stands, or ever will.
-func (p *payment) disproves(r *Row) bool {
-	if r.Settled() {
-		return p.hasProof(r) && p.status == onced.OrderFailed && (!r.Extra.Standing.OrderPaid || p.askedAt >= r.LeaseUntil)
-	}
-	return p.hasProof(r) && r.followsOrder() && p.askedAt >= max(r.mayRunUntil(), r.GapQuietAt)
-}
-
-// paidResponse stands for the response of a record that the answer paid has completed. No reserve returns it.
-var paidResponse = &command.Response{
-	Status: 409, BodyOmitted: true, Headers: []*command.Header{{Name: []byte(onced.OutcomeHeader), Value: []byte(onced.OutcomeExecuted)}},
-}
-
-// applyAnswer changes the records of verdict.settled.
-func (x executor) applyAnswer(settled []member) error {
-	for _, m := range settled {
-		row, err := x.Row(m.id) // The change of another member can have replaced it.
-		if err != nil {
-			return err
-		}
-		next := new(*row)
-		switch {
-		case x.payment.status == onced.OrderPaid:
-			next = row.settle(paidResponse, x.now)
-			next.Extra.Standing.OrderPaid, next.LeaseUntil = true, row.mayRunUntil() // If someone else has paid, it can still charge.
-			x.noteCompletion(m.id, row, next, onced.ByLookup)
-		case row.Extra.Standing.OrderPaid: // It keeps that status, because it has no response to replay.
-			next.edit().Standing.Declined = true
-		case row.Settled():
-			next.edit().Standing.OrderFailed = true
-		default:
-			next = x.freedByAnswer(m.id, row)
-		}
-		if err := x.put(m.id, row, next); err != nil {
-			return err
-		}
-	}
-	return nil
-}
-
-// refuseOrder returns the result for the obstacle of a verdict. unknown is the key's own row if that is still unknown.
-func (x executor) refuseOrder(o obstacle, unknown *Row) (*Row, Outcome, error) {
+// refuseOrder returns the result of a payment that its order does not let run. Outcome describes its rows.
+func (x executor) refuseOrder(r *request, o obstacle) (*Row, Outcome, error) {
+	p := r.payment
 	switch {
 	case o.outcome == OutcomeOrderPaid:
 		return nil, o.outcome, nil
 	case o.outcome == OutcomeOrderDisagrees:
-		return newGuardRow(x.payment.guard, o.id).encoded, o.outcome, nil
-	case unknown != nil:
-		return x.withAdvice(*x.Meta().InGap(unknown), o), OutcomeUnknown, nil
+		return newGuardRow(p.guard, o.id).encoded, o.outcome, nil
+	case r.dependsOnOrder(): // The other refusals would say that the key is unused.
+		return p.withAdvice(*x.Meta().InGap(r.row), o, x.now), OutcomeUnknown, nil
 	case o.outcome == OutcomeOrderPending || o.outcome == OutcomeOrderGap:
-		return &Row{Phase: PhaseFree, GapQuietAt: x.payment.quietAt, Extra: &Extra{}}, o.outcome, nil
+		return &Row{Phase: PhaseFree, GapQuietAt: p.quietAt, Extra: &Extra{}}, o.outcome, nil
 	}
 	o.guard.Label = "order"
-	shown, outcome, err := x.refuse(o)
-	return x.withAdvice(*shown, o), outcome, err
+	return p.withAdvice(*x.refuse(o, p.guard), o, x.now), o.outcome, nil
 }
 
 // withAdvice returns the row of a refusal. Unless the obstacle needs a person, its adviceLeft begins again, because each
 // retry causes a lookup that can settle it.
-func (x executor) withAdvice(shown Row, o obstacle) *Row {
-	if o.outcome != OutcomeGuardUnknown || o.row.followsOrder() && x.payment.hasProof(o.row) {
+func (p *payment) withAdvice(shown Row, o obstacle, now int64) *Row {
+	if o.outcome != OutcomeGuardUnknown || o.row.followsOrder() && p.hasProof(o.row) {
 		e := shown.edit()
-		e.Lookup, e.Asked = nil, Asked{Count: 1, FirstAt: x.now}
+		e.Lookup, e.Asked = nil, Asked{Count: 1, FirstAt: now}
 	}
 	return &shown
 }
@@ -213,35 +141,4 @@ func (o Outcome) ofGuard() Outcome {
 		return OutcomeGuardRunning
 	}
 	return o
-}
-
-// undidSteps reports whether a decline frees the order of an operation, although its steps had an effect.
-func (r *Row) undidSteps(decline *command.Response) bool {
-	if !r.subject().HasOrder() || !r.Extra.Resumable || r.EarlierMayHaveRun && !r.hasSteps() || r.Extra.Standing.RanOutsideSteps {
-		return false
-	}
-	_, isExplicit := statusAndMark(decline).Mark()
-	return isExplicit || r.subject().Pays.Proof
-}
-
-// awaitsResponse reports whether the answer paid has completed a row whose holder may only have been slow.
-func (r *Row) awaitsResponse(now int64) bool {
-	return r.extra().Standing.OrderPaid && r.isCounted() && r.StateAt(now) == onced.StateCompleted
-}
-
-// storeLateResponse gives such a row its real response. No node has replayed the other one.
-func (x executor) storeLateResponse(id onced.ID, row *Row, response *command.Response) (*Row, Outcome, error) {
-	next := row.settle(response, x.now)
-	return next, OutcomeDone, x.put(id, row, next)
-}
-
-// orderStatus returns onced.Record.OrderStatus.
-func (r *Row) orderStatus() onced.OrderStatus {
-	switch s := r.extra().Standing; {
-	case s.OrderFailed:
-		return onced.OrderFailed
-	case s.OrderPaid:
-		return onced.OrderPaid
-	}
-	return ""
 }

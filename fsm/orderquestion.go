@@ -4,40 +4,49 @@ import (
 	"cmp"
 
 	"github.com/onced/onced"
-	"github.com/onced/onced/fsm/command"
 )
 
 // This file decides who may ask about an order, and which answer counts (spec §3.19).
 
 // askAboutOrder gives the order to a reserve, unless another one has it. If an owner repeats its call, it keeps its question.
-func (x executor) askAboutOrder(id onced.ID, c *command.Reserve) (*Row, Outcome, error) {
-	order, err := x.readOrder(x.payment.guard)
+func (x executor) askAboutOrder(r *request) (*Row, Outcome, error) {
+	order, err := x.readOrder(r.payment.guard)
 	q := &order.question
 	switch {
 	case err != nil:
 		return nil, 0, err
 	case !q.isOpen(x.now):
-		*q = orderQuestion{key: id, owner: c.Owner, askedAt: x.now}
+		*q = orderQuestion{key: r.id, owner: r.Owner, askedAt: x.now}
 		if q.token, err = x.nextToken(); err != nil {
 			return nil, 0, err
 		}
-	case q.key != id:
-		return order.encoded, OutcomeGuardRunning, nil
-	case q.owner != c.Owner:
+	case q.key != r.id:
+		return x.refuseOrder(r, obstacle{member: member{row: order.encoded}, outcome: OutcomeGuardRunning})
+	case q.owner != r.Owner:
 		return nil, OutcomeLookingUp, nil
 	}
-	q.route, q.timeout, q.endsAt = c.Route, c.TimeoutMs, x.now+lookupTime(c.TimeoutMs)+answerTime
+	q.route, q.timeout, q.endsAt = r.Route, r.TimeoutMs, x.now+lookupTime(r.TimeoutMs)+answerTime
 	return x.putOrder(order), OutcomeAskOrder, nil
 }
 
-// takeAnswer ends the question of a reserve, and gives its answer to x.payment. It ignores the answer to any other question.
-func (x executor) takeAnswer(id onced.ID, c *command.Payment) error {
-	order, err := x.readOrder(x.payment.guard)
-	if q := order.question; q.isOpen(x.now) && q.token == c.Token && q.key == id {
-		x.payment.status, x.payment.askedAt = onced.OrderStatus(c.Status), q.askedAt
+// takeAnswer returns the payment of a reserve. If the reserve answers the open question about its order, that ends, whatever
+// becomes of the reserve. The answer to any other question does not count.
+func (x executor) takeAnswer(r *request) (*payment, error) {
+	s, answer := r.guards.subject, onced.OrderStatus(r.Pays.Status)
+	p := &payment{guard: r.guards.orderOf(s), proof: s.Pays.Proof, quietAt: x.Meta().lookupQuietAt(r.TimeoutMs, r.ProbeAfterMs, 0)}
+	if route := x.routeOf(r); route != nil {
+		p.quietAt = max(p.quietAt, int64(route.Gap.QuietAt))
+	}
+	if r.ObserveGuards { // It needs no question. Without an answer, only the records count.
+		p.answer, p.askedAt = cmp.Or(answer, onced.OrderUnpaid), x.now
+		return p, nil
+	}
+	order, err := x.readOrder(p.guard)
+	if q := order.question; q.isOpen(x.now) && q.token == r.Pays.Token && q.key == r.id {
+		p.answer, p.askedAt = answer, q.askedAt
 		x.endQuestion(order)
 	}
-	return err
+	return p, err
 }
 
 func (x executor) endQuestion(order orderRow) {
@@ -48,22 +57,23 @@ func (x executor) endQuestion(order orderRow) {
 
 // outdateQuestion ends the question about the order of a record before row replaces old. Either can be nil. A late holder
 // can have charged after the lookup has read the order.
-func (x executor) outdateQuestion(old, row *Row) error {
+func (x executor) outdateQuestion(old, row *Row, known guardSet) error {
 	s := cmp.Or(row.Labeled(), old.Labeled())
 	if !s.HasOrder() || row == nil && old.StateAt(x.now) == onced.StateAbsent || row != nil && row.Phase == PhaseTombstone {
 		return nil // An expiration never changes the outcome of another command.
 	}
-	order, err := x.readOrder(GuardID("", s, s.Pays.Guard()))
+	order, err := x.readOrder(known.orderOf(s))
 	if order.question.isOpen(x.now) {
 		x.endQuestion(order)
 	}
 	return err
 }
 
-// noteWait keeps the row of the order if its answer has caused a refusal that no record explains, and otherwise deletes it.
-func (x executor) noteWait(outcome Outcome, c *command.Reserve) error {
-	p := x.payment
-	if p.status == "" || p.status == onced.OrderDenied {
+// storeRefusal updates the row of an order after an answer. Operators must learn of an order that stays pending, or whose lookup
+// contradicts a stored success, so the row keeps these refusals. After any other outcome, it is deleted.
+func (x executor) storeRefusal(r *request, outcome Outcome) error {
+	p := r.payment
+	if p.answer == onced.OrderDenied { // This answer is about the caller, not about the order.
 		return nil
 	}
 	order, err := x.readOrder(p.guard)
@@ -75,15 +85,10 @@ func (x executor) noteWait(outcome Outcome, c *command.Reserve) error {
 		return nil
 	}
 	was := order.refused
-	order.refused = refusedPayment{key: recordID(c.Id), subject: p.subject, answer: p.status, firstAt: x.now, lastAt: x.now, retention: c.RetentionMs}
-	if was.answer != "" && isDue(was.answer) == isDue(p.status) { // A wait and a disagreement are separate incidents.
+	order.refused = refusedPayment{key: r.id, subject: r.guards.subject, answer: p.answer, firstAt: x.now, lastAt: x.now, retention: r.RetentionMs}
+	if was.answer != "" && isDue(was.answer) == isDue(p.answer) { // A wait and a disagreement are separate incidents.
 		order.refused.firstAt = was.firstAt
 	}
 	x.putOrder(order)
 	return nil
-}
-
-// isDue reports whether an answer says that the order still has to be paid.
-func isDue(answer onced.OrderStatus) bool {
-	return answer == onced.OrderUnpaid || answer == onced.OrderFailed
 }

@@ -46,7 +46,7 @@ type refusedPayment struct {
 const OrderScope = "\x7forder"
 
 // OrderID returns the ID of the row for the order of a subject. Its key begins with the LabelPrefix of the order.
-func OrderID(s *onced.Subject) onced.ID { return orderID(GuardID("", s, s.Pays.Guard())) }
+func OrderID(s *onced.Subject) onced.ID { return orderID(orderGuardID(s)) }
 
 func orderID(guard onced.ID) onced.ID {
 	guard.Scope = OrderScope
@@ -54,7 +54,7 @@ func orderID(guard onced.ID) onced.ID {
 }
 
 // readOrder returns the row for the order that has this guard.
-func (x executor) readOrder(guard onced.ID) (o orderRow, err error) {
+func (x reader) readOrder(guard onced.ID) (o orderRow, err error) {
 	o.id = orderID(guard)
 	if o.encoded, err = x.Row(o.id); o.encoded != nil {
 		o.question = decodeQuestion(o.encoded)

@@ -12,46 +12,44 @@ import (
 // defaultPayWithin is the default of onced.Payment.Within, in milliseconds.
 const defaultPayWithin = 3_600_000
 
-// passPayment returns OutcomeDone if such a step may start. It changes nothing.
-//
-// The operation holds its order, so its question needs no row. It has the token of the attempt.
-func (x executor) passPayment(tenant string, step *Row, c *command.Reserve) (*Row, Outcome, error) {
-	id := onced.ID{Tenant: tenant, Scope: c.Step.Scope, Key: onced.Key(c.Step.Key)}
-	op, err := x.find(id)
+// checkPayingStep is checkOrder for such a step. Its operation holds the order, so its question needs no row, and has the token
+// of the operation's attempt.
+func (x reader) checkPayingStep(r *request) (*Row, Outcome, error) {
+	id, op := r.parent.id, r.parent.row
 	n := op.named()
-	if err != nil || n == nil || !op.subject().HasOrder() || step.EarlierMayHaveRun {
-		return nil, OutcomeNoPayment, err
+	if n == nil || !op.subject().HasOrder() || r.earlierMayHaveRun() {
+		return nil, OutcomeNoPayment, nil
 	}
-	if n.Payment != "" && n.Payment != c.Step.Name { // The lookup of the order could find that payment.
+	if n.Payment != "" && n.Payment != r.Step.Name { // The lookup of the order could find that payment.
 		if first, err := x.find(op.stepID(id, n.Payment)); err != nil || first != nil && !first.Extra.declined() {
 			return nil, OutcomeNoPayment, err
 		}
 	}
-	switch status := onced.OrderStatus(c.Pays.Status); {
+	switch answer := onced.OrderStatus(r.Pays.Status); {
 	case n.Canceled != 0:
 		return nil, n.Canceled, nil
 	case !n.Resumed && !op.LeaseExpired(x.now):
-		return nil, OutcomeDone, nil
+		return nil, proceed, nil
 	case n.Replaced:
 		return nil, OutcomeCanceledForKey, nil
-	case x.now >= op.CreatedAt+c.Pays.WithinMs:
+	case x.now >= op.CreatedAt+r.Pays.WithinMs:
 		return nil, OutcomeCanceledByAge, nil
-	case c.Pays.Token != op.Token:
+	case r.Pays.Token != op.Token:
 		return &Row{Phase: PhaseFree, Timeout: op.Timeout, Extra: &Extra{Asked: Asked{Token: op.Token}}}, OutcomeAskOrder, nil
-	case status == onced.OrderPaid:
+	case answer == onced.OrderPaid:
 		return nil, OutcomeCanceledAsPaid, nil
-	case status != onced.OrderUnpaid && status != onced.OrderFailed:
+	case !isDue(answer):
 		return nil, OutcomeOrderPending, nil
 	}
 	// An import or an observed request can have joined the order meanwhile.
-	others, err := x.members(GuardID(tenant, op.subject(), op.subject().Pays.Guard()), id)
+	others, err := x.members(orderGuardID(op.subject()), id)
 	switch {
 	case slices.ContainsFunc(others, func(m member) bool { return m.row.Settled() }):
 		return nil, OutcomeCanceledAsPaid, nil
 	case len(others) > 0:
 		return nil, OutcomeOrderPending, nil
 	}
-	return nil, OutcomeDone, err
+	return nil, proceed, err
 }
 
 // cancelReasons explains the outcomes that cancel a payment, in words for the caller's customers.
@@ -72,7 +70,7 @@ func (n *Named) noteStep(c *command.Reserve, outcome Outcome, isNew bool) {
 	if cancelReasons[outcome] != "" {
 		n.Canceled = outcome
 	}
-	if c.Pays != nil && (outcome != OutcomeAsk || n.Payment == "") { // During a gap, the question precedes passPayment.
+	if c.Pays != nil && (outcome != OutcomeAsk || n.Payment == "") { // During a gap, the question precedes checkPayingStep.
 		n.Payment = c.Step.Name
 	}
 }

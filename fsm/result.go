@@ -9,7 +9,7 @@ import (
 // Result is the result of a command.
 type Result struct {
 	Outcome Outcome
-	Row     *Row   // the record after the command; nil = there is none
+	Row     *Row   // the record after the command, unless the Outcome says otherwise; nil = there is none
 	Now     int64  // the time at which the command ran
 	Values  []byte // the results of a WriteValues or an Import; see ValueResults and ImportResult
 }
@@ -26,7 +26,7 @@ const (
 	OutcomeAsk      Outcome = 5 // the caller must look the operation up, and the row has the question
 	OutcomeAskOrder Outcome = 6 // likewise, for the order of a payment
 
-	// Refusals. The record does not change.
+	// Refusals. The package comment lists the few changes that a refused command can make.
 	OutcomeInProgress       Outcome = 10
 	OutcomeConflict         Outcome = 11
 	OutcomeUnknown          Outcome = 12
@@ -57,9 +57,9 @@ const (
 	OutcomeBlocksNothing Outcome = 35 // no guard counts the record, so there is nothing to allow
 
 	// Refusals of an order.
-	OutcomeOrderPaid      Outcome = 36
+	OutcomeOrderPaid      Outcome = 36 // the answer is paid, or has completed the key earlier
 	OutcomeOrderDisagrees Outcome = 37 // the only member of Result.Row is a stored success that the answer contradicts
-	OutcomeOrderPending   Outcome = 38
+	OutcomeOrderPending   Outcome = 38 // the answer is pending, unknown, or denied
 	OutcomeOrderGap       Outcome = 39 // the question was asked before the GapQuietAt of Result.Row
 
 	// Refusals for named operations. The first three are stored in Named.Canceled.

@@ -275,24 +275,29 @@ func (e *routeEditor) accept(digest string) bool {
 	return true
 }
 
-// checkRoute returns the route of a reserve, or nil if it has none. The outcome is OutcomeDone unless the settings of
-// its gateway could hide live keys.
-func (x executor) checkRoute(c *command.Reserve) (*onced.RouteState, Outcome) {
-	meta := x.Meta()
-	switch {
+// checkRoute refuses a reserve if the settings of its gateway could hide live keys.
+func (x reader) checkRoute(r *request) (*Row, Outcome, error) {
+	switch meta := x.Meta(); {
 	case meta.FeatureLevel() < RouteLevel:
-	case c.RouteDigest != "":
-		if s := meta.Routes.find(c.RouteDigest); s != nil && s.Status == onced.RouteActive {
-			return s, OutcomeDone
+	case r.RouteDigest != "":
+		if s := meta.Routes.find(r.RouteDigest); s == nil || s.Status != onced.RouteActive {
+			return nil, OutcomeRouteChanged, nil
 		}
-		return nil, OutcomeRouteChanged
-	case meta.Routes != nil && isFromGateway(c) && slices.ContainsFunc(meta.Routes.List, func(s onced.RouteState) bool {
-		old := func(d string) bool { return meta.Routes.find(d) != nil && meta.Routes.find(d).Match == c.Route }
-		return s.Status == onced.RouteActive && s.AcceptedAt != 0 && (s.Match == c.Route || slices.ContainsFunc(s.Replaces, old))
+	case meta.Routes != nil && isFromGateway(r.Reserve) && slices.ContainsFunc(meta.Routes.List, func(s onced.RouteState) bool {
+		old := func(d string) bool { return meta.Routes.find(d) != nil && meta.Routes.find(d).Match == r.Route }
+		return s.Status == onced.RouteActive && s.AcceptedAt != 0 && (s.Match == r.Route || slices.ContainsFunc(s.Replaces, old))
 	}):
-		return nil, OutcomeOldGateway
+		return nil, OutcomeOldGateway, nil
 	}
-	return nil, OutcomeDone
+	return nil, proceed, nil
+}
+
+// routeOf returns the route of a reserve, or nil if it has none.
+func (x reader) routeOf(r *request) *onced.RouteState {
+	if r.RouteDigest == "" || x.Meta().FeatureLevel() < RouteLevel {
+		return nil
+	}
+	return x.Meta().Routes.find(r.RouteDigest)
 }
 
 // isFromGateway recognizes the reserves of gateways that send no digest. Middleware sends the path of a request, not its
@@ -333,7 +338,7 @@ func (x executor) keepLive(row *Row) {
 
 // conflict returns the outcome of a reserve whose fingerprint differs from that of row. If the row is older than a change
 // of the route or a gap, or may have replaced a lost one, the request may be a correct retry. route can be nil.
-func (x executor) conflict(row *Row, route *onced.RouteState) Outcome {
+func (x reader) conflict(row *Row, route *onced.RouteState) Outcome {
 	switch {
 	case route == nil && row.GapQuietAt != 0 && row.Extra != nil && row.Digest == "":
 		return OutcomeOlderConflict

@@ -10,8 +10,11 @@ import (
 	"github.com/onced/onced/fsm/command"
 )
 
-// Row is a record as the table stores it. All times and durations are in milliseconds. A Row in a
+// Row is the record of a key or a step, as the table stores it. All times and durations are in milliseconds. A Row in a
 // table is never modified, only replaced.
+//
+// A Row is also the encoding of a guardRow, an orderRow, or a nameRow. These have PhaseFree and a scope that no request can
+// name. Their rules use those types instead of the fields below.
 type Row struct {
 	Phase       Phase
 	Fingerprint string
@@ -29,7 +32,7 @@ type Row struct {
 	Tombstone int64
 
 	CreatedAt   int64
-	LeaseUntil  int64
+	LeaseUntil  int64 // in PhaseFree, the start of the retention
 	CompletedAt int64 // set once the record is settled
 
 	// ReportedUnknownAt is when the holder reported the outcome of this attempt as unknown, or 0.
@@ -70,7 +73,7 @@ const (
 	PhaseUnknown   Phase = 2 // The holder reported an unknown outcome, and the policy is Hold.
 	PhaseCompleted Phase = 3 // The response is stored. Retention may have ended.
 	PhaseTombstone Phase = 4 // Retention has ended, and the response is deleted.
-	PhaseFree      Phase = 5 // The key is unused. The row has its earlier attempts, a question during a gap, or a guard.
+	PhaseFree      Phase = 5 // The key is unused. The row has its earlier attempts, or a question during a gap.
 )
 
 // StateAt returns the record's state at the given time. r can be nil.

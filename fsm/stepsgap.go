@@ -4,32 +4,28 @@ import (
 	"cmp"
 
 	"github.com/onced/onced"
-	"github.com/onced/onced/fsm/command"
 	"github.com/onced/onced/internal/stored"
 )
 
 // This file protects the steps without a lookup during a gap (spec §3.14).
 
-// holdLostStep makes an unused step unknown if its operation is known to have run before a gap. It returns the new row, or
-// nil.
-func (x executor) holdLostStep(id onced.ID, c *command.Reserve, step *Row, opID onced.ID, op *Row) (*Row, error) {
-	ran, err := x.ranBeforeGap(opID, op)
-	if !ran {
-		return nil, err
+// holdLostStep makes an unused step with the policy Hold and no lookup unknown, if its operation is known to have run before a gap.
+func (x executor) holdLostStep(r *request) (held bool, _ error) {
+	if r.Lookup != nil || r.Retry {
+		return false, nil
 	}
-	old, err := x.Row(id)
-	if err != nil || old.remembers(x.now) && old.Extra.ClearedAt >= cmp.Or(x.missedUntil, x.Meta().gapSince()) {
-		return nil, err
+	ran, err := x.ranBeforeGap(r.parent.id, r.parent.row)
+	if !ran || r.row.remembers(x.now) && r.row.Extra.ClearedAt >= cmp.Or(x.Meta().missedUntil(r.parent.row), x.Meta().gapSince()) {
+		return false, err
 	}
-	next := newRow(c, x.now)
-	next.inherit(old, x.now)
-	next.joinOperation(step)
+	next := newRow(r, x.now)
+	r.parent.adopt(&next, r.Step)
 	next.Phase, next.Attempt, next.UnknownReason = PhaseUnknown, next.Attempt+1, stored.LostStep
 	next.LeaseUntil, next.ReportedUnknownAt = x.now, x.now
 	if next.Token, err = x.nextToken(); err != nil {
-		return nil, err
+		return false, err
 	}
-	return &next, x.put(id, old, &next)
+	return true, x.replace(r, &next)
 }
 
 // gapSince returns when the cluster's latest gap began, or 0. From NamedLevel, that includes one that has ended.
@@ -54,7 +50,7 @@ func (m Meta) missedUntil(op *Row) int64 {
 
 // ranBeforeGap reports whether an operation began before the cluster's gap, or a lookup has found one of its steps from
 // that time.
-func (x executor) ranBeforeGap(id onced.ID, op *Row) (bool, error) {
+func (x reader) ranBeforeGap(id onced.ID, op *Row) (bool, error) {
 	routes := x.Meta().Routes
 	switch {
 	case x.Meta().missedUntil(op) != 0:

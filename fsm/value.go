@@ -140,7 +140,7 @@ func (x executor) writeValue(c *command.WriteValues, w *command.ValueWrite, d *c
 }
 
 // needsErased reports whether a write would return or compare an erased value. old is the current value, or nil.
-func (x executor) needsErased(c *command.WriteValues, w *command.ValueWrite, old *Value) (bool, error) {
+func (x reader) needsErased(c *command.WriteValues, w *command.ValueWrite, old *Value) (bool, error) {
 	if w.ReturnOld && old != nil && old.Erased {
 		return true, nil
 	}
@@ -156,7 +156,7 @@ func valueID(c *command.WriteValues, key []byte) onced.ID {
 }
 
 // expiry returns when the value expires after a write, or 0 for never.
-func (x executor) expiry(w *command.ValueWrite, old *Value) int64 {
+func (x reader) expiry(w *command.ValueWrite, old *Value) int64 {
 	from := x.now
 	if w.ExtendExpiry && old != nil && old.ExpiresAt != 0 {
 		from = old.ExpiresAt
@@ -175,7 +175,7 @@ func (x executor) expiry(w *command.ValueWrite, old *Value) int64 {
 }
 
 // meetsConditions reports whether the write may take effect. old is the current value, or nil.
-func (x executor) meetsConditions(c *command.WriteValues, w *command.ValueWrite, old *Value, expiresAt int64) (bool, error) {
+func (x reader) meetsConditions(c *command.WriteValues, w *command.ValueWrite, old *Value, expiresAt int64) (bool, error) {
 	conditions := onced.ValueConditions(w.Conditions)
 	has := func(one onced.ValueConditions) bool { return conditions&one != 0 }
 	switch {

@@ -47,7 +47,7 @@ var bugs = []bug{{
 	scenario: "lookup", broken: twoCharges,
 }, {
 	name: "a late reserve takes a key whose retention has ended",
-	file: "fsm/reserve.go", old: "if old != nil && (row == nil || row.Owner != old.Owner) {", new: "if false {",
+	file: "fsm/executor.go", old: "if old != nil && (row == nil || row.Owner != old.Owner) {", new: "if false {",
 	scenario: "hold", broken: noHolder,
 }, {
 	name: "an operation that has happened runs again because its reservation was lost",
@@ -67,7 +67,7 @@ var bugs = []bug{{
 	scenario: "hold", broken: twoCharges,
 }, {
 	name: "a canceled owner gets a reservation",
-	file: "fsm/reserve.go", old: "if x.now < until {", new: "if until < 0 {",
+	file: "fsm/grant.go", old: "if x.now < until {", new: "if until < 0 {",
 	scenario: "hold", broken: noHolder,
 }, {
 	name: "an unknown outcome is treated as not executed",
@@ -92,7 +92,7 @@ var bugs = []bug{{
 	scenario: "restore", broken: twoCharges,
 }, {
 	name: "a takeover during a gap is not marked",
-	file: "fsm/reserve.go", old: "	next.Attempt++\n", new: "	if next.Attempt++; c.Takeover != 0 {\n		next.GapQuietAt = 0\n	}\n",
+	file: "fsm/grant.go", old: "	next.Attempt++\n", new: "	if next.Attempt++; r.Takeover != 0 {\n		next.GapQuietAt = 0\n	}\n",
 	scenario: "restore", broken: twoCharges,
 }, {
 	name: "an accepted change does not wait for the attempts of the old route",
@@ -108,7 +108,7 @@ var bugs = []bug{{
 	scenario: "client lookup", broken: "says that it was not executed",
 }, {
 	name: "an attempt that was taken over starts another step",
-	file: "fsm/steps.go", old: " || op.Token != c.Step.Token", new: "",
+	file: "fsm/stepreserve.go", old: " || op.Token != r.Step.Token", new: "",
 	scenario: "steps", broken: "an attempt that was taken over",
 }, {
 	name: "a guard ignores an unknown record",
@@ -116,32 +116,32 @@ var bugs = []bug{{
 	scenario: "order", broken: overlap,
 }, {
 	name: "a decline frees the guard although a step has charged",
-	file: "fsm/guard.go", old: "step != nil && !step.Extra.declined()", new: "step.IsOpen()",
+	file: "fsm/decline.go", old: "step != nil && !step.Extra.declined()", new: "step.IsOpen()",
 	scenario: "order steps", broken: twoKeys,
 }, {
 	name: "an idle operation can continue after it has lost its guard",
-	file: "fsm/guardrow.go", old: "if !m.idle {", new: "if !m.idle || !m.row.hasSteps() {",
+	file: "fsm/guardmembers.go", old: "if !m.idle {", new: "if !m.idle || !m.row.hasSteps() {",
 	scenario: "order steps", broken: overlap,
 }, {
 	name: "a payment asks before it has taken the order",
-	file: "fsm/orderrow.go", old: "	if row.isAsked(x.now) && row.Extra.Asked.Token == c.Token && row.Extra.Members[0] == id {",
-	new:      "	if c.Status != \"\" {\n		x.askAboutOrder(id, &command.Reserve{})\n		row, _ = x.Row(order)",
+	file: "fsm/orderquestion.go", old: "	if q := order.question; q.isOpen(x.now) && q.token == r.Pays.Token && q.key == r.id {",
+	new:      "	if q := (orderQuestion{askedAt: x.now}); answer != \"\" {",
 	scenario: "pays", broken: paidTwice,
 }, {
 	name: "the answer about an order counts although a late holder has ended since its question",
-	file: "fsm/orderrow.go", old: "if question.isAsked(x.now) {", new: "if false {",
+	file: "fsm/orderquestion.go", old: "if order.question.isOpen(x.now) {", new: "if false {",
 	scenario: "pays", broken: paidTwice,
 }, {
 	name: "the shop's own table frees an order",
-	file: "fsm/order.go", old: "p.subject.Pays.Proof && r.subject().Pays.Proof", new: "true",
+	file: "fsm/orderanswer.go", old: "p.proof && r.subject().Pays.Proof", new: "true",
 	scenario: "pays without proof", broken: paidTwice,
 }, {
 	name: "an order counts as unpaid before the gap is quiet",
-	file: "fsm/order.go", old: "case p.askedAt < p.quietAt:", new: "case false:",
+	file: "fsm/orderanswer.go", old: "case p.askedAt < p.quietAt:", new: "case false:",
 	scenario: "pays restore", broken: paidTwice,
 }, {
 	name: "a frozen attempt continues beside its resume",
-	file: "fsm/steps.go", old: "op.Token != c.Step.Token || ", new: "",
+	file: "fsm/stepreserve.go", old: "op.Token != r.Step.Token || ", new: "",
 	scenario: "pays race", broken: notFenced,
 }, {
 	name: "a resume pays without asking about the order",
@@ -149,8 +149,8 @@ var bugs = []bug{{
 	scenario: "pays resume", broken: paidTwice,
 }, {
 	name: "a payment is canceled before its interrupted step is looked up",
-	file: "fsm/steps.go", old: "	steps := slices.Clone(op.Extra.Steps)",
-	new:      "	if c.Pays != nil && op.named().Replaced {\n		return nil, OutcomeCanceledForKey, nil\n	}\n	steps := slices.Clone(op.Extra.Steps)",
+	file: "fsm/stepreserve.go", old: "	steps := slices.Clone(r.parent.row.Extra.Steps)",
+	new:      "	if r.Pays != nil && r.parent.row.named().Replaced {\n		return nil, OutcomeCanceledForKey, nil\n	}\n	steps := slices.Clone(r.parent.row.Extra.Steps)",
 	scenario: "pays resume", broken: notFinished,
 }}
 
