@@ -9,9 +9,9 @@ import (
 	"log/slog"
 	"net/http"
 	"runtime/debug"
-	"time"
 
 	"github.com/onced/onced"
+	"github.com/onced/onced/internal/pending"
 	"github.com/onced/onced/internal/wire"
 	"github.com/onced/onced/protect"
 )
@@ -185,16 +185,7 @@ func (t *task) unfinished(cause error, result protect.Result) error {
 	} else {
 		t.Log.Warn("client: an attempt of a named operation has failed; it will be resumed", "error", cause)
 	}
-	return pending(cause, stopped)
-}
-
-// pending returns the error for a call that is stored, but has not ended.
-func pending(cause error, stopped bool) error {
-	p := &onced.Problem{Code: onced.CodePending, RetryAfter: time.Second, Detail: "The request is stored, and is being processed."}
-	if stopped {
-		p.Retry, p.RetryAfter, p.Detail = onced.RetryStop, 0, "The request is stored, and waits for a person. Do not send it again with a new key."
-	}
-	return withCause(p, cause)
+	return withCause(pending.Problem(stopped), cause)
 }
 
 // withCause adds a cause to the error, but not to the detail, which customers can see.

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/onced/onced"
+	"github.com/onced/onced/internal/pending"
 	"github.com/onced/onced/protect"
 )
 
@@ -185,7 +186,7 @@ func (o *Operation[In, Out]) Call(ctx context.Context, account, key string, inpu
 	case err := <-done:
 		return result, err
 	case <-ctx.Done():
-		return none, pending(ctx.Err(), false)
+		return none, withCause(pending.Problem(false), ctx.Err())
 	}
 }
 

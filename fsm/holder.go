@@ -86,7 +86,7 @@ func (x executor) release(c *command.Release) (*Row, Outcome, error) {
 	case row.Settled():
 		return row, OutcomeAlreadyCompleted, nil
 	}
-	if n := row.named(); n != nil && n.Offered && !n.Replaced { // Nobody would learn that the call has ended.
+	if row.named().outlivesRelease() {
 		return x.reportUnknown(id, row, "its function failed before its first step", false)
 	}
 	if err := x.noteRelease(id, row); err != nil {
@@ -107,7 +107,7 @@ func (x executor) cancel(c *command.Cancel) (*Row, Outcome, error) {
 		return nil, 0, err
 	}
 	if row != nil && row.HeldBy(c.Owner) {
-		if n := row.named(); n != nil && (n.Resumed || n.Wanted) { // A caller may have been told that it is pending.
+		if row.named().outlivesCancel() {
 			return x.reportUnknown(id, row, "", false)
 		}
 		return x.undo(id, row, onced.ByHolder)

@@ -52,6 +52,13 @@ func (r *Row) editNamed() *Named {
 // mustEnd reports whether an open row stays unknown without a holder, whatever its policy.
 func (r *Row) mustEnd() bool { return r.hasSteps() || r.named() != nil }
 
+// outlivesRelease reports whether a call stays pending when its holder releases it, because no caller would learn that it has
+// ended. n can be nil.
+func (n *Named) outlivesRelease() bool { return n != nil && n.Offered && !n.Replaced }
+
+// outlivesCancel reports whether a call stays pending when its owner is canceled, because a caller may rely on it to go on. n can be nil.
+func (n *Named) outlivesCancel() bool { return n != nil && (n.Resumed || n.Wanted) }
+
 // growingPause returns the pause after n earlier ones.
 func growingPause(n int64) int64 { return min(int64(lookupPause)<<min(n, 20), maxPause) }
 

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/onced/onced"
+	"github.com/onced/onced/internal/pending"
 )
 
 // This file explains refusals to callers.
@@ -111,10 +112,8 @@ func ProblemOf(id onced.ID, r Result) *onced.Problem {
 
 // pendingProblem returns the problem for the retry of a named operation that is running or has stopped.
 func pendingProblem(record onced.Record) *onced.Problem {
-	p := &onced.Problem{Code: onced.CodePending, Record: &record, RetryAfter: retryRunning, Detail: "The request is stored, and is being processed."}
-	if record.Operation.Stopped != "" {
-		p.Retry, p.RetryAfter, p.Detail = onced.RetryStop, 0, "The request is stored, and waits for a person. Do not send it again with a new key."
-	}
+	p := pending.Problem(record.Operation.Stopped != "")
+	p.Record = &record
 	return p
 }
 

@@ -3,10 +3,10 @@ package fsm
 import (
 	"cmp"
 	"slices"
-	"strings"
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/fsm/command"
+	"github.com/onced/onced/internal/stored"
 )
 
 // RouteLevel is the feature level from which the table has Routes, and from which rows have a Digest or a GapQuietAt.
@@ -300,11 +300,10 @@ func (x reader) routeOf(r *request) *onced.RouteState {
 	return x.Meta().Routes.find(r.RouteDigest)
 }
 
-// isFromGateway recognizes the reserves of gateways that send no digest. Middleware sends the path of a request, not its
-// URL.
+// isFromGateway recognizes the reserves of gateways that send no digest.
 func isFromGateway(c *command.Reserve) bool {
-	_, target, _ := strings.Cut(c.Request, " ")
-	return c.TimeoutMs != 0 && (strings.HasPrefix(target, "http://") || strings.HasPrefix(target, "https://"))
+	_, _, ok := stored.GatewayRequest(c.Request)
+	return ok && c.TimeoutMs != 0
 }
 
 // keepLive extends the LiveUntil of a row's route. After its lease, only a node can see that an unknown row is live.

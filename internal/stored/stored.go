@@ -7,6 +7,7 @@ package stored
 
 import (
 	"fmt"
+	"strings"
 
 	"github.com/onced/onced"
 )
@@ -36,4 +37,12 @@ const (
 // the gap that began at since. It is longer than that of any owner, and differs for each gap.
 func ReleasedInGap(since onced.Instant) string {
 	return fmt.Sprintf("an operator has released this key during the gap that began at millisecond %d", since)
+}
+
+// GatewayRequest splits the Request of a record, and reports whether it has the form that a gateway sends:
+// "POST https://host/charge (notes)". Middleware sends only the path of a request.
+func GatewayRequest(request string) (method, url string, ok bool) {
+	method, url, _ = strings.Cut(request, " ")
+	url, _, _ = strings.Cut(url, " ")
+	return method, url, strings.HasPrefix(url, "http://") || strings.HasPrefix(url, "https://")
 }

@@ -10,6 +10,7 @@ import (
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/internal/findings"
+	"github.com/onced/onced/internal/stored"
 )
 
 // oldGatewayMemory is how long the finding lasts after the last request of such a gateway, which is all that shows it.
@@ -26,14 +27,10 @@ type oldGateways struct {
 
 // noteGranted examines a reserve that was granted.
 func (k *Calls) noteGranted(r onced.ReserveRequest) {
-	if r.RouteDigest != "" || r.Timeout == 0 || r.Subject != nil {
+	method, target, fromGateway := stored.GatewayRequest(r.Request)
+	if !fromGateway || r.RouteDigest != "" || r.Timeout == 0 || r.Subject != nil {
 		return
 	}
-	method, target, _ := strings.Cut(r.Request, " ")
-	if !strings.HasPrefix(target, "http://") && !strings.HasPrefix(target, "https://") { // Middleware sends only the path.
-		return
-	}
-	target, _, _ = strings.Cut(target, " ") // Notes about forwarding can follow.
 	u, err := url.Parse(target)
 	if err != nil {
 		u = &url.URL{}
