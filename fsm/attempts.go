@@ -50,7 +50,7 @@ func (r *Row) AttemptsAt(now int64) []onced.Attempt {
 	return r.Extra.Attempts
 }
 
-// remembers reports whether the key is unused, but its row still has something to say. r can be nil.
+// remembers reports whether the row has PhaseFree, and has not expired. r can be nil.
 func (r *Row) remembers(now int64) bool {
 	return r != nil && r.Phase == PhaseFree && (r.Due() == 0 || now < r.Due())
 }

@@ -10,7 +10,7 @@
 //   - the decisions of operators, counters for each tenant, and [Meta] with the [Routes] of gateways;
 //   - a [Value] for each key of the Redis port, and a [Session] for each node, which makes its writes safe to repeat.
 //
-// Start with the list of phases in reserve.go, which leads to every rule for starting an operation. holder.go has the calls that
+// Start with the list of phases in reserve.go, which decide whether an operation starts. holder.go has the calls that
 // end it, and operator.go those of operators. keeper.go converts the requests of a [onced.Keeper] to commands, and problem.go
 // converts refusals to errors.
 //
@@ -22,9 +22,8 @@
 //     a retention period, or a tombstone has ended.
 //   - Encodings are canonical: equal rows have equal bytes.
 //   - Nodes compare a checksum of all writes in their order, so even a redundant write is part of what a command does.
-//   - A command that is refused does not change the table, except that a reserve sets the missing
-//     fingerprint of an imported record, makes an imported record a step, makes a step unknown during a gap,
-//     marks a record that someone waits for, cancels a payment, or applies the answer about an order.
+//   - A command that is refused does not change the table, unless it is a reserve. That keeps what it has found out, such as the
+//     fingerprint of an imported record, that a step may have run during a gap, or the answer about an order.
 //   - An error, as opposed to a refusal, means that the node must stop, because its table could
 //     differ from the others.
 //

@@ -69,8 +69,7 @@ func (r *request) nextSubject() *onced.Subject {
 	return r.guards.subject
 }
 
-// findObstacle returns the record with the largest refusal in the guards of a reserve, except for one guard. Its outcome is
-// proceed if no record blocks the reserve.
+// findObstacle returns the record that causes the most final refusal, or the outcome proceed. It skips the guard except.
 func (x reader) findObstacle(r *request, except onced.ID) (worst obstacle, _ error) {
 	s := r.nextSubject()
 	for i, guard := range r.guards.reuseFor(r.id.Tenant, s).ids {

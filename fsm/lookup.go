@@ -70,8 +70,8 @@ func (x executor) checkGap(r *request) (*Row, Outcome, error) {
 	if r.row.remembers(x.now) {
 		next.edit().Asked = r.row.extra().Asked
 	}
-	if outcome := x.turn(&next, r.Owner); outcome != OutcomeAsk {
-		return &next, cmp.Or(outcome, OutcomeGap), nil
+	if outcome := x.turn(&next, r.Owner, OutcomeGap); outcome != OutcomeAsk {
+		return &next, outcome, nil
 	}
 	return x.putQuestion(r.id, r.row, next, r.Owner, r.Lookup.ByAccount)
 }
@@ -102,12 +102,12 @@ func (x reader) gapOfKey(r *request) (quietAt int64) {
 
 // askAbout handles a reserve with a lookup for an unknown record.
 func (x executor) askAbout(id onced.ID, row *Row, c *command.Reserve) (*Row, Outcome, error) {
-	outcome := x.turn(row, c.Owner)
+	outcome := x.turn(row, c.Owner, OutcomeUnknown)
 	if row.UnknownReason == stored.AmbiguousInTable && !c.Lookup.ByAccount {
 		outcome = OutcomeUnknown
 	}
 	if outcome != OutcomeAsk {
-		return x.Meta().InGap(row), cmp.Or(outcome, OutcomeUnknown), nil
+		return x.Meta().InGap(row), outcome, nil
 	}
 	next := *row
 	if row.extra().Lookup != nil { // Someone has found that the operation can take longer.
@@ -116,16 +116,16 @@ func (x executor) askAbout(id onced.ID, row *Row, c *command.Reserve) (*Row, Out
 	return x.putQuestion(id, row, next, c.Owner, c.Lookup.ByAccount)
 }
 
-// turn returns OutcomeAsk if the owner may look the row up now, OutcomeLookingUp if someone else is doing so, and 0 during
-// the pause after that.
-func (x reader) turn(row *Row, owner string) Outcome {
+// turn returns OutcomeAsk if the owner may look the row up now, OutcomeLookingUp if someone else is doing so, and paused
+// during the pause after that.
+func (x reader) turn(row *Row, owner string, paused Outcome) Outcome {
 	switch a := row.extra().Asked; {
 	case a.Token != 0 && (a.Owner == owner || x.now >= a.Until):
 		return OutcomeAsk
 	case a.Token != 0:
 		return OutcomeLookingUp
 	case a.Count > 0 && x.now < a.Until+lookupPause:
-		return 0
+		return paused
 	}
 	return OutcomeAsk
 }

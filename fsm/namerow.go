@@ -15,7 +15,7 @@ func nameID(id onced.ID, n *Named) onced.ID {
 }
 
 // isServed reports whether processes take the operations of the name.
-func (n nameRow) isServed(now int64) bool { return now < n.offeredAt+unclaimedTime }
+func (n nameRow) isServed(now int64) bool { return n.offeredAt != 0 && now < n.offeredAt+unclaimedTime }
 
 func (n nameRow) encode() *Row {
 	return &Row{Phase: PhaseFree, LeaseUntil: n.offeredAt, Retention: unclaimedTime, Extra: &Extra{}}

@@ -52,19 +52,22 @@ func (x executor) checkOrder(r *request) (*Row, Outcome, error) {
 	case p.answer == "":
 		return x.askAboutOrder(r)
 	}
-	if err := cmp.Or(x.applyAnswer(p.answer, v.changed), x.storeRefusal(r, v.outcome), x.load(r)); err != nil {
+	if err := cmp.Or(x.applyAnswer(p.answer, v.changed), x.keepOrDeleteOrder(r, v.outcome)); err != nil {
 		return nil, 0, err
 	}
-	if v.outcome != proceed {
-		return x.refuseOrder(r, v.obstacle)
+	// The answer can have freed the key's own record, which then no longer depends on the order.
+	if err := x.load(r); err != nil || v.outcome == proceed {
+		return nil, proceed, err
 	}
-	return x.checkAfterAnswer(r)
+	return x.refuseOrder(r, v.obstacle)
 }
 
-// checkAfterAnswer makes the checks that depend on which records the answer has freed. They can include the key's own.
+// checkAfterAnswer checks a payment against the records that its answer has left, including the key's own.
 func (x executor) checkAfterAnswer(r *request) (*Row, Outcome, error) {
 	switch {
-	case r.dependsOnOrder(): // Its record is still unknown, because this order does not count it.
+	case r.payment == nil || r.ObserveGuards:
+		return nil, proceed, nil
+	case r.dependsOnOrder(): // checkOrder has not seen its unknown record, for example because that has an order with another name.
 		return x.Meta().InGap(r.row), OutcomeUnknown, nil
 	case r.isUnused() && r.Takeover != 0: // Its record was idle, and has been deleted.
 		return nil, OutcomeStaleToken, nil
@@ -105,18 +108,18 @@ func (x reader) paymentToCheck(r *request) (*payment, error) {
 	return r.payment, nil
 }
 
-// refuseOrder returns the result of a payment that its order does not let run. Outcome describes its rows.
+// refuseOrder returns the refusal of a payment. The Outcome constants say what Result.Row contains.
 func (x executor) refuseOrder(r *request, o obstacle) (*Row, Outcome, error) {
 	p := r.payment
 	switch {
 	case o.outcome == OutcomeOrderPaid:
 		return nil, o.outcome, nil
 	case o.outcome == OutcomeOrderDisagrees:
-		return newGuardRow(p.guard, o.id).encoded, o.outcome, nil
+		return resultWithID(o.id), o.outcome, nil
 	case r.dependsOnOrder(): // The other refusals would say that the key is unused.
 		return p.withAdvice(*x.Meta().InGap(r.row), o, x.now), OutcomeUnknown, nil
 	case o.outcome == OutcomeOrderPending || o.outcome == OutcomeOrderGap:
-		return &Row{Phase: PhaseFree, GapQuietAt: p.quietAt, Extra: &Extra{}}, o.outcome, nil
+		return resultWithQuietAt(p.quietAt), o.outcome, nil
 	}
 	o.guard.Label = "order"
 	return p.withAdvice(*x.refuse(o, p.guard), o, x.now), o.outcome, nil

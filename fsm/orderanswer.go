@@ -16,7 +16,7 @@ type verdict struct {
 // judgeOrder compares the answer with the records of the order, except for one.
 func (x reader) judgeOrder(p *payment, except onced.ID) (v verdict, _ error) {
 	members, err := x.members(p.guard, except)
-	v.outcome = p.refusal()
+	v.outcome = p.judgeAnswer()
 	for _, m := range members {
 		switch refusal := m.refusal(x.now, true); {
 		case refusal == proceed:
@@ -24,7 +24,7 @@ func (x reader) judgeOrder(p *payment, except onced.ID) (v verdict, _ error) {
 			return verdict{obstacle: obstacle{member: m, outcome: refusal}}, nil
 		case p.answer == onced.OrderPaid && m.row.followsOrder():
 			v.changed = append(v.changed, m)
-		case p.refusal() != proceed: // The answer refuses the attempt by itself, and the record stays.
+		case p.judgeAnswer() != proceed: // The answer refuses the attempt by itself, and the record stays.
 		case p.disproves(x.Meta().InGap(m.row)):
 			v.changed = append(v.changed, m)
 		case refusal == OutcomeGuardDone: // A stored success is left.
@@ -36,12 +36,12 @@ func (x reader) judgeOrder(p *payment, except onced.ID) (v verdict, _ error) {
 	return v, err
 }
 
-// refusal returns the outcome that follows from the answer alone, or proceed.
-func (p *payment) refusal() Outcome {
+// judgeAnswer returns the refusal that follows from the answer alone, or proceed. A missing answer counts as pending.
+func (p *payment) judgeAnswer() Outcome {
 	switch {
 	case p.answer == onced.OrderPaid:
 		return OutcomeOrderPaid
-	case !isDue(p.answer):
+	case !isPayable(p.answer):
 		return OutcomeOrderPending
 	case p.askedAt < p.quietAt:
 		return OutcomeOrderGap
@@ -49,8 +49,8 @@ func (p *payment) refusal() Outcome {
 	return proceed
 }
 
-// isDue reports whether an answer says that the order still has to be paid.
-func isDue(answer onced.OrderStatus) bool {
+// isPayable reports whether an answer says that the order still has to be paid.
+func isPayable(answer onced.OrderStatus) bool {
 	return answer == onced.OrderUnpaid || answer == onced.OrderFailed
 }
 

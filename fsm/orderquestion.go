@@ -20,7 +20,7 @@ func (x executor) askAboutOrder(r *request) (*Row, Outcome, error) {
 		if q.token, err = x.nextToken(); err != nil {
 			return nil, 0, err
 		}
-	case q.key != r.id:
+	case q.key != r.id: // The other key may have no record yet, so the row of the order stands in for it.
 		return x.refuseOrder(r, obstacle{member: member{row: order.encoded}, outcome: OutcomeGuardRunning})
 	case q.owner != r.Owner:
 		return nil, OutcomeLookingUp, nil
@@ -29,12 +29,12 @@ func (x executor) askAboutOrder(r *request) (*Row, Outcome, error) {
 	return x.putOrder(order), OutcomeAskOrder, nil
 }
 
-// takeAnswer returns the payment of a reserve. If the reserve answers the open question about its order, that ends, whatever
-// becomes of the reserve. The answer to any other question does not count.
+// takeAnswer returns the payment of a reserve. Only the answer to the open question about the order counts. It ends that
+// question, even if the reserve is then refused.
 func (x executor) takeAnswer(r *request) (*payment, error) {
 	s, answer := r.guards.subject, onced.OrderStatus(r.Pays.Status)
 	p := &payment{guard: r.guards.orderOf(s), proof: s.Pays.Proof, quietAt: x.Meta().lookupQuietAt(r.TimeoutMs, r.ProbeAfterMs, 0)}
-	if route := x.routeOf(r); route != nil {
+	if route := x.Meta().Routes.find(r.RouteDigest); route != nil {
 		p.quietAt = max(p.quietAt, int64(route.Gap.QuietAt))
 	}
 	if r.ObserveGuards { // It needs no question. Without an answer, only the records count.
@@ -69,9 +69,9 @@ func (x executor) outdateQuestion(old, row *Row, known guardSet) error {
 	return err
 }
 
-// storeRefusal updates the row of an order after an answer. Operators must learn of an order that stays pending, or whose lookup
-// contradicts a stored success, so the row keeps these refusals. After any other outcome, it is deleted.
-func (x executor) storeRefusal(r *request, outcome Outcome) error {
+// keepOrDeleteOrder updates the row of an order after an answer. Operators must learn of an order that stays pending, or whose
+// lookup contradicts a stored success, so the row keeps these refusals. After any other outcome, it is deleted.
+func (x executor) keepOrDeleteOrder(r *request, outcome Outcome) error {
 	p := r.payment
 	if p.answer == onced.OrderDenied { // This answer is about the caller, not about the order.
 		return nil
@@ -86,7 +86,7 @@ func (x executor) storeRefusal(r *request, outcome Outcome) error {
 	}
 	was := order.refused
 	order.refused = refusedPayment{key: r.id, subject: r.guards.subject, answer: p.answer, firstAt: x.now, lastAt: x.now, retention: r.RetentionMs}
-	if was.answer != "" && isDue(was.answer) == isDue(p.answer) { // A wait and a disagreement are separate incidents.
+	if was.answer != "" && isPayable(was.answer) == isPayable(p.answer) { // A wait and a disagreement are separate incidents.
 		order.refused.firstAt = was.firstAt
 	}
 	x.putOrder(order)

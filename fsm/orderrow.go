@@ -66,7 +66,8 @@ func (x reader) readOrder(guard onced.ID) (o orderRow, err error) {
 }
 
 // putOrder stores a changed result of readOrder, and returns its encoding. The fields of a Row have other meanings here than
-// their names say. They are chosen so that Row.Due is the time at which the order's row expires.
+// their names say. They are chosen so that Row.Due is the time at which the order's row expires, and so that QuestionOf
+// can read the question.
 func (x executor) putOrder(o orderRow) *Row {
 	q := o.question
 	r := &Row{Phase: PhaseFree, Route: q.route, Timeout: q.timeout, Extra: &Extra{
@@ -103,5 +104,5 @@ func (r *Row) RefusedPayment() (_ onced.Record, ok bool) {
 	return onced.Record{
 		ID: p.key, Route: r.Route, Subject: p.subject, Retention: duration(p.retention),
 		OrderStatus: p.answer, CreatedAt: onced.Instant(p.firstAt), CompletedAt: onced.Instant(p.lastAt),
-	}, p.key.Key != ""
+	}, strings.Count(r.Request, "\n") >= 2
 }

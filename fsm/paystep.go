@@ -35,10 +35,10 @@ func (x reader) checkPayingStep(r *request) (*Row, Outcome, error) {
 	case x.now >= op.CreatedAt+r.Pays.WithinMs:
 		return nil, OutcomeCanceledByAge, nil
 	case r.Pays.Token != op.Token:
-		return &Row{Phase: PhaseFree, Timeout: op.Timeout, Extra: &Extra{Asked: Asked{Token: op.Token}}}, OutcomeAskOrder, nil
+		return resultWithQuestion(op.Token, op.Timeout), OutcomeAskOrder, nil
 	case answer == onced.OrderPaid:
 		return nil, OutcomeCanceledAsPaid, nil
-	case !isDue(answer):
+	case !isPayable(answer):
 		return nil, OutcomeOrderPending, nil
 	}
 	// An import or an observed request can have joined the order meanwhile.

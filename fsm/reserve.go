@@ -7,23 +7,24 @@ import (
 	"github.com/onced/onced/fsm/command"
 )
 
-// A phase is one part of a reserve. It returns the Row and the Outcome of the result, or the outcome proceed.
+// A phase answers one question about a reserve. If that decides the reserve, the phase makes the changes that follow, and
+// returns the Row and the Outcome of the result. Otherwise, its outcome is proceed.
 type phase func(executor, *request) (*Row, Outcome, error)
 
 // proceed means that a check has no objection. It is never the outcome of a command.
 const proceed Outcome = 0
 
-// phases decide the reserve of a key in the order of spec §2.4. The first one with an outcome ends it. If all proceed, an
-// attempt starts.
+// phases decide the reserve of a key in the order of spec §2.4. If all of them proceed, start follows.
 var phases = [...]phase{
-	executor.checkRoute,    // Could the gateway's settings hide the key's record?
-	executor.checkRequest,  // Is it the same request as before?
-	executor.checkFinished, // Is the operation finished?
-	executor.checkHolder,   // Does someone hold the key?
-	executor.checkRerun,    // May an interrupted operation run again?
-	executor.checkGuards,   // Does another key block this one?
-	executor.checkGap,      // Could the record of an unused key have been lost?
-	executor.checkOrder,    // Does the order still have to be paid?
+	executor.checkRoute,       // Could the gateway's settings hide the key's record?
+	executor.checkRequest,     // Is it the same request as before?
+	executor.checkFinished,    // Is the operation finished?
+	executor.checkHolder,      // Does someone hold the key?
+	executor.checkRerun,       // May an interrupted operation run again?
+	executor.checkGuards,      // Does another key block this one?
+	executor.checkGap,         // Could the record of an unused key have been lost?
+	executor.checkOrder,       // Does the order still have to be paid?
+	executor.checkAfterAnswer, // Has the answer about the order left a record that blocks the key?
 }
 
 // request is a reserve, with what the table has for it.
@@ -80,7 +81,7 @@ func (x reader) load(r *request) (err error) {
 	return err
 }
 
-// replace stores another row for a request that goes on.
+// replace stores row as the key's record, and reloads r for the later phases.
 func (x executor) replace(r *request, row *Row) error {
 	return cmp.Or(x.put(r.id, r.row, row), x.load(r))
 }
@@ -163,7 +164,8 @@ func (x executor) checkRerun(r *request) (*Row, Outcome, error) {
 		}
 	case r.Lookup != nil:
 		return x.askAbout(r.id, row, r.Reserve)
-	case !r.dependsOnOrder():
+	case r.dependsOnOrder(): // The last two phases refuse it, unless the answer frees its record.
+	default:
 		return x.Meta().InGap(x.expectLateResponse(r)), OutcomeUnknown, nil
 	}
 	return nil, proceed, nil

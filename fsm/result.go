@@ -3,6 +3,7 @@ package fsm
 import (
 	"fmt"
 
+	"github.com/onced/onced"
 	"github.com/onced/onced/fsm/command"
 )
 
@@ -26,7 +27,7 @@ const (
 	OutcomeAsk      Outcome = 5 // the caller must look the operation up, and the row has the question
 	OutcomeAskOrder Outcome = 6 // likewise, for the order of a payment
 
-	// Refusals. The package comment lists the few changes that a refused command can make.
+	// Refusals. Only a reserve can change the table although it is refused; see the package comment.
 	OutcomeInProgress       Outcome = 10
 	OutcomeConflict         Outcome = 11
 	OutcomeUnknown          Outcome = 12
@@ -56,7 +57,7 @@ const (
 
 	OutcomeBlocksNothing Outcome = 35 // no guard counts the record, so there is nothing to allow
 
-	// Refusals of an order.
+	// Refusals of an order. Callers get the error code of a guard; see ofGuard.
 	OutcomeOrderPaid      Outcome = 36 // the answer is paid, or has completed the key earlier
 	OutcomeOrderDisagrees Outcome = 37 // the only member of Result.Row is a stored success that the answer contradicts
 	OutcomeOrderPending   Outcome = 38 // the answer is pending, unknown, or denied
@@ -120,6 +121,18 @@ func (o Outcome) String() string {
 		return name
 	}
 	return fmt.Sprintf("outcome(%d)", uint32(o))
+}
+
+// Nodes send each other the details of a result only as a Row. These functions return one for the outcomes that have no record.
+
+func resultWithID(id onced.ID) *Row {
+	return &Row{Phase: PhaseFree, Extra: &Extra{Members: []onced.ID{id}}}
+}
+
+func resultWithQuietAt(at int64) *Row { return &Row{Phase: PhaseFree, GapQuietAt: at, Extra: &Extra{}} }
+
+func resultWithQuestion(token uint64, timeout int64) *Row {
+	return &Row{Phase: PhaseFree, Timeout: timeout, Extra: &Extra{Asked: Asked{Token: token}}}
 }
 
 // EncodeResult returns r as a message for another node. It includes the stored response only in a

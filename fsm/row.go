@@ -32,7 +32,7 @@ type Row struct {
 	Tombstone int64
 
 	CreatedAt   int64
-	LeaseUntil  int64 // in PhaseFree, the start of the retention
+	LeaseUntil  int64 // in PhaseFree, the start of the retention; with Standing.OrderPaid, the result of mayRunUntil
 	CompletedAt int64 // set once the record is settled
 
 	// ReportedUnknownAt is when the holder reported the outcome of this attempt as unknown, or 0.

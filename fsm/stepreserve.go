@@ -12,7 +12,7 @@ import (
 // parent is the operation of a step that is being reserved.
 type parent struct {
 	id  onced.ID
-	row *Row // nil if it has ended
+	row *Row // nil if the operation has no record
 }
 
 // reserveStep reserves a step for the current attempt of its operation.
@@ -123,8 +123,8 @@ func (op *parent) adopt(row *Row, s *command.Step) {
 	row.Retention, row.Tombstone, row.Route, row.Request = op.row.Retention, 0, op.row.Route, op.row.Request
 }
 
-// listStep records the outcome of a step's reserve in its operation, which also lists a refused step if that has a record. It
-// modifies steps, which is a copy of the operation's.
+// listStep records a step in its operation. It also lists a refused step that has a record. It modifies steps, which
+// is a copy of the operation's.
 func (x executor) listStep(r *request, steps []StepName, outcome Outcome, hasRecord bool) error {
 	op, name := r.parent.row, r.Step.Name
 	at := op.stepIndex(name)

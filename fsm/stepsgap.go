@@ -9,7 +9,8 @@ import (
 
 // This file protects the steps without a lookup during a gap (spec §3.14).
 
-// holdLostStep makes an unused step with the policy Hold and no lookup unknown, if its operation is known to have run before a gap.
+// holdLostStep marks an unused step as unknown if its operation is known to have run before a gap. It skips a step with a
+// lookup or the policy Retry.
 func (x executor) holdLostStep(r *request) (held bool, _ error) {
 	if r.Lookup != nil || r.Retry {
 		return false, nil
