@@ -105,3 +105,6 @@ func (n *Node) LastLogIndex() uint64 {
 
 // CloseFiles closes what Shutdown leaves open if Raft does not stop in time.
 func (n *Node) CloseFiles() error { return errors.Join(n.applier.closeMark(), n.dir.Close()) }
+
+// CommitIndex returns Raft's commit index.
+func (n *Node) CommitIndex() uint64 { return n.raft.Load().CommitIndex() }

@@ -15,25 +15,32 @@ import (
 	"github.com/onced/onced/lab/memnet"
 )
 
-// virtualCluster has three nodes in virtual time, which are connected in memory. Time advances only
+// virtualCluster has nodes in virtual time, which are connected in memory. Time advances only
 // while all nodes are waiting, so leases of hours end within a moment.
 type virtualCluster struct {
 	*testCluster
 	net *memnet.Network
 }
 
-// inVirtualTime runs f with a new virtualCluster. adjust can change the configuration of the nodes.
+// inVirtualTime runs f with a new virtualCluster of three nodes. adjust can change their configuration.
 func inVirtualTime(t *testing.T, adjust func(*cluster.Config), f func(c *virtualCluster)) {
+	t.Helper()
+	withVirtualNodes(t, 3, adjust, f)
+}
+
+// withVirtualNodes is like inVirtualTime, for any number of nodes.
+func withVirtualNodes(t *testing.T, nodes int, adjust func(*cluster.Config), f func(c *virtualCluster)) {
 	t.Helper()
 	root := memoryDir(t)
 	defer protectTimers()()
 	synctest.Test(t, func(t *testing.T) {
-		c := &virtualCluster{&testCluster{t: t, nodes: make([]*cluster.Node, 3)}, memnet.New()}
+		c := &virtualCluster{&testCluster{t: t, nodes: make([]*cluster.Node, nodes)}, memnet.New()}
 		c.adjust = func(_ int, cfg *cluster.Config) {
 			cfg.Listen = func(serverID string) (peer.Link, error) { return c.net.Join(serverID, cfg.ClusterAddr, nil) }
 			adjust(cfg)
 		}
-		for _, name := range []string{"n1", "n2", "n3"} {
+		for i := range nodes {
+			name := fmt.Sprintf("n%d", i+1)
 			c.peers = append(c.peers, cluster.Peer{ID: name, Address: name + ".test:8481"})
 			c.dirs = append(c.dirs, filepath.Join(root, name))
 		}

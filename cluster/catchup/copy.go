@@ -27,6 +27,9 @@ var (
 // InstallSnapshot implements raft.Transport. After it returns, Raft closes data, which removes the table's checkpoint.
 func (t transport) InstallSnapshot(id raft.ServerID, addr raft.ServerAddress, request *raft.InstallSnapshotRequest,
 	response *raft.InstallSnapshotResponse, data io.Reader) error {
+	if err := t.tracker.checkTerm(request.Term); err != nil {
+		return err
+	}
 	ctx, cancel := context.WithCancelCause(t.tracker.ctx)
 	defer cancel(nil)
 	now := time.Now()

@@ -30,7 +30,7 @@ type Config struct {
 	Name string // of this node
 	Dir  *store.Dir
 	Log  *slog.Logger
-	// Term returns Raft's current term.
+	// Term returns Raft's current term, or 0 while Raft is starting.
 	Term func() uint64
 	// Describe asks a member about itself. It returns the zero value if the member does not respond.
 	Describe func(raft.Server) onced.MemberInfo

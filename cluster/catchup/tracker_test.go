@@ -39,20 +39,19 @@ func configWithLog(t *testing.T, sizes ...int) (Config, []*raft.Log) {
 func TestResize(t *testing.T) {
 	cfg, log := configWithLog(t, append(make([]int, 2000), 900<<10, 900<<10, 900<<10, 3<<20, 0)...)
 	for name, tc := range map[string]struct {
-		from, to     int // positions in log
-		commit, term uint64
-		want         int
+		from, to int // positions in log
+		commit   uint64
+		want     int
 	}{
-		"heartbeat":              {0, 0, 2005, 1, 0},
-		"up to date":             {10, 12, 10, 1, 2},
-		"up to the commit index": {0, 8, 100, 1, 100},
-		"many small entries":     {0, 8, 2005, 1, maxMessageEntries},
-		"up to the size":         {1990, 1998, 2005, 1, 12},
-		"too large":              {2000, 2005, 2005, 1, 2},
-		"one very large entry":   {2003, 2005, 2005, 1, 1},
-		"after the term":         {0, 8, 100, 0, 8},
+		"heartbeat":              {0, 0, 2005, 0},
+		"up to date":             {10, 12, 10, 2},
+		"up to the commit index": {0, 8, 100, 100},
+		"many small entries":     {0, 8, 2005, maxMessageEntries},
+		"up to the size":         {1990, 1998, 2005, 12},
+		"too large":              {2000, 2005, 2005, 2},
+		"one very large entry":   {2003, 2005, 2005, 1},
 	} {
-		request := &raft.AppendEntriesRequest{Term: tc.term, LeaderCommitIndex: tc.commit, Entries: log[tc.from:tc.to]}
+		request := &raft.AppendEntriesRequest{LeaderCommitIndex: tc.commit, Entries: log[tc.from:tc.to]}
 		NewTracker(t.Context(), cfg).resize(request)
 		if len(request.Entries) != tc.want {
 			t.Errorf("%s: got %d entries, want %d", name, len(request.Entries), tc.want)
@@ -115,7 +114,7 @@ func TestPauses(t *testing.T) {
 			t.Helper()
 			copies = 0
 			for range d / time.Second {
-				_ = transport.InstallSnapshot("n2", "", &raft.InstallSnapshotRequest{Size: 2}, new(raft.InstallSnapshotResponse), strings.NewReader("ab"))
+				_ = transport.InstallSnapshot("n2", "", &raft.InstallSnapshotRequest{Term: 1, Size: 2}, new(raft.InstallSnapshotResponse), strings.NewReader("ab"))
 				time.Sleep(time.Second)
 			}
 			if copies != want {

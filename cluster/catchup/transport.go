@@ -1,6 +1,7 @@
 package catchup
 
 import (
+	"errors"
 	"slices"
 
 	"github.com/hashicorp/raft"
@@ -19,7 +20,8 @@ type Transport interface {
 	raft.WithClose
 }
 
-// Transport returns a transport that tells the Tracker about the progress of each member.
+// Transport returns a transport that tells the Tracker about the progress of each member. It sends entries, commit
+// indexes, and snapshots only in Raft's current term.
 func (t *Tracker) Transport(inner Transport) Transport { return transport{inner, t} }
 
 type transport struct {
@@ -29,8 +31,9 @@ type transport struct {
 
 // AppendEntries implements raft.Transport.
 func (t transport) AppendEntries(id raft.ServerID, addr raft.ServerAddress, request *raft.AppendEntriesRequest, response *raft.AppendEntriesResponse) error {
-	t.tracker.resize(request)
-	limitCommitIndex(request)
+	if err := t.tracker.prepare(request); err != nil {
+		return err
+	}
 	err := t.Transport.AppendEntries(id, addr, request, response)
 	if last := request.PrevLogEntry + uint64(len(request.Entries)); err == nil && response.Success && last > 0 {
 		t.tracker.confirm(id, last)
@@ -56,13 +59,38 @@ type pipeline struct {
 // AppendEntries implements raft.AppendPipeline. The library's pipeline returns only after it has received the response to
 // the previous message, which saves a goroutine that watches the responses.
 func (p pipeline) AppendEntries(request *raft.AppendEntriesRequest, response *raft.AppendEntriesResponse) (raft.AppendFuture, error) {
-	p.tracker.resize(request)
-	limitCommitIndex(request)
+	if err := p.tracker.prepare(request); err != nil {
+		return nil, err
+	}
 	future, err := p.AppendPipeline.AppendEntries(request, response)
 	if err == nil && len(request.Entries) > 0 {
 		p.tracker.confirm(p.id, request.PrevLogEntry)
 	}
 	return future, err
+}
+
+// prepare completes a message, or returns why it must not be sent.
+func (t *Tracker) prepare(request *raft.AppendEntriesRequest) error {
+	t.resize(request)
+	limitCommitIndex(request)
+	if request.PrevLogEntry == 0 && len(request.Entries) == 0 {
+		return nil // A heartbeat says nothing about the log. A deposed leader sends them while it finishes a copy.
+	}
+	return t.checkTerm(request.Term)
+}
+
+var errNotCurrentTerm = errors.New("the message is not from this node's current term")
+
+// checkTerm returns an error unless Raft is in the given term. It must be called after the last read of the log for a message.
+//
+// The library does not wait for its replication goroutines when a leader steps down. They can combine entries of the old
+// term with a successor's entries or commit index, and a member that is still in the old term would accept the message.
+// Raft enters the successor's term before it takes anything from it, so an unchanged term rules that out.
+func (t *Tracker) checkTerm(term uint64) error {
+	if t.cfg.Term() != term {
+		return errNotCurrentTerm
+	}
+	return nil
 }
 
 // limitCommitIndex keeps a message from committing entries beyond its own. The library's follower commits up to the end of
@@ -96,8 +124,5 @@ func (t *Tracker) resize(request *raft.AppendEntriesRequest) {
 		}
 		entries = append(entries, entry)
 	}
-	// In a later term, another leader may have replaced the entries that the library has read.
-	if len(entries) > len(request.Entries) && t.cfg.Term() == request.Term {
-		request.Entries = entries
-	}
+	request.Entries = entries
 }
