@@ -596,6 +596,34 @@ func TestKilledBeforeTheSync(t *testing.T) {
 	after.mustClose()
 }
 
+// TestOpenRewritesTheLastFrame covers a failed sync, after which Linux can keep a frame in the page cache and treat it as
+// written. Another sync alone would not make it durable.
+func TestOpenRewritesTheLastFrame(t *testing.T) {
+	const synced = -1
+	var ops []int64 // the offset of each write to a segment, or synced
+	l := newTestLog(t, faultfs.New(vfs.NewMem(), func(op faultfs.Op) error {
+		switch {
+		case !strings.HasSuffix(op.Path, ".log"):
+		case op.Kind == errorfs.OpFileWriteAt:
+			ops = append(ops, op.Offset)
+		case faultfs.IsSync(op):
+			ops = append(ops, synced)
+		}
+		return nil
+	}))
+	l.mustOpen()
+	last := l.current().end
+	l.mustStore(makeEntries(1, 2, 1, 100))
+	next := l.current().end
+	l.mustClose()
+	ops = nil
+	l.mustOpen()
+	defer l.mustClose()
+	if want := []int64{last, synced, next, synced}; !slices.Equal(ops, want) {
+		t.Errorf("got the writes and syncs %v, expected %v", ops, want)
+	}
+}
+
 var errPowerLost = errors.New("the power is lost")
 
 // TestAppendSyncsOnce limits the cost of an append, regardless of the number of entries. Together with the number of
