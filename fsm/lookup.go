@@ -217,7 +217,8 @@ func (x executor) answer(c *command.Answer) (*Row, Outcome, error) {
 	case unused:
 		next.GapQuietAt, next.Extra.ClearedAt, next.Extra.Asked = 0, x.now, Asked{}
 	case counts != 0 && asked.At >= counts:
-		next = *x.freedByAnswer(id, row)
+		free := x.freedByAnswer(id, row)
+		return free, OutcomeDone, x.put(id, row, free)
 	}
 	return &next, OutcomeDone, x.put(id, row, &next)
 }
@@ -225,7 +226,9 @@ func (x executor) answer(c *command.Answer) (*Row, Outcome, error) {
 // freedByAnswer is like freed, but the next reserve continues the numbers of the attempts.
 func (x reader) freedByAnswer(id onced.ID, row *Row) *Row {
 	free := x.freed(id, row, onced.ByLookup)
-	free.Attempt, free.edit().NumberOffset = row.Attempt, row.extra().NumberOffset
+	if free != nil {
+		free.Attempt, free.edit().NumberOffset = row.Attempt, row.extra().NumberOffset
+	}
 	return free
 }
 

@@ -85,6 +85,7 @@ func (s *session) run(t *testing.T, words []string) string {
 		args.values[name] = value
 	}
 	id := testID(args.values["key"])
+	id.Scope = args.values["scope"]
 	if args.has("tenant") {
 		id.Tenant = args.values["tenant"]
 	}
