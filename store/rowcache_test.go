@@ -1,9 +1,12 @@
 package store
 
 import (
+	"strconv"
 	"testing"
 
+	"github.com/cockroachdb/pebble/v2"
 	"github.com/cockroachdb/pebble/v2/vfs"
+	"github.com/google/go-cmp/cmp"
 
 	"github.com/onced/onced/fsm"
 )
@@ -17,13 +20,13 @@ func TestCachedRows(t *testing.T) {
 	row, end := running(1), completed(1, 500, "x")
 	tx := d.Table().Begin()
 	tx.PutRow(a, nil, row)
-	if got := d.table.db.cache.row(a); got != nil {
+	if got, ok := d.table.db.cache.row(a); ok {
 		t.Errorf("the cache has the row before Commit: %v", got)
 	}
 	if err := tx.Commit(1, 1); err != nil {
 		t.Fatal(err)
 	}
-	if got := d.table.db.cache.row(a); got != row {
+	if got, _ := d.table.db.cache.row(a); got != row {
 		t.Errorf("the cached row is %v, expected the committed one", got)
 	}
 	commit(t, d.Table(), 2, func(tx *Tx) {
@@ -32,7 +35,7 @@ func TestCachedRows(t *testing.T) {
 		}
 		tx.PutRow(a, row, end)
 	})
-	if got := d.table.db.cache.row(a); got != nil {
+	if got, ok := d.table.db.cache.row(a); ok {
 		t.Errorf("the cache has a settled row: %v", got)
 	}
 	for i := range uint64(maxCachedRows + 10) {
@@ -43,6 +46,37 @@ func TestCachedRows(t *testing.T) {
 	}
 	if n := len(d.table.db.cache.rows); n != 10 {
 		t.Errorf("the cache has %d rows after it was full, expected 10", n)
+	}
+}
+
+// TestCachedOrders verifies that a transaction gets the latest row of an order, or its absence, without reading the table.
+func TestCachedOrders(t *testing.T) {
+	d := mustOpenMem(t, vfs.NewMem())
+	defer mustClose(t, d)
+	order := id("t", fsm.OrderScope, "a")
+	question := func(token uint64) *fsm.Row {
+		return &fsm.Row{Phase: fsm.PhaseFree, Extra: &fsm.Extra{Asked: fsm.Asked{Token: token, Until: 500}}}
+	}
+	var old *fsm.Row
+	for i, row := range []*fsm.Row{question(1), question(2), nil, question(3)} {
+		commit(t, d.Table(), uint64(i+1), func(tx *Tx) { tx.PutRow(order, old, row) })
+		if err := d.table.db.Set(rowKey(nil, order), []byte("unreadable"), pebble.NoSync); err != nil {
+			t.Fatal(err)
+		}
+		if got, err := d.Table().Begin().Row(order); got != row || err != nil {
+			t.Errorf("after write %d, the row is %v, %v; expected %v", i+1, got, err, row)
+		}
+		old = row
+	}
+	last := question(4)
+	commit(t, d.Table(), 5, func(tx *Tx) {
+		tx.PutRow(order, old, last)
+		for i := range maxCachedRows {
+			tx.PutRow(id("t", fsm.OrderScope, strconv.Itoa(i)), nil, question(5))
+		}
+	})
+	if got, err := d.Table().Begin().Row(order); got == last || !cmp.Equal(got, last) || err != nil {
+		t.Errorf("after the cache was full, the row is %v, %v; expected a copy of %v from the table", got, err, last)
 	}
 }
 

@@ -86,8 +86,9 @@ func (tx *Tx) Row(id onced.ID) (*fsm.Row, error) {
 	if id.Scope == fsm.GuardScope && tx.db.filter.lacks(rowKey(make([]byte, 0, 128), id)) {
 		return nil, nil // Most guards are new, and asking again is cheaper than remembering that.
 	}
-	r := &txRow{id: id, old: tx.db.cache.row(id)}
-	if r.old == nil {
+	old, cached := tx.db.cache.row(id)
+	r := &txRow{id: id, old: old}
+	if !cached {
 		err := tx.use(func(d *db) (err error) {
 			r.old, err = readRow(d, id)
 			return err
