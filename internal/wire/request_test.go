@@ -317,3 +317,26 @@ func TestFormatDuration(t *testing.T) {
 		}
 	}
 }
+
+// TestNamedReserveIsNotFingerprinted verifies that decoding validates the input, but allocates nothing for each of its values.
+func TestNamedReserveIsNotFingerprinted(t *testing.T) {
+	const values = 1000
+	r := onced.ReserveRequest{
+		Steps: true, Timeout: time.Second,
+		Subject:   &onced.Subject{Labels: map[string]string{"order": "7"}, OncePer: onced.Guard{Label: "order"}}, // named after the operation
+		Operation: &onced.Call{Name: "checkout", Account: "a", Input: "[" + strings.Repeat(`"item",`, values) + "1]"},
+	}
+	data := EncodeReserve(r)
+	got := testing.AllocsPerRun(10, func() {
+		if _, err := DecodeReserve(data, id); err != nil {
+			t.Fatal(err)
+		}
+	})
+	if got >= values {
+		t.Errorf("%.0f allocations, expected fewer than %d", got, values)
+	}
+	r.Operation.Input = "["
+	if _, err := DecodeReserve(EncodeReserve(r), id); err == nil || !strings.Contains(err.Error(), "the input is not valid JSON") {
+		t.Errorf("an invalid input: %v", err)
+	}
+}
