@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"strings"
 	"time"
 
 	"github.com/onced/onced/internal/histogram"
@@ -75,8 +76,8 @@ func (r *workloadRun) run(ctx context.Context, o load.Options, operate operation
 	group := clients.New(r.system.APIs, o.Callers, callTimeout)
 	defer group.Close()
 	for _, c := range group {
-		c.Pays = r.name == system.Paying
-		c.Guarded = r.name == system.Guarded || c.Pays // Both get the same fill.
+		c.Pays = strings.HasSuffix(r.name, system.Paying)
+		c.Guarded = strings.HasSuffix(r.name, system.Guarded) || c.Pays // Both get the same fill.
 	}
 	return runLoad(ctx, o, func(_ context.Context, caller, i int) error { return operate(group[caller], i) })
 }

@@ -123,6 +123,9 @@ func parse(args []string) (o options, err error) {
 	}
 	if *guarded {
 		o.systems = append(o.systems, system.Guarded, system.Paying)
+		if o.baseline != "" {
+			o.systems = append(o.systems, system.OfBaseline+system.Paying, system.OfBaseline+system.Guarded)
+		}
 	}
 	return o, errors.Join(errs...)
 }

@@ -3,6 +3,7 @@ package main
 import (
 	"context"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/onced/onced/lab/bench/system"
@@ -102,7 +103,7 @@ func (o options) plan() (turns []turn) {
 		for _, group := range o.groups() {
 			for _, s := range systems {
 				supported := slices.DeleteFunc(slices.Clone(group), func(w workload) bool {
-					if names, ok := guardedWorkloads[s]; ok {
+					if names, ok := guardedWorkloads[strings.TrimPrefix(s, system.OfBaseline)]; ok {
 						return !slices.Contains(names, w.name) || w.once && run > 0
 					}
 					return w.once && run > 0 || w.systems != nil && !slices.Contains(w.systems, s)

@@ -31,6 +31,17 @@ func TestPlan(t *testing.T) {
 	}
 }
 
+func TestGuardedBaseline(t *testing.T) {
+	o, err := parse(strings.Fields("--systems onced --baseline old --guarded --workloads entries"))
+	var got []string
+	for _, turn := range o.plan() {
+		got = append(got, turn.system)
+	}
+	if want := strings.Fields("baseline onced guarded paying baseline-paying baseline-guarded"); !slices.Equal(got, want) || err != nil {
+		t.Errorf("got %q, %v, want %q", got, err, want)
+	}
+}
+
 func TestBadFlags(t *testing.T) {
 	for args, want := range map[string]string{
 		"--short 1ms": "--short is too small", "--growth-keys 10": "at least 3000", "--workloads pair": "unknown workload",

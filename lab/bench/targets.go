@@ -24,6 +24,7 @@ func (o options) targets() []report.Target {
 		return nil
 	}
 	keys := report.Number(float64(o.growthKeys)) + " keys"
+	pairsCPU := pairsName(mainCallers) + ", CPU time per 1,000"
 	return []report.Target{
 		{Name: "CPU time per pair with expiry ÷ baseline", Metric: steadyName(300) + ", CPU time per pair", Against: system.Baseline, Limit: 0.33},
 		{Name: "Written per pair with 300 bytes, KB", Metric: steadyName(300) + ", written per pair", Limit: 2.5},
@@ -36,5 +37,7 @@ func (o options) targets() []report.Target {
 		{Name: "p99 latency, 300 pairs per second ÷ Redis", Metric: rateName(defaultRate) + ", p99", Against: "redis", Limit: 1.2},
 		{Name: "First request through the gateway, 64 callers, p50 ÷ Redis", Metric: chargeName(mainCallers) + ", first request, p50", Against: "redis", Limit: 1.1},
 		{Name: "Busiest serial stage of the leader per pair, µs", Metric: busiestStageName, Limit: 15},
+		{Name: "CPU time with pays ÷ with once_per", Metric: pairsCPU, System: system.Paying, Against: system.Guarded, Limit: 1.5},
+		{Name: "CPU time with pays ÷ with once_per, baseline", Metric: pairsCPU, System: system.OfBaseline + system.Paying, Against: system.OfBaseline + system.Guarded, Limit: 1.5},
 	}
 }

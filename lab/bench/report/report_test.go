@@ -78,8 +78,12 @@ func TestTargets(t *testing.T) {
 			r.Add(latency, system, v)
 		}
 	}
-	r.Assess([]Target{{"Fast", "Pairs", "redis", 1.2}, {"Prompt", "Latency", "redis", 1}, {"Low", "Latency", "", 55}, {"Absent", "Pairs", "etcd", 1}})
-	want := "| Fast | 2 (1–3) | 3 | ≥ 1.2 | yes |\n| Prompt | 2 (1–3) | 3 | ≤ 1 | no |\n| Low | 55 (20–900) | 4 | ≤ 55 | yes |\n"
+	r.Assess([]Target{
+		{"Fast", "Pairs", "", "redis", 1.2}, {"Prompt", "Latency", "", "redis", 1}, {"Low", "Latency", "", "", 55},
+		{"Absent", "Pairs", "", "etcd", 1}, {"Other", "Pairs", "redis", "onced", 1},
+	})
+	want := "| Fast | 2 (1–3) | 3 | ≥ 1.2 | yes |\n| Prompt | 2 (1–3) | 3 | ≤ 1 | no |\n| Low | 55 (20–900) | 4 | ≤ 55 | yes |\n" +
+		"| Other | 0.500 (0.333–1) | 3 | ≥ 1 | no |\n"
 	if got := r.Markdown(); !strings.HasSuffix(got, want) {
 		t.Errorf("got\n%swant at the end\n%s", got, want)
 	}

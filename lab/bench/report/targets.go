@@ -1,6 +1,7 @@
 package report
 
 import (
+	"cmp"
 	"fmt"
 	"strings"
 )
@@ -9,7 +10,8 @@ import (
 type Target struct {
 	Name    string  `json:"name"`
 	Metric  string  `json:"metric"`
-	Against string  `json:"against,omitempty"` // the system by whose samples those of onced are divided; "" = none
+	System  string  `json:"system,omitempty"`  // "" = onced
+	Against string  `json:"against,omitempty"` // the system by whose samples those of System are divided; "" = none
 	Limit   float64 `json:"limit"`             // the minimum if higher is better, and otherwise the maximum
 }
 
@@ -30,9 +32,10 @@ func (r *Report) Assess(targets []Target) {
 		if row == nil {
 			continue
 		}
-		samples := row.Samples["onced"]
+		system := cmp.Or(t.System, "onced")
+		samples := row.Samples[system]
 		if t.Against != "" {
-			samples = row.ratios("onced", t.Against)
+			samples = row.ratios(system, t.Against)
 		}
 		if len(samples) > 0 {
 			m := median(samples)

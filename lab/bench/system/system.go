@@ -28,6 +28,9 @@ const Guarded = "guarded"
 // Paying is like Guarded, with pays instead of once_per.
 const Paying = "paying"
 
+// OfBaseline is a prefix for Guarded and Paying that selects the build of Baseline.
+const OfBaseline = Baseline + "-"
+
 // Encrypted is the name of onced with encryption at rest.
 const Encrypted = "encrypted"
 
@@ -90,7 +93,6 @@ type System struct {
 	provider *nodes.Process   // only for onced
 	frontend *nodes.Process   // nil for onced and raft, whose nodes serve the calls
 	stores   []*nodes.Process // the other systems' stores
-	killed   *nodes.Process
 }
 
 // Start starts a system and waits until it is ready. Close it even after an error, unless it is
@@ -104,7 +106,7 @@ func Start(ctx context.Context, name string, o Options) (s *System, err error) {
 		if err = exec.CommandContext(ctx, o.Onced, "secret", o.keyFile).Run(); err == nil {
 			s, err = startOnced(o, o.Onced)
 		}
-	case Baseline:
+	case Baseline, OfBaseline + Guarded, OfBaseline + Paying:
 		s, err = startOnced(o, o.Baseline)
 	case "etcd":
 		s, err = startEtcd(o)
