@@ -14,7 +14,7 @@ type executor struct {
 	reader
 }
 
-// find returns the record, or nil if there is none. A record that has ended is nil even if it has not
+// find returns the record, or nil if the key is unused. A record that has ended is nil even if it has not
 // been deleted yet.
 func (x reader) find(id onced.ID) (*Row, error) {
 	row, err := x.Row(id)
