@@ -69,11 +69,11 @@ func (r *request) nextSubject() *onced.Subject {
 	return r.guards.subject
 }
 
-// findObstacle returns the record that causes the most final refusal, or the outcome proceed. It skips the guard except.
-func (x reader) findObstacle(r *request, except onced.ID) (worst obstacle, _ error) {
+// findObstacle returns the record that causes the most final refusal, or the outcome proceed. skipGuard can be noID.
+func (x reader) findObstacle(r *request, skipGuard onced.ID) (worst obstacle, _ error) {
 	s := r.nextSubject()
 	for i, guard := range r.guards.reuseFor(r.id.Tenant, s).ids {
-		if guard == except {
+		if guard == skipGuard {
 			continue
 		}
 		others, err := x.members(guard, r.id)

@@ -40,7 +40,7 @@ func (x executor) checkOrder(r *request) (*Row, Outcome, error) {
 		return nil, proceed, err
 	}
 	except := r.id
-	if r.dependsOnOrder() {
+	if r.dependsOnOrder() { // The answer also decides about the key's own record.
 		except = noID
 	}
 	v, err := x.judgeOrder(p, except)
@@ -62,7 +62,7 @@ func (x executor) checkOrder(r *request) (*Row, Outcome, error) {
 	return x.refuseOrder(r, v.obstacle)
 }
 
-// checkAfterAnswer checks a payment against the records that its answer has left, including the key's own.
+// checkAfterAnswer checks a payment that its order lets run against the records that the answer has left.
 func (x executor) checkAfterAnswer(r *request) (*Row, Outcome, error) {
 	switch {
 	case r.payment == nil || r.ObserveGuards:

@@ -28,7 +28,7 @@ func (a arguments) addGuards(r *onced.ReserveRequest) {
 	r.Subject, r.ObserveGuards = s, a.has("observe")
 }
 
-// addPayment reads the arguments pays=ORDER, proof, probes, gateway, and says=STATUS with the token of its question. The
+// addPayment reads the arguments pays=ORDER, pays_name=NAME, proof, probes, gateway, and says=STATUS with the token of its question. The
 // timeout is 10 seconds.
 func (a arguments) addPayment(r *onced.ReserveRequest) {
 	if !a.has("pays") {
@@ -36,7 +36,7 @@ func (a arguments) addPayment(r *onced.ReserveRequest) {
 	}
 	r.Timeout, r.Pays = 10*time.Second, &onced.Payment{
 		Order: strings.Split(a.values["pays"], ","), Proof: a.has("proof"), Probes: a.has("probes"), Within: a.duration("within"),
-		Answer: onced.OrderAnswer{Token: onced.Token(a.number("token")), Status: onced.OrderStatus(a.values["says"])},
+		Name: a.values["pays_name"], Answer: onced.OrderAnswer{Token: onced.Token(a.number("token")), Status: onced.OrderStatus(a.values["says"])},
 	}
 	if a.has("gateway") {
 		r.Service, r.ProbeAfter = "s", 2*time.Second

@@ -75,6 +75,7 @@ func (g *generator) request(id onced.ID) onced.ReserveRequest {
 	r.Fingerprint, r.Subject = either(g, "fingerprint", 10, pick(g, "", "other"), "f"), g.subject()
 	if g.from(fsm.OrderLevel, "pays", 90) {
 		r.Pays = &onced.Payment{Order: []string{g.order()}, Proof: !g.chance("no proof", 25), Probes: g.chance("probes", 15)}
+		r.Pays.Name = either(g, "name of the order", 10, "refund", "")
 	}
 	switch {
 	case g.from(fsm.NamedLevel, "named", 55):
@@ -104,6 +105,20 @@ func (g *generator) call(id onced.ID) {
 	} else if g.chance("without name", 2) {
 		r.Fingerprint, r.Operation = r.WithDefaults().Fingerprint, nil
 	}
+	g.run(r)
+}
+
+// retryIdle retries an idle payment beside another one. If the answer changes the other record, that deletes the idle one.
+func (g *generator) retryIdle(id onced.ID) {
+	order := fmt.Sprint("idle", g.index)
+	r := g.plainRequest(onced.ID{Tenant: id.Tenant, Key: onced.Key(order)})
+	r.Subject = &onced.Subject{Labels: map[string]string{"order": order}, OneAtATime: onced.Guard{Label: "order", Name: "edit"}}
+	r.Pays, r.ObserveGuards = &onced.Payment{Order: []string{order}, Proof: true}, true
+	g.run(r)
+	r.Key, r.Owner, r.Steps = r.Key+"b", g.owner(), true
+	g.send(fsm.ReserveCommand(r.WithDefaults()))
+	g.now += r.Lease.Milliseconds()
+	r.ObserveGuards, r.Takeover = false, pick(g, 0, g.token(g.row(r.ID).Token))
 	g.run(r)
 }
 

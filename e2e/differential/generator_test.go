@@ -108,7 +108,7 @@ func (g *generator) act(count int) {
 		{"operate", 1, 20, g.operate}, {"erase", fsm.SecretsLevel, 4, g.erase}, {"sweep", 1, 8, g.sweep},
 		{"export", 1, 15, g.export}, {"import", fsm.ImportLevel, 15, g.importItems}, {"values", 2, 6, g.values},
 		{"routes", fsm.RouteLevel, 10, g.changeRoutes}, {"gap", fsm.RouteLevel, 4, g.changeGap},
-		{"maintain", 1, 2, g.maintain}, {"resend", 1, 6, g.resend}, {"view", 1, 25, g.view},
+		{"maintain", 1, 2, g.maintain}, {"resend", 1, 6, g.resend}, {"view", 1, 25, g.view}, {"idle", fsm.OrderLevel, 2, g.retryIdle},
 	}
 	for count > 0 {
 		if a := pick(g, actions...); g.from(a.level, a.name, a.percent) {

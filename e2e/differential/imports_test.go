@@ -151,7 +151,9 @@ func (g *generator) values(id onced.ID) {
 			ReturnOld: g.IntN(2) == 0, LeaseMs: pick[int64](g, 0, 1000),
 		}
 		r := onced.WriteValuesRequest{Tenant: id.Tenant, Scope: id.Scope, Writes: []onced.ValueWrite{w}, MaxKeys: g.quota()}
-		g.send(fsm.WriteValuesCommand(r, pick(g, "a", "b"), g.Uint32N(2), g.index))
+		c := fsm.WriteValuesCommand(r, pick(g, "a", "b"), g.Uint32N(2), g.index)
+		c.Decision = pick(g, nil, fsm.ResolveDecision(id, true, "who", "why"))
+		g.send(c)
 	}
 	g.note("ReadValues", all(g.table.ReadValues(onced.ReadValuesRequest{Tenant: id.Tenant, Scope: id.Scope, Keys: []string{string(id.Key)}})))
 	if v, _ := g.table.Begin().Value(id); v != nil {
