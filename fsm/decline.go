@@ -7,7 +7,8 @@ import (
 
 // This file decides whether an operation has had no effect, so that it blocks no other key (spec §3.16, "Declines").
 
-// noteDecline marks next, which is old with a response, as declined if nothing that old has done can have had an effect.
+// noteDecline marks a record as declined if its response is a decline, and no earlier attempt or step can have had an
+// effect. old and next are its rows before and after the completion.
 func (x reader) noteDecline(id onced.ID, old, next *Row, response *command.Response) error {
 	if old.subject() == nil && (old.extra().Step == nil || x.Meta().FeatureLevel() < GuardLevel) {
 		return nil

@@ -8,7 +8,7 @@ type nameRow struct {
 	offeredAt int64 // 0 if there is no row
 }
 
-// nameID returns the ID of the row for the name of the operation with this ID.
+// nameID returns the ID of the row for an operation's name. id is the ID of the operation.
 func nameID(id onced.ID, n *Named) onced.ID {
 	name := onced.ID{Tenant: n.Caller, Scope: id.Scope, Key: onced.Key(n.Name)}
 	return onced.ID{Tenant: allAccounts, Scope: "\x7fname", Key: onced.Key(onced.StepSeed(name, ""))}

@@ -66,7 +66,7 @@ func (p *payment) hasProof(r *Row) bool { return p.proof && r.subject().Pays.Pro
 
 // disproves reports whether the answer unpaid or failed shows that no payment of the row stands, or ever will.
 func (p *payment) disproves(r *Row) bool {
-	if r.Settled() { // An attempt that the answer paid has completed may still run until its LeaseUntil.
+	if r.Settled() { // If the answer "paid" has completed the row, its attempt may still run until LeaseUntil.
 		return p.hasProof(r) && p.answer == onced.OrderFailed && (!r.Extra.Standing.OrderPaid || p.askedAt >= r.LeaseUntil)
 	}
 	return p.hasProof(r) && r.followsOrder() && p.askedAt >= max(r.mayRunUntil(), r.GapQuietAt)

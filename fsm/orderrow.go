@@ -7,8 +7,8 @@ import (
 )
 
 // orderRow is what the table keeps about an order apart from its records, which are the members of the order's guard. It exists
-// while someone asks about the order, and for one retention period after a refusal that an operator should know of. It is no
-// record, so a caller that crashes during its lookup leaves nothing to settle.
+// while someone asks about the order, and for one retention period after a refusal that an operator should know of. It is not
+// a record, so a caller that crashes during its lookup leaves nothing to settle.
 type orderRow struct {
 	id      onced.ID
 	encoded *Row // as it was read; nil if the order has no row

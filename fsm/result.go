@@ -27,7 +27,7 @@ const (
 	OutcomeAsk      Outcome = 5 // the caller must look the operation up, and the row has the question
 	OutcomeAskOrder Outcome = 6 // likewise, for the order of a payment
 
-	// Refusals. Only a reserve can change the table although it is refused; see the package comment.
+	// Refusals. A refused reserve can still change the table; see the package comment.
 	OutcomeInProgress       Outcome = 10
 	OutcomeConflict         Outcome = 11
 	OutcomeUnknown          Outcome = 12

@@ -17,7 +17,7 @@ type parent struct {
 
 // reserveStep reserves a step for the current attempt of its operation.
 func (x executor) reserveStep(r *request) (*Row, Outcome, error) {
-	hasRecord := !r.isUnused()
+	hasRecord := !r.isUnused()              // Reopening an expired imported record can make the key look unused, so this comes first.
 	if hasRecord && r.row.HeldBy(r.Owner) { // The step has started, and a refusal would leave it without a holder.
 		return x.runPhases(r)
 	}

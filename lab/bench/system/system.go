@@ -28,7 +28,7 @@ const Guarded = "guarded"
 // Paying is like Guarded, with pays instead of once_per.
 const Paying = "paying"
 
-// OfBaseline is a prefix for Guarded and Paying that selects the build of Baseline.
+// OfBaseline is the prefix of the systems that run Guarded or Paying on the baseline build.
 const OfBaseline = Baseline + "-"
 
 // Encrypted is the name of onced with encryption at rest.
