@@ -20,9 +20,10 @@ type preference struct {
 }
 
 // preference returns the preferences that apply to the request. A sender of events has none, because it would take
-// the 202 for proof that its event was processed. With omit_response, a client that has received 202 could never fetch its response.
+// the 202 for proof that its event was processed. With omit_response or without a key, a client that has received 202 could
+// never fetch its response.
 func (o *operation) preference() preference {
-	if o.policy.Contract.Acknowledges || o.policy.OmitsResponse {
+	if o.policy.Contract.Acknowledges || o.policy.OmitsResponse || o.isKeyless() {
 		return preference{}
 	}
 	return parsePrefer(o.req.Header)
@@ -52,7 +53,7 @@ func parsePrefer(h http.Header) preference {
 // start runs a reserved operation. If the client prefers an asynchronous response, it receives 202 while
 // the operation continues. If too many such operations are running, start ignores the preference.
 func (o *operation) start() {
-	if o.policy.OmitsResponse && parsePrefer(o.req.Header).async {
+	if (o.policy.OmitsResponse || o.isKeyless()) && parsePrefer(o.req.Header).async {
 		o.dropAsync()
 	}
 	if o.prefer.async {

@@ -31,7 +31,7 @@ var errOtherCookie error = &onced.Problem{Code: onced.CodeConflict, Retry: onced
 
 // checkOtherCookies releases the operation's reservation and returns an error if another tenant is known to use its key.
 func (o *operation) checkOtherCookies() error {
-	if !o.cfg.Account.FromCookie() {
+	if !o.cfg.Account.FromCookie() || o.isKeyless() {
 		return nil
 	}
 	ctx, cancel := context.WithTimeout(o.background(), o.g.RequestTimeout)
@@ -77,7 +77,7 @@ func (o *operation) usedByOtherCookie(ctx context.Context) (bool, error) {
 // watchCookie notes the operation's tenant if the response replaces its cookie. If that fails, it removes the cookies from
 // h, so that the client keeps its account. A replay has none either.
 func (o *operation) watchCookie(h http.Header) {
-	if !o.cfg.Account.ReplacesCookie(o.req.Header, h) {
+	if o.isKeyless() || !o.cfg.Account.ReplacesCookie(o.req.Header, h) {
 		return
 	}
 	if !o.g.cookieChanges.Swap(true) {

@@ -8,6 +8,7 @@
 //     (pass.go).
 //  2. protect handles a protected request (operation.go). identify reads the body and determines
 //     the tenant, the key, and the fingerprint. With authorize, it first asks the service about the caller (authorize.go).
+//     A payment without a key gets an invented one, unless it can share the attempt of an equal request (keyless.go).
 //  3. admit takes one of the route's slots and reserves the key (admission.go). If the outcome of
 //     an earlier attempt is unknown, it may look up the operation (lookup.go). During a gap, it
 //     also asks the service before a reservation counts (gap.go). If a token identifies the account,

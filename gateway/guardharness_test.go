@@ -19,7 +19,7 @@ import (
 )
 
 // till is a service behind a gateway, in virtual time. The headers of a request determine what it does: Takes, Status,
-// Outcome, Location, Size, and Reads. It charges unless Charges is no. Its lookup finds only the charges of the caller's login.
+// Outcome, Location, Sets, Size, and Reads. It charges unless Charges is no. Its lookup finds only the charges of the caller's login.
 type till struct {
 	t        *testing.T
 	config   Config
@@ -112,6 +112,7 @@ func (s *till) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	takes, _ := time.ParseDuration(r.Header.Get("Takes"))
 	time.Sleep(takes)
 	w.Header()[onced.OutcomeHeader], w.Header()["Location"] = r.Header["Outcome"], r.Header["Location"]
+	w.Header()["Set-Cookie"] = r.Header["Sets"]
 	status, _ := strconv.Atoi(cmp.Or(r.Header.Get("Status"), "201"))
 	size, _ := strconv.Atoi(r.Header.Get("Size"))
 	w.WriteHeader(status)
@@ -149,6 +150,9 @@ func (s *till) pay(key string, headers ...string) tillReply {
 
 func (s *till) post(target, key string, headers ...string) tillReply {
 	h := http.Header{onced.KeyHeader: {key}, "X-Account": {"acme"}, "Authorization": {"Bearer one"}}
+	if key == "" {
+		delete(h, onced.KeyHeader)
+	}
 	for i := 0; i < len(headers); i += 2 {
 		h.Set(headers[i], headers[i+1])
 	}

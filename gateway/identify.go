@@ -9,6 +9,7 @@ import (
 	"github.com/onced/onced"
 	"github.com/onced/onced/fingerprint"
 	"github.com/onced/onced/gateway/grpcwire"
+	"github.com/onced/onced/gateway/internal/keyless"
 	"github.com/onced/onced/gateway/internal/lookup"
 	"github.com/onced/onced/gateway/internal/outbound"
 	"github.com/onced/onced/internal/errorpage"
@@ -21,8 +22,8 @@ var errUnprotected = errors.New("the request has no key")
 // identify reads the request body and determines the request's tenant, key, and fingerprint.
 func (o *operation) identify(w http.ResponseWriter) (err error) {
 	keyInBody := o.policy.KeyInBody(o.req.Header)
-	mayPass := keyInBody && o.policy.KeyOptional()       // a request without a key needs no account
-	asksLater := mayPass && !o.policy.Authorize.IsZero() // nor does it wait for the service
+	mayPass := keyInBody && o.policy.KeyOptional() && !o.policy.HasPays() // a request without a key needs no account
+	asksLater := mayPass && !o.policy.Authorize.IsZero()                  // nor does it wait for the service
 	var accountErr error
 	if !asksLater {
 		accountErr = o.identifyCaller()
@@ -31,14 +32,13 @@ func (o *operation) identify(w http.ResponseWriter) (err error) {
 		return accountErr
 	}
 	if !keyInBody { // an invalid key is refused before the body arrives
-		if o.id.Scope, o.id.Key, err = o.match.Key(o.req.Header, nil, ""); err != nil {
+		if err = o.readKey(nil, ""); err != nil {
 			return err
 		}
 	}
-	o.chooseWait()
 	compared, err := o.readRequest(w)
 	if err == nil && keyInBody {
-		o.id.Scope, o.id.Key, err = o.match.Key(o.req.Header, compared.Body, compared.Coding)
+		err = o.readKey(compared.Body, compared.Coding)
 	}
 	if mayPass && onced.CodeOf(err) == onced.CodeKeyRequired {
 		return errUnprotected
@@ -49,6 +49,7 @@ func (o *operation) identify(w http.ResponseWriter) (err error) {
 	if err = cmp.Or(err, accountErr); err != nil {
 		return err
 	}
+	o.chooseWait()
 	subject, err := o.match.Subject(compared)
 	if err != nil {
 		return err
@@ -80,6 +81,15 @@ func (o *operation) identify(w http.ResponseWriter) (err error) {
 		o.reservation.LookUpOrder = o.order.Send
 	}
 	return nil
+}
+
+// readKey determines the scope and the key. It invents them for a payment whose optional key is missing.
+func (o *operation) readKey(body []byte, coding string) (err error) {
+	o.id.Scope, o.id.Key, err = o.match.Key(o.req.Header, body, coding)
+	if onced.CodeOf(err) == onced.CodeKeyRequired && o.policy.KeyOptional() && o.policy.HasPays() {
+		o.id.Scope, o.id.Key, err = keyless.Scope, keyless.NewKey(), nil
+	}
+	return err
 }
 
 // chooseWait determines how long a duplicate waits for the running operation.

@@ -15,6 +15,7 @@ import (
 //
 //   - released: the response of an asynchronous operation that was not executed, so that its key is unused.
 //   - lookup and recent, which package lookup stores.
+//   - keyless, which the package of that name stores.
 //   - redirects, which package protect stores.
 //
 // They never determine whether an operation runs. Only the operation's own record does. The notes of

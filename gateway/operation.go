@@ -11,6 +11,7 @@ import (
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/gateway/contract"
+	"github.com/onced/onced/gateway/internal/keyless"
 	"github.com/onced/onced/gateway/internal/logattr"
 	"github.com/onced/onced/gateway/internal/lookup"
 	"github.com/onced/onced/gateway/internal/outbound"
@@ -41,6 +42,7 @@ type operation struct {
 
 	reservation *protect.Operation
 	order       *lookup.Order // nil without pays
+	lock        *keyless.Lock // nil if the client has sent a key
 	token       onced.Token   // 0 until the key is reserved
 	attempt     uint32
 	settled     bool        // settle was called
@@ -92,6 +94,8 @@ func (g *Gateway) protect(w http.ResponseWriter, r *http.Request, cfg *activeCon
 	case err != nil:
 		o.refuse(err)
 		return
+	case o.isKeyless() && o.joinEqual():
+		return
 	}
 	granted, err := o.admitAcrossIssuers()
 	if err == nil && !granted.Replayed {
@@ -140,9 +144,10 @@ func (o *operation) restoreBody() {
 	o.req.Header.Del("Expect") // the client has sent the body
 }
 
-// release frees the operation's slot and the memory of its bodies.
+// release frees the operation's slot, its lock, and the memory of its bodies.
 func (o *operation) release() {
 	o.leave()
+	o.lock.Unlock(o.g.background, nil)
 	o.g.bodies.add(o.id.Tenant, -o.bodyBytes)
 }
 
@@ -153,7 +158,7 @@ func (o *operation) recordLog(rec onced.Record) *slog.Logger {
 
 // logUnknown logs that the operation may have happened.
 func (o *operation) logUnknown(reason string) {
-	o.log.Warn("gateway: the outcome of the operation is unknown", "reason", reason, o.consoleLink())
+	o.log.Warn("gateway: the outcome of the operation is unknown", "route", o.policy.Match, "reason", reason, o.consoleLink())
 }
 
 // consoleLink returns a log attribute with the address of the key in the web console, or none without a console.

@@ -119,7 +119,11 @@ func brokenBy(ctx context.Context, err error) error {
 
 // upstreamRequest returns the client's request as the upstream receives it.
 func (o *operation) upstreamRequest(ctx context.Context) *http.Request {
-	return outbound.Request(ctx, o.cfg.Settings, o.req, outbound.Attempt{Key: o.id.Key, Token: o.token, Number: o.attempt, Body: o.body, Pays: o.policy.PaymentName()})
+	attempt := outbound.Attempt{Token: o.token, Number: o.attempt, Body: o.body, Pays: o.policy.PaymentName()}
+	if !o.isKeyless() {
+		attempt.Key = o.id.Key
+	}
+	return outbound.Request(ctx, o.cfg.Settings, o.req, attempt)
 }
 
 // response is the upstream's response without its body.
@@ -217,7 +221,7 @@ func (o *operation) keepsKey(location string) bool {
 		return match.HasScope(o.id.Scope)
 	}
 	if target.Host == "" || strings.EqualFold(target.Host, o.req.Host) {
-		o.log.Warn("gateway: the upstream redirects a protected request to a path that no route protects; each retry can run the operation again", "location", location)
+		o.log.Warn("gateway: the upstream redirects a protected request to a path that no route protects; each retry can run the operation again", "route", o.policy.Match)
 	}
 	return true
 }
@@ -239,9 +243,9 @@ func (o *operation) matchLocation(location string) (routes.Match, *url.URL) {
 }
 
 // ending returns how the operation ended, according to the response. The stored response includes the body
-// only if complete is set. released is the response of an asynchronous operation that was not executed,
-// which the client can fetch later.
-func (o *operation) ending(r *response, body []byte, complete bool) (e protect.Ending, released *onced.Response) {
+// only if complete is set. unstored is a response that the record does not keep, but that another request needs: the
+// client of an asynchronous operation fetches it later, and equal requests without a key share it.
+func (o *operation) ending(r *response, body []byte, complete bool) (e protect.Ending, unstored *onced.Response) {
 	e = protect.Ending{Outcome: r.outcome, Reason: r.reason, Retention: r.retention}
 	if r.outcome == protect.Executed && (!r.store || o.policy.OmitsResponse && !r.repeats) {
 		e.Response = outbound.Marked(o.policy, o.hadLabels, &onced.Response{Status: r.status, BodyOmitted: true}, r.mark)
@@ -260,16 +264,17 @@ func (o *operation) ending(r *response, body []byte, complete bool) (e protect.E
 	case r.outcome == protect.NotExecuted && protect.IsRedirect(r.status):
 		e.Redirect = stored
 	}
-	if r.outcome == protect.NotExecuted && o.async {
-		released = stored
+	isShared := o.isKeyless() && !stored.BodyOmitted && !o.policy.OmitsResponse && !protect.Misleads(r.meaning, r.outcome, false)
+	if r.outcome == protect.NotExecuted && o.async || r.outcome == protect.Unknown && isShared {
+		unstored = stored
 	}
-	return e, released
+	return e, unstored
 }
 
 // finish records how the operation ended and then sends the response.
 func (o *operation) finish(r *response, body []byte, complete bool) {
-	e, released := o.ending(r, body, complete)
-	switch result := o.settle(e, released); {
+	e, unstored := o.ending(r, body, complete)
+	switch result := o.settle(e, unstored); {
 	case result.Other != nil:
 		o.replay(*result.Other)
 	case !o.withholds(r, e, result):
@@ -358,9 +363,9 @@ func (o *operation) sendUnknown(settles bool) {
 
 // settle records how the operation ended. If this takes longer than the request timeout, settle returns the
 // zero Result and keeps trying in the background, until the Keeper accepts or refuses the outcome or a
-// shutdown gives up. The lease is renewed until then. released is stored for a client that fetches it later
-// (see storeReleased).
-func (o *operation) settle(e protect.Ending, released *onced.Response) protect.Result {
+// shutdown gives up. The lease is renewed until then. See ending for unstored.
+func (o *operation) settle(e protect.Ending, unstored *onced.Response) protect.Result {
+	defer o.share(e.Outcome, unstored)
 	o.settled, o.reason = true, e.Reason
 	o.upstreamTrace.End()
 	o.reservation.End(e)
@@ -372,8 +377,8 @@ func (o *operation) settle(e protect.Ending, released *onced.Response) protect.R
 	go func() {
 		defer o.g.running.done()
 		defer o.reservation.StopRenewing()
-		if released != nil {
-			o.storeReleased(released)
+		if unstored != nil && e.Outcome == protect.NotExecuted {
+			o.storeReleased(unstored)
 		}
 		result, ok := o.reservation.Record(ctx)
 		if !ok {

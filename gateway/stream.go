@@ -49,11 +49,11 @@ func (o *operation) stream(ctx context.Context, resp *http.Response, timeout *ti
 		o.abort(r.status)
 	}
 	timeout.pause()
-	e, released := o.ending(r, events.data, events.whole && !outbound.MayBeTruncated(o.log, resp, events.data))
+	e, unstored := o.ending(r, events.data, events.whole && !outbound.MayBeTruncated(o.log, resp, events.data))
 	if upload != nil && upstream.HasMarkedEnd(resp) {
 		o.commit(upload, &e, o.retention(r.status))
 	}
-	result := o.settle(e, released)
+	result := o.settle(e, unstored)
 	if !result.Recorded && r.outcome == protect.Executed {
 		o.abort(r.status)
 	}

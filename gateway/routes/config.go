@@ -79,8 +79,8 @@ type Config struct {
 type Route struct {
 	// The [method and path](#match-requests) of the route's requests, such as `POST /orders/{order}/pay`. Required.
 	Match string `yaml:"match"`
-	// Whether a request needs a key. With `optional`, requests without a key pass unprotected. With `off`, all requests
-	// do. Default: `required`.
+	// Whether a request needs a key. With `optional`, requests without a key pass unprotected, unless the route has
+	// [`pays`](payments.md#clients-without-keys). With `off`, all requests do. Default: `required`.
 	Key string `yaml:"key"`
 	// The [parts of a request](#key-sources) that can hold the key. Default: `[header:Idempotency-Key]`.
 	KeyFrom []KeySource `yaml:"key_from"`

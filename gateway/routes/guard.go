@@ -115,7 +115,7 @@ func (p *Policy) setSubject(r *Route) (err error) {
 	if err := p.setPays(r.Pays); err != nil {
 		return optionErr(onced.SettingPays, err)
 	}
-	if p.IsGuarded() && p.KeyOptional() {
+	if p.IsGuarded() && p.KeyOptional() && !p.HasPays() {
 		return optionErr("key", fmt.Errorf("a request without a key would escape %s: expected key: required; "+
 			"mode: observe counts such requests without refusing them", p.guards()[0].option))
 	}

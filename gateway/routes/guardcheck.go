@@ -1,6 +1,7 @@
 package routes
 
 import (
+	"errors"
 	"fmt"
 	"slices"
 
@@ -33,6 +34,23 @@ func (s *Settings) checkGuards(p *Policy) error {
 					"give both routes the guard under the same name, or change their matches or their order", first.Match, second.Match, g.option))
 			}
 		}
+	}
+	return nil
+}
+
+// checkKeyless returns an error if a route accepts payments without a key, but cannot make them safe (spec §4.1).
+func (s *Settings) checkKeyless(p *Policy) error {
+	switch {
+	case !p.HasPays() || !p.KeyOptional():
+	case !p.pays.guard.Proof:
+		return errors.New("optional requires pays.proof, because only the lookup can tell whether a request without a key repeats a charge: " +
+			"let the lookup ask the payment provider and then set proof: true, or require a key")
+	case s.Account.Single():
+		return errors.New("with pays, optional excludes account: single, because a customer could get the response of another one: " +
+			"set account to what tells customers apart, such as cookie:NAME")
+	case p.CanProbe():
+		return errors.New("with pays, optional excludes a lookup by key, because the service cannot find a request that had no key: " +
+			"remove the route's lookup, and keep pays.lookup")
 	}
 	return nil
 }

@@ -45,9 +45,9 @@ type keyRules struct {
 }
 
 // Protects reports whether the route can protect a request with these headers. If the key is optional, only
-// requests with a key are protected. Match.Protects also considers the URL.
+// payments and requests with a key are protected. Match.Protects also considers the URL.
 func (p *Policy) Protects(h http.Header) bool {
-	return p.Protected() && (p.key != keyOptional || p.sourceFor(h) != nil)
+	return p.Protected() && (p.key != keyOptional || p.HasPays() || p.sourceFor(h) != nil)
 }
 
 // setKeyPattern compiles the key_pattern option, which must match the whole key.
@@ -188,7 +188,7 @@ func (p *Policy) KeysInHeaders() bool {
 	return !slices.ContainsFunc(p.keySources, func(s keySource) bool { return s.hasText() || s.has(fingerprint.InBody) })
 }
 
-// KeyOptional reports whether requests without a key pass unprotected.
+// KeyOptional reports whether the route accepts requests without a key. They pass unprotected, unless it has pays.
 func (p *Policy) KeyOptional() bool { return p.key == keyOptional }
 
 // scope returns the scope of the request's keys from a source. A scope that is too long is replaced by a digest.

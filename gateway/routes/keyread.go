@@ -21,7 +21,7 @@ func (m Match) Protects(h http.Header) bool {
 	if !p.Protects(h) {
 		return false
 	}
-	if !p.KeyOptional() || p.KeysInHeaders() || p.KeyInBody(h) {
+	if !p.KeyOptional() || p.HasPays() || p.KeysInHeaders() || p.KeyInBody(h) {
 		return true
 	}
 	_, _, err := m.Key(h, nil, "")

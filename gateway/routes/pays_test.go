@@ -39,7 +39,8 @@ func TestInvalidPays(t *testing.T) {
 		{paysRoute(validPays + ", paid: [a]"), "only listed values count"},
 		{paysRoute(validPays + ", paid: [1], unpaid: ['1']"), "also listed in paid"},
 		{paysRoute(validPays, "on_unknown: retry"), "pays again without proof"},
-		{paysRoute(validPays, "key: optional"), "would escape pays"},
+		{paysRoute(validPays, "key: optional"), "requires pays.proof"},
+		{paysRoute(validPays+", proof: true", "key: optional"), "excludes account: single"},
 		{paysRoute(validPays, "key: off"), "no effect"},
 		{paysRoute(validPays, "labels: {a: query:a, b: query:a, c: query:a, d: query:a, e: query:a, f: query:a, g: query:a, h: query:a}"), "9 labels"},
 		{"{match: 'POST /o/{order}', pays: {order: body:/id, lookup: 'GET /o/{order}'}}", "must contain {body:/id}"},
@@ -103,5 +104,12 @@ func TestPaysStatus(t *testing.T) {
 		if got := fmt.Sprint(status, err); !strings.HasPrefix(got, want) {
 			t.Errorf("%s: got %s, want %s", value, got, want)
 		}
+	}
+}
+
+func TestKeylessPaysExcludesALookupByKey(t *testing.T) {
+	_, err := compileText("cookie:id", paysRoute(validPays+", proof: true", "key: optional", "on_unknown: probe", "probe: 'GET /c/{key}'"))
+	if !strings.Contains(fmt.Sprint(err), "excludes a lookup by key") {
+		t.Errorf("got %v", err)
 	}
 }

@@ -130,6 +130,9 @@ func (s *Settings) addRoute(r Route, secret []byte) error {
 	if err := s.checkGuards(p); err != nil {
 		return err
 	}
+	if err := s.checkKeyless(p); err != nil {
+		return optionErr("key", err)
+	}
 	if err := s.setAuthorize(p, r.Authorize); err != nil {
 		return optionErr("authorize", err)
 	}

@@ -17,7 +17,7 @@ import (
 
 // Attempt is one attempt of an operation.
 type Attempt struct {
-	Key    onced.Key
+	Key    onced.Key // "" if the service gets none
 	Token  onced.Token
 	Number uint32
 	Body   []byte // as the client sent it; nil for a lookup
@@ -33,7 +33,9 @@ func Request(ctx context.Context, s *routes.Settings, in *http.Request, a Attemp
 	}).WithContext(ctx)
 	SetGatewayHeaders(s, out.Header, in)
 	delete(out.Header, "Expect")
-	out.Header[onced.KeyHeader] = []string{string(a.Key)} // without quotes, so that a service finds the {key} of a lookup
+	if a.Key != "" {
+		out.Header[onced.KeyHeader] = []string{string(a.Key)} // without quotes, so that a service finds the {key} of a lookup
+	}
 	out.Header[AttemptHeader] = []string{strconv.FormatUint(uint64(a.Number), 10)}
 	out.Header[TokenHeader] = []string{strconv.FormatUint(uint64(a.Token), 10)}
 	if a.Pays != "" {
