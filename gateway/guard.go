@@ -179,6 +179,6 @@ func (o *operation) noteGuarded(p *onced.Problem) {
 func (o *operation) noteDenial(d *lookup.Denial) {
 	if d != nil && o.g.logLimit.due(o.policy.Match, http.StatusText(d.Status)) {
 		o.log.Warn("gateway: the lookup does not show an order to its client; if that affects all payments, check the path in pays.lookup, "+
-			"which must accept the client's headers, and respond with 200 even if the order has no payment yet", "route", o.policy.Match, "status", d.Status)
+			"which must accept the client's headers unless it is a full URL, and respond with 200 even if the order has no payment yet", "route", o.policy.Match, "status", d.Status)
 	}
 }

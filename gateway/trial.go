@@ -94,7 +94,7 @@ func (t *Trial) LookUpOrder(ctx context.Context) (onced.OrderStatus, error) {
 	order := lookup.NewOrder(t.client(), t.Settings, t.Match.Policy, outbound.WithRequestID(t.Request), target)
 	status, err := order.Send(ctx)
 	if _, denial := order.Conclude(nil); denial != nil {
-		return "", fmt.Errorf("the upstream returned status %d", denial.Status)
+		return "", fmt.Errorf("the lookup returned status %d", denial.Status)
 	}
 	return status, err
 }

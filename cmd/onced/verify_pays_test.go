@@ -23,8 +23,10 @@ func TestVerifyPays(t *testing.T) {
 		says       string
 		want, text string // the first check that does not pass, and a part of the output
 		charges    int
+		keyless    bool // the key is optional, and the lookup is a full URL
 	}{
 		{name: "correct", charges: 3, text: "it is refused for the same order"},
+		{name: "keyless", keyless: true, charges: 3, text: "does not check who is asking"},
 		{name: "no proof", pays: "proof: false", charges: 3, want: "options warning", text: "needs an operator"},
 		{name: "one order", order: "A-1", charges: 1, want: "accounts skipped", text: "write {order}"},
 		{name: "not reloaded", running: "proof: false", charges: 3, want: "same lookup error", text: "SIGHUP"},
@@ -67,9 +69,13 @@ func TestVerifyPays(t *testing.T) {
 			} else if c.says != "" {
 				after = "3s"
 			}
+			key, origin := "required", ""
+			if c.keyless {
+				key, origin = "optional", service.URL
+			}
 			file := func(pays string) string {
 				return writeFile(t, "gateway: {addr: '127.0.0.1:0', service: shop, upstream: "+service.URL+", tenant: 'header:X-Account', routes: [{match: 'POST /orders/{order}', "+
-					"probe_after: "+after+", pays: {order: path:order, lookup: 'GET /orders/{order}', "+cmp.Or(pays, "proof: true")+"}}]}")
+					"key: "+key+", probe_after: "+after+", pays: {order: path:order, lookup: 'GET "+origin+"/orders/{order}', "+cmp.Or(pays, "proof: true")+"}}]}")
 			}
 			address := startNode(t, nil, "--config", file(cmp.Or(c.running, c.pays))).gateway
 			stdout, stderr, _ := invoke(t, nil, "verify", "--config", file(c.pays), "--yes", "--output", "json", "--watch", "0s",

@@ -49,11 +49,13 @@ type Config struct {
 	TLSCert string `yaml:"tls_cert"`
 	// A PEM file with the private key for `tls_cert`. Default: no TLS.
 	TLSKey string `yaml:"tls_key"`
-	// A PEM file with the certificate authorities for an `https://` upstream. Default: the system's.
+	// A PEM file with the certificate authorities for an `https://` upstream, which then also apply to `pays.lookup`.
+	// Default: the system's.
 	UpstreamCA string `yaml:"upstream_ca"`
 	// The origins whose [pages](gateway-http.md#browsers) can read the gateway's errors and replays. Default: none.
 	CORSOrigins []string `yaml:"cors_origins"`
-	// The credentials for [lookups](lookups.md#headers-of-a-lookup) that cannot use the client's headers. Default: none.
+	// The credentials for [lookups](lookups.md#headers-of-a-lookup) that cannot use the client's headers, such as a
+	// `pays.lookup` with a full URL. Default: none.
 	ProbeHeaders map[string]string `yaml:"probe_headers" now:"lookup_headers"`
 	// Where the gateway stores [large responses](#large-responses). Default: none.
 	Blobs *Blobs `yaml:"blobs"`

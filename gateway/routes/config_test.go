@@ -168,7 +168,7 @@ func TestInvalidOrigins(t *testing.T) {
 
 func TestInvalidMatches(t *testing.T) {
 	for _, match := range []string{
-		"", "charge", "GET /a", "HEAD /a", "OPTIONS /a", "TRACE /a", "CONNECT /a", "post /a", " /a", "POST  /a", "POST /a/", "POST //a", "POST /a/../b",
+		"", "charge", "GET /a", "HEAD /a", "OPTIONS /a", "TRACE /a", "CONNECT /a", "post /a", " /a", "POST  /a", "POST /a//", "POST //", "POST //a", "POST /a/../b",
 		"POST /a?b", "POST /a;b", "POST /{a", "POST /{}", "POST /x{a}", "POST /{a}:cancel", "POST /{a}/{a}", "POST /*/a", "POST /a*", "POST /%zz", "POST http://h/a",
 		"POST /.onced/a", "POST /%2eONCED", "/.onced/*",
 	} {

@@ -64,6 +64,9 @@ func (p *Policy) LookupDigest() string {
 	if r := p.pays; p.HasPays() {
 		text += fmt.Sprintf(" %q %q %q %q %t", r.lookup, p.describeSources(r.sources), r.field, r.statuses, r.guard.Proof)
 	}
+	if p.pays.origin != nil {
+		text += " " + p.pays.origin.String()
+	}
 	return shortDigest(nil, text)
 }
 

@@ -8,7 +8,7 @@ import (
 	"github.com/onced/onced/internal/methods"
 )
 
-// NeverProtected reports whether no route can have the method.
+// NeverProtected reports whether no route without pays can match the method.
 func NeverProtected(method string) bool {
 	return slices.Contains([]string{"GET", "HEAD", "OPTIONS", "TRACE", "CONNECT"}, method)
 }
@@ -16,7 +16,8 @@ func NeverProtected(method string) bool {
 // checkMethod returns an error unless a route with this method can protect requests.
 func checkMethod(method string) error {
 	if NeverProtected(strings.ToUpper(method)) {
-		return fmt.Errorf("%s requests are never protected: expected a method with an effect, such as POST", method)
+		return fmt.Errorf("%s requests are never protected by a key alone: expected a method with an effect, such as POST; "+
+			"a route with pays can also name GET, which covers HEAD", method)
 	}
 	if strings.Trim(strings.TrimSuffix(strings.ToUpper(method), "-CONTROL"), "ABCDEFGHIJKLMNOPQRSTUVWXYZ") != "" {
 		return fmt.Errorf("invalid method %q: expected upper-case letters, such as POST, and one entry for each method", method)

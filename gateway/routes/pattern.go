@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
+	"net/http"
 	"net/url"
 	"regexp"
 	"slices"
@@ -34,6 +35,8 @@ func parsePattern(text string) (pattern, error) {
 	method, path, hasMethod := strings.Cut(text, " ")
 	if !hasMethod {
 		path = text
+	} else if method == http.MethodGet { // Most frameworks run the same handler for HEAD.
+		p.methods = []string{method, http.MethodHead}
 	} else if err := checkMethod(method); err != nil {
 		return p, err
 	} else {
@@ -48,7 +51,7 @@ func parsePattern(text string) (pattern, error) {
 	if IsReserved(Segments(path)) {
 		return p, fmt.Errorf("paths below /%s/, such as %q, belong to the gateway", reservedSegment, path)
 	}
-	parts := strings.Split(path[1:], "/")
+	parts := strings.Split(strings.TrimSuffix(path[1:], "/"), "/")
 	for i, part := range parts {
 		if err := p.add(part, i == len(parts)-1); err != nil {
 			return p, err
@@ -56,6 +59,9 @@ func parsePattern(text string) (pattern, error) {
 	}
 	return p, nil
 }
+
+// isGet reports whether the pattern matches GET and HEAD.
+func (p *pattern) isGet() bool { return p.methods[0] == http.MethodGet }
 
 // hasQuery matches a path with a query or a backslash, unless they are part of a placeholder, which has a better error.
 var hasQuery = regexp.MustCompile(`/[^/:{<(\[]*[?\\]`)
@@ -85,7 +91,7 @@ func (p *pattern) add(part string, last bool) error {
 func parseLiteral(part string) (string, error) {
 	switch part {
 	case "":
-		return "", errors.New("the path has an empty segment; a trailing slash is not necessary")
+		return "", errors.New("the path has an empty segment")
 	case ".", "..":
 		return "", fmt.Errorf("the path has the dot segment %q", part)
 	}

@@ -5,12 +5,14 @@ import (
 	"errors"
 	"fmt"
 	"net/url"
+	"regexp"
 	"slices"
 	"strconv"
 	"strings"
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/fingerprint"
+	"github.com/onced/onced/gateway/upstream"
 )
 
 // This file compiles the option pays (docs/routes.md#payments), and finds the order of a request.
@@ -20,7 +22,8 @@ type Pays struct {
 	// The [part of the request](#values-of-labels) that names the order, such as `path:order`, or a list of up to 4 parts.
 	// Required.
 	Order KeySource `yaml:"order"`
-	// The request that returns the status of the order, such as `GET /orders/{order}/payment`. Required.
+	// The request that returns the status of the order, such as `GET /orders/{order}/payment`, with a path or a
+	// [full URL](#the-lookup-of-an-order). Required.
 	Lookup string `yaml:"lookup"`
 	// Declares that the lookup asks the payment provider, or that your service records each attempt before it charges. See
 	// [when to set it](how-it-works.md#when-to-set-proof). Default: `false`.
@@ -43,8 +46,9 @@ type Pays struct {
 type paymentRules struct {
 	guard    onced.OrderGuard
 	order    []label
-	sources  []label // of the lookup's variables; they begin with order
-	lookup   string  // path and query, in which {@0} is sources[0]
+	sources  []label  // of the lookup's variables; they begin with order
+	lookup   string   // path and query, in which {@0} is sources[0]
+	origin   *url.URL // scheme and host of the lookup; nil if it is a path of the upstream
 	field    string
 	statuses map[string]onced.OrderStatus // by the value of field
 }
@@ -131,6 +135,10 @@ func (p *Policy) checkPayment() error {
 // setOrderLookup compiles the lookup, and verifies that it identifies the order.
 func (p *Policy) setOrderLookup(text string) error {
 	method, target, _ := strings.Cut(text, " ")
+	origin, target, err := cutOrigin(target)
+	if err != nil {
+		return err
+	}
 	var unknown error
 	number := func(variable string) string {
 		i, err := p.orderVariable(variable[1 : len(variable)-1])
@@ -138,7 +146,7 @@ func (p *Policy) setOrderLookup(text string) error {
 		return numberedPart(i)
 	}
 	// A JSON pointer has slashes, so the variables in braces get their numbers before withBraces splits the path.
-	target, err := withBraces(probeVariable.ReplaceAllStringFunc(target, number), &p.pattern)
+	target, err = withBraces(probeVariable.ReplaceAllStringFunc(target, number), &p.pattern)
 	target = probeVariable.ReplaceAllStringFunc(target, func(variable string) string {
 		if strings.HasPrefix(variable, "{"+partMark) {
 			return variable
@@ -155,12 +163,31 @@ func (p *Policy) setOrderLookup(text string) error {
 		}
 	}
 	for _, l := range missing {
-		if l.Kind != fingerprint.InHeader || len(missing) == len(p.pays.order) { // The lookup has the client's headers, such as that of a shop.
+		if l.Kind != fingerprint.InHeader || len(missing) == len(p.pays.order) || origin != nil { // A path gets the client's headers, such as that of a shop.
 			return fmt.Errorf("it must contain {%s}, which names the order; otherwise, it could report another order", strings.TrimPrefix(string(l.Kind)+":"+l.Name, "path:"))
 		}
 	}
-	p.pays.lookup = target
+	p.pays.origin, p.pays.lookup = origin, target
 	return nil
+}
+
+// fullURL matches the scheme and the host of a URL, and the rest after its first slash.
+var fullURL = regexp.MustCompile(`^(\w+://[^/?]*)/?(.*)$`)
+
+// cutOrigin splits the target of a lookup into its scheme and host, which are nil for a path, and the rest. Variables are
+// replaced only in the rest, so no request can send lookup_headers elsewhere.
+func cutOrigin(target string) (origin *url.URL, rest string, err error) {
+	parts := fullURL.FindStringSubmatch(target)
+	switch {
+	case parts == nil:
+		return nil, target, nil
+	case strings.ContainsAny(parts[1], "{}<>"):
+		return nil, "", errors.New("its host cannot have a variable, because a request could then choose who answers")
+	case strings.Contains(parts[1], "@"):
+		return nil, "", errors.New("its URL cannot have credentials: expected them in lookup_headers")
+	}
+	origin, err = upstream.ParseURL(parts[1])
+	return origin, "/" + parts[2], err
 }
 
 // orderVariable returns the index in paymentRules.sources for a variable of the lookup.
@@ -176,8 +203,8 @@ func (p *Policy) orderVariable(name string) (int, error) {
 	return 0, fmt.Errorf("unknown variable {%s}: expected a {name} of the route's match, a part such as {body:/order}, or {order} if the order has one part", name)
 }
 
-// Payment returns the payment of a request, and the path and query of its lookup. Both are nil without pays. The body of r
-// must be decoded. The error is an invalid_request problem.
+// Payment returns the payment of a request, and the URL of its lookup, which has a host only if pays.lookup does. Both are nil
+// without pays. The body of r must be decoded. The error is an invalid_request problem.
 func (m Match) Payment(r fingerprint.Request) (*onced.Payment, *url.URL, error) {
 	if !m.Policy.HasPays() {
 		return nil, nil, nil
@@ -198,6 +225,9 @@ func (m Match) Payment(r fingerprint.Request) (*onced.Payment, *url.URL, error) 
 	if err != nil {
 		return nil, nil, onced.Problemf(onced.CodeInvalidRequest,
 			`the order cannot be part of the path of its lookup, because it contains one of / \ ; %% ? #, or ends with a dot; nothing was started`)
+	}
+	if rules.origin != nil {
+		lookup.Scheme, lookup.Host = rules.origin.Scheme, rules.origin.Host
 	}
 	return &onced.Payment{Order: values[:len(rules.order)], Name: rules.guard.Name, Proof: rules.guard.Proof, Probes: m.Policy.CanProbe()}, lookup, nil
 }

@@ -34,6 +34,14 @@ func TestInvalidPays(t *testing.T) {
 		{paysRoute("order: path:id, lookup: 'GET /o/{{id}}'"), "braces"},
 		{paysRoute("order: path:id, lookup: 'POST /o/{id}'"), "must be GET"},
 		{paysRoute("order: path:id, lookup: '/o/{id}'"), "expected one such as"},
+		{paysRoute("order: path:id, lookup: 'GET http://{id}.shop/o/{id}'"), "host cannot have a variable"},
+		{paysRoute("order: path:id, lookup: 'GET http://shop{body:/a}/{id}'"), "host cannot have a variable"},
+		{paysRoute("order: path:id, lookup: 'GET http://shop:id/{id}'"), "invalid URL"},
+		{paysRoute("order: path:id, lookup: 'GET {query:scheme}://shop/{id}'"), "invalid lookup"},
+		{paysRoute("order: path:id, lookup: 'GET ftp://shop/{id}'"), "expected http://"},
+		{paysRoute("order: path:id, lookup: 'GET http://a:b@shop/{id}'"), "expected them in lookup_headers"},
+		{paysRoute("order: [header:X-Shop, path:id], lookup: 'GET http://shop/{id}'"), "must contain {header:X-Shop}"},
+		{"{match: 'HEAD /{id}', pays: {" + validPays + "}}", "GET, which covers HEAD"},
 		{paysRoute(validPays + ", field: status"), "JSON pointer"},
 		{paysRoute(validPays + `, name: "a\nb"`), "the name in pays"},
 		{paysRoute(validPays + ", paid: [a]"), "only listed values count"},
@@ -68,6 +76,10 @@ func TestPaysLookupURL(t *testing.T) {
 		{"body:/a/b", "/o/{order}", `"%38"`, unsafe},
 		{"body:/a/b", "/o/{order}", `"undefined"`, "missing value"},
 		{"body:/a/b", "/o/{order}", `1,"b":2`, "2 times"},
+		{"[header:X-Shop, path:id]", "https://[::1]:8443/{header:X-Shop}/:id/", "", "[us 7] https://[::1]:8443/us/7/"},
+		{"body:/a/b", "http://shop?n={order}", `"@other/"`, " http://shop/?n=%40other%2F"},
+		{"body:/a/b", "http://shop/{order}", `"@other"`, " http://shop/@other"},
+		{"body:/a/b", "http://shop/{order}", `"/other"`, unsafe},
 		{"query:order", "/o/{order}", "", "has none"},
 	} {
 		s, err := compileText("single", paysRoute("order: "+c.order+", lookup: 'GET "+c.lookup+"'"))
@@ -111,5 +123,24 @@ func TestKeylessPaysExcludesALookupByKey(t *testing.T) {
 	_, err := compileText("cookie:id", paysRoute(validPays+", proof: true", "key: optional", "on_unknown: probe", "probe: 'GET /c/{key}'"))
 	if !strings.Contains(fmt.Sprint(err), "excludes a lookup by key") {
 		t.Errorf("got %v", err)
+	}
+}
+
+func TestTrailingSlashChangesNothing(t *testing.T) {
+	var digests []string
+	for _, slash := range []string{"", "/"} {
+		s, err := compileText("single", "{match: 'POST /{id}/pay"+slash+"', scope: route, pays: {"+validPays+"}}")
+		if err != nil {
+			t.Fatal(err)
+		}
+		for _, path := range []string{"/7/pay", "/7/pay/"} {
+			if m, err := s.Match(httptest.NewRequest("POST", path, nil)); err != nil || m.Policy == nil {
+				t.Errorf("%s does not match %s: %v", s.Policies[0].Match, path, err)
+			}
+		}
+		digests = append(digests, new(s.Describe(s.Policies[0], "shop")).Digest())
+	}
+	if digests[0] != digests[1] {
+		t.Error("the slash changes the settings of the route")
 	}
 }

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"net/http"
 	"net/textproto"
 	"reflect"
 	"slices"
@@ -102,6 +103,9 @@ func compileRoute(r Route, secret []byte) (*Policy, error) {
 	p := &Policy{Match: r.Match, Contract: ct, ReuseConnections: r.ReuseConnections, OmitsResponse: r.OmitResponse}
 	var c checker
 	p.pattern, err = parsePattern(r.Match)
+	if p.pattern.isGet() && r.Pays == nil {
+		err = checkMethod(http.MethodGet)
+	}
 	c.check("match", err)
 	p.key, err = oneOf(r.Key, keyRequired, keyOptional, keyOff)
 	c.check("key", err)

@@ -216,6 +216,10 @@ func (s *Settings) Hints() (hints []string) {
 		if p.Contract.Acknowledges && len(p.keySources) > 1 {
 			hints = append(hints, fmt.Sprintf("the route %q uses only the first source in key_from that a delivery has; to combine them, write [[A, B]]", p.Match))
 		}
+		if p.pattern.isGet() {
+			hints = append(hints, fmt.Sprintf("the route %q pays with GET, which proxies behind the gateway retry by default, so they can charge twice; "+
+				"turn their retries off; see docs/gateway.md#proxies-behind-the-gateway", p.Match))
+		}
 		if later := p.ReplacedBy(); later != nil {
 			hints = append(hints, fmt.Sprintf("the route %q has no effect, because %q protects the same requests; remove it", p.Match, later.Match))
 		}

@@ -22,12 +22,13 @@ import (
 // maxOrderBody limits the response about an order, before and after it is decoded.
 const maxOrderBody = 1 << 20
 
-// Order asks the upstream whether the order of one request is paid. The cluster decides what follows (spec §3.19). It is
+// Order asks whether the order of one request is paid. The cluster decides what follows (spec §3.19). It is
 // safe for concurrent use.
 type Order struct {
 	upstream *upstream.Client
 	policy   *routes.Policy
 	request  *http.Request
+	fullURL  bool // the request has the gateway's credentials, and nothing of the client's
 
 	sent   atomic.Bool
 	denial atomic.Pointer[Denial]
@@ -35,6 +36,12 @@ type Order struct {
 
 // NewOrder returns the lookup for a client's request. target comes from [routes.Match.Payment].
 func NewOrder(c *upstream.Client, s *routes.Settings, p *routes.Policy, in *http.Request, target *url.URL) *Order {
+	if target.Host != "" {
+		h := http.Header{"Accept": {"application/json"}, "Cache-Control": {"no-cache"}}
+		maps.Copy(h, s.ProbeHeaders)
+		out := &http.Request{Method: http.MethodGet, URL: target, Host: h.Get("Host"), Header: h}
+		return &Order{upstream: c, policy: p, request: out, fullURL: true}
+	}
 	out := outbound.Request(in.Context(), s, in, outbound.Attempt{})
 	makeLookup(out, s, target)
 	// No attempt has begun. With the key, a service could replay its response to an earlier lookup.
@@ -52,12 +59,18 @@ func (o *Order) Send(ctx context.Context) (onced.OrderStatus, error) {
 	out := o.request.Clone(ctx)
 	trace := outbound.StartTrace(out, true)
 	defer trace.End()
+	if o.fullURL { // The headers of a trace repeat those of the client.
+		out.Header = o.request.Header
+	}
 	resp, err := o.upstream.Send(out, false, nil)
 	if err != nil {
 		return "", err
 	}
 	defer resp.Body.Close()
 	trace.Status = resp.StatusCode
+	if o.fullURL && (resp.StatusCode == http.StatusUnauthorized || resp.StatusCode == http.StatusForbidden) {
+		return "", fmt.Errorf("the lookup returned status %d: check the credentials in lookup_headers", resp.StatusCode)
+	}
 	if problem := denials[resp.StatusCode]; problem != nil {
 		o.denial.Store(&Denial{Status: resp.StatusCode, Challenge: resp.Header["Www-Authenticate"], problem: *problem})
 		return onced.OrderDenied, nil
@@ -73,22 +86,22 @@ func (o *Order) Send(ctx context.Context) (onced.OrderStatus, error) {
 func readOrder(resp *http.Response) ([]byte, error) {
 	switch age, _ := strconv.Atoi(resp.Header.Get("Age")); {
 	case resp.StatusCode/100 == 3:
-		return nil, fmt.Errorf("the upstream returned status %d, and the gateway follows no redirects: expected 200", resp.StatusCode)
+		return nil, fmt.Errorf("the lookup returned status %d, and the gateway follows no redirects: expected 200", resp.StatusCode)
 	case resp.StatusCode != http.StatusOK:
-		return nil, fmt.Errorf("the upstream returned status %d: expected 200", resp.StatusCode)
+		return nil, fmt.Errorf("the lookup returned status %d: expected 200", resp.StatusCode)
 	case age > 0:
 		return nil, errors.New("the response has an Age header, so it comes from a cache, and can miss a payment: turn off caching for the lookup")
 	}
 	body, err := io.ReadAll(io.LimitReader(resp.Body, maxOrderBody+1))
 	if err != nil {
-		return nil, fmt.Errorf("reading the upstream's response: %w", err)
+		return nil, fmt.Errorf("reading the lookup's response: %w", err)
 	}
 	plain, err := coding.Decode(strings.Join(resp.Header["Content-Encoding"], ","), body, maxOrderBody)
 	switch {
 	case len(body) > maxOrderBody || errors.Is(err, coding.ErrTooLarge):
 		return nil, fmt.Errorf("the body is larger than %d bytes", maxOrderBody)
 	case err != nil:
-		return nil, fmt.Errorf("decoding the upstream's response: %w", err)
+		return nil, fmt.Errorf("decoding the lookup's response: %w", err)
 	}
 	return plain, nil
 }

@@ -113,8 +113,8 @@ func (f File) routeFindings(p *routes.Policy) (findings []Check) {
 		findings = append(findings, result(Warning, "it has no lookup, so unknown outcomes need an operator, and a restore can repeat operations").
 			fix(`set lookup, such as "GET /charges/%s"`, variable))
 	}
-	if p.HasPays() && !r.Pays.Proof {
-		findings = append(findings, withoutProof(p))
+	if p.HasPays() {
+		findings = append(findings, paysFindings(p, r)...)
 	}
 	// onced's own clients can retry for this long (docs/lookups.md).
 	if retries := p.Timeout + p.ProbeAfter + time.Minute; p.Retention+p.Tombstone < retries {
@@ -124,7 +124,7 @@ func (f File) routeFindings(p *routes.Policy) (findings []Check) {
 	if lasts := p.GuardLasts(); p.HasOncePer() && !p.HasPays() && lasts <= onced.DefaultRetention {
 		findings = append(findings, result(Note, "after %s, a new key can run for the same value again", lasts).fix("set tombstone, such as 90d"))
 	}
-	if r.Key == "optional" {
+	if r.Key == "optional" && !p.HasPays() {
 		findings = append(findings, result(Note, "requests without a key are not protected").fix("once all clients send one, remove key: optional"))
 	}
 	return findings

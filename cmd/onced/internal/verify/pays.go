@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"strings"
 	"time"
 
 	"github.com/onced/onced"
@@ -14,12 +15,36 @@ import (
 
 // This file tests the lookup of a route with pays.
 
-const fixUnpaid = `check pays.lookup and the sample's credentials; respond with 200 and {"status": "unpaid"} for an order without a payment; ` +
+const fixUnpaid = `check pays.lookup and its credentials; respond with 200 and {"status": "unpaid"} for an order without a payment; ` +
 	"if orders must exist, name unpaid ones with --order"
 
 var errPending = errors.New("it says pending")
 
 func (p *Plan) pays() bool { return p.policy.HasPays() }
+
+// paysFindings returns the doubts about a route with pays.
+func paysFindings(p *routes.Policy, r routes.Route) (findings []Check) {
+	if !r.Pays.Proof {
+		findings = append(findings, withoutProof(p))
+	}
+	if lookupURL(r) != "" {
+		findings = append(findings, result(Note, "a lookup with a full URL does not check who is asking, so any caller can learn whether an order is paid, and hold it up").
+			fix("use orders that nobody can guess, or let the lookup check a secret from the request"))
+	}
+	if strings.HasPrefix(r.Match, "GET ") {
+		findings = append(findings, result(Note, "proxies retry GET by default").fix("turn off the retries of each proxy behind the gateway"))
+	}
+	return findings
+}
+
+// lookupURL returns the full URL in pays.lookup without its query, which can hold a credential. It returns "" for a path.
+func lookupURL(r routes.Route) string {
+	if r.Pays == nil || strings.HasPrefix(r.Pays.Lookup, "GET /") {
+		return ""
+	}
+	address, _, _ := strings.Cut(strings.TrimPrefix(r.Pays.Lookup, "GET "), "?")
+	return address
+}
 
 // withoutProof says what a route with pays does not cover if it lacks proof.
 func withoutProof(p *routes.Policy) Check {
@@ -45,7 +70,7 @@ func lookUpOrder(ctx context.Context, t *gateway.Trial) answer {
 
 func (r *run) checkOrderBefore(ctx context.Context) Check {
 	switch status, err := r.first.LookUpOrder(ctx); {
-	case errors.As(err, new(*upstream.NotSentError)):
+	case errors.As(err, new(*upstream.NotSentError)) && lookupURL(r.route(r.policy)) == "":
 		return r.judgeAbsent(answer{err: err})
 	case err != nil:
 		return result(Error, "the lookup has no status for a new order: %v", err).fix(fixUnpaid)

@@ -1,6 +1,7 @@
 package verify
 
 import (
+	"cmp"
 	"crypto/x509"
 	"errors"
 	"fmt"
@@ -169,7 +170,7 @@ func (p *Plan) Effects() []string {
 		if !p.cutPaysAgain() {
 			operations = append(operations, fmt.Sprintf("  %s with the key %s, directly, and cuts the connection", target(service, p.cut), p.cut.Key))
 		}
-		rest = append(rest, "Lookups go to "+service+".")
+		rest = append(rest, "Lookups go to "+cmp.Or(lookupURL(p.route(p.policy)), service)+".")
 	}
 	rest = append(rest, "To find a proxy, it sends one invalid request to "+service+".")
 	intro := fmt.Sprintf("This test causes %s. Use it only with a staging service.", english.Plural(len(operations), "real operation", ""))

@@ -62,7 +62,7 @@ type step struct {
 }
 
 // steps lists the checks in their order. The operation that is sent directly needs lookupAfter or orderAfter, which
-// prove that the service is the one behind the gateway.
+// prove that the service is the one behind the gateway, unless the lookup is a full URL.
 var steps = []step{
 	{name: lookupBefore, lookup: true, guard: (*Plan).expectsProbe, check: (*run).checkLookupBefore},
 	{name: orderBefore, guard: (*Plan).pays, check: (*run).checkOrderBefore},
