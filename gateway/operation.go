@@ -243,7 +243,7 @@ func (o *operation) observe(outcome Outcome, status int) {
 		}
 	}
 	if o.token == 0 && o.id.Key != "" { // otherwise, the logger has these attributes
-		attrs = append(attrs, "tenant", o.id.Tenant, "scope", o.id.Scope, "key_digest", o.id.Digest())
+		attrs = append(attrs, "tenant", o.id.Tenant, "key_digest", o.id.Digest())
 	}
 	o.log.Debug("gateway: request", attrs...)
 }

@@ -68,3 +68,16 @@ func TestPaysWithGET(t *testing.T) {
 		}
 	})
 }
+
+func TestLogsHaveNoPaths(t *testing.T) {
+	route := paysRoute(optionalKey, func(r *Route) { r.Match, r.Scope = "POST /orders/{order}/{secret}", "route" })
+	runPays(t, route, func(s *till) {
+		s.g.Console = "http://n1/ui/"
+		s.says("unpaid")
+		s.post("/orders/7/s3cr3t", "a", "Status", "500").want(500)
+		s.post("/orders/8/s3cr3t", "", "Status", "500").want(500)
+		s.post("/orders/9/s3cr3t", "b", "Status", "307", "Location", "/other/s3cr3t").want(307)
+		s.logged(`route="`+route.Match+`" reason=`, 2)
+		s.logged("s3cr3t", 0)
+	})
+}

@@ -181,7 +181,7 @@ func TestRequestIDs(t *testing.T) {
 	up.ln.Close()
 	gw.send(charge("k9", "x", "X-Request-Id: mine-9")).expect(t, 503, onced.CodeUpstreamUnavailable)
 	id := onced.ID{Tenant: "acme", Key: "k"}
-	for _, want := range []string{`"gateway: request" request_id=mine-3 route="POST /charge" outcome=conflict`, `code=idempotency_conflict tenant=acme scope="" key_digest=` + id.Digest(), `was not sent to the upstream" request_id=mine-9`} {
+	for _, want := range []string{`"gateway: request" request_id=mine-3 route="POST /charge" outcome=conflict`, `code=idempotency_conflict tenant=acme key_digest=` + id.Digest(), `was not sent to the upstream" request_id=mine-9`} {
 		if !strings.Contains(log.String(), want) {
 			t.Errorf("the log does not contain %s:\n%s", want, log)
 		}
@@ -200,7 +200,7 @@ func TestConsoleLinks(t *testing.T) {
 	if strings.Contains(fmt.Sprint(first, refused), "/ui/") {
 		t.Errorf("a response contains the link:\n%v\n%v", first, refused)
 	}
-	link := ` console="http://n1/ui/#key?digest=` + onced.ID{Tenant: "acme", Key: "k"}.Digest() + `&scope=&tenant=acme"`
+	link := ` console="http://n1/ui/#key?digest=` + onced.ID{Tenant: "acme", Key: "k"}.Digest() + `&tenant=acme"`
 	for _, line := range []string{`the operation is unknown".*`, `"gateway: request".* code=outcome_unknown.*`} {
 		if !regexp.MustCompile(line + regexp.QuoteMeta(link)).MatchString(log.String()) {
 			t.Errorf("the log does not contain %s%s:\n%s", line, link, log)

@@ -71,5 +71,5 @@ func (g *Gateway) noteKeyless(cfg *activeConfig, p *routes.Policy) {
 
 // keyAttrs returns log attributes that identify the route and the key of a request without a reservation.
 func (o *operation) keyAttrs(more ...any) []any {
-	return append([]any{"route", o.policy.Match, "tenant", o.id.Tenant, "scope", o.id.Scope, "key_digest", o.id.Digest(), o.consoleLink()}, more...)
+	return append([]any{"route", o.policy.Match, "tenant", o.id.Tenant, "key_digest", o.id.Digest(), o.consoleLink()}, more...)
 }

@@ -1,5 +1,5 @@
 // Package logattr identifies a record in the log of the gateway. It uses the digest of the key, because keys can be
-// confidential.
+// confidential. It omits the scope, which can contain a path with a secret.
 package logattr
 
 import (
@@ -11,7 +11,7 @@ import (
 
 // WithRecord returns a logger that identifies the attempt of rec for an ID.
 func WithRecord(log *slog.Logger, id onced.ID, rec onced.Record) *slog.Logger {
-	return log.With("tenant", id.Tenant, "scope", id.Scope, "key_digest", id.Digest(), "token", uint64(rec.Token), "attempt", rec.Attempt)
+	return log.With("tenant", id.Tenant, "key_digest", id.Digest(), "token", uint64(rec.Token), "attempt", rec.Attempt)
 }
 
 // ConsoleLink returns an attribute with the address of a key in the web console, or none if console is "".
@@ -19,6 +19,6 @@ func ConsoleLink(console string, id onced.ID) slog.Attr {
 	if console == "" {
 		return slog.Attr{}
 	}
-	query := url.Values{"tenant": {id.Tenant}, "scope": {id.Scope}, "digest": {id.Digest()}}
+	query := url.Values{"tenant": {id.Tenant}, "digest": {id.Digest()}}
 	return slog.String("console", console+"#key?"+query.Encode())
 }
