@@ -22,8 +22,7 @@ func TestReference(t *testing.T) {
 		e := entry{CodeInfo: info, explanation: explanations[info.Code]}
 		advice := "`" + strings.ReplaceAll(e.Advice(), ", then ", "`, then `") + "`"
 		rows = append(rows, []string{fmt.Sprint(e.Status), fmt.Sprintf("[`%[1]s`](#%[1]s)", e.Code), e.Title + ".", advice})
-		section := fmt.Sprintf("### `%s`\n\n%s\n\n- **Status:** `%d`\n- **Retry advice:** %s\n- **Is it safe to try again?** %s\n- **With which key?** %s",
-			e.Code, e.Happened, e.Status, advice, e.Again, e.Key)
+		section := fmt.Sprintf("### `%s`\n\n%s\n\n- **Is it safe to try again?** %s\n- **With which key?** %s", e.Code, e.Happened, e.Again, e.Key)
 		reference.Check(t, page, string(e.Code), literal.ReplaceAllString(section, "`$0`"))
 	}
 	reference.Check(t, page, "codes", reference.Table(rows))
