@@ -137,6 +137,13 @@ check_payments() {
 	sed -n 's/.* counted /    /p' "$scratch/output" >"$scratch/summary"
 }
 
+# Open-source shops take payments with and without onced. The tests install them.
+check_shops() {
+	want chromium chromium
+	enter_module e2e/shops
+	go vet . && go_test -count=1 -v -timeout 60m .
+}
+
 # Each service of examples/checkout finishes 1,000 checkouts while it and the leader are killed, and 10,000 after an outage.
 check_checkout() {
 	want_npm_packages

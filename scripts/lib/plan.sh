@@ -48,6 +48,7 @@ catchup long timed
 newest long timed binary
 orders long timed binary npm pip
 payments long timed binary npm pip
+shops long timed binary
 checkout long timed npm pip
 guards long timed binary
 rotation long timed binary
