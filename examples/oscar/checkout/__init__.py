@@ -1,0 +1,1 @@
+"""Replaces the checkout app of django-oscar with one that charges each order once."""
