@@ -12,7 +12,7 @@ bugs all untimed
 differential long untimed
 exhaustive ci untimed
 search ci untimed
-lint ci untimed npm-lint pip-lint npm pip npm-site
+lint ci untimed npm-lint pip-lint npm pip npm-site npm-vendure
 virtual ci untimed
 vet ci untimed
 manifests all untimed

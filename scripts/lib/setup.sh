@@ -19,6 +19,9 @@ setup_pip_lint() { install_pip scripts/lint lint-python; }
 
 setup_npm_site() { install_npm site site; }
 
+# lint needs only the types that examples/vendure uses, not the hundreds of packages that run Vendure.
+setup_npm_vendure() { install_npm e2e/shops/testdata/vendure vendure @vendure/core @vendure/common @nestjs/common typeorm; }
+
 # install_once DIR INPUTS COMMAND... runs the command in an empty DIR, unless DIR was installed from the same inputs.
 # The inputs are recorded last and removed first, so an interrupted installation starts over.
 install_once() (
@@ -29,7 +32,8 @@ install_once() (
 	rm -f "$dir/.inputs" && rm -rf "$dir" && mkdir "$dir" && cd "$dir" && "${@:3}" && printf '%s' "$inputs" >.inputs
 )
 
-# install_npm SOURCE NAME installs SOURCE/package-lock.json into .packages/NAME.
+# install_npm SOURCE NAME [PACKAGE...] installs SOURCE/package-lock.json into .packages/NAME. If packages are named, it
+# installs only those, without their dependencies.
 install_npm() {
 	local -r source=$root/$1
 	local inputs
@@ -38,11 +42,23 @@ install_npm() {
 	node -e 'const [major, minor] = process.versions.node.split("."); process.exit(major * 1000 + +minor < 20019 ? 1 : 0)' ||
 		skip_check "Node.js $(node --version) is too old for the locked packages; install nodejs 20.19 or later"
 	inputs=$(node -p '[process.version, process.platform, process.arch].join()' && cat "$source"/package{,-lock}.json) &&
-		install_once "$packages/$2" "$inputs" npm_ci "$source"
+		install_once "$packages/$2" "$inputs${*:3}" npm_ci "$source" "${@:3}"
 }
 
-# npm_ci SOURCE copies the whole directory, because it can have workspaces.
-npm_ci() { cp -R "$1/." . && npm ci --ignore-scripts --no-audit --no-fund; }
+# npm_ci SOURCE [PACKAGE...] copies the whole directory, because it can have workspaces.
+npm_ci() { cp -R "$1/." . && reduce_lock "${@:2}" && npm ci --ignore-scripts --no-audit --no-fund; }
+
+# reduce_lock [PACKAGE...] removes all other packages from the files in the current directory, unless none is named.
+reduce_lock() {
+	(($# == 0)) || node -e 'const dependencies = {}, packages = { "": { dependencies } }
+		for (const name of process.argv.slice(1)) {
+			const { version, integrity } = require("./package-lock.json").packages["node_modules/" + name]
+			dependencies[name] = version
+			packages["node_modules/" + name] = { version, integrity }
+		}
+		fs.writeFileSync("package.json", JSON.stringify({ dependencies }))
+		fs.writeFileSync("package-lock.json", JSON.stringify({ lockfileVersion: 3, packages }))' "$@"
+}
 
 # install_pip SOURCE NAME installs SOURCE/requirements.txt into the virtual environment .packages/NAME.
 install_pip() {

@@ -67,7 +67,7 @@ lint_eslint() {
 }
 
 lint_tsc() {
-	want_setup npm-lint tsc && want_setup npm tsc && want_setup npm-site tsc || return 0
+	want_setup npm-lint tsc && want_setup npm tsc && want_setup npm-site tsc && want_setup npm-vendure tsc || return 0
 	lint_node scripts/lint/typecheck.cjs "$@"
 }
 

@@ -9,7 +9,7 @@
 const path = require('node:path')
 const ts = require('typescript')
 
-const packages = ['node', 'lint-node', 'site'].map((name) => path.resolve('.packages', name))
+const packages = ['node', 'lint-node', 'site', 'vendure'].map((name) => path.resolve('.packages', name))
 
 /** @type {ts.CompilerOptions} */
 const options = {
@@ -17,6 +17,7 @@ const options = {
   allowJs: true,
   checkJs: true,
   noEmit: true,
+  experimentalDecorators: true,
   target: ts.ScriptTarget.ES2022,
   module: ts.ModuleKind.NodeNext,
   types: ['node'],
