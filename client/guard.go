@@ -81,7 +81,7 @@ func isLogin(tenant string, r *http.Request) bool {
 func (m *middleware) namedGuards(route foundRoute) (guards, error) {
 	g, r := route.guards(), route.request
 	if g.unnamed() {
-		name := templateOf(r)
+		name := templateOf(withExactPattern(r))
 		if name == "" || !route.isWhole {
 			return g, fmt.Errorf(`the pattern %q does not identify the route; give the guard a Name, such as "payment"`, r.Pattern)
 		}

@@ -112,7 +112,8 @@ func (t routeTable) match(r *http.Request, escaped string) *http.Request {
 	reading.Method = strings.ToUpper(r.Method)
 	for _, text := range slices.Compact([]string{escaped, slashes.Replace(escaped)}) {
 		clean := path.Clean("/" + text)
-		for _, spelling := range slices.Compact([]string{text, clean, strings.TrimSuffix(clean, path.Ext(clean)), clean + "/"}) {
+		bare := strings.TrimSuffix(clean, path.Ext(clean))
+		for _, spelling := range slices.Compact([]string{text, clean, bare, clean + "/", bare + "/"}) {
 			plain, _ := url.PathUnescape(spelling) // The server has already decoded it once.
 			reading.URL = &url.URL{Path: plain, RawPath: spelling}
 			if listed := routed(reading, t.mux); listed != nil {

@@ -241,3 +241,21 @@ func TestOldNodeStillGetsCounts(t *testing.T) {
 		in.want(t, time.Minute, "[] map[PUT /orders/{id}:1]")
 	})
 }
+
+func TestFinalSlashKeepsTheGuard(t *testing.T) {
+	keeper, handler := newKeeper(), respondingWith(201, "")
+	listing := func(pattern string) http.Handler {
+		return protect(keeper, handler, oncePerOrder, logging(io.Discard), func(o *client.Options) {
+			o.Routes, o.OncePer = map[string]client.Route{pattern: {OncePer: o.OncePer}}, onced.Guard{}
+		})
+	}
+	send(t, listing(payPattern), payOrder7, "k", 201)
+	h := listing(payPattern + "/")
+	send(t, h, payOrder7, "k", 201)
+	for _, end := range []string{"", "/", ".json"} {
+		send(t, h, payOrder7+end, "l", 409, "guard_already_done")
+	}
+	send(t, h, payOrder7+"/undo", "l", 503) // It is in the subtree, where the guard needs a name.
+	send(t, muxOf(protect(keeper, handler, oncePerOrder), payPattern+"/"), payOrder7+"/", "l", 409, "guard_already_done")
+	expectRuns(t, handler, 1)
+}

@@ -87,3 +87,13 @@ func templateOf(r *http.Request) string {
 	path = wildcardName.ReplaceAllString(strings.TrimSuffix(path, "/{$}"), "/{")
 	return strings.ToUpper(r.Method) + " " + cmp.Or(path, "/")
 }
+
+// withExactPattern returns a routed request with {$} after the final slash of its pattern, unless its path continues below
+// that slash. A ServeMux reads such a pattern as a subtree, but the root of the subtree is a single route.
+func withExactPattern(r *http.Request) *http.Request {
+	if strings.HasSuffix(r.Pattern, "/") && len(segmentsOf(mountedPath(r))) < strings.Count(r.Pattern, "/") {
+		r = r.WithContext(r.Context())
+		r.Pattern += "{$}"
+	}
+	return r
+}

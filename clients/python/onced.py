@@ -2109,6 +2109,8 @@ class _Route:
 
     def __init__(self, text: str) -> None:
         method, _, path = text.rpartition(" ")
+        if re.search(r"[^/]/\Z", path):  # A final slash is optional in requests, so it must not change any stored name.
+            text, path = text[:-1], path[:-1]
         self.text, self.path, self.methods = text, path, {method} if method else {"POST", "PATCH"}
         parts = path[1:].split("/") if path != "/" else []
         self.parts = parts
@@ -2196,7 +2198,7 @@ def _edit_distance(a: str, b: str) -> int:
 def _literal(part: str) -> str | None:
     """Returns the text that a segment of a pattern matches, or None if it matches any one segment."""
     if not part:
-        raise ValueError("leave out double slashes, and a final slash, which is optional in requests")
+        raise ValueError("leave out double slashes")
     if _REST.fullmatch(part):
         raise ValueError(f"{part} matches the rest of the path, so it must be last; write {{name}} for one segment")
     if _ONE_SEGMENT.fullmatch(part):

@@ -247,3 +247,11 @@ test('nodes that do not know pays need an upgrade', async t => {
   const refused = new Client({ nodes: url, log }).once('a', crash, { timeout, pays: { order: 7, lookup: unpaid } })
   await assert.rejects(refused, { code: 'unavailable', message: /need an upgrade for pays/ })
 })
+
+test('a final slash in a pattern does not change its guard', async t => {
+  const order = randomUUID()
+  for (const [pattern, want] of [['POST /pay/', 201], ['POST /pay', 'guard_already_done']]) {
+    const { url } = await serve(t, onced({ client, routes: { [pattern]: { labels: () => ({ order }), oncePer: 'order' } } }))
+    assert.equal(summary(await send(url, { ...charge(randomUUID()), path: '/pay' })), want)
+  }
+})

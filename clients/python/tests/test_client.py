@@ -103,7 +103,7 @@ class Calls(unittest.TestCase):
         for nodes in "127.0.0.1:8480", "http://a/b", ["ftp://a"], "http://a,":
             with self.subTest(nodes), self.assertRaises(ValueError):
                 onced.Client(nodes)
-        for route in "GET /charge", "POST charge", "POST /*/a", "post /a", "POST /a/":
+        for route in "GET /charge", "POST charge", "POST /*/a", "post /a", "POST /a//", "POST //":
             with self.subTest(route), self.assertRaises(ValueError):
                 onced.WSGIMiddleware(None, [route])
         with self.assertRaises(ValueError):

@@ -253,6 +253,11 @@ class Middleware:
         lookup.assert_called_once_with(["orders", int(self.order)])
         self.assertEqual((self.post("b"), self.reply.headers["Onced-Outcome"]), (DONE, "not-executed"))
 
+    def test_final_slash_in_a_pattern(self):
+        for pattern in PAY + "/", PAY:
+            self.serve(self.options(protect=[pattern], pays=None, once_per="order"))
+            self.assertEqual([self.post("a"), self.post("b"), self.record("a")["route"]], [201, DONE, PAY])
+
     def test_order_from_the_body(self):
         async def order(request):
             return crash() if "outage" in request.json() else request.json()["id"]
