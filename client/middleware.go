@@ -112,6 +112,7 @@ type operation struct {
 	tag         string         // see protect.Tag
 	subject     *onced.Subject // nil without labels
 	payment     Payment        // zero without Pays
+	noOrder     error          // why the order of the payment is invalid, or nil
 	keepsMarks  bool           // the stored response has the handler's Onced-Outcome, for guards
 	attempt     uint32
 	steps       *steps // nil without Options.Steps
@@ -182,6 +183,10 @@ func (m *middleware) protect(w http.ResponseWriter, r *http.Request, next http.H
 	}
 	o.reservation = o.newReservation(body, next)
 	o.useTenant()
+	if o.noOrder != nil {
+		o.replayWithoutOrder(body)
+		return
+	}
 	result, err := o.reservation.Reserve(r.Context(), o.wait())
 	switch {
 	case err != nil:

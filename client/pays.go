@@ -22,6 +22,7 @@ import (
 type Pays struct {
 	// Order returns the number of the order, or up to four parts, such as a shop and a number. It gets a copy of the request, as
 	// Options.Labels does. After an error, nothing runs, and the client gets a 503, or the error if it is an *onced.Problem.
+	// If it returns no valid order and no error, nothing runs either, but a finished key gets its stored response.
 	Order func(*http.Request) ([]string, error)
 	// Lookup returns onced.OrderPaid, OrderUnpaid, OrderFailed, or OrderPending. After an error or any other status, the
 	// payment has to wait. ctx has the values of the request's context.
@@ -134,7 +135,11 @@ func (o *operation) findPayment(route foundRoute, body []byte) error {
 		order[i] = unescapedSegment(part, route.request)
 	}
 	o.payment = route.Pays.of(order)
-	return o.payment.validate(o.Timeout)
+	o.noOrder = o.payment.validate(o.Timeout)
+	if o.Mode == Observe || isProtected(o.r, o.id) { // There is nothing to replay.
+		return o.noOrder
+	}
+	return nil
 }
 
 // isCoveredBy reports whether an outer middleware with its payment has done all that p asks for.

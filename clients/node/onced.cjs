@@ -1011,30 +1011,6 @@ function declines({ status, headers = [] }) {
   return marks.length > 0 ? marks.length === 1 && marks[0][1] === 'declined' : declinesByStatus(status)
 }
 
-// ---- unknown.cjs ----------------------------------------------------------------------------------------------------
-//
-// Calls onUnknown.
-
-/** @import { Backend, Settings, UnknownEvent } from './types.cjs' */
-
-/** @type {Set<string>} the attempts that a callback already knows */
-const announced = new Set()
-
-/**
- * Calls onUnknown, unless this process has done so for the same attempt. It does not wait for the callback.
- * @param {{ client: Backend, settings: Settings }} operation
- * @param {UnknownEvent} event
- * @param {number | undefined} token of the attempt, whose number starts again after a release
- */
-function announceUnknown({ client, settings }, event, token) {
-  const { onUnknown = client.onUnknown, log = client.log } = settings
-  if (!onUnknown) return
-  const id = JSON.stringify([client.realm, event.account, event.scope, event.key, event.step, token])
-  if (announced.has(id)) return
-  addBounded(announced, id)
-  new Promise(resolve => resolve(onUnknown(event))).catch(error => log.error('onced: onUnknown failed:', error))
-}
-
 // ---- fingerprint.cjs ------------------------------------------------------------------------------------------------
 //
 // Fingerprints.
@@ -1216,6 +1192,234 @@ function encodeValue(read, depth, token = read()) {
   }
   if (token[0] === '"') return 's' + withLength(string())
   return { true: 't', false: 'f', null: 'z' }[token] ?? 'n' + withLength(token)
+}
+
+// ---- fetched.cjs ----------------------------------------------------------------------------------------------------
+//
+// A standard Response as the result of a function.
+//
+// The function has done its work when its Response is read. So a body that cannot be kept fails only those who read it.
+
+/** @typedef {{ status: number, headers: [string, string][], body_base64?: string, body_omitted?: string }} ResponseJSON */
+
+const maxKeptBody = 512 << 10 // In Base64, it fits into the default limit of a node.
+
+/** @type {WeakMap<Response, Pick<ResponseJSON, 'body_base64' | 'body_omitted'>>} */
+const keptBodies = new WeakMap()
+
+/**
+ * It avoids instanceof, because packages such as that of Hono replace the global class.
+ * @type {(value: any) => value is Response}
+ */
+const isResponse = value => value?.[Symbol.toStringTag] === 'Response'
+
+/** @type {(response: Response) => Promise<void>} reads the body for responseType */
+async function keepBody(response) {
+  if (keptBodies.has(response)) return
+  const read = async () => {
+    if (response.bodyUsed) return { body_omitted: 'the function had already read it' }
+    const chunks = []
+    let size = 0
+    for await (const chunk of response.body ?? []) {
+      size += chunk.length
+      if (size > maxKeptBody) return { body_omitted: `it exceeds ${maxKeptBody} bytes` }
+      chunks.push(chunk)
+    }
+    return { body_base64: Buffer.concat(chunks).toString('base64') }
+  }
+  keptBodies.set(response, await within(callTimeout, read().catch(() => {})) ?? { body_omitted: 'it broke off, or took too long' })
+}
+
+/** The entry of extraTypes. */
+const responseType = {
+  has: isResponse,
+
+  /** @type {(response: Response) => ResponseJSON} */
+  toJSON(response) {
+    const isDecoded = Boolean(response.url) // by fetch
+    const stale = ['connection', 'keep-alive', 'transfer-encoding', 'content-length', isDecoded && 'content-encoding']
+    const headers = [...response.headers].filter(([name]) => !stale.includes(name))
+    return { status: response.status, headers, ...keptBodies.get(response) ?? { body_omitted: 'the Response was inside another value' } }
+  },
+
+  /** @type {(json: ResponseJSON) => Response} */
+  from({ status, headers, body_base64: base64, body_omitted: reason }) {
+    if (status < 200 || status > 599) return Response.error() // The constructor refuses such a status.
+    if (base64 === '' || [204, 205, 304].includes(status)) return new Response(null, { status, headers })
+    if (base64) return new Response(Buffer.from(base64, 'base64'), { status, headers })
+    const error = new OncedError('response_not_kept', `the function is done, but the body of its Response was not kept, because ${reason}`)
+    return new Response(new ReadableStream({ start: stream => stream.error(error) }), { status, headers })
+  },
+}
+
+// ---- results.cjs ----------------------------------------------------------------------------------------------------
+//
+// The results of Client.once.
+//
+// The body is plain JSON, which every client can read. The header Onced-Types says which of its values stand for other
+// types. It is "js1:" and compressed JSON: a list of [distance, type, names], where distance counts the values since
+// the previous entry, in the order of the body, and names are the members of an object that are undefined. The header
+// is "none" if the result could not be encoded.
+
+const typesPrefix = 'js1:'
+const maxTypes = 128 << 10 // The cluster accepts 320 KiB of headers.
+
+/** @type {Record<string, { has(value: any): boolean, toJSON(value: any): unknown, from(json: any): unknown }>} */
+const extraTypes = {
+  undefined: { has: value => value === undefined, toJSON: () => null, from: () => undefined },
+  ...Object.fromEntries(['NaN', 'Infinity', '-Infinity', '-0'].map(name => {
+    const number = Number(name)
+    return [name, { has: value => Object.is(value, number), toJSON: () => number, from: () => number }]
+  })),
+  BigInt: { has: value => typeof value === 'bigint', toJSON: String, from: BigInt },
+  Date: { has: is.isDate, toJSON: date => date.toJSON(), from: text => new Date(text ?? NaN) },
+  Buffer: { has: Buffer.isBuffer, toJSON: bytes => bytes.toJSON(), from: ({ data }) => Buffer.from(data) },
+  Uint8Array: { has: is.isUint8Array, toJSON: Array.from, from: items => Uint8Array.from(items) },
+  Map: { has: is.isMap, toJSON: Array.from, from: entries => new Map(entries) },
+  Set: { has: is.isSet, toJSON: Array.from, from: items => new Set(items) },
+  Response: responseType,
+}
+
+/**
+ * Returns the name of a value's type in extraTypes, or undefined.
+ * @param {unknown} value
+ * @returns {string | undefined}
+ */
+function extraTypeOf(value) {
+  const isPlain = typeof value === 'string' || typeof value === 'number' && value !== 0 && Number.isFinite(value)
+  return isPlain ? undefined : Object.keys(extraTypes).find(name => extraTypes[name].has(value))
+}
+
+/**
+ * Returns the response that stores a result. If that is impossible, the response has no body.
+ * @param {unknown} result
+ * @returns {{ status: number, headers: Record<string, string>, body?: string, body_omitted?: boolean }}
+ */
+function responseOf(result) {
+  const headers = { 'content-type': 'application/json' }
+  const entries = []
+  let distance = 0
+  const note = (...entry) => {
+    entries.push([distance, ...entry])
+    distance = 0
+  }
+  function replace(name, json) { // json is the result of toJSON, if the value has this method.
+    const original = extraTypeOf(this[name]) ? this[name] : json
+    const type = extraTypeOf(original)
+    const isDropped = json === undefined || ['function', 'symbol'].includes(typeof json)
+    if (isDropped && !Array.isArray(this)) return undefined
+    if (type === 'Response') note(type, []) // With names, a client that lacks this type reads a plain object.
+    else if (type) note(type)
+    const value = type ? extraTypes[type].toJSON(original) : json
+    const isObject = typeof value === 'object' && value !== null && !Array.isArray(value)
+    const names = isObject ? Object.keys(value).filter(member => value[member] === undefined) : []
+    if (names.length > 0) note('Object', names)
+    distance++
+    return value
+  }
+  try {
+    const body = JSON.stringify(result, replace) ?? ''
+    if (entries.length === 0) return { status: 200, headers, body }
+    const list = Buffer.from(JSON.stringify(entries))
+    const types = typesPrefix + zlib.deflateRawSync(list).toString('base64')
+    if (types.length > maxTypes || list.length > maxDecoded) throw new RangeError('too many types')
+    return { status: 200, headers: { ...headers, 'onced-types': types }, body }
+  } catch {
+    return { status: 200, headers: { ...headers, 'onced-types': 'none' }, body_omitted: true }
+  }
+}
+
+/**
+ * Returns the result that a response stores.
+ * @param {{ headers?: string[][], body?: string, body_base64?: string, body_omitted?: boolean }} response
+ * @returns {unknown}
+ */
+function resultOf(response) {
+  const types = response.headers?.find(([name]) => name.toLowerCase() === 'onced-types')?.[1]
+  if (response.body_omitted) {
+    const isErased = response.headers?.some(([name]) => name.toLowerCase() === 'onced-erased')
+    const reason = isErased ? 'was erased' : types === 'none' ? 'could not be encoded; check it for cycles' : 'was too large to keep'
+    throw new OncedError('response_not_kept', `the operation is done, but its result ${reason}`)
+  }
+  const text = bytesOf(response).toString()
+  const json = text ? JSON.parse(text) : undefined
+  if (!types?.startsWith(typesPrefix)) return json // The types of another language do not apply.
+  const list = Buffer.from(types.slice(typesPrefix.length), 'base64')
+  const entries = JSON.parse(zlib.inflateRawSync(list, { maxOutputLength: maxDecoded })).reverse()
+  let distance = 0
+  const restore = value => {
+    const [, type, names] = entries.at(-1)?.[0] === distance ? entries.pop() : []
+    distance = type ? 1 : distance + 1
+    for (const name of typeof value === 'object' ? Object.keys(value ?? {}) : []) value[name] = restore(value[name])
+    if (names?.length) return { ...value, ...Object.fromEntries(names.map(name => [name, undefined])) }
+    return type ? extraTypes[type].from(value) : value
+  }
+  return restore(json)
+}
+
+// ---- tags.cjs -------------------------------------------------------------------------------------------------------
+//
+// Tags.
+//
+// The rule for a fingerprint cannot change, because services of two releases must replay each other's records. Where it
+// misses a difference, such as the prefix of a mounted Koa application, a second fingerprint covers the whole request.
+// Its beginning is the tag, which is stored at the end of the record's owner. If a record has another tag than the
+// request, that is a conflict. If it has the same one, the request is a retry (spec §3.6).
+
+/**
+ * Returns the tag of a fingerprint.
+ * @param {string} content
+ * @returns {string}
+ */
+const tagOf = content => '~' + content.slice('f1:'.length).slice(0, 22)
+
+/**
+ * Returns the fingerprint and the tag for the request of Client.once.
+ * @param {unknown} request
+ * @returns {{ fingerprint: string, tag: string, needsTag: boolean }}
+ */
+function identifyValue(request) {
+  const fields = { method: '', path: '', query: '', types: ['application/json'] }
+  const digest = text => fingerprint({ ...fields, body: Buffer.from(text) })
+  const encode = types => JSON.stringify(request, (_, value) => {
+    const type = extraTypeOf(value)
+    if (!types.includes(type)) return value
+    const items = ['Map', 'Set'].includes(type) && Array.from(value, item => identifyValue([item]).tag).sort()
+    return { ['\0' + type]: items || String(value) }
+  })
+  const text = encode(['BigInt'])
+  const wholeText = encode(['BigInt', 'Map', 'Set', 'NaN', 'Infinity', '-Infinity'])
+  const content = digest(text)
+  const tag = tagOf(wholeText === text ? content : digest(wholeText))
+  const needsTag = request !== null && /\{\}|null/.test(text) // JSON turns the other types into these values.
+  return { fingerprint: content, tag, needsTag }
+}
+
+/** @type {(id: import('./types.cjs').Identity, owner?: string) => boolean} whether a record with the same fingerprint is for another request */
+const hasOtherTag = (id, owner = '') => Boolean(id.needsTag) && /~[\w-]{22}$/.test(owner) && !owner.endsWith(id.tag)
+
+// ---- unknown.cjs ----------------------------------------------------------------------------------------------------
+//
+// Calls onUnknown.
+
+/** @import { Backend, Settings, UnknownEvent } from './types.cjs' */
+
+/** @type {Set<string>} the attempts that a callback already knows */
+const announced = new Set()
+
+/**
+ * Calls onUnknown, unless this process has done so for the same attempt. It does not wait for the callback.
+ * @param {{ client: Backend, settings: Settings }} operation
+ * @param {UnknownEvent} event
+ * @param {number | undefined} token of the attempt, whose number starts again after a release
+ */
+function announceUnknown({ client, settings }, event, token) {
+  const { onUnknown = client.onUnknown, log = client.log } = settings
+  if (!onUnknown) return
+  const id = JSON.stringify([client.realm, event.account, event.scope, event.key, event.step, token])
+  if (announced.has(id)) return
+  addBounded(announced, id)
+  new Promise(resolve => resolve(onUnknown(event))).catch(error => log.error('onced: onUnknown failed:', error))
 }
 
 // ---- watches.cjs ----------------------------------------------------------------------------------------------------
@@ -1864,9 +2068,8 @@ class Operation {
    * Throws a conflict if a record with this operation's fingerprint belongs to a different request.
    * @param {{ owner?: string }} [record]
    */
-  #compareTags({ owner = '' } = {}) {
-    if (!this.id.needsTag || !/~[\w-]{22}$/.test(owner) || owner.endsWith(this.id.tag)) return
-    throw new OncedError('idempotency_conflict', 'the key was first used for a different request')
+  #compareTags({ owner } = {}) {
+    if (hasOtherTag(this.id, owner)) throw new OncedError('idempotency_conflict', 'the key was first used for a different request')
   }
 
   async #renew(timeout) {
@@ -1912,169 +2115,6 @@ class Operation {
     const fields = completion(outcome === 'executed' ? response : { outcome, reason, stop })
     return this.client.lastRequests(key, 'complete', { token, ...fields }, options)
   }
-}
-
-// ---- fetched.cjs ----------------------------------------------------------------------------------------------------
-//
-// A standard Response as the result of a function.
-//
-// The function has done its work when its Response is read. So a body that cannot be kept fails only those who read it.
-
-/** @typedef {{ status: number, headers: [string, string][], body_base64?: string, body_omitted?: string }} ResponseJSON */
-
-const maxKeptBody = 512 << 10 // In Base64, it fits into the default limit of a node.
-
-/** @type {WeakMap<Response, Pick<ResponseJSON, 'body_base64' | 'body_omitted'>>} */
-const keptBodies = new WeakMap()
-
-/**
- * It avoids instanceof, because packages such as that of Hono replace the global class.
- * @type {(value: any) => value is Response}
- */
-const isResponse = value => value?.[Symbol.toStringTag] === 'Response'
-
-/** @type {(response: Response) => Promise<void>} reads the body for responseType */
-async function keepBody(response) {
-  if (keptBodies.has(response)) return
-  const read = async () => {
-    if (response.bodyUsed) return { body_omitted: 'the function had already read it' }
-    const chunks = []
-    let size = 0
-    for await (const chunk of response.body ?? []) {
-      size += chunk.length
-      if (size > maxKeptBody) return { body_omitted: `it exceeds ${maxKeptBody} bytes` }
-      chunks.push(chunk)
-    }
-    return { body_base64: Buffer.concat(chunks).toString('base64') }
-  }
-  keptBodies.set(response, await within(callTimeout, read().catch(() => {})) ?? { body_omitted: 'it broke off, or took too long' })
-}
-
-/** The entry of extraTypes. */
-const responseType = {
-  has: isResponse,
-
-  /** @type {(response: Response) => ResponseJSON} */
-  toJSON(response) {
-    const isDecoded = Boolean(response.url) // by fetch
-    const stale = ['connection', 'keep-alive', 'transfer-encoding', 'content-length', isDecoded && 'content-encoding']
-    const headers = [...response.headers].filter(([name]) => !stale.includes(name))
-    return { status: response.status, headers, ...keptBodies.get(response) ?? { body_omitted: 'the Response was inside another value' } }
-  },
-
-  /** @type {(json: ResponseJSON) => Response} */
-  from({ status, headers, body_base64: base64, body_omitted: reason }) {
-    if (status < 200 || status > 599) return Response.error() // The constructor refuses such a status.
-    if (base64 === '' || [204, 205, 304].includes(status)) return new Response(null, { status, headers })
-    if (base64) return new Response(Buffer.from(base64, 'base64'), { status, headers })
-    const error = new OncedError('response_not_kept', `the function is done, but the body of its Response was not kept, because ${reason}`)
-    return new Response(new ReadableStream({ start: stream => stream.error(error) }), { status, headers })
-  },
-}
-
-// ---- results.cjs ----------------------------------------------------------------------------------------------------
-//
-// The results of Client.once.
-//
-// The body is plain JSON, which every client can read. The header Onced-Types says which of its values stand for other
-// types. It is "js1:" and compressed JSON: a list of [distance, type, names], where distance counts the values since
-// the previous entry, in the order of the body, and names are the members of an object that are undefined. The header
-// is "none" if the result could not be encoded.
-
-const typesPrefix = 'js1:'
-const maxTypes = 128 << 10 // The cluster accepts 320 KiB of headers.
-
-/** @type {Record<string, { has(value: any): boolean, toJSON(value: any): unknown, from(json: any): unknown }>} */
-const extraTypes = {
-  undefined: { has: value => value === undefined, toJSON: () => null, from: () => undefined },
-  ...Object.fromEntries(['NaN', 'Infinity', '-Infinity', '-0'].map(name => {
-    const number = Number(name)
-    return [name, { has: value => Object.is(value, number), toJSON: () => number, from: () => number }]
-  })),
-  BigInt: { has: value => typeof value === 'bigint', toJSON: String, from: BigInt },
-  Date: { has: is.isDate, toJSON: date => date.toJSON(), from: text => new Date(text ?? NaN) },
-  Buffer: { has: Buffer.isBuffer, toJSON: bytes => bytes.toJSON(), from: ({ data }) => Buffer.from(data) },
-  Uint8Array: { has: is.isUint8Array, toJSON: Array.from, from: items => Uint8Array.from(items) },
-  Map: { has: is.isMap, toJSON: Array.from, from: entries => new Map(entries) },
-  Set: { has: is.isSet, toJSON: Array.from, from: items => new Set(items) },
-  Response: responseType,
-}
-
-/**
- * Returns the name of a value's type in extraTypes, or undefined.
- * @param {unknown} value
- * @returns {string | undefined}
- */
-function extraTypeOf(value) {
-  const isPlain = typeof value === 'string' || typeof value === 'number' && value !== 0 && Number.isFinite(value)
-  return isPlain ? undefined : Object.keys(extraTypes).find(name => extraTypes[name].has(value))
-}
-
-/**
- * Returns the response that stores a result. If that is impossible, the response has no body.
- * @param {unknown} result
- * @returns {{ status: number, headers: Record<string, string>, body?: string, body_omitted?: boolean }}
- */
-function responseOf(result) {
-  const headers = { 'content-type': 'application/json' }
-  const entries = []
-  let distance = 0
-  const note = (...entry) => {
-    entries.push([distance, ...entry])
-    distance = 0
-  }
-  function replace(name, json) { // json is the result of toJSON, if the value has this method.
-    const original = extraTypeOf(this[name]) ? this[name] : json
-    const type = extraTypeOf(original)
-    const isDropped = json === undefined || ['function', 'symbol'].includes(typeof json)
-    if (isDropped && !Array.isArray(this)) return undefined
-    if (type === 'Response') note(type, []) // With names, a client that lacks this type reads a plain object.
-    else if (type) note(type)
-    const value = type ? extraTypes[type].toJSON(original) : json
-    const isObject = typeof value === 'object' && value !== null && !Array.isArray(value)
-    const names = isObject ? Object.keys(value).filter(member => value[member] === undefined) : []
-    if (names.length > 0) note('Object', names)
-    distance++
-    return value
-  }
-  try {
-    const body = JSON.stringify(result, replace) ?? ''
-    if (entries.length === 0) return { status: 200, headers, body }
-    const list = Buffer.from(JSON.stringify(entries))
-    const types = typesPrefix + zlib.deflateRawSync(list).toString('base64')
-    if (types.length > maxTypes || list.length > maxDecoded) throw new RangeError('too many types')
-    return { status: 200, headers: { ...headers, 'onced-types': types }, body }
-  } catch {
-    return { status: 200, headers: { ...headers, 'onced-types': 'none' }, body_omitted: true }
-  }
-}
-
-/**
- * Returns the result that a response stores.
- * @param {{ headers?: string[][], body?: string, body_base64?: string, body_omitted?: boolean }} response
- * @returns {unknown}
- */
-function resultOf(response) {
-  const types = response.headers?.find(([name]) => name.toLowerCase() === 'onced-types')?.[1]
-  if (response.body_omitted) {
-    const isErased = response.headers?.some(([name]) => name.toLowerCase() === 'onced-erased')
-    const reason = isErased ? 'was erased' : types === 'none' ? 'could not be encoded; check it for cycles' : 'was too large to keep'
-    throw new OncedError('response_not_kept', `the operation is done, but its result ${reason}`)
-  }
-  const text = bytesOf(response).toString()
-  const json = text ? JSON.parse(text) : undefined
-  if (!types?.startsWith(typesPrefix)) return json // The types of another language do not apply.
-  const list = Buffer.from(types.slice(typesPrefix.length), 'base64')
-  const entries = JSON.parse(zlib.inflateRawSync(list, { maxOutputLength: maxDecoded })).reverse()
-  let distance = 0
-  const restore = value => {
-    const [, type, names] = entries.at(-1)?.[0] === distance ? entries.pop() : []
-    distance = type ? 1 : distance + 1
-    for (const name of typeof value === 'object' ? Object.keys(value ?? {}) : []) value[name] = restore(value[name])
-    if (names?.length) return { ...value, ...Object.fromEntries(names.map(name => [name, undefined])) }
-    return type ? extraTypes[type].from(value) : value
-  }
-  return restore(json)
 }
 
 // ---- perform.cjs ----------------------------------------------------------------------------------------------------
@@ -3516,44 +3556,6 @@ function registerOperation(client, name, fn, options) {
   return Object.assign(call, { close: registerResumes(client, { name, scope: settings.scope }, fn, resume) })
 }
 
-// ---- tags.cjs -------------------------------------------------------------------------------------------------------
-//
-// Tags.
-//
-// The rule for a fingerprint cannot change, because services of two releases must replay each other's records. Where it
-// misses a difference, such as the prefix of a mounted Koa application, a second fingerprint covers the whole request.
-// Its beginning is the tag, which is stored at the end of the record's owner. If a record has another tag than the
-// request, that is a conflict. If it has the same one, the request is a retry (spec §3.6).
-
-/**
- * Returns the tag of a fingerprint.
- * @param {string} content
- * @returns {string}
- */
-const tagOf = content => '~' + content.slice('f1:'.length).slice(0, 22)
-
-/**
- * Returns the fingerprint and the tag for the request of Client.once.
- * @param {unknown} request
- * @returns {{ fingerprint: string, tag: string, needsTag: boolean }}
- */
-function identifyValue(request) {
-  const fields = { method: '', path: '', query: '', types: ['application/json'] }
-  const digest = text => fingerprint({ ...fields, body: Buffer.from(text) })
-  const encode = types => JSON.stringify(request, (_, value) => {
-    const type = extraTypeOf(value)
-    if (!types.includes(type)) return value
-    const items = ['Map', 'Set'].includes(type) && Array.from(value, item => identifyValue([item]).tag).sort()
-    return { ['\0' + type]: items || String(value) }
-  })
-  const text = encode(['BigInt'])
-  const wholeText = encode(['BigInt', 'Map', 'Set', 'NaN', 'Infinity', '-Infinity'])
-  const content = digest(text)
-  const tag = tagOf(wholeText === text ? content : digest(wholeText))
-  const needsTag = request !== null && /\{\}|null/.test(text) // JSON turns the other types into these values.
-  return { fingerprint: content, tag, needsTag }
-}
-
 // ---- once.cjs -------------------------------------------------------------------------------------------------------
 //
 // Client.once and Client.lookup.
@@ -4274,7 +4276,9 @@ class MemoryClient extends Client {
     for (const [other, entry] of [...this.#entries].filter(([, one]) => settled.includes(one))) {
       const isFreed = status !== 'paid' && entry.record.state === 'unknown'
       if (isFreed) this.#entries.delete(other)
-      this.#change(entry, isFreed ? {} : { state: 'completed', order_status: status === 'paid' ? status : 'failed' })
+      /** @type {Partial<KeyRecord>} one that paid has settled keeps that status, because it has no response */
+      const settledAs = entry.record.order_status === 'paid' ? { declined: true } : { order_status: status === 'paid' ? status : 'failed' }
+      this.#change(entry, isFreed ? {} : { state: 'completed', ...settledAs })
     }
     if (!code) return this.#reserve(key, options, false)
     const own = this.#entries.get(id)
@@ -5930,12 +5934,12 @@ async function subjectOfCall(call, bytes, settings) {
 }
 
 /**
- * Returns the payment of a call whose rule has pays.
+ * Returns the payment of a call whose rule has pays, or why the result of its order function is invalid.
  * @param {any} call the result of adapt, with its match
  * @param {Buffer | undefined} bytes the body, if no parser has consumed it
  * @param {{ maxRequest: number, log: Log }} settings
  * @param {string | undefined} account
- * @returns {Promise<Payment>}
+ * @returns {Promise<{ payment?: Payment, noOrder?: unknown }>}
  */
 async function paymentOfCall(call, bytes, settings, account) {
   const { rule, params = call.request.params ?? {} } = call.match
@@ -5945,7 +5949,11 @@ async function paymentOfCall(call, bytes, settings, account) {
     warnOfRule(rule, settings.log, 'pays.order has returned undefined. If the order is in the path, which the framework has not ' +
       'parsed yet, list the route in the option routes, with order: (req, params) => params.order')
   }
-  return new Payment({ ...rule.pays, order }, account, settings.log)
+  try {
+    return { payment: new Payment({ ...rule.pays, order }, account, settings.log) }
+  } catch (noOrder) {
+    return { noOrder }
+  }
 }
 
 /** @type {(rule: Rule, log: Log, mistake: string) => void} */
@@ -5976,7 +5984,8 @@ async function identify(call, settings) {
   if (!key) return undefined
   if (mayPass) account = await findAccount(call, settings)
   const subject = call.match && await subjectOfCall(call, bytes, settings)
-  const payment = call.match?.rule.pays && await paymentOfCall(call, bytes, settings, account)
+  const { payment, noOrder } = call.match?.rule.pays ? await paymentOfCall(call, bytes, settings, account) : {}
+  if (noOrder && (settings.mode === 'observe' || isProtected(req, { key, account }, settings.scope))) throw noOrder // There is nothing to replay.
   const login = req.headers.authorization
   if (account && subject && [login, login?.split(' ')[1]].includes(account) && guardsOf(subject).some(guard => !guard.acrossAccounts)) {
     throw new TypeError('the account is the header Authorization, so a new login could pay again; return the ID of the ' +
@@ -5993,7 +6002,7 @@ async function identify(call, settings) {
   const mayRewrite = ['koa', 'none'].includes(call.framework)
   const isParsedUpload = isConsumed && boundaryOf(req) !== undefined
   return {
-    key, account, subject, payment, fingerprint: content,
+    key, account, subject, payment, noOrder, fingerprint: content,
     tag: tagOf(isComplete && !isForm ? content : fingerprintOf(req, wholeURL, wholeBody, isForm)),
     needsTag: !isComplete || mayRewrite || isParsedUpload,
     route: typeof call.route === 'string' ? `${method} ${call.prefix ?? ''}${call.route}`.slice(0, 200) : undefined,
@@ -6035,6 +6044,34 @@ function fingerprintOf(req, url, body, sortsForm = false) {
 const sortMembers = (_, value) => {
   const isObject = typeof value === 'object' && value !== null && !Array.isArray(value)
   return isObject ? Object.fromEntries(Object.entries(value).sort(byName)) : value
+}
+
+// ---- no-order.cjs ---------------------------------------------------------------------------------------------------
+//
+// Requests without a valid order, which their first attempt may have removed from the session.
+
+const recordPollInterval = 200
+
+/**
+ * Returns the finished record of such a request, or throws its refusal. It only reads, because a reserve could start an
+ * attempt that holds no order.
+ * @param {import('./operation.cjs').Operation} operation
+ * @param {number} wait for a running attempt, in milliseconds
+ * @returns {Promise<import('./types.cjs').KeyRecord>}
+ */
+async function findWithoutOrder({ client, id, options }, wait) {
+  for (const deadline = performance.now() + wait; ; await sleep(recordPollInterval)) {
+    const record = await client.get(id.key, options).catch(error => { throw error.code === 'key_not_found' ? id.noOrder : error })
+    if (record.state === 'expired') throw new OncedError('key_expired', 'the key was already used, and its response is no longer kept')
+    const isSame = record.fingerprint === id.fingerprint ? !hasOtherTag(id, record.owner) : record.owner?.endsWith(id.tag)
+    if (!isSame) throw new OncedError('idempotency_conflict', 'the key was first used for a different request')
+    if (record.order_status === 'paid') { // Its response is a placeholder.
+      throw new OncedError('guard_already_done', 'The order is already paid. Do not send this request again, even with a new key.')
+    }
+    if (record.state === 'completed') return record
+    if (record.state !== 'in_progress') throw Object.assign(outcomeUnknown(false), { status: 409 })
+    if (performance.now() >= deadline) throw new OncedError('request_in_progress', 'the first request with this key is still running', { retry_after: 1 })
+  }
 }
 
 // ---- tally.cjs ------------------------------------------------------------------------------------------------------
@@ -6943,8 +6980,10 @@ async function protect(call, client, settings) {
     if (isProtected(call.req, id, settings.scope)) return passInner(call, settings)
     operation = newOperation(client, settings, id)
     if (observations.has(call.req)) await observations.get(call.req).stepAside(operation)
+    const wait = isNavigation(call.req) ? settings.navigationWait : settings.wait
+    if (id.noOrder) return answer(call, await replay(await findWithoutOrder(operation, wait), call.req, settings))
     delayClose(serverOf(call), operation)
-    const stored = await operation.reserve(isNavigation(call.req) ? settings.navigationWait : settings.wait)
+    const stored = await operation.reserve(wait)
     if (stored) return answer(call, await replay(stored, call.req, settings))
   } catch (error) {
     return answer(call, refusal(error, call.req, settings.log))

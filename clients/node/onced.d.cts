@@ -66,7 +66,7 @@ export type OrderStatus = 'paid' | 'unpaid' | 'failed' | 'pending'
  * Not with `onLapse: "retry"`.
  */
 export interface Pays<Source = Order> {
-  /** One amount that is due. If it is missing or invalid, the operation is refused. */
+  /** One amount that is due. If it is missing or invalid, nothing runs, but a middleware still replays a finished key. */
   order: Source
   /**
    * Is called before each attempt, while no other one can start. It gets the order unchanged. After an error, any other

@@ -2238,6 +2238,7 @@ class Request:
     passes_mark: bool = False  # It comes through a gateway or an outer middleware that can have a guard.
     label_fields: dict | None = None  # of its reserve, once they are known
     _order: _Order | None = None  # that it pays, once that is known
+    _no_order: OncedError | None = None  # why its order is invalid; its key must not be reserved then
 
     @property
     def path_params(self) -> dict[str, Any]:
@@ -5501,6 +5502,39 @@ class AsyncClient:
 
 
 # ----------------------------------------------------------------------------------------------------------------
+# Requests without a valid order, which their first attempt may have removed from the session.
+
+_RECORD_POLL_INTERVAL = 0.2  # seconds
+
+
+def _find_without_order(operation: Operation, wait: float, no_order: OncedError) -> dict[str, Any]:
+    """Returns the finished record of such a request, or raises its refusal. It only reads, because a reserve could start an
+    attempt that holds no order."""
+    client, deadline = operation.client, time.monotonic() + wait
+    while True:
+        try:
+            record: dict[str, Any] = client.get(operation.key, **operation.target, timeout=client._reserve_timeout())
+        except OncedError as error:
+            raise (no_order if error.code == "key_not_found" else error) from None
+        if record["state"] == "expired":
+            raise OncedError("key_expired", "the key was already used, and its response is no longer kept")
+        if record.get("fingerprint") not in operation.fingerprints and not operation.same_request(record):
+            if redirect := operation.find_redirect():
+                return redirect
+            raise OncedError("idempotency_conflict", "the key was first used for a different request")
+        if record.get("order_status") == "paid":  # Its response is a placeholder.
+            raise OncedError("guard_already_done", "The order is already paid. Do not send this request again, even with a new key.")
+        if record["state"] == "completed":
+            return record
+        if record["state"] != "in_progress":
+            raise OncedError("outcome_unknown", "This operation may have happened. Do not repeat it until it has been checked.",
+                             retry="stop")
+        if time.monotonic() >= deadline:
+            raise OncedError("request_in_progress", "the first request with this key is still running", retry_after=1)
+        time.sleep(_RECORD_POLL_INTERVAL)
+
+
+# ----------------------------------------------------------------------------------------------------------------
 # The response of a handler, and the reply to its client.
 
 
@@ -6227,7 +6261,12 @@ class _Middleware:
         return account
 
     def _use_order(self, request: Request, order: Any) -> None:
-        request._order = _Order(request.route.labeler.pays, order, self._looks_up_in_thread or self.observes, self._run_lookup)
+        try:
+            request._order = _Order(request.route.labeler.pays, order, self._looks_up_in_thread or self.observes, self._run_lookup)
+        except OncedError as error:
+            if self.observes:  # There is nothing to replay.
+                raise
+            request._no_order = error
 
     def _run_lookup(self, call: Callable[[], Any], limit: float) -> Any:
         """Calls the lookup of an order with what the framework's code needs."""
@@ -6347,8 +6386,9 @@ class _Middleware:
             return self.refuse(error, request=request)
         if isinstance(outer := _current.get(), _Observation):
             outer.step_aside(operation)
+        wait = self.navigation_wait if _is_navigation(request) else self.wait
         try:
-            stored = operation.reserve(self.navigation_wait if _is_navigation(request) else self.wait)
+            stored = _find_without_order(operation, wait, request._no_order) if request._no_order else operation.reserve(wait)
         except OncedError as error:
             return self.refuse_reserve(error, request)
         operation.watch.hooked = _install_hooks()
@@ -7668,7 +7708,7 @@ class _MemoryTable:
         if record and (record["fingerprint"] != fields["fingerprint"] or _contradicts(record, fields)
                        or order and _order_id(record) not in ((), order)):
             raise self._refusal("idempotency_conflict", record)
-        if record and record.get("settled_by_order"):
+        if record and record.get("order_status") == "paid":
             raise _guard_error("guard_already_done", "order", stops=True)
         if record and "operation" in record:
             return self._resume(place, record)
@@ -7800,7 +7840,9 @@ class _MemoryTable:
         self.questions.pop(place, None)
         for member in settled:
             if status == "paid":
-                member.update(state="completed", order_status="paid", settled_by_order=True)
+                member.update(state="completed", order_status="paid")
+            elif member.get("order_status") == "paid":  # It keeps that status, because it has no response to replay.
+                member["declined"] = True
             elif member["state"] == "completed":
                 member["order_status"] = "failed"
             else:

@@ -2,7 +2,7 @@
 'use strict'
 
 const { accountOf } = require('./api.cjs')
-const { needsKey } = require('./call.cjs')
+const { isProtected, needsKey } = require('./call.cjs')
 const { OncedError } = require('./errors.cjs')
 const { byName, fingerprint, formType } = require('./fingerprint.cjs')
 const { keyFromFunction } = require('./keys.cjs')
@@ -25,7 +25,8 @@ async function identify(call, settings) {
   if (!key) return undefined
   if (mayPass) account = await findAccount(call, settings)
   const subject = call.match && await subjectOfCall(call, bytes, settings)
-  const payment = call.match?.rule.pays && await paymentOfCall(call, bytes, settings, account)
+  const { payment, noOrder } = call.match?.rule.pays ? await paymentOfCall(call, bytes, settings, account) : {}
+  if (noOrder && (settings.mode === 'observe' || isProtected(req, { key, account }, settings.scope))) throw noOrder // There is nothing to replay.
   const login = req.headers.authorization
   if (account && subject && [login, login?.split(' ')[1]].includes(account) && guardsOf(subject).some(guard => !guard.acrossAccounts)) {
     throw new TypeError('the account is the header Authorization, so a new login could pay again; return the ID of the ' +
@@ -42,7 +43,7 @@ async function identify(call, settings) {
   const mayRewrite = ['koa', 'none'].includes(call.framework)
   const isParsedUpload = isConsumed && boundaryOf(req) !== undefined
   return {
-    key, account, subject, payment, fingerprint: content,
+    key, account, subject, payment, noOrder, fingerprint: content,
     tag: tagOf(isComplete && !isForm ? content : fingerprintOf(req, wholeURL, wholeBody, isForm)),
     needsTag: !isComplete || mayRewrite || isParsedUpload,
     route: typeof call.route === 'string' ? `${method} ${call.prefix ?? ''}${call.route}`.slice(0, 200) : undefined,

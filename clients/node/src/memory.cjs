@@ -212,7 +212,9 @@ class MemoryClient extends Client {
     for (const [other, entry] of [...this.#entries].filter(([, one]) => settled.includes(one))) {
       const isFreed = status !== 'paid' && entry.record.state === 'unknown'
       if (isFreed) this.#entries.delete(other)
-      this.#change(entry, isFreed ? {} : { state: 'completed', order_status: status === 'paid' ? status : 'failed' })
+      /** @type {Partial<KeyRecord>} one that paid has settled keeps that status, because it has no response */
+      const settledAs = entry.record.order_status === 'paid' ? { declined: true } : { order_status: status === 'paid' ? status : 'failed' }
+      this.#change(entry, isFreed ? {} : { state: 'completed', ...settledAs })
     }
     if (!code) return this.#reserve(key, options, false)
     const own = this.#entries.get(id)

@@ -7,6 +7,7 @@ const { OncedError } = require('./errors.cjs')
 const { maxGrantAge, recordTimeout, sleep } = require('./limits.cjs')
 const { shorten } = require('./marks.cjs')
 const { shutdown } = require('./shutdown.cjs')
+const { hasOtherTag } = require('./tags.cjs')
 const { announceUnknown } = require('./unknown.cjs')
 const { byOperation } = require('./unmatched.cjs')
 
@@ -283,9 +284,8 @@ class Operation {
    * Throws a conflict if a record with this operation's fingerprint belongs to a different request.
    * @param {{ owner?: string }} [record]
    */
-  #compareTags({ owner = '' } = {}) {
-    if (!this.id.needsTag || !/~[\w-]{22}$/.test(owner) || owner.endsWith(this.id.tag)) return
-    throw new OncedError('idempotency_conflict', 'the key was first used for a different request')
+  #compareTags({ owner } = {}) {
+    if (hasOtherTag(this.id, owner)) throw new OncedError('idempotency_conflict', 'the key was first used for a different request')
   }
 
   async #renew(timeout) {

@@ -175,12 +175,12 @@ async function subjectOfCall(call, bytes, settings) {
 }
 
 /**
- * Returns the payment of a call whose rule has pays.
+ * Returns the payment of a call whose rule has pays, or why the result of its order function is invalid.
  * @param {any} call the result of adapt, with its match
  * @param {Buffer | undefined} bytes the body, if no parser has consumed it
  * @param {{ maxRequest: number, log: Log }} settings
  * @param {string | undefined} account
- * @returns {Promise<Payment>}
+ * @returns {Promise<{ payment?: Payment, noOrder?: unknown }>}
  */
 async function paymentOfCall(call, bytes, settings, account) {
   const { rule, params = call.request.params ?? {} } = call.match
@@ -190,7 +190,11 @@ async function paymentOfCall(call, bytes, settings, account) {
     warnOfRule(rule, settings.log, 'pays.order has returned undefined. If the order is in the path, which the framework has not ' +
       'parsed yet, list the route in the option routes, with order: (req, params) => params.order')
   }
-  return new Payment({ ...rule.pays, order }, account, settings.log)
+  try {
+    return { payment: new Payment({ ...rule.pays, order }, account, settings.log) }
+  } catch (noOrder) {
+    return { noOrder }
+  }
 }
 
 /** @type {(rule: Rule, log: Log, mistake: string) => void} */

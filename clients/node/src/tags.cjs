@@ -38,4 +38,7 @@ function identifyValue(request) {
   return { fingerprint: content, tag, needsTag }
 }
 
-module.exports = { identifyValue, tagOf }
+/** @type {(id: import('./types.cjs').Identity, owner?: string) => boolean} whether a record with the same fingerprint is for another request */
+const hasOtherTag = (id, owner = '') => Boolean(id.needsTag) && /~[\w-]{22}$/.test(owner) && !owner.endsWith(id.tag)
+
+module.exports = { hasOtherTag, identifyValue, tagOf }

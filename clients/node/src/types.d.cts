@@ -98,6 +98,8 @@ export interface PaymentField {
 export interface Identity {
   subject?: Subject
   payment?: import('./payment.cjs').Payment
+  /** Why the order is invalid. The key must not be reserved then. */
+  noOrder?: unknown
   key: string
   account?: string
   fingerprint: string

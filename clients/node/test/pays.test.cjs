@@ -255,3 +255,57 @@ test('a final slash in a pattern does not change its guard', async t => {
     assert.equal(summary(await send(url, { ...charge(randomUUID()), path: '/pay' })), want)
   }
 })
+
+/** Returns a middleware that takes the order and its status from a session. */
+const fromSession = (session, backend = client) => onced({
+  client: backend, log, timeout, account: req => req.headers.account ?? 'ann',
+  pays: { order: () => session.isBroken ? crash() : session.order, lookup: () => session.status ?? 'unpaid', proof: true },
+})
+
+for (const { name, start } of frameworks) {
+  test(`${name}: a finished key replays without its order`, withPackages, async t => {
+    const [session, key] = [{}, randomUUID()]
+    const app = await start(t, { protect: fromSession(session), handler: async () => ({ status: 201, body: { paid: delete session.order } }) })
+    assert.equal(summary(await pay(app, '', key)), 'invalid_request')
+    session.order = key
+    const [first, second] = [await pay(app, '', key), await pay(app, '', key)]
+    assert.deepEqual([second.status, second.body, header(second, 'idempotency-replayed')], [201, first.body, 'true'])
+    assert.equal(summary(await send(app.url, charge(key, '{"other":1}'))), 'idempotency_conflict')
+    assert.equal(summary(await pay(app, '', key, { account: 'bob' })), 'invalid_request')
+    session.isBroken = true
+    assert.equal(summary(await pay(app, '', key)), 'unavailable')
+  })
+}
+
+test('without its order, a key learns that it is running, unknown, or settled', patient, async t => {
+  for (const backend of [client, new MemoryClient({ log })]) {
+    const [[order, key], started] = [ids(), deferred()]
+    const session = { order }
+    const full = await serve(t, fromSession(session, backend), (req, res) => session.status ? created(req, res) : started.resolve(res))
+    const empty = await serve(t, fromSession({}, backend), crash)
+    const first = pay(full, '', key)
+    const res = await started
+    assert.equal(summary(await pay(empty, '', key)), 'request_in_progress')
+    const get = backend.get.bind(backend)
+    t.mock.method(backend, 'get', (...args) => get(...args).finally(() => res.writeHead(500).end()), { times: 1 })
+    const waited = await pay(empty, '', key, { 'sec-fetch-mode': 'navigate' })
+    assert.match(String(waited.body), /<code>outcome_unknown/)
+    assert.equal(header(waited, 'onced-outcome'), 'unknown')
+    await first
+    for (session.status of ['paid', 'failed']) {
+      await pay(full, '')
+      assert.equal(summary(await pay(empty, '', key)), 'guard_already_done')
+    }
+  }
+})
+
+test('without an order, tags still say whether a request is the same', async t => {
+  const key = randomUUID()
+  const session = { order: key }
+  const protect = fromSession(session)
+  const { url } = await serve(t, (req, ...rest) => protect(Object.assign(req, { url: '/pay' }), ...rest))
+  const post = async (path, body) => summary(await send(url, { ...charge(key, body, { 'content-type': 'application/x-www-form-urlencoded' }), path }))
+  assert.equal(await post('/a/pay', 'x=1&y=2'), 201)
+  delete session.order
+  assert.deepEqual([await post('/a/pay', 'y=2&x=1'), await post('/b/pay', 'x=1&y=2')], [201, 'idempotency_conflict'])
+})

@@ -267,6 +267,33 @@ class Middleware:
                          ["invalid_request", "invalid_request", "unavailable", 201])
         self.assertEqual((self.post("", {"id": self.order}), len(self.runs)), ("idempotency_key_required", 1))
 
+    def test_finished_key_replays_without_its_order(self):
+        for client in self.client, onced.MemoryClient(log=self.log):
+            order, self.runs = mock.Mock(side_effect=[None, self.order, None, [], "", KeyError()]), []
+            self.serve(self.options(order=order, client=client, account=lambda request: request.header("Account") or "ann"))
+            self.assertEqual([self.post("a") for _ in range(3)], ["invalid_request", 201, 201])
+            self.assertEqual([self.post("a", {"other": 1}), self.post("a", Account="bob"), self.post("a"), self.runs],
+                             ["idempotency_conflict", "invalid_request", "invalid_request", ["handler"]])
+
+    def test_form_in_another_order_replays_without_its_order(self):
+        self.serve(self.options(order=mock.Mock(side_effect=[self.order, None])))
+        for form in {"x": "1", "y": "2"}, {"y": "2", "x": "1"}:
+            self.assertEqual(self.shop.post("/orders/7/pay", data=form, headers={"Idempotency-Key": self.order}).status_code, 201)
+
+    def test_interrupted_key_without_its_order(self):
+        self.handle = lambda: ("", 500)
+        for client in self.client, onced.MemoryClient(log=self.log):
+            self.client = client
+            self.serve(self.options(order=lambda request: request.header("Order")))
+            self.assertEqual([self.post("a", Order=self.order), self.post("a")], [500, "outcome_unknown"])
+            running = {**self.record("a"), "state": "in_progress"}
+            with mock.patch.object(client, "get", side_effect=[running, running, self.record("a")]):
+                self.assertEqual([self.post("a"), self.post("a", Sec_Fetch_Mode="navigate")], ["request_in_progress", 409])
+                self.assertIn("<code>outcome_unknown", self.reply.text)  # The browser has waited.
+            for status in "paid", "failed":
+                self.pay("b", status, proof=True)
+                self.assertEqual(self.post("a"), DONE)
+
     def test_hung_lookup(self):
         end = threading.Event()
         self.addCleanup(end.set)

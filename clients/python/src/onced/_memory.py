@@ -136,7 +136,7 @@ class _MemoryTable:
         if record and (record["fingerprint"] != fields["fingerprint"] or _contradicts(record, fields)
                        or order and _order_id(record) not in ((), order)):
             raise self._refusal("idempotency_conflict", record)
-        if record and record.get("settled_by_order"):
+        if record and record.get("order_status") == "paid":
             raise _guard_error("guard_already_done", "order", stops=True)
         if record and "operation" in record:
             return self._resume(place, record)
@@ -268,7 +268,9 @@ class _MemoryTable:
         self.questions.pop(place, None)
         for member in settled:
             if status == "paid":
-                member.update(state="completed", order_status="paid", settled_by_order=True)
+                member.update(state="completed", order_status="paid")
+            elif member.get("order_status") == "paid":  # It keeps that status, because it has no response to replay.
+                member["declined"] = True
             elif member["state"] == "completed":
                 member["order_status"] = "failed"
             else:

@@ -21,6 +21,7 @@ from ._keys import _account_name, _is_anonymous, _is_nobody, _plain_key, _text_o
 from ._labeling import _Labeler, _guarded_matches, _mount_of, _routes_of
 from ._limits import NAVIGATION_WAIT
 from ._lookups import _FoundResponses
+from ._noorder import _find_without_order
 from ._observe import _Observation, _Observer
 from ._operation import Operation
 from ._orders import _Order, _call_in_loop
@@ -254,7 +255,12 @@ class _Middleware:
         return account
 
     def _use_order(self, request: Request, order: Any) -> None:
-        request._order = _Order(request.route.labeler.pays, order, self._looks_up_in_thread or self.observes, self._run_lookup)
+        try:
+            request._order = _Order(request.route.labeler.pays, order, self._looks_up_in_thread or self.observes, self._run_lookup)
+        except OncedError as error:
+            if self.observes:  # There is nothing to replay.
+                raise
+            request._no_order = error
 
     def _run_lookup(self, call: Callable[[], Any], limit: float) -> Any:
         """Calls the lookup of an order with what the framework's code needs."""
@@ -374,8 +380,9 @@ class _Middleware:
             return self.refuse(error, request=request)
         if isinstance(outer := _current.get(), _Observation):
             outer.step_aside(operation)
+        wait = self.navigation_wait if _is_navigation(request) else self.wait
         try:
-            stored = operation.reserve(self.navigation_wait if _is_navigation(request) else self.wait)
+            stored = _find_without_order(operation, wait, request._no_order) if request._no_order else operation.reserve(wait)
         except OncedError as error:
             return self.refuse_reserve(error, request)
         operation.watch.hooked = _install_hooks()

@@ -6,7 +6,7 @@ import json
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any
 
-from ._errors import _unreadable_body
+from ._errors import OncedError, _unreadable_body
 from ._fingerprint import _MAX_PART_HEAD, _PART_FILE, _form_fields, _form_type, _unescape
 from ._responses import _decompress, _values
 from ._routes import _Route
@@ -35,6 +35,7 @@ class Request:
     passes_mark: bool = False  # It comes through a gateway or an outer middleware that can have a guard.
     label_fields: dict | None = None  # of its reserve, once they are known
     _order: _Order | None = None  # that it pays, once that is known
+    _no_order: OncedError | None = None  # why its order is invalid; its key must not be reserved then
 
     @property
     def path_params(self) -> dict[str, Any]:
