@@ -29,7 +29,7 @@ func (o *operation) writeProblem(p *onced.Problem, status int) {
 		return
 	}
 	h := o.w.Header()
-	page := errorpage.Render(h, p, "")
+	page := errorpage.Render(h, o.r, p, "")
 	h.Set("Cache-Control", "no-store")
 	if seconds := p.RetryAfterSeconds(); seconds > 0 {
 		h.Set("Retry-After", strconv.Itoa(seconds))

@@ -32,6 +32,7 @@ const (
 // that an operation never fails because of its client.
 type responder struct {
 	w             http.ResponseWriter
+	req           *http.Request
 	rc            *http.ResponseController
 	http10        bool
 	contract      *contract.Contract
@@ -52,7 +53,7 @@ type responder struct {
 
 func newResponder(w http.ResponseWriter, r *http.Request, cfg *activeConfig, ct *contract.Contract) *responder {
 	c := &responder{
-		w: w, rc: http.NewResponseController(w), http10: !r.ProtoAtLeast(1, 1), contract: ct, requestID: outbound.RequestIDOf(r),
+		w: w, req: r, rc: http.NewResponseController(w), http10: !r.ProtoAtLeast(1, 1), contract: ct, requestID: outbound.RequestIDOf(r),
 		page: errorpage.Wanted(r.Header), grpc: grpcwire.Is(r.Header), bearer: cfg.Account.FromToken(), unreadTimeout: unreadTimeout,
 	}
 	if origin := r.Header["Origin"]; len(origin) == 1 && slices.Contains(cfg.CORSOrigins, origin[0]) {
@@ -180,7 +181,7 @@ func (c *responder) renderError(e contract.Error) (status int, h http.Header, bo
 	if c.grpc {
 		status, h, body = http.StatusOK, callError(e.Problem), nil
 	} else if c.page {
-		body = errorpage.Render(h, e.Problem, c.requestID)
+		body = errorpage.Render(h, c.req, e.Problem, c.requestID)
 	}
 	h[outbound.RequestIDHeader] = []string{c.requestID}
 	if c.challenge != nil {

@@ -43,21 +43,22 @@ func TestForms(t *testing.T) {
 
 func TestPages(t *testing.T) {
 	run(t, read(t, "pages.json").Cases, func(t *testing.T, c struct {
-		Name, Detail, Page string
-		Headers            [][2]string
-		Code               onced.Code
-		Retry              onced.Advice
+		Name, Detail, Page, Link string
+		Headers                  [][2]string
+		Code                     onced.Code
+		Retry                    onced.Advice
 	}) {
 		r := httptest.NewRequestWithContext(t.Context(), http.MethodPost, "/", nil)
 		for _, h := range c.Headers {
 			r.Header.Add(h[0], h[1])
 		}
+		r.Host = r.Header.Get("Host")
 		_, w := refuse(r, "", &onced.Problem{Code: c.Code, Retry: c.Retry, Detail: c.Detail})
 		got := w.Body.String()
 		if w.Header().Get("Content-Type") == "application/problem+json" {
 			got = ""
 		}
-		if got != c.Page {
+		if c.Link == "" && got != c.Page || c.Link != "" && !strings.Contains(got, `<a href="`+c.Link+`">`) {
 			t.Errorf("got the page %q; update the case, onced.cjs, and onced.py", got)
 		}
 	})

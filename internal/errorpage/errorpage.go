@@ -1,4 +1,4 @@
-// Package errorpage writes onced's errors as pages for a person who has submitted an HTML form.
+// Package errorpage writes onced's errors as pages for a person who has submitted an HTML form or followed a link.
 //
 // An error describes one request, and an earlier request with the same key may have run. So no page says that nothing
 // happened, and none suggests a new form, which has a new key, without a check first. A reload sends the same key.
@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"html"
 	"net/http"
+	"regexp"
 	"slices"
 	"strings"
 
@@ -34,16 +35,16 @@ type message struct {
 }
 
 const (
-	reload     = "Wait a moment, then reload this page. If your browser asks, let it send the form again. Do not fill out a new form."
-	checkFirst = "If you have sent this form before, check whether it went through before you start over."
-	contact    = "Do not fill out a new form until you have checked your account or contacted us."
+	reload     = "Wait a moment, then reload this page. If your browser asks to send a form again, allow it. Do not start over."
+	checkFirst = "If you have tried this before, check whether it went through before you start over."
+	contact    = "Do not start over until you have checked your account or contacted us."
 )
 
 // messages lists the texts of the pages. The first match applies, and the last row matches every problem.
 var messages = []message{
 	{onced.CodeConflict, "", "This form was already sent", "It was first sent with different details, and that request may have gone through. Your changes were not applied.", contact},
 	{onced.CodeKeyExpired, "", "This form was already sent", "That request may have gone through, but its result is no longer available.", contact},
-	{onced.CodeResponseNotKept, "", "This form was already sent", "Your request was processed, but we cannot show its result again.", contact},
+	{onced.CodeResponseNotKept, "", "This request was already sent", "Your request was processed, but we cannot show its result again.", contact},
 	{onced.CodeGuardDone, "", "This has already been done", "An earlier request for the same thing was processed, so we did not process it again.", contact},
 	{onced.CodeGuardInProgress, onced.RetrySameKey, "We are still working on an earlier request", "It is for the same thing, so this one has to wait.", reload},
 	{onced.CodeGuardUnknown, onced.RetrySameKey, "We could not confirm an earlier request yet", "It was for the same thing, and may have gone through.", reload},
@@ -57,7 +58,7 @@ var messages = []message{
 	{"", "", "We could not accept this request", "The page that sent it may be out of date.", checkFirst},
 }
 
-// layout has a placeholder for each of: title, title, what, next, code, detail, and the request ID with its label.
+// layout has a placeholder for each of: title, title, what, next, link, code, detail, and the request ID with its label.
 const layout = `<!doctype html>
 <html lang="en">
 <meta charset="utf-8">
@@ -73,6 +74,7 @@ footer { margin-top: 2.5rem; border-top: 1px solid #8886; font-size: .8125rem; o
 <h1>%s</h1>
 <p>%s</p>
 <p>%s</p>
+<p><a href="%s">Back to the website</a></p>
 </main>
 <footer>
 <p>Details for support: <code>%s</code>: %s</p>
@@ -81,8 +83,20 @@ footer { margin-top: 2.5rem; border-top: 1px solid #8886; font-size: .8125rem; o
 </html>
 `
 
-// Render returns the page for a problem, and sets the headers for it in h. requestID can be "".
-func Render(h http.Header, p *onced.Problem, requestID string) []byte {
+// referringPage has the host and the rest of a Referer. The rest cannot begin with // or /\, which browsers read as another
+// host, and has no white space, which they remove.
+var referringPage = regexp.MustCompile(`^https?://([^/]+)(/[\w%?~-][!-~]*)$`)
+
+// backLink returns the path and the query of the page that sent r, or "/" unless that page has the same host.
+func backLink(r *http.Request) string {
+	if parts := referringPage.FindStringSubmatch(r.Referer()); parts != nil && parts[1] == r.Host {
+		return parts[2]
+	}
+	return "/"
+}
+
+// Render returns the page for a problem of r, and sets the headers for it in h. requestID can be "".
+func Render(h http.Header, r *http.Request, p *onced.Problem, requestID string) []byte {
 	m := messages[slices.IndexFunc(messages, func(m message) bool {
 		return (m.code == "" || m.code == p.Code) && (m.advice == "" || m.advice == p.Advice())
 	})]
@@ -90,6 +104,6 @@ func Render(h http.Header, p *onced.Problem, requestID string) []byte {
 		requestID = "Request ID: " + requestID
 	}
 	h.Set("Content-Type", "text/html; charset=utf-8")
-	return fmt.Appendf(nil, layout, m.title, m.title, m.what, m.next,
+	return fmt.Appendf(nil, layout, m.title, m.title, m.what, m.next, html.EscapeString(backLink(r)),
 		html.EscapeString(string(p.Code)), html.EscapeString(p.Detail), html.EscapeString(requestID))
 }

@@ -35,8 +35,8 @@ func TestNoPageInvitesASecondOrder(t *testing.T) {
 	for _, info := range onced.Codes {
 		for _, advice := range []onced.Advice{"", onced.RetryStop} {
 			p := &onced.Problem{Code: info.Code, Retry: advice, Detail: "nothing was started"}
-			text, _, _ := strings.Cut(string(errorpage.Render(http.Header{}, p, "")), "<footer>")
-			warns := strings.Contains(text, "Do not fill out a new form") || strings.Contains(text, "check whether it went through")
+			text, _, _ := strings.Cut(string(errorpage.Render(http.Header{}, &http.Request{}, p, "")), "<footer>")
+			warns := strings.Contains(text, "Do not start over") || strings.Contains(text, "check whether it went through")
 			reloads := strings.Contains(text, "reload this page")
 			if !warns || strings.Contains(text, "nothing") || reloads != (p.Advice() == onced.RetrySameKey) {
 				t.Errorf("%s with the advice %s:\n%s", p.Code, p.Advice(), text)
@@ -47,7 +47,7 @@ func TestNoPageInvitesASecondOrder(t *testing.T) {
 
 func TestTextsOfClientsStayText(t *testing.T) {
 	h := http.Header{"Content-Type": {"application/problem+json"}}
-	page := string(errorpage.Render(h, &onced.Problem{Code: "<i>", Detail: `<script>"%s"&`}, "<b>"))
+	page := string(errorpage.Render(h, &http.Request{}, &onced.Problem{Code: "<i>", Detail: `<script>"%s"&`}, "<b>"))
 	for _, want := range []string{"<code>&lt;i&gt;</code>: &lt;script&gt;&#34;%s&#34;&amp;", "Request ID: &lt;b&gt;"} {
 		if !strings.Contains(page, want) {
 			t.Errorf("the page lacks %s:\n%s", want, page)

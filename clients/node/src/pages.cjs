@@ -13,9 +13,9 @@ function isNavigation(req) {
 }
 
 const nextSteps = {
-  reload: 'Wait a moment, then reload this page. If your browser asks, let it send the form again. Do not fill out a new form.',
-  checkFirst: 'If you have sent this form before, check whether it went through before you start over.',
-  contact: 'Do not fill out a new form until you have checked your account or contacted us.',
+  reload: 'Wait a moment, then reload this page. If your browser asks to send a form again, allow it. Do not start over.',
+  checkFirst: 'If you have tried this before, check whether it went through before you start over.',
+  contact: 'Do not start over until you have checked your account or contacted us.',
 }
 
 /** [code, advice, or both, title, what has happened, next step]. The first match applies, and the last row matches all. */
@@ -24,7 +24,7 @@ const pageTexts = [
     'It was first sent with different details, and that request may have gone through. Your changes were not applied.', nextSteps.contact],
   ['key_expired', 'This form was already sent',
     'That request may have gone through, but its result is no longer available.', nextSteps.contact],
-  ['response_not_kept', 'This form was already sent',
+  ['response_not_kept', 'This request was already sent',
     'Your request was processed, but we cannot show its result again.', nextSteps.contact],
   ['guard_already_done', 'This has already been done',
     'An earlier request for the same thing was processed, so we did not process it again.', nextSteps.contact],
@@ -44,10 +44,17 @@ const pageTexts = [
   ['', 'We could not accept this request', 'The page that sent it may be out of date.', nextSteps.checkFirst],
 ]
 
-/** @type {(error: OncedError) => string} */
-function pageOf({ code, retry, detail }) {
+/** @type {(req: http.IncomingMessage) => string} returns the page that sent a request, or "/"; it never leads to another host */
+function backLink(req) {
+  const [, host, path] = /^https?:\/\/([^/]+)(\/[\w%?~-][!-~]*)$/.exec(headerLines(req, 'referer')[0]) ?? []
+  return ['host', ':authority'].some(name => headerLines(req, name).includes(host)) ? path : '/'
+}
+
+/** @type {(error: OncedError, req: http.IncomingMessage) => string} */
+function pageOf({ code, retry, detail }, req) {
   const [, title, what, next] = pageTexts.find(([name]) => [code, retry, `${code} ${retry}`, ''].includes(name))
   const entities = { '<': '&lt;', '>': '&gt;', '&': '&amp;', "'": '&#39;', '"': '&#34;' }
+  const escape = (/** @type {unknown} */ text) => String(text).replace(/[<>&'"]/g, sign => entities[sign])
   return `<!doctype html>
 <html lang="en">
 <meta charset="utf-8">
@@ -63,9 +70,10 @@ footer { margin-top: 2.5rem; border-top: 1px solid #8886; font-size: .8125rem; o
 <h1>${title}</h1>
 <p>${what}</p>
 <p>${next}</p>
+<p><a href="${escape(backLink(req))}">Back to the website</a></p>
 </main>
 <footer>
-<p>Details for support: <code>${code}</code>: ${String(detail).replace(/[<>&'"]/g, sign => entities[sign])}</p>
+<p>Details for support: <code>${code}</code>: ${escape(detail)}</p>
 <p></p>
 </footer>
 </html>

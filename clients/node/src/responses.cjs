@@ -134,7 +134,7 @@ function problem(error, req, headers = {}) {
   if (status === 409 && ['request_in_progress', 'outcome_unknown', 'operation_pending'].includes(code)) headers['onced-outcome'] = 'unknown'
   if (isGuardCode(code)) headers['onced-outcome'] = 'not-executed'
   if (!req || !isNavigation(req)) return { status, headers, body: Buffer.from(JSON.stringify(body)) }
-  return { status, headers: { ...headers, 'content-type': 'text/html; charset=utf-8' }, body: Buffer.from(pageOf(error)) }
+  return { status, headers: { ...headers, 'content-type': 'text/html; charset=utf-8' }, body: Buffer.from(pageOf(error, req)) }
 }
 
 /** Sends a response instead of the handler. */

@@ -84,7 +84,8 @@ const runners = {
   async pages(client, c) {
     const key = () => Promise.reject(new client.OncedError(c.code, c.detail, c))
     const body = String((await direct(client, {}, bare(c.headers.flat()), { key })).body)
-    assert.equal(body.startsWith('{') ? undefined : body, c.page)
+    if (c.link) assert.equal(/<a href="(.*)">/.exec(body)[1], c.link)
+    else assert.equal(body.startsWith('{') ? undefined : body, c.page)
   },
 
   async responses(client, c, accepted, t) {

@@ -169,7 +169,10 @@ def check_pages(onced: Any, case: dict, _file: dict) -> None:
     request = onced.Request({}, case["headers"], "POST", "", "/", "", "")
     error = onced.OncedError(case["code"], case["detail"], retry=case["retry"])
     body = onced.WSGIMiddleware(None, []).refuse(error, request=request).body.decode()
-    expect("page", None if body.startswith("{") else body, case.get("page"))
+    if "link" in case:
+        expect("link", body.partition('<a href="')[2].partition('">')[0], case["link"])
+    else:
+        expect("page", None if body.startswith("{") else body, case.get("page"))
 
 
 def check_advice(onced, case, _file):

@@ -490,7 +490,7 @@ class _Middleware:
         """Returns an error as application/problem+json (RFC 9457) or, for a browser, as a page."""
         headers, body = _problem_response(error, markers)
         if request and _is_navigation(request):
-            return _Reply(error.status, [("content-type", "text/html; charset=utf-8"), *headers[1:]], _page(error))
+            return _Reply(error.status, [("content-type", "text/html; charset=utf-8"), *headers[1:]], _page(error, request))
         return _Reply(error.status, headers, body)
 
 

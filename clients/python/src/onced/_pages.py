@@ -6,12 +6,14 @@ nothing happened.
 
 from __future__ import annotations
 
+import re
+
 from ._errors import OncedError
 from ._request import Request
 
-_RELOAD = "Wait a moment, then reload this page. If your browser asks, let it send the form again. Do not fill out a new form."
-_CHECK_FIRST = "If you have sent this form before, check whether it went through before you start over."
-_CONTACT = "Do not fill out a new form until you have checked your account or contacted us."
+_RELOAD = "Wait a moment, then reload this page. If your browser asks to send a form again, allow it. Do not start over."
+_CHECK_FIRST = "If you have tried this before, check whether it went through before you start over."
+_CONTACT = "Do not start over until you have checked your account or contacted us."
 
 # (code, advice, or both, title, what has happened, next step). The first match applies, and the last row matches all.
 _PAGE_TEXTS = [
@@ -20,7 +22,7 @@ _PAGE_TEXTS = [
      _CONTACT),
     ("key_expired", "This form was already sent",
      "That request may have gone through, but its result is no longer available.", _CONTACT),
-    ("response_not_kept", "This form was already sent",
+    ("response_not_kept", "This request was already sent",
      "Your request was processed, but we cannot show its result again.", _CONTACT),
     ("guard_already_done", "This has already been done",
      "An earlier request for the same thing was processed, so we did not process it again.", _CONTACT),
@@ -55,6 +57,7 @@ footer { margin-top: 2.5rem; border-top: 1px solid #8886; font-size: .8125rem; o
 <h1>%s</h1>
 <p>%s</p>
 <p>%s</p>
+<p><a href="%s">Back to the website</a></p>
 </main>
 <footer>
 <p>Details for support: <code>%s</code>: %s</p>
@@ -70,9 +73,15 @@ def _is_navigation(request: Request) -> bool:
     return mode == "navigate" if mode else (request.header("Accept") or "").startswith("text/html,application/xhtml+xml")
 
 
-def _page(error: OncedError) -> bytes:
+def _back_link(request: Request) -> str:
+    """Returns the page that sent a request, or "/". It never leads to another host."""
+    found = re.fullmatch(r"https?://([^/]+)(/[\w%?~-][!-~]*)", request.header("Referer") or "", re.ASCII)
+    return found[2] if found and found[1] == request.header("Host") else "/"
+
+
+def _page(error: OncedError, request: Request) -> bytes:
     names = error.code, error.retry, f"{error.code} {error.retry}", ""
     _, title, what, step = next(row for row in _PAGE_TEXTS if row[0] in names)
     entities = str.maketrans({"<": "&lt;", ">": "&gt;", "&": "&amp;", "'": "&#39;", '"': "&#34;"})
-    code, detail = (str(text).translate(entities) for text in (error.code, error.detail))
-    return (_PAGE % (title, title, what, step, code, detail)).encode(errors="replace")
+    link, code, detail = (str(text).translate(entities) for text in (_back_link(request), error.code, error.detail))
+    return (_PAGE % (title, title, what, step, link, code, detail)).encode(errors="replace")
