@@ -1660,6 +1660,9 @@ function adapt(request, response, next) {
   return { ...call, ...parts, framework: request.originalUrl ? 'express' : 'none' }
 }
 
+/** @type {(call: any) => string} It leaves out the prefix, which contains the values of its parameters. */
+const routeName = ({ req, prefix, route }) => `${req.method} ${typeof route === 'string' ? (prefix ? '*' : '') + route : '*'}`
+
 /** @type {WeakMap<http.IncomingMessage, Operation[]>} those that run for a request */
 const protectors = new WeakMap()
 
@@ -5664,6 +5667,48 @@ function plainKey(id) {
   return isValid(joined) ? joined : 'sha256:' + createHash('sha256').update(joined, 'latin1').digest('base64url')
 }
 
+// ---- names.cjs ------------------------------------------------------------------------------------------------------
+//
+// Names requests for reports as gateways do (internal/reportname), so that the cluster can add up their counts.
+
+const maxNames = 50
+const maxSiblings = 8 // different segments after the same prefix; more are probably names, such as those of customers
+const maxSegments = 12
+const maxNameLength = 256 // A name has only ASCII characters.
+const wordSegment = /^(?:|v\d[a-z\d.]{0,8}|[a-z]{2,12}\d|[A-Za-z$._:-]{1,32})$/
+
+/** RequestNames groups requests by their path without IDs, so that one route results in few names. */
+class RequestNames {
+  /** @type {Set<string>} */
+  #names = new Set()
+  /** @type {Map<string, string[]>} the segments that follow a prefix */
+  #children = new Map()
+
+  /** @type {(method: string, path: string) => { name: string, isNew: boolean }} returns a name such as "POST /orders/{id}/pay" */
+  name(method, path) {
+    let name = `${method} `
+    for (const [i, segment] of path.replace(/^\//, '').split('/', maxSegments + 1).entries()) {
+      name += `/${i < maxSegments ? this.#generalize(name, segment) : '*'}`
+    }
+    if (name.length > maxNameLength) name = `${name.slice(0, maxNameLength - 3)}…`
+    if (!this.#names.has(name) && this.#names.size >= maxNames) name = 'other'
+    const isNew = !this.#names.has(name)
+    this.#names.add(name)
+    return { name, isNew }
+  }
+
+  /** @type {(prefix: string, segment: string) => string} */
+  #generalize(prefix, segment) {
+    const known = this.#children.get(prefix) ?? []
+    if (known.includes(segment)) return segment
+    const general = wordSegment.test(segment) ? segment : segment.replace(/^[^:]*/, '{id}') // as in "{id}:cancel"
+    if (known.length === maxSiblings || general === '{id}' || !wordSegment.test(general.replace(/^\{id\}:/, ''))) return '{id}'
+    const hasRoom = this.#names.size < maxNames && prefix.length < maxNameLength && this.#children.size < maxNames * maxSegments
+    if (hasRoom && !known.includes(general)) this.#children.set(prefix, [...known, general])
+    return general
+  }
+}
+
 // ---- templates.cjs --------------------------------------------------------------------------------------------------
 //
 // Finds the template of the route that a middleware runs in, such as /orders/:order/pay.
@@ -6013,9 +6058,17 @@ async function identify(call, settings) {
     key, account, subject, payment, noOrder, fingerprint: content,
     tag: tagOf(isComplete && !isForm ? content : fingerprintOf(req, wholeURL, wholeBody, isForm)),
     needsTag: !isComplete || mayRewrite || isParsedUpload,
-    route: typeof call.route === 'string' ? `${method} ${call.prefix ?? ''}${call.route}`.slice(0, 200) : undefined,
+    route: typeof call.route === 'string' ? recordedRoute(call).slice(0, 200) : undefined,
     request: `${method} ${splitURL(wholeURL)[0]}`.slice(0, 1000),
   }
+}
+
+/** @type {(call: any) => string} Nodes log this route, so the values of the parameters in its prefix are replaced. */
+function recordedRoute(call) {
+  const { req: { method }, prefix, route } = call
+  if (!prefix) return `${method} ${route}`
+  const template = templateOf(call)
+  return template ? `${method} ${template}` : new RequestNames().name(method, prefix).name + route
 }
 
 /**
@@ -6206,8 +6259,7 @@ class Observer {
   async observe(call) {
     const { client, settings, tally } = this
     if (observations.has(call.req)) return call.next() // The middleware is used twice.
-    // A prefix contains the values of its parameters, whose number has no limit.
-    const route = `${call.req.method} ${typeof call.route === 'string' ? (call.prefix ? '*' : '') + call.route : '*'}`
+    const route = routeName(call)
     tally.reportAtClose(serverOf(call))
     const id = await identify(call, settings).catch(error => {
       if (!(error instanceof OncedError)) settings.log.error('onced: an observed request is not recorded:', error)
@@ -6683,48 +6735,6 @@ function isTypo(a, b) {
   return isSwapped || [[1, 0], [0, 1]].some(([skipA, skipB]) => a.slice(i + skipA) === b.slice(i + skipB))
 }
 
-// ---- names.cjs ------------------------------------------------------------------------------------------------------
-//
-// Names requests for reports as gateways do (internal/reportname), so that the cluster can add up their counts.
-
-const maxNames = 50
-const maxSiblings = 8 // different segments after the same prefix; more are probably names, such as those of customers
-const maxSegments = 12
-const maxNameLength = 256 // A name has only ASCII characters.
-const wordSegment = /^(?:|v\d[a-z\d.]{0,8}|[a-z]{2,12}\d|[A-Za-z$._:-]{1,32})$/
-
-/** RequestNames groups requests by their path without IDs, so that one route results in few names. */
-class RequestNames {
-  /** @type {Set<string>} */
-  #names = new Set()
-  /** @type {Map<string, string[]>} the segments that follow a prefix */
-  #children = new Map()
-
-  /** @type {(method: string, path: string) => { name: string, isNew: boolean }} returns a name such as "POST /orders/{id}/pay" */
-  name(method, path) {
-    let name = `${method} `
-    for (const [i, segment] of path.replace(/^\//, '').split('/', maxSegments + 1).entries()) {
-      name += `/${i < maxSegments ? this.#generalize(name, segment) : '*'}`
-    }
-    if (name.length > maxNameLength) name = `${name.slice(0, maxNameLength - 3)}…`
-    if (!this.#names.has(name) && this.#names.size >= maxNames) name = 'other'
-    const isNew = !this.#names.has(name)
-    this.#names.add(name)
-    return { name, isNew }
-  }
-
-  /** @type {(prefix: string, segment: string) => string} */
-  #generalize(prefix, segment) {
-    const known = this.#children.get(prefix) ?? []
-    if (known.includes(segment)) return segment
-    const general = wordSegment.test(segment) ? segment : segment.replace(/^[^:]*/, '{id}') // as in "{id}:cancel"
-    if (known.length === maxSiblings || general === '{id}' || !wordSegment.test(general.replace(/^\{id\}:/, ''))) return '{id}'
-    const hasRoom = this.#names.size < maxNames && prefix.length < maxNameLength && this.#children.size < maxNames * maxSegments
-    if (hasRoom && !known.includes(general)) this.#children.set(prefix, [...known, general])
-    return general
-  }
-}
-
 // ---- warnings.cjs ---------------------------------------------------------------------------------------------------
 //
 // Mistakes that leave requests unprotected, but cannot be refused. They go to the log, and to the status of the cluster.
@@ -7006,7 +7016,8 @@ async function run(call, operation, settings) {
   const { req, request } = call
   const { log, timeout } = settings
   const giveUp = reason => { // If the handler ends its response after all, that counts.
-    log.warn(`onced: the outcome of ${req.method} ${req.url} is unknown: ${reason}`)
+    const route = call.match?.rule.pattern ?? routeName(call) // The URL can contain a secret.
+    log.warn(`onced: the outcome of ${route} with the key ${JSON.stringify(operation.id.key)} is unknown: ${reason}`)
     operation.record({ outcome: 'unknown', reason })
   }
   const timer = setTimeout(() => {

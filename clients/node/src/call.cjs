@@ -22,6 +22,9 @@ function adapt(request, response, next) {
   return { ...call, ...parts, framework: request.originalUrl ? 'express' : 'none' }
 }
 
+/** @type {(call: any) => string} It leaves out the prefix, which contains the values of its parameters. */
+const routeName = ({ req, prefix, route }) => `${req.method} ${typeof route === 'string' ? (prefix ? '*' : '') + route : '*'}`
+
 /** @type {WeakMap<http.IncomingMessage, Operation[]>} those that run for a request */
 const protectors = new WeakMap()
 
@@ -52,4 +55,4 @@ const isAccepted = ({ statusCode }) => statusCode < 300 || statusCode === 303
  */
 const needsKey = ({ req, match }, { optional }) => match?.rule.isGuarded || ['POST', 'PATCH'].includes(req.method) && !optional
 
-module.exports = { adapt, hasLeft, isAccepted, isProtected, isSafe, needsKey, protectors, serverOf }
+module.exports = { adapt, hasLeft, isAccepted, isProtected, isSafe, needsKey, protectors, routeName, serverOf }

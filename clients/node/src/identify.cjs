@@ -6,10 +6,12 @@ const { isProtected, needsKey } = require('./call.cjs')
 const { OncedError } = require('./errors.cjs')
 const { byName, fingerprint, formType } = require('./fingerprint.cjs')
 const { keyFromFunction } = require('./keys.cjs')
+const { RequestNames } = require('./names.cjs')
 const { arrivals, boundaryOf, headerLines, parseKey, parsedBody, readBody, splitURL } = require('./request.cjs')
 const { paymentOfCall, subjectOfCall } = require('./rules.cjs')
 const { guardsOf } = require('./subject.cjs')
 const { tagOf } = require('./tags.cjs')
+const { templateOf } = require('./templates.cjs')
 
 /**
  * Step 1: determines the account, the key, the labels, the order, and the fingerprint. tags.cjs explains why there are two.
@@ -46,9 +48,17 @@ async function identify(call, settings) {
     key, account, subject, payment, noOrder, fingerprint: content,
     tag: tagOf(isComplete && !isForm ? content : fingerprintOf(req, wholeURL, wholeBody, isForm)),
     needsTag: !isComplete || mayRewrite || isParsedUpload,
-    route: typeof call.route === 'string' ? `${method} ${call.prefix ?? ''}${call.route}`.slice(0, 200) : undefined,
+    route: typeof call.route === 'string' ? recordedRoute(call).slice(0, 200) : undefined,
     request: `${method} ${splitURL(wholeURL)[0]}`.slice(0, 1000),
   }
+}
+
+/** @type {(call: any) => string} Nodes log this route, so the values of the parameters in its prefix are replaced. */
+function recordedRoute(call) {
+  const { req: { method }, prefix, route } = call
+  if (!prefix) return `${method} ${route}`
+  const template = templateOf(call)
+  return template ? `${method} ${template}` : new RequestNames().name(method, prefix).name + route
 }
 
 /**

@@ -1,7 +1,7 @@
 // The middleware.
 'use strict'
 
-const { adapt, hasLeft, isProtected, isSafe, needsKey, protectors, serverOf } = require('./call.cjs')
+const { adapt, hasLeft, isProtected, isSafe, needsKey, protectors, routeName, serverOf } = require('./call.cjs')
 const { callersOf } = require('./callers.cjs')
 const { OncedError, outcomeUnknown } = require('./errors.cjs')
 const { HeldResponse } = require('./held.cjs')
@@ -131,7 +131,8 @@ async function run(call, operation, settings) {
   const { req, request } = call
   const { log, timeout } = settings
   const giveUp = reason => { // If the handler ends its response after all, that counts.
-    log.warn(`onced: the outcome of ${req.method} ${req.url} is unknown: ${reason}`)
+    const route = call.match?.rule.pattern ?? routeName(call) // The URL can contain a secret.
+    log.warn(`onced: the outcome of ${route} with the key ${JSON.stringify(operation.id.key)} is unknown: ${reason}`)
     operation.record({ outcome: 'unknown', reason })
   }
   const timer = setTimeout(() => {

@@ -4,7 +4,7 @@
 // Steps 2 and 4 run beside the handler. The results are counted, and reported to the cluster.
 'use strict'
 
-const { hasLeft, isProtected, serverOf } = require('./call.cjs')
+const { hasLeft, isProtected, routeName, serverOf } = require('./call.cjs')
 const { OncedError } = require('./errors.cjs')
 const { hasEvents } = require('./held.cjs')
 const { identify } = require('./identify.cjs')
@@ -56,8 +56,7 @@ class Observer {
   async observe(call) {
     const { client, settings, tally } = this
     if (observations.has(call.req)) return call.next() // The middleware is used twice.
-    // A prefix contains the values of its parameters, whose number has no limit.
-    const route = `${call.req.method} ${typeof call.route === 'string' ? (call.prefix ? '*' : '') + call.route : '*'}`
+    const route = routeName(call)
     tally.reportAtClose(serverOf(call))
     const id = await identify(call, settings).catch(error => {
       if (!(error instanceof OncedError)) settings.log.error('onced: an observed request is not recorded:', error)

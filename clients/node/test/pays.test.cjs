@@ -309,3 +309,16 @@ test('without an order, tags still say whether a request is the same', async t =
   delete session.order
   assert.deepEqual([await post('/a/pay', 'y=2&x=1'), await post('/b/pay', 'x=1&y=2')], [201, 'idempotency_conflict'])
 })
+
+test('neither the log nor the route of a record has a secret from the URL', withPackages, async t => {
+  const express = optional('express')
+  for (const [mountPath, prefix] of [['/orders/:secret', ':secret'], [/^\/orders\/\w+/, '{id}']]) {
+    const [key, warned] = [randomUUID(), deferred()]
+    const protect = onced({ client, timeout: 1, account: 'shared', log: { ...log, warn: warned.resolve } })
+    const router = express.Router().post('/pay/:token', protect, (req, res) => warned.then(() => created(req, res)))
+    const { url } = await listen(express().use(mountPath, router), t)
+    await send(url, { ...charge(key), path: '/orders/s3cr3t/pay/s3cr3t?s3cr3t' })
+    assert.equal(await warned, `onced: the outcome of POST */pay/:token with the key "${key}" is unknown: no response after 0.001 seconds`)
+    assert.equal((await client.get(key)).route, `POST /orders/${prefix}/pay/:token`)
+  }
+})
