@@ -73,8 +73,8 @@ func ExampleMiddleware_lookup() {
 func ExampleOnce() {
 	cluster := clienttest.NewMemoryClient()
 	type invoice struct{ Number, Amount int }
-	for range 2 { // The queue delivers the message twice.
-		result, err := client.Once(context.Background(), cluster, "evt_1", func(context.Context, client.Attempt) (invoice, error) {
+	for range 2 { // The queue delivers the message twice. The key names the work, because a copy has a new ID.
+		result, err := client.Once(context.Background(), cluster, "invoice-for-order-42", func(context.Context, client.Attempt) (invoice, error) {
 			fmt.Println("creating the invoice")
 			return invoice{Number: 7, Amount: 1200}, nil
 		}, nil)

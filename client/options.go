@@ -82,7 +82,8 @@ type Options struct {
 	// pattern of a subtree, and for one that lacks a prefix of the path. A guarded request needs a key even with Optional. Unless its method
 	// is safe, such as GET, that must be in Methods.
 	OncePer onced.Guard
-	// OneAtATime is like OncePer, but refuses a new key only while another one is running or unknown.
+	// OneAtATime is like OncePer, but refuses a new key only while another one is running or unknown. For an amount that
+	// is due once, such as a refund, use Pays.
 	OneAtATime onced.Guard
 	// Routes has the labels and guards of single routes, for a middleware that covers several. Its keys are patterns of
 	// http.ServeMux with a method and the whole path, such as "POST /orders/{order}/pay", whatever router the service uses.

@@ -265,7 +265,7 @@ const fromSession = (session, backend = client) => onced({
 for (const { name, start } of frameworks) {
   test(`${name}: a finished key replays without its order`, withPackages, async t => {
     const [session, key] = [{}, randomUUID()]
-    const app = await start(t, { protect: fromSession(session), handler: async () => ({ status: 201, body: { paid: delete session.order } }) })
+    const app = await start(t, { protect: fromSession(session), handler: async () => ({ paid: delete session.order }) })
     assert.equal(summary(await pay(app, '', key)), 'invalid_request')
     session.order = key
     const [first, second] = [await pay(app, '', key), await pay(app, '', key)]
