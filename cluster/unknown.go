@@ -143,11 +143,12 @@ func (s *unknownScan) lines() []onced.Record {
 	return s.newest[:min(len(s.newest), maxUnknownLines)]
 }
 
+// logUnknown omits the request and the scope, because both can contain a path, and a path can contain a secret.
 func (n *Node) logUnknown(s *unknownScan) {
 	lines := s.lines()
 	for _, r := range lines {
-		n.log.Warn("the outcome of an operation is unknown", "tenant", r.Tenant, "scope", r.Scope, "key_digest", r.Digest(),
-			"route", r.Route, "request", r.Request, "attempt", r.Attempt, "reason", r.UnknownReason, "since", r.UnknownSince().Time())
+		n.log.Warn("the outcome of an operation is unknown", "tenant", r.Tenant, "key_digest", r.Digest(),
+			"route", r.Route, "attempt", r.Attempt, "reason", r.UnknownReason, "since", r.UnknownSince().Time())
 	}
 	if more := s.newCount - len(lines); more > 0 {
 		n.log.Warn("the outcomes of further operations are unknown", "count", more)

@@ -42,7 +42,7 @@ func TestUnknownKeys(t *testing.T) {
 			}
 		}
 		const line = `level=WARN msg="the outcome of an operation is unknown"`
-		want := line + ` tenant=t scope="" key_digest=` + id("died").Digest() + ` route="POST /pay" request="POST /pay?x=1" attempt=1 ` +
+		want := line + ` tenant=t key_digest=` + id("died").Digest() + ` route="POST /pay" attempt=1 ` +
 			`reason="the lease ended before the gateway or client that ran the operation reported the outcome" since=`
 		if logged(want) != 1 || logged(line) != 1 {
 			t.Errorf("got %d lines, want one with %s in\n%s", logged(line), want, log.String())

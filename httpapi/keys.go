@@ -7,6 +7,7 @@ import (
 	"slices"
 
 	"github.com/onced/onced"
+	"github.com/onced/onced/internal/audit"
 	"github.com/onced/onced/internal/plainid"
 	"github.com/onced/onced/internal/tokens"
 	"github.com/onced/onced/internal/wire"
@@ -275,7 +276,7 @@ func (c *call) forget() error {
 }
 
 func (c *call) auditKey(action string, err error, reason string, force bool) {
-	c.audit(action, err, slog.String("tenant", c.id.Tenant), slog.String("scope", c.id.Scope), slog.String("key", string(c.id.Key)),
+	c.audit(action, err, slog.String("tenant", c.id.Tenant), audit.Scope(c.id), slog.String("key", string(c.id.Key)),
 		slog.String("reason", reason), slog.Bool("force", force))
 }
 

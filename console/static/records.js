@@ -41,7 +41,7 @@ export function keyLink({tenant, scope, key}) { return `#key?${new URLSearchPara
 export const unfinishedLink = '#unknown?unfinished=true';
 
 // digestLink returns the address of the page that finds a key by the digest in a log line.
-export function digestLink({tenant, scope = '', key_digest}) { return `#key?${new URLSearchParams({tenant, scope, digest: key_digest})}`; }
+export function digestLink({tenant, key_digest}) { return `#key?${new URLSearchParams({tenant, digest: key_digest})}`; }
 
 // requestLine returns the method and path of a record's request, or its route.
 export function requestLine({request, route}) { return request?.replace(/ https?:\/\/[^/]*/, ' ') || route; }

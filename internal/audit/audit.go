@@ -75,7 +75,7 @@ func (l *Log) Read(ctx context.Context, a Actor, verb string, id onced.ID, attrs
 		return
 	}
 	l.Record(ctx, a, "read", append([]slog.Attr{
-		slog.String("call", verb), slog.String("tenant", id.Tenant), slog.String("scope", id.Scope), slog.String("key", string(id.Key)),
+		slog.String("call", verb), slog.String("tenant", id.Tenant), Scope(id), slog.String("key", string(id.Key)),
 		slog.String("outcome", "ok"),
 	}, attrs...)...)
 }
@@ -134,4 +134,13 @@ func Shorten(text string) string {
 		return text[:most] + "..."
 	}
 	return text
+}
+
+// Scope returns the attribute for the scope of a key. With scope: route, that is the method and the path of a request. A path
+// can contain a secret, so the key's digest then identifies the record instead.
+func Scope(id onced.ID) slog.Attr {
+	if strings.Contains(id.Scope, " /") {
+		return slog.String("key_digest", id.Digest())
+	}
+	return slog.String("scope", id.Scope)
 }

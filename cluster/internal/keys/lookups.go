@@ -37,7 +37,7 @@ func (k *Calls) Answer(ctx context.Context, r onced.AnswerRequest) (onced.Record
 	}
 	record, err := k.submitForRecord(ctx, r.ID, fsm.AnswerCommand(r))
 	if record.State == onced.StateUnknown && r.Reason != "" {
-		k.log.Warn("a lookup did not settle the outcome", "tenant", r.Tenant, "scope", r.Scope, "key_digest", r.Digest(), "route", record.Route, "reason", r.Reason)
+		k.log.Warn("a lookup did not settle the outcome", "tenant", r.Tenant, "key_digest", r.Digest(), "route", record.Route, "reason", r.Reason)
 	}
 	return record, err
 }

@@ -25,7 +25,7 @@ func (k *Calls) logDisagreement(r onced.ReserveRequest, success onced.ID) {
 		reason = "failed overrides a success only if both requests have proof"
 	}
 	k.log.Warn("a payment was refused, because its order has a stored success, but the lookup disagrees", "reason", reason,
-		"lookup", string(r.Pays.Answer.Status), "route", r.Route, "tenant", success.Tenant, "scope", success.Scope, "key_digest", success.Digest())
+		"lookup", string(r.Pays.Answer.Status), "route", r.Route, "tenant", success.Tenant, "key_digest", success.Digest())
 }
 
 // logOverruledDecline explains a record that blocks new keys although it was completed with a decline. response can be nil.
@@ -38,5 +38,5 @@ func (k *Calls) logOverruledDecline(record *onced.Record, response *onced.Respon
 		reason = "without proof, pays needs the header Onced-Outcome: declined"
 	}
 	k.log.Warn("an operation was declined, but its steps keep blocking new keys", "reason", reason,
-		"route", record.Route, "tenant", record.Tenant, "scope", record.Scope, "key_digest", record.Digest())
+		"route", record.Route, "tenant", record.Tenant, "key_digest", record.Digest())
 }
