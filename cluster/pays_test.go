@@ -95,7 +95,7 @@ func TestLogExplainsBlockedOrders(t *testing.T) {
 		c.complete(held, 200)
 		c.complete(op, 402)
 	})
-	for text, want := range map[string]int{"add the shop to pays.order": 1, "its steps keep blocking": 1, "secret-": 0} {
+	for text, want := range map[string]int{`reason="a decline was probably`: 1, "add the shop to pays.order": 1, "its steps keep blocking": 1, "secret-": 0} {
 		if got := strings.Count(log.String(), text); got != want {
 			t.Errorf("the log has %q %d times, want %d:\n%s", text, got, want, log)
 		}

@@ -38,3 +38,17 @@ var Remedies = map[onced.StopReason]string{
 	onced.StoppedByGap:     "check that its remaining steps should still run, and resume it",
 	onced.StoppedByErasure: "finish or undo it by hand, and settle it as completed",
 }
+
+// Disagreement returns the likely causes and their cures if a stored success blocks an order although its lookup has given this
+// answer. It returns "" for an answer that does not contradict a success.
+func Disagreement(answer onced.OrderStatus) string {
+	switch answer {
+	case onced.OrderUnpaid:
+		return "a decline was probably sent as a success: send it with a 4xx or Onced-Outcome: declined, or use the declined option of once; " +
+			"if the service cannot be changed, use a lookup with proof that says failed; " +
+			"otherwise, the lookup lags, or two shops have this number and you must add the shop to pays.order"
+	case onced.OrderFailed:
+		return "failed overrides a success only if both requests have proof"
+	}
+	return ""
+}

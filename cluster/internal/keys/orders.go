@@ -5,6 +5,7 @@ import (
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/fsm"
+	"github.com/onced/onced/internal/incident"
 )
 
 // awaitOrderLevel returns a problem unless the cluster supports orders, or does so in a moment.
@@ -20,10 +21,7 @@ func awaitsOrder(r onced.ReserveRequest, code onced.Code) bool {
 // logDisagreement explains why a payment was refused although its lookup would let it run. Like a key, the order can be
 // confidential.
 func (k *Calls) logDisagreement(r onced.ReserveRequest, success onced.ID) {
-	reason := "the lookup may lag; if the payment has failed, it must say failed; if two shops have this number, add the shop to pays.order"
-	if r.Pays.Answer.Status == onced.OrderFailed {
-		reason = "failed overrides a success only if both requests have proof"
-	}
+	reason := incident.Disagreement(r.Pays.Answer.Status)
 	k.log.Warn("a payment was refused, because its order has a stored success, but the lookup disagrees", "reason", reason,
 		"lookup", string(r.Pays.Answer.Status), "route", r.Route, "tenant", success.Tenant, "key_digest", success.Digest())
 }

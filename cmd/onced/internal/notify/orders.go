@@ -6,6 +6,7 @@ import (
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/fsm"
+	"github.com/onced/onced/internal/incident"
 )
 
 // reportedFor is how long a reported order is remembered, in addition to the retention of its route. If its attempts go on for
@@ -29,6 +30,7 @@ type blockedOrder struct {
 	Route     string            `json:"route,omitzero"`
 	Order     string            `json:"order"`
 	Lookup    onced.OrderStatus `json:"lookup"`
+	Advice    string            `json:"advice,omitzero"`
 }
 
 // orderOf returns the order that a record pays, or "" if it has none or is erased.
@@ -53,6 +55,7 @@ func (n *Notifier) examineOrder(ctx context.Context, r onced.Record) (job, error
 	if lasted < n.After {
 		return nil, nil
 	}
+	advice := incident.Disagreement(r.OrderStatus)
 	incident := incidentOf(onced.Record{ID: fsm.OrderID(r.Subject), CreatedAt: r.CreatedAt})
 	reported := item(reportedPrefix+incident, nil)
 	reported.Retention = r.Retention + reportedFor
@@ -60,7 +63,7 @@ func (n *Notifier) examineOrder(ctx context.Context, r onced.Record) (job, error
 	if err != nil || existing.State != onced.StateAbsent {
 		return nil, err
 	}
-	e := orderEvent{"order." + kindBlocked, r.CreatedAt, blockedOrder{incident, n.Node.ClusterID(), r.Tenant, r.Scope, r.Key, r.Route, orderOf(r), r.OrderStatus}}
+	e := orderEvent{"order." + kindBlocked, r.CreatedAt, blockedOrder{incident, n.Node.ClusterID(), r.Tenant, r.Scope, r.Key, r.Route, orderOf(r), r.OrderStatus, advice}}
 	return func(ctx context.Context) error {
 		return n.write(ctx, reported, item(outboxPrefix+eventID(incident, kindBlocked), e, labelsOf(r)...))
 	}, nil

@@ -96,7 +96,9 @@ func TestDisagreement(t *testing.T) {
 		f.refused(paying("acme", "lags", "lags"), onced.OrderUnpaid)
 		f.want(soon)
 		f.refused(paying("acme", "lags", "lags"), onced.OrderPaid)
-		f.want(3*after, "order.blocked lasts")
+		if e := f.want(3*after, "order.blocked lasts")[0]; !strings.HasPrefix(e.Data.Advice, "a decline was probably sent as a success") {
+			t.Errorf("the advice is %q", e.Data.Advice)
+		}
 	})
 }
 
