@@ -236,6 +236,9 @@ func TestAuditLog(t *testing.T) {
 	}
 	a.wantLog("who=bob verb=sign_in outcome=ok via=console", "verb=sign_in outcome=unauthenticated via=console", "who=bob verb=read key=k via=console")
 
+	a.want(404, "", a.root, "DELETE /v1/keys/k?scope=POST+/pay/secret", "", TenantHeader, "acme")
+	a.wantLog("verb=forget key_digest=" + onced.ID{Tenant: "acme", Scope: "POST /pay/secret", Key: "k"}.Digest())
+
 	a.want(403, "", bob, "DELETE /v1/keys/k", "")
 	a.want(403, "", shop, "GET /v1/keys/k", "", TenantHeader, shop)
 	a.want(200, "forbidden", shop, "POST /v1/batch", strings.Replace(batch, "acme", "globex", 1))

@@ -191,6 +191,7 @@ func (l *requestLog) print(e gateway.Event) {
 		}
 		return
 	}
+	route := e.Request.Method + " " + e.Route[strings.Index(e.Route, " /")+1:] // The path can contain a secret.
 	outcome, color, reason := string(e.Outcome), "33", e.Reason
 	switch e.Outcome {
 	case gateway.Executed:
@@ -211,7 +212,7 @@ func (l *requestLog) print(e gateway.Event) {
 	if reason == "" {
 		reason = max(e.Duration.Round(time.Millisecond), time.Millisecond).String()
 	}
-	fmt.Fprintf(l.w, "%s  %s  %s  %s  %d  %s\n", now, column(cmp.Or(e.Route, e.Request.Method), &l.request), column(cmp.Or(string(e.Key), "-"), &l.key),
+	fmt.Fprintf(l.w, "%s  %s  %s  %s  %d  %s\n", now, column(route, &l.request), column(cmp.Or(string(e.Key), "-"), &l.key),
 		l.paint(color, fmt.Sprintf("%-8s", outcome)), e.Status, cli.Printable(reason))
 }
 
