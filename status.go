@@ -33,6 +33,8 @@ type ClusterStatus struct {
 	UnknownKeys []UnknownKeys `json:"unknown_keys,omitempty"` // by route, the most frequent first
 	Hints       []string      `json:"hints,omitempty"`        // advice for the operator that does not affect Health
 
+	UnconfirmedOrders UnconfirmedOrders `json:"unconfirmed_orders,omitzero"` // They do not affect Health.
+
 	Reported // the sum of the members that respond
 
 	// Notices are the last elections and warnings of all members, newest first. They are not part of the response of
@@ -62,6 +64,22 @@ type UnknownKeys struct {
 	Resuming   int        `json:"resuming,omitzero"`
 	Stopped    int        `json:"stopped,omitzero"`
 	StopReason StopReason `json:"stop_reason,omitzero"` // the most frequent one
+}
+
+// UnconfirmedOrders describes the interrupted attempts that the answer OrderPaid has completed. Their orders are paid, but the
+// rest of their handlers may not have run. An attempt counts until its record expires or is erased, its holder stores
+// the real response, or the answer OrderFailed frees its order.
+type UnconfirmedOrders struct {
+	Count  int                `json:"count"`
+	Latest []UnconfirmedOrder `json:"latest,omitempty"` // at most 20, the newest first
+}
+
+// UnconfirmedOrder identifies the record of such an attempt, without revealing its key or its order.
+type UnconfirmedOrder struct {
+	Tenant    string  `json:"tenant"`
+	KeyDigest string  `json:"key_digest"`
+	Route     string  `json:"route,omitempty"`
+	Since     Instant `json:"since"` // when the answer completed the record
 }
 
 // Member is a node that belongs to the cluster.

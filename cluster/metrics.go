@@ -48,6 +48,7 @@ func (n *Node) registerMetrics(registry prometheus.Registerer) error {
 			func() float64 { return float64(n.diskSpace().Min) }),
 		gauge("onced_cluster_time_seconds", "The cluster's time, in seconds since the Unix epoch. It advances only while there is a leader.",
 			func() float64 { return float64(n.table.Meta().Clock) / 1000 }),
+		gauge("onced_unconfirmed_orders", "Paid orders whose handler was interrupted.", func() int { return n.localStatus().UnconfirmedOrders.Count }),
 		checksumCollector{n.table.History},
 		unknownCollector{n},
 		routeCollector{n.table.Meta},

@@ -84,12 +84,13 @@ type Node struct {
 	agreedLevel   atomic.Uint32 // the feature level that all members have reported to this leader, or 0
 	raftConfig    sync.Mutex    // held while Raft's settings are changed
 
-	notices   memberNotices
-	unknown   atomic.Pointer[[]onced.UnknownKeys] // as of the last count; nil before the first one
-	caughtUp  atomic.Bool                         // the node has had all entries of the leader at least once
-	lowSpace  atomic.Pointer[store.Space]         // the disk's free space if it is too low, or nil
-	backingUp atomic.Bool
-	closing   atomic.Bool
+	notices     memberNotices
+	unknown     atomic.Pointer[[]onced.UnknownKeys]     // as of the last count; nil before the first one
+	unconfirmed atomic.Pointer[onced.UnconfirmedOrders] // like unknown
+	caughtUp    atomic.Bool                             // the node has had all entries of the leader at least once
+	lowSpace    atomic.Pointer[store.Space]             // the disk's free space if it is too low, or nil
+	backingUp   atomic.Bool
+	closing     atomic.Bool
 
 	lost   atomic.Pointer[lostNote] // nil unless the node has left Raft
 	losses lossReports

@@ -201,6 +201,9 @@ func (n *Node) localStatus() onced.ClusterStatus {
 	if unknown := n.unknown.Load(); unknown != nil {
 		s.UnknownKeys = *unknown
 	}
+	if orders := n.unconfirmed.Load(); orders != nil {
+		s.UnconfirmedOrders = *orders
+	}
 	if routes := n.table.Meta().RouteList(); len(routes.Routes) > 0 || routes.Gap.Cause != "" {
 		s.Routes = routes.WithoutSecrets()
 	}

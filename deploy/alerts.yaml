@@ -291,6 +291,13 @@ groups:
             Retries fail until you [settle the keys](docs/troubleshooting.md#a-key-is-stuck). With a
             [lookup](docs/lookups.md), the gateway or the [middleware](docs/steps.md) settles them for you. During an
             [import](docs/import.md), expect this alert until the last step.
+      - alert: OncedOrdersUnconfirmed
+        expr: max by (namespace, job) (onced_unconfirmed_orders) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "Orders are paid, but their handler was interrupted."
+          description: |-
+            [Check each order](docs/troubleshooting.md#an-order-is-unconfirmed) in your service.
       - alert: OncedLookupsFail
         # The second line finds the first event, which creates the time series.
         expr: |

@@ -179,6 +179,18 @@ tests:
             exp_annotations: {summary: "Operations of POST /charge may have happened, and someone must check."}
       - {alertname: OncedOutcomesUnknown, eval_time: 7m, exp_alerts: []}
 
+  - name: an order is unconfirmed until its record expires
+    interval: 1m
+    input_series:
+      - {series: 'onced_unconfirmed_orders{job="onced", instance="n1"}', values: 0 1 0}
+    alert_rule_test:
+      - alertname: OncedOrdersUnconfirmed
+        eval_time: 1m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: onced}
+            exp_annotations: {summary: "Orders are paid, but their handler was interrupted."}
+      - {alertname: OncedOrdersUnconfirmed, eval_time: 2m, exp_alerts: []}
+
   - name: the first and the second failed lookup
     interval: 1m
     input_series:

@@ -1879,6 +1879,7 @@ components:
             The keys whose outcome is unknown, by route. They are counted every 10 seconds, without onced's own records. Missing
             if there are none.
           items: {$ref: '#/components/schemas/UnknownKeys'}
+        unconfirmed_orders: {$ref: '#/components/schemas/UnconfirmedOrders', description: Paid orders whose handler was interrupted. Missing if there are none.}
         hints: {type: array, items: {type: string}, description: Advice for the operator that does not affect `health`. Missing if there is none.}
         observed:
           type: array
@@ -1983,6 +1984,23 @@ components:
         since: {$ref: '#/components/schemas/Time', description: When the gap began.}
         quiet_at: {description: 'From this time on, no attempt from before the gap is running.', $ref: '#/components/schemas/Time'}
         until: {$ref: '#/components/schemas/Time', description: When the gap ends.}
+    UnconfirmedOrders:
+      type: object
+      required: [count]
+      properties:
+        count: {type: integer, minimum: 1, description: The number of interrupted attempts.}
+        latest:
+          type: array
+          description: The newest 20. Only the roles `gateway`, `operator`, and `admin` see them.
+          items: {$ref: '#/components/schemas/UnconfirmedOrder'}
+    UnconfirmedOrder:
+      type: object
+      required: [tenant, key_digest, since]
+      properties:
+        tenant: {type: string, description: The key's tenant.}
+        key_digest: {type: string, description: The key's digest.}
+        route: {type: string, description: The key's route.}
+        since: {$ref: '#/components/schemas/Time', description: When the lookup said `paid`.}
     UnknownKeys:
       type: object
       required: [route, count, since]

@@ -53,7 +53,7 @@ func visibleTo(caller Caller, status onced.ClusterStatus) onced.ClusterStatus {
 
 // withoutTenants removes the parts of a status that can name tenants or their customers.
 func withoutTenants(status onced.ClusterStatus) onced.ClusterStatus {
-	status.Unmatched, status.Members = nil, slices.Clone(status.Members)
+	status.Unmatched, status.UnconfirmedOrders.Latest, status.Members = nil, nil, slices.Clone(status.Members)
 	for i := range status.Members {
 		status.Members[i].Redis = nil
 	}

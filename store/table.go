@@ -14,6 +14,7 @@ import (
 	"github.com/cockroachdb/pebble/v2"
 	"github.com/cockroachdb/pebble/v2/bloom"
 
+	"github.com/onced/onced"
 	"github.com/onced/onced/fsm"
 )
 
@@ -54,6 +55,8 @@ type db struct {
 	// dueFloor is a time before which nothing is due. NextDue and Tx.Due start there, so that they do not read the
 	// tombstones that a purge has left. It is guarded by Table.writes, because it must change together with the data.
 	dueFloor int64
+
+	unconfirmed unconfirmedIndex
 }
 
 // openDB opens or creates the database in a directory.
@@ -76,6 +79,7 @@ func openDB(f files, o dbOptions, name string) (*db, tableState, error) {
 	}
 	d := &db{DB: p, name: name, guard: f.guard, log: o.log, clock: clock, mover: mover, cache: newRowCache(), dueFloor: math.MinInt64}
 	d.filter.maxBytes = o.filterBytes()
+	d.unconfirmed.ids = map[onced.ID]bool{}
 	state, err := readState(p)
 	if err != nil {
 		return nil, tableState{}, errors.Join(fmt.Errorf("opening table %s: %w", path, err), d.Close())

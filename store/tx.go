@@ -251,5 +251,8 @@ func (tx *Tx) commit(d *db, index, term uint64) error {
 		return err
 	}
 	d.cache.update(tx.putRows, tx.putValues)
+	for _, r := range tx.putRows {
+		d.unconfirmed.update(r.id, r.old, r.row)
+	}
 	return nil
 }

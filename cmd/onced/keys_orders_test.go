@@ -29,7 +29,8 @@ func (o orders) answered(r onced.ReserveRequest, status onced.OrderStatus) onced
 
 func TestGetOrder(t *testing.T) {
 	t.Parallel()
-	o := ordersAt(t, startNode(t, nil).api, "")
+	api := startNode(t, nil).api
+	o := ordersAt(t, api, "")
 	o.finish(o.answered(paying("guest", "3ds", "shop", "A-1042"), onced.OrderUnpaid), http.StatusOK)
 	o.finish(o.answered(paying("acme", "card", "shop", "A-1042"), onced.OrderFailed), http.StatusCreated)
 	o.finish(o.answered(paying("acme", "lost", "Ü 2"), onced.OrderUnpaid), 0)
@@ -64,7 +65,10 @@ func TestGetOrder(t *testing.T) {
 	o.fail("also the number of an order", "keys", "get", "4")
 
 	o.want(onced.CodeGuardDone, o.answered(paying("acme", "new", "3"), onced.OrderPaid))
+	awaitStatus(t, exitDone, "onced keys list --tenant=acme --digest="+unproven.Digest(), "--nodes", api)
+	wantText(t, o.run("keys", "list", "--tenant=acme", "--digest="+unproven.Digest()), "unproven")
 	got := o.run("keys", "get", "3")
+	wantText(t, got, "check the order in your service")
 	wantFields(t, got, "payment the lookup said that the order is paid\nnext a retry gets guard_already_done")
 	got += o.run("keys", "get", "3", "--output=json") + o.run("import", "jsonl", "--dry-run", writeFile(t, o.run("export", "-")))
 	wantText(t, got, "order paid, kept until")

@@ -16,6 +16,7 @@ import (
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/cmd/onced/internal/cli"
+	"github.com/onced/onced/internal/incident"
 	"github.com/onced/onced/internal/releases"
 )
 
@@ -257,6 +258,7 @@ func (r *statusReport) print(w io.Writer) error {
 	r.printBackup(w)
 	r.printEncryption(w)
 	r.printUnknownKeys(w)
+	r.printUnconfirmedOrders(w)
 	r.printReports(w)
 	if len(r.Hints)+len(r.notes) > 0 {
 		fmt.Fprintln(w)
@@ -321,6 +323,26 @@ func (r *statusReport) printByRoute(w io.Writer, title string, count func(onced.
 	}
 	t.Flush()
 	fmt.Fprintf(w, "\n%s The numbers can be 10 seconds old. To list them:\n\n  onced keys list %s --all-tenants\n", meaning, filter)
+}
+
+// printUnconfirmedOrders prints the latest unconfirmed orders. They leave the first line alone, because scripts wait for it, and
+// an operator cannot end the warning.
+func (r *statusReport) printUnconfirmedOrders(w io.Writer) {
+	orders := r.UnconfirmedOrders
+	if orders.Count == 0 {
+		return
+	}
+	fmt.Fprintf(w, "\nwarning: %s unconfirmed; see docs/troubleshooting.md#an-order-is-unconfirmed\nIn each case, %s.\n",
+		english.Plural(orders.Count, "order is", "orders are"), incident.UnconfirmedAdvice)
+	t := cli.NewTable(w)
+	for _, o := range orders.Latest {
+		fmt.Fprintf(t, "  %s ago\t%s\tonced keys list --tenant=%s --digest=%s\n", cli.FormatDuration(time.Since(o.Since.Time())),
+			cmp.Or(cli.Printable(o.Route), "-"), cli.Printable(o.Tenant), cli.Printable(o.KeyDigest))
+	}
+	t.Flush()
+	if len(orders.Latest) > 0 {
+		fmt.Fprintln(w, "Each command shows a key, and onced keys get shows its order.")
+	}
 }
 
 // readiness is the response of a node's /readyz.

@@ -42,6 +42,12 @@ func TestLifeOfOrder(t *testing.T) {
 	if _, err := c.Reserve(t.Context(), c.answered(paying("acme", "new", "shop", "A-1042"), onced.OrderPaid)); onced.CodeOf(err) != onced.CodeGuardDone {
 		t.Fatal(err)
 	}
+	b.click("nav a", "Overview")
+	b.waitTexts("h1", "1 paid order is unconfirmed")
+	b.checkPage("unconfirmed")
+	b.screenshot("unconfirmed")
+	b.click(".unconfirmed a", paying("acme", "second-card").Digest())
+	b.waitText(".answer", "Check the order in your service")
 	b.lookUp("shop/A-1042")
 	b.waitTexts("td[data-label=Result]", "payment failed (200)", "order paid\nblocks new keys")
 	b.click("tbody a", "second-card")

@@ -8,6 +8,7 @@ import {attemptEvents, doubts, loadHistory, settlement} from './history.js';
 import {live} from './live.js';
 import {explainNamed, resume} from './named.js';
 import {decisionTitle, freesKey, isStep, keyLink, mayRepeat} from './records.js';
+import {unconfirmedAdvice} from './reports.js';
 import {responseView} from './response.js';
 import {maySettle} from './session.js';
 import {searchPage} from './search.js';
@@ -116,7 +117,7 @@ function explainState(record, history) {
     case 'completed': {
       if (record.order_status === 'paid') {
         return {
-          headline: orderPaid, details: ['This request or another one has paid it. No response is stored.'],
+          headline: orderPaid, details: ['This request or another one has paid it. No response is stored.', !record.declined && unconfirmedAdvice],
           retry: 'receives 409 guard_already_done. The operation does not run again.',
         };
       }

@@ -52,6 +52,7 @@ export function overview(_parameters, signal) {
     else if (unknown > 0) showHealth('degraded', `${plural(unknown, 'unknown outcome needs', 'unknown outcomes need')} to be settled`, details, '#unknown');
     else if (stopped > 0) showHealth('degraded', `${plural(stopped, 'operation waits', 'operations wait')} for a person`, details, unfinishedLink);
     else if (unfinished + resuming > 0) showHealth('degraded', `${plural(unfinished + resuming, 'operation is', 'operations are')} unfinished`, details, unfinishedLink);
+    else if (cluster.unconfirmed_orders) showHealth('degraded', `${plural(cluster.unconfirmed_orders.count, 'paid order is', 'paid orders are')} unconfirmed`, details);
     else if (hasWarnings(cluster)) showHealth('degraded', 'Some operations may be unprotected', details);
     else showHealth('healthy', 'All is well', details);
     const unfinishedFigure = (title, count, text) => count > 0 ? figure(title, mayChooseTenant() ? element('a', {href: unfinishedLink}, number(count)) : number(count), text) : '';

@@ -1,6 +1,10 @@
-// The cards about routes that only observe, requests that match no route, and refused Redis commands.
+// The cards about unconfirmed orders, routes that only observe, requests that match no route, and refused Redis commands.
 
 import {element, number, plural, time} from './dom.js';
+import {digestLink} from './records.js';
+
+export const unconfirmedAdvice = 'The handler was interrupted, so the rest of it may not have run. Check the order in your service, and complete or refund it there. ' +
+  'Do not delete the key or allow another payment.';
 
 const columns = {
   first: 'First requests',
@@ -19,19 +23,21 @@ const duplicates = ['replayed', 'running', 'unknown', 'guarded'];
  * @typedef {{request: string, count: number}} UnmatchedCount
  * @typedef {{tenant: string, command: string, reason: string, script_sha1?: string, script?: string, count: number, last_at: string}} RefusedCommand
  * @typedef {{id: string, redis?: {refused?: RefusedCommand[]}}} Member
+ * @typedef {{count: number, latest?: {tenant: string, key_digest: string, route?: string, since: string}[]}} UnconfirmedOrders
  */
 
 /**
  * showReports fills a container with the cards. It keeps them while nothing changes, so that their text can be selected.
  * @param {HTMLElement} container
- * @param {{observed?: ObservedCount[], observing?: string[], unmatched?: UnmatchedCount[], members?: Member[]}} cluster
+ * @param {{observed?: ObservedCount[], observing?: string[], unmatched?: UnmatchedCount[], members?: Member[], unconfirmed_orders?: UnconfirmedOrders}} cluster
  */
-export function showReports(container, {observed = [], observing = [], unmatched = [], members = []}) {
+export function showReports(container, {observed = [], observing = [], unmatched = [], members = [], unconfirmed_orders}) {
   const refused = members.flatMap(({id, redis}) => (redis?.refused ?? []).map(command => ({...command, node: id})));
-  const state = JSON.stringify([observed, observing, unmatched, refused]);
+  const state = JSON.stringify([observed, observing, unmatched, refused, unconfirmed_orders]);
   if (shown.get(container) === state) return;
   shown.set(container, state);
-  container.replaceChildren(...observed.length ? [observedCard(observed, observing)] : [], ...unmatched.length ? [unmatchedCard(unmatched)] : [],
+  container.replaceChildren(...unconfirmed_orders ? [unconfirmedCard(unconfirmed_orders)] : [],
+    ...observed.length ? [observedCard(observed, observing)] : [], ...unmatched.length ? [unmatchedCard(unmatched)] : [],
     ...refused.length ? [refusedCard(refused)] : []);
 }
 
@@ -56,6 +62,16 @@ function observedCard(observed, observing) {
       [route, ' ', element('small', {}, observing.includes(route) ? 'only observes' : 'no longer observes')],
       ...Object.keys(columns).map(result => number(count([result], route))),
     ])));
+}
+
+/** @param {UnconfirmedOrders} orders */
+function unconfirmedCard({count, latest}) {
+  return element('section', {class: 'card unconfirmed'},
+    element('h2', {}, 'Unconfirmed orders'),
+    element('p', {}, `Each of these orders is paid. ${unconfirmedAdvice} The warning ends when the record expires.`,
+      latest && count > latest.length && ` The table shows the newest ${latest.length} of ${number(count)}. The log of the leader has all of them.`),
+    latest && table(['Attempt', 'Tenant', 'Route', 'Since'], latest.map(order =>
+      [element('a', {href: digestLink(order)}, order.key_digest), order.tenant, order.route ?? '–', time(order.since)])));
 }
 
 /** @param {UnmatchedCount[]} unmatched */

@@ -39,16 +39,19 @@ var Remedies = map[onced.StopReason]string{
 	onced.StoppedByErasure: "finish or undo it by hand, and settle it as completed",
 }
 
-// Disagreement returns the likely causes and their cures if a stored success blocks an order although its lookup has given this
-// answer. It returns "" for an answer that does not contradict a success.
+// Disagreement returns the likeliest cause and its cure if a stored success blocks an order although its lookup has given this
+// answer. It returns "" for an answer that does not contradict a success. The console shows only 200 characters of it.
 func Disagreement(answer onced.OrderStatus) string {
 	switch answer {
 	case onced.OrderUnpaid:
-		return "a decline was probably sent as a success: send it with a 4xx or Onced-Outcome: declined, or use the declined option of once; " +
-			"if the service cannot be changed, use a lookup with proof that says failed; " +
-			"otherwise, the lookup lags, or two shops have this number and you must add the shop to pays.order"
+		return "a decline was probably sent as a success: send a 4xx or Onced-Outcome: declined, or use the declined option of once; " +
+			"if the service cannot be changed, use a lookup with proof that says failed"
 	case onced.OrderFailed:
 		return "failed overrides a success only if both requests have proof"
 	}
 	return ""
 }
+
+// UnconfirmedAdvice says what to do about one of onced.UnconfirmedOrders.
+const UnconfirmedAdvice = "the order is paid, but the rest of its handler may not have run: check the order in your service, " +
+	"and complete or refund it there; do not delete the key or allow another payment"

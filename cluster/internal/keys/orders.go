@@ -23,6 +23,7 @@ func awaitsOrder(r onced.ReserveRequest, code onced.Code) bool {
 func (k *Calls) logDisagreement(r onced.ReserveRequest, success onced.ID) {
 	reason := incident.Disagreement(r.Pays.Answer.Status)
 	k.log.Warn("a payment was refused, because its order has a stored success, but the lookup disagrees", "reason", reason,
+		"other_causes", "the lookup may lag; if two shops have this number, add the shop to pays.order",
 		"lookup", string(r.Pays.Answer.Status), "route", r.Route, "tenant", success.Tenant, "key_digest", success.Digest())
 }
 

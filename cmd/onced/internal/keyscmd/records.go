@@ -135,6 +135,8 @@ func nextStep(r onced.Record, now time.Time) string {
 		return "the step is free, so the next attempt of its operation runs it, unless the operation is completed"
 	case r.State == onced.StateAbsent:
 		return "the key is free, so the next retry runs the operation"
+	case r.State == onced.StateCompleted && r.OrderStatus == onced.OrderPaid && !r.Declined:
+		return "a retry gets guard_already_done, and does not run; " + incident.UnconfirmedAdvice
 	case r.State == onced.StateCompleted && r.OrderStatus == onced.OrderPaid:
 		return "a retry gets guard_already_done, and does not run"
 	case r.State == onced.StateCompleted && r.ErasedAt != 0:

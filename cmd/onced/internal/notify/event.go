@@ -8,9 +8,10 @@ import (
 
 // The last words of the types and IDs of events.
 const (
-	kindUnknown = "unknown"
-	kindSettled = "settled"
-	kindBlocked = "blocked"
+	kindUnknown     = "unknown"
+	kindSettled     = "settled"
+	kindBlocked     = "blocked"
+	kindUnconfirmed = "unconfirmed"
 )
 
 // event is the body of a webhook. Receivers depend on it, and notes contain its subject, so fields can only be added.
@@ -35,7 +36,7 @@ type subject struct {
 	Step         *onced.Step     `json:"step,omitzero"`
 	Unfinished   bool            `json:"unfinished,omitzero"`
 	Operation    *onced.Progress `json:"operation,omitzero"`
-	Advice       string          `json:"advice,omitzero"` // for a named operation
+	Advice       string          `json:"advice,omitzero"` // for a named operation, or if the answer paid has settled the record
 	Route        string          `json:"route,omitzero"`
 	Request      string          `json:"request,omitzero"`
 	Order        string          `json:"order,omitzero"`

@@ -1,8 +1,8 @@
 // Package notify sends a signed webhook when an outcome stays unknown, and another one when it is settled. It also reports
-// orders that their lookups keep from being paid.
+// orders that their lookups keep from being paid, and paid orders whose handler was interrupted.
 //
 // All its state is in the key table, so that it survives elections and restarts. An incident is one unknown outcome. It
-// has a note while it is open, and each event is in an outbox until the receiver has accepted it. The leader runs four
+// has a note while it is open, and each event is in an outbox until the receiver has accepted it. The leader runs five
 // loops:
 //
 //   - openIncidents lists the unknown records. For each one that is due and has no note, it writes the note and the
@@ -11,6 +11,7 @@
 //     deletes the note.
 //   - reportOrders lists the refused payments. For each one that is due, it writes the event order.blocked, and an empty record
 //     that prevents a second one and expires by itself.
+//   - reportUnconfirmed does the same for the event order.unconfirmed.
 //   - The sender delivers the events in the outbox, and then deletes them.
 //
 // Invariants:
@@ -40,6 +41,7 @@ type Node interface {
 	List(context.Context, onced.ListRequest) (onced.ListResult, error)
 	ListMarkers(context.Context, onced.ListRequest) (onced.ListResult, error)
 	ListRefusedPayments(context.Context, onced.ListRequest) (onced.ListResult, error)
+	UnconfirmedOrders() ([]onced.Record, error)
 	KeyHistory(context.Context, onced.ID) (onced.KeyHistory, error)
 	Import(context.Context, onced.ImportRequest) ([]onced.ImportOutcome, error)
 	Discard(context.Context, onced.ID, onced.Token) error
@@ -108,7 +110,7 @@ func (n *Notifier) lead(ctx context.Context) {
 	ctx, cancel := context.WithCancel(ctx)
 	s := newSender(n)
 	var loops sync.WaitGroup
-	for _, run := range []func(context.Context) error{s.sendDue, n.openIncidents, n.closeIncidents, n.reportOrders} {
+	for _, run := range []func(context.Context) error{s.sendDue, n.openIncidents, n.closeIncidents, n.reportOrders, n.reportUnconfirmed} {
 		loops.Go(func() {
 			for ctx.Err() == nil {
 				next := time.Now().Add(tick)

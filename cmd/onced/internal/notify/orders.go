@@ -13,15 +13,15 @@ import (
 // longer, the event is sent again, with the same ID.
 const reportedFor = 30 * 24 * time.Hour
 
-// orderEvent is the body of the event order.blocked. Fields can only be added.
+// orderEvent is the body of the events order.blocked and order.unconfirmed. Fields can only be added.
 type orderEvent struct {
 	Type      string        `json:"type"`
-	Timestamp onced.Instant `json:"timestamp"` // of the first refusal
-	Data      blockedOrder  `json:"data"`
+	Timestamp onced.Instant `json:"timestamp"` // of the first refusal, or of the answer paid
+	Data      orderAttempt  `json:"data"`
 }
 
-// blockedOrder describes the latest refused attempt to pay an order.
-type blockedOrder struct {
+// orderAttempt describes the latest refused attempt to pay an order, or the interrupted one.
+type orderAttempt struct {
 	Incident  string            `json:"incident"`
 	ClusterID string            `json:"cluster_id"`
 	Tenant    string            `json:"tenant"`
@@ -55,16 +55,40 @@ func (n *Notifier) examineOrder(ctx context.Context, r onced.Record) (job, error
 	if lasted < n.After {
 		return nil, nil
 	}
-	advice := incident.Disagreement(r.OrderStatus)
-	incident := incidentOf(onced.Record{ID: fsm.OrderID(r.Subject), CreatedAt: r.CreatedAt})
-	reported := item(reportedPrefix+incident, nil)
+	id := incidentOf(onced.Record{ID: fsm.OrderID(r.Subject), CreatedAt: r.CreatedAt})
+	return n.reportOnce(ctx, r, id, kindBlocked, r.CreatedAt, incident.Disagreement(r.OrderStatus))
+}
+
+// reportUnconfirmed goes once through the unconfirmed orders. It does not wait for After, because their records can expire.
+func (n *Notifier) reportUnconfirmed(ctx context.Context) error {
+	list := func(context.Context, onced.ListRequest) (onced.ListResult, error) {
+		records, err := n.Node.UnconfirmedOrders()
+		return onced.ListResult{Records: records}, err
+	}
+	jobs := 0
+	return n.scan(ctx, list, onced.ListRequest{}, func(ctx context.Context, r onced.Record) (job, error) {
+		if jobs == pageSize { // The next run reports the rest.
+			return nil, nil
+		}
+		// It is an incident of its own, so that outcome.settled does not close its ticket.
+		j, err := n.reportOnce(ctx, r, incidentOf(r)+"_paid", kindUnconfirmed, r.CompletedAt, incident.UnconfirmedAdvice)
+		if j != nil {
+			jobs++
+		}
+		return j, err
+	})
+}
+
+// reportOnce returns the job that writes an event about the order of a record, or nil if the incident id has been reported.
+func (n *Notifier) reportOnce(ctx context.Context, r onced.Record, id, kind string, at onced.Instant, advice string) (job, error) {
+	reported := item(reportedPrefix+id, nil)
 	reported.Retention = r.Retention + reportedFor
 	existing, err := n.get(ctx, onced.GetRequest{ID: reported.ID, Stale: true})
 	if err != nil || existing.State != onced.StateAbsent {
 		return nil, err
 	}
-	e := orderEvent{"order." + kindBlocked, r.CreatedAt, blockedOrder{incident, n.Node.ClusterID(), r.Tenant, r.Scope, r.Key, r.Route, orderOf(r), r.OrderStatus, advice}}
+	e := orderEvent{"order." + kind, at, orderAttempt{id, n.Node.ClusterID(), r.Tenant, r.Scope, r.Key, r.Route, orderOf(r), r.OrderStatus, advice}}
 	return func(ctx context.Context) error {
-		return n.write(ctx, reported, item(outboxPrefix+eventID(incident, kindBlocked), e, labelsOf(r)...))
+		return n.write(ctx, reported, item(outboxPrefix+eventID(id, kind), e, labelsOf(r)...))
 	}, nil
 }

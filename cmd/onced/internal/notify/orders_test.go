@@ -171,3 +171,31 @@ func TestManyOrders(t *testing.T) {
 		}
 	})
 }
+
+func TestUnconfirmedOrder(t *testing.T) {
+	inVirtualTime(t, func(f *fixture) {
+		f.pay(paying("acme", "late", "1"), nil)
+		unknown := f.want(after+soon, "unknown late")[0]
+		f.refused(paying("acme", "retry", "1"), onced.OrderPaid)
+		for _, e := range f.want(soon, "settled late executed lookup", "order.unconfirmed late") {
+			closes := e.Data.Incident == unknown.Data.Incident
+			if !strings.Contains(e.Data.Advice, "may not have run") || e.Data.Order != "1" || closes != (e.Type == "outcome.settled") {
+				t.Errorf("got %+v", e)
+			}
+		}
+
+		f.stop() // No notifier sees the next outcome while it is unknown.
+		f.pay(paying("acme", "quick", "2"), nil)
+		f.refused(paying("acme", "quick", "2"), onced.OrderPaid)
+		f.pay(paying("acme", "first click", "3"), result)
+		f.refused(paying("acme", "second click", "3"), onced.OrderPaid)
+		f.setReceiver(refuse)
+		f.start(f.Node, maxWaiting)
+		f.want(soon)
+		f.erase(onced.EraseRequest{Tenant: "acme", Key: "quick"})
+		f.setReceiver(nil)
+		if e := f.want(3*after, "order.unconfirmed quick")[0]; e.Data.Order != "" {
+			t.Errorf("the erased order remains in %+v", e)
+		}
+	})
+}

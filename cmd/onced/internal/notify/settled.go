@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/onced/onced"
+	"github.com/onced/onced/internal/incident"
 )
 
 // ended is an incident whose record is no longer unknown or running.
@@ -86,6 +87,9 @@ func (n *Notifier) closeIncident(ctx context.Context, e *ended) error {
 		return err
 	}
 	s, at := e.settlement(history)
+	if e.record.OrderStatus == onced.OrderPaid && !e.record.Declined {
+		e.Advice = incident.UnconfirmedAdvice
+	}
 	if err := n.write(ctx, eventItem(kindSettled, at, eventData{e.subject, s}, e.stored.Response.Headers)); err != nil {
 		return err
 	}

@@ -52,6 +52,7 @@ type node interface {
 	Routes() onced.RouteTable
 	Discard(context.Context, onced.ID, onced.Token) error
 	ListRefusedPayments(context.Context, onced.ListRequest) (onced.ListResult, error)
+	UnconfirmedOrders() ([]onced.Record, error)
 	Status(context.Context) onced.ClusterStatus
 	ClusterID() string     // returns "" until the node has found its cluster
 	Names() []string       // returns the names and the addresses of the cluster's nodes

@@ -38,6 +38,8 @@ func (n *fakeNode) KeyHistory(ctx context.Context, id onced.ID) (onced.KeyHistor
 
 func (n *fakeNode) Discard(context.Context, onced.ID, onced.Token) error { return nil }
 
+func (*fakeNode) UnconfirmedOrders() ([]onced.Record, error) { return nil, nil }
+
 func (n *fakeNode) ListRefusedPayments(context.Context, onced.ListRequest) (onced.ListResult, error) {
 	return onced.ListResult{}, nil
 }
