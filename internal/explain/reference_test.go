@@ -22,7 +22,8 @@ func TestReference(t *testing.T) {
 		e := entry{CodeInfo: info, explanation: explanations[info.Code]}
 		advice := "`" + strings.ReplaceAll(e.Advice(), ", then ", "`, then `") + "`"
 		rows = append(rows, []string{fmt.Sprint(e.Status), fmt.Sprintf("[`%[1]s`](#%[1]s)", e.Code), e.Title + ".", advice})
-		section := fmt.Sprintf("### `%s`\n\n%s\n\n- **Is it safe to try again?** %s\n- **With which key?** %s", e.Code, e.Happened, e.Again, e.Key)
+		key := strings.TrimSuffix(e.Key, " With another key, the operation could run twice.") // The page says that once.
+		section := fmt.Sprintf("### `%s`\n\n%s\n\n- **Is it safe to try again?** %s\n- **With which key?** %s", e.Code, e.Happened, e.Again, key)
 		reference.Check(t, page, string(e.Code), literal.ReplaceAllString(section, "`$0`"))
 	}
 	reference.Check(t, page, "codes", reference.Table(rows))
