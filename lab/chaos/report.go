@@ -51,6 +51,7 @@ type checked struct {
 	Payments       int `json:"keys_with_guards"`
 	PaysKeys       int `json:"keys_with_pays"`
 	PaysOrders     int `json:"orders_with_pays"`
+	Keyless        int `json:"requests_without_keys"`
 	Statuses       int `json:"statuses"`
 	FailedReserves int `json:"failed_reserves"`
 	Leases         int `json:"leases"`
@@ -71,7 +72,9 @@ func (r *report) add(h *history.History, elapsed time.Duration, found []check.Vi
 	r.Checked.Reads += len(h.Reads)
 	r.Checked.Charges += len(h.Charges)
 	for _, p := range h.Payments {
-		if !p.Pays {
+		if p.Keyless {
+			r.Checked.Keyless++
+		} else if !p.Pays {
 			r.Checked.Payments++
 		} else if r.Checked.PaysKeys++; p.Last { // Each order has one last key.
 			r.Checked.PaysOrders++
@@ -108,8 +111,9 @@ func (r *report) markdown() string {
 		"  %s keys with guards, %s records during the faults, and %s records after the faults\n",
 		thousands(c.Ordered), thousands(c.Reservations), thousands(c.FailedReserves), thousands(c.Leases),
 		thousands(c.Charges), thousands(c.Payments), thousands(c.Reads), thousands(c.Records))
-	fmt.Fprintf(&b, "- Checked with pays: %s orders, with %s keys\n- Checked for warnings: %s responses with the cluster's status\n",
-		thousands(c.PaysOrders), thousands(c.PaysKeys), thousands(c.Statuses))
+	fmt.Fprintf(&b, "- Checked with pays: %s orders, with %s keys\n- Checked without keys: %s requests\n"+
+		"- Checked for warnings: %s responses with the cluster's status\n",
+		thousands(c.PaysOrders), thousands(c.PaysKeys), thousands(c.Keyless), thousands(c.Statuses))
 	if r.Settled > 0 {
 		fmt.Fprintf(&b, "- %d orders were still open after the faults; their gateways settled them within %.1f s\n", r.Settled, r.SettleTime)
 	}

@@ -1,6 +1,7 @@
 package check
 
 import (
+	"cmp"
 	"net/http"
 	"slices"
 	"strings"
@@ -16,7 +17,7 @@ func Ledger(h *history.History, ledger []shop.Entry) []Violation {
 	byKey, paidBy := map[string][]shop.Entry{}, map[string][]string{}
 	for _, e := range ledger {
 		if byKey[e.Key] = append(byKey[e.Key], e); !e.Refund && !e.Declined {
-			paidBy[e.Order] = append(paidBy[e.Order], e.Key)
+			paidBy[e.Order] = append(paidBy[e.Order], cmp.Or(e.Key, "no key"))
 		}
 	}
 	for _, p := range h.Payments {
@@ -27,10 +28,14 @@ func Ledger(h *history.History, ledger []shop.Entry) []Violation {
 	for _, p := range h.Payments {
 		c.payment(p, byKey[p.Key])
 	}
+	c.keyless(ledger)
 	return c.found
 }
 
 func checkOf(p history.Payment) string {
+	if p.Keyless {
+		return Keyless
+	}
 	if p.Pays {
 		return Pays
 	}
@@ -53,7 +58,7 @@ func (c *checker) payment(p history.Payment, runs []shop.Entry) {
 		c.add(name, p.Key, "was refused with %s, but it ran", p.Code)
 	case p.Refund && isRefused:
 		c.add(name, p.Key, "a refund was refused with %s", p.Code)
-	case p.Code == "" && (len(runs) == 0 || runs[0].Declined != (p.Status == http.StatusPaymentRequired)):
+	case p.Code == "" && !p.Keyless && (len(runs) == 0 || runs[0].Declined != (p.Status == http.StatusPaymentRequired)):
 		c.add(name, p.Key, "a client received status %d, but the ledger has %+v", p.Status, runs)
 	case p.Last && p.Code != "" && !isRefused:
 		c.add(name, p.Key, "after the faults, a new key still fails with %s", p.Code)

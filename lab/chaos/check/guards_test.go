@@ -56,3 +56,34 @@ func TestLedgerWithPays(t *testing.T) {
 		}
 	}
 }
+
+func TestLedgerWithoutKeys(t *testing.T) {
+	var h *history.History
+	var ledger []shop.Entry
+	const late = int64(2 * maxSharing)
+	for i, tc := range []struct {
+		want   string
+		change func()
+	}{
+		{"got a replay", func() {}},
+		{"", func() { h.Payments[2].Sent = late / 4 }},
+		{"", func() { h.Probes = h.Probes[len(h.Probes)-2:] }},
+		{"", func() { h.Faults = []history.Fault{{Names: []string{"cut-leader", "clock-jump"}, End: late + 1}} }},
+		{"paid 2 times", func() { ledger = append(ledger, ledger[0]) }},
+		{"ann received status 201", func() { h.Payments[0].Receipt = 0 }},
+		{"ann received status 402", func() { h.Payments[0].Status = 402 }},
+		{"bob received", func() { h.Payments[0].Account = "bob" }},
+		{"the key k", func() { h.Probes, ledger[0].Key = nil, "k" }},
+	} {
+		p := history.Payment{Order: "7", Key: "a", Keyless: true, Account: "ann", Status: 201, Receipt: 1, Last: true}
+		h, ledger = &history.History{Payments: []history.Payment{p, p, p}}, []shop.Entry{{Order: "7", Account: "ann"}}
+		h.Payments[2].Sent, h.Payments[2].At = late, late
+		for at := int64(0); at < late; at += int64(maxProbeGap) {
+			h.Probes = append(h.Probes, history.Probe{Sent: at, Acked: at + 1})
+		}
+		tc.change()
+		if found := Ledger(h, ledger); (tc.want == "") != (len(found) == 0) || len(found) > 0 && !strings.Contains(found[0].Text, tc.want) {
+			t.Errorf("case %d: expected %q, got %v", i, tc.want, found)
+		}
+	}
+}

@@ -63,7 +63,7 @@ func (c *Clients) Run(ctx context.Context) {
 	}{
 		{8, c.linearClient}, {5, c.worker}, {3, c.buyer}, {2, c.reserveWithoutOwner}, {2, c.reserveOnTwoNodes},
 		{1, c.holdLeases}, {1, c.readStale}, {6, c.redisClient}, {1, c.rushOfWorkers}, {1, c.rushOfBuyers},
-		{2, c.shopperWithGuards}, {1, c.shopperWithPays},
+		{2, c.shopperWithGuards}, {1, c.shopperWithPays}, {2, c.shopperWithoutKeys},
 	} {
 		for range kind.count {
 			id++
@@ -88,6 +88,7 @@ type response struct {
 	Token    uint64 `json:"token"`
 	Owner    string `json:"owner"`
 	Attempt  int    `json:"attempt"`
+	Receipt  int    `json:"receipt"`
 	Repeated bool   `json:"repeated"`
 	Response struct {
 		Body string `json:"body"`

@@ -1,6 +1,7 @@
 package clients
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"math/rand/v2"
@@ -19,18 +20,23 @@ const (
 )
 
 func (c *Clients) shopperWithGuards(ctx context.Context, id int, random *rand.Rand) {
-	c.shopper(ctx, fmt.Sprintf("%s-order-guarded-%d", c.Prefix, id), false, random)
+	c.shopper(ctx, fmt.Sprintf("%s-order-guarded-%d", c.Prefix, id), history.Payment{}, random)
 }
 
 // shopperWithPays has keys that do not begin like those of the other orders, because the campaign waits until those are
 // settled. With pays, only the next attempt settles an unknown outcome.
 func (c *Clients) shopperWithPays(ctx context.Context, id int, random *rand.Rand) {
-	c.shopper(ctx, fmt.Sprintf("%s-pays-%d", c.Prefix, id), true, random)
+	c.shopper(ctx, fmt.Sprintf("%s-pays-%d", c.Prefix, id), history.Payment{Pays: true}, random)
+}
+
+func (c *Clients) shopperWithoutKeys(ctx context.Context, id int, random *rand.Rand) {
+	c.shopper(ctx, fmt.Sprintf("%s-keyless-%d", c.Prefix, id), history.Payment{Pays: true, Keyless: true}, random)
 }
 
 // shopper pays each order with several keys at once, each first on another gateway. Some cards are declined, and some of the
-// shop's responses are lost. With guards, it refunds every third order in the same way, while it pays.
-func (c *Clients) shopper(ctx context.Context, prefix string, pays bool, random *rand.Rand) {
+// shop's responses are lost. With guards, it refunds every third order in the same way, while it pays. Without keys,
+// browser tabs take their place, and the first tab belongs to another account.
+func (c *Clients) shopper(ctx context.Context, prefix string, kind history.Payment, random *rand.Rand) {
 	var running sync.WaitGroup
 	defer running.Wait()
 	room := make(chan struct{}, openOrders)
@@ -38,18 +44,42 @@ func (c *Clients) shopper(ctx context.Context, prefix string, pays bool, random 
 		room <- struct{}{}
 		var keys sync.WaitGroup
 		count := keysPerOrder
-		if n%3 == 0 && !pays {
+		if n%3 == 0 && !kind.Pays {
 			count *= 2
 		}
 		for i := range count {
-			p := history.Payment{Order: fmt.Sprintf("%s-%d", prefix, n), Refund: i >= keysPerOrder, Pays: pays}
+			p := history.Payment{Order: fmt.Sprintf("%s-%d", prefix, n), Refund: i >= keysPerOrder, Pays: kind.Pays, Keyless: kind.Keyless}
 			p.Key = fmt.Sprintf("%s-%d", p.Order, i)
 			body, leaves := object{"declined": random.IntN(4) == 0, "lost": random.IntN(10) == 0}, random.IntN(2) == 0
-			keys.Go(func() { c.pay(p, body, n+i, func(broken bool) bool { return ctx.Err() != nil || broken && leaves }) })
+			givesUp := func(broken bool) bool { return ctx.Err() != nil || broken && leaves }
+			if !p.Keyless {
+				keys.Go(func() { c.pay(p, body, n+i, givesUp) })
+				continue
+			}
+			if i == 0 {
+				p.Account = "guest"
+			}
+			pause := upTo(random, 6*time.Second)
+			keys.Go(func() {
+				c.doubleClick(p, body, n+i, givesUp)
+				c.doubleClick(p, goodCard(), n+i+1, givesUp)
+				load.Sleep(ctx, pause)
+				c.pay(p, body, n+i+2, givesUp)
+			})
 		}
 		running.Go(func() { keys.Wait(); <-room })
 		load.Sleep(ctx, upTo(random, 300*time.Millisecond))
 	}
+}
+
+func goodCard() object { return object{"declined": false, "lost": false} }
+
+// doubleClick calls pay for two gateways at once.
+func (c *Clients) doubleClick(p history.Payment, body object, gateway int, leaves func(broken bool) bool) {
+	var first sync.WaitGroup
+	defer first.Wait()
+	first.Go(func() { c.pay(p, body, gateway, leaves) })
+	c.pay(p, body, gateway+1, leaves)
 }
 
 // pay sends a key to one gateway after another until it has a final response, and records that. leaves reports whether the
@@ -68,14 +98,19 @@ func (c *Clients) pay(p history.Payment, body object, gateway int, leaves func(b
 	case p.Pays:
 		path = "/orders/" + p.Order + "/checkout"
 	}
+	p.Account = cmp.Or(p.Account, Account)
+	header := http.Header{"X-Account": {p.Account}}
+	if !p.Keyless {
+		header.Set("Idempotency-Key", p.Key)
+	}
 	for p.Code = "timeout"; ctx.Err() == nil; gateway++ {
-		header := http.Header{"Idempotency-Key": {p.Key}, "X-Account": {Account}}
+		p.Sent = c.History.Now()
 		r := c.send(ctx, http.MethodPost, c.Gateways[gateway%len(c.Gateways)]+path, header, body)
 		if r.err == nil {
 			p.Code = r.Code
 		}
 		if p.Code == "" {
-			p.Status = r.status
+			p.Status, p.Receipt = r.status, r.Receipt
 			break
 		}
 		if r.err == nil && r.Retry != "same_key" || leaves(r.err != nil || r.Code == "outcome_unknown") {
@@ -94,7 +129,7 @@ func (c *Clients) PayAgain() {
 	c.History.Add(func(h *history.History) {
 		for _, p := range h.Payments {
 			if key := fmt.Sprintf("%s-last-%t", p.Order, p.Refund); !seen[key] {
-				seen[key], last = true, append(last, history.Payment{Order: p.Order, Key: key, Refund: p.Refund, Pays: p.Pays, Last: true})
+				seen[key], last = true, append(last, history.Payment{Order: p.Order, Key: key, Refund: p.Refund, Pays: p.Pays, Keyless: p.Keyless, Last: true})
 			}
 		}
 	})
@@ -102,7 +137,7 @@ func (c *Clients) PayAgain() {
 		return
 	}
 	load.Run(context.Background(), load.Options{Callers: 16, Count: len(last)}, func(_ context.Context, _, i int) error {
-		c.pay(last[i], object{}, i, func(bool) bool { return false })
+		c.pay(last[i], goodCard(), i, func(bool) bool { return false })
 		return nil
 	})
 }

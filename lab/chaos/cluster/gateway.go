@@ -26,7 +26,7 @@ func (c *Cluster) gatewaySettings(addr string) nodes.Settings {
 			"match": "POST /charge", "key": "required", "lease": "2s", "timeout": "5s", "on_unknown": "probe", "probe": "GET /charges/{key}",
 		}, guardedRoute("pay", "once_per"), guardedRoute("refunds", "one_at_a_time"), {
 			// It has no lookup by key, so only the answers about an order settle its unknown outcomes.
-			"match": "POST /orders/{order}/checkout", "lease": "2s", "timeout": "5s", "wait": "300ms",
+			"match": "POST /orders/{order}/checkout", "key": "optional", "lease": "2s", "timeout": "5s", "wait": "300ms",
 			"pays": nodes.Settings{"order": "path:order", "lookup": "GET /orders/{order}/payment", "proof": true},
 		}},
 	}

@@ -101,6 +101,11 @@ type Payment struct {
 	Code   string // problem code, or "" if the shop has responded
 	Last   bool   // it was sent after the faults, when all other keys were settled
 	At     int64
+
+	Keyless bool // the client did not send Key
+	Account string
+	Receipt int   // in the shop's response, or 0
+	Sent    int64 // when the request that got the final response began
 }
 
 // Fault is a fault, or two at the same time, from the injection until the cluster was healthy

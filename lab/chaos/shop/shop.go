@@ -36,6 +36,8 @@ type Request struct {
 type Entry struct {
 	Order    string
 	Key      string
+	Account  string
+	Receipt  int  // its position in the ledger, from 1
 	Refund   bool // otherwise, it is a payment
 	Declined bool
 	Beside   string // the key of another operation of the same kind and order that was running when it began, or ""
@@ -107,6 +109,7 @@ func (s *Shop) serveOperation(w http.ResponseWriter, r *http.Request) {
 		panic(http.ErrAbortHandler) // The gateway has died.
 	}
 	e := &Entry{Order: r.PathValue("order"), Key: r.Header.Get("Idempotency-Key"), Refund: r.PathValue("action") == "refunds", Declined: request.Declined}
+	e.Account = r.Header.Get("X-Account")
 	s.begin(e)
 	if request.Lost {
 		go s.work(e, lostTime)
@@ -114,6 +117,7 @@ func (s *Shop) serveOperation(w http.ResponseWriter, r *http.Request) {
 	}
 	s.work(e, workTime)
 	w.WriteHeader(e.status())
+	fmt.Fprintf(w, `{"receipt":%d}`, e.Receipt)
 }
 
 func (e *Entry) status() int {
@@ -132,6 +136,7 @@ func (s *Shop) begin(e *Entry) {
 		}
 	}
 	s.entries, s.running, s.byKey[e.Key] = append(s.entries, e), append(s.running, e), e
+	e.Receipt = len(s.entries)
 	if e.began = time.Now(); !e.Refund {
 		s.byOrder[e.Order] = append(s.byOrder[e.Order], e)
 	}
