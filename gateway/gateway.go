@@ -131,7 +131,7 @@ type Gateway struct {
 	giveUp     context.CancelFunc
 }
 
-// activeConfig is a configuration and its state. It is immutable, except for keyless. Each request uses the one with which it started.
+// activeConfig is a configuration and its state. It is immutable, except for warned. Each request uses the one with which it started.
 type activeConfig struct {
 	*routes.Settings
 	source   Config // as written
@@ -141,7 +141,7 @@ type activeConfig struct {
 	used     map[string]bool           // the same digests
 	blobs    *blob.Client              // nil if large responses are not stored
 	proxy    *httputil.ReverseProxy    // for requests that are not protected
-	keyless  sync.Map                  // the routes for which noteKeyless has warned
+	warned   sync.Map                  // the routes for which noteUnprotected has warned
 	limiters map[string]*limiter       // limit concurrent requests, by the route's match
 
 	authorizer *authorize.Client // A reload empties its cache.

@@ -1,6 +1,7 @@
 package gateway
 
 import (
+	"cmp"
 	"context"
 	"time"
 
@@ -9,8 +10,6 @@ import (
 	"github.com/onced/onced/protect"
 )
 
-// This file connects payments without a key to package keyless. It contains what needs the client.
-
 // isKeyless reports whether the gateway has invented the operation's key.
 func (o *operation) isKeyless() bool { return o.id.Scope == keyless.Scope }
 
@@ -18,11 +17,8 @@ func (o *operation) isKeyless() bool { return o.id.Scope == keyless.Scope }
 // the operation holds the lock.
 func (o *operation) joinEqual() (responded bool) {
 	o.lock = keyless.NewLock(o.reservation)
-	began, limit := time.Now(), o.wait+o.policy.Timeout+2*o.g.RequestTimeout // The holder also needs a lookup and the cluster.
-	result, err := o.lock.Acquire(o.background())
-	for onced.CodeOf(err) == onced.CodeRequestInProgress && time.Since(began) < limit && o.stillWanted() {
-		result, err = o.lock.Acquire(o.background())
-	}
+	began := time.Now()
+	result, err := o.acquireLock()
 	if result != nil && err == nil {
 		err = o.reauthorize()
 	}
@@ -36,6 +32,22 @@ func (o *operation) joinEqual() (responded bool) {
 		return false
 	}
 	return true
+}
+
+// acquireLock waits until the lock's holder has finished. It waits for later holders only as long as any duplicate does, because
+// refused requests take the lock one after the other.
+func (o *operation) acquireLock() (*keyless.Result, error) {
+	var first onced.Token
+	for end := time.Now().Add(o.wait); ; {
+		result, err := o.lock.Acquire(o.background())
+		if onced.CodeOf(err) != onced.CodeRequestInProgress || onced.AsProblem(err).Record == nil || !o.stillWanted() {
+			return result, err
+		}
+		holder := onced.AsProblem(err).Record.Token
+		if first = cmp.Or(first, holder); holder != first && time.Now().After(end) {
+			return nil, err
+		}
+	}
 }
 
 // replayShared sends the response of an equal request.

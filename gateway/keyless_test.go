@@ -114,6 +114,28 @@ func TestUnexecutedAttemptsAreNotShared(t *testing.T) {
 	})
 }
 
+func TestRefusedRequestsDoNotQueue(t *testing.T) {
+	runPays(t, paysRoute(optionalKey), func(s *till) {
+		s.says("paid")
+		var replies []<-chan tillReply
+		for range 100 {
+			replies = append(replies, s.beginClick("Lookup-Takes", "300ms"))
+		}
+		for _, reply := range replies {
+			if r := (<-reply).want(409); r.took > 3*time.Second {
+				s.t.Errorf("a refusal has taken %s", r.took)
+			}
+		}
+	})
+}
+
+func TestLargeErrorIsSharedAsUnknown(t *testing.T) {
+	runPays(t, paysRoute(optionalKey), func(s *till) {
+		s.click("Status", "500", "Size", "900000").want(500)
+		s.click().want(504, "outcome_unknown")
+	})
+}
+
 func TestLostLockPaysOnce(t *testing.T) {
 	runPays(t, paysRoute(optionalKey), func(s *till) {
 		s.says("unpaid")

@@ -33,7 +33,7 @@ func (g *Gateway) pass(w http.ResponseWriter, r *http.Request, cfg *activeConfig
 	if match.Policy == nil {
 		g.noteUnmatched(r, cfg)
 	} else {
-		g.noteKeyless(cfg, match.Policy)
+		g.noteUnprotected(cfg, match.Policy)
 		if !g.enter(cfg, match.Policy) {
 			g.refuse(w, r, cfg, match, g.overloaded(match.Policy))
 			return

@@ -57,13 +57,13 @@ func (o *operation) noteRefusal(p *onced.Problem) {
 	}
 }
 
-// noteKeyless warns once per route if an optional key is missing from the URL or the body. A typo in key_from would
+// noteUnprotected warns once per route if an optional key is missing from the URL or the body. A typo in key_from would
 // otherwise turn protection off in silence.
-func (g *Gateway) noteKeyless(cfg *activeConfig, p *routes.Policy) {
+func (g *Gateway) noteUnprotected(cfg *activeConfig, p *routes.Policy) {
 	if !p.KeyOptional() || p.KeysInHeaders() {
 		return
 	}
-	if _, logged := cfg.keyless.LoadOrStore(p, true); !logged {
+	if _, logged := cfg.warned.LoadOrStore(p, true); !logged {
 		g.Logger.Warn("gateway: a request has no key, so it passes unprotected; if it should have one, check the names in key_from, including their case",
 			"route", p.Match)
 	}

@@ -20,6 +20,7 @@ const (
 	Redirect = "redirect"
 	Released = "released" // of an asynchronous attempt that was not executed
 	Freed    = "freed"    // the first release's name for Released
+	Keyless  = "keyless"  // of an unknown attempt that equal requests without a key share
 )
 
 // ID returns the ID of an internal record about an operation. It contains a digest of the key, because the key itself can be
@@ -37,7 +38,7 @@ func ReleasedPrefixes(operation onced.ID) []string {
 // IsResponse reports whether the key of an internal record is that of a stored response.
 func IsResponse(key onced.Key) bool {
 	kind, _, _ := strings.Cut(string(key), ".")
-	return kind == Redirect || kind == Released || kind == Freed
+	return kind == Redirect || kind == Released || kind == Freed || kind == Keyless
 }
 
 // labelHeader precedes the name of a label in the headers of a stored note or event.

@@ -27,6 +27,7 @@ const (
 	window   = time.Second     // how long a result is shared after its attempt
 	maxLease = 5 * time.Second // limits how long the lock of a dead gateway delays a request
 	maxWait  = time.Second     // of one call of Acquire
+	maxBody  = 512 << 10       // of Result.Response, so that its JSON fits in a record of the default size
 )
 
 // NewKey invents the key for an attempt.
@@ -53,7 +54,7 @@ func NewLock(attempt *protect.Operation) *Lock {
 	return &Lock{record: protect.Operation{
 		Keeper: attempt.Internal, Timeout: attempt.Timeout, Log: attempt.Log,
 		Request: onced.ReserveRequest{
-			ID:    notes.ID(Scope, onced.ID{Tenant: r.Tenant, Key: onced.Key(request)}),
+			ID:    notes.ID(notes.Keyless, onced.ID{Tenant: r.Tenant, Key: onced.Key(request)}),
 			Lease: min(r.Lease, maxLease), Retention: window, OnLapse: onced.Retry,
 		},
 	}}
@@ -91,6 +92,9 @@ func (l *Lock) Unlock(ctx context.Context, result *Result) {
 	if result == nil {
 		err = r.Keeper.Release(ctx, onced.ReleaseRequest{ID: r.Request.ID, Token: r.State.Token})
 	} else {
+		if result.Response != nil && len(result.Response.Body) > maxBody {
+			result = &Result{Key: result.Key}
+		}
 		body, _ := json.Marshal(result) // cannot fail
 		_, err = r.Keeper.Complete(ctx, onced.CompleteRequest{ID: r.Request.ID, Token: r.State.Token, Response: &onced.Response{Status: 200, Body: body}})
 	}
