@@ -31,9 +31,6 @@ func paysFindings(p *routes.Policy, r routes.Route) (findings []Check) {
 		findings = append(findings, result(Note, "a lookup with a full URL does not check who is asking, so any caller can learn whether an order is paid, and hold it up").
 			fix("use orders that nobody can guess, or let the lookup check a secret from the request"))
 	}
-	if strings.HasPrefix(r.Match, "GET ") {
-		findings = append(findings, result(Note, "proxies retry GET by default").fix("turn off the retries of each proxy behind the gateway"))
-	}
 	return findings
 }
 

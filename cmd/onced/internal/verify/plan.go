@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"maps"
 	"net/http"
+	"net/url"
 	"slices"
 	"strings"
 	"time"
@@ -94,6 +95,9 @@ func NewPlan(o Options) (*Plan, error) {
 // checkMatch returns whether the file protects the sample.
 func (p *Plan) checkMatch(r *http.Request) Check {
 	request := r.Method + " " + r.URL.Path
+	if u, err := url.Parse(p.Sample.URL); err == nil { // The advice needs {order}, not its random value.
+		request = r.Method + " " + u.Path
+	}
 	switch {
 	case p.policy == nil:
 		return result(Error, "no route matches %s", request).fix("add a route with match: %s, or correct the one that is meant", request)

@@ -32,6 +32,8 @@ func (r *run) checkProtected(ctx context.Context) Check {
 		return result(Error, "a new key got a replay, so the gateway takes the key from elsewhere").fix(fixStale)
 	case y.problem(guardCodes):
 		return result(Error, "a guard refused the sample with %s", y).fix("use an order that has no operation yet: %s", fixOrder)
+	case y.marked(r.policy.Contract) && r.pays() && !r.policy.KeyOptional():
+		return result(OK, "the gateway protects the request with %s; clients without a key need key: optional", r.policy.Match)
 	case y.marked(r.policy.Contract):
 		return result(OK, "the gateway protects the request with %s", r.policy.Match)
 	case y.problem(""):

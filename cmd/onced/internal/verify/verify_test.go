@@ -171,3 +171,15 @@ func TestChanges(t *testing.T) {
 		}
 	}
 }
+
+func TestAdviceForAMissingRouteKeepsPlaceholders(t *testing.T) {
+	config := routes.Config{Upstream: "http://127.0.0.1:1", Tenant: "single"}
+	settings, err := routes.Compile(config, nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+	p, err := NewPlan(Options{File: File{&config, settings}, Sample: Sample{Method: "POST", URL: "http://127.0.0.1:2/{order}/pay"}})
+	if err != nil || !strings.Contains(p.unprotected.Fix, "match: POST /{order}/pay,") {
+		t.Fatalf("got %+v and %v", p, err)
+	}
+}
