@@ -9,4 +9,10 @@ require (
 	golang.org/x/net v0.62.0
 )
 
-require go.yaml.in/yaml/v3 v3.0.5 // indirect
+require github.com/go-json-experiment/json v1.27.2 // indirect
+
+require (
+	github.com/chromedp/cdproto v0.161.4
+	github.com/chromedp/chromedp v0.24.8
+	go.yaml.in/yaml/v3 v3.0.5
+)
