@@ -43,9 +43,10 @@ func TestPaysWithGET(t *testing.T) {
 			if r.URL.Path == "/orders/9/pay" { // net/http would repeat this GET on a reused connection.
 				return false
 			}
-			io.WriteString(c, "HTTP/1.1 200 OK\r\nContent-Length: 19\r\n\r\n")
-			if r.Method != http.MethodHead {
-				io.WriteString(c, `{"status":"unpaid"}`)
+			if r.Method == http.MethodHead {
+				io.WriteString(c, "HTTP/1.1 200 OK\r\nContent-Type: text/html\r\n\r\n")
+			} else {
+				io.WriteString(c, "HTTP/1.1 200 OK\r\nContent-Length: 19\r\n\r\n"+`{"status":"unpaid"}`)
 			}
 			return true
 		})
@@ -59,7 +60,11 @@ func TestPaysWithGET(t *testing.T) {
 		send("GET /orders/7//pay").expect(t, 400, onced.CodeInvalidRequest)
 		time.Sleep(2 * time.Second)
 		send("GET /orders/7/pay").expect(t, 409, onced.CodeGuardDone)
-		send("HEAD /orders/8/pay").expect(t, 200, "")
+		for range 2 {
+			if r := send("HEAD /orders/8/pay").expect(t, 200, ""); r.header["Content-Length"] != nil {
+				t.Errorf("got %v", r)
+			}
+		}
 		send("GET /orders/8/pay").expect(t, 409, onced.CodeGuardDone)
 		send("GET /orders/9/pay").expect(t, 504, onced.CodeOutcomeUnknown)
 		gw.expectRuns(3 + 6) // payments and lookups

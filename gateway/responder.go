@@ -147,7 +147,11 @@ func (c *responder) send(status int, h http.Header, body []byte) {
 		c.sendCall(status, h, body)
 		return
 	}
-	c.start(status, h, int64(len(body)))
+	length := int64(len(body))
+	if length == 0 && c.req.Method == http.MethodHead { // The header would describe the response to GET.
+		length = -1
+	}
+	c.start(status, h, length)
 	c.write(body)
 }
 
