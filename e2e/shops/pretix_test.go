@@ -194,7 +194,16 @@ func (s pretix) testFailures(t *testing.T) {
 		o.want(pretixPending, "succeeded")
 	})
 	t.Run("kill before the charge", func(t *testing.T) { s.testCrash(t, beforeBooking, pretixReceipt, pretixPaid, 3000) })
-	t.Run("kill after the charge", func(t *testing.T) { s.testCrash(t, afterBooking, pretixRefused, pretixPending, 2000) })
+	t.Run("kill after the charge", func(t *testing.T) {
+		s.testCrash(t, afterBooking, pretixRefused, pretixPending, 2000)
+		eventually(t, func() error {
+			status, err := s.cluster.Nodes[0].Status(t.Context())
+			if n := status.UnconfirmedOrders.Count; err == nil && n != 3 {
+				return fmt.Errorf("the status reports %d unconfirmed orders, want 3", n)
+			}
+			return err
+		})
+	})
 }
 
 // testCrash interrupts three orders with one crash, because pretix starts slowly. Each retry must end with the text and

@@ -31,7 +31,9 @@ check_vet() { go vet ./...; }
 
 check_staticcheck() {
 	GOBIN=$scratch go install "$staticcheck" || skip_check "$staticcheck cannot be downloaded or built"
-	STATICCHECK_CACHE=$(go env GOCACHE)/staticcheck "$scratch/staticcheck" ./...
+	STATICCHECK_CACHE=$(go env GOCACHE)/staticcheck
+	export STATICCHECK_CACHE
+	"$scratch/staticcheck" ./... && enter_module e2e/shops && "$scratch/staticcheck" .
 }
 
 # The flag -short leaves out the tests that start processes or take long. Those in virtual time have their own check.
