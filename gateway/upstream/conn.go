@@ -201,7 +201,7 @@ func (c *conn) complete(resp *http.Response) {
 	if c == nil {
 		return
 	}
-	if resp.ContentLength < 0 && len(resp.TransferEncoding) == 0 && resp.Body != http.NoBody { // A response to HEAD has no body.
+	if resp.ContentLength < 0 && len(resp.TransferEncoding) == 0 && resp.Request.Method != http.MethodHead {
 		resp.Body = untilClose{resp.Body, c}
 	}
 	c.mu.Lock()
