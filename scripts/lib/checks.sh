@@ -142,6 +142,7 @@ check_payments() {
 # Open-source shops take payments with and without onced. The tests install them.
 check_shops() {
 	want chromium chromium
+	want_postgres
 	enter_module e2e/shops
 	go vet . && go_test -count=1 -v -timeout 60m .
 }
