@@ -189,3 +189,11 @@ func TestObservedKeylessPaymentsAreRecorded(t *testing.T) {
 		s.click().done()
 	})
 }
+
+func TestPaymentsRequireAKeyByDefault(t *testing.T) {
+	runPays(t, paysRoute(), func(s *till) {
+		s.click().want(400, "idempotency_key_required")
+		s.click().want(400)
+		s.logged("clients-without-keys", 1)
+	})
+}

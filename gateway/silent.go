@@ -48,6 +48,8 @@ func (o *operation) noteRefusal(p *onced.Problem) {
 	switch {
 	case p.Code.IsGuard():
 		o.noteGuarded(p)
+	case p.Code == onced.CodeKeyRequired && o.policy.HasPays() && o.g.logLimit.due(o.policy.Match, string(p.Code)):
+		o.log.Warn("gateway: a payment without a key was refused; if your clients send none, see docs/payments.md#clients-without-keys", "route", o.policy.Match)
 	case !o.policy.Contract.WarnsOfConflicts:
 	case p.Code == onced.CodeConflict:
 		o.log.Warn("gateway: a delivery differs from the first one with its key, and did not run; if it is another event, add what differs to key_from, and otherwise to ignore_fields",
