@@ -13,8 +13,8 @@ import (
 // isKeyless reports whether the gateway has invented the operation's key.
 func (o *operation) isKeyless() bool { return o.id.Scope == keyless.Scope }
 
-// joinEqual waits for the attempt of an equal request, and responds with its result. If there is none, it returns false, and
-// the operation holds the lock.
+// joinEqual waits for the attempt of an equal request, and responds with its result. Without such an attempt, it returns false,
+// and the operation holds the lock.
 func (o *operation) joinEqual() (responded bool) {
 	o.lock = keyless.NewLock(o.reservation)
 	began := time.Now()
