@@ -25,7 +25,6 @@ var errClientStream = onced.Problemf(onced.CodeInvalidRequest, "the call is a st
 
 // readCall is readBody for a gRPC call. It returns errClientStream as soon as the body is not exactly one message.
 func (o *operation) readCall(w http.ResponseWriter) ([]byte, error) {
-	o.prefer, o.wait = preference{}, o.policy.Wait // a gRPC client cannot receive 202
 	source := &callRequest{
 		Reader: http.MaxBytesReader(w, o.req.Body, o.policy.MaxRequest), rc: http.NewResponseController(w), max: o.policy.MaxRequest,
 	}

@@ -95,6 +95,8 @@ func (o *operation) readKey(body []byte, coding string) (err error) {
 // chooseWait determines how long a duplicate waits for the running operation.
 func (o *operation) chooseWait() {
 	switch o.prefer, o.wait = o.preference(), o.policy.Wait; {
+	case grpcwire.Is(o.req.Header): // A gRPC client cannot receive 202.
+		o.prefer = preference{}
 	case o.prefer.async:
 		o.wait = o.prefer.wait
 	case errorpage.Wanted(o.req.Header):
