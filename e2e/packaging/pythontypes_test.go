@@ -34,7 +34,11 @@ func checkPythonTypes(t *testing.T, s shell) {
 			t.Fatal("found no examples")
 		}
 		for _, name := range examples {
-			s.run(t, `python3 -m mypy --strict "$1"`, filepath.Join(repository(t), name))
+			settings := "--strict"
+			if strings.HasPrefix(name, "examples/oscar/") { // Oscar is not installed, and has no types.
+				settings = "--config-file=" + filepath.Join(repository(t), "scripts/lint/mypy.ini")
+			}
+			s.run(t, `python3 -m mypy "$1" "$2"`, settings, filepath.Join(repository(t), name))
 		}
 	})
 	t.Run("options", func(t *testing.T) {
