@@ -267,17 +267,18 @@ func (n *cappedNode) connectionCases() []limitCase {
 	return []limitCase{
 		{"bodies", almostAll(n.Gateway, requestHead("POST /refused", "Idempotency-Key: k", "Content-Length: 1048576")+"\r\n"+value[1:], ""), "503 … max_body_memory"},
 		{"bodies without a length", almostAll(n.Gateway, requestHead("POST /refused", "Idempotency-Key: k", "Transfer-Encoding: chunked")+"\r\n100000\r\n"+value[1:], ""), "503 … max_body_memory"},
-		{"values", almostAll(n.Redis, "*3\r\n$3\r\nSET\r\n$1\r\nk\r\n$1048576\r\n"+value, "\r\n"), "TRYAGAIN"},
-		{"arguments", almostAll(n.Redis, "*18\r\n$3\r\nDEL\r\n"+strings.Repeat("$65536\r\n"+value[:64*kib]+"\r\n", 16), "$0\r\n\r\n"), "TRYAGAIN"},
+		{"values", almostAll(n.Redis, "*3\r\n$3\r\nSET\r\n$1\r\nk\r\n$1048576\r\n"+value, "\r\n"), "TRYAGAIN … too many large values"},
+		{"arguments", almostAll(n.Redis, "*18\r\n$3\r\nDEL\r\n"+strings.Repeat("$65536\r\n"+value[:64*kib]+"\r\n", 16), "$0\r\n\r\n"), "TRYAGAIN … too many large values"},
 	}
 }
 
-// firstRefusal sends an input on more connections than the memory cap has room for. It then sends the rest on the last one,
-// and returns the first response.
-func firstRefusal(addr, input, rest string) string {
+// firstRefusal sends an input on more connections than the memory cap has room for. It then sends the rest on one after
+// the other, until one is told to try again. Even the last one can find room, because a refused input frees its memory.
+// Without a rest, only a refusal gets a response.
+func firstRefusal(addr, input, rest string) (response string) {
 	const connections = 600
 	responses := make(chan string, connections)
-	var last net.Conn
+	var open []net.Conn
 	for i, data := 0, []byte(input); i < connections; i++ {
 		c, err := net.Dial("tcp", addr)
 		if err != nil {
@@ -286,15 +287,20 @@ func firstRefusal(addr, input, rest string) string {
 		defer c.Close()
 		c.SetDeadline(time.Now().Add(timeout))
 		go func() {
-			response := make([]byte, 4*kib)
-			n, err := c.Read(response)
-			responses <- fmt.Sprint(string(response[:n]), err)
+			received := make([]byte, 4*kib)
+			n, err := c.Read(received)
+			responses <- fmt.Sprint(string(received[:n]), err)
 		}()
 		c.Write(data) // It fails after a refusal.
-		last = c
+		open = append(open, c)
 	}
-	io.WriteString(last, rest)
-	return <-responses
+	for _, c := range slices.Backward(open) {
+		io.WriteString(c, rest)
+		if response = <-responses; rest == "" || strings.HasPrefix(response, "-TRYAGAIN") {
+			break
+		}
+	}
+	return response
 }
 
 func (n *cappedNode) commandCases(t *testing.T, notANode string) []limitCase {
