@@ -162,14 +162,18 @@ test('onced status shows a warning, even if the first node refuses it', withPack
   t.after(() => node.stop())
   const accepted = deferred()
   const proxy = isOld => listen(async (req, res) => {
-    const body = await text(req)
-    if (isOld && body.includes('warnings')) return res.writeHead(400).end()
-    const headers = { 'content-type': 'application/json', ...body && { 'onced-cluster': req.headers['onced-cluster'] } }
-    const response = await send(node.url, { method: req.method, path: req.url, headers: Object.entries(headers), body })
-    res.writeHead(response.status, response.headers.flat()).end(response.body)
-    if (body.includes('warnings')) accepted.resolve()
-  }, t)
-  const [middleware] = protect(t, ['POST /checkout'], { nodes: [(await proxy(true)).url, (await proxy(false)).url] })
+    try {
+      const body = await text(req)
+      if (isOld && body.includes('warnings')) return res.writeHead(400).end()
+      const response = await send(node.url, { method: req.method, path: req.url, headers: Object.entries(req.headers), body })
+      res.writeHead(response.status, response.headers.flat()).end(response.body)
+      if (body.includes('warnings')) accepted.resolve()
+    } catch {
+      res.destroy() // A call can still be on its way when the node stops.
+    }
+  })
+  node.proxies.push(await proxy(true), await proxy(false))
+  const [middleware] = protect(t, ['POST /checkout'], { nodes: node.proxies.map(({ url }) => url) })
   await visit(await listen(optional('express')().use(middleware).post('/charge', end), t))
   await accepted
   const { stdout } = await promisify(execFile)(process.env.ONCED_BINARY, ['status'], { env: { ONCED_NODES: node.url } }).catch(error => error)

@@ -3,7 +3,6 @@
 
 const assert = require('node:assert/strict')
 const { randomBytes, randomUUID } = require('node:crypto')
-const { once } = require('node:events')
 const http = require('node:http')
 const { Readable } = require('node:stream')
 const { text } = require('node:stream/consumers')
@@ -222,11 +221,11 @@ test('koa-mount: an attempt that has lost its key does not use the record of ano
 
 test('koa-mount: a replay is sent only if its record has been checked, or has expired', withPackages, async t => {
   let code
-  const proxy = await listen(async (req, res) => {
+  const proxy = await listen((req, res) => {
     if (req.method === 'GET') return res.writeHead(404).end(JSON.stringify({ code, detail: '' }))
-    const request = http.request(node.url + req.url, { method: req.method, headers: req.headers })
-    const [response] = await once(req.pipe(request), 'response')
-    response.pipe(res.writeHead(response.statusCode, response.headers))
+    req.pipe(http.request(node.url + req.url, { method: req.method, headers: req.headers }, response => {
+      response.pipe(res.writeHead(response.statusCode, response.headers))
+    }).on('error', () => res.destroy()))
   })
   node.proxies.push(proxy)
   const request = await startMounted(t, { nodes: proxy.url })
