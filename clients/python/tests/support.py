@@ -7,6 +7,8 @@ To run all tests, set ONCED_BINARY to the path of an onced binary, and run this 
 The tests import the generated file onced.py. With ONCED_PYTHON_MODULES=1, they import the modules in src instead.
 """
 
+import atexit
+import contextlib
 import http.client
 import importlib.util
 import json
@@ -102,7 +104,17 @@ class Node:
 
     def stop(self):
         self.process.stop()
+        retire_port(int(self.url.rpartition(":")[2]))
         shutil.rmtree(self.directory)
+
+
+def retire_port(port):
+    """Keeps a port closed. A middleware reports to its node until the process ends, and must not reach another test."""
+    holder = socket.socket()
+    atexit.register(holder.close)
+    holder.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)  # The node's connections can linger.
+    with contextlib.suppress(OSError):
+        holder.bind(("127.0.0.1", port))
 
 
 class Outage:
