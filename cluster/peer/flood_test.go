@@ -3,6 +3,7 @@ package peer
 import (
 	"crypto/tls"
 	"net"
+	"runtime"
 	"sync"
 	"testing"
 	"time"
@@ -15,6 +16,11 @@ import (
 func flood(t *testing.T, addr string, n int, prepare func(net.Conn)) {
 	t.Helper()
 	const dialers = 4
+	// A flood from a member's own address displaces its handshake if that is slow. Only Linux has a second address by default.
+	var stranger net.Dialer
+	if runtime.GOOS == "linux" {
+		stranger.LocalAddr = &net.TCPAddr{IP: net.IPv4(127, 0, 0, 2)}
+	}
 	stop := make(chan struct{})
 	var full, running sync.WaitGroup
 	for range dialers {
@@ -39,11 +45,12 @@ func flood(t *testing.T, addr string, n int, prepare func(net.Conn)) {
 				if *slot != nil {
 					(*slot).Close()
 				}
-				c, err := net.Dial("tcp", addr)
+				c, err := stranger.Dial("tcp", addr)
 				if err != nil {
 					*slot = nil
 					continue
 				}
+				_ = c.(*net.TCPConn).SetLinger(0) // Closed connections would keep their ports from other tests.
 				prepare(c)
 				*slot = c
 			}
