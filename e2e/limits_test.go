@@ -272,9 +272,9 @@ func (n *cappedNode) connectionCases() []limitCase {
 	}
 }
 
-// firstRefusal sends an input on more connections than the memory cap has room for. It then sends the rest on one after
-// the other, until one is told to try again. Even the last one can find room, because a refused input frees its memory.
-// Without a rest, only a refusal gets a response.
+// firstRefusal sends an input on more connections than the memory cap has room for. It then sends the rest on each
+// connection until one gets TRYAGAIN. Even the last input may fit, because refused inputs free their memory.
+// If rest is empty, the first response is the refusal.
 func firstRefusal(addr, input, rest string) (response string) {
 	const connections = 600
 	responses := make(chan string, connections)
