@@ -2,6 +2,7 @@ package fsm
 
 import (
 	"cmp"
+	"strings"
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/fsm/command"
@@ -246,11 +247,14 @@ func (r *Row) adviceLeft(now int64) int64 {
 	switch e := r.extra(); {
 	case r.UnknownReason == stored.AmbiguousInTable || r.UnknownReason == stored.LostStep || e.Named != nil:
 		return 0
-	case e.Lookup == nil && e.Asked.Count == 0:
-		return r.unknownSince() + settleTime.Milliseconds() - now
-	default:
+	case e.Lookup != nil || e.Asked.Count > 0:
 		return max(r.mayRunUntil(), r.GapQuietAt, cmp.Or(e.Asked.FirstAt, now)) + adviceTime - now
+	case r.ReportedUnknownAt == 0, strings.HasPrefix(r.UnknownReason, stored.SlowHandler), // Its holder can still complete it.
+		r.Retry, r.hasSteps(), r.subject().HasOrder(), // A retry can settle it.
+		r.Service != "": // Only its gateway knows whether the route has a lookup.
+		return r.unknownSince() + settleTime.Milliseconds() - now
 	}
+	return 0
 }
 
 // QuestionOf returns the question of a result with OutcomeAsk.

@@ -33,6 +33,9 @@ const (
 	UnsettledStep = "the step %q may have happened, and has no lookup"
 )
 
+// SlowHandler begins the UnknownReason of a handler in Node.js that is still running after its timeout.
+const SlowHandler = "no response after "
+
 // ReleasedInGap returns the name of the mark, among the canceled owners, of a key that an operator has released during
 // the gap that began at since. It is longer than that of any owner, and differs for each gap.
 func ReleasedInGap(since onced.Instant) string {
