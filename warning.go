@@ -7,8 +7,8 @@ import (
 
 // Warning describes a way in which a service has less protection than its code asks for.
 type Warning struct {
-	Kind    string `json:"kind"`    // pattern, transaction, or hook; later clients can send others
-	Subject string `json:"subject"` // the pattern, the function, or the framework
+	Kind    string `json:"kind"`    // pattern, transaction, hook, or result; later clients can send others
+	Subject string `json:"subject"` // the pattern, the function, the framework, or the step
 }
 
 var warningTexts = map[string]string{
@@ -18,6 +18,8 @@ var warningTexts = map[string]string{
 		"call once outside the transaction",
 	"hook": "the middleware cannot see the errors that handlers throw in %q, so only the header Onced-Outcome frees a key: " +
 		"the log of the service says what to do",
+	"result": "a result of the step %q could not be stored in the last 24 hours, so after a crash, its operation needs the step's lookup " +
+		"or an operator: return a small, plain value, such as an ID",
 }
 
 // explainWarnings returns the hints for the warnings of middleware. They do not affect Health, because any client can send one.

@@ -181,6 +181,7 @@ func (b *batch) serve(request any) (status int, outcome string, body []byte, err
 		}
 		var record onced.Record
 		record, err = b.Keeper.Complete(b.holderContext, r)
+		b.warnOfLostResult(record, r.Response)
 		record.Response = nil
 		body = wire.EncodeRecord(record)
 	case onced.ReleaseRequest:

@@ -98,6 +98,7 @@ func (c *call) complete() error {
 	defer cancel()
 	r.ByLookup = c.isByLookup()
 	record, err := c.Keeper.Complete(ctx, r)
+	c.warnOfLostResult(record, r.Response)
 	return c.replyRecord(record, err)
 }
 

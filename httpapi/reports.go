@@ -29,6 +29,14 @@ func (c *call) report() error {
 	return nil
 }
 
+// warnOfLostResult adds a warning to the status if a step that cannot be repeated was completed without its result. response can be nil.
+func (c *call) warnOfLostResult(record onced.Record, response *onced.Response) {
+	if record.Step != nil && record.OnLapse == onced.Hold && response != nil && response.BodyOmitted && c.Reporter != nil {
+		warning := onced.Warning{Kind: reports.LostResult, Subject: record.Step.Name}
+		_ = c.Reporter.Report(c.r.Context(), onced.Report{Warnings: []onced.Warning{warning}}) // The step is stored in any case.
+	}
+}
+
 // sumReports replaces the reports of the members by their sum.
 func sumReports(status *onced.ClusterStatus) {
 	var all []onced.Reported

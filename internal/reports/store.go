@@ -18,11 +18,14 @@ import (
 const (
 	// Other is the name of all routes or requests beyond the limit.
 	Other = "other"
+	// LostResult is the kind of warning that a node adds itself. Nothing repeats it, so it lasts as long as the counts.
+	LostResult = "result"
 
 	maxRoutes   = 200
 	maxRequests = 50
 	maxGateways = 20
 	maxWarnings = 50
+	maxSteps    = 10
 
 	window = 24 * time.Hour   // how long counts are kept
 	period = 10 * time.Minute // the precision of window
@@ -37,6 +40,7 @@ type Store struct {
 	routes   table
 	requests table
 	reloads  table                       // the gateways whose reload has failed
+	steps    table                       // those whose result was not kept
 	warnings map[onced.Warning]time.Time // when each was last reported
 }
 
@@ -68,7 +72,9 @@ func (s *Store) Report(_ context.Context, r onced.Report) error {
 		s.reloads.entry(r.FailedReload, maxGateways, now)
 	}
 	for _, w := range r.Warnings {
-		if _, ok := s.warnings[w]; ok || len(s.warnings) < maxWarnings {
+		if w.Kind == LostResult {
+			s.steps.entry(w.Subject, maxSteps, now)
+		} else if _, ok := s.warnings[w]; ok || len(s.warnings) < maxWarnings {
 			s.warnings[w] = now
 		}
 	}
@@ -86,10 +92,10 @@ func (s *Store) Report(_ context.Context, r onced.Report) error {
 // expire deletes the entries that have left the window, and returns the time.
 func (s *Store) expire() time.Time {
 	if s.routes == nil {
-		s.routes, s.requests, s.reloads, s.warnings = table{}, table{}, table{}, map[onced.Warning]time.Time{}
+		s.routes, s.requests, s.reloads, s.steps, s.warnings = table{}, table{}, table{}, table{}, map[onced.Warning]time.Time{}
 	}
 	now := time.Now()
-	for _, t := range []table{s.routes, s.requests} {
+	for _, t := range []table{s.routes, s.requests, s.steps} {
 		maps.DeleteFunc(t, func(_ string, e *entry) bool { return now.Sub(e.reportedAt) >= window })
 	}
 	maps.DeleteFunc(s.reloads, func(_ string, e *entry) bool { return now.Sub(e.reportedAt) >= silence })
@@ -157,6 +163,9 @@ func (s *Store) read(count func(*series, time.Time) uint64) (r onced.Reported) {
 	defer s.mu.Unlock()
 	now := s.expire()
 	r.FailedReloads, r.Warnings = slices.Collect(maps.Keys(s.reloads)), slices.Collect(maps.Keys(s.warnings))
+	for step := range s.steps {
+		r.Warnings = append(r.Warnings, onced.Warning{Kind: LostResult, Subject: step})
+	}
 	for route, e := range s.routes {
 		if now.Sub(e.reportedAt) < silence {
 			r.Observing = append(r.Observing, route)

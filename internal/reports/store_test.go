@@ -92,3 +92,20 @@ func TestWarningLastsWhileItIsRepeated(t *testing.T) {
 		}
 	})
 }
+
+func TestWarningOfALostResultLastsADay(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var node Store
+		for i := range maxWarnings {
+			_ = node.Report(t.Context(), onced.Report{Warnings: []onced.Warning{{Kind: LostResult, Subject: fmt.Sprint(i)}}})
+		}
+		time.Sleep(window - time.Second)
+		if got := node.Recent().Warnings; len(got) != maxSteps+1 {
+			t.Errorf("got %v, want %d steps and %q", got, maxSteps, Other)
+		}
+		time.Sleep(time.Second)
+		if got := node.Recent().Warnings; len(got) != 0 {
+			t.Errorf("got %v after a day", got)
+		}
+	})
+}
