@@ -131,7 +131,7 @@ type CompleteRequest struct {
 	Reason    string        // why the outcome is unknown; can be ""
 	Retention time.Duration // 0 = the record's
 	ByLookup  bool          // a lookup has found the response; for the record's Attempts
-	Stop      bool          // with Unknown: a named operation must wait for a person, because a resume would fail again
+	Stop      bool          // with Unknown: this process cannot continue a named operation, so it passes it on (spec §3.20)
 }
 
 // ReleaseRequest contains the arguments of Keeper.Release. Either Token or Owner is set.

@@ -1,6 +1,7 @@
 package cluster_test
 
 import (
+	"context"
 	"fmt"
 	"slices"
 	"strings"
@@ -133,6 +134,60 @@ func TestNamedOperationFailsClosedBeforeItsLevel(t *testing.T) {
 			if onced.CodeOf(err) != onced.CodeUnavailable || !strings.Contains(err.Error(), "needs feature level 10") {
 				c.t.Errorf("got %v, want a refusal that names the level", err)
 			}
+		}
+	})
+}
+
+// passOn reports that the holder of an operation cannot continue.
+func (c *virtualCluster) passOn(r onced.Record) {
+	_, err := c.nodes[0].Complete(c.t.Context(), onced.CompleteRequest{ID: r.ID, Token: r.Token, Reason: "skipped", Stop: true})
+	c.must(err)
+}
+
+// TestPassedOperationReachesAnotherProcess has an old process that polls just before the new one.
+func TestPassedOperationReachesAnotherProcess(t *testing.T) {
+	inVirtualTime(t, slowHeartbeats, func(c *virtualCluster) {
+		c.passOn(c.reserve(calling("a")))
+		ctx, finish := context.WithTimeout(c.t.Context(), 5*time.Minute)
+		defer finish()
+		var processes sync.WaitGroup
+		for _, run := range []func(onced.Record){c.passOn, func(r onced.Record) { c.complete(r, 200); finish() }} {
+			processes.Go(func() {
+				for ctx.Err() == nil {
+					for _, r := range c.resumeDue(16) {
+						run(r)
+					}
+				}
+			})
+			time.Sleep(400 * time.Millisecond)
+		}
+		if processes.Wait(); ctx.Err() != context.Canceled {
+			c.t.Error("the new process never got the operation")
+		}
+	})
+}
+
+func TestPassedOperationGoesLast(t *testing.T) {
+	inVirtualTime(t, slowHeartbeats, func(c *virtualCluster) {
+		r := calling("passed")
+		c.passOn(c.reserve(r))
+		c.reserve(calling("crashed"))
+		time.Sleep(10 * time.Second)
+		if got := c.resumeDue(1); len(got) != 1 || got[0].Key != "crashed" {
+			c.t.Errorf("got %+v, want the operation that has crashed", got)
+		}
+	})
+}
+
+func TestRetryTakesAPassedOperationIfNoProcessPolls(t *testing.T) {
+	inVirtualTime(t, slowHeartbeats, func(c *virtualCluster) {
+		r := calling("a")
+		c.passOn(c.reserve(r))
+		c.wantReserve(0, r, onced.CodePending)
+		start := time.Now()
+		r.Wait = time.Minute
+		if got := c.reserve(r); got.Attempt != 2 || time.Since(start) > 10*time.Second {
+			c.t.Errorf("got attempt %d after %v", got.Attempt, time.Since(start))
 		}
 	})
 }

@@ -77,12 +77,12 @@ var orderRow = func() fsm.Row {
 	return row
 }()
 
-// namedRow also has the fields of feature level 10.
+// namedRow also has the fields of feature levels 10 and 11.
 var namedRow = func() fsm.Row {
 	row, e := orderRow, *orderRow.Extra
 	e.Named = &fsm.Named{
 		Name: "n", Account: "a", Caller: "c", Input: "[]", Since: 1, DueAt: 2, Errors: 3, Crashes: 4, Resumed: true, Offered: true, Wanted: true,
-		Stopped: onced.StoppedByCode, Payment: "p", Replaced: true, Canceled: fsm.OutcomeCanceledByAge,
+		Stopped: onced.StoppedByCode, Payment: "p", Replaced: true, Canceled: fsm.OutcomeCanceledByAge, PassedAt: 5,
 	}
 	row.Extra = &e
 	return row

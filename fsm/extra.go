@@ -181,20 +181,27 @@ func (d *decoder) extra() *Extra {
 }
 
 func (n *Named) append(b []byte) []byte {
-	b = appendInts(append(b, bits(n.Resumed, n.Wanted, n.Replaced, n.Offered), byte(n.Canceled)), n.Since, n.DueAt, n.Errors, n.Crashes)
+	b = appendInts(append(b, bits(n.Resumed, n.Wanted, n.Replaced, n.Offered, n.PassedAt != 0), byte(n.Canceled)), n.Since, n.DueAt, n.Errors, n.Crashes)
 	for _, text := range [...]string{n.Name, n.Account, n.Caller, n.Input, string(n.Stopped), n.Payment} {
 		b = appendBytes(b, text)
+	}
+	if n.PassedAt != 0 {
+		b = appendInts(b, n.PassedAt)
 	}
 	return b
 }
 
 func (d *decoder) named() *Named {
 	set := d.byte()
-	return &Named{
+	n := &Named{
 		Resumed: set&1 != 0, Wanted: set&2 != 0, Replaced: set&4 != 0, Offered: set&8 != 0, Canceled: Outcome(d.byte()),
 		Since: d.varint(), DueAt: d.varint(), Errors: d.varint(), Crashes: d.varint(),
 		Name: d.text(), Account: d.text(), Caller: d.text(), Input: d.text(), Stopped: onced.StopReason(d.text()), Payment: d.text(),
 	}
+	if set&16 != 0 {
+		n.PassedAt = d.varint()
+	}
+	return n
 }
 
 // bits returns a byte whose lowest bit is the first argument.

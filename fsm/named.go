@@ -34,6 +34,8 @@ type Named struct {
 	Wanted  bool             // someone has waited for it since its current attempt began
 	Stopped onced.StopReason // only the reasons that do not follow from other fields
 
+	PassedAt int64 // since when every holder has reported that it cannot continue, or 0; see passon.go
+
 	Payment  string  // the name of the latest step that has begun as the payment, even if it was canceled
 	Replaced bool    // another key has tried to pay the order
 	Canceled Outcome // why no payment starts anymore, or 0
@@ -89,6 +91,8 @@ func (m Meta) stopReason(r *Row) onced.StopReason {
 		return onced.StoppedByGap
 	case n.Stopped != "":
 		return n.Stopped
+	case r.isPassedOn() && m.Clock >= n.PassedAt+passTime:
+		return onced.StoppedByCode
 	case r.Crashes(m.Clock) >= maxCrashes:
 		return onced.StoppedByCrashes
 	case m.Clock >= n.Since+maxNamedAge:
@@ -165,6 +169,10 @@ func (x executor) resume(r *request) (*Row, Outcome, error) {
 	if n.Stopped = x.Meta().stopReason(row); n.Stopped != "" {
 		return &next, OutcomeUnknown, nil
 	}
+	if r.Operation.Resume == 0 && row.isPassedOn() && x.now < row.resumeAt()+headStart {
+		x.noteWaiter(r.id, row)
+		return row, OutcomeInProgress, nil
+	}
 	n.Crashes, n.DueAt, n.Resumed, n.Wanted = row.Crashes(x.now), 0, true, false
 	if n.Offered = r.Operation.Resume != 0; !n.Offered { // The retries of a caller must not make the pauses longer.
 		n.Errors = 0
@@ -177,8 +185,13 @@ func (x executor) resume(r *request) (*Row, Outcome, error) {
 // planResume decides how a new row goes on, whose holder has just reported the end of its attempt.
 func (x reader) planResume(id onced.ID, op *Row, stop bool) error {
 	n := op.editNamed()
-	n.DueAt, n.Errors = x.now+growingPause(n.Errors), n.Errors+1
-	if stop {
+	passes := stop && x.Meta().FeatureLevel() >= passLevel
+	if passes {
+		n.passOn(x.now)
+	} else {
+		n.DueAt, n.Errors, n.PassedAt = x.now+growingPause(n.Errors), n.Errors+1, 0
+	}
+	if stop && (!passes || x.now >= n.PassedAt+passTime) {
 		n.Stopped = onced.StoppedByCode
 		return nil
 	}
@@ -240,7 +253,7 @@ func (x executor) wakeAfterStep(id onced.ID, old, row *Row) error {
 	if op.named() != nil && op.named().Stopped == onced.StoppedByStep {
 		next := *op
 		n := next.editNamed()
-		n.Stopped, n.DueAt, n.Errors = "", x.now, 0
+		n.Stopped, n.DueAt, n.Errors, n.PassedAt = "", x.now, 0, 0
 		x.PutRow(opID, op, &next)
 	}
 	return err
@@ -257,6 +270,6 @@ func (x executor) resumeForOperator(d *command.Decision, id onced.ID, row *Row) 
 	next := *row
 	next.ReportedUnknownAt, next.UnknownReason = row.unknownSince(), unknownReason(row) // Its last holder starts no further step.
 	n := next.editNamed()
-	n.Since, n.DueAt, n.Errors, n.Crashes, n.Stopped, next.Extra.Asked = x.now, x.now, 0, 0, "", Asked{}
+	n.Since, n.DueAt, n.Errors, n.Crashes, n.PassedAt, n.Stopped, next.Extra.Asked = x.now, x.now, 0, 0, 0, "", Asked{}
 	return &next, OutcomeDone, x.decide(d, id, row, &next)
 }

@@ -33,7 +33,7 @@ func (x executor) resolve(c *command.Resolve, d *command.Decision) (*Row, Outcom
 	case row.Settled() && row.hasResponse(c.Response):
 		return row, OutcomeDone, nil
 	case row.Settled():
-		return row, OutcomeAlreadyCompleted, nil
+		return x.supplyResult(d, id, row, c.Response)
 	case row.StateAt(x.now) == onced.StateInProgress && !c.Force:
 		return row, OutcomeInProgress, nil
 	case c.Response == nil && row.hasSteps():

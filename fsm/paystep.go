@@ -65,7 +65,7 @@ func (r *Row) isCanceled() bool { return r.named() != nil && r.named().Canceled 
 // noteStep records the outcome of a step's reserve in its named operation.
 func (n *Named) noteStep(c *command.Reserve, outcome Outcome, isNew bool) {
 	if isNew {
-		n.Errors, n.Crashes = 0, 0
+		n.Errors, n.Crashes, n.PassedAt = 0, 0, 0
 	}
 	if cancelReasons[outcome] != "" {
 		n.Canceled = outcome

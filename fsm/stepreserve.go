@@ -75,22 +75,6 @@ func checkParent(r *request) Outcome {
 	return proceed
 }
 
-// reopenWithoutResult lets a later attempt repeat a completed step with the policy Retry, if its result was too large to keep.
-func (x executor) reopenWithoutResult(r *request) error {
-	row := r.row
-	if r.isUnused() || !r.Retry || row.extra().OperationAttempt == r.parent.row.attemptNumber() ||
-		row.Phase != PhaseCompleted || row.IsErased() || x.Meta().FeatureLevel() < NamedLevel {
-		return nil
-	}
-	if response, err := DecodeResponse(row.Response); err != nil || !response.BodyOmitted {
-		return err
-	}
-	next := *row
-	next.Phase, next.Retry, next.Imported, next.Response, next.CompletedAt = PhaseRunning, true, false, nil, 0
-	next.LeaseUntil, next.ReportedUnknownAt, next.UnknownReason = row.CompletedAt, row.CompletedAt, "its result was not kept"
-	return x.replace(r, &next)
-}
-
 // checkOtherSteps keeps a step from starting while another one is unknown. steps is as for unsettledStep.
 func (x reader) checkOtherSteps(r *request, steps []StepName) (*Row, Outcome, error) {
 	if wouldStart := r.isUnused() || r.row.Retry && r.row.LeaseExpired(x.now); !wouldStart {

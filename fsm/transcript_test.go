@@ -108,7 +108,11 @@ func (s *session) run(t *testing.T, words []string) string {
 		c.Decision = nil
 	}
 	s.index++
-	results, err := fsm.Apply(s.table, s.index, &command.Entry{Version: fsm.Version, StampMs: now, Commands: []*command.Command{c}})
+	level := uint32(fsm.Version)
+	if args.has("level") {
+		level = uint32(args.number("level"))
+	}
+	results, err := fsm.Apply(s.table, s.index, &command.Entry{Version: level, StampMs: now, Commands: []*command.Command{c}})
 	if err != nil {
 		return "FATAL " + err.Error()
 	}
@@ -217,6 +221,9 @@ func (a arguments) command(name string, id onced.ID) *command.Command {
 		return fsm.ForgetCommand(onced.ForgetRequest{ID: id, Force: force, Who: who, Reason: reason}, token)
 	case "allow":
 		return fsm.AllowCommand(onced.AllowRequest{ID: id, Token: token, Who: who, Reason: reason})
+	case "erase":
+		records := []*command.ID{{Tenant: id.Tenant, Scope: id.Scope, Key: []byte(id.Key)}}
+		return &command.Command{Kind: &command.Command_Erase{Erase: &command.Erase{Records: records}}}
 	case "expire":
 		return &command.Command{Kind: &command.Command_Expire{Expire: &command.Expire{Limit: 100}}}
 	case "tick":

@@ -1489,7 +1489,7 @@ components:
         response: {$ref: '#/components/schemas/Response', description: The response that duplicates get.}
         outcome: {const: unknown, description: '`unknown` reports that the operation may have happened.'}
         reason: {type: string, description: Why the outcome is unknown. At most 1 KiB.}
-        stop: {type: boolean, description: 'With an unknown outcome, makes a named operation wait for a person (§3.20).'}
+        stop: {type: boolean, description: 'With an unknown outcome, passes a named operation on (§3.20).'}
         retention: {$ref: '#/components/schemas/Duration', description: Replaces the retention of the record.}
     Release:
       description: Send either `token` or `owner`.
@@ -1901,12 +1901,12 @@ components:
         failed_reload: {type: string, description: 'The name of a gateway whose last reload has failed, in up to 256 bytes. Requires the role `gateway` or `operator`.'}
         warnings: {type: array, maxItems: 100, items: {$ref: '#/components/schemas/Warning'}, description: 'The warnings of a middleware, which repeats them while they apply. A node remembers up to 50 warnings.'}
     Warning:
-      description: A mistake that a middleware has found in its setup.
+      description: A mistake in a service.
       type: object
       required: [kind, subject]
       properties:
-        kind: {type: string, description: '`pattern` if a guard''s pattern matches no route, `transaction` if `once` ran inside one, or `hook` if the errors of a framework are not visible.'}
-        subject: {type: string, description: 'The pattern, the function, or the framework, in 1 to 256 bytes.'}
+        kind: {type: string, description: '`pattern` if a guard''s pattern matches no route, `transaction` if `once` ran inside one, `hook` if the errors of a framework are not visible, or `result` if a step''s result was omitted in the last 24 hours.'}
+        subject: {type: string, description: 'The pattern, function, framework, or step, in 1 to 256 bytes.'}
     ObservedCount:
       description: The requests with one result on a route that only observes.
       type: object

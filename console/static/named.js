@@ -11,7 +11,7 @@ import {keyPath, post} from './api.js';
  */
 const stops = {
   step: ['a step may have happened, and no lookup can settle it', 'find out whether the step happened, and settle it'],
-  code: ['its function cannot continue from the steps that have begun', 'deploy a function that can continue, and resume it'],
+  code: ['its function cannot continue from the steps that have begun', 'deploy a function that can continue, and resume it; if the result of a step was not kept, supply it with onced keys resolve --step'],
   no_process: ['no process with its name has taken it for a minute', 'start a process that registers its name, with the same scope and a token of the same tenant'],
   crashes: ['its process has ended five times while running it', 'fix what ends the process, and resume it'],
   age: ['it has not ended within a day', 'fix the error in the log of its service, and resume it'],

@@ -31,7 +31,7 @@ func Advice(stopped onced.StopReason) string {
 // Remedies says what an operator should do about each stop, as a clause.
 var Remedies = map[onced.StopReason]string{
 	onced.StoppedByStep:    "find out whether the step happened, and settle it",
-	onced.StoppedByCode:    "deploy a function that can continue, and resume it",
+	onced.StoppedByCode:    "deploy a function that can continue, and resume it; if the result of a step was not kept, supply it with onced keys resolve --step",
 	onced.StoppedUnclaimed: "start a process that registers its name, with the same scope and a token of the same tenant",
 	onced.StoppedByCrashes: "fix what ends the process, and resume it",
 	onced.StoppedByAge:     "fix the error in the log of its service, and resume it",

@@ -45,14 +45,14 @@ func (k *Calls) Reserve(ctx context.Context, r onced.ReserveRequest) (onced.Rese
 }
 
 // awaited returns the record that a reserve with this result can wait for, or nil. The refusal of a guard does not name the
-// other record, so the reserve is repeated regularly in case its lease ends.
+// other record, so the reserve is repeated regularly in case its lease ends. So is that of an operation that was passed on.
 func (k *Calls) awaited(r onced.ReserveRequest, err error) *onced.Record {
 	switch code := onced.CodeOf(err); {
 	case code == onced.CodeRequestInProgress && (r.Pays == nil || onced.AsProblem(err).Record != nil):
 		return cmp.Or(onced.AsProblem(err).Record, &onced.Record{})
-	case code == onced.CodePending && onced.AsProblem(err).Advice() == onced.RetrySameKey:
+	case code == onced.CodePending && onced.AsProblem(err).Record.State == onced.StateInProgress:
 		return onced.AsProblem(err).Record
-	case (code.IsGuard() || awaitsOrder(r, code)) && onced.AsProblem(err).Advice() == onced.RetrySameKey:
+	case (code == onced.CodePending || code.IsGuard() || awaitsOrder(r, code)) && onced.AsProblem(err).Advice() == onced.RetrySameKey:
 		return &onced.Record{LeaseExpiresAt: onced.Instant(k.table.Meta().Clock).Add(retryAfter)}
 	}
 	return nil

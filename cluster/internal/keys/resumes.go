@@ -3,6 +3,7 @@ package keys
 import (
 	"cmp"
 	"context"
+	"math/rand/v2"
 	"slices"
 	"sync"
 	"time"
@@ -41,6 +42,8 @@ type resumeQueue struct {
 
 	suspect     store.ListRow // the one that is next
 	suspectRuns bool
+
+	passing bool // an operation was passed on in the last minute
 }
 
 // take removes the operations that the caller of r should resume now. It also returns when it should call again.
@@ -60,6 +63,8 @@ func (d *dueResumes) take(table *store.Table, r onced.QuestionsRequest) (taken [
 	taken, kept, more := takeRows(q.rows, r, min(cmp.Or(r.Limit, defaultQuestions), offersPerPeriod-q.offers))
 	q.rows, q.offers = kept, q.offers+len(taken)
 	switch {
+	case !more && q.passing: // Polls are anonymous. At a fixed interval, the same process would always be the first.
+		after = time.Millisecond + rand.N(pollInterval).Truncate(time.Millisecond)
 	case !more:
 		after = pollInterval
 	case q.offers == offersPerPeriod:
@@ -94,6 +99,7 @@ func (d *dueResumes) scan(table *store.Table) error {
 func (q *resumeQueue) add(row store.ListRow, meta fsm.Meta) {
 	r := row.Row
 	isSuspect := r.Crashes(meta.Clock) >= suspectCrashes
+	q.passing = q.passing || r.Extra.Named.PassedAt != 0 && meta.Clock < r.LeaseUntil+time.Minute.Milliseconds()
 	if !meta.LookupDue(r) {
 		q.suspectRuns = q.suspectRuns || isSuspect && meta.Clock < max(r.LeaseUntil, r.Extra.Asked.Until)
 		return
@@ -116,13 +122,17 @@ func (q *resumeQueue) keepMostUrgent() {
 	q.rows = q.rows[:min(len(q.rows), maxDueLookups)]
 }
 
-// byUrgency puts the operations first that a caller has waited for, and then those that have waited longest.
+// byUrgency puts the operations first that a caller has waited for, and those last that may fit no process. Among equals, the
+// one that has waited longest is first.
 func byUrgency(a, b store.ListRow) int {
-	switch wanted := a.Row.Extra.Named.Wanted; {
-	case wanted == b.Row.Extra.Named.Wanted:
-		return cmp.Compare(a.Row.LeaseUntil, b.Row.LeaseUntil)
-	case wanted:
-		return -1
+	rank := func(n *fsm.Named) int {
+		switch {
+		case n.Wanted:
+			return 0
+		case n.PassedAt == 0:
+			return 1
+		}
+		return 2
 	}
-	return 1
+	return cmp.Or(rank(a.Row.Extra.Named)-rank(b.Row.Extra.Named), cmp.Compare(a.Row.LeaseUntil, b.Row.LeaseUntil))
 }
