@@ -140,7 +140,7 @@ func TestNamedOperationFailsClosedBeforeItsLevel(t *testing.T) {
 
 // passOn reports that the holder of an operation cannot continue.
 func (c *virtualCluster) passOn(r onced.Record) {
-	_, err := c.nodes[0].Complete(c.t.Context(), onced.CompleteRequest{ID: r.ID, Token: r.Token, Reason: "skipped", Stop: true})
+	_, err := c.nodes[0].Complete(c.t.Context(), onced.CompleteRequest{ID: r.ID, Token: r.Token, Unknown: true, Stop: true})
 	c.must(err)
 }
 

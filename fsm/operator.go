@@ -30,7 +30,7 @@ func (x executor) resolve(c *command.Resolve, d *command.Decision) (*Row, Outcom
 		return row, outcome, err
 	case c.Resume && !row.Settled():
 		return x.resumeForOperator(d, id, row)
-	case row.Settled() && row.hasResponse(c.Response):
+	case row.Settled() && row.hasResponse(c.Response) && !x.hasErasedResult(row):
 		return row, OutcomeDone, nil
 	case row.Settled():
 		return x.supplyResult(d, id, row, c.Response)

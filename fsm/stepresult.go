@@ -16,6 +16,12 @@ func (r *Row) lacksResult() (bool, error) {
 	return err == nil && response.BodyOmitted, err
 }
 
+// hasErasedResult reports whether a settled row is a step that had a result until an erasure. Any result seems to equal that
+// one, so an operator would be told that it is stored.
+func (x reader) hasErasedResult(r *Row) bool {
+	return r.extra().Step != nil && r.CompletedAt <= r.Extra.ErasedAt && x.Meta().FeatureLevel() >= passLevel
+}
+
 // reopenWithoutResult lets a later attempt repeat such a step if it has the policy Retry.
 func (x executor) reopenWithoutResult(r *request) error {
 	row := r.row
@@ -57,8 +63,8 @@ func (x executor) wakeAfterResult(id onced.ID) error {
 	}
 	next := *op
 	n := next.editNamed()
-	n.wake(x.now)
-	if n.PassedAt = 0; n.Stopped == onced.StoppedByCode {
+	n.DueAt, n.Errors, n.PassedAt = x.now, 0, 0
+	if n.Stopped == onced.StoppedByCode {
 		n.Stopped = ""
 	}
 	x.PutRow(id, op, &next)

@@ -39,6 +39,10 @@ func (k *Calls) Resolve(ctx context.Context, r onced.ResolveRequest) (onced.Reco
 		return onced.Record{}, err
 	case result.Outcome == fsm.OutcomeKeyNotFound && r.Response == nil && !r.Resume:
 		return onced.Record{ID: r.ID}, nil // the key was released, possibly by an earlier attempt of this call
+	case result.Outcome == fsm.OutcomeAlreadyCompleted && result.Row.IsErased():
+		p := fsm.ProblemOf(r.ID, result)
+		p.Detail += "; its result was erased"
+		return onced.Record{}, p
 	}
 	return fsm.RecordResult(r.ID, result)
 }
