@@ -1,5 +1,6 @@
 // Calls an operation that onced protects, such as a payment, from a browser or from Node.js 18 and later.
-// Copy this file into your project.
+//
+//   import { fetchOnce, finishOperation, operationKey } from 'onced/fetch-once'
 //
 //   const key = operationKey('checkout') // the same after a reload
 //   const response = await fetchOnce('/charge', { method: 'POST', key, body })

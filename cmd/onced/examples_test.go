@@ -92,20 +92,11 @@ func runExamples(t *testing.T, page string) {
 			t.Fatal(err)
 		}
 	}
-	for _, client := range []string{"node/onced.cjs", "python/onced.py"} {
-		if err := os.Symlink(filepath.Join("clients", client), filepath.Join(dir, filepath.Base(client))); err != nil {
-			t.Fatal(err)
-		}
-	}
+	installClients(t, dir)
 	goModule(t, dir)
 	files, _ := filepath.Glob(filepath.Join(dir, "examples/*/*.*"))
 	for _, file := range files {
 		if err := os.WriteFile(file, []byte(ports.Replace(readFile(t, file))), 0o600); err != nil {
-			t.Fatal(err)
-		}
-	}
-	if modules := os.Getenv("ONCED_NODE_MODULES"); modules != "" {
-		if err := os.Symlink(modules, filepath.Join(dir, "node_modules")); err != nil {
 			t.Fatal(err)
 		}
 	}

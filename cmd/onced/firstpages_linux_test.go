@@ -2,8 +2,6 @@ package main
 
 import (
 	"fmt"
-	"os"
-	"path/filepath"
 	"regexp"
 	"strings"
 	"testing"
@@ -66,11 +64,7 @@ func TestProductionChecklist(t *testing.T) {
 	want(fmt.Sprintf(pay, "click-1"), `"charge"`)
 	want(fmt.Sprintf(pay, "click-2"), "guard_already_done")
 
-	for _, name := range []string{"node/onced.cjs", "python/onced.py"} {
-		if err := os.WriteFile(filepath.Join(g.dir, filepath.Base(name)), []byte(readFile(t, root+"/clients/"+name)), 0o600); err != nil {
-			t.Fatal(err)
-		}
-	}
+	installClients(t, g.dir)
 	_, g.pages, _ = strings.Cut(readFile(t, root+"/docs/payments.md"), "\n## Jobs\n")
 	g.write(1, "/etc/onced/job.mjs", "const order = process.argv[2], runId = 'node-' + order, lookup = () => 'unpaid'\n"+
 		"const charge = order => console.log('charged', order) ?? {}\n"+g.blocks("js")[0])

@@ -16,7 +16,7 @@ import (
 // TestGraphQLAndMCP runs the servers of docs/graphql.md and docs/mcp.md, and calls them with Apollo Client and the MCP
 // SDKs. The scenarios are in test/recipes.mjs. Only the shop, which counts the charges, is not from the pages.
 func TestGraphQLAndMCP(t *testing.T) {
-	modules := testenv.NodeModules(t, "@apollo/client", "@apollo/server", "@modelcontextprotocol/sdk")
+	testenv.NodeModules(t, "@apollo/client", "@apollo/server", "@modelcontextprotocol/sdk")
 	testenv.Python(t, "uvicorn")
 	t.Parallel()
 	fileBlock := regexp.MustCompile("(?s)<!-- test: file (\\S+) -->\n```\\w+\n(.*?\n)```")
@@ -33,8 +33,7 @@ func TestGraphQLAndMCP(t *testing.T) {
 			for _, block := range fileBlock.FindAllStringSubmatch(section, -1) {
 				files[block[1]] = block[2]
 			}
-			for _, path := range []string{"test/recipes.mjs", "test/shop.mjs", "test/shop.py", "test/agent.py", "test/decorated.py",
-				root + "/clients/node/onced.cjs", root + "/clients/python/onced.py"} {
+			for _, path := range []string{"test/recipes.mjs", "test/shop.mjs", "test/shop.py", "test/agent.py", "test/decorated.py"} {
 				files[filepath.Base(path)] = readFile(t, path)
 			}
 			dir := t.TempDir()
@@ -43,9 +42,7 @@ func TestGraphQLAndMCP(t *testing.T) {
 					t.Fatal(err)
 				}
 			}
-			if err := os.Symlink(modules, filepath.Join(dir, "node_modules")); err != nil {
-				t.Fatal(err)
-			}
+			installClients(t, dir)
 
 			service := freeAddr(t)
 			_, port, _ := strings.Cut(service, ":")

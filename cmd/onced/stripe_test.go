@@ -16,7 +16,7 @@ import (
 // TestStripeRecipe runs the service of docs/recipes.md with Stripe's library against a mock. It changes only the addresses,
 // and the time limits of the processes that it interrupts. The scenarios are in test/stripe.mjs.
 func TestStripeRecipe(t *testing.T) {
-	modules := testenv.NodeModules(t, "express", "pg", "stripe")
+	testenv.NodeModules(t, "express", "pg", "stripe")
 	t.Parallel()
 	_, section, _ := strings.Cut(readFile(t, root+"/docs/recipes.md"), "\n## Charge cards with Stripe\n")
 	block := func(language string) string {
@@ -34,15 +34,12 @@ func TestStripeRecipe(t *testing.T) {
 		"schema.sql":      block("sql"),
 		"stripe.mjs":      readFile(t, "test/stripe.mjs"),
 		"stripe-mock.mjs": readFile(t, "test/stripe-mock.mjs"),
-		"onced.cjs":       readFile(t, root+"/clients/node/onced.cjs"),
 	} {
 		if err := os.WriteFile(filepath.Join(dir, name), []byte(text), 0o600); err != nil {
 			t.Fatal(err)
 		}
 	}
-	if err := os.Symlink(modules, filepath.Join(dir, "node_modules")); err != nil {
-		t.Fatal(err)
-	}
+	installClients(t, dir)
 
 	ctx, cancel := context.WithTimeout(t.Context(), 3*time.Minute)
 	defer cancel()

@@ -6,7 +6,7 @@ import { EventEmitter, once as event } from 'node:events'
 import { createServer } from 'node:http'
 import { after, test } from 'node:test'
 import { promisify } from 'node:util'
-import { Client as Cluster } from './onced.cjs'
+import { Client as Cluster } from 'onced'
 
 const { RECIPE, PORT, PROVIDER } = process.env
 const isGraphQL = RECIPE === 'graphql'

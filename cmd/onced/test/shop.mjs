@@ -1,5 +1,5 @@
 // Replaces shop.mjs of the recipes for GraphQL and MCP. The provider is in recipes.mjs.
-import { Client, NotExecuted } from './onced.cjs'
+import { Client, NotExecuted } from 'onced'
 
 export const users = new Map([['alice-token', 'alice'], ['bob-token', 'bob'], ['no-user-token', undefined]])
 
