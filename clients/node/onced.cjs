@@ -1011,6 +1011,171 @@ function declines({ status, headers = [] }) {
   return marks.length > 0 ? marks.length === 1 && marks[0][1] === 'declined' : declinesByStatus(status)
 }
 
+// ---- fetched.cjs ----------------------------------------------------------------------------------------------------
+//
+// A standard Response as the result of a function.
+//
+// The function has done its work when its Response is read. So a body that cannot be kept fails only those who read it.
+
+/** @typedef {{ status: number, headers: [string, string][], body_base64?: string, body_omitted?: string }} ResponseJSON */
+
+const maxKeptBody = 512 << 10 // In Base64, it fits into the default limit of a node.
+
+/** @type {WeakMap<Response, Pick<ResponseJSON, 'body_base64' | 'body_omitted'>>} */
+const keptBodies = new WeakMap()
+
+/**
+ * It avoids instanceof, because packages such as that of Hono replace the global class.
+ * @type {(value: any) => value is Response}
+ */
+const isResponse = value => value?.[Symbol.toStringTag] === 'Response'
+
+/** @type {(response: Response) => Promise<void>} reads the body for responseType */
+async function keepBody(response) {
+  if (keptBodies.has(response)) return
+  const read = async () => {
+    if (response.bodyUsed) return { body_omitted: 'the function had already read it' }
+    const chunks = []
+    let size = 0
+    for await (const chunk of response.body ?? []) {
+      size += chunk.length
+      if (size > maxKeptBody) return { body_omitted: `it exceeds ${maxKeptBody} bytes` }
+      chunks.push(chunk)
+    }
+    return { body_base64: Buffer.concat(chunks).toString('base64') }
+  }
+  keptBodies.set(response, await within(callTimeout, read().catch(() => {})) ?? { body_omitted: 'it broke off, or took too long' })
+}
+
+/** The entry of extraTypes. */
+const responseType = {
+  has: isResponse,
+
+  /** @type {(response: Response) => ResponseJSON} */
+  toJSON(response) {
+    const isDecoded = Boolean(response.url) // by fetch
+    const stale = ['connection', 'keep-alive', 'transfer-encoding', 'content-length', isDecoded && 'content-encoding']
+    const headers = [...response.headers].filter(([name]) => !stale.includes(name))
+    return { status: response.status, headers, ...keptBodies.get(response) ?? { body_omitted: 'the Response was inside another value' } }
+  },
+
+  /** @type {(json: ResponseJSON) => Response} */
+  from({ status, headers, body_base64: base64, body_omitted: reason }) {
+    if (status < 200 || status > 599) return Response.error() // The constructor refuses such a status.
+    if (base64 === '' || [204, 205, 304].includes(status)) return new Response(null, { status, headers })
+    if (base64) return new Response(Buffer.from(base64, 'base64'), { status, headers })
+    const error = new OncedError('response_not_kept', `the function is done, but the body of its Response was not kept, because ${reason}`)
+    return new Response(new ReadableStream({ start: stream => stream.error(error) }), { status, headers })
+  },
+}
+
+// ---- results.cjs ----------------------------------------------------------------------------------------------------
+//
+// The results of Client.once.
+//
+// The body is plain JSON, which every client can read. The header Onced-Types says which of its values stand for other
+// types. It is "js1:" and compressed JSON: a list of [distance, type, names], where distance counts the values since
+// the previous entry, in the order of the body, and names are the members of an object that are undefined. The header
+// is "none" if the result could not be encoded.
+
+const typesPrefix = 'js1:'
+const maxTypes = 128 << 10 // The cluster accepts 320 KiB of headers.
+
+/** @type {Record<string, { has(value: any): boolean, toJSON(value: any): unknown, from(json: any): unknown }>} */
+const extraTypes = {
+  undefined: { has: value => value === undefined, toJSON: () => null, from: () => undefined },
+  ...Object.fromEntries(['NaN', 'Infinity', '-Infinity', '-0'].map(name => {
+    const number = Number(name)
+    return [name, { has: value => Object.is(value, number), toJSON: () => number, from: () => number }]
+  })),
+  BigInt: { has: value => typeof value === 'bigint', toJSON: String, from: BigInt },
+  Date: { has: is.isDate, toJSON: date => date.toJSON(), from: text => new Date(text ?? NaN) },
+  Buffer: { has: Buffer.isBuffer, toJSON: bytes => bytes.toJSON(), from: ({ data }) => Buffer.from(data) },
+  Uint8Array: { has: is.isUint8Array, toJSON: Array.from, from: items => Uint8Array.from(items) },
+  Map: { has: is.isMap, toJSON: Array.from, from: entries => new Map(entries) },
+  Set: { has: is.isSet, toJSON: Array.from, from: items => new Set(items) },
+  Response: responseType,
+}
+
+/**
+ * Returns the name of a value's type in extraTypes, or undefined.
+ * @param {unknown} value
+ * @returns {string | undefined}
+ */
+function extraTypeOf(value) {
+  const isPlain = typeof value === 'string' || typeof value === 'number' && value !== 0 && Number.isFinite(value)
+  return isPlain ? undefined : Object.keys(extraTypes).find(name => extraTypes[name].has(value))
+}
+
+/**
+ * Returns the response that stores a result. If that is impossible, the response has no body.
+ * @param {unknown} result
+ * @returns {{ status: number, headers: Record<string, string>, body?: string, body_omitted?: boolean }}
+ */
+function responseOf(result) {
+  const headers = { 'content-type': 'application/json' }
+  const entries = []
+  let distance = 0
+  const note = (...entry) => {
+    entries.push([distance, ...entry])
+    distance = 0
+  }
+  function replace(name, json) { // json is the result of toJSON, if the value has this method.
+    const original = extraTypeOf(this[name]) ? this[name] : json
+    const type = extraTypeOf(original)
+    const isDropped = json === undefined || ['function', 'symbol'].includes(typeof json)
+    if (isDropped && !Array.isArray(this)) return undefined
+    if (type === 'Response') note(type, []) // With names, a client that lacks this type reads a plain object.
+    else if (type) note(type)
+    const value = type ? extraTypes[type].toJSON(original) : json
+    const isObject = typeof value === 'object' && value !== null && !Array.isArray(value)
+    const names = isObject ? Object.keys(value).filter(member => value[member] === undefined) : []
+    if (names.length > 0) note('Object', names)
+    distance++
+    return value
+  }
+  try {
+    const body = JSON.stringify(result, replace) ?? ''
+    if (entries.length === 0) return { status: 200, headers, body }
+    const list = Buffer.from(JSON.stringify(entries))
+    const types = typesPrefix + zlib.deflateRawSync(list).toString('base64')
+    if (types.length > maxTypes || list.length > maxDecoded) throw new RangeError('too many types')
+    return { status: 200, headers: { ...headers, 'onced-types': types }, body }
+  } catch {
+    return { status: 200, headers: { ...headers, 'onced-types': 'none' }, body_omitted: true }
+  }
+}
+
+/** @type {(response: { headers?: string[][] }) => boolean} */
+const isErased = ({ headers }) => Boolean(headers?.some(([name]) => name.toLowerCase() === 'onced-erased'))
+
+/**
+ * Returns the result that a response stores.
+ * @param {{ headers?: string[][], body?: string, body_base64?: string, body_omitted?: boolean }} response
+ * @returns {unknown}
+ */
+function resultOf(response) {
+  const types = response.headers?.find(([name]) => name.toLowerCase() === 'onced-types')?.[1]
+  if (response.body_omitted) {
+    const reason = isErased(response) ? 'was erased' : types === 'none' ? 'could not be encoded; check it for cycles' : 'was too large to keep'
+    throw new OncedError('response_not_kept', `the operation is done, but its result ${reason}`)
+  }
+  const text = bytesOf(response).toString()
+  const json = text ? JSON.parse(text) : undefined
+  if (!types?.startsWith(typesPrefix)) return json // The types of another language do not apply.
+  const list = Buffer.from(types.slice(typesPrefix.length), 'base64')
+  const entries = JSON.parse(zlib.inflateRawSync(list, { maxOutputLength: maxDecoded })).reverse()
+  let distance = 0
+  const restore = value => {
+    const [, type, names] = entries.at(-1)?.[0] === distance ? entries.pop() : []
+    distance = type ? 1 : distance + 1
+    for (const name of typeof value === 'object' ? Object.keys(value ?? {}) : []) value[name] = restore(value[name])
+    if (names?.length) return { ...value, ...Object.fromEntries(names.map(name => [name, undefined])) }
+    return type ? extraTypes[type].from(value) : value
+  }
+  return restore(json)
+}
+
 // ---- fingerprint.cjs ------------------------------------------------------------------------------------------------
 //
 // Fingerprints.
@@ -1192,169 +1357,6 @@ function encodeValue(read, depth, token = read()) {
   }
   if (token[0] === '"') return 's' + withLength(string())
   return { true: 't', false: 'f', null: 'z' }[token] ?? 'n' + withLength(token)
-}
-
-// ---- fetched.cjs ----------------------------------------------------------------------------------------------------
-//
-// A standard Response as the result of a function.
-//
-// The function has done its work when its Response is read. So a body that cannot be kept fails only those who read it.
-
-/** @typedef {{ status: number, headers: [string, string][], body_base64?: string, body_omitted?: string }} ResponseJSON */
-
-const maxKeptBody = 512 << 10 // In Base64, it fits into the default limit of a node.
-
-/** @type {WeakMap<Response, Pick<ResponseJSON, 'body_base64' | 'body_omitted'>>} */
-const keptBodies = new WeakMap()
-
-/**
- * It avoids instanceof, because packages such as that of Hono replace the global class.
- * @type {(value: any) => value is Response}
- */
-const isResponse = value => value?.[Symbol.toStringTag] === 'Response'
-
-/** @type {(response: Response) => Promise<void>} reads the body for responseType */
-async function keepBody(response) {
-  if (keptBodies.has(response)) return
-  const read = async () => {
-    if (response.bodyUsed) return { body_omitted: 'the function had already read it' }
-    const chunks = []
-    let size = 0
-    for await (const chunk of response.body ?? []) {
-      size += chunk.length
-      if (size > maxKeptBody) return { body_omitted: `it exceeds ${maxKeptBody} bytes` }
-      chunks.push(chunk)
-    }
-    return { body_base64: Buffer.concat(chunks).toString('base64') }
-  }
-  keptBodies.set(response, await within(callTimeout, read().catch(() => {})) ?? { body_omitted: 'it broke off, or took too long' })
-}
-
-/** The entry of extraTypes. */
-const responseType = {
-  has: isResponse,
-
-  /** @type {(response: Response) => ResponseJSON} */
-  toJSON(response) {
-    const isDecoded = Boolean(response.url) // by fetch
-    const stale = ['connection', 'keep-alive', 'transfer-encoding', 'content-length', isDecoded && 'content-encoding']
-    const headers = [...response.headers].filter(([name]) => !stale.includes(name))
-    return { status: response.status, headers, ...keptBodies.get(response) ?? { body_omitted: 'the Response was inside another value' } }
-  },
-
-  /** @type {(json: ResponseJSON) => Response} */
-  from({ status, headers, body_base64: base64, body_omitted: reason }) {
-    if (status < 200 || status > 599) return Response.error() // The constructor refuses such a status.
-    if (base64 === '' || [204, 205, 304].includes(status)) return new Response(null, { status, headers })
-    if (base64) return new Response(Buffer.from(base64, 'base64'), { status, headers })
-    const error = new OncedError('response_not_kept', `the function is done, but the body of its Response was not kept, because ${reason}`)
-    return new Response(new ReadableStream({ start: stream => stream.error(error) }), { status, headers })
-  },
-}
-
-// ---- results.cjs ----------------------------------------------------------------------------------------------------
-//
-// The results of Client.once.
-//
-// The body is plain JSON, which every client can read. The header Onced-Types says which of its values stand for other
-// types. It is "js1:" and compressed JSON: a list of [distance, type, names], where distance counts the values since
-// the previous entry, in the order of the body, and names are the members of an object that are undefined. The header
-// is "none" if the result could not be encoded.
-
-const typesPrefix = 'js1:'
-const maxTypes = 128 << 10 // The cluster accepts 320 KiB of headers.
-
-/** @type {Record<string, { has(value: any): boolean, toJSON(value: any): unknown, from(json: any): unknown }>} */
-const extraTypes = {
-  undefined: { has: value => value === undefined, toJSON: () => null, from: () => undefined },
-  ...Object.fromEntries(['NaN', 'Infinity', '-Infinity', '-0'].map(name => {
-    const number = Number(name)
-    return [name, { has: value => Object.is(value, number), toJSON: () => number, from: () => number }]
-  })),
-  BigInt: { has: value => typeof value === 'bigint', toJSON: String, from: BigInt },
-  Date: { has: is.isDate, toJSON: date => date.toJSON(), from: text => new Date(text ?? NaN) },
-  Buffer: { has: Buffer.isBuffer, toJSON: bytes => bytes.toJSON(), from: ({ data }) => Buffer.from(data) },
-  Uint8Array: { has: is.isUint8Array, toJSON: Array.from, from: items => Uint8Array.from(items) },
-  Map: { has: is.isMap, toJSON: Array.from, from: entries => new Map(entries) },
-  Set: { has: is.isSet, toJSON: Array.from, from: items => new Set(items) },
-  Response: responseType,
-}
-
-/**
- * Returns the name of a value's type in extraTypes, or undefined.
- * @param {unknown} value
- * @returns {string | undefined}
- */
-function extraTypeOf(value) {
-  const isPlain = typeof value === 'string' || typeof value === 'number' && value !== 0 && Number.isFinite(value)
-  return isPlain ? undefined : Object.keys(extraTypes).find(name => extraTypes[name].has(value))
-}
-
-/**
- * Returns the response that stores a result. If that is impossible, the response has no body.
- * @param {unknown} result
- * @returns {{ status: number, headers: Record<string, string>, body?: string, body_omitted?: boolean }}
- */
-function responseOf(result) {
-  const headers = { 'content-type': 'application/json' }
-  const entries = []
-  let distance = 0
-  const note = (...entry) => {
-    entries.push([distance, ...entry])
-    distance = 0
-  }
-  function replace(name, json) { // json is the result of toJSON, if the value has this method.
-    const original = extraTypeOf(this[name]) ? this[name] : json
-    const type = extraTypeOf(original)
-    const isDropped = json === undefined || ['function', 'symbol'].includes(typeof json)
-    if (isDropped && !Array.isArray(this)) return undefined
-    if (type === 'Response') note(type, []) // With names, a client that lacks this type reads a plain object.
-    else if (type) note(type)
-    const value = type ? extraTypes[type].toJSON(original) : json
-    const isObject = typeof value === 'object' && value !== null && !Array.isArray(value)
-    const names = isObject ? Object.keys(value).filter(member => value[member] === undefined) : []
-    if (names.length > 0) note('Object', names)
-    distance++
-    return value
-  }
-  try {
-    const body = JSON.stringify(result, replace) ?? ''
-    if (entries.length === 0) return { status: 200, headers, body }
-    const list = Buffer.from(JSON.stringify(entries))
-    const types = typesPrefix + zlib.deflateRawSync(list).toString('base64')
-    if (types.length > maxTypes || list.length > maxDecoded) throw new RangeError('too many types')
-    return { status: 200, headers: { ...headers, 'onced-types': types }, body }
-  } catch {
-    return { status: 200, headers: { ...headers, 'onced-types': 'none' }, body_omitted: true }
-  }
-}
-
-/**
- * Returns the result that a response stores.
- * @param {{ headers?: string[][], body?: string, body_base64?: string, body_omitted?: boolean }} response
- * @returns {unknown}
- */
-function resultOf(response) {
-  const types = response.headers?.find(([name]) => name.toLowerCase() === 'onced-types')?.[1]
-  if (response.body_omitted) {
-    const isErased = response.headers?.some(([name]) => name.toLowerCase() === 'onced-erased')
-    const reason = isErased ? 'was erased' : types === 'none' ? 'could not be encoded; check it for cycles' : 'was too large to keep'
-    throw new OncedError('response_not_kept', `the operation is done, but its result ${reason}`)
-  }
-  const text = bytesOf(response).toString()
-  const json = text ? JSON.parse(text) : undefined
-  if (!types?.startsWith(typesPrefix)) return json // The types of another language do not apply.
-  const list = Buffer.from(types.slice(typesPrefix.length), 'base64')
-  const entries = JSON.parse(zlib.inflateRawSync(list, { maxOutputLength: maxDecoded })).reverse()
-  let distance = 0
-  const restore = value => {
-    const [, type, names] = entries.at(-1)?.[0] === distance ? entries.pop() : []
-    distance = type ? 1 : distance + 1
-    for (const name of typeof value === 'object' ? Object.keys(value ?? {}) : []) value[name] = restore(value[name])
-    if (names?.length) return { ...value, ...Object.fromEntries(names.map(name => [name, undefined])) }
-    return type ? extraTypes[type].from(value) : value
-  }
-  return restore(json)
 }
 
 // ---- tags.cjs -------------------------------------------------------------------------------------------------------
@@ -1925,6 +1927,18 @@ class Operation {
     return Boolean(this.settings.lookup || this.settings.steps || this.id.payment)
   }
 
+  /** @type {(result?: { refusal?: any }) => boolean} reports whether a retry can find out more, given the result of record */
+  canChange(result) {
+    const { code, retry } = result?.refusal ?? {}
+    if (code === 'outcome_unknown' && retry === 'stop') return false
+    return !result || this.canRecover || this.settings.onLapse === 'retry' || retry === 'same_key'
+  }
+
+  /** @type {(response: import('./types.cjs').StoredResponse) => unknown} returns the result that another attempt has stored */
+  replay(response) {
+    return resultOf(response)
+  }
+
   /** @type {(error: unknown) => string} returns what the record says about an error of the function */
   reasonOf(error) {
     return String(error).slice(0, 200)
@@ -2162,7 +2176,7 @@ async function encodeResult(value, { client, settings: { declined, log = client.
  */
 async function perform(operation, fn) {
   const stored = await operation.reserve()
-  if (stored) return resultOf(stored.response)
+  if (stored) return operation.replay(stored.response)
   const { timeout, steps, onLapse } = operation.settings
   const timer = timeout && setTimeout(() => operation.expire(), timeout)
   let value
@@ -2183,8 +2197,8 @@ async function perform(operation, fn) {
   const response = await encodeResult(value, operation)
   const result = await within(callTimeout, operation.record({ outcome: 'executed', response }))
   if (stop) throw stop.error
-  if (result?.other) return resultOf(result.other.response)
-  if (!result?.recorded) throw outcomeUnknown(!result || operation.canRecover)
+  if (result?.other) return operation.replay(result.other.response)
+  if (!result?.recorded) throw outcomeUnknown(operation.canChange(result))
   return asStored(value, response)
 }
 
@@ -2507,7 +2521,7 @@ class Lookup {
    */
   async settle(client, question, background) {
     const place = { scope: question.scope, account: question.account }
-    let answer = await this.#ask(question, background)
+    let { answer } = await this.ask(question, background)
     while (!background?.aborted) {
       try {
         return void await client.answer(question, answer, place, background)
@@ -2522,11 +2536,12 @@ class Lookup {
   }
 
   /**
-   * @param {Question} question
+   * Runs the function. Returns the answer for the node, and the value that its response stands for.
+   * @param {Omit<Question, 'scope' | 'token'>} question
    * @param {AbortSignal} [background]
-   * @returns {Promise<Answer>}
+   * @returns {Promise<{ answer: Answer, found?: unknown }>}
    */
-  async #ask({ key, account, request, attempt, within: limit }, background) {
+  async ask({ key, account, request, attempt, within: limit }, background) {
     const controller = new AbortController()
     const { signal } = controller
     const abort = () => controller.abort(new Error(`no result within ${limit}`))
@@ -2536,16 +2551,16 @@ class Lookup {
     background?.addEventListener('abort', abort)
     try {
       const found = await Promise.race([aborted, this.find({ key, account, request, attempt, signal })])
-      if (found === null) return { outcome: 'not_executed' }
+      if (found === null) return { answer: { outcome: 'not_executed' } }
       const flaw = flawOfFinding(found)
       if (flaw) throw new TypeError(`it returned ${flaw}; return what it found, or null if the operation has not happened`)
       const response = this.encode(found, Boolean(background))
       const mark = await Promise.race([aborted, markOfResult(this.declined, found, this.log)])
-      return { outcome: 'executed', response: withMark(response, mark) }
+      return { answer: { outcome: 'executed', response: withMark(response, mark) }, found }
     } catch (error) {
-      if (error instanceof NotExecuted) return { outcome: 'not_executed' }
+      if (error instanceof NotExecuted) return { answer: { outcome: 'not_executed' } }
       if (!background?.aborted) this.log.error(`onced: the lookup of the key ${JSON.stringify(key)} failed:`, error)
-      return { outcome: 'unknown', reason: signal.aborted ? 'the lookup took too long' : 'the lookup failed' }
+      return { answer: { outcome: 'unknown', reason: signal.aborted ? 'the lookup took too long' : 'the lookup failed' } }
     } finally {
       clearTimeout(timer)
       background?.removeEventListener('abort', abort)
@@ -2613,7 +2628,7 @@ function foundResponse(found, settings, mayHaveLabels) {
 // If a step may have happened, or onced cannot run it, the operation is stopped. The handler can catch the error, but
 // its response is discarded, because it would become the final result of an operation that is not finished.
 
-/** @import { Backend, Ending, Identity, Refusal, Settings } from './types.cjs' */
+/** @import { Backend, Ending, Identity, Log, Refusal, Settings } from './types.cjs' */
 
 /**
  * @typedef {object} Stop why an operation is stopped
@@ -2622,11 +2637,14 @@ function foundResponse(found, settings, mayHaveLabels) {
  * @property {unknown} error for the caller of once
  * @property {Error} problem for an HTTP client
  * @property {number} [token] of the step's attempt, if its outcome is unknown
- * @property {boolean} [isPermanent] Every later attempt would stop here, too.
+ * @property {boolean} [isPermanent] Every later attempt with this code would stop here, too.
  */
 
 const stepScope = 'onced:step'
 const stepOptions = { lookup: undefined, onLapse: 'hold', timeout: undefined, declined: undefined, pays: false }
+
+/** @type {WeakMap<Log, Set<string>>} the names of the steps whose lost result has been logged */
+const loggedLosses = new WeakMap()
 
 /**
  * Returns the key of a step. It has the form of a random UUID, which providers accept as an idempotency key.
@@ -2659,6 +2677,7 @@ class Step extends Operation {
       lookup: lookup && new Lookup(lookup, { log, byAccount: true, declined }),
     }, { key: stepKey(seed, name), account: id.account, fingerprint: '', tag: '', payment: pays ? stepPayment : undefined })
     this.fields = { step: { name, key: id.key, scope: settings.scope, token } }
+    this.name = name
     this.operation = operation
     this.reasonOf = operation.reasonOf
   }
@@ -2667,6 +2686,31 @@ class Step extends Operation {
   async abandon(cause) {
     await this.operation.beforeRelease(this)
     return super.abandon(cause)
+  }
+
+  /** @type {Operation['replay']} asks the lookup for a result that was not kept */
+  async replay(response) {
+    const { id: { key, account }, settings: { lookup, timeout } } = this
+    if (!response.body_omitted || isErased(response) || !lookup) return super.replay(response)
+    const { attempt, request } = await this.client.get(key, this.options)
+    const limit = Math.min(Math.max(Number(timeout), 1000), 10_000) // as in the questions of a node
+    const { answer, found } = await lookup.ask({ key, account, request, attempt, within: `${limit}ms` })
+    if (answer.response) return asStored(found, answer.response)
+    throw new OncedError('response_not_kept', answer.reason ?? 'the lookup found nothing', { retry: 'same_key' })
+  }
+
+  /** @param {Ending} ending */
+  async record(ending) {
+    const cause = ending.response?.body_omitted ? 'cannot be encoded as JSON' : 'is too large'
+    const result = await super.record(ending) // It omits a body that the node refuses.
+    const { onLapse, lookup, log = this.client.log } = this.settings
+    if (ending.response?.body_omitted && onLapse !== 'retry' && !loggedLosses.get(log)?.has(this.name)) {
+      if (!loggedLosses.has(log)) loggedLosses.set(log, new Set())
+      addBounded(loggedLosses.get(log), this.name)
+      log.warn(`onced: the result of the step ${JSON.stringify(this.name)} was not kept, because it ${cause}, so a later attempt ` +
+        `needs ${lookup ? "the step's lookup" : 'an operator'} to continue; return only the plain data that you need, such as an ID`)
+    }
+    return result
   }
 
   /** The operation announces its unknown step. */
@@ -2815,7 +2859,9 @@ class SteppedOperation extends Operation {
           if (error instanceof NotExecuted) await this.beforeRelease(step)
           const isUnknown = !(error instanceof NotExecuted) && step.settings.onLapse === 'hold'
           if (!isUnknown) throw error
-          throw this.#stop(name, 'has failed, and may have happened', afterPossibleEffect(error, Boolean(step.settings.lookup)), { token })
+          const canChange = Boolean(step.settings.lookup)
+          throw this.#stop(name, 'has failed, and may have happened', afterPossibleEffect(error, canChange),
+            { token, problem: outcomeUnknown(canChange) })
         }
       })
       this.#hasStarted = true
@@ -2843,8 +2889,10 @@ class SteppedOperation extends Operation {
     name = record?.step?.name ?? name // Another step can be the obstacle.
     const isRunning = code === 'request_in_progress'
     const isUnknown = code === 'outcome_unknown' && refusal.fromNode
-    const what = isRunning ? 'is still running' : isUnknown ? 'may have happened' : `could not finish (${code})`
-    const isPermanent = code === 'invalid_request' && refusal.retry === 'stop' || code === 'response_not_kept'
+    const what = isRunning ? 'is still running' : isUnknown ? 'may have happened'
+      : code !== 'response_not_kept' ? `could not finish (${code})`
+        : `is done, but its result was not kept${refusal.retry === 'stop' ? '' : `, and ${refusal.detail}`}`
+    const isPermanent = ['invalid_request', 'response_not_kept'].includes(code) && refusal.retry === 'stop'
     const isFinal = isUnknown && refusal.retry === 'stop' || isPermanent
     const advice = isFinal ? { retry: 'stop' } : { retry: 'same_key', retry_after: retryAfter }
     const error = new OncedError(isRunning ? code : 'outcome_unknown', `the step "${name}" ${what}`, advice)
@@ -3144,8 +3192,8 @@ class Attempt extends SteppedOperation {
   }
 
   /** @type {(failure: Failure) => Error} */
-  #pending({ reason, stop, cause = new Error(reason) }) {
-    const isStopped = Boolean(stop || this.lastRecord?.operation?.stopped)
+  #pending({ reason, cause = new Error(reason) }) {
+    const isStopped = Boolean(this.lastRecord?.operation?.stopped) // After stop, another process may still continue.
     this.#log(isStopped ? 'error' : 'warn', `${isStopped ? 'waits for a person' : 'is pending'}, because ${reason}:`, cause)
     return Object.assign(operationPending(isStopped), { cause })
   }
@@ -4226,13 +4274,14 @@ class MemoryClient extends Client {
         throw memoryRefusal('idempotency_conflict', 'the key was first used for a different request', entry)
       }
       if (record.order_status === 'paid') throw orderRefusal('guard_already_done')
-      if (state === 'completed') return { outcome: 'replayed', replayed: true, response: structuredClone(response) }
+      const runsAgain = step && options.onLapse === 'retry' && response?.body_omitted
+      if (state === 'completed' && !runsAgain) return { outcome: 'replayed', replayed: true, response: structuredClone(response) }
       if (state === 'in_progress' || entry.isAsked) {
         if (await changes(entry, milliseconds('wait', wait))) return this.reserve(key, options)
         throw unsettled(entry)
       }
       if (record.operation?.stopped) throw unsettled(entry)
-      const isTakenOver = entry.isResumable ? steps : record.on_lapse === 'retry'
+      const isTakenOver = entry.isResumable ? steps : runsAgain || record.on_lapse === 'retry'
       if (!isTakenOver) {
         if (mustAsk && entry.order === order && !lookup && !entry.isResumable) return this.#passOrder(key, options, status)
         const mayAsk = lookup && !entry.isResumable && !entry.hasFailed
@@ -4315,7 +4364,7 @@ class MemoryClient extends Client {
     const entry = this.#held(key, token, place)
     if (response.outcome && entry.record.operation) {
       const isStuck = [...entry.steps ?? []].some(({ record }) => record.state === 'unknown' && record.on_lapse !== 'retry' && !record.lookup)
-      entry.record.operation.stopped = response.stop ? 'code' : isStuck ? 'step' : undefined
+      entry.record.operation.stopped = isStuck ? 'step' : undefined // The reason code takes time.
     }
     if (response.outcome) return this.#change(entry, { state: 'unknown', unknown_reason: response.reason })
     checkSteps(entry, ['in_progress', 'unknown'])
@@ -7067,9 +7116,7 @@ async function finish(call, held, operation, settings) {
   } else if (result?.other) {
     held.replace(await replay(result.other, call.req, settings))
   } else if (misleads(status, outcome, mayHaveRunBefore) || outcome === 'executed' && !result?.recorded) {
-    const canRecover = settings.onLapse === 'retry' || operation.canRecover
-    const canChange = !result || canRecover || result.refusal?.retry === 'same_key'
-    held.replace(problem(outcomeUnknown(canChange), call.req, markers(false)))
+    held.replace(problem(outcomeUnknown(operation.canChange(result)), call.req, markers(false)))
   } else {
     held.send(markers(false, result?.expires_at))
   }

@@ -85,7 +85,7 @@ import urllib.request
 import weakref
 import zlib
 from collections.abc import (AsyncGenerator, AsyncIterator, Awaitable, Callable, Coroutine, Generator, Hashable,
-                             Iterable, Iterator, Mapping, Sequence)
+                             Iterable, Iterator, Mapping, Sequence, Sized)
 from concurrent.futures import (Future, ThreadPoolExecutor, TimeoutError as FutureTimeoutError, as_completed, wait as
                                 wait_for_all)
 from dataclasses import asdict, dataclass, replace
@@ -2355,8 +2355,7 @@ class _NotRun(TypeError):
                 "work, and use AsyncClient if it is asynchronous")
 
 
-def _store_result(result: Any, log: logging.Logger,
-                  not_kept: Callable[[Exception], None] = lambda _: None) -> tuple[dict, Any]:
+def _store_result(result: Any, not_kept: Callable[[Exception], None]) -> tuple[dict, Any]:
     """Returns the response that stores the result of a function, and what the first call of once returns."""
     if inspect.isroutine(result) or isinstance(result, functools.partial):  # such as "lambda: charge"
         raise _NotRun(type(result).__name__)
@@ -2366,7 +2365,6 @@ def _store_result(result: Any, log: logging.Logger,
     except _NotRun:
         raise
     except Exception as error:  # noqa: BLE001 (The operation has happened, whatever is wrong with its result.)
-        log.warning("the result of an operation cannot be stored, so a repeated call gets an error: %s", error)
         not_kept(error)
         return _encode_response(200, [], None), result
 
@@ -2544,7 +2542,7 @@ class _Finder:
 
     def settle(self, asked: dict[str, Any], account: str | None, loop: asyncio.AbstractEventLoop | None) -> None:
         """Answers a question of the cluster. Only a reserve tells whether the answer has counted."""
-        answer = self.ask(asked, account, loop)
+        answer, _ = self.ask(asked, account, loop)
         while True:
             try:
                 self.client._post(asked["key"], "answer", {"token": asked["token"], **answer}, "state",
@@ -2562,8 +2560,9 @@ class _Finder:
                 else:
                     return
 
-    def ask(self, asked: dict[str, Any], account: str | None, loop: asyncio.AbstractEventLoop | None) -> dict[str, Any]:
-        """Calls the function, and returns the fields of the answer."""
+    def ask(self, asked: dict[str, Any], account: str | None,
+            loop: asyncio.AbstractEventLoop | None) -> tuple[dict[str, Any], Any]:
+        """Calls the function. Returns the fields of the answer, and the value that its response stands for."""
         limit = _seconds("within", asked["within"])
         question = Question(asked["key"], account, asked.get("request", ""), asked["attempt"],
                             Signal(time.monotonic() + limit))
@@ -2580,15 +2579,15 @@ class _Finder:
             if question.signal.is_set():
                 raise TimeoutError(f"the lookup took more than {limit:g} seconds")
             if found is NOT_FOUND:
-                return {"outcome": "not_executed"}
+                return {"outcome": "not_executed"}, None
             if _is_empty(found):
                 raise TypeError(f"the lookup returned {found!r}; return the result of the operation, or "
                                 "onced.NOT_FOUND if it has not happened")
             response = _mark_if_declined(self.encode(found), found, self.declined, self.client.log)
-            return {"outcome": "executed", "response": response}
+            return {"outcome": "executed", "response": response}, found
         except (Exception, asyncio.CancelledError) as error:
             self.client.log.exception("a lookup failed, so the outcome of its operation stays unknown")
-            return {"outcome": "unknown", "reason": f"the lookup failed: {type(error).__name__}"}
+            return {"outcome": "unknown", "reason": f"the lookup failed: {type(error).__name__}"}, None
 
 
 @dataclass(frozen=True)
@@ -2624,6 +2623,22 @@ class _FoundResponses:
         # A question does not say whether its record has a guard, so the mark is always kept.
         response = _encode_response(int(status), replayed + _marks(headers), data if len(data) <= self.limit else None)
         return _only_mark(response) if self.omit else response
+
+
+def _encode_found_step(found: Any) -> dict[str, Any]:
+    """Returns the response for what the lookup of a step has found. If that cannot be stored, it has no body."""
+    def check(cause: Exception) -> None:
+        if isinstance(status := getattr(found, "status_code", None), int):  # a response of requests or HTTPX
+            is_unclear = status >= 300
+            with contextlib.suppress(AttributeError, ValueError):
+                is_unclear = is_unclear or _is_empty(found.json())
+        else:  # A cursor or a lazy query is true even if it has no rows.
+            is_unclear = isinstance(found, (BaseException, type, Iterable)) and not isinstance(found, Sized)
+        if is_unclear:
+            raise TypeError(f"the lookup returned a {type(found).__name__} that may mean that it found nothing; return "
+                            "plain data, or onced.NOT_FOUND") from cause
+
+    return _store_result(found, check)[0]
 
 
 def _is_empty(found: Any) -> bool:
@@ -2928,7 +2943,17 @@ class Operation:
         """Stores the result of Client.once. Returns the result that counts."""
         self.end("executed", response)
         self.record_or_continue()
-        return _stored_result(self.other) if self.other else result
+        return self.replay(self.other) if self.other else result
+
+    def replay(self, stored: dict[str, Any]) -> Any:
+        """Returns the result that another attempt has stored."""
+        return _stored_result(stored)
+
+    def log_loss(self, cause: Exception) -> None:
+        if isinstance(cause, OncedError):
+            self.client.log.error("the cluster rejected a response, so it cannot be replayed: %s", cause)
+        else:
+            self.client.log.warning("the result of an operation cannot be stored, so a repeated call gets an error: %s", cause)
 
     def fail(self, error: BaseException):
         """Records that the operation ended with an exception, unless it has already ended."""
@@ -2977,7 +3002,7 @@ class Operation:
                 elif error.code not in ("response_too_large", "invalid_request"):
                     raise
                 else:
-                    self.client.log.error("the cluster rejected a response, so it cannot be replayed: %s", error)
+                    self.log_loss(error)
                     if self.response.get("body_omitted"):
                         self.end("unknown", reason="the cluster rejected the response")
                     else:
@@ -3058,94 +3083,6 @@ def _abandon(operation):
 
 
 # ----------------------------------------------------------------------------------------------------------------
-# Refusals of a guard inside another operation.
-#
-# A call of once that a guard refuses has no effect, but the handler around it can have had one before. Its key is released
-# only if it has promised otherwise: with steps, with a 4xx response under once_per, or explicitly.
-
-
-def _outcome_after_refusal(operation: Operation, status: int) -> tuple[str, str] | None:
-    """Returns the outcome and the reason if a response passes on the refusal of the handler's last call of once. If it
-    were stored, it would repeat the advice to wait for good."""
-    refusal = operation.watch.refusal
-    if not refusal or status < 400 or status < 500 and refusal.retry != "same_key":
-        return None
-    is_decline = status < 500 and status != 408 and not any(foreign for _, _, foreign, _ in operation.watch.errors)
-    if operation.has_steps or is_decline and operation.has_once_per():
-        return "not-executed", ""
-    if status in (409, 423) or any(name == type(refusal).__name__ for name, *_ in operation.watch.errors):
-        return "unknown", (f"the handler responded with status {status} after {refusal.code}; if nothing happens before "
-                           "that call of once, set the header Onced-Outcome: not-executed")
-    return None
-
-
-def _own_error(operation: Operation, error: BaseException) -> BaseException:
-    """Returns what once raises after its function has raised an error. Its caller would take an inner refusal for its
-    own, which says that nothing has run."""
-    if not isinstance(error, OncedError) or not _is_guard_refusal(error):
-        return error
-    if operation.has_steps and not operation.follows_another() and not operation.stopped:
-        return error
-    own = OncedError("outcome_unknown", f"the operation was interrupted by {error.code}, and may have had an effect "
-                     "before; if it cannot, catch that error, and raise NotExecuted",
-                     retry=error.retry if operation.can_change() else "stop")
-    own.__cause__ = error
-    return own
-
-
-# ----------------------------------------------------------------------------------------------------------------
-# Runs the function of once, or of a step, after its key is reserved.
-
-
-def _check_function(what: str, function: Any) -> None:
-    if not callable(function) or inspect.isgeneratorfunction(function) or inspect.isasyncgenfunction(function):
-        raise TypeError(f"{what} requires a function that does its work when it is called, not {function!r}")
-
-
-def _result_of(operation: Operation, returned: Any) -> tuple[dict[str, Any], Any]:
-    """Is like _store_result. The function declined sees the result before it is converted, as with a lookup."""
-    response, result = _store_result(returned, operation.client.log)
-    return _mark_if_declined(response, returned, operation.declined, operation.client.log), result
-
-
-def _run(operation: Operation | dict[str, Any], function: Callable[..., Any]) -> Any:
-    """Returns the result of a replay, or runs the function of an operation and records its outcome."""
-    if not isinstance(operation, Operation):
-        return _stored_result(operation)
-    try:
-        result = _result_of(operation, function(*operation.start()))
-    except BaseException as error:
-        own = _own_error(operation, error)
-        operation.fail(own)
-        operation.raise_if_stopped(own)
-        if own is error:
-            raise
-        raise own from error
-    return operation.succeed(*result)
-
-
-async def _run_async(operation: Operation | dict[str, Any], function: Callable[..., Any]) -> Any:
-    """Is like _run. At the time limit, it cancels the function, and waits for its end."""
-    if not isinstance(operation, Operation):
-        return _stored_result(operation)
-    try:
-        work, limit = function(*operation.start()), operation.signal.remaining()
-        if limit is not None and inspect.isawaitable(work):
-            work = asyncio.wait_for(_awaited(work), max(limit, 0.001))
-        result = _result_of(operation, await _awaited(work))
-        if operation.options.get("steps"):
-            await asyncio.sleep(0)  # The function can have created tasks for steps, which must start before its end.
-    except BaseException as error:
-        own = _own_error(operation, error)
-        await _in_thread(operation.fail, own)
-        operation.raise_if_stopped(own)
-        if own is error:
-            raise
-        raise own from error
-    return await _in_thread(operation.succeed, *result)
-
-
-# ----------------------------------------------------------------------------------------------------------------
 # Calls to on_unknown, which tell a service about unknown outcomes.
 
 _MAX_NOTICED = 10_000  # attempts that a process remembers
@@ -3205,6 +3142,94 @@ def _notify(client: Client, on_unknown: Callable[[UnknownOutcome], Any], outcome
 def _check_on_unknown(on_unknown: Any) -> None:
     if on_unknown is not None and not callable(on_unknown):
         raise ValueError(f"on_unknown is {on_unknown!r}; expected a function of an UnknownOutcome")
+
+
+# ----------------------------------------------------------------------------------------------------------------
+# Refusals of a guard inside another operation.
+#
+# A call of once that a guard refuses has no effect, but the handler around it can have had one before. Its key is released
+# only if it has promised otherwise: with steps, with a 4xx response under once_per, or explicitly.
+
+
+def _outcome_after_refusal(operation: Operation, status: int) -> tuple[str, str] | None:
+    """Returns the outcome and the reason if a response passes on the refusal of the handler's last call of once. If it
+    were stored, it would repeat the advice to wait for good."""
+    refusal = operation.watch.refusal
+    if not refusal or status < 400 or status < 500 and refusal.retry != "same_key":
+        return None
+    is_decline = status < 500 and status != 408 and not any(foreign for _, _, foreign, _ in operation.watch.errors)
+    if operation.has_steps or is_decline and operation.has_once_per():
+        return "not-executed", ""
+    if status in (409, 423) or any(name == type(refusal).__name__ for name, *_ in operation.watch.errors):
+        return "unknown", (f"the handler responded with status {status} after {refusal.code}; if nothing happens before "
+                           "that call of once, set the header Onced-Outcome: not-executed")
+    return None
+
+
+def _own_error(operation: Operation, error: BaseException) -> BaseException:
+    """Returns what once raises after its function has raised an error. Its caller would take an inner refusal for its
+    own, which says that nothing has run."""
+    if not isinstance(error, OncedError) or not _is_guard_refusal(error):
+        return error
+    if operation.has_steps and not operation.follows_another() and not operation.stopped:
+        return error
+    own = OncedError("outcome_unknown", f"the operation was interrupted by {error.code}, and may have had an effect "
+                     "before; if it cannot, catch that error, and raise NotExecuted",
+                     retry=error.retry if operation.can_change() else "stop")
+    own.__cause__ = error
+    return own
+
+
+# ----------------------------------------------------------------------------------------------------------------
+# Runs the function of once, or of a step, after its key is reserved.
+
+
+def _check_function(what: str, function: Any) -> None:
+    if not callable(function) or inspect.isgeneratorfunction(function) or inspect.isasyncgenfunction(function):
+        raise TypeError(f"{what} requires a function that does its work when it is called, not {function!r}")
+
+
+def _result_of(operation: Operation, returned: Any) -> tuple[dict[str, Any], Any]:
+    """Is like _store_result. The function declined sees the result before it is converted, as with a lookup."""
+    response, result = _store_result(returned, operation.log_loss)
+    return _mark_if_declined(response, returned, operation.declined, operation.client.log), result
+
+
+def _run(operation: Operation | dict[str, Any], function: Callable[..., Any]) -> Any:
+    """Returns the result of a replay, or runs the function of an operation and records its outcome."""
+    if not isinstance(operation, Operation):
+        return _stored_result(operation)
+    try:
+        result = _result_of(operation, function(*operation.start()))
+    except BaseException as error:
+        own = _own_error(operation, error)
+        operation.fail(own)
+        operation.raise_if_stopped(own)
+        if own is error:
+            raise
+        raise own from error
+    return operation.succeed(*result)
+
+
+async def _run_async(operation: Operation | dict[str, Any], function: Callable[..., Any]) -> Any:
+    """Is like _run. At the time limit, it cancels the function, and waits for its end."""
+    if not isinstance(operation, Operation):
+        return _stored_result(operation)
+    try:
+        work, limit = function(*operation.start()), operation.signal.remaining()
+        if limit is not None and inspect.isawaitable(work):
+            work = asyncio.wait_for(_awaited(work), max(limit, 0.001))
+        result = _result_of(operation, await _awaited(work))
+        if operation.options.get("steps"):
+            await asyncio.sleep(0)  # The function can have created tasks for steps, which must start before its end.
+    except BaseException as error:
+        own = _own_error(operation, error)
+        await _in_thread(operation.fail, own)
+        operation.raise_if_stopped(own)
+        if own is error:
+            raise
+        raise own from error
+    return await _in_thread(operation.succeed, *result)
 
 
 # ----------------------------------------------------------------------------------------------------------------
@@ -3373,8 +3398,8 @@ def _step_key(seed: str, name: str) -> str:
 
 
 def _fails_again(error: OncedError) -> bool:
-    """Reports whether every attempt would get this refusal of a step."""
-    return bool(error.code == "response_not_kept" or error.code == "invalid_request" and error.retry == "stop")
+    """Reports whether every attempt with this code would get this refusal of a step."""
+    return bool(error.code in ("response_not_kept", "invalid_request") and error.retry == "stop")
 
 
 class _OperationWithSteps(_SettlingOperation):
@@ -3408,7 +3433,7 @@ class _OperationWithSteps(_SettlingOperation):
                     raise TypeError("step cannot run an asynchronous function; use astep")
                 _refuse_transaction(name, _atomic_database())
                 step = self.begin_step(name, function, lookup, on_lapse, timeout, declined, pays)
-            return _run(step, function)
+            return _run(step, function) if isinstance(step, Operation) else step[0]
 
     def astep(self, name: str, function: Callable[[Step], Any], *, lookup: Callable[[Question], Any] | None = None,
               on_lapse: str = "hold", timeout: float | str | None = None,
@@ -3420,7 +3445,7 @@ class _OperationWithSteps(_SettlingOperation):
                     _refuse_transaction(name, await _atomic_database_async())
                     step = await _in_thread(self.begin_astep, name, function, lookup, on_lapse, timeout, declined, pays,
                                             if_canceled=_abandon)
-                return await _run_async(step, function)
+                return await _run_async(step, function) if isinstance(step, Operation) else step[0]
 
         with self.changed:
             self.unawaited.append(name)
@@ -3464,13 +3489,13 @@ class _OperationWithSteps(_SettlingOperation):
         self.not_executed[name] = NotExecuted(f"the step {name!r} was not executed in an earlier attempt")
         return self.not_executed[name]
 
-    def begin_astep(self, *arguments: Any) -> Operation | dict[str, Any]:
+    def begin_astep(self, *arguments: Any) -> Operation | tuple[Any]:
         return self.begin_step(*arguments)
 
     def begin_step(self, name: str, function: Callable[[Step], Any], lookup: Callable[[Question], Any] | None,
                    on_lapse: str, timeout: float | str | None,
-                   declined: Callable[[Any], Any] | None, pays: bool) -> Operation | dict[str, Any]:
-        """Returns the step if it must run now, else its replay."""
+                   declined: Callable[[Any], Any] | None, pays: bool) -> Operation | tuple[Any]:
+        """Returns the step if it must run now, else a tuple with its result."""
         _check_name("the name of the step", name)
         _check_function("a step", function)
         if not isinstance(pays, bool):
@@ -3485,8 +3510,7 @@ class _OperationWithSteps(_SettlingOperation):
         stored = step.reserve()
         self.started = True
         if stored:
-            _stored_result(stored)  # raises an error if the result was not kept
-            return stored
+            return (step.replay(stored),)
         step.confirm()
         try:
             self.check_may_go_on()
@@ -3510,16 +3534,19 @@ class _OperationWithSteps(_SettlingOperation):
         if self.signal.is_set():
             raise OncedError("outcome_unknown", "the timeout of the operation is over")
 
-    def stop(self, name: str | None, error: BaseException, refused: bool = False) -> OncedError:
+    def stop(self, name: str | None, error: BaseException, refused: bool = False, can_change: bool = True) -> OncedError:
         """Stops the operation, and returns the error for its caller. refused means that the error is about the step's
-        record, whereas that of a function can be about any other key."""
+        record, whereas that of a function can be about any other key. can_change is false if only an operator can help."""
         where = "the operation cannot finish" if name is None else f"the operation stopped at the step {name!r:.80}"
-        problem = OncedError("outcome_unknown", f"{where}; send the request again with the same key", retry_after=1)
+        if refused and isinstance(error, OncedError):
+            can_change = not (_fails_again(error) or error.code == "outcome_unknown" and error.retry == "stop")
+            if error.code == "response_not_kept":
+                where += ", whose result was not kept" + (f", and {error.detail}" if can_change else "")
+        problem = (OncedError("outcome_unknown", f"{where}; send the request again with the same key", retry_after=1) if can_change
+                   else OncedError("outcome_unknown", f"{where}; do not repeat it until it has been checked", retry="stop"))
         if not refused or not isinstance(error, OncedError):
             problem.status = 504
-        elif _fails_again(error) or error.code == "outcome_unknown" and error.retry == "stop":
-            problem = OncedError("outcome_unknown", f"{where}; do not repeat it until it has been checked", retry="stop")
-        elif error.code in ("outcome_unknown", "request_in_progress", "unavailable"):
+        elif can_change and error.code in ("outcome_unknown", "request_in_progress", "unavailable"):
             problem = OncedError(error.code, problem.detail, retry_after=error.retry_after or 1)
         with self.changed:
             if self.stopped:
@@ -3617,8 +3644,27 @@ class _StepOperation(_SettlingOperation):
 
     def fail(self, error: BaseException) -> None:
         if not isinstance(error, NotExecuted) and self.options["on_lapse"] == "hold":
-            self.parent.stop(self.name, error)
+            self.parent.stop(self.name, error, can_change=bool(self.policy.lookup))
         super().fail(error)
+
+    def replay(self, stored: dict[str, Any]) -> Any:
+        """Asks the lookup for a result that was not kept."""
+        _, headers, body = _decode_response(stored["response"])
+        if body is not None or _values(headers, "onced-erased") or not self.policy.lookup:
+            return super().replay(stored)
+        record = self.client.get(self.key, **self.target, timeout=CALL_TIMEOUT)
+        limit = min(max(self.timeout, 1), 10)  # as in the questions of a node
+        answer, found = self.policy.lookup.ask({**record, "within": limit}, self.account, self.loop)
+        if "response" not in answer:
+            what = "failed" if "reason" in answer else "found nothing"
+            raise OncedError("response_not_kept", f"the lookup {what}", retry="same_key")
+        return found if answer["response"].get("body_omitted") else _stored_result(answer)
+
+    def log_loss(self, cause: Exception) -> None:
+        if self.options["on_lapse"] == "hold" and _shared(_Notices).is_new((self.client.log, self.name)):
+            self.client.log.warning("the result of the step %r was not kept (%s), so a later attempt needs %s to continue; "
+                                    "return only the plain data that you need, such as an ID", self.name, cause,
+                                    "the step's lookup" if self.policy.lookup else "an operator")
 
     def succeed(self, response: dict[str, Any], result: Any) -> Any:
         with self.parent.stopping_on_error(self.name):
@@ -3646,7 +3692,7 @@ class _StepOperation(_SettlingOperation):
 # It ends when its function does, or when the watchdog gives it up. Whichever is first sets the outcome, and reports it.
 
 _PROCESS_ENDED = "the process ended before the operation"  # The cluster counts this reason as a crash.
-_MEMORY_PATIENCE = 1  # seconds for which a client in memory, which has no watchdog, waits for a parallel branch
+_BRANCH_TIME = 1  # seconds to wait for a parallel branch if none is likely, or if there is no watchdog
 _QUIET_TIME = 0.25  # seconds without a step, after which the parallel branches count as ended
 
 _enclosing_step: contextvars.ContextVar[tuple[object, str]] = contextvars.ContextVar("onced step", default=(None, ""))
@@ -3686,7 +3732,8 @@ class _Attempt(_InOneProcess, _OperationWithSteps):
         self.reserving: set[str] = set()  # those whose reserve has not returned
         self.waiting: list[str | None] = []  # the steps that wait for earlier ones; None is the end of the function
         self.unexecuted: set[str] = set()  # the steps that are to be released
-        self.is_parallel = self.has_payment = self.needs_person = False
+        self.is_parallel = self.has_payment = self.has_failed_step = self.needs_person = False
+        self.cannot_continue = False  # Only a process with other code can.
         self.canceled: list[OncedError] = []  # the errors of its own payment
         self.over: Future[None] = Future()  # is done when the next two are final
         self.value: Any = None
@@ -3760,10 +3807,11 @@ class _Attempt(_InOneProcess, _OperationWithSteps):
     def keep(self, returned: Any) -> dict[str, Any]:
         """Returns the response that stores the result of the function."""
         def not_kept(cause: Exception) -> None:
+            self.log_loss(cause)
             self.value = OncedError("response_not_kept", f"the operation is done, but its result was not kept: {cause}; "
                                     "return plain data from its function")
 
-        response, value = _store_result(returned, self.client.log, not_kept)
+        response, value = _store_result(returned, not_kept)
         self.value = self.value or value
         return _mark_if_declined(response, returned, self.declined, self.client.log)
 
@@ -3786,11 +3834,14 @@ class _Attempt(_InOneProcess, _OperationWithSteps):
                         raise RuntimeError(f"the step {name!r} is inside another step, where a resume would skip it")
                 _enclosing_step.set((self, name))
                 yield
+            except BaseException:
+                self.has_failed_step = True
+                raise
             finally:
                 _enclosing_step.set((attempt, outer))
                 self.note_progress(ended=name)
 
-    def begin_astep(self, *arguments: Any) -> Operation | dict[str, Any]:
+    def begin_astep(self, *arguments: Any) -> Operation | tuple[Any]:
         try:
             return self.begin_step(*arguments)
         finally:
@@ -3816,7 +3867,8 @@ class _Attempt(_InOneProcess, _OperationWithSteps):
         with self.changed:
             self.waiting.append(name)
             while self.skipped_step() and not self.stopped:
-                if not self.changed.wait(_MEMORY_PATIENCE if self.client._in_memory else None):
+                is_brief = self.client._in_memory or name is None and not self.has_failed_step
+                if not self.changed.wait(_BRANCH_TIME if is_brief else None):
                     self.stop_if_skipped()
             self.waiting.remove(name)
 
@@ -3834,11 +3886,11 @@ class _Attempt(_InOneProcess, _OperationWithSteps):
 
     def stop_if_skipped(self) -> None:
         if (name := self.skipped_step()) and self.waiting and all(step in self.waiting for step in self.running):
-            self.stop_for_person(name, _SkippedStep(f"an earlier attempt began the step {name!r}, but the function has "
+            self.pass_on(name, _SkippedStep(f"an earlier attempt began the step {name!r}, but the function has "
                                                     "skipped it; call it again under that name"))
 
-    def stop_for_person(self, name: str, error: BaseException) -> None:
-        self.needs_person = self.needs_person or not self.stopped
+    def pass_on(self, name: str, error: BaseException) -> None:
+        self.cannot_continue = self.cannot_continue or not self.stopped
         self.stop(name, error)
 
     def check_may_go_on(self) -> None:
@@ -3852,7 +3904,7 @@ class _Attempt(_InOneProcess, _OperationWithSteps):
             if error.code == "payment_canceled":
                 self.canceled.append(OncedError(error.code, error.detail))
                 return self.canceled[-1]
-            self.needs_person = self.needs_person or not self.stopped and _fails_again(error)
+            self.cannot_continue = self.cannot_continue or not self.stopped and _fails_again(error)
             return super().step_refused(name, error)
 
     # The watchdog
@@ -3926,7 +3978,7 @@ class _Attempt(_InOneProcess, _OperationWithSteps):
     def stop_after(self, error: BaseException) -> None:
         for name, refusal in self.not_executed.items():
             if _is_caused_by(error, refusal):
-                self.stop_for_person(name, error)
+                self.pass_on(name, error)
         self.stop(None, error)
 
     def end(self, outcome: str, response: dict[str, Any] | None = None, reason: str = "") -> None:
@@ -3952,9 +4004,9 @@ class _Attempt(_InOneProcess, _OperationWithSteps):
             self.over.set_result(None)
 
     def report_unknown(self, target: dict[str, Any]) -> None:
-        fields = {"outcome": "unknown", "reason": _shorten(self.reason, 1024), "stop": self.needs_person}
+        fields = {"outcome": "unknown", "reason": _shorten(self.reason, 1024), "stop": self.cannot_continue}
         record = self.client._post_as_holder(self.key, self.token, "complete", fields, "state", **target)
-        self.needs_person = self.needs_person or bool(record.get("operation", {}).get("stopped"))
+        self.needs_person = bool(record.get("operation", {}).get("stopped"))
 
     def reason_of(self, error: BaseException) -> str:
         """Omits the message, which can quote the input, because reasons reach notifications."""
@@ -4393,7 +4445,7 @@ class _Policy:
         limit = self.timeout if timeout is None else _seconds("timeout", timeout)
         _check_options(limit, lookup, False, on_lapse, None)
         _check_declined(declined)
-        finder = None if lookup is None else _Finder(client, lookup, declined=declined)
+        finder = None if lookup is None else _Finder(client, lookup, _encode_found_step, declined)
         return _Policy(limit, finder, by_account=True, declined=declined)
 
 
@@ -7762,10 +7814,9 @@ class _MemoryTable:
             self._finish(record, fields["response"])
         else:
             record.update(state="unknown", unknown_reason=fields.get("reason", ""))
-            if "operation" in record:
+            if "operation" in record:  # It never stops with the reason "code", which takes time.
                 try:
                     self._check_steps(place, ["unknown"], except_lookups=True)
-                    record["operation"].update({"stopped": "code"} if fields.get("stop") else {})
                 except OncedError:
                     record["operation"]["stopped"] = "step"
         return record

@@ -266,8 +266,8 @@ class Attempt extends SteppedOperation {
   }
 
   /** @type {(failure: Failure) => Error} */
-  #pending({ reason, stop, cause = new Error(reason) }) {
-    const isStopped = Boolean(stop || this.lastRecord?.operation?.stopped)
+  #pending({ reason, cause = new Error(reason) }) {
+    const isStopped = Boolean(this.lastRecord?.operation?.stopped) // After stop, another process may still continue.
     this.#log(isStopped ? 'error' : 'warn', `${isStopped ? 'waits for a person' : 'is pending'}, because ${reason}:`, cause)
     return Object.assign(operationPending(isStopped), { cause })
   }

@@ -67,7 +67,7 @@ class Lookup {
    */
   async settle(client, question, background) {
     const place = { scope: question.scope, account: question.account }
-    let answer = await this.#ask(question, background)
+    let { answer } = await this.ask(question, background)
     while (!background?.aborted) {
       try {
         return void await client.answer(question, answer, place, background)
@@ -82,11 +82,12 @@ class Lookup {
   }
 
   /**
-   * @param {Question} question
+   * Runs the function. Returns the answer for the node, and the value that its response stands for.
+   * @param {Omit<Question, 'scope' | 'token'>} question
    * @param {AbortSignal} [background]
-   * @returns {Promise<Answer>}
+   * @returns {Promise<{ answer: Answer, found?: unknown }>}
    */
-  async #ask({ key, account, request, attempt, within: limit }, background) {
+  async ask({ key, account, request, attempt, within: limit }, background) {
     const controller = new AbortController()
     const { signal } = controller
     const abort = () => controller.abort(new Error(`no result within ${limit}`))
@@ -96,16 +97,16 @@ class Lookup {
     background?.addEventListener('abort', abort)
     try {
       const found = await Promise.race([aborted, this.find({ key, account, request, attempt, signal })])
-      if (found === null) return { outcome: 'not_executed' }
+      if (found === null) return { answer: { outcome: 'not_executed' } }
       const flaw = flawOfFinding(found)
       if (flaw) throw new TypeError(`it returned ${flaw}; return what it found, or null if the operation has not happened`)
       const response = this.encode(found, Boolean(background))
       const mark = await Promise.race([aborted, markOfResult(this.declined, found, this.log)])
-      return { outcome: 'executed', response: withMark(response, mark) }
+      return { answer: { outcome: 'executed', response: withMark(response, mark) }, found }
     } catch (error) {
-      if (error instanceof NotExecuted) return { outcome: 'not_executed' }
+      if (error instanceof NotExecuted) return { answer: { outcome: 'not_executed' } }
       if (!background?.aborted) this.log.error(`onced: the lookup of the key ${JSON.stringify(key)} failed:`, error)
-      return { outcome: 'unknown', reason: signal.aborted ? 'the lookup took too long' : 'the lookup failed' }
+      return { answer: { outcome: 'unknown', reason: signal.aborted ? 'the lookup took too long' : 'the lookup failed' } }
     } finally {
       clearTimeout(timer)
       background?.removeEventListener('abort', abort)

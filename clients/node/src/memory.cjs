@@ -151,13 +151,14 @@ class MemoryClient extends Client {
         throw memoryRefusal('idempotency_conflict', 'the key was first used for a different request', entry)
       }
       if (record.order_status === 'paid') throw orderRefusal('guard_already_done')
-      if (state === 'completed') return { outcome: 'replayed', replayed: true, response: structuredClone(response) }
+      const runsAgain = step && options.onLapse === 'retry' && response?.body_omitted
+      if (state === 'completed' && !runsAgain) return { outcome: 'replayed', replayed: true, response: structuredClone(response) }
       if (state === 'in_progress' || entry.isAsked) {
         if (await changes(entry, milliseconds('wait', wait))) return this.reserve(key, options)
         throw unsettled(entry)
       }
       if (record.operation?.stopped) throw unsettled(entry)
-      const isTakenOver = entry.isResumable ? steps : record.on_lapse === 'retry'
+      const isTakenOver = entry.isResumable ? steps : runsAgain || record.on_lapse === 'retry'
       if (!isTakenOver) {
         if (mustAsk && entry.order === order && !lookup && !entry.isResumable) return this.#passOrder(key, options, status)
         const mayAsk = lookup && !entry.isResumable && !entry.hasFailed
@@ -240,7 +241,7 @@ class MemoryClient extends Client {
     const entry = this.#held(key, token, place)
     if (response.outcome && entry.record.operation) {
       const isStuck = [...entry.steps ?? []].some(({ record }) => record.state === 'unknown' && record.on_lapse !== 'retry' && !record.lookup)
-      entry.record.operation.stopped = response.stop ? 'code' : isStuck ? 'step' : undefined
+      entry.record.operation.stopped = isStuck ? 'step' : undefined // The reason code takes time.
     }
     if (response.outcome) return this.#change(entry, { state: 'unknown', unknown_reason: response.reason })
     checkSteps(entry, ['in_progress', 'unknown'])

@@ -182,9 +182,7 @@ async function finish(call, held, operation, settings) {
   } else if (result?.other) {
     held.replace(await replay(result.other, call.req, settings))
   } else if (misleads(status, outcome, mayHaveRunBefore) || outcome === 'executed' && !result?.recorded) {
-    const canRecover = settings.onLapse === 'retry' || operation.canRecover
-    const canChange = !result || canRecover || result.refusal?.retry === 'same_key'
-    held.replace(problem(outcomeUnknown(canChange), call.req, markers(false)))
+    held.replace(problem(outcomeUnknown(operation.canChange(result)), call.req, markers(false)))
   } else {
     held.send(markers(false, result?.expires_at))
   }

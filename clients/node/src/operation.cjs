@@ -6,6 +6,7 @@ const { completion } = require('./api.cjs')
 const { OncedError } = require('./errors.cjs')
 const { maxGrantAge, recordTimeout, sleep } = require('./limits.cjs')
 const { shorten } = require('./marks.cjs')
+const { resultOf } = require('./results.cjs')
 const { shutdown } = require('./shutdown.cjs')
 const { hasOtherTag } = require('./tags.cjs')
 const { announceUnknown } = require('./unknown.cjs')
@@ -136,6 +137,18 @@ class Operation {
   /** @returns {boolean} whether a retry can settle an unknown outcome, or resume the operation */
   get canRecover() {
     return Boolean(this.settings.lookup || this.settings.steps || this.id.payment)
+  }
+
+  /** @type {(result?: { refusal?: any }) => boolean} reports whether a retry can find out more, given the result of record */
+  canChange(result) {
+    const { code, retry } = result?.refusal ?? {}
+    if (code === 'outcome_unknown' && retry === 'stop') return false
+    return !result || this.canRecover || this.settings.onLapse === 'retry' || retry === 'same_key'
+  }
+
+  /** @type {(response: import('./types.cjs').StoredResponse) => unknown} returns the result that another attempt has stored */
+  replay(response) {
+    return resultOf(response)
   }
 
   /** @type {(error: unknown) => string} returns what the record says about an error of the function */

@@ -47,7 +47,7 @@ async function encodeResult(value, { client, settings: { declined, log = client.
  */
 async function perform(operation, fn) {
   const stored = await operation.reserve()
-  if (stored) return resultOf(stored.response)
+  if (stored) return operation.replay(stored.response)
   const { timeout, steps, onLapse } = operation.settings
   const timer = timeout && setTimeout(() => operation.expire(), timeout)
   let value
@@ -68,8 +68,8 @@ async function perform(operation, fn) {
   const response = await encodeResult(value, operation)
   const result = await within(callTimeout, operation.record({ outcome: 'executed', response }))
   if (stop) throw stop.error
-  if (result?.other) return resultOf(result.other.response)
-  if (!result?.recorded) throw outcomeUnknown(!result || operation.canRecover)
+  if (result?.other) return operation.replay(result.other.response)
+  if (!result?.recorded) throw outcomeUnknown(operation.canChange(result))
   return asStored(value, response)
 }
 

@@ -81,6 +81,9 @@ function responseOf(result) {
   }
 }
 
+/** @type {(response: { headers?: string[][] }) => boolean} */
+const isErased = ({ headers }) => Boolean(headers?.some(([name]) => name.toLowerCase() === 'onced-erased'))
+
 /**
  * Returns the result that a response stores.
  * @param {{ headers?: string[][], body?: string, body_base64?: string, body_omitted?: boolean }} response
@@ -89,8 +92,7 @@ function responseOf(result) {
 function resultOf(response) {
   const types = response.headers?.find(([name]) => name.toLowerCase() === 'onced-types')?.[1]
   if (response.body_omitted) {
-    const isErased = response.headers?.some(([name]) => name.toLowerCase() === 'onced-erased')
-    const reason = isErased ? 'was erased' : types === 'none' ? 'could not be encoded; check it for cycles' : 'was too large to keep'
+    const reason = isErased(response) ? 'was erased' : types === 'none' ? 'could not be encoded; check it for cycles' : 'was too large to keep'
     throw new OncedError('response_not_kept', `the operation is done, but its result ${reason}`)
   }
   const text = bytesOf(response).toString()
@@ -109,4 +111,4 @@ function resultOf(response) {
   return restore(json)
 }
 
-module.exports = { extraTypeOf, responseOf, resultOf }
+module.exports = { extraTypeOf, isErased, responseOf, resultOf }

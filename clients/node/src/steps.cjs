@@ -8,16 +8,18 @@
 'use strict'
 
 const { createHash } = require('node:crypto')
+const { addBounded } = require('./binding.cjs')
 const { checkName, readOperationOptions } = require('./features.cjs')
 const { NotExecuted, OncedError, afterPossibleEffect, outcomeUnknown } = require('./errors.cjs')
 const { within } = require('./limits.cjs')
 const { Lookup } = require('./lookups.cjs')
 const { Operation } = require('./operation.cjs')
-const { checkFunction, perform } = require('./perform.cjs')
+const { asStored, checkFunction, perform } = require('./perform.cjs')
+const { isErased } = require('./results.cjs')
 const { shutdown } = require('./shutdown.cjs')
 const { announceUnknown } = require('./unknown.cjs')
 
-/** @import { Backend, Ending, Identity, Refusal, Settings } from './types.cjs' */
+/** @import { Backend, Ending, Identity, Log, Refusal, Settings } from './types.cjs' */
 
 /**
  * @typedef {object} Stop why an operation is stopped
@@ -26,11 +28,14 @@ const { announceUnknown } = require('./unknown.cjs')
  * @property {unknown} error for the caller of once
  * @property {Error} problem for an HTTP client
  * @property {number} [token] of the step's attempt, if its outcome is unknown
- * @property {boolean} [isPermanent] Every later attempt would stop here, too.
+ * @property {boolean} [isPermanent] Every later attempt with this code would stop here, too.
  */
 
 const stepScope = 'onced:step'
 const stepOptions = { lookup: undefined, onLapse: 'hold', timeout: undefined, declined: undefined, pays: false }
+
+/** @type {WeakMap<Log, Set<string>>} the names of the steps whose lost result has been logged */
+const loggedLosses = new WeakMap()
 
 /**
  * Returns the key of a step. It has the form of a random UUID, which providers accept as an idempotency key.
@@ -63,6 +68,7 @@ class Step extends Operation {
       lookup: lookup && new Lookup(lookup, { log, byAccount: true, declined }),
     }, { key: stepKey(seed, name), account: id.account, fingerprint: '', tag: '', payment: pays ? stepPayment : undefined })
     this.fields = { step: { name, key: id.key, scope: settings.scope, token } }
+    this.name = name
     this.operation = operation
     this.reasonOf = operation.reasonOf
   }
@@ -71,6 +77,31 @@ class Step extends Operation {
   async abandon(cause) {
     await this.operation.beforeRelease(this)
     return super.abandon(cause)
+  }
+
+  /** @type {Operation['replay']} asks the lookup for a result that was not kept */
+  async replay(response) {
+    const { id: { key, account }, settings: { lookup, timeout } } = this
+    if (!response.body_omitted || isErased(response) || !lookup) return super.replay(response)
+    const { attempt, request } = await this.client.get(key, this.options)
+    const limit = Math.min(Math.max(Number(timeout), 1000), 10_000) // as in the questions of a node
+    const { answer, found } = await lookup.ask({ key, account, request, attempt, within: `${limit}ms` })
+    if (answer.response) return asStored(found, answer.response)
+    throw new OncedError('response_not_kept', answer.reason ?? 'the lookup found nothing', { retry: 'same_key' })
+  }
+
+  /** @param {Ending} ending */
+  async record(ending) {
+    const cause = ending.response?.body_omitted ? 'cannot be encoded as JSON' : 'is too large'
+    const result = await super.record(ending) // It omits a body that the node refuses.
+    const { onLapse, lookup, log = this.client.log } = this.settings
+    if (ending.response?.body_omitted && onLapse !== 'retry' && !loggedLosses.get(log)?.has(this.name)) {
+      if (!loggedLosses.has(log)) loggedLosses.set(log, new Set())
+      addBounded(loggedLosses.get(log), this.name)
+      log.warn(`onced: the result of the step ${JSON.stringify(this.name)} was not kept, because it ${cause}, so a later attempt ` +
+        `needs ${lookup ? "the step's lookup" : 'an operator'} to continue; return only the plain data that you need, such as an ID`)
+    }
+    return result
   }
 
   /** The operation announces its unknown step. */
@@ -219,7 +250,9 @@ class SteppedOperation extends Operation {
           if (error instanceof NotExecuted) await this.beforeRelease(step)
           const isUnknown = !(error instanceof NotExecuted) && step.settings.onLapse === 'hold'
           if (!isUnknown) throw error
-          throw this.#stop(name, 'has failed, and may have happened', afterPossibleEffect(error, Boolean(step.settings.lookup)), { token })
+          const canChange = Boolean(step.settings.lookup)
+          throw this.#stop(name, 'has failed, and may have happened', afterPossibleEffect(error, canChange),
+            { token, problem: outcomeUnknown(canChange) })
         }
       })
       this.#hasStarted = true
@@ -247,8 +280,10 @@ class SteppedOperation extends Operation {
     name = record?.step?.name ?? name // Another step can be the obstacle.
     const isRunning = code === 'request_in_progress'
     const isUnknown = code === 'outcome_unknown' && refusal.fromNode
-    const what = isRunning ? 'is still running' : isUnknown ? 'may have happened' : `could not finish (${code})`
-    const isPermanent = code === 'invalid_request' && refusal.retry === 'stop' || code === 'response_not_kept'
+    const what = isRunning ? 'is still running' : isUnknown ? 'may have happened'
+      : code !== 'response_not_kept' ? `could not finish (${code})`
+        : `is done, but its result was not kept${refusal.retry === 'stop' ? '' : `, and ${refusal.detail}`}`
+    const isPermanent = ['invalid_request', 'response_not_kept'].includes(code) && refusal.retry === 'stop'
     const isFinal = isUnknown && refusal.retry === 'stop' || isPermanent
     const advice = isFinal ? { retry: 'stop' } : { retry: 'same_key', retry_after: retryAfter }
     const error = new OncedError(isRunning ? code : 'outcome_unknown', `the step "${name}" ${what}`, advice)

@@ -37,7 +37,7 @@ if TYPE_CHECKING:
     from ._policy import _Policy
 
 _PROCESS_ENDED = "the process ended before the operation"  # The cluster counts this reason as a crash.
-_MEMORY_PATIENCE = 1  # seconds for which a client in memory, which has no watchdog, waits for a parallel branch
+_BRANCH_TIME = 1  # seconds to wait for a parallel branch if none is likely, or if there is no watchdog
 _QUIET_TIME = 0.25  # seconds without a step, after which the parallel branches count as ended
 
 _enclosing_step: contextvars.ContextVar[tuple[object, str]] = contextvars.ContextVar("onced step", default=(None, ""))
@@ -77,7 +77,8 @@ class _Attempt(_InOneProcess, _OperationWithSteps):
         self.reserving: set[str] = set()  # those whose reserve has not returned
         self.waiting: list[str | None] = []  # the steps that wait for earlier ones; None is the end of the function
         self.unexecuted: set[str] = set()  # the steps that are to be released
-        self.is_parallel = self.has_payment = self.needs_person = False
+        self.is_parallel = self.has_payment = self.has_failed_step = self.needs_person = False
+        self.cannot_continue = False  # Only a process with other code can.
         self.canceled: list[OncedError] = []  # the errors of its own payment
         self.over: Future[None] = Future()  # is done when the next two are final
         self.value: Any = None
@@ -151,10 +152,11 @@ class _Attempt(_InOneProcess, _OperationWithSteps):
     def keep(self, returned: Any) -> dict[str, Any]:
         """Returns the response that stores the result of the function."""
         def not_kept(cause: Exception) -> None:
+            self.log_loss(cause)
             self.value = OncedError("response_not_kept", f"the operation is done, but its result was not kept: {cause}; "
                                     "return plain data from its function")
 
-        response, value = _store_result(returned, self.client.log, not_kept)
+        response, value = _store_result(returned, not_kept)
         self.value = self.value or value
         return _mark_if_declined(response, returned, self.declined, self.client.log)
 
@@ -177,11 +179,14 @@ class _Attempt(_InOneProcess, _OperationWithSteps):
                         raise RuntimeError(f"the step {name!r} is inside another step, where a resume would skip it")
                 _enclosing_step.set((self, name))
                 yield
+            except BaseException:
+                self.has_failed_step = True
+                raise
             finally:
                 _enclosing_step.set((attempt, outer))
                 self.note_progress(ended=name)
 
-    def begin_astep(self, *arguments: Any) -> Operation | dict[str, Any]:
+    def begin_astep(self, *arguments: Any) -> Operation | tuple[Any]:
         try:
             return self.begin_step(*arguments)
         finally:
@@ -207,7 +212,8 @@ class _Attempt(_InOneProcess, _OperationWithSteps):
         with self.changed:
             self.waiting.append(name)
             while self.skipped_step() and not self.stopped:
-                if not self.changed.wait(_MEMORY_PATIENCE if self.client._in_memory else None):
+                is_brief = self.client._in_memory or name is None and not self.has_failed_step
+                if not self.changed.wait(_BRANCH_TIME if is_brief else None):
                     self.stop_if_skipped()
             self.waiting.remove(name)
 
@@ -225,11 +231,11 @@ class _Attempt(_InOneProcess, _OperationWithSteps):
 
     def stop_if_skipped(self) -> None:
         if (name := self.skipped_step()) and self.waiting and all(step in self.waiting for step in self.running):
-            self.stop_for_person(name, _SkippedStep(f"an earlier attempt began the step {name!r}, but the function has "
+            self.pass_on(name, _SkippedStep(f"an earlier attempt began the step {name!r}, but the function has "
                                                     "skipped it; call it again under that name"))
 
-    def stop_for_person(self, name: str, error: BaseException) -> None:
-        self.needs_person = self.needs_person or not self.stopped
+    def pass_on(self, name: str, error: BaseException) -> None:
+        self.cannot_continue = self.cannot_continue or not self.stopped
         self.stop(name, error)
 
     def check_may_go_on(self) -> None:
@@ -243,7 +249,7 @@ class _Attempt(_InOneProcess, _OperationWithSteps):
             if error.code == "payment_canceled":
                 self.canceled.append(OncedError(error.code, error.detail))
                 return self.canceled[-1]
-            self.needs_person = self.needs_person or not self.stopped and _fails_again(error)
+            self.cannot_continue = self.cannot_continue or not self.stopped and _fails_again(error)
             return super().step_refused(name, error)
 
     # The watchdog
@@ -317,7 +323,7 @@ class _Attempt(_InOneProcess, _OperationWithSteps):
     def stop_after(self, error: BaseException) -> None:
         for name, refusal in self.not_executed.items():
             if _is_caused_by(error, refusal):
-                self.stop_for_person(name, error)
+                self.pass_on(name, error)
         self.stop(None, error)
 
     def end(self, outcome: str, response: dict[str, Any] | None = None, reason: str = "") -> None:
@@ -343,9 +349,9 @@ class _Attempt(_InOneProcess, _OperationWithSteps):
             self.over.set_result(None)
 
     def report_unknown(self, target: dict[str, Any]) -> None:
-        fields = {"outcome": "unknown", "reason": _shorten(self.reason, 1024), "stop": self.needs_person}
+        fields = {"outcome": "unknown", "reason": _shorten(self.reason, 1024), "stop": self.cannot_continue}
         record = self.client._post_as_holder(self.key, self.token, "complete", fields, "state", **target)
-        self.needs_person = self.needs_person or bool(record.get("operation", {}).get("stopped"))
+        self.needs_person = bool(record.get("operation", {}).get("stopped"))
 
     def reason_of(self, error: BaseException) -> str:
         """Omits the message, which can quote the input, because reasons reach notifications."""

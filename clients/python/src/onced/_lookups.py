@@ -6,10 +6,11 @@ The cluster decides when to ask, and whether an answer counts. A client only cal
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import enum
 import re
 import time
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterable, Mapping, Sized
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any
 
@@ -19,7 +20,7 @@ from ._durations import _seconds
 from ._errors import NotExecuted, OncedError
 from ._limits import CALL_TIMEOUT
 from ._responses import _encode_response, _end_to_end, _values
-from ._results import _encode_result, _to_json
+from ._results import _encode_result, _store_result, _to_json
 from ._signal import Signal
 
 if TYPE_CHECKING:
@@ -73,7 +74,7 @@ class _Finder:
 
     def settle(self, asked: dict[str, Any], account: str | None, loop: asyncio.AbstractEventLoop | None) -> None:
         """Answers a question of the cluster. Only a reserve tells whether the answer has counted."""
-        answer = self.ask(asked, account, loop)
+        answer, _ = self.ask(asked, account, loop)
         while True:
             try:
                 self.client._post(asked["key"], "answer", {"token": asked["token"], **answer}, "state",
@@ -91,8 +92,9 @@ class _Finder:
                 else:
                     return
 
-    def ask(self, asked: dict[str, Any], account: str | None, loop: asyncio.AbstractEventLoop | None) -> dict[str, Any]:
-        """Calls the function, and returns the fields of the answer."""
+    def ask(self, asked: dict[str, Any], account: str | None,
+            loop: asyncio.AbstractEventLoop | None) -> tuple[dict[str, Any], Any]:
+        """Calls the function. Returns the fields of the answer, and the value that its response stands for."""
         limit = _seconds("within", asked["within"])
         question = Question(asked["key"], account, asked.get("request", ""), asked["attempt"],
                             Signal(time.monotonic() + limit))
@@ -109,15 +111,15 @@ class _Finder:
             if question.signal.is_set():
                 raise TimeoutError(f"the lookup took more than {limit:g} seconds")
             if found is NOT_FOUND:
-                return {"outcome": "not_executed"}
+                return {"outcome": "not_executed"}, None
             if _is_empty(found):
                 raise TypeError(f"the lookup returned {found!r}; return the result of the operation, or "
                                 "onced.NOT_FOUND if it has not happened")
             response = _mark_if_declined(self.encode(found), found, self.declined, self.client.log)
-            return {"outcome": "executed", "response": response}
+            return {"outcome": "executed", "response": response}, found
         except (Exception, asyncio.CancelledError) as error:
             self.client.log.exception("a lookup failed, so the outcome of its operation stays unknown")
-            return {"outcome": "unknown", "reason": f"the lookup failed: {type(error).__name__}"}
+            return {"outcome": "unknown", "reason": f"the lookup failed: {type(error).__name__}"}, None
 
 
 @dataclass(frozen=True)
@@ -153,6 +155,22 @@ class _FoundResponses:
         # A question does not say whether its record has a guard, so the mark is always kept.
         response = _encode_response(int(status), replayed + _marks(headers), data if len(data) <= self.limit else None)
         return _only_mark(response) if self.omit else response
+
+
+def _encode_found_step(found: Any) -> dict[str, Any]:
+    """Returns the response for what the lookup of a step has found. If that cannot be stored, it has no body."""
+    def check(cause: Exception) -> None:
+        if isinstance(status := getattr(found, "status_code", None), int):  # a response of requests or HTTPX
+            is_unclear = status >= 300
+            with contextlib.suppress(AttributeError, ValueError):
+                is_unclear = is_unclear or _is_empty(found.json())
+        else:  # A cursor or a lazy query is true even if it has no rows.
+            is_unclear = isinstance(found, (BaseException, type, Iterable)) and not isinstance(found, Sized)
+        if is_unclear:
+            raise TypeError(f"the lookup returned a {type(found).__name__} that may mean that it found nothing; return "
+                            "plain data, or onced.NOT_FOUND") from cause
+
+    return _store_result(found, check)[0]
 
 
 def _is_empty(found: Any) -> bool:

@@ -183,10 +183,9 @@ class _MemoryTable:
             self._finish(record, fields["response"])
         else:
             record.update(state="unknown", unknown_reason=fields.get("reason", ""))
-            if "operation" in record:
+            if "operation" in record:  # It never stops with the reason "code", which takes time.
                 try:
                     self._check_steps(place, ["unknown"], except_lookups=True)
-                    record["operation"].update({"stopped": "code"} if fields.get("stop") else {})
                 except OncedError:
                     record["operation"]["stopped"] = "step"
         return record

@@ -212,7 +212,17 @@ class Operation:
         """Stores the result of Client.once. Returns the result that counts."""
         self.end("executed", response)
         self.record_or_continue()
-        return _stored_result(self.other) if self.other else result
+        return self.replay(self.other) if self.other else result
+
+    def replay(self, stored: dict[str, Any]) -> Any:
+        """Returns the result that another attempt has stored."""
+        return _stored_result(stored)
+
+    def log_loss(self, cause: Exception) -> None:
+        if isinstance(cause, OncedError):
+            self.client.log.error("the cluster rejected a response, so it cannot be replayed: %s", cause)
+        else:
+            self.client.log.warning("the result of an operation cannot be stored, so a repeated call gets an error: %s", cause)
 
     def fail(self, error: BaseException):
         """Records that the operation ended with an exception, unless it has already ended."""
@@ -261,7 +271,7 @@ class Operation:
                 elif error.code not in ("response_too_large", "invalid_request"):
                     raise
                 else:
-                    self.client.log.error("the cluster rejected a response, so it cannot be replayed: %s", error)
+                    self.log_loss(error)
                     if self.response.get("body_omitted"):
                         self.end("unknown", reason="the cluster rejected the response")
                     else:

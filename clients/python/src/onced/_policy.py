@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Any
 
 from ._declines import _check_declined
 from ._durations import _seconds
-from ._lookups import Question, _Finder, _FoundResponses
+from ._lookups import Question, _Finder, _FoundResponses, _encode_found_step
 from ._notices import UnknownOutcome, _check_on_unknown
 from ._operation import Operation
 from ._orders import _Order, _check_pays
@@ -53,7 +53,7 @@ class _Policy:
         limit = self.timeout if timeout is None else _seconds("timeout", timeout)
         _check_options(limit, lookup, False, on_lapse, None)
         _check_declined(declined)
-        finder = None if lookup is None else _Finder(client, lookup, declined=declined)
+        finder = None if lookup is None else _Finder(client, lookup, _encode_found_step, declined)
         return _Policy(limit, finder, by_account=True, declined=declined)
 
 

@@ -14,7 +14,6 @@ import enum
 import functools
 import inspect
 import json
-import logging
 import zlib
 from collections.abc import AsyncGenerator, Awaitable, Callable, Generator, Mapping
 from concurrent.futures import Future
@@ -47,8 +46,7 @@ class _NotRun(TypeError):
                 "work, and use AsyncClient if it is asynchronous")
 
 
-def _store_result(result: Any, log: logging.Logger,
-                  not_kept: Callable[[Exception], None] = lambda _: None) -> tuple[dict, Any]:
+def _store_result(result: Any, not_kept: Callable[[Exception], None]) -> tuple[dict, Any]:
     """Returns the response that stores the result of a function, and what the first call of once returns."""
     if inspect.isroutine(result) or isinstance(result, functools.partial):  # such as "lambda: charge"
         raise _NotRun(type(result).__name__)
@@ -58,7 +56,6 @@ def _store_result(result: Any, log: logging.Logger,
     except _NotRun:
         raise
     except Exception as error:  # noqa: BLE001 (The operation has happened, whatever is wrong with its result.)
-        log.warning("the result of an operation cannot be stored, so a repeated call gets an error: %s", error)
         not_kept(error)
         return _encode_response(200, [], None), result
 

@@ -16,13 +16,16 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any
 from uuid import UUID
 
-from ._background import _in_thread
+from ._background import _in_thread, _shared
 from ._callbacks import _loop, _running_loop
 from ._errors import NotExecuted, OncedError, _is_guard_refusal
 from ._forks import _freed_in_children
+from ._limits import CALL_TIMEOUT
 from ._lookups import Question, _check_name
+from ._notices import _Notices
 from ._once import _check_function, _run, _run_async
 from ._operation import LOST, Operation, _abandon
+from ._responses import _decode_response, _values
 from ._results import _stored_result
 from ._settling import _SettlingOperation
 from ._signal import Signal
@@ -49,8 +52,8 @@ def _step_key(seed: str, name: str) -> str:
 
 
 def _fails_again(error: OncedError) -> bool:
-    """Reports whether every attempt would get this refusal of a step."""
-    return bool(error.code == "response_not_kept" or error.code == "invalid_request" and error.retry == "stop")
+    """Reports whether every attempt with this code would get this refusal of a step."""
+    return bool(error.code in ("response_not_kept", "invalid_request") and error.retry == "stop")
 
 
 class _OperationWithSteps(_SettlingOperation):
@@ -84,7 +87,7 @@ class _OperationWithSteps(_SettlingOperation):
                     raise TypeError("step cannot run an asynchronous function; use astep")
                 _refuse_transaction(name, _atomic_database())
                 step = self.begin_step(name, function, lookup, on_lapse, timeout, declined, pays)
-            return _run(step, function)
+            return _run(step, function) if isinstance(step, Operation) else step[0]
 
     def astep(self, name: str, function: Callable[[Step], Any], *, lookup: Callable[[Question], Any] | None = None,
               on_lapse: str = "hold", timeout: float | str | None = None,
@@ -96,7 +99,7 @@ class _OperationWithSteps(_SettlingOperation):
                     _refuse_transaction(name, await _atomic_database_async())
                     step = await _in_thread(self.begin_astep, name, function, lookup, on_lapse, timeout, declined, pays,
                                             if_canceled=_abandon)
-                return await _run_async(step, function)
+                return await _run_async(step, function) if isinstance(step, Operation) else step[0]
 
         with self.changed:
             self.unawaited.append(name)
@@ -140,13 +143,13 @@ class _OperationWithSteps(_SettlingOperation):
         self.not_executed[name] = NotExecuted(f"the step {name!r} was not executed in an earlier attempt")
         return self.not_executed[name]
 
-    def begin_astep(self, *arguments: Any) -> Operation | dict[str, Any]:
+    def begin_astep(self, *arguments: Any) -> Operation | tuple[Any]:
         return self.begin_step(*arguments)
 
     def begin_step(self, name: str, function: Callable[[Step], Any], lookup: Callable[[Question], Any] | None,
                    on_lapse: str, timeout: float | str | None,
-                   declined: Callable[[Any], Any] | None, pays: bool) -> Operation | dict[str, Any]:
-        """Returns the step if it must run now, else its replay."""
+                   declined: Callable[[Any], Any] | None, pays: bool) -> Operation | tuple[Any]:
+        """Returns the step if it must run now, else a tuple with its result."""
         _check_name("the name of the step", name)
         _check_function("a step", function)
         if not isinstance(pays, bool):
@@ -161,8 +164,7 @@ class _OperationWithSteps(_SettlingOperation):
         stored = step.reserve()
         self.started = True
         if stored:
-            _stored_result(stored)  # raises an error if the result was not kept
-            return stored
+            return (step.replay(stored),)
         step.confirm()
         try:
             self.check_may_go_on()
@@ -186,16 +188,19 @@ class _OperationWithSteps(_SettlingOperation):
         if self.signal.is_set():
             raise OncedError("outcome_unknown", "the timeout of the operation is over")
 
-    def stop(self, name: str | None, error: BaseException, refused: bool = False) -> OncedError:
+    def stop(self, name: str | None, error: BaseException, refused: bool = False, can_change: bool = True) -> OncedError:
         """Stops the operation, and returns the error for its caller. refused means that the error is about the step's
-        record, whereas that of a function can be about any other key."""
+        record, whereas that of a function can be about any other key. can_change is false if only an operator can help."""
         where = "the operation cannot finish" if name is None else f"the operation stopped at the step {name!r:.80}"
-        problem = OncedError("outcome_unknown", f"{where}; send the request again with the same key", retry_after=1)
+        if refused and isinstance(error, OncedError):
+            can_change = not (_fails_again(error) or error.code == "outcome_unknown" and error.retry == "stop")
+            if error.code == "response_not_kept":
+                where += ", whose result was not kept" + (f", and {error.detail}" if can_change else "")
+        problem = (OncedError("outcome_unknown", f"{where}; send the request again with the same key", retry_after=1) if can_change
+                   else OncedError("outcome_unknown", f"{where}; do not repeat it until it has been checked", retry="stop"))
         if not refused or not isinstance(error, OncedError):
             problem.status = 504
-        elif _fails_again(error) or error.code == "outcome_unknown" and error.retry == "stop":
-            problem = OncedError("outcome_unknown", f"{where}; do not repeat it until it has been checked", retry="stop")
-        elif error.code in ("outcome_unknown", "request_in_progress", "unavailable"):
+        elif can_change and error.code in ("outcome_unknown", "request_in_progress", "unavailable"):
             problem = OncedError(error.code, problem.detail, retry_after=error.retry_after or 1)
         with self.changed:
             if self.stopped:
@@ -293,8 +298,27 @@ class _StepOperation(_SettlingOperation):
 
     def fail(self, error: BaseException) -> None:
         if not isinstance(error, NotExecuted) and self.options["on_lapse"] == "hold":
-            self.parent.stop(self.name, error)
+            self.parent.stop(self.name, error, can_change=bool(self.policy.lookup))
         super().fail(error)
+
+    def replay(self, stored: dict[str, Any]) -> Any:
+        """Asks the lookup for a result that was not kept."""
+        _, headers, body = _decode_response(stored["response"])
+        if body is not None or _values(headers, "onced-erased") or not self.policy.lookup:
+            return super().replay(stored)
+        record = self.client.get(self.key, **self.target, timeout=CALL_TIMEOUT)
+        limit = min(max(self.timeout, 1), 10)  # as in the questions of a node
+        answer, found = self.policy.lookup.ask({**record, "within": limit}, self.account, self.loop)
+        if "response" not in answer:
+            what = "failed" if "reason" in answer else "found nothing"
+            raise OncedError("response_not_kept", f"the lookup {what}", retry="same_key")
+        return found if answer["response"].get("body_omitted") else _stored_result(answer)
+
+    def log_loss(self, cause: Exception) -> None:
+        if self.options["on_lapse"] == "hold" and _shared(_Notices).is_new((self.client.log, self.name)):
+            self.client.log.warning("the result of the step %r was not kept (%s), so a later attempt needs %s to continue; "
+                                    "return only the plain data that you need, such as an ID", self.name, cause,
+                                    "the step's lookup" if self.policy.lookup else "an operator")
 
     def succeed(self, response: dict[str, Any], result: Any) -> Any:
         with self.parent.stopping_on_error(self.name):
