@@ -7618,7 +7618,8 @@ def _guard_refusal(new: _Record, others: Iterable[_Record], is_idle: Callable[[_
     if not obstacles:
         return None
     code, guard, other = max(obstacles, key=lambda obstacle: list(_GUARD_DETAILS).index(obstacle[0]))
-    stops = code == "guard_already_done" or code == "guard_outcome_unknown" and "lookup" not in other
+    can_change = "operation" not in other and ("lookup" in other or other["resumable"] or other["on_lapse"] == "retry")
+    stops = code == "guard_already_done" or code == "guard_outcome_unknown" and not can_change
     return _guard_error(code, guard["label"], stops)
 
 
@@ -7654,7 +7655,8 @@ def _judge_order(status: str, proof: bool, members: list[_Record]) -> tuple[list
     settled = [member for member in unknown + (done if status == "failed" else []) if proof and member["pays"]["proof"]]
     if any(member not in settled for member in done):
         return settled, _guard_error("guard_already_done", "order", stops=True)
-    return settled, _guard_error("guard_outcome_unknown", "order", stops=False) if len(settled) < len(members) else None
+    stops = any("operation" in member for member in members)
+    return settled, _guard_error("guard_outcome_unknown", "order", stops) if len(settled) < len(members) else None
 
 
 # ----------------------------------------------------------------------------------------------------------------

@@ -57,7 +57,7 @@ function findObstacle(others, tenant, subject) {
  */
 function guardRefusal({ entry: { record, isResumable }, label, code }) {
   const isDone = code === 'guard_already_done'
-  const canChange = code === 'guard_in_progress' || !isDone && (record.lookup || isResumable || record.on_lapse === 'retry')
+  const canChange = code === 'guard_in_progress' || !isDone && !record.operation && (record.lookup || isResumable || record.on_lapse === 'retry')
   const advice = canChange ? 'Send it again in a moment.'
     : isDone ? 'Do not send it again, even with a new key.' : 'Do not send it again until that has been checked.'
   const detail = `Another request for the same ${label} ${guardTexts.get(code)}. This one was not started. ${advice}`

@@ -220,7 +220,7 @@ class MemoryClient extends Client {
     if (!code) return this.#reserve(key, options, false)
     const own = this.#entries.get(id)
     if (own && !own.isResumable && code !== 'guard_already_done') throw unsettled(own, code === 'guard_in_progress')
-    throw orderRefusal(code, code === 'guard_outcome_unknown' && !entries.some(entry => entry.record.unfinished) ? 'stop' : undefined)
+    throw orderRefusal(code, code === 'guard_outcome_unknown' && !entries.some(one => one.record.unfinished && !one.call) ? 'stop' : undefined)
   }
 
   /** @type {(pays: PaymentField) => MemoryOrder} */

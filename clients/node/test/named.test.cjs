@@ -7,7 +7,7 @@ const { spawn } = require('node:child_process')
 const { randomUUID } = require('node:crypto')
 const { once } = require('node:events')
 const http = require('node:http')
-const { after, before, describe, it } = require('node:test')
+const { after, before, describe, it, mock } = require('node:test')
 const { setTimeout: sleep } = require('node:timers/promises')
 const { format } = require('node:util')
 const { Client, MemoryClient, NotExecuted, OncedError, errorResponse, onced } = require('../onced.cjs')
@@ -227,7 +227,7 @@ describe('named operations', { concurrency: 6, timeout: 300_000 }, () => {
       await step('charge', () => fail(new NotExecuted()), { pays: true })
     }, { pays: shop.pays, timeout: '200ms' })
     await assert.rejects(checkout('k', {}, ann), pending)
-    await assert.rejects(checkout('k', {}, ann), stopped)
+    await assert.rejects(checkout('k', {}, ann), pending)
     assert.match((await shop.record()).unknown_reason, /skipped the step "stock"/)
   })
 
@@ -308,35 +308,37 @@ describe('named operations', { concurrency: 6, timeout: 300_000 }, () => {
   })
 
   for (const [change, next] of [['renamed', (step, fn) => step('payment', fn)], ['removed', () => 'done']]) {
-    withBoth(`it stops if a step was ${change}`, async ({ define, effect, effects, record }) => {
+    withBoth(`it is passed on if a step was ${change}`, async ({ define, effect, effects, record }) => {
       const old = define(({ step }) => step('charge', effect('charge')).then(() => fail()))
       await assert.rejects(old('k', {}, ann), pending)
       await old.close()
-      const checkout = define(({ step }) => next(step, effect('payment')), { timeout: '200ms' })
-      for (let i = 0; i < 2; i++) await assert.rejects(checkout('k', {}, ann), stopped)
-      assert.match((await record()).unknown_reason, /skipped the step "charge"/)
+      const checkout = define(({ step }) => next(step, effect('payment')), { timeout: '200ms', wait: 0 })
+      for (let i = 0; i < 2; i++) await assert.rejects(checkout('k', {}, ann), pending)
+      await until(async () => /skipped the step "charge"/.test((await record()).unknown_reason))
       assert.deepEqual(effects, ['charge'])
     })
   }
 
   const large = () => 'x'.repeat(1_200_000)
   const payEach = async ({ step }) => { for (let i = 0; i < 100; i++) await step(`seller ${i}`, () => i) }
-  for (const [name, reason, why, fn, inMemoryToo] of [
-    ['too many steps', 'code', /"seller 64".*maximum/, payEach],
-    ['a result that was not kept', 'code', /"a"/, ({ step }) => step('a', large).then(() => fail())],
-    ['a step without a lookup', 'step', /"a"/, ({ step }) => step('a', () => fail()).catch(() => 'done'), true],
-    ['a second payment', 'code', /"b"/, async ({ step }) => { for (const name of 'ab') await step(name, () => 1, { pays: true }) }, true],
-    ['a step that cannot run anymore', 'code', /"a"/, ({ step }) => step('a', () => fail(new NotExecuted())).finally(() => step('b', () => 1)), true],
+  for (const [name, isStopped, why, fn, inMemoryToo] of [
+    ['too many steps', false, /"seller 64".*maximum/, payEach],
+    ['a result that was not kept', false, /"a"/, ({ step }) => step('a', large).then(() => fail())],
+    ['a step without a lookup', true, /"a"/, ({ step }) => step('a', () => fail()).catch(() => 'done'), true],
+    ['a second payment', false, /"b"/, async ({ step }) => { for (const name of 'ab') await step(name, () => 1, { pays: true }) }, true],
+    ['a step that cannot run anymore', false, /"a"/, ({ step }) => step('a', () => fail(new NotExecuted())).finally(() => step('b', () => 1)), true],
   ]) {
-    const run = async ({ define, record, pays }) => {
-      const checkout = define(fn, { pays })
-      await assert.rejects(checkout('k', {}, ann), reason === 'step' ? stopped : { code: pending.code })
-      await assert.rejects(checkout('k', {}, ann), stopped)
-      assert.equal((await record()).operation.stopped, reason)
+    const run = async ({ client, define, record, pays }) => {
+      const checkout = define(fn, { pays, wait: 0 })
+      await checkout.close()
+      const complete = mock.method(client, 'complete').mock
+      for (let i = 0; i < 2; i++) await assert.rejects(checkout('k', {}, ann), isStopped ? stopped : pending)
+      assert.equal((await record()).operation.stopped, isStopped ? 'step' : undefined)
+      assert.equal(complete.calls.at(-1).arguments[2].stop, isStopped ? undefined : true)
       assert.match((await record()).unknown_reason, why)
     }
-    if (inMemoryToo) withBoth(`it stops after ${name}`, run)
-    else it(`it stops after ${name}`, t => run(newShop(t)))
+    if (inMemoryToo) withBoth(`it ${isStopped ? 'stops' : 'is passed on'} after ${name}`, run)
+    else it(`it ${isStopped ? 'stops' : 'is passed on'} after ${name}`, t => run(newShop(t)))
   }
 
   it('a step with retry runs again if its result was too large', async t => {

@@ -193,7 +193,7 @@ test('steps can run in parallel, and a result that was not kept stops a retry fo
     await fail()
   }, { steps: true })
   await assert.rejects(call(), /does not respond/)
-  await assert.rejects(call(), { code: 'outcome_unknown', retry: 'stop', message: /"b" could not finish \(response_not_kept/ })
+  await assert.rejects(call(), { code: 'outcome_unknown', retry: 'stop', message: /"b" is done, but its result was not kept/ })
 })
 
 test('the timeout aborts the signal, and the result still counts', async t => {

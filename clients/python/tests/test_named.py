@@ -91,8 +91,12 @@ class Shop:
     def pending(self):
         return self.refused("operation_pending", "same_key")
 
-    def stops_at(self, name):
-        for _ in range(2):
+    def stops_at(self, name, passes_on=True):
+        with mock.patch.object(self.api, "_post_as_holder", wraps=self.api._post_as_holder) as post:
+            self.refused("operation_pending", "same_key" if passes_on else "stop")
+        self.assertEqual(any(call.args[3].get("stop") for call in post.call_args_list), passes_on)
+        self.assertEqual(self.record()["operation"].get("stopped"), None if passes_on else "step")
+        if not passes_on:
             self.refused("operation_pending", "stop")
         self.assertIn(name, self.record()["unknown_reason"])
 
@@ -251,7 +255,6 @@ class Rules(Shop):
             self.register()
             self.pending()
             self.register(deployed, timeout=1, pays=self.pays())
-            eventually(lambda: self.assertRaises(onced.OncedError, self.call) or "stopped" in self.record()["operation"])
             self.stops_at("but the function has skipped it")
             self.assertEqual(self.effects, ["stock", "charge"])
 
@@ -283,7 +286,7 @@ class Rules(Shop):
                 self.register(function, pays=self.pays())
                 for _ in range(tries):
                     self.pending()
-                self.stops_at(name)
+                self.stops_at(name, passes_on=name != "blind")
 
     def test_large_result_of_a_step_with_retry(self):
         async def function(operation, _):

@@ -61,7 +61,8 @@ def _guard_refusal(new: _Record, others: Iterable[_Record], is_idle: Callable[[_
     if not obstacles:
         return None
     code, guard, other = max(obstacles, key=lambda obstacle: list(_GUARD_DETAILS).index(obstacle[0]))
-    stops = code == "guard_already_done" or code == "guard_outcome_unknown" and "lookup" not in other
+    can_change = "operation" not in other and ("lookup" in other or other["resumable"] or other["on_lapse"] == "retry")
+    stops = code == "guard_already_done" or code == "guard_outcome_unknown" and not can_change
     return _guard_error(code, guard["label"], stops)
 
 

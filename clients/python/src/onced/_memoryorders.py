@@ -30,4 +30,5 @@ def _judge_order(status: str, proof: bool, members: list[_Record]) -> tuple[list
     settled = [member for member in unknown + (done if status == "failed" else []) if proof and member["pays"]["proof"]]
     if any(member not in settled for member in done):
         return settled, _guard_error("guard_already_done", "order", stops=True)
-    return settled, _guard_error("guard_outcome_unknown", "order", stops=False) if len(settled) < len(members) else None
+    stops = any("operation" in member for member in members)
+    return settled, _guard_error("guard_outcome_unknown", "order", stops) if len(settled) < len(members) else None
