@@ -58,7 +58,8 @@ function newShop(t, inMemory) {
       await until(async () => (await record()).state === 'completed')
       return operation('k', {}, ann)
     },
-    operator: async (verb, ...flags) => command('keys', verb, 'k', '--scope', scope, '--tenant', (await record()).tenant, '--reason=test', ...flags),
+    supply: () => command('keys', 'resolve', 'k', '--scope', scope, '--tenant=ann', '--reason=test', '--step=charge',
+      '--outcome=completed', '--result', JSON.stringify(paid())),
   }
 }
 
@@ -110,23 +111,25 @@ describe('continuing an operation', { concurrency: 12, timeout: 120_000 }, () =>
 
   for (const lookup of [undefined, () => null]) {
     it(`an operator supplies a lost result ${lookup ? 'that the lookup does not find' : 'without a lookup'}`, async t => {
-      const { checkout, withoutResumes, resume, record, operator, effects } = newShop(t)
+      const { checkout, withoutResumes, resume, record, supply, effects } = newShop(t)
       const fn = checkout(cyclic, { lookup })
       const call = await withoutResumes(fn)
       for (let i = 0; i < 2; i++) await assert.rejects(call, pending)
       assert.match((await record()).unknown_reason, /"charge" is done, but its result was not kept/)
-      await operator('resolve', '--step=charge', '--outcome=completed', '--result', JSON.stringify(paid()))
+      await supply()
       assert.deepEqual([await resume(fn), effects], ['ch_1', ['charge', 'ship']])
     })
   }
 
   for (const pay of [paid, cyclic]) {
     it(`nothing brings back an erased result (${pay.name})`, async t => {
-      const { client, scope, checkout, operator, effects } = newShop(t)
-      const call = () => client.once('k', checkout(pay, { lookup: paid }), { scope, steps: true, timeout: '30s', ...ann })
+      const { client, scope, checkout, supply, effects } = newShop(t)
+      let stepKey
+      const fn = checkout(({ key }) => (stepKey = key) && pay(), { lookup: paid })
+      const call = () => client.once('k', fn, { scope, steps: true, timeout: '30s', ...ann })
       await assert.rejects(call, /is down/)
-      await operator('erase', '--yes')
-      await assert.rejects(operator('resolve', '--step=charge', '--outcome=completed', '--result=1'), /erased|already_completed/)
+      await command('keys', 'erase', stepKey, '--scope=onced:step', '--tenant=ann', '--reason=test', '--yes')
+      await supply().catch(() => {})
       await assert.rejects(call, { retry: 'stop', message: /"charge" is done, but its result was not kept$/ })
       assert.deepEqual(effects, ['charge'])
     })

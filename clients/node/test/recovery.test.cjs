@@ -63,8 +63,8 @@ describe('with a node', { concurrency: true, timeout: 180_000 }, () => {
         return [hold, await step('charge', () => fail(runs.push('charge')), { lookup })]
       }
       const { url } = await start(t, { protect, handler, onError: () => 402 })
-      assert.deepEqual(summary(await send(url, charge(key))), [504, 'outcome_unknown', 'same_key'])
-      assert.deepEqual(summary(await send(url, charge(key))).slice(0, 2), [409, 'outcome_unknown'])
+      assert.deepEqual(summary(await send(url, charge(key))), [504, 'outcome_unknown', 'stop'])
+      assert.deepEqual(summary(await send(url, charge(key))), [409, 'outcome_unknown', 'stop'])
       assert.equal((await client.get(key)).unfinished, true)
       lookup = () => 'ch_1'
       for (let i = 0; i < 2; i++) assert.deepEqual(summary(await send(url, charge(key))), [201, '[1,"ch_1"]'])
@@ -162,7 +162,7 @@ test('a response waits for the steps that still run, and is discarded if one fai
     step('charge', () => sleep(1).then(key === 'k' ? () => 1 : fail)).catch(() => {})
     res.end('done')
   })
-  assert.deepEqual([await request(), await request('failing')], [[200, 'done'], [504, 'outcome_unknown', 'same_key']])
+  assert.deepEqual([await request(), await request('failing')], [[200, 'done'], [504, 'outcome_unknown', 'stop']])
 })
 
 test('a step after the response does not run, and the response is discarded', async t => {
@@ -181,7 +181,7 @@ test('a stopped operation does not begin to send a stream', async t => {
     res.writeHead(200, { 'content-type': 'text/event-stream' }).write('data: done\n\n')
     res.end()
   })
-  assert.deepEqual(await request(), [504, 'outcome_unknown', 'same_key'])
+  assert.deepEqual(await request(), [504, 'outcome_unknown', 'stop'])
 })
 
 test('steps can run in parallel, and a result that was not kept stops a retry for good', async () => {

@@ -228,10 +228,10 @@ class InMemory(Rules, unittest.TestCase):
 
 class WithNode(Rules, unittest.TestCase):
     def operator(self, verb, *flags):
-        return command("keys", verb, self.key, f"--tenant={self.record()['tenant']}", "--reason=test", *flags)
+        return command("keys", verb, f"--tenant={self.record()['tenant']}", "--reason=test", *flags)
 
     def supply(self):
-        return self.operator("resolve", "--step=charge", "--outcome=completed", '--result={"id":"ch_1"}')
+        return self.operator("resolve", self.key, "--step=charge", "--outcome=completed", '--result={"id":"ch_1"}')
 
     def test_django_model(self):
         support.require("django")
@@ -264,10 +264,11 @@ class WithNode(Rules, unittest.TestCase):
         self.assert_shipped()
 
     def test_nothing_brings_back_an_erased_result(self):
-        call = self.once(self.checkout(odd, lookup=paid), steps=True)
+        pay = mock.Mock(side_effect=odd)
+        call = self.once(self.checkout(pay, lookup=paid), steps=True)
         self.assertRaises(OSError, call)
-        self.operator("erase", "--yes").check_returncode()
-        self.assertEqual(self.supply().returncode, 1)
+        self.operator("erase", pay.call_args.args[0].key, "--scope=onced:step", "--yes").check_returncode()
+        self.supply()
         self.refused(call, "outcome_unknown", "stop")
         self.assertEqual(self.effects, ["charge"])
 

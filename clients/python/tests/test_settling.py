@@ -370,7 +370,7 @@ class Steps(Base):
             return await onced.current_operation().astep("charge", lambda _: asyncio.sleep(TIMEOUT), timeout=0.01)
 
         reply = self.fastapi(endpoint, client=onced.AsyncMemoryClient(log=self.log), steps=True)()
-        self.assertEqual((reply.status_code, reply.json()["retry"]), (504, "same_key"))
+        self.assertEqual((reply.status_code, reply.json()["retry"]), (504, "stop"))
 
     def test_result_that_cannot_be_replayed(self):
         def work(operation):
