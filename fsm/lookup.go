@@ -245,7 +245,8 @@ func (x reader) leaveToOperator(next *Row, asked Asked) {
 // adviceLeft returns how long clients should keep retrying an unknown row, in milliseconds.
 func (r *Row) adviceLeft(now int64) int64 {
 	switch e := r.extra(); {
-	case r.UnknownReason == stored.AmbiguousInTable || r.UnknownReason == stored.LostStep || e.Named != nil:
+	case r.UnknownReason == stored.AmbiguousInTable || r.UnknownReason == stored.LostStep || e.Named != nil,
+		r.IsErased() && r.ReportedUnknownAt != 0:
 		return 0
 	case e.Lookup != nil || e.Asked.Count > 0:
 		return max(r.mayRunUntil(), r.GapQuietAt, cmp.Or(e.Asked.FirstAt, now)) + adviceTime - now

@@ -136,7 +136,8 @@ func (n *node) noteResult(c *command.Command, r fsm.Result) {
 func hasNewAdvice(r fsm.Result) bool {
 	record := fsm.RecordOf(onced.ID{}, r.Row, r.Now)
 	return slices.Contains([]fsm.Outcome{fsm.OutcomeUnknown, fsm.OutcomeStepUnknown, fsm.OutcomeGuardUnknown}, r.Outcome) &&
-		record.ReportedUnknownAt != 0 && record.Lookup == nil && record.OnLapse == onced.Hold && record.Service == "" && !record.Subject.HasOrder()
+		record.ReportedUnknownAt != 0 && record.Lookup == nil && record.OnLapse == onced.Hold &&
+		(record.ErasedAt != 0 || record.Service == "" && !record.Subject.HasOrder())
 }
 
 // tryFailures applies an entry without a commit: once when no tokens are left, and once for each read, which then fails.
