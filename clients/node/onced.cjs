@@ -2579,6 +2579,8 @@ function flawOfFinding(found) {
   const object = /** @type {Record<string, unknown>} */ (found)
   if (Object.getPrototypeOf(found) === Object.prototype && Object.keys(object).length === 0) return 'an empty object'
   if ([object.rows, object.data].some(list => Array.isArray(list) && list.length === 0)) return 'a search result without matches'
+  const isOfAxios = object.config && object.request && typeof object.status === 'number'
+  if (isOfAxios && (Number(object.status) >= 300 || flawOfFinding(object.data))) return 'an HTTP response without a result'
   if (typeof found === 'function' || typeof found === 'symbol' || is.isGeneratorObject(found)) return 'code instead of data'
   if (found instanceof Error || is.isNativeError(found)) return 'an error'
   return isResponse(found) ? 'the Response of fetch' : undefined

@@ -86,6 +86,17 @@ describe('continuing an operation', { concurrency: 12, timeout: 120_000 }, () =>
     }, withPackages)
   }
 
+  for (const [status, body] of [[404, '{"error":"no such charge"}'], [200, 'null'], [200, '{"data":[]}']]) {
+    it(`a response of axios with ${status} ${body} is no result`, withPackages, async t => {
+      const { checkout, withoutResumes, effects } = newShop(t, true)
+      const { url } = await listen((_, res) => res.writeHead(status).end(body), t)
+      const lookup = () => optional('axios').get(url, { validateStatus: null, proxy: false })
+      const call = await withoutResumes(checkout(() => fail(), { lookup }))
+      for (let i = 0; i < 2; i++) await assert.rejects(call, pending)
+      assert.deepEqual(effects, ['charge'])
+    })
+  }
+
   it('an order is finished after a result that is too large', t => assertRecovery(newShop(t), large, large))
 
   withBoth('once gets what the lookup finds as a replay would', async ({ client, scope }) => {
@@ -129,7 +140,7 @@ describe('continuing an operation', { concurrency: 12, timeout: 120_000 }, () =>
       const call = () => client.once('k', fn, { scope, steps: true, timeout: '30s', ...ann })
       await assert.rejects(call, /is down/)
       await command('keys', 'erase', stepKey, '--scope=onced:step', '--tenant=ann', '--reason=test', '--yes')
-      await supply().catch(() => {})
+      await assert.rejects(supply, /its result was erased/)
       await assert.rejects(call, { retry: 'stop', message: /"charge" is done, but its result was not kept$/ })
       assert.deepEqual(effects, ['charge'])
     })

@@ -268,7 +268,7 @@ class WithNode(Rules, unittest.TestCase):
         call = self.once(self.checkout(pay, lookup=paid), steps=True)
         self.assertRaises(OSError, call)
         self.operator("erase", pay.call_args.args[0].key, "--scope=onced:step", "--yes").check_returncode()
-        self.supply()
+        self.assertIn("its result was erased", self.supply().stderr)
         self.refused(call, "outcome_unknown", "stop")
         self.assertEqual(self.effects, ["charge"])
 
