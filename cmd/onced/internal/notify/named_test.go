@@ -17,10 +17,17 @@ func (f *fixture) call(key string) onced.ReserveResult {
 	})
 }
 
+// stopNamed passes an operation on until it stops.
 func (f *fixture) stopNamed(key string) {
 	f.t.Helper()
-	_, err := f.Complete(f.ctx, onced.CompleteRequest{ID: id(key), Token: f.call(key).Record.Token, Unknown: true, Stop: true})
-	f.must(err)
+	for {
+		r, err := f.Complete(f.ctx, onced.CompleteRequest{ID: id(key), Token: f.call(key).Record.Token, Unknown: true, Stop: true})
+		f.must(err)
+		time.Sleep(55 * time.Second) // longer than any pause, but too short for no_process
+		if r, err = f.Get(f.ctx, onced.GetRequest{ID: r.ID}); err != nil || r.Operation.Stopped != "" {
+			return
+		}
+	}
 }
 
 func (f *fixture) resumeNamed(key string) {
@@ -66,6 +73,8 @@ func TestNamedKeepsFailing(t *testing.T) {
 
 func TestNamedStops(t *testing.T) {
 	inVirtualTime(t, func(f *fixture) {
+		f.end(f.call("k").Record, nil)
+		f.wantAdvice(2*after, "", "is being resumed")
 		f.stopNamed("k")
 		f.wantAdvice(3*after, onced.StoppedByCode, "deploy a function")
 		f.resumeNamed("k")
@@ -77,6 +86,6 @@ func TestNamedStops(t *testing.T) {
 		f.wantAdvice(time.Minute+after, onced.StoppedUnclaimed, "start a process")
 		f.resolve(id("k"), result)
 		const settled = "settled k executed operator ops checked"
-		f.want(soon, settled, settled, settled)
+		f.want(soon, settled, settled, settled, settled)
 	})
 }
