@@ -4087,6 +4087,74 @@ def _replayed_call(stored: dict[str, Any]) -> Any:
 
 
 # ----------------------------------------------------------------------------------------------------------------
+# Waits for the attempts of a named operation that is being closed.
+#
+# It polls, so that the same code serves threads, event loops, and signal handlers.
+
+_CLOSE_MARGIN = 30  # seconds that close waits beyond the timeout
+_CLOSE_PAUSE = 0.02  # seconds between its checks
+
+_enclosing_attempts: contextvars.ContextVar[tuple[_Attempt, ...]] = contextvars.ContextVar("onced attempts", default=())
+
+
+class _Attempts:
+    """The attempts of this process. The references are weak, because a step can outlast the end of its attempt."""
+
+    def __init__(self) -> None:
+        self.references: set[weakref.ref[_Attempt]] = set()
+        self.closers: weakref.WeakSet[_Attempt] = weakref.WeakSet()  # those that have called close
+
+    def add(self, attempt: _Attempt) -> None:
+        """Adds an attempt before its reserve. Code in the current context does not wait for it."""
+        _enclosing_attempts.set((*filter(_is_running, _enclosing_attempts.get()), attempt))
+        self.references.add(weakref.ref(attempt, self.references.discard))
+
+    @contextlib.contextmanager
+    def tracking(self, attempt: _Attempt) -> Iterator[None]:
+        """Is like add, for a call, which shares the context of its caller."""
+        outer = _enclosing_attempts.get()
+        self.add(attempt)
+        try:
+            yield
+        finally:
+            _enclosing_attempts.set(outer)
+
+    def running(self) -> list[_Attempt]:
+        return [attempt for reference in self.references.copy() if (attempt := reference()) and _is_running(attempt)]
+
+
+def _is_running(attempt: _Attempt) -> bool:
+    return bool(not attempt.over.done() or attempt.running)
+
+
+def _pauses_until_idle(named: _Registration) -> Iterator[float]:
+    """Yields the seconds to sleep, until the attempts that are running now have ended or the limit has passed."""
+    attempts, own, began, limit = _shared(_Attempts), _enclosing_attempts.get(), time.monotonic(), 0.0
+    attempts.closers.update(own)  # They wait neither for themselves nor for each other.
+    left = [attempt for attempt in attempts.running() if attempt.named is named]
+    while left := [attempt for attempt in left if _is_running(attempt) and not (own and attempt in attempts.closers)]:
+        for attempt in left:
+            limit = max(limit, attempt.timeout, *(attempt.limits.get(step, 0) for step in attempt.running))
+        if time.monotonic() - began > limit + _CLOSE_MARGIN:
+            named.client.log.warning("the operation %r is closed, but %d of its attempts are still running after %g seconds",
+                                     named.name, len(left), limit + _CLOSE_MARGIN)
+            return
+        yield _CLOSE_PAUSE
+
+
+class _Closing:
+    """What close returns. Unlike a coroutine, it does not have to be awaited."""
+
+    def __init__(self, pauses: Iterator[float]) -> None:
+        self.pauses = pauses
+
+    def __await__(self) -> Generator[Any, None, None]:
+        yield from asyncio.sleep(0).__await__()  # The task of a call may not have started yet.
+        for pause in self.pauses:
+            yield from asyncio.sleep(pause).__await__()
+
+
+# ----------------------------------------------------------------------------------------------------------------
 # The input of a named operation. It is plain JSON, so that a resume sees the same as the first attempt.
 
 _MAX_INPUT = 64 << 10  # bytes
@@ -4547,9 +4615,18 @@ class NamedOperation:
         """
         return (self._named.call_async if self._named.is_async else self._named.call)(key, input, account)
 
-    def close(self) -> None:
-        """Starts no more resumes in this process, and frees the name."""
+    def close(self) -> Any:
+        """Starts no more resumes in this process, frees the name, and waits for the running calls and resumes.
+
+        With a Client, it blocks, and awaiting its result is optional. With an AsyncClient, it waits only if it is awaited.
+        The limit is the timeout plus 30 seconds. It does not wait for the attempt in which it is called.
+        """
         self._named.close()
+        pauses = _pauses_until_idle(self._named)
+        if not self._named.is_async:
+            for pause in pauses:
+                time.sleep(pause)
+        return _Closing(pauses)
 
 
 class _Registration(_Polling):
@@ -4586,15 +4663,24 @@ class _Registration(_Polling):
             self.client.log.error("the operation %r has pays, but none of its steps does, so a resume could charge an order "
                                   "that was paid meanwhile; pass pays=True to the step that charges", self.name)
 
+    def take(self, attempt: _Attempt, wait: float) -> dict[str, Any] | None:
+        """Is like Client._take. An attempt that does not get the key is over."""
+        try:
+            return self.client._take(attempt, wait)
+        finally:
+            if not attempt.token:
+                attempt.over.set_result(None)
+
     # Calls
 
     def call(self, key: Any, value: Any, account: Any) -> Any:
         attempt = self.new_call(key, value, account)
         _warn_of_transaction(self.client, self.client.log, _name_of(self.function))
-        if stored := self.client._take(attempt, self.wait):
-            return _replayed_call(stored)
-        attempt.run()
-        return attempt.result()
+        with _shared(_Attempts).tracking(attempt):
+            if stored := self.take(attempt, self.wait):
+                return _replayed_call(stored)
+            attempt.run()
+            return attempt.result()
 
     async def call_async(self, key: Any, value: Any, account: Any) -> Any:
         _loop.set(_running_loop())
@@ -4602,10 +4688,11 @@ class _Registration(_Polling):
             self.loop, self.loop_pid = _running_loop(), os.getpid()
         attempt = self.new_call(key, value, account)
         _warn_of_transaction_async(self.client, self.client.log, _name_of(self.function))
-        if stored := await _in_thread(self.client._take, attempt, self.wait, if_canceled=lambda stored: (
-                None if stored else attempt.interrupt(asyncio.CancelledError("the caller has left")))):
-            return _replayed_call(stored)
-        await attempt.run_async()
+        with _shared(_Attempts).tracking(attempt):
+            if stored := await _in_thread(self.take, attempt, self.wait, if_canceled=lambda stored: (
+                    None if stored else attempt.interrupt(asyncio.CancelledError("the caller has left")))):
+                return _replayed_call(stored)
+            await attempt.run_async()
         return attempt.result()
 
     def new_call(self, key: Any, value: Any, account: Any) -> _Attempt:
@@ -4643,7 +4730,6 @@ class _Registration(_Polling):
         attempt = context.run(self.follow_offer, asked, self.loop if self.is_async else None)
         if not attempt:
             return
-        _shared(_running_resumes).add(attempt)
         try:
             if attempt.loop:
                 context.run(asyncio.run_coroutine_threadsafe, _resume_in_loop(attempt), attempt.loop)
@@ -4654,7 +4740,6 @@ class _Registration(_Polling):
             attempt.interrupt(error)
         _close_django_connections()  # of the function for the order
         attempt.over.result()
-        _shared(_running_resumes).discard(attempt)
 
     def follow_offer(self, asked: dict[str, Any], loop: asyncio.AbstractEventLoop | None) -> _Attempt | None:
         """Returns the next attempt of an operation, or None if this process does not get it."""
@@ -4667,8 +4752,12 @@ class _Registration(_Polling):
         attempt = _Attempt(self, self.policy, asked["key"], asked["account"], asked["input"],
                            {**self.durations, "operation": {"name": self.name, "resume": asked["token"]}})
         attempt.over.add_done_callback(log_release)
+        _shared(_Attempts).add(attempt)
+        if not self.turn and not self.client._in_memory:  # A close since the poll has not seen this attempt.
+            attempt.over.set_result(None)
+            return None
         try:
-            return None if self.client._take(attempt, 0) else attempt
+            return None if self.take(attempt, 0) else attempt
         except OncedError as error:
             if error.code not in ("stale_token", "operation_pending"):
                 self.client.log.warning("the operation %r cannot be resumed now: %s", self.name, error)
@@ -4714,10 +4803,6 @@ async def _resume_in_loop(attempt: _Attempt) -> None:
         await asyncio.wait([await attempt.run_async()])
 
 
-def _running_resumes() -> set[_Attempt]:
-    return set()
-
-
 def _start_resumes() -> None:
     for poller in list(_pollers):
         if isinstance(poller, _Registration):
@@ -4729,10 +4814,11 @@ def _drain_resumes() -> None:
     for poller in list(_pollers):
         if isinstance(poller, _Registration):
             poller.stop()
-    for attempt in list(_shared(_running_resumes)):
-        if attempt.loop and not attempt.loop.is_running():
-            attempt.interrupt(SystemExit())
-        attempt.over.result()
+    for attempt in _shared(_Attempts).running():
+        if attempt.token and "resume" in attempt.options["operation"]:
+            if attempt.loop and not attempt.loop.is_running():
+                attempt.interrupt(SystemExit())
+            attempt.over.result()
 
 
 @functools.cache

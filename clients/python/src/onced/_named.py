@@ -11,6 +11,7 @@ import json
 import math
 import os
 import threading
+import time
 from collections.abc import Callable
 from dataclasses import replace
 from typing import TYPE_CHECKING, Any
@@ -18,6 +19,7 @@ from typing import TYPE_CHECKING, Any
 from ._attempt import _Attempt, _replayed_call
 from ._background import _in_thread, _shared
 from ._callbacks import _loop, _running_loop
+from ._closing import _Attempts, _Closing, _pauses_until_idle
 from ._declines import _check_declined
 from ._durations import _in_seconds
 from ._errors import OncedError
@@ -53,9 +55,18 @@ class NamedOperation:
         """
         return (self._named.call_async if self._named.is_async else self._named.call)(key, input, account)
 
-    def close(self) -> None:
-        """Starts no more resumes in this process, and frees the name."""
+    def close(self) -> Any:
+        """Starts no more resumes in this process, frees the name, and waits for the running calls and resumes.
+
+        With a Client, it blocks, and awaiting its result is optional. With an AsyncClient, it waits only if it is awaited.
+        The limit is the timeout plus 30 seconds. It does not wait for the attempt in which it is called.
+        """
         self._named.close()
+        pauses = _pauses_until_idle(self._named)
+        if not self._named.is_async:
+            for pause in pauses:
+                time.sleep(pause)
+        return _Closing(pauses)
 
 
 class _Registration(_Polling):
@@ -92,15 +103,24 @@ class _Registration(_Polling):
             self.client.log.error("the operation %r has pays, but none of its steps does, so a resume could charge an order "
                                   "that was paid meanwhile; pass pays=True to the step that charges", self.name)
 
+    def take(self, attempt: _Attempt, wait: float) -> dict[str, Any] | None:
+        """Is like Client._take. An attempt that does not get the key is over."""
+        try:
+            return self.client._take(attempt, wait)
+        finally:
+            if not attempt.token:
+                attempt.over.set_result(None)
+
     # Calls
 
     def call(self, key: Any, value: Any, account: Any) -> Any:
         attempt = self.new_call(key, value, account)
         _warn_of_transaction(self.client, self.client.log, _name_of(self.function))
-        if stored := self.client._take(attempt, self.wait):
-            return _replayed_call(stored)
-        attempt.run()
-        return attempt.result()
+        with _shared(_Attempts).tracking(attempt):
+            if stored := self.take(attempt, self.wait):
+                return _replayed_call(stored)
+            attempt.run()
+            return attempt.result()
 
     async def call_async(self, key: Any, value: Any, account: Any) -> Any:
         _loop.set(_running_loop())
@@ -108,10 +128,11 @@ class _Registration(_Polling):
             self.loop, self.loop_pid = _running_loop(), os.getpid()
         attempt = self.new_call(key, value, account)
         _warn_of_transaction_async(self.client, self.client.log, _name_of(self.function))
-        if stored := await _in_thread(self.client._take, attempt, self.wait, if_canceled=lambda stored: (
-                None if stored else attempt.interrupt(asyncio.CancelledError("the caller has left")))):
-            return _replayed_call(stored)
-        await attempt.run_async()
+        with _shared(_Attempts).tracking(attempt):
+            if stored := await _in_thread(self.take, attempt, self.wait, if_canceled=lambda stored: (
+                    None if stored else attempt.interrupt(asyncio.CancelledError("the caller has left")))):
+                return _replayed_call(stored)
+            await attempt.run_async()
         return attempt.result()
 
     def new_call(self, key: Any, value: Any, account: Any) -> _Attempt:
@@ -149,7 +170,6 @@ class _Registration(_Polling):
         attempt = context.run(self.follow_offer, asked, self.loop if self.is_async else None)
         if not attempt:
             return
-        _shared(_running_resumes).add(attempt)
         try:
             if attempt.loop:
                 context.run(asyncio.run_coroutine_threadsafe, _resume_in_loop(attempt), attempt.loop)
@@ -160,7 +180,6 @@ class _Registration(_Polling):
             attempt.interrupt(error)
         _close_django_connections()  # of the function for the order
         attempt.over.result()
-        _shared(_running_resumes).discard(attempt)
 
     def follow_offer(self, asked: dict[str, Any], loop: asyncio.AbstractEventLoop | None) -> _Attempt | None:
         """Returns the next attempt of an operation, or None if this process does not get it."""
@@ -173,8 +192,12 @@ class _Registration(_Polling):
         attempt = _Attempt(self, self.policy, asked["key"], asked["account"], asked["input"],
                            {**self.durations, "operation": {"name": self.name, "resume": asked["token"]}})
         attempt.over.add_done_callback(log_release)
+        _shared(_Attempts).add(attempt)
+        if not self.turn and not self.client._in_memory:  # A close since the poll has not seen this attempt.
+            attempt.over.set_result(None)
+            return None
         try:
-            return None if self.client._take(attempt, 0) else attempt
+            return None if self.take(attempt, 0) else attempt
         except OncedError as error:
             if error.code not in ("stale_token", "operation_pending"):
                 self.client.log.warning("the operation %r cannot be resumed now: %s", self.name, error)
@@ -220,10 +243,6 @@ async def _resume_in_loop(attempt: _Attempt) -> None:
         await asyncio.wait([await attempt.run_async()])
 
 
-def _running_resumes() -> set[_Attempt]:
-    return set()
-
-
 def _start_resumes() -> None:
     for poller in list(_pollers):
         if isinstance(poller, _Registration):
@@ -235,10 +254,11 @@ def _drain_resumes() -> None:
     for poller in list(_pollers):
         if isinstance(poller, _Registration):
             poller.stop()
-    for attempt in list(_shared(_running_resumes)):
-        if attempt.loop and not attempt.loop.is_running():
-            attempt.interrupt(SystemExit())
-        attempt.over.result()
+    for attempt in _shared(_Attempts).running():
+        if attempt.token and "resume" in attempt.options["operation"]:
+            if attempt.loop and not attempt.loop.is_running():
+                attempt.interrupt(SystemExit())
+            attempt.over.result()
 
 
 @functools.cache
