@@ -92,7 +92,7 @@ from dataclasses import asdict, dataclass, replace
 from datetime import date, datetime, time as time_of_day, timedelta
 from decimal import Decimal
 from types import FrameType
-from typing import Any, NamedTuple
+from typing import Any, NamedTuple, TypeVar
 from urllib.parse import parse_qsl, quote, unquote, unquote_to_bytes, urlencode, urlsplit
 from uuid import UUID
 
@@ -2474,8 +2474,8 @@ def _restore_key(key: str, shape: Any) -> Any:
 
 
 class Signal:
-    """Tells a function when its time is over. Python cannot interrupt a synchronous function, so pass remaining() as
-    the timeout of each call that the function makes."""
+    """Tells a function when its time is over. Python cannot interrupt a synchronous function, so check is_set() before
+    each call that the function makes, and pass remaining() as its timeout. A timeout of 0 does not stop every library."""
 
     def __init__(self, deadline: float) -> None:
         self._deadline = deadline  # by time.monotonic; infinite without a limit
@@ -2659,6 +2659,10 @@ def _check_name(what: str, name: Any) -> None:
 
 _POOLS = "multiprocessing", "billiard", "subprocess", "socketserver"  # packages whose children only do one job
 
+# The functions in which a server only starts and watches its workers, after it may have loaded the application.
+_SUPERVISORS = {"uvicorn.supervisors.multiprocess.run", "uvicorn.supervisors.basereload.run", "hypercorn.run.run",
+                "werkzeug._reloader.restart_with_reloader", "django.utils.autoreload.restart_with_reloader"}
+
 _conditions: weakref.WeakSet[threading.Condition] = weakref.WeakSet()  # A forked child frees these.
 
 
@@ -2688,6 +2692,15 @@ def _is_preloading() -> bool:
         return bool(uwsgi.worker_id() == 0)
     callers = [_module_of(frame) for frame in _callers()]
     return "gunicorn.arbiter" in callers and not any(name.startswith("gunicorn.workers") for name in callers)
+
+
+def _may_be_supervisor(is_starting: bool) -> bool:
+    """Reports whether the main thread supervises workers, or is still importing the application at its start."""
+    top = sys._current_frames().get(threading.main_thread().ident or 0)
+    calls = {f"{_module_of(frame)}.{frame.f_code.co_name}" for frame, _ in traceback.walk_stack(top)}
+    if any(call.startswith(("hypercorn.asyncio.", "hypercorn.trio.")) for call in calls):  # It can run without workers.
+        return False
+    return bool(calls & _SUPERVISORS) or is_starting and "importlib._bootstrap._find_and_load" in calls
 
 
 def _follow_forks(start: Callable[[], None], stop: Callable[[], None]) -> None:
@@ -4131,7 +4144,7 @@ def _pauses_until_idle(named: _Registration) -> Iterator[float]:
     """Yields the seconds to sleep, until the attempts that are running now have ended or the limit has passed."""
     attempts, own, began, limit = _shared(_Attempts), _enclosing_attempts.get(), time.monotonic(), 0.0
     attempts.closers.update(own)  # They wait neither for themselves nor for each other.
-    left = [attempt for attempt in attempts.running() if attempt.named is named]
+    left = [attempt for attempt in attempts.running() if attempt.named.latest() is named.latest()]
     while left := [attempt for attempt in left if _is_running(attempt) and not (own and attempt in attempts.closers)]:
         for attempt in left:
             limit = max(limit, attempt.timeout, *(attempt.limits.get(step, 0) for step in attempt.running))
@@ -4306,9 +4319,40 @@ class _Order:
 
 
 # ----------------------------------------------------------------------------------------------------------------
+# Tells the reload of a module from a second use of a name.
+
+
+class _Origin:
+    """The code that is making a registration: the innermost module that is running, and the functions it has called."""
+
+    def __init__(self, also: dict[str, Any]) -> None:
+        """also has the globals of another module whose reload counts, or is empty."""
+        self.specs = {also.get("__file__"): also.get("__spec__")}  # Each import or reload of a file has a new spec.
+        self.module: object = None
+        self.run: tuple[object, ...] = ()
+        for frame in _callers():
+            names, code, file = frame.f_globals, frame.f_code, frame.f_globals.get("__file__")
+            self.specs[file] = names.get("__spec__")
+            if code.co_name == "<module>":
+                # A spawned worker runs one file under two names. A reload has new code, and runpy has new globals.
+                self.module = os.path.realpath(file) if file else (names.get("__name__"), code.co_filename)
+                self.run = code, names
+                break
+
+    def is_reload_of(self, old: _Origin) -> bool:
+        """Reports whether the same module is running again, or has called the same modules after one was reloaded."""
+        return self.module == old.module and (
+            any(mine is not other for mine, other in zip(self.run, old.run))
+            or self.specs.keys() == old.specs.keys() and any(self.specs[file] is not old.specs[file] for file in old.specs))
+
+
+# ----------------------------------------------------------------------------------------------------------------
 # Polling for lookups and resumes, which end the operations that no client retries.
 
 _FIRST_POLL = 1  # seconds in which the application can finish its start
+_IMPORT_PATIENCE = 10  # seconds for that while it is importing; a program can also do all its work in an import
+
+_SomePolling = TypeVar("_SomePolling", bound="_Polling")
 
 _pollers: list[_Polling] = []  # those that are open; a forked process inherits them
 
@@ -4317,7 +4361,11 @@ class Lookup:
     """A lookup that also runs in the background. Client.lookup returns it, for the option lookup of once."""
 
     def __init__(self, poller: _Poller) -> None:
-        self._poller = poller
+        self._first = poller
+
+    @property
+    def _poller(self) -> _Poller:
+        return self._first.latest()
 
     def close(self) -> None:
         """Stops the lookups in the background, and frees the name."""
@@ -4333,6 +4381,13 @@ class _Polling:
     poll_fields: dict[str, Any] = {}
     client: Client
     function: Callable[..., Any]
+    resumes: bool | None = None  # whether it polls; by default, it does unless the process is a supervisor
+    successor: Any = None  # what a reload has replaced it with
+
+    def latest(self: _SomePolling) -> _SomePolling:
+        while self.successor:
+            self = self.successor
+        return self
 
     def answer(self, asked: dict[str, Any]) -> None:
         """Handles a question, in a thread that occupies a slot."""
@@ -4341,9 +4396,9 @@ class _Polling:
     def is_like(self, twin: Any) -> bool:
         return _same_function(twin.function, self.function)
 
-    def register(self, name: str, scope: str) -> None:
+    def register(self, name: str, scope: str, origin: _Origin) -> None:
         _check_name(f"the name of the {self.kind}", name)
-        self.name, self.scope, self.loop = name, scope, _running_loop()
+        self.name, self.scope, self.origin, self.loop = name, scope, origin, _running_loop()
         self.turn: tuple[int, object] | None = None  # the process of the thread that may poll, and its ticket
         self.closed = True
         self.open()
@@ -4351,14 +4406,21 @@ class _Polling:
     def open(self) -> None:
         """Claims the name, and starts to poll."""
         with _shared(_pollers_lock):
+            if self.successor:
+                return self.latest().open()
             if not self.closed:
                 return
             for twin in self.twins():
-                if not self.is_like(twin):
+                if not self.origin.is_reload_of(twin.origin) and not self.is_like(twin):
                     raise ValueError(f"another {self.kind} has the name {self.name!r} and the scope {self.scope!r}, and "
                                      "would get the keys of this one; choose another name, or close the first")
-            for twin in self.twins():  # Django creates its middleware again for each test.
-                if twin.client.token == self.client.token:
+            for twin in self.twins():
+                if twin.client.token != self.client.token:
+                    continue
+                if self.origin.is_reload_of(twin.origin):
+                    twin.unregister()
+                    twin.successor = self
+                elif self.resumes is not False:  # Django creates its middleware again for each test.
                     twin.stop()
             self.closed = False
             self.registry().append(self)
@@ -4375,12 +4437,15 @@ class _Polling:
 
     def close(self) -> None:
         with _shared(_pollers_lock):
-            if not self.closed:
-                self.closed = True
-                self.stop()
-                self.registry().remove(self)
-                for twin in self.twins()[-1:]:
+            if not self.latest().closed:
+                self.latest().unregister()
+                for twin in [twin for twin in self.twins() if twin.resumes is not False][-1:]:
                     twin.start()
+
+    def unregister(self) -> None:
+        self.closed = True
+        self.stop()
+        self.registry().remove(self)
 
     def registry(self) -> list[_Polling]:
         return self.client._pollers if self.client._in_memory else _pollers
@@ -4392,7 +4457,7 @@ class _Polling:
 
     def start(self) -> None:
         turn = self.turn
-        if self.closed or self.client._in_memory or turn and turn[0] == os.getpid():
+        if self.closed or self.resumes is False or self.client._in_memory or turn and turn[0] == os.getpid():
             return
         self.turn = turn = os.getpid(), object()
         try:
@@ -4405,11 +4470,13 @@ class _Polling:
 
     def run(self, turn: tuple[int, object]) -> None:
         running: list[threading.Thread] = []
-        pause, failures = float(_FIRST_POLL), 0
+        pause, failures, began = float(_FIRST_POLL), 0, time.monotonic()
         while True:
             time.sleep(pause)
             if self.turn is not turn or self.closed or turn[0] != os.getpid():  # A fork keeps greenlets.
                 return
+            if not self.resumes and _may_be_supervisor(time.monotonic() - began < _IMPORT_PATIENCE):
+                continue
             running = [thread for thread in running if thread.is_alive()]
             try:
                 pause, failures = self.poll(running) if len(running) < self.slots else 0.05, 0
@@ -4443,7 +4510,11 @@ class _Poller(_Polling, _Finder):
                  declined: Callable[[Any], Any] | None = None) -> None:
         super().__init__(client, function, encode, declined)
         self.callbacks = None if client._in_memory else _Callbacks()
-        self.register(name, scope)
+        # A framework can create a middleware after the module with its lookup has run.
+        self.register(name, scope, _Origin(getattr(function, "__globals__", {}) if encode else {}))
+
+    def ask(self, *arguments: Any) -> dict[str, Any]:
+        return _Finder.ask(self.latest(), *arguments)
 
     def answer(self, asked: dict[str, Any]) -> None:
         self.settle(asked, asked.get("account"), self.loop)
@@ -4453,8 +4524,9 @@ class _Poller(_Polling, _Finder):
 
     def use(self) -> None:
         """Notes that this process, and its event loop if there is one, run operations with the lookup."""
-        self.loop = _running_loop() or self.loop
-        self.start()
+        latest = self.latest()
+        latest.loop = _running_loop() or latest.loop
+        latest.start()
 
 
 def _pollers_lock() -> Any:
@@ -4598,14 +4670,21 @@ def _check_options(timeout: Any, lookup: Any, steps: Any, on_lapse: str | None, 
 # Named operations: their registration, their calls, and their resumes in the background.
 
 _NAMED_DEFAULTS: dict[str, Any] = {"lease": 10, "wait": 10, "scope": "", **dict.fromkeys((
-    "timeout", "retention", "tombstone", "pays", "labels", "once_per", "one_at_a_time", "declined", "on_unknown"))}
+    "timeout", "retention", "tombstone", "pays", "labels", "once_per", "one_at_a_time", "declined", "on_unknown", "resumes"))}
+
+# The environment variables of platforms that can freeze a process between its requests.
+_SERVERLESS = "AWS_LAMBDA_FUNCTION_NAME", "VERCEL", "NETLIFY", "K_SERVICE", "FUNCTION_TARGET", "FUNCTIONS_WORKER_RUNTIME"
 
 
 class NamedOperation:
     """An operation that any process with its name can finish. The method operation of a client returns it."""
 
     def __init__(self, named: _Registration) -> None:
-        self._named = named
+        self._first = named
+
+    @property
+    def _named(self) -> _Registration:
+        return self._first.latest()
 
     def __call__(self, key: Any, input: Any, *, account: Any = None) -> Any:
         """Runs the operation once for a key of an account, and returns its result. With an AsyncClient, await it.
@@ -4639,7 +4718,7 @@ class _Registration(_Polling):
         _check_function("operation", function)
         if inspect.iscoroutinefunction(function) and not is_async:
             raise TypeError("Client.operation cannot run an asynchronous function; use AsyncClient")
-        if is_async and not _running_loop() and not client._in_memory:
+        if is_async and not _running_loop() and not client._in_memory and options.get("resumes") is not False:
             raise RuntimeError(f"the operation {name!r} needs a running event loop for its resumes; register it in the "
                                "lifespan of the application, or in the function that asyncio.run calls")
         options = _named_options(options)
@@ -4651,8 +4730,10 @@ class _Registration(_Polling):
         self.durations = {option: options[option] for option in ("lease", "retention", "tombstone")}
         self.policy = _Policy(options["timeout"], steps=True, on_unknown=options["on_unknown"] or client._on_unknown,
                               declined=options["declined"])
-        self.warned = False
-        self.register(name, options["scope"])
+        self.warned, self.resumes = False, options["resumes"]
+        self.register(name, options["scope"], _Origin({}))
+        if self.resumes is None and not client._in_memory and (variable := next(filter(os.getenv, _SERVERLESS), None)):
+            _shared(_warn_of_serverless, client, variable)
 
     def order_of(self, text: str) -> _Order | None:
         return _Order(self.pays, self.pays.order(json.loads(text)), in_thread=self.is_async) if self.pays else None
@@ -4764,6 +4845,13 @@ class _Registration(_Polling):
             return None
 
 
+def _warn_of_serverless(client: Client, variable: str) -> bool:
+    """Returns True, so that _shared calls it once in a process."""
+    client.log.warning("%s is set, so this process may be frozen during a resume; pass resumes=False to its operations and "
+                       "run a worker that resumes them, or pass resumes=True if it stays awake", variable)
+    return True
+
+
 def _named_options(given: dict[str, Any]) -> dict[str, Any]:
     """Returns the options of a named operation with their defaults, or raises an error."""
     if unknown := sorted(given.keys() - _NAMED_DEFAULTS.keys()):
@@ -4776,6 +4864,8 @@ def _named_options(given: dict[str, Any]) -> dict[str, Any]:
             raise ValueError(f"{name} is {value!r}; expected a positive number of seconds, or a duration such as '30s'")
     if not isinstance(options["scope"], str):
         raise ValueError(f"scope is {options['scope']!r}; expected a string")
+    if options["resumes"] is not None and not isinstance(options["resumes"], bool):
+        raise ValueError(f"resumes is {options['resumes']!r}; expected True or False")
     _check_options(options["timeout"], None, True, None, options["on_unknown"])
     _check_declined(options["declined"])
     _check_pays(options["pays"], is_named=True)
@@ -5392,6 +5482,9 @@ class Client:
         service share the name. timeout is required, and limits each step. lease and wait are 10 seconds by default.
         scope, retention, tombstone, pays, labels, once_per, one_at_a_time, declined, and on_unknown are those of once,
         but labels and the order in pays are functions of the input. Lookups find the account in current_operation.
+
+        With resumes=False, the process only calls the operation. Use that where it can be frozen between requests.
+        A reload of the module that has registered the operation replaces its function and options for new attempts.
         """
         return NamedOperation(_Registration(self, name, function, options, is_async=False))
 

@@ -219,6 +219,7 @@ class _NamedOptions(_RecordOptions, total=False):
     on_unknown: _OnUnknown | None
     pays: Pays | None
     declined: _Declined | None
+    resumes: bool | None
 
 class NamedOperation:
     def __init__(self, named: Any) -> None: ...

@@ -125,6 +125,9 @@ class Client:
         service share the name. timeout is required, and limits each step. lease and wait are 10 seconds by default.
         scope, retention, tombstone, pays, labels, once_per, one_at_a_time, declined, and on_unknown are those of once,
         but labels and the order in pays are functions of the input. Lookups find the account in current_operation.
+
+        With resumes=False, the process only calls the operation. Use that where it can be frozen between requests.
+        A reload of the module that has registered the operation replaces its function and options for new attempts.
         """
         return NamedOperation(_Registration(self, name, function, options, is_async=False))
 

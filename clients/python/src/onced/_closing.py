@@ -59,7 +59,7 @@ def _pauses_until_idle(named: _Registration) -> Iterator[float]:
     """Yields the seconds to sleep, until the attempts that are running now have ended or the limit has passed."""
     attempts, own, began, limit = _shared(_Attempts), _enclosing_attempts.get(), time.monotonic(), 0.0
     attempts.closers.update(own)  # They wait neither for themselves nor for each other.
-    left = [attempt for attempt in attempts.running() if attempt.named is named]
+    left = [attempt for attempt in attempts.running() if attempt.named.latest() is named.latest()]
     while left := [attempt for attempt in left if _is_running(attempt) and not (own and attempt in attempts.closers)]:
         for attempt in left:
             limit = max(limit, attempt.timeout, *(attempt.limits.get(step, 0) for step in attempt.running))

@@ -18,6 +18,10 @@ from typing import Any
 
 _POOLS = "multiprocessing", "billiard", "subprocess", "socketserver"  # packages whose children only do one job
 
+# The functions in which a server only starts and watches its workers, after it may have loaded the application.
+_SUPERVISORS = {"uvicorn.supervisors.multiprocess.run", "uvicorn.supervisors.basereload.run", "hypercorn.run.run",
+                "werkzeug._reloader.restart_with_reloader", "django.utils.autoreload.restart_with_reloader"}
+
 _conditions: weakref.WeakSet[threading.Condition] = weakref.WeakSet()  # A forked child frees these.
 
 
@@ -47,6 +51,15 @@ def _is_preloading() -> bool:
         return bool(uwsgi.worker_id() == 0)
     callers = [_module_of(frame) for frame in _callers()]
     return "gunicorn.arbiter" in callers and not any(name.startswith("gunicorn.workers") for name in callers)
+
+
+def _may_be_supervisor(is_starting: bool) -> bool:
+    """Reports whether the main thread supervises workers, or is still importing the application at its start."""
+    top = sys._current_frames().get(threading.main_thread().ident or 0)
+    calls = {f"{_module_of(frame)}.{frame.f_code.co_name}" for frame, _ in traceback.walk_stack(top)}
+    if any(call.startswith(("hypercorn.asyncio.", "hypercorn.trio.")) for call in calls):  # It can run without workers.
+        return False
+    return bool(calls & _SUPERVISORS) or is_starting and "importlib._bootstrap._find_and_load" in calls
 
 
 def _follow_forks(start: Callable[[], None], stop: Callable[[], None]) -> None:

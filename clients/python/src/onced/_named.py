@@ -31,6 +31,7 @@ from ._once import _check_function
 from ._orders import _Order, _check_pays
 from ._policy import _Policy, _check_options
 from ._polling import _Polling, _pollers
+from ._reloads import _Origin
 from ._transactions import (_close_django_connections, _name_of, _own_django_thread, _warn_of_transaction,
                             _warn_of_transaction_async)
 
@@ -38,14 +39,21 @@ if TYPE_CHECKING:
     from ._client import Client
 
 _NAMED_DEFAULTS: dict[str, Any] = {"lease": 10, "wait": 10, "scope": "", **dict.fromkeys((
-    "timeout", "retention", "tombstone", "pays", "labels", "once_per", "one_at_a_time", "declined", "on_unknown"))}
+    "timeout", "retention", "tombstone", "pays", "labels", "once_per", "one_at_a_time", "declined", "on_unknown", "resumes"))}
+
+# The environment variables of platforms that can freeze a process between its requests.
+_SERVERLESS = "AWS_LAMBDA_FUNCTION_NAME", "VERCEL", "NETLIFY", "K_SERVICE", "FUNCTION_TARGET", "FUNCTIONS_WORKER_RUNTIME"
 
 
 class NamedOperation:
     """An operation that any process with its name can finish. The method operation of a client returns it."""
 
     def __init__(self, named: _Registration) -> None:
-        self._named = named
+        self._first = named
+
+    @property
+    def _named(self) -> _Registration:
+        return self._first.latest()
 
     def __call__(self, key: Any, input: Any, *, account: Any = None) -> Any:
         """Runs the operation once for a key of an account, and returns its result. With an AsyncClient, await it.
@@ -79,7 +87,7 @@ class _Registration(_Polling):
         _check_function("operation", function)
         if inspect.iscoroutinefunction(function) and not is_async:
             raise TypeError("Client.operation cannot run an asynchronous function; use AsyncClient")
-        if is_async and not _running_loop() and not client._in_memory:
+        if is_async and not _running_loop() and not client._in_memory and options.get("resumes") is not False:
             raise RuntimeError(f"the operation {name!r} needs a running event loop for its resumes; register it in the "
                                "lifespan of the application, or in the function that asyncio.run calls")
         options = _named_options(options)
@@ -91,8 +99,10 @@ class _Registration(_Polling):
         self.durations = {option: options[option] for option in ("lease", "retention", "tombstone")}
         self.policy = _Policy(options["timeout"], steps=True, on_unknown=options["on_unknown"] or client._on_unknown,
                               declined=options["declined"])
-        self.warned = False
-        self.register(name, options["scope"])
+        self.warned, self.resumes = False, options["resumes"]
+        self.register(name, options["scope"], _Origin({}))
+        if self.resumes is None and not client._in_memory and (variable := next(filter(os.getenv, _SERVERLESS), None)):
+            _shared(_warn_of_serverless, client, variable)
 
     def order_of(self, text: str) -> _Order | None:
         return _Order(self.pays, self.pays.order(json.loads(text)), in_thread=self.is_async) if self.pays else None
@@ -204,6 +214,13 @@ class _Registration(_Polling):
             return None
 
 
+def _warn_of_serverless(client: Client, variable: str) -> bool:
+    """Returns True, so that _shared calls it once in a process."""
+    client.log.warning("%s is set, so this process may be frozen during a resume; pass resumes=False to its operations and "
+                       "run a worker that resumes them, or pass resumes=True if it stays awake", variable)
+    return True
+
+
 def _named_options(given: dict[str, Any]) -> dict[str, Any]:
     """Returns the options of a named operation with their defaults, or raises an error."""
     if unknown := sorted(given.keys() - _NAMED_DEFAULTS.keys()):
@@ -216,6 +233,8 @@ def _named_options(given: dict[str, Any]) -> dict[str, Any]:
             raise ValueError(f"{name} is {value!r}; expected a positive number of seconds, or a duration such as '30s'")
     if not isinstance(options["scope"], str):
         raise ValueError(f"scope is {options['scope']!r}; expected a string")
+    if options["resumes"] is not None and not isinstance(options["resumes"], bool):
+        raise ValueError(f"resumes is {options['resumes']!r}; expected True or False")
     _check_options(options["timeout"], None, True, None, options["on_unknown"])
     _check_declined(options["declined"])
     _check_pays(options["pays"], is_named=True)

@@ -8,20 +8,24 @@ import os
 import threading
 import time
 from collections.abc import Callable
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, TypeVar
 
 from ._background import _shared
 from ._callbacks import _Callbacks, _running_loop
 from ._durations import _seconds
 from ._errors import OncedError
-from ._forks import _follow_forks, _is_preloading
+from ._forks import _follow_forks, _is_preloading, _may_be_supervisor
 from ._limits import CALL_TIMEOUT
 from ._lookups import Question, _Finder, _check_name
+from ._reloads import _Origin
 
 if TYPE_CHECKING:
     from ._client import Client
 
 _FIRST_POLL = 1  # seconds in which the application can finish its start
+_IMPORT_PATIENCE = 10  # seconds for that while it is importing; a program can also do all its work in an import
+
+_SomePolling = TypeVar("_SomePolling", bound="_Polling")
 
 _pollers: list[_Polling] = []  # those that are open; a forked process inherits them
 
@@ -30,7 +34,11 @@ class Lookup:
     """A lookup that also runs in the background. Client.lookup returns it, for the option lookup of once."""
 
     def __init__(self, poller: _Poller) -> None:
-        self._poller = poller
+        self._first = poller
+
+    @property
+    def _poller(self) -> _Poller:
+        return self._first.latest()
 
     def close(self) -> None:
         """Stops the lookups in the background, and frees the name."""
@@ -46,6 +54,13 @@ class _Polling:
     poll_fields: dict[str, Any] = {}
     client: Client
     function: Callable[..., Any]
+    resumes: bool | None = None  # whether it polls; by default, it does unless the process is a supervisor
+    successor: Any = None  # what a reload has replaced it with
+
+    def latest(self: _SomePolling) -> _SomePolling:
+        while self.successor:
+            self = self.successor
+        return self
 
     def answer(self, asked: dict[str, Any]) -> None:
         """Handles a question, in a thread that occupies a slot."""
@@ -54,9 +69,9 @@ class _Polling:
     def is_like(self, twin: Any) -> bool:
         return _same_function(twin.function, self.function)
 
-    def register(self, name: str, scope: str) -> None:
+    def register(self, name: str, scope: str, origin: _Origin) -> None:
         _check_name(f"the name of the {self.kind}", name)
-        self.name, self.scope, self.loop = name, scope, _running_loop()
+        self.name, self.scope, self.origin, self.loop = name, scope, origin, _running_loop()
         self.turn: tuple[int, object] | None = None  # the process of the thread that may poll, and its ticket
         self.closed = True
         self.open()
@@ -64,14 +79,21 @@ class _Polling:
     def open(self) -> None:
         """Claims the name, and starts to poll."""
         with _shared(_pollers_lock):
+            if self.successor:
+                return self.latest().open()
             if not self.closed:
                 return
             for twin in self.twins():
-                if not self.is_like(twin):
+                if not self.origin.is_reload_of(twin.origin) and not self.is_like(twin):
                     raise ValueError(f"another {self.kind} has the name {self.name!r} and the scope {self.scope!r}, and "
                                      "would get the keys of this one; choose another name, or close the first")
-            for twin in self.twins():  # Django creates its middleware again for each test.
-                if twin.client.token == self.client.token:
+            for twin in self.twins():
+                if twin.client.token != self.client.token:
+                    continue
+                if self.origin.is_reload_of(twin.origin):
+                    twin.unregister()
+                    twin.successor = self
+                elif self.resumes is not False:  # Django creates its middleware again for each test.
                     twin.stop()
             self.closed = False
             self.registry().append(self)
@@ -88,12 +110,15 @@ class _Polling:
 
     def close(self) -> None:
         with _shared(_pollers_lock):
-            if not self.closed:
-                self.closed = True
-                self.stop()
-                self.registry().remove(self)
-                for twin in self.twins()[-1:]:
+            if not self.latest().closed:
+                self.latest().unregister()
+                for twin in [twin for twin in self.twins() if twin.resumes is not False][-1:]:
                     twin.start()
+
+    def unregister(self) -> None:
+        self.closed = True
+        self.stop()
+        self.registry().remove(self)
 
     def registry(self) -> list[_Polling]:
         return self.client._pollers if self.client._in_memory else _pollers
@@ -105,7 +130,7 @@ class _Polling:
 
     def start(self) -> None:
         turn = self.turn
-        if self.closed or self.client._in_memory or turn and turn[0] == os.getpid():
+        if self.closed or self.resumes is False or self.client._in_memory or turn and turn[0] == os.getpid():
             return
         self.turn = turn = os.getpid(), object()
         try:
@@ -118,11 +143,13 @@ class _Polling:
 
     def run(self, turn: tuple[int, object]) -> None:
         running: list[threading.Thread] = []
-        pause, failures = float(_FIRST_POLL), 0
+        pause, failures, began = float(_FIRST_POLL), 0, time.monotonic()
         while True:
             time.sleep(pause)
             if self.turn is not turn or self.closed or turn[0] != os.getpid():  # A fork keeps greenlets.
                 return
+            if not self.resumes and _may_be_supervisor(time.monotonic() - began < _IMPORT_PATIENCE):
+                continue
             running = [thread for thread in running if thread.is_alive()]
             try:
                 pause, failures = self.poll(running) if len(running) < self.slots else 0.05, 0
@@ -156,7 +183,11 @@ class _Poller(_Polling, _Finder):
                  declined: Callable[[Any], Any] | None = None) -> None:
         super().__init__(client, function, encode, declined)
         self.callbacks = None if client._in_memory else _Callbacks()
-        self.register(name, scope)
+        # A framework can create a middleware after the module with its lookup has run.
+        self.register(name, scope, _Origin(getattr(function, "__globals__", {}) if encode else {}))
+
+    def ask(self, *arguments: Any) -> dict[str, Any]:
+        return _Finder.ask(self.latest(), *arguments)
 
     def answer(self, asked: dict[str, Any]) -> None:
         self.settle(asked, asked.get("account"), self.loop)
@@ -166,8 +197,9 @@ class _Poller(_Polling, _Finder):
 
     def use(self) -> None:
         """Notes that this process, and its event loop if there is one, run operations with the lookup."""
-        self.loop = _running_loop() or self.loop
-        self.start()
+        latest = self.latest()
+        latest.loop = _running_loop() or latest.loop
+        latest.start()
 
 
 def _pollers_lock() -> Any:

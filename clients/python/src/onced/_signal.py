@@ -7,8 +7,8 @@ import time
 
 
 class Signal:
-    """Tells a function when its time is over. Python cannot interrupt a synchronous function, so pass remaining() as
-    the timeout of each call that the function makes."""
+    """Tells a function when its time is over. Python cannot interrupt a synchronous function, so check is_set() before
+    each call that the function makes, and pass remaining() as its timeout. A timeout of 0 does not stop every library."""
 
     def __init__(self, deadline: float) -> None:
         self._deadline = deadline  # by time.monotonic; infinite without a limit
