@@ -3645,10 +3645,12 @@ class _StepOperation(_SettlingOperation):
         step = {"name": name, "key": parent.key, "scope": parent.target["scope"] or "", "token": parent.token}
         super().__init__(policy, parent.client, _step_key(parent.step_seed, name), _STEP_SCOPE, parent.target["account"],
                          {"fingerprint": "", "lease": parent.lease, "on_lapse": on_lapse, "step": step})
-        self.parent, self.name = parent, name
+        self.parent, self.name, self.is_timed = parent, name, False
 
     def start(self) -> tuple[Any, ...]:
-        super().start()
+        if not self.is_timed:  # The time starts with the fresh lease, because the process can freeze after that.
+            self.is_timed = True
+            super().start()
         self.limit_deadline()
         return (Step(self.key, self.attempt, self.token, self.signal),)
 
@@ -4513,7 +4515,7 @@ class _Poller(_Polling, _Finder):
         # A framework can create a middleware after the module with its lookup has run.
         self.register(name, scope, _Origin(getattr(function, "__globals__", {}) if encode else {}))
 
-    def ask(self, *arguments: Any) -> dict[str, Any]:
+    def ask(self, *arguments: Any) -> tuple[dict[str, Any], Any]:
         return _Finder.ask(self.latest(), *arguments)
 
     def answer(self, asked: dict[str, Any]) -> None:

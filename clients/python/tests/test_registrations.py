@@ -129,6 +129,18 @@ class Resumes(Case):
         self.assertEqual((bool(worker._named.turn), caller._named.turn), (True, None))
         self.assertRaisesRegex(ValueError, "resumes is 'false'", self.client.operation, "a", print, timeout=1, resumes="false")
 
+    def test_freeze_before_the_function_of_a_step_counts(self):
+        def function(operation, _):
+            def begin_step(*arguments, begin=operation.begin_step):
+                step = begin(*arguments)
+                step.deadline -= 60  # as after a freeze of a minute
+                return step
+
+            operation.begin_step = begin_step
+            return operation.step("charge", lambda step: step.signal.is_set())
+
+        self.assertTrue(self.call(self.client.operation("shop", function, timeout=30)))
+
     def test_true_polls_in_a_supervisor(self):
         with mock.patch.multiple(POLLING, _may_be_supervisor=lambda _: True, _FIRST_POLL=0), \
                 mock.patch.object(self.client, "_call", return_value={"poll_after": 1}) as call:

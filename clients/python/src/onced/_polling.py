@@ -186,7 +186,7 @@ class _Poller(_Polling, _Finder):
         # A framework can create a middleware after the module with its lookup has run.
         self.register(name, scope, _Origin(getattr(function, "__globals__", {}) if encode else {}))
 
-    def ask(self, *arguments: Any) -> dict[str, Any]:
+    def ask(self, *arguments: Any) -> tuple[dict[str, Any], Any]:
         return _Finder.ask(self.latest(), *arguments)
 
     def answer(self, asked: dict[str, Any]) -> None:

@@ -286,10 +286,12 @@ class _StepOperation(_SettlingOperation):
         step = {"name": name, "key": parent.key, "scope": parent.target["scope"] or "", "token": parent.token}
         super().__init__(policy, parent.client, _step_key(parent.step_seed, name), _STEP_SCOPE, parent.target["account"],
                          {"fingerprint": "", "lease": parent.lease, "on_lapse": on_lapse, "step": step})
-        self.parent, self.name = parent, name
+        self.parent, self.name, self.is_timed = parent, name, False
 
     def start(self) -> tuple[Any, ...]:
-        super().start()
+        if not self.is_timed:  # The time starts with the fresh lease, because the process can freeze after that.
+            self.is_timed = True
+            super().start()
         self.limit_deadline()
         return (Step(self.key, self.attempt, self.token, self.signal),)
 
