@@ -155,7 +155,7 @@ func (m manual) command(c *kong.Node, explained []*kong.Flag) []string {
 	}
 	table := m.flagTable(c.Positional, own)
 	if table != "" && (takes != nil || len(c.Children) > 0) {
-		takes = append(takes, "the arguments and flags in this table")
+		takes = append(takes, "the following")
 	}
 	if takes != nil {
 		text = append(text, subject+" "+strings.Join(takes, ", and ")+".")
@@ -323,11 +323,11 @@ func checkAlerts(t *testing.T) {
 	bySeverity := map[string]string{}
 	for _, group := range file.Groups {
 		for _, r := range group.Rules {
-			when := "as soon as this holds"
+			when := ""
 			if r.For != "" {
-				when = "when this has held for `" + r.For + "`"
+				when = ", for `" + r.For + "`"
 			}
-			bySeverity[r.Labels.Severity] += fmt.Sprintf("### %s\n\n**%s**\n\n%s\n\nThe alert fires %s:\n\n```promql\n%s\n```\n\n", r.Alert,
+			bySeverity[r.Labels.Severity] += fmt.Sprintf("### %s\n\n**%s**\n\n%s\n\nCondition%s:\n\n```promql\n%s\n```\n\n", r.Alert,
 				reference.Help(label.ReplaceAllString(r.Annotations.Summary, "'<$1>'")),
 				strings.ReplaceAll(r.Annotations.Description, "](docs/", "]("), when, strings.TrimSpace(r.Expr))
 		}
