@@ -172,20 +172,19 @@ func (s *stop) ending() (protect.Ending, error) {
 	return protect.Ending{Outcome: Unknown, Reason: s.reason(), Stop: s.isFinal()}, fmt.Errorf("step %.80q: %w", s.step, s.err)
 }
 
-// stopping returns the ending after which an operation waits for a person.
+// stopping returns the ending of an attempt that this process cannot continue. The cluster decides who does.
 func stopping(reason string) protect.Ending {
 	return protect.Ending{Outcome: Unknown, Reason: reason, Stop: true}
 }
 
 // unfinished logs why an attempt has not ended its operation, and returns the error for the caller.
 func (t *task) unfinished(cause error, result protect.Result) error {
-	stopped := t.ending.Stop || result.Stopped
-	if stopped {
+	if result.Stopped {
 		t.Log.Error("client: a named operation has stopped, and waits for a person", "error", cause)
 	} else {
 		t.Log.Warn("client: an attempt of a named operation has failed; it will be resumed", "error", cause)
 	}
-	return withCause(pending.Problem(stopped), cause)
+	return withCause(pending.Problem(result.Stopped), cause)
 }
 
 // withCause adds a cause to the error, but not to the detail, which customers can see.

@@ -242,8 +242,8 @@ func (c *Client) UseToken(token string) error {
 
 // Close waits until the operations of Middleware and Once with this Client have ended, and the Client has canceled all
 // reserves whose outcome is unknown, or until ctx ends. It reports the counts of the middleware, stops the lookups in
-// the background, and closes idle connections. It does not wait for other calls that are in progress. It starts no
-// further resume of a named operation, and waits for the attempts that are running.
+// the background, and closes idle connections. It does not wait for other calls that are in progress. It closes each
+// named operation, as [Operation.Close] does.
 //
 // Call Close after http.Server.Shutdown, which does not wait for a handler whose HTTP/2 connection is closed.
 func (c *Client) Close(ctx context.Context) error {

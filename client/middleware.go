@@ -139,10 +139,7 @@ func ReservationOf(ctx context.Context) (onced.Record, bool) {
 }
 
 func (m *middleware) protect(w http.ResponseWriter, r *http.Request, next http.Handler) {
-	if c, ok := m.keeper.(*Client); ok {
-		c.requests.begin()
-		defer c.requests.end()
-	}
+	defer hold(m.keeper, nil)()
 	o := &operation{middleware: m, w: w, r: r}
 	body, err := o.prepare(next, func() ([]byte, error) {
 		if o.Key != nil { // The request may pass, so its body must remain.

@@ -32,6 +32,9 @@ type OperationOptions[In, Out any] struct {
 	Lease time.Duration
 	// Wait is how long a duplicate waits for the result, or a guarded call for its turn. 0 means 10 seconds.
 	Wait time.Duration
+	// NoResumes keeps this process from resuming calls in the background. A retry still continues its own call. Set it in
+	// a script, and on a platform that freezes the process between requests. Another process must then take the resumes.
+	NoResumes bool
 
 	Scope                string
 	Retention, Tombstone time.Duration
@@ -68,7 +71,9 @@ type Operation[In, Out any] struct {
 	name     string
 	fn       func(context.Context, In) (Out, error)
 	options  OperationOptions[In, Out]
-	unmarked sync.Once // logs that no step has Pays
+	unmarked sync.Once          // logs that no step has Pays
+	active   running            // the work that Close waits for
+	stop     context.CancelFunc // ends the registration
 }
 
 // RegisterOperation gives a function a name, such as "shop/checkout". Each call is stored with its input, and any process
@@ -76,24 +81,35 @@ type Operation[In, Out any] struct {
 // be in a [Step], and it must call the steps that earlier attempts have begun. It gets the account from [AccountOf], and
 // the key and the attempt from [ReservationOf]. A resume has none of the other values of the caller's context.
 //
-// The input is stored as JSON. If a deploy renames or removes a field of In, or changes its type, the unfinished calls
-// that have the field wait for a person. So do those with a new field that an older process resumes.
+// A process passes a call on to other processes if its fn skips such a step, or if the stored JSON of the input or of a
+// step's result does not fit its types. That includes an input with a field that In lacks. If no process can continue the
+// call within 30 minutes, it waits for a person.
 //
-// Call it at startup. No further resume starts when ctx ends or the Client is closed. Until then, the process cannot
-// register the same name and scope again.
+// Call it at startup. The process takes no further resumes when ctx ends, or when the Operation or the Client is closed.
+// Until then, it cannot register the same name and scope again.
 func RegisterOperation[In, Out any](ctx context.Context, keeper onced.Keeper, name string, fn func(context.Context, In) (Out, error), options OperationOptions[In, Out]) (*Operation[In, Out], error) {
 	options.Lease = cmp.Or(options.Lease, defaultNamedLease)
 	options.Wait = cmp.Or(options.Wait, defaultNamedWait)
 	options.Logger = orDefaultLog(loggerOf(keeper, options.Logger)).With("operation", name)
 	o := &Operation[In, Out]{keeper: keeper, name: name, fn: fn, options: options}
+	ctx, o.stop = context.WithCancel(ctx)
 	err := o.check()
 	if err == nil {
 		err = o.startResumes(ctx)
 	}
 	if err != nil { // It is not a Problem, because no request can correct it.
+		o.stop()
 		return nil, fmt.Errorf("client: RegisterOperation: %s", onced.AsProblem(err).Detail)
 	}
 	return o, nil
+}
+
+// Close stops taking resumes, and waits until no call or resume of the operation is running in this process. That includes
+// the calls whose caller has left. If ctx ends first, Close returns an error that wraps that of ctx, and interrupts nothing.
+// Call still works afterward. [Client.Close] does the same for all operations of a Client.
+func (o *Operation[In, Out]) Close(ctx context.Context) error {
+	o.stop()
+	return o.active.wait(ctx)
 }
 
 // check returns an error if every call would fail.
@@ -136,7 +152,7 @@ func (o *Operation[In, Out]) newTask(key string, call onced.Call, once OnceOptio
 	if err != nil {
 		return nil, err
 	}
-	call.Name = o.name
+	call.Name, t.active = o.name, &o.active
 	t.Request.Fingerprint, t.Request.Operation = "", &call
 	t.Log = t.Log.With("tenant", t.Request.Tenant, "key_digest", t.Request.Digest())
 	t.notifier = &notifier{o.keeper, options.OnUnknown, t.Log, once.Account, t.Request.ID}
@@ -155,13 +171,13 @@ func (o *Operation[In, Out]) newTask(key string, call onced.Call, once OnceOptio
 // In a handler, pass the error to [WriteError]. If its clients use [Send], also set the header Idempotency-Replayed to false,
 // which tells them that the route is protected.
 func (o *Operation[In, Out]) Call(ctx context.Context, account, key string, input In) (Out, error) {
+	defer hold(o.keeper, &o.active)()
 	claim(ctx)
 	var none Out
 	t, err := o.newCall(account, key, input)
 	if err = cmp.Or(err, ctx.Err()); err != nil {
 		return none, fmt.Errorf("client: calling %q: %w", o.name, err)
 	}
-	defer hold(o.keeper)()
 	granted, err := t.reserveNamed(ctx)
 	noteRefusal(ctx, err)
 	switch {
@@ -171,7 +187,7 @@ func (o *Operation[In, Out]) Call(ctx context.Context, account, key string, inpu
 		return namedResult[Out](granted.Record.Response)
 	}
 	var result Out
-	done, release := make(chan error), hold(o.keeper)
+	done, release := make(chan error), hold(o.keeper, &o.active)
 	go func() {
 		defer release()
 		var err error

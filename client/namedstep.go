@@ -47,7 +47,7 @@ func newNamedAttempt(t *task, granted onced.ReserveResult, within time.Duration)
 		steps: t.steps, watchdog: time.NewTimer(t.Request.Timeout), within: within, noWaiting: make(chan struct{}),
 		limits: map[string]time.Duration{}, unexecuted: map[string]bool{}, begun: len(t.steps.earlier) > 0, passed: map[string]error{},
 	}
-	a.named, a.endWaiting = a, sync.OnceFunc(func() { close(a.noWaiting) })
+	a.named, a.active, a.endWaiting = a, t.active, sync.OnceFunc(func() { close(a.noWaiting) })
 	return a
 }
 

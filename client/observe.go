@@ -121,7 +121,7 @@ func (o *observation) stepAside() {
 
 func (o *observation) run(w http.ResponseWriter, r *http.Request, next http.Handler) {
 	o.observer.reserving.Add(1)
-	o.observer.requests.begin()
+	o.observer.requests.add(1)
 	go o.record()
 	o.await(o.counted)
 	defer func() {
@@ -160,7 +160,7 @@ func (o *observation) end(e protect.Ending) {
 // record counts the request. If it gets the reservation, it stores the outcome.
 func (o *observation) record() {
 	s := o.observer
-	defer s.requests.end()
+	defer s.requests.add(-1)
 	defer close(o.done)
 	began := time.Now()
 	err := o.findEarlierTenant()

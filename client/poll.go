@@ -112,7 +112,7 @@ func (p *poller) run() {
 	ctx, cancel := context.WithCancel(p.lifetimes[0])
 	defer cancel()
 	defer context.AfterFunc(p.lifetimes[1], cancel)()
-	if !sleep(ctx, p.firstPause) {
+	if p.firstPause < 0 || !sleep(ctx, p.firstPause) {
 		return
 	}
 	for failures := 0; !p.stopped(); {

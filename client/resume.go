@@ -3,6 +3,9 @@ package client
 import (
 	"context"
 	"fmt"
+	"os"
+	"slices"
+	"sync/atomic"
 	"time"
 
 	"github.com/onced/onced"
@@ -13,6 +16,11 @@ const (
 	maxResumes     = 16              // of one named operation that run at the same time
 	maxResumePause = 5 * time.Second // between polls that fail
 )
+
+// serverlessVariables reveal the platforms that may run a process only during its requests.
+var serverlessVariables = []string{"AWS_LAMBDA_FUNCTION_NAME", "VERCEL", "NETLIFY", "K_SERVICE", "FUNCTION_TARGET", "FUNCTIONS_WORKER_RUNTIME"}
+
+var warnedOfServerless atomic.Bool
 
 // startResumes takes the name of the operation, and resumes its calls until ctx ends or the Client is closed.
 func (o *Operation[In, Out]) startResumes(ctx context.Context) error {
@@ -34,8 +42,11 @@ func (o *Operation[In, Out]) startResumes(ctx context.Context) error {
 	if p.inUse() {
 		return fmt.Errorf("this process already has an operation named %q in the scope %q; reuse it, or give each function its own name", p.name, p.scope)
 	}
-	if manual.Add(o.keeper, manual.Operation{Name: p.name, Scope: p.scope, Lifetime: ctx, Resume: o.resume}) {
+	if o.options.NoResumes || manual.Add(o.keeper, manual.Operation{Name: p.name, Scope: p.scope, Lifetime: ctx, Resume: o.resume}) {
 		p.firstPause = -1
+	} else if i := slices.IndexFunc(serverlessVariables, func(name string) bool { return os.Getenv(name) != "" }); i >= 0 && !warnedOfServerless.Swap(true) {
+		p.log.Warn("client: this platform can freeze a process in the middle of a resume; set OperationOptions.NoResumes, "+
+			"and also register the operation in a process that stays awake", "variable", serverlessVariables[i])
 	}
 	p.start(ctx, o.keeper)
 	return nil
@@ -43,10 +54,13 @@ func (o *Operation[In, Out]) startResumes(ctx context.Context) error {
 
 // resumeDue waits for a free slot, and starts resumes in all that are free. slots has an element for each running resume.
 func (o *Operation[In, Out]) resumeDue(ctx context.Context, lookups onced.Lookups, slots chan struct{}) (time.Duration, error) {
+	defer hold(o.keeper, &o.active)() // An offer can arrive during Close.
 	select {
 	case slots <- struct{}{}:
 		<-slots
 	case <-ctx.Done():
+	}
+	if ctx.Err() != nil {
 		return 0, ctx.Err()
 	}
 	ctx, cancel := context.WithTimeout(ctx, defaultCallTimeout)
@@ -54,7 +68,7 @@ func (o *Operation[In, Out]) resumeDue(ctx context.Context, lookups onced.Lookup
 	due, err := lookups.Questions(ctx, onced.QuestionsRequest{Name: o.name, Scope: o.options.Scope, Limit: cap(slots) - len(slots), Operations: true})
 	for _, q := range due.Questions {
 		slots <- struct{}{}
-		release := hold(o.keeper)
+		release := hold(o.keeper, &o.active)
 		go func() {
 			defer release()
 			o.resume(q)

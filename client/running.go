@@ -6,25 +6,24 @@ import (
 	"sync"
 )
 
-// running counts the protected requests that use a Client, so that Close can wait for them.
+// running counts the protected requests that use a Client or an Operation, so that Close can wait for them.
 type running struct {
 	mu    sync.Mutex
 	count int
 	idle  chan struct{} // closed when count returns to 0; nil before the first request
 }
 
-func (r *running) begin() {
+// add changes the count by 1 or -1. It does nothing if r is nil.
+func (r *running) add(n int) {
+	if r == nil {
+		return
+	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if r.count++; r.count == 1 {
+	if r.count == 0 {
 		r.idle = make(chan struct{})
 	}
-}
-
-func (r *running) end() {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	if r.count--; r.count == 0 {
+	if r.count += n; r.count == 0 {
 		close(r.idle)
 	}
 }

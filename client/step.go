@@ -88,7 +88,7 @@ func (o *StepOptions[T]) newTask(s *steps, name string) (*task, error) {
 	if err := checkRecovery(o.Lookup != nil, false, r.OnLapse, r.Timeout); err != nil {
 		return nil, err
 	}
-	t := &task{Operation: &protect.Operation{Keeper: of.Keeper, Request: r, Timeout: of.Timeout, Log: of.Log}, recordFor: s.recordFor, partOf: s.named}
+	t := &task{Operation: &protect.Operation{Keeper: of.Keeper, Request: r, Timeout: of.Timeout, Log: of.Log}, recordFor: s.recordFor, partOf: s.named, active: s.active}
 	if o.Pays {
 		if err := s.named.markPayment(t); err != nil {
 			return nil, err
@@ -116,6 +116,7 @@ type steps struct {
 	running   sync.WaitGroup
 	earlier   []string      // the steps that earlier attempts have begun
 	named     *namedAttempt // nil unless the operation has a name
+	active    *running      // likewise; see task
 
 	mu      sync.Mutex
 	names   map[string]bool
@@ -268,7 +269,7 @@ func (s *stop) prevents(name string) error {
 	return fmt.Errorf("client: step %q cannot start, because step %q has stopped the operation: %w", name, s.step, s.problem())
 }
 
-// isFinal reports whether every later attempt would stop in the same way.
+// isFinal reports whether every later attempt of this process would stop in the same way.
 func (s *stop) isFinal() bool {
 	p := s.refusal
 	return p != nil && p.Advice() == onced.RetryStop && (p.Code == onced.CodeInvalidRequest || p.Code == onced.CodeResponseNotKept)

@@ -19,6 +19,7 @@ type task struct {
 	recordFor time.Duration // see Options.RecordFor
 	notifier  *notifier     // nil for a step, because its operation reports it
 	partOf    *namedAttempt // nil unless it is a step of a named operation
+	active    *running      // of the named operation that it belongs to, or nil
 
 	held   onced.Record   // the reservation; its Token is 0 unless the function has started
 	failed bool           // the function has returned an error, or has not returned
@@ -29,7 +30,7 @@ type task struct {
 // perform reserves the key of t, runs fn, and records the outcome. declined can be nil.
 func perform[T any](ctx context.Context, t *task, fn func(context.Context, Attempt) (T, error), declined func(T) bool) (T, error) {
 	var value, none T
-	defer hold(t.Keeper)()
+	defer hold(t.Keeper, t.active)()
 	granted, err := t.reserve(ctx)
 	if err != nil {
 		t.notifier.refused(err)
@@ -65,14 +66,15 @@ func responseToStore[T any](value T, declined func(T) bool, log *slog.Logger) *o
 	return response
 }
 
-// hold makes Close of the keeper's Client wait until release is called.
-func hold(keeper onced.Keeper) (release func()) {
-	c, ok := keeper.(*Client)
-	if !ok {
-		return func() {}
+// hold makes Close of the keeper's Client, and that of a named operation, wait until release is called. operation can be nil.
+func hold(keeper onced.Keeper, operation *running) (release func()) {
+	var requests *running
+	if c, ok := keeper.(*Client); ok {
+		requests = &c.requests
 	}
-	c.requests.begin()
-	return c.requests.end
+	requests.add(1)
+	operation.add(1)
+	return func() { operation.add(-1); requests.add(-1) }
 }
 
 // reserve returns a replay, or a reservation with which the function can start now.
@@ -168,7 +170,7 @@ func (t *task) record(ctx context.Context, e protect.Ending) (result protect.Res
 	if t.Request.Operation != nil && e.Outcome == NotExecuted { // Its caller is told that it is pending.
 		t.End(protect.Ending{Outcome: Unknown, Reason: "the function failed before its first step"})
 	}
-	release := hold(t.Keeper)
+	release := hold(t.Keeper, t.active)
 	go func() {
 		defer release()
 		defer t.StopRenewing()

@@ -107,7 +107,7 @@ func (n notifier) send(token onced.Token, u UnknownOutcome) {
 	}
 	u.Key, u.Scope, u.Account = string(n.id.Key), n.id.Scope, n.account
 	notified.running.Add(1)
-	release := hold(n.keeper)
+	release := hold(n.keeper, nil)
 	go func() {
 		defer release()
 		defer notified.running.Add(-1)

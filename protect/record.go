@@ -16,7 +16,7 @@ type Ending struct {
 	Retention time.Duration   // of the response; 0 means the record's
 	Redirect  *onced.Response // if NotExecuted because the service redirected the request
 	ByLookup  bool            // if Executed: a lookup has found the response
-	Stop      bool            // if Unknown: a named operation must wait for a person
+	Stop      bool            // if Unknown: this process cannot continue a named operation
 }
 
 // Result is the result of recording an Ending. The zero value means that the Ending was not recorded,

@@ -10,7 +10,8 @@ import (
 )
 
 // Resume runs one more attempt of each named operation that is unfinished and does not wait for a person, as a
-// client.Client does in the background. It returns when these attempts have ended.
+// client.Client does in the background. It returns when these attempts have ended. It does not use a registration that
+// is closed or has NoResumes.
 func (m *MemoryClient) Resume() {
 	ctx := context.Background()
 	records := m.resumable(ctx)
