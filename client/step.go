@@ -21,7 +21,8 @@ type StepOptions[T any] struct {
 	Lookup func(context.Context, Question) (T, error)
 	// OnLapse is onced.Retry for a step that may run twice, such as sending an email.
 	OnLapse onced.OnLapse
-	// Timeout ends the context of the function. Step still waits for the function. 0 means that of the operation.
+	// Timeout ends the context of the function. Pass that context to the provider, because a later effect can happen twice.
+	// Step still waits for the function. 0 means that of the operation.
 	Timeout time.Duration
 	// Declined reports whether a result of the function or of Lookup means that the step had no effect. A guard counts an
 	// operation as declined only if each of its steps was declined or not executed.

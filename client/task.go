@@ -101,9 +101,10 @@ func (t *task) run(ctx context.Context, granted onced.ReserveResult, fn func(con
 	inner, cancel := context.WithCancelCause(context.WithValue(ctx, reservationKey{}, granted.Record))
 	defer cancel(nil)
 	if r.Timeout > 0 {
-		var stop context.CancelFunc
-		inner, stop = context.WithTimeout(inner, r.Timeout)
+		end := time.Now().Add(r.Timeout)
+		timed, stop := context.WithDeadline(inner, end)
 		defer stop()
+		inner = &deadlineContext{timed, end.Round(0), cancel}
 	}
 	if r.Steps {
 		t.steps = newSteps(t.Operation, granted, t.account, t.recordFor)
