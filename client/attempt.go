@@ -35,7 +35,7 @@ func (o *Operation[In, Out]) attempt(ctx context.Context, t *task, granted onced
 		if err != nil {
 			return nil, err
 		}
-		return responseToStore(value, o.options.Declined, t.Log), nil
+		return responseToStore(value, o.options.Declined, t), nil
 	})
 	result, _ := t.record(ctx, e)
 	switch {

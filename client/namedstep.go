@@ -62,7 +62,7 @@ func (a *namedAttempt) markPayment(t *task) error {
 }
 
 // namedStep is performStep for a named operation.
-func namedStep[T any](ctx context.Context, a *namedAttempt, t *task, fn func(context.Context, Attempt) (T, error), declined func(T) bool) (result T, err error) {
+func namedStep[T any](ctx context.Context, a *namedAttempt, t *task, fn func(context.Context, Attempt) (T, error), options *StepOptions[T]) (result T, err error) {
 	name := t.Request.Step.Name
 	if outer, _ := ReservationOf(ctx); outer.Scope == onced.StepScope {
 		return result, a.refuse(name, errors.New("it is inside another step, where a resume would skip it"))
@@ -86,7 +86,7 @@ func namedStep[T any](ctx context.Context, a *namedAttempt, t *task, fn func(con
 		a.restartWatchdog() // The lookups do not count toward the time of the function.
 		defer recoverAsError(&err, t.Log)
 		return fn(ctx, attempt)
-	}, declined)
+	}, options)
 }
 
 // noteCall lets the new steps start if the function has now called all earlier ones.
@@ -169,6 +169,14 @@ func (a *namedAttempt) leave(t *task, err error) {
 	} else if t.held.Token == 0 && errors.Is(err, ErrNotExecuted) {
 		a.passed[t.Request.Step.Name] = err
 	}
+}
+
+// extend gives a running step more time.
+func (a *namedAttempt) extend(name string, d time.Duration) {
+	defer a.restartWatchdog()
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	a.limits[name] += d
 }
 
 func (a *namedAttempt) restartWatchdog() {

@@ -62,9 +62,17 @@ func foundResult[T any](result T) (*onced.Response, error) {
 		return nil, errEmptyResult
 	}
 	if err != nil {
-		return nil, fmt.Errorf("encoding the result of the lookup: %w", err)
+		return response, fmt.Errorf("encoding the result of the lookup: %w", err)
 	}
 	return response, nil
+}
+
+// foundStepResult is like foundResult, but omits a result that has no JSON, because recoverResult can get it again.
+func foundStepResult[T any](result T) (*onced.Response, error) {
+	if response, _ := foundResult(result); response != nil {
+		return response, nil
+	}
+	return nil, errEmptyResult
 }
 
 func isEmptyResult(text []byte) bool {

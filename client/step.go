@@ -16,8 +16,8 @@ import (
 
 // StepOptions configures Step.
 type StepOptions[T any] struct {
-	// Lookup returns the result of the step if its outcome is unknown, or ErrNotFound. It is asked when a retry reaches the
-	// step, and requires a Timeout of the step or of its operation.
+	// Lookup returns the result of the step, or ErrNotFound. It is asked when a later attempt reaches a step whose outcome
+	// is unknown, or whose result was not kept. It requires a Timeout of the step or of its operation.
 	Lookup func(context.Context, Question) (T, error)
 	// OnLapse is onced.Retry for a step that may run twice, such as sending an email.
 	OnLapse onced.OnLapse
@@ -41,6 +41,10 @@ type StepOptions[T any] struct {
 // onced.Retry. Every other error stops the operation: later steps fail, and the handler's response is neither stored nor
 // sent. Its client gets a problem instead, and the next retry resumes the operation as soon as the step is settled.
 //
+// Return a small value that JSON can keep. If the result is too large or has no JSON, like an *http.Response, Step still
+// returns it, and logs a warning. A later attempt then gets the result from Lookup, and fails for as long as that finds
+// nothing. Without a Lookup, an operator must supply the result. Only a step with onced.Retry runs again instead.
+//
 // The function of [RegisterOperation] also takes steps. There, a step cannot contain another one.
 func Step[T any](ctx context.Context, name string, fn func(context.Context, Attempt) (T, error), options *StepOptions[T]) (result T, err error) {
 	s, _ := ctx.Value(stepsKey{}).(*steps)
@@ -62,17 +66,20 @@ func Step[T any](ctx context.Context, name string, fn func(context.Context, Atte
 	case s.template.Keeper == nil:
 		return fn(ctx, Attempt{Key: string(t.Request.Key), Number: 1})
 	case s.named != nil:
-		return namedStep(ctx, s.named, t, fn, options.Declined)
+		return namedStep(ctx, s.named, t, fn, options)
 	}
-	return performStep(ctx, s, t, fn, options.Declined)
+	return performStep(ctx, s, t, fn, options)
 }
 
 // performStep performs a step that s has admitted.
-func performStep[T any](ctx context.Context, s *steps, t *task, fn func(context.Context, Attempt) (T, error), declined func(T) bool) (result T, err error) {
+func performStep[T any](ctx context.Context, s *steps, t *task, fn func(context.Context, Attempt) (T, error), options *StepOptions[T]) (result T, err error) {
 	name := t.Request.Step.Name
 	err = errors.New("the step panicked")
 	defer func() { s.stepEnded(name, t, err) }()
-	result, err = perform(ctx, t, fn, declined)
+	result, err = perform(ctx, t, fn, options.Declined)
+	if t.omitted != nil && !t.omitted.Response.IsErased() && options.Lookup != nil {
+		return options.recoverResult(ctx, s, t)
+	}
 	if p, ok := err.(*onced.Problem); ok && !t.failed && p.Code == onced.CodeStepNotExecuted {
 		t.failed, t.ending.Outcome, err = true, NotExecuted, fmt.Errorf("client: step %q: %w in an earlier attempt", name, ErrNotExecuted)
 	}
@@ -98,7 +105,7 @@ func (o *StepOptions[T]) newTask(s *steps, name string) (*task, error) {
 	if o.Lookup == nil || of.Keeper == nil {
 		return t, nil
 	}
-	find := finder(o.Lookup, markingDeclines(foundResult[T], o.Declined, of.Log), func(q *Question) { q.Account, q.Scope = s.account, of.Request.Scope })
+	find := finder(o.Lookup, markingDeclines(foundStepResult[T], o.Declined, of.Log), func(q *Question) { q.Account, q.Scope = s.account, of.Request.Scope })
 	var err error
 	t.Request.Lookup = &onced.Lookup{ByAccount: true} // The key of a step depends on the tenant.
 	t.Answerer, err = newAnswerer(of.Keeper, find, of.Timeout, of.Log)
@@ -186,7 +193,7 @@ func (s *steps) stepEnded(name string, t *task, err error) {
 	if err == nil || t.failed && mayContinue(t.ending.Outcome, t.Request.OnLapse) || t.isCanceled(err) {
 		return
 	}
-	cause := &stop{step: name, err: err, unknown: t.held}
+	cause := &stop{step: name, err: err, unknown: t.held, omitted: t.omitted != nil}
 	if p, ok := err.(*onced.Problem); ok && !t.failed {
 		if cause.refusal = p; p.Code == onced.CodeOutcomeUnknown && p.Record != nil {
 			cause.unknown = *p.Record
@@ -256,9 +263,13 @@ type stop struct {
 	err     error          // that Step has returned
 	refusal *onced.Problem // the same, if it comes from onced and not from the step's function or a mistake
 	unknown onced.Record   // the attempt of a step that may have happened; its Token is 0 if there is none
+	omitted bool           // the step is done, but its result was not kept
 }
 
 func (s *stop) reason() string {
+	if s.omitted {
+		return fmt.Sprintf("step %.80q is done, but its result was not kept", s.step)
+	}
 	if s.refusal != nil {
 		return fmt.Sprintf("step %.80q stopped the operation: %s", s.step, s.refusal.Code)
 	}

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"log/slog"
 	"time"
 
 	"github.com/onced/onced"
@@ -21,10 +20,11 @@ type task struct {
 	partOf    *namedAttempt // nil unless it is a step of a named operation
 	active    *running      // of the named operation that it belongs to, or nil
 
-	held   onced.Record   // the reservation; its Token is 0 unless the function has started
-	failed bool           // the function has returned an error, or has not returned
-	ending protect.Ending // how the function has ended
-	steps  *steps         // those that the function can take; nil unless Request.Steps is set
+	held    onced.Record   // the reservation; its Token is 0 unless the function has started
+	failed  bool           // the function has returned an error, or has not returned
+	ending  protect.Ending // how the function has ended
+	steps   *steps         // those that the function can take; nil unless Request.Steps is set
+	omitted *onced.Record  // the record that was replayed without its result, or nil
 }
 
 // perform reserves the key of t, runs fn, and records the outcome. declined can be nil.
@@ -37,31 +37,43 @@ func perform[T any](ctx context.Context, t *task, fn func(context.Context, Attem
 		return none, err
 	}
 	if granted.Replayed {
-		return resultOf[T](granted.Record.Response)
+		return replay[T](t, granted.Record)
 	}
 	result, err := t.run(ctx, granted, func(ctx context.Context, a Attempt) (response *onced.Response, err error) {
 		if value, err = fn(ctx, a); err != nil {
 			return nil, err
 		}
-		return responseToStore(value, declined, t.Log), nil
+		return responseToStore(value, declined, t), nil
 	})
 	switch {
 	case err != nil:
 		return none, err
 	case result.Other != nil:
-		return resultOf[T](result.Other.Response)
+		return replay[T](t, *result.Other)
 	}
-	if stored, err := resultOf[T](t.Response()); err == nil {
+	stored, err := resultOf[T](t.Response())
+	if err == nil {
 		return stored, nil
+	}
+	if runsAgain := t.Request.OnLapse == onced.Retry && t.Response().BodyOmitted; t.Request.Step != nil && !runsAgain {
+		ctx.Value(stepsKey{}).(*steps).warnOfResult(t.Request.Step.Name, err)
 	}
 	return value, nil // The operation has happened, so its caller must get the result.
 }
 
+// replay returns the result of a completed record, and notes in t if it is omitted.
+func replay[T any](t *task, r onced.Record) (T, error) {
+	if r.Response != nil && r.Response.BodyOmitted {
+		t.omitted = new(r)
+	}
+	return resultOf[T](r.Response)
+}
+
 // responseToStore returns the response for the result of a function. declined can be nil.
-func responseToStore[T any](value T, declined func(T) bool, log *slog.Logger) *onced.Response {
-	response, err := markingDeclines(responseOf[T], declined, log)(value)
-	if err != nil {
-		log.Error("client: the result of an operation has no JSON, so later calls get response_not_kept", "error", err)
+func responseToStore[T any](value T, declined func(T) bool, t *task) *onced.Response {
+	response, err := markingDeclines(responseOf[T], declined, t.Log)(value)
+	if err != nil && t.Request.Step == nil {
+		t.Log.Error("client: the result of an operation has no JSON, so later calls get response_not_kept", "error", err)
 	}
 	return response
 }

@@ -3,11 +3,11 @@ package protect
 import (
 	"context"
 	"errors"
-	"fmt"
 	"log/slog"
 	"time"
 
 	"github.com/onced/onced"
+	"github.com/onced/onced/internal/timelimit"
 )
 
 // Finder looks up the operation of a question in the service. It returns the operation's response, or ErrNotFound. Any
@@ -27,7 +27,7 @@ type Answerer struct {
 
 // Answer looks up the operation of q, and reports the result. It logs failures, after which the cluster asks again.
 func (a *Answerer) Answer(ctx context.Context, q onced.Question) {
-	response, failure := callWithin(ctx, q.Within, func(ctx context.Context) (*onced.Response, error) { return a.Find(ctx, q) })
+	response, failure := timelimit.Call(ctx, q.Within, func(ctx context.Context) (*onced.Response, error) { return a.Find(ctx, q) })
 	if ctx.Err() != nil {
 		return
 	}
@@ -62,32 +62,6 @@ func AnswerTo(q onced.Question, response *onced.Response, err error) onced.Answe
 		r.Reason = "the lookup failed; see the log of the service"
 	}
 	return r
-}
-
-// callWithin calls a lookup, but does not wait for it after the time limit of its question.
-func callWithin[T any](ctx context.Context, limit time.Duration, lookUp func(context.Context) (T, error)) (T, error) {
-	ctx, cancel := context.WithTimeout(ctx, limit)
-	defer cancel()
-	var response, none T
-	done := make(chan error, 1)
-	go func() {
-		err := errors.New("the lookup called runtime.Goexit")
-		defer func() {
-			if cause := recover(); cause != nil {
-				err = fmt.Errorf("the lookup panicked: %v", cause)
-			}
-			done <- err
-		}()
-		response, err = lookUp(ctx)
-	}()
-	select {
-	case err := <-done:
-		if ctx.Err() == nil { // A lookup that was interrupted may mistake that for "not found".
-			return response, err
-		}
-	case <-ctx.Done():
-	}
-	return none, ctx.Err()
 }
 
 // unanswered returns the problem of an operation that stops after the question q.

@@ -85,7 +85,9 @@ func (o *Operation) complete(ctx context.Context) (Result, error) {
 		ID: o.Request.ID, Token: o.State.Token, Response: o.ending.Response, Retention: o.ending.Retention, ByLookup: o.ending.ByLookup,
 	})
 	if refusesResponse(err) {
-		o.Log.Error("the cluster rejected the response; storing it without its body or headers", "error", err)
+		if !o.State.IsStep { // The client warns once, with the name of the step.
+			o.Log.Error("the cluster rejected the response; storing it without its body or headers", "error", err)
+		}
 		o.End(o.ending.shortened())
 		return Result{}, err
 	}
