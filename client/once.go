@@ -100,7 +100,8 @@ func RegisterLookupWithDeclines[T any](ctx context.Context, keeper onced.Keeper,
 // which the clients in other languages can read, and the first call also returns what was stored. options can be nil.
 //
 // If fn fails, Once returns its error. The outcome is then unknown unless the error is ErrNotExecuted. A panic also makes
-// it unknown. If onced refuses the call or cannot store the result, the error is an *onced.Problem.
+// it unknown. If onced refuses the call or cannot store the result, the error is an *onced.Problem. Its advice is
+// onced.RetryStop as soon as only an operator can settle the key.
 //
 // If fn returns the refusal of a guard from an inner call of Once, it may have had other effects, so the error is
 // onced.CodeOutcomeUnknown. If it has had none, return errors.Join(ErrNotExecuted, err). In a handler, use WriteRefusal.

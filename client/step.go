@@ -39,7 +39,8 @@ type StepOptions[T any] struct {
 //
 // The handler can continue after two kinds of errors: ErrNotExecuted from fn, and any error from a function with
 // onced.Retry. Every other error stops the operation: later steps fail, and the handler's response is neither stored nor
-// sent. Its client gets a problem instead, and the next retry resumes the operation as soon as the step is settled.
+// sent. Its client gets a problem instead, and the next retry resumes the operation as soon as the step is settled. If only
+// an operator can settle it, the advice is onced.RetryStop.
 //
 // Return a small value that JSON can keep. If the result is too large or has no JSON, like an *http.Response, Step still
 // returns it, and logs a warning. A later attempt then gets the result from Lookup, and fails for as long as that finds
@@ -193,7 +194,7 @@ func (s *steps) stepEnded(name string, t *task, err error) {
 	if err == nil || t.failed && mayContinue(t.ending.Outcome, t.Request.OnLapse) || t.isCanceled(err) {
 		return
 	}
-	cause := &stop{step: name, err: err, unknown: t.held, omitted: t.omitted != nil}
+	cause := &stop{step: name, err: err, unknown: t.held, omitted: t.omitted != nil, stuck: t.stuck}
 	if p, ok := err.(*onced.Problem); ok && !t.failed {
 		if cause.refusal = p; p.Code == onced.CodeOutcomeUnknown && p.Record != nil {
 			cause.unknown = *p.Record
@@ -207,12 +208,13 @@ func mayContinue(outcome Outcome, onLapse onced.OnLapse) bool {
 	return outcome == NotExecuted || onLapse == onced.Retry
 }
 
-// halt stops the operation. The first cause counts.
+// halt stops the operation. The first cause counts, but any cause can make it wait for an operator.
 func (s *steps) halt(cause *stop) {
 	s.template.Log.Warn("client: a step has stopped its operation", "step", cause.step, "error", cause.err)
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.stop = cmp.Or(s.stop, cause)
+	s.stop = new(*cmp.Or(s.stop, cause)) // Others read the old value without the lock.
+	s.stop.stuck = s.stop.stuck || cause.problem().Advice() == onced.RetryStop
 	if s.named != nil {
 		s.named.endWaiting()
 	}
@@ -264,6 +266,7 @@ type stop struct {
 	refusal *onced.Problem // the same, if it comes from onced and not from the step's function or a mistake
 	unknown onced.Record   // the attempt of a step that may have happened; its Token is 0 if there is none
 	omitted bool           // the step is done, but its result was not kept
+	stuck   bool           // only an operator can settle this step, or another one that has failed since
 }
 
 func (s *stop) reason() string {
@@ -291,6 +294,10 @@ func (s *stop) isFinal() bool {
 // should correct its request, because other steps may have happened.
 func (s *stop) problem() *onced.Problem {
 	p := &onced.Problem{Code: onced.CodeOutcomeUnknown}
+	if s.stuck {
+		p.AdviseUnknown(0, 0)
+		return p
+	}
 	p.AdviseUnknown(0, time.Second)
 	if s.refusal == nil {
 		return p

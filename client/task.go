@@ -23,6 +23,7 @@ type task struct {
 	held    onced.Record   // the reservation; its Token is 0 unless the function has started
 	failed  bool           // the function has returned an error, or has not returned
 	ending  protect.Ending // how the function has ended
+	stuck   bool           // it has reported an unknown outcome that only an operator can settle
 	steps   *steps         // those that the function can take; nil unless Request.Steps is set
 	omitted *onced.Record  // the record that was replayed without its result, or nil
 }
@@ -173,6 +174,7 @@ func (t *task) record(ctx context.Context, e protect.Ending) (result protect.Res
 	first, cancel := context.WithTimeout(ctx, t.Timeout)
 	defer cancel()
 	result, final = t.Record(first)
+	t.stuck = e.Outcome == Unknown && result.Recorded && !recovers(t.Request)
 	if result.Other == nil {
 		t.notifier.ended(t.held, t.Ending(), t.Request.OnLapse, t.steps)
 	}
@@ -196,11 +198,15 @@ func (t *task) record(ctx context.Context, e protect.Ending) (result protect.Res
 	return result, false
 }
 
+// recovers reports whether an unknown outcome of r can be settled without an operator.
+func recovers(r onced.ReserveRequest) bool {
+	return r.OnLapse == onced.Retry || r.Steps || r.Lookup != nil || r.Pays != nil
+}
+
 // notStored returns the problem for an operation whose response is not stored. final says that it never will be.
 func notStored(r onced.ReserveRequest, result protect.Result, final bool, recordFor time.Duration) *onced.Problem {
 	p := &onced.Problem{Code: onced.CodeOutcomeUnknown}
-	recovers := r.OnLapse == onced.Retry || r.Steps || r.Lookup != nil || r.Pays != nil
-	if final && !recovers && (result.Refusal == nil || result.Refusal.Advice() != onced.RetrySameKey) { // no other attempt is running or can take over
+	if result.Stopped || final && !recovers(r) && (result.Refusal == nil || result.Refusal.Advice() != onced.RetrySameKey) { // no other attempt is running or can take over
 		recordFor = 0
 	}
 	p.AdviseUnknown(0, recordFor)

@@ -43,6 +43,7 @@ type Operation struct {
 	answer  onced.OrderAnswer // for the next reserve
 	ending  Ending
 	refused bool         // the Keeper has refused the response, so the outcome is reported as unknown instead
+	stuck   bool         // the reason for that is a step that only an operator can settle
 	stop    func()       // ends the renewals; nil before StartRenewing
 	renewed atomic.Int64 // when the last successful reserve or renew was sent, in Unix nanoseconds
 	until   atomic.Int64 // the end of the lease as last granted or renewed, in cluster time

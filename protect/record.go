@@ -26,7 +26,7 @@ type Result struct {
 	Expires  onced.Instant  // end of retention, if a response was stored
 	Other    *onced.Record  // the completed record of another attempt, whose response counts instead
 	Refusal  *onced.Problem // the state of the key, if it now belongs to another attempt
-	Stopped  bool           // the record is a named operation that now waits for a person
+	Stopped  bool           // the operation has a name or steps, and now waits for a person
 }
 
 const (
@@ -54,6 +54,7 @@ func (o *Operation) Record(ctx context.Context) (Result, bool) {
 		if o.State.Step == Done {
 			o.StopRenewing()
 			result.Recorded = result.Recorded && !o.refused
+			result.Stopped = result.Stopped || o.stuck && o.Request.Operation == nil
 			return result, true
 		}
 		if o.State != before {
@@ -94,6 +95,7 @@ func (o *Operation) complete(ctx context.Context) (Result, error) {
 	if o.State = o.State.Next(Event{Code: onced.CodeOf(err)}); o.State.Step == Report {
 		o.Log.Warn("the cluster refused to complete an operation with steps", "error", err)
 		o.ending, o.refused = Ending{Reason: "the response was refused: " + onced.AsProblem(err).Detail}, true
+		o.stuck = onced.CodeOf(err) == onced.CodeOutcomeUnknown && onced.AsProblem(err).Advice() == onced.RetryStop
 	}
 	return Result{Recorded: err == nil, Expires: rec.ExpiresAt}, err
 }
