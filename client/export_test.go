@@ -5,3 +5,11 @@ const (
 	BusyCalls     = busyCalls
 	MaxGatherTime = maxGatherTime
 )
+
+// ForgetWarnings lets the process repeat the warnings that it logs only once.
+func ForgetWarnings() {
+	warnedOfServerless.Store(false)
+	warnedSteps.Lock()
+	defer warnedSteps.Unlock()
+	clear(warnedSteps.names)
+}

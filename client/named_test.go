@@ -160,6 +160,9 @@ func expectCall[In any](t *testing.T, op *client.Operation[In, string], key stri
 func expectFate(t *testing.T, k onced.Keeper, want string) {
 	t.Helper()
 	time.Sleep(time.Minute)
+	if strings.Contains(want, "stopped=code") { // Other processes get their chance first.
+		time.Sleep(31 * time.Minute)
+	}
 	r := recordOf(t, k, "")
 	got := fmt.Sprint(r.State, r.Steps)
 	if r.Operation != nil {
@@ -199,7 +202,7 @@ func TestNamedEndings(t *testing.T) {
 		"slow branch":                     {inTurn(a, fail), inGroup(b, inTurn(second, a)), isPending, "completed [a b]"},
 		"failing branch":                  {inTurn(a, fail), inGroup(b, inTurn(second, fail, a)), isPending, "[a] stopped=:"},
 		"hanging branch":                  {inTurn(ignoring(stepOf("c", fail, retry)), a, fail), inGroup(b, inTurn(stepOf("c", sleeps(8*time.Second), retry), a)), isPending, "completed [c a b]"},
-		"too many steps":                  {paysSellers, fail, isStopped, `stopped=code: step "seller 64"`},
+		"too many steps":                  {paysSellers, paysSellers, isPending, `stopped=code: step "seller 64"`},
 		"large result with retry":         {inTurn(rendersLargeResult(onced.Retry), fail), rendersLargeResult(onced.Retry), isPending, "completed"},
 		"large result":                    {inTurn(rendersLargeResult(onced.Hold), fail), rendersLargeResult(onced.Hold), isPending, `stopped=code: step "render"`},
 		"passed step":                     {inTurn(ignoring(takes("a", fails(client.ErrNotExecuted))), b, fail), a, isPending, `stopped=code: the function needs step "a"`},
