@@ -55,7 +55,7 @@ func TestRollingDeployment(t *testing.T) {
 					return ignoringInput[newCart](inTurn(charge, stepOf("mail", fails(mail), client.StepOptions[int]{OnLapse: onced.Retry})))
 				}
 				old := register(t, k, ignoringInput[cart](c.old), client.OperationOptions[cart, string]{Logger: log.logger()})
-				caller := register(t, process{k, 1}, checkout(io.EOF), client.OperationOptions[newCart, string]{NoResumes: true})
+				caller := register(t, process{k, 1}, checkout(io.EOF), client.OperationOptions[newCart, string]{NoResumes: true, Wait: time.Millisecond})
 				expectCall(t, caller, "k", input, isPending)
 				time.Sleep(10 * time.Second)
 				if text := log.String(); !strings.Contains(text, "will be resumed") || strings.Contains(text, "waits for a person") {
@@ -87,8 +87,8 @@ func TestCloseWaits(t *testing.T) {
 		"caller has left":        {step: 2 * time.Second, closeAfter: time.Second},
 		"call is reserving":      {network: slow, closeAfter: time.Millisecond},
 		"step after its timeout": {step: time.Minute, closeAfter: time.Second},
-		"resume":                 {resume: true, step: 2 * time.Second, closeAfter: time.Second},
-		"offer is arriving":      {resume: true, step: 2 * time.Second, closeAfter: time.Millisecond},
+		"resume":                 {resume: true, step: 2 * time.Second, closeAfter: 2 * time.Second},
+		"offer is arriving":      {resume: true, step: 2 * time.Second, closeAfter: time.Second + time.Millisecond}, // The first poll is after a second.
 	} {
 		for _, what := range []string{"Operation", "Client"} {
 			t.Run(name+"/"+what, func(t *testing.T) {
@@ -103,6 +103,7 @@ func TestCloseWaits(t *testing.T) {
 					if !c.resume {
 						go op.Call(within(t, time.Second/2), "acme", "k", 1)
 					}
+					defer time.Sleep(time.Second) // A function that was given up must still return.
 					time.Sleep(c.closeAfter)
 					closeIt := map[string]script{"Operation": op.Close, "Client": k.Close}[what]
 					wantCode(t, closeIt(t.Context()), "")

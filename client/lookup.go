@@ -29,7 +29,7 @@ type Question struct {
 	Account string // can be "" for Once
 	Scope   string // of the operation
 	Request string // the method and path of the HTTP request; "" for Once
-	Attempt uint32 // whose outcome is unknown; 0 if the cluster may have lost the record
+	Attempt uint32 // whose outcome is unknown; 0 if the cluster may have lost the record, or has not kept the result of a step
 }
 
 // Response is the response that the handler would have sent for an operation that a lookup has found.

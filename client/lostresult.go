@@ -16,7 +16,7 @@ import (
 // recoverResult asks the lookup of the completed step t for its result, and stores nothing.
 func (o *StepOptions[T]) recoverResult(ctx context.Context, s *steps, t *task) (none T, err error) {
 	name := t.Request.Step.Name
-	q := Question{Key: string(t.Request.Key), Account: s.account, Scope: t.Request.Step.Scope, Attempt: t.omitted.Attempt}
+	q := Question{Key: string(t.Request.Key), Account: s.account, Scope: t.Request.Step.Scope}
 	limit := min(max(t.Request.Timeout, time.Second), 10*time.Second) // as for a question of the cluster
 	if s.named != nil {
 		s.named.extend(name, limit)

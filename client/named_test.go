@@ -159,10 +159,12 @@ func expectCall[In any](t *testing.T, op *client.Operation[In, string], key stri
 // expectFate checks what becomes of the key k without a retry.
 func expectFate(t *testing.T, k onced.Keeper, want string) {
 	t.Helper()
-	time.Sleep(time.Minute)
-	if strings.Contains(want, "stopped=code") { // Other processes get their chance first.
-		time.Sleep(31 * time.Minute)
+	if strings.Contains(want, "stopped=code") { // It is passed on first. Polling for all that time would be slow.
+		time.Sleep(5 * time.Second)
+		wantCode(t, k.(*client.Client).Close(t.Context()), "")
+		time.Sleep(30 * time.Minute)
 	}
+	time.Sleep(time.Minute)
 	r := recordOf(t, k, "")
 	got := fmt.Sprint(r.State, r.Steps)
 	if r.Operation != nil {
@@ -376,9 +378,11 @@ func TestNamedWithRealNode(t *testing.T) {
 		if isFirstAttempt(ctx) {
 			return "", inTurn(takes("a"), fails(io.EOF))(ctx)
 		}
-		defer resumed.Done()
-		if input == "skip" {
-			return "", nil
+		if r, _ := client.ReservationOf(ctx); r.Attempt == 2 {
+			defer resumed.Done()
+			if input == "skip" { // It is passed on, and its retry waits for the next resume.
+				return "", nil
+			}
 		}
 		return fmt.Sprint(client.AccountOf(ctx), len(input)), takes("a", panics)(ctx)
 	}, client.OperationOptions[string, string]{Timeout: time.Minute, Lease: time.Minute})
@@ -393,9 +397,6 @@ func TestNamedWithRealNode(t *testing.T) {
 			}
 			resumed.Wait()
 			want := fmt.Sprint(account, len(input))
-			if input == "skip" {
-				want = isStopped
-			}
 			if got := verdictOf(op.Call(t.Context(), account, key, input)); got != want {
 				t.Errorf("got %q, want %q", got, want)
 			}

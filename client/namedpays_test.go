@@ -118,7 +118,7 @@ func TestNamedCanceledPayment(t *testing.T) {
 		"caught":       {inTurn(a, ignoring(pay)), "done"},
 		"errgroup":     {inGroup(pay, takes("b"), inTurn(second, a)), isCanceled},
 		"early return": {inTurn(detached(inTurn(second, a)), pay), isCanceled},
-		"skipped step": {pay, isStopped},
+		"skipped step": {pay, isPending},
 	} {
 		t.Run(name, func(t *testing.T) {
 			withNodes(t, func(t *testing.T, k *client.Client, _ *network) {
@@ -145,7 +145,7 @@ func TestNamedPaymentMistakes(t *testing.T) {
 		logs int
 	}{
 		"not marked":   {takes("a"), "done", 1},
-		"marked twice": {inTurn(stepOf("a", inTurn(), pays), stepOf("b", panics, pays)), isStopped, 0},
+		"marked twice": {inTurn(stepOf("a", inTurn(), pays), stepOf("b", panics, pays)), isPending, 0},
 		"with retry":   {stepOf("a", panics, client.StepOptions[int]{Pays: true, OnLapse: onced.Retry}), "pays again without proof", 0},
 	} {
 		t.Run(name, func(t *testing.T) {

@@ -78,7 +78,7 @@ func performStep[T any](ctx context.Context, s *steps, t *task, fn func(context.
 	err = errors.New("the step panicked")
 	defer func() { s.stepEnded(name, t, err) }()
 	result, err = perform(ctx, t, fn, options.Declined)
-	if t.omitted != nil && !t.omitted.Response.IsErased() && options.Lookup != nil {
+	if t.omitted != nil && !t.omitted.IsErased() && options.Lookup != nil {
 		return options.recoverResult(ctx, s, t)
 	}
 	if p, ok := err.(*onced.Problem); ok && !t.failed && p.Code == onced.CodeStepNotExecuted {

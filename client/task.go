@@ -20,12 +20,12 @@ type task struct {
 	partOf    *namedAttempt // nil unless it is a step of a named operation
 	active    *running      // of the named operation that it belongs to, or nil
 
-	held    onced.Record   // the reservation; its Token is 0 unless the function has started
-	failed  bool           // the function has returned an error, or has not returned
-	ending  protect.Ending // how the function has ended
-	stuck   bool           // it has reported an unknown outcome that only an operator can settle
-	steps   *steps         // those that the function can take; nil unless Request.Steps is set
-	omitted *onced.Record  // the record that was replayed without its result, or nil
+	held    onced.Record    // the reservation; its Token is 0 unless the function has started
+	failed  bool            // the function has returned an error, or has not returned
+	ending  protect.Ending  // how the function has ended
+	stuck   bool            // it has reported an unknown outcome that only an operator can settle
+	steps   *steps          // those that the function can take; nil unless Request.Steps is set
+	omitted *onced.Response // the response that was replayed without its body, or nil
 }
 
 // perform reserves the key of t, runs fn, and records the outcome. declined can be nil.
@@ -38,7 +38,7 @@ func perform[T any](ctx context.Context, t *task, fn func(context.Context, Attem
 		return none, err
 	}
 	if granted.Replayed {
-		return replay[T](t, granted.Record)
+		return replay[T](t, granted.Record.Response)
 	}
 	result, err := t.run(ctx, granted, func(ctx context.Context, a Attempt) (response *onced.Response, err error) {
 		if value, err = fn(ctx, a); err != nil {
@@ -50,7 +50,7 @@ func perform[T any](ctx context.Context, t *task, fn func(context.Context, Attem
 	case err != nil:
 		return none, err
 	case result.Other != nil:
-		return replay[T](t, *result.Other)
+		return replay[T](t, result.Other.Response)
 	}
 	stored, err := resultOf[T](t.Response())
 	if err == nil {
@@ -62,12 +62,12 @@ func perform[T any](ctx context.Context, t *task, fn func(context.Context, Attem
 	return value, nil // The operation has happened, so its caller must get the result.
 }
 
-// replay returns the result of a completed record, and notes in t if it is omitted.
-func replay[T any](t *task, r onced.Record) (T, error) {
-	if r.Response != nil && r.Response.BodyOmitted {
-		t.omitted = new(r)
+// replay returns the result that r stores, and notes in t if it is omitted.
+func replay[T any](t *task, r *onced.Response) (T, error) {
+	if r != nil && r.BodyOmitted {
+		t.omitted = r
 	}
-	return resultOf[T](r.Response)
+	return resultOf[T](r)
 }
 
 // responseToStore returns the response for the result of a function. declined can be nil.

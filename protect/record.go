@@ -49,7 +49,7 @@ func (o *Operation) Ending() Ending { return o.ending }
 // Record returns false and can be called again. The lease is renewed until Record returns true.
 func (o *Operation) Record(ctx context.Context) (Result, bool) {
 	for delay := minRetryDelay; ; delay = min(2*delay, maxRetryDelay) {
-		before := o.State
+		before, response := o.State, o.ending.Response
 		result, err := o.recordOnce(ctx)
 		if o.State.Step == Done {
 			o.StopRenewing()
@@ -57,7 +57,7 @@ func (o *Operation) Record(ctx context.Context) (Result, bool) {
 			result.Stopped = result.Stopped || o.stuck && o.Request.Operation == nil
 			return result, true
 		}
-		if o.State != before {
+		if o.State != before || o.ending.Response != response { // A shortened response needs no pause.
 			continue
 		}
 		o.Log.Warn("recording the outcome of an operation failed; trying again", "step", o.State.Step.String(), "error", err)
