@@ -61,14 +61,11 @@ func TestRollingDeployment(t *testing.T) {
 				if text := log.String(); !strings.Contains(text, "will be resumed") || strings.Contains(text, "waits for a person") {
 					t.Errorf("the log of the old process is %q", text)
 				}
-				for recordOf(t, k, "").State == onced.StateInProgress {
-					time.Sleep(time.Second / 3)
-				}
+				expectCall(t, caller, "k", input, isPending)
+				wantCode(t, old.Close(t.Context()), "")
 				if r := recordOf(t, k, ""); !strings.Contains(r.UnknownReason, c.reason) {
 					t.Errorf("the reason is %q, want %q", r.UnknownReason, c.reason)
 				}
-				expectCall(t, caller, "k", input, isPending)
-				wantCode(t, old.Close(t.Context()), "")
 				defer register(t, process{k, 2}, checkout(nil), client.OperationOptions[newCart, string]{}).Close(t.Context())
 				expectFate(t, k, "completed [charge mail]")
 				e.expect(t, 1)

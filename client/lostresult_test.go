@@ -100,7 +100,7 @@ func TestLostResultIsNotFound(t *testing.T) {
 				expectCall(t, op, "k", 1, isPending)
 				expectFate(t, c, `[charge] stopped=: step "charge" is done, but its result was not kept`)
 				repaired.Store(true)
-				expectCall(t, op, "k", 1, "done") // It would be pending if the operation had been passed on.
+				expectCall(t, op, "k", 1, "done")
 				e.expect(t, 1)
 			})
 		})
