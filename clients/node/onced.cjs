@@ -25,6 +25,7 @@
 'use strict'
 
 const { AsyncLocalStorage, AsyncResource } = require('node:async_hooks')
+const cluster = require('node:cluster')
 const { createHash, createHmac, randomUUID } = require('node:crypto')
 const diagnostics = require('node:diagnostics_channel')
 const { subscribe } = require('node:diagnostics_channel')
@@ -391,6 +392,30 @@ function explainRefusal(error) {
   return Object.assign(new OncedError(error.code, detail), { fromNode: true })
 }
 
+// ---- hosting.cjs ----------------------------------------------------------------------------------------------------
+//
+// Recognizes the processes that should not work in the background.
+
+/** @import { Log } from './types.cjs' */
+
+const serverlessVariables = ['AWS_LAMBDA_FUNCTION_NAME', 'VERCEL', 'NETLIFY', 'K_SERVICE', 'FUNCTION_TARGET', 'FUNCTIONS_WORKER_RUNTIME']
+const serverlessWarning = Symbol.for('onced.serverless')
+
+/** @returns {boolean} whether the process starts workers, or builds a Next.js application */
+function isSupervisor() {
+  const { isPrimary, settings } = /** @type {any} */ (cluster) // The first fork fills the settings, which outlast the workers.
+  return Boolean(isPrimary && settings.exec) || process.env.NEXT_PHASE === 'phase-production-build'
+}
+
+/** @type {(log: Log) => void} warns once per process */
+function warnIfServerless(log) {
+  const variable = serverlessVariables.find(name => process.env[name])
+  if (!variable || serverlessWarning in process) return
+  Reflect.set(process, serverlessWarning, true)
+  log.warn(`onced: ${variable} is set, so this process may be frozen during a resume, which can then charge twice; give named ` +
+    'operations the option resumes: false and resume them in another process, or set resumes: true if this one stays awake')
+}
+
 // ---- limits.cjs -----------------------------------------------------------------------------------------------------
 //
 // Time limits and sizes that several modules use, and functions that wait.
@@ -532,6 +557,55 @@ const lastCallsThread = `
 /** @type {Set<Tally>} those that have counted a request */
 const tallies = new Set()
 
+// ---- running.cjs ----------------------------------------------------------------------------------------------------
+//
+// Keeps track of the running calls and resumes of named operations, so that a shutdown can wait for them.
+
+/**
+ * @typedef {object} RunningCall
+ * @property {WeakSet<object>} owners the registrations and the clients whose close waits for it
+ * @property {number} timeout the longest one of the operation and its steps so far
+ * @property {(what: string) => void} warn
+ * @property {Promise<unknown>} [ended]
+ * @property {boolean} [isClosing] Its function has called close.
+ */
+
+/** How long close waits in addition to the timeout. */
+const closeMargin = 30_000
+
+/** @type {{ calls: Set<RunningCall>, enclosing: AsyncLocalStorage<RunningCall[]> }} shared by all copies of this file */
+const inFlight = /** @type {any} */ (process)[Symbol.for('onced.running')] ??= { calls: new Set(), enclosing: new AsyncLocalStorage() }
+
+/** @type {(call: RunningCall, result: Promise<unknown>) => Promise<unknown>} counts a call as running until it has its result */
+async function trackCall(call, result) {
+  inFlight.calls.add(call)
+  call.ended = Promise.allSettled([result]).then(async () => {
+    await nextTurn() // The caller can send its response before the process exits.
+    inFlight.calls.delete(call)
+    shutdown.end(call)
+  })
+  return result
+}
+
+/** @type {(call: RunningCall, fn: () => unknown) => unknown} runs the user's function for a call */
+function runInside(call, fn) {
+  shutdown.begin(call)
+  return inFlight.enclosing.run([...inFlight.enclosing.getStore() ?? [], call], fn)
+}
+
+/** @type {(owner?: object) => Promise<void>} waits for the calls of an owner, or for all, including those that start meanwhile */
+async function awaitCalls(owner) {
+  const start = performance.now()
+  const own = inFlight.enclosing.getStore()?.filter(call => inFlight.calls.has(call)) ?? []
+  for (const call of own) call.isClosing = true // Such calls wait neither for themselves nor for each other.
+  for (;;) {
+    const calls = [...inFlight.calls].filter(call => (!owner || call.owners.has(owner)) && !(own.length > 0 && call.isClosing))
+    const left = start + Math.max(...calls.map(call => call.timeout)) + closeMargin - performance.now()
+    if (left <= 0) return calls.forEach(call => call.warn('is still running, but close has reached its time limit'))
+    await within(left, Promise.all(calls.map(call => call.ended)))
+  }
+}
+
 // ---- background.cjs -------------------------------------------------------------------------------------------------
 //
 // Looks keys up and resumes named operations in the background, so that they end even if no client retries.
@@ -547,13 +621,16 @@ const tallies = new Set()
  * @property {{ name: string, scope: string, operations?: true }} query
  * @property {{ find: unknown, log: Log }} lookup has the user's function; older copies of this file read it
  * @property {(question: Question, signal?: AbortSignal) => Promise<void>} handle
+ * @property {boolean} [polls] By default, a process polls unless it is a supervisor.
  */
+
+/** @typedef {Poller & { id: string, owners: WeakSet<object>, stop(): void, close(): Promise<void> }} Registration */
 
 const lookupPolling = { noun: 'lookup', slots: 8, firstPause: 0, maxPause: 30_000 }
 // The first pause lets the service finish its start.
 const resumePolling = { noun: 'operation', slots: 16, firstPause: 1000, maxPause: 5000 }
 
-/** @type {Set<Poller & { id: string, close(): Promise<void> }>} the open ones of all copies of this file in the process */
+/** @type {Set<Registration>} the open ones of all copies of this file in the process */
 const registrations = /** @type {any} */ (process)[Symbol.for('onced.lookups')] ??= new Set()
 
 /** An operation can be registered during a request, whose AsyncLocalStorage its resumes must not see. */
@@ -568,24 +645,15 @@ const startupContext = new AsyncResource('onced')
  */
 function register(client, lookup, scope) {
   const query = { name: checkName('the name of a lookup', lookup.name), scope }
-  return startPoller({ client, query, lookup, handle: (question, signal) => lookup.settle(client, question, signal) }, lookupPolling)
+  return startPoller({ client, query, lookup, handle: (question, signal) => lookup.settle(client, question, signal) }, lookupPolling).close
 }
 
-/**
- * Starts to resume the operations with a name.
- * @param {Backend} client
- * @param {{ name: string, scope: string }} query
- * @param {unknown} fn the user's function
- * @param {Poller['handle']} handle
- * @returns {() => Promise<void>} stops it, and waits for the resumes that are running
- */
-function registerResumes(client, query, fn, handle) {
-  return startupContext.runInAsyncScope(() => {
-    return startPoller({ client, query: { ...query, operations: true }, lookup: { find: fn, log: client.log }, handle }, resumePolling)
-  })
+/** @type {(poller: Poller) => Registration} starts to resume the operations with a name */
+function registerResumes(poller) {
+  return startupContext.runInAsyncScope(() => startPoller({ ...poller, query: { ...poller.query, operations: true } }, resumePolling))
 }
 
-/** @type {(poller: Poller, polling: typeof lookupPolling) => () => Promise<void>} */
+/** @type {(poller: Poller, polling: typeof lookupPolling) => Registration} */
 function startPoller(poller, polling) {
   const { client, lookup, query: { name, scope, operations } } = poller
   const id = JSON.stringify([client.realm, name, scope]) + (operations ? polling.noun : '')
@@ -596,33 +664,38 @@ function startPoller(poller, polling) {
   }
   const controller = new AbortController()
   setMaxListeners(2 * polling.slots, controller.signal)
-  /** @type {Set<Promise<unknown>>} */
-  const running = new Set()
-  const close = async () => {
+  const stop = () => {
     registrations.delete(registration)
     controller.abort()
-    if (operations) await Promise.all(running)
   }
-  const registration = { ...poller, id, close }
+  const close = async () => {
+    stop()
+    await awaitCalls(registration)
+  }
+  const registration = { ...poller, id, stop, close, owners: new WeakSet() }
+  registration.owners.add(registration).add(client)
   registrations.add(registration)
-  poll(poller, polling, running, controller.signal)
-  return close
+  if (poller.polls !== false) poll(registration, polling, controller.signal)
+  return registration
 }
 
-/** @type {(client: unknown) => (Poller & { close(): Promise<void> })[]} */
+/** @type {(client: unknown) => Registration[]} */
 const pollersOf = client => [...registrations].filter(registration => registration.client === client)
 
 /**
  * Asks for questions, and handles them, until the signal is aborted. It does not keep the process alive.
  * @param {Poller} poller
  * @param {typeof lookupPolling} polling
- * @param {Set<Promise<unknown>>} running
  * @param {AbortSignal} signal
  * @returns {Promise<void>}
  */
-async function poll({ client, query, lookup: { log }, handle }, { noun, slots, firstPause, maxPause }, running, signal) {
+async function poll(poller, { noun, slots, firstPause, maxPause }, signal) {
+  const { client, query, lookup: { log }, handle } = poller
+  /** @type {Set<Promise<unknown>>} */
+  const running = new Set()
   for (let pause = firstPause, failures = 0; client.questions;) {
     await sleep(pause, true)
+    while (!poller.polls && isSupervisor() && !signal.aborted) await sleep(resumePolling.firstPause, true)
     if (running.size >= slots) await Promise.race(running)
     if (signal.aborted || shutdown.isStopping()) return
     try {
@@ -3536,19 +3609,21 @@ class Payment {
 //
 // Client.operation: checks the options and the calls of a named operation, and starts its attempts.
 
+/** @import { RunningCall } from './running.cjs' */
 /** @import { Backend, Question, Refusal } from './types.cjs' */
 
 const namedOptions = {
   timeout: undefined, scope: '', lease: '10s', wait: '10s', retention: '24h', tombstone: '0s', declined: undefined,
-  onUnknown: undefined, labels: undefined, oncePer: undefined, oneAtATime: undefined, pays: undefined,
+  onUnknown: undefined, labels: undefined, oncePer: undefined, oneAtATime: undefined, pays: undefined, resumes: undefined,
 }
 
 /** @type {(options: any) => any} */
 function readNamedOptions(options) {
-  const { timeout, labels, pays, scope } = readOptions(options ?? {}, namedOptions)
+  const { timeout, labels, pays, scope, resumes } = readOptions(options ?? {}, namedOptions)
   const [, flaw] = [
     [!timeout, "a named operation requires timeout, the longest time that a step can take, as in timeout: '30s'"],
     [typeof scope !== 'string', 'scope must be a string'],
+    [resumes !== undefined && typeof resumes !== 'boolean', 'resumes must be true or false'],
     [labels !== undefined && typeof labels !== 'function', 'labels must be a function of the input, as in cart => ({ order: cart.order })'],
     [isPlainObject(pays) && typeof pays.order !== 'function', 'pays.order must be a function of the input, as in cart => cart.order'],
     [typeof pays?.within === 'number' && pays.within < 1000, "pays.within is a number, which means milliseconds; add the unit, as in '15m'"],
@@ -3571,6 +3646,35 @@ function callerOf(options) {
 }
 
 /**
+ * Applies the timeout of each step to the limit of close, and to the step's signal whenever that is read. In a process
+ * that was frozen, an earlier timer can wake the step before the timer of its timeout fires.
+ * @type {(attempt: Attempt, running: RunningCall) => Attempt}
+ */
+function watchTimeouts(attempt, running) {
+  const runStep = attempt.runStep.bind(attempt)
+  attempt.runStep = (step, name, fn) => runStep(step, name, async reservation => {
+    const [{ signal }, timeout] = [step.reservation(), Number(step.settings.timeout)]
+    running.timeout = Math.max(running.timeout, timeout)
+    let deadline = performance.now() + timeout
+    for (const property of ['aborted', 'throwIfAborted']) {
+      Object.defineProperty(signal, property, { get() {
+        if (performance.now() >= deadline) {
+          deadline = Infinity
+          step.expire()
+        }
+        return Reflect.get(AbortSignal.prototype, property, signal)
+      } })
+    }
+    try {
+      return await fn(reservation)
+    } finally {
+      deadline = Infinity
+    }
+  })
+  return attempt
+}
+
+/**
  * Starts to resume the operations with a name, and returns the function that calls one.
  * @param {Backend} client
  * @param {string} name
@@ -3581,25 +3685,33 @@ function callerOf(options) {
 function registerOperation(client, name, fn, options) {
   checkName('the name of an operation', name)
   checkFunction('operation', fn)
-  const { pays, within, labels, oncePer, oneAtATime, ...settings } = { ...readNamedOptions(options), name }
+  const { pays, within, labels, oncePer, oneAtATime, resumes, ...settings } = { ...readNamedOptions(options), name }
 
   /**
    * Each of the user's functions gets its own copy of the input, so that none sees the changes of another.
-   * @type {(key: string, account: string, input: string, resume?: number) => Promise<unknown>}
+   * @type {(running: RunningCall, key: string, account: string, input: string, resume?: number) => Promise<unknown>}
    */
-  async function attempt(key, account, input, resume) {
+  async function attempt(running, key, account, input, resume) {
     const order = await pays?.order(JSON.parse(input))
     const payment = (/** @type {string=} */ within) => pays && new Payment({ ...pays, order, within }, account, client.log)
     const subject = labels && !resume ? readSubject({ labels: await labels(JSON.parse(input)) ?? {}, oncePer, oneAtATime }) : undefined
     const id = { key, account, fingerprint: '', tag: '', subject, payment: resume ? undefined : payment(undefined) }
     const field = resume ? { name, resume } : { name, account, input }
-    return new Attempt(client, settings, id, field, payment(within)).run(context => fn(context, JSON.parse(input)), resume ? 0 : settings.wait)
+    return watchTimeouts(new Attempt(client, settings, id, field, payment(within)), running)
+      .run(context => runInside(running, () => fn(context, JSON.parse(input))), resume ? 0 : settings.wait)
+  }
+
+  /** @type {(key: string, account: string, input: string, resume?: number) => Promise<unknown>} */
+  function start(key, ...more) {
+    /** @type {RunningCall} */
+    const running = { owners: registration.owners, timeout: settings.timeout, warn: what => logCall(client, 'warn', name, key, what) }
+    return trackCall(running, attempt(running, key, ...more))
   }
 
   /** @type {(question: Question) => Promise<void>} */
   async function resume({ key, account = '', input = '', token }) {
     try {
-      await runCall(() => attempt(key, account, input, token))
+      await runCall(() => start(key, account, input, token))
     } catch (error) {
       // Either someone else has the operation, or the attempt has logged its end.
       if (['stale_token', 'operation_pending', 'payment_canceled'].includes(/** @type {Refusal} */ (error)?.code)) return
@@ -3611,10 +3723,14 @@ function registerOperation(client, name, fn, options) {
   async function call(key, input, options) {
     const account = callerOf(options ?? {})
     if ((key ?? '') === '') throw new OncedError('idempotency_key_required', 'the request has no idempotency key')
-    return runCall(() => attempt(key, account, encodeInput(input)))
+    registration.polls ??= true
+    return runCall(() => start(key, account, encodeInput(input)))
   }
 
-  return Object.assign(call, { close: registerResumes(client, { name, scope: settings.scope }, fn, resume) })
+  const query = { name, scope: settings.scope }
+  const registration = registerResumes({ client, query, lookup: { find: fn, log: client.log }, handle: resume, polls: resumes })
+  if (resumes === undefined) warnIfServerless(client.log)
+  return Object.assign(call, { close: registration.close })
 }
 
 // ---- once.cjs -------------------------------------------------------------------------------------------------------
@@ -3800,9 +3916,10 @@ class Client {
     return this.#call(key, 'answer', body, options, undefined, { background, timeout })
   }
 
-  /** Stops its lookups and resumes, waits for calls in the background, and closes the connections. */
+  /** Stops its lookups and resumes, waits for its named operations and its calls in the background, and closes the connections. */
   async close() {
-    await Promise.all(pollersOf(this).map(poller => poller.close()))
+    for (const poller of pollersOf(this)) poller.stop()
+    await awaitCalls(this)
     await Promise.all(this.#cancels)
     for (const agent of this.#agents) agent.destroy()
   }

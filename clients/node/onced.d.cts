@@ -189,6 +189,11 @@ export interface NamedOperationOptions<Input, Result>
   lease?: Duration
   /** How long a duplicate waits for the running operation. Default: `"10s"`. */
   wait?: Duration
+  /**
+   * Whether this process takes resumes in the background. Set it to `false` if the process can be frozen between requests.
+   * By default, it takes them, unless it is `next build` or the primary of `node:cluster`, and has not called the operation.
+   */
+  resumes?: boolean
   labels?: (input: Input) => Labels | null | undefined | Promise<Labels | null | undefined>
   pays?: Pays<(input: Input) => Order | Promise<Order>> & {
     /** How long after the call a resume can start the payment. Default: `"1h"`. */
@@ -207,7 +212,10 @@ export interface NamedOperation<Input, Result> {
    * `operation_pending` with a `cause`, and the operation is resumed in the background.
    */
   (key: string | null | undefined, input: Input, options: { account: Account | null | undefined }): Promise<Result>
-  /** Stops resuming operations in this process, and waits for the resumes that are running. */
+  /**
+   * Stops taking resumes, and waits for the running calls and resumes, for up to `timeout` (or a step's longer one) plus
+   * 30 seconds. Later calls still work.
+   */
   close(): Promise<void>
 }
 
@@ -485,7 +493,7 @@ export class Client {
   /** Returns the record of a key. */
   get(key: string, options?: KeyOptions): Promise<KeyRecord>
 
-  /** Stops its lookups and resumes, waits for calls in the background, and closes the connections. */
+  /** Stops its lookups and resumes, waits for its named operations and its calls in the background, and closes the connections. */
   close(): Promise<void>
 }
 

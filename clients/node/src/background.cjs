@@ -6,8 +6,10 @@
 const { AsyncResource } = require('node:async_hooks')
 const { setMaxListeners } = require('node:events')
 const { checkName } = require('./features.cjs')
+const { isSupervisor } = require('./hosting.cjs')
 const { sleep } = require('./limits.cjs')
 const { parseDuration } = require('./options.cjs')
+const { awaitCalls } = require('./running.cjs')
 const { shutdown } = require('./shutdown.cjs')
 
 /** @import { Backend, Log, Question } from './types.cjs' */
@@ -19,13 +21,16 @@ const { shutdown } = require('./shutdown.cjs')
  * @property {{ name: string, scope: string, operations?: true }} query
  * @property {{ find: unknown, log: Log }} lookup has the user's function; older copies of this file read it
  * @property {(question: Question, signal?: AbortSignal) => Promise<void>} handle
+ * @property {boolean} [polls] By default, a process polls unless it is a supervisor.
  */
+
+/** @typedef {Poller & { id: string, owners: WeakSet<object>, stop(): void, close(): Promise<void> }} Registration */
 
 const lookupPolling = { noun: 'lookup', slots: 8, firstPause: 0, maxPause: 30_000 }
 // The first pause lets the service finish its start.
 const resumePolling = { noun: 'operation', slots: 16, firstPause: 1000, maxPause: 5000 }
 
-/** @type {Set<Poller & { id: string, close(): Promise<void> }>} the open ones of all copies of this file in the process */
+/** @type {Set<Registration>} the open ones of all copies of this file in the process */
 const registrations = /** @type {any} */ (process)[Symbol.for('onced.lookups')] ??= new Set()
 
 /** An operation can be registered during a request, whose AsyncLocalStorage its resumes must not see. */
@@ -40,24 +45,15 @@ const startupContext = new AsyncResource('onced')
  */
 function register(client, lookup, scope) {
   const query = { name: checkName('the name of a lookup', lookup.name), scope }
-  return startPoller({ client, query, lookup, handle: (question, signal) => lookup.settle(client, question, signal) }, lookupPolling)
+  return startPoller({ client, query, lookup, handle: (question, signal) => lookup.settle(client, question, signal) }, lookupPolling).close
 }
 
-/**
- * Starts to resume the operations with a name.
- * @param {Backend} client
- * @param {{ name: string, scope: string }} query
- * @param {unknown} fn the user's function
- * @param {Poller['handle']} handle
- * @returns {() => Promise<void>} stops it, and waits for the resumes that are running
- */
-function registerResumes(client, query, fn, handle) {
-  return startupContext.runInAsyncScope(() => {
-    return startPoller({ client, query: { ...query, operations: true }, lookup: { find: fn, log: client.log }, handle }, resumePolling)
-  })
+/** @type {(poller: Poller) => Registration} starts to resume the operations with a name */
+function registerResumes(poller) {
+  return startupContext.runInAsyncScope(() => startPoller({ ...poller, query: { ...poller.query, operations: true } }, resumePolling))
 }
 
-/** @type {(poller: Poller, polling: typeof lookupPolling) => () => Promise<void>} */
+/** @type {(poller: Poller, polling: typeof lookupPolling) => Registration} */
 function startPoller(poller, polling) {
   const { client, lookup, query: { name, scope, operations } } = poller
   const id = JSON.stringify([client.realm, name, scope]) + (operations ? polling.noun : '')
@@ -68,33 +64,38 @@ function startPoller(poller, polling) {
   }
   const controller = new AbortController()
   setMaxListeners(2 * polling.slots, controller.signal)
-  /** @type {Set<Promise<unknown>>} */
-  const running = new Set()
-  const close = async () => {
+  const stop = () => {
     registrations.delete(registration)
     controller.abort()
-    if (operations) await Promise.all(running)
   }
-  const registration = { ...poller, id, close }
+  const close = async () => {
+    stop()
+    await awaitCalls(registration)
+  }
+  const registration = { ...poller, id, stop, close, owners: new WeakSet() }
+  registration.owners.add(registration).add(client)
   registrations.add(registration)
-  poll(poller, polling, running, controller.signal)
-  return close
+  if (poller.polls !== false) poll(registration, polling, controller.signal)
+  return registration
 }
 
-/** @type {(client: unknown) => (Poller & { close(): Promise<void> })[]} */
+/** @type {(client: unknown) => Registration[]} */
 const pollersOf = client => [...registrations].filter(registration => registration.client === client)
 
 /**
  * Asks for questions, and handles them, until the signal is aborted. It does not keep the process alive.
  * @param {Poller} poller
  * @param {typeof lookupPolling} polling
- * @param {Set<Promise<unknown>>} running
  * @param {AbortSignal} signal
  * @returns {Promise<void>}
  */
-async function poll({ client, query, lookup: { log }, handle }, { noun, slots, firstPause, maxPause }, running, signal) {
+async function poll(poller, { noun, slots, firstPause, maxPause }, signal) {
+  const { client, query, lookup: { log }, handle } = poller
+  /** @type {Set<Promise<unknown>>} */
+  const running = new Set()
   for (let pause = firstPause, failures = 0; client.questions;) {
     await sleep(pause, true)
+    while (!poller.polls && isSupervisor() && !signal.aborted) await sleep(resumePolling.firstPause, true)
     if (running.size >= slots) await Promise.race(running)
     if (signal.aborted || shutdown.isStopping()) return
     try {

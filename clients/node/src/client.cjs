@@ -13,6 +13,7 @@ const { callTimeout, cancelTimeout, sleep, tryTimeout, within } = require('./lim
 const { registerOperation } = require('./named.cjs')
 const { registerLookup, runOnce } = require('./once.cjs')
 const { clientOptions, milliseconds, parseDuration, parseNodes, readOptions } = require('./options.cjs')
+const { awaitCalls } = require('./running.cjs')
 const { shutdown } = require('./shutdown.cjs')
 const { readSubject, subjectFields } = require('./subject.cjs')
 const { byOperation, noteCall } = require('./unmatched.cjs')
@@ -138,9 +139,10 @@ class Client {
     return this.#call(key, 'answer', body, options, undefined, { background, timeout })
   }
 
-  /** Stops its lookups and resumes, waits for calls in the background, and closes the connections. */
+  /** Stops its lookups and resumes, waits for its named operations and its calls in the background, and closes the connections. */
   async close() {
-    await Promise.all(pollersOf(this).map(poller => poller.close()))
+    for (const poller of pollersOf(this)) poller.stop()
+    await awaitCalls(this)
     await Promise.all(this.#cancels)
     for (const agent of this.#agents) agent.destroy()
   }

@@ -6,26 +6,30 @@ const { Attempt, logCall } = require('./attempt.cjs')
 const { registerResumes } = require('./background.cjs')
 const { OncedError } = require('./errors.cjs')
 const { checkName, readOperationOptions } = require('./features.cjs')
+const { warnIfServerless } = require('./hosting.cjs')
 const { encodeInput } = require('./input.cjs')
 const { milliseconds, readOptions } = require('./options.cjs')
 const { Payment, readPays } = require('./payment.cjs')
 const { checkFunction } = require('./perform.cjs')
+const { runInside, trackCall } = require('./running.cjs')
 const { isPlainObject, nameGuards, readGuards, readSubject } = require('./subject.cjs')
 const { runCall } = require('./unmatched.cjs')
 
+/** @import { RunningCall } from './running.cjs' */
 /** @import { Backend, Question, Refusal } from './types.cjs' */
 
 const namedOptions = {
   timeout: undefined, scope: '', lease: '10s', wait: '10s', retention: '24h', tombstone: '0s', declined: undefined,
-  onUnknown: undefined, labels: undefined, oncePer: undefined, oneAtATime: undefined, pays: undefined,
+  onUnknown: undefined, labels: undefined, oncePer: undefined, oneAtATime: undefined, pays: undefined, resumes: undefined,
 }
 
 /** @type {(options: any) => any} */
 function readNamedOptions(options) {
-  const { timeout, labels, pays, scope } = readOptions(options ?? {}, namedOptions)
+  const { timeout, labels, pays, scope, resumes } = readOptions(options ?? {}, namedOptions)
   const [, flaw] = [
     [!timeout, "a named operation requires timeout, the longest time that a step can take, as in timeout: '30s'"],
     [typeof scope !== 'string', 'scope must be a string'],
+    [resumes !== undefined && typeof resumes !== 'boolean', 'resumes must be true or false'],
     [labels !== undefined && typeof labels !== 'function', 'labels must be a function of the input, as in cart => ({ order: cart.order })'],
     [isPlainObject(pays) && typeof pays.order !== 'function', 'pays.order must be a function of the input, as in cart => cart.order'],
     [typeof pays?.within === 'number' && pays.within < 1000, "pays.within is a number, which means milliseconds; add the unit, as in '15m'"],
@@ -48,6 +52,35 @@ function callerOf(options) {
 }
 
 /**
+ * Applies the timeout of each step to the limit of close, and to the step's signal whenever that is read. In a process
+ * that was frozen, an earlier timer can wake the step before the timer of its timeout fires.
+ * @type {(attempt: Attempt, running: RunningCall) => Attempt}
+ */
+function watchTimeouts(attempt, running) {
+  const runStep = attempt.runStep.bind(attempt)
+  attempt.runStep = (step, name, fn) => runStep(step, name, async reservation => {
+    const [{ signal }, timeout] = [step.reservation(), Number(step.settings.timeout)]
+    running.timeout = Math.max(running.timeout, timeout)
+    let deadline = performance.now() + timeout
+    for (const property of ['aborted', 'throwIfAborted']) {
+      Object.defineProperty(signal, property, { get() {
+        if (performance.now() >= deadline) {
+          deadline = Infinity
+          step.expire()
+        }
+        return Reflect.get(AbortSignal.prototype, property, signal)
+      } })
+    }
+    try {
+      return await fn(reservation)
+    } finally {
+      deadline = Infinity
+    }
+  })
+  return attempt
+}
+
+/**
  * Starts to resume the operations with a name, and returns the function that calls one.
  * @param {Backend} client
  * @param {string} name
@@ -58,25 +91,33 @@ function callerOf(options) {
 function registerOperation(client, name, fn, options) {
   checkName('the name of an operation', name)
   checkFunction('operation', fn)
-  const { pays, within, labels, oncePer, oneAtATime, ...settings } = { ...readNamedOptions(options), name }
+  const { pays, within, labels, oncePer, oneAtATime, resumes, ...settings } = { ...readNamedOptions(options), name }
 
   /**
    * Each of the user's functions gets its own copy of the input, so that none sees the changes of another.
-   * @type {(key: string, account: string, input: string, resume?: number) => Promise<unknown>}
+   * @type {(running: RunningCall, key: string, account: string, input: string, resume?: number) => Promise<unknown>}
    */
-  async function attempt(key, account, input, resume) {
+  async function attempt(running, key, account, input, resume) {
     const order = await pays?.order(JSON.parse(input))
     const payment = (/** @type {string=} */ within) => pays && new Payment({ ...pays, order, within }, account, client.log)
     const subject = labels && !resume ? readSubject({ labels: await labels(JSON.parse(input)) ?? {}, oncePer, oneAtATime }) : undefined
     const id = { key, account, fingerprint: '', tag: '', subject, payment: resume ? undefined : payment(undefined) }
     const field = resume ? { name, resume } : { name, account, input }
-    return new Attempt(client, settings, id, field, payment(within)).run(context => fn(context, JSON.parse(input)), resume ? 0 : settings.wait)
+    return watchTimeouts(new Attempt(client, settings, id, field, payment(within)), running)
+      .run(context => runInside(running, () => fn(context, JSON.parse(input))), resume ? 0 : settings.wait)
+  }
+
+  /** @type {(key: string, account: string, input: string, resume?: number) => Promise<unknown>} */
+  function start(key, ...more) {
+    /** @type {RunningCall} */
+    const running = { owners: registration.owners, timeout: settings.timeout, warn: what => logCall(client, 'warn', name, key, what) }
+    return trackCall(running, attempt(running, key, ...more))
   }
 
   /** @type {(question: Question) => Promise<void>} */
   async function resume({ key, account = '', input = '', token }) {
     try {
-      await runCall(() => attempt(key, account, input, token))
+      await runCall(() => start(key, account, input, token))
     } catch (error) {
       // Either someone else has the operation, or the attempt has logged its end.
       if (['stale_token', 'operation_pending', 'payment_canceled'].includes(/** @type {Refusal} */ (error)?.code)) return
@@ -88,10 +129,14 @@ function registerOperation(client, name, fn, options) {
   async function call(key, input, options) {
     const account = callerOf(options ?? {})
     if ((key ?? '') === '') throw new OncedError('idempotency_key_required', 'the request has no idempotency key')
-    return runCall(() => attempt(key, account, encodeInput(input)))
+    registration.polls ??= true
+    return runCall(() => start(key, account, encodeInput(input)))
   }
 
-  return Object.assign(call, { close: registerResumes(client, { name, scope: settings.scope }, fn, resume) })
+  const query = { name, scope: settings.scope }
+  const registration = registerResumes({ client, query, lookup: { find: fn, log: client.log }, handle: resume, polls: resumes })
+  if (resumes === undefined) warnIfServerless(client.log)
+  return Object.assign(call, { close: registration.close })
 }
 
 module.exports = { registerOperation }

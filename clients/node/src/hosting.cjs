@@ -1,0 +1,26 @@
+// Recognizes the processes that should not work in the background.
+'use strict'
+
+const cluster = require('node:cluster')
+
+/** @import { Log } from './types.cjs' */
+
+const serverlessVariables = ['AWS_LAMBDA_FUNCTION_NAME', 'VERCEL', 'NETLIFY', 'K_SERVICE', 'FUNCTION_TARGET', 'FUNCTIONS_WORKER_RUNTIME']
+const serverlessWarning = Symbol.for('onced.serverless')
+
+/** @returns {boolean} whether the process starts workers, or builds a Next.js application */
+function isSupervisor() {
+  const { isPrimary, settings } = /** @type {any} */ (cluster) // The first fork fills the settings, which outlast the workers.
+  return Boolean(isPrimary && settings.exec) || process.env.NEXT_PHASE === 'phase-production-build'
+}
+
+/** @type {(log: Log) => void} warns once per process */
+function warnIfServerless(log) {
+  const variable = serverlessVariables.find(name => process.env[name])
+  if (!variable || serverlessWarning in process) return
+  Reflect.set(process, serverlessWarning, true)
+  log.warn(`onced: ${variable} is set, so this process may be frozen during a resume, which can then charge twice; give named ` +
+    'operations the option resumes: false and resume them in another process, or set resumes: true if this one stays awake')
+}
+
+module.exports = { isSupervisor, warnIfServerless }
