@@ -34,7 +34,7 @@ const { readFileSync } = require('node:fs')
 const { readFile } = require('node:fs/promises')
 const http = require('node:http')
 const https = require('node:https')
-const { createRequire } = require('node:module')
+const { Module, createRequire } = require('node:module')
 const { resolve: resolvePath } = require('node:path')
 const { setImmediate: nextTurn } = require('node:timers/promises')
 const { promisify, types: is } = require('node:util')
@@ -407,6 +407,12 @@ function isSupervisor() {
   return Boolean(isPrimary && settings.exec) || process.env.NEXT_PHASE === 'phase-production-build'
 }
 
+/** @returns {boolean} whether the process has protected a request or a call itself, as unmatched.cjs notes */
+function hasProtected() {
+  const { calls, servers } = Reflect.get(globalThis, Symbol.for('onced.protection'))
+  return calls + servers.size > 0
+}
+
 /** @type {(log: Log) => void} warns once per process */
 function warnIfServerless(log) {
   const variable = serverlessVariables.find(name => process.env[name])
@@ -441,6 +447,63 @@ function within(ms, promise, isBackground = false) {
   const timeout = new Promise(resolve => { timer = setTimeout(resolve, ms) })
   if (isBackground) timer.unref()
   return Promise.race([promise, timeout]).finally(() => clearTimeout(timer))
+}
+
+// ---- reload.cjs -----------------------------------------------------------------------------------------------------
+//
+// Tells a module that runs again, as after a hot reload, from a second registration of a name.
+//
+// A registration belongs to the innermost module whose top level is on the call stack. Next.js merges and copies
+// modules, so its stacks identify none, and it has a weaker rule.
+
+/**
+ * @typedef {object} Origin where and when a name was registered
+ * @property {string} [file] of the module
+ * @property {unknown} [run] identifies one run of a module that Node.js itself has loaded
+ * @property {string} [hash] of the module's code; Node.js 18 has none
+ * @property {number} [position] in that code
+ * @property {boolean} [isPast] The synchronous code around the registration has ended.
+ * @property {boolean} isNext
+ * @property {string} [steps] in a production build of Next.js, the function's step names, which survive minification
+ * @property {object} client
+ */
+
+/** @returns {NodeJS.CallSite[]} the whole stack, or nothing if the process has frozen the class Error */
+function callSites() {
+  const { prepareStackTrace, stackTraceLimit } = Error
+  const configure = (/** @type {object} */ values) => Object.entries(values).forEach(([name, value]) => Reflect.set(Error, name, value))
+  configure({ prepareStackTrace: (/** @type {unknown} */ _, /** @type {unknown} */ sites) => sites, stackTraceLimit: Infinity })
+  const { stack } = new Error()
+  configure({ prepareStackTrace, stackTraceLimit })
+  return Array.isArray(stack) ? stack : []
+}
+
+/** @type {(site: NodeJS.CallSite) => boolean} Vite makes a module the body of a new function, which starts in column 2. */
+const isModuleBody = site => site.getEnclosingLineNumber?.() === 1 &&
+  (site.isEval() ? site.getEnclosingColumnNumber() === 2 : site.getEnclosingColumnNumber() === 1 && !site.getFunctionName())
+
+/** @type {(client: object, fn: unknown) => Origin} */
+function originOf(client, fn) {
+  const sites = callSites()
+  const site = sites.find(isModuleBody)
+  const url = site?.getScriptNameOrSourceURL() ?? ''
+  const isNext = Boolean(process.env.NEXT_RUNTIME) || sites.some(site => /[\\/]\.next[\\/]/.test(site.getFileName() ?? ''))
+  /** @type {Origin} */
+  const origin = {
+    client, isNext, file: url.replace(/\?.*/, ''), hash: site?.getScriptHash?.(), position: site?.getPosition(),
+    run: site?.isEval() ? undefined : /** @type {any} */ (Module)._cache?.[url] ?? url,
+    steps: isNext && process.env.NODE_ENV === 'production' ? String(String(fn).match(/(?<=\(["'`])[^"'`$]+(?=["'`],)/g)) : undefined,
+  }
+  Promise.resolve().then(() => { origin.isPast = true })
+  return origin
+}
+
+/** @type {(old: Origin | undefined, next: Origin) => boolean} Older copies of this client note no origin. */
+function isRerun(old, next) {
+  if (old?.isNext && next.isNext) return old.steps === next.steps && (old.isPast || old.client !== next.client)
+  if (!old?.file || old.file !== next.file) return false
+  if (next.run) return old.run !== next.run
+  return Boolean(old.isPast) && (!next.hash || old.hash !== next.hash || old.position === next.position)
 }
 
 // ---- shutdown.cjs ---------------------------------------------------------------------------------------------------
@@ -619,12 +682,16 @@ async function awaitCalls(owner) {
  * @typedef {object} Poller
  * @property {Backend} client
  * @property {{ name: string, scope: string, operations?: true }} query
- * @property {{ find: unknown, log: Log }} lookup has the user's function; older copies of this file read it
+ * @property {{ find: Function, log: Log }} lookup has the user's function; older copies of this file read it
  * @property {(question: Question, signal?: AbortSignal) => Promise<void>} handle
+ * @property {(...args: any[]) => Promise<any>} call serves callers, also those of the registrations that it replaces
  * @property {boolean} [polls] By default, a process polls unless it is a supervisor.
  */
 
-/** @typedef {Poller & { id: string, owners: WeakSet<object>, stop(): void, close(): Promise<void> }} Registration */
+/**
+ * @typedef {Poller & { id: string, origin: import('./reload.cjs').Origin, owners: WeakSet<object>, replacedBy?: Registration,
+ *   stop(): void, close(): Promise<void> }} Registration
+ */
 
 const lookupPolling = { noun: 'lookup', slots: 8, firstPause: 0, maxPause: 30_000 }
 // The first pause lets the service finish its start.
@@ -645,7 +712,26 @@ const startupContext = new AsyncResource('onced')
  */
 function register(client, lookup, scope) {
   const query = { name: checkName('the name of a lookup', lookup.name), scope }
-  return startPoller({ client, query, lookup, handle: (question, signal) => lookup.settle(client, question, signal) }, lookupPolling).close
+  const call = lookup.settle.bind(lookup)
+  const registration = startPoller({ client, query, lookup, call, handle: (question, signal) => call(client, question, signal) }, lookupPolling)
+  lookup.settle = (...args) => servingFor(registration).call(...args)
+  return registration.close
+}
+
+/** @type {(handle: { close: unknown }) => Function} makes the result of Client.lookup follow its replacements */
+function followReloads(handle) {
+  const [registration] = [...registrations].filter(({ close }) => close === handle.close)
+  return Object.assign((/** @type {unknown} */ query) => servingFor(registration).lookup.find.call(undefined, query), handle)
+}
+
+/**
+ * Returns the registration that serves the callers of another one. In a build of Next.js, each copy keeps its callers,
+ * because it could be a different function with the same steps.
+ * @type {(registration: Registration) => Registration}
+ */
+function servingFor(registration) {
+  while (registration.replacedBy && !registration.origin.steps) registration = registration.replacedBy
+  return registration
 }
 
 /** @type {(poller: Poller) => Registration} starts to resume the operations with a name */
@@ -657,11 +743,15 @@ function registerResumes(poller) {
 function startPoller(poller, polling) {
   const { client, lookup, query: { name, scope, operations } } = poller
   const id = JSON.stringify([client.realm, name, scope]) + (operations ? polling.noun : '')
-  // Each function would get the keys of the other one.
-  if ([...registrations].some(other => other.id === id && other.lookup.find !== lookup.find)) {
+  const origin = originOf(client, lookup.find)
+  const namesakes = [...registrations].filter(other => other.id === id)
+  const rivals = namesakes.filter(other => other.lookup.find !== lookup.find)
+  // Each function would get the keys of the other one. The rivals share one function, so they are replaced together.
+  if (rivals.length > 0 && !rivals.some(other => isRerun(other.origin, origin))) {
     throw new TypeError(`onced: another function already has the ${polling.noun} name ${JSON.stringify(name)} in this scope; ` +
       'give each function its own name, or close the first one')
   }
+  const replaced = rivals.length > 0 || origin.isNext ? rivals : namesakes.filter(other => isRerun(other.origin, origin))
   const controller = new AbortController()
   setMaxListeners(2 * polling.slots, controller.signal)
   const stop = () => {
@@ -670,9 +760,11 @@ function startPoller(poller, polling) {
   }
   const close = async () => {
     stop()
-    await awaitCalls(registration)
+    await (registration.replacedBy?.close() ?? awaitCalls(registration))
   }
-  const registration = { ...poller, id, stop, close, owners: new WeakSet() }
+  /** @type {Registration} */
+  const registration = { ...poller, id, origin, stop, close, owners: replaced[0]?.owners ?? new WeakSet() }
+  for (const other of replaced) Object.assign(other, { replacedBy: registration }).stop?.()
   registration.owners.add(registration).add(client)
   registrations.add(registration)
   if (poller.polls !== false) poll(registration, polling, controller.signal)
@@ -693,9 +785,10 @@ async function poll(poller, { noun, slots, firstPause, maxPause }, signal) {
   const { client, query, lookup: { log }, handle } = poller
   /** @type {Set<Promise<unknown>>} */
   const running = new Set()
+  const isWanted = () => poller.polls || !isSupervisor() || !query.operations && hasProtected()
   for (let pause = firstPause, failures = 0; client.questions;) {
     await sleep(pause, true)
-    while (!poller.polls && isSupervisor() && !signal.aborted) await sleep(resumePolling.firstPause, true)
+    while (!isWanted() && !signal.aborted) await sleep(resumePolling.firstPause, true)
     if (running.size >= slots) await Promise.race(running)
     if (signal.aborted || shutdown.isStopping()) return
     try {
@@ -3728,9 +3821,9 @@ function registerOperation(client, name, fn, options) {
   }
 
   const query = { name, scope: settings.scope }
-  const registration = registerResumes({ client, query, lookup: { find: fn, log: client.log }, handle: resume, polls: resumes })
+  const registration = registerResumes({ client, query, lookup: { find: fn, log: client.log }, call, handle: resume, polls: resumes })
   if (resumes === undefined) warnIfServerless(client.log)
-  return Object.assign(call, { close: registration.close })
+  return Object.assign((/** @type {unknown[]} */ ...args) => servingFor(registration).call(...args), { close: registration.close })
 }
 
 // ---- once.cjs -------------------------------------------------------------------------------------------------------
@@ -3894,7 +3987,7 @@ class Client {
 
   /** Starts background lookups with a function, and returns the value for the option lookup of once. */
   lookup(name, find, options) {
-    return registerLookup(this, name, find, options)
+    return followReloads(registerLookup(this, name, find, options))
   }
 
   /** Registers an operation that any process with its name can finish, and returns the function that calls it. */

@@ -459,6 +459,7 @@ export class Client {
   /**
    * Registers an operation that any process with its `name` finishes, even if its caller never retries. Call it at startup.
    * `fn` runs again in each attempt, so it must have effects only in its steps. Its result is stored like that of `once`.
+   * If the module that has registered the name runs again, as in a hot reload, new attempts use the new function and options.
    */
   operation<Input, Result>(
     name: string,

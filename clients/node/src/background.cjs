@@ -6,9 +6,10 @@
 const { AsyncResource } = require('node:async_hooks')
 const { setMaxListeners } = require('node:events')
 const { checkName } = require('./features.cjs')
-const { isSupervisor } = require('./hosting.cjs')
+const { hasProtected, isSupervisor } = require('./hosting.cjs')
 const { sleep } = require('./limits.cjs')
 const { parseDuration } = require('./options.cjs')
+const { isRerun, originOf } = require('./reload.cjs')
 const { awaitCalls } = require('./running.cjs')
 const { shutdown } = require('./shutdown.cjs')
 
@@ -19,12 +20,16 @@ const { shutdown } = require('./shutdown.cjs')
  * @typedef {object} Poller
  * @property {Backend} client
  * @property {{ name: string, scope: string, operations?: true }} query
- * @property {{ find: unknown, log: Log }} lookup has the user's function; older copies of this file read it
+ * @property {{ find: Function, log: Log }} lookup has the user's function; older copies of this file read it
  * @property {(question: Question, signal?: AbortSignal) => Promise<void>} handle
+ * @property {(...args: any[]) => Promise<any>} call serves callers, also those of the registrations that it replaces
  * @property {boolean} [polls] By default, a process polls unless it is a supervisor.
  */
 
-/** @typedef {Poller & { id: string, owners: WeakSet<object>, stop(): void, close(): Promise<void> }} Registration */
+/**
+ * @typedef {Poller & { id: string, origin: import('./reload.cjs').Origin, owners: WeakSet<object>, replacedBy?: Registration,
+ *   stop(): void, close(): Promise<void> }} Registration
+ */
 
 const lookupPolling = { noun: 'lookup', slots: 8, firstPause: 0, maxPause: 30_000 }
 // The first pause lets the service finish its start.
@@ -45,7 +50,26 @@ const startupContext = new AsyncResource('onced')
  */
 function register(client, lookup, scope) {
   const query = { name: checkName('the name of a lookup', lookup.name), scope }
-  return startPoller({ client, query, lookup, handle: (question, signal) => lookup.settle(client, question, signal) }, lookupPolling).close
+  const call = lookup.settle.bind(lookup)
+  const registration = startPoller({ client, query, lookup, call, handle: (question, signal) => call(client, question, signal) }, lookupPolling)
+  lookup.settle = (...args) => servingFor(registration).call(...args)
+  return registration.close
+}
+
+/** @type {(handle: { close: unknown }) => Function} makes the result of Client.lookup follow its replacements */
+function followReloads(handle) {
+  const [registration] = [...registrations].filter(({ close }) => close === handle.close)
+  return Object.assign((/** @type {unknown} */ query) => servingFor(registration).lookup.find.call(undefined, query), handle)
+}
+
+/**
+ * Returns the registration that serves the callers of another one. In a build of Next.js, each copy keeps its callers,
+ * because it could be a different function with the same steps.
+ * @type {(registration: Registration) => Registration}
+ */
+function servingFor(registration) {
+  while (registration.replacedBy && !registration.origin.steps) registration = registration.replacedBy
+  return registration
 }
 
 /** @type {(poller: Poller) => Registration} starts to resume the operations with a name */
@@ -57,11 +81,15 @@ function registerResumes(poller) {
 function startPoller(poller, polling) {
   const { client, lookup, query: { name, scope, operations } } = poller
   const id = JSON.stringify([client.realm, name, scope]) + (operations ? polling.noun : '')
-  // Each function would get the keys of the other one.
-  if ([...registrations].some(other => other.id === id && other.lookup.find !== lookup.find)) {
+  const origin = originOf(client, lookup.find)
+  const namesakes = [...registrations].filter(other => other.id === id)
+  const rivals = namesakes.filter(other => other.lookup.find !== lookup.find)
+  // Each function would get the keys of the other one. The rivals share one function, so they are replaced together.
+  if (rivals.length > 0 && !rivals.some(other => isRerun(other.origin, origin))) {
     throw new TypeError(`onced: another function already has the ${polling.noun} name ${JSON.stringify(name)} in this scope; ` +
       'give each function its own name, or close the first one')
   }
+  const replaced = rivals.length > 0 || origin.isNext ? rivals : namesakes.filter(other => isRerun(other.origin, origin))
   const controller = new AbortController()
   setMaxListeners(2 * polling.slots, controller.signal)
   const stop = () => {
@@ -70,9 +98,11 @@ function startPoller(poller, polling) {
   }
   const close = async () => {
     stop()
-    await awaitCalls(registration)
+    await (registration.replacedBy?.close() ?? awaitCalls(registration))
   }
-  const registration = { ...poller, id, stop, close, owners: new WeakSet() }
+  /** @type {Registration} */
+  const registration = { ...poller, id, origin, stop, close, owners: replaced[0]?.owners ?? new WeakSet() }
+  for (const other of replaced) Object.assign(other, { replacedBy: registration }).stop?.()
   registration.owners.add(registration).add(client)
   registrations.add(registration)
   if (poller.polls !== false) poll(registration, polling, controller.signal)
@@ -93,9 +123,10 @@ async function poll(poller, { noun, slots, firstPause, maxPause }, signal) {
   const { client, query, lookup: { log }, handle } = poller
   /** @type {Set<Promise<unknown>>} */
   const running = new Set()
+  const isWanted = () => poller.polls || !isSupervisor() || !query.operations && hasProtected()
   for (let pause = firstPause, failures = 0; client.questions;) {
     await sleep(pause, true)
-    while (!poller.polls && isSupervisor() && !signal.aborted) await sleep(resumePolling.firstPause, true)
+    while (!isWanted() && !signal.aborted) await sleep(resumePolling.firstPause, true)
     if (running.size >= slots) await Promise.race(running)
     if (signal.aborted || shutdown.isStopping()) return
     try {
@@ -119,4 +150,4 @@ async function poll(poller, { noun, slots, firstPause, maxPause }, signal) {
   }
 }
 
-module.exports = { pollersOf, register, registerResumes }
+module.exports = { followReloads, pollersOf, register, registerResumes, servingFor }

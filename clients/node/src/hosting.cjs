@@ -14,6 +14,12 @@ function isSupervisor() {
   return Boolean(isPrimary && settings.exec) || process.env.NEXT_PHASE === 'phase-production-build'
 }
 
+/** @returns {boolean} whether the process has protected a request or a call itself, as unmatched.cjs notes */
+function hasProtected() {
+  const { calls, servers } = Reflect.get(globalThis, Symbol.for('onced.protection'))
+  return calls + servers.size > 0
+}
+
 /** @type {(log: Log) => void} warns once per process */
 function warnIfServerless(log) {
   const variable = serverlessVariables.find(name => process.env[name])
@@ -23,4 +29,4 @@ function warnIfServerless(log) {
     'operations the option resumes: false and resume them in another process, or set resumes: true if this one stays awake')
 }
 
-module.exports = { isSupervisor, warnIfServerless }
+module.exports = { hasProtected, isSupervisor, warnIfServerless }

@@ -3,7 +3,7 @@
 
 const { accountOf } = require('./api.cjs')
 const { Attempt, logCall } = require('./attempt.cjs')
-const { registerResumes } = require('./background.cjs')
+const { registerResumes, servingFor } = require('./background.cjs')
 const { OncedError } = require('./errors.cjs')
 const { checkName, readOperationOptions } = require('./features.cjs')
 const { warnIfServerless } = require('./hosting.cjs')
@@ -134,9 +134,9 @@ function registerOperation(client, name, fn, options) {
   }
 
   const query = { name, scope: settings.scope }
-  const registration = registerResumes({ client, query, lookup: { find: fn, log: client.log }, handle: resume, polls: resumes })
+  const registration = registerResumes({ client, query, lookup: { find: fn, log: client.log }, call, handle: resume, polls: resumes })
   if (resumes === undefined) warnIfServerless(client.log)
-  return Object.assign(call, { close: registration.close })
+  return Object.assign((/** @type {unknown[]} */ ...args) => servingFor(registration).call(...args), { close: registration.close })
 }
 
 module.exports = { registerOperation }

@@ -1,0 +1,59 @@
+// Tells a module that runs again, as after a hot reload, from a second registration of a name.
+//
+// A registration belongs to the innermost module whose top level is on the call stack. Next.js merges and copies
+// modules, so its stacks identify none, and it has a weaker rule.
+'use strict'
+
+const { Module } = require('node:module')
+
+/**
+ * @typedef {object} Origin where and when a name was registered
+ * @property {string} [file] of the module
+ * @property {unknown} [run] identifies one run of a module that Node.js itself has loaded
+ * @property {string} [hash] of the module's code; Node.js 18 has none
+ * @property {number} [position] in that code
+ * @property {boolean} [isPast] The synchronous code around the registration has ended.
+ * @property {boolean} isNext
+ * @property {string} [steps] in a production build of Next.js, the function's step names, which survive minification
+ * @property {object} client
+ */
+
+/** @returns {NodeJS.CallSite[]} the whole stack, or nothing if the process has frozen the class Error */
+function callSites() {
+  const { prepareStackTrace, stackTraceLimit } = Error
+  const configure = (/** @type {object} */ values) => Object.entries(values).forEach(([name, value]) => Reflect.set(Error, name, value))
+  configure({ prepareStackTrace: (/** @type {unknown} */ _, /** @type {unknown} */ sites) => sites, stackTraceLimit: Infinity })
+  const { stack } = new Error()
+  configure({ prepareStackTrace, stackTraceLimit })
+  return Array.isArray(stack) ? stack : []
+}
+
+/** @type {(site: NodeJS.CallSite) => boolean} Vite makes a module the body of a new function, which starts in column 2. */
+const isModuleBody = site => site.getEnclosingLineNumber?.() === 1 &&
+  (site.isEval() ? site.getEnclosingColumnNumber() === 2 : site.getEnclosingColumnNumber() === 1 && !site.getFunctionName())
+
+/** @type {(client: object, fn: unknown) => Origin} */
+function originOf(client, fn) {
+  const sites = callSites()
+  const site = sites.find(isModuleBody)
+  const url = site?.getScriptNameOrSourceURL() ?? ''
+  const isNext = Boolean(process.env.NEXT_RUNTIME) || sites.some(site => /[\\/]\.next[\\/]/.test(site.getFileName() ?? ''))
+  /** @type {Origin} */
+  const origin = {
+    client, isNext, file: url.replace(/\?.*/, ''), hash: site?.getScriptHash?.(), position: site?.getPosition(),
+    run: site?.isEval() ? undefined : /** @type {any} */ (Module)._cache?.[url] ?? url,
+    steps: isNext && process.env.NODE_ENV === 'production' ? String(String(fn).match(/(?<=\(["'`])[^"'`$]+(?=["'`],)/g)) : undefined,
+  }
+  Promise.resolve().then(() => { origin.isPast = true })
+  return origin
+}
+
+/** @type {(old: Origin | undefined, next: Origin) => boolean} Older copies of this client note no origin. */
+function isRerun(old, next) {
+  if (old?.isNext && next.isNext) return old.steps === next.steps && (old.isPast || old.client !== next.client)
+  if (!old?.file || old.file !== next.file) return false
+  if (next.run) return old.run !== next.run
+  return Boolean(old.isPast) && (!next.hash || old.hash !== next.hash || old.position === next.position)
+}
+
+module.exports = { isRerun, originOf }
