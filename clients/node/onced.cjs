@@ -35,6 +35,7 @@ const { readFile } = require('node:fs/promises')
 const http = require('node:http')
 const https = require('node:https')
 const { Module, createRequire } = require('node:module')
+const net = require('node:net')
 const { resolve: resolvePath } = require('node:path')
 const { setImmediate: nextTurn } = require('node:timers/promises')
 const { promisify, types: is } = require('node:util')
@@ -513,17 +514,17 @@ function isRerun(old, next) {
 // - If the service does not handle SIGTERM or SIGINT, the signal ends the process when the running operations have
 //   ended and their responses are sent. New operations are refused. A second signal ends the process immediately.
 // - If the service handles the signal, it decides when to exit. server.close() waits for the running operations,
-//   even for those whose client has left.
+//   even for those whose client has left. After the signal, it also ends the resumes, and waits for named operations.
 // - When the process exits, or fails with an uncaught exception, the responses that are not stored yet are stored, the
 //   outcome of running operations becomes unknown, and keys whose operation has not started are released.
 
 const unfinished = new Set() // operations, and responses that are being sent
 const signals = ['SIGTERM', 'SIGINT']
-let stopSignal, stopStatus
+let stopSignal, stopStatus, signalObserver, isHandled
 
 // If a process loads several copies of this file, they share the functions of the first one. Otherwise, a signal would
 // end the process without waiting for the operations of the other copies.
-const shutdown = process[Symbol.for('onced.shutdown')] ??= { begin, end, isStopping: () => stopSignal !== undefined }
+const shutdown = process[Symbol.for('onced.shutdown')] ??= { begin, end, onHandledSignal, isStopping: () => stopSignal !== undefined }
 
 function begin(task) {
   if (unfinished.size === 0) {
@@ -532,6 +533,14 @@ function begin(task) {
     for (const signal of signals) if (process.listenerCount(signal) === 0) process.on(signal, stop)
   }
   unfinished.add(task)
+}
+
+/** @param {() => void} observer runs before the service's own handler of the first signal, if it has one by now */
+function onHandledSignal(observer) {
+  signalObserver ??= observer
+  for (const signal of isHandled ? [] : signals) {
+    if (process.listenerCount(signal) > 0 && !process.listeners(signal).includes(stop)) process.prependListener(signal, stop)
+  }
 }
 
 function end(task) {
@@ -543,7 +552,11 @@ function end(task) {
 function stop(signal, number) {
   if (stopSignal) process.exit(128 + number)
   // The service handles the signal. Some packages do so only if they have the only listener.
-  if (process.listenerCount(signal) > 1) return process.off(signal, stop)
+  if (process.listenerCount(signal) > 1) {
+    isHandled = true
+    process.off(signal, stop)
+    return signalObserver?.()
+  }
   stopSignal = signal
   stopStatus = 128 + number
   if (unfinished.size === 0) exitBySignal()
@@ -669,6 +682,38 @@ async function awaitCalls(owner) {
   }
 }
 
+// ---- servers.cjs ----------------------------------------------------------------------------------------------------
+//
+// Lets server.close() wait for named operations, which belong to no server. It does so only after SIGTERM or SIGINT,
+// because a server that closes at another time may have nothing to do with them.
+
+/** @type {Set<net.Server>} The servers of a cluster's worker are not among its handles, so channels reveal them. */
+const seenServers = new Set()
+const serverChannels = ['tracing:net.server.listen:asyncEnd', 'http.server.request.start'].map(name => diagnostics.channel(name))
+let seesServers = false
+
+/** @param {any} message */
+function noteServer({ server }) {
+  if (!seenServers.has(server)) seenServers.add(server.once('close', () => seenServers.delete(server)))
+}
+
+/** @param {() => Promise<void>} drain precedes the 'close' event of each server that is open when the signal arrives */
+function delayServers(drain) {
+  if (!seesServers) for (const channel of serverChannels) channel.subscribe(noteServer)
+  seesServers = true
+  shutdown.onHandledSignal?.(() => {
+    for (const server of new Set([...seenServers, .../** @type {any} */ (process)._getActiveHandles?.() ?? []])) {
+      if (!(server instanceof net.Server)) continue
+      const emit = server.emit.bind(server)
+      server.emit = (/** @type {string} */ event, /** @type {unknown[]} */ ...args) => {
+        if (event !== 'close') return emit(event, ...args)
+        drain().then(() => process.nextTick(emit, event, ...args))
+        return true
+      }
+    }
+  })
+}
+
 // ---- background.cjs -------------------------------------------------------------------------------------------------
 //
 // Looks keys up and resumes named operations in the background, so that they end even if no client retries.
@@ -734,8 +779,15 @@ function servingFor(registration) {
   return registration
 }
 
+/** Makes the servers close all named operations after a signal. Each call repeats it, because a handler can be added later. */
+const joinShutdown = () => delayServers(() => {
+  for (const registration of registrations) if (registration.query?.operations) registration.stop?.()
+  return awaitCalls()
+})
+
 /** @type {(poller: Poller) => Registration} starts to resume the operations with a name */
 function registerResumes(poller) {
+  joinShutdown()
   return startupContext.runInAsyncScope(() => startPoller({ ...poller, query: { ...poller.query, operations: true } }, resumePolling))
 }
 
@@ -789,6 +841,7 @@ async function poll(poller, { noun, slots, firstPause, maxPause }, signal) {
   for (let pause = firstPause, failures = 0; client.questions;) {
     await sleep(pause, true)
     while (!isWanted() && !signal.aborted) await sleep(resumePolling.firstPause, true)
+    if (query.operations && !signal.aborted) joinShutdown()
     if (running.size >= slots) await Promise.race(running)
     if (signal.aborted || shutdown.isStopping()) return
     try {
@@ -3796,6 +3849,7 @@ function registerOperation(client, name, fn, options) {
 
   /** @type {(key: string, account: string, input: string, resume?: number) => Promise<unknown>} */
   function start(key, ...more) {
+    joinShutdown()
     /** @type {RunningCall} */
     const running = { owners: registration.owners, timeout: settings.timeout, warn: what => logCall(client, 'warn', name, key, what) }
     return trackCall(running, attempt(running, key, ...more))

@@ -11,6 +11,7 @@ const { sleep } = require('./limits.cjs')
 const { parseDuration } = require('./options.cjs')
 const { isRerun, originOf } = require('./reload.cjs')
 const { awaitCalls } = require('./running.cjs')
+const { delayServers } = require('./servers.cjs')
 const { shutdown } = require('./shutdown.cjs')
 
 /** @import { Backend, Log, Question } from './types.cjs' */
@@ -72,8 +73,15 @@ function servingFor(registration) {
   return registration
 }
 
+/** Makes the servers close all named operations after a signal. Each call repeats it, because a handler can be added later. */
+const joinShutdown = () => delayServers(() => {
+  for (const registration of registrations) if (registration.query?.operations) registration.stop?.()
+  return awaitCalls()
+})
+
 /** @type {(poller: Poller) => Registration} starts to resume the operations with a name */
 function registerResumes(poller) {
+  joinShutdown()
   return startupContext.runInAsyncScope(() => startPoller({ ...poller, query: { ...poller.query, operations: true } }, resumePolling))
 }
 
@@ -127,6 +135,7 @@ async function poll(poller, { noun, slots, firstPause, maxPause }, signal) {
   for (let pause = firstPause, failures = 0; client.questions;) {
     await sleep(pause, true)
     while (!isWanted() && !signal.aborted) await sleep(resumePolling.firstPause, true)
+    if (query.operations && !signal.aborted) joinShutdown()
     if (running.size >= slots) await Promise.race(running)
     if (signal.aborted || shutdown.isStopping()) return
     try {
@@ -150,4 +159,4 @@ async function poll(poller, { noun, slots, firstPause, maxPause }, signal) {
   }
 }
 
-module.exports = { followReloads, pollersOf, register, registerResumes, servingFor }
+module.exports = { followReloads, joinShutdown, pollersOf, register, registerResumes, servingFor }

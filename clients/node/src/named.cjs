@@ -3,7 +3,7 @@
 
 const { accountOf } = require('./api.cjs')
 const { Attempt, logCall } = require('./attempt.cjs')
-const { registerResumes, servingFor } = require('./background.cjs')
+const { joinShutdown, registerResumes, servingFor } = require('./background.cjs')
 const { OncedError } = require('./errors.cjs')
 const { checkName, readOperationOptions } = require('./features.cjs')
 const { warnIfServerless } = require('./hosting.cjs')
@@ -109,6 +109,7 @@ function registerOperation(client, name, fn, options) {
 
   /** @type {(key: string, account: string, input: string, resume?: number) => Promise<unknown>} */
   function start(key, ...more) {
+    joinShutdown()
     /** @type {RunningCall} */
     const running = { owners: registration.owners, timeout: settings.timeout, warn: what => logCall(client, 'warn', name, key, what) }
     return trackCall(running, attempt(running, key, ...more))

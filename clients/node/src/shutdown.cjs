@@ -3,7 +3,7 @@
 // - If the service does not handle SIGTERM or SIGINT, the signal ends the process when the running operations have
 //   ended and their responses are sent. New operations are refused. A second signal ends the process immediately.
 // - If the service handles the signal, it decides when to exit. server.close() waits for the running operations,
-//   even for those whose client has left.
+//   even for those whose client has left. After the signal, it also ends the resumes, and waits for named operations.
 // - When the process exits, or fails with an uncaught exception, the responses that are not stored yet are stored, the
 //   outcome of running operations becomes unknown, and keys whose operation has not started are released.
 'use strict'
@@ -13,11 +13,11 @@ const { within } = require('./limits.cjs')
 
 const unfinished = new Set() // operations, and responses that are being sent
 const signals = ['SIGTERM', 'SIGINT']
-let stopSignal, stopStatus
+let stopSignal, stopStatus, signalObserver, isHandled
 
 // If a process loads several copies of this file, they share the functions of the first one. Otherwise, a signal would
 // end the process without waiting for the operations of the other copies.
-const shutdown = process[Symbol.for('onced.shutdown')] ??= { begin, end, isStopping: () => stopSignal !== undefined }
+const shutdown = process[Symbol.for('onced.shutdown')] ??= { begin, end, onHandledSignal, isStopping: () => stopSignal !== undefined }
 
 function begin(task) {
   if (unfinished.size === 0) {
@@ -26,6 +26,14 @@ function begin(task) {
     for (const signal of signals) if (process.listenerCount(signal) === 0) process.on(signal, stop)
   }
   unfinished.add(task)
+}
+
+/** @param {() => void} observer runs before the service's own handler of the first signal, if it has one by now */
+function onHandledSignal(observer) {
+  signalObserver ??= observer
+  for (const signal of isHandled ? [] : signals) {
+    if (process.listenerCount(signal) > 0 && !process.listeners(signal).includes(stop)) process.prependListener(signal, stop)
+  }
 }
 
 function end(task) {
@@ -37,7 +45,11 @@ function end(task) {
 function stop(signal, number) {
   if (stopSignal) process.exit(128 + number)
   // The service handles the signal. Some packages do so only if they have the only listener.
-  if (process.listenerCount(signal) > 1) return process.off(signal, stop)
+  if (process.listenerCount(signal) > 1) {
+    isHandled = true
+    process.off(signal, stop)
+    return signalObserver?.()
+  }
   stopSignal = signal
   stopStatus = 128 + number
   if (unfinished.size === 0) exitBySignal()
