@@ -17,7 +17,7 @@ import (
 )
 
 func TestLostResponse(t *testing.T) {
-	provider := httptest.NewServer(http.NotFoundHandler())
+	provider := httptest.NewServer(http.HandlerFunc(func(http.ResponseWriter, *http.Request) {}))
 	defer provider.Close()
 	response, err := provider.Client().Get(provider.URL)
 	if err != nil {
@@ -117,6 +117,7 @@ func TestLostResultWithoutName(t *testing.T) {
 	}
 	expect(t, handler(memory, nil, 500), 500)
 	expect(t, handler(memory, nil, 201), 409, `"same_key"`)
+	expect(t, handler(memory, &http.Response{StatusCode: http.StatusNotFound}, 201), 409, `"same_key"`)
 	expect(t, handler(erasing{memory}, "ch_1", 201), 409, `"stop"`)
 	expect(t, handler(memory, "ch_1", 201), 201)
 	e.expect(t, 1)

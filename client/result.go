@@ -69,6 +69,9 @@ func foundResult[T any](result T) (*onced.Response, error) {
 
 // foundStepResult is like foundResult, but omits a result that has no JSON, because recoverResult can get it again.
 func foundStepResult[T any](result T) (*onced.Response, error) {
+	if r, _ := any(result).(*http.Response); r != nil && r.StatusCode >= 300 {
+		return nil, fmt.Errorf("the lookup returned a response with status %d; return the step's result, or client.ErrNotFound", r.StatusCode)
+	}
 	if response, _ := foundResult(result); response != nil {
 		return response, nil
 	}
