@@ -450,6 +450,36 @@ function within(ms, promise, isBackground = false) {
   return Promise.race([promise, timeout]).finally(() => clearTimeout(timer))
 }
 
+// ---- callers.cjs ----------------------------------------------------------------------------------------------------
+//
+// Reads the call stack, which names a framework even if the request has no trace of it.
+
+const maxCallers = 24
+
+/**
+ * Returns the calls on the stack, beginning with the caller of callee.
+ * @param {Function} callee
+ * @param {number} limit
+ * @returns {NodeJS.CallSite[]}
+ */
+function callSites(callee, limit) {
+  const { prepareStackTrace, stackTraceLimit } = Error
+  const holder = { stack: /** @type {NodeJS.CallSite[]} */ ([]) }
+  try {
+    Object.assign(Error, { prepareStackTrace: (/** @type {unknown} */ _, /** @type {unknown} */ sites) => sites, stackTraceLimit: limit })
+    Error.captureStackTrace(holder, callee)
+    return Array.isArray(holder.stack) ? holder.stack : []
+  } catch {
+    return [] // The process has frozen the class Error.
+  } finally {
+    Reflect.set(Error, 'prepareStackTrace', prepareStackTrace)
+    Reflect.set(Error, 'stackTraceLimit', stackTraceLimit)
+  }
+}
+
+/** @type {(callee: Function) => { name: string, file: string }[]} A file is a path or a URL. */
+const callersOf = callee => callSites(callee, maxCallers).map(site => ({ name: site.getFunctionName() ?? '', file: site.getFileName() ?? '' }))
+
 // ---- reload.cjs -----------------------------------------------------------------------------------------------------
 //
 // Tells a module that runs again, as after a hot reload, from a second registration of a name.
@@ -469,23 +499,13 @@ function within(ms, promise, isBackground = false) {
  * @property {object} client
  */
 
-/** @returns {NodeJS.CallSite[]} the whole stack, or nothing if the process has frozen the class Error */
-function callSites() {
-  const { prepareStackTrace, stackTraceLimit } = Error
-  const configure = (/** @type {object} */ values) => Object.entries(values).forEach(([name, value]) => Reflect.set(Error, name, value))
-  configure({ prepareStackTrace: (/** @type {unknown} */ _, /** @type {unknown} */ sites) => sites, stackTraceLimit: Infinity })
-  const { stack } = new Error()
-  configure({ prepareStackTrace, stackTraceLimit })
-  return Array.isArray(stack) ? stack : []
-}
-
 /** @type {(site: NodeJS.CallSite) => boolean} Vite makes a module the body of a new function, which starts in column 2. */
 const isModuleBody = site => site.getEnclosingLineNumber?.() === 1 &&
   (site.isEval() ? site.getEnclosingColumnNumber() === 2 : site.getEnclosingColumnNumber() === 1 && !site.getFunctionName())
 
 /** @type {(client: object, fn: unknown) => Origin} */
 function originOf(client, fn) {
-  const sites = callSites()
+  const sites = callSites(originOf, Infinity)
   const site = sites.find(isModuleBody)
   const url = site?.getScriptNameOrSourceURL() ?? ''
   const isNext = Boolean(process.env.NEXT_RUNTIME) || sites.some(site => /[\\/]\.next[\\/]/.test(site.getFileName() ?? ''))
@@ -2353,6 +2373,37 @@ class Operation {
   }
 }
 
+// ---- deadline.cjs ---------------------------------------------------------------------------------------------------
+//
+// The timeout of a step, or of a call of once.
+
+/**
+ * Expires an operation after its timeout. Its signal also checks the clock whenever it is read, because in a process that
+ * was frozen, something else can wake the function before the timer fires.
+ * @param {import('./operation.cjs').Operation} operation
+ * @param {number} timeout
+ * @returns {() => void} ends the limit
+ */
+function limitTime(operation, timeout) {
+  const { signal } = operation.reservation()
+  const timer = setTimeout(() => operation.expire(), timeout)
+  let deadline = performance.now() + timeout
+  const end = () => {
+    deadline = Infinity
+    clearTimeout(timer)
+  }
+  for (const property of ['aborted', 'throwIfAborted']) {
+    Object.defineProperty(signal, property, { get() {
+      if (performance.now() >= deadline) {
+        end()
+        operation.expire()
+      }
+      return Reflect.get(AbortSignal.prototype, property, signal)
+    } })
+  }
+  return end
+}
+
 // ---- perform.cjs ----------------------------------------------------------------------------------------------------
 //
 // Runs a function under a reservation, for Client.once and for steps.
@@ -2397,7 +2448,7 @@ async function perform(operation, fn) {
   const stored = await operation.reserve()
   if (stored) return operation.replay(stored.response)
   const { timeout, steps, onLapse } = operation.settings
-  const timer = timeout && setTimeout(() => operation.expire(), timeout)
+  const endLimit = timeout ? limitTime(operation, timeout) : undefined
   let value
   try {
     value = checkResult(await fn(operation.reservation()))
@@ -2410,7 +2461,7 @@ async function perform(operation, fn) {
     if (steps && !operation.mayHaveRunBefore) throw error
     throw afterPossibleEffect(error, operation.canRecover || onLapse === 'retry')
   } finally {
-    clearTimeout(timer)
+    endLimit?.()
   }
   const stop = await operation.endSteps()
   const response = await encodeResult(value, operation)
@@ -3194,6 +3245,8 @@ function replayCall(response) {
 }
 
 class Attempt extends SteppedOperation {
+  /** @type {((timeout: number) => void) | undefined} is called for each step that is sent to the node */
+  onStep
   /** @type {Set<Operation>} the steps that have been sent to the node, and have not ended */
   #active = new Set()
   /** @type {Set<Operation>} those that are to be released */
@@ -3291,6 +3344,7 @@ class Attempt extends SteppedOperation {
       if (obstacle) throw obstacle.error
     }
     this.#sentSteps++
+    this.onStep?.(Number(step.settings.timeout))
     this.#isParallel ||= this.#active.size > 0
     this.#hasPaymentStep ||= Boolean(step.id.payment)
     this.#active.add(step)
@@ -3792,35 +3846,6 @@ function callerOf(options) {
 }
 
 /**
- * Applies the timeout of each step to the limit of close, and to the step's signal whenever that is read. In a process
- * that was frozen, an earlier timer can wake the step before the timer of its timeout fires.
- * @type {(attempt: Attempt, running: RunningCall) => Attempt}
- */
-function watchTimeouts(attempt, running) {
-  const runStep = attempt.runStep.bind(attempt)
-  attempt.runStep = (step, name, fn) => runStep(step, name, async reservation => {
-    const [{ signal }, timeout] = [step.reservation(), Number(step.settings.timeout)]
-    running.timeout = Math.max(running.timeout, timeout)
-    let deadline = performance.now() + timeout
-    for (const property of ['aborted', 'throwIfAborted']) {
-      Object.defineProperty(signal, property, { get() {
-        if (performance.now() >= deadline) {
-          deadline = Infinity
-          step.expire()
-        }
-        return Reflect.get(AbortSignal.prototype, property, signal)
-      } })
-    }
-    try {
-      return await fn(reservation)
-    } finally {
-      deadline = Infinity
-    }
-  })
-  return attempt
-}
-
-/**
  * Starts to resume the operations with a name, and returns the function that calls one.
  * @param {Backend} client
  * @param {string} name
@@ -3843,8 +3868,9 @@ function registerOperation(client, name, fn, options) {
     const subject = labels && !resume ? readSubject({ labels: await labels(JSON.parse(input)) ?? {}, oncePer, oneAtATime }) : undefined
     const id = { key, account, fingerprint: '', tag: '', subject, payment: resume ? undefined : payment(undefined) }
     const field = resume ? { name, resume } : { name, account, input }
-    return watchTimeouts(new Attempt(client, settings, id, field, payment(within)), running)
-      .run(context => runInside(running, () => fn(context, JSON.parse(input))), resume ? 0 : settings.wait)
+    const next = new Attempt(client, settings, id, field, payment(within))
+    next.onStep = timeout => { running.timeout = Math.max(running.timeout, timeout) }
+    return next.run(context => runInside(running, () => fn(context, JSON.parse(input))), resume ? 0 : settings.wait)
   }
 
   /** @type {(key: string, account: string, input: string, resume?: number) => Promise<unknown>} */
@@ -4499,7 +4525,8 @@ class MemoryClient extends Client {
   /** Runs each unfinished named operation once, as a cluster would in the background. */
   async resume() {
     for (const { call, record: { key, scope, token, attempt, state } } of [...this.#entries.values()].filter(goesOn)) {
-      const poller = pollersOf(this).find(({ query }) => query.operations && query.name === call?.name && query.scope === scope)
+      const poller = pollersOf(this).filter(({ polls }) => polls !== false)
+        .find(({ query }) => query.operations && query.name === call?.name && query.scope === scope)
       if (state === 'unknown') await poller?.handle({ ...call, key, scope, token, attempt, within: '10s' })
     }
   }
@@ -4733,32 +4760,6 @@ class MemoryClient extends Client {
     if (entry.order) endQuestion(entry.order) // Its lookup may have missed this change.
     for (const wake of entry.waiters.splice(0)) wake()
     return structuredClone(record)
-  }
-}
-
-// ---- callers.cjs ----------------------------------------------------------------------------------------------------
-//
-// Reads the call stack, which names a framework even if the request has no trace of it.
-
-const maxCallers = 24
-
-/**
- * Returns the functions on the stack, beginning with the caller of callee. A file is a path or a URL.
- * @param {Function} callee
- * @returns {{ name: string, file: string }[]}
- */
-function callersOf(callee) {
-  const { prepareStackTrace, stackTraceLimit } = Error
-  const holder = { stack: /** @type {NodeJS.CallSite[]} */ ([]) }
-  try {
-    Object.assign(Error, { prepareStackTrace: (/** @type {unknown} */ _, /** @type {unknown} */ sites) => sites, stackTraceLimit: maxCallers })
-    Error.captureStackTrace(holder, callee)
-    return holder.stack.map(site => ({ name: site.getFunctionName() ?? '', file: site.getFileName() ?? '' }))
-  } catch {
-    return [] // The process has frozen the class Error.
-  } finally {
-    Reflect.set(Error, 'prepareStackTrace', prepareStackTrace)
-    Reflect.set(Error, 'stackTraceLimit', stackTraceLimit)
   }
 }
 

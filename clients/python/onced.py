@@ -7871,7 +7871,8 @@ class MemoryClient(Client):
             context.run(attempt.run)
 
     def _resumes(self, loop: asyncio.AbstractEventLoop | None) -> Iterator[tuple[contextvars.Context, _Attempt]]:
-        named = {(poller.name, poller.scope): poller for poller in self._pollers if isinstance(poller, _Registration)}
+        named = {(poller.name, poller.scope): poller for poller in self._pollers
+                 if isinstance(poller, _Registration) and poller.resumes is not False}
         for record in list(self._table.records.values()):
             call, context = record.get("operation", {}), contextvars.Context()
             registered = named.get((call.get("name"), record["scope"]))

@@ -47,6 +47,8 @@ function replayCall(response) {
 }
 
 class Attempt extends SteppedOperation {
+  /** @type {((timeout: number) => void) | undefined} is called for each step that is sent to the node */
+  onStep
   /** @type {Set<Operation>} the steps that have been sent to the node, and have not ended */
   #active = new Set()
   /** @type {Set<Operation>} those that are to be released */
@@ -144,6 +146,7 @@ class Attempt extends SteppedOperation {
       if (obstacle) throw obstacle.error
     }
     this.#sentSteps++
+    this.onStep?.(Number(step.settings.timeout))
     this.#isParallel ||= this.#active.size > 0
     this.#hasPaymentStep ||= Boolean(step.id.payment)
     this.#active.add(step)

@@ -4,17 +4,18 @@
 const maxCallers = 24
 
 /**
- * Returns the functions on the stack, beginning with the caller of callee. A file is a path or a URL.
+ * Returns the calls on the stack, beginning with the caller of callee.
  * @param {Function} callee
- * @returns {{ name: string, file: string }[]}
+ * @param {number} limit
+ * @returns {NodeJS.CallSite[]}
  */
-function callersOf(callee) {
+function callSites(callee, limit) {
   const { prepareStackTrace, stackTraceLimit } = Error
   const holder = { stack: /** @type {NodeJS.CallSite[]} */ ([]) }
   try {
-    Object.assign(Error, { prepareStackTrace: (/** @type {unknown} */ _, /** @type {unknown} */ sites) => sites, stackTraceLimit: maxCallers })
+    Object.assign(Error, { prepareStackTrace: (/** @type {unknown} */ _, /** @type {unknown} */ sites) => sites, stackTraceLimit: limit })
     Error.captureStackTrace(holder, callee)
-    return holder.stack.map(site => ({ name: site.getFunctionName() ?? '', file: site.getFileName() ?? '' }))
+    return Array.isArray(holder.stack) ? holder.stack : []
   } catch {
     return [] // The process has frozen the class Error.
   } finally {
@@ -23,4 +24,7 @@ function callersOf(callee) {
   }
 }
 
-module.exports = { callersOf }
+/** @type {(callee: Function) => { name: string, file: string }[]} A file is a path or a URL. */
+const callersOf = callee => callSites(callee, maxCallers).map(site => ({ name: site.getFunctionName() ?? '', file: site.getFileName() ?? '' }))
+
+module.exports = { callSites, callersOf }

@@ -110,7 +110,8 @@ class MemoryClient extends Client {
   /** Runs each unfinished named operation once, as a cluster would in the background. */
   async resume() {
     for (const { call, record: { key, scope, token, attempt, state } } of [...this.#entries.values()].filter(goesOn)) {
-      const poller = pollersOf(this).find(({ query }) => query.operations && query.name === call?.name && query.scope === scope)
+      const poller = pollersOf(this).filter(({ polls }) => polls !== false)
+        .find(({ query }) => query.operations && query.name === call?.name && query.scope === scope)
       if (state === 'unknown') await poller?.handle({ ...call, key, scope, token, attempt, within: '10s' })
     }
   }

@@ -52,35 +52,6 @@ function callerOf(options) {
 }
 
 /**
- * Applies the timeout of each step to the limit of close, and to the step's signal whenever that is read. In a process
- * that was frozen, an earlier timer can wake the step before the timer of its timeout fires.
- * @type {(attempt: Attempt, running: RunningCall) => Attempt}
- */
-function watchTimeouts(attempt, running) {
-  const runStep = attempt.runStep.bind(attempt)
-  attempt.runStep = (step, name, fn) => runStep(step, name, async reservation => {
-    const [{ signal }, timeout] = [step.reservation(), Number(step.settings.timeout)]
-    running.timeout = Math.max(running.timeout, timeout)
-    let deadline = performance.now() + timeout
-    for (const property of ['aborted', 'throwIfAborted']) {
-      Object.defineProperty(signal, property, { get() {
-        if (performance.now() >= deadline) {
-          deadline = Infinity
-          step.expire()
-        }
-        return Reflect.get(AbortSignal.prototype, property, signal)
-      } })
-    }
-    try {
-      return await fn(reservation)
-    } finally {
-      deadline = Infinity
-    }
-  })
-  return attempt
-}
-
-/**
  * Starts to resume the operations with a name, and returns the function that calls one.
  * @param {Backend} client
  * @param {string} name
@@ -103,8 +74,9 @@ function registerOperation(client, name, fn, options) {
     const subject = labels && !resume ? readSubject({ labels: await labels(JSON.parse(input)) ?? {}, oncePer, oneAtATime }) : undefined
     const id = { key, account, fingerprint: '', tag: '', subject, payment: resume ? undefined : payment(undefined) }
     const field = resume ? { name, resume } : { name, account, input }
-    return watchTimeouts(new Attempt(client, settings, id, field, payment(within)), running)
-      .run(context => runInside(running, () => fn(context, JSON.parse(input))), resume ? 0 : settings.wait)
+    const next = new Attempt(client, settings, id, field, payment(within))
+    next.onStep = timeout => { running.timeout = Math.max(running.timeout, timeout) }
+    return next.run(context => runInside(running, () => fn(context, JSON.parse(input))), resume ? 0 : settings.wait)
   }
 
   /** @type {(key: string, account: string, input: string, resume?: number) => Promise<unknown>} */

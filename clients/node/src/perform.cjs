@@ -3,6 +3,7 @@
 
 const { types: is } = require('node:util')
 const { completion } = require('./api.cjs')
+const { limitTime } = require('./deadline.cjs')
 const { NotExecuted, afterPossibleEffect, isGuardRefusal, outcomeUnknown } = require('./errors.cjs')
 const { isResponse, keepBody } = require('./fetched.cjs')
 const { callTimeout, within } = require('./limits.cjs')
@@ -49,7 +50,7 @@ async function perform(operation, fn) {
   const stored = await operation.reserve()
   if (stored) return operation.replay(stored.response)
   const { timeout, steps, onLapse } = operation.settings
-  const timer = timeout && setTimeout(() => operation.expire(), timeout)
+  const endLimit = timeout ? limitTime(operation, timeout) : undefined
   let value
   try {
     value = checkResult(await fn(operation.reservation()))
@@ -62,7 +63,7 @@ async function perform(operation, fn) {
     if (steps && !operation.mayHaveRunBefore) throw error
     throw afterPossibleEffect(error, operation.canRecover || onLapse === 'retry')
   } finally {
-    clearTimeout(timer)
+    endLimit?.()
   }
   const stop = await operation.endSteps()
   const response = await encodeResult(value, operation)

@@ -5,6 +5,7 @@
 'use strict'
 
 const { Module } = require('node:module')
+const { callSites } = require('./callers.cjs')
 
 /**
  * @typedef {object} Origin where and when a name was registered
@@ -18,23 +19,13 @@ const { Module } = require('node:module')
  * @property {object} client
  */
 
-/** @returns {NodeJS.CallSite[]} the whole stack, or nothing if the process has frozen the class Error */
-function callSites() {
-  const { prepareStackTrace, stackTraceLimit } = Error
-  const configure = (/** @type {object} */ values) => Object.entries(values).forEach(([name, value]) => Reflect.set(Error, name, value))
-  configure({ prepareStackTrace: (/** @type {unknown} */ _, /** @type {unknown} */ sites) => sites, stackTraceLimit: Infinity })
-  const { stack } = new Error()
-  configure({ prepareStackTrace, stackTraceLimit })
-  return Array.isArray(stack) ? stack : []
-}
-
 /** @type {(site: NodeJS.CallSite) => boolean} Vite makes a module the body of a new function, which starts in column 2. */
 const isModuleBody = site => site.getEnclosingLineNumber?.() === 1 &&
   (site.isEval() ? site.getEnclosingColumnNumber() === 2 : site.getEnclosingColumnNumber() === 1 && !site.getFunctionName())
 
 /** @type {(client: object, fn: unknown) => Origin} */
 function originOf(client, fn) {
-  const sites = callSites()
+  const sites = callSites(originOf, Infinity)
   const site = sites.find(isModuleBody)
   const url = site?.getScriptNameOrSourceURL() ?? ''
   const isNext = Boolean(process.env.NEXT_RUNTIME) || sites.some(site => /[\\/]\.next[\\/]/.test(site.getFileName() ?? ''))

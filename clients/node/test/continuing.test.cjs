@@ -97,6 +97,13 @@ describe('continuing an operation', { concurrency: 12, timeout: 120_000 }, () =>
     })
   }
 
+  it('a client in memory obeys resumes: false', async t => {
+    const { client, define, checkout, effects } = newShop(t, true)
+    await assert.rejects(define(checkout(paid), { resumes: false })('k', {}, ann), pending)
+    await client.resume()
+    assert.deepEqual(effects, ['charge'])
+  })
+
   it('an order is finished after a result that is too large', t => assertRecovery(newShop(t), large, large))
 
   withBoth('once gets what the lookup finds as a replay would', async ({ client, scope }) => {

@@ -129,6 +129,13 @@ class Resumes(Case):
         self.assertEqual((bool(worker._named.turn), caller._named.turn), (True, None))
         self.assertRaisesRegex(ValueError, "resumes is 'false'", self.client.operation, "a", print, timeout=1, resumes="false")
 
+    def test_memory_obeys_the_option(self):
+        client, send = onced.MemoryClient(log=self.log), mock.Mock(side_effect=OSError)
+        caller = client.operation("shop", lambda run, _: run.step("mail", send, on_lapse="retry"), timeout=30, resumes=False)
+        self.assertRaisesRegex(onced.OncedError, "operation_pending", self.call, caller)
+        client.resume()
+        self.assertEqual(send.call_count, 1)
+
     def test_freeze_before_the_function_of_a_step_counts(self):
         def function(operation, _):
             def begin_step(*arguments, begin=operation.begin_step):
