@@ -1,4 +1,4 @@
-// Generates onced.cjs, the single file that people copy and that the package contains, from the modules in src:
+// Generates onced.cjs, the single file that has all the code of the package, from the modules in src:
 //
 //   node clients/node/bundle.cjs
 //
@@ -6,6 +6,7 @@
 // name, and a module cannot rename what it requires from another one.
 'use strict'
 
+const { createHash } = require('node:crypto')
 const fs = require('node:fs')
 const path = require('node:path')
 
@@ -13,6 +14,18 @@ const command = 'node clients/node/bundle.cjs'
 const requires = /^const (\w+|\{[^}]*\}) = require\('([^']+)'\)\n/gm
 const exported = /^module\.exports = \{[^}]*\}\n/m
 const declarations = /^(?:async function|function|class|const|let) (\w+)/gm
+
+const loader = `// A bundle in the format of ES modules has no require. For an older Node.js, the package has builtins.mjs.
+const loadBuiltin = process.getBuiltinModule ??
+  (globalThis[Symbol.for('onced.Module')] ?? require('node:module')).createRequire(process.execPath)`
+
+/** @type {(code: string) => string} */
+const withSharedExports = code => `${code}
+
+// A bundler can put several copies of this file into one process. Those with the same hash export the first one, so that
+// they share their classes and their state.
+module.exports = globalThis[Symbol.for('onced.${createHash('sha256').update(code).digest('hex').slice(0, 16)}')] ??= module.exports
+`
 
 /** @type {(pattern: string) => string[]} returns the parts of "{ a, b: c }" */
 const namesIn = pattern => pattern.slice(1, -1).split(',').map(name => name.trim()).filter(Boolean)
@@ -64,14 +77,14 @@ function bundle(directory = path.join(__dirname, 'src')) {
     const members = new Set([...patterns].filter(pattern => pattern[0] === '{').flatMap(namesIn))
     const wholes = [...patterns].filter(pattern => pattern[0] !== '{')
     const merged = members.size > 0 ? [`{ ${[...members].sort().join(', ')} }`] : []
-    return [...wholes, ...merged].map(pattern => `const ${pattern} = require('${source}')`)
+    return [...wholes, ...merged].map(pattern => `const ${pattern} = loadBuiltin('${source}')`)
   })
   const sections = [...modules].map(([file, code]) => {
     const body = code.replace(/^'use strict'\n+/m, '\n').replace(exported, '').trim()
     return `// ---- ${file} `.padEnd(120, '-') + `\n//\n${body}`
   })
   const notice = `// Code generated from clients/node/src by "${command}". DO NOT EDIT.\n//\n`
-  return [`${notice}${header}'use strict'`, imports.join('\n'), ...sections, footer.trim()].join('\n\n') + '\n'
+  return withSharedExports([`${notice}${header}'use strict'`, loader, imports.join('\n'), ...sections, footer.trim()].join('\n\n'))
 }
 
 if (require.main === module) fs.writeFileSync(path.join(__dirname, 'onced.cjs'), bundle())

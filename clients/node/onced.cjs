@@ -3,7 +3,7 @@
 // onced for Node.js services: makes a sensitive HTTP operation happen once, however often the client sends it.
 // One file without dependencies, for Node.js 18 and later. onced.d.cts explains the options.
 //
-//   const { onced } = require('./onced.cjs')                       // or: import { onced } from './onced.cjs'
+//   const { onced } = require('onced')                             // or: import { onced } from 'onced'
 //
 //   const once = onced({ account: request => request.user?.id })   // from your authentication
 //   app.post('/charge', once, handler)                             // Express 4 and 5, Nest
@@ -24,23 +24,27 @@
 // operations that are not HTTP requests.
 'use strict'
 
-const { AsyncLocalStorage, AsyncResource } = require('node:async_hooks')
-const cluster = require('node:cluster')
-const { createHash, createHmac, randomUUID } = require('node:crypto')
-const diagnostics = require('node:diagnostics_channel')
-const { subscribe } = require('node:diagnostics_channel')
-const { errorMonitor, setMaxListeners } = require('node:events')
-const { readFileSync } = require('node:fs')
-const { readFile } = require('node:fs/promises')
-const http = require('node:http')
-const https = require('node:https')
-const { Module, createRequire } = require('node:module')
-const net = require('node:net')
-const { resolve: resolvePath } = require('node:path')
-const { setImmediate: nextTurn } = require('node:timers/promises')
-const { promisify, types: is } = require('node:util')
-const { Worker } = require('node:worker_threads')
-const zlib = require('node:zlib')
+// A bundle in the format of ES modules has no require. For an older Node.js, the package has builtins.mjs.
+const loadBuiltin = process.getBuiltinModule ??
+  (globalThis[Symbol.for('onced.Module')] ?? require('node:module')).createRequire(process.execPath)
+
+const { AsyncLocalStorage, AsyncResource } = loadBuiltin('node:async_hooks')
+const cluster = loadBuiltin('node:cluster')
+const { createHash, createHmac, randomUUID } = loadBuiltin('node:crypto')
+const diagnostics = loadBuiltin('node:diagnostics_channel')
+const { subscribe } = loadBuiltin('node:diagnostics_channel')
+const { errorMonitor, setMaxListeners } = loadBuiltin('node:events')
+const { readFileSync } = loadBuiltin('node:fs')
+const { readFile } = loadBuiltin('node:fs/promises')
+const http = loadBuiltin('node:http')
+const https = loadBuiltin('node:https')
+const { Module, createRequire } = loadBuiltin('node:module')
+const net = loadBuiltin('node:net')
+const { resolve: resolvePath } = loadBuiltin('node:path')
+const { setImmediate: nextTurn } = loadBuiltin('node:timers/promises')
+const { promisify, types: is } = loadBuiltin('node:util')
+const { Worker } = loadBuiltin('node:worker_threads')
+const zlib = loadBuiltin('node:zlib')
 
 // ---- errors.cjs -----------------------------------------------------------------------------------------------------
 //
@@ -7391,3 +7395,7 @@ async function finish(call, held, operation, settings) {
 }
 
 module.exports = { onced, Client, MemoryClient, OncedError, NotExecuted, errorResponse }
+
+// A bundler can put several copies of this file into one process. Those with the same hash export the first one, so that
+// they share their classes and their state.
+module.exports = globalThis[Symbol.for('onced.3be55fb410934cf6')] ??= module.exports

@@ -1,7 +1,7 @@
 // onced for Node.js services: makes a sensitive HTTP operation happen once, however often the client sends it.
 // One file without dependencies, for Node.js 18 and later. onced.d.cts explains the options.
 //
-//   const { onced } = require('./onced.cjs')                       // or: import { onced } from './onced.cjs'
+//   const { onced } = require('onced')                             // or: import { onced } from 'onced'
 //
 //   const once = onced({ account: request => request.user?.id })   // from your authentication
 //   app.post('/charge', once, handler)                             // Express 4 and 5, Nest

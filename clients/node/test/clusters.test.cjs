@@ -2,17 +2,13 @@
 'use strict'
 
 const assert = require('node:assert/strict')
-const fs = require('node:fs')
-const Module = require('node:module')
 const { describe, test } = require('node:test')
 const { ids, accepted: { reserve }, cases } = require('../../vectors/clusters.json')
+const { loadCopy, source } = require('./copy.cjs')
 const { listen } = require('./helper.cjs')
 
 // No address hangs in these cases, so a probe that times out would only measure the load of this machine.
-const file = require.resolve('../onced.cjs')
-const copy = new Module(file)
-copy._compile(fs.readFileSync(file, 'utf8').replace(/probeTimeout = \d+/, 'probeTimeout = 30_000'), file)
-const { Client, onced } = copy.exports
+const { Client, onced } = loadCopy(source.replace(/probeTimeout = \d+/, 'probeTimeout = 30_000'))
 
 const log = { warn() {}, error() {} }
 

@@ -6,9 +6,7 @@ const http = require('node:http')
 
 /** Loads another copy of the middleware, like a package that contains its own. */
 function load() {
-  const file = require.resolve('../onced.cjs')
-  delete require.cache[file]
-  return require(file).onced({ log: { warn() {}, error() {} } })
+  return require('./copy.cjs').loadCopy().onced({ log: { warn() {}, error() {} } })
 }
 
 const [protect, protectQuick] = [load(), load()]

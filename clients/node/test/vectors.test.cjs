@@ -2,21 +2,14 @@
 'use strict'
 
 const assert = require('node:assert/strict')
-const fs = require('node:fs')
-const Module = require('node:module')
 const { test } = require('node:test')
+const { loadCopy, source } = require('./copy.cjs')
 const { send } = require('./helper.cjs')
 const { cluster, files, run } = require('./vectors.cjs')
 
-const file = require.resolve('../onced.cjs')
-const source = fs.readFileSync(file, 'utf8')
-
 /** Loads another version of onced.cjs. It gives up patience milliseconds after the nodes of a test are gone. */
 function load(text, patience = 1000) {
-  const copy = new Module(file)
-  copy.paths = module.paths
-  copy._compile(text.replace(/((record|cancel)Timeout = )[\d_]+/g, `$1 ${patience}`), file)
-  return copy.exports
+  return loadCopy(text.replace(/((record|cancel)Timeout = )[\d_]+/g, `$1 ${patience}`))
 }
 
 for (const name of files) {
