@@ -103,7 +103,7 @@ func installCommand(t *testing.T, s shell, setup string) {
 	t.Helper()
 	s.run(t, setup+documented(t, "Install with Go"))
 	installed := s.run(t, `echo "$GOBIN/onced"`)
-	s.with(startNode(t, installed)...).run(t, `"$1" status --ready`, installed)
+	s.with(startNode(t, installed, "client")...).run(t, `"$1" status --ready`, installed)
 	wantVersion(t, s.run(t, `"$1" version`, installed))
 }
 

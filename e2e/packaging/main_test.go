@@ -71,14 +71,20 @@ func newProject(t *testing.T) shell { return shell{dir: t.TempDir()} }
 
 func (s shell) with(env ...string) shell { return shell{s.dir, slices.Concat(s.env, env)} }
 
-// try returns the standard output of a script, which gets args as $1, $2, and so on.
-func (s shell) try(script string, args ...string) (string, error) {
+// command returns the command for a script, which gets args as $1, $2, and so on.
+func (s shell) command(script string, args ...string) *exec.Cmd {
 	cmd := exec.Command("bash", append([]string{"-ec", script, "bash"}, args...)...)
 	cmd.Dir = s.dir
 	// The developer's settings must not select another cluster, repository, or copy of a client.
 	inherited := slices.DeleteFunc(cmd.Environ(), ignoredVariable.MatchString)
 	// Git can read only local repositories, so a URL that a test fails to replace does not reach GitHub.
 	cmd.Env = slices.Concat(inherited, []string{"GIT_ALLOW_PROTOCOL=file", "GOWORK=off"}, s.env)
+	return cmd
+}
+
+// try returns the standard output of a script.
+func (s shell) try(script string, args ...string) (string, error) {
+	cmd := s.command(script, args...)
 	var stderr strings.Builder
 	cmd.Stderr = &stderr
 	out, err := cmd.Output()
@@ -177,10 +183,10 @@ func (s shell) addRelease(t *testing.T) {
 var binary = shared(func() (string, error) { return testenv.Binary(scratch) })
 
 // startNode starts a node that requires a token, and returns the environment variables for its clients.
-func startNode(t *testing.T, binary string) []string {
+func startNode(t *testing.T, binary, role string) []string {
 	t.Helper()
 	s := newProject(t)
-	token, line, _ := strings.Cut(s.run(t, `"$1" token new --tenant default --role client --name test`, binary), "\n")
+	token, line, _ := strings.Cut(s.run(t, `"$1" token new --tenant default --role "$2" --name test`, binary, role), "\n")
 	s.write(t, "tokens", line+"\n")
 	c, err := nodes.New(nodes.Options{Binary: binary, Dir: s.dir, Count: 1, Configure: func(n *nodes.Node) {
 		n.Settings["no_auth"], n.Settings["tokens_file"] = false, filepath.Join(s.dir, "tokens")
@@ -200,7 +206,7 @@ const chargedOnce = "charging the card\nch_1\nch_1"
 // chargeTwice runs a command twice against a new node, and checks that only the first run charges.
 func (s shell) chargeTwice(t *testing.T, binary, command string) {
 	t.Helper()
-	if got := s.with(startNode(t, binary)...).run(t, command+"\n"+command); got != chargedOnce {
+	if got := s.with(startNode(t, binary, "client")...).run(t, command+"\n"+command); got != chargedOnce {
 		t.Errorf("two runs of %s printed %q, want %q", command, got, chargedOnce)
 	}
 }

@@ -184,6 +184,8 @@ check_packages() {
 	go_test -count=1 -timeout 20m ./e2e/packaging
 }
 
+check_bundlers() { ONCED_LONG=1 go_test -count=1 -timeout 20m -run '^TestBundlers$' ./e2e/packaging; }
+
 check_goinstall() { ONCED_LONG=1 go_test -count=1 -timeout 30m -run '^(TestGoInstallFromGit|TestBuildFromClone)$' ./e2e/packaging; }
 
 # The clients for Node.js and Python run the test vectors and talk to a real node. All runs happen at the same time,

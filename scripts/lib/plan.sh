@@ -37,6 +37,7 @@ grpc all timed binary pip
 stripe all timed binary
 console all timed binary
 packages all timed binary npm pip
+bundlers all timed binary
 site all timed binary npm-site
 bench all timed binary
 release long timed

@@ -1,0 +1,4 @@
+import { POST } from './checkout.mjs'
+import { listen } from './listen.mjs'
+
+listen(POST)
