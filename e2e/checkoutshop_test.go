@@ -14,6 +14,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"strconv"
 	"strings"
 	"sync"
 	"testing"
@@ -43,21 +44,18 @@ const slowStock = `
 	CREATE TRIGGER delay BEFORE INSERT ON holds FOR EACH ROW EXECUTE FUNCTION delay();
 	CREATE TRIGGER delay BEFORE INSERT ON orders FOR EACH ROW EXECUTE FUNCTION delay()`
 
-// checkoutServices returns the command of each service in examples/checkout, given a copy of that directory.
+// checkoutServices returns the command of each service in examples/checkout, given the result of copyExample.
 var checkoutServices = map[string]func(t *testing.T, example string) []string{
 	"node": func(_ *testing.T, example string) []string {
 		return []string{"node", filepath.Join(example, "server.js")}
 	},
 	"python": func(t *testing.T, example string) []string {
 		testenv.Python(t, "fastapi", "httpx2", "psycopg_pool", "uvicorn")
-		if err := os.WriteFile(filepath.Join(example, "onced.py"), []byte(recipe(t, "clients/python/onced.py")), 0o600); err != nil {
-			t.Fatal(err)
-		}
 		return []string{"python3", "-m", "uvicorn", "--app-dir", example, "--no-access-log", "service:app"}
 	},
 	"go": func(t *testing.T, example string) []string {
 		program := filepath.Join(example, "go", "checkout")
-		if out, err := exec.Command("go", "build", "-C", "../examples/checkout/go", "-o", program).CombinedOutput(); err != nil {
+		if out, err := exec.Command("go", "build", "-C", filepath.Dir(program), "-o", program).CombinedOutput(); err != nil {
 			t.Fatalf("building the example: %v\n%s", err, out)
 		}
 		return []string{program}
@@ -134,20 +132,15 @@ func startCheckoutShop(t *testing.T, server, language string, settings shopSetti
 	name := fmt.Sprint(language, settings.seed)
 	s := &checkoutShop{cluster: newCluster(t, 3, nil), pointWatcher: newPointWatcher(), shopSettings: settings,
 		random: rand.New(rand.NewPCG(settings.seed, 0)), database: server + name}
-	example := filepath.Join(s.dir, "examples", "checkout") // Node.js looks for packages above the real path of a file.
-	s.must(os.CopyFS(example, os.DirFS("../examples/checkout")))
-	s.must(os.RemoveAll(filepath.Join(example, "node_modules")))
 	s.must(os.Symlink(testenv.NodeModules(t), filepath.Join(s.dir, "node_modules")))
-	clients, err := filepath.Abs("../clients")
-	s.must(err)
-	s.must(os.Symlink(clients, filepath.Join(s.dir, "clients")))
+	example := s.copyExample("..", "example")
 	args := checkoutServices[language](t, example)
 
 	schema := recipe(t, "examples/checkout/schema.sql") + countedStock
 	if !s.fast {
 		schema += slowStock
 	}
-	_, err = psql(server+"postgres", "CREATE DATABASE "+name)
+	_, err := psql(server+"postgres", "CREATE DATABASE "+name)
 	s.must(err)
 	_, err = psql(s.database, schema)
 	s.must(err)
@@ -182,6 +175,35 @@ func startCheckoutShop(t *testing.T, server, language string, settings shopSetti
 	s.browser = &http.Client{Transport: &http.Transport{DialContext: dial, DisableKeepAlives: true}, Timeout: 2 * timeout}
 	t.Cleanup(s.customers.Wait)
 	return s
+}
+
+// copyExample copies examples/checkout from a source tree, and gives it the clients of that tree. It returns the copy's path.
+func (s *checkoutShop) copyExample(source, name string) string {
+	source, err := filepath.Abs(source)
+	s.must(err)
+	example := filepath.Join(s.dir, name, "examples", "checkout") // Node.js looks for packages above the real path of a file.
+	s.must(os.CopyFS(example, os.DirFS(filepath.Join(source, "examples", "checkout"))))
+	s.must(os.RemoveAll(filepath.Join(example, "node_modules")))
+	s.must(os.Mkdir(filepath.Join(example, "node_modules"), 0o700))
+	for link, target := range map[string]string{
+		"node_modules/onced": "clients/node",
+		"onced.py":           "clients/python/onced.py",
+		"../../clients":      "clients", // The example of 1.0.0 imports the file.
+	} {
+		s.must(os.Symlink(filepath.Join(source, target), filepath.Join(example, link)))
+	}
+	s.edit(filepath.Join(example, "go", "go.mod"), "../../..", strconv.Quote(source))
+	return example
+}
+
+// edit replaces a text that must occur exactly once in a file.
+func (s *checkoutShop) edit(file, from, to string) {
+	text, err := os.ReadFile(file)
+	s.must(err)
+	if n := strings.Count(string(text), from); n != 1 {
+		s.t.Fatalf("%s contains %q %d times, want once", file, from, n)
+	}
+	s.must(os.WriteFile(file, []byte(strings.Replace(string(text), from, to, 1)), 0o600))
 }
 
 // newInstance prepares a process without starting it.

@@ -1,7 +1,7 @@
 // A checkout with four steps. If it is interrupted, any instance of the service finishes it.
 import express from 'express'
 import pg from 'pg'
-import { Client, OncedError, errorResponse } from '../../clients/node/onced.cjs'
+import { Client, OncedError, errorResponse } from 'onced'
 
 /** @typedef {{ id: string, item: string, card: string, amount: number }} Order */
 /** @typedef {{ id: string, paid: boolean }} Charge */

@@ -1,6 +1,6 @@
 // Pays for an order. If the connection breaks or the service fails, it sends the payment again with the same key.
 import { randomUUID } from 'node:crypto'
-import { fetchOnce } from '../../clients/node/fetch-once.mjs'
+import { fetchOnce } from 'onced/fetch-once'
 
 const response = await fetchOnce('http://127.0.0.1:8080/orders/44/pay', {
   key: randomUUID(), // Each click has its own key.

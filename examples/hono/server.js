@@ -2,7 +2,7 @@
 import { DatabaseSync } from 'node:sqlite'
 import { serve } from '@hono/node-server'
 import { Hono } from 'hono'
-import { Client, errorResponse } from '../../clients/node/onced.cjs'
+import { Client, errorResponse } from 'onced'
 
 const { PORT = '3000', LEASE = '10', CRASH } = process.env
 const customers = new Map([['Bearer alice-token', 'alice']]) // plays your authentication

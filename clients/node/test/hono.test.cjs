@@ -73,10 +73,12 @@ describe('standard responses', () => {
   it('examples/hono finishes after kill -9, without a retry', needs(isBuiltin('node:sqlite'), 22.13), async t => {
     const [root, cwd] = [path.join(__dirname, '../../..'), fs.mkdtempSync(path.join(os.tmpdir(), 'onced-'))]
     t.after(() => fs.rmSync(cwd, { recursive: true }))
-    for (const file of ['examples/hono/server.js', 'examples/hono/package.json', 'clients/node/onced.cjs']) {
+    for (const file of ['examples/hono/server.js', 'examples/hono/package.json']) {
       fs.cpSync(path.join(root, file), path.join(cwd, file))
     }
     fs.symlinkSync(path.resolve(process.env.ONCED_NODE_MODULES), path.join(cwd, 'node_modules'))
+    fs.mkdirSync(path.join(cwd, 'examples/hono/node_modules'))
+    fs.symlinkSync(path.join(root, 'clients/node'), path.join(cwd, 'examples/hono/node_modules/onced')) // as npm install does
     const [, curl, output] = /\n(curl .*?)\n.*```text\n(.*?)\n/s.exec(fs.readFileSync(path.join(root, 'examples/hono/README.md'), 'utf8'))
     const start = async CRASH => {
       const child = spawn(process.execPath, ['examples/hono/server.js'], { cwd, env: { ONCED_NODES: node.url, PORT: 0, LEASE: 3, CRASH } })

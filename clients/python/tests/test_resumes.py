@@ -67,6 +67,7 @@ class Processes(unittest.TestCase):
         support.require("celery")
         root = TESTS.resolve().parents[2]
         export, serve, call, show, output = re.findall("(?s)```[a-z]+\n(.*?)```", (root / "examples/celery/README.md").read_text())
+        export += "PYTHONPATH+=:clients/python\n"  # instead of installing the package
         environment = {**os.environ, "ONCED_NODES": self.node.url, "TMPDIR": self.directory.name}
 
         def shell(command):
