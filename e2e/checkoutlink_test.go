@@ -30,7 +30,8 @@ type providerLink struct {
 	points   *pointWatcher
 
 	mu      sync.Mutex
-	refused map[string]bool // the orders whose receipts fail
+	refused map[string]bool   // the orders whose receipts fail
+	flaky   map[string]string // by order, the added step whose next call fails
 	random  *rand.Rand
 	delayed map[string]*delayedCharge // by key
 	seen    evidence
@@ -46,7 +47,7 @@ type delayedCharge struct {
 func newProviderLink(t *testing.T, provider string, settings shopSettings, points *pointWatcher) *providerLink {
 	l := &providerLink{
 		t: t, provider: provider, settings: settings, points: points, random: rand.New(rand.NewPCG(settings.seed, 1)),
-		refused: map[string]bool{}, delayed: map[string]*delayedCharge{}, seen: evidence{},
+		refused: map[string]bool{}, flaky: map[string]string{}, delayed: map[string]*delayedCharge{}, seen: evidence{},
 	}
 	mux := http.NewServeMux()
 	mux.HandleFunc("POST /", l.post)
@@ -57,7 +58,7 @@ func newProviderLink(t *testing.T, provider string, settings shopSettings, point
 }
 
 func (l *providerLink) post(w http.ResponseWriter, r *http.Request) {
-	var fields struct{ Key, Order string }
+	var fields struct{ Key, Order, Step string }
 	body, err := io.ReadAll(r.Body)
 	if err != nil || json.Unmarshal(body, &fields) != nil {
 		http.Error(w, "the body is incomplete", http.StatusBadRequest)
@@ -71,6 +72,10 @@ func (l *providerLink) post(w http.ResponseWriter, r *http.Request) {
 	l.mu.Lock()
 	l.delayed[fields.Key] = charge
 	refused := l.refused[fields.Order] && r.URL.Path == "/receipts"
+	if fields.Step != "" && l.flaky[fields.Order] == fields.Step {
+		refused = true
+		delete(l.flaky, fields.Order)
+	}
 	delay, lose := time.Duration(l.random.IntN(120))*time.Millisecond, l.random.IntN(2) == 0
 	l.mu.Unlock()
 
@@ -146,6 +151,13 @@ func (l *providerLink) evidence() evidence {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return maps.Clone(l.seen)
+}
+
+// failOnce makes the first call of an added step fail for an order.
+func (l *providerLink) failOnce(order *checkoutOrder, step string) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.flaky[order.ID] = step
 }
 
 // refuseReceipts makes every receipt for these orders fail.

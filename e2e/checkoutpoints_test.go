@@ -13,6 +13,7 @@ import (
 	"path"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -29,6 +30,7 @@ const (
 	afterSteps    = "after the last step"
 	afterComplete = "before the response"
 	afterError    = "after an error"
+	afterPass     = "after passing the operation on"
 )
 
 // checkoutPoints has the points that a paid checkout passes, in their order.
@@ -51,6 +53,8 @@ type arrival struct {
 // pointWatcher is the network between the services and the nodes. It derives the points from the calls, so that a test can stop
 // an unchanged example at an exact place.
 type pointWatcher struct {
+	stops atomic.Int64 // counts the responses that show a stopped operation
+
 	mu       sync.Mutex
 	hook     func(context.Context, arrival)
 	steps    map[onced.Key]watchedStep
@@ -146,6 +150,9 @@ func (p *pointWatcher) around(call any, from *shopInstance) (before, after arriv
 		switch {
 		case r.Scope == checkoutScope && r.Unknown:
 			before = arrival{afterError, string(r.Key), from}
+			if r.Stop {
+				after = arrival{afterPass, string(r.Key), from}
+			}
 		case r.Scope == checkoutScope:
 			before, after = arrival{afterSteps, string(r.Key), from}, arrival{afterComplete, string(r.Key), from}
 		case !r.Unknown:
@@ -200,6 +207,9 @@ func (p *pointWatcher) relay(w http.ResponseWriter, r *http.Request, from *shopI
 	reply, err := io.ReadAll(response.Body)
 	if err != nil {
 		return err
+	}
+	if bytes.Contains(reply, []byte(`"stopped":"`)) {
+		p.stops.Add(1)
 	}
 
 	results := []wire.Result{{Status: response.StatusCode}}

@@ -74,6 +74,7 @@ type checkoutShop struct {
 	*cluster
 	*pointWatcher
 	shopSettings
+	language  string
 	random    *rand.Rand // only for the goroutine of the test
 	database  string     // URL
 	link      *providerLink
@@ -131,7 +132,7 @@ func inEachLanguage(t *testing.T, server string, settings shopSettings, test fun
 func startCheckoutShop(t *testing.T, server, language string, settings shopSettings) *checkoutShop {
 	name := fmt.Sprint(language, settings.seed)
 	s := &checkoutShop{cluster: newCluster(t, 3, nil), pointWatcher: newPointWatcher(), shopSettings: settings,
-		random: rand.New(rand.NewPCG(settings.seed, 0)), database: server + name}
+		random: rand.New(rand.NewPCG(settings.seed, 0)), language: language, database: server + name}
 	s.must(os.Symlink(testenv.NodeModules(t), filepath.Join(s.dir, "node_modules")))
 	example := s.copyExample("..", "example")
 	args := checkoutServices[language](t, example)
@@ -150,18 +151,8 @@ func startCheckoutShop(t *testing.T, server, language string, settings shopSetti
 	s.link = newProviderLink(t, "http://"+provider.addr, settings, s.pointWatcher)
 	s.start()
 
-	for _, name := range []string{"service-1", "service-2"} {
-		instance := s.newInstance(name, args)
-		var urls []string
-		for _, n := range s.Nodes {
-			urls = append(urls, s.connect(t, instance, n.API))
-		}
-		_, port, _ := strings.Cut(instance.addr, ":")
-		instance.Env = []string{"PORT=" + port, "UVICORN_PORT=" + port, "DATABASE_URL=" + s.database, "PROVIDER=" + s.link.URL,
-			"ONCED_NODES=" + strings.Join(urls, ","), fmt.Sprint("LEASE=", s.lease.Seconds()), fmt.Sprint("TIMEOUT=", s.timeout.Seconds()),
-			"no_proxy=127.0.0.1"}
-		s.instances = append(s.instances, instance)
-	}
+	s.addService(args)
+	s.addService(args)
 
 	// Like a load balancer, the transport holds a request while the service restarts. It uses each connection once, because it
 	// would repeat a request with an Idempotency-Key if a reused connection broke.
@@ -175,6 +166,20 @@ func startCheckoutShop(t *testing.T, server, language string, settings shopSetti
 	s.browser = &http.Client{Transport: &http.Transport{DialContext: dial, DisableKeepAlives: true}, Timeout: 2 * timeout}
 	t.Cleanup(s.customers.Wait)
 	return s
+}
+
+// addService adds an instance of the service without starting it.
+func (s *checkoutShop) addService(args []string) {
+	instance := s.newInstance(fmt.Sprint("service-", len(s.instances)+1), args)
+	var urls []string
+	for _, n := range s.Nodes {
+		urls = append(urls, s.connect(s.t, instance, n.API))
+	}
+	_, port, _ := strings.Cut(instance.addr, ":")
+	instance.Env = []string{"PORT=" + port, "UVICORN_PORT=" + port, "DATABASE_URL=" + s.database, "PROVIDER=" + s.link.URL,
+		"ONCED_NODES=" + strings.Join(urls, ","), fmt.Sprint("LEASE=", s.lease.Seconds()), fmt.Sprint("TIMEOUT=", s.timeout.Seconds()),
+		"no_proxy=127.0.0.1"}
+	s.instances = append(s.instances, instance)
 }
 
 // copyExample copies examples/checkout from a source tree, and gives it the clients of that tree. It returns the copy's path.

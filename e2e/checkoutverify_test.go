@@ -3,6 +3,7 @@
 package e2e
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -72,6 +73,7 @@ type effect struct {
 	Order  string
 	Amount int
 	Charge string // of an order or a receipt
+	Step   string // of a receipt that an added step has sent
 	Freed  bool   // of a hold
 }
 
@@ -94,6 +96,7 @@ func (s *checkoutShop) effects() map[string]map[string][]effect {
 			if all[e.Order] == nil {
 				all[e.Order] = map[string][]effect{}
 			}
+			step := cmp.Or(e.Step, step)
 			all[e.Order][step] = append(all[e.Order][step], e)
 		}
 	}
@@ -170,6 +173,9 @@ func (s *checkoutShop) verify() evidence {
 func (o *checkoutOrder) verify(effects map[string][]effect, history onced.KeyHistory, reserved bool) error {
 	holds, charges, receipts := effects["stock"], effects["charge"], effects["receipt"]
 	status, steps := http.StatusCreated, []string{"stock", "charge", "order", "receipt"}
+	for n := 1; len(effects[addedStep(n)]) > 0; n++ {
+		steps = append(steps, addedStep(n))
+	}
 	if o.Card == "declined" {
 		status, steps = http.StatusPaymentRequired, []string{"stock", "charge", "free"}
 	}

@@ -147,13 +147,14 @@ check_shops() {
 	go vet . && go_test -count=1 -v -timeout 60m .
 }
 
-# Each service of examples/checkout finishes 1,000 checkouts while it and the leader are killed, and 10,000 after an outage.
+# Each service of examples/checkout finishes 1,000 checkouts while it and the leader are killed, 1,000 during rolling
+# deployments, and 10,000 after an outage.
 check_checkout() {
 	want_npm_packages
 	want_pip_packages
 	want_postgres
 	(enter_module examples/checkout/go && go vet .) || return
-	ONCED_LONG=1 go_test -count=1 -v -timeout 60m -run '^TestCheckout' ./e2e
+	ONCED_LONG=1 go_test -count=1 -v -timeout 75m -run '^TestCheckout' ./e2e
 }
 
 # 3,000 orders are each paid with three keys, with and without once_per, while the service and the leader are killed.
