@@ -1,8 +1,8 @@
 """A Celery task that charges an order and ships it, even if its worker is killed between the two."""
 
 import os
-import signal
 from pathlib import Path
+from signal import SIGKILL
 from typing import Any
 
 from celery import Celery  # type: ignore[import-untyped, unused-ignore]
@@ -18,11 +18,13 @@ app = Celery(broker="filesystem://", worker_enable_remote_control=False, worker_
              broker_transport_options=dict.fromkeys(["data_folder_in", "data_folder_out", "control_folder"], str(QUEUE)))
 
 
-def charge(order: dict[str, Any], key: str) -> str:
+def charge(order: dict[str, Any], key: str, signal: onced.Signal) -> str:
+    if signal.is_set():  # With a real provider, also pass signal.remaining() as the request's timeout.
+        raise TimeoutError("the step has exceeded its timeout")
     with open(CHARGES / key, "a") as ledger:
         print("charged", order["id"], file=ledger)
     if order.get("crash"):
-        os.kill(os.getpid(), signal.SIGKILL)
+        os.kill(os.getpid(), SIGKILL)
     return key
 
 
@@ -31,7 +33,7 @@ def find_charge(question: onced.Question) -> object:
 
 
 def run_checkout(operation: onced.Operation, order: dict[str, Any]) -> None:
-    operation.step("charge", lambda step: charge(order, step.key), lookup=find_charge)
+    operation.step("charge", lambda step: charge(order, step.key, step.signal), lookup=find_charge)
     operation.step("ship", lambda step: (PARCELS / step.key).write_text(f"shipped {order['id']}\n"), on_lapse="retry")
 
 

@@ -60,7 +60,12 @@ app.post('/checkout', express.json(), async (req, res) => {
   }
 })
 
-app.listen(Number(PORT), '127.0.0.1')
+const server = app.listen(Number(PORT), '127.0.0.1')
+
+process.once('SIGTERM', () => server.close(async () => {
+  await checkout.close() // waits for resumes, and for calls whose customer has left
+  process.exit()
+}))
 
 /** @type {(body: Partial<Order> | undefined) => body is Order} */
 function isOrder(body) {

@@ -37,7 +37,7 @@ async def run_checkout(operation: onced.Operation, fields: dict[str, Any]) -> di
 
     # A declined card is a result, not an error. It is stored, so every attempt takes the same branch.
     try:
-        charge = await operation.astep("charge", lambda step: charge_card(order, step.key), pays=True, lookup=find_charge)
+        charge = await operation.astep("charge", lambda step: charge_card(order, step), pays=True, lookup=find_charge)
     except onced.OncedError as error:
         if error.code == "payment_canceled":
             await undo()
@@ -46,7 +46,7 @@ async def run_checkout(operation: onced.Operation, fields: dict[str, Any]) -> di
     if charge["paid"]:
         await operation.astep("order", lambda step: create_order(order, charge["id"], step.key), lookup=find_order)
         # A second receipt does no harm, so this step needs no lookup.
-        await operation.astep("receipt", lambda step: send_receipt(order, charge["id"], step.key), on_lapse="retry")
+        await operation.astep("receipt", lambda step: send_receipt(order, charge["id"], step), on_lapse="retry")
     else:
         await undo()
     return {"hold": hold, "charge": charge["id"], "paid": charge["paid"]}
@@ -66,7 +66,7 @@ async def lifespan(app: FastAPI) -> AsyncIterator[None]:
             timeout=int(os.environ.get("TIMEOUT", 30)),  # by then, a step has taken effect, or it never will
         )
         yield
-        app.state.checkout.close()
+        await app.state.checkout.close()  # waits for running calls and resumes, which need db and provider
 
 
 app = FastAPI(lifespan=lifespan)
@@ -107,13 +107,12 @@ async def find_order(question: onced.Question) -> object:
     return rows[0][0] if rows else onced.NOT_FOUND
 
 
-async def charge_card(order: Order, key: str) -> object:
-    response = await provider.post("/charges", json={"key": key, "order": order.id, "card": order.card, "amount": order.amount})
-    return response.raise_for_status().json()
+async def charge_card(order: Order, step: onced.Step) -> object:
+    return await post("/charges", step.signal, key=step.key, order=order.id, card=order.card, amount=order.amount)
 
 
 async def find_charge(question: onced.Question) -> object:
-    response = await provider.get("/charges", params={"key": question.key})
+    response = await provider.get("/charges", params={"key": question.key}, timeout=question.signal.remaining())
     charges = response.raise_for_status().json()
     return charges[0] if charges else onced.NOT_FOUND
 
@@ -123,9 +122,15 @@ async def payment_status(order: str) -> str:
     return "paid" if any(charge["paid"] for charge in response.raise_for_status().json()) else "unpaid"
 
 
-async def send_receipt(order: Order, charge: str, key: str) -> None:
-    response = await provider.post("/receipts", json={"key": key, "order": order.id, "charge": charge})
-    response.raise_for_status()
+async def send_receipt(order: Order, charge: str, step: onced.Step) -> None:
+    await post("/receipts", step.signal, key=step.key, order=order.id, charge=charge)
+
+
+async def post(path: str, signal: onced.Signal, **body: object) -> object:
+    if signal.is_set():  # The process may have been frozen, and another one may have run the step since.
+        raise TimeoutError("the step has exceeded its timeout")
+    response = await provider.post(path, json=body, timeout=signal.remaining())
+    return response.raise_for_status().json()
 
 
 async def query(statement: str, *values: object) -> list[tuple[Any, ...]]:

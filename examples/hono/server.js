@@ -15,16 +15,17 @@ db.exec(`
   INSERT OR IGNORE INTO accounts VALUES ('alice', 100)`)
 
 const buy = new Client().operation('tickets/buy', async ({ step, account }, /** @type {{ show: string }} */ { show }) => {
-  const { paid } = await step('payment', ({ key }) => pay(account, key), { lookup: ({ key }) => findPayment(key) })
+  const { paid } = await step('payment', ({ key, signal }) => pay(account, key, signal), { lookup: ({ key }) => findPayment(key) })
   if (paid) await step('ticket', () => console.log('sent a ticket:', JSON.stringify({ account, show })), { onLapse: 'retry' })
   return { show, paid }
 }, { timeout: '5s', lease: `${LEASE}s` })
 
 /**
  * Commits the step's key together with its writes, so that the row exists exactly if the step has happened.
- * @type {(account: string, key: string) => { paid: boolean }}
+ * @type {(account: string, key: string, signal: AbortSignal) => { paid: boolean }}
  */
-function pay(account, key) {
+function pay(account, key, signal) {
+  signal.throwIfAborted()
   db.exec('BEGIN IMMEDIATE')
   try {
     const { changes } = db.prepare('UPDATE accounts SET credit = credit - ? WHERE name = ? AND credit >= ?').run(price, account, price)
@@ -56,4 +57,11 @@ app.post('/shows/:show/tickets', async (c) => {
   }
 })
 
-serve({ fetch: app.fetch, hostname: '127.0.0.1', port: Number(PORT) }, ({ port }) => console.log(`listening on 127.0.0.1:${port}`))
+const server = serve({ fetch: app.fetch, hostname: '127.0.0.1', port: Number(PORT) }, ({ port }) => {
+  console.log(`listening on 127.0.0.1:${port}`)
+})
+
+process.once('SIGTERM', () => server.close(async () => {
+  await buy.close() // waits for resumes, and for calls whose customer has left
+  process.exit()
+}))

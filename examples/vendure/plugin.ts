@@ -27,8 +27,8 @@ async function lookup(order: string, { signal }: { signal: AbortSignal }): Promi
 /** Returns a new charge, or the one that an earlier request has made. */
 async function chargeOnce(key: string, { code: order, currencyCode: currency }: Order, amount: number, card: string): Promise<Charge> {
   try {
-    return await onced.once(key, async () => {
-      const charge = await createCharge({ order, amount, currency, card }, AbortSignal.timeout(providerTimeout))
+    return await onced.once(key, async ({ signal }) => {
+      const charge = await createCharge({ order, amount, currency, card }, AbortSignal.any([signal, AbortSignal.timeout(providerTimeout)]))
       if (charge.status === 'succeeded' || charge.status === 'declined') return charge
       throw new Error(`charge ${charge.id} is ${charge.status}`) // It can still fail, so it must not be stored as a success.
     }, { pays: { order, lookup, proof: true }, declined: c => c.status === 'declined', timeout: timeLimit, wait: '5s' })

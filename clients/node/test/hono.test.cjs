@@ -84,12 +84,12 @@ describe('standard responses', () => {
       const child = spawn(process.execPath, ['examples/hono/server.js'], { cwd, env: { ONCED_NODES: node.url, PORT: 0, LEASE: 3, CRASH } })
       t.after(() => child.kill(9))
       const lines = readline.createInterface(child.stdout)[Symbol.asyncIterator]()
-      return { lines, exit: once(child, 'exit'), address: (await lines.next()).value.split(' ').at(-1) }
+      return { child, lines, exit: once(child, 'exit'), address: (await lines.next()).value.split(' ').at(-1) }
     }
     const first = await start('1')
     await assert.rejects(promisify(exec)(curl.replace('127.0.0.1:3000', first.address) + ' --noproxy 127.0.0.1'), /curl: \(5[26]\)/)
     assert.deepEqual(await first.exit, [null, 'SIGKILL'])
-    const { lines, address } = await start('')
+    const { child, lines, exit, address } = await start('')
     assert.equal((await lines.next()).value, output)
 
     const { fetchOnce } = await import('../fetch-once.mjs')
@@ -99,5 +99,7 @@ describe('standard responses', () => {
     assert.deepEqual(statuses, [201, 201, 201, 402]) // The credit is enough for three tickets.
     assert.equal((await fetch(url, { method: 'POST', headers })).status, 400)
     assert.equal((await fetch(url, { method: 'POST' })).status, 401)
+    child.kill('SIGTERM')
+    assert.deepEqual(await exit, [0, null])
   })
 })

@@ -75,6 +75,7 @@ func main() {
 	stopping, stop := signal.NotifyContext(context.Background(), syscall.SIGTERM, syscall.SIGINT)
 	<-stopping.Done()
 	stop()
+	// Close waits for resumes, and for calls whose customer has left.
 	if err := errors.Join(server.Shutdown(context.Background()), cluster.Close(context.Background())); err != nil {
 		log.Fatal(err)
 	}
