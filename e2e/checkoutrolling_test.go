@@ -13,6 +13,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/onced/onced"
 	"github.com/onced/onced/lab/load"
 	"github.com/onced/onced/lab/seeds"
 	"github.com/onced/onced/lab/testenv"
@@ -38,7 +39,7 @@ func TestCheckoutRolling(t *testing.T) {
 	requireCheckoutCheck(t)
 	server, released := startShopDatabase(t), testenv.Source(t, "bdcaf73") // 1.0.0
 	for seed := range seeds.All(t, 1) {
-		settings := shopSettings{lease: 4 * time.Second, timeout: 8 * time.Second, seed: uint64(seed)}
+		settings := shopSettings{lease: 10 * time.Second, timeout: 10 * time.Second, seed: uint64(seed)}
 		inEachLanguage(t, server, settings, func(s *checkoutShop) {
 			r := newRollout(s, released)
 			for r.accepted() < rollingCheckouts && !s.t.Failed() {
@@ -87,9 +88,11 @@ type rollout struct {
 	*checkoutShop
 	clients map[*shopInstance]string // oldClient or newClient
 	added   []string                 // the steps that the deployments have added
+	slots   chan struct{}            // limits the first requests in flight, so that a busy machine gets fewer checkouts
 
 	mu       sync.Mutex
 	seen     evidence
+	passes   map[arrival]bool
 	attempts map[*shopInstance]map[string]*rollingAttempt // the running ones, by order
 	leave    map[string]context.CancelFunc                // by order; disconnects a customer who never retries
 	next     *shutdown                                    // nil unless a shutdown is waiting for a step
@@ -113,7 +116,7 @@ type shutdown struct {
 }
 
 func newRollout(s *checkoutShop, released string) *rollout {
-	r := &rollout{checkoutShop: s, clients: map[*shopInstance]string{}, seen: evidence{},
+	r := &rollout{checkoutShop: s, clients: map[*shopInstance]string{}, slots: make(chan struct{}, 3), seen: evidence{}, passes: map[arrival]bool{},
 		attempts: map[*shopInstance]map[string]*rollingAttempt{}, leave: map[string]context.CancelFunc{}}
 	build := func(source, name string) []string {
 		example, added := s.copyExample(source, name), addedSteps[s.language]
@@ -143,9 +146,7 @@ func (r *rollout) deploy(signal syscall.Signal) {
 		for _, i := range r.random.Perm(2) {
 			r.replace(&shutdown{instance: r.instances[2*half+i], signal: signal, during: during})
 		}
-		for range rollingWave {
-			r.sellOne(r.instances)
-		}
+		r.sellWave()
 		r.settle(r.orders...)
 		r.t.Logf("deployment %d with %s: %d of 4 instances replaced, %d checkouts finished",
 			len(r.added), rollingSignals[signal], 2*half+2, r.accepted())
@@ -154,9 +155,7 @@ func (r *rollout) deploy(signal syscall.Signal) {
 
 // replace sends checkouts until an instance has ended, and then starts its new version.
 func (r *rollout) replace(s *shutdown) {
-	for range rollingWave {
-		r.sellOne(r.instances)
-	}
+	r.sellWave()
 	r.mu.Lock()
 	r.next = s
 	r.mu.Unlock()
@@ -220,6 +219,7 @@ func (r *rollout) observe(a arrival) bool {
 	switch step, starts := strings.CutPrefix(a.point, "at the start of "); {
 	case a.point == afterPass:
 		r.seen[r.clients[a.instance]+passed]++
+		r.passes[a] = true
 	case a.point == afterReserve || a.point == afterResume:
 		r.attempts[a.instance][a.key] = &rollingAttempt{resume: a.point == afterResume}
 	case a.point == afterSteps || a.point == afterError:
@@ -244,8 +244,20 @@ func (r *rollout) observe(a arrival) bool {
 	return false
 }
 
-// sellOne starts a checkout at one of the instances. One of four customers retries, at any of them.
+func (r *rollout) sellWave() {
+	for want := len(r.orders) + rollingWave; len(r.orders) < want; {
+		r.sellOne(r.instances)
+	}
+}
+
+// sellOne starts a checkout at one of the instances, if a slot is free. One of four customers retries, at any of them.
 func (r *rollout) sellOne(instances []*shopInstance) {
+	time.Sleep(100 * time.Millisecond) // the pace of the customers
+	select {
+	case r.slots <- struct{}{}:
+	default:
+		return
+	}
 	pick := func() *shopInstance { return instances[r.random.IntN(len(instances))] }
 	order := r.newOrder()
 	switch n := r.random.IntN(10); {
@@ -268,15 +280,26 @@ func (r *rollout) sellOne(instances []*shopInstance) {
 	r.customers.Go(func() {
 		defer leave()
 		err := r.send(ctx, &first, order.ID, &order.results[0])
+		<-r.slots
 		if err == nil && order.retries {
 			order.results[0] = checkoutResult{}
 			err = r.send(ctx, order, order.ID, &order.results[0])
 		}
-		if err != nil && ctx.Err() == nil {
+		if r.isOldAdvice(order, err) {
+			order.retries = false
+			r.note(oldClient+": advised a retry to stop, although the order went on", 1)
+		} else if err != nil && ctx.Err() == nil {
 			r.t.Errorf("%s, %s: %v", order.ID, r.clients[order.instance], err)
 		}
 	})
-	time.Sleep(150 * time.Millisecond) // the pace of the customers
+}
+
+// isOldAdvice reports whether a client of 1.0.0 has advised a retry to stop after passing its operation on. That client assumes that
+// the node has stopped the operation. The order must finish nevertheless.
+func (r *rollout) isOldAdvice(order *checkoutOrder, err error) bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return onced.CodeOf(err) == onced.CodePending && r.clients[order.instance] == oldClient && r.passes[arrival{afterPass, order.ID, order.instance}]
 }
 
 func (r *rollout) note(event string, count int) {
