@@ -7398,4 +7398,4 @@ module.exports = { onced, Client, MemoryClient, OncedError, NotExecuted, errorRe
 
 // A bundler can put several copies of this file into one process. Those with the same hash export the first one, so that
 // they share their classes and their state.
-module.exports = globalThis[Symbol.for('onced.3be55fb410934cf6')] ??= module.exports
+module.exports = globalThis[Symbol.for('onced.b1ec7e6367c4fa19')] ??= module.exports
