@@ -165,6 +165,7 @@ func expectFate(t *testing.T, k onced.Keeper, want string) {
 		time.Sleep(30 * time.Minute)
 	}
 	time.Sleep(time.Minute)
+	synctest.Wait() // A resume can begin at the same instant.
 	r := recordOf(t, k, "")
 	got := fmt.Sprint(r.State, r.Steps)
 	if r.Operation != nil {

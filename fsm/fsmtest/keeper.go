@@ -95,10 +95,11 @@ func (k *Keeper) Reserve(ctx context.Context, r onced.ReserveRequest) (onced.Res
 		if !mustWait(result) || left <= 0 {
 			return fsm.ReserveResult(r.ID, result)
 		}
-		switch result.Outcome {
-		case fsm.OutcomeInProgress, fsm.OutcomeGuardRunning:
+		switch o := result.Outcome; {
+		case o == fsm.OutcomeLookingUp:
+		case o != fsm.OutcomeGuardUnknown && result.Row.LeaseUntil > result.Now:
 			left = min(left, time.Duration(result.Row.LeaseUntil-result.Now)*time.Millisecond)
-		case fsm.OutcomeGuardUnknown:
+		default:
 			left = min(left, time.Second)
 		}
 		wait(ctx, changed, left)
