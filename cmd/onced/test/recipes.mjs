@@ -158,8 +158,8 @@ test('a decline is stored', async () => {
 
 test('an error after the charge blocks the key', async () => {
   results.set('failure', 'failed')
-  assertRefused(await pay('failure'), 'outcome_unknown', 'same_key')
-  assertRefused(await pay('failure'), 'outcome_unknown', 'same_key')
+  assertRefused(await pay('failure'), 'outcome_unknown', 'stop')
+  assertRefused(await pay('failure'), 'outcome_unknown', 'stop')
   assert.equal(charges('failure'), 1)
 })
 
