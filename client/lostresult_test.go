@@ -59,6 +59,10 @@ func testLostResult[T comparable](t *testing.T, value T, cause string) {
 				for _, key := range []string{"k", "other"} {
 					expectCall(t, op, key, 1, c.call)
 					time.Sleep(5 * time.Second)
+					if c.inStep != nil && cause != "too large" { // A value without JSON does not prove that the step has happened.
+						expectCall(t, op, key, 1, isPending)
+						continue
+					}
 					expectCall(t, op, key, 1, "true")
 				}
 				if strings.Count(charges.String(), "acme") != 2 {

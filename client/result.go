@@ -67,7 +67,7 @@ func foundResult[T any](result T) (*onced.Response, error) {
 	return response, nil
 }
 
-// foundStepResult is like foundResult, but omits a result that has no JSON, because recoverResult can get it again.
+// foundStepResult is like foundResult, for a step that is known to have happened. It omits a result that has no JSON.
 func foundStepResult[T any](result T) (*onced.Response, error) {
 	if r, _ := any(result).(*http.Response); r != nil && r.StatusCode >= 300 {
 		return nil, fmt.Errorf("the lookup returned a response with status %d; return the step's result, or client.ErrNotFound", r.StatusCode)

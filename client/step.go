@@ -106,7 +106,7 @@ func (o *StepOptions[T]) newTask(s *steps, name string) (*task, error) {
 	if o.Lookup == nil || of.Keeper == nil {
 		return t, nil
 	}
-	find := finder(o.Lookup, markingDeclines(foundStepResult[T], o.Declined, of.Log), func(q *Question) { q.Account, q.Scope = s.account, of.Request.Scope })
+	find := finder(o.Lookup, markingDeclines(foundResult[T], o.Declined, of.Log), func(q *Question) { q.Account, q.Scope = s.account, of.Request.Scope })
 	var err error
 	t.Request.Lookup = &onced.Lookup{ByAccount: true} // The key of a step depends on the tenant.
 	t.Answerer, err = newAnswerer(of.Keeper, find, of.Timeout, of.Log)

@@ -517,7 +517,7 @@ function originOf(client, fn) {
   const origin = {
     client, isNext, file: url.replace(/\?.*/, ''), hash: site?.getScriptHash?.(), position: site?.getPosition(),
     run: site?.isEval() ? undefined : /** @type {any} */ (Module)._cache?.[url] ?? url,
-    steps: isNext && process.env.NODE_ENV === 'production' ? String(String(fn).match(/(?<=\(["'`])[^"'`$]+(?=["'`],)/g)) : undefined,
+    steps: isNext && process.env.NODE_ENV === 'production' ? String(String(fn).match(/(?<=\(["'`])[^"'`$]+(?=["'`],)/g) ?? '') : undefined,
   }
   Promise.resolve().then(() => { origin.isPast = true })
   return origin
@@ -525,7 +525,7 @@ function originOf(client, fn) {
 
 /** @type {(old: Origin | undefined, next: Origin) => boolean} Older copies of this client note no origin. */
 function isRerun(old, next) {
-  if (old?.isNext && next.isNext) return old.steps === next.steps && (old.isPast || old.client !== next.client)
+  if (old?.isNext && next.isNext) return next.steps !== '' && old.steps === next.steps && (old.isPast || old.client !== next.client)
   if (!old?.file || old.file !== next.file) return false
   if (next.run) return old.run !== next.run
   return Boolean(old.isPast) && (!next.hash || old.hash !== next.hash || old.position === next.position)
@@ -676,6 +676,9 @@ const closeMargin = 30_000
 /** @type {{ calls: Set<RunningCall>, enclosing: AsyncLocalStorage<RunningCall[]> }} shared by all copies of this file */
 const inFlight = /** @type {any} */ (process)[Symbol.for('onced.running')] ??= { calls: new Set(), enclosing: new AsyncLocalStorage() }
 
+/** @returns {RunningCall[]} the running calls whose function has led to this code */
+const enclosingCalls = () => inFlight.enclosing.getStore()?.filter(call => inFlight.calls.has(call)) ?? []
+
 /** @type {(call: RunningCall, result: Promise<unknown>) => Promise<unknown>} counts a call as running until it has its result */
 async function trackCall(call, result) {
   inFlight.calls.add(call)
@@ -690,16 +693,17 @@ async function trackCall(call, result) {
 /** @type {(call: RunningCall, fn: () => unknown) => unknown} runs the user's function for a call */
 function runInside(call, fn) {
   shutdown.begin(call)
-  return inFlight.enclosing.run([...inFlight.enclosing.getStore() ?? [], call], fn)
+  return inFlight.enclosing.run([...enclosingCalls(), call], fn)
 }
 
-/** @type {(owner?: object) => Promise<void>} waits for the calls of an owner, or for all, including those that start meanwhile */
+/** @type {(owner?: object) => Promise<void>} waits for the calls of an owner, or for all, but not for those that start later */
 async function awaitCalls(owner) {
   const start = performance.now()
-  const own = inFlight.enclosing.getStore()?.filter(call => inFlight.calls.has(call)) ?? []
+  const own = enclosingCalls()
+  const awaited = [...inFlight.calls].filter(call => !owner || call.owners.has(owner))
   for (const call of own) call.isClosing = true // Such calls wait neither for themselves nor for each other.
   for (;;) {
-    const calls = [...inFlight.calls].filter(call => (!owner || call.owners.has(owner)) && !(own.length > 0 && call.isClosing))
+    const calls = awaited.filter(call => inFlight.calls.has(call) && !(own.length > 0 && call.isClosing))
     const left = start + Math.max(...calls.map(call => call.timeout)) + closeMargin - performance.now()
     if (left <= 0) return calls.forEach(call => call.warn('is still running, but close has reached its time limit'))
     await within(left, Promise.all(calls.map(call => call.ended)))
@@ -753,7 +757,7 @@ function delayServers(drain) {
  * @property {{ name: string, scope: string, operations?: true }} query
  * @property {{ find: Function, log: Log }} lookup has the user's function; older copies of this file read it
  * @property {(question: Question, signal?: AbortSignal) => Promise<void>} handle
- * @property {(...args: any[]) => Promise<any>} call serves callers, also those of the registrations that it replaces
+ * @property {(...args: any[]) => Promise<any>} [call] serves the callers of an operation, also those of the registrations that it replaces
  * @property {boolean} [polls] By default, a process polls unless it is a supervisor.
  */
 
@@ -781,16 +785,7 @@ const startupContext = new AsyncResource('onced')
  */
 function register(client, lookup, scope) {
   const query = { name: checkName('the name of a lookup', lookup.name), scope }
-  const call = lookup.settle.bind(lookup)
-  const registration = startPoller({ client, query, lookup, call, handle: (question, signal) => call(client, question, signal) }, lookupPolling)
-  lookup.settle = (...args) => servingFor(registration).call(...args)
-  return registration.close
-}
-
-/** @type {(handle: { close: unknown }) => Function} makes the result of Client.lookup follow its replacements */
-function followReloads(handle) {
-  const [registration] = [...registrations].filter(({ close }) => close === handle.close)
-  return Object.assign((/** @type {unknown} */ query) => servingFor(registration).lookup.find.call(undefined, query), handle)
+  return startPoller({ client, query, lookup, handle: (question, signal) => lookup.settle(client, question, signal) }, lookupPolling).close
 }
 
 /**
@@ -2842,6 +2837,16 @@ class Lookup {
   }
 }
 
+/** @type {(value: any) => boolean} */
+const isOfAxios = value => Boolean(value.config && value.request) && typeof value.status === 'number'
+
+/** @type {(found: any) => Response} A value that cannot be encoded could mean "nothing", so it does not settle a step. */
+function foundStep(found) {
+  const response = responseOf(found)
+  if (!response.body_omitted || isOfAxios(found) && !responseOf(found.data).body_omitted && typeof found.data === 'object') return response
+  throw new TypeError('its result cannot be encoded as JSON; return plain data, or null if the step has not happened')
+}
+
 /**
  * Returns what a value is if it may as well mean "not found" or "failed", or undefined if it is a result.
  * @param {unknown} found
@@ -2853,8 +2858,7 @@ function flawOfFinding(found) {
   const object = /** @type {Record<string, unknown>} */ (found)
   if (Object.getPrototypeOf(found) === Object.prototype && Object.keys(object).length === 0) return 'an empty object'
   if ([object.rows, object.data].some(list => Array.isArray(list) && list.length === 0)) return 'a search result without matches'
-  const isOfAxios = object.config && object.request && typeof object.status === 'number'
-  if (isOfAxios && (Number(object.status) >= 300 || flawOfFinding(object.data))) return 'an HTTP response without a result'
+  if (isOfAxios(found) && (Number(object.status) >= 300 || flawOfFinding(object.data))) return 'an HTTP response without a result'
   if (typeof found === 'function' || typeof found === 'symbol' || is.isGeneratorObject(found)) return 'code instead of data'
   if (found instanceof Error || is.isNativeError(found)) return 'an error'
   return isResponse(found) ? 'the Response of fetch' : undefined
@@ -2950,7 +2954,7 @@ class Step extends Operation {
     if (pays && !stepPayment) throw new TypeError('onced: a step with pays requires a named operation that has the option pays')
     super(client, {
       scope: stepScope, lease, wait: 0, onLapse, timeout, declined, log,
-      lookup: lookup && new Lookup(lookup, { log, byAccount: true, declined }),
+      lookup: lookup && new Lookup(lookup, { log, byAccount: true, declined, encode: foundStep }),
     }, { key: stepKey(seed, name), account: id.account, fingerprint: '', tag: '', payment: pays ? stepPayment : undefined })
     this.fields = { step: { name, key: id.key, scope: settings.scope, token } }
     this.name = name
@@ -2970,7 +2974,7 @@ class Step extends Operation {
     if (!response.body_omitted || isErased(response) || !lookup) return super.replay(response)
     const { attempt, request } = await this.client.get(key, this.options)
     const limit = Math.min(Math.max(Number(timeout), 1000), 10_000) // as in the questions of a node
-    const { answer, found } = await lookup.ask({ key, account, request, attempt, within: `${limit}ms` })
+    const { answer, found } = await new Lookup(lookup.find, { log: lookup.log }).ask({ key, account, request, attempt, within: `${limit}ms` })
     if (answer.response) return asStored(found, answer.response)
     throw new OncedError('response_not_kept', answer.reason ?? 'the lookup found nothing', { retry: 'same_key' })
   }
@@ -3907,7 +3911,7 @@ function registerOperation(client, name, fn, options) {
   const query = { name, scope: settings.scope }
   const registration = registerResumes({ client, query, lookup: { find: fn, log: client.log }, call, handle: resume, polls: resumes })
   if (resumes === undefined) warnIfServerless(client.log)
-  return Object.assign((/** @type {unknown[]} */ ...args) => servingFor(registration).call(...args), { close: registration.close })
+  return Object.assign((/** @type {Parameters<typeof call>} */ ...args) => (servingFor(registration).call ?? call)(...args), { close: registration.close })
 }
 
 // ---- once.cjs -------------------------------------------------------------------------------------------------------
@@ -4071,7 +4075,7 @@ class Client {
 
   /** Starts background lookups with a function, and returns the value for the option lookup of once. */
   lookup(name, find, options) {
-    return followReloads(registerLookup(this, name, find, options))
+    return registerLookup(this, name, find, options)
   }
 
   /** Registers an operation that any process with its name can finish, and returns the function that calls it. */
@@ -7398,4 +7402,4 @@ module.exports = { onced, Client, MemoryClient, OncedError, NotExecuted, errorRe
 
 // A bundler can put several copies of this file into one process. Those with the same hash export the first one, so that
 // they share their classes and their state.
-module.exports = globalThis[Symbol.for('onced.b1ec7e6367c4fa19')] ??= module.exports
+module.exports = globalThis[Symbol.for('onced.852b5b6cc0355aee')] ??= module.exports

@@ -2625,16 +2625,18 @@ class _FoundResponses:
         return _only_mark(response) if self.omit else response
 
 
-def _encode_found_step(found: Any) -> dict[str, Any]:
-    """Returns the response for what the lookup of a step has found. If that cannot be stored, it has no body."""
+def _encode_found_step(found: Any, has_happened: bool = False) -> dict[str, Any]:
+    """Returns the response for what the lookup of a step has found. If that cannot be stored, it has no body. Such a
+    value could mean "nothing", so only a model or a response with JSON proves that the step has happened."""
     def check(cause: Exception) -> None:
+        is_clear = False
         if isinstance(status := getattr(found, "status_code", None), int):  # a response of requests or HTTPX
-            is_unclear = status >= 300
             with contextlib.suppress(AttributeError, ValueError):
-                is_unclear = is_unclear or _is_empty(found.json())
-        else:  # A cursor or a lazy query is true even if it has no rows.
-            is_unclear = isinstance(found, (BaseException, type, Iterable)) and not isinstance(found, Sized)
-        if is_unclear:
+                is_clear = status < 300 and not _is_empty(found.json())
+        elif has_happened:  # A cursor or a lazy query is true even if it has no rows.
+            is_clear = isinstance(found, Sized) or not isinstance(found, (BaseException, type, Iterable))
+        is_model = hasattr(type(found), "refresh_from_db") or hasattr(type(found), "__mapper__")  # of Django or SQLAlchemy
+        if not is_clear and not is_model:
             raise TypeError(f"the lookup returned a {type(found).__name__} that may mean that it found nothing; return "
                             "plain data, or onced.NOT_FOUND") from cause
 
@@ -3669,7 +3671,8 @@ class _StepOperation(_SettlingOperation):
             return super().replay(stored)
         record = self.client.get(self.key, **self.target, timeout=CALL_TIMEOUT)
         limit = min(max(self.timeout, 1), 10)  # as in the questions of a node
-        answer, found = self.policy.lookup.ask({**record, "within": limit}, self.account, self.loop)
+        finder = _Finder(self.client, self.policy.lookup.function, lambda found: _encode_found_step(found, has_happened=True))
+        answer, found = finder.ask({**record, "within": limit}, self.account, self.loop)
         if "response" not in answer:
             what = "failed" if "reason" in answer else "found nothing"
             raise OncedError("response_not_kept", f"the lookup {what}", retry="same_key")
@@ -4363,11 +4366,7 @@ class Lookup:
     """A lookup that also runs in the background. Client.lookup returns it, for the option lookup of once."""
 
     def __init__(self, poller: _Poller) -> None:
-        self._first = poller
-
-    @property
-    def _poller(self) -> _Poller:
-        return self._first.latest()
+        self._poller = poller
 
     def close(self) -> None:
         """Stops the lookups in the background, and frees the name."""
@@ -4514,9 +4513,6 @@ class _Poller(_Polling, _Finder):
         self.callbacks = None if client._in_memory else _Callbacks()
         # A framework can create a middleware after the module with its lookup has run.
         self.register(name, scope, _Origin(getattr(function, "__globals__", {}) if encode else {}))
-
-    def ask(self, *arguments: Any) -> tuple[dict[str, Any], Any]:
-        return _Finder.ask(self.latest(), *arguments)
 
     def answer(self, asked: dict[str, Any]) -> None:
         self.settle(asked, asked.get("account"), self.loop)
@@ -4700,7 +4696,8 @@ class NamedOperation:
         """Starts no more resumes in this process, frees the name, and waits for the running calls and resumes.
 
         With a Client, it blocks, and awaiting its result is optional. With an AsyncClient, it waits only if it is awaited.
-        The limit is the timeout plus 30 seconds. It does not wait for the attempt in which it is called.
+        The limit is the timeout plus 30 seconds. It does not wait for the attempt in which it is called. If the steps of a
+        Client need the event loop, call it in another thread.
         """
         self._named.close()
         pauses = _pauses_until_idle(self._named)

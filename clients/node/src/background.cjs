@@ -23,7 +23,7 @@ const { shutdown } = require('./shutdown.cjs')
  * @property {{ name: string, scope: string, operations?: true }} query
  * @property {{ find: Function, log: Log }} lookup has the user's function; older copies of this file read it
  * @property {(question: Question, signal?: AbortSignal) => Promise<void>} handle
- * @property {(...args: any[]) => Promise<any>} call serves callers, also those of the registrations that it replaces
+ * @property {(...args: any[]) => Promise<any>} [call] serves the callers of an operation, also those of the registrations that it replaces
  * @property {boolean} [polls] By default, a process polls unless it is a supervisor.
  */
 
@@ -51,16 +51,7 @@ const startupContext = new AsyncResource('onced')
  */
 function register(client, lookup, scope) {
   const query = { name: checkName('the name of a lookup', lookup.name), scope }
-  const call = lookup.settle.bind(lookup)
-  const registration = startPoller({ client, query, lookup, call, handle: (question, signal) => call(client, question, signal) }, lookupPolling)
-  lookup.settle = (...args) => servingFor(registration).call(...args)
-  return registration.close
-}
-
-/** @type {(handle: { close: unknown }) => Function} makes the result of Client.lookup follow its replacements */
-function followReloads(handle) {
-  const [registration] = [...registrations].filter(({ close }) => close === handle.close)
-  return Object.assign((/** @type {unknown} */ query) => servingFor(registration).lookup.find.call(undefined, query), handle)
+  return startPoller({ client, query, lookup, handle: (question, signal) => lookup.settle(client, question, signal) }, lookupPolling).close
 }
 
 /**
@@ -159,4 +150,4 @@ async function poll(poller, { noun, slots, firstPause, maxPause }, signal) {
   }
 }
 
-module.exports = { followReloads, joinShutdown, pollersOf, register, registerResumes, servingFor }
+module.exports = { joinShutdown, pollersOf, register, registerResumes, servingFor }

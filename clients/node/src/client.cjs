@@ -5,7 +5,7 @@ const { randomUUID } = require('node:crypto')
 const http = require('node:http')
 const https = require('node:https')
 const { accountOf, apiFields, completion, errorOf, flawOf, parseObject, tenantOf } = require('./api.cjs')
-const { followReloads, pollersOf } = require('./background.cjs')
+const { pollersOf } = require('./background.cjs')
 const { Binding, identityOf, reservationOf, unknownCluster } = require('./binding.cjs')
 const { OncedError } = require('./errors.cjs')
 const { explainRefusal } = require('./features.cjs')
@@ -117,7 +117,7 @@ class Client {
 
   /** Starts background lookups with a function, and returns the value for the option lookup of once. */
   lookup(name, find, options) {
-    return followReloads(registerLookup(this, name, find, options))
+    return registerLookup(this, name, find, options)
   }
 
   /** Registers an operation that any process with its name can finish, and returns the function that calls it. */

@@ -114,6 +114,16 @@ class Lookup {
   }
 }
 
+/** @type {(value: any) => boolean} */
+const isOfAxios = value => Boolean(value.config && value.request) && typeof value.status === 'number'
+
+/** @type {(found: any) => Response} A value that cannot be encoded could mean "nothing", so it does not settle a step. */
+function foundStep(found) {
+  const response = responseOf(found)
+  if (!response.body_omitted || isOfAxios(found) && !responseOf(found.data).body_omitted && typeof found.data === 'object') return response
+  throw new TypeError('its result cannot be encoded as JSON; return plain data, or null if the step has not happened')
+}
+
 /**
  * Returns what a value is if it may as well mean "not found" or "failed", or undefined if it is a result.
  * @param {unknown} found
@@ -125,8 +135,7 @@ function flawOfFinding(found) {
   const object = /** @type {Record<string, unknown>} */ (found)
   if (Object.getPrototypeOf(found) === Object.prototype && Object.keys(object).length === 0) return 'an empty object'
   if ([object.rows, object.data].some(list => Array.isArray(list) && list.length === 0)) return 'a search result without matches'
-  const isOfAxios = object.config && object.request && typeof object.status === 'number'
-  if (isOfAxios && (Number(object.status) >= 300 || flawOfFinding(object.data))) return 'an HTTP response without a result'
+  if (isOfAxios(found) && (Number(object.status) >= 300 || flawOfFinding(object.data))) return 'an HTTP response without a result'
   if (typeof found === 'function' || typeof found === 'symbol' || is.isGeneratorObject(found)) return 'code instead of data'
   if (found instanceof Error || is.isNativeError(found)) return 'an error'
   return isResponse(found) ? 'the Response of fetch' : undefined
@@ -166,4 +175,4 @@ function foundResponse(found, settings, mayHaveLabels) {
   return toStore(response, markOf(status, headers['onced-outcome'], mayHaveLabels), settings)
 }
 
-module.exports = { Lookup, foundResponse, maxQuestions }
+module.exports = { Lookup, foundResponse, foundStep, maxQuestions }

@@ -109,7 +109,7 @@ function registerOperation(client, name, fn, options) {
   const query = { name, scope: settings.scope }
   const registration = registerResumes({ client, query, lookup: { find: fn, log: client.log }, call, handle: resume, polls: resumes })
   if (resumes === undefined) warnIfServerless(client.log)
-  return Object.assign((/** @type {unknown[]} */ ...args) => servingFor(registration).call(...args), { close: registration.close })
+  return Object.assign((/** @type {Parameters<typeof call>} */ ...args) => (servingFor(registration).call ?? call)(...args), { close: registration.close })
 }
 
 module.exports = { registerOperation }

@@ -33,7 +33,7 @@ function originOf(client, fn) {
   const origin = {
     client, isNext, file: url.replace(/\?.*/, ''), hash: site?.getScriptHash?.(), position: site?.getPosition(),
     run: site?.isEval() ? undefined : /** @type {any} */ (Module)._cache?.[url] ?? url,
-    steps: isNext && process.env.NODE_ENV === 'production' ? String(String(fn).match(/(?<=\(["'`])[^"'`$]+(?=["'`],)/g)) : undefined,
+    steps: isNext && process.env.NODE_ENV === 'production' ? String(String(fn).match(/(?<=\(["'`])[^"'`$]+(?=["'`],)/g) ?? '') : undefined,
   }
   Promise.resolve().then(() => { origin.isPast = true })
   return origin
@@ -41,7 +41,7 @@ function originOf(client, fn) {
 
 /** @type {(old: Origin | undefined, next: Origin) => boolean} Older copies of this client note no origin. */
 function isRerun(old, next) {
-  if (old?.isNext && next.isNext) return old.steps === next.steps && (old.isPast || old.client !== next.client)
+  if (old?.isNext && next.isNext) return next.steps !== '' && old.steps === next.steps && (old.isPast || old.client !== next.client)
   if (!old?.file || old.file !== next.file) return false
   if (next.run) return old.run !== next.run
   return Boolean(old.isPast) && (!next.hash || old.hash !== next.hash || old.position === next.position)

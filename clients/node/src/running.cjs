@@ -21,6 +21,9 @@ const closeMargin = 30_000
 /** @type {{ calls: Set<RunningCall>, enclosing: AsyncLocalStorage<RunningCall[]> }} shared by all copies of this file */
 const inFlight = /** @type {any} */ (process)[Symbol.for('onced.running')] ??= { calls: new Set(), enclosing: new AsyncLocalStorage() }
 
+/** @returns {RunningCall[]} the running calls whose function has led to this code */
+const enclosingCalls = () => inFlight.enclosing.getStore()?.filter(call => inFlight.calls.has(call)) ?? []
+
 /** @type {(call: RunningCall, result: Promise<unknown>) => Promise<unknown>} counts a call as running until it has its result */
 async function trackCall(call, result) {
   inFlight.calls.add(call)
@@ -35,16 +38,17 @@ async function trackCall(call, result) {
 /** @type {(call: RunningCall, fn: () => unknown) => unknown} runs the user's function for a call */
 function runInside(call, fn) {
   shutdown.begin(call)
-  return inFlight.enclosing.run([...inFlight.enclosing.getStore() ?? [], call], fn)
+  return inFlight.enclosing.run([...enclosingCalls(), call], fn)
 }
 
-/** @type {(owner?: object) => Promise<void>} waits for the calls of an owner, or for all, including those that start meanwhile */
+/** @type {(owner?: object) => Promise<void>} waits for the calls of an owner, or for all, but not for those that start later */
 async function awaitCalls(owner) {
   const start = performance.now()
-  const own = inFlight.enclosing.getStore()?.filter(call => inFlight.calls.has(call)) ?? []
+  const own = enclosingCalls()
+  const awaited = [...inFlight.calls].filter(call => !owner || call.owners.has(owner))
   for (const call of own) call.isClosing = true // Such calls wait neither for themselves nor for each other.
   for (;;) {
-    const calls = [...inFlight.calls].filter(call => (!owner || call.owners.has(owner)) && !(own.length > 0 && call.isClosing))
+    const calls = awaited.filter(call => inFlight.calls.has(call) && !(own.length > 0 && call.isClosing))
     const left = start + Math.max(...calls.map(call => call.timeout)) + closeMargin - performance.now()
     if (left <= 0) return calls.forEach(call => call.warn('is still running, but close has reached its time limit'))
     await within(left, Promise.all(calls.map(call => call.ended)))

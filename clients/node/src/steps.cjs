@@ -12,7 +12,7 @@ const { addBounded } = require('./binding.cjs')
 const { checkName, readOperationOptions } = require('./features.cjs')
 const { NotExecuted, OncedError, afterPossibleEffect, outcomeUnknown } = require('./errors.cjs')
 const { within } = require('./limits.cjs')
-const { Lookup } = require('./lookups.cjs')
+const { Lookup, foundStep } = require('./lookups.cjs')
 const { Operation } = require('./operation.cjs')
 const { asStored, checkFunction, perform } = require('./perform.cjs')
 const { isErased } = require('./results.cjs')
@@ -65,7 +65,7 @@ class Step extends Operation {
     if (pays && !stepPayment) throw new TypeError('onced: a step with pays requires a named operation that has the option pays')
     super(client, {
       scope: stepScope, lease, wait: 0, onLapse, timeout, declined, log,
-      lookup: lookup && new Lookup(lookup, { log, byAccount: true, declined }),
+      lookup: lookup && new Lookup(lookup, { log, byAccount: true, declined, encode: foundStep }),
     }, { key: stepKey(seed, name), account: id.account, fingerprint: '', tag: '', payment: pays ? stepPayment : undefined })
     this.fields = { step: { name, key: id.key, scope: settings.scope, token } }
     this.name = name
@@ -85,7 +85,7 @@ class Step extends Operation {
     if (!response.body_omitted || isErased(response) || !lookup) return super.replay(response)
     const { attempt, request } = await this.client.get(key, this.options)
     const limit = Math.min(Math.max(Number(timeout), 1000), 10_000) // as in the questions of a node
-    const { answer, found } = await lookup.ask({ key, account, request, attempt, within: `${limit}ms` })
+    const { answer, found } = await new Lookup(lookup.find, { log: lookup.log }).ask({ key, account, request, attempt, within: `${limit}ms` })
     if (answer.response) return asStored(found, answer.response)
     throw new OncedError('response_not_kept', answer.reason ?? 'the lookup found nothing', { retry: 'same_key' })
   }

@@ -86,7 +86,7 @@ describe('continuing an operation', { concurrency: 12, timeout: 120_000 }, () =>
     }, withPackages)
   }
 
-  for (const [status, body] of [[404, '{"error":"no such charge"}'], [200, 'null'], [200, '{"data":[]}']]) {
+  for (const [status, body] of [[404, '{"error":"no such charge"}'], [200, 'null'], [200, '<h1>Log in</h1>'], [200, '{"data":[]}']]) {
     it(`a response of axios with ${status} ${body} is no result`, withPackages, async t => {
       const { checkout, withoutResumes, effects } = newShop(t, true)
       const { url } = await listen((_, res) => res.writeHead(status).end(body), t)
@@ -96,6 +96,14 @@ describe('continuing an operation', { concurrency: 12, timeout: 120_000 }, () =>
       assert.deepEqual(effects, ['charge'])
     })
   }
+
+  withBoth('a value that cannot be encoded recovers a completed step', shop => assertRecovery(shop, cyclic, cyclic))
+
+  withBoth('such a value does not prove that a step has happened', async ({ checkout, withoutResumes, effects }) => {
+    const call = await withoutResumes(checkout(() => fail(), { lookup: cyclic }))
+    for (let i = 0; i < 2; i++) await assert.rejects(call, pending)
+    assert.deepEqual(effects, ['charge'])
+  })
 
   it('a client in memory obeys resumes: false', async t => {
     const { client, define, checkout, effects } = newShop(t, true)

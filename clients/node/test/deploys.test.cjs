@@ -125,6 +125,16 @@ test('close waits for a call that has not reserved yet, and a server without a s
   assert.equal((await client.get('k', ann)).state, 'completed')
 })
 
+test('close does not wait for later calls', { timeout: 20_000 }, async () => {
+  const gates = [deferred(), deferred()]
+  const checkout = new MemoryClient().operation('checkout', (_, n) => gates[n], { timeout: '30s' })
+  const [, closed, later] = [checkout('a', 0, ann), checkout.close(), checkout('b', 1, ann)]
+  gates[0].resolve()
+  await closed
+  gates[1].resolve('paid')
+  assert.equal(await later, 'paid')
+})
+
 test('calls that close their operation wait neither for themselves nor for each other', async () => {
   const checkout = new MemoryClient().operation('checkout', ({ step }) => step('close', () => checkout.close()), { timeout: '5s' })
   await Promise.all(['a', 'b'].map(key => checkout(key, {}, ann)))

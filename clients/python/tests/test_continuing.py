@@ -138,13 +138,22 @@ class Rules:
         self.assertEqual((self.charge["id"], self.effects), ("ch_1", ["charge", "ship"]))
 
     def test_lookup_supplies_a_lost_result(self):
-        for pay, lookup in (odd, paid), (odd, odd), (fail, odd), (large, large), (fail, large):
+        for pay, lookup in (odd, paid), (odd, odd), (large, large), (fail, large):
             with self.subTest(pay=pay.__name__, lookup=lookup.__name__):
                 self.setUp()
                 call = self.without_resumes(self.checkout(pay, lookup=lookup))
                 self.refused(call)
                 call()
                 self.assert_shipped()
+
+    def test_unclear_value_does_not_prove_that_a_step_has_happened(self):
+        unclear = [object(), odd(None), http_response(204, b""), http_response(200, b"<h1>Log in</h1>")]
+        for found in unclear:
+            self.setUp()
+            call = self.without_resumes(self.checkout(fail, lookup=lambda _, found=found: found))
+            self.refused(call)
+            self.refused(call)
+            self.assertEqual(self.effects, ["charge"])
 
     def test_once_gets_the_finding_as_a_replay_would(self):
         pay = mock.Mock(side_effect=odd)

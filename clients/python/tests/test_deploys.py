@@ -58,6 +58,7 @@ class Deployments(unittest.TestCase):
     def test_frozen_process_does_not_charge_after_its_thaw(self):
         provider, charges = socket.create_server(("127.0.0.1", 0)), []
         self.addCleanup(provider.close)
+        provider.settimeout(support.TIMEOUT)
         frozen = self.start("frozen", "-m deploy_apps", PROVIDER=f"127.0.0.1:{provider.getsockname()[1]}")
         self.addCleanup(frozen.send, signal.SIGCONT)
         self.assertTrue(os.WIFSTOPPED(os.waitpid(frozen.process.pid, os.WUNTRACED)[1]))

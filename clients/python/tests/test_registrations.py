@@ -204,9 +204,9 @@ class Reloads(Case):
 
     def test_lookup(self):
         memory = sys.modules["shared"].memory = onced.MemoryClient()
-        first, _ = (self.load(f"lookup = shared.memory.lookup('shop', lambda _: {number})").lookup for number in (1, 2))
+        _, second = (self.load(f"lookup = shared.memory.lookup('shop', lambda _: {number})").lookup for number in (1, 2))
         memory.stage_unknown("key")
-        self.assertEqual(memory.once("key", print, lookup=first, timeout=1), 2)
+        self.assertEqual(memory.once("key", print, lookup=second, timeout=1), 2)
 
     def test_lookup_of_a_middleware_that_is_created_later(self):
         first, second = (onced.ASGIMiddleware(print, ["POST /"], account=str, client=self.client, timeout=1, lookup_name="shop",

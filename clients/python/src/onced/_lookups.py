@@ -157,16 +157,18 @@ class _FoundResponses:
         return _only_mark(response) if self.omit else response
 
 
-def _encode_found_step(found: Any) -> dict[str, Any]:
-    """Returns the response for what the lookup of a step has found. If that cannot be stored, it has no body."""
+def _encode_found_step(found: Any, has_happened: bool = False) -> dict[str, Any]:
+    """Returns the response for what the lookup of a step has found. If that cannot be stored, it has no body. Such a
+    value could mean "nothing", so only a model or a response with JSON proves that the step has happened."""
     def check(cause: Exception) -> None:
+        is_clear = False
         if isinstance(status := getattr(found, "status_code", None), int):  # a response of requests or HTTPX
-            is_unclear = status >= 300
             with contextlib.suppress(AttributeError, ValueError):
-                is_unclear = is_unclear or _is_empty(found.json())
-        else:  # A cursor or a lazy query is true even if it has no rows.
-            is_unclear = isinstance(found, (BaseException, type, Iterable)) and not isinstance(found, Sized)
-        if is_unclear:
+                is_clear = status < 300 and not _is_empty(found.json())
+        elif has_happened:  # A cursor or a lazy query is true even if it has no rows.
+            is_clear = isinstance(found, Sized) or not isinstance(found, (BaseException, type, Iterable))
+        is_model = hasattr(type(found), "refresh_from_db") or hasattr(type(found), "__mapper__")  # of Django or SQLAlchemy
+        if not is_clear and not is_model:
             raise TypeError(f"the lookup returned a {type(found).__name__} that may mean that it found nothing; return "
                             "plain data, or onced.NOT_FOUND") from cause
 

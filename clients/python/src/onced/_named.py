@@ -67,7 +67,8 @@ class NamedOperation:
         """Starts no more resumes in this process, frees the name, and waits for the running calls and resumes.
 
         With a Client, it blocks, and awaiting its result is optional. With an AsyncClient, it waits only if it is awaited.
-        The limit is the timeout plus 30 seconds. It does not wait for the attempt in which it is called.
+        The limit is the timeout plus 30 seconds. It does not wait for the attempt in which it is called. If the steps of a
+        Client need the event loop, call it in another thread.
         """
         self._named.close()
         pauses = _pauses_until_idle(self._named)

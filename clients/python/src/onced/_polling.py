@@ -34,11 +34,7 @@ class Lookup:
     """A lookup that also runs in the background. Client.lookup returns it, for the option lookup of once."""
 
     def __init__(self, poller: _Poller) -> None:
-        self._first = poller
-
-    @property
-    def _poller(self) -> _Poller:
-        return self._first.latest()
+        self._poller = poller
 
     def close(self) -> None:
         """Stops the lookups in the background, and frees the name."""
@@ -185,9 +181,6 @@ class _Poller(_Polling, _Finder):
         self.callbacks = None if client._in_memory else _Callbacks()
         # A framework can create a middleware after the module with its lookup has run.
         self.register(name, scope, _Origin(getattr(function, "__globals__", {}) if encode else {}))
-
-    def ask(self, *arguments: Any) -> tuple[dict[str, Any], Any]:
-        return _Finder.ask(self.latest(), *arguments)
 
     def answer(self, asked: dict[str, Any]) -> None:
         self.settle(asked, asked.get("account"), self.loop)

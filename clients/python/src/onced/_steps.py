@@ -21,7 +21,7 @@ from ._callbacks import _loop, _running_loop
 from ._errors import NotExecuted, OncedError, _is_guard_refusal
 from ._forks import _freed_in_children
 from ._limits import CALL_TIMEOUT
-from ._lookups import Question, _check_name
+from ._lookups import Question, _Finder, _check_name, _encode_found_step
 from ._notices import _Notices
 from ._once import _check_function, _run, _run_async
 from ._operation import LOST, Operation, _abandon
@@ -310,7 +310,8 @@ class _StepOperation(_SettlingOperation):
             return super().replay(stored)
         record = self.client.get(self.key, **self.target, timeout=CALL_TIMEOUT)
         limit = min(max(self.timeout, 1), 10)  # as in the questions of a node
-        answer, found = self.policy.lookup.ask({**record, "within": limit}, self.account, self.loop)
+        finder = _Finder(self.client, self.policy.lookup.function, lambda found: _encode_found_step(found, has_happened=True))
+        answer, found = finder.ask({**record, "within": limit}, self.account, self.loop)
         if "response" not in answer:
             what = "failed" if "reason" in answer else "found nothing"
             raise OncedError("response_not_kept", f"the lookup {what}", retry="same_key")
