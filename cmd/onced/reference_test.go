@@ -155,7 +155,7 @@ func (m manual) command(c *kong.Node, explained []*kong.Flag) []string {
 	}
 	table := m.flagTable(c.Positional, own)
 	if table != "" && (takes != nil || len(c.Children) > 0) {
-		takes = append(takes, "the following")
+		takes = append(takes, "these arguments and flags")
 	}
 	if takes != nil {
 		text = append(text, subject+" "+strings.Join(takes, ", and ")+".")
@@ -325,7 +325,7 @@ func checkAlerts(t *testing.T) {
 		for _, r := range group.Rules {
 			when := ""
 			if r.For != "" {
-				when = ", for `" + r.For + "`"
+				when = " (for `" + r.For + "`)"
 			}
 			bySeverity[r.Labels.Severity] += fmt.Sprintf("### %s\n\n**%s**\n\n%s\n\nCondition%s:\n\n```promql\n%s\n```\n\n", r.Alert,
 				reference.Help(label.ReplaceAllString(r.Annotations.Summary, "'<$1>'")),
