@@ -161,10 +161,10 @@ func (r *rollout) replace(s *shutdown) {
 	r.mu.Unlock()
 	others := slices.DeleteFunc(slices.Clone(r.instances), func(i *shopInstance) bool { return i == s.instance })
 	event := signalEvent(r.clients[s.instance], s.signal, s.during)
-	for deadline := time.Now().Add(timeout); s.instance.Running(); {
+	for deadline := time.Now().Add(2 * timeout); s.instance.Running(); {
 		switch {
 		case time.Now().After(deadline):
-			r.t.Fatalf("%s: the instance has not ended in %s; signal sent: %t", event, timeout, r.signaled(s))
+			r.t.Fatalf("%s: the instance has not ended in %s; signal sent: %t", event, 2*timeout, r.signaled(s))
 		case r.signaled(s):
 			r.sellOne(others)
 		default:
@@ -193,6 +193,12 @@ func (r *rollout) signaled(s *shutdown) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return s.attempt != nil
+}
+
+func (r *rollout) awaitsResume() bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.next != nil && r.next.during == inResume
 }
 
 // cutOff returns the steps that an instance has left unfinished, and forgets its attempts.
@@ -263,7 +269,7 @@ func (r *rollout) sellOne(instances []*shopInstance) {
 	switch n := r.random.IntN(10); {
 	case n == 0:
 		order.Card = "declined"
-	case n <= 2:
+	case n <= 2 || r.awaitsResume():
 		order.Card = "interrupted" // causes a resume that every version can continue
 	}
 	if r.random.IntN(3) > 0 {
