@@ -42,8 +42,6 @@ type resumeQueue struct {
 
 	suspect     store.ListRow // the one that is next
 	suspectRuns bool
-
-	passing bool // an operation was passed on in the last minute
 }
 
 // take removes the operations that the caller of r should resume now. It also returns when it should call again.
@@ -63,10 +61,8 @@ func (d *dueResumes) take(table *store.Table, r onced.QuestionsRequest) (taken [
 	taken, kept, more := takeRows(q.rows, r, min(cmp.Or(r.Limit, defaultQuestions), offersPerPeriod-q.offers))
 	q.rows, q.offers = kept, q.offers+len(taken)
 	switch {
-	case !more && q.passing: // Polls are anonymous. At a fixed interval, the same process would always be the first.
+	case !more: // Polls are anonymous. At a fixed interval, one process would get all offers, even those that it has passed on.
 		after = time.Millisecond + rand.N(pollInterval).Truncate(time.Millisecond)
-	case !more:
-		after = pollInterval
 	case q.offers == offersPerPeriod:
 		after = max(time.Until(q.periodEnd), 0).Truncate(time.Millisecond) + time.Millisecond
 	}
@@ -99,7 +95,6 @@ func (d *dueResumes) scan(table *store.Table) error {
 func (q *resumeQueue) add(row store.ListRow, meta fsm.Meta) {
 	r := row.Row
 	isSuspect := r.Crashes(meta.Clock) >= suspectCrashes
-	q.passing = q.passing || r.Extra.Named.PassedAt != 0 && meta.Clock < r.LeaseUntil+time.Minute.Milliseconds()
 	if !meta.LookupDue(r) {
 		q.suspectRuns = q.suspectRuns || isSuspect && meta.Clock < max(r.LeaseUntil, r.Extra.Asked.Until)
 		return
