@@ -142,6 +142,9 @@ func nextStep(r onced.Record, now time.Time) string {
 	case r.State == onced.StateCompleted && r.ErasedAt != 0:
 		return "a retry gets response_not_kept, and does not run"
 	case r.State == onced.StateCompleted && r.Step != nil && r.ExpiresAt == 0:
+		if r.Response != nil && r.Response.BodyOmitted && r.OnLapse == onced.Hold {
+			return lostResultAdvice(onced.ID{Tenant: r.Tenant, Scope: r.Step.Scope, Key: r.Step.Key}, r.Step.Name)
+		}
 		return "the operation is not completed yet; its next attempt receives this step's result"
 	case r.State != onced.StateUnknown:
 		return ""

@@ -91,3 +91,17 @@ func TestSelectWithWrongClock(t *testing.T) {
 		}
 	}
 }
+
+func TestAdviceForALostResult(t *testing.T) {
+	id := onced.ID{Tenant: "ann", Key: "k"}
+	for step, r := range map[string]onced.Record{
+		"charge": {ID: id, State: onced.StateCompleted, Step: &onced.Step{Name: "charge", Key: "k"}, Response: &onced.Response{BodyOmitted: true}},
+		"NAME":   {ID: id, State: onced.StateUnknown, Unfinished: true, Operation: &onced.Progress{}, UnknownReason: "its result was not kept"},
+	} {
+		var b strings.Builder
+		err := printRecord(&cli.App{Stdout: &b}, new(cli.ClusterFlags), r, onced.KeyHistory{})
+		if want := "onced keys resolve --tenant=ann k --step=" + step + " --outcome completed --result"; err != nil || !strings.Contains(b.String(), want) {
+			t.Errorf("%v, want %q in\n%s", err, want, &b)
+		}
+	}
+}

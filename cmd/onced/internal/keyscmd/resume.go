@@ -114,6 +114,9 @@ func stopReason(r onced.Record) onced.StopReason {
 func printNamedAdvice(row func(name, value string), r onced.Record, h onced.KeyHistory, now time.Time) {
 	stopped := r.Operation.Stopped
 	row("next", cli.OneLine(incident.Advice(stopped)))
+	if strings.Contains(r.UnknownReason, "result was not kept") { // All clients say so. The history has no responses.
+		row("", lostResultAdvice(r.ID, "NAME"))
+	}
 	if stopped == "" || stopped == onced.StoppedUnclaimed {
 		return
 	}

@@ -92,6 +92,12 @@ func stepAdvice(r onced.Record, now time.Time) string {
 	return waitFirst(r, now, settle)
 }
 
+// lostResultAdvice returns what the operator can do about a completed step whose result was omitted.
+func lostResultAdvice(operation onced.ID, step string) string {
+	return "the step's result was not kept; unless its lookup finds it, run " +
+		keyCommand("resolve", operation, " --step="+cli.ShellQuote(step)+" --outcome completed --result JSON --reason TEXT")
+}
+
 // waitFirst puts the time to wait before an advice, if the step may still be running.
 func waitFirst(r onced.Record, now time.Time, advice string) string {
 	if mayRun(r, now) {
