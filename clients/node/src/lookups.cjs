@@ -114,13 +114,10 @@ class Lookup {
   }
 }
 
-/** @type {(value: any) => boolean} */
-const isOfAxios = value => Boolean(value.config && value.request) && typeof value.status === 'number'
-
 /** @type {(found: any) => Response} A value that cannot be encoded could mean "nothing", so it does not settle a step. */
 function foundStep(found) {
   const response = responseOf(found)
-  if (!response.body_omitted || isOfAxios(found) && !responseOf(found.data).body_omitted && typeof found.data === 'object') return response
+  if (!response.body_omitted) return response
   throw new TypeError('its result cannot be encoded as JSON; return plain data, or null if the step has not happened')
 }
 
@@ -135,7 +132,8 @@ function flawOfFinding(found) {
   const object = /** @type {Record<string, unknown>} */ (found)
   if (Object.getPrototypeOf(found) === Object.prototype && Object.keys(object).length === 0) return 'an empty object'
   if ([object.rows, object.data].some(list => Array.isArray(list) && list.length === 0)) return 'a search result without matches'
-  if (isOfAxios(found) && (Number(object.status) >= 300 || flawOfFinding(object.data))) return 'an HTTP response without a result'
+  const isOfAxios = object.config && object.request && typeof object.status === 'number'
+  if (isOfAxios && (Number(object.status) >= 300 || flawOfFinding(object.data))) return 'an HTTP response without a result'
   if (typeof found === 'function' || typeof found === 'symbol' || is.isGeneratorObject(found)) return 'code instead of data'
   if (found instanceof Error || is.isNativeError(found)) return 'an error'
   return isResponse(found) ? 'the Response of fetch' : undefined

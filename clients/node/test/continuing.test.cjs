@@ -78,7 +78,7 @@ describe('continuing an operation', { concurrency: 12, timeout: 120_000 }, () =>
   after(() => node.stop())
 
   for (const [name, choose] of Object.entries({
-    'the step': get => [get, paid], 'the step and its lookup': get => [get, get], 'the lookup of a failed step': get => [() => fail(), get],
+    'the step': get => [get, paid], 'the step and its lookup': get => [get, get],
   })) {
     withBoth(`an order is finished after a response of axios from ${name}`, async (shop, t) => {
       const { url } = await listen((_, res) => res.end('{"id":"ch_1"}'), t)
@@ -86,12 +86,12 @@ describe('continuing an operation', { concurrency: 12, timeout: 120_000 }, () =>
     }, withPackages)
   }
 
-  for (const [status, body] of [[404, '{"error":"no such charge"}'], [200, 'null'], [200, '<h1>Log in</h1>'], [200, '{"data":[]}']]) {
+  for (const [status, body] of [[404, '{"error":"no such charge"}'], [200, 'null'], [200, '{"data":[]}']]) {
     it(`a response of axios with ${status} ${body} is no result`, withPackages, async t => {
       const { checkout, withoutResumes, effects } = newShop(t, true)
       const { url } = await listen((_, res) => res.writeHead(status).end(body), t)
       const lookup = () => optional('axios').get(url, { validateStatus: null, proxy: false })
-      const call = await withoutResumes(checkout(() => fail(), { lookup }))
+      const call = await withoutResumes(checkout(cyclic, { lookup }))
       for (let i = 0; i < 2; i++) await assert.rejects(call, pending)
       assert.deepEqual(effects, ['charge'])
     })

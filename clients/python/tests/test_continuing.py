@@ -147,7 +147,7 @@ class Rules:
                 self.assert_shipped()
 
     def test_unclear_value_does_not_prove_that_a_step_has_happened(self):
-        unclear = [object(), odd(None), http_response(204, b""), http_response(200, b"<h1>Log in</h1>")]
+        unclear = [object(), odd(None), http_response(204, b""), http_response(200, b'{"found": false}')]
         for found in unclear:
             self.setUp()
             call = self.without_resumes(self.checkout(fail, lookup=lambda _, found=found: found))

@@ -159,12 +159,12 @@ class _FoundResponses:
 
 def _encode_found_step(found: Any, has_happened: bool = False) -> dict[str, Any]:
     """Returns the response for what the lookup of a step has found. If that cannot be stored, it has no body. Such a
-    value could mean "nothing", so only a model or a response with JSON proves that the step has happened."""
+    value could mean "nothing", so only a model proves that the step has happened."""
     def check(cause: Exception) -> None:
         is_clear = False
         if isinstance(status := getattr(found, "status_code", None), int):  # a response of requests or HTTPX
             with contextlib.suppress(AttributeError, ValueError):
-                is_clear = status < 300 and not _is_empty(found.json())
+                is_clear = has_happened and status < 300 and not _is_empty(found.json())
         elif has_happened:  # A cursor or a lazy query is true even if it has no rows.
             is_clear = isinstance(found, Sized) or not isinstance(found, (BaseException, type, Iterable))
         is_model = hasattr(type(found), "refresh_from_db") or hasattr(type(found), "__mapper__")  # of Django or SQLAlchemy
