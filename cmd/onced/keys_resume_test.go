@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/onced/onced"
+	"github.com/onced/onced/internal/stored"
 )
 
 func (s shop) startNamed(key onced.Key) grant {
@@ -16,9 +17,13 @@ func (s shop) startNamed(key onced.Key) grant {
 		`"labels":{"order":"A-%s"},"once_per":{"label":"order","name":"pay"},"operation":{"name":"shop/checkout","account":"a","input":"7"}}`, key))
 }
 
-func (s shop) interrupt(g grant, stop bool) grant {
+// stopNamed lets a named operation crash until it waits for a person.
+func (s shop) stopNamed(key onced.Key) (g grant) {
 	s.t.Helper()
-	s.call(g.id, "complete", fmt.Appendf(nil, `{"token":%d,"outcome":"unknown","reason":"the bank broke","stop":%t}`, g.Token, stop))
+	for range 5 {
+		g = s.startNamed(key)
+		s.call(g.id, "complete", fmt.Appendf(nil, `{"token":%d,"outcome":"unknown","reason":%q}`, g.Token, stored.ProcessEnded))
+	}
 	return g
 }
 
@@ -36,18 +41,18 @@ func TestKeysResume(t *testing.T) {
 	t.Parallel()
 	s := shop{t: t, api: startNode(t, nil).api}
 	keys := func(args string) string { return s.succeed(strings.Fields("keys " + args)...) }
-	one := s.interrupt(s.startNamed("one"), true)
-	s.interrupt(s.startNamed("two"), true)
-	s.interrupt(s.startNamed("erased"), true)
+	one := s.stopNamed("one")
+	s.stopNamed("two")
+	s.stopNamed("erased")
 	s.startNamed("running")
 	unknown(t, s.api, "plain")
 	keys("erase erased --reason r")
 
-	for _, text := range []string{"the bank broke", "which waits for a person", "deploy a function", "onced keys resume --tenant=default one --reason"} {
+	for _, text := range []string{stored.ProcessEnded, "which waits for a person", "fix what ends the process", "onced keys resume --tenant=default one --reason"} {
 		wantText(t, keys("get A-one"), text)
 	}
 	wantText(t, keys("get erased"), "undo it by hand")
-	wantText(t, keys("list --unfinished"), "stopped: its function cannot")
+	wantText(t, keys("list --unfinished"), "stopped: its process has")
 	for _, key := range []string{"plain", "running", "erased"} {
 		s.fail("only an interrupted named operation", "keys", "resume", key, "--reason=r")
 	}

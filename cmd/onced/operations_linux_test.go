@@ -106,12 +106,12 @@ func (g *guide) settleStep() {
 	g.run(1, "onced keys resolve --tenant acme order-43", "its next attempt", "21", fmt.Sprint(step.Token))
 	s.complete(s.start("order-43"))
 
-	s.interrupt(s.startNamed("order-44"), true)
-	s.interrupt(s.startNamed("order-45"), true)
+	s.stopNamed("order-44")
+	s.stopNamed("order-45")
 	g.run(1, "onced keys resume --tenant acme", "resuming", "order-43", "order-44")
 	g.run(1, "onced keys resume --all-tenants --reason 'the fix", "order-45", "--reason", "--yes --reason")
-	s.interrupt(s.startNamed("order-45"), true)
-	g.run(1, "onced keys resume --all-tenants --reason 'restored", "order-45", "--reason", "--yes --reason")
+	s.stopNamed("order-46")
+	g.run(1, "onced keys resume --all-tenants --reason 'restored", "order-46", "--reason", "--yes --reason")
 	s.complete(s.startNamed("order-44"))
 	s.complete(s.startNamed("order-45"))
 }

@@ -302,7 +302,7 @@ func (r *statusReport) printUnknownKeys(w io.Writer) {
 	r.printByRoute(w, "RESUMING", func(k onced.UnknownKeys) int { return k.Resuming },
 		"These operations are being resumed. If one keeps failing, the log of its service says why.", "--unfinished")
 	r.printByRoute(w, "STOPPED", func(k onced.UnknownKeys) int { return k.Stopped },
-		"These operations wait for a person, who can continue them with onced keys resume.", "--unfinished")
+		"These operations wait for a person, and onced keys get says what each one needs.", "--unfinished")
 }
 
 // printByRoute prints the routes whose count is not 0. filter is the flag with which onced keys list shows their keys.
