@@ -114,6 +114,7 @@ func (g *guide) settleStep() {
 	g.run(1, "onced keys resume --all-tenants --reason 'restored", "order-46", "--reason", "--yes --reason")
 	s.complete(s.startNamed("order-44"))
 	s.complete(s.startNamed("order-45"))
+	s.complete(s.startNamed("order-46"))
 }
 
 // settleRedisKey starts an operation at the Redis port, and settles it after its lease has expired.
