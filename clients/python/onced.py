@@ -58,6 +58,7 @@ import dataclasses
 import enum
 import fnmatch
 import functools
+import gc
 import glob
 import hashlib
 import heapq
@@ -2696,10 +2697,26 @@ def _is_preloading() -> bool:
     return "gunicorn.arbiter" in callers and not any(name.startswith("gunicorn.workers") for name in callers)
 
 
+def _collector_lock() -> Any:
+    return threading.Lock()
+
+
+def _calls_of_main_thread() -> set[str]:
+    """Returns the functions on its stack. Python 3.11 can deadlock if it collects garbage while it reads other threads."""
+    with _shared(_collector_lock):
+        if must_pause := gc.isenabled() and sys.version_info < (3, 12):
+            gc.disable()
+        try:
+            top = sys._current_frames().get(threading.main_thread().ident or 0)
+            return {f"{_module_of(frame)}.{frame.f_code.co_name}" for frame, _ in traceback.walk_stack(top)}
+        finally:
+            if must_pause:
+                gc.enable()
+
+
 def _may_be_supervisor(is_starting: bool) -> bool:
     """Reports whether the main thread supervises workers, or is still importing the application at its start."""
-    top = sys._current_frames().get(threading.main_thread().ident or 0)
-    calls = {f"{_module_of(frame)}.{frame.f_code.co_name}" for frame, _ in traceback.walk_stack(top)}
+    calls = _calls_of_main_thread()
     if any(call.startswith(("hypercorn.asyncio.", "hypercorn.trio.")) for call in calls):  # It can run without workers.
         return False
     return bool(calls & _SUPERVISORS) or is_starting and "importlib._bootstrap._find_and_load" in calls

@@ -6,6 +6,7 @@ import importlib
 import os
 import runpy
 import signal
+import subprocess
 import sys
 import tempfile
 import threading
@@ -224,6 +225,21 @@ class Reloads(Case):
         shop.checkout.close()
         shop.make(1)
         self.assertRaisesRegex(ValueError, "another operation", shop.make, 2)
+
+    def test_looking_for_a_supervisor_survives_a_garbage_collection(self):
+        program = """
+import gc, threading, test_registrations
+for threshold in range(1, 30):
+    gc.collect(0)
+    gc.set_threshold(700)
+    garbage = [threading.local()]
+    garbage.append(garbage)
+    del garbage
+    gc.set_threshold(threshold)
+    test_registrations.POLLING._may_be_supervisor(False)
+assert gc.isenabled()
+"""
+        subprocess.run([sys.executable, "-c", program], cwd=support.TESTS, timeout=TIMEOUT, check=True)
 
     def test_process_that_is_importing_may_become_a_supervisor(self):
         sys.modules["shared"].check = POLLING._may_be_supervisor
