@@ -172,7 +172,7 @@ func (s *stop) ending() (protect.Ending, error) {
 	return protect.Ending{Outcome: Unknown, Reason: s.reason(), Stop: s.isFinal()}, fmt.Errorf("step %.80q: %w", s.step, s.err)
 }
 
-// stopping returns the ending of an attempt that this process cannot continue. The cluster decides who does.
+// stopping returns an Ending that tells the cluster to pass the operation on, because this process cannot continue it.
 func stopping(reason string) protect.Ending {
 	return protect.Ending{Outcome: Unknown, Reason: reason, Stop: true}
 }

@@ -22,7 +22,7 @@ func (x reader) hasErasedResult(r *Row) bool {
 	return r.extra().Step != nil && r.CompletedAt <= r.Extra.ErasedAt && x.Meta().FeatureLevel() >= passLevel
 }
 
-// reopenWithoutResult lets a later attempt repeat such a step if it has the policy Retry.
+// reopenWithoutResult lets a later attempt repeat a step whose result was omitted, if it has the policy Retry.
 func (x executor) reopenWithoutResult(r *request) error {
 	row := r.row
 	if r.isUnused() || !r.Retry || row.extra().OperationAttempt == r.parent.row.attemptNumber() || x.Meta().FeatureLevel() < NamedLevel {
@@ -37,8 +37,8 @@ func (x executor) reopenWithoutResult(r *request) error {
 	return x.replace(r, &next)
 }
 
-// supplyResult runs an operator's resolve for a settled record, which it refuses unless that is such a step of an open
-// operation. Whether the step was declined does not change, because guards and later steps have relied on that.
+// supplyResult stores an operator's result for a step whose own result was omitted, while its operation is open. It refuses any
+// other settled record. Whether the step was declined does not change, because guards and later steps have relied on that.
 func (x executor) supplyResult(d *command.Decision, id onced.ID, row *Row, result *command.Response) (*Row, Outcome, error) {
 	step := row.extra().Step
 	if step == nil || row.Extra.EndsAt != 0 || result == nil || result.BodyOmitted || x.Meta().FeatureLevel() < passLevel {

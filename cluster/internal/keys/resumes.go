@@ -117,8 +117,8 @@ func (q *resumeQueue) keepMostUrgent() {
 	q.rows = q.rows[:min(len(q.rows), maxDueLookups)]
 }
 
-// byUrgency puts the operations first that a caller has waited for, and those last that may fit no process. Among equals, the
-// one that has waited longest is first.
+// byUrgency sorts operations with a waiting caller first, and operations that were passed on last. Within each group, the
+// longest wait comes first.
 func byUrgency(a, b store.ListRow) int {
 	rank := func(n *fsm.Named) int {
 		switch {

@@ -21,7 +21,7 @@ from ._background import _shared
 
 _POOLS = "multiprocessing", "billiard", "subprocess", "socketserver"  # packages whose children only do one job
 
-# The functions in which a server only starts and watches its workers, after it may have loaded the application.
+# A process that is inside one of these functions only supervises workers, even if it has imported the application.
 _SUPERVISORS = {"uvicorn.supervisors.multiprocess.run", "uvicorn.supervisors.basereload.run", "hypercorn.run.run",
                 "werkzeug._reloader.restart_with_reloader", "django.utils.autoreload.restart_with_reloader"}
 
