@@ -1,0 +1,108 @@
+<?php
+declare(strict_types=1);
+
+/** The work throws this exception only if it is sure that nothing has happened. */
+final class NotExecuted extends RuntimeException {}
+
+final class OncedError extends RuntimeException {
+    public function __construct(public readonly string $errorCode, string $detail, public readonly string $retry = 'same_key',
+        public readonly int $retryAfter = 1, ?Throwable $previous = null) {
+        parent::__construct("$errorCode: $detail", 0, $previous);
+    }
+}
+
+final class Onced {
+    /** @param list<string> $nodes URLs, such as https://onced-1:8480 */
+    public function __construct(private array $nodes, private string $clusterId, private string $token, private ?string $caFile = null) {
+        if (!$nodes || !$clusterId) throw new InvalidArgumentException('onced needs the URLs of the nodes, and the ID of the cluster');
+    }
+
+    /** Runs $work once for each key. $work and $lookup return an array, and $lookup returns null for "not found". */
+    public function once(string $key, string $request, int $timeout, callable $work, ?callable $lookup = null,
+        ?array $pays = null, ?callable $orderStatus = null, ?callable $declined = null,
+        ?string $account = null, bool $lookupByAccount = false, string $retention = '24h'): ?array {
+        if (!preg_match('/^[\w.:@-]+$/D', $account ?? '-')) throw new InvalidArgumentException('the account is not a valid tenant');
+        $call = fn (string $name, array $body): array => $this->call(rawurlencode($key) . "/$name", $body, $account);
+        $responseOf = fn (array $result): array => ['status' => 200, 'body' => json_encode($result, JSON_THROW_ON_ERROR),
+            'headers' => $declined && $declined($result) === true ? [['Onced-Outcome', 'declined']] : []];
+        $fields = ['fingerprint' => hash('sha256', $request), 'timeout' => "{$timeout}s", 'lease' => ($timeout + 5) . 's',
+            'retention' => $retention, 'lookup' => $lookup ? ['by_account' => $account === null || $lookupByAccount] : null];
+
+        for ($round = 0, $answer = []; $round < 6; $round++) {
+            [$owner, $sentAt] = [bin2hex(random_bytes(16)), hrtime(true)];
+            try {
+                $reply = $call('reserve', $fields + ['owner' => $owner, 'pays' => $pays === null ? null : $pays + $answer]);
+            } catch (OncedError $error) {
+                if ($error->errorCode === 'unavailable') self::orNull(fn () => $call('release', ['owner' => $owner]));
+                throw $error->errorCode === 'stale_token' ? new OncedError('unavailable', 'the reservation has ended') : $error;
+            }
+            [$question, $answer] = [$reply['question'] ?? null, []];
+            if ($reply['outcome'] === 'replayed') {
+                return self::resultOf($reply['response']);
+            } elseif ($question['order'] ?? false) {
+                $answer = ['answer' => ['token' => $question['token'], 'status' => self::orNull($orderStatus) ?? 'unknown']];
+            } elseif ($question) {
+                $finding = self::orNull(fn () => match ($found = $lookup()) {
+                    null => ['outcome' => 'not_executed'],
+                    false, [] => throw new UnexpectedValueException('the lookup must return a result or null'),
+                    default => ['outcome' => 'executed', 'response' => $responseOf($found)],
+                }) ?? ['outcome' => 'unknown'];
+                self::orNull(fn () => $call('answer', ['token' => $question['token']] + $finding));
+            } elseif ($reply['outcome'] === 'reserved' && hrtime(true) - $sentAt < 1e9) {
+                return self::run($call, $reply['token'], fn () => $responseOf($work()));
+            } else {
+                $call('release', ['owner' => $owner]); // The reservation is too old to start the work.
+            }
+        }
+        throw new OncedError('unavailable', 'the work could not start yet');
+    }
+
+    private static function run(callable $call, int $token, callable $respond): ?array {
+        try {
+            $response = $respond();
+        } catch (NotExecuted $error) {
+            self::orNull(fn () => $call('release', ['token' => $token]));
+            throw new OncedError('unavailable', 'the work was not executed', previous: $error);
+        } catch (Throwable $error) {
+            self::orNull(fn () => $call('complete', ['token' => $token, 'outcome' => 'unknown', 'reason' => $error::class]));
+            throw new OncedError('outcome_unknown', 'the work has failed, and may have had an effect', previous: $error);
+        }
+        try {
+            $call('complete', ['token' => $token, 'response' => $response]);
+        } catch (OncedError $error) {
+            $retry = $error->errorCode === 'stale_token' ? 'stop' : 'same_key';
+            throw new OncedError('outcome_unknown', 'the work has run, but storing its result has failed', $retry, previous: $error);
+        }
+        return self::resultOf($response);
+    }
+
+    private function call(string $path, array $body, ?string $account): array {
+        $header = ['Content-Type: application/json', "Authorization: Bearer $this->token", "Onced-Cluster: $this->clusterId"];
+        if ($account !== null) $header[] = "Onced-Tenant: $account";
+        $context = stream_context_create(['ssl' => array_filter(['cafile' => $this->caFile]), 'http' => ['method' => 'POST', 'header' => $header,
+            'content' => json_encode($body, JSON_THROW_ON_ERROR), 'timeout' => 3, 'ignore_errors' => true, 'follow_location' => 0]]);
+        for ($deadline = hrtime(true) + 10e9; hrtime(true) < $deadline; usleep(100_000)) {
+            $stream = @fopen(rtrim($this->nodes[0], '/') . "/v1/keys/$path", 'r', false, $context);
+            $status = $stream ? (int) substr(stream_get_meta_data($stream)['wrapper_data'][0], 9, 3) : 0;
+            $reply = $stream ? json_decode((string) @stream_get_contents($stream), true) : null;
+            if (is_array($reply) && $status < 300) return $reply;
+            if (isset($reply['retry']) && $status < 500) throw new OncedError($reply['code'], $reply['detail'], $reply['retry'], $reply['retry_after'] ?? 1);
+            $this->nodes[] = array_shift($this->nodes);
+        }
+        throw new OncedError('unavailable', $reply['detail'] ?? 'no node has responded; check the URLs and the CA');
+    }
+
+    private static function resultOf(array $response): ?array {
+        if ($response['body_omitted'] ?? false) throw new OncedError('response_not_kept', 'the work is done, but its result is gone', 'stop');
+        return json_decode(($response['body'] ?? '') ?: 'null', true, flags: JSON_THROW_ON_ERROR);
+    }
+
+    private static function orNull(callable $action): mixed {
+        try {
+            return $action();
+        } catch (Throwable $error) {
+            error_log("onced: {$error->getMessage()}");
+            return null;
+        }
+    }
+}
