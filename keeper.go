@@ -24,7 +24,7 @@ type Keeper interface {
 	Reserve(ctx context.Context, r ReserveRequest) (ReserveResult, error)
 
 	// Complete stores the response of an operation, or reports that its outcome is unknown. It is safe to
-	// repeat (spec §5.4).
+	// repeat (spec §5.4). For a payment, a 5xx without OutcomeHeader is such a report (spec §3.19).
 	//
 	// Problems: CodeStaleToken, CodeAlreadyCompleted, and CodeResponseTooLarge.
 	Complete(ctx context.Context, r CompleteRequest) (Record, error)

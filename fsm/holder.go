@@ -1,10 +1,12 @@
 package fsm
 
 import (
+	"fmt"
 	"slices"
 
 	"github.com/onced/onced"
 	"github.com/onced/onced/fsm/command"
+	"github.com/onced/onced/internal/stored"
 )
 
 func (x executor) complete(c *command.Complete) (*Row, Outcome, error) {
@@ -15,7 +17,12 @@ func (x executor) complete(c *command.Complete) (*Row, Outcome, error) {
 		return nil, 0, err
 	case row == nil || row.Token != c.Token:
 		return row, OutcomeStaleToken, nil
-	case row.awaitsResponse(x.now) && c.Response != nil:
+	}
+	failed, err := x.isFailedPayment(id, row, c.Response)
+	switch {
+	case err != nil:
+		return nil, 0, err
+	case row.awaitsResponse(x.now) && c.Response != nil && !failed:
 		return x.storeLateResponse(id, row, c.Response)
 	case row.Settled() && row.hasResponse(c.Response):
 		return row, OutcomeDone, nil
@@ -23,6 +30,8 @@ func (x executor) complete(c *command.Complete) (*Row, Outcome, error) {
 		return row, OutcomeAlreadyCompleted, nil
 	case c.Response == nil:
 		return x.reportUnknown(id, row, c.Reason, c.Stop)
+	case failed:
+		return x.reportUnknown(id, row, fmt.Sprintf(stored.FailedPayment, c.Response.Status), false)
 	case row.extra().Standing.LateResponse && !c.ByLookup && row.followsOrder():
 		return row, OutcomeDone, nil // The answer failed could override this response while the other attempt still runs.
 	case row.extra().Standing.LateResponse && !c.ByLookup && declines(c.Response):

@@ -33,6 +33,9 @@ const (
 	UnsettledStep = "the step %q may have happened, and has no lookup"
 )
 
+// FailedPayment is the format of the UnknownReason of a payment whose holder has completed it with an error status.
+const FailedPayment = "the payment ended with status %d"
+
 // SlowHandler begins the UnknownReason of a handler in Node.js that is still running after its timeout.
 const SlowHandler = "no response after "
 

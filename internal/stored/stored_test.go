@@ -14,6 +14,7 @@ func TestSentencesNeverChange(t *testing.T) {
 		AmbiguousInTable:   "a46b47c5",
 		AmbiguousAtGateway: "95a5e0f0",
 		LostStep:           "ea552d54",
+		FailedPayment:      "e9ea151c",
 		SlowHandler:        "e6626023",
 		ReleasedInGap(7):   "7170ce2c",
 		onced.NotMigrated:  "499232c7",
