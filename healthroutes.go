@@ -136,17 +136,16 @@ func (l *RouteList) explainGaps() (hints []string) {
 		hints = append(hints, fmt.Sprintf("there is a gap%s for %s, because an operator has accepted a change of settings%s",
 			untilText(last.Gap.Until), listTitles(changed), l.lookupText(changed)))
 	}
-	var victims []string
-	harm := "retries of missing keys run again"
+	var risks []string
 	if len(exposed) > 0 {
-		victims = append(victims, listTitles(exposed))
+		risks = append(risks, "no lookup protects "+listTitles(exposed)+", so retries of missing keys run again")
 	}
-	if l.Gap.Cause != "" {
-		victims = append(victims, "users of the API, the Redis port, middleware without a lookup, or gateways of earlier releases")
-		harm += ", and once_per in middleware lets a new key pay their orders again"
+	if l.Gap.Cause != "" { // The cluster knows the routes of gateways, but not its other callers.
+		risks = append(risks, "if you use the Redis port, gateways of earlier releases, or the API or middleware without a lookup, "+
+			"their missing keys can run again, and once_per in middleware lets a new key pay their orders again")
 	}
-	if len(victims) > 0 {
-		hints = append(hints, HintWarning+"in this gap, no lookup protects "+strings.Join(victims, ", or ")+", so "+harm+": "+
+	if len(risks) > 0 {
+		hints = append(hints, HintWarning+"in this gap, "+strings.Join(risks, "; ")+": "+
 			"copy those keys from your service with onced import; see docs/changes.md#import-the-missing-keys")
 	}
 	return append(hints, "to end the gap early, when no client retries a missing key anymore, run onced gap end")

@@ -36,7 +36,8 @@ a key. `)
 		fmt.Fprintf(w, "  - %s, which has no lookup\n", title)
 	}
 	fmt.Fprint(w, `  - any route without a lookup; onced routes lists them once the gateways run
-  - users of the API, the Redis port, middleware without a lookup, or gateways of earlier releases
+  - any middleware or caller of the API that has no lookup
+  - any user of the Redis port, and any gateway of an earlier release
 Hold back their retries until you have copied those keys from your service with
 onced import; see docs/changes.md#import-the-missing-keys.
 Guards do not know the missing keys either, so a new key can pay their orders

@@ -132,7 +132,7 @@ func TestRestoreDescribesGap(t *testing.T) {
 	wantOutput(t, nil, "recover --node-id n1 --data-dir "+dir+" --yes "+strings.Fields(text[strings.Index(text, "Created"):])[4], exitDone, truth...)
 	restored := startNode(t, nil, "--config", file, "--data-dir", dir)
 	reserve(t, restored.api, "k") // The gap begins with the first entry.
-	wantOutput(t, nil, "status --nodes "+restored.api, exitDone, "it was recovered", "new keys wait for another", `no lookup protects the route "POST /refund", or users`,
+	wantOutput(t, nil, "status --nodes "+restored.api, exitDone, "it was recovered", "new keys wait for another", `no lookup protects the route "POST /refund", so retries`,
 		`warning: the guard of the route "POST /charge" does not know`)
 	wantOutput(t, nil, "gap end --yes --nodes "+restored.api, exitDone, "PAY THEIR ORDERS AGAIN")
 	if text := wantOutput(t, nil, "status --nodes "+restored.api, exitDone); strings.Contains(text, "warning") {
