@@ -56,7 +56,7 @@ func requireFramework(t *testing.T, examples string) {
 	if strings.Contains(examples, "\nnode ") {
 		testenv.NodeModules(t, "express")
 	}
-	for _, program := range []string{"nginx", "python3", "redis-cli", "redis-server"} {
+	for _, program := range []string{"nginx", "php", "python3", "redis-cli", "redis-server"} {
 		if strings.Contains(examples, "\n"+program+" ") {
 			testenv.Programs(t, program)
 		}
