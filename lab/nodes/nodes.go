@@ -56,6 +56,7 @@ type Node struct {
 	Redis    string   // unused unless Settings has a redis_addr
 	Data     string   // data directory
 	Join     string   // cluster address of a member, for a node that joins a running cluster
+	Token    string   // API token for queries, if Settings has a tokens_file
 	Settings Settings // override the settings that the package chooses
 
 	cluster *Cluster

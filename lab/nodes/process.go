@@ -21,6 +21,8 @@ type Process struct {
 	Env  []string // NAME=value, in addition to the parent's environment
 	Log  string   // file to which stdout and stderr are appended
 
+	Stdin, Stdout *os.File // if both are set, only stderr goes to Log
+
 	mu  sync.Mutex
 	run *run // nil before the first start
 }
@@ -51,6 +53,9 @@ func (p *Process) Start() error {
 	defer log.Close() // the child process has its own descriptor
 	r := &run{cmd: exec.Command(p.Args[0], p.Args[1:]...), done: make(chan struct{})}
 	r.cmd.Stdout, r.cmd.Stderr = log, log
+	if p.Stdin != nil && p.Stdout != nil {
+		r.cmd.Stdin, r.cmd.Stdout = p.Stdin, p.Stdout
+	}
 	r.cmd.SysProcAttr = childAttributes()
 	for _, entry := range os.Environ() {
 		if !strings.HasPrefix(entry, "ONCED_") {
@@ -130,6 +135,14 @@ func (p *Process) Signal(s syscall.Signal) error {
 func (p *Process) Kill() {
 	_ = p.Signal(syscall.SIGKILL) // fails only if the process has ended
 	<-p.Done()
+}
+
+// KillGroup is like Kill. On Linux, it also kills the processes that this one has started.
+func (p *Process) KillGroup() {
+	if pid := p.PID(); pid != 0 {
+		killGroup(pid)
+	}
+	p.Kill()
 }
 
 // Stop ends the process with SIGTERM and waits for it. After timeout, it kills the process and

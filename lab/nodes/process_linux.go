@@ -9,6 +9,10 @@ func childAttributes() *syscall.SysProcAttr {
 	return &syscall.SysProcAttr{Setpgid: true, Pdeathsig: syscall.SIGKILL}
 }
 
+func killGroup(pid int) {
+	_ = syscall.Kill(-pid, syscall.SIGKILL) // fails only if all its processes have ended
+}
+
 // delayForks keeps this process from starting children until resume is called.
 func delayForks() (resume func()) {
 	syscall.ForkLock.RLock()

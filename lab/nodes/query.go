@@ -24,6 +24,9 @@ func (n *Node) do(ctx context.Context, method, path string, want int, read func(
 	if err != nil {
 		return err
 	}
+	if n.Token != "" {
+		r.Header.Set("Authorization", "Bearer "+n.Token)
+	}
 	response, err := client.Do(r)
 	if err != nil {
 		return err
