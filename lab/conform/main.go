@@ -56,6 +56,9 @@ The driver then prints one of these lines, and flushes stdout. Its logs belong o
 Scenarios:
 `
 
+// patience leaves time for a lease of one minute.
+const patience = 2 * time.Minute
+
 var errFailed = errors.New("the client has failed the test")
 
 func main() {
@@ -77,7 +80,7 @@ func main() {
 	dir, err := os.MkdirTemp("", "onced-conform-")
 	if err == nil {
 		os.Setenv("TMPDIR", dir) // Killed processes cannot remove their own files.
-		l := &lab{command: flag.Args(), dir: dir, patience: 2 * time.Minute}
+		l := &lab{command: flag.Args(), dir: dir, patience: patience}
 		err = errors.Join(l.test(ctx, filter, os.Stdout), os.RemoveAll(dir))
 	}
 	if ctx.Err() != nil {

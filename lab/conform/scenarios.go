@@ -3,6 +3,7 @@ package main
 import (
 	"cmp"
 	"context"
+	"strings"
 	"time"
 )
 
@@ -83,7 +84,10 @@ func conflict(t *trial, j job) {
 	t.settle(j)
 	j = t.newJob("")
 	j.Request = "pay 99.12"
-	if o := t.retry(j); o.Code != "idempotency_conflict" || o.Retry != "fix" {
+	o := t.retryUntil(j, func() bool {
+		return t.last(func(c *call) bool { return strings.Contains(c.text, "idempotency_conflict") }) != nil
+	})
+	if o.Code != "idempotency_conflict" || o.Retry != "fix" {
 		t.fail("The client returned %s instead of idempotency_conflict with the advice fix.", o.line)
 	}
 }
