@@ -1,0 +1,122 @@
+package io.github.onced;
+
+import com.fasterxml.jackson.databind.JsonNode;
+import com.fasterxml.jackson.databind.node.ObjectNode;
+import java.lang.System.Logger.Level;
+import java.net.URI;
+import java.time.Duration;
+import java.util.List;
+import java.util.Map;
+import java.util.TreeMap;
+import java.util.UUID;
+import java.util.concurrent.ThreadLocalRandom;
+import java.util.concurrent.atomic.AtomicBoolean;
+import java.util.concurrent.atomic.AtomicInteger;
+
+/** Repeats each call on one node after the other, until a node of the right cluster accepts or refuses it. */
+final class Cluster {
+    private static final long TRY_MILLIS = 5000;
+
+    final Tasks tasks;
+    final Duration timeout;
+    private final List<URI> nodes;
+    private final Transport transport;
+    private final Binding binding;
+    private final AtomicInteger preferred = new AtomicInteger();
+
+    Cluster(List<URI> nodes, String pin, Transport transport, Tasks tasks, Duration timeout) {
+        this.nodes = nodes;
+        this.transport = transport;
+        this.tasks = tasks;
+        this.timeout = timeout;
+        binding = new Binding(nodes, pin, transport, tasks);
+    }
+
+    /** Reserves a key with a new owner. After a failure, it cancels that owner if a try may have taken effect. */
+    Reply reserve(Key key, ObjectNode fields, Duration lease, Deadline wait) {
+        ObjectNode owner = Json.object().put("owner", UUID.randomUUID().toString());
+        Deadline halfLease = Deadline.after(lease.dividedBy(2));
+        AtomicBoolean uncertain = new AtomicBoolean();
+        try {
+            Reply reply = send(key, "reserve", fields.deepCopy().setAll(owner), timeout, wait, uncertain);
+            if (reply.json().path("repeated").asBoolean() && halfLease.hasPassed()) {
+                uncertain.set(true);
+                throw OncedException.unavailable("the lease may have ended before the reservation arrived", null);
+            }
+            return reply;
+        } catch (OncedException e) {
+            if (uncertain.get()) {
+                tasks.start(() -> call(key, "release", owner, Duration.ofMinutes(1))).exceptionally(error -> {
+                    Onced.LOG.log(Level.WARNING, "canceling a reserve failed, so its key can become unknown: " + error);
+                    return null;
+                });
+            }
+            throw e.is("stale_token") ? OncedException.unavailable("the reservation ended before it arrived", e) : e;
+        }
+    }
+
+    /** Makes a call. If the node refuses the response in it, it removes that response's body, and tries again. */
+    JsonNode call(Key key, String action, ObjectNode body, Duration limit) {
+        try {
+            return send(key, action, body, limit, Deadline.after(Duration.ZERO), new AtomicBoolean()).json();
+        } catch (OncedException e) {
+            if (e.is("response_too_large", "request_too_large", "invalid_request")
+                    && body.get("response") instanceof ObjectNode response && response.has("body")) {
+                response.put("body_omitted", true).remove("body");
+                return call(key, action, body, limit);
+            }
+            throw e;
+        }
+    }
+
+    private Reply send(Key key, String action, ObjectNode body, Duration limit, Deadline wait, AtomicBoolean unsure) {
+        Deadline deadline = Deadline.after(limit.plusMillis(wait.millis()));
+        Map<URI, String> failures = new TreeMap<>();
+        int first = preferred.get();
+        try {
+            for (int tries = 0; tries == 0 || !deadline.hasPassed(); tries++) {
+                int index = (first + tries) % nodes.size();
+                if (action.equals("reserve")) {
+                    body.put("wait", wait.millis() + "ms");
+                }
+                String cluster = binding.cluster(deadline);
+                // A node that hangs must leave time for those that have not been tried.
+                long share = (deadline.millis() - wait.millis()) / (tries < nodes.size() - 1 ? 2 : 1);
+                long millis = Math.max(Math.min(share, TRY_MILLIS), 50) + wait.millis();
+                Reply reply = tryNode(nodes.get(index), cluster, key, action, body, millis);
+                if (reply.accepts(action)) {
+                    return reply;
+                } else if (reply.refuses()) {
+                    throw reply.refusal();
+                }
+                unsure.compareAndSet(false, !reply.hadNoEffect());
+                preferred.compareAndSet(index, (index + 1) % nodes.size());
+                if (failures.putIfAbsent(nodes.get(index), reply.detail()) == null) {
+                    Onced.LOG.log(Level.WARNING, "a call to " + nodes.get(index) + " failed: " + reply.detail());
+                }
+                if ((tries + 1) % nodes.size() == 0) {
+                    long pause = 25L << Math.min(tries / nodes.size(), 4);
+                    Thread.sleep(Math.min(ThreadLocalRandom.current().nextLong(pause, 2 * pause), deadline.millis()));
+                }
+            }
+        } catch (InterruptedException e) {
+            Thread.currentThread().interrupt();
+            unsure.set(true);
+            throw OncedException.unavailable("the thread was interrupted; nothing was started", e);
+        }
+        throw OncedException.unavailable("no node processed the call in time: " + failures, null);
+    }
+
+    private Reply tryNode(URI node, String cluster, Key key, String action, ObjectNode body, long millis)
+            throws InterruptedException {
+        Reply reply = transport.send(node, cluster, key, action, body.toString(), millis);
+        binding.observe(reply);
+        // A proxy can drop the header of the response, or that of the request.
+        if (reply.cluster().isEmpty() && reply.accepts(action) && !binding.probe(node).cluster().equals(cluster)) {
+            return Reply.failed("the node does not name its cluster; it must have version 1.0.0 or later", false);
+        }
+        return reply.cluster().isEmpty() || reply.cluster().equals(cluster) ? reply
+                : Reply.failed("the node is in cluster " + reply.cluster() + ", but this client uses " + cluster
+                        + "; correct the nodes or the cluster ID, and restart the application", reply.hadNoEffect());
+    }
+}

@@ -1,0 +1,95 @@
+package io.github.onced;
+
+import static java.nio.charset.StandardCharsets.UTF_8;
+
+import com.fasterxml.jackson.databind.DeserializationFeature;
+import com.fasterxml.jackson.databind.JavaType;
+import com.fasterxml.jackson.databind.JsonNode;
+import com.fasterxml.jackson.databind.ObjectMapper;
+import com.fasterxml.jackson.databind.ObjectWriter;
+import com.fasterxml.jackson.databind.node.ArrayNode;
+import com.fasterxml.jackson.databind.node.ObjectNode;
+import java.io.IOException;
+import java.lang.System.Logger.Level;
+import java.util.List;
+import java.util.Set;
+import java.util.function.Predicate;
+
+/** Converts between results and the responses that store them. */
+record Results<T>(ObjectMapper mapper, JavaType type) {
+    /** These types stand for work that may not have ended, or may have failed. */
+    private static final Set<String> NOT_DATA = Set.of("java.util.concurrent.Future", "java.util.concurrent.Callable",
+            "java.util.concurrent.CompletionStage", "java.util.concurrent.Flow$Publisher", "java.lang.Runnable",
+            "org.reactivestreams.Publisher", "java.util.stream.BaseStream", "java.util.Iterator",
+            "java.util.function.Supplier", "java.net.http.HttpResponse", "java.lang.Throwable");
+
+    Results {
+        requireData(type.getRawClass());
+    }
+
+    static void requireData(Class<?> type) {
+        if (type != null) {
+            Checks.require(!NOT_DATA.contains(type.getName()),
+                    "a " + type.getName() + " is not a result; wait for the outcome, check it, and return plain data");
+            requireData(type.getSuperclass());
+            List.of(type.getInterfaces()).forEach(Results::requireData);
+        }
+    }
+
+    boolean isVoid() {
+        return type.hasRawClass(Void.class) || type.hasRawClass(void.class);
+    }
+
+    /** Returns the response for a result. It never throws, because the work has already happened. */
+    ObjectNode encode(T result, Predicate<? super T> declined) {
+        ObjectNode response = Json.object().put("status", 200);
+        ArrayNode headers = response.putArray("headers");
+        headers.addArray().add("Content-Type").add("application/json");
+        try {
+            // Jackson needs a generic type to write the type IDs of its elements.
+            ObjectWriter writer = type.hasGenericTypes() ? mapper.writerFor(type) : mapper.writer();
+            response.put("body", new String(writer.writeValueAsBytes(result), UTF_8));
+        } catch (Throwable e) {
+            Onced.LOG.log(Level.ERROR, "a result cannot be encoded as JSON, so it cannot be replayed", e);
+            response.put("body_omitted", true);
+            headers.addArray().add("Onced-Types").add("none");
+        }
+        try {
+            if (declined.test(result)) {
+                headers.addArray().add("Onced-Outcome").add("declined");
+            }
+        } catch (Throwable e) {
+            Onced.LOG.log(Level.ERROR, "the predicate declined failed, so the result counts as a success", e);
+        }
+        return response;
+    }
+
+    T decode(JsonNode response) {
+        if (response.path("body_omitted").asBoolean()) {
+            throw notKept("was too large, could not be encoded, or was erased", null);
+        }
+        try {
+            byte[] body = response.has("body_base64")
+                    ? response.get("body_base64").binaryValue() : response.path("body").asText().getBytes(UTF_8);
+            return body.length == 0 ? null
+                    : mapper.readerFor(type).without(DeserializationFeature.FAIL_ON_UNKNOWN_PROPERTIES).readValue(body);
+        } catch (IOException | RuntimeException e) {
+            throw notKept("cannot be read as " + type.toCanonical(), e);
+        }
+    }
+
+    /** Returns a result as its replays will be, or unchanged if they will fail. */
+    T asStored(T result, JsonNode response) {
+        try {
+            return decode(response);
+        } catch (OncedException e) {
+            Onced.LOG.log(Level.ERROR, "the replays of a result will fail", e);
+            return result;
+        }
+    }
+
+    private static OncedException notKept(String reason, Throwable cause) {
+        String detail = "the operation is done, but its result " + reason;
+        return new OncedException("response_not_kept", Retry.STOP, detail, cause);
+    }
+}
