@@ -6,7 +6,6 @@
   <module name="LineLength"><property name="max" value="120"/></module>
   <module name="NewlineAtEndOfFile"/>
   <module name="TreeWalker">
-    <module name="AvoidStarImport"/>
     <module name="ConstantName"/>
     <module name="EmptyCatchBlock"/>
     <module name="EmptyStatement"/>

@@ -3,13 +3,8 @@ package io.github.onced;
 import java.lang.System.Logger.Level;
 import java.net.URI;
 import java.time.Duration;
-import java.util.ArrayList;
-import java.util.List;
-import java.util.Map;
-import java.util.concurrent.Callable;
-import java.util.concurrent.ConcurrentHashMap;
-import java.util.concurrent.ExecutionException;
-import java.util.concurrent.locks.ReentrantLock;
+import java.util.*;
+import java.util.concurrent.*;
 import java.util.function.Function;
 import java.util.function.Predicate;
 import java.util.stream.Stream;
@@ -18,30 +13,26 @@ import java.util.stream.Stream;
 final class Binding {
     private static final int SAMPLES = 8; // of an address, which can be a load balancer with a stray node
     private static final Duration SILENCE = Duration.ofSeconds(2);
-    private static final String ID = "[0-9a-f]{32}";
 
     private final List<URI> nodes;
     private final Transport transport;
-    private final Tasks tasks;
     private final boolean pinned;
-    private final ReentrantLock surveying = new ReentrantLock();
     private volatile String cluster; // empty until it is chosen
     private volatile long lastHeard = System.nanoTime();
-    private Deadline nextSurvey = Deadline.after(Duration.ZERO);
+    private volatile Deadline nextSurvey = Deadline.after(Duration.ZERO);
 
     private record Sighting(URI node, String cluster, int members) { }
 
-    Binding(List<URI> nodes, String pin, Transport transport, Tasks tasks) {
+    Binding(List<URI> nodes, String pin, Transport transport) {
         pinned = !pin.isEmpty();
-        Checks.require(!pinned || pin.matches(ID), "the cluster ID must be the 32 digits that onced status shows");
+        Checks.require(!pinned || pin.matches("[0-9a-f]{32}"), "the cluster ID is invalid; copy it from onced status");
         this.nodes = nodes;
         this.transport = transport;
-        this.tasks = tasks;
         cluster = pin;
     }
 
-    /** Returns the ID of the cluster, which the first call chooses. */
-    String cluster(Deadline deadline) throws InterruptedException {
+    /** Chooses the cluster, unless there already is one. */
+    void choose(Deadline deadline) throws InterruptedException {
         Map<URI, String> notes = new ConcurrentHashMap<>();
         while (cluster.isEmpty()) {
             List<Sighting> seen = survey(node -> () -> sample(node, notes));
@@ -56,27 +47,29 @@ final class Binding {
                         + "; correct the list of nodes, start the missing nodes, or set the cluster ID", null);
             }
         }
-        return cluster;
     }
 
-    /** Notes the cluster of a reply. It switches to a restored cluster if the current one stays silent. */
-    void observe(Reply reply) throws InterruptedException {
+    /** Sends a request to a node. A reply of another cluster is a failure, but can reveal a restore. */
+    Reply send(URI node, Key key, String action, String body, long millis) throws InterruptedException {
         String current = cluster;
-        if (reply.cluster().equals(current)) {
+        Reply reply = transport.send(node, current, key, action, body, millis);
+        if (reply.cluster().isEmpty()) { // A proxy can remove the headers of responses.
+            return !reply.accepts(action) || probe(node).cluster().equals(current) ? reply
+                    : Reply.failed("the node does not name its cluster; it must have version 1.0.0 or later", false);
+        } else if (reply.cluster().equals(current)) {
             lastHeard = System.nanoTime();
-        } else if (!pinned && descends(reply.cluster(), current) && surveying.tryLock()) {
-            try {
-                if (nextSurvey.hasPassed()) {
-                    follow(current);
-                }
-            } finally {
-                surveying.unlock();
-            }
+            return reply;
+        } else if (!pinned && descends(reply.cluster(), current) && nextSurvey.hasPassed()) {
+            // Without a pause, probes could take all of the cluster's turns at a load balancer.
+            nextSurvey = Deadline.after(Duration.ofSeconds(5));
+            follow(current);
         }
+        return Reply.failed("the node is in cluster " + reply.cluster() + ", but this client uses " + current
+                + "; if this persists, correct the nodes or the cluster ID, and restart", reply.hadNoEffect());
     }
 
     /** Makes a call that every node refuses. The node names its cluster, and closes the connection. */
-    Reply probe(URI node) throws InterruptedException {
+    private Reply probe(URI node) throws InterruptedException {
         return transport.send(node, "unknown", new Key("-", "", null), "renew", "{}", SILENCE.toMillis());
     }
 
@@ -85,16 +78,17 @@ final class Binding {
         for (int i = 0; i < SAMPLES && (i == 0 || !seen.isEmpty()); i++) {
             Reply reply = probe(node);
             notes.put(node, reply.cluster().isEmpty() ? reply.detail() : "cluster " + reply.cluster());
-            if (reply.members() > 0 && !reply.cluster().isEmpty()) {
-                seen.add(new Sighting(node, reply.cluster(), reply.members()));
-                if (reply.members() > 1) {
-                    return List.of(seen.get(seen.size() - 1));
-                }
+            Sighting sighting = new Sighting(node, reply.cluster(), reply.cluster().isEmpty() ? 0 : reply.members());
+            if (sighting.members() > 1) {
+                return List.of(sighting);
+            } else if (sighting.members() == 1) {
+                seen.add(sighting);
             }
         }
         return seen;
     }
 
+    /** Switches to a restored cluster if the current one stays silent. */
     private void follow(String current) throws InterruptedException {
         long before = lastHeard;
         Deadline end = Deadline.after(SILENCE);
@@ -113,9 +107,8 @@ final class Binding {
         });
         List<String> found = clusters(seen, one -> true);
         found = found.size() > 1 ? clusters(seen, one -> hasMajority(seen, one)) : found;
-        if (lastHeard != before) { // Without a pause, probes could take all of the cluster's turns at a load balancer.
-            nextSurvey = Deadline.after(Duration.ofSeconds(5));
-        } else if (found.size() == 1) {
+        nextSurvey = lastHeard == before ? end : nextSurvey;
+        if (lastHeard == before && found.size() == 1) {
             replace(current, found.get(0));
             Onced.LOG.log(Level.WARNING, "the cluster " + current + " no longer responds; switching to " + cluster);
         }
@@ -127,7 +120,7 @@ final class Binding {
 
     private List<Sighting> survey(Function<URI, Callable<List<Sighting>>> task) throws InterruptedException {
         List<Sighting> seen = new ArrayList<>();
-        for (var result : tasks.pool.invokeAll(nodes.stream().map(task).toList())) {
+        for (var result : Tasks.POOL.invokeAll(nodes.stream().map(task).toList())) {
             try {
                 seen.addAll(result.get());
             } catch (ExecutionException e) {
@@ -148,6 +141,6 @@ final class Binding {
 
     /** Reports whether a cluster comes from an old one. Each restore drops 8 digits of the ID, and appends new ones. */
     private static boolean descends(String id, String old) {
-        return old.matches(ID) && Stream.of(8, 16, 24).anyMatch(shift -> id.startsWith(old.substring(shift)));
+        return old.length() == 32 && Stream.of(8, 16, 24).anyMatch(shift -> id.startsWith(old.substring(shift)));
     }
 }

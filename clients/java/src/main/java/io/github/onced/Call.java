@@ -102,7 +102,7 @@ public final class Call<T> {
      * if the work has not happened. An ambiguous result, such as {@code false} or an empty list, settles nothing.
      */
     public Call<T> lookup(Lookup<Optional<T>> lookup) {
-        Checks.require(!results.isVoid(), "a lookup cannot find a Void; let the work return a result, such as an ID");
+        Checks.require(!results.type().hasRawClass(Void.class), "a lookup cannot find a Void; return an ID instead");
         this.lookup = Objects.requireNonNull(lookup, "lookup");
         byAccount = false;
         return this;
@@ -140,8 +140,8 @@ public final class Call<T> {
                 "lookup and pays require timeout, the longest time that the work can take");
         var options = new Options<T>(new Key(key, scope, account), fields.deepCopy(), timeout, lease, wait,
                 lookup, byAccount, orderLookup, results, declined);
-        cluster.tasks.begin();
         try {
+            cluster.tasks.begin();
             return new Operation<>(cluster, options).run(work);
         } finally {
             cluster.tasks.end();

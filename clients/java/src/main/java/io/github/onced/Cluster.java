@@ -5,10 +5,7 @@ import com.fasterxml.jackson.databind.node.ObjectNode;
 import java.lang.System.Logger.Level;
 import java.net.URI;
 import java.time.Duration;
-import java.util.List;
-import java.util.Map;
-import java.util.TreeMap;
-import java.util.UUID;
+import java.util.*;
 import java.util.concurrent.ThreadLocalRandom;
 import java.util.concurrent.atomic.AtomicBoolean;
 import java.util.concurrent.atomic.AtomicInteger;
@@ -17,35 +14,32 @@ import java.util.concurrent.atomic.AtomicInteger;
 final class Cluster {
     private static final long TRY_MILLIS = 5000;
 
-    final Tasks tasks;
+    final Tasks tasks = new Tasks();
     final Duration timeout;
     private final List<URI> nodes;
-    private final Transport transport;
     private final Binding binding;
     private final AtomicInteger preferred = new AtomicInteger();
 
-    Cluster(List<URI> nodes, String pin, Transport transport, Tasks tasks, Duration timeout) {
+    Cluster(List<URI> nodes, Binding binding, Duration timeout) {
         this.nodes = nodes;
-        this.transport = transport;
-        this.tasks = tasks;
         this.timeout = timeout;
-        binding = new Binding(nodes, pin, transport, tasks);
+        this.binding = binding;
     }
 
     /** Reserves a key with a new owner. After a failure, it cancels that owner if a try may have taken effect. */
     Reply reserve(Key key, ObjectNode fields, Duration lease, Deadline wait) {
         ObjectNode owner = Json.object().put("owner", UUID.randomUUID().toString());
         Deadline halfLease = Deadline.after(lease.dividedBy(2));
-        AtomicBoolean uncertain = new AtomicBoolean();
+        AtomicBoolean unsure = new AtomicBoolean();
         try {
-            Reply reply = send(key, "reserve", fields.deepCopy().setAll(owner), timeout, wait, uncertain);
+            Reply reply = send(key, "reserve", fields.deepCopy().setAll(owner), timeout, wait, unsure);
             if (reply.json().path("repeated").asBoolean() && halfLease.hasPassed()) {
-                uncertain.set(true);
+                unsure.set(true);
                 throw OncedException.unavailable("the lease may have ended before the reservation arrived", null);
             }
             return reply;
         } catch (OncedException e) {
-            if (uncertain.get()) {
+            if (unsure.get()) {
                 tasks.start(() -> call(key, "release", owner, Duration.ofMinutes(1))).exceptionally(error -> {
                     Onced.LOG.log(Level.WARNING, "canceling a reserve failed, so its key can become unknown: " + error);
                     return null;
@@ -79,16 +73,15 @@ final class Cluster {
                 if (action.equals("reserve")) {
                     body.put("wait", wait.millis() + "ms");
                 }
-                String cluster = binding.cluster(deadline);
+                binding.choose(deadline);
                 // A node that hangs must leave time for those that have not been tried.
                 long share = (deadline.millis() - wait.millis()) / (tries < nodes.size() - 1 ? 2 : 1);
                 long millis = Math.max(Math.min(share, TRY_MILLIS), 50) + wait.millis();
-                Reply reply = tryNode(nodes.get(index), cluster, key, action, body, millis);
+                Reply reply = binding.send(nodes.get(index), key, action, body.toString(), millis);
                 if (reply.accepts(action)) {
                     return reply;
-                } else if (reply.refuses()) {
-                    throw reply.refusal();
                 }
+                reply.throwRefusal();
                 unsure.compareAndSet(false, !reply.hadNoEffect());
                 preferred.compareAndSet(index, (index + 1) % nodes.size());
                 if (failures.putIfAbsent(nodes.get(index), reply.detail()) == null) {
@@ -105,18 +98,5 @@ final class Cluster {
             throw OncedException.unavailable("the thread was interrupted; nothing was started", e);
         }
         throw OncedException.unavailable("no node processed the call in time: " + failures, null);
-    }
-
-    private Reply tryNode(URI node, String cluster, Key key, String action, ObjectNode body, long millis)
-            throws InterruptedException {
-        Reply reply = transport.send(node, cluster, key, action, body.toString(), millis);
-        binding.observe(reply);
-        // A proxy can drop the header of the response, or that of the request.
-        if (reply.cluster().isEmpty() && reply.accepts(action) && !binding.probe(node).cluster().equals(cluster)) {
-            return Reply.failed("the node does not name its cluster; it must have version 1.0.0 or later", false);
-        }
-        return reply.cluster().isEmpty() || reply.cluster().equals(cluster) ? reply
-                : Reply.failed("the node is in cluster " + reply.cluster() + ", but this client uses " + cluster
-                        + "; correct the nodes or the cluster ID, and restart the application", reply.hadNoEffect());
     }
 }

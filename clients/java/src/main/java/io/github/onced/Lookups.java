@@ -4,9 +4,7 @@ import com.fasterxml.jackson.databind.JsonNode;
 import com.fasterxml.jackson.databind.node.ObjectNode;
 import java.lang.System.Logger.Level;
 import java.time.Duration;
-import java.util.Locale;
-import java.util.Objects;
-import java.util.Optional;
+import java.util.*;
 import java.util.stream.Stream;
 
 /** Runs the user's lookups. Anything but a clear answer is "unknown". The node decides whether an answer counts. */
@@ -42,7 +40,8 @@ record Lookups<T>(Cluster cluster, Call.Options<T> options) {
 
     private <A> A ask(Call.Lookup<A> lookup, JsonNode question) throws Exception {
         Duration within = Duration.parse("PT" + question.path("within").asText()); // 1 to 10 seconds, as in "2.5s"
-        return Objects.requireNonNull(lookup.find(new Question(options.key(), within)), "the lookup returned null");
+        A answer = lookup.find(new Question(options.key().name(), options.key().account(), within));
+        return Objects.requireNonNull(answer, "the lookup returned null");
     }
 
     private ObjectNode encode(T result) {

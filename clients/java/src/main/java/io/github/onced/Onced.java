@@ -2,18 +2,15 @@ package io.github.onced;
 
 import com.fasterxml.jackson.core.type.TypeReference;
 import com.fasterxml.jackson.databind.ObjectMapper;
-import java.lang.System.Logger;
 import java.net.URI;
 import java.time.Duration;
-import java.util.List;
-import java.util.Map;
-import java.util.Objects;
+import java.util.*;
 import java.util.stream.Stream;
 import javax.net.ssl.SSLContext;
 
 /** A client that runs work once for each key. It is thread-safe, so share one in the whole application. */
 public final class Onced implements AutoCloseable {
-    static final Logger LOG = System.getLogger("io.github.onced");
+    static final System.Logger LOG = System.getLogger("io.github.onced");
 
     private final Cluster cluster;
     private final ObjectMapper mapper;
@@ -103,9 +100,8 @@ public final class Onced implements AutoCloseable {
         public Onced build() {
             List<URI> urls = Stream.of(nodes.split(",", -1)).map(Checks::node).toList();
             boolean readsFile = sslContext == null && !authorities.isEmpty() && nodes.contains("https:");
-            Tasks tasks = new Tasks();
-            var transport = new Transport(token.strip(), readsFile ? Transport.trust(authorities) : sslContext, tasks);
-            return new Onced(new Cluster(urls, clusterId.strip(), transport, tasks, callTimeout), mapper);
+            var transport = new Transport(token.strip(), readsFile ? Transport.trust(authorities) : sslContext);
+            return new Onced(new Cluster(urls, new Binding(urls, clusterId.strip(), transport), callTimeout), mapper);
         }
     }
 }

@@ -13,9 +13,10 @@ final class Operation<T> {
 
     private final Cluster cluster;
     private final Call.Options<T> options;
+    private final boolean canRecover; // A retry can settle an unknown outcome.
     private long reservedAt; // the nanoTime at which the last reserve was sent
     private long token; // 0 while there is no reservation
-    private Lease lease;
+    private Attempt attempt;
 
     /** The end of a report: an error, the response that another attempt has stored, or neither after a success. */
     private record Recorded(OncedException error, JsonNode other) { }
@@ -23,6 +24,7 @@ final class Operation<T> {
     Operation(Cluster cluster, Call.Options<T> options) {
         this.cluster = cluster;
         this.options = options;
+        canRecover = options.lookup() != null || options.orderLookup() != null;
     }
 
     <E extends Exception> T run(Call.Work<? extends T, E> work) throws E {
@@ -31,9 +33,9 @@ final class Operation<T> {
             return options.results().decode(reply.json().get("response"));
         }
         token = reply.json().get("token").asLong();
-        lease = new Lease(cluster, options.key(), options.lease(), reply.json());
+        attempt = new Attempt(cluster, options, reply.json());
         try {
-            lease.start(reservedAt);
+            attempt.start(reservedAt);
         } catch (RuntimeException e) {
             report("release", Json.object());
             throw OncedException.unavailable("nothing was started: " + e.getMessage(), e);
@@ -43,7 +45,7 @@ final class Operation<T> {
         Recorded recorded = report("complete", Json.object().set("response", response));
         if (recorded.error() != null) {
             OncedException error = recorded.error();
-            throw unknown(error.retry() == Retry.SAME_KEY || canRecover() && !error.is("outcome_unknown"), error);
+            throw unknown(error.retry() == Retry.SAME_KEY || canRecover && !error.is("outcome_unknown"), error);
         }
         return recorded.other() == null
                 ? options.results().asStored(result, response) : options.results().decode(recorded.other());
@@ -84,7 +86,6 @@ final class Operation<T> {
 
     private <E extends Exception> T perform(Call.Work<? extends T, E> work) throws E {
         long started = System.nanoTime();
-        Attempt attempt = new Attempt(options.key().name(), lease, options.timeout());
         try {
             T result = work.run(attempt);
             Results.requireData(result == null ? null : result.getClass());
@@ -99,7 +100,7 @@ final class Operation<T> {
             }
             report("complete", Json.object().put("outcome", "unknown").put("reason", e.getClass().getName()));
             if (e instanceof OncedException || e instanceof NotExecutedException) {
-                throw unknown(canRecover(), e); // An inner call's error says nothing about what happened before it.
+                throw unknown(canRecover, e); // An inner call's error says nothing about what happened before it.
             }
             throw e;
         }
@@ -114,7 +115,7 @@ final class Operation<T> {
             } catch (InterruptedException e) {
                 return late;
             } finally {
-                lease.stop();
+                attempt.end();
             }
         }).completeOnTimeout(late, cluster.timeout.toMillis(), TimeUnit.MILLISECONDS).join();
     }
@@ -155,10 +156,6 @@ final class Operation<T> {
             return token != 0;
         }
         return !error.is("request_in_progress", "idempotency_conflict", "key_expired", "guard_already_done");
-    }
-
-    private boolean canRecover() {
-        return options.lookup() != null || options.orderLookup() != null;
     }
 
     private static OncedException unknown(boolean canChange, Throwable cause) {

@@ -42,14 +42,13 @@ record Reply(int status, JsonNode json, String cluster, int members, String deta
                 || status == 202 && json.at("/question/token").asLong() > 0;
     }
 
-    boolean refuses() {
-        return status >= 400 && status < 500 && json.has("code") && ADVICE.containsKey(json.path("retry").asText());
-    }
-
-    OncedException refusal() {
+    /** Throws if this is a node's refusal. The other clients also report a code of a newer node as unavailable. */
+    void throwRefusal() {
         String code = json.path("code").asText();
-        return CODES.contains(code)
-                ? new OncedException(code, ADVICE.get(json.path("retry").asText()), detail, null, json)
-                : OncedException.unavailable(code + ": " + detail, null);
+        Retry retry = ADVICE.get(json.path("retry").asText());
+        if (status >= 400 && status < 500 && retry != null) {
+            throw CODES.contains(code) ? new OncedException(code, retry, detail, null, json)
+                    : OncedException.unavailable(code + ": " + detail, null);
+        }
     }
 }

@@ -2,11 +2,7 @@ package io.github.onced;
 
 import static java.nio.charset.StandardCharsets.UTF_8;
 
-import com.fasterxml.jackson.databind.DeserializationFeature;
-import com.fasterxml.jackson.databind.JavaType;
-import com.fasterxml.jackson.databind.JsonNode;
-import com.fasterxml.jackson.databind.ObjectMapper;
-import com.fasterxml.jackson.databind.ObjectWriter;
+import com.fasterxml.jackson.databind.*;
 import com.fasterxml.jackson.databind.node.ArrayNode;
 import com.fasterxml.jackson.databind.node.ObjectNode;
 import java.io.IOException;
@@ -36,10 +32,6 @@ record Results<T>(ObjectMapper mapper, JavaType type) {
         }
     }
 
-    boolean isVoid() {
-        return type.hasRawClass(Void.class) || type.hasRawClass(void.class);
-    }
-
     /** Returns the response for a result. It never throws, because the work has already happened. */
     ObjectNode encode(T result, Predicate<? super T> declined) {
         ObjectNode response = Json.object().put("status", 200);
@@ -65,16 +57,17 @@ record Results<T>(ObjectMapper mapper, JavaType type) {
     }
 
     T decode(JsonNode response) {
-        if (response.path("body_omitted").asBoolean()) {
-            throw notKept("was too large, could not be encoded, or was erased", null);
-        }
         try {
+            if (response.path("body_omitted").asBoolean()) {
+                throw new IOException("the result was too large, could not be encoded, or was erased");
+            }
             byte[] body = response.has("body_base64")
                     ? response.get("body_base64").binaryValue() : response.path("body").asText().getBytes(UTF_8);
             return body.length == 0 ? null
                     : mapper.readerFor(type).without(DeserializationFeature.FAIL_ON_UNKNOWN_PROPERTIES).readValue(body);
         } catch (IOException | RuntimeException e) {
-            throw notKept("cannot be read as " + type.toCanonical(), e);
+            throw new OncedException("response_not_kept", Retry.STOP,
+                    "the operation is done, but its result is not available as " + type.toCanonical(), e);
         }
     }
 
@@ -86,10 +79,5 @@ record Results<T>(ObjectMapper mapper, JavaType type) {
             Onced.LOG.log(Level.ERROR, "the replays of a result will fail", e);
             return result;
         }
-    }
-
-    private static OncedException notKept(String reason, Throwable cause) {
-        String detail = "the operation is done, but its result " + reason;
-        return new OncedException("response_not_kept", Retry.STOP, detail, cause);
     }
 }

@@ -1,67 +1,48 @@
 package io.github.onced;
 
 import java.time.Duration;
-import java.util.concurrent.CompletableFuture;
-import java.util.concurrent.ExecutorService;
-import java.util.concurrent.Executors;
-import java.util.concurrent.Future;
-import java.util.concurrent.ScheduledThreadPoolExecutor;
-import java.util.concurrent.TimeUnit;
+import java.util.concurrent.*;
+import java.util.concurrent.atomic.AtomicBoolean;
+import java.util.concurrent.atomic.AtomicInteger;
 import java.util.function.Supplier;
 
-/** Owns the threads, and counts what close waits for. Idle threads end by themselves, so nothing is shut down. */
+/** Counts the calls of a client and their background tasks, so that close can wait for them. */
 final class Tasks {
-    /** The pool is unbounded, so that a call to a node that hangs never delays another call. */
-    final ExecutorService pool = Executors.newCachedThreadPool(Tasks::daemon);
-    private final ScheduledThreadPoolExecutor timer = new ScheduledThreadPoolExecutor(1, Tasks::daemon);
+    /** The pool is unbounded, so that a node that hangs delays no other call. Idle threads end by themselves. */
+    static final ExecutorService POOL = Executors.newCachedThreadPool(task -> {
+        Thread thread = new Thread(null, task, "onced", 0, false);
+        thread.setDaemon(true);
+        return thread;
+    });
+
+    private final AtomicInteger running = new AtomicInteger(1); // The client itself counts until it is closed.
+    private final AtomicBoolean closed = new AtomicBoolean();
     private final CompletableFuture<Void> drained = new CompletableFuture<>();
-    private int running;
-    private boolean closed;
 
-    Tasks() {
-        timer.setRemoveOnCancelPolicy(true);
-        timer.setKeepAliveTime(1, TimeUnit.MINUTES);
-        timer.allowCoreThreadTimeOut(true);
-    }
-
-    synchronized void begin() {
-        if (closed) {
+    /** Counts a call, even if it throws because the client is closed. */
+    void begin() {
+        running.incrementAndGet();
+        if (closed.get()) {
             throw OncedException.unavailable("the client is closed; nothing was started", null);
         }
-        running++;
     }
 
-    synchronized void end() {
-        if (--running == 0 && closed) {
+    void end() {
+        if (running.decrementAndGet() == 0) {
             drained.complete(null);
         }
     }
 
-    /** Continues a running call in the background, where the interrupts of its thread cannot stop it. */
-    synchronized <V> CompletableFuture<V> start(Supplier<V> task) {
-        running++;
-        CompletableFuture<V> result = CompletableFuture.supplyAsync(task, pool);
-        result.whenComplete((value, error) -> end());
-        return result.copy();
-    }
-
-    Future<?> schedule(Runnable task, long millis) {
-        return timer.schedule(() -> pool.execute(task), millis, TimeUnit.MILLISECONDS);
+    /** Continues a call in the background. The result is a copy, so that completing it early skips nothing. */
+    <V> CompletableFuture<V> start(Supplier<V> task) {
+        running.incrementAndGet();
+        return CompletableFuture.supplyAsync(task, POOL).whenComplete((value, error) -> end()).copy();
     }
 
     void close(Duration limit) {
-        synchronized (this) {
-            closed = true;
-            if (running == 0) {
-                return;
-            }
+        if (!closed.getAndSet(true)) {
+            end();
         }
         drained.completeOnTimeout(null, limit.toMillis(), TimeUnit.MILLISECONDS).join();
-    }
-
-    private static Thread daemon(Runnable task) {
-        Thread thread = new Thread(null, task, "onced", 0, false);
-        thread.setDaemon(true);
-        return thread;
     }
 }

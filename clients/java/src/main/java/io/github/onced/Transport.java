@@ -7,9 +7,7 @@ import java.io.ByteArrayInputStream;
 import java.io.IOException;
 import java.net.ConnectException;
 import java.net.URI;
-import java.net.http.HttpClient;
-import java.net.http.HttpRequest;
-import java.net.http.HttpResponse;
+import java.net.http.*;
 import java.nio.file.Files;
 import java.nio.file.Path;
 import java.security.GeneralSecurityException;
@@ -17,28 +15,21 @@ import java.security.KeyStore;
 import java.security.cert.CertificateFactory;
 import java.time.Duration;
 import java.util.Base64;
-import java.util.concurrent.ExecutionException;
-import java.util.concurrent.TimeUnit;
-import java.util.concurrent.TimeoutException;
-import java.util.regex.Matcher;
+import java.util.concurrent.*;
 import java.util.regex.Pattern;
-import javax.net.ssl.SSLContext;
-import javax.net.ssl.SSLHandshakeException;
-import javax.net.ssl.TrustManagerFactory;
+import javax.net.ssl.*;
 
 /** Sends one request to one node. It follows no redirects, and uses no proxy. */
 final class Transport {
     private final HttpClient http;
     private final String token;
-    private final Tasks tasks;
 
-    Transport(String token, SSLContext tls, Tasks tasks) {
+    Transport(String token, SSLContext tls) {
         // The JDK's own error would show the token.
         Checks.require(token.matches("[ -~]*"), "the token must be one line of printable ASCII");
         this.token = token;
-        this.tasks = tasks;
         var builder = HttpClient.newBuilder().version(HttpClient.Version.HTTP_1_1).proxy(HttpClient.Builder.NO_PROXY)
-                .connectTimeout(Duration.ofSeconds(5)).executor(tasks.pool);
+                .connectTimeout(Duration.ofSeconds(5)).executor(Tasks.POOL);
         http = (tls == null ? builder : builder.sslContext(tls)).build();
     }
 
@@ -53,10 +44,9 @@ final class Transport {
             request.header("Onced-Tenant", key.tenant());
         }
         // A request's own timeout ends with the headers, and sendAsync needs the common pool, which can be busy.
-        var response = tasks.pool.submit(() -> http.send(request.build(), HttpResponse.BodyHandlers.ofString(UTF_8)));
+        var response = Tasks.POOL.submit(() -> http.send(request.build(), HttpResponse.BodyHandlers.ofString(UTF_8)));
         try {
-            long transferMillis = body.length() / 256;
-            return Reply.of(response.get(millis + transferMillis, TimeUnit.MILLISECONDS));
+            return Reply.of(response.get(millis + body.length() / 256, TimeUnit.MILLISECONDS)); // at 256 KB/s
         } catch (TimeoutException e) {
             return Reply.failed("no response in time", false);
         } catch (ExecutionException e) {
@@ -74,16 +64,14 @@ final class Transport {
         try {
             KeyStore store = KeyStore.getInstance(KeyStore.getDefaultType());
             store.load(null, null);
-            Matcher block = Pattern.compile("-----BEGIN CERTIFICATE-----([^-]+)-----END CERTIFICATE-----")
+            var block = Pattern.compile("-----BEGIN CERTIFICATE-----([^-]+)-----END CERTIFICATE-----")
                     .matcher(Files.readString(Path.of(file), ISO_8859_1).replace("\0", ""));
             CertificateFactory factory = CertificateFactory.getInstance("X.509");
             while (block.find()) {
                 var bytes = new ByteArrayInputStream(Base64.getMimeDecoder().decode(block.group(1)));
                 store.setCertificateEntry("ca" + store.size(), factory.generateCertificate(bytes));
             }
-            if (store.size() == 0) {
-                throw new IOException("the file contains no certificate in PEM");
-            }
+            Checks.require(store.size() > 0, "the file contains no certificate in PEM");
             var managers = TrustManagerFactory.getInstance(TrustManagerFactory.getDefaultAlgorithm());
             managers.init(store);
             SSLContext context = SSLContext.getInstance("TLS");
