@@ -1,0 +1,90 @@
+package io.github.onced;
+
+import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertNotEquals;
+import static org.junit.jupiter.api.Assertions.assertNull;
+import static org.junit.jupiter.api.Assertions.assertSame;
+import static org.junit.jupiter.api.Assertions.assertThrows;
+import static org.junit.jupiter.api.Assertions.assertTrue;
+
+import com.fasterxml.jackson.core.type.TypeReference;
+import com.fasterxml.jackson.databind.ObjectMapper;
+import com.fasterxml.jackson.databind.PropertyNamingStrategies;
+import java.math.BigDecimal;
+import java.time.OffsetDateTime;
+import java.util.ArrayList;
+import java.util.LinkedHashSet;
+import java.util.List;
+import java.util.Map;
+import java.util.Optional;
+import java.util.UUID;
+import java.util.stream.Stream;
+import org.junit.jupiter.api.Test;
+
+class ResultsTest extends ProxiedTest {
+    record Payout(long payoutId, BigDecimal amount, OffsetDateTime at, Optional<String> note) { }
+
+    record Changed(long payoutId, String added) { }
+
+    @Test
+    void replaysTypedResults() {
+        var payouts = List.of(new Payout(Long.MAX_VALUE, new BigDecimal("12345678901234567890.10"),
+                OffsetDateTime.parse("2026-01-02T12:00:00.123456789+02:00"), Optional.of("Köln \ud83d\ude00")));
+        var call = onced.once(key, new TypeReference<List<Payout>>() { });
+        assertEquals(payouts, call.run(attempt -> payouts));
+        assertEquals(payouts, call.run(ProxiedTest::never));
+        assertEquals(new Changed(Long.MAX_VALUE, null), onced.once(key, Changed[].class).run(attempt -> null)[0]);
+    }
+
+    @Test
+    void replaysVoid() {
+        assertNull(onced.once(key, Void.class).run(attempt -> null));
+        assertNull(onced.once(key, Void.class).run(ProxiedTest::never));
+    }
+
+    @Test
+    void returnsAResultThatCannotBeKeptOnlyOnce() {
+        List<Object> cycle = new ArrayList<>();
+        cycle.add(cycle);
+        try (Onced direct = TestNode.shared().client().build()) {
+            for (Object result : List.of(new Object(), cycle, "x".repeat(1 << 20), "x".repeat(12 << 20))) {
+                Call<Object> call = direct.once(UUID.randomUUID().toString(), Object.class);
+                assertTrue(result == call.run(attempt -> result));
+                assertCode("response_not_kept", () -> call.run(ProxiedTest::never));
+            }
+        }
+    }
+
+    @Test
+    void returnsAResultThatCannotBeReadOnlyOnce() {
+        Changed result = new Changed(1, "");
+        assertSame(result, onced.once(key, Record.class).run(attempt -> result));
+        assertCode("response_not_kept", () -> onced.once(key, Record.class).run(ProxiedTest::never));
+    }
+
+    @Test
+    void storesNoLazyResult() throws Exception {
+        assertThrows(IllegalArgumentException.class, () -> call().run(attempt -> Stream.of(1)));
+        assertEquals("unknown", state());
+    }
+
+    @Test
+    void usesTheMapperOfTheApplicationOnlyForResults() throws Exception {
+        var mapper = new ObjectMapper().setPropertyNamingStrategy(PropertyNamingStrategies.SNAKE_CASE);
+        Changed value = new Changed(1, "a");
+        try (Onced custom = client(MINUTE).objectMapper(mapper).build()) {
+            assertEquals(value, custom.once(key, Changed.class).request(value).run(attempt -> value));
+        }
+        assertEquals(Map.of("payout_id", 1, "added", "a"), call().request(value).run(ProxiedTest::never));
+    }
+
+    @Test
+    void comparesRequestsByTheirMeaning() {
+        assertEquals(Fingerprint.of(Map.of("s", List.of("aa", "b"))),
+                Fingerprint.of(Map.of("s", new LinkedHashSet<>(List.of("b", "aa")))));
+        assertEquals(Fingerprint.of(100), Fingerprint.of(new BigDecimal("100.00")));
+        assertNotEquals(Fingerprint.of(List.of(1, 2)), Fingerprint.of(List.of(2, 1)));
+        assertNotEquals(Fingerprint.of(Long.MAX_VALUE), Fingerprint.of(Long.MAX_VALUE - 1));
+        assertNotEquals(Fingerprint.of(0.1), Fingerprint.of(new BigDecimal("0.10000000000000000001")));
+    }
+}
