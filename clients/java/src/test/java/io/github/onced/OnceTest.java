@@ -44,6 +44,7 @@ class OnceTest extends ProxiedTest {
                 () -> onced.once(key, String.class).lookup(ProxiedTest::never).run(ProxiedTest::never));
         mistakes.forEach(mistake -> assertThrows(IllegalArgumentException.class, mistake));
         assertCode("idempotency_key_invalid", () -> onced.once(null, String.class).run(ProxiedTest::never));
+        assertCode("idempotency_key_invalid", () -> onced.once("null", String.class).run(ProxiedTest::never));
         assertEquals(Map.of(), sent);
     }
 
