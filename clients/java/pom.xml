@@ -148,7 +148,10 @@
               <target>
                 <taskdef name="checkstyle" classname="com.puppycrawl.tools.checkstyle.ant.CheckstyleAntTask"/>
                 <makeurl property="rules" file="checkstyle.xml"/>
-                <checkstyle config="${rules}"><fileset dir="src" includes="**/*.java"/></checkstyle>
+                <checkstyle config="${rules}">
+                  <fileset dir="src" includes="**/*.java"/>
+                  <fileset dir="../../examples/spring/src" includes="**/*.java" erroronmissingdir="false"/>
+                </checkstyle>
               </target>
             </configuration>
           </execution>
