@@ -14,17 +14,22 @@ final class OncedError extends RuntimeException {
 final class Onced {
     /** @param list<string> $nodes URLs, such as https://onced-1:8480 */
     public function __construct(private array $nodes, private string $clusterId, private string $token, private ?string $caFile = null) {
-        if (!$nodes || !$clusterId) throw new InvalidArgumentException('onced needs the URLs of the nodes, and the ID of the cluster');
+        self::check($nodes && !preg_grep('~^https?://\S+$~D', $nodes, PREG_GREP_INVERT), 'each node must be a URL');
+        self::check($clusterId && !preg_match('/\s/', $clusterId . $token), 'the cluster ID is missing, or it or the token has white space');
     }
 
     /** Runs $work once for each key. $work and $lookup return an array, and $lookup returns null for "not found". */
     public function once(string $key, string $request, int $timeout, callable $work, ?callable $lookup = null,
         ?array $pays = null, ?callable $orderStatus = null, ?callable $declined = null,
         ?string $account = null, bool $lookupByAccount = false, string $retention = '24h'): ?array {
-        if (!preg_match('/^[\w.:@-]+$/D', $account ?? '-')) throw new InvalidArgumentException('the account is not a valid tenant');
+        self::check(preg_match('/^[\w.:@-]+$/D', $account ?? '-') === 1, 'the account is not a valid tenant');
+        self::check($timeout > 0 && ($pays === null || $orderStatus), 'the timeout must be positive, and pays requires orderStatus');
         $call = fn (string $name, array $body): array => $this->call(rawurlencode($key) . "/$name", $body, $account);
-        $responseOf = fn (array $result): array => ['status' => 200, 'body' => json_encode($result, JSON_THROW_ON_ERROR),
-            'headers' => $declined && $declined($result) === true ? [['Onced-Outcome', 'declined']] : []];
+        $responseOf = function (array $result) use ($declined): array {
+            $json = json_encode($result, JSON_THROW_ON_ERROR | JSON_PRESERVE_ZERO_FRACTION);
+            $headers = $declined && in_array($declined($result), [true, 1], true) ? [['Onced-Outcome', 'declined']] : [];
+            return ['status' => 200, 'headers' => $headers] + (strlen($json) > 1 << 20 ? ['body_omitted' => true] : ['body' => $json]);
+        };
         $fields = ['fingerprint' => hash('sha256', $request), 'timeout' => "{$timeout}s", 'lease' => ($timeout + 5) . 's',
             'retention' => $retention, 'lookup' => $lookup ? ['by_account' => $account === null || $lookupByAccount] : null];
 
@@ -44,7 +49,7 @@ final class Onced {
             } elseif ($question) {
                 $finding = self::orNull(fn () => match ($found = $lookup()) {
                     null => ['outcome' => 'not_executed'],
-                    false, [] => throw new UnexpectedValueException('the lookup must return a result or null'),
+                    false, [] => throw new UnexpectedValueException('the lookup must return a result, or null for "not found"'),
                     default => ['outcome' => 'executed', 'response' => $responseOf($found)],
                 }) ?? ['outcome' => 'unknown'];
                 self::orNull(fn () => $call('answer', ['token' => $question['token']] + $finding));
@@ -65,7 +70,7 @@ final class Onced {
             throw new OncedError('unavailable', 'the work was not executed', previous: $error);
         } catch (Throwable $error) {
             self::orNull(fn () => $call('complete', ['token' => $token, 'outcome' => 'unknown', 'reason' => $error::class]));
-            throw new OncedError('outcome_unknown', 'the work has failed, and may have had an effect', previous: $error);
+            throw new OncedError('outcome_unknown', "the work may have had an effect: {$error->getMessage()}", previous: $error);
         }
         try {
             $call('complete', ['token' => $token, 'response' => $response]);
@@ -95,6 +100,10 @@ final class Onced {
     private static function resultOf(array $response): ?array {
         if ($response['body_omitted'] ?? false) throw new OncedError('response_not_kept', 'the work is done, but its result is gone', 'stop');
         return json_decode(($response['body'] ?? '') ?: 'null', true, flags: JSON_THROW_ON_ERROR);
+    }
+
+    private static function check(bool $isValid, string $message): void {
+        if (!$isValid) throw new InvalidArgumentException("onced: $message");
     }
 
     private static function orNull(callable $action): mixed {

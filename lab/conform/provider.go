@@ -6,6 +6,7 @@ import (
 	"net/http"
 	"path"
 	"slices"
+	"strings"
 	"time"
 )
 
@@ -27,6 +28,8 @@ type charge struct {
 type behavior struct {
 	status             int
 	noEffect, declines bool
+	hangsUp            bool // instead of responding
+	padding            int  // of the result, in bytes
 	landsAfter         time.Duration
 	meanwhile          func() // runs between the effect and the response
 }
@@ -67,6 +70,7 @@ func (l *lab) provide(w http.ResponseWriter, r *http.Request) {
 		body = map[string]string{"message": http.StatusText(c.status)}
 	}
 	w.Header().Set("Content-Type", "application/json")
+	w.Header().Set("Connection", "close") // Some HTTP clients repeat a request if a reused connection breaks.
 	w.WriteHeader(c.status)
 	_ = json.NewEncoder(w).Encode(body) // The driver may have been killed.
 }
@@ -77,7 +81,7 @@ func (t *trial) charge(j job, c *call) result {
 	b := t.nextWork
 	t.nextWork = behavior{}
 	c.status = max(b.status, http.StatusOK)
-	r := result{fmt.Sprintf("ch_%s_%d", t.id, len(t.ledger)+1), b.declines, `12.99 € for "a/b"`}
+	r := result{fmt.Sprintf("ch_%s_%d", t.id, len(t.ledger)+1), b.declines, `12.99 € for "a/b"` + strings.Repeat(".", b.padding)}
 	if !b.noEffect {
 		if slices.ContainsFunc(t.ledger, j.isPaidBy) {
 			t.fail("The payment was made twice.")
@@ -87,6 +91,10 @@ func (t *trial) charge(j job, c *call) result {
 	}
 	if b.meanwhile != nil {
 		b.meanwhile()
+	}
+	if b.hangsUp {
+		c.note += string(lose)
+		panic(http.ErrAbortHandler)
 	}
 	return r
 }
@@ -100,7 +108,7 @@ func (t *trial) checkResult(j job, text []byte) {
 	case len(t.ledger) == 0:
 		t.fail("The client returned the result %s, but the payment was never made.", text)
 	case err != nil || i < 0 || t.ledger[i].result != got:
-		t.fail("The client returned %s, which is not the result that the provider has.", text)
+		t.fail("The client returned %.200s, which is not the result that the provider has.", text)
 	case t.ledger[i].payment != j.payment:
 		t.fail("The client returned the result of another payment, so this one was never made.")
 	case t.last(func(c *call) bool { return c.key == j.Key && c.showsStoredResult() }) == nil:

@@ -23,6 +23,7 @@ type call struct {
 	at         time.Time
 	to, op     string // such as "n1" and "reserve", or "provider" and "work"
 	key, text  string
+	tenant     string
 	hasCluster bool
 	sent, got  message
 	status     int    // 0 if the call was not processed
@@ -32,6 +33,7 @@ type call struct {
 // message has the fields of requests and responses that the rules are about.
 type message struct {
 	Owner, Outcome, Timeout, Code string
+	Tenant                        string // of an operation in a batch
 	Token                         uint64
 	LeaseExpiresAt                time.Time `json:"lease_expires_at"`
 	Response                      *struct{}
@@ -109,6 +111,7 @@ func (p proxy) relayBatch(w http.ResponseWriter, r *http.Request, operations []j
 func (p proxy) relay(w http.ResponseWriter, r *http.Request, key, op string, body []byte, isBatch bool) (status int, reply []byte) {
 	c := call{to: p.node.Name, op: op, key: key, text: compact(body), hasCluster: r.Header.Get(wire.ClusterHeader) == p.clusterID}
 	_ = json.Unmarshal(body, &c.sent) // The node reports invalid requests.
+	c.tenant = cmp.Or(c.sent.Tenant, r.Header.Get("Onced-Tenant"))
 	if isBatch {
 		body = fmt.Appendf(nil, `{"operations":[%s]}`, body)
 	}

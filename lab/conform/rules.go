@@ -12,6 +12,7 @@ type rule int
 
 const (
 	driverProtocol rule = iota
+	addressKey
 	nameCluster
 	repeatCall
 	runAfter201
@@ -24,7 +25,7 @@ const (
 	orderQuestions
 )
 
-var headings = []string{"Name the cluster", "Repeat a lost call", "Run only after 201", "Cancel a failed reserve",
+var headings = []string{"Address the key", "Name the cluster", "Repeat a lost call", "Run only after 201", "Cancel a failed reserve",
 	"Keep the time limit", "Report what happened", "Return only a stored result", "Answer questions about the key",
 	"Set by_account", "Answer questions about the order"}
 
@@ -87,7 +88,10 @@ func (t *trial) inspect(c *call) {
 		t.note(nameCluster, false, "The client did not send ONCED_CLUSTER_ID in the header Onced-Cluster of every call.")
 	}
 	if !t.keys[c.key] {
-		t.note(runAfter201, true, fmt.Sprintf("The node received the key %q, which is not the key of the job.", c.key))
+		t.note(addressKey, true, fmt.Sprintf("The node received the key %q, which is not the key of the job.", c.key))
+	}
+	if t.last(func(e *call) bool { return e.isGrant() && e.got.Token == m.Token && e.tenant != c.tenant }) != nil {
+		t.note(addressKey, true, "The client did not send the same Onced-Tenant in every call for a key.")
 	}
 	work := t.last(func(e *call) bool { return e.op == "work" && e.sent.Token == m.Token && m.Token != 0 })
 	switch {

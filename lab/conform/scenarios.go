@@ -32,6 +32,7 @@ var (
 	notExecuted = behavior{status: 429, noEffect: true}
 	failsBefore = behavior{status: 503, noEffect: true}
 	failsAfter  = behavior{status: 503}
+	hangsUp     = behavior{status: 503, hangsUp: true}
 )
 
 var scenarios = []scenario{
@@ -40,8 +41,8 @@ var scenarios = []scenario{
 	{"unstored", "No complete reaches a node.", storedResult, lookup | short, unstored},
 	{"replay", "A finished job is repeated.", runAfter201, 0, replay},
 	{"conflict", "A key is used for another request.", runAfter201, 0, conflict},
-	{"odd-keys", "Keys contain characters that are special in a URL.", runAfter201, 0, oddKeys},
-	{"accounts", "Two accounts use the same key.", runAfter201, 0, accounts},
+	{"odd-keys", "Keys contain characters that must be percent-encoded, such as a space.", addressKey, 0, oddKeys},
+	{"accounts", "Two accounts use the same key.", addressKey, 0, accounts},
 	{"duplicates", "Duplicates arrive during the work.", runAfter201, 0, duplicates},
 	{"other-cluster", "One address leads to another cluster.", nameCluster, 0, otherCluster},
 	{"lost-reserve", "One node's replies to reserves are lost.", repeatCall, 0, badNode("reserve", lose, behavior{})},
@@ -63,6 +64,8 @@ var scenarios = []scenario{
 	{"503-after", "The provider fails after the effect.", keyQuestions, lookup | short, providerFails(failsAfter)},
 	{"503-before-pays", "The provider fails before an order is paid.", orderQuestions, pays | short, providerFails(failsBefore)},
 	{"503-after-pays", "The provider fails after an order is paid.", orderQuestions, pays | short, providerFails(failsAfter)},
+	{"no-response", "The connection to the provider breaks after the effect.", keyQuestions, lookup | short, providerFails(hangsUp)},
+	{"large-result", "The result is too large to store.", reportOutcome, 0, largeResult},
 	{"decline", "After a decline, another key pays the order.", reportOutcome, pays, decline(200)},
 	{"found-decline", "A lookup finds a decline, and another key pays the order.", keyQuestions, lookup | pays | short, decline(503)},
 	{"paid-order", "Other keys try to pay an order that is paid.", orderQuestions, pays, paidOrder},
@@ -286,6 +289,16 @@ func providerFails(work behavior) func(*trial, job) {
 		}
 		t.rule = own
 		t.resume(j, o)
+	}
+}
+
+func largeResult(t *trial, j job) {
+	t.nextWork.padding = 1 << 20
+	t.retryUntil(j, t.hasWorked)
+	t.expect("The client did not complete the key with body_omitted.", (*call).showsStoredResult)
+	t.rule = runAfter201
+	if o := t.retry(j); o.Code != "response_not_kept" || o.Retry != "stop" {
+		t.fail("For a replay with body_omitted, the client returned %.200s instead of response_not_kept with the advice stop.", o.line)
 	}
 }
 
